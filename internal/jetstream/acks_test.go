@@ -124,9 +124,8 @@ func (p *fullProposer) ProposeLazy(g storage.GroupID, tag any, parts ...[]byte) 
 func TestAcknowledgedWithoutRoom(t *testing.T) {
 	for _, memory := range []bool{false, true} {
 		t.Run(fmt.Sprintf("state of the consumer in memory %v", memory), func(t *testing.T) {
-			n := startNode(t, t.TempDir())
-			full := &fullProposer{Log: n.e.order}
-			n.e.order = full
+			full := &fullProposer{}
+			n := startNode(t, t.TempDir(), through(full, &full.Log))
 			nc, js := n.connect()
 			createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, Retention: jetstream.WorkQueuePolicy})
 			publishN(t, js, "s", 5)
@@ -159,9 +158,8 @@ func TestAcknowledgedWithoutRoom(t *testing.T) {
 // What waits for room is not all tried again whenever something happens.
 func TestManyAcknowledgedWithoutRoom(t *testing.T) {
 	const msgs = 500
-	n := startNode(t, t.TempDir())
-	full := &fullProposer{Log: n.e.order}
-	n.e.order = full
+	full := &fullProposer{}
+	n := startNode(t, t.TempDir(), through(full, &full.Log))
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, Retention: jetstream.WorkQueuePolicy})
 	publishN(t, js, "s", msgs)
@@ -194,9 +192,8 @@ func TestManyAcknowledgedWithoutRoom(t *testing.T) {
 // it when it was made first, and it was repeated.
 func TestConfirmedWithoutRoom(t *testing.T) {
 	dir := t.TempDir()
-	n := startNode(t, dir)
-	full := &fullProposer{Log: n.e.order}
-	n.e.order = full
+	full := &fullProposer{}
+	n := startNode(t, dir, through(full, &full.Log))
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 3)
@@ -238,9 +235,8 @@ func TestConfirmedWithoutRoom(t *testing.T) {
 // A consumer whose records wait for room takes no more acknowledgements than have
 // room in memory, and goes on afterwards where it was.
 func TestRecordsWaitingAreBounded(t *testing.T) {
-	n := startNode(t, t.TempDir())
-	full := &fullProposer{Log: n.e.order}
-	n.e.order = full
+	full := &fullProposer{}
+	n := startNode(t, t.TempDir(), through(full, &full.Log))
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 2)

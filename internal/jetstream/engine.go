@@ -104,6 +104,8 @@ type Options struct {
 	now       func() time.Time // time.Now, or a test's clock that leaps
 	capacity  int64            // msgstore.Capacity, or a test's
 	replica   bool             // see Replica
+	// wrapLog lets a test stand between the engine and its log.
+	wrapLog func(ordering.Log) ordering.Log
 }
 
 // Defaults of Options.

@@ -17,6 +17,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/ordering"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 )
@@ -72,6 +73,17 @@ func startNodeOn(t *testing.T, dir string, bo broker.Options, tweak ...func(*Opt
 	n.srv = srv
 	t.Cleanup(n.stop)
 	return n
+}
+
+// through makes the engine use outer as its log, and stores the real log in inner.
+// The log cannot be exchanged after the start: background goroutines read it.
+func through(outer ordering.Log, inner *ordering.Log) func(*Options) {
+	return func(o *Options) {
+		o.wrapLog = func(l ordering.Log) ordering.Log {
+			*inner = l
+			return outer
+		}
+	}
 }
 
 func (n *node) stop() { n.end(true) }

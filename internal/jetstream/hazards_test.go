@@ -417,10 +417,9 @@ func (p *refusing) ProposeLazy(g storage.GroupID, tag any, parts ...[]byte) erro
 // Messages expire though there was no room to say so the first time, and nothing
 // else happens to their stream.
 func TestExpiryIsTriedAgain(t *testing.T) {
-	n := startNode(t, t.TempDir())
-	p := &refusing{Log: n.e.order}
+	p := &refusing{}
+	n := startNode(t, t.TempDir(), through(p, &p.Log))
 	p.left.Store(1)
-	n.e.order = p // nobody is connected yet
 	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S", Subjects: []string{"s"}, Storage: api.FileStorage, MaxAge: 200 * time.Millisecond}))
 	s.publish([]byte("s"), nil, nil, []byte("x"))
 	n.e.Kick()

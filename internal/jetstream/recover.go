@@ -70,6 +70,9 @@ func (e *recovery) run() error {
 		return err
 	}
 	e.order = ordering.NewLocal(e.wal)
+	if e.o.wrapLog != nil {
+		e.order = e.o.wrapLog(e.order)
+	}
 	e.applyMu.Lock()
 	defer e.applyMu.Unlock()
 	e.known = known

@@ -147,10 +147,9 @@ func TestGivingUpIsTriedAgain(t *testing.T) {
 	if err := os.WriteFile(path, bytes.ReplaceAll(b, []byte("damage this"), []byte("DAMAGE THIS")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	n = startNode(t, dir)
-	p := &urgentRefusing{Log: n.e.order}
+	p := &urgentRefusing{}
+	n = startNode(t, dir, through(p, &p.Log))
 	p.left.Store(1)
-	n.e.order = p // nobody is connected yet
 	s := must2(n.e.Stream("S"))
 	if _, err := s.store.Load(2); err == nil {
 		t.Fatal("it is not damaged")

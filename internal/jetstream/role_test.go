@@ -134,13 +134,11 @@ func (p *forgetful) ProposeUrgent(g storage.GroupID, tag any, parts ...[]byte) e
 // Nobody waits for ever for a proposal that is lost. Who hears that it was not taken can
 // rely on that; who cannot be told for sure hears nothing.
 func TestLostProposals(t *testing.T) {
-	n := startNode(t, t.TempDir())
-	nc, js := n.connect()
-	p := &forgetful{Log: n.e.order, e: n.e}
+	p := &forgetful{}
 	p.fate.Store(-1)
-	n.e.applyMu.Lock() // which whoever applies looks it up under
-	n.e.order = p
-	n.e.applyMu.Unlock()
+	n := startNode(t, t.TempDir(), through(p, &p.Log))
+	p.e = n.e // read only after a fate is stored
+	nc, js := n.connect()
 	if _, err := n.e.EnsureStream(api.StreamConfig{Name: "S", Subjects: []string{"s"}, AllowBatchPublish: true}); err != nil {
 		t.Fatal(err)
 	}
