@@ -99,13 +99,13 @@ func TestAskedTooMuch(t *testing.T) {
 
 // What the other end would not take is not sent: it would end the link, again and again.
 func TestAskTooLarge(t *testing.T) {
-	r := newRig(t)
-	r.hub.answer = func(_ context.Context, _ *Identity, about string, data []byte) ([]byte, error) {
+	answer := func(_ context.Context, _ *Identity, about string, data []byte) ([]byte, error) {
 		if about == "much" {
 			return make([]byte, maxAnswer), nil
 		}
 		return data[:1], nil
 	}
+	r := newRigWith(t, func(h *Hub) { h.answer = answer })
 	e := r.edge(t, r.url(), nil)
 	if _, err := e.Ask(t.Context(), "account", make([]byte, controlLimit/2)); err != nil {
 		t.Error(err)

@@ -74,12 +74,11 @@ func grantOf(user, stream string) *Grant {
 // An edge with credentials writes what they permit. It is told at once why they do not count
 // any more, and comes back by itself, with the same or with new ones.
 func TestCredentialsFile(t *testing.T) {
-	r := newRig(t)
 	file := filepath.Join(t.TempDir(), "edge.creds")
 	user := writeCredentials(t, file)
 	d := &directory{}
 	d.set(user, grantOf("press", "PLANT"), "")
-	r.hub.login = d.login
+	r := newRigWith(t, func(h *Hub) { h.login = d.login })
 	r.stream.addN(10, 10)
 	var log lines
 	e := r.edge(t, r.url(), func(o *EdgeOptions) {
@@ -143,7 +142,6 @@ func TestCredentialsFile(t *testing.T) {
 
 // The link ends when credentials expire, and stays if they were renewed meanwhile.
 func TestCredentialsExpire(t *testing.T) {
-	r := newRig(t)
 	file := filepath.Join(t.TempDir(), "edge.creds")
 	user := writeCredentials(t, file)
 	expiring := func(d time.Duration) *Grant {
@@ -153,7 +151,7 @@ func TestCredentialsExpire(t *testing.T) {
 	}
 	d := &directory{}
 	d.set(user, expiring(time.Hour), "")
-	r.hub.login = d.login
+	r := newRigWith(t, func(h *Hub) { h.login = d.login })
 	r.stream.addN(10, 10)
 	e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth = Auth{Credentials: file} })
 	r.sink.waitCount(t, "A/PLANT", 10)

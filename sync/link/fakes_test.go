@@ -489,10 +489,15 @@ type rig struct {
 	device  nkeys.KeyPair
 }
 
-func newRig(t *testing.T, mod ...func(*HubConfig)) *rig { return newRigOf(t, nil, mod...) }
+func newRig(t *testing.T, mod ...func(*HubConfig)) *rig { return newRigWith(t, func(*Hub) {}, mod...) }
 
 // newRigOf is newRig with a hub that asks admit about edges that are who they say.
 func newRigOf(t *testing.T, admit func(*Identity) error, mod ...func(*HubConfig)) *rig {
+	return newRigWith(t, func(h *Hub) { h.admit = admit }, mod...)
+}
+
+// newRigWith is newRig with a hub that prepare changes before it starts.
+func newRigWith(t *testing.T, prepare func(*Hub), mod ...func(*HubConfig)) *rig {
 	r := &rig{
 		stream: newMemStream(1), states: &memStates{m: map[string][]byte{}}, sink: newMemSink(),
 		hubDir: t.TempDir(), device: device(t),
@@ -502,11 +507,7 @@ func newRigOf(t *testing.T, admit func(*Identity) error, mod ...func(*HubConfig)
 		for _, m := range mod {
 			m(c)
 		}
-	}, func(h *Hub) {
-		if admit != nil {
-			h.admit = admit
-		}
-	})
+	}, prepare)
 	return r
 }
 

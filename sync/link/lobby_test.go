@@ -39,10 +39,7 @@ func TestLobby(t *testing.T) {
 
 // Connections of one address that say nothing do not keep an edge of another one out.
 func TestSilentCrowd(t *testing.T) {
-	r := newRig(t)
-	r.hub.lobby.mu.Lock()
-	r.hub.lobby.max = 8
-	r.hub.lobby.mu.Unlock()
+	r := newRigWith(t, func(h *Hub) { h.lobby.max = 8 })
 	sock, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 2)})
 	if err != nil {
 		t.Fatal(err)
