@@ -66,7 +66,7 @@ func benchStart(ctx context.Context, e *env) ([]metric, int, time.Duration, erro
 		return nil, 0, 0, ctx.Err()
 	case <-time.After(time.Second):
 	}
-	return []metric{{"ready after", "ms", "less", float64(e.ready) / 1e6}}, 0, 0, nil
+	return []metric{millis("ready after", e.ready)}, 0, 0, nil
 }
 
 // meter measures wall-clock and CPU time of a stretch of load: the server's, and
@@ -109,6 +109,10 @@ func ownCPU() (time.Duration, error) {
 
 func rate(name string, n int, wall time.Duration) metric {
 	return metric{name, "msg/s", "more", float64(n) / wall.Seconds()}
+}
+
+func millis(name string, d time.Duration) metric {
+	return metric{name, "ms", "less", float64(d) / 1e6}
 }
 
 type shape struct {

@@ -36,6 +36,8 @@ const (
 	metricPeak  = "memory at most"
 	metricRest  = "memory at rest"
 	metricFiles = "files"
+	metricTenth = "a tenth"
+	metricAll   = "all"
 )
 
 func goals() []goal {
@@ -45,11 +47,18 @@ func goals() []goal {
 		{name: caseSubjects, metric: metricPeak, most: 130},
 		{name: caseSubjects, metric: metricFiles, most: 200},
 		{name: caseSubjects, metric: metricRest, most: 30},
-		{name: caseKeys, metric: "a tenth", most: 1500},
-		{name: caseKeys, metric: "all", most: 10_000},
-		{name: caseLast, metric: "a tenth", most: 0.4},
-		{name: caseLast, metric: "all", most: 2},
+		{name: caseKeys, metric: metricTenth, most: 1500},
+		{name: caseKeys, metric: metricAll, most: 10_000},
+		{name: caseLast, metric: metricTenth, most: 0.4},
+		{name: caseLast, metric: metricAll, most: 2},
 		{name: caseKilled, metric: "ready after", most: 1500},
+		{name: caseConsumers, metric: metricTenth, most: 2000},
+		{name: caseConsumers, metric: metricAll, most: 20_000},
+		{name: caseStreams, metric: metricTenth, most: 3000},
+		{name: caseStreams, metric: metricAll, most: 30_000},
+		{name: caseStreams, metric: prefixStop + metricTenth, most: 1000},
+		{name: caseStreams, metric: prefixStop + metricAll, most: 10_000},
+		{name: caseDeleted, metric: "p50", most: 1},
 	}
 }
 
@@ -60,6 +69,9 @@ func growthBenches() []benchCase {
 		{name: caseKeys, extra: 5 * time.Minute, most: 2, run: benchKeys},
 		{name: caseLast, extra: 5 * time.Minute, most: 2, run: benchLast},
 		{name: caseKilled, extra: 2 * time.Minute, run: benchKilled},
+		{name: caseConsumers, extra: 5 * time.Minute, most: 1, run: benchConsumers},
+		{name: caseStreams, extra: 10 * time.Minute, most: 1, run: benchStreams},
+		{name: caseDeleted, extra: time.Minute, most: 2, run: benchDeleted},
 	}
 }
 
@@ -161,13 +173,19 @@ func benchSubjects(ctx context.Context, e *env) ([]metric, int, time.Duration, e
 	}, e.messages, cpu, nil
 }
 
+// step grows something from one size to the next.
+type step struct {
+	name     string
+	from, to int
+}
+
+// steps reaches n by way of a tenth of it.
+func steps(n int) []step { return []step{{metricTenth, 0, n / 10}, {metricAll, n / 10, n}} }
+
 // inSteps runs one with a tenth of the messages, and with all; cpu is what the server
 // needs for the latter.
 func inSteps(e *env, grow func(from, to int) error, one func(n int) (time.Duration, error)) (ms []metric, cpu time.Duration, err error) {
-	for _, step := range []struct {
-		name     string
-		from, to int
-	}{{"a tenth", 0, e.messages / 10}, {"all", e.messages / 10, e.messages}} {
+	for _, step := range steps(e.messages) {
 		if err := grow(step.from, step.to); err != nil {
 			return nil, 0, err
 		}
@@ -182,7 +200,7 @@ func inSteps(e *env, grow func(from, to int) error, one func(n int) (time.Durati
 		if _, cpu, err = m.stop(); err != nil {
 			return nil, 0, err
 		}
-		ms = append(ms, metric{step.name, "ms", "less", float64(took) / 1e6})
+		ms = append(ms, millis(step.name, took))
 	}
 	return ms, cpu, nil
 }
@@ -290,7 +308,7 @@ func benchKilled(ctx context.Context, e *env) ([]metric, int, time.Duration, err
 	if _, err := js.Stream(ctx, "BENCH"); err != nil {
 		return nil, 0, 0, err
 	}
-	return []metric{{"ready after", "ms", "less", float64(time.Since(again)) / 1e6}}, 0, 0, nil
+	return []metric{millis("ready after", time.Since(again))}, 0, 0, nil
 }
 
 // memory watches what a process holds in memory, mapped files not counted, in MiB.
@@ -358,8 +376,9 @@ func (r *report) judgeGoals(w io.Writer, ran func(name string) bool) (missed int
 		}
 		verdict := "met"
 		if median(f.peers[peerPetiole]) > limit {
-			verdict = "MISSED"
-			missed++
+			counts := 0
+			verdict, counts = r.miss(key{g.name, g.metric})
+			missed += counts
 		}
 		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t\n", g.name, g.metric, f.Unit, figure(g.most), f.cell(peerNATS), f.cell(peerPetiole), verdict)
 	}

@@ -54,7 +54,7 @@ func (e *env) start() (err error) {
 	if err != nil {
 		return err
 	}
-	if err := rig.WaitReady(e.proc, e.addr, 15*time.Second); err != nil {
+	if err := rig.WaitReady(e.proc, e.addr, 2*time.Minute); err != nil {
 		return err
 	}
 	e.ready = time.Since(e.proc.Started())
@@ -112,7 +112,7 @@ func (e *env) stop() error {
 		_ = r.Close()
 	}
 	e.conns, e.raws = nil, nil
-	return e.proc.Stop(30 * time.Second)
+	return e.proc.Stop(2 * time.Minute)
 }
 
 func (e *env) store() string { return filepath.Join(e.dir, "js") }

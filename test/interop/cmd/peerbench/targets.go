@@ -25,7 +25,7 @@ func targets() []target {
 		{name: "js-sync-always", metric: "rate", min: 1.2},
 		{name: "js-sync-always", metric: "p99", max: slack},
 		{name: "js-async-default", metric: "rate", min: 1.5},
-		{name: "js-consume", metric: "rate", min: 1 / slack},
+		{name: "js-consume", metric: "rate", min: 1.1},
 		{name: "js-disk", metric: "disk", max: 1.3},
 		{name: "core-request", metric: "p99", max: slack},
 	}

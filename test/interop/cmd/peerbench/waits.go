@@ -44,8 +44,8 @@ type waitCase struct {
 	// begin has the work begin and returns when the request is answered.
 	begin func(ctx context.Context, js jetstream.JetStream, s jetstream.Stream) error
 	// left is how many messages there are when all is done.
-	left      func(n int) int
-	consumers int // that the stream has
+	left    func(n int) int
+	crowded bool // the stream has many consumers
 }
 
 // newMessages is how many a stream with many consumers gets at once.
@@ -123,12 +123,11 @@ func waitCases() []waitCase {
 			begin: purge(jetstream.WithPurgeSubject("busy.*.1")),
 		},
 		{
-			// nats-server takes no more consumers than these.
 			name: "consumers", subjects: few, left: func(n int) int { return n + newMessages },
 			begin: func(ctx context.Context, js jetstream.JetStream, _ jetstream.Stream) error {
 				return fill(ctx, js, newMessages, func(i int) *nats.Msg { return &nats.Msg{Subject: busySubject(i, 10)} })
 			},
-			consumers: 1000,
+			crowded: true,
 		},
 	}
 }
@@ -153,7 +152,7 @@ func (c *waitCase) run(ctx context.Context, e *env) ([]metric, int, time.Duratio
 		return nil, 0, 0, err
 	}
 	cfg := c.cfg
-	cfg.Name, cfg.Subjects = "BUSY", []string{"busy.>"}
+	cfg.Name, cfg.Subjects, cfg.MaxConsumers = "BUSY", []string{"busy.>"}, e.crowd()
 	s, err := js.CreateStream(ctx, cfg)
 	if err != nil {
 		return nil, 0, 0, fmt.Errorf("create stream: %w", err)
@@ -171,10 +170,9 @@ func (c *waitCase) run(ctx context.Context, e *env) ([]metric, int, time.Duratio
 	}); err != nil {
 		return nil, 0, 0, err
 	}
-	for i := range c.consumers {
-		cfg := jetstream.ConsumerConfig{Durable: fmt.Sprint("C", i), FilterSubject: "busy.*.1", AckPolicy: jetstream.AckExplicitPolicy}
-		if _, err := s.CreateConsumer(ctx, cfg); err != nil {
-			return nil, 0, 0, fmt.Errorf("create consumer %d: %w", i, err)
+	if c.crowded {
+		if err := createConsumers(ctx, s, 0, e.crowd(), "busy.*.1"); err != nil {
+			return nil, 0, 0, err
 		}
 	}
 	m, err := e.meter()
@@ -230,12 +228,11 @@ func (c *waitCase) run(ctx context.Context, e *env) ([]metric, int, time.Duratio
 		return nil, 0, 0, err
 	}
 	_, cpu, err := m.stop()
-	ms := func(d time.Duration) float64 { return float64(d) / 1e6 }
 	return []metric{
-		{metricIdle, "ms", "less", ms(beside)},
-		{metricOther, "ms", "less", ms(waited)},
-		{metricOwn, "ms", "less", ms(waitedOwn)},
-		{metricDone, "ms", "less", ms(done)},
+		millis(metricIdle, beside),
+		millis(metricOther, waited),
+		millis(metricOwn, waitedOwn),
+		millis(metricDone, done),
 	}, int(other.count.Load() + own.count.Load()), cpu, err
 }
 
