@@ -20,8 +20,8 @@ const (
 	scanBudget  = 16   // messages tried before the index is asked
 	fetchMax    = 32   // messages loaded at once that the index names
 	lookAhead   = 1024 // sequences taken from the index at once
-	rangeChunk  = 128  // messages copied from the table under one lock
-	rangeMax    = 1024 // messages that Range loads at once
+	rangeChunk  = 128  // messages that Range copies under one lock, or loads first
+	rangeMax    = 1024 // messages that Range loads at most
 	rangeBytes  = 256 << 10
 	matchCached = 32
 )
@@ -496,10 +496,18 @@ func (t *Table) lastOf(s *subj, upto, floor uint64) (uint64, error) {
 	return 0, nil
 }
 
+var rangeBuffers = sync.Pool{New: func() any { return new([rangeChunk]storage.Message) }}
+
 // Range calls fn for messages in order; see storage.Store.
 func (t *Table) Range(seq uint64, fn func(storage.Message) bool) error {
-	var buf []storage.Message
-	for {
+	first := rangeBuffers.Get().(*[rangeChunk]storage.Message)
+	defer func() {
+		clear(first[:])
+		rangeBuffers.Put(first)
+	}()
+	buf := first[:0]
+	// Most callers stop early, so reads from the image start small and double.
+	for n := rangeChunk; ; n = min(2*n, rangeMax) {
 		t.mu.RLock()
 		if t.closed {
 			t.mu.RUnlock()
@@ -529,7 +537,7 @@ func (t *Table) Range(seq uint64, fn func(storage.Message) bool) error {
 		default:
 			var through uint64
 			var err error
-			if buf, through, err = t.image.Run(e, end-1, rangeMax, rangeBytes, buf); err != nil {
+			if buf, through, err = t.image.Run(e, end-1, n, rangeBytes, buf); err != nil {
 				t.mu.RLock()
 				still := t.exists(e)
 				t.mu.RUnlock()
