@@ -263,7 +263,7 @@ func (im *image) freeSum(txid uint64) (uint32, error) {
 			return 0, im.corruptIndex("list of free pages", errLayout)
 		}
 		sum := crc32.New(castagnoli)
-		if _, err := io.Copy(sum, io.NewSectionReader(f, at, size)); err != nil {
+		if _, err := io.CopyBuffer(sum, io.NewSectionReader(f, at, size), make([]byte, min(size, 32<<10))); err != nil {
 			return 0, err
 		}
 		return sum.Sum32(), nil

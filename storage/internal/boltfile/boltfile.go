@@ -128,6 +128,7 @@ func create(path string, o bbolt.Options, init func(*bbolt.Tx) error) error {
 		}
 		return f, err
 	}
+	o.NoSync, o.NoGrowSync = true, true // one sync before the rename covers all
 	db, err := open(tmp, o)
 	if err != nil {
 		return err
@@ -136,7 +137,7 @@ func create(path string, o bbolt.Options, init func(*bbolt.Tx) error) error {
 	if init != nil {
 		err = Update(db, init)
 	}
-	if err = errors.Join(err, db.Sync(), db.Close()); err != nil {
+	if err = errors.Join(err, SyncDB(db), db.Close()); err != nil {
 		return err
 	}
 	if err := Rename(tmp, path); err != nil {

@@ -259,7 +259,8 @@ func (f *File) read(b []byte, off int64) error {
 	if n == 0 {
 		return nil
 	}
-	if n > windowSize/2 {
+	// A caller that wants only the meta pages does not pay for the window.
+	if n > windowSize/2 || off <= f.pageSize {
 		return f.readAt(b, off)
 	}
 	if off < f.windowOff || off+n > f.windowOff+int64(len(f.window)) {

@@ -79,7 +79,7 @@ func (t *Table) all() error {
 	}
 	t.loading.Lock()
 	defer t.loading.Unlock()
-	buf := make([]Subject, 0, subjectsRead)
+	var subs []Subject // grows as needed: most streams have few
 	for after := ""; ; {
 		t.patterns.Store(patternThaws) // none is dropped meanwhile
 		t.mu.RLock()
@@ -88,8 +88,8 @@ func (t *Table) all() error {
 		if done {
 			return nil
 		}
-		subs, err := t.image.SubjectsAfter(after, subjectsRead, buf[:0])
-		if err != nil {
+		var err error
+		if subs, err = t.image.SubjectsAfter(after, subjectsRead, subs[:0]); err != nil {
 			return t.breaks(err)
 		}
 		t.mu.Lock()
