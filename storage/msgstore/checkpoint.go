@@ -181,10 +181,11 @@ func (w *writer) addMessages(tx *bbolt.Tx) error {
 // above: a chunk at the end that is half empty is filled up first. It is part
 // of the first transaction.
 func (w *writer) begin(tx *bbolt.Tx) error {
-	_, st, _, _, err := w.im.readState(tx)
+	_, st, nextID, _, err := w.im.readState(tx)
 	if err != nil {
 		return err
 	}
+	w.subs.firstNew = nextID
 	if err := w.im.cutMessages(tx, st.Last); err != nil {
 		return err
 	}

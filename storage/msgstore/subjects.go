@@ -161,6 +161,8 @@ type subjectWriter struct {
 	posts  []*changed // of which postings are to be added next; nil as long as there is order
 	drops  []*changed // to be cleared up after, then
 	seqs   []uint64   // scratch
+	// firstNew is the lowest id of the subjects that the file did not know before.
+	firstNew uint64
 }
 
 // prepareSubjects finds out what subjects there are to write.
@@ -230,12 +232,14 @@ func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
 			}
 		}
 	}
+	// One cursor serves all lookups: each new one allocates its path through the tree.
+	subjAt, postsAt := subj.Cursor(), posts.Cursor()
 	for ; len(u.order) > 0; u.order = u.order[1:] {
 		if w.bytes >= im.slice {
 			return false, nil
 		}
 		s := u.order[0]
-		if err := w.stage(subj, s.Subject, st.done); err != nil {
+		if err := w.stage(subjAt, s.Subject, st.done); err != nil {
 			return false, fmt.Errorf("subject %q: %w", s.Name, err)
 		}
 		w.bytes += len(s.Name) + 64
@@ -245,7 +249,7 @@ func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
 			return false, nil
 		}
 		s := u.posts[0]
-		if err := im.writePosts(posts, s.Subject, s.seqs, !w.apart, &w.mem, &u.seqs); err != nil {
+		if err := im.writePosts(postsAt, s.Subject, s.seqs, !w.apart, &w.mem, &u.seqs); err != nil {
 			return false, err
 		}
 		w.bytes += 32 + 3*len(s.seqs)
@@ -254,8 +258,8 @@ func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
 }
 
 // stage puts a summary that is to count when the staging is done.
-func (w *writer) stage(b *bbolt.Bucket, s table.Subject, done uint64) error {
-	im, key := w.im, []byte(s.Name)
+func (w *writer) stage(c *bbolt.Cursor, s table.Subject, done uint64) error {
+	im, b, key := w.im, c.Bucket(), []byte(s.Name)
 	if w.apart {
 		if s.Msgs == 0 {
 			return b.Delete(key)
@@ -263,7 +267,7 @@ func (w *writer) stage(b *bbolt.Bucket, s table.Subject, done uint64) error {
 		return im.putSubject(b, s, &w.mem)
 	}
 	e := subjEntry{tag: w.subs.tag, now: s}
-	if v := b.Get(key); v != nil {
+	if k, v := c.Seek(key); bytes.Equal(k, key) && v != nil {
 		had, err := im.parseSubject(key, v)
 		if err != nil {
 			return err
@@ -307,8 +311,9 @@ func (w *writer) writeSubjects(tx *bbolt.Tx) error {
 	if im.badPosts.Load() {
 		return im.rebuildPosts(tx, w.f.State())
 	}
+	postsAt := posts.Cursor()
 	for _, s := range byID(u.order) {
-		if err := im.writePosts(posts, s.Subject, s.seqs, false, &w.mem, &u.seqs); err != nil {
+		if err := im.writePosts(postsAt, s.Subject, s.seqs, false, &w.mem, &u.seqs); err != nil {
 			return err
 		}
 	}
@@ -320,9 +325,12 @@ func (w *writer) writeSubjects(tx *bbolt.Tx) error {
 // transaction takes. It reports whether that was all.
 func (w *writer) dropSubjects(tx *bbolt.Tx) (done bool, err error) {
 	u, im := &w.subs, w.im
-	subj, posts := tx.Bucket(bucketSubj), tx.Bucket(bucketPost)
+	subj, posts := tx.Bucket(bucketSubj), tx.Bucket(bucketPost).Cursor()
 	n := 0
 	for ; len(u.drops) > 0; u.drops = u.drops[1:] {
+		if s := u.drops[0]; s.Msgs > 0 && s.ID >= u.firstNew {
+			continue // all its postings are this checkpoint's
+		}
 		if n++; n > reclaimChunks*4 {
 			return false, nil
 		}
@@ -340,7 +348,7 @@ func (w *writer) dropSubjects(tx *bbolt.Tx) (done bool, err error) {
 
 // drop drops what is left of a subject: postings below its first message, and
 // all of it if there are none.
-func (im *image) drop(subj, posts *bbolt.Bucket, s table.Subject, mem *arena, scratch *[]uint64) error {
+func (im *image) drop(subj *bbolt.Bucket, posts *bbolt.Cursor, s table.Subject, mem *arena, scratch *[]uint64) error {
 	if s.Msgs == 0 {
 		key := []byte(s.Name)
 		if v := subj.Get(key); v != nil {
@@ -404,7 +412,7 @@ func (im *image) sweep() error {
 // sweepSubjects goes through summaries from a key on, as many as one transaction
 // takes, and returns the key to go on with, nil at the end.
 func (im *image) sweepSubjects(tx *bbolt.Tx, from []byte, done uint64, mem *arena) (next []byte, err error) {
-	subj, posts := tx.Bucket(bucketSubj), tx.Bucket(bucketPost)
+	subj, posts := tx.Bucket(bucketSubj), tx.Bucket(bucketPost).Cursor()
 	var todo []subjEntry
 	n := 0
 	c := subj.Cursor()
@@ -476,7 +484,7 @@ func (im *image) sweepPosts(tx *bbolt.Tx, from []byte, last uint64, mem *arena) 
 
 // writePosts drops the blocks of a subject that lie below its first message,
 // unless it is to keep them, and appends seqs.
-func (im *image) writePosts(b *bbolt.Bucket, s table.Subject, seqs []uint64, keep bool, mem *arena, scratch *[]uint64) error {
+func (im *image) writePosts(c *bbolt.Cursor, s table.Subject, seqs []uint64, keep bool, mem *arena, scratch *[]uint64) error {
 	first := s.First
 	switch {
 	case keep:
@@ -484,7 +492,7 @@ func (im *image) writePosts(b *bbolt.Bucket, s table.Subject, seqs []uint64, kee
 	case s.Msgs == 0:
 		first = table.End
 	}
-	cur := &block{c: b.Cursor(), id: s.ID}
+	b, cur := c.Bucket(), &block{c: c, id: s.ID}
 	var drop [][]byte
 	for ok := !keep && cur.at(0); ok; {
 		key := cur.k

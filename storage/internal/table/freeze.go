@@ -105,7 +105,7 @@ func (f Frozen) Added() (seqs []uint64, ends []int) {
 	dirty := f.s.dirty
 	// Every subject of a message added is among them. Nobody else looks at mark.
 	for i, s := range dirty {
-		s.mark = i
+		s.mark = int32(i)
 	}
 	ends = make([]int, len(dirty)+1)
 	n := 0
@@ -201,9 +201,9 @@ func (f Frozen) Thaw() {
 		t.mu.Unlock()
 		dirty = dirty[n:]
 	}
+	t.shrink(f.s)
 	t.mu.Lock()
 	t.prune()
-	t.shrink(f.s)
 	t.mu.Unlock()
 }
 

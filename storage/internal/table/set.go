@@ -13,6 +13,10 @@ const (
 	chunkLen   = 1 << chunkShift
 	// slotCost is what a message costs in memory beside its contents.
 	slotCost = 64
+	// subjectCost is the memory of a changed subject: summary, map entry and the checkpoint's
+	// copy. It counts only for streams of many subjects, and only while a checkpoint runs.
+	// So it bounds bursts, and causes no extra checkpoints, which wear the flash, at a steady pace.
+	subjectCost = 384
 	// copiesFrom is from what size on messages count twice.
 	copiesFrom = 256 << 10
 	// removedCost is what remembering one removal costs.
@@ -80,7 +84,9 @@ type subj struct {
 	gen    uint64 // generation of the last change
 	// snap holds the values at the last freeze, if they changed since.
 	snap *snapshot
-	mark int // of the checkpoint that runs
+	mark int32 // of the checkpoint that runs
+	// charged says that the set of generation gen counts subjectCost for it.
+	charged bool
 }
 
 type snapshot struct {
@@ -193,6 +199,10 @@ func (s *set) remove(seq uint64) {
 	c := s.chunks[i].c
 	sl := &c.slots[seq%chunkLen]
 	s.bytes -= sl.cost()
+	if sl.subj.charged {
+		sl.subj.charged = false
+		s.bytes -= subjectCost
+	}
 	*sl = slot{}
 	if c.live--; c.live > 0 {
 		return

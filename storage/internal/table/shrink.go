@@ -20,14 +20,73 @@ const (
 	patternThaws = 64
 )
 
-// shrink drops subjects from memory after the checkpoint of s. The caller holds the lock.
-func (t *Table) shrink(s *set) {
+// survivors collects the subjects that stay in memory.
+type survivors struct {
+	subjects map[string]*subj
+	list     []*subj
+	listGen  uint64 // of the table when collecting began
+	from     *set   // the set that was active then
+	done     int    // how many of its changed subjects are collected
+}
+
+// add collects those of subs that t still knows. The caller holds the lock.
+func (v *survivors) add(t *Table, subs []*subj) {
+	for _, s := range subs {
+		if t.subjects[s.name] == s && v.subjects[s.name] == nil {
+			v.subjects[s.name] = s
+			v.list = append(v.list, s)
+		}
+	}
+}
+
+// shrink drops subjects from memory after the checkpoint of written. It collects the
+// survivors in slices, so that the writer never waits for all of them.
+func (t *Table) shrink(written *set) {
 	if t.patterns.Load() > 0 {
 		t.patterns.Add(-1)
 		return
 	}
-	if len(t.subjects) <= t.keep || t.broken != nil || t.damage != nil || t.active.purged || t.frozen != nil && t.frozen.purged {
-		return // or the image does not have them as they are
+	t.mu.RLock()
+	v := survivors{listGen: t.listGen, from: t.active}
+	ok, n := t.mayShrink(), len(t.active.dirty)
+	t.mu.RUnlock()
+	if !ok {
+		return
+	}
+	v.subjects, v.list = make(map[string]*subj, n), make([]*subj, 0, n)
+	for t.collectSlice(&v) {
+	}
+	t.keepOnly(&v, written)
+}
+
+// mayShrink reports whether there are too many subjects, and the image has the
+// unchanged ones as they are. The caller holds the lock.
+func (t *Table) mayShrink() bool {
+	purged := t.active.purged || t.frozen != nil && t.frozen.purged
+	return len(t.subjects) > t.keep && t.broken == nil && t.damage == nil && !purged
+}
+
+// collectSlice collects the next slice of survivors; it returns false if less than a slice is left.
+func (t *Table) collectSlice(v *survivors) bool {
+	const slice = 1024
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	rest := v.from.dirty[v.done:]
+	if len(rest) < slice {
+		return false
+	}
+	v.add(t, rest[:slice])
+	v.done += slice
+	return true
+}
+
+// keepOnly collects the remaining survivors and drops all other subjects. It does nothing
+// if a purge, a repair or a pattern came in between.
+func (t *Table) keepOnly(v *survivors, written *set) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.listGen != v.listGen || t.patterns.Load() > 0 || !t.mayShrink() {
+		return
 	}
 	if t.complete && t.names == nil {
 		t.names = new(filter)
@@ -35,28 +94,17 @@ func (t *Table) shrink(s *set) {
 			t.names.add(s.name)
 		}
 	}
-	n := len(t.active.dirty) + len(s.dirty)
-	if t.frozen != nil {
-		n += len(t.frozen.dirty)
-	}
-	subjects := make(map[string]*subj, n)
-	list := make([]*subj, 0, n)
-	keep := func(dirty []*subj) {
-		for _, s := range dirty {
-			if t.subjects[s.name] == s && subjects[s.name] == nil {
-				subjects[s.name] = s
-				list = append(list, s)
-			}
+	for _, s := range []*set{t.active, t.frozen} {
+		if s == v.from {
+			v.add(t, s.dirty[v.done:])
+		} else if s != nil {
+			v.add(t, s.dirty)
 		}
 	}
-	keep(t.active.dirty)
-	if t.frozen != nil {
-		keep(t.frozen.dirty)
+	if len(v.list)+len(written.dirty) <= t.keep {
+		v.add(t, written.dirty)
 	}
-	if len(subjects)+len(s.dirty) <= t.keep {
-		keep(s.dirty)
-	}
-	t.subjects, t.list = subjects, list
+	t.subjects, t.list = v.subjects, v.list
 	t.listGen++
 	t.matches.forget()
 	t.thaws++

@@ -176,7 +176,7 @@ func (t *Table) touch(s *subj) {
 	if t.frozen != nil && s.gen == t.frozen.gen {
 		s.snap = &snapshot{gen: s.gen, sums: s.sums}
 	}
-	s.gen = t.gen
+	s.gen, s.charged = t.gen, false
 	if t.image != nil {
 		t.active.dirty = append(t.active.dirty, s)
 	}
@@ -236,6 +236,10 @@ func (t *Table) append(m storage.Message) (uint64, error) {
 		sl.header = nil
 	}
 	t.active.bytes += sl.cost()
+	if t.frozen != nil && t.live > t.keep && !s.charged {
+		s.charged = true
+		t.active.bytes += subjectCost
+	}
 	size := m.Size()
 	if s.msgs == 0 {
 		s.first = seq

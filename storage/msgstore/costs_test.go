@@ -1,0 +1,64 @@
+package msgstore
+
+import (
+	"runtime"
+	"testing"
+
+	"petiole/storage"
+	"petiole/storage/internal/table"
+)
+
+// A reader that stops early does not pay for many messages behind its last.
+func TestRangeReadsLittleAhead(t *testing.T) {
+	const size, wanted, rounds = 200, 128, 20
+	s := openFast(t, t.TempDir())
+	fillMessages(t, s, 2000, size, "a")
+	checkpoint(t, s, 1)
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	for range rounds {
+		if err := s.Range(1, func(m storage.Message) bool { return m.Seq < wanted }); err != nil {
+			t.Fatal(err)
+		}
+	}
+	runtime.ReadMemStats(&after)
+	if got := (after.TotalAlloc - before.TotalAlloc) / rounds; got > 4*wanted*size {
+		t.Errorf("reading %d octets allocates %d", wanted*size, got)
+	}
+}
+
+// Subjects that change during a checkpoint count as memory, stay when the others are
+// dropped, and count no more once their messages are removed.
+func TestSubjectsDuringCheckpoint(t *testing.T) {
+	t.Parallel()
+	const n = 2500 // several slices and a rest
+	s := openFast(t, t.TempDir())
+	table.Keep(s.Table, 10)
+	for i := range n {
+		put(t, s, keyName(i), "old")
+	}
+	steady := s.TableBytes()
+	s.Freeze(1, nil)
+	for i := range n {
+		put(t, s, keyName(n+i), "new")
+	}
+	if err := s.Checkpoint(); err != nil {
+		t.Fatal(err)
+	}
+	if burst := s.TableBytes(); burst < 2*steady {
+		t.Errorf("the same load counts %d octets during a checkpoint and %d without", burst, steady)
+	}
+	if got := table.InMemory(s.Table); got != n {
+		t.Errorf("%d subjects are in memory, want %d", got, n)
+	}
+	for i := range n {
+		wantLast(t, s, keyName(i), "old", 1)
+		wantLast(t, s, keyName(n+i), "new", 1)
+		if _, err := s.Remove(uint64(n + i + 1)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := s.TableBytes(); got != 0 {
+		t.Errorf("an empty table counts %d octets", got)
+	}
+}
