@@ -28,8 +28,7 @@ func (e *CorruptError) Unwrap() error { return ErrCorrupt }
 // Damaged returns the sequence of the message that err says is damaged; false
 // if err says something else.
 func Damaged(err error) (seq uint64, ok bool) {
-	var ce *CorruptError
-	if errors.As(err, &ce) && ce.Seq != 0 {
+	if ce, ok := errors.AsType[*CorruptError](err); ok && ce.Seq != 0 {
 		return ce.Seq, true
 	}
 	return 0, false

@@ -195,11 +195,12 @@ func (m *Machine) Behind(seq uint64, now int64) uint64 {
 }
 
 const (
-	// maxExpire is how many messages one record names at most, or looks at.
-	maxExpire = 2048
+	// maxExpire is how many messages one record names at most, or looks at. Each may
+	// cost several lookups in the file, and other streams wait meanwhile.
+	maxExpire = 512
 	// maxAged is how many messages one record removes at most that only have to be
 	// counted. To remove all is no work.
-	maxAged = 2 * maxExpire
+	maxAged = 8 * maxExpire
 )
 
 // Due makes the record that removes what has expired, when the wall clock and the

@@ -18,7 +18,7 @@ type prepared struct {
 	msg storage.Message
 	h   headers
 	ttl time.Duration
-	cmd *command.Publish
+	cmd command.Publish // a copy: a pointer would move every command to the heap
 	// trial: nothing may change, see [Machine.Try].
 	trial bool
 	// fast: it belongs to a fast batch. What it says of an atomic one does not count.
@@ -101,7 +101,7 @@ func (m *Machine) prepare(p *prepared, c *command.Publish, b *staged, r *Result)
 		r.Refused = api.ErrBadRequest
 		return nil
 	}
-	p.cmd = c
+	p.cmd = *c
 	p.msg = storage.Message{Time: max(c.Time, m.lastTime), Subject: c.Subject, Header: c.Header, Data: c.Data}
 	if len(c.Header) > 0 {
 		if len(c.Header) > maxHeader {
