@@ -62,7 +62,11 @@ func (m *Machine) Apply(cmd []byte) error {
 		case command.KindConsumerNak:
 			m.setNak(e.Seq, e.Time)
 		case command.KindConsumerProgress:
-			m.setProgress(e.Seq, e.Time)
+			if e.Time == floorTime {
+				m.floorS, m.floorD = e.Seq, e.DSeq
+			} else {
+				m.setProgress(e.Seq, e.Time)
+			}
 		case command.KindConsumerExhausted:
 			m.setExhausted(e.Seq)
 			m.dropGone(e.Seq)

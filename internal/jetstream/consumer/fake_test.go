@@ -44,6 +44,7 @@ func (s *fakeStore) State() storage.State {
 	st := storage.State{Msgs: uint64(len(s.msgs)), First: s.last + 1, Last: s.last}
 	if len(s.msgs) > 0 {
 		st.First = s.msgs[0].Seq
+		st.Deleted = st.Last - st.First + 1 - st.Msgs
 	}
 	return st
 }
@@ -203,8 +204,6 @@ type rig struct {
 	now   time.Time
 	seenD int
 	seenS int
-	// removed are the messages removed before the n-th record.
-	removed map[int][]storage.Message
 }
 
 var epoch = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -212,8 +211,7 @@ var epoch = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 func newRig(t testing.TB, subjects ...string) *rig {
 	r := &rig{
 		t: t, st: &fakeStore{}, sink: &fakeSink{deaf: map[string]bool{}, busy: map[string]bool{}}, now: epoch,
-		removed: map[int][]storage.Message{},
-		cfg:     api.StreamConfig{Name: "S", Subjects: []string{"none.>"}},
+		cfg: api.StreamConfig{Name: "S", Subjects: []string{"none.>"}},
 	}
 	for _, s := range subjects {
 		r.st.append(r.now.UnixNano(), s, "data of "+s)
@@ -263,8 +261,6 @@ func (r *rig) next(reply, req string) {
 func (r *rig) remove(seq uint64) bool {
 	subj, ok := r.st.remove(seq)
 	if ok {
-		n := len(r.sink.records)
-		r.removed[n] = append(r.removed[n], storage.Message{Seq: seq, Subject: subj})
 		r.m.MsgRemoved(seq, subj)
 		r.pump()
 	}
@@ -364,16 +360,10 @@ func (r *rig) restart(snap []byte, cfg api.ConsumerConfig) {
 	} else {
 		m = New("C", &cfg, r.m.Created(), r.env())
 	}
-	for i, c := range r.sink.records {
-		for _, g := range r.removed[i] {
-			m.MsgRemoved(g.Seq, g.Subject)
-		}
+	for _, c := range r.sink.records {
 		if err := m.Apply(c); err != nil {
 			r.t.Fatal(err)
 		}
-	}
-	for _, g := range r.removed[len(r.sink.records)] {
-		m.MsgRemoved(g.Seq, g.Subject)
 	}
 	r.m = m
 	m.Start(r.now)

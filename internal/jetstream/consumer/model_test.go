@@ -32,10 +32,6 @@ type model struct {
 	asked    int // messages that requests still allow for
 	seen     int
 	advised  int
-	snap     []byte
-	// blurred: a message was removed after its delivery. The log does not say when, so
-	// that a restart may find another floor.
-	blurred bool
 }
 
 func (m *model) fatalf(f string, args ...any) { m.rt.Helper(); m.rt.Fatalf(f, args...) }
@@ -69,16 +65,6 @@ func (m *model) setFloor() {
 	} else {
 		m.floorD, m.floorS = m.dseq, m.lastS
 	}
-}
-
-// waitsBetween reports whether a message that is not acknowledged lies between the floors.
-func (m *model) waitsBetween(a, b uint64) bool {
-	for s := range m.pend {
-		if s > min(a, b) && s <= max(a, b) {
-			return true
-		}
-	}
-	return false
 }
 
 // observe checks what the machine has just done.
@@ -212,7 +198,7 @@ func TestModel(t *testing.T) {
 		}
 		m.cfg = *m.m.Config()
 		m.sink.hook = m.observe
-		orig := *m.cfg.Clone()
+		log := m.follow()
 		withRef := func(name string, fn func(d delivery)) func(*rapid.T) {
 			return func(rt *rapid.T) {
 				if len(m.sink.out) == 0 {
@@ -242,11 +228,10 @@ func TestModel(t *testing.T) {
 					rt.Skip("no message")
 				}
 				seq := rapid.Uint64Range(1, m.st.last).Draw(rt, "seq")
-				m.blurred = m.blurred || seq <= m.lastS
 				delete(m.exists, seq)
 				delete(m.given, seq)
 				m.drop(seq)
-				m.remove(seq)
+				log.remove(seq)
 			},
 			"ack": withRef("ack", func(d delivery) {
 				m.finish(d.ref.Seq)
@@ -261,18 +246,15 @@ func TestModel(t *testing.T) {
 			"pass": func(rt *rapid.T) {
 				m.pass(time.Duration(rapid.IntRange(1, 12).Draw(rt, "seconds")) * time.Second)
 			},
-			"snapshot": func(*rapid.T) { m.snap = m.m.Snapshot() },
+			"apply": func(rt *rapid.T) {
+				for range rapid.IntRange(1, 8).Draw(rt, "records") {
+					log.step()
+				}
+			},
+			"snapshot": func(*rapid.T) { log.reload() },
 			"restart": func(*rapid.T) {
-				// The log replayed from wherever the snapshot was taken, or from
-				// the start with the stream as it is now; requests are lost.
-				if m.snap == nil && m.st.last != uint64(len(m.st.msgs)) {
-					return // where the consumer began cannot be found out any more
-				}
-				m.asked = 0
-				m.restart(m.snap, orig)
-				if floor := m.m.Info(m.now).AckFloor; m.blurred && !m.waitsBetween(floor.Stream, m.floorS) {
-					m.floorD, m.floorS = floor.Consumer, floor.Stream
-				}
+				m.asked = 0 // requests are lost
+				log.takeOver()
 			},
 			"": func(*rapid.T) { m.check() },
 		})
