@@ -383,6 +383,9 @@ func (s *Stream) applyConsumer(rec []byte, tag any) error {
 		if err := s.settleAcked(); err != nil {
 			return err
 		}
+		if s.live && c.split() {
+			c.m.SyncFloor(c.logged)
+		}
 		if command.KindOf(rec) == command.KindConsumerReset { // what it passes over
 			if err := s.loseInterest(); err != nil {
 				return err

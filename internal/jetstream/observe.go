@@ -72,6 +72,9 @@ func (s *Stream) Purged() {
 		if c.split() {
 			c.logged.MsgsPurged()
 		}
+		if s.live && c.split() {
+			c.m.SyncFloor(c.logged)
+		}
 	}
 }
 
