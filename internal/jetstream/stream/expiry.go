@@ -252,8 +252,21 @@ func (m *Machine) cutAged(first, below uint64) uint64 {
 	return below
 }
 
-// plain reports whether maximum age removes messages one like the other.
-func (m *Machine) plain() bool { return len(m.ttls.never) == 0 && m.cfg.SubjectDeleteMarkerTTL <= 0 }
+// plain reports whether maximum age treats all messages alike. A restart must not change
+// the answer: it drops removed messages from ttls.never and finds those that findTTLs has
+// not reached.
+func (m *Machine) plain() bool {
+	if m.cfg.SubjectDeleteMarkerTTL > 0 || m.removing(findTTLs) {
+		return false
+	}
+	for seq := range m.ttls.never {
+		if m.store.Has(seq) {
+			return false
+		}
+		delete(m.ttls.never, seq)
+	}
+	return true
+}
 
 // firstAging returns the sequence and time of the first message that maximum
 // age applies to.

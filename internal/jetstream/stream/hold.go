@@ -220,6 +220,14 @@ func (m *Machine) drop(seq uint64) bool {
 	return true
 }
 
+// pruneConsumed forgets consumed messages below the first one, which a purge leaves behind.
+// It is part of Apply, because replicas make their checkpoints at different records.
+func (m *Machine) pruneConsumed() {
+	if hs := &m.holds; len(hs.consumed) > 0 && hs.consumed.forget(m.store.State().First) {
+		hs.fresh = true
+	}
+}
+
 // holdsVersion begins the keyed state of holds.
 const holdsVersion = 1
 

@@ -311,6 +311,7 @@ func (m *Machine) Apply(record []byte) Result {
 	if err != nil {
 		r.Fatal = fmt.Errorf("stream %q: %w", m.cfg.Name, err)
 	}
+	m.pruneConsumed()
 	return r
 }
 
@@ -382,7 +383,6 @@ func (m *Machine) Changes() []storage.KV {
 		kvs = append(kvs, storage.KV{Key: KeyRemovals, Value: m.removals.appendTo(nil)})
 	}
 	if m.holds.fresh {
-		m.holds.consumed.forget(m.store.State().First)
 		kvs = append(kvs, storage.KV{Key: KeyHolds, Value: m.holds.appendTo(nil)})
 	}
 	if m.ages.fresh {

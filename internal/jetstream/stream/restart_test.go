@@ -1,0 +1,72 @@
+package stream
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/storage"
+)
+
+// notices lists what an Observer is told about removals.
+type notices []string
+
+func (*notices) Appended(uint64, string)        {}
+func (n *notices) Removed(seq uint64, _ string) { *n = append(*n, fmt.Sprint("removed ", seq)) }
+func (n *notices) Purged()                      { *n = append(*n, "purged") }
+
+// restarted returns the machine that a checkpoint of m restores.
+func restarted(t *testing.T, m *Machine) *Machine {
+	t.Helper()
+	m.store.Freeze(m.store.Applied()+1, m.Changes())
+	if err := m.store.Checkpoint(); err != nil {
+		t.Fatal(err)
+	}
+	again, err := New(*m.Config(), m.UID(), m.store)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return again
+}
+
+// Consumers move their floor further after a purge than after single removals, so every
+// replica must tell them the same.
+func TestExpiryIgnoresRestart(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgTTL, c.MaxAge = true, time.Second })
+		apply(t, m, pub(1, "a", "", HeaderTTL, "never"))
+		apply(t, m, pub(2, "a", ""))
+		apply(t, m, (&command.DeleteMsg{Seq: 1}).AppendTo(nil))
+		if restart {
+			m = restarted(t, m)
+		}
+		var told notices
+		m.Observe(&told)
+		apply(t, m, (&command.Expire{Time: 9 * sec, Aged: 9 * sec, Below: 3}).AppendTo(nil))
+		if want := (notices{"purged"}); !slices.Equal(told, want) {
+			t.Errorf("restart %v: consumers are told %q, want %q", restart, told, want)
+		}
+	}
+}
+
+func TestReleaseIgnoresRestart(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		m := newMachine(t, func(c *api.StreamConfig) { c.Retention = api.WorkQueuePolicy })
+		apply(t, m, holdOf("A", 0, 0))
+		apply(t, m, pub(1, "a", ""))
+		apply(t, m, (&command.Acked{Seq: 1}).AppendTo(nil))
+		apply(t, m, (&command.Purge{}).AppendTo(nil))
+		apply(t, m, pub(2, "a", ""))
+		apply(t, m, pub(3, "a", ""))
+		apply(t, m, holdOf("A", 2, 0))
+		if restart {
+			m = restarted(t, m)
+		}
+		if got, want := apply(t, m, holdOf("A", 3, 0)).Released, (storage.Span{First: 3, Last: 3}); got != want {
+			t.Errorf("restart %v: released %v, want %v", restart, got, want)
+		}
+	}
+}
