@@ -28,7 +28,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"hash/fnv"
-	"io"
 	"io/fs"
 	"math/rand/v2"
 	"os"
@@ -72,8 +71,8 @@ type Disk struct {
 	open    map[*bbolt.DB]*file // which bbolt knows by the name that they had when opened
 	dirs    map[string]bool     // that have had files
 	removed map[string]bool     // directories, while their parent is not synced
-	past    map[string][]byte   // files changed past the seam, when the power failed
-	scratch []byte
+	past    map[string]*image   // files changed past the seam, when the power failed
+	scratch [16 * Page]byte
 	updates int // since New
 	cutAt   int // updates at which to cut
 	onCut   func()
@@ -108,6 +107,9 @@ type image struct {
 	meta  int      // pages, at the beginning, that are bbolt's two meta pages
 	pages [][]byte // up to the last one in use
 }
+
+// zeroPage stands for every page of zeros. Such pages become holes when a file is written.
+var zeroPage = make([]byte, Page)
 
 // registry finds the Disk of a file.
 var registry struct {
@@ -216,11 +218,11 @@ func (d *Disk) Off() {
 		}
 	}
 	// What nobody told us of stays as it is now.
-	d.past = map[string][]byte{}
+	d.past = map[string]*image{}
 	d.walk(func(path string) {
 		if d.names[path] == nil {
-			if b, err := os.ReadFile(path); err == nil { // or it has just gone
-				d.past[path] = b
+			if im, err := d.capture(path, nil, false); err == nil { // or it has just gone
+				d.past[path] = im
 			}
 		}
 	})
@@ -340,9 +342,9 @@ func (d *Disk) rebuild() error {
 			}
 		}
 	}
-	for name, b := range d.past {
+	for name, im := range d.past {
 		want[name] = true
-		if err := os.WriteFile(name, b, 0o600); err != nil {
+		if err := im.write(name); err != nil {
 			return err
 		}
 	}
@@ -383,6 +385,9 @@ func (im *image) write(name string) error {
 	}
 	defer out.Close()
 	for i, p := range im.pages {
+		if same(p, zeroPage) {
+			continue
+		}
 		if _, err := out.WriteAt(p, int64(i)*Page); err != nil {
 			return err
 		}
@@ -406,6 +411,17 @@ func (d *Disk) Files() []File {
 		list = append(list, File{name, min(int64(len(im.pages))*Page, im.size)})
 	}
 	return list
+}
+
+// Copy writes a watched file, as of its last commit or sync, to a path outside the Disk.
+func (d *Disk) Copy(name, to string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	f := d.names[name]
+	if f == nil {
+		return &fs.PathError{Op: "copy", Path: name, Err: fs.ErrNotExist}
+	}
+	return f.cur.write(to)
 }
 
 // Flip inverts one bit of a file on the medium; nobody may have it open.
@@ -471,24 +487,28 @@ func (d *Disk) capture(path string, prev *image, bolt bool) (*image, error) {
 			n, meta = min(n, used), int(2*pageSize/Page)
 		}
 	}
-	if int64(cap(d.scratch)) < n {
-		d.scratch = make([]byte, 2*n)
-	}
-	b := d.scratch[:n]
-	if _, err := io.ReadFull(io.NewSectionReader(in, 0, n), b); err != nil {
-		return nil, err
-	}
 	im := &image{size: fi.Size(), meta: meta, pages: make([][]byte, 0, (n+Page-1)/Page)}
-	for i := 0; len(b) > 0; i++ {
-		p := b[:min(Page, len(b))]
-		b = b[len(p):]
-		if old := prev.page(i); bytes.Equal(old, p) {
-			im.pages = append(im.pages, old)
-		} else {
-			im.pages = append(im.pages, bytes.Clone(p))
+	for at := int64(0); at < n; at += int64(len(d.scratch)) {
+		b := d.scratch[:min(int64(len(d.scratch)), n-at)]
+		if _, err := in.ReadAt(b, at); err != nil {
+			return nil, err
+		}
+		for p := range slices.Chunk(b, Page) {
+			im.pages = append(im.pages, share(p, prev.page(len(im.pages))))
 		}
 	}
 	return im, nil
+}
+
+// share returns a page with the contents of p, without a copy if it can.
+func share(p, old []byte) []byte {
+	switch {
+	case bytes.Equal(p, old):
+		return old
+	case bytes.Equal(p, zeroPage):
+		return zeroPage
+	}
+	return bytes.Clone(p)
 }
 
 // used returns how long the part of a bbolt file is that the newer of its meta
