@@ -30,8 +30,10 @@
 // run. A failure found in one run therefore needs a few tries sometimes:
 // -tries 20 repeats a seed.
 //
-// TestTwin has a twin of the node apply what the node has committed, elsewhere, and
-// compares their states: what a record does may depend on nothing but the records.
+// TestTwin runs the same simulation with the same checks and one more stream. A twin
+// then applies the committed records with its own disk, damage and clock, and must reach
+// the same states. It finds the build tags mutant_applyclock, mutant_damagedlimit and
+// mutant_liveinterest.
 //
 //	go test ./internal/simtest -run Twin -seed 17 -v
 //

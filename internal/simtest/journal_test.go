@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -15,18 +14,15 @@ import (
 
 	"petiole/storage"
 	"petiole/storage/msgstore"
+	"petiole/storage/vfs"
 	"petiole/storage/wal"
 )
-
-// journalSegment is so large that the log of a life fits into a segment, which stays
-// until the life has ended.
-const journalSegment = 64 << 20
 
 // journal is what a node has committed, and what its streams were at some records.
 type journal struct {
 	t       *testing.T
 	rng     *rand.Rand
-	records map[storage.LSN]wal.Record
+	records []wal.Record
 	images  []*image
 	slice   int                    // Options.SweepSlice, which has to be the same everywhere
 	newest  map[string]storage.LSN // by directory, of images
@@ -34,7 +30,7 @@ type journal struct {
 }
 
 func newJournal(t *testing.T, seed uint64) *journal {
-	return &journal{t: t, rng: rand.New(rand.NewPCG(seed, 9)), records: map[storage.LSN]wal.Record{}, newest: map[string]storage.LSN{}}
+	return &journal{t: t, rng: rand.New(rand.NewPCG(seed, 9)), newest: map[string]storage.LSN{}}
 }
 
 // image is what a stream's checkpoint has.
@@ -46,27 +42,46 @@ type image struct {
 	kvs     map[string][]byte
 }
 
-// read takes in what the log of a machine has. What it had behind that is lost.
-func (j *journal) read(m *machine) {
-	dir := m.scratch(j.t)
-	defer func() { _ = os.RemoveAll(dir) }()
-	for _, name := range m.wal.Names("") {
-		if filepath.Dir(name) == filepath.Join(m.dir, "wal") {
-			if err := os.WriteFile(filepath.Join(dir, filepath.Base(name)), m.wal.Contents(name), 0o600); err != nil {
-				j.t.Fatal(err)
-			}
-		}
+// segmentSuffix ends the names of the log's live segments.
+const segmentSuffix = ".wal"
+
+// archiver is a file system that copies each segment before the log recycles or removes it.
+type archiver struct {
+	vfs.FS
+	t *testing.T
+	m *machine
+}
+
+func (a archiver) Remove(name string) error {
+	a.m.archive(a.t, name)
+	return a.FS.Remove(name)
+}
+
+func (a archiver) Rename(oldname, newname string) error {
+	a.m.archive(a.t, oldname)
+	return a.FS.Rename(oldname, newname)
+}
+
+// archive copies a segment out of the store. It ignores other files.
+func (m *machine) archive(t *testing.T, name string) {
+	if !strings.HasSuffix(name, segmentSuffix) {
+		return
 	}
-	last := storage.LSN(0)
-	if _, err := wal.Scan(dir, func(r wal.Record) error {
-		j.records[r.LSN], last = r, r.LSN
+	if err := os.WriteFile(m.outside(filepath.Base(name)), m.wal.Contents(name), 0o600); err != nil {
+		t.Error(err)
+	}
+}
+
+// read collects the records of all lives.
+func (j *journal) read(m *machine) error {
+	for _, name := range m.wal.Names(segmentSuffix) {
+		m.archive(j.t, name)
+	}
+	_, err := wal.Scan(m.outside("."), func(r wal.Record) error {
+		j.records = append(j.records, r)
 		return nil
-	}); err != nil {
-		j.t.Fatal(err)
-	}
-	if last > 0 {
-		maps.DeleteFunc(j.records, func(lsn storage.LSN, _ wal.Record) bool { return lsn > last })
-	}
+	})
+	return err
 }
 
 // capture makes a checkpoint now and then and keeps what it says.
@@ -93,7 +108,10 @@ func (j *journal) look(m *machine) []*image {
 		if len(d.Name()) != 16 {
 			continue
 		}
-		im, err := m.image(j.t, d.Name())
+		if f, err := msgstore.ReadFloor(m.streamDir(d.Name())); err == nil && f.Applied == j.newest[d.Name()] {
+			continue
+		}
+		im, err := m.image(d.Name())
 		if err != nil {
 			j.t.Fatal(err)
 		}
@@ -105,22 +123,16 @@ func (j *journal) look(m *machine) []*image {
 	return list
 }
 
-// scratch returns an empty directory in memory.
-func (m *machine) scratch(t *testing.T) string {
-	dir, err := os.MkdirTemp(filepath.Dir(m.dir), "scratch-")
-	if err != nil {
-		t.Fatal(err)
-	}
-	return dir
-}
+func (m *machine) streamDir(group string) string { return filepath.Join(m.dir, "streams", group) }
 
-// image reads a copy of a stream's files, which may be open but not written to. What is
-// damaged is left out.
-func (m *machine) image(t *testing.T, group string) (*image, error) {
-	dir := m.scratch(t)
-	defer func() { _ = os.RemoveAll(dir) }()
-	if err := os.CopyFS(dir, os.DirFS(filepath.Join(m.dir, "streams", group))); err != nil {
-		return nil, err
+// image reads a copy of a stream's files, which may be open but not written to. It leaves
+// out damaged messages.
+func (m *machine) image(group string) (*image, error) {
+	dir := m.outside("copy")
+	for _, name := range []string{msgstore.FileName, msgstore.FloorName} {
+		if err := m.bolt.Copy(filepath.Join(m.streamDir(group), name), filepath.Join(dir, name)); err != nil {
+			return nil, err
+		}
 	}
 	st, err := msgstore.Open(dir, msgstore.Options{Log: slog.New(slog.DiscardHandler)})
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -115,6 +116,9 @@ func (m *machine) close() {
 	m.bolt.Close()
 	_ = os.RemoveAll(filepath.Dir(m.dir))
 }
+
+// outside returns a path beside the store, which no fault reaches.
+func (m *machine) outside(name string) string { return filepath.Join(filepath.Dir(m.dir), name) }
 
 func (m *machine) fs() vfs.FS {
 	return &router{dir: m.dir, mem: m.wal, real: vfs.OS, bolt: m.bolt, broken: m.broken}
@@ -249,6 +253,7 @@ func (m *machine) next(power bool) error {
 // locks does, which synctest does not see. It runs outside of the bubble.
 func watchdog(seed uint64, limit time.Duration) (stop func() bool) {
 	return time.AfterFunc(limit, func() {
-		panic(fmt.Sprintf("seed %d does not end", seed)) // with all stacks
+		debug.SetTraceback("all")
+		panic(fmt.Sprintf("seed %d does not end", seed))
 	}).Stop
 }

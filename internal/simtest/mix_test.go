@@ -69,11 +69,15 @@ func (s *sim) mix() {
 		case 13, 14, 15, 16, 17:
 			s.mixAck()
 		case 18:
-			time.Sleep(time.Duration(rng.Int64N(int64(time.Second) << rng.IntN(14))))
+			s.pass(time.Duration(rng.Int64N(int64(time.Second) << rng.IntN(14))))
 		default:
 			subject := "mix." + string(rune('a'+rng.IntN(4)))
-			s.logf("mix: publish %s", subject)
-			s.send(subject, "", nil, fmt.Appendf(nil, "content %d", rng.Uint64()))
+			var header []byte
+			if rng.IntN(8) == 0 {
+				header = []byte("NATS/1.0\r\nNats-TTL: " + []string{"never", "30s"}[rng.IntN(2)] + "\r\n\r\n")
+			}
+			s.logf("mix: publish %s %q", subject, header)
+			s.send(subject, "", header, fmt.Appendf(nil, "content %d", rng.Uint64()))
 		}
 	}
 }
@@ -140,7 +144,7 @@ func (s *sim) mixedStream() *api.StreamConfig {
 		MaxMsgs:    []int64{-1, 5, 20}[rng.IntN(3)],
 		MaxMsgsPer: []int64{-1, 1, 4}[rng.IntN(3)],
 		MaxAge:     []time.Duration{0, time.Minute, time.Hour}[rng.IntN(3)],
-		Duplicates: time.Second,
+		Duplicates: time.Second, AllowMsgTTL: true,
 	}
 }
 

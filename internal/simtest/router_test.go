@@ -33,6 +33,9 @@ func (r *router) of(name string) vfs.FS {
 
 func (r *router) Open(name string, create bool) (vfs.File, error) {
 	f, err := r.of(name).Open(name, create)
+	if err == nil && filepath.Base(name) == "ballast" {
+		f = sparseFile{f}
+	}
 	if err != nil || r.broken == "" {
 		return f, err
 	}
@@ -73,6 +76,11 @@ func (r *router) MkdirAll(dir string) error {
 	}
 	return r.of(dir).MkdirAll(dir)
 }
+
+// sparseFile is a file of which only the length matters.
+type sparseFile struct{ vfs.File }
+
+func (f sparseFile) Preallocate(size int64) error { return f.Truncate(size) }
 
 // brokenFile is a file whose syncs are not what they should be.
 type brokenFile struct {

@@ -22,44 +22,12 @@ import (
 )
 
 var (
-	flagSeeds  = flag.Int("seeds", 50, "how many seeds to simulate")
-	flagSeed   = flag.Int64("seed", -1, "the only seed to simulate, with a trace of what happens")
-	flagFirst  = flag.Uint64("first", 0, "the first seed")
 	flagBroken = flag.String("broken", "", "what the disk's calls do not do: nofsync, nodirsync, retryfsync, boltnosync")
 	flagFull   = flag.Bool("full", false, "have the disk full for a while in a third of the lives")
-	flagTries  = flag.Int("tries", 1, "how often to simulate each seed")
 )
 
 func TestSimulation(t *testing.T) {
-	first, n := *flagFirst, uint64(*flagSeeds)
-	if *flagSeed >= 0 {
-		first, n = uint64(*flagSeed), 1
-	}
-	if testing.Short() && n > 1 {
-		n = max(n/10, 1)
-	}
-	var total counts
-	start := time.Now()
-	for seed := first; seed < first+n; seed++ {
-		for range *flagTries {
-			c, trace, err := simulate(t, seed, *flagBroken)
-			total.add(&c)
-			if *flagSeed >= 0 {
-				t.Log(strings.Join(trace, "\n"))
-			}
-			if err != nil {
-				if *flagSeed < 0 {
-					t.Log(strings.Join(trace[max(0, len(trace)-150):], "\n"))
-				}
-				t.Fatalf("seed %d (after %d seeds in %v): %v", seed, seed-first, time.Since(start).Round(time.Millisecond), err)
-			}
-		}
-	}
-	t.Logf("%d seeds in %v: %+v", n, time.Since(start).Round(time.Millisecond), total)
-	// A simulation that does nothing finds nothing.
-	if min := int(n); n >= 25 && (total.Acked < 50*min || total.Cuts < min/2 || total.Lost < min/4 || total.Read < 15*min || total.InSweep < min/10) {
-		t.Errorf("the simulation does too little: %+v", total)
-	}
+	runSeeds(t, 50, func(seed uint64) (counts, []string, error) { return simulate(t, seed, *flagBroken) })
 }
 
 // TestBroken checks the simulation: what a missing or wrong call does to the
@@ -91,6 +59,7 @@ type counts struct {
 	Full                              int // lives in which the disk was full for a while
 	Sweeps                            int // deletions of consumers that left much to remove
 	InSweep                           int // lives that ended before it was
+	Compared                          int // states of streams compared with a twin
 }
 
 func (c *counts) add(o *counts) {
@@ -109,6 +78,7 @@ func (c *counts) add(o *counts) {
 	c.Full += o.Full
 	c.Sweeps += o.Sweeps
 	c.InSweep += o.InSweep
+	c.Compared += o.Compared
 }
 
 // sim is the simulation of one seed.
@@ -249,6 +219,9 @@ func simulateFor(t *testing.T, seed uint64, broken string, j *journal) (c counts
 			break
 		}
 	}
+	if j != nil && s.err == nil {
+		s.err = j.read(s.m)
+	}
 	return s.counts, s.trace, s.err
 }
 
@@ -344,9 +317,6 @@ func (s *sim) runLife(last bool) {
 	if err := s.m.next(power); err != nil {
 		s.fail("%v", err)
 	}
-	if s.journal != nil && !clean {
-		s.journal.read(s.m)
-	}
 }
 
 // takeAcked makes base what was acknowledged.
@@ -396,7 +366,7 @@ func (s *sim) open() bool {
 	}
 	if s.journal != nil {
 		s.journal.slice = s.slice
-		o.SegmentSize, o.WALBudget = journalSegment, 64<<20 // so that a life trims nothing of its own
+		o.FS = archiver{o.FS, s.t, s.m}
 	}
 	s.e, err = jetstream.Open(o)
 	if err != nil {
@@ -482,7 +452,7 @@ func (s *sim) recovered(last bool) bool {
 // match finds the prefix of the operations since base that leaves what was
 // observed, and makes that base and tail.
 func (s *sim) match(o *observed) bool {
-	w, first := s.base, ""
+	w, first, previous := s.base, "", ""
 	for i := 0; ; i++ {
 		at, d := w, w.differs(o, s.slack(), false)
 		if i < s.sure {
@@ -507,6 +477,10 @@ func (s *sim) match(o *observed) bool {
 				s.tail = at.clone()
 			}
 			return true
+		}
+		if d != previous {
+			s.logf("not the state after %d operations: %s", i, d)
+			previous = d
 		}
 		if i == len(s.ops) {
 			s.fail("what was acknowledged is not what is there: %s; with everything that was tried: %s", first, d)
@@ -795,12 +769,7 @@ func (s *sim) stop(clean bool) bool {
 	}
 	s.running.Wait()
 	s.settle()
-	if clean = clean && !s.over(); clean && s.journal != nil { // it empties the log
-		time.Sleep(time.Second)
-		s.settle()
-		s.journal.read(s.m)
-	}
-	if !clean {
+	if clean = clean && !s.over(); !clean {
 		s.m.powerOff()
 		if s.sweeping() {
 			s.counts.InSweep++

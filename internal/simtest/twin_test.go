@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -18,6 +17,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/catalog"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/simbolt"
@@ -31,42 +31,23 @@ import (
 // the same there: messages, sequences, consumers, and whatever else a replica keeps.
 
 func TestTwin(t *testing.T) {
-	first, n := *flagFirst, uint64(*flagSeeds)
-	switch {
-	case *flagSeed >= 0:
-		first, n = uint64(*flagSeed), 1
-	case testing.Short():
-		n = max(n/50, 1)
-	default: // each takes as long as some of the others
-		n = max(n/5, 1)
-	}
-	start, compared := time.Now(), 0
-	for seed := first; seed < first+n; seed++ {
-		for range *flagTries {
-			w := simulateTwin(t, seed, false)
-			compared += w.compared
-			if *flagSeed >= 0 {
-				t.Log(strings.Join(w.trace, "\n"))
-			}
-			if w.err != nil {
-				t.Errorf("seed %d: %v", seed, w.err)
-			}
-			for _, d := range w.differences {
-				t.Errorf("seed %d: %s", seed, d)
-			}
-		}
-	}
-	t.Logf("%d seeds in %v: %d states compared", n, time.Since(start).Round(time.Millisecond), compared)
-	if n >= 10 && compared < 10*int(n) {
-		t.Error("the simulation does too little")
+	n, total := runSeeds(t, 10, func(seed uint64) (counts, []string, error) {
+		w := simulateTwin(t, seed, false)
+		return w.counts, w.trace, w.err
+	})
+	if n >= 10 && total.Compared < 10*n {
+		t.Error("the twins compare too little")
 	}
 }
+
+// errDiffers says that a twin's state is not the node's.
+var errDiffers = errors.New("the twin differs")
 
 // TestMissedRecord checks the test: a twin that misses a record has to be found.
 func TestMissedRecord(t *testing.T) {
 	for seed := range uint64(20) {
-		if w := simulateTwin(t, seed, true); len(w.differences) > 0 {
-			t.Logf("found with seed %d: %.300s", seed, w.differences[0])
+		if w := simulateTwin(t, seed, true); errors.Is(w.err, errDiffers) {
+			t.Logf("found with seed %d: %.300v", seed, w.err)
 			return
 		}
 	}
@@ -75,17 +56,14 @@ func TestMissedRecord(t *testing.T) {
 
 // simulateTwin simulates a node, and then its twin, which may miss a record.
 func simulateTwin(t *testing.T, seed uint64, misses bool) *twin {
-	w := &twin{
-		t: t, j: newJournal(t, seed), rng: rand.New(rand.NewPCG(seed, 7)),
-		damaged: map[string]bool{}, strayed: map[string]bool{},
-	}
+	w := &twin{t: t, j: newJournal(t, seed), rng: rand.New(rand.NewPCG(seed, 7)), damaged: map[string]bool{}}
 	var err error
-	if _, w.trace, err = simulateFor(t, seed, "", w.j); err != nil {
+	if w.counts, w.trace, err = simulateFor(t, seed, "", w.j); err != nil {
 		w.fail("the node itself: %w", err)
 		return w
 	}
-	if lsns := slices.Sorted(maps.Keys(w.j.records)); misses && len(lsns) > 0 {
-		delete(w.j.records, lsns[len(lsns)/4])
+	if w.left = w.j.records; misses && len(w.left) > 0 {
+		w.left = slices.Delete(w.left, len(w.left)/4, len(w.left)/4+1)
 	}
 	w.run(seed)
 	return w
@@ -93,18 +71,16 @@ func simulateTwin(t *testing.T, seed uint64, misses bool) *twin {
 
 // twin is a replica that gets the records of a journal.
 type twin struct {
-	t           *testing.T
-	j           *journal
-	rng         *rand.Rand
-	m           *machine
-	r           *jetstream.Replica
-	left        []wal.Record // not applied yet
-	differences []string
-	damaged     map[string]bool // streams, by directory
-	strayed     map[string]bool // likewise: what follows differs, too
-	compared    int
-	trace       []string
-	err         error
+	t       *testing.T
+	j       *journal
+	rng     *rand.Rand
+	m       *machine
+	r       *jetstream.Replica
+	left    []wal.Record    // not applied yet
+	damaged map[string]bool // streams, by directory
+	counts  counts
+	trace   []string
+	err     error
 }
 
 func (w *twin) fail(format string, args ...any) {
@@ -122,21 +98,20 @@ func (w *twin) run(seed uint64) {
 	w.m = newMachine(w.t, seed, 1)
 	defer w.m.close()
 	defer watchdog(seed, time.Minute)()
-	// Some numbers are left out after a power cut.
-	w.left = slices.SortedFunc(maps.Values(w.j.records), func(a, b wal.Record) int { return cmp.Compare(a.LSN, b.LSN) })
 	slices.SortStableFunc(w.j.images, func(a, b *image) int { return cmp.Compare(a.applied, b.applied) })
 	synctest.Test(w.t, func(*testing.T) {
 		w.m.boot()
 		time.Sleep(time.Duration(w.rng.Int64N(int64(1000 * time.Hour)))) // its clock is another
 		w.open()
-		for _, im := range w.j.images {
-			for w.err == nil && len(w.left) > 0 && w.left[0].LSN <= im.applied {
-				w.apply(im.applied)
+		for images := w.j.images; len(images) > 0 && w.err == nil; {
+			n := w.together(images)
+			w.advance(images[n-1].applied)
+			for _, im := range images[:n] {
+				if w.err == nil {
+					w.compare(im)
+				}
 			}
-			if w.err != nil {
-				break
-			}
-			w.compare(im)
+			images = images[n:]
 		}
 		if w.r == nil {
 			return
@@ -160,9 +135,38 @@ func (w *twin) open() {
 	}
 }
 
+// together returns how many of the next images one checkpoint can show: up to the last
+// of them, no record changes the stream of an earlier one.
+func (w *twin) together(images []*image) int {
+	n := 0
+	for _, r := range w.left {
+		changes := func(im *image) bool { return r.Group == storage.MetaGroup || catalog.GroupDir(r.Group) == im.group }
+		if n == len(images) || slices.ContainsFunc(images[:n], changes) {
+			break
+		}
+		for n < len(images) && images[n].applied <= r.LSN {
+			n++
+		}
+	}
+	return max(n, 1)
+}
+
+// advance applies the records up to last and makes a checkpoint.
+func (w *twin) advance(last storage.LSN) {
+	for w.err == nil && len(w.left) > 0 && w.left[0].LSN <= last {
+		w.apply(last)
+	}
+	for i := 0; i < 2 && w.err == nil; i++ { // the first may only finish one that a full disk refused
+		if err := w.r.Checkpoint(); err != nil && !errors.Is(err, storage.ErrCorrupt) {
+			w.fail("checkpoint: %w", err)
+		}
+	}
+	synctest.Wait()
+}
+
 // apply hands in some of the records up to last.
 func (w *twin) apply(last storage.LSN) {
-	many := 1 + w.rng.IntN(50)
+	many := 1 + w.rng.IntN(2<<w.rng.IntN(6))
 	for many > len(w.left) || w.left[many-1].LSN > last {
 		many--
 	}
@@ -232,7 +236,7 @@ func (w *twin) damage(f simbolt.File) {
 		if err != nil {
 			w.fail("%w", err)
 		}
-		for at := range b {
+		for at := range min(int(f.Size), len(b)) {
 			if bytes.HasPrefix(b[at:], []byte("content ")) && w.rng.IntN(4) == 0 {
 				bits = append(bits, int64(at)*8)
 			}
@@ -249,21 +253,11 @@ func (w *twin) damage(f simbolt.File) {
 
 // stopped reports whether a stream has stopped at damage.
 func (w *twin) stopped(group string) bool {
-	return slices.ContainsFunc(w.r.OfflineStreams(), func(d jetstream.OfflineStream) bool { return fmt.Sprintf("%016x", uint64(d.Group)) == group })
+	return slices.ContainsFunc(w.r.OfflineStreams(), func(d jetstream.OfflineStream) bool { return catalog.GroupDir(d.Group) == group })
 }
 
 // compare looks for what a stream of the twin has otherwise than the node's.
 func (w *twin) compare(want *image) {
-	for range 2 { // the first may be of what a full disk had no room for
-		if err := w.r.Checkpoint(); err != nil && !errors.Is(err, storage.ErrCorrupt) {
-			w.fail("checkpoint: %w", err)
-			return
-		}
-	}
-	synctest.Wait()
-	if w.strayed[want.group] {
-		return
-	}
 	damaged := w.damaged[want.group]
 	if w.stopped(want.group) {
 		if !damaged {
@@ -271,7 +265,7 @@ func (w *twin) compare(want *image) {
 		}
 		return
 	}
-	got, err := w.m.image(w.t, want.group)
+	got, err := w.m.image(want.group)
 	if err != nil && damaged {
 		return // nobody has met it yet
 	}
@@ -279,14 +273,11 @@ func (w *twin) compare(want *image) {
 		w.fail("%w", err)
 		return
 	}
-	w.compared++
+	w.counts.Compared++
 	differ := func(format string, args ...any) {
-		d := fmt.Sprintf("stream %s at record %d: ", want.group, want.applied) + fmt.Sprintf(format, args...)
-		w.differences = append(w.differences, d)
-		w.logf("%s", d)
+		w.fail("%w in stream %s at record %d: %s", errDiffers, want.group, want.applied, fmt.Sprintf(format, args...))
 	}
 	if got.state != want.state {
-		w.strayed[want.group] = true
 		differ("%+v, want %+v", got.state, want.state)
 		return
 	}
@@ -298,7 +289,6 @@ func (w *twin) compare(want *image) {
 	if !slices.EqualFunc(got.msgs, want.msgs, func(a, b storage.Message) bool {
 		return a.Seq == b.Seq && a.Time == b.Time && a.Subject == b.Subject && bytes.Equal(a.Header, b.Header) && bytes.Equal(a.Data, b.Data)
 	}) {
-		w.strayed[want.group] = true
 		differ("messages %v, want %v", seqs(got.msgs), seqs(want.msgs))
 		return
 	}

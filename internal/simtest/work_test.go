@@ -304,7 +304,7 @@ func (s *sim) deleteMsg() {
 	if name == "AGED" || name == "WORK" || name == "WANT" {
 		o.check = func(*op, *answer) string { return "" }
 	}
-	s.request(o, "STREAM.MSG.DELETE."+name, &api.MsgDeleteRequest{Seq: seq, NoErase: s.journal != nil}, "delete message %d of %s", seq, name)
+	s.request(o, "STREAM.MSG.DELETE."+name, &api.MsgDeleteRequest{Seq: seq}, "delete message %d of %s", seq, name)
 }
 
 func (s *sim) subject(st *mstream) string {
@@ -586,13 +586,17 @@ func (s *sim) checkpointNow(e *jetstream.Engine) {
 
 // sleep lets time pass, so that things expire and are redelivered.
 func (s *sim) sleep() {
-	d := time.Duration(s.rng.Int64N(int64(time.Millisecond) << s.rng.IntN(26)))
+	s.pass(time.Duration(s.rng.Int64N(int64(time.Millisecond) << s.rng.IntN(26))))
+	s.settle()
+}
+
+// pass sleeps for d, but briefly while the disk is full.
+func (s *sim) pass(d time.Duration) {
 	if s.m.full.Load() { // everything is tried again each second
 		d = min(d, 3*time.Second)
 	}
 	s.logf("%v pass", d)
 	time.Sleep(d)
-	s.settle()
 }
 
 // verify compares what the engine holds with the model.
