@@ -29,6 +29,7 @@ type author struct {
 	stream    object            // configuration of S
 	consumers map[string]object // those that should be there, by name
 	published int
+	extra     int // steps that do not count towards the length: a feed counts once
 	batches   int
 	open      map[int]int // next number in batches that are not committed
 }
@@ -50,7 +51,7 @@ func draw(seed uint64, theme string, n int) (string, []step) {
 	default:
 		a.create()
 	}
-	for tries := 0; len(a.steps) < n && tries < 100*n; tries++ {
+	for tries := 0; len(a.steps)-a.extra < n && tries < 100*n; tries++ {
 		a.move()
 	}
 	return theme, inJSON(a.steps)

@@ -6,21 +6,15 @@ import (
 
 var filters = []any{"s.a.*", "s.*.1", "s.a.1", "s.c", "s.>", "s.b.>"}
 
-// feed publishes a few messages for consumers. Where there are limits, none of them
-// removes another: whether that had been delivered would be a matter of time.
+// feed publishes a few messages for consumers. Each is a step, so that its deliveries are
+// over before the next message can replace it or change what is pending.
 func (a *author) feed() {
-	n, limited := 1+a.IntN(4), a.stream["max_msgs_per_subject"] != nil
-	if most, ok := a.stream["max_msgs"].(int); ok {
-		n, limited = min(n, most), true
+	n, size := 1+a.IntN(4), one(a, 1, 10, 100)
+	for range n {
+		a.add("publish", object{"to": []string{one(a, subjects...)}, "size": size})
 	}
-	to, each := make([]string, n), a.Perm(len(subjects))
-	for i := range to {
-		if to[i] = one(a, subjects...); limited {
-			to[i] = subjects[each[i]]
-		}
-	}
-	a.add("publish", object{"to": to, "size": one(a, 1, 10, 100)})
 	a.published += n
+	a.extra += n - 1
 }
 
 // some returns the name of a consumer that should be there.

@@ -30,7 +30,7 @@ func (a *author) create() {
 	}
 	if a.about("consumer-values", "requests") {
 		c["retention"] = one(a, "limits", "limits", "interest", "workqueue")
-		a.maybe(c, 30, "consumer_limits", object{"max_ack_pending": one(a, 0, 5, 100), "inactive_threshold": one(a, 0, second, 60*second)})
+		a.maybe(c, 30, "consumer_limits", object{"max_ack_pending": one(a, 0, 5, 100), "inactive_threshold": one(a, 0, 60*second, 200*second)})
 		a.maybe(c, 20, "max_consumers", 1, 2)
 		a.add("stream", c)
 		return

@@ -12,22 +12,37 @@ import (
 // view is what a client sees of a server, in parts that have names.
 type view map[string]string
 
+// delivers reports whether the client has asked a consumer for messages.
+func (v view) delivers() bool {
+	return slices.ContainsFunc(sortedKeys(v), func(part string) bool { return strings.HasPrefix(part, "what came to") })
+}
+
 // memory is what a server has shown: references in steps are to it (refs.go), and
 // no message is read twice.
 type memory struct {
 	last   uint64            // sequence of stream S
 	of     map[string]uint64 // last sequences of its subjects
 	stored map[string]stored // messages by stream and sequence
+	stream contents          // S, or the bucket
+	timers timers
 }
 
 type stored struct {
 	subject, line string
 	at            time.Time
+	seq           uint64
 }
 
-func (m *memory) clear() { *m = memory{of: map[string]uint64{}, stored: map[string]stored{}} }
+func (m *memory) clear() {
+	*m = memory{of: map[string]uint64{}, stored: map[string]stored{}, timers: timers{}}
+}
 
 func place(stream string, seq uint64) string { return fmt.Sprint(stream, "#", seq) }
+
+func (p *peer) snapshot() (snapshot, error) {
+	v, err := p.look()
+	return snapshot{v, p.seen.stream, time.Now()}, err
+}
 
 // look returns all streams with their messages and consumers, and what has come to
 // the client.
@@ -66,7 +81,7 @@ func (p *peer) ask(subject string, body, v any) error {
 
 func (p *peer) lookAtStream(v view, name string) error {
 	var info struct {
-		Config struct{ Storage string }
+		Config streamConfig
 		State  object
 	}
 	if err := p.ask("STREAM.INFO."+name, object{"subjects_filter": ">", "deleted_details": true}, &info); err != nil {
@@ -78,6 +93,7 @@ func (p *peer) lookAtStream(v view, name string) error {
 		FirstTS  time.Time `json:"first_ts"`
 		LastTS   time.Time `json:"last_ts"`
 		Messages int
+		Bytes    int
 		Deleted  []uint64
 	}
 	if err := json.Unmarshal([]byte(text(info.State)), &state); err != nil {
@@ -88,6 +104,7 @@ func (p *peer) lookAtStream(v view, name string) error {
 		clear(p.seen.of)
 	}
 	var lines []string
+	held := contents{config: info.Config, last: state.LastSeq, bytes: state.Bytes}
 	for seq := state.FirstSeq; seq <= state.LastSeq && state.Messages > 0; seq++ {
 		if slices.Contains(state.Deleted, seq) {
 			continue
@@ -97,12 +114,19 @@ func (p *peer) lookAtStream(v view, name string) error {
 			return err
 		}
 		lines = append(lines, m.line)
+		held.messages = append(held.messages, m)
+		for _, life := range []time.Duration{m.ttl(), info.Config.MaxAge, info.Config.DuplicateWindow} {
+			p.seen.timers.add(m.at, life, expiryLag)
+		}
 		if name == "S" {
 			p.seen.of[m.subject] = seq
 		}
 		if seq == state.FirstSeq && !state.FirstTS.Equal(m.at) || seq == state.LastSeq && !state.LastTS.Equal(m.at) {
 			lines = append(lines, "has another time than the stream says")
 		}
+	}
+	if name != "T" {
+		p.seen.stream = held
 	}
 	v["messages of "+name] = strings.Join(lines, "\n")
 	// Of an empty stream nats-server says now this, now that.
@@ -126,7 +150,7 @@ func (p *peer) message(stream string, seq uint64) (stored, error) {
 	}
 	a := p.request("STREAM.MSG.GET."+stream, object{"seq": seq})
 	if err := a.err(); err != nil {
-		return stored{line: fmt.Sprintf("#%d: %v", seq, err)}, nil
+		return stored{line: fmt.Sprintf("#%d: %v", seq, err), seq: seq}, nil
 	}
 	var got struct {
 		Message struct {
@@ -139,7 +163,7 @@ func (p *peer) message(stream string, seq uint64) (stored, error) {
 		return stored{}, err
 	}
 	m := got.Message
-	p.seen.stored[key] = stored{m.Subject, fmt.Sprintf("#%d %s %s, %d octets", seq, m.Subject, rawHeaderText(m.Hdrs), len(m.Data)), m.Time}
+	p.seen.stored[key] = stored{m.Subject, fmt.Sprintf("#%d %s %s, %d octets", seq, m.Subject, rawHeaderText(m.Hdrs), len(m.Data)), m.Time, seq}
 	return p.seen.stored[key], nil
 }
 
@@ -161,6 +185,16 @@ func (p *peer) lookAtConsumers(v view, stream string) error {
 		return err
 	}
 	for _, c := range list.Consumers {
+		life, err := decode[struct {
+			Created time.Time
+			Config  struct {
+				Inactive time.Duration `json:"inactive_threshold"`
+			}
+		}](c)
+		if err != nil {
+			return err
+		}
+		p.seen.timers.add(life.Created, life.Config.Inactive, inactiveLag)
 		// Those without a durable name belong to the client library.
 		if name, _ := c.part("config")["durable_name"].(string); name != "" {
 			v["consumer "+name] = consumerState(c)

@@ -102,7 +102,7 @@ func runFiles(o *options) error {
 		return err
 	}
 	defer p.close()
-	p.patience = patient
+	p.pace = careful
 	if o.verbose {
 		p.trace = func(format string, args ...any) { fmt.Printf(format, args...) }
 	}

@@ -1,353 +1,245 @@
 package main
 
 import (
-	"fmt"
+	"encoding/json"
 	"regexp"
 	"slices"
 	"strings"
 )
 
-// meantDifference is one that is to stay ([pair.severalReasons] finds others). README.md of interop names them for users,
-// and a case in testdata/cases shows each.
+// meantDifference is a rule for an intended difference. README.md of interop explains each
+// by its name, and a case in testdata/cases shows it. A rule names the cause and the
+// direction of its difference, so that it hides no fault nearby.
 type meantDifference struct {
 	name string
-	why  string
-	// What is set has to match: the step as a line of a case, one before it, the part in
-	// which the servers differ, and what each has there.
+	// Each that is set has to match: the step as a line of a case, an earlier step, the
+	// part in which the servers differ, and what each shows there.
 	step, behind, part, edge, nats *regexp.Regexp
-	// rare: nats-server has it now and then only, so that no case can show it.
-	rare bool
-	// also decides beyond that, if it is set.
+	// life has to match the steps of the consumer that differs, one a line.
+	life *regexp.Regexp
+	// only lists the keys in which the two JSON objects may differ.
+	only []string
+	// also is a further condition.
 	also func(*difference) bool
+	// rare is set if nats-server does it only sometimes, so that no case can show it.
+	rare bool
 }
 
 func (m *meantDifference) covers(d *difference) bool {
 	matches := func(r *regexp.Regexp, s string) bool { return r == nil || r.MatchString(s) }
 	return matches(m.step, d.after.String()) && matches(m.part, d.part) && matches(m.edge, d.edge) && matches(m.nats, d.nats) &&
 		(m.behind == nil || d.behind(m.behind)) &&
+		matches(m.life, printCase(d.life())) &&
+		(m.only == nil || d.only(m.only...)) &&
 		(m.also == nil || m.also(d))
 }
 
-// behind reports whether a step before matches.
-func (d *difference) behind(r *regexp.Regexp) bool {
-	return slices.ContainsFunc(d.before, func(s step) bool { return r.MatchString(s.String()) })
-}
-
-// met reports whether the step matches, or one before it.
-func (d *difference) met(r *regexp.Regexp) bool {
-	return r.MatchString(d.after.String()) || d.behind(r)
-}
-
 var (
-	re       = regexp.MustCompile
-	aRefusal = re(`error \d+`)
-	aConfig  = re(`^{`)
-	aRestart = re(`^restart`)
+	re             = regexp.MustCompile
+	aRefusal       = re(`error \d+`)
+	aConfig        = re(`^{`)
+	aRestart       = re(`^restart`)
+	anAnswer       = re(`^answer$`)
+	aRemoval       = re(`^(delete|purge)`)
+	ofStream       = re(`^(messages of S|consumer )`) // consumers count what the stream holds
+	lastPerSubject = re(`"last_per_subject"`)
 )
 
-var meantDifferences = []meantDifference{
+var meantDifferences = slices.Concat(meantOfPublishing, meantOfStreams, meantOfConsumers)
+
+var meantOfPublishing = []meantDifference{
+	// For other requests [pair.severalReasons] proves that there are several.
+	{name: "several-reasons", step: re(`^(publish .*"header":\["[^"]*",|batch)`), part: anAnswer, edge: aRefusal, nats: aRefusal},
+	{name: "several-reasons", part: anAnswer, edge: re(`error 10077`), nats: re(`error 10077`)},
 	{
-		name: "delete-missing",
-		why:  "a message that is not there is not found, whether or not there ever was one",
-		step: re(`^(delete|request .*MSG.DELETE)`), edge: re(`error 10043`), nats: re(`error 10057`),
+		name: "ids-after-restart", edge: re(`"duplicate":true|error 10201`),
+		also: func(d *difference) bool { return d.forgottenID("Nats-Msg-Id") },
 	},
 	{
-		name: "several-reasons",
-		why:  "of several reasons to refuse a message either server may name another first",
-		step: re(`^(publish .*"header":\["[^"]*",|batch)`), edge: aRefusal, nats: aRefusal,
+		name: "ids-after-restart", nats: re(`error 10070`),
+		also: func(d *difference) bool { return d.forgottenID("Nats-Expected-Last-Msg-Id") },
+	},
+	// Both refuse, and only the edge can name the last id.
+	{name: "ids-after-restart", behind: aRestart, edge: re(`error 10070`), nats: re(`error 10070: wrong last msg ID: $`)},
+	{
+		name: "room-by-replacing", step: re(`^(publish|batch|key) `), nats: re(`(error |err_code=)10077`),
+		also: func(d *difference) bool { return !refused(d.edge) && d.replaces() },
 	},
 	{
-		name: "several-reasons",
-		why:  "of several limits, too",
-		edge: re(`error 10077`), nats: re(`error 10077`),
+		name: "room-for-roll-ups", step: re(`^(publish|batch) `), part: ofStream,
+		also: func(d *difference) bool { return d.replaces() && d.keepsOldest() },
 	},
+	{name: "room-for-roll-ups", step: re(`^edit .*"max_msgs_per_subject"`), part: ofStream, also: (*difference).keepsOldest},
+	{name: "closed-too-large", step: re(`^batch .*"commit":"eob"`), behind: re(`"max_msg_size"`), edge: re(`error 10054`), nats: aConfig},
+	{name: "batch-unanswered", step: re(`^batch `), edge: re(`error 10077`), nats: re(`timeout`)},
 	{
-		name: "ids-after-restart",
-		why:  "the id of a message that was removed is known for the whole duplicate window; nats-server forgets it when it restarts",
-		edge: re(`"duplicate":true|error 10201`), behind: aRestart,
+		name: "expected-in-batch", step: re(`^batch `), edge: re(`error 10071`), nats: aConfig,
+		also: func(d *difference) bool { return re(`Sequence-Subject: [^"]*[*>]`).MatchString(d.published()) },
 	},
+}
+
+var meantOfStreams = []meantDifference{
+	{name: "delete-missing", step: re(`^(delete|request .*MSG.DELETE)`), edge: re(`error 10043`), nats: re(`error 10057`)},
 	{
-		name: "ids-after-restart",
-		why:  "so is the id of the last message",
-		step: re(`Nats-Expected-Last-Msg-Id`), behind: aRestart,
-	},
-	{
-		name: "room-by-replacing",
-		why:  "what replaces another message of its subject needs no more room in a full stream than that one leaves",
-		step: re(`^(publish|batch) `), edge: aConfig, nats: re(`error 10077`),
-	},
-	{
-		name: "room-by-replacing",
-		why:  "so it is with keys, and with their markers",
-		step: re(`^key `), nats: re(`err_code=10077`), also: func(d *difference) bool { return !refused(d.edge) },
-	},
-	{
-		name: "closed-too-large",
-		why:  "a batch is refused if the header that eob gives its last message makes that larger than max_msg_size; nats-server stores it",
-		step: re(`^batch .*"commit":"eob"`), edge: re(`error 10054`), nats: aConfig,
-	},
-	{
-		name: "batch-unanswered",
-		why:  "a batch with more messages of a subject than the stream takes is refused; nats-server may not answer",
-		step: re(`^batch `), edge: re(`error 10077`), nats: re(`timeout`),
-	},
-	{
-		name: "never-expires",
-		why:  "a message that is never to expire outlives max_age; with nats-server only until it restarts",
-		part: re(`^(messages|state) of S`),
+		name: "never-expires", step: aRestart, part: ofStream,
 		also: func(d *difference) bool {
-			return d.met(aRestart) && d.behind(re(`Nats-TTL: never`)) && d.behind(re(`"max_age"`))
+			return d.ofEdge.stream.config.MaxAge > 0 && d.ofEdge.stream.exceeds(d.ofNats.stream, neverExpires)
 		},
 	},
 	{
-		name: "expected-in-batch",
-		why:  "a message of a batch cannot expect what those before it in the batch change; nats-server does not see that if the subject has wildcards",
-		step: re(`^batch .*Expected-Last-Subject-Sequence-Subject: [^"]*[*>]`), edge: re(`error 10071`), nats: aConfig,
+		name: "late-expiry", part: ofStream, rare: true,
+		also: func(d *difference) bool {
+			edge, nats := d.ofEdge.stream, d.ofNats.stream
+			edge.messages = slices.DeleteFunc(slices.Clone(edge.messages), func(m stored) bool { return isMarker(m) && m.seq > nats.last })
+			return nats.exceeds(edge, d.overdue)
+		},
 	},
 	{
-		name: "room-for-roll-ups",
-		why:  "roll-ups and limits on the messages of a subject make room before the oldest messages go",
-		step: re(`^(publish|batch|edit)`), part: re(`^(messages|state) of|^consumer `),
-		also: func(d *difference) bool { return d.met(re(`^(stream|edit) .*("max_msgs"|"max_bytes")`)) },
+		name: "marker-in-place", part: ofStream,
+		also: func(d *difference) bool {
+			return d.ofEdge.stream.config.MarkerTTL > 0 && d.ofEdge.stream.last > d.was.stream.last && d.keepsOldest()
+		},
 	},
 	{
-		name: "edit-after-restart",
-		why:  "the answer to an edit shows the consumer as it is; after a restart nats-server shows it as it was",
-		step: re(`^consumer `), part: re(`^answer$`), edge: aConfig, nats: aConfig, behind: aRestart,
+		name: "retention-edited", part: ofStream,
+		also: func(d *difference) bool {
+			edited := d.was.stream.config.Retention == "limits" ||
+				d.behind(re(`^edit .*"retention":"interest"`)) && d.behind(re(`"ack_policy":"none"`))
+			return edited && d.ofEdge.stream.config.Retention == "interest" && d.sameConsumers() &&
+				d.ofNats.stream.exceeds(d.ofEdge.stream, func(stored) bool { return true })
+		},
 	},
 	{
-		name: "generated-name",
-		why:  "a consumer that is created without a name has the one it gets in its configuration, too; with nats-server after a restart",
-		step: re(`^request .*CONSUMER`), nats: aConfig,
-		also: func(d *difference) bool { return strings.Replace(d.edge, `"name":"`+generated+`",`, "", 1) == d.nats },
+		name: "purged-for-good", part: ofStream, behind: re(`^purge .*"seq"`),
+		also: func(d *difference) bool {
+			was := d.was.stream
+			return was.config.Retention == "interest" &&
+				d.ofNats.stream.exceeds(d.ofEdge.stream, func(m stored) bool { return m.seq <= was.last && !was.has(m) })
+		},
 	},
 	{
-		name: "becomes-durable",
-		why:  "a consumer that an edit makes durable stays; nats-server removes it when nobody has asked it for 5 s",
-		step: re(`^request .*"durable_name".*CONSUMER`), edge: aConfig, nats: re(`"inactive_threshold":5000000000`),
+		name: "purged-for-good", step: re(`^purge .*"keep"`), part: ofStream, behind: aRemoval, rare: true,
+		also: func(d *difference) bool {
+			return uint64(len(d.ofEdge.stream.messages)) >= numeric(d.after.args, "keep") &&
+				d.ofNats.stream.exceeds(d.ofEdge.stream, func(m stored) bool { return m.seq < d.was.stream.last })
+		},
+	},
+	{
+		name: "up-to-the-future", step: re(`^direct .*"multi_last"`), nats: re(`Status: 404`),
+		also: func(d *difference) bool {
+			body, _ := d.after.args["body"].(object)
+			return numeric(body, "up_to_seq") > d.was.stream.last
+		},
+	},
+	{
+		name: "last-deleted", step: re(`^(direct|get) .*"last_by_subj":">"`), edge: re(`Nats-Sequence|"seq"|^{}`), nats: re(`404|10037`),
+		also: func(d *difference) bool {
+			s := d.was.stream
+			return len(s.messages) > 0 && s.messages[len(s.messages)-1].seq < s.last
+		},
+	},
+	{name: "first-sequence-edited", step: re(`^edit`), part: anAnswer, only: []string{"first_seq"}},
+	{
+		name: "first-sequence-edited", step: re(`^stream`), behind: re(`^(stream|edit) .*"first_seq"`),
+		also: func(d *difference) bool {
+			return d.behind(re(`^edit`)) && strings.Contains(d.edge+d.nats, "error 10058")
+		},
+	},
+	{
+		name: "no-document", step: re(`^request .*(PURGE|PAUSE|CREATE)`), edge: re(`error 10025`),
+		also: func(d *difference) bool {
+			raw, _ := d.after.args["raw"].(string)
+			return raw != "" && (raw[0] != '{' || !json.Valid([]byte(raw)))
+		},
+	},
+	{name: "no-document", step: re(`^request {"raw":"",.*CREATE`), edge: re(`error 10025`), nats: re(`error 10056`)},
+	{name: "republish-nowhere", step: re(`^(stream|edit) .*"republish":{(}|"dest":"(s\.|"))`), edge: re(`error 10052: .*republish`)},
+	{
+		name: "sealed-edited", step: re(`^edit`), edge: aRefusal, behind: aRestart, rare: true,
+		also: func(d *difference) bool { return d.was.stream.config.Sealed },
+	},
+	{name: "cycle", step: re(`^edit .*"subjects"`), behind: re(`"deliver_subject"`), edge: re(`error 10081`)},
+}
+
+var meantOfConsumers = []meantDifference{
+	{
+		name: "edit-after-restart", step: re(`^consumer `), part: anAnswer, edge: aConfig, behind: aRestart,
+		// The configurations themselves are compared after the step.
+		nats: aConfig, life: re(`(?s)consumer .*\nconsumer `),
+	},
+	{name: "generated-name", step: re(`^request .*CONSUMER`), edge: re(`"name":"` + generated + `"`), only: []string{"name"}},
+	{
+		name: "becomes-durable", step: re(`^request .*"durable_name".*CONSUMER`), nats: re(`"inactive_threshold":5000000000\b`),
+		only: []string{"inactive_threshold"},
 		also: func(d *difference) bool { return !strings.Contains(d.edge, `"inactive_threshold"`) },
 	},
 	{
-		name: "too-large-waits",
-		why:  "a message that is too large for a pull request waits for the next one; with nats-server it may be lost, or not be counted as pending, if it is the last of its subject that the consumer was created for",
-		part: re(`^(consumer|what came to)`), behind: re(`^consumer .*"last_per_subject"`),
-		also: func(d *difference) bool { return d.met(re(`^pull .*"max_bytes"`)) },
-	},
-	{
-		name: "stays-durable",
-		why:  "a durable consumer stays durable when an edit names it by name alone",
-		step: re(`^request .*CONSUMER`), edge: re(`"durable_name"`), nats: re(`^({|$)`), also: func(d *difference) bool { return !strings.Contains(d.nats, `"durable_name"`) },
-	},
-	{
-		name: "ack-all-and-removal",
-		why:  "removing a message acknowledges that one; nats-server takes it for all before it, where ack_policy is all",
-		step: re(`^(delete|purge)`), part: re(`^consumer`), behind: re(`"ack_policy":"all"`),
-	},
-	{
-		name: "ack-all-and-removal",
-		why:  "limits remove messages, too",
-		step: re(`^(edit|publish)`), part: re(`^consumer `),
+		name: "stays-durable", step: re(`^request .*CONSUMER`), edge: re(`"durable_name"`), nats: re(`^({|$)`),
 		also: func(d *difference) bool {
-			return d.met(re(`"max_(msgs|bytes)`)) && d.behind(re(`^consumer .*"ack_policy":"all".*"name":"`+strings.TrimPrefix(d.part, "consumer ")+`"`))
+			name, _ := fields(d.edge)["durable_name"].(string)
+			return d.was.view["consumer "+name] != "" && !strings.Contains(d.nats, `"durable_name"`)
+		},
+	},
+	{name: "too-large-waits", part: consumerPart, life: lastPerSubject, also: (*difference).tooLarge},
+	{
+		name: "ack-all-and-removal", step: re(`^(delete|purge|edit|publish)`), part: consumerPart, life: re(`"ack_policy":"all"`),
+		also: func(d *difference) bool { return d.removed() && d.lead("num_ack_pending") > d.lead("delivered") },
+	},
+	{
+		name: "filter-removed", part: re(`^(consumer|what came to|answer)`),
+		also: func(d *difference) bool {
+			had := d.filters()
+			return len(had) > 1 && had[len(had)-1] == noFilter && d.lead("delivered") >= 0
 		},
 	},
 	{
-		name: "retention-edited",
-		why:  "when a stream comes to be kept by interest, what no consumer wants goes at once",
-		step: re(`^edit .*"retention":"interest"`), part: re(`^(state|messages) of S`),
+		name: "last-per-subject-narrowed", part: consumerPart, life: lastPerSubject,
+		also: func(d *difference) bool { return len(d.filters()) > 1 },
 	},
 	{
-		name: "retention-edited",
-		why:  "and what all have had that need not acknowledge",
-		part: re(`^(state|messages) of S`), behind: re(`^edit .*"retention":"interest"`),
+		name: "filter-narrowed", step: re(`^consumer `), part: consumerPart,
+		also: func(d *difference) bool { return len(d.filters()) > 1 && d.released() },
 	},
 	{
-		name: "filter-removed",
-		why:  "a consumer whose filter is removed gets all that follows; nats-server delivers nothing more to it",
-		part: re(`^(consumer|what came to|answer)`), also: filterRemoved,
+		name: "purge-of-pending", step: aRemoval, part: consumerPart,
+		also: func(d *difference) bool { return d.removed() && d.released() },
+	},
+	{name: "purge-of-pending", step: aRestart, part: consumerPart, behind: aRemoval, also: (*difference).released},
+	{
+		name: "pending-after-purge", step: re(`^purge|STREAM\.PURGE`), part: consumerPart, life: lastPerSubject,
+		only: []string{"num_pending"}, rare: true,
 	},
 	{
-		name: "last-per-subject-narrowed",
-		why:  "what a consumer's new filter leaves out is not delivered, of the last messages of subjects neither",
-		part: re(`^(consumer|what came to)`), behind: re(`^consumer .*"last_per_subject"`), also: filterEdited,
+		name: "answers-count", part: re(`^(consumer|what came to|notices)`), behind: re(`^purge .*"filter"`),
+		life: re(`\nack `), also: (*difference).heeded,
 	},
 	{
-		name: "filter-narrowed",
-		why:  "what a consumer's new filter leaves out is no longer waiting for its acknowledgement",
-		part: re(`^consumer `), also: filterEdited,
+		name: "answers-count", step: re(`^ack `), part: re(`^(consumer|what came to|notices)`),
+		life: re(`(?s)"ack_policy":"all".*"-NAK.*\nack `), also: (*difference).heeded,
 	},
 	{
-		name: "up-to-the-future",
-		why:  "the last messages up to a sequence that has not been are the last ones; nats-server finds none",
-		step: re(`^direct .*"up_to_seq"`), nats: re(`Status: 404`),
-	},
-	{
-		name: "first-sequence-edited",
-		why:  "first_seq counts when a stream is created; nats-server shows what an edit says of it",
-		step: re(`^edit .*"first_seq"`), edge: aConfig, nats: aConfig,
-	},
-	{
-		name: "first-sequence-edited",
-		why:  "and shows none if it says nothing",
-		step: re(`^edit`), edge: re(`"first_seq"`), nats: aConfig, behind: re(`^(stream|edit) .*"first_seq"`),
-	},
-	{
-		name: "first-sequence-edited",
-		why:  "nor is it part of what a stream that is there already is compared with",
-		step: re(`^stream`), behind: re(`^(stream|edit) .*"first_seq"`),
-		also: func(d *difference) bool { return strings.Contains(d.edge+d.nats, "error 10058") },
-	},
-	{
-		name: "no-document",
-		why:  "requests whose body is no JSON are refused for that; with nats-server such a purge takes everything, and such a pause ends the one there is",
-		step: re(`^request .*(PURGE|PAUSE|CREATE)`), edge: re(`error 10025`),
-	},
-	{
-		name: "purge-of-pending",
-		why:  "what is removed need not be acknowledged, and a consumer held up by it goes on; with nats-server not always",
-		step: re(`^(delete|purge)`), part: re(`^(consumer|what came to)`),
-	},
-	{
-		name: "purge-of-pending",
-		why:  "nor does it wait again after a restart",
-		step: re(`^restart`), part: re(`^consumer`), behind: re(`^(delete|purge)`),
-	},
-	{
-		name: "answers-count",
-		why:  "what a client says of a message that waits for its acknowledgement counts; with nats-server it may be ignored after others were purged, and the message comes again after ack_wait",
-		part: re(`^(consumer|what came to|notices)`), behind: re(`^purge .*"filter"`),
-		also: func(d *difference) bool { return d.met(re(`^ack `)) },
-	},
-	{
-		name: "answers-count",
-		why:  "so it may after a redelivered message was acknowledged, where ack_policy is all",
-		step: re(`^ack `), part: re(`^(consumer|what came to|notices)`), behind: re(`^consumer .*"ack_policy":"all"`),
-		also: func(d *difference) bool { return d.behind(re(`^ack .*"-NAK`)) },
-	},
-	{
-		name: "reset-to-floor",
-		why:  "a consumer that is reset to what is not acknowledged begins behind the last message that was; nats-server may name a later one, with nothing for the consumer between",
-		step: re(`^reset`), edge: re(`^next is`), nats: re(`^next is`),
+		name: "reset-to-floor", step: re(`^reset`), edge: re(`^next is`), nats: re(`^next is`),
 		also: func(d *difference) bool {
-			seq := fmt.Sprint(d.after.args["seq"])
-			return (seq == "<nil>" || seq == "0") && d.edge < d.nats
+			lower := len(d.edge) < len(d.nats) || len(d.edge) == len(d.nats) && d.edge < d.nats
+			return numeric(d.after.args, "seq") == 0 && lower
+		},
+	},
+	{name: "reset-missing", step: re(`^reset `), edge: re(`error 10014`), nats: re(`timeout`)},
+	{
+		name: "end-of-pause", step: re(`^pause `), part: consumerPart,
+		also: func(d *difference) bool {
+			const paused = `"paused":true`
+			state := "consumer " + d.consumer()
+			return strings.Contains(d.was.view[state], paused) && !strings.Contains(d.ofEdge.view[state]+d.ofNats.view[state], paused) &&
+				(d.lead("delivered") > 0 || d.lead("num_waiting") < 0)
 		},
 	},
 	{
-		name: "purged-for-good",
-		why:  "what was purged stays away; with nats-server, of streams kept by interest, what was purged up to a sequence may be there again after the next message",
-		part: re(`^(messages|state) of S`), behind: re(`^purge .*"seq"`),
-		also: func(d *difference) bool { return d.behind(re(`"retention":"interest"`)) && len(d.edge) < len(d.nats) },
-	},
-	{
-		name: "purged-for-good",
-		why:  "nor does a purge that keeps some messages leave more of them, as it may there",
-		step: re(`^purge .*"keep"`), part: re(`^(messages|state) of S`), rare: true,
-		also: func(d *difference) bool { return d.behind(re(`^delete|^purge`)) && len(d.edge) < len(d.nats) },
-	},
-	{
-		name: "last-deleted",
-		why:  "the last message of `>` is the last that is there; nats-server finds none if the newest of all was deleted",
-		step: re(`^(direct|get) .*"last_by_subj":">"`), behind: re(`^delete`), edge: re(`Nats-Sequence|"seq"|^#`), nats: re(`404|10037`),
-	},
-	{
-		name: "replaced-at-once",
-		why:  "of messages that others replace at the same moment either server may have delivered some",
-		step: re(`^publish .*,`), part: re(`^consumer `), behind: re(`"max_msgs(_per_subject)?":`), rare: true,
+		name: "start-by-time", step: re(`^consumer .*"by_start_time"`), part: consumerPart, life: re(`"by_start_time"`),
 		also: func(d *difference) bool {
-			delivered := re(`"delivered":\d+`)
-			return delivered.ReplaceAllString(d.edge, "") == delivered.ReplaceAllString(d.nats, "")
+			return d.met(re(`"retention":"interest"|"filter_subjects"`)) && d.lead("num_pending")+d.lead("delivered") > 0
 		},
 	},
-	{
-		name: "pending-after-purge",
-		why:  "after a purge a consumer that began with the last messages of subjects counts all that it will get; nats-server now and then the last ones again",
-		step: re(`^purge|STREAM\.PURGE`), part: re(`^consumer `), behind: re(`^consumer .*"last_per_subject"`), rare: true,
-		also: func(d *difference) bool {
-			pending := re(`"num_pending":\d+`)
-			return pending.ReplaceAllString(d.edge, "") == pending.ReplaceAllString(d.nats, "")
-		},
-	},
-	{
-		name: "overflow-by-the-moment",
-		why:  "which request of an overflow group gets a message depends on how many wait at that moment",
-		step: re(`^publish`), part: re(`^(what came to|consumer )`), behind: re(`"priority_policy":"overflow"`), rare: true,
-	},
-	{
-		name: "end-of-pause",
-		why:  "when a pause is ended those who wait are served; with nats-server when something else happens",
-		step: re(`^pause `), part: re(`^(consumer|what came to)`), behind: re(`^pull|^subscribe`),
-	},
-	{
-		name: "start-by-time",
-		why:  "a consumer that starts at a time has all that was stored since; with nats-server, of streams kept by interest or with several filters, not always",
-		step: re(`^consumer .*"by_start_time"`), part: re(`^consumer `),
-		also: func(d *difference) bool { return d.met(re(`"retention":"interest"|"filter_subjects"`)) },
-	},
-	{
-		name: "reset-missing",
-		why:  "who resets a consumer that is not there is told so; nats-server does not answer",
-		step: re(`^reset `), edge: re(`error 10014`), nats: re(`timeout`),
-	},
-	{
-		name: "republish-nowhere",
-		why:  "a stream republishes to somewhere, and not to itself",
-		step: re(`^(stream|edit) .*"republish"`), edge: re(`error 10052: .*republish`),
-	},
-	{
-		name: "late-expiry",
-		why:  "a message expires when its time is over; after edits nats-server now and then leaves one until something else happens",
-		step: re(`^wait`), part: re(`^(messages|state) of S`), rare: true,
-		also: func(d *difference) bool { return len(d.edge) < len(d.nats) },
-	},
-	{
-		name: "marker-in-place",
-		why:  "the marker for an expired message takes its place in a full stream; with nats-server the oldest message goes, too",
-		part: re(`^(messages|state) of S`), behind: re(`"subject_delete_marker_ttl"`),
-		also: func(d *difference) bool { return d.behind(re(`"max_(msgs|bytes)"`)) && len(d.edge) >= len(d.nats) },
-	},
-	{
-		name: "sealed-edited",
-		why:  "a sealed stream stays as it is; nats-server edits some of it after a restart",
-		step: re(`^edit`), edge: aRefusal, behind: re(`"sealed":true`), rare: true,
-	},
-	{
-		name: "cycle",
-		why:  "a stream cannot be changed to take what its own push consumer delivers; with nats-server that is an endless loop",
-		step: re(`^edit .*"subjects"`), edge: re(`error 10081`),
-	},
-}
-
-// filtersOf returns the filters that the consumers of a history have had, by name.
-func filtersOf(d *difference) map[string][]string {
-	filters := map[string][]string{}
-	for _, s := range append(slices.Clone(d.before), d.after) {
-		if name, _ := s.args["name"].(string); s.verb == "consumer" {
-			filters[name] = append(filters[name], text(s.args["filter_subject"])+text(s.args["filter_subjects"]))
-		}
-	}
-	return filters
-}
-
-// filterEdited reports whether a consumer has another filter than it had.
-func filterEdited(d *difference) bool {
-	for _, had := range filtersOf(d) {
-		if len(slices.Compact(had)) > 1 {
-			return true
-		}
-	}
-	return false
-}
-
-// filterRemoved reports whether a consumer has no filter and had one.
-func filterRemoved(d *difference) bool {
-	const none = "nullnull"
-	for _, had := range filtersOf(d) {
-		if had[len(had)-1] == none && len(slices.Compact(had)) > 1 {
-			return true
-		}
-	}
-	return false
 }
 
 // meant reports whether a difference is meant, and counts it.

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"strings"
 	"sync"
@@ -17,15 +18,16 @@ const pollInterval = 3 * time.Millisecond
 // pair is an edge and a nats-server to which the same is done.
 type pair struct {
 	edge, nats *peer
-	// patience is how long both may take to show the same.
-	patience time.Duration
+	pace       pace
+	// oracle collects what nats-server shows while a difference is confirmed.
+	oracle map[sighting]bool
 	// passed counts the meant differences that were met, by name.
 	passed map[string]int
 	trace  func(format string, args ...any)
 }
 
 func newPair(servers programs.Programs, dir string) (*pair, error) {
-	p := &pair{patience: time.Second, passed: map[string]int{}, trace: func(string, ...any) {}}
+	p := &pair{pace: brisk, passed: map[string]int{}, trace: func(string, ...any) {}}
 	err := p.both(func(first bool) (err error) {
 		if first {
 			p.edge, err = startPeer(edgeName, servers.Edge, dir)
@@ -82,6 +84,11 @@ type difference struct {
 	after      step
 	part       string // of what they show, "answer" or a name of view
 	edge, nats string
+	// was is the edge before the step, when both agreed. ofEdge and ofNats are the servers
+	// after it, unless the answers differ.
+	was, ofEdge, ofNats snapshot
+	// raced is set if this step or an earlier one overlapped a timer (timers.go).
+	raced bool
 }
 
 func (d *difference) String() string {
@@ -103,42 +110,85 @@ func (p *pair) run(steps []step) (*difference, error) {
 	if err := p.clear(); err != nil {
 		return nil, err
 	}
+	p.edge.stretch, p.nats.stretch = p.pace.stretch, p.pace.stretch
+	d := &difference{}
 	for i, s := range steps {
 		p.trace("%s\n", s)
-		edge, nats, err := ask(p, func(x *peer) (string, error) { return verbs[s.verb](x, s.args, i) })
-		if err != nil {
+		d = &difference{step: i, before: steps[:i], after: s, was: d.ofEdge, raced: d.raced}
+		result, err := p.compareAnswers(d)
+		if err == nil && result == alike {
+			result, err = p.compareViews(d)
+		}
+		switch {
+		case err != nil:
 			return nil, fmt.Errorf("%s: %w", s, err)
-		}
-		d := &difference{step: i, before: steps[:i], after: s, part: "answer", edge: edge, nats: nats}
-		if edge != nats {
-			if !p.meant(d) {
-				proven, changed, err := p.severalReasons(d)
-				if err != nil {
-					return nil, fmt.Errorf("%s: %w", s, err)
-				}
-				if !proven {
-					return d, nil
-				}
-				if changed {
-					return nil, nil
-				}
-			}
-			if changed(edge) != changed(nats) {
-				return nil, nil // from here on they hold something else
-			}
-		}
-		p.trace("  %s\n", strings.ReplaceAll(edge, "\n", "\n  "))
-		if d.part, d.edge, d.nats, err = p.settle(); err != nil {
-			return nil, fmt.Errorf("%s: %w", s, err)
-		}
-		if d.part != "" {
-			if p.meant(d) {
-				return nil, nil
-			}
+		case result == different:
 			return d, nil
+		case result == parted:
+			return nil, nil
 		}
 	}
 	return nil, nil
+}
+
+// verdict is the result of comparing one step.
+type verdict int
+
+const (
+	alike     verdict = iota // the history goes on
+	parted                   // a meant difference has left the servers in different states
+	different                // no rule covers the difference
+)
+
+// compareAnswers does the step of d to both servers and puts their answers into d.
+func (p *pair) compareAnswers(d *difference) (_ verdict, err error) {
+	s, start := d.after, time.Now()
+	d.part = "answer"
+	if d.edge, d.nats, err = ask(p, func(x *peer) (string, error) { return verbs[s.verb](x, s.args, d.step) }); err != nil {
+		return different, err
+	}
+	if _, busy := p.busyUntil(start, time.Now()); busy && s.verb != "wait" && s.verb != "gone" {
+		d.raced = true
+	}
+	p.witness(d.step, view{d.part: d.nats})
+	p.trace("  %s\n", strings.ReplaceAll(d.edge, "\n", "\n  "))
+	if d.edge != d.nats && !p.meant(d) {
+		proven, taken, err := p.severalReasons(d)
+		if err != nil || !proven {
+			return different, err
+		}
+		if taken {
+			return parted, nil
+		}
+	}
+	if changed(d.edge) != changed(d.nats) {
+		return parted, nil
+	}
+	return alike, nil
+}
+
+// compareViews compares the servers after the step of d, and again after each timer that
+// is about to fire.
+func (p *pair) compareViews(d *difference) (verdict, error) {
+	for {
+		start := time.Now()
+		if err := p.settle(d); err != nil {
+			return different, err
+		}
+		end, busy := p.busyUntil(start, time.Now().Add(stepTime))
+		if d.part != "" || !busy {
+			break
+		}
+		time.Sleep(time.Until(end))
+	}
+	p.witness(d.step, d.ofNats.view)
+	switch {
+	case d.part == "":
+		return alike, nil
+	case p.meant(d):
+		return parted, nil
+	}
+	return different, nil
 }
 
 func refused(answer string) bool { return errorCode.MatchString(answer) }
@@ -148,25 +198,25 @@ func changed(answer string) bool {
 	return !refused(answer) && !strings.Contains(answer, `"duplicate":true`)
 }
 
-// settle waits until both servers show the same, twice in a row: what one does later
-// than the other is no difference. It returns what differs when patience ends.
-func (p *pair) settle() (part, edge, nats string, err error) {
-	same := 0
-	for end := time.Now().Add(p.patience); ; time.Sleep(pollInterval) {
-		e, n, err := ask(p, (*peer).look)
-		if err != nil {
-			return "", "", "", err
+// settle waits until both servers show the same and have stopped changing: one may be
+// slower than the other. It leaves in d what they show, and the part that still differs
+// when patience ends.
+func (p *pair) settle(d *difference) (err error) {
+	var since time.Time // of the last change
+	for end := time.Now().Add(p.pace.patience); ; time.Sleep(max(pollInterval, time.Since(since)/4)) {
+		edge, nats, start := d.ofEdge.view, d.ofNats.view, time.Now()
+		if d.ofEdge, d.ofNats, err = ask(p, (*peer).snapshot); err != nil {
+			return err
 		}
-		part, differ := unlike(e, n)
-		if !differ {
-			if same++; same == 2 {
-				return "", "", "", nil
-			}
-			continue
-		}
-		same = 0
-		if time.Now().After(end) {
-			return part, e[part], n[part], nil
+		part, differ := unlike(d.ofEdge.view, d.ofNats.view)
+		d.part, d.edge, d.nats = part, d.ofEdge.view[part], d.ofNats.view[part]
+		switch {
+		case start.After(end.Add(p.pace.patience)): // they never rest
+			return nil
+		case since.IsZero() || !maps.Equal(edge, d.ofEdge.view) || !maps.Equal(nats, d.ofNats.view):
+			since = time.Now()
+		case differ && start.After(end), !differ && (!d.ofEdge.view.delivers() || start.Sub(since) >= p.pace.rest):
+			return nil
 		}
 	}
 }

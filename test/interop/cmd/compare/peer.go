@@ -33,6 +33,8 @@ type peer struct {
 	nc     *nats.Conn
 	mail   mail
 	seen   memory
+	// stretch is that of the pair's pace.
+	stretch time.Duration
 }
 
 // startPeer starts the server on an empty store below dir.

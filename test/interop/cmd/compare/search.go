@@ -12,14 +12,8 @@ import (
 	"petiole/test/interop/programs"
 )
 
-const (
-	// patient is for what is to be believed: a busy machine needs no longer.
-	patient = 5 * time.Second
-	// shrinkTime bounds the work on one difference.
-	shrinkTime = 30 * time.Second
-	// repetitions is how often a difference may stay away before it counts as timing.
-	repetitions = 3
-)
+// shrinkTime bounds the work on one difference.
+const shrinkTime = 30 * time.Second
 
 // search tries seeds on several pairs of servers.
 type search struct {
@@ -115,7 +109,6 @@ func (s *search) again(seed uint64, why error) (*pair, error) {
 // of each kind the first is made shorter and reported.
 func (s *search) try(p *pair, seed uint64) error {
 	theme, steps := draw(seed, s.theme, s.steps)
-	p.patience = time.Second
 	clear(p.passed)
 	s.alone.RLock()
 	d, err := p.run(steps)
@@ -143,7 +136,7 @@ func (s *search) try(p *pair, seed uint64) error {
 	if again == nil {
 		defer s.mu.Unlock()
 		s.unsteady++
-		fmt.Fprintf(s.report, "seed %d (%s) differed once, not when repeated alone, after %s: %s\n\n", seed, theme, d.after, d)
+		fmt.Fprintf(s.report, "seed %d (%s) differed, unconfirmed when repeated alone, after %s: %s\n\n", seed, theme, d.after, d)
 		return nil
 	}
 	s.kinds[again.kind()]++
@@ -152,7 +145,6 @@ func (s *search) try(p *pair, seed uint64) error {
 	if known {
 		return nil
 	}
-	p.patience = time.Second
 	steps, d, err = p.shrink(steps, again, shrinkTime)
 	if err != nil {
 		return err
@@ -163,17 +155,9 @@ func (s *search) try(p *pair, seed uint64) error {
 	return nil
 }
 
-// repeat runs steps that have shown a difference again, with more patience and while no
-// other pair works, and returns the difference that one of a few runs has.
+// repeat confirms a difference while no other pair works.
 func (s *search) repeat(p *pair, steps []step) (*difference, error) {
 	s.alone.Lock()
 	defer s.alone.Unlock()
-	p.patience = patient
-	for range repetitions {
-		d, err := p.run(steps)
-		if err != nil || d != nil {
-			return d, err
-		}
-	}
-	return nil, nil
+	return p.confirm(steps)
 }

@@ -69,6 +69,10 @@ func pull(p *peer, args object, number int) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	if expires := time.Duration(numeric(args, "expires")); expires > 0 && expires < time.Second {
+		args = without(args)
+		args["expires"] = min(expires*p.stretch, time.Second)
+	}
 	body := text(p.resolve(without(args, "name"), ""))
 	if err := p.nc.PublishRequest(fmt.Sprint("$JS.API.CONSUMER.MSG.NEXT.S.", args["name"]), inbox, []byte(body)); err != nil {
 		return "", err

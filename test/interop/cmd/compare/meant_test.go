@@ -1,0 +1,64 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestRulesHideNoFaults shows the rules faults that resemble intended differences.
+func TestRulesHideNoFaults(t *testing.T) {
+	holding := func(c streamConfig, seqs ...uint64) snapshot {
+		s := snapshot{view: view{"messages of S": fmt.Sprint(seqs)}, stream: contents{config: c}}
+		for _, seq := range seqs {
+			s.stream.messages = append(s.stream.messages, stored{subject: "s.a", line: fmt.Sprint(seq), seq: seq})
+			s.stream.last = seq
+		}
+		return s
+	}
+	showing := func(part, text string) snapshot { return snapshot{view: view{part: text}} }
+	answer := func(text string) snapshot { return showing("answer", text) }
+	state := func(key string, n int) snapshot { return showing("consumer c0", text(object{key: n})) }
+	two, aging := streamConfig{MaxMsgs: 2}, streamConfig{MaxAge: time.Hour}
+	const rollUp = `stream {"max_msgs":2}; publish {"to":["s.a"],"header":["Nats-Rollup: sub"]}`
+	for fault, tc := range map[string]struct {
+		steps      string
+		edge, nats snapshot
+	}{
+		"a limit removes too much": {rollUp, holding(two, 3), holding(two, 2, 3)},
+		"a limit is exceeded":      {rollUp, holding(two, 1, 2, 3), holding(two, 2, 3)},
+		"a limit is ignored":       {`stream {"max_msgs":2}; publish {"to":["s.a"]}`, answer(`{"seq":3}`), answer("error 10077")},
+		"a message expires early":  {`stream; wait`, holding(aging, 2), holding(aging, 1, 2)},
+		"a new id is a duplicate":  {`restart; publish {"header":["Nats-Msg-Id: a"]}`, answer(`{"duplicate":true}`), answer(`{}`)},
+		"a purge is miscounted":    {`stream; purge`, state("num_pending", 1), state("num_pending", 0)},
+		"a pause is ignored":       {`pull {"name":"c0"}; pause {"name":"c0","for":"60s"}`, state("delivered", 1), state("delivered", 0)},
+		"a delivery is missing":    {`stream {"max_msgs":2}; publish {"to":["s.a","s.b"]}`, state("delivered", 1), state("delivered", 2)},
+		"overflow is not served":   {`consumer {"name":"c0","priority_policy":"overflow"}; publish`, state("delivered", 0), state("delivered", 1)},
+		"another filter changes": {
+			`consumer {"name":"c1"}; consumer {"name":"c1","filter_subject":"s.a"}`, state("num_ack_pending", 0), state("num_ack_pending", 1),
+		},
+	} {
+		steps, err := parseCase(fault, strings.NewReader(strings.ReplaceAll(tc.steps, "; ", "\n")))
+		if err != nil {
+			t.Fatal(err)
+		}
+		part, _ := unlike(tc.edge.view, tc.nats.view)
+		d := &difference{before: steps[:1], after: steps[1], part: part, edge: tc.edge.view[part], nats: tc.nats.view[part], ofEdge: tc.edge, ofNats: tc.nats}
+		for _, m := range meantDifferences {
+			if m.covers(d) {
+				t.Errorf("%s hides that %s", m.name, fault)
+			}
+		}
+	}
+}
+
+func TestUnexplained(t *testing.T) {
+	oracle := map[sighting]bool{{1, "answer", "a"}: true}
+	raced := &difference{step: 1, part: "answer", edge: "b", raced: true}
+	varies := &difference{step: 1, part: "answer", edge: "a"}
+	fault := &difference{step: 2, part: "answer", edge: "a"}
+	if d := unexplained([]*difference{raced, varies, fault}, oracle); d != fault {
+		t.Errorf("got %v, want the difference of step 2", d)
+	}
+}
