@@ -55,6 +55,12 @@ func TestCLI(t *testing.T) {
 		t.Fatal(err)
 	}
 	edge, server := p.Edge, p.NatsServer
+	if pick.MatchString("auth") {
+		t.Run("auth/nats-server", func(t *testing.T) { pushAndQuery(t, cli, server) })
+		if !*baseFlag {
+			t.Run("auth/edge", func(t *testing.T) { pushAndQuery(t, cli, edge) })
+		}
+	}
 	// Both at the same time: much of a step is waiting.
 	var baseline, got []outcome
 	var baseErr, edgeErr error
@@ -127,10 +133,6 @@ func runAll(dir, peer, binary, cli string, pick *regexp.Regexp) (out []outcome, 
 		return nil, err
 	}
 	vars := map[string]string{"DIR": filepath.Join(dir, "files"), "DATA": data}
-	steps, err := parseFile(filepath.Join(data, "commands.txt"), func(k string) string { return vars[k] })
-	if err != nil {
-		return nil, err
-	}
 	if err := os.Mkdir(vars["DIR"], 0o755); err != nil {
 		return nil, err
 	}
@@ -157,6 +159,11 @@ func runAll(dir, peer, binary, cli string, pick *regexp.Regexp) (out []outcome, 
 		return nil, err
 	}
 	defer nc.Close()
+	vars["ID"] = nc.ConnectedServerId()
+	steps, err := parseFile(filepath.Join(data, "commands.txt"), func(k string) string { return vars[k] })
+	if err != nil {
+		return nil, err
+	}
 	r := &runner{cli: cli, url: url, home: filepath.Join(dir, "home"), nc: nc}
 	for _, s := range steps {
 		if !pick.MatchString(s.name) {

@@ -63,7 +63,7 @@ func (r *runner) start(c command) (*process, error) {
 	args := append([]string{"--server", r.url, "--no-context", "--timeout", "4s"}, c.args...)
 	p := &process{cancel: cancel, done: make(chan struct{}), change: make(chan struct{})}
 	p.cmd = exec.CommandContext(ctx, r.cli, args...)
-	p.cmd.Env = append(os.Environ(), "HOME="+r.home, "XDG_CONFIG_HOME="+r.home, "NO_COLOR=1", "COLUMNS=200")
+	p.cmd.Env = append(os.Environ(), "HOME="+r.home, "XDG_CONFIG_HOME="+r.home, "XDG_DATA_HOME="+r.home, "NO_COLOR=1", "COLUMNS=200")
 	p.cmd.Stdout, p.cmd.Stderr = p, p
 	p.cmd.Stdin = strings.NewReader(c.stdin)
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
