@@ -1,11 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"petiole/storage"
 )
 
 // This file holds the questions that the rules in meant.go ask about a difference.
@@ -238,6 +241,31 @@ func (d *difference) sameConsumers() bool {
 func (d *difference) released() bool {
 	return d.lead("delivered") > 0 ||
 		d.lead("delivered") == 0 && (d.lead("num_ack_pending") < 0 || d.lead("num_redelivered") < 0 || d.lead("num_waiting") < 0)
+}
+
+// countsSurvivors reports whether the edge's num_pending is the number of messages that
+// were pending before the step and are still stored.
+func (d *difference) countsSurvivors() bool {
+	name := d.consumer()
+	c, err := decode[struct {
+		Filter  string   `json:"filter_subject"`
+		Filters []string `json:"filter_subjects"`
+	}](fields(d.was.view["configuration of "+name]))
+	if err != nil {
+		return false
+	}
+	if len(c.Filters) == 0 {
+		c.Filters = []string{cmp.Or(c.Filter, ">")}
+	}
+	pending, survivors := d.was.count(name, "num_pending"), 0.0
+	for _, m := range slices.Backward(d.was.stream.messages) {
+		if pending > 0 && slices.ContainsFunc(c.Filters, func(f string) bool { return storage.MatchSubject(f, m.subject) }) {
+			if pending--; d.ofEdge.stream.has(m) {
+				survivors++
+			}
+		}
+	}
+	return d.ofEdge.count(name, "num_pending") == survivors
 }
 
 // heeded reports whether the edge acted on a client's answer where nats-server did not.

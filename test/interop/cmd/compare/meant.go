@@ -210,6 +210,10 @@ var meantOfConsumers = []meantDifference{
 		only: []string{"num_pending"}, rare: true,
 	},
 	{
+		name: "pending-after-purge", step: re(`^purge|STREAM\.PURGE`), part: consumerPart,
+		only: []string{"num_pending"}, also: (*difference).countsSurvivors,
+	},
+	{
 		name: "answers-count", part: re(`^(consumer|what came to|notices)`), behind: re(`^purge .*"filter"`),
 		life: re(`\nack `), also: (*difference).heeded,
 	},
