@@ -14,6 +14,7 @@ import (
 
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/ordering"
+	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
 	"petiole/storage/wal"
@@ -39,18 +40,18 @@ func TestAcknowledgementsWait(t *testing.T) {
 	if len(got) != msgs {
 		t.Fatalf("%d messages of %d: %v", len(got), msgs, batch.Error())
 	}
-	eventually(t, "deliveries applied", func() bool { return n.e.wal.Unapplied() == 0 })
+	eventually(t, "deliveries applied", func() bool { return n.e.order.Backlog() == 0 })
 
-	n.e.applyMu.Lock() // nothing is applied
+	n.e.applier.mu.Lock() // nothing is applied
 	for _, m := range got {
 		if err := m.Ack(); err != nil {
 			t.Error(err)
 		}
 	}
-	eventually(t, "acknowledgements under way", func() bool { return n.e.wal.Unapplied() > ackBacklog })
+	eventually(t, "acknowledgements under way", func() bool { return n.e.order.Backlog() > ackBacklog })
 	time.Sleep(100 * time.Millisecond) // more would come
-	waiting := n.e.wal.Unapplied()
-	n.e.applyMu.Unlock()
+	waiting := n.e.order.Backlog()
+	n.e.applier.mu.Unlock()
 	if waiting > ackBacklog+64+1 {
 		t.Errorf("%d records wait to be applied, want %d and a few at most", waiting, ackBacklog)
 	}
@@ -71,20 +72,20 @@ func TestRemovedWhileDelivered(t *testing.T) {
 	c := must(js.CreateConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "C", AckPolicy: jetstream.AckExplicitPolicy}))
 	publishN(t, js, "s", 3)
 	s := must2(n.e.Stream("S"))
-	eventually(t, "all applied", func() bool { return n.e.wal.Unapplied() == 0 })
-	n.e.applyMu.Lock()
+	eventually(t, "all applied", func() bool { return n.e.order.Backlog() == 0 })
+	n.e.applier.mu.Lock()
 	removed := make(chan error, 1)
 	go func() {
 		_, err := s.propose((&command.DeleteMsg{Seq: 2}).AppendTo(nil))
 		removed <- err
 	}()
-	eventually(t, "the removal is on its way", func() bool { return n.e.wal.Unapplied() > 0 })
+	eventually(t, "the removal is on its way", func() bool { return n.e.order.Backlog() > 0 })
 	batch := must(c.Fetch(3, jetstream.FetchMaxWait(patience)))
 	var got []jetstream.Msg
 	for m := range batch.Messages() {
 		got = append(got, m)
 	}
-	n.e.applyMu.Unlock()
+	n.e.applier.mu.Unlock()
 	if err := <-removed; err != nil || len(got) != 3 {
 		t.Fatalf("%d messages, removal: %v", len(got), err)
 	}
@@ -93,13 +94,13 @@ func TestRemovedWhileDelivered(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if err := errors.Join(nc.FlushTimeout(patience), n.e.wal.Commit()); err != nil {
+	if err := errors.Join(nc.FlushTimeout(patience), n.e.order.Commit()); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "nothing awaits an acknowledgement", func() bool {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		in := s.consumers["C"].logged.Info(time.Now())
+		s.replica.Lock()
+		defer s.replica.Unlock()
+		in := s.replica.Consumers.Get("C").Machine.Info(time.Now())
 		return in.NumAckPending == 0 && in.AckFloor.Stream == 3
 	})
 }
@@ -176,9 +177,8 @@ func TestManyAcknowledgedWithoutRoom(t *testing.T) {
 	}
 	s := must2(n.e.Stream("S"))
 	waiting := func() int {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return len(s.unlogged)
+		_, removals := s.serving().Delivery.Backlog()
+		return removals
 	}
 	eventually(t, "all wait", func() bool { return waiting() == msgs })
 	if got := full.refused.Load(); got > msgs*msgs/10 {
@@ -246,11 +246,10 @@ func TestRecordsWaitingAreBounded(t *testing.T) {
 	reply := strings.Repeat("r", 4000)
 	s := must2(n.e.Stream("S"))
 	waiting := func() int {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		return s.consumers["C"].octets
+		octets, _ := s.serving().Delivery.Backlog()
+		return octets
 	}
-	for range maxWaiting / len(reply) * 2 {
+	for range service.MaxWaiting / len(reply) * 2 {
 		if err := nc.PublishRequest(m.Reply(), reply, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -258,8 +257,8 @@ func TestRecordsWaitingAreBounded(t *testing.T) {
 	if err := nc.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if got := waiting(); got < maxWaiting || got > maxWaiting+2*len(reply) {
-		t.Errorf("%d octets wait, want about %d", got, maxWaiting)
+	if got := waiting(); got < service.MaxWaiting || got > service.MaxWaiting+2*len(reply) {
+		t.Errorf("%d octets wait, want about %d", got, service.MaxWaiting)
 	}
 	full.full.Store(false)
 	if _, err := c.Next(jetstream.FetchMaxWait(time.Minute)); err != nil {

@@ -3,12 +3,15 @@ package jetstream
 import (
 	"encoding/json"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/service"
+	"petiole/internal/jetstream/tenant"
 	"petiole/storage"
 )
 
@@ -20,10 +23,10 @@ const maxInflight = 256
 
 // request is one request of the API.
 type request struct {
-	e       *Engine
-	acc     *account // whose client asks
-	op      string   // "STREAM.CREATE"
-	args    []string // tokens after the operation
+	front   *frontend
+	acc     *tenant.Account // whose client asks
+	op      string          // "STREAM.CREATE"
+	args    []string        // tokens after the operation
 	reply   []byte
 	header  []byte
 	data    []byte
@@ -93,17 +96,19 @@ func clusterOp(*request) (any, error) { return nil, api.ErrClusterRequired }
 // onAPI takes every message on $JS.API.>. Consumers may deliver there, streams
 // republish, and answers go wherever a request wants them: none of that is a
 // request, for it would pass the permissions of whoever caused it.
-func (e *Engine) onAPI(acc *account, m *broker.Msg) {
+func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 	if m.Origin == broker.FromServer {
 		return
 	}
 	name := string(m.Subject)
-	r := &request{e: e, acc: acc, reply: m.Reply, header: m.Header, data: m.Data, msg: m, client: m.Client, subject: name}
-	switch {
-	case strings.HasPrefix(name, nextPrefix):
-		r.next(name[len(nextPrefix):])
+	if rest, ok := strings.CutPrefix(name, nextPrefix); ok {
+		if !f.pull(acc, rest, m) {
+			m.Decline() // clients expect "no responders" for an unknown consumer
+		}
 		return
-	case strings.HasPrefix(name, directPrefix):
+	}
+	r := &request{front: f, acc: acc, reply: m.Reply, header: m.Header, data: m.Data, msg: m, client: m.Client, subject: name}
+	if strings.HasPrefix(name, directPrefix) {
 		r.directGet(name[len(directPrefix):])
 		return
 	}
@@ -126,20 +131,19 @@ func (e *Engine) onAPI(acc *account, m *broker.Msg) {
 		r.respond(op.Type, res, err)
 		return
 	}
-	acc.apiInflight.Add(1)
-	c := cloneMsg(m)
-	r.reply, r.header, r.data, r.msg = c.Reply, c.Header, c.Data, nil
+	acc.Inflight.Add(1)
+	r.reply, r.header, r.data, r.msg = slices.Clone(m.Reply), slices.Clone(m.Header), slices.Clone(m.Data), nil
 	// A client that asks for more at a time waits on its read loop.
-	e.apiSlots <- struct{}{}
+	f.apiSlots <- struct{}{}
 	serve := func(serve handler) {
-		defer func() { <-e.apiSlots }()
-		defer acc.apiInflight.Add(-1)
+		defer func() { <-f.apiSlots }()
+		defer acc.Inflight.Add(-1)
 		res, err := serve(r)
 		r.respond(op.Type, res, err)
 	}
 	// The engine's files are not closed, nor its directory given to another process,
 	// while a request works on them.
-	if !e.spawn(func() { serve(op.Serve) }) {
+	if !f.life.Go(func() { serve(op.Serve) }) {
 		serve(func(*request) (any, error) { return nil, ErrClosed })
 	}
 }
@@ -155,7 +159,7 @@ func (r *request) respond(typ string, doc any, err error) {
 		}
 		return
 	}
-	r.acc.apiTotal.Add(1)
+	r.acc.Requests.Add(1)
 	var b []byte
 	if err == nil {
 		if h, ok := doc.(responder); ok {
@@ -164,11 +168,11 @@ func (r *request) respond(typ string, doc any, err error) {
 		b, err = json.Marshal(doc)
 	}
 	if err != nil {
-		r.acc.apiErrors.Add(1)
+		r.acc.Errors.Add(1)
 		var apiErr *api.Error
 		if !errors.As(err, &apiErr) {
 			if !errors.Is(err, ErrClosed) {
-				r.e.log.Error("a JetStream API request failed", "operation", r.op, "err", err)
+				r.front.log.Error("a JetStream API request failed", "operation", r.op, "err", err)
 			}
 			why := err.Error()
 			if errors.Is(err, storage.ErrCorrupt) {
@@ -200,19 +204,29 @@ func (r *request) send(header, data []byte) {
 }
 
 // stream returns the stream that the first argument names.
-func (r *request) stream() (*Stream, error) { return r.acc.serving(r.args[0]) }
+func (r *request) stream() (*Stream, error) {
+	s, _, err := r.served()
+	return s, err
+}
 
-func (r *request) accountInfo() (any, error) { return r.acc.info(), nil }
+// served returns that stream with its service.
+func (r *request) served() (*Stream, *service.Service, error) {
+	return r.front.streams.serving(r.acc.Name(), r.args[0])
+}
 
-// firstError returns what kept a command from being carried out.
-func firstError(res callResult, err error) error {
-	switch {
-	case err != nil:
-		return err
-	case res.err != nil:
-		return res.err
-	case res.Refused != nil:
-		return res.Refused
+func (r *request) accountInfo() (any, error) { return r.front.streams.count(r.acc.Info(), r.acc), nil }
+
+// audit publishes the request and its answer, if anybody listens.
+func (r *request) audit(response []byte) {
+	if r.client == nil || !r.acc.HasInterest(api.AuditSubject) {
+		return
 	}
-	return nil
+	c, server := r.client, r.front.o.ServerName
+	r.acc.Announce(api.AuditType, api.AuditSubject, &api.Audit{
+		Server: server, Subject: r.subject, Request: string(r.data), Response: string(response),
+		Client: &api.AuditClient{
+			Start: c.Start(), Host: c.IP, ID: c.ID, Account: r.acc.Name(), User: c.User, Name: c.Name,
+			Language: c.Lang, Version: c.Version, RTT: c.RTT(), Server: server, Kind: "Client", Type: "nats",
+		},
+	})
 }

@@ -2,51 +2,24 @@ package jetstream
 
 import (
 	"encoding/json"
-	"maps"
-	"slices"
-	"strings"
 	"time"
 
-	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/service"
 )
 
-// consumer returns the stream and the consumer that the arguments name.
-func (r *request) consumer() (*Stream, *consumerEntry, error) {
-	s, err := r.stream()
+// consumer returns the stream and service of the consumer that the arguments name, if it exists.
+func (r *request) consumer() (*Stream, *service.Service, error) {
+	s, svc, err := r.served()
 	if err != nil {
 		return nil, nil, err
 	}
-	c := s.consumer(r.args[1])
-	if c == nil {
+	if cfg, _ := s.consumerConfig(r.args[1]); cfg == nil {
 		return nil, nil, api.ErrConsumerNotFound
 	}
-	return s, c, nil
-}
-
-// next serves $JS.API.CONSUMER.MSG.NEXT.<stream>.<consumer>. Without such a
-// consumer it answers as if nobody listened, which is what clients expect.
-func (r *request) next(rest string) {
-	streamName, name, _ := strings.Cut(rest, ".")
-	s, ok := r.acc.stream(streamName)
-	var c *consumerEntry
-	if ok {
-		c = s.consumer(name)
-	}
-	if c == nil {
-		r.msg.Decline()
-		return
-	}
-	if len(r.reply) == 0 {
-		return
-	}
-	// Who asks may be about to unsubscribe.
-	r.msg.Later(func() {
-		s.withConsumer(c, func(now time.Time) { c.m.Next(now, string(r.reply), r.data) })
-	})
+	return s, svc, nil
 }
 
 // consumerCreate serves CONSUMER.CREATE.<stream>[.<consumer>[.<filter>]].
@@ -68,12 +41,12 @@ func (r *request) consumerCreateDurable() (any, error) {
 }
 
 func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
-	s, err := r.stream()
+	s, svc, err := r.served()
 	if err != nil {
 		return nil, err
 	}
-	s.apiMu.Lock()
-	defer s.apiMu.Unlock()
+	s.consumersMu.Lock()
+	defer s.consumersMu.Unlock()
 	cfg := &req.Config
 	name, err := requests.ConsumerName(cfg)
 	if err != nil {
@@ -83,7 +56,7 @@ func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
 		name = consumer.NewName()
 	}
 	cfg.Name, cfg.Metadata = name, api.WithoutVersions(cfg.Metadata)
-	change, created := s.consumerChange(req)
+	change, created := consumerChange(s, req)
 	same, err := change.Resolve()
 	if err != nil {
 		return nil, err
@@ -93,57 +66,42 @@ func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
 	}
 	fresh := change.Old == nil
 	if fresh && cfg.DeliverSubject != "" {
-		r.answered = s.holdDelivery(name)
+		r.answered = svc.Delivery.Hold(name)
 	}
-	if err := r.putConsumer(s, name, cfg, created); err != nil {
+	if err := svc.Delivery.Put(name, cfg, created); err != nil {
 		return nil, err
 	}
 	if fresh {
-		s.consumerAction(api.ConsumerCreateSubject, name, api.ActionCreated)
+		r.acc.ConsumerAction(api.ConsumerCreateSubject, s.Name(), name, api.ActionCreated)
 	} else { // others may need less than it did
-		s.awaitSweep()
+		svc.Sweeper.AwaitSweep()
 	}
 	return r.putDoc(s, name)
 }
 
-// consumerChange returns what decides about a request to create or change a consumer, and when
-// the consumer was created.
-func (s *Stream) consumerChange(req *api.CreateConsumerRequest) (*requests.ConsumerChange, time.Time) {
+// consumerChange gathers the facts that decide a request to create or update a consumer. It also
+// returns the consumer's time of creation.
+func consumerChange(s *Stream, req *api.CreateConsumerRequest) (*requests.ConsumerChange, time.Time) {
 	cfg := s.Config()
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.replica.Lock()
+	defer s.replica.Unlock()
 	c := &requests.ConsumerChange{
-		CreateConsumerRequest: req, Stream: &cfg, Count: len(s.consumers), Full: s.acc.full(len(s.consumers)), Limits: s.acc.consumerLimits(),
+		CreateConsumerRequest: req, Stream: &cfg, Count: s.replica.Consumers.Len(), Full: s.acc.ConsumersFull(s.replica.Consumers.Len()), Limits: s.acc.ConsumerLimits(),
 	}
 	if cfg.Retention == api.WorkQueuePolicy { // it has few consumers; others have thousands
-		for name, other := range s.consumers {
+		for name, other := range s.replica.Consumers.All() {
 			if name != req.Config.Name {
-				c.Others = append(c.Others, consumer.Other{Name: name, Filters: other.m.Config().Filters()})
+				c.Others = append(c.Others, consumer.Other{Name: name, Filters: other.Machine.Config().Filters()})
 			}
 		}
 	}
-	have := s.consumers[req.Config.Name]
+	have := s.replica.Consumers.Get(req.Config.Name)
 	if have == nil {
 		return c, time.Now().UTC()
 	}
-	c.Old = have.m.Config()
+	c.Old = have.Machine.Config()
 	c.Listens = func() bool { return s.acc.Listens(c.Old.DeliverSubject, c.Old.DeliverGroup) }
-	return c, have.m.Created()
-}
-
-// putConsumer has a consumer created or changed, through the log if its state
-// is kept there.
-func (r *request) putConsumer(s *Stream, name string, cfg *api.ConsumerConfig, created time.Time) error {
-	b, err := json.Marshal(cfg)
-	if err != nil {
-		return err
-	}
-	cmd := command.ConsumerCreate{Name: name, Created: created.UnixNano(), Config: b}
-	s.mu.Lock()
-	have := s.consumers[name]
-	logged := have != nil && have.m.Durable() || consumer.Logged(cfg, s.m.Config())
-	s.mu.Unlock()
-	return firstError(s.changeConsumer(cmd.Append(nil), logged))
+	return c, have.Machine.Created()
 }
 
 // putDoc is consumerDoc for who created or changed the consumer. That it is paused is
@@ -154,7 +112,7 @@ func (r *request) putDoc(s *Stream, name string) (any, error) {
 		return nil, api.ErrConsumerNotFound
 	}
 	if info.Paused {
-		s.announcePause(name, info.Config.PauseUntil)
+		r.acc.AnnouncePause(s.Name(), name, info.Config.PauseUntil)
 	}
 	return &api.ConsumerInfoResponse{ConsumerInfo: info}, nil
 }
@@ -169,32 +127,9 @@ func (r *request) consumerDoc(s *Stream, name string) (any, error) {
 }
 
 func (s *Stream) consumerInfo(name string) *api.ConsumerInfo {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	c := s.consumers[name]
-	if c == nil {
-		return nil
-	}
-	return shown(c.m.Info(s.e.clock.Moment()))
-}
-
-// shown adds what the server tells of itself.
-func shown(info *api.ConsumerInfo) *api.ConsumerInfo {
-	info.Config = info.Config.Clone()
-	info.Config.Metadata = api.ShowVersions(info.Config.Metadata, broker.DefaultVersion, APILevel, info.Config.Level())
-	return info
-}
-
-// ConsumerInfos describes the stream's consumers, by name.
-func (s *Stream) ConsumerInfos() []*api.ConsumerInfo {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	now := s.e.clock.Moment()
-	list := make([]*api.ConsumerInfo, 0, len(s.consumers))
-	for _, name := range slices.Sorted(maps.Keys(s.consumers)) {
-		list = append(list, shown(s.consumers[name].m.Info(now)))
-	}
-	return list
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.consumerInfoLocked(name, s.env.clock.Moment())
 }
 
 func (r *request) consumerInfo() (any, error) {
@@ -217,9 +152,9 @@ func (r *request) consumerNames() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.mu.Lock()
-	names := slices.Sorted(maps.Keys(s.consumers))
-	s.mu.Unlock()
+	s.replica.Lock()
+	names := s.replica.Consumers.Names()
+	s.replica.Unlock()
 	res := &api.ConsumerNamesResponse{}
 	res.Consumers, res.Paged = requests.Page(names, req.Offset, api.NamesLimit)
 	if res.Consumers == nil {
@@ -246,17 +181,17 @@ func (r *request) consumerDelete() (any, error) {
 	if err := requests.CheckEmpty(r.data); err != nil {
 		return nil, err
 	}
-	s, _, err := r.consumer()
+	s, svc, err := r.consumer()
 	if err != nil {
 		return nil, err
 	}
-	s.apiMu.Lock()
-	err = r.e.removeConsumer(s, r.args[1], time.Time{})
-	s.apiMu.Unlock() // others may be changed meanwhile
+	s.consumersMu.Lock()
+	err = svc.Delivery.Delete(r.args[1], time.Time{})
+	s.consumersMu.Unlock() // others may be changed meanwhile
 	if err != nil {
 		return nil, err
 	}
-	s.awaitSweep()
+	svc.Sweeper.AwaitSweep()
 	return &api.SuccessResponse{Success: true}, nil
 }
 
@@ -265,21 +200,23 @@ func (r *request) consumerPause() (any, error) {
 	if err := requests.Decode(r.data, &req); err != nil {
 		return nil, err
 	}
-	s, c, err := r.consumer()
+	s, svc, err := r.consumer()
 	if err != nil {
 		return nil, err
 	}
-	s.apiMu.Lock()
-	defer s.apiMu.Unlock()
-	s.mu.Lock()
-	cfg, created := c.m.Config().Clone(), c.m.Created()
-	s.mu.Unlock()
+	s.consumersMu.Lock()
+	defer s.consumersMu.Unlock()
+	old, created := s.consumerConfig(r.args[1])
+	if old == nil {
+		return nil, api.ErrConsumerNotFound
+	}
+	cfg := old.Clone()
 	was := cfg.PauseUntil
 	cfg.PauseUntil = nil
 	if !req.PauseUntil.IsZero() {
 		cfg.PauseUntil = &req.PauseUntil
 	}
-	if err := r.putConsumer(s, r.args[1], cfg, created); err != nil {
+	if err := svc.Delivery.Put(r.args[1], cfg, created); err != nil {
 		return nil, err
 	}
 	res := &api.ConsumerPauseResponse{PauseUntil: req.PauseUntil}
@@ -287,7 +224,7 @@ func (r *request) consumerPause() (any, error) {
 		res.Paused, res.PauseRemaining = true, left
 	}
 	if !pausedUntil(was).Equal(req.PauseUntil) {
-		s.announcePause(r.args[1], cfg.PauseUntil)
+		r.acc.AnnouncePause(s.Name(), r.args[1], cfg.PauseUntil)
 	}
 	return res, nil
 }
@@ -308,13 +245,11 @@ func (r *request) consumerUnpin() (any, error) {
 	if req.Group == "" {
 		return nil, api.ErrInvalidJSON.With("err", "consumer group not specified")
 	}
-	s, c, err := r.consumer()
+	_, svc, err := r.consumer()
 	if err != nil {
 		return nil, err
 	}
-	var refused *api.Error
-	s.withConsumer(c, func(now time.Time) { refused = c.m.Unpin(now, req.Group) })
-	if refused != nil {
+	if refused := svc.Delivery.Unpin(r.args[1], req.Group); refused != nil {
 		return nil, refused
 	}
 	return &api.SuccessResponse{}, nil
@@ -325,23 +260,17 @@ func (r *request) consumerReset() (any, error) {
 	if err := requests.Decode(r.data, &req); err != nil {
 		return nil, err
 	}
-	s, c, err := r.consumer()
+	s, svc, err := r.consumer()
 	if err != nil {
 		return nil, err
 	}
-	s.apiMu.Lock()
-	defer s.apiMu.Unlock()
-	s.mu.Lock()
-	rec, seq, refused := c.m.Reset(req.Seq)
-	s.mu.Unlock()
-	if refused != nil {
-		return nil, refused
-	}
-	if err := firstError(s.changeConsumer(rec, false)); err != nil {
+	s.consumersMu.Lock()
+	defer s.consumersMu.Unlock()
+	seq, err := svc.Delivery.Reset(r.args[1], req.Seq)
+	if err != nil {
 		return nil, err
 	}
-	s.withConsumer(c, func(time.Time) {})
-	s.awaitSweep()
+	svc.Sweeper.AwaitSweep()
 	info := s.consumerInfo(r.args[1])
 	if info == nil {
 		return nil, api.ErrConsumerNotFound

@@ -21,8 +21,8 @@ func (r *request) directGet(rest string) {
 		return
 	}
 	name, last, bySubject := strings.Cut(rest, ".")
-	s, ok := r.acc.stream(name)
-	if !ok || !s.cfg.Load().AllowDirect {
+	s, ok := r.front.streams.find(r.acc.Name(), name)
+	if !ok || !s.replica.Config().AllowDirect {
 		r.msg.Decline()
 		return
 	}
@@ -79,13 +79,13 @@ func (r *request) directEnd(s *Stream, end []string, err error) {
 		r.status(404, "Message Not Found")
 	case isDamaged(err):
 		seq, _ := storage.Damaged(err)
-		r.e.log.Error("a message asked for is damaged on disk; delete it to be rid of it", "stream", s.id().String(), "seq", seq, "err", err)
+		r.front.log.Error("a message asked for is damaged on disk; delete it to be rid of it", "stream", s.replica.ID.String(), "seq", seq, "err", err)
 		r.status(500, damagedText(seq))
 	case errors.Is(err, storage.ErrCorrupt):
-		r.e.log.Error("a message asked for cannot be read", "stream", s.id().String(), "err", err)
+		r.front.log.Error("a message asked for cannot be read", "stream", s.replica.ID.String(), "err", err)
 		r.status(500, repairingText)
 	default:
-		r.e.log.Error("a direct get failed", "stream", s.id().String(), "err", err)
+		r.front.log.Error("a direct get failed", "stream", s.replica.ID.String(), "err", err)
 		r.status(500, "Internal Server Error")
 	}
 }
@@ -98,7 +98,7 @@ func (r *request) direct(s *Stream, m *storage.Message, req *api.MsgGetRequest, 
 		r.send(nil, m.Data)
 		return
 	}
-	kv := append(requests.Describe(s.name, m), more...)
+	kv := append(requests.Describe(s.Name(), m), more...)
 	r.send(wire.WithHeader(nil, m.Header, kv...), m.Data)
 }
 

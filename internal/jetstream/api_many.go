@@ -32,13 +32,13 @@ func (r *request) many(serve func(*request)) {
 	if r.client != nil {
 		client = r.client.ID
 	}
-	r.e.answers.Begin(client)
-	if !r.e.spawn(func() {
-		defer r.e.answers.End(client)
+	r.front.answers.Begin(client)
+	if !r.front.life.Go(func() {
+		defer r.front.answers.End(client)
 		serve(&c)
 		c.to.pub.Flush()
 	}) {
-		r.e.answers.End(client) // the server stops; clients ask elsewhere, or later
+		r.front.answers.End(client) // the server stops; clients ask elsewhere, or later
 	}
 }
 
@@ -50,7 +50,7 @@ func (r *request) await() error {
 	}
 	r.to.queued = 0
 	r.to.pub.Flush()
-	if !r.to.pub.Await(r.reply, r.e.ending.Done()) {
+	if !r.to.pub.Await(r.reply, r.front.life.Context().Done()) {
 		return errUnheard
 	}
 	return nil

@@ -54,7 +54,7 @@ func TestManyAsRead(t *testing.T) {
 		}
 	}
 	must(io.WriteString(conn, "PUB $JS.API.DIRECT.GET.S in.3 21\r\n{\"seq\":1,\"batch\":999}\r\n"))
-	eventually(t, "an answer is under way", func() bool { return n.e.answers.Clients() == 1 })
+	eventually(t, "an answer is under way", func() bool { return n.e.frontend.answers.Clients() == 1 })
 	_ = conn.Close()
-	eventually(t, "it ends", func() bool { return n.e.answers.Clients() == 0 })
+	eventually(t, "it ends", func() bool { return n.e.frontend.answers.Clients() == 0 })
 }

@@ -6,6 +6,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/requests"
 	"petiole/storage"
 )
@@ -23,7 +24,7 @@ func (r *request) msgDelete() (any, error) {
 		return nil, err
 	}
 	res, err := s.propose((&command.DeleteMsg{Seq: req.Seq, Erase: !req.NoErase}).AppendTo(nil))
-	if err := firstError(res, err); err != nil {
+	if err := proposal.Err(res, err); err != nil {
 		return nil, err
 	}
 	return &api.SuccessResponse{Success: true}, nil
@@ -46,7 +47,7 @@ func (r *request) msgGet() (any, error) {
 		return nil, api.ErrNoMessageFound
 	}
 	if seq, damaged := storage.Damaged(err); damaged {
-		r.e.log.Error("a message asked for is damaged on disk; delete it to be rid of it", "stream", s.id().String(), "seq", seq, "err", err)
+		r.front.log.Error("a message asked for is damaged on disk; delete it to be rid of it", "stream", s.replica.ID.String(), "seq", seq, "err", err)
 		return nil, api.ErrStreamGeneral.With("err", damagedText(seq))
 	}
 	if err != nil {
@@ -64,11 +65,5 @@ func damagedText(seq uint64) string {
 	return "message " + strconv.FormatUint(seq, 10) + " is damaged on disk"
 }
 
-// repairingText is what a client is told whose request met damage that is not one
-// message's: it has had the repair begin (see fileStore.note).
+// repairingText answers a request that met damage beyond one message, which starts a repair.
 const repairingText = "the stream's files are damaged and are being repaired; try again"
-
-// reader returns what finds messages for requests.
-func (s *Stream) reader() *requests.Reader {
-	return &requests.Reader{Store: s.store, Expired: s.expired, Behind: s.behindExpired}
-}

@@ -3,22 +3,13 @@ package jetstream
 import (
 	"maps"
 	"slices"
-	"time"
 
-	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/requests"
 	"petiole/storage"
 )
-
-// info describes the stream.
-func (s *Stream) info() *api.StreamInfo {
-	st := s.store.State()
-	cfg := s.Config()
-	cfg.Metadata = api.ShowVersions(cfg.Metadata, broker.DefaultVersion, APILevel, cfg.Level())
-	return &api.StreamInfo{Config: cfg, Created: s.created, TimeStamp: time.Now().UTC(), State: requests.State(&st, s.NumConsumers())}
-}
 
 func (r *request) streamCreate() (any, error) {
 	var req api.StreamConfigRequest
@@ -37,14 +28,14 @@ func (r *request) streamCreate() (any, error) {
 			return nil, refused
 		}
 	}
-	s, created, err := r.acc.createStream(&cfg)
+	s, created, err := r.front.admin.create(r.acc, &cfg)
 	if err != nil {
 		return nil, err
 	}
 	if created {
-		r.acc.streamAction(api.StreamCreatedSubject, s.name, api.ActionCreated)
+		r.acc.StreamAction(api.StreamCreatedSubject, s.Name(), api.ActionCreated)
 	}
-	return &api.StreamCreateResponse{StreamInfo: s.info(), DidCreate: created}, nil
+	return &api.StreamCreateResponse{StreamInfo: s.Info(), DidCreate: created}, nil
 }
 
 func (r *request) streamUpdate() (any, error) {
@@ -58,11 +49,11 @@ func (r *request) streamUpdate() (any, error) {
 	if req.Name != r.args[0] {
 		return nil, api.ErrStreamMismatch
 	}
-	s, err := r.acc.updateStream(&req.StreamConfig, req.Pedantic)
+	s, err := r.front.admin.update(r.acc, &req.StreamConfig, req.Pedantic)
 	if err != nil {
 		return nil, err
 	}
-	return &api.StreamCreateResponse{StreamInfo: s.info()}, nil
+	return &api.StreamCreateResponse{StreamInfo: s.Info()}, nil
 }
 
 func (r *request) streamInfo() (any, error) {
@@ -74,14 +65,14 @@ func (r *request) streamInfo() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	res := &api.StreamInfoResponse{StreamInfo: s.info(), Paged: &api.Paged{}}
-	res.Cluster = &api.ClusterInfo{Leader: r.e.o.ServerName} // programs read it without asking whether there is a cluster
+	res := &api.StreamInfoResponse{StreamInfo: s.Info(), Paged: &api.Paged{}}
+	res.Cluster = &api.ClusterInfo{Leader: r.front.o.ServerName} // programs read it without asking whether there is a cluster
 	if req.DeletedDetails && res.State.NumDeleted > 0 {
-		res.State.Deleted = requests.Deleted(s.store.Gaps(res.State.FirstSeq, res.State.LastSeq))
+		res.State.Deleted = requests.Deleted(s.replica.Store.Gaps(res.State.FirstSeq, res.State.LastSeq))
 	}
 	if req.SubjectsFilter != "" {
 		totals := map[string]uint64{}
-		s.store.Subjects(req.SubjectsFilter, func(subject string, st storage.SubjectState) bool {
+		s.replica.Store.Subjects(req.SubjectsFilter, func(subject string, st storage.SubjectState) bool {
 			totals[subject] = st.Msgs
 			return true
 		})
@@ -99,8 +90,8 @@ func (r *request) streamInfo() (any, error) {
 
 // matching returns the streams whose subjects overlap the filter (all if
 // empty), by name.
-func (a *account) matching(filter string) []*Stream {
-	return slices.DeleteFunc(a.streams(), func(s *Stream) bool { return !requests.Selects(filter, s.cfg.Load()) })
+func (r *request) matching(filter string) []*Stream {
+	return slices.DeleteFunc(r.front.streams.of(r.acc), func(s *Stream) bool { return !requests.Selects(filter, s.replica.Config()) })
 }
 
 func (r *request) streamNames() (any, error) {
@@ -110,9 +101,9 @@ func (r *request) streamNames() (any, error) {
 	}
 	res := &api.StreamNamesResponse{Streams: []string{}}
 	var list []*Stream
-	list, res.Paged = requests.Page(r.acc.matching(req.Subject), req.Offset, api.NamesLimit)
+	list, res.Paged = requests.Page(r.matching(req.Subject), req.Offset, api.NamesLimit)
 	for _, s := range list {
-		res.Streams = append(res.Streams, s.name)
+		res.Streams = append(res.Streams, s.Name())
 	}
 	return res, nil
 }
@@ -123,19 +114,19 @@ func (r *request) streamList() (any, error) {
 		return nil, err
 	}
 	res := &api.StreamListResponse{Streams: []*api.StreamInfo{}}
-	for _, d := range r.e.OfflineStreams() {
-		if d.Account != r.acc.Name() {
+	for id, d := range r.front.repairs.Offline.All() {
+		if id.Account != r.acc.Name() {
 			continue
 		}
 		if res.Offline == nil {
 			res.Offline = map[string]string{}
 		}
-		res.Offline[d.Name] = d.Reason
+		res.Offline[id.Name] = d.Reason()
 	}
 	var list []*Stream
-	list, res.Paged = requests.Page(r.acc.matching(req.Subject), req.Offset, api.ListLimit)
+	list, res.Paged = requests.Page(r.matching(req.Subject), req.Offset, api.ListLimit)
 	for _, s := range list {
-		res.Streams = append(res.Streams, s.info())
+		res.Streams = append(res.Streams, s.Info())
 	}
 	return res, nil
 }
@@ -144,7 +135,7 @@ func (r *request) streamDelete() (any, error) {
 	if err := requests.CheckEmpty(r.data); err != nil {
 		return nil, err
 	}
-	if err := r.acc.deleteStream(r.args[0]); err != nil {
+	if err := r.front.admin.removeNamed(r.acc, r.args[0]); err != nil {
 		return nil, err
 	}
 	return &api.SuccessResponse{Success: true}, nil
@@ -163,10 +154,10 @@ func (r *request) streamPurge() (any, error) {
 		return nil, err
 	}
 	res, err := s.propose((&command.Purge{Subject: req.Subject, Seq: req.Sequence, Keep: req.Keep}).AppendTo(nil))
-	if err := firstError(res, err); err != nil {
+	if err := proposal.Err(res, err); err != nil {
 		return nil, err
 	}
-	removed, err := s.finish(&res)
+	removed, err := r.front.admin.awaitRemovals(s, &res)
 	if err != nil {
 		return nil, err
 	}

@@ -41,7 +41,7 @@ func BenchmarkPublish(b *testing.B) {
 	b.SetBytes(128)
 	b.ResetTimer()
 	for i := range b.N {
-		s.publish(subject, reply, nil, data)
+		s.serving().Intake.Publish(subject, reply, nil, data)
 		if i%64 == 63 {
 			e.Kick()
 		}

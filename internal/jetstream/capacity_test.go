@@ -86,7 +86,7 @@ func TestStreamWithoutAddresses(t *testing.T) {
 		must(js.Publish(ctx, fmt.Sprint("s.", i), []byte("kept")))
 	}
 	s, _ := n.e.Stream("S0")
-	long := n.e.dir.Stream(s.group)
+	long := n.e.dir.Stream(s.replica.Group)
 	n.stop()
 
 	room := make(chan struct{})

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -38,18 +39,16 @@ func TestCheckpointOpensFileLater(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := must2(n.e.Stream("S"))
-	eventually(t, "its file is closed", func() bool { return must(s.rest()) })
-	s.mu.Lock()
-	s.dirtyFrom = s.applied + 1 // as an acknowledgement leaves it
-	s.mu.Unlock()
+	eventually(t, "its file is closed", func() bool { return must(s.replica.CloseIdle()) })
+	s.replica.Repaired(&msgstore.RepairReport{}, time.Now()) // changes only keyed state, like an acknowledgement
 	full.Store(true)
-	if err := n.e.kept(s); err != nil {
+	if err := n.e.checkpointer.Checkpoint(s.replica); err != nil {
 		t.Error(err)
 	}
 	if full.Load() {
 		t.Error("the file was not opened")
 	}
-	if from := s.holds(); from != 0 {
+	if from := s.replica.Holds(); from != 0 {
 		t.Errorf("the log has to keep %d", from)
 	}
 }

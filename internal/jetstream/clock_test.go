@@ -21,6 +21,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/stream"
 	"petiole/storage"
@@ -105,7 +106,7 @@ func (a *agesModel) open(replay bool) {
 	a.clock, a.begun = new(clock.Ages), a.real
 	a.clock.Start(a.saved, clock.Reading{Aged: aged, Wall: wall}, a.wall())
 	a.told, a.toldAt = a.m.Ahead(), a.aged()
-	if err := recallAges(a.m, a.st, a.clock.Since, a.toldAt, nil); err != nil {
+	if err := replica.RecallAges(a.m, a.st, a.clock.Since, a.toldAt, nil); err != nil {
 		a.t.Fatal(err)
 	}
 }
@@ -240,49 +241,6 @@ func TestAgesModel(t *testing.T) {
 	}
 }
 
-// What stores of versions without an age clock hold ages by its times, less the leaps
-// that are known, and from its last message on where what has passed since cannot be
-// clock.Believed.
-func TestOldMarks(t *testing.T) {
-	const hour = int64(time.Hour)
-	times := []int64{hour, 2 * hour, 1000 * hour, 1001 * hour}
-	seqAt := func(at int64) uint64 {
-		i, _ := slices.BinarySearch(times, at)
-		return uint64(i) + 1
-	}
-	leaps := []clock.Leap{{Was: 3 * hour, Wall: 999 * hour}}
-	for _, tc := range []struct {
-		name  string
-		now   int64
-		leaps []clock.Leap
-		ages  []int64 // hours
-	}{
-		{"as the times say", 1002 * hour, nil, []int64{1001, 1000, 2, 1}},
-		{"a leap", 1002 * hour, leaps, []int64{5, 4, 2, 1}},
-		{"quiet for two days", 1049 * hour, leaps, []int64{4, 3, 1, 0}},
-		{"set back", 500 * hour, nil, []int64{1000, 999, 1, 0}},
-	} {
-		stored := tc.now - clock.Believed(times[3], tc.now)
-		marks := oldMarks(times[3], stored, 5, tc.leaps, seqAt)
-		st := memstore.New()
-		cfg := api.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxMsgs: -1, MaxBytes: -1, MaxMsgsPer: -1, MaxMsgSize: -1, MaxAge: 1}
-		m := must(stream.New(cfg, [16]byte{1}, st))
-		for _, at := range times {
-			m.Apply((&command.Publish{Time: at, Subject: "s"}).AppendTo(nil))
-		}
-		if err := m.Recall(marks, 5, stored); err != nil {
-			t.Fatal(err)
-		}
-		for i, want := range tc.ages {
-			at, _ := m.NextExpiry()
-			if got := tc.now + 1 - at; got != want*hour {
-				t.Errorf("%s: message %d is %v old, want %dh", tc.name, i+1, time.Duration(got), want)
-			}
-			m.Apply((&command.DeleteMsg{Seq: uint64(i) + 1}).AppendTo(nil))
-		}
-	}
-}
-
 // How much has passed since a time of the wall clock leaves out what it leapt.
 func TestSince(t *testing.T) {
 	const hour = int64(time.Hour)
@@ -371,11 +329,11 @@ func (l *leaping) now() time.Time {
 func expiresIn(t *testing.T, n *node, name string) time.Duration {
 	t.Helper()
 	s := must2(n.e.Stream(name))
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	at, ok := s.m.NextExpiry()
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	at, ok := s.replica.Machine.NextExpiry()
 	if !ok {
-		t.Fatalf("nothing of %s is going to expire: %+v", name, s.store.State())
+		t.Fatalf("nothing of %s is going to expire: %+v", name, s.replica.Store.State())
 	}
 	return time.Duration(at - n.e.clock.Aged(n.e.o.now()))
 }
@@ -445,14 +403,13 @@ func TestExpiryAfterQuietStart(t *testing.T) {
 // A message cannot be read any more when its time to live is over, however much later
 // it is removed.
 func TestExpiredIsUnreadable(t *testing.T) {
-	n := startNode(t, t.TempDir())
+	full := &fullProposer{}
+	full.full.Store(true) // no expiry reaches the log
+	n := startNode(t, t.TempDir(), through(full, &full.Log))
 	_, js := n.connect()
 	ctx := testContext(t)
 	stored := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, AllowMsgTTL: true})
 	s := must2(n.e.Stream("S"))
-	s.mu.Lock()
-	s.expiring = true // nothing is removed
-	s.mu.Unlock()
 	at := time.Now().Add(-time.Hour).UnixNano()
 	for _, ttl := range []string{"59m", "2h", "59m", "59m"} {
 		must(s.propose((&command.Publish{Time: at, Subject: "s", Header: []byte("NATS/1.0\r\nNats-TTL: " + ttl + "\r\n\r\n")}).AppendTo(nil)))
@@ -473,7 +430,9 @@ func TestExpiredIsUnreadable(t *testing.T) {
 
 // However many messages have expired and are still there, what follows them is found.
 func TestReadBehindExpired(t *testing.T) {
-	n := startNode(t, t.TempDir())
+	full := &fullProposer{}
+	full.full.Store(true) // no expiry reaches the log
+	n := startNode(t, t.TempDir(), through(full, &full.Log))
 	nc, js := n.connect()
 	for _, cfg := range []jetstream.StreamConfig{
 		{Name: "AGE", Subjects: []string{"age"}, MaxAge: time.Hour, AllowDirect: true},
@@ -481,9 +440,6 @@ func TestReadBehindExpired(t *testing.T) {
 	} {
 		createStream(t, js, cfg)
 		s := must2(n.e.Stream(cfg.Name))
-		s.mu.Lock()
-		s.expiring = true // nothing is removed
-		s.mu.Unlock()
 		now, old := time.Now().UnixNano(), 2*requests.MaxExpired
 		if cfg.AllowMsgTTL {
 			old = 10
@@ -607,7 +563,7 @@ func TestAgesOfOlderProgram(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Fatal(err)
 	}
-	stored := filepath.Dir(n.e.dir.StoreFile(s.group))
+	stored := filepath.Dir(n.e.dir.StoreFile(s.replica.Group))
 	n.stop()
 	db := must(msgstore.Open(stored, msgstore.Options{}))
 	must(db.Append(storage.Message{Time: time.Now().Add(3 * time.Hour).UnixNano(), Subject: "s"}))
@@ -619,9 +575,9 @@ func TestAgesOfOlderProgram(t *testing.T) {
 	}
 	n = start(3 * time.Hour)
 	s = must2(n.e.Stream("S"))
-	s.mu.Lock()
-	due := s.m.Due(0, n.e.clock.Aged(n.e.o.now()))
-	s.mu.Unlock()
+	s.replica.Lock()
+	due := s.replica.Machine.Due(0, n.e.clock.Aged(n.e.o.now()))
+	s.replica.Unlock()
 	if due.Below > 2 {
 		t.Errorf("messages below %d are due", due.Below)
 	}

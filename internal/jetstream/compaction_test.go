@@ -16,6 +16,7 @@ import (
 
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 )
@@ -140,7 +141,7 @@ type scrubbedBacking struct {
 }
 
 func (b scrubbedBacking) Scrub(ctx context.Context, _ int, _ func(error)) (msgstore.ScrubReport, error) {
-	wakeUp(b.scrubs)
+	lifecycle.Signal(b.scrubs).Wake()
 	<-ctx.Done()
 	return msgstore.ScrubReport{}, ctx.Err()
 }
@@ -148,7 +149,7 @@ func (b scrubbedBacking) Scrub(ctx context.Context, _ int, _ func(error)) (msgst
 func (b scrubbedBacking) Waste() (msgstore.Waste, error) { return msgstore.Waste{Worth: true}, nil }
 
 func (b scrubbedBacking) Compact(context.Context, msgstore.CompactOptions) (msgstore.CompactReport, error) {
-	wakeUp(b.compacted)
+	lifecycle.Signal(b.compacted).Wake()
 	return msgstore.CompactReport{}, nil
 }
 

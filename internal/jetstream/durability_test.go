@@ -112,14 +112,14 @@ func TestLogBudget(t *testing.T) {
 	<-js.PublishAsyncComplete()
 	// The checkpointer has the last word some time after the last commit.
 	deadline := time.Now().Add(patience)
-	for n.e.wal.Size() > 3<<20 { // budget, what came in since, and the segment at hand
+	for n.e.journal.Size() > 3<<20 { // budget, what came in since, and the segment at hand
 		if time.Now().After(deadline) {
-			t.Fatalf("the log has %d octets", n.e.wal.Size())
+			t.Fatalf("the log has %d octets", n.e.journal.Size())
 		}
-		n.e.wakeCheckpointer()
+		n.e.checkpointer.Wake()
 		time.Sleep(10 * time.Millisecond)
 	}
-	if n.e.wal.Oldest() == 1 {
+	if n.e.journal.Oldest() == 1 {
 		t.Error("the idle stream holds back the first record")
 	}
 	n.crash()
@@ -145,8 +145,8 @@ func TestCleanEndCheckpoints(t *testing.T) {
 	n.stop()
 	n = startNode(t, dir)
 	s := must2(n.e.Stream("S"))
-	if s.holds() != 0 {
-		t.Errorf("record %d was replayed", s.holds())
+	if s.replica.Holds() != 0 {
+		t.Errorf("record %d was replayed", s.replica.Holds())
 	}
 	if st := s.DurableState(); st.Msgs != 10 {
 		t.Errorf("state %+v", st)
@@ -278,7 +278,7 @@ func TestDeletionFails(t *testing.T) {
 	if m, err := nc.Request("$JS.API.STREAM.DELETE.S", nil, patience); err != nil || !strings.Contains(string(m.Data), `"success":true`) {
 		t.Fatalf("delete: %v, %v", m, err)
 	}
-	n.e.wakeHousekeeper()
+	n.e.chores.Wake()
 	select {
 	case err := <-n.fail:
 		if !errors.Is(err, storage.ErrFailed) || !errors.Is(err, syscall.EIO) {
@@ -325,14 +325,14 @@ func TestFailureWhileClosing(t *testing.T) {
 	if m, err := nc.Request("$JS.API.STREAM.DELETE.S", nil, patience); err != nil || !strings.Contains(string(m.Data), `"success":true`) {
 		t.Fatalf("delete: %v, %v", m, err)
 	}
-	n.e.wakeHousekeeper()
+	n.e.chores.Wake()
 	<-late.under // the housekeeper removes the stream's files
 	if err := n.srv.Shutdown(testContext(t)); err != nil {
 		t.Error(err)
 	}
 	closed := make(chan error, 1)
 	go func() { closed <- n.e.Close() }()
-	<-n.e.ending.Done() // it has begun
+	<-n.e.life.Context().Done() // it has begun
 	close(late.now)
 	if err := <-closed; !errors.Is(err, storage.ErrFailed) || !errors.Is(err, syscall.EIO) {
 		t.Errorf("closed with %v", err)

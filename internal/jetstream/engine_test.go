@@ -279,9 +279,7 @@ func TestCloseWaitsForRequests(t *testing.T) {
 		}
 	}()
 	eventually(t, "the engine waits for what is under way", func() bool {
-		n.e.spawnMu.Lock()
-		defer n.e.spawnMu.Unlock()
-		return n.e.ended
+		return !n.e.life.Go(func() {})
 	})
 	select {
 	case <-closed:

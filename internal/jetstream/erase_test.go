@@ -90,9 +90,9 @@ func TestEraseMessage(t *testing.T) {
 			eventually(t, "no file has it", func() bool { return filesWith(t, n.dir, text) == nil })
 			es := must2(n.e.Stream("S"))
 			eventually(t, "the note is gone", func() bool {
-				es.mu.Lock()
-				defer es.mu.Unlock()
-				return es.erasures.Settled()
+				es.replica.Lock()
+				defer es.replica.Unlock()
+				return es.replica.ErasuresLocked().Settled()
 			})
 			if st := es.State(); st.Msgs != 19 {
 				t.Errorf("state %+v", st)
@@ -115,7 +115,7 @@ func TestEraseRecycled(t *testing.T) {
 	text := []byte("what nobody is to read")
 	fill() // so that it does not lie where the next records do
 	seq := must(js.Publish(ctx, "s", text)).Sequence
-	for begun := n.e.wal.Oldest(); n.e.wal.Oldest() == begun; {
+	for begun := n.e.journal.Oldest(); n.e.journal.Oldest() == begun; {
 		fill()
 		if err := n.e.Checkpoint(); err != nil {
 			t.Fatal(err)
@@ -133,14 +133,14 @@ func TestEraseLogUnderLoad(t *testing.T) {
 	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 10)
-	upTo := n.e.wal.Applied()
+	upTo := n.e.journal.Applied()
 	publishN(t, js, "s", 10)
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 	publishN(t, js, "s", 10)
-	if err := n.e.eraser.EraseLog(t.Context(), upTo); err != nil || n.e.wal.Oldest() <= upTo {
-		t.Errorf("the log begins at %d, and is to be without %d (%v)", n.e.wal.Oldest(), upTo, err)
+	if err := n.e.eraser.EraseLog(t.Context(), upTo); err != nil || n.e.journal.Oldest() <= upTo {
+		t.Errorf("the log begins at %d, and is to be without %d (%v)", n.e.journal.Oldest(), upTo, err)
 	}
 }
 
@@ -154,7 +154,7 @@ func TestEraseWaits(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "OTHER", Subjects: []string{"o"}})
 	publishN(t, js, "o", 1)
 	other := must2(n.e.Stream("OTHER"))
-	other.online.Hold(n.e.wal.Oldest()) // as while its file is repaired
+	other.replica.Repair.Hold(n.e.journal.Oldest()) // as while its file is repaired
 	text := []byte("what nobody is to read")
 	for range 5 {
 		if err := s.SecureDeleteMsg(ctx, must(js.Publish(ctx, "s", text)).Sequence); err != nil {
@@ -162,18 +162,18 @@ func TestEraseWaits(t *testing.T) {
 		}
 		es := must2(n.e.Stream("S"))
 		eventually(t, "the stream's file is done with", func() bool {
-			es.mu.Lock()
-			defer es.mu.Unlock()
-			return es.erasures.InFile() == nil
+			es.replica.Lock()
+			defer es.replica.Unlock()
+			return es.replica.ErasuresLocked().InFile() == nil
 		})
 	}
-	if es := must2(n.e.Stream("S")); es.erasures.Len() != 1 {
-		t.Errorf("%d messages are remembered", es.erasures.Len())
+	if es := must2(n.e.Stream("S")); es.replica.ErasuresLocked().Len() != 1 {
+		t.Errorf("%d messages are remembered", es.replica.ErasuresLocked().Len())
 	}
-	if got := n.e.wal.Stats().Segments; got > 2 || filesWith(t, n.dir, text) == nil {
+	if got := n.e.journal.Stats().Segments; got > 2 || filesWith(t, n.dir, text) == nil {
 		t.Errorf("the log has %d segments", got)
 	}
-	other.online.Hold(0)
+	other.replica.Repair.Hold(0)
 	eventually(t, "no file has it", func() bool { return filesWith(t, n.dir, text) == nil })
 }
 
@@ -186,13 +186,13 @@ func TestNoErase(t *testing.T) {
 	_, js := n.connect()
 	s := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 10)
-	before := n.e.wal.Stats().Segments
+	before := n.e.journal.Stats().Segments
 	if err := s.DeleteMsg(ctx, 3); err != nil {
 		t.Fatal(err)
 	}
 	es := must2(n.e.Stream("S"))
-	if !es.erasures.Settled() || n.e.wal.Stats().Segments != before || es.store.Applied() != 0 {
-		t.Errorf("after a deletion: %+v, %d segments, checkpoint at %d", es.erasures, n.e.wal.Stats().Segments, es.store.Applied())
+	if !es.replica.ErasuresLocked().Settled() || n.e.journal.Stats().Segments != before || es.replica.Store.Applied() != 0 {
+		t.Errorf("after a deletion: %+v, %d segments, checkpoint at %d", es.replica.ErasuresLocked(), n.e.journal.Stats().Segments, es.replica.Store.Applied())
 	}
 	if kv, err := s.GetMsg(ctx, 3); err == nil {
 		t.Error(fmt.Sprint("the message is still there: ", kv.Sequence))

@@ -24,7 +24,7 @@ func TestFewFiles(t *testing.T) {
 	n = startNode(t, t.TempDir(), func(o *Options) {
 		o.IdleClose = time.Hour
 		o.openStore = func(dir string, so msgstore.Options) (filestore.Backing, error) {
-			if limited.Load() && n.e.openStores.Load() >= most {
+			if limited.Load() && n.e.stores.opened.Load() >= most {
 				return nil, fmt.Errorf("open message store: %w", &fs.PathError{Op: "open", Path: dir, Err: syscall.EMFILE})
 			}
 			return msgstore.Open(dir, so)
@@ -38,8 +38,8 @@ func TestFewFiles(t *testing.T) {
 	}
 	limited.Store(true)
 	n.e.space.FewFiles.Store(true)
-	n.e.wakeHousekeeper()
-	eventually(t, "files are closed", func() bool { return n.e.openStores.Load() <= streams/2 })
+	n.e.chores.Wake()
+	eventually(t, "files are closed", func() bool { return n.e.stores.opened.Load() <= streams/2 })
 	for range 3 {
 		for i := range streams {
 			must(js.Publish(ctx, subject(i), nil))

@@ -16,8 +16,8 @@ func TestFreshStoreIsSmall(t *testing.T) {
 	n := startNode(t, dir, func(o *Options) { o.SegmentSize = 0 })
 	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
-	n.e.wakeHousekeeper()
-	for begun := time.Now(); n.e.space.Ballast() == 0 || n.e.wal.Stats().Spares < 2; time.Sleep(time.Millisecond) {
+	n.e.chores.Wake()
+	for begun := time.Now(); n.e.space.Ballast() == 0 || n.e.journal.Stats().Spares < 2; time.Sleep(time.Millisecond) {
 		if time.Since(begun) > patience {
 			t.Fatal("there is no ballast, or no reserve")
 		}

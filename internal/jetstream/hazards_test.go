@@ -18,7 +18,9 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/ordering"
+	"petiole/internal/jetstream/repair"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/wal"
@@ -49,7 +51,7 @@ func TestDeleteDuringCheckpoint(t *testing.T) {
 					close(began)
 					// About as long as a commit takes, more or less.
 					time.Sleep(time.Duration(i) * 100 * time.Microsecond)
-					checked <- s.checkpoint()
+					checked <- s.replica.Checkpoint()
 				}()
 				<-began
 				within(t, "deleting a stream", func() {
@@ -112,17 +114,15 @@ func TestDeliveriesWaitForTheLog(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "B", Subjects: []string{"b"}})
 	publishN(t, js, "a", 10)
 	stuck := make(chan struct{})
-	n.e.async.add(asyncLimit+1, func() { <-stuck }) // as a publish does that waits for the disk
+	n.e.async.Add(lifecycle.QueueLimit+1, func() { <-stuck }) // as a publish does that waits for the disk
 	old := must(nc.JetStream(nats.MaxWait(patience)))
 	if _, err := old.AddConsumer("A", &nats.ConsumerConfig{Durable: "P", DeliverSubject: "b", AckPolicy: nats.AckNonePolicy}); err != nil {
 		t.Fatal(err)
 	}
 	s := must2(n.e.Stream("A"))
 	for range 20 { // each of them an occasion to deliver
-		s.mu.Lock()
-		s.wakePump(nil)
-		s.mu.Unlock()
-		if q := n.e.async.octets.Load(); q != asyncLimit+1 {
+		s.serving().Delivery.Hold("P")() // the release wakes the pump
+		if q := n.e.async.Octets(); q != lifecycle.QueueLimit+1 {
 			t.Errorf("%d octets are queued", q)
 			break
 		}
@@ -131,7 +131,7 @@ func TestDeliveriesWaitForTheLog(t *testing.T) {
 	close(stuck)
 	b := must2(n.e.Stream("B"))
 	within(t, "storing what was delivered", func() {
-		for b.DurableState().Msgs < 10 || n.e.async.octets.Load() != 0 {
+		for b.DurableState().Msgs < 10 || n.e.async.Octets() != 0 {
 			time.Sleep(time.Millisecond)
 		}
 	})
@@ -337,14 +337,14 @@ func TestCheckpointOfStreamTakenOffline(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 10)
 	old := must2(n.e.Stream("S"))
-	n.e.applyMu.Lock()
-	n.e.takeOffline(old, &storage.CorruptError{Reason: "test"}, nil)
-	n.e.applyMu.Unlock()
+	n.e.applier.mu.Lock()
+	n.e.applier.takeOffline(old, &storage.CorruptError{Reason: "test"}, nil)
+	n.e.applier.mu.Unlock()
 	eventually(t, "the stream serves again", func() bool { s, ok := n.e.Stream("S"); return ok && s != old })
-	if old.holds() == 0 {
+	if old.replica.Holds() == 0 {
 		t.Fatal("there is nothing to checkpoint")
 	}
-	if err := n.e.kept(old); err != nil {
+	if err := n.e.checkpointer.Checkpoint(old.replica); err != nil {
 		t.Fatal(err)
 	}
 	if st := must2(n.e.Stream("S")).State(); st.Msgs != 10 {
@@ -370,7 +370,7 @@ func (b *stateBacking) State() storage.State {
 // Whoever asks for the state while a file is being closed gets that of now.
 func TestStateWhileResting(t *testing.T) {
 	n := startNode(t, t.TempDir())
-	o := n.e.fileOptions(77, true)
+	o := n.e.stores.fileOptions(77, true)
 	open, asked := o.Open, 0
 	var f *filestore.Store
 	o.Open = func(dir string, o msgstore.Options) (filestore.Backing, error) {
@@ -396,7 +396,7 @@ func TestStateWhileResting(t *testing.T) {
 // A write that has failed ends the process, whatever else the error is.
 func TestFailureIsNoDamage(t *testing.T) {
 	err := fmt.Errorf("open: %w: %w", storage.ErrFailed, syscall.EIO)
-	if isDamage(err) || !isDamage(syscall.EIO) || !isDamage(&storage.CorruptError{}) {
+	if repair.IsDamage(err) || !repair.IsDamage(syscall.EIO) || !repair.IsDamage(&storage.CorruptError{}) {
 		t.Error("failures and damage are not told apart")
 	}
 }
@@ -421,7 +421,7 @@ func TestExpiryIsTriedAgain(t *testing.T) {
 	n := startNode(t, t.TempDir(), through(p, &p.Log))
 	p.left.Store(1)
 	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S", Subjects: []string{"s"}, Storage: api.FileStorage, MaxAge: 200 * time.Millisecond}))
-	s.publish([]byte("s"), nil, nil, []byte("x"))
+	s.serving().Intake.Publish([]byte("s"), nil, nil, []byte("x"))
 	n.e.Kick()
 	eventually(t, "the message is stored", func() bool { return s.DurableState().Last == 1 })
 	eventually(t, "the message expires", func() bool { return s.DurableState().Msgs == 0 })
@@ -454,11 +454,11 @@ func TestRepublishedWaits(t *testing.T) {
 		}
 		published <- nc.FlushTimeout(time.Minute)
 	}()
-	for !n.e.async.full() {
+	for !n.e.async.Full() {
 		time.Sleep(time.Millisecond)
 	}
 	time.Sleep(200 * time.Millisecond) // for more, if it does not wait
-	if q := n.e.async.octets.Load(); q > asyncLimit+2*size {
+	if q := n.e.async.Octets(); q > lifecycle.QueueLimit+2*size {
 		t.Errorf("%d octets are queued", q)
 	}
 	n.e.checkpointer.Resume()

@@ -12,9 +12,9 @@ import (
 
 // records returns how many records the log was given while fn ran.
 func (n *node) records(fn func()) uint64 {
-	before := n.e.wal.Written()
+	before := n.e.journal.Written()
 	fn()
-	return uint64(n.e.wal.Written() - before)
+	return uint64(n.e.journal.Written() - before)
 }
 
 // TestFarTimes asks for durations and times that end beyond what a clock of
@@ -80,16 +80,13 @@ func TestFarTimes(t *testing.T) {
 	if got, _, _ := beats.Pending(); got > 4 {
 		t.Errorf("%d messages for a push consumer of two", got)
 	}
-	if s.consumer("P") == nil {
+	if cfg, _ := s.consumerConfig("P"); cfg == nil {
 		t.Error("the consumer is gone")
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.timerAt.IsZero() {
-		return
-	}
-	for name, c := range s.consumers {
-		if d := c.m.Deadline(); !d.IsZero() && time.Until(d) < 0 {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	for name := range s.replica.Consumers.All() {
+		if d := s.activeLocked().Delivery.MachineLocked(name).Deadline(); !d.IsZero() && time.Until(d) < 0 {
 			t.Errorf("consumer %s is due at %v", name, d)
 		}
 	}

@@ -89,7 +89,7 @@ func TestGroupGivenOnce(t *testing.T) {
 		_, js := n.connect()
 		createStream(t, js, jetstream.StreamConfig{Name: "A", Subjects: []string{"a"}})
 		createStream(t, js, jetstream.StreamConfig{Name: "B", Subjects: []string{"b"}})
-		group := must2(n.e.Stream("B")).group
+		group := must2(n.e.Stream("B")).replica.Group
 		for first := newestSegment(t, dir); newestSegment(t, dir) == first; {
 			must(js.Publish(ctx, "b", make([]byte, 100<<10)))
 		}
@@ -116,7 +116,7 @@ func TestGroupGivenOnce(t *testing.T) {
 		n = startNode(t, dir)
 		_, js = n.connect()
 		createStream(t, js, jetstream.StreamConfig{Name: "C", Subjects: []string{"c"}})
-		if g := must2(n.e.Stream("C")).group; g <= group {
+		if g := must2(n.e.Stream("C")).replica.Group; g <= group {
 			t.Errorf("meta.db gone %v: group %d is given after %d", gone, g, group)
 		}
 		publishN(t, js, "c", 3)

@@ -60,13 +60,13 @@ func TestIdleStreams(t *testing.T) {
 		}
 	}
 	// Above the bound, those with tables not checkpointed are checkpointed.
-	eventually(t, "no more files open than allowed", func() bool { return n.e.openStores.Load() <= bound })
+	eventually(t, "no more files open than allowed", func() bool { return n.e.stores.opened.Load() <= bound })
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 	none := func(n *node) {
 		t.Helper()
-		eventually(t, "no files open", func() bool { return n.e.openStores.Load() == 0 })
+		eventually(t, "no files open", func() bool { return n.e.stores.opened.Load() == 0 })
 		if got, ok := openFiles(filepath.Join(dir, "streams")); ok && got != 0 {
 			t.Fatalf("%d descriptors of streams", got)
 		}
@@ -81,7 +81,7 @@ func TestIdleStreams(t *testing.T) {
 				t.Fatalf("%s: %+v", info.Config.Name, info.State)
 			}
 		}
-		if open := n.e.openStores.Load(); seen != streams || open != 0 {
+		if open := n.e.stores.opened.Load(); seen != streams || open != 0 {
 			t.Fatalf("%d streams described, with %d opened", seen, open)
 		}
 	}
@@ -106,7 +106,7 @@ func TestIdleStreams(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(n.e.wal.Commit(), n.e.Checkpoint()); err != nil { // with records that nobody waits for
+	if err := errors.Join(n.e.order.Commit(), n.e.Checkpoint()); err != nil { // with records that nobody waits for
 		t.Fatal(err)
 	}
 	none(n)
@@ -130,7 +130,7 @@ func TestIdleMemory(t *testing.T) {
 	}
 	open := func(name string) bool {
 		s, _ := n.e.Stream(name)
-		return s.store.(*filestore.Store).IsOpen()
+		return s.replica.Store.(*filestore.Store).IsOpen()
 	}
 	eventually(t, "MUCH closed", func() bool { return !open("MUCH") })
 	if !open("LITTLE") {
@@ -154,18 +154,18 @@ func TestIdleSubjects(t *testing.T) {
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	f := must2(n.e.Stream("KEYS")).store.(*filestore.Store)
+	f := must2(n.e.Stream("KEYS")).replica.Store.(*filestore.Store)
 	closed := func() bool { return !f.IsOpen() }
 	eventually(t, "closed", closed)
 	must(js.Publish(ctx, "key.1", nil))
 	eventually(t, "closed with the first message", closed)
 	must(js.Publish(ctx, "key.1", nil))
-	wrote, since := n.e.Written().Files, n.e.ticks.Load()
-	eventually(t, "it is idle", func() bool { return n.e.ticks.Load() > since+3*idleTicks })
+	wrote, since := n.e.Written().Files, n.e.stores.ticks.Load()
+	eventually(t, "it is idle", func() bool { return n.e.stores.ticks.Load() > since+3*idleTicks })
 	if more := n.e.Written().Files - wrote; closed() || more > 0 {
 		t.Errorf("%d octets were written for the next one", more)
 	}
-	n.e.ticks.Add(saveSubjectsAgain)
+	n.e.stores.ticks.Add(saveSubjectsAgain)
 	eventually(t, "closed later", closed)
 }
 
@@ -189,7 +189,7 @@ func TestLogBudgetWithIdleStreams(t *testing.T) {
 			t.Fatal(err)
 		}
 		if i%64 == 0 {
-			most = max(most, n.e.wal.Size())
+			most = max(most, n.e.journal.Size())
 		}
 	}
 	select {
@@ -225,8 +225,12 @@ func TestDeleteInTheBackground(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "A", Subjects: []string{"a"}})
 	must(js.Publish(ctx, "a", []byte("one")))
 	a, _ := n.e.Stream("A")
-	group := a.group
-	a.ckptMu.Lock() // a checkpoint that takes long
+	group := a.replica.Group
+	begun, finish := make(chan struct{}), make(chan struct{})
+	go func() { // a checkpoint that takes long
+		_ = a.replica.BetweenCheckpoints(func(storage.Store) error { close(begun); <-finish; return nil })
+	}()
+	<-begun
 	n.e.book.Pause()
 	if err := js.DeleteStream(ctx, "A"); err != nil {
 		t.Fatal(err)
@@ -247,7 +251,7 @@ func TestDeleteInTheBackground(t *testing.T) {
 		t.Fatal("the log may drop the deletion")
 	}
 	n.e.book.Resume()
-	a.ckptMu.Unlock()
+	close(finish)
 	eventually(t, "files of a deleted stream go", func() bool { return !files(group) })
 
 	// The power goes before the meta database knows of the next deletion.
@@ -260,14 +264,14 @@ func TestDeleteInTheBackground(t *testing.T) {
 	n.e.book.Resume()
 	n.stop()
 	dir = image
-	if !files(b.group) {
+	if !files(b.replica.Group) {
 		t.Fatal("the files have gone before the meta database knew")
 	}
 	n = startNode(t, dir)
 	if len(n.e.Streams()) != 0 {
 		t.Fatal("a deleted stream is back")
 	}
-	eventually(t, "files of a deleted stream go after the next start", func() bool { return !files(b.group) })
+	eventually(t, "files of a deleted stream go after the next start", func() bool { return !files(b.replica.Group) })
 	n.stop()
 	if left, _ := os.ReadDir(filepath.Join(dir, "parked")); len(left) != 0 {
 		t.Fatal("the directory of a deleted stream was parked")

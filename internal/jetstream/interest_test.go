@@ -139,7 +139,7 @@ func TestInterestModel(t *testing.T) {
 					return st.Msgs == uint64(len(held)) && st.Last == last
 				})
 				for seq := range held {
-					if _, err := s.store.Load(seq); err != nil {
+					if _, err := s.replica.Store.Load(seq); err != nil {
 						t.Fatalf("step %d, %s: message %d is gone: %v", step, what, seq, err)
 					}
 				}

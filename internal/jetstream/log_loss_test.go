@@ -63,7 +63,7 @@ func flip(t *testing.T, dir, what string, header bool) {
 func content(t *testing.T, s *Stream) map[uint64]string {
 	t.Helper()
 	m := map[uint64]string{}
-	if err := s.store.Range(0, func(msg storage.Message) bool { m[msg.Seq] = string(msg.Data); return true }); err != nil {
+	if err := s.replica.Store.Range(0, func(msg storage.Message) bool { m[msg.Seq] = string(msg.Data); return true }); err != nil {
 		t.Fatal(err)
 	}
 	return m
@@ -114,16 +114,16 @@ func TestUnsettledTakesNothing(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 3)
 	s := must2(n.e.Stream("S"))
-	s.mu.Lock()
-	s.missing.Lose(&wal.Lost{First: 1, Last: 2}, 1, 3, s.m.Config())
-	s.mu.Unlock()
-	s.unsettled.Store(true)
+	at := s.replica.Applied()
+	s.replica.Lock()
+	s.replica.LoseRecordsLocked(&wal.Lost{First: at + 1, Last: at + 2})
+	s.replica.Unlock()
 	if _, err := js.Publish(testContext(t), "s", nil); errorCode(err) != 10023 {
 		t.Fatalf("publish: %v", err)
 	}
 	n.e.space.Unsettled.Store(true)
-	n.e.wakeHousekeeper()
-	eventually(t, "it is settled", func() bool { return !s.unsettled.Load() })
+	n.e.chores.Wake()
+	eventually(t, "it is settled", func() bool { return !s.replica.Unsettled() })
 	if ack := must(js.Publish(testContext(t), "s", nil)); ack.Sequence != 6 {
 		t.Fatalf("sequence %d", ack.Sequence)
 	}
@@ -144,7 +144,7 @@ func TestLossOfOfflineStream(t *testing.T) {
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	path := n.e.dir.StoreFile(must2(n.e.Stream("S")).group)
+	path := n.e.dir.StoreFile(must2(n.e.Stream("S")).replica.Group)
 	good := must(os.ReadFile(path))
 	for i := 6; i <= 8; i++ {
 		must(js.Publish(ctx, "s", fmt.Appendf(nil, "message number %d", i)))

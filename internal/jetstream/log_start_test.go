@@ -92,8 +92,14 @@ func TestRemovedLogFiles(t *testing.T) {
 				if idle := must2(n.e.Stream("IDLE")); c.lost != "" && (idle.State().Last != 3 || len(idle.Lost(0)) > 0) {
 					t.Errorf("start %d: another stream has lost %v", start, idle.Lost(0))
 				}
-				if n.end(start > 0); start == 1 && n.e.begin.From != 0 {
-					t.Errorf("a clean stop leaves that the log is needed from record %d on", n.e.begin.From)
+				if n.end(start > 0); start == 1 {
+					db := must(metadb.Open(n.e.dir.Meta()))
+					if from := must(loss.ReadStart(db)).From; from != 0 {
+						t.Errorf("after a clean stop the log is needed from record %d on", from)
+					}
+					if err := db.Close(); err != nil {
+						t.Fatal(err)
+					}
 				}
 			}
 		})

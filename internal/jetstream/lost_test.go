@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/jetstream/loss"
 	"petiole/storage"
+	"petiole/storage/msgstore"
 )
 
 // What is remembered of lost messages goes from memory and file when retention
@@ -26,19 +27,13 @@ func TestLostNotesGo(t *testing.T) {
 	if !ok {
 		t.Fatal("no stream")
 	}
-	add := func(spans ...storage.Span) {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		for _, l := range spans {
-			s.addLost(l, time.Unix(1, 0))
-		}
-	}
+	add := func(spans ...storage.Span) { s.replica.Repaired(&msgstore.RepairReport{Lost: spans}, time.Unix(1, 0)) }
 	keys := func() (keys []string) {
 		t.Helper()
 		if err := n.e.Checkpoint(); err != nil {
 			t.Fatal(err)
 		}
-		if err := s.store.KVs(loss.Prefix, func(k string, _ []byte) error {
+		if err := s.replica.Store.KVs(loss.Prefix, func(k string, _ []byte) error {
 			keys = append(keys, strings.TrimLeft(k[len(loss.Prefix):], "0"))
 			return nil
 		}); err != nil {

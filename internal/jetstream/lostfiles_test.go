@@ -164,7 +164,7 @@ func TestLostLogDecidesOnce(t *testing.T) {
 	}
 	publishN(t, js, "B", 3) // in the log only
 	publishN(t, js, "A", 5)
-	if err := must2(n.e.Stream("A")).checkpoint(); err != nil {
+	if err := must2(n.e.Stream("A")).replica.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 	n.crash()
@@ -180,7 +180,7 @@ func TestLostLogDecidesOnce(t *testing.T) {
 	n.crash()
 	n = startNode(t, dir)
 	s := must2(n.e.Stream("B"))
-	if m, err := s.store.Load(ack.Sequence); err != nil || string(m.Data) != "after" || s.State().Last != ack.Sequence {
+	if m, err := s.replica.Store.Load(ack.Sequence); err != nil || string(m.Data) != "after" || s.State().Last != ack.Sequence {
 		t.Fatalf("sequence %d was acknowledged: %q, %v, %+v", ack.Sequence, m.Data, err, s.State())
 	}
 }
@@ -199,7 +199,7 @@ func TestLostLogAndFile(t *testing.T) {
 		if err := n.e.Checkpoint(); err != nil {
 			t.Fatal(err)
 		}
-		path := n.e.dir.StoreFile(must2(n.e.Stream("S")).group)
+		path := n.e.dir.StoreFile(must2(n.e.Stream("S")).replica.Group)
 		had := must(os.ReadFile(path))
 		publishN(t, js, "s", 6)
 		n.stop()
@@ -225,7 +225,7 @@ func TestLostLogAndFile(t *testing.T) {
 		n = startNode(t, dir)
 		s := must2(n.e.Stream("S"))
 		st := s.State()
-		if m, err := s.store.Load(11); err != nil || string(m.Data) != "after" || st.First != want.First || st.Last != want.Last || st.Msgs != want.Msgs {
+		if m, err := s.replica.Store.Load(11); err != nil || string(m.Data) != "after" || st.First != want.First || st.Last != want.Last || st.Msgs != want.Msgs {
 			t.Fatalf("older %v: %q, %v, %+v", older, m.Data, err, st)
 		}
 		n.stop()

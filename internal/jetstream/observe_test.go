@@ -2,7 +2,6 @@ package jetstream
 
 import (
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -10,6 +9,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/service"
 )
 
 // However many consumers there are, each knows how many messages are to come, also when
@@ -19,7 +19,7 @@ func TestManyConsumersCount(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
 	s := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, MaxMsgs: 90})
-	for i := range tellEach + 5 {
+	for i := range service.NotifyEach + 5 {
 		cfg := jetstream.ConsumerConfig{Durable: fmt.Sprint("C", i), FilterSubject: []string{"", "s.0", "s.*", "s.9"}[i%4]}
 		if i == 4 {
 			cfg.DeliverPolicy, cfg.OptStartSeq = jetstream.DeliverByStartSequencePolicy, 190
@@ -30,7 +30,7 @@ func TestManyConsumersCount(t *testing.T) {
 		must(js.PublishAsync(fmt.Sprint("s.", i%3), nil))
 	}
 	<-js.PublishAsyncComplete()
-	for i := range tellEach + 5 {
+	for i := range service.NotifyEach + 5 {
 		want := []uint64{90, 30, 90, 0}[i%4]
 		if i == 4 {
 			want = 11
@@ -54,16 +54,16 @@ func BenchmarkManyConsumers(b *testing.B) {
 	}
 	s := must(e.EnsureStream(api.StreamConfig{Name: "S", Subjects: []string{"s.*"}}))
 	other := must(e.EnsureStream(api.StreamConfig{Name: "OTHER", Subjects: []string{"o"}}))
-	s.mu.Lock()
+	s.replica.Lock()
 	for i := range 10_000 {
 		name := fmt.Sprint("C", i)
-		s.putConsumer(name, &api.ConsumerConfig{Name: name, Durable: name, FilterSubject: "s.*", AckPolicy: api.AckExplicit}, time.Unix(1, 0))
+		must(s.replica.ExecuteLocked(consumerCreate(b, name, &api.ConsumerConfig{Name: name, Durable: name, FilterSubject: "s.*", AckPolicy: api.AckExplicit})))
 	}
-	s.mu.Unlock()
+	s.replica.Unlock()
 	longest := time.Duration(0)
 	for b.Loop() {
 		for i := range 5000 {
-			s.publish(fmt.Append(nil, "s.", i%10), nil, nil, nil)
+			s.serving().Intake.Publish(fmt.Append(nil, "s.", i%10), nil, nil, nil)
 		}
 		e.Kick()
 		for last := s.State().Last; last%5000 != 0 || last == 0; last = s.State().Last {
@@ -75,30 +75,5 @@ func BenchmarkManyConsumers(b *testing.B) {
 	b.ReportMetric(float64(longest.Microseconds())/1000, "ms-longest-publish")
 	if err := e.close(false); err != nil {
 		b.Fatal(err)
-	}
-}
-
-// What concerns one consumer makes nobody look at the thousands beside it.
-func TestReadyConsumers(t *testing.T) {
-	a, b, c := new(consumerEntry), new(consumerEntry), new(consumerEntry)
-	all := map[string]*consumerEntry{"a": a, "b": b, "c": c}
-	var r readyConsumers
-	r.add(a)
-	r.add(b)
-	r.add(a)
-	if got := r.take(nil, all); !slices.Equal(got, []*consumerEntry{a, b}) {
-		t.Errorf("%d are ready, want the two that were added", len(got))
-	}
-	r.add(a)
-	r.add(nil)
-	if got := r.take(nil, all); len(got) != 3 {
-		t.Errorf("%d are ready, want all", len(got))
-	}
-	if got := r.take(nil, all); len(got) != 0 {
-		t.Errorf("%d are still ready", len(got))
-	}
-	r.add(a)
-	if got := r.take(nil, all); len(got) != 1 {
-		t.Error("one that was among all is not ready again")
 	}
 }

@@ -62,7 +62,7 @@ func TestQuarantine(t *testing.T) {
 	}
 	publishN(t, js, "a", 5) // in the log only
 	a, _ := n.e.Stream("A")
-	path := n.e.dir.StoreFile(a.group)
+	path := n.e.dir.StoreFile(a.replica.Group)
 	n.crash()
 	good := must(os.ReadFile(path))
 	ruin(t, path)
@@ -97,7 +97,7 @@ func TestQuarantine(t *testing.T) {
 		eventually(t, "its records are parked", func() bool {
 			records, whole := 0, true // not while it is being written
 			_, err := parked.Scan(filepath.Join(filepath.Dir(path), parked.FileName), func(*wal.Record, uint32) error { records++; return nil }, func(parked.Gap) { whole = false })
-			return err == nil && whole && records >= 5 && n.e.repairs.Of(a.group).Holds() == 0
+			return err == nil && whole && records >= 5 && n.e.repairs.Of(a.replica.Group).Holds() == 0
 		})
 		if now := must(os.ReadFile(path)); string(now) != string(bad) {
 			t.Fatal("its file has been touched")
@@ -135,7 +135,7 @@ func TestDeleteQuarantined(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "A", Subjects: []string{"a"}})
 	publishN(t, js, "a", 3)
 	a, _ := n.e.Stream("A")
-	path := n.e.dir.StoreFile(a.group)
+	path := n.e.dir.StoreFile(a.replica.Group)
 	n.stop()
 	ruin(t, path)
 	n = startNode(t, dir, func(o *Options) {
@@ -181,7 +181,7 @@ func TestDamageAtRunTime(t *testing.T) {
 	}
 	publishN(t, js, "a", 5)
 	a, _ := n.e.Stream("A")
-	path := n.e.dir.StoreFile(a.group)
+	path := n.e.dir.StoreFile(a.replica.Group)
 	b := must(os.ReadFile(path))
 	saved.Store(&b)
 	ruin(t, path) // in the page cache, which is what is mapped
@@ -312,15 +312,15 @@ func TestDeleteDuringRepair(t *testing.T) {
 				t.Fatal(err)
 			}
 			s := must2(n.e.Stream("S"))
-			n.e.applyMu.Lock()
-			n.e.takeOffline(s, &storage.CorruptError{Reason: "test"}, nil)
-			n.e.applyMu.Unlock()
+			n.e.applier.mu.Lock()
+			n.e.applier.takeOffline(s, &storage.CorruptError{Reason: "test"}, nil)
+			n.e.applier.mu.Unlock()
 			<-begun
 			if err := js.DeleteStream(testContext(t), "S"); err != nil {
 				t.Fatal(err)
 			}
 			gone := func() bool {
-				_, err := os.Stat(n.e.dir.Stream(s.group))
+				_, err := os.Stat(n.e.dir.Stream(s.replica.Group))
 				return errors.Is(err, os.ErrNotExist)
 			}
 			eventually(t, "its files go", gone)

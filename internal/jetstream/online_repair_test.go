@@ -16,6 +16,7 @@ import (
 
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/proposal"
 	"petiole/storage/msgstore"
 )
 
@@ -65,7 +66,7 @@ func TestRemovalOverDestroyedPages(t *testing.T) {
 				t.Fatal(err)
 			}
 			s := must2(n.e.Stream("S"))
-			spoil(t, n.e.dir.StoreFile(s.group), "SPOILED")
+			spoil(t, n.e.dir.StoreFile(s.replica.Group), "SPOILED")
 			last := uint64(500)
 			repaired := true
 			switch what {
@@ -88,7 +89,7 @@ func TestRemovalOverDestroyedPages(t *testing.T) {
 				repaired = false
 			}
 			if repaired {
-				eventually(t, "the file is repaired", func() bool { return n.e.Damage().Repairs == 1 && s.online.Holds() == 0 })
+				eventually(t, "the file is repaired", func() bool { return n.e.Damage().Repairs == 1 && s.replica.Repair.Holds() == 0 })
 			}
 			if now, ok := n.e.Stream("S"); !ok || now != s {
 				t.Fatal("the stream did not go on")
@@ -121,7 +122,7 @@ func TestRemovalOverDestroyedPages(t *testing.T) {
 			if again := must2(n.e.Stream("S")).State(); again != st || n.e.Damage().Repairs != 0 {
 				t.Errorf("after a restart: %+v, was %+v", again, st)
 			}
-			if _, err := os.Stat(n.e.dir.StoreFile(s.group)); err != nil {
+			if _, err := os.Stat(n.e.dir.StoreFile(s.replica.Group)); err != nil {
 				t.Error(err)
 			}
 		})
@@ -183,7 +184,7 @@ func TestLongRepairMakesWay(t *testing.T) {
 				t.Fatal(err)
 			}
 			s := must2(n.e.Stream("S"))
-			spoil(t, n.e.dir.StoreFile(s.group), "SPOILED")
+			spoil(t, n.e.dir.StoreFile(s.replica.Group), "SPOILED")
 			if err := str.DeleteMsg(ctx, 40); err != nil {
 				t.Fatal(err)
 			}
@@ -205,14 +206,14 @@ func TestLongRepairMakesWay(t *testing.T) {
 					t.Fatalf("%+v", down)
 				}
 				eventually(t, "the log does without it", func() bool {
-					n.e.wakeCheckpointer()
-					return n.e.wal.Size() <= n.e.o.WALBudget
+					n.e.checkpointer.Wake()
+					return n.e.journal.Size() <= n.e.o.WALBudget
 				})
 			}
 			close(end)
 			eventually(t, "the file is repaired", func() bool {
 				now, ok := n.e.Stream("S")
-				return n.e.Damage().Repairs == 1 && ok && now.online.Holds() == 0
+				return n.e.Damage().Repairs == 1 && ok && now.replica.Repair.Holds() == 0
 			})
 			now := must2(n.e.Stream("S"))
 			if !test.pressed && now != s {
@@ -259,17 +260,17 @@ func TestLongRepairMakesWayForBusy(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, other := must2(n.e.Stream("S")), must2(n.e.Stream("OTHER"))
-	spoil(t, n.e.dir.StoreFile(s.group), "SPOILED")
+	spoil(t, n.e.dir.StoreFile(s.replica.Group), "SPOILED")
 	if err := str.DeleteMsg(testContext(t), 40); err != nil {
 		t.Fatal(err)
 	}
 	<-begun
-	eventually(t, "the log is kept", func() bool { return s.online.Holds() != 0 })
+	eventually(t, "the log is kept", func() bool { return s.replica.Repair.Holds() != 0 })
 	more := func() {
-		p := pubPool.Get().(*pubReq)
-		p.reply, p.head = p.reply[:0], command.AppendPublishHead(p.head[:0], time.Now().UnixNano(), 0, "o", 0)
-		if err := n.e.order.Propose(other.group, p, p.head, make([]byte, 1000)); err == nil {
-			_ = n.e.wal.Commit()
+		p := proposal.NewPublish(other.acc, nil)
+		p.Head = command.AppendPublishHead(p.Head[:0], time.Now().UnixNano(), 0, "o", 0)
+		if err := n.e.order.Propose(other.replica.Group, p, p.Head, make([]byte, 1000)); err == nil {
+			_ = n.e.order.Commit()
 		}
 	}
 	busy.Store(&more)
@@ -277,7 +278,7 @@ func TestLongRepairMakesWayForBusy(t *testing.T) {
 	for range 60 {
 		must(js.Publish(testContext(t), "o", make([]byte, 10<<10)))
 	}
-	n.e.wakeCheckpointer()
+	n.e.checkpointer.Wake()
 	eventually(t, "the stream is taken out of service", func() bool { return len(n.e.OfflineStreams()) == 1 })
 	busy.Store(nil)
 	close(end)
@@ -318,7 +319,7 @@ func TestHiddenMessagesAreFound(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := must2(n.e.Stream("S"))
-	blurBranches(t, n.e.dir.StoreFile(s.group))
+	blurBranches(t, n.e.dir.StoreFile(s.replica.Group))
 	// Who asks for one is told so, once at most: it is found.
 	for told := false; ; told = true {
 		m, err := str.GetMsg(ctx, msgs-1)
@@ -394,7 +395,7 @@ func TestDeliveryGoesOnAfterRepair(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := must2(n.e.Stream("S"))
-	spoil(t, n.e.dir.StoreFile(s.group), "SPOILED")
+	spoil(t, n.e.dir.StoreFile(s.replica.Group), "SPOILED")
 	sub := must(must(nc.JetStream()).SubscribeSync("s", nats.AckNone(), nats.BindStream("S")))
 	for last := uint64(0); last < msgs; {
 		m, err := sub.NextMsg(patience)

@@ -83,7 +83,7 @@ func TestOwnMessagesAreNoRequests(t *testing.T) {
 			check := func(when string) {
 				t.Helper()
 				quiet := make(chan struct{}) // what is published inside is served by this queue, if at all
-				n.e.async.add(0, func() { close(quiet) })
+				n.e.async.Add(0, func() { close(quiet) })
 				<-quiet
 				info, err := pull.Info(t.Context())
 				if err != nil {

@@ -48,7 +48,7 @@ func TestDamagedParkedLog(t *testing.T) {
 			}
 			publishN(t, js, "a", 5) // in the log only
 			a, _ := n.e.Stream("A")
-			path := n.e.dir.StoreFile(a.group)
+			path := n.e.dir.StoreFile(a.replica.Group)
 			n.crash()
 			good := must(os.ReadFile(path))
 			ruin(t, path)
@@ -67,7 +67,7 @@ func TestDamagedParkedLog(t *testing.T) {
 					end += int64(parked.HeadSize + len(r.Data))
 					return nil
 				}, func(parked.Gap) { t.Error("damaged") })
-				return err == nil && len(at) >= 5 && n.e.repairs.Of(a.group).Holds() == 0
+				return err == nil && len(at) >= 5 && n.e.repairs.Of(a.replica.Group).Holds() == 0
 			})
 			if err := n.e.Checkpoint(); err != nil { // the log has them no more
 				t.Fatal(err)
@@ -111,7 +111,7 @@ func TestDamagedParkedLog(t *testing.T) {
 					t.Fatalf("lost are %v, want %v", got, test.missed)
 				}
 			}
-			if m, err := s.store.Load(14); err != nil || m.Seq != 14 {
+			if m, err := s.replica.Store.Load(14); err != nil || m.Seq != 14 {
 				t.Fatalf("sequence 14: %+v, %v", m, err)
 			}
 			if ack := must(js.Publish(testContext(t), "a", nil)); ack.Sequence <= 15 {
@@ -139,13 +139,13 @@ func TestEveryoneSeesTheMoved(t *testing.T) {
 	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "A", Subjects: []string{"a"}})
 	s, _ := n.e.Stream("A")
-	rec, _ := n.e.book.Record(uint64(s.group))
+	rec, _ := n.e.book.Record(uint64(s.replica.Group))
 	var wg sync.WaitGroup
 	end := make(chan struct{})
 	wg.Go(func() {
 		for {
-			streams, offline := n.e.everyone()
-			if id := s.id(); streams[id] == nil && offline[id] == nil {
+			streams, offline := n.e.streams.snapshot()
+			if id := s.replica.ID; streams[id] == nil && offline[id] == nil {
 				t.Error("neither serves nor does not")
 				return
 			}
@@ -158,11 +158,11 @@ func TestEveryoneSeesTheMoved(t *testing.T) {
 	})
 	for until := time.Now().Add(200 * time.Millisecond); time.Now().Before(until); {
 		d := &repair.Stream{Record: rec}
-		n.e.applyMu.Lock()
+		n.e.applier.mu.Lock()
 		n.e.repairs.Offline.Add(d)
-		n.e.removeStream(s)
-		n.e.serveAgain(d, s)
-		n.e.applyMu.Unlock()
+		n.e.streams.remove(s)
+		n.e.streams.restore(d, s)
+		n.e.applier.mu.Unlock()
 	}
 	close(end)
 	wg.Wait()

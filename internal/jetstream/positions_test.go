@@ -51,7 +51,7 @@ func TestDamagedPosition(t *testing.T) {
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	path := n.e.dir.StoreFile(s.group)
+	path := n.e.dir.StoreFile(s.replica.Group)
 	must(ingestOne(t, n, s, "EDGE", uid, 7, 8)) // in the log only
 	n.crash()
 	b := must(os.ReadFile(path))

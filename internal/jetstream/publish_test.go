@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"petiole/internal/jetstream/batch"
-
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/jetstream/batch"
 )
 
 // A field that is not known is refused, or the request would mean something else:
@@ -92,7 +92,7 @@ func TestBatchOfTooMany(t *testing.T) {
 			}
 		}
 	}
-	last := must(must2(n.e.Stream("S")).store.Load(batch.MaxMessages))
+	last := must(must2(n.e.Stream("S")).replica.Store.Load(batch.MaxMessages))
 	if !strings.Contains(string(last.Header), "Nats-Batch-Commit: 1\r\n") {
 		t.Errorf("the last message of the batch: %q", last.Header)
 	}

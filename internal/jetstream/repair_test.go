@@ -33,7 +33,7 @@ func TestRepairWaitsForRoom(t *testing.T) {
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	path := n.e.dir.StoreFile(must2(n.e.Stream("S")).group)
+	path := n.e.dir.StoreFile(must2(n.e.Stream("S")).replica.Group)
 	good := must(os.ReadFile(path))
 	publishN(t, js, "s", 3) // in the log only
 	n.crash()
@@ -92,14 +92,14 @@ func TestRepairOfOpenStore(t *testing.T) {
 	publishN(t, js, "s", 20) // in the log only
 	old := must2(n.e.Stream("S"))
 	// Both meta pages: from outside there is nothing to begin with but the floor.
-	f := must(os.OpenFile(n.e.dir.StoreFile(old.group), os.O_RDWR, 0))
+	f := must(os.OpenFile(n.e.dir.StoreFile(old.replica.Group), os.O_RDWR, 0))
 	must(f.WriteAt(make([]byte, 2*4096), 0))
 	if err := f.Close(); err != nil {
 		t.Fatal(err)
 	}
-	n.e.applyMu.Lock()
-	n.e.takeOffline(old, &storage.CorruptError{Reason: "test"}, nil)
-	n.e.applyMu.Unlock()
+	n.e.applier.mu.Lock()
+	n.e.applier.takeOffline(old, &storage.CorruptError{Reason: "test"}, nil)
+	n.e.applier.mu.Unlock()
 	eventually(t, "the stream serves again", func() bool { s, ok := n.e.Stream("S"); return ok && s != old })
 	if st := must2(n.e.Stream("S")).State(); st.Msgs != 520 || st.Last != 520 {
 		t.Fatalf("%+v", st)
@@ -113,7 +113,7 @@ func TestRepairOfOpenStore(t *testing.T) {
 func TestNothingBeginsAfterClose(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	n.stop()
-	if n.e.spawn(func() { t.Error("it began") }) {
+	if n.e.life.Go(func() { t.Error("it began") }) {
 		t.Error("it was let begin")
 	}
 }
@@ -141,7 +141,7 @@ func TestGivingUpIsTriedAgain(t *testing.T) {
 	for _, data := range []string{"one", "damage this message", "three"} {
 		must(js.Publish(testContext(t), "s", []byte(data)))
 	}
-	path := n.e.dir.StoreFile(must2(n.e.Stream("S")).group)
+	path := n.e.dir.StoreFile(must2(n.e.Stream("S")).replica.Group)
 	n.stop()
 	b := must(os.ReadFile(path))
 	if err := os.WriteFile(path, bytes.ReplaceAll(b, []byte("damage this"), []byte("DAMAGE THIS")), 0o600); err != nil {
@@ -151,7 +151,7 @@ func TestGivingUpIsTriedAgain(t *testing.T) {
 	n = startNode(t, dir, through(p, &p.Log))
 	p.left.Store(1)
 	s := must2(n.e.Stream("S"))
-	if _, err := s.store.Load(2); err == nil {
+	if _, err := s.replica.Store.Load(2); err == nil {
 		t.Fatal("it is not damaged")
 	}
 	eventually(t, "it is given up", func() bool { return s.State().Msgs == 2 })
@@ -168,10 +168,10 @@ func TestManyDamagedMessages(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 3)
 	old := must2(n.e.Stream("S"))
-	f := old.store.(*filestore.Store)
+	f := old.replica.Store.(*filestore.Store)
 	eventually(t, "the file is repaired", func() bool {
 		for i := range uint64(repair.MaxMessages + 1) { // the housekeeper forgets them, as they are not damaged
-			n.e.foundDamage(f, 1000+i, &storage.CorruptError{Reason: "test"})
+			n.e.stores.foundDamage(f, 1000+i, &storage.CorruptError{Reason: "test"})
 		}
 		return n.e.Damage().Repairs > 0
 	})
@@ -189,16 +189,16 @@ func TestRepairBeforeFirstCheckpoint(t *testing.T) {
 	cfg := jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxMsgs: 100, Discard: jetstream.DiscardNew, FirstSeq: 50}
 	createStream(t, js, cfg)
 	publishN(t, js, "s", 30)
-	if err := n.e.saveMeta(); err != nil {
+	if err := n.e.stores.saveCatalog(); err != nil {
 		t.Fatal(err)
 	}
 	cfg.MaxMsgs = 10
 	must(js.UpdateStream(testContext(t), cfg))
-	if err := n.e.saveMeta(); err != nil {
+	if err := n.e.stores.saveCatalog(); err != nil {
 		t.Fatal(err)
 	}
 	s := must2(n.e.Stream("S"))
-	want, path := s.State(), n.e.dir.StoreFile(s.group)
+	want, path := s.State(), n.e.dir.StoreFile(s.replica.Group)
 	n.crash()
 	b := must(os.ReadFile(path)) // it has an identity, and nothing else
 	if err := os.WriteFile(path, bytes.Repeat([]byte{0xA5}, len(b)), 0o600); err != nil {
@@ -251,15 +251,15 @@ func TestRepairEndsWhileClosing(t *testing.T) {
 				return
 			}
 			select {
-			case <-n.e.done:
+			case <-n.e.life.Done():
 				eventually(t, "the stream is back", func() bool { s, ok := n.e.Stream("S"); return ok && s != old })
-				n.e.applyMu.Lock() // under which it comes into service
-				defer n.e.applyMu.Unlock()
+				n.e.applier.mu.Lock() // under which it comes into service
+				defer n.e.applier.mu.Unlock()
 			default:
 			}
 		}}
 		o.salvage = func(string) (msgstore.RepairReport, error) {
-			<-n.e.done
+			<-n.e.life.Done()
 			return msgstore.RepairReport{}, nil
 		}
 	})
@@ -269,9 +269,9 @@ func TestRepairEndsWhileClosing(t *testing.T) {
 	publishN(t, js, "s", 10)
 	old = must2(n.e.Stream("S"))
 	ready.Store(true)
-	n.e.applyMu.Lock()
-	n.e.takeOffline(old, &storage.CorruptError{Reason: "test"}, nil)
-	n.e.applyMu.Unlock()
+	n.e.applier.mu.Lock()
+	n.e.applier.takeOffline(old, &storage.CorruptError{Reason: "test"}, nil)
+	n.e.applier.mu.Unlock()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -14,10 +14,10 @@ import (
 // picture is what a stream and its consumers look like.
 func (s *Stream) picture(t *testing.T) string {
 	t.Helper()
-	st := s.store.State()
+	st := s.replica.Store.State()
 	st.LastTime, st.FirstTime = st.LastTime/1e9, st.FirstTime/1e9
 	out := fmt.Sprintf("%+v\nretention %v, max msgs %d\n", st, s.Config().Retention, s.Config().MaxMsgs)
-	err := s.store.Range(0, func(m storage.Message) bool {
+	err := s.replica.Store.Range(0, func(m storage.Message) bool {
 		out += fmt.Sprintf("%d %s %q %q\n", m.Seq, m.Subject, m.Header, m.Data)
 		return true
 	})

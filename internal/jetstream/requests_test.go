@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"petiole/internal/broker"
 )
 
 var (
@@ -263,5 +265,5 @@ func TestRandomRequests(t *testing.T) {
 		sent = slices.Clone(sent[max(0, len(sent)-round):])
 	}
 	// What consumers delete and streams expire goes on behind it.
-	eventually(t, "requests end", func() bool { return n.e.account.apiInflight.Load() == 0 })
+	eventually(t, "requests end", func() bool { return n.e.accounts.Get(broker.GlobalAccount).Inflight.Load() == 0 })
 }

@@ -2,143 +2,84 @@ package jetstream
 
 import (
 	"fmt"
-	"time"
 
-	"petiole/internal/jetstream/batch"
-	"petiole/internal/jetstream/stream"
+	"petiole/internal/jetstream/service"
 )
 
-// To serve is a role. Every stream applies what the log has of it and is checkpointed; one
-// that serves takes messages, too, delivers them and has them expire. All that it takes for
-// that is made when the role begins, from what the log has, and thrown away with it.
-
-// batches are those under way in a stream, while it serves.
-type batches struct {
-	fast   *batch.Fast
-	atomic *batch.Atomic
-}
-
-// Lead has the stream serve. Streams do so from the start of the engine on.
+// Lead starts a service for the stream. An engine leads all its streams from the start.
 func (s *Stream) Lead() error {
-	if s.follows.Load() {
-		// What the term before has proposed comes first: consumers go on from there.
-		if err := s.e.order.Commit(); err != nil {
-			return fmt.Errorf("stream %q: %w", s.name, err)
+	if s.led.Load() && s.service.Load() == nil {
+		// The new consumers must start behind the previous term's proposals.
+		if err := s.env.order.Commit(); err != nil {
+			return fmt.Errorf("stream %q: %w", s.Name(), err)
 		}
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.live || s.stopped {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.leadLocked()
+}
+
+func (s *Stream) leadLocked() error {
+	if s.stopped || s.service.Load() != nil {
 		return nil
 	}
-	s.live = true
-	s.terms++
-	s.wake = make(chan struct{}, 1)
-	s.batches.Store(&batches{
-		fast:   batch.NewFast(s.name, &s.e.fastBatches, func(reply, doc []byte) { s.acc.PublishBytes(reply, nil, nil, doc) }),
-		atomic: batch.NewAtomic(&s.e.batches, s.batchAbandoned),
-	})
-	s.expiring = false // what was proposed before may not come back
-	s.m.Replay(stream.RulesInForce)
-	if s.terms == 1 { // no record is under way
-		st := s.store.State()
-		s.durable.Store(&st)
-		s.account(st.Bytes)
-		s.e.order.SetLast(s.group, st.Last)
+	if !s.led.Swap(true) { // no record is in flight
+		st := s.replica.MeasureLocked()
+		s.replica.Durable.Set(st)
+		s.env.order.SetLast(s.replica.Group, st.Last)
 	}
-	s.startSteady(s.e.clock.Now())
-	if err := s.startAges(); err != nil {
-		return err
-	}
-	for _, c := range s.consumers {
-		s.startConsumer(c, s.e.clock.Moment())
-	}
-	if err := s.subscribe(); err != nil {
-		return err
-	}
-	s.follows.Store(false)
-	s.armExpiry()
-	s.startSweeper()
-	if s.erasures.Len() > 0 {
-		s.e.eraser.Wake()
-	}
-	return nil
+	svc, err := service.Start(&s.env.services, s.replica, s.acc)
+	s.service.Store(svc)
+	return err
 }
 
-// Follow ends that: the stream only applies. Clients whose requests wait are told to ask
-// again, and consumers of which the log has nothing are gone. A stream in memory, of which
-// nobody else knows, goes on.
+// Follow discards the service, and the stream only applies records. Waiting clients are told to
+// ask again, and unlogged consumers end. A stream in memory has no other copy and keeps serving.
 func (s *Stream) Follow() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.live || s.stopped || s.memory {
-		return
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	if svc := s.activeLocked(); svc != nil && !s.replica.Memory {
+		s.service.Store(nil)
+		svc.ResignLocked()
 	}
-	s.follows.Store(true)
-	for _, c := range s.consumers {
-		c.m.Leave()
-	}
-	s.pub.Flush()
-	s.endService()
-	for name, c := range s.consumers {
-		if c.logged == nil {
-			c.gone = true
-			delete(s.consumers, name)
-			continue
-		}
-		c.m, c.waiting, c.octets = c.logged, nil, 0
-	}
-	s.observe()
 }
 
-// stop ends taking messages and delivering for good.
+// stop closes the service for good.
 func (s *Stream) stop() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.stopped {
-		return
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	if svc := s.activeLocked(); svc != nil {
+		svc.CloseLocked()
 	}
 	s.stopped = true
-	if s.live {
-		s.recordAgain() // there may be room now
-		s.endService()
-	}
 }
 
-// endService ends all that serving takes. The caller holds the lock.
-func (s *Stream) endService() {
-	s.live = false
-	if s.sweeper.done == nil { // nobody else would tell who waits for a removal
-		s.endSweeper()
+// stopDeleted is stop for a deleted stream. It also ends the consumers.
+func (s *Stream) stopDeleted() {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	if svc := s.activeLocked(); svc != nil {
+		svc.DeleteLocked()
 	}
-	s.batches.Load().atomic.Close()
-	s.batches.Load().fast.Close()
-	for _, sub := range s.subs {
-		sub.Close()
-	}
-	s.subs = nil
-	if s.timer != nil {
-		s.timer.Stop()
-	}
-	s.timerAt = time.Time{}
-	for _, c := range s.consumers {
-		if c.cancel != nil {
-			c.cancel()
-			c.cancel = nil
-		}
-	}
-	s.untoldMsgs.clear()
-	s.unlogged = nil
-	s.pumping = false
-	s.ready.take(nil, nil)
-	close(s.wake)
+	s.stopped = true
+	s.replica.Consumers.Clear()
 }
 
-// subscribe makes the handlers agree with the configured subjects. A publisher never
-// meets a stream that has given up its old subjects and not taken the new ones yet.
-func (s *Stream) subscribe() (err error) {
-	if s.subs, err = s.acc.Rehandle(s.subs, s.m.Config().Subjects, s.onPublish); err != nil {
-		return fmt.Errorf("stream %q: %w", s.name, err)
+// serving returns the service, which may be closed, or nil if the stream follows. It waits for a
+// service that is starting.
+func (s *Stream) serving() *service.Service {
+	if svc := s.service.Load(); svc != nil {
+		return svc
 	}
-	return nil
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.service.Load()
+}
+
+// activeLocked returns the service if it is open, else nil.
+func (s *Stream) activeLocked() *service.Service {
+	if s.stopped {
+		return nil
+	}
+	return s.service.Load()
 }

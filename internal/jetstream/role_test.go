@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/ordering"
+	"petiole/internal/jetstream/proposal"
 	"petiole/storage"
 )
 
@@ -65,22 +66,6 @@ func TestRole(t *testing.T) {
 	}
 }
 
-// Nobody watches for the listeners of a consumer that is gone with the role.
-func TestFollowEndsWatching(t *testing.T) {
-	n := startNode(t, t.TempDir())
-	nc, js := n.connect()
-	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
-	must(must(nc.JetStream()).AddConsumer("S", &nats.ConsumerConfig{Name: "C", DeliverSubject: "d", MemoryStorage: true}))
-	s := must2(n.e.Stream("S"))
-	c := s.consumer("C")
-	s.Follow()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if c.cancel != nil || !c.gone || len(s.consumers) != 0 {
-		t.Errorf("watches: %v, gone: %v, %d consumers", c.cancel != nil, c.gone, len(s.consumers))
-	}
-}
-
 // The state of a consumer that comes out of the log in a later term than it was proposed in
 // makes one that serves.
 func TestStateOfEarlierTerm(t *testing.T) {
@@ -91,7 +76,9 @@ func TestStateOfEarlierTerm(t *testing.T) {
 	c := must(js.CreateConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "C", MemoryStorage: true}))
 	must(js.Publish(ctx, "s", nil))
 	s := must2(n.e.Stream("S"))
-	rec := (&command.ConsumerState{Name: "C", State: s.consumer("C").m.Snapshot()}).Append(nil)
+	s.replica.Lock()
+	rec := (&command.ConsumerState{Name: "C", State: s.replica.Consumers.Get("C").Machine.Snapshot()}).Append(nil)
+	s.replica.Unlock()
 	s.Follow()
 	if err := s.Lead(); err != nil {
 		t.Fatal(err)
@@ -105,14 +92,13 @@ func TestStateOfEarlierTerm(t *testing.T) {
 // forgetful loses proposals as one does that leads no more.
 type forgetful struct {
 	ordering.Log
-	e    *Engine
 	fate atomic.Int32 // of the next ones; below 0: they are taken
 }
 
 func (p *forgetful) lose(tag any) bool {
 	f := p.fate.Load()
 	if f >= 0 {
-		go p.e.lose(tag, fate(f))
+		go proposal.Lose(tag, proposal.Fate(f))
 	}
 	return f >= 0
 }
@@ -137,7 +123,6 @@ func TestLostProposals(t *testing.T) {
 	p := &forgetful{}
 	p.fate.Store(-1)
 	n := startNode(t, t.TempDir(), through(p, &p.Log))
-	p.e = n.e // read only after a fate is stored
 	nc, js := n.connect()
 	if _, err := n.e.EnsureStream(api.StreamConfig{Name: "S", Subjects: []string{"s"}, AllowBatchPublish: true}); err != nil {
 		t.Fatal(err)
@@ -157,7 +142,7 @@ func TestLostProposals(t *testing.T) {
 		return string(m.Data)
 	}
 	fast := 0
-	for f, want := range map[fate]string{notTaken: "10008", unknown: ""} {
+	for f, want := range map[proposal.Fate]string{proposal.NotTaken: "10008", proposal.Unknown: ""} {
 		p.fate.Store(int32(f))
 		for _, subject := range []string{"s", "$JS.API.STREAM.PURGE.S"} {
 			if got := ask(subject, nats.NewInbox()); want == "" && got != "" || !strings.Contains(got, want) {
@@ -172,5 +157,28 @@ func TestLostProposals(t *testing.T) {
 	p.fate.Store(-1)
 	if ack := must(js.Publish(testContext(t), "s", nil)); ack.Sequence != 1 {
 		t.Errorf("the next one has sequence %d, want 1", ack.Sequence)
+	}
+}
+
+// Deleting a stream ends the waiting pull requests of logged and unlogged consumers.
+func TestDeleteEndsPulls(t *testing.T) {
+	n := startNode(t, t.TempDir())
+	nc, js := n.connect()
+	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
+	waiting := must(nc.SubscribeSync("pulls.*"))
+	for name, memory := range map[string]bool{"LOGGED": false, "UNLOGGED": true} {
+		c := must(js.CreateConsumer(testContext(t), "S", jetstream.ConsumerConfig{Durable: name, MemoryStorage: memory}))
+		if err := nc.PublishRequest("$JS.API.CONSUMER.MSG.NEXT.S."+name, "pulls."+name, nil); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the request waits", func() bool { return must(c.Info(testContext(t))).NumWaiting == 1 })
+	}
+	if err := js.DeleteStream(testContext(t), "S"); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 {
+		if m := must(waiting.NextMsg(patience)); m.Header.Get("Description") != "Consumer Deleted" {
+			t.Errorf("%s gets %v", m.Subject, m.Header)
+		}
 	}
 }

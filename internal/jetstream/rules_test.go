@@ -3,6 +3,7 @@ package jetstream
 import (
 	"os"
 	"path/filepath"
+	"strconv"
 	"syscall"
 	"testing"
 
@@ -13,6 +14,8 @@ import (
 	"petiole/internal/jetstream/stream"
 	"petiole/storage/metadb"
 	"petiole/storage/msgstore"
+	"petiole/storage/vfs"
+	"petiole/storage/wal"
 )
 
 // Records are replayed as they were applied: by the rules in force if the meta database
@@ -42,7 +45,7 @@ func TestRecordsAreReplayedByTheirRules(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if err := db.Put(bucketRules, metadb.KV{Key: rulesKey}); err != nil {
+				if err := db.Put("rules", metadb.KV{Key: strconv.Itoa(int(stream.RulesInForce))}); err != nil {
 					t.Fatal(err)
 				}
 				if err := db.Close(); err != nil {
@@ -72,11 +75,12 @@ func TestCleanStopLeavesRulesOpen(t *testing.T) {
 		must(js.Publish(testContext(t), "s", nil))
 		n.stop()
 		db := must(metadb.Open(filepath.Join(dir, "meta.db")))
-		e := &Engine{meta: db}
-		if err := e.loadRules(); err != nil {
+		e := newEngine(n.e.o)
+		must(e.journal.Open(db, wal.Options{FS: vfs.OS, Dir: e.dir.Log()}))
+		if err := e.journal.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if by := e.rulesOf(1 << 40); by != stream.RulesFirst {
+		if by := e.journal.Rules(1 << 40); by != stream.RulesFirst {
 			t.Errorf("what comes next is replayed by rules %d", by)
 		}
 		if err := db.Close(); err != nil {
@@ -100,7 +104,7 @@ func TestParkedRecordsKeepTheirRules(t *testing.T) {
 	}
 	cfg.MaxMsgs = 2 // the first rules remove two messages for that
 	must(js.UpdateStream(ctx, cfg))
-	path := n.e.dir.StoreFile(must2(n.e.Stream("S")).group)
+	path := n.e.dir.StoreFile(must2(n.e.Stream("S")).replica.Group)
 	n.crash()
 	good := must(os.ReadFile(path))
 	ruin(t, path)

@@ -72,7 +72,7 @@ func TestRunsEnd(t *testing.T) {
 		t.Errorf("%d runs are remembered, and what was noted again is not among them", len(got))
 	}
 	s, _ := n.e.Stream("S")
-	path := n.e.dir.StoreFile(s.group)
+	path := n.e.dir.StoreFile(s.replica.Group)
 	n.stop()
 
 	// Its file is so damaged that the stream serves only after a repair.

@@ -1,44 +1,199 @@
 package jetstream
 
 import (
+	"errors"
+	"maps"
+	"sync"
+	"sync/atomic"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/exports"
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/space"
 	"petiole/storage"
+	"petiole/storage/memstore"
 	"petiole/storage/msgstore"
 )
 
-// newFileStore returns the store of a group in files.
-func (e *Engine) newFileStore(g storage.GroupID, create bool) *filestore.Store {
-	return filestore.New(e.fileOptions(g, create))
+// stores creates, counts and removes the stores of streams.
+type stores struct {
+	*resources
+	writes *writeCounter
+	opened atomic.Int64 // files that are open
+	ticks  atomic.Int64 // the clock by which files become idle; the housekeeper advances it
+
+	mu       sync.Mutex                        // guards the maps
+	prepared map[storage.GroupID]storage.Store // for creations in flight
+	deleted  map[uint64]catalog.Files          // gone from the saved catalog, and still on disk
 }
 
-func (e *Engine) fileOptions(g storage.GroupID, create bool) filestore.Options {
+func newStores(res *resources, writes *writeCounter) *stores {
+	return &stores{resources: res, writes: writes, prepared: map[storage.GroupID]storage.Store{}, deleted: map[uint64]catalog.Files{}}
+}
+
+// open returns a group's store. Its file opens on first use, and may be missing if create is set.
+func (st *stores) open(g storage.GroupID, t api.StorageType, create bool) storage.Store {
+	if t == api.MemoryStorage {
+		return memstore.New()
+	}
+	return filestore.New(st.fileOptions(g, create))
+}
+
+func (st *stores) fileOptions(g storage.GroupID, create bool) filestore.Options {
 	o := filestore.Options{
-		Dir: e.dir.Stream(g), FS: e.o.FS, Create: create,
-		Open:     e.openFile,
-		Stored:   e.writes.message,
-		Now:      e.ticks.Load,
-		WithRoom: e.space.With,
+		Dir: st.dir.Stream(g), FS: st.o.FS, Create: create,
+		Open:     st.openFile,
+		Stored:   st.writes.message,
+		Now:      st.ticks.Load,
+		WithRoom: st.space.With,
 		Opened: func(n int64) {
-			if open := e.openStores.Add(n); n > 0 && (open == 1 || open > int64(e.o.MaxOpenStores)) {
-				e.wakeHousekeeper()
+			if open := st.opened.Add(n); n > 0 && (open == 1 || open > int64(st.o.MaxOpenStores)) {
+				st.chores.Wake()
 			}
 		},
-		Damaged: e.foundDamage,
+		Damaged: st.foundDamage,
 	}
-	if e.o.capacity > 0 {
-		o.Total = &e.space.FileBytes
+	if st.o.capacity > 0 {
+		o.Total = &st.space.FileBytes
 	}
 	return o
 }
 
 // openFile opens the files in a stream's directory.
-func (e *Engine) openFile(dir string, o msgstore.Options) (filestore.Backing, error) {
-	o.Log, o.Wrote = e.log, e.writes.file
-	if o.WALOldest == 0 && !o.AcceptStale { // else the log is known not to do
-		o.WALOldest = e.wal.Oldest()
-		if floor, err := msgstore.ReadFloor(dir); err == nil && floor.Applied > e.wal.Written() {
-			o.WALOldest = 0 // it ends before: it is a new one, or an older copy
+func (st *stores) openFile(dir string, o msgstore.Options) (filestore.Backing, error) {
+	o.Log, o.Wrote = st.log, st.writes.file
+	if o.WALOldest == 0 && !o.AcceptStale { // otherwise the log is known to be insufficient
+		o.WALOldest = st.journal.Oldest()
+		if floor, err := msgstore.ReadFloor(dir); err == nil && floor.Applied > st.journal.Written() {
+			o.WALOldest = 0 // the log is new or an older copy
 		}
 	}
-	return e.o.openStore(dir, o)
+	return st.o.openStore(dir, o)
+}
+
+// foundDamage queues damage that a reader met: of one message, or of the file if seq is 0.
+func (st *stores) foundDamage(f *filestore.Store, seq uint64, err error) {
+	if seq != 0 {
+		added, full := st.repairs.Found.AddMessage(repair.Message{Store: f, Seq: seq})
+		if added {
+			st.chores.Wake()
+		}
+		if !full {
+			return
+		}
+	}
+	st.repairs.Found.AddFile(f, err)
+	st.chores.Wake()
+}
+
+// prepare creates the store of a new stream, so that the applier need not wait for the disk.
+func (st *stores) prepare(g storage.GroupID, t api.StorageType) error {
+	store := st.open(g, t, true)
+	if f, ok := store.(*filestore.Store); ok {
+		if _, err := f.Acquire(); space.Missing(err) {
+			st.discard(g, store)
+			return api.ErrInsufficientResources
+		} else if err != nil {
+			if errors.Is(err, storage.ErrFailed) {
+				st.life.Fail(err)
+			}
+			return api.ErrStreamCreate.With("err", err)
+		}
+		f.Release()
+	}
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	st.prepared[g] = store
+	return nil
+}
+
+// takePrepared hands over a group's prepared store, or returns nil.
+func (st *stores) takePrepared(g storage.GroupID) storage.Store {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	store := st.prepared[g]
+	delete(st.prepared, g)
+	return store
+}
+
+// closePrepared closes the stores of interrupted creations.
+func (st *stores) closePrepared() (err error) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	for _, store := range st.prepared {
+		err = errors.Join(err, store.Close())
+	}
+	clear(st.prepared)
+	return err
+}
+
+// discard removes the store of a stream whose creation failed.
+func (st *stores) discard(g storage.GroupID, store storage.Store) {
+	if err := store.Destroy(); errors.Is(err, storage.ErrFailed) {
+		st.life.Fail(err)
+	} else if err != nil {
+		st.log.Warn("the directory of a stream that could not be created remains until the next start", "group", g, "err", err)
+	}
+}
+
+// saveCatalog saves the catalog. That allows the removal of deleted streams' files.
+func (st *stores) saveCatalog() error {
+	gone, err := st.book.Save(st.meta, st.order.Sync)
+	st.addDeleted(gone)
+	return err
+}
+
+func (st *stores) addDeleted(list map[uint64]catalog.Files) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	maps.Copy(st.deleted, list)
+}
+
+func (st *stores) takeDeleted() map[uint64]catalog.Files {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	list := st.deleted
+	st.deleted = map[uint64]catalog.Files{}
+	return list
+}
+
+// removeDeleted saves the catalog and removes the files of deleted streams.
+func (st *stores) removeDeleted() error {
+	if err := st.saveCatalog(); err != nil {
+		return err
+	}
+	for g, s := range st.takeDeleted() {
+		var err error
+		if s != nil {
+			err = s.Destroy()
+		} else {
+			err = st.open(storage.GroupID(g), api.FileStorage, true).Destroy()
+		}
+		if errors.Is(err, repair.ErrBusy) {
+			st.addDeleted(map[uint64]catalog.Files{g: s})
+			continue
+		}
+		if err == nil {
+			err = st.dropPositions(storage.GroupID(g))
+		}
+		if errors.Is(err, storage.ErrFailed) {
+			return err
+		}
+		if err != nil {
+			st.log.Warn("files of a deleted stream remain until the next start", "group", g, "err", err)
+		} else {
+			st.book.Removed(g)
+		}
+	}
+	return nil
+}
+
+// dropPositions removes a deleted stream's export runs and copies of positions.
+func (st *stores) dropPositions(g storage.GroupID) error {
+	if err := st.runs.Drop(g); err != nil {
+		return err
+	}
+	return exports.DropPositions(st.meta, g)
 }

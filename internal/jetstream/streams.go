@@ -1,109 +1,130 @@
 package jetstream
 
 import (
+	"iter"
 	"maps"
 	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
-	"petiole/storage"
+	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/service"
+	"petiole/internal/jetstream/tenant"
 )
 
-// Stream returns the stream of that name in [broker.GlobalAccount].
-func (e *Engine) Stream(name string) (*Stream, bool) { return e.account.stream(name) }
+// streamSet finds streams by name. Lookups take no lock. Only the applier changes the set.
+type streamSet struct {
+	online  atomic.Pointer[map[catalog.ID]*Stream] // replaced, never changed
+	offline *repair.Offline
+	moveMu  sync.Mutex // makes restore atomic for snapshot
+}
 
-// StreamOf returns the account's stream of that name.
-func (e *Engine) StreamOf(account, name string) (*Stream, bool) {
-	s, ok := (*e.streams.Load())[catalog.ID{Account: account, Name: name}]
+func newStreamSet(offline *repair.Offline) *streamSet {
+	set := &streamSet{offline: offline}
+	set.online.Store(&map[catalog.ID]*Stream{})
+	return set
+}
+
+// all returns the online streams. The map must not be changed.
+func (set *streamSet) all() map[catalog.ID]*Stream { return *set.online.Load() }
+
+func (set *streamSet) find(account, name string) (*Stream, bool) {
+	s, ok := set.all()[catalog.ID{Account: account, Name: name}]
 	return s, ok
 }
 
-// Streams returns the streams of all accounts, by account and name.
-func (e *Engine) Streams() []*Stream {
-	m := *e.streams.Load()
-	list := make([]*Stream, 0, len(m))
-	for _, name := range slices.SortedFunc(maps.Keys(m), catalog.ID.Compare) {
-		list = append(list, m[name])
+// serving returns a stream with its service, or the reason why it has none.
+func (set *streamSet) serving(account, name string) (*Stream, *service.Service, error) {
+	s, ok := set.find(account, name)
+	if !ok {
+		if err := set.offlineError(catalog.ID{Account: account, Name: name}); err != nil {
+			return nil, nil, err
+		}
+		return nil, nil, api.ErrStreamNotFound
 	}
+	svc := s.serving()
+	if svc == nil {
+		return nil, nil, api.ErrClusterNotAvail
+	}
+	return s, svc, nil
+}
+
+// of returns an account's streams, sorted by name.
+func (set *streamSet) of(a *tenant.Account) []*Stream {
+	var list []*Stream
+	for _, s := range set.all() {
+		if s.acc == a {
+			list = append(list, s)
+		}
+	}
+	slices.SortFunc(list, func(x, y *Stream) int { return strings.Compare(x.Name(), y.Name()) })
 	return list
 }
 
-// WatchStreams calls fn, which must not block, after a stream was created or
-// deleted, until cancel is called.
-func (e *Engine) WatchStreams(fn func()) (cancel func()) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.watchID++
-	id := e.watchID
-	e.watchers[id] = fn
-	return func() {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		delete(e.watchers, id)
-	}
-}
-
-func (e *Engine) streamsChanged() {
-	e.mu.Lock()
-	fns := slices.Collect(maps.Values(e.watchers))
-	e.mu.Unlock()
-	for _, fn := range fns {
-		fn()
-	}
-}
-
-// OnDelete has fn, which must not block, called when the stream is deleted, unless
-// cancel was called before. That its files are repaired is no end of it.
-func (s *Stream) OnDelete(fn func()) (cancel func()) {
-	e := s.e
-	defer func() {
-		if _, ok := e.book.Record(uint64(s.group)); !ok { // it has been meanwhile
-			e.deleted(s.group)
-		}
-	}()
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.watchID++
-	id := e.watchID
-	if e.mourners[s.group] == nil {
-		e.mourners[s.group] = map[int]func(){}
-	}
-	e.mourners[s.group][id] = fn
-	return func() {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		if delete(e.mourners[s.group], id); len(e.mourners[s.group]) == 0 {
-			delete(e.mourners, s.group)
+// configs yields the configurations of the streams that keep selects.
+func (set *streamSet) configs(keep func(*Stream) bool) iter.Seq[*api.StreamConfig] {
+	return func(yield func(*api.StreamConfig) bool) {
+		for _, s := range set.all() {
+			if keep(s) && !yield(s.replica.Config()) {
+				return
+			}
 		}
 	}
 }
 
-// deleted tells those who wanted to know that a stream is gone.
-func (e *Engine) deleted(g storage.GroupID) {
-	e.mu.Lock()
-	fns := e.mourners[g]
-	delete(e.mourners, g)
-	e.mu.Unlock()
-	for _, fn := range fns {
-		fn()
+// count adds the streams, consumers and reservations of an account to info. Nil means all accounts.
+func (set *streamSet) count(info *api.AccountInfo, a *tenant.Account) *api.AccountInfo {
+	for _, s := range set.all() {
+		if a != nil && s.acc != a {
+			continue
+		}
+		info.Streams++
+		info.Consumers += s.NumConsumers()
+		if reserved := uint64(max(s.replica.Config().MaxBytes, 0)); s.replica.Memory {
+			info.ReservedMemory += reserved
+		} else {
+			info.ReservedStore += reserved
+		}
 	}
+	return info
 }
 
-// addStream and removeStream replace the map of streams. They run on the
-// goroutine that applies, one at a time.
-func (e *Engine) addStream(s *Stream) {
-	m := maps.Clone(*e.streams.Load())
-	m[s.id()] = s
-	e.streams.Store(&m)
-	e.groups[s.group] = s
+// offlineError returns the answer to requests for an offline stream, or nil if it is not offline.
+func (set *streamSet) offlineError(id catalog.ID) *api.Error {
+	if d := set.offline.Find(id); d != nil {
+		return d.Refusal()
+	}
+	return nil
 }
 
-func (e *Engine) removeStream(s *Stream) {
-	m := maps.Clone(*e.streams.Load())
-	delete(m, s.id())
-	e.streams.Store(&m)
-	delete(e.groups, s.group)
-	s.mu.Lock()
-	s.table.Drop()
-	s.mu.Unlock()
-	e.order.ForgetLast(s.group)
+// snapshot returns the online and offline streams. A stream that is moving is in at least one map.
+func (set *streamSet) snapshot() (map[catalog.ID]*Stream, map[catalog.ID]*repair.Stream) {
+	set.moveMu.Lock()
+	defer set.moveMu.Unlock()
+	return set.all(), set.offline.All()
+}
+
+func (set *streamSet) add(list ...*Stream) {
+	m := maps.Clone(set.all())
+	for _, s := range list {
+		m[s.replica.ID] = s
+	}
+	set.online.Store(&m)
+}
+
+func (set *streamSet) remove(s *Stream) {
+	m := maps.Clone(set.all())
+	delete(m, s.replica.ID)
+	set.online.Store(&m)
+}
+
+// restore replaces an offline stream with its rebuilt one.
+func (set *streamSet) restore(d *repair.Stream, s *Stream) {
+	set.moveMu.Lock()
+	defer set.moveMu.Unlock()
+	set.offline.Remove(d)
+	set.add(s)
 }

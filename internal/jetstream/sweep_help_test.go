@@ -2,11 +2,15 @@ package jetstream
 
 import (
 	"encoding/json"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/ordering"
+	"petiole/storage"
+	"petiole/storage/wal"
 )
 
 func consumerDelete(name string) []byte { return (&command.ConsumerDelete{Name: name}).Append(nil) }
@@ -24,4 +28,24 @@ func sweepRecord(n uint64) []byte { return (&command.Sweep{Max: n}).AppendTo(nil
 
 func publishRecord(subject string) []byte {
 	return (&command.Publish{Time: time.Now().UnixNano(), Subject: subject, Data: []byte{}}).AppendTo(nil)
+}
+
+func sweeping(s *Stream) bool {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	_, ok := s.replica.Consumers.Sweeping()
+	return ok
+}
+
+// noPieces has no room for the sweeper's records until open is set.
+type noPieces struct {
+	ordering.Log
+	open atomic.Bool
+}
+
+func (p *noPieces) ProposeUrgent(g storage.GroupID, tag any, parts ...[]byte) error {
+	if command.KindOf(parts[0]) == command.KindSweep && !p.open.Load() {
+		return wal.ErrNoSpace
+	}
+	return p.Log.ProposeUrgent(g, tag, parts...)
 }

@@ -39,11 +39,9 @@ func TestSweep(t *testing.T) {
 			s := must2(n.e.Stream("S"))
 			if end != "" {
 				// Applied and swept a little, but no further.
-				s.mu.Lock()
-				s.sweeper.done = make(chan struct{}) // as if somebody did
-				s.mu.Unlock()
+				s.Follow() // a follower proposes no pieces
 				cmd := consumerDelete("A")
-				must(s.changeConsumer(cmd, true))
+				must(s.propose(cmd))
 				must(s.propose(sweepRecord(7)))
 				must(s.propose(sweepRecord(20)))
 				if st := s.State(); st.Msgs != 300-14 {
@@ -51,7 +49,7 @@ func TestSweep(t *testing.T) {
 				}
 				if end == "crash" {
 					must(s.propose(sweepRecord(3)))
-					if err := s.checkpoint(); err != nil {
+					if err := s.replica.Checkpoint(); err != nil {
 						t.Fatal(err)
 					}
 					must(s.propose(sweepRecord(4)))
@@ -62,7 +60,7 @@ func TestSweep(t *testing.T) {
 				n = startNode(t, dir, slices)
 				_, js = n.connect()
 				s = must2(n.e.Stream("S"))
-				eventually(t, "it is swept", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return s.sweep.last == 0 })
+				eventually(t, "it is swept", func() bool { return !sweeping(s) })
 			} else if err := js.DeleteConsumer(testContext(t), "S", "A"); err != nil {
 				t.Fatal(err)
 			}
@@ -72,14 +70,14 @@ func TestSweep(t *testing.T) {
 			if info := must(must(js.Consumer(testContext(t), "S", "B")).Info(testContext(t))); info.NumPending != 150 {
 				t.Errorf("B has %d messages to come", info.NumPending)
 			}
-			if err := s.checkpoint(); err != nil {
+			if err := s.replica.Checkpoint(); err != nil {
 				t.Fatal(err)
 			}
 			n.crash()
 			n = startNode(t, dir, slices)
 			s = must2(n.e.Stream("S"))
-			if st := s.State(); st.Msgs != 150 || s.sweep.last != 0 {
-				t.Errorf("after a restart there are %+v, to be swept up to %d", st, s.sweep.last)
+			if st := s.State(); st.Msgs != 150 || sweeping(s) {
+				t.Errorf("after a restart there are %+v, sweeping: %v", st, sweeping(s))
 			}
 			_, js = n.connect()
 			if err := js.DeleteConsumer(testContext(t), "S", "B"); err != nil {
@@ -110,17 +108,17 @@ func BenchmarkDeleteConsumer(b *testing.B) {
 		other := must(e.EnsureStream(api.StreamConfig{Name: "OTHER", Subjects: []string{"o"}}))
 		for name, filter := range map[string]string{"A": "s.*", "B": "s.b"} {
 			cfg := api.ConsumerConfig{Durable: name, Name: name, FilterSubject: filter, AckPolicy: api.AckExplicit}
-			must(s.changeConsumer(consumerCreate(b, name, &cfg), true))
+			must(s.propose(consumerCreate(b, name, &cfg)))
 		}
 		data := make([]byte, 100)
 		for i := range msgs {
-			s.publish(fmt.Append(nil, "s.", string("ab"[i%2])), nil, nil, data)
+			s.serving().Intake.Publish(fmt.Append(nil, "s.", string("ab"[i%2])), nil, nil, data)
 			if i%64 == 63 {
 				e.Kick()
 			}
 		}
 		e.Kick()
-		if err := s.e.Checkpoint(); err != nil {
+		if err := e.Checkpoint(); err != nil {
 			b.Fatal(err)
 		}
 		stop, longest := make(chan struct{}), make(chan time.Duration)
@@ -140,7 +138,7 @@ func BenchmarkDeleteConsumer(b *testing.B) {
 		}()
 		time.Sleep(100 * time.Millisecond)
 		b.StartTimer()
-		if err := e.removeConsumer(s, "A", time.Time{}); err != nil {
+		if err := s.serving().Delivery.Delete("A", time.Time{}); err != nil {
 			b.Fatal(err)
 		}
 		answered := b.Elapsed()

@@ -15,6 +15,9 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/service"
+	"petiole/internal/jetstream/space"
 )
 
 // What takes many records is done when the request is answered, in file and memory.
@@ -84,9 +87,7 @@ func TestRemovalRestart(t *testing.T) {
 			createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}})
 			fillSubjects(t, js, 600)
 			s := must2(n.e.Stream("S"))
-			s.mu.Lock()
-			s.sweeper.done = make(chan struct{}) // as if somebody did
-			s.mu.Unlock()
+			s.Follow() // a follower proposes no pieces
 			must(s.propose((&command.Purge{Subject: "s.*.0"}).AppendTo(nil)))
 			must(s.propose((&command.Purge{Keep: 100}).AppendTo(nil)))
 			must(s.propose((&command.Sweep{Removal: 1, Remove: 20, Subjects: []string{"s.0.0"}}).AppendTo(nil)))
@@ -94,13 +95,12 @@ func TestRemovalRestart(t *testing.T) {
 				t.Fatalf("%d messages are left after 20", st.Msgs)
 			}
 			if clean {
-				s.mu.Lock()
-				s.sweeper.done = nil
-				s.startSweeper()
-				s.mu.Unlock()
+				if err := s.Lead(); err != nil {
+					t.Fatal(err)
+				}
 				n.stop()
 			} else {
-				if err := s.checkpoint(); err != nil {
+				if err := s.replica.Checkpoint(); err != nil {
 					t.Fatal(err)
 				}
 				must(s.propose((&command.Sweep{Removal: 1, Remove: 5, Subjects: []string{"s.0.0"}}).AppendTo(nil)))
@@ -108,7 +108,7 @@ func TestRemovalRestart(t *testing.T) {
 			}
 			n = startNode(t, dir, slice)
 			s = must2(n.e.Stream("S"))
-			done := func() bool { s.mu.Lock(); defer s.mu.Unlock(); return s.m.Removal() == nil }
+			done := func() bool { s.replica.Lock(); defer s.replica.Unlock(); return s.replica.Machine.Removal() == nil }
 			if clean && !done() {
 				t.Error("a clean stop has left something to remove")
 			}
@@ -128,17 +128,17 @@ func TestRemovalOfStreamTakenOffline(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}})
 	fillSubjects(t, js, 100)
 	s := must2(n.e.Stream("S"))
-	begun, ended := make(chan callResult, 1), make(chan error, 1)
+	begun, ended := make(chan proposal.Result, 1), make(chan error, 1)
 	if err := errors.Join( // in one commit
-		n.e.order.ProposeLazy(s.group, &call{fn: func(r callResult) { begun <- r }}, (&command.Purge{Subject: "s.*.0"}).AppendTo(nil)),
-		n.e.order.ProposeLazy(s.group, nil, []byte{byte(command.KindPurge)}), // counts as damage
+		n.e.order.ProposeLazy(s.replica.Group, &proposal.Call{Done: func(r proposal.Result) { begun <- r }}, (&command.Purge{Subject: "s.*.0"}).AppendTo(nil)),
+		n.e.order.ProposeLazy(s.replica.Group, nil, []byte{byte(command.KindPurge)}), // counts as damage
 	); err != nil {
 		t.Fatal(err)
 	}
 	n.e.order.Kick()
 	r := <-begun
 	go func() {
-		_, err := s.finish(&r)
+		_, err := n.e.admin.awaitRemovals(s, &r)
 		ended <- err
 	}()
 	select {
@@ -154,7 +154,8 @@ func TestRemovalOfStreamTakenOffline(t *testing.T) {
 // Consumers come and go while a stream removes messages, for however long.
 func TestConsumersDuringRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := startNodeOn(t, t.TempDir(), broker.Options{NoListen: true}, func(o *Options) { o.SweepSlice = 7 })
+		pieces := &noPieces{}
+		n := startNodeOn(t, t.TempDir(), broker.Options{NoListen: true}, through(pieces, &pieces.Log), func(o *Options) { o.SweepSlice = 7 })
 		nc := must(nats.Connect("", nats.InProcessServer(n.srv)))
 		defer nc.Close()
 		call := func(subject, body string) {
@@ -186,16 +187,11 @@ func TestConsumersDuringRemoval(t *testing.T) {
 		for i := range 50 {
 			must(s.propose((&command.Publish{Time: time.Now().UnixNano(), Subject: fmt.Sprint("s.", i)}).AppendTo(nil)))
 		}
-		s.mu.Lock()
-		s.sweeper.done = make(chan struct{}) // as if somebody did
-		s.mu.Unlock()
 		must(s.propose((&command.Purge{Subject: "s.*"}).AppendTo(nil)))
 		within("to create two during a purge", 0, func() { create("B") }, func() { create("C") })
-		within("to delete two", sweepWait, func() { call("CONSUMER.DELETE.S.B", "") }, func() { call("CONSUMER.DELETE.S.C", "") })
-		s.mu.Lock()
-		s.sweeper.done = nil
-		s.startSweeper()
-		s.mu.Unlock()
+		within("to delete two", service.SweepWait, func() { call("CONSUMER.DELETE.S.B", "") }, func() { call("CONSUMER.DELETE.S.C", "") })
+		pieces.open.Store(true)
+		time.Sleep(space.Retry)
 		synctest.Wait()
 		if st := s.State(); st.Msgs != 0 {
 			t.Errorf("%+v", st)

@@ -46,11 +46,11 @@ func TestReplayKeepsTablesSmall(t *testing.T) {
 	if held, most := e.checkpointer.TableBytes(), checkpointer.Burst*budget+looked(e)+2*size; held > most {
 		t.Errorf("tables of %d octets after the replay, want %d at most", held, most)
 	}
-	if oldest := e.wal.Oldest(); oldest != 1 {
+	if oldest := e.journal.Oldest(); oldest != 1 {
 		t.Errorf("the log begins with record %d before the streams serve", oldest)
 	}
 	// To open the file of a large store takes its time.
-	if open := e.openStores.Load(); open != streams {
+	if open := e.stores.opened.Load(); open != streams {
 		t.Errorf("%d stores are open, want all %d, so that none is opened twice", open, streams)
 	}
 	if err := e.release(); err != nil { // as if it was killed in the middle of its start
@@ -98,12 +98,12 @@ func TestTablesShareBudget(t *testing.T) {
 	eventually(t, "tables within the budget", func() bool { return n.e.checkpointer.TableBytes() <= budget })
 	sum := int64(0)
 	for _, s := range n.e.Streams() {
-		s.mu.Lock()
-		if held := s.store.TableBytes(); s.table.Octets() != held {
-			t.Errorf("stream %s is counted with %d octets and has %d", s.name, s.table.Octets(), held)
+		s.replica.Lock()
+		if held := s.replica.Store.TableBytes(); s.replica.Table().Octets() != held {
+			t.Errorf("stream %s is counted with %d octets and has %d", s.Name(), s.replica.Table().Octets(), held)
 		}
-		sum += s.table.Octets()
-		s.mu.Unlock()
+		sum += s.replica.Table().Octets()
+		s.replica.Unlock()
 	}
 	for i := range streams {
 		ask(t, admin.Conn(), fmt.Sprint("STREAM.DELETE.S", i), "")

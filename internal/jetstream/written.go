@@ -41,9 +41,10 @@ const (
 	writtenEvery = 64 << 20
 )
 
-// writes counts what is written.
-type writes struct {
-	counting        atomic.Bool // what recovery applies has been counted before
+// writeCounter counts the octets that the store writes.
+type writeCounter struct {
+	*resources
+	counting        atomic.Bool // off during recovery, whose messages are already counted
 	messages, files atomic.Uint64
 
 	base   Written    // of earlier processes
@@ -52,25 +53,25 @@ type writes struct {
 }
 
 // message counts a message that is appended to a stream's store.
-func (w *writes) message(m *storage.Message) {
-	if w.counting.Load() {
-		w.messages.Add(m.Size())
+func (c *writeCounter) message(m *storage.Message) {
+	if c.counting.Load() {
+		c.messages.Add(m.Size())
 	}
 }
 
-func (w *writes) file(octets int64) { w.files.Add(uint64(octets)) }
+func (c *writeCounter) file(octets int64) { c.files.Add(uint64(octets)) }
 
-// loadWritten reads what earlier processes wrote. Nothing depends on it: what
+// load reads what earlier processes wrote. Nothing depends on it: what
 // cannot be read begins anew.
-func (e *Engine) loadWritten() {
-	w, err := ReadWritten(e.meta)
+func (c *writeCounter) load() {
+	w, err := ReadWritten(c.meta)
 	if err != nil {
-		e.log.Warn("how much the store has written is counted anew", "err", err)
+		c.log.Warn("how much the store has written is counted anew", "err", err)
 	}
 	if w.Since.IsZero() {
 		w.Since = time.Now().UTC()
 	}
-	e.writes.base, e.writes.saved = w, w
+	c.base, c.saved = w, w
 }
 
 // ReadWritten returns what the store of that meta database has written, as far as
@@ -89,27 +90,27 @@ func ReadWritten(meta *metadb.DB) (w Written, err error) {
 	return w, nil
 }
 
-// Written returns what the store has written in its life.
-func (e *Engine) Written() Written {
-	w := e.writes.base
-	w.Messages += e.writes.messages.Load()
-	w.Log += e.wal.Stats().Bytes
-	w.Files += e.writes.files.Load()
+// total returns what the store has written in its life.
+func (c *writeCounter) total() Written {
+	w := c.base
+	w.Messages += c.messages.Load()
+	w.Log += c.journal.Stats().Bytes
+	w.Files += c.files.Load()
 	return w
 }
 
-// saveWritten saves what has been written, once it is that much more log than the
+// save saves what has been written, once it is that much more log than the
 // last time. For want of room it is not saved.
-func (e *Engine) saveWritten(every uint64) error {
-	e.writes.saveMu.Lock()
-	defer e.writes.saveMu.Unlock()
-	w := e.Written()
-	if w.Messages == e.writes.saved.Messages || w.Log < e.writes.saved.Log+every {
+func (c *writeCounter) save(every uint64) error {
+	c.saveMu.Lock()
+	defer c.saveMu.Unlock()
+	w := c.total()
+	if w.Messages == c.saved.Messages || w.Log < c.saved.Log+every {
 		return nil
 	}
 	b, err := json.Marshal(w)
 	if err == nil {
-		err = e.meta.Put(bucketWritten, metadb.KV{Key: keyWritten, Value: b})
+		err = c.meta.Put(bucketWritten, metadb.KV{Key: keyWritten, Value: b})
 	}
 	if space.Missing(err) {
 		return nil
@@ -117,6 +118,6 @@ func (e *Engine) saveWritten(every uint64) error {
 	if err != nil {
 		return fmt.Errorf("saving what the store has written: %w", err)
 	}
-	e.writes.saved = w
+	c.saved = w
 	return nil
 }

@@ -54,14 +54,14 @@ func TestWrittenDuringStall(t *testing.T) {
 	disk := simbolt.New(dir, 1)
 	t.Cleanup(disk.Close)
 	n := startNode(t, dir)
-	n.e.writes.message(&storage.Message{Subject: "s"})
+	n.e.stores.writes.message(&storage.Message{Subject: "s"})
 	saving, answers := make(chan struct{}), make(chan struct{})
 	disk.CutAtUpdate(1, func() {
 		close(saving)
 		<-answers
 	})
 	saved := make(chan error, 1)
-	go func() { saved <- n.e.saveWritten(0) }()
+	go func() { saved <- n.e.stores.writes.save(0) }()
 	<-saving
 	told := make(chan Written, 1)
 	go func() { told <- n.e.Written() }()

@@ -1,0 +1,347 @@
+package jetstream
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/tenant"
+	"petiole/storage"
+)
+
+// admin creates, changes and deletes streams. It checks each change against the other streams and
+// the limits, then proposes it.
+type admin struct {
+	*resources
+	streams *streamSet
+	stores  *stores
+	// wantedHolds returns the holds that exports want on a stream; see Engine.OnKeep.
+	wantedHolds atomic.Pointer[func(account, stream string) []command.Hold]
+
+	mu        sync.Mutex // serializes changes and guards nextGroup; held while waiting for the log
+	nextGroup uint64     // ahead of the catalog's after a failed creation
+}
+
+// create creates a stream, or returns the existing one if its configuration is the same.
+func (a *admin) create(acc *tenant.Account, in *api.StreamConfig) (s *Stream, created bool, err error) {
+	cfg, refused := requests.Normalize(in)
+	if refused != nil {
+		return nil, false, refused
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.life.Closing() {
+		return nil, false, ErrClosed
+	}
+	if cfg.Sealed {
+		return nil, false, requests.Invalid("stream configuration for create can not be sealed")
+	}
+	id := catalog.ID{Account: acc.Name(), Name: cfg.Name}
+	if s, refused = a.lookup(id); refused != nil {
+		return nil, false, refused
+	}
+	if s != nil {
+		if have := s.Config(); !requests.SameConfig(&have, cfg) {
+			return nil, false, api.ErrStreamNameExist
+		}
+		return s, false, nil
+	}
+	if err := a.checkOverlap(acc, cfg); err != nil {
+		return nil, false, err
+	}
+	if refused := a.checkAccount(acc, cfg, nil); refused != nil {
+		return nil, false, refused
+	}
+	if err := a.checkQuota(cfg, nil); err != nil {
+		return nil, false, err
+	}
+	if err := a.proposeCreate(acc, cfg); err != nil {
+		return nil, false, err
+	}
+	if s, refused = a.lookup(id); s == nil { // damaged at once
+		return nil, false, cmp.Or(refused, api.ErrStreamNotFound)
+	}
+	a.addHolds(s, cfg)
+	return s, true, nil
+}
+
+// lookup returns a stream, or its refusal if it is offline, or neither.
+func (a *admin) lookup(id catalog.ID) (*Stream, *api.Error) {
+	online, offline := a.streams.snapshot()
+	if d := offline[id]; d != nil {
+		return nil, d.Refusal()
+	}
+	return online[id], nil
+}
+
+// proposeCreate gives a new stream a group and a store, and waits until it exists.
+func (a *admin) proposeCreate(acc *tenant.Account, cfg *api.StreamConfig) error {
+	b, err := json.Marshal(cfg)
+	if err != nil {
+		return err
+	}
+	group := storage.GroupID(max(a.nextGroup, a.book.NextGroup()))
+	a.nextGroup = uint64(group) + 1
+	if err := a.stores.prepare(group, cfg.Storage); err != nil {
+		return err
+	}
+	cmd := command.StreamCreate{Group: uint64(group), UID: [16]byte(newUID()), Created: time.Now().UnixNano(), Name: cfg.Name, Config: b}
+	if acc.Name() != a.o.Account.Name() {
+		cmd.Account = acc.Name()
+	}
+	res, err := proposal.Wait(a.order, a.life, storage.MetaGroup, cmd.AppendTo(nil))
+	if err == nil {
+		return proposal.Err(res, nil)
+	}
+	switch store := a.stores.takePrepared(group); {
+	case store == nil:
+	case errors.Is(err, api.ErrInsufficientResources): // not logged, and room is short
+		a.stores.discard(group, store)
+	default: // the next start finds out whether it was logged, and removes the directory if not
+		err = errors.Join(err, store.Close())
+	}
+	return err
+}
+
+// checkOverlap refuses subjects that another stream of the account has.
+func (a *admin) checkOverlap(acc *tenant.Account, cfg *api.StreamConfig) error {
+	overlaps := func(id catalog.ID, subjects []string) bool {
+		return id.Account == acc.Name() && id.Name != cfg.Name && requests.Overlap(subjects, cfg.Subjects)
+	}
+	for id, s := range a.streams.all() {
+		if overlaps(id, s.replica.Config().Subjects) {
+			return api.ErrStreamSubjectOverlap
+		}
+	}
+	for id, d := range a.repairs.Offline.All() {
+		if overlaps(id, d.Record.Config.Subjects) {
+			return api.ErrStreamSubjectOverlap
+		}
+	}
+	return nil
+}
+
+// checkAccount checks cfg against the account's limits. old is the stream that it changes, or nil.
+func (a *admin) checkAccount(acc *tenant.Account, cfg *api.StreamConfig, old *Stream) *api.Error {
+	return acc.CheckStream(cfg, old == nil, a.streams.configs(func(s *Stream) bool { return s != old && s.acc == acc }))
+}
+
+// checkQuota is checkAccount for the server's limits.
+func (a *admin) checkQuota(cfg *api.StreamConfig, old *Stream) error {
+	return a.accounts.Quota.CheckStream(cfg, a.streams.configs(func(s *Stream) bool { return s != old }))
+}
+
+// addHolds adds the holds that exports want on a stream with that configuration.
+func (a *admin) addHolds(s *Stream, cfg *api.StreamConfig) {
+	ask := a.wantedHolds.Load()
+	if ask == nil {
+		return
+	}
+	have := s.Holds()
+	for _, h := range (*ask)(s.acc.Name(), s.Name()) {
+		known := slices.ContainsFunc(have, func(o command.Hold) bool { return o.To == h.To })
+		if known || cfg.Retention == api.LimitsPolicy && h.Rules == 0 {
+			continue
+		}
+		if err := s.Hold(&h); err != nil { // the export tries again
+			a.log.Warn("a stream does not keep messages for its export yet", "err", err)
+		}
+	}
+}
+
+// update changes a stream's configuration, and waits until the stream is within its new limits.
+func (a *admin) update(acc *tenant.Account, in *api.StreamConfig, pedantic bool) (*Stream, error) {
+	s, res, err := a.proposeUpdate(acc, in, pedantic)
+	if err == nil {
+		_, err = a.awaitRemovals(s, &res) // without the lock, so other changes proceed
+	}
+	if err != nil {
+		return nil, err
+	}
+	acc.StreamAction(api.StreamUpdatedSubject, s.Name(), api.ActionModified)
+	return s, nil
+}
+
+func (a *admin) proposeUpdate(acc *tenant.Account, in *api.StreamConfig, pedantic bool) (_ *Stream, res proposal.Result, _ error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	s, svc, err := a.streams.serving(acc.Name(), in.Name)
+	if err != nil {
+		return nil, res, err
+	}
+	// The configuration decides which consumers are logged.
+	s.consumersMu.Lock()
+	defer s.consumersMu.Unlock()
+	if pedantic {
+		if refused := requests.CheckPedantic(in); refused != nil {
+			return nil, res, refused
+		}
+	}
+	cfg, refused := requests.Normalize(in)
+	if refused != nil {
+		return nil, res, refused
+	}
+	old := s.Config()
+	if refused := requests.CheckUpdate(&old, cfg); refused != nil {
+		return nil, res, refused
+	}
+	cfg.FirstSeq = old.FirstSeq
+	if closesCycle(s.replica, &old, cfg) {
+		return nil, res, api.ErrConsumerDeliverCycle
+	}
+	if err := a.checkOverlap(acc, cfg); err != nil {
+		return nil, res, err
+	}
+	if err := a.checkQuota(cfg, s); err != nil {
+		return nil, res, err
+	}
+	if refused := a.checkAccount(acc, cfg, s); refused != nil {
+		return nil, res, refused
+	}
+	b, err := json.Marshal(cfg)
+	if err != nil {
+		return nil, res, err
+	}
+	if err := svc.Delivery.LogConsumers(cfg); err != nil {
+		return nil, res, err
+	}
+	a.addHolds(s, cfg)
+	res, err = s.propose((&command.SetConfig{JSON: b}).AppendTo(nil))
+	if err == nil && res.Rejected != nil {
+		err = res.Rejected
+	}
+	if err == nil && cfg.Retention != old.Retention {
+		svc.Sweeper.AwaitSweep()
+	}
+	if err == nil && s.replica.Memory { // it has no record in the log
+		err = a.stores.saveCatalog()
+	}
+	return s, res, err
+}
+
+// closesCycle reports whether cfg makes the stream capture its own consumers' deliveries.
+func closesCycle(r *replica.Replica, old, cfg *api.StreamConfig) bool {
+	r.Lock()
+	defer r.Unlock()
+	for _, c := range r.Consumers.All() {
+		if to := c.Machine.Config(); consumer.Cycles(to, cfg) && !consumer.Cycles(to, old) {
+			return true
+		}
+	}
+	return false
+}
+
+// reconfigure is update for the program's own changes, which skip the checks of limits.
+func (a *admin) reconfigure(s *Stream, change func(*api.StreamConfig)) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	in := s.Config()
+	change(&in)
+	cfg, refused := requests.Normalize(&in)
+	if refused != nil {
+		return refused
+	}
+	if err := a.checkOverlap(s.acc, cfg); err != nil {
+		return err
+	}
+	b, err := json.Marshal(cfg)
+	if err != nil {
+		return fmt.Errorf("stream %q: %w", s.Name(), err)
+	}
+	return proposal.Err(s.propose((&command.SetConfig{JSON: b}).AppendTo(nil)))
+}
+
+// awaitRemovals waits for the removals that a command began, and counts all removed messages.
+func (a *admin) awaitRemovals(s *Stream, res *proposal.Result) (removed uint64, err error) {
+	removed = res.Removed
+	if len(res.Removals) < len(res.Begun) {
+		return removed, a.interruption(s)
+	}
+	for _, ch := range res.Removals {
+		select {
+		case n, ok := <-ch:
+			if !ok {
+				return removed, a.interruption(s)
+			}
+			removed += n
+		case <-a.life.Broken():
+			return removed, storage.ErrFailed
+		}
+	}
+	return removed, nil
+}
+
+// interruption returns why a stream's service ended before a removal did.
+func (a *admin) interruption(s *Stream) error {
+	now, offline := a.lookup(s.replica.ID)
+	switch {
+	case a.life.Closing():
+		return ErrClosed
+	case a.life.Failed():
+		return storage.ErrFailed
+	case offline != nil:
+		return offline
+	case now == s:
+		return api.ErrClusterNotAvail
+	}
+	return api.ErrStreamNotFound
+}
+
+// remove deletes exactly this stream, not a later one of its name.
+func (a *admin) remove(s *Stream) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	err := proposal.Err(proposal.Wait(a.order, a.life, storage.MetaGroup, (&command.StreamDelete{Group: uint64(s.replica.Group)}).AppendTo(nil)))
+	if err == nil {
+		s.acc.StreamAction(api.StreamDeletedSubject, s.Name(), api.ActionDeleted)
+	}
+	return err
+}
+
+// removeNamed deletes a stream, even an offline one that cannot be repaired.
+func (a *admin) removeNamed(acc *tenant.Account, name string) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	var group storage.GroupID
+	s, _, err := a.streams.serving(acc.Name(), name)
+	switch d := a.repairs.Find(catalog.ID{Account: acc.Name(), Name: name}); {
+	case err == nil:
+		group = s.replica.Group
+	case d != nil:
+		group = d.Group()
+	default:
+		return err
+	}
+	if _, err := proposal.Wait(a.order, a.life, storage.MetaGroup, (&command.StreamDelete{Group: uint64(group)}).AppendTo(nil)); err != nil {
+		return err
+	}
+	acc.StreamAction(api.StreamDeletedSubject, name, api.ActionDeleted)
+	return nil
+}
+
+// removeAll deletes all streams of an account.
+func (a *admin) removeAll(account string) error {
+	online, offline := a.streams.snapshot()
+	for _, id := range slices.AppendSeq(slices.Collect(maps.Keys(online)), maps.Keys(offline)) {
+		if id.Account != account {
+			continue
+		}
+		if err := a.removeNamed(a.accounts.Get(account), id.Name); err != nil && !errors.Is(err, api.ErrStreamNotFound) {
+			return err
+		}
+	}
+	return nil
+}

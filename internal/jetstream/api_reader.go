@@ -1,0 +1,35 @@
+package jetstream
+
+import (
+	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/stream"
+	"petiole/storage"
+)
+
+// reader returns a reader that hides expired messages. They stay in the store for a moment, because
+// one record removes many.
+func (s *Stream) reader() *requests.Reader {
+	return &requests.Reader{Store: s.replica.Store, Expired: s.expired, Behind: s.behindExpired}
+}
+
+// expired reports whether a message has expired.
+func (s *Stream) expired(m *storage.Message) bool {
+	life := stream.Life(s.replica.Config(), m.Header)
+	if life == 0 {
+		return false
+	}
+	now := s.env.clock.Aged(s.env.clock.Now())
+	if svc := s.service.Load(); svc != nil && svc.Expiry.Fresh(m, life, now) {
+		return false
+	}
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.replica.Machine.Expired(m, now)
+}
+
+// behindExpired returns the sequence at which reading continues after an expired message.
+func (s *Stream) behindExpired(seq uint64) uint64 {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.replica.Machine.Behind(seq, s.env.clock.Aged(s.env.clock.Now()))
+}

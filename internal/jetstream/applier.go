@@ -1,0 +1,217 @@
+package jetstream
+
+import (
+	"fmt"
+	"sync"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/replica"
+	"petiole/storage"
+	"petiole/storage/wal"
+)
+
+// applier applies committed records to the catalog and the streams, and answers their proposers.
+// It alone adds and removes streams.
+type applier struct {
+	*resources
+	streams *streamSet
+	stores  *stores
+	factory *streamEnv
+	synced  replica.SyncTracker
+	live    bool // the engine serves clients; set before its goroutines start
+
+	// mu guards the fields below. It is held during a commit, during recovery, and while a stream
+	// goes offline or comes back.
+	mu      sync.Mutex
+	groups  map[storage.GroupID]*Stream
+	answers proposal.Answers
+	touched []*Stream // by the current commit
+	octets  int64     // applied by the current commit
+}
+
+// onCommit applies committed records. The log makes one call at a time.
+func (a *applier) onCommit(records []wal.Record) {
+	if a.life.Failed() || len(records) == 0 {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for rest := records; len(rest) > 0; {
+		n := 1
+		for n < len(rest) && rest[n].Group == rest[0].Group {
+			n++
+		}
+		if err := a.applyGroup(rest[:n]); err != nil {
+			a.life.Fail(err)
+			return
+		}
+		rest = rest[n:]
+	}
+	last := records[len(records)-1].LSN
+	a.journal.SetApplied(last)
+	for _, s := range a.touched {
+		s.touched = false
+		a.committed(s.replica, last)
+	}
+	a.answers.Flush() // after committed: DurableState includes every acknowledged message
+	if a.checkpointer.Due(a.octets) {
+		a.checkpointer.Regulate()
+		a.checkpointer.Wake()
+	}
+	clear(a.touched)
+	a.touched, a.octets = a.touched[:0], 0
+}
+
+// applyGroup applies consecutive records of one group. Its error is fatal.
+func (a *applier) applyGroup(run []wal.Record) error {
+	g := run[0].Group
+	if g == storage.MetaGroup {
+		for i := range run {
+			if err := a.applyMeta(&run[i]); err != nil && !repair.IsDamage(err) {
+				return fmt.Errorf("applying record %d: %w", run[i].LSN, err)
+			}
+		}
+		return nil
+	}
+	s := a.groups[g]
+	if s == nil {
+		d, refused := a.repairs.Of(g), api.ErrStreamNotFound
+		for i := range run {
+			if d != nil {
+				d.Backlog.Add(&run[i])
+				refused = d.Refusal()
+			}
+			a.answers.Reject(a.order.Tag(&run[i]), refused)
+		}
+		return nil
+	}
+	if n, err := a.applyStream(s, run); err != nil {
+		if !repair.IsDamage(err) {
+			return err
+		}
+		a.takeOffline(s, err, run[n:])
+	} else if !s.touched {
+		s.touched = true
+		a.touched = append(a.touched, s)
+	}
+	return nil
+}
+
+// applyStream applies records to a stream, through its service if it has one. It returns how many
+// it applied.
+func (a *applier) applyStream(s *Stream, run []wal.Record) (n int, err error) {
+	r := s.replica
+	r.Lock()
+	defer r.Unlock()
+	svc := s.activeLocked()
+	for i := range run {
+		rec := &run[i]
+		res := proposal.Result{Replica: r, LSN: rec.LSN}
+		if svc != nil {
+			res.Result, err = svc.ApplyLocked(rec, &a.answers.Replies)
+		} else {
+			res.Result, err = r.ApplyLocked(rec)
+		}
+		if err != nil {
+			return i, fmt.Errorf("applying record %d: %w", rec.LSN, err)
+		}
+		if a.live && uint32(res.Seq) != rec.Last && (command.Messages(rec.Data) > 0 || res.Kind == command.KindPurge) {
+			a.order.CorrectLast(rec, r.Store.State().Last)
+		}
+		tag := a.tag(rec)
+		if _, waits := tag.(*proposal.Call); waits && svc != nil {
+			res.Removals = svc.Sweeper.WatchLocked(res.Begun)
+		}
+		a.answers.Applied(tag, s.acc, &res)
+		a.octets += int64(len(rec.Data))
+	}
+	if svc != nil {
+		svc.SettleLocked()
+	} else {
+		r.MeasureLocked()
+	}
+	return len(run), nil
+}
+
+// tag returns a record's tag, or nil during replay.
+func (a *applier) tag(r *wal.Record) any {
+	if !a.live {
+		return nil
+	}
+	return a.order.Tag(r)
+}
+
+// committed makes a replica's state at lsn its durable state, now or after the next sync.
+func (a *applier) committed(r *replica.Replica, lsn storage.LSN) {
+	if a.o.SyncInterval <= 0 {
+		r.Durable.Set(r.Store.State())
+		return
+	}
+	a.synced.Applied(&r.Durable, lsn, r.Store.State())
+	if d := a.order.Durable(); d >= lsn {
+		a.synced.Synced(d)
+	}
+}
+
+// onDurable is called by the log after a sync.
+func (a *applier) onDurable(lsn storage.LSN) {
+	if a.o.SyncInterval > 0 {
+		a.synced.Synced(lsn)
+	}
+}
+
+// whileOnline calls fn between two commits if r is still its stream's replica, and reports whether
+// it is.
+func (a *applier) whileOnline(r *replica.Replica, fn func(*Stream)) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	s := a.groups[r.Group]
+	if s == nil || s.replica != r {
+		return false
+	}
+	fn(s)
+	return true
+}
+
+// add puts a stream online, in place of d if that is not nil. A live engine also starts its
+// service, before any request can see it without one. The caller holds mu.
+func (a *applier) add(s *Stream, d *repair.Stream) error {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	if d != nil {
+		a.streams.restore(d, s)
+		a.repairs.Report(s.replica.ID, d.Cause, d.Since, d.Reports)
+	} else {
+		a.streams.add(s)
+	}
+	a.groups[s.replica.Group] = s
+	if !a.live {
+		return nil
+	}
+	return s.leadLocked()
+}
+
+// remove takes a stream out of the set and then calls stop. The caller holds mu.
+func (a *applier) remove(s *Stream, stop func()) {
+	a.streams.remove(s)
+	delete(a.groups, s.replica.Group)
+	a.order.ForgetLast(s.replica.Group)
+	stop()
+	s.replica.Retire()
+}
+
+// ownerOf returns the online replica that uses a file, or nil.
+func (a *applier) ownerOf(f *filestore.Store) *replica.Replica {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, s := range a.groups {
+		if s.replica.File() == f {
+			return s.replica
+		}
+	}
+	return nil
+}

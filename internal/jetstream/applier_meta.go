@@ -1,0 +1,156 @@
+package jetstream
+
+import (
+	"fmt"
+	"time"
+
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/repair"
+	"petiole/storage"
+	"petiole/storage/wal"
+)
+
+// applyMeta applies a record of the meta group, which says which streams exist. The caller holds mu.
+func (a *applier) applyMeta(r *wal.Record) error {
+	switch command.KindOf(r.Data) {
+	case command.KindStreamCreate, command.KindStreamOf:
+		var c command.StreamCreate
+		if err := c.Decode(r.Data); err != nil {
+			return err
+		}
+		return a.applyCreate(&c, r)
+	case command.KindStreamDelete:
+		var c command.StreamDelete
+		if err := c.Decode(r.Data); err != nil {
+			return err
+		}
+		a.applyDelete(&c, r)
+		return nil
+	}
+	return command.Unknown(command.KindOf(r.Data), "the meta group's")
+}
+
+func (a *applier) applyCreate(c *command.StreamCreate, r *wal.Record) error {
+	group := storage.GroupID(c.Group)
+	a.book.Used(c.Group)
+	if a.groups[group] != nil || a.repairs.Of(group) != nil { // its directory was found without the list of streams
+		return a.recreate(r)
+	}
+	if !a.live && a.superseded((&catalog.Record{Account: c.Account, Name: c.Name}).ID(), group, r) {
+		return nil
+	}
+	rec := &catalog.Record{Account: c.Account, Name: c.Name, Group: c.Group, UID: c.UID[:], Created: c.Created}
+	if err := rec.DecodeConfig(c.Config); err != nil {
+		return err
+	}
+	store := a.stores.takePrepared(group)
+	if store == nil {
+		store = a.stores.open(group, rec.Config.Storage, true)
+	}
+	s, err := a.factory.newStream(rec, store)
+	if err != nil && repair.IsDamage(err) {
+		_ = store.Close() // the first error counts
+		d := &repair.Stream{Record: rec, Cause: err, Since: time.Now(), Create: true}
+		a.book.Put(rec, r.LSN)
+		a.repairs.Offline.Add(d)
+		a.refuseSubjects(d)
+		if t, ok := a.tag(r).(*proposal.Call); ok {
+			t.Done(proposal.Result{Rejected: a.streams.offlineError(rec.ID())})
+		}
+		if a.live {
+			a.life.Go(func() { a.repairs.Repair(d) })
+		}
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("creating stream %q: %w", c.Name, err)
+	}
+	s.replica.Begin(r.LSN)
+	a.book.Put(rec, r.LSN)
+	if err := a.add(s, nil); err != nil || !a.live {
+		return err
+	}
+	a.chores.Wake()
+	if t, ok := a.tag(r).(*proposal.Call); ok {
+		t.Done(proposal.Result{Replica: s.replica})
+	}
+	a.watchers.changed()
+	return nil
+}
+
+// superseded reports whether recovery already knows a later stream of the same name. A name is
+// reused only after a deletion, so the higher group wins. An earlier stream is deleted here,
+// because the record of its deletion may be lost.
+func (a *applier) superseded(id catalog.ID, group storage.GroupID, r *wal.Record) bool {
+	had := storage.GroupID(0)
+	if s, ok := a.streams.all()[id]; ok {
+		had = s.replica.Group
+	} else if d := a.repairs.Find(id); d != nil {
+		had = d.Group()
+	}
+	if had > group {
+		return true
+	}
+	if had != 0 {
+		a.applyDelete(&command.StreamDelete{Group: uint64(had)}, r)
+	}
+	return false
+}
+
+func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
+	a.book.Used(c.Group)
+	s := a.groups[storage.GroupID(c.Group)]
+	if s != nil {
+		a.book.Remove(c.Group, s.replica, r.LSN, s.replica.Holds()) // before remove, so that Trim always sees its hold
+		a.remove(s, s.stopDeleted)
+		if a.live {
+			a.chores.Wake()
+			a.watchers.changed()
+		}
+	} else {
+		held, files := storage.LSN(0), catalog.Files(nil)
+		if d := a.repairs.Of(storage.GroupID(c.Group)); d != nil {
+			held = d.Holds()
+			files = a.repairs.Files(d)
+			d.Delete()
+			defer a.repairs.Offline.Remove(d)
+		}
+		a.book.Remove(c.Group, files, r.LSN, held)
+		a.chores.Wake()
+	}
+	a.watchers.deleted(storage.GroupID(c.Group))
+	if t, ok := a.tag(r).(*proposal.Call); ok {
+		t.Done(proposal.Result{})
+	}
+}
+
+// recreate resets a stream without a checkpoint to its first configuration, if r created it. The
+// catalog may hold a later one, and replay must start from the original.
+func (a *applier) recreate(r *wal.Record) error {
+	rec, err := createdBy(r)
+	if rec == nil || err != nil {
+		return err
+	}
+	s := a.groups[storage.GroupID(rec.Group)]
+	if s == nil || s.replica.Memory || s.replica.Applied() >= r.LSN {
+		return nil
+	}
+	again, err := a.factory.newStream(rec, s.replica.Store)
+	if err != nil {
+		return err
+	}
+	again.replica.Begin(r.LSN)
+	return a.add(again, nil)
+}
+
+// createdBy returns the stream that a record of the meta group creates, or nil.
+func createdBy(r *wal.Record) (*catalog.Record, error) {
+	var c command.StreamCreate
+	if !command.CreatesStream(r.Data) || c.Decode(r.Data) != nil {
+		return nil, nil
+	}
+	rec := &catalog.Record{Account: c.Account, Name: c.Name, Group: c.Group, UID: c.UID[:], Created: c.Created}
+	return rec, rec.DecodeConfig(c.Config)
+}

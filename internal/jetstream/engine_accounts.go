@@ -1,0 +1,48 @@
+package jetstream
+
+import (
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+)
+
+// Attend answers the requests of an account's clients, with a refusal until it gets JetStream.
+func (e *Engine) Attend(b *broker.Account) { e.accounts.Add(b) }
+
+// SetAccounts sets which accounts have JetStream. [broker.GlobalAccount] always has it. The streams
+// of other accounts stay, but take no messages.
+func (e *Engine) SetAccounts(limits map[string]AccountLimits) { e.accounts.SetAll(limits) }
+
+// SetAccount sets one account's limits. Nil disables its JetStream.
+func (e *Engine) SetAccount(name string, limits *AccountLimits) { e.accounts.Set(name, limits) }
+
+// Serves reports whether the account has JetStream.
+func (e *Engine) Serves(account string) bool { return e.accounts.Enabled(account) }
+
+// Accounts returns the sorted names of the accounts that have JetStream.
+func (e *Engine) Accounts() []string { return e.accounts.Names() }
+
+// Usage returns an account's usage and limits, or nil if it has no JetStream.
+func (e *Engine) Usage(account string) *api.AccountInfo {
+	a := e.accounts.Get(account)
+	if !a.Enabled() {
+		return nil
+	}
+	return e.streams.count(a.Info(), a)
+}
+
+// Total returns the usage of all accounts.
+func (e *Engine) Total() *api.AccountInfo { return e.streams.count(e.accounts.Total(), nil) }
+
+// SetLimits changes Options.MaxMemory and MaxStore. Stored messages stay, even above the limits.
+func (e *Engine) SetLimits(memory, store int64) { e.accounts.Quota.Set(memory, store) }
+
+// Crowded names the server limit that currently refuses messages, or returns "".
+func (e *Engine) Crowded() string { return e.accounts.Quota.Exceeded() }
+
+// PurgeAccount deletes all streams of an account, also offline ones and those of an account without
+// JetStream. It calls done when they are deleted, or with the first error.
+func (e *Engine) PurgeAccount(name string, done func(error)) {
+	if !e.life.Go(func() { done(e.admin.removeAll(name)) }) {
+		done(ErrClosed)
+	}
+}

@@ -1,0 +1,94 @@
+package jetstream
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/command"
+	"petiole/storage"
+)
+
+// Stream returns the stream of that name in [broker.GlobalAccount].
+func (e *Engine) Stream(name string) (*Stream, bool) { return e.streams.find(e.o.Account.Name(), name) }
+
+// StreamOf returns the account's stream of that name.
+func (e *Engine) StreamOf(account, name string) (*Stream, bool) { return e.streams.find(account, name) }
+
+// Streams returns the streams of all accounts, by account and name.
+func (e *Engine) Streams() []*Stream {
+	m := e.streams.all()
+	list := make([]*Stream, 0, len(m))
+	for _, name := range slices.SortedFunc(maps.Keys(m), catalog.ID.Compare) {
+		list = append(list, m[name])
+	}
+	return list
+}
+
+// StreamsOf returns the streams of an account, by name.
+func (e *Engine) StreamsOf(account string) []*Stream { return e.streams.of(e.accounts.Get(account)) }
+
+// EnsureStream is [Engine.EnsureStreamOf] for [broker.GlobalAccount].
+func (e *Engine) EnsureStream(cfg api.StreamConfig) (*Stream, error) {
+	return e.EnsureStreamOf(broker.GlobalAccount, cfg)
+}
+
+// EnsureStreamOf returns the account's stream of cfg's name, created by cfg if it does
+// not exist, within the account's limits. An existing one is returned as it is.
+func (e *Engine) EnsureStreamOf(account string, cfg api.StreamConfig) (*Stream, error) {
+	if s, ok := e.StreamOf(account, cfg.Name); ok {
+		return s, nil
+	}
+	if !e.Serves(account) {
+		return nil, api.ErrNotEnabledForAccount
+	}
+	s, _, err := e.admin.create(e.accounts.Get(account), &cfg)
+	if errors.Is(err, api.ErrStreamNameExist) {
+		if s, ok := e.StreamOf(account, cfg.Name); ok {
+			return s, nil
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// WatchStreams calls fn after a stream is created or deleted, until cancel is called. fn must not block.
+func (e *Engine) WatchStreams(fn func()) (cancel func()) { return e.watchers.watchChanges(fn) }
+
+// OnKeep sets the function that says which holds exports want on a stream. It is asked when a
+// stream is created or updated, until cancel is called. fn must not call the engine.
+func (e *Engine) OnKeep(fn func(account, stream string) []command.Hold) (cancel func()) {
+	e.admin.wantedHolds.Store(&fn)
+	return func() { e.admin.wantedHolds.CompareAndSwap(&fn, nil) }
+}
+
+// OfflineStream describes a stream that does not serve.
+type OfflineStream struct {
+	Account     string
+	Name        string
+	Group       storage.GroupID
+	Quarantined bool // it cannot be repaired; otherwise it will serve again soon
+	Waiting     bool // for room to repair it
+	Reason      string
+	Since       time.Time
+}
+
+// OfflineStreams returns the streams that do not serve because their files are
+// damaged, by account and name.
+func (e *Engine) OfflineStreams() []OfflineStream {
+	var list []OfflineStream
+	m := e.repairs.Offline.All()
+	for _, id := range slices.SortedFunc(maps.Keys(m), catalog.ID.Compare) {
+		d := m[id]
+		list = append(list, OfflineStream{
+			Account: id.Account, Name: id.Name, Group: d.Group(), Quarantined: d.Quarantined(), Waiting: d.Waiting(), Reason: d.Reason(), Since: d.Since,
+		})
+	}
+	return list
+}

@@ -1,0 +1,130 @@
+package jetstream
+
+import (
+	"bytes"
+	"encoding/json"
+	"strings"
+	"sync/atomic"
+	"unsafe"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/tenant"
+)
+
+// frontend takes the clients' requests, acknowledgements and flow control, and routes them to the
+// admin or to a stream's service.
+type frontend struct {
+	*resources
+	streams  *streamSet
+	admin    *admin
+	answers  *requests.Answers // bounds each client's answers of many messages
+	apiSlots chan struct{}     // one element for each request that waits for the log
+	ackCount atomic.Uint32
+}
+
+// subscribe registers the handlers in an account.
+func (f *frontend) subscribe(a *tenant.Account) []*broker.Subscription {
+	var subs []*broker.Subscription
+	for subject, h := range map[string]func(*tenant.Account, *broker.Msg){
+		"$JS.API.>": f.onAPI,
+		"$JS.ACK.>": f.onAck,
+		"$JS.FC.>":  f.onFlow,
+	} {
+		if sub, err := a.Handle(subject, func(m *broker.Msg) {
+			if !a.Enabled() {
+				refuseDisabled(a, m)
+				return
+			}
+			h(a, m)
+		}); err == nil { // the subjects are valid
+			subs = append(subs, sub)
+		}
+	}
+	return subs
+}
+
+// refuseDisabled tells a client that its account has no JetStream. If the account imports part of
+// the API, the rest has no responder.
+func refuseDisabled(a *tenant.Account, m *broker.Msg) {
+	name, isAPI := strings.CutPrefix(string(m.Subject), apiPrefix)
+	op, _, _, known := operations.Find(name)
+	if !isAPI || !known || m.Origin == broker.FromServer || a.Asks(apiPrefix+">") {
+		m.Decline()
+		return
+	}
+	b, _ := json.Marshal(&api.Response{Type: op.Type, Error: api.ErrNotEnabledForAccount}) // strings and numbers
+	m.Respond(nil, b)
+}
+
+// ackBacklog is the number of unapplied records at which acknowledging clients wait. Their records
+// are too small for MaxPending to hold back, and every publish queues behind them.
+const ackBacklog = 1024
+
+// onAck takes acknowledgements. The server's own messages acknowledge nothing.
+func (f *frontend) onAck(acc *tenant.Account, m *broker.Msg) {
+	if m.Origin == broker.FromServer {
+		return
+	}
+	if !f.ack(acc, m) {
+		m.Decline()
+		return
+	}
+	if f.ackCount.Add(1)%64 == 0 && f.order.Backlog() > ackBacklog {
+		_ = f.order.Commit() // the log reports its own failure
+	}
+}
+
+// ack reports whether a consumer takes the acknowledgement.
+func (f *frontend) ack(acc *tenant.Account, m *broker.Msg) bool {
+	streamName, name, ref, ok := consumer.ParseAck(view(m.Subject))
+	if !ok {
+		return false
+	}
+	s, ok := f.streams.find(acc.Name(), streamName)
+	if !ok {
+		return false
+	}
+	if svc := s.serving(); svc != nil {
+		return svc.Delivery.Ack(name, ref, m)
+	}
+	cfg, _ := s.consumerConfig(name) // a follower drops it, and the next leader redelivers
+	return cfg != nil && cfg.AckPolicy != api.AckNone
+}
+
+// view returns b as a string that must not outlive it.
+func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
+
+// pull serves $JS.API.CONSUMER.MSG.NEXT.<stream>.<consumer>. It reports whether the consumer exists.
+func (f *frontend) pull(acc *tenant.Account, rest string, m *broker.Msg) bool {
+	streamName, name, _ := strings.Cut(rest, ".")
+	s, ok := f.streams.find(acc.Name(), streamName)
+	if !ok {
+		return false
+	}
+	if svc := s.serving(); svc != nil {
+		return svc.Delivery.Pull(name, m)
+	}
+	cfg, _ := s.consumerConfig(name)
+	return cfg != nil
+}
+
+// onFlow takes the clients' answers to flow control.
+func (f *frontend) onFlow(acc *tenant.Account, m *broker.Msg) {
+	if m.Origin == broker.FromServer {
+		return
+	}
+	tokens := bytes.Split(m.Subject, []byte{'.'})
+	if len(tokens) < 5 {
+		return
+	}
+	s, ok := f.streams.find(acc.Name(), string(tokens[2]))
+	if !ok {
+		return
+	}
+	if svc := s.serving(); svc != nil {
+		svc.Delivery.FlowReply(string(tokens[3]), string(m.Subject))
+	}
+}

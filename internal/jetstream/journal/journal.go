@@ -1,0 +1,159 @@
+// Package journal owns a node's write-ahead log. It opens, replays, scans and trims it, and keeps
+// the meta database's notes on it: where it must begin, and which rules replay it. It cannot
+// append: records go in only through the [ordering.Log] that Open returns.
+package journal
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+
+	"petiole/internal/jetstream/erasure"
+	"petiole/internal/jetstream/loss"
+	"petiole/internal/jetstream/ordering"
+	"petiole/internal/jetstream/space"
+	"petiole/storage"
+	"petiole/storage/metadb"
+	"petiole/storage/wal"
+)
+
+// Journal is the local log. It is unusable before Open, except where a method says otherwise.
+type Journal struct {
+	log     *slog.Logger
+	space   *space.Space
+	closing func() bool
+	budget  int64
+
+	// Set by Open and by recovery, then immutable.
+	wal         *wal.Log
+	meta        *metadb.DB
+	dir         string
+	segmentSize int64
+	lost        loss.Records
+	rulesFrom   storage.LSN // the first record applied by the current rules
+
+	rulesSaved bool // owned by the caller of SaveRules
+	applied    atomic.Uint64
+
+	trimMu sync.Mutex // excludes trimming; guards start after recovery
+	start  loss.Start
+}
+
+// New returns a journal for a log of at most budget octets.
+func New(log *slog.Logger, room *space.Space, budget int64, closing func() bool) *Journal {
+	return &Journal{log: log, space: room, budget: budget, closing: closing}
+}
+
+// Open opens the log. It sets the options that concern room and trimming itself.
+func (j *Journal) Open(meta *metadb.DB, o wal.Options) (ordering.Log, error) {
+	j.meta, j.dir, j.segmentSize = meta, o.Dir, o.SegmentSize
+	if err := j.loadRules(); err != nil {
+		return nil, err
+	}
+	o.MaxPending = min(64<<20, j.budget/8) // on top of the budget
+	o.OnSpace, o.KeepFree, o.OnTrim, o.Log = j.space.OnLog, space.LowWater, j.saveStart, j.log
+	if err := j.space.With(func() (err error) { j.wal, err = wal.Open(o); return err }); err != nil {
+		return nil, err
+	}
+	if err := j.loadStart(); err != nil {
+		return nil, err
+	}
+	return ordering.NewLocal(j.wal), nil
+}
+
+// Close closes the log, if it is open.
+func (j *Journal) Close() error {
+	if j.wal == nil {
+		return nil
+	}
+	return j.wal.Close()
+}
+
+// Oldest returns the first record, or 0 before Open.
+func (j *Journal) Oldest() storage.LSN {
+	if j.wal == nil {
+		return 0
+	}
+	return j.wal.Oldest()
+}
+
+// Written returns the last record, or 0 before Open.
+func (j *Journal) Written() storage.LSN {
+	if j.wal == nil {
+		return 0
+	}
+	return j.wal.Written()
+}
+
+// Size returns the log's size in octets.
+func (j *Journal) Size() int64 { return j.wal.Size() }
+
+// Stats returns the log's counters.
+func (j *Journal) Stats() wal.Stats { return j.wal.Stats() }
+
+// Segments returns the view that the eraser needs.
+func (j *Journal) Segments() erasure.Log { return j.wal }
+
+// Applied returns the last record that the engine has applied.
+func (j *Journal) Applied() storage.LSN { return storage.LSN(j.applied.Load()) }
+
+// SetApplied sets that record.
+func (j *Journal) SetApplied(lsn storage.LSN) { j.applied.Store(uint64(lsn)) }
+
+// Trim recycles the records below the one that needed returns.
+func (j *Journal) Trim(needed func() storage.LSN) error {
+	j.trimMu.Lock()
+	defer j.trimMu.Unlock()
+	return j.wal.Trim(needed())
+}
+
+// Hold calls fn with the oldest record while nothing is trimmed.
+func (j *Journal) Hold(fn func(oldest storage.LSN)) {
+	j.trimMu.Lock()
+	defer j.trimMu.Unlock()
+	fn(j.wal.Oldest())
+}
+
+// Scan calls fn for a group's records in a range, lost for gaps, and note for the log's notes.
+func (j *Journal) Scan(g storage.GroupID, from, upTo storage.LSN, lost func(*wal.Lost), fn func(*wal.Record) error, note func(*wal.Note)) error {
+	missing := j.lost.Of(g, from)
+	j.trimMu.Lock()
+	defer j.trimMu.Unlock()
+	var failed error
+	info, err := wal.ScanNotes(j.dir, func(r wal.Record) error {
+		if r.LSN > upTo {
+			return errScanned
+		}
+		if r.Group == g && r.LSN >= from {
+			missing.Through(r.LSN, lost)
+			if failed = fn(&r); failed != nil {
+				return errScanned
+			}
+		}
+		return nil
+	}, func(n *wal.Note) error {
+		if n.Next > upTo+1 {
+			return errScanned
+		}
+		if n.Next > from {
+			missing.Through(n.Next-1, lost)
+			note(n)
+		}
+		return nil
+	})
+	if failed != nil {
+		return failed
+	}
+	if err != nil && err != errScanned {
+		return fmt.Errorf("reading the log: %w", err)
+	}
+	missing.Through(upTo, lost)
+	if info != nil && len(info.Damage) > 0 {
+		j.log.Error("the log is damaged: records of a stream may be missing", "group", g, "err", errors.Join(info.Damage...))
+	}
+	return nil
+}
+
+var errScanned = errors.New("scanned")

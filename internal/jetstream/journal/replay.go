@@ -1,0 +1,68 @@
+package journal
+
+import (
+	"fmt"
+
+	"petiole/internal/jetstream/space"
+	"petiole/storage"
+	"petiole/storage/wal"
+)
+
+// Replay reads the whole log at a start. It gives each gap an estimate of its size in octets.
+func (j *Journal) Replay(fn func(wal.Record) error, lost func(wal.Lost) error, note func(*wal.Note) error) error {
+	return j.wal.ReplayNotes(fn, func(l wal.Lost) error { return j.report(l, lost) }, note)
+}
+
+func (j *Journal) report(l wal.Lost, lost func(wal.Lost) error) error {
+	switch {
+	case l.Before && j.start.Replaced(j.wal.ID()):
+		return nil // CheckEnd reports the whole log as lost
+	case l.Before && j.start.From == 0:
+		l.Room = 0 // it may have been trimmed
+	case l.Room == wal.RoomSegment:
+		l.Room = j.segmentSize
+	case l.Room == wal.RoomLog:
+		l.Room = j.budget
+	}
+	return lost(l)
+}
+
+// Preview reads the intact records before Replay.
+func (j *Journal) Preview(fn func(wal.Record) error) error {
+	return j.wal.ReplayLossy(fn, func(wal.Lost) error { return nil })
+}
+
+// AddLost keeps a gap found by recovery for later calls of Scan.
+func (j *Journal) AddLost(l wal.Lost) { j.lost.Add(l) }
+
+// AnyLost reports whether AddLost was called.
+func (j *Journal) AnyLost() bool { return len(j.lost) > 0 }
+
+// CheckEnd reports a gap if the log ends before the newest checkpoint, and continues behind it.
+func (j *Journal) CheckEnd(newest storage.LSN, lost func(wal.Lost) error) error {
+	l, short := j.start.End(j.wal.ID(), j.wal.Written(), newest, j.budget)
+	if !short {
+		return nil
+	}
+	if err := j.report(l, lost); err != nil {
+		return fmt.Errorf("noting the log's lost records: %w", err)
+	}
+	j.log.Error("the log ends too early: it was lost, or is an older copy. Changes since the last checkpoints are lost",
+		"directory", j.dir, "last_record", j.wal.Written(), "checkpointed", newest)
+	return j.wal.SkipTo(l.Last + 1)
+}
+
+// Recovered ends recovery. It saves the rules and the log's start.
+func (j *Journal) Recovered() error {
+	j.rulesFrom = min(j.rulesFrom, j.Applied()+1)
+	if err := j.SaveRules(); err != nil {
+		return err
+	}
+	// An existing entry stays, so that the next start finds the same files missing.
+	if j.start.From == 0 || j.start.Replaced(j.wal.ID()) {
+		if err := j.saveStart(j.wal.Oldest()); err != nil && !space.Missing(err) {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,62 @@
+package journal
+
+import (
+	"errors"
+
+	"petiole/internal/jetstream/loss"
+	"petiole/storage"
+	"petiole/storage/metadb"
+	"petiole/storage/vfs"
+)
+
+// loadStart reads where the log must begin, so that a replay reports missing files.
+func (j *Journal) loadStart() error {
+	b, err := loss.ReadStart(j.meta)
+	if errors.Is(err, storage.ErrCorrupt) {
+		j.log.Warn("the meta database has lost where the log begins: nobody will notice if its oldest files are missing", "err", err)
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if j.start = b; b.From != 0 && !b.Replaced(j.wal.ID()) {
+		j.wal.Expect(b.From)
+	}
+	return nil
+}
+
+// saveStart records the first needed record. The log calls it before it drops earlier ones.
+func (j *Journal) saveStart(next storage.LSN) error {
+	b := loss.Start{Log: j.wal.ID(), From: next}
+	if j.closing() && j.start.From == 0 || b == j.start {
+		return nil
+	}
+	err := j.space.With(func() error { return b.Write(j.meta) })
+	if err == nil {
+		j.start = b
+	}
+	return err
+}
+
+// MarkClean records, before a clean stop, that no record is needed, if needed confirms that.
+// anyParked reports whether parked records still need their rules.
+func (j *Journal) MarkClean(needed func() storage.LSN, anyParked func() bool) error {
+	j.trimMu.Lock()
+	defer j.trimMu.Unlock()
+	if needed() <= j.Applied() {
+		return nil
+	}
+	var err error
+	if !anyParked() {
+		err = j.meta.Put(bucketRules, metadb.KV{Key: rulesKey})
+	}
+	if err == nil && j.start.From != 0 {
+		err = loss.Start{}.Write(j.meta)
+	}
+	if vfs.IsNoSpace(err) {
+		return nil // the old entry is still true
+	}
+	if err == nil {
+		j.start = loss.Start{}
+	}
+	return err
+}

@@ -1,0 +1,98 @@
+package lifecycle
+
+import (
+	"sync"
+	"sync/atomic"
+)
+
+// Queue runs functions in order on one goroutine. Callers that hold a stream's lock use it for
+// work that takes locks or waits for the log.
+type Queue struct {
+	mu     sync.Mutex
+	cond   sync.Cond
+	tasks  []task
+	closed bool
+	octets atomic.Int64 // of all tasks that have not finished
+}
+
+type task struct {
+	octets int
+	fn     func()
+}
+
+// QueueLimit is the size in octets above which a queue is full.
+const QueueLimit = 16 << 20
+
+// NewQueue returns an empty queue.
+func NewQueue() *Queue {
+	q := &Queue{}
+	q.cond.L = &q.mu
+	return q
+}
+
+// Octets returns the size of the unfinished tasks.
+func (q *Queue) Octets() int64 { return q.octets.Load() }
+
+// Full reports whether producers should wait. Add still accepts tasks: most callers cannot wait.
+func (q *Queue) Full() bool { return q.octets.Load() > QueueLimit }
+
+// Await waits until the queue has room or is closed. The caller must hold no lock.
+func (q *Queue) Await() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for q.Full() && !q.closed {
+		q.cond.Wait()
+	}
+}
+
+// Add queues fn, which retains so many octets.
+func (q *Queue) Add(octets int, fn func()) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.closed {
+		return
+	}
+	q.tasks = append(q.tasks, task{octets, fn})
+	q.octets.Add(int64(octets))
+	q.cond.Broadcast()
+}
+
+// Run runs tasks until Close.
+func (q *Queue) Run() {
+	for tasks := q.take(); tasks != nil; tasks = q.take() {
+		for i := range tasks {
+			tasks[i].fn()
+			was := q.Full()
+			q.octets.Add(-int64(tasks[i].octets))
+			tasks[i] = task{} // frees its message
+			if was && !q.Full() {
+				q.mu.Lock()
+				q.cond.Broadcast()
+				q.mu.Unlock()
+			}
+		}
+	}
+}
+
+// take waits for tasks. It returns nil after Close.
+func (q *Queue) take() []task {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for len(q.tasks) == 0 && !q.closed {
+		q.cond.Wait()
+	}
+	tasks := q.tasks
+	q.tasks = nil
+	if q.closed {
+		return nil
+	}
+	return tasks
+}
+
+// Close ends Run and drops the queued tasks.
+func (q *Queue) Close() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.closed = true
+	q.cond.Broadcast()
+}

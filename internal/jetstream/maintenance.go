@@ -1,0 +1,178 @@
+package jetstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"petiole/internal/jetstream/checkpointer"
+	"petiole/internal/jetstream/compaction"
+	"petiole/internal/jetstream/erasure"
+	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/replica"
+	"petiole/storage"
+)
+
+// maintenance connects the checkpointer, the compactor and the eraser to the replicas, and decides
+// how much of the log stays.
+type maintenance struct {
+	*resources
+	streams  *streamSet
+	stores   *stores
+	repairer *repairer
+}
+
+// replicas yields the online replicas as the interface S, which they must implement.
+func replicas[S any](set *streamSet, as func(*replica.Replica) S) iter.Seq[S] {
+	return func(yield func(S) bool) {
+		for _, s := range set.all() {
+			if !yield(as(s.replica)) {
+				return
+			}
+		}
+	}
+}
+
+// Size implements [checkpointer.Log].
+func (m *maintenance) Size() int64 { return m.journal.Size() }
+
+// Oldest implements [checkpointer.Log].
+func (m *maintenance) Oldest() storage.LSN { return m.journal.Oldest() }
+
+// Trim recycles the records that neither a stream nor the catalog needs.
+func (m *maintenance) Trim() error { return m.journal.Trim(m.neededFrom) }
+
+// neededFrom returns the first record that has to stay in the log.
+func (m *maintenance) neededFrom() storage.LSN {
+	below := m.journal.Applied() + 1
+	streams, offline := m.streams.snapshot()
+	for _, s := range streams {
+		below = storage.Earlier(below, s.replica.Holds())
+	}
+	for _, d := range offline {
+		below = storage.Earlier(below, d.Holds())
+	}
+	// The catalog comes last, because it takes over the hold of a deleted stream.
+	return storage.Earlier(below, m.book.Holds())
+}
+
+func (m *maintenance) newCheckpointer() *checkpointer.Checkpointer {
+	return checkpointer.New(checkpointer.Options{
+		Budget:  checkpointer.Budget{Log: m.o.WALBudget, Tables: m.o.TableBudget},
+		Streams: replicas(m.streams, func(r *replica.Replica) checkpointer.Stream { return r }),
+		Count:   func() int { return len(m.streams.all()) },
+		Log:     m,
+		Space:   m.space,
+		Settle: func(k checkpointer.Stream, err error) error {
+			r := k.(*replica.Replica)
+			if err := m.repairer.contain(r, err); err != nil {
+				return fmt.Errorf("stream %q: %w", r.ID.Name, err)
+			}
+			return nil
+		},
+		Kick:   func() { m.order.Kick() },
+		Chores: m.chores.Wake,
+		Done:   m.life.Done(), Broken: m.life.Broken(),
+	})
+}
+
+// checkpointAll checkpoints every stream and trims the log.
+func (m *maintenance) checkpointAll() error {
+	if err := m.stores.removeDeleted(); err != nil {
+		return err
+	}
+	for _, s := range m.streams.all() {
+		if err := m.checkpointer.Checkpoint(s.replica); err != nil {
+			return err
+		}
+	}
+	return m.Trim()
+}
+
+// lastAtOnce is how many of the last checkpoints run in parallel. The file system merges their syncs.
+const lastAtOnce = 16
+
+// lastCheckpoints checkpoints all streams before a clean stop.
+func (m *maintenance) lastCheckpoints() error {
+	list := slices.Collect(maps.Values(m.streams.all()))
+	errs := make([]error, len(list))
+	var failed atomic.Bool // the log has the others
+	inParallel(lastAtOnce, len(list), func(i int) {
+		if failed.Load() {
+			return
+		}
+		list[i].replica.PrepareStop()
+		if errs[i] = m.checkpointer.Checkpoint(list[i].replica); errors.Is(errs[i], storage.ErrFailed) {
+			failed.Store(true)
+			return
+		}
+		list[i].replica.RecordBounds()
+	})
+	return errors.Join(errs...)
+}
+
+// compact compacts and scrubs files until the engine ends or fails.
+func (m *maintenance) compact() error {
+	ctx, cancel := context.WithCancel(m.life.Context())
+	defer cancel()
+	go func() {
+		select {
+		case <-m.life.Broken():
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	c := compaction.New(compaction.Options{
+		Every: m.o.compactEvery, ScrubFirst: m.o.scrubFirst,
+		Streams: replicas(m.streams, func(r *replica.Replica) compaction.Stream { return r }),
+		Serves: func(k compaction.Stream) bool {
+			r := k.(*replica.Replica)
+			s := m.streams.all()[r.ID]
+			return s != nil && s.replica == r
+		},
+		Settle:  func(k compaction.Stream, err error) error { return m.repairer.contain(k.(*replica.Replica), err) },
+		Damaged: func(f *filestore.Store, err error) { m.stores.foundDamage(f, 0, err) },
+		Log:     m.log,
+	})
+	return c.Run(ctx)
+}
+
+// newEraser needs the log to be open.
+func (m *maintenance) newEraser() *erasure.Eraser {
+	return erasure.New(erasure.Options{
+		After:      m.o.eraseAfter,
+		Streams:    replicas(m.streams, func(r *replica.Replica) erasure.Stream { return r }),
+		Applied:    m.journal.Applied,
+		Log:        m.journal.Segments(),
+		Trim:       m.Trim,
+		Checkpoint: func(k erasure.Stream) error { return m.checkpointer.Checkpoint(k.(*replica.Replica)) },
+		SaveList: func() error {
+			defer m.chores.Wake() // files of deleted streams may go
+			return m.stores.saveCatalog()
+		},
+		Logger: m.log,
+	})
+}
+
+// inParallel calls fn for each number below n, so many at a time.
+func inParallel(atOnce, n int, fn func(i int)) {
+	next := make(chan int, n)
+	for i := range n {
+		next <- i
+	}
+	close(next)
+	var wg sync.WaitGroup
+	for range min(atOnce, n) {
+		wg.Go(func() {
+			for i := range next {
+				fn(i)
+			}
+		})
+	}
+	wg.Wait()
+}

@@ -1,7 +1,0 @@
-//go:build !mutant_damagedlimit
-
-package jetstream
-
-// heedsDamage is false in the mutant whose replicas go on over damaged messages, so that these
-// decide what limits remove.
-const heedsDamage = true

@@ -1,7 +1,0 @@
-//go:build !mutant_liveinterest
-
-package jetstream
-
-// byTheLog is false in the mutant in which the consumer that serves, and not what the log has
-// of it, decides which messages a stream keeps.
-const byTheLog = true

@@ -1,5 +1,0 @@
-//go:build mutant_liveinterest
-
-package jetstream
-
-const byTheLog = false

@@ -1,0 +1,68 @@
+package proposal
+
+import (
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/batch"
+	"petiole/internal/jetstream/tenant"
+)
+
+// Answers collects the answers of one commit. Only the applying goroutine uses it.
+type Answers struct {
+	Replies tenant.Replies
+	scratch []byte
+	fast    []*batch.Message
+}
+
+// Applied answers the tag of an applied record. acc owns the stream.
+func (a *Answers) Applied(tag any, acc *tenant.Account, res *Result) {
+	switch tag := tag.(type) {
+	case *Publish:
+		if len(tag.Reply) > 0 {
+			a.scratch = AppendAck(a.scratch[:0], res.Replica.ID.Name, &res.Result)
+			a.Replies.To(acc).PublishBytes(tag.Reply, nil, nil, a.scratch)
+		}
+		tag.Release()
+	case *batch.Message:
+		tag.Result(&res.Result)
+		a.fast = append(a.fast, tag)
+	case *Batch:
+		if len(tag.Reply) > 0 {
+			a.scratch = tag.AppendAck(a.scratch[:0], res.Replica.ID.Name, &res.Result)
+			a.Replies.To(acc).PublishBytes(tag.Reply, nil, nil, a.scratch)
+		}
+	case *Ack:
+		a.Replies.To(acc).Publish(tag.Reply, "", nil, nil)
+	case *Call:
+		tag.Done(*res)
+	}
+}
+
+// Reject answers the tag of a record whose stream is deleted or offline.
+func (a *Answers) Reject(tag any, refused *api.Error) {
+	switch tag := tag.(type) {
+	case *Publish:
+		if len(tag.Reply) > 0 {
+			a.scratch = api.AppendPubErr(a.scratch[:0], "", refused)
+			a.Replies.To(tag.Account).PublishBytes(tag.Reply, nil, nil, a.scratch)
+		}
+		tag.Release()
+	case *batch.Message:
+		tag.Refused = refused
+		a.fast = append(a.fast, tag)
+	case *Batch:
+		if len(tag.Reply) > 0 {
+			a.scratch = api.AppendPubErr(a.scratch[:0], "", refused)
+			a.Replies.To(tag.Account).PublishBytes(tag.Reply, nil, nil, a.scratch)
+		}
+	case *Call:
+		tag.Done(Result{Rejected: refused})
+	}
+}
+
+// Flush sends the answers. Those to fast batches go last.
+func (a *Answers) Flush() {
+	a.Replies.Flush()
+	batch.Settle(a.fast)
+	clear(a.fast)
+	a.fast = a.fast[:0]
+}

@@ -1,0 +1,52 @@
+package proposal
+
+import (
+	"errors"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/batch"
+	"petiole/internal/jetstream/tenant"
+)
+
+// ErrUnknown says that a command may or may not take effect: its node lost the lead before it saw
+// the outcome.
+var ErrUnknown = errors.New("it is not known whether the command has been carried out")
+
+// Fate is the known outcome of a proposal that does not come back as a record.
+type Fate int
+
+// The fates of a lost proposal.
+const (
+	NotTaken Fate = iota // it will never be applied
+	Unknown              // it may be applied
+)
+
+// Lose ends the wait for a proposal that will not come back to this node. Every answer is
+// reliable: a publisher hears nothing of an unknown outcome, as after a lost connection.
+func Lose(tag any, f Fate) {
+	answer := func(a *tenant.Account, reply []byte) {
+		if f == NotTaken && len(reply) > 0 {
+			a.PublishBytes(reply, nil, nil, api.AppendPubErr(nil, "", api.ErrClusterNotAvail))
+		}
+	}
+	switch tag := tag.(type) {
+	case *Publish:
+		answer(tag.Account, tag.Reply)
+		tag.Release()
+	case *Batch:
+		answer(tag.Account, tag.Reply)
+	case *batch.Message:
+		if f == NotTaken {
+			tag.Of().Fail(tag, api.ErrClusterNotAvail)
+		} else {
+			tag.Of().Abandon(tag)
+		}
+	case *Call:
+		if f == NotTaken {
+			tag.Done(Result{Rejected: api.ErrClusterNotAvail})
+		} else {
+			tag.Done(Result{Unknown: ErrUnknown})
+		}
+	case *Ack: // the consumer that serves next delivers the message again
+	}
+}

@@ -1,0 +1,125 @@
+// Package proposal connects a command in the log with whoever waits for it. The proposer attaches
+// a tag: a [Publish], [Batch], [Ack], [Call] or [batch.Message]. Each tag ends in exactly one of
+// [Answers.Applied], [Answers.Reject] and [Lose]. A tag may outlive the service that made it.
+package proposal
+
+import (
+	"sync"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/batch"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/jetstream/ordering"
+	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/space"
+	"petiole/internal/jetstream/stream"
+	"petiole/internal/jetstream/tenant"
+	"petiole/storage"
+)
+
+// Publish is the tag of a published message.
+type Publish struct {
+	Account *tenant.Account
+	Reply   []byte
+	// Head and Parts are reusable buffers for the record.
+	Head  []byte
+	Parts [3][]byte
+}
+
+var pubPool = sync.Pool{New: func() any { return new(Publish) }}
+
+// NewPublish returns a pooled tag with a copy of reply.
+func NewPublish(a *tenant.Account, reply []byte) *Publish {
+	p := pubPool.Get().(*Publish)
+	p.Account, p.Reply = a, append(p.Reply[:0], reply...)
+	return p
+}
+
+// Release returns the tag to the pool.
+func (p *Publish) Release() {
+	p.Parts, p.Account = [3][]byte{}, nil
+	pubPool.Put(p)
+}
+
+// AppendAck appends the named stream's answer to a publish.
+func AppendAck(dst []byte, name string, r *stream.Result) []byte {
+	if r.Refused != nil {
+		return api.AppendPubErr(dst, name, r.Refused)
+	}
+	return api.AppendPubAck(dst, name, r.Seq, r.Duplicate)
+}
+
+// Batch is the tag of an atomic batch.
+type Batch struct {
+	Account *tenant.Account
+	Reply   []byte
+	ID      string
+	Msgs    int
+}
+
+// AppendAck appends the named stream's answer to the batch.
+func (b *Batch) AppendAck(dst []byte, name string, r *stream.Result) []byte {
+	if r.Refused != nil {
+		return api.AppendPubErr(dst, name, r.Refused)
+	}
+	return batch.AppendAck(dst, name, b.ID, r.Seq, uint64(b.Msgs), false)
+}
+
+// Ack is the tag of an acknowledgement. Reply gets an empty message when it is applied.
+type Ack struct{ Reply string }
+
+// Call is the tag of a command whose caller wants the result. Done may run under the stream's
+// lock and must not block.
+type Call struct{ Done func(Result) }
+
+// Result is the outcome of a [Call].
+type Result struct {
+	stream.Result
+	// Replica applied the command. After a repair it differs from the one that proposed it.
+	Replica  *replica.Replica
+	LSN      storage.LSN
+	Rejected *api.Error // why the command never reached its stream
+	Unknown  error      // ErrUnknown, or nil
+	// Removals has a channel for each of Begun, if the stream is served. It yields the number of
+	// removed messages, or closes when the service ends.
+	Removals []<-chan uint64
+}
+
+// Err returns why a command was not carried out, or nil.
+func Err(res Result, err error) error {
+	switch {
+	case err != nil:
+		return err
+	case res.Rejected != nil:
+		return res.Rejected
+	case res.Refused != nil:
+		return res.Refused
+	}
+	return nil
+}
+
+// Wait proposes a command and waits until it is applied.
+func Wait(log ordering.Log, life *lifecycle.Group, g storage.GroupID, rec []byte) (Result, error) {
+	ch := make(chan Result, 1)
+	propose := log.ProposeUrgent
+	switch command.KindOf(rec) {
+	case command.KindStreamCreate, command.KindStreamOf, command.KindPublish: // these may not use the log's reserve
+		propose = log.Propose
+	}
+	if err := propose(g, &Call{Done: func(r Result) { ch <- r }}, rec); err != nil {
+		if space.Missing(err) {
+			return Result{}, api.ErrInsufficientResources
+		}
+		return Result{}, err
+	}
+	log.Kick()
+	select {
+	case r := <-ch:
+		return r, r.Unknown
+	case <-life.Broken():
+		return Result{}, storage.ErrFailed
+	case <-life.Done():
+		return Result{}, lifecycle.ErrClosed
+	}
+}

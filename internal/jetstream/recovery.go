@@ -1,0 +1,345 @@
+package jetstream
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/layout"
+	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/space"
+	"petiole/storage"
+	"petiole/storage/msgstore"
+	"petiole/storage/vfs"
+	"petiole/storage/wal"
+)
+
+// loaders is how many streams load in parallel. Loading mostly waits for the disk.
+const loaders = 4
+
+// recovery restores the streams from catalog, checkpoints and log. It exists only during a start.
+type recovery struct {
+	*resources
+	streams *streamSet
+	stores  *stores
+	factory *streamEnv
+	applier *applier
+
+	known    *catalog.Contents
+	newest   storage.LSN // the newest checkpoint of any stream
+	end      storage.LSN // the log's last record
+	replayed int         // records
+	// metaLost says that records of the meta group may be lost. orphans then holds the first
+	// record of each group without a stream.
+	metaLost bool
+	orphans  map[storage.GroupID]storage.LSN
+}
+
+// open opens the meta database and the log.
+func (rc *recovery) open() (err error) {
+	if rc.known, err = rc.openMeta(); err != nil {
+		return err
+	}
+	rc.stores.writes.load()
+	if err := rc.adoptStreams(rc.known); err != nil {
+		return err
+	}
+	rc.order, err = rc.journal.Open(rc.meta, wal.Options{
+		FS: rc.o.FS, Dir: rc.dir.Log(), SegmentSize: rc.o.SegmentSize, SyncInterval: rc.o.SyncInterval,
+		OnCommit: rc.applier.onCommit, OnDurable: rc.applier.onDurable, Messages: command.Messages, OnFail: rc.life.Fail,
+	})
+	if err == nil && rc.o.wrapLog != nil {
+		rc.order = rc.o.wrapLog(rc.order)
+	}
+	return err
+}
+
+// run loads the streams and replays the log.
+func (rc *recovery) run() error {
+	rc.applier.mu.Lock()
+	defer rc.applier.mu.Unlock()
+	for _, step := range []func() error{rc.loadStreams, rc.replayLog, rc.checkLogEnd, rc.putAsideRest, rc.journal.Recovered} {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	if rc.replayed > 0 || len(rc.known.Records) > 0 {
+		rc.log.Info("JetStream recovered", "streams", len(rc.streams.all()), "replayed_records", rc.replayed)
+	}
+	return nil
+}
+
+// loadStreams restores the catalog's streams from their checkpoints.
+func (rc *recovery) loadStreams() error {
+	for i := range rc.known.Records {
+		if r := &rc.known.Records[i]; r.Config.Storage == api.MemoryStorage {
+			r.UID = newUID()
+		}
+	}
+	rc.book.Load(rc.known)
+	// A stream without files starts empty if the log has all its records.
+	created, err := rc.creations(rc.known.Records)
+	if err != nil {
+		return err
+	}
+	if rc.newest, err = rc.load(rc.known.Records, created); err != nil {
+		return err
+	}
+	if rc.known.Adopt {
+		for _, s := range rc.streams.all() {
+			s.replica.TouchPositions()
+		}
+	}
+	return nil
+}
+
+// creations returns the groups whose creation is in the log. It reads the log only if a stream's
+// file is missing.
+func (rc *recovery) creations(records []catalog.Record) (map[uint64]bool, error) {
+	missing := false
+	for i := range records {
+		r := &records[i]
+		if r.Config.Storage == api.MemoryStorage {
+			continue
+		}
+		_, err := os.Stat(rc.dir.StoreFile(storage.GroupID(r.Group)))
+		if errors.Is(err, os.ErrNotExist) {
+			missing = true
+		} else if err != nil {
+			return nil, fmt.Errorf("stream %q: %w", r.Name, err)
+		}
+	}
+	created := map[uint64]bool{}
+	if !missing {
+		return created, nil
+	}
+	err := rc.journal.Preview(func(r wal.Record) error {
+		var c command.StreamCreate
+		if r.Group == storage.MetaGroup && command.CreatesStream(r.Data) && c.Decode(r.Data) == nil {
+			created[c.Group] = true
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("reading the log: %w", err)
+	}
+	return created, nil
+}
+
+// load restores streams in parallel, and returns the newest checkpoint of any.
+func (rc *recovery) load(records []catalog.Record, created map[uint64]bool) (newest storage.LSN, err error) {
+	streams := make([]*Stream, len(records))
+	errs := make([]error, len(records))
+	inParallel(loaders, len(records), func(i int) {
+		r := &records[i]
+		streams[i], errs[i] = rc.loadStream(r, created[r.Group])
+	})
+	var loaded []*Stream
+	for i, s := range streams {
+		if s == nil && repair.IsDamage(errs[i]) {
+			r := &records[i]
+			rc.log.Error("a stream's files are damaged or cannot be opened: they are going to be repaired", "stream", r.ID().String(),
+				"directory", rc.dir.Stream(storage.GroupID(r.Group)), "err", errs[i])
+			rc.repairs.Offline.Add(&repair.Stream{Record: r, Cause: errs[i], Since: time.Now(), Create: created[r.Group]})
+			// The repaired stream continues there, so the log must not reuse earlier numbers.
+			newest = max(newest, storage.LSN(r.LastAt))
+			if floor, err := msgstore.ReadFloor(rc.dir.Stream(storage.GroupID(r.Group))); err == nil {
+				newest = max(newest, floor.Applied)
+			}
+			continue
+		}
+		if s == nil {
+			err = errors.Join(err, fmt.Errorf("stream %q: %w", records[i].Name, errs[i]))
+			continue
+		}
+		loaded = append(loaded, s)
+		rc.applier.groups[s.replica.Group] = s
+		newest = max(newest, s.replica.Store.Applied())
+	}
+	rc.streams.add(loaded...)
+	return newest, err
+}
+
+func (rc *recovery) loadStream(r *catalog.Record, created bool) (*Stream, error) {
+	store := rc.stores.open(storage.GroupID(r.Group), r.Config.Storage, created)
+	s, err := rc.factory.newStream(r, store)
+	if err != nil {
+		_ = store.Close() // the first error counts
+		return nil, err
+	}
+	err = s.replica.Recover()
+	if err == nil && s.replica.Holds() != 0 {
+		if err = s.replica.Checkpoint(); space.Missing(err) {
+			err = nil // they are read again next time
+		}
+	}
+	if err != nil {
+		_ = store.Close() // the first error counts
+		return nil, err
+	}
+	// A stream without a checkpoint may have to skip sequences first.
+	if store.Applied() > 0 {
+		if err := rc.closeSurplus(s); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
+}
+
+// closeSurplus closes a stream's file unless few are open and all can be mapped. Large files are
+// slow to reopen, and the housekeeper closes the unused ones later.
+func (rc *recovery) closeSurplus(s *Stream) error {
+	few := rc.stores.opened.Load() <= int64(rc.o.MaxOpenStores)/4
+	if most := rc.o.capacity; few && (most == 0 || rc.space.FileBytes.Load() <= most) {
+		return nil
+	}
+	_, err := s.replica.CloseIdle()
+	return err
+}
+
+// replayLog applies the records behind the checkpoints.
+func (rc *recovery) replayLog() error {
+	used := uint64(0)
+	err := rc.journal.Replay(func(r wal.Record) error {
+		rc.replayed++
+		rc.end, used = r.LSN, max(used, uint64(r.Group))
+		if err := rc.boundReplay(&r); err != nil {
+			return err
+		}
+		return rc.replay(&r, rc.known.Applied)
+	}, rc.lostRecords, rc.applyNotes)
+	if err != nil {
+		return fmt.Errorf("replaying the log: %w", err)
+	}
+	rc.book.Used(used)
+	return nil
+}
+
+// boundReplay makes the checkpoints that are due before a record. It must not trim: streams whose
+// records are still to come do not hold the log yet.
+func (rc *recovery) boundReplay(r *wal.Record) error {
+	list := rc.checkpointer.Replaying(int64(len(r.Data)))
+	if len(list) > 0 {
+		rc.journal.SetApplied(r.LSN - 1) // for takeOffline
+	}
+	for _, k := range list {
+		err := k.Fits()
+		if err == nil {
+			err = k.Checkpoint()
+		}
+		s := rc.applier.groups[k.(*replica.Replica).Group]
+		switch {
+		case err == nil:
+		case space.Missing(err):
+			return nil // tried again once the streams serve
+		case repair.IsDamage(err):
+			rc.applier.takeOffline(s, err, nil)
+		default:
+			return fmt.Errorf("stream %q: %w", s.Name(), err)
+		}
+	}
+	return nil
+}
+
+// replay applies one record. The saved catalog covers the meta group through metaApplied.
+func (rc *recovery) replay(r *wal.Record, metaApplied storage.LSN) error {
+	if r.Group == storage.MetaGroup {
+		if r.LSN > metaApplied {
+			return rc.applier.applyMeta(r)
+		}
+		return rc.applier.recreate(r)
+	}
+	s := rc.applier.groups[r.Group]
+	if d := rc.repairs.Of(r.Group); d != nil {
+		d.Hold(r.LSN) // it is read again when the stream's files are repaired
+		return nil
+	}
+	if s == nil && rc.metaLost {
+		rc.orphans[r.Group] = storage.Earlier(rc.orphans[r.Group], r.LSN)
+	}
+	if s == nil {
+		return nil // deleted
+	}
+	err := s.replica.Replay(r)
+	if err != nil && repair.IsDamage(err) {
+		rc.applier.takeOffline(s, err, []wal.Record{*r})
+		return nil
+	}
+	return err
+}
+
+// putAsideRest puts aside orphaned records and directories, and unreadable state.
+func (rc *recovery) putAsideRest() error {
+	if err := rc.parkOrphans(rc.end); err != nil {
+		return err
+	}
+	if err := rc.removeLeftovers(rc.known); err != nil {
+		return err
+	}
+	for _, s := range rc.streams.all() {
+		if s.replica.Store.Applied() == 0 {
+			s.replica.Begin(rc.end)
+		}
+		if err := s.replica.PutAsideUnreadable(); err != nil {
+			return err
+		}
+		if err := rc.closeSurplus(s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// removeLeftovers removes the directories of deleted streams and parks unknown ones.
+func (rc *recovery) removeLeftovers(known *catalog.Contents) error {
+	for _, g := range rc.dir.GroupsAside() {
+		rc.book.Used(uint64(g))
+	}
+	root := rc.dir.Streams()
+	for _, g := range known.Deleted {
+		if err := filestore.RemoveDir(rc.o.FS, filepath.Join(root, catalog.GroupDir(storage.GroupID(g)))); err != nil {
+			return err
+		}
+		if err := rc.stores.dropPositions(storage.GroupID(g)); err != nil {
+			return err
+		}
+		rc.book.Removed(g)
+	}
+	dirs, err := os.ReadDir(root)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	for _, d := range dirs {
+		if d.Name() == layout.Parked || d.Name() == vfs.LostFound {
+			continue
+		}
+		group := catalog.ParseGroupDir(d.Name())
+		rc.book.Used(uint64(group))
+		if rc.book.Knows(uint64(group)) {
+			continue
+		}
+		dir := filepath.Join(root, d.Name())
+		if group != 0 && (orphanDelete || layout.NeverUsed(dir)) { // left by a failed creation
+			if err := filestore.RemoveDir(rc.o.FS, dir); err != nil {
+				return err
+			}
+			continue
+		}
+		to, err := rc.dir.PutAside(dir)
+		if err != nil {
+			return err
+		}
+		rc.repairs.Parked.Add(1)
+		rc.log.Error("a directory of messages has been put aside: the list of streams does not know it. If messages are missing, "+
+			"meta.db is an older copy: restore the one that belongs to the directory, and move the directory back",
+			"directory", dir, "parked", to)
+	}
+	return nil
+}

@@ -1,0 +1,143 @@
+package jetstream
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/exports"
+	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/space"
+	"petiole/internal/jetstream/stream"
+	"petiole/storage"
+	"petiole/storage/metadb"
+	"petiole/storage/msgstore"
+)
+
+// openMeta opens and reads the meta database. It salvages a damaged file.
+func (rc *recovery) openMeta() (*catalog.Contents, error) {
+	path := rc.dir.Meta()
+	adopt := false
+	for {
+		meta, err := metadb.Open(path)
+		if err == nil {
+			var c *catalog.Contents
+			if c, err = catalog.Read(meta); err == nil {
+				err = meta.Walk() // checks the other buckets
+			}
+			if err == nil {
+				rc.meta, rc.runs = meta, exports.NewBook(meta, rc.log)
+				meta.OnFail(rc.life.Fail) // also for the link's writes
+				c.Adopt = adopt || c.Next == 0
+				for _, d := range c.Damage {
+					rc.log.Error("the list of streams is damaged: it is made anew from their directories", "err", d)
+				}
+				if len(c.Damage) > 0 || c.Adopt {
+					c.Applied = 0 // replay the whole meta group
+				}
+				return c, nil
+			}
+			_ = meta.Close() // the first error counts
+		}
+		if !errors.Is(err, storage.ErrCorrupt) || adopt {
+			return nil, err
+		}
+		adopt = true
+		r, serr := metadb.Salvage(path)
+		if serr != nil {
+			return nil, errors.Join(err, serr)
+		}
+		rc.repairs.Parked.Add(1)
+		rc.log.Error("the meta database is damaged and has been put aside. A new one has what was intact. The list of streams is made anew from their directories",
+			"file", path, "parked", r.Parked, "kept", r.Kept, "err", err)
+	}
+}
+
+// adoptStreams adds the streams that the catalog has lost, from their directories.
+func (rc *recovery) adoptStreams(c *catalog.Contents) error {
+	if !c.Adopt && len(c.Missing) == 0 {
+		return nil
+	}
+	known := map[uint64]bool{}
+	for i := range c.Records {
+		known[c.Records[i].Group] = true
+	}
+	for _, g := range c.Deleted {
+		known[g] = true
+	}
+	dirs, err := os.ReadDir(rc.dir.Streams())
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	for _, d := range dirs {
+		group := uint64(catalog.ParseGroupDir(d.Name()))
+		if group == 0 || known[group] || !c.Adopt && !c.Missing[group] {
+			continue
+		}
+		c.Next = max(c.Next, group+1)
+		dir := filepath.Join(rc.dir.Streams(), d.Name())
+		var r *catalog.Record
+		err := rc.space.With(func() (err error) { r, err = rc.recordOf(group, dir); return err })
+		if space.Missing(err) { // parking it would lose its records in the log
+			return fmt.Errorf("there is no room to find out which stream %s is of, make room: %w", dir, err)
+		}
+		if err != nil {
+			rc.log.Error("nothing in a directory tells whose stream it is", "directory", dir, "err", err)
+			continue
+		}
+		if r == nil {
+			continue // no checkpoint: replay creates the stream if it exists
+		}
+		rc.log.Error("a stream that was missing in the list of streams has been found by its directory", "stream", r.ID().String(), "directory", dir)
+		c.Records = append(c.Records, *r)
+		rc.book.Touch(group)
+	}
+	c.Newest()
+	return nil
+}
+
+// recordOf rebuilds a stream's catalog record from its store. It returns nil for an empty store.
+func (rc *recovery) recordOf(group uint64, dir string) (*catalog.Record, error) {
+	s, err := msgstore.Open(dir, msgstore.Options{Log: rc.log})
+	if err != nil && repair.IsDamage(err) {
+		if _, err = rc.repairs.SalvageFile(rc.life.Context(), dir); err == nil {
+			s, err = msgstore.Open(dir, msgstore.Options{Log: rc.log})
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	r := &catalog.Record{Group: group}
+	var config []byte
+	err = s.KVs("", func(key string, value []byte) error {
+		switch key {
+		case stream.KeyConfig:
+			config = value
+		case stream.KeyUID:
+			r.UID = value
+		case catalog.KeyAccount:
+			r.Account = string(value)
+		}
+		return nil
+	})
+	applied := s.Applied()
+	if err = errors.Join(err, s.Close()); err != nil {
+		return nil, err
+	}
+	if applied == 0 && config == nil {
+		return nil, nil
+	}
+	if err := json.Unmarshal(config, &r.Config); err != nil || len(r.UID) != 16 {
+		return nil, fmt.Errorf("%w: its configuration is lost", storage.ErrCorrupt)
+	}
+	r.Name, r.Created = r.Config.Name, time.Now().UnixNano()
+	if fi, err := os.Stat(dir); err == nil {
+		r.Created = fi.ModTime().UnixNano()
+	}
+	return r, nil
+}

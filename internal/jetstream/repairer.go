@@ -1,0 +1,132 @@
+package jetstream
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/space"
+	"petiole/storage"
+	"petiole/storage/msgstore"
+	"petiole/storage/vfs"
+)
+
+// repairer reacts to damage. It repairs files online, gives up single messages, settles lost
+// records, and rebuilds offline streams for package repair. It has no state of its own.
+type repairer struct {
+	*resources
+	streams *streamSet
+	stores  *stores
+	factory *streamEnv
+	applier *applier
+}
+
+// contain handles an error of a stream's file. Damage concerns only that stream, and a full disk is
+// retried. It returns the errors that are fatal for the store.
+func (rp *repairer) contain(r *replica.Replica, err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case space.Missing(err):
+		rp.space.Lacks(err)
+		return nil
+	case vfs.IsNoFiles(err) && !errors.Is(err, storage.ErrFailed):
+		rp.space.FewFiles.Store(true) // it is tried again; meanwhile others are closed
+		rp.chores.Wake()
+		time.Sleep(space.FilesRetry)
+		return nil
+	case errors.Is(err, storage.ErrClosed) && !rp.applier.whileOnline(r, func(*Stream) {}):
+		return nil // offline or deleted meanwhile
+	case errors.Is(err, storage.ErrFailed) || !errors.Is(err, storage.ErrCorrupt):
+		return err
+	}
+	rp.repair(r, err)
+	return nil
+}
+
+// repairFound repairs the files in which readers met damage.
+func (rp *repairer) repairFound() {
+	for _, found := range rp.repairs.Found.TakeFiles() {
+		if r := rp.applier.ownerOf(found.Store); r != nil {
+			rp.repair(r, found.Err)
+		}
+	}
+}
+
+// repair starts an online repair, or takes the stream offline if that is impossible.
+func (rp *repairer) repair(r *replica.Replica, cause error) {
+	rp.applier.whileOnline(r, func(s *Stream) {
+		if f := r.File(); f == nil || !rp.startOnline(r, f, cause) {
+			rp.applier.takeOffline(s, cause, nil)
+		}
+	})
+}
+
+func (rp *repairer) takeOffline(r *replica.Replica, cause error) {
+	rp.applier.whileOnline(r, func(s *Stream) { rp.applier.takeOffline(s, cause, nil) })
+}
+
+// startOnline starts repairing a file while its stream serves, and reports whether it can. The
+// caller holds the applier's lock.
+func (rp *repairer) startOnline(r *replica.Replica, f *filestore.Store, cause error) bool {
+	if r.Repair.Running() {
+		return true // the same damage once more, or it will be met again
+	}
+	can, long := rp.repairs.Online(r.Group, f, cause)
+	if !rp.applier.live || !can {
+		return false
+	}
+	ctx, end := r.Repair.Begin(rp.life.Context(), long)
+	if rp.life.Go(func() {
+		defer rp.checkpointer.Wake() // publishers may be waiting for a trim
+		defer end()
+		rp.repairOnline(ctx, r, f, cause)
+	}) {
+		return true
+	}
+	end()
+	return false
+}
+
+// repairOnline repairs the file of a serving stream. If that fails, the stream goes offline.
+func (rp *repairer) repairOnline(ctx context.Context, r *replica.Replica, f *filestore.Store, cause error) {
+	since := time.Now()
+	rp.log.Error("a stream'r files are damaged: they are being repaired while it serves", "stream", r.ID.String(), "directory", rp.dir.Stream(r.Group), "err", cause)
+	// Keep the whole log until the next checkpoint. After a crash only an older state of the
+	// file may be intact.
+	rp.journal.Hold(r.Repair.Hold)
+	var rep msgstore.RepairReport
+	err := f.Peek(func(t filestore.Maintainable) (err error) {
+		rep, err = t.Repair(ctx, r.RepairStep)
+		return err
+	})
+	switch {
+	case errors.Is(err, storage.ErrClosed) || rp.life.Closing() || rp.life.Failed():
+		return
+	case errors.Is(err, storage.ErrFailed):
+		rp.life.Fail(err)
+		return
+	case err == nil && rep.File == "":
+		return // it was closed; the damage is met again when it is opened
+	case err != nil:
+		rp.log.Warn("a damaged file could not be repaired while its stream served", "stream", r.ID.String(), "err", err)
+		rp.takeOffline(r, cause)
+		return
+	}
+	r.Repaired(&rep, since)
+	rp.repairs.Report(r.ID, cause, since, []msgstore.RepairReport{rep})
+	// The first checkpoint may only write an older frozen set.
+	for range 2 {
+		if err = r.Checkpoint(); err != nil {
+			break
+		}
+	}
+	rp.repairs.Found.Repaired(f)
+	if errors.Is(err, storage.ErrCorrupt) && !errors.Is(err, storage.ErrFailed) {
+		rp.takeOffline(r, err)
+	} else if err := rp.contain(r, err); err != nil && !rp.life.Closing() {
+		rp.life.Fail(err)
+	}
+}

@@ -1,0 +1,91 @@
+package jetstream
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/space"
+	"petiole/storage"
+	"petiole/storage/wal"
+)
+
+// settleLost logs a Skip record for each stream that may have lost records, before the engine
+// serves. settleLater retries those that find no room.
+func (rp *repairer) settleLost() error {
+	proposed := false
+	rp.logUnsettled()
+	for _, s := range rp.streams.all() {
+		rec := s.replica.Settlement()
+		if rec == nil {
+			continue
+		}
+		err := rp.order.ProposeUrgent(s.replica.Group, nil, rec)
+		if space.Missing(err) {
+			rp.log.Error("a stream takes no messages until the log has room to record its loss; free disk space", "stream", s.replica.ID.String(), "err", err)
+			rp.space.Unsettled.Store(true)
+			rp.space.Try()
+			continue
+		}
+		if err != nil {
+			return fmt.Errorf("settling lost records: stream %q: %w", s.Name(), err)
+		}
+		proposed = true
+	}
+	if !proposed {
+		return nil
+	}
+	return rp.order.Commit() // and applied
+}
+
+// maxNames bounds the streams that one line of the log names.
+const maxNames = 100
+
+// logUnsettled names the streams that may have lost records.
+func (rp *repairer) logUnsettled() {
+	var names []string
+	for id, s := range rp.streams.all() {
+		if s.replica.Unsettled() {
+			names = append(names, id.String())
+		}
+	}
+	if len(names) == 0 {
+		return
+	}
+	slices.Sort(names)
+	rp.log.Error("the log has lost records that may have been of these streams. Messages and consumers may be missing, removed messages may be back, "+
+		"and acknowledged ones may be delivered again",
+		"count", len(names), "streams", names[:min(len(names), maxNames)])
+}
+
+// settleLater retries the settlements that found no room in the log.
+func (rp *repairer) settleLater() {
+	if !rp.space.Unsettled.Swap(false) {
+		return
+	}
+	for _, s := range rp.streams.all() {
+		rec := s.replica.Settlement()
+		if rec == nil {
+			continue
+		}
+		if _, err := s.propose(rec); err != nil && !errors.Is(err, ErrClosed) && !errors.Is(err, storage.ErrFailed) {
+			rp.space.Unsettled.Store(true)
+			rp.space.Try()
+		}
+	}
+}
+
+// settleOffline settles the lost records of a rebuilt stream. The Skip record joins its backlog.
+func (rp *repairer) settleOffline(s *Stream) error {
+	rec := s.replica.Settlement()
+	if rec == nil {
+		return nil
+	}
+	_, err := proposal.Wait(rp.order, rp.life, s.replica.Group, rec) // rejected, but kept in the backlog
+	if errors.Is(err, api.ErrInsufficientResources) {
+		return fmt.Errorf("settling lost records: %w: %w", wal.ErrNoSpace, err)
+	}
+	return err
+}

@@ -1,0 +1,98 @@
+package jetstream
+
+import (
+	"slices"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/space"
+	"petiole/storage"
+)
+
+// giveUpAtOnce is how many damaged messages one commit gives up.
+const giveUpAtOnce = 64
+
+// giveUpLost removes damaged messages by command, so that their streams count only what they can
+// deliver. If the log has no room, the next call retries.
+func (rp *repairer) giveUpLost() {
+	if rp.o.replica {
+		return // its streams stop at damage, see replica.Env.Strict
+	}
+	list := rp.repairs.Found.Messages()
+	if len(list) == 0 {
+		return
+	}
+	streams := map[*filestore.Store]*Stream{}
+	for _, s := range rp.streams.all() {
+		if f, ok := s.replica.Store.(*filestore.Store); ok {
+			streams[f] = s
+		}
+	}
+	for part := range slices.Chunk(list, giveUpAtOnce) {
+		if !rp.giveUp(part, streams) {
+			return
+		}
+	}
+}
+
+// giveUp gives up messages in one commit. It reports false if it has to stop.
+func (rp *repairer) giveUp(list []repair.Message, streams map[*filestore.Store]*Stream) bool {
+	type outcome struct {
+		s      *Stream
+		msg    repair.Message
+		damage error
+		res    chan proposal.Result
+	}
+	now, goOn := time.Now(), true
+	var pending []outcome
+	for _, x := range list {
+		s := streams[x.Store]
+		if s == nil || s.replica.Repair.Running() { // readers report again what the repair misses
+			rp.repairs.Found.Forget(x)
+			continue
+		}
+		_, err := x.Store.Load(x.Seq) // the first error may have been transient
+		if seq, ok := storage.Damaged(err); !ok || seq != x.Seq {
+			rp.repairs.Found.Forget(x)
+			continue
+		}
+		o := outcome{s, x, err, make(chan proposal.Result, 1)}
+		rec := (&command.Lost{Seq: x.Seq, Time: now.UnixNano()}).AppendTo(nil)
+		if err := rp.order.ProposeUrgent(s.replica.Group, &proposal.Call{Done: func(r proposal.Result) { o.res <- r }}, rec); err != nil {
+			if space.Missing(err) {
+				rp.space.Try()
+			}
+			goOn = false
+			break
+		}
+		pending = append(pending, o)
+	}
+	rp.order.Kick()
+	for _, o := range pending {
+		select {
+		case r := <-o.res:
+			rp.repairs.Found.Forget(o.msg)
+			if r.Rejected == nil && r.Removed > 0 {
+				rp.gaveUp(o.s, o.msg.Seq, now, o.damage)
+			}
+		case <-rp.life.Broken():
+			return false
+		case <-rp.life.Done():
+			return false
+		}
+	}
+	return goOn
+}
+
+// gaveUp counts, logs and announces a lost message.
+func (rp *repairer) gaveUp(s *Stream, seq uint64, now time.Time, damage error) {
+	rp.repairs.LostMsgs.Add(1)
+	rp.log.Error("a message is damaged on disk and has been given up: its sequence is a gap. Check the disk", "stream", s.replica.ID.String(), "seq", seq, "err", damage)
+	s.acc.Announce(api.AdvisoryStreamDamaged, api.AdvisoryStreamDamagedSubject+"."+s.Name(), &api.StreamDamagedAdvisory{
+		Event: api.Event{Time: now.UTC()}, Stream: s.Name(), Reason: damage.Error(), LostMsgs: 1, Lost: []api.SeqSpan{{First: seq, Last: seq}},
+	})
+}

@@ -1,0 +1,47 @@
+package replica
+
+import (
+	"time"
+
+	"petiole/internal/jetstream/clock"
+	"petiole/internal/jetstream/stream"
+	"petiole/storage"
+)
+
+// RecallAges estimates the ages of messages that predate the age clock or lost their ages to damage.
+func RecallAges(m *stream.Machine, store storage.Store, since func(then, aged int64) time.Duration, aged int64, leaps []clock.Leap) error {
+	next, st := m.Untold(), store.State()
+	if next <= max(st.First, 1) {
+		return nil
+	}
+	last := st.LastTime
+	if next <= st.Last {
+		if msg, err := store.LoadLast(">", next-1); err == nil {
+			last = msg.Time
+		}
+	}
+	stored := aged - int64(since(last, aged))
+	return m.Recall(oldMarks(last, stored, next, leaps, store.SeqAtTime), next, stored)
+}
+
+// oldMarks derives from their times when the messages below next were stored. The newest has the
+// time last and was stored at stored. Known leaps of the wall clock are subtracted.
+func oldMarks(last, stored int64, next uint64, leaps []clock.Leap, seqAtTime func(int64) uint64) []stream.Mark {
+	ahead := stored - last
+	marks := []stream.Mark{{Begin: stored, Ahead: ahead}}
+	for i := len(leaps) - 1; i >= 0; i-- {
+		l := leaps[i]
+		if l.Was >= l.Wall || l.Wall > last {
+			continue
+		}
+		first := seqAtTime(l.Was + 1)
+		if first <= 1 || first >= next {
+			continue
+		}
+		next = first
+		marks[0].First, marks[0].Begin = first, l.Wall+ahead
+		ahead += l.Wall - l.Was
+		marks = append([]stream.Mark{{Ahead: ahead}}, marks...)
+	}
+	return marks
+}

@@ -1,0 +1,130 @@
+package replica
+
+import (
+	"time"
+
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/stream"
+	"petiole/storage"
+	"petiole/storage/wal"
+)
+
+// Applied returns the last record applied.
+func (r *Replica) Applied() storage.LSN {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.applied
+}
+
+// Begin notes the record that created the stream. The log keeps it until the first checkpoint.
+func (r *Replica) Begin(lsn storage.LSN) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.Memory || r.applied >= lsn {
+		return
+	}
+	r.applied = lsn
+	if r.dirtyFrom == 0 {
+		r.dirtyFrom = lsn
+	}
+}
+
+// ApplyLocked applies a committed record. Call MeasureLocked after the last of a run.
+func (r *Replica) ApplyLocked(rec *wal.Record) (stream.Result, error) {
+	r.applied = rec.LSN
+	if r.dirtyFrom == 0 {
+		r.dirtyFrom = rec.LSN
+	}
+	res, err := r.ExecuteLocked(rec.Data)
+	if err == nil && r.env.Strict && heedsDamage && r.File() != nil {
+		err = r.File().Damage()
+	}
+	return res, err
+}
+
+// ExecuteLocked runs a command without advancing the position in the log. Streams in memory and
+// unlogged consumers change this way.
+func (r *Replica) ExecuteLocked(cmd []byte) (stream.Result, error) {
+	if kind := command.KindOf(cmd); command.IsConsumer(kind) {
+		refused, err := r.Consumers.apply(cmd)
+		return stream.Result{Kind: kind, Refused: refused}, err
+	}
+	res := r.Machine.Apply(cmd)
+	if res.Fatal != nil {
+		return res, res.Fatal
+	}
+	err := r.propagate(cmd, &res)
+	return res, err
+}
+
+// propagate applies a stream command to the state outside the machine.
+func (r *Replica) propagate(cmd []byte, res *stream.Result) error {
+	switch res.Kind {
+	case command.KindPublish, command.KindFast, command.KindBatch:
+		if res.Seq != 0 && !res.Duplicate && r.Consumers.dropsAfterStore() {
+			return r.Consumers.dropUnwanted(res.Seq-res.Before, res.Seq)
+		}
+	case command.KindIngest, command.KindMarked:
+		if res.Seq != 0 && r.Consumers.dropsAfterStore() {
+			return r.Consumers.dropUnwanted(res.Seq, r.Store.State().Last)
+		}
+	case command.KindDeleteMsg:
+		var c command.DeleteMsg
+		if res.Removed > 0 && !r.Memory && c.Decode(cmd) == nil && c.Erase {
+			r.erasures.Add(c.Seq, r.applied)
+		}
+	case command.KindSetConfig:
+		return r.reconfigure()
+	case command.KindLost:
+		var c command.Lost
+		if res.Removed > 0 && c.Decode(cmd) == nil {
+			r.addLost(storage.Span{First: c.Seq, Last: c.Seq}, time.Unix(0, c.Time))
+		}
+	case command.KindSkip:
+		r.missing.Settle()
+		r.unsettled.Store(false)
+		var c command.Skip
+		if res.Skipped.First <= res.Skipped.Last && c.Decode(cmd) == nil {
+			r.noteSkipped(res.Skipped, time.Unix(0, c.Time))
+		}
+	case command.KindSweep:
+		var c command.Sweep
+		if c.Decode(cmd) == nil {
+			return r.Consumers.sweepSlice(c.Max)
+		}
+	case command.KindHold:
+		return r.Consumers.release(res.Released)
+	}
+	return nil
+}
+
+// reconfigure passes the machine's new configuration to the consumers and the catalog.
+func (r *Replica) reconfigure() error {
+	old := r.Config()
+	r.publishConfig()
+	for _, c := range r.Consumers.byName {
+		c.Machine.StreamUpdated()
+	}
+	if old.Retention != r.Config().Retention {
+		if err := r.Consumers.beginSweep(); err != nil {
+			return err
+		}
+	}
+	if known, ok := r.env.Catalog.Record(uint64(r.Group)); ok {
+		rec := *known
+		rec.Config = *r.Config()
+		r.env.Catalog.Put(&rec, 0)
+		r.env.CatalogChanged()
+	}
+	return nil
+}
+
+// MeasureLocked updates the totals of usage and tables, and returns the store's state.
+func (r *Replica) MeasureLocked() storage.State {
+	st := r.Store.State()
+	r.usage.set(st.Bytes)
+	r.measure()
+	return st
+}
+
+func (r *Replica) measure() { r.table.Set(r.Store.TableBytes()) }

@@ -1,0 +1,212 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"syscall"
+
+	"petiole/internal/accounts"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/checkpointer"
+	"petiole/internal/jetstream/exports"
+	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/space"
+	"petiole/internal/jetstream/stream"
+	"petiole/storage"
+	"petiole/storage/msgstore"
+)
+
+// frozenSet describes the changes that a checkpoint is writing.
+type frozenSet struct {
+	from, through storage.LSN  // the records that it covers; from is 0 if there is no set
+	positions     []storage.KV // of exports
+}
+
+// markDirty requests a checkpoint for a change that no record made. The caller holds the lock.
+func (r *Replica) markDirty() {
+	if r.dirtyFrom == 0 && !r.Memory {
+		r.dirtyFrom = r.applied + 1
+	}
+}
+
+// markAllDirty makes the next checkpoint write all keyed state, because a repaired file may lack
+// any of it. The caller holds the lock.
+func (r *Replica) markAllDirty() {
+	r.markDirty()
+	r.Machine.Touch()
+	r.erasures.Touch()
+	r.lost.Touch()
+	r.accountDirty = r.ID.Account != accounts.Global
+	r.Consumers.touch()
+}
+
+// Checkpoint writes all applied changes to the store. Records are applied meanwhile.
+func (r *Replica) Checkpoint() error {
+	if r.Memory {
+		return nil
+	}
+	r.fileMu.Lock()
+	defer r.fileMu.Unlock()
+	set, pinned, err := r.freeze()
+	if pinned != nil {
+		defer pinned.Release()
+	}
+	if err != nil {
+		return fmt.Errorf("checkpoint of stream %q: %w", r.ID.Name, err)
+	}
+	if set.from == 0 {
+		return nil
+	}
+	// The store must not get ahead of the log: after a power cut the log would reuse the
+	// numbers of lost records.
+	if err := r.env.SyncLog(); err != nil {
+		return err
+	}
+	if len(set.positions) > 0 {
+		err = exports.CopyPositions(r.env.Meta, r.Group, set.through, r.Store.Applied(), set.positions)
+	}
+	if err == nil {
+		err = r.Store.Checkpoint()
+	}
+	if err != nil {
+		return fmt.Errorf("checkpoint of stream %q: %w", r.ID.Name, err)
+	}
+	if covered := r.endCheckpoint(); covered != nil {
+		return covered.remove(r.env.Dir.FS)
+	}
+	return nil
+}
+
+// freeze returns the set to write: that of a failed checkpoint, or a new one. The caller
+// releases pinned unless it is nil.
+func (r *Replica) freeze() (set frozenSet, pinned *filestore.Store, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.destroyed || r.missing.Missing() > 0 { // a checkpoint would hide the loss from the next start
+		return set, nil, nil
+	}
+	if r.frozen.from != 0 || r.dirtyFrom == 0 {
+		return r.frozen, nil, nil
+	}
+	if pinned = r.File(); pinned != nil {
+		if _, err := pinned.Acquire(); err != nil {
+			return set, nil, err
+		}
+	}
+	kvs := r.erasures.Changes(r.Consumers.sweep.changes(append(r.Machine.Changes(), r.lost.Changes(r.Store.State().First)...)))
+	if r.accountDirty {
+		kvs = append(kvs, storage.KV{Key: catalog.KeyAccount, Value: []byte(r.ID.Account)})
+	}
+	kvs, undo := r.Consumers.changes(kvs)
+	if !r.Store.Freeze(r.applied, kvs) {
+		undo()
+		return set, pinned, errors.New("a set is frozen already")
+	}
+	r.Machine.Saved()
+	r.Consumers.saved()
+	r.lost.Saved()
+	r.erasures.Saved()
+	r.frozen = frozenSet{from: r.dirtyFrom, through: r.applied, positions: positionsOf(kvs)}
+	r.dirtyFrom, r.accountDirty = 0, false
+	return r.frozen, pinned, nil
+}
+
+// endCheckpoint forgets the frozen set. It returns the parked records that it covered, or nil.
+func (r *Replica) endCheckpoint() (covered *parkedFile) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.frozen = frozenSet{}
+	r.measure()
+	covered, r.parked = r.parked, nil
+	return covered
+}
+
+// positionsOf selects the positions of exports from keyed state.
+func positionsOf(kvs []storage.KV) (list []storage.KV) {
+	for _, kv := range kvs {
+		if strings.HasPrefix(kv.Key, stream.PrefixPos) {
+			list = append(list, kv)
+		}
+	}
+	return list
+}
+
+// Holds returns the first record that the log must keep for the stream, or 0.
+func (r *Replica) Holds() storage.LSN {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case r.Memory || r.destroyed:
+		return 0
+	case r.frozen.from != 0:
+		return storage.Earlier(r.frozen.from, r.Repair.Holds())
+	}
+	return storage.Earlier(r.dirtyFrom, r.Repair.Holds())
+}
+
+// Table returns the size of the changes that await a checkpoint.
+func (r *Replica) Table() *checkpointer.Table { return &r.table }
+
+// Fits returns an error if the next checkpoint would find no room. Trying it would take the
+// remaining room from a checkpoint that frees some.
+func (r *Replica) Fits() error {
+	f, ok := r.Store.(*filestore.Store)
+	table := r.Store.TableBytes()
+	if !ok || table < space.MinBallast {
+		return nil
+	}
+	need := table + table/4 + space.MinBallast
+	if r.env.Capacity > 0 {
+		if err := f.With(func(st filestore.Backing) error {
+			if m, ok := st.(*msgstore.Store); ok {
+				if room, err := m.Room(); err == nil && room < need {
+					return fmt.Errorf("checkpoint of stream %q: %w: its file has room for %d octets more", r.ID.Name, storage.ErrNoAddresses, max(room, 0))
+				}
+			}
+			return nil
+		}); space.NoAddresses(err) {
+			return err
+		}
+	}
+	free, err := r.env.Dir.FS.Free(r.env.Dir.Root)
+	if err != nil || free >= need {
+		return nil // let the checkpoint try
+	}
+	_ = f.With(func(st filestore.Backing) error {
+		if m, ok := st.(*msgstore.Store); ok {
+			if w, err := m.Waste(); err == nil {
+				free += w.Free
+			}
+		}
+		return nil
+	})
+	if free >= need {
+		return nil
+	}
+	return fmt.Errorf("checkpoint of stream %q: %w: about %d octets are needed, there are %d", r.ID.Name, syscall.ENOSPC, need, free)
+}
+
+// PrepareStop adds the ages of messages to the last checkpoint before a clean stop.
+func (r *Replica) PrepareStop() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.Memory && r.Machine.Leave() {
+		r.markDirty()
+	}
+}
+
+// RecordBounds copies the first and last sequence to the catalog, in case the files get lost.
+func (r *Replica) RecordBounds() {
+	st := r.Store.State()
+	r.mu.Lock()
+	at, clean := uint64(r.applied), r.dirtyFrom == 0 && r.frozen.from == 0
+	r.mu.Unlock()
+	old, ok := r.env.Catalog.Record(uint64(r.Group))
+	if r.Memory || !ok || !clean || old.First == st.First && old.Last == st.Last && old.LastAt == at {
+		return
+	}
+	rec := *old
+	rec.First, rec.Last, rec.LastAt = st.First, st.Last, at
+	r.env.Catalog.Put(&rec, 0)
+}

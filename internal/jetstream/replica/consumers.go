@@ -1,0 +1,279 @@
+package replica
+
+import (
+	"encoding/json"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/stream"
+	"petiole/storage"
+)
+
+// prefixConsumer begins the keys of consumers in a store's keyed state.
+const prefixConsumer = "c/"
+
+// Consumer is the applied state of one consumer.
+type Consumer struct {
+	Machine *consumer.Machine
+	decides *consumer.Machine // decides which messages stay: Machine, except in a mutant
+	logged  bool              // log and checkpoints keep its state
+	sink    sink
+}
+
+// Consumers holds a stream's consumers and removes the messages that they no longer need. The
+// caller of every method holds the replica's lock.
+type Consumers struct {
+	env   *Env
+	group storage.GroupID
+	m     *stream.Machine
+	store storage.Store
+
+	byName   map[string]*Consumer
+	deleted  map[string]struct{} // since the last checkpoint
+	acked    []uint64            // by the command being applied
+	sweep    sweep
+	observer Observer // nil unless the stream is served
+}
+
+func newConsumers(env *Env, g storage.GroupID, m *stream.Machine, store storage.Store) *Consumers {
+	cs := &Consumers{env: env, group: g, m: m, store: store, byName: map[string]*Consumer{}, deleted: map[string]struct{}{}}
+	m.Consult(cs.needed)
+	return cs
+}
+
+// Get returns the consumer of that name, or nil.
+func (cs *Consumers) Get(name string) *Consumer { return cs.byName[name] }
+
+// Len returns the number of consumers.
+func (cs *Consumers) Len() int { return len(cs.byName) }
+
+// All yields the consumers in no particular order.
+func (cs *Consumers) All() iter.Seq2[string, *Consumer] { return maps.All(cs.byName) }
+
+// Names returns the sorted names.
+func (cs *Consumers) Names() []string { return slices.Sorted(maps.Keys(cs.byName)) }
+
+// Clear drops the consumers of a deleted stream.
+func (cs *Consumers) Clear() { clear(cs.byName) }
+
+func (cs *Consumers) newConsumer() *Consumer { return &Consumer{sink: sink{discard{}, &cs.acked}} }
+
+func (cs *Consumers) envOf(c *Consumer) consumer.Env {
+	return consumer.Env{
+		Sink: &c.sink, Messages: cs.messages(), Stream: cs.m.Config(), MaxPayload: cs.env.MaxPayload, Skew: cs.env.Skew,
+		Whole:   func() bool { return !cs.m.Sifts() },
+		Expired: func() func(*storage.Message) bool { return cs.observer.Expired() }, // only forks deliver
+	}
+}
+
+func (cs *Consumers) add(c *Consumer) {
+	cs.byName[c.Machine.Name()] = c
+	cs.observe()
+	if cs.observer != nil {
+		cs.observer.ConsumerAdded(c)
+	}
+}
+
+// load gives c the logged state of a snapshot.
+func (cs *Consumers) load(c *Consumer, snapshot []byte) error {
+	m, err := consumer.Restore(snapshot, cs.envOf(c))
+	if err == nil {
+		c.Machine, c.decides, c.logged = m, m, true
+	}
+	return err
+}
+
+// restore adds a consumer from a checkpoint.
+func (cs *Consumers) restore(snapshot []byte) error {
+	c := cs.newConsumer()
+	if err := cs.load(c, snapshot); err != nil {
+		return err
+	}
+	cs.add(c)
+	return nil
+}
+
+// apply runs a consumer command.
+func (cs *Consumers) apply(cmd []byte) (refused *api.Error, err error) {
+	switch command.KindOf(cmd) {
+	case command.KindConsumerCreate:
+		return nil, cs.applyCreate(cmd)
+	case command.KindConsumerState:
+		return nil, cs.applyState(cmd)
+	case command.KindConsumerDelete:
+		return cs.applyDelete(cmd)
+	}
+	return nil, cs.applyEvent(cmd)
+}
+
+func (cs *Consumers) applyCreate(cmd []byte) error {
+	var c command.ConsumerCreate
+	if err := c.Decode(cmd); err != nil {
+		return err
+	}
+	var cfg api.ConsumerConfig
+	if err := json.Unmarshal(c.Config, &cfg); err != nil {
+		return fmt.Errorf("%w: configuration of consumer %q: %v", command.ErrMalformed, c.Name, err)
+	}
+	refiltered := cs.put(c.Name, &cfg, time.Unix(0, c.Created).UTC())
+	cs.updateCatalog(c.Name)
+	if refiltered {
+		return cs.loseInterest()
+	}
+	return nil
+}
+
+// put creates or updates a consumer. It reports whether an update changed the filters.
+func (cs *Consumers) put(name string, cfg *api.ConsumerConfig, created time.Time) (refiltered bool) {
+	c := cs.byName[name]
+	if c == nil {
+		c = cs.newConsumer()
+		m := consumer.New(name, cfg, created, cs.envOf(c))
+		c.Machine, c.decides, c.logged = m, m, m.Durable()
+		cs.add(c)
+		return false
+	}
+	now := cs.env.Now()
+	refiltered = !slices.Equal(c.Machine.Config().Filters(), cfg.Filters())
+	if cs.drives(c) {
+		c.Machine.Update(now, cfg)
+	}
+	if cs.observer != nil {
+		cs.observer.ConsumerUpdated(name, now, cfg)
+	}
+	return refiltered
+}
+
+// applyState turns an unlogged consumer into a logged one. If it is served, its old machine
+// continues as the fork.
+func (cs *Consumers) applyState(cmd []byte) error {
+	var state command.ConsumerState
+	if err := state.Decode(cmd); err != nil {
+		return err
+	}
+	c, known := cs.byName[state.Name]
+	if !known { // another node or an earlier term proposed it
+		c = cs.newConsumer()
+	}
+	if c.logged {
+		return nil
+	}
+	if err := cs.load(c, state.State); err != nil {
+		return err
+	}
+	c.Machine.MarkDirty()
+	if !known {
+		cs.add(c)
+	}
+	cs.updateCatalog(state.Name)
+	return nil
+}
+
+func (cs *Consumers) applyDelete(cmd []byte) (refused *api.Error, err error) {
+	var del command.ConsumerDelete
+	if err := del.Decode(cmd); err != nil {
+		return nil, err
+	}
+	c := cs.byName[del.Name]
+	if c == nil || del.Created != 0 && c.Machine.Created().UnixNano() != del.Created {
+		return api.ErrConsumerNotFound, nil
+	}
+	if cs.observer != nil {
+		cs.observer.ConsumerDeleted(del.Name)
+	}
+	delete(cs.byName, del.Name)
+	cs.deleted[del.Name] = struct{}{}
+	if c.Machine.Durable() {
+		cs.updateCatalog(del.Name)
+	}
+	cs.observe()
+	return nil, cs.beginSweep()
+}
+
+// applyEvent applies a delivery, an acknowledgement or a reset. Only a reset is news to the fork.
+func (cs *Consumers) applyEvent(cmd []byte) error {
+	name, err := command.ConsumerName(cmd)
+	if err != nil {
+		return err
+	}
+	c := cs.byName[string(name)]
+	if c == nil {
+		return nil // deleted meanwhile
+	}
+	reset := command.KindOf(cmd) == command.KindConsumerReset
+	if !reset || cs.drives(c) {
+		err = c.decides.Apply(cmd)
+	}
+	if err == nil && reset && cs.observer != nil {
+		err = cs.observer.ConsumerReset(string(name), cmd)
+	}
+	if err != nil {
+		return err
+	}
+	for _, seq := range cs.acked {
+		if err := cs.dropUnwanted(seq, seq); err != nil {
+			return err
+		}
+	}
+	cs.acked = cs.acked[:0]
+	cs.advanced(c)
+	if reset { // it may have skipped messages
+		return cs.loseInterest()
+	}
+	return nil
+}
+
+// updateCatalog copies a logged consumer's configuration, or its deletion, to the catalog.
+func (cs *Consumers) updateCatalog(name string) {
+	var r *catalog.Consumer
+	if c := cs.byName[name]; c != nil {
+		if !c.Machine.Durable() {
+			return
+		}
+		r = &catalog.Consumer{Config: *c.Machine.Config(), Created: c.Machine.Created().UnixNano()}
+	}
+	cs.env.Catalog.PutConsumer(uint64(cs.group), name, r)
+	cs.env.CatalogChanged()
+}
+
+// changes appends the consumers that changed since the last checkpoint. undo marks them dirty again.
+func (cs *Consumers) changes(kvs []storage.KV) (_ []storage.KV, undo func()) {
+	var taken []*consumer.Machine
+	for _, name := range cs.Names() {
+		if c := cs.byName[name]; c.logged && c.Machine.Dirty() {
+			kvs = append(kvs, storage.KV{Key: prefixConsumer + name, Value: c.Machine.Snapshot()})
+			taken = append(taken, c.Machine)
+		}
+	}
+	for name := range cs.deleted {
+		if c, again := cs.byName[name]; !again || !c.Machine.Durable() {
+			kvs = append(kvs, storage.KV{Key: prefixConsumer + name})
+		}
+	}
+	return kvs, func() {
+		for _, m := range taken {
+			m.MarkDirty()
+		}
+	}
+}
+
+// saved notes that a checkpoint has taken the changes.
+func (cs *Consumers) saved() {
+	clear(cs.deleted)
+	cs.sweep.dirty = false
+}
+
+// touch marks everything as changed.
+func (cs *Consumers) touch() {
+	cs.sweep.dirty = true
+	for _, c := range cs.byName {
+		c.Machine.MarkDirty()
+	}
+}

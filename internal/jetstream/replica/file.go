@@ -1,0 +1,130 @@
+package replica
+
+import (
+	"time"
+
+	"petiole/internal/jetstream/erasure"
+	"petiole/internal/jetstream/filestore"
+	"petiole/storage"
+	"petiole/storage/msgstore"
+)
+
+// File returns the store's file, or nil for a stream in memory.
+func (r *Replica) File() *filestore.Store {
+	f, _ := r.Store.(*filestore.Store)
+	return f
+}
+
+// CloseIdle closes the file if it is unused and fully checkpointed, and reports whether it did.
+func (r *Replica) CloseIdle() (bool, error) {
+	f, ok := r.Store.(*filestore.Store)
+	if !ok {
+		return false, nil
+	}
+	r.fileMu.Lock()
+	defer r.fileMu.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.destroyed || r.dirtyFrom != 0 || r.frozen.from != 0 {
+		return false, nil
+	}
+	return f.Rest()
+}
+
+// Close closes the store.
+func (r *Replica) Close() error { return r.Store.Close() }
+
+// Destroy removes the files of a deleted stream. It waits for a running checkpoint.
+func (r *Replica) Destroy() error {
+	r.Repair.Yield()
+	r.fileMu.Lock()
+	defer r.fileMu.Unlock()
+	r.mu.Lock()
+	r.destroyed = true
+	r.mu.Unlock()
+	return r.Store.Destroy()
+}
+
+// BetweenCheckpoints calls fn with the store while no checkpoint runs.
+func (r *Replica) BetweenCheckpoints(fn func(storage.Store) error) error {
+	r.fileMu.Lock()
+	defer r.fileMu.Unlock()
+	return fn(r.Store)
+}
+
+// Repairing reports whether an online repair runs.
+func (r *Replica) Repairing() bool { return r.Repair.Running() }
+
+// Busy reports whether a long online repair prevents checkpoints.
+func (r *Replica) Busy() bool { return r.Repair.Long() }
+
+// Yield cancels a long online repair.
+func (r *Replica) Yield() { r.Repair.Yield() }
+
+// RepairStep runs a step of an online repair between two records.
+func (r *Replica) RepairStep(step func() error) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	err := step()
+	if err == nil && !r.destroyed {
+		r.Consumers.Purged()
+		r.measure()
+	}
+	return err
+}
+
+// Repaired records the messages that an online repair lost.
+func (r *Replica) Repaired(rep *msgstore.RepairReport, since time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, span := range rep.Lost {
+		r.addLost(span, since)
+	}
+	r.markAllDirty()
+}
+
+// Postponed records why compaction has to wait. Nil clears the reason.
+func (r *Replica) Postponed(why error) {
+	if why == nil {
+		r.postponed.Store(nil)
+		return
+	}
+	text := why.Error()
+	r.postponed.Store(&text)
+}
+
+// CompactionPostponed returns that reason, or "".
+func (r *Replica) CompactionPostponed() string {
+	if why := r.postponed.Load(); why != nil {
+		return *why
+	}
+	return ""
+}
+
+// ErasuresLocked returns the deleted messages that wait to be overwritten.
+func (r *Replica) ErasuresLocked() *erasure.List { return &r.erasures }
+
+// ToErase implements [erasure.Stream].
+func (r *Replica) ToErase() ([]uint64, storage.LSN) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.erasures.InFile(), r.applied
+}
+
+// Erased implements [erasure.Stream].
+func (r *Replica) Erased(n int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.erasures.Erased(n)
+}
+
+// Logged implements [erasure.Stream].
+func (r *Replica) Logged(upTo storage.LSN) (changed, more bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	changed = r.erasures.Logged(upTo)
+	if changed {
+		r.markDirty()
+	}
+	return changed, r.erasures.Len() > 0
+}

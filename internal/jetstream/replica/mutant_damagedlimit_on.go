@@ -1,0 +1,5 @@
+//go:build mutant_damagedlimit
+
+package replica
+
+const heedsDamage = false

@@ -1,0 +1,5 @@
+//go:build mutant_liveinterest
+
+package replica
+
+const byTheLog = false

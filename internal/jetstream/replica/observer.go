@@ -1,0 +1,146 @@
+package replica
+
+import (
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/consumer"
+	"petiole/storage"
+)
+
+// Observer follows a replica's changes to keep live consumers current. It has no say in what a
+// record does. All methods are called under the replica's lock.
+type Observer interface {
+	// Appended, Removed and Purged report on messages while the stream has consumers. Removed
+	// returns false if no consumer has heard of the message yet.
+	Appended(seq uint64, subject string)
+	Removed(seq uint64, subject string) bool
+	Purged()
+
+	// ConsumerAdded must call [Consumer.Fork]. The next three repeat a command on the fork.
+	ConsumerAdded(c *Consumer)
+	ConsumerUpdated(name string, now time.Time, cfg *api.ConsumerConfig)
+	ConsumerReset(name string, cmd []byte) error
+	ConsumerDeleted(name string)
+	// ConsumerAdvanced follows each record or purge that a logged machine has applied.
+	ConsumerAdvanced(logged *consumer.Machine)
+
+	// Expired is [consumer.Env.Expired] for forks.
+	Expired() func(*storage.Message) bool
+}
+
+// Attach sets the observer and reports the existing consumers to it.
+func (cs *Consumers) Attach(o Observer) {
+	cs.observer = o
+	for _, c := range cs.byName {
+		o.ConsumerAdded(c)
+	}
+}
+
+// Detach removes the observer and drops the unlogged consumers.
+func (cs *Consumers) Detach() {
+	cs.observer = nil
+	for name, c := range cs.byName {
+		c.sink.Sink, c.decides = discard{}, c.Machine
+		if !c.logged {
+			delete(cs.byName, name)
+		}
+	}
+	cs.observe()
+}
+
+// observe subscribes to the stream's machine while there are consumers.
+func (cs *Consumers) observe() {
+	if len(cs.byName) == 0 {
+		cs.m.Observe(nil)
+		return
+	}
+	cs.m.Observe(cs)
+}
+
+// drives reports whether the replica feeds c's machine. A served, unlogged consumer has only one
+// machine, which the observer feeds.
+func (cs *Consumers) drives(c *Consumer) bool { return c.logged || cs.observer == nil }
+
+// Appended is called by the stream's machine.
+func (cs *Consumers) Appended(seq uint64, subject string) {
+	if cs.observer != nil {
+		cs.observer.Appended(seq, subject)
+		return
+	}
+	for _, c := range cs.byName {
+		c.Machine.MsgAppended(seq, subject)
+	}
+}
+
+// Removed is called by the stream's machine.
+func (cs *Consumers) Removed(seq uint64, subject string) {
+	if cs.observer != nil && !cs.observer.Removed(seq, subject) {
+		return
+	}
+	for _, c := range cs.byName {
+		if cs.drives(c) {
+			c.Machine.MsgRemoved(seq, subject)
+		}
+	}
+}
+
+// Purged is called by the stream's machine.
+func (cs *Consumers) Purged() {
+	if cs.observer != nil {
+		cs.observer.Purged()
+	}
+	for _, c := range cs.byName {
+		if cs.drives(c) {
+			c.Machine.MsgsPurged()
+		}
+		cs.advanced(c)
+	}
+}
+
+func (cs *Consumers) advanced(c *Consumer) {
+	if c.logged && cs.observer != nil {
+		cs.observer.ConsumerAdvanced(c.Machine)
+	}
+}
+
+// Fork returns the machine that serves the consumer until Detach, with its effects going to out.
+// For a logged consumer that is a clone, which runs ahead of the log.
+func (c *Consumer) Fork(out consumer.Sink) *consumer.Machine {
+	c.sink.Sink = out
+	if !c.logged {
+		return c.Machine
+	}
+	fork := c.Machine.Clone()
+	if !byTheLog {
+		c.decides = fork
+	}
+	return fork
+}
+
+// sink is shared by a machine and its fork. It collects logged acknowledgements and forwards all
+// other effects.
+type sink struct {
+	consumer.Sink
+	acked *[]uint64
+}
+
+func (k *sink) Acked(seq uint64, logged bool) {
+	if logged {
+		*k.acked = append(*k.acked, seq)
+		return
+	}
+	k.Sink.Acked(seq, false)
+}
+
+// discard is the sink of a consumer that is not served.
+type discard struct{}
+
+func (discard) Deliver(string, []byte, *storage.Message) {}
+func (discard) Status(string, string, []byte)            {}
+func (discard) Record([]byte, string)                    {}
+func (discard) Interest(string) bool                     { return false }
+func (discard) Listens(string, string) bool              { return false }
+func (discard) Congested(string) bool                    { return false }
+func (discard) Advisory(string, *api.ConsumerAdvisory)   {}
+func (discard) Acked(uint64, bool)                       {}

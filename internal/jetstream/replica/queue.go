@@ -1,0 +1,59 @@
+package replica
+
+import (
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/stream"
+	"petiole/storage"
+)
+
+// messages returns the consumers' view of the store.
+func (cs *Consumers) messages() storage.Store {
+	if cs.m.Config().Retention != api.WorkQueuePolicy {
+		return cs.store
+	}
+	return queue{cs.store, cs.m}
+}
+
+// queue hides the messages of a work queue that are consumed and only wait for a hub.
+type queue struct {
+	storage.Store
+	m *stream.Machine
+}
+
+func (q queue) Has(seq uint64) bool { return !q.m.Consumed(seq) && q.Store.Has(seq) }
+
+func (q queue) LoadNext(f storage.Filter, seq uint64) (storage.Message, error) {
+	for {
+		msg, err := q.Store.LoadNext(f, seq)
+		if err != nil || !q.m.Consumed(msg.Seq) {
+			return msg, err
+		}
+		seq = q.m.ConsumedIn(msg.Seq)[0].Last + 1
+	}
+}
+
+func (q queue) Range(seq uint64, fn func(storage.Message) bool) error {
+	for more := true; more; {
+		more = false
+		err := q.Store.Range(seq, func(m storage.Message) bool {
+			if q.m.Consumed(m.Seq) { // there may be many in a row
+				seq, more = q.m.ConsumedIn(m.Seq)[0].Last+1, true
+				return false
+			}
+			return fn(m)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (q queue) NumPending(f storage.Filter, seq uint64) uint64 {
+	consumed := q.m.ConsumedIn(seq) // there may be one for every other message
+	n := q.Store.NumPending(f, seq)
+	if len(consumed) > 0 && consumed[0].First < seq {
+		n += q.Store.NumIn(f, []storage.Span{{First: consumed[0].First, Last: seq - 1}})
+	}
+	return n - min(n, q.Store.NumIn(f, consumed))
+}

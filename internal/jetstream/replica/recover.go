@@ -1,0 +1,246 @@
+package replica
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exports"
+	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/parked"
+	"petiole/internal/jetstream/repair"
+	"petiole/storage"
+	"petiole/storage/msgstore"
+	"petiole/storage/vfs"
+	"petiole/storage/wal"
+)
+
+// Recover adds the state kept outside the store: copies of export positions and parked records.
+// Call it before replaying the log.
+func (r *Replica) Recover() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.restorePositions(); err != nil {
+		return err
+	}
+	return r.readParked()
+}
+
+// Rebuild brings a repaired store up to the moment at which the stream went offline.
+func (r *Replica) Rebuild(d *repair.Stream, log repair.Log) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.File().With(func(st filestore.Backing) error {
+		if m, ok := st.(*msgstore.Store); ok && m.Stale() != nil {
+			r.applied = max(r.applied, m.Stale().Floor.Applied) // the floor accounts for earlier records
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	if d.Create && d.Record.Last > 0 && r.applied == 0 {
+		if err := r.Store.Skip(d.Record.Last); err != nil {
+			return err
+		}
+		r.applied = storage.LSN(d.Record.LastAt)
+	}
+	r.markAllDirty()
+	if err := r.restorePositions(); err != nil {
+		return err
+	}
+	if err := r.readParked(); err != nil {
+		return err
+	}
+	_, upTo, _ := d.Backlog.All()
+	if upTo <= r.applied {
+		return nil
+	}
+	return log.Scan(r.Group, r.applied+1, upTo, r.LoseRecordsLocked, r.replay, r.ApplyNoteLocked)
+}
+
+// CatchUp applies the records committed while the stream was offline, and records its losses.
+func (r *Replica) CatchUp(d *repair.Stream) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	_, _, records := d.Backlog.All()
+	for i := range records {
+		if rec := &records[i]; rec.LSN > r.applied {
+			if err := r.replay(rec); err != nil {
+				return err
+			}
+		}
+	}
+	doubtful := len(r.unreadable) > 0
+	for i := range d.Reports {
+		rep := &d.Reports[i]
+		doubtful = doubtful || rep.KeysDoubtful || slices.ContainsFunc(rep.LostKeys, func(k string) bool { return strings.HasPrefix(k, prefixConsumer) })
+	}
+	if doubtful {
+		r.recreateConsumers()
+	}
+	if len(d.Reports) > 0 {
+		r.Consumers.Purged() // consumers do not wait for what is lost
+	}
+	for _, rep := range d.Reports {
+		for _, span := range rep.Lost {
+			r.addLost(span, d.Since)
+		}
+	}
+	return nil
+}
+
+// recreateConsumers creates consumers that the catalog lists and whose state is lost. The caller
+// holds the lock.
+func (r *Replica) recreateConsumers() {
+	for name, c := range r.env.Catalog.ConsumersOf(uint64(r.Group)) {
+		if r.Consumers.Get(name) != nil {
+			continue
+		}
+		r.Consumers.put(name, &c.Config, time.Unix(0, c.Created).UTC())
+		r.markDirty()
+		r.env.Damage.Consumers.Add(1)
+		r.env.Log.Error("the state of a consumer was damaged. The consumer is created anew with its configuration, and delivers all messages again",
+			"stream", r.ID.String(), "consumer", name)
+	}
+}
+
+// PutAsideUnreadable ends recovery. It moves unreadable keyed state to files, and reconciles the
+// consumers with the catalog.
+func (r *Replica) PutAsideUnreadable() error {
+	if r.Memory {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, kv := range r.unreadable {
+		path, err := vfs.FreeName(r.env.Dir.FS, filepath.Join(r.env.Dir.Stream(r.Group), "unreadable."))
+		if err != nil {
+			return err
+		}
+		if err := r.env.Dir.Write(path, append(append([]byte(kv.Key), '\n'), kv.Value...)); err != nil {
+			return err
+		}
+		r.env.Damage.Parked.Add(1)
+	}
+	if len(r.unreadable) > 0 {
+		r.unreadable = nil
+		r.recreateConsumers()
+	}
+	if keys := r.Machine.Unreadable(); len(keys) > 0 {
+		r.env.Log.Error("parts of a stream's state cannot be read: the stream goes on without them", "stream", r.ID.String(), "keys", keys)
+	}
+	known := r.env.Catalog.ConsumersOf(uint64(r.Group))
+	for name, c := range r.Consumers.byName {
+		if known[name] == nil && c.Machine.Durable() {
+			r.Consumers.updateCatalog(name)
+		}
+	}
+	return nil
+}
+
+// restorePositions replaces lost or outdated export positions with their copies. The caller holds
+// the lock.
+func (r *Replica) restorePositions() error {
+	if r.Memory {
+		return nil
+	}
+	err := exports.EachPosition(r.env.Meta, r.Group, r.Store.Applied(), func(name string, value []byte) {
+		p := new(command.Position)
+		if p.Decode(value) != nil || !r.Machine.RestorePosition(name, p) {
+			return
+		}
+		r.markDirty()
+		r.env.Damage.Positions.Add(1)
+		r.env.Log.Error("the position of an export was damaged in the stream's files and has been restored from its copy",
+			"stream", r.ID.String(), "export", name, "through", p.Through, "incarnation", p.Incarnation)
+	}, func(key string, err error) {
+		r.env.Log.Error("the copy of a position of an export is damaged; the one in the stream's files counts", "stream", r.ID.String(), "key", key, "err", err)
+	})
+	if errors.Is(err, storage.ErrCorrupt) { // of the meta database, not of this stream
+		r.env.Log.Error("the copies of positions of exports cannot be read", "stream", r.ID.String(), "err", err)
+		return nil
+	}
+	return err
+}
+
+// TouchPositions makes the next checkpoint copy all export positions to a new meta database.
+func (r *Replica) TouchPositions() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	found := false
+	r.Machine.Positions(func(string, [16]byte, *command.Position) { found = true })
+	if found && !r.Memory {
+		r.Machine.Touch()
+		r.markDirty()
+	}
+}
+
+// readParked applies the records parked during a quarantine and notes the gaps. The caller holds
+// the lock.
+func (r *Replica) readParked() error {
+	path := filepath.Join(r.env.Dir.Stream(r.Group), parked.FileName)
+	n, damaged := 0, false
+	size, err := parked.Scan(path, func(rec *wal.Record, _ uint32) error {
+		if rec.LSN <= r.applied {
+			return nil
+		}
+		n++
+		return r.replay(&wal.Record{LSN: rec.LSN, Group: r.Group, Last: rec.Last, Data: rec.Data})
+	}, func(g parked.Gap) {
+		if g.Room == 0 {
+			r.env.Log.Warn("the head of a stream's parked records is damaged: nothing is lost with it", "stream", r.ID.String(), "file", path)
+			return
+		}
+		l := wal.Lost{First: max(g.After, r.applied) + 1}
+		l.Last = l.First + storage.LSN(g.Room) - 1
+		if g.Before > g.After {
+			l.Last = min(l.Last, g.Before-1)
+		}
+		if g.Before != 0 && g.Before <= r.applied+1 || l.Last < l.First || g.Before == 0 && g.After != 0 && g.After <= r.Store.Applied() {
+			return // the checkpoint covers the gap
+		}
+		damaged = true
+		r.env.Log.Error("some of a stream's parked records cannot be read", "stream", r.ID.String(), "file", path, "offset", g.Offset, "records_at_most", l.Last-l.First+1)
+		r.LoseRecordsLocked(&l)
+	})
+	if err != nil {
+		return fmt.Errorf("applying %s: %w", path, err)
+	}
+	if size > 0 {
+		r.parked = &parkedFile{path, damaged}
+	}
+	if n > 0 {
+		r.env.Log.Info("a stream's parked records have been applied", "stream", r.ID.String(), "records", n)
+	}
+	return nil
+}
+
+// parkedFile is a file of parked records that have been applied.
+type parkedFile struct {
+	path    string
+	damaged bool // part of it was unreadable
+}
+
+// remove removes the file after a checkpoint. A damaged file is renamed instead.
+func (p *parkedFile) remove(disk vfs.FS) error {
+	var err error
+	if !p.damaged {
+		err = disk.Remove(p.path)
+	} else if name, nerr := vfs.FreeName(disk, p.path+".damaged-"); nerr != nil {
+		err = nerr
+	} else {
+		err = disk.Rename(p.path, name)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return disk.SyncDir(filepath.Dir(p.path))
+}

@@ -1,0 +1,95 @@
+package replica
+
+import (
+	"fmt"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/storage"
+	"petiole/storage/wal"
+)
+
+// Every start finds the same damage in the log, but may judge its extent differently. So the
+// first start settles it: each affected stream logs a [command.Skip] that says where it
+// continues, and takes no messages until then. Later replays follow that record.
+
+// Replay applies a record read back from the log, unless the replica has it already.
+func (r *Replica) Replay(rec *wal.Record) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.Memory || rec.LSN <= r.applied {
+		return nil
+	}
+	defer r.measure()
+	return r.replay(rec)
+}
+
+// replay skips the sequences of lost records, then applies rec. The caller holds the lock.
+func (r *Replica) replay(rec *wal.Record) error {
+	if r.missing.Open() {
+		last := r.Store.State().Last
+		if n := r.missing.Before(rec, last); n > 0 {
+			if err := r.Store.Skip(last + n); err != nil {
+				return fmt.Errorf("stream %q: %w", r.ID.Name, err)
+			}
+			r.noteSkipped(storage.Span{First: last + 1, Last: last + n}, time.Now())
+		}
+	}
+	r.Machine.Replay(r.env.Rules(rec.LSN))
+	_, err := r.ApplyLocked(rec)
+	return err
+}
+
+// LoseRecordsLocked notes lost records of the log that may have been this stream's.
+func (r *Replica) LoseRecordsLocked(l *wal.Lost) {
+	if r.Memory || l.Last <= r.applied || l.Group != 0 && l.Group != r.Group {
+		return
+	}
+	r.unsettled.Store(true)
+	from, configs := max(l.First, r.applied+1), []*api.StreamConfig{r.Machine.Config()}
+	if rec, ok := r.env.Catalog.Record(uint64(r.Group)); ok { // the catalog may have a later configuration
+		configs = append(configs, &rec.Config)
+	}
+	r.missing.Lose(l, from, r.Store.State().Last, configs...)
+	if r.dirtyFrom == 0 {
+		r.dirtyFrom = from
+	}
+}
+
+// ApplyNoteLocked learns from a note of the log which sequences the lost records had.
+func (r *Replica) ApplyNoteLocked(n *wal.Note) { r.missing.Note(n, r.Group, r.Store.State().Last) }
+
+// Unsettled reports whether the stream waits for its Settlement. It takes no lock.
+func (r *Replica) Unsettled() bool { return r.unsettled.Load() }
+
+// Settlement returns the Skip command that settles lost records, or nil.
+func (r *Replica) Settlement() []byte {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.unsettled.Load() {
+		return nil
+	}
+	return (&command.Skip{To: r.Store.State().Last + r.missing.Missing(), Time: time.Now().UnixNano()}).AppendTo(nil)
+}
+
+// Lost returns the known sequences lost to damage, ascending, starting at from.
+func (r *Replica) Lost(from uint64) []storage.Span {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.lost.From(from)
+}
+
+// addLost records sequences lost to damage. The caller holds the lock.
+func (r *Replica) addLost(span storage.Span, found time.Time) {
+	r.lost.Add(span, found)
+	r.markDirty()
+}
+
+// noteSkipped records and logs the sequences of lost records. The caller holds the lock.
+func (r *Replica) noteSkipped(span storage.Span, found time.Time) {
+	r.addLost(span, found)
+	r.env.Damage.LostMsgs.Add(span.Len())
+	r.env.Log.Error("the log has lost records that may have had messages of a stream: their sequences are left out",
+		"stream", r.ID.String(), "first", span.First, "last", span.Last)
+}

@@ -1,0 +1,210 @@
+// Package replica is a node's copy of one stream: its store, its machine, the logged state of its
+// consumers, and its checkpoints. A replica applies records. It proposes none, starts no
+// goroutine or timer, and knows no clients.
+//
+// On the node that leads, a service attaches as the replica's [Observer] and shares its lock, so
+// that a delivery takes one lock. Exported methods lock for themselves unless their name ends in
+// Locked.
+package replica
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/accounts"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/checkpointer"
+	"petiole/internal/jetstream/erasure"
+	"petiole/internal/jetstream/layout"
+	"petiole/internal/jetstream/loss"
+	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/stream"
+	"petiole/storage"
+	"petiole/storage/metadb"
+)
+
+// Env is shared by all replicas of a node.
+type Env struct {
+	Log    *slog.Logger
+	Dir    layout.Dir
+	Meta   *metadb.DB
+	Damage *repair.Counters
+	// Catalog gets copies of configurations. CatalogChanged asks for it to be saved.
+	Catalog        *catalog.Book
+	CatalogChanged func()
+	// SyncLog returns when all applied records are durable.
+	SyncLog func() error
+	// Rules returns the rules by which a record was first applied.
+	Rules func(storage.LSN) stream.Rules
+	// Now dates changes to a consumer's configuration. Skew and MaxPayload go into [consumer.Env].
+	Now        func() time.Time
+	Skew       func() time.Duration
+	MaxPayload int
+
+	SweepSlice int   // messages that one record examines or removes
+	Capacity   int64 // octets of files that can be mapped; 0: no limit
+	// Strict stops Apply at damage, which could make this copy differ from the others.
+	Strict bool
+}
+
+// Replica is one copy of a stream.
+type Replica struct {
+	// Immutable.
+	ID      catalog.ID
+	Group   storage.GroupID
+	UID     [16]byte
+	Created time.Time
+	Store   storage.Store
+	Memory  bool // its records bypass the log
+	env     *Env
+
+	// Safe for concurrent use.
+	Durable   Durable
+	Repair    repair.Online
+	cfg       atomic.Pointer[api.StreamConfig] // a copy of the machine's
+	unsettled atomic.Bool                      // the log lost records, and no Skip record covers them yet
+	postponed atomic.Pointer[string]           // why compaction has to wait
+
+	fileMu sync.Mutex // serializes checkpoints, closing and removal of the file; taken before mu
+
+	mu           sync.Mutex // guards the fields below
+	Machine      *stream.Machine
+	Consumers    *Consumers
+	erasures     erasure.List
+	lost         loss.Messages  // messages lost to damage
+	missing      loss.Sequences // sequences of records that the log lost
+	table        checkpointer.Table
+	usage        usage
+	applied      storage.LSN
+	dirtyFrom    storage.LSN // the first record that is in no frozen set; 0: none
+	frozen       frozenSet
+	accountDirty bool // no checkpoint names the account yet
+	destroyed    bool
+	unreadable   []storage.KV // keyed state that passes its checksum but does not decode
+	parked       *parkedFile  // nil: none
+}
+
+// Open restores a replica from its store's last checkpoint. resized is called under the lock
+// with each change of the stream's size in octets.
+func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(delta int64)) (*Replica, error) {
+	m, err := stream.New(rec.Config, [16]byte(rec.UID), store)
+	if err != nil {
+		return nil, err
+	}
+	r := &Replica{
+		ID: rec.ID(), Group: storage.GroupID(rec.Group), UID: m.UID(), Created: time.Unix(0, rec.Created).UTC(),
+		Store: store, Memory: rec.Config.Storage == api.MemoryStorage,
+		env: env, usage: usage{report: resized}, Machine: m, applied: store.Applied(),
+	}
+	r.Consumers = newConsumers(env, r.Group, m, store)
+	m.Cut(env.SweepSlice)
+	r.publishConfig()
+	r.Durable.Set(store.State())
+	if err := r.restore(); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// restore reads the keyed state that is not the machine's.
+func (r *Replica) restore() error {
+	for _, part := range []struct {
+		prefix string
+		decode func([]byte) error
+	}{
+		{prefixConsumer, r.Consumers.restore},
+		{keySweep, r.Consumers.sweep.restore},
+		{erasure.Key, func(value []byte) error { return r.erasures.Restore(value, r.applied) }},
+	} {
+		err := r.Store.KVs(part.prefix, func(key string, value []byte) error {
+			if err := part.decode(value); err != nil { // the stream can serve without it
+				r.unreadable = append(r.unreadable, storage.KV{Key: key, Value: value})
+				if name, ok := strings.CutPrefix(key, prefixConsumer); ok {
+					r.env.Log.Error("the state of a consumer cannot be read and is put aside", "stream", r.ID.String(), "consumer", name, "err", err)
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	if err := r.restoreAccount(); err != nil {
+		return err
+	}
+	return r.Store.KVs(loss.Prefix, func(_ string, value []byte) error { return r.lost.Restore(value) })
+}
+
+// restoreAccount checks that store and catalog name the same account.
+func (r *Replica) restoreAccount() error {
+	name := accounts.Global
+	if err := r.Store.KVs(catalog.KeyAccount, func(key string, value []byte) error {
+		if key == catalog.KeyAccount {
+			name = string(value)
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	if name != r.ID.Account {
+		if name != accounts.Global {
+			return fmt.Errorf("%w: stream %q is of account %q, and its record of %q", storage.ErrCorrupt, r.ID.Name, name, r.ID.Account)
+		}
+		r.accountDirty = true // no checkpoint has it yet
+		if r.dirtyFrom == 0 && r.applied > 0 {
+			r.dirtyFrom = r.applied + 1 // it changed accounts while stopped: force a checkpoint
+		}
+	}
+	return nil
+}
+
+// Lock takes the lock that guards Machine, Consumers and the observer. Its holder must not wait
+// for the log.
+func (r *Replica) Lock() { r.mu.Lock() }
+
+// Unlock releases the lock.
+func (r *Replica) Unlock() { r.mu.Unlock() }
+
+// String names the stream in logs.
+func (r *Replica) String() string { return r.ID.String() }
+
+// Config returns the current configuration, which must not be changed. It takes no lock.
+func (r *Replica) Config() *api.StreamConfig { return r.cfg.Load() }
+
+func (r *Replica) publishConfig() {
+	cfg := *r.Machine.Config()
+	r.cfg.Store(&cfg)
+}
+
+// Growth returns how much n more octets can enlarge the stream. At max_bytes they replace others.
+func (r *Replica) Growth(n int) int {
+	most := r.cfg.Load().MaxBytes
+	if most <= 0 {
+		return n
+	}
+	return min(n, int(max(most-int64(r.Store.State().Bytes), 0)))
+}
+
+// Retire removes a deleted or offline replica from the totals of usage and tables.
+func (r *Replica) Retire() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.table.Drop()
+	r.usage.set(0)
+}
+
+// usage reports changes of a stream's size.
+type usage struct {
+	octets uint64
+	report func(delta int64)
+}
+
+func (u *usage) set(octets uint64) {
+	u.report(int64(octets) - int64(u.octets))
+	u.octets = octets
+}

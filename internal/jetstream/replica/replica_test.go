@@ -1,0 +1,86 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/stream"
+	"petiole/storage"
+	"petiole/storage/memstore"
+	"petiole/storage/msgstore"
+	"petiole/storage/wal"
+)
+
+// open returns a replica without engine, log or broker.
+func open(t *testing.T, retention api.RetentionPolicy, store storage.Store) *Replica {
+	t.Helper()
+	cfg, refused := requests.Normalize(&api.StreamConfig{Name: "Q", Subjects: []string{"q.*"}, Retention: retention, Storage: api.FileStorage})
+	if refused != nil {
+		t.Fatal(refused)
+	}
+	env := &Env{Catalog: catalog.NewBook(), CatalogChanged: func() {}, SyncLog: func() error { return nil }, SweepSlice: 1024}
+	r, err := Open(env, &catalog.Record{Account: "A", Name: "Q", Group: 2, UID: make([]byte, 16), Config: *cfg}, store, func(int64) {})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+func apply(t *testing.T, r *Replica, cmd []byte) {
+	t.Helper()
+	r.Lock()
+	defer r.Unlock()
+	if res, err := r.ApplyLocked(&wal.Record{LSN: r.applied + 1, Data: cmd}); err != nil || res.Refused != nil {
+		t.Fatal(err, res.Refused)
+	}
+}
+
+func publish(subject string) []byte {
+	return (&command.Publish{Time: 1, Subject: subject}).AppendTo(nil)
+}
+
+// frozenKeys records the keys of the last checkpoint.
+type frozenKeys struct {
+	storage.Store
+	keys []string
+}
+
+func (s *frozenKeys) Freeze(_ storage.LSN, kvs []storage.KV) bool {
+	s.keys = nil
+	for _, kv := range kvs {
+		if kv.Value != nil {
+			s.keys = append(s.keys, kv.Key)
+		}
+	}
+	return true
+}
+
+// The checkpoint after a repair writes all keyed state again.
+func TestCheckpointAfterRepair(t *testing.T) {
+	store := &frozenKeys{Store: memstore.New()}
+	r := open(t, api.LimitsPolicy, store)
+	for range 10 {
+		apply(t, r, publish("q.a"))
+	}
+	apply(t, r, (&command.ConsumerCreate{Name: "C", Created: 1, Config: []byte(`{"durable_name":"C","ack_policy":"explicit"}`)}).Append(nil))
+	r.addLost(storage.Span{First: 5, Last: 6}, time.Unix(1, 0))
+	if err := r.Checkpoint(); err != nil {
+		t.Fatal(err)
+	}
+	had := store.keys
+	store.keys = nil
+	r.Repaired(&msgstore.RepairReport{}, time.Unix(2, 0))
+	if err := r.Checkpoint(); err != nil {
+		t.Fatal(err)
+	}
+	for _, key := range append(had, "c/C", catalog.KeyAccount, stream.KeyConfig) {
+		if !slices.Contains(store.keys, key) {
+			t.Errorf("%q is not written again", key)
+		}
+	}
+}

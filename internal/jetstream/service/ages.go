@@ -1,0 +1,69 @@
+package service
+
+import (
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/jetstream/clock"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/replica"
+)
+
+// ages puts the node's clocks into the stream's records, so that Apply needs none.
+type ages struct {
+	*term
+	steadyBase int64 // the steady time at the engine's start
+	// The last mark: how far the age clock led the wall clock, and its reading.
+	ahead, markedAt atomic.Int64
+}
+
+// startAges continues the clocks from the replica's state. The caller holds the lock.
+func startAges(t *term) (*ages, error) {
+	c, m := t.env.Clock, t.r.Machine
+	now := c.Now()
+	at, then := m.Window()
+	if at == 0 {
+		at = now.UnixNano()
+	} else {
+		at += int64(c.Since(then, c.Aged(now)))
+	}
+	s := &ages{term: t, steadyBase: at - int64(c.Running(now))}
+	aged := c.Aged(c.Now())
+	last, _ := m.Told()
+	s.ahead.Store(m.Ahead())
+	s.markedAt.Store(last)
+	if t.r.Memory {
+		return s, nil
+	}
+	leaps, err := clock.ReadLeaps(t.env.Meta)
+	if err != nil {
+		t.env.Log.Error("earlier leaps of the clock cannot be read; messages stored before them may expire early", "stream", t.r.ID.String(), "err", err)
+	}
+	return s, replica.RecallAges(m, t.r.Store, c.Since, aged, leaps)
+}
+
+// steady returns the time by which message ids leave the duplicate window.
+func (a *ages) steady(now time.Time) int64 { return a.steadyBase + int64(a.env.Clock.Running(now)) }
+
+// mark logs both clocks ahead of the next record, if they have drifted or always is set.
+func (a *ages) mark(now time.Time, always bool) {
+	wall, aged := now.UnixNano(), a.env.Clock.Aged(now)
+	if !always && a.ahead.Load() == aged-wall && aged-a.markedAt.Load() < int64(clock.ToldEvery) {
+		return
+	}
+	rec := (&command.Expire{Time: wall, Aged: aged}).AppendTo(nil)
+	if a.r.Memory {
+		a.r.Lock()
+		defer a.r.Unlock()
+		if a.closed {
+			return
+		}
+		if _, err := a.applyNow(rec); err != nil {
+			a.env.Life.Fail(err)
+		}
+	} else if a.env.Order.ProposeLazy(a.r.Group, nil, rec) != nil {
+		return // the next record fails the same way
+	}
+	a.ahead.Store(aged - wall)
+	a.markedAt.Store(aged)
+}

@@ -1,0 +1,143 @@
+package service
+
+import (
+	"bytes"
+	"slices"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/batch"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/stream"
+	"petiole/internal/wire"
+)
+
+var batchPrefix = []byte(stream.HeaderBatchID)
+
+// publishBatched takes a message of an atomic batch. It reports false for any other message.
+func (in *Intake) publishBatched(subj, reply, header, data []byte) bool {
+	if !bytes.Contains(header, batchPrefix) {
+		return false
+	}
+	id, ok := wire.HeaderValue(header, stream.HeaderBatchID)
+	if !ok || len(id) == 0 {
+		return false
+	}
+	if most := in.r.Config().MaxMsgSize; most >= 0 && len(header)+len(data) > int(most) {
+		in.refuse(reply, api.ErrStreamMessageExceedsMaximum)
+		return true
+	}
+	now := in.env.Clock.Now()
+	msgs, no := in.atomic.Take(string(id), &command.Publish{
+		Time: now.UnixNano(), Steady: in.ages.steady(now), Subject: string(subj), Header: header, Data: data,
+	})
+	switch {
+	case no != nil:
+		in.refuse(reply, no)
+	case msgs == nil: // taken
+		if len(reply) > 0 {
+			in.acc.PublishBytes(reply, nil, nil, nil)
+		}
+	default:
+		in.commitBatch(&proposal.Batch{Account: in.acc, Reply: slices.Clone(reply), ID: string(id), Msgs: len(msgs)}, msgs)
+	}
+	return true
+}
+
+// commitBatch proposes the encoded messages of a complete batch as one record.
+func (in *Intake) commitBatch(req *proposal.Batch, msgs [][]byte) {
+	in.ages.mark(in.env.Clock.Now(), false)
+	parts := slices.Insert(msgs, 0, command.AppendBatchHead(nil, len(msgs)))
+	if in.r.Memory {
+		if r, ok := in.storeInMemory(nil, parts...); ok && len(req.Reply) > 0 {
+			in.acc.PublishBytes(req.Reply, nil, nil, req.AppendAck(nil, in.r.ID.Name, &r))
+		}
+		return
+	}
+	if err := in.env.Order.Propose(in.r.Group, req, parts...); err != nil {
+		in.refuse(req.Reply, logRefusal(err))
+	}
+}
+
+// batchAbandoned announces an abandoned atomic batch.
+func (in *Intake) batchAbandoned(id, reason string) {
+	in.acc.Announce(api.BatchAbandonedType, api.BatchAbandonedSubject+"."+in.r.ID.Name, &api.BatchEvent{Stream: in.r.ID.Name, Batch: id, Reason: reason})
+}
+
+// publishFast takes a message of a fast batch. The slices are not retained.
+func (in *Intake) publishFast(cfg *api.StreamConfig, subj, reply, header, data []byte) {
+	m := batch.NewMessage(reply)
+	m.Quiet = cfg.NoAck
+	if no := in.checkFast(cfg, m, subj, header, data); no != nil {
+		in.refuseFast(m, no)
+		return
+	}
+	if level, ok := wire.HeaderValue(header, api.HeaderRequiredLevel); ok {
+		m.Unfit = !api.KnowsLevel(level)
+		header = wire.WithoutHeader(nil, header, api.HeaderRequiredLevel)
+	}
+	in.admit()
+	fast := in.fast
+	if idle := fast.Unsure(m); idle != nil {
+		in.env.Order.Kick()
+		select {
+		case <-idle:
+		case <-in.env.Life.Broken():
+		case <-in.env.Life.Done():
+		}
+	}
+	now := in.env.Clock.Now()
+	in.ages.mark(now, false)
+	number, store, no := fast.Take(m, now)
+	if no != nil {
+		in.refuseFast(m, no)
+		return
+	}
+	if !store { // m may be another message by now
+		return
+	}
+	m.Head = command.AppendFastHead(m.Head[:0], number, now.UnixNano(), in.ages.steady(now), subj, len(header))
+	if in.r.Memory {
+		r, ok := in.storeInMemory(nil, m.Head, header, data)
+		if !ok {
+			fast.Fail(m, api.ErrStreamNotFound)
+			return
+		}
+		m.Result(&r)
+		fast.Settle(m)
+		return
+	}
+	m.Parts = [3][]byte{m.Head, header, data}
+	if err := in.env.Order.Propose(in.r.Group, m, m.Parts[:]...); err != nil {
+		fast.Fail(m, logRefusal(err))
+	}
+}
+
+// checkFast makes the checks that need no state of the batch.
+func (in *Intake) checkFast(cfg *api.StreamConfig, m *batch.Message, subj, header, data []byte) *api.Error {
+	if cfg.Sealed {
+		return api.ErrStreamSealed
+	}
+	size := len(header) + len(data)
+	if no := in.room(len(subj) + size); no != nil {
+		return no
+	}
+	switch {
+	case cfg.MaxMsgSize >= 0 && size > int(cfg.MaxMsgSize):
+		return api.ErrStreamMessageExceedsMaximum
+	case !cfg.AllowBatchPublish:
+		return api.ErrBatchPublishDisabled
+	case !m.Parse():
+		return api.ErrBatchPublishInvalidPattern
+	case len(m.ID) > batch.MaxID:
+		return api.ErrBatchPublishInvalidBatchID
+	}
+	return nil
+}
+
+func (in *Intake) refuseFast(m *batch.Message, no *api.Error) {
+	if !m.Quiet {
+		in.refuse(m.Reply, no)
+	}
+	m.Release()
+}

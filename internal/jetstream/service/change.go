@@ -1,0 +1,103 @@
+package service
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/space"
+)
+
+// Put creates or updates a consumer.
+func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) error {
+	b, err := json.Marshal(cfg)
+	if err != nil {
+		return err
+	}
+	cmd := (&command.ConsumerCreate{Name: name, Created: created.UnixNano(), Config: b}).Append(nil)
+	if consumer.Logged(cfg, d.r.Config()) {
+		return proposal.Err(d.propose(cmd))
+	}
+	return d.change(name, cmd)
+}
+
+// Delete deletes a consumer. If created is not zero, only the one created at that time.
+func (d *Delivery) Delete(name string, created time.Time) error {
+	cmd := command.ConsumerDelete{Name: name}
+	if !created.IsZero() {
+		cmd.Created = created.UnixNano()
+	}
+	err := d.change(name, cmd.Append(nil))
+	if err == nil {
+		d.acc.ConsumerAction(api.ConsumerDeleteSubject, d.r.ID.Name, name, api.ActionDeleted)
+	}
+	return err
+}
+
+// Reset moves a consumer to a sequence, and returns the sequence at which it continues.
+func (d *Delivery) Reset(name string, to uint64) (uint64, error) {
+	c := d.consumer(name)
+	if c == nil {
+		return 0, api.ErrConsumerNotFound
+	}
+	d.r.Lock()
+	cmd, seq, refused := c.m.Reset(to)
+	d.r.Unlock()
+	if refused != nil {
+		return 0, refused
+	}
+	if err := d.change(name, cmd); err != nil {
+		return 0, err
+	}
+	d.withConsumer(c, func(time.Time) {})
+	return seq, nil
+}
+
+// change runs a consumer command, through the log if the consumer is logged.
+func (d *Delivery) change(name string, cmd []byte) error {
+	if done, err := d.changeUnlogged(name, cmd); done {
+		return err
+	}
+	return proposal.Err(d.propose(cmd))
+}
+
+// changeUnlogged runs a command at once unless the consumer is logged. It decides under the lock,
+// because a change of retention can make a consumer logged at any time.
+func (d *Delivery) changeUnlogged(name string, cmd []byte) (done bool, err error) {
+	d.r.Lock()
+	defer d.r.Unlock()
+	if d.closed {
+		return true, d.refusal
+	}
+	if c := d.consumers[name]; c != nil && c.m.Durable() {
+		return false, nil
+	}
+	res, err := d.applyNow(cmd)
+	return true, proposal.Err(proposal.Result{Result: res}, err)
+}
+
+// LogConsumers starts logging the unlogged consumers whose state the stream's next configuration
+// needs. The caller keeps consumers from changing until that configuration is applied.
+func (d *Delivery) LogConsumers(cfg *api.StreamConfig) error {
+	d.r.Lock()
+	defer d.r.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(d.consumers)) {
+		c := d.consumers[name]
+		if d.closed || c.m.Durable() || !consumer.Logged(c.m.Config(), cfg) {
+			continue
+		}
+		rec := (&command.ConsumerState{Name: name, State: c.m.Snapshot()}).Append(nil)
+		if err := d.env.Order.ProposeLazy(d.r.Group, nil, rec); space.Missing(err) {
+			return api.ErrInsufficientResources
+		} else if err != nil {
+			return err
+		}
+		c.m.Keep()
+	}
+	return nil
+}

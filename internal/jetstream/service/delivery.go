@@ -1,0 +1,151 @@
+package service
+
+import (
+	"time"
+
+	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/lifecycle"
+	"petiole/storage"
+)
+
+// Delivery runs the live consumers of a stream. It is the replica's observer. The replica's lock
+// guards all its fields.
+type Delivery struct {
+	*term
+	expiry    *Expiry
+	consumers map[string]*liveConsumer
+	held      map[string]struct{} // consumers whose creation is not answered yet
+	unlogged  []uint64            // messages that unlogged consumers are done with
+	appended  appended
+
+	wake    lifecycle.Signal
+	pumping bool
+	ready   readyConsumers
+	pumped  storage.State // the state for which the pump was last woken
+
+	countedAt time.Time     // the last recount
+	countTime time.Duration // its duration
+}
+
+// liveConsumer is a consumer that serves clients.
+type liveConsumer struct {
+	m       *consumer.Machine
+	watched listener
+	cancel  func() // stops watching; nil if not watching
+	deleted bool
+	ready   bool            // queued for the pump
+	waiting []waitingRecord // for room in the log
+	octets  int             // of waiting
+}
+
+// listener is the destination of a push consumer.
+type listener struct{ subject, group string }
+
+func newDelivery(t *term, expiry *Expiry) *Delivery {
+	return &Delivery{term: t, expiry: expiry, consumers: map[string]*liveConsumer{}, held: map[string]struct{}{}, wake: lifecycle.NewSignal()}
+}
+
+func (d *Delivery) close() {
+	for _, c := range d.consumers {
+		if c.cancel != nil {
+			c.cancel()
+			c.cancel = nil
+		}
+	}
+	close(d.wake)
+}
+
+// MachineLocked returns a consumer's live machine, or nil. The caller only reads it.
+func (d *Delivery) MachineLocked(name string) *consumer.Machine {
+	if c := d.consumers[name]; c != nil {
+		return c.m
+	}
+	return nil
+}
+
+// Leave ends the waiting pull requests because the server is about to stop.
+func (d *Delivery) Leave() {
+	d.r.Lock()
+	defer d.r.Unlock()
+	for _, c := range d.consumers {
+		d.input(c, func(time.Time) { c.m.Leave() })
+	}
+}
+
+// consumer returns the consumer of that name.
+func (d *Delivery) consumer(name string) *liveConsumer {
+	d.r.Lock()
+	defer d.r.Unlock()
+	return d.consumers[name]
+}
+
+// withConsumer feeds an input to a consumer and delivers the resulting messages.
+func (d *Delivery) withConsumer(c *liveConsumer, input func(now time.Time)) {
+	d.r.Lock()
+	defer d.r.Unlock()
+	if !c.deleted {
+		d.input(c, input)
+	}
+}
+
+// input is withConsumer for a caller that holds the lock.
+func (d *Delivery) input(c *liveConsumer, input func(now time.Time)) {
+	if d.closed {
+		return
+	}
+	now := d.env.Clock.Moment()
+	input(now)
+	if c.m.Pump(now) {
+		d.wakePump(c)
+	}
+	d.settleUnlogged()
+	d.arm(c.m.Deadline())
+	d.pub.Flush()
+}
+
+// watchInterest tells a push consumer when its deliver subject gains or loses
+// listeners. The caller holds the lock.
+func (d *Delivery) watchInterest(c *liveConsumer) {
+	to := listener{c.m.Config().DeliverSubject, c.m.Config().DeliverGroup}
+	if c.cancel != nil {
+		if c.watched == to {
+			return
+		}
+		c.cancel()
+		c.cancel = nil
+	}
+	if to.subject == "" {
+		return
+	}
+	c.watched = to
+	listens := func() bool { return d.acc.Listens(to.subject, to.group) }
+	// The callback may run under any stream's lock, including this one.
+	c.cancel = d.acc.WatchListeners(to.subject, to.group, func(bool) {
+		d.env.Interest.Add(0, func() {
+			d.withConsumer(c, func(now time.Time) {
+				if c.watched == to {
+					c.m.InterestChanged(now, listens())
+				}
+			})
+		})
+	})
+	c.m.InterestChanged(d.env.Clock.Moment(), listens())
+}
+
+// tick serves the consumers' deadlines. The caller holds the lock.
+func (d *Delivery) tick() {
+	now := d.env.Clock.Moment()
+	for name, c := range d.consumers {
+		next := c.m.Deadline()
+		if !next.IsZero() && !next.After(now) {
+			if _, dead := c.m.Tick(now); dead {
+				created := c.m.Created()
+				d.env.Async.Add(0, func() { _ = d.Delete(name, created) })
+			} else if c.m.Pump(now) {
+				d.wakePump(c)
+			}
+			next = c.m.Deadline()
+		}
+		d.arm(next)
+	}
+}

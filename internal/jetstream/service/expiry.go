@@ -1,0 +1,86 @@
+package service
+
+import (
+	"time"
+
+	"petiole/internal/jetstream/space"
+	"petiole/storage"
+)
+
+// Expiry proposes the removal of expired messages.
+type Expiry struct {
+	*term
+	ages     *ages
+	proposed bool // an Expire command is in flight; guarded by the lock
+}
+
+// schedule arms the timer for the next expiry. The caller holds the lock.
+func (e *Expiry) schedule() {
+	if e.proposed || e.closed {
+		return
+	}
+	if at, ok := e.r.Machine.NextExpiry(); ok {
+		// One record for all that expire within a slack, not one for each.
+		slack := 100 * time.Millisecond
+		if age := e.r.Machine.Config().MaxAge; age > 0 {
+			slack = min(max(age/20, 5*time.Millisecond), slack)
+		}
+		e.arm(e.env.Clock.Moment().Add(time.Duration(at-e.env.Clock.Aged(e.env.Clock.Now())) + slack))
+	}
+}
+
+// tick expires the messages that are due. The caller holds the lock.
+func (e *Expiry) tick() {
+	at, ok := e.r.Machine.NextExpiry()
+	if !ok || e.proposed {
+		return
+	}
+	if now := e.env.Clock.Now(); at <= e.env.Clock.Aged(now) {
+		e.expire(now)
+	} else {
+		e.schedule()
+	}
+}
+
+func (e *Expiry) expire(now time.Time) {
+	rec := e.r.Machine.Due(now.UnixNano(), e.env.Clock.Aged(now)).AppendTo(nil)
+	e.proposed = true
+	if e.r.Memory {
+		if _, err := e.applyNow(rec); err != nil {
+			e.env.Life.Fail(err)
+		}
+		return
+	}
+	if err := e.env.Order.ProposeLazy(e.r.Group, nil, rec); err != nil {
+		// The log has no room, and no publish may come to arm the timer again.
+		e.proposed = false
+		e.arm(e.env.Clock.Moment().Add(space.Retry))
+		return
+	}
+	e.env.Order.Kick()
+}
+
+// Fresh reports, without the lock, whether m is certainly younger than life at the age clock's now.
+func (e *Expiry) Fresh(m *storage.Message, life time.Duration, now int64) bool {
+	return m.Time+e.ages.ahead.Load() > now-int64(life)
+}
+
+// overdue returns a test for expired messages, or nil if there are none. A hit triggers their
+// removal. The caller holds the lock.
+func (e *Expiry) overdue() func(*storage.Message) bool {
+	at, ok := e.r.Machine.NextExpiry()
+	if !ok {
+		return nil
+	}
+	now := e.env.Clock.Aged(e.env.Clock.Now())
+	if at > now {
+		return nil
+	}
+	return func(m *storage.Message) bool {
+		if !e.r.Machine.Expired(m, now) {
+			return false
+		}
+		e.arm(e.env.Clock.Moment())
+		return true
+	}
+}

@@ -1,0 +1,85 @@
+package service
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/space"
+)
+
+var ingestPool = sync.Pool{New: func() any { return new([]byte) }}
+
+// Ingest proposes a batch from an edge. done is called when the batch is durable or refused. It
+// still works once closed: the log then answers for the offline or rebuilt stream.
+func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) {
+	edge := b.Edge
+	finish := func(r proposal.Result) {
+		in.logLeftOut(edge, r.LeftOut)
+		var pos command.Position
+		if r.Position != nil {
+			pos = *r.Position
+		}
+		err := r.Err
+		if r.Rejected != nil {
+			err = r.Rejected
+		} else if r.Unknown != nil {
+			err = r.Unknown
+		}
+		if !in.env.DeferredSync || in.r.Memory || r.Replica == nil {
+			done(pos, err)
+			return
+		}
+		r.Replica.Durable.After(r.LSN, func() { done(pos, err) })
+	}
+	in.awaitRepublished()
+	if refused := in.room(0); refused != nil {
+		done(command.Position{}, refused)
+		return
+	}
+	in.admit()
+	if splitPosition(in, b, finish) {
+		return
+	}
+	in.ages.mark(in.env.Clock.Now(), true) // the messages age from now on
+	buf := ingestPool.Get().(*[]byte)
+	defer ingestPool.Put(buf)
+	*buf = b.AppendTo((*buf)[:0])
+	if in.r.Memory {
+		r, err := in.propose(slices.Clone(*buf))
+		if err != nil {
+			done(command.Position{}, err)
+			return
+		}
+		finish(r)
+		return
+	}
+	if err := in.env.Order.Propose(in.r.Group, &proposal.Call{Done: finish}, *buf); space.Missing(err) {
+		done(command.Position{}, fmt.Errorf("%w: %w", api.ErrInsufficientResources, err))
+	} else if err != nil {
+		done(command.Position{}, fmt.Errorf("stream %q: %w", in.r.ID.Name, err))
+	}
+}
+
+// leftOutEvery is the least time between two log lines of logLeftOut for one stream.
+const leftOutEvery = time.Minute
+
+// logLeftOut counts and logs messages of an edge that the stream's settings reject.
+func (in *Intake) logLeftOut(edge string, n uint64) {
+	if n == 0 {
+		return
+	}
+	in.leftOut.Add(n)
+	now, before := in.env.Clock.Now().UnixNano(), in.leftOutAt.Load()
+	if before != 0 && now-before < int64(leftOutEvery) || !in.leftOutAt.CompareAndSwap(before, now) {
+		return
+	}
+	in.env.Life.Go(func() { // a slow logger must not delay Apply
+		in.env.Log.Warn("messages of an edge are left out, as the stream's settings want it: see max_msg_size and discard_new_per_subject",
+			"stream", in.r.ID.String(), "edge", edge, "messages", in.leftOut.Swap(0))
+	})
+}

@@ -1,0 +1,229 @@
+package service
+
+import (
+	"fmt"
+	"slices"
+	"sync/atomic"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/batch"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/space"
+	"petiole/internal/jetstream/stream"
+)
+
+// Intake takes messages from clients and edges, checks them and proposes them. For a stream in
+// files it takes no lock.
+type Intake struct {
+	*term
+	ages   *ages
+	fast   *batch.Fast
+	atomic *batch.Atomic
+
+	leftOut   atomic.Uint64 // messages of edges dropped since leftOutAt
+	leftOutAt atomic.Int64  // when that was last logged, in Unix nanoseconds
+
+	// Guarded by the lock.
+	subs    []*broker.Subscription
+	scratch []byte
+}
+
+func newIntake(t *term, ages *ages) *Intake {
+	s := &Intake{term: t, ages: ages}
+	s.fast = batch.NewFast(t.r.ID.Name, &t.env.fastBatches, func(reply, doc []byte) { t.acc.PublishBytes(reply, nil, nil, doc) })
+	s.atomic = batch.NewAtomic(&t.env.atomicBatches, s.batchAbandoned)
+	return s
+}
+
+// subscribe replaces the subscriptions with the configured subjects in one step, so that no
+// publisher finds neither. The caller holds the lock.
+func (in *Intake) subscribe() (err error) {
+	if in.subs, err = in.acc.Rehandle(in.subs, in.r.Machine.Config().Subjects, in.onPublish); err != nil {
+		return fmt.Errorf("stream %q: %w", in.r.ID.Name, err)
+	}
+	return nil
+}
+
+func (in *Intake) close() {
+	in.atomic.Close()
+	in.fast.Close()
+	for _, sub := range in.subs {
+		sub.Close()
+	}
+	in.subs = nil
+}
+
+// onPublish takes a message on one of the stream's subjects.
+func (in *Intake) onPublish(m *broker.Msg) {
+	if !in.acc.Enabled() {
+		m.Decline()
+		return
+	}
+	if m.Origin == broker.FromServer { // the sender may hold a lock or be applying records
+		c := cloneMsg(m)
+		in.env.Async.Add(msgSize(m), func() {
+			in.Publish(c.Subject, c.Reply, c.Header, c.Data)
+			in.env.Order.Kick()
+		})
+		return
+	}
+	if t := m.Trace(); t != nil {
+		in.publishTraced(m, t)
+		return
+	}
+	in.awaitRepublished()
+	in.Publish(m.Subject, m.Reply, broker.WithoutRequester(m.Header), m.Data)
+}
+
+// awaitRepublished holds a publisher back while republished messages pile up. Republishing itself
+// cannot wait.
+func (in *Intake) awaitRepublished() {
+	if in.r.Config().RePublish != nil && in.env.Async.Full() {
+		in.env.Order.Kick()
+		in.env.Async.Await()
+	}
+}
+
+// msgSize returns the octets that a message takes while it is queued.
+func msgSize(m *broker.Msg) int {
+	return len(m.Subject) + len(m.Reply) + len(m.Header) + len(m.Data) + 256
+}
+
+func cloneMsg(m *broker.Msg) *broker.Msg {
+	return &broker.Msg{
+		Subject: slices.Clone(m.Subject), Reply: slices.Clone(m.Reply),
+		Header: slices.Clone(m.Header), Data: slices.Clone(m.Data),
+	}
+}
+
+// Publish proposes a message. The slices are not retained.
+func (in *Intake) Publish(subj, reply, header, data []byte) {
+	cfg := in.r.Config()
+	if batch.IsFast(reply) {
+		in.publishFast(cfg, subj, reply, header, data)
+		return
+	}
+	if cfg.NoAck {
+		reply = nil
+	}
+	if refused := in.room(len(subj) + len(header) + len(data)); refused != nil {
+		if !in.answerDuplicate(reply, header) { // that needs no room
+			in.refuse(reply, refused)
+		}
+		return
+	}
+	in.admit()
+	if cfg.AllowAtomicPublish && !cfg.Sealed && len(header) > 0 && in.publishBatched(subj, reply, header, data) {
+		return
+	}
+	if in.r.Memory {
+		in.publishMemory(subj, reply, header, data)
+		return
+	}
+	p := proposal.NewPublish(in.acc, reply)
+	now := in.env.Clock.Now()
+	in.ages.mark(now, false)
+	p.Head = command.AppendPublishHead(p.Head[:0], now.UnixNano(), in.ages.steady(now), subj, len(header))
+	p.Parts = [3][]byte{p.Head, header, data}
+	if err := in.env.Order.Propose(in.r.Group, p, p.Parts[:]...); err != nil {
+		p.Release()
+		in.refuse(reply, logRefusal(err))
+	}
+}
+
+// answerDuplicate acknowledges a message that the stream already has, and reports whether it did.
+func (in *Intake) answerDuplicate(reply, header []byte) bool {
+	if len(header) == 0 {
+		return false
+	}
+	in.r.Lock()
+	seq, ok := in.r.Machine.Known(header, in.ages.steady(in.env.Clock.Now()))
+	in.r.Unlock()
+	if ok && len(reply) > 0 {
+		in.acc.PublishBytes(reply, nil, nil, api.AppendPubAck(nil, in.r.ID.Name, seq, true))
+	}
+	return ok
+}
+
+// admit waits until tables and log are within their budgets. It also opens the stream's file, so
+// that the applying goroutine need not. That goroutine meets any error again.
+func (in *Intake) admit() {
+	if in.r.Memory {
+		return
+	}
+	in.env.Checkpointer.Pass(in.r.Table())
+	if f := in.r.File(); !f.IsOpen() {
+		if _, err := f.Acquire(); err == nil {
+			f.Release()
+		}
+	}
+}
+
+// room refuses n more octets if the server, the account or the disk has no room for them.
+func (in *Intake) room(n int) *api.Error {
+	limit, used := in.env.Quota.Bounds(in.r.Memory)
+	if limit > 0 && used+int64(n) > limit && used+int64(in.r.Growth(n)) > limit {
+		in.env.Quota.Refuse(in.r.Memory, n)
+		return api.ErrInsufficientResources
+	}
+	if !in.acc.Room(in.r.Memory, n) && !in.acc.Room(in.r.Memory, in.r.Growth(n)) {
+		return api.ErrAccountResourcesExceeded
+	}
+	if in.r.Unsettled() {
+		return api.ErrInsufficientResources
+	}
+	if !in.r.Memory && in.env.Space.Full.Load() { // no checkpoint could move it out of the log
+		return api.ErrInsufficientResources
+	}
+	return nil
+}
+
+// refuse answers a publish with an error.
+func (in *Intake) refuse(reply []byte, refused *api.Error) {
+	if len(reply) > 0 {
+		in.acc.PublishBytes(reply, nil, nil, api.AppendPubErr(nil, in.r.ID.Name, refused))
+	}
+}
+
+// logRefusal returns the answer to a publish that the log did not take.
+func logRefusal(err error) *api.Error {
+	if space.Missing(err) {
+		return api.ErrInsufficientResources
+	}
+	return api.ErrStreamStoreFailed.With("err", err)
+}
+
+func (in *Intake) publishMemory(subject, reply, header, data []byte) {
+	now := in.env.Clock.Now()
+	in.ages.mark(now, false)
+	var room [128]byte
+	head := command.AppendPublishHead(room[:0], now.UnixNano(), in.ages.steady(now), subject, len(header))
+	in.storeInMemory(reply, head, header, data)
+}
+
+// storeInMemory applies and acknowledges a record of a stream in memory. It reports false if the
+// service is closed.
+func (in *Intake) storeInMemory(reply []byte, parts ...[]byte) (stream.Result, bool) {
+	rec := slices.Concat(parts...) // which the store keeps
+	in.r.Lock()
+	defer in.r.Unlock()
+	if in.closed {
+		return stream.Result{}, false
+	}
+	r, err := in.applyNow(rec)
+	if err != nil {
+		in.env.Life.Fail(err)
+		return r, false
+	}
+	if in.republisher.enabled() {
+		in.republisher.send(in.pub, &r)
+	}
+	if len(reply) > 0 {
+		in.scratch = proposal.AppendAck(in.scratch[:0], in.r.ID.Name, &r)
+		in.pub.PublishBytes(reply, nil, nil, in.scratch)
+	}
+	in.pub.Flush()
+	return r, true
+}

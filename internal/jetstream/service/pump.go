@@ -1,0 +1,115 @@
+package service
+
+import (
+	"maps"
+	"slices"
+	"time"
+)
+
+// wakePump queues a consumer for delivery, or all if c is nil. The caller holds the lock.
+func (d *Delivery) wakePump(c *liveConsumer) {
+	if len(d.consumers) == 0 || d.closed {
+		return
+	}
+	d.ready.add(c)
+	d.wake.Wake()
+}
+
+// Hold keeps a new consumer from delivering until release is called, so that its creator gets the
+// answer before the first message.
+func (d *Delivery) Hold(name string) (release func()) {
+	d.r.Lock()
+	defer d.r.Unlock()
+	d.held[name] = struct{}{}
+	return func() {
+		d.r.Lock()
+		defer d.r.Unlock()
+		delete(d.held, name)
+		if c := d.consumers[name]; c != nil {
+			d.wakePump(c)
+		}
+	}
+}
+
+// pump delivers messages on its own goroutine until the service closes.
+func (d *Delivery) pump() {
+	var r pumpRound
+	for range d.wake {
+		for more := true; more; more = r.more || len(r.left) > 0 {
+			if !d.deliver(&r) {
+				return
+			}
+		}
+	}
+}
+
+// pumpRound is one pass over the ready consumers.
+type pumpRound struct {
+	list, left []*liveConsumer
+	more       bool // some have more to deliver
+}
+
+// readyConsumers may have messages to deliver. The pump skips the others, which can be thousands.
+type readyConsumers struct {
+	all  bool
+	list []*liveConsumer
+}
+
+// add adds a consumer, or all if c is nil.
+func (r *readyConsumers) add(c *liveConsumer) {
+	switch {
+	case c == nil:
+		r.all = true
+	case !c.ready:
+		c.ready = true
+		r.list = append(r.list, c)
+	}
+}
+
+// take appends them to list and forgets them.
+func (r *readyConsumers) take(list []*liveConsumer, consumers map[string]*liveConsumer) []*liveConsumer {
+	if r.all {
+		list = slices.AppendSeq(list, maps.Values(consumers))
+	} else {
+		list = append(list, r.list...)
+	}
+	for _, c := range r.list {
+		c.ready = false
+	}
+	clear(r.list)
+	r.all, r.list = false, r.list[:0]
+	return list
+}
+
+// pumpTime bounds how long the pump holds the lock.
+const pumpTime = 5 * time.Millisecond
+
+// deliver continues or begins a round. It reports false once the service is closed.
+func (d *Delivery) deliver(r *pumpRound) bool {
+	d.r.Lock()
+	defer d.r.Unlock()
+	if d.closed {
+		return false
+	}
+	if len(r.left) == 0 {
+		clear(r.list)
+		r.list, r.more = d.ready.take(r.list[:0], d.consumers), false
+		r.left = r.list
+	}
+	now, began := d.env.Clock.Moment(), time.Now()
+	for len(r.left) > 0 && time.Since(began) < pumpTime {
+		c := r.left[0]
+		r.left = r.left[1:]
+		if _, held := d.held[c.m.Name()]; c.deleted || held {
+			continue
+		}
+		if c.m.Pump(now) {
+			d.ready.add(c)
+			r.more = true
+		}
+		d.arm(c.m.Deadline())
+	}
+	d.settleUnlogged()
+	d.pub.Flush()
+	return true
+}

@@ -1,0 +1,54 @@
+package service
+
+import (
+	"log/slog"
+	"strconv"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/stream"
+	"petiole/internal/wire"
+)
+
+// republisher publishes stored messages again under a transformed subject.
+type republisher struct {
+	name        string
+	transform   *stream.Transform // nil: disabled
+	headersOnly bool
+}
+
+func newRepublisher(r *replica.Replica, log *slog.Logger) republisher {
+	cfg := r.Config().RePublish
+	if cfg == nil {
+		return republisher{}
+	}
+	t, err := stream.NewTransform(cfg.Source, cfg.Destination)
+	if err != nil { // validated with the request
+		log.Error("messages are not republished", "stream", r.ID.String(), "err", err)
+	}
+	return republisher{r.ID.Name, t, cfg.HeadersOnly}
+}
+
+func (p *republisher) enabled() bool { return p.transform != nil }
+
+// send republishes the messages that a record stored.
+func (p *republisher) send(pub *broker.Publisher, r *stream.Result) {
+	for i := range r.Taken {
+		p.sendOne(pub, &r.Taken[i])
+	}
+}
+
+func (p *republisher) sendOne(pub *broker.Publisher, m *stream.Taken) {
+	to, ok := p.transform.Apply(m.Subject)
+	if !ok {
+		return
+	}
+	kv := append(requests.Describe(p.name, &m.Message), requests.HeaderLastSeq, strconv.FormatUint(m.Prev, 10))
+	data := m.Data
+	if p.headersOnly {
+		kv = append(kv, "Nats-Msg-Size", strconv.Itoa(len(data)))
+		data = nil
+	}
+	pub.Publish(to, "", wire.WithHeader(nil, m.Header, kv...), data)
+}

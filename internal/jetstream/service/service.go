@@ -1,0 +1,232 @@
+// Package service serves one stream for one term of leadership. [Start] builds a service from a
+// replica, and closing discards it with everything that the log does not have.
+//
+//	Intake     subjects, batches and edges: checks messages and proposes them
+//	Delivery   live consumers, acknowledgements and the pump
+//	Sweeper    proposes long removals in pieces
+//	Expiry     proposes the removal of expired messages
+//
+// The parts share a term and the replica's lock. Exported methods lock for themselves unless their
+// name ends in Locked. Nothing waits for the log under the lock: records made there are proposed
+// lazily.
+package service
+
+import (
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/batch"
+	"petiole/internal/jetstream/checkpointer"
+	"petiole/internal/jetstream/clock"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/lifecycle"
+	"petiole/internal/jetstream/ordering"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/space"
+	"petiole/internal/jetstream/stream"
+	"petiole/internal/jetstream/tenant"
+	"petiole/storage/metadb"
+	"petiole/storage/wal"
+)
+
+// Env is shared by all services of a node.
+type Env struct {
+	Log   *slog.Logger
+	Life  *lifecycle.Group
+	Order ordering.Log
+	Clock *clock.Clock
+	Meta  *metadb.DB
+	Space *space.Space
+	Quota *tenant.Quota
+	// Checkpointer holds publishers back while tables or log exceed their budgets.
+	Checkpointer *checkpointer.Checkpointer
+	// Async runs work that may wait for the log. Interest runs work that only takes streams' locks.
+	Async, Interest *lifecycle.Queue
+	WakeEraser      func()
+	// StreamsChanged runs on Async after a change that concerns exports.
+	StreamsChanged func()
+	SweepSlice     int
+	DeferredSync   bool // records are applied before they are durable
+
+	atomicBatches batch.Totals
+	fastBatches   atomic.Int64
+}
+
+// Service serves one stream. It stays safe to call once closed.
+type Service struct {
+	*term
+	Intake   *Intake
+	Delivery *Delivery
+	Sweeper  *Sweeper
+	Expiry   *Expiry
+
+	cfg *api.StreamConfig // the configuration that the parts follow; guarded by the lock
+}
+
+// Start begins to serve a replica. The caller holds the replica's lock.
+func Start(env *Env, r *replica.Replica, acc *tenant.Account) (*Service, error) {
+	t := &term{env: env, r: r, acc: acc, pub: acc.NewPublisher(), removals: removalWaiters{}}
+	s := &Service{term: t, cfg: r.Config()}
+	t.applyNow, t.onTimer = s.applyUnlogged, s.tick
+	r.Machine.Replay(stream.RulesInForce)
+	ages, err := startAges(t)
+	if err != nil {
+		return nil, err
+	}
+	s.republisher = newRepublisher(r, env.Log)
+	s.Expiry = &Expiry{term: t, ages: ages}
+	s.Delivery = newDelivery(t, s.Expiry)
+	s.Sweeper = newSweeper(t)
+	s.Intake = newIntake(t, ages)
+	r.Consumers.Attach(s.Delivery)
+	if err := s.Intake.subscribe(); err != nil {
+		s.close(api.ErrClusterNotAvail)
+		return nil, err
+	}
+	s.Expiry.schedule()
+	s.Sweeper.start()
+	if r.ErasuresLocked().Len() > 0 {
+		env.WakeEraser()
+	}
+	return s, nil
+}
+
+// ResignLocked closes the service because another node takes over. Waiting clients are told to
+// ask again.
+func (s *Service) ResignLocked() {
+	for _, c := range s.Delivery.consumers {
+		c.m.Leave()
+	}
+	s.pub.Flush()
+	s.close(api.ErrClusterNotAvail)
+}
+
+// CloseLocked closes the service because the stream stops on this node.
+func (s *Service) CloseLocked() {
+	s.Delivery.retryRecords() // the log may have room now
+	s.close(api.ErrStreamNotFound)
+}
+
+// DeleteLocked closes the service because the stream is deleted, and tells the waiting clients.
+func (s *Service) DeleteLocked() {
+	for _, c := range s.Delivery.consumers {
+		c.m.Deleted()
+	}
+	s.pub.Flush()
+	s.CloseLocked()
+	clear(s.Delivery.consumers)
+}
+
+func (s *Service) close(refusal *api.Error) {
+	s.closed, s.refusal = true, refusal
+	if s.timer != nil {
+		s.timer.Stop()
+	}
+	s.removals.abandon()
+	s.Intake.close()
+	s.Delivery.close()
+	s.r.Consumers.Detach()
+}
+
+// Propose proposes a command and waits until it is applied.
+func (s *Service) Propose(cmd []byte) (proposal.Result, error) { return s.propose(cmd) }
+
+// ApplyLocked applies a committed record to the replica and carries out its effects. The service
+// must be open. Call SettleLocked after the last record of a run.
+func (s *Service) ApplyLocked(rec *wal.Record, out *tenant.Replies) (stream.Result, error) {
+	began := pieceStart(rec.Data)
+	res, err := s.r.ApplyLocked(rec)
+	if err == nil {
+		err = s.react(rec.Data, &res, began)
+	}
+	if err == nil && s.republisher.enabled() {
+		s.republisher.send(out.To(s.acc), &res)
+	}
+	return res, err
+}
+
+// applyUnlogged implements term.applyNow.
+func (s *Service) applyUnlogged(cmd []byte) (stream.Result, error) {
+	began := pieceStart(cmd)
+	res, err := s.r.ExecuteLocked(cmd)
+	if err == nil {
+		err = s.react(cmd, &res, began)
+	}
+	if err != nil {
+		return res, err
+	}
+	s.SettleLocked()
+	if !command.IsConsumer(res.Kind) {
+		s.r.Durable.Set(s.r.Store.State())
+	}
+	return res, nil
+}
+
+// pieceStart returns the time if cmd is a piece of a removal. Other commands skip the clock.
+func pieceStart(cmd []byte) time.Time {
+	if command.KindOf(cmd) == command.KindSweep {
+		return time.Now()
+	}
+	return time.Time{}
+}
+
+// react tells the parts about an applied command.
+func (s *Service) react(cmd []byte, res *stream.Result, began time.Time) error {
+	switch res.Kind {
+	case command.KindDeleteMsg:
+		var c command.DeleteMsg
+		if res.Removed > 0 && !s.r.Memory && c.Decode(cmd) == nil && c.Erase {
+			s.env.WakeEraser()
+		}
+	case command.KindSetConfig:
+		return s.reconfigure()
+	case command.KindSweep:
+		s.Sweeper.applied(res, time.Since(began))
+		if res.Removed > 0 && len(res.Ended) == 0 {
+			s.Delivery.recount()
+		}
+	case command.KindExpire:
+		s.Expiry.proposed = false
+	}
+	return nil
+}
+
+func (s *Service) reconfigure() error {
+	old, cfg := s.cfg, s.r.Config()
+	s.cfg, s.republisher = cfg, newRepublisher(s.r, s.env.Log)
+	s.Delivery.reconfigure()
+	if err := s.Intake.subscribe(); err != nil {
+		return err
+	}
+	// Exports select streams by subject, and hold messages depending on retention.
+	if !slices.Equal(old.Subjects, cfg.Subjects) || old.Retention != cfg.Retention || (old.SubjectTransform == nil) != (cfg.SubjectTransform == nil) {
+		s.env.Async.Add(0, s.env.StreamsChanged)
+	}
+	return nil
+}
+
+// SettleLocked starts the work that follows from a run of applied records.
+func (s *Service) SettleLocked() {
+	s.Delivery.settle(s.r.MeasureLocked())
+	s.Expiry.schedule()
+	s.Sweeper.start()
+}
+
+// tick implements term.onTimer.
+func (s *Service) tick() {
+	s.r.Lock()
+	defer s.r.Unlock()
+	if s.closed || s.env.Life.Stopping() {
+		return
+	}
+	s.timerAt = time.Time{}
+	s.Delivery.tick()
+	s.Expiry.tick()
+	s.Delivery.retryRecords()
+	s.Delivery.settleUnlogged()
+	s.pub.Flush()
+}

@@ -1,0 +1,137 @@
+package service
+
+import (
+	"bytes"
+	"slices"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/space"
+	"petiole/storage"
+)
+
+// sink carries out the effects of a live consumer, under the replica's lock.
+type sink struct {
+	d     *Delivery
+	entry *liveConsumer
+}
+
+func (k *sink) Deliver(subject string, reply []byte, m *storage.Message) {
+	k.d.pub.Deliver(subject, m.Subject, reply, m.Header, m.Data)
+}
+
+func (k *sink) Status(subject, reply string, header []byte) {
+	k.d.pub.Publish(subject, reply, header, nil)
+}
+
+// Record queues the record while the log has no room. Later records and their replies wait behind it.
+func (k *sink) Record(cmd []byte, ackReply string) {
+	c := k.entry
+	if len(c.waiting) == 0 && !space.Missing(k.d.record(cmd, ackReply)) {
+		return // done, or the log has failed or is closed, which others report
+	}
+	c.waiting = append(c.waiting, waitingRecord{bytes.Clone(cmd), ackReply})
+	c.octets += len(cmd) + len(ackReply)
+	k.d.arm(k.d.env.Clock.Moment().Add(space.Retry))
+}
+
+func (k *sink) Interest(subject string) bool { return k.d.acc.HasInterest(subject) }
+
+func (k *sink) Listens(subject, group string) bool { return k.d.acc.Listens(subject, group) }
+
+func (k *sink) Congested(subject string) bool {
+	return k.d.env.Async.Full() || k.entry.backlogged() || k.d.pub.Congested(subject)
+}
+
+func (k *sink) Advisory(subject string, a *api.ConsumerAdvisory) {
+	if a.Reason == consumer.ReasonDamaged {
+		k.d.env.Log.Error("a consumer passes over a message that is damaged on disk; delete the message to be rid of it",
+			"stream", k.d.r.ID.String(), "consumer", a.Consumer, "seq", a.StreamSeq)
+	}
+	k.d.acc.AnnounceBy(k.d.pub, a.Type, subject, a)
+}
+
+// Acked is called only for unlogged consumers: the replica handles the logged ones.
+func (k *sink) Acked(seq uint64, _ bool) { k.d.unlogged = append(k.d.unlogged, seq) }
+
+// waitingRecord is a record of a consumer that waits for room in the log.
+type waitingRecord struct {
+	cmd   []byte
+	reply string // answered when the record is durable; may be empty
+}
+
+// MaxWaiting bounds a consumer's waiting records, in octets. Above it the consumer neither
+// delivers nor takes acknowledgements.
+const MaxWaiting = 1 << 20
+
+func (c *liveConsumer) backlogged() bool { return c.octets >= MaxWaiting }
+
+// record proposes a consumer's record.
+func (d *Delivery) record(cmd []byte, ackReply string) error {
+	var tag any
+	if ackReply != "" {
+		tag = &proposal.Ack{Reply: ackReply}
+	}
+	err := d.env.Order.ProposeLazy(d.r.Group, tag, cmd)
+	if err == nil && tag != nil {
+		d.env.Order.Kick()
+	}
+	return err
+}
+
+// retryRecords proposes the records that waited for room. The caller holds the lock.
+func (d *Delivery) retryRecords() {
+	for _, c := range d.consumers {
+		n := 0
+		for n < len(c.waiting) && !space.Missing(d.record(c.waiting[n].cmd, c.waiting[n].reply)) {
+			c.octets -= len(c.waiting[n].cmd) + len(c.waiting[n].reply)
+			n++
+		}
+		c.waiting = slices.Delete(c.waiting, 0, n)
+		if len(c.waiting) > 0 {
+			d.arm(d.env.Clock.Moment().Add(space.Retry))
+		} else {
+			c.waiting = nil
+		}
+	}
+}
+
+// settleUnlogged proposes the removal of messages that unlogged consumers are done with. The
+// caller holds the lock and is outside any machine.
+func (d *Delivery) settleUnlogged() {
+	for len(d.unlogged) > 0 {
+		seqs := d.unlogged
+		d.unlogged = nil
+		for i, seq := range seqs {
+			if !d.r.Consumers.Unwanted(seq) {
+				continue
+			}
+			rec := (&command.Acked{Seq: seq}).AppendTo(nil)
+			if d.r.Memory {
+				if _, err := d.applyNow(rec); err != nil {
+					d.env.Life.Fail(err)
+					return
+				}
+				continue
+			}
+			if err := d.env.Order.ProposeLazy(d.r.Group, nil, rec); space.Missing(err) {
+				d.unlogged = seqs[i:] // retried by the timer
+				d.arm(d.env.Clock.Moment().Add(space.Retry))
+				return
+			} // else it fails with the log, which others report
+		}
+	}
+}
+
+// Backlog returns what waits for room in the log: octets of consumers' records, and removals of
+// acknowledged messages.
+func (d *Delivery) Backlog() (octets, removals int) {
+	d.r.Lock()
+	defer d.r.Unlock()
+	for _, c := range d.consumers {
+		octets += c.octets
+	}
+	return octets, len(d.unlogged)
+}

@@ -1,0 +1,92 @@
+package service
+
+import (
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/stream"
+	"petiole/internal/jetstream/tenant"
+)
+
+// term is what the parts of a service share: the replica, one publisher, one timer and the way
+// into the log.
+type term struct {
+	env *Env
+	r   *replica.Replica
+	acc *tenant.Account
+	// applyNow applies a command that bypasses the log. The caller holds the lock.
+	applyNow func(cmd []byte) (stream.Result, error)
+	onTimer  func()
+
+	// Guarded by the replica's lock.
+	closed      bool
+	refusal     *api.Error        // the answer to requests once closed
+	pub         *broker.Publisher // flushed before the lock is released
+	republisher republisher
+	removals    removalWaiters
+	timer       *time.Timer
+	timerAt     time.Time // zero: not armed
+}
+
+// arm makes the timer fire no later than at, a [clock.Clock.Moment]. The caller holds the lock.
+func (t *term) arm(at time.Time) {
+	if at.IsZero() || t.closed || !t.timerAt.IsZero() && !at.Before(t.timerAt) {
+		return
+	}
+	t.timerAt = at
+	in := at.Sub(t.env.Clock.Moment())
+	if t.timer == nil {
+		t.timer = time.AfterFunc(in, t.onTimer)
+		return
+	}
+	t.timer.Reset(in)
+}
+
+// propose proposes a command and waits until it is applied.
+func (t *term) propose(cmd []byte) (proposal.Result, error) {
+	if !t.r.Memory {
+		return proposal.Wait(t.env.Order, t.env.Life, t.r.Group, cmd)
+	}
+	t.r.Lock()
+	defer t.r.Unlock()
+	if t.closed {
+		return proposal.Result{Rejected: t.refusal}, nil
+	}
+	res, err := t.applyNow(cmd)
+	if err == nil && t.republisher.enabled() {
+		t.republisher.send(t.pub, &res)
+		t.pub.Flush()
+	}
+	return proposal.Result{Result: res, Replica: t.r, Removals: t.removals.add(res.Begun)}, err
+}
+
+// removalWaiters holds the requests that wait for a removal to end, by removal.
+type removalWaiters map[uint64]chan uint64
+
+// add returns [proposal.Result.Removals] for the removals that a record began.
+func (w removalWaiters) add(begun []uint64) (list []<-chan uint64) {
+	for _, id := range begun {
+		w[id] = make(chan uint64, 1)
+		list = append(list, w[id])
+	}
+	return list
+}
+
+// finish reports the end of a removal.
+func (w removalWaiters) finish(id, removed uint64) {
+	if ch := w[id]; ch != nil {
+		ch <- removed
+		delete(w, id)
+	}
+}
+
+// abandon tells all waiters that this service will not finish their removals.
+func (w removalWaiters) abandon() {
+	for _, ch := range w {
+		close(ch)
+	}
+	clear(w)
+}

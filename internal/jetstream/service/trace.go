@@ -1,0 +1,101 @@
+package service
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/batch"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/stream"
+	"petiole/internal/wire"
+)
+
+// publishTraced publishes a traced message. It waits for the outcome to complete the trace.
+func (in *Intake) publishTraced(m *broker.Msg, t *broker.Trace) {
+	if batch.IsFast(m.Reply) || bytes.Contains(m.Header, batchPrefix) {
+		// The outcome is known only when the batch ends.
+		t.Stream(in.r.ID.Name, "", false, "")
+		if !t.Only {
+			in.Publish(m.Subject, m.Reply, broker.WithoutTrace(m.Header), m.Data)
+		}
+		return
+	}
+	now := in.env.Clock.Now()
+	in.r.Lock()
+	would, err := in.r.Machine.Try(command.Publish{
+		Time: now.UnixNano(), Steady: in.ages.steady(now), Subject: string(m.Subject), Header: m.Header, Data: m.Data,
+	})
+	in.r.Unlock()
+	res := would.Result
+	switch {
+	case err != nil:
+		res.Refused = api.ErrStreamStoreFailed.With("err", err)
+	case !t.Only:
+		res = in.publishAndWait(m)
+	case res.Refused == nil && !res.Duplicate:
+		res.Refused = in.room(len(m.Subject) + len(m.Header) + len(m.Data))
+	}
+	switch {
+	case res.Refused != nil:
+		t.Stream(in.r.ID.Name, "", false, traceReason(res.Refused, m.Header))
+	case res.Duplicate:
+		t.Stream(in.r.ID.Name, "", false, "msgid is duplicate")
+	default:
+		t.Stream(in.r.ID.Name, would.Subject, would.Unwanted, "")
+		if t.Only {
+			return // there is no sequence to acknowledge
+		}
+	}
+	if len(m.Reply) > 0 && !in.r.Config().NoAck {
+		in.acc.PublishBytes(m.Reply, nil, nil, proposal.AppendAck(nil, in.r.ID.Name, &res))
+	}
+}
+
+// publishAndWait stores a message without its trace headers and returns the result.
+func (in *Intake) publishAndWait(m *broker.Msg) stream.Result {
+	header := broker.WithoutTrace(m.Header)
+	if refused := in.room(len(m.Subject) + len(header) + len(m.Data)); refused != nil {
+		return stream.Result{Refused: refused}
+	}
+	in.admit()
+	now := in.env.Clock.Now()
+	in.ages.mark(now, false)
+	rec := command.AppendPublishHead(nil, now.UnixNano(), in.ages.steady(now), m.Subject, len(header))
+	r, err := in.propose(append(append(rec, header...), m.Data...))
+	switch {
+	case err != nil:
+		r.Refused = logRefusal(err)
+	case r.Rejected != nil:
+		r.Refused = r.Rejected
+	}
+	return r.Result
+}
+
+// traceReason words a refusal as nats-server's traces do.
+func traceReason(refused *api.Error, header []byte) string {
+	expected := func(key string) string {
+		v, _ := wire.HeaderValue(header, key)
+		return string(v)
+	}
+	_, found, _ := strings.Cut(refused.Description, ": ")
+	switch refused.ErrCode {
+	case api.ErrStreamMessageExceedsMaximum.ErrCode, api.ErrStreamHeaderExceedsMaximum.ErrCode:
+		return "maximum payload exceeded"
+	case api.ErrMessageTTLDisabled.ErrCode:
+		return "message TTL disabled"
+	case api.ErrStreamNotMatch.ErrCode, api.ErrStreamStoreFailed.ErrCode, api.ErrStreamRollupFailed.ErrCode:
+		return refused.Description
+	case api.ErrStreamWrongLastSequence.ErrCode:
+		if seq := expected("Nats-Expected-Last-Subject-Sequence"); seq != "" && seq != found {
+			return fmt.Sprintf("last sequence by subject mismatch: %s vs %s", seq, found)
+		}
+		return fmt.Sprintf("last sequence mismatch: %s vs %s", expected("Nats-Expected-Last-Sequence"), found)
+	case api.ErrStreamWrongLastMsgID.ErrCode:
+		return fmt.Sprintf("last msgid mismatch: %q vs %q", expected(stream.HeaderExpectedLastID), found)
+	}
+	return refused.Error()
+}

@@ -1,0 +1,95 @@
+package jetstream
+
+import (
+	"fmt"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/exports"
+	"petiole/internal/jetstream/proposal"
+	"petiole/storage"
+)
+
+// This file has the methods that an edge's exports use.
+
+// MetaExport is the metadata key of a stream created for an export. Its value names the hub's stream.
+const MetaExport = "petiole.export"
+
+// Hold makes the stream keep messages for an export. It returns when the hold is applied.
+func (s *Stream) Hold(h *command.Hold) error {
+	if err := proposal.Err(s.propose(h.AppendTo(nil))); err != nil {
+		return fmt.Errorf("stream %q cannot keep messages for the export to %s: %w", s.Name(), h.To, err)
+	}
+	return nil
+}
+
+// Confirm is Hold without waiting. The record goes with the next commit.
+func (s *Stream) Confirm(h *command.Hold) error {
+	if s.replica.Memory {
+		return s.Hold(h)
+	}
+	if err := s.env.order.ProposeLazy(s.replica.Group, nil, h.AppendTo(nil)); err != nil {
+		return fmt.Errorf("stream %q: %w", s.Name(), err)
+	}
+	return nil
+}
+
+// Holds returns the holds of all exports.
+func (s *Stream) Holds() []command.Hold {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.replica.Machine.Holds()
+}
+
+// LostBy returns how many messages limits removed before the export's hub confirmed them, and the
+// last such sequence.
+func (s *Stream) LostBy(to string) (n, last uint64) {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.replica.Machine.LostBy(to)
+}
+
+// Pending counts the messages on the subjects after a sequence, and returns the first.
+func (s *Stream) Pending(subjects []string, after uint64) (n uint64, first storage.Message) {
+	f := storage.Filter{Patterns: subjects}
+	if n = s.replica.Store.NumPending(f, after+1); n == 0 {
+		return 0, first
+	}
+	first, err := s.replica.Store.LoadNext(f, after+1)
+	if seq, damaged := storage.Damaged(err); damaged { // its time is unknown
+		first.Seq = seq
+	}
+	return n, first
+}
+
+// Replaces reports whether messages can go below the stream's limits: by replacement or by TTL.
+func (s *Stream) Replaces() bool {
+	cfg := s.replica.Config()
+	return cfg.MaxMsgsPer > 0 || cfg.AllowRollup || cfg.AllowMsgTTL
+}
+
+// Refuses reports whether a full stream refuses messages. held says that an export forbids
+// removing older ones.
+func (s *Stream) Refuses(held bool) bool {
+	cfg := s.replica.Config()
+	limited := cfg.MaxMsgs > 0 || cfg.MaxBytes > 0
+	return limited && held || cfg.Discard == api.DiscardNew && (limited || cfg.MaxMsgsPer > 0)
+}
+
+// Keeps reports whether the stream removes messages that consumers are done with.
+func (s *Stream) Keeps() bool { return s.replica.Config().Retention != api.LimitsPolicy }
+
+// Opened returns the stream's last sequence at the start of this run.
+func (s *Stream) Opened() uint64 { return s.env.runs.OpenedAt(s.replica.Group) }
+
+// Runs returns the known runs of the stream's exports. The caller owns the slice.
+func (s *Stream) Runs() []exports.Run { return s.env.runs.List(s.replica.Group, s.replica.UID) }
+
+// NoteRuns adds runs or replaces those of the same incarnation, and returns when that is durable.
+// The runs of a stream in memory are not saved.
+func (s *Stream) NoteRuns(list ...exports.Run) error {
+	if err := s.env.runs.Note(s.replica.Group, s.replica.UID, !s.replica.Memory, list...); err != nil {
+		return fmt.Errorf("noting how stream %q is exported: %w", s.Name(), err)
+	}
+	return nil
+}

@@ -1,0 +1,106 @@
+package jetstream
+
+import (
+	"fmt"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/stream"
+	"petiole/storage"
+)
+
+// This file has the methods that a hub uses to take in exports.
+
+// MetaIngest is [api.MetaIngest].
+const MetaIngest = api.MetaIngest
+
+// Ingest proposes a batch from an edge and returns. Call [Engine.Kick] after the last batch at
+// hand. The batch may be reused at once.
+//
+// done gets the stream's position when the batch is durable and applied, or refused
+// (command.ErrStaleIncarnation, ErrOutOfOrder, ErrDiverged). With stream.ErrFull the position shows
+// how much was taken. Calls of done keep the order of Ingest. done must not block or call the stream.
+func (s *Stream) Ingest(in *command.Ingest, done func(command.Position, error)) {
+	svc := s.serving()
+	if svc == nil {
+		done(command.Position{}, api.ErrClusterNotAvail)
+		return
+	}
+	svc.Intake.Ingest(in, done)
+}
+
+// Position returns the position of an export. With Options.SyncInterval it may be ahead of the disk.
+func (s *Stream) Position(edge string, uid [16]byte) (command.Position, bool) {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	p, ok := s.replica.Machine.Position(edge, uid)
+	if !ok {
+		return command.Position{}, false
+	}
+	pos := *p
+	pos.Past = s.replica.Machine.Past(edge, uid)
+	return pos, true
+}
+
+// DurablePosition is [Stream.Position], but waits until the position is durable.
+func (s *Stream) DurablePosition(edge string, uid [16]byte) (command.Position, bool, error) {
+	p, ok := s.Position(edge, uid)
+	if err := s.Sync(); err != nil {
+		return command.Position{}, false, err
+	}
+	return p, ok, nil
+}
+
+// Positions returns the positions of all exports, keyed by "edge/uid in hex".
+func (s *Stream) Positions() map[string]command.Position {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	list := map[string]command.Position{}
+	s.replica.Machine.Positions(func(edge string, uid [16]byte, p *command.Position) {
+		list[edge+"/"+fmt.Sprintf("%x", uid)] = *p
+	})
+	return list
+}
+
+// Own reports whether the stream has had messages, none of them from an edge.
+func (s *Stream) Own() bool {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	cfg := s.replica.Machine.Config()
+	return s.replica.Store.State().Last >= max(cfg.FirstSeq, 1) && !s.replica.Machine.Filled() && cfg.Metadata[MetaIngest] != "true"
+}
+
+// Fits reports whether the stream's own limits leave room for a message of an edge.
+func (s *Stream) Fits(n stream.Need) bool {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.stopped || s.replica.Machine.Fits(n)
+}
+
+// Lives counts an edge's positions. From stream.MaxLives on, a new one evicts the least recently used.
+func (s *Stream) Lives(edge string) int {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.replica.Machine.Lives(edge)
+}
+
+// Keep marks an export's position as recently used.
+func (s *Stream) Keep(edge string, uid [16]byte) error {
+	p, ok := s.Position(edge, uid)
+	if !ok {
+		return nil
+	}
+	// A repeated batch has no other effect.
+	again := command.Ingest{Edge: edge, UID: uid, Incarnation: p.Incarnation, Base: p.Through, First: p.Through, Through: p.Through}
+	_, err := s.propose(again.AppendTo(nil))
+	return err
+}
+
+// Within reports whether all messages are on subjects that match the pattern.
+func (s *Stream) Within(pattern string) bool {
+	st := s.replica.Store.State()
+	return st.Msgs == s.replica.Store.NumPending(storage.Filter{Patterns: []string{pattern}}, st.First)
+}
+
+// Room reports whether the account's limits let the stream take n more octets.
+func (s *Stream) Room(n int64) bool { return s.acc.Room(s.replica.Memory, s.replica.Growth(int(n))) }

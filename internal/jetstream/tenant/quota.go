@@ -1,0 +1,104 @@
+package tenant
+
+import (
+	"iter"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/jetstream/api"
+)
+
+// Quota holds the server's limits, max_mem and max_file, and the usage of all accounts.
+type Quota struct {
+	log                 *slog.Logger
+	maxMemory, maxStore atomic.Int64 // 0 or less: no limit
+	memUsed, storeUsed  atomic.Int64
+	refused             atomic.Pointer[refusal]
+	loggedAt            atomic.Pointer[time.Time]
+}
+
+// refusal describes a message that exceeded the quota.
+type refusal struct {
+	memory bool
+	octets int
+	at     time.Time
+}
+
+// limit returns the configuration key of the exceeded limit.
+func (r *refusal) limit() string {
+	if r.memory {
+		return "max_mem"
+	}
+	return "max_file"
+}
+
+// refusalTTL is how long a refusal is reported.
+const refusalTTL = time.Hour
+
+// Set changes the limits.
+func (q *Quota) Set(memory, store int64) {
+	q.maxMemory.Store(memory)
+	q.maxStore.Store(store)
+}
+
+// Bounds returns the limit and the usage, in memory or on disk.
+func (q *Quota) Bounds(memory bool) (limit, used int64) {
+	if memory {
+		return q.maxMemory.Load(), q.memUsed.Load()
+	}
+	return q.maxStore.Load(), q.storeUsed.Load()
+}
+
+// Refuse records that a message exceeded the quota.
+func (q *Quota) Refuse(memory bool, octets int) {
+	if q.refused.Load() != nil {
+		return
+	}
+	r := &refusal{memory, octets, time.Now()}
+	if !q.refused.CompareAndSwap(nil, r) {
+		return
+	}
+	if last := q.loggedAt.Load(); last == nil || r.at.Sub(*last) > refusalTTL {
+		q.loggedAt.Store(&r.at)
+		q.log.Warn("messages are refused: the streams have reached the server's limit; raise the limit, or delete or purge streams", "limit", r.limit())
+	}
+}
+
+// Exceeded names the limit that refuses messages, or returns "".
+func (q *Quota) Exceeded() string {
+	r := q.refused.Load()
+	if r == nil {
+		return ""
+	}
+	if limit, used := q.Bounds(r.memory); limit <= 0 || used+int64(r.octets) <= limit || time.Since(r.at) > refusalTTL {
+		q.refused.CompareAndSwap(r, nil)
+		return ""
+	}
+	return r.limit()
+}
+
+// CheckStream refuses a stream whose max_bytes, added to that of the others, exceeds the quota.
+func (q *Quota) CheckStream(cfg *api.StreamConfig, others iter.Seq[*api.StreamConfig]) error {
+	memory := cfg.Storage == api.MemoryStorage
+	limit := q.maxStore.Load()
+	if memory {
+		limit = q.maxMemory.Load()
+	}
+	if limit <= 0 || cfg.MaxBytes <= 0 {
+		return nil
+	}
+	sum := cfg.MaxBytes
+	for c := range others {
+		if c.Storage == cfg.Storage && c.MaxBytes > 0 {
+			sum += c.MaxBytes
+		}
+	}
+	switch {
+	case sum <= limit:
+		return nil
+	case memory:
+		return api.ErrMemoryResourcesExceeded
+	}
+	return api.ErrStorageResourcesExceeded
+}
