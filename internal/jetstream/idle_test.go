@@ -126,7 +126,7 @@ func TestIdleMemory(t *testing.T) {
 	must(js.Publish(ctx, "little", nil))
 	const subjects = worthClosing/subjectMemory + 1
 	for i := range subjects {
-		must(js.PublishAsync(fmt.Sprintf("much.%d", i), nil))
+		must(js.PublishAsync(fmt.Sprintf("much.%d", i), nil, jetstream.WithStallWait(patience)))
 	}
 	open := func(name string) bool {
 		s, _ := n.e.Stream(name)
@@ -148,7 +148,7 @@ func TestIdleSubjects(t *testing.T) {
 	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "KEYS", Subjects: []string{"key.*"}, MaxMsgsPerSubject: 1})
 	for i := range worthClosing/subjectMemory + 1 {
-		must(js.PublishAsync(fmt.Sprintf("key.%d", i), nil))
+		must(js.PublishAsync(fmt.Sprintf("key.%d", i), nil, jetstream.WithStallWait(patience)))
 	}
 	<-js.PublishAsyncComplete()
 	if err := n.e.Checkpoint(); err != nil {
