@@ -9,7 +9,7 @@ const repetitions = 3
 type pace struct {
 	patience time.Duration // until both have to show the same
 	rest     time.Duration // for which consumers must not change before the next step
-	stretch  time.Duration // factor for the expiry of short pull requests
+	stretch  int           // factor for the expiry of short pull requests
 }
 
 var (

@@ -34,7 +34,7 @@ type peer struct {
 	mail   mail
 	seen   memory
 	// stretch is that of the pair's pace.
-	stretch time.Duration
+	stretch int
 }
 
 // startPeer starts the server on an empty store below dir.

@@ -71,7 +71,7 @@ func pull(p *peer, args object, number int) (string, error) {
 	}
 	if expires := time.Duration(numeric(args, "expires")); expires > 0 && expires < time.Second {
 		args = without(args)
-		args["expires"] = min(expires*p.stretch, time.Second)
+		args["expires"] = min(expires*time.Duration(p.stretch), time.Second)
 	}
 	body := text(p.resolve(without(args, "name"), ""))
 	if err := p.nc.PublishRequest(fmt.Sprint("$JS.API.CONSUMER.MSG.NEXT.S.", args["name"]), inbox, []byte(body)); err != nil {
