@@ -53,9 +53,9 @@ type writeCounter struct {
 }
 
 // message counts a message that is appended to a stream's store.
-func (c *writeCounter) message(m *storage.Message) {
+func (c *writeCounter) message(size uint64) {
 	if c.counting.Load() {
-		c.messages.Add(m.Size())
+		c.messages.Add(size)
 	}
 }
 

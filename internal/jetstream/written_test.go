@@ -54,7 +54,7 @@ func TestWrittenDuringStall(t *testing.T) {
 	disk := simbolt.New(dir, 1)
 	t.Cleanup(disk.Close)
 	n := startNode(t, dir)
-	n.e.stores.writes.message(&storage.Message{Subject: "s"})
+	n.e.stores.writes.message((&storage.Message{Subject: "s"}).Size())
 	saving, answers := make(chan struct{}), make(chan struct{})
 	disk.CutAtUpdate(1, func() {
 		close(saving)

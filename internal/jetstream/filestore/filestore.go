@@ -63,8 +63,8 @@ type Options struct {
 	// found damaged, 0 if it is not one's. Neither may block or call the store.
 	Opened  func(n int64)
 	Damaged func(f *Store, seq uint64, err error)
-	Stored  func(*storage.Message) // is told what is appended
-	Total   *atomic.Int64          // of what the files of all streams have in use; nil: nobody wants to know
+	Stored  func(size uint64) // counts appended messages
+	Total   *atomic.Int64     // of what the files of all streams have in use; nil: nobody wants to know
 }
 
 // New returns a store whose file is closed.
@@ -236,7 +236,7 @@ func (f *Store) Append(m storage.Message) (uint64, error) {
 		return 0, err
 	}
 	defer f.Release()
-	f.o.Stored(&m)
+	f.o.Stored(m.Size())
 	return st.Append(m)
 }
 
