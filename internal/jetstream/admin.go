@@ -31,8 +31,9 @@ type admin struct {
 	// wantedHolds returns the holds that exports want on a stream; see Engine.OnKeep.
 	wantedHolds atomic.Pointer[func(account, stream string) []command.Hold]
 
-	mu        sync.Mutex // serializes changes and guards nextGroup; held while waiting for the log
+	mu        sync.Mutex // serializes changes and guards what follows; held while waiting for the log
 	nextGroup uint64     // ahead of the catalog's after a failed creation
+	claims    claims
 }
 
 // create creates a stream, or returns the existing one if its configuration is the same.
@@ -118,18 +119,8 @@ func (a *admin) proposeCreate(acc *tenant.Account, cfg *api.StreamConfig) error 
 
 // checkOverlap refuses subjects that another stream of the account has.
 func (a *admin) checkOverlap(acc *tenant.Account, cfg *api.StreamConfig) error {
-	overlaps := func(id catalog.ID, subjects []string) bool {
-		return id.Account == acc.Name() && id.Name != cfg.Name && requests.Overlap(subjects, cfg.Subjects)
-	}
-	for id, s := range a.streams.all() {
-		if overlaps(id, s.replica.Config().Subjects) {
-			return api.ErrStreamSubjectOverlap
-		}
-	}
-	for id, d := range a.repairs.Offline.All() {
-		if overlaps(id, d.Record.Config.Subjects) {
-			return api.ErrStreamSubjectOverlap
-		}
+	if !a.claims.claim(a.streams, catalog.ID{Account: acc.Name(), Name: cfg.Name}, cfg.Subjects) {
+		return api.ErrStreamSubjectOverlap
 	}
 	return nil
 }

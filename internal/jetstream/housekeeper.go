@@ -49,11 +49,28 @@ func (h *housekeeper) run() error {
 		if err := h.round(); err != nil {
 			return err
 		}
+		h.pause()
 		// With nothing open there is nothing to close.
 		if !ticking && h.stores.opened.Load() > 0 {
 			ticking = true
 			tick.Reset(h.o.IdleClose / idleTicks)
 		}
+	}
+}
+
+// pausePerStream is about ten times what a round spends on a stream that needs nothing.
+const pausePerStream = 20 * time.Microsecond
+
+// pause lets chores gather between two rounds. A round visits every stream, so one round for each
+// created or opened stream would take quadratic time.
+func (h *housekeeper) pause() {
+	n := len(h.streams.all())
+	if n <= DefaultMaxOpenStores || h.stores.opened.Load() > 4*int64(h.o.MaxOpenStores) {
+		return
+	}
+	select {
+	case <-h.life.Done():
+	case <-time.After(time.Duration(n) * pausePerStream):
 	}
 }
 

@@ -17,9 +17,10 @@ import (
 
 // streamSet finds streams by name. Lookups take no lock. Only the applier changes the set.
 type streamSet struct {
-	online  atomic.Pointer[map[catalog.ID]*Stream] // replaced, never changed
-	offline *repair.Offline
-	moveMu  sync.Mutex // makes restore atomic for snapshot
+	online   atomic.Pointer[map[catalog.ID]*Stream] // replaced, never changed
+	offline  *repair.Offline
+	moveMu   sync.Mutex    // makes restore atomic for snapshot
+	restores atomic.Uint64 // counts the calls of restore
 }
 
 func newStreamSet(offline *repair.Offline) *streamSet {
@@ -107,6 +108,21 @@ func (set *streamSet) snapshot() (map[catalog.ID]*Stream, map[catalog.ID]*repair
 	return set.all(), set.offline.All()
 }
 
+// subjects yields the subjects of all streams, online and offline.
+func (set *streamSet) subjects(yield func(catalog.ID, []string) bool) {
+	online, offline := set.snapshot()
+	for id, s := range online {
+		if !yield(id, s.replica.Config().Subjects) {
+			return
+		}
+	}
+	for id, d := range offline {
+		if !yield(id, d.Record.Config.Subjects) {
+			return
+		}
+	}
+}
+
 func (set *streamSet) add(list ...*Stream) {
 	m := maps.Clone(set.all())
 	for _, s := range list {
@@ -125,6 +141,7 @@ func (set *streamSet) remove(s *Stream) {
 func (set *streamSet) restore(d *repair.Stream, s *Stream) {
 	set.moveMu.Lock()
 	defer set.moveMu.Unlock()
+	set.restores.Add(1)
 	set.offline.Remove(d)
 	set.add(s)
 }

@@ -58,3 +58,13 @@ func (l *literals[V]) drop(token string) {
 }
 
 func (l *literals[V]) len() int { return len(l.few) + len(l.many) }
+
+// each calls fn for every node.
+func (l *literals[V]) each(fn func(*node[V])) {
+	for _, c := range l.few {
+		fn(c.node)
+	}
+	for _, n := range l.many {
+		fn(n)
+	}
+}

@@ -1,0 +1,32 @@
+package subject
+
+// Overlaps reports whether some literal subject matches both pattern and a subject in the index.
+func (x *Index[V]) Overlaps(pattern string) bool {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	for stack := []branch[V]{{&x.root, pattern}}; len(stack) > 0; {
+		b := stack[len(stack)-1]
+		stack = stack[:len(stack)-1]
+		tok, rest, more := next(b.rest)
+		found := b.l.tail != nil || tok == ">" && !b.l.empty()
+		visit := func(n *node[V]) {
+			switch {
+			case n == nil:
+			case !more:
+				found = found || n.here()
+			case n.next != nil:
+				stack = append(stack, branch[V]{n.next, rest})
+			}
+		}
+		visit(b.l.star)
+		if tok == "*" {
+			b.l.lit.each(visit)
+		} else {
+			visit(b.l.lit.get(tok))
+		}
+		if found {
+			return true
+		}
+	}
+	return false
+}

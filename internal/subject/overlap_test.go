@@ -1,0 +1,28 @@
+package subject
+
+import (
+	"slices"
+	"testing"
+
+	"pgregory.net/rapid"
+)
+
+// The index agrees with a comparison of all pairs.
+func TestIndexOverlaps(t *testing.T) {
+	pattern := rapid.StringMatching(`([a-l*]\.){0,3}[a-l*>]`)
+	rapid.Check(t, func(t *rapid.T) {
+		var x Index[int]
+		held := rapid.SliceOfN(pattern, 0, 40).Draw(t, "held")
+		for i, s := range held {
+			if err := x.Insert(s, "", i); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, p := range rapid.SliceOfN(pattern, 20, 20).Draw(t, "asked") {
+			want := slices.ContainsFunc(held, func(s string) bool { return Overlaps(s, p) })
+			if got := x.Overlaps(p); got != want {
+				t.Fatalf("%s overlaps %v: %v, want %v", p, held, got, want)
+			}
+		}
+	})
+}
