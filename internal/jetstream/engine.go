@@ -160,7 +160,7 @@ func (e *Engine) recover() error {
 	e.eraser = e.maintenance.newEraser()
 	e.factory.replicas = replica.Env{
 		Log: e.log, Dir: e.dir, Meta: e.meta, Damage: &e.repairs.Counters, Catalog: e.book, CatalogChanged: e.chores.Wake,
-		SyncLog: e.order.Sync, Rules: e.journal.Rules, Now: e.clock.Moment, Skew: e.clock.Skew,
+		SyncLog: e.order.Sync, Rules: e.journal.Rules, Skew: e.clock.Skew,
 		MaxPayload: e.o.MaxPayload, SweepSlice: e.o.SweepSlice, Capacity: e.o.capacity, Strict: e.o.replica,
 	}
 	e.factory.services = service.Env{

@@ -140,13 +140,12 @@ func (cs *Consumers) put(name string, cfg *api.ConsumerConfig, created time.Time
 		cs.add(c)
 		return false
 	}
-	now := cs.env.Now()
 	refiltered = !slices.Equal(c.Machine.Config().Filters(), cfg.Filters())
 	if cs.drives(c) {
-		c.Machine.Update(now, cfg)
+		c.Machine.Update(time.Time{}, cfg) // only a live machine uses the time
 	}
 	if cs.observer != nil {
-		cs.observer.ConsumerUpdated(name, now, cfg)
+		cs.observer.ConsumerUpdated(name, cfg)
 	}
 	return refiltered
 }

@@ -1,8 +1,6 @@
 package replica
 
 import (
-	"time"
-
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
 	"petiole/storage"
@@ -19,7 +17,7 @@ type Observer interface {
 
 	// ConsumerAdded must call [Consumer.Fork]. The next three repeat a command on the fork.
 	ConsumerAdded(c *Consumer)
-	ConsumerUpdated(name string, now time.Time, cfg *api.ConsumerConfig)
+	ConsumerUpdated(name string, cfg *api.ConsumerConfig)
 	ConsumerReset(name string, cmd []byte) error
 	ConsumerDeleted(name string)
 	// ConsumerAdvanced follows each record or purge that a logged machine has applied.

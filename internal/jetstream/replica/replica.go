@@ -41,8 +41,7 @@ type Env struct {
 	SyncLog func() error
 	// Rules returns the rules by which a record was first applied.
 	Rules func(storage.LSN) stream.Rules
-	// Now dates changes to a consumer's configuration. Skew and MaxPayload go into [consumer.Env].
-	Now        func() time.Time
+	// Skew and MaxPayload go into [consumer.Env].
 	Skew       func() time.Duration
 	MaxPayload int
 

@@ -87,9 +87,9 @@ func (d *Delivery) ConsumerAdded(applied *replica.Consumer) {
 }
 
 // ConsumerUpdated implements [replica.Observer].
-func (d *Delivery) ConsumerUpdated(name string, now time.Time, cfg *api.ConsumerConfig) {
+func (d *Delivery) ConsumerUpdated(name string, cfg *api.ConsumerConfig) {
 	c := d.consumers[name]
-	c.m.Update(now, cfg)
+	c.m.Update(d.env.Clock.Moment(), cfg)
 	d.resume(c)
 }
 
