@@ -171,7 +171,7 @@ func (d *decoder) block(v value, keys []key) bool {
 			continue
 		}
 		if k.set == nil {
-			d.fail(c, "not supported yet", "", strings.ReplaceAll(k.accepts, "`edge status`", "`"+d.program.String()+" status`"))
+			d.fail(c, "not supported yet", "", k.accepts)
 			continue
 		}
 		if other, dup := seen[k.names[0]]; dup {
