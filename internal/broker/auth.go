@@ -2,7 +2,6 @@ package broker
 
 import (
 	"cmp"
-	"crypto/subtle"
 	"crypto/x509"
 	"encoding/base64"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/nats-io/nkeys"
-	"golang.org/x/crypto/bcrypt"
 
 	"petiole/internal/secret"
 	"petiole/internal/subject"
@@ -128,7 +126,7 @@ func (id *identity) knows(secret, got string) bool {
 	if secret != "" && id.proved == now {
 		return true
 	}
-	if !secretIs(secret, got) {
+	if !matches(secret, got) {
 		return false
 	}
 	id.proved = now
@@ -267,13 +265,5 @@ func (a *auth) byCert(id *identity) *User {
 	return named(id.cert.Subject.ToRDNSequence().String())
 }
 
-// compareHash is [bcrypt.CompareHashAndPassword], but for a test that counts.
-var compareHash = bcrypt.CompareHashAndPassword
-
-// secretIs compares got with a configured secret, plain or bcrypt.
-func secretIs(want, got string) bool {
-	if secret.IsHash(want) {
-		return compareHash([]byte(want), []byte(got)) == nil
-	}
-	return subtle.ConstantTimeCompare([]byte(want), []byte(got)) == 1
-}
+// matches is [secret.Matches]. A test replaces it to count comparisons.
+var matches = secret.Matches

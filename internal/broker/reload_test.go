@@ -131,11 +131,12 @@ func TestReloadWhileAClientBecomesAnotherUser(t *testing.T) {
 // another one: with many clients a reload would take minutes.
 func TestReloadComparesNoHashTwice(t *testing.T) {
 	var compared atomic.Int64
-	compareHash = func(hash, password []byte) error {
+	original := matches
+	matches = func(configured, given string) bool {
 		compared.Add(1)
-		return bcrypt.CompareHashAndPassword(hash, password)
+		return original(configured, given)
 	}
-	defer func() { compareHash = bcrypt.CompareHashAndPassword }()
+	defer func() { matches = original }()
 	hash := func(password string) string {
 		h, err := bcrypt.GenerateFromPassword([]byte(password), bcrypt.MinCost)
 		check(t, err)

@@ -4,6 +4,7 @@
 package secret
 
 import (
+	"crypto/sha256"
 	"crypto/subtle"
 	"errors"
 	"regexp"
@@ -75,10 +76,12 @@ func UserSeed(file []byte) (nkeys.KeyPair, error) {
 	return nil, errors.New("there is no seed of a user nkey (SU…) in it")
 }
 
-// Matches compares what somebody says with a configured secret, in clear or as a hash.
+// Matches reports whether given is the configured secret, which is plain text or a bcrypt
+// hash. Plain text is compared by digest, so that a wrong length takes no shortcut.
 func Matches(configured, given string) bool {
 	if IsHash(configured) {
 		return bcrypt.CompareHashAndPassword([]byte(configured), []byte(given)) == nil
 	}
-	return subtle.ConstantTimeCompare([]byte(configured), []byte(given)) == 1
+	want, got := sha256.Sum256([]byte(configured)), sha256.Sum256([]byte(given))
+	return subtle.ConstantTimeCompare(want[:], got[:]) == 1
 }

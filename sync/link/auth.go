@@ -1,10 +1,10 @@
 package link
 
 import (
+	"cmp"
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/subtle"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -13,7 +13,6 @@ import (
 	"sync"
 
 	"github.com/nats-io/nkeys"
-	"golang.org/x/crypto/bcrypt"
 
 	secrets "petiole/internal/secret"
 	"petiole/sync/frame"
@@ -211,13 +210,10 @@ func signed(public string, in, sig []byte) bool {
 // alike.
 const absent = "\x00no such user"
 
+// password reports whether got is the user's password. It caches matches of hashes.
 func (v *verifier) password(want, user, got string) bool {
-	if want == "" {
-		want = absent
-	}
 	if !secrets.IsHash(want) {
-		a, b := sha256.Sum256([]byte(want)), sha256.Sum256([]byte(got))
-		return subtle.ConstantTimeCompare(a[:], b[:]) == 1
+		return secrets.Matches(cmp.Or(want, absent), got)
 	}
 	mac := hmac.New(sha256.New, v.key[:])
 	fmt.Fprintf(mac, "%d %s %d %s %s", len(user), user, len(got), got, want)
@@ -228,7 +224,7 @@ func (v *verifier) password(want, user, got string) bool {
 	if ok {
 		return true
 	}
-	if bcrypt.CompareHashAndPassword([]byte(want), []byte(got)) != nil {
+	if !secrets.Matches(want, got) {
 		return false
 	}
 	v.mu.Lock()
