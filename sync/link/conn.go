@@ -105,23 +105,29 @@ func asError(err error, code frame.Code) *frame.Error {
 
 // outbox writes control frames from many goroutines to one stream, without
 // blocking them. Positions are coalesced: only the latest of each offer goes.
+// It has a goroutine only while it writes: a hub has thousands of idle links.
 type outbox struct {
 	w     *quic.Stream
 	wrote func()                  // called before each write
 	brief bool                    // positions go in their brief form
-	full  context.CancelCauseFunc // called when the peer takes nothing
-	wake  chan struct{}
+	fail  context.CancelCauseFunc // called when a write fails or the peer takes nothing
 
 	mu    sync.Mutex
+	idle  bool // started, not failed, and no flush runs
 	buf   []byte
-	large int // octets of answers in buf
+	spare []byte // the buffer of the latest write
+	large int    // octets of answers in buf
 	pos   map[uint32]frame.Position
 	order []uint32 // offers in pos
 }
 
-func newOutbox(w *quic.Stream, full context.CancelCauseFunc) *outbox {
-	return &outbox{w: w, wrote: func() {}, full: full, wake: make(chan struct{}, 1), pos: map[uint32]frame.Position{}}
+// newOutbox returns an outbox that only queues until start is called.
+func newOutbox(w *quic.Stream, fail context.CancelCauseFunc) *outbox {
+	return &outbox{w: w, wrote: func() {}, fail: fail, pos: map[uint32]frame.Position{}}
 }
+
+// start begins writing. It is called once.
+func (o *outbox) start() { go o.flush() }
 
 // add queues what fn appends.
 func (o *outbox) add(fn func([]byte) []byte) {
@@ -132,7 +138,7 @@ func (o *outbox) add(fn func([]byte) []byte) {
 	}
 	o.mu.Unlock()
 	if full {
-		o.full(&frame.Error{Code: frame.CodeTooLarge, Text: "control frames are not taken by their receiver"})
+		o.fail(&frame.Error{Code: frame.CodeTooLarge, Text: "control frames are not taken by their receiver"})
 	}
 	o.kick()
 }
@@ -162,44 +168,49 @@ func (o *outbox) position(offer uint32, p frame.Position) {
 	o.kick()
 }
 
+// kick starts a flush unless one runs.
 func (o *outbox) kick() {
-	select {
-	case o.wake <- struct{}{}:
-	default:
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.idle {
+		o.idle = false
+		go o.flush()
 	}
 }
 
-// run writes until the stream fails or done is closed.
-func (o *outbox) run(done <-chan struct{}) error {
-	var out []byte
-	for {
-		select {
-		case <-done:
-			return nil
-		case <-o.wake:
-		}
-		o.mu.Lock()
-		if cap(out) > maxOutbox { // large answers were in it
-			out = nil
-		}
-		out, o.buf, o.large = o.buf, out[:0], 0
-		for _, id := range o.order {
-			p := o.pos[id]
-			if o.brief {
-				out = frame.AppendAck(out, id, &p)
-			} else {
-				out = frame.AppendPosition(out, id, &p)
-			}
-			delete(o.pos, id)
-		}
-		o.order = o.order[:0]
-		o.mu.Unlock()
-		if len(out) == 0 {
-			continue
-		}
+// flush writes until the queue is empty or the stream fails.
+func (o *outbox) flush() {
+	for out := o.take(); len(out) > 0; out = o.take() {
 		o.wrote()
 		if _, err := o.w.Write(out); err != nil {
-			return fmt.Errorf("write control stream: %w", err)
+			o.fail(fmt.Errorf("write control stream: %w", err))
+			return
 		}
 	}
+}
+
+// maxSpare bounds the buffers that an outbox keeps for reuse, in octets.
+const maxSpare = 4 << 10
+
+// take returns the queued frames, valid until the next call. If there are none, the
+// outbox becomes idle.
+func (o *outbox) take() []byte {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	out := o.buf
+	for _, id := range o.order {
+		p := o.pos[id]
+		if o.brief {
+			out = frame.AppendAck(out, id, &p)
+		} else {
+			out = frame.AppendPosition(out, id, &p)
+		}
+	}
+	clear(o.pos)
+	o.buf, o.spare, o.order, o.large = o.spare[:0], out, o.order[:0], 0
+	if cap(out) > maxSpare {
+		o.spare = nil
+	}
+	o.idle = len(out) == 0
+	return out
 }

@@ -49,8 +49,10 @@ type edgeConn struct {
 	reviewing sync.Mutex
 }
 
-// serve uses a connection until it ends. leave is called when the edge has proven who
-// it is, or has not.
+// serve admits or refuses a connection. It calls leave when that is decided.
+//
+// An admitted connection runs on new goroutines: checking signatures has grown the stack
+// of this one, and an idle edge would keep that memory.
 func (h *Hub) serve(conn *quic.Conn, leave func()) {
 	defer leave()
 	c := &edgeConn{
@@ -59,9 +61,7 @@ func (h *Hub) serve(conn *quic.Conn, leave func()) {
 	}
 	c.large.of, c.large.max = &h.large, largePerEdge*h.largest()
 	c.ctx, c.cancel = context.WithCancelCause(h.ctx)
-	defer c.cancel(nil)
-	stop := context.AfterFunc(conn.Context(), func() { c.cancel(context.Cause(conn.Context())) })
-	defer stop()
+	context.AfterFunc(conn.Context(), func() { c.cancel(context.Cause(conn.Context())) }) // every path closes conn
 
 	ctl, r, welcome, refusal := c.admit()
 	if refusal == nil && c.id.welcome != nil {
@@ -70,22 +70,10 @@ func (h *Hub) serve(conn *quic.Conn, leave func()) {
 	}
 	var older *edgeConn
 	if refusal == nil {
-		if older, refusal = h.register(c); refusal == nil {
-			defer h.unregister(c)
-		}
+		older, refusal = h.register(c)
 	}
 	if refusal != nil {
-		if ctl != nil {
-			ctl.SetWriteDeadline(time.Now().Add(time.Second))
-			_, err := ctl.Write(refusal.Append(nil))
-			if err == nil && refusal.RetryAfter > 0 { // the close would overtake it, and has only the text
-				select {
-				case <-c.ctx.Done():
-				case <-time.After(time.Second):
-				}
-			}
-		}
-		closeWith(conn, refusal)
+		c.reject(ctl, refusal)
 		return
 	}
 	leave()
@@ -116,12 +104,35 @@ func (h *Hub) serve(conn *quic.Conn, leave func()) {
 		}
 	}
 	h.log.Info("edge connected", "edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User, "account", cmp.Or(c.id.Account, accounts.Global), "addr", c.id.Addr, "version", c.hello.Software)
-	c.goDo(func() error { return c.out.run(c.ctx.Done()) })
+	out.start()
 	c.goDo(func() error { return c.read(r) })
-	c.goDo(c.acceptStreams)
-	h.review(c) // one for all may have been between the first look and register
-	<-c.ctx.Done()
-	c.expire() // not any more
+	h.wg.Go(func() {
+		c.cancel(c.acceptStreams())
+		c.close()
+	})
+	h.review(c) // a Review may have run between admit and register
+}
+
+// reject sends the refusal and closes the connection. ctl may be nil.
+func (c *edgeConn) reject(ctl *quic.Stream, refusal *frame.Error) {
+	if ctl != nil {
+		ctl.SetWriteDeadline(time.Now().Add(time.Second))
+		_, err := ctl.Write(refusal.Append(nil))
+		if err == nil && refusal.RetryAfter > 0 { // the close would overtake it, and has only the text
+			select {
+			case <-c.ctx.Done():
+			case <-time.After(time.Second):
+			}
+		}
+	}
+	closeWith(c.conn, refusal)
+}
+
+// close tears down a registered connection whose context has ended.
+func (c *edgeConn) close() {
+	h, conn := c.h, c.conn
+	defer h.unregister(c)
+	c.expire() // stops the timer
 
 	cause := context.Cause(c.ctx)
 	bye := asError(cause, frame.CodeInternal)

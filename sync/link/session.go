@@ -122,7 +122,7 @@ func (s *session) start() error {
 	for _, x := range s.e.exports {
 		s.goDo(func() error { return x.drive(s) })
 	}
-	s.goDo(func() error { return s.out.run(s.ctx.Done()) })
+	s.out.start()
 	s.goDo(func() error { return s.read(ctl) })
 	return nil
 }

@@ -127,5 +127,5 @@ func (o options) memory(ctx context.Context, s *rig.Site) error {
 	if err != nil {
 		return err
 	}
-	return limit("idle edge with one export, in the hub's memory", float64(after.RSS-before.RSS)/float64(n)/1024, 105, "KiB")
+	return limit("idle edge with one export, in the hub's memory", float64(after.RSS-before.RSS)/float64(n)/1000, 95, "KB")
 }
