@@ -49,7 +49,7 @@ func (u noUplink) Fleet() fleet.Report {
 
 // self is what an edge tells about itself.
 func (n *Node) self(st *link.EdgeStatus, e fleet.Edge) fleet.Report {
-	e.Name, e.Version = n.nameAtHub(), Version
+	e.Name, e.Version = n.nameAtHub(st.EdgeID), Version
 	return fleet.Report{
 		Time: time.Now(), Here: e.Name, Edges: []fleet.Edge{e},
 		Hub: fleet.Hub{Name: st.HubName, Version: st.HubVersion, History: []*int64{}, Streams: []fleet.Stream{}, Nodes: []fleet.Node{}},

@@ -3,6 +3,7 @@ package app
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -115,10 +116,15 @@ func (n *Node) linkJoined(ctx context.Context) (any, error) {
 	return linked{Connected: st.Connected, Hub: st.HubName, Error: st.LastError}, nil
 }
 
-// nameAtHub returns what the hub calls this edge.
-func (n *Node) nameAtHub() string {
-	if up := n.Config().Uplink; up != nil && up.Name != "" {
-		return up.Name
+// nameAtHub returns the hub's name for the edge with this public device key. An unnamed edge
+// is named after the key, because the server's id changes at each start.
+func (n *Node) nameAtHub(device string) string {
+	c := n.Config()
+	switch {
+	case c.Uplink != nil && c.Uplink.Name != "":
+		return c.Uplink.Name
+	case c.ServerName == "" && device != "":
+		return fmt.Sprintf("edge-%.10s", device)
 	}
 	return n.Broker.Name()
 }

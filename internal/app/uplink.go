@@ -60,9 +60,13 @@ func Uplink(n *Node) (Link, error) {
 	if err != nil {
 		return nil, Exit(ExitCannotStore, fmt.Errorf("device key: %w", err))
 	}
+	id, err := device.PublicKey()
+	if err != nil {
+		return nil, fmt.Errorf("device key: %w", err)
+	}
 	lc := link.EdgeConfig{
 		URLs: c.Uplink.URLs,
-		Name: n.nameAtHub(),
+		Name: n.nameAtHub(id),
 		Auth: link.Auth{User: c.Uplink.User, Password: c.Uplink.Password, NKeyFile: c.Uplink.NkeySeedFile, Credentials: c.Uplink.Credentials},
 		TLS:  link.ClientTLS{CAFile: c.Uplink.CAFile, Pinned: c.Uplink.Pinned, ServerName: c.Uplink.ServerName},
 
