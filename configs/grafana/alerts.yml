@@ -44,6 +44,13 @@ groups:
         annotations:
           summary: "Edge {{ $labels.edge }} is not connected"
           description: "Are the machine and its router switched on? It keeps its messages until it is back."
+      - alert: PetioleEdgesOmitted
+        expr: petiole_omitted{kind="edge"} > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "No alert watches {{ $value }} edges of {{ $labels.instance }}"
+          description: "Give the scrape job the page's login (basic_auth). With it, 5,000 edges have series."
       - alert: PetioleEdgeBehind
         expr: petiole_export_lag_seconds > 900 and on (instance, job, edge) petiole_edge_up == 1
         for: 15m

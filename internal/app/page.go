@@ -6,20 +6,24 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/internal/page"
 )
 
-// page returns what people see in a browser. local: only this machine can reach it, and nobody
-// has to log in.
-func (n *Node) page(local bool) http.Handler {
+// page returns the web page, behind the login that cfg asks for.
+func (n *Node) page(cfg *config.Config) *page.Handler {
+	var login page.Login
+	if cfg.HTTP.Login != config.LoginNever {
+		login = onlookers{n}
+	}
+	local := cfg.HTTP.Login == config.LoginAuto && onLoopback(httpHost(cfg))
 	streams := rates{}
 	return page.New(page.Options{
-		Unready: n.quiet, Login: onlookers{n}, Local: local, Log: n.Log,
+		Unready: n.quiet, Login: login, Local: local, Log: n.Log,
 		Report: func() (fleet.Report, bool) {
 			r, linked := n.Fleet()
 			if !linked {

@@ -148,7 +148,7 @@ func TestPageAlone(t *testing.T) {
 	w := httptest.NewRecorder()
 	r := httptest.NewRequest(http.MethodGet, "/fleet.json", nil)
 	r.Host = "localhost:8222"
-	n.page(onLoopback("127.0.0.1")).ServeHTTP(w, r)
+	n.page(n.Config()).ServeHTTP(w, r)
 	for _, want := range []string{`"alone":true`, `"name":"solo"`, `"well":true`, `"edges":[]`} {
 		if !strings.Contains(w.Body.String(), want) {
 			t.Errorf("no %s in %s", want, w.Body)

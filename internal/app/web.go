@@ -43,9 +43,10 @@ func (n *Node) serveHTTP(cfg *config.Config) error {
 		return nil
 	}
 	host, port, setting := httpHost(cfg), cfg.HTTP.Port, "-m"
+	page := n.page(cfg)
 	o := web.Options{
 		BasePath: cfg.HTTP.BasePath, Log: n.Log, Program: n.program.Program.String(), Version: Version,
-		Page: n.page(onLoopback(host)), Metrics: metrics.Handler(n.measured, n.Log), Fleet: n.Fleet,
+		Page: page, Guard: page.Guard, Metrics: page.Guard(n.metrics(false), n.metrics(true)), Fleet: n.Fleet,
 		Documents: func() (*monitor.Documents, error) {
 			if err := n.quiet(); err != nil {
 				return nil, err
@@ -77,13 +78,18 @@ func httpHost(cfg *config.Config) string {
 	return cfg.Host
 }
 
+// metrics answers scrapes. Public ones name no edge.
+func (n *Node) metrics(public bool) http.Handler {
+	return metrics.Handler(func() (*metrics.Source, error) { return n.measured(public) }, n.Log)
+}
+
 // measured returns what metrics are about, or why there are none.
-func (n *Node) measured() (*metrics.Source, error) {
+func (n *Node) measured(public bool) (*metrics.Source, error) {
 	if err := n.quiet(); err != nil {
 		return nil, err
 	}
 	return &metrics.Source{
-		Program: n.program.Program.String(), Version: Version, Broker: n.Broker, Engine: n.Engine, Fleet: n.Fleet,
+		Program: n.program.Program.String(), Version: Version, Broker: n.Broker, Engine: n.Engine, Fleet: n.Fleet, Public: public,
 		Healthy: func() bool {
 			code, _, err := n.docs.Load().Health(nil)
 			return err == nil && code == http.StatusOK

@@ -96,7 +96,7 @@ type Config struct {
 	PIDFile       string    // pid_file; empty: none is written
 	PortsDir      string    // ports_file_dir: where a file that lists the ports is written; empty: none is
 
-	HTTP HTTP // http, http_port, https, https_port, http_base_path
+	HTTP HTTP // http, http_port, https, https_port, http_base_path, http_login
 
 	AllowNonTLS     bool          // allow_non_tls: clients may use TLS or not
 	ClientAdvertise string        // client_advertise: "host:port" that clients are told; empty: none
@@ -146,6 +146,7 @@ type HTTP struct {
 	Port     int    // 0: none; -1 lets the system choose
 	TLSPort  int    // likewise, with the certificate that clients see
 	BasePath string // before all paths: "/edge"
+	Login    HTTPLogin
 }
 
 // On reports whether there is to be a listener.

@@ -10,6 +10,29 @@ const (
 	httpPortAccepted = "1 to 65535, or -1 for one the system chooses; 0 for none"
 )
 
+// HTTPLogin says when the page and the fleet's data need a login.
+type HTTPLogin int
+
+// Values of http_login.
+const (
+	LoginAuto HTTPLogin = iota // unless the listener is on loopback and no proxy shows
+	LoginAlways
+	LoginNever
+)
+
+func (l *HTTPLogin) set(d *decoder, v value, accepts string) {
+	switch s, _ := v.raw.(string); strings.ToLower(s) {
+	case "auto":
+		*l = LoginAuto
+	case "always":
+		*l = LoginAlways
+	case "never":
+		*l = LoginNever
+	default:
+		d.wrong(v, accepts)
+	}
+}
+
 // listen stores host and port of the HTTP listener.
 func (h *HTTP) listen(port *int) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {

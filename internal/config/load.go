@@ -111,6 +111,7 @@ func topKeys(c *Config) []key {
 		{names: []string{"http_port", "monitor_port"}, accepts: httpPortAccepted, set: httpPortKey(&c.HTTP.Port)},
 		{names: []string{"https"}, accepts: httpAccepted, set: c.HTTP.listen(&c.HTTP.TLSPort)},
 		{names: []string{"https_port"}, accepts: httpPortAccepted, set: httpPortKey(&c.HTTP.TLSPort)},
+		{names: []string{"http_login"}, accepts: "auto, always or never", set: c.HTTP.Login.set},
 		{names: []string{"http_base_path"}, accepts: `a path such as "/edge"`, set: basePathKey(&c.HTTP.BasePath)},
 		{names: []string{"debug"}, accepts: "true or false", set: boolKey(&c.Log.Debug)},
 		{names: []string{"trace"}, accepts: "true or false", set: boolKey(&c.Log.Trace)},

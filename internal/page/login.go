@@ -3,6 +3,8 @@ package page
 import (
 	"context"
 	"errors"
+	"net/http"
+	"strings"
 )
 
 // Login decides who may look.
@@ -33,6 +35,17 @@ type Credentials struct {
 	Signature string `json:"signature"`
 
 	IP string `json:"-"` // where it comes from
+}
+
+// headerCredentials returns the request's Basic or Bearer credentials, or nil.
+func headerCredentials(r *http.Request) *Credentials {
+	if user, password, ok := r.BasicAuth(); ok {
+		return &Credentials{User: user, Password: password}
+	}
+	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
+		return &Credentials{Token: token}
+	}
+	return nil
 }
 
 // Visitor is somebody who may look.

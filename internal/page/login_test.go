@@ -135,6 +135,9 @@ func TestForeignPages(t *testing.T) {
 			t.Errorf("with %s: %d", header, w.Code)
 		}
 	}
+	if w := ask(h, "GET", "/fleet.json", "", func(r *http.Request) { r.ProtoMinor = 0 }); w.Code != http.StatusUnauthorized {
+		t.Errorf("over HTTP/1.0: %d", w.Code)
+	}
 	if w := ask(h, "POST", "/login", right, func(r *http.Request) { r.Header.Set("Origin", "http://other.example") }); w.Code != http.StatusForbidden {
 		t.Errorf("a login by another site: %d", w.Code)
 	}

@@ -37,8 +37,9 @@ type Options struct {
 	Log   *slog.Logger // nil discards
 }
 
-// handler serves the page.
-type handler struct {
+// Handler serves the page.
+type Handler struct {
+	http.Handler
 	Options
 	journal  *journal
 	sessions *sessions
@@ -54,11 +55,11 @@ const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src
 
 // New returns the handler of the page, its files and its data at fleet.json. All addresses in it are
 // relative, so that it can stand below any path that ends with a slash.
-func New(o Options) http.Handler {
+func New(o Options) *Handler {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	h := &handler{Options: o, journal: newJournal(o.Report), sessions: newSessions(o.Login, o.Log)}
+	h := &Handler{Options: o, journal: newJournal(o.Report), sessions: newSessions(o.Login, o.Log)}
 	mux := http.NewServeMux()
 	version := sha256.New()
 	entries, _ := files.ReadDir("files") // what is embedded can be read
@@ -82,7 +83,7 @@ func New(o Options) http.Handler {
 		panic(err) // the options are constants
 	}
 	serve := compress(http.NewCrossOriginProtection().Handler(mux))
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	h.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for name, value := range map[string]string{
 			"Content-Security-Policy": policy, "X-Content-Type-Options": "nosniff", "Referrer-Policy": "no-referrer",
 			"Cross-Origin-Resource-Policy": "same-origin",
@@ -91,6 +92,30 @@ func New(o Options) http.Handler {
 		}
 		serve.ServeHTTP(w, r)
 	})
+	return h
+}
+
+// Guard puts other fleet data behind the page's login. full answers requests that may see
+// the page or have a valid Authorization header; public answers those without credentials.
+// Wrong credentials are refused.
+func (h *Handler) Guard(full, public http.Handler) http.Handler {
+	return h.ready(func(w http.ResponseWriter, r *http.Request) {
+		if _, ok := h.visitor(r); ok {
+			full.ServeHTTP(w, r)
+		} else if c := headerCredentials(r); c == nil {
+			public.ServeHTTP(w, r)
+		} else if h.sessions.authenticate(w, r, c) != nil {
+			full.ServeHTTP(w, r)
+		}
+	})
+}
+
+// visitor reports whether the request needs no login or has a session, and returns its user.
+func (h *Handler) visitor(r *http.Request) (user string, ok bool) {
+	if h.Login == nil || h.Local && local(r) {
+		return "", true
+	}
+	return h.sessions.visitor(r)
 }
 
 // file serves one of the page's files. Browsers keep it, and ask whether it is still the same.
@@ -109,7 +134,7 @@ func file(name string, text []byte) http.Handler {
 }
 
 // ready has next answer if the server can: what it needs may not be there yet.
-func (h *handler) ready(next http.HandlerFunc) http.HandlerFunc {
+func (h *Handler) ready(next http.HandlerFunc) http.HandlerFunc {
 	if h.Unready == nil {
 		return next
 	}
@@ -123,14 +148,11 @@ func (h *handler) ready(next http.HandlerFunc) http.HandlerFunc {
 }
 
 // data answers with what there is to tell, or with what has changed since an earlier answer.
-func (h *handler) data(w http.ResponseWriter, r *http.Request) {
-	var user string
-	if h.Login != nil && (!h.Local || !local(r)) {
-		var ok bool
-		if user, ok = h.sessions.visitor(r); !ok {
-			say(w, http.StatusUnauthorized, map[string]string{"error": "log in to see this"})
-			return
-		}
+func (h *Handler) data(w http.ResponseWriter, r *http.Request) {
+	user, ok := h.visitor(r)
+	if !ok {
+		say(w, http.StatusUnauthorized, map[string]string{"error": "log in to see this"})
+		return
 	}
 	d := h.journal.since(r.URL.Query().Get("since"))
 	d.User = user
@@ -154,6 +176,9 @@ func say(w http.ResponseWriter, status int, doc any) {
 // names may have been pointed there by a foreign page, which could read the answer; and a proxy
 // that listens elsewhere asks for others.
 func local(r *http.Request) bool {
+	if !r.ProtoAtLeast(1, 1) { // no browser speaks HTTP/1.0, but a plain proxy may
+		return false
+	}
 	for _, name := range []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip"} {
 		if r.Header[name] != nil {
 			return false

@@ -74,20 +74,29 @@ func (s *sessions) login(w http.ResponseWriter, r *http.Request) {
 		say(w, http.StatusNotFound, map[string]string{"error": "nobody has to log in here"})
 		return
 	}
-	began := time.Now()
 	var c Credentials
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxLogin)).Decode(&c); err != nil {
 		say(w, http.StatusBadRequest, map[string]string{"error": "a login is a JSON document with user and password, or token: " + err.Error()})
 		return
 	}
+	if v := s.authenticate(w, r, &c); v != nil {
+		http.SetCookie(w, cookie(r, s.begin(v, time.Now()), 0))
+		say(w, http.StatusOK, map[string]string{"user": v.Name})
+	}
+}
+
+// authenticate checks credentials, at a limited rate for each address. If it refuses them,
+// it answers the request and returns nil.
+func (s *sessions) authenticate(w http.ResponseWriter, r *http.Request, c *Credentials) *Visitor {
+	began := time.Now()
 	c.IP, _, _ = net.SplitHostPort(r.RemoteAddr)
 	if wait := s.guesses.take(c.IP, began); wait > 0 {
 		seconds := int(wait/time.Second) + 1
 		w.Header().Set("Retry-After", strconv.Itoa(seconds))
 		say(w, http.StatusTooManyRequests, map[string]string{"error": "Too many attempts. Try again in " + strconv.Itoa(seconds) + " s."})
-		return
+		return nil
 	}
-	v, err := s.admit(r.Context(), &c)
+	v, err := s.admit(r.Context(), c)
 	if err != nil {
 		s.log.Warn("nobody let in to the page", "user", secret.Mask(c.User), "ip", c.IP, "reason", err)
 		select {
@@ -95,11 +104,10 @@ func (s *sessions) login(w http.ResponseWriter, r *http.Request) {
 		case <-r.Context().Done():
 		}
 		say(w, http.StatusForbidden, map[string]string{"error": refusal(err)})
-		return
+		return nil
 	}
 	s.guesses.forgive(c.IP)
-	http.SetCookie(w, cookie(r, s.begin(v, time.Now()), 0))
-	say(w, http.StatusOK, map[string]string{"user": v.Name})
+	return v
 }
 
 // errNonce is also what a copied signature gets.

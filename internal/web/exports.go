@@ -15,9 +15,21 @@ type exportProblem struct {
 	Error string      `json:"error"`
 }
 
-// exports says whether what edges export gets to the hub: at a hub of all edges, or of the one that
-// is named. It is apart from the server's own health, since a restart mends no network.
-func (s *Server) exports(w http.ResponseWriter, r *http.Request) {
+// exports returns the health check of exports: of all edges, or of the one in the query. It is
+// apart from the server's own, because a restart mends no network. Without names it tells only
+// the overall status.
+func (s *Server) exports(names bool) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !names && r.URL.Query().Get("edge") != "" {
+			w.Header().Set("WWW-Authenticate", `Basic realm="petiole", charset="UTF-8"`)
+			http.Error(w, "asking about one edge needs a login: send the page's user and password", http.StatusUnauthorized)
+			return
+		}
+		s.checkExports(w, r, names)
+	})
+}
+
+func (s *Server) checkExports(w http.ResponseWriter, r *http.Request, names bool) {
 	if _, err := s.o.Documents(); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
@@ -47,6 +59,9 @@ func (s *Server) exports(w http.ResponseWriter, r *http.Request) {
 		doc.Errors = []exportProblem{{Type: "EXPORT", Edge: name, Error: "there is no edge of that name"}}
 	case len(doc.Errors) > 0:
 		doc.Status, code = "unavailable", http.StatusServiceUnavailable
+	}
+	if !names {
+		doc.Errors = nil
 	}
 	body, err := json.Marshal(&doc)
 	if err != nil { // texts

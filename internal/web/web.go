@@ -45,6 +45,9 @@ type Options struct {
 	Metrics http.Handler
 	// Fleet returns how edges fare, for /healthz/exports; false: there are no exports. Nil: as false.
 	Fleet func() (fleet.Report, bool)
+	// Guard chooses by a request's login between the answer that names edges and the public
+	// one. Nil: nobody has to log in.
+	Guard func(full, public http.Handler) http.Handler
 	// Page serves all paths that are no endpoint's; nil: / lists the endpoints.
 	Page    http.Handler
 	Program string // for the list
@@ -139,7 +142,11 @@ func (s *Server) handler() http.Handler {
 		}
 	}
 	mux.HandleFunc("/healthz", count("/healthz", s.health))
-	mux.HandleFunc("/healthz/exports", s.exports)
+	exports := s.exports(true)
+	if s.o.Guard != nil {
+		exports = s.o.Guard(exports, s.exports(false))
+	}
+	mux.Handle("/healthz/exports", exports)
 	if s.o.Metrics != nil {
 		mux.Handle("/metrics", s.o.Metrics)
 	}

@@ -83,6 +83,10 @@ func (s *scrape) fleet(r *fleet.Report) {
 	for _, state := range []fleet.State{fleet.InStep, fleet.Behind, fleet.Silent, fleet.Check, fleet.Awaited, fleet.Revoked} {
 		s.put("edges", float64(states[state]), string(state))
 	}
+	if s.Public {
+		s.put("omitted", float64(len(r.Edges)), "edge")
+		return
+	}
 	names, told := make(map[string]int), make(map[string]bool)
 	for i := range r.Edges {
 		names[r.Edges[i].Name]++

@@ -53,5 +53,5 @@ var definitions = []definition{
 	{"export_lost_messages_total", "edge stream to", "Messages that limits or damage took before the hub had them."},
 	{"export_failing", "edge stream to", "1 if an error keeps the export from going on."},
 
-	{"omitted", "kind", "Streams, consumers and edges that are left out of the metrics about each, as there are too many."},
+	{"omitted", "kind", "Streams, consumers and edges without series of their own: there are too many, or (edges) the scrape has no login."},
 }

@@ -24,6 +24,7 @@ type Source struct {
 	Healthy          func() bool                 // as /healthz says
 	Reloaded         func() bool                 // false: the configuration in force is an older one
 	Fleet            func() (fleet.Report, bool) // false: there is no link
+	Public           bool                        // the scraper has not logged in: edges are counted, not named
 }
 
 // What there is one series of for each is bounded, so that a scrape costs no more than that.
