@@ -63,7 +63,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ or $labels.edge $labels.instance }} has lost messages"
-          description: "If limits have taken them before the hub had them, raise those of stream {{ $labels.stream }}."
+          description: "The page names the cause: a limit at the edge, a setting of the hub's stream, or damage."
       - alert: PetioleClockWrong
         expr: abs(petiole_edge_clock_offset_seconds) > 60
         for: 10m

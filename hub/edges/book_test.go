@@ -323,6 +323,18 @@ func TestLostOverConnections(t *testing.T) {
 	}
 }
 
+// Rejected messages add up over connections and restarts of the hub, beside the edge's losses.
+func TestRejectedAddUp(t *testing.T) {
+	e := entry{edge: fleet.Edge{Exports: []fleet.Export{{Lost: 5 + 4, Rejected: 4}}}}
+	e.recall()
+	for i, s := range []struct{ counted, want uint64 }{{2, 6}, {2, 6}, {0, 6}, {1, 7}} {
+		e.hear(noon, &fleet.Edge{Exports: []fleet.Export{{Lost: 5 + s.counted, Rejected: s.counted}}})
+		if x := e.edge.Exports[0]; x.Rejected != s.want || x.Lost != 5+s.want {
+			t.Errorf("step %d: %+v, want %d rejected and 5 more lost", i, x, s.want)
+		}
+	}
+}
+
 func TestKey(t *testing.T) {
 	for name, want := range map[string]string{
 		"store-42": "store-42.U1", "Köln 12 / till 2": "K_ln_12_/_till_2.U1", "a..b.": "a.b.U1", "": "U1", "*.>": "_._.U1",

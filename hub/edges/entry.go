@@ -25,8 +25,9 @@ type route struct{ stream, to string }
 
 // loss is what an export has lost ever.
 type loss struct {
-	all, damaged counter
-	last         time.Time
+	atEdge, damaged counter // told by the edge, since its start
+	rejected        counter // counted by the hub, since the offer
+	last            time.Time
 }
 
 // counter adds up what an edge counts since its start.
@@ -53,7 +54,8 @@ func (c *counter) add(told uint64) (more uint64) {
 func (e *entry) recall() {
 	for i := range e.edge.Exports {
 		if x := &e.edge.Exports[i]; x.Lost > 0 {
-			e.loss(x).all.total, e.loss(x).damaged.total, e.loss(x).last = x.Lost, x.Damaged, x.LostLast
+			l := e.loss(x)
+			l.atEdge.total, l.damaged.total, l.rejected.total, l.last = x.Lost-x.Rejected, x.Damaged, x.Rejected, x.LostLast
 		}
 	}
 }
@@ -65,7 +67,7 @@ func (e *entry) loss(x *fleet.Export) *loss {
 		if e.lost == nil {
 			e.lost = map[route]*loss{}
 		}
-		e.lost[at] = &loss{}
+		e.lost[at] = &loss{rejected: counter{known: true}}
 	}
 	return e.lost[at]
 }
@@ -92,11 +94,14 @@ func (e *entry) lose(now time.Time, x *fleet.Export) {
 	l := e.loss(x)
 	if !x.Inferred {
 		l.damaged.add(x.Damaged)
-		if l.all.add(x.Lost) > 0 {
+		if l.atEdge.add(x.Lost-x.Rejected) > 0 {
 			l.last = now.Round(0)
 		}
 	}
-	x.Lost, x.Damaged, x.LostLast = l.all.total, l.damaged.total, l.last
+	if l.rejected.add(x.Rejected) > 0 {
+		l.last = now.Round(0)
+	}
+	x.Lost, x.Damaged, x.Rejected, x.LostLast = l.atEdge.total+l.rejected.total, l.damaged.total, l.rejected.total, l.last
 }
 
 // waiting returns how many messages wait; fleet.Unknown if nobody knows.

@@ -128,6 +128,31 @@ func TestFullStreamsBesideEachOther(t *testing.T) {
 	check(t, h, "PLANT2", 30)
 }
 
+// The fleet shows messages that the hub's stream leaves out as lost. Deleted ones are not.
+func TestRejectedAreLost(t *testing.T) {
+	edge, h, js, hjs := pair(t, nil)
+	ctx := t.Context()
+	s, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"r"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := hjs.CreateStream(ctx, jetstream.StreamConfig{Name: "PLANT", MaxMsgSize: 100}); err != nil {
+		t.Fatal(err)
+	}
+	for _, size := range []int{1, 200, 1, 200, 1} {
+		if _, err := js.Publish(ctx, "r", make([]byte, size)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := s.DeleteMsg(ctx, 3); err != nil {
+		t.Fatal(err)
+	}
+	until(t, "acknowledged", through(startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"}), 5))
+	if x := h.link.Fleet(time.Now())[0].Exports[0]; x.Lost != 2 || x.Rejected != 2 {
+		t.Errorf("%+v, want 2 lost and rejected", x)
+	}
+}
+
 // What edges send is republished as what the hub's clients publish.
 func TestRepublished(t *testing.T) {
 	edge, h, js, hjs := pair(t, nil)

@@ -88,9 +88,11 @@ type Export struct {
 	Oldest       time.Time `json:"oldest,omitzero"` // of those that wait
 	Comes        float64   `json:"comes_per_second"`
 	Leaves       float64   `json:"leaves_per_second"`
-	Lost         uint64    `json:"lost_msgs"` // removed by limits or damage before the hub had them
-	// Damaged counts those of them that damage has taken; limits took the others.
-	Damaged uint64 `json:"damaged_msgs,omitempty"`
+	Lost         uint64    `json:"lost_msgs"` // never stored at the hub
+	// Damaged counts those of them that damage has taken, Rejected those that the settings of
+	// the hub's stream left out. The edge's limits took the others.
+	Damaged  uint64 `json:"damaged_msgs,omitempty"`
+	Rejected uint64 `json:"rejected_msgs,omitempty"`
 	// LostLast is when the last of them were; zero: nobody knows.
 	LostLast time.Time `json:"lost_last,omitzero"`
 	Error    string    `json:"error,omitempty"` // why it does not proceed

@@ -1,12 +1,28 @@
 package fleet
 
 import (
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 )
 
 var now = time.Date(2026, 3, 10, 14, 32, 0, 0, time.UTC)
+
+// documentedAdvice matches the sentences in the manual's table, where "…" is any text.
+func documentedAdvice(t *testing.T) *regexp.Regexp {
+	t.Helper()
+	manual, err := os.ReadFile("../../docs/fleet.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var sentences []string
+	for _, row := range regexp.MustCompile(`(?m)^\| .* \| (.*[.?]) \|`).FindAllStringSubmatch(string(manual), -1) {
+		sentences = append(sentences, strings.ReplaceAll(regexp.QuoteMeta(row[1]), "…", ".+"))
+	}
+	return regexp.MustCompile("^(" + strings.Join(sentences, "|") + ")$")
+}
 
 func TestJudge(t *testing.T) {
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
@@ -32,6 +48,7 @@ func TestJudge(t *testing.T) {
 		{Edge{Name: "slow", Online: true, Exports: waits(100, 2*time.Minute, 2, 2)}, Behind, "faster line"},
 		{Edge{Name: "broken", Online: true, Exports: damaged}, Check, "Check its disk: damage has taken 2 messages of pos.>."},
 		{Edge{Name: "new error", Online: true, Exports: []Export{{To: "SALES", Error: "denied"}}}, Check, "SALES: denied."},
+		{Edge{Name: "too large", Online: true, Exports: []Export{{To: "SALES", Lost: 3, Rejected: 3}}}, Check, "SALES at the hub: it has rejected 3 messages"},
 		{Edge{Name: "early", Online: true, Clock: time.Hour}, Check, "clock is 1 h ahead"},
 		{Edge{Name: "again", Online: true, Exports: waits(100, 3*time.Minute, 0, 0)}, Behind, "begins to catch up"},
 		{Edge{Name: "back", Online: true, Exports: waits(120, 2*time.Minute, 1, 2)}, Behind, "in step again in 2 min"},
@@ -44,8 +61,12 @@ func TestJudge(t *testing.T) {
 		r.Edges = append(r.Edges, want[len(want)-1-i].edge)
 	}
 	r.Judge()
+	documented := documentedAdvice(t)
 	for i, w := range want {
 		e := r.Edges[i]
+		if e.Advice != "" && !documented.MatchString(e.Advice) {
+			t.Errorf("docs/fleet.md lacks %q", e.Advice)
+		}
 		if e.Name != w.edge.Name || e.State != w.state || !strings.Contains(e.Advice, w.advice) || (e.Advice == "") != (w.advice == "") {
 			t.Errorf("%d: %s is %s, %q; want %s, %s, %q", i, e.Name, e.State, e.Advice, w.edge.Name, w.state, w.advice)
 		}

@@ -33,6 +33,8 @@ type intake struct {
 	meter   replay.Meter
 	lost    [frame.GapDamaged + 1]uint64 // sequences in gaps not logged yet, by reason
 	lostLog time.Time
+
+	rejected uint64 // messages that the target's settings left out
 }
 
 // lostEvery bounds how often messages lost at an edge are logged, per export.
@@ -237,6 +239,7 @@ func (in *intake) settled(p *parcel, pos frame.Position, err error) {
 			m := &p.batch.Msgs[i]
 			bytes += len(m.Subject) + len(m.Header) + len(m.Data)
 		}
+		in.rejected += rejected(&p.batch, &in.pos, &pos)
 		in.pos = pos
 		for _, g := range p.batch.Gaps {
 			if int(g.Reason) < len(in.lost) {
@@ -262,6 +265,18 @@ func (in *intake) settled(p *parcel, pos frame.Position, err error) {
 		in.idle = nil
 	}
 	in.mu.Unlock()
+}
+
+// rejected returns how many messages of a batch the target left out. Its position counts
+// them as gaps, beside those that the edge sent.
+func rejected(b *frame.Batch, before, after *frame.Position) uint64 {
+	expected := before.Gaps
+	for _, g := range b.Gaps {
+		if g.Reason != frame.GapOther {
+			expected += g.Last - g.First + 1
+		}
+	}
+	return after.Gaps - min(after.Gaps, expected)
 }
 
 // stop ends the intake because its target takes no more, and says so at both ends.

@@ -55,6 +55,7 @@ func (c *edgeConn) told(rest []byte) error {
 		return nil
 	}
 	x.Stream, x.To, x.Error = printable(x.Stream), printable(x.To), readable(x.Error)
+	x.Rejected = 0 // the hub counts these
 	for i := range x.Subjects {
 		x.Subjects[i] = printable(x.Subjects[i])
 	}
@@ -157,6 +158,7 @@ func (in *intake) describe(now time.Time, e *fleet.Edge) {
 			x.Waiting = in.o.Last - max(in.pos.Through, in.o.First-min(in.o.First, 1))
 		}
 	}
+	x.Lost, x.Rejected = x.Lost+in.rejected, x.Rejected+in.rejected
 	x.Leaves, _ = in.meter.Rate(now)
 	if x.Waiting == 0 {
 		x.Comes = x.Leaves

@@ -50,7 +50,7 @@ var definitions = []definition{
 	{"export_waiting_messages", "edge stream to", "Messages that are not at the hub yet."},
 	{"export_waiting_bytes", "edge stream to", "Octets that are not at the hub yet."},
 	{"export_lag_seconds", "edge stream to", "Age of the oldest message that is not at the hub yet; 0 if all are."},
-	{"export_lost_messages_total", "edge stream to", "Messages that limits or damage took before the hub had them."},
+	{"export_lost_messages_total", "edge stream to", "Messages that limits or damage took at the edge, or that the hub's stream rejected."},
 	{"export_failing", "edge stream to", "1 if an error keeps the export from going on."},
 
 	{"omitted", "kind", "Streams, consumers and edges without series of their own: there are too many, or (edges) the scrape has no login."},
