@@ -22,7 +22,11 @@ var quietQUIC = sync.OnceFunc(func() {
 })
 
 // tellBuffers logs that the system gives a socket smaller buffers than wanted.
-func tellBuffers(log *slog.Logger, level slog.Level, sock *net.UDPConn) {
+func tellBuffers(log *slog.Logger, level slog.Level, conn net.PacketConn) {
+	sock, ok := conn.(*net.UDPConn)
+	if !ok {
+		return
+	}
 	receive, send, ok := buffers(sock)
 	if !ok || receive >= wantBuffer && send >= wantBuffer {
 		return

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"time"
 
@@ -34,6 +35,20 @@ func (t *Timing) defaults() {
 	set(&t.RetryMin, DefaultRetryMin)
 	set(&t.RetryMax, DefaultRetryMax)
 	set(&t.Part, DefaultPart)
+}
+
+// ListenFunc opens a UDP socket. Simulations supply one; nil is [net.ListenUDP].
+type ListenFunc func(network string, addr *net.UDPAddr) (net.PacketConn, error)
+
+func (f ListenFunc) open(network string, addr *net.UDPAddr) (net.PacketConn, error) {
+	if f != nil {
+		return f(network, addr)
+	}
+	sock, err := net.ListenUDP(network, addr)
+	if err != nil {
+		return nil, err
+	}
+	return sock, nil
 }
 
 // packetSize is that of the packets sent, in octets of UDP payload: the least that a way

@@ -63,7 +63,7 @@ type dialed struct {
 	t    *target
 	conn *quic.Conn
 	tr   *quic.Transport
-	sock *net.UDPConn
+	sock net.PacketConn
 }
 
 func (d *dialed) close(e *frame.Error) {
@@ -239,7 +239,7 @@ func (e *Edge) dial(ctx context.Context, t *target, begun func()) (*dialed, erro
 	if addr.IP.To4() == nil {
 		network = "udp6"
 	}
-	sock, err := net.ListenUDP(network, local)
+	sock, err := e.listen.open(network, local)
 	if err != nil {
 		return nil, err
 	}

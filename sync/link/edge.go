@@ -32,8 +32,9 @@ type EdgeOptions struct {
 	// Answer answers what the hub asks or tells, beside exports (nil: nothing does).
 	Answer func(ctx context.Context, about string, data []byte) ([]byte, error)
 	// Disk describes the room where the streams are, for the hub to know (nil: it is not told).
-	Disk func() fleet.Disk
-	Log  *slog.Logger
+	Disk   func() fleet.Disk
+	Listen ListenFunc
+	Log    *slog.Logger
 }
 
 // Edge is an edge's side of the link: it keeps one connection to a hub, comes
@@ -47,6 +48,7 @@ type Edge struct {
 	software string
 	limiter  func() replay.Limiter
 	answer   func(context.Context, string, []byte) ([]byte, error)
+	listen   ListenFunc
 	log      *slog.Logger
 	targets  []*target
 	exports  []*exporter
@@ -78,7 +80,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	}
 	e := &Edge{
 		conf: c, sources: o.Sources, states: o.States, software: o.Software,
-		limiter: o.Limiter, answer: o.Answer, log: o.Log,
+		limiter: o.Limiter, answer: o.Answer, listen: o.Listen, log: o.Log,
 		done: make(chan struct{}), saver: make(chan struct{}, 1), saved: make(chan struct{}),
 		streams: make(chan struct{}), up: make(chan struct{}), troubles: troubles{},
 	}

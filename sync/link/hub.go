@@ -37,6 +37,7 @@ type HubOptions struct {
 	Admit func(*Identity) error
 	// Answer answers what an edge asks beside exports (nil: nothing does).
 	Answer func(ctx context.Context, id *Identity, about string, data []byte) ([]byte, error)
+	Listen ListenFunc
 	Log    *slog.Logger
 }
 
@@ -73,9 +74,10 @@ type Hub struct {
 	verifier *verifier
 	certs    *identity
 
-	sock *net.UDPConn
-	tr   *quic.Transport
-	ln   *quic.Listener
+	listen ListenFunc
+	sock   net.PacketConn
+	tr     *quic.Transport
+	ln     *quic.Listener
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -105,7 +107,7 @@ func NewHub(o HubOptions) (*Hub, error) {
 		c.MaxEdges = defaultMaxEdges
 	}
 	h := &Hub{
-		conf: c, sink: o.Sink, software: o.Software, login: o.Login, admit: o.Admit, answer: o.Answer, log: o.Log,
+		conf: c, sink: o.Sink, software: o.Software, login: o.Login, admit: o.Admit, answer: o.Answer, listen: o.Listen, log: o.Log,
 		edges: map[login]*edgeConn{}, logged: map[string]*refusals{}, lobby: newLobby(maxStrangers),
 	}
 	h.large.max = largeInAll * h.largest()
@@ -129,7 +131,7 @@ func (h *Hub) Start() error {
 	if err != nil {
 		return fmt.Errorf("link: listen on %s: %w", h.conf.Listen, err)
 	}
-	if h.sock, err = net.ListenUDP("udp", addr); err != nil {
+	if h.sock, err = h.listen.open("udp", addr); err != nil {
 		return fmt.Errorf("link: %w", err)
 	}
 	reset, err := secret(h.certs.lasting()[0], "stateless reset")

@@ -1,0 +1,152 @@
+package week
+
+import (
+	"bytes"
+	"encoding/binary"
+	"flag"
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	engine "petiole/internal/jetstream"
+	"petiole/storage"
+	"petiole/sync/link"
+)
+
+var full = flag.Bool("full", false, "run days of 24 hours with the engine's default sizes")
+
+const (
+	perMinute = 60   // sales
+	saleSize  = 1000 // octets
+	warmDays  = 2    // the log reaches its working size within these
+	outageDay = 4
+)
+
+// A shop sells all week into a work queue that a local worker and the hub both drain. Its
+// disk stays flat while the hub is reachable, and the hub gets every sale of a day without it.
+func TestWeek(t *testing.T) {
+	minutes, sizes := 24*60, engine.Options{}
+	if !*full { // a day still writes more than the log holds
+		minutes, sizes = 20, engine.Options{WALBudget: 1 << 20, SegmentSize: 256 << 10, TableBudget: 128 << 10}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		s, hub := openShop(t, sizes), startNode(t, sizes)
+		var line network
+		edge := line.connect(t, s.node, hub, link.Export{Stream: "POS", To: "SALES"})
+		synctest.Wait()
+
+		daily := int64(minutes * perMinute * saleSize)
+		var level int64
+		for day := 1; day <= 7; day++ {
+			line.down.Store(day == outageDay)
+			peak, kept := s.trade(t, minutes)
+			t.Logf("day %d: %6d sales so far, at most %5d kept, the store takes at most %5.1f MB", day, s.sold, kept, float64(peak)/1e6)
+			switch {
+			case day == outageDay:
+				if want := uint64(minutes * perMinute); kept != want {
+					t.Errorf("day %d: the shop keeps %d sales for the hub, want %d", day, kept, want)
+				}
+			case day == outageDay+1: // it starts with the backlog
+			case kept > 0:
+				t.Errorf("day %d: the shop keeps %d sales for a minute although the hub is reachable", day, kept)
+			case day <= warmDays:
+				level = max(level, peak)
+			case peak > level+daily/10:
+				t.Errorf("day %d: the store has grown from %d to %d octets", day, level, peak)
+			}
+		}
+		if x := edge.Status().Exports[0]; x.Through != s.sold || x.Lost() != 0 {
+			t.Errorf("export after %d sales: %+v", s.sold, x)
+		}
+		verify(t, hub, s.sold)
+	})
+}
+
+// sale returns the nth sale. It does not compress.
+func sale(n uint64) []byte {
+	r := rand.NewPCG(n, n)
+	b := make([]byte, 0, saleSize)
+	for len(b) < saleSize {
+		b = binary.BigEndian.AppendUint64(b, r.Uint64())
+	}
+	return b
+}
+
+// shop is an edge with a work queue and its worker.
+type shop struct {
+	*node
+	queue        jetstream.Stream
+	worker       jetstream.Consumer
+	sold, worked uint64
+}
+
+func openShop(t *testing.T, o engine.Options) *shop {
+	t.Helper()
+	s := &shop{node: startNode(t, o)}
+	var err error
+	s.queue, err = s.js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "POS", Subjects: []string{"pos.>"}, Retention: jetstream.WorkQueuePolicy})
+	check(t, err)
+	s.worker, err = s.queue.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "stock"})
+	check(t, err)
+	return s
+}
+
+// trade sells for so many minutes. It returns the largest size of the store and the most
+// messages in the queue at the end of a minute.
+func (s *shop) trade(t *testing.T, minutes int) (disk int64, kept uint64) {
+	t.Helper()
+	for range minutes {
+		s.sell(t)
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		info, err := s.queue.Info(t.Context())
+		check(t, err)
+		synctest.Wait()
+		disk, kept = max(disk, s.disk(t)), max(kept, info.State.Msgs)
+	}
+	return disk, kept
+}
+
+// sell publishes a minute's sales, and has the worker take each once and in order.
+func (s *shop) sell(t *testing.T) {
+	t.Helper()
+	for range perMinute {
+		s.sold++
+		_, err := s.js.PublishAsync("pos.1.sale", sale(s.sold))
+		check(t, err)
+	}
+	<-s.js.PublishAsyncComplete()
+	batch, err := s.worker.Fetch(perMinute)
+	check(t, err)
+	for m := range batch.Messages() {
+		if s.worked++; !bytes.Equal(m.Data(), sale(s.worked)) {
+			t.Fatalf("the worker's message %d is another sale", s.worked)
+		}
+		check(t, m.Ack())
+	}
+	if s.worked != s.sold {
+		t.Fatalf("the worker got %d of %d sales: %v", s.worked, s.sold, batch.Error())
+	}
+}
+
+// verify checks that the hub has each sale once, in order and unchanged.
+func verify(t *testing.T, hub *node, sold uint64) {
+	t.Helper()
+	sales, ok := hub.engine.Stream("SALES")
+	if !ok {
+		t.Fatal("the hub has no stream SALES")
+	}
+	var good uint64
+	check(t, sales.Range(1, func(m storage.Message) bool {
+		if m.Subject == "pos.1.sale" && bytes.Equal(m.Data, sale(m.Seq)) {
+			good++
+		}
+		return true
+	}))
+	if all := sales.State().Msgs; good != sold || all != sold {
+		t.Errorf("the hub has %d messages, %d of them right; want %d", all, good, sold)
+	}
+}
