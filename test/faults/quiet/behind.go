@@ -45,19 +45,11 @@ func (o options) behind(ctx context.Context, s *rig.Site) error {
 	if err := c.grow(ctx, o.edges); err != nil {
 		return err
 	}
-	before, err := s.Hub.Usage()
-	if err != nil {
-		return err
-	}
-	since := time.Now()
-	if err := wait(ctx, time.After(20*time.Second)); err != nil {
-		return err
-	}
-	after, err := s.Hub.Usage()
+	cores, err := c.hubCores(ctx, 20*time.Second)
 	if err != nil {
 		return err
 	}
 	const many = 2000
-	cores := float64(after.CPU-before.CPU) / float64(time.Since(since)) * many / float64(o.edges)
+	cores *= many / float64(o.edges)
 	return limit(fmt.Sprintf("hub's processor time for %d edges that are behind", many), cores, 1, "cores")
 }

@@ -104,6 +104,23 @@ func (c *crowd) grow(ctx context.Context, n int) error {
 	return nil
 }
 
+// hubCores returns how many cores the hub keeps busy over a period.
+func (c *crowd) hubCores(ctx context.Context, period time.Duration) (float64, error) {
+	before, err := c.site.Hub.Usage()
+	if err != nil {
+		return 0, err
+	}
+	since := time.Now()
+	if err := wait(ctx, time.After(period)); err != nil {
+		return 0, err
+	}
+	after, err := c.site.Hub.Usage()
+	return float64(after.CPU-before.CPU) / float64(time.Since(since)), err
+}
+
+// idleEdgeKB is the most that an idle edge may take of the hub's resident memory.
+const idleEdgeKB = 95
+
 // memory is the case of the same name. The first edges are left out: with them the hub
 // makes what it needs for any. It takes many, as garbage comes and goes by megabytes.
 func (o options) memory(ctx context.Context, s *rig.Site) error {
@@ -127,5 +144,5 @@ func (o options) memory(ctx context.Context, s *rig.Site) error {
 	if err != nil {
 		return err
 	}
-	return limit("idle edge with one export, in the hub's memory", float64(after.RSS-before.RSS)/float64(n)/1000, 95, "KB")
+	return limit("idle edge with one export, in the hub's memory", float64(after.RSS-before.RSS)/float64(n)/1000, idleEdgeKB, "KB")
 }

@@ -10,7 +10,8 @@
 //	linger    the same if messages may wait for others
 //	memory    what an idle edge with one export takes in the hub's memory
 //	behind    the hub's processor time if 2,000 edges are behind, and more every few seconds
-//	return    how long it takes until all edges are linked again when the hub has been killed
+//	return    how soon all edges are back after the hub restarts; its processor time and memory,
+//	          the size of the fleet's state, and how long `hub edges` takes
 //	disk      octets that the edge writes to disk for a message, with a hub and without
 //	card      octets that get to the device if it syncs once for sixty messages; needs root,
 //	          mkfs.ext4 and a loop device
@@ -19,6 +20,7 @@
 //
 //	go run ./test/faults/quiet
 //	go run ./test/faults/quiet -short
+//	go run ./test/faults/quiet -cases return -edges 2000
 package main
 
 import (
@@ -35,10 +37,11 @@ import (
 )
 
 type options struct {
-	cases []string
-	count int // of messages
-	edges int
-	pings int
+	cases  []string
+	count  int // of messages
+	edges  int
+	pings  int
+	sample time.Duration // over which an idle hub is measured
 }
 
 // measured are the cases by their names, in their order.
@@ -72,9 +75,9 @@ func run(ctx context.Context, args []string) error {
 	if err := cmd.Parse(args); err != nil {
 		return err
 	}
-	o.count, o.edges, o.pings = 60, 500, 4
+	o.count, o.edges, o.pings, o.sample = 60, 500, 4, 30*time.Second
 	if *short {
-		o.count, o.edges, o.pings = 10, 200, 1
+		o.count, o.edges, o.pings, o.sample = 10, 200, 1, 2*time.Second
 	}
 	if *edges > 0 {
 		o.edges = *edges
