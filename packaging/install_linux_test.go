@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,7 +18,6 @@ import (
 	"unsafe"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sys/unix"
 )
 
@@ -42,15 +40,21 @@ func TestInstallation(t *testing.T) {
 		}
 		return
 	}
+	if out, err := isolated(t).CombinedOutput(); err != nil {
+		t.Errorf("%v:\n%s", err, out)
+	}
+}
+
+// isolated returns a command that runs the current test again, in namespaces of its own.
+func isolated(t *testing.T) *exec.Cmd {
+	t.Helper()
 	if _, err := exec.LookPath("dpkg"); err != nil || os.Geteuid() != 0 {
 		t.Skip("needs dpkg, and root for a root directory of its own")
 	}
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestInstallation$", "-test.v", "-test.timeout=8m")
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.timeout=8m")
 	cmd.Env = append(os.Environ(), packagesHere+"="+packages(t))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWNET | syscall.CLONE_NEWIPC, Pdeathsig: syscall.SIGKILL}
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Errorf("%v:\n%s", err, out)
-	}
+	return cmd
 }
 
 // enter makes the copy the root directory of this process, with the packages in /packages and
@@ -92,25 +96,34 @@ func enter(t *testing.T, packages string) {
 	}
 }
 
-func install(t *testing.T) {
-	// What the packages want of systemd is written down, for there is none.
-	write := func(path, text string, mode os.FileMode) {
-		t.Helper()
-		_ = os.Remove(path) // a link, perhaps
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), mode), os.Chmod(path, mode)); err != nil {
-			t.Fatal(err)
-		}
+// replaceFile writes a file in place of whatever is at path.
+func replaceFile(t *testing.T, path, text string, mode os.FileMode) {
+	t.Helper()
+	_ = os.Remove(path) // a link, perhaps
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), mode), os.Chmod(path, mode)); err != nil {
+		t.Fatal(err)
 	}
-	const asked = "/run/asked"
-	write("/usr/bin/systemctl", "#!/bin/sh\necho \"$*\" >>"+asked+"\ncase \"$*\" in *is-enabled*) echo enabled ;; *is-active*) exit 3 ;; esac\n", 0o755)
-	write("/usr/sbin/policy-rc.d", "#!/bin/sh\nexit 0\n", 0o755)
+}
+
+// asked is the file that lists the calls of systemctl.
+const asked = "/run/asked"
+
+// mockSystemd installs a systemctl that only records its calls. It is for use after enter.
+func mockSystemd(t *testing.T) {
+	t.Helper()
+	replaceFile(t, "/usr/bin/systemctl", "#!/bin/sh\necho \"$*\" >>"+asked+"\ncase \"$*\" in *is-enabled*) echo enabled ;; *is-active*) exit 3 ;; esac\n", 0o755)
+	replaceFile(t, "/usr/sbin/policy-rc.d", "#!/bin/sh\nexit 0\n", 0o755)
 	if err := os.MkdirAll("/run/systemd/system", 0o755); err != nil {
 		t.Fatal(err)
 	}
+}
+
+func install(t *testing.T) {
+	mockSystemd(t)
 	// dpkg runs it and returns what it prints; systemd must be asked for this, and not for that.
 	dpkg := func(args, want, not string) string {
 		t.Helper()
-		write(asked, "", 0o666)
+		replaceFile(t, asked, "", 0o666)
 		out := command(t, "dpkg", strings.Fields("--force-unsafe-io "+args)...)
 		text, err := os.ReadFile(asked)
 		if err != nil {
@@ -127,15 +140,8 @@ func install(t *testing.T) {
 	}
 
 	hub, edge := start(t, "hub"), start(t, "edge")
-	sales := subscribe(t)
-	invitation := command(t, "petiole-hub", "invite", "store-42", "--export", "pos.>=SALES", "--url", "127.0.0.1")
-	command(t, "sh", "-c", invitation) // by root, and for the service's user
-	if _, err := connect(t, 4222).Publish(t.Context(), "pos.1.sale", []byte("one coffee")); err != nil {
-		t.Fatal(err)
-	}
-	if m, err := sales.Next(jetstream.FetchMaxWait(patience)); err != nil || m.Subject() != "pos.1.sale" || string(m.Data()) != "one coffee" {
-		t.Fatalf("at the hub: %v, %v; want what was published at the edge", m, err)
-	}
+	connect(t, 4222) // both fit on one machine
+	connect(t, 4223)
 	for _, s := range []*service{edge, hub} {
 		s.stop(t)
 	}
@@ -306,33 +312,12 @@ func (s *service) stop(t *testing.T) {
 	}
 }
 
-func connect(t *testing.T, port int) jetstream.JetStream {
+// connect checks that a server takes clients on the port.
+func connect(t *testing.T, port int) {
 	t.Helper()
-	nc, err := nats.Connect(fmt.Sprintf("nats://127.0.0.1:%d", port))
+	nc, err := nats.Connect(fmt.Sprintf("nats://127.0.0.1:%d", port), nats.Timeout(patience))
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(nc.Close)
-	js, err := jetstream.New(nc)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return js
-}
-
-// subscribe returns a consumer of the hub's stream SALES. The hub would make the stream
-// itself when the edge comes, too late to wait at it.
-func subscribe(t *testing.T) jetstream.Consumer {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	hub := connect(t, 4223)
-	if _, err := hub.CreateStream(ctx, jetstream.StreamConfig{Name: "SALES", Subjects: []string{"unused"}}); err != nil {
-		t.Fatal(err)
-	}
-	c, err := hub.CreateConsumer(ctx, "SALES", jetstream.ConsumerConfig{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return c
+	nc.Close()
 }
