@@ -98,6 +98,9 @@ func userOf(t *testing.T, n *app.Node, user string) *nats.Conn {
 // account hears all nodes.
 func TestHubsOfACluster(t *testing.T) {
 	nodes := startNodes(t, 3)
+	if shown := nodes[1].Hub().Nodes; len(shown) != 3 || shown[0].Name != "n1" || !shown[1].Well || !shown[2].Well {
+		t.Errorf("the page shows the nodes %+v", shown)
+	}
 	at, far := userOf(t, nodes[0], "one"), userOf(t, nodes[2], "one")
 	js, err := jetstream.New(at)
 	if err != nil {

@@ -19,19 +19,6 @@ func (e edges) Fleet() fleet.Report {
 	return r
 }
 
-// describe tells of the hub itself.
-func describe(n *app.Node) fleet.Hub {
-	name, disk := n.Broker.Name(), n.Disk()
-	node := fleet.Node{Name: name, Version: app.Version, Free: disk.Free, Well: !disk.Full}
-	switch {
-	case disk.Full:
-		node.Trouble = "its disk is full: messages are refused until there is room"
-	case disk.Limit != "":
-		node.Well, node.Trouble = false, "its streams have all that "+disk.Limit+" lets them take: messages are refused"
-	}
-	return fleet.Hub{Name: name, Version: app.Version, Started: n.Started(), History: []*int64{}, Streams: []fleet.Stream{}, Nodes: []fleet.Node{node}}
-}
-
 // streams describes those that the edges fill.
 func (e edges) streams(of []fleet.Edge) []fleet.Stream {
 	type id struct{ account, name string }

@@ -13,7 +13,6 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
 	"petiole/internal/app"
-	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 	"petiole/sync/frame"
 	"petiole/sync/link"
@@ -87,7 +86,7 @@ func startLink(n *app.Node) (app.Link, error) {
 		n.Log.Info("no edge may connect yet: `hub invite NAME` lets one in")
 	}
 	known := book.Open(book.Options{
-		Engine: n.Engine, Links: hub.Fleet, Refused: hub.Refused, Hub: func() fleet.Hub { return describe(n) }, Devices: invited.List, Log: n.Log,
+		Engine: n.Engine, Links: hub.Fleet, Refused: hub.Refused, Hub: n.Hub, Devices: invited.List, Log: n.Log,
 	})
 	return edges{Hub: hub, node: n, invited: invited, known: known, unwatch: watchLogins(n.Broker, hub)}, nil
 }

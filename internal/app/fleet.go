@@ -1,6 +1,7 @@
 package app
 
 import (
+	"fmt"
 	"time"
 
 	"petiole/internal/fleet"
@@ -19,6 +20,38 @@ func (n *Node) Fleet() (fleet.Report, bool) {
 	r := f.Fleet()
 	r.Judge()
 	return r, true
+}
+
+// Hub describes this server and the other nodes of its cluster, without streams and history.
+func (n *Node) Hub() fleet.Hub {
+	self := fleet.Node{Name: n.Broker.Name(), Version: Version, Free: n.Disk().Free, Trouble: n.storeTrouble()}
+	self.Well = self.Trouble == ""
+	h := fleet.Hub{Name: self.Name, Version: Version, Started: n.Started(), History: []*int64{}, Streams: []fleet.Stream{}, Nodes: []fleet.Node{self}}
+	if c := n.describeCluster(); c != nil {
+		for i := range c.Nodes {
+			h.Nodes = append(h.Nodes, fleet.Node{Name: c.Nodes[i].Name, Version: c.Nodes[i].Version, Free: -1, Well: true})
+		}
+		for _, m := range c.Missing {
+			h.Nodes = append(h.Nodes, fleet.Node{Name: m.Addr, Free: -1, Trouble: m.Reason})
+		}
+	}
+	return h
+}
+
+// storeTrouble returns the store's worst trouble, or "".
+func (n *Node) storeTrouble() string {
+	if n.Engine == nil {
+		return ""
+	}
+	switch offline, limit := n.Engine.OfflineStreams(), n.Engine.Crowded(); {
+	case len(offline) > 0:
+		return fmt.Sprintf("stream %s is offline: %s", offline[0].Name, offline[0].Reason)
+	case n.Engine.Space().Full:
+		return "its disk is full: messages are refused until there is room"
+	case limit != "":
+		return "its streams have reached " + limit + ": messages are refused until it is raised"
+	}
+	return ""
 }
 
 // Started returns when the program did.

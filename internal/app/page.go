@@ -45,11 +45,9 @@ func (n *Node) quiet() error {
 	return nil
 }
 
-// alone describes a server that has no link as the only one of its hub.
+// alone describes a server that has no link, with all its streams.
 func (n *Node) alone(r *rates) fleet.Hub {
-	name := cmp.Or(n.Config().ServerName, n.Broker.Name())
-	node := fleet.Node{Name: name, Version: Version, Free: -1, Well: true}
-	h := fleet.Hub{Name: name, Version: Version, Started: time.Now().Add(-time.Since(n.start)), Streams: []fleet.Stream{}}
+	h := n.Hub()
 	if n.Engine != nil {
 		for _, s := range n.Engine.Streams() {
 			st := s.DurableState()
@@ -57,19 +55,7 @@ func (n *Node) alone(r *rates) fleet.Hub {
 				Account: accountShown(s.Account()), Name: s.Name(), Msgs: st.Msgs, Bytes: st.Bytes, Rate: r.of(s.Account()+" "+s.Name(), st.Last, time.Now()),
 			})
 		}
-		space := n.Engine.Space()
-		node.Free = space.Free
-		if limit := n.Engine.Crowded(); limit != "" {
-			node.Well, node.Trouble = false, "streams have all that "+limit+" lets them take, and new messages are refused"
-		}
-		if space.Full {
-			node.Well, node.Trouble = false, "the disk is full, and new messages are refused"
-		}
-		for _, d := range n.Engine.OfflineStreams() {
-			node.Well, node.Trouble = false, fmt.Sprintf("stream %s is offline: %s", d.Name, d.Reason)
-		}
 	}
-	h.Nodes = []fleet.Node{node}
 	return h
 }
 
