@@ -78,3 +78,11 @@ func TestLargeTable(t *testing.T) {
 		t.Errorf("%d lines, %v", strings.Count(b.String(), "\n"), err)
 	}
 }
+
+func TestRateHasNoExponent(t *testing.T) {
+	for rate, want := range map[float64]string{2.5: "\t2.5/s", 999.9: "\t999/s", 12345: "\t12,345/s"} {
+		if got := exportCells(time.Now(), &fleet.Edge{Online: true}, &fleet.Export{Leaves: rate}); !strings.Contains(got, want) {
+			t.Errorf("%v a second: %q, want %q in it", rate, got, want)
+		}
+	}
+}

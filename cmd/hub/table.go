@@ -96,7 +96,9 @@ func exportCells(now time.Time, e *fleet.Edge, x *fleet.Export) string {
 			left = "never"
 		}
 	}
-	if e.Online && x.Leaves >= 0.05 {
+	if e.Online && x.Leaves >= 100 {
+		rate = fleet.Number(uint64(x.Leaves)) + "/s"
+	} else if e.Online && x.Leaves >= 0.05 {
 		rate = fmt.Sprintf("%.3g/s", x.Leaves)
 	}
 	if x.Lost > 0 {
