@@ -25,6 +25,7 @@ type edges struct {
 	invited *devices.Book
 	known   *book.Book
 	unwatch func()
+	untune  func()
 }
 
 var _ app.Reviewer = edges{}
@@ -88,7 +89,7 @@ func startLink(n *app.Node) (app.Link, error) {
 	known := book.Open(book.Options{
 		Engine: n.Engine, Links: hub.Fleet, Refused: hub.Refused, Hub: n.Hub, Devices: invited.List, Log: n.Log,
 	})
-	return edges{Hub: hub, node: n, invited: invited, known: known, unwatch: watchLogins(n.Broker, hub)}, nil
+	return edges{Hub: hub, node: n, invited: invited, known: known, unwatch: watchLogins(n.Broker, hub), untune: tuneGC(hub.Links)}, nil
 }
 
 // admit refuses edges whose account has no JetStream. An account that is not there is looked for
@@ -116,6 +117,7 @@ func (e edges) Describe(st *admin.Status) {
 // Close implements app.Link.
 func (e edges) Close(ctx context.Context) error {
 	e.unwatch()
+	e.untune()
 	return app.CloseWithin(ctx, "link to the edges", func() error {
 		e.known.Close() // while the edges are connected: that is how they are known again
 		defer e.invited.Close()

@@ -330,6 +330,13 @@ func sentence(what string, args []any) string {
 	return string(b)
 }
 
+// Links returns how many edges are connected.
+func (h *Hub) Links() int {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.edges)
+}
+
 // Status returns a snapshot.
 func (h *Hub) Status() HubStatus {
 	now, print := time.Now(), h.Fingerprint()
