@@ -55,6 +55,8 @@ func (s *states) Put(key string, v []byte) error {
 type crowd struct {
 	site  *rig.Site
 	edges []*link.Edge
+	// overlap is how many edges may still be linking when grow starts the next.
+	overlap int
 	// held is what each edge has, of which the hub takes nothing (nil: the edges have nothing).
 	held func(i int) export.Sources
 }
@@ -93,12 +95,26 @@ func (c *crowd) grow(ctx context.Context, n int) error {
 		}
 		e.Start()
 		c.edges = append(c.edges, e)
-		for st := e.Status(); !st.Exports[0].Active && (c.held == nil || !st.Connected); st = e.Status() {
-			select {
-			case <-ctx.Done():
-				return fmt.Errorf("edge %d: %w: %s", i, ctx.Err(), e.Status().LastError)
-			case <-time.After(time.Millisecond):
+		if i >= c.overlap {
+			if err := c.linked(ctx, i-c.overlap); err != nil {
+				return err
 			}
+		}
+	}
+	for i := max(n-c.overlap, 0); i < n; i++ {
+		if err := c.linked(ctx, i); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// linked returns when edge i exports, or is connected if the hub takes nothing of it.
+func (c *crowd) linked(ctx context.Context, i int) error {
+	e := c.edges[i]
+	for st := e.Status(); !st.Exports[0].Active && (c.held == nil || !st.Connected); st = e.Status() {
+		if err := wait(ctx, time.After(time.Millisecond)); err != nil {
+			return fmt.Errorf("edge %d: %w: %s", i, err, st.LastError)
 		}
 	}
 	return nil

@@ -23,7 +23,7 @@ func (o options) comeBack(ctx context.Context, s *rig.Site) error {
 	if err := errors.Join(s.Prepare(), s.StartHub()); err != nil {
 		return err
 	}
-	c := &crowd{site: s}
+	c := &crowd{site: s, overlap: 16}
 	defer c.close()
 	if err := c.grow(ctx, o.edges); err != nil {
 		return err
