@@ -79,10 +79,11 @@ func (t *target) port() string {
 }
 
 type attempt struct {
-	d     *dialed
-	t     *target
-	began time.Time
-	err   error
+	d        *dialed
+	t        *target
+	began    time.Time
+	answered int64 // what it stored in t.answered; 0: nothing
+	err      error
 }
 
 // patientAttempts is how many may be under way, one every Timing.Reconnect, before the
@@ -93,6 +94,9 @@ const patientAttempts = 4
 // Each lives on its own socket: a dead NAT binding must not take the next one
 // down with it.
 func (e *Edge) connect(ctx context.Context) (*dialed, error) {
+	for _, t := range e.targets {
+		t.answered.Store(0)
+	}
 	actx, cancel := context.WithCancel(ctx)
 	results := make(chan attempt)
 	running := 0
@@ -135,13 +139,17 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 			e.status.Attempts++
 			e.mu.Unlock()
 			go func() {
-				d, err := e.dial(actx, t, func() { t.answered.Store(time.Now().UnixNano()) })
-				results <- attempt{d, t, began, err}
+				var at atomic.Int64
+				d, err := e.dial(actx, t, func() {
+					at.Store(time.Now().UnixNano())
+					t.answered.Store(at.Load())
+				})
+				results <- attempt{d, t, began, at.Load(), err}
 			}()
 		case a := <-results:
 			timer.Stop()
 			running--
-			a.t.answered.Store(0)
+			a.t.answered.CompareAndSwap(a.answered, 0) // another attempt's handshake goes on undisturbed
 			if a.err == nil {
 				return a.d, nil
 			}

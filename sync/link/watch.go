@@ -14,6 +14,10 @@ import (
 // watchTicks is in how many steps the time without an answer is measured.
 const watchTicks = 10
 
+// probeTicks is when an unanswered ping of QUIC is followed by a large one: late enough for a
+// radio to wake up, and early enough for an idle edge to be back within 30 s of a hub's crash.
+const probeTicks = 3
+
 // olderPing is how often a hub is pinged that ends connections after 5 s of silence. A
 // restarted one answers with a reset, which QUIC's own pings are too small for.
 const olderPing = 2 * time.Second
@@ -45,7 +49,7 @@ func (s *session) received() uint64 { return s.d.conn.ConnectionStats().PacketsR
 
 // watch looks after the hub until the session ends. It sends pings when an answer is due,
 // large enough for a restarted hub to answer with a reset: soon if not one packet has come
-// since something was written, after half of the time that ends the link if otherwise.
+// since something was written, otherwise after probeTicks and half of the time that ends the link.
 func (s *session) watch() {
 	t := &s.e.conf.Timing
 	step := t.Idle / watchTicks
@@ -87,7 +91,7 @@ func (s *session) watch() {
 			case sil.owed > watchTicks:
 				s.cancel(fmt.Errorf("nothing heard from %s for %v: the network or the hub is down", s.d.t.url, t.Idle))
 				return
-			case sil.owed == watchTicks/2, unanswered && sil.owed > 1:
+			case sil.owed == probeTicks, sil.owed == watchTicks/2, unanswered && sil.owed > 1:
 				ping()
 			}
 		}
