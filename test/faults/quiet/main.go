@@ -12,6 +12,7 @@
 //	behind    the hub's processor time if 2,000 edges are behind, and more every few seconds
 //	return    how soon all edges are back after the hub restarts; its processor time and memory,
 //	          the size of the fleet's state, and how long `hub edges` takes
+//	outage    how soon they are back if the hub was away until all of them were dialling
 //	disk      octets that the edge writes to disk for a message, with a hub and without
 //	card      octets that get to the device if it syncs once for sixty messages; needs root,
 //	          mkfs.ext4 and a loop device
@@ -41,6 +42,7 @@ type options struct {
 	count  int // of messages
 	edges  int
 	pings  int
+	short  bool
 	sample time.Duration // over which an idle hub is measured
 }
 
@@ -55,6 +57,7 @@ var measured = []struct {
 	{"memory", options.memory},
 	{"behind", options.behind},
 	{"return", options.comeBack},
+	{"outage", options.outage},
 	{"disk", options.disk},
 	{"card", options.card},
 }
@@ -71,12 +74,12 @@ func run(ctx context.Context, args []string) error {
 	cmd.NeedsHub, cmd.Timeout = true, 10*time.Minute
 	cmd.Choice(&o.cases, "cases", names, "which cases to run")
 	edges := cmd.Int("edges", 0, "how many edges there are in the cases that have many (default 500, 200 in the short form)")
-	short := cmd.Bool("short", false, "short form: fewer messages, pings and edges")
+	cmd.BoolVar(&o.short, "short", false, "short form: fewer messages, pings and edges")
 	if err := cmd.Parse(args); err != nil {
 		return err
 	}
 	o.count, o.edges, o.pings, o.sample = 60, 500, 4, 30*time.Second
-	if *short {
+	if o.short {
 		o.count, o.edges, o.pings, o.sample = 10, 200, 1, 2*time.Second
 	}
 	if *edges > 0 {

@@ -8,12 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/edges"
+	"petiole/sync/link"
 	"petiole/test/faults/rig"
 )
 
@@ -31,24 +33,39 @@ func (o options) comeBack(ctx context.Context, s *rig.Site) error {
 	if err := s.Hub.Stop(rig.StopTimeout); err != nil {
 		return err
 	}
-	if err := c.restart(ctx, "a restart"); err != nil {
+	err := errors.Join(c.restart(ctx, "a restart"), c.hubLoad(ctx, o.sample), c.listing(ctx, o.short), c.stateSize(ctx))
+	if o.short { // idle edges notice a crash after up to 28 s, which leaves a busy machine no time
 		return err
 	}
-	costs := errors.Join(c.hubLoad(ctx, o.sample), c.listing(ctx), c.stateSize(ctx))
 	s.Hub.Kill()
-	return errors.Join(costs, c.restart(ctx, "kill -9 and an outage"))
+	return errors.Join(err, c.restart(ctx, "kill -9"))
 }
 
-// restart starts the hub when all edges have noticed that it is gone, and times their return.
-func (c *crowd) restart(ctx context.Context, after string) error {
-	if err := c.await(ctx, 0); err != nil {
+// outage is the case of the same name: the hub starts when all edges are dialling.
+func (o options) outage(ctx context.Context, s *rig.Site) error {
+	if err := errors.Join(s.Prepare(), s.StartHub()); err != nil {
 		return err
 	}
+	c := &crowd{site: s}
+	defer c.close()
+	if err := c.grow(ctx, o.edges); err != nil {
+		return err
+	}
+	s.Hub.Kill()
+	if err := c.await(ctx, "disconnected", func(st link.EdgeStatus) bool { return !st.Connected }); err != nil {
+		return err
+	}
+	return c.restart(ctx, "an outage")
+}
+
+// restart starts the hub and times the return of the edges.
+func (c *crowd) restart(ctx context.Context, after string) error {
 	began := time.Now()
 	if err := c.site.StartHub(); err != nil {
 		return err
 	}
-	if err := c.await(ctx, len(c.edges)); err != nil {
+	back := func(st link.EdgeStatus) bool { return st.Connected && st.Since.After(began) && st.Exports[0].Active }
+	if err := c.await(ctx, "back", back); err != nil {
 		return err
 	}
 	took := time.Since(began)
@@ -63,20 +80,15 @@ func (c *crowd) restart(ctx context.Context, after string) error {
 		limit("hub's resident memory then", float64(u.RSS)/1e6, float64(64+2*idleEdgeKB*len(c.edges)/1000), "MB"))
 }
 
-// await returns when exactly so many edges are exporting.
-func (c *crowd) await(ctx context.Context, want int) error {
+// await returns when all edges are in a state at the same time.
+func (c *crowd) await(ctx context.Context, state string, is func(link.EdgeStatus) bool) error {
 	for {
-		linked := 0
-		for _, e := range c.edges {
-			if st := e.Status(); st.Connected && st.Exports[0].Active {
-				linked++
-			}
-		}
-		if linked == want {
+		i := slices.IndexFunc(c.edges, func(e *link.Edge) bool { return !is(e.Status()) })
+		if i < 0 {
 			return nil
 		}
 		if err := wait(ctx, time.After(100*time.Millisecond)); err != nil {
-			return fmt.Errorf("%d edges are linked, want %d: %w", linked, want, err)
+			return fmt.Errorf("edge %d is not %s: %w: %s", i, state, err, c.edges[i].Status().LastError)
 		}
 	}
 }
@@ -90,8 +102,8 @@ func (c *crowd) hubLoad(ctx context.Context, over time.Duration) error {
 	return limit("hub's processor time while they are idle", 100*cores, 100, "% of a core")
 }
 
-// listing times `hub edges`.
-func (c *crowd) listing(ctx context.Context) error {
+// listing times `hub edges`. With busy, it allows for what other work on the machine adds.
+func (c *crowd) listing(ctx context.Context, busy bool) error {
 	began := time.Now()
 	out, err := exec.CommandContext(ctx, c.site.Programs.Hub, "edges", "-sd", c.site.HubStore).CombinedOutput()
 	took := time.Since(began)
@@ -101,7 +113,11 @@ func (c *crowd) listing(ctx context.Context) error {
 	if n := bytes.Count(out, []byte(stream+" to "+hubStream)); n != len(c.edges) {
 		return fmt.Errorf("hub edges lists %d of %d edges", n, len(c.edges))
 	}
-	return limit("hub edges answers in", 1000*took.Seconds(), 1000, "ms")
+	most := time.Second
+	if busy {
+		most = rig.Allow(most, c.site.Programs.Hub)
+	}
+	return limit("hub edges answers in", 1000*took.Seconds(), float64(most.Milliseconds()), "ms")
 }
 
 // stateSize measures the fleet's bucket once it has every edge.
