@@ -27,6 +27,7 @@ type target struct {
 	backoff   time.Duration // after refusals; 0: none
 	refusedAt time.Time     // the last refusal
 	answered  atomic.Int64  // when it has begun to answer an attempt under way, Unix ns; 0: it has not
+	rivals    rivals
 }
 
 func newTarget(raw string, conf *ClientTLS) (*target, error) {
@@ -106,7 +107,7 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 		go func(n int) {
 			for ; n > 0; n-- {
 				if a := <-results; a.d != nil {
-					a.d.close(&frame.Error{Text: "another attempt was faster"})
+					a.d.close(&frame.Error{Text: errOvertaken.Error()})
 				}
 			}
 		}(running)
@@ -156,7 +157,9 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
-			e.attemptFailed(a.t, a.began, a.err)
+			if !errors.Is(a.err, errOvertaken) {
+				e.attemptFailed(a.t, a.began, a.err)
+			}
 		}
 	}
 }
@@ -222,21 +225,13 @@ func noWay(url string, err error) error {
 // Receive windows at the edge, which receives control frames only.
 const edgeWindow = 512 << 10
 
-// answered is told when the hub has answered: TLS has the first secrets of a connection to
-// log then. They are not kept.
-type answered func()
-
-func (fn answered) Write(p []byte) (int, error) {
-	fn()
-	return len(p), nil
-}
-
 // dial connects to a target; begun is called when that begins to answer.
 func (e *Edge) dial(ctx context.Context, t *target, begun func()) (*dialed, error) {
 	// An attempt that the hub has begun to answer is finished, however busy both are: begun
 	// anew it would only add to what they have to do.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	t.rivals.enter(ctx, cancel)
 	patience := time.AfterFunc(e.conf.Timing.Attempt, func() { cancel(context.DeadlineExceeded) })
 	defer patience.Stop()
 	addr, err := resolve(ctx, t.addr)
@@ -252,7 +247,14 @@ func (e *Edge) dial(ctx context.Context, t *target, begun func()) (*dialed, erro
 		return nil, err
 	}
 	quietQUIC()
-	tr := &quic.Transport{Conn: sock}
+	tr := &quic.Transport{Conn: onFirstPacket(sock, func() bool {
+		if t.rivals.win(ctx) != nil {
+			return false
+		}
+		patience.Stop()
+		begun()
+		return true
+	})}
 	conf := quicConfig(&e.conf.Timing)
 	conf.HandshakeIdleTimeout *= 3 // without an answer patience ends before
 	conf.InitialStreamReceiveWindow = edgeWindow
@@ -266,10 +268,6 @@ func (e *Edge) dial(ctx context.Context, t *target, begun func()) (*dialed, erro
 	if e.trust != nil {
 		tc = e.trust.client(t.tls, t.url)
 	}
-	tc.KeyLogWriter = answered(func() {
-		patience.Stop()
-		begun()
-	})
 	verify := tc.VerifyConnection
 	tc.VerifyConnection = func(cs tls.ConnectionState) error {
 		err := verify(cs)
@@ -284,7 +282,7 @@ func (e *Edge) dial(ctx context.Context, t *target, begun func()) (*dialed, erro
 		sock.Close()
 		if refused != nil {
 			err = refused
-		} else if errors.Is(err, context.Canceled) {
+		} else if ctx.Err() != nil {
 			err = context.Cause(ctx)
 		}
 		return nil, err

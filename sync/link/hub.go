@@ -145,9 +145,9 @@ func (h *Hub) Start() error {
 		return err
 	}
 	quietQUIC()
-	// Many new addresses at once smell of forged ones: those then have to
-	// prove theirs, at the price of a round trip.
-	limit := rate.NewLimiter(200, 400)
+	// When many connect at once they get a Retry, at the price of a round trip. That keeps
+	// forged addresses out, and has each edge choose one of its attempts (see rivals).
+	limit := rate.NewLimiter(10, 50)
 	h.tr = &quic.Transport{
 		Conn:                h.sock,
 		ConnectionIDLength:  8,
