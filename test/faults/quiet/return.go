@@ -33,7 +33,11 @@ func (o options) comeBack(ctx context.Context, s *rig.Site) error {
 	if err := s.Hub.Stop(rig.StopTimeout); err != nil {
 		return err
 	}
-	err := errors.Join(c.restart(ctx, "a restart"), c.hubLoad(ctx, o.sample), c.listing(ctx, o.short), c.stateSize(ctx))
+	err := c.restart(ctx, "a restart")
+	if s.Hub == nil { // it did not start
+		return err
+	}
+	err = errors.Join(err, c.hubLoad(ctx, o.sample), c.listing(ctx, o.short), c.stateSize(ctx))
 	if o.short { // idle edges notice a crash after up to 28 s, which leaves a busy machine no time
 		return err
 	}
