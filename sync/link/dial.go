@@ -91,6 +91,10 @@ type attempt struct {
 // status says that no answer comes.
 const patientAttempts = 4
 
+// starved is how late a timer fires on a machine too busy to read the hub's answer. Such a
+// machine starts no attempt beside those under way: it would only slow them down.
+const starved = 250 * time.Millisecond
+
 // connect starts attempts until one succeeds; it fails only when ctx ends.
 // Each lives on its own socket: a dead NAT binding must not take the next one
 // down with it.
@@ -119,7 +123,8 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 				t = c
 			}
 		}
-		timer := time.NewTimer(time.Until(t.next))
+		set, wait := time.Now(), max(time.Until(t.next), 0)
+		timer := time.NewTimer(wait)
 		select {
 		case <-ctx.Done():
 			timer.Stop()
@@ -127,6 +132,10 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 		case <-timer.C:
 			if at := time.Unix(0, t.answered.Load()); time.Since(at) < e.conf.Timing.Attempt {
 				t.next = at.Add(e.conf.Timing.Attempt) // it only takes long
+				continue
+			}
+			if running > 0 && time.Since(set) > wait+starved {
+				t.next = time.Now().Add(e.conf.Timing.Reconnect)
 				continue
 			}
 			// Whoever refused is not asked by several attempts at a time.
