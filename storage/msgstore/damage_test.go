@@ -532,3 +532,22 @@ func TestCyclicPages(t *testing.T) {
 		}
 	}
 }
+
+// A damaged key of the index must not hide a subject's messages: a limit would remove the
+// newest message in place of the oldest.
+func TestDamagedIndexKey(t *testing.T) {
+	const subject = "subject-of-2.x" // number 2, with messages 2, 5 and 8
+	dir := written(t, 9)
+	damage(t, dir, string(postKey(2, 2)), 0)
+	s := mustOpen(t, dir)
+	if _, err := s.Append(storage.Message{Subject: subject, Time: 10_000}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Remove(2); err != nil {
+		t.Fatal(err)
+	}
+	want := storage.SubjectState{Msgs: 3, First: 5, Last: 10}
+	if got, _ := s.Subject(subject); got != want {
+		t.Errorf("%+v, want %+v", got, want)
+	}
+}

@@ -510,6 +510,32 @@ func (im *image) allPosts(b *block, dst []uint64) ([]uint64, error) {
 	return dst, nil
 }
 
+// checkSeek verifies the blocks on both sides of where a search for seq ends. A damaged key
+// that misleads the search is one of them.
+func (im *image) checkSeek(b *block, seq uint64) error {
+	if b.k, b.v = b.c.Seek(postKey(b.id, seq)); b.k == nil {
+		b.k, b.v = b.c.Last()
+		return im.checkBlock(b)
+	}
+	if err := im.checkBlock(b); err != nil {
+		return err
+	}
+	b.prev()
+	return im.checkBlock(b)
+}
+
+// checkBlock verifies the block at the cursor, if any, whichever subject its key names.
+func (im *image) checkBlock(b *block) error {
+	if b.k == nil {
+		return nil
+	}
+	if _, err := im.post.open(b.k, b.v); err != nil {
+		im.badPosts.Store(true)
+		return im.corruptIndex(fmt.Sprintf("index of subject number %d", b.id), err)
+	}
+	return nil
+}
+
 // Posts implements table.Image.
 func (im *image) Posts(id, from uint64, n int, dst []uint64) ([]uint64, uint64, error) {
 	through := uint64(table.End)
@@ -517,10 +543,13 @@ func (im *image) Posts(id, from uint64, n int, dst []uint64) ([]uint64, uint64, 
 	err := im.view(func(tx *bbolt.Tx) error {
 		dst, through = dst[:had], table.End
 		b := &block{c: tx.Bucket(bucketPost).Cursor(), id: id}
+		if err := im.checkSeek(b, from); err != nil {
+			return err
+		}
 		for ok := b.at(from); ok; ok = b.next() {
 			if len(dst)-had >= n {
 				through = b.base() - 1
-				return nil
+				break
 			}
 			at := len(dst)
 			var err error
@@ -533,7 +562,7 @@ func (im *image) Posts(id, from uint64, n int, dst []uint64) ([]uint64, uint64, 
 			}
 			dst = append(dst[:at], dst[skip:]...)
 		}
-		return nil
+		return im.checkBlock(b)
 	})
 	if err != nil {
 		return dst[:had], 0, fmt.Errorf("read %s: %w", im.path, err)
@@ -547,6 +576,9 @@ func (im *image) PostsBefore(id, upto uint64, dst []uint64) ([]uint64, uint64, e
 	had := len(dst)
 	err := im.view(func(tx *bbolt.Tx) error {
 		b := &block{c: tx.Bucket(bucketPost).Cursor(), id: id}
+		if err := im.checkSeek(b, upto); err != nil {
+			return err
+		}
 		if !b.at(upto) || b.base() > upto {
 			return nil
 		}
@@ -560,7 +592,7 @@ func (im *image) PostsBefore(id, upto uint64, dst []uint64) ([]uint64, uint64, e
 		if base := b.base(); b.prev() {
 			down = base
 		}
-		return nil
+		return im.checkBlock(b)
 	})
 	if err != nil {
 		return dst[:had], 0, fmt.Errorf("read %s: %w", im.path, err)
