@@ -447,8 +447,15 @@ type block struct {
 	k, v []byte
 }
 
+// first moves to the first block and reports whether there is one.
+func (b *block) first() bool {
+	b.k, b.v = b.c.Seek(postKey(b.id, 0))
+	return b.ok()
+}
+
 // at moves to the last block with a base at or below seq; failing that, to the
-// first. It reports whether there is one.
+// first. It reports whether there is one. A writer may call it only if the subject has a
+// block: bbolt's Last loops for ever once a transaction has emptied all pages of a bucket.
 func (b *block) at(seq uint64) bool {
 	key := postKey(b.id, seq)
 	b.k, b.v = b.c.Seek(key)

@@ -494,7 +494,8 @@ func (im *image) writePosts(c *bbolt.Cursor, s table.Subject, seqs []uint64, kee
 	}
 	b, cur := c.Bucket(), &block{c: c, id: s.ID}
 	var drop [][]byte
-	for ok := !keep && cur.at(0); ok; {
+	known := cur.first()
+	for ok := known && !keep; ok; {
 		key := cur.k
 		if ok = cur.next(); ok && cur.base() <= first || !ok && s.Msgs == 0 {
 			drop = append(drop, bytes.Clone(key))
@@ -502,7 +503,7 @@ func (im *image) writePosts(c *bbolt.Cursor, s table.Subject, seqs []uint64, kee
 			break
 		}
 	}
-	if len(seqs) > 0 && cur.at(table.End) && cur.base() <= seqs[0] {
+	if known && len(seqs) > 0 && cur.at(table.End) && cur.base() <= seqs[0] {
 		old, err := im.posts(cur, (*scratch)[:0])
 		if err != nil {
 			return err
