@@ -27,7 +27,8 @@ func (l *Log) Trim(below storage.LSN) error {
 }
 
 func (l *Log) trim(below storage.LSN) error {
-	below = min(below, l.Applied()+1)
+	// The cut is chosen once. A segment sealed after that stays, because the owner expects it.
+	below = l.trimPoint(min(below, l.Applied()+1))
 	if err := l.tellTrim(below); vfs.IsNoSpace(err) && !errors.Is(err, storage.ErrFailed) {
 		return nil // up to the next call
 	} else if err != nil {
@@ -66,21 +67,23 @@ func (l *Log) trim(below storage.LSN) error {
 	}
 }
 
-// tellTrim tells the owner where the log is going to begin, if that changes.
-func (l *Log) tellTrim(below storage.LSN) error {
-	if l.o.OnTrim == nil {
-		return nil
-	}
-	next := storage.LSN(0)
+// trimPoint returns the LSN that follows the last sealed segment with only records below the
+// given one, or 0 if there is no such segment.
+func (l *Log) trimPoint(below storage.LSN) (next storage.LSN) {
 	l.mu.Lock()
+	defer l.mu.Unlock()
 	for _, s := range l.segs[:len(l.segs)-1] {
 		if s.next > below {
 			break
 		}
 		next = s.next
 	}
-	l.mu.Unlock()
-	if next == 0 {
+	return next
+}
+
+// tellTrim tells the owner that the log is going to begin at next, unless that is 0.
+func (l *Log) tellTrim(next storage.LSN) error {
+	if l.o.OnTrim == nil || next == 0 {
 		return nil
 	}
 	return l.o.OnTrim(next)
