@@ -138,7 +138,7 @@ func (c *Checkpointer) keepBudget() error {
 				err = c.o.Log.Trim()
 			}
 			c.Regulate()
-			kept = c.o.Log.Size() <= c.o.Budget.Log
+			kept = !c.logGate.shut.Load() // not the size: another trim may have changed it since
 			return err
 		}
 		gained, err := c.shorten(list)

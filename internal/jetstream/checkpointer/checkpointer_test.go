@@ -268,3 +268,38 @@ func TestTables(t *testing.T) {
 		t.Errorf("without a they take %d", got)
 	}
 }
+
+// racingLog is a log that only another goroutine can trim. That happens after so many calls of Size.
+type racingLog struct {
+	*rig
+	calls int
+}
+
+func (l *racingLog) Trim() error { return nil }
+
+func (l *racingLog) Size() int64 {
+	size := l.rig.Size()
+	if l.calls--; l.calls == 0 {
+		_ = l.rig.Trim() // never fails
+	}
+	return size
+}
+
+// The eraser and the housekeeper trim without waking the checkpointer. Whenever they do,
+// keepBudget leaves the gate open: waiting publishers commit nothing that could wake it again.
+func TestConcurrentTrimLeavesGateOpen(t *testing.T) {
+	for calls := 1; ; calls++ {
+		r := newRig(t, 200)
+		log := &racingLog{r, calls}
+		r.o.Log = log
+		if err := r.keepBudget(); err != nil {
+			t.Fatal(err)
+		}
+		if r.logGate.shut.Load() {
+			t.Errorf("trim after call %d of Size: publishers wait for a log of %d octets", calls, r.Size())
+		}
+		if log.calls > 0 {
+			return
+		}
+	}
+}
