@@ -355,16 +355,33 @@ func (x *exporter) wait(err error, last time.Duration) time.Duration {
 	return max(least, min(2*last, t.RetryMax))
 }
 
+// checkMarks refuses a prefix or origin that the hub would ignore. Other offers leave with
+// the hello; these wait for the welcome, which lists the hub's features.
+func (x *exporter) checkMarks(s *session) error {
+	if x.conf.Prefix == "" && !x.conf.Origin {
+		return nil
+	}
+	select {
+	case <-s.ctx.Done():
+		return context.Cause(s.ctx)
+	case <-s.ready:
+	}
+	if s.welcome.Features&frame.FeatureMark == 0 {
+		return errors.New("this version of the hub adds neither prefix nor origin to messages: update the hub, or take them out of the export")
+	}
+	return nil
+}
+
 // once makes one offer and replays until something ends it. It reports whether
 // the hub acknowledged anything.
 func (x *exporter) once(s *session, src export.Source) (progress bool, err error) {
+	if err := x.checkMarks(s); err != nil {
+		return false, err
+	}
 	x.mu.Lock()
 	st := x.state
 	x.mu.Unlock()
 	have := src.DurableState()
-	if marks := x.conf.Prefix != "" || x.conf.Origin; marks && s.welcome.Features&frame.FeatureMark == 0 {
-		return false, errors.New("this version of the hub adds neither prefix nor origin to messages: update the hub, or take them out of the export")
-	}
 	r := &run{x: x, s: s, accept: make(chan frame.Accept, 1), room: make(chan struct{}, 1), acked: make(chan struct{}, 1)}
 	r.large.of = s.large
 	defer r.large.acked(math.MaxUint64)
