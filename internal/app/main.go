@@ -389,7 +389,10 @@ func (f *Flags) locate(cmd *cobra.Command) (*config.Config, error) {
 		return cfg, err
 	}
 	if cfg = config.Locate(f.Config, f.program.Program); cfg == nil {
-		return nil, err
+		if !cmd.Flags().Changed("store_dir") {
+			return nil, err
+		}
+		cfg = config.Default()
 	}
 	return cfg, f.over(cmd, cfg)
 }

@@ -29,12 +29,7 @@ func Load(path string, p Program, with ...func(*Config)) (*Config, error) {
 	if problem != nil {
 		return nil, &Error{Problems: []*Problem{problem}}
 	}
-	d := &decoder{program: p}
-	d.variables(tree)
-	d.block(value{raw: tree, file: path}, topKeys(cfg))
-	if _, said := d.where["jetstream"]; !said && (len(cfg.Exports) > 0 || cfg.Edges != nil) {
-		cfg.JetStream.Enabled = true // where else would that be kept
-	}
+	d := decodeTree(tree, path, p, cfg)
 	if len(d.problems) == 0 {
 		for _, f := range with {
 			f(cfg)
@@ -661,4 +656,15 @@ func (d *decoder) check(c *Config) {
 	if c.Edges != nil && !c.JetStream.Enabled {
 		d.fail(at("edges"), "a hub keeps what edges export in JetStream, which is off", "", "turn `jetstream` on")
 	}
+}
+
+// decodeTree fills cfg from a parsed file. The decoder that it returns lists the problems.
+func decodeTree(tree map[string]any, path string, p Program, cfg *Config) *decoder {
+	d := &decoder{program: p}
+	d.variables(tree)
+	d.block(value{raw: tree, file: path}, topKeys(cfg))
+	if _, said := d.where["jetstream"]; !said && (len(cfg.Exports) > 0 || cfg.Edges != nil) {
+		cfg.JetStream.Enabled = true // exports and edges need streams
+	}
+	return d
 }

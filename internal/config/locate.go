@@ -15,9 +15,7 @@ func Locate(path string, p Program) *Config {
 	c := Default()
 	c.Path = path
 	if tree, problem := parse(path); problem == nil {
-		d := &decoder{program: p}
-		d.variables(tree)
-		d.block(value{raw: tree, file: path}, topKeys(c))
+		decodeTree(tree, path, p, c)
 	} else {
 		text, err := os.ReadFile(path)
 		if err != nil {
