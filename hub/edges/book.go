@@ -181,19 +181,22 @@ func (b *Book) room() {
 	delete(b.edges, at)
 }
 
-// revoked marks the edges that were shut out, and leaves out those whose place others have
-// taken.
+// revoked marks the edges that were shut out, and leaves out replaced ones. A replaced edge
+// stays until its successor has linked, so that a shop never drops out of the list.
 func (b *Book) revoked(r *fleet.Report) {
 	if b.o.Devices == nil {
 		return
 	}
 	out := map[id]time.Time{}
-	former := map[id]bool{}
+	former, known := map[id]bool{}, map[id]bool{}
+	for i := range r.Edges {
+		known[idOf(&r.Edges[i])] = true
+	}
 	for _, d := range b.o.Devices() {
 		account := cmp.Or(d.Account, accounts.Global)
 		out[id{account, d.Key}] = d.Revoked
 		for _, key := range d.Former {
-			former[id{account, key}] = true
+			former[id{account, key}] = known[id{account, d.Key}]
 		}
 	}
 	left := r.Edges[:0]

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -250,9 +251,20 @@ func TestDevices(t *testing.T) {
 		return []devices.Device{{Name: "till", Key: "UNEW", Former: []string{"UOLD"}}, {Name: "out", Key: "UOUT", Revoked: noon}}
 	}
 	h.pass(20*time.Second, lookEvery)
-	if r := h.report(h.now); len(r.Edges) != 1 || r.Edges[0].State != fleet.Revoked {
-		t.Errorf("%+v", r.Edges)
+	expect := func(till string) {
+		t.Helper()
+		revoked := map[string]bool{}
+		for _, e := range h.report(h.now).Edges {
+			revoked[e.ID] = e.State == fleet.Revoked
+		}
+		if want := map[string]bool{till: false, "UOUT": true}; !maps.Equal(revoked, want) {
+			t.Errorf("revoked: %v, want %v", revoked, want)
+		}
 	}
+	expect("UOLD") // its successor has not linked yet
+	h.edges = append(h.edges, edge("new", 0))
+	h.pass(20*time.Second, lookEvery)
+	expect("UNEW")
 	if _, err := h.bucket(t).Get(t.Context(), "old.UOLD"); err == nil {
 		t.Error("the bucket still has the old one")
 	}
