@@ -204,6 +204,10 @@ var meantOfConsumers = []meantDifference{
 		name: "purge-of-pending", step: aRemoval, part: consumerPart,
 		also: func(d *difference) bool { return d.removed() && d.released() },
 	},
+	{ // A limit removes a pending message that the consumer's new filter excludes.
+		name: "purge-of-pending", step: re(`^(publish|batch|edit) `), part: consumerPart,
+		also: func(d *difference) bool { return len(d.filters()) > 1 && d.removed() && d.released() },
+	},
 	{name: "purge-of-pending", step: aRestart, part: consumerPart, behind: aRemoval, also: (*difference).released},
 	{
 		name: "pending-after-purge", step: re(`^purge|STREAM\.PURGE`), part: consumerPart, life: lastPerSubject,
