@@ -83,7 +83,7 @@ func parse(args []string) (options, error) {
 	fs.StringVar(&o.jsonPath, "json", "", "also write every sample to this `file` as JSON (- for standard output instead of the table)")
 	fs.BoolVar(&o.check, "check", false, "compare the ratios with the targets, and fail if one is missed")
 	fs.BoolVar(&o.list, "list", false, "list cases and targets, and run nothing")
-	fs.DurationVar(&o.limit, "limit", 40*time.Minute, "time for the whole run")
+	fs.DurationVar(&o.limit, "limit", 3*time.Hour, "time for the whole run")
 	if err := fs.Parse(args); err != nil {
 		return o, err
 	}
