@@ -170,7 +170,8 @@ type Store interface {
 	// that hold none, ascending. It reads no messages.
 	Gaps(from, to uint64) []Span
 	// SeqAtTime returns the first sequence whose time is at or after t (Unix
-	// ns); State().Last+1 if there is none.
+	// ns); State().Last+1 if there is none. Unreadable messages may lower the result and
+	// never raise it, because expiry removes all below it.
 	SeqAtTime(t int64) uint64
 	// Remove deletes the message at seq and returns its size, or ErrNotFound.
 	Remove(seq uint64) (uint64, error)

@@ -753,35 +753,15 @@ func (t *Table) SeqAtTime(at int64) uint64 {
 	if empty {
 		return none
 	}
-	// Invariant: existing messages below lo are older, those from hi on not.
+	// Invariant: existing messages below lo are older, those from hi on are not known to be.
 	for lo < hi {
 		mid := lo + (hi-lo)/2
-		t.mu.RLock()
-		e, ok := t.gone.next(max(mid, t.first), min(hi-1, t.last))
-		var sl *slot
-		var tm int64
-		if ok {
-			if sl = t.slot(e); sl != nil {
-				tm = sl.time
-			}
-		}
-		t.mu.RUnlock()
-		if !ok {
+		switch e, tm, ok := t.probeTime(mid, hi); {
+		case !ok:
 			hi = mid
-			continue
-		}
-		if sl == nil && t.image != nil {
-			ms, _, err := t.image.Metas(e, e, 1, nil)
-			if err != nil || len(ms) == 0 || ms[0].Err != nil {
-				// Damaged or just removed: as old as what is below it.
-				lo = e + 1
-				continue
-			}
-			tm = ms[0].Time
-		}
-		if tm >= at {
-			hi = mid
-		} else {
+		case tm >= at:
+			hi = e
+		default:
 			lo = e + 1
 		}
 	}
@@ -791,4 +771,28 @@ func (t *Table) SeqAtTime(at int64) uint64 {
 		return e
 	}
 	return t.last + 1
+}
+
+// probeTime returns the first message in [from, end) and its time. If that one is damaged or
+// just removed, it tries later ones in growing steps.
+func (t *Table) probeTime(from, end uint64) (seq uint64, tm int64, ok bool) {
+	for step := uint64(1); from < end; step *= 2 {
+		var sl *slot
+		t.mu.RLock()
+		if seq, ok = t.gone.next(max(from, t.first), min(end-1, t.last)); ok {
+			if sl = t.slot(seq); sl != nil {
+				tm = sl.time
+			}
+		}
+		t.mu.RUnlock()
+		if !ok || sl != nil || t.image == nil {
+			return seq, tm, ok
+		}
+		if ms, _, err := t.image.Metas(seq, seq, 1, nil); err == nil && len(ms) > 0 && ms[0].Err == nil {
+			return seq, ms[0].Time, true
+		}
+		step = min(step, (end-seq+1)/2)
+		from = seq + step
+	}
+	return 0, 0, false
 }
