@@ -260,7 +260,7 @@ func (m *Machine) plain() bool {
 		return false
 	}
 	for seq := range m.ttls.never {
-		if m.store.Has(seq) {
+		if m.first() || m.store.Has(seq) { // the first rules count removed ones, too
 			return false
 		}
 		delete(m.ttls.never, seq)

@@ -70,3 +70,18 @@ func TestReleaseIgnoresRestart(t *testing.T) {
 		}
 	}
 }
+
+// By the first rules a removed message without a time limit still makes expiry go one by one.
+func TestExpiryByFirstRules(t *testing.T) {
+	m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgTTL, c.MaxAge = true, time.Second })
+	m.Replay(RulesFirst)
+	apply(t, m, pub(1, "a", "", HeaderTTL, "never"))
+	apply(t, m, pub(2, "a", ""))
+	apply(t, m, (&command.DeleteMsg{Seq: 1}).AppendTo(nil))
+	var told notices
+	m.Observe(&told)
+	apply(t, m, (&command.Expire{Now: 9 * sec}).AppendTo(nil))
+	if want := (notices{"removed 2"}); !slices.Equal(told, want) {
+		t.Errorf("consumers are told %q, want %q", told, want)
+	}
+}
