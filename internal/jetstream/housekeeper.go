@@ -62,16 +62,32 @@ func (h *housekeeper) run() error {
 const pausePerStream = 20 * time.Microsecond
 
 // pause lets chores gather between two rounds. A round visits every stream, so one round for each
-// created or opened stream would take quadratic time.
+// created or opened stream would take quadratic time. A shortage of files ends the pause.
 func (h *housekeeper) pause() {
 	n := len(h.streams.all())
-	if n <= DefaultMaxOpenStores || h.stores.opened.Load() > 4*int64(h.o.MaxOpenStores) {
+	if n <= DefaultMaxOpenStores {
 		return
 	}
-	select {
-	case <-h.life.Done():
-	case <-time.After(time.Duration(n) * pausePerStream):
+	over := time.After(time.Duration(n) * pausePerStream)
+	woken := false
+	for waiting := true; waiting && !h.shortOfFiles(); {
+		select {
+		case <-h.life.Done():
+			return
+		case <-over:
+			waiting = false
+		case <-h.chores:
+			woken = true
+		}
 	}
+	if woken {
+		h.chores.Wake()
+	}
+}
+
+// shortOfFiles reports whether a stream waits for a descriptor, or far too many files are open.
+func (h *housekeeper) shortOfFiles() bool {
+	return h.space.FewFiles.Load() || h.stores.opened.Load() > 4*int64(h.o.MaxOpenStores)
 }
 
 func (h *housekeeper) round() error {
