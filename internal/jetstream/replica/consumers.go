@@ -40,6 +40,10 @@ type Consumers struct {
 	acked    []uint64            // by the command being applied
 	sweep    sweep
 	observer Observer // nil unless the stream is served
+
+	// unseenFrom is the first sequence stored since the last consumer command, or 0. No applied
+	// state refers to messages from there on, so their removal need not visit every consumer.
+	unseenFrom uint64
 }
 
 func newConsumers(env *Env, g storage.GroupID, m *stream.Machine, store storage.Store) *Consumers {
@@ -102,6 +106,7 @@ func (cs *Consumers) restore(snapshot []byte) error {
 
 // apply runs a consumer command.
 func (cs *Consumers) apply(cmd []byte) (refused *api.Error, err error) {
+	cs.unseenFrom = 0
 	switch command.KindOf(cmd) {
 	case command.KindConsumerCreate:
 		return nil, cs.applyCreate(cmd)

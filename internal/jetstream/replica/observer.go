@@ -9,10 +9,9 @@ import (
 // Observer follows a replica's changes to keep live consumers current. It has no say in what a
 // record does. All methods are called under the replica's lock.
 type Observer interface {
-	// Appended, Removed and Purged report on messages while the stream has consumers. Removed
-	// returns false if no consumer has heard of the message yet.
+	// Appended, Removed and Purged report on messages while the stream has consumers.
 	Appended(seq uint64, subject string)
-	Removed(seq uint64, subject string) bool
+	Removed(seq uint64, subject string)
 	Purged()
 
 	// ConsumerAdded must call [Consumer.Fork]. The next three repeat a command on the fork.
@@ -49,6 +48,7 @@ func (cs *Consumers) Detach() {
 
 // observe subscribes to the stream's machine while there are consumers.
 func (cs *Consumers) observe() {
+	cs.unseenFrom = 0
 	if len(cs.byName) == 0 {
 		cs.m.Observe(nil)
 		return
@@ -62,6 +62,9 @@ func (cs *Consumers) drives(c *Consumer) bool { return c.logged || cs.observer =
 
 // Appended is called by the stream's machine.
 func (cs *Consumers) Appended(seq uint64, subject string) {
+	if cs.unseenFrom == 0 {
+		cs.unseenFrom = seq
+	}
 	if cs.observer != nil {
 		cs.observer.Appended(seq, subject)
 		return
@@ -73,7 +76,10 @@ func (cs *Consumers) Appended(seq uint64, subject string) {
 
 // Removed is called by the stream's machine.
 func (cs *Consumers) Removed(seq uint64, subject string) {
-	if cs.observer != nil && !cs.observer.Removed(seq, subject) {
+	if cs.observer != nil {
+		cs.observer.Removed(seq, subject)
+	}
+	if cs.unseenFrom != 0 && seq >= cs.unseenFrom {
 		return
 	}
 	for _, c := range cs.byName {

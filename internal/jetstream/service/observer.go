@@ -53,16 +53,25 @@ func (d *Delivery) Appended(seq uint64, subject string) {
 	}
 }
 
+// flushAppended passes the summary to the consumers.
+func (d *Delivery) flushAppended() {
+	if a := &d.appended; a.first != 0 {
+		for _, c := range d.consumers {
+			c.m.MsgsAppended(a.first, a.last, a.by)
+		}
+		a.clear()
+	}
+}
+
 // Removed implements [replica.Observer].
-func (d *Delivery) Removed(seq uint64, subject string) bool {
+func (d *Delivery) Removed(seq uint64, subject string) {
 	if first := d.appended.first; first != 0 && seq >= first {
 		d.appended.add(subject, -1)
-		return false
+		return
 	}
 	for _, c := range d.consumers {
 		c.m.MsgRemoved(seq, subject)
 	}
-	return true
 }
 
 // Purged implements [replica.Observer].
@@ -75,6 +84,7 @@ func (d *Delivery) Purged() {
 
 // ConsumerAdded implements [replica.Observer].
 func (d *Delivery) ConsumerAdded(applied *replica.Consumer) {
+	d.flushAppended() // the new consumer sees these messages, and must hear of their removal
 	c := &liveConsumer{}
 	c.m = applied.Fork(&sink{d, c})
 	d.consumers[c.m.Name()] = c
@@ -137,12 +147,7 @@ func (d *Delivery) reconfigure() {
 
 // settle ends a run of records that left the stream in state st. The caller holds the lock.
 func (d *Delivery) settle(st storage.State) {
-	if a := &d.appended; a.first != 0 {
-		for _, c := range d.consumers {
-			c.m.MsgsAppended(a.first, a.last, a.by)
-		}
-		a.clear()
-	}
+	d.flushAppended()
 	if st != d.pumped { // one consumer's records do not concern the others
 		d.pumped = st
 		d.wakePump(nil)
