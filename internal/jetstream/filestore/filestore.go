@@ -340,11 +340,11 @@ func (f *Store) Gaps(from, to uint64) []storage.Span {
 	return st.Gaps(from, to)
 }
 
-// SeqAtTime implements storage.Store.
+// SeqAtTime implements storage.Store. If the file does not open, no message counts as older.
 func (f *Store) SeqAtTime(t int64) uint64 {
 	st, err := f.Acquire()
 	if err != nil {
-		return f.State().Last + 1
+		return f.State().First
 	}
 	defer f.Release()
 	return st.SeqAtTime(t)
