@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/url"
 	"strconv"
-	"sync/atomic"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -26,8 +25,11 @@ type target struct {
 	next      time.Time     // earliest next attempt
 	backoff   time.Duration // after refusals; 0: none
 	refusedAt time.Time     // the last refusal
-	answered  atomic.Int64  // when it has begun to answer an attempt under way, Unix ns; 0: it has not
 	rivals    rivals
+
+	// Tests replace these.
+	resolve func(context.Context, string) (*net.UDPAddr, error)
+	starved time.Duration
 }
 
 func newTarget(raw string, conf *ClientTLS) (*target, error) {
@@ -42,7 +44,7 @@ func newTarget(raw string, conf *ClientTLS) (*target, error) {
 	if port == "" {
 		port = strconv.Itoa(DefaultPort)
 	}
-	t := &target{url: raw, addr: net.JoinHostPort(u.Hostname(), port)}
+	t := &target{url: raw, addr: net.JoinHostPort(u.Hostname(), port), resolve: resolve, starved: starved}
 	t.tls, err = clientTLS(conf, raw, u.Hostname())
 	return t, err
 }
@@ -80,11 +82,10 @@ func (t *target) port() string {
 }
 
 type attempt struct {
-	d        *dialed
-	t        *target
-	began    time.Time
-	answered int64 // what it stored in t.answered; 0: nothing
-	err      error
+	d     *dialed
+	t     *target
+	began time.Time
+	err   error
 }
 
 // patientAttempts is how many may be under way, one every Timing.Reconnect, before the
@@ -92,19 +93,16 @@ type attempt struct {
 const patientAttempts = 4
 
 // starved is how late a timer fires on a machine too busy to read the hub's answer. Such a
-// machine starts no attempt beside those under way: it would only slow them down.
+// machine starts no attempt beside those under way to the same URL: it would slow them down.
 const starved = 250 * time.Millisecond
 
 // connect starts attempts until one succeeds; it fails only when ctx ends.
 // Each lives on its own socket: a dead NAT binding must not take the next one
 // down with it.
 func (e *Edge) connect(ctx context.Context) (*dialed, error) {
-	for _, t := range e.targets {
-		t.answered.Store(0)
-	}
 	actx, cancel := context.WithCancel(ctx)
 	results := make(chan attempt)
-	running := 0
+	running, runningTo := 0, map[*target]int{}
 	defer func() {
 		cancel()
 		// Whoever answers later is not needed any more.
@@ -130,11 +128,7 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 			timer.Stop()
 			return nil, ctx.Err()
 		case <-timer.C:
-			if at := time.Unix(0, t.answered.Load()); time.Since(at) < e.conf.Timing.Attempt {
-				t.next = at.Add(e.conf.Timing.Attempt) // it only takes long
-				continue
-			}
-			if running > 0 && time.Since(set) > wait+starved {
+			if runningTo[t] > 0 && time.Since(set) > wait+t.starved {
 				t.next = time.Now().Add(e.conf.Timing.Reconnect)
 				continue
 			}
@@ -145,21 +139,15 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 			if running++; running > patientAttempts {
 				e.expect(fmt.Sprintf("no answer yet from %s; is UDP port %s open?", t.url, t.port()))
 			}
-			e.mu.Lock()
-			e.status.Attempts++
-			e.mu.Unlock()
+			runningTo[t]++
 			go func() {
-				var at atomic.Int64
-				d, err := e.dial(actx, t, func() {
-					at.Store(time.Now().UnixNano())
-					t.answered.Store(at.Load())
-				})
-				results <- attempt{d, t, began, at.Load(), err}
+				d, err := e.dial(actx, t)
+				results <- attempt{d, t, began, err}
 			}()
 		case a := <-results:
 			timer.Stop()
 			running--
-			a.t.answered.CompareAndSwap(a.answered, 0) // another attempt's handshake goes on undisturbed
+			runningTo[a.t]--
 			if a.err == nil {
 				return a.d, nil
 			}
@@ -234,16 +222,21 @@ func noWay(url string, err error) error {
 // Receive windows at the edge, which receives control frames only.
 const edgeWindow = 512 << 10
 
-// dial connects to a target; begun is called when that begins to answer.
-func (e *Edge) dial(ctx context.Context, t *target, begun func()) (*dialed, error) {
+// dial connects to a target. It returns errOvertaken if it yields to a rival.
+func (e *Edge) dial(ctx context.Context, t *target) (*dialed, error) {
 	// An attempt that the hub has begun to answer is finished, however busy both are: begun
 	// anew it would only add to what they have to do.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	t.rivals.enter(ctx, cancel)
 	patience := time.AfterFunc(e.conf.Timing.Attempt, func() { cancel(context.DeadlineExceeded) })
 	defer patience.Stop()
-	addr, err := resolve(ctx, t.addr)
+	addr, err := t.resolve(ctx, t.addr)
+	if err == nil && !t.rivals.enter(ctx, cancel, addr.AddrPort(), e.conf.Timing.Attempt) {
+		return nil, errOvertaken
+	}
+	e.mu.Lock()
+	e.status.Attempts++
+	e.mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
@@ -261,7 +254,6 @@ func (e *Edge) dial(ctx context.Context, t *target, begun func()) (*dialed, erro
 			return false
 		}
 		patience.Stop()
-		begun()
 		return true
 	})}
 	conf := quicConfig(&e.conf.Timing)

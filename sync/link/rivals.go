@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/netip"
 	"sync"
+	"time"
 
 	"golang.org/x/net/ipv4"
 )
@@ -16,38 +18,56 @@ import (
 // errOvertaken ends an attempt because the hub answered another one first.
 var errOvertaken = errors.New("another attempt was faster")
 
-// rivals are the unanswered attempts to one target. The zero value is ready.
+// rivals are the attempts to one target. Only those to the same address compete: a name may
+// stand for several hubs or routes, of which one answers and then stalls. The zero value is ready.
 type rivals struct {
 	mu      sync.Mutex
-	waiting map[context.Context]context.CancelCauseFunc
+	running map[context.Context]*rival
 }
 
-// enter adds an attempt until its context ends.
-func (r *rivals) enter(ctx context.Context, cancel context.CancelCauseFunc) {
+// rival is one attempt.
+type rival struct {
+	addr     netip.AddrPort
+	cancel   context.CancelCauseFunc
+	answered time.Time // zero: not yet
+}
+
+// enter adds an attempt until its context ends. It refuses while a handshake with that
+// address is under way and younger than patience.
+func (r *rivals) enter(ctx context.Context, cancel context.CancelCauseFunc, addr netip.AddrPort, patience time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.waiting == nil {
-		r.waiting = map[context.Context]context.CancelCauseFunc{}
+	for c, other := range r.running {
+		if other.addr == addr && c.Err() == nil && time.Since(other.answered) < patience {
+			return false
+		}
 	}
-	r.waiting[ctx] = cancel
+	if r.running == nil {
+		r.running = map[context.Context]*rival{}
+	}
+	r.running[ctx] = &rival{addr: addr, cancel: cancel}
 	context.AfterFunc(ctx, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		delete(r.waiting, ctx)
+		delete(r.running, ctx)
 	})
+	return true
 }
 
-// win cancels the other unanswered attempts, or returns why this one has ended. Later
-// attempts cannot cancel a winner.
+// win cancels the unanswered attempts to the same address, or returns why this one has ended.
+// Later attempts cannot cancel a winner.
 func (r *rivals) win(ctx context.Context) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	delete(r.waiting, ctx)
-	for _, cancel := range r.waiting {
-		cancel(errOvertaken)
+	winner := r.running[ctx]
+	winner.answered = time.Now()
+	for _, other := range r.running {
+		if other.addr == winner.addr && other.answered.IsZero() {
+			other.cancel(errOvertaken)
+		}
 	}
 	return nil
 }
