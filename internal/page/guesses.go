@@ -1,6 +1,7 @@
 package page
 
 import (
+	"cmp"
 	"net/netip"
 	"sync"
 	"time"
@@ -66,6 +67,15 @@ func (g *guesses) take(ip string, now time.Time) time.Duration {
 		r.CancelAt(now)
 	}
 	return wait
+}
+
+// refund takes back one attempt.
+func (g *guesses) refund(ip string, now time.Time) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if l := cmp.Or(g.by[place(ip)], g.by[netip.Prefix{}]); l != nil {
+		l.ReserveN(now, -1)
+	}
 }
 
 // forgive forgets the attempts of somebody who has logged in.

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"net/http"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,6 +23,9 @@ func (*gate) Ways() page.Ways { return page.Ways{Password: true} }
 
 func (g *gate) Admit(_ context.Context, c *page.Credentials) (*page.Visitor, error) {
 	switch c.Password {
+	case "slow":
+		time.Sleep(100 * time.Millisecond) // a hash
+		return &page.Visitor{}, nil
 	case "right":
 		return &page.Visitor{Name: c.User, Again: func(context.Context) bool { return !g.closed }}, nil
 	case "lesser":
@@ -115,6 +120,34 @@ func TestRefusals(t *testing.T) {
 			try("{}", "2001:db8::1", http.StatusForbidden, "")
 		}
 		try(right, "2001:db8::2", http.StatusTooManyRequests, "")
+	})
+}
+
+// Scrapes with the right password neither use up the guesses of their address nor renew them.
+// Behind a proxy all requests have one address.
+func TestScrapesAreNoGuesses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := page.New(page.Options{Login: &gate{}}).Guard(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), nil)
+		together := func(n int, password string, code, want int) {
+			t.Helper()
+			var wg sync.WaitGroup
+			var got atomic.Int64
+			for range n {
+				wg.Go(func() {
+					if ask(h, "GET", "/metrics", "", func(r *http.Request) { r.SetBasicAuth("ada", password) }).Code == code {
+						got.Add(1)
+					}
+				})
+			}
+			wg.Wait()
+			if int(got.Load()) != want {
+				t.Errorf("%d of %d requests with password %q got %d, want %d", got.Load(), n, password, code, want)
+			}
+		}
+		together(20, "slow", http.StatusOK, 20)
+		together(5, "wrong", http.StatusForbidden, 5)
+		together(1, "right", http.StatusOK, 1)
+		together(20, "wrong", http.StatusForbidden, 3)
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"log/slog"
 	"net"
 	"net/http"
@@ -80,6 +81,7 @@ func (s *sessions) login(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if v := s.authenticate(w, r, &c); v != nil {
+		s.guesses.forgive(c.IP)
 		http.SetCookie(w, cookie(r, s.begin(v, time.Now()), 0))
 		say(w, http.StatusOK, map[string]string{"user": v.Name})
 	}
@@ -90,13 +92,16 @@ func (s *sessions) login(w http.ResponseWriter, r *http.Request) {
 func (s *sessions) authenticate(w http.ResponseWriter, r *http.Request, c *Credentials) *Visitor {
 	began := time.Now()
 	c.IP, _, _ = net.SplitHostPort(r.RemoteAddr)
-	if wait := s.guesses.take(c.IP, began); wait > 0 {
+	v, wait, err := s.admit(r.Context(), c)
+	if wait > 0 {
 		seconds := int(wait/time.Second) + 1
 		w.Header().Set("Retry-After", strconv.Itoa(seconds))
 		say(w, http.StatusTooManyRequests, map[string]string{"error": "Too many attempts. Try again in " + strconv.Itoa(seconds) + " s."})
 		return nil
 	}
-	v, err := s.admit(r.Context(), c)
+	if errors.Is(err, context.Canceled) && r.Context().Err() != nil {
+		return nil // the client has left, perhaps uncounted: it must not fill the log
+	}
 	if err != nil {
 		s.log.Warn("nobody let in to the page", "user", secret.Mask(c.User), "ip", c.IP, "reason", err)
 		select {
@@ -106,25 +111,32 @@ func (s *sessions) authenticate(w http.ResponseWriter, r *http.Request, c *Crede
 		say(w, http.StatusForbidden, map[string]string{"error": refusal(err)})
 		return nil
 	}
-	s.guesses.forgive(c.IP)
 	return v
 }
 
 // errNonce is also what a copied signature gets.
 const errNonce = RefusalError("That took too long. Choose the file once more.")
 
-// admit has the rule decide, about few at a time.
-func (s *sessions) admit(ctx context.Context, c *Credentials) (*Visitor, error) {
-	if c.Signature != "" && !s.issued(c.Nonce, time.Now()) {
-		return nil, errNonce
-	}
+// admit has the rule decide, about few at a time, or returns how long the address must wait.
+// Only running and failed checks count as guesses: a monitor may send many requests at once.
+func (s *sessions) admit(ctx context.Context, c *Credentials) (*Visitor, time.Duration, error) {
 	select {
 	case s.checks <- struct{}{}:
 		defer func() { <-s.checks }()
-		return s.rule.Admit(ctx, c)
 	case <-ctx.Done():
-		return nil, ctx.Err()
+		return nil, 0, ctx.Err()
 	}
+	if wait := s.guesses.take(c.IP, time.Now()); wait > 0 {
+		return nil, wait, nil
+	}
+	if c.Signature != "" && !s.issued(c.Nonce, time.Now()) {
+		return nil, 0, errNonce
+	}
+	v, err := s.rule.Admit(ctx, c)
+	if err == nil {
+		s.guesses.refund(c.IP, time.Now())
+	}
+	return v, 0, err
 }
 
 // begin opens a session, and returns what its cookie holds.
