@@ -24,6 +24,34 @@ func gcPercent(links int, live uint64) int {
 	return usualGCPercent - int(share*(usualGCPercent-linkGCPercent))
 }
 
+const (
+	handshakeGarbage = 1 << 20 // octets that a new link may allocate without counting as load
+	busySeconds      = 5
+)
+
+// pacer gives a busy hub the usual target: the lower one would have it mark all links up to
+// four times as often.
+type pacer struct {
+	links     int
+	allocated uint64
+	load      int // rises each second in which the lowest target would cost a collection, else falls
+}
+
+// next returns the collector's target. It is called once a second, with all octets allocated so far.
+func (p *pacer) next(links int, live, allocated uint64) int {
+	garbage := float64(allocated-p.allocated) - float64(max(links-p.links, 0))*handshakeGarbage
+	p.links, p.allocated = links, allocated
+	if garbage > float64(live)*linkGCPercent/100 {
+		p.load = min(p.load+1, 2*busySeconds)
+	} else {
+		p.load = max(p.load-1, 0)
+	}
+	if p.load >= busySeconds {
+		return usualGCPercent
+	}
+	return gcPercent(links, live)
+}
+
 // tuneGC adapts the collector to the number of links until stop is called. It does nothing
 // if the user has set GOGC.
 func tuneGC(links func() int) (stop func()) {
@@ -36,15 +64,16 @@ func tuneGC(links func() int) (stop func()) {
 		defer debug.SetGCPercent(usualGCPercent)
 		tick := time.NewTicker(time.Second)
 		defer tick.Stop()
-		live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+		var p pacer
+		heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
 		for current := usualGCPercent; ; {
 			select {
 			case <-ctx.Done():
 				return
 			case <-tick.C:
 			}
-			metrics.Read(live)
-			if next := gcPercent(links(), live[0].Value.Uint64()); next != current {
+			metrics.Read(heap)
+			if next := p.next(links(), heap[0].Value.Uint64(), heap[1].Value.Uint64()); next != current {
 				debug.SetGCPercent(next) // stops the world
 				current = next
 			}

@@ -13,3 +13,27 @@ func TestGCPercent(t *testing.T) {
 		}
 	}
 }
+
+func TestBusyHubCollectsAsUsual(t *testing.T) {
+	var p pacer
+	for _, phase := range []struct {
+		name              string
+		seconds, newLinks int
+		garbage           uint64
+		want              int
+	}{
+		{"edges connect", 10, 200, 100e6, 25},
+		{"a burst", 2, 0, 100e6, 25},
+		{"busy", 60, 0, 100e6, 100},
+		{"a pause", 2, 0, 5e6, 100},
+		{"idle", 5, 0, 5e6, 25},
+	} {
+		var got int
+		for range phase.seconds {
+			got = p.next(p.links+phase.newLinks, 80e6, p.allocated+phase.garbage)
+		}
+		if got != phase.want {
+			t.Errorf("%s: %d%%, want %d%%", phase.name, got, phase.want)
+		}
+	}
+}
