@@ -36,7 +36,7 @@ type Consumers struct {
 	store storage.Store
 
 	byName   map[string]*Consumer
-	deleted  map[string]struct{} // since the last checkpoint
+	deleted  map[string]struct{} // logged ones, since the last checkpoint
 	acked    []uint64            // by the command being applied
 	sweep    sweep
 	observer Observer // nil unless the stream is served
@@ -193,8 +193,8 @@ func (cs *Consumers) applyDelete(cmd []byte) (refused *api.Error, err error) {
 		cs.observer.ConsumerDeleted(del.Name)
 	}
 	delete(cs.byName, del.Name)
-	cs.deleted[del.Name] = struct{}{}
 	if c.Machine.Durable() {
+		cs.deleted[del.Name] = struct{}{}
 		cs.updateCatalog(del.Name)
 	}
 	cs.observe()
@@ -212,6 +212,9 @@ func (cs *Consumers) applyEvent(cmd []byte) error {
 		return nil // deleted meanwhile
 	}
 	reset := command.KindOf(cmd) == command.KindConsumerReset
+	if !reset && !c.Machine.Durable() {
+		return nil // c logs nothing: the record is of a deleted consumer with the same name
+	}
 	if !reset || cs.drives(c) {
 		err = c.decides.Apply(cmd)
 	}
