@@ -186,7 +186,7 @@ func (r *Replica) Growth(n int) int {
 	if most <= 0 {
 		return n
 	}
-	return min(n, int(max(most-int64(r.Store.State().Bytes), 0)))
+	return int(min(int64(n), max(most-int64(r.Store.State().Bytes), 0)))
 }
 
 // Retire removes a deleted or offline replica from the totals of usage and tables.

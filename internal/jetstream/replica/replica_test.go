@@ -84,3 +84,14 @@ func TestCheckpointAfterRepair(t *testing.T) {
 		}
 	}
 }
+
+// max_bytes may exceed an int of 32 bits.
+func TestGrowth(t *testing.T) {
+	r := open(t, api.LimitsPolicy, memstore.New())
+	for most, want := range map[int64]int{-1: 100, 60: 60, 3 << 30: 100, 4 << 30: 100} {
+		r.cfg.Store(&api.StreamConfig{MaxBytes: most})
+		if got := r.Growth(100); got != want {
+			t.Errorf("max_bytes %d: the stream grows by %d, want %d", most, got, want)
+		}
+	}
+}
