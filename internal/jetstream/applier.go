@@ -89,14 +89,16 @@ func (a *applier) applyGroup(run []wal.Record) error {
 		}
 		return nil
 	}
-	if n, err := a.applyStream(s, run); err != nil {
+	n, err := a.applyStream(s, run)
+	if n > 0 && !s.touched { // also before damage: proposers wait for these records to be durable
+		s.touched = true
+		a.touched = append(a.touched, s)
+	}
+	if err != nil {
 		if !repair.IsDamage(err) {
 			return err
 		}
 		a.takeOffline(s, err, run[n:])
-	} else if !s.touched {
-		s.touched = true
-		a.touched = append(a.touched, s)
 	}
 	return nil
 }

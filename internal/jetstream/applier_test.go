@@ -1,0 +1,64 @@
+package jetstream
+
+import (
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/proposal"
+	"petiole/storage/msgstore"
+)
+
+// A batch that waits for a deferred sync is answered even if a later record of its commit meets damage.
+func TestIngestBeforeDamage(t *testing.T) {
+	var fails atomic.Bool
+	n := startNode(t, t.TempDir(), func(o *Options) {
+		o.SyncInterval = time.Hour
+		o.openStore = func(dir string, o msgstore.Options) (filestore.Backing, error) {
+			s, err := msgstore.Open(dir, o)
+			return failingAppend{s, &fails}, err
+		}
+	})
+	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S"}))
+	other := must(n.e.EnsureStream(api.StreamConfig{Name: "O"}))
+	publish := func(s *Stream, applied func()) {
+		t.Helper()
+		if err := n.e.order.Propose(s.replica.Group, &proposal.Call{Done: func(proposal.Result) { applied() }}, publishRecord(s.Name())); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// A blocked commit makes the following records share the next one.
+	entered, gate := make(chan struct{}), make(chan struct{})
+	release := sync.OnceFunc(func() { close(gate) })
+	defer release()
+	publish(other, func() { close(entered); <-gate })
+	n.e.Kick()
+	<-entered
+
+	done := make(chan error, 1)
+	s.Ingest(&command.Ingest{
+		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: command.Seed([16]byte{}, 1, 1),
+		Msgs: []command.IngestMsg{{Seq: 1, Time: 1, Subject: "S"}},
+	}, func(_ command.Position, err error) { done <- err })
+	publish(s, func() { fails.Store(true) })
+	publish(s, func() {})
+	release()
+	if err := n.e.order.Commit(); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Sync(); err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case err := <-done:
+		if err != nil {
+			t.Error(err)
+		}
+	case <-time.After(patience):
+		t.Error("the batch is never answered")
+	}
+}
