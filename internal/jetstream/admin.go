@@ -51,7 +51,7 @@ func (a *admin) create(acc *tenant.Account, in *api.StreamConfig) (s *Stream, cr
 		return nil, false, requests.Invalid("stream configuration for create can not be sealed")
 	}
 	id := catalog.ID{Account: acc.Name(), Name: cfg.Name}
-	if s, refused = a.lookup(id); refused != nil {
+	if s, refused = a.streams.lookup(id); refused != nil {
 		return nil, false, refused
 	}
 	if s != nil {
@@ -72,20 +72,11 @@ func (a *admin) create(acc *tenant.Account, in *api.StreamConfig) (s *Stream, cr
 	if err := a.proposeCreate(acc, cfg); err != nil {
 		return nil, false, err
 	}
-	if s, refused = a.lookup(id); s == nil { // damaged at once
+	if s, refused = a.streams.lookup(id); s == nil { // damaged at once
 		return nil, false, cmp.Or(refused, api.ErrStreamNotFound)
 	}
 	a.addHolds(s, cfg)
 	return s, true, nil
-}
-
-// lookup returns a stream, or its refusal if it is offline, or neither.
-func (a *admin) lookup(id catalog.ID) (*Stream, *api.Error) {
-	online, offline := a.streams.snapshot()
-	if d := offline[id]; d != nil {
-		return nil, d.Refusal()
-	}
-	return online[id], nil
 }
 
 // proposeCreate gives a new stream a group and a store, and waits until it exists.
@@ -127,12 +118,12 @@ func (a *admin) checkOverlap(acc *tenant.Account, cfg *api.StreamConfig) error {
 
 // checkAccount checks cfg against the account's limits. old is the stream that it changes, or nil.
 func (a *admin) checkAccount(acc *tenant.Account, cfg *api.StreamConfig, old *Stream) *api.Error {
-	return acc.CheckStream(cfg, old == nil, a.streams.configs(func(s *Stream) bool { return s != old && s.acc == acc }))
+	return acc.CheckStream(cfg, old == nil, a.streams.configs(func(id catalog.ID) bool { return id.Account == acc.Name() && id.Name != cfg.Name }))
 }
 
 // checkQuota is checkAccount for the server's limits.
 func (a *admin) checkQuota(cfg *api.StreamConfig, old *Stream) error {
-	return a.accounts.Quota.CheckStream(cfg, a.streams.configs(func(s *Stream) bool { return s != old }))
+	return a.accounts.Quota.CheckStream(cfg, a.streams.configs(func(id catalog.ID) bool { return old == nil || id != old.replica.ID }))
 }
 
 // addHolds adds the holds that exports want on a stream with that configuration.
@@ -277,7 +268,7 @@ func (a *admin) awaitRemovals(s *Stream, res *proposal.Result) (removed uint64, 
 
 // interruption returns why a stream's service ended before a removal did.
 func (a *admin) interruption(s *Stream) error {
-	now, offline := a.lookup(s.replica.ID)
+	now, offline := a.streams.lookup(s.replica.ID)
 	switch {
 	case a.life.Closing():
 		return ErrClosed
@@ -285,7 +276,7 @@ func (a *admin) interruption(s *Stream) error {
 		return storage.ErrFailed
 	case offline != nil:
 		return offline
-	case now == s:
+	case now != nil && now.replica.Group == s.replica.Group: // it follows, or is already repaired
 		return api.ErrClusterNotAvail
 	}
 	return api.ErrStreamNotFound

@@ -93,7 +93,7 @@ func (rp *repairer) startOnline(r *replica.Replica, f *filestore.Store, cause er
 // repairOnline repairs the file of a serving stream. If that fails, the stream goes offline.
 func (rp *repairer) repairOnline(ctx context.Context, r *replica.Replica, f *filestore.Store, cause error) {
 	since := time.Now()
-	rp.log.Error("a stream'r files are damaged: they are being repaired while it serves", "stream", r.ID.String(), "directory", rp.dir.Stream(r.Group), "err", cause)
+	rp.log.Error("a stream's files are damaged: they are being repaired while it serves", "stream", r.ID.String(), "directory", rp.dir.Stream(r.Group), "err", cause)
 	// Keep the whole log until the next checkpoint. After a crash only an older state of the
 	// file may be intact.
 	rp.journal.Hold(r.Repair.Hold)

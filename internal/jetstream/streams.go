@@ -1,6 +1,7 @@
 package jetstream
 
 import (
+	"cmp"
 	"iter"
 	"maps"
 	"slices"
@@ -15,7 +16,7 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// streamSet finds streams by name. Lookups take no lock. Only the applier changes the set.
+// streamSet finds streams by name. A hit takes no lock. Only the applier changes the set.
 type streamSet struct {
 	online   atomic.Pointer[map[catalog.ID]*Stream] // replaced, never changed
 	offline  *repair.Offline
@@ -37,14 +38,24 @@ func (set *streamSet) find(account, name string) (*Stream, bool) {
 	return s, ok
 }
 
+// lookup returns a stream, or its refusal if it is offline, or neither. Unlike find, it cannot miss
+// a stream that is coming back.
+func (set *streamSet) lookup(id catalog.ID) (*Stream, *api.Error) {
+	online, offline := set.snapshot()
+	if d := offline[id]; d != nil {
+		return nil, d.Refusal()
+	}
+	return online[id], nil
+}
+
 // serving returns a stream with its service, or the reason why it has none.
 func (set *streamSet) serving(account, name string) (*Stream, *service.Service, error) {
 	s, ok := set.find(account, name)
 	if !ok {
-		if err := set.offlineError(catalog.ID{Account: account, Name: name}); err != nil {
-			return nil, nil, err
+		var offline *api.Error
+		if s, offline = set.lookup(catalog.ID{Account: account, Name: name}); s == nil {
+			return nil, nil, cmp.Or(offline, api.ErrStreamNotFound)
 		}
-		return nil, nil, api.ErrStreamNotFound
 	}
 	svc := s.serving()
 	if svc == nil {
@@ -65,11 +76,17 @@ func (set *streamSet) of(a *tenant.Account) []*Stream {
 	return list
 }
 
-// configs yields the configurations of the streams that keep selects.
-func (set *streamSet) configs(keep func(*Stream) bool) iter.Seq[*api.StreamConfig] {
+// configs yields the configurations of the streams that keep selects, online and offline.
+func (set *streamSet) configs(keep func(catalog.ID) bool) iter.Seq[*api.StreamConfig] {
 	return func(yield func(*api.StreamConfig) bool) {
-		for _, s := range set.all() {
-			if keep(s) && !yield(s.replica.Config()) {
+		online, offline := set.snapshot()
+		for id, s := range online {
+			if keep(id) && !yield(s.replica.Config()) {
+				return
+			}
+		}
+		for id, d := range offline {
+			if online[id] == nil && keep(id) && !yield(&d.Record.Config) {
 				return
 			}
 		}

@@ -80,7 +80,7 @@ func (a *Account) CheckStream(cfg *api.StreamConfig, isNew bool, others iter.Seq
 	for other := range others {
 		n++
 		if other.Storage == cfg.Storage {
-			reserved += max(other.MaxBytes, 0)
+			reserved = reserve(reserved, other)
 		}
 	}
 	switch {

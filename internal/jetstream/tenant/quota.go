@@ -3,6 +3,7 @@ package tenant
 import (
 	"iter"
 	"log/slog"
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -90,8 +91,8 @@ func (q *Quota) CheckStream(cfg *api.StreamConfig, others iter.Seq[*api.StreamCo
 	}
 	sum := cfg.MaxBytes
 	for c := range others {
-		if c.Storage == cfg.Storage && c.MaxBytes > 0 {
-			sum += c.MaxBytes
+		if c.Storage == cfg.Storage {
+			sum = reserve(sum, c)
 		}
 	}
 	switch {
@@ -101,4 +102,9 @@ func (q *Quota) CheckStream(cfg *api.StreamConfig, others iter.Seq[*api.StreamCo
 		return api.ErrMemoryResourcesExceeded
 	}
 	return api.ErrStorageResourcesExceeded
+}
+
+// reserve adds a stream's max_bytes to sum. It saturates, because clients choose any value.
+func reserve(sum int64, cfg *api.StreamConfig) int64 {
+	return sum + min(max(cfg.MaxBytes, 0), math.MaxInt64-sum)
 }

@@ -1,0 +1,36 @@
+package jetstream
+
+import (
+	"testing"
+	"time"
+
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/service"
+)
+
+// A request finds a stream that is just coming back from a repair.
+func TestFoundWhileRestored(t *testing.T) {
+	d := &repair.Stream{Record: &catalog.Record{Account: "A", Name: "S"}}
+	s := &Stream{replica: &replica.Replica{ID: d.ID()}}
+	s.service.Store(&service.Service{})
+	set := newStreamSet(&repair.Offline{})
+	set.offline.Add(d)
+	var err error
+	answered := make(chan struct{})
+	d.AtEnd(func() { // runs when the stream has left the offline ones
+		go func() {
+			defer close(answered)
+			_, _, err = set.serving("A", "S")
+		}()
+		select {
+		case <-answered:
+		case <-time.After(50 * time.Millisecond): // the request may wait for the move
+		}
+	})
+	set.restore(d, s)
+	if <-answered; err != nil {
+		t.Error(err)
+	}
+}
