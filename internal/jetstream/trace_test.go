@@ -3,11 +3,16 @@ package jetstream
 import (
 	"encoding/json"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/jetstream/ordering"
+	"petiole/storage"
+	"petiole/storage/wal"
 )
 
 // TestMessageTrace asks what streams do with messages. The events and answers were
@@ -97,5 +102,39 @@ func testMessageTrace(t *testing.T, kind jetstream.StorageType) {
 	}
 	if got := must(s.GetMsg(ctx, 1)).Header.Get("Nats-Trace-Dest"); got != "trace disabled" {
 		t.Errorf("stored to be traced again: %q", got)
+	}
+}
+
+// fullLog refuses messages for lack of room.
+type fullLog struct {
+	ordering.Log
+	full atomic.Bool
+}
+
+func (l *fullLog) Propose(g storage.GroupID, tag any, parts ...[]byte) error {
+	if l.full.Load() {
+		return wal.ErrNoSpace
+	}
+	return l.Log.Propose(g, tag, parts...)
+}
+
+// A traced message is stored and refused like any other.
+func TestTraceChangesNothing(t *testing.T) {
+	log := &fullLog{}
+	n := startNode(t, t.TempDir(), through(log, &log.Log))
+	_, js := n.connect()
+	ctx := testContext(t)
+	s := createStream(t, js, jetstream.StreamConfig{Name: "S"})
+	for _, key := range []string{"Plain", "Nats-Trace-Dest"} {
+		m := &nats.Msg{Subject: "S", Header: nats.Header{key: {"tr"}, "Nats-Request-Info": {`{"acc":"A"}`}}}
+		log.full.Store(false)
+		stored := must(s.GetMsg(ctx, must(js.PublishMsg(ctx, m)).Sequence))
+		if who := stored.Header.Get("Nats-Request-Info"); who != "" {
+			t.Errorf("%s: the stream stores the requester %s", key, who)
+		}
+		log.full.Store(true)
+		if _, err := js.PublishMsg(ctx, m); errorCode(err) != 10023 {
+			t.Errorf("%s: a full log answers %v", key, err)
+		}
 	}
 }

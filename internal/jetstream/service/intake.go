@@ -1,6 +1,7 @@
 package service
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -69,11 +70,11 @@ func (in *Intake) onPublish(m *broker.Msg) {
 		})
 		return
 	}
+	in.awaitRepublished()
 	if t := m.Trace(); t != nil {
 		in.publishTraced(m, t)
 		return
 	}
-	in.awaitRepublished()
 	in.Publish(m.Subject, m.Reply, broker.WithoutRequester(m.Header), m.Data)
 }
 
@@ -189,7 +190,7 @@ func (in *Intake) refuse(reply []byte, refused *api.Error) {
 
 // logRefusal returns the answer to a publish that the log did not take.
 func logRefusal(err error) *api.Error {
-	if space.Missing(err) {
+	if space.Missing(err) || errors.Is(err, api.ErrInsufficientResources) {
 		return api.ErrInsufficientResources
 	}
 	return api.ErrStreamStoreFailed.With("err", err)

@@ -20,7 +20,7 @@ func (in *Intake) publishTraced(m *broker.Msg, t *broker.Trace) {
 		// The outcome is known only when the batch ends.
 		t.Stream(in.r.ID.Name, "", false, "")
 		if !t.Only {
-			in.Publish(m.Subject, m.Reply, broker.WithoutTrace(m.Header), m.Data)
+			in.Publish(m.Subject, m.Reply, broker.WithoutTrace(broker.WithoutRequester(m.Header)), m.Data)
 		}
 		return
 	}
@@ -57,7 +57,7 @@ func (in *Intake) publishTraced(m *broker.Msg, t *broker.Trace) {
 
 // publishAndWait stores a message without its trace headers and returns the result.
 func (in *Intake) publishAndWait(m *broker.Msg) stream.Result {
-	header := broker.WithoutTrace(m.Header)
+	header := broker.WithoutTrace(broker.WithoutRequester(m.Header))
 	if refused := in.room(len(m.Subject) + len(header) + len(m.Data)); refused != nil {
 		return stream.Result{Refused: refused}
 	}
