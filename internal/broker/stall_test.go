@@ -135,8 +135,8 @@ func TestOwnPaceEnds(t *testing.T) {
 			break
 		}
 	}
-	until(t, "it is gone", func() bool { return s.Stats().Connections == 0 })
-	if st := s.Stats(); st.SlowConsumers != 1 {
+	until(t, "it is counted", func() bool { return s.Stats().SlowConsumers > 0 }) // after it has left
+	if st := s.Stats(); st.SlowConsumers != 1 || st.Connections != 0 {
 		t.Errorf("%+v", st)
 	}
 }
