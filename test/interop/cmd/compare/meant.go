@@ -73,6 +73,15 @@ var meantOfPublishing = []meantDifference{
 	{name: "closed-too-large", step: re(`^batch .*"commit":"eob"`), behind: re(`"max_msg_size"`), edge: re(`error 10054`), nats: aConfig},
 	{name: "batch-unanswered", step: re(`^batch `), edge: re(`error 10077`), nats: re(`timeout`)},
 	{
+		name: "batch-half-stored", step: re(`^batch `), behind: re(`"discard_new_per_subject":true`), part: ofStream,
+		also: func(d *difference) bool {
+			was := d.was.stream
+			sent, _ := d.after.args["messages"].([]any)
+			return d.ofEdge.stream.last == was.last && d.ofNats.stream.last < was.last+uint64(len(sent)) &&
+				d.ofNats.stream.exceeds(d.ofEdge.stream, func(m stored) bool { return m.seq > was.last })
+		},
+	},
+	{
 		name: "expected-in-batch", step: re(`^batch `), edge: re(`error 10071`), nats: aConfig,
 		also: func(d *difference) bool { return re(`Sequence-Subject: [^"]*[*>]`).MatchString(d.published()) },
 	},
