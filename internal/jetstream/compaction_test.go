@@ -60,9 +60,14 @@ func TestFilesShrink(t *testing.T) {
 	if err := s.Purge(ctx, jetstream.WithPurgeKeep(kept)); err != nil {
 		t.Fatal(err)
 	}
+	// A compaction in mid-purge may leave up to 8 MiB that are not worth another.
+	// The publishes are bounded, or they would fill the file again.
+	more := 200
 	eventually(t, "the file is small", func() bool {
-		publish(total, total+1)
-		return size() < before/4
+		if more--; more > 0 {
+			publish(total, total+1)
+		}
+		return size() < before/3
 	})
 	st := must(s.Info(ctx)).State
 	if st.Msgs < kept || st.FirstSeq != total-kept+1 {

@@ -226,8 +226,8 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) (CompactReport, e
 		return fail(err)
 	}
 	r := c.report
-	// What has been removed meanwhile was copied, too.
-	s.compacted.Store(&compacted{size: r.After, live: max(waste.Live, int64(s.State().Bytes))})
+	// The copy includes messages whose removal no checkpoint had saved yet.
+	s.compacted.Store(&compacted{size: r.After, live: int64(max(c.bytes, s.State().Bytes))})
 	r.Copied = w.total
 	r.Duration = time.Since(begin)
 	return r, nil
@@ -242,6 +242,7 @@ type compaction struct {
 	limit  *rate.Limiter
 	report CompactReport
 	next   uint64 // first sequence not looked at
+	bytes  uint64 // of the messages copied, as limits count them
 	closed bool   // the new file has been closed
 	// had says, by page of the bucket gone, how many of its sequences were gone
 	// when the first message about it was copied.
@@ -365,9 +366,11 @@ func (c *compaction) collect(tx *bbolt.Tx) (n int, end bool, err error) {
 			} else if !ok {
 				continue
 			}
-			if _, err := ck.message(im.msgs, i); err != nil {
+			m, err := ck.message(im.msgs, i)
+			if err != nil {
 				return n, false, im.corrupt(seq, err)
 			}
+			c.bytes += m.Size()
 			c.remember(live)
 			at := len(c.buf)
 			c.buf = append(c.buf, ck.record(i)...)

@@ -65,6 +65,26 @@ func TestCompactNotesSparse(t *testing.T) {
 	checkedOnDisk(t, s)
 }
 
+// Compact copies messages whose removal no checkpoint has saved. The file stays worth compacting.
+func TestCompactBeforeRemovalIsSaved(t *testing.T) {
+	s := openFast(t, t.TempDir())
+	const n = 200
+	fillMessages(t, s, n, 64<<10, "old")
+	checkpoint(t, s, 1)
+	for seq := uint64(1); seq < n; seq++ {
+		if _, err := s.Remove(seq); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if r, err := s.Compact(t.Context(), CompactOptions{BytesPerSecond: -1}); err != nil || r.Messages != n {
+		t.Fatalf("%+v, %v", r, err)
+	}
+	checkpoint(t, s, 2)
+	if w, err := s.Waste(); err != nil || !w.Worth {
+		t.Errorf("%+v, %v", w, err)
+	}
+}
+
 // Large messages leave free pages behind that a new file has too, once the last of
 // them has come: to compact for those would be for nothing, but not for what is
 // removed.
