@@ -39,11 +39,11 @@ func runSeeds(t *testing.T, few uint64, simulate func(seed uint64) (counts, []st
 			if *flagSeed < 0 {
 				trace = trace[max(0, len(trace)-150):]
 			}
-			if err != nil || *flagSeed >= 0 && *flagTries == 1 {
-				t.Log(strings.Join(trace, "\n"))
+			if err != nil { // the seed comes first: a shortened log loses the end
+				t.Fatalf("seed %d (after %d seeds in %v): %v\n%s", seed, seed-first, time.Since(start).Round(time.Millisecond), err, strings.Join(trace, "\n"))
 			}
-			if err != nil {
-				t.Fatalf("seed %d (after %d seeds in %v): %v", seed, seed-first, time.Since(start).Round(time.Millisecond), err)
+			if *flagSeed >= 0 && *flagTries == 1 {
+				t.Log(strings.Join(trace, "\n"))
 			}
 		}
 	}
