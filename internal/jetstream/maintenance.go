@@ -106,7 +106,6 @@ func (m *maintenance) lastCheckpoints() error {
 		if failed.Load() {
 			return
 		}
-		list[i].replica.PrepareStop()
 		if errs[i] = m.checkpointer.Checkpoint(list[i].replica); errors.Is(errs[i], storage.ErrFailed) {
 			failed.Store(true)
 			return

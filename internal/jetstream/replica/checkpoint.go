@@ -187,15 +187,6 @@ func (r *Replica) Fits() error {
 	return fmt.Errorf("checkpoint of stream %q: %w: about %d octets are needed, there are %d", r.ID.Name, syscall.ENOSPC, need, free)
 }
 
-// PrepareStop adds the ages of messages to the last checkpoint before a clean stop.
-func (r *Replica) PrepareStop() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.Memory && r.Machine.Leave() {
-		r.markDirty()
-	}
-}
-
 // RecordBounds copies the first and last sequence to the catalog, in case the files get lost.
 func (r *Replica) RecordBounds() {
 	st := r.Store.State()

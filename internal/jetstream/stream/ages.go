@@ -36,6 +36,9 @@ type ages struct {
 	fresh bool   // no checkpoint has it
 	kept  bool   // a checkpoint had it when the machine was made
 	from  uint64 // the first message after a record has told for the first time
+	// through is the last sequence that the last mark's Until covered at the last checkpoint;
+	// 0 if it had no Until.
+	through uint64
 }
 
 // Told returns what the age clock and the wall clock said when a record told last;
@@ -71,15 +74,20 @@ func (m *Machine) Recall(old []Mark, next uint64, last int64) error {
 	return m.scanTTLs()
 }
 
-// Leave has the times of what follows tell its age, and reports whether they did not
-// before: an older version of the program, which may come next, notes no ages.
-func (m *Machine) Leave() bool {
-	last := m.ages.marks[len(m.ages.marks)-1]
-	if last.Until == 0 {
-		return false
+// reach returns the value of through for a stream whose last sequence is last.
+func (a *ages) reach(last uint64) uint64 {
+	if a.marks[len(a.marks)-1].Until == 0 {
+		return 0
 	}
-	m.ages.push(Mark{First: m.store.State().Last + 1, Begin: last.Until, Ahead: last.Ahead})
-	return true
+	return last
+}
+
+// adopt ends the last mark if the store has messages beyond its reach. An older version of
+// the program has stored those and noted no ages, so their own times count.
+func (a *ages) adopt(last uint64) {
+	if m := a.marks[len(a.marks)-1]; a.through >= max(m.First, 1) && last > a.through {
+		a.push(Mark{First: a.through + 1, Begin: m.Until, Ahead: m.Ahead})
+	}
 }
 
 const (
@@ -211,12 +219,13 @@ func (a *ages) below(t int64, st storage.State, seqAtTime func(int64) uint64) ui
 // even reports whether the messages' times tell their ages.
 func (a *ages) even() bool { return len(a.marks) == 1 && a.marks[0].Until == 0 }
 
-// agesVersion begins the keyed state of ages.
-const agesVersion = 1
+// agesVersion begins the keyed state of ages. Version 1 lacks through.
+const agesVersion = 2
 
-func (a *ages) appendTo(dst []byte) []byte {
+func (a *ages) appendTo(dst []byte, through uint64) []byte {
 	dst = binary.AppendVarint(append(dst, agesVersion), a.now)
 	dst = binary.AppendVarint(dst, a.wall)
+	dst = binary.AppendVarint(dst, int64(through))
 	for _, m := range a.marks {
 		dst = binary.AppendUvarint(dst, m.First)
 		dst = binary.AppendVarint(dst, m.Begin)
@@ -228,9 +237,10 @@ func (a *ages) appendTo(dst []byte) []byte {
 
 func (a *ages) decode(b []byte) error {
 	bad := fmt.Errorf("%w: ages of messages", command.ErrMalformed)
-	if len(b) == 0 || b[0] != agesVersion {
+	if len(b) == 0 || b[0] == 0 || b[0] > agesVersion {
 		return bad
 	}
+	version := b[0]
 	b = b[1:]
 	next := func() (v int64) {
 		n := 0
@@ -242,6 +252,9 @@ func (a *ages) decode(b []byte) error {
 		return v
 	}
 	read := ages{now: next(), wall: next()}
+	if version > 1 {
+		read.through = uint64(next())
+	}
 	for len(b) > 0 {
 		first, n := binary.Uvarint(b)
 		if b = b[max(n, 0):]; n <= 0 || len(b) < 3 || len(read.marks) > 0 && first <= read.marks[len(read.marks)-1].First {

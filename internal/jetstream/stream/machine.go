@@ -194,6 +194,7 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 	m.ids.load(saved)
 	st := store.State()
 	m.lastTime = st.LastTime
+	m.ages.adopt(st.Last)
 	if st.Last == 0 && m.cfg.FirstSeq > 1 {
 		if err := store.Skip(m.cfg.FirstSeq - 1); err != nil {
 			return nil, fmt.Errorf("setting the first sequence of stream %q: %w", cfg.Name, err)
@@ -385,8 +386,8 @@ func (m *Machine) Changes() []storage.KV {
 	if m.holds.fresh {
 		kvs = append(kvs, storage.KV{Key: KeyHolds, Value: m.holds.appendTo(nil)})
 	}
-	if m.ages.fresh {
-		kvs = append(kvs, storage.KV{Key: KeyAges, Value: m.ages.appendTo(nil)})
+	if through := m.ages.reach(m.store.State().Last); m.ages.fresh || through != m.ages.through {
+		kvs = append(kvs, storage.KV{Key: KeyAges, Value: m.ages.appendTo(nil, through)})
 	}
 	if m.ended.fresh {
 		kvs = append(kvs, storage.KV{Key: KeyEnded, Value: m.ended.appendTo(nil)})
@@ -424,6 +425,7 @@ func (m *Machine) Unreadable() []string { return m.unreadable }
 func (m *Machine) Saved() {
 	m.dirtyConfig, m.dirtyLastID, m.ages.fresh, m.ended.fresh = false, false, false, false
 	m.removals.fresh, m.holds.fresh = false, false
+	m.ages.through = m.ages.reach(m.store.State().Last)
 	clear(m.dirtyPos)
 	clear(m.dirtyPast)
 	m.ids.saved()

@@ -71,6 +71,30 @@ func TestReleaseIgnoresRestart(t *testing.T) {
 	}
 }
 
+// A restart adds a mark only for messages that a program without ages has stored.
+func TestAgesIgnoreRestart(t *testing.T) {
+	m := newMachine(t, func(*api.StreamConfig) {})
+	apply(t, m, pub(100*sec, "a", ""))
+	apply(t, m, (&command.Expire{Time: 10 * sec, Aged: 101 * sec}).AppendTo(nil)) // the wall clock went back
+	want := []Mark{{}, {First: 2, Begin: 101 * sec, Ahead: 91 * sec, Until: 101 * sec}}
+	for i, record := range [][]byte{pub(10*sec, "a", ""), pub(10*sec, "a", ""), (&command.Skip{To: 7}).AppendTo(nil)} {
+		apply(t, m, record)
+		if m = restarted(t, m); !slices.Equal(m.ages.marks, want) {
+			t.Fatalf("after record %d: marks %+v, want %+v", i, m.ages.marks, want)
+		}
+	}
+	if _, err := m.store.Append(storage.Message{Time: 500 * sec, Subject: "a"}); err != nil {
+		t.Fatal(err)
+	}
+	m, err := New(*m.Config(), m.UID(), m.store)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := m.ages.stored(8, 500*sec); got != 591*sec {
+		t.Errorf("the older program's message was stored at %d s, want 591", got/sec)
+	}
+}
+
 // By the first rules a removed message without a time limit still makes expiry go one by one.
 func TestExpiryByFirstRules(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgTTL, c.MaxAge = true, time.Second })
