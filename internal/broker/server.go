@@ -263,12 +263,12 @@ func (s *Server) serve(c *client, set *settings, full bool) {
 	c.mu.Unlock()
 	c.unsubscribeAll()
 	c.leave()
-	c.left(why)
 	c.forget()
 	s.mu.Lock()
 	delete(s.clients, id)
 	delete(s.refused, id)
 	s.mu.Unlock()
+	c.left(why) // after the removal: the event must not precede what CONNZ shows
 
 	info := c.info.Load()
 	l := s.log.With("cid", id, "name", info.Name, "user", secret.Mask(info.User), "addr", c.addr())
