@@ -88,7 +88,7 @@ func TestUserMovesToAnotherAccount(t *testing.T) {
 	login := `CONNECT {"verbose":false,"user":"bob","pass":"p"}` + "\r\n"
 	bob.send(login + "SUB m 1\r\nPING\r\n")
 	bob.expect("PONG\r\n")
-	check(t, s.Reload(users("A")))
+	check(t, reload(s, users("A")))
 	bob.expectEOF()
 	bob = rawDial(t, s)
 	bob.send(login + "PUB m 2\r\nhi\r\nPING\r\n")

@@ -49,7 +49,7 @@ func TestReloadWhileAClientIsAccepted(t *testing.T) {
 			s := run(t, c.before)
 			theirs, ours := net.Pipe()
 			defer theirs.Close()
-			go s.accept(&meanwhile{pipe: &pipe{ours}, do: func() { check(t, s.Reload(c.after)) }}, ConnInProcess)
+			go s.accept(&meanwhile{pipe: &pipe{ours}, do: func() { check(t, reload(s, c.after)) }}, ConnInProcess)
 			_ = theirs.SetDeadline(time.Now().Add(patience))
 			r := &raw{tb: t, conn: theirs, r: bufio.NewReader(theirs)}
 			_, err := r.r.ReadString('\n')
@@ -76,7 +76,7 @@ func TestRefusedClientsTakeNoPlaces(t *testing.T) {
 	if n := s.Stats().Connections; n != 2 {
 		t.Errorf("%d clients have places", n)
 	}
-	check(t, s.Reload(opts))
+	check(t, reload(s, opts))
 	for _, r := range []*raw{a, b} {
 		r.send("PING\r\n")
 		r.expect("PONG\r\n")
@@ -114,13 +114,13 @@ func TestReloadLeavesClientsKnownByCertificate(t *testing.T) {
 		r[name] = c
 	}
 	opts.Users = opts.Users[:1]
-	check(t, s.Reload(opts))
+	check(t, reload(s, opts))
 	for _, c := range r {
 		c.send("PING\r\n")
 		c.expect("PONG\r\n")
 	}
 	opts.Users = []User{{Name: "dev8"}}
-	check(t, s.Reload(opts))
+	check(t, reload(s, opts))
 	for _, c := range r {
 		c.expectEOF()
 	}
@@ -175,7 +175,7 @@ func TestWhichCredentialsCount(t *testing.T) {
 				got += "-"
 				continue
 			}
-			check(t, s.Reload(opts))
+			check(t, reload(s, opts))
 			r.send("PING\r\n")
 			r.expect("PONG\r\n")
 			got += "+"
@@ -196,7 +196,7 @@ func TestMalformedHashesAreRefused(t *testing.T) {
 		"token":    {AuthToken: broken},
 	} {
 		_, err := New(opts)
-		again := s.Reload(opts)
+		again := reload(s, opts)
 		if !errors.Is(err, secret.ErrHash) || !errors.Is(again, secret.ErrHash) || strings.Contains(err.Error(), broken) {
 			t.Errorf("%s: %v; reload: %v", name, err, again)
 		}

@@ -3,7 +3,8 @@ package broker
 import (
 	"bytes"
 	"fmt"
-	"runtime"
+	"io"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -20,11 +21,16 @@ func TestRoutingDoesNotAllocate(t *testing.T) {
 	r.expect("PONG\r\n")
 	_ = r.conn.SetDeadline(noDeadline)
 	var read atomic.Uint64
+	progress := make(chan struct{}, 1)
 	go func() {
 		buf := make([]byte, 64<<10)
 		for {
 			n, err := r.conn.Read(buf)
 			read.Add(uint64(n))
+			select {
+			case progress <- struct{}{}:
+			default:
+			}
 			if err != nil {
 				return
 			}
@@ -59,7 +65,7 @@ func TestRoutingDoesNotAllocate(t *testing.T) {
 				// On a busy machine the reader would fall behind, and more would be
 				// queued than pools hold.
 				for read.Load() < acc.outBytes.Load() {
-					runtime.Gosched()
+					<-progress
 				}
 			}
 		}); n >= 0.1 {
@@ -73,22 +79,10 @@ func TestRoutingDoesNotAllocate(t *testing.T) {
 // written to two subscribers.
 func TestPublishDoesNotAllocate(t *testing.T) {
 	s := run(t, Options{})
-	var read atomic.Uint64
-	for range 2 {
-		r := rawDial(t, s)
+	subs := []*raw{rawDial(t, s), rawDial(t, s)}
+	for _, r := range subs {
 		r.send(quiet + "SUB in.> 1\r\nPING\r\n")
 		r.expect("PONG\r\n")
-		_ = r.conn.SetDeadline(noDeadline)
-		go func() {
-			buf := make([]byte, 64<<10)
-			for {
-				n, err := r.conn.Read(buf)
-				read.Add(uint64(n))
-				if err != nil {
-					return
-				}
-			}
-		}()
 	}
 	pub := rawDial(t, s)
 	pub.send(`CONNECT {"verbose":false,"headers":true}` + "\r\nPING\r\n")
@@ -97,17 +91,16 @@ func TestPublishDoesNotAllocate(t *testing.T) {
 	const each = 50
 	data := strings.Repeat("x", 200)
 	input := bytes.Repeat(fmt.Appendf(nil, "PUB in.a 200\r\n%s\r\nHPUB in.b re.1 12 212\r\nNATS/1.0\r\n\r\n%s\r\n", data, data), each/2)
-	output := each / 2 * len("MSG in.a 1 200\r\n"+data+"\r\nHMSG in.b 1 re.1 12 212\r\nNATS/1.0\r\n\r\n"+data+"\r\n") * 2
+	output := bytes.Repeat([]byte("MSG in.a 1 200\r\n"+data+"\r\nHMSG in.b 1 re.1 12 212\r\nNATS/1.0\r\n\r\n"+data+"\r\n"), each/2)
+	got := make([]byte, len(output))
 	publish := func() {
-		read.Store(0)
 		if _, err := pub.conn.Write(input); err != nil {
 			t.Fatal(err)
 		}
-		for read.Load() < uint64(output) {
-			runtime.Gosched()
-		}
-		if n := read.Load(); n != uint64(output) {
-			t.Fatalf("%d octets came, want %d", n, output)
+		for _, r := range subs {
+			if _, err := io.ReadFull(r.r, got); err != nil || !bytes.Equal(got, output) {
+				t.Fatalf("got %q, %v", got, err)
+			}
 		}
 	}
 	publish()
@@ -126,6 +119,10 @@ func TestLargePayloadIsNotCopiedPerReceiver(t *testing.T) {
 		r.send(quiet + "SUB big 1\r\nPING\r\n")
 		r.expect("PONG\r\n")
 	}
+	// A flusher that is still writing PONG would take the message from its queue.
+	until(t, "the queues to be idle", func() bool {
+		return !slices.ContainsFunc(s.Conns(), func(c ConnInfo) bool { return c.Pending > 0 })
+	})
 	data := make([]byte, 256<<10)
 	p := s.Account().NewPublisher()
 	p.Publish("big", "", nil, data)

@@ -134,7 +134,7 @@ func TestAnswersEndWithTheImport(t *testing.T) {
 		o     Options
 		comes bool
 	}{{share(0, log), true}, {share(time.Hour, log), true}, {share(0), false}, {share(0, log), false}} {
-		check(t, s.Reload(tt.o))
+		check(t, reload(s, tt.o))
 		check(t, m.Respond([]byte("x")))
 		check(t, line.Flush())
 		check(t, office.Flush())
@@ -166,7 +166,7 @@ func TestReloadWhileAsked(t *testing.T) {
 	go func() {
 		defer close(done)
 		for i := range 20 {
-			_ = s.Reload(change(i%2 == 0))
+			_ = reload(s, change(i%2 == 0))
 		}
 	}()
 	for asked := 0; ; asked++ {
@@ -241,11 +241,11 @@ func TestReloadsUnderLoad(t *testing.T) {
 	done := make(chan error, 1)
 	go func() {
 		for i := range 60 {
-			if err := s.Reload(change(i + 1)); err != nil {
+			if err := reload(s, change(i+1)); err != nil {
 				done <- err
 				return
 			}
-			nc, err := nats.Connect(s.ClientURL(), nats.UserInfo("new", "p"), nats.NoReconnect())
+			nc, err := nats.Connect(s.ClientURL(), nats.UserInfo("new", "p"), nats.NoReconnect(), nats.Timeout(patience))
 			if (err == nil) != (i%2 == 1) {
 				done <- fmt.Errorf("after reload %d the new user is told %w", i, err)
 				return

@@ -3,6 +3,7 @@ package broker
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -23,11 +24,21 @@ var noDeadline time.Time
 // machine is, it has happened by then.
 const patience = time.Minute
 
+// patient replaces the default timeouts of handshake and login, which a busy machine exceeds.
+func patient(opts Options) Options {
+	opts.AuthTimeout = cmp.Or(opts.AuthTimeout, patience)
+	opts.TLSOptions.Timeout = cmp.Or(opts.TLSOptions.Timeout, patience)
+	return opts
+}
+
+// reload reloads a server with the same timeouts as run.
+func reload(s *Server, opts Options) error { return s.Reload(patient(opts)) }
+
 // run starts a server on a port that the system chooses.
 func run(tb testing.TB, opts Options, with ...func(*Server)) *Server {
 	tb.Helper()
 	opts.Host, opts.Port = "127.0.0.1", -1
-	s, err := New(opts)
+	s, err := New(patient(opts))
 	if err != nil {
 		tb.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 // has it read then.
 func TestCongested(t *testing.T) {
 	s := run(t, Options{MaxPending: 4 << 20})
-	r := rawDial(t, s)
+	r := pipeDial(t, s) // a socket could take more at any time, and end the congestion
 	r.send(quiet + "SUB inbox 1\r\nSUB inbox.queue q 2\r\nPING\r\n")
 	r.expect("PONG\r\n")
 	p := s.Account().NewPublisher()

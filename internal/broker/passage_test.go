@@ -197,13 +197,13 @@ func TestImportsChange(t *testing.T) {
 		}
 	}
 	say("stays", "goes")
-	check(t, s.Reload(sharing(exports, []accounts.Import{stays, {Account: "LINE", Subject: "comes"}})))
+	check(t, reload(s, sharing(exports, []accounts.Import{stays, {Account: "LINE", Subject: "comes"}})))
 	say("stays", "comes")
-	if err := s.Reload(sharing(exports[1:], []accounts.Import{stays})); err == nil {
+	if err := reload(s, sharing(exports[1:], []accounts.Import{stays})); err == nil {
 		t.Error("an import without export is accepted")
 	}
 	say("stays", "comes")
-	check(t, s.Reload(sharing(nil, nil)))
+	check(t, reload(s, sharing(nil, nil)))
 	say()
 }
 
@@ -223,6 +223,7 @@ func TestLimitsOfAnAccount(t *testing.T) {
 	r.send("PUB x 11\r\n")
 	r.expect("-ERR 'Maximum Payload Violation'\r\n")
 	r.expectEOF()
+	_ = r.conn.Close()
 	for began := time.Now(); s.account("LINE").conns() != 0; time.Sleep(time.Millisecond) {
 		if time.Since(began) > patience {
 			t.Fatal("the client that left still counts")
@@ -237,7 +238,7 @@ func TestLimitsOfAnAccount(t *testing.T) {
 		dial(t, s, nats.UserInfo("office", "p"), nats.NoReconnect())
 	}
 	o.Accounts[1].MaxConn = 2
-	check(t, s.Reload(o))
+	check(t, reload(s, o))
 	until(t, "those beyond a lower limit to leave", func() bool { return s.account("OFFICE").conns() == 2 })
 	if n := s.account("LINE").conns(); n != 1 {
 		t.Errorf("the other account has %d clients left", n)
@@ -296,11 +297,11 @@ func TestListenersInOtherAccounts(t *testing.T) {
 	if !<-told {
 		t.Error("the next does not listen")
 	}
-	check(t, s.Reload(sharing(exports, nil)))
+	check(t, reload(s, sharing(exports, nil)))
 	if <-told || line.Listens("p.d", "") {
 		t.Error("it listens without the import")
 	}
-	check(t, s.Reload(sharing(exports, []accounts.Import{{Account: "LINE", Subject: "p.d", To: "from.line.d"}})))
+	check(t, reload(s, sharing(exports, []accounts.Import{{Account: "LINE", Subject: "p.d", To: "from.line.d"}})))
 	if !<-told {
 		t.Error("it does not listen by another import")
 	}

@@ -1,7 +1,9 @@
 package broker
 
 import (
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -11,8 +13,13 @@ func TestStale(t *testing.T) {
 	s := run(t, Options{PingInterval: time.Hour})
 	live := dial(t, s)
 	r := rawDial(t, s)
-	r.send(quiet)
-	until(t, "both are served", func() bool { return len(s.Conns()) == 2 })
+	r.send(quiet + "PING\r\n")
+	r.expect("PONG\r\n")
+	until(t, "the read loops to be idle", func() bool { // input counts as an answer
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return !slices.ContainsFunc(s.admitted(), func(c *client) bool { return c.parsing.Load() })
+	})
 	tick := func(id uint64) {
 		s.mu.Lock()
 		c := s.clients[id]
@@ -48,8 +55,13 @@ func (s *Server) clientPings(id uint64) int {
 
 // TestPinger: pings are sent by the time that passes.
 func TestPinger(t *testing.T) {
-	s := run(t, Options{PingInterval: 10 * time.Millisecond, MaxPingsOut: 3})
-	r := rawDial(t, s)
-	r.send(quiet)
-	r.expect("PING\r\nPING\r\nPING\r\n-ERR 'Stale Connection'\r\n")
+	synctest.Test(t, func(t *testing.T) {
+		s := run(t, Options{NoListen: true, PingInterval: time.Second, MaxPingsOut: 3})
+		r := in(t, s)
+		r.send(quiet)
+		r.expect("PING\r\nPING\r\nPING\r\n-ERR 'Stale Connection'\r\n")
+		if took := time.Since(s.start); took != 4*time.Second {
+			t.Errorf("stale after %v, want 4s", took)
+		}
+	})
 }

@@ -50,7 +50,7 @@ func TestReloadUsers(t *testing.T) {
 		user("stays", "a", []string{"o.>", "s.>"}, []string{"s.1"}),
 		user("new password", "d", nil, nil),
 	}
-	check(t, s.Reload(opts))
+	check(t, reload(s, opts))
 	gone.expectEOF()
 	changed.expect("-ERR 'Authorization Violation'\r\n")
 	changed.expectEOF()
@@ -76,13 +76,13 @@ func TestReloadUsers(t *testing.T) {
 	}
 
 	// Nobody needs to log in any more; then everybody.
-	check(t, s.Reload(Options{}))
+	check(t, reload(s, Options{}))
 	open := rawDial(t, s)
 	open.send(quiet + "PING\r\n")
 	open.expect("PONG\r\n")
 	stays.send("SUB x 9\r\nPING\r\n")
 	stays.expect("PONG\r\n")
-	check(t, s.Reload(Options{AuthToken: "t"}))
+	check(t, reload(s, Options{AuthToken: "t"}))
 	open.expect("-ERR 'Authorization Violation'\r\n")
 	open.expectEOF()
 	stays.expectEOF() // its user is gone
@@ -95,11 +95,11 @@ func TestReloadDeniesPartOfASubscription(t *testing.T) {
 	r.send("SUB x.> 1\r\nPUB x.secret 0\r\n\r\n")
 	r.expect("MSG x.secret 1 0\r\n\r\n")
 	opts.Users = []User{{Name: "a", Password: "a", Permissions: &Permissions{Subscribe: SubjectPermission{Deny: []string{"x.secret"}}}}}
-	check(t, s.Reload(opts))
+	check(t, reload(s, opts))
 	r.send("PUB x.secret 0\r\n\r\nPUB x.open 0\r\n\r\n")
 	r.expect("MSG x.open 1 0\r\n\r\n")
 	opts.Users[0].Permissions = nil
-	check(t, s.Reload(opts))
+	check(t, reload(s, opts))
 	r.send("PUB x.secret 0\r\n\r\n")
 	r.expect("MSG x.secret 1 0\r\n\r\n")
 }
@@ -118,7 +118,7 @@ func TestReloadWhileAClientBecomesAnotherUser(t *testing.T) {
 	r := rawAs(t, s, "ada", "a")
 	for i := range 20 {
 		reloaded := make(chan error, 1)
-		go func() { reloaded <- s.Reload(options(fmt.Sprintf("x%d", i))) }()
+		go func() { reloaded <- reload(s, options(fmt.Sprintf("x%d", i))) }()
 		r.send("CONNECT {\"user\":\"bob\",\"pass\":\"b\"}\r\nPING\r\n")
 		r.expect("PONG\r\n")
 		check(t, <-reloaded)
@@ -154,7 +154,7 @@ func TestReloadComparesNoHashTwice(t *testing.T) {
 		opts Options
 		want int64
 	}{{options(first, "y"), 1}, {options(second, "y"), 2}, {options(second, "z"), 2}} {
-		check(t, s.Reload(step.opts))
+		check(t, reload(s, step.opts))
 		ada.send("PING\r\n")
 		ada.expect("PONG\r\n")
 		if n := compared.Load(); n != step.want {
@@ -164,9 +164,9 @@ func TestReloadComparesNoHashTwice(t *testing.T) {
 	// The guest has shown nothing.
 	opts := options(second, "z")
 	opts.NoAuthUser, opts.AuthToken = "", guest
-	check(t, s.Reload(opts))
+	check(t, reload(s, opts))
 	nobody.expect("-ERR 'Authorization Violation'\r\n")
-	check(t, s.Reload(options(hash("b"), "z")))
+	check(t, reload(s, options(hash("b"), "z")))
 	ada.expect("-ERR 'Authorization Violation'\r\n")
 }
 
@@ -175,7 +175,7 @@ func TestReloadLimits(t *testing.T) {
 	r := rawDial(t, s)
 	r.send(quiet + "SUB > 1\r\nPUB a 3\r\nabc\r\n")
 	r.expect("MSG a 1 3\r\nabc\r\n")
-	check(t, s.Reload(Options{
+	check(t, reload(s, Options{
 		MaxPayload: 2, MaxSubs: 1, PingInterval: time.Hour,
 		Mappings: []transform.Mapping{mapTo("a", "b")},
 	}))
@@ -184,6 +184,7 @@ func TestReloadLimits(t *testing.T) {
 	r.send("PUB a 3\r\nabc\r\n")
 	r.expect("-ERR 'Maximum Payload Violation'\r\n")
 	r.expectEOF()
+	_ = r.conn.Close()
 
 	rs := make([]*raw, 5)
 	for i := range rs {
@@ -192,7 +193,7 @@ func TestReloadLimits(t *testing.T) {
 		rs[i].expect("PONG\r\n")
 	}
 	until(t, "the other has left", func() bool { return len(s.Conns()) == 5 })
-	check(t, s.Reload(Options{MaxConn: 3}))
+	check(t, reload(s, Options{MaxConn: 3}))
 	until(t, "clients to leave", func() bool { return len(s.Conns()) == 3 })
 	left := 0
 	for _, r := range rs {
@@ -208,7 +209,7 @@ func TestReloadLimits(t *testing.T) {
 	if left != 3 {
 		t.Errorf("%d of 3 stayed", left)
 	}
-	check(t, s.Reload(Options{MaxConn: -1}))
+	check(t, reload(s, Options{MaxConn: -1}))
 	r = rawDial(t, s)
 	r.expect("-ERR 'maximum connections exceeded'\r\n")
 }
@@ -219,11 +220,11 @@ func TestReloadRefuses(t *testing.T) {
 	for name, o := range map[string]Options{
 		"port": {Port: 4999}, "host": {Host: "0.0.0.0"}, "name": {ServerName: "x"}, "jetstream": {JetStream: true},
 	} {
-		if err := s.Reload(o); !errors.Is(err, ErrNeedsRestart) {
+		if err := reload(s, o); !errors.Is(err, ErrNeedsRestart) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if err := s.Reload(Options{NoAuthUser: "nobody"}); err == nil || errors.Is(err, ErrNeedsRestart) {
+	if err := reload(s, Options{NoAuthUser: "nobody"}); err == nil || errors.Is(err, ErrNeedsRestart) {
 		t.Errorf("invalid options: %v", err)
 	}
 	if s.set.Load() != before {
@@ -236,14 +237,14 @@ func TestReloadTLS(t *testing.T) {
 	one, two := newAuthority(t), newAuthority(t)
 	s := run(t, Options{TLS: one.server(t)})
 	old := dial(t, s, secure(one))
-	check(t, s.Reload(Options{TLS: two.server(t)}))
+	check(t, reload(s, Options{TLS: two.server(t)}))
 	check(t, old.Flush())
 	check(t, dial(t, s, secure(two)).Flush())
-	if nc, err := nats.Connect(s.ClientURL(), secure(one)); err == nil {
+	if nc, err := nats.Connect(s.ClientURL(), secure(one), nats.Timeout(patience)); err == nil {
 		nc.Close()
 		t.Error("the old certificate is still shown")
 	}
-	check(t, s.Reload(Options{}))
+	check(t, reload(s, Options{}))
 	check(t, old.Flush())
 	check(t, dial(t, s).Flush())
 }
@@ -293,12 +294,12 @@ func TestReloadWhileClientsCome(t *testing.T) {
 		}()
 	}
 	for n := range 20 {
-		check(t, s.Reload(permitted(n)))
+		check(t, reload(s, permitted(n)))
 		time.Sleep(5 * time.Millisecond)
 	}
 	close(stop)
 	wg.Wait()
-	check(t, s.Reload(permitted(19)))
+	check(t, reload(s, permitted(19)))
 	until(t, "subscriptions to end", func() bool {
 		for n := range 19 {
 			if s.acc.index.Any(fmt.Sprintf("s.%d", n)) {
@@ -310,7 +311,8 @@ func TestReloadWhileClientsCome(t *testing.T) {
 	s.mu.Lock()
 	clients := len(s.clients)
 	for _, c := range s.clients {
-		if p := c.perms.Load(); p != nil && p.pub.Allow[0] != "p.19" {
+		// A reload skips closed connections that are still listed.
+		if p := c.perms.Load(); p != nil && !c.closing.Load() && p.pub.Allow[0] != "p.19" {
 			t.Errorf("a client still has %v", p.pub)
 		}
 	}
@@ -348,7 +350,7 @@ func TestLameDuck(t *testing.T) {
 	if !strings.HasPrefix(line, "INFO {") || !strings.Contains(line, `"ldm":true`) || strings.Contains(line, "connect_urls") {
 		t.Errorf("got %q", line)
 	}
-	if _, err := nats.Connect(s.ClientURL()); err == nil {
+	if _, err := nats.Connect(s.ClientURL(), nats.Timeout(patience)); err == nil {
 		t.Error("a new client is served")
 	}
 	if _, err := s.InProcessConn(); !errors.Is(err, ErrServerClosed) {

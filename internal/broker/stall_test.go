@@ -126,8 +126,9 @@ func TestOwnPaceFits(t *testing.T) {
 
 // TestOwnPaceEnds: one that does not read at all is disconnected.
 func TestOwnPaceEnds(t *testing.T) {
-	s := run(t, Options{MaxPending: 4 << 20, WriteDeadline: 100 * time.Millisecond}, func(s *Server) { s.stallMax = time.Microsecond })
+	s := run(t, Options{MaxPending: 4 << 20}, func(s *Server) { s.stallMax = time.Microsecond })
 	r := rawDial(t, s)
+	check(t, reload(s, Options{MaxPending: 4 << 20, WriteDeadline: 100 * time.Millisecond})) // too short for INFO
 	r.send(quiet + "SUB own 1\r\n")
 	one := "PUB own 65536\r\n" + strings.Repeat("x", 65536) + "\r\n"
 	for {
@@ -206,8 +207,9 @@ func TestHalfClosed(t *testing.T) {
 
 // TestHalfClosedForGood: one that does not read either is not kept.
 func TestHalfClosedForGood(t *testing.T) {
-	s := run(t, Options{WriteDeadline: 50 * time.Millisecond})
+	s := run(t, Options{})
 	r := rawDial(t, s)
+	check(t, reload(s, Options{WriteDeadline: 50 * time.Millisecond})) // too short for INFO
 	r.send(quiet + "SUB a 1\r\nPING\r\n")
 	r.expect("PONG\r\n")
 	for range 32 {

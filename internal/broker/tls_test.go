@@ -107,7 +107,7 @@ func TestTLSFirst(t *testing.T) {
 	s = run(t, opts)
 	check(t, dial(t, s, secure, nats.TLSHandshakeFirst()).Flush())
 	opts.TLSOptions.Fallback = 20 * time.Millisecond
-	check(t, s.Reload(opts))
+	check(t, reload(s, opts))
 	check(t, dial(t, s, secure).Flush())
 	r := rawDial(t, s)
 	if !strings.Contains(r.info, `"tls_required":true`) {
@@ -127,7 +127,7 @@ func TestTLSPinned(t *testing.T) {
 		"other": {RootCAs: ca.pool, Certificates: []tls.Certificate{other}},
 		"none":  {RootCAs: ca.pool},
 	} {
-		if nc, err := nats.Connect(s.ClientURL(), nats.Secure(c)); err == nil {
+		if nc, err := nats.Connect(s.ClientURL(), nats.Secure(c), nats.Timeout(patience)); err == nil {
 			nc.Close()
 			t.Errorf("%s certificate is accepted", name)
 		}
@@ -197,7 +197,7 @@ func TestTLSMapUsers(t *testing.T) {
 		"password missing": {DNSNames: []string{"secret"}},
 		"nothing":          {},
 	} {
-		nc, err := nats.Connect(s.ClientURL(), nats.Secure(&tls.Config{RootCAs: ca.pool, Certificates: []tls.Certificate{ca.issue(t, tmpl)}}))
+		nc, err := nats.Connect(s.ClientURL(), nats.Secure(&tls.Config{RootCAs: ca.pool, Certificates: []tls.Certificate{ca.issue(t, tmpl)}}), nats.Timeout(patience))
 		if err == nil {
 			nc.Close()
 			t.Errorf("%s: accepted", name)
