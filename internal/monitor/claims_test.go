@@ -199,7 +199,7 @@ func pack(t *testing.T, nc *nats.Conn, named *strings.Replacer) (all []string) {
 func claimsServer(t *testing.T, kind string, op monitor.Operator, sys, sysJWT string) *nats.Conn {
 	log := slog.New(slog.DiscardHandler)
 	b, err := broker.New(broker.Options{
-		Host: "127.0.0.1", Log: log, SystemAccount: sys, ServerName: "main",
+		Host: "127.0.0.1", Port: -1, AuthTimeout: patience, Log: log, SystemAccount: sys, ServerName: "main",
 		Accounts: []broker.AccountOptions{{Account: accounts.Account{Name: sys}}},
 		Users:    []broker.User{{Name: "sys", Password: "p", Account: sys}},
 	})
@@ -227,7 +227,7 @@ func claimsServer(t *testing.T, kind string, op monitor.Operator, sys, sysJWT st
 	if err := b.Start(); err != nil {
 		t.Fatal(err)
 	}
-	nc, err := nats.Connect(b.ClientURL(), nats.UserInfo("sys", "p"))
+	nc, err := nats.Connect(b.ClientURL(), nats.UserInfo("sys", "p"), nats.Timeout(patience))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -90,6 +90,9 @@ authorization { timeout: 1 }
 		{"old protocol", `CONNECT {"user":"plc","pass":"p","name":"n","protocol":7}` + "\r\n"},
 		{"no headers", `CONNECT {"user":"plc","pass":"p","name":"n","headers":false,"no_responders":true}` + "\r\n"},
 	} {
+		if tc.says == "" {
+			s.setAuthTimeout(time.Millisecond)
+		}
 		conn, err := net.Dial("tcp", u.Host)
 		if err != nil {
 			t.Fatal(err)
@@ -98,6 +101,9 @@ authorization { timeout: 1 }
 		_, _ = io.WriteString(conn, tc.says)
 		_, _ = io.Copy(io.Discard, conn)
 		_ = conn.Close()
+		if tc.says == "" {
+			s.setAuthTimeout(patience)
+		}
 		r.expect(tc.name, events())
 		// Whoever counts clients hears of each that has gone, to another account, too.
 		var last string
@@ -109,7 +115,7 @@ authorization { timeout: 1 }
 		}
 	}
 	first := s.connect("plc")
-	if _, err := nats.Connect(s.url, nats.UserInfo("plc", "p"), nats.Name("second")); err == nil {
+	if _, err := nats.Connect(s.url, nats.UserInfo("plc", "p"), nats.Name("second"), nats.Timeout(patience)); err == nil {
 		t.Error("the account takes more than it may")
 	}
 	r.expect("account full", events())

@@ -39,6 +39,7 @@ func TestEvents(t *testing.T) {
 			}
 		}
 	}
+	next("now and then", "SERVER.ID.STATSZ") // first, while the number of clients is constant
 	plc := s.connect("plc")
 	next("login", "SERVER.ACCOUNT.LINE.CONNS")
 	next("login", "ACCOUNT.LINE.SERVER.CONNS")
@@ -58,7 +59,6 @@ func TestEvents(t *testing.T) {
 	}
 	s.ask(s.sys, "$SYS.REQ.SERVER.ID.KICK", fmt.Sprintf(`{"cid":%d}`, id))
 	next("kicked", "ACCOUNT.OFFICE.DISCONNECT")
-	next("now and then", "SERVER.ID.STATSZ")
 	s.stop()
 	next("stop", "SERVER.ID.SHUTDOWN")
 }

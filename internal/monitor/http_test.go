@@ -63,7 +63,7 @@ accounts { $SYS { users: [ { user: sys, password: p } ] } }
 authorization { users: [ { user: till, password: p } ] }
 `), record(t, "http")
 	till := s.connect("till")
-	js, err := jetstream.New(till)
+	js, err := jetstream.New(till, jetstream.WithDefaultTimeout(patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,6 +97,8 @@ authorization { users: [ { user: till, password: p } ] }
 			delete(about, "imports")
 		}
 	}
+	s.awaitIdleAPI()
+	s.setAuthTimeout(0) // /varz shows it
 	url := s.monitoring()
 	for path := range strings.FieldsSeq(`/varz
 		/connz?acc=$G /connz?acc=$G&subs=1&auth=true /connz?acc=$G&subs=detail /connz?subs=maybe /connz?limit=1&offset=1&sort=cid

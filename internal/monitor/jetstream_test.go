@@ -13,7 +13,7 @@ func TestJetStreamRequests(t *testing.T) {
 accounts { $SYS { users: [ { user: sys, password: p } ] } }
 authorization { users: [ { user: till, password: p } ] }
 `), record(t, "jetstream")
-	js, err := jetstream.New(s.connect("till"))
+	js, err := jetstream.New(s.connect("till"), jetstream.WithDefaultTimeout(patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,6 +27,7 @@ authorization { users: [ { user: till, password: p } ] }
 	if _, err := st.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "OFFICE"}); err != nil {
 		t.Fatal(err)
 	}
+	s.awaitIdleAPI()
 	r.questions(s, s.sys, "sys", `
 		SERVER.PING.JSZ
 		SERVER.PING.JSZ {"accounts":true}
@@ -61,7 +62,7 @@ accounts {
 }
 `), record(t, "purge")
 	for _, user := range []string{"plc", "boss"} {
-		js, err := jetstream.New(s.connect(user))
+		js, err := jetstream.New(s.connect(user), jetstream.WithDefaultTimeout(patience))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -72,8 +73,14 @@ accounts {
 		}
 	}
 	// Who may not is told so here, and waits for an answer there.
-	if got := s.ask(s.connect("plc"), "$JS.API.ACCOUNT.PURGE.OFFICE", ""); *oracle == "" && !strings.Contains(got, "not supported") {
-		t.Errorf("an ordinary user is told %s", got)
+	if *oracle == "" {
+		m, err := s.connect("plc").Request("$JS.API.ACCOUNT.PURGE.OFFICE", nil, patience)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !strings.Contains(string(m.Data), "not supported") {
+			t.Errorf("an ordinary user is told %s", m.Data)
+		}
 	}
 	for _, name := range []string{"LINE", "LINE", "NONE", `A\B`} {
 		m, err := s.sys.Request("$JS.API.ACCOUNT.PURGE."+name, nil, patience)

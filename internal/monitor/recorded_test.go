@@ -38,6 +38,7 @@ type server struct {
 	id   string
 	stop func()
 	sys  *nats.Conn
+	node *app.Node // nil for nats-server
 }
 
 // start runs a server with the configuration.
@@ -57,11 +58,12 @@ func start(t *testing.T, conf string) *server {
 		if err != nil {
 			t.Fatal(err)
 		}
+		cfg.Auth.Timeout = patience
 		n, err := app.Start(app.Program{Program: config.Edge}, cfg, slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
 		}
-		s.url = n.Broker.ClientURL()
+		s.node, s.url = n, n.Broker.ClientURL()
 		s.stop = func() {
 			if err := n.Stop(); err != nil {
 				t.Error(err)
@@ -80,6 +82,19 @@ func start(t *testing.T, conf string) *server {
 	s.sys = s.connect("sys")
 	s.id = s.sys.ConnectedServerId()
 	return s
+}
+
+// setAuthTimeout sets how long Petiole waits for a login; 0 is the default.
+func (s *server) setAuthTimeout(d time.Duration) {
+	s.t.Helper()
+	if s.node == nil {
+		return
+	}
+	cfg := *s.node.Config()
+	cfg.Auth.Timeout = d
+	if _, err := s.node.Reload(&cfg); err != nil {
+		s.t.Fatal(err)
+	}
 }
 
 // startOracle runs nats-server, which writes down where it listens.
@@ -127,7 +142,12 @@ func (s *server) ask(nc *nats.Conn, subj, opts string) string {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	defer func() { _ = sub.Unsubscribe() }()
+	defer func() {
+		// The second answer has to be read: unread input turns a close into a reset.
+		if err := errors.Join(sub.Unsubscribe(), nc.FlushTimeout(patience)); err != nil {
+			s.t.Error(err)
+		}
+	}()
 	// What is asked last is answered last, so that nothing has to be waited for.
 	if err := nc.PublishRequest(strings.ReplaceAll(subj, "ID", s.id), inbox+".answer", []byte(opts)); err != nil {
 		s.t.Fatal(err)
@@ -148,6 +168,17 @@ func (s *server) ask(nc *nats.Conn, subj, opts string) string {
 		return "silence"
 	}
 	return strings.ReplaceAll(string(m.Data), s.dir, "")
+}
+
+// awaitIdleAPI waits until no JetStream request is in flight. A request still counts just
+// after its answer.
+func (s *server) awaitIdleAPI() {
+	s.t.Helper()
+	for end := time.Now().Add(patience); strings.Contains(s.ask(s.sys, "$SYS.REQ.SERVER.PING.JSZ", ""), `"inflight"`); {
+		if time.Now().After(end) {
+			s.t.Fatal("a JetStream request stays in flight")
+		}
+	}
 }
 
 // volatile are fields whose values are never the same twice, or not the same with both

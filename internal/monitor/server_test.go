@@ -45,7 +45,9 @@ func TestServerRequests(t *testing.T) {
 		SERVER.ID.KICK
 		SERVER.ID.LDM {"cid":9999}
 		SERVER.ID.LDM x`
+	s.setAuthTimeout(0) // VARZ shows it
 	r.questions(s, s.sys, "sys", lines)
+	s.setAuthTimeout(patience)
 	r.questions(s, s.connect("plc"), "plc", lines+`
 		SERVER.ID.RELOAD
 		SERVER.PING.HEALTHZ

@@ -17,7 +17,8 @@ accounts {
 		exports: [
 			{ stream: "state.>" }
 			{ service: "stop", allow_trace: true, latency: slow }
-			{ service: "start", latency: { subject: slow, sampling: headers }, response_threshold: "100ms" }
+			{ service: "start", latency: { subject: slow, sampling: headers } }
+			{ service: "hang", latency: { subject: slow, sampling: headers }, response_threshold: "100ms" }
 		]
 		mappings { stop: halt }
 	}
@@ -27,6 +28,7 @@ accounts {
 			{ stream: { account: LINE, subject: "state.>" }, prefix: line, allow_trace: true }
 			{ service: { account: LINE, subject: stop }, to: line.stop, share: true }
 			{ service: { account: LINE, subject: start }, to: line.start }
+			{ service: { account: LINE, subject: hang }, to: line.hang }
 		]
 	}
 	PLANT { users: [ { user: chef, password: p } ], imports: [ { stream: { account: LINE, subject: "state.>" } } ] }
@@ -151,11 +153,7 @@ func TestLatencyOfServices(t *testing.T) {
 	subscribe(t, hmi, "halt", func(m *nats.Msg) { _ = m.Respond(nil) })
 	measure("answered", ask("line.stop", "inbox"))
 	measure("no reply subject", ask("line.stop", ""))
-	subscribe(t, hmi, "start", func(m *nats.Msg) {
-		if len(m.Data) == 0 {
-			_ = m.Respond(nil)
-		}
-	})
+	subscribe(t, hmi, "start", func(m *nats.Msg) { _ = m.Respond(nil) })
 	for _, hdr := range [][]string{
 		{"Uber-Trace-Id", "479fefe9525eddb:5adb976bfc1f95c1:479fefe9525eddb:1", "Uberctx-X", "x", "Other", "o"},
 		{"X-B3-Sampled", "1", "X-B3-TraceId", "80f198ee56343ba864fe8b2a57d3eff7"},
@@ -170,7 +168,6 @@ func TestLatencyOfServices(t *testing.T) {
 		}
 		measure("by "+hdr[0], ask("line.start", "inbox", hdr...))
 	}
-	m := ask("line.start", "inbox", "B3", "1")
-	m.Data = []byte("do not answer")
-	measure("too late", m)
+	subscribe(t, hmi, "hang", nil)
+	measure("too late", ask("line.hang", "inbox", "B3", "1"))
 }
