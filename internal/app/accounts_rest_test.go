@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -17,7 +18,7 @@ import (
 func TestStreamsStayWithTheirAccounts(t *testing.T) {
 	dir := t.TempDir()
 	without := "listen: \"127.0.0.1:-1\"\njetstream { store_dir: \"" + filepath.Join(dir, "store") + "\" }\n" +
-		"authorization { users: [ { user: till, password: p } ] }\n"
+		"authorization { timeout: 60, users: [ { user: till, password: p } ] }\n"
 	with := without + "accounts { LINE { jetstream: true, users: [ { user: plc, password: p } ] } }\n"
 	load := func(text string) *config.Config {
 		t.Helper()
@@ -42,12 +43,12 @@ func TestStreamsStayWithTheirAccounts(t *testing.T) {
 	// publish stores a message of the user, whose stream has as many then.
 	publish := func(n *Node, user string, want uint64) {
 		t.Helper()
-		nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo(user, "p"))
+		nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo(user, "p"), nats.Timeout(time.Minute))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer nc.Close()
-		js, err := nc.JetStream()
+		js, err := nc.JetStream(nats.MaxWait(time.Minute))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -25,7 +25,7 @@ authorization { users: [ { user: till, password: p } ] }
 	n, load, _ := startNode(t, before)
 	connect := func(user string) *nats.Conn {
 		t.Helper()
-		nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo(user, "p"))
+		nc, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo(user, "p"), nats.Timeout(patience))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -33,7 +33,7 @@ authorization { users: [ { user: till, password: p } ] }
 		return nc
 	}
 	streams := func(nc *nats.Conn) jetstream.JetStream {
-		js, err := jetstream.New(nc)
+		js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(patience))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -59,7 +59,7 @@ accounts {
 	if _, err := streams(plc).AccountInfo(t.Context()); !errors.Is(err, jetstream.ErrJetStreamNotEnabledForAccount) {
 		t.Errorf("streams in an account: %v", err)
 	}
-	if _, err := plc.Request("sales.1", nil, time.Second); !errors.Is(err, nats.ErrNoResponders) {
+	if _, err := plc.Request("sales.1", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("the stream of others takes what the account publishes: %v", err)
 	}
 	if _, err := plc.Subscribe("stop", func(m *nats.Msg) { _ = m.Respond([]byte("stopped")) }); err != nil {
@@ -68,7 +68,7 @@ accounts {
 	if err := plc.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if m, err := boss.Request("line.stop", nil, 5*time.Second); err != nil || string(m.Data) != "stopped" {
+	if m, err := boss.Request("line.stop", nil, patience); err != nil || string(m.Data) != "stopped" {
 		t.Errorf("%v, %v", m, err)
 	}
 	if ack, err := streams(till).Publish(t.Context(), "sales.1", nil); err != nil || ack.Sequence != 1 {
@@ -80,7 +80,7 @@ accounts {
 	if _, err := n.Reload(cfg); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo("plc", "p")); !errors.Is(err, nats.ErrAuthorization) {
+	if _, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo("plc", "p"), nats.Timeout(patience)); !errors.Is(err, nats.ErrAuthorization) {
 		t.Errorf("a user of an account that is gone: %v", err)
 	}
 }
@@ -93,13 +93,13 @@ func TestAccountComesBack(t *testing.T) {
 	with := rest + "accounts { A { jetstream: true, users: [ { user: a, password: p } ] } }\n"
 	n, load, _ := startNode(t, with)
 	connect := func() (*nats.Conn, error) {
-		return nats.Connect(n.Broker.ClientURL(), nats.UserInfo("a", "p"), nats.NoReconnect(), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+		return nats.Connect(n.Broker.ClientURL(), nats.UserInfo("a", "p"), nats.NoReconnect(), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), nats.Timeout(patience))
 	}
 	nc, err := connect()
 	if err != nil {
 		t.Fatal(err)
 	}
-	js, err := nc.JetStream()
+	js, err := nc.JetStream(nats.MaxWait(patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,7 +135,7 @@ func TestAccountComesBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer nc.Close()
-	if js, err = nc.JetStream(); err != nil {
+	if js, err = nc.JetStream(nats.MaxWait(patience)); err != nil {
 		t.Fatal(err)
 	}
 	if ack, err := js.Publish("s", nil); err != nil || ack.Sequence != sent.Load()+1 {

@@ -93,7 +93,7 @@ func TestCalloutOfOperator(t *testing.T) {
 	}
 	defer nc.Close()
 	asked = d.asked.Load()
-	admin, err := nats.Connect(n.Broker.ClientURL(), nats.UserCredentials(sys.User("admin").Creds()))
+	admin, err := nats.Connect(n.Broker.ClientURL(), nats.UserCredentials(sys.User("admin").Creds()), nats.Timeout(patience))
 	if err != nil {
 		t.Fatal(err)
 	}

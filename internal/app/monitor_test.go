@@ -20,7 +20,7 @@ listen: "127.0.0.1:-1"
 accounts { HEAD { users: [ { user: boss, password: p } ] } }
 `
 	n, load, _ := startNode(t, before)
-	boss, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo("boss", "p"))
+	boss, err := nats.Connect(n.Broker.ClientURL(), nats.UserInfo("boss", "p"), nats.Timeout(patience))
 	if err != nil {
 		t.Fatal(err)
 	}

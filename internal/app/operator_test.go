@@ -43,13 +43,13 @@ func TestOperatorMode(t *testing.T) {
 	for i, kind := range []string{"MEMORY", fmt.Sprintf("{ type: full, dir: %q, allow_delete: true }", dir)} {
 		t.Run(kind, func(t *testing.T) {
 			n, load, _ := startNode(t, conf(kind))
-			if _, err := nats.Connect(n.Broker.ClientURL()); !errors.Is(err, nats.ErrAuthorization) {
+			if _, err := nats.Connect(n.Broker.ClientURL(), nats.Timeout(patience)); !errors.Is(err, nats.ErrAuthorization) {
 				t.Errorf("without a JWT: %v", err)
 			}
 			if i == 1 && len(n.Engine.Accounts()) != 2 { // with $G, which has its streams
 				t.Errorf("accounts with JetStream before anybody logs in: %v", n.Engine.Accounts())
 			}
-			js, err := jetstream.New(login(t, n, a.User("al")))
+			js, err := jetstream.New(login(t, n, a.User("al")), jetstream.WithDefaultTimeout(patience))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -62,7 +62,7 @@ func TestOperatorMode(t *testing.T) {
 			if ack, err := js.Publish(ctx, "s.x", nil); err != nil || ack.Sequence != uint64(i+1) {
 				t.Errorf("%+v, %v", ack, err)
 			}
-			none, err := jetstream.New(login(t, n, b.User("bo")))
+			none, err := jetstream.New(login(t, n, b.User("bo")), jetstream.WithDefaultTimeout(patience))
 			if err != nil {
 				t.Fatal(err)
 			}

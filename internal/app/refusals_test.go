@@ -17,6 +17,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 )
@@ -34,7 +35,7 @@ var beginnings = []struct{ name, tls, more string }{
 var troubles = []struct{ name, conf string }{
 	{"", ""},
 	{"too many", "max_connections: 0"},
-	{"wrong login", "authorization { user: eve, password: e, timeout: 10 }"},
+	{"wrong login", "authorization { user: eve, password: e, timeout: 60 }"},
 	{"no login", "authorization { user: ada, password: a, timeout: 0.2 }"},
 }
 
@@ -60,13 +61,14 @@ var newcomers = []struct {
 // TestRefusals compares what clients see of servers with TLS, in all orders of
 // TLS and INFO, with what nats-server v2.15.2 shows them.
 func TestRefusals(t *testing.T) {
+	t.Parallel() // it mostly waits
 	const file = "testdata/refusals.txt"
 	certFile, keyFile, roots := keyPair(t)
 	start := startBroker
 	if *oracle != "" {
 		start = startOracle
 	}
-	var all strings.Builder
+	var cases []func() string
 	for _, b := range beginnings {
 		for _, trouble := range troubles {
 			addrs := make(map[string]string) // by configuration
@@ -82,18 +84,35 @@ func TestRefusals(t *testing.T) {
 				if n.steps == "half" || b.name == "first" && strings.HasPrefix(n.steps, "read") {
 					timeout = "0.2"
 				}
+				if n.steps == "half" && b.name == "if they like" {
+					timeout = "3" // a client that takes longer to begin counts as one without TLS
+				}
 				conf := fmt.Sprintf("tls { cert_file: %q, key_file: %q, timeout: %s, %s }\n%s\n%s", certFile, keyFile, timeout, b.tls, b.more, trouble.conf)
 				conf = strings.ReplaceAll(conf, "DELAY", delay)
 				if addrs[conf] == "" {
 					addrs[conf] = start(t, dialogue{conf: conf}.expand())
 				}
 				addr := addrs[conf]
-				fmt.Fprintf(&all, "TLS %s; %s; %s: %s\n", b.name, trouble.name, n.name, arrive(t, addr, n.steps, roots))
+				cases = append(cases, func() string {
+					return fmt.Sprintf("TLS %s; %s; %s: %s\n", b.name, trouble.name, n.name, arrive(addr, n.steps, roots))
+				})
 			}
 		}
 	}
+	seen := make([]string, len(cases))
+	var wg sync.WaitGroup
+	slots := make(chan struct{}, 8) // the timeouts overlap
+	for i, run := range cases {
+		slots <- struct{}{}
+		wg.Go(func() {
+			seen[i] = run()
+			<-slots
+		})
+	}
+	wg.Wait()
+	all := strings.Join(seen, "")
 	if *oracle != "" {
-		if err := os.WriteFile(file, []byte(all.String()), 0o644); err != nil {
+		if err := os.WriteFile(file, []byte(all), 0o644); err != nil {
 			t.Fatal(err)
 		}
 		return
@@ -102,7 +121,7 @@ func TestRefusals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	gotLines, wantLines := strings.Split(all.String(), "\n"), strings.Split(string(want), "\n")
+	gotLines, wantLines := strings.Split(all, "\n"), strings.Split(string(want), "\n")
 	if len(gotLines) != len(wantLines) {
 		t.Fatalf("%d cases, %d recorded", len(gotLines), len(wantLines))
 	}
@@ -114,10 +133,10 @@ func TestRefusals(t *testing.T) {
 }
 
 // arrive goes through the steps of a newcomer and returns what it has seen.
-func arrive(t *testing.T, addr, steps string, roots *x509.CertPool) string {
+func arrive(addr, steps string, roots *x509.CertPool) string {
 	nc, err := net.Dial("tcp", addr)
 	if err != nil {
-		t.Fatal(err)
+		return err.Error()
 	}
 	defer nc.Close()
 	_ = nc.SetDeadline(time.Now().Add(time.Minute))

@@ -4,6 +4,7 @@ package app
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -91,6 +92,20 @@ func TestSettingsCoverTheConfiguration(t *testing.T) {
 // machine is, it has happened by then.
 const patience = time.Minute
 
+// loadPatient loads a configuration. It replaces the default timeouts of handshake and login,
+// which a busy machine exceeds.
+func loadPatient(path string) (*config.Config, error) {
+	cfg, err := config.Load(path, config.Edge)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Auth.Timeout = cmp.Or(cfg.Auth.Timeout, patience)
+	if cfg.TLS != nil && cfg.TLS.Timeout == config.DefaultTLSTimeout {
+		cfg.TLS.Timeout = patience
+	}
+	return cfg, nil
+}
+
 // startNode starts a node with a configuration file.
 func startNode(t *testing.T, text string) (n *Node, load func(text string) (*config.Config, error), log *lockedBuffer) {
 	t.Helper()
@@ -105,7 +120,7 @@ func startLinked(t *testing.T, text string, begin func(*Node) (Link, error)) (n 
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		return config.Load(path, config.Edge)
+		return loadPatient(path)
 	}
 	cfg, err := load(text)
 	if err != nil {
@@ -275,6 +290,7 @@ func (slowLink) Close(ctx context.Context) error {
 // TestStopWithBusyLink: that a link has much under way, which a slow disk does not
 // take in time, is no failure of a stop that was asked for.
 func TestStopWithBusyLink(t *testing.T) {
+	t.Parallel() // it only waits
 	var log *lockedBuffer
 	t.Run("", func(t *testing.T) { // which stops the node at its end, and fails if that fails
 		_, _, log = startLinked(t, "port: -1", func(*Node) (Link, error) { return slowLink{}, nil })

@@ -4,6 +4,7 @@ package app
 
 import (
 	"bytes"
+	"errors"
 	"log/slog"
 	"os"
 	"testing"
@@ -30,7 +31,8 @@ func TestCertificateRenewed(t *testing.T) {
 		replace := func(file, by string) {
 			b, err := os.ReadFile(by)
 			if err == nil {
-				err = os.WriteFile(file, b, 0o600)
+				// The file system's clock is coarse, and does not advance with the bubble's.
+				err = errors.Join(os.WriteFile(file, b, 0o600), os.Chtimes(file, time.Time{}, time.Now()))
 			}
 			if err != nil {
 				t.Fatal(err)

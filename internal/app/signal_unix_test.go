@@ -25,7 +25,8 @@ func TestProcessesLike(t *testing.T) {
 			t.Errorf("%q: %v, %v", begins, pids, err)
 		}
 	}
-	for begins, code := range map[string]int{"x": ExitUsage, "-1": ExitUsage, parent + "0": ExitUnavailable, "0": ExitUnavailable} {
+	tooLong := (parent + "0000000")[:8] // no process id has eight digits
+	for begins, code := range map[string]int{"x": ExitUsage, "-1": ExitUsage, tooLong: ExitUnavailable, "0": ExitUnavailable} {
 		if pids, err := processesLike(name, begins); ExitCode(err) != code {
 			t.Errorf("%q: %v, %v", begins, pids, err)
 		}

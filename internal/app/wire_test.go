@@ -23,7 +23,6 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/broker"
-	"petiole/internal/config"
 )
 
 // oracle makes [TestOnTheWire], [TestLines] and [TestRefusals] talk to a
@@ -362,15 +361,11 @@ func startBroker(t *testing.T, conf string) string {
 	if err := os.WriteFile(path, []byte(strings.ReplaceAll(conf, "NKEY", public)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	cfg, err := config.Load(path, config.Edge)
+	cfg, err := loadPatient(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := brokerOptions(cfg)
-	if !strings.Contains(conf, "timeout") {
-		o.AuthTimeout = patience // a busy machine may take longer to log in than usual
-	}
-	s, err := broker.New(o)
+	s, err := broker.New(brokerOptions(cfg))
 	if err != nil {
 		t.Fatal(err)
 	}
