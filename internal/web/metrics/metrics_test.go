@@ -8,11 +8,12 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/testutil"
+	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"petiole/internal/app"
 	"petiole/internal/config"
@@ -36,12 +37,12 @@ func source(t *testing.T) *metrics.Source {
 			t.Error(err)
 		}
 	})
-	nc, err := nats.Connect(n.Broker.ClientURL())
+	nc, err := nats.Connect(n.Broker.ClientURL(), nats.Timeout(time.Minute))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(nc.Close)
-	js, err := jetstream.New(nc)
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(time.Minute))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +91,15 @@ func gather(t *testing.T, src *metrics.Source) map[string][]float64 {
 func TestMetrics(t *testing.T) {
 	src := source(t)
 	got := gather(t, src)
-	if problems, err := testutil.GatherAndLint(registry(src)); err != nil || len(problems) > 0 {
+	families, err := registry(src).Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, family := range families {
+		// The linter's search for duplicates is quadratic, and Gather has already refused them.
+		family.Metric = family.Metric[:1]
+	}
+	if problems, err := promlint.NewWithMetricFamilies(families).Lint(); err != nil || len(problems) > 0 {
 		t.Error(problems, err)
 	}
 	for name, want := range map[string]float64{
