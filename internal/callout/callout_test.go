@@ -104,7 +104,7 @@ func TestRequest(t *testing.T) {
 		Connect: jwt.ConnectOptions{Username: "till", Password: "7", Name: "till 3", Lang: "go", Protocol: 1},
 		TLS:     &jwt.ClientTLS{Version: "1.3"},
 	}
-	until := time.Now().Add(2 * time.Second)
+	until := time.Now().Add(time.Hour)
 	for _, sealed := range []bool{false, true} {
 		s := newServer(t)
 		to := Service{Issuer: issuer}

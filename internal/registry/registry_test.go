@@ -208,19 +208,34 @@ func TestAccountExpiresAndIsRenewed(t *testing.T) {
 	w := newWorld(t)
 	a := w.op.Account("A")
 	al := a.User("al")
-	w.push(a, func(c *jwt.AccountClaims) { c.Expires = time.Now().Unix() + 2 })
+	w.push(a, func(c *jwt.AccountClaims) { c.Expires = time.Now().Add(time.Hour).Unix() })
 	back := make(chan bool, 1)
 	_, errs := w.in(al, func(o *nats.Options) error {
 		o.AllowReconnect, o.MaxReconnect, o.ReconnectWait, o.IgnoreAuthErrorAbort = true, -1, 10*time.Millisecond, true
 		o.ReconnectedCB = func(*nats.Conn) { back <- true }
 		return nil
 	})
+	// Update refuses a JWT that expires on its way, so the account is placed directly.
+	a.Edit(func(c *jwt.AccountClaims) { c.Expires = time.Now().Unix() + 1 })
+	w.put(a)
+	expiring, err := w.reg.o.Trust.Account(a.JWT)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.reg.mu.Lock()
+	w.reg.place(expiring, a.JWT)
+	w.reg.mu.Unlock()
+	w.srv.Reconsider(a.Key)
 	expect(t, errs, "account authentication expired")
 	w.push(a, func(c *jwt.AccountClaims) { c.Expires = 0 })
-	select {
-	case <-back:
-	case <-time.After(patience):
-		t.Error("the client does not come back")
+	for timeout := time.After(patience); ; {
+		select {
+		case <-back:
+			return
+		case <-errs: // refused attempts; a full channel would block the client's callbacks
+		case <-timeout:
+			t.Fatal("the client does not come back")
+		}
 	}
 }
 

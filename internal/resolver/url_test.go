@@ -33,7 +33,7 @@ func TestURLAsksForOneAccount(t *testing.T) {
 	}))
 	defer srv.Close()
 	defer close(hang)
-	u, err := NewURL(srv.URL+"/accounts", time.Second, nil)
+	u, err := NewURL(srv.URL+"/accounts", time.Minute, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,10 +47,18 @@ func TestURLAsksForOneAccount(t *testing.T) {
 	if _, err := u.Fetch(t.Context(), "wrong"); !errors.Is(err, ErrDamaged) {
 		t.Errorf("the JWT of another account: %v", err)
 	}
-	for _, name := range []string{other, "slow", "broken"} {
+	for _, name := range []string{other, "broken"} {
 		if _, err := u.Fetch(t.Context(), name); err == nil || errors.Is(err, ErrUnknown) {
 			t.Errorf("%s: %v", name, err)
 		}
+	}
+	hasty, err := NewURL(srv.URL+"/accounts", 20*time.Millisecond, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer hasty.Close()
+	if _, err := hasty.Fetch(t.Context(), "slow"); err == nil || errors.Is(err, ErrUnknown) {
+		t.Errorf("a server that hangs: %v", err)
 	}
 	for _, bad := range []string{"", "nats://host", "http://", "://"} {
 		if _, err := NewURL(bad, 0, nil); err == nil {
