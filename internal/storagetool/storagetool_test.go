@@ -432,8 +432,11 @@ func TestDumpNote(t *testing.T) {
 func TestPositionsBeforeCheckpoint(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "copy")
 	fillAndClose(t, func(live string) {
-		if err := os.CopyFS(dir, os.DirFS(live)); err != nil {
-			t.Fatal(err)
+		for name, b := range contents(t, live) { // os.CopyFS fails if a file is renamed meanwhile
+			to := filepath.Join(dir, must(filepath.Rel(live, name)))
+			if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o700), os.WriteFile(to, b, 0o600)); err != nil {
+				t.Fatal(err)
+			}
 		}
 	})
 	p := must(open(t, dir).Positions())
