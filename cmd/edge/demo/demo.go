@@ -71,7 +71,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	if err != nil {
 		return err
 	}
-	d := &demo{Options: o, dir: dir, password: rand.Text(), hubAddr: "127.0.0.1:-1", hubPort: -1}
+	d := &demo{Options: o, dir: dir, password: rand.Text(), hubAddr: "127.0.0.1:-1"}
 	defer func() {
 		stopErr := errors.Join(d.edge.stop(), d.hub.stop())
 		if err == nil {
@@ -125,7 +125,7 @@ func (d *demo) show(ctx context.Context) error {
 	edgeURL := st.ClientURL
 	d.say("edge runs as process %d, ready %s after its start: clients on %s", d.edge.pid(), took, strings.TrimPrefix(edgeURL, "nats://"))
 
-	nc, err := nats.Connect(edgeURL, nats.Name("petiole demo"))
+	nc, err := nats.Connect(edgeURL, nats.Name("petiole demo"), nats.Timeout(Limit))
 	if err != nil {
 		return fmt.Errorf("connect to the edge: %w", err)
 	}
@@ -183,10 +183,10 @@ func (d *demo) show(ctx context.Context) error {
 }
 
 // startHub writes the hub's configuration and starts it. The first time the
-// system chooses the ports; they are kept for the next.
+// system chooses the ports; the one for edges is kept for the next.
 func (d *demo) startHub(ctx context.Context) (time.Duration, error) {
-	conf := fmt.Sprintf("listen: \"127.0.0.1:%d\"\nserver_name: demo-hub\njetstream { store_dir: %q }\nedges {\n  listen: %q\n  users: [ { user: demo, password: %q, streams: \"PLANT_*\" } ]\n}\n",
-		d.hubPort, filepath.Join(d.dir, "hub"), d.hubAddr, d.password)
+	conf := fmt.Sprintf("listen: \"127.0.0.1:-1\"\nserver_name: demo-hub\njetstream { store_dir: %q }\nedges {\n  listen: %q\n  users: [ { user: demo, password: %q, streams: \"PLANT_*\" } ]\n}\n",
+		filepath.Join(d.dir, "hub"), d.hubAddr, d.password)
 	p, took, err := d.start(ctx, "hub", d.Hub, conf)
 	if err != nil {
 		return 0, err
@@ -322,7 +322,7 @@ func (d *demo) drain(ctx context.Context, back time.Time, through uint64, publis
 
 // compare reads both sides and judges them against what was published.
 func (d *demo) compare(ctx context.Context, edge *nats.Conn, pub *publisher) error {
-	hub, err := nats.Connect(fmt.Sprintf("nats://127.0.0.1:%d", d.hubPort), nats.Name("petiole demo"))
+	hub, err := nats.Connect(fmt.Sprintf("nats://127.0.0.1:%d", d.hubPort), nats.Name("petiole demo"), nats.Timeout(Limit))
 	if err != nil {
 		return fmt.Errorf("connect to the hub: %w", err)
 	}
