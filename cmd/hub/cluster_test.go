@@ -50,7 +50,7 @@ func startNode(t *testing.T, i int, more string) *app.Node {
 listen: "127.0.0.1:-1", server_name: n%d
 jetstream { store_dir: %q }
 accounts { ONE { users: [ { user: one, password: p } ], jetstream: enabled }, SYS { users: [ { user: sys, password: p } ] } }
-system_account: SYS
+system_account: SYS, authorization { timeout: 60 }
 cluster { name: C, listen: "127.0.0.1:-1", authorization { user: r, password: s3cret }, %s }`, i, name, more)
 	return startFile(t, name+".conf", text)
 }
@@ -102,7 +102,7 @@ func TestHubsOfACluster(t *testing.T) {
 		t.Errorf("the page shows the nodes %+v", shown)
 	}
 	at, far := userOf(t, nodes[0], "one"), userOf(t, nodes[2], "one")
-	js, err := jetstream.New(at)
+	js, err := jetstream.New(at, jetstream.WithDefaultTimeout(patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -110,7 +110,7 @@ func TestHubsOfACluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	there, err := jetstream.New(far)
+	there, err := jetstream.New(far, jetstream.WithDefaultTimeout(patience))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,6 +135,13 @@ func TestHubsOfACluster(t *testing.T) {
 	}
 
 	sys := userOf(t, nodes[1], "sys")
+	for i, node := range nodes { // a node is listed before its subscriptions have arrived
+		marker := fmt.Sprint("marker.", i)
+		if _, err := userOf(t, node, "sys").SubscribeSync(marker); err != nil {
+			t.Fatal(err)
+		}
+		until(t, "a node's subscriptions", func() bool { return nodes[1].Broker.Account().Named("SYS").HasInterest(marker) })
+	}
 	inbox := sys.NewInbox()
 	sub, err := sys.SubscribeSync(inbox)
 	if err != nil {
@@ -162,7 +169,7 @@ func TestAcknowledgeAtOneNode(t *testing.T) {
 	var clients []*nats.Conn
 	for i, node := range nodes {
 		nc := userOf(t, node, "one")
-		js, err := jetstream.New(nc)
+		js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(patience))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -195,12 +202,12 @@ func TestAcknowledgeAtOneNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(t, "a subscriber at the other node", func() bool {
-		_, err := clients[0].Request("next", nil, time.Millisecond)
-		return !errors.Is(err, nats.ErrNoResponders)
+		if err := clients[0].Publish("next", nil); err != nil {
+			t.Fatal(err)
+		}
+		_, err := sub.NextMsg(10 * time.Millisecond)
+		return err == nil
 	})
-	if _, err := sub.NextMsg(patience); err != nil {
-		t.Fatal(err)
-	}
 	for i, want := range []int{0, 1} {
 		if info, err := consumers[i].Info(t.Context()); err != nil || info.NumAckPending != want {
 			t.Errorf("node %d waits for %d acknowledgements, want %d (%v)", i, info.NumAckPending, want, err)

@@ -3,6 +3,7 @@
 package apptest
 
 import (
+	"bytes"
 	"fmt"
 	"net"
 	"os"
@@ -24,6 +25,8 @@ const await = time.Minute
 //	                    the first group, if there is one)
 //	busyport NAME       listen on a loopback port and set NAME to it
 //	config FILE         replace ${NAME} in FILE by environment variables
+//	poll REGEXP CMD...  run CMD until its output holds a match; CMD must only
+//	                    read, and succeed each time
 func Run(t *testing.T, dir string) {
 	t.Helper()
 	testscript.Run(t, testscript.Params{
@@ -38,6 +41,7 @@ func Run(t *testing.T, dir string) {
 			"await":    cmdAwait,
 			"busyport": cmdBusyPort,
 			"config":   cmdConfig,
+			"poll":     cmdPoll,
 		},
 	})
 }
@@ -55,12 +59,28 @@ func cmdAwait(ts *testscript.TestScript, neg bool, args []string) {
 		if err != nil {
 			continue
 		}
+		text = text[:bytes.LastIndexByte(text, '\n')+1] // the last line may be incomplete
 		if m := re.FindSubmatch(text); m != nil {
 			ts.Setenv("MATCH", string(m[len(m)-1]))
 			return
 		}
 	}
 	ts.Fatalf("no match for %s in %s within %s:\n%s", args[1], args[0], await, text)
+}
+
+func cmdPoll(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) < 2 {
+		ts.Fatalf("usage: poll REGEXP CMD...")
+	}
+	re, err := regexp.Compile("(?m)" + args[0])
+	ts.Check(err)
+	for deadline := time.Now().Add(await); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
+		ts.Check(ts.Exec(args[1], args[2:]...))
+		if re.MatchString(ts.ReadFile("stdout")) {
+			return
+		}
+	}
+	ts.Fatalf("no match for %s within %s", args[0], await)
 }
 
 func cmdBusyPort(ts *testscript.TestScript, neg bool, args []string) {
