@@ -468,8 +468,12 @@ func TestCrashInCheckpoint(t *testing.T) {
 		default:
 		}
 		if len(crashed) < 6 {
-			raw, err := os.ReadFile(s.image.path)
-			if err != nil {
+			// A copy takes time, unlike a crash. The transaction keeps its pages from being reused.
+			var raw []byte
+			if err := s.image.view(func(*bbolt.Tx) (err error) {
+				raw, err = os.ReadFile(s.image.path)
+				return err
+			}); err != nil {
 				t.Fatal(err)
 			}
 			d := t.TempDir()

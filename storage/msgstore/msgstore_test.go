@@ -13,6 +13,8 @@ import (
 	"petiole/storage/storetest"
 )
 
+func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
+
 func TestStore(t *testing.T) {
 	t.Parallel()
 	root := t.TempDir()

@@ -8,10 +8,12 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
@@ -162,6 +164,9 @@ func TestRepairBesideOthers(t *testing.T) {
 				}
 			}
 		})
+	}
+	for end := time.Now().Add(time.Minute); readers.Load() == 0 && time.Now().Before(end); {
+		runtime.Gosched()
 	}
 	lsn := p.applied
 	for i := range 5 {

@@ -491,8 +491,10 @@ func TestSalvageRandomPages(t *testing.T) {
 			return slices.ContainsFunc(pages, func(q uint64) bool { return hit[q] })
 		}, touched)
 	}
-	for n < 500 && !t.Failed() {
-		rapid.Check(t, run)
+	random, draws := rand.NewChaCha8([32]byte{}), make([]byte, 4096) // the same cases in every run
+	for i := 0; i < 500 && !t.Failed(); i++ {
+		_, _ = random.Read(draws)
+		t.Run(fmt.Sprint(i), func(t *testing.T) { rapid.MakeFuzz(run)(t, draws) })
 	}
 	if lost == 0 || kept == 0 {
 		t.Errorf("lost %d, kept %d", lost, kept)
