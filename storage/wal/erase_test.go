@@ -147,11 +147,14 @@ func TestSealUnderLoad(t *testing.T) {
 	l := open(t, disk, opt)
 	var appends, seals sync.WaitGroup
 	var order sync.Mutex
-	done := make(chan struct{})
+	done, sealing := make(chan struct{}), make(chan struct{})
 	for g := range storage.GroupID(4) {
 		appends.Go(func() {
 			rng := rand.New(rand.NewPCG(1, uint64(g)))
-			for range 300 {
+			for i := range 300 {
+				if i == 150 {
+					<-sealing
+				}
 				order.Lock()
 				data := h.data(rng, rng.IntN(3000))
 				lsn, err := l.Append(g+1, nil, data)
@@ -166,20 +169,19 @@ func TestSealUnderLoad(t *testing.T) {
 			}
 		})
 	}
-	sealed := 0
 	seals.Go(func() {
+		close(sealing)
 		for {
-			select {
-			case <-done:
-				return
-			default:
-			}
 			upTo := l.Appended()
 			if err := l.Seal(upTo); err != nil {
 				t.Error(err)
 				return
 			}
-			sealed++
+			select {
+			case <-done:
+				return
+			default:
+			}
 		}
 	})
 	appends.Wait()
@@ -188,8 +190,8 @@ func TestSealUnderLoad(t *testing.T) {
 	if t.Failed() {
 		return
 	}
-	if sealed == 0 || l.Stats().Segments < 3 {
-		t.Errorf("sealed %d times, %d segments", sealed, l.Stats().Segments)
+	if l.Stats().Segments < 3 {
+		t.Errorf("%d segments", l.Stats().Segments)
 	}
 	disk = disk.PowerCut()
 	l.Close()
