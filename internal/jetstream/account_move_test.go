@@ -15,6 +15,7 @@ import (
 // A move that is killed after any of its steps leaves all streams whole, in one of the two
 // accounts, and doing it again finishes it.
 func TestMoveIsKilled(t *testing.T) {
+	t.Parallel()
 	for _, way := range [][2]string{{"$G", "A"}, {"A", "B"}, {"A", "$G"}} {
 		for killed := 0; ; killed++ {
 			dir := t.TempDir()

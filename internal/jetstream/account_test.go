@@ -119,7 +119,7 @@ func TestAccountWithoutJetStreamAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.e.SetAccounts(nil)
-	if _, err := clients["A"].Publish(ctx, "s", nil); !errors.Is(err, jetstream.ErrNoStreamResponse) {
+	if _, err := clients["A"].Publish(ctx, "s", nil, jetstream.WithRetryAttempts(0)); !errors.Is(err, jetstream.ErrNoStreamResponse) {
 		t.Errorf("a stream takes messages of an account without JetStream: %v", err)
 	}
 	n.e.SetAccounts(map[string]AccountLimits{"A": {}})

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -42,7 +43,16 @@ func TestAcknowledgementsWait(t *testing.T) {
 	}
 	eventually(t, "deliveries applied", func() bool { return n.e.order.Backlog() == 0 })
 
+	if err := nc.FlushTimeout(patience); err != nil {
+		t.Fatal(err)
+	}
+	s := must2(n.e.Stream("QUEUE"))
 	n.e.applier.mu.Lock() // nothing is applied
+	// A commit must be under way, or the read loop would commit a lone acknowledgement itself and stop.
+	if err := n.e.order.Propose(s.replica.Group, nil, (&command.DeleteMsg{Seq: msgs + 1}).AppendTo(nil)); err != nil {
+		t.Error(err)
+	}
+	n.e.Kick()
 	for _, m := range got {
 		if err := m.Ack(); err != nil {
 			t.Error(err)
@@ -58,7 +68,6 @@ func TestAcknowledgementsWait(t *testing.T) {
 	if err := nc.FlushTimeout(patience); err != nil {
 		t.Fatal(err)
 	}
-	s, _ := n.e.Stream("QUEUE")
 	eventually(t, fmt.Sprint("all acknowledged, of ", msgs), func() bool { return s.State().Msgs == 0 })
 }
 
@@ -73,6 +82,9 @@ func TestRemovedWhileDelivered(t *testing.T) {
 	publishN(t, js, "s", 3)
 	s := must2(n.e.Stream("S"))
 	eventually(t, "all applied", func() bool { return n.e.order.Backlog() == 0 })
+	if err := nc.FlushTimeout(patience); err != nil { // the read loop must not be the one that commits
+		t.Fatal(err)
+	}
 	n.e.applier.mu.Lock()
 	removed := make(chan error, 1)
 	go func() {
@@ -124,9 +136,9 @@ func (p *fullProposer) ProposeLazy(g storage.GroupID, tag any, parts ...[]byte) 
 // soon as there is.
 func TestAcknowledgedWithoutRoom(t *testing.T) {
 	for _, memory := range []bool{false, true} {
-		t.Run(fmt.Sprintf("state of the consumer in memory %v", memory), func(t *testing.T) {
+		runInBubble(t, fmt.Sprintf("state of the consumer in memory %v", memory), func(t *testing.T) {
 			full := &fullProposer{}
-			n := startNode(t, t.TempDir(), through(full, &full.Log))
+			n := startInProcess(t, t.TempDir(), through(full, &full.Log))
 			nc, js := n.connect()
 			createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, Retention: jetstream.WorkQueuePolicy})
 			publishN(t, js, "s", 5)
@@ -142,7 +154,7 @@ func TestAcknowledgedWithoutRoom(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if err := nc.Flush(); err != nil {
+			if err := nc.FlushWithContext(testContext(t)); err != nil {
 				t.Fatal(err)
 			}
 			eventually(t, "the log has no room for any", func() bool { return full.refused.Load() >= 4 })
@@ -157,10 +169,12 @@ func TestAcknowledgedWithoutRoom(t *testing.T) {
 }
 
 // What waits for room is not all tried again whenever something happens.
-func TestManyAcknowledgedWithoutRoom(t *testing.T) {
+func TestManyAcknowledgedWithoutRoom(t *testing.T) { synctest.Test(t, testManyAcknowledgedWithoutRoom) }
+
+func testManyAcknowledgedWithoutRoom(t *testing.T) {
 	const msgs = 500
 	full := &fullProposer{}
-	n := startNode(t, t.TempDir(), through(full, &full.Log))
+	n := startInProcess(t, t.TempDir(), through(full, &full.Log))
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, Retention: jetstream.WorkQueuePolicy})
 	publishN(t, js, "s", msgs)
@@ -172,7 +186,7 @@ func TestManyAcknowledgedWithoutRoom(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := nc.Flush(); err != nil {
+	if err := nc.FlushWithContext(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	s := must2(n.e.Stream("S"))
@@ -190,10 +204,12 @@ func TestManyAcknowledgedWithoutRoom(t *testing.T) {
 
 // An acknowledgement that is answered is durable, even if the log had no room for
 // it when it was made first, and it was repeated.
-func TestConfirmedWithoutRoom(t *testing.T) {
+func TestConfirmedWithoutRoom(t *testing.T) { synctest.Test(t, testConfirmedWithoutRoom) }
+
+func testConfirmedWithoutRoom(t *testing.T) {
 	dir := t.TempDir()
 	full := &fullProposer{}
-	n := startNode(t, dir, through(full, &full.Log))
+	n := startInProcess(t, dir, through(full, &full.Log))
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 3)
@@ -206,25 +222,25 @@ func TestConfirmedWithoutRoom(t *testing.T) {
 		if err := nc.PublishRequest(m.Reply(), "answers", []byte("+ACK")); err != nil {
 			t.Fatal(err)
 		}
-		if err := nc.Flush(); err != nil {
+		if err := nc.FlushWithContext(testContext(t)); err != nil {
 			t.Fatal(err)
 		}
 	}
 	full.full.Store(true)
 	ack()
 	ack()
-	if got, err := answers.NextMsg(2 * space.Retry); err == nil {
+	if got, err := nextMsg(answers, 2*space.Retry); err == nil {
 		t.Fatalf("answered without a record in the log: %q", got.Data)
 	}
 	full.full.Store(false)
 	ack() // behind those that wait
 	for range 3 {
-		if _, err := answers.NextMsg(time.Minute); err != nil {
+		if _, err := nextMsg(answers, time.Minute); err != nil {
 			t.Fatal(err)
 		}
 	}
 	n.crash()
-	n = startNode(t, dir)
+	n = startInProcess(t, dir)
 	_, js = n.connect()
 	info := must(must(js.Consumer(testContext(t), "S", "C")).Info(testContext(t)))
 	if info.AckFloor.Stream != 1 || info.NumAckPending != 0 {
@@ -234,9 +250,11 @@ func TestConfirmedWithoutRoom(t *testing.T) {
 
 // A consumer whose records wait for room takes no more acknowledgements than have
 // room in memory, and goes on afterwards where it was.
-func TestRecordsWaitingAreBounded(t *testing.T) {
+func TestRecordsWaitingAreBounded(t *testing.T) { synctest.Test(t, testRecordsWaitingAreBounded) }
+
+func testRecordsWaitingAreBounded(t *testing.T) {
 	full := &fullProposer{}
-	n := startNode(t, t.TempDir(), through(full, &full.Log))
+	n := startInProcess(t, t.TempDir(), through(full, &full.Log))
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 2)
@@ -254,7 +272,7 @@ func TestRecordsWaitingAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := nc.Flush(); err != nil {
+	if err := nc.FlushWithContext(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
 	if got := waiting(); got < service.MaxWaiting || got > service.MaxWaiting+2*len(reply) {

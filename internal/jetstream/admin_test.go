@@ -55,7 +55,7 @@ func TestInterruptedByRepair(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S"}))
 	n.e.repairer.takeOffline(s.replica, &storage.CorruptError{Reason: "test"})
-	eventually(t, "the stream serves again", func() bool { _, ok := n.e.Stream("S"); return ok })
+	n.awaitRepair("S", nil)
 	if err := n.e.admin.interruption(s); !errors.Is(err, api.ErrClusterNotAvail) {
 		t.Errorf("after the repair: %v", err)
 	}

@@ -24,7 +24,7 @@ type answer struct {
 
 func ask(t *testing.T, nc *nats.Conn, subject, body string) (answer, []byte) {
 	t.Helper()
-	m, err := nc.Request("$JS.API."+subject, []byte(body), patience)
+	m, err := nc.RequestWithContext(testContext(t), "$JS.API."+subject, []byte(body))
 	if err != nil {
 		t.Fatalf("%s: %v", subject, err)
 	}

@@ -17,6 +17,7 @@ import (
 // Where files cannot all be mapped into memory, messages are refused as on a full
 // disk before that shows, a start finds everything, and a purge makes room.
 func TestCapacity(t *testing.T) {
+	t.Parallel()
 	const capacity, size = 24 << 20, 64 << 10
 	ctx := context.Background()
 	small := func(o *Options) {
@@ -32,6 +33,7 @@ func TestCapacity(t *testing.T) {
 	for i := range 2 {
 		createStream(t, js, jetstream.StreamConfig{Name: fmt.Sprint("S", i), Subjects: []string{fmt.Sprint("s.", i)}})
 	}
+	eventually(t, "there is a ballast", func() bool { return n.e.space.Ballast() > 0 })
 	stored := [2]uint64{}
 	refusal := (*jetstream.APIError)(nil)
 	for i := 0; refusal == nil; i++ {
@@ -48,8 +50,9 @@ func TestCapacity(t *testing.T) {
 	if refusal.ErrorCode != 10023 {
 		t.Fatalf("refused with %v", refusal)
 	}
-	if st := n.e.Space(); !st.Full || n.e.space.Ballast() == 0 {
-		t.Errorf("the state is %+v", st)
+	eventually(t, "the store says that it is full", func() bool { return n.e.Space().Full })
+	if n.e.space.Ballast() == 0 {
+		t.Error("the ballast was given up")
 	}
 	n.stop()
 
@@ -77,6 +80,7 @@ func TestCapacity(t *testing.T) {
 // A stream whose file cannot be mapped does not keep the others from serving, nor is
 // its file taken for damaged. It serves when there is room for it.
 func TestStreamWithoutAddresses(t *testing.T) {
+	t.Parallel()
 	ctx := context.Background()
 	dir := t.TempDir()
 	n := startNode(t, dir)

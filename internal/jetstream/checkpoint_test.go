@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -17,10 +18,12 @@ import (
 
 // A checkpoint that finds no room to open the stream's file is made when there is some, even if
 // that is at once.
-func TestCheckpointOpensFileLater(t *testing.T) {
+func TestCheckpointOpensFileLater(t *testing.T) { synctest.Test(t, testCheckpointOpensFileLater) }
+
+func testCheckpointOpensFileLater(t *testing.T) {
 	dir := t.TempDir()
 	var full atomic.Bool
-	n := startNode(t, dir, func(o *Options) {
+	n := startInProcess(t, dir, func(o *Options) {
 		o.openStore = func(store string, o msgstore.Options) (filestore.Backing, error) {
 			if full.Load() {
 				// It is tried again without the ballast, if there is one.
@@ -41,6 +44,7 @@ func TestCheckpointOpensFileLater(t *testing.T) {
 	s := must2(n.e.Stream("S"))
 	eventually(t, "its file is closed", func() bool { return must(s.replica.CloseIdle()) })
 	s.replica.Repaired(&msgstore.RepairReport{}, time.Now()) // changes only keyed state, like an acknowledgement
+	synctest.Wait()                                          // a late housekeeper would make the ballast again
 	full.Store(true)
 	if err := n.e.checkpointer.Checkpoint(s.replica); err != nil {
 		t.Error(err)

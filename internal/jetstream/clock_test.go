@@ -211,6 +211,7 @@ func (a *agesModel) restart() {
 // there for its age, and none stays longer but for time that cannot be told from a
 // clock that was set.
 func TestAgesModel(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(400) {
 		rnd := rand.New(rand.NewPCG(seed, 3))
 		a := &agesModel{
@@ -587,11 +588,13 @@ func TestAgesOfOlderProgram(t *testing.T) {
 // acknowledged is delivered again when its time has come, neither earlier nor
 // later, and no consumer in use is given up.
 func TestTimersAndLeaps(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct {
 		name string
 		by   time.Duration
 	}{{"ahead", 400 * 24 * time.Hour}, {"back", -400 * 24 * time.Hour}} {
 		t.Run(tc.name, func(t *testing.T) {
+			const ackWait = 200 * time.Millisecond
 			clock := new(leaping)
 			n := startNode(t, t.TempDir(), func(o *Options) { o.now = clock.now })
 			_, js := n.connect()
@@ -600,28 +603,26 @@ func TestTimersAndLeaps(t *testing.T) {
 			for range 2 {
 				must(js.Publish(ctx, "s", nil))
 			}
-			again := must(js.CreateConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "AGAIN", AckPolicy: jetstream.AckExplicitPolicy, AckWait: time.Second}))
+			again := must(js.CreateConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "AGAIN", AckPolicy: jetstream.AckExplicitPolicy, AckWait: ackWait}))
 			later := must(js.CreateConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "LATER", AckPolicy: jetstream.AckExplicitPolicy, AckWait: time.Hour}))
 			used := must(js.CreateConsumer(ctx, "S", jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy, InactiveThreshold: time.Hour}))
-			take := func(c jetstream.Consumer, wait time.Duration) uint64 {
+			take := func(c jetstream.Consumer) uint64 {
 				t.Helper()
-				m, err := c.Next(jetstream.FetchMaxWait(wait))
+				m, err := c.Next(jetstream.FetchMaxWait(patience))
 				if err != nil {
 					t.Fatal(err)
 				}
 				return must(m.Metadata()).NumDelivered
 			}
-			take(again, 5*time.Second)
-			take(later, 5*time.Second)
+			take(later)
+			begun := time.Now()
+			for range must(again.Fetch(2, jetstream.FetchMaxWait(patience))).Messages() {
+			}
 			clock.by.Store(int64(tc.by))
-			// The first message again, after the second one was taken for the first time.
-			if n := take(again, 5*time.Second); n != 1 {
-				t.Fatalf("the second message was delivered %d times", n)
+			if n, after := take(again), time.Since(begun); n != 2 || after < ackWait {
+				t.Fatalf("delivery %d after %v, want the second after %v", n, after, ackWait)
 			}
-			if n := take(again, 10*time.Second); n != 2 {
-				t.Fatalf("the first message was delivered %d times", n)
-			}
-			if n := take(later, 5*time.Second); n != 1 {
+			if n := take(later); n != 1 {
 				t.Fatal("a message was delivered again before its time")
 			}
 			if _, err := later.Next(jetstream.FetchMaxWait(300 * time.Millisecond)); err == nil {

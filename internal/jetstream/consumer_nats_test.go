@@ -759,10 +759,9 @@ func TestConsumerTranscripts(t *testing.T) {
 // node without a checkpoint, and looks for what comes again.
 func TestAcknowledgedSurvivesCrash(t *testing.T) {
 	for _, retention := range []jetstream.RetentionPolicy{jetstream.LimitsPolicy, jetstream.WorkQueuePolicy, jetstream.InterestPolicy} {
-		t.Run(retention.String(), func(t *testing.T) {
-			t.Parallel()
+		runInBubble(t, retention.String(), func(t *testing.T) {
 			dir := t.TempDir()
-			n := startNode(t, dir)
+			n := startInProcess(t, dir)
 			_, js := n.connect()
 			ctx := testContext(t)
 			s := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, Retention: retention})
@@ -809,7 +808,7 @@ func TestAcknowledgedSurvivesCrash(t *testing.T) {
 							t.Fatal("acknowledged twice")
 						}
 						// The next answered acknowledgement makes it durable, too.
-						r, err := js.Conn().Request(m.Reply(), []byte("+ACK"), patience)
+						r, err := js.Conn().RequestWithContext(testContext(t), m.Reply(), []byte("+ACK"))
 						if err != nil || len(r.Data) != 0 {
 							t.Fatalf("acknowledging again: %v", err)
 						}
@@ -817,7 +816,7 @@ func TestAcknowledgedSurvivesCrash(t *testing.T) {
 					}
 				}
 				n.crash()
-				n = startNode(t, dir)
+				n = startInProcess(t, dir)
 				_, js = n.connect()
 			}
 			st, err := js.Stream(ctx, "S")

@@ -47,7 +47,7 @@ func TestCutMessageFile(t *testing.T) {
 				if ack := must(js.Publish(ctx, "b", []byte("next"))); ack.Sequence != uint64(8+start) {
 					t.Fatalf("start %d: the stream beside it goes on at %d", start, ack.Sequence)
 				}
-				eventually(t, "the stream serves", func() bool { _, ok := n.e.Stream("A"); return ok })
+				n.awaitRepair("A", nil)
 				if ack := must(js.Publish(ctx, "a", []byte("next"))); ack.Sequence != uint64(503+start) {
 					t.Fatalf("start %d: the stream goes on at %d", start, ack.Sequence)
 				}

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -85,10 +86,9 @@ func TestKilled(t *testing.T) {
 	if a, err := js.Publish(ctx, "gone", nil); err != nil || a.Sequence != 1 {
 		t.Errorf("publish to the stream created again: %+v, %v", a, err)
 	}
-	dirs := must(os.ReadDir(filepath.Join(copied, "streams")))
-	if len(dirs) != 2 {
-		t.Errorf("%d stream directories, want 2", len(dirs))
-	}
+	eventually(t, "two stream directories are left", func() bool {
+		return len(must(os.ReadDir(filepath.Join(copied, "streams")))) == 2
+	})
 }
 
 // The log stays within its budget although one stream has been idle since its
@@ -214,10 +214,12 @@ func (f *brokenFile) Datasync() error {
 	return f.File.Datasync()
 }
 
-func TestStorageFailure(t *testing.T) {
+func TestStorageFailure(t *testing.T) { synctest.Test(t, testStorageFailure) }
+
+func testStorageFailure(t *testing.T) {
 	disk := &brokenFS{FS: vfs.OS}
 	dir := t.TempDir()
-	n := startNode(t, dir, func(o *Options) { o.FS = disk })
+	n := startInProcess(t, dir, func(o *Options) { o.FS = disk })
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 3)
@@ -234,14 +236,14 @@ func TestStorageFailure(t *testing.T) {
 	case <-time.After(patience):
 		t.Fatal("the failure is not reported")
 	}
-	if m, err := inbox.NextMsg(50 * time.Millisecond); err == nil {
+	if m, err := nextMsg(inbox, 50*time.Millisecond); err == nil {
 		t.Errorf("answered %q", m.Data)
 	}
 	// From now on every publish is refused, and nothing waits for ever.
-	if m, err := nc.Request("s", nil, patience); err != nil || !strings.Contains(string(m.Data), `"error"`) {
+	if m, err := nc.RequestWithContext(testContext(t), "s", nil); err != nil || !strings.Contains(string(m.Data), `"error"`) {
 		t.Errorf("after the failure: %v, %v", m, err)
 	}
-	m, err := nc.Request("$JS.API.STREAM.PURGE.S", nil, patience)
+	m, err := nc.RequestWithContext(testContext(t), "$JS.API.STREAM.PURGE.S", nil)
 	if err != nil || !strings.Contains(string(m.Data), `"error"`) {
 		t.Errorf("purge after the failure: %v, %v", m, err)
 	}
@@ -275,7 +277,10 @@ func TestDeletionFails(t *testing.T) {
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 3)
-	if m, err := nc.Request("$JS.API.STREAM.DELETE.S", nil, patience); err != nil || !strings.Contains(string(m.Data), `"success":true`) {
+	n.e.book.Pause() // the failure must not overtake the answer
+	m, err := nc.Request("$JS.API.STREAM.DELETE.S", nil, patience)
+	n.e.book.Resume()
+	if err != nil || !strings.Contains(string(m.Data), `"success":true`) {
 		t.Fatalf("delete: %v, %v", m, err)
 	}
 	n.e.chores.Wake()

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -20,7 +21,10 @@ import (
 	"petiole/internal/jetstream/ordering"
 	"petiole/storage"
 	"petiole/storage/msgstore"
+	"petiole/storage/storetest"
 )
+
+func TestMain(m *testing.M) { os.Exit(storetest.RunInMemory(m)) }
 
 // node is a broker with an engine.
 type node struct {
@@ -29,6 +33,8 @@ type node struct {
 	srv  *broker.Server
 	e    *Engine
 	fail chan error
+
+	inProcess bool // the broker does not listen
 }
 
 // patience is how long tests wait for what is to happen anyway: however busy the
@@ -40,10 +46,30 @@ func startNode(t *testing.T, dir string, tweak ...func(*Options)) *node {
 	return startNodeOn(t, dir, broker.Options{Host: "127.0.0.1", Port: -1}, tweak...)
 }
 
+// startInProcess is startNode without sockets, for tests in a synctest bubble. Such tests must use
+// the calls of nats.go that take a context: the others share pooled timers across bubbles.
+func startInProcess(t *testing.T, dir string, tweak ...func(*Options)) *node {
+	t.Helper()
+	return startNodeOn(t, dir, broker.Options{NoListen: true}, tweak...)
+}
+
+// runInBubble runs a subtest in a synctest bubble.
+func runInBubble(t *testing.T, name string, test func(*testing.T)) {
+	t.Helper()
+	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
+}
+
+// nextMsg is sub.NextMsg without a pooled timer.
+func nextMsg(sub *nats.Subscription, wait time.Duration) (*nats.Msg, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), wait)
+	defer cancel()
+	return sub.NextMsgWithContext(ctx)
+}
+
 // startNodeOn is startNode with a broker of its own kind.
 func startNodeOn(t *testing.T, dir string, bo broker.Options, tweak ...func(*Options)) *node {
 	t.Helper()
-	n := &node{t: t, dir: dir, fail: make(chan error, 1)}
+	n := &node{t: t, dir: dir, fail: make(chan error, 1), inProcess: bo.NoListen}
 	bo.JetStream = true
 	bo.AfterRead = func() {
 		if n.e != nil {
@@ -113,7 +139,13 @@ func (n *node) end(checkpoint bool) {
 
 func (n *node) connect() (*nats.Conn, jetstream.JetStream) {
 	n.t.Helper()
-	nc, err := nats.Connect(n.srv.ClientURL(), nats.NoReconnect(), nats.Timeout(patience))
+	url, opts := "", []nats.Option{nats.NoReconnect(), nats.Timeout(patience)}
+	if n.inProcess {
+		opts = append(opts, nats.InProcessServer(n.srv))
+	} else {
+		url = n.srv.ClientURL()
+	}
+	nc, err := nats.Connect(url, opts...)
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -123,6 +155,17 @@ func (n *node) connect() (*nats.Conn, jetstream.JetStream) {
 		n.t.Fatal(err)
 	}
 	return nc, js
+}
+
+// awaitRepair waits until a stream other than old takes messages and its repair is counted.
+func (n *node) awaitRepair(name string, old *Stream) {
+	n.t.Helper()
+	eventually(n.t, "the stream serves again", func() bool {
+		n.e.applier.mu.Lock() // held until the stream is back completely
+		defer n.e.applier.mu.Unlock()
+		s, ok := n.e.Stream(name)
+		return ok && s != old
+	})
 }
 
 // copyLive copies the directory of a store that is in use, as a kill would leave

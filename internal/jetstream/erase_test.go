@@ -37,6 +37,7 @@ func filesWith(t *testing.T, dir string, text []byte) (names []string) {
 // A message that was deleted without no_erase is soon in no file of the store,
 // wherever it was and whatever ends the process meanwhile.
 func TestEraseMessage(t *testing.T) {
+	t.Parallel()
 	text := []byte("what nobody is to read")
 	ways := map[string]struct {
 		checkpointed bool // the message is in the stream's file
@@ -107,6 +108,7 @@ func TestEraseMessage(t *testing.T) {
 
 // A message is overwritten also where the log has gone on in a file that had it.
 func TestEraseRecycled(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	n := startNode(t, t.TempDir(), soon)
 	_, js := n.connect()
@@ -147,6 +149,7 @@ func TestEraseLogUnderLoad(t *testing.T) {
 // While somebody needs the log it stays, and grows no faster; the message is
 // overwritten as soon as that can be done.
 func TestEraseWaits(t *testing.T) {
+	t.Parallel()
 	ctx := testContext(t)
 	n := startNode(t, t.TempDir(), soon)
 	_, js := n.connect()
@@ -167,9 +170,12 @@ func TestEraseWaits(t *testing.T) {
 			return es.replica.ErasuresLocked().InFile() == nil
 		})
 	}
-	if es := must2(n.e.Stream("S")); es.replica.ErasuresLocked().Len() != 1 {
-		t.Errorf("%d messages are remembered", es.replica.ErasuresLocked().Len())
-	}
+	es := must2(n.e.Stream("S"))
+	eventually(t, "one message is remembered", func() bool {
+		es.replica.Lock()
+		defer es.replica.Unlock()
+		return es.replica.ErasuresLocked().Len() == 1
+	})
 	if got := n.e.journal.Stats().Segments; got > 2 || filesWith(t, n.dir, text) == nil {
 		t.Errorf("the log has %d segments", got)
 	}
@@ -191,9 +197,11 @@ func TestNoErase(t *testing.T) {
 		t.Fatal(err)
 	}
 	es := must2(n.e.Stream("S"))
+	es.replica.Lock()
 	if !es.replica.ErasuresLocked().Settled() || n.e.journal.Stats().Segments != before || es.replica.Store.Applied() != 0 {
 		t.Errorf("after a deletion: %+v, %d segments, checkpoint at %d", es.replica.ErasuresLocked(), n.e.journal.Stats().Segments, es.replica.Store.Applied())
 	}
+	es.replica.Unlock()
 	if kv, err := s.GetMsg(ctx, 3); err == nil {
 		t.Error(fmt.Sprint("the message is still there: ", kv.Sequence))
 	}

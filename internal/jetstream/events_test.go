@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -104,12 +105,9 @@ func TestEvents(t *testing.T) {
 		t.Fatalf("end of the pause: %v", a)
 	}
 	expect(audit)
-	request("CONSUMER.CREATE.S.P", fmt.Sprintf(`{"stream_name":"S","config":{"durable_name":"P","ack_policy":"explicit","priority_groups":["g"],"priority_policy":"pinned_client","pause_until":%q}}`,
-		time.Now().Add(300*time.Millisecond).UTC().Format(time.RFC3339Nano)))
+	request("CONSUMER.CREATE.S.P", `{"stream_name":"S","config":{"durable_name":"P","ack_policy":"explicit","priority_groups":["g"],"priority_policy":"pinned_client","pause_until":"2100-01-01T00:00:00Z"}}`)
 	expect("ADVISORY.CONSUMER.CREATED.S.P consumer_action", "ADVISORY.CONSUMER.PAUSE.S.P consumer_pause", audit)
-	if a := expect("ADVISORY.CONSUMER.PAUSE.S.P consumer_pause"); a["paused"] != false {
-		t.Fatalf("the pause is over: %v", a)
-	}
+
 	request("CONSUMER.UNPIN.S.P", `{"group":"g","x":1}`) // nobody is pinned
 	expect("ADVISORY.CONSUMER.UNPINNED.S.P consumer_group_unpinned", audit)
 	request("STREAM.UPDATE.S", `{"name":"S","subjects":["s"],"storage":"file","allow_atomic":true}`)
@@ -128,6 +126,23 @@ func TestEvents(t *testing.T) {
 	expect("ADVISORY.CONSUMER.DELETED.S.C consumer_action", audit)
 	request("STREAM.DELETE.S", "")
 	expect("ADVISORY.STREAM.DELETED.S stream_action", audit)
+}
+
+// An event tells when a pause runs out.
+func TestEventAtEndOfPause(t *testing.T) { synctest.Test(t, testEventAtEndOfPause) }
+
+func testEventAtEndOfPause(t *testing.T) {
+	nc, js := startInProcess(t, t.TempDir()).connect()
+	s := createStream(t, js, jetstream.StreamConfig{Name: "S"})
+	sub := must(nc.SubscribeSync("$JS.EVENT.ADVISORY.CONSUMER.PAUSE.S.P"))
+	until := time.Now().Add(time.Second)
+	must(s.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "P", PauseUntil: &until}))
+	for _, paused := range []bool{true, false} {
+		event := string(must(nextMsg(sub, patience)).Data)
+		if !strings.Contains(event, fmt.Sprintf(`"paused":%t`, paused)) || time.Now().Before(until) != paused {
+			t.Errorf("%v before the end: %s, want paused %t", time.Until(until), event, paused)
+		}
+	}
 }
 
 // TestVersionsInMetadata has what the server adds to metadata shown, and not taken

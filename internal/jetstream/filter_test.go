@@ -3,14 +3,17 @@ package jetstream
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/nats-io/nats.go/jetstream"
 )
 
 // A consumer whose filter equals the stream's subjects gets what its filter says, not
 // what other subjects took before, nor what a transform has put under others.
-func TestFilterEqualToSubjects(t *testing.T) {
-	n := startNode(t, t.TempDir())
+func TestFilterEqualToSubjects(t *testing.T) { synctest.Test(t, testFilterEqualToSubjects) }
+
+func testFilterEqualToSubjects(t *testing.T) {
+	n := startInProcess(t, t.TempDir())
 	_, js := n.connect()
 	ctx := testContext(t)
 	fetch := func(c jetstream.Consumer) string {

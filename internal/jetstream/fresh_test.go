@@ -4,16 +4,19 @@ import (
 	"io/fs"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 )
 
 // A store without messages takes little of a small disk, its ballast included.
-func TestFreshStoreIsSmall(t *testing.T) {
+func TestFreshStoreIsSmall(t *testing.T) { synctest.Test(t, testFreshStoreIsSmall) }
+
+func testFreshStoreIsSmall(t *testing.T) {
 	const most = 10 << 20
 	dir := t.TempDir()
-	n := startNode(t, dir, func(o *Options) { o.SegmentSize = 0 })
+	n := startInProcess(t, dir, func(o *Options) { o.SegmentSize = 0 })
 	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	n.e.chores.Wake()
@@ -22,6 +25,7 @@ func TestFreshStoreIsSmall(t *testing.T) {
 			t.Fatal("there is no ballast, or no reserve")
 		}
 	}
+	synctest.Wait() // no file is being renamed
 	total := int64(0)
 	if err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {

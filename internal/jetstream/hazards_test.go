@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -233,7 +235,10 @@ func TestDeletedDetailsOverDamage(t *testing.T) {
 	if m, err := s.GetMsg(ctx, 4); err == nil {
 		t.Errorf("a damaged message: %q", m.Data)
 	}
-	eventually(t, "it is given up", func() bool { return deleted() == "[2 4]" })
+	eventually(t, "it is given up", func() bool { return must2(n.e.Stream("S")).State().Msgs == 3 })
+	if got := deleted(); got != "[2 4]" {
+		t.Errorf("deleted are %v", got)
+	}
 }
 
 // A message damaged on disk is in nobody's way: others come and go, limits
@@ -340,7 +345,7 @@ func TestCheckpointOfStreamTakenOffline(t *testing.T) {
 	n.e.applier.mu.Lock()
 	n.e.applier.takeOffline(old, &storage.CorruptError{Reason: "test"}, nil)
 	n.e.applier.mu.Unlock()
-	eventually(t, "the stream serves again", func() bool { s, ok := n.e.Stream("S"); return ok && s != old })
+	n.awaitRepair("S", old)
 	if old.replica.Holds() == 0 {
 		t.Fatal("there is nothing to checkpoint")
 	}
@@ -416,9 +421,11 @@ func (p *refusing) ProposeLazy(g storage.GroupID, tag any, parts ...[]byte) erro
 
 // Messages expire though there was no room to say so the first time, and nothing
 // else happens to their stream.
-func TestExpiryIsTriedAgain(t *testing.T) {
+func TestExpiryIsTriedAgain(t *testing.T) { synctest.Test(t, testExpiryIsTriedAgain) }
+
+func testExpiryIsTriedAgain(t *testing.T) {
 	p := &refusing{}
-	n := startNode(t, t.TempDir(), through(p, &p.Log))
+	n := startInProcess(t, t.TempDir(), through(p, &p.Log))
 	p.left.Store(1)
 	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S", Subjects: []string{"s"}, Storage: api.FileStorage, MaxAge: 200 * time.Millisecond}))
 	s.serving().Intake.Publish([]byte("s"), nil, nil, []byte("x"))
@@ -432,32 +439,34 @@ func TestExpiryIsTriedAgain(t *testing.T) {
 
 // What a stream republishes to another one, which takes it slowly, takes no more
 // memory than it should: those who publish wait.
-func TestRepublishedWaits(t *testing.T) {
-	n := startNode(t, t.TempDir())
-	nc, js := n.connect()
+func TestRepublishedWaits(t *testing.T) { synctest.Test(t, testRepublishedWaits) }
+
+func testRepublishedWaits(t *testing.T) {
+	n := startInProcess(t, t.TempDir())
+	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "SLOW", Subjects: []string{"slow"}})
 	createStream(t, js, jetstream.StreamConfig{
 		Name: "FAST", Subjects: []string{"fast"}, Storage: jetstream.MemoryStorage, MaxMsgs: 1,
 		RePublish: &jetstream.RePublish{Source: "fast", Destination: "slow"},
 	})
 	slow := must2(n.e.Stream("SLOW"))
+	synctest.Wait()          // the checkpointer's first round would end the pause
 	n.e.checkpointer.Pause() // as while checkpoints do not keep up
 	const msgs, size = 400, 64 << 10
 	published := make(chan error, 1)
+	conn := must(n.srv.InProcessConn()) // nats.go would wait under a mutex, which stops the bubble
+	defer func() { _ = conn.Close() }()
+	go func() { _, _ = io.Copy(io.Discard, conn) }()
 	go func() {
-		data := make([]byte, size)
-		for range msgs {
-			if err := nc.Publish("fast", data); err != nil {
-				published <- err
-				return
-			}
+		_, err := io.WriteString(conn, `CONNECT {"verbose":false}`+"\r\n")
+		pub := fmt.Appendf(nil, "PUB fast %d\r\n%s\r\n", size, make([]byte, size))
+		for i := 0; i < msgs && err == nil; i++ {
+			_, err = conn.Write(pub)
 		}
-		published <- nc.FlushTimeout(time.Minute)
+		published <- err
 	}()
-	for !n.e.async.Full() {
-		time.Sleep(time.Millisecond)
-	}
-	time.Sleep(200 * time.Millisecond) // for more, if it does not wait
+	eventually(t, "the queue is full", n.e.async.Full)
+	synctest.Wait()
 	if q := n.e.async.Octets(); q > lifecycle.QueueLimit+2*size {
 		t.Errorf("%d octets are queued", q)
 	}
@@ -465,7 +474,5 @@ func TestRepublishedWaits(t *testing.T) {
 	if err := <-published; err != nil {
 		t.Error(err)
 	}
-	for slow.State().Msgs < msgs { // all of it arrives
-		time.Sleep(time.Millisecond)
-	}
+	eventually(t, "all of it arrives", func() bool { return slow.State().Msgs == msgs })
 }

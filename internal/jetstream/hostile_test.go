@@ -20,6 +20,7 @@ func (n *node) records(fn func()) uint64 {
 // TestFarTimes asks for durations and times that end beyond what a clock of
 // nanoseconds reaches: they are as good as never, and keep nobody busy.
 func TestFarTimes(t *testing.T) {
+	t.Parallel()
 	const forever = "9223372036854775807"
 	n := startNode(t, t.TempDir())
 	nc, _ := n.connect()
@@ -175,9 +176,9 @@ func TestInterestOfMemoryConsumers(t *testing.T) {
 // Consumers follow when their stream's retention changes.
 func TestRetentionChanges(t *testing.T) {
 	for _, memory := range []bool{false, true} {
-		t.Run(fmt.Sprint("memory consumer ", memory), func(t *testing.T) {
+		runInBubble(t, fmt.Sprint("memory consumer ", memory), func(t *testing.T) {
 			dir := t.TempDir()
-			n := startNode(t, dir)
+			n := startInProcess(t, dir)
 			_, js := n.connect()
 			ctx := testContext(t)
 			cfg := jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}}
@@ -203,7 +204,7 @@ func TestRetentionChanges(t *testing.T) {
 				t.Errorf("with interest retention: %+v", st)
 			}
 			n.crash()
-			n = startNode(t, dir)
+			n = startInProcess(t, dir)
 			_, js = n.connect()
 			s = must(js.Stream(ctx, "S"))
 			if st := must(s.Info(ctx)).State; st.Msgs != 4 || st.FirstSeq != 4 || st.LastSeq != 7 {

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -46,11 +47,13 @@ func openFiles(dir string) (n int, ok bool) {
 
 // Streams that are not in use have no files open, are described without opening
 // any, and go on where they were when they are used again.
-func TestIdleStreams(t *testing.T) {
+func TestIdleStreams(t *testing.T) { synctest.Test(t, testIdleStreams) }
+
+func testIdleStreams(t *testing.T) {
 	const streams, bound = 24, 8
 	ctx := testContext(t)
 	dir := t.TempDir()
-	n := startNode(t, dir, func(o *Options) { o.MaxOpenStores, o.IdleClose = bound, 60*time.Millisecond })
+	n := startInProcess(t, dir, func(o *Options) { o.MaxOpenStores, o.IdleClose = bound, 60*time.Millisecond })
 	_, js := n.connect()
 	name := func(i int) string { return fmt.Sprintf("S%d", i) }
 	for i := range streams {
@@ -87,7 +90,7 @@ func TestIdleStreams(t *testing.T) {
 	}
 	check(n, js)
 	n.stop()
-	n = startNode(t, dir, func(o *Options) { o.MaxOpenStores, o.IdleClose = bound, 60*time.Millisecond })
+	n = startInProcess(t, dir, func(o *Options) { o.MaxOpenStores, o.IdleClose = bound, 60*time.Millisecond })
 	_, js = n.connect()
 	check(n, js)
 
@@ -117,9 +120,11 @@ func TestIdleStreams(t *testing.T) {
 
 // A stream that has much in memory and is not used gets a checkpoint and is closed, so that
 // its memory is free; one with little waits for company.
-func TestIdleMemory(t *testing.T) {
+func TestIdleMemory(t *testing.T) { synctest.Test(t, testIdleMemory) }
+
+func testIdleMemory(t *testing.T) {
 	ctx := testContext(t)
-	n := startNode(t, t.TempDir(), func(o *Options) { o.IdleClose = 60 * time.Millisecond })
+	n := startInProcess(t, t.TempDir(), func(o *Options) { o.IdleClose = 60 * time.Millisecond })
 	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "LITTLE", Subjects: []string{"little"}})
 	createStream(t, js, jetstream.StreamConfig{Name: "MUCH", Subjects: []string{"much.*"}})
@@ -128,6 +133,7 @@ func TestIdleMemory(t *testing.T) {
 	for i := range subjects {
 		must(js.PublishAsync(fmt.Sprintf("much.%d", i), nil, jetstream.WithStallWait(patience)))
 	}
+	<-js.PublishAsyncComplete()
 	open := func(name string) bool {
 		s, _ := n.e.Stream(name)
 		return s.replica.Store.(*filestore.Store).IsOpen()
@@ -142,9 +148,11 @@ func TestIdleMemory(t *testing.T) {
 }
 
 // A stream with many subjects and a message now and then does not get a checkpoint for each.
-func TestIdleSubjects(t *testing.T) {
+func TestIdleSubjects(t *testing.T) { synctest.Test(t, testIdleSubjects) }
+
+func testIdleSubjects(t *testing.T) {
 	ctx := testContext(t)
-	n := startNode(t, t.TempDir(), func(o *Options) { o.IdleClose = 60 * time.Millisecond })
+	n := startInProcess(t, t.TempDir(), func(o *Options) { o.IdleClose = 60 * time.Millisecond })
 	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "KEYS", Subjects: []string{"key.*"}, MaxMsgsPerSubject: 1})
 	for i := range worthClosing/subjectMemory + 1 {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -68,9 +69,9 @@ func (w *wanted) needs(seq uint64, subj string) bool {
 // published, acknowledged, edited, reset and restarted.
 func TestInterestModel(t *testing.T) {
 	for seed := range uint64(3) {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+		runInBubble(t, fmt.Sprint("seed=", seed), func(t *testing.T) {
 			ctx, dir, rnd := testContext(t), t.TempDir(), rand.New(rand.NewPCG(seed, 7))
-			n := startNode(t, dir)
+			n := startInProcess(t, dir)
 			nc, js := n.connect()
 			createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"n.*"}, Retention: jetstream.InterestPolicy})
 			held, consumers, last := map[uint64]string{}, map[string]*wanted{}, uint64(0)
@@ -121,7 +122,7 @@ func TestInterestModel(t *testing.T) {
 					what = "restart"
 					nc.Close()
 					n.end(rnd.IntN(2) == 0)
-					n = startNode(t, dir)
+					n = startInProcess(t, dir)
 					nc, js = n.connect()
 				}
 				for seq, subj := range held {
@@ -150,9 +151,11 @@ func TestInterestModel(t *testing.T) {
 
 // A consumer in memory has a state in the log from when its stream keeps messages by
 // interest: what it had before that is found after a crash.
-func TestMemoryConsumerIsKept(t *testing.T) {
+func TestMemoryConsumerIsKept(t *testing.T) { synctest.Test(t, testMemoryConsumerIsKept) }
+
+func testMemoryConsumerIsKept(t *testing.T) {
 	ctx, dir := testContext(t), t.TempDir()
-	n := startNode(t, dir)
+	n := startInProcess(t, dir)
 	nc, js := n.connect()
 	cfg := jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}}
 	createStream(t, js, cfg)
@@ -174,7 +177,7 @@ func TestMemoryConsumerIsKept(t *testing.T) {
 	take(1)
 	nc.Close()
 	n.end(false)
-	n = startNode(t, dir)
+	n = startInProcess(t, dir)
 	s := must2(n.e.Stream("S"))
 	in := s.consumerInfo("C")
 	if in == nil || in.Delivered.Stream != 4 || in.NumAckPending != 1 || in.NumPending != 1 {

@@ -158,7 +158,7 @@ func TestLossOfOfflineStream(t *testing.T) {
 		}
 	})
 	_, js = n.connect()
-	eventually(t, "the stream serves again", func() bool { _, ok := n.e.Stream("S"); return ok })
+	n.awaitRepair("S", nil)
 	if ack := must(js.Publish(ctx, "s", []byte("after"))); ack.Sequence != 9 {
 		t.Fatalf("sequence %d", ack.Sequence)
 	}

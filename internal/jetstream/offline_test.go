@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -162,8 +163,11 @@ func TestDamageAtRunTime(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
 	var saved atomic.Pointer[[]byte]
+	answered, answer := context.WithCancel(ctx)
+	defer answer()
 	n := startNode(t, dir, func(o *Options) {
 		o.salvage = func(dir string) (msgstore.RepairReport, error) {
+			<-answered.Done() // after the repair the update would get another error
 			path := filepath.Join(dir, msgstore.FileName)
 			return msgstore.RepairReport{File: path, Lost: []storage.Span{{First: 1990, Last: 1991}}, Parked: "there"},
 				os.WriteFile(path, *saved.Load(), 0o600)
@@ -190,10 +194,11 @@ func TestDamageAtRunTime(t *testing.T) {
 	up := must(js.Stream(ctx, "A")).CachedInfo().Config
 	up.MaxMsgs = 100
 	_, err := js.UpdateStream(ctx, up)
+	answer()
 	if code := errorCode(err); err != nil && code != 10194 {
 		t.Fatalf("update: %v", err)
 	}
-	eventually(t, "the stream serves again", func() bool { _, ok := n.e.Stream("A"); return ok })
+	n.awaitRepair("A", nil)
 	s, _ := n.e.Stream("A")
 	if s == a || s.UID() != a.UID() {
 		t.Fatal("not made anew")
@@ -272,7 +277,7 @@ func TestRefusedForDamageOnce(t *testing.T) {
 		if m := must(answers.NextMsg(patience)); !strings.Contains(string(m.Data), "10194") {
 			t.Errorf("%s: %s", reply, m.Data)
 		}
-		eventually(t, "the stream serves again", func() bool { now, ok := n.e.Stream("S"); return ok && now != s })
+		n.awaitRepair("S", s)
 		must(js.Publish(testContext(t), "s", nil)) // what is said to others has been said before
 		if m, err := answers.NextMsg(100 * time.Millisecond); err == nil {
 			t.Errorf("%s: then %s", reply, m.Data)

@@ -215,6 +215,7 @@ func TestLongRepairMakesWay(t *testing.T) {
 				now, ok := n.e.Stream("S")
 				return n.e.Damage().Repairs == 1 && ok && now.replica.Repair.Holds() == 0
 			})
+			n.awaitRepair("S", nil)
 			now := must2(n.e.Stream("S"))
 			if !test.pressed && now != s {
 				t.Error("the stream did not go on")
@@ -349,7 +350,8 @@ func TestHiddenMessagesAreFound(t *testing.T) {
 			t.Fatalf("nothing comes after %d: %v", next-1, batch.Error())
 		}
 	}
-	if st, d := s.State(), n.e.Damage(); st.Msgs != msgs || d.LostMsgs != 0 || d.Repairs == 0 {
+	eventually(t, "the repair is counted", func() bool { return n.e.Damage().Repairs > 0 })
+	if st, d := s.State(), n.e.Damage(); st.Msgs != msgs || d.LostMsgs != 0 {
 		t.Errorf("%+v, %+v", st, d)
 	}
 }
@@ -379,6 +381,7 @@ func blurBranches(t *testing.T, path string) {
 
 // A consumer whose messages cannot be read goes on by itself when the file is repaired.
 func TestDeliveryGoesOnAfterRepair(t *testing.T) {
+	t.Parallel()
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
@@ -404,6 +407,7 @@ func TestDeliveryGoesOnAfterRepair(t *testing.T) {
 		}
 		last = must(m.Metadata()).Sequence.Stream
 	}
+	eventually(t, "the repair is counted", func() bool { return n.e.Damage().Repairs > 0 })
 	if d := n.e.Damage(); d.Repairs != 1 {
 		t.Errorf("%+v", d)
 	}

@@ -58,17 +58,16 @@ func TestDamagedParkedLog(t *testing.T) {
 				}
 			})
 			file := filepath.Join(filepath.Dir(path), parked.FileName)
+			eventually(t, "its records are parked", func() bool { return n.e.repairs.Of(a.replica.Group).Holds() == 0 })
 			var at []int64
-			eventually(t, "its records are parked", func() bool {
-				at = nil
-				end := int64(parked.HeadSize)
-				_, err := parked.Scan(file, func(r *wal.Record, _ uint32) error {
-					at = append(at, end)
-					end += int64(parked.HeadSize + len(r.Data))
-					return nil
-				}, func(parked.Gap) { t.Error("damaged") })
-				return err == nil && len(at) >= 5 && n.e.repairs.Of(a.replica.Group).Holds() == 0
-			})
+			end := int64(parked.HeadSize)
+			if _, err := parked.Scan(file, func(r *wal.Record, _ uint32) error {
+				at = append(at, end)
+				end += int64(parked.HeadSize + len(r.Data))
+				return nil
+			}, func(parked.Gap) { t.Error("damaged") }); err != nil || len(at) < 5 {
+				t.Fatalf("%d records are parked: %v", len(at), err)
+			}
 			if err := n.e.Checkpoint(); err != nil { // the log has them no more
 				t.Fatal(err)
 			}

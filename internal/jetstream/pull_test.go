@@ -30,16 +30,17 @@ func TestPullTakenBack(t *testing.T) {
 		t.Helper()
 		must(io.WriteString(conn, fmt.Sprintf("SUB in.1 1\r\nPUB %s in.1 %d\r\n%s\r\n%sPING\r\n", subject, len(body), body, then)))
 		var lines []string
-		for {
-			line := must(r.ReadString('\n'))
-			if strings.HasPrefix(line, "INFO") {
-				continue
-			}
-			lines = append(lines, line)
-			if line == "PONG\r\n" {
-				return lines
+		for pongs := 0; pongs < 2; {
+			switch line := must(r.ReadString('\n')); {
+			case line == "PONG\r\n":
+				if pongs++; pongs == 1 { // requests are served at the end of their read, after its PONG
+					must(io.WriteString(conn, "PING\r\n"))
+				}
+			case !strings.HasPrefix(line, "INFO"):
+				lines = append(lines, line)
 			}
 		}
+		return lines
 	}
 	const next = "$JS.API.CONSUMER.MSG.NEXT.S.C"
 	waiting := func(want int) {
@@ -48,19 +49,17 @@ func TestPullTakenBack(t *testing.T) {
 			t.Errorf("%d messages wait to be acknowledged, want %d", info.NumAckPending, want)
 		}
 	}
-	if got := pull(next, `{"batch":5}`, "UNSUB 1\r\n"); len(got) != 1 {
+	if got := pull(next, `{"batch":5}`, "UNSUB 1\r\n"); len(got) != 0 {
 		t.Errorf("got %q", got)
 	}
 	waiting(0)
-	pull(next, `{"batch":1}`, "")
-	line := must(r.ReadString('\n'))
-	f := strings.Fields(line) // MSG s 1 $JS.ACK... 1
-	if len(f) != 5 {
+	line := strings.Join(pull(next, `{"batch":1}`, ""), "")
+	f := strings.Fields(line) // MSG s 1 $JS.ACK... 1 0
+	if len(f) != 6 {
 		t.Fatalf("got %q", line)
 	}
-	must(r.ReadString('\n'))
 	waiting(1)
-	if got := pull(f[3], `+NXT {"batch":5}`, "UNSUB 1\r\n"); len(got) != 1 {
+	if got := pull(f[3], `+NXT {"batch":5}`, "UNSUB 1\r\n"); len(got) != 0 {
 		t.Errorf("got %q", got)
 	}
 	waiting(0)

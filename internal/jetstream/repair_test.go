@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -13,6 +14,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/repair"
 	"petiole/storage"
@@ -40,6 +42,7 @@ func TestRepairWaitsForRoom(t *testing.T) {
 	ruin(t, path)
 	var room atomic.Bool
 	n = startNode(t, dir, func(o *Options) {
+		o.FS = steadyFS{vfs.OS}
 		o.salvage = func(string) (msgstore.RepairReport, error) {
 			if !room.Load() {
 				return msgstore.RepairReport{}, &os.PathError{Op: "write", Path: path, Err: syscall.ENOSPC}
@@ -64,7 +67,7 @@ func TestRepairWaitsForRoom(t *testing.T) {
 	}
 	room.Store(true)
 	n.e.space.OnLog(false)
-	eventually(t, "the stream serves again", func() bool { _, ok := n.e.Stream("S"); return ok })
+	n.awaitRepair("S", nil)
 	if ack := must(js.Publish(ctx, "s", nil)); ack.Sequence != 9 {
 		t.Fatalf("sequence %d", ack.Sequence)
 	}
@@ -77,6 +80,11 @@ func TestRepairWaitsForRoom(t *testing.T) {
 		t.Fatalf("after a restart: %+v", st)
 	}
 }
+
+// steadyFS hides the room that other processes free, which would restart a waiting repair.
+type steadyFS struct{ vfs.FS }
+
+func (steadyFS) Free(string) (int64, error) { return 1 << 30, nil }
 
 // What an open store knows is used for its repair: nothing is lost of what the
 // damaged pages held beside the messages hit.
@@ -100,7 +108,7 @@ func TestRepairOfOpenStore(t *testing.T) {
 	n.e.applier.mu.Lock()
 	n.e.applier.takeOffline(old, &storage.CorruptError{Reason: "test"}, nil)
 	n.e.applier.mu.Unlock()
-	eventually(t, "the stream serves again", func() bool { s, ok := n.e.Stream("S"); return ok && s != old })
+	n.awaitRepair("S", old)
 	if st := must2(n.e.Stream("S")).State(); st.Msgs != 520 || st.Last != 520 {
 		t.Fatalf("%+v", st)
 	}
@@ -133,9 +141,11 @@ func (p *urgentRefusing) ProposeUrgent(g storage.GroupID, tag any, parts ...[]by
 
 // A message found damaged is given up though there was no room to say so the
 // first time.
-func TestGivingUpIsTriedAgain(t *testing.T) {
+func TestGivingUpIsTriedAgain(t *testing.T) { synctest.Test(t, testGivingUpIsTriedAgain) }
+
+func testGivingUpIsTriedAgain(t *testing.T) {
 	dir := t.TempDir()
-	n := startNode(t, dir)
+	n := startInProcess(t, dir)
 	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	for _, data := range []string{"one", "damage this message", "three"} {
@@ -148,7 +158,7 @@ func TestGivingUpIsTriedAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := &urgentRefusing{}
-	n = startNode(t, dir, through(p, &p.Log))
+	n = startInProcess(t, dir, through(p, &p.Log))
 	p.left.Store(1)
 	s := must2(n.e.Stream("S"))
 	if _, err := s.replica.Store.Load(2); err == nil {
@@ -206,7 +216,7 @@ func TestRepairBeforeFirstCheckpoint(t *testing.T) {
 	}
 	for range 2 {
 		n = startNode(t, dir)
-		eventually(t, "the stream serves", func() bool { _, ok := n.e.Stream("S"); return ok })
+		n.awaitRepair("S", nil)
 		s = must2(n.e.Stream("S"))
 		if st := s.State(); st != want {
 			t.Fatalf("%+v, was %+v", st, want)
@@ -244,6 +254,7 @@ func TestRepairEndsWhileClosing(t *testing.T) {
 	var n *node
 	var old *Stream
 	var ready atomic.Bool // both are set
+	begun := lifecycle.NewSignal()
 	n = startNode(t, t.TempDir(), func(o *Options) {
 		o.SyncInterval = time.Hour // so that closing has something to sync
 		o.FS = slowSyncFS{vfs.OS, func() {
@@ -259,6 +270,7 @@ func TestRepairEndsWhileClosing(t *testing.T) {
 			}
 		}}
 		o.salvage = func(string) (msgstore.RepairReport, error) {
+			begun.Wake()
 			<-n.e.life.Done()
 			return msgstore.RepairReport{}, nil
 		}
@@ -272,6 +284,7 @@ func TestRepairEndsWhileClosing(t *testing.T) {
 	n.e.applier.mu.Lock()
 	n.e.applier.takeOffline(old, &storage.CorruptError{Reason: "test"}, nil)
 	n.e.applier.mu.Unlock()
+	<-begun // a repair that sees the engine closing does not begin
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -36,11 +36,10 @@ func (s *Stream) picture(t *testing.T) string {
 func TestReplayIsWhatHappened(t *testing.T) {
 	for round := range uint64(4) {
 		for _, retention := range []string{"limits", "interest", "workqueue"} {
-			t.Run(fmt.Sprint(retention, round), func(t *testing.T) {
-				t.Parallel()
+			runInBubble(t, fmt.Sprint(retention, round), func(t *testing.T) {
 				rnd := rand.New(rand.NewPCG(round, 7))
 				dir := t.TempDir()
-				n := startNode(t, dir)
+				n := startInProcess(t, dir)
 				nc, _ := n.connect()
 				discard := []string{"old", "new"}[round%2]
 				config := func(max int) string {
@@ -77,7 +76,7 @@ func TestReplayIsWhatHappened(t *testing.T) {
 						case 2:
 							m.Header.Set("Nats-Rollup", "sub")
 						}
-						must(nc.RequestMsg(m, patience))
+						must(nc.RequestMsgWithContext(testContext(t), m))
 					case k < 10:
 						batch++
 						for i := 1; i <= 3; i++ {
@@ -87,11 +86,11 @@ func TestReplayIsWhatHappened(t *testing.T) {
 							if i == 3 {
 								m.Header.Set("Nats-Batch-Commit", "1")
 							}
-							must(nc.RequestMsg(m, patience))
+							must(nc.RequestMsgWithContext(testContext(t), m))
 						}
 					case k < 13:
 						name := names[rnd.IntN(len(names))]
-						if m, err := nc.Request("$JS.API.CONSUMER.MSG.NEXT.S."+name, []byte(`{"batch":1,"no_wait":true}`), patience); err == nil && m.Reply != "" {
+						if m, err := nc.RequestWithContext(testContext(t), "$JS.API.CONSUMER.MSG.NEXT.S."+name, []byte(`{"batch":1,"no_wait":true}`)); err == nil && m.Reply != "" {
 							unacked = append(unacked, m.Reply)
 						}
 					case k < 17:
@@ -105,7 +104,7 @@ func TestReplayIsWhatHappened(t *testing.T) {
 								t.Fatal(err)
 							}
 						} else {
-							_, _ = nc.Request(unacked[i], []byte(how), patience) // none if the consumer is gone
+							_, _ = nc.RequestWithContext(testContext(t), unacked[i], []byte(how)) // none if the consumer is gone
 						}
 						unacked = slices.Delete(unacked, i, i+1)
 					case k < 18:
@@ -131,7 +130,7 @@ func TestReplayIsWhatHappened(t *testing.T) {
 				ask(t, nc, "STREAM.CREATE.END", `{"name":"END","subjects":["end"],"storage":"file"}`) // the log has all before it
 				want := must2(n.e.Stream("S")).picture(t)
 				n.crash()
-				n = startNode(t, dir)
+				n = startInProcess(t, dir)
 				if got := must2(n.e.Stream("S")).picture(t); got != want {
 					t.Errorf("after the restart\n%s\nthere was\n%s", got, want)
 				}

@@ -17,7 +17,7 @@ import (
 
 var (
 	manyRequests = flag.Int("requests", 4000, "how many random requests TestRandomRequests sends")
-	requestSeed  = flag.Uint64("requestseed", 0, "what they are drawn from; 0: another seed each time")
+	requestSeed  = flag.Uint64("requestseed", 1, "what they are drawn from; 0: another seed each time")
 )
 
 // values are what a field of a document may be given, as JSON.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -40,6 +41,7 @@ func TestRole(t *testing.T) {
 		if err := errors.Join(nc.PublishRequest("$JS.API.CONSUMER.MSG.NEXT.S.C", waiting.Subject, []byte(`{"batch":1,"expires":60000000000}`)), nc.Flush()); err != nil {
 			t.Fatal(err)
 		}
+		eventually(t, "the request waits", func() bool { return s.consumerInfo("C").NumWaiting == 1 })
 		s.Follow()
 		if m := must(waiting.NextMsg(patience)); m.Header.Get("Status") != "409" {
 			t.Errorf("who waits is told %v", m.Header)
@@ -84,7 +86,7 @@ func TestStateOfEarlierTerm(t *testing.T) {
 		t.Fatal(err)
 	}
 	must(s.propose(rec))
-	if _, err := c.Next(jetstream.FetchMaxWait(5 * time.Second)); err != nil {
+	if _, err := c.Next(jetstream.FetchMaxWait(patience)); err != nil {
 		t.Error(err)
 	}
 }
@@ -119,10 +121,12 @@ func (p *forgetful) ProposeUrgent(g storage.GroupID, tag any, parts ...[]byte) e
 
 // Nobody waits for ever for a proposal that is lost. Who hears that it was not taken can
 // rely on that; who cannot be told for sure hears nothing.
-func TestLostProposals(t *testing.T) {
+func TestLostProposals(t *testing.T) { synctest.Test(t, testLostProposals) }
+
+func testLostProposals(t *testing.T) {
 	p := &forgetful{}
 	p.fate.Store(-1)
-	n := startNode(t, t.TempDir(), through(p, &p.Log))
+	n := startInProcess(t, t.TempDir(), through(p, &p.Log))
 	nc, js := n.connect()
 	if _, err := n.e.EnsureStream(api.StreamConfig{Name: "S", Subjects: []string{"s"}, AllowBatchPublish: true}); err != nil {
 		t.Fatal(err)
@@ -131,11 +135,11 @@ func TestLostProposals(t *testing.T) {
 		t.Helper()
 		sub := must(nc.SubscribeSync(reply))
 		defer sub.Unsubscribe()
-		if err := errors.Join(nc.PublishRequest(subject, reply, nil), nc.Flush()); err != nil {
+		if err := errors.Join(nc.PublishRequest(subject, reply, nil), nc.FlushWithContext(testContext(t))); err != nil {
 			t.Fatal(err)
 		}
 		// What is answered at all is answered before what is sent behind it.
-		m, err := sub.NextMsg(200 * time.Millisecond)
+		m, err := nextMsg(sub, 200*time.Millisecond)
 		if err != nil {
 			return ""
 		}

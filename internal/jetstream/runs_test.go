@@ -83,7 +83,7 @@ func TestRunsEnd(t *testing.T) {
 			return msgstore.RepairReport{File: path}, os.WriteFile(path, good, 0o600)
 		}
 	})
-	eventually(t, "the stream serves again", func() bool { _, ok := n.e.Stream("S"); return ok })
+	n.awaitRepair("S", nil)
 	publish(1)
 	if got := runs(); !slices.Equal(got[exports.MaxRuns-2:], []exports.Run{{Incarnation: 7, Acked: 12, Last: 15}, {Incarnation: 9 + exports.MaxRuns, Last: 25}}) {
 		t.Errorf("after a repair: %v", got)

@@ -30,10 +30,10 @@ func interested(t *testing.T, js jetstream.JetStream, msgs int, filterB string) 
 // restarts, and only that.
 func TestSweep(t *testing.T) {
 	for _, end := range []string{"", "crash", "stop"} {
-		t.Run("restart by "+end, func(t *testing.T) {
+		runInBubble(t, "restart by "+end, func(t *testing.T) {
 			dir := t.TempDir()
 			slices := func(o *Options) { o.SweepSlice = 10 }
-			n := startNode(t, dir, slices)
+			n := startInProcess(t, dir, slices)
 			_, js := n.connect()
 			interested(t, js, 300, "s.b")
 			s := must2(n.e.Stream("S"))
@@ -57,7 +57,7 @@ func TestSweep(t *testing.T) {
 				} else {
 					n.stop()
 				}
-				n = startNode(t, dir, slices)
+				n = startInProcess(t, dir, slices)
 				_, js = n.connect()
 				s = must2(n.e.Stream("S"))
 				eventually(t, "it is swept", func() bool { return !sweeping(s) })
@@ -74,7 +74,7 @@ func TestSweep(t *testing.T) {
 				t.Fatal(err)
 			}
 			n.crash()
-			n = startNode(t, dir, slices)
+			n = startInProcess(t, dir, slices)
 			s = must2(n.e.Stream("S"))
 			if st := s.State(); st.Msgs != 150 || sweeping(s) {
 				t.Errorf("after a restart there are %+v, sweeping: %v", st, sweeping(s))

@@ -122,13 +122,16 @@ func TestRemovalRestart(t *testing.T) {
 
 // Who waits for a removal is told when the stream is taken out of service, also if the
 // removal has only just been begun then.
-func TestRemovalOfStreamTakenOffline(t *testing.T) {
-	n := startNode(t, t.TempDir(), func(o *Options) { o.SweepSlice = 7 })
+func TestRemovalOfStreamTakenOffline(t *testing.T) { synctest.Test(t, testRemovalOfStreamTakenOffline) }
+
+func testRemovalOfStreamTakenOffline(t *testing.T) {
+	n := startInProcess(t, t.TempDir(), func(o *Options) { o.SweepSlice = 7 })
 	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}})
 	fillSubjects(t, js, 100)
 	s := must2(n.e.Stream("S"))
 	begun, ended := make(chan proposal.Result, 1), make(chan error, 1)
+	synctest.Wait()        // a running commit would take the first record alone
 	if err := errors.Join( // in one commit
 		n.e.order.ProposeLazy(s.replica.Group, &proposal.Call{Done: func(r proposal.Result) { begun <- r }}, (&command.Purge{Subject: "s.*.0"}).AppendTo(nil)),
 		n.e.order.ProposeLazy(s.replica.Group, nil, []byte{byte(command.KindPurge)}), // counts as damage

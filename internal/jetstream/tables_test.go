@@ -10,6 +10,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/checkpointer"
+	"petiole/storage"
 )
 
 // looked is how many octets come in between two looks at the budgets.
@@ -98,12 +99,15 @@ func TestTablesShareBudget(t *testing.T) {
 	eventually(t, "tables within the budget", func() bool { return n.e.checkpointer.TableBytes() <= budget })
 	sum := int64(0)
 	for _, s := range n.e.Streams() {
-		s.replica.Lock()
-		if held := s.replica.Store.TableBytes(); s.replica.Table().Octets() != held {
-			t.Errorf("stream %s is counted with %d octets and has %d", s.Name(), s.replica.Table().Octets(), held)
-		}
-		sum += s.replica.Table().Octets()
-		s.replica.Unlock()
+		_ = s.replica.BetweenCheckpoints(func(storage.Store) error { // a checkpoint updates the count last
+			s.replica.Lock()
+			if held := s.replica.Store.TableBytes(); s.replica.Table().Octets() != held {
+				t.Errorf("stream %s is counted with %d octets and has %d", s.Name(), s.replica.Table().Octets(), held)
+			}
+			sum += s.replica.Table().Octets()
+			s.replica.Unlock()
+			return nil
+		})
 	}
 	for i := range streams {
 		ask(t, admin.Conn(), fmt.Sprint("STREAM.DELETE.S", i), "")
