@@ -253,7 +253,11 @@ func TestCompact(t *testing.T) {
 			done <- result{r, err}
 		}()
 		var got result
-		for going := true; going; {
+		for round, going := 0, true; going; round++ {
+			if round == 100 { // a fast writer would outrun the limited compaction
+				got = <-done
+				break
+			}
 			select {
 			case got = <-done:
 				going = false
@@ -335,23 +339,18 @@ func TestScrub(t *testing.T) {
 		t.Errorf("%+v, %v", r, err)
 	}
 	// At a limit, beside a writer.
-	done := make(chan error)
+	done := make(chan error, 1)
 	go func() {
 		_, err := s.Scrub(t.Context(), 8<<20, func(err error) { t.Error(err) })
 		done <- err
 	}()
-	for going := true; going; {
-		select {
-		case err := <-done:
-			if err != nil {
-				t.Error(err)
-			}
-			going = false
-		default:
-			lsn := p.grow(t, s, 20, false)
-			freezeAt(t, s, lsn)
-			p.applied = lsn
-		}
+	for round := 0; round < 100 && len(done) == 0; round++ { // a fast writer would outrun the scrub
+		lsn := p.grow(t, s, 20, false)
+		freezeAt(t, s, lsn)
+		p.applied = lsn
+	}
+	if err := <-done; err != nil {
+		t.Error(err)
 	}
 	p.state = s.State()
 	p.load(t)
