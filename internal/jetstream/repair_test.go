@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/lifecycle"
@@ -188,6 +189,21 @@ func TestManyDamagedMessages(t *testing.T) {
 	if st := must2(n.e.Stream("S")).State(); st.Msgs != 3 {
 		t.Fatalf("%+v", st)
 	}
+}
+
+// Damage that the housekeeper listed before a repair ended does not start another repair.
+func TestFindingIsRepairedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startInProcess(t, t.TempDir())
+		f := must(n.e.EnsureStream(api.StreamConfig{Name: "S"})).replica.File()
+		n.e.stores.foundDamage(f, 0, &storage.CorruptError{Reason: "test"})
+		synctest.Wait()
+		n.e.repairer.repairFile(f)
+		synctest.Wait()
+		if got := n.e.Damage().Repairs; got != 1 {
+			t.Errorf("%d repairs, want 1", got)
+		}
+	})
 }
 
 // A stream that was never checkpointed and whose file is destroyed is made anew from

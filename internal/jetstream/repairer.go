@@ -48,20 +48,35 @@ func (rp *repairer) contain(r *replica.Replica, err error) error {
 
 // repairFound repairs the files in which readers met damage.
 func (rp *repairer) repairFound() {
-	for _, found := range rp.repairs.Found.TakeFiles() {
-		if r := rp.applier.ownerOf(found.Store); r != nil {
-			rp.repair(r, found.Err)
+	for _, found := range rp.repairs.Found.Files() {
+		rp.repairFile(found.Store)
+	}
+}
+
+// repairFile repairs a file that was found damaged, unless another repair has covered the finding.
+func (rp *repairer) repairFile(f *filestore.Store) {
+	r := rp.applier.ownerOf(f)
+	online := r != nil && rp.applier.whileOnline(r, func(s *Stream) {
+		running := r.Repair.Running() // read first: a repair drops its findings before it ends
+		if cause := rp.repairs.Found.TakeFile(f); cause != nil && !running {
+			rp.repairLocked(s, cause)
 		}
+	})
+	if !online {
+		_ = rp.repairs.Found.TakeFile(f)
 	}
 }
 
 // repair starts an online repair, or takes the stream offline if that is impossible.
 func (rp *repairer) repair(r *replica.Replica, cause error) {
-	rp.applier.whileOnline(r, func(s *Stream) {
-		if f := r.File(); f == nil || !rp.startOnline(r, f, cause) {
-			rp.applier.takeOffline(s, cause, nil)
-		}
-	})
+	rp.applier.whileOnline(r, func(s *Stream) { rp.repairLocked(s, cause) })
+}
+
+// repairLocked is repair for a caller that holds the applier's lock.
+func (rp *repairer) repairLocked(s *Stream, cause error) {
+	if f := s.replica.File(); f == nil || !rp.startOnline(s.replica, f, cause) {
+		rp.applier.takeOffline(s, cause, nil)
+	}
 }
 
 func (rp *repairer) takeOffline(r *replica.Replica, cause error) {

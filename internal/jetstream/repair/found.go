@@ -60,13 +60,24 @@ func (f *Found) AddMessage(m Message) (added, full bool) {
 	return true, false
 }
 
-// TakeFiles returns the damaged files, and forgets them.
-func (f *Found) TakeFiles() []File {
+// Files returns the damaged files.
+func (f *Found) Files() []File {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	list := f.files
-	f.files = nil
-	return list
+	return slices.Clone(f.files)
+}
+
+// TakeFile returns and forgets a file's damage. It returns nil if the file has been repaired since.
+func (f *Found) TakeFile(s *filestore.Store) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	i := slices.IndexFunc(f.files, func(x File) bool { return x.Store == s })
+	if i < 0 {
+		return nil
+	}
+	err := f.files[i].Err
+	f.files = slices.Delete(f.files, i, i+1)
+	return err
 }
 
 // Messages returns the damaged messages, by sequence.

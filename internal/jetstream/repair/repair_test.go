@@ -240,7 +240,7 @@ func TestFound(t *testing.T) {
 	f.AddFile(a, second)
 	f.AddFile(b, second)
 	f.Repaired(b)
-	if got := f.TakeFiles(); len(got) != 1 || got[0] != (File{a, first}) || len(f.TakeFiles()) != 0 {
+	if got := f.Files(); len(got) != 1 || got[0] != (File{a, first}) || !errors.Is(f.TakeFile(a), first) || f.TakeFile(a) != nil {
 		t.Errorf("files are %v", got)
 	}
 	for i := range uint64(MaxMessages) {
