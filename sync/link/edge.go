@@ -120,7 +120,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		if x.Stream == "" && (len(x.Subjects) == 0 || x.To == "") || twice {
 			return nil, fmt.Errorf("link: export of stream %q to %q is empty or listed twice", x.String(), x.To)
 		}
-		e.exports = append(e.exports, &exporter{e: e, conf: x, troubles: troubles{}})
+		e.exports = append(e.exports, &exporter{e: e, conf: x, busy: make(chan struct{}, 1), troubles: troubles{}})
 	}
 	e.observer = &observer{e: e, disk: o.Disk, gauges: make([]gauge, len(e.exports))}
 	return e, nil

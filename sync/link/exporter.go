@@ -24,8 +24,10 @@ type exporter struct {
 	conf Export
 
 	saveMu sync.Mutex // orders writes of the state
-	runMu  sync.Mutex // held by a run, and to load the state: not one beside the other
 	holdMu sync.Mutex // orders what the stream is told of the hub
+	// busy is a lock, held by a run and to load the state. A run lasts for days, and a
+	// simulated clock would stand still for as long as a goroutine waited for a mutex.
+	busy chan struct{}
 
 	mu     sync.Mutex
 	src    export.Source
@@ -78,7 +80,7 @@ func (x *exporter) fail(err error) {
 	x.e.log.Log(context.Background(), level, "export does not proceed", "stream", x.conf.String(), "to", x.conf.To, "error", text)
 }
 
-// load, with runMu held, finds the stream and what is remembered of its export. It returns nil
+// load, with busy held, finds the stream and what is remembered of its export. It returns nil
 // if there is no such stream.
 func (x *exporter) load() (export.Source, error) {
 	src, ok, err := x.find()
@@ -272,14 +274,14 @@ func (x *exporter) drive(s *session) error {
 	for s.ctx.Err() == nil {
 		changed := x.e.streamsChanged()
 		progress, settled := false, false
-		x.runMu.Lock()
+		x.busy <- struct{}{}
 		src, err := x.load()
 		if err == nil && src != nil {
 			began := time.Now()
 			progress, err = x.once(s, src)
 			settled = progress && time.Since(began) >= settledAfter
 		}
-		x.runMu.Unlock()
+		<-x.busy
 		if err == nil && src == nil {
 			select {
 			case <-s.ctx.Done():

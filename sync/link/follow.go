@@ -17,13 +17,13 @@ func (x *exporter) follow(ctx context.Context) {
 	defer func() { unwatch() }()
 	for {
 		changed := x.e.streamsChanged()
-		x.runMu.Lock()
+		x.busy <- struct{}{}
 		var src export.Source
 		var err error
 		if ctx.Err() == nil {
 			src, err = x.load()
 		}
-		x.runMu.Unlock()
+		<-x.busy
 		var again <-chan time.Time
 		if err != nil {
 			x.fail(err)
