@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"petiole/internal/udprelay"
 	"petiole/sync/frame"
 )
 
@@ -43,63 +42,64 @@ func TestOneDeviceInTwoAccounts(t *testing.T) {
 
 // An edge that may not be there any more is told why, and comes back when it may again.
 func TestReview(t *testing.T) {
-	var closed atomic.Bool
-	r := newRigOf(t, func(id *Identity) error {
-		if closed.Load() {
-			return &frame.Error{Code: frame.CodeDenied, Text: "account closed to " + id.User}
+	simulate(t, func(t *testing.T, r *rig) {
+		var closed atomic.Bool
+		admit := func(id *Identity) error {
+			if closed.Load() {
+				return &frame.Error{Code: frame.CodeDenied, Text: "account closed to " + id.User}
+			}
+			return nil
 		}
-		return nil
+		r.prepareHub(t, func(h *Hub) { h.admit = admit })
+		r.stream.addN(10, 10)
+		e := r.edge(t, r.url(), nil)
+		r.sink.waitCount(t, "PLANT", 10)
+		r.hub.Review()
+		closed.Store(true)
+		r.hub.Review()
+		until(t, "the reason", func() bool {
+			st := e.Status()
+			return !st.Connected && strings.Contains(st.LastError, "account closed to edge")
+		})
+		r.stream.addN(10, 10)
+		refused := r.hub.Status().Refused
+		until(t, "refused again", func() bool { return r.hub.Status().Refused > refused })
+		if st := e.Status(); st.Connects != 1 {
+			t.Errorf("connected %d times", st.Connects)
+		}
+		closed.Store(false)
+		r.sink.waitCount(t, "PLANT", 20)
+		inOrder(t, r.sink.seqs("PLANT"), 1, 20)
 	})
-	r.stream.addN(10, 10)
-	e := r.edge(t, r.url(), nil)
-	r.sink.waitCount(t, "PLANT", 10)
-	r.hub.Review()
-	closed.Store(true)
-	r.hub.Review()
-	until(t, "the reason", func() bool {
-		st := e.Status()
-		return !st.Connected && strings.Contains(st.LastError, "account closed to edge")
-	})
-	r.stream.addN(10, 10)
-	refused := r.hub.Status().Refused
-	until(t, "refused again", func() bool { return r.hub.Status().Refused > refused })
-	if st := e.Status(); st.Connects != 1 {
-		t.Errorf("connected %d times", st.Connects)
-	}
-	closed.Store(false)
-	r.sink.waitCount(t, "PLANT", 20)
-	inOrder(t, r.sink.seqs("PLANT"), 1, 20)
 }
 
 // What ends a link while the network is down the edge learns when it is up again, and nothing
 // that was under way arrives.
 func TestReviewDuringOutage(t *testing.T) {
-	var closed atomic.Bool
-	r := newRigOf(t, func(*Identity) error {
-		if closed.Load() {
-			return &frame.Error{Code: frame.CodeDenied, Text: "account closed"}
+	simulate(t, func(t *testing.T, r *rig) {
+		var closed atomic.Bool
+		admit := func(*Identity) error {
+			if closed.Load() {
+				return &frame.Error{Code: frame.CodeDenied, Text: "account closed"}
+			}
+			return nil
 		}
-		return nil
+		r.prepareHub(t, func(h *Hub) { h.admit = admit })
+		r.stream.addN(10, 10)
+		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Timing = brisk() })
+		r.sink.waitCount(t, "PLANT", 10)
+		r.net.blackhole.Store(true)
+		r.stream.addN(10, 10)
+		closed.Store(true)
+		r.hub.Review()
+		until(t, "the hub to end the link", func() bool { return len(r.hub.Status().Edges) == 0 })
+		r.net.blackhole.Store(false)
+		until(t, "the reason", func() bool { return strings.Contains(e.Status().LastError, "account closed") })
+		if n := r.sink.count("PLANT"); n != 10 {
+			t.Errorf("%d messages arrived", n)
+		}
+		closed.Store(false)
+		r.sink.waitCount(t, "PLANT", 20)
+		inOrder(t, r.sink.seqs("PLANT"), 1, 20)
 	})
-	relay, err := udprelay.New(r.hub.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer relay.Close()
-	r.stream.addN(10, 10)
-	e := r.edge(t, "quic://"+relay.Addr(), func(o *EdgeOptions) { o.Config.Timing = brisk() })
-	r.sink.waitCount(t, "PLANT", 10)
-	relay.SetBlackhole(true)
-	r.stream.addN(10, 10)
-	closed.Store(true)
-	r.hub.Review()
-	until(t, "the hub to end the link", func() bool { return len(r.hub.Status().Edges) == 0 })
-	relay.SetBlackhole(false)
-	until(t, "the reason", func() bool { return strings.Contains(e.Status().LastError, "account closed") })
-	if n := r.sink.count("PLANT"); n != 10 {
-		t.Errorf("%d messages arrived", n)
-	}
-	closed.Store(false)
-	r.sink.waitCount(t, "PLANT", 20)
-	inOrder(t, r.sink.seqs("PLANT"), 1, 20)
 }

@@ -94,14 +94,13 @@ func TestCertificateChanges(t *testing.T) {
 	until(t, "announcement kept", known)
 	e.Close()
 
-	addr := r.hub.Addr().String()
 	r.hub.Close()
 	for _, f := range []string{HubCertFile, HubKeyFile} {
 		if err := os.Remove(filepath.Join(r.hubDir, f)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	r.hub = startHub(t, r.hubDir, addr, r.sink, nil)
+	r.startHub(t, anyPort, nil)
 	if r.hub.Fingerprint() == first {
 		t.Fatal("the certificate is the same")
 	}
@@ -121,7 +120,7 @@ func TestCertificateChanges(t *testing.T) {
 	}
 	renew()
 	r.hub.Close()
-	r.hub = startHub(t, r.hubDir, addr, r.sink, func(c *HubConfig) { c.TLS.CertFile, c.TLS.KeyFile = cert, key })
+	r.startHub(t, anyPort, func(c *HubConfig) { c.TLS.CertFile, c.TLS.KeyFile = cert, key })
 	file := r.hub.Fingerprint()
 	states := &memStates{m: map[string][]byte{}}
 	byFile := func(o *EdgeOptions) { o.Config.TLS.Pinned, o.States = file, states }

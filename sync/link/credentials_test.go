@@ -74,96 +74,100 @@ func grantOf(user, stream string) *Grant {
 // An edge with credentials writes what they permit. It is told at once why they do not count
 // any more, and comes back by itself, with the same or with new ones.
 func TestCredentialsFile(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "edge.creds")
-	user := writeCredentials(t, file)
-	d := &directory{}
-	d.set(user, grantOf("press", "PLANT"), "")
-	r := newRigWith(t, func(h *Hub) { h.login = d.login })
-	r.stream.addN(10, 10)
-	var log lines
-	e := r.edge(t, r.url(), func(o *EdgeOptions) {
-		o.Config.Auth = Auth{Credentials: file}
-		o.Config.Exports = append(o.Config.Exports, Export{Stream: "READINGS", To: "SECRET"})
-		o.Log = log.logger()
-	})
-	r.sink.waitCount(t, "A/PLANT", 10)
-	until(t, "what is not permitted to be told", func() bool {
-		return strings.Contains(e.Status().Exports[1].LastError, "may not write stream SECRET")
-	})
+	simulate(t, func(t *testing.T, r *rig) {
+		file := filepath.Join(t.TempDir(), "edge.creds")
+		user := writeCredentials(t, file)
+		d := &directory{}
+		d.set(user, grantOf("press", "PLANT"), "")
+		r.prepareHub(t, func(h *Hub) { h.login = d.login })
+		r.stream.addN(10, 10)
+		var log lines
+		e := r.edge(t, r.url(), func(o *EdgeOptions) {
+			o.Config.Auth = Auth{Credentials: file}
+			o.Config.Exports = append(o.Config.Exports, Export{Stream: "READINGS", To: "SECRET"})
+			o.Log = log.logger()
+		})
+		r.sink.waitCount(t, "A/PLANT", 10)
+		until(t, "what is not permitted to be told", func() bool {
+			return strings.Contains(e.Status().Exports[1].LastError, "may not write stream SECRET")
+		})
 
-	d.set(user, grantOf("press", "OTHER"), "")
-	r.hub.Review("B") // concerns others
-	if !e.Status().Exports[0].Active {
-		t.Error("the export has ended")
-	}
-	r.hub.Review("A")
-	until(t, "the export to end", func() bool {
-		x := e.Status().Exports[0]
-		return !x.Active && strings.Contains(x.LastError, "PLANT")
-	})
-	if e.Status().Connects != 1 {
-		t.Error("another permission has taken the connection down")
-	}
-	d.set(user, grantOf("press", "PLANT"), "")
-	r.hub.Review()
-	r.stream.addN(10, 10)
-	r.sink.waitCount(t, "A/PLANT", 20)
+		d.set(user, grantOf("press", "OTHER"), "")
+		r.hub.Review("B") // concerns others
+		if !e.Status().Exports[0].Active {
+			t.Error("the export has ended")
+		}
+		r.hub.Review("A")
+		until(t, "the export to end", func() bool {
+			x := e.Status().Exports[0]
+			return !x.Active && strings.Contains(x.LastError, "PLANT")
+		})
+		if e.Status().Connects != 1 {
+			t.Error("another permission has taken the connection down")
+		}
+		d.set(user, grantOf("press", "PLANT"), "")
+		r.hub.Review()
+		r.stream.addN(10, 10)
+		r.sink.waitCount(t, "A/PLANT", 20)
 
-	d.set("", nil, "these credentials have been revoked")
-	began := time.Now()
-	r.hub.Review("A")
-	until(t, "the link to end", func() bool {
-		st := e.Status()
-		return !st.Connected && strings.Contains(st.LastError, "have been revoked")
-	})
-	if took := time.Since(began); took > 5*time.Second {
-		t.Errorf("the link has ended after %v", took)
-	}
-	r.stream.addN(10, 10)
-	d.set(writeCredentials(t, file), grantOf("press2", "PLANT"), "these credentials have been revoked")
-	r.sink.waitCount(t, "A/PLANT", 30)
-	inOrder(t, r.sink.seqs("A/PLANT"), 1, 30)
-	if log.count("have been revoked") == 0 {
-		t.Errorf("the log does not say why: %v", log.all())
-	}
+		d.set("", nil, "these credentials have been revoked")
+		began := time.Now()
+		r.hub.Review("A")
+		until(t, "the link to end", func() bool {
+			st := e.Status()
+			return !st.Connected && strings.Contains(st.LastError, "have been revoked")
+		})
+		if took := time.Since(began); took > 5*time.Second {
+			t.Errorf("the link has ended after %v", took)
+		}
+		r.stream.addN(10, 10)
+		d.set(writeCredentials(t, file), grantOf("press2", "PLANT"), "these credentials have been revoked")
+		r.sink.waitCount(t, "A/PLANT", 30)
+		inOrder(t, r.sink.seqs("A/PLANT"), 1, 30)
+		if log.count("have been revoked") == 0 {
+			t.Errorf("the log does not say why: %v", log.all())
+		}
 
-	// What cannot be used any more does not end the link, nor keep it from coming back.
-	if err := os.WriteFile(file, []byte("half"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	connects := e.Status().Connects
-	r.hub.mu.Lock()
-	for _, c := range r.hub.edges {
-		c.cancel(&frame.Error{Code: frame.CodeShutdown, Text: "again"})
-	}
-	r.hub.mu.Unlock()
-	until(t, "connected again", func() bool { st := e.Status(); return st.Connected && st.Connects > connects })
+		// What cannot be used any more does not end the link, nor keep it from coming back.
+		if err := os.WriteFile(file, []byte("half"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		connects := e.Status().Connects
+		r.hub.mu.Lock()
+		for _, c := range r.hub.edges {
+			c.cancel(&frame.Error{Code: frame.CodeShutdown, Text: "again"})
+		}
+		r.hub.mu.Unlock()
+		until(t, "connected again", func() bool { st := e.Status(); return st.Connected && st.Connects > connects })
+	})
 }
 
 // The link ends when credentials expire, and stays if they were renewed meanwhile.
 func TestCredentialsExpire(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "edge.creds")
-	user := writeCredentials(t, file)
-	expiring := func(d time.Duration) *Grant {
-		g := grantOf("press", "PLANT")
-		g.Expires = time.Now().Add(d)
-		return g
-	}
-	d := &directory{}
-	d.set(user, expiring(time.Hour), "")
-	r := newRigWith(t, func(h *Hub) { h.login = d.login })
-	r.stream.addN(10, 10)
-	e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth = Auth{Credentials: file} })
-	r.sink.waitCount(t, "A/PLANT", 10)
-	d.set(user, expiring(300*time.Millisecond), "these credentials have expired")
-	r.hub.Review()
-	until(t, "the link to end", func() bool {
-		st := e.Status()
-		return !st.Connected && strings.Contains(st.LastError, "have expired")
+	simulate(t, func(t *testing.T, r *rig) {
+		file := filepath.Join(t.TempDir(), "edge.creds")
+		user := writeCredentials(t, file)
+		expiring := func(d time.Duration) *Grant {
+			g := grantOf("press", "PLANT")
+			g.Expires = time.Now().Add(d)
+			return g
+		}
+		d := &directory{}
+		d.set(user, expiring(time.Hour), "")
+		r.prepareHub(t, func(h *Hub) { h.login = d.login })
+		r.stream.addN(10, 10)
+		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth = Auth{Credentials: file} })
+		r.sink.waitCount(t, "A/PLANT", 10)
+		d.set(user, expiring(300*time.Millisecond), "these credentials have expired")
+		r.hub.Review()
+		until(t, "the link to end", func() bool {
+			st := e.Status()
+			return !st.Connected && strings.Contains(st.LastError, "have expired")
+		})
+		r.stream.addN(10, 10)
+		d.set(user, expiring(time.Hour), "")
+		r.sink.waitCount(t, "A/PLANT", 20)
 	})
-	r.stream.addN(10, 10)
-	d.set(user, expiring(time.Hour), "")
-	r.sink.waitCount(t, "A/PLANT", 20)
 }
 
 // A hub without an operator says what to use instead.

@@ -99,6 +99,7 @@ func idOf(t *testing.T, dir string, kept *memStates) string {
 }
 
 func TestDeviceKeyRepaired(t *testing.T) {
+	t.Parallel()
 	dir, kept := t.TempDir(), noStates()
 	name := filepath.Join(dir, DeviceFile)
 	id := idOf(t, dir, kept)

@@ -46,9 +46,10 @@ func arrived(e *Edge, last uint64) func() bool {
 // Large messages of several exports at once, over a way with a delay: whichever has to
 // wait must not take the connection's receive window from the others.
 func TestLargeMessagesTogether(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.hub.Close()
-	r.hub = startHub(t, r.hubDir, "127.0.0.1:0", r.sink, func(c *HubConfig) { c.Timing = Timing{} })
+	r.startHub(t, anyPort, func(c *HubConfig) { c.Timing = Timing{} })
 	relay, err := udprelay.New(r.hub.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -66,6 +67,7 @@ func TestLargeMessagesTogether(t *testing.T) {
 // A hub without memory for more of a large message has an export give way, which is
 // offered again; all arrive.
 func TestLargeMessagesGiveWay(t *testing.T) {
+	t.Parallel()
 	r := newRig(t)
 	r.hub.Close()
 	hub, err := NewHub(HubOptions{Sink: r.sink, Config: HubConfig{
@@ -93,16 +95,17 @@ func TestLargeMessagesGiveWay(t *testing.T) {
 // Offers reach the hub in the order of their numbers, however many exports begin at
 // the same moment.
 func TestOffersInOrder(t *testing.T) {
-	r := newRig(t)
-	exports := r.exports(20, 1, 10)
-	for range 30 {
-		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Exports = exports })
-		until(t, "all exports in step", arrived(e, 1))
-		if st := e.Status(); st.Connects != 1 || st.LastError != "" {
-			t.Fatalf("%d connections, %s", st.Connects, st.LastError)
+	simulate(t, func(t *testing.T, r *rig) {
+		exports := r.exports(20, 1, 10)
+		for range 30 {
+			e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Exports = exports })
+			until(t, "all exports in step", arrived(e, 1))
+			if st := e.Status(); st.Connects != 1 || st.LastError != "" {
+				t.Fatalf("%d connections, %s", st.Connects, st.LastError)
+			}
+			e.Close()
 		}
-		e.Close()
-	}
+	})
 }
 
 // Of more exports than a hub takes, those beyond are refused, and nothing else.

@@ -271,19 +271,15 @@ type memTarget struct {
 	name  string
 	key   string
 	uid   frame.UID
-	queue chan func()
+	slots chan struct{} // one element per batch under way
+	last  chan struct{} // closed when the latest batch is done
 }
 
 func (s *memSink) Open(_ context.Context, id *Identity, o *frame.Offer) (Target, error) {
 	if !id.MayWrite(o.To) {
 		return nil, &frame.Error{Code: frame.CodeDenied, Text: "user " + id.User + " may not write stream " + o.To}
 	}
-	t := &memTarget{s: s, name: accounts.Label(id.Account, o.To), key: id.EdgeID + o.UID.String(), uid: o.UID, queue: make(chan func(), 64)}
-	go func() {
-		for fn := range t.queue {
-			fn()
-		}
-	}()
+	t := &memTarget{s: s, name: accounts.Label(id.Account, o.To), key: id.EdgeID + o.UID.String(), uid: o.UID, slots: make(chan struct{}, 64)}
 	return t, nil
 }
 
@@ -299,14 +295,25 @@ func (t *memTarget) Position() (frame.Position, bool) {
 
 func (t *memTarget) Ingest(ctx context.Context, b *frame.Batch, done func(frame.Position, error)) error {
 	select {
-	case t.queue <- func() { done(t.apply(b)) }:
-		return nil
+	case t.slots <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	previous, finished := t.last, make(chan struct{})
+	t.last = finished
+	go func() {
+		if previous != nil {
+			<-previous
+		}
+		done(t.apply(b))
+		close(finished)
+		<-t.slots
+	}()
+	return nil
 }
 
-func (t *memTarget) Close() { close(t.queue) }
+// Close may run beside Ingest, when an export is offered anew.
+func (t *memTarget) Close() {}
 
 func (t *memTarget) apply(b *frame.Batch) (frame.Position, error) {
 	t.s.mu.Lock()
@@ -449,18 +456,20 @@ func brisk() Timing {
 
 const password = "correct horse"
 
-// startHub starts a hub, which functions may prepare before.
-func startHub(t *testing.T, dir, listen string, sink Sink, mod func(*HubConfig), before ...func(*Hub)) *Hub {
+const anyPort = "127.0.0.1:0"
+
+// startHub replaces the rig's hub. The functions in before run ahead of its start.
+func (r *rig) startHub(t *testing.T, listen string, mod func(*HubConfig), before ...func(*Hub)) {
 	t.Helper()
 	c := HubConfig{
-		Listen: listen, Name: "hub", ID: "HUB1", TLS: ServerTLS{Dir: dir}, Timing: quick,
+		Listen: listen, Name: "hub", ID: "HUB1", TLS: ServerTLS{Dir: r.hubDir}, Timing: quick,
 		Users: []User{{Name: "edge", Password: password, Streams: []string{"PLANT*"}}},
 	}
 	if mod != nil {
 		mod(&c)
 	}
 	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
-		h, err := NewHub(HubOptions{Config: c, Sink: sink, Software: "test"})
+		h, err := NewHub(HubOptions{Config: c, Sink: r.sink, Listen: r.listen(), Software: "test"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -470,7 +479,8 @@ func startHub(t *testing.T, dir, listen string, sink Sink, mod func(*HubConfig),
 		err = h.Start()
 		if err == nil {
 			t.Cleanup(func() { h.Close() })
-			return h
+			r.hub = h
+			return
 		}
 		// Its port may be somebody else's for a moment, who was given any.
 		if !errors.Is(err, syscall.EADDRINUSE) || time.Now().After(end) {
@@ -487,28 +497,40 @@ type rig struct {
 	hubDir  string
 	hub     *Hub
 	device  nkeys.KeyPair
+	net     *network // nil: real sockets
+}
+
+func (r *rig) listen() ListenFunc {
+	if r.net == nil {
+		return nil
+	}
+	return r.net.listen
 }
 
 func newRig(t *testing.T, mod ...func(*HubConfig)) *rig { return newRigWith(t, func(*Hub) {}, mod...) }
 
-// newRigOf is newRig with a hub that asks admit about edges that are who they say.
-func newRigOf(t *testing.T, admit func(*Identity) error, mod ...func(*HubConfig)) *rig {
-	return newRigWith(t, func(h *Hub) { h.admit = admit }, mod...)
-}
-
 // newRigWith is newRig with a hub that prepare changes before it starts.
 func newRigWith(t *testing.T, prepare func(*Hub), mod ...func(*HubConfig)) *rig {
-	r := &rig{
-		stream: newMemStream(1), states: &memStates{m: map[string][]byte{}}, sink: newMemSink(),
-		hubDir: t.TempDir(), device: device(t),
-	}
-	r.sources = &memSources{streams: map[string]*memStream{"READINGS": r.stream}}
-	r.hub = startHub(t, r.hubDir, "127.0.0.1:0", r.sink, func(c *HubConfig) {
+	r := newRigWithoutHub(t)
+	r.startHub(t, anyPort, func(c *HubConfig) {
 		for _, m := range mod {
 			m(c)
 		}
 	}, prepare)
 	return r
+}
+
+func newRigWithoutHub(t *testing.T) *rig {
+	r := &rig{stream: newMemStream(1), states: noStates(), sink: newMemSink(), hubDir: t.TempDir(), device: device(t)}
+	r.sources = &memSources{streams: map[string]*memStream{"READINGS": r.stream}}
+	return r
+}
+
+// prepareHub restarts the hub, changed by prepare.
+func (r *rig) prepareHub(t *testing.T, prepare func(*Hub)) {
+	t.Helper()
+	r.hub.Close()
+	r.startHub(t, anyPort, nil, prepare)
 }
 
 func (r *rig) url() string { return "quic://" + r.hub.Addr().String() }
@@ -521,7 +543,7 @@ func (r *rig) edge(t *testing.T, url string, mod func(*EdgeOptions)) *Edge {
 			TLS: ClientTLS{Pinned: r.hub.Fingerprint()}, Timing: quick,
 			Exports: []Export{{Stream: "READINGS", To: "PLANT"}},
 		},
-		Device: r.device, Sources: r.sources, States: r.states, Software: "test",
+		Device: r.device, Sources: r.sources, States: r.states, Listen: r.listen(), Software: "test",
 	}
 	if mod != nil {
 		mod(&o)

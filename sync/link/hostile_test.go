@@ -31,6 +31,17 @@ type hostile struct {
 	r    *frame.Reader
 }
 
+// socket opens a socket on the rig's network until the test ends.
+func (r *rig) socket(t *testing.T, ip net.IP) net.PacketConn {
+	t.Helper()
+	sock, err := r.listen().open("udp4", &net.UDPAddr{IP: ip})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { sock.Close() })
+	return sock
+}
+
 func (r *rig) dialRaw(t *testing.T) *hostile {
 	t.Helper()
 	tc, err := clientTLS(&ClientTLS{Pinned: r.hub.Fingerprint()}, r.url(), "127.0.0.1")
@@ -39,7 +50,8 @@ func (r *rig) dialRaw(t *testing.T) *hostile {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	conn, err := quic.DialAddr(ctx, r.hub.Addr().String(), tc, &quic.Config{MaxIdleTimeout: patience})
+	conf := &quic.Config{MaxIdleTimeout: patience, HandshakeIdleTimeout: patience}
+	conn, err := quic.Dial(ctx, r.socket(t, net.IPv4(127, 0, 0, 1)), r.hub.Addr(), tc, conf)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -222,45 +234,46 @@ func TestOutOfOrderStopsExportOnly(t *testing.T) {
 
 // A large message takes as long as the line needs, if it goes on coming.
 func TestLargeMessageOnSlowLine(t *testing.T) {
-	t.Parallel()
-	const part = 3 * time.Second
-	r := newRig(t)
-	r.hub.Close()
-	r.hub = startHub(t, r.hubDir, "127.0.0.1:0", r.sink, func(c *HubConfig) { c.Timing.Part, c.Timing.Idle = part, time.Minute })
-	h := r.dialRaw(t)
-	h.hello(r)
-	s, err := h.conn.OpenUniStream()
-	if err != nil {
-		t.Fatal(err)
-	}
-	wire := largeBatch()
-	s.Write(frame.AppendOpen(nil, 1))
-	for _, n := range []int{3 * frame.MaxFrame, 2 * frame.MaxFrame, len(wire)} {
-		n = min(n, len(wire))
-		if _, err := s.Write(wire[:n]); err != nil {
+	simulate(t, func(t *testing.T, r *rig) {
+		const part = 3 * time.Second
+		r.hub.Close()
+		r.startHub(t, anyPort, func(c *HubConfig) { c.Timing.Part, c.Timing.Idle = part, time.Minute })
+		h := r.dialRaw(t)
+		h.hello(r)
+		s, err := h.conn.OpenUniStream()
+		if err != nil {
 			t.Fatal(err)
 		}
-		if wire = wire[n:]; len(wire) > 0 {
-			time.Sleep(part * 6 / 10)
+		wire := largeBatch()
+		s.Write(frame.AppendOpen(nil, 1))
+		for _, n := range []int{3 * frame.MaxFrame, 2 * frame.MaxFrame, len(wire)} {
+			n = min(n, len(wire))
+			if _, err := s.Write(wire[:n]); err != nil {
+				t.Fatal(err)
+			}
+			if wire = wire[n:]; len(wire) > 0 {
+				time.Sleep(part * 6 / 10)
+			}
 		}
-	}
-	r.sink.waitCount(t, "PLANT", 1)
+		r.sink.waitCount(t, "PLANT", 1)
+	})
 }
 
 // One that does not go on coming does not keep its place for ever.
 func TestLargeMessageThatStops(t *testing.T) {
-	r := newRig(t)
-	r.hub.Close()
-	r.hub = startHub(t, r.hubDir, "127.0.0.1:0", r.sink, func(c *HubConfig) { c.Timing.Part, c.Timing.Idle = 300*time.Millisecond, time.Minute })
-	h := r.dialRaw(t)
-	h.hello(r)
-	h.export(largeBatch()[:5*frame.MaxFrame])
-	if got := h.closed(); got != frame.CodeTimeout {
-		t.Errorf("closed with %v", got)
-	}
-	if n := r.sink.count("PLANT"); n != 0 {
-		t.Errorf("%d messages stored", n)
-	}
+	simulate(t, func(t *testing.T, r *rig) {
+		r.hub.Close()
+		r.startHub(t, anyPort, func(c *HubConfig) { c.Timing.Part, c.Timing.Idle = 300*time.Millisecond, time.Minute })
+		h := r.dialRaw(t)
+		h.hello(r)
+		h.export(largeBatch()[:5*frame.MaxFrame])
+		if got := h.closed(); got != frame.CodeTimeout {
+			t.Errorf("closed with %v", got)
+		}
+		if n := r.sink.count("PLANT"); n != 0 {
+			t.Errorf("%d messages stored", n)
+		}
+	})
 }
 
 // largeBatch is one message in ten frames.
@@ -321,6 +334,7 @@ func TestGarbageOnThePort(t *testing.T) {
 // Random kills of connections, hub and packets: nothing missing, nothing
 // twice, everything in order.
 func TestRandomKills(t *testing.T) {
+	t.Parallel()
 	rnd := mrand.New(mrand.NewPCG(1, 0))
 	r := newRig(t)
 	addr := r.hub.Addr().String()
@@ -353,7 +367,7 @@ func TestRandomKills(t *testing.T) {
 			e.mu.Unlock()
 		case 2: // the hub restarts
 			r.hub.Close()
-			r.hub = startHub(t, r.hubDir, addr, r.sink, nil)
+			r.startHub(t, addr, nil)
 		case 3: // the edge restarts
 			e.Close()
 			e = r.edge(t, "quic://"+addr, func(o *EdgeOptions) {
@@ -379,6 +393,7 @@ func TestRandomKills(t *testing.T) {
 // Peers that are refused over and over, each time for another reason of their own
 // making, fill neither the log nor the memory.
 func TestRefusalsAreBounded(t *testing.T) {
+	t.Parallel()
 	var log lines
 	h := &Hub{log: log.logger(), logged: map[string]*refusals{}, certs: identityOf(t, ServerTLS{Dir: t.TempDir()})}
 	long := strings.Repeat("ü", 30<<10)

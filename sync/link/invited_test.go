@@ -53,10 +53,7 @@ func (b *book) set(fn func()) {
 
 func joinRig(t *testing.T) (*rig, *book) {
 	b := &book{secret: "s3cret", who: Invited{Name: "store-1", Streams: []string{"PLANT"}}}
-	r := newRig(t)
-	r.hub.Close()
-	r.hub = startHub(t, r.hubDir, "127.0.0.1:0", r.sink, nil, func(h *Hub) { h.verifier.devices = b })
-	return r, b
+	return newRigWith(t, func(h *Hub) { h.verifier.devices = b }), b
 }
 
 func (r *rig) join(t *testing.T, secret string, mod func(*JoinOptions)) ([]byte, error) {
@@ -88,7 +85,8 @@ func TestJoin(t *testing.T) {
 	}
 
 	// From now on the device key is enough, and the book says who it is.
-	e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth, o.Config.Name = Auth{}, "NCXY" })
+	var log lines
+	e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth, o.Config.Name, o.Log = Auth{}, "NCXY", log.logger() })
 	r.stream.addN(10, 8)
 	r.sink.waitCount(t, "PLANT", 10)
 	if st := r.hub.Status().Edges; len(st) != 1 || st[0].Name != "store-1" || st[0].User != "store-1" {
@@ -99,7 +97,8 @@ func TestJoin(t *testing.T) {
 	b.set(func() { b.who.Streams = []string{"OTHER"} })
 	r.hub.Review()
 	until(t, "export refused", func() bool {
-		return strings.Contains(e.Status().Exports[0].LastError, "hub edges replace --streams PLANT")
+		// The next refusal soon replaces this reason in the status.
+		return e.Status().Exports[0].Failing && log.count("hub edges replace --streams PLANT") > 0
 	})
 	b.set(func() { b.why = errors.New("shut out") })
 	r.hub.Review()
@@ -117,7 +116,10 @@ func TestRevokedAndListed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.hub.verifier.nkeys[key] = NKey{Public: key, Account: "OLD", Streams: []string{"PLANT"}}
+	r.prepareHub(t, func(h *Hub) {
+		h.verifier.devices = b
+		h.verifier.nkeys[key] = NKey{Public: key, Account: "OLD", Streams: []string{"PLANT"}}
+	})
 	if _, err := r.join(t, "s3cret", nil); err != nil {
 		t.Fatal(err)
 	}
@@ -133,26 +135,29 @@ func TestRevokedAndListed(t *testing.T) {
 
 // An edge that was shut out asks again when the hub says, not every minute.
 func TestShutOutWaits(t *testing.T) {
-	r, b := joinRig(t)
-	if _, err := r.join(t, "s3cret", nil); err != nil {
-		t.Fatal(err)
-	}
-	b.set(func() { b.why = &frame.Error{Code: frame.CodeAuth, Text: "shut out", RetryAfter: 3600} })
-	failed := make(chan struct{}, 100)
-	e, err := NewEdge(EdgeOptions{
-		Config: EdgeConfig{URLs: []string{r.url()}, TLS: ClientTLS{Pinned: r.hub.Fingerprint()}, Timing: quick},
-		Device: r.device, Sources: nothing{}, States: nothing{},
+	simulate(t, func(t *testing.T, r *rig) {
+		key, err := r.device.PublicKey()
+		if err != nil {
+			t.Fatal(err)
+		}
+		b := &book{edge: key, why: &frame.Error{Code: frame.CodeAuth, Text: "shut out", RetryAfter: 3600}}
+		r.prepareHub(t, func(h *Hub) { h.verifier.devices = b })
+		failed := make(chan struct{}, 100)
+		e, err := NewEdge(EdgeOptions{
+			Config: EdgeConfig{URLs: []string{r.url()}, TLS: ClientTLS{Pinned: r.hub.Fingerprint()}, Timing: quick},
+			Device: r.device, Sources: nothing{}, States: nothing{}, Listen: r.listen(),
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		e.failed = func(failure) { failed <- struct{}{} }
+		e.Start()
+		<-failed
+		e.Close()
+		if wait := time.Until(e.targets[0].next); wait < 50*time.Minute {
+			t.Errorf("it asks again after %v", wait)
+		}
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	e.failed = func(failure) { failed <- struct{}{} }
-	e.Start()
-	<-failed
-	e.Close()
-	if wait := time.Until(e.targets[0].next); wait < 50*time.Minute {
-		t.Errorf("it asks again after %v", wait)
-	}
 }
 
 func TestJoinElsewhere(t *testing.T) {

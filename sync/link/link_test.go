@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
@@ -83,139 +84,146 @@ func TestGapsAreTold(t *testing.T) {
 // A message that the disk gives back damaged becomes a gap, which both ends
 // tell, and stops nothing.
 func TestDamagedIsTold(t *testing.T) {
-	r := newRig(t)
-	r.stream.addN(100, 50)
-	r.stream.bad = map[uint64]bool{40: true, 41: true, 100: true}
-	var log lines
-	e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Log = log.logger() })
-	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 100 })
-	if x := e.Status().Exports[0]; x.DamagedMsgs != 3 || x.GapMsgs != 3 || x.LastError != "" {
-		t.Errorf("status %+v", x)
-	}
-	if log.count("damaged on disk") == 0 || !strings.Contains(log.all(), "first_seq=40") {
-		t.Errorf("log says %s", log.all())
-	}
-	r.sink.mu.Lock()
-	got := fmt.Sprint(r.sink.streams["PLANT"].gaps)
-	r.sink.mu.Unlock()
-	if want := "[{40 40 damaged} {41 41 damaged} {100 100 damaged}]"; got != want {
-		t.Errorf("gaps %v, want %v", got, want)
-	}
-	// What comes later goes out, on a new connection too.
-	e.Close()
-	r.stream.addN(10, 50)
-	e = r.edge(t, r.url(), nil)
-	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 110 })
-	if x := e.Status().Exports[0]; x.Incarnation != 1 {
-		t.Errorf("status %+v", x)
-	}
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream.addN(100, 50)
+		r.stream.bad = map[uint64]bool{40: true, 41: true, 100: true}
+		var log lines
+		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Log = log.logger() })
+		until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 100 })
+		if x := e.Status().Exports[0]; x.DamagedMsgs != 3 || x.GapMsgs != 3 || x.LastError != "" {
+			t.Errorf("status %+v", x)
+		}
+		synctest.Wait()
+		if log.count("damaged on disk") == 0 || !strings.Contains(log.all(), "first_seq=40") {
+			t.Errorf("log says %s", log.all())
+		}
+		r.sink.mu.Lock()
+		got := fmt.Sprint(r.sink.streams["PLANT"].gaps)
+		r.sink.mu.Unlock()
+		if want := "[{40 40 damaged} {41 41 damaged} {100 100 damaged}]"; got != want {
+			t.Errorf("gaps %v, want %v", got, want)
+		}
+		// What comes later goes out, on a new connection too.
+		e.Close()
+		r.stream.addN(10, 50)
+		e = r.edge(t, r.url(), nil)
+		until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 110 })
+		if x := e.Status().Exports[0]; x.Incarnation != 1 {
+			t.Errorf("status %+v", x)
+		}
+	})
 }
 
 // Nothing is sent under a state that could not be stored, however often it is
 // tried.
 func TestUnsavedStateSendsNothing(t *testing.T) {
-	r := newRig(t)
-	r.stream.addN(10, 10)
-	r.states.fail = errors.New("disk full")
-	e := r.edge(t, r.url(), nil)
-	failed := func(n int) func() bool {
-		return func() bool {
-			r.states.mu.Lock()
-			defer r.states.mu.Unlock()
-			return r.states.puts >= n
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream.addN(10, 10)
+		r.states.fail = errors.New("disk full")
+		e := r.edge(t, r.url(), nil)
+		failed := func(n int) func() bool {
+			return func() bool {
+				r.states.mu.Lock()
+				defer r.states.mu.Unlock()
+				return r.states.puts >= n
+			}
 		}
-	}
-	until(t, "several failures to store the state", failed(3))
-	if n := r.sink.count("PLANT"); n != 0 {
-		t.Fatalf("%d messages were sent under a state that is not stored", n)
-	}
-	if text := e.Status().Exports[0].LastError; !strings.Contains(text, "disk full") {
-		t.Errorf("last error %q", text)
-	}
-	r.states.mu.Lock()
-	r.states.fail = nil
-	r.states.mu.Unlock()
-	r.sink.waitCount(t, "PLANT", 10)
-	// The same for a new incarnation.
-	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 10 })
-	e.Close()
-	r.stream.truncate(5)
-	r.stream.addN(3, 20)
-	r.states.mu.Lock()
-	r.states.fail, r.states.puts = errors.New("disk full"), 0
-	r.states.mu.Unlock()
-	e = r.edge(t, r.url(), nil)
-	until(t, "several failures to store the state", failed(3))
-	if n := r.sink.count("PLANT"); n != 10 {
-		t.Fatalf("hub has %d messages, want 10", n)
-	}
-	r.states.mu.Lock()
-	r.states.fail = nil
-	r.states.mu.Unlock()
-	until(t, "acknowledged", func() bool { x := e.Status().Exports[0]; return x.Through == 8 && x.Incarnation == 2 })
+		until(t, "several failures to store the state", failed(3))
+		synctest.Wait()
+		if n := r.sink.count("PLANT"); n != 0 {
+			t.Fatalf("%d messages were sent under a state that is not stored", n)
+		}
+		if text := e.Status().Exports[0].LastError; !strings.Contains(text, "disk full") {
+			t.Errorf("last error %q", text)
+		}
+		r.states.mu.Lock()
+		r.states.fail = nil
+		r.states.mu.Unlock()
+		r.sink.waitCount(t, "PLANT", 10)
+		// The same for a new incarnation.
+		until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 10 })
+		e.Close()
+		r.stream.truncate(5)
+		r.stream.addN(3, 20)
+		r.states.mu.Lock()
+		r.states.fail, r.states.puts = errors.New("disk full"), 0
+		r.states.mu.Unlock()
+		e = r.edge(t, r.url(), nil)
+		until(t, "several failures to store the state", failed(3))
+		if n := r.sink.count("PLANT"); n != 10 {
+			t.Fatalf("hub has %d messages, want 10", n)
+		}
+		r.states.mu.Lock()
+		r.states.fail = nil
+		r.states.mu.Unlock()
+		until(t, "acknowledged", func() bool { x := e.Status().Exports[0]; return x.Through == 8 && x.Incarnation == 2 })
+	})
 }
 
 // An export begins when edge and stream are there, not when a hub is: the
 // status tells how much waits, and what the stream loses meanwhile is a gap.
 func TestExportBeginsWithoutHub(t *testing.T) {
-	r := newRig(t)
-	addr := r.hub.Addr().String()
-	r.hub.Close()
-	r.sources.set("READINGS", nil)
-	e := r.edge(t, "quic://"+addr, nil)
-	r.stream.addN(10, 50)
-	r.sources.set("READINGS", r.stream)
-	until(t, "a lag without a hub", func() bool {
-		x := e.Status().Exports[0]
-		return x.Last == 10 && x.LagMsgs == 10 && x.LagBytes > 0 && x.LagAge > 0 && x.Incarnation == 1
+	simulate(t, func(t *testing.T, r *rig) {
+		addr := r.hub.Addr().String()
+		r.hub.Close()
+		r.sources.set("READINGS", nil)
+		e := r.edge(t, "quic://"+addr, nil)
+		r.stream.addN(10, 50)
+		r.sources.set("READINGS", r.stream)
+		until(t, "a lag without a hub", func() bool {
+			x := e.Status().Exports[0]
+			return x.Last == 10 && x.LagMsgs == 10 && x.LagBytes > 0 && x.LagAge > 0 && x.Incarnation == 1
+		})
+		r.stream.remove(1, 2, 3)
+		r.startHub(t, addr, nil)
+		until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 10 })
+		if x := e.Status().Exports[0]; x.LagMsgs != 0 || x.GapMsgs != 3 {
+			t.Errorf("status %+v", x)
+		}
 	})
-	r.stream.remove(1, 2, 3)
-	r.hub = startHub(t, r.hubDir, addr, r.sink, nil)
-	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 10 })
-	if x := e.Status().Exports[0]; x.LagMsgs != 0 || x.GapMsgs != 3 {
-		t.Errorf("status %+v", x)
-	}
 }
 
 // What a stream that is deleted takes with it is told, also if it happens during an
 // outage, and once.
 func TestDeletedDuringOutage(t *testing.T) {
-	r := newRig(t)
-	url := r.url()
-	r.hub.Close()
-	var log lines
-	e := r.edge(t, url, func(o *EdgeOptions) { o.Log = log.logger() })
-	r.stream.addN(10, 50)
-	until(t, "the stream is known", func() bool { return e.Status().Exports[0].Last == 10 })
-	r.sources.set("READINGS", newMemStream(9))
-	const text = "exported stream was deleted before the hub had all of it"
-	until(t, "the loss is told", func() bool { return log.count(text) > 0 })
-	r.sources.set("READINGS", nil)
-	until(t, "the stream is gone", func() bool { return e.Status().Exports[0].Last == 0 })
-	if n := log.count(text); n != 1 || log.count("hub_has=0 last=10") != 1 {
-		t.Errorf("told %d times:\n%s", n, log.all())
-	}
+	simulate(t, func(t *testing.T, r *rig) {
+		url := r.url()
+		r.hub.Close()
+		var log lines
+		e := r.edge(t, url, func(o *EdgeOptions) { o.Log = log.logger() })
+		r.stream.addN(10, 50)
+		until(t, "the stream is known", func() bool { return e.Status().Exports[0].Last == 10 })
+		r.sources.set("READINGS", newMemStream(9))
+		const text = "exported stream was deleted before the hub had all of it"
+		until(t, "the loss is told", func() bool { return log.count(text) > 0 })
+		r.sources.set("READINGS", nil)
+		until(t, "the stream is gone", func() bool { return e.Status().Exports[0].Last == 0 })
+		if n := log.count(text); n != 1 || log.count("hub_has=0 last=10") != 1 {
+			t.Errorf("told %d times:\n%s", n, log.all())
+		}
+	})
 }
 
 // A stream that does not serve while its files are being repaired is not said to have
 // been deleted.
 func TestRepairedDuringOutage(t *testing.T) {
-	r := newRig(t)
-	url := r.url()
-	r.hub.Close()
-	var log lines
-	e := r.edge(t, url, func(o *EdgeOptions) { o.Log = log.logger() })
-	r.stream.addN(10, 50)
-	until(t, "the stream is known", func() bool { return e.Status().Exports[0].Last == 10 })
-	r.sources.repair("READINGS")
-	r.sources.set("READINGS", nil)
-	until(t, "the stream does not serve", func() bool { return e.Status().Exports[0].Last == 0 })
-	r.sources.set("READINGS", r.stream)
-	r.sources.repair("")
-	until(t, "the stream serves again", func() bool { return e.Status().Exports[0].Last == 10 })
-	if text := log.all(); strings.Contains(text, "deleted") {
-		t.Error(text)
-	}
+	simulate(t, func(t *testing.T, r *rig) {
+		url := r.url()
+		r.hub.Close()
+		var log lines
+		e := r.edge(t, url, func(o *EdgeOptions) { o.Log = log.logger() })
+		r.stream.addN(10, 50)
+		until(t, "the stream is known", func() bool { return e.Status().Exports[0].Last == 10 })
+		r.sources.repair("READINGS")
+		r.sources.set("READINGS", nil)
+		until(t, "the stream does not serve", func() bool { return e.Status().Exports[0].Last == 0 })
+		r.sources.set("READINGS", r.stream)
+		r.sources.repair("")
+		until(t, "the stream serves again", func() bool { return e.Status().Exports[0].Last == 10 })
+		if text := log.all(); strings.Contains(text, "deleted") {
+			t.Error(text)
+		}
+	})
 }
 
 // A stream that serves again after a repair, before its exporter has missed it, is read
@@ -255,105 +263,87 @@ func TestLargeMessages(t *testing.T) {
 }
 
 func TestTooLargeForHubIsTold(t *testing.T) {
-	r := newRig(t)
-	r.hub.Close()
-	r.hub = startHub(t, r.hubDir, "127.0.0.1:0", r.sink, func(c *HubConfig) { c.MaxMessage = 1000 })
-	r.stream.add(make([]byte, 1000), make([]byte, 1001), []byte("after")) // with subjects
-	e := r.edge(t, r.url(), nil)
-	r.sink.waitCount(t, "PLANT", 1)
-	until(t, "the cause in the status", func() bool {
-		return strings.Contains(e.Status().Exports[0].LastError, "have the hub take larger ones")
+	simulate(t, func(t *testing.T, r *rig) {
+		r.hub.Close()
+		r.startHub(t, anyPort, func(c *HubConfig) { c.MaxMessage = 1000 })
+		r.stream.add(make([]byte, 1000), make([]byte, 1001), []byte("after")) // with subjects
+		e := r.edge(t, r.url(), nil)
+		r.sink.waitCount(t, "PLANT", 1)
+		until(t, "the cause in the status", func() bool {
+			return strings.Contains(e.Status().Exports[0].LastError, "have the hub take larger ones")
+		})
+		r.stream.remove(2)
+		r.sink.waitCount(t, "PLANT", 2)
 	})
-	r.stream.remove(2)
-	r.sink.waitCount(t, "PLANT", 2)
 }
 
 func TestHubRestart(t *testing.T) {
-	r := newRig(t)
-	addr := r.hub.Addr().String()
-	r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Timing = brisk() })
-	total := 0
-	for round := range 5 {
-		r.stream.addN(300, 100)
-		total += 300
-		r.sink.waitCount(t, "PLANT", total)
-		if round%2 == 0 {
-			r.hub.Close()
-		} else { // killed: nobody is told
-			r.hub.sock.Close()
-			r.hub.Close()
+	simulate(t, func(t *testing.T, r *rig) {
+		addr := r.hub.Addr().String()
+		r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Timing = brisk() })
+		total := 0
+		for round := range 5 {
+			r.stream.addN(300, 100)
+			total += 300
+			r.sink.waitCount(t, "PLANT", total)
+			if round%2 == 0 {
+				r.hub.Close()
+			} else { // killed: nobody is told
+				r.hub.sock.Close()
+				r.hub.Close()
+			}
+			r.stream.addN(50, 100)
+			total += 50
+			time.Sleep(time.Duration(round) * 150 * time.Millisecond)
+			r.startHub(t, addr, nil)
+			start := time.Now()
+			r.sink.waitCount(t, "PLANT", total)
+			t.Logf("back %v after the hub listened again", time.Since(start))
 		}
-		r.stream.addN(50, 100)
-		total += 50
-		time.Sleep(time.Duration(round) * 150 * time.Millisecond)
-		r.hub = startHub(t, r.hubDir, addr, r.sink, nil)
-		start := time.Now()
-		r.sink.waitCount(t, "PLANT", total)
-		t.Logf("back %v after the hub listened again", time.Since(start))
-	}
-	inOrder(t, r.sink.seqs("PLANT"), 1, uint64(total))
+		inOrder(t, r.sink.seqs("PLANT"), 1, uint64(total))
+	})
 }
 
-// The network swallows everything for a while in the middle of a drain. How soon
-// that is noticed, and how soon it goes on, is measured by what the beginning took;
-// a busy machine may spoil one measurement, or two.
+// The network drops everything in the middle of a drain. The edge notices in time, and resumes
+// soon after packets flow again.
 func TestBlackHole(t *testing.T) {
-	r := newRig(t)
-	relay, err := udprelay.New(r.hub.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer relay.Close()
-	relay.SetDelay(5 * time.Millisecond)
-	const each = 20_000
-	var total, last int
-	add := func() {
-		last, total = total, total+each
-		hole := total - each*3/4
+	simulate(t, func(t *testing.T, r *rig) {
+		r.net.setDelay(5 * time.Millisecond)
+		const total = 20_000
 		r.sink.mu.Lock()
 		r.sink.after = func(n int) {
-			if n >= hole {
+			if n >= total/4 {
 				r.sink.after = nil
-				relay.SetBlackhole(true)
+				r.net.blackhole.Store(true)
 			}
 		}
 		r.sink.mu.Unlock()
-		r.stream.addN(each, 100)
-	}
-	add()
-	start := time.Now()
-	timing := brisk()
-	e := r.edge(t, "quic://"+relay.Addr(), func(o *EdgeOptions) {
-		o.Config.Timing = timing
-		o.Config.Window = 10_000 // octets as they are sent, compressed: a small part of all
-	})
-	r.sink.waitCount(t, "PLANT", 1)
-	slack := time.Second + 10*time.Since(start)
-	for try := 1; ; try++ {
-		r.sink.waitCount(t, "PLANT", last+each/4)
-		start = time.Now()
+		r.stream.addN(total, 100)
+		timing := brisk()
+		e := r.edge(t, r.url(), func(o *EdgeOptions) {
+			o.Config.Timing = timing
+			o.Config.Window = 10_000 // octets as they are sent, compressed: a small part of all
+		})
+		r.sink.waitCount(t, "PLANT", total/4)
+		start := time.Now()
 		until(t, "outage seen", func() bool { return !e.Status().Connected })
-		seen := time.Since(start)
+		if seen := time.Since(start); seen > timing.Idle+2*timing.Ping {
+			t.Errorf("outage seen after %v", seen)
+		}
 		before := r.sink.count("PLANT")
 		time.Sleep(time.Second)
 		if n := r.sink.count("PLANT"); n != before || n == total {
 			t.Fatalf("%d messages before the outage was seen, %d a second later", before, n)
 		}
-		relay.SetBlackhole(false)
+		r.net.blackhole.Store(false)
 		start = time.Now()
 		r.sink.waitCount(t, "PLANT", before+1)
-		back := time.Since(start)
+		if back := time.Since(start); back > 2*timing.Reconnect {
+			t.Errorf("resumed after %v", back)
+		}
 		r.sink.waitCount(t, "PLANT", total)
-		inOrder(t, r.sink.seqs("PLANT"), 1, uint64(total))
-		t.Logf("outage seen after %v, resumed %v after packets flowed again, slack %v", seen, back, slack)
-		if seen <= timing.Idle+timing.Ping+slack && back <= slack {
-			return
-		}
-		if try == 3 {
-			t.Fatalf("outage seen after %v, resumed after %v", seen, back)
-		}
-		add()
-	}
+		inOrder(t, r.sink.seqs("PLANT"), 1, total)
+	})
 }
 
 // A way that carries no more than IPv6 promises, an MTU of 1,280, is one, also if it
@@ -381,53 +371,32 @@ func TestSmallMTU(t *testing.T) {
 }
 
 // From the hub's first answer to the first message stored: two round trips
-// are the handshake and the hello, the batch is in the third. What a busy machine
-// takes for itself counts for little where the way is long enough; a protocol with
-// one round trip more takes it on any way.
+// are the handshake and the hello, the batch is in the third.
 func TestResumeRoundTrips(t *testing.T) {
-	var took []string
-	for _, rtt := range []time.Duration{150 * time.Millisecond, 600 * time.Millisecond, 2 * time.Second, 2 * time.Second, 2 * time.Second} {
-		r := newRig(t)
+	simulate(t, func(t *testing.T, r *rig) {
+		const rtt = 150 * time.Millisecond
 		r.hub.Close()
-		r.hub = startHub(t, r.hubDir, "127.0.0.1:0", r.sink, func(c *HubConfig) { c.Timing = Timing{} })
-		relay, err := udprelay.New(r.hub.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer relay.Close()
-		relay.SetDelay(rtt / 2)
-		// The relay's hook runs when an answer is passed on, half a round trip
-		// after the hub sent it.
-		first := make(chan time.Time, 1)
-		relay.OnDown(func(int) {
-			select {
-			case first <- time.Now().Add(-rtt / 2):
-			default:
-			}
-		})
+		r.startHub(t, anyPort, func(c *HubConfig) { c.Timing = Timing{} })
+		r.net.setDelay(rtt / 2)
 		r.stream.addN(1000, 100)
-		e := r.edge(t, "quic://"+relay.Addr(), func(o *EdgeOptions) { o.Config.Timing = Timing{} })
+		r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Timing = Timing{} })
 		r.sink.waitCount(t, "PLANT", 1)
-		d := time.Since(<-first)
-		took = append(took, fmt.Sprintf("%v = %.2f RTT", d, float64(d)/float64(rtt)))
-		t.Logf("first answer to first stored: %s", took[len(took)-1])
-		if d <= rtt*5/2+20*time.Millisecond {
-			return
+		if d := time.Since(r.net.from(r.hub.Addr()).first); d > rtt*5/2 {
+			t.Errorf("took %.2f RTT, want 2.5 at most", float64(d)/float64(rtt))
 		}
-		e.Close()
-	}
-	t.Errorf("took %v, want 2.5 RTT at most", took)
+	})
 }
 
 func TestSeveralURLs(t *testing.T) {
-	r := newRig(t)
-	r.stream.addN(10, 10)
-	// The first two lead nowhere; the third answers.
-	e := r.edge(t, "quic://127.0.0.1:9", func(o *EdgeOptions) {
-		o.Config.URLs = []string{"quic://127.0.0.1:9", "quic://127.0.0.1:10", r.url()}
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream.addN(10, 10)
+		// The first two lead nowhere; the third answers.
+		e := r.edge(t, "quic://127.0.0.1:9", func(o *EdgeOptions) {
+			o.Config.URLs = []string{"quic://127.0.0.1:9", "quic://127.0.0.1:10", r.url()}
+		})
+		r.sink.waitCount(t, "PLANT", 10)
+		until(t, "connected", func() bool { return e.Status().URL == r.url() })
 	})
-	r.sink.waitCount(t, "PLANT", 10)
-	until(t, "connected", func() bool { return e.Status().URL == r.url() })
 }
 
 func TestLostTail(t *testing.T) {
@@ -517,19 +486,17 @@ func TestDamagedState(t *testing.T) {
 // A copy of the store made soon after all had arrived knows that it had: what
 // has been acknowledged is saved when it grows quiet.
 func TestSavedWhenQuiet(t *testing.T) {
-	r := newRig(t)
-	e := r.edge(t, r.url(), nil)
-	saved := func() uint64 {
-		b, _ := r.states.Get(export.Key(r.stream.UID(), "PLANT"))
-		st, err := export.DecodeState(b)
-		if err != nil || len(st.Ladder) == 0 {
-			return 0
+	simulate(t, func(t *testing.T, r *rig) {
+		e := r.edge(t, r.url(), nil)
+		saved := func() uint64 {
+			b, _ := r.states.Get(export.Key(r.stream.UID(), "PLANT"))
+			st, err := export.DecodeState(b)
+			if err != nil || len(st.Ladder) == 0 {
+				return 0
+			}
+			return st.Ladder[len(st.Ladder)-1].Through
 		}
-		return st.Ladder[len(st.Ladder)-1].Through
-	}
-	best := time.Hour // on a busy machine one try may be late
-	last := uint64(0)
-	for range 10 {
+		last := uint64(0)
 		for range 3 { // more than one acknowledgement
 			r.stream.addN(5, 20)
 			last += 5
@@ -537,13 +504,10 @@ func TestSavedWhenQuiet(t *testing.T) {
 		}
 		begin := time.Now()
 		until(t, "saved", func() bool { return saved() == last })
-		if best = min(best, time.Since(begin)); best <= saveEvery/2 {
-			break
+		if took := time.Since(begin); took > 2*saveQuiet {
+			t.Errorf("saved after %v", took)
 		}
-	}
-	if best > saveEvery/2 {
-		t.Errorf("saved after %v at best", best)
-	}
+	})
 }
 
 func TestRecreatedStream(t *testing.T) {
@@ -566,17 +530,18 @@ func TestRecreatedStream(t *testing.T) {
 }
 
 func TestHubForgetsAndStartsOver(t *testing.T) {
-	r := newRig(t)
-	addr := r.hub.Addr().String()
-	e := r.edge(t, r.url(), nil)
-	r.stream.addN(50, 20)
-	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 50 })
-	r.hub.Close()
-	r.sink = newMemSink()
-	r.hub = startHub(t, r.hubDir, addr, r.sink, nil)
-	r.stream.addN(50, 20)
-	r.sink.waitCount(t, "PLANT", 100)
-	inOrder(t, r.sink.seqs("PLANT"), 1, 100)
+	simulate(t, func(t *testing.T, r *rig) {
+		addr := r.hub.Addr().String()
+		e := r.edge(t, r.url(), nil)
+		r.stream.addN(50, 20)
+		until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 50 })
+		r.hub.Close()
+		r.sink = newMemSink()
+		r.startHub(t, addr, nil)
+		r.stream.addN(50, 20)
+		r.sink.waitCount(t, "PLANT", 100)
+		inOrder(t, r.sink.seqs("PLANT"), 1, 100)
+	})
 }
 
 func TestRefusals(t *testing.T) {
@@ -591,32 +556,32 @@ func TestRefusals(t *testing.T) {
 		{"foreign stream", func(o *EdgeOptions) { o.Config.Exports[0].To = "SECRET" }, "may not write stream SECRET"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel() // mostly waiting
-			r := newRig(t)
-			r.stream.addN(1, 1)
-			var log lines
-			start := time.Now()
-			e := r.edge(t, r.url(), func(o *EdgeOptions) { c.mod(o); o.Log = log.logger() })
-			last := func() string {
-				st := e.Status()
-				return st.LastError + st.Exports[0].LastError
-			}
-			until(t, "the cause in the status", func() bool { return strings.Contains(last(), c.want) })
-			// Both ends know an edge that is not let in from one that is away.
-			if st := e.Status(); st.Refused == st.Connected || st.Refused != (r.hub.Refused(st.EdgeID) != "") {
-				t.Errorf("connected %v, refused %v, at the hub for %q", st.Connected, st.Refused, r.hub.Refused(st.EdgeID))
-			}
-			// Tries again, slowly, and without filling the log.
-			until(t, "three refusals", func() bool { return r.hub.Status().Refused >= 3 })
-			if d := time.Since(start); d < 3*quick.RetryMin {
-				t.Errorf("refused three times within %v", d)
-			}
-			if n := log.count(c.want); n != 1 {
-				t.Errorf("cause logged %d times: %v", n, log.all())
-			}
-			if n := r.sink.count("PLANT") + r.sink.count("SECRET"); n != 0 {
-				t.Errorf("%d messages arrived", n)
-			}
+			simulate(t, func(t *testing.T, r *rig) {
+				r.stream.addN(1, 1)
+				var log lines
+				start := time.Now()
+				e := r.edge(t, r.url(), func(o *EdgeOptions) { c.mod(o); o.Log = log.logger() })
+				last := func() string {
+					st := e.Status()
+					return st.LastError + st.Exports[0].LastError
+				}
+				until(t, "the cause in the status", func() bool { return strings.Contains(last(), c.want) })
+				// Both ends know an edge that is not let in from one that is away.
+				if st := e.Status(); st.Refused == st.Connected || st.Refused != (r.hub.Refused(st.EdgeID) != "") {
+					t.Errorf("connected %v, refused %v, at the hub for %q", st.Connected, st.Refused, r.hub.Refused(st.EdgeID))
+				}
+				// Tries again, slowly, and without filling the log.
+				until(t, "three refusals", func() bool { return r.hub.Status().Refused >= 3 })
+				if d := time.Since(start); d < 3*quick.RetryMin {
+					t.Errorf("refused three times within %v", d)
+				}
+				if n := log.count(c.want); n != 1 {
+					t.Errorf("cause logged %d times: %v", n, log.all())
+				}
+				if n := r.sink.count("PLANT") + r.sink.count("SECRET"); n != 0 {
+					t.Errorf("%d messages arrived", n)
+				}
+			})
 		})
 	}
 }
@@ -636,7 +601,7 @@ func TestCredentials(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.hub.Close()
-	r.hub = startHub(t, r.hubDir, "127.0.0.1:0", r.sink, func(c *HubConfig) {
+	r.startHub(t, anyPort, func(c *HubConfig) {
 		c.Users = []User{{Name: "hashed", Password: string(hash), Streams: []string{"*"}}}
 		c.NKeys = []NKey{{Public: pub, Streams: []string{"PLANT"}}, {Public: dev, Streams: []string{"PLANT"}}}
 	})
@@ -648,7 +613,7 @@ func TestCredentials(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth = a })
-			until(t, "connected", func() bool { return e.Status().Exports[0].Through == 1 })
+			until(t, "connected", func() bool { x := e.Status().Exports[0]; return x.Active && x.Through == 1 })
 			e.Close()
 		})
 	}
@@ -684,11 +649,7 @@ func TestProofIsBoundToConnection(t *testing.T) {
 }
 
 func TestWrongCertificate(t *testing.T) {
-	r := newRig(t)
-	other := filepath.Join(r.hubDir, "other")
-	if err := os.Mkdir(other, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	other := t.TempDir()
 	if err := generate(filepath.Join(other, HubCertFile), filepath.Join(other, HubKeyFile)); err != nil {
 		t.Fatal(err)
 	}
@@ -698,32 +659,33 @@ func TestWrongCertificate(t *testing.T) {
 		tls  ClientTLS
 		want []string
 	}{
-		{"pinned", ClientTLS{Pinned: wrong}, []string{wrong, r.hub.Fingerprint(), "put its fingerprint"}},
-		{"ca", ClientTLS{CAFile: filepath.Join(other, HubCertFile)}, []string{r.hub.Fingerprint(), "expected one issued by sha256:", "ca_file"}},
-		{"system", ClientTLS{}, []string{r.hub.Fingerprint(), "system's roots", "pinned"}},
+		{"pinned", ClientTLS{Pinned: wrong}, []string{wrong, "put its fingerprint"}},
+		{"ca", ClientTLS{CAFile: filepath.Join(other, HubCertFile)}, []string{"expected one issued by sha256:", "ca_file"}},
+		{"system", ClientTLS{}, []string{"system's roots", "pinned"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			t.Parallel() // mostly waiting
-			var log lines
-			e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.TLS = c.tls; o.Log = log.logger() })
-			until(t, "failed", func() bool { return strings.Contains(e.Status().LastError, "certificate") })
-			for _, w := range c.want {
-				if got := e.Status().LastError; !strings.Contains(got, w) {
-					t.Errorf("error %q does not tell %q", got, w)
+			simulate(t, func(t *testing.T, r *rig) {
+				var log lines
+				e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.TLS = c.tls; o.Log = log.logger() })
+				until(t, "failed", func() bool { return strings.Contains(e.Status().LastError, "certificate") })
+				for _, w := range append(c.want, r.hub.Fingerprint()) {
+					if got := e.Status().LastError; !strings.Contains(got, w) {
+						t.Errorf("error %q does not tell %q", got, w)
+					}
 				}
-			}
-			start, n := time.Now(), e.Status().Attempts
-			time.Sleep(4 * quick.RetryMin)
-			if n = e.Status().Attempts - n; n > 2+uint64(time.Since(start)/quick.RetryMin) {
-				t.Errorf("%d attempts in %v", n, time.Since(start))
-			}
-			if n := log.count("not trusted"); n != 1 {
-				t.Errorf("logged %d times", n)
-			}
+				start, n := time.Now(), e.Status().Attempts
+				time.Sleep(4 * quick.RetryMin)
+				if n = e.Status().Attempts - n; n > 2+uint64(time.Since(start)/quick.RetryMin) {
+					t.Errorf("%d attempts in %v", n, time.Since(start))
+				}
+				if n := log.count("not trusted"); n != 1 {
+					t.Errorf("logged %d times", n)
+				}
+			})
 		})
 	}
 	t.Run("right ca", func(t *testing.T) {
-		t.Parallel()
+		r := newRig(t)
 		r.stream.addN(1, 1)
 		r.edge(t, r.url(), func(o *EdgeOptions) {
 			o.Config.TLS = ClientTLS{CAFile: filepath.Join(r.hubDir, HubCertFile)}
@@ -733,48 +695,50 @@ func TestWrongCertificate(t *testing.T) {
 }
 
 func TestNewestConnectionWins(t *testing.T) {
-	r := newRig(t)
-	r.stream.addN(10, 10)
-	one := r.edge(t, r.url(), nil)
-	r.sink.waitCount(t, "PLANT", 10)
-	// A clone: same device key, a stream of its own.
-	clone := newMemStream(9)
-	clone.addN(5, 10)
-	r.edge(t, r.url(), func(o *EdgeOptions) {
-		o.Sources = &memSources{streams: map[string]*memStream{"READINGS": clone}}
-		o.States = &memStates{m: map[string][]byte{}}
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream.addN(10, 10)
+		one := r.edge(t, r.url(), nil)
+		r.sink.waitCount(t, "PLANT", 10)
+		// A clone: same device key, a stream of its own.
+		clone := newMemStream(9)
+		clone.addN(5, 10)
+		r.edge(t, r.url(), func(o *EdgeOptions) {
+			o.Sources = &memSources{streams: map[string]*memStream{"READINGS": clone}}
+			o.States = &memStates{m: map[string][]byte{}}
+		})
+		r.sink.waitCount(t, "PLANT", 15)
+		until(t, "the older is told", func() bool { return strings.Contains(one.Status().LastError, "same device key") })
+		if n := len(r.hub.Status().Edges); n > 1 {
+			t.Errorf("%d connections of one edge", n)
+		}
+		seqs := r.sink.seqs("PLANT")
+		inOrder(t, seqs[:10], 1, 10)
+		inOrder(t, seqs[10:15], 1, 5)
 	})
-	r.sink.waitCount(t, "PLANT", 15)
-	until(t, "the older is told", func() bool { return strings.Contains(one.Status().LastError, "same device key") })
-	if n := len(r.hub.Status().Edges); n > 1 {
-		t.Errorf("%d connections of one edge", n)
-	}
-	seqs := r.sink.seqs("PLANT")
-	inOrder(t, seqs[:10], 1, 10)
-	inOrder(t, seqs[10:15], 1, 5)
 }
 
 func TestStorageFullIsTold(t *testing.T) {
-	r := newRig(t)
-	r.sink.mu.Lock()
-	r.sink.fail = &frame.Error{Code: frame.CodeStorage, Text: "stream PLANT is full: raise its limits"}
-	r.sink.mu.Unlock()
-	r.stream.addN(10, 10)
-	e := r.edge(t, r.url(), nil)
-	until(t, "the cause in the status", func() bool {
-		x := e.Status().Exports[0]
-		return x.Failing && strings.Contains(x.LastError, "raise its limits")
+	simulate(t, func(t *testing.T, r *rig) {
+		r.sink.mu.Lock()
+		r.sink.fail = &frame.Error{Code: frame.CodeStorage, Text: "stream PLANT is full: raise its limits"}
+		r.sink.mu.Unlock()
+		r.stream.addN(10, 10)
+		e := r.edge(t, r.url(), nil)
+		until(t, "the cause in the status", func() bool {
+			x := e.Status().Exports[0]
+			return x.Failing && strings.Contains(x.LastError, "raise its limits")
+		})
+		r.sink.mu.Lock()
+		r.sink.fail = nil
+		r.sink.mu.Unlock()
+		r.sink.waitCount(t, "PLANT", 10)
+		if e.Status().Connects != 1 {
+			t.Error("a full stream took the connection down")
+		}
+		if x := e.Status().Exports[0]; x.Failing || x.LastError == "" {
+			t.Errorf("the export has resumed, and what failed is past: %+v", x)
+		}
 	})
-	r.sink.mu.Lock()
-	r.sink.fail = nil
-	r.sink.mu.Unlock()
-	r.sink.waitCount(t, "PLANT", 10)
-	if e.Status().Connects != 1 {
-		t.Error("a full stream took the connection down")
-	}
-	if x := e.Status().Exports[0]; x.Failing || x.LastError == "" {
-		t.Errorf("the export has resumed, and what failed is past: %+v", x)
-	}
 }
 
 func TestMatch(t *testing.T) {

@@ -39,31 +39,28 @@ func TestLobby(t *testing.T) {
 
 // Connections of one address that say nothing do not keep an edge of another one out.
 func TestSilentCrowd(t *testing.T) {
-	r := newRigWith(t, func(h *Hub) { h.lobby.max = 8 })
-	sock, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 2)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer sock.Close()
-	tr := &quic.Transport{Conn: sock}
-	defer tr.Close()
-	tc, err := clientTLS(&ClientTLS{Pinned: r.hub.Fingerprint()}, r.url(), "127.0.0.1")
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	for range 20 {
-		if _, err := tr.Dial(ctx, r.hub.Addr(), tc, &quic.Config{MaxIdleTimeout: patience}); err != nil {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.prepareHub(t, func(h *Hub) { h.lobby.max = 8 })
+		tr := &quic.Transport{Conn: r.socket(t, net.IPv4(127, 0, 0, 2))}
+		defer tr.Close()
+		tc, err := clientTLS(&ClientTLS{Pinned: r.hub.Fingerprint()}, r.url(), "127.0.0.1")
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	until(t, "the hub is full of them", func() bool { return r.hub.Status().Refused == 12 })
-	r.stream.addN(1, 10)
-	start := time.Now()
-	e := r.edge(t, r.url(), nil)
-	r.sink.waitCount(t, "PLANT", 1)
-	if st := e.Status(); st.Attempts > 1 || st.LastError != "" {
-		t.Errorf("linked after %v: %+v", time.Since(start), st)
-	}
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		for range 20 {
+			if _, err := tr.Dial(ctx, r.hub.Addr(), tc, &quic.Config{MaxIdleTimeout: patience}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		until(t, "the hub is full of them", func() bool { return r.hub.Status().Refused == 12 })
+		r.stream.addN(1, 10)
+		start := time.Now()
+		e := r.edge(t, r.url(), nil)
+		r.sink.waitCount(t, "PLANT", 1)
+		if st := e.Status(); st.Attempts > 1 || st.LastError != "" {
+			t.Errorf("linked after %v: %+v", time.Since(start), st)
+		}
+	})
 }

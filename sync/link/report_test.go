@@ -121,39 +121,40 @@ func TestReportFits(t *testing.T) {
 
 // The hub knows within seconds what waits at an edge, and why.
 func TestReportArrives(t *testing.T) {
-	r := newRig(t)
-	r.sink.mu.Lock()
-	r.sink.fail = &frame.Error{Code: frame.CodeStorage, Text: "stream PLANT is full: raise its limits"}
-	r.sink.mu.Unlock()
-	r.edge(t, r.url(), func(o *EdgeOptions) {
-		o.Disk = func() fleet.Disk { return fleet.Disk{Free: 5 << 30, Size: 8 << 30} }
-	})
-	var e fleet.Edge
-	find := func(ok func() bool) func() bool {
-		return func() bool {
-			if all := r.hub.Fleet(time.Now()); len(all) == 1 {
-				e = all[0]
-				return len(e.Exports) == 1 && ok()
+	simulate(t, func(t *testing.T, r *rig) {
+		r.sink.mu.Lock()
+		r.sink.fail = &frame.Error{Code: frame.CodeStorage, Text: "stream PLANT is full: raise its limits"}
+		r.sink.mu.Unlock()
+		r.edge(t, r.url(), func(o *EdgeOptions) {
+			o.Disk = func() fleet.Disk { return fleet.Disk{Free: 5 << 30, Size: 8 << 30} }
+		})
+		var e fleet.Edge
+		find := func(ok func() bool) func() bool {
+			return func() bool {
+				if all := r.hub.Fleet(time.Now()); len(all) == 1 {
+					e = all[0]
+					return len(e.Exports) == 1 && ok()
+				}
+				return false
 			}
-			return false
 		}
-	}
-	until(t, "the edge to tell of itself", find(func() bool { return e.Disk.Size == 8<<30 }))
-	if e.Disk.Free != 5<<30 || e.Exports[0].Waiting != 0 || e.Clock.Abs() > 10*time.Second || e.Name != "edge1" {
-		t.Errorf("%+v", e)
-	}
-	r.stream.addN(500, 10)
-	began := time.Now()
-	until(t, "the backlog at the hub", find(func() bool { return e.Exports[0].Waiting == 500 && e.Exports[0].Error != "" }))
-	t.Logf("after %v", time.Since(began).Round(time.Millisecond))
-	if x := e.Exports[0]; x.To != "PLANT" || x.Stream != "READINGS" || began.Sub(x.Oldest).Abs() > 10*time.Second || x.WaitingBytes == 0 ||
-		!strings.Contains(x.Error, "raise its limits") || len(e.Errors) == 0 {
-		t.Errorf("%+v, %+v", x, e.Errors)
-	}
-	r.sink.mu.Lock()
-	r.sink.fail = nil
-	r.sink.mu.Unlock()
-	until(t, "all to have arrived", find(func() bool { return e.Exports[0].Waiting == 0 && e.Exports[0].Error == "" }))
+		until(t, "the edge to tell of itself", find(func() bool { return e.Disk.Size == 8<<30 }))
+		if e.Disk.Free != 5<<30 || e.Exports[0].Waiting != 0 || e.Clock.Abs() > 10*time.Second || e.Name != "edge1" {
+			t.Errorf("%+v", e)
+		}
+		r.stream.addN(500, 10)
+		began := time.Now()
+		until(t, "the backlog at the hub", find(func() bool { return e.Exports[0].Waiting == 500 && e.Exports[0].Error != "" }))
+		t.Logf("after %v", time.Since(began).Round(time.Millisecond))
+		if x := e.Exports[0]; x.To != "PLANT" || x.Stream != "READINGS" || began.Sub(x.Oldest).Abs() > 10*time.Second || x.WaitingBytes == 0 ||
+			!strings.Contains(x.Error, "raise its limits") || len(e.Errors) == 0 {
+			t.Errorf("%+v, %+v", x, e.Errors)
+		}
+		r.sink.mu.Lock()
+		r.sink.fail = nil
+		r.sink.mu.Unlock()
+		until(t, "all to have arrived", find(func() bool { return e.Exports[0].Waiting == 0 && e.Exports[0].Error == "" }))
+	})
 }
 
 // Of an edge that tells nothing, the hub knows what it had when it came.

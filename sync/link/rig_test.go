@@ -34,7 +34,7 @@ func TestRigHubRestart(t *testing.T) {
 		total++
 		// From restarts at once to outages beyond the idle timeout.
 		time.Sleep(time.Duration(i%8) * 1100 * time.Millisecond)
-		r.hub = startHub(t, r.hubDir, addr, r.sink, real)
+		r.startHub(t, addr, real)
 		start := time.Now()
 		r.sink.waitCount(t, "PLANT", total)
 		took = append(took, time.Since(start))
@@ -51,7 +51,7 @@ func TestRigHubRestart(t *testing.T) {
 func TestRigBlackHole(t *testing.T) {
 	r := newRig(t)
 	r.hub.Close()
-	r.hub = startHub(t, r.hubDir, "127.0.0.1:0", r.sink, func(c *HubConfig) { c.Timing = Timing{} })
+	r.startHub(t, anyPort, func(c *HubConfig) { c.Timing = Timing{} })
 	relay, err := udprelay.New(r.hub.Addr().String())
 	if err != nil {
 		t.Fatal(err)

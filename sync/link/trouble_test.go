@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -66,34 +67,37 @@ func TestTroublesAreToldOnce(t *testing.T) {
 
 // An outage is one line when it begins and one when it ends.
 func TestOutageInTheLog(t *testing.T) {
-	r := newRig(t)
-	addr := r.hub.Addr().String()
-	var log lines
-	r.hub.Close()
-	e := r.edge(t, "quic://"+addr, func(o *EdgeOptions) {
-		o.Log = log.logger()
-		o.Config.Timing.Attempt = 200 * time.Millisecond
+	simulate(t, func(t *testing.T, r *rig) {
+		addr := r.hub.Addr().String()
+		var log lines
+		r.hub.Close()
+		e := r.edge(t, "quic://"+addr, func(o *EdgeOptions) {
+			o.Log = log.logger()
+			o.Config.Timing.Attempt = 200 * time.Millisecond
+		})
+		until(t, "a reason before an attempt has failed", func() bool { return e.Status().LastError != "" })
+		until(t, "several failures", func() bool { return e.Status().Attempts > 10 })
+		r.startHub(t, addr, nil)
+		until(t, "the link is up", func() bool { return e.Status().Connected })
+		synctest.Wait()
+		if log.count("level=WARN") != 1 || log.count("link to hub is up") != 1 {
+			t.Errorf("log of an outage:\n%s", log.all())
+		}
 	})
-	until(t, "a reason before an attempt has failed", func() bool { return e.Status().LastError != "" })
-	until(t, "several failures", func() bool { return e.Status().Attempts > 10 })
-	r.hub = startHub(t, r.hubDir, addr, r.sink, nil)
-	until(t, "the link is up", func() bool { return e.Status().Connected })
-	if log.count("level=WARN") != 1 || log.count("link to hub is up") != 1 {
-		t.Errorf("log of an outage:\n%s", log.all())
-	}
 }
 
 // Before the first attempt has failed the status says what is waited for.
 func TestNoAnswerYet(t *testing.T) {
-	r := newRig(t)
-	addr := r.hub.Addr().String()
-	_, port, _ := net.SplitHostPort(addr)
-	r.hub.Close()
-	e := r.edge(t, "quic://"+addr, func(o *EdgeOptions) { o.Config.Timing.Attempt = patience })
-	until(t, "a reason", func() bool { return e.Status().LastError != "" })
-	if got, want := e.Status().LastError, "no answer yet from quic://"+addr+"; is UDP port "+port+" open?"; got != want {
-		t.Errorf("status says %q, want %q", got, want)
-	}
+	simulate(t, func(t *testing.T, r *rig) {
+		addr := r.hub.Addr().String()
+		_, port, _ := net.SplitHostPort(addr)
+		r.hub.Close()
+		e := r.edge(t, "quic://"+addr, func(o *EdgeOptions) { o.Config.Timing.Attempt = patience })
+		until(t, "a reason", func() bool { return e.Status().LastError != "" })
+		if got, want := e.Status().LastError, "no answer yet from quic://"+addr+"; is UDP port "+port+" open?"; got != want {
+			t.Errorf("status says %q, want %q", got, want)
+		}
+	})
 }
 
 // What quic-go could not send is no refusal of the hub: the edge tries again at once.
