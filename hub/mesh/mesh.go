@@ -106,6 +106,8 @@ type Mesh struct {
 	finds  chan struct{} // an element for each Find under way
 	leaves atomic.Bool
 
+	tellMu sync.Mutex // keeps an older list of URLs from replacing a newer one
+
 	mu      sync.Mutex
 	closed  bool
 	nodes   map[string]*node // connected, by id
@@ -203,6 +205,8 @@ func (m *Mesh) connected() []*node {
 
 // tellClients has the broker's clients know where else they can connect.
 func (m *Mesh) tellClients() {
+	m.tellMu.Lock()
+	defer m.tellMu.Unlock()
 	urls := slices.Clone(m.o.ClientURL)
 	for _, n := range m.connected() {
 		if n.ready.Load() && !n.leaving.Load() {
