@@ -23,9 +23,13 @@ import (
 	"petiole/sync/link"
 )
 
+// patience bounds waits that are expected to succeed.
+const patience = time.Minute
+
 // hub is a broker with an engine and a book, whose edges are made up.
 type hub struct {
 	*Book
+	t      testing.TB
 	dir    string
 	broker *broker.Server
 	engine *engine.Engine
@@ -35,7 +39,7 @@ type hub struct {
 
 func startHub(t testing.TB, dir string, now time.Time, edges ...fleet.Edge) *hub {
 	t.Helper()
-	h := &hub{dir: dir, edges: edges, now: now}
+	h := &hub{t: t, dir: dir, edges: edges, now: now}
 	var err error
 	kick := func() {}
 	if h.broker, err = broker.New(broker.Options{Host: "127.0.0.1", Port: -1, JetStream: true, AfterRead: func() { kick() }}); err != nil {
@@ -83,16 +87,22 @@ func (h *hub) pass(d, step time.Duration) {
 		h.now = h.now.Add(step)
 		h.look(h.now, calm)
 	}
+	// A write returns a moment before Range and DurableState show it. Sync waits for its commit to end.
+	for _, s := range h.engine.Streams() {
+		if err := s.Sync(); err != nil {
+			h.t.Fatal(err)
+		}
+	}
 }
 
 func (h *hub) bucket(t testing.TB) jetstream.KeyValue {
 	t.Helper()
-	nc, err := nats.Connect(h.broker.ClientURL())
+	nc, err := nats.Connect(h.broker.ClientURL(), nats.Timeout(patience))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(nc.Close)
-	js, err := jetstream.New(nc)
+	js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(patience))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -148,6 +148,7 @@ func TestLoginMovesToAnotherAccount(t *testing.T) {
 // An account that is removed while an edge replays ends the link; the edge says why, keeps
 // its messages, and goes on when the account is back.
 func TestAccountRemovedMeanwhile(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	n, edge := startNode(t, filepath.Join(dir, "hub"), tenants), startNode(t, filepath.Join(dir, "edge"))
 	h := startTenantsHub(t, n, map[string]string{"plant": "A"})
@@ -172,6 +173,7 @@ func TestAccountRemovedMeanwhile(t *testing.T) {
 // An account that is full takes what fits. The edge says so, and sends the rest when there
 // is room.
 func TestAccountIsFull(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	n, edge := startNode(t, filepath.Join(dir, "hub"), tenants), startNode(t, filepath.Join(dir, "edge"))
 	const limit = 40_000
@@ -211,7 +213,7 @@ func TestStreamAsLargeAsItsAccount(t *testing.T) {
 	fill(t, edge, "$G", 5000)
 	e := startUser(t, edge, h, "plant", link.Export{Stream: "READINGS"})
 	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 5000 })
-	if st := s.DurableState(); st.Last != 5000 || st.Bytes > limit {
+	if st := readable(t, s).DurableState(); st.Last != 5000 || st.Bytes > limit {
 		t.Errorf("%+v", st)
 	}
 }

@@ -37,6 +37,7 @@ func TestFullStreamHoldsUpNoOther(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := startEdge(t, edge, h, link.Export{Stream: "JOBS", To: "PLANT"}, link.Export{Stream: "READINGS", To: "PLANT2"})
+	until(t, "the stream is full", through(l, 1))
 	until(t, "the line is full of jobs", func() bool { return l.Status().Exports[0].InFlight >= 256<<10 })
 	for i := range 100 {
 		if _, err := js.Publish(ctx, "READINGS", nil); err != nil {
@@ -62,7 +63,7 @@ func TestFullAfterRepair(t *testing.T) {
 	}
 	publish(t, js, 1, 200)
 	l := startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"})
-	until(t, "the stream is full", through(l, 200))
+	until(t, "the stream is full", func() bool { return through(l, 200)() && last(h, "PLANT") == 200 })
 	if err := h.engine.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}

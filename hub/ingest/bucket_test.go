@@ -20,6 +20,7 @@ import (
 // A bucket arrives as a bucket, under its own name or another, and is read with what
 // clients have for buckets.
 func TestBucketArrivesAsBucket(t *testing.T) {
+	t.Parallel()
 	for _, name := range []string{"cfg", "plant7"} {
 		t.Run(name, func(t *testing.T) {
 			edge, h, js, hjs := pair(t, nil)

@@ -20,6 +20,7 @@ import (
 // Where consumers decide what a stream keeps, a message goes when they and the hub have it:
 // over an outage of the hub and a restart of the edge, and nobody gets one twice.
 func TestHubIsOneMoreConsumer(t *testing.T) {
+	t.Parallel()
 	for _, retention := range []jetstream.RetentionPolicy{jetstream.WorkQueuePolicy, jetstream.InterestPolicy} {
 		t.Run(retention.String(), func(t *testing.T) {
 			ctx, dir := context.Background(), t.TempDir()
@@ -105,6 +106,7 @@ func TestHubIsOneMoreConsumer(t *testing.T) {
 
 // A bucket that goes on while the hub is away loses nothing that anybody misses.
 func TestReplacedIsNotDropped(t *testing.T) {
+	t.Parallel()
 	edge, h, js, _ := pair(t, nil)
 	ctx := context.Background()
 	kv, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "a"})
@@ -116,7 +118,7 @@ func TestReplacedIsNotDropped(t *testing.T) {
 	}
 	l := startEdge(t, edge, h, link.Export{Stream: "KV_a", To: "KV_a"}, link.Export{Stream: "RING", To: "PLANT"})
 	until(t, "both are exported", func() bool { st := l.Status().Exports; return st[0].Active && st[1].Active })
-	h.stop()
+	outage(t, h, l)
 	for range 3 {
 		if _, err := kv.PutString(ctx, "k", "v"); err != nil {
 			t.Fatal(err)
@@ -135,6 +137,7 @@ func TestReplacedIsNotDropped(t *testing.T) {
 
 // What a limit does to messages that the hub lacks is for the export to say.
 func TestFullEdge(t *testing.T) {
+	t.Parallel()
 	edge, h, js, _ := pair(t, nil)
 	ctx := context.Background()
 	var exports []link.Export
@@ -152,7 +155,7 @@ func TestFullEdge(t *testing.T) {
 		st := l.Status().Exports
 		return len(a.Holds()) == 1 && st[0].Active && st[1].Active
 	})
-	h.stop()
+	outage(t, h, l)
 	refused := map[string]int{}
 	for range 15 {
 		for _, name := range []string{"A", "B"} {
@@ -171,6 +174,7 @@ func TestFullEdge(t *testing.T) {
 		return err == nil
 	})
 	until(t, "the hub has the rest", func() bool { return last(h, "PLANT_B") == 10 && last(h, "PLANT_A") == 11 })
+	until(t, "acknowledged", func() bool { st := l.Status().Exports; return st[0].Through == 11 && st[1].Through == 15 })
 	if st := l.Status().Exports; st[0].GapMsgs != 0 || st[0].DroppedMsgs != 0 || st[1].DroppedMsgs != 5 || st[1].GapMsgs != 5 {
 		t.Errorf("%+v", st)
 	}

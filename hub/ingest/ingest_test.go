@@ -180,6 +180,23 @@ func check(t *testing.T, h *hub, name string, n int) {
 	}
 }
 
+// readable returns a stream once Range and DurableState show all that it has applied. An
+// acknowledgement may be a moment ahead of them.
+func readable(t *testing.T, s *engine.Stream) *engine.Stream {
+	t.Helper()
+	applied := s.State().Last
+	until(t, "applied messages to be readable", func() bool { return s.DurableState().Last >= applied })
+	return s
+}
+
+// outage stops the hub and waits until the edge has noticed. Before that, the edge counts
+// new messages as under way.
+func outage(t *testing.T, h *hub, l *link.Edge) {
+	t.Helper()
+	h.stop()
+	until(t, "the link to end", func() bool { return !l.Status().Connected })
+}
+
 func last(h *hub, name string) uint64 {
 	if s, ok := h.engine.Stream(name); ok {
 		return s.DurableState().Last
@@ -253,7 +270,7 @@ func TestGapsReachTheHub(t *testing.T) {
 	}
 	publish(t, js, 1, 50)
 	l := startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"})
-	until(t, "replayed", func() bool { return last(h, "PLANT") == 50 })
+	until(t, "replayed", through(l, 50))
 	l.Close()
 	publish(t, js, 51, 150) // 200 in all, the last hundred are held
 	if err := s.DeleteMsg(ctx, 150); err != nil {
@@ -310,10 +327,12 @@ func TestOpenRefuses(t *testing.T) {
 }
 
 func TestFullStreamIsToldAndDrainsLater(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	edge := startNode(t, filepath.Join(dir, "edge"))
 	h := startHub(t, filepath.Join(dir, "hub"), "127.0.0.1:0", func(o *ingest.Options) {
 		o.Template = api.StreamConfig{MaxMsgs: 100, Discard: api.DiscardNew}
+		o.Patience = 10 * time.Millisecond
 	})
 	js := connect(t, edge)
 	ctx := context.Background()

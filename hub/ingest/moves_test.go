@@ -61,6 +61,7 @@ func subjectsOf(n *node, name string) string {
 // What has been captured for an export goes to the hub, whatever its subjects have become and
 // wherever these are now, and nothing is captured that no export wants any more.
 func TestExportMoves(t *testing.T) {
+	t.Parallel()
 	by := func(to string, subjects ...string) link.Export { return link.Export{Subjects: subjects, To: to} }
 	for name, c := range map[string]struct {
 		before, after []link.Export
@@ -130,6 +131,7 @@ func TestExportMoves(t *testing.T) {
 // A stream that loses the subjects of an export while the hub is away keeps what it has of them for
 // the hub, and no longer.
 func TestStreamLosesSubjects(t *testing.T) {
+	t.Parallel()
 	edge, h, js, _ := pair(t, nil)
 	ctx, addr := context.Background(), h.link.Addr().String()
 	cfg := jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a", "b"}, Retention: jetstream.InterestPolicy}
@@ -157,6 +159,7 @@ func TestStreamLosesSubjects(t *testing.T) {
 // Who creates a stream whose consumers decide what it keeps, or makes it one, has nothing vanish
 // before the hub has it.
 func TestHeldFromTheStart(t *testing.T) {
+	t.Parallel()
 	edge, h, js, _ := pair(t, nil)
 	ctx, addr := context.Background(), h.link.Addr().String()
 	l := startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"}, link.Export{Stream: "LATER", To: "PLANT_LATER"})

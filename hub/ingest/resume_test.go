@@ -39,7 +39,7 @@ func contents(t *testing.T, n *node, name string) map[string]int {
 		t.Fatalf("there is no stream %s", name)
 	}
 	held := map[string]int{}
-	if err := s.Range(1, func(m storage.Message) bool { held[string(m.Data)]++; return true }); err != nil {
+	if err := readable(t, s).Range(1, func(m storage.Message) bool { held[string(m.Data)]++; return true }); err != nil {
 		t.Fatal(err)
 	}
 	return held
@@ -70,7 +70,7 @@ func inStep(t *testing.T, l *link.Edge, n *node) {
 	}
 	until(t, "all to arrive", func() bool {
 		x := l.Status().Exports[0]
-		return x.Active && x.Through == s.DurableState().Last
+		return x.Active && x.Through == s.State().Last
 	})
 }
 
@@ -200,8 +200,9 @@ func TestCopiesThatBothRun(t *testing.T) {
 		}
 	}
 	stopped := func(l *link.Edge) bool {
-		x := l.Status().Exports[0]
-		return x.Failing && strings.Contains(x.LastError, "a copy of this edge's store")
+		const why = "a copy of this edge's store"
+		st := l.Status() // the link's error is set last, after the connection has ended
+		return st.Exports[0].Failing && strings.Contains(st.Exports[0].LastError, why) && strings.Contains(st.LastError, why)
 	}
 	until(t, "one of them to stop", func() bool { return stopped(links[0]) || stopped(links[1]) })
 	going := 0

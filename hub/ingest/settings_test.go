@@ -34,13 +34,14 @@ func through(l *link.Edge, n uint64) func() bool {
 // A work queue that holds few messages at a time passes on any number of them, however
 // rarely the hub syncs its disk.
 func TestSmallQueue(t *testing.T) {
+	t.Parallel()
 	for name, limit := range map[string]jetstream.StreamConfig{
 		"messages": {MaxMsgs: 7},
 		"octets":   {MaxBytes: 500},
 		"synced":   {MaxMsgs: 7},
 	} {
 		t.Run(name, func(t *testing.T) {
-			edge, h, js, hjs := pair(t, nil, func(o *engine.Options) {
+			edge, h, js, hjs := pair(t, func(o *ingest.Options) { o.Patience = 10 * patience }, func(o *engine.Options) {
 				if name == "synced" {
 					o.SyncInterval = 10 * patience
 				}
@@ -82,6 +83,7 @@ func TestSmallQueue(t *testing.T) {
 // Several exports of an edge into full streams: each is told, and goes on when there is
 // room, whichever of them may wait for it on the line.
 func TestFullStreamsBesideEachOther(t *testing.T) {
+	t.Parallel()
 	edge, h, js, hjs := pair(t, func(o *ingest.Options) { o.Patience = 50 * time.Millisecond })
 	ctx := context.Background()
 	if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}}); err != nil {
@@ -211,6 +213,7 @@ func TestDeletedAtTheHubWhileIdle(t *testing.T) {
 // An export that has nothing to say for long keeps its position, however often another
 // stream of the edge is made anew beside it.
 func TestQuietExportBesideManyLives(t *testing.T) {
+	t.Parallel()
 	edge, h, js, _ := pair(t, nil)
 	ctx := context.Background()
 	if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "QUIET", Subjects: []string{"readings.>"}}); err != nil {
@@ -237,7 +240,7 @@ func TestQuietExportBesideManyLives(t *testing.T) {
 	until(t, "acknowledged", through(l, 11))
 	st, _ := h.engine.Stream("PLANT")
 	seen := map[string]int{}
-	if err := st.Range(1, func(m storage.Message) bool { seen[m.Subject+string(m.Data)]++; return true }); err != nil {
+	if err := readable(t, st).Range(1, func(m storage.Message) bool { seen[m.Subject+string(m.Data)]++; return true }); err != nil {
 		t.Fatal(err)
 	}
 	delete(seen, "day")

@@ -29,7 +29,7 @@ func TestSubjectsWithWildcards(t *testing.T) {
 	until(t, "acknowledged", through(l, uint64(len(subjects))))
 	s, _ := h.engine.Stream("PLANT")
 	var got []string
-	err := s.Range(1, func(m storage.Message) bool {
+	err := readable(t, s).Range(1, func(m storage.Message) bool {
 		got = append(got, m.Subject)
 		return true
 	})

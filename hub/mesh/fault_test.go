@@ -82,12 +82,17 @@ func TestImportsAtOtherNodes(t *testing.T) {
 func TestWaitForNode(t *testing.T) {
 	const limit, size, messages = 256 << 10, 512 << 10, 200
 	a := start(t, "a", func(o *Options) { o.MaxPending = limit })
-	b := start(t, "b", nil, a.Addr().String())
+	// The reader may fall behind by all messages.
+	b := startWith(t, broker.Options{ServerName: "b", MaxPending: 2 * size * messages}, nil, a.Addr().String())
 	whole(t, a, b)
 	first := a.connected()[0]
 	var got atomic.Int32
 	reader := b.client()
-	if _, err := reader.Subscribe("much", func(*nats.Msg) { got.Add(1) }); err != nil {
+	sub, err := reader.Subscribe("much", func(*nats.Msg) { got.Add(1) })
+	if err == nil {
+		err = sub.SetPendingLimits(-1, -1)
+	}
+	if err != nil {
 		t.Fatal(err)
 	}
 	flush(t, reader)
@@ -181,8 +186,11 @@ func TestMessagesCutOff(t *testing.T) {
 	go between.serve()
 	defer func() { _ = ln.Close() }()
 	b := start(t, "b", short, ln.Addr().String())
-	whole(t, a, b)
-	before := b.connected()[0]
+	var before *node // on a busy machine it may end at any time
+	eventually(t, "a connection", func() bool {
+		before = b.node(a.o.ID)
+		return before != nil && before.settled.Load()
+	})
 	between.mute.Store(between.count.Load())
 	eventually(t, "the end of the connection", before.Gone)
 	whole(t, a, b)

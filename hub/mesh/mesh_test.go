@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -46,7 +47,7 @@ func startWith(t *testing.T, of broker.Options, edit func(*Options), routes ...s
 	o := Options{
 		Broker: srv, Interest: interest, Cluster: "C", Name: name, ID: srv.ID(), Listen: "127.0.0.1:0",
 		ClientURL: []string{srv.Addr().String()}, Check: func(a, b string) bool { return a == b },
-		Timing: Timing{Beat: 50 * time.Millisecond, Retry: 20 * time.Millisecond},
+		Timing: Timing{Beat: 50 * time.Millisecond, Retry: 20 * time.Millisecond, Silence: patience},
 	}
 	for _, r := range routes {
 		o.Routes = append(o.Routes, Route{Addr: r})
@@ -263,22 +264,11 @@ func urls(m *member) *[]string {
 // Nodes that name each other connect once.
 func TestBothConnect(t *testing.T) {
 	for range 10 {
-		var lns [2]net.Listener
-		for i := range lns {
-			ln, err := net.Listen("tcp", "127.0.0.1:0")
-			if err != nil {
-				t.Fatal(err)
-			}
-			lns[i] = ln
+		a, b := start(t, "a", nil), start(t, "b", nil)
+		for _, to := range []*member{a, b} {
+			a.look(Route{Addr: to.Addr().String()}, true)
+			b.look(Route{Addr: to.Addr().String()}, true)
 		}
-		at := [2]string{lns[0].Addr().String(), lns[1].Addr().String()}
-		for _, ln := range lns {
-			if err := ln.Close(); err != nil {
-				t.Fatal(err)
-			}
-		}
-		listen := func(addr string) func(*Options) { return func(o *Options) { o.Listen = addr } }
-		a, b := start(t, "a", listen(at[0]), at[:]...), start(t, "b", listen(at[1]), at[:]...)
 		whole(t, a, b)
 		nc, other := a.client(), b.client()
 		sub, err := other.SubscribeSync("x")
@@ -343,7 +333,7 @@ func TestBadInput(t *testing.T) {
 		if err := conn.SetReadDeadline(time.Now().Add(patience)); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := io.Copy(io.Discard, conn); errors.Is(err, context.DeadlineExceeded) {
+		if _, err := io.Copy(io.Discard, conn); errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("%q: the connection stays", text)
 		}
 		_ = conn.Close()
@@ -370,7 +360,8 @@ func TestBadInput(t *testing.T) {
 // A subscriber that does not keep up at another node holds its publishers back, and
 // loses nothing.
 func TestFastPublisher(t *testing.T) {
-	a := start(t, "a", func(o *Options) { o.MaxPending = 4 << 20 })
+	// A held-back publisher needs seconds to fill this limit.
+	a := start(t, "a", func(o *Options) { o.MaxPending = 40 << 20 })
 	b := start(t, "b", nil, a.Addr().String())
 	whole(t, a, b)
 	const messages, size = 2000, 32 << 10
@@ -385,11 +376,31 @@ func TestFastPublisher(t *testing.T) {
 	}
 	flush(t, reader)
 	a.heard("much", 1)
+	// Node b reads nothing while its handler blocks.
+	blocked, release := context.WithCancel(t.Context())
+	defer release()
+	if _, err := b.srv.Account().Handle("much", func(*broker.Msg) { <-blocked.Done() }); err != nil {
+		t.Fatal(err)
+	}
 	nc, data := a.client(), make([]byte, size)
-	for range messages {
-		if err := nc.Publish("much", data); err != nil {
-			t.Fatal(err)
+	published := make(chan error, 1)
+	go func() {
+		var err error
+		for i := 0; i < messages && err == nil; i++ {
+			err = nc.Publish("much", data)
 		}
+		published <- err
+	}()
+	eventually(t, "a stall", func() bool { return a.srv.Stats().Stalls > 0 })
+	began, before := time.Now(), a.srv.Stats().Stalls
+	const stalls = 10
+	eventually(t, "more stalls", func() bool { return a.srv.Stats().Stalls > before+stalls })
+	if took := time.Since(began); took < stalls*5*time.Millisecond {
+		t.Errorf("%d stalls held the publisher back for only %v", stalls, took)
+	}
+	release()
+	if err := <-published; err != nil {
+		t.Fatal(err)
 	}
 	flush(t, nc)
 	eventually(t, "all messages", func() bool { return got.Load() == messages })
