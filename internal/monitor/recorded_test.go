@@ -149,7 +149,7 @@ func (s *server) ask(nc *nats.Conn, subj, opts string) string {
 		}
 	}()
 	// What is asked last is answered last, so that nothing has to be waited for.
-	if err := nc.PublishRequest(strings.ReplaceAll(subj, "ID", s.id), inbox+".answer", []byte(opts)); err != nil {
+	if err := nc.PublishRequest(strings.ReplaceAll(subj, ".ID.", "."+s.id+"."), inbox+".answer", []byte(opts)); err != nil {
 		s.t.Fatal(err)
 	}
 	if *oracle != "" {
