@@ -388,7 +388,11 @@ func (n *Node) Stop() error {
 	began := time.Now()
 	n.leaving.Store(&began)
 	n.closeHTTP() // before what it tells about is closed
-	if link := n.setLink(nil); link != nil {
+	// A reload under way may start a link. Later ones are refused.
+	n.reloading.Lock()
+	link := n.setLink(nil)
+	n.reloading.Unlock()
+	if link != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), linkTimeout)
 		err := link.Close(ctx)
 		cancel()

@@ -23,6 +23,8 @@ type setting struct {
 	of  func(*config.Config) any
 }
 
+var errStopping = errors.New("the program is stopping; its next start reads the configuration")
+
 // reloading is how a setting changes while the program runs.
 type reloading int
 
@@ -139,6 +141,9 @@ var errNoFile = errors.New("there is no configuration file to reload; name one w
 func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 	n.reloading.Lock()
 	defer n.reloading.Unlock()
+	if n.leaving.Load() != nil {
+		return nil, errStopping
+	}
 	cur := n.conf.Load()
 	if next.JetStream.StoreDir == "" && next.JetStream.Enabled {
 		if next.JetStream.StoreDir, err = defaultStoreDir(n.program.Program); err != nil {
@@ -261,6 +266,9 @@ func (n *Node) limitStreams(limits map[string]jetstream.AccountLimits) {
 func (n *Node) relink(next *config.Config) error {
 	if n.program.Link == nil {
 		return nil
+	}
+	if n.leaving.Load() != nil {
+		return errStopping
 	}
 	cur := n.conf.Load()
 	if old := n.setLink(nil); old != nil {

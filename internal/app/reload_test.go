@@ -413,6 +413,16 @@ func TestReloadOfTheLink(t *testing.T) {
 		}
 	}
 	n.setLink(nil) // it would not end
+
+	// A join or the system account may ask for a reload during the stop.
+	n.leaving.Store(new(time.Now()))
+	next, err := load(head + `hub { url: "quic://e" }`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := n.Reload(next); !errors.Is(err, errStopping) || n.currentLink() != nil {
+		t.Errorf("a reload during the stop: %v, link %v", err, n.currentLink())
+	}
 	if strings.Contains(log.String(), "link is down") {
 		t.Errorf("log: %s", log)
 	}
