@@ -3,7 +3,6 @@ package table
 import (
 	"slices"
 	"sync"
-	"weak"
 
 	"petiole/storage"
 )
@@ -29,7 +28,7 @@ type matched struct {
 type upcoming struct {
 	from, through uint64 // seqs is complete for [from, through]
 	seqs          []uint64
-	loaded        weak.Pointer[run] // messages of some of them, read ahead
+	loaded        *softRun // messages of some of them, read ahead
 }
 
 // selected returns the subjects of list that pattern selects.
@@ -114,7 +113,7 @@ func (c *matchCache) ahead(key string, seq uint64) (seqs []uint64, loaded *run, 
 		return nil, nil, 0, false
 	}
 	i, _ := slices.BinarySearch(u.seqs, seq)
-	return u.seqs[i:], u.loaded.Value(), u.through, true
+	return u.seqs[i:], u.loaded.value(), u.through, true
 }
 
 // setLoaded keeps loaded messages of what ahead has returned.
@@ -122,7 +121,8 @@ func (c *matchCache) setLoaded(key string, loaded *run) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if u := c.filters[key]; u != nil {
-		u.loaded = weak.Make(loaded)
+		u.loaded.clear()
+		u.loaded = newSoftRun(loaded)
 	}
 }
 
@@ -132,7 +132,9 @@ func (c *matchCache) setAhead(key string, from, through uint64, seqs []uint64) {
 	if c.filters == nil {
 		c.filters = make(map[string]*upcoming)
 	}
-	if c.filters[key] == nil {
+	if old := c.filters[key]; old != nil {
+		old.loaded.clear()
+	} else {
 		evict(c.filters)
 	}
 	c.filters[key] = &upcoming{from: from, through: through, seqs: seqs}

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"weak"
 
 	"petiole/storage"
 )
@@ -89,10 +88,8 @@ func (r *run) find(seq uint64) (int, bool) {
 	})
 }
 
-// runCache keeps the runs read last: consumers read message by message, each
-// at its own place. What has been removed since is for the table to know. The
-// garbage collector takes back what is not in use: there may be thousands of
-// streams that are read once in a while.
+// runCache keeps the runs read last: consumers read message by message, each at its own
+// place. A run may hold messages that were removed since.
 type runCache struct {
 	mu   sync.Mutex
 	runs [runsCached]cachedRun
@@ -102,7 +99,7 @@ type runCache struct {
 type cachedRun struct {
 	from, through uint64 // through is 0 if there is none
 	msgs          int
-	run           weak.Pointer[run]
+	run           *softRun
 }
 
 func (c *runCache) get(seq uint64) *run {
@@ -110,7 +107,7 @@ func (c *runCache) get(seq uint64) *run {
 	defer c.mu.Unlock()
 	for i := range c.runs {
 		if r := &c.runs[i]; r.from <= seq && seq <= r.through {
-			if p := r.run.Value(); p != nil {
+			if p := r.run.value(); p != nil {
 				return p
 			}
 		}
@@ -141,7 +138,8 @@ func (t *Table) load(seq, to uint64) (*run, error) {
 	}
 	r := &run{from: seq, through: min(through, to), msgs: msgs}
 	c.mu.Lock()
-	c.runs[slot] = cachedRun{from: r.from, through: r.through, msgs: len(r.msgs), run: weak.Make(r)}
+	c.runs[slot].run.clear()
+	c.runs[slot] = cachedRun{from: r.from, through: r.through, msgs: len(r.msgs), run: newSoftRun(r)}
 	c.mu.Unlock()
 	return r, nil
 }
