@@ -153,7 +153,9 @@ type Subject struct {
 // come twice, with different ids: the later one counts.
 func (f Frozen) Subjects(fn func(Subject) error) error {
 	var buf [256]Subject
+	var turn turn
 	for dirty := f.s.dirty; len(dirty) > 0; {
+		turn.next()
 		n := min(len(buf), len(dirty))
 		f.t.mu.RLock()
 		for i, s := range dirty[:n] {
@@ -182,7 +184,9 @@ func (f Frozen) Thaw() {
 	t.mu.Unlock()
 	f.s.release()
 	held := f.s.state.Last + 1
+	var turn turn
 	for dirty := f.s.dirty; len(dirty) > 0; {
+		turn.next()
 		n := min(256, len(dirty))
 		t.mu.Lock()
 		for _, s := range dirty[:n] {
@@ -191,7 +195,7 @@ func (f Frozen) Thaw() {
 				s.snap = nil
 			}
 			if s.msgs == 0 && s.gen == f.s.gen && t.subjects[s.name] == s {
-				delete(t.subjects, s.name)
+				t.drop(s)
 				t.thaws++
 			}
 			if t.names != nil {
@@ -202,9 +206,7 @@ func (f Frozen) Thaw() {
 		dirty = dirty[n:]
 	}
 	t.shrink(f.s)
-	t.mu.Lock()
 	t.prune()
-	t.mu.Unlock()
 }
 
 // Restore fills an empty table with what the image says it holds. Pages are
@@ -214,7 +216,7 @@ func Restore(t *Table, st storage.State, nextID uint64, spans []Span) {
 	t.msgs, t.bytes, t.first, t.firstTime = st.Msgs, st.Bytes, st.First, st.FirstTime
 	t.last, t.lastTime = st.Last, st.LastTime
 	t.gone.spans = spans
-	t.nextID = nextID
+	t.nextID, t.absent = nextID, sums{msgs: st.Msgs, bytes: st.Bytes}
 	t.live, t.complete = st.Subjects, st.Msgs == 0
 	t.active = t.newSet(t.last + 1)
 }

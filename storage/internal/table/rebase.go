@@ -86,6 +86,7 @@ func Rebase(t, fresh *Table, lsn storage.LSN, lost []storage.Span) ([]storage.Sp
 	t.firstTime, t.lastTime = fresh.firstTime, fresh.lastTime
 	t.gone, t.live, t.subjects, t.list = fresh.gone, fresh.live, fresh.subjects, fresh.list
 	t.complete, t.broken, t.damage, t.hidden = fresh.complete, nil, nil, nil
+	t.absent = fresh.absent
 	t.names = nil // it lacks those of a frozen set that fresh has from the image
 	t.thaws++
 	t.listGen++

@@ -87,6 +87,9 @@ type subj struct {
 	mark int32 // of the checkpoint that runs
 	// charged says that the set of generation gen counts subjectCost for it.
 	charged bool
+	// dropped says that the subject lost its last message and left Table.subjects. Over an
+	// image only checkpoints set it, so they read it without the lock.
+	dropped bool
 }
 
 type snapshot struct {

@@ -24,15 +24,15 @@ const (
 type survivors struct {
 	subjects map[string]*subj
 	list     []*subj
-	listGen  uint64 // of the table when collecting began
-	from     *set   // the set that was active then
-	done     int    // how many of its changed subjects are collected
+	listGen  uint64  // of the table when collecting began
+	from     *set    // the set that was active then
+	done     int     // how many of its changed subjects are collected
+	names    *filter // replaces the table's, unless nil
 }
 
-// add collects those of subs that t still knows. The caller holds the lock.
-func (v *survivors) add(t *Table, subs []*subj) {
+func (v *survivors) add(subs []*subj) {
 	for _, s := range subs {
-		if t.subjects[s.name] == s && v.subjects[s.name] == nil {
+		if !s.dropped && v.subjects[s.name] == nil {
 			v.subjects[s.name] = s
 			v.list = append(v.list, s)
 		}
@@ -40,7 +40,7 @@ func (v *survivors) add(t *Table, subs []*subj) {
 }
 
 // shrink drops subjects from memory after the checkpoint of written. It collects the
-// survivors in slices, so that the writer never waits for all of them.
+// survivors without the lock: lists of subjects are append-only, and names never change.
 func (t *Table) shrink(written *set) {
 	if t.patterns.Load() > 0 {
 		t.patterns.Add(-1)
@@ -49,14 +49,24 @@ func (t *Table) shrink(written *set) {
 	t.mu.RLock()
 	v := survivors{listGen: t.listGen, from: t.active}
 	ok, n := t.mayShrink(), len(t.active.dirty)
+	list, needsFilter := t.list, t.complete && t.names == nil
 	t.mu.RUnlock()
 	if !ok {
 		return
 	}
-	v.subjects, v.list = make(map[string]*subj, n), make([]*subj, 0, n)
-	for t.collectSlice(&v) {
+	if needsFilter { // later subjects join it with their checkpoint
+		v.names = new(filter)
+		for _, s := range list {
+			v.names.add(s.name)
+		}
 	}
-	t.keepOnly(&v, written)
+	v.subjects, v.list = make(map[string]*subj, n), make([]*subj, 0, n)
+	if n+len(written.dirty) <= t.keep {
+		v.add(written.dirty)
+	}
+	for t.collectChanged(&v) {
+	}
+	t.keepOnly(&v)
 }
 
 // mayShrink reports whether there are too many subjects, and the image has the
@@ -66,49 +76,87 @@ func (t *Table) mayShrink() bool {
 	return len(t.subjects) > t.keep && t.broken == nil && t.damage == nil && !purged
 }
 
-// collectSlice collects the next slice of survivors; it returns false if less than a slice is left.
-func (t *Table) collectSlice(v *survivors) bool {
-	const slice = 1024
+// collectChanged collects the subjects that changed since its last call. It reports whether
+// they were many.
+func (t *Table) collectChanged(v *survivors) bool {
+	const many = 1024
 	t.mu.RLock()
-	defer t.mu.RUnlock()
 	rest := v.from.dirty[v.done:]
-	if len(rest) < slice {
-		return false
-	}
-	v.add(t, rest[:slice])
-	v.done += slice
-	return true
+	t.mu.RUnlock()
+	v.add(rest)
+	v.done += len(rest)
+	return len(rest) >= many
 }
 
 // keepOnly collects the remaining survivors and drops all other subjects. It does nothing
 // if a purge, a repair or a pattern came in between.
-func (t *Table) keepOnly(v *survivors, written *set) {
+func (t *Table) keepOnly(v *survivors) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.listGen != v.listGen || t.patterns.Load() > 0 || !t.mayShrink() {
 		return
 	}
-	if t.complete && t.names == nil {
-		t.names = new(filter)
-		for _, s := range t.list {
-			t.names.add(s.name)
-		}
+	if v.names != nil {
+		t.names = v.names
 	}
 	for _, s := range []*set{t.active, t.frozen} {
 		if s == v.from {
-			v.add(t, s.dirty[v.done:])
+			v.add(s.dirty[v.done:])
 		} else if s != nil {
-			v.add(t, s.dirty)
+			v.add(s.dirty)
 		}
 	}
-	if len(v.list)+len(written.dirty) <= t.keep {
-		v.add(t, written.dirty)
+	t.absent = sums{msgs: t.msgs, bytes: t.bytes}
+	for _, s := range v.list {
+		t.absent.msgs -= s.msgs
+		t.absent.bytes -= s.bytes
 	}
 	t.subjects, t.list = v.subjects, v.list
 	t.listGen++
 	t.matches.forget()
 	t.thaws++
 	t.complete = false
+}
+
+// drop forgets a subject without messages. The caller holds the lock.
+func (t *Table) drop(s *subj) {
+	delete(t.subjects, s.name)
+	s.dropped = true
+}
+
+// sparse reports whether most subjects of the list are dropped. The caller holds the lock.
+func (t *Table) sparse() bool { return len(t.list) >= 64 && len(t.list)/2 >= len(t.subjects) }
+
+// withoutDropped copies the n subjects of list that are not dropped.
+func withoutDropped(list []*subj, n int) []*subj {
+	kept := make([]*subj, 0, n+n/4)
+	for _, s := range list {
+		if !s.dropped {
+			kept = append(kept, s)
+		}
+	}
+	return kept
+}
+
+// prune rebuilds a sparse list after a checkpoint. It copies without the lock.
+func (t *Table) prune() {
+	t.mu.RLock()
+	list, gen, n, sparse := t.list, t.listGen, len(t.subjects), t.sparse()
+	t.mu.RUnlock()
+	if sparse {
+		t.replaceList(list, withoutDropped(list, n), gen)
+	}
+}
+
+// replaceList puts kept in the place of list, which was the table's list in generation gen.
+func (t *Table) replaceList(list, kept []*subj, gen uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.listGen == gen {
+		kept = append(kept, t.list[len(list):]...)
+		t.list = kept
+		t.listGen++
+	}
 }
 
 // mayHave reports whether the image may have a subject that is not in memory.

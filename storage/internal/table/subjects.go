@@ -2,6 +2,7 @@ package table
 
 import (
 	"errors"
+	"runtime"
 
 	"petiole/storage"
 )
@@ -18,6 +19,8 @@ const subjectsRead = 512
 // adopt takes in a subject that the image has, and memory has not.
 func (t *Table) adopt(v Subject) *subj {
 	s := &subj{name: v.Name, id: v.ID, sums: sums{v.Msgs, v.Bytes, v.First, v.Last}}
+	t.absent.msgs -= v.Msgs
+	t.absent.bytes -= v.Bytes
 	t.subjects[v.Name] = s
 	t.list = append(t.list, s)
 	return s
@@ -79,6 +82,7 @@ func (t *Table) all() error {
 	}
 	t.loading.Lock()
 	defer t.loading.Unlock()
+	t.reserve()
 	var subs []Subject // grows as needed: most streams have few
 	for after := ""; ; {
 		t.patterns.Store(patternThaws) // none is dropped meanwhile
@@ -103,6 +107,18 @@ func (t *Table) all() error {
 			}
 		}
 		t.mu.Unlock()
+		runtime.Gosched() // the writer may have waited for the lock
+	}
+}
+
+// reserve makes room in the list for all subjects. Growing it under the lock would take long
+// while the garbage collector runs.
+func (t *Table) reserve() {
+	t.mu.RLock()
+	list, gen, n := t.list, t.listGen, t.live
+	t.mu.RUnlock()
+	if n > max(cap(list), subjectsRead) {
+		t.replaceList(list, append(make([]*subj, 0, n+n/8), list...), gen)
 	}
 }
 
@@ -137,26 +153,13 @@ func (t *Table) take(subs []Subject) error {
 	if len(subs) == subjectsRead {
 		return nil
 	}
-	if !t.addsUp() {
+	if t.absent != (sums{}) {
 		err := &storage.CorruptError{File: t.path, Reason: "the summaries of the subjects do not add up"}
 		t.broke(err)
 		return err
 	}
 	t.complete = true
 	return nil
-}
-
-// addsUp reports whether the subjects, all of which are in memory, have as many
-// messages as there are.
-func (t *Table) addsUp() bool {
-	var msgs, bytes uint64
-	for _, s := range t.list {
-		if t.subjects[s.name] == s {
-			msgs += s.msgs
-			bytes += s.bytes
-		}
-	}
-	return msgs == t.msgs && bytes == t.bytes
 }
 
 // broke notes damage to the image's summaries, which not every method can

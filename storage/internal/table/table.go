@@ -93,6 +93,7 @@ type Table struct {
 	thaws    uint64
 	broken   error
 	loading  sync.Mutex
+	absent   sums         // messages and octets of the subjects that are not in memory, unless complete
 	keep     int          // up to how many stay, see shrink.go
 	patterns atomic.Int32 // for how many checkpoints all of them do
 	names    *filter      // of those in the image; nil: nobody knows
@@ -376,8 +377,11 @@ func (t *Table) settle(s *subj, seq uint64) error {
 		s.first, s.last, s.bytes = 0, 0, 0
 		s.recent, s.ahead = s.recent[:0], nil
 		if t.image == nil {
-			delete(t.subjects, s.name)
-			t.prune()
+			t.drop(s)
+			if t.sparse() {
+				t.list = withoutDropped(t.list, len(t.subjects))
+				t.listGen++
+			}
 		}
 		return nil
 	}
@@ -409,21 +413,6 @@ func (t *Table) settleEnds(s *subj, seq uint64) error {
 		}
 	}
 	return err
-}
-
-// prune rebuilds the list of subjects once most of it are no longer.
-func (t *Table) prune() {
-	if len(t.list) < 64 || len(t.list)/2 < len(t.subjects) {
-		return
-	}
-	list := make([]*subj, 0, len(t.subjects)+len(t.subjects)/4)
-	for _, s := range t.list {
-		if t.subjects[s.name] == s {
-			list = append(list, s)
-		}
-	}
-	t.list = list
-	t.listGen++
 }
 
 // nextOf returns the first sequence of s at or after from that exists.
