@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 
@@ -159,10 +160,25 @@ type subjectWriter struct {
 	tag    uint64     // number of the staging; 0: there is none
 	order  []*changed // those to put next
 	posts  []*changed // of which postings are to be added next; nil as long as there is order
-	drops  []*changed // to be cleared up after, then
+	drops  []*changed // whose postings are trimmed afterwards
+	empty  []*changed // whose summaries are deleted last, in the order of names
 	seqs   []uint64   // scratch
 	// firstNew is the lowest id of the subjects that the file did not know before.
 	firstNew uint64
+	steps    int // calls of pace
+}
+
+// pace precedes the work on each subject. It reports whether tx has changed enough pages:
+// scattered subjects change a page each, and a long sync of the file delays the log's. It also
+// yields, or commits would wait for whole time slices while the collector has the other cores.
+func (u *subjectWriter) pace(tx *bbolt.Tx) (full bool) {
+	const every = 64
+	if u.steps++; u.steps%every != 0 {
+		return false
+	}
+	runtime.Gosched()
+	stats := tx.Stats()
+	return stats.GetNodeCount()*int64(tx.DB().Info().PageSize) >= 2*sliceBytes
 }
 
 // prepareSubjects finds out what subjects there are to write.
@@ -227,6 +243,11 @@ func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
 		if !w.apart {
 			st.begun++
 			u.tag, u.drops = st.begun, u.posts
+			for _, s := range u.order {
+				if s.Msgs == 0 {
+					u.empty = append(u.empty, s)
+				}
+			}
 			if err := im.putStaging(tx, st); err != nil {
 				return false, err
 			}
@@ -235,7 +256,7 @@ func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
 	// One cursor serves all lookups: each new one allocates its path through the tree.
 	subjAt, postsAt := subj.Cursor(), posts.Cursor()
 	for ; len(u.order) > 0; u.order = u.order[1:] {
-		if w.bytes >= im.slice {
+		if w.bytes >= im.slice || u.pace(tx) {
 			return false, nil
 		}
 		s := u.order[0]
@@ -245,7 +266,7 @@ func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
 		w.bytes += len(s.Name) + 64
 	}
 	for ; len(u.posts) > 0; u.posts = u.posts[1:] {
-		if w.bytes >= im.slice {
+		if w.bytes >= im.slice || u.pace(tx) {
 			return false, nil
 		}
 		s := u.posts[0]
@@ -298,6 +319,7 @@ func (w *writer) writeSubjects(tx *bbolt.Tx) error {
 	posts := tx.Bucket(bucketPost)
 	subj.FillPercent, posts.FillPercent = 0.9, 0.8
 	for _, s := range u.order {
+		u.pace(tx)
 		var err error
 		if s.Msgs == 0 {
 			err = subj.Delete([]byte(s.Name))
@@ -313,6 +335,7 @@ func (w *writer) writeSubjects(tx *bbolt.Tx) error {
 	}
 	postsAt := posts.Cursor()
 	for _, s := range byID(u.order) {
+		u.pace(tx)
 		if err := im.writePosts(postsAt, s.Subject, s.seqs, false, &w.mem, &u.seqs); err != nil {
 			return err
 		}
@@ -331,10 +354,19 @@ func (w *writer) dropSubjects(tx *bbolt.Tx) (done bool, err error) {
 		if s := u.drops[0]; s.Msgs > 0 && s.ID >= u.firstNew {
 			continue // all its postings are this checkpoint's
 		}
-		if n++; n > reclaimChunks*4 {
+		if n++; n > reclaimChunks*4 || u.pace(tx) {
 			return false, nil
 		}
-		if err := im.drop(subj, posts, u.drops[0].Subject, &w.mem, &u.seqs); err != nil {
+		if err := im.writePosts(posts, u.drops[0].Subject, nil, false, &w.mem, &u.seqs); err != nil {
+			return false, err
+		}
+	}
+	// Summaries go last: after a crash, sweep finds the postings through them.
+	for ; len(u.empty) > 0; u.empty = u.empty[1:] {
+		if n++; n > reclaimChunks*4 || u.pace(tx) {
+			return false, nil
+		}
+		if err := im.dropSummary(subj, u.empty[0].Subject); err != nil {
 			return false, err
 		}
 	}
@@ -346,24 +378,18 @@ func (w *writer) dropSubjects(tx *bbolt.Tx) (done bool, err error) {
 	return true, im.putStaging(tx, st)
 }
 
-// drop drops what is left of a subject: postings below its first message, and
-// all of it if there are none.
-func (im *image) drop(subj *bbolt.Bucket, posts *bbolt.Cursor, s table.Subject, mem *arena, scratch *[]uint64) error {
-	if s.Msgs == 0 {
-		key := []byte(s.Name)
-		if v := subj.Get(key); v != nil {
-			e, err := im.parseSubject(key, v)
-			if err != nil {
-				return err
-			}
-			if e.now.ID == s.ID && e.now.Msgs == 0 {
-				if err := subj.Delete(key); err != nil {
-					return err
-				}
-			}
-		}
+// dropSummary deletes the summary of a subject without messages, unless a newer subject has its name.
+func (im *image) dropSummary(subj *bbolt.Bucket, s table.Subject) error {
+	key := []byte(s.Name)
+	v := subj.Get(key)
+	if v == nil {
+		return nil
 	}
-	return im.writePosts(posts, s, nil, false, mem, scratch)
+	e, err := im.parseSubject(key, v)
+	if err != nil || e.now.ID != s.ID || e.now.Msgs > 0 {
+		return err
+	}
+	return subj.Delete(key)
 }
 
 // sweep clears up after a staging that has not come to its end.
@@ -435,8 +461,8 @@ func (im *image) sweepSubjects(tx *bbolt.Tx, from []byte, done uint64, mem *aren
 			err = im.putSubject(subj, s, mem)
 		} else if e.tag > done {
 			err = subj.Delete([]byte(s.Name)) // its postings are above the last sequence
-		} else {
-			err = im.drop(subj, posts, s, mem, &scratch)
+		} else if err = im.dropSummary(subj, s); err == nil {
+			err = im.writePosts(posts, s, nil, false, mem, &scratch)
 		}
 		if err != nil {
 			return nil, err
