@@ -53,8 +53,8 @@ func (b Budget) crowded(log, tables, limit int64) bool {
 	return b.long(log) || tables > Burst*limit/2
 }
 
-// fair is how much the table of one of so many streams may take while all together take
-// too much. Its publishers do not wait: one busy stream does not hold up the others.
+// fair is how much a small table may grow while the table gate is shut. Its publishers do not
+// wait until then: one busy stream does not hold up the others.
 func fair(limit int64, streams int) int64 { return limit / 4 / int64(streams+1) }
 
 // load is what a stream has piled up.

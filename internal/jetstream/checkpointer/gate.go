@@ -7,9 +7,10 @@ import (
 
 // gate is where publishers wait while too much of something has piled up.
 type gate struct {
-	shut atomic.Bool
-	mu   sync.Mutex
-	open chan struct{} // closed when the gate opens; nil while it is open
+	shut      atomic.Bool
+	shuttings atomic.Int64 // how often it has shut
+	mu        sync.Mutex
+	open      chan struct{} // closed when the gate opens; nil while it is open
 }
 
 func (g *gate) set(shut bool) {
@@ -22,6 +23,7 @@ func (g *gate) set(shut bool) {
 		return
 	}
 	if shut {
+		g.shuttings.Add(1)
 		g.open = make(chan struct{})
 	} else {
 		close(g.open)

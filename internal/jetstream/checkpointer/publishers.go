@@ -33,9 +33,16 @@ func (c *Checkpointer) Regulate() {
 // budget, and while all tables do by far, unless it is not this one that is large.
 func (c *Checkpointer) Pass(t *Table) {
 	c.await(&c.logGate)
-	if c.tableGate.shut.Load() && t.Octets() > fair(c.limit.Load(), c.o.Count()) {
+	if c.tableGate.shut.Load() && c.overShare(t) {
 		c.await(&c.tableGate)
 	}
+}
+
+// overShare reports whether a stream's publishers wait at the shut table gate. A small table is
+// judged by its growth: checkpoints pass it over, so even a slow stream fills it in time.
+func (c *Checkpointer) overShare(t *Table) bool {
+	limit := c.limit.Load()
+	return t.Octets() > limit || t.growth(c.tableGate.shuttings.Load()) > fair(limit, c.o.Count())
 }
 
 // await waits until a gate is open, or the engine does not serve any more.

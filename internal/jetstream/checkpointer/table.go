@@ -8,6 +8,8 @@ import "sync/atomic"
 type Table struct {
 	total  *atomic.Int64 // nil if it does not count
 	octets atomic.Int64
+	// base is the size when a publisher first met the table gate shut for the shutting-th time.
+	base, shutting atomic.Int64
 }
 
 // Count has the table of a stream count from now on.
@@ -15,6 +17,15 @@ func (c *Checkpointer) Count(t *Table) { t.total = &c.tables }
 
 // Octets returns its size.
 func (t *Table) Octets() int64 { return t.octets.Load() }
+
+// growth returns how much the table has grown during a shutting of the table gate.
+func (t *Table) growth(shutting int64) int64 {
+	if t.shutting.Load() != shutting {
+		t.base.Store(t.Octets())
+		t.shutting.Store(shutting)
+	}
+	return t.Octets() - t.base.Load()
+}
 
 // Set takes over its size.
 func (t *Table) Set(octets int64) {

@@ -1,0 +1,22 @@
+package checkpointer
+
+import "testing"
+
+// A slow stream passes the shut gate whatever it gathered before, until it has grown by its share.
+func TestSmallTablesAreJudgedByGrowth(t *testing.T) {
+	r := newRig(t, 1)
+	r.o.Budget.Tables = 12 << 20 // a share is 1 MiB
+	busy, slow := &r.add("busy", 0, 0).table, &r.add("slow", 3<<20, 0).table
+	for range 2 {
+		busy.Set(40 << 20)
+		r.Regulate()
+		busy.Set(80 << 20)
+		r.Regulate()
+		if !r.overShare(busy) || r.overShare(slow) {
+			t.Error("only the busy stream's publishers should wait")
+		}
+		if slow.Set(slow.Octets() + 2<<20); !r.overShare(slow) {
+			t.Error("a table grows beyond its share")
+		}
+	}
+}
