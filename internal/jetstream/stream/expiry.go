@@ -156,10 +156,15 @@ func (m *Machine) NextExpiry() (int64, bool) {
 	return next, ok
 }
 
-// nextTTL has the heap begin with a message that exists.
+// nextTTL drops removed messages from the top of the heap. A purge can leave millions, so it
+// drops only some. The rest at worst cause records that expire nothing.
 func (m *Machine) nextTTL() {
-	for h := &m.ttls.heap; len(*h) > 0 && !m.store.Has((*h)[0].seq); {
+	h := &m.ttls.heap
+	for n := 0; n < maxExpire && len(*h) > 0 && !m.store.Has((*h)[0].seq); n++ {
 		heap.Pop(h)
+	}
+	if len(*h) > maxExpire && m.store.State().Msgs == 0 {
+		*h = nil
 	}
 }
 

@@ -218,3 +218,25 @@ func TestRemovalsAfterRestart(t *testing.T) {
 		m.Cut(1)
 	}
 }
+
+// After a purge, the entries of removed messages leave the TTL heap in pieces, and the
+// remaining message still expires.
+func TestPurgedTTLsGoInPieces(t *testing.T) {
+	m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgTTL = true })
+	const n = 5 * maxExpire
+	for range n {
+		apply(t, m, pub(1, "s", "", HeaderTTL, "1s"))
+	}
+	if _, err := m.store.Purge("", 0, 1); err != nil {
+		t.Fatal(err)
+	}
+	if _, ok := m.NextExpiry(); !ok || len(m.ttls.heap) != n-maxExpire {
+		t.Fatalf("one call drops %d entries, want %d", n-len(m.ttls.heap), maxExpire)
+	}
+	for range 4 {
+		apply(t, m, m.Due(2*sec, 2*sec).AppendTo(nil))
+	}
+	if _, ok := m.NextExpiry(); ok || m.store.State().Msgs != 0 {
+		t.Errorf("%d entries and %d messages are left", len(m.ttls.heap), m.store.State().Msgs)
+	}
+}
