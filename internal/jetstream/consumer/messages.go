@@ -19,15 +19,8 @@ func (m *Machine) MsgAppended(seq uint64, subject string) {
 	}
 }
 
-// Appended is how many messages were stored on a subject.
-type Appended struct {
-	Subject string
-	N       int64
-}
-
-// MsgsAppended is MsgAppended for all messages from first to last that are still there,
-// by subject. It costs less than being told of each.
-func (m *Machine) MsgsAppended(first, last uint64, by []Appended) {
+// MsgsAppended is MsgAppended for all messages from first to last, of which the filter selects n.
+func (m *Machine) MsgsAppended(first, last uint64, n int64) {
 	switch {
 	case !m.live:
 		return
@@ -35,11 +28,7 @@ func (m *Machine) MsgsAppended(first, last uint64, by []Appended) {
 		m.recount()
 		return
 	}
-	for i := range by {
-		if m.Wants(by[i].Subject) {
-			m.npc += by[i].N
-		}
-	}
+	m.npc += n
 	m.npf = last
 }
 
@@ -136,6 +125,9 @@ func (m *Machine) reconcile() {
 	}
 	m.dirty = true
 }
+
+// Filter returns the patterns that select the consumer's messages. None means all.
+func (m *Machine) Filter() []string { return m.filter.Patterns }
 
 // Wants reports whether the consumer's filter selects the subject.
 func (m *Machine) Wants(subj string) bool {

@@ -46,6 +46,14 @@ func (m *Machine) Pump(now time.Time) (more bool) {
 	return false
 }
 
+// Idle reports whether no client waits for messages. Only an input changes that.
+func (m *Machine) Idle() bool {
+	if m.cfg.Push() {
+		return !m.active
+	}
+	return m.wait.len() == 0
+}
+
 // ReasonDamaged is the reason in the advisory about a message that cannot be
 // delivered because it is damaged on disk.
 const ReasonDamaged = "Message is damaged on disk"

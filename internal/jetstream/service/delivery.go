@@ -16,10 +16,11 @@ type Delivery struct {
 	consumers map[string]*liveConsumer
 	held      map[string]struct{} // consumers whose creation is not answered yet
 	unlogged  []uint64            // messages that unlogged consumers are done with
-	appended  appended
+	tallies   tallies
 
 	wake    lifecycle.Signal
 	pumping bool
+	active  map[string]*liveConsumer // those for which a client may be waiting
 	ready   readyConsumers
 	pumped  storage.State // the state for which the pump was last woken
 
@@ -36,13 +37,21 @@ type liveConsumer struct {
 	ready   bool            // queued for the pump
 	waiting []waitingRecord // for room in the log
 	octets  int             // of waiting
+	active  bool            // in Delivery.active
+
+	tally    *tally
+	heardSeq uint64 // the last message that m has heard of
+	heardN   int64  // tally.n at that time
 }
 
 // listener is the destination of a push consumer.
 type listener struct{ subject, group string }
 
 func newDelivery(t *term, expiry *Expiry) *Delivery {
-	return &Delivery{term: t, expiry: expiry, consumers: map[string]*liveConsumer{}, held: map[string]struct{}{}, wake: lifecycle.NewSignal()}
+	return &Delivery{
+		term: t, expiry: expiry, wake: lifecycle.NewSignal(),
+		consumers: map[string]*liveConsumer{}, active: map[string]*liveConsumer{}, held: map[string]struct{}{},
+	}
 }
 
 func (d *Delivery) close() {
@@ -58,6 +67,7 @@ func (d *Delivery) close() {
 // MachineLocked returns a consumer's live machine, or nil. The caller only reads it.
 func (d *Delivery) MachineLocked(name string) *consumer.Machine {
 	if c := d.consumers[name]; c != nil {
+		d.tallies.catchUp(c)
 		return c.m
 	}
 	return nil
@@ -94,7 +104,9 @@ func (d *Delivery) input(c *liveConsumer, input func(now time.Time)) {
 		return
 	}
 	now := d.env.Clock.Moment()
+	d.tallies.catchUp(c)
 	input(now)
+	d.setActive(c, true)
 	if c.m.Pump(now) {
 		d.wakePump(c)
 	}
@@ -138,6 +150,7 @@ func (d *Delivery) tick() {
 	for name, c := range d.consumers {
 		next := c.m.Deadline()
 		if !next.IsZero() && !next.After(now) {
+			d.tallies.catchUp(c)
 			if _, dead := c.m.Tick(now); dead {
 				created := c.m.Created()
 				d.env.Async.Add(0, func() { _ = d.Delete(name, created) })

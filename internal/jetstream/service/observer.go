@@ -10,42 +10,13 @@ import (
 )
 
 // NotifyEach is the number of consumers up to which each hears of every stored message. More
-// consumers get one summary per run of records, or they would delay all streams.
+// consumers share tallies, or they would delay all streams.
 const NotifyEach = 32
-
-// appended summarizes stored messages that the consumers have not heard of.
-type appended struct {
-	first, last uint64 // sequences; 0: nothing
-	by          []consumer.Appended
-	index       map[string]int // in by
-}
-
-func (a *appended) add(subject string, n int64) {
-	i, ok := a.index[subject]
-	if !ok {
-		if a.index == nil {
-			a.index = map[string]int{}
-		}
-		i = len(a.by)
-		a.index[subject] = i
-		a.by = append(a.by, consumer.Appended{Subject: subject})
-	}
-	a.by[i].N += n
-}
-
-func (a *appended) clear() {
-	a.first, a.last, a.by = 0, 0, a.by[:0]
-	clear(a.index)
-}
 
 // Appended implements [replica.Observer].
 func (d *Delivery) Appended(seq uint64, subject string) {
 	if len(d.consumers) > NotifyEach {
-		if d.appended.first == 0 {
-			d.appended.first = seq
-		}
-		d.appended.last = seq
-		d.appended.add(subject, 1)
+		d.tallies.add(seq, subject)
 		return
 	}
 	for _, c := range d.consumers {
@@ -53,20 +24,9 @@ func (d *Delivery) Appended(seq uint64, subject string) {
 	}
 }
 
-// flushAppended passes the summary to the consumers.
-func (d *Delivery) flushAppended() {
-	if a := &d.appended; a.first != 0 {
-		for _, c := range d.consumers {
-			c.m.MsgsAppended(a.first, a.last, a.by)
-		}
-		a.clear()
-	}
-}
-
 // Removed implements [replica.Observer].
 func (d *Delivery) Removed(seq uint64, subject string) {
-	if first := d.appended.first; first != 0 && seq >= first {
-		d.appended.add(subject, -1)
+	if d.tallies.remove(seq, subject) {
 		return
 	}
 	for _, c := range d.consumers {
@@ -76,19 +36,22 @@ func (d *Delivery) Removed(seq uint64, subject string) {
 
 // Purged implements [replica.Observer].
 func (d *Delivery) Purged() {
-	d.appended.clear() // the consumers count again
+	d.tallies.flush()
+	last := d.r.Store.State().Last
 	for _, c := range d.consumers {
-		c.m.MsgsPurged()
+		c.m.MsgsPurged() // counts again
+		c.heard(last)
 	}
 }
 
 // ConsumerAdded implements [replica.Observer].
 func (d *Delivery) ConsumerAdded(applied *replica.Consumer) {
-	d.flushAppended() // the new consumer sees these messages, and must hear of their removal
+	d.tallies.flush() // the new consumer sees these messages, and must hear of their removal
 	c := &liveConsumer{}
 	c.m = applied.Fork(&sink{d, c})
 	d.consumers[c.m.Name()] = c
 	c.m.Start(d.env.Clock.Moment())
+	d.joinTally(c)
 	if !d.pumping {
 		d.pumping = true
 		d.env.Life.Go(d.pump)
@@ -99,8 +62,18 @@ func (d *Delivery) ConsumerAdded(applied *replica.Consumer) {
 // ConsumerUpdated implements [replica.Observer].
 func (d *Delivery) ConsumerUpdated(name string, cfg *api.ConsumerConfig) {
 	c := d.consumers[name]
+	d.tallies.flush()
+	d.tallies.catchUp(c)
+	d.tallies.release(c.tally)
 	c.m.Update(d.env.Clock.Moment(), cfg)
+	d.joinTally(c)
 	d.resume(c)
+}
+
+// joinTally gives a consumer the tally of its filter. Its pending count must be current.
+func (d *Delivery) joinTally(c *liveConsumer) {
+	c.tally = d.tallies.acquire(c.m.Filter())
+	c.heard(d.r.Store.State().Last)
 }
 
 func (d *Delivery) resume(c *liveConsumer) {
@@ -127,6 +100,8 @@ func (d *Delivery) ConsumerDeleted(name string) {
 	c.m.Deleted()
 	d.pub.Flush()
 	delete(d.consumers, name)
+	delete(d.active, name)
+	d.tallies.release(c.tally)
 }
 
 // ConsumerAdvanced implements [replica.Observer].
@@ -147,7 +122,7 @@ func (d *Delivery) reconfigure() {
 
 // settle ends a run of records that left the stream in state st. The caller holds the lock.
 func (d *Delivery) settle(st storage.State) {
-	d.flushAppended()
+	d.tallies.flush()
 	if st != d.pumped { // one consumer's records do not concern the others
 		d.pumped = st
 		d.wakePump(nil)

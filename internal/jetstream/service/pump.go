@@ -6,13 +6,29 @@ import (
 	"time"
 )
 
-// wakePump queues a consumer for delivery, or all if c is nil. The caller holds the lock.
+// wakePump queues a consumer for delivery, or all active ones if c is nil. The caller holds the lock.
 func (d *Delivery) wakePump(c *liveConsumer) {
 	if len(d.consumers) == 0 || d.closed {
 		return
 	}
+	if c != nil {
+		d.setActive(c, true)
+	}
 	d.ready.add(c)
 	d.wake.Wake()
+}
+
+// setActive decides whether new messages wake a consumer. Every input activates it, and the pump
+// deactivates it once it is idle. The caller holds the lock.
+func (d *Delivery) setActive(c *liveConsumer, active bool) {
+	if c.active == active || c.deleted {
+		return
+	}
+	if c.active = active; active {
+		d.active[c.m.Name()] = c
+	} else {
+		delete(d.active, c.m.Name())
+	}
 }
 
 // Hold keeps a new consumer from delivering until release is called, so that its creator gets the
@@ -81,8 +97,9 @@ func (r *readyConsumers) take(list []*liveConsumer, consumers map[string]*liveCo
 	return list
 }
 
-// pumpTime bounds how long the pump holds the lock.
-const pumpTime = 5 * time.Millisecond
+// pumpTime bounds how long the pump holds the lock. A commit may wait that long for each run of
+// the stream's records.
+const pumpTime = time.Millisecond
 
 // deliver continues or begins a round. It reports false once the service is closed.
 func (d *Delivery) deliver(r *pumpRound) bool {
@@ -93,7 +110,7 @@ func (d *Delivery) deliver(r *pumpRound) bool {
 	}
 	if len(r.left) == 0 {
 		clear(r.list)
-		r.list, r.more = d.ready.take(r.list[:0], d.consumers), false
+		r.list, r.more = d.ready.take(r.list[:0], d.active), false
 		r.left = r.list
 	}
 	now, began := d.env.Clock.Moment(), time.Now()
@@ -103,6 +120,8 @@ func (d *Delivery) deliver(r *pumpRound) bool {
 		if _, held := d.held[c.m.Name()]; c.deleted || held {
 			continue
 		}
+		d.tallies.catchUp(c)
+		d.setActive(c, !c.m.Idle())
 		if c.m.Pump(now) {
 			d.ready.add(c)
 			r.more = true

@@ -1,0 +1,110 @@
+package service
+
+import (
+	"strings"
+
+	"petiole/internal/subject"
+)
+
+// tally counts the stored messages that one filter selects.
+type tally struct {
+	patterns []string
+	users    int
+	n        int64
+	lookup   uint64 // the last one that found it; patterns may overlap
+}
+
+// tallies counts stored messages by filter, so that a commit visits no consumer. A consumer
+// reads its tally when it is next used.
+type tallies struct {
+	byFilter map[string]*tally
+	index    subject.Index[*tally]
+	last     uint64 // the last sequence counted
+
+	// The current run of records, which is not counted yet.
+	runFirst, runLast uint64           // 0: it stored nothing
+	run               map[string]int64 // messages by subject
+
+	found   subject.Result[*tally]
+	lookups uint64
+}
+
+// acquire returns the tally of a filter.
+func (ts *tallies) acquire(patterns []string) *tally {
+	if len(patterns) == 0 {
+		patterns = []string{">"}
+	}
+	key := strings.Join(patterns, " ")
+	t := ts.byFilter[key]
+	if t == nil {
+		if ts.byFilter == nil {
+			ts.byFilter, ts.run = map[string]*tally{}, map[string]int64{}
+		}
+		t = &tally{patterns: patterns}
+		ts.byFilter[key] = t
+		for _, p := range patterns {
+			_ = ts.index.Insert(p, "", t) // a consumer's filter is valid
+		}
+	}
+	t.users++
+	return t
+}
+
+func (ts *tallies) release(t *tally) {
+	if t.users--; t.users > 0 {
+		return
+	}
+	delete(ts.byFilter, strings.Join(t.patterns, " "))
+	for _, p := range t.patterns {
+		ts.index.Remove(p, "", t)
+	}
+}
+
+// add adds a message to the current run.
+func (ts *tallies) add(seq uint64, subj string) {
+	if ts.runFirst == 0 {
+		ts.runFirst = seq
+	}
+	ts.runLast = seq
+	ts.run[subj]++
+}
+
+// remove takes a message out of the current run, and reports whether it was part of it.
+func (ts *tallies) remove(seq uint64, subj string) bool {
+	if ts.runFirst == 0 || seq < ts.runFirst {
+		return false
+	}
+	ts.run[subj]--
+	return true
+}
+
+// flush counts the current run.
+func (ts *tallies) flush() {
+	if ts.runFirst == 0 {
+		return
+	}
+	for subj, n := range ts.run {
+		ts.lookups++
+		ts.index.Match(subj, &ts.found)
+		for _, t := range ts.found.Plain {
+			if t.lookup != ts.lookups {
+				t.lookup = ts.lookups
+				t.n += n
+			}
+		}
+	}
+	ts.last, ts.runFirst = ts.runLast, 0
+	clear(ts.run)
+}
+
+// catchUp tells a consumer of the messages counted since it last heard. It precedes every use of
+// the consumer's pending count.
+func (ts *tallies) catchUp(c *liveConsumer) {
+	if ts.last > c.heardSeq {
+		c.m.MsgsAppended(c.heardSeq+1, ts.last, c.tally.n-c.heardN)
+		c.heard(ts.last)
+	}
+}
+
+// heard notes that the consumer's pending count includes the messages up to seq.
+func (c *liveConsumer) heard(seq uint64) { c.heardSeq, c.heardN = seq, c.tally.n }
