@@ -201,3 +201,33 @@ func TestConsumersDuringRemoval(t *testing.T) {
 		}
 	})
 }
+
+// Long work on many subjects pauses for checkpoints, though no budget asks for one, and ends.
+func TestLongWorkCheckpoints(t *testing.T) {
+	for name, c := range map[string]struct {
+		edit func(*jetstream.StreamConfig)
+		left uint64
+	}{
+		"limit":   {func(c *jetstream.StreamConfig) { c.MaxMsgsPerSubject = 1 }, 100},
+		"markers": {func(c *jetstream.StreamConfig) { c.MaxAge, c.Duplicates = 100*time.Millisecond, 100*time.Millisecond }, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := startNode(t, t.TempDir(), func(o *Options) { o.SweepSlice = 1 })
+			_, js := n.connect()
+			cfg := createStream(t, js, jetstream.StreamConfig{
+				Name: "S", Subjects: []string{"s.*"}, AllowMsgTTL: true, AllowRollup: true, SubjectDeleteMarkerTTL: time.Second,
+			}).CachedInfo().Config
+			for i := range 200 {
+				must(js.PublishAsync(fmt.Sprint("s.", i%100), nil))
+			}
+			<-js.PublishAsyncComplete()
+			r := must2(n.e.Stream("S")).replica
+			filled := r.Applied()
+			c.edit(&cfg)
+			must(js.UpdateStream(testContext(t), cfg))
+			eventually(t, "the removal ends after a checkpoint", func() bool {
+				return r.Store.State().Msgs == c.left && r.Store.Applied() > filled
+			})
+		})
+	}
+}

@@ -7,11 +7,34 @@ import (
 	"petiole/storage"
 )
 
+// expiryGap separates the records of a long expiry. Without it, timer and log hand the processor
+// to each other, and clients' read loops wait for several records.
+const expiryGap = time.Millisecond
+
 // Expiry proposes the removal of expired messages.
 type Expiry struct {
 	*term
-	ages     *ages
-	proposed bool // an Expire command is in flight; guarded by the lock
+	ages *ages
+
+	// Guarded by the lock.
+	proposed bool // an Expire command is in flight, or the checkpoint that follows it
+	pace     pacer
+}
+
+// applied allows the next Expire command. Many delete markers are checkpointed first. The caller
+// holds the lock.
+func (e *Expiry) applied(removed uint64) {
+	e.proposed = false
+	if e.r.Machine.Config().SubjectDeleteMarkerTTL <= 0 || !e.checkpointDue(&e.pace, int(removed)) {
+		return
+	}
+	e.proposed = e.env.Life.Go(func() {
+		e.checkpoint()
+		e.r.Lock()
+		defer e.r.Unlock()
+		e.proposed = false
+		e.schedule()
+	})
 }
 
 // schedule arms the timer for the next expiry. The caller holds the lock.
@@ -25,7 +48,8 @@ func (e *Expiry) schedule() {
 		if age := e.r.Machine.Config().MaxAge; age > 0 {
 			slack = min(max(age/20, 5*time.Millisecond), slack)
 		}
-		e.arm(e.env.Clock.Moment().Add(time.Duration(at-e.env.Clock.Aged(e.env.Clock.Now())) + slack))
+		in := time.Duration(at-e.env.Clock.Aged(e.env.Clock.Now())) + slack
+		e.arm(e.env.Clock.Moment().Add(max(in, expiryGap)))
 	}
 }
 

@@ -190,7 +190,7 @@ func (s *Service) react(cmd []byte, res *stream.Result, began time.Time) error {
 			s.Delivery.recount()
 		}
 	case command.KindExpire:
-		s.Expiry.proposed = false
+		s.Expiry.applied(res.Removed)
 	}
 	return nil
 }

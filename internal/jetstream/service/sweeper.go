@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -148,6 +149,7 @@ func (s *Sweeper) remove(removal *stream.Removal) error {
 	}
 	var err error
 	var subjects []string
+	var pace pacer
 	msgs, octets, step := uint64(0), 0, s.removalStep()
 	flush := func(last bool) bool {
 		for len(subjects) > 0 || last {
@@ -160,27 +162,27 @@ func (s *Sweeper) remove(removal *stream.Removal) error {
 				return false
 			}
 			subjects = subjects[r.Through:]
+			if s.checkpointDue(&pace, r.Through) {
+				s.checkpoint()
+			}
 			last = last && len(subjects) > 0
 		}
 		subjects, msgs, octets, step = nil, 0, 0, s.removalStep()
 		return true
 	}
 	cfg := s.r.Config()
-	s.r.Store.Subjects(pattern, func(subject string, st storage.SubjectState) bool {
+	scanErr := s.r.Subjects(pattern, func(subject string, st storage.SubjectState) bool {
 		n := removal.Takes(cfg, st)
 		if n == 0 {
 			return true
 		}
+		s.r.Store.Subject(subject) // reads it ahead of Apply
 		subjects = append(subjects, subject)
 		msgs += n
 		octets += len(subject)
 		return msgs < step && octets < maxNamed || flush(false)
 	})
-	if err != nil {
-		return err
-	}
-	// Subjects skips damage silently.
-	if _, err := s.r.Store.LoadLast(pattern, 1); errors.Is(err, storage.ErrCorrupt) {
+	if err := cmp.Or(err, scanErr); err != nil {
 		return err
 	}
 	flush(true)

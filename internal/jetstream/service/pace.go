@@ -1,0 +1,48 @@
+package service
+
+import (
+	"errors"
+
+	"petiole/storage"
+)
+
+// checkpointSlices is how many subjects long work changes between checkpoints, as a multiple of
+// Env.SweepSlice.
+const checkpointSlices = 32
+
+// pacer makes long work alternate with checkpoints. A changed subject stays in memory until the
+// next one, and delete markers would fill the table until publishers have to wait.
+type pacer struct {
+	since   storage.LSN // the checkpoint from which changed counts
+	changed int
+}
+
+// due counts n changed subjects after the given checkpoint, and reports whether they reach limit.
+func (p *pacer) due(checkpoint storage.LSN, n, limit int) bool {
+	if checkpoint != p.since {
+		*p = pacer{since: checkpoint}
+	}
+	if p.changed += n; p.changed < limit {
+		return false
+	}
+	p.changed = 0
+	return true
+}
+
+// checkpointDue counts a piece that changed up to n subjects.
+func (t *term) checkpointDue(p *pacer, n int) bool {
+	limit := checkpointSlices * t.env.SweepSlice
+	return !t.r.Memory && t.r.Store.State().Subjects > limit && p.due(t.r.Store.Applied(), n, limit)
+}
+
+// checkpoint checkpoints the stream, except on a full disk, where removals must go first. The
+// caller does not hold the lock.
+func (t *term) checkpoint() {
+	if t.r.Repairing() || t.env.Space.Full.Load() || t.env.Life.Stopping() {
+		return
+	}
+	err := t.env.Checkpointer.Checkpoint(t.r)
+	if interrupted := errors.Is(err, storage.ErrClosed) && t.env.Life.Closing(); err != nil && !interrupted {
+		t.env.Life.Fail(err)
+	}
+}
