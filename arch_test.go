@@ -7,14 +7,19 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -25,7 +30,7 @@ const module = "petiole"
 // package or one of its parents counts, so a new sub-package inherits its
 // parent's place.
 var layers = [][]string{
-	{"storage/vfs", "internal/subject", "internal/secret", "internal/certs", "internal/fleet"},
+	{"storage/vfs", "internal/lazy", "internal/subject", "internal/secret", "internal/certs", "internal/fleet"},
 	{"storage", "internal/wire", "internal/accounts", "internal/callout", "internal/invite"},
 	{"storage/wal", "storage/msgstore", "storage/memstore", "storage/metadb", "internal/resolver"},
 	{"internal/broker", "internal/config", "sync/frame", "testdata"},
@@ -102,12 +107,17 @@ type pkg struct {
 	Deps                               []string
 }
 
+// goList runs once for all tests.
+var goList = sync.OnceValues(func() ([]byte, error) {
+	cmd := exec.Command("go", "list", "-deps=false", "-json", "./...")
+	cmd.Stderr = os.Stderr
+	return cmd.Output()
+})
+
 // packages lists every package of the module.
 func packages(t *testing.T) []pkg {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), "go", "list", "-deps=false", "-json", "./...")
-	cmd.Stderr = os.Stderr
-	out, err := cmd.Output()
+	out, err := goList()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
@@ -214,6 +224,51 @@ func TestProgramsHaveNoTemplates(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// Compiling the programs' regular expressions would add a millisecond to every start. A lazy one
+// fails only when it is used, so this test compiles them all.
+func TestRegexpsAreLazyAndValid(t *testing.T) {
+	found := 0
+	check := func(n ast.Node) bool {
+		call, ok := n.(*ast.CallExpr)
+		if !ok {
+			return true
+		}
+		switch types.ExprString(call.Fun) {
+		case "regexp.MustCompile":
+			t.Errorf("%s: use lazy.Regexp", types.ExprString(call))
+		case "lazy.Regexp":
+			found++
+			expr, err := strconv.Unquote(types.ExprString(call.Args[0]))
+			if err == nil {
+				_, err = regexp.Compile(expr)
+			}
+			if err != nil {
+				t.Errorf("%s: want a literal that compiles: %v", types.ExprString(call), err)
+			}
+		}
+		return true
+	}
+	all := packages(t)
+	edge := all[slices.IndexFunc(all, func(p pkg) bool { return p.ImportPath == module+"/cmd/edge" })]
+	for _, p := range all {
+		const lazy = module + "/internal/lazy"
+		uses := slices.Contains(p.Imports, lazy) || slices.Contains(p.Imports, "regexp") && slices.Contains(edge.Deps, p.ImportPath)
+		if !uses || p.ImportPath == lazy {
+			continue
+		}
+		for _, name := range p.GoFiles {
+			f, err := parser.ParseFile(token.NewFileSet(), filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
+			if err != nil {
+				t.Fatal(err)
+			}
+			ast.Inspect(f, check)
+		}
+	}
+	if found == 0 {
+		t.Error("found no lazy regular expression")
 	}
 }
 

@@ -2,11 +2,12 @@ package config
 
 import (
 	"os"
-	"regexp"
+
+	"petiole/internal/lazy"
 )
 
 // located matches the settings that tell where a program is, wherever they stand.
-var located = regexp.MustCompile(`(?im)^[^#\n]*?\b(store_?dir|pid_?file)["']?[ \t]*[:=]?[ \t]*(?:"([^"\n]+)"|'([^'\n]+)'|([^"'\s,;}]+))`)
+var located = lazy.Regexp(`(?im)^[^#\n]*?\b(store_?dir|pid_?file)["']?[ \t]*[:=]?[ \t]*(?:"([^"\n]+)"|'([^'\n]+)'|([^"'\s,;}]+))`)
 
 // Locate reads of a file with mistakes what tells where the program runs that was
 // started with it: store directory and pid file. They are found as long as the
@@ -21,7 +22,7 @@ func Locate(path string, p Program) *Config {
 		if err != nil {
 			return nil
 		}
-		for _, m := range located.FindAllStringSubmatch(string(text), -1) {
+		for _, m := range located().FindAllStringSubmatch(string(text), -1) {
 			if name := m[2] + m[3] + m[4]; m[1][0]|0x20 == 's' {
 				c.JetStream.Enabled, c.JetStream.StoreDir = true, name
 			} else {

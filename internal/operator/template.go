@@ -2,17 +2,17 @@ package operator
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/nats-io/jwt/v2"
 
+	"petiole/internal/lazy"
 	"petiole/internal/subject"
 )
 
 // field matches what a scope leaves to be filled in: {{name()}}, {{tag(x)}} and the like.
-var field = regexp.MustCompile(`{{([^}]+)}}`)
+var field = lazy.Regexp(`{{([^}]+)}}`)
 
 // maxFilled bounds how many subjects become of a list by filling it in: tags may have several
 // values, and a subject several tags.
@@ -47,7 +47,7 @@ func (a *Account) fill(p *jwt.Permissions, u *jwt.UserClaims) error {
 func (a *Account) filled(list []string, u *jwt.UserClaims) (full []string, missing string, err error) {
 	for _, entry := range list {
 		made := []string{entry}
-		for _, f := range field.FindAllStringSubmatch(entry, -1) {
+		for _, f := range field().FindAllStringSubmatch(entry, -1) {
 			if !strings.Contains(made[0], f[0]) {
 				continue // it stands there twice
 			}

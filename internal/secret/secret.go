@@ -7,10 +7,11 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"errors"
-	"regexp"
 
 	"github.com/nats-io/nkeys"
 	"golang.org/x/crypto/bcrypt"
+
+	"petiole/internal/lazy"
 )
 
 // Redacted stands for a secret in what is printed.
@@ -18,36 +19,36 @@ const Redacted = "[REDACTED]"
 
 var (
 	// seed matches seeds and private keys, also those that miss a few letters.
-	seed = regexp.MustCompile(`\b[SP][A-Z2-7]{40,}\b`)
-	hash = regexp.MustCompile(`^\$2[abxy]\$(0[4-9]|[12][0-9]|3[01])\$[./A-Za-z0-9]{53}$`)
+	seed = lazy.Regexp(`\b[SP][A-Z2-7]{40,}\b`)
+	hash = lazy.Regexp(`^\$2[abxy]\$(0[4-9]|[12][0-9]|3[01])\$[./A-Za-z0-9]{53}$`)
 	// hashLike matches what somebody must have meant to be a hash.
-	hashLike = regexp.MustCompile(`^\$2[a-z]?\$`)
-	hashText = regexp.MustCompile(`\$?2[a-z]?\$[0-9]{2}\$[./A-Za-z0-9]*`)
+	hashLike = lazy.Regexp(`^\$2[a-z]?\$`)
+	hashText = lazy.Regexp(`\$?2[a-z]?\$[0-9]{2}\$[./A-Za-z0-9]*`)
 	// login matches user and password of a URL, whatever is in them, and a query.
-	login = regexp.MustCompile(`(?s)^([a-z]+://)?.*:.*@`)
+	login = lazy.Regexp(`(?s)^([a-z]+://)?.*:.*@`)
 	// inText matches them within a text, as far as they have no blank or slash.
-	inText = regexp.MustCompile(`\b([a-z]+://)[^\s/"']*@`)
-	query  = regexp.MustCompile(`(?s)^([^?]*://[^?]*\?).+`)
+	inText = lazy.Regexp(`\b([a-z]+://)[^\s/"']*@`)
+	query  = lazy.Regexp(`(?s)^([^?]*://[^?]*\?).+`)
 )
 
 // Mask returns a value that is no secret by itself without the secrets in it.
 func Mask(value string) string {
-	value = login.ReplaceAllString(value, "${1}"+Redacted+"@")
-	return MaskKeys(query.ReplaceAllString(value, "${1}"+Redacted))
+	value = login().ReplaceAllString(value, "${1}"+Redacted+"@")
+	return MaskKeys(query().ReplaceAllString(value, "${1}"+Redacted))
 }
 
 // MaskKeys returns text without seeds, hashes and the logins of URLs: what is told
 // from words by its form alone.
 func MaskKeys(text string) string {
-	text = inText.ReplaceAllString(text, "${1}"+Redacted+"@")
-	return hashText.ReplaceAllString(seed.ReplaceAllString(text, Redacted), Redacted)
+	text = inText().ReplaceAllString(text, "${1}"+Redacted+"@")
+	return hashText().ReplaceAllString(seed().ReplaceAllString(text, Redacted), Redacted)
 }
 
 // HasKey reports whether there is a seed or a private key in text.
-func HasKey(text string) bool { return seed.MatchString(text) }
+func HasKey(text string) bool { return seed().MatchString(text) }
 
 // IsHash reports whether a configured secret is a bcrypt hash.
-func IsHash(s string) bool { return hash.MatchString(s) }
+func IsHash(s string) bool { return hash().MatchString(s) }
 
 // ErrHash says that a configured secret begins as a bcrypt hash and is none. In
 // clear it would be a secret that nobody has chosen.
@@ -55,7 +56,7 @@ var ErrHash = errors.New("begins like a bcrypt hash, but is none; make one with 
 
 // Check returns [ErrHash] if it applies to a configured secret.
 func Check(s string) error {
-	if hashLike.MatchString(s) && !IsHash(s) {
+	if hashLike().MatchString(s) && !IsHash(s) {
 		return ErrHash
 	}
 	return nil
@@ -64,7 +65,7 @@ func Check(s string) error {
 // UserSeed finds the seed of a user nkey in the contents of a file: alone or,
 // as in the files that NATS' tools write, among other text.
 func UserSeed(file []byte) (nkeys.KeyPair, error) {
-	for _, found := range seed.FindAll(file, -1) {
+	for _, found := range seed().FindAll(file, -1) {
 		pair, err := nkeys.FromSeed(found)
 		if err != nil {
 			continue

@@ -4,12 +4,12 @@ import (
 	"crypto/rand"
 	"fmt"
 	"math/big"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/lazy"
 	"petiole/internal/subject"
 )
 
@@ -131,7 +131,7 @@ func validName(s string) bool {
 	return s != "" && !strings.ContainsAny(s, " \t\r\n\f.*>\\/\x00")
 }
 
-var validGroup = regexp.MustCompile(`^[a-zA-Z0-9/_=-]{1,16}$`)
+var validGroup = lazy.Regexp(`^[a-zA-Z0-9/_=-]{1,16}$`)
 
 // ValidateShare checks whether a consumer to be created or changed, with a valid
 // configuration, may take its share of the stream beside the others.
@@ -406,7 +406,7 @@ func validatePriority(cfg *api.ConsumerConfig) *api.Error {
 		if g == "" {
 			return api.ErrConsumerEmptyGroupName
 		}
-		if !validGroup.MatchString(g) {
+		if !validGroup().MatchString(g) {
 			return api.ErrConsumerInvalidGroupName
 		}
 	}
