@@ -330,14 +330,18 @@ func (l *Log) rewrite(s *segment, pos, end int64) error {
 
 // firstSegment makes the segment that the log begins to write to.
 func (l *Log) firstSegment(num uint64, prev, next storage.LSN) (*segment, error) {
-	spare, ok := l.takeSpare(0)
-	if !ok {
-		var err error
-		if spare, err = l.allocate(l.segmentSize(), 0); err != nil {
-			return nil, err
-		}
+	if spare, ok := l.takeSpare(0); ok {
+		return l.createSegment(spare, num, prev, next, nil) // nothing is known of the groups yet
 	}
-	return l.createSegment(spare, num, prev, next, nil) // nothing is known of the groups yet
+	defer l.watch.end(l.watch.begin(watchAlloc, "allocate", l.o.Dir))
+	// The file need not become a durable spare first: createSegment syncs it and its name.
+	file := spareFile{path: filepath.Join(l.o.Dir, segmentName(num, newSuffix)), size: l.segmentSize(), fresh: true}
+	var s *segment
+	err := l.fill(file.path, file.size, false)
+	if err == nil {
+		s, err = l.createSegment(file, num, prev, next, nil)
+	}
+	return s, l.removeIfFull(file.path, err)
 }
 
 // goOnIn makes a segment that was not closed the active one again: there is no

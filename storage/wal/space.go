@@ -232,32 +232,36 @@ func (l *Log) allocate(size, keep int64) (spareFile, error) {
 	num := binary.BigEndian.Uint64(id[:]) | freshNumber
 	path := filepath.Join(l.o.Dir, segmentName(num, newSuffix))
 	spare := spareFile{path: filepath.Join(l.o.Dir, segmentName(num, spareSuffix)), size: size, fresh: true}
-	err := l.fill(path, size)
+	err := l.fill(path, size, true)
 	if err == nil {
 		err = l.o.FS.Rename(path, spare.path)
 	}
 	if err == nil {
 		return spare, l.syncDir()
 	}
+	return spare, l.removeIfFull(path, err)
+}
+
+// removeIfFull removes an unfinished file if err says that the disk is full. It returns err.
+func (l *Log) removeIfFull(path string, err error) error {
 	if vfs.IsNoSpace(err) {
-		// Give back what could be had.
 		if rerr := l.o.FS.Remove(path); !errors.Is(rerr, fs.ErrNotExist) {
 			err = errors.Join(err, rerr)
 		}
 	}
-	return spare, err
+	return err
 }
 
-// fill makes a file of the given length. It is synced, so that a power cut does
-// not take it away when the disk is full.
-func (l *Log) fill(path string, size int64) error {
+// fill makes a file of the given length. A durable one keeps its blocks through a power cut,
+// after which the disk may be full.
+func (l *Log) fill(path string, size int64, durable bool) error {
 	f, err := l.o.FS.Open(path, true)
 	if err != nil {
 		return err
 	}
 	if err = f.Preallocate(size); err != nil {
 		err = fmt.Errorf("reserve %d bytes for a log segment: %w", size, err)
-	} else {
+	} else if durable {
 		err = f.Sync()
 	}
 	return errors.Join(err, f.Close())
