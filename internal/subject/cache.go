@@ -1,6 +1,9 @@
 package subject
 
-import "hash/maphash"
+import (
+	"bytes"
+	"hash/maphash"
+)
 
 // Entry is what a [Cache] knows about one literal subject.
 type Entry[V comparable] struct {
@@ -21,7 +24,8 @@ type Entry[V comparable] struct {
 // takes no lock.
 //
 // A subject gets an entry when it is looked up a second time, so that subjects
-// used once, such as reply subjects, neither allocate nor displace others.
+// used once, such as reply subjects, neither allocate nor displace others. Consecutive ones
+// that differ only in a last token matched by wildcards share one lookup.
 type Cache[V comparable] struct {
 	index *Index[V]
 	note  func(subject []byte) uint8
@@ -30,6 +34,7 @@ type Cache[V comparable] struct {
 	byKey map[string]*Entry[V]
 	last  *Entry[V] // most recent
 	once  Entry[V]  // for subjects without an entry
+	stem  []byte    // the subject of once without its last token
 	seen  []uint32  // hashes of subjects looked up once, by slot
 }
 
@@ -84,12 +89,7 @@ func (c *Cache[V]) entry(subject []byte) *Entry[V] {
 	seen, tag := &c.seen[h%seenSlots], uint32(h>>32)|1
 	if *seen != tag || len(subject) == 0 {
 		*seen = tag
-		e := &c.once
-		e.valid, e.slot = false, slot(subject)
-		if c.note != nil {
-			e.Note = c.note(subject)
-		}
-		return e
+		return c.single(subject)
 	}
 	e := new(Entry[V])
 	if len(c.byKey) >= c.max {
@@ -113,8 +113,24 @@ func (c *Cache[V]) entry(subject []byte) *Entry[V] {
 	return e
 }
 
+// single returns the shared entry for a subject without its own. The entry keeps the previous
+// subject's result if that holds for this one too.
+func (c *Cache[V]) single(subject []byte) *Entry[V] {
+	e := &c.once
+	var note uint8
+	if c.note != nil {
+		note = c.note(subject)
+	}
+	stem := subject[:bytes.LastIndexByte(subject, '.')+1]
+	if e.exact || note != e.Note || len(stem) == 0 || !bytes.Equal(stem, c.stem) {
+		e.valid, e.slot, e.Note = false, slot(subject), note
+		c.stem = append(c.stem[:0], stem...)
+	}
+	return e
+}
+
 // Forget drops all entries.
 func (c *Cache[V]) Forget() {
-	c.byKey, c.last, c.once = nil, nil, Entry[V]{}
+	c.byKey, c.last, c.stem, c.once = nil, nil, nil, Entry[V]{}
 	clear(c.seen)
 }

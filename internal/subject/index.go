@@ -99,6 +99,10 @@ const longList = 256
 type Result[V comparable] struct {
 	Plain  []V        // subscriptions without queue group
 	Queues []Group[V] // one per queue group with a matching member
+
+	// exact says that the lookup compared the subject's last token with a literal one. Otherwise
+	// the result holds for any last token.
+	exact bool
 }
 
 // Empty reports whether nothing matched.
@@ -111,7 +115,7 @@ func (r *Result[V]) reset() {
 	for i := range r.Queues {
 		clear(r.Queues[i].Members)
 	}
-	r.Queues = r.Queues[:0]
+	r.Queues, r.exact = r.Queues[:0], false
 }
 
 // add takes what is subscribed at n. A nil r has enough when there is anything.
@@ -420,6 +424,9 @@ func (l *level[V]) match(subject string, r *Result[V]) (found bool) {
 		tok, rest, more := next(subject)
 		lit := l.lit.get(tok)
 		if !more {
+			if r != nil && l.lit.len() > 0 {
+				r.exact = true
+			}
 			if l.star != nil && r.add(l.star) || lit != nil && r.add(lit) {
 				return true
 			}
