@@ -141,32 +141,27 @@ const maxArgs = 4
 // split cuts line at blanks; k is -1 if there are more than maxArgs arguments
 // or a stray control character.
 func split(line []byte, args *[maxArgs][]byte) (k int) {
-	start := -1
-	for i, b := range line {
-		switch b {
-		case ' ', '\t':
-			if start >= 0 {
-				args[k] = line[start:i]
-				k++
-				start = -1
-			}
-		case '\r', 0:
-			return -1
-		default:
-			if start < 0 {
-				if k == maxArgs {
-					return -1
-				}
-				start = i
-			}
+	for i := 0; i < len(line); i++ {
+		start := i
+		for i < len(line) && (line[i] > ' ' || separators>>line[i]&1 == 0) {
+			i++
 		}
-	}
-	if start >= 0 {
-		args[k] = line[start:]
-		k++
+		if i < len(line) && (line[i] == '\r' || line[i] == 0) {
+			return -1
+		}
+		if i > start {
+			if k == maxArgs {
+				return -1
+			}
+			args[k] = line[start:i]
+			k++
+		}
 	}
 	return k
 }
+
+// separators has a bit for each octet that cannot be part of an argument.
+const separators uint64 = 1<<' ' | 1<<'\t' | 1<<'\r' | 1<<0
 
 // beyond is larger than any limit, and small enough to multiply by ten: 1<<40,
 // or 1<<27 where an int has 32 bits.
