@@ -53,8 +53,11 @@ func (m *Machine) firstLacked(h *hold) uint64 {
 // full returns which limit a message exceeds that could only be kept by removing what an export
 // wants kept. A stream may exceed its limit by one message.
 func (m *Machine) full(subj string, size uint64, b *staged) (limit, error) {
+	if len(m.holds.list) == 0 || m.first() {
+		return "", nil
+	}
 	st := m.store.State()
-	if st.Msgs == 0 || len(m.holds.list) == 0 || m.first() || !m.wanted(st.Last+b.next(), subj) {
+	if st.Msgs == 0 || !m.wanted(st.Last+b.next(), subj) {
 		return "", nil
 	}
 	var msgs, bytes uint64
