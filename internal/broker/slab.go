@@ -4,6 +4,7 @@ import (
 	"math/bits"
 	"sync"
 	"sync/atomic"
+	"weak"
 )
 
 // slab is a pooled buffer. Outbound queues refer to pieces of slabs; a slab
@@ -22,17 +23,41 @@ const (
 
 var slabPools [maxSlabBits - minSlabBits + 1]sync.Pool
 
-// largeSlabs has the larger ones, each of the size that it was made with.
-var largeSlabs sync.Pool
+var largeSlabs largePool
+
+// largePool keeps free slabs above the largest class until the next garbage collection. A
+// sync.Pool would keep one for each processor.
+type largePool struct {
+	mu   sync.Mutex
+	free []weak.Pointer[slab]
+}
+
+// get returns a slab with room for n to 2n octets. It drops the unfit ones that it meets.
+func (p *largePool) get(n int) *slab {
+	p.mu.Lock()
+	for last := len(p.free) - 1; last >= 0; last-- {
+		s := p.free[last].Value()
+		p.free = p.free[:last]
+		if s != nil && cap(s.b) >= n && cap(s.b) <= 2*n {
+			p.mu.Unlock()
+			return s
+		}
+	}
+	p.mu.Unlock()
+	return &slab{b: make([]byte, 0, n)}
+}
+
+func (p *largePool) put(s *slab) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.free = append(p.free, weak.Make(s))
+}
 
 // newSlab returns an empty slab with room for n octets and one reference.
 func newSlab(n int) *slab {
 	class := max(bits.Len(uint(max(n, 1)-1)), minSlabBits)
 	if class > maxSlabBits {
-		s, _ := largeSlabs.Get().(*slab)
-		if s == nil || cap(s.b) < n || cap(s.b) > 2*n {
-			s = &slab{b: make([]byte, 0, n)}
-		}
+		s := largeSlabs.get(n)
 		s.refs.Store(1)
 		return s
 	}
@@ -52,7 +77,7 @@ func (s *slab) release() {
 	class := bits.Len(uint(cap(s.b) - 1))
 	if class > maxSlabBits {
 		s.b = s.b[:0]
-		largeSlabs.Put(s)
+		largeSlabs.put(s)
 		return
 	}
 	if class < minSlabBits || class > maxSlabBits || cap(s.b) != 1<<class {
