@@ -110,6 +110,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	if n.Broker, err = broker.New(opts); err != nil {
 		return n, Exit(ExitConfig, err)
 	}
+	go n.Broker.ID() // derived while the store waits for the disk
 	n.Broker.AnswerSystem()
 	if opts.MaxConn < min(cfg.MaxConnections, fewClients) {
 		log.Warn("the system lets this process open so few files that only so many clients can connect; raise the limit (ulimit -n, LimitNOFILE of systemd)",
@@ -234,8 +235,7 @@ func (n *Node) openStore() error {
 		MaxPayload:    cfg.MaxPayload,
 		Accounts:      streamLimits(cfg),
 		MaxOpenStores: stores,
-		ServerName:    n.Broker.Name(),
-		ServerID:      n.Broker.ID(),
+		ServerName:    n.Broker.Name,
 		Version:       Version,
 		Log:           n.Log,
 		OnFail: func(err error) {

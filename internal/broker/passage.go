@@ -259,7 +259,7 @@ func (x *passage) describe(c *ClientInfo, all bool) *requester {
 	if doc.RTT = c.RTT(); all {
 		start := c.Start().UTC()
 		doc.Start, doc.Host, doc.ID, doc.User, doc.Name, doc.Lang, doc.Version = &start, c.IP, c.ID, c.User, c.Name, c.Lang, c.Version
-		doc.Server, doc.Kind, doc.Type = x.acc.srv.name, "Client", "nats"
+		doc.Server, doc.Kind, doc.Type = x.acc.srv.Name(), "Client", "nats"
 	}
 	return doc
 }

@@ -34,7 +34,7 @@ var ErrServerClosed = errors.New("server closed")
 // Server is a NATS server. Create it with [New], then [Server.Start] it.
 type Server struct {
 	set   atomic.Pointer[settings]
-	id    string
+	id    func() string // derives the ID on its first call
 	key   nkeys.KeyPair // that id is the public half of
 	acc   *Account      // GlobalAccount
 	log   *slog.Logger
@@ -44,7 +44,7 @@ type Server struct {
 	stallFrom            int64
 	stallMax, stuckAfter time.Duration
 
-	name     string // fixed by New
+	name     string // fixed by New; empty: the ID
 	interest func(InterestChange)
 	urls     atomic.Pointer[[]string] // see SetClusterURLs
 
@@ -89,12 +89,12 @@ func New(opts Options) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("make server id: %w", err)
 	}
-	id, err := kp.PublicKey()
-	if err != nil {
-		return nil, fmt.Errorf("make server id: %w", err)
-	}
+	id := sync.OnceValue(func() string {
+		id, _ := kp.PublicKey() // fails only for a malformed seed
+		return id
+	})
 	s := &Server{
-		id: id, key: kp, name: cmp.Or(set.ServerName, id), interest: opts.Interest, log: set.Log, start: time.Now(),
+		id: id, key: kp, name: set.ServerName, interest: opts.Interest, log: set.Log, start: time.Now(),
 		clients: make(map[uint64]*client), refused: make(map[uint64]*client), accounts: make(map[string]*Account), importers: make(map[string]map[*Account]bool), circular: make(map[*Account]bool),
 		stallFrom: min(stallFrom, set.MaxPending/4), stallMax: stallMax, stuckAfter: stuckAfter,
 	}
@@ -378,7 +378,7 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why occasion) []
 	}
 	offered := set.TLS != nil && c.kind == ConnStandard
 	doc, _ := json.Marshal(info{ // can not fail: plain fields
-		ID: s.id, Name: s.Name(), Version: set.Version, Proto: 1, GitCommit: set.GitCommit,
+		ID: s.id(), Name: s.Name(), Version: set.Version, Proto: 1, GitCommit: set.GitCommit,
 		Go: runtime.Version(), Host: host, Port: port, Headers: !set.NoHeaders, Auth: auth,
 		TLS: offered && (first || !set.TLSOptions.Optional), TLSOptional: offered && set.TLSOptions.Optional,
 		TLSVerify:  offered && set.TLS.ClientAuth >= tls.RequireAnyClientCert,
@@ -415,13 +415,14 @@ func (s *Server) ClientURL() string {
 }
 
 // ID returns the server id, a public server nkey ("N...").
-func (s *Server) ID() string { return s.id }
+// The first call in a process takes about two milliseconds.
+func (s *Server) ID() string { return s.id() }
 
 // Key returns the nkey that the id belongs to.
 func (s *Server) Key() nkeys.KeyPair { return s.key }
 
 // Name returns the server name, by default the id.
-func (s *Server) Name() string { return s.name }
+func (s *Server) Name() string { return cmp.Or(s.name, s.id()) }
 
 // Account returns the account of users that belong to no other, [GlobalAccount].
 func (s *Server) Account() *Account { return s.acc }

@@ -69,7 +69,7 @@ type ServerInfo struct {
 func (s *Server) Introduce() ServerInfo {
 	set := s.set.Load()
 	doc := ServerInfo{
-		Name: s.Name(), Host: set.Host, ID: s.id, Cluster: set.Cluster, Version: set.Version, JetStream: set.JetStream, Seq: s.documents.Add(1), Time: time.Now().UTC(),
+		Name: s.Name(), Host: set.Host, ID: s.id(), Cluster: set.Cluster, Version: set.Version, JetStream: set.JetStream, Seq: s.documents.Add(1), Time: time.Now().UTC(),
 	}
 	if set.JetStream {
 		doc.Flags = 1
@@ -166,7 +166,7 @@ func (sys *system) statz(m *Msg) (any, *systemError) {
 		ID       string        `json:"server_id"`
 		Now      time.Time     `json:"now"`
 		Accounts []AccountStat `json:"account_statz"`
-	}{sys.acc.srv.id, time.Now().UTC(), []AccountStat{sys.acc.Stat()}}, nil
+	}{sys.acc.srv.id(), time.Now().UTC(), []AccountStat{sys.acc.Stat()}}, nil
 }
 
 // connzOptions are those of nats-server's CONNZ.
@@ -327,7 +327,7 @@ func (s *Server) connz(o *connzOptions, account string) any {
 		Offset int         `json:"offset"`
 		Limit  int         `json:"limit"`
 		Conns  []connzConn `json:"connections"`
-	}{ID: s.id, Now: now.UTC(), Total: len(conns), Offset: o.Offset, Limit: o.Limit, Conns: []connzConn{}}
+	}{ID: s.id(), Now: now.UTC(), Total: len(conns), Offset: o.Offset, Limit: o.Limit, Conns: []connzConn{}}
 	conns = conns[min(o.Offset, len(conns)):]
 	for _, c := range conns[:min(o.Limit, len(conns))] {
 		doc.Conns = append(doc.Conns, c.doc(o, now))

@@ -221,7 +221,7 @@ func (r *request) audit(response []byte) {
 	if r.client == nil || !r.acc.HasInterest(api.AuditSubject) {
 		return
 	}
-	c, server := r.client, r.front.o.ServerName
+	c, server := r.client, r.front.o.ServerName()
 	r.acc.Announce(api.AuditType, api.AuditSubject, &api.Audit{
 		Server: server, Subject: r.subject, Request: string(r.data), Response: string(response),
 		Client: &api.AuditClient{

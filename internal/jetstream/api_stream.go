@@ -66,7 +66,7 @@ func (r *request) streamInfo() (any, error) {
 		return nil, err
 	}
 	res := &api.StreamInfoResponse{StreamInfo: s.Info(), Paged: &api.Paged{}}
-	res.Cluster = &api.ClusterInfo{Leader: r.front.o.ServerName} // programs read it without asking whether there is a cluster
+	res.Cluster = &api.ClusterInfo{Leader: r.front.o.ServerName()} // programs read it without asking whether there is a cluster
 	if req.DeletedDetails && res.State.NumDeleted > 0 {
 		res.State.Deleted = requests.Deleted(s.replica.Store.Gaps(res.State.FirstSeq, res.State.LastSeq))
 	}

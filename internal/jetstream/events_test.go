@@ -18,7 +18,7 @@ import (
 // TestEvents listens to all events while streams and consumers are made, used,
 // changed and deleted. Order, types and subjects are those of nats-server.
 func TestEvents(t *testing.T) {
-	n := startNode(t, t.TempDir(), func(o *Options) { o.ServerName = "ACME" })
+	n := startNode(t, t.TempDir(), func(o *Options) { o.ServerName = func() string { return "ACME" } })
 	nc, js := n.connect()
 	listener, _ := n.connect()
 	sub, err := listener.SubscribeSync("$JS.EVENT.>")
@@ -148,7 +148,7 @@ func testEventAtEndOfPause(t *testing.T) {
 // TestVersionsInMetadata has what the server adds to metadata shown, and not taken
 // for a part of the configuration when clients send it back.
 func TestVersionsInMetadata(t *testing.T) {
-	n := startNode(t, t.TempDir(), func(o *Options) { o.ServerName = "ACME" })
+	n := startNode(t, t.TempDir(), func(o *Options) { o.ServerName = func() string { return "ACME" } })
 	_, js := n.connect()
 	s := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, AllowMsgTTL: true, Metadata: map[string]string{"mine": "1", "_nats.ver": "9"}})
 	want := map[string]string{"mine": "1", "_nats.ver": "2.15.2", "_nats.level": "5", "_nats.req.level": "1"}

@@ -35,7 +35,8 @@ type Options struct {
 	// [broker.GlobalAccount]; see SetAccounts.
 	Accounts map[string]AccountLimits
 
-	ServerName, ServerID, Version string
+	ServerName func() string
+	Version    string
 
 	// WALBudget is how many octets the log may have before publishers have to wait;
 	// checkpoints make room from half of that on. Default 128 MiB. TableBudget is
@@ -100,6 +101,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.SegmentSize <= 0 {
 		o.SegmentSize = defaultSegmentSize
+	}
+	if o.ServerName == nil {
+		o.ServerName = func() string { return "" }
 	}
 	if o.TableBudget <= 0 {
 		o.TableBudget = DefaultTableBudget
