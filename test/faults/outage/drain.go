@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/udprelay"
@@ -206,27 +208,25 @@ func (t *traffic) hubHolds(ctx context.Context) (n uint64, err error) {
 	return n, err
 }
 
-// hubSettled returns how many rows the hub holds when no more have come for a
-// second: its sockets may have received some that are not stored yet.
-func (t *traffic) hubSettled(ctx context.Context) (last uint64, err error) {
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for since := time.Now(); time.Since(since) < time.Second; {
-		n, err := t.hubHolds(ctx)
-		if err != nil {
-			return 0, err
+// cutAfter returns a channel that is closed when the relay has passed so many octets to the
+// hub and turned into a black hole. Polling the hub instead could miss a fast drain.
+func cutAfter(relay *udprelay.Relay, octets int) <-chan struct{} {
+	done := make(chan struct{})
+	cut := sync.OnceFunc(func() {
+		relay.SetBlackhole(true)
+		close(done)
+	})
+	var passed atomic.Int64
+	relay.OnUp(func(size int) {
+		if passed.Add(int64(size)) >= int64(octets) {
+			cut()
 		}
-		if n != last {
-			last, since = n, time.Now()
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return 0, ctx.Err()
-		}
-	}
-	return last, nil
+	})
+	return done
 }
+
+// rowOctets is a fraction of what a row takes on the link: about 190 octets for the samples.
+const rowOctets = 30
 
 // blackHole is the variant of the same name.
 func (o options) blackHole(ctx context.Context, s *rig.Site, rows []rig.Row) error {
@@ -245,18 +245,17 @@ func (o options) blackHole(ctx context.Context, s *rig.Site, rows []rig.Row) err
 	if err := t.until(ctx, 0.8); err != nil {
 		return err
 	}
+	backlog := int(0.79 * float64(t.total))
+	cut := cutAfter(relay, rowOctets*backlog)
 	if err := s.StartHub(); err != nil {
 		return err
 	}
 	wait, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	if err := s.WaitHub(wait, hubRowsStream, uint64(0.2*float64(t.total))); err != nil {
-		return err
-	}
-	relay.SetBlackhole(true)
-	before, err := t.hubSettled(ctx)
-	if err != nil {
-		return err
+	select {
+	case <-cut:
+	case <-wait.Done():
+		return fmt.Errorf("the drain does not begin: %w", wait.Err())
 	}
 	t.open(int(0.9 * float64(t.total))) // clients do not notice
 	select {
@@ -268,8 +267,12 @@ func (o options) blackHole(ctx context.Context, s *rig.Site, rows []rig.Row) err
 	if err != nil {
 		return err
 	}
-	if before != after || before >= uint64(0.79*float64(t.total)) {
-		return fmt.Errorf("the black hole did not come in the middle of the drain: %d rows at the hub before it, %d after", before, after)
+	plain, _, err := rig.StreamLastAt(ctx, s.HubURL(), plainStream)
+	if err != nil {
+		return err
+	}
+	if after+plain == 0 || after >= uint64(backlog) {
+		return fmt.Errorf("the black hole did not come in the middle of the drain: the hub holds %d rows and %d plain ones", after, plain)
 	}
 	relay.SetBlackhole(false)
 	back := time.Now()

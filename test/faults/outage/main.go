@@ -30,6 +30,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -93,7 +94,7 @@ func (o options) all(ctx context.Context, dir string, programs rig.Programs) err
 	if err != nil {
 		return err
 	}
-	return rig.Cases("outage", o.variants, func(v string) error {
+	one := func(v string) error {
 		s := &rig.Site{
 			Dir: filepath.Join(dir, v), Programs: programs,
 			Exports: []rig.Export{{Stream: rowsStream, To: hubRowsStream}, {Stream: plainStream, To: plainStream}},
@@ -117,7 +118,15 @@ func (o options) all(ctx context.Context, dir string, programs rig.Programs) err
 			err = errors.Join(err, logs(s))
 		}
 		return err
-	})
+	}
+	cases := func(names ...string) error {
+		return rig.Cases("outage", slices.DeleteFunc(names, func(v string) bool { return !slices.Contains(o.variants, v) }), one)
+	}
+	// drain keeps the processors busy. rtt mostly waits, so the others run beside it.
+	err = cases("drain")
+	rtt := make(chan error, 1)
+	go func() { rtt <- cases("rtt") }()
+	return errors.Join(err, cases("blackhole", "reconnect"), <-rtt)
 }
 
 // logs is the end of what the programs said, for the report of a failure.
