@@ -219,11 +219,12 @@ func (o options) catch(ctx context.Context, m mutant, binary string) (string, er
 	defer os.RemoveAll(dir)
 	var cmd *exec.Cmd
 	if m.rig == goTest {
-		cmd = exec.CommandContext(ctx, "go", slices.Concat([]string{"test", "-tags", "mutant_" + m.tag}, m.args)...)
+		cmd = exec.CommandContext(ctx, "go", slices.Concat([]string{"test", "-vet=off", "-tags", "mutant_" + m.tag}, m.args)...)
 		if cmd.Dir, err = rig.ModuleRoot(); err != nil {
 			return "", err
 		}
 		cmd.Dir = filepath.Join(cmd.Dir, m.module)
+		cmd.Env = append(os.Environ(), "GOGC=400") // compiling takes most of the time
 	} else {
 		args := append(slices.Clone(m.args), "-dir", dir, "-"+m.program, binary)
 		for _, p := range m.needs {
