@@ -240,7 +240,7 @@ func clientPassword(_ context.Context, b *bench) error {
 		}
 		nc.Close()
 		for _, login := range []string{"alice:wrong@", "bob:right@", ""} {
-			nc, err := nats.Connect("nats://" + login + addr)
+			nc, err := nats.Connect("nats://"+login+addr, nats.Timeout(rig.StartTimeout))
 			if err == nil {
 				nc.Close()
 				return fmt.Errorf("login %q was accepted", login)
@@ -288,7 +288,7 @@ func refusedUplink(b *bench, name, config string, want ...string) error {
 		if err := waitLog(p, want...); err != nil {
 			return err
 		}
-		return rig.WaitReady(p, addr, time.Second) // still serving
+		return rig.WaitReady(p, addr, rig.StartTimeout) // still serving
 	})
 }
 

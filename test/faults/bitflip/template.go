@@ -164,7 +164,7 @@ func configOf(name string) jetstream.StreamConfig {
 }
 
 func createStreams(ctx context.Context, url string, names ...string) error {
-	nc, err := nats.Connect(url)
+	nc, err := nats.Connect(url, nats.Timeout(rig.StartTimeout))
 	if err != nil {
 		return err
 	}
@@ -183,7 +183,7 @@ func createStreams(ctx context.Context, url string, names ...string) error {
 
 // fill makes the streams and publishes into them.
 func fill(ctx context.Context, url string) (map[string]*streamTemplate, error) {
-	nc, err := nats.Connect(url)
+	nc, err := nats.Connect(url, nats.Timeout(rig.StartTimeout))
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/test/faults/rig"
 )
 
 // state is what a stream beside the publishers' may look like.
@@ -103,7 +105,7 @@ func (b *beside) request(ctx context.Context, js jetstream.JetStream) (err error
 // check compares the streams with what they may look like, and takes over what
 // the request that was not answered has done.
 func (b *beside) check(ctx context.Context, url string) error {
-	nc, err := nats.Connect(url)
+	nc, err := nats.Connect(url, nats.Timeout(rig.StartTimeout))
 	if err != nil {
 		return err
 	}
@@ -134,7 +136,7 @@ func (b *beside) check(ctx context.Context, url string) error {
 }
 
 func deleteStream(ctx context.Context, url, name string) error {
-	nc, err := nats.Connect(url)
+	nc, err := nats.Connect(url, nats.Timeout(rig.StartTimeout))
 	if err != nil {
 		return err
 	}

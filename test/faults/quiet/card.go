@@ -46,7 +46,7 @@ func (o options) card(ctx context.Context, s *rig.Site) (err error) {
 	if err := errors.Join(s.Prepare(), s.StartEdge(), s.CreateStream(ctx, stream, "p.>")); err != nil {
 		return err
 	}
-	nc, err := nats.Connect(s.EdgeURL())
+	nc, err := nats.Connect(s.EdgeURL(), nats.Timeout(rig.StartTimeout))
 	if err != nil {
 		return err
 	}

@@ -136,11 +136,12 @@ func (c *crowd) stateSize(ctx context.Context) error {
 		return err
 	}
 	for {
-		s, err := js.Stream(ctx, "KV_"+edges.Bucket)
-		if err != nil {
+		var st jetstream.StreamState
+		if s, err := js.Stream(ctx, "KV_"+edges.Bucket); err == nil {
+			st = s.CachedInfo().State
+		} else if !errors.Is(err, jetstream.ErrStreamNotFound) { // the hub creates it with its first write
 			return fmt.Errorf("bucket %s: %w", edges.Bucket, err)
 		}
-		st := s.CachedInfo().State
 		if st.Msgs > uint64(len(c.edges)) { // one key is the hub's own
 			return limit("the fleet's state in its bucket", float64(st.Bytes)/1000, float64(len(c.edges)+1), "KB")
 		}

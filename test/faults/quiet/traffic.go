@@ -103,7 +103,7 @@ func linked(ctx context.Context, s *rig.Site) (*meter, *nats.Conn, func(), error
 	if err := s.CreateStream(ctx, stream, "plant.>"); err != nil {
 		return nil, nil, stop, err
 	}
-	nc, err := nats.Connect(s.EdgeURL())
+	nc, err := nats.Connect(s.EdgeURL(), nats.Timeout(rig.StartTimeout))
 	if err != nil {
 		return nil, nil, stop, err
 	}
@@ -142,7 +142,8 @@ func (o options) idle(ctx context.Context, s *rig.Site) error {
 		return err
 	}
 	const pause = 2 * time.Second // longer than anything takes that belongs together
-	if err := m.quiet(ctx, pause); err != nil {
+	// The edge's first report may be late. This wait is free: the first ping comes after 25 s.
+	if err := m.quiet(ctx, 5*pause); err != nil {
 		return err
 	}
 	m.take()

@@ -20,6 +20,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -94,6 +96,22 @@ func FreeUDPPort() (int, error) {
 // lowestPort is the first of those that FreePort chooses from.
 const lowestPort = 10_000
 
+// A process tries ports in one random order. It thus never gets a port twice whose program
+// has yet to start.
+var (
+	portOrder  = sync.OnceValue(func() []int { return rand.Perm(1 << 16) })
+	portsTried atomic.Uint32
+)
+
+// nextPort returns the next port to try below end.
+func nextPort(end int) int {
+	for {
+		if port := portOrder()[uint16(portsTried.Add(1))]; port >= lowestPort && port < end {
+			return port
+		}
+	}
+}
+
 func freePort(listen func(port int) (io.Closer, error)) (int, error) {
 	end := 32_768
 	if b, err := os.ReadFile("/proc/sys/net/ipv4/ip_local_port_range"); err == nil {
@@ -106,7 +124,7 @@ func freePort(listen func(port int) (io.Closer, error)) (int, error) {
 	}
 	var last error
 	for range 1000 {
-		port := lowestPort + rand.IntN(end-lowestPort)
+		port := nextPort(end)
 		l, err := listen(port)
 		if err == nil {
 			return port, l.Close()

@@ -123,7 +123,7 @@ func (o options) one(ctx context.Context, name, dir string, programs rig.Program
 
 // purge removes the edge's messages before a sequence.
 func (t *test) purge(ctx context.Context, below uint64) error {
-	nc, err := nats.Connect(t.site.EdgeURL())
+	nc, err := nats.Connect(t.site.EdgeURL(), nats.Timeout(rig.StartTimeout))
 	if err != nil {
 		return err
 	}
@@ -146,12 +146,12 @@ func (t *test) atHub(ctx context.Context, msgs int) error {
 	return t.site.WaitHub(ctx, hubStream, uint64(msgs))
 }
 
-// begin starts publishers; the returned function ends them.
-func (t *test) begin(ctx context.Context) func() error {
+// begin starts publishers; the returned function ends them. pace may be nil.
+func (t *test) begin(ctx context.Context, pace func(context.Context) error) func() error {
 	crew := &rig.Crew{}
 	for range 3 {
 		crew.Loads = append(crew.Loads, &rig.Load{
-			URL: t.site.EdgeURL(), Prefix: fmt.Sprintf("plant.%d.", t.next), Publisher: t.next, Window: 32,
+			URL: t.site.EdgeURL(), Prefix: fmt.Sprintf("plant.%d.", t.next), Publisher: t.next, Window: 32, Pace: pace,
 			Ledger: t.ledger, Rows: &rig.Endless{Seed: uint64(t.next) + 11},
 		})
 		t.next++
@@ -159,10 +159,13 @@ func (t *test) begin(ctx context.Context) func() error {
 	return crew.Go(ctx)
 }
 
-// publish lets at least o.rows publishes be acknowledged.
+// publish has o.rows publishes acknowledged. It leaves none in flight, which could arrive after
+// the hub was counted.
 func (t *test) publish(ctx context.Context) error {
 	before, _ := t.ledger.Acknowledged()
-	stop := t.begin(ctx)
+	var gate rig.Gate
+	gate.Open(t.o.rows)
+	stop := t.begin(ctx, gate.Pass)
 	wait, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("publishing stalls"))
 	defer cancel()
 	return errors.Join(t.ledger.WaitAcknowledged(wait, before+t.o.rows), stop())
@@ -324,7 +327,7 @@ func (t *test) goBack(ctx context.Context, copied string, st status, before func
 
 // load is the case of the same name.
 func (t *test) load(ctx context.Context) error {
-	stop := t.begin(ctx)
+	stop := t.begin(ctx, nil)
 	err := t.ledger.WaitAcknowledged(ctx, t.o.rows)
 	since := t.ledger.Sent()
 	select {

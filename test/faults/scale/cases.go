@@ -540,7 +540,7 @@ func (b *bench) idle(ctx context.Context) error {
 	if err := b.fill(ctx, "before", f, count(20_000)); err != nil {
 		return err
 	}
-	nc, err := nats.Connect(b.site.EdgeURL())
+	nc, err := nats.Connect(b.site.EdgeURL(), nats.Timeout(rig.StartTimeout))
 	if err != nil {
 		return err
 	}

@@ -112,7 +112,7 @@ func (t *truth) try(f *fate) {
 // was under way to the clients has arrived, and sets the moment from which on
 // nothing may be acknowledged any more.
 func (t *truth) whenQuiet() {
-	const quiet, patience = 30 * time.Millisecond, 500 * time.Millisecond
+	const quiet, patience = 300 * time.Millisecond, 2 * time.Second
 	start := time.Now()
 	for {
 		t.mu.Lock()

@@ -20,7 +20,7 @@ import (
 // furnish makes streams of the other kinds, with consumers in the middle of their
 // work, and a bucket.
 func furnish(ctx context.Context, url string) error {
-	nc, err := nats.Connect(url)
+	nc, err := nats.Connect(url, nats.Timeout(rig.StartTimeout))
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func furnish(ctx context.Context, url string) error {
 type view map[string]string
 
 func look(ctx context.Context, url string) (view, error) {
-	nc, err := nats.Connect(url)
+	nc, err := nats.Connect(url, nats.Timeout(rig.StartTimeout))
 	if err != nil {
 		return nil, err
 	}
