@@ -269,7 +269,7 @@ func newWorld(t *testing.T, url string) *world {
 	t.Helper()
 	w := &world{t: t}
 	for i, name := range names {
-		nc, err := nats.Connect(url, nats.UserInfo(name, "p"), nats.Name(name))
+		nc, err := nats.Connect(url, nats.UserInfo(name, "p"), nats.Name(name), nats.Timeout(time.Minute))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -192,7 +192,7 @@ func (s *setting) ask(t *testing.T, cells map[string]*cell, outcomes map[string]
 		if who == "own" {
 			name = private
 		}
-		nc, err := nats.Connect(url, login, nats.Name(name), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+		nc, err := nats.Connect(url, login, nats.Name(name), nats.Timeout(time.Minute), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 		if err != nil {
 			t.Fatal(who, err)
 		}

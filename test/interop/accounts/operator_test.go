@@ -129,7 +129,7 @@ func TestAccountOfOperator(t *testing.T) {
 		var nc *nats.Conn
 		for _, who := range []string{"own", "system"} { // accounts are there once somebody logs in
 			var err error
-			if nc, err = nats.Connect(url, s.logins[who]); err != nil {
+			if nc, err = nats.Connect(url, s.logins[who], nats.Timeout(time.Minute)); err != nil {
 				t.Fatal(err)
 			}
 			defer nc.Close()

@@ -154,7 +154,7 @@ func runAll(dir, peer, binary, cli string, pick *regexp.Regexp) (out []outcome, 
 		return nil, err
 	}
 	url := "nats://" + rig.Addr(port)
-	nc, err := nats.Connect(url)
+	nc, err := nats.Connect(url, nats.Timeout(rig.StartTimeout))
 	if err != nil {
 		return nil, err
 	}

@@ -161,11 +161,8 @@ func (r *runner) ready(p *process, b *background) error {
 		return p.until(b.when)
 	}
 	for end := time.Now().Add(stepTimeout); time.Now().Before(end); {
-		// Without interest the server answers at once; with interest the
-		// message reaches the command, which need not answer it.
-		_, err := r.nc.Request(b.on, []byte("probe"), 100*time.Millisecond)
-		if !errors.Is(err, nats.ErrNoResponders) {
-			return nil
+		if heard, err := r.probe(b.on); heard || err != nil {
+			return err
 		}
 		select {
 		case <-p.done:
@@ -174,6 +171,20 @@ func (r *runner) ready(p *process, b *background) error {
 		}
 	}
 	return fmt.Errorf("nobody listens on %s after %v", b.on, stepTimeout)
+}
+
+// probe reports whether anybody listens on a subject. A listener need not answer, but the
+// server's "no responders" precedes its answer to the flush.
+func (r *runner) probe(subject string) (bool, error) {
+	sub, err := r.nc.SubscribeSync(nats.NewInbox())
+	if err != nil {
+		return false, err
+	}
+	if err := errors.Join(r.nc.PublishRequest(subject, sub.Subject, []byte("probe")), r.nc.FlushTimeout(stepTimeout)); err != nil {
+		return false, err
+	}
+	_, err = sub.NextMsg(100 * time.Millisecond)
+	return !errors.Is(err, nats.ErrNoResponders), sub.Unsubscribe()
 }
 
 // run1 runs a command that must succeed.
