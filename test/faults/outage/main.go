@@ -122,11 +122,11 @@ func (o options) all(ctx context.Context, dir string, programs rig.Programs) err
 	cases := func(names ...string) error {
 		return rig.Cases("outage", slices.DeleteFunc(names, func(v string) bool { return !slices.Contains(o.variants, v) }), one)
 	}
-	// drain keeps the processors busy. rtt mostly waits, so the others run beside it.
-	err = cases("drain")
+	// The drains would disturb the measurements. These mostly wait, so they run side by side.
+	err = cases("drain", "blackhole")
 	rtt := make(chan error, 1)
 	go func() { rtt <- cases("rtt") }()
-	return errors.Join(err, cases("blackhole", "reconnect"), <-rtt)
+	return errors.Join(err, cases("reconnect"), <-rtt)
 }
 
 // logs is the end of what the programs said, for the report of a failure.
