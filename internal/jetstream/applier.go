@@ -31,6 +31,7 @@ type applier struct {
 	answers proposal.Answers
 	touched []*Stream // by the current commit
 	octets  int64     // applied by the current commit
+	largest int       // octets of its largest record
 }
 
 // onCommit applies committed records. The log makes one call at a time.
@@ -59,11 +60,12 @@ func (a *applier) onCommit(records []wal.Record) {
 	}
 	a.answers.Flush() // after committed: DurableState includes every acknowledged message
 	if a.checkpointer.Due(a.octets) {
+		a.checkpointer.Expect(a.largest)
 		a.checkpointer.Regulate()
 		a.checkpointer.Wake()
 	}
 	clear(a.touched)
-	a.touched, a.octets = a.touched[:0], 0
+	a.touched, a.octets, a.largest = a.touched[:0], 0, 0
 }
 
 // applyGroup applies consecutive records of one group. Its error is fatal.
@@ -130,6 +132,7 @@ func (a *applier) applyStream(s *Stream, run []wal.Record) (n int, err error) {
 		}
 		a.answers.Applied(tag, s.acc, &res)
 		a.octets += int64(len(rec.Data))
+		a.largest = max(a.largest, len(rec.Data))
 	}
 	if svc != nil {
 		svc.SettleLocked()

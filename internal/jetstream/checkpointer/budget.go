@@ -42,6 +42,12 @@ func (b Budget) limits(free int64) (tables, burst int64) {
 		min(Burst*b.Tables, max(free/burstPart, 2*space.MinBallast))
 }
 
+// besideRecord returns the part of burst left for tables while records of that size arrive, so
+// that the record which shuts the gate still fits. It keeps twice the limit that starts checkpoints.
+func besideRecord(limit, burst, record int64) int64 {
+	return max(burst-record, min(burst, 2*limit))
+}
+
 // CheckEvery is after how many octets of records it is looked at the budget again.
 func (b Budget) CheckEvery() int64 { return min(1<<20, b.Log/64, b.Tables/16) }
 

@@ -70,6 +70,7 @@ type Checkpointer struct {
 
 	tables atomic.Int64 // octets of all
 	limit  atomic.Int64 // of tables, with the room there is
+	record atomic.Int64 // octets, see Expect
 	// Where publishers wait: for the log to be shortened, and for tables.
 	logGate, tableGate gate
 }

@@ -237,6 +237,24 @@ func TestPass(t *testing.T) {
 	}
 }
 
+func TestLargeRecordsShutTheGateEarlier(t *testing.T) {
+	for _, test := range []struct {
+		record int
+		most   int64 // of tables, with the gate open
+	}{{0, 60}, {1, 59}, {10, 50}, {1000, 20}} {
+		r := newRig(t, 1)
+		s := r.add("a", 0, 0)
+		r.Expect(test.record)
+		for _, table := range []int64{test.most + 1, test.most} {
+			s.table.Set(table)
+			r.Regulate()
+			if shut := r.tableGate.shut.Load(); shut != (table > test.most) {
+				t.Errorf("records of %d octets, tables of %d: shut is %t", test.record, table, shut)
+			}
+		}
+	}
+}
+
 func TestReplaying(t *testing.T) {
 	r := newRig(t, 1)
 	r.o.Budget = Budget{Log: 6400, Tables: 160} // looked at every 10 octets

@@ -12,6 +12,9 @@ func (c *Checkpointer) Due(octets int64) bool {
 	return true
 }
 
+// Expect sets the size of the records that Regulate leaves room for.
+func (c *Checkpointer) Expect(octets int) { c.record.Store(int64(octets)) }
+
 // Regulate shuts and opens the gates, so that publishers cannot outrun the checkpoints.
 func (c *Checkpointer) Regulate() {
 	free, err := c.o.Space.Free()
@@ -26,7 +29,7 @@ func (c *Checkpointer) Regulate() {
 	}
 	c.limit.Store(limit)
 	c.logGate.set(c.o.Log.Size() > c.o.Budget.Log)
-	c.tableGate.set(c.tables.Load() > burst)
+	c.tableGate.set(c.tables.Load() > besideRecord(limit, burst, c.record.Load()))
 }
 
 // Pass is called before something is added to a stream. It waits while the log exceeds its
