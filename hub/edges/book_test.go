@@ -45,7 +45,7 @@ func startHub(t testing.TB, dir string, now time.Time, edges ...fleet.Edge) *hub
 	if h.broker, err = broker.New(broker.Options{Host: "127.0.0.1", Port: -1, JetStream: true, AfterRead: func() { kick() }}); err != nil {
 		t.Fatal(err)
 	}
-	if h.engine, err = engine.Open(engine.Options{Account: h.broker.Account(), Dir: dir, ServerName: "test"}); err != nil {
+	if h.engine, err = engine.Open(engine.Options{Account: h.broker.Account(), Dir: dir}); err != nil {
 		t.Fatal(err)
 	}
 	kick = h.engine.AfterRead

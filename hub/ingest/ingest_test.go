@@ -51,7 +51,7 @@ func startNode(t testing.TB, dir string, mods ...func(*engine.Options)) *node {
 	if n.broker, err = broker.New(broker.Options{Host: "127.0.0.1", Port: -1, JetStream: true, AfterRead: func() { kick() }}); err != nil {
 		t.Fatal(err)
 	}
-	o := engine.Options{Account: n.broker.Account(), Dir: dir, ServerName: "test"}
+	o := engine.Options{Account: n.broker.Account(), Dir: dir}
 	for _, mod := range mods {
 		mod(&o)
 	}
