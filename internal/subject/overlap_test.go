@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	_ "petiole/internal/seeded"
 )
 
 // The index agrees with a comparison of all pairs.

@@ -3,6 +3,7 @@ package memstore
 import (
 	"testing"
 
+	_ "petiole/internal/seeded"
 	"petiole/storage"
 	"petiole/storage/storetest"
 )
