@@ -44,6 +44,9 @@ const (
 	worthPart = 4
 	// spareRoom is how much a compaction leaves free on the file system.
 	spareRoom = 64 << 20
+	// indexSlice is how many octets of an index are copied and synced at once. A longer
+	// sync would delay the log's.
+	indexSlice = 512 << 10
 )
 
 // CompactOptions tune Compact. The zero value is ready for use.
@@ -270,7 +273,10 @@ func (c *compaction) run() error {
 			c.o.step()
 		}
 		if end {
-			return c.finish()
+			release := vfs.Pin(c.s.image.path)
+			err := c.finish()
+			release(c.ctx)
+			return err
 		}
 		if err := c.erase(); err != nil {
 			return err
@@ -534,7 +540,7 @@ func (c *compaction) bucket(name []byte, seal sealer) error {
 			n := 0
 			cur := tx.Bucket(name).Cursor()
 			k, v := cur.Seek(from)
-			for ; k != nil && n < rewriteSlice; k, v = cur.Next() {
+			for ; k != nil && n < indexSlice; k, v = cur.Next() {
 				if _, err := seal.open(k, v); err != nil {
 					return im.corruptIndex(fmt.Sprintf("bucket %q, key %x", name, k), err)
 				}
@@ -551,7 +557,11 @@ func (c *compaction) bucket(name []byte, seal sealer) error {
 				return err
 			}
 		}
-		if err := c.w.commit(); err != nil {
+		err := c.w.commit()
+		if err == nil && from != nil {
+			err = c.w.sync()
+		}
+		if err != nil {
 			return err
 		}
 	}
