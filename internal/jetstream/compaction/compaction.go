@@ -19,6 +19,7 @@ type Stream interface {
 	String() string         // its name in logs
 	File() *filestore.Store // nil if it is in memory
 	Repairing() bool        // its file is being repaired
+	Removing() bool         // a long removal runs, which would outdate a copy
 	Checkpoint() error
 	// Postponed is told why the file cannot be made smaller yet; nil if it can, or is as
 	// small as need be.
@@ -83,7 +84,7 @@ func (c *Compactor) compactAll(ctx context.Context) error {
 	c.s.forget(c.o.Serves)
 	for s := range c.o.Streams {
 		f := s.File()
-		if f == nil || !f.IsOpen() || s.Repairing() {
+		if f == nil || !f.IsOpen() || s.Repairing() || s.Removing() {
 			continue
 		}
 		st := f.State()

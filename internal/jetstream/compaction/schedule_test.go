@@ -18,6 +18,7 @@ type fake struct{ name string }
 func (f *fake) String() string       { return f.name }
 func (*fake) File() *filestore.Store { return nil }
 func (*fake) Repairing() bool        { return false }
+func (*fake) Removing() bool         { return false }
 func (*fake) Checkpoint() error      { return nil }
 func (*fake) Postponed(error)        {}
 

@@ -55,6 +55,13 @@ func (r *Replica) BetweenCheckpoints(fn func(storage.Store) error) error {
 // Repairing reports whether an online repair runs.
 func (r *Replica) Repairing() bool { return r.Repair.Running() }
 
+// Removing reports whether a removal in pieces is unfinished.
+func (r *Replica) Removing() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.Machine.Removal() != nil
+}
+
 // Busy reports whether a long online repair prevents checkpoints.
 func (r *Replica) Busy() bool { return r.Repair.Long() }
 
