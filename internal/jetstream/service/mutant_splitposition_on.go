@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"slices"
 	"sync"
+	"time"
 
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
@@ -46,7 +47,9 @@ func splitPosition(s *Intake, in *command.Ingest, finish func(proposal.Result)) 
 	record := second.AppendTo(nil)
 
 	stored := &proposal.Call{Done: func(proposal.Result) {
+		due := time.Now().Add(50 * time.Millisecond) // a kill falls in between on a fast disk, too
 		queue <- func() {
+			time.Sleep(time.Until(due))
 			if err := s.env.Order.Propose(s.r.Group, &proposal.Call{Done: finish}, record); err != nil {
 				fail(err)
 			}
