@@ -31,14 +31,19 @@ const (
 
 // arena hands out byte slices that live as long as a transaction.
 type arena struct {
-	free []byte
-	used [][]byte // what free was taken from
-	next int      // of used, which is free from here on
+	free  []byte
+	used  [][]byte // what free was taken from
+	next  int      // of used, which is free from here on
+	small int      // octets allocated singly: a small checkpoint needs no block
 }
 
 // take returns an empty slice with room for n octets.
 func (a *arena) take(n int) []byte {
 	if n > arenaSize/4 {
+		return make([]byte, 0, n)
+	}
+	if a.small+n <= arenaSize/16 {
+		a.small += n
 		return make([]byte, 0, n)
 	}
 	if len(a.free) < n {
@@ -402,6 +407,9 @@ func (s *Store) Checkpoint() error {
 	r := s.reclaimer()
 	err := r.slice()
 	if !passable(err) {
+		return fail(err)
+	}
+	if err := s.install(); err != nil {
 		return fail(err)
 	}
 	if err := s.writeFloor(); err != nil {

@@ -105,7 +105,7 @@ func (s *Store) Waste() (Waste, error) {
 	}
 	st := s.State()
 	w := Waste{Live: int64(st.Bytes)}
-	f, err := os.Open(im.path)
+	f, err := s.openRaw()
 	if err != nil {
 		return w, fmt.Errorf("look at message store: %w", err)
 	}
@@ -170,6 +170,9 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) (CompactReport, e
 	im := s.image
 	fail := func(err error) (CompactReport, error) {
 		return CompactReport{}, fmt.Errorf("compact %s: %w", im.path, err)
+	}
+	if err := s.Install(); err != nil {
+		return fail(err)
 	}
 	if !s.compacting.TryLock() {
 		return fail(fmt.Errorf("%w: another one is running", ErrPostponed))

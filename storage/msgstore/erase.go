@@ -36,6 +36,9 @@ const eraseStep = 4 << 20
 // error it has to be done again.
 func (s *Store) Erase(seqs []uint64, pace func(octets int) error) error {
 	fail := func(err error) error { return fmt.Errorf("erase messages in %s: %w", s.image.path, err) }
+	if err := s.Install(); err != nil {
+		return fail(err)
+	}
 	if err := s.dropRecords(seqs); err != nil {
 		return fail(err)
 	}

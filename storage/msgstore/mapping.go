@@ -104,6 +104,9 @@ func (s *Store) Room() (int64, error) {
 // storage.ErrNoAddresses if there is no room for one, and the store goes on with
 // the map that it had. Readers wait. The caller holds s.checkpoint.
 func (s *Store) widen() error {
+	if err := s.install(); err != nil {
+		return err
+	}
 	im := s.image
 	im.mu.Lock()
 	defer im.mu.Unlock()

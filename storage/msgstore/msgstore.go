@@ -75,6 +75,9 @@ type Options struct {
 	// shows writes whose sync has failed. What a power cut could take back
 	// must not have the log trimmed. It is for the first opening of a process.
 	Inherited bool
+	// Draft creates the store without a sync, if its directory does not exist. Install or
+	// the first checkpoint makes it durable. If it is closed before, Open finds no store.
+	Draft bool
 	// Damaged is called when a removal has gone round damage, once until the
 	// store is repaired: the store goes on, but Repair is due. It is called
 	// from within the store, must not use it, and not block. Nil is nobody.
@@ -107,7 +110,8 @@ type Store struct {
 	log        *slog.Logger
 	noSync     bool // tests only
 	applied    atomic.Uint64
-	checkpoint sync.Mutex // one at a time
+	draft      atomic.Bool // not installed yet; changes under checkpoint
+	checkpoint sync.Mutex  // one at a time
 	// written is the frozen set if the file has it already, though a checkpoint
 	// failed after that. Guarded by checkpoint.
 	written table.Frozen
@@ -136,7 +140,13 @@ func Open(dir string, o Options) (*Store, error) {
 	if o.Log == nil {
 		o.Log = slog.Default()
 	}
-	if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
+	if o.Draft && canDraft(dir) {
+		return openDraft(dir, o)
+	}
+	path := filepath.Join(dir, FileName)
+	_, statErr := os.Stat(path)
+	missing := errors.Is(statErr, fs.ErrNotExist)
+	if missing { // a draft may have left the directory, unsynced
 		if err := errors.Join(vfs.OS.MkdirAll(dir), boltfile.SyncDir(filepath.Dir(dir))); err != nil {
 			return nil, fmt.Errorf("open message store: %w", failure(err))
 		}
@@ -160,9 +170,6 @@ func Open(dir string, o Options) (*Store, error) {
 	default:
 		return nil, fmt.Errorf("open message store: %w", floorErr)
 	}
-	path := filepath.Join(dir, FileName)
-	_, statErr := os.Stat(path)
-	missing := errors.Is(statErr, fs.ErrNotExist)
 	if missing && floorErr == nil && o.WALOldest != 1 && !o.AcceptStale {
 		// Do not make a new one: it would look as if nothing had been.
 		return nil, fmt.Errorf("open message store: %w", &StaleError{
@@ -184,12 +191,8 @@ func Open(dir string, o Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{image: newImage(path, db), log: o.Log, noSync: o.noSync, floor: floor}
-	s.image.wrote, s.image.mapping = o.Wrote, o.mapping()
-	if o.slice > 0 {
-		s.image.slice = o.slice
-	}
-	s.Table = table.New(s.image, path)
+	s := newStore(path, db, o)
+	s.floor = floor
 	if err = boltfile.CheckBranches(db); err == nil {
 		err = s.load(o.lazy)
 	}
@@ -205,12 +208,7 @@ func Open(dir string, o Options) (*Store, error) {
 	if err != nil {
 		return nil, errors.Join(err, s.image.close())
 	}
-	if o.lazy {
-		table.Keep(s.Table, 1)
-	}
-	if o.Damaged != nil {
-		table.OnDamage(s.Table, o.Damaged)
-	}
+	s.configureTable(o)
 	if err := removeLeftovers(path); err != nil {
 		s.log.Warn("What a repair or compaction that was cut short has left could not be removed.", "error", err)
 	}
@@ -226,14 +224,47 @@ func Open(dir string, o Options) (*Store, error) {
 	return s, nil
 }
 
+// newStore returns a store on an open file. Its table is not loaded yet.
+func newStore(path string, db *bbolt.DB, o Options) *Store {
+	s := &Store{image: newImage(path, db), log: o.Log, noSync: o.noSync}
+	s.image.wrote, s.image.mapping = o.Wrote, o.mapping()
+	if o.slice > 0 {
+		s.image.slice = o.slice
+	}
+	s.Table = table.New(s.image, path)
+	return s
+}
+
+// configureTable applies the options to the loaded table.
+func (s *Store) configureTable(o Options) {
+	if o.lazy {
+		table.Keep(s.Table, 1)
+	}
+	if o.Damaged != nil {
+		table.OnDamage(s.Table, o.Damaged)
+	}
+}
+
 // openFile opens the file at path; if there is none, init (nil: an empty
 // database) lays it out.
 func openFile(path string, noSync bool, m mapping, init func(*bbolt.Tx) error) (*bbolt.DB, error) {
-	mmap, limit := m.of(lengthOf(path)), 0
+	o := boltOptions(lengthOf(path), m)
+	o.NoSync = noSync
+	db, err := boltfile.Open(path, o, init)
+	if err != nil {
+		return nil, err
+	}
+	db.AllocSize = allocSize
+	return db, nil
+}
+
+// boltOptions returns the options for a file of that length.
+func boltOptions(length int64, m mapping) bbolt.Options {
+	mmap, limit := m.of(length), 0
 	if m.limit > 0 {
 		limit = mmap
 	}
-	db, err := boltfile.Open(path, bbolt.Options{
+	return bbolt.Options{
 		// The list of free pages is part of every commit (8 octets a free
 		// page), or opening would have to walk the whole file.
 		NoFreelistSync:  false,
@@ -241,14 +272,8 @@ func openFile(path string, noSync bool, m mapping, init func(*bbolt.Tx) error) (
 		InitialMmapSize: mmap,
 		MaxSize:         limit,
 		NoStatistics:    true,
-		NoSync:          noSync,
 		PageSize:        pageSize,
-	}, init)
-	if err != nil {
-		return nil, err
 	}
-	db.AllocSize = allocSize
-	return db, nil
 }
 
 // layout returns what lays out the file of a new store with that identity.
@@ -409,7 +434,7 @@ func (s *Store) Destroy() error {
 		return err
 	}
 	dir := filepath.Dir(s.image.path)
-	for _, path := range []string{filepath.Join(dir, FloorName), s.image.path} {
+	for _, path := range []string{filepath.Join(dir, FloorName), s.image.path, s.image.path + boltfile.DraftSuffix} {
 		if err := boltfile.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("destroy message store: %w", err)
 		}

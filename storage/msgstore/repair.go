@@ -334,6 +334,9 @@ func (s *Store) Repair(ctx context.Context, alone func(step func() error) error)
 	if s.Closed() {
 		return RepairReport{}, storage.ErrClosed
 	}
+	if err := s.install(); err != nil {
+		return RepairReport{}, err
+	}
 	im := s.image
 	r := &RepairReport{File: im.path}
 	k := table.Know(s.Table)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 
 	"go.etcd.io/bbolt"
 	"golang.org/x/time/rate"
@@ -246,7 +245,7 @@ func (sc *scrub) metas() error {
 	var damage []boltpages.Damage
 	for range scrubTries {
 		damage = nil
-		f, err := os.Open(sc.s.image.path)
+		f, err := sc.s.openRaw()
 		if err != nil {
 			return err
 		}

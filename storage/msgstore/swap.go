@@ -33,6 +33,9 @@ func (s *Store) swapFile(newPath, park string) error {
 	if im.failed.Load() {
 		return fail(storage.ErrFailed)
 	}
+	if err := s.install(); err != nil {
+		return fail(err)
+	}
 	if _, err := os.Stat(newPath); err != nil {
 		return fail(err) // opening would make it
 	}

@@ -771,6 +771,8 @@ func (tap) Done(op boltfile.Op, name, newname string) {
 	}
 	dir := filepath.Dir(name)
 	switch op {
+	case boltfile.OpCreate:
+		d.file(name).dirty = true
 	case boltfile.OpRename:
 		f := d.names[name]
 		if f == nil {

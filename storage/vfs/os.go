@@ -101,6 +101,9 @@ func (o osFS) MkdirAll(dir string) error {
 	return o.SyncDir(parent)
 }
 
+// Mkdir makes one directory, which inherits its owner. It is durable after SyncDir of its parent.
+func Mkdir(dir string) error { return mkdir(dir) }
+
 func (osFS) List(dir string) ([]string, error) {
 	f, err := os.Open(dir)
 	if err != nil {

@@ -113,7 +113,7 @@ func fromSystem(err error) bool {
 }
 
 func create(path string, o bbolt.Options, init func(*bbolt.Tx) error) error {
-	tmp := path + ".new"
+	tmp := path + DraftSuffix
 	if err := Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

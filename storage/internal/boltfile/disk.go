@@ -22,6 +22,7 @@ const (
 	OpSyncDir           // entries of a directory are on disk from now on
 	OpSync              // so are the contents of a file
 	OpRefresh           // and they are read from disk from now on
+	OpCreate            // of a file, without a sync
 )
 
 // Tap sees what the functions below do to files, and may make them fail. It is
@@ -109,6 +110,18 @@ func do(op Op, name, newname string, change func() error) error {
 	}
 	(*t).Done(op, name, newname)
 	return nil
+}
+
+// Create writes a new file. Its name is durable after SyncDir, its contents after Sync.
+func Create(name string, contents []byte) error {
+	return do(OpCreate, name, "", func() error {
+		f, err := vfs.Create(name)
+		if err != nil {
+			return err
+		}
+		_, err = f.WriteAt(contents, 0)
+		return errors.Join(err, f.Close())
+	})
 }
 
 // Rename renames a file within its directory; durable only after SyncDir.

@@ -1,0 +1,94 @@
+package msgstore
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+
+	"petiole/storage"
+	"petiole/storage/internal/boltfile"
+	"petiole/storage/vfs"
+)
+
+// A draft is a new store that has not been synced. Its file has a temporary name, so a later
+// process finds either no store or a whole one. Its owner's log must hold all of its contents,
+// as it does for any store without a checkpoint.
+
+// canDraft reports whether a store in dir can start as a draft. Windows renames no open file.
+func canDraft(dir string) bool {
+	_, err := os.Stat(dir)
+	return errors.Is(err, fs.ErrNotExist) && runtime.GOOS != "windows"
+}
+
+// openDraft creates dir with an empty store. It writes all files, so that a full disk shows now.
+func openDraft(dir string, o Options) (*Store, error) {
+	fail := func(err error) (*Store, error) { return nil, fmt.Errorf("create message store: %w", failure(err)) }
+	if err := vfs.OS.MkdirAll(filepath.Dir(dir)); err != nil {
+		return fail(err)
+	}
+	if err := vfs.Mkdir(dir); err != nil {
+		return fail(err)
+	}
+	if err := boltfile.Create(filepath.Join(dir, FloorName), make([]byte, 2*floorSlot)); err != nil {
+		return fail(err)
+	}
+	var uid [16]byte
+	_, _ = rand.Read(uid[:]) // never fails
+	path := filepath.Join(dir, FileName)
+	db, err := boltfile.OpenDraft(path, boltOptions(0, o.mapping()), layout(uid))
+	if err != nil {
+		return fail(err)
+	}
+	db.AllocSize = allocSize
+	s := newStore(path, db, o)
+	s.draft.Store(true)
+	if err := s.load(o.lazy); err != nil {
+		return nil, errors.Join(err, s.image.close())
+	}
+	s.configureTable(o)
+	return s, nil
+}
+
+// Install makes a draft durable under its final name, without a checkpoint. It does nothing to
+// other stores. It can be retried if room or descriptors were short.
+func (s *Store) Install() error {
+	if !s.draft.Load() {
+		return nil
+	}
+	s.checkpoint.Lock()
+	defer s.checkpoint.Unlock()
+	if s.Closed() {
+		return storage.ErrClosed
+	}
+	return s.install()
+}
+
+// install is Install for a caller that holds s.checkpoint.
+func (s *Store) install() error {
+	if !s.draft.Load() {
+		return nil
+	}
+	im, err := s.image, storage.ErrFailed
+	if !im.failed.Load() {
+		err = s.ended(boltfile.Install(im.db, im.path))
+	}
+	if err != nil {
+		return fmt.Errorf("install %s: %w", im.path, err)
+	}
+	s.draft.Store(false)
+	return nil
+}
+
+// openRaw opens the store's file for reading, under its present name.
+func (s *Store) openRaw() (*os.File, error) {
+	if s.draft.Load() {
+		if f, err := os.Open(s.image.path + boltfile.DraftSuffix); !errors.Is(err, fs.ErrNotExist) {
+			return f, err
+		}
+	}
+	return os.Open(s.image.path)
+}
