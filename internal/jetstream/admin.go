@@ -87,7 +87,7 @@ func (a *admin) proposeCreate(acc *tenant.Account, cfg *api.StreamConfig) error 
 	}
 	group := storage.GroupID(max(a.nextGroup, a.book.NextGroup()))
 	a.nextGroup = uint64(group) + 1
-	if err := a.stores.prepare(group, cfg.Storage); err != nil {
+	if err := a.stores.prepare(catalog.ID{Account: acc.Name(), Name: cfg.Name}, group, cfg.Storage); err != nil {
 		return err
 	}
 	cmd := command.StreamCreate{Group: uint64(group), UID: [16]byte(newUID()), Created: time.Now().UnixNano(), Name: cfg.Name, Config: b}

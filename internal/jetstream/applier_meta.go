@@ -85,7 +85,7 @@ func (a *applier) applyCreate(c *command.StreamCreate, r *wal.Record) error {
 // because the record of its deletion may be lost.
 func (a *applier) superseded(id catalog.ID, group storage.GroupID, r *wal.Record) bool {
 	had := storage.GroupID(0)
-	if s, ok := a.streams.all()[id]; ok {
+	if s := a.streams.get(id); s != nil {
 		had = s.replica.Group
 	} else if d := a.repairs.Find(id); d != nil {
 		had = d.Group()

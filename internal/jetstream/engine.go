@@ -143,6 +143,7 @@ func newEngine(o Options) *Engine {
 	*e.repairer = repairer{resources: res, streams: e.streams, stores: e.stores, factory: e.factory, applier: e.applier}
 	e.maintenance = &maintenance{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}
 	res.checkpointer = e.maintenance.newCheckpointer()
+	e.stores.beforeInstall = e.maintenance.checkpointDraft
 	e.housekeeper = &housekeeper{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer, maintenance: e.maintenance}
 	e.frontend = &frontend{resources: res, streams: e.streams, admin: e.admin, answers: requests.NewAnswers(), apiSlots: make(chan struct{}, maxInflight)}
 	return e

@@ -19,6 +19,9 @@ func testFreshStoreIsSmall(t *testing.T) {
 	n := startInProcess(t, dir, func(o *Options) { o.SegmentSize = 0 })
 	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
+	if err := n.e.stores.saveCatalog(); err != nil { // renames the stream's file
+		t.Fatal(err)
+	}
 	n.e.chores.Wake()
 	for begun := time.Now(); n.e.space.Ballast() == 0 || n.e.journal.Stats().Spares < 2; time.Sleep(time.Millisecond) {
 		if time.Since(begun) > patience {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime/debug"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/jetstream/clock"
@@ -64,7 +65,7 @@ const pausePerStream = 20 * time.Microsecond
 // pause lets chores gather between two rounds. A round visits every stream, so one round for each
 // created or opened stream would take quadratic time. A shortage of files ends the pause.
 func (h *housekeeper) pause() {
-	n := len(h.streams.all())
+	n := h.streams.len()
 	if n <= DefaultMaxOpenStores {
 		return
 	}
@@ -142,13 +143,15 @@ func worthSaving(s *Stream, memory, now int64) bool {
 	return true
 }
 
+// candidate is a stream whose file is open.
+type candidate struct {
+	*Stream
+	usedAt int64
+}
+
 // closeIdle closes idle files, and the least recently used ones above Options.MaxOpenStores.
 func (h *housekeeper) closeIdle() error {
 	now := h.stores.ticks.Load()
-	type candidate struct {
-		*Stream
-		usedAt int64
-	}
 	var open []candidate
 	left := int64(0) // octets that closed files had in memory
 	defer func() {
@@ -182,6 +185,12 @@ func (h *housekeeper) closeIdle() error {
 		}
 		open = append(open, candidate{s, f.UsedAt()})
 	}
+	return h.evict(open, now)
+}
+
+// evict closes the least recently used files above Options.MaxOpenStores, or half of all if
+// descriptors are short.
+func (h *housekeeper) evict(open []candidate, now int64) error {
 	over := int(h.stores.opened.Load()) - h.o.MaxOpenStores
 	few := h.space.FewFiles.Swap(false)
 	if few { // a stream waits for a descriptor
@@ -192,24 +201,39 @@ func (h *housekeeper) closeIdle() error {
 		return nil
 	}
 	slices.SortFunc(open, func(a, b candidate) int { return cmp.Compare(a.usedAt, b.usedAt) })
-	for _, s := range open {
-		if over <= 0 || h.life.Closing() {
+	for !h.life.Closing() {
+		n := 0
+		// A file in constant use would reopen at once, so it stays up to twice the limit.
+		for n < min(over, len(open)) && (few || open[n].usedAt != now || over-n >= h.o.MaxOpenStores) {
+			n++
+		}
+		if n == 0 {
 			break
 		}
-		// A file in constant use would reopen at once.
-		if now == s.usedAt && over < h.o.MaxOpenStores && !few {
-			break
+		if few { // each checkpoint needs a descriptor
+			n = 1
 		}
-		if err := h.checkpointer.Checkpoint(s.replica); err != nil {
+		closed, err := h.closeAll(open[:n])
+		if err != nil {
 			return err
 		}
-		closed, err := s.replica.CloseIdle()
-		if err != nil {
-			return fmt.Errorf("closing the files of stream %q: %w", s.Name(), err)
-		}
-		if closed {
-			over--
-		}
+		open, over = open[n:], over-closed
 	}
 	return h.maintenance.Trim()
+}
+
+// closeAll checkpoints streams, and returns how many of their files it could close.
+func (h *housekeeper) closeAll(list []candidate) (int, error) {
+	var n atomic.Int64
+	err := syncTogether(len(list), func(i int) error {
+		if h.life.Closing() {
+			return nil
+		}
+		closed, err := h.maintenance.checkpointAndClose(list[i].Stream)
+		if closed {
+			n.Add(1)
+		}
+		return err
+	})
+	return int(n.Load()), err
 }

@@ -32,7 +32,7 @@ func TestPauseEndsWhenFilesAreShort(t *testing.T) {
 				res := &resources{life: lifecycle.New(nil), chores: lifecycle.NewSignal(), space: new(space.Space)}
 				res.o.MaxOpenStores = DefaultMaxOpenStores
 				h := &housekeeper{resources: res, streams: new(streamSet), stores: new(stores)}
-				h.streams.online.Store(&online)
+				h.streams.online = online
 				time.AfterFunc(wakeAt, func() {
 					tc.event(h)
 					h.chores.Wake()

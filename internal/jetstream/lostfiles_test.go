@@ -35,6 +35,9 @@ func TestLostFiles(t *testing.T) {
 			must(js.Publish(ctx, "s.x", []byte("kept")))
 		}
 		if !trimmed {
+			if err := n.e.stores.saveCatalog(); err != nil { // installs the stream's file
+				t.Fatal(err)
+			}
 			n.crash()
 			return dir
 		}

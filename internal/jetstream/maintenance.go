@@ -65,7 +65,7 @@ func (m *maintenance) newCheckpointer() *checkpointer.Checkpointer {
 	return checkpointer.New(checkpointer.Options{
 		Budget:  checkpointer.Budget{Log: m.o.WALBudget, Tables: m.o.TableBudget},
 		Streams: replicas(m.streams, func(r *replica.Replica) checkpointer.Stream { return r }),
-		Count:   func() int { return len(m.streams.all()) },
+		Count:   m.streams.len,
 		Log:     m,
 		Space:   m.space,
 		Settle: func(k checkpointer.Stream, err error) error {
@@ -94,25 +94,37 @@ func (m *maintenance) checkpointAll() error {
 	return m.Trim()
 }
 
-// lastAtOnce is how many of the last checkpoints run in parallel. The file system merges their syncs.
-const lastAtOnce = 16
+// checkpointDraft checkpoints a new stream while too many files are open. Closing its file will
+// take a checkpoint anyway, and that of a draft needs few syncs.
+func (m *maintenance) checkpointDraft(d draft) error {
+	s := m.streams.get(d.id)
+	if s == nil || s.replica.File() != d.file || s.replica.Repairing() || m.stores.opened.Load() <= int64(m.o.MaxOpenStores) {
+		return nil
+	}
+	return m.checkpointer.Checkpoint(s.replica)
+}
+
+// checkpointAndClose checkpoints a stream and closes its file, unless that is in use.
+func (m *maintenance) checkpointAndClose(s *Stream) (closed bool, err error) {
+	if err := m.checkpointer.Checkpoint(s.replica); err != nil {
+		return false, err
+	}
+	if closed, err = s.replica.CloseIdle(); err != nil {
+		return false, fmt.Errorf("closing the files of stream %q: %w", s.Name(), err)
+	}
+	return closed, nil
+}
 
 // lastCheckpoints checkpoints all streams before a clean stop.
 func (m *maintenance) lastCheckpoints() error {
 	list := slices.Collect(maps.Values(m.streams.all()))
-	errs := make([]error, len(list))
-	var failed atomic.Bool // the log has the others
-	inParallel(lastAtOnce, len(list), func(i int) {
-		if failed.Load() {
-			return
+	return syncTogether(len(list), func(i int) error {
+		_, err := m.checkpointAndClose(list[i])
+		if !errors.Is(err, storage.ErrFailed) {
+			list[i].replica.RecordBounds()
 		}
-		if errs[i] = m.checkpointer.Checkpoint(list[i].replica); errors.Is(errs[i], storage.ErrFailed) {
-			failed.Store(true)
-			return
-		}
-		list[i].replica.RecordBounds()
+		return err
 	})
-	return errors.Join(errs...)
 }
 
 // compact compacts and scrubs files until the engine ends or fails.
@@ -131,7 +143,7 @@ func (m *maintenance) compact() error {
 		Streams: replicas(m.streams, func(r *replica.Replica) compaction.Stream { return r }),
 		Serves: func(k compaction.Stream) bool {
 			r := k.(*replica.Replica)
-			s := m.streams.all()[r.ID]
+			s := m.streams.get(r.ID)
 			return s != nil && s.replica == r
 		},
 		Settle:  func(k compaction.Stream, err error) error { return m.repairer.contain(k.(*replica.Replica), err) },
@@ -156,6 +168,24 @@ func (m *maintenance) newEraser() *erasure.Eraser {
 		},
 		Logger: m.log,
 	})
+}
+
+// syncsAtOnce is how many files are synced in parallel. The system merges their flushes.
+const syncsAtOnce = 16
+
+// syncTogether calls fn, which syncs files, for each number below n. It stops when the storage fails.
+func syncTogether(n int, fn func(i int) error) error {
+	errs := make([]error, n)
+	var failed atomic.Bool
+	inParallel(syncsAtOnce, n, func(i int) {
+		if failed.Load() {
+			return
+		}
+		if errs[i] = fn(i); errors.Is(errs[i], storage.ErrFailed) {
+			failed.Store(true)
+		}
+	})
+	return errors.Join(errs...)
 }
 
 // inParallel calls fn for each number below n, so many at a time.

@@ -391,8 +391,8 @@ func TestRefusedOnceAfterStart(t *testing.T) {
 	image := copyLive(t, n.dir)
 	n.e.book.Resume()
 	n.stop()
-	for _, path := range must(filepath.Glob(filepath.Join(image, "streams", "*", msgstore.FileName))) {
-		if err := os.WriteFile(path, bytes.Repeat([]byte("ruin"), 1<<14), 0o600); err != nil {
+	for _, dir := range must(filepath.Glob(filepath.Join(image, "streams", "*"))) {
+		if err := os.WriteFile(filepath.Join(dir, msgstore.FileName), bytes.Repeat([]byte("ruin"), 1<<14), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}

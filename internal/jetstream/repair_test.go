@@ -296,6 +296,9 @@ func TestRepairEndsWhileClosing(t *testing.T) {
 	must(s.CreateConsumer(testContext(t), jetstream.ConsumerConfig{Durable: "C"}))
 	publishN(t, js, "s", 10)
 	old = must2(n.e.Stream("S"))
+	if err := old.replica.File().Peek(filestore.Maintainable.Install); err != nil { // this salvage makes no file
+		t.Fatal(err)
+	}
 	ready.Store(true)
 	n.e.applier.mu.Lock()
 	n.e.applier.takeOffline(old, &storage.CorruptError{Reason: "test"}, nil)

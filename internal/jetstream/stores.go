@@ -23,6 +23,9 @@ type stores struct {
 	writes *writeCounter
 	opened atomic.Int64 // files that are open
 	ticks  atomic.Int64 // the clock by which files become idle; the housekeeper advances it
+	drafts drafts
+	// beforeInstall is called for each draft. Its error is fatal.
+	beforeInstall func(draft) error
 
 	mu       sync.Mutex                        // guards the maps
 	prepared map[storage.GroupID]storage.Store // for creations in flight
@@ -88,24 +91,29 @@ func (st *stores) foundDamage(f *filestore.Store, seq uint64, err error) {
 	st.chores.Wake()
 }
 
-// prepare creates the store of a new stream, so that the applier need not wait for the disk.
-func (st *stores) prepare(g storage.GroupID, t api.StorageType) error {
-	store := st.open(g, t, true)
-	if f, ok := store.(*filestore.Store); ok {
-		if _, err := f.Acquire(); space.Missing(err) {
-			st.discard(g, store)
-			return api.ErrInsufficientResources
-		} else if err != nil {
-			if errors.Is(err, storage.ErrFailed) {
-				st.life.Fail(err)
-			}
-			return api.ErrStreamCreate.With("err", err)
-		}
-		f.Release()
+// prepare creates the store of a new stream, so that the applier need not touch the disk. It syncs
+// nothing: the log makes the stream durable.
+func (st *stores) prepare(id catalog.ID, g storage.GroupID, t api.StorageType) error {
+	if t == api.MemoryStorage {
+		return nil
 	}
+	o := st.fileOptions(g, true)
+	o.Draft = true
+	f := filestore.New(o)
+	if _, err := f.Acquire(); space.Missing(err) {
+		st.discard(g, f)
+		return api.ErrInsufficientResources
+	} else if err != nil {
+		if errors.Is(err, storage.ErrFailed) {
+			st.life.Fail(err)
+		}
+		return api.ErrStreamCreate.With("err", err)
+	}
+	f.Release()
+	st.drafts.add(draft{id, f})
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	st.prepared[g] = store
+	st.prepared[g] = f
 	return nil
 }
 
@@ -140,7 +148,13 @@ func (st *stores) discard(g storage.GroupID, store storage.Store) {
 
 // saveCatalog saves the catalog. That allows the removal of deleted streams' files.
 func (st *stores) saveCatalog() error {
-	gone, err := st.book.Save(st.meta, st.order.Sync)
+	gone, err := st.book.Save(st.meta, func() error {
+		if err := st.drafts.install(st.beforeInstall); err != nil {
+			st.life.Fail(err)
+			return err
+		}
+		return st.order.Sync()
+	})
 	st.addDeleted(gone)
 	return err
 }

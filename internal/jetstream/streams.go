@@ -16,36 +16,56 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// streamSet finds streams by name. A hit takes no lock. Only the applier changes the set.
+// streamSet finds streams by name. Only the applier changes the set.
 type streamSet struct {
-	online   atomic.Pointer[map[catalog.ID]*Stream] // replaced, never changed
 	offline  *repair.Offline
-	moveMu   sync.Mutex    // makes restore atomic for snapshot
 	restores atomic.Uint64 // counts the calls of restore
+
+	mu     sync.RWMutex // guards online, and makes restore atomic
+	online map[catalog.ID]*Stream
+	// shared says that a caller of all has the map, so the next change needs a copy.
+	shared atomic.Bool
 }
 
 func newStreamSet(offline *repair.Offline) *streamSet {
-	set := &streamSet{offline: offline}
-	set.online.Store(&map[catalog.ID]*Stream{})
-	return set
+	return &streamSet{offline: offline, online: map[catalog.ID]*Stream{}}
 }
 
-// all returns the online streams. The map must not be changed.
-func (set *streamSet) all() map[catalog.ID]*Stream { return *set.online.Load() }
+// all returns the online streams. The map never changes, and must not be changed.
+func (set *streamSet) all() map[catalog.ID]*Stream {
+	online, _ := set.snapshot()
+	return online
+}
+
+// len returns the number of online streams.
+func (set *streamSet) len() int {
+	set.mu.RLock()
+	defer set.mu.RUnlock()
+	return len(set.online)
+}
+
+// get returns an online stream, or nil.
+func (set *streamSet) get(id catalog.ID) *Stream {
+	set.mu.RLock()
+	defer set.mu.RUnlock()
+	return set.online[id]
+}
 
 func (set *streamSet) find(account, name string) (*Stream, bool) {
-	s, ok := set.all()[catalog.ID{Account: account, Name: name}]
-	return s, ok
+	s := set.get(catalog.ID{Account: account, Name: name})
+	return s, s != nil
 }
 
 // lookup returns a stream, or its refusal if it is offline, or neither. Unlike find, it cannot miss
 // a stream that is coming back.
 func (set *streamSet) lookup(id catalog.ID) (*Stream, *api.Error) {
-	online, offline := set.snapshot()
-	if d := offline[id]; d != nil {
+	set.mu.RLock()
+	s, d := set.online[id], set.offline.Find(id)
+	set.mu.RUnlock()
+	if d != nil {
 		return nil, d.Refusal()
 	}
-	return online[id], nil
+	return s, nil
 }
 
 // serving returns a stream with its service, or the reason why it has none.
@@ -120,9 +140,10 @@ func (set *streamSet) offlineError(id catalog.ID) *api.Error {
 
 // snapshot returns the online and offline streams. A stream that is moving is in at least one map.
 func (set *streamSet) snapshot() (map[catalog.ID]*Stream, map[catalog.ID]*repair.Stream) {
-	set.moveMu.Lock()
-	defer set.moveMu.Unlock()
-	return set.all(), set.offline.All()
+	set.mu.RLock()
+	defer set.mu.RUnlock()
+	set.shared.Store(true)
+	return set.online, set.offline.All()
 }
 
 // subjects yields the subjects of all streams, online and offline.
@@ -140,25 +161,33 @@ func (set *streamSet) subjects(yield func(catalog.ID, []string) bool) {
 	}
 }
 
-func (set *streamSet) add(list ...*Stream) {
-	m := maps.Clone(set.all())
-	for _, s := range list {
-		m[s.replica.ID] = s
+// change calls fn, which may change the online map.
+func (set *streamSet) change(fn func()) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if set.shared.Swap(false) {
+		set.online = maps.Clone(set.online)
 	}
-	set.online.Store(&m)
+	fn()
+}
+
+func (set *streamSet) add(list ...*Stream) {
+	set.change(func() {
+		for _, s := range list {
+			set.online[s.replica.ID] = s
+		}
+	})
 }
 
 func (set *streamSet) remove(s *Stream) {
-	m := maps.Clone(set.all())
-	delete(m, s.replica.ID)
-	set.online.Store(&m)
+	set.change(func() { delete(set.online, s.replica.ID) })
 }
 
 // restore replaces an offline stream with its rebuilt one.
 func (set *streamSet) restore(d *repair.Stream, s *Stream) {
-	set.moveMu.Lock()
-	defer set.moveMu.Unlock()
-	set.restores.Add(1)
-	set.offline.Remove(d)
-	set.add(s)
+	set.change(func() {
+		set.restores.Add(1)
+		set.offline.Remove(d)
+		set.online[s.replica.ID] = s
+	})
 }

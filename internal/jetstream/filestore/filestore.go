@@ -54,6 +54,7 @@ type Options struct {
 	Dir    string
 	FS     vfs.FS
 	Create bool // there may be no file yet
+	Draft  bool // with Create: see msgstore.Options.Draft
 	Accept bool // a file older than it has been is opened as it is
 	Open   func(dir string, o msgstore.Options) (Backing, error)
 	// WithRoom runs fn, again with more room on the file system if it found none.
@@ -122,6 +123,7 @@ func (f *Store) wake() error {
 	o := msgstore.Options{AcceptStale: f.o.Accept, Inherited: !f.ours, Damaged: func(err error) { f.damaged(0, err) }}
 	if f.o.Create {
 		o.WALOldest = 1 // the log has all of it
+		o.Draft = f.o.Draft
 	} else if _, err := os.Stat(filepath.Join(f.o.Dir, msgstore.FileName)); errors.Is(err, fs.ErrNotExist) {
 		if _, err := msgstore.ReadFloor(f.o.Dir); errors.Is(err, fs.ErrNotExist) {
 			// Opening would begin an empty store, and what is gone be missed by nobody.
@@ -448,6 +450,7 @@ func (f *Store) Destroy() error {
 // need not.
 type Maintainable interface {
 	Backing
+	Install() error
 	Waste() (msgstore.Waste, error)
 	Compact(ctx context.Context, o msgstore.CompactOptions) (msgstore.CompactReport, error)
 	Erase(seqs []uint64, pace func(octets int) error) error

@@ -77,10 +77,12 @@ func (a *Account) CheckStream(cfg *api.StreamConfig, isNew bool, others iter.Seq
 		most, each, exceeded = l.MaxMemory, l.MaxMemoryStream, api.ErrMemoryResourcesExceeded
 	}
 	reserved, n := max(cfg.MaxBytes, 0), 1
-	for other := range others {
-		n++
-		if other.Storage == cfg.Storage {
-			reserved = reserve(reserved, other)
+	if isNew && l.MaxStreams > 0 || most > 0 && cfg.MaxBytes > 0 { // only these limits depend on the others
+		for other := range others {
+			n++
+			if other.Storage == cfg.Storage {
+				reserved = reserve(reserved, other)
+			}
 		}
 	}
 	switch {
