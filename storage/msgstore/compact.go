@@ -276,10 +276,7 @@ func (c *compaction) run() error {
 			c.o.step()
 		}
 		if end {
-			release := vfs.Pin(c.s.image.path)
-			err := c.finish()
-			release(c.ctx)
-			return err
+			return vfs.Pin(c.ctx, c.s.image.path, c.finish)
 		}
 		if err := c.erase(); err != nil {
 			return err

@@ -11,24 +11,26 @@ import (
 // freeStep is how many octets of a removed file are freed at once.
 const freeStep = 2 << 20
 
-// Pin keeps the blocks of a file that is about to be removed or replaced. release frees them in
-// steps, or at once when ctx ends: freeing a large file in one piece stalls the syncs of all
-// others. release leaves a file whole that still has a name or that somebody else has open.
-func Pin(path string) (release func(ctx context.Context)) {
+// Pin keeps a file's blocks while remove durably removes or replaces it, and returns remove's
+// error. It then frees them in steps, or at once when ctx ends: freeing a large file in one piece
+// stalls the syncs of all others. A file stays whole if it has a name or somebody else has it open.
+func Pin(ctx context.Context, path string, remove func() error) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
-		return func(context.Context) {} // the removal frees it
+		return remove() // the removal frees it
 	}
-	return func(ctx context.Context) {
-		defer f.Close() // frees the rest
-		for size := orphanSize(f) - freeStep; size > 0 && ctx.Err() == nil; size -= freeStep {
-			began := time.Now()
-			if f.Truncate(size) != nil {
-				return
-			}
-			time.Sleep(time.Since(began)) // others get half of the disk's time
+	defer f.Close() // frees the rest
+	if err := remove(); err != nil {
+		return err // a power cut may bring the name back
+	}
+	for size := orphanSize(f) - freeStep; size > 0 && ctx.Err() == nil; size -= freeStep {
+		began := time.Now()
+		if f.Truncate(size) != nil {
+			break
 		}
+		time.Sleep(time.Since(began)) // others get half of the disk's time
 	}
+	return nil
 }
 
 // orphanSize returns the length of a file that only f can reach, and 0 for any other.

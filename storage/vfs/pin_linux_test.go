@@ -37,14 +37,15 @@ func TestPinShrinksOnlyOrphans(t *testing.T) {
 			f, err := os.OpenFile(path, flag, 0)
 			check(err)
 			defer f.Close()
-			release := Pin(path)
-			if tc.linked {
-				check(os.Link(path, path+".copy"))
-			}
-			if tc.removed {
-				check(os.Remove(path))
-			}
-			release(t.Context())
+			check(Pin(t.Context(), path, func() error {
+				if tc.linked {
+					check(os.Link(path, path+".copy"))
+				}
+				if tc.removed {
+					check(os.Remove(path))
+				}
+				return nil
+			}))
 			fi, err := f.Stat()
 			check(err)
 			if fi.Size() != tc.want {

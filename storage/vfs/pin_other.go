@@ -4,5 +4,5 @@ package vfs
 
 import "context"
 
-// Pin does nothing here: the system frees a removed file in one piece.
-func Pin(string) (release func(ctx context.Context)) { return func(context.Context) {} }
+// Pin only calls remove here: the system frees a removed file in one piece.
+func Pin(_ context.Context, _ string, remove func() error) error { return remove() }
