@@ -85,7 +85,9 @@ func New(opts Options) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	kp, err := nkeys.CreateServer()
+	var seed [32]byte
+	rand.Read(seed[:])
+	kp, err := nkeys.FromRawSeed(nkeys.PrefixByteServer, seed[:]) // CreateServer would derive the key now
 	if err != nil {
 		return nil, fmt.Errorf("make server id: %w", err)
 	}
