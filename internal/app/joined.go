@@ -98,10 +98,7 @@ func (n *Node) linkJoined(ctx context.Context) (any, error) {
 	u, ok := n.currentLink().(uplink)
 	if ok && !u.Status().Connected {
 		// It may have been refused until now, and wait before it tries again.
-		n.reloading.Lock()
-		err := n.relink(n.Config())
-		n.reloading.Unlock()
-		if err != nil {
+		if err := n.restartLink(); err != nil {
 			return nil, err
 		}
 		u, ok = n.currentLink().(uplink)
@@ -114,6 +111,16 @@ func (n *Node) linkJoined(ctx context.Context) (any, error) {
 	u.Await(ctx)
 	st := u.Status()
 	return linked{Connected: st.Connected, Hub: st.HubName, Error: st.LastError}, nil
+}
+
+// restartLink restarts the link with the current configuration, unless the node is stopping.
+func (n *Node) restartLink() error {
+	n.reloading.Lock()
+	defer n.reloading.Unlock()
+	if n.leaving.Load() != nil {
+		return errStopping
+	}
+	return n.relink(n.Config())
 }
 
 // nameAtHub returns the hub's name for the edge with this public device key. An unnamed edge

@@ -267,9 +267,6 @@ func (n *Node) relink(next *config.Config) error {
 	if n.program.Link == nil {
 		return nil
 	}
-	if n.leaving.Load() != nil {
-		return errStopping
-	}
 	cur := n.conf.Load()
 	if old := n.setLink(nil); old != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), relinkTimeout)

@@ -423,8 +423,32 @@ func TestReloadOfTheLink(t *testing.T) {
 	if _, err := n.Reload(next); !errors.Is(err, errStopping) || n.currentLink() != nil {
 		t.Errorf("a reload during the stop: %v, link %v", err, n.currentLink())
 	}
+	if err := n.restartLink(); !errors.Is(err, errStopping) || n.currentLink() != nil {
+		t.Errorf("a restart of the link during the stop: %v, link %v", err, n.currentLink())
+	}
 	if strings.Contains(log.String(), "link is down") {
 		t.Errorf("log: %s", log)
+	}
+}
+
+// A reload that fails after the stop began restores the configuration, which names the files
+// that Stop removes.
+func TestFailedReloadIsUndoneDuringStop(t *testing.T) {
+	head := fmt.Sprintf("%slog_file: %q\n", head, os.DevNull)
+	n, load, _ := startLinked(t, head+`hub { url: "quic://a" }`, func(n *Node) (Link, error) {
+		if n.Config().Uplink.URLs[0] == "quic://b" {
+			n.leaving.Store(new(time.Now()))
+		}
+		return nil, nil
+	})
+	next, err := load(head + `hub { url: "quic://b" }`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	next.Log.File = t.TempDir() // cannot be opened
+	before := n.Config()
+	if _, err := n.Reload(next); err == nil || !strings.Contains(err.Error(), next.Log.File) || n.Config() != before {
+		t.Errorf("error %v, configuration restored: %t", err, n.Config() == before)
 	}
 }
 
