@@ -47,6 +47,7 @@ func (d *Delivery) Purged() {
 // ConsumerAdded implements [replica.Observer].
 func (d *Delivery) ConsumerAdded(applied *replica.Consumer) {
 	d.tallies.flush() // the new consumer sees these messages, and must hear of their removal
+	d.crossNotifyEach()
 	c := &liveConsumer{}
 	c.m = applied.Fork(&sink{d, c})
 	d.consumers[c.m.Name()] = c
@@ -102,6 +103,21 @@ func (d *Delivery) ConsumerDeleted(name string) {
 	delete(d.consumers, name)
 	delete(d.active, name)
 	d.tallies.release(c.tally)
+	d.crossNotifyEach()
+}
+
+// crossNotifyEach brings all consumers up to date if they are about to start or stop using the
+// tallies. Each would count its whole backlog otherwise.
+func (d *Delivery) crossNotifyEach() {
+	if len(d.consumers) != NotifyEach {
+		return
+	}
+	d.tallies.flush()
+	last := d.r.Store.State().Last
+	for _, c := range d.consumers {
+		d.tallies.catchUp(c)
+		c.heard(last)
+	}
 }
 
 // ConsumerAdvanced implements [replica.Observer].

@@ -15,6 +15,7 @@ import (
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/tenant"
+	"petiole/storage"
 	"petiole/storage/memstore"
 )
 
@@ -70,9 +71,14 @@ func TestRemovalReachesConsumerOfSameRun(t *testing.T) {
 // loggedReplica returns a replica whose consumers are logged.
 func loggedReplica(t *testing.T) *replica.Replica {
 	t.Helper()
+	return replicaOn(t, memstore.New())
+}
+
+func replicaOn(t *testing.T, store storage.Store) *replica.Replica {
+	t.Helper()
 	cfg := api.StreamConfig{Name: "S", Subjects: []string{"s.*"}, Storage: api.FileStorage, MaxMsgSize: -1}
 	env := &replica.Env{Catalog: catalog.NewBook(), CatalogChanged: func() {}, SweepSlice: 1}
-	r, err := replica.Open(env, &catalog.Record{Name: "S", UID: make([]byte, 16), Config: cfg}, memstore.New(), func(int64) {})
+	r, err := replica.Open(env, &catalog.Record{Name: "S", UID: make([]byte, 16), Config: cfg}, store, func(int64) {})
 	if err != nil {
 		t.Fatal(err)
 	}

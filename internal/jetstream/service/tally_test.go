@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/jetstream/command"
 	"petiole/storage"
+	"petiole/storage/memstore"
 )
 
 // Pending counts equal the store's under random records, while the number of consumers crosses
@@ -66,5 +67,52 @@ func TestTalliesMatchTheStore(t *testing.T) {
 	}
 	if n := len(d.tallies.byFilter) + d.tallies.index.Len(); n != 0 {
 		t.Errorf("%d tallies and patterns are left", n)
+	}
+}
+
+// countingStore counts the calls of NumPending, each of which may read a whole backlog.
+type countingStore struct {
+	storage.Store
+	counts int
+}
+
+func (s *countingStore) NumPending(f storage.Filter, seq uint64) uint64 {
+	s.counts++
+	return s.Store.NumPending(f, seq)
+}
+
+// A consumer that comes and goes at NotifyEach does not make the others count their backlogs.
+func TestCrossingNotifyEachCountsNothing(t *testing.T) {
+	store := &countingStore{Store: memstore.New()}
+	r := replicaOn(t, store)
+	d := deliveryOf(t, r)
+	run := func(cmds ...[]byte) {
+		t.Helper()
+		for _, cmd := range cmds {
+			if _, err := r.ExecuteLocked(cmd); err != nil {
+				t.Fatal(err)
+			}
+		}
+		d.settle(store.State())
+	}
+	create := func(name string) []byte {
+		cfg := fmt.Appendf(nil, `{"durable_name":%q,"ack_policy":"explicit","deliver_policy":"new"}`, name)
+		return (&command.ConsumerCreate{Name: name, Created: 1, Config: cfg}).Append(nil)
+	}
+	for i := range NotifyEach {
+		run(create(fmt.Sprint("c", i)))
+	}
+	publish := (&command.Publish{Time: 1, Subject: "s.a"}).AppendTo(nil)
+	for _, cross := range [][]byte{create("extra"), (&command.ConsumerDelete{Name: "extra"}).Append(nil)} {
+		store.counts = 0
+		run(publish, cross, publish)
+		for i := range NotifyEach {
+			if got, want := d.MachineLocked(fmt.Sprint("c", i)).Info(time.Now()).NumPending, store.State().Msgs; got != want {
+				t.Fatalf("%d messages are pending, want %d", got, want)
+			}
+		}
+		if store.counts != 0 {
+			t.Errorf("going to %d consumers counts %d backlogs", len(d.consumers), store.counts)
+		}
 	}
 }
