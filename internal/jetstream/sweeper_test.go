@@ -2,8 +2,12 @@ package jetstream
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"os"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -14,6 +18,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/service"
@@ -229,5 +234,55 @@ func TestLongWorkCheckpoints(t *testing.T) {
 				return r.Store.State().Msgs == c.left && r.Store.Applied() > filled
 			})
 		})
+	}
+}
+
+// A damaged key in a branch page hides subjects. The purge waits for the repair and removes them.
+func TestPurgeOverDamagedBranch(t *testing.T) {
+	const subjects = 4600 // a start leaves so many on disk
+	for name, c := range map[string]struct {
+		key, purge string
+		removes    uint64
+	}{
+		"from lookups": {"s.4.599", "*.4.598", 1},
+		"from a scan":  {"s.4.095", "s.*.096", 5}, // a step of the scan ends at this key
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			dir := t.TempDir()
+			n := startInProcess(t, dir)
+			group := must(n.e.EnsureStream(api.StreamConfig{Name: "S", Subjects: []string{"s.>"}})).replica.Group
+			for i := range subjects {
+				cmd := command.Publish{Time: 1, Subject: fmt.Sprintf("s.%d.%03d", i/1000, i%1000)}
+				if err := n.e.order.ProposeLazy(group, nil, cmd.AppendTo(nil)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			path := n.e.dir.StoreFile(group)
+			n.stop()
+			replaceBranchKeys(t, path, `s\.4\.[1-5]\d\d`, c.key)
+
+			n = startInProcess(t, dir)
+			must(must2(n.e.Stream("S")).propose((&command.Purge{Subject: c.purge}).AppendTo(nil)))
+			time.Sleep(10 * space.Retry)
+			synctest.Wait()
+			if got := subjects - must2(n.e.Stream("S")).State().Msgs; got != c.removes || n.e.Damage().Repairs != 1 {
+				t.Errorf("%d messages are removed after %d repairs, want %d after 1", got, n.e.Damage().Repairs, c.removes)
+			}
+		})
+	}
+}
+
+// replaceBranchKeys overwrites the matching keys in the branch pages of a bbolt file.
+func replaceBranchKeys(t *testing.T, path, pattern, key string) {
+	t.Helper()
+	const flagsAt, pageSizeAt, branch = 8, 24, 1
+	file, re := must(os.ReadFile(path)), regexp.MustCompile(pattern)
+	for page := range slices.Chunk(file, int(binary.NativeEndian.Uint32(file[pageSizeAt:]))) {
+		if binary.NativeEndian.Uint16(page[flagsAt:]) == branch {
+			copy(page, re.ReplaceAllLiteral(page, []byte(key)))
+		}
+	}
+	if err := os.WriteFile(path, file, 0o600); err != nil {
+		t.Fatal(err)
 	}
 }

@@ -1,8 +1,11 @@
 package msgstore
 
 import (
+	"errors"
 	"maps"
 	"testing"
+
+	"go.etcd.io/bbolt"
 
 	"petiole/storage"
 	"petiole/storage/internal/table"
@@ -35,5 +38,25 @@ func TestScanSubjects(t *testing.T) {
 	s.Subjects("$KV.>", func(name string, st storage.SubjectState) bool { want[name] = st; return true })
 	if len(want) != n || !maps.Equal(got, want) {
 		t.Errorf("the scan's %d subjects differ from the store's %d, want %d", len(got), len(want), n)
+	}
+}
+
+// A scan reports a summary that the file has lost. A purge would miss its messages otherwise.
+func TestScanReportsMissingSummary(t *testing.T) {
+	t.Parallel()
+	s, _ := evicted(t, 20)
+	if err := s.image.update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketSubj).Delete([]byte(keyName(7))) }); err != nil {
+		t.Fatal(err)
+	}
+	found := 0
+	count := func(string, storage.SubjectState) { found++ }
+	if _, err := s.ScanSubjects("", "", count); !errors.Is(err, storage.ErrCorrupt) {
+		t.Fatalf("the scan finds %d of 20 subjects and returns %v", found, err)
+	}
+	if _, err := s.Repair(t.Context(), func(step func() error) error { return step() }); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.ScanSubjects("", "", count); err != nil || found != 20 {
+		t.Errorf("after the repair it finds %d of 20 subjects and returns %v", found, err)
 	}
 }

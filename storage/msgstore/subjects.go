@@ -574,22 +574,26 @@ func (im *image) Subject(name string) (s table.Subject, ok bool, err error) {
 			s, ok, err = im.decodeSubject(tx, k, v)
 			return err
 		}
-		// That there is none is believed if its neighbours are what they should
-		// be: a key that is damaged is one of them.
-		if err := im.neighbour(k, v, name, 1); err != nil {
-			return err
-		}
-		if k != nil {
-			k, v = c.Prev()
-		} else {
-			k, v = c.Last()
-		}
-		return im.neighbour(k, v, name, -1)
+		return im.checkGap(c, k, v, name)
 	})
 	if err != nil {
 		return s, false, fmt.Errorf("read %s: %w", im.path, err)
 	}
 	return s, ok, nil
+}
+
+// checkGap verifies that a name is absent after c.Seek found k instead. Damage to its key, or to
+// a branch page, shows in its neighbours. checkGap moves c.
+func (im *image) checkGap(c *bbolt.Cursor, k, v []byte, name string) error {
+	if err := im.neighbour(k, v, name, 1); err != nil {
+		return err
+	}
+	if k != nil {
+		k, v = c.Prev()
+	} else {
+		k, v = c.Last()
+	}
+	return im.neighbour(k, v, name, -1)
 }
 
 // neighbour checks a summary that stands before (order -1) or behind (1) the
@@ -614,6 +618,11 @@ func (im *image) SubjectsAfter(name string, n int, dst []table.Subject) ([]table
 		k, v := c.Seek([]byte(name))
 		if k != nil && string(k) == name {
 			k, v = c.Next()
+		} else if name != "" {
+			if err := im.checkGap(c, k, v, name); err != nil {
+				return err
+			}
+			k, v = c.Seek([]byte(name))
 		}
 		for ; k != nil && len(dst)-had < n; k, v = c.Next() {
 			s, ok, err := im.decodeSubject(tx, k, v)
@@ -635,36 +644,40 @@ func (im *image) SubjectsAfter(name string, n int, dst []table.Subject) ([]table
 // audit looks through the summaries of the subjects, which have not been taken
 // in: one that is missing would not be missed otherwise.
 func (s *Store) audit() {
-	im := s.image
-	err := im.view(func(tx *bbolt.Tx) error {
-		_, st, _, _, err := im.readState(tx)
-		if err != nil {
-			return err
-		}
-		var subjects int
-		var msgs, octets uint64
-		c := tx.Bucket(bucketSubj).Cursor()
-		for k, v := c.First(); k != nil; k, v = c.Next() {
-			if !s.auditing.Load() {
-				return nil
-			}
-			sub, ok, err := im.decodeSubject(tx, k, v)
-			if err != nil {
-				return err
-			}
-			if ok {
-				subjects++
-				msgs += sub.Msgs
-				octets += sub.Bytes
-			}
-		}
-		if subjects != st.Subjects || msgs != st.Msgs || octets != st.Bytes {
-			return im.corruptIndex("summaries of the subjects", fmt.Errorf("%w: they do not add up", errDamagedIndex))
-		}
-		return nil
+	err := s.image.view(func(tx *bbolt.Tx) error {
+		return s.image.addUp(tx, func() bool { return !s.auditing.Load() })
 	})
 	if errors.Is(err, storage.ErrCorrupt) {
 		s.log.Error("The summaries of a message store's subjects are damaged.", "error", err)
 		table.Break(s.Table, err)
 	}
+}
+
+// addUp compares the sums of all summaries with the store's state. It gives up once stop is true.
+func (im *image) addUp(tx *bbolt.Tx, stop func() bool) error {
+	_, st, _, _, err := im.readState(tx)
+	if err != nil {
+		return err
+	}
+	var subjects int
+	var msgs, octets uint64
+	c := tx.Bucket(bucketSubj).Cursor()
+	for k, v := c.First(); k != nil; k, v = c.Next() {
+		if stop() {
+			return nil
+		}
+		sub, ok, err := im.decodeSubject(tx, k, v)
+		if err != nil {
+			return err
+		}
+		if ok {
+			subjects++
+			msgs += sub.Msgs
+			octets += sub.Bytes
+		}
+	}
+	if subjects != st.Subjects || msgs != st.Msgs || octets != st.Bytes {
+		return im.corruptIndex("summaries of the subjects", fmt.Errorf("%w: they do not add up", errDamagedIndex))
+	}
+	return nil
 }

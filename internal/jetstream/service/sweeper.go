@@ -176,7 +176,9 @@ func (s *Sweeper) remove(removal *stream.Removal) error {
 		if n == 0 {
 			return true
 		}
-		s.r.Store.Subject(subject) // reads it ahead of Apply
+		if err = s.readAhead(subject); err != nil {
+			return false
+		}
 		subjects = append(subjects, subject)
 		msgs += n
 		octets += len(subject)
@@ -187,6 +189,18 @@ func (s *Sweeper) remove(removal *stream.Removal) error {
 	}
 	flush(true)
 	return err
+}
+
+// readAhead loads a subject for Apply. It returns damage that hides the subject, because Apply
+// would take it for empty.
+func (s *Sweeper) readAhead(subject string) error {
+	if _, ok := s.r.Store.Subject(subject); ok {
+		return nil
+	}
+	if _, err := s.r.Store.LoadLast(subject, 1); errors.Is(err, storage.ErrCorrupt) {
+		return err
+	}
+	return nil
 }
 
 // current reports whether this service should continue a removal. A late piece from the previous

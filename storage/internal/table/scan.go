@@ -44,6 +44,13 @@ func (t *Table) ScanSubjects(pattern, cursor string, fn func(string, storage.Sub
 	return subs[len(subs)-1].Name, nil
 }
 
+// IsComplete reports whether all subjects are in memory.
+func IsComplete(t *Table) bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.complete
+}
+
 // current returns a subject's sums, or known if only the image has it.
 func (t *Table) current(name string, known sums) sums {
 	t.mu.RLock()

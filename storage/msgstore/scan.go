@@ -1,0 +1,50 @@
+package msgstore
+
+import (
+	"go.etcd.io/bbolt"
+
+	"petiole/storage"
+	"petiole/storage/internal/table"
+)
+
+// ScanSubjects is [table.Table.ScanSubjects]. If the scan needs the file, its first step checks
+// that no summary is missing there, and waits for a running checkpoint to do so.
+func (s *Store) ScanSubjects(pattern, cursor string, fn func(string, storage.SubjectState)) (next string, err error) {
+	if cursor == "" && !table.IsComplete(s.Table) {
+		if err := s.checkSummaries(); err != nil {
+			return "", err
+		}
+	}
+	return s.Table.ScanSubjects(pattern, cursor, fn)
+}
+
+// checkSummaries reports missing summaries. Between checkpoints each key is normally one
+// subject, and counting keys is much faster than decoding them.
+func (s *Store) checkSummaries() error {
+	s.checkpoint.Lock()
+	defer s.checkpoint.Unlock()
+	if s.Closed() {
+		return storage.ErrClosed
+	}
+	im := s.image
+	err := im.view(func(tx *bbolt.Tx) error {
+		_, st, _, _, err := im.readState(tx)
+		if err != nil {
+			return err
+		}
+		staged, err := im.readStaging(tx)
+		if err != nil {
+			return err
+		}
+		keys, c := 0, tx.Bucket(bucketSubj).Cursor()
+		for k, _ := c.First(); k != nil && keys <= st.Subjects; k, _ = c.Next() {
+			keys++
+		}
+		if keys == st.Subjects && staged.begun == staged.swept {
+			return nil
+		}
+		return im.addUp(tx, s.Closed)
+	})
+	table.Break(s.Table, err) // only damage breaks it
+	return err
+}
