@@ -20,6 +20,7 @@ import (
 
 	"petiole/internal/broker"
 	engine "petiole/internal/jetstream"
+	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/storage"
 	"petiole/storage/vfs"
@@ -91,6 +92,12 @@ func fillIn(t *testing.T, dir string, then func(dir string)) {
 		t.Fatal(err)
 	}
 	must(s.CreateOrUpdateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C"}))
+	for len(must(catalog.Streams(e.Meta()))) == 0 { // it is saved in the background, after the stream's file
+		if ctx.Err() != nil {
+			t.Fatal("the catalog does not list the stream")
+		}
+		time.Sleep(time.Millisecond)
+	}
 	if then != nil {
 		then(dir)
 	}
