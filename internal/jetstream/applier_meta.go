@@ -50,9 +50,10 @@ func (a *applier) applyCreate(c *command.StreamCreate, r *wal.Record) error {
 		store = a.stores.open(group, rec.Config.Storage, true)
 	}
 	s, err := a.factory.newStream(rec, store)
-	if err != nil && repair.IsDamage(err) {
+	if repair.IsDamage(err) || a.waitsForRoom(err) {
 		_ = store.Close() // the first error counts
 		d := &repair.Stream{Record: rec, Cause: err, Since: time.Now(), Create: true}
+		d.Hold(r.LSN)
 		a.book.Put(rec, r.LSN)
 		a.repairs.Offline.Add(d)
 		a.refuseSubjects(d)
@@ -132,6 +133,9 @@ func (a *applier) recreate(r *wal.Record) error {
 	rec, err := createdBy(r)
 	if rec == nil || err != nil {
 		return err
+	}
+	if d := a.repairs.Of(storage.GroupID(rec.Group)); d != nil && repair.NoRoomForFile(d.Cause) {
+		d.Hold(r.LSN)
 	}
 	s := a.groups[storage.GroupID(rec.Group)]
 	if s == nil || s.replica.Memory || s.replica.Applied() >= r.LSN {

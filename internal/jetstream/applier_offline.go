@@ -17,6 +17,7 @@ func (a *applier) takeOffline(s *Stream, cause error, rest []wal.Record) {
 		return // deleted
 	}
 	d := &repair.Stream{Record: rec, Cause: cause, Since: time.Now(), Served: s.replica.BetweenCheckpoints}
+	d.Create = repair.NoRoomForFile(cause)
 	d.Begin(s.replica.Holds(), a.journal.Applied(), rest)
 	a.log.Error("a stream is out of service until its files are repaired: they are damaged or cannot be opened. Other streams go on",
 		"stream", s.replica.ID.String(), "directory", a.dir.Stream(s.replica.Group), "err", cause)
@@ -90,4 +91,10 @@ func (a *applier) bringOnline(d *repair.Stream, s *Stream) (bool, error) {
 	}
 	a.watchers.changed()
 	return true, nil
+}
+
+// waitsForRoom reports whether a start leaves a new stream offline after its file failed to open
+// with err. A Replica fails instead, because it never brings a stream back.
+func (a *applier) waitsForRoom(err error) bool {
+	return !a.live && !a.o.replica && repair.NoRoomForFile(err)
 }

@@ -45,7 +45,7 @@ func (ds *drafts) install(first func(draft) error) error {
 		if err := first(list[i]); err != nil {
 			return err
 		}
-		err := list[i].file.Peek(filestore.Maintainable.Install)
+		err := list[i].file.Install()
 		if errors.Is(err, storage.ErrFailed) {
 			return err
 		}

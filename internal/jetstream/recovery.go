@@ -143,8 +143,9 @@ func (rc *recovery) load(records []catalog.Record, created map[uint64]bool) (new
 	})
 	var loaded []*Stream
 	for i, s := range streams {
-		if s == nil && repair.IsDamage(errs[i]) {
-			r := &records[i]
+		r := &records[i]
+		isNew := created[r.Group] && r.Last == 0
+		if repair.IsDamage(errs[i]) || isNew && rc.applier.waitsForRoom(errs[i]) {
 			rc.log.Error("a stream's files are damaged or cannot be opened: they are going to be repaired", "stream", r.ID().String(),
 				"directory", rc.dir.Stream(storage.GroupID(r.Group)), "err", errs[i])
 			rc.repairs.Offline.Add(&repair.Stream{Record: r, Cause: errs[i], Since: time.Now(), Create: created[r.Group]})
@@ -156,7 +157,7 @@ func (rc *recovery) load(records []catalog.Record, created map[uint64]bool) (new
 			continue
 		}
 		if s == nil {
-			err = errors.Join(err, fmt.Errorf("stream %q: %w", records[i].Name, errs[i]))
+			err = errors.Join(err, fmt.Errorf("stream %q: %w", r.Name, errs[i]))
 			continue
 		}
 		loaded = append(loaded, s)

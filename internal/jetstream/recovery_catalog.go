@@ -11,6 +11,7 @@ import (
 
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/exports"
+	"petiole/internal/jetstream/layout"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/stream"
@@ -81,6 +82,9 @@ func (rc *recovery) adoptStreams(c *catalog.Contents) error {
 		}
 		c.Next = max(c.Next, group+1)
 		dir := filepath.Join(rc.dir.Streams(), d.Name())
+		if layout.OnlyDraft(dir) {
+			continue // replay creates the stream if it exists
+		}
 		var r *catalog.Record
 		err := rc.space.With(func() (err error) { r, err = rc.recordOf(group, dir); return err })
 		if space.Missing(err) { // parking it would lose its records in the log

@@ -296,7 +296,7 @@ func TestRepairEndsWhileClosing(t *testing.T) {
 	must(s.CreateConsumer(testContext(t), jetstream.ConsumerConfig{Durable: "C"}))
 	publishN(t, js, "s", 10)
 	old = must2(n.e.Stream("S"))
-	if err := old.replica.File().Peek(filestore.Maintainable.Install); err != nil { // this salvage makes no file
+	if err := old.replica.File().Install(); err != nil { // this salvage makes no file
 		t.Fatal(err)
 	}
 	ready.Store(true)

@@ -18,6 +18,10 @@ import (
 // process finds either no store or a whole one. Its owner's log must hold all of its contents,
 // as it does for any store without a checkpoint.
 
+// ErrDraftLost says that a draft's sync found no room; it wraps storage.ErrCorrupt. The owner must
+// close the store, open it again and replay its log.
+var ErrDraftLost = boltfile.ErrDraftLost
+
 // canDraft reports whether a store in dir can start as a draft. Windows renames no open file.
 func canDraft(dir string) bool {
 	_, err := os.Stat(dir)
@@ -54,7 +58,7 @@ func openDraft(dir string, o Options) (*Store, error) {
 }
 
 // Install makes a draft durable under its final name, without a checkpoint. It does nothing to
-// other stores. It can be retried if room or descriptors were short.
+// other stores. It can be retried if room or descriptors were short, except after ErrDraftLost.
 func (s *Store) Install() error {
 	if !s.draft.Load() {
 		return nil
@@ -73,8 +77,11 @@ func (s *Store) install() error {
 		return nil
 	}
 	im, err := s.image, storage.ErrFailed
-	if !im.failed.Load() {
+	if s.draftLost {
+		err = ErrDraftLost
+	} else if !im.failed.Load() {
 		err = s.ended(boltfile.Install(im.db, im.path))
+		s.draftLost = errors.Is(err, ErrDraftLost)
 	}
 	if err != nil {
 		return fmt.Errorf("install %s: %w", im.path, err)

@@ -99,10 +99,10 @@ func TestDraftLeftBehind(t *testing.T) {
 	}
 }
 
-// A rename that found no room is retried. A sync never is.
+// A rename that found no room is retried. A sync never is, but the store can be opened again.
 func TestDraftOnFullDisk(t *testing.T) {
 	for step, want := range map[string]error{
-		"rename msgs.db.new": nil, "sync parent": storage.ErrFailed, "sync msgs.db.new": storage.ErrFailed, "sync dir": storage.ErrFailed,
+		"rename msgs.db.new": nil, "sync parent": ErrDraftLost, "sync msgs.db.new": ErrDraftLost, "sync dir": ErrDraftLost,
 	} {
 		t.Run(step, func(t *testing.T) {
 			s := tappedDraft(t, &stepTap{failAt: step})
@@ -112,6 +112,12 @@ func TestDraftOnFullDisk(t *testing.T) {
 			}
 			if err := s.Checkpoint(); !errors.Is(err, want) || (s.Applied() == 1) != (want == nil) {
 				t.Errorf("second try: applied %d, %v; want %v", s.Applied(), err, want)
+			}
+			if err := s.Close(); err != nil {
+				t.Fatal(err)
+			}
+			if s = mustOpen(t, s.dir()); s.State().Msgs != uint64(s.Applied()) {
+				t.Errorf("reopened: %+v at record %d", s.State(), s.Applied())
 			}
 		})
 	}

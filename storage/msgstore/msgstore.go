@@ -111,6 +111,7 @@ type Store struct {
 	noSync     bool // tests only
 	applied    atomic.Uint64
 	draft      atomic.Bool // not installed yet; changes under checkpoint
+	draftLost  bool        // see ErrDraftLost; guarded by checkpoint
 	checkpoint sync.Mutex  // one at a time
 	// written is the frozen set if the file has it already, though a checkpoint
 	// failed after that. Guarded by checkpoint.

@@ -474,6 +474,9 @@ func (f *Store) Peek(fn func(Maintainable) error) error {
 	return fn(t)
 }
 
+// Install installs the file if it is an open draft. It reports a lost draft to Options.Damaged.
+func (f *Store) Install() error { return f.note(f.Peek(Maintainable.Install)) }
+
 // RemoveDir removes a directory with the files in it, durably; one that is not
 // there is no error.
 func RemoveDir(fsys vfs.FS, dir string) error {

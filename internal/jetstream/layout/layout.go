@@ -106,6 +106,12 @@ func (d Dir) Write(path string, b []byte) error {
 	return errors.Join(err, f.Close(), d.FS.SyncDir(filepath.Dir(path)))
 }
 
+// OnlyDraft reports whether a stream's directory holds at most a draft. It changes nothing.
+func OnlyDraft(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, msgstore.FileName))
+	return errors.Is(err, fs.ErrNotExist) && NeverUsed(dir)
+}
+
 // NeverUsed reports whether a stream's directory was made and never checkpointed into, so that
 // nothing is lost with it.
 func NeverUsed(dir string) bool {

@@ -16,6 +16,7 @@ import (
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
 	"petiole/storage/msgstore"
+	"petiole/storage/vfs"
 )
 
 // IsDamage reports whether an error is about one stream's files alone, be it that they cannot
@@ -26,6 +27,15 @@ func IsDamage(err error) bool {
 	}
 	return errors.Is(err, storage.ErrCorrupt) || space.NoAddresses(err) || errors.Is(err, syscall.EIO) || errors.Is(err, command.ErrMalformed)
 }
+
+// NoRoomForFile reports whether the creation of a stream's file failed on a full disk. Nothing is
+// lost: the log has all records of such a stream.
+func NoRoomForFile(err error) bool {
+	return errors.Is(err, msgstore.ErrDraftLost) || vfs.IsNoSpace(err) && !IsDamage(err) && !errors.Is(err, storage.ErrFailed)
+}
+
+// undamaged reports whether a stream that is offline for this cause needs only room.
+func undamaged(cause error) bool { return space.NoAddresses(cause) || NoRoomForFile(cause) }
 
 // Stream is a stream out of service.
 type Stream struct {
@@ -83,7 +93,7 @@ func (d *Stream) AtEnd(fn func()) { d.ends = append(d.ends, fn) }
 
 // Reason says why the stream does not serve.
 func (d *Stream) Reason() string {
-	if w := d.waiting.Load(); w != nil && space.NoAddresses(d.Cause) {
+	if w := d.waiting.Load(); w != nil && undamaged(d.Cause) {
 		return fmt.Sprintf("its files cannot be opened (%s); it is tried again", w.why)
 	} else if w != nil {
 		return fmt.Sprintf("its files are damaged, and there is no room to repair them (%s); make room: it is tried again", w.why)
@@ -96,7 +106,7 @@ func (d *Stream) Reason() string {
 
 // Refusal is what requests and publishes are answered.
 func (d *Stream) Refusal() *api.Error {
-	if d.Waiting() || space.NoAddresses(d.Cause) {
+	if d.Waiting() || undamaged(d.Cause) {
 		return api.ErrInsufficientResources
 	}
 	return api.ErrStreamOfflineReason.With("err", d.Reason())

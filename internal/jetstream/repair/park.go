@@ -37,6 +37,9 @@ func (r *Repairs) parkIdle(d *Stream) error {
 
 // parkBacklog parks the records of a stream, if there is room. The caller holds d.repairing.
 func (r *Repairs) parkBacklog(d *Stream) error {
+	if NoRoomForFile(d.Cause) && !d.Quarantined() {
+		return nil // without its creation in the log, a start would report the file as lost
+	}
 	from, upTo, records := d.All()
 	err := r.write(d, from, upTo, records)
 	if vfs.IsNoSpace(err) { // the log keeps them until there is

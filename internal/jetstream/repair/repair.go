@@ -164,7 +164,7 @@ func (r *Repairs) try(ctx context.Context, d *Stream) error {
 		return err
 	}
 	err := d.Cause
-	if space.NoAddresses(err) { // its files are intact
+	if undamaged(err) {
 		d.whole = true
 	}
 	for range attempts {
@@ -217,7 +217,7 @@ func (r *Repairs) repairOpen(ctx context.Context, d *Stream) error {
 }
 
 func (r *Repairs) canRepairOpen(f *filestore.Store, cause error) bool {
-	return f.IsOpen() && r.o.Salvage == nil && !errors.Is(cause, msgstore.ErrStale)
+	return f.IsOpen() && r.o.Salvage == nil && !errors.Is(cause, msgstore.ErrStale) && !NoRoomForFile(cause)
 }
 
 // Online reports whether a file can be repaired while its stream goes on serving, and whether
@@ -352,7 +352,7 @@ func (r *Repairs) quarantine(d *Stream, err error) {
 
 // Report tells of a repair that has ended well.
 func (r *Repairs) Report(id catalog.ID, cause error, since time.Time, reports []msgstore.RepairReport) {
-	if space.NoAddresses(cause) && len(reports) == 0 {
+	if undamaged(cause) && len(reports) == 0 {
 		r.o.Log.Info("a stream's files have been opened: it serves again", "stream", id.String(), "took", time.Since(since))
 		return
 	}

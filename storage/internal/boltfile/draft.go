@@ -17,6 +17,10 @@ import (
 // DraftSuffix marks a database that may be incomplete on disk. No later process reads it.
 const DraftSuffix = ".new"
 
+// ErrDraftLost says that a draft's sync found no room. Its contents cannot be trusted, so the error
+// wraps storage.ErrCorrupt.
+var ErrDraftLost = fmt.Errorf("%w: the disk had no room for a new file", storage.ErrCorrupt)
+
 // draftPages is the length of a draft. A small database stays within it, and so saves the sync
 // that growth costs. The unused pages are a hole.
 const draftPages = 16
@@ -81,8 +85,8 @@ func emptyDatabase(pageSize int) []byte {
 }
 
 // Install makes a draft and its directory durable, and renames the draft to path. Its later
-// transactions sync. None may run meanwhile. After an error other than storage.ErrFailed it is
-// still a draft.
+// transactions sync. None may run meanwhile. After an error other than storage.ErrFailed or
+// ErrDraftLost it is still a draft.
 func Install(db *bbolt.DB, path string) error {
 	// The directory comes first: a process that finds the final name relies on it.
 	dir := filepath.Dir(path)
@@ -121,5 +125,9 @@ func syncDirAfter(dir string, change func() error) error {
 // syncFailed does not wrap the cause, so that nobody retries after ENOSPC: the kernel may have
 // dropped the pages, and nothing writes them again.
 func syncFailed(path string, cause error) error {
-	return fmt.Errorf("%w: sync %s: %v", storage.ErrFailed, path, cause)
+	kind := storage.ErrFailed
+	if vfs.IsNoSpace(cause) {
+		kind = ErrDraftLost
+	}
+	return fmt.Errorf("%w: sync %s: %v", kind, path, cause)
 }
