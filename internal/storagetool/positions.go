@@ -70,6 +70,7 @@ func (s *Store) Positions() (*Positions, error) {
 			return nil, err
 		}
 	}
+	missing := map[storage.GroupID]error{} // no damage if the log has the creation
 	for _, r := range records {
 		g := &GroupPosition{Group: r.Group, Stream: r.Name}
 		at[r.Group] = g
@@ -77,7 +78,9 @@ func (s *Store) Positions() (*Positions, error) {
 			continue
 		}
 		info, err := msgstore.Inspect(s.path(r.Dir))
-		if err := met(err); err != nil {
+		if errors.Is(err, fs.ErrNotExist) {
+			missing[r.Group] = err
+		} else if err := met(err); err != nil {
 			return nil, err
 		}
 		g.Applied = info.Applied
@@ -92,11 +95,13 @@ func (s *Store) Positions() (*Positions, error) {
 	}
 	// How far the log is durable is known only when it has been read.
 	lsns := map[storage.GroupID][]storage.LSN{}
+	created := map[storage.GroupID]bool{}
 	info, err := wal.Scan(s.path("wal"), func(r wal.Record) error {
 		if p.Oldest == 0 {
 			p.Oldest = r.LSN
 		}
 		p.Written = r.LSN
+		noteCreated(created, r)
 		g := at[r.Group]
 		if g == nil {
 			g = &GroupPosition{Group: r.Group}
@@ -116,6 +121,11 @@ func (s *Store) Positions() (*Positions, error) {
 	})
 	if met(err) != nil {
 		return nil, err
+	}
+	for _, r := range records {
+		if err := missing[r.Group]; err != nil && !created[r.Group] {
+			p.Damage = append(p.Damage, err.Error())
+		}
 	}
 	p.End = "open"
 	if info != nil {

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 
+	"petiole/internal/jetstream/layout"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/wal"
@@ -106,6 +107,9 @@ func (s *Store) Salvage(ctx context.Context, o SalvageOptions) ([]Salvaged, erro
 		case errors.Is(err, fs.ErrNotExist):
 			if created[d.group] {
 				continue // the log gives it back
+			}
+			if d.name == "" && layout.OnlyDraft(d.path) {
+				continue // an interrupted creation; the next start removes it
 			}
 			v.Found++
 		case errors.Is(err, storage.ErrCorrupt):
