@@ -56,3 +56,23 @@ func testCheckpointOpensFileLater(t *testing.T) {
 		t.Errorf("the log has to keep %d", from)
 	}
 }
+
+// The log keeps its budget while the housekeeper is late with the catalog.
+func TestLateCatalogKeepsLogBudget(t *testing.T) { synctest.Test(t, testLateCatalogKeepsLogBudget) }
+
+func testLateCatalogKeepsLogBudget(t *testing.T) {
+	const budget = 256 << 10
+	n := startInProcess(t, t.TempDir(), func(o *Options) { o.SegmentSize, o.WALBudget = 64<<10, budget })
+	_, js := n.connect()
+	createStream(t, js, jetstream.StreamConfig{Name: "S"})
+	synctest.Wait()
+	group := must2(n.e.Stream("S")).replica.Group
+	n.e.book.Put(must2(n.e.book.Record(uint64(group))), 1) // does not wake the housekeeper
+	for range 64 {
+		must(js.Publish(testContext(t), "S", make([]byte, 16<<10)))
+		synctest.Wait()
+	}
+	if size := n.e.journal.Size(); size > budget+budget/2 {
+		t.Errorf("the log takes %d octets, its budget is %d", size, budget)
+	}
+}

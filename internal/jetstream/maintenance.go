@@ -15,6 +15,7 @@ import (
 	"petiole/internal/jetstream/erasure"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/space"
 	"petiole/storage"
 )
 
@@ -44,8 +45,25 @@ func (m *maintenance) Size() int64 { return m.journal.Size() }
 // Oldest implements [checkpointer.Log].
 func (m *maintenance) Oldest() storage.LSN { return m.journal.Oldest() }
 
-// Trim recycles the records that neither a stream nor the catalog needs.
-func (m *maintenance) Trim() error { return m.journal.Trim(m.neededFrom) }
+// Trim recycles the records that neither a stream nor the catalog needs. It saves the catalog if
+// that keeps the log above its budget, because the housekeeper may be late.
+func (m *maintenance) Trim() error {
+	if held := m.book.Holds(); held != 0 && m.Size() > m.o.WALBudget && held == m.neededFrom() {
+		if err := m.saveCatalog(); err != nil && !space.Missing(err) {
+			return err
+		}
+	}
+	return m.journal.Trim(m.neededFrom)
+}
+
+// saveCatalog saves the catalog, and has the housekeeper remove the files of deleted streams.
+func (m *maintenance) saveCatalog() error {
+	err := m.stores.saveCatalog()
+	if err == nil {
+		m.chores.Wake()
+	}
+	return err
+}
 
 // neededFrom returns the first record that has to stay in the log.
 func (m *maintenance) neededFrom() storage.LSN {
@@ -162,11 +180,8 @@ func (m *maintenance) newEraser() *erasure.Eraser {
 		Log:        m.journal.Segments(),
 		Trim:       m.Trim,
 		Checkpoint: func(k erasure.Stream) error { return m.checkpointer.Checkpoint(k.(*replica.Replica)) },
-		SaveList: func() error {
-			defer m.chores.Wake() // files of deleted streams may go
-			return m.stores.saveCatalog()
-		},
-		Logger: m.log,
+		SaveList:   m.saveCatalog,
+		Logger:     m.log,
 	})
 }
 
