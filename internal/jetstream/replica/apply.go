@@ -39,6 +39,9 @@ func (r *Replica) ApplyLocked(rec *wal.Record) (stream.Result, error) {
 	if err == nil && r.env.Strict && heedsDamage && r.File() != nil {
 		err = r.File().Damage()
 	}
+	if err != nil {
+		r.torn = true
+	}
 	return res, err
 }
 

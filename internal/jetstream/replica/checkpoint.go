@@ -83,7 +83,7 @@ func (r *Replica) Checkpoint() error {
 func (r *Replica) freeze() (set frozenSet, pinned *filestore.Store, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.destroyed || r.missing.Missing() > 0 { // a checkpoint would hide the loss from the next start
+	if r.destroyed || r.torn || r.missing.Missing() > 0 { // a checkpoint would hide the loss from the next start
 		return set, nil, nil
 	}
 	if r.frozen.from != 0 || r.dirtyFrom == 0 {

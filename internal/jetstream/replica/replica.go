@@ -83,6 +83,7 @@ type Replica struct {
 	dirtyFrom    storage.LSN // the first record that is in no frozen set; 0: none
 	frozen       frozenSet
 	accountDirty bool // no checkpoint names the account yet
+	torn         bool // a record failed halfway, so this state must never be saved
 	destroyed    bool
 	unreadable   []storage.KV // keyed state that passes its checksum but does not decode
 	parked       *parkedFile  // nil: none

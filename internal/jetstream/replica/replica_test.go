@@ -85,6 +85,29 @@ func TestCheckpointAfterRepair(t *testing.T) {
 	}
 }
 
+// damagedStore refuses to append.
+type damagedStore struct{ storage.Store }
+
+func (damagedStore) Append(storage.Message) (uint64, error) { return 0, storage.ErrCorrupt }
+
+// A checkpoint may start between a failed record and the stream going offline. It must not cover
+// that record, which the repair has to apply again.
+func TestNoCheckpointAfterFailedRecord(t *testing.T) {
+	r := open(t, api.LimitsPolicy, damagedStore{memstore.New()})
+	r.Lock()
+	_, err := r.ApplyLocked(&wal.Record{LSN: 7, Data: publish("q.a")})
+	r.Unlock()
+	if err == nil {
+		t.Fatal("the record is applied")
+	}
+	if err := r.Checkpoint(); err != nil {
+		t.Fatal(err)
+	}
+	if saved, holds := r.Store.Applied(), r.Holds(); saved != 0 || holds != 7 {
+		t.Errorf("the store has record %d and the log is held from %d, want 0 and 7", saved, holds)
+	}
+}
+
 // max_bytes may exceed an int of 32 bits.
 func TestGrowth(t *testing.T) {
 	r := open(t, api.LimitsPolicy, memstore.New())
