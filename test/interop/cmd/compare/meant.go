@@ -109,6 +109,15 @@ var meantOfStreams = []meantDifference{
 			return d.ofEdge.stream.config.MarkerTTL > 0 && d.ofEdge.stream.last > d.was.stream.last && d.keepsOldest()
 		},
 	},
+	{ // The oldest message expires within the same step, and gets a marker from the edge only.
+		name: "marker-in-place", part: re(`^(state|messages) of S`),
+		also: func(d *difference) bool {
+			was, edge, nats := d.was.stream, d.ofEdge.stream, d.ofNats.stream
+			differing := slices.DeleteFunc(slices.Concat(edge.beyond(nats), nats.beyond(edge)), isMarker)
+			return was.config.MarkerTTL > 0 && was.config.MaxMsgs > 0 && len(was.messages) == was.config.MaxMsgs &&
+				d.overdue(was.messages[0]) && nats.last > was.last && edge.last == nats.last+1 && len(differing) == 0
+		},
+	},
 	{
 		name: "retention-edited", part: ofStream,
 		also: func(d *difference) bool {
