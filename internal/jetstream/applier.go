@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 
 	"petiole/internal/jetstream/api"
@@ -36,11 +37,21 @@ type applier struct {
 
 // onCommit applies committed records. The log makes one call at a time.
 func (a *applier) onCommit(records []wal.Record) {
-	if a.life.Failed() || len(records) == 0 {
-		return
-	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	for part := range slices.Chunk(records, answerEvery) {
+		if a.life.Failed() {
+			return
+		}
+		a.applyAndAnswer(part)
+	}
+}
+
+// answerEvery is how many records of a large commit are answered together. A publisher with a
+// full window goes on while the rest is applied.
+const answerEvery = 512
+
+func (a *applier) applyAndAnswer(records []wal.Record) {
 	for rest := records; len(rest) > 0; {
 		n := 1
 		for n < len(rest) && rest[n].Group == rest[0].Group {
