@@ -2,20 +2,26 @@ package msgstore
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"time"
 
 	"go.etcd.io/bbolt"
 
 	"petiole/storage"
 	"petiole/storage/internal/boltfile"
 	"petiole/storage/internal/table"
+	"petiole/storage/vfs"
 )
 
 // freshBytes is from what size on a file none of whose messages lives is
 // replaced rather than emptied.
 const freshBytes = 8 << 20
+
+// freeTime bounds how long a checkpoint frees the replaced file in steps.
+const freeTime = 2 * time.Second
 
 // minSubject is about how many octets writing a subject takes at least.
 const minSubject = 64
@@ -53,7 +59,9 @@ func (s *Store) writeFresh(f table.Frozen) error {
 	path := im.freshPath()
 	err := s.makeFresh(path, f)
 	if err == nil {
-		if err = s.swapFile(path, ""); err == nil {
+		ctx, cancel := context.WithTimeout(context.Background(), freeTime)
+		defer cancel()
+		if err = vfs.Pin(ctx, im.path, func() error { return s.swapFile(path, "") }); err == nil {
 			im.badPosts.Store(false)
 			im.cut.Store(0)
 			return nil
