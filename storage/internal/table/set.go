@@ -14,9 +14,9 @@ const (
 	// slotCost is what a message costs in memory beside its contents.
 	slotCost = 64
 	// subjectCost is the memory of a changed subject: summary, map entry and the checkpoint's
-	// copy. It counts only for streams of many subjects, and only while a checkpoint runs.
+	// copies. It counts for new subjects and in streams of many, only while a checkpoint runs.
 	// So it bounds bursts, and causes no extra checkpoints, which wear the flash, at a steady pace.
-	subjectCost = 384
+	subjectCost = 576
 	// copiesFrom is from what size on messages count twice.
 	copiesFrom = 256 << 10
 	// removedCost is what remembering one removal costs.

@@ -237,7 +237,7 @@ func (t *Table) append(m storage.Message) (uint64, error) {
 		sl.header = nil
 	}
 	t.active.bytes += sl.cost()
-	if t.frozen != nil && t.live > t.keep && !s.charged {
+	if t.frozen != nil && (s.msgs == 0 || t.live > t.keep) && !s.charged {
 		s.charged = true
 		t.active.bytes += subjectCost
 	}
