@@ -1,0 +1,117 @@
+// Package replication is the contract between a replicated log and the state machine that it
+// drives. The engine implements [Machine] and the hub implements [Log], so the edge links no
+// consensus code.
+//
+//	Log.Propose ──► entry, synced on a majority ──► Machine.Apply, on every replica
+//
+// An index names the same entry on all replicas. A machine's state depends only on the entries up
+// to its index, so a snapshot of one replica fits every other.
+package replication
+
+import (
+	"context"
+	"errors"
+	"io"
+)
+
+var (
+	// ErrNotLeader says that this replica does not lead. The proposal was not taken.
+	ErrNotLeader = errors.New("this node does not lead the group")
+	// ErrNoRoom says that no majority has room on its disks. The proposal was not taken.
+	ErrNoRoom = errors.New("too many of the group's nodes have full disks")
+)
+
+// Entry is a committed entry. Entries of the consensus protocol itself have no commands.
+type Entry struct {
+	Index uint64
+	// Commands are immutable, and the machine may keep them.
+	Commands [][]byte
+	// Tags holds each command's tag on the replica that proposed it, and is nil elsewhere.
+	Tags []any
+}
+
+// Class says how a proposal treats a busy or full log.
+type Class uint8
+
+// The classes of proposals.
+const (
+	Normal Class = iota // waits while too much is uncommitted; refused when disks are full
+	Urgent              // waits like Normal, but may use the disks' reserve
+	Lazy                // never waits, may use the reserve, and commits without a Kick
+)
+
+// Fate is the outcome of a proposal whose tag does not come back in an [Entry].
+type Fate uint8
+
+// The fates of a lost proposal.
+const (
+	NotTaken Fate = iota // it will never be applied
+	Unknown              // it may be applied
+)
+
+// Log is one group's replicated log. Its methods are safe for concurrent use and never call the
+// machine. The machine's own methods may call those that do not wait.
+type Log interface {
+	// Propose copies parts into one command. It fails unless this replica leads in term. Without
+	// an error, a tag comes back exactly once, by Apply or by Lose. The commands of a term that
+	// are applied are a prefix of those proposed.
+	Propose(term uint64, class Class, tag any, parts ...[]byte) error
+	// Kick starts replicating the proposals. It does not wait.
+	Kick()
+	// Commit waits until every earlier proposal is applied or the leadership ends.
+	Commit() error
+	// Backlog counts the proposals that are not applied yet.
+	Backlog() uint64
+	// Read calls done when a majority has confirmed this leader and the machine has every entry
+	// committed before the call, or with ErrNotLeader. Read does not wait, and neither may done.
+	// Calls of done keep the order of Read.
+	Read(done func(error))
+	// Damaged says that the machine needs a snapshot. It does not wait.
+	Damaged(cause error)
+	// Erase waits until this node's disk holds nothing of the entries through index, which the
+	// machine has saved.
+	Erase(ctx context.Context, index uint64) error
+}
+
+// Machine is the state of one replica. Apply, Lose, Lead, Follow and [Snapshot.Install] are called
+// one at a time, and must not wait for the log. The other methods may be called at any time.
+type Machine interface {
+	// Applied returns the index of the state: 0 for a new machine, Saved after a restart. An
+	// error says that the state is damaged or gone, and needs a snapshot.
+	Applied() (uint64, error)
+	// Apply applies consecutive entries above Applied. It disposes of all their tags, even if it
+	// fails. After an error the machine gets no entries until a snapshot is installed.
+	Apply([]Entry) error
+	// Busy reports that the machine has too much unsaved state. Entries wait meanwhile.
+	Busy() bool
+	// Lose returns the tag of a proposal that Apply will not see.
+	Lose(tag any, fate Fate)
+
+	// Lead starts serving. The machine has applied all entries of earlier terms.
+	Lead(term uint64)
+	// Follow ends serving. It is called between any two calls of Lead, and before Install.
+	Follow()
+
+	// Saved returns the index through which the state survives a power cut. It may stay behind
+	// entries without commands, so that an election costs no checkpoint.
+	Saved() uint64
+	// Save makes the applied state durable, so that the log can be trimmed. It may take long.
+	Save() error
+
+	// Ship writes a snapshot while entries are applied, and returns its index. That is at least
+	// the index of the last entry with commands that was applied before the call. The snapshot
+	// marks its own end.
+	Ship(ctx context.Context, w io.Writer) (index uint64, err error)
+	// Receive verifies a snapshot and syncs it beside the state. A restart discards it.
+	Receive(ctx context.Context, r io.Reader) (Snapshot, error)
+}
+
+// Snapshot is a received state that is not in use yet.
+type Snapshot interface {
+	// Index returns what Ship returned.
+	Index() uint64
+	// Install replaces the machine's state, atomically and durably.
+	Install() error
+	// Discard removes the snapshot.
+	Discard() error
+}
