@@ -243,29 +243,57 @@ func (d *difference) released() bool {
 		d.lead("delivered") == 0 && (d.lead("num_ack_pending") < 0 || d.lead("num_redelivered") < 0 || d.lead("num_waiting") < 0)
 }
 
-// countsSurvivors reports whether the edge's num_pending is the number of messages that
-// were pending before the step and are still stored.
-func (d *difference) countsSurvivors() bool {
-	name := d.consumer()
+// selected returns the stored messages that match a consumer's filters.
+func (s snapshot) selected(consumer string) []stored {
 	c, err := decode[struct {
 		Filter  string   `json:"filter_subject"`
 		Filters []string `json:"filter_subjects"`
-	}](fields(d.was.view["configuration of "+name]))
+	}](fields(s.view["configuration of "+consumer]))
 	if err != nil {
-		return false
+		return nil
 	}
 	if len(c.Filters) == 0 {
 		c.Filters = []string{cmp.Or(c.Filter, ">")}
 	}
+	return slices.DeleteFunc(slices.Clone(s.stream.messages), func(m stored) bool {
+		return !storage.Filter{Patterns: c.Filters}.Match(m.subject)
+	})
+}
+
+// countsSurvivors reports whether the edge's num_pending is the number of messages that
+// were pending before the step and are still stored.
+func (d *difference) countsSurvivors() bool {
+	name := d.consumer()
 	pending, survivors := d.was.count(name, "num_pending"), 0.0
-	for _, m := range slices.Backward(d.was.stream.messages) {
-		if pending > 0 && slices.ContainsFunc(c.Filters, func(f string) bool { return storage.MatchSubject(f, m.subject) }) {
-			if pending--; d.ofEdge.stream.has(m) {
-				survivors++
-			}
+	for _, m := range slices.Backward(d.was.selected(name)) {
+		if pending--; pending >= 0 && d.ofEdge.stream.has(m) {
+			survivors++
 		}
 	}
 	return d.ofEdge.count(name, "num_pending") == survivors
+}
+
+// countsUndelivered reports whether the messages that only the new filter selects explain
+// the edge's higher num_pending.
+func (d *difference) countsUndelivered() bool {
+	name := d.consumer()
+	gained := contents{messages: d.ofEdge.selected(name)}.beyond(contents{messages: d.was.selected(name)})
+	return d.lead("num_pending") <= float64(len(gained))
+}
+
+// deletedBeforeFirst reports whether the lists of deleted sequences agree from first_seq on,
+// and the edge lists no others.
+func (d *difference) deletedBeforeFirst() bool {
+	var edge, nats struct {
+		First   uint64 `json:"first_seq"`
+		Count   int    `json:"num_deleted"`
+		Deleted []uint64
+	}
+	if json.Unmarshal([]byte(d.edge), &edge) != nil || json.Unmarshal([]byte(d.nats), &nats) != nil {
+		return false
+	}
+	inside := slices.DeleteFunc(nats.Deleted, func(seq uint64) bool { return seq < nats.First })
+	return slices.Equal(edge.Deleted, inside) && edge.Count == len(inside)
 }
 
 // heeded reports whether the edge acted on a client's answer where nats-server did not.

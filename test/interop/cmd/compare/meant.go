@@ -143,6 +143,10 @@ var meantOfStreams = []meantDifference{
 		},
 	},
 	{
+		name: "deleted-before-first", part: re(`^state of S`), behind: re(`^purge .*"seq"`),
+		only: []string{"deleted", "num_deleted"}, also: (*difference).deletedBeforeFirst,
+	},
+	{
 		name: "up-to-the-future", step: re(`^direct .*"multi_last"`), nats: re(`Status: 404`),
 		also: func(d *difference) bool {
 			body, _ := d.after.args["body"].(object)
@@ -211,6 +215,12 @@ var meantOfConsumers = []meantDifference{
 		},
 	},
 	{
+		name: "filter-widened", step: re(`^consumer `), part: consumerPart, life: re(`\n(pull|ack .*NXT)`), only: []string{"num_pending"},
+		also: func(d *difference) bool {
+			return len(d.filters()) > 1 && d.lead("num_pending") > 0 && d.countsUndelivered()
+		},
+	},
+	{
 		name: "last-per-subject-narrowed", part: consumerPart, life: lastPerSubject,
 		also: func(d *difference) bool { return len(d.filters()) > 1 },
 	},
@@ -238,6 +248,12 @@ var meantOfConsumers = []meantDifference{
 	{
 		name: "answers-count", part: re(`^(consumer|what came to|notices)`), behind: re(`^purge .*"filter"`),
 		life: re(`\nack `), also: (*difference).heeded,
+	},
+	{ // Any purge makes nats-server forget the redeliveries that are due.
+		name: "answers-count", part: consumerPart, life: re(`"-NAK`),
+		also: func(d *difference) bool {
+			return re(`(?s)"-NAK.*\npurge`).MatchString(printCase(d.before)) && d.lead("num_redelivered") > 0
+		},
 	},
 	{
 		name: "answers-count", step: re(`^ack `), part: re(`^(consumer|what came to|notices)`),
