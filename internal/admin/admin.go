@@ -54,6 +54,10 @@ type Status struct {
 	Edges *link.HubStatus  `json:"edges,omitempty"` // hub: the edges connected
 	// Cluster is what a hub knows of the other nodes; absent if it is alone.
 	Cluster *Cluster `json:"cluster,omitempty"`
+	// Replication describes the cluster's streams; absent without a cluster.
+	Replication *Replication `json:"replication,omitempty"`
+	// Gateways describes the connections to other clusters; absent if none are configured.
+	Gateways *Gateways `json:"gateways,omitempty"`
 	// Attention is what somebody has to do so that exports reach the hub, the most urgent first.
 	Attention []Attention `json:"attention,omitempty"`
 }

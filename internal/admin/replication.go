@@ -1,0 +1,71 @@
+package admin
+
+import (
+	"time"
+
+	"petiole/internal/accounts"
+)
+
+// Replication describes the replicated state of a cluster as one node sees it.
+type Replication struct {
+	// Founded is false until this node has founded or joined a cluster.
+	Founded bool     `json:"founded"`
+	Members []Member `json:"members"` // by name, this node included
+	// Meta is the group that replicates the list of nodes and streams.
+	Meta    Group   `json:"meta"`
+	Streams []Group `json:"streams"` // by account and name; unreplicated ones too
+	// Troubles lists what is wrong, the severe first.
+	Troubles []Trouble `json:"troubles,omitempty"`
+}
+
+// Member is a node that stores streams.
+type Member struct {
+	Name     string   `json:"name"`
+	Online   bool     `json:"online"`
+	Draining bool     `json:"draining,omitempty"`
+	Tags     []string `json:"tags,omitempty"`
+	Replicas int      `json:"replicas"` // streams that it stores
+	Leads    int      `json:"leads"`    // streams that it leads
+}
+
+// Group describes the replicas of a stream, or of the cluster's metadata.
+type Group struct {
+	Account  string    `json:"account,omitempty"` // empty for the global account
+	Name     string    `json:"name,omitempty"`
+	Leader   string    `json:"leader,omitempty"` // empty: there is none
+	Term     uint64    `json:"term,omitempty"`
+	Commit   uint64    `json:"commit,omitempty"` // the last committed log index
+	Wanted   int       `json:"wanted"`           // the configured number of replicas
+	Replicas []Replica `json:"replicas"`         // by node, the leader included
+}
+
+// Label names the stream, with its account if it has one.
+func (g *Group) Label() string { return accounts.Label(g.Account, g.Name) }
+
+// Replica is one node's copy of a group.
+type Replica struct {
+	Node    string        `json:"node"`
+	State   ReplicaState  `json:"state"`
+	Learner bool          `json:"learner,omitempty"`   // it does not vote
+	Index   uint64        `json:"index"`               // the last log index that it is known to have
+	Lag     uint64        `json:"lag"`                 // committed entries that it lacks
+	Active  time.Duration `json:"active_ns,omitempty"` // since the leader heard from it
+}
+
+// ReplicaState says whether a replica could take over.
+type ReplicaState string
+
+// States of a replica.
+const (
+	ReplicaCurrent ReplicaState = "current"
+	ReplicaBehind  ReplicaState = "behind"
+	ReplicaOffline ReplicaState = "offline" // its node is not connected
+	ReplicaDamaged ReplicaState = "damaged" // it votes, and fetches a snapshot
+	ReplicaLost    ReplicaState = "lost"    // it never votes again, and is replaced
+)
+
+// Trouble is something that is wrong with a running program.
+type Trouble struct {
+	Severe bool   `json:"severe"` // messages are refused, or not served
+	Text   string `json:"text"`   // cause and remedy
+}
