@@ -128,6 +128,47 @@ func TestExportMoves(t *testing.T) {
 	}
 }
 
+// An interest stream keeps an export's messages from Settle on. No link runs here until the
+// end, so nothing can renew a hold that Settle has missed or ended.
+func TestSettleHolds(t *testing.T) {
+	t.Parallel()
+	type start struct{ subjects, publish string }
+	for name, c := range map[string]struct {
+		starts []start
+		want   string
+	}{
+		"while the former stream drains": {[]start{{"a", "a"}, {"b", "b"}, {"b", "b"}}, "a b b"},
+		"with more subjects":             {[]start{{"b", "b"}, {"b c", "c"}}, "b c"},
+		"while the export waits":         {[]start{{"b", "b"}, {"b x", "b"}, {"b", "b"}}, "b b b"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			edge, h, js, _ := pair(t, nil)
+			own, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"b", "c"}, Retention: jetstream.InterestPolicy})
+			if err != nil {
+				t.Fatal(err)
+			}
+			x := link.Export{To: "PLANT"}
+			for _, s := range c.starts {
+				x.Subjects = strings.Fields(s.subjects)
+				choice, _ := x.Choice()
+				export.Settle(edge.engine, []export.Choice{choice}, func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
+				if _, err := js.Publish(t.Context(), s.publish, nil); err != nil {
+					t.Fatal(err)
+				}
+			}
+			info, err := own.Info(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			if st := info.State; st.Msgs != st.LastSeq {
+				t.Fatalf("the stream keeps %d of %d messages for the hub", st.Msgs, st.LastSeq)
+			}
+			configured(t, edge, h, timing, x)
+			until(t, "the hub to have "+c.want, func() bool { return subjectsOf(h.node, "PLANT") == c.want })
+		})
+	}
+}
+
 // A stream that loses the subjects of an export while the hub is away keeps what it has of them for
 // the hub, and no longer.
 func TestStreamLosesSubjects(t *testing.T) {

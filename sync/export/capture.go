@@ -2,6 +2,7 @@ package export
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -116,14 +117,9 @@ func (s chooser) claimed(account string) func(to string) bool {
 // Find implements Finder.
 func (s chooser) Find(c *Choice) (Found, error) {
 	account := cmp.Or(c.Account, accounts.Global)
-	found, err := s.place(account, c)
+	found, err := s.capture(account, c)
 	if err != nil {
 		return found, err
-	}
-	if st, ok := s.e.StreamOf(account, found.Stream); ok {
-		if err := holdFirst(st, c, &found); err != nil {
-			return found, err
-		}
 	}
 	for _, st := range s.e.Streams() {
 		if st.Account() != account || st.Name() == found.Stream {
@@ -139,15 +135,26 @@ func (s chooser) Find(c *Choice) (Found, error) {
 	return found, nil
 }
 
-// holdFirst has a stream keep messages for an export from the moment when it is found, with or
-// without a hub.
-func holdFirst(st *jetstream.Stream, c *Choice, found *Found) error {
-	hold, needed := HoldOf(st, c, found)
-	if !needed || slices.ContainsFunc(st.Holds(), func(h Hold) bool { return h.To == c.To }) {
-		return nil
+// capture returns the stream that takes new messages of a choice, and makes it hold them. The
+// exporter cannot do that: it starts later, and may have a former stream to drain first.
+func (s chooser) capture(account string, c *Choice) (Found, error) {
+	found, err := s.place(account, c)
+	st, ok := s.e.StreamOf(account, found.Stream)
+	if !ok {
+		return found, err
 	}
-	hold.Through = max(st.State().First, 1) - 1
-	return st.Hold(&hold)
+	want, _ := HoldOf(st, c, &found) // every choice needs one
+	want.Through = max(st.State().First, 1) - 1
+	for _, have := range st.Holds() {
+		if have.To != c.To {
+			continue
+		}
+		if have.Rules == want.Rules && slices.Equal(have.Subjects, want.Subjects) || s.named(account, st.Name(), c.To) {
+			return found, err
+		}
+		want.Through = have.Through
+	}
+	return found, errors.Join(err, st.Hold(&want))
 }
 
 // unsent reports whether a stream that takes no more for an export has something left for it.

@@ -25,12 +25,15 @@ func Settle(e *jetstream.Engine, choices []Choice, named Named, log *slog.Logger
 		again = false
 		for i := range choices {
 			c := &choices[i]
-			found, err := s.Find(c)
+			account := cmp.Or(c.Account, accounts.Global)
+			found, err := s.capture(account, c)
 			if err != nil { // the exporter tries again, and tells of it
 				log.Debug("what is to be exported is not captured yet", "to", c.To, "err", err)
 			}
 			again = again || err != nil || len(found.Overlaps) > 0
-			chosen[[3]string{cmp.Or(c.Account, accounts.Global), found.Stream, c.To}] = true
+			for _, name := range append(found.Overlaps, found.Stream) { // a waiting export keeps its holds
+				chosen[[3]string{account, name, c.To}] = true
+			}
 		}
 	}
 	find()
