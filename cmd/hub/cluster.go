@@ -30,9 +30,7 @@ func cluster(c *config.Config) app.Cluster {
 	if c.Cluster == nil {
 		return nil
 	}
-	m := &member{conf: c.Cluster, interest: mesh.NewInterest()}
-	m.interest.System = c.SystemAccount
-	return m
+	return &member{conf: c.Cluster, interest: mesh.NewInterest()}
 }
 
 // Prepare implements [app.Cluster].

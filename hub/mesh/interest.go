@@ -14,26 +14,14 @@ type Interest struct {
 	mu    sync.Mutex
 	count map[subject]int
 	told  []*node
-	// System is the account whose requests all nodes answer.
-	System string
 }
 
 // NewInterest returns an Interest that knows of nothing.
 func NewInterest() *Interest { return &Interest{count: make(map[subject]int)} }
 
-// local reports whether a handler serves the clients of its own node only: each node has
-// streams of its own, and answers what its clients ask about themselves.
-func (i *Interest) local(c *broker.InterestChange) bool {
-	return c.Handler && (strings.HasPrefix(c.Subject, "$JS.API.") ||
-		strings.HasPrefix(c.Subject, "$SYS.REQ.") && (c.Account != i.System || strings.HasPrefix(c.Subject, "$SYS.REQ.USER.")))
-}
-
 // Change takes in that a subscription has come or gone. Messages that are published
 // after it returns leave after the nodes have been told.
 func (i *Interest) Change(c broker.InterestChange) {
-	if i.local(&c) {
-		return
-	}
 	s := subject{c.Account, c.Subject, c.Queue}
 	i.mu.Lock()
 	defer i.mu.Unlock()

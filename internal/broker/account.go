@@ -185,6 +185,9 @@ func (a *Account) PublishBytes(subject, reply, hdr, data []byte) {
 // HasInterest reports whether any subscription or handler matches the literal
 // subject; for the answer to a request of another account, whether one there does.
 func (a *Account) HasInterest(subject string) bool {
+	if r, ok := a.srv.parseReply(bytesOf(subject)); ok {
+		return a.HasInterest(text(r.subject)) || a.srv.gatewayOf(r) != nil && a.srv.recent.has(subject)
+	}
 	if to, reply, ours := a.follow(subject); ours {
 		return to != nil && to.HasInterest(reply)
 	}

@@ -15,7 +15,6 @@ import (
 // request has a reply subject of its own, which leads back to the asker's: nobody can
 // publish anything else there.
 type answers struct {
-	place
 	mu     sync.Mutex
 	askers map[*Account]*asker
 	names  map[askerName]*asker
@@ -95,6 +94,10 @@ func (a *Account) expect(to answer) (answerKey, []byte) {
 		who = &asker{open: make(map[answerKey]answer), turned: now}
 		scramble(who.name[:])
 		x.askers[to.acc], x.names[who.name] = who, who
+		// The name is this node's own, so other nodes send it only its own answers.
+		at := place{acc: a, subject: answersPrefix + string(who.name[:]) + ".*"}
+		at.enter(x, true)
+		a.own.Add(1)
 	}
 	var key answerKey
 	n := copy(key[:], who.name[:])
@@ -117,10 +120,7 @@ func (x *asker) keep(key answerKey, to answer, now time.Time) {
 // answering returns the account's answers, which are made for the first request.
 func (a *Account) answering() *answers {
 	a.answersOnce.Do(func() {
-		x := &answers{place: place{acc: a, subject: answersPrefix + "*.*"}, askers: make(map[*Account]*asker), names: make(map[askerName]*asker)}
-		a.answers = x
-		x.enter(x, true)
-		a.own.Add(1)
+		a.answers = &answers{askers: make(map[*Account]*asker), names: make(map[askerName]*asker)}
 	})
 	return a.answers
 }
@@ -188,7 +188,10 @@ func (a *Account) follow(subj string) (to *Account, reply string, ours bool) {
 	x := a.answering()
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	_, at, ok := x.find(key, time.Now())
+	who, at, ok := x.find(key, time.Now())
+	if who == nil && a.Clustered() { // another node made the subject
+		return nil, "", false
+	}
 	if !ok || !at.permitted() {
 		return nil, "", true
 	}

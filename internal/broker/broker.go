@@ -114,7 +114,7 @@ type Options struct {
 	// Cluster is the name of the cluster, advertised in INFO; "" is none.
 	Cluster string
 	// Interest, if set, is told of each subscription and handler that comes or goes, but
-	// those of peers, before messages published later reach a peer. It must not block.
+	// those of peers and node-local ones, before messages published later reach a peer. It must not block.
 	Interest func(InterestChange)
 
 	JetStream bool // advertised in INFO
@@ -207,8 +207,14 @@ type ClientInfo struct {
 	IP      string
 	Port    int
 	Headers bool // understands headers
+	// NoResponders says that the client wants to know when nobody gets a request.
+	NoResponders bool
+	// Server names the node of a client that is connected elsewhere.
+	Server string
 	// Admission is what has been decided about the client; nil before that.
 	Admission *Admission
 
-	c *client
+	c     *client
+	start time.Time     // without c
+	rtt   time.Duration // without c
 }

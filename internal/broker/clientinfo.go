@@ -3,8 +3,24 @@ package broker
 import "time"
 
 // Start returns when the client connected.
-func (c *ClientInfo) Start() time.Time { return c.c.start }
+func (c *ClientInfo) Start() time.Time {
+	if c.c == nil {
+		return c.start
+	}
+	return c.c.start
+}
 
 // RTT returns how long the client took to answer the last PING; 0 before the first
 // PONG.
-func (c *ClientInfo) RTT() time.Duration { return time.Duration(c.c.rtt.Load()) }
+func (c *ClientInfo) RTT() time.Duration {
+	if c.c == nil {
+		return c.rtt
+	}
+	return time.Duration(c.c.rtt.Load())
+}
+
+// RemoteClient describes a client of another node.
+func RemoteClient(c ClientInfo, start time.Time, rtt time.Duration) *ClientInfo {
+	c.c, c.start, c.rtt = nil, start, rtt
+	return &c
+}

@@ -16,6 +16,10 @@ import (
 // somebody who looks at everything, only listen in: they neither hold up what is not
 // for them nor hurry it along. Of a queue group one member that keeps up will do.
 func (p *Publisher) Congested(to string) bool {
+	if r, ok := p.acc.srv.parseReply(bytesOf(to)); ok {
+		g := p.acc.srv.gatewayOf(r)
+		return g != nil && g.Behind() || p.Congested(text(r.subject))
+	}
 	if acc, reply, ours := p.acc.follow(to); ours {
 		if acc == nil {
 			return false
@@ -42,6 +46,9 @@ func (x *passage) congested(p *Publisher, to string) bool {
 // Await waits until what is delivered to the subject is not [Publisher.Congested].
 // It reports false if nobody listens any more, or if done is closed before.
 func (p *Publisher) Await(to []byte, done <-chan struct{}) bool {
+	if r, ok := p.acc.srv.parseReply(to); ok {
+		return p.awaitReply(to, r, done)
+	}
 	if acc, reply, ours := p.acc.follow(text(to)); ours {
 		if acc == nil {
 			return false

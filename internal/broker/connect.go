@@ -192,6 +192,7 @@ func (c *client) become(set *settings, revision uint64, id *identity, adm *Admis
 	info.Account, info.Admission = user.account(), adm
 	info.Name, info.Lang, info.Version = arg.Name, arg.Lang, arg.Version
 	info.Headers = arg.Headers && !set.NoHeaders
+	info.NoResponders = arg.NoResponders
 	if !c.join(c.srv.account(info.Account)) {
 		c.log.Warn("client refused: its account has as many as it may have", "account", info.Account, "user", secret.Mask(info.User), "addr", c.addr())
 		c.info.Store(&info) // whoever is told of it hears whose it is

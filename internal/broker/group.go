@@ -8,6 +8,33 @@ import (
 
 // How one member of a queue group is found.
 
+// deliverGroup gives the message to one member of g, preferably in this cluster.
+func (p *Publisher) deliverGroup(e *subject.Entry[destination], to []byte, g *subject.Group[destination]) bool {
+	if g.Name[:1] == remoteGroup {
+		return !hasGroup(e, g.Name[1:]) && p.deliverRemote(e, g.Name[1:])
+	}
+	return p.deliverMember(g) || p.deliverAgain(e, to, g.Name) || p.deliverRemote(e, g.Name)
+}
+
+// deliverMember gives the message to one member of a group of this cluster.
+func (p *Publisher) deliverMember(g *subject.Group[destination]) bool {
+	switch {
+	case IsClaim(g.Name):
+		return p.deliverClaim(g.Members)
+	case p.traced != nil:
+		return p.deliverOneTraced(g.Members)
+	}
+	return p.deliverOne(g.Members)
+}
+
+// give delivers the message, which may be traced, to d.
+func (p *Publisher) give(d destination) bool {
+	if p.traced != nil {
+		return p.deliverTraced(d, true)
+	}
+	return d.deliver(p)
+}
+
 // deliverOne gives the message to one of members, any of them, but rather one that
 // has not much to read already. It reports whether one took it: who is about to
 // leave does not take the message with it.
@@ -40,7 +67,7 @@ func (p *Publisher) deliverAgain(e *subject.Entry[destination], to []byte, name 
 			return false
 		}
 		for i := range e.Queues {
-			if e.Queues[i].Name == name && p.deliverOne(e.Queues[i].Members) {
+			if e.Queues[i].Name == name && p.deliverMember(&e.Queues[i]) {
 				return true
 			}
 		}

@@ -16,6 +16,7 @@ type Msg struct {
 	Data    []byte
 	Client  *ClientInfo // the publishing client; nil if Origin is not FromClient
 	Origin  Origin
+	Hops    uint8 // how often handlers have directed it to a node
 
 	pub      *Publisher
 	declined bool
@@ -44,7 +45,9 @@ type Handler func(*Msg)
 type Subscription struct {
 	place
 	handler Handler
-	judges  bool // the handler knows what to do with a message that is only traced
+	judges  bool   // the handler knows what to do with a message that is only traced
+	local   bool   // see nodeLocal
+	term    uint64 // of a claim
 }
 
 // Close ends the registration. Calls of the handler that are under way are
@@ -68,12 +71,23 @@ func (a *Account) Handle(subject string, h Handler) (*Subscription, error) {
 // HandleQueue is [Account.Handle] as a member of the queue group queue: of
 // all members, client subscriptions included, one gets a message.
 func (a *Account) HandleQueue(subj, queue string, h Handler) (*Subscription, error) {
-	if !subject.Valid(subj) {
-		return nil, fmt.Errorf("handle %q: %w", subj, subject.ErrInvalid)
+	s := &Subscription{place: place{acc: a, subject: subj, queue: queue}, handler: h, local: nodeLocal(subj)}
+	return s.open()
+}
+
+// HandleLocal is [Account.Handle] for messages that are published on this node or directed to it.
+// Other nodes do not hear of the handler. Handlers below $JS.API, $JS.ACK and $JS.FC are always local.
+func (a *Account) HandleLocal(subj string, h Handler) (*Subscription, error) {
+	s := &Subscription{place: place{acc: a, subject: subj}, handler: h, local: true}
+	return s.open()
+}
+
+func (s *Subscription) open() (*Subscription, error) {
+	if !subject.Valid(s.subject) {
+		return nil, fmt.Errorf("handle %q: %w", s.subject, subject.ErrInvalid)
 	}
-	s := &Subscription{place: place{acc: a, subject: subj, queue: queue}, handler: h}
 	s.enter(s, true)
-	a.own.Add(1)
+	s.acc.own.Add(1)
 	return s, nil
 }
 
@@ -83,6 +97,10 @@ func (a *Account) HandleQueue(subj, queue string, h Handler) (*Subscription, err
 // on its way to one that goes is still handled. Of a message that is only traced h says
 // what it would do with it, see [Msg.Trace]; other handlers do not get such messages.
 func (a *Account) Rehandle(subs []*Subscription, subjects []string, h Handler) ([]*Subscription, error) {
+	return a.rehandle(subs, subjects, "", 0, h)
+}
+
+func (a *Account) rehandle(subs []*Subscription, subjects []string, queue string, term uint64, h Handler) ([]*Subscription, error) {
 	for _, subj := range subjects {
 		if !subject.Valid(subj) {
 			return subs, fmt.Errorf("handle %q: %w", subj, subject.ErrInvalid)
@@ -91,17 +109,17 @@ func (a *Account) Rehandle(subs []*Subscription, subjects []string, h Handler) (
 	var out, in []subject.Place[destination]
 	var now []*Subscription
 	for _, sub := range subs {
-		if slices.Contains(subjects, sub.subject) {
+		if slices.Contains(subjects, sub.subject) && sub.queue == queue && sub.term == term {
 			now = append(now, sub)
 		} else {
-			out = append(out, subject.Place[destination]{Subject: sub.subject, V: sub})
+			out = append(out, subject.Place[destination]{Subject: sub.subject, Queue: sub.queue, V: sub})
 		}
 	}
 	for _, subj := range subjects {
 		if !slices.ContainsFunc(now, func(sub *Subscription) bool { return sub.subject == subj }) {
-			s := &Subscription{place: place{acc: a, subject: subj}, handler: h, judges: true}
+			s := &Subscription{place: place{acc: a, subject: subj, queue: queue}, handler: h, judges: true, term: term}
 			now = append(now, s)
-			in = append(in, subject.Place[destination]{Subject: subj, V: s})
+			in = append(in, subject.Place[destination]{Subject: subj, Queue: queue, V: s})
 		}
 	}
 	a.index.Exchange(out, in)
@@ -114,7 +132,7 @@ func (a *Account) Rehandle(subs []*Subscription, subjects []string, h Handler) (
 
 // deliver runs the handler.
 func (s *Subscription) deliver(p *Publisher) bool {
-	if s.closed.Load() {
+	if s.closed.Load() || s.local && p.reach != everywhere {
 		return false
 	}
 	if p.depth >= maxDepth {
@@ -123,7 +141,7 @@ func (s *Subscription) deliver(p *Publisher) bool {
 	}
 	p.root.handled = true
 	m := &p.msg
-	*m = Msg{Subject: p.subj, Reply: p.reply, Header: p.hdr, Data: p.data, pub: p.nested()}
+	*m = Msg{Subject: p.subj, Reply: p.reply, Header: p.hdr, Data: p.data, Hops: p.hops, pub: p.nested()}
 	if p.client != nil {
 		m.Client, m.Origin = p.client.info.Load(), FromClient
 	} else if p.as != nil {

@@ -299,6 +299,9 @@ func (c *client) sendTrace(t *Trace) {
 
 // routeTraced is route for a message that is traced.
 func (p *Publisher) routeTraced(e *subject.Entry[destination], to, subj, reply, hdr, data []byte) (delivered bool) {
+	if e.Note&noteReply != 0 {
+		return p.routeReply(to, subj, reply, hdr, data)
+	}
 	p.begin(subj, reply, hdr, data)
 	p.to = to
 	p.several = len(e.Plain)+len(e.Queues) > 1
@@ -311,8 +314,7 @@ func (p *Publisher) routeTraced(e *subject.Entry[destination], to, subj, reply, 
 		}
 	}
 	for i := range e.Queues {
-		members := e.Queues[i].Members
-		if p.deliverOneTraced(members) || !p.traced.Only && p.deliverAgain(e, to, e.Queues[i].Name) {
+		if p.deliverGroup(e, to, &e.Queues[i]) {
 			delivered = true
 		}
 	}

@@ -64,7 +64,7 @@ const (
 // Where there are other servers, the one that a client publishes to does this for all of
 // them: the members of a queue group may be at any of them, and get one copy.
 func (x *passage) deliver(p *Publisher) bool {
-	if p.relays || x.closed.Load() || p.came == imported || p.came == asked && !x.Service || p.depth >= maxDepth {
+	if p.reach != everywhere || x.closed.Load() || p.came == imported || p.came == asked && !x.Service || p.depth >= maxDepth {
 		return false
 	}
 	q := p.inside(x.into)

@@ -6,6 +6,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"petiole/internal/subject"
@@ -36,6 +37,10 @@ type Forwarded struct {
 	// Moves counts the servers that found no member of Groups any more and sent the
 	// message on. Then it is for those groups only.
 	Moves uint8
+	// Sole says that nobody else got the request. If nobody takes it, its client is told so.
+	Sole bool
+	// Node is the NODE token of the mapped reply subject that the message was published to.
+	Node []byte
 }
 
 // MaxMoves bounds how often a message follows the members of a queue group to other servers.
@@ -44,18 +49,21 @@ const MaxMoves = 15
 // InterestChange is a subscription or handler that has come or gone.
 type InterestChange struct {
 	Account, Subject, Queue string
-	Delta                   int  // 1 or -1
-	Handler                 bool // no client's
+	Delta                   int    // 1 or -1
+	Term                    uint64 // of a claim
 }
 
 // tellInterest is for the account's index.
 func (a *Account) tellInterest(p subject.Place[destination], delta int) {
 	c := InterestChange{Account: a.name, Subject: p.Subject, Queue: p.Queue, Delta: delta}
-	switch p.V.(type) {
+	switch s := p.V.(type) {
 	case *PeerSubscription, *passage: // the server that a client publishes to has passages itself
 		return
 	case *Subscription:
-		c.Handler = true
+		if s.local {
+			return
+		}
+		c.Term = s.term
 	}
 	a.srv.interest(c)
 }
@@ -63,19 +71,34 @@ func (a *Account) tellInterest(p subject.Place[destination], delta int) {
 // PeerSubscription is the interest of a peer in a subject.
 type PeerSubscription struct {
 	place
-	peer Peer
+	peer    Peer
+	gateway Gateway // the peer, if it is another cluster
+	group   string  // the queue group as the peer knows it
+	term    uint64  // of a claim
 }
 
 // SubscribePeer has messages on subj forwarded to the peer. Of a queue group it is called
 // for each member there, so that members of all servers are chosen alike. The error says
 // that subj is not valid.
 func (a *Account) SubscribePeer(peer Peer, subj, queue string) (*PeerSubscription, error) {
-	if !subject.Valid(subj) {
-		return nil, fmt.Errorf("subscribe a peer to %q: %w", subj, subject.ErrInvalid)
+	return a.SubscribePeerTerm(peer, subj, queue, 0)
+}
+
+// SubscribePeerTerm is [Account.SubscribePeer] for interest that may be a claim.
+func (a *Account) SubscribePeerTerm(peer Peer, subj, queue string, term uint64) (*PeerSubscription, error) {
+	if strings.HasPrefix(queue, remoteGroup) {
+		return nil, fmt.Errorf("subscribe a peer to %q: the queue group %q is reserved", subj, queue)
 	}
-	s := &PeerSubscription{place: place{acc: a, subject: subj, queue: queue}, peer: peer}
+	s := &PeerSubscription{place: place{acc: a, subject: subj, queue: queue}, peer: peer, group: queue, term: term}
+	return s.open()
+}
+
+func (s *PeerSubscription) open() (*PeerSubscription, error) {
+	if !subject.Valid(s.subject) {
+		return nil, fmt.Errorf("subscribe a peer to %q: %w", s.subject, subject.ErrInvalid)
+	}
 	s.enter(s, true)
-	a.own.Add(1)
+	s.acc.own.Add(1)
 	return s, nil
 }
 
@@ -87,19 +110,25 @@ func (s *PeerSubscription) Close() {
 	}
 }
 
-// deliver notes that the peer is to get the message, which leaves when it has been
-// routed: others of the peer's subscriptions may match.
+func (s *PeerSubscription) live() bool { return !s.closed.Load() && !s.peer.Gone() }
+
+// reach is how far a message may still travel. It only shrinks, so there are no loops.
+type reach uint8
+
+const (
+	everywhere  reach = iota // published on this node
+	thisCluster              // came through a gateway
+	thisNode                 // came over a route
+)
+
+// deliver notes that the peer gets the message. The copy leaves after routing, because more of
+// the peer's subscriptions may match.
 func (s *PeerSubscription) deliver(p *Publisher) bool {
-	if p.relays || s.closed.Load() || s.peer.Gone() || p.picky && s.peer.Behind() {
+	if p.reach == thisNode || p.reach == thisCluster && s.gateway != nil || !s.live() || p.picky && s.peer.Behind() {
 		return false
 	}
-	i := slices.IndexFunc(p.copies, func(c peerCopy) bool { return c.peer == s.peer })
-	if i < 0 {
-		i = len(p.copies)
-		p.copies = append(p.copies, peerCopy{peer: s.peer})
-	}
-	if s.queue != "" {
-		p.copies[i].groups = append(p.copies[i].groups, s.queue)
+	if c := p.copyFor(s.peer); s.group != "" {
+		c.groups = append(c.groups, s.group)
 	}
 	return true
 }
@@ -108,55 +137,85 @@ func (s *PeerSubscription) deliver(p *Publisher) bool {
 type peerCopy struct {
 	peer   Peer
 	groups []string
+	node   []byte
+}
+
+// copyFor returns the peer's copy, and adds it if need be.
+func (p *Publisher) copyFor(peer Peer) *peerCopy {
+	i := slices.IndexFunc(p.copies, func(c peerCopy) bool { return c.peer == peer })
+	if i < 0 {
+		i = len(p.copies)
+		p.copies = slices.Grow(p.copies, 1)[:i+1] // keeps the memory of earlier groups
+		p.copies[i].peer = peer
+	}
+	return &p.copies[i]
 }
 
 // forward sends the message to the peers that want it.
 func (p *Publisher) forward() {
-	m := Forwarded{Account: p.acc.name, Subject: p.subj, To: p.shownTo(), Reply: p.reply, Header: p.hdr, Data: p.data, Asked: p.client != nil || p.as != nil, Moves: p.moves}
-	for _, c := range p.copies {
-		m.Groups = c.groups
-		if c.peer.Forward(&m) {
+	if p.forwarded == nil {
+		p.forwarded = new(Forwarded)
+	}
+	m := p.forwarded
+	*m = Forwarded{
+		Account: p.acc.name, Subject: p.subj, To: p.shownTo(), Reply: p.reply, Header: p.hdr, Data: p.data,
+		Asked: p.client != nil || p.as != nil, Moves: p.moves,
+		Sole: len(p.reply) > 0 && !p.several && len(p.copies) == 1 && (p.sole || p.client != nil && p.client.noResp),
+	}
+	for i, c := range p.copies {
+		m.Groups, m.Node = c.groups, c.node
+		if c.peer.Forward(m) {
 			p.root.crowded = c.peer
 		}
+		p.copies[i] = peerCopy{groups: c.groups[:0]}
 	}
-	clear(p.copies)
-	p.copies = p.copies[:0]
+	*m, p.copies = Forwarded{}, p.copies[:0]
 }
 
-// Relay delivers what a peer has forwarded, and not to other peers: whoever a client
-// publishes to sends the message to all servers itself. Only what is for a queue group whose
-// members have left here meanwhile goes on to where there are some. It leaves with the next
-// Flush.
-func (p *Publisher) Relay(m *Forwarded) {
+// Relay delivers a message that came over a route to this node's subscribers. It goes to another
+// node only for a queue group or claim that has moved there meanwhile. It leaves with the next Flush.
+func (p *Publisher) Relay(m *Forwarded) { p.relay(m, thisNode) }
+
+// RelayGateway delivers a message that came through a gateway to the subscribers of the whole
+// cluster. It leaves with the next Flush.
+func (p *Publisher) RelayGateway(m *Forwarded) { p.relay(m, thisCluster) }
+
+func (p *Publisher) relay(m *Forwarded, within reach) {
 	to := m.Subject
 	if len(m.To) > 0 {
 		to = m.To
 	}
 	e := p.cache.Lookup(to)
 	p.begin(m.Subject, m.Reply, m.Header, m.Data)
-	p.to = to
+	p.to, p.reach, p.sole = to, within, m.Sole
 	if m.Asked {
 		p.as = p.acc.elsewhere
 	}
 	p.several = len(e.Plain)+len(m.Groups) > 1
-	p.relays = true
+	taken := false
 	if m.Moves == 0 {
 		for _, d := range e.Plain {
-			d.deliver(p)
+			taken = d.deliver(p) || taken
 		}
 	}
 	for i := range e.Queues {
 		g := &e.Queues[i]
-		if !slices.Contains(m.Groups, g.Name) || p.deliverOne(g.Members) || p.deliverAgain(e, to, g.Name) || m.Moves >= MaxMoves {
+		if !slices.Contains(m.Groups, g.Name) && !(IsClaim(g.Name) && slices.Contains(m.Groups, AnyClaim)) {
 			continue
 		}
-		p.relays = false
-		_ = p.deliverOne(g.Members) || p.deliverAgain(e, to, g.Name)
-		p.relays = true
+		ok := p.deliverMember(g) || p.deliverAgain(e, to, g.Name)
+		if !ok && within == thisNode && m.Moves < MaxMoves {
+			p.reach, p.moves = thisCluster, m.Moves+1
+			ok = p.deliverMember(g) || p.deliverAgain(e, to, g.Name)
+			p.reach = thisNode
+		}
+		taken = taken || ok
 	}
-	p.relays, p.moves = false, m.Moves+1
 	p.end()
-	p.as, p.moves = nil, 0
+	p.as, p.moves, p.reach, p.sole = nil, 0, everywhere, false
+	if !taken && m.Sole {
+		p.PublishBytes(m.Reply, nil, appendNoResponders(nil, m.Subject), nil)
+	}
 }
 
 // FlushRead is Flush at the end of what a peer has sent in one piece: handlers may have put

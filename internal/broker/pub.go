@@ -72,7 +72,7 @@ func serversOnly(subj []byte) bool {
 
 // gatewayReply reports whether subj is one that gateways route answers by.
 func gatewayReply(subj []byte) bool {
-	return bytes.HasPrefix(subj, []byte("_GR_.")) || bytes.HasPrefix(subj, []byte("$GR."))
+	return CrossedGateway(subj) || bytes.HasPrefix(subj, []byte("$GR."))
 }
 
 // mapped replaces the subject of ev by the one that a mapping gives it, if there is one,
@@ -112,7 +112,7 @@ func (c *client) noResponders(subj, reply []byte) {
 	if sub == nil || e.Note&noteValid == 0 {
 		return
 	}
-	hdr := wire.AppendStatus(c.pub.scratch[:0], 503, "", "Nats-Subject", string(subj))
+	hdr := appendNoResponders(c.pub.scratch[:0], subj)
 	c.pub.scratch = hdr
 	c.pub.begin(reply, nil, hdr, nil)
 	c.pub.status = true

@@ -19,7 +19,9 @@ type Publisher struct {
 	later   []func() // (root) what handlers have put off to the end of the batch
 	picky   bool     // clients with much to read already do not take the message
 	status  bool     // the message is the server's to the client, not the client's
-	relays  bool     // the message came from a peer
+	reach   reach    // of the message
+	sole    bool     // see Forwarded
+	hops    uint8    // see Msg
 	moves   uint8    // see Forwarded
 	aloof   bool     // the message left its account unasked: nobody waits for who reads it slowly
 	// as is whom the messages are of that no connection publishes; nil: the server.
@@ -41,6 +43,7 @@ type Publisher struct {
 	blob                   *slab      // header, data and line end, shared by the receivers
 	bare                   *slab      // data and line end likewise, for receivers without headers
 	copies                 []peerCopy // for those who have subscriptions that match
+	forwarded              *Forwarded // reused by forward
 	msg                    Msg
 	scratch                []byte
 	mapped                 []byte // the subject that a mapping gives the client's message
@@ -55,6 +58,7 @@ const (
 	noteValid     = 1 << iota // somebody may get what is published there
 	notePermitted             // the client may publish there
 	noteLiteral               // no token looks like a wildcard
+	noteReply                 // a mapped reply subject, see ReplyPrefix
 )
 
 // maxCached is the number of subjects a publisher remembers.
@@ -91,6 +95,9 @@ func (p *Publisher) enter(a *Account) {
 			note = noteValid
 		case c == nil:
 			return 0
+		}
+		if r, ok := a.srv.parseReply(subj); ok {
+			note, subj = note|noteReply, r.subject
 		}
 		if c == nil || c.perms.Load().mayPublish(subj) && !serversOnly(subj) {
 			note |= notePermitted
@@ -144,6 +151,9 @@ func (p *Publisher) Flush() { p.flush(false) }
 // route delivers a message to what e says matches the subject to, and reports
 // whether anyone got it. Receivers see the subject subj.
 func (p *Publisher) route(e *subject.Entry[destination], to, subj, reply, hdr, data []byte) (delivered bool) {
+	if e.Note&noteReply != 0 {
+		return p.routeReply(to, subj, reply, hdr, data)
+	}
 	if e.Empty() {
 		return false
 	}
@@ -159,7 +169,7 @@ func (p *Publisher) route(e *subject.Entry[destination], to, subj, reply, hdr, d
 		}
 	}
 	for i := range e.Queues {
-		if p.deliverOne(e.Queues[i].Members) || p.deliverAgain(e, to, e.Queues[i].Name) {
+		if p.deliverGroup(e, to, &e.Queues[i]) {
 			delivered = true
 		}
 		if p.own > p.acc.srv.stallFrom {

@@ -47,6 +47,8 @@ type Server struct {
 	name     string // fixed by New; empty: the ID
 	interest func(InterestChange)
 	urls     atomic.Pointer[[]string] // see SetClusterURLs
+	gateways atomic.Pointer[func(cluster []byte) Gateway]
+	recent   recentReplies
 
 	mu      sync.Mutex
 	ln      net.Listener

@@ -39,7 +39,7 @@ func (a *Account) answerSystem() {
 		subjServerConnz:  sys.connz,
 		subjAccountStatz: sys.statz,
 	} {
-		_, _ = a.Handle(subj, func(m *Msg) { sys.respond(m, answer) }) // the subjects are valid
+		_, _ = a.HandleLocal(subj, func(m *Msg) { sys.respond(m, answer) }) // the subjects are valid
 	}
 }
 
@@ -79,7 +79,7 @@ func (s *Server) Introduce() ServerInfo {
 
 // respond sends what answer says to whoever asks, if an answer is wanted.
 func (sys *system) respond(m *Msg, answer func(*Msg) (any, *systemError)) {
-	if len(m.Reply) == 0 || m.Origin != FromClient {
+	if len(m.Reply) == 0 || m.Origin != FromClient || m.Hops > 0 {
 		return
 	}
 	if sys.acc.name == sys.acc.srv.set.Load().SystemAccount && string(m.Subject) != subjUserInfo {

@@ -12,9 +12,9 @@ import (
 // queue group (empty: none), here or in an account that imports it as a stream. One with
 // wildcards has not.
 func (a *Account) Listens(subject, queue string) bool {
-	n := a.index.Exact(subject, queue)
+	n := a.exact(subject, queue)
 	for _, x := range a.streamsOf(subject) {
-		if x.into.index.Exact(x.lead(subject), queue) > 0 {
+		if x.into.exact(x.lead(subject), queue) > 0 {
 			return true
 		}
 		if x.subject == subject && queue == "" {
@@ -22,6 +22,20 @@ func (a *Account) Listens(subject, queue string) bool {
 		}
 	}
 	return n > 0
+}
+
+// exact counts the subscriptions with exactly this subject and queue group, in all clusters.
+// Claims count as one handler without a group.
+func (a *Account) exact(subject, queue string) int {
+	n := a.index.Exact(subject, queue)
+	switch {
+	case !a.Clustered():
+	case queue != "":
+		n += a.index.Exact(subject, remoteGroup+queue)
+	case a.claimed(subject):
+		n++
+	}
+	return n
 }
 
 // watch is one call of WatchListeners.

@@ -1,0 +1,87 @@
+package broker
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+
+	"petiole/internal/wire"
+)
+
+// nodeLocal reports whether every node has a handler of its own on subj. Such a handler is not
+// announced. It sees only what is published on its node or directed to it.
+func nodeLocal(subj string) bool {
+	return strings.HasPrefix(subj, "$JS.API.") || strings.HasPrefix(subj, "$JS.ACK.") || strings.HasPrefix(subj, "$JS.FC.")
+}
+
+// Clone returns a copy that outlives the handler's call. The copy can be directed to a node or
+// given to [Account.NoResponders]. Its methods that publish must not be called.
+func (m *Msg) Clone() *Msg {
+	return &Msg{
+		Subject: bytes.Clone(m.Subject), Reply: bytes.Clone(m.Reply), Header: bytes.Clone(m.Header), Data: bytes.Clone(m.Data),
+		Client: m.Client, Origin: m.Origin, Hops: m.Hops,
+	}
+}
+
+// Direct gives this node's handlers a message that another handler has passed on. If node-local
+// handlers match, only they get it: all others had their copy when it was published. If all
+// decline, the client gets "no responders". Answers leave with the next Flush.
+func (p *Publisher) Direct(m *Msg) {
+	if CrossedGateway(m.Reply) {
+		p.acc.srv.recent.add(m.Reply)
+	}
+	e := p.cache.Lookup(m.Subject)
+	p.begin(m.Subject, m.Reply, m.Header, m.Data)
+	as := p.as
+	p.as, p.hops = m.Client, m.Hops
+	local := slices.ContainsFunc(e.Plain, func(d destination) bool {
+		s, ok := d.(*Subscription)
+		return ok && s.local
+	})
+	offer := func(d destination) bool {
+		s, ok := d.(*Subscription)
+		return ok && s.local == local && s.deliver(p)
+	}
+	taken := false
+	for _, d := range e.Plain {
+		taken = offer(d) || taken
+	}
+	for i := range e.Queues {
+		taken = slices.ContainsFunc(e.Queues[i].Members, offer) || taken
+	}
+	p.end()
+	p.as, p.hops = as, 0
+	if !taken && m.wantsStatus() {
+		p.PublishBytes(m.Reply, nil, appendNoResponders(nil, m.Subject), nil)
+	}
+}
+
+// Direct is [Publisher.Direct] for a single message.
+func (a *Account) Direct(m *Msg) {
+	p := a.pool.Get().(*Publisher)
+	p.Direct(m)
+	p.FlushRead()
+	a.pool.Put(p)
+}
+
+// NoResponders tells the client of m that nobody serves its request. It is [Msg.Decline] for a
+// handler that has returned.
+func (a *Account) NoResponders(m *Msg) {
+	if m.wantsStatus() {
+		a.PublishBytes(m.Reply, nil, appendNoResponders(nil, m.Subject), nil)
+	}
+}
+
+// HoldBack makes the publisher of m wait briefly for a congested peer, after the input at hand.
+// It does nothing for a clone.
+func (m *Msg) HoldBack(peer Peer) {
+	if m.pub != nil {
+		m.pub.root.crowded = peer
+	}
+}
+
+func (m *Msg) wantsStatus() bool { return len(m.Reply) > 0 && m.Client != nil && m.Client.NoResponders }
+
+func appendNoResponders(dst, subj []byte) []byte {
+	return wire.AppendStatus(dst, 503, "", "Nats-Subject", string(subj))
+}

@@ -1,0 +1,154 @@
+package broker
+
+import (
+	"bytes"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/subject"
+)
+
+// Gateway is a peer that stands for another cluster.
+type Gateway interface {
+	Peer
+	// RTT returns the round-trip time to the cluster.
+	RTT() time.Duration
+}
+
+// remoteGroup precedes a queue group's name in the index for its members in other clusters.
+// They form a group of their own, so that they do not skew the choice among the others.
+const remoteGroup = "\t"
+
+// SubscribeGateway forwards messages on subj to another cluster. A queue group is served there
+// only if no member in this cluster takes the message.
+func (a *Account) SubscribeGateway(g Gateway, subj, queue string) (*PeerSubscription, error) {
+	s := &PeerSubscription{place: place{acc: a, subject: subj}, peer: g, gateway: g, group: queue}
+	if queue != "" {
+		s.queue = remoteGroup + queue
+	}
+	return s.open()
+}
+
+// hasGroup reports whether a queue group has members in this cluster.
+func hasGroup(e *subject.Entry[destination], name string) bool {
+	return slices.ContainsFunc(e.Queues, func(g subject.Group[destination]) bool {
+		return g.Name == name || name == AnyClaim && IsClaim(g.Name)
+	})
+}
+
+// deliverRemote gives the message to the nearest cluster that has members of a queue group.
+func (p *Publisher) deliverRemote(e *subject.Entry[destination], name string) bool {
+	var nearest *PeerSubscription
+	for i := range e.Queues {
+		if g := &e.Queues[i]; g.Name[:1] == remoteGroup && g.Name[1:] == name {
+			for _, d := range g.Members {
+				if s := d.(*PeerSubscription); s.live() && (nearest == nil || s.gateway.RTT() < nearest.gateway.RTT()) {
+					nearest = s
+				}
+			}
+		}
+	}
+	return nearest != nil && p.give(nearest)
+}
+
+// ReplyPrefix begins a mapped reply subject, _GR_.CLUSTER.NODE.X. Publishing there is publishing
+// to X, except that CLUSTER gets the message whatever its known interest.
+const ReplyPrefix = "_GR_."
+
+// CrossedGateway reports whether a request with this reply subject came from another cluster.
+func CrossedGateway(reply []byte) bool { return bytes.HasPrefix(reply, []byte(ReplyPrefix)) }
+
+// SetGateways enables mapped reply subjects. find returns the gateway for a subject's CLUSTER
+// token, or nil. It must not block.
+func (s *Server) SetGateways(find func(cluster []byte) Gateway) { s.gateways.Store(&find) }
+
+// mappedReply is a mapped reply subject taken apart.
+type mappedReply struct{ cluster, node, subject []byte }
+
+// parseReply reports false if subj is not a mapped reply or the server has no gateways.
+func (s *Server) parseReply(subj []byte) (r mappedReply, ok bool) {
+	if s.gateways.Load() == nil || !CrossedGateway(subj) {
+		return r, false
+	}
+	r.cluster, subj, _ = bytes.Cut(subj[len(ReplyPrefix):], []byte("."))
+	r.node, r.subject, ok = bytes.Cut(subj, []byte("."))
+	return r, ok && !CrossedGateway(r.subject)
+}
+
+// gatewayOf returns the gateway to the reply's cluster, or nil.
+func (s *Server) gatewayOf(r mappedReply) Gateway { return (*s.gateways.Load())(r.cluster) }
+
+// routeReply is route for a mapped reply subject.
+func (p *Publisher) routeReply(to, subj, reply, hdr, data []byte) bool {
+	r, _ := p.acc.srv.parseReply(to)
+	if bytes.Equal(to, subj) {
+		subj = r.subject
+	}
+	g := p.acc.srv.gatewayOf(r)
+	if g != nil && (p.traced == nil || !p.traced.Only) {
+		p.copyFor(g).node = r.node
+	}
+	switch e := p.cache.Lookup(r.subject); {
+	case e.Empty():
+		p.begin(subj, reply, hdr, data)
+		p.to, p.several = r.subject, false
+		p.end()
+		return g != nil
+	case p.traced != nil:
+		return p.routeTraced(e, r.subject, subj, reply, hdr, data) || g != nil
+	default:
+		return p.route(e, r.subject, subj, reply, hdr, data) || g != nil
+	}
+}
+
+// replyGrace is how long a mapped reply counts as listened to after its request came. The
+// interest in it travels on another connection.
+const replyGrace = 2 * time.Second
+
+// recentReplies remembers the mapped replies of directed requests for replyGrace.
+type recentReplies struct {
+	mu       sync.Mutex
+	new, old map[string]time.Time
+	rotated  time.Time
+}
+
+func (r *recentReplies) add(reply []byte) {
+	now := time.Now()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.new == nil || now.Sub(r.rotated) > replyGrace {
+		r.old, r.new, r.rotated = r.new, make(map[string]time.Time), now
+	}
+	r.new[string(reply)] = now
+}
+
+func (r *recentReplies) has(reply string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	at, ok := r.new[reply]
+	if !ok {
+		at, ok = r.old[reply]
+	}
+	return ok && time.Since(at) <= replyGrace
+}
+
+// awaitReply is [Publisher.Await] for a mapped reply subject.
+func (p *Publisher) awaitReply(to []byte, r mappedReply, done <-chan struct{}) bool {
+	for p.acc.HasInterest(text(to)) {
+		g := p.acc.srv.gatewayOf(r)
+		if g == nil {
+			return p.Await(r.subject, done)
+		}
+		if !g.Behind() {
+			return true
+		}
+		g.Await(p.acc.srv.stallMax)
+		select {
+		case <-done:
+			return false
+		default:
+		}
+	}
+	return false
+}
