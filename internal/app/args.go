@@ -19,6 +19,8 @@ type flagSpec struct {
 	remedy string
 }
 
+const clusterRemedy = "put a cluster block into the configuration file of a hub"
+
 // flagSpecs lists every flag of the two programs, and nats-server's that are
 // refused by name.
 var flagSpecs = []flagSpec{
@@ -67,13 +69,13 @@ var flagSpecs = []flagSpec{
 	{long: "help_tls", remedy: "see `tls` in docs/configuration.md"},
 	{long: "trace_verbose", other: []string{"VV"}, remedy: "use -V"},
 	{long: "debug_trace_verbose", other: []string{"DVV"}, remedy: "use -DV"},
-	{long: "cluster", value: true, remedy: "each program runs as one node"},
-	{long: "cluster_listen", value: true, remedy: "each program runs as one node"},
-	{long: "cluster_name", value: true, remedy: "each program runs as one node"},
-	{long: "cluster_advertise", value: true, remedy: "each program runs as one node"},
-	{long: "routes", value: true, remedy: "each program runs as one node"},
-	{long: "no_advertise", remedy: "each program runs as one node"},
-	{long: "connect_retries", value: true, remedy: "each program runs as one node"},
+	{long: "cluster", value: true, remedy: clusterRemedy},
+	{long: "cluster_listen", value: true, remedy: clusterRemedy},
+	{long: "cluster_name", value: true, remedy: clusterRemedy},
+	{long: "cluster_advertise", value: true, remedy: clusterRemedy},
+	{long: "routes", value: true, remedy: clusterRemedy},
+	{long: "no_advertise", remedy: clusterRemedy},
+	{long: "connect_retries", value: true, remedy: clusterRemedy},
 }
 
 // lookupFlag finds the spec of a name without its dashes.

@@ -472,6 +472,8 @@ func brokerOptions(c *config.Config) broker.Options {
 		Port:           c.Port,
 		NoListen:       c.NoListen,
 		ServerName:     c.ServerName,
+		Tags:           c.Tags,
+		Cluster:        c.ClusterName(),
 		GitCommit:      Commit(),
 		MaxPayload:     c.MaxPayload,
 		MaxControlLine: c.MaxControlLine,

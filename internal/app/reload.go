@@ -60,14 +60,26 @@ var settings = []setting{
 	}},
 
 	{"cluster", restarts, func(c *config.Config) any {
-		if c.Cluster == nil || c.Cluster.TLS == nil {
-			return c.Cluster
+		if c.Cluster == nil {
+			return nil
 		}
-		cl, t := *c.Cluster, *c.Cluster.TLS
-		t.Config, t.Digest = nil, [32]byte{} // each connection reads the files
-		cl.TLS = &t
-		return &cl
+		cl := *c.Cluster
+		cl.TLS = withoutContents(cl.TLS)
+		return cl
 	}},
+	{"gateway", restarts, func(c *config.Config) any {
+		if c.Gateway == nil {
+			return nil
+		}
+		g := *c.Gateway
+		g.TLS, g.Remotes = withoutContents(g.TLS), slices.Clone(g.Remotes)
+		for i := range g.Remotes {
+			g.Remotes[i].TLS = withoutContents(g.Remotes[i].TLS)
+		}
+		return g
+	}},
+	{"server_tags", restarts, func(c *config.Config) any { return c.Tags }},
+	{"jetstream.unique_tag", restarts, func(c *config.Config) any { return c.JetStream.UniqueTag }},
 
 	{"max_payload", applied, func(c *config.Config) any { return c.MaxPayload }},
 	{"max_control_line", applied, func(c *config.Config) any { return c.MaxControlLine }},
@@ -129,6 +141,17 @@ var settings = []setting{
 	{"logfile_max_num", applied, func(c *config.Config) any { return c.Log.MaxFiles }},
 	{"pid_file", applied, func(c *config.Config) any { return c.PIDFile }},
 	{"ports_file_dir", applied, func(c *config.Config) any { return c.PortsDir }},
+}
+
+// withoutContents returns t without what was read from its files. Each connection between hubs
+// reads them again, so a renewed certificate is no change.
+func withoutContents(t *config.TLS) *config.TLS {
+	if t == nil {
+		return nil
+	}
+	names := *t
+	names.Config, names.Digest = nil, [32]byte{}
+	return &names
 }
 
 // errNoFile says that there is nothing to reload.

@@ -30,7 +30,10 @@ import (
 // TestSettingsCoverTheConfiguration changes each field of the configuration and
 // wants a setting that notices.
 func TestSettingsCoverTheConfiguration(t *testing.T) {
-	skip := map[string]bool{"Path": true, "Warnings": true, "TLS.Config": true, "Edges.TLS.Config": true, "Cluster.TLS.Config": true, "Cluster.TLS.Digest": true, "Operator.TLS.Config": true}
+	skip := map[string]bool{
+		"Path": true, "Warnings": true, "TLS.Config": true, "Edges.TLS.Config": true, "Operator.TLS.Config": true,
+		"Cluster.Listener.TLS.Config": true, "Cluster.Listener.TLS.Digest": true, "Gateway.Listener.TLS.Config": true, "Gateway.Listener.TLS.Digest": true,
+	}
 	var walk func(path string, get func(*config.Config) reflect.Value)
 	walk = func(path string, get func(*config.Config) reflect.Value) {
 		if skip[path] {
@@ -39,7 +42,8 @@ func TestSettingsCoverTheConfiguration(t *testing.T) {
 		full := func() *config.Config {
 			c := config.Default()
 			c.TLS, c.Uplink, c.Edges = &config.TLS{}, &config.Uplink{}, &config.Edges{TLS: &config.TLS{}}
-			c.Cluster = &config.Cluster{TLS: &config.TLS{}}
+			c.Cluster = &config.Cluster{Listener: config.Listener{TLS: &config.TLS{}}}
+			c.Gateway = &config.Gateway{Listener: config.Listener{TLS: &config.TLS{}}}
 			c.Auth.Callout = &config.Callout{}
 			c.Operator = &config.Operator{Resolver: &config.Resolver{}, TLS: &config.TLS{}}
 			return c

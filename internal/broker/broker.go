@@ -113,6 +113,8 @@ type Options struct {
 
 	// Cluster is the name of the cluster, advertised in INFO; "" is none.
 	Cluster string
+	// Tags are the server's tags, for the system account's documents.
+	Tags []string
 	// Interest, if set, is told of each subscription and handler that comes or goes, but
 	// those of peers and node-local ones, before messages published later reach a peer. It must not block.
 	Interest func(InterestChange)

@@ -59,6 +59,7 @@ type ServerInfo struct {
 	ID        string    `json:"id"`
 	Cluster   string    `json:"cluster,omitempty"`
 	Version   string    `json:"ver"`
+	Tags      []string  `json:"tags,omitempty"`
 	JetStream bool      `json:"jetstream"`
 	Flags     int       `json:"flags"` // 1: JetStream
 	Seq       uint64    `json:"seq"`
@@ -69,7 +70,7 @@ type ServerInfo struct {
 func (s *Server) Introduce() ServerInfo {
 	set := s.set.Load()
 	doc := ServerInfo{
-		Name: s.Name(), Host: set.Host, ID: s.id(), Cluster: set.Cluster, Version: set.Version, JetStream: set.JetStream, Seq: s.documents.Add(1), Time: time.Now().UTC(),
+		Name: s.Name(), Host: set.Host, ID: s.id(), Cluster: set.Cluster, Version: set.Version, Tags: set.Tags, JetStream: set.JetStream, Seq: s.documents.Add(1), Time: time.Now().UTC(),
 	}
 	if set.JetStream {
 		doc.Flags = 1

@@ -1,30 +1,54 @@
 package config
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
 	"net"
 	"net/url"
 	"os"
+	"slices"
+	"strconv"
 	"strings"
 )
 
 // DefaultClusterPort is where the nodes of a cluster meet.
 const DefaultClusterPort = 6222
 
-// Cluster is how a hub belongs to others.
-type Cluster struct {
-	Name      string // nodes of clusters with other names are refused; empty fits any
+// Listener is where a hub accepts other hubs: nodes of its cluster, or gateways.
+type Listener struct {
 	Host      string
 	Port      int    // TCP; -1 lets the system choose
-	Advertise string // "host:port" where the other nodes reach this one; empty: where it seems to be
-	Routes    []Route
-	// User and Password are what nodes have to know that connect.
+	Advertise string // "host:port" where the others reach this node; empty: the address that they see
+	// User and Password are the login that the others must present.
 	User, Password string
+	TLS            *TLS // of both ends; nil: plain TCP
+}
+
+// Addr returns the address to listen on.
+func (l *Listener) Addr() string { return net.JoinHostPort(l.Host, strconv.Itoa(max(l.Port, 0))) }
+
+// Cluster configures a hub as a node of a cluster.
+type Cluster struct {
+	Name string // nodes of clusters with other names are refused; empty fits any
+	Listener
+	Routes []Route
+	// Nodes are the server names of the founders. If it is empty, the routes name them.
+	Nodes []string
 	// NoAdvertise keeps the addresses of the others from clients.
 	NoAdvertise bool
-	TLS         *TLS // of both ends; nil: plain TCP
+}
+
+// ClusterName returns the name that clients see; it is empty for a program that is alone.
+func (c *Config) ClusterName() string {
+	switch {
+	case c.Cluster != nil:
+		return cmp.Or(c.Cluster.Name, "petiole")
+	case c.Gateway != nil:
+		return c.Gateway.Name
+	}
+	return ""
 }
 
 // Read returns the configuration of connections between nodes with what its files have now.
@@ -59,82 +83,149 @@ type Route struct {
 	User, Password string // empty: those of the cluster
 }
 
-// clusterIgnored are nats-server's keys for connections between servers that tune what is
-// not there.
+// connectionIgnored are nats-server's tuning keys that have no effect in cluster and gateway.
+var connectionIgnored = map[string]string{
+	"connect_backoff": "nodes redial at least every second",
+	"connect_retries": "a configured address is dialled until it answers",
+	"write_deadline":  "a connection that takes nothing for 5 s is closed",
+	"write_timeout":   "a connection that takes nothing for 5 s is closed",
+}
+
+// clusterIgnored are further such keys of cluster.
 var clusterIgnored = map[string]string{
-	"accounts":        "messages of all accounts share a connection",
-	"compression":     "nothing is compressed between nodes",
-	"connect_backoff": "a node is looked for every second",
-	"connect_retries": "a node that is named is looked for until it is there",
-	"ping_interval":   "nodes hear from each other every second",
-	"ping_max":        "a node that has been silent for 5 s is gone",
-	"pool_size":       "there is one connection for messages",
-	"write_deadline":  "a node that takes nothing for 5 s is gone",
-	"write_timeout":   "a node that takes nothing for 5 s is gone",
+	"accounts":      "messages of all accounts share a connection",
+	"compression":   "nothing is compressed between nodes",
+	"ping_interval": "nodes send heartbeats at least every second",
+	"ping_max":      "a node that is silent for 5 s is disconnected",
+	"pool_size":     "there is one connection for messages",
 }
 
 // cluster decodes the block of the same name.
 func (c *Config) cluster(d *decoder, v value, _ string) {
-	cl := &Cluster{Host: DefaultHost, Port: DefaultClusterPort}
-	keys := []key{
+	cl := &Cluster{Listener: Listener{Host: DefaultHost, Port: DefaultClusterPort}}
+	d.block(v, slices.Concat([]key{
 		{names: []string{"name"}, accepts: "a name without blanks", set: nameKey(&cl.Name)},
-		{names: []string{"listen"}, accepts: `"host:port" or a port, 1 to 65535, or -1 for one the system chooses`, set: listenKey(&cl.Host, &cl.Port)},
-		{names: []string{"host", "net"}, accepts: "a host name or address", set: nonEmpty(&cl.Host)},
-		{names: []string{"port"}, accepts: "1 to 65535, or -1 for one the system chooses", set: portKey(&cl.Port)},
-		{names: []string{"advertise", "cluster_advertise"}, accepts: `"host:port"`, set: func(d *decoder, v value, accepts string) {
-			s, _ := v.raw.(string)
-			if host, port, err := HostPort(s); err != nil || host == "" || port < 1 {
-				d.wrong(v, accepts)
-				return
-			}
-			cl.Advertise = s
-		}},
+		{names: []string{"routes"}, accepts: routesAccepted, hidden: true, set: routesKey(&cl.Routes, DefaultClusterPort)},
+		{names: []string{"nodes"}, accepts: "a list of server names", set: namesKey(&cl.Nodes)},
+		{names: []string{"advertise", "cluster_advertise"}, accepts: advertiseAccepted, set: nonEmpty(&cl.Advertise)},
 		{names: []string{"no_advertise"}, accepts: "true or false", set: boolKey(&cl.NoAdvertise)},
-		{names: []string{"routes"}, accepts: routesAccepted, hidden: true, set: func(d *decoder, v value, accepts string) {
-			d.list(v, func(item value) {
-				if r, ok := parseRoute(item.raw); ok {
-					cl.Routes = append(cl.Routes, r)
-				} else {
-					d.wrong(item, accepts)
-				}
-			})
-		}},
-		{names: []string{"authorization"}, accepts: "a block { user, password }", set: func(d *decoder, v value, _ string) {
-			before := len(d.problems)
-			if d.block(v, append([]key{
-				{names: []string{"user", "username"}, accepts: "a user name", set: loginKey(&cl.User)},
-				{names: []string{"password", "pass"}, accepts: "a password or its bcrypt hash", hidden: true, set: secretKey(&cl.Password)},
-			}, append(ignored(map[string]string{"timeout": "a node has 5 s to connect"}), unsupported(map[string]string{
-				"permissions": "remove it: nodes of a cluster trust each other",
-				"token":       "use user and password",
-				"users":       "use user and password: all nodes have the same",
-			})...)...)) && len(d.problems) == before && (cl.User == "" || cl.Password == "") {
-				d.fail(v, "user or password is missing", "a block { user, password }", "")
-			}
-		}},
-		{names: []string{"tls"}, accepts: "a block { cert_file, key_file, ca_file }", set: func(d *decoder, v value, accepts string) {
-			serverTLSKey(&cl.TLS, tlsKeys)(d, v, accepts)
-			if cl.TLS == nil {
-				return
-			}
-			if cl.TLS.CAFile == "" {
-				d.fail(v, "ca_file is missing", "a PEM file", "name the authority that signs the nodes' certificates: each checks the others'")
-				return
-			}
-			t := cl.TLS.Config
-			t.RootCAs, t.ClientAuth = t.ClientCAs, tls.RequireAndVerifyClientCert
-		}},
-	}
-	d.block(v, append(keys, append(ignored(clusterIgnored), unsupported(map[string]string{
+	}, cl.keys(), ignored(clusterIgnored), unsupported(map[string]string{
 		"permissions": "remove it: nodes of a cluster trust each other",
-	})...)...))
+	})))
 	c.Cluster = cl
+}
+
+// keys are those that cluster and gateway share.
+func (l *Listener) keys() []key {
+	return append([]key{
+		{names: []string{"listen"}, accepts: `"host:port" or a port, 1 to 65535, or -1 for one the system chooses`, set: listenKey(&l.Host, &l.Port)},
+		{names: []string{"host", "net"}, accepts: "a host name or address", set: nonEmpty(&l.Host)},
+		{names: []string{"port"}, accepts: "1 to 65535, or -1 for one the system chooses", set: portKey(&l.Port)},
+		{names: []string{"authorization"}, accepts: "a block { user, password }", set: l.authorization},
+		{names: []string{"tls"}, accepts: "a block { cert_file, key_file, ca_file }", set: mutualTLSKey(&l.TLS)},
+	}, ignored(connectionIgnored)...)
+}
+
+func (l *Listener) authorization(d *decoder, v value, accepts string) {
+	before := len(d.problems)
+	d.block(v, slices.Concat([]key{
+		{names: []string{"user", "username"}, accepts: "a user name", set: loginKey(&l.User)},
+		{names: []string{"password", "pass"}, accepts: "a password or its bcrypt hash", hidden: true, set: secretKey(&l.Password)},
+	}, ignored(map[string]string{"timeout": "a node has 5 s to connect"}), unsupported(map[string]string{
+		"permissions": "remove it: nodes of a cluster trust each other",
+		"token":       "use user and password",
+		"users":       "use user and password: all nodes have the same",
+	})))
+	if len(d.problems) == before && (l.User == "" || l.Password == "") {
+		d.fail(v, "user or password is missing", accepts, "")
+	}
+}
+
+const advertiseAccepted = `"host:port", or a host if the listener has a fixed port`
+
+// completeAdvertise checks the advertised address, and gives a bare host the listener's port.
+func (l *Listener) completeAdvertise(d *decoder, v value) {
+	if l.Advertise == "" {
+		return
+	}
+	v.raw = l.Advertise
+	if !strings.Contains(l.Advertise, ":") {
+		l.Advertise = net.JoinHostPort(l.Advertise, strconv.Itoa(l.Port))
+	}
+	if host, port, err := HostPort(l.Advertise); err != nil || host == "" || port < 1 {
+		d.wrong(v, advertiseAccepted)
+	}
+}
+
+// mutualTLSKey stores a configuration with which both ends verify each other.
+func mutualTLSKey(to **TLS) func(*decoder, value, string) {
+	set := serverTLSKey(to, func(t *TLS) []key { return append(tlsKeys(t), cipherKeys(t)...) })
+	return func(d *decoder, v value, accepts string) {
+		set(d, v, accepts)
+		switch t := *to; {
+		case t == nil:
+		case t.CAFile == "":
+			d.fail(v, "ca_file is missing", "a PEM file", "name the authority that signs the nodes' certificates: each checks the others'")
+		case t.Config != nil: // its files were readable
+			t.Config.RootCAs, t.Config.ClientAuth = t.Config.ClientCAs, tls.RequireAndVerifyClientCert
+		}
+	}
+}
+
+// namesKey stores a list of distinct names.
+func namesKey(to *[]string) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		d.list(v, func(item value) {
+			var name string
+			if nameKey(&name)(d, item, accepts); name != "" && slices.Contains(*to, name) {
+				d.fail(item, show(name)+" is there twice", "", "keep one of them")
+			}
+			*to = append(*to, name)
+		})
+	}
+}
+
+// serverTags stores tags in lower case, as nats-server does.
+func (c *Config) serverTags(d *decoder, v value, accepts string) {
+	var tags []string
+	stringsKey(&tags, nil)(d, v, accepts)
+	for _, tag := range tags {
+		if tag = strings.ToLower(strings.TrimSpace(tag)); tag != "" && !slices.Contains(c.Tags, tag) {
+			c.Tags = append(c.Tags, tag)
+		}
+	}
+}
+
+// checkCluster checks the cluster block against the rest of the file.
+func (d *decoder) checkCluster(c *Config, at func(string) value) {
+	if c.Cluster == nil {
+		return
+	}
+	c.Cluster.completeAdvertise(d, at("cluster.advertise"))
+	if c.JetStream.Enabled && c.ServerName == "" {
+		d.fail(at("cluster"), "server_name is missing: the cluster finds a node's streams by it", "", "give each node a `server_name` of its own, and never change it")
+	}
+	if !c.JetStream.Enabled && slices.Contains(c.Cluster.Nodes, c.ServerName) {
+		d.fail(at("cluster.nodes"), show(c.ServerName)+" cannot found the cluster, because its JetStream is off", "", "turn `jetstream` on, or remove the name from the list on all nodes")
+	}
+}
+
+func routesKey(to *[]Route, defaultPort int) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		d.list(v, func(item value) {
+			if r, ok := parseRoute(item.raw, defaultPort); ok {
+				*to = append(*to, r)
+			} else {
+				d.wrong(item, accepts)
+			}
+		})
+	}
 }
 
 const routesAccepted = `"host:port" or "nats-route://user:password@host:port", or a list of them`
 
 // parseRoute takes an address apart, as people write them for nats-server.
-func parseRoute(raw any) (Route, bool) {
+func parseRoute(raw any, defaultPort int) (Route, bool) {
 	s, ok := raw.(string)
 	if !ok || s == "" {
 		return Route{}, false
@@ -143,12 +234,12 @@ func parseRoute(raw any) (Route, bool) {
 		s = "nats-route://" + s
 	}
 	u, err := url.Parse(s)
-	if err != nil || u.Hostname() == "" || u.Path != "" && u.Path != "/" || u.Scheme != "nats-route" && u.Scheme != "nats" && u.Scheme != "tls" {
+	if err != nil || u.Hostname() == "" || u.Path != "" && u.Path != "/" || !slices.Contains([]string{"nats", "nats-route", "nats-gateway", "tls"}, u.Scheme) {
 		return Route{}, false
 	}
 	port := u.Port()
 	if port == "" {
-		port = "6222"
+		port = strconv.Itoa(defaultPort)
 	}
 	r := Route{Addr: net.JoinHostPort(u.Hostname(), port)}
 	if u.User != nil {

@@ -9,7 +9,7 @@ import (
 func TestCluster(t *testing.T) {
 	cfg, err := Load(write(t, "x.conf", `
 cluster {
-  name: north, listen: "10.0.0.1:6300", cluster_advertise: "n1.example:6300", pool_size: 3
+  name: north, listen: "10.0.0.1:6300", cluster_advertise: "n1.example:6300", pool_size: 3, nodes: [n1, n2, n3]
   authorization { user: route, password: "s3cret", timeout: 2 }
   routes: [ "nats-route://route:s3cret@n1:6300", nats://n2:6222, "n3" ]
 }`), Hub)
@@ -17,8 +17,9 @@ cluster {
 		t.Fatal(err)
 	}
 	want := &Cluster{
-		Name: "north", Host: "10.0.0.1", Port: 6300, Advertise: "n1.example:6300", User: "route", Password: "s3cret",
-		Routes: []Route{{"n1:6300", "route", "s3cret"}, {"n2:6222", "", ""}, {"n3:6222", "", ""}},
+		Name: "north", Nodes: []string{"n1", "n2", "n3"},
+		Listener: Listener{Host: "10.0.0.1", Port: 6300, Advertise: "n1.example:6300", User: "route", Password: "s3cret"},
+		Routes:   []Route{{"n1:6300", "route", "s3cret"}, {"n2:6222", "", ""}, {"n3:6222", "", ""}},
 	}
 	if !reflect.DeepEqual(cfg.Cluster, want) {
 		t.Errorf("%+v, want %+v", cfg.Cluster, want)
@@ -30,18 +31,59 @@ cluster {
 
 func TestWrongClusters(t *testing.T) {
 	for text, want := range map[string]string{
-		`cluster { routes: [ "nats-route://u:hidden@a:b" ] }`:    "bad value; accepted: " + routesAccepted,
-		`cluster { routes: "http://a:1" }`:                       "bad value",
-		`cluster { authorization { user: u } }`:                  "user or password is missing",
-		`cluster { authorization { token: t } }`:                 "use user and password",
-		`cluster { advertise: ":1" }`:                            `accepted: "host:port"`,
-		`cluster { nam: x }`:                                     `did you mean "name"?`,
-		`cluster { permissions { import: "a" } }`:                "nodes of a cluster trust each other",
-		`cluster { tls { cert_file: "no.pem", key_file: "x" } }`: "cannot read no.pem",
+		`cluster { routes: [ "nats-route://u:hidden@a:b" ] }`:                       "bad value; accepted: " + routesAccepted,
+		`cluster { routes: "http://a:1" }`:                                          "bad value",
+		`cluster { authorization { user: u } }`:                                     "user or password is missing",
+		`cluster { authorization { token: t } }`:                                    "use user and password",
+		`cluster { advertise: ":1" }`:                                               `accepted: "host:port"`,
+		`cluster { tls { cert_file: "no.pem", key_file: "x", ca_file: "y" } }`:      "cannot read no.pem",
+		`cluster { port: -1, advertise: a }`:                                        "a host if the listener has a fixed port",
+		`cluster { nodes: [a, b, a] }`:                                              `"a" is there twice`,
+		`cluster { nodes: ["a b"] }`:                                                "a list of server names",
+		`jetstream: true, cluster { name: x }`:                                      "server_name is missing",
+		`server_name: a, cluster { nodes: [a] }`:                                    "its JetStream is off",
+		`gateway { port: 7222 }`:                                                    "name is missing",
+		`cluster { name: x }, gateway { name: y }`:                                  `"y" differs from cluster.name "x"`,
+		`gateway { name: x, gateways: [{ name: y }] }`:                              "name or urls is missing",
+		`gateway { name: x, gateways: [{ name: y, url: "nats://u:hidden@a:b" }] }`:  "bad value",
+		`gateway { name: x, gateways: [{ name: y, url: a }, { name: y, url: b }] }`: `"y" is there twice`,
+		`cluster { nam: x }`:                                                        `did you mean "name"?`,
+		`cluster { permissions { import: "a" } }`:                                   "nodes of a cluster trust each other",
+		`cluster { tls { cert_file: "no.pem", key_file: "x" } }`:                    "cannot read no.pem",
 	} {
 		_, err := Load(write(t, "x.conf", text), Hub)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hidden") {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
+	}
+}
+
+// A node of a super-cluster, written as for nats-server: one list of gateways serves all clusters.
+func TestGateway(t *testing.T) {
+	cfg, err := Load(write(t, "x.conf", `
+server_name: e1, server_tags: ["AZ:1", ssd, SSD]
+jetstream { store_dir: x, unique_tag: "AZ:", max_outstanding_catchup: 64MB }
+cluster { port: 6222, routes: [nats://e2:6222] }
+gateway {
+  name: east, port: 7333, advertise: e1.example, reject_unknown_cluster: true, connect_retries: 3
+  authorization { user: gw, password: s3cret }
+  gateways: [
+    { name: east, url: "nats://e1:7333" }
+    { name: west, url: "nats://u:p@w1:7444", urls: ["w2"] }
+  ]
+}`), Hub)
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := &Gateway{
+		Name: "east", RejectUnknown: true,
+		Listener: Listener{Host: DefaultHost, Port: 7333, Advertise: "e1.example:7333", User: "gw", Password: "s3cret"},
+		Remotes:  []RemoteGateway{{Name: "west", Routes: []Route{{"w1:7444", "u", "p"}, {"w2:7222", "", ""}}}},
+	}
+	if !reflect.DeepEqual(cfg.Gateway, want) {
+		t.Errorf("%+v, want %+v", cfg.Gateway, want)
+	}
+	if cfg.Cluster.Name != "east" || cfg.JetStream.UniqueTag != "az:" || !reflect.DeepEqual(cfg.Tags, []string{"az:1", "ssd"}) || len(cfg.Warnings) != 2 {
+		t.Errorf("cluster %q, unique tag %q, tags %q, warnings %v", cfg.Cluster.Name, cfg.JetStream.UniqueTag, cfg.Tags, cfg.Warnings)
 	}
 }

@@ -107,6 +107,8 @@ type Config struct {
 	Exports []Export // exports (edge only)
 	Edges   *Edges   // edges (hub only); nil: no edge can connect
 	Cluster *Cluster // cluster (hub only); nil: it is alone
+	Gateway *Gateway // gateway (hub only); nil: no other cluster can connect
+	Tags    []string // server_tags, in lower case; streams are placed by them
 	// HubUnknown says why Uplink is nil although the edge has joined a hub; empty: it has not.
 	HubUnknown string
 
@@ -231,6 +233,9 @@ type JetStream struct {
 	StoreDir  string
 	MaxMemory int64 // max_mem, octets for memory streams; -1: no bound
 	MaxStore  int64 // max_file, octets on disk; -1: no bound
+	// UniqueTag is a prefix of server tags, such as "az:". The nodes that hold a stream's
+	// replicas differ in the tag that has it.
+	UniqueTag string
 	// SyncInterval is zero for `always`, the default: fsync comes before the
 	// acknowledgement. Above zero an acknowledged message may be lost to a
 	// power cut within that time.

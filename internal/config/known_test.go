@@ -23,6 +23,9 @@ var natsServerKeys = []struct{ where, keys string }{
 		feature_flags default_js_domain ocsp_cache no_fast_producer_stall max_closed_clients proxies`},
 	{"cluster { %s }", `name listen port host net authorization routes cluster_advertise advertise no_advertise connect_retries connect_backoff
 		permissions pool_size accounts compression ping_interval ping_max write_deadline write_timeout tls`},
+	{"gateway { name: east, %s }", `listen port host net authorization tls advertise connect_retries connect_backoff gateways reject_unknown
+		reject_unknown_cluster write_deadline write_timeout`},
+	{"gateway { name: east, gateways: [ { %s } ] }", `name tls url urls`},
 	{"jetstream { %s }", `strict store store_dir storedir sync sync_interval max_memory_store max_mem_store max_mem max_file_store
 		max_file domain enable enabled key ek encryption_key prev_key prev_ek prev_encryption_key cipher extension_hint limits tpm
 		unique_tag max_outstanding_catchup max_buffered_size max_buffered_msgs request_queue_limit info_queue_limit meta_compact
@@ -57,7 +60,7 @@ func TestEveryKeyOfNatsServer(t *testing.T) {
 			// No key takes this value, so that one that is taken complains too.
 			path := write(t, "x.conf", fmt.Sprintf(block.where, key+": [ { not_a_value_of_any_key: [ 1 ] } ]"))
 			program := Edge
-			if strings.HasPrefix(block.where, "cluster") {
+			if strings.HasPrefix(block.where, "cluster") || strings.HasPrefix(block.where, "gateway") {
 				program = Hub
 			}
 			cfg, err := Load(path, program)

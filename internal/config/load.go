@@ -121,7 +121,9 @@ func topKeys(c *Config) []key {
 		{names: []string{"hub"}, accepts: "a block { urls, user, password, nkey_seed_file, credentials, linger, tls }", set: c.uplink, only: only(Edge)},
 		{names: []string{"exports"}, accepts: "a list of { subjects: [...], to: NAME } or { stream: NAME, to: NAME }", set: c.exports, only: only(Edge)},
 		{names: []string{"edges"}, accepts: "a block { listen, tls, users }", set: c.edges, only: only(Hub)},
-		{names: []string{"cluster"}, accepts: "a block { name, listen, routes, authorization, tls }", set: c.cluster, only: only(Hub)},
+		{names: []string{"cluster"}, accepts: "a block { name, listen, routes, nodes, authorization, tls }", set: c.cluster, only: only(Hub)},
+		{names: []string{"gateway"}, accepts: "a block { name, listen, gateways, authorization, tls }", set: c.gateway, only: only(Hub)},
+		{names: []string{"server_tags"}, accepts: "a tag, or a list of tags", set: c.serverTags},
 	}
 	keys = append(keys, operatorKeys(c)...)
 	keys = append(keys, ignored(topIgnored)...)
@@ -131,8 +133,8 @@ func topKeys(c *Config) []key {
 // topIgnored are nats-server's top-level keys that tune what is not there, so
 // that leaving them out changes nothing; with the reason.
 var topIgnored = map[string]string{
-	"connect_error_reports":   "there are no routes to report on",
-	"reconnect_error_reports": "there are no routes to report on",
+	"connect_error_reports":   "a failed connection is logged when its cause changes",
+	"reconnect_error_reports": "a failed connection is logged when its cause changes",
 	"default_js_domain":       "there are no domains",
 	"disable_sublist_cache":   "lookups are cached for each client",
 	"no_sublist_cache":        "lookups are cached for each client",
@@ -141,30 +143,28 @@ var topIgnored = map[string]string{
 	"no_sys_acc":              "without system_account there is none",
 	"no_system":               "without system_account there is none",
 	"no_system_account":       "without system_account there is none",
+	"server_metadata":         "monitoring documents carry `server_tags` only",
 	"prof_block_rate":         "there is no profiling port",
 }
 
 // topUnsupported are nats-server's top-level keys that Petiole refuses, with
 // what to do instead.
 var topUnsupported = map[string]string{
-	"feature_flags":   "remove it",
-	"gateway":         "remove it: each program runs as one node",
-	"leaf":            "use `hub { urls }` at the edge and `edges { listen }` at the hub",
-	"leafnodes":       "use `hub { urls }` at the edge and `edges { listen }` at the hub",
-	"mqtt":            "remove it: clients speak the NATS protocol",
-	"ocsp":            "remove it: nothing asks an OCSP responder, nor staples its answers; use certificates that expire soon, or `tls { pinned_certs }`",
-	"ocsp_cache":      "remove it: nothing asks an OCSP responder",
-	"prof_port":       "remove it",
-	"proxies":         "remove it: proxies are not known by keys; `proxy_protocol` takes a client's address from one",
-	"remote_syslog":   "use `log_file`, or let the service manager collect standard error",
-	"server_metadata": "remove it",
-	"server_tags":     "remove it",
-	"syslog":          "use `log_file`, or let the service manager collect standard error",
-	"trace_headers":   "use `trace`",
-	"trace_verbose":   "use `trace`",
-	"websocket":       "remove it: clients connect over TCP",
-	"write_timeout":   "remove it: `write_deadline` closes clients that do not read",
-	"ws":              "remove it: clients connect over TCP",
+	"feature_flags": "remove it",
+	"leaf":          "use `hub { urls }` at the edge and `edges { listen }` at the hub",
+	"leafnodes":     "use `hub { urls }` at the edge and `edges { listen }` at the hub",
+	"mqtt":          "remove it: clients speak the NATS protocol",
+	"ocsp":          "remove it: nothing asks an OCSP responder, nor staples its answers; use certificates that expire soon, or `tls { pinned_certs }`",
+	"ocsp_cache":    "remove it: nothing asks an OCSP responder",
+	"prof_port":     "remove it",
+	"proxies":       "remove it: proxies are not known by keys; `proxy_protocol` takes a client's address from one",
+	"remote_syslog": "use `log_file`, or let the service manager collect standard error",
+	"syslog":        "use `log_file`, or let the service manager collect standard error",
+	"trace_headers": "use `trace`",
+	"trace_verbose": "use `trace`",
+	"websocket":     "remove it: clients connect over TCP",
+	"write_timeout": "remove it: `write_deadline` closes clients that do not read",
+	"ws":            "remove it: clients connect over TCP",
 }
 
 func unsupported(names map[string]string) []key {
@@ -369,7 +369,7 @@ func (c *Config) jetstream(d *decoder, v value, accepts string) {
 		}
 	case map[string]any:
 		js.Enabled = true
-		d.block(v, append([]key{
+		d.block(v, slices.Concat([]key{
 			{names: []string{"store_dir", "storedir", "store"}, accepts: "a directory", set: nonEmpty(&js.StoreDir)},
 			{names: []string{"max_mem", "max_mem_store", "max_memory_store"}, accepts: "octets, such as 256MB, or -1 for no bound", set: intKey(&js.MaxMemory, -1, math.MaxInt64)},
 			{names: []string{"max_file", "max_file_store"}, accepts: "octets, such as 10GB, or -1 for no bound", set: intKey(&js.MaxStore, -1, math.MaxInt64)},
@@ -381,33 +381,40 @@ func (c *Config) jetstream(d *decoder, v value, accepts string) {
 				durationKey(&js.SyncInterval, time.Millisecond)(d, v, accepts)
 			}},
 			{names: []string{"enabled", "enable"}, accepts: "true or false", set: boolKey(&js.Enabled)},
-		}, unsupported(map[string]string{
-			"domain":                  "remove it: there are no domains, the JetStream of each program is its own",
-			"unique_tag":              "remove it: replicas are not placed, each program runs as one node",
-			"limits":                  "set limits on the streams",
-			"key":                     "encrypt the disk underneath",
-			"ek":                      "encrypt the disk underneath",
-			"encryption_key":          "encrypt the disk underneath",
-			"prev_key":                "encrypt the disk underneath",
-			"prev_ek":                 "encrypt the disk underneath",
-			"prev_encryption_key":     "encrypt the disk underneath",
-			"cipher":                  "encrypt the disk underneath",
-			"tpm":                     "encrypt the disk underneath",
-			"strict":                  "remove it: unknown fields of requests are passed over",
-			"extension_hint":          "remove it: there is nothing to extend, each program runs as one node",
-			"max_outstanding_catchup": "remove it: there are no replicas to catch up",
-			"max_buffered_size":       "remove it: publishers are held back by the log",
-			"max_buffered_msgs":       "remove it: publishers are held back by the log",
-			"request_queue_limit":     "remove it: clients that send requests are held back",
-			"info_queue_limit":        "remove it: clients that send requests are held back",
-			"meta_compact":            "remove it: what streams there are is kept in a database that needs no compaction",
-			"meta_compact_size":       "remove it: what streams there are is kept in a database that needs no compaction",
-			"meta_compact_sync":       "remove it: what streams there are is kept in a database that needs no compaction",
-			"max_concurrent_io":       "remove it: all streams share one log",
-		})...))
+			{names: []string{"unique_tag"}, accepts: `a prefix of server tags, such as "az:"`, only: only(Hub), set: func(d *decoder, v value, accepts string) {
+				nonEmpty(&js.UniqueTag)(d, v, accepts)
+				js.UniqueTag = strings.ToLower(strings.TrimSpace(js.UniqueTag))
+			}},
+		}, ignored(jetStreamIgnored), unsupported(map[string]string{
+			"domain":              "remove it: there are no domains, the JetStream of each program is its own",
+			"limits":              "set limits on the streams",
+			"key":                 "encrypt the disk underneath",
+			"ek":                  "encrypt the disk underneath",
+			"encryption_key":      "encrypt the disk underneath",
+			"prev_key":            "encrypt the disk underneath",
+			"prev_ek":             "encrypt the disk underneath",
+			"prev_encryption_key": "encrypt the disk underneath",
+			"cipher":              "encrypt the disk underneath",
+			"tpm":                 "encrypt the disk underneath",
+			"strict":              "remove it: unknown fields of requests are passed over",
+		})))
 	default:
 		d.wrong(v, accepts)
 	}
+}
+
+// jetStreamIgnored are nats-server's tuning keys of the jetstream block, with the reason.
+var jetStreamIgnored = map[string]string{
+	"extension_hint":          "there are no leaf nodes that could extend a cluster",
+	"info_queue_limit":        "clients that send many requests are throttled",
+	"max_buffered_msgs":       "the log throttles publishers",
+	"max_buffered_size":       "the log throttles publishers",
+	"max_concurrent_io":       "streams share a log",
+	"max_outstanding_catchup": "replicas catch up as fast as they can store",
+	"meta_compact":            "the list of streams is compacted automatically",
+	"meta_compact_size":       "the list of streams is compacted automatically",
+	"meta_compact_sync":       "the list of streams is compacted automatically",
+	"request_queue_limit":     "clients that send many requests are throttled",
 }
 
 // uplink decodes the edge's hub block.
@@ -629,6 +636,8 @@ func (d *decoder) check(c *Config) {
 		d.fail(at("system_account"), "there is no account "+show(name), "the name of one of accounts", "")
 	}
 	d.checkLink(c, at)
+	d.checkCluster(c, at)
+	d.checkGateway(c, at)
 	for _, a := range c.Accounts {
 		if a.Name == c.SystemAccount && a.JetStream != nil {
 			d.fail(at("accounts"), "the system account "+show(a.Name)+" can not have JetStream", "", "remove `jetstream` there, and keep streams in another account")

@@ -24,15 +24,14 @@ func TestSampleFiles(t *testing.T) {
 	if !hub.JetStream.Enabled || hub.Edges == nil || len(hub.Edges.Users) != 1 {
 		t.Errorf("hub.conf: %+v", hub)
 	}
-	for name, value := range map[string]string{"NODE": "a", "CLIENTS": "4231", "NODES": "6231"} {
-		t.Setenv(name, value)
-	}
-	node, err := Load(filepath.Join(dir, "cluster.conf"), Hub)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if node.ServerName != "a" || node.Port != 4231 || node.Cluster == nil || node.Cluster.Port != 6231 || len(node.Cluster.Routes) != 3 {
-		t.Errorf("cluster.conf: %+v", node.Cluster)
+	for i, name := range []string{"a", "b", "c"} {
+		node, err := Load(filepath.Join(dir, "cluster", name+".conf"), Hub)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c := node.Cluster; node.ServerName != c.Nodes[i] || c.Addr() != c.Routes[i].Addr || node.Edges == nil || len(node.Warnings) > 0 {
+			t.Errorf("cluster/%s.conf: %+v, warnings %v", name, c, node.Warnings)
+		}
 	}
 	// The two work together as they are, on one machine.
 	if hub.Port == edge.Port || hub.Edges.Users[0].User != edge.Uplink.User || hub.Edges.Users[0].Password != edge.Uplink.Password {

@@ -59,7 +59,7 @@ func tlsKeys(t *TLS) []key {
 
 // clientTLSKeys are those of the listener for clients.
 func clientTLSKeys(t *TLS) []key {
-	return append(tlsKeys(t), []key{
+	return slices.Concat(tlsKeys(t), []key{
 		{names: []string{"certs", "certificates"}, accepts: "a list of { cert_file, key_file }", set: func(d *decoder, v value, _ string) {
 			d.list(v, func(item value) {
 				var p KeyPair
@@ -87,6 +87,12 @@ func clientTLSKeys(t *TLS) []key {
 			})
 		}},
 		{names: []string{"connection_rate_limit"}, accepts: "a number of handshakes per second; 0 for no bound", set: intKey(&t.RateLimit, 0, math.MaxInt32)},
+	}, cipherKeys(t))
+}
+
+// cipherKeys choose protocol versions and algorithms.
+func cipherKeys(t *TLS) []key {
+	return []key{
 		{names: []string{"min_version"}, accepts: `"1.2" or "1.3"`, set: func(d *decoder, v value, accepts string) {
 			switch fmt.Sprint(v.raw) {
 			case "1.2":
@@ -124,7 +130,7 @@ func clientTLSKeys(t *TLS) []key {
 				d.wrong(item, accepts)
 			})
 		}},
-	}...)
+	}
 }
 
 func (t *TLS) handshakeFirst(d *decoder, v value, accepts string) {
