@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"go.etcd.io/bbolt"
 
@@ -39,6 +40,7 @@ func (s *Store) Erase(seqs []uint64, pace func(octets int) error) error {
 	if err := s.Install(); err != nil {
 		return fail(err)
 	}
+	s.erased.begun.Add(1)
 	if err := s.dropRecords(seqs); err != nil {
 		return fail(err)
 	}
@@ -88,6 +90,8 @@ func (s *Store) dropRecords(seqs []uint64) error {
 // erasures are the messages that have been erased since a compaction began: its file
 // may have them.
 type erasures struct {
+	begun atomic.Uint64 // calls of Erase, for Ship
+
 	mu      sync.Mutex
 	copying bool
 	seqs    []uint64
@@ -154,7 +158,7 @@ func (c *compaction) erase() error {
 	}
 }
 
-// writable reports why nothing can be written. The caller holds s.checkpoint.
+// writable reports why nothing can be written. The answer lasts while s.checkpoint is held.
 func (s *Store) writable() error {
 	switch {
 	case s.Closed():

@@ -434,9 +434,13 @@ func (s *Store) Destroy() error {
 	if err := s.Close(); err != nil {
 		return err
 	}
-	dir := filepath.Dir(s.image.path)
-	for _, path := range []string{filepath.Join(dir, FloorName), s.image.path, s.image.path + boltfile.DraftSuffix} {
-		if err := boltfile.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	return destroyFiles(filepath.Dir(s.image.path))
+}
+
+// destroyFiles removes the files of a closed store.
+func destroyFiles(dir string) error {
+	for _, name := range []string{FloorName, FileName, FileName + boltfile.DraftSuffix} {
+		if err := boltfile.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("destroy message store: %w", err)
 		}
 	}

@@ -27,3 +27,11 @@ func NextSeq(t *Table, seq uint64) (uint64, bool) {
 	}
 	return t.gone.next(max(seq, t.first), t.last)
 }
+
+// EndAt skips to last, and sets the time of the last message appended, which may be gone.
+func EndAt(t *Table, last uint64, lastTime int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.skip(last)
+	t.lastTime = lastTime
+}

@@ -1,0 +1,175 @@
+package msgstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+
+	"go.etcd.io/bbolt"
+
+	"petiole/storage"
+	"petiole/storage/internal/table"
+)
+
+// Receive makes a closed, synced store of a snapshot in dir, which must be empty or missing, and
+// returns its LSN. It reads nothing behind the snapshot's end. The caller unblocks r when ctx ends.
+//
+// A damaged snapshot is storage.ErrCorrupt, a short one io.ErrUnexpectedEOF, one of a newer version
+// ErrFormat. After an error dir is gone. After a crash it holds an incomplete store, which the
+// caller must remove.
+func Receive(ctx context.Context, r io.Reader, dir string, o Options) (storage.LSN, error) {
+	fail := func(err error) (storage.LSN, error) { return 0, fmt.Errorf("receive snapshot in %s: %w", dir, err) }
+	if entries, _ := os.ReadDir(dir); len(entries) > 0 { // Open reports other trouble
+		return fail(fs.ErrExist)
+	}
+	o.Draft, o.Damaged = false, nil
+	s, err := Open(dir, o)
+	if err != nil {
+		return fail(errors.Join(err, destroyFiles(dir)))
+	}
+	rc := receipt{s: s, in: snapshotReader{r: r}}
+	if err = rc.run(ctx); err == nil {
+		err = s.Close()
+	}
+	if err != nil {
+		return fail(errors.Join(err, s.Destroy()))
+	}
+	return s.Applied(), nil
+}
+
+// receipt is a Receive under way. It writes by the store's ordinary path, at LSN 0 until the end.
+type receipt struct {
+	s       *Store
+	in      snapshotReader
+	kvs     []storage.KV // for the next checkpoint
+	kvBytes int64
+	erased  bool
+}
+
+func (rc *receipt) run(ctx context.Context) error {
+	kind, c, err := rc.in.next()
+	if err != nil {
+		return err
+	}
+	if v, _, ok := uvarint(c); kind != frameBegin || !ok {
+		return badSnapshot(errLayout)
+	} else if v != snapshotVersion {
+		return fmt.Errorf("its version is %d, this program knows version %d: %w", v, snapshotVersion, ErrFormat)
+	}
+	for ctx.Err() == nil {
+		if kind, c, err = rc.in.next(); err != nil {
+			return err
+		}
+		switch kind {
+		case frameMessages:
+			err = rc.each(c, rc.message)
+		case frameGaps:
+			err = rc.each(c, rc.gap)
+		case frameKeys:
+			err = rc.each(c, rc.key)
+		case frameErased:
+			rc.erased = true
+		case frameEnd:
+			return rc.end(ctx, c)
+		default:
+			err = fmt.Errorf("a frame of kind %d is %w", kind, ErrFormat)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// each takes the items of a frame.
+func (rc *receipt) each(c []byte, take func([]byte) (rest []byte, err error)) (err error) {
+	for len(c) > 0 {
+		if c, err = take(c); err != nil {
+			return err
+		}
+	}
+	return rc.relieve()
+}
+
+func (rc *receipt) message(c []byte) ([]byte, error) {
+	var m storage.Message
+	var time uint64
+	var subject []byte
+	c, err := decodeNumbers(c, &m.Seq, &time)
+	if err == nil {
+		c, err = decodeStrings(c, &subject, &m.Header, &m.Data)
+	}
+	if err != nil || m.Seq <= rc.s.State().Last || m.Seq >= tailEnd {
+		return nil, badSnapshot(errLayout)
+	}
+	m.Time, m.Subject = int64(time), string(subject)
+	_, err = rc.s.Append(m)
+	return c, err
+}
+
+func (rc *receipt) gap(c []byte) ([]byte, error) {
+	var first, last uint64
+	c, err := decodeNumbers(c, &first, &last)
+	if err != nil || last >= tailEnd {
+		return nil, badSnapshot(errLayout)
+	}
+	if first == 0 {
+		_, err = rc.s.Purge("", last+1, 0)
+		return c, err
+	}
+	for seq, ok := table.NextSeq(rc.s.Table, first); ok && seq <= last && err == nil; seq, ok = table.NextSeq(rc.s.Table, seq) {
+		if _, err = rc.s.Remove(seq); err == nil {
+			err = rc.relieve()
+		}
+	}
+	return c, err
+}
+
+func (rc *receipt) key(c []byte) ([]byte, error) {
+	var key, value []byte
+	c, err := decodeStrings(c, &key, &value)
+	if err != nil || len(key) == 0 || len(key) > bbolt.MaxKeySize {
+		return nil, badSnapshot(errLayout)
+	}
+	rc.kvs = append(rc.kvs, storage.KV{Key: string(key), Value: value})
+	rc.kvBytes += int64(len(key) + len(value))
+	return c, nil
+}
+
+// relieve bounds memory by a checkpoint.
+func (rc *receipt) relieve() error {
+	if rc.s.TableBytes()+rc.kvBytes < 4*int64(rc.s.image.slice) {
+		return nil
+	}
+	return rc.checkpoint(0)
+}
+
+func (rc *receipt) checkpoint(lsn storage.LSN) error {
+	rc.s.Freeze(lsn, rc.kvs) // no set is pending: a failed checkpoint ends the receipt
+	rc.kvs, rc.kvBytes = nil, 0
+	return rc.s.Checkpoint()
+}
+
+// end compares the store with the sender's summary, and completes it.
+func (rc *receipt) end(ctx context.Context, c []byte) error {
+	lsn, want, _, _, err := decodeState(c)
+	if err != nil || want.Last >= tailEnd {
+		return badSnapshot(errLayout)
+	}
+	table.EndAt(rc.s.Table, want.Last, want.LastTime)
+	got := rc.s.State()
+	// An earlier repair may have left the sender with estimates for Bytes and FirstTime.
+	if got.Msgs != want.Msgs || got.First != want.First || got.Last != want.Last {
+		return badSnapshot(fmt.Errorf("its messages add up to %+v, its summary says %+v", got, want))
+	}
+	if err := rc.checkpoint(lsn); err != nil || !rc.erased {
+		return err
+	}
+	// A full disk fails the compaction itself.
+	_, err = rc.s.Compact(ctx, CompactOptions{BytesPerSecond: -1, Free: func(string) (int64, error) { return math.MaxInt64, nil }})
+	return err
+}

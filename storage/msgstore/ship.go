@@ -1,0 +1,222 @@
+package msgstore
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"sort"
+
+	"go.etcd.io/bbolt"
+
+	"petiole/storage"
+	"petiole/storage/internal/table"
+)
+
+// shipMessages bounds the messages of one slice.
+const shipMessages = 8192
+
+// Ship writes a snapshot of a checkpoint for [Receive], and returns its LSN. That is at least what
+// Applied returned before the call.
+//
+// Appends, checkpoints and compactions go on meanwhile. Ship reads messages in slices, and holds no
+// transaction or lock while it writes. The transaction that finds the last message also reads the
+// deletions and the keyed state, and so decides the checkpoint. A receiver that stays slower than
+// the store's writer therefore keeps Ship busy until ctx ends. The caller unblocks w then.
+//
+// Damage is never shipped: Ship fails with storage.ErrCorrupt, and the snapshot has no end.
+func (s *Store) Ship(ctx context.Context, w io.Writer) (storage.LSN, error) {
+	sh := shipment{im: s.image, lsn: s.Applied(), out: newSnapshotWriter(ctx, w)}
+	if err := sh.run(s); err != nil {
+		return 0, fmt.Errorf("ship %s: %w", s.image.path, err)
+	}
+	return sh.lsn, nil
+}
+
+// shipment is a Ship under way.
+type shipment struct {
+	im      *image
+	out     *snapshotWriter
+	next    uint64 // the first sequence not read yet
+	records raws   // of the slice at hand
+
+	// The checkpoint that the latest slice saw. Only the last slice sets gone and kvs.
+	lsn  storage.LSN
+	st   storage.State
+	gone *table.Gone
+	kvs  []storage.KV
+}
+
+func (sh *shipment) run(s *Store) error {
+	erasures := s.erased.begun.Load()
+	for sh.gone == nil {
+		err := errors.Join(sh.out.err, s.writable())
+		if err == nil {
+			err = sh.im.view(sh.read)
+		}
+		if err == nil {
+			err = sh.sendSlice()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := sh.sendGaps(); err != nil {
+		return err
+	}
+	if s.erased.begun.Load() != erasures {
+		sh.out.item(frameErased)
+	}
+	return sh.out.end(sh.lsn, sh.st, sh.kvs)
+}
+
+// read copies the next slice out of the file.
+func (sh *shipment) read(tx *bbolt.Tx) error {
+	im := sh.im
+	lsn, st, _, spans, err := im.readState(tx)
+	if err != nil {
+		return err
+	}
+	if lsn < sh.lsn {
+		return im.corruptIndex("summary of the store", ErrStale)
+	}
+	sh.lsn, sh.st = lsn, st
+	sh.records = raws{rs: sh.records.rs[:0]}
+	live := &liveness{im: im, b: tx.Bucket(bucketGone), st: st, spans: spans}
+	cur := tx.Bucket(bucketMsgs).Cursor()
+	var ck chunk
+	for ; ; sh.next++ {
+		if sh.next, err = live.next(sh.next); err != nil {
+			return err
+		}
+		if sh.next > st.Last || sh.records.full(shipMessages, im.slice, 0) {
+			break
+		}
+		if ck.n == 0 || sh.next > ck.last() {
+			k, v := seekChunk(cur, sh.next)
+			if ck, err = parseChunk(im.msgs, k, v); err != nil {
+				return im.corrupt(sh.next, err)
+			}
+			if len(sh.records.rs) == 0 {
+				im.prefetch(v)
+			}
+		}
+		i, ok := ck.find(sh.next)
+		if !ok {
+			return im.corrupt(sh.next, errors.New("it is missing"))
+		}
+		sh.records.add(ck.base, sh.next, ck.record(i))
+	}
+	sh.records.copyOut()
+	if sh.next <= st.Last {
+		return nil
+	}
+	return sh.readEnd(tx, spans)
+}
+
+// next returns the first sequence from seq on that holds a message, or one above the last.
+func (l *liveness) next(seq uint64) (uint64, error) {
+	for seq = max(seq, l.st.First); seq <= l.st.Last; seq++ {
+		if ok, err := l.exists(seq); ok || err != nil {
+			return seq, err
+		}
+		i := sort.Search(len(l.spans), func(i int) bool { return l.spans[i].Last >= seq })
+		if i < len(l.spans) && l.spans[i].First <= seq {
+			seq = l.spans[i].Last
+		}
+	}
+	return seq, nil
+}
+
+// readEnd copies the deletions and the keyed state. An open stream has as much in memory anyway.
+func (sh *shipment) readEnd(tx *bbolt.Tx, spans []table.Span) error {
+	im := sh.im
+	pages, bad := im.readPages(tx, nil)
+	if bad > 0 {
+		return im.corruptIndex("index of deleted messages", errChecksum)
+	}
+	sh.gone = table.NewGone(pages, spans)
+	return tx.Bucket(bucketKV).ForEach(func(k, v []byte) error {
+		value, _, err := im.openKV(k, v)
+		if err != nil {
+			return im.corruptIndex(fmt.Sprintf("state under key %q", k), err)
+		}
+		sh.kvs = append(sh.kvs, storage.KV{Key: string(k), Value: bytes.Clone(value)})
+		return nil
+	})
+}
+
+// sendSlice first lets the receiver drop what limits have removed, so that its copy stays within them.
+func (sh *shipment) sendSlice() error {
+	sh.out.item(frameGaps, 0, sh.st.First-1)
+	for _, r := range sh.records.rs {
+		m, err := sh.im.decode(r)
+		if err != nil {
+			return err
+		}
+		sh.out.message(&m)
+	}
+	return nil
+}
+
+// sendGaps sends all interior gaps. They include the messages deleted after they were sent.
+func (sh *shipment) sendGaps() error {
+	var msgs uint64
+	for seq := sh.st.First; seq <= sh.st.Last; {
+		next, ok := sh.gone.Next(seq, sh.st.Last)
+		if ok {
+			msgs++
+		} else {
+			next = sh.st.Last + 1
+		}
+		if next > seq {
+			sh.out.item(frameGaps, seq, next-1)
+		}
+		seq = next + 1
+	}
+	if msgs != sh.st.Msgs {
+		return sh.im.corruptIndex("index of deleted messages", fmt.Errorf("it leaves %d messages of %d", msgs, sh.st.Msgs))
+	}
+	return nil
+}
+
+// ShipFrom is [Store.Ship] for any store that does not change meanwhile. It ships the present
+// messages as the state at lsn. The keyed state is the store's, changed by kvs as by Freeze.
+func ShipFrom(ctx context.Context, w io.Writer, s storage.Store, lsn storage.LSN, kvs []storage.KV) error {
+	out, st := newSnapshotWriter(ctx, w), s.State()
+	kvs, err := mergeKVs(s, kvs)
+	if err == nil {
+		err = s.Range(st.First, func(m storage.Message) bool {
+			out.message(&m)
+			return out.err == nil
+		})
+	}
+	if err == nil {
+		err = out.end(lsn, st, kvs)
+	}
+	if err != nil {
+		return fmt.Errorf("ship message store: %w", err)
+	}
+	return nil
+}
+
+// mergeKVs returns the keyed state of s after the changes.
+func mergeKVs(s storage.Store, changes []storage.KV) (all []storage.KV, err error) {
+	values := map[string][]byte{}
+	err = s.KVs("", func(key string, value []byte) error {
+		values[key] = value
+		return nil
+	})
+	for _, kv := range changes {
+		if values[kv.Key] = kv.Value; kv.Value == nil {
+			delete(values, kv.Key)
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		all = append(all, storage.KV{Key: key, Value: values[key]})
+	}
+	return all, err
+}
