@@ -3,7 +3,9 @@ package demo
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strconv"
@@ -11,6 +13,42 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 )
+
+// ErrMismatch says that edge and hub do not hold the same.
+var ErrMismatch = errors.New("edge and hub do not hold the same messages")
+
+// table compares copies of streams with the published messages, one row each.
+type table struct {
+	out     io.Writer
+	verdict error
+}
+
+const rowFormat = "  %-31s %9v %8v %11v %13v %16v\n"
+
+func newTable(out io.Writer) *table {
+	fmt.Fprintf(out, "\n"+rowFormat, "stream", "messages", "missing", "duplicated", "out of order", "different bytes")
+	return &table{out: out}
+}
+
+// check reads a stream and adds its row.
+func (t *table) check(ctx context.Context, holder string, nc *nats.Conn, stream string, sent []*nats.Msg) error {
+	got, err := read(ctx, nc, stream)
+	if err != nil {
+		return fmt.Errorf("read %s at %s: %w", stream, holder, err)
+	}
+	v := judge(sent, got)
+	if !v.good(len(sent)) {
+		t.verdict = ErrMismatch
+	}
+	fmt.Fprintf(t.out, rowFormat, holder+" "+stream, v.messages, v.missing, v.duplicated, v.disordered, v.different)
+	return nil
+}
+
+// end returns ErrMismatch if a row shows a difference.
+func (t *table) end() error {
+	fmt.Fprintln(t.out)
+	return t.verdict
+}
 
 // read returns all messages of a stream, in its order.
 func read(ctx context.Context, nc *nats.Conn, stream string) ([]*nats.Msg, error) {

@@ -2,6 +2,7 @@ package demo
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"strconv"
@@ -12,13 +13,23 @@ import (
 	"petiole/testdata"
 )
 
+// exports are the streams of a demonstration.
+var exports = []struct{ stream, subjects, to string }{
+	{"READINGS", "plant.>", "PLANT_READINGS"},
+	{"SALES", "till.>", "PLANT_SALES"},
+}
+
+// numberHeader numbers each stream's messages from 1, so that the comparison can tell a missing
+// message from one that is out of order.
+const numberHeader = "Demo-Number"
+
 // maxUnacked bounds the publishes that wait for their acknowledgement.
 const maxUnacked = 512
 
 // publisher publishes the samples in order and remembers what the edge has
 // acknowledged. It is used by one goroutine at a time.
 type publisher struct {
-	js   jetstream.JetStream
+	js   []jetstream.JetStream // per stream: the edge that has it
 	msgs []outgoing
 	next int
 	// sent lists, per stream, what was published, by its number from 1.
@@ -31,21 +42,13 @@ type outgoing struct {
 	msg    *nats.Msg
 }
 
-func newPublisher(ctx context.Context, nc *nats.Conn) (*publisher, error) {
-	js, err := jetstream.New(nc, jetstream.WithPublishAsyncMaxPending(maxUnacked))
-	if err != nil {
-		return nil, err
-	}
-	for _, e := range exports {
-		if err := createStream(ctx, js, e.stream, e.subjects); err != nil {
-			return nil, err
-		}
-	}
+// newPublisher prepares the samples, repeated so many times.
+func newPublisher(passes int) (*publisher, error) {
 	kinds, err := samples()
 	if err != nil {
 		return nil, err
 	}
-	p := &publisher{js: js, sent: make([][]*nats.Msg, len(exports))}
+	p := &publisher{js: make([]jetstream.JetStream, len(exports)), sent: make([][]*nats.Msg, len(exports))}
 	for pass := range passes {
 		// Two readings, one receipt, as long as there are both.
 		for i, k := 0, 0; i < len(kinds[0]) || k < len(kinds[1]); {
@@ -62,6 +65,21 @@ func newPublisher(ctx context.Context, nc *nats.Conn) (*publisher, error) {
 		}
 	}
 	return p, nil
+}
+
+// attach directs one stream's messages to an edge, and creates the stream there if it is missing.
+func (p *publisher) attach(ctx context.Context, stream int, nc *nats.Conn) (err error) {
+	if p.js[stream], err = jetstream.New(nc, jetstream.WithPublishAsyncMaxPending(maxUnacked)); err != nil {
+		return err
+	}
+	e := exports[stream]
+	if _, err := p.js[stream].Stream(ctx, e.stream); !errors.Is(err, jetstream.ErrStreamNotFound) {
+		return err
+	}
+	if _, err := p.js[stream].CreateStream(ctx, jetstream.StreamConfig{Name: e.stream, Subjects: []string{e.subjects}}); err != nil {
+		return fmt.Errorf("create stream %s: %w", e.stream, err)
+	}
+	return nil
 }
 
 // add appends one sample to what will be published.
@@ -93,8 +111,8 @@ func (p *publisher) until(ctx context.Context, n int) error {
 	for _, m := range p.msgs[p.next:n] {
 		// The client sets reply and headers of its own on what it is given. It
 		// waits for acknowledgements while too many are outstanding.
-		f, err := p.js.PublishMsgAsync(&nats.Msg{Subject: m.msg.Subject, Header: maps.Clone(m.msg.Header), Data: m.msg.Data},
-			jetstream.WithStallWait(Limit))
+		f, err := p.js[m.stream].PublishMsgAsync(&nats.Msg{Subject: m.msg.Subject, Header: maps.Clone(m.msg.Header), Data: m.msg.Data},
+			jetstream.WithStallWait(patience))
 		if err != nil {
 			return fmt.Errorf("publish to %s: %w", m.msg.Subject, err)
 		}
@@ -115,4 +133,18 @@ func (p *publisher) until(ctx context.Context, n int) error {
 	}
 	p.next = n
 	return nil
+}
+
+// samples returns what is published: the sample messages of both streams,
+// mixed, by index into exports.
+func samples() ([][]testdata.Record, error) {
+	readings, err := testdata.Readings()
+	if err != nil {
+		return nil, err
+	}
+	sales, err := testdata.Sales()
+	if err != nil {
+		return nil, err
+	}
+	return [][]testdata.Record{readings, sales}, nil
 }

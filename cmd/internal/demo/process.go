@@ -13,6 +13,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"petiole/internal/config"
 )
 
 // stopTimeout is how long a program may take to stop before it is killed. Each
@@ -31,7 +33,7 @@ type process struct {
 
 // start writes the configuration, runs the program with it, and waits until
 // it says that it is ready. It returns how long that took.
-func (d *demo) start(ctx context.Context, name, program, conf string) (*process, time.Duration, error) {
+func (d *demo) start(ctx context.Context, program config.Program, name, conf string) (*process, time.Duration, error) {
 	path := filepath.Join(d.dir, name+".conf")
 	if err := os.WriteFile(path, []byte(conf), 0o600); err != nil {
 		return nil, 0, err
@@ -42,14 +44,14 @@ func (d *demo) start(ctx context.Context, name, program, conf string) (*process,
 		return nil, 0, err
 	}
 	// Not bound to ctx: stop and kill end it, so that it can save its state.
-	cmd := exec.Command(program, "-c", path)
-	cmd.Args[0] = name
-	ready := &watcher{log: log, want: []byte(name + " is ready"), found: make(chan struct{})}
+	cmd := exec.Command(*d.path(program), "-c", path)
+	cmd.Args[0] = program.String()
+	ready := &watcher{log: log, want: []byte(program.String() + " is ready"), found: make(chan struct{})}
 	cmd.Stderr = ready
 	began := time.Now()
 	if err := cmd.Start(); err != nil {
 		log.Close()
-		return nil, 0, fmt.Errorf("start the %s: %w", name, err)
+		return nil, 0, fmt.Errorf("start %s: %w", name, err)
 	}
 	p := &process{name: name, cmd: cmd, done: make(chan struct{})}
 	go func() {
@@ -59,13 +61,14 @@ func (d *demo) start(ctx context.Context, name, program, conf string) (*process,
 	}()
 	select {
 	case <-ready.found:
+		d.started = append(d.started, p)
 		return p, time.Since(began).Round(time.Millisecond), nil
 	case <-p.done:
 		text, _ := os.ReadFile(logPath)
-		return nil, 0, fmt.Errorf("the %s ended instead of serving (%s): %s", name, cmd.ProcessState, bytes.TrimSpace(text))
+		return nil, 0, fmt.Errorf("%s ended instead of serving (%s): %s", name, cmd.ProcessState, bytes.TrimSpace(text))
 	case <-ctx.Done():
 		p.kill()
-		return nil, 0, fmt.Errorf("the %s did not get ready: %w", name, context.Cause(ctx))
+		return nil, 0, fmt.Errorf("%s did not get ready: %w", name, context.Cause(ctx))
 	}
 }
 
@@ -79,9 +82,9 @@ func (p *process) kill() {
 	<-p.done
 }
 
-// stop asks the process to end and waits for it; a nil process is fine.
+// stop asks the process to end and waits for it.
 func (p *process) stop() error {
-	if p == nil || p.killed {
+	if p.killed {
 		return nil
 	}
 	if runtime.GOOS == "windows" { // which has no signal to ask with
@@ -100,10 +103,10 @@ func (p *process) stop() error {
 	case <-p.done:
 	case <-time.After(stopTimeout):
 		p.kill()
-		return fmt.Errorf("the %s did not stop within %s and was killed", p.name, stopTimeout)
+		return fmt.Errorf("%s did not stop within %s and was killed", p.name, stopTimeout)
 	}
 	if !p.cmd.ProcessState.Success() {
-		return fmt.Errorf("the %s stopped with %s", p.name, p.cmd.ProcessState)
+		return fmt.Errorf("%s stopped with %s", p.name, p.cmd.ProcessState)
 	}
 	return nil
 }
@@ -127,28 +130,27 @@ func (w *watcher) Write(p []byte) (int, error) {
 	return w.log.Write(p)
 }
 
-// hubPackage is built when no hub program is at hand.
-const hubPackage = "petiole/cmd/hub"
-
-// findHub returns the hub program beside the edge, or builds it from source.
-func (d *demo) findHub(ctx context.Context) (string, error) {
-	suffix := ""
+// find returns the program that stands beside self, or builds it from source.
+func (d *demo) find(ctx context.Context, program config.Program, self string) (string, error) {
+	file := program.String()
 	if runtime.GOOS == "windows" {
-		suffix = ".exe"
+		file += ".exe"
 	}
-	beside := filepath.Join(filepath.Dir(d.Edge), "hub"+suffix)
-	if fi, err := os.Stat(beside); err == nil && fi.Mode().IsRegular() {
-		return beside, nil
+	for _, prefix := range []string{"", "petiole-"} { // packages use the prefix
+		beside := filepath.Join(filepath.Dir(self), prefix+file)
+		if fi, err := os.Stat(beside); err == nil && fi.Mode().IsRegular() {
+			return beside, nil
+		}
 	}
-	out := filepath.Join(d.dir, "bin", "hub"+suffix)
-	d.say("no hub program beside %s: building it", filepath.Base(d.Edge))
-	cmd := exec.CommandContext(ctx, "go", "build", "-o", out, hubPackage)
+	out := filepath.Join(d.dir, "bin", file)
+	d.say("no %s program beside %s: building it", program, filepath.Base(self))
+	cmd := exec.CommandContext(ctx, "go", "build", "-o", out, "petiole/cmd/"+program.String())
 	if text, err := cmd.CombinedOutput(); err != nil {
 		detail := strings.TrimSpace(string(text))
 		if errors.Is(err, exec.ErrNotFound) {
 			detail = "there is no go command"
 		}
-		return "", fmt.Errorf("cannot build the hub program (%w): %s; run this in the source directory, put the hub program beside the edge program, or name it with --hub", err, detail)
+		return "", fmt.Errorf("cannot build the %[1]s program (%[2]w): %[3]s; run this in the source directory, put the %[1]s program beside this one, or name it with --%[1]s", program, err, detail)
 	}
 	return out, nil
 }

@@ -1,0 +1,200 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"petiole/internal/config"
+)
+
+// outagePasses is how often Outage publishes the samples.
+const outagePasses = 3
+
+// outage is the state of [Outage].
+type outage struct {
+	*demo
+	hub     *process
+	edge    *process
+	hubAddr string // UDP, for edges
+	hubPort int    // TCP, for clients
+	pin     string
+}
+
+// Outage runs an edge and a hub, and kills the hub while messages flow. It returns nil only if
+// both hold exactly what was published, in order.
+func Outage(ctx context.Context, o Options) error {
+	return run(ctx, o, time.Minute, func(d *demo) scenario { return &outage{demo: d, hubAddr: "127.0.0.1:-1"} })
+}
+
+// show is the demonstration itself.
+func (d *outage) show(ctx context.Context) error {
+	began := time.Now()
+	took, err := d.startHub(ctx)
+	if err != nil {
+		return err
+	}
+	d.say("hub runs as process %d, ready %s after its start: clients on 127.0.0.1:%d, edges on %s (UDP)", d.hub.pid(), took, d.hubPort, d.hubAddr)
+	if took, err = d.startEdge(ctx); err != nil {
+		return err
+	}
+	st, err := d.status(ctx, "edge")
+	if err != nil {
+		return err
+	}
+	edgeURL := st.ClientURL
+	d.say("edge runs as process %d, ready %s after its start: clients on %s", d.edge.pid(), took, strings.TrimPrefix(edgeURL, "nats://"))
+
+	nc, err := d.connect(ctx, "edge")
+	if err != nil {
+		return err
+	}
+	pub, err := newPublisher(outagePasses)
+	if err != nil {
+		return err
+	}
+	for i := range exports {
+		if err := pub.attach(ctx, i, nc); err != nil {
+			return err
+		}
+	}
+	total := pub.total()
+	d.say("publishing %d readings and receipts to the edge, each acknowledged after fsync", total)
+	if err := pub.until(ctx, total/4); err != nil {
+		return err
+	}
+
+	// The kill falls into the middle of it: the hub has some, not all.
+	before, err := d.waitThrough(ctx, 1, "edge")
+	if err != nil {
+		return err
+	}
+	flowing := make(chan error, 1)
+	go func() { flowing <- pub.until(ctx, total/3) }()
+	d.hub.kill()
+	if err := <-flowing; err != nil {
+		return err
+	}
+	d.say("hub killed (SIGKILL) while messages were under way; it had acknowledged at least %d", before.through)
+	outage := time.Now()
+	if err := pub.until(ctx, total*5/6); err != nil {
+		return err
+	}
+	backlog, err := d.progress(ctx, "edge")
+	if err != nil {
+		return err
+	}
+	d.say("the edge went on: %d acknowledged without a hub, %d wait for it", pub.acked(), backlog.behind)
+
+	go func() { flowing <- pub.until(ctx, total) }()
+	if took, err = d.startHub(ctx); err != nil {
+		return err
+	}
+	back := time.Now()
+	d.say("hub is back as process %d after %s, ready %s after its start; publishing goes on meanwhile", d.hub.pid(), time.Since(outage).Round(10*time.Millisecond), took)
+	r, err := d.drain(ctx, back, backlog.through, flowing, "edge")
+	if err != nil {
+		return err
+	}
+	if err := d.compare(ctx, nc, pub); err != nil {
+		return err
+	}
+	d.say("first replayed message %s after the hub was back; %d replayed in %s, %.0f a second",
+		r.first.Round(time.Millisecond), r.msgs, r.took.Round(time.Millisecond), float64(r.msgs)/r.took.Seconds())
+	d.say("took %s in all", time.Since(began).Round(100*time.Millisecond))
+	return nil
+}
+
+// startHub writes the hub's configuration and starts it. The first time the
+// system chooses the ports; the one for edges is kept for the next.
+func (d *outage) startHub(ctx context.Context) (time.Duration, error) {
+	conf := fmt.Sprintf("listen: \"127.0.0.1:-1\"\nserver_name: demo-hub\njetstream { store_dir: %q }\nedges {\n  listen: %q\n  users: [ { user: demo, password: %q, streams: \"PLANT_*\" } ]\n}\n",
+		d.store("hub"), d.hubAddr, d.password)
+	p, took, err := d.start(ctx, config.Hub, "hub", conf)
+	if err != nil {
+		return 0, err
+	}
+	d.hub = p
+	st, err := d.status(ctx, "hub")
+	if err != nil {
+		return 0, err
+	}
+	if st.Edges == nil {
+		return 0, errors.New("the hub does not listen for edges")
+	}
+	d.hubAddr, d.pin = st.Edges.Addr, st.Edges.Fingerprint
+	_, port, err := net.SplitHostPort(strings.TrimPrefix(st.ClientURL, "nats://"))
+	if err != nil {
+		return 0, fmt.Errorf("address of the hub: %w", err)
+	}
+	d.hubPort, err = strconv.Atoi(port)
+	return took, err
+}
+
+// startEdge writes the edge's configuration and starts it.
+func (d *outage) startEdge(ctx context.Context) (time.Duration, error) {
+	var list strings.Builder
+	for _, e := range exports {
+		fmt.Fprintf(&list, "  { stream: %s, to: %s }\n", e.stream, e.to)
+	}
+	conf := fmt.Sprintf("listen: \"127.0.0.1:-1\"\nserver_name: demo-edge\njetstream { store_dir: %q }\nhub {\n  urls: [\"quic://%s\"]\n  user: demo, password: %q\n  tls { pinned: %q }\n}\nexports: [\n%s]\n",
+		d.store("edge"), d.hubAddr, d.password, d.pin, list.String())
+	p, took, err := d.start(ctx, config.Edge, "edge", conf)
+	d.edge = p
+	return took, err
+}
+
+// compare reads both sides and judges them against what was published.
+func (d *outage) compare(ctx context.Context, edge *nats.Conn, pub *publisher) error {
+	hub, err := d.connect(ctx, "hub")
+	if err != nil {
+		return err
+	}
+	d.say("reading both sides back through NATS clients")
+	t := newTable(d.Out)
+	for i, e := range exports {
+		err := errors.Join(t.check(ctx, "edge", edge, e.stream, pub.sent[i]), t.check(ctx, "hub", hub, e.to, pub.sent[i]))
+		if err != nil {
+			return err
+		}
+	}
+	if err := t.end(); err != nil {
+		return err
+	}
+	d.say("edge and hub hold exactly what was published: %d messages, once, in order, byte for byte", pub.total())
+	return nil
+}
+
+// lookAround tells what to try next.
+func (d *outage) lookAround() {
+	fmt.Fprintln(d.Out)
+	if !d.Keep {
+		fmt.Fprintln(d.Out, "`edge demo --keep` leaves both running, to look around with the nats CLI and `edge status`.")
+		return
+	}
+	st, err := d.status(context.Background(), "edge")
+	if err != nil {
+		fmt.Fprintln(d.Out, err)
+		return
+	}
+	hub := fmt.Sprintf("nats://127.0.0.1:%d", d.hubPort)
+	fmt.Fprintln(d.Out, "Look around:")
+	for _, line := range []string{
+		"nats -s " + st.ClientURL + " stream ls",
+		"nats -s " + st.ClientURL + " pub plant.test hello",
+		"nats -s " + hub + " stream view PLANT_READINGS",
+		"nats -s " + hub + " stream info PLANT_SALES",
+		d.Edge + " status -sd " + d.store("edge"),
+		d.Edge + " export ls -sd " + d.store("edge"),
+		d.Hub + " status -sd " + d.store("hub"),
+		"kill -9 " + strconv.Itoa(d.hub.pid()) + "    # and publish on",
+	} {
+		fmt.Fprintln(d.Out, "  "+line)
+	}
+}
