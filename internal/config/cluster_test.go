@@ -47,6 +47,7 @@ func TestWrongClusters(t *testing.T) {
 		`gateway { name: x, gateways: [{ name: y }] }`:                              "name or urls is missing",
 		`gateway { name: x, gateways: [{ name: y, url: "nats://u:hidden@a:b" }] }`:  "bad value",
 		`gateway { name: x, gateways: [{ name: y, url: a }, { name: y, url: b }] }`: `"y" is there twice`,
+		`edges { advertise: ["a:1", "quic://b"] }`:                                  `bad value "quic://b"`,
 		`cluster { nam: x }`:                                                        `did you mean "name"?`,
 		`cluster { permissions { import: "a" } }`:                                   "nodes of a cluster trust each other",
 		`cluster { tls { cert_file: "no.pem", key_file: "x" } }`:                    "cannot read no.pem",

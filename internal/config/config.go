@@ -316,6 +316,11 @@ type Export struct {
 type Edges struct {
 	Host string
 	Port int // UDP; -1 lets the system choose
+	// Advertise lists where edges reach this node, each "host" or "host:port". The other nodes of
+	// the cluster tell their edges. Empty: Host, or the machine's addresses.
+	Advertise []string
+	// NoAdvertise keeps this node's addresses from edges.
+	NoAdvertise bool
 	// TLS is nil if the hub shall make a certificate of its own in the store
 	// directory, whose fingerprint edges pin.
 	TLS   *TLS

@@ -512,6 +512,10 @@ func (c *Config) edges(d *decoder, v value, _ string) {
 		{names: []string{"listen"}, accepts: `"host:port" or a UDP port, 1 to 65535, or -1 for one the system chooses`, set: listenKey(&e.Host, &e.Port)},
 		{names: []string{"host", "net"}, accepts: "a host name or address", set: nonEmpty(&e.Host)},
 		{names: []string{"port"}, accepts: "1 to 65535, or -1 for one the system chooses", set: portKey(&e.Port)},
+		{names: []string{"advertise"}, accepts: `"host" or "host:port", or a list of them`, set: stringsKey(&e.Advertise, func(s string) bool {
+			return !strings.Contains(s, "/") && validHubURL("quic://"+s)
+		})},
+		{names: []string{"no_advertise"}, accepts: "true or false", set: boolKey(&e.NoAdvertise)},
 		{names: []string{"tls"}, accepts: "a block { cert_file, key_file, ca_file }", set: serverTLSKey(&e.TLS, tlsKeys)},
 		{names: []string{"users"}, accepts: "a list of { user, password, account, streams } or { nkey, account, streams }", set: func(d *decoder, v value, _ string) {
 			d.list(v, func(item value) {
