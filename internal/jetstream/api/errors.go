@@ -5,7 +5,9 @@ package api
 var (
 	ErrAccountResourcesExceeded                   = &Error{400, 10002, "resource limits exceeded for account"}
 	ErrBadRequest                                 = &Error{400, 10003, "bad request"}
+	ErrClusterNoPeers                             = &Error{400, 10005, "{err}"}
 	ErrClusterNotAvail                            = &Error{503, 10008, "JetStream system temporarily unavailable"}
+	ErrClusterNotLeader                           = &Error{500, 10009, "JetStream cluster can not handle request"}
 	ErrClusterRequired                            = &Error{503, 10010, "JetStream clustering support required"}
 	ErrConsumerCreate                             = &Error{500, 10012, "{err}"}
 	ErrConsumerNameExist                          = &Error{400, 10013, "consumer name already in use"}
@@ -34,7 +36,10 @@ var (
 	ErrNoMessageFound                             = &Error{404, 10037, "no message found"}
 	ErrNotEmptyRequest                            = &Error{400, 10038, "expected an empty request payload"}
 	ErrNotEnabledForAccount                       = &Error{503, 10039, "JetStream not enabled for account"}
+	ErrClusterPeerNotMember                       = &Error{400, 10040, "peer not a member"}
+	ErrRaftGeneral                                = &Error{500, 10041, "{err}"}
 	ErrSequenceNotFound                           = &Error{400, 10043, "sequence {seq} not found"}
+	ErrClusterServerNotMember                     = &Error{400, 10044, "server is not a member of the cluster"}
 	ErrSourceConsumerSetupFailed                  = &Error{500, 10045, "{err}"}
 	ErrSourceMaxMessageSizeTooBig                 = &Error{400, 10046, "stream source must have max message size >= target"}
 	ErrStorageResourcesExceeded                   = &Error{500, 10047, "insufficient storage resources available"}
@@ -59,6 +64,7 @@ var (
 	ErrStreamWrongLastMsgID                       = &Error{400, 10070, "wrong last msg ID: {id}"}
 	ErrStreamWrongLastSequence                    = &Error{400, 10071, "wrong last sequence: {seq}"}
 	ErrStreamReplicasNotSupported                 = &Error{500, 10074, "replicas > 1 not supported in non-clustered mode"}
+	ErrPeerRemap                                  = &Error{503, 10075, "peer remap failed"}
 	ErrNotEnabled                                 = &Error{503, 10076, "JetStream not enabled"}
 	ErrStreamStoreFailed                          = &Error{503, 10077, "{err}"}
 	ErrConsumerConfigRequired                     = &Error{400, 10078, "consumer config required"}
@@ -106,6 +112,8 @@ var (
 	ErrNoLimits                                   = &Error{400, 10120, "no JetStream default or applicable tiered limit present"}
 	ErrConsumerMaxPendingAckExcess                = &Error{400, 10121, "consumer max ack pending exceeds system limit of {limit}"}
 	ErrStreamMaxStreamBytesExceeded               = &Error{400, 10122, "stream max bytes exceeds account limit max stream bytes"}
+	ErrStreamMoveAndScale                         = &Error{400, 10123, "can not move and scale a stream in a single update"}
+	ErrStreamMoveInProgress                       = &Error{400, 10124, "stream move already in progress"}
 	ErrConsumerMaxRequestBatchExceeded            = &Error{400, 10125, "consumer max request batch exceeds server limit of {limit}"}
 	ErrConsumerReplicasExceedsStream              = &Error{400, 10126, "consumer config replica count exceeds parent stream"}
 	ErrConsumerNameContainsPathSeparators         = &Error{400, 10127, "Consumer name can not contain path separators"}
@@ -182,6 +190,7 @@ var (
 	ErrAtomicPublishTooLargeBatch                 = &Error{400, 10199, "atomic publish batch is too large: {size}"}
 	ErrAtomicPublishInvalidBatchCommit            = &Error{400, 10200, "atomic publish batch commit is invalid"}
 	ErrAtomicPublishContainsDuplicateMessage      = &Error{400, 10201, "atomic publish batch contains duplicate message id"}
+	ErrClusterMemberChangeInflight                = &Error{400, 10202, "cluster member change is in progress"}
 	ErrMessageSchedulesSourceInvalid              = &Error{400, 10203, "message schedules source is invalid"}
 	ErrConsumerInvalidReset                       = &Error{400, 10204, "invalid reset: {err}"}
 	ErrBatchPublishDisabled                       = &Error{400, 10205, "batch publish is disabled"}

@@ -198,13 +198,6 @@ type ConsumerLimits struct {
 	MaxAckPending     int           `json:"max_ack_pending,omitempty"`
 }
 
-// Placement asks for servers of a cluster; Petiole records it only.
-type Placement struct {
-	Cluster   string   `json:"cluster,omitempty"`
-	Tags      []string `json:"tags,omitempty"`
-	Preferred string   `json:"preferred,omitempty"`
-}
-
 // SubjectTransform rewrites subjects before storing.
 type SubjectTransform struct {
 	Source      string `json:"src"`
@@ -261,12 +254,6 @@ type StreamInfo struct {
 	TimeStamp time.Time    `json:"ts"`
 }
 
-// ClusterInfo names the leader of a replicated stream or consumer.
-type ClusterInfo struct {
-	Name   string `json:"name,omitempty"`
-	Leader string `json:"leader,omitempty"`
-}
-
 // StreamCreateResponse answers STREAM.CREATE and STREAM.UPDATE.
 type StreamCreateResponse struct {
 	Response
@@ -306,6 +293,8 @@ type StreamListResponse struct {
 	Response
 	Paged
 	Streams []*StreamInfo `json:"streams"`
+	// Missing are the streams whose leader did not answer.
+	Missing []string `json:"missing,omitempty"`
 	// Offline are the streams that do not serve, and why.
 	Offline map[string]string `json:"offline,omitempty"`
 }

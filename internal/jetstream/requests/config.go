@@ -16,8 +16,10 @@ import (
 const (
 	defaultDuplicates = 2 * time.Minute
 	minAge            = 100 * time.Millisecond
-	maxReplicas       = 5
 )
+
+// MaxReplicas is the highest number of replicas of a stream.
+const MaxReplicas = 5
 
 // ValidName reports whether s may name a stream or consumer.
 func ValidName(s string) bool {
@@ -44,7 +46,14 @@ func CheckStreamName(name string) *api.Error {
 
 // Normalize returns a client's configuration with all defaults filled in, or refuses it.
 // It looks at nothing but the configuration. Texts are nats-server's.
-func Normalize(in *api.StreamConfig) (*api.StreamConfig, *api.Error) {
+func Normalize(in *api.StreamConfig) (*api.StreamConfig, *api.Error) { return normalize(in, 1) }
+
+// NormalizeClustered is [Normalize] for a cluster: it accepts up to [MaxReplicas] replicas.
+func NormalizeClustered(in *api.StreamConfig) (*api.StreamConfig, *api.Error) {
+	return normalize(in, MaxReplicas)
+}
+
+func normalize(in *api.StreamConfig, replicas int) (*api.StreamConfig, *api.Error) {
 	cfg := *in
 	if refused := CheckStreamName(cfg.Name); refused != nil {
 		return nil, refused
@@ -66,12 +75,12 @@ func Normalize(in *api.StreamConfig) (*api.StreamConfig, *api.Error) {
 	switch {
 	case cfg.Replicas < 0:
 		return nil, api.ErrReplicasCountCannotBeNegative
-	case cfg.Replicas > maxReplicas:
-		return nil, Invalid("maximum replicas is %d", maxReplicas)
-	case cfg.Replicas > 1:
+	case cfg.Replicas > MaxReplicas:
+		return nil, Invalid("maximum replicas is %d", MaxReplicas)
+	case cfg.Replicas > replicas:
 		return nil, api.ErrStreamReplicasNotSupported
 	}
-	cfg.Replicas = 1
+	cfg.Replicas = max(cfg.Replicas, 1)
 	for _, limit := range []*int64{&cfg.MaxMsgs, &cfg.MaxMsgsPer, &cfg.MaxBytes} {
 		if *limit <= 0 {
 			*limit = -1
@@ -179,6 +188,8 @@ func normalizeTimes(cfg *api.StreamConfig) *api.Error {
 		switch {
 		case cfg.Storage != api.FileStorage:
 			return Invalid("async persist mode is only supported on file storage")
+		case cfg.Replicas > 1:
+			return Invalid("async persist mode is not supported on replicated streams")
 		case cfg.AllowAtomicPublish:
 			return Invalid("async persist mode is not supported with atomic batch publish")
 		}
