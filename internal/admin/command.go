@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"time"
 )
 
 // Commands are what a running program does for whoever may open its socket. They are sent as
@@ -47,6 +48,8 @@ func (s *Server) serveCommand(log *slog.Logger) http.HandlerFunc {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
+		// Some commands read whole streams. They end when the caller hangs up.
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{})
 		answer, err := (*fn)(r.Context(), r.PathValue("name"), request)
 		if errors.Is(err, ErrBusy) {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)

@@ -18,6 +18,7 @@ type Gateways struct {
 type GatewayConn struct {
 	Cluster       string        `json:"cluster"`
 	Node          string        `json:"node"`
+	Nodes         int           `json:"nodes,omitempty"` // known nodes of that cluster; outbound only
 	Addr          string        `json:"addr"`
 	Configured    bool          `json:"configured,omitempty"` // false: discovered
 	Since         time.Time     `json:"since"`

@@ -42,6 +42,16 @@ type Group struct {
 // Label names the stream, with its account if it has one.
 func (g *Group) Label() string { return accounts.Label(g.Account, g.Name) }
 
+// Current counts the replicas that are current.
+func (g *Group) Current() (n int) {
+	for _, r := range g.Replicas {
+		if r.State == ReplicaCurrent {
+			n++
+		}
+	}
+	return n
+}
+
 // Replica is one node's copy of a group.
 type Replica struct {
 	Node    string        `json:"node"`
