@@ -2,119 +2,146 @@ package mesh
 
 import (
 	"context"
-	"crypto/tls"
+	cryptorand "crypto/rand"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
+	"strings"
 	"time"
+
+	"petiole/hub/internal/peering"
 )
 
-// look looks after an address: it connects to the node there, again whenever that has gone.
-// Of those that others have told of it gives up at last; a node that returns finds its way.
-func (m *Mesh) look(r Route, configured bool) {
+// RouteNames lists the other nodes that the configured routes have reached so far. all says that
+// every route has reached a node, which may be this one. A name of several hosts never counts.
+func (m *Mesh) RouteNames() (names []string, all bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.closed || m.dialled[r.Addr] {
-		return
+	all = true
+	for _, r := range m.o.Routes {
+		if name := m.reached[r.Addr]; name == "" {
+			all = false
+		} else if name != m.o.Name {
+			names = append(names, name)
+		}
 	}
-	m.dialled[r.Addr] = true
-	m.wg.Go(func() {
-		defer func() {
+	slices.Sort(names)
+	return slices.Compact(names), all
+}
+
+// connect starts a goroutine for each route that has none.
+func (m *Mesh) connect(routes []Route, configured bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, r := range routes {
+		if m.closed || m.dialled[r.Addr] {
+			continue
+		}
+		m.dialled[r.Addr] = true
+		m.wg.Go(func() {
+			m.keep(r, configured)
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			delete(m.dialled, r.Addr)
 			delete(m.trouble, r.Addr)
-		}()
-		m.keep(r, configured)
-	})
+			if !configured {
+				delete(m.reached, r.Addr)
+			}
+		})
+	}
 }
 
-// keep is the life of look.
+// keep connects to a route, and again whenever its node has gone. It gives up on a discovered
+// address after Timing.Forget.
 func (m *Mesh) keep(r Route, configured bool) {
-	since := time.Now() // when the node was there last
 	host, _, _ := net.SplitHostPort(r.Addr)
-	named := net.ParseIP(host) == nil
-	for said := ""; ; {
-		n, err := m.dial(r)
-		pause := m.o.Timing.Retry
-		var refused *refusal
+	var logged time.Time
+	for seen := time.Now(); configured || time.Since(seen) <= m.o.Timing.Forget; {
+		found, err := m.dial(r)
+		if m.ctx.Err() != nil {
+			return
+		}
+		m.note(r.Addr, found.name, err)
+		pause := m.o.Timing.Pause(err)
 		switch {
-		case errors.Is(err, errSelf) && !(named && configured):
-			return
-		case errors.Is(err, errSelf): // the name may be that of others as well, when they are there
-			err, pause = nil, m.o.Timing.Forget
-		case errors.As(err, &refused) && refused.Code == codeConnected:
-			n, err = m.node(refused.ID), nil // by the other's doing; nil: it is not known here yet
-		}
-		if n != nil {
-			said = ""
-			m.note(r.Addr, "")
-			select {
-			case <-n.gone:
-			case <-m.ctx.Done():
-				return
+		case err != nil:
+			if configured && time.Since(logged) > m.o.Timing.Forget {
+				logged = time.Now()
+				m.log.Warn("a node of the cluster is not connected", "addr", r.Addr, "reason", err.Error(), "again_in", pause)
 			}
-			since = time.Now()
-		}
-		if err != nil && m.ctx.Err() == nil {
-			m.note(r.Addr, err.Error())
-			if text := err.Error(); text != said && configured {
-				said = text
-				m.log.Warn("a node of the cluster is not connected", "addr", r.Addr, "reason", text, "again_in", m.o.Timing.Retry)
+		case found.id != m.o.ID:
+			if n := m.node(found.id); n != nil {
+				n.await(m.ctx.Done())
 			}
-		}
-		if !configured && time.Since(since) > m.o.Timing.Forget {
+			seen, logged = time.Now(), time.Time{}
+		case configured && net.ParseIP(host) == nil: // the name may gain further hosts
+			pause = m.o.Timing.Forget
+		default:
 			return
 		}
-		select {
-		case <-time.After(pause):
-		case <-m.ctx.Done():
+		if !peering.Sleep(m.ctx, pause) {
 			return
 		}
 	}
 }
 
-// note keeps why an address is not connected, for [Mesh.Status].
-func (m *Mesh) note(addr, trouble string) {
+// note records the outcome of dialling an address.
+func (m *Mesh) note(addr, name string, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if trouble == "" {
-		delete(m.trouble, addr)
-	} else {
-		m.trouble[addr] = trouble
+	if err != nil {
+		m.trouble[addr] = err.Error()
+		return
 	}
+	delete(m.trouble, addr)
+	m.reached[addr] = name
 }
 
-// dial connects all lanes to the node at an address. If that has the name of several hosts
-// it takes one of them.
-func (m *Mesh) dial(r Route) (*node, error) {
-	at, err := m.resolve(r.Addr)
+// identity is the node at an address.
+type identity struct{ id, name string }
+
+// dial connects to one host of a route, another node if possible. The name is empty if the route
+// has several hosts.
+func (m *Mesh) dial(r Route) (found identity, err error) {
+	addrs, err := m.resolve(r.Addr)
+	single := oneHost(addrs)
+	for _, addr := range addrs {
+		at, failed := m.dialAt(peering.Target{Route: r, At: addr})
+		if failed != nil {
+			if _, refused := errors.AsType[*peering.Refusal](err); !refused {
+				err = failed
+			}
+			continue
+		}
+		if found = at; !single {
+			found.name = ""
+		}
+		if single || found.id != m.o.ID {
+			return found, nil
+		}
+	}
+	return found, err
+}
+
+// oneHost reports whether there is at most one address of each IP version.
+func oneHost(addrs []string) bool {
+	return len(addrs) < 2 || len(addrs) == 2 && strings.HasPrefix(addrs[0], "[") != strings.HasPrefix(addrs[1], "[")
+}
+
+// resolve returns the addresses that "host:port" stands for, in random order.
+func (m *Mesh) resolve(addr string) ([]string, error) {
+	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
 	}
-	for _, addr := range at {
-		n, why := m.dialAt(r, addr)
-		var refused *refusal
-		if why == nil || errors.As(why, &refused) && refused.Code == codeConnected {
-			return n, why
-		}
-		if err == nil || errors.Is(err, errSelf) {
-			err = why
-		}
-	}
-	return nil, err
-}
-
-// resolve returns the addresses that "host:port" stands for, in any order.
-func (m *Mesh) resolve(addr string) ([]string, error) {
-	host, port, err := net.SplitHostPort(addr)
-	if err != nil || net.ParseIP(host) != nil {
-		return []string{addr}, err
+	if net.ParseIP(host) != nil || m.o.Lookup == nil {
+		return []string{addr}, nil
 	}
 	ctx, cancel := context.WithTimeout(m.ctx, m.o.Timing.Handshake)
 	defer cancel()
 	hosts, err := m.o.Lookup(ctx, host)
+	hosts = slices.Compact(slices.Sorted(slices.Values(hosts)))
 	for i := range hosts {
 		hosts[i] = net.JoinHostPort(hosts[i], port)
 	}
@@ -122,84 +149,39 @@ func (m *Mesh) resolve(addr string) ([]string, error) {
 	return hosts, err
 }
 
-// dialAt connects all lanes to the node at one address of a route.
-func (m *Mesh) dialAt(r Route, addr string) (*node, error) {
-	session := newSession()
-	l, h, err := m.greetAt(r, addr, laneControl, session)
-	var refused *refusal
-	if errors.As(err, &refused) && refused.ID == m.o.ID {
-		return nil, errSelf
+// dialAt connects all lanes to the node at one address, unless it has a session already.
+func (m *Mesh) dialAt(to peering.Target) (identity, error) {
+	session := cryptorand.Text()
+	c, h, err := m.endpoint.Dial(m.ctx, to, m.hello(Control, session))
+	if r, ok := errors.AsType[*peering.Refusal](err); ok && r.Code == codeConnected {
+		return identity{r.ID, r.Name}, nil
 	}
 	if err != nil {
-		return nil, err
+		return identity{}, err
 	}
-	if h.ID == m.o.ID { // without a listener a port of the system's choice can be both ends
-		_ = l.conn.Close()
-		return nil, errors.New("nobody listens there")
+	h.Session = session
+	n := newNode(m, h, c, &to)
+	if err = m.join(n); err != nil {
+		c.Close()
+	} else {
+		m.wg.Go(func() { n.serve(Control, c) })
+		err = n.dialLanes()
 	}
-	n := newNode(m, h, l)
-	if refused = m.join(n, m.o.ID); refused != nil {
-		_ = l.conn.Close()
-		refused.ID = h.ID
-		return nil, refused
+	if r, ok := errors.AsType[*peering.Refusal](err); ok && r.Code != "" || m.node(h.ID) != nil {
+		err = nil // the other node's session has won
 	}
-	m.wg.Go(func() { n.serve(l) })
-	for next := laneControl + 1; next < lanes; next++ {
-		l, _, err := m.greetAt(r, addr, next, session)
-		if err != nil {
-			n.end(err)
-			return nil, err
-		}
-		if !n.attach(next, l) {
-			_ = l.conn.Close()
-			return nil, errors.New("the connection ended while it was made")
-		}
-		m.wg.Go(func() { n.serve(l) })
-	}
-	return n, nil
+	return identity{h.ID, h.Name}, err
 }
 
-// greetAt is the handshake of who connects to an address of a route.
-func (m *Mesh) greetAt(r Route, addr string, which lane, session string) (*laneConn, *hello, error) {
-	ctx, cancel := context.WithTimeout(m.ctx, m.o.Timing.Handshake)
-	defer cancel()
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", addr)
-	if err != nil {
-		return nil, nil, err
-	}
-	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
-	if m.o.TLS != nil {
-		c := m.o.TLS().Clone()
-		if c.ServerName == "" {
-			c.ServerName, _, _ = net.SplitHostPort(r.Addr) // it has been dialled
+func (n *node) dialLanes() error {
+	for lane := Control + 1; lane < lanes; lane++ {
+		c, _, err := n.m.endpoint.Dial(n.ctx, *n.target, n.m.hello(lane, n.hello.Session))
+		if err != nil {
+			n.end(err)
+			return err
 		}
-		conn = tls.Client(conn, c)
+		n.attached[lane].Store(true)
+		n.m.wg.Go(func() { n.serve(lane, c) })
 	}
-	h := m.hello(which, session)
-	if h.User, h.Password = r.User, r.Password; r.User == "" && r.Password == "" {
-		h.User, h.Password = m.o.User, m.o.Password
-	}
-	l := newLane(conn)
-	fail := func(err error) (*laneConn, *hello, error) {
-		_ = conn.Close()
-		if ctx.Err() != nil && m.ctx.Err() == nil {
-			err = fmt.Errorf("no answer within %v: %w", m.o.Timing.Handshake, err)
-		}
-		return nil, nil, err
-	}
-	if _, err := conn.Write(appendJSON(nil, typeHello, h)); err != nil {
-		return fail(err)
-	}
-	peer, err := l.hear()
-	if err != nil {
-		return fail(err)
-	}
-	if refused := m.fits(peer); refused != nil {
-		return fail(refused)
-	}
-	if !stop() {
-		return fail(ctx.Err())
-	}
-	peer.Session = session
-	return l, peer, nil
+	return nil
 }

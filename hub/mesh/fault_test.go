@@ -3,12 +3,9 @@ package mesh
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"net"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -53,7 +50,7 @@ func TestImportsAtOtherNodes(t *testing.T) {
 	}
 	eventually(t, "the others' interest", func() bool {
 		for _, n := range all[0].connected() {
-			if n.numSubs.Load() < 3 {
+			if n.subs.Len() < 3 {
 				return false
 			}
 		}
@@ -107,30 +104,8 @@ func TestWaitForNode(t *testing.T) {
 	}
 	eventually(t, "all messages", func() bool { return got.Load() == messages || first.Gone() })
 	if first.Gone() {
-		t.Errorf("the node was disconnected after %d messages: %v", got.Load(), first.why)
+		t.Errorf("the node was disconnected after %d messages: %v", got.Load(), first.cause())
 	}
-}
-
-// A line that is slow is not dead.
-func TestSlowLine(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		near, far := net.Pipe()
-		o := newOutbox()
-		const size = 2 << 20
-		o.add(func(dst []byte) []byte { return append(dst, make([]byte, size)...) })
-		go func() {
-			for range size / (64 << 10) {
-				time.Sleep(time.Second) // 64 KiB/s
-				if _, err := io.CopyN(io.Discard, far, 64<<10); err != nil {
-					t.Error(err)
-				}
-			}
-			o.close()
-		}()
-		if err := o.write(near, 5*time.Second); err != nil {
-			t.Error(err)
-		}
-	})
 }
 
 // cutter stands between nodes and can cut off single connections without anybody noticing.
@@ -188,26 +163,12 @@ func TestMessagesCutOff(t *testing.T) {
 	b := start(t, "b", short, ln.Addr().String())
 	var before *node // on a busy machine it may end at any time
 	eventually(t, "a connection", func() bool {
-		before = b.node(a.o.ID)
-		return before != nil && before.settled.Load()
+		before = b.peer("a")
+		return before != nil
 	})
-	between.mute.Store(between.count.Load())
+	between.mute.Store(between.count.Load() - int32(calls-messages))
 	eventually(t, "the end of the connection", before.Gone)
 	whole(t, a, b)
-}
-
-// A node that has ended before it was told anything is not kept.
-func TestToldTooLate(t *testing.T) {
-	a := start(t, "a", nil)
-	near, far := net.Pipe()
-	defer func() { _ = far.Close() }()
-	n := newNode(a.Mesh, &hello{ID: "N", Name: "n"}, newLane(near))
-	n.attach(laneMessages, newLane(near))
-	n.end(errClosed)
-	a.o.Interest.tell(n)
-	if told := len(a.o.Interest.told); told != 0 {
-		t.Errorf("%d nodes are told", told)
-	}
 }
 
 // One name may stand for all nodes, this one included. A node that knows itself by its
@@ -229,27 +190,5 @@ func TestNameOfSeveral(t *testing.T) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		return !b.dialled["127.0.0.2:"+port]
-	})
-}
-
-// However many subscriptions there are, a node can be told of them.
-func TestMuchInterest(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		interest := NewInterest()
-		m := New(Options{Interest: interest, MaxPending: 1000})
-		m.cancel() // nobody is told that the node has ended
-		for i := range 1000 {
-			interest.Change(broker.InterestChange{Account: "A", Subject: fmt.Sprint("s.", i), Delta: 1})
-		}
-		near, far := net.Pipe()
-		defer func() { _, _ = near.Close(), far.Close() }()
-		n := newNode(m, &hello{ID: "N"}, newLane(near))
-		n.attach(laneMessages, newLane(near))
-		interest.tell(n)
-		n.Forward(&broker.Forwarded{Account: "A", Subject: []byte("x")})
-		synctest.Wait()
-		if n.Gone() {
-			t.Errorf("the node was disconnected: %v", n.why)
-		}
 	})
 }

@@ -1,79 +1,36 @@
 package mesh
 
 import (
-	"strings"
-	"sync"
-
+	"petiole/hub/internal/peering"
 	"petiole/internal/broker"
 )
 
-// Interest is what the clients and handlers of this node subscribe to. It is there before
-// the broker, whose subscriptions it hears of ([broker.Options.Interest]), and tells the
-// other nodes.
+// Interest counts what this node and its cluster subscribe to. It is made before the broker,
+// whose [broker.Options.Interest] is Change.
 type Interest struct {
-	mu    sync.Mutex
-	count map[subject]int
-	told  []*node
+	local   *peering.Table // announced over routes
+	cluster *peering.Table // announced through gateways
 }
 
-// NewInterest returns an Interest that knows of nothing.
-func NewInterest() *Interest { return &Interest{count: make(map[subject]int)} }
+// NewInterest returns an empty Interest.
+func NewInterest() *Interest {
+	return &Interest{local: peering.NewTable(peering.MaxWeight), cluster: peering.NewTable(1)}
+}
 
-// Change takes in that a subscription has come or gone. Messages that are published
-// after it returns leave after the nodes have been told.
+// Change records that a subscription has come or gone. Other nodes know of it before they get a
+// message that is published later.
 func (i *Interest) Change(c broker.InterestChange) {
-	s := subject{c.Account, c.Subject, c.Queue}
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	before := i.count[s]
-	now := before + c.Delta
-	if now == 0 {
-		delete(i.count, s)
-	} else {
-		if before == 0 { // the strings are those of whoever came, who may hold much more
-			s = subject{strings.Clone(s.account), strings.Clone(s.subject), strings.Clone(s.queue)}
-		}
-		i.count[s] = now
-	}
-	if a, b := weight(s, before), weight(s, now); a != b {
-		for _, n := range i.told {
-			n.lanes[laneMessages].out.add(func(dst []byte) []byte { return appendInterest(dst, s, b) })
-		}
-	}
+	k := peering.Key{Account: c.Account, Subject: c.Subject, Queue: c.Queue, Term: c.Term}
+	i.local.Add(k, c.Delta)
+	i.addToCluster(k, c.Delta)
 }
 
-// weight is how many subscriptions others count.
-func weight(s subject, n int) int {
-	if s.queue == "" {
-		return min(n, 1)
-	}
-	return min(n, maxMembers)
-}
+// Cluster returns the interest of all connected nodes, this one included.
+func (i *Interest) Cluster() *peering.Table { return i.cluster }
 
-// tell tells a node everything, and all changes from then on.
-func (i *Interest) tell(n *node) {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if n.ended.Load() { // forget has been called
-		return
+func (i *Interest) addToCluster(k peering.Key, delta int) {
+	if broker.IsClaim(k.Queue) {
+		k.Queue, k.Term = broker.AnyClaim, 0
 	}
-	n.told = n.lanes[laneMessages].out.add(func(dst []byte) []byte {
-		for s, count := range i.count {
-			dst = appendInterest(dst, s, weight(s, count))
-		}
-		return endFrame(beginFrame(dst, typeSettled), len(dst))
-	})
-	i.told = append(i.told, n)
-}
-
-// forget tells a node nothing more.
-func (i *Interest) forget(n *node) {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	for k, o := range i.told {
-		if o == n {
-			i.told = append(i.told[:k:k], i.told[k+1:]...)
-			return
-		}
-	}
+	i.cluster.Add(k, delta)
 }

@@ -1,284 +1,185 @@
-// Package mesh connects the nodes of a cluster, each with each, so that clients of all of
-// them see each other: a message goes once to every node where somebody wants it, and never
-// further.
+// Package mesh connects every node of a cluster to every other. A message goes once to each node
+// that wants it, and no further. The mesh also carries Raft's frames, calls and streams. One
+// address is enough to join, because nodes tell each other of the rest.
 //
-// Two nodes have several connections, its lanes, so that nothing waits for what is not of
-// its kind: whether a node is alive does not depend on how many messages are on their way.
+// Two nodes share a session of four connections, its lanes, so that backpressure on one does not
+// delay the others:
 //
-//	dialler                                  the other node
-//	  │ control:  hello ───────────────────────►│
-//	  │◄─────────────────────────── hello       │   or a refusal
-//	  │◄──────── beat, echo, nodes, news ──────►│
-//	  │ messages: hello ───────────────────────►│   of the same session
-//	  │◄─────────────────────────── hello       │
-//	  │◄── interest …, settled, then messages ─►│   in one order: who asks is known to listen
+//	control    votes, heartbeats, acknowledgements, discovery    always read
+//	entries    log entries                                       read while the log has room
+//	calls      interest, calls and answers, in one order         always read
+//	messages   messages for subscribers and handlers             read while handlers keep up
 //
-// Nodes learn of each other what they need to find all: one address is enough to join.
+// A message never overtakes the interest that was announced before it, so the inbox of a request
+// is known when the request arrives. Every lane beats, and the end of one ends the session.
 package mesh
 
 import (
 	"context"
-	"crypto/rand"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
-	"time"
 
+	"petiole/hub/internal/peering"
 	"petiole/internal/broker"
 )
 
-// Options say how a node takes part. Broker, Interest, Listen and Name are required.
-type Options struct {
-	Broker *broker.Server
-	// Interest is that of the broker.
-	Interest *Interest
-	Cluster  string // name; nodes of clusters with other names are refused; empty fits any
-	Name, ID string // of this node; the id is new at each start
-	Software string // version, for display
+type (
+	// Network makes connections: Listen(addr) and Dial(ctx, addr).
+	Network = peering.Network
+	// Route is where a node may be.
+	Route = peering.Route
+	// Timing holds intervals and timeouts. Zero fields take their defaults.
+	Timing = peering.Timing
+)
 
+// Options configure a node. Broker, Interest, Listen, Name and ID are required.
+type Options struct {
+	Broker   *broker.Server
+	Interest *Interest // that of the broker
+	Cluster  string    // nodes of clusters with other names are refused; empty fits any
+	Name, ID string    // of this node; the id is new at each start
+	Software string    // version, for display
+	// Hello, if set, returns what a node that connects sees as [Peer.Hello].
+	Hello func() []byte
+
+	Network   Network  // nil: TCP
 	Listen    string   // "host:port"
 	Advertise string   // where other nodes reach this one, if not where it seems to be
 	Routes    []Route  // nodes to connect to; the others are learned from them
-	ClientURL []string // "host:port" of this node's clients' listener, for clients of the others
+	ClientURL []string // "host:port" of this node's client listener, for clients of the others
 
-	// User and Password are what nodes that connect have to know; empty: nothing.
+	// User and Password are required of nodes that connect, unless both are empty.
 	User, Password string
-	// Check compares a password with one that is configured, maybe as a hash.
+	// Check compares a password with the configured one; nil accepts plain text and bcrypt.
 	Check func(configured, given string) bool
-
-	// TLS returns what each connection begins with, at both ends, so that certificates can be
-	// renewed; nil: plain TCP.
+	// TLS is called for each connection, so that certificates can be renewed; nil: plain TCP.
 	TLS func() *tls.Config
 
-	// Find, if it is set, has an account be there whose clients are at other nodes. It may
-	// take its time.
+	// Find, if set, loads an account whose clients are at other nodes. It may block.
 	Find func(account string)
-	// Lookup returns the addresses of a host; nil asks the system.
+	// Lookup returns the addresses of a host. Nil asks the system, or leaves names to Network.
 	Lookup func(ctx context.Context, host string) ([]string, error)
 
-	MaxPending int // octets that wait for a node before it is disconnected; default 64 MiB
+	// MaxPending is the backlog of messages for one node above which more are dropped; default
+	// 64 MiB. Publishers are held back from a quarter of it.
+	MaxPending int
 	Log        *slog.Logger
 	Timing     Timing
 }
 
-// Route is where a node may be.
-type Route struct {
-	Addr           string // "host:port"
-	User, Password string // empty: as in Options
-}
-
-// Timing are how long things take; the zero value has the defaults.
-type Timing struct {
-	Beat      time.Duration // between beats: 1 s
-	Silence   time.Duration // after which a node is gone: 5 s
-	Handshake time.Duration // for connecting: 5 s
-	Retry     time.Duration // between attempts: 1 s
-	Forget    time.Duration // how long a node that others told of is looked for: 1 min
-}
-
-func (t *Timing) defaults() {
-	for _, d := range []struct {
-		d  *time.Duration
-		is time.Duration
-	}{{&t.Beat, time.Second}, {&t.Silence, 5 * time.Second}, {&t.Handshake, 5 * time.Second}, {&t.Retry, time.Second}, {&t.Forget, time.Minute}} {
-		if *d.d <= 0 {
-			*d.d = d.is
-		}
-	}
-}
-
-// Mesh is this node's part of the cluster.
+// Mesh is this node's part of the cluster. Other nodes are addressed by their server names.
 type Mesh struct {
-	o      Options
-	log    *slog.Logger
-	ln     net.Listener
-	ctx    context.Context
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
-	greets chan struct{} // an element for each connection that has not said hello
-	finds  chan struct{} // an element for each Find under way
-	leaves atomic.Bool
+	o        Options
+	log      *slog.Logger
+	endpoint *peering.Endpoint
+	ctx      context.Context
+	cancel   context.CancelFunc
+	wg       sync.WaitGroup
+	leaves   atomic.Bool
 
-	tellMu sync.Mutex // keeps an older list of URLs from replacing a newer one
+	// Fixed at Start.
+	onFrame   func(from string, lane Lane, frame []byte)
+	services  peering.Services
+	acceptors map[string]func(from string, c net.Conn)
+	watchers  []func(p Peer, up bool)
+
+	up   atomic.Pointer[map[string]*node] // by name; replaced under mu
+	wake chan struct{}                    // for notify
 
 	mu      sync.Mutex
 	closed  bool
-	nodes   map[string]*node // connected, by id
-	dialled map[string]bool  // addresses that are looked after
-	trouble map[string]string
+	nodes   map[string]*node // with a control lane, by id
+	events  []event
+	dialled map[string]bool   // addresses that have a goroutine
+	reached map[string]string // node names by address
+	trouble map[string]string // by address
 }
 
-// maxGreeting is how many connections may not have said hello.
-const maxGreeting = 64
-
-// maxFinds is how many accounts are looked for at once.
-const maxFinds = 4
-
-// New returns a node that is not connected.
+// New returns a node that is not connected. Register all handlers before Start.
 func New(o Options) *Mesh {
-	o.Timing.defaults()
+	e := peering.Endpoint{
+		Block: "cluster", Network: o.Network, Advertise: o.Advertise,
+		User: o.User, Password: o.Password, Check: o.Check, TLS: o.TLS, Timing: o.Timing, Log: o.Log,
+	}.WithDefaults()
+	o.Timing = e.Timing
 	if o.MaxPending <= 0 {
 		o.MaxPending = 64 << 20
 	}
-	if o.Lookup == nil {
+	if o.Lookup == nil && o.Network == nil {
 		o.Lookup = net.DefaultResolver.LookupHost
 	}
-	if o.Log == nil {
-		o.Log = slog.New(slog.DiscardHandler)
-	}
 	m := &Mesh{
-		o: o, log: o.Log, greets: make(chan struct{}, maxGreeting), finds: make(chan struct{}, maxFinds),
-		nodes: make(map[string]*node), dialled: make(map[string]bool), trouble: make(map[string]string),
+		o: o, log: e.Log, endpoint: e, wake: make(chan struct{}, 1), acceptors: map[string]func(string, net.Conn){},
+		nodes: map[string]*node{}, dialled: map[string]bool{}, reached: map[string]string{}, trouble: map[string]string{},
 	}
+	m.services = peering.Services{settleService: settled, dialService: m.dialBack}
+	m.up.Store(&map[string]*node{})
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m
 }
 
+// SetClientURL replaces [Options.ClientURL]. Call it before Start.
+func (m *Mesh) SetClientURL(urls []string) { m.o.ClientURL = urls }
+
 // Start listens and begins to connect. The node serves without the others meanwhile.
 func (m *Mesh) Start() error {
-	ln, err := net.Listen("tcp", m.o.Listen)
-	if err != nil {
-		if errors.Is(err, syscall.EADDRINUSE) {
-			err = fmt.Errorf("address already in use; stop the process that uses it or set another port: %w", err)
-		}
+	if err := m.endpoint.Listen(m.o.Listen); err != nil {
 		return fmt.Errorf("listen for nodes of the cluster on %s: %w", m.o.Listen, err)
 	}
-	m.ln = ln
-	m.wg.Go(m.accept)
-	for _, r := range m.o.Routes {
-		m.look(r, true)
-	}
 	m.tellClients()
+	m.wg.Go(m.notify)
+	m.connect(m.o.Routes, true)
+	m.wg.Go(func() { m.endpoint.Accept(m.ctx, m.admit) })
 	return nil
 }
 
+// Name returns this node's name.
+func (m *Mesh) Name() string { return m.o.Name }
+
 // Addr returns the address listened on.
-func (m *Mesh) Addr() net.Addr { return m.ln.Addr() }
+func (m *Mesh) Addr() net.Addr { return m.endpoint.Addr() }
 
 // Leave tells the other nodes that this one takes no more clients.
 func (m *Mesh) Leave() {
 	m.leaves.Store(true)
 	for _, n := range m.connected() {
-		n.control(func(dst []byte) []byte { return appendJSON(dst, typeNews, news{Leaving: true}) })
+		n.out[Control].SendJSON(peering.TypeNews, news{Leaving: true})
 	}
 }
 
-// Close leaves the cluster.
+// Close gives the other nodes one beat to read the queued messages, disconnects, and waits for
+// all handlers.
 func (m *Mesh) Close() error {
 	m.mu.Lock()
-	if m.closed {
-		m.mu.Unlock()
-		return nil
-	}
 	m.closed = true
 	m.mu.Unlock()
 	m.cancel()
-	err := m.ln.Close()
-	for _, n := range m.connected() {
-		if n.ready.Load() { // clients have been told that what they published is on its way
-			n.lanes[laneMessages].out.await(0, m.o.Timing.Beat)
+	grace, cancel := context.WithTimeout(context.Background(), m.o.Timing.Beat)
+	defer cancel()
+	all := m.connected()
+	for _, n := range all {
+		n.out[messages].Send(peering.TypeBye, nil)
+	}
+	for _, n := range all {
+		if m.peer(n.hello.Name) == n {
+			n.await(grace.Done())
 		}
 		n.end(errClosed)
 	}
 	m.wg.Wait()
-	return err
-}
-
-// connected lists the other nodes, by name.
-func (m *Mesh) connected() []*node {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	list := make([]*node, 0, len(m.nodes))
-	for _, n := range m.nodes {
-		list = append(list, n)
-	}
-	slices.SortFunc(list, func(a, b *node) int { return strings.Compare(a.hello.Name, b.hello.Name) })
-	return list
-}
-
-// tellClients has the broker's clients know where else they can connect.
-func (m *Mesh) tellClients() {
-	m.tellMu.Lock()
-	defer m.tellMu.Unlock()
-	urls := slices.Clone(m.o.ClientURL)
-	for _, n := range m.connected() {
-		if n.ready.Load() && !n.leaving.Load() {
-			urls = append(urls, n.hello.ClientURL...)
-		}
-	}
-	m.o.Broker.SetClusterURLs(urls)
-}
-
-// join takes in a node whose control lane is connected; dialler is the id of who has
-// connected it. Two nodes may do that at once: what is complete first stays, otherwise what
-// the lower id has connected. The lower one that is let in knows that the other has nothing
-// complete, whatever it looks like here.
-func (m *Mesh) join(n *node, dialler string) *refusal {
-	var old *node
-	defer func() {
-		if old != nil {
-			old.end(errReplaced)
-		}
-	}()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.closed {
-		return &refusal{Text: "this node is about to stop"}
-	}
-	letIn := dialler == m.o.ID && dialler < n.hello.ID
-	for id, o := range m.nodes {
-		switch {
-		case id == n.hello.ID && (o.ready.Load() && !letIn || o.dialler <= dialler):
-			return &refusal{Code: codeConnected, ID: m.o.ID, Text: "both are connected already"}
-		case id == n.hello.ID:
-			old = o
-		case o.hello.Name == n.hello.Name:
-			return &refusal{Text: fmt.Sprintf(
-				"a node called %q is connected already, from %s: give each node a `server_name` of its own; if it is the same one that has started again, it is let in within %v", n.hello.Name, o.remote(), m.o.Timing.Silence)}
-		}
-	}
-	n.dialler = dialler
-	m.nodes[n.hello.ID] = n
 	return nil
 }
 
-// part takes out a node that has ended.
-func (m *Mesh) part(n *node) {
+// spawn starts a goroutine that Close waits for. It reports false after Close.
+func (m *Mesh) spawn(fn func()) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.nodes[n.hello.ID] == n {
-		delete(m.nodes, n.hello.ID)
+	if !m.closed {
+		m.wg.Go(fn)
 	}
+	return !m.closed
 }
-
-// node returns the connected node of an id; nil if there is none.
-func (m *Mesh) node(id string) *node {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.nodes[id]
-}
-
-// gossip tells all nodes where the others are.
-func (m *Mesh) gossip() {
-	list := m.connected()
-	doc := nodes{}
-	for _, n := range list {
-		if n.ready.Load() {
-			doc.Nodes = append(doc.Nodes, address{ID: n.hello.ID, Addr: n.address()})
-		}
-	}
-	for _, n := range list {
-		if n.ready.Load() {
-			n.control(func(dst []byte) []byte { return appendJSON(dst, typeNodes, doc) })
-		}
-	}
-}
-
-func newSession() string { return rand.Text() }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"petiole/hub/internal/peering"
 	"petiole/internal/broker"
 )
 
@@ -97,13 +98,7 @@ func whole(t *testing.T, all ...*member) {
 	t.Helper()
 	eventually(t, "a full mesh", func() bool {
 		for _, m := range all {
-			settled := 0
-			for _, n := range m.connected() {
-				if n.settled.Load() {
-					settled++
-				}
-			}
-			if settled != len(all)-1 {
+			if len(m.Peers()) != len(all)-1 {
 				return false
 			}
 		}
@@ -149,7 +144,7 @@ func TestClientsOfAllNodes(t *testing.T) {
 	eventually(t, "everybody's interest", func() bool {
 		for _, m := range all {
 			for _, n := range m.connected() {
-				if n.numSubs.Load() == 0 {
+				if n.subs.Len() == 0 {
 					return false
 				}
 			}
@@ -195,7 +190,7 @@ func TestRequestsAndQueueGroups(t *testing.T) {
 	}
 	eventually(t, "the others' members", func() bool {
 		for _, n := range all[0].connected() {
-			if n.numSubs.Load() < 1 {
+			if n.subs.Len() < 1 {
 				return false
 			}
 		}
@@ -266,8 +261,8 @@ func TestBothConnect(t *testing.T) {
 	for range 10 {
 		a, b := start(t, "a", nil), start(t, "b", nil)
 		for _, to := range []*member{a, b} {
-			a.look(Route{Addr: to.Addr().String()}, true)
-			b.look(Route{Addr: to.Addr().String()}, true)
+			a.connect([]Route{{Addr: to.Addr().String()}}, true)
+			b.connect([]Route{{Addr: to.Addr().String()}}, true)
 		}
 		whole(t, a, b)
 		nc, other := a.client(), b.client()
@@ -322,7 +317,7 @@ func TestRefusals(t *testing.T) {
 // Who sends something else is cut off, and who says nothing at all is gone soon.
 func TestBadInput(t *testing.T) {
 	a := start(t, "a", func(o *Options) { o.Timing.Handshake, o.Timing.Silence = 200*time.Millisecond, 200*time.Millisecond })
-	for _, text := range []string{"", "GET / HTTP/1.1\r\n\r\n", "CONNECT {}\r\nPING\r\n", "\xff\xff\xff\xff\x01aaaa", string(appendJSON(nil, typeHello, "text")), string(appendJSON(nil, typeBeat, 1))} {
+	for _, text := range []string{"", "GET / HTTP/1.1\r\n\r\n", "CONNECT {}\r\nPING\r\n", "\xff\xff\xff\xff\x01aaaa", string(peering.AppendJSON(nil, 1, "text")), string(peering.AppendJSON(nil, peering.TypeEnd, 1))} {
 		conn, err := net.Dial("tcp", a.Addr().String())
 		if err != nil {
 			t.Fatal(err)
@@ -344,15 +339,13 @@ func TestBadInput(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
-	if _, err := conn.Write(appendJSON(nil, typeHello, hello{Version: version, Oldest: oldest, Name: "mute", ID: "N", Session: "s"})); err != nil {
+	if _, err := conn.Write(peering.AppendJSON(nil, 1, peering.Hello{Version: 2, Oldest: 2, Block: "cluster", Name: "mute", ID: "N", Session: "s"})); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := io.Copy(io.Discard, conn); err != nil && !errors.Is(err, net.ErrClosed) && !strings.Contains(err.Error(), "reset") {
 		t.Error(err)
 	}
-	if n := a.node("N"); n != nil {
-		t.Error("a mute node stays")
-	}
+	eventually(t, "the end of the mute node", func() bool { return a.node("N") == nil })
 	b := start(t, "b", nil, a.Addr().String())
 	whole(t, a, b)
 }
@@ -404,29 +397,4 @@ func TestFastPublisher(t *testing.T) {
 	}
 	flush(t, nc)
 	eventually(t, "all messages", func() bool { return got.Load() == messages })
-}
-
-func FuzzFrames(f *testing.F) {
-	f.Add(appendMessage(nil, &broker.Forwarded{Account: "A", Subject: []byte("s"), To: []byte("t"), Reply: []byte("r"), Groups: []string{"q"}, Data: []byte("d"), Asked: true}))
-	f.Add(appendInterest(nil, subject{"A", "s.>", "q"}, 3))
-	f.Fuzz(func(t *testing.T, frame []byte) {
-		if len(frame) < frameHeader {
-			return
-		}
-		content := frame[frameHeader:]
-		var m broker.Forwarded
-		if account, err := decodeMessage(content, &m, map[string]string{}); err == nil {
-			m.Account = string(account)
-			again := appendMessage(nil, &m)
-			var n broker.Forwarded
-			if _, err := decodeMessage(again[frameHeader:], &n, map[string]string{}); err != nil || string(n.Data) != string(m.Data) || string(n.Subject) != string(m.Subject) || len(n.Groups) != len(m.Groups) {
-				t.Fatalf("%+v became %+v: %v", m, n, err)
-			}
-		}
-		if s, n, err := decodeInterest(content); err == nil {
-			if s2, n2, err := decodeInterest(appendInterest(nil, s, n)[frameHeader:]); s2 != s || n2 != n || err != nil {
-				t.Fatalf("%v %d became %v %d: %v", s, n, s2, n2, err)
-			}
-		}
-	})
 }

@@ -1,111 +1,104 @@
 package mesh
 
 import (
-	"encoding/binary"
-	"fmt"
+	"time"
 
+	"petiole/hub/internal/peering"
 	"petiole/internal/broker"
 )
 
-// Flags of a message.
-const (
-	fromClient = 1 << iota // a client has published it, and was permitted to
-	redirected             // subscribers of another subject get it
-)
-
-// movesShift is how far left in the flags their upper half is: how often the message has
-// been sent on, see [broker.Forwarded.Moves].
-const movesShift = 4
-
-// maxGroups is how many names of queue groups are remembered.
-const maxGroups = 10_000
-
-// appendMessage appends a message as a frame.
-func appendMessage(dst []byte, m *broker.Forwarded) []byte {
-	at := len(dst)
-	flags := m.Moves << movesShift
-	if m.Asked {
-		flags |= fromClient
+// Direct sends msg to the handlers of one node, see [broker.Publisher.Direct]. They get it in order
+// with this node's other messages, with its client's description and one hop more. msg is a
+// handler's argument or a clone. Direct reports false if it was not sent. It blocks only for this
+// node's own name, whose handlers it calls.
+func (m *Mesh) Direct(node, account string, msg *broker.Msg) bool {
+	if msg.Hops >= peering.MaxHops {
+		return false
 	}
-	if len(m.To) > 0 {
-		flags |= redirected
+	if node == m.o.Name {
+		next := *msg
+		next.Hops++
+		m.o.Broker.Account().Named(account).Direct(&next)
+		return true
 	}
-	dst = append(beginFrame(dst, typeMessage), flags)
-	dst = appendText(dst, m.Account)
-	dst = appendText(dst, m.Subject)
-	if len(m.To) > 0 {
-		dst = appendText(dst, m.To)
+	n := m.peer(node)
+	if n == nil {
+		return false
 	}
-	dst = appendText(dst, m.Reply)
-	dst = binary.AppendUvarint(dst, uint64(len(m.Groups)))
-	for _, g := range m.Groups {
-		dst = appendText(dst, g)
+	if n.Behind() {
+		msg.HoldBack(n)
 	}
-	dst = appendText(dst, m.Header)
-	return endFrame(append(dst, m.Data...), at)
+	return n.queue(msg.Header, msg.Data, func(dst []byte) []byte { return peering.AppendDirected(dst, m.o.Name, account, msg) })
 }
 
-// decodeMessage decodes a message into m, whose fields alias content. The account is
-// returned apart, as it is not to be allocated for each message; groups are names that have
-// been met before.
-func decodeMessage(content []byte, m *broker.Forwarded, groups map[string]string) (account []byte, err error) {
-	if len(content) == 0 {
-		return nil, fmt.Errorf("message: %w", errMalformed)
-	}
-	in := input{b: content[1:]}
-	flags := content[0]
-	m.Asked, m.Moves, m.To = flags&fromClient != 0, flags>>movesShift, nil
-	account, m.Subject = in.text(), in.text()
-	if flags&redirected != 0 {
-		m.To = in.text()
-	}
-	m.Reply = in.text()
-	m.Groups = m.Groups[:0]
-	for range in.uvarint() {
-		if in.bad {
-			break
+// Enter passes an answer from a gateway to the node that msg.Node names, which publishes it in
+// the cluster. It reports false if that is this node, or is not up.
+func (m *Mesh) Enter(msg *broker.Forwarded) bool {
+	for _, n := range *m.up.Load() {
+		if n.token == string(msg.Node) {
+			return n.forward(peering.TypeEntering, msg)
 		}
-		name := in.text()
-		g, ok := groups[string(name)]
-		if !ok {
-			if len(groups) >= maxGroups {
-				clear(groups)
-			}
-			g = string(name)
-			groups[g] = g
+	}
+	return false
+}
+
+func (n *node) forward(t peering.Type, m *broker.Forwarded) bool {
+	return n.queue(m.Header, m.Data, func(dst []byte) []byte { return peering.AppendMessage(dst, t, m) })
+}
+
+// queue adds a message to its lane, behind a fence if interest has changed since the last one.
+// An overflow drops the message but keeps the session, which Raft depends on.
+func (n *node) queue(header, data []byte, frame func(dst []byte) []byte) bool {
+	ok := n.out[messages].Offer(n.m.o.MaxPending, func(dst []byte) []byte {
+		if sent := n.feed.Sent.Load(); sent != n.fenced {
+			n.fenced, dst = sent, peering.AppendNumber(dst, peering.TypeFence, sent)
 		}
-		m.Groups = append(m.Groups, g)
+		return frame(dst)
+	})
+	if !ok && !n.Gone() && n.sent.Dropped.Load() == 0 {
+		n.m.log.Warn("messages for a node are dropped because it does not keep up; check its disk and the network", "name", n.hello.Name)
 	}
-	m.Header = in.text()
-	if m.Data = in.b; in.bad {
-		return nil, fmt.Errorf("message: %w", errMalformed)
-	}
-	return account, nil
+	n.sent.Count(header, data, ok)
+	return ok
 }
 
-// subject is what somebody subscribes to.
-type subject struct{ account, subject, queue string }
-
-// appendInterest appends how many subscriptions a node has to a subject: of a queue
-// group each counts, otherwise one stands for all.
-func appendInterest(dst []byte, s subject, n int) []byte {
-	at := len(dst)
-	dst = binary.AppendUvarint(beginFrame(dst, typeInterest), uint64(n))
-	dst = appendText(dst, s.account)
-	dst = appendText(dst, s.subject)
-	return endFrame(appendText(dst, s.queue), at)
+// onMessage takes a frame of the messages lane. Handlers run here, and hold back only this lane.
+func (n *node) onMessage(t peering.Type, content []byte) error {
+	switch t {
+	case peering.TypeMessage:
+		return n.inbox.Message(content, (*broker.Publisher).Relay)
+	case peering.TypeEntering:
+		return n.inbox.Message(content, (*broker.Publisher).RelayGateway)
+	case peering.TypeDirected:
+		return n.inbox.Directed(content)
+	case peering.TypeFence:
+		sent, err := peering.DecodeNumber(content)
+		for n.applied.Load() < sent && !n.Gone() {
+			n.inbox.Flush()
+			n.await(n.advance)
+		}
+		return err
+	case peering.TypeBye:
+		return errStopped
+	}
+	return nil
 }
 
-// maxMembers is how many members of a queue group count at a node: more would not be
-// chosen more fairly.
-const maxMembers = 1000
+// Forward implements [broker.Peer].
+func (n *node) Forward(m *broker.Forwarded) (behind bool) {
+	n.forward(peering.TypeMessage, m)
+	return n.Behind()
+}
 
-func decodeInterest(content []byte) (s subject, n int, err error) {
-	in := input{b: content}
-	count := in.uvarint()
-	s = subject{string(in.text()), string(in.text()), string(in.text())}
-	if in.bad || len(in.b) > 0 || count > maxMembers || count > 1 && s.queue == "" {
-		return s, 0, fmt.Errorf("interest: %w", errMalformed)
-	}
-	return s, int(count), nil
+// Gone implements [broker.Peer].
+func (n *node) Gone() bool { return n.ctx.Err() != nil }
+
+// Behind implements [broker.Peer].
+func (n *node) Behind() bool { return n.out[messages].Pending() > n.m.o.MaxPending/4 }
+
+// Await implements [broker.Peer]. Above half of MaxPending it waits up to a beat longer, so that
+// publishers nearly stop before their messages are dropped.
+func (n *node) Await(patience time.Duration) {
+	n.out[messages].Await(n.m.o.MaxPending/2, n.m.o.Timing.Beat)
+	n.out[messages].Await(n.m.o.MaxPending/8, patience)
 }

@@ -3,22 +3,18 @@ package mesh
 import (
 	"maps"
 	"slices"
-	"time"
 
 	"petiole/internal/admin"
 )
 
 // Status returns what this node knows of the others.
 func (m *Mesh) Status() admin.Cluster {
-	st := admin.Cluster{Name: m.o.Cluster, Addr: m.ln.Addr().String(), Nodes: []admin.ClusterNode{}}
-	for _, n := range m.connected() {
-		if !n.ready.Load() {
-			continue
-		}
+	st := admin.Cluster{Name: m.o.Cluster, Addr: m.Addr().String(), Nodes: []admin.ClusterNode{}}
+	for _, n := range sorted(*m.up.Load()) {
 		st.Nodes = append(st.Nodes, admin.ClusterNode{
-			Name: n.hello.Name, ID: n.hello.ID, Version: n.hello.Software, Addr: n.address(), Since: n.since,
-			RTT: time.Duration(n.rtt.Load()), Leaving: n.leaving.Load(), Dialled: n.dialler == m.o.ID, Subscriptions: n.numSubs.Load(),
-			InMsgs: n.inMsgs.Load(), InBytes: n.inOctets.Load(), OutMsgs: n.outMsgs.Load(), OutBytes: n.outOctets.Load(),
+			Name: n.hello.Name, ID: n.hello.ID, Version: n.hello.Software, Addr: n.hello.Addr, Since: n.since,
+			RTT: n.control.RTT(), Leaving: n.leaving.Load(), Dialled: n.target != nil, Subscriptions: n.subs.Len(),
+			InMsgs: n.inbox.Msgs.Load(), InBytes: n.inbox.Octets.Load(), OutMsgs: n.sent.Msgs.Load(), OutBytes: n.sent.Octets.Load(),
 		})
 	}
 	m.mu.Lock()

@@ -1,0 +1,227 @@
+package peering
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"sync"
+	"time"
+)
+
+var (
+	// ErrNotSent marks a call that no service has seen. It is safe to repeat.
+	ErrNotSent = errors.New("the request was not delivered")
+	// ErrUnknown marks a call without an answer. The service may have acted on it.
+	ErrUnknown = errors.New("the request was not answered")
+)
+
+// RemoteError is the error that a service has returned.
+type RemoteError struct{ Text string }
+
+func (e *RemoteError) Error() string { return e.Text }
+
+// Service answers a call on a goroutine of its own, and may keep req. ctx ends when the caller
+// gives up or is gone.
+type Service func(ctx context.Context, from string, req []byte) ([]byte, error)
+
+// Services are the services of a node, by name.
+type Services map[string]Service
+
+// answer is the result of a call.
+type answer struct {
+	status uint64
+	body   []byte
+}
+
+// Statuses of an answer.
+const (
+	answered  = iota
+	failed    // the body is the error's text
+	noService // the body is the service's name
+	abandoned // the service failed after its context had ended
+)
+
+func (s Services) run(ctx context.Context, from, name string, req []byte) answer {
+	serve := s[name]
+	if serve == nil {
+		return answer{noService, []byte(name)}
+	}
+	body, err := serve(ctx, from, req)
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return answer{abandoned, []byte(err.Error())}
+	case err != nil:
+		return answer{failed, []byte(err.Error())}
+	case len(body) > MaxContent:
+		return answer{abandoned, fmt.Appendf(nil, "an answer of %d octets is too large", len(body))}
+	}
+	return answer{answered, body}
+}
+
+func (a answer) result() ([]byte, error) {
+	switch a.status {
+	case answered:
+		return a.body, nil
+	case failed:
+		return nil, &RemoteError{string(a.body)}
+	case noService:
+		return nil, fmt.Errorf("%w: the node has no service %q", ErrNotSent, a.body)
+	}
+	return nil, fmt.Errorf("%w: %s", ErrUnknown, a.body)
+}
+
+// Call calls a service of this node, with the errors of a remote call.
+func (s Services) Call(ctx context.Context, from, name string, req []byte) ([]byte, error) {
+	a := s.run(ctx, from, name, bytes.Clone(req))
+	if a.status == abandoned && ctx.Err() != nil {
+		return nil, fmt.Errorf("%w: %w", ErrUnknown, ctx.Err())
+	}
+	return a.result()
+}
+
+// maxPendingCalls is the backlog of a connection at which it takes no more calls, in octets.
+const maxPendingCalls = 64 << 20
+
+// Calls makes and serves the calls of one connection.
+type Calls struct {
+	life     context.Context
+	out      *Outbox
+	peer     string
+	services Services
+	open     <-chan struct{}
+	wg       sync.WaitGroup
+
+	mu      sync.Mutex
+	last    uint64
+	waiting map[uint64]chan answer
+	serving map[uint64]context.CancelFunc
+}
+
+// NewCalls returns the calls of a connection that ends with life. Services wait until open is
+// closed, unless it is nil.
+func NewCalls(life context.Context, out *Outbox, peer string, services Services, open <-chan struct{}) *Calls {
+	return &Calls{
+		life: life, out: out, peer: peer, services: services, open: open,
+		waiting: map[uint64]chan answer{}, serving: map[uint64]context.CancelFunc{},
+	}
+}
+
+// Call sends a request and waits for its answer.
+func (c *Calls) Call(ctx context.Context, service string, req []byte) ([]byte, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
+	}
+	if len(req) > MaxContent {
+		return nil, fmt.Errorf("%w: %d octets are too many", ErrNotSent, len(req))
+	}
+	var timeout time.Duration
+	if at, ok := ctx.Deadline(); ok {
+		timeout = max(time.Until(at), 1)
+	}
+	id, done := c.expect()
+	defer c.takeWaiter(id)
+	if !c.out.Offer(maxPendingCalls, func(dst []byte) []byte {
+		at := len(dst)
+		dst = binary.AppendUvarint(binary.AppendUvarint(beginFrame(dst, typeCall), id), uint64(timeout))
+		return endFrame(append(appendText(dst, service), req...), at)
+	}) {
+		return nil, fmt.Errorf("%w: %s is gone or does not keep up", ErrNotSent, c.peer)
+	}
+	select {
+	case a := <-done:
+		return a.result()
+	case <-ctx.Done():
+		c.out.Add(func(dst []byte) []byte { return AppendNumber(dst, typeCancel, id) })
+		return nil, fmt.Errorf("%w: %w", ErrUnknown, ctx.Err())
+	case <-c.life.Done():
+		if len(done) > 0 {
+			return (<-done).result()
+		}
+		return nil, fmt.Errorf("%w: the connection to %s has ended", ErrUnknown, c.peer)
+	}
+}
+
+// Frame takes a frame of a call and skips all others. It never blocks.
+func (c *Calls) Frame(t Type, content []byte) error {
+	in := input{b: content}
+	switch t {
+	case typeCall:
+		if id, timeout, service := in.uvarint(), in.uvarint(), in.text(); !in.bad {
+			c.serve(id, time.Duration(min(timeout, math.MaxInt64)), string(service), bytes.Clone(in.b))
+		}
+	case typeAnswer:
+		id, status := in.uvarint(), in.uvarint()
+		if done := c.takeWaiter(id); done != nil && !in.bad {
+			done <- answer{status, bytes.Clone(in.b)}
+		}
+	case typeCancel:
+		c.cancel(in.uvarint())
+	}
+	return in.err("call")
+}
+
+// Wait waits for the services under way. No Frame may follow.
+func (c *Calls) Wait() { c.wg.Wait() }
+
+func (c *Calls) serve(id uint64, timeout time.Duration, service string, req []byte) {
+	ctx := c.begin(id, timeout)
+	c.wg.Go(func() {
+		defer c.cancel(id)
+		if c.open != nil {
+			select {
+			case <-c.open:
+			case <-ctx.Done():
+				return
+			}
+		}
+		a := c.services.run(ctx, c.peer, service, req)
+		if a.status == abandoned && ctx.Err() != nil { // the caller has its own error
+			return
+		}
+		c.out.Add(func(dst []byte) []byte {
+			at := len(dst)
+			dst = binary.AppendUvarint(binary.AppendUvarint(beginFrame(dst, typeAnswer), id), a.status)
+			return endFrame(append(dst, a.body...), at)
+		})
+	})
+}
+
+// begin returns the context of an incoming call.
+func (c *Calls) begin(id uint64, timeout time.Duration) (ctx context.Context) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if timeout > 0 {
+		ctx, c.serving[id] = context.WithTimeout(c.life, timeout)
+	} else {
+		ctx, c.serving[id] = context.WithCancel(c.life)
+	}
+	return ctx
+}
+
+func (c *Calls) cancel(id uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if cancel := c.serving[id]; cancel != nil {
+		delete(c.serving, id)
+		cancel()
+	}
+}
+
+func (c *Calls) expect() (uint64, chan answer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.last++
+	c.waiting[c.last] = make(chan answer, 1)
+	return c.last, c.waiting[c.last]
+}
+
+func (c *Calls) takeWaiter(id uint64) chan answer {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	done := c.waiting[id]
+	delete(c.waiting, id)
+	return done
+}

@@ -1,0 +1,178 @@
+package peering
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Conn is a connection that carries frames.
+type Conn struct {
+	raw     net.Conn // below TLS; closing it never blocks
+	conn    net.Conn
+	in      frameReader
+	since   time.Time
+	silence time.Duration // after which a read fails; 0: never
+
+	rtt, minRTT atomic.Int64
+	echoed      atomic.Int64 // when the last echoed beat left, from since
+}
+
+func newConn(raw, conn net.Conn) *Conn {
+	c := &Conn{raw: raw, conn: conn, since: time.Now()}
+	c.in = frameReader{r: bufio.NewReaderSize(timedReader{c}, 64<<10), limit: maxHello}
+	return c
+}
+
+// timedReader counts silence only while it reads, so that backpressure does not look like it.
+type timedReader struct{ *Conn }
+
+func (r timedReader) Read(b []byte) (int, error) {
+	if r.silence > 0 {
+		if err := r.conn.SetReadDeadline(time.Now().Add(r.silence)); err != nil {
+			return 0, err
+		}
+	}
+	return r.conn.Read(b)
+}
+
+// Close closes the connection without waiting for the peer.
+func (c *Conn) Close() { _ = c.raw.Close() }
+
+// Remote returns the address of the other end.
+func (c *Conn) Remote() string { return c.raw.RemoteAddr().String() }
+
+// RTT returns the last round-trip time.
+func (c *Conn) RTT() time.Duration { return time.Duration(c.rtt.Load()) }
+
+// MinRTT returns the shortest round-trip time, which queues do not inflate.
+func (c *Conn) MinRTT() time.Duration { return time.Duration(c.minRTT.Load()) }
+
+func (c *Conn) measured(rtt time.Duration) {
+	c.rtt.Store(int64(rtt))
+	if least := c.MinRTT(); least == 0 || rtt < least {
+		c.minRTT.Store(int64(rtt))
+	}
+}
+
+// Beat queues a beat. The result reports whether the peer has echoed it.
+func (c *Conn) Beat(out *Outbox) (echoed func() bool) {
+	now := time.Since(c.since)
+	out.Add(func(dst []byte) []byte { return AppendNumber(dst, typeBeat, uint64(now)) })
+	return func() bool { return c.echoed.Load() >= int64(now) }
+}
+
+// Session says how [Conn.Serve] runs a connection.
+type Session struct {
+	Out    *Outbox
+	Timing Timing
+	// Frame takes each frame but beats. The content is valid during the call.
+	Frame func(t Type, content []byte) error
+	// Idle, if set, is called before the connection waits for input, and at its end.
+	Idle func()
+	// Fail is told of errors at once, even while Frame blocks. It has to cancel the context.
+	Fail func(error)
+}
+
+// Serve reads, writes and beats until ctx ends. It closes the connection and the outbox.
+func (c *Conn) Serve(ctx context.Context, s Session) {
+	c.silence, c.in.limit = s.Timing.Silence, maxFrame
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		if err := s.Out.drain(c.conn); err != nil {
+			s.Fail(err)
+		}
+	})
+	wg.Go(func() {
+		for c.Beat(s.Out); Sleep(ctx, s.Timing.Beat); {
+			c.Beat(s.Out)
+		}
+		s.Out.Close()
+		c.Close()
+	})
+	var err error
+	for err == nil && ctx.Err() == nil {
+		if err = c.dispatch(&s); s.Idle != nil && !c.in.more() {
+			s.Idle()
+		}
+	}
+	switch {
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		s.Fail(fmt.Errorf("it has been silent for %v", c.silence))
+	case errors.Is(err, io.EOF):
+		s.Fail(errors.New("it has closed the connection"))
+	case err != nil:
+		s.Fail(err)
+	}
+	if s.Idle != nil {
+		s.Idle()
+	}
+}
+
+func (c *Conn) dispatch(s *Session) error {
+	t, content, err := c.in.next()
+	if err != nil {
+		return err
+	}
+	if t != typeBeat && t != typeEcho {
+		return s.Frame(t, content)
+	}
+	sent, err := DecodeNumber(content)
+	if err != nil {
+		return err
+	}
+	if t == typeBeat {
+		s.Out.Add(func(dst []byte) []byte { return AppendNumber(dst, typeEcho, sent) })
+	} else {
+		c.echoed.Store(int64(sent))
+		c.measured(time.Since(c.since) - time.Duration(sent))
+	}
+	return nil
+}
+
+// Stream returns the connection for use without frames. It is closed when ctx ends.
+func (c *Conn) Stream(ctx context.Context) net.Conn {
+	early, _ := c.in.r.Peek(c.in.r.Buffered()) // cannot fail
+	raw := c.raw
+	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
+	return &stream{Conn: c.conn, raw: raw, early: append([]byte(nil), early...), stop: stop}
+}
+
+type stream struct {
+	net.Conn
+	raw   net.Conn
+	early []byte // read along with the hello
+	stop  func() bool
+}
+
+func (s *stream) Read(b []byte) (int, error) {
+	if len(s.early) == 0 {
+		return s.Conn.Read(b)
+	}
+	n := copy(b, s.early)
+	s.early = s.early[n:]
+	return n, nil
+}
+
+func (s *stream) Close() error {
+	s.stop()
+	return s.raw.Close()
+}
+
+// Sleep waits for d, and reports false if ctx ends first.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
+	}
+}

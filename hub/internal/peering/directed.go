@@ -1,0 +1,82 @@
+package peering
+
+import (
+	"cmp"
+	"encoding/binary"
+	"time"
+
+	"petiole/internal/broker"
+)
+
+// Flags of a client.
+const (
+	clientHeaders = 1 << iota
+	clientNoResponders
+)
+
+// MaxHops bounds how often a message is directed, whatever the handlers do.
+const MaxHops = 16
+
+// AppendDirected appends a message for the receiver's handlers, one hop further. server names
+// this node.
+func AppendDirected(dst []byte, server, account string, m *broker.Msg) []byte {
+	at := len(dst)
+	dst = binary.AppendUvarint(beginFrame(dst, TypeDirected), uint64(m.Hops)+1)
+	dst = appendText(dst, account)
+	var room [256]byte
+	dst = appendText(dst, appendClient(room[:0], server, m.Client))
+	dst = appendText(appendText(appendText(dst, m.Subject), m.Reply), m.Header)
+	return endFrame(append(dst, m.Data...), at)
+}
+
+// decodeDirected decodes a message into m, whose fields alias content. clients interns them by
+// their encoding.
+func decodeDirected(content []byte, m *broker.Msg, clients map[string]*broker.ClientInfo) (account []byte, err error) {
+	in := input{b: content}
+	hops, account, client := in.uvarint(), in.text(), in.text()
+	*m = broker.Msg{Subject: in.text(), Reply: in.text(), Header: in.text(), Hops: uint8(min(hops, MaxHops))}
+	if m.Data = in.b; in.bad || len(client) == 0 {
+		return account, in.err("directed message")
+	}
+	if m.Client, m.Origin = clients[string(client)], broker.FromClient; m.Client == nil {
+		if m.Client, err = decodeClient(client); err != nil {
+			return nil, err
+		}
+		if len(clients) >= maxInterned {
+			clear(clients)
+		}
+		clients[string(client)] = m.Client
+	}
+	return account, nil
+}
+
+// appendClient appends nothing for nil, which stands for the server.
+func appendClient(dst []byte, server string, c *broker.ClientInfo) []byte {
+	if c == nil {
+		return dst
+	}
+	var flags uint64
+	if c.Headers {
+		flags |= clientHeaders
+	}
+	if c.NoResponders {
+		flags |= clientNoResponders
+	}
+	for _, n := range [...]uint64{flags, uint64(c.Start().UnixMicro()), uint64(c.RTT()), c.ID, uint64(c.Port)} {
+		dst = binary.AppendUvarint(dst, n)
+	}
+	for _, s := range [...]string{cmp.Or(c.Server, server), c.Account, c.User, c.Name, c.Lang, c.Version, c.IP} {
+		dst = appendText(dst, s)
+	}
+	return dst
+}
+
+func decodeClient(b []byte) (*broker.ClientInfo, error) {
+	in := input{b: b}
+	flags, start, rtt := in.uvarint(), time.UnixMicro(int64(in.uvarint())), time.Duration(in.uvarint())
+	c := broker.ClientInfo{ID: in.uvarint(), Port: int(in.uvarint()), Headers: flags&clientHeaders != 0, NoResponders: flags&clientNoResponders != 0}
+	for _, s := range [...]*string{&c.Server, &c.Account, &c.User, &c.Name, &c.Lang, &c.Version, &c.IP} {
+		*s = string(in.text())
+	}
+	return broker.RemoteClient(c, start, rtt), in.err("client")
+}

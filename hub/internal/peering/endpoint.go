@@ -1,0 +1,250 @@
+package peering
+
+import (
+	"cmp"
+	"context"
+	"crypto/subtle"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync"
+	"syscall"
+	"time"
+
+	"petiole/internal/secret"
+)
+
+// Network makes connections. Addresses are "host:port".
+type Network interface {
+	Listen(addr string) (net.Listener, error)
+	Dial(ctx context.Context, addr string) (net.Conn, error)
+}
+
+type tcp struct{}
+
+func (tcp) Listen(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
+
+func (tcp) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
+}
+
+// Route is where a node may be.
+type Route struct {
+	Addr           string // "host:port"
+	User, Password string // empty: those that this node asks of others
+}
+
+// Timing holds intervals and timeouts. Zero fields take their defaults.
+type Timing struct {
+	Beat      time.Duration // between beats: 1 s
+	Silence   time.Duration // after which a node is gone: 5 s
+	Handshake time.Duration // for connecting: 5 s
+	Retry     time.Duration // after a refusal: 1 s; a quarter of it after other failures
+	Forget    time.Duration // how long a discovered address is tried: 1 min
+}
+
+// Pause returns how long to wait after an attempt to connect has ended with err.
+func (t Timing) Pause(err error) time.Duration {
+	if r, ok := errors.AsType[*Refusal](err); ok && r.Code == "" {
+		return t.Retry
+	}
+	return t.Retry / 4
+}
+
+// Endpoint listens, dials and shakes hands.
+type Endpoint struct {
+	// Block is the configuration block that the endpoint belongs to: "cluster" or "gateway".
+	Block          string
+	Network        Network // nil: TCP
+	Advertise      string
+	User, Password string
+	Check          func(configured, given string) bool // nil: secret.Matches
+	TLS            func() *tls.Config                  // nil: plain
+	Timing         Timing
+	Log            *slog.Logger
+
+	ln net.Listener
+}
+
+// WithDefaults returns e with its empty fields filled in.
+func (e Endpoint) WithDefaults() *Endpoint {
+	t := &e.Timing
+	t.Beat, t.Retry, t.Forget = cmp.Or(t.Beat, time.Second), cmp.Or(t.Retry, time.Second), cmp.Or(t.Forget, time.Minute)
+	t.Silence, t.Handshake = cmp.Or(t.Silence, 5*time.Second), cmp.Or(t.Handshake, 5*time.Second)
+	if e.Network == nil {
+		e.Network = tcp{}
+	}
+	if e.Check == nil {
+		e.Check = secret.Matches
+	}
+	if e.Log == nil {
+		e.Log = slog.New(slog.DiscardHandler)
+	}
+	return &e
+}
+
+// Listen opens the listener. Accept has to follow.
+func (e *Endpoint) Listen(addr string) (err error) {
+	if e.ln, err = e.Network.Listen(addr); errors.Is(err, syscall.EADDRINUSE) {
+		err = fmt.Errorf("address already in use; stop the process that uses it or set another port: %w", err)
+	}
+	return err
+}
+
+// Addr returns the address listened on.
+func (e *Endpoint) Addr() net.Addr { return e.ln.Addr() }
+
+// Advertised returns the address that other nodes are told.
+func (e *Endpoint) Advertised() string {
+	if e.Advertise == "" {
+		return e.Addr().String()
+	}
+	if _, _, err := net.SplitHostPort(e.Advertise); err == nil {
+		return e.Advertise
+	}
+	_, port, _ := net.SplitHostPort(e.Addr().String())
+	return net.JoinHostPort(e.Advertise, port)
+}
+
+// Authenticate checks the credentials of a hello, and erases its password.
+func (e *Endpoint) Authenticate(h *Hello) error {
+	given := h.Password
+	if h.Password = ""; e.User == "" && e.Password == "" {
+		return nil
+	}
+	user := subtle.ConstantTimeCompare([]byte(h.User), []byte(e.User)) == 1
+	if !e.Check(e.Password, given) || !user {
+		return Refuse("user or password is wrong: they have to match `%s { authorization }` of the node that is dialled", e.Block)
+	}
+	return nil
+}
+
+// Admit decides about an incoming connection. It returns this node's hello and the function that
+// then owns the connection, or a refusal.
+type Admit func(c *Conn, h *Hello) (answer Hello, serve func(), err error)
+
+// maxHandshakes bounds the incoming handshakes under way.
+const maxHandshakes = 256
+
+// Accept takes connections until ctx ends. Then it closes the listener and waits for them.
+func (e *Endpoint) Accept(ctx context.Context, admit Admit) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() {
+		<-ctx.Done()
+		_ = e.ln.Close()
+	})
+	slots := make(chan struct{}, maxHandshakes)
+	for {
+		raw, err := e.ln.Accept()
+		if err != nil {
+			if errors.Is(err, net.ErrClosed) || ctx.Err() != nil {
+				return
+			}
+			e.Log.Error("other nodes cannot be accepted for the moment; check the limit of open files", "listener", e.Block, "err", err)
+			Sleep(ctx, e.Timing.Retry)
+			continue
+		}
+		slots <- struct{}{}
+		wg.Go(func() {
+			serve := e.greet(ctx, raw, admit)
+			<-slots
+			serve()
+		})
+	}
+}
+
+// greet shakes hands on an incoming connection, and returns what to do with it.
+func (e *Endpoint) greet(ctx context.Context, raw net.Conn, admit Admit) (serve func()) {
+	conn := raw
+	if e.TLS != nil {
+		conn = tls.Server(raw, e.TLS())
+	}
+	c := newConn(raw, conn)
+	ctx, cancel := context.WithTimeout(ctx, e.Timing.Handshake)
+	defer cancel()
+	defer context.AfterFunc(ctx, c.Close)()
+	var answer Hello
+	h, err := c.readHello(e.Block)
+	if err == nil {
+		answer, serve, err = admit(c, h)
+	}
+	if r, ok := errors.AsType[*Refusal](err); ok {
+		if r.Code == "" {
+			e.Log.Warn("a node is not let in", "listener", e.Block, "addr", c.Remote(), "reason", r.Text)
+		}
+		_, _ = conn.Write(AppendJSON(nil, typeRefusal, r)) // the connection ends either way
+	}
+	if err != nil {
+		return c.Close
+	}
+	if e.writeHello(c, answer) != nil {
+		c.Close() // serve notices, and cleans up
+	}
+	return serve
+}
+
+func (e *Endpoint) writeHello(c *Conn, h Hello) error {
+	h.Version, h.Oldest, h.Block, h.Addr = version, oldest, e.Block, e.Advertised()
+	_, err := c.conn.Write(AppendJSON(nil, typeHello, h))
+	return err
+}
+
+// Target says how to dial a node.
+type Target struct {
+	Route                    // its host is the name that a certificate must have
+	At    string             // the address to dial, if it is not the route's
+	TLS   func() *tls.Config // nil: the endpoint's
+}
+
+// Dial connects to a node and exchanges hellos.
+func (e *Endpoint) Dial(ctx context.Context, to Target, h Hello) (*Conn, *Hello, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, e.Timing.Handshake, fmt.Errorf("no answer within %v", e.Timing.Handshake))
+	defer cancel()
+	began := time.Now()
+	raw, err := e.Network.Dial(ctx, cmp.Or(to.At, to.Addr))
+	if err != nil {
+		return nil, nil, err
+	}
+	rtt := time.Since(began)
+	c := newConn(raw, e.secure(raw, to))
+	c.measured(rtt)
+	stop := context.AfterFunc(ctx, c.Close)
+	if h.User, h.Password = to.User, to.Password; to.User == "" && to.Password == "" {
+		h.User, h.Password = e.User, e.Password
+	}
+	var peer *Hello
+	if err = e.writeHello(c, h); err == nil {
+		peer, err = c.readHello(e.Block)
+	}
+	switch _, refused := errors.AsType[*Refusal](err); {
+	case !stop():
+		err = context.Cause(ctx)
+	case err != nil && !refused:
+		err = fmt.Errorf("%w; check that this is the %s port of a hub, and that `tls` fits at both ends", err, e.Block)
+	case err == nil && peer.ID == h.ID: // without a listener, TCP can connect a port to itself
+		err = errors.New("nobody listens there")
+	}
+	if err != nil {
+		c.Close()
+		return nil, nil, err
+	}
+	return c, peer, nil
+}
+
+// secure adds TLS to an outgoing connection, if it is configured.
+func (e *Endpoint) secure(raw net.Conn, to Target) net.Conn {
+	if to.TLS == nil {
+		to.TLS = e.TLS
+	}
+	if to.TLS == nil {
+		return raw
+	}
+	config := to.TLS().Clone()
+	if config.ServerName == "" {
+		config.ServerName, _, _ = net.SplitHostPort(to.Addr) // malformed: the handshake says so
+	}
+	return tls.Client(raw, config)
+}

@@ -1,0 +1,201 @@
+// Package peering is the protocol that routes and gateways share: frames, connections, the
+// handshake, interest, messages and calls. It knows nothing of who connects to whom.
+package peering
+
+import (
+	"bufio"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+)
+
+// Type is the kind of a frame. Integers of fixed width are big-endian, others
+// are varints; a text has its length in front.
+//
+//	 0               4      5               9
+//	┌───────────────┬──────┬───────────────┬─────────┐
+//	│ length uint32 │ type │ crc32c uint32 │ content │
+//	└───────────────┴──────┴───────────────┴─────────┘
+//	  of content             over the octets before it and the content
+//
+// Rare frames hold JSON, so that later versions can add fields.
+type Type uint8
+
+// The frame types. Their values are never reused, and a node skips types that it does not know.
+const (
+	typeHello    Type = iota + 1 // JSON: the first frame of both ends
+	typeRefusal                  // JSON, instead of a hello
+	typeBeat                     // the sender's clock, to be echoed
+	typeEcho                     // a beat's content
+	TypeNodes                    // JSON: addresses of further nodes
+	TypeNews                     // JSON: a change of the sender
+	TypeInterest                 // a change of the sender's subscriptions
+	TypeEnd                      // the initial interest is complete
+	TypeMessage                  // a message for subscribers
+	TypeDirected                 // a message for handlers
+	TypeEntering                 // a message from a gateway, for the receiver to publish
+	TypeFence                    // the number of interest frames that precede the next messages
+	TypeOpaque                   // a frame of the replication protocol
+	typeCall                     // a request to a service
+	typeAnswer                   // its result
+	typeCancel                   // the caller has given up
+	TypeCatalog                  // JSON: changes of a cluster's streams
+	TypeBye                      // the sender stops, and has sent all its messages
+)
+
+const (
+	frameHeader = 9
+	// maxHello bounds a frame before the handshake has ended, in octets.
+	maxHello = 1 << 20
+	// MaxContent bounds an opaque frame, a request and an answer, in octets.
+	MaxContent = 128 << 20
+	maxFrame   = MaxContent + 1<<20
+)
+
+// ErrMalformed marks input that breaks the protocol.
+var ErrMalformed = errors.New("malformed frame")
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// beginFrame appends the header of a frame, whose content the caller appends next.
+func beginFrame(dst []byte, t Type) []byte {
+	return append(dst, 0, 0, 0, 0, byte(t), 0, 0, 0, 0)
+}
+
+// endFrame completes the frame that began at dst[at:].
+func endFrame(dst []byte, at int) []byte {
+	head, content := dst[at:at+frameHeader], dst[at+frameHeader:]
+	binary.BigEndian.PutUint32(head, uint32(len(content)))
+	binary.BigEndian.PutUint32(head[5:], crc32.Update(crc32.Checksum(head[:5], castagnoli), castagnoli, content))
+	return dst
+}
+
+// AppendJSON appends a frame that holds a document.
+func AppendJSON(dst []byte, t Type, doc any) []byte {
+	b, err := json.Marshal(doc)
+	if err != nil {
+		panic(err) // documents are plain structs
+	}
+	return Append(dst, t, b)
+}
+
+// Append appends a frame.
+func Append(dst []byte, t Type, content []byte) []byte {
+	return endFrame(append(beginFrame(dst, t), content...), len(dst))
+}
+
+// AppendNumber appends a frame that holds one number.
+func AppendNumber(dst []byte, t Type, n uint64) []byte {
+	return endFrame(binary.AppendUvarint(beginFrame(dst, t), n), len(dst))
+}
+
+// DecodeNumber is the inverse of AppendNumber.
+func DecodeNumber(content []byte) (uint64, error) {
+	in := input{b: content}
+	n := in.uvarint()
+	return n, in.err("number")
+}
+
+// DecodeJSON is the inverse of AppendJSON.
+func DecodeJSON(content []byte, doc any) error {
+	if err := json.Unmarshal(content, doc); err != nil {
+		return fmt.Errorf("%w: %v", ErrMalformed, err)
+	}
+	return nil
+}
+
+// frameReader reads frames. The content is valid until the next one is read.
+type frameReader struct {
+	r     *bufio.Reader
+	head  [frameHeader]byte
+	buf   []byte
+	limit uint32
+}
+
+// keepBuffer is the size of the largest buffer that is reused, in octets.
+const keepBuffer = 2 << 20
+
+func (r *frameReader) next() (Type, []byte, error) {
+	if cap(r.buf) > keepBuffer {
+		r.buf = nil
+	}
+	if _, err := io.ReadFull(r.r, r.head[:]); err != nil {
+		return 0, nil, err
+	}
+	size, t := binary.BigEndian.Uint32(r.head[:]), Type(r.head[4])
+	if size > r.limit {
+		return 0, nil, fmt.Errorf("%w: type %d with %d octets", ErrMalformed, t, size)
+	}
+	n := int(size)
+	// The buffer grows by what has arrived, not by what is announced.
+	const step = 1 << 20
+	r.buf = r.buf[:0]
+	for len(r.buf) < n {
+		at := len(r.buf)
+		more := min(n-at, max(step, at))
+		if cap(r.buf)-at < more {
+			r.buf = append(make([]byte, 0, at+more), r.buf...)
+		}
+		r.buf = r.buf[:at+more]
+		if _, err := io.ReadFull(r.r, r.buf[at:]); err != nil {
+			if errors.Is(err, io.EOF) {
+				err = io.ErrUnexpectedEOF
+			}
+			return 0, nil, err
+		}
+	}
+	if sum := crc32.Update(crc32.Checksum(r.head[:5], castagnoli), castagnoli, r.buf); sum != binary.BigEndian.Uint32(r.head[5:]) {
+		return 0, nil, fmt.Errorf("%w: type %d with a wrong checksum", ErrMalformed, t)
+	}
+	return t, r.buf, nil
+}
+
+// more reports whether a whole frame has arrived that can be read without waiting.
+func (r *frameReader) more() bool {
+	if r.r.Buffered() < frameHeader {
+		return false
+	}
+	head, err := r.r.Peek(frameHeader)
+	return err == nil && r.r.Buffered() >= frameHeader+int(binary.BigEndian.Uint32(head))
+}
+
+func appendText[T string | []byte](dst []byte, s T) []byte {
+	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
+}
+
+// input takes content apart. After anything malformed all it returns is empty.
+type input struct {
+	b   []byte
+	bad bool
+}
+
+func (in *input) err(what string) error {
+	if in.bad {
+		return fmt.Errorf("%s: %w", what, ErrMalformed)
+	}
+	return nil
+}
+
+func (in *input) uvarint() uint64 {
+	v, n := binary.Uvarint(in.b)
+	if n <= 0 {
+		in.bad, in.b = true, nil
+		return 0
+	}
+	in.b = in.b[n:]
+	return v
+}
+
+func (in *input) text() []byte {
+	n := in.uvarint()
+	if n > uint64(len(in.b)) {
+		in.bad, in.b = true, nil
+		return nil
+	}
+	s := in.b[:n:n]
+	in.b = in.b[n:]
+	return s
+}

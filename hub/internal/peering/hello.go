@@ -1,0 +1,103 @@
+package peering
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"fmt"
+	"net"
+)
+
+// version is that of the protocol; oldest is the oldest that this one works with.
+const (
+	version = 2
+	oldest  = 2
+)
+
+// Hello is the first frame of both ends.
+type Hello struct {
+	// The endpoint fills these in.
+	Version  int    `json:"version"`
+	Oldest   int    `json:"oldest"`
+	Block    string `json:"block"` // see Endpoint
+	Addr     string `json:"addr,omitempty"`
+	User     string `json:"user,omitempty"`
+	Password string `json:"password,omitempty"`
+
+	Cluster  string `json:"cluster,omitempty"`
+	Name     string `json:"name"`
+	ID       string `json:"id"` // new at each start
+	Software string `json:"software,omitempty"`
+
+	// Of routes only.
+	Lane      int      `json:"lane,omitempty"`
+	Session   string   `json:"session,omitempty"` // the dialler's secret, which admits further connections
+	Service   string   `json:"service,omitempty"` // of a stream
+	Ticket    string   `json:"ticket,omitempty"`  // of a stream that the other end has asked for
+	ClientURL []string `json:"client_urls,omitempty"`
+	Leaving   bool     `json:"leaving,omitempty"`
+	Opaque    []byte   `json:"opaque,omitempty"`
+}
+
+// Refusal is the answer to a hello that is not welcome.
+type Refusal struct { //nolint:errname // it is a frame first
+	// Code marks a refusal in normal operation, which is not logged.
+	Code string `json:"code,omitempty"`
+	// ID and Name are those of the refusing node, with a Code.
+	ID   string `json:"id,omitempty"`
+	Name string `json:"name,omitempty"`
+	Text string `json:"text"`
+}
+
+func (r *Refusal) Error() string { return "refused: " + r.Text }
+
+// Refuse returns a refusal with a formatted text.
+func Refuse(format string, args ...any) error { return &Refusal{Text: fmt.Sprintf(format, args...)} }
+
+// readHello reads the other end's hello or refusal, and checks that it speaks our protocol.
+func (c *Conn) readHello(block string) (*Hello, error) {
+	t, content, err := c.in.next()
+	if err != nil {
+		return nil, err
+	}
+	if t == typeRefusal {
+		r := &Refusal{}
+		if err := DecodeJSON(content, r); err != nil {
+			return nil, err
+		}
+		return nil, r
+	}
+	if t != typeHello {
+		return nil, fmt.Errorf("%w: type %d instead of a hello", ErrMalformed, t)
+	}
+	h := &Hello{}
+	switch err := DecodeJSON(content, h); {
+	case err != nil:
+		return nil, err
+	case h.Oldest > version || h.Version < oldest:
+		return nil, Refuse("this node speaks versions %d to %d between nodes, the other %d to %d: update the older one", oldest, version, h.Oldest, h.Version)
+	case h.Block != block:
+		return nil, Refuse("this is the port of `%s { listen }`, not of `%.20s { listen }`: correct the address", block, h.Block)
+	case h.ID == "" || h.Name == "":
+		return nil, Refuse("the hello is incomplete")
+	}
+	h.Addr = Reachable(h.Addr, c.Remote())
+	return h, nil
+}
+
+// Reachable completes the address of a listener on all interfaces with the host of seen.
+func Reachable(listen, seen string) string {
+	host, port, err := net.SplitHostPort(listen)
+	if err != nil {
+		return seen
+	}
+	if host == "" || net.ParseIP(host).IsUnspecified() {
+		host, _, _ = net.SplitHostPort(seen)
+	}
+	return net.JoinHostPort(host, port)
+}
+
+// Token returns the subject token that stands for a cluster or node, whose name may have dots.
+func Token(name string) string {
+	sum := sha256.Sum256([]byte(name))
+	return base64.RawURLEncoding.EncodeToString(sum[:6])
+}

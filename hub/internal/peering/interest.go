@@ -1,0 +1,161 @@
+package peering
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"petiole/internal/broker"
+)
+
+// Key names what somebody subscribes to.
+type Key struct {
+	Account, Subject, Queue string
+	Term                    uint64 // of a claim
+}
+
+// MaxWeight is how many members of a queue group count at one node.
+const MaxWeight = 1000
+
+// Table counts subscriptions and announces their changes.
+type Table struct {
+	maxWeight int
+
+	mu    sync.Mutex
+	count map[Key]int
+	feeds []*Feed
+}
+
+// NewTable returns an empty table that announces up to maxWeight members of a queue group.
+func NewTable(maxWeight int) *Table { return &Table{maxWeight: maxWeight, count: make(map[Key]int)} }
+
+// Feed is a connection that follows a table.
+type Feed struct {
+	Out  *Outbox
+	Sent atomic.Uint64 // interest frames queued so far
+}
+
+func (f *Feed) send(k Key, weight int) {
+	f.Out.Add(func(dst []byte) []byte { return appendInterest(dst, k, weight) })
+	f.Sent.Add(1)
+}
+
+// Add changes the number of subscriptions to k. The announcements are queued when it returns.
+func (t *Table) Add(k Key, delta int) {
+	// The caller's strings may be parts of larger ones, and a map keeps the latest key.
+	k.Subject, k.Queue = strings.Clone(k.Subject), strings.Clone(k.Queue)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	before := t.count[k]
+	now := before + delta
+	if now == 0 {
+		delete(t.count, k)
+	} else {
+		t.count[k] = now
+	}
+	if w := t.weight(k, now); w != t.weight(k, before) {
+		for _, f := range t.feeds {
+			f.send(k, w)
+		}
+	}
+}
+
+func (t *Table) weight(k Key, n int) int {
+	if k.Queue == "" {
+		return min(n, 1)
+	}
+	return min(n, t.maxWeight)
+}
+
+// Follow sends f the whole table, then TypeEnd, then every change until stop is called.
+func (t *Table) Follow(f *Feed) (stop func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for k, n := range t.count {
+		f.send(k, t.weight(k, n))
+	}
+	f.Out.Send(TypeEnd, nil)
+	t.feeds = append(t.feeds, f)
+	return func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.feeds = slices.DeleteFunc(t.feeds, func(o *Feed) bool { return o == f })
+	}
+}
+
+func appendInterest(dst []byte, k Key, weight int) []byte {
+	at := len(dst)
+	dst = binary.AppendUvarint(beginFrame(dst, TypeInterest), uint64(weight))
+	dst = appendText(appendText(appendText(dst, k.Account), k.Subject), k.Queue)
+	return endFrame(binary.AppendUvarint(dst, k.Term), at)
+}
+
+// DecodeInterest decodes a frame of TypeInterest. Weight 0 ends the interest.
+func DecodeInterest(content []byte) (k Key, weight int, err error) {
+	in := input{b: content}
+	n := in.uvarint()
+	k = Key{string(in.text()), string(in.text()), string(in.text()), in.uvarint()}
+	if in.bad || n > MaxWeight || n > 1 && k.Queue == "" {
+		return k, 0, fmt.Errorf("interest: %w", ErrMalformed)
+	}
+	return k, int(n), nil
+}
+
+// Subscriptions mirrors a peer's interest in the broker. Only Len is safe for concurrent use.
+type Subscriptions struct {
+	Subscribe func(Key) (*broker.PeerSubscription, error)
+	Changed   func(k Key, delta int) // may be nil
+
+	byKey map[Key][]*broker.PeerSubscription
+	n     atomic.Int64
+}
+
+// Len returns the number of subscriptions.
+func (s *Subscriptions) Len() int64 { return s.n.Load() }
+
+// Set adds or removes subscriptions to k until there are weight of them.
+func (s *Subscriptions) Set(k Key, weight int) error {
+	if s.byKey == nil {
+		s.byKey = make(map[Key][]*broker.PeerSubscription)
+	}
+	for len(s.byKey[k]) < weight {
+		sub, err := s.Subscribe(k)
+		if err != nil {
+			return fmt.Errorf("interest: %w", err)
+		}
+		s.byKey[k] = append(s.byKey[k], sub)
+		s.count(k, 1)
+	}
+	s.trim(k, weight)
+	return nil
+}
+
+// Clear removes all subscriptions.
+func (s *Subscriptions) Clear() {
+	for k := range s.byKey {
+		s.trim(k, 0)
+	}
+}
+
+func (s *Subscriptions) trim(k Key, weight int) {
+	list := s.byKey[k]
+	for _, sub := range list[weight:] {
+		sub.Close()
+		s.count(k, -1)
+	}
+	if weight == 0 {
+		delete(s.byKey, k)
+	} else {
+		s.byKey[k] = slices.Delete(list, weight, len(list))
+	}
+}
+
+func (s *Subscriptions) count(k Key, delta int) {
+	s.n.Add(int64(delta))
+	if s.Changed != nil {
+		s.Changed(k, delta)
+	}
+}

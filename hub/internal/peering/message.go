@@ -1,0 +1,97 @@
+package peering
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"petiole/internal/broker"
+)
+
+// Flags of a message.
+const (
+	fromClient = 1 << iota // a client has published it, and was permitted to
+	redirected             // subscribers of another subject get it
+	sole                   // see broker.Forwarded.Sole
+	mapped                 // it answers to a mapped reply subject
+)
+
+// movesShift places [broker.Forwarded.Moves] in the upper half of the flags.
+const movesShift = 4
+
+// maxInterned bounds the queue groups, and the clients, that a connection remembers.
+const maxInterned = 10_000
+
+// AppendMessage appends a message as a frame.
+func AppendMessage(dst []byte, t Type, m *broker.Forwarded) []byte {
+	at := len(dst)
+	flags := m.Moves << movesShift
+	if m.Asked {
+		flags |= fromClient
+	}
+	if len(m.To) > 0 {
+		flags |= redirected
+	}
+	if m.Sole {
+		flags |= sole
+	}
+	if len(m.Node) > 0 {
+		flags |= mapped
+	}
+	dst = append(beginFrame(dst, t), flags)
+	dst = appendText(dst, m.Account)
+	dst = appendText(dst, m.Subject)
+	if len(m.To) > 0 {
+		dst = appendText(dst, m.To)
+	}
+	if len(m.Node) > 0 {
+		dst = appendText(dst, m.Node)
+	}
+	dst = appendText(dst, m.Reply)
+	dst = binary.AppendUvarint(dst, uint64(len(m.Groups)))
+	for _, g := range m.Groups {
+		dst = appendText(dst, g)
+	}
+	dst = appendText(dst, m.Header)
+	return endFrame(append(dst, m.Data...), at)
+}
+
+// decodeMessage decodes a message into m without allocating. The account and the fields of m
+// alias content; groups interns the names of queue groups.
+func decodeMessage(content []byte, m *broker.Forwarded, groups map[string]string) (account []byte, err error) {
+	if len(content) == 0 {
+		return nil, fmt.Errorf("message: %w", ErrMalformed)
+	}
+	in := input{b: content[1:]}
+	flags := content[0]
+	m.Asked, m.Moves, m.To = flags&fromClient != 0, flags>>movesShift, nil
+	account, m.Subject = in.text(), in.text()
+	if flags&redirected != 0 {
+		m.To = in.text()
+	}
+	m.Sole, m.Node = flags&sole != 0, nil
+	if flags&mapped != 0 {
+		m.Node = in.text()
+	}
+	m.Reply = in.text()
+	m.Groups = m.Groups[:0]
+	for range in.uvarint() {
+		if in.bad {
+			break
+		}
+		name := in.text()
+		g, ok := groups[string(name)]
+		if !ok {
+			if len(groups) >= maxInterned {
+				clear(groups)
+			}
+			g = string(name)
+			groups[g] = g
+		}
+		m.Groups = append(m.Groups, g)
+	}
+	m.Header = in.text()
+	if m.Data = in.b; in.bad {
+		return nil, fmt.Errorf("message: %w", ErrMalformed)
+	}
+	return account, nil
+}

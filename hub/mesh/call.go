@@ -1,0 +1,82 @@
+package mesh
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"petiole/hub/internal/peering"
+)
+
+var (
+	// ErrNotSent marks a call that no service has seen. It is safe to repeat.
+	ErrNotSent = peering.ErrNotSent
+	// ErrUnknown marks a call without an answer. The service may have acted on it.
+	ErrUnknown = peering.ErrUnknown
+)
+
+// RemoteError carries the text of the error that a service has returned.
+type RemoteError = peering.RemoteError
+
+// maxPendingFrames is the backlog of Control or Entries above which Send drops, in octets.
+const maxPendingFrames = 32 << 20
+
+// Send queues a copy of frame on Control or Entries, and never blocks. It reports false if the
+// node is not up or has too large a backlog.
+func (m *Mesh) Send(node string, lane Lane, frame []byte) bool {
+	n := m.peer(node)
+	return n != nil && len(frame) <= peering.MaxContent &&
+		n.out[lane].Offer(maxPendingFrames, func(dst []byte) []byte { return peering.Append(dst, peering.TypeOpaque, frame) })
+}
+
+// OnFrame registers the receiver of what other nodes Send. frame is valid during the call. While
+// fn blocks, only that lane of that node waits.
+func (m *Mesh) OnFrame(fn func(from string, lane Lane, frame []byte)) { m.onFrame = fn }
+
+// Serve registers a service. Calls run concurrently, in no order, and may keep req. ctx has the
+// caller's deadline, and ends when the caller gives up or is gone.
+func (m *Mesh) Serve(service string, fn func(ctx context.Context, from string, req []byte) ([]byte, error)) {
+	m.services[service] = fn
+}
+
+// Call asks a service of a node, which may be this one. Request and answer each arrive behind the
+// interest of their sender. An error is ErrNotSent, ErrUnknown or a *RemoteError.
+func (m *Mesh) Call(ctx context.Context, node, service string, req []byte) ([]byte, error) {
+	if node == m.o.Name {
+		return m.services.Call(ctx, node, service, req)
+	}
+	n := m.peer(node)
+	if n == nil {
+		return nil, notConnected(node)
+	}
+	return n.calls.Call(ctx, service, req)
+}
+
+func notConnected(node string) error {
+	return fmt.Errorf("%w: node %q is not connected", ErrNotSent, node)
+}
+
+const settleService = "mesh.settle"
+
+func settled(context.Context, string, []byte) ([]byte, error) { return nil, nil }
+
+// Settle waits until every connected node has this node's present interest, or is gone. A silent
+// node delays it by up to Timing.Silence.
+func (m *Mesh) Settle(ctx context.Context) error {
+	all := m.connected()
+	errs := make([]error, len(all))
+	var wg sync.WaitGroup
+	for i, n := range all {
+		if !n.complete() { // it gets all interest before it sees this node come up
+			continue
+		}
+		wg.Go(func() {
+			if _, err := n.calls.Call(ctx, settleService, nil); err != nil && !n.Gone() {
+				errs[i] = fmt.Errorf("announce interest to node %q: %w", n.hello.Name, err)
+			}
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}

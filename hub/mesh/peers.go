@@ -1,0 +1,197 @@
+package mesh
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/hub/internal/peering"
+)
+
+// Peer is another node that is up: all its lanes are connected, and its interest is known.
+type Peer struct {
+	Name    string
+	ID      string // new at each start
+	Addr    string // of its listener
+	Hello   []byte // its Options.Hello when it connected; read only
+	Leaving bool   // it takes no more clients
+}
+
+// Peers lists the other nodes that are up, by name.
+func (m *Mesh) Peers() []Peer {
+	var list []Peer
+	for _, n := range sorted(*m.up.Load()) {
+		list = append(list, n.describe())
+	}
+	return list
+}
+
+// Watch registers fn for nodes that come up or go down. Calls come in order, on one goroutine, and
+// end with Close. A node's frames, calls and streams wait until fn has seen it come up, so fn
+// must not wait for other nodes.
+func (m *Mesh) Watch(fn func(p Peer, up bool)) { m.watchers = append(m.watchers, fn) }
+
+// peer returns the node of that name if it is up, or nil.
+func (m *Mesh) peer(name string) *node { return (*m.up.Load())[name] }
+
+// node returns the node of that id if it has a session, or nil.
+func (m *Mesh) node(id string) *node {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.nodes[id]
+}
+
+// connected lists the nodes that have a session.
+func (m *Mesh) connected() []*node {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return sorted(m.nodes)
+}
+
+func sorted(nodes map[string]*node) []*node {
+	return slices.SortedFunc(maps.Values(nodes), func(a, b *node) int { return strings.Compare(a.hello.Name, b.hello.Name) })
+}
+
+// event says that a node came up or went down.
+type event struct {
+	n  *node
+	up bool
+}
+
+// markUp publishes a node whose session is complete.
+func (m *Mesh) markUp(n *node) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.nodes[n.hello.ID] == n && m.peer(n.hello.Name) == nil {
+		m.publishLocked(event{n, true})
+	}
+}
+
+// part removes a node whose session ends.
+func (m *Mesh) part(n *node) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.partLocked(n)
+}
+
+func (m *Mesh) partLocked(n *node) {
+	if m.nodes[n.hello.ID] == n {
+		delete(m.nodes, n.hello.ID)
+	}
+	if m.peer(n.hello.Name) == n {
+		m.publishLocked(event{n, false})
+	}
+}
+
+func (m *Mesh) publishLocked(e event) {
+	up := maps.Clone(*m.up.Load())
+	if e.up {
+		up[e.n.hello.Name] = e.n
+	} else {
+		delete(up, e.n.hello.Name)
+	}
+	m.up.Store(&up)
+	m.events = append(m.events, e)
+	m.poke()
+}
+
+func (m *Mesh) poke() {
+	select {
+	case m.wake <- struct{}{}:
+	default:
+	}
+}
+
+// notify tells watchers, other nodes and clients of changes until the mesh closes.
+func (m *Mesh) notify() {
+	// Nodes that have given up on each other meet again through a third.
+	again := time.NewTicker(m.o.Timing.Forget / 2)
+	defer again.Stop()
+	for {
+		select {
+		case <-m.wake:
+		case <-again.C:
+			m.gossip()
+		case <-m.ctx.Done():
+			return
+		}
+		m.mu.Lock()
+		events := m.events
+		m.events = nil
+		m.mu.Unlock()
+		for _, e := range events {
+			if m.ctx.Err() != nil {
+				return
+			}
+			m.report(e)
+		}
+		m.tellClients()
+	}
+}
+
+func (m *Mesh) report(e event) {
+	n := e.n
+	switch why := n.cause(); {
+	case e.up:
+		m.log.Info("a node of the cluster is connected", "name", n.hello.Name, "addr", n.control.Remote(), "version", n.hello.Software)
+	case why == errStopped:
+		m.log.Info("a node of the cluster is gone", "name", n.hello.Name, "addr", n.control.Remote(), "reason", why.Error())
+	case why != errReplaced:
+		m.log.Warn("a node of the cluster is gone", "name", n.hello.Name, "addr", n.control.Remote(), "reason", why.Error())
+	}
+	for _, fn := range m.watchers {
+		fn(n.describe(), e.up)
+	}
+	if e.up {
+		close(n.reported)
+		m.gossip()
+	}
+}
+
+// tellClients tells the broker's clients where else they can connect.
+func (m *Mesh) tellClients() {
+	urls := slices.Clone(m.o.ClientURL)
+	for _, n := range sorted(*m.up.Load()) {
+		if !n.leaving.Load() {
+			urls = append(urls, n.hello.ClientURL...)
+		}
+	}
+	m.o.Broker.SetClusterURLs(urls)
+}
+
+// nodes is the document of peering.TypeNodes.
+type nodes struct {
+	Nodes []address `json:"nodes"`
+}
+
+type address struct {
+	ID   string `json:"id"`
+	Addr string `json:"addr"`
+}
+
+// news is the document of peering.TypeNews.
+type news struct {
+	Leaving bool `json:"leaving,omitempty"`
+}
+
+// gossip tells all nodes where the others are.
+func (m *Mesh) gossip() {
+	up := *m.up.Load()
+	var doc nodes
+	for _, n := range up {
+		doc.Nodes = append(doc.Nodes, address{ID: n.hello.ID, Addr: n.hello.Addr})
+	}
+	for _, n := range up {
+		n.out[Control].SendJSON(peering.TypeNodes, doc)
+	}
+}
+
+// discover connects to the nodes that another has told of.
+func (m *Mesh) discover(doc nodes) {
+	for _, a := range doc.Nodes {
+		if a.ID != m.o.ID && m.node(a.ID) == nil {
+			m.connect([]Route{{Addr: a.Addr}}, false)
+		}
+	}
+}

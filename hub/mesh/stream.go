@@ -1,0 +1,132 @@
+package mesh
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"net"
+	"strings"
+
+	"petiole/hub/internal/peering"
+)
+
+// dialService asks the node that has dialled the session to dial a stream as well. Only that
+// direction is known to pass firewalls and certificate checks.
+const dialService = "mesh.dial"
+
+// ticket waits for a stream that the other node dials.
+type ticket struct {
+	conn chan net.Conn
+	done chan struct{} // closed when nobody waits any more
+}
+
+// Accept registers the receiver of a service's streams. fn runs on a goroutine of its own and has
+// to close c.
+func (m *Mesh) Accept(service string, fn func(from string, c net.Conn)) { m.acceptors[service] = fn }
+
+// Dial opens an authenticated connection of its own to a service of a node, which may be this
+// one. ctx bounds only the opening. The connection is closed when the node goes down.
+func (m *Mesh) Dial(ctx context.Context, node, service string) (net.Conn, error) {
+	if node == m.o.Name {
+		return m.dialSelf(service)
+	}
+	n := m.peer(node)
+	if n == nil {
+		return nil, notConnected(node)
+	}
+	if n.target != nil {
+		return n.dialStream(ctx, service, "")
+	}
+	name, t := rand.Text(), &ticket{make(chan net.Conn), make(chan struct{})}
+	n.tickets.Store(name, t)
+	defer n.tickets.Delete(name)
+	defer close(t.done)
+	if _, err := n.calls.Call(ctx, dialService, []byte(name+" "+service)); err != nil {
+		return nil, err
+	}
+	select {
+	case c := <-t.conn:
+		return c, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-n.ctx.Done():
+		return nil, notConnected(node)
+	}
+}
+
+func (m *Mesh) acceptor(service string) (func(string, net.Conn), error) {
+	if fn := m.acceptors[service]; fn != nil {
+		return fn, nil
+	}
+	return nil, m.refusal(codeGone, fmt.Sprintf("node %q has no service %q", m.o.Name, service))
+}
+
+func (m *Mesh) dialSelf(service string) (net.Conn, error) {
+	accept, err := m.acceptor(service)
+	if err != nil {
+		return nil, err
+	}
+	near, far := net.Pipe()
+	if !m.spawn(func() {
+		defer context.AfterFunc(m.ctx, func() { _ = far.Close() })()
+		accept(m.o.Name, far)
+	}) {
+		return nil, errClosed
+	}
+	return near, nil
+}
+
+func (n *node) dialStream(ctx context.Context, service, ticket string) (net.Conn, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(n.ctx, cancel)()
+	h := n.m.hello(streamLane, n.hello.Session)
+	h.Service, h.Ticket = service, ticket
+	c, _, err := n.m.endpoint.Dial(ctx, *n.target, h)
+	if err != nil {
+		return nil, fmt.Errorf("connect to node %q: %w", n.hello.Name, err)
+	}
+	return c.Stream(n.ctx), nil
+}
+
+// dialBack serves dialService.
+func (m *Mesh) dialBack(ctx context.Context, from string, req []byte) ([]byte, error) {
+	ticket, service, _ := strings.Cut(string(req), " ")
+	n := m.peer(from)
+	if n == nil || n.target == nil {
+		return nil, notConnected(from)
+	}
+	accept, err := m.acceptor(service)
+	if err != nil {
+		return nil, err
+	}
+	c, err := n.dialStream(ctx, service, ticket)
+	if err == nil {
+		m.wg.Go(func() { accept(from, c) })
+	}
+	return nil, err
+}
+
+// admitStream returns the function that hands an incoming stream to its owner.
+func (n *node) admitStream(c *peering.Conn, h *peering.Hello) (serve func(), err error) {
+	if h.Ticket == "" {
+		accept, err := n.m.acceptor(h.Service)
+		return func() {
+			if conn := c.Stream(n.ctx); n.await(n.reported) {
+				accept(n.hello.Name, conn)
+			}
+		}, err
+	}
+	v, ok := n.tickets.LoadAndDelete(h.Ticket)
+	if !ok {
+		return nil, n.m.refusal(codeGone, "nobody waits for the stream")
+	}
+	return func() {
+		t, conn := v.(*ticket), c.Stream(n.ctx)
+		select {
+		case t.conn <- conn:
+		case <-t.done:
+			_ = conn.Close()
+		}
+	}, nil
+}
