@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/tenant"
 	"petiole/storage"
 )
@@ -30,6 +32,7 @@ type admin struct {
 	stores  *stores
 	// wantedHolds returns the holds that exports want on a stream; see Engine.OnKeep.
 	wantedHolds atomic.Pointer[func(account, stream string) []command.Hold]
+	joined      atomic.Pointer[Cluster] // see Engine.Join
 
 	mu        sync.Mutex // serializes changes and guards what follows; held while waiting for the log
 	nextGroup uint64     // ahead of the catalog's after a failed creation
@@ -38,6 +41,9 @@ type admin struct {
 
 // create creates a stream, or returns the existing one if its configuration is the same.
 func (a *admin) create(acc *tenant.Account, in *api.StreamConfig) (s *Stream, created bool, err error) {
+	if c := a.cluster(); c != nil {
+		return a.createIn(c, acc, in)
+	}
 	cfg, refused := requests.Normalize(in)
 	if refused != nil {
 		return nil, false, refused
@@ -47,8 +53,8 @@ func (a *admin) create(acc *tenant.Account, in *api.StreamConfig) (s *Stream, cr
 	if a.life.Closing() {
 		return nil, false, ErrClosed
 	}
-	if cfg.Sealed {
-		return nil, false, requests.Invalid("stream configuration for create can not be sealed")
+	if err := requests.CheckCreate(cfg); err != nil {
+		return nil, false, err
 	}
 	id := catalog.ID{Account: acc.Name(), Name: cfg.Name}
 	if s, refused = a.streams.lookup(id); refused != nil {
@@ -193,12 +199,19 @@ func (a *admin) proposeUpdate(acc *tenant.Account, in *api.StreamConfig, pedanti
 	if refused := a.checkAccount(acc, cfg, s); refused != nil {
 		return nil, res, refused
 	}
+	res, err = a.proposeConfig(s, svc, cfg)
+	return s, res, err
+}
+
+// proposeConfig logs a checked configuration. The caller holds the stream's consumersMu.
+func (a *admin) proposeConfig(s *Stream, svc *service.Service, cfg *api.StreamConfig) (res proposal.Result, _ error) {
+	old := s.Config()
 	b, err := json.Marshal(cfg)
 	if err != nil {
-		return nil, res, err
+		return res, err
 	}
 	if err := svc.Delivery.LogConsumers(cfg); err != nil {
-		return nil, res, err
+		return res, err
 	}
 	a.addHolds(s, cfg)
 	res, err = s.propose((&command.SetConfig{JSON: b}).AppendTo(nil))
@@ -211,7 +224,7 @@ func (a *admin) proposeUpdate(acc *tenant.Account, in *api.StreamConfig, pedanti
 	if err == nil && s.replica.Memory { // it has no record in the log
 		err = a.stores.saveCatalog()
 	}
-	return s, res, err
+	return res, err
 }
 
 // closesCycle reports whether cfg makes the stream capture its own consumers' deliveries.
@@ -228,6 +241,9 @@ func closesCycle(r *replica.Replica, old, cfg *api.StreamConfig) bool {
 
 // reconfigure is update for the program's own changes, which skip the checks of limits.
 func (a *admin) reconfigure(s *Stream, change func(*api.StreamConfig)) error {
+	if c := a.cluster(); c != nil {
+		return a.reconfigureIn(c, s, change)
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	in := s.Config()
@@ -282,8 +298,11 @@ func (a *admin) interruption(s *Stream) error {
 	return api.ErrStreamNotFound
 }
 
-// remove deletes exactly this stream, not a later one of its name.
+// remove deletes exactly this stream, not a later one of its name. A cluster deletes by name.
 func (a *admin) remove(s *Stream) error {
+	if c := a.cluster(); c != nil {
+		return a.bounded(func(ctx context.Context) error { return c.DeleteStream(ctx, s.Account(), s.Name()) })
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	err := proposal.Err(proposal.Wait(a.order, a.life, storage.MetaGroup, (&command.StreamDelete{Group: uint64(s.replica.Group)}).AppendTo(nil)))
@@ -295,11 +314,19 @@ func (a *admin) remove(s *Stream) error {
 
 // removeNamed deletes a stream, even an offline one that cannot be repaired.
 func (a *admin) removeNamed(acc *tenant.Account, name string) error {
+	err := a.removeLocal(acc.Name(), name)
+	if err == nil {
+		acc.StreamAction(api.StreamDeletedSubject, name, api.ActionDeleted)
+	}
+	return err
+}
+
+func (a *admin) removeLocal(account, name string) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var group storage.GroupID
-	s, _, err := a.streams.serving(acc.Name(), name)
-	switch d := a.repairs.Find(catalog.ID{Account: acc.Name(), Name: name}); {
+	s, _, err := a.streams.serving(account, name)
+	switch d := a.repairs.Find(catalog.ID{Account: account, Name: name}); {
 	case err == nil:
 		group = s.replica.Group
 	case d != nil:
@@ -307,15 +334,15 @@ func (a *admin) removeNamed(acc *tenant.Account, name string) error {
 	default:
 		return err
 	}
-	if _, err := proposal.Wait(a.order, a.life, storage.MetaGroup, (&command.StreamDelete{Group: uint64(group)}).AppendTo(nil)); err != nil {
-		return err
-	}
-	acc.StreamAction(api.StreamDeletedSubject, name, api.ActionDeleted)
-	return nil
+	_, err = proposal.Wait(a.order, a.life, storage.MetaGroup, (&command.StreamDelete{Group: uint64(group)}).AppendTo(nil))
+	return err
 }
 
 // removeAll deletes all streams of an account.
 func (a *admin) removeAll(account string) error {
+	if c := a.cluster(); c != nil {
+		return a.bounded(func(ctx context.Context) error { return c.PurgeAccount(ctx, account) })
+	}
 	online, offline := a.streams.snapshot()
 	for _, id := range slices.AppendSeq(slices.Collect(maps.Keys(online)), maps.Keys(offline)) {
 		if id.Account != account {

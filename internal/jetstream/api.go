@@ -1,6 +1,7 @@
 package jetstream
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"slices"
@@ -66,10 +67,11 @@ var operations = requests.Operations[handler]{
 	"STREAM.SNAPSHOT":          inline(api.TypeStreamSnapshot, 1, unsupportedOp("stream snapshot")),
 	"STREAM.RESTORE":           inline(api.TypeStreamRestore, 1, unsupportedOp("stream restore")),
 	"STREAM.PEER.REMOVE":       inline(api.TypeStreamPeerRemove, 1, clusterOp),
-	"STREAM.LEADER.STEPDOWN":   inline(api.TypePrefix+"stream_leader_stepdown_response", 1, clusterOp),
-	"CONSUMER.LEADER.STEPDOWN": inline(api.TypePrefix+"consumer_leader_stepdown_response", 2, clusterOp),
-	"META.LEADER.STEPDOWN":     inline(api.TypePrefix+"meta_leader_stepdown_response", 0, clusterOp),
-	"SERVER.REMOVE":            inline(api.TypePrefix+"meta_server_remove_response", 0, clusterOp),
+	"STREAM.LEADER.STEPDOWN":   inline(api.TypeStreamStepDown, 1, clusterOp),
+	"CONSUMER.LEADER.STEPDOWN": inline(api.TypeConsumerStepDown, 2, clusterOp),
+	"META.LEADER.STEPDOWN":     inline(api.TypeMetaStepDown, 0, clusterOp),
+	"SERVER.REMOVE":            inline(api.TypeServerRemove, 0, clusterOp),
+	"SERVER.EVACUATE":          inline(api.TypeServerEvacuate, 0, clusterOp),
 	"CONSUMER.CREATE":          logged(api.TypeConsumerCreate, requests.AnyArgs, (*request).consumerCreate),
 	"CONSUMER.DURABLE.CREATE":  logged(api.TypeConsumerCreate, 2, (*request).consumerCreateDurable),
 	"CONSUMER.INFO":            inline(api.TypeConsumerInfo, 2, (*request).consumerInfo),
@@ -85,6 +87,8 @@ const (
 	apiPrefix    = "$JS.API."
 	nextPrefix   = "$JS.API.CONSUMER.MSG.NEXT."
 	directPrefix = "$JS.API.DIRECT.GET."
+	ackPrefix    = "$JS.ACK."
+	flowPrefix   = "$JS.FC."
 )
 
 func unsupportedOp(what string) handler {
@@ -128,7 +132,7 @@ func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 	}
 	if op.Inline {
 		res, err := op.Serve(r)
-		r.respond(op.Type, res, err)
+		r.respond(op.Type, res, r.inCluster(err))
 		return
 	}
 	acc.Inflight.Add(1)
@@ -139,7 +143,7 @@ func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 		defer func() { <-f.apiSlots }()
 		defer acc.Inflight.Add(-1)
 		res, err := serve(r)
-		r.respond(op.Type, res, err)
+		r.respond(op.Type, res, r.inCluster(err))
 	}
 	// The engine's files are not closed, nor its directory given to another process,
 	// while a request works on them.
@@ -226,7 +230,7 @@ func (r *request) audit(response []byte) {
 		Server: server, Subject: r.subject, Request: string(r.data), Response: string(response),
 		Client: &api.AuditClient{
 			Start: c.Start(), Host: c.IP, ID: c.ID, Account: r.acc.Name(), User: c.User, Name: c.Name,
-			Language: c.Lang, Version: c.Version, RTT: c.RTT(), Server: server, Kind: "Client", Type: "nats",
+			Language: c.Lang, Version: c.Version, RTT: c.RTT(), Server: cmp.Or(c.Server, server), Kind: "Client", Type: "nats",
 		},
 	})
 }

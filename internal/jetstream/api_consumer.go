@@ -107,7 +107,7 @@ func consumerChange(s *Stream, req *api.CreateConsumerRequest) (*requests.Consum
 // putDoc is consumerDoc for who created or changed the consumer. That it is paused is
 // told each time.
 func (r *request) putDoc(s *Stream, name string) (any, error) {
-	info := s.consumerInfo(name)
+	info := r.describe(s, name)
 	if info == nil {
 		return nil, api.ErrConsumerNotFound
 	}
@@ -119,11 +119,20 @@ func (r *request) putDoc(s *Stream, name string) (any, error) {
 
 // consumerDoc is the answer to a request that looked for a consumer.
 func (r *request) consumerDoc(s *Stream, name string) (any, error) {
-	info := s.consumerInfo(name)
+	info := r.describe(s, name)
 	if info == nil {
 		return nil, api.ErrConsumerNotFound
 	}
 	return &api.ConsumerInfoResponse{ConsumerInfo: info}, nil
+}
+
+// describe returns a consumer's info with its cluster part, or nil for an unknown name.
+func (r *request) describe(s *Stream, name string) *api.ConsumerInfo {
+	info := s.consumerInfo(name)
+	if info != nil {
+		info.Cluster = r.clusterInfo(s)
+	}
+	return info
 }
 
 func (s *Stream) consumerInfo(name string) *api.ConsumerInfo {
@@ -174,6 +183,10 @@ func (r *request) consumerList() (any, error) {
 	}
 	res := &api.ConsumerListResponse{}
 	res.Consumers, res.Paged = requests.Page(s.ConsumerInfos(), req.Offset, api.ListLimit)
+	cluster := r.clusterInfo(s)
+	for _, info := range res.Consumers {
+		info.Cluster = cluster
+	}
 	return res, nil
 }
 
@@ -271,7 +284,7 @@ func (r *request) consumerReset() (any, error) {
 		return nil, err
 	}
 	svc.Sweeper.AwaitSweep()
-	info := s.consumerInfo(r.args[1])
+	info := r.describe(s, r.args[1])
 	if info == nil {
 		return nil, api.ErrConsumerNotFound
 	}

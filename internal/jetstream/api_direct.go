@@ -75,6 +75,8 @@ func (r *request) directEnd(s *Stream, end []string, err error) {
 	case err == nil && end != nil:
 		r.send(wire.AppendStatus(nil, 204, "EOB", end...), nil)
 	case err == nil, errors.Is(err, errUnheard):
+	case errors.Is(err, storage.ErrClosed) && r.clustered(): // another replica may have the message
+		r.status(503, "")
 	case errors.Is(err, storage.ErrNotFound), errors.Is(err, storage.ErrEOF), errors.Is(err, storage.ErrClosed): // the stream was deleted meanwhile
 		r.status(404, "Message Not Found")
 	case isDamaged(err):

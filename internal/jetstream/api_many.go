@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"petiole/internal/broker"
+	"petiole/internal/jetstream/requests"
 )
 
 // How a request for many messages is answered: beside the client's read loop, and as
@@ -23,22 +24,33 @@ type paced struct {
 }
 
 // many has serve answer a copy of the request on a goroutine of its own. A client that
-// has asked for more than a few answers at a time waits for one of them to end.
+// has asked for more than a few answers at a time waits for one of them to end. In a cluster the
+// caller serves other clients too, so the goroutine waits instead.
 func (r *request) many(serve func(*request)) {
 	c := *r
 	c.reply, c.header, c.data, c.msg = slices.Clone(r.reply), nil, nil, nil
 	c.to = &paced{pub: r.acc.NewPublisher(), queued: flushMany}
-	var client uint64
+	var client requests.Client
 	if r.client != nil {
-		client = r.client.ID
+		client = requests.Client{Server: r.client.Server, ID: r.client.ID}
 	}
-	r.front.answers.Begin(client)
+	answers, shared := r.front.answers, r.clustered()
+	if !answers.Admit(client) {
+		r.status(429, "Too Many Requests")
+		return
+	}
+	if !shared {
+		answers.Begin(client)
+	}
 	if !r.front.life.Go(func() {
-		defer r.front.answers.End(client)
+		if shared {
+			answers.Begin(client)
+		}
+		defer answers.End(client)
 		serve(&c)
 		c.to.pub.Flush()
-	}) {
-		r.front.answers.End(client) // the server stops; clients ask elsewhere, or later
+	}) && !shared {
+		answers.End(client) // the server stops; clients ask elsewhere, or later
 	}
 }
 

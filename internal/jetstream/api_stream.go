@@ -12,23 +12,11 @@ import (
 )
 
 func (r *request) streamCreate() (any, error) {
-	var req api.StreamConfigRequest
-	if err := requests.DecodeRequired(r.data, &req); err != nil {
+	cfg, err := requests.CreateStream(r.args[0], r.data)
+	if err != nil {
 		return nil, err
 	}
-	cfg := req.StreamConfig
-	if cfg.Name != r.args[0] {
-		return nil, api.ErrStreamMismatch
-	}
-	if cfg.MirrorDirect && cfg.Mirror == nil {
-		return nil, requests.Invalid("stream has no mirror but does have mirror direct")
-	}
-	if req.Pedantic {
-		if refused := requests.CheckPedantic(&cfg); refused != nil {
-			return nil, refused
-		}
-	}
-	s, created, err := r.front.admin.create(r.acc, &cfg)
+	s, created, err := r.front.admin.create(r.acc, cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -39,15 +27,9 @@ func (r *request) streamCreate() (any, error) {
 }
 
 func (r *request) streamUpdate() (any, error) {
-	var req api.StreamConfigRequest
-	if err := requests.Decode(r.data, &req); err != nil {
+	req, err := requests.UpdateStream(r.args[0], r.data)
+	if err != nil {
 		return nil, err
-	}
-	if refused := requests.CheckStreamName(req.Name); refused != nil {
-		return nil, refused
-	}
-	if req.Name != r.args[0] {
-		return nil, api.ErrStreamMismatch
 	}
 	s, err := r.front.admin.update(r.acc, &req.StreamConfig, req.Pedantic)
 	if err != nil {
@@ -66,7 +48,9 @@ func (r *request) streamInfo() (any, error) {
 		return nil, err
 	}
 	res := &api.StreamInfoResponse{StreamInfo: s.Info(), Paged: &api.Paged{}}
-	res.Cluster = &api.ClusterInfo{Leader: r.front.o.ServerName()} // programs read it without asking whether there is a cluster
+	if res.Cluster = r.clusterInfo(s); res.Cluster == nil { // programs read it without asking whether there is a cluster
+		res.Cluster = &api.ClusterInfo{Leader: r.front.o.ServerName()}
+	}
 	if req.DeletedDetails && res.State.NumDeleted > 0 {
 		res.State.Deleted = requests.Deleted(s.replica.Store.Gaps(res.State.FirstSeq, res.State.LastSeq))
 	}

@@ -28,22 +28,26 @@ type frontend struct {
 // subscribe registers the handlers in an account.
 func (f *frontend) subscribe(a *tenant.Account) []*broker.Subscription {
 	var subs []*broker.Subscription
-	for subject, h := range map[string]func(*tenant.Account, *broker.Msg){
-		"$JS.API.>": f.onAPI,
-		"$JS.ACK.>": f.onAck,
-		"$JS.FC.>":  f.onFlow,
-	} {
-		if sub, err := a.Handle(subject, func(m *broker.Msg) {
-			if !a.Enabled() {
-				refuseDisabled(a, m)
-				return
-			}
-			h(a, m)
-		}); err == nil { // the subjects are valid
+	for _, subject := range Subjects() {
+		if sub, err := a.Handle(subject, func(m *broker.Msg) { f.serve(a, m) }); err == nil { // the subjects are valid
 			subs = append(subs, sub)
 		}
 	}
 	return subs
+}
+
+// serve handles a message on one of the Subjects.
+func (f *frontend) serve(a *tenant.Account, m *broker.Msg) {
+	switch subject := view(m.Subject); {
+	case !a.Enabled():
+		refuseDisabled(a, m)
+	case strings.HasPrefix(subject, ackPrefix):
+		f.onAck(a, m)
+	case strings.HasPrefix(subject, flowPrefix):
+		f.onFlow(a, m)
+	default:
+		f.onAPI(a, m)
+	}
 }
 
 // refuseDisabled tells a client that its account has no JetStream. If the account imports part of
@@ -70,8 +74,11 @@ func (f *frontend) onAck(acc *tenant.Account, m *broker.Msg) {
 	}
 	if !f.ack(acc, m) {
 		m.Decline()
-		return
 	}
+}
+
+// throttle makes an acknowledging client wait while the log is behind.
+func (f *frontend) throttle() {
 	if f.ackCount.Add(1)%64 == 0 && f.order.Backlog() > ackBacklog {
 		_ = f.order.Commit() // the log reports its own failure
 	}
@@ -88,6 +95,7 @@ func (f *frontend) ack(acc *tenant.Account, m *broker.Msg) bool {
 		return false
 	}
 	if svc := s.serving(); svc != nil {
+		defer f.throttle()
 		return svc.Delivery.Ack(name, ref, m)
 	}
 	cfg, _ := s.consumerConfig(name) // a follower drops it, and the next leader redelivers

@@ -45,6 +45,7 @@ type streamEnv struct {
 	// admin makes the changes that depend on other streams.
 	admin interface {
 		remove(*Stream) error
+		configure(*Stream, *api.StreamConfig) error
 		reconfigure(*Stream, func(*api.StreamConfig)) error
 	}
 }

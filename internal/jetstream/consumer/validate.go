@@ -172,10 +172,10 @@ func invalid(format string, args ...any) *api.Error {
 }
 
 // Validate checks a configuration with defaults filled in by itself, for a consumer to be
-// created or changed; [ValidateShare] is next. What this server does not do (replication,
-// consumers between servers) is refused with an error that says so.
+// created or changed; [ValidateShare] is next. What this server does not do
+// (consumers between servers) is refused with an error that says so.
 func Validate(cfg *api.ConsumerConfig, stream *api.StreamConfig, lim Limits) *api.Error {
-	if cfg.Replicas > 1 {
+	if cfg.Replicas > max(stream.Replicas, 1) {
 		return api.ErrStreamReplicasNotSupported
 	}
 	if cfg.Name != "" && !validName(cfg.Name) {

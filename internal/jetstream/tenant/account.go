@@ -29,9 +29,10 @@ type Account struct {
 	Requests, Errors atomic.Uint64
 	Inflight         atomic.Int64
 
-	quota              *Quota
-	limits             atomic.Pointer[Limits] // nil: no JetStream
-	memUsed, storeUsed atomic.Int64           // octets
+	quota                  *Quota
+	limits                 atomic.Pointer[Limits] // nil: no JetStream
+	memUsed, storeUsed     atomic.Int64           // octets
+	memRemote, storeRemote atomic.Int64           // octets on the other nodes of a cluster
 
 	// Owned by Replies.
 	replies   *broker.Publisher
@@ -40,6 +41,18 @@ type Account struct {
 
 // Enabled reports whether the account has JetStream.
 func (a *Account) Enabled() bool { return a.limits.Load() != nil }
+
+// Limits returns the account's limits, which must not be changed, or nil if it has no JetStream.
+func (a *Account) Limits() *Limits { return a.limits.Load() }
+
+// Used returns the octets of the account's streams on this node.
+func (a *Account) Used() (memory, store int64) { return a.memUsed.Load(), a.storeUsed.Load() }
+
+// SetRemote sets the octets of the account's streams on other nodes. They count against its limits.
+func (a *Account) SetRemote(memory, store int64) {
+	a.memRemote.Store(memory)
+	a.storeRemote.Store(store)
+}
 
 // Use adds n octets to the usage of the account and the server. n may be negative.
 func (a *Account) Use(memory bool, n int64) {
@@ -57,11 +70,11 @@ func (a *Account) Room(memory bool, n int) bool {
 	if l == nil {
 		return false
 	}
-	limit, used := l.MaxStore, &a.storeUsed
+	limit, used := l.MaxStore, a.storeUsed.Load()+a.storeRemote.Load()
 	if memory {
-		limit, used = l.MaxMemory, &a.memUsed
+		limit, used = l.MaxMemory, a.memUsed.Load()+a.memRemote.Load()
 	}
-	return limit == 0 || used.Load()+int64(n) <= limit
+	return limit == 0 || used+int64(n) <= limit
 }
 
 // CheckStream refuses a new or changed stream that exceeds the account's limits. others are the

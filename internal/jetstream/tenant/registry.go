@@ -70,13 +70,14 @@ func (r *Registry) Serve(subscribe func(*Account) []*broker.Subscription) {
 	}
 }
 
-// Close ends the subscriptions made for Serve.
+// Close ends the subscriptions made for Serve. Later accounts get none.
 func (r *Registry) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, s := range r.subs {
 		s.Close()
 	}
+	r.subs, r.subscribe = nil, nil
 }
 
 // SetAll sets which accounts have JetStream. The global account always has it.

@@ -1,0 +1,212 @@
+package jetstream
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/tenant"
+)
+
+// Cluster decides which streams exist when the engine is one node of several.
+type Cluster interface {
+	// Info describes a stream's replicas. It does not wait for other nodes.
+	Info(account, stream string) *api.ClusterInfo
+	CreateStream(ctx context.Context, account string, cfg *api.StreamConfig) (created bool, err error)
+	UpdateStream(ctx context.Context, account string, cfg *api.StreamConfig) error
+	DeleteStream(ctx context.Context, account, name string) error
+	PurgeAccount(ctx context.Context, account string) error
+}
+
+// Join makes the engine a node of a cluster. It stops listening to [Subjects]: a router takes
+// them, and calls [Engine.Serve] for the streams that this node leads. The engine's methods that
+// create, change or delete streams go through c. Call Join before clients connect.
+func (e *Engine) Join(c Cluster) {
+	e.admin.joined.Store(&c)
+	e.accounts.Close()
+}
+
+// cluster returns the engine's cluster, or nil on a single server.
+func (a *admin) cluster() Cluster {
+	if c := a.joined.Load(); c != nil {
+		return *c
+	}
+	return nil
+}
+
+// clusterWait bounds the program's own changes, which would wait for ever without a majority.
+const clusterWait = 30 * time.Second
+
+// bounded calls fn with a context that ends after clusterWait, or with the engine.
+func (a *admin) bounded(fn func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(a.life.Context(), clusterWait)
+	defer cancel()
+	return fn(ctx)
+}
+
+// createIn is create in a cluster. It fails if the stream has no replica on this node.
+func (a *admin) createIn(c Cluster, acc *tenant.Account, in *api.StreamConfig) (s *Stream, created bool, err error) {
+	cfg, refused := requests.NormalizeClustered(in)
+	if refused != nil {
+		return nil, false, refused
+	}
+	err = a.bounded(func(ctx context.Context) error {
+		created, err = c.CreateStream(ctx, acc.Name(), cfg)
+		return err
+	})
+	if s = a.streams.get(catalog.ID{Account: acc.Name(), Name: cfg.Name}); s == nil && err == nil {
+		err = api.ErrClusterNotLeader
+	}
+	return s, created, err
+}
+
+// reconfigureIn is reconfigure in a cluster.
+func (a *admin) reconfigureIn(c Cluster, s *Stream, change func(*api.StreamConfig)) error {
+	in := s.Config()
+	change(&in)
+	cfg, refused := requests.NormalizeClustered(&in)
+	if refused != nil {
+		return refused
+	}
+	return a.bounded(func(ctx context.Context) error { return c.UpdateStream(ctx, s.Account(), cfg) })
+}
+
+// Tenants returns the accounts with their limits and usage.
+func (e *Engine) Tenants() *tenant.Registry { return e.accounts }
+
+// Tenant returns one account's limits and usage.
+func (e *Engine) Tenant(account string) *tenant.Account { return e.accounts.Get(account) }
+
+// RemoveLocal deletes this node's unreplicated stream, even an offline one. It sends no advisory.
+func (e *Engine) RemoveLocal(account, name string) error { return e.admin.removeLocal(account, name) }
+
+// CheckConfig refuses a configuration that does not fit the stream's consumers.
+func (s *Stream) CheckConfig(cfg *api.StreamConfig) error {
+	if closesCycle(s.replica, s.replica.Config(), cfg) {
+		return api.ErrConsumerDeliverCycle
+	}
+	return nil
+}
+
+// Configure applies a configuration that the cluster has accepted, and waits until the stream is
+// within its new limits. This node must lead the stream.
+func (s *Stream) Configure(cfg *api.StreamConfig) error { return s.env.admin.configure(s, cfg) }
+
+func (a *admin) configure(s *Stream, cfg *api.StreamConfig) error {
+	svc := s.serving()
+	if svc == nil {
+		return api.ErrClusterNotAvail
+	}
+	s.consumersMu.Lock()
+	res, err := a.proposeConfig(s, svc, cfg)
+	s.consumersMu.Unlock()
+	if err == nil {
+		_, err = a.awaitRemovals(s, &res)
+	}
+	return err
+}
+
+// Subjects returns the subjects on which clients talk to JetStream.
+func Subjects() []string { return []string{apiPrefix + ">", ackPrefix + ">", flowPrefix + ">"} }
+
+// Kind classifies a message on one of the [Subjects].
+type Kind uint8
+
+// The kinds of messages.
+const (
+	Malformed Kind = iota // any node can refuse it
+	Request               // answered with a JSON document
+	DirectGet
+	Pull
+	Ack
+	FlowReply
+)
+
+// Target says what a message asks for. Its strings alias the message.
+type Target struct {
+	Kind   Kind
+	Stream string // "" if the message concerns no single stream
+	// The following fields are set for a Request.
+	Op   string   // such as "STREAM.CREATE"
+	Type string   // of the response
+	Args []string // the tokens after Op
+}
+
+// TargetOf classifies a message. It allocates only for a Request.
+func TargetOf(m *broker.Msg) Target {
+	subject := view(m.Subject)
+	if stream, _, _, ok := consumer.ParseAck(subject); ok {
+		return Target{Kind: Ack, Stream: stream}
+	}
+	for _, p := range [...]struct {
+		prefix string
+		kind   Kind
+	}{{nextPrefix, Pull}, {directPrefix, DirectGet}, {flowPrefix, FlowReply}} {
+		if rest, ok := strings.CutPrefix(subject, p.prefix); ok {
+			stream, _, _ := strings.Cut(rest, ".")
+			return Target{Kind: p.kind, Stream: stream}
+		}
+	}
+	op, name, args, ok := operations.Find(strings.TrimPrefix(subject, apiPrefix))
+	if !ok || op.Check(args, m.Header) != nil {
+		return Target{}
+	}
+	t := Target{Kind: Request, Op: name, Type: op.Type, Args: args}
+	if len(args) > 0 {
+		t.Stream = args[0]
+	}
+	return t
+}
+
+// Serve handles a message on one of the [Subjects] with this node's streams. The caller is a
+// broker's handler. A Request may wait for earlier ones.
+func (e *Engine) Serve(acc *tenant.Account, m *broker.Msg) { e.frontend.serve(acc, m) }
+
+// Offer is Serve for a Pull, an Ack or a FlowReply. It reports false, and tells the client
+// nothing, if no consumer takes the message.
+func (e *Engine) Offer(acc *tenant.Account, kind Kind, m *broker.Msg) bool {
+	switch kind {
+	case Pull:
+		return e.frontend.pull(acc, string(m.Subject[len(nextPrefix):]), m)
+	case Ack:
+		return e.frontend.ack(acc, m)
+	}
+	e.frontend.onFlow(acc, m)
+	return true
+}
+
+// Respond answers, counts and audits a Request that the router has served. m may be a clone.
+func (e *Engine) Respond(acc *tenant.Account, m *broker.Msg, t *Target, doc any, err error) {
+	r := request{front: e.frontend, acc: acc, op: t.Op, reply: m.Reply, data: m.Data, client: m.Client, subject: string(m.Subject)}
+	r.respond(t.Type, doc, err)
+}
+
+// clustered reports whether the engine has joined a cluster.
+func (r *request) clustered() bool { return r.front.admin.cluster() != nil }
+
+// clusterInfo describes the replicas of a stream and its consumers. It is nil on a single server.
+func (r *request) clusterInfo(s *Stream) *api.ClusterInfo {
+	if c := r.front.admin.cluster(); c != nil {
+		return c.Info(s.Account(), s.Name())
+	}
+	return nil
+}
+
+// inCluster corrects the errors that mean something else in a cluster.
+func (r *request) inCluster(err error) error {
+	switch {
+	case err == nil || !r.clustered():
+		return err
+	case errors.Is(err, api.ErrStreamNotFound), errors.Is(err, ErrClosed): // it may live on elsewhere
+		return api.ErrClusterNotAvail
+	case errors.Is(err, api.ErrStreamReplicasNotSupported):
+		return api.ErrConsumerReplicasExceedsStream
+	}
+	return err
+}

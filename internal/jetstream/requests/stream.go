@@ -1,0 +1,47 @@
+package requests
+
+import "petiole/internal/jetstream/api"
+
+// CreateStream reads the body of STREAM.CREATE.<name>. The result is not normalized.
+func CreateStream(name string, body []byte) (*api.StreamConfig, error) {
+	var req api.StreamConfigRequest
+	if err := DecodeRequired(body, &req); err != nil {
+		return nil, err
+	}
+	cfg := &req.StreamConfig
+	if cfg.Name != name {
+		return nil, api.ErrStreamMismatch
+	}
+	if cfg.MirrorDirect && cfg.Mirror == nil {
+		return nil, Invalid("stream has no mirror but does have mirror direct")
+	}
+	if req.Pedantic {
+		if refused := CheckPedantic(cfg); refused != nil {
+			return nil, refused
+		}
+	}
+	return cfg, nil
+}
+
+// CheckCreate refuses a configuration that only an existing stream may have.
+func CheckCreate(cfg *api.StreamConfig) error {
+	if cfg.Sealed {
+		return Invalid("stream configuration for create can not be sealed")
+	}
+	return nil
+}
+
+// UpdateStream reads the body of STREAM.UPDATE.<name>.
+func UpdateStream(name string, body []byte) (*api.StreamConfigRequest, error) {
+	var req api.StreamConfigRequest
+	if err := Decode(body, &req); err != nil {
+		return nil, err
+	}
+	if refused := CheckStreamName(req.Name); refused != nil {
+		return nil, refused
+	}
+	if req.Name != name {
+		return nil, api.ErrStreamMismatch
+	}
+	return &req, nil
+}
