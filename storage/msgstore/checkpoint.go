@@ -468,6 +468,9 @@ func (s *Store) writeRepairing(f table.Frozen) error {
 
 // writeFrozen brings the frozen set into the file, or a new one.
 func (s *Store) writeFrozen(f table.Frozen) error {
+	if err := s.image.strict.damage(); err != nil {
+		return err
+	}
 	fresh, err := s.worthFresh(f)
 	if err == nil && fresh {
 		return s.writeFresh(f)

@@ -45,6 +45,7 @@ type image struct {
 	// anew.
 	badPosts atomic.Bool
 	wrote    func(octets int64) // Options.Wrote; may be nil
+	strict   *strictness
 }
 
 // open is an open file.
@@ -100,21 +101,24 @@ func (im *image) close() error {
 func (im *image) view(fn func(tx *bbolt.Tx) error) error {
 	im.mu.RLock()
 	defer im.mu.RUnlock()
-	return boltfile.View(im.path, im.db, fn)
+	return im.strict.note(boltfile.View(im.path, im.db, fn))
 }
 
 func (im *image) corrupt(seq uint64, err error) error {
-	return &storage.CorruptError{File: im.path, Seq: seq, Reason: err.Error()}
+	return im.strict.note(&storage.CorruptError{File: im.path, Seq: seq, Reason: err.Error()})
 }
 
 // corruptIndex is corrupt for what is not a message.
 func (im *image) corruptIndex(what string, err error) error {
-	ce := &storage.CorruptError{File: im.path, Reason: what + ": " + err.Error()}
+	ce := im.strict.note(&storage.CorruptError{File: im.path, Reason: what + ": " + err.Error()})
 	if errors.Is(err, errDamagedIndex) {
 		return fmt.Errorf("%w: %w", errDamagedIndex, ce)
 	}
 	return ce
 }
+
+// noteChunk tells a strict store of a damaged chunk whose messages are rescued.
+func (im *image) noteChunk(err error) { _ = im.corruptIndex("chunk of messages", err) }
 
 // update runs a transaction that writes. What went wrong is told apart:
 // storage.ErrCorrupt is a structure of the file that makes no sense (nothing
@@ -137,7 +141,7 @@ func (im *image) update(fn func(tx *bbolt.Tx) error) error {
 	if err == nil {
 		im.count(tx)
 	}
-	return err
+	return im.strict.note(err)
 }
 
 // count tells what a transaction that has been committed has written: the pages it
@@ -277,11 +281,15 @@ func (im *image) collect(tx *bbolt.Tx, from, to uint64, max, maxBytes int, out *
 		if err != nil || base > to {
 			return to, err
 		}
+		if isTail(v) {
+			continue
+		}
 		if len(out.rs) == 0 && max >= aheadMin && len(v) > 0 {
 			im.prefetch(v)
 		}
 		ck, err := parseChunk(im.msgs, k, v)
 		if err != nil {
+			im.noteChunk(err)
 			// What proves to be a message is one all the same; what does not is
 			// missing, and whoever knows that it should be there will say so.
 			rescueChunk(im.msgs, k, v, func(m storage.Message, rec []byte) {
@@ -370,6 +378,7 @@ func (im *image) Fetch(seqs []uint64, maxBytes int) ([]storage.Message, error) {
 				}
 				var err error
 				if ck, err = parseChunk(im.msgs, k, v); err != nil {
+					im.noteChunk(err)
 					ck = chunk{}
 					rescueChunk(im.msgs, k, v, func(m storage.Message, rec []byte) {
 						if m.Seq == seq {

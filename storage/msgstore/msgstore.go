@@ -82,6 +82,10 @@ type Options struct {
 	// store is repaired: the store goes on, but Repair is due. It is called
 	// from within the store, must not use it, and not block. Nil is nobody.
 	Damaged func(error)
+	// Strict is for a replica, which damage must not make different from others. Open rebuilds no
+	// index. Damaged is called for all damage that the open store meets, on any goroutine, also by
+	// methods that return no error. Checkpoint and Ship fail with storage.ErrCorrupt from then on.
+	Strict bool
 	// Wrote is told how many octets of pages each transaction has written, those of
 	// compactions included, for whoever wants to know how much is written for a
 	// message. It must not block. Nil is nobody.
@@ -197,7 +201,7 @@ func Open(dir string, o Options) (*Store, error) {
 	if err = boltfile.CheckBranches(db); err == nil {
 		err = s.load(o.lazy)
 	}
-	if errors.Is(err, errDamagedIndex) {
+	if errors.Is(err, errDamagedIndex) && !o.Strict {
 		if err = s.rebuild(err); err == nil {
 			s.Table = table.New(s.image, path)
 			err = s.load(o.lazy)
@@ -241,7 +245,10 @@ func (s *Store) configureTable(o Options) {
 	if o.lazy {
 		table.Keep(s.Table, 1)
 	}
-	if o.Damaged != nil {
+	if o.Strict {
+		s.image.strict = &strictness{tell: o.Damaged}
+		table.OnAnyDamage(s.Table, func(err error) { _ = s.image.strict.note(err) })
+	} else if o.Damaged != nil {
 		table.OnDamage(s.Table, o.Damaged)
 	}
 }

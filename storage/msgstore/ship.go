@@ -53,7 +53,7 @@ type shipment struct {
 func (sh *shipment) run(s *Store) error {
 	erasures := s.erased.begun.Load()
 	for sh.gone == nil {
-		err := errors.Join(sh.out.err, s.writable())
+		err := errors.Join(sh.out.err, s.writable(), sh.im.strict.damage())
 		if err == nil {
 			err = sh.im.view(sh.read)
 		}

@@ -19,7 +19,7 @@ import (
 )
 
 // sliced makes small stores take many slices and checkpoints.
-func sliced() Options { return Options{Log: quiet(), noSync: true, slice: 2048} }
+func sliced() Options { return Options{Log: quiet(), Strict: true, noSync: true, slice: 2048} }
 
 func noError(t *testing.T, err error) {
 	t.Helper()

@@ -15,6 +15,16 @@ import (
 // is called with the table locked: it must not use the table, nor block.
 func OnDamage(t *Table, fn func(error)) { t.onDamage = fn }
 
+// OnAnyDamage has fn called whenever the table finds the image inconsistent, by readers too. The
+// table may be locked: fn must not use it, nor block.
+func OnAnyDamage(t *Table, fn func(error)) { t.onAny = fn }
+
+func (t *Table) found(damage error) {
+	if t.onAny != nil {
+		t.onAny(damage)
+	}
+}
+
 // noteDamage notes damage of the image, and reports whether err is any. The caller has another
 // way, and holds the lock for writing.
 func (t *Table) noteDamage(err error) bool {
@@ -23,6 +33,7 @@ func (t *Table) noteDamage(err error) bool {
 	}
 	if t.damage == nil {
 		t.damage = err
+		t.found(err)
 		if t.onDamage != nil {
 			t.onDamage(err)
 		}

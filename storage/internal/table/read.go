@@ -788,6 +788,8 @@ func (t *Table) probeTime(from, end uint64) (seq uint64, tm int64, ok bool) {
 		}
 		if ms, _, err := t.image.Metas(seq, seq, 1, nil); err == nil && len(ms) > 0 && ms[0].Err == nil {
 			return seq, ms[0].Time, true
+		} else if err == nil && len(ms) == 0 && t.Has(seq) {
+			_ = t.errMissing(seq) // reports it
 		}
 		step = min(step, (end-seq+1)/2)
 		from = seq + step

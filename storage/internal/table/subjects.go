@@ -168,6 +168,7 @@ func (t *Table) take(subs []Subject) error {
 func (t *Table) broke(err error) {
 	if t.broken == nil && errors.Is(err, storage.ErrCorrupt) {
 		t.broken = err
+		t.found(err)
 	}
 }
 

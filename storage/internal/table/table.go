@@ -102,6 +102,7 @@ type Table struct {
 	damage   error
 	onDamage func(error)
 	hidden   map[string]hidden
+	onAny    func(error) // see OnAnyDamage
 	// list holds all of subjects and some that are no longer, in the order in
 	// which they came; it is only appended to within a list generation, so that
 	// matching can go over a snapshot of it without the lock.
@@ -491,8 +492,11 @@ func (t *Table) meta(seq uint64) (Meta, error) {
 	}
 	if seq != t.first {
 		ms, _, err := t.image.Metas(seq, seq, 1, nil)
-		if err != nil || len(ms) == 0 {
-			return Meta{Seq: seq, Err: t.errMissing(seq)}, err
+		if err != nil {
+			return Meta{}, err
+		}
+		if len(ms) == 0 {
+			return Meta{Seq: seq, Err: t.errMissing(seq)}, nil
 		}
 		return ms[0], nil
 	}
@@ -515,7 +519,9 @@ func (t *Table) meta(seq uint64) (Meta, error) {
 // the message: what leads to it may be destroyed, so that a repair finds it, and
 // nobody may pass over it before that.
 func (t *Table) errMissing(seq uint64) error {
-	return &storage.CorruptError{File: t.path, Reason: fmt.Sprintf("message %d should be there and is not", seq)}
+	err := &storage.CorruptError{File: t.path, Reason: fmt.Sprintf("message %d should be there and is not", seq)}
+	t.found(err)
+	return err
 }
 
 func (t *Table) timeOf(seq uint64) (int64, error) {
