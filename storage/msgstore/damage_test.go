@@ -555,3 +555,14 @@ func TestDamagedIndexKey(t *testing.T) {
 		t.Errorf("%+v, want %+v", got, want)
 	}
 }
+
+func TestRebuildKeepsRescuedMessages(t *testing.T) {
+	dir := written(t, 10)
+	damage(t, dir, "subject-of-1.x\x02", 16)                                               // a summary
+	damage(t, dir, "\x01\x00\x00\x00\x00\x00\x00\x00\x0a\x00\x00\x00\x00\x00\x01\x00", -1) // the chunk's checksum
+	s := mustOpen(t, dir)
+	defer s.Close()
+	if m, err := s.Load(7); s.State().Msgs != 10 || string(m.Data) != "data-of-7." {
+		t.Errorf("%d of 10 messages are left; message 7: %q, %v", s.State().Msgs, m.Data, err)
+	}
+}

@@ -33,11 +33,15 @@ func (im *image) scan(tx *bbolt.Tx, st storage.State, fn func(seq uint64, m stor
 		}
 		ck, err := parseChunk(im.msgs, k, v)
 		if err != nil {
+			var failed error
 			rescueChunk(im.msgs, k, v, func(m storage.Message, _ []byte) {
-				if err == nil && m.Seq >= st.First && m.Seq <= st.Last {
-					err = fn(m.Seq, m)
+				if failed == nil && m.Seq >= st.First && m.Seq <= st.Last {
+					failed = fn(m.Seq, m)
 				}
 			})
+			if failed != nil {
+				return failed
+			}
 			continue
 		}
 		for i, _ := ck.find(st.First); i < ck.n && ck.seq(i) <= st.Last; i++ {
