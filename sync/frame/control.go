@@ -368,12 +368,13 @@ const (
 	CodeInternal   Code = 13 // the peer failed otherwise
 	CodeTarget     Code = 14 // the hub's stream cannot take an export
 	CodeTimeout    Code = 15 // the peer did not speak in time
+	CodeMoved      Code = 16 // another node has to serve the offer, or the connection: try again at once
 )
 
 var codeNames = [...]string{
 	"none", "protocol", "too-large", "version", "auth", "denied", "superseded",
 	"shutdown", "stale", "order", "diverged", "storage", "busy", "internal",
-	"target", "timeout",
+	"target", "timeout", "moved",
 }
 
 func (c Code) String() string {

@@ -116,6 +116,8 @@ const (
 	FeatureReport uint64 = 1 << 9
 	// FeatureMark says that a hub adds to messages what an Offer asks for.
 	FeatureMark uint64 = 1 << 10
+	// FeatureNodes says that the hub is a cluster. It names its nodes, and may send CodeMoved.
+	FeatureNodes uint64 = 1 << 11
 )
 
 // Type says what a frame holds.

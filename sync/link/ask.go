@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 
 	"petiole/sync/frame"
@@ -146,17 +147,22 @@ func (d *dialogue) request(ctx context.Context, content []byte, start func(func(
 	return nil
 }
 
-// respond answers what the hub asks or tells.
-func (e *Edge) respond(ctx context.Context, about string, data []byte) ([]byte, error) {
+// notice takes what a hub tells of itself, and reports whether q is that. The session's reader calls
+// it, so that a later notice replaces an earlier one.
+func (e *Edge) notice(q *frame.Ask) bool {
 	switch {
-	case about == aboutCertificates && e.trust != nil:
-		return nil, e.trust.hear(data)
-	case about == aboutCertificates:
-		return nil, nil
-	case e.answer == nil:
-		return nil, &frame.Error{Code: frame.CodeDenied, Text: "nothing is answered here"}
+	case q.ID != 0:
+		return false
+	case q.About == aboutNodes:
+		e.learnNodes(strings.Fields(string(q.Data)))
+	case q.About != aboutCertificates:
+		return false
+	case e.trust != nil:
+		if err := e.trust.hear(q.Data); err != nil {
+			e.log.Debug("the hub's certificates are not stored", "error", err)
+		}
 	}
-	return e.answer(ctx, about, data)
+	return true
 }
 
 // Ask asks the hub and returns its answer. It waits for a connection as long as ctx

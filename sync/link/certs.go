@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 
 	"petiole/internal/certs"
 	"petiole/sync/frame"
@@ -29,19 +30,21 @@ const HubNextFile = "hub-next.pem"
 
 // identity is what a hub shows that it is by.
 type identity struct {
-	file      *certs.File      // as configured; nil: there is none
-	own, next *tls.Certificate // nil: there is none
+	file *certs.File // as configured; nil: there is none
+	// ring has the generated certificates. A single hub may lack either, and has no others.
+	ring atomic.Pointer[keyring]
 }
 
 // loadIdentity loads, or generates, the hub's certificates.
-func loadIdentity(c *ServerTLS, log *slog.Logger) (*identity, error) {
+func loadIdentity(c *ServerTLS, clustered bool, log *slog.Logger) (*identity, error) {
 	if (c.CertFile == "") != (c.KeyFile == "") {
 		return nil, errors.New("tls: cert_file and key_file have to be set together")
 	}
 	if c.CertFile == "" && c.Dir == "" {
 		return nil, errors.New("tls: no certificate configured and no directory to keep a generated one in")
 	}
-	id := &identity{}
+	id, ring := &identity{}, &keyring{}
+	id.ring.Store(ring)
 	var err error
 	if c.CertFile != "" {
 		if id.file, err = certs.Load(c.CertFile, c.KeyFile, func(err error) {
@@ -57,7 +60,13 @@ func loadIdentity(c *ServerTLS, log *slog.Logger) (*identity, error) {
 	if c.Dir == "" {
 		return id, nil
 	}
-	if id.own, id.next, err = ownCertificates(c.Dir, log); err != nil && id.file == nil {
+	if clustered {
+		if *ring, err = loadKeyring(c.Dir, log); err != nil {
+			return nil, fmt.Errorf("tls: the cluster's certificates: %w", err)
+		}
+		return id, nil
+	}
+	if ring.Own.cert, ring.Next.cert, err = ownCertificates(c.Dir, log); err != nil && id.file == nil {
 		return nil, fmt.Errorf("tls: self-signed certificate: %w", err)
 	} else if err != nil {
 		log.Warn("the hub has no certificate of its own beside the configured one", "error", err)
@@ -167,7 +176,7 @@ func (id *identity) usual() *tls.Certificate {
 	if id.file != nil {
 		return id.file.Get()
 	}
-	return id.own
+	return id.ring.Load().Own.cert
 }
 
 // Fingerprint is that of the usual certificate.
@@ -175,11 +184,12 @@ func (id *identity) Fingerprint() string { return Fingerprint(id.usual().Certifi
 
 // lasting returns the certificates that edges are to trust from now on.
 func (id *identity) lasting() (list []*tls.Certificate) {
-	if id.own == nil {
+	ring := id.ring.Load()
+	if ring.Own.cert == nil {
 		return []*tls.Certificate{id.usual()}
 	}
-	if list = append(list, id.own); id.next != nil {
-		list = append(list, id.next)
+	if list = append(list, ring.Own.cert); ring.Next.cert != nil {
+		list = append(list, ring.Next.cert)
 	}
 	return list
 }
@@ -196,12 +206,16 @@ func (id *identity) config() *tls.Config {
 
 // choose returns a certificate that the edge trusts, if it says which ones that are.
 func (id *identity) choose(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	all := append([]*tls.Certificate{id.usual()}, id.lasting()...)
+	for _, p := range id.ring.Load().Others {
+		all = append(all, p.cert)
+	}
 	for _, p := range hello.SupportedProtos {
 		hint, ok := strings.CutPrefix(p, trustPrefix)
 		if !ok {
 			continue
 		}
-		for _, c := range append([]*tls.Certificate{id.usual()}, id.lasting()...) {
+		for _, c := range all {
 			if pinOf(c).hint() == hint {
 				return c, nil
 			}

@@ -13,7 +13,7 @@ import (
 
 func identityOf(t *testing.T, c ServerTLS) *identity {
 	t.Helper()
-	id, err := loadIdentity(&c, slog.New(slog.DiscardHandler))
+	id, err := loadIdentity(&c, false, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -25,7 +25,7 @@ func TestNextCertificate(t *testing.T) {
 	dir := t.TempDir()
 	tls := ServerTLS{Dir: dir}
 	first := identityOf(t, tls)
-	if again := identityOf(t, tls); first.Fingerprint() != again.Fingerprint() || pinOf(first.next) != pinOf(again.next) {
+	if again := identityOf(t, tls); first.Fingerprint() != again.Fingerprint() || pinOf(first.ring.Load().Next.cert) != pinOf(again.ring.Load().Next.cert) {
 		t.Fatal("a start changes the certificates")
 	}
 	last := first
@@ -47,7 +47,7 @@ func TestNextCertificate(t *testing.T) {
 			t.Fatal(err)
 		}
 		now := identityOf(t, tls)
-		if pinOf(now.own) != pinOf(last.next) || pinOf(now.next) == pinOf(now.own) {
+		if pinOf(now.ring.Load().Own.cert) != pinOf(last.ring.Load().Next.cert) || pinOf(now.ring.Load().Next.cert) == pinOf(now.ring.Load().Own.cert) {
 			t.Errorf("%s: another certificate than the one that was announced", name)
 		}
 		last = now
@@ -56,7 +56,7 @@ func TestNextCertificate(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, HubNextFile)); err != nil {
 		t.Fatal(err)
 	}
-	if now := identityOf(t, tls); pinOf(now.own) != pinOf(last.own) || now.next == nil {
+	if now := identityOf(t, tls); pinOf(now.ring.Load().Own.cert) != pinOf(last.ring.Load().Own.cert) || now.ring.Load().Next.cert == nil {
 		t.Error("the next certificate is missed")
 	}
 }
@@ -154,22 +154,22 @@ func (r *rig) pin(t *testing.T, text string) pin {
 func TestNextCertificateNotKept(t *testing.T) {
 	dir := t.TempDir()
 	log := slog.New(slog.DiscardHandler)
-	id, err := loadIdentity(&ServerTLS{Dir: dir}, log)
+	id, err := loadIdentity(&ServerTLS{Dir: dir}, false, log)
 	if err != nil {
 		t.Fatal(err)
 	}
-	next := Fingerprint(id.next.Certificate[0])
+	next := Fingerprint(id.ring.Load().Next.cert.Certificate[0])
 	key := filepath.Join(dir, HubKeyFile)
 	if err := errors.Join(os.Remove(key), os.MkdirAll(filepath.Join(key, "full"), 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	if id, err = loadIdentity(&ServerTLS{Dir: dir}, log); err != nil || id.Fingerprint() != next {
+	if id, err = loadIdentity(&ServerTLS{Dir: dir}, false, log); err != nil || id.Fingerprint() != next {
 		t.Fatalf("%v, %v", id, err)
 	}
 	if err := os.RemoveAll(key); err != nil {
 		t.Fatal(err)
 	}
-	if id, err = loadIdentity(&ServerTLS{Dir: dir}, log); err != nil || id.Fingerprint() != next || id.next == nil {
+	if id, err = loadIdentity(&ServerTLS{Dir: dir}, false, log); err != nil || id.Fingerprint() != next || len(id.lasting()) != 2 {
 		t.Errorf("with room again: %v, %v", id, err)
 	}
 }
@@ -180,7 +180,7 @@ func TestUnreadableKey(t *testing.T) {
 		t.Skip("root reads everything")
 	}
 	dir := t.TempDir()
-	if _, err := loadIdentity(&ServerTLS{Dir: dir}, slog.New(slog.DiscardHandler)); err != nil {
+	if _, err := loadIdentity(&ServerTLS{Dir: dir}, false, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	key := filepath.Join(dir, HubKeyFile)
@@ -191,7 +191,7 @@ func TestUnreadableKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err = loadIdentity(&ServerTLS{Dir: dir}, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "let the user that runs the hub read them") {
+	if _, err = loadIdentity(&ServerTLS{Dir: dir}, false, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "let the user that runs the hub read them") {
 		t.Error(err)
 	}
 	if is, err := os.Stat(key); err != nil || !os.SameFile(was, is) {
@@ -206,7 +206,7 @@ func TestHalfWrittenCertificate(t *testing.T) {
 		t.Fatal(err)
 	}
 	var log bytes.Buffer
-	id, err := loadIdentity(&ServerTLS{CertFile: cert, KeyFile: key}, slog.New(slog.NewTextHandler(&log, nil)))
+	id, err := loadIdentity(&ServerTLS{CertFile: cert, KeyFile: key}, false, slog.New(slog.NewTextHandler(&log, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -85,7 +85,9 @@ type HubConfig struct {
 	MaxMessage int
 	// MaxEdges bounds the connections (0: 10000).
 	MaxEdges int
-	Timing   Timing
+	// Clustered says that the hub is one node of several; see [Hub.SetNodes] and [Hub.MergeKeyring].
+	Clustered bool
+	Timing    Timing
 }
 
 // ServerTLS is the hub's certificate. Without files the hub shows one of its own,

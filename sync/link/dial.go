@@ -26,6 +26,7 @@ type target struct {
 	backoff   time.Duration // after refusals; 0: none
 	refusedAt time.Time     // the last refusal
 	rivals    rivals
+	learned   bool // the hub has named it
 
 	// Tests replace these.
 	resolve func(context.Context, string) (*net.UDPAddr, error)
@@ -102,6 +103,7 @@ const starved = 250 * time.Millisecond
 func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 	actx, cancel := context.WithCancel(ctx)
 	results := make(chan attempt)
+	targets := e.allTargets()
 	running, runningTo := 0, map[*target]int{}
 	defer func() {
 		cancel()
@@ -116,7 +118,7 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 	}()
 	for {
 		var t *target
-		for _, c := range e.targets {
+		for _, c := range targets {
 			if t == nil || c.next.Before(t.next) {
 				t = c
 			}
@@ -134,9 +136,12 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 			}
 			// Whoever refused is not asked by several attempts at a time.
 			interval := max(e.conf.Timing.Reconnect, t.backoff)
+			if t.learned { // in an outage all of them together cost as much as one configured URL
+				interval = max(interval, e.conf.Timing.Reconnect*time.Duration(len(targets)-len(e.targets)))
+			}
 			began := time.Now()
 			t.next = began.Add(interval*9/10 + time.Duration(rand.Int64N(int64(interval/5)+1)))
-			if running++; running > patientAttempts {
+			if running++; running > patientAttempts && !t.learned {
 				e.expect(fmt.Sprintf("no answer yet from %s; is UDP port %s open?", t.url, t.port()))
 			}
 			runningTo[t]++
@@ -193,6 +198,10 @@ func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 		err = fmt.Errorf("no answer from %s within %v; check that the hub runs and that UDP port %s is open on the way to it", t.url, e.conf.Timing.Attempt, t.port())
 	default:
 		err = fmt.Errorf("connect to %s: %w", t.url, err)
+	}
+	if t.learned && kind == troubleAway { // the status keeps the reason of a configured URL
+		e.log.Debug(what, "url", t.url, "error", err)
+		return
 	}
 	e.fail(kind, what, t.url, err)
 }

@@ -50,13 +50,15 @@ type Edge struct {
 	answer   func(context.Context, string, []byte) ([]byte, error)
 	listen   ListenFunc
 	log      *slog.Logger
-	targets  []*target
+	targets  []*target // configured
 	exports  []*exporter
 	observer *observer
 
-	failed  func(failure) // hears of each failed attempt, if set before Start
-	buffers sync.Once     // to look at those of the first connection
-	latest  *credentials  // as read for the last connection; of run
+	failed    func(failure) // hears of each failed attempt, if set before Start
+	buffers   sync.Once     // to look at those of the first connection
+	latest    *credentials  // as read for the last connection; of run
+	alarms    falseAlarms
+	clustered bool // the last session was with a node of a cluster; run writes it between sessions
 
 	cancel context.CancelFunc
 	done   chan struct{}
@@ -67,6 +69,7 @@ type Edge struct {
 	streams  chan struct{} // closed, and replaced, when streams come or go
 	up       chan struct{} // closed, and replaced, when a hub has welcomed the edge
 	session  *session
+	learned  []*target // see nodes.go
 	status   EdgeStatus
 	troubles troubles // since the link was up
 }
@@ -82,7 +85,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		conf: c, sources: o.Sources, states: o.States, software: o.Software,
 		limiter: o.Limiter, answer: o.Answer, listen: o.Listen, log: o.Log,
 		done: make(chan struct{}), saver: make(chan struct{}, 1), saved: make(chan struct{}),
-		streams: make(chan struct{}), up: make(chan struct{}), troubles: troubles{},
+		streams: make(chan struct{}), up: make(chan struct{}), troubles: troubles{}, alarms: newFalseAlarms(),
 	}
 	if e.log == nil {
 		e.log = slog.New(slog.DiscardHandler)
@@ -112,6 +115,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		}
 		e.targets = append(e.targets, t)
 	}
+	e.loadNodes()
 	for _, x := range c.Exports {
 		if x.To == "" {
 			x.To = x.Stream
@@ -184,36 +188,52 @@ func (e *Edge) streamsChanged() <-chan struct{} {
 // run connects, over and over.
 func (e *Edge) run(ctx context.Context) {
 	var jitter time.Duration
-	for ctx.Err() == nil {
-		now := time.Now()
-		for i, t := range e.targets {
-			// Spread the URLs over the interval; the first goes at once.
-			if at := now.Add(jitter + e.conf.Timing.Reconnect*time.Duration(i)/time.Duration(len(e.targets))); t.next.Before(at) {
-				t.next = at
+	var d *dialed
+	// At the start a configured URL gets time to answer: a second handshake would waste a slow line.
+	e.schedule(e.allTargets()[len(e.targets):], time.Now().Add(e.conf.Timing.Reconnect))
+	for targets := e.targets; ctx.Err() == nil; {
+		if d == nil {
+			e.schedule(targets, time.Now().Add(jitter))
+			var err error
+			if d, err = e.connect(ctx); err != nil {
+				return // ctx ended
 			}
-		}
-		d, err := e.connect(ctx)
-		if err != nil {
-			return // ctx ended
 		}
 		s := newSession(e, d)
 		e.mu.Lock()
 		e.session = s
 		e.mu.Unlock()
-		err = s.run(ctx)
+		err := s.run(ctx)
 		e.mu.Lock()
 		e.session = nil
 		if e.status.Connected {
 			e.status.Connected, e.status.Since, e.status.RTT = false, time.Now(), 0
 		}
 		e.mu.Unlock()
-		if ctx.Err() != nil {
-			return
+		if d = s.successor; ctx.Err() != nil {
+			break
 		}
-		e.after(d.t, s, err)
+		e.after(s.d.t, s, err)
+		if e.clustered = s.clustered(); e.clustered {
+			targets = e.rotation(s.d.t)
+		} else {
+			targets = e.allTargets()
+		}
 		// Many edges lose a hub in the same moment; they do not all come
 		// back in the same.
 		jitter = time.Duration(rand.Int64N(int64(e.conf.Timing.Reconnect / 5)))
+	}
+	if d != nil {
+		d.close(&frame.Error{Code: frame.CodeShutdown, Text: "the edge is shutting down"})
+	}
+}
+
+// schedule spreads the first attempts to the targets over one interval, from start on.
+func (e *Edge) schedule(targets []*target, start time.Time) {
+	for i, t := range targets {
+		if at := start.Add(e.conf.Timing.Reconnect * time.Duration(i) / time.Duration(len(targets))); t.next.Before(at) {
+			t.next = at
+		}
 	}
 }
 
@@ -234,6 +254,13 @@ func (e *Edge) after(t *target, s *session, err error) {
 			t.backoff = 0
 		}
 		t.refused(now, &e.conf.Timing, fe.RetryAfter)
+		if code == frame.CodeAuth || code == frame.CodeDenied || code == frame.CodeSuperseded {
+			for _, other := range e.allTargets() { // the other nodes would say the same
+				if other.learned {
+					other.next = t.next
+				}
+			}
+		}
 	default:
 		if s.welcomed { // what was before counts no more
 			t.backoff, t.next = 0, now

@@ -295,7 +295,7 @@ func (x *exporter) drive(s *session) error {
 		if errors.Is(err, errGone) {
 			continue
 		}
-		if fe := (*frame.Error)(nil); errors.As(err, &fe) && fe.Code == frame.CodeSuperseded {
+		if codeOf(err) == frame.CodeSuperseded {
 			x.mu.Lock()
 			x.copied = true
 			x.mu.Unlock()
@@ -310,8 +310,12 @@ func (x *exporter) drive(s *session) error {
 			clear(x.troubles)
 			x.mu.Unlock()
 		}
-		x.fail(err)
-		backoff = x.wait(err, backoff)
+		if codeOf(err) == frame.CodeMoved { // routine in a cluster
+			backoff = x.e.conf.Timing.RetryMin / 100
+		} else {
+			x.fail(err)
+			backoff = x.wait(err, backoff)
+		}
 		timer := time.NewTimer(backoff)
 		select {
 		case <-s.ctx.Done():
@@ -321,6 +325,14 @@ func (x *exporter) drive(s *session) error {
 		timer.Stop()
 	}
 	return nil
+}
+
+// codeOf returns the code of a [*frame.Error], and CodeNone for other errors.
+func codeOf(err error) frame.Code {
+	if fe := (*frame.Error)(nil); errors.As(err, &fe) {
+		return fe.Code
+	}
+	return frame.CodeNone
 }
 
 // gone tells what a deleted stream takes with it, whether there is a hub or not.

@@ -89,6 +89,7 @@ type Hub struct {
 
 	mu      sync.Mutex
 	edges   map[login]*edgeConn
+	nodes   *frame.Ask // see SetNodes; nil: not known yet
 	err     string
 	errTime time.Time
 	logged  map[string]*refusals   // by whose they were
@@ -118,7 +119,7 @@ func NewHub(o HubOptions) (*Hub, error) {
 	if h.verifier, err = newVerifier(&c, o.Devices); err != nil {
 		return nil, err
 	}
-	if h.certs, err = loadIdentity(&c.TLS, h.log); err != nil {
+	if h.certs, err = loadIdentity(&c.TLS, c.Clustered, h.log); err != nil {
 		return nil, fmt.Errorf("link: %w", err)
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
@@ -134,7 +135,11 @@ func (h *Hub) Start() error {
 	if h.sock, err = h.listen.open("udp", addr); err != nil {
 		return fmt.Errorf("link: %w", err)
 	}
-	reset, err := secret(h.certs.lasting()[0], "stateless reset")
+	purpose := "stateless reset"
+	if h.conf.Clustered { // or one node would hand out resets for another's connections (RFC 9000, section 21.11)
+		purpose += " " + h.conf.Name
+	}
+	reset, err := secret(h.certs.lasting()[0], purpose)
 	if err != nil {
 		h.sock.Close()
 		return err
@@ -297,6 +302,19 @@ func (h *Hub) Refused(edge string) string {
 		return r.Text
 	}
 	return ""
+}
+
+// Refusals returns [Hub.Refused] for all edges that are refused.
+func (h *Hub) Refusals() map[string]string {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	all := map[string]string{}
+	for edge, r := range h.turned {
+		if time.Since(r.Time) < turnedFor {
+			all[edge] = r.Text
+		}
+	}
+	return all
 }
 
 // mayLog notes a refusal for the status, and says whether it is to be logged.

@@ -3,6 +3,7 @@ package link
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -81,10 +82,13 @@ func (h *Hub) serve(conn *quic.Conn, leave func()) {
 	out := newOutbox(ctl, c.cancel)
 	out.brief = c.brief
 	out.add(welcome.Append)
+	h.mu.Lock() // no change falls between these notices and c.out
 	if c.hello.Features&frame.FeatureAsk != 0 {
 		out.add(h.certs.announce)
 	}
-	h.mu.Lock()
+	if h.nodes != nil && c.knowsNodes() {
+		out.add(h.nodes.Append)
+	}
 	c.out = out
 	h.mu.Unlock()
 	var answer func(context.Context, string, []byte) ([]byte, error)
@@ -251,6 +255,9 @@ func (c *edgeConn) admit() (*quic.Stream, *frame.Reader, *frame.Welcome, *frame.
 	w := &frame.Welcome{
 		Version: min(hello.MaxVersion, frame.Version), Features: hello.Features & hubFeatures,
 		HubID: h.conf.ID, Name: h.conf.Name, Software: h.software, MaxMessage: uint64(h.conf.MaxMessage),
+	}
+	if h.conf.Clustered {
+		w.Features |= hello.Features & frame.FeatureNodes
 	}
 	if w.Features&frame.FeatureAccounts != 0 {
 		w.Account = id.Account
@@ -470,7 +477,16 @@ func (c *edgeConn) offer(o *frame.Offer) error {
 		a := frame.Accept{Offer: o.ID}
 		target, err := c.h.sink.Open(in.ctx, c.id, &in.o)
 		if err != nil {
+			if errors.Is(err, ErrIsolated) {
+				c.sendAway()
+			}
+			if in.ctx.Err() != nil { // nobody waits for the answer
+				c.forget(in)
+				close(in.ready)
+				return nil
+			}
 			a.Error = c.refuse(o, err)
+			in.cancel(nil)
 			c.forget(in)
 		} else {
 			a.Position, a.Known = target.Position()

@@ -35,6 +35,7 @@ type intake struct {
 	lostLog time.Time
 
 	rejected uint64 // messages that the target's settings left out
+	progress bool   // a batch was acknowledged
 }
 
 // lostEvery bounds how often messages lost at an edge are logged, per export.
@@ -240,7 +241,7 @@ func (in *intake) settled(p *parcel, pos frame.Position, err error) {
 			bytes += len(m.Subject) + len(m.Header) + len(m.Data)
 		}
 		in.rejected += rejected(&p.batch, &in.pos, &pos)
-		in.pos = pos
+		in.pos, in.progress = pos, true
 		for _, g := range p.batch.Gaps {
 			if int(g.Reason) < len(in.lost) {
 				in.lost[g.Reason] += g.Last - g.First + 1
@@ -285,6 +286,13 @@ func (in *intake) stop(err error) {
 		return
 	}
 	fe := *asError(err, frame.CodeInternal)
+	if fe.Code == frame.CodeMoved { // routine in a cluster
+		in.mu.Lock()
+		fe = in.c.compatible(fe, in.progress)
+		in.mu.Unlock()
+		in.fail(&fe)
+		return
+	}
 	in.c.h.refuse(in.c.id.EdgeID, "ingest "+in.o.To+fe.Text, "export stopped", "edge", in.c.id.EdgeID, "name", in.c.id.Name,
 		"stream", source(&in.o), "to", in.c.target(&in.o), "error", fe.Text)
 	in.fail(&fe)

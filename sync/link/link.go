@@ -9,6 +9,7 @@ package link
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync/atomic"
 
@@ -91,6 +92,9 @@ func match(p, name string) bool {
 	return i == len(p)
 }
 
+// ErrIsolated is the error of a [Sink] whose node is cut off from its cluster. The edge is sent away.
+var ErrIsolated = errors.New("this node of the hub reaches no majority of its cluster; the edge keeps its messages and tries the other nodes")
+
 // Sink is where a hub puts what edges export.
 type Sink interface {
 	// Open finds (or creates) the stream that an offer asks for and checks
@@ -106,7 +110,7 @@ type Target interface {
 	// Position returns where the export stands; false if it never started.
 	Position() (frame.Position, bool)
 	// Ingest hands in a batch. It may block while too much is under way, but
-	// returns once ctx ends. The batch and what it aliases belong to the
+	// returns once ctx, which is that of Open, ends. The batch and what it aliases belong to the
 	// target until done is called, which happens exactly once per accepted
 	// batch (nil error of Ingest), in order, after the batch is durably
 	// applied or has failed; done does not block.

@@ -141,7 +141,7 @@ func (c *edgeConn) fleet(now time.Time) fleet.Edge {
 func (in *intake) describe(now time.Time, e *fleet.Edge) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if in.failed != nil && in.failed.Code == frame.CodeNone { // it is offered anew
+	if in.failed != nil && (in.failed.Code == frame.CodeNone || in.failed.Code == frame.CodeMoved) { // it is offered anew
 		return
 	}
 	stream, to := printable(accounts.Label(in.o.Account, in.o.Stream)), printable(in.o.To)

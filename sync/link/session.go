@@ -23,8 +23,11 @@ type session struct {
 	welcome  frame.Welcome
 	welcomed bool // the hub took us; read after run has returned
 
-	began time.Time
-	asked atomic.Uint64 // packets received when something was last written, and 1
+	began     time.Time
+	asked     atomic.Uint64 // packets received when something was last written, and 1
+	written   chan struct{} // wakes failover
+	pings     atomic.Uint64
+	successor *dialed // the connection to go on with; read after run has returned
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -38,7 +41,7 @@ type session struct {
 }
 
 func newSession(e *Edge, d *dialed) *session {
-	return &session{e: e, d: d, began: time.Now(), runs: map[uint32]*run{}, ready: make(chan struct{}), large: newTurns()}
+	return &session{e: e, d: d, began: time.Now(), runs: map[uint32]*run{}, ready: make(chan struct{}), large: newTurns(), written: make(chan struct{}, 1)}
 }
 
 // run uses the connection until it ends and returns why it did.
@@ -104,7 +107,7 @@ func (s *session) start() error {
 	}
 	h := frame.Hello{
 		MinVersion: frame.MinVersion, MaxVersion: frame.Version,
-		Features: frame.FeatureQuiet | frame.FeatureBrief | frame.FeatureTokens | frame.FeatureAsk | frame.FeatureAccounts | frame.FeatureMark | frame.FeatureReport,
+		Features: frame.FeatureQuiet | frame.FeatureBrief | frame.FeatureTokens | frame.FeatureAsk | frame.FeatureAccounts | frame.FeatureMark | frame.FeatureReport | frame.FeatureNodes,
 		Name:     s.e.conf.Name, Software: s.e.software,
 	}
 	if !s.e.conf.NoCompression {
@@ -117,14 +120,23 @@ func (s *session) start() error {
 	}
 	s.out = newOutbox(ctl, s.cancel)
 	s.out.wrote = s.wrote
-	s.talk = newDialogue(s.out, controlLimit, s.e.respond)
+	s.talk = newDialogue(s.out, controlLimit, s.e.answer)
 	s.out.add(h.Append)
 	for _, x := range s.e.exports {
 		s.goDo(func() error { return x.drive(s) })
 	}
 	s.out.start()
 	s.goDo(func() error { return s.read(ctl) })
+	s.goDo(s.failover)
 	return nil
+}
+
+// clustered reports whether the hub has other nodes. Before the welcome, earlier sessions tell.
+func (s *session) clustered() bool {
+	if s.isReady() {
+		return s.welcome.Features&frame.FeatureNodes != 0
+	}
+	return s.e.clustered
 }
 
 // goDo runs fn beside; its failure ends the session.
@@ -206,6 +218,9 @@ func (s *session) handle(t frame.Type, content []byte) error {
 		close(s.e.up)
 		s.e.up = make(chan struct{})
 		s.e.mu.Unlock()
+		if !s.clustered() && !s.d.t.learned {
+			s.e.learnNodes(nil)
+		}
 	case frame.TypeAccept:
 		a, err := frame.DecodeAccept(content)
 		if err != nil {
@@ -235,6 +250,9 @@ func (s *session) handle(t frame.Type, content []byte) error {
 			r.brief(a)
 		}
 	case frame.TypeAsk:
+		if q, err := frame.DecodeAsk(content); err == nil && s.e.notice(&q) {
+			return nil
+		}
 		return s.talk.request(s.ctx, content, s.goDo)
 	case frame.TypeAnswer:
 		return s.talk.answered(content)

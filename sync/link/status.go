@@ -12,6 +12,7 @@ type EdgeStatus struct {
 	Connected     bool           `json:"connected"`
 	Since         time.Time      `json:"since,omitzero"` // connected or disconnected since
 	URL           string         `json:"url,omitempty"`
+	LearnedURLs   []string       `json:"learned_urls,omitempty"` // of the hub's other nodes
 	HubName       string         `json:"hub_name,omitempty"`
 	HubID         string         `json:"hub_id,omitempty"`
 	HubVersion    string         `json:"hub_version,omitempty"`

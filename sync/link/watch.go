@@ -42,7 +42,19 @@ func (s *silence) tick(packets uint64, due bool) {
 }
 
 // wrote notes that something is written now that the hub has to answer.
-func (s *session) wrote() { s.asked.Store(s.received() + 1) }
+func (s *session) wrote() {
+	s.asked.Store(s.received() + 1)
+	select {
+	case s.written <- struct{}{}:
+	default:
+	}
+}
+
+// ping asks the hub for a sign of life.
+func (s *session) ping() {
+	n := s.pings.Add(1)
+	s.out.add(func(b []byte) []byte { return frame.AppendPing(b, n) })
+}
 
 // received returns how many packets have come from the hub.
 func (s *session) received() uint64 { return s.d.conn.ConnectionStats().PacketsReceived }
@@ -59,14 +71,9 @@ func (s *session) watch() {
 	defer welcome.Stop()
 	var (
 		sil   silence
-		n     uint64
 		older <-chan time.Time
 		ready = s.ready
 	)
-	ping := func() {
-		n++
-		s.out.add(func(b []byte) []byte { return frame.AppendPing(b, n) })
-	}
 	for {
 		select {
 		case <-s.ctx.Done():
@@ -82,7 +89,7 @@ func (s *session) watch() {
 		case <-welcome.C:
 			s.cancel(&frame.Error{Code: frame.CodeTimeout, Text: "the hub did not answer the hello"})
 		case <-older:
-			ping()
+			s.ping()
 		case <-tick.C:
 			packets := s.received()
 			unanswered := s.asked.Load() > packets
@@ -92,7 +99,7 @@ func (s *session) watch() {
 				s.cancel(fmt.Errorf("nothing heard from %s for %v: the network or the hub is down", s.d.t.url, t.Idle))
 				return
 			case sil.owed == probeTicks, sil.owed == watchTicks/2, unanswered && sil.owed > 1:
-				ping()
+				s.ping()
 			}
 		}
 	}

@@ -1,0 +1,154 @@
+package link
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"petiole/sync/frame"
+)
+
+// Silence does not tell a dead node from a slow line. So an edge keeps its connection while it
+// dials the other nodes, and moves only if one of them answers and its own node still does not.
+// It does so only while messages wait: an idle link sends nothing more than to a single hub.
+
+// Fail-over counts ticks, so that a stalled edge does not blame its node.
+const (
+	failoverTicks = 50 // in Timing.Idle: 200 ms each by default
+	pingTicks     = 3  // of silence before a ping, if no packet is due anyway
+	suspectTicks  = 4  // that a packet is overdue before other nodes are dialed
+	spreadTicks   = 3  // over which these attempts start
+)
+
+// falseAlarms limits the handshakes wasted on a line that often pauses, such as a radio that
+// sleeps between readings. The current session owns it.
+type falseAlarms struct {
+	budget *rate.Limiter
+	pause  int // ticks that the last one lasted
+}
+
+func newFalseAlarms() falseAlarms {
+	return falseAlarms{budget: rate.NewLimiter(rate.Every(12*time.Hour), 3)}
+}
+
+func (f *falseAlarms) add(ticks int) {
+	f.budget.Allow()
+	f.pause = ticks
+}
+
+// patience returns how many ticks a packet may be overdue.
+func (f *falseAlarms) patience() int {
+	if f.budget.Tokens() >= 1 {
+		return suspectTicks
+	}
+	return max(suspectTicks, 2*f.pause)
+}
+
+// failover watches the node while messages wait. It returns an error, and sets s.successor, when
+// another node has to take over.
+func (s *session) failover() error {
+	for ready := s.ready; ready != nil || s.clustered(); {
+		for s.ctx.Err() == nil && s.clustered() && s.waits() {
+			if s.successor = s.outwait(); s.successor != nil {
+				return fmt.Errorf("%s does not answer; going on at %s", s.d.t.url, s.successor.t.url)
+			}
+		}
+		select {
+		case <-s.ctx.Done():
+			return nil
+		case <-ready:
+			ready = nil
+		case <-s.written:
+		}
+	}
+	return nil
+}
+
+// outwait returns nil when the node sends a packet, or else a connection to another node.
+func (s *session) outwait() *dialed {
+	step := s.e.conf.Timing.Idle / failoverTicks
+	tick := time.NewTicker(step)
+	defer tick.Stop()
+	stats, ticks := s.d.conn.ConnectionStats(), 0
+	roundTrip := int((stats.SmoothedRTT + 4*stats.MeanDeviation) / step)
+	// silent waits n ticks, or until done. It reports whether the node has sent nothing.
+	silent := func(n int, done func() bool) bool {
+		for ; n > 0 && (done == nil || !done()); n-- {
+			select {
+			case <-s.ctx.Done():
+				return false
+			case <-tick.C:
+			}
+			if ticks++; s.received() != stats.PacketsReceived {
+				return false
+			}
+		}
+		return true
+	}
+	due := func() bool { return s.asked.Load() > stats.PacketsReceived }
+	if !silent(pingTicks+roundTrip, due) || !due() && !s.waits() {
+		return nil
+	}
+	if !due() {
+		s.ping()
+	}
+	if !silent(s.e.alarms.patience()+2*roundTrip, nil) {
+		return nil
+	}
+	found, stop := s.e.dialOthers(s.ctx, s.d.t, spreadTicks*step)
+	defer stop()
+	if silent(failoverTicks, func() bool { return len(found) > 0 }) && len(found) > 0 {
+		s.ping() // the line may have come back just now
+		if silent(2+roundTrip, nil) {
+			return <-found
+		}
+	}
+	if s.ctx.Err() == nil {
+		s.e.alarms.add(ticks)
+	}
+	return nil
+}
+
+// dialOthers makes one attempt to each target until one succeeds. The current target comes last:
+// its name may stand for several nodes. stop closes the connections that were not taken.
+func (e *Edge) dialOthers(ctx context.Context, current *target, spread time.Duration) (found <-chan *dialed, stop func()) {
+	targets := slices.DeleteFunc(e.rotation(current), func(t *target) bool { return t != current && t.backoff > 0 && time.Until(t.next) > 0 })
+	ctx, cancel := context.WithCancel(ctx)
+	conns := make(chan *dialed, len(targets))
+	var wg sync.WaitGroup
+	for i, t := range targets {
+		wg.Go(func() {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(spread * time.Duration(i) / time.Duration(len(targets))):
+			}
+			if d, err := e.dial(ctx, t); err == nil {
+				conns <- d
+				cancel()
+			}
+		})
+	}
+	return conns, func() {
+		cancel()
+		wg.Wait()
+		for len(conns) > 0 {
+			(<-conns).close(&frame.Error{Text: errOvertaken.Error()})
+		}
+	}
+}
+
+// rotation returns all targets in random order, which spreads a lost node's edges, and that node last.
+func (e *Edge) rotation(lost *target) []*target {
+	all := e.allTargets()
+	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	if i := slices.Index(all, lost); i >= 0 {
+		all = append(slices.Delete(all, i, i+1), lost)
+	}
+	return all
+}

@@ -1,0 +1,147 @@
+package link
+
+import (
+	"crypto/tls"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"petiole/sync/frame"
+)
+
+// A node of a cluster tells its edges the URLs of all nodes, on connecting and when they change.
+// The edge stores them, so that it finds the hub after a restart while its configured node is down.
+
+// aboutNodes is the notice with the URLs, separated by blanks.
+const aboutNodes = "nodes"
+
+// nodesKey is the place of the learned URLs among the states of exports.
+const nodesKey = "/hub nodes"
+
+// maxLearned bounds the URLs that an edge learns.
+const maxLearned = 32
+
+// SetNodes tells all edges, now and when they connect, the URLs of the cluster's nodes.
+func (h *Hub) SetNodes(urls []string) {
+	notice := &frame.Ask{About: aboutNodes, Data: []byte(strings.Join(urls, " "))}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.nodes != nil && slices.Equal(h.nodes.Data, notice.Data) {
+		return
+	}
+	h.nodes = notice
+	for _, c := range h.edges {
+		if c.out != nil && c.knowsNodes() {
+			c.out.add(notice.Append)
+		}
+	}
+}
+
+// knowsNodes reports whether the edge knows that a hub may have several nodes.
+func (c *edgeConn) knowsNodes() bool { return c.hello.Features&frame.FeatureNodes != 0 }
+
+// compatible replaces CodeMoved for older edges. They offer anew at once after CodeOrder, but double
+// their delay each time that the offer made no progress. CodeStorage has a fixed delay.
+func (c *edgeConn) compatible(fe frame.Error, progress bool) frame.Error {
+	switch {
+	case fe.Code != frame.CodeMoved || c.knowsNodes():
+	case progress:
+		fe.Code = frame.CodeOrder
+	default:
+		fe.Code, fe.RetryAfter = frame.CodeStorage, 1
+	}
+	return fe
+}
+
+// sendAway ends the connection so that the edge tries another node. An older edge returns to its
+// first URL unless it was refused there.
+func (c *edgeConn) sendAway() {
+	fe := &frame.Error{Code: frame.CodeMoved, Text: ErrIsolated.Error()}
+	if !c.knowsNodes() {
+		fe.Code = frame.CodeBusy
+	}
+	c.cancel(fe)
+}
+
+// storedNodes are learned URLs. They are void when the configured ones change.
+type storedNodes struct {
+	Configured []string `json:"configured"`
+	Learned    []string `json:"learned"`
+}
+
+// loadNodes reads the URLs that earlier runs have learned.
+func (e *Edge) loadNodes() {
+	var stored storedNodes
+	b, err := e.states.Get(nodesKey)
+	if err == nil && b != nil {
+		err = json.Unmarshal(b, &stored)
+	}
+	if err != nil {
+		e.log.Warn("the addresses of the hub's other nodes are lost; the edge learns them again when it connects", "error", err)
+	} else if slices.Equal(stored.Configured, e.conf.URLs) {
+		e.setLearned(stored.Learned)
+	}
+}
+
+// learnNodes replaces the learned URLs and stores them.
+func (e *Edge) learnNodes(urls []string) {
+	learned, changed := e.setLearned(urls)
+	if !changed {
+		return
+	}
+	e.log.Info("the hub has named its other nodes", "urls", strings.Join(learned, " "))
+	b, err := json.Marshal(storedNodes{e.conf.URLs, learned})
+	if err == nil {
+		err = e.states.Put(nodesKey, b)
+	}
+	if err != nil {
+		e.log.Warn("the addresses of the hub's other nodes are not stored; after a restart the edge needs a configured one", "error", err)
+	}
+}
+
+// setLearned replaces the learned targets. It skips URLs that are invalid or configured.
+func (e *Edge) setLearned(urls []string) (learned []string, changed bool) {
+	before := e.allTargets()
+	all := slices.Clone(e.targets)
+	for _, u := range urls[:min(len(urls), maxLearned)] {
+		var t *target
+		if i := slices.IndexFunc(before, func(t *target) bool { return t.url == u }); i >= 0 {
+			t = before[i]
+		} else if t = e.learnedTarget(u); t == nil {
+			continue
+		}
+		if !slices.ContainsFunc(all, func(o *target) bool { return o.addr == t.addr }) {
+			all, learned = append(all, t), append(learned, u)
+		}
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.learned, e.status.LearnedURLs = all[len(e.targets):], learned
+	return learned, !slices.Equal(all, before)
+}
+
+// learnedTarget returns nil for an invalid URL. The node's certificate may name its own host or a
+// configured one: nodes often share a certificate and advertise IP addresses.
+func (e *Edge) learnedTarget(url string) *target {
+	t, err := newTarget(url, &e.conf.TLS)
+	if err != nil {
+		e.log.Debug("the address of a node is not used", "error", err)
+		return nil
+	}
+	t.learned = true
+	own := t.tls.VerifyConnection
+	t.tls.VerifyConnection = func(cs tls.ConnectionState) error {
+		if slices.ContainsFunc(e.targets, func(c *target) bool { return c.tls.VerifyConnection(cs) == nil }) {
+			return nil
+		}
+		return own(cs)
+	}
+	return t
+}
+
+// allTargets returns the configured targets, then the learned ones, in a new slice.
+func (e *Edge) allTargets() []*target {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return slices.Concat(e.targets, e.learned)
+}
