@@ -2,11 +2,12 @@
 // what they may do, who was shut out, and which invitations are open.
 //
 // What the book holds are entries of a key and a document. A change is a few of them, which
-// its [Store] keeps all or none; so they can become records that a cluster replicates.
+// its [Store] keeps all or none; in a cluster [Shared] does.
 package devices
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -31,7 +32,8 @@ type Store interface {
 
 // Book is a hub's book of devices. All methods may be called from any goroutine.
 type Book struct {
-	store   Store
+	store   Store    // of a single hub
+	replica *replica // of a node of a cluster
 	now     func() time.Time
 	writing sync.Mutex // held while a change is decided on and kept
 	closed  bool       // guarded by writing
@@ -45,7 +47,7 @@ func Open(store Store) (*Book, error) {
 	if err := store.Load(func(e Entry) { all = append(all, e) }); err != nil {
 		return nil, fmt.Errorf("invited edges: %w", err)
 	}
-	s, err := (&state{devices: map[string]Device{}, invitations: map[string]Invitation{}}).apply(all)
+	s, err := emptyState().apply(all)
 	if err != nil {
 		return nil, fmt.Errorf("invited edges: %w", err)
 	}
@@ -54,7 +56,7 @@ func Open(store Store) (*Book, error) {
 }
 
 // Close waits for a change that is under way, and refuses others. Another book may be opened
-// then: it would not know what this one still does.
+// then: it would not know what this one still does. A shared book needs no Close.
 func (b *Book) Close() {
 	b.writing.Lock()
 	defer b.writing.Unlock()
@@ -63,6 +65,9 @@ func (b *Book) Close() {
 
 // change keeps what decide returns, and has it count.
 func (b *Book) change(decide func(s *state, now time.Time) ([]Entry, error)) error {
+	if b.replica != nil {
+		return b.changeShared(context.Background(), decide)
+	}
 	b.writing.Lock()
 	defer b.writing.Unlock()
 	if b.closed {
@@ -145,6 +150,7 @@ func (b *Book) invite(whom func(*state, time.Time) ([]Request, error)) ([]Invite
 		if err != nil {
 			return nil, err
 		}
+		made = nil // of an attempt that met a conflict
 		changes := s.forget(now)
 		for _, r := range requests {
 			if err := CheckName(r.Name); err != nil {

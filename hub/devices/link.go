@@ -14,6 +14,10 @@ type edges struct{ b *Book }
 // Find implements [link.Devices].
 func (e edges) Find(key string) (*link.Invited, error) {
 	d, err := e.b.Find(key)
+	if d == nil { // it may have joined at another node just now
+		e.b.Sync()
+		d, err = e.b.Find(key)
+	}
 	if d == nil || err != nil {
 		return nil, err
 	}

@@ -76,6 +76,10 @@ type state struct {
 	unused      map[string][]string   // hashes of invitations neither used nor withdrawn, by name
 }
 
+func emptyState() *state {
+	return &state{devices: map[string]Device{}, invitations: map[string]Invitation{}}
+}
+
 func entry(key string, v any) Entry {
 	b, _ := json.Marshal(v) // of texts and times
 	return Entry{key, b}

@@ -1,0 +1,206 @@
+package devices
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+)
+
+// Shared holds the entries for all nodes of a cluster. A node decides on a change by one version,
+// and the change counts only if that is still the latest. So an invitation works once in all.
+type Shared interface {
+	// Sync waits until this node has all changes that were made before the call.
+	Sync(context.Context) error
+	// Version returns the version that this node has; 0 before the first change.
+	Version() uint64
+	// Entries returns a new map of the entries that this node has, and their version.
+	Entries() (map[string][]byte, uint64)
+	// Swap makes all changes, or none and returns [ErrConflict] if version is not the latest.
+	Swap(ctx context.Context, version uint64, changes []Entry) error
+}
+
+// ErrConflict says that another node has changed the book meanwhile.
+var ErrConflict = errors.New("another node has changed the invited edges")
+
+// Both waits for a majority end before an edge gives up its hello.
+const (
+	changeTimeout = 8 * time.Second
+	syncTimeout   = 2 * time.Second
+)
+
+// adoptedKey, with a digest of a single hub's entries, notes that the cluster has them.
+const adoptedKey = "adopted/"
+
+// SharedOptions are what the book of a cluster's node is made of.
+type SharedOptions struct {
+	Shared Shared
+	// Former is the store that the node used as a single hub. Its entries count on this node at
+	// once, and on all after [Book.Adopt].
+	Former Store
+	// Changed is called with the former account of a device that has changed. It must not block.
+	Changed func(account string)
+	Log     *slog.Logger
+}
+
+// replica is a book's copy of the shared entries.
+type replica struct {
+	SharedOptions
+	former  []Entry // the last one marks them as adopted
+	writing chan struct{}
+
+	mu      sync.Mutex
+	entries map[string][]byte // in the book's state; nil before the first refresh
+	view    view
+}
+
+// view is the book at one version.
+type view struct {
+	state     *state
+	version   uint64
+	unadopted []Entry // in state, and not in the cluster yet
+}
+
+// OpenShared returns the book of a cluster's node. It needs no majority.
+func OpenShared(o SharedOptions) (*Book, error) {
+	r := &replica{SharedOptions: o, writing: make(chan struct{}, 1), view: view{state: emptyState()}}
+	sum := sha256.New()
+	if err := o.Former.Load(func(e Entry) {
+		r.former = append(r.former, e)
+		fmt.Fprintf(sum, "%q%q", e.Key, e.Value)
+	}); err != nil {
+		return nil, fmt.Errorf("invited edges: %w", err)
+	}
+	if len(r.former) > 0 {
+		r.former = append(r.former, entry(fmt.Sprintf("%s%x", adoptedKey, sum.Sum(nil)[:12]), true))
+	}
+	b := &Book{replica: r, now: time.Now}
+	if _, err := b.refresh(); err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+// Refresh applies the changes that have reached this node.
+func (b *Book) Refresh() error {
+	_, err := b.refresh()
+	return err
+}
+
+// Sync applies all changes that were made before the call. It does nothing on a single hub, and
+// gives up soon without a majority.
+func (b *Book) Sync() {
+	if b.replica == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), syncTimeout)
+	defer cancel()
+	if err := errors.Join(b.replica.Shared.Sync(ctx), b.Refresh()); err != nil {
+		b.replica.Log.Debug("this node may not know all invited edges", "error", err)
+	}
+}
+
+// Adopt gives the cluster the entries of the former single hub, unless it has them.
+func (b *Book) Adopt(ctx context.Context) error {
+	if v, err := b.refresh(); err != nil || len(v.unadopted) == 0 {
+		return err
+	}
+	return b.changeShared(ctx, func(*state, time.Time) ([]Entry, error) { return nil, nil })
+}
+
+func (b *Book) refresh() (view, error) {
+	r := b.replica
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.entries != nil && r.Shared.Version() == r.view.version {
+		return r.view, nil
+	}
+	entries, version := r.Shared.Entries()
+	unadopted := r.addFormer(entries)
+	before := r.view.state
+	next, err := before.apply(difference(r.entries, entries))
+	if err != nil {
+		return view{}, fmt.Errorf("invited edges: %w", err)
+	}
+	r.entries, r.view = entries, view{next, version, unadopted}
+	b.state.Store(next)
+	for name, was := range before.devices {
+		if is := next.devices[name]; is.Key != was.Key || !is.Revoked.Equal(was.Revoked) || !is.Joined.Equal(was.Joined) {
+			r.Changed(was.Account)
+		}
+	}
+	return r.view, nil
+}
+
+// addFormer adds the single hub's entries that the cluster has yet to adopt, and returns them.
+func (r *replica) addFormer(entries map[string][]byte) (added []Entry) {
+	if len(r.former) == 0 || entries[r.former[len(r.former)-1].Key] != nil {
+		return nil
+	}
+	for _, e := range r.former {
+		if has := entries[e.Key]; has == nil {
+			entries[e.Key], added = e.Value, append(added, e)
+		} else if !bytes.Equal(has, e.Value) {
+			r.Log.Warn("the cluster has an invited edge of the same name as this node had alone, and keeps its own; invite the other one under a new name", "entry", e.Key)
+		}
+	}
+	return added
+}
+
+// difference returns the changes that lead from one set of entries to another.
+func difference(from, to map[string][]byte) (changes []Entry) {
+	for key, value := range to {
+		if !bytes.Equal(from[key], value) {
+			changes = append(changes, Entry{key, value})
+		}
+	}
+	for key := range from {
+		if to[key] == nil {
+			changes = append(changes, Entry{Key: key})
+		}
+	}
+	return changes
+}
+
+// changeShared is change in a cluster. It calls decide again after a conflict.
+func (b *Book) changeShared(ctx context.Context, decide func(*state, time.Time) ([]Entry, error)) error {
+	r := b.replica
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	select {
+	case r.writing <- struct{}{}:
+		defer func() { <-r.writing }()
+	case <-ctx.Done():
+	}
+	for ctx.Err() == nil {
+		if err := r.Shared.Sync(ctx); err != nil {
+			return unconfirmed(err)
+		}
+		v, err := b.refresh()
+		if err != nil {
+			return err
+		}
+		changes := v.unadopted
+		if len(changes) == 0 {
+			if changes, err = decide(v.state, b.now().Round(0)); err != nil || len(changes) == 0 {
+				return err
+			}
+		}
+		switch err := r.Shared.Swap(ctx, v.version, changes); {
+		case err == nil && len(v.unadopted) == 0:
+			b.Sync()
+			return nil
+		case err != nil && !errors.Is(err, ErrConflict):
+			return unconfirmed(err)
+		}
+	}
+	return unconfirmed(ctx.Err())
+}
+
+func unconfirmed(err error) error {
+	return fmt.Errorf("the cluster has not confirmed the change (%w): try again when `hub status` shows a majority of its nodes", err)
+}
