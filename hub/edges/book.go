@@ -28,6 +28,10 @@ type Options struct {
 	Refused func(device string) string
 	// Devices returns the edges that were invited (nil: there are none).
 	Devices func() []devices.Device
+	// Buckets store the book (nil: those of Engine).
+	Buckets Buckets
+	// Started is since when edges can connect (zero: now).
+	Started time.Time
 	Log     *slog.Logger
 }
 
@@ -58,9 +62,9 @@ type Book struct {
 	cancel  context.CancelFunc
 	done    chan struct{}
 
-	writing sync.Mutex // held while buckets are written
-	shelves map[string]*shelf
-	beat    time.Time // when the hub noted last that it runs
+	writing sync.Mutex           // held while buckets are written
+	failed  map[string]time.Time // when trouble with an account's bucket was logged
+	beat    time.Time            // when the hub noted last that it runs
 
 	mu      sync.Mutex // guards what follows, and is held without I/O
 	stopped time.Time  // when the hub was last known to run before
@@ -92,19 +96,36 @@ func Open(o Options) *Book {
 func newBook(o Options, now time.Time) *Book {
 	b := &Book{
 		o: o, log: o.Log, started: now, done: make(chan struct{}), budget: rate.NewLimiter(writeRate, writeBurst),
-		shelves: map[string]*shelf{}, edges: map[id]*entry{},
+		failed: map[string]time.Time{}, edges: map[id]*entry{},
 	}
 	if b.log == nil {
 		b.log = slog.New(slog.DiscardHandler)
 	}
+	if o.Buckets == nil {
+		b.o.Buckets = localBuckets{o.Engine, map[string]*jetstream.Stream{}}
+	}
 	b.load()
+	if !o.Started.IsZero() {
+		b.started = o.Started
+	}
+	if b.stopped.After(b.started) { // another node kept the book meanwhile
+		b.stopped = time.Time{}
+	}
 	return b
+}
+
+// Peek returns the report of a book that is read for this purpose, and never written.
+func Peek(o Options) fleet.Report { return newBook(o, time.Now()).Report() }
+
+// Abandon stops without writing, because another node keeps the book.
+func (b *Book) Abandon() {
+	b.cancel()
+	<-b.done
 }
 
 // Close notes how the edges are, and stops.
 func (b *Book) Close() {
-	b.cancel()
-	<-b.done
+	b.Abandon()
 	now := time.Now()
 	b.look(now, 0)
 	b.writing.Lock()

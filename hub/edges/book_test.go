@@ -210,7 +210,7 @@ func TestClockWasAhead(t *testing.T) {
 func TestBucketIsMadeAnew(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, edge("a", 0))
 	h.pass(10*time.Second, lookEvery)
-	st, _ := h.engine.Stream(stream)
+	st, _ := h.engine.Stream(Stream)
 	if err := st.Delete(); err != nil {
 		t.Fatal(err)
 	}
@@ -232,10 +232,10 @@ func TestLimitedAccounts(t *testing.T) {
 		h.edges = append(h.edges, e)
 	}
 	h.pass(10*time.Second, lookEvery)
-	if _, ok := h.engine.StreamOf("NORTH", stream); ok {
+	if _, ok := h.engine.StreamOf("NORTH", Stream); ok {
 		t.Error("the bucket takes the place of the account's only stream")
 	}
-	if _, ok := h.engine.StreamOf("SOUTH", stream); !ok {
+	if _, ok := h.engine.StreamOf("SOUTH", Stream); !ok {
 		t.Error("the other account has no bucket")
 	}
 	if _, err := h.bucket(t).Get(t.Context(), "NORTH.till.UTILL"); err != nil {
@@ -375,7 +375,7 @@ func (anySink) Open(context.Context, *link.Identity, *frame.Offer) (link.Target,
 
 func TestGuard(t *testing.T) {
 	s := Guard(anySink{})
-	if _, err := s.Open(t.Context(), nil, &frame.Offer{To: stream}); err == nil {
+	if _, err := s.Open(t.Context(), nil, &frame.Offer{To: Stream}); err == nil {
 		t.Error("an edge may write the bucket")
 	}
 	if _, err := s.Open(t.Context(), nil, &frame.Offer{To: "SALES"}); err != nil {
@@ -395,16 +395,16 @@ func TestManyEdges(t *testing.T) {
 	h := startHub(t, filepath.Join(t.TempDir(), "hub"), noon, all...)
 	h.pass(time.Minute, 10*time.Second)
 	written := func() uint64 {
-		st, _ := h.engine.Stream(stream)
+		st, _ := h.engine.Stream(Stream)
 		return st.DurableState().Last
 	}
 	size := func() (n uint64) {
-		st, _ := h.engine.Stream(stream)
+		st, _ := h.engine.Stream(Stream)
 		_ = st.Range(1, func(m storage.Message) bool { n += uint64(len(m.Data)); return true })
 		return n / st.DurableState().Msgs
 	}
 	h.pass(5*time.Minute, 20*time.Second) // all are written by then
-	if st, _ := h.engine.Stream(stream); st.DurableState().Msgs != many+1 {
+	if st, _ := h.engine.Stream(Stream); st.DurableState().Msgs != many+1 {
 		t.Fatalf("the bucket has %d keys", st.DurableState().Msgs)
 	}
 	first, began := written(), time.Now()

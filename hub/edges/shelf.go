@@ -12,8 +12,6 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/command"
-	"petiole/storage"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 )
@@ -23,27 +21,15 @@ import (
 // account that every hub has, behind its name.
 const Bucket = "petiole-edges"
 
+// Stream is the name of the bucket's stream.
+const Stream = "KV_" + Bucket
+
 const (
-	stream = "KV_" + Bucket
-	space  = "$KV." + Bucket + "."
+	space = "$KV." + Bucket + "."
 	// mark is the metadata key that tells the hub's bucket from one of that name that somebody
 	// else has made.
 	mark = "petiole.edges"
 )
-
-// The hub writes as an edge does that exports to the stream: many keys are one record, and
-// nobody can publish there.
-const writer = "hub"
-
-var life = [16]byte([]byte(Bucket + "\x00\x00\x00"))
-
-// shelf is the bucket of one account.
-type shelf struct {
-	stream *jetstream.Stream
-	at     command.Position // what comes next follows on it
-	links  frame.Chainer
-	failed time.Time // when it was last told that it cannot be written
-}
 
 // retell is after how long trouble with a bucket is logged again.
 const retell = time.Hour
@@ -68,25 +54,20 @@ func (b *Book) put(account string, now time.Time, list []change) error {
 	if home != account {
 		behind = tokens(account) + "."
 	}
-	s := b.shelves[home]
-	if s == nil {
-		s = &shelf{}
-		b.shelves[home] = s
+	records := make([]Record, len(list))
+	for i, c := range list {
+		records[i] = Record{behind + c.key, now, c.value}
 	}
-	err := s.open(b.o.Engine, home)
-	if err == nil {
-		err = s.write(b.o.Engine, now, space+behind, list)
-	}
+	err := b.o.Buckets.Write(home, records)
 	if err == nil {
 		return nil
 	}
-	s.stream = nil
 	if errors.Is(err, api.ErrStreamNotFound) { // somebody has deleted it
 		b.anew()
 		return err
 	}
-	if !errors.Is(err, jetstream.ErrClosed) && now.Sub(s.failed) > retell {
-		s.failed = now
+	if !errors.Is(err, jetstream.ErrClosed) && now.Sub(b.failed[home]) > retell {
+		b.failed[home] = now
 		b.log.Warn("how the edges fare is not kept; the hub tells it as long as it runs", "bucket", accounts.Label(home, Bucket), "error", err)
 	}
 	return err
@@ -101,99 +82,15 @@ func (b *Book) anew() {
 	}
 }
 
-// open finds the stream, or makes it.
-func (s *shelf) open(e *jetstream.Engine, account string) error {
-	if s.stream != nil {
-		if now, ok := e.StreamOf(account, stream); !ok || now != s.stream {
-			return api.ErrStreamNotFound
-		}
-		return s.close()
-	}
-	cfg := api.StreamConfig{
-		Name: stream, Description: "How the edges fare. Written by the hub.",
-		MaxMsgsPer: 1, Discard: api.DiscardNew, AllowDirect: true, DenyDelete: true, DenyPurge: true, Replicas: 1,
-		Metadata: map[string]string{jetstream.MetaIngest: "true", mark: "true"},
-	}
-	st, err := e.EnsureStreamOf(account, cfg)
-	if err != nil {
-		return err
-	}
-	if !ours(st) {
-		return fmt.Errorf("there is another bucket of that name: give it another one")
-	}
-	pos, _, err := st.DurablePosition(writer, life)
-	if err != nil {
-		return err
-	}
-	s.stream, s.at = st, pos
-	return s.close()
-}
-
-func ours(st *jetstream.Stream) bool {
-	return st.Name() == stream && st.Config().Metadata[mark] == "true"
-}
-
-// close takes away the subjects that somebody has given the stream, and with them the way for
-// clients to write it.
-func (s *shelf) close() error {
-	if len(s.stream.Config().Subjects) == 0 {
-		return nil
-	}
-	return s.stream.Reconfigure(func(c *api.StreamConfig) { c.Subjects = nil })
-}
-
-// deleted is the header of a key that is there no more (ADR-8).
-var deleted = []byte("NATS/1.0\r\nKV-Operation: DEL\r\n\r\n")
-
-func (s *shelf) write(e *jetstream.Engine, now time.Time, space string, list []change) error {
-	in := command.Ingest{
-		Edge: writer, UID: life, Incarnation: s.at.Incarnation, Base: 1,
-		First: s.at.Through + 1, PrevChain: s.at.Chain,
-	}
-	if in.Incarnation == 0 {
-		in.Incarnation = 1
-		in.PrevChain = command.Seed(life, in.Incarnation, in.Base)
-	}
-	chain, seq := frame.Chain(in.PrevChain), s.at.Through
-	for _, c := range list {
-		m := command.IngestMsg{Seq: seq + 1, Time: now.UnixNano(), Subject: space + c.key, Data: c.value}
-		if c.value == nil {
-			m.Header = deleted
-		}
-		in.Msgs = append(in.Msgs, m)
-		chain, seq = s.links.Msg(chain, m.Seq, m.Subject, m.Header, m.Data), m.Seq
-	}
-	in.Through, in.Chain = seq, chain
-	type outcome struct {
-		at  command.Position
-		err error
-	}
-	done := make(chan outcome, 1)
-	s.stream.Ingest(&in, func(at command.Position, err error) { done <- outcome{at, err} })
-	e.Kick()
-	o := <-done // the engine always answers
-	if o.err == nil && o.at.Through != in.Through {
-		o.err = errors.New("the bucket has no room for all of it")
-	}
-	s.at = o.at
-	return o.err
-}
-
 // load reads all buckets.
 func (b *Book) load() {
-	for _, st := range b.o.Engine.Streams() {
-		if !ours(st) {
-			continue
-		}
-		err := st.Range(1, func(m storage.Message) bool {
-			at := time.Unix(0, m.Time)
-			if key, ok := strings.CutPrefix(m.Subject, space); ok && len(m.Header) == 0 {
-				b.read(st.Account(), key, at, m.Data)
-			}
-			return true
-		})
-		if err != nil {
-			b.log.Warn("some of the edges are not remembered", "bucket", accounts.Label(st.Account(), Bucket), "error", err)
+	all, err := b.o.Buckets.Read()
+	if err != nil {
+		b.log.Warn("some of the edges are not remembered", "error", err)
+	}
+	for account, records := range all {
+		for _, r := range records {
+			b.read(account, r.Key, r.Time, r.Value)
 		}
 	}
 	for _, e := range b.edges {
@@ -267,8 +164,8 @@ type guard struct{ link.Sink }
 
 // Open implements [link.Sink].
 func (g guard) Open(ctx context.Context, id *link.Identity, o *frame.Offer) (link.Target, error) {
-	if o.To == stream {
-		return nil, &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf("stream %q is written by the hub alone: export to another one", stream)}
+	if o.To == Stream {
+		return nil, &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf("stream %q is written by the hub alone: export to another one", Stream)}
 	}
 	return g.Sink.Open(ctx, id, o)
 }

@@ -56,6 +56,7 @@ type Edge struct {
 	Account string `json:"account,omitempty"`
 	Version string `json:"version,omitempty"`
 	Address string `json:"addr,omitempty"`
+	Node    string `json:"node,omitempty"` // of a cluster, to which it is or was connected
 
 	Online bool          `json:"online"`
 	Seen   time.Time     `json:"seen"` // last heard of; by the hub's clock

@@ -1,0 +1,138 @@
+package edges
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"petiole/internal/accounts"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/storage"
+	"petiole/sync/frame"
+)
+
+// Record is a value of a bucket.
+type Record struct {
+	Key   string    `json:"key"`
+	Time  time.Time `json:"time"`
+	Value []byte    `json:"value"` // nil deletes the key
+}
+
+// Buckets are where a book is stored.
+type Buckets interface {
+	// Read returns the records of each account's bucket; with an error, those that are readable.
+	Read() (map[string][]Record, error)
+	// Write stores records durably, all or none, and creates the bucket if need be. It returns
+	// [api.ErrStreamNotFound] once if the bucket was deleted since the last call.
+	Write(account string, records []Record) error
+}
+
+// localBuckets are those of an engine.
+type localBuckets struct {
+	engine  *jetstream.Engine
+	written map[string]*jetstream.Stream // by account
+}
+
+// Read implements Buckets.
+func (l localBuckets) Read() (map[string][]Record, error) {
+	all := map[string][]Record{}
+	var errs []error
+	for _, st := range l.engine.Streams() {
+		if cfg := st.Config(); IsBucket(&cfg) {
+			records, err := ReadBucket(st)
+			all[st.Account()], errs = records, append(errs, err)
+		}
+	}
+	return all, errors.Join(errs...)
+}
+
+// Write implements Buckets.
+func (l localBuckets) Write(account string, records []Record) error {
+	if now, _ := l.engine.StreamOf(account, Stream); l.written[account] != nil && l.written[account] != now {
+		delete(l.written, account)
+		return api.ErrStreamNotFound
+	}
+	st, err := l.engine.EnsureStreamOf(account, BucketConfig())
+	if err != nil {
+		return err
+	}
+	l.written[account] = st
+	return WriteBucket(l.engine, st, records)
+}
+
+// BucketConfig returns the configuration of a bucket's stream.
+func BucketConfig() api.StreamConfig {
+	return api.StreamConfig{
+		Name: Stream, Description: "How the edges fare. Written by the hub.",
+		MaxMsgsPer: 1, Discard: api.DiscardNew, AllowDirect: true, DenyDelete: true, DenyPurge: true, Replicas: 1,
+		Metadata: map[string]string{jetstream.MetaIngest: "true", mark: "true"},
+	}
+}
+
+// IsBucket reports whether a stream is the hub's bucket, and not a user's of the same name.
+func IsBucket(cfg *api.StreamConfig) bool { return cfg.Name == Stream && cfg.Metadata[mark] == "true" }
+
+// ReadBucket returns the keys that are not deleted.
+func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
+	err = st.Range(1, func(m storage.Message) bool {
+		if key, ok := strings.CutPrefix(m.Subject, space); ok && len(m.Header) == 0 {
+			records = append(records, Record{strings.Clone(key), time.Unix(0, m.Time), append([]byte{}, m.Data...)})
+		}
+		return true
+	})
+	if err != nil {
+		err = fmt.Errorf("bucket %s: %w", accounts.Label(st.Account(), Bucket), err)
+	}
+	return records, err
+}
+
+// The hub writes like an edge that exports to the stream: many keys are one record, and the
+// stream needs no subjects.
+const writer = "hub"
+
+var life = [16]byte([]byte(Bucket + "\x00\x00\x00"))
+
+// deleted is the header of a deleted key (ADR-8).
+var deleted = []byte("NATS/1.0\r\nKV-Operation: DEL\r\n\r\n")
+
+// WriteBucket stores records in a stream that this node leads. Of overlapping calls one may fail.
+func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) error {
+	cfg := st.Config()
+	if !IsBucket(&cfg) {
+		return errors.New("there is another bucket of that name: give it another one")
+	}
+	if len(cfg.Subjects) > 0 { // clients could write it
+		if err := st.Reconfigure(func(c *api.StreamConfig) { c.Subjects = nil }); err != nil {
+			return err
+		}
+	}
+	at, known := st.Position(writer, life)
+	if !known {
+		at = command.Position{Incarnation: 1, Chain: command.Seed(life, 1, 1)}
+	}
+	in := command.Ingest{
+		Edge: writer, UID: life, Incarnation: at.Incarnation, Base: 1,
+		First: at.Through + 1, Through: at.Through, PrevChain: at.Chain, Chain: at.Chain,
+	}
+	var links frame.Chainer
+	for _, r := range records {
+		in.Through++
+		m := command.IngestMsg{Seq: in.Through, Time: r.Time.UnixNano(), Subject: space + r.Key, Data: r.Value}
+		if r.Value == nil {
+			m.Header = deleted
+		}
+		in.Msgs, in.Chain = append(in.Msgs, m), links.Msg(in.Chain, m.Seq, m.Subject, m.Header, m.Data)
+	}
+	done := make(chan error, 1)
+	st.Ingest(&in, func(at command.Position, err error) {
+		if err == nil && at.Chain != in.Chain {
+			err = errors.New("the bucket has not taken all of it")
+		}
+		done <- err
+	})
+	e.Kick()
+	return <-done // the engine always answers
+}
