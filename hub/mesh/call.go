@@ -57,10 +57,6 @@ func notConnected(node string) error {
 	return fmt.Errorf("%w: node %q is not connected", ErrNotSent, node)
 }
 
-const settleService = "mesh.settle"
-
-func settled(context.Context, string, []byte) ([]byte, error) { return nil, nil }
-
 // Settle waits until every connected node has this node's present interest, or is gone. A silent
 // node delays it by up to Timing.Silence.
 func (m *Mesh) Settle(ctx context.Context) error {
@@ -71,11 +67,7 @@ func (m *Mesh) Settle(ctx context.Context) error {
 		if !n.complete() { // it gets all interest before it sees this node come up
 			continue
 		}
-		wg.Go(func() {
-			if _, err := n.calls.Call(ctx, settleService, nil); err != nil && !n.Gone() {
-				errs[i] = fmt.Errorf("announce interest to node %q: %w", n.hello.Name, err)
-			}
-		})
+		wg.Go(func() { errs[i] = n.calls.Barrier(ctx) })
 	}
 	wg.Wait()
 	return errors.Join(errs...)

@@ -19,7 +19,7 @@ func (m *Mesh) RouteNames() (names []string, all bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	all = true
-	for _, r := range m.o.Routes {
+	for _, r := range m.routes {
 		if name := m.reached[r.Addr]; name == "" {
 			all = false
 		} else if name != m.o.Name {
@@ -30,34 +30,62 @@ func (m *Mesh) RouteNames() (names []string, all bool) {
 	return slices.Compact(names), all
 }
 
-// connect starts a goroutine for each route that has none.
-func (m *Mesh) connect(routes []Route, configured bool) {
+// SetRoutes replaces the configured routes of a started mesh. The node of a removed route stays
+// connected, as a discovered one.
+func (m *Mesh) SetRoutes(routes []Route) {
 	m.mu.Lock()
-	defer m.mu.Unlock()
+	m.routes = slices.Clone(routes)
+	m.mu.Unlock()
 	for _, r := range routes {
-		if m.closed || m.dialled[r.Addr] {
-			continue
-		}
-		m.dialled[r.Addr] = true
-		m.wg.Go(func() {
-			m.keep(r, configured)
-			m.mu.Lock()
-			defer m.mu.Unlock()
-			delete(m.dialled, r.Addr)
-			delete(m.trouble, r.Addr)
-			if !configured {
-				delete(m.reached, r.Addr)
-			}
-		})
+		m.connect(r.Addr)
 	}
 }
 
-// keep connects to a route, and again whenever its node has gone. It gives up on a discovered
+// connect starts the goroutine of an address, unless it has one.
+func (m *Mesh) connect(addr string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.closed && !m.dialled[addr] && m.o.Listen != "" {
+		m.dialled[addr] = true
+		m.wg.Go(func() { m.keep(addr) })
+	}
+}
+
+// route returns the route of an address. A discovered one has the credentials of the first
+// configured one, because this node may know its own password only as a hash.
+func (m *Mesh) route(addr string) (r Route, configured bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	i := slices.IndexFunc(m.routes, func(r Route) bool { return r.Addr == addr })
+	if len(m.routes) > 0 {
+		r = m.routes[max(i, 0)]
+	}
+	r.Addr = addr
+	return r, i >= 0
+}
+
+// release marks that an address has no goroutine any more.
+func (m *Mesh) release(addr string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.dialled, addr)
+	delete(m.trouble, addr)
+	if m.reached[addr] != m.o.Name {
+		delete(m.reached, addr)
+	}
+}
+
+// keep connects to an address, and again whenever its node has gone. It gives up on a discovered
 // address after Timing.Forget.
-func (m *Mesh) keep(r Route, configured bool) {
-	host, _, _ := net.SplitHostPort(r.Addr)
+func (m *Mesh) keep(addr string) {
+	defer m.release(addr)
+	host, _, _ := net.SplitHostPort(addr)
 	var logged time.Time
-	for seen := time.Now(); configured || time.Since(seen) <= m.o.Timing.Forget; {
+	for seen := time.Now(); ; {
+		r, configured := m.route(addr)
+		if !configured && time.Since(seen) > m.o.Timing.Forget {
+			return
+		}
 		found, err := m.dial(r)
 		if m.ctx.Err() != nil {
 			return

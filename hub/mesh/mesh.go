@@ -36,7 +36,7 @@ type (
 	Timing = peering.Timing
 )
 
-// Options configure a node. Broker, Interest, Listen, Name and ID are required.
+// Options configure a node. Broker, Interest, Name and ID are required.
 type Options struct {
 	Broker   *broker.Server
 	Interest *Interest // that of the broker
@@ -47,7 +47,7 @@ type Options struct {
 	Hello func() []byte
 
 	Network   Network  // nil: TCP
-	Listen    string   // "host:port"
+	Listen    string   // "host:port"; empty: a cluster of one, which neither listens nor dials
 	Advertise string   // where other nodes reach this one, if not where it seems to be
 	Routes    []Route  // nodes to connect to; the others are learned from them
 	ClientURL []string // "host:port" of this node's client listener, for clients of the others
@@ -92,6 +92,7 @@ type Mesh struct {
 
 	mu      sync.Mutex
 	closed  bool
+	routes  []Route
 	nodes   map[string]*node // with a control lane, by id
 	events  []event
 	dialled map[string]bool   // addresses that have a goroutine
@@ -113,10 +114,10 @@ func New(o Options) *Mesh {
 		o.Lookup = net.DefaultResolver.LookupHost
 	}
 	m := &Mesh{
-		o: o, log: e.Log, endpoint: e, wake: make(chan struct{}, 1), acceptors: map[string]func(string, net.Conn){},
+		o: o, routes: o.Routes, log: e.Log, endpoint: e, wake: make(chan struct{}, 1), acceptors: map[string]func(string, net.Conn){},
 		nodes: map[string]*node{}, dialled: map[string]bool{}, reached: map[string]string{}, trouble: map[string]string{},
 	}
-	m.services = peering.Services{settleService: settled, dialService: m.dialBack}
+	m.services = peering.Services{dialService: m.dialBack}
 	m.up.Store(&map[string]*node{})
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m
@@ -127,12 +128,15 @@ func (m *Mesh) SetClientURL(urls []string) { m.o.ClientURL = urls }
 
 // Start listens and begins to connect. The node serves without the others meanwhile.
 func (m *Mesh) Start() error {
+	if m.o.Listen == "" {
+		return nil
+	}
 	if err := m.endpoint.Listen(m.o.Listen); err != nil {
 		return fmt.Errorf("listen for nodes of the cluster on %s: %w", m.o.Listen, err)
 	}
 	m.tellClients()
 	m.wg.Go(m.notify)
-	m.connect(m.o.Routes, true)
+	m.SetRoutes(m.o.Routes)
 	m.wg.Go(func() { m.endpoint.Accept(m.ctx, m.admit) })
 	return nil
 }
@@ -140,7 +144,7 @@ func (m *Mesh) Start() error {
 // Name returns this node's name.
 func (m *Mesh) Name() string { return m.o.Name }
 
-// Addr returns the address listened on.
+// Addr returns the address listened on, or nil.
 func (m *Mesh) Addr() net.Addr { return m.endpoint.Addr() }
 
 // Leave tells the other nodes that this one takes no more clients.

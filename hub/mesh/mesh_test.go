@@ -261,8 +261,8 @@ func TestBothConnect(t *testing.T) {
 	for range 10 {
 		a, b := start(t, "a", nil), start(t, "b", nil)
 		for _, to := range []*member{a, b} {
-			a.connect([]Route{{Addr: to.Addr().String()}}, true)
-			b.connect([]Route{{Addr: to.Addr().String()}}, true)
+			a.connect(to.Addr().String())
+			b.connect(to.Addr().String())
 		}
 		whole(t, a, b)
 		nc, other := a.client(), b.client()

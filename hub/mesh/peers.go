@@ -191,7 +191,7 @@ func (m *Mesh) gossip() {
 func (m *Mesh) discover(doc nodes) {
 	for _, a := range doc.Nodes {
 		if a.ID != m.o.ID && m.node(a.ID) == nil {
-			m.connect([]Route{{Addr: a.Addr}}, false)
+			m.connect(a.Addr)
 		}
 	}
 }

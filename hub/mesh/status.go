@@ -9,12 +9,16 @@ import (
 
 // Status returns what this node knows of the others.
 func (m *Mesh) Status() admin.Cluster {
-	st := admin.Cluster{Name: m.o.Cluster, Addr: m.Addr().String(), Nodes: []admin.ClusterNode{}}
+	st := admin.Cluster{Name: m.o.Cluster, Nodes: []admin.ClusterNode{}}
+	if addr := m.Addr(); addr != nil {
+		st.Addr = addr.String()
+	}
 	for _, n := range sorted(*m.up.Load()) {
 		st.Nodes = append(st.Nodes, admin.ClusterNode{
 			Name: n.hello.Name, ID: n.hello.ID, Version: n.hello.Software, Addr: n.hello.Addr, Since: n.since,
 			RTT: n.control.RTT(), Leaving: n.leaving.Load(), Dialled: n.target != nil, Subscriptions: n.subs.Len(),
 			InMsgs: n.inbox.Msgs.Load(), InBytes: n.inbox.Octets.Load(), OutMsgs: n.sent.Msgs.Load(), OutBytes: n.sent.Octets.Load(),
+			Dropped: n.sent.Dropped.Load(),
 		})
 	}
 	m.mu.Lock()

@@ -26,6 +26,7 @@ type ClusterNode struct {
 	InBytes       uint64        `json:"in_bytes"`
 	OutMsgs       uint64        `json:"out_msgs"`
 	OutBytes      uint64        `json:"out_bytes"`
+	Dropped       uint64        `json:"dropped_msgs,omitempty"` // because it did not keep up
 }
 
 // MissingNode is where a node should be.

@@ -45,6 +45,9 @@ const (
 )
 
 func (s Services) run(ctx context.Context, from, name string, req []byte) answer {
+	if name == barrierService {
+		return answer{}
+	}
 	serve := s[name]
 	if serve == nil {
 		return answer{noService, []byte(name)}
@@ -123,7 +126,7 @@ func (c *Calls) Call(ctx context.Context, service string, req []byte) ([]byte, e
 	}
 	id, done := c.expect()
 	defer c.takeWaiter(id)
-	if !c.out.Offer(maxPendingCalls, func(dst []byte) []byte {
+	if c.life.Err() != nil || !c.out.Offer(maxPendingCalls, func(dst []byte) []byte {
 		at := len(dst)
 		dst = binary.AppendUvarint(binary.AppendUvarint(beginFrame(dst, typeCall), id), uint64(timeout))
 		return endFrame(append(appendText(dst, service), req...), at)
@@ -142,6 +145,17 @@ func (c *Calls) Call(ctx context.Context, service string, req []byte) ([]byte, e
 		}
 		return nil, fmt.Errorf("%w: the connection to %s has ended", ErrUnknown, c.peer)
 	}
+}
+
+// barrierService answers at once. Every node has it.
+const barrierService = "barrier"
+
+// Barrier waits until the peer has processed all frames that are queued now, or is gone.
+func (c *Calls) Barrier(ctx context.Context) error {
+	if _, err := c.Call(ctx, barrierService, nil); err != nil && c.life.Err() == nil {
+		return fmt.Errorf("wait for %s: %w", c.peer, err)
+	}
+	return nil
 }
 
 // Frame takes a frame of a call and skips all others. It never blocks.

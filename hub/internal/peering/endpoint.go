@@ -93,8 +93,13 @@ func (e *Endpoint) Listen(addr string) (err error) {
 	return err
 }
 
-// Addr returns the address listened on.
-func (e *Endpoint) Addr() net.Addr { return e.ln.Addr() }
+// Addr returns the address listened on, or nil.
+func (e *Endpoint) Addr() net.Addr {
+	if e.ln == nil {
+		return nil
+	}
+	return e.ln.Addr()
+}
 
 // Advertised returns the address that other nodes are told.
 func (e *Endpoint) Advertised() string {
