@@ -1,0 +1,79 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"petiole/hub/internal/peering"
+	"petiole/internal/broker"
+)
+
+// Clusters lists the connected clusters, by name.
+func (g *Gateway) Clusters() []string {
+	var names []string
+	for _, o := range *g.connected.Load() {
+		names = append(names, o.hello.Cluster)
+	}
+	return names
+}
+
+// byName returns the connection to a cluster, or nil.
+func (g *Gateway) byName(cluster string) *outbound {
+	for _, o := range *g.connected.Load() {
+		if o.hello.Cluster == cluster {
+			return o
+		}
+	}
+	return nil
+}
+
+// byToken returns the connection to the cluster of a mapped reply subject, or nil.
+func (g *Gateway) byToken(token []byte) broker.Gateway {
+	for _, o := range *g.connected.Load() {
+		if o.token == string(token) && mutant != replyByInterest {
+			return o
+		}
+	}
+	return nil
+}
+
+// Direct sends msg to the handlers of one node of another cluster, as the mesh's Direct does. It
+// never blocks, and reports false if the message was not sent.
+func (g *Gateway) Direct(cluster, account string, msg *broker.Msg) bool {
+	o := g.byName(cluster)
+	return o != nil && msg.Hops < peering.MaxHops && o.queue(msg.Header, msg.Data, func(dst []byte) []byte {
+		mapped := *msg
+		mapped.Reply = o.mapReply(msg.Reply)
+		return peering.AppendDirected(dst, g.o.Name, account, &mapped)
+	})
+}
+
+// Serve registers a service for other clusters. Call it before Start.
+func (g *Gateway) Serve(service string, fn func(ctx context.Context, cluster string, req []byte) ([]byte, error)) {
+	g.services[service] = fn
+}
+
+// Call asks a service of one node of another cluster. The answer arrives behind that node's
+// catalog and interest. The errors are those of the mesh's Call.
+func (g *Gateway) Call(ctx context.Context, cluster, service string, req []byte) ([]byte, error) {
+	o := g.byName(cluster)
+	if o == nil {
+		return nil, fmt.Errorf("%w: cluster %q is not connected", peering.ErrNotSent, cluster)
+	}
+	return o.calls.Call(ctx, service, req)
+}
+
+// Settle waits until every node that has dialled this one has its present catalog and interest,
+// or is gone.
+func (g *Gateway) Settle(ctx context.Context) error {
+	all := g.accepted()
+	errs := make([]error, len(all))
+	var wg sync.WaitGroup
+	for i, in := range all {
+		wg.Go(func() { errs[i] = in.calls.Barrier(ctx) })
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}

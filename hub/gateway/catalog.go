@@ -1,0 +1,148 @@
+package gateway
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"petiole/hub/internal/peering"
+	"petiole/internal/subject"
+)
+
+// Stream is an entry of a cluster's catalog. Nobody may change Subjects.
+type Stream struct {
+	Account  string   `json:"account"`
+	Name     string   `json:"name"`
+	Subjects []string `json:"subjects,omitempty"`
+}
+
+// RemoteStream is a stream of another cluster.
+type RemoteStream struct {
+	Stream
+	Cluster   string
+	Connected bool // false: the cluster is away, and this is from its last catalog
+}
+
+type streamID struct{ account, name string }
+
+// catalog lists the streams of one cluster.
+type catalog map[streamID]Stream
+
+// catalogChange is the document of peering.TypeCatalog.
+type catalogChange struct {
+	Reset  bool     `json:"reset,omitempty"` // Put is the whole catalog
+	Put    []Stream `json:"put,omitempty"`
+	Delete []Stream `json:"delete,omitempty"`
+}
+
+// diff returns the change from old to now. A nil old stands for any catalog.
+func diff(old, now catalog) catalogChange {
+	change := catalogChange{Reset: old == nil}
+	for id, s := range now {
+		if was, ok := old[id]; !ok || !slices.Equal(was.Subjects, s.Subjects) {
+			change.Put = append(change.Put, s)
+		}
+	}
+	for id := range old {
+		if _, ok := now[id]; !ok {
+			change.Delete = append(change.Delete, Stream{Account: id.account, Name: id.name})
+		}
+	}
+	return change
+}
+
+// SetCatalog announces all streams of this cluster. Only the changes are sent. Before the first
+// call, other clusters keep the catalog that they have.
+func (g *Gateway) SetCatalog(streams []Stream) {
+	now := make(catalog, len(streams))
+	for _, s := range streams {
+		now[streamID{s.Account, s.Name}] = s
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	change := diff(g.catalog, now)
+	if g.catalog = now; change.Reset || len(change.Put)+len(change.Delete) > 0 {
+		for in := range g.inbound {
+			in.out.SendJSON(peering.TypeCatalog, change)
+		}
+	}
+}
+
+func (g *Gateway) applyCatalog(r *remote, change *catalogChange) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if change.Reset || r.catalog == nil {
+		r.catalog = catalog{}
+	}
+	for _, s := range change.Put {
+		r.catalog[streamID{s.Account, s.Name}] = s
+	}
+	for _, s := range change.Delete {
+		delete(r.catalog, streamID{s.Account, s.Name})
+	}
+}
+
+// Locate returns the other cluster that has a stream. That cluster may be away. Of several it
+// returns the first by name, so that an acknowledgement goes where the delivery came from.
+func (g *Gateway) Locate(account, name string) (cluster string, ok bool) {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	for _, r := range g.remotes {
+		if _, has := r.catalog[streamID{account, name}]; has && (!ok || r.Name < cluster) {
+			cluster, ok = r.Name, true
+		}
+	}
+	return cluster, ok
+}
+
+// Streams lists an account's streams in other clusters, by name and cluster.
+func (g *Gateway) Streams(account string) []RemoteStream {
+	return g.remoteStreams(func(a string) bool { return a == account })
+}
+
+func (g *Gateway) remoteStreams(wanted func(account string) bool) (list []RemoteStream) {
+	g.mu.RLock()
+	for _, r := range g.remotes {
+		connected := g.byName(r.Name) != nil
+		for _, s := range r.catalog {
+			if wanted(s.Account) {
+				list = append(list, RemoteStream{s, r.Name, connected})
+			}
+		}
+	}
+	g.mu.RUnlock()
+	slices.SortFunc(list, func(a, b RemoteStream) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Cluster, b.Cluster))
+	})
+	return list
+}
+
+// conflicts describes this cluster's streams that share a name or subjects with another cluster's.
+// Both sides of a cut can create such streams.
+func (g *Gateway) conflicts() (texts []string) {
+	g.mu.RLock()
+	own := slices.Collect(maps.Values(g.catalog))
+	g.mu.RUnlock()
+	for _, theirs := range g.remoteStreams(func(string) bool { return true }) {
+		for _, ours := range own {
+			switch {
+			case ours.Account != theirs.Account:
+			case ours.Name == theirs.Name:
+				texts = append(texts, fmt.Sprintf("stream %q of account %q exists in cluster %q as well, and each cluster uses its own: delete one of them",
+					ours.Name, ours.Account, theirs.Cluster))
+			case overlap(ours.Subjects, theirs.Subjects):
+				texts = append(texts, fmt.Sprintf("stream %q of account %q shares subjects with stream %q in cluster %q, and only one stores each message: change the subjects of one",
+					ours.Name, ours.Account, theirs.Name, theirs.Cluster))
+			}
+		}
+	}
+	slices.Sort(texts)
+	return texts
+}
+
+func overlap(as, bs []string) bool {
+	return slices.ContainsFunc(as, func(a string) bool {
+		return slices.ContainsFunc(bs, func(b string) bool { return subject.Overlaps(a, b) })
+	})
+}

@@ -1,0 +1,118 @@
+package gateway_test
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"petiole/hub/gateway"
+	"petiole/hub/mesh"
+	"petiole/internal/broker"
+)
+
+// trickle is a network whose outgoing connections read 1,000 octets a second.
+type trickle struct{ mesh.Network }
+
+func (n trickle) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := n.Network.Dial(ctx, addr)
+	return trickleConn{c}, err
+}
+
+type trickleConn struct{ net.Conn }
+
+func (c trickleConn) Read(b []byte) (int, error) {
+	time.Sleep(10 * time.Millisecond)
+	return c.Conn.Read(b[:min(len(b), 10)])
+}
+
+// While interest trickles in, a message reaches all of a cluster's queue groups or none.
+func TestNothingCrossesBeforeEnd(t *testing.T) {
+	simulate(t, []string{"a1"}, func(t *testing.T, w *world) {
+		var groups []func() int
+		for i := range 10 {
+			groups = append(groups, w.nodes["a1"].listen("line", "x", fmt.Sprint("q", i)))
+		}
+		rest()
+		b := w.start("b1", func(o *gateway.Options) { o.Network = trickle{o.Network} })
+		for range 100 {
+			b.acc.Publish("x", "", nil, nil)
+			pass(10 * time.Millisecond)
+		}
+		first := groups[0]()
+		equal(t, first > 0, true, "messages cross in the end")
+		for _, count := range groups[1:] {
+			equal(t, count(), first, "messages of a group")
+		}
+	})
+}
+
+func TestOverflowDropsAndCounts(t *testing.T) {
+	simulate(t, []string{"a1"}, func(t *testing.T, w *world) {
+		got := w.nodes["a1"].listen("line", "x", "")
+		b := w.start("b1", func(o *gateway.Options) { o.MaxPending = 100 << 10 })
+		rest()
+		w.Cut("b1", "a1")
+		nc, began := b.client("line"), time.Now()
+		for range 100 {
+			check(t, nc.Publish("x", make([]byte, 10<<10)))
+		}
+		check(t, nc.FlushWithContext(second(t)))
+		equal(t, time.Since(began), 0, "the publisher's wait")
+		w.Heal()
+		rest()
+		dropped := int(b.Status().Outbound[0].Dropped)
+		equal(t, dropped > 50, true, "dropped", dropped)
+		equal(t, got(), 100-dropped, "delivered")
+	})
+}
+
+func TestUnknownAccount(t *testing.T) {
+	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
+		for range 3 {
+			w.nodes["b1"].Direct("a", "STRANGE", &broker.Msg{Subject: []byte("x")})
+		}
+		rest()
+		equal(t, w.nodes["a1"].Status().Inbound[0].Dropped, 3, "dropped")
+	})
+}
+
+func TestRefusals(t *testing.T) {
+	type edit = func(*gateway.Options)
+	for want, c := range map[string]struct{ a, b edit }{
+		"user or password is wrong":       {a: func(o *gateway.Options) { o.User, o.Password = "gw", "secret" }},
+		"reject_unknown_cluster":          {a: func(o *gateway.Options) { o.RejectUnknown = true }},
+		`belongs to cluster "a"`:          {b: func(o *gateway.Options) { o.Remotes[0].Name, o.RejectUnknown = "z", true }},
+		`nodes belong to cluster "b"`:     {a: func(o *gateway.Options) { o.Cluster, o.Remotes = "b", nil }},
+		"the port of `cluster { listen }": {b: func(o *gateway.Options) { o.Remotes[0].Routes[0].Addr = "a1:6222" }},
+		"`tls` fits at both ends":         {a: func(o *gateway.Options) { o.TLS = func() *tls.Config { return &tls.Config{} } }},
+	} {
+		simulate(t, nil, func(t *testing.T, w *world) {
+			a, b := w.start("a1", c.a), w.start("b1", c.b)
+			rest()
+			mentions(t, b.Status().Missing, want)
+			equal(t, len(a.Clusters())+len(b.Clusters()), 0, want)
+		})
+	}
+}
+
+// Hubs without routes connect with TLS and a password.
+func TestSecuredSingleHubs(t *testing.T) {
+	web := httptest.NewTLSServer(nil) // for its certificate
+	web.Close()
+	config := &tls.Config{Certificates: web.TLS.Certificates, RootCAs: x509.NewCertPool(), ServerName: "example.com", ClientAuth: tls.RequireAnyClientCert}
+	config.RootCAs.AddCert(web.Certificate())
+	simulate(t, nil, func(t *testing.T, w *world) {
+		secure := func(o *gateway.Options) {
+			o.Mesh, o.User, o.Password, o.TLS = nil, "gw", "secret", func() *tls.Config { return config }
+		}
+		a, b := w.start("a1", secure), w.start("b1", secure)
+		b.answer("line", "ask")
+		rest()
+		equal(t, a.ask("line", "ask"), "b1")
+	})
+}

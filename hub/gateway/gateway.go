@@ -1,0 +1,166 @@
+// Package gateway connects clusters. Each node dials one node of every other cluster, and sends
+// its clients' messages there if that cluster has announced interest.
+//
+//	dialler (outbound)                          node dialled (inbound)
+//	  │◄────────────── hello, beats, addresses ──────────────►│
+//	  │◄─── catalog, its whole cluster's interest, end ───────│  then changes of both
+//	  │──── messages, directed messages, calls ──────────────►│
+//
+// A cluster counts as connected from the end of its initial interest. A message that has crossed
+// one gateway never crosses another. A queue group is served in another cluster, the nearest, only
+// if it has no member in this one.
+//
+// An inbox is announced on another connection than its request, so the answer may be ready first.
+// Reply subjects therefore cross in mapped form, see [broker.ReplyPrefix].
+package gateway
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+
+	"petiole/hub/internal/peering"
+	"petiole/hub/mesh"
+	"petiole/internal/broker"
+)
+
+// Options configure a node's gateway. Broker, Interest, Cluster, Name, ID and Listen are required.
+type Options struct {
+	Broker   *broker.Server
+	Interest *mesh.Interest // that of the broker
+	Mesh     *mesh.Mesh     // not started yet; nil if the node has no routes
+	Cluster  string
+	Name, ID string // of this node; the id is new at each start
+	Software string // version, for display
+
+	Network   mesh.Network // nil: TCP
+	Listen    string       // "host:port"
+	Advertise string       // where other clusters reach this node, if not where it seems to be
+	Remotes   []Remote     // an entry for this cluster is skipped
+	// RejectUnknown neither accepts nor dials clusters that Remotes does not list.
+	RejectUnknown bool
+
+	// User and Password are required of nodes that connect, unless both are empty. Password may
+	// be a bcrypt hash.
+	User, Password string
+	// TLS is called for each connection, so that certificates can be renewed; nil: plain TCP.
+	TLS func() *tls.Config
+
+	// Find, if set, loads an account whose clients are in other clusters. It may block.
+	Find func(account string)
+
+	// MaxPending is the backlog for one cluster above which messages are dropped; default 32 MiB.
+	MaxPending int
+	Log        *slog.Logger
+	Timing     mesh.Timing
+}
+
+// Remote says how to reach another cluster. Its further nodes are discovered.
+type Remote struct {
+	Name   string
+	Routes []mesh.Route
+	TLS    func() *tls.Config // nil: as in Options
+}
+
+// Gateway is this node's connection to all other clusters.
+type Gateway struct {
+	o           Options
+	log         *slog.Logger
+	endpoint    *peering.Endpoint
+	replyPrefix string
+	services    peering.Services // fixed at Start
+	ctx         context.Context
+	cancel      context.CancelFunc
+	wg          sync.WaitGroup
+	wake        chan struct{} // for gossip
+	unknown     sync.Map      // accounts that have been logged as not configured
+
+	connected atomic.Pointer[[]*outbound] // by cluster name; replaced under mu
+
+	mu       sync.RWMutex
+	running  bool
+	remotes  map[string]*remote
+	inbound  map[*inbound]struct{}
+	siblings map[string]string // gateway addresses of this cluster's other nodes, by name
+	catalog  catalog           // nil before SetCatalog
+}
+
+// New returns a gateway that is not connected.
+func New(o Options) *Gateway {
+	e := peering.Endpoint{
+		Block: "gateway", Network: o.Network, Advertise: o.Advertise,
+		User: o.User, Password: o.Password, TLS: o.TLS, Timing: o.Timing, Log: o.Log,
+	}.WithDefaults()
+	o.Timing = e.Timing
+	if o.MaxPending <= 0 {
+		o.MaxPending = 32 << 20
+	}
+	g := &Gateway{
+		o: o, log: e.Log, endpoint: e, services: peering.Services{}, wake: make(chan struct{}, 1),
+		replyPrefix: broker.ReplyPrefix + peering.Token(o.Cluster) + "." + peering.Token(o.Name) + ".",
+		remotes:     map[string]*remote{}, inbound: map[*inbound]struct{}{}, siblings: map[string]string{},
+	}
+	g.ctx, g.cancel = context.WithCancel(context.Background())
+	g.connected.Store(new([]*outbound))
+	for _, r := range o.Remotes {
+		if r.Name != o.Cluster {
+			g.remotes[r.Name] = &remote{Remote: r, configured: true}
+		}
+	}
+	o.Broker.SetGateways(g.byToken)
+	if o.Mesh != nil {
+		o.Mesh.Serve(gossipService, g.hearSibling)
+		o.Mesh.Watch(func(mesh.Peer, bool) { g.poke() })
+	}
+	return g
+}
+
+// Start listens and begins to connect.
+func (g *Gateway) Start() error {
+	if err := g.endpoint.Listen(g.o.Listen); err != nil {
+		return fmt.Errorf("listen for other clusters on %s: %w", g.o.Listen, err)
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.running = true
+	g.wg.Go(func() { g.endpoint.Accept(g.ctx, g.admit) })
+	g.wg.Go(g.gossip)
+	for _, r := range g.remotes {
+		g.wg.Go(func() { g.keep(r) })
+	}
+	return nil
+}
+
+// Addr returns the address listened on.
+func (g *Gateway) Addr() net.Addr { return g.endpoint.Addr() }
+
+// Close gives the other clusters one beat to read the queued messages, disconnects, and waits for
+// all handlers.
+func (g *Gateway) Close() error {
+	g.mu.Lock()
+	g.running = false
+	g.mu.Unlock()
+	grace, cancel := context.WithTimeout(context.Background(), g.o.Timing.Beat)
+	defer cancel()
+	all := *g.connected.Load()
+	for _, o := range all {
+		o.out.Send(peering.TypeBye, nil)
+	}
+	for _, o := range all {
+		select {
+		case <-o.ctx.Done():
+		case <-grace.Done():
+		}
+	}
+	g.cancel()
+	g.wg.Wait()
+	return nil
+}
+
+func (g *Gateway) hello() peering.Hello {
+	return peering.Hello{Cluster: g.o.Cluster, Name: g.o.Name, ID: g.o.ID, Software: g.o.Software}
+}

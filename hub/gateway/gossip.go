@@ -1,0 +1,133 @@
+package gateway
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"petiole/hub/internal/peering"
+	"petiole/hub/mesh"
+)
+
+// gossipService carries a directory to the other nodes of this cluster.
+const gossipService = "gateway.gossip"
+
+// maxAddrs bounds the addresses that are kept for a cluster while it is not connected.
+const maxAddrs = 32
+
+// directory holds the gateway addresses that a node knows.
+type directory struct {
+	Self     string   `json:"self"`
+	Siblings []string `json:"siblings,omitempty"` // the other nodes of its cluster
+	// Clusters has only connected clusters, so that one that has gone is forgotten in the end.
+	Clusters map[string][]string `json:"clusters,omitempty"`
+}
+
+func (g *Gateway) poke() {
+	select {
+	case g.wake <- struct{}{}:
+	default:
+	}
+}
+
+// gossip sends the directory to all neighbours after each change, and now and then.
+func (g *Gateway) gossip() {
+	for g.ctx.Err() == nil {
+		peers := g.peers()
+		doc, _ := json.Marshal(g.directory(peers)) // strings only
+		for _, o := range *g.connected.Load() {
+			o.out.Send(peering.TypeNodes, doc)
+		}
+		for _, in := range g.accepted() {
+			in.out.Send(peering.TypeNodes, doc)
+		}
+		for _, p := range peers {
+			// A node that fails the call has no gateway, or is told when it comes up again.
+			g.wg.Go(func() { _, _ = g.o.Mesh.Call(g.ctx, p.Name, gossipService, doc) })
+		}
+		peering.Sleep(g.ctx, g.o.Timing.Beat/20) // changes come in bursts
+		select {
+		case <-g.wake:
+		case <-time.After(g.o.Timing.Forget / 2):
+		case <-g.ctx.Done():
+		}
+	}
+}
+
+func (g *Gateway) peers() []mesh.Peer {
+	if g.o.Mesh == nil {
+		return nil
+	}
+	return g.o.Mesh.Peers()
+}
+
+func (g *Gateway) directory(peers []mesh.Peer) directory {
+	d := directory{Self: g.endpoint.Advertised(), Clusters: map[string][]string{}}
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	for _, p := range peers {
+		if addr := g.siblings[p.Name]; addr != "" {
+			d.Siblings = append(d.Siblings, peering.Reachable(addr, p.Addr))
+		}
+	}
+	for _, o := range *g.connected.Load() {
+		d.Clusters[o.remote.Name] = o.remote.addrs
+	}
+	return d
+}
+
+// hearSibling serves gossipService.
+func (g *Gateway) hearSibling(_ context.Context, from string, req []byte) ([]byte, error) {
+	var d directory
+	if err := peering.DecodeJSON(req, &d); err != nil {
+		return nil, err
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.siblings[from] != d.Self {
+		g.siblings[from] = d.Self
+		g.poke()
+	}
+	for name, addrs := range d.Clusters {
+		g.hintLocked(name, addrs)
+	}
+	return nil, nil
+}
+
+// hearRemote takes the directory of another cluster's node. The node that this one has dialled
+// is the authority on its cluster.
+func (g *Gateway) hearRemote(l *link, d *directory) {
+	addrs := slices.Sorted(slices.Values(append(d.Siblings, l.hello.Addr)))
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if o := g.byName(l.hello.Cluster); o != nil && &o.link == l && !slices.Equal(o.remote.addrs, addrs) {
+		o.remote.addrs = addrs
+		g.poke()
+	}
+	g.hintLocked(l.hello.Cluster, addrs)
+	for name, addrs := range d.Clusters {
+		g.hintLocked(name, addrs)
+	}
+}
+
+// hintLocked adds addresses to a cluster that is not connected, and starts to dial a new one.
+func (g *Gateway) hintLocked(cluster string, addrs []string) {
+	if len(addrs) == 0 || cluster == g.o.Cluster || !g.welcomes(cluster) || g.byName(cluster) != nil {
+		return
+	}
+	r := g.remotes[cluster]
+	if r == nil {
+		r = &remote{Remote: Remote{Name: cluster}}
+		if g.remotes[cluster] = r; g.running {
+			g.wg.Go(func() { g.keep(r) })
+		}
+	}
+	r.seen = time.Now()
+	for _, addr := range addrs {
+		if !slices.Contains(r.addrs, addr) {
+			r.addrs = append(slices.Clip(r.addrs), addr) // directories share the old list
+		}
+	}
+	r.addrs = r.addrs[max(0, len(r.addrs)-maxAddrs):]
+}

@@ -1,0 +1,113 @@
+package gateway
+
+import (
+	"io"
+	"maps"
+	"slices"
+
+	"petiole/hub/internal/peering"
+	"petiole/internal/broker"
+)
+
+// inbound is a connection that a node of another cluster has dialled.
+type inbound struct {
+	link
+	inbox *peering.Inbox
+}
+
+// admit implements [peering.Admit].
+func (g *Gateway) admit(c *peering.Conn, h *peering.Hello) (answer peering.Hello, serve func(), err error) {
+	switch err = g.endpoint.Authenticate(h); {
+	case err != nil:
+	case h.Cluster == "":
+		err = peering.Refuse("the hello names no cluster")
+	case h.Cluster == g.o.Cluster:
+		err = peering.Refuse("both nodes belong to cluster %q: correct `gateway { name }` or the `urls` in `gateways`", h.Cluster)
+	case !g.welcomes(h.Cluster):
+		err = peering.Refuse("cluster %q has `reject_unknown_cluster`: add %q to its `gateways`", g.o.Cluster, h.Cluster)
+	}
+	return g.hello(), func() {
+		in := &inbound{link: newLink(g, c, h), inbox: peering.NewInbox(g.account)}
+		in.serve()
+	}, err
+}
+
+// welcomes reports whether this node talks to a cluster.
+func (g *Gateway) welcomes(cluster string) bool {
+	return !g.o.RejectUnknown || slices.ContainsFunc(g.o.Remotes, func(r Remote) bool { return r.Name == cluster })
+}
+
+func (in *inbound) serve() {
+	defer in.calls.Wait()
+	in.g.enrol(in)
+	defer in.g.dismiss(in)
+	defer in.g.o.Interest.Cluster().Follow(&peering.Feed{Out: in.out})()
+	in.run(in.onFrame, in.inbox.Flush)
+}
+
+// enrol sends a new connection the catalog, and its changes from then on. It also starts the
+// connection in the other direction, which answers need.
+func (g *Gateway) enrol(in *inbound) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.inbound[in] = struct{}{}
+	if g.catalog != nil {
+		in.out.SendJSON(peering.TypeCatalog, diff(nil, g.catalog))
+	}
+	g.hintLocked(in.hello.Cluster, []string{in.hello.Addr})
+	g.poke()
+}
+
+func (g *Gateway) dismiss(in *inbound) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	delete(g.inbound, in)
+}
+
+// accepted lists the inbound connections.
+func (g *Gateway) accepted() []*inbound {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	return slices.Collect(maps.Keys(g.inbound))
+}
+
+func (in *inbound) onFrame(t peering.Type, content []byte) error {
+	switch t {
+	case peering.TypeMessage:
+		return in.inbox.Message(content, in.deliver)
+	case peering.TypeDirected:
+		return in.inbox.Directed(content)
+	case peering.TypeBye:
+		return io.EOF
+	}
+	return in.onCommon(t, content)
+}
+
+// deliver publishes a message in this cluster. An answer is published by the node that has asked,
+// because only that one is sure to know the inbox.
+func (in *inbound) deliver(p *broker.Publisher, m *broker.Forwarded) {
+	if mutateDelivery(p, m) {
+		return
+	}
+	if routes := in.g.o.Mesh; len(m.Node) == 0 || routes == nil || !routes.Enter(m) {
+		p.RelayGateway(m)
+	}
+}
+
+// account returns a configured account, or nil. An unknown one is looked for and logged once.
+func (g *Gateway) account(name string) *broker.Account {
+	a, _ := g.o.Broker.Lookup(name)
+	if _, logged := g.unknown.Load(name); a != nil || logged {
+		return a
+	}
+	if g.o.Find != nil {
+		g.o.Find(name)
+		if a, _ = g.o.Broker.Lookup(name); a != nil {
+			return a
+		}
+	}
+	if _, logged := g.unknown.LoadOrStore(name, nil); !logged {
+		g.log.Warn("messages from another cluster are dropped because their account is not configured here; give all nodes the same accounts", "account", name)
+	}
+	return nil
+}

@@ -1,0 +1,5 @@
+//go:build mutant_beforeend
+
+package gateway
+
+const mutant = sendBeforeEnd

@@ -1,0 +1,5 @@
+//go:build mutant_gatewayloop
+
+package gateway
+
+const mutant = sendOn

@@ -1,0 +1,5 @@
+//go:build mutant_queueeverywhere
+
+package gateway
+
+const mutant = queueEverywhere

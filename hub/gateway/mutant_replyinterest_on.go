@@ -1,0 +1,5 @@
+//go:build mutant_replyinterest
+
+package gateway
+
+const mutant = replyByInterest

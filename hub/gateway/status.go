@@ -1,0 +1,51 @@
+package gateway
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"petiole/internal/admin"
+)
+
+// Status describes the connections to other clusters, and the conflicts between their streams.
+func (g *Gateway) Status() admin.Gateways {
+	st := g.connections()
+	for _, text := range g.conflicts() {
+		st.Troubles = append(st.Troubles, admin.Trouble{Text: text})
+	}
+	return st
+}
+
+func (g *Gateway) connections() admin.Gateways {
+	st := admin.Gateways{Name: g.o.Cluster, Outbound: []admin.GatewayConn{}, Inbound: []admin.GatewayConn{}}
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	if g.running {
+		st.Addr = g.Addr().String()
+	}
+	for _, name := range slices.Sorted(maps.Keys(g.remotes)) {
+		r, o := g.remotes[name], g.byName(name)
+		if o == nil {
+			st.Missing = append(st.Missing, admin.MissingGateway{Cluster: name, Reason: cmp.Or(r.trouble, "connecting")})
+			continue
+		}
+		c := o.describe()
+		c.Configured, c.Nodes, c.Subscriptions = r.configured, max(1, len(r.addrs)), o.subs.Len()
+		c.OutMsgs, c.OutBytes, c.Dropped = r.sent.Msgs.Load(), r.sent.Octets.Load(), r.sent.Dropped.Load()
+		st.Outbound = append(st.Outbound, c)
+	}
+	for in := range g.inbound {
+		c := in.describe()
+		c.InMsgs, c.InBytes, c.Dropped = in.inbox.Msgs.Load(), in.inbox.Octets.Load(), in.inbox.Dropped.Load()
+		st.Inbound = append(st.Inbound, c)
+	}
+	slices.SortFunc(st.Inbound, func(a, b admin.GatewayConn) int {
+		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Node, b.Node))
+	})
+	return st
+}
+
+func (l *link) describe() admin.GatewayConn {
+	return admin.GatewayConn{Cluster: l.hello.Cluster, Node: l.hello.Name, Addr: l.conn.Remote(), Since: l.since, RTT: l.conn.RTT()}
+}
