@@ -38,7 +38,28 @@ func (l *Log) AppendEntry(g storage.GroupID, tag any, parts ...[]byte) (storage.
 	return l.append(g, tag, entry, parts)
 }
 
-func (l *Log) append(g storage.GroupID, tag any, c class, parts [][]byte) (storage.LSN, error) {
+// TryAppend is AppendEntry that never touches the disk, so that it may be called under locks and
+// from OnCommit. It fails with ErrNoSpace unless the files at hand have room for the record and
+// for keep bytes more. [Log.Grow] adds a file.
+func (l *Log) TryAppend(g storage.GroupID, tag any, keep int64, parts ...[]byte) (storage.LSN, error) {
+	need, err := recordSize(g, parts)
+	if err != nil {
+		return 0, err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.usable(); err != nil {
+		return 0, err
+	}
+	defer l.wakeAllocator()
+	if l.roomAtHand() < int64(need)+keep || !l.makeRoom(need, entry) {
+		return 0, ErrNoSpace
+	}
+	return l.put(g, tag, entry, need, parts), nil
+}
+
+// recordSize checks a record and returns its size, header included.
+func recordSize(g storage.GroupID, parts [][]byte) (int, error) {
 	n := 0
 	for _, p := range parts {
 		n += len(p)
@@ -49,8 +70,14 @@ func (l *Log) append(g storage.GroupID, tag any, c class, parts [][]byte) (stora
 	if g == 0 || g > math.MaxUint32 {
 		return 0, fmt.Errorf("wal: append to group %d", g)
 	}
-	need := recordHeaderSize + n
+	return recordHeaderSize + n, nil
+}
 
+func (l *Log) append(g storage.GroupID, tag any, c class, parts [][]byte) (storage.LSN, error) {
+	need, err := recordSize(g, parts)
+	if err != nil {
+		return 0, err
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for {
@@ -65,13 +92,17 @@ func (l *Log) append(g storage.GroupID, tag any, c class, parts [][]byte) (stora
 			continue
 		}
 		if l.makeRoom(need, c) {
-			break
+			return l.put(g, tag, c, need, parts), nil
 		}
 		if err := l.waitRoom(need, c); err != nil {
 			return 0, err
 		}
 	}
-	p := l.pend
+}
+
+// put copies a record of need bytes into the open batch, after makeRoom.
+func (l *Log) put(g storage.GroupID, tag any, c class, need int, parts [][]byte) storage.LSN {
+	p, n := l.pend, need-recordHeaderSize
 	b, dst := l.reserve(need)
 	last := l.lasts.next(l.next, g, l.o.Messages, parts)
 	putRecordHeader(dst, n, g, last)
@@ -93,7 +124,7 @@ func (l *Log) append(g storage.GroupID, tag any, c class, parts [][]byte) (stora
 		l.lazyArmed = true
 		l.lazy.Reset(LazyDelay)
 	}
-	return lsn, nil
+	return lsn
 }
 
 // batch is a run of records that are written with one header.

@@ -372,6 +372,34 @@ func (l *Log) setFull(err error) {
 	l.mu.Lock()
 }
 
+// roomPlanned returns the free bytes of the segment that the next record goes to.
+func (l *Log) roomPlanned() int64 {
+	free := l.plan.end - l.plan.pos
+	if l.open {
+		free -= roundUp(int64(len(l.pend.batches[len(l.pend.batches)-1].buf)))
+	}
+	return free
+}
+
+// roomAtHand returns the free bytes of all files, the reserve included.
+func (l *Log) roomAtHand() int64 {
+	free := l.roomPlanned()
+	for _, f := range l.spares {
+		free += f.size - minSegmentFor(0)
+	}
+	return free
+}
+
+// Grow allocates a file with room for a record of n bytes, or fails with ErrNoSpace.
+func (l *Log) Grow(n int) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.usable(); err != nil {
+		return err
+	}
+	return l.addSpare(minSegmentFor(batchRoom(roundUp(int64(batchHeaderSize + recordHeaderSize + n)))))
+}
+
 // Space returns the log's state as to room on the file system.
 func (l *Log) Space() Space {
 	size := l.segmentSize()
@@ -381,10 +409,7 @@ func (l *Log) Space() Space {
 	if s.Full {
 		s.Since = time.Since(l.fullSince)
 	}
-	free := l.plan.end - l.plan.pos
-	if l.open {
-		free -= roundUp(int64(len(l.pend.batches[len(l.pend.batches)-1].buf)))
-	}
+	free := l.roomPlanned()
 	if l.plan.reserve && len(l.spares) < l.o.Reserve {
 		s.Reserve += free
 	} else {

@@ -26,6 +26,18 @@ func (l *Log) Trim(below storage.LSN) error {
 	return l.trim(below)
 }
 
+// Horizon returns the highest LSN that begins a segment and has at least keep bytes of the log
+// from it on. It returns Oldest if the log is shorter.
+func (l *Log) Horizon(keep int64) storage.LSN {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	i := len(l.segs) - 1
+	for keep -= l.used.Load(); keep > 0 && i > 0; keep -= l.segs[i].size {
+		i--
+	}
+	return l.segs[i].hdr.first
+}
+
 func (l *Log) trim(below storage.LSN) error {
 	// The cut is chosen once. A segment sealed after that stays, because the owner expects it.
 	below = l.trimPoint(min(below, l.Applied()+1))
