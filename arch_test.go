@@ -92,6 +92,7 @@ var direct = []string{
 	"github.com/rogpeppe/go-internal", // tests
 	"github.com/spf13/cobra",
 	"go.etcd.io/bbolt",
+	"go.etcd.io/raft/v3", // the hub only
 	"golang.org/x/crypto",
 	"golang.org/x/net", // netutil.LimitListener
 	"golang.org/x/sys",

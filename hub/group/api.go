@@ -1,0 +1,145 @@
+package group
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"time"
+
+	"petiole/storage/vfs"
+)
+
+// ID names a group in the whole cluster. It is never 0.
+type ID uint64
+
+// Meta is the group that holds the cluster's own state.
+const Meta ID = 1
+
+// NodeID is a node's number in the cluster.
+type NodeID uint16
+
+// ReplicaID names one life of a group's replica: a random number and the node's number.
+type ReplicaID uint64
+
+// NewReplicaID returns an unused id for a replica on a node.
+func NewReplicaID(n NodeID) ReplicaID {
+	var b [8]byte
+	rand.Read(b[:])
+	// Raft reserves 0 and the highest ids.
+	return ReplicaID(1+binary.LittleEndian.Uint64(b[:])%(1<<48-2))<<16 | ReplicaID(n)
+}
+
+// Node returns the node that has the replica.
+func (r ReplicaID) Node() NodeID { return NodeID(r) }
+
+func (r ReplicaID) String() string { return fmt.Sprintf("%x@%d", uint64(r>>16), r.Node()) }
+
+// Lane is one of two connections between nodes.
+type Lane uint8
+
+// The lanes.
+const (
+	Control Lane = iota // beats, votes and acknowledgements
+	Entries             // entries; [Host.Receive] waits while the log has too much pending
+)
+
+// MaxCommand is the size of the largest command, and MaxFrame that of the largest frame.
+const (
+	MaxCommand = 72 << 20
+	MaxFrame   = 76 << 20
+)
+
+// Transport connects the hosts. It may lose frames, and must not damage them.
+type Transport interface {
+	// Send copies a frame for the other node's [Host.Receive], and reports false if it drops it.
+	// It is called with locks held, and must neither wait nor call a host.
+	Send(to NodeID, lane Lane, frame []byte) bool
+	// Dial connects to the other node's [Host.ServeSnapshot].
+	Dial(ctx context.Context, to NodeID) (net.Conn, error)
+}
+
+// RestoredFile in Options.Dir says that the files come from a backup. The replicas have forgotten
+// their later promises, so Open marks them as lost, and then removes the file.
+const RestoredFile = "restored"
+
+// Options configures a host. FS, Dir and Transport are required.
+type Options struct {
+	FS        vfs.FS
+	Dir       string // the host keeps all its files in Dir/log
+	Transport Transport
+	Log       *slog.Logger
+	// OnFail is called once, on a goroutine of its own, when a write or sync has failed.
+	OnFail func(error)
+	// OnChange says that a group's leader, members or health have changed. It is called on one
+	// goroutine without locks held. It may call [Group.Status], and should not wait.
+	OnChange func(ID)
+	// Budget is the size that the log should stay below. The default is 128 MiB.
+	Budget int64
+	// SegmentSize is the length of the log's files. The default is an eighth of Budget.
+	SegmentSize int64
+	// KeepFree is the room that the log leaves on the file system, except for its reserve.
+	KeepFree int64
+	// Full reports that the machines lack room. It is optional, and must not wait.
+	Full func() bool
+}
+
+var (
+	// ErrClosed says that the host is closed or the replica is removed.
+	ErrClosed = errors.New("the replica is closed")
+	// ErrExists says that the node has another replica of the group.
+	ErrExists = errors.New("this node has another replica of the group")
+	// ErrNotFound says that the node has no replica of the group.
+	ErrNotFound = errors.New("this node has no replica of the group")
+	// ErrNoSuccessor says that no suitable replica took the leadership.
+	ErrNoSuccessor = errors.New("no other replica is ready to lead")
+)
+
+// Known describes a replica of this node.
+type Known struct {
+	Group   ID
+	Replica ReplicaID
+	Lost    bool
+}
+
+// Status is a replica's view of its group.
+type Status struct {
+	Self    ReplicaID
+	Term    uint64
+	Leader  ReplicaID // 0 if unknown
+	Serving bool      // this replica leads, and its machine's Lead has returned
+	Last    uint64    // index of the last entry
+	Commit  uint64
+	Applied uint64
+	// Lost: the replica has lost records. It is silent until [Host.Join] replaces it.
+	Lost bool
+	// Damaged: the machine waits for a snapshot, as after Join. The replica votes but never leads.
+	Damaged bool
+	Cause   string // why it is lost or damaged
+	// Changing: the group has learners or a joint configuration, or this leader has yet to reach
+	// what [Group.SetMembers] asked for.
+	Changing bool
+	Members  []Member // by id; empty between Join and the first snapshot
+}
+
+// Member is a replica in a [Status]. Only the leader knows more than Replica and Voter.
+type Member struct {
+	Replica   ReplicaID
+	Voter     bool
+	Match     uint64    // its log is known to match the leader's through this index
+	LastHeard time.Time // zero if never
+	Current   bool      // it answers, is healthy and keeps up
+	Lost      bool
+	Damaged   bool
+}
+
+// Health describes the host's disk.
+type Health struct {
+	Full     bool // the log or the machines lack room
+	Slow     bool // a recent sync took more than a second
+	LogBytes int64
+	Syncs    uint64
+}

@@ -1,0 +1,251 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"petiole/storage/replication"
+)
+
+const (
+	// maxApply bounds the weight of one turn's entries, so that other groups get theirs.
+	maxApply = 1 << 20
+	// A busy machine is asked again after a pause that doubles from minPause to maxPause.
+	minPause, maxPause = time.Millisecond, 32 * time.Millisecond
+)
+
+var errJoined = errors.New("the replica is new and has no snapshot yet")
+
+// applier is the state of a replica's machine.
+type applier struct {
+	machine   replication.Machine // set once
+	appliable uint64              // entries through this index are committed, and synced here
+	applied   uint64              // may be above appliable after a restart or a snapshot
+	damage    error               // why the machine needs a snapshot
+	leading   uint64              // the term between Lead and Follow, or 0
+	led       uint64              // the term of the last Lead
+	working   bool                // the workers have the group
+	paused    bool                // the machine is busy
+	pause     time.Duration       // the worker's own
+	tasks     int                 // goroutines that use the machine beside the worker
+
+	saving    bool
+	saveAfter int64 // the tick before which a failed Save is not repeated
+}
+
+// attach decides where a machine goes on, given the results of its Applied.
+func (g *Group) attach(m replication.Machine, applied uint64, err error) {
+	s := &g.store
+	g.machine, g.applied = m, s.base.index
+	switch {
+	case s.base.index == 0:
+		g.damage = errJoined
+	case err != nil:
+		g.setDamage(err)
+	case applied > s.last() && s.flags&placeRecovered != 0:
+		// The survivor's machine has more than its log had left.
+		s.base, s.floor = entryID{applied, s.hard.term}, applied
+		s.before, s.slots, s.hard.commit = s.base, nil, applied
+		g.applied, g.appliable, g.last, g.commit = applied, applied, applied, applied
+		g.savePlace()
+	case applied >= s.floor:
+		g.applied = max(applied, s.base.index)
+	case applied >= s.before.index:
+		g.applied = applied
+	default:
+		g.setDamage(fmt.Errorf("the state ends at entry %d, but was saved through entry %d", applied, s.floor))
+	}
+}
+
+// Damaged implements [replication.Log].
+func (g *Group) Damaged(cause error) {
+	if cause == nil {
+		cause = errors.New("the state is damaged")
+	}
+	g.do(func() { g.setDamage(cause) })
+}
+
+func (g *Group) setDamage(cause error) {
+	if g.damage != nil || g.ctx.Err() != nil {
+		return
+	}
+	g.log.Warn("a replica's state is damaged; it fetches a copy from another node", "err", cause)
+	g.damage = cause
+	g.generation++
+	g.resign()
+	g.abandon(replication.Unknown)
+}
+
+// unable reports that the machine cannot serve. It never serves twice in one term.
+func (g *Group) unable() bool {
+	if g.role == raft.StateLeader {
+		return g.damage != nil || g.led == g.term && g.serving == 0
+	}
+	return g.damage != nil || g.fetching
+}
+
+// endTask takes the mutex and ends a task with its last event.
+func (g *Group) endTask(event func()) {
+	g.do(func() {
+		g.tasks--
+		g.cond.Broadcast()
+		event()
+	})
+}
+
+func (g *Group) schedule() {
+	if !g.working && g.nextJob() != nil {
+		g.working = true
+		g.h.workers.add(g)
+	}
+}
+
+// nextJob returns what a worker has to do, or nil. Jobs run without the mutex.
+func (g *Group) nextJob() func(*Group) {
+	entries := !g.paused && len(g.due()) > 0
+	switch {
+	case g.answerable(0):
+		return (*Group).answerReads
+	case g.leading != 0 && g.serving == 0 && !entries:
+		return (*Group).follow
+	case len(g.dropped) > 0 && g.leading == g.serving:
+		return (*Group).returnTags
+	case g.arrival != nil && g.leading == g.serving:
+		return (*Group).install
+	case g.mayLead():
+		return (*Group).beginLead
+	case entries:
+		return (*Group).apply
+	}
+	return nil
+}
+
+// work does one job, and reports whether the group has another.
+func (g *Group) work() bool {
+	job := g.takeJob()
+	if job == nil {
+		return false
+	}
+	job(g)
+	return g.takeJob() != nil
+}
+
+// takeJob takes the mutex. Without a job the workers give the group up.
+func (g *Group) takeJob() func(*Group) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	job := g.nextJob()
+	g.working = job != nil
+	g.cond.Broadcast()
+	return job
+}
+
+// due returns the entries that wait for the machine, if it may have the first of them.
+func (g *Group) due() []slot {
+	span := g.store.span(g.applied, g.appliable)
+	if applyEarly {
+		span = g.store.span(g.applied, g.last)
+	}
+	if g.raft == nil || g.damage != nil || len(span) == 0 || g.foreign(span[0].entry) {
+		return nil
+	}
+	return span
+}
+
+// foreign reports that an entry is a later leader's, and has to wait for Follow.
+func (g *Group) foreign(e *pb.Entry) bool { return g.leading != 0 && e.GetTerm() > g.leading }
+
+func (g *Group) apply() {
+	if g.machine.Busy() {
+		g.pause = min(max(2*g.pause, minPause), maxPause)
+		g.do(func() { g.paused = true })
+		time.AfterFunc(g.pause, func() { g.do(func() { g.paused = false }) })
+		return
+	}
+	g.pause = 0
+	entries, count, size, err := g.takeEntries()
+	if len(entries) > 0 {
+		err = errors.Join(err, g.machine.Apply(entries))
+	}
+	if err != nil {
+		g.Damaged(err)
+		return
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.applied += uint64(len(entries)); g.serving != 0 {
+		g.charge(-count, -size)
+	}
+}
+
+// takeEntries takes the mutex and returns one turn's entries. It counts this replica's proposals
+// among them, and their bytes.
+func (g *Group) takeEntries() (entries []replication.Entry, count int, size int64, err error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	span := g.due()
+	for _, s := range span {
+		if s.sum-span[0].sum > maxApply || g.foreign(s.entry) {
+			break
+		}
+		e := replication.Entry{Index: s.entry.GetIndex()}
+		if e.Commands, err = commands(s.entry); err != nil {
+			return entries, count, size, fmt.Errorf("entry %d: %w", e.Index, err)
+		}
+		b := g.claim(entryID{e.Index, s.entry.GetTerm()})
+		e.Tags = b.tags
+		entries, count, size = append(entries, e), count+len(b.tags), size+int64(b.size)
+	}
+	return entries, count, size, nil
+}
+
+// mayLead reports that this replica leads, and its machine has an entry of the term.
+func (g *Group) mayLead() bool {
+	return g.role == raft.StateLeader && g.led != g.term && g.leading == 0 && g.damage == nil &&
+		g.store.id(g.applied).term == g.term
+}
+
+func (g *Group) beginLead() {
+	var term uint64
+	g.do(func() {
+		if g.mayLead() {
+			term, g.serving, g.led, g.noRoom = g.term, g.term, g.term, g.lacksRoom()
+		}
+	})
+	if term != 0 {
+		g.machine.Lead(term)
+		g.do(func() { g.leading = term })
+	}
+}
+
+func (g *Group) follow() {
+	g.machine.Follow()
+	g.do(func() { g.leading = 0 })
+}
+
+func (g *Group) returnTags() {
+	g.mu.Lock()
+	dropped := g.dropped
+	g.dropped = nil
+	g.mu.Unlock()
+	for _, b := range dropped {
+		for _, tag := range b.tags {
+			if tag != nil {
+				g.machine.Lose(tag, b.fate)
+			}
+		}
+	}
+}
+
+func (g *Group) answerReads() {
+	g.mu.Lock()
+	reads := g.takeReads()
+	g.mu.Unlock()
+	for _, r := range reads {
+		r.done(r.err)
+	}
+}

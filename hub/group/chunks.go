@@ -1,0 +1,84 @@
+package group
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"io"
+	"net"
+	"slices"
+	"time"
+)
+
+const (
+	chunkHeader  = 8 // length and CRC32C
+	maxChunk     = 256 << 10
+	chunkTimeout = 2 * time.Minute // a machine may checkpoint before it ships
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// chunks frames a snapshot's connection. As a reader and writer it carries the machine's bytes,
+// which end with an empty chunk.
+type chunks struct {
+	conn        net.Conn
+	buf, unread []byte
+	err         error // of Read
+}
+
+func (c *chunks) send(p []byte) error {
+	c.buf = binary.LittleEndian.AppendUint32(c.buf[:0], uint32(len(p)))
+	c.buf = append(binary.LittleEndian.AppendUint32(c.buf, crc32.Checksum(p, castagnoli)), p...)
+	c.conn.SetWriteDeadline(time.Now().Add(chunkTimeout))
+	_, err := c.conn.Write(c.buf)
+	return err
+}
+
+// next returns a chunk, which is valid until the next call.
+func (c *chunks) next() ([]byte, error) {
+	c.conn.SetReadDeadline(time.Now().Add(chunkTimeout))
+	if err := c.fill(chunkHeader); err != nil {
+		return nil, err
+	}
+	size, sum := binary.LittleEndian.Uint32(c.buf), binary.LittleEndian.Uint32(c.buf[4:])
+	if size > maxChunk {
+		return nil, errMalformed
+	}
+	if err := c.fill(int(size)); err != nil {
+		return nil, err
+	}
+	if crc32.Checksum(c.buf, castagnoli) != sum {
+		return nil, errors.New("a part of the snapshot fails its checksum")
+	}
+	return c.buf, nil
+}
+
+func (c *chunks) fill(n int) error {
+	c.buf = slices.Grow(c.buf[:0], n)[:n]
+	_, err := io.ReadFull(c.conn, c.buf)
+	if err == io.EOF {
+		return io.ErrUnexpectedEOF
+	}
+	return err
+}
+
+func (c *chunks) Write(p []byte) (n int, err error) {
+	for part := range slices.Chunk(p, maxChunk) {
+		if err := c.send(part); err != nil {
+			return n, err
+		}
+		n += len(part)
+	}
+	return n, nil
+}
+
+func (c *chunks) Read(p []byte) (int, error) {
+	if len(c.unread) == 0 && c.err == nil {
+		if c.unread, c.err = c.next(); c.err == nil && len(c.unread) == 0 {
+			c.err = io.EOF
+		}
+	}
+	n := copy(p, c.unread)
+	c.unread = c.unread[n:]
+	return n, c.err
+}

@@ -1,0 +1,199 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"petiole/storage/replication"
+)
+
+// sourceTicks is the silence of a snapshot's source after which the receiver gives up.
+const sourceTicks = 30
+
+// snapshots is a replica's state as receiver and source of snapshots.
+type snapshots struct {
+	fetching    bool
+	source      *peer
+	cancelFetch context.CancelFunc
+	failures    int
+	fetchAfter  int64    // the tick
+	arrival     *arrival // waits for the worker, or is being installed
+	installed   uint64   // the machine's own index of the last snapshot
+	generation  uint64   // changes when the machine's state is damaged or replaced
+
+	shipping  int
+	hold      uint64
+	holdUntil int64
+}
+
+// arrival is a received snapshot.
+type arrival struct {
+	replication.Snapshot
+	id   entryID
+	term uint64 // the source's
+	conf *pb.ConfState
+}
+
+func (g *Group) tickSnapshots() {
+	if g.fetching && g.source.silence.Load() > sourceTicks {
+		g.cancelFetch()
+	}
+	if g.damage != nil {
+		g.fetch(0)
+	}
+}
+
+// fetch gets a snapshot with at least the given index in the background. Any member can be the
+// source, because a machine holds only committed entries. The leader is asked first.
+func (g *Group) fetch(need uint64) {
+	if g.fetching || g.h.now.Load() < g.fetchAfter {
+		return
+	}
+	var sources []ReplicaID
+	if g.lead != 0 && g.lead != g.self {
+		sources = append(sources, g.lead)
+	}
+	for _, m := range g.others {
+		if m.id != g.lead && !m.peer.missed() && m.flags&flagLost == 0 {
+			sources = append(sources, m.id)
+		}
+	}
+	if len(sources) == 0 {
+		return
+	}
+	source, need := sources[g.failures%len(sources)], max(need, g.store.base.index)
+	ctx, cancel := context.WithCancel(g.ctx)
+	g.fetching, g.source, g.cancelFetch = true, g.h.peers.get(source.Node()), cancel
+	g.tasks++
+	go func() {
+		defer cancel()
+		a, err := g.download(ctx, source, need)
+		g.endTask(func() {
+			if g.arrival = a; err != nil {
+				g.endFetch(err)
+			}
+		})
+	}()
+}
+
+func (g *Group) endFetch(err error) {
+	g.fetching, g.arrival = false, nil
+	if err == nil {
+		g.failures = 0
+		return
+	}
+	g.fetchAfter = g.h.now.Load() + 1<<min(g.failures, 5)
+	if g.failures++; g.failures%32 == 3 && g.raft != nil {
+		g.log.Warn("a replica cannot get a snapshot, and keeps trying", "from_node", g.source.node, "err", err)
+	}
+}
+
+// download runs without the mutex.
+func (g *Group) download(ctx context.Context, source ReplicaID, need uint64) (*arrival, error) {
+	if g.id != Meta {
+		if !g.h.fetches.acquire(ctx) {
+			return nil, ctx.Err()
+		}
+		defer g.h.fetches.release()
+	}
+	conn, err := g.h.o.Transport.Dial(ctx, source.Node())
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	c := &chunks{conn: conn}
+	if err := c.send(appendUints(nil, wireVersion, uint64(g.id), uint64(source), uint64(g.self), need)); err != nil {
+		return nil, err
+	}
+	if refusal, err := c.next(); err != nil {
+		return nil, err
+	} else if len(refusal) > 0 {
+		return nil, fmt.Errorf("the node refuses: %s", refusal)
+	}
+	a := &arrival{}
+	if a.Snapshot, err = g.machine.Receive(ctx, c); err != nil {
+		return nil, err
+	}
+	if err := a.readTrailer(c, g.self); err != nil {
+		return nil, errors.Join(err, a.Discard())
+	}
+	return a, nil
+}
+
+func (a *arrival) readTrailer(c *chunks, self ReplicaID) error {
+	if _, err := io.Copy(io.Discard, c); err != nil {
+		return err
+	}
+	trailer, err := c.next()
+	if err != nil {
+		return err
+	}
+	d := decoder{b: trailer}
+	a.id, a.term, a.conf = entryID{d.uint(), d.uint()}, d.uint(), d.conf()
+	if d.err == nil && !slices.Contains(members(a.conf), uint64(self)) {
+		return errors.New("this replica is no longer a member")
+	}
+	return d.err
+}
+
+// install is the worker's job for a received snapshot. The machine takes it before raft hears of
+// it. A crash in between leaves a machine that is ahead of its log, which is harmless.
+func (g *Group) install() {
+	var a *arrival
+	var useful bool
+	g.do(func() {
+		a = g.arrival
+		behind := a.id.index > g.commit && g.role != raft.StateLeader
+		useful = g.raft != nil && g.leading == 0 && (behind || g.damage != nil && a.id.index >= g.store.base.index)
+		if useful {
+			g.generation++
+			g.abandon(replication.Unknown)
+		}
+	})
+	if !useful {
+		err := a.Discard()
+		g.do(func() { g.endFetch(err) })
+		return
+	}
+	index := a.Index()
+	err := a.Install()
+	if err != nil {
+		_ = a.Discard() // Install may have used it up
+	}
+	g.do(func() {
+		g.generation++
+		if g.endFetch(err); err != nil {
+			g.setDamage(fmt.Errorf("install a snapshot: %w", err))
+		} else if g.raft != nil {
+			g.restore(a, index)
+		}
+	})
+}
+
+// restore lets the log go on behind an installed snapshot.
+func (g *Group) restore(a *arrival, index uint64) {
+	g.log.Info("installed a snapshot", "index", a.id.index, "from_node", g.source.node)
+	g.damage, g.applied, g.installed = nil, a.id.index, index
+	if index < g.store.floor {
+		g.store.floor = index
+		g.savePlace()
+	}
+	if a.id.index <= g.commit {
+		return
+	}
+	// Raft acknowledges the snapshot to its sender. A leader older than the source may lack it.
+	var sender uint64
+	if g.term >= a.term {
+		sender = uint64(g.lead)
+	}
+	_ = g.raft.Step(&pb.Message{ // never fails
+		Type: pb.MsgSnap.Enum(), From: &sender, Term: new(max(g.term, a.term)), Snapshot: raftSnapshot(a.id, a.conf),
+	})
+}

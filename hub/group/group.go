@@ -1,0 +1,249 @@
+package group
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"petiole/storage"
+	"petiole/storage/replication"
+)
+
+// Limits of what a leader sends to one follower.
+const (
+	maxMessage       = 1 << 20
+	maxInflight      = 256
+	maxInflightBytes = 16 << 20
+)
+
+// Group is this node's replica of one group. Its methods are safe for concurrent use.
+type Group struct {
+	h      *Host
+	id     ID
+	self   ReplicaID
+	number storage.GroupID // in the log
+	log    *slog.Logger
+	ctx    context.Context // ends when the replica halts
+	cancel context.CancelFunc
+	view   atomic.Pointer[view]
+
+	// mu guards all below. Unexported methods need it, unless they take it or say otherwise.
+	mu   sync.Mutex
+	cond sync.Cond     // signals progress of any kind, and each tick
+	raft *raft.RawNode // nil before Start and after halt
+	lost string        // the cause
+
+	// Raft's state as of the last Ready.
+	role               raft.StateType
+	lead               ReplicaID
+	term, last, commit uint64
+	acknowledged       bool // the current event is an acknowledgement of entries
+
+	store store
+	writer
+	proposer
+	reader
+	applier
+	membership
+	election
+	snapshots
+}
+
+var _ replication.Log = (*Group)(nil)
+
+func (h *Host) newGroup(id ID, self ReplicaID, number storage.GroupID, s store) *Group {
+	g := &Group{h: h, id: id, self: self, number: number, store: s, log: h.o.Log.With("group", uint64(id), "replica", self.String())}
+	g.cond.L = &g.mu
+	g.ctx, g.cancel = context.WithCancel(h.ctx)
+	g.term, g.last, g.commit = s.hard.term, s.last(), s.hard.commit
+	g.appliable, g.durableCommit = s.base.index, s.hard.commit
+	g.setConf(s.base.index, s.conf)
+	g.view.Store(new(g.look()))
+	return g
+}
+
+// Start lets the replica take part in its group. It does nothing if the replica is lost, removed or
+// started already.
+func (g *Group) Start(m replication.Machine) {
+	applied, err := m.Applied()
+	g.do(func() {
+		if g.machine != nil || g.ctx.Err() != nil {
+			return
+		}
+		g.attach(m, applied, err)
+		g.raft, err = raft.NewRawNode(&raft.Config{
+			ID: uint64(g.self), Storage: &g.store, Applied: g.store.base.index, Logger: raftLogger{g.log},
+			HeartbeatTick: 1, ElectionTick: electionTicks, ReadOnlyOption: raft.ReadOnlySafe,
+			AsyncStorageWrites: true, PreVote: true, CheckQuorum: true, StepDownOnRemoval: true, DisableProposalForwarding: true,
+			MaxSizePerMsg: maxMessage, MaxInflightMsgs: maxInflight, MaxInflightBytes: maxInflightBytes,
+			MaxCommittedSizePerReady: 8 << 20,
+		})
+		if err != nil {
+			panic(err)
+		}
+		g.advance() // brings the members up to date
+		g.firstElection()
+		if early := g.h.takeEarly(g.id); early != nil {
+			g.receive(early)
+		}
+	})
+}
+
+// do is drive for a single event.
+func (g *Group) do(event func()) {
+	g.drive(event)
+	g.h.flush()
+}
+
+// drive runs an event under the mutex and handles its consequences. The caller flushes the host
+// after its last event. A panic stops this replica alone.
+func (g *Group) drive(event func()) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	defer func() {
+		if r := recover(); r != nil {
+			g.log.Error("Raft failed; please report this", "panic", r, "stack", string(debug.Stack()))
+			g.lose(fmt.Sprint("Raft failed: ", r))
+		}
+		g.acknowledged = false
+		g.schedule()
+		g.publish()
+	}()
+	event()
+	g.advance()
+}
+
+// advance runs raft until it has nothing more to do.
+func (g *Group) advance() {
+	for g.raft != nil {
+		if g.raft.HasReady() {
+			g.handle(g.raft.Ready())
+		} else if g.role != raft.StateLeader || !g.submit() && !g.confirmReads() && !g.converge() && !g.pass() {
+			return
+		}
+	}
+}
+
+func (g *Group) handle(rd raft.Ready) {
+	led, term := g.role == raft.StateLeader, g.term
+	if rd.SoftState != nil {
+		g.role, g.lead = rd.RaftState, ReplicaID(rd.Lead)
+	}
+	if rd.HardState != nil {
+		g.term, g.commit = rd.GetTerm(), rd.GetCommit()
+	}
+	if n := len(rd.Entries); n > 0 {
+		g.last = rd.Entries[n-1].GetIndex()
+	} else if rd.Snapshot != nil {
+		g.last = rd.Snapshot.GetMetadata().GetIndex()
+	}
+	if g.lead != 0 || g.term != term {
+		g.campaignUntil = 0
+	}
+	switch leads := g.role == raft.StateLeader; {
+	case leads && !led:
+		g.confPending, g.marks, g.passAfter = g.last, [2]uint64{g.commit, g.commit}, 0
+	case led && !leads:
+		g.successor = 0
+		g.resign()
+	}
+	for _, s := range rd.ReadStates {
+		g.confirmed(s.Index)
+	}
+	for _, m := range rd.Messages {
+		g.route(m)
+	}
+}
+
+func (g *Group) route(m *pb.Message) {
+	switch m.GetType() {
+	case pb.MsgStorageAppend:
+		g.persist(m)
+		return
+	case pb.MsgStorageApply:
+		// Raft need not wait for the machine, which reads the entries from the store.
+		for _, e := range m.Entries {
+			if g.appliable = e.GetIndex(); e.GetType() != pb.EntryNormal {
+				g.applyConfChange(e)
+			}
+		}
+		g.respond(m.Responses)
+		return
+	case pb.MsgApp:
+		// The next entry or beat tells the commit as well, which halves a lone publisher's
+		// messages. The followers of Meta serve reads, and hear it at once.
+		if len(m.Entries) == 0 && g.acknowledged && g.id != Meta && g.appliable >= g.confPending {
+			return
+		}
+	case pb.MsgSnap:
+		// The follower fetches the snapshot. Raft repeats this request after each beat.
+		m.Index, m.LogTerm = m.Snapshot.Metadata.Index, m.Snapshot.Metadata.Term
+		g.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFailure)
+	case pb.MsgHeartbeatResp:
+		m.Index = &g.durableCommit
+	}
+	g.send(m)
+}
+
+func (g *Group) respond(responses []*pb.Message) {
+	for _, m := range responses {
+		if ReplicaID(m.GetTo()) != g.self {
+			g.send(m)
+		} else {
+			_ = g.raft.Step(m) // refuses only answers of former members
+		}
+	}
+}
+
+func (g *Group) send(m *pb.Message) {
+	// Another replica on this node is one that this replica replaces.
+	if to := ReplicaID(m.GetTo()); to != 0 && to.Node() != g.self.Node() {
+		g.h.peers.post(g.id, bit(g.unable(), flagDamaged)|bit(g.lost != "", flagLost), m)
+	}
+}
+
+// lose silences a replica that may have forgotten a promise.
+func (g *Group) lose(cause string) {
+	g.log.Error("a replica is lost; its group replaces it, or needs `hub recover` if no majority is left", "cause", cause)
+	g.lost = cause
+	g.halt()
+}
+
+// halt ends the replica's part in its group. A worker tells the machine.
+func (g *Group) halt() {
+	g.cancel()
+	g.raft, g.role, g.lead, g.successor = nil, raft.StateFollower, 0, 0
+	g.unwritten, g.unsynced = nil, nil
+	g.resign()
+	g.abandon(replication.Unknown)
+}
+
+// stop takes the mutex, halts the replica and waits for the last call of its machine.
+func (g *Group) stop() {
+	g.drive(g.halt)
+	_ = g.await(context.Background(), func() bool { return !g.working && g.tasks == 0 })
+}
+
+// await takes the mutex and waits until done reports true.
+func (g *Group) await(ctx context.Context, done func() bool) error {
+	defer context.AfterFunc(ctx, func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.cond.Broadcast()
+	})()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for !done() {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		g.cond.Wait()
+	}
+	return nil
+}

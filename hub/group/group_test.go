@@ -1,0 +1,315 @@
+package group
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"petiole/storage/replication"
+)
+
+// trio runs a test on a group of three that has one write. Node a leads.
+func trio(t *testing.T, test func(t *testing.T, c *cluster, a, b, z *node)) {
+	simulate(t, 3, 1, func(t *testing.T, c *cluster) {
+		c.create(stream, c.nodes...)
+		c.write(stream, 1)
+		c.expect(stream, 1)
+		test(t, c, c.nodes[0], c.nodes[1], c.nodes[2])
+	})
+}
+
+func (c *cluster) awaitOtherLeader(n *node) time.Duration {
+	c.t.Helper()
+	return c.until("another leader", func() bool { r := c.serving(stream); return r != nil && r != n.machine(stream) })
+}
+
+func TestNewGroupsShareSyncsAndLeadAtOnce(t *testing.T) {
+	simulate(t, 3, 1, func(t *testing.T, c *cluster) {
+		start := time.Now()
+		var wg sync.WaitGroup
+		for id := range ID(20) {
+			wg.Go(func() { c.create(id+1, c.nodes...) })
+		}
+		wg.Wait()
+		for id := range ID(20) {
+			if c.leader(id+1) != c.nodes[0].machine(id+1) {
+				t.Errorf("the first voter does not lead group %d", id+1)
+			}
+		}
+		if took, syncs := time.Since(start), c.nodes[0].host.Load().Health().Syncs; took >= tickInterval || syncs >= 20 {
+			t.Errorf("20 groups took %v and %d syncs", took, syncs)
+		}
+		time.Sleep(time.Second)
+		before := c.nodes[0].frames.Load()
+		time.Sleep(10 * tickInterval)
+		if n := c.nodes[0].frames.Load() - before; n > 40 {
+			t.Errorf("an idle leader of 20 groups sent %d frames in 10 ticks", n)
+		}
+	})
+}
+
+func TestLoneWriteTakesOneSyncAndOneFrame(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, a, _, _ *node) {
+		start, frames := time.Now(), a.frames.Load()
+		c.write(stream, 1)
+		synctest.Wait()
+		if took, n := time.Since(start), a.frames.Load()-frames; took != syncTime+2*latency || n != 2 {
+			t.Errorf("a write took %v and %d frames", took, n)
+		}
+	})
+}
+
+func TestFailOver(t *testing.T) {
+	for name, limit := range map[string]time.Duration{"closed": 50 * time.Millisecond, "silent": 650 * time.Millisecond} {
+		for behind := range NodeID(3) { // 0: no follower
+			t.Run(name, func(t *testing.T) {
+				trio(t, func(t *testing.T, c *cluster, a, b, z *node) {
+					a.cut[behind].Store(true)
+					c.write(stream, 1)
+					if crash(a); name == "closed" {
+						b.host.Load().NodeDown(a.id)
+						z.host.Load().NodeDown(a.id)
+					}
+					if took := c.awaitOtherLeader(a); took > limit {
+						t.Errorf("the election took %v", took)
+					}
+					c.heal()
+					a.boot()
+					c.expect(stream, 2)
+				})
+			})
+		}
+	}
+}
+
+func TestDeposedLeaderReturnsTagsAndRefusesReads(t *testing.T) {
+	for _, fate := range []replication.Fate{replication.NotTaken, replication.Unknown} {
+		trio(t, func(t *testing.T, c *cluster, a, _, _ *node) {
+			c.isolate(a)
+			r := a.machine(stream)
+			tag, err := r.propose(replication.Normal, 99, 8)
+			c.must(err)
+			if _, err := r.read(); !errors.Is(err, replication.ErrNotLeader) {
+				t.Errorf("a read without a majority returned %v", err)
+			}
+			if err := r.g.Commit(); !errors.Is(err, replication.ErrNotLeader) {
+				t.Errorf("Commit returned %v", err)
+			}
+			if fate == replication.NotTaken {
+				c.heal()
+			}
+			if o := <-tag; o.applied || o.fate != fate {
+				t.Errorf("the tag came back as %+v, want fate %d", o, fate)
+			}
+			c.heal()
+			c.expect(stream, 1)
+		})
+	}
+}
+
+func TestReadsShareRoundsAndKeepTheirOrder(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, a, _, _ *node) {
+		frames, order := a.frames.Load(), make(chan int, 100)
+		for i := range cap(order) {
+			a.machine(stream).g.Read(func(err error) {
+				if order <- i; err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		for i := range cap(order) {
+			if got := <-order; got != i {
+				t.Fatalf("read %d came in place %d", got, i)
+			}
+		}
+		if n := a.frames.Load() - frames; n != 4 {
+			t.Errorf("100 reads took %d frames, want two rounds", n)
+		}
+	})
+}
+
+func TestSlowMachineHoldsOnlyItsOwnProposers(t *testing.T) {
+	for _, how := range []string{"busy", "stuck"} {
+		trio(t, func(t *testing.T, c *cluster, a, _, _ *node) {
+			c.create(stream+1, c.nodes...)
+			r, free := a.machine(stream), make(chan struct{})
+			if r.busy.Store(how == "busy"); how == "stuck" {
+				r.on(func(string) { <-free })
+			}
+			var wg sync.WaitGroup
+			wg.Go(func() {
+				for range 20 {
+					if _, err := r.propose(replication.Normal, 5, 1024); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+			time.Sleep(5 * time.Second)
+			c.write(stream+1, 3)
+			_, err := r.propose(replication.Lazy, 6, 8)
+			if n := r.g.Backlog(); err != nil || n != 8+1 {
+				t.Errorf("%s: the backlog is %d, and a lazy proposal returned %v", how, n, err)
+			}
+			r.busy.Store(false)
+			close(free)
+			wg.Wait()
+			c.must(r.g.Commit())
+			c.expect(stream, 22)
+		})
+	}
+}
+
+func TestLazyAndLargeCommands(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, a, _, _ *node) {
+		tag, err := a.machine(stream).propose(replication.Lazy, 5, 3*maxBatch) // far larger than a segment
+		if err != nil || !(<-tag).applied {
+			t.Fatalf("not applied: %v", err)
+		}
+		crash(c.nodes...)
+		c.bootAll()
+		c.expect(stream, 2)
+	})
+}
+
+func TestTransferAndHandOver(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, a, b, z *node) {
+		tag, _ := a.machine(stream).propose(replication.Normal, 5, 8)
+		c.must(a.machine(stream).g.Transfer(t.Context(), c.members[stream][2]))
+		if !(<-tag).applied || c.leader(stream) != z.machine(stream) {
+			t.Fatal("the transfer lost a write or missed its target")
+		}
+		c.must(a.host.Load().HandOver(t.Context()))
+		c.agree(stream)
+		c.must(z.host.Load().HandOver(t.Context()))
+		if c.leader(stream) != b.machine(stream) {
+			t.Fatal("a leaving node leads")
+		}
+		if err := b.host.Load().HandOver(t.Context()); !errors.Is(err, ErrNoSuccessor) {
+			t.Fatalf("the last node's HandOver returned %v", err)
+		}
+		a.host.Load().Resume()
+		c.awaitOtherLeader(b)
+		c.expect(stream, 2)
+
+		c.isolate(z)
+		z.host.Load().Resume()
+		if err := a.machine(stream).g.Transfer(t.Context(), c.members[stream][2]); !errors.Is(err, ErrNoSuccessor) {
+			t.Fatalf("a transfer to an unreachable node returned %v", err)
+		}
+		c.write(stream, 1)
+	})
+}
+
+func TestSlowDiskHandsOver(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, a, _, _ *node) {
+		a.syncTime.Store(int64(10 * time.Second))
+		a.machine(stream).propose(replication.Normal, 5, 8)
+		if took := c.awaitOtherLeader(a); took > 2*time.Second || !a.host.Load().Health().Slow {
+			t.Errorf("the hand-over took %v", took)
+		}
+		c.write(stream, 1)
+	})
+}
+
+func TestSlowDisksStillElect(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, a, b, z *node) {
+		b.syncTime.Store(int64(4 * time.Second))
+		z.syncTime.Store(int64(4 * time.Second))
+		crash(a)
+		c.write(stream, 1)
+	})
+}
+
+// tell hands a node a message as if another had sent it.
+func (c *cluster) tell(from, to *node, kind pb.MessageType, term uint64) {
+	m := &pb.Message{
+		Type: &kind, From: new(uint64(c.members[stream][from.id])), To: new(uint64(c.members[stream][to.id])),
+		Term: &term, LogTerm: new(term - 1), Index: new(uint64(100)),
+	}
+	to.host.Load().Receive(from.id, Control, appendMessage([]byte{wireVersion, 0}, stream, 0, m))
+}
+
+func TestVoteSurvivesPowerCut(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, a, b, z *node) {
+		for _, candidate := range []*node{a, b} {
+			crash(c.nodes...)
+			z.boot()
+			c.tell(candidate, z, pb.MsgVote, 9)
+			time.Sleep(tickInterval)
+		}
+		crash(z)
+		if ids := c.members[stream]; c.votes[[2]uint64{uint64(ids[2]), 9}] != uint64(ids[0]) {
+			t.Error("the first candidate does not have the vote")
+		}
+	})
+}
+
+func TestCandidateLeadsOnlyWithItsTermSynced(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, a, b, _ *node) {
+		b.syncTime.Store(int64(500 * time.Millisecond))
+		start := time.Now()
+		c.must(a.machine(stream).g.Transfer(t.Context(), c.members[stream][1]))
+		if took := time.Since(start); took < 500*time.Millisecond {
+			t.Errorf("the candidate led after %v", took)
+		}
+	})
+}
+
+func TestMembersConverge(t *testing.T) {
+	simulate(t, 5, 1, func(t *testing.T, c *cluster) {
+		n := c.nodes
+		c.create(stream, n[0])
+		steps := [][][2]*node{
+			{{nil, n[1]}, {nil, n[2]}},   // one to three
+			{{n[0], n[3]}, {n[1], n[4]}}, // a majority moves, with the leader
+			{{n[2], nil}, {n[3], nil}},   // three to one
+			{{n[4], n[0]}},               // the only one moves
+		}
+		for i, step := range steps {
+			c.write(stream, 1)
+			for _, move := range step {
+				c.replace(stream, move[0], move[1])
+			}
+			if took := c.until("the change", func() bool { return c.settled(stream) }); took > time.Second {
+				t.Errorf("step %d took %v", i, took)
+			}
+			crash(n...) // the former members must not be needed
+			for _, r := range c.members[stream] {
+				n[r.Node()].boot()
+			}
+			c.expect(stream, uint64(i+1))
+			s := c.leader(stream).g.Status()
+			same := func(m Member, r ReplicaID) bool { return m.Voter && m.Replica == r }
+			if !slices.EqualFunc(s.Members, slices.Sorted(slices.Values(c.members[stream])), same) {
+				t.Fatalf("step %d ended with %+v", i, s.Members)
+			}
+			c.bootAll()
+		}
+	})
+}
+
+func TestMalformedFramesChangeNothing(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, a, b, _ *node) {
+		ids := c.members[stream]
+		frame := appendMessage([]byte{wireVersion, 0}, stream, 0, &pb.Message{
+			Type: pb.MsgApp.Enum(), From: new(uint64(ids[1])), To: new(uint64(ids[0])), Term: new(uint64(9)),
+			Entries: []*pb.Entry{{Data: []byte("data")}},
+		})
+		h := a.host.Load()
+		for n := range frame {
+			h.Receive(b.id, Entries, frame[:n])
+		}
+		h.Receive(2, Entries, frame) // not the sender's node
+		frame[0]++
+		h.Receive(b.id, Entries, frame)
+		c.tell(b, a, pb.MsgProp, 9)
+		if s := h.Group(stream).Status(); !s.Serving || s.Term != 2 {
+			t.Errorf("the leader has come to %+v", s)
+		}
+	})
+}

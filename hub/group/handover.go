@@ -1,0 +1,135 @@
+package group
+
+import (
+	"context"
+	"slices"
+
+	"go.etcd.io/raft/v3"
+
+	"petiole/storage/replication"
+)
+
+const (
+	drainTicks = 2  // a hand-over waits so long for the entries under way
+	retryTicks = 30 // between a failed hand-over and the next that nobody asked for
+)
+
+// Transfer hands the leadership to a voter, or to the best one if to is 0. It returns when another
+// replica leads.
+func (g *Group) Transfer(ctx context.Context, to ReplicaID) error {
+	// A new leader has yet to hear from its followers.
+	patience := g.h.now.Load() + missTicks
+	err := g.await(ctx, func() bool {
+		return g.role != raft.StateLeader || to == g.self || len(g.others) == 0 ||
+			g.successor == 0 && (g.choose(to, leaving) != nil || g.h.now.Load() > patience)
+	})
+	if err != nil {
+		return err
+	}
+	g.do(func() {
+		if g.role != raft.StateLeader {
+			err = replication.ErrNotLeader
+		} else if to != g.self {
+			g.beginPass(g.choose(to, leaving))
+		}
+	})
+	if err != nil || to == g.self {
+		return err
+	}
+	return g.awaitSuccessor(ctx, to, g.h.now.Load()+retryTicks)
+}
+
+// HandOver gives up all leaderships that another replica can take. Until [Host.Resume] this node
+// leads only where no other can. It returns ErrNoSuccessor if a group of several voters is left.
+func (h *Host) HandOver(ctx context.Context) error {
+	h.peers.setCondition(nodeLeaving, true)
+	h.peers.beat()
+	var led []*Group
+	for _, g := range h.all() {
+		g.drive(func() {
+			if g.role == raft.StateLeader && len(g.conf().Voters) > 1 {
+				g.beginPass(g.choose(0, leaving))
+				led = append(led, g)
+			}
+		})
+	}
+	h.flush()
+	var failed error
+	deadline := h.now.Load() + retryTicks
+	for _, g := range led {
+		if err := g.awaitSuccessor(ctx, 0, deadline); err != nil {
+			failed = err
+		}
+	}
+	return failed
+}
+
+// Resume ends the effect of [Host.HandOver].
+func (h *Host) Resume() { h.peers.setCondition(nodeLeaving, false) }
+
+// awaitSuccessor takes the mutex and waits for the outcome of a hand-over.
+func (g *Group) awaitSuccessor(ctx context.Context, want ReplicaID, deadline int64) error {
+	var lead ReplicaID
+	err := g.await(ctx, func() bool {
+		lead = g.lead
+		return lead != 0 && g.successor == 0 || g.raft == nil || g.h.now.Load() > deadline
+	})
+	if err == nil && (lead == 0 || lead == g.self || want != 0 && lead != want) {
+		return ErrNoSuccessor
+	}
+	return err
+}
+
+// choose returns the best live voter whose reluctance is below limit, or nil. If only is not 0, no
+// other qualifies.
+func (g *Group) choose(only ReplicaID, limit int) (best *member) {
+	g.readProgress()
+	cost := func(m *member) uint64 {
+		return bit(!g.current(m), 16) + bit(!slices.Contains(g.want, uint64(m.id)), 8) + uint64(m.reluctance())
+	}
+	for _, m := range g.others {
+		ok := (only == 0 || m.id == only) && g.alive(m) && m.reluctance() < limit && slices.Contains(g.conf().Voters, uint64(m.id))
+		if ok && (best == nil || cost(m) < cost(best)) {
+			best = m
+		}
+	}
+	return best
+}
+
+// beginPass begins a hand-over, unless to is nil or one is running.
+func (g *Group) beginPass(to *member) {
+	if to == nil || g.successor != 0 {
+		return
+	}
+	g.successor, g.passed, g.passBegan = to.id, false, g.h.now.Load()
+}
+
+// pass tells raft of the hand-over once the submitted proposals can be answered. The successor has
+// to know the members first, or it would refuse to campaign.
+func (g *Group) pass() bool {
+	if g.successor == 0 || g.passed {
+		return false
+	}
+	m := g.member(g.successor)
+	drained := g.appliable == g.last && m != nil && (len(g.confs) == 1 || m.durableCommit >= g.confIndex())
+	if !drained && g.h.now.Load()-g.passBegan <= drainTicks {
+		return false
+	}
+	g.passed = true
+	g.raft.TransferLeader(uint64(g.successor))
+	return true
+}
+
+// tickHandOver ends a hand-over that raft has given up, and begins one if a voter is fitter.
+func (g *Group) tickHandOver(now int64) {
+	switch own := g.reluctance(); {
+	case g.successor != 0:
+		if g.passed && g.raft.BasicStatus().LeadTransferee == 0 {
+			g.successor, g.passAfter = 0, now+retryTicks
+		}
+	case own != willing && now >= g.passAfter:
+		if m := g.choose(0, own); m != nil && g.current(m) {
+			g.beginPass(m)
+		}
+	}
+}

@@ -1,0 +1,232 @@
+// Package group runs all Raft groups of a node on one shared log, so that one sync serves them all.
+//
+//	Propose ─► batch ─► raft ─┬─► log ─► sync ──────────┬─► commit ─► worker ─► Machine.Apply
+//	                          └─► peers ─► their syncs ─┘
+//
+// A group has a mutex and no goroutine. Whoever brings it an event steps raft: the proposer, the
+// transport's reader, the log after a sync, the ticker. Nothing waits under that mutex. Only workers
+// and background tasks call machines, so a slow machine delays neither beats nor votes.
+//
+// README.md explains recovery, snapshots and trimming.
+package group
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"petiole/storage"
+	"petiole/storage/wal"
+)
+
+// Host holds a node's replicas. Its methods are safe for concurrent use.
+type Host struct {
+	o      Options
+	wal    *wal.Log
+	ctx    context.Context
+	cancel context.CancelFunc
+	loops  sync.WaitGroup
+
+	// mu may be taken under a group's mutex.
+	mu      sync.RWMutex
+	groups  map[ID]*Group
+	edits   map[ID]*edit
+	early   map[ID]earlyVote
+	number  storage.GroupID                 // the highest that a replica has in the log
+	ended   map[storage.GroupID]storage.LSN // former replicas, which notes count until their records are trimmed
+	closing bool
+
+	peers   peers
+	workers workers
+	kicks   groupSet // have proposals
+	stalled groupSet // wait for room in the log
+	changes groupSet // wait for OnChange
+
+	fetches, saves semaphore
+	trimming       semaphore
+	carried        int64 // under trimming: the weight of needed entries that were copied
+
+	now      atomic.Int64 // in ticks
+	stamp    atomic.Int64 // the weight of all entries so far
+	proposed atomic.Int64 // bytes proposed here and not applied
+	unsynced atomic.Int64 // bytes appended and not synced
+	appended atomic.Bool  // the log needs a kick
+	logFull  atomic.Bool
+}
+
+// Open recovers the replicas in o.Dir. Each is silent until [Group.Start].
+func Open(o Options) (*Host, error) {
+	if o.FS == nil || o.Dir == "" || o.Transport == nil {
+		return nil, errors.New("group: FS, Dir and Transport are required")
+	}
+	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
+	o.Budget = cmp.Or(o.Budget, 128<<20)
+	o.SegmentSize = cmp.Or(o.SegmentSize, max(o.Budget/8, 16<<10))
+	h := &Host{
+		o: o, groups: map[ID]*Group{}, edits: map[ID]*edit{}, early: map[ID]earlyVote{}, ended: map[storage.GroupID]storage.LSN{},
+		fetches: make(semaphore, 4), saves: make(semaphore, 4), trimming: make(semaphore, 1),
+	}
+	h.peers.transport = o.Transport
+	h.workers.wake.L = &h.workers.mu
+	h.stalled.added, h.changes.added = make(chan struct{}, 1), make(chan struct{}, 1)
+	h.ctx, h.cancel = context.WithCancel(context.Background())
+	var err error
+	h.wal, err = wal.Open(wal.Options{
+		FS: o.FS, Dir: filepath.Join(o.Dir, "log"), SegmentSize: o.SegmentSize, KeepFree: o.KeepFree, Log: o.Log,
+		Messages: func([]byte) int { return 1 }, OnCommit: h.onSync, OnSpace: h.logFull.Store, OnFail: h.onFail,
+	})
+	if err != nil {
+		h.cancel()
+		return nil, err
+	}
+	if err := h.replay(); err != nil {
+		h.cancel()
+		return nil, errors.Join(fmt.Errorf("read the cluster's log in %s: %w", o.Dir, err), h.wal.Close())
+	}
+	for _, loop := range []func(){h.tickLoop, h.trimLoop, h.growLoop, h.notifyLoop} {
+		h.loops.Go(loop)
+	}
+	return h, nil
+}
+
+func (h *Host) replay() error {
+	p := newReplay()
+	if err := h.wal.ReplayNotes(p.record, p.lost, p.note); err != nil {
+		return err
+	}
+	marker := filepath.Join(h.o.Dir, RestoredFile)
+	_, err := h.o.FS.Stat(marker)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	restored, due := err == nil, false
+	h.number = p.number
+	h.stamp.Store(p.stamp)
+	for id, r := range p.newest {
+		if r.place.flags&placeRemoved != 0 {
+			continue
+		}
+		s, cause := r.restore()
+		if restored {
+			s.flags, cause = s.flags|placeLost, "the store was restored from a backup"
+		}
+		g := h.newGroup(id, r.self, r.number, s)
+		g.placeLSN = r.placeLSN
+		h.wal.SetLast(r.number, uint64(r.count))
+		g.drive(func() {
+			if cause != "" {
+				g.lose(cause)
+			}
+			if cause != "" || p.damaged {
+				g.savePlace() // the next start may lack the evidence for this verdict
+			}
+			due = due || g.placeDue
+		})
+		h.mu.Lock()
+		h.groups[id] = g
+		h.mu.Unlock()
+	}
+	if err := h.wal.Commit(); err != nil || !restored || due {
+		return err
+	}
+	return errors.Join(h.o.FS.Remove(marker), h.o.FS.SyncDir(h.o.Dir))
+}
+
+// onFail silences the host, so that other nodes take over.
+func (h *Host) onFail(err error) {
+	h.cancel()
+	for _, g := range h.all() {
+		g.drive(g.halt)
+	}
+	if h.o.OnFail != nil {
+		h.o.OnFail(err)
+	}
+}
+
+// Close stops all replicas and closes the log. No machine is called after it.
+func (h *Host) Close() error {
+	h.mu.Lock()
+	again, edits := h.closing, slices.Collect(maps.Values(h.edits))
+	h.closing = true
+	h.mu.Unlock()
+	if again {
+		return nil
+	}
+	h.cancel()
+	for _, e := range edits {
+		<-e.done
+	}
+	groups := h.all()
+	for _, g := range groups {
+		g.drive(func() {
+			if g.store.hard.commit > g.durableCommit {
+				g.savePlace()
+			}
+			g.halt()
+		})
+	}
+	for _, g := range groups {
+		g.stop()
+	}
+	h.loops.Wait()
+	h.trimming.acquire(context.Background()) // waits for Erase
+	defer h.trimming.release()
+	h.workers.close()
+	return h.wal.Close()
+}
+
+// Group returns this node's replica of a group, or nil.
+func (h *Host) Group(id ID) *Group {
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	return h.groups[id]
+}
+
+func (h *Host) all() []*Group {
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	return slices.AppendSeq(make([]*Group, 0, len(h.groups)), maps.Values(h.groups))
+}
+
+// Replicas lists this node's replicas by group. Damage can take all trace of a replica. The caller
+// must then treat it as lost, and never use its id again.
+func (h *Host) Replicas() []Known {
+	var known []Known
+	for _, g := range h.all() {
+		known = append(known, Known{g.id, g.self, g.Status().Lost})
+	}
+	slices.SortFunc(known, func(a, b Known) int { return cmp.Compare(a.Group, b.Group) })
+	return known
+}
+
+// Health describes the host's disk.
+func (h *Host) Health() Health {
+	c := h.peers.own.Load()
+	return Health{Full: c&nodeFull != 0, Slow: c&nodeSlow != 0, LogBytes: h.wal.Size(), Syncs: h.wal.Stats().Syncs}
+}
+
+// flush starts the sends and the sync that steps of groups have prepared.
+func (h *Host) flush() {
+	if h.appended.Swap(false) {
+		h.wal.Kick()
+	}
+	h.peers.flush()
+}
+
+func (h *Host) notifyLoop() {
+	for h.changes.await(h.ctx) {
+		for _, g := range h.changes.take(nil) {
+			if h.o.OnChange != nil {
+				h.o.OnChange(g.id)
+			}
+		}
+	}
+}

@@ -1,0 +1,269 @@
+package group
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
+)
+
+// markTicks is how far a current follower may be behind, at least and at most twice.
+const markTicks = 3
+
+// membership knows a group's members, and moves them towards the wanted ones.
+type membership struct {
+	confs       []confAt // from the place's on
+	others      []*member
+	want        []uint64  // sorted; nil if not set
+	atGoal      bool      // the members are the wanted voters
+	confPending uint64    // the leader changes no members before this entry is committed
+	marks       [2]uint64 // earlier commits, the older first
+	revision    uint64    // counts changes of the members and their health
+}
+
+// confAt gives the members from an index on.
+type confAt struct {
+	index uint64
+	conf  *pb.ConfState
+}
+
+// member is what a replica has heard from another.
+type member struct {
+	id            ReplicaID
+	peer          *peer
+	heard         int64 // the tick, or -1
+	flags         uint64
+	match         uint64 // as of readProgress
+	durableCommit uint64
+	drops         uint64 // of the peer, as reported to raft
+}
+
+func (m *member) reluctance() int { return reluctance(m.flags != 0, m.peer.condition.Load()) }
+
+func (m *member) lastHeard(now int64) time.Time {
+	if m.heard < 0 {
+		return time.Time{}
+	}
+	return time.Now().Add(-time.Duration(now-m.heard) * tickInterval)
+}
+
+func newConf(voters ...ReplicaID) *pb.ConfState {
+	c := &pb.ConfState{AutoLeave: new(false)}
+	for _, id := range voters {
+		c.Voters = append(c.Voters, uint64(id))
+	}
+	return c
+}
+
+// members returns the sorted ids of voters and learners.
+func members(c *pb.ConfState) []uint64 {
+	ids := slices.Concat(c.Voters, c.VotersOutgoing, c.Learners)
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+func (s *membership) conf() *pb.ConfState { return s.confs[len(s.confs)-1].conf }
+
+func (s *membership) confIndex() uint64 { return s.confs[len(s.confs)-1].index }
+
+// confsFrom returns the configuration at an index and the later ones.
+func (s *membership) confsFrom(index uint64) []confAt {
+	confs := s.confs
+	for len(confs) > 1 && confs[1].index <= index {
+		confs = confs[1:]
+	}
+	return confs
+}
+
+func (s *membership) member(id ReplicaID) *member {
+	for _, m := range s.others {
+		if m.id == id {
+			return m
+		}
+	}
+	return nil
+}
+
+func (s *membership) checkGoal() {
+	c := s.conf()
+	s.atGoal = len(c.Learners)+len(c.VotersOutgoing) == 0 && (s.want == nil || slices.Equal(s.want, members(c)))
+}
+
+func (g *Group) setConf(index uint64, c *pb.ConfState) {
+	var others []*member
+	for _, raw := range members(c) {
+		id := ReplicaID(raw)
+		switch m := g.member(id); {
+		case id == g.self:
+		case m != nil:
+			others = append(others, m)
+		case id.Node() == g.self.Node(): // the predecessor, which is never heard
+			others = append(others, &member{id: id, peer: &peer{}, heard: -1, flags: flagLost})
+		default:
+			others = append(others, &member{id: id, peer: g.h.peers.get(id.Node()), heard: -1})
+		}
+	}
+	g.confs, g.others = append(g.confsFrom(g.store.base.index), confAt{index, c}), others
+	g.revision++
+	g.checkGoal()
+}
+
+func (g *Group) applyConfChange(e *pb.Entry) {
+	cc, err := decodeConfChange(e.Data)
+	if err != nil {
+		panic(fmt.Errorf("entry %d: %w", e.GetIndex(), err))
+	}
+	g.setConf(e.GetIndex(), g.raft.ApplyConfChange(cc))
+	g.store.flags &^= placeRecovered
+	g.savePlace() // see changing
+}
+
+// hear notes what a message says about its sender.
+func (g *Group) hear(msg *message) {
+	now := g.h.now.Load()
+	if (msg.kind == pb.MsgHeartbeat || msg.kind == pb.MsgApp) && msg.term >= g.term {
+		g.leaderHeard = now
+	}
+	m := g.member(ReplicaID(msg.from))
+	if m == nil {
+		return
+	}
+	if m.heard = now; msg.kind == pb.MsgHeartbeatResp {
+		m.durableCommit = msg.index
+	}
+	if flags := msg.flags & (flagDamaged | flagLost); flags != m.flags {
+		m.flags = flags
+		g.revision++
+	}
+}
+
+func (g *Group) alive(m *member) bool {
+	return m.heard >= 0 && g.h.now.Load()-m.heard <= electionTicks && !m.peer.missed() && m.flags&flagLost == 0
+}
+
+// current reports, after readProgress, that a follower is healthy and keeps up.
+func (g *Group) current(m *member) bool { return g.alive(m) && m.flags == 0 && m.match >= g.marks[0] }
+
+func (g *Group) readProgress() {
+	g.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+		if m := g.member(ReplicaID(id)); m != nil {
+			m.match = p.Match
+		}
+	})
+}
+
+// count returns how many of the ids are other members that satisfy ok, or this replica if own.
+func (g *Group) count(ids []uint64, own bool, ok func(*member) bool) (n int) {
+	for _, id := range ids {
+		if m := g.member(ReplicaID(id)); m != nil && ok(m) || own && ReplicaID(id) == g.self {
+			n++
+		}
+	}
+	return n
+}
+
+func (g *Group) tickMembers(now int64) {
+	if now%markTicks == 0 {
+		g.marks = [2]uint64{g.marks[1], g.commit}
+	}
+	for _, m := range g.others {
+		if drops := m.peer.drops.Load(); drops != m.drops {
+			m.drops = drops
+			g.raft.ReportUnreachable(uint64(m.id))
+		}
+	}
+	g.noRoom = g.lacksRoom()
+}
+
+// lacksRoom reports that full disks leave no majority.
+func (g *Group) lacksRoom() bool {
+	voters, own := g.conf().Voters, g.h.peers.own.Load()&nodeFull != 0
+	full := func(m *member) bool { return m.peer.condition.Load()&nodeFull != 0 }
+	return g.count(voters, own, full) > 0 &&
+		g.count(voters, !own, func(m *member) bool { return !full(m) && !m.peer.missed() }) <= len(voters)/2
+}
+
+// SetMembers names the voters that the group should have. While this replica leads, it adds them as
+// learners, lets them catch up and makes one joint change. The wish is not stored.
+func (g *Group) SetMembers(want []ReplicaID) {
+	if len(want) == 0 || slices.Contains(want, 0) {
+		return
+	}
+	g.do(func() {
+		g.want = members(newConf(want...))
+		g.checkGoal()
+	})
+}
+
+// converge proposes the next change of members, if one is due.
+func (g *Group) converge() bool {
+	if g.atGoal || g.successor != 0 || g.appliable < g.confPending {
+		return false
+	}
+	if !slices.Contains(g.conf().Voters, uint64(g.self)) {
+		// The successor ends the joint configuration, so the group is never without a leader.
+		if m := g.choose(0, unfit); m != nil && g.current(m) && g.h.now.Load() >= g.passAfter {
+			g.beginPass(m)
+		}
+		return false
+	}
+	cc := g.nextChange()
+	if cc == nil || g.raft.ProposeConfChange(cc) != nil {
+		return false
+	}
+	g.confPending = g.last + 1
+	return true
+}
+
+func (g *Group) nextChange() *pb.ConfChangeV2 {
+	c := g.conf()
+	switch {
+	case len(c.VotersOutgoing) > 0:
+		return &pb.ConfChangeV2{}
+	case g.want == nil:
+		return nil
+	}
+	learners := append(changes(pb.ConfChangeRemoveNode, c.Learners, g.want), changes(pb.ConfChangeAddLearnerNode, g.want, members(c))...)
+	if len(learners) > 0 {
+		return &pb.ConfChangeV2{Changes: learners[:1]}
+	}
+	g.readProgress()
+	if g.count(c.Learners, false, g.current) < len(c.Learners) || g.count(g.want, !g.unable(), g.current) <= len(g.want)/2 {
+		return nil
+	}
+	return &pb.ConfChangeV2{
+		Transition: pb.ConfChangeTransitionJointExplicit.Enum(),
+		Changes:    append(changes(pb.ConfChangeAddNode, g.want, c.Voters), changes(pb.ConfChangeRemoveNode, c.Voters, g.want)...),
+	}
+}
+
+// changes returns one change for each of the ids that is not in except.
+func changes(kind pb.ConfChangeType, ids, except []uint64) (list []*pb.ConfChangeSingle) {
+	for _, id := range ids {
+		if !slices.Contains(except, id) {
+			list = append(list, &pb.ConfChangeSingle{Type: &kind, NodeId: &id})
+		}
+	}
+	return list
+}
+
+// changing reports that former members may still be needed. A voter that restarts without knowing
+// that the last change is committed asks for their votes. So all live voters must have synced that.
+func (g *Group) changing() bool {
+	if !g.atGoal || g.role != raft.StateLeader {
+		return !g.atGoal
+	}
+	if g.appliable < g.confPending {
+		return true
+	}
+	if len(g.confs) == 1 {
+		return false
+	}
+	index, voters := g.confIndex(), g.conf().Voters
+	return g.durableCommit < index ||
+		g.count(voters, true, func(m *member) bool { return m.durableCommit >= index }) <= len(voters)/2 ||
+		g.count(voters, false, func(m *member) bool { return m.durableCommit < index && g.alive(m) }) > 0
+}

@@ -1,0 +1,91 @@
+package group
+
+import (
+	"bytes"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+)
+
+// A frame carries messages of any groups. Numbers are varints. The transport has the checksum.
+//
+//	frame    version, the node's condition, message...
+//	message  group, type, flags, from, to, term, log term, index, commit, reject hint, context, count, entry...
+//	entry    term, type, data
+//
+// A frame without messages is the node's beat. Two types differ from raft's: MsgSnap only asks the
+// follower to fetch a snapshot, and the index of MsgHeartbeatResp is the sender's durable commit.
+const (
+	wireVersion = 1
+	frameHeader = 2
+)
+
+// The bits of a node's condition.
+const (
+	nodeFull = 1 << iota
+	nodeSlow
+	nodeLeaving
+)
+
+// The flags of a message.
+const (
+	flagReject  = 1 << iota
+	flagDamaged // the sender waits for a snapshot
+	flagLost    // the sender asks to be replaced; raft does not see the message
+)
+
+// message is a decoded message together with the values that raft's fields point to.
+type message struct {
+	raft   pb.Message
+	group  ID
+	flags  uint64
+	kind   pb.MessageType
+	reject bool
+
+	from, to, term, logTerm, index, commit, hint uint64
+}
+
+func appendMessage(b []byte, id ID, flags uint64, m *pb.Message) []byte {
+	b = appendUints(b, uint64(id), uint64(m.GetType()), flags|bit(m.GetReject(), flagReject),
+		m.GetFrom(), m.GetTo(), m.GetTerm(), m.GetLogTerm(), m.GetIndex(), m.GetCommit(), m.GetRejectHint())
+	b = appendUints(appendBytes(b, m.Context), uint64(len(m.Entries)))
+	for _, e := range m.Entries {
+		b = appendBytes(appendUints(b, e.GetTerm(), uint64(e.GetType())), e.Data)
+	}
+	return b
+}
+
+// message reads a message, which shares no memory with the frame.
+func (d *decoder) message() *message {
+	m := &message{
+		group: ID(d.uint()), kind: pb.MessageType(d.uint()), flags: d.uint(),
+		from: d.uint(), to: d.uint(), term: d.uint(), logTerm: d.uint(), index: d.uint(), commit: d.uint(), hint: d.uint(),
+	}
+	m.reject = m.flags&flagReject != 0
+	r := &m.raft
+	r.Type, r.From, r.To, r.Term, r.LogTerm = &m.kind, &m.from, &m.to, &m.term, &m.logTerm
+	r.Index, r.Commit, r.Reject, r.RejectHint = &m.index, &m.commit, &m.reject, &m.hint
+	r.Context = bytes.Clone(d.bytes())
+	for i := range d.count(3) {
+		id := entryID{m.index + 1 + uint64(i), d.uint()}
+		r.Entries = append(r.Entries, newEntry(id, pb.EntryType(d.uint()), bytes.Clone(d.bytes())))
+	}
+	if !m.valid() {
+		d.fail()
+	}
+	return m
+}
+
+// valid reports whether another node may send the message.
+func (m *message) valid() bool {
+	if m.term == 0 || m.from == 0 || m.from == m.to {
+		return false
+	}
+	switch m.kind {
+	case pb.MsgHeartbeat, pb.MsgHeartbeatResp:
+		return len(m.raft.Context) == 0 || len(m.raft.Context) == 8
+	case pb.MsgApp, pb.MsgAppResp, pb.MsgSnap, pb.MsgTimeoutNow,
+		pb.MsgPreVote, pb.MsgPreVoteResp, pb.MsgVote, pb.MsgVoteResp:
+		return true
+	}
+	return false
+}

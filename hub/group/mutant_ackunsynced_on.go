@@ -1,0 +1,5 @@
+//go:build mutant_ackunsynced
+
+package group
+
+const ackUnsynced = true

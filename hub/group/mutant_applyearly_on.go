@@ -1,0 +1,5 @@
+//go:build mutant_applyearly
+
+package group
+
+const applyEarly = true

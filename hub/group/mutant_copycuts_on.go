@@ -1,0 +1,5 @@
+//go:build mutant_copycuts
+
+package group
+
+const copyCuts = true

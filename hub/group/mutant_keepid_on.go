@@ -1,0 +1,5 @@
+//go:build mutant_keepid
+
+package group
+
+const keepID = true

@@ -1,0 +1,5 @@
+//go:build mutant_votetwice
+
+package group
+
+const voteTwice = true

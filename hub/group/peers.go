@@ -1,0 +1,134 @@
+package group
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+)
+
+// frameTarget is the size at which a frame leaves without waiting for a flush.
+const frameTarget = 256 << 10
+
+// peers knows the other nodes, and gathers the messages of all groups into frames for them.
+type peers struct {
+	transport Transport
+	own       atomic.Uint32 // this node's condition
+	mu        sync.Mutex    // for writers of list
+	list      atomic.Pointer[[]*peer]
+}
+
+type peer struct {
+	node      NodeID
+	condition atomic.Uint32
+	silence   atomic.Int64  // ticks since its last frame
+	drops     atomic.Uint64 // frames of entries that the transport refused
+	garbled   atomic.Bool   // a malformed frame has been logged
+	lanes     [2]outbox
+}
+
+type outbox struct {
+	mu     sync.Mutex
+	frame  []byte
+	filled atomic.Bool
+}
+
+func (p *peer) missed() bool { return p.silence.Load() > missTicks }
+
+func (ps *peers) all() []*peer {
+	if list := ps.list.Load(); list != nil {
+		return *list
+	}
+	return nil
+}
+
+func (ps *peers) find(node NodeID) *peer {
+	for _, p := range ps.all() {
+		if p.node == node {
+			return p
+		}
+	}
+	return nil
+}
+
+func (ps *peers) get(node NodeID) *peer {
+	if p := ps.find(node); p != nil {
+		return p
+	}
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	p := ps.find(node)
+	if p == nil {
+		p = &peer{node: node}
+		ps.list.Store(new(append(slices.Clone(ps.all()), p)))
+	}
+	return p
+}
+
+func (ps *peers) setCondition(flag uint32, on bool) {
+	if on {
+		ps.own.Or(flag)
+	} else {
+		ps.own.And(^flag)
+	}
+}
+
+// post adds a message to the next frame for its node.
+func (ps *peers) post(id ID, flags uint64, m *pb.Message) {
+	p, lane := ps.get(ReplicaID(m.GetTo()).Node()), Control
+	if m.GetType() == pb.MsgApp {
+		lane = Entries
+	}
+	o := &p.lanes[lane]
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if len(o.frame) == 0 {
+		o.frame = append(o.frame, wireVersion, 0)
+		o.filled.Store(true)
+	}
+	if o.frame = appendMessage(o.frame, id, flags, m); len(o.frame) >= frameTarget {
+		ps.send(p, lane)
+	}
+}
+
+func (ps *peers) flush() {
+	for _, p := range ps.all() {
+		for lane := range p.lanes {
+			if o := &p.lanes[lane]; o.filled.Load() {
+				o.mu.Lock()
+				ps.send(p, Lane(lane))
+				o.mu.Unlock()
+			}
+		}
+	}
+}
+
+// beat makes the next flush send a frame to every node.
+func (ps *peers) beat() {
+	for _, p := range ps.all() {
+		o := &p.lanes[Control]
+		o.mu.Lock()
+		if len(o.frame) == 0 {
+			o.frame = append(o.frame, wireVersion, 0)
+			o.filled.Store(true)
+		}
+		o.mu.Unlock()
+	}
+}
+
+// send empties an outbox, whose mutex keeps the frames in order.
+func (ps *peers) send(p *peer, lane Lane) {
+	o := &p.lanes[lane]
+	if len(o.frame) == 0 {
+		return
+	}
+	o.frame[1] = byte(ps.own.Load())
+	if !ps.transport.Send(p.node, lane, o.frame) && lane == Entries {
+		p.drops.Add(1)
+	}
+	if o.frame = o.frame[:0]; cap(o.frame) > 2*maxMessage {
+		o.frame = nil
+	}
+	o.filled.Store(false)
+}

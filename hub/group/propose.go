@@ -1,0 +1,202 @@
+package group
+
+import (
+	"encoding/binary"
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"petiole/storage/replication"
+)
+
+const (
+	// maxBatch bounds the commands of one entry. A larger command goes alone.
+	maxBatch = 256 << 10
+	// pipeline is the number of uncommitted entries from which a batch waits until it is full.
+	// It would wait for the running syncs anyway.
+	pipeline = 2
+	// orphanTicks is how long a former leader waits to learn the fate of its proposals.
+	orphanTicks = 50
+)
+
+// proposer follows proposals from Propose until their tags are returned.
+type proposer struct {
+	serving   uint64  // the term in which proposals are taken, or 0
+	batches   []batch // not given to raft yet; the last one takes more
+	kicked    bool    // the last batch is due
+	submitted []batch // wait to be applied
+	dropped   []batch // wait for Machine.Lose
+	lastCount int     // commands in the previous batch
+	noRoom    bool
+	resigned  int64 // the tick
+
+	// Counts of the current term.
+	taken   uint64
+	backlog atomic.Uint64
+	bytes   int64
+}
+
+// batch is the commands of one entry.
+type batch struct {
+	data *[]byte // until raft has copied it
+	size int
+	tags []any
+	id   entryID
+	fate replication.Fate
+}
+
+var buffers = sync.Pool{New: func() any { return new([]byte) }}
+
+// Propose implements [replication.Log].
+func (g *Group) Propose(term uint64, class replication.Class, tag any, parts ...[]byte) error {
+	size := 0
+	for _, p := range parts {
+		size += len(p)
+	}
+	if size > MaxCommand {
+		return fmt.Errorf("a command of %d bytes exceeds the limit of %d", size, MaxCommand)
+	}
+	for {
+		if taken, err := g.offer(term, class, tag, size, parts); taken || err != nil {
+			return err
+		}
+		g.h.Kick()
+		if g.await(g.ctx, func() bool { return g.serving != term || !g.crowded() || g.refuses(class) }) != nil {
+			return replication.ErrNotLeader
+		}
+	}
+}
+
+// offer takes the mutex and adds a command to the last batch, unless the proposer has to wait.
+func (g *Group) offer(term uint64, class replication.Class, tag any, size int, parts [][]byte) (bool, error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	switch {
+	case term == 0 || g.serving != term:
+		return false, replication.ErrNotLeader
+	case g.refuses(class):
+		return false, replication.ErrNoRoom
+	case class != replication.Lazy && g.crowded():
+		return false, nil
+	}
+	if n := len(g.batches); n == 0 || g.batches[n-1].size+size > maxBatch {
+		g.batches = append(g.batches, batch{data: buffers.Get().(*[]byte), tags: make([]any, 0, g.lastCount)})
+		g.h.kicks.add(g)
+	}
+	b := &g.batches[len(g.batches)-1]
+	data := binary.AppendUvarint((*b.data)[:b.size], uint64(size))
+	for _, p := range parts {
+		data = append(data, p...)
+	}
+	g.charge(1, int64(len(data)-b.size))
+	*b.data, b.size, b.tags = data, len(data), append(b.tags, tag)
+	g.taken++
+	return true, nil
+}
+
+func (g *Group) refuses(class replication.Class) bool { return g.noRoom && class == replication.Normal }
+
+// crowded reports that proposers have to wait. Each group has a small allowance beyond the host's
+// limit, so that a stuck group does not stop the others.
+func (g *Group) crowded() bool {
+	return g.bytes > g.h.o.Budget/2048 && g.h.proposed.Load() > g.h.o.Budget/16
+}
+
+// charge adds to the counts of unapplied proposals.
+func (g *Group) charge(count int, bytes int64) {
+	g.backlog.Add(uint64(count))
+	g.bytes += bytes
+	g.h.proposed.Add(bytes)
+}
+
+// Kick implements [replication.Log].
+func (g *Group) Kick() {
+	if g.backlog.Load() > 0 {
+		g.do(g.kick)
+	}
+}
+
+// Kick starts replicating the proposals of all groups.
+func (h *Host) Kick() {
+	groups := h.kicks.take(make([]*Group, 0, 8))
+	for _, g := range groups {
+		g.drive(g.kick)
+	}
+	if len(groups) > 0 {
+		h.flush()
+	}
+}
+
+func (g *Group) kick() { g.kicked = len(g.batches) > 0 }
+
+// submit gives raft the oldest batch if it is due. Batches wait during a hand-over, which may fail.
+func (g *Group) submit() bool {
+	due := len(g.batches) > 1 || g.kicked && g.last-g.commit < pipeline
+	if !due || g.successor != 0 || g.raft.Propose(*g.batches[0].data) != nil {
+		return false
+	}
+	b := g.batches[0]
+	if cap(*b.data) <= 2*maxMessage {
+		buffers.Put(b.data)
+	}
+	b.data, b.id = nil, entryID{g.last + 1, g.term}
+	g.batches, g.submitted, g.lastCount = drop(g.batches, 1), append(g.submitted, b), len(b.tags)
+	g.kicked = g.kicked && len(g.batches) > 0
+	return true
+}
+
+// Commit implements [replication.Log]. It returns ErrNotLeader if the leadership has ended.
+func (g *Group) Commit() error {
+	var term, taken uint64
+	g.do(func() {
+		term, taken = g.serving, g.taken
+		g.kick()
+	})
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for term != 0 && g.serving == term {
+		if g.taken-g.backlog.Load() >= taken {
+			return nil
+		}
+		g.cond.Wait()
+	}
+	return replication.ErrNotLeader
+}
+
+// Backlog implements [replication.Log]. It counts only the current term.
+func (g *Group) Backlog() uint64 { return g.backlog.Load() }
+
+// resign ends the service. Submitted batches go on waiting for their fate.
+func (g *Group) resign() {
+	if g.serving != 0 {
+		g.serving, g.resigned = 0, g.h.now.Load()
+	}
+	g.dropped = append(g.dropped, g.batches...) // NotTaken
+	g.batches, g.kicked = nil, false
+	g.charge(-int(g.backlog.Load()), -g.bytes)
+	g.refuseReads()
+	g.cond.Broadcast()
+}
+
+// claim returns the batch that became a committed entry, if it was proposed here. All submitted
+// batches are of one term, and none of them can follow an entry of a later one.
+func (g *Group) claim(id entryID) (b batch) {
+	switch {
+	case len(g.submitted) == 0:
+	case g.submitted[0].id == id:
+		b = g.submitted[0]
+		g.submitted = drop(g.submitted, 1)
+	case g.submitted[0].id.term < id.term:
+		g.abandon(replication.NotTaken)
+	}
+	return b
+}
+
+// abandon gives up the submitted batches.
+func (g *Group) abandon(fate replication.Fate) {
+	for _, b := range g.submitted {
+		b.fate = fate
+		g.dropped = append(g.dropped, b)
+	}
+	g.submitted = nil
+}

@@ -1,0 +1,122 @@
+package group
+
+import (
+	"fmt"
+	"slices"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+)
+
+// Receive handles a frame from another node, and does not keep it. On the lane of entries it waits
+// while the log has too much to sync.
+func (h *Host) Receive(from NodeID, lane Lane, frame []byte) {
+	if lane == Entries && h.unsynced.Load() > h.o.Budget/4 && h.wal.Commit() != nil || h.ctx.Err() != nil {
+		return
+	}
+	p := h.peers.get(from)
+	if !h.dispatch(p, lane, frame) && !p.garbled.Swap(true) {
+		h.o.Log.Warn("dropped a Raft frame that cannot be read; check that the nodes run neighbouring versions", "node", from)
+	}
+	h.flush()
+}
+
+// dispatch hands a frame's messages to their groups, and reports whether all were well-formed.
+func (h *Host) dispatch(p *peer, lane Lane, frame []byte) bool {
+	if len(frame) < frameHeader || frame[0] != wireVersion {
+		return false
+	}
+	if lane == Control { // entries may have waited for long
+		p.condition.Store(uint32(frame[1]))
+	}
+	p.silence.Store(0)
+	for d := (decoder{b: frame[frameHeader:]}); len(d.b) > 0; {
+		m := d.message()
+		if d.err != nil || ReplicaID(m.from).Node() != p.node {
+			return false
+		}
+		if g := h.Group(m.group); g != nil {
+			g.drive(func() { g.receive(m) })
+		} else {
+			h.keepEarly(m)
+		}
+	}
+	return true
+}
+
+// earlyVote is a request that came before its replica started. Founders start at slightly
+// different times, and the answer saves the candidate a tick.
+type earlyVote struct {
+	m    *message
+	tick int64
+}
+
+func (h *Host) keepEarly(m *message) {
+	if m.kind == pb.MsgPreVote || m.kind == pb.MsgVote {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.early[m.group] = earlyVote{m, h.now.Load()}
+	}
+}
+
+func (h *Host) takeEarly(id ID) *message {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	m := h.early[id].m
+	delete(h.early, id)
+	return m
+}
+
+func (g *Group) receive(m *message) {
+	switch {
+	case ReplicaID(m.to) != g.self:
+	case g.lost != "":
+		if m.kind == pb.MsgHeartbeat && !g.placeDue {
+			g.send(&pb.Message{Type: pb.MsgHeartbeatResp.Enum(), From: &m.to, To: &m.from, Term: &m.term})
+		}
+	case g.raft == nil:
+		g.h.keepEarly(m)
+	default:
+		if g.hear(m); m.flags&flagLost == 0 {
+			g.step(m)
+		}
+	}
+}
+
+// step gives raft a message, with the precautions that its type needs.
+func (g *Group) step(m *message) {
+	switch m.kind {
+	case pb.MsgHeartbeat:
+		if m.commit > g.store.last() {
+			g.store.flags |= placeLost
+			g.savePlace()
+			g.lose(fmt.Sprintf("it acknowledged entry %d, but its log ends at %d", m.commit, g.store.last()))
+			return
+		}
+	case pb.MsgApp:
+		if g.congested() && slices.ContainsFunc(m.raft.Entries, hasCommands) {
+			return // the leader tries again after each beat
+		}
+	case pb.MsgAppResp:
+		g.acknowledged = !m.reject
+	case pb.MsgSnap:
+		if m.index > g.commit {
+			g.fetch(m.index)
+			return
+		}
+		m.raft.Snapshot = raftSnapshot(entryID{m.index, m.logTerm}, nil) // raft answers with its commit
+	case pb.MsgVoteResp:
+		// Others' votes alone can elect a candidate. If it led before its term was synced, a restart
+		// would let it lead in that term again, with other entries.
+		g.persist(&pb.Message{Responses: []*pb.Message{&m.raft}})
+		return
+	case pb.MsgPreVote:
+		g.stepPreVote(m)
+		return
+	}
+	_ = g.raft.Step(&m.raft) // refuses only answers of former members
+}
+
+// congested reports that the disk or the machine is too far behind to take more entries.
+func (g *Group) congested() bool {
+	return len(g.unwritten) > maxInflight || g.store.weight(g.applied, g.appliable) > g.h.o.Budget/4
+}

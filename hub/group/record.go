@@ -1,0 +1,83 @@
+package group
+
+import (
+	"fmt"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"petiole/storage"
+)
+
+// The records of the shared log. Numbers are varints. A new layout takes a new kind.
+//
+//	all          kind, group, replica, term, vote, commit, index, term of that index
+//	entry, copy  ..., term of the entry before, type, data
+//	place        ..., base index, base term, floor, flags, members
+//
+// An entry and a place both state the replica's term, vote and last entry. So the newest of them
+// tells what the replica has promised, whatever was lost before it.
+const (
+	kindEntry = 1 + iota // becomes the last entry
+	kindCopy             // repeats an entry, so that its old segment can go
+	kindPlace
+)
+
+// The flags of a place.
+const (
+	placeLost = 1 << iota
+	placeRemoved
+	placeRecovered
+)
+
+// entryID names an entry. Equal ids mean equal entries with equal predecessors.
+type entryID struct{ index, term uint64 }
+
+type hardState struct{ term, vote, commit uint64 }
+
+// place says where a restart begins. The log must keep all entries above base.
+type place struct {
+	base  entryID       // zero until a replica that joined has a snapshot
+	conf  *pb.ConfState // the members at base
+	floor uint64        // a machine at this index has all commands through base
+	flags uint64
+}
+
+type record struct {
+	kind  uint64
+	group ID
+	self  ReplicaID
+	hard  hardState
+	id    entryID
+
+	prevTerm uint64
+	entry    *pb.Entry
+	place    place
+}
+
+// appendHead encodes all of the record except an entry's data.
+func (r *record) appendHead(b []byte) []byte {
+	b = appendUints(b, r.kind, uint64(r.group), uint64(r.self), r.hard.term, r.hard.vote, r.hard.commit, r.id.index, r.id.term)
+	if p := &r.place; r.kind == kindPlace {
+		return appendConf(appendUints(b, p.base.index, p.base.term, p.floor, p.flags), p.conf)
+	}
+	return appendUints(b, r.prevTerm, uint64(r.entry.GetType()))
+}
+
+func decodeRecord(b []byte) (record, error) {
+	d := decoder{b: b}
+	r := record{
+		kind: d.uint(), group: ID(d.uint()), self: ReplicaID(d.uint()),
+		hard: hardState{d.uint(), d.uint(), d.uint()}, id: entryID{d.uint(), d.uint()},
+	}
+	switch r.kind {
+	case kindEntry, kindCopy:
+		r.prevTerm = d.uint()
+		kind := pb.EntryType(d.uint())
+		r.entry = newEntry(r.id, kind, d.b)
+	case kindPlace:
+		r.place = place{base: entryID{d.uint(), d.uint()}, floor: d.uint(), flags: d.uint(), conf: d.conf()}
+	default:
+		return r, fmt.Errorf("a newer version wrote a record of kind %d; run that version: %w", r.kind, storage.ErrFormat)
+	}
+	return r, d.err
+}

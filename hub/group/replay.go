@@ -1,0 +1,145 @@
+package group
+
+import (
+	"fmt"
+	"slices"
+
+	"petiole/storage"
+	"petiole/storage/wal"
+)
+
+// replay rebuilds the replicas from the log's records, and judges what damage has cost them.
+type replay struct {
+	replicas map[storage.GroupID]*replayed
+	newest   map[ID]*replayed // a group's newest replica supersedes the others
+	number   storage.GroupID  // the highest in use
+	stamp    int64
+	damaged  bool
+}
+
+// replayed is what the records say about one replica.
+type replayed struct {
+	number   storage.GroupID
+	self     ReplicaID
+	hard     hardState
+	last     entryID
+	place    place
+	placeLSN storage.LSN
+	entries  map[entryID]link
+	count    uint32    // of its records
+	doubt    *wal.Lost // damage that may have taken its newest record
+}
+
+// link is an entry and the term of its predecessor.
+type link struct {
+	slot
+	prevTerm uint64
+}
+
+func newReplay() *replay {
+	return &replay{replicas: map[storage.GroupID]*replayed{}, newest: map[ID]*replayed{}, number: storage.MetaGroup}
+}
+
+func (p *replay) record(w wal.Record) error {
+	rec, err := decodeRecord(w.Data)
+	if err != nil {
+		return fmt.Errorf("record %d: %w", w.LSN, err)
+	}
+	r := p.replicas[w.Group]
+	if r == nil {
+		r = &replayed{number: w.Group, self: rec.self, entries: map[entryID]link{}, place: place{conf: newConf()}}
+		p.replicas[w.Group], p.number = r, max(p.number, w.Group)
+	}
+	if rec.kind == kindPlace {
+		r.place, r.placeLSN = rec.place, w.LSN
+	} else {
+		p.stamp += weight(rec.entry)
+		r.entries[rec.id] = link{slot{entry: rec.entry, lsn: w.LSN, stamp: p.stamp}, rec.prevTerm}
+	}
+	if rec.kind != kindCopy || copyCuts {
+		r.hard, r.last, r.doubt = rec.hard, rec.id, nil
+		p.newest[rec.group] = r
+	}
+	if r.doubt == nil || w.Last == r.count+1 {
+		r.count, r.doubt = w.Last, nil
+	}
+	return nil
+}
+
+func (p *replay) lost(l wal.Lost) error {
+	p.damaged = p.damaged || !l.Before
+	for number, r := range p.replicas {
+		if r.doubt == nil && (l.Group == 0 || l.Group == number) {
+			r.doubt = &l
+		}
+	}
+	return nil
+}
+
+// note clears the replicas that, by the log's own count, had no record in the damaged part.
+func (p *replay) note(n *wal.Note) error {
+	for number, r := range p.replicas {
+		if r.doubt == nil || r.doubt.Last >= n.Next {
+			continue
+		}
+		if count, listed := n.Last(number); listed && count == r.count || !listed && n.Quiet <= r.doubt.First {
+			r.doubt = nil
+		}
+	}
+	return nil
+}
+
+// restore returns the replica's store and, if the replica is lost, the cause.
+func (r *replayed) restore() (s store, cause string) {
+	s = r.chain(r.last)
+	switch {
+	case r.placeLSN == 0:
+		cause = "the log has lost the replica's place"
+		s.base, s.floor = s.before, s.before.index
+	case s.before.index > s.base.index || s.id(s.base.index) != s.base:
+		cause = fmt.Sprintf("the log has lost entry %d", s.before.index)
+		s = r.chain(r.reach())
+	case s.flags&placeLost != 0:
+		cause = "the log lost records before the last start"
+	case r.doubt != nil:
+		cause = fmt.Sprintf("%s is damaged at offset %d: %s", r.doubt.File, r.doubt.Offset, r.doubt.Reason)
+	}
+	s.hard.commit = min(max(s.hard.commit, s.base.index), s.last())
+	if voteTwice {
+		s.hard.vote = 0
+	}
+	if keepID {
+		return s, ""
+	}
+	s.flags |= bit(cause != "", placeLost)
+	return s, cause
+}
+
+// chain returns a store with the entry last and all its predecessors up to the first gap.
+func (r *replayed) chain(last entryID) store {
+	s := store{place: r.place, hard: r.hard, before: last}
+	var slots []slot
+	for l, ok := r.entries[last]; ok; l, ok = r.entries[s.before] {
+		slots = append(slots, l.slot)
+		s.before = entryID{s.before.index - 1, l.prevTerm}
+	}
+	for _, e := range slices.Backward(slots) {
+		s.put(e)
+	}
+	return s
+}
+
+// reach returns the last entry that follows the place without a gap. Recover can use those.
+func (r *replayed) reach() entryID {
+	next := map[entryID]entryID{}
+	for id, l := range r.entries {
+		if prev := (entryID{id.index - 1, l.prevTerm}); id.term > next[prev].term {
+			next[prev] = id
+		}
+	}
+	id := r.place.base
+	for next[id].term != 0 {
+		id = next[id]
+	}
+	return id
+}

@@ -1,0 +1,224 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"petiole/storage"
+	"petiole/storage/wal"
+)
+
+// edit is a running Create, Join, Remove or Recover.
+type edit struct {
+	pin  storage.LSN // its records come from here on
+	done chan struct{}
+}
+
+// edit runs fn while no other edit has one of the groups. Edits of other groups share its sync.
+func (h *Host) edit(fn func() error, ids ...ID) error {
+	e := &edit{pin: h.wal.Appended() + 1, done: make(chan struct{})}
+	for {
+		other, err := h.beginEdit(e, ids)
+		if err != nil {
+			return err
+		}
+		if other == nil {
+			break
+		}
+		<-other.done
+	}
+	defer close(e.done)
+	err := fn()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, id := range ids {
+		delete(h.edits, id)
+	}
+	return err
+}
+
+func (h *Host) beginEdit(e *edit, ids []ID) (other *edit, err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.closing {
+		return nil, ErrClosed
+	}
+	for _, id := range ids {
+		if other := h.edits[id]; other != nil {
+			return other, nil
+		}
+	}
+	for _, id := range ids {
+		h.edits[id] = e
+	}
+	return nil, nil
+}
+
+// Create durably makes a founding replica, unless it exists. The machines of all voters are alike
+// at index; new machines take index 1. The first voter campaigns when it starts.
+func (h *Host) Create(id ID, self ReplicaID, voters []ReplicaID, index uint64) error {
+	conf := newConf(voters...)
+	if !slices.Contains(voters, self) || slices.Contains(voters, 0) || len(members(conf)) != len(voters) {
+		return fmt.Errorf("create group %d: the voters %v must be distinct and include %v", id, voters, self)
+	}
+	base := entryID{max(index, 1), 1}
+	s := store{place: place{base: base, conf: conf}, hard: hardState{term: 1, commit: base.index}, before: base}
+	if index > 1 {
+		s.floor = index
+	}
+	return h.edit(func() error {
+		switch g := h.Group(id); {
+		case g == nil:
+			return h.add(id, self, s)
+		case g.self != self:
+			return ErrExists
+		}
+		return nil
+	}, id)
+}
+
+// Join durably makes an empty replica, unless it exists. It replaces any other replica of the group.
+// Its machine gets a snapshot once the leader has been given the id by [Group.SetMembers].
+func (h *Host) Join(id ID, self ReplicaID) error {
+	return h.edit(func() error {
+		old := h.Group(id)
+		if old != nil && old.self == self {
+			return nil
+		}
+		return h.retire(old, func() error { return h.add(id, self, store{place: place{conf: newConf()}}) })
+	}, id)
+}
+
+// Remove durably forgets a group's replica, if there is one. Its machine is not called afterwards.
+func (h *Host) Remove(id ID) error {
+	return h.edit(func() error { return h.remove(h.Group(id)) }, id)
+}
+
+// Recover turns the replica of group from, which may be lost, into the only voter of group to.
+// All its entries count as committed. The groups may be the same, but self must be a new id.
+// After a crash the same call finishes the work.
+func (h *Host) Recover(from, to ID, self ReplicaID) error {
+	return h.edit(func() error {
+		old, g := h.Group(from), h.Group(to)
+		switch {
+		case g != nil && g.self == self:
+		case old == nil:
+			return ErrNotFound
+		case from == to:
+			return h.retire(old, func() error { return h.add(to, self, old.survivor(self)) })
+		case g != nil:
+			return ErrExists
+		default:
+			old.stop()
+			if err := h.add(to, self, old.survivor(self)); err != nil {
+				return err
+			}
+		}
+		if from == to {
+			return nil
+		}
+		return h.remove(old)
+	}, from, to)
+}
+
+// survivor returns the replica's store as that of a sole voter, without changes of members.
+func (g *Group) survivor(self ReplicaID) store {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	old := &g.store
+	base := entryID{max(old.base.index, 1), max(old.base.term, 1)}
+	s := store{place: place{base: base, conf: newConf(self), flags: placeRecovered}, before: base}
+	for _, e := range old.span(base.index, old.last()) {
+		if !hasCommands(e.entry) {
+			e.entry = newEntry(old.id(e.entry.GetIndex()), pb.EntryNormal, nil)
+		}
+		s.put(e)
+	}
+	s.hard = hardState{term: old.hard.term + 1, commit: s.last()}
+	return s
+}
+
+// add writes a new replica and lists it. It exists from its place on, which comes last.
+func (h *Host) add(id ID, self ReplicaID, s store) error {
+	if id == 0 || self == 0 {
+		return errors.New("group: the ids of groups and replicas must not be 0")
+	}
+	h.mu.Lock()
+	h.number++
+	g := h.newGroup(id, self, h.number, s)
+	h.mu.Unlock()
+	h.wal.SetLast(g.number, 0)
+	start := h.wal.Appended() + 1
+	err := g.writeDurably(func() error {
+		if err := g.copyEntries(start); err != nil {
+			return err
+		}
+		return g.writePlace(s.place)
+	})
+	if err != nil {
+		g.cancel()
+		h.wal.ForgetLast(g.number)
+		return fmt.Errorf("add a replica of group %d: %w", id, err)
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.groups[id] = g
+	return nil
+}
+
+func (h *Host) remove(g *Group) error {
+	if g == nil {
+		return nil
+	}
+	return h.retire(g, func() error {
+		err := g.writeDurably(func() error { return g.writePlace(place{conf: newConf(), flags: placeRemoved}) })
+		if err != nil {
+			return fmt.Errorf("remove the replica of group %d: %w", g.id, err)
+		}
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		delete(h.groups, g.id)
+		return nil
+	})
+}
+
+// retire stops a replica, if there is one, and calls supersede. The replica writes no record behind
+// those of supersede, for that would revive it.
+func (h *Host) retire(g *Group, supersede func() error) error {
+	if g == nil {
+		return supersede()
+	}
+	g.stop()
+	g.drive(func() { g.retired = true })
+	if err := supersede(); err != nil {
+		g.drive(func() { g.retired = false })
+		return err
+	}
+	end := h.wal.Appended()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.ended[g.number] = end
+	return nil
+}
+
+// writeDurably calls write under the mutex until the log has room for it, and waits for the sync.
+func (g *Group) writeDurably(write func() error) error {
+	for {
+		g.mu.Lock()
+		err := write()
+		size := g.refused
+		g.mu.Unlock()
+		if err == nil {
+			return g.h.wal.Commit()
+		}
+		if errors.Is(err, wal.ErrNoSpace) {
+			err = g.h.wal.Grow(size)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}

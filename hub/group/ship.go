@@ -1,0 +1,112 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+)
+
+// A snapshot's connection carries these chunks:
+//
+//	request  version, group, source, receiver, lowest useful index
+//	answer   empty, or the reason for a refusal
+//	state    the machine's bytes in any number of chunks, then an empty one
+//	trailer  index, its term, the source's term, members
+
+// holdTicks is how long a source keeps the entries behind a snapshot that it has sent.
+const holdTicks = 300
+
+// ServeSnapshot answers another host's [Transport.Dial], and closes the connection.
+func (h *Host) ServeSnapshot(from NodeID, conn net.Conn) {
+	defer conn.Close()
+	defer context.AfterFunc(h.ctx, func() { conn.Close() })()
+	if err := h.serveSnapshot(from, &chunks{conn: conn}); err != nil && h.ctx.Err() == nil {
+		h.o.Log.Info("a snapshot was not sent; the other node asks again", "node", from, "err", err)
+	}
+}
+
+func (h *Host) serveSnapshot(from NodeID, c *chunks) error {
+	request, err := c.next()
+	if err != nil {
+		return err
+	}
+	d := decoder{b: request}
+	version, id, source, to, need := d.uint(), ID(d.uint()), ReplicaID(d.uint()), ReplicaID(d.uint()), d.uint()
+	g := h.Group(id)
+	switch {
+	case d.err != nil || version != wireVersion || to.Node() != from:
+		return c.send([]byte("the request cannot be read"))
+	case g == nil || g.self != source:
+		return c.send([]byte("it has no such replica"))
+	}
+	applied, generation, ok := g.beginShip(to, need)
+	if !ok {
+		return c.send([]byte("its replica is damaged or behind"))
+	}
+	defer g.endTask(func() { g.shipping, g.holdUntil = g.shipping-1, h.now.Load()+holdTicks })
+	defer context.AfterFunc(g.ctx, func() { c.conn.Close() })()
+	if err := g.ship(c, applied, generation); err != nil {
+		return fmt.Errorf("group %d: %w", id, err)
+	}
+	return nil
+}
+
+// beginShip takes the mutex, waits briefly for a state that the receiver can use, and begins a task.
+func (g *Group) beginShip(to ReplicaID, need uint64) (applied, generation uint64, ok bool) {
+	ctx, cancel := context.WithTimeout(g.ctx, time.Second)
+	defer cancel()
+	_ = g.await(ctx, func() bool {
+		if g.raft == nil || g.damage != nil {
+			return true
+		}
+		applied, generation = g.applied, g.generation
+		ok = applied >= max(need, g.store.base.index) && applied <= g.appliable && g.arrival == nil &&
+			slices.Contains(members(g.confsFrom(applied)[0].conf), uint64(to))
+		if ok {
+			if !g.holding() {
+				g.hold = applied
+			}
+			g.shipping++
+			g.tasks++
+		}
+		return ok
+	})
+	return applied, generation, ok
+}
+
+// holding reports that the receiver of a snapshot may need the entries above hold.
+func (g *Group) holding() bool { return g.shipping > 0 || g.h.now.Load() < g.holdUntil }
+
+// ship runs without the mutex.
+func (g *Group) ship(c *chunks, applied, generation uint64) error {
+	if err := c.send(nil); err != nil {
+		return err
+	}
+	index, err := g.machine.Ship(g.ctx, c)
+	if err != nil {
+		return err
+	}
+	// The entries between the machine's index and applied have no commands.
+	trailer, err := g.trailer(max(index, applied), generation)
+	if err != nil {
+		return err
+	}
+	return errors.Join(c.send(nil), c.send(trailer))
+}
+
+// trailer takes the mutex and describes a snapshot for raft.
+func (g *Group) trailer(index, generation uint64) ([]byte, error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	id, conf := g.store.id(index), g.confsFrom(index)[0]
+	switch {
+	case generation != g.generation:
+		return nil, errors.New("the state was damaged or replaced meanwhile")
+	case id.term == 0 || conf.index > index:
+		return nil, errors.New("the group has moved on too far meanwhile")
+	}
+	return appendConf(appendUints(nil, id.index, id.term, g.term), conf.conf), nil
+}

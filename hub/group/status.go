@@ -1,0 +1,73 @@
+package group
+
+import (
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3"
+)
+
+// view is the part of a status whose changes OnChange reports.
+type view struct {
+	leader                           ReplicaID
+	term, revision                   uint64
+	serving, lost, damaged, changing bool
+}
+
+func (g *Group) look() view {
+	v := view{
+		leader: g.lead, term: g.term, revision: g.revision,
+		serving: g.serving != 0 && g.leading == g.serving, lost: g.lost != "", damaged: g.damage != nil, changing: g.changing(),
+	}
+	// A leader that cannot serve only passes on its entries.
+	if m := g.member(g.lead); m != nil && m.flags != 0 || g.lead == g.self && g.unable() {
+		v.leader = 0
+	}
+	return v
+}
+
+func (g *Group) publish() {
+	if v := g.look(); v != *g.view.Load() {
+		g.view.Store(new(v))
+		g.cond.Broadcast()
+		g.h.changes.add(g)
+	}
+}
+
+// Self returns the replica's id.
+func (g *Group) Self() ReplicaID { return g.self }
+
+// Leader returns the leader, or 0, and the term. It takes no lock.
+func (g *Group) Leader() (leader ReplicaID, term uint64) {
+	v := g.view.Load()
+	return v.leader, v.term
+}
+
+// Status returns the replica's view of its group.
+func (g *Group) Status() Status {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	v, leads, now := g.look(), g.role == raft.StateLeader, g.h.now.Load()
+	s := Status{
+		Self: g.self, Term: v.term, Leader: v.leader, Serving: v.serving, Last: g.last, Commit: g.commit, Applied: g.applied,
+		Lost: v.lost, Damaged: v.damaged, Cause: g.lost, Changing: v.changing,
+	}
+	if v.damaged && !v.lost {
+		s.Cause = g.damage.Error()
+	}
+	if leads {
+		g.readProgress()
+	}
+	for _, id := range members(g.conf()) {
+		out := Member{Replica: ReplicaID(id), Voter: !slices.Contains(g.conf().Learners, id)}
+		if m := g.member(out.Replica); m == nil {
+			out.Match, out.LastHeard = g.last, time.Now()
+			out.Current, out.Lost, out.Damaged = leads && !v.damaged, v.lost, v.damaged
+		} else if out.LastHeard = m.lastHeard(now); leads {
+			out.Match, out.Current = m.match, g.current(m)
+			out.Lost, out.Damaged = m.flags&flagLost != 0, m.flags&flagDamaged != 0
+		}
+		s.Members = append(s.Members, out)
+	}
+	return s
+}

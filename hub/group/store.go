@@ -1,0 +1,130 @@
+package group
+
+import (
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"petiole/storage"
+)
+
+// entryOverhead is about the memory that an entry takes beside its data.
+const entryOverhead = 192
+
+func weight(e *pb.Entry) int64 { return int64(len(e.Data)) + entryOverhead }
+
+type slot struct {
+	entry *pb.Entry
+	lsn   storage.LSN // of its newest record
+	stamp int64       // the weight of all the host's entries up to this one
+	sum   int64       // the same for this replica's entries
+}
+
+// store mirrors what a replica has appended to the shared log. It implements [raft.Storage].
+// It also keeps entries below the place, for followers that are behind.
+type store struct {
+	place
+	hard   hardState
+	before entryID // precedes slots[0]
+	slots  []slot
+}
+
+func (s *store) last() uint64 { return s.before.index + uint64(len(s.slots)) }
+
+func (s *store) at(index uint64) *slot { return &s.slots[index-s.before.index-1] }
+
+// span returns the entries above from, through to.
+func (s *store) span(from, to uint64) []slot {
+	from, to = max(from, s.before.index), min(to, s.last())
+	if from >= to {
+		return nil
+	}
+	return s.slots[from-s.before.index : to-s.before.index]
+}
+
+// weight returns the weight of a span.
+func (s *store) weight(from, to uint64) int64 {
+	span := s.span(from, to)
+	if len(span) == 0 {
+		return 0
+	}
+	return span[len(span)-1].sum - span[0].sum + weight(span[0].entry)
+}
+
+// id returns the id of an entry. Its term is 0 if the store does not know it.
+func (s *store) id(index uint64) entryID {
+	term, _ := s.Term(index)
+	return entryID{index, term}
+}
+
+// put makes an entry the last one.
+func (s *store) put(e slot) {
+	n := int(e.entry.GetIndex() - s.before.index - 1)
+	if e.sum = weight(e.entry); n > 0 {
+		e.sum += s.slots[n-1].sum
+	}
+	clear(s.slots[n:])
+	s.slots = append(s.slots[:n], e)
+}
+
+// compact drops the entries through index that are older than stamp.
+func (s *store) compact(index uint64, stamp int64) {
+	span, n := s.span(0, index), 0
+	for n < len(span) && span[n].stamp < stamp {
+		n++
+	}
+	if n == 0 {
+		return
+	}
+	s.before = s.id(s.before.index + uint64(n))
+	clear(s.slots[:n])
+	if s.slots = s.slots[n:]; len(s.slots) < n {
+		s.slots = slices.Clone(s.slots)
+	}
+}
+
+func (s *store) InitialState() (*pb.HardState, *pb.ConfState, error) {
+	return &pb.HardState{Term: new(s.hard.term), Vote: new(s.hard.vote), Commit: new(s.hard.commit)}, s.conf, nil
+}
+
+func (s *store) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
+	switch {
+	case lo <= s.before.index:
+		return nil, raft.ErrCompacted
+	case hi > s.last()+1:
+		return nil, raft.ErrUnavailable
+	}
+	var entries []*pb.Entry
+	var size uint64
+	for _, e := range s.span(lo-1, hi-1) {
+		if size += uint64(weight(e.entry)); size > maxSize && len(entries) > 0 {
+			break
+		}
+		entries = append(entries, e.entry)
+	}
+	return entries, nil
+}
+
+func (s *store) Term(index uint64) (uint64, error) {
+	switch {
+	case index < s.before.index:
+		return 0, raft.ErrCompacted
+	case index == s.before.index:
+		return s.before.term, nil
+	case index > s.last():
+		return 0, raft.ErrUnavailable
+	}
+	return s.at(index).entry.GetTerm(), nil
+}
+
+func (s *store) FirstIndex() (uint64, error) { return s.before.index + 1, nil }
+
+func (s *store) LastIndex() (uint64, error) { return s.last(), nil }
+
+// Snapshot only names the index that a follower must reach to go on with entries.
+func (s *store) Snapshot() (*pb.Snapshot, error) { return raftSnapshot(s.before, nil), nil }
+
+func raftSnapshot(id entryID, conf *pb.ConfState) *pb.Snapshot {
+	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{Index: &id.index, Term: &id.term, ConfState: conf}}
+}

@@ -1,0 +1,86 @@
+package group
+
+import (
+	"maps"
+	"time"
+
+	"go.etcd.io/raft/v3"
+
+	"petiole/storage"
+	"petiole/storage/replication"
+)
+
+// Timeouts count ticks, so a node that was paused itself does not miss the others.
+const (
+	tickInterval  = 100 * time.Millisecond
+	missTicks     = 4  // a node is missed after more silence than this
+	electionTicks = 10 // raft campaigns after once to twice this silence
+	slowTicks     = 10 // a longer sync makes the node slow
+	slowMemory    = 50 // for so long
+)
+
+func (h *Host) tickLoop() {
+	ticker := time.NewTicker(tickInterval)
+	defer ticker.Stop()
+	var disk diskWatch
+	for {
+		select {
+		case <-h.ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		now := h.now.Add(1)
+		h.peers.setCondition(nodeSlow, disk.slow(now, h.wal.Durable(), h.wal.Appended()))
+		h.peers.setCondition(nodeFull, h.full())
+		for _, p := range h.peers.all() {
+			p.silence.Add(1)
+		}
+		h.peers.beat()
+		for _, g := range h.all() {
+			g.drive(func() { g.tick(now) })
+		}
+		h.flush()
+		h.mu.Lock()
+		maps.DeleteFunc(h.early, func(_ ID, v earlyVote) bool { return now-v.tick > electionTicks })
+		h.mu.Unlock()
+	}
+}
+
+func (h *Host) full() bool { return h.logFull.Load() || h.o.Full != nil && h.o.Full() }
+
+// diskWatch notices syncs that take long.
+type diskWatch struct {
+	durable         storage.LSN
+	progress, until int64 // ticks
+}
+
+func (w *diskWatch) slow(now int64, durable, appended storage.LSN) bool {
+	if durable != w.durable || durable == appended {
+		w.durable, w.progress = durable, now
+	} else if now-w.progress > slowTicks {
+		w.until = now + slowMemory
+	}
+	return now < w.until
+}
+
+func (g *Group) tick(now int64) {
+	if g.placeDue {
+		g.savePlace()
+	}
+	if g.raft == nil {
+		return
+	}
+	g.cond.Broadcast()
+	if g.serving == 0 && now-g.resigned > orphanTicks {
+		g.abandon(replication.Unknown)
+	}
+	g.tickSnapshots()
+	if g.role != raft.StateLeader {
+		g.tickElection(now)
+		return
+	}
+	g.kick() // for lazy proposals
+	g.tickMembers(now)
+	g.tickHandOver(now)
+	g.raft.Tick()
+}

@@ -1,0 +1,257 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+
+	"petiole/storage"
+	"petiole/storage/wal"
+)
+
+const (
+	// trimTicks separates the rounds of trimming while the log is short.
+	trimTicks = 20
+	// saveTicks separates a failed Save from the next.
+	saveTicks = 10
+)
+
+// round is one pass over all replicas that frees the log below cut.
+type round struct {
+	cut     storage.LSN // machines save their entries below it
+	force   storage.LSN // entries below it are copied without waiting for that
+	pin     storage.LSN // the oldest record that is still needed
+	carried int64       // the weight of the replicas that depend on copies
+}
+
+func (h *Host) trimLoop() {
+	for n := 1; sleep(h.ctx, tickInterval) && h.trimming.acquire(h.ctx); n++ {
+		// Copies extend the budget, or they would be copied round and round.
+		r := round{cut: h.wal.Horizon(h.o.Budget/2 + 2*h.carried), force: h.wal.Horizon(h.o.Budget + 2*h.carried)}
+		if h.full() {
+			r.cut = h.wal.Horizon(2 * h.carried)
+		}
+		if r.cut > h.wal.Oldest() || n%trimTicks == 0 {
+			if err := h.trim(r); err != nil && n%(30*trimTicks) == 0 {
+				h.o.Log.Warn("cannot trim the cluster's log; check the file system", "err", err)
+			}
+		}
+		h.trimming.release()
+	}
+}
+
+// trim runs a round. The caller holds h.trimming.
+func (h *Host) trim(r round) error {
+	r.pin = r.cut
+	h.mu.RLock()
+	for _, e := range h.edits {
+		r.pin = min(r.pin, e.pin)
+	}
+	h.mu.RUnlock()
+	for _, g := range h.all() {
+		g.movePlace()
+		g.drive(func() { g.release(&r) })
+	}
+	h.carried = r.carried
+	h.flush()
+	if r.pin <= h.wal.Oldest() {
+		return nil
+	}
+	if err := h.wal.Commit(); err != nil { // the new places and copies
+		return err
+	}
+	defer h.forgetEnded()
+	return h.wal.Trim(r.pin)
+}
+
+func (h *Host) forgetEnded() {
+	oldest := h.wal.Oldest()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for number, end := range h.ended {
+		if end < oldest {
+			h.wal.ForgetLast(number)
+			delete(h.ended, number)
+		}
+	}
+}
+
+// movePlace takes the mutex and moves the place over the entries that a restart does not need.
+func (g *Group) movePlace() {
+	g.mu.Lock()
+	generation, movable := g.generation, g.healthy() && g.applied > g.store.base.index
+	if movable {
+		g.tasks++
+	}
+	g.mu.Unlock()
+	if !movable {
+		return
+	}
+	saved := g.machine.Saved()
+	g.drive(func() {
+		g.tasks--
+		g.cond.Broadcast()
+		if !g.healthy() || generation != g.generation {
+			return
+		}
+		s, p := &g.store, g.store.place
+		for _, e := range s.span(p.base.index, min(g.applied, g.appliable, s.hard.commit)) {
+			index := e.entry.GetIndex()
+			if hasCommands(e.entry) {
+				if index > saved {
+					break
+				}
+				p.floor = index
+			}
+			p.base = s.id(index)
+		}
+		if p.base != s.base {
+			p.conf = g.confsFrom(p.base.index)[0].conf
+			_ = g.writePlace(p) // without room the old place holds
+		}
+	})
+}
+
+func (g *Group) healthy() bool { return g.raft != nil && g.damage == nil && g.arrival == nil }
+
+// release moves what the replica needs out of the round's part of the log, or pins it there.
+func (g *Group) release(r *round) {
+	s := &g.store
+	g.forget()
+	if g.placeLSN < r.cut {
+		g.savePlace()
+	}
+	oldest := g.oldest()
+	if oldest < r.cut && !g.retired {
+		savable := g.healthy() && min(g.applied, g.appliable) > s.base.index
+		if savable {
+			g.save()
+		}
+		if !savable || g.saveAfter != 0 || oldest < r.force {
+			_ = g.copyEntries(r.cut) // without room they pin the log
+			oldest = g.oldest()
+		}
+	}
+	r.pin = min(r.pin, oldest, g.placeLSN)
+	r.carried += s.weight(s.base.index, g.copied)
+}
+
+// oldest returns the oldest record of the entries above the place.
+func (g *Group) oldest() storage.LSN {
+	lsn := storage.LSN(math.MaxUint64)
+	for _, e := range g.store.span(g.store.base.index, g.store.last()) {
+		lsn = min(lsn, e.lsn)
+	}
+	return lsn
+}
+
+// forget frees the memory of saved entries that are older than half of the budget. The receivers of
+// snapshots get four times as long.
+func (g *Group) forget() {
+	index, now := g.store.base.index, g.h.stamp.Load()
+	if g.raft != nil {
+		index = min(index, g.applied)
+	}
+	if g.holding() {
+		g.store.compact(index, now-2*g.h.o.Budget)
+		index = min(index, g.hold)
+	}
+	g.store.compact(index, now-g.h.o.Budget/2)
+}
+
+// copyEntries appends the entries above the place again whose records are below an LSN.
+func (g *Group) copyEntries(below storage.LSN) error {
+	span := g.store.span(g.store.base.index, g.store.last())
+	for i, e := range span {
+		if e.lsn >= below {
+			continue
+		}
+		if err := g.writeEntry(kindCopy, g.store.hard, e.entry); err != nil {
+			return err
+		}
+		span[i].lsn, g.copied = g.lastLSN, max(g.copied, e.entry.GetIndex())
+	}
+	return nil
+}
+
+// save has the machine save its state in the background.
+func (g *Group) save() {
+	if g.saving || g.h.now.Load() < g.saveAfter {
+		return
+	}
+	g.saving = true
+	g.tasks++
+	go func() {
+		var err error
+		if g.h.saves.acquire(g.ctx) {
+			err = g.machine.Save()
+			g.h.saves.release()
+		}
+		g.endTask(func() {
+			if err != nil && g.saveAfter == 0 && g.raft != nil {
+				g.log.Warn("a replica cannot save its state; the log keeps its entries meanwhile", "err", err)
+			}
+			if g.saving, g.saveAfter = false, 0; err != nil {
+				g.saveAfter = g.h.now.Load() + saveTicks
+			}
+		})
+	}()
+}
+
+// Erase implements [replication.Log]. It moves all that is needed to new segments, and overwrites
+// or removes the old ones.
+func (g *Group) Erase(ctx context.Context, index uint64) error {
+	var upTo storage.LSN
+	for {
+		if g.movePlace(); upTo == 0 && g.placed(index) {
+			upTo = g.h.wal.Appended()
+		}
+		if upTo != 0 {
+			if done, err := g.erase(ctx, upTo); done {
+				return nil
+			} else if err != nil && !errors.Is(err, wal.ErrNoSpace) {
+				return fmt.Errorf("erase entries from the cluster's log: %w", err)
+			}
+		}
+		if g.ctx.Err() != nil {
+			return ErrClosed
+		}
+		if !sleep(ctx, tickInterval) {
+			return ctx.Err()
+		}
+	}
+}
+
+// placed takes the mutex and reports whether the place has reached an index.
+func (g *Group) placed(index uint64) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.store.base.index >= index
+}
+
+// erase makes one attempt, without the mutex.
+func (g *Group) erase(ctx context.Context, upTo storage.LSN) (done bool, err error) {
+	h := g.h
+	if !h.trimming.acquire(ctx) {
+		return false, ctx.Err()
+	}
+	defer h.trimming.release()
+	if g.ctx.Err() != nil {
+		return false, ErrClosed
+	}
+	pace := func(int) error { return errors.Join(ctx.Err(), g.ctx.Err()) }
+	// The new segment must not be a file that still holds old records.
+	if err := h.wal.ClearSpares(pace); err != nil {
+		return false, err
+	}
+	if err := h.wal.Seal(upTo); err != nil {
+		return false, err
+	}
+	cut := h.wal.Newest()
+	if err := h.trim(round{cut: cut, force: cut}); err != nil {
+		return false, err
+	}
+	err = h.wal.ClearSpares(pace)
+	return err == nil && !h.wal.Holds(upTo), err
+}

@@ -1,0 +1,153 @@
+package group
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Machines may wait for their disks, so there can be more workers than processors.
+const (
+	maxWorkers  = 64
+	idleWorkers = 8
+)
+
+// workers call the machines. Groups take turns, and one worker at a time has a group.
+type workers struct {
+	mu            sync.Mutex
+	wake          sync.Cond
+	queue         []*Group
+	running, idle int
+	closed        bool
+}
+
+func (w *workers) add(g *Group) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.queue = append(w.queue, g)
+	switch {
+	case w.idle > 0:
+		w.idle--
+		w.wake.Signal()
+	case w.running < maxWorkers:
+		w.running++
+		go w.run()
+	}
+}
+
+func (w *workers) run() {
+	for g := w.next(nil); g != nil; g = w.next(g) {
+		if !g.work() {
+			g = nil
+		}
+	}
+}
+
+// next queues an unfinished group again and waits for a group. It returns nil to end the worker.
+func (w *workers) next(unfinished *Group) *Group {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if unfinished != nil {
+		w.queue = append(w.queue, unfinished)
+	}
+	for len(w.queue) == 0 {
+		if w.closed || w.idle >= idleWorkers {
+			w.running--
+			return nil
+		}
+		w.idle++
+		w.wake.Wait()
+	}
+	g := w.queue[0]
+	w.queue = drop(w.queue, 1)
+	return g
+}
+
+// close ends idle workers. A late Read still gets a worker for its refusal.
+func (w *workers) close() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.closed, w.idle = true, 0
+	w.wake.Broadcast()
+}
+
+// drop removes the first n items of a queue. A queue that runs empty keeps its array.
+func drop[T any](queue []T, n int) []T {
+	clear(queue[:n])
+	if n == len(queue) {
+		return queue[:0]
+	}
+	return queue[n:]
+}
+
+// groupSet collects groups that need attention.
+type groupSet struct {
+	mu     sync.Mutex
+	groups map[*Group]struct{}
+	filled atomic.Bool
+	added  chan struct{} // nil if nobody awaits the set
+}
+
+func (s *groupSet) add(g *Group) {
+	s.mu.Lock()
+	if s.groups == nil {
+		s.groups = map[*Group]struct{}{}
+	}
+	s.groups[g] = struct{}{}
+	s.filled.Store(true)
+	s.mu.Unlock()
+	select {
+	case s.added <- struct{}{}:
+	default:
+	}
+}
+
+// take moves the groups to the end of a list.
+func (s *groupSet) take(list []*Group) []*Group {
+	if !s.filled.Load() {
+		return list
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for g := range s.groups {
+		list = append(list, g)
+	}
+	if clear(s.groups); len(list) > 64 {
+		s.groups = nil // a large map is slow to walk even when it is nearly empty
+	}
+	s.filled.Store(false)
+	return list
+}
+
+// await waits for an addition. It reports false if ctx ends first, as do acquire and sleep.
+func (s *groupSet) await(ctx context.Context) bool {
+	select {
+	case <-s.added:
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
+	}
+}
+
+type semaphore chan struct{}
+
+func (s semaphore) acquire(ctx context.Context) bool {
+	select {
+	case s <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func (s semaphore) release() { <-s }
+
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

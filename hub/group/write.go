@@ -1,0 +1,179 @@
+package group
+
+import (
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"petiole/storage"
+	"petiole/storage/wal"
+)
+
+// placeRoom is the end of the log's reserve that entries leave to places, which trimming needs.
+const placeRoom = 512 << 10
+
+// writer is a replica's way into the shared log.
+type writer struct {
+	unwritten []*pb.Message // raft's appends that wait for room
+	unsynced  []promise
+	refused   int // the size of the last record that found no room
+	head      []byte
+
+	lastLSN, syncedLSN, placeLSN storage.LSN
+
+	placeCommit   uint64 // the commit in the newest place
+	durableCommit uint64 // a restart knows at least this commit
+	copied        uint64 // the highest entry that was copied
+	placeDue      bool   // a place found no room
+	retired       bool
+}
+
+// promise holds messages back until a record is synced.
+type promise struct {
+	lsn       storage.LSN
+	responses []*pb.Message
+}
+
+// persist writes one of raft's appends behind the earlier ones.
+func (g *Group) persist(m *pb.Message) {
+	if g.unwritten = append(g.unwritten, m); len(g.unwritten) == 1 {
+		g.writeQueued()
+	}
+}
+
+func (g *Group) writeQueued() {
+	for len(g.unwritten) > 0 {
+		m := g.unwritten[0]
+		if g.write(m) != nil {
+			g.h.stalled.add(g)
+			return
+		}
+		g.unwritten = drop(g.unwritten, 1)
+		if g.lastLSN <= g.syncedLSN || ackUnsynced {
+			g.respond(m.Responses)
+		} else if len(m.Responses) > 0 {
+			g.unsynced = append(g.unsynced, promise{g.lastLSN, m.Responses})
+		}
+	}
+}
+
+// write appends the records of m and removes them from it, so that it can go on after an error.
+// A new commit alone is not written.
+func (g *Group) write(m *pb.Message) error {
+	s := &g.store
+	hard := s.hard
+	if m.Term != nil {
+		hard = hardState{m.GetTerm(), m.GetVote(), m.GetCommit()}
+	}
+	if snap := m.Snapshot.GetMetadata(); snap != nil {
+		base := entryID{snap.GetIndex(), snap.GetTerm()}
+		next := store{place: place{base: base, conf: snap.ConfState, floor: min(g.installed, base.index)}, hard: hard, before: base}
+		next.hard.commit = base.index
+		if err := g.writeStore(next); err != nil {
+			return err
+		}
+		g.appliable, m.Snapshot = base.index, nil
+		g.setConf(base.index, s.conf)
+	}
+	for ; len(m.Entries) > 0; m.Entries = m.Entries[1:] {
+		e, known := m.Entries[0], hard
+		known.commit = min(hard.commit, e.GetIndex()) // a power cut may tear off the next entry
+		if err := g.writeEntry(kindEntry, known, e); err != nil {
+			return err
+		}
+		s.hard = known
+		s.put(slot{entry: e, lsn: g.lastLSN, stamp: g.h.stamp.Add(weight(e))})
+	}
+	if hard.term != s.hard.term || hard.vote != s.hard.vote {
+		next := *s
+		next.hard = hard
+		return g.writeStore(next)
+	}
+	s.hard = hard
+	return nil
+}
+
+func (g *Group) writeEntry(kind uint64, hard hardState, e *pb.Entry) error {
+	r := record{kind: kind, hard: hard, id: entryID{e.GetIndex(), e.GetTerm()}, prevTerm: g.store.id(e.GetIndex() - 1).term, entry: e}
+	return g.append(&r, min(placeRoom, g.h.o.SegmentSize/2))
+}
+
+// writeStore writes the place of next, which then becomes the replica's store.
+func (g *Group) writeStore(next store) error {
+	r := record{kind: kindPlace, hard: next.hard, id: next.id(next.last()), place: next.place}
+	if err := g.append(&r, 0); err != nil {
+		return err
+	}
+	g.store, g.placeLSN, g.placeCommit = next, g.lastLSN, next.hard.commit
+	g.placeDue = next.hard.commit < g.confIndex() // the commit waits among the unwritten
+	return nil
+}
+
+func (g *Group) writePlace(p place) error {
+	next := g.store
+	next.place = p
+	return g.writeStore(next)
+}
+
+// savePlace writes the current place, now or when there is room.
+func (g *Group) savePlace() {
+	if !g.retired && g.writePlace(g.store.place) != nil {
+		g.placeDue = true
+	}
+}
+
+func (g *Group) append(r *record, keep int64) error {
+	r.group, r.self = g.id, g.self
+	g.head = r.appendHead(g.head[:0])
+	size := len(g.head) + len(r.entry.GetData())
+	lsn, err := g.h.wal.TryAppend(g.number, g, keep, g.head, r.entry.GetData())
+	if err != nil {
+		g.refused = size
+		return err
+	}
+	g.lastLSN = lsn
+	g.h.unsynced.Add(int64(size))
+	g.h.appended.Store(true)
+	return nil
+}
+
+// onSync releases the messages that waited for the records.
+func (h *Host) onSync(records []wal.Record) {
+	size := 0
+	for i, r := range records {
+		size += len(r.Data)
+		if g := r.Tag.(*Group); i == 0 || r.Group != records[i-1].Group {
+			g.drive(func() { g.synced(records[len(records)-1].LSN) })
+		}
+	}
+	h.unsynced.Add(-int64(size))
+	h.flush()
+}
+
+func (g *Group) synced(lsn storage.LSN) {
+	g.syncedLSN, g.acknowledged = lsn, true
+	if g.placeLSN <= lsn {
+		g.durableCommit = max(g.durableCommit, g.placeCommit)
+	}
+	n := 0
+	for ; n < len(g.unsynced) && g.unsynced[n].lsn <= lsn; n++ {
+		g.respond(g.unsynced[n].responses)
+	}
+	g.unsynced = drop(g.unsynced, n)
+}
+
+// growLoop finds room for the records that the log has refused.
+func (h *Host) growLoop() {
+	for h.stalled.await(h.ctx) {
+		size := 0
+		for _, g := range h.stalled.take(nil) {
+			g.drive(func() {
+				if g.writeQueued(); len(g.unwritten) > 0 {
+					size = max(size, g.refused)
+				}
+			})
+		}
+		h.flush()
+		if size > 0 && h.wal.Grow(size) != nil {
+			sleep(h.ctx, tickInterval)
+		}
+	}
+}
