@@ -34,9 +34,8 @@ type admin struct {
 	wantedHolds atomic.Pointer[func(account, stream string) []command.Hold]
 	joined      atomic.Pointer[Cluster] // see Engine.Join
 
-	mu        sync.Mutex // serializes changes and guards what follows; held while waiting for the log
-	nextGroup uint64     // ahead of the catalog's after a failed creation
-	claims    claims
+	mu     sync.Mutex // serializes changes and guards what follows; held while waiting for the log
+	claims claims
 }
 
 // create creates a stream, or returns the existing one if its configuration is the same.
@@ -75,7 +74,7 @@ func (a *admin) create(acc *tenant.Account, in *api.StreamConfig) (s *Stream, cr
 	if err := a.checkQuota(cfg, nil); err != nil {
 		return nil, false, err
 	}
-	if err := a.proposeCreate(acc, cfg); err != nil {
+	if err := a.proposeCreate(acc, cfg, [16]byte(newUID()), time.Now()); err != nil {
 		return nil, false, err
 	}
 	if s, refused = a.streams.lookup(id); s == nil { // damaged at once
@@ -86,17 +85,16 @@ func (a *admin) create(acc *tenant.Account, in *api.StreamConfig) (s *Stream, cr
 }
 
 // proposeCreate gives a new stream a group and a store, and waits until it exists.
-func (a *admin) proposeCreate(acc *tenant.Account, cfg *api.StreamConfig) error {
+func (a *admin) proposeCreate(acc *tenant.Account, cfg *api.StreamConfig, uid [16]byte, created time.Time) error {
 	b, err := json.Marshal(cfg)
 	if err != nil {
 		return err
 	}
-	group := storage.GroupID(max(a.nextGroup, a.book.NextGroup()))
-	a.nextGroup = uint64(group) + 1
+	group := a.book.Allocate()
 	if err := a.stores.prepare(catalog.ID{Account: acc.Name(), Name: cfg.Name}, group, cfg.Storage); err != nil {
 		return err
 	}
-	cmd := command.StreamCreate{Group: uint64(group), UID: [16]byte(newUID()), Created: time.Now().UnixNano(), Name: cfg.Name, Config: b}
+	cmd := command.StreamCreate{Group: uint64(group), UID: uid, Created: created.UnixNano(), Name: cfg.Name, Config: b}
 	if acc.Name() != a.o.Account.Name() {
 		cmd.Account = acc.Name()
 	}
@@ -292,7 +290,7 @@ func (a *admin) interruption(s *Stream) error {
 		return storage.ErrFailed
 	case offline != nil:
 		return offline
-	case now != nil && now.replica.Group == s.replica.Group: // it follows, or is already repaired
+	case now != nil && now.UID() == s.UID(): // it follows, or is already repaired
 		return api.ErrClusterNotAvail
 	}
 	return api.ErrStreamNotFound

@@ -138,7 +138,7 @@ func (r *request) describe(s *Stream, name string) *api.ConsumerInfo {
 func (s *Stream) consumerInfo(name string) *api.ConsumerInfo {
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	return s.consumerInfoLocked(name, s.env.clock.Moment())
+	return s.consumerInfoLocked(name, s.clock().Moment())
 }
 
 func (r *request) consumerInfo() (any, error) {

@@ -18,7 +18,7 @@ func (s *Stream) expired(m *storage.Message) bool {
 	if life == 0 {
 		return false
 	}
-	now := s.env.clock.Aged(s.env.clock.Now())
+	now := s.clock().Aged(s.clock().Now())
 	if svc := s.service.Load(); svc != nil && svc.Expiry.Fresh(m, life, now) {
 		return false
 	}
@@ -31,5 +31,5 @@ func (s *Stream) expired(m *storage.Message) bool {
 func (s *Stream) behindExpired(seq uint64) uint64 {
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	return s.replica.Machine.Behind(seq, s.env.clock.Aged(s.env.clock.Now()))
+	return s.replica.Machine.Behind(seq, s.clock().Aged(s.clock().Now()))
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // applier applies committed records to the catalog and the streams, and answers their proposers.
-// It alone adds and removes streams.
+// It alone adds and removes local streams.
 type applier struct {
 	*resources
 	streams *streamSet
@@ -70,11 +70,7 @@ func (a *applier) applyAndAnswer(records []wal.Record) {
 		a.committed(s.replica, last)
 	}
 	a.answers.Flush() // after committed: DurableState includes every acknowledged message
-	if a.checkpointer.Due(a.octets) {
-		a.checkpointer.Expect(a.largest)
-		a.checkpointer.Regulate()
-		a.checkpointer.Wake()
-	}
+	a.checkpointer.Applied(a.octets, a.largest)
 	clear(a.touched)
 	a.touched, a.octets, a.largest = a.touched[:0], 0, 0
 }
@@ -93,12 +89,21 @@ func (a *applier) applyGroup(run []wal.Record) error {
 	s := a.groups[g]
 	if s == nil {
 		d, refused := a.repairs.Of(g), api.ErrStreamNotFound
+		if a.book.Replicated(uint64(g)) { // proposed just before its conversion
+			refused = api.ErrClusterNotAvail
+		}
 		for i := range run {
 			if d != nil {
 				d.Backlog.Add(&run[i])
 				refused = d.Refusal()
 			}
 			a.answers.Reject(a.order.Tag(&run[i]), refused)
+		}
+		return nil
+	}
+	if s.fence != nil {
+		for i := range run {
+			s.fence.catch(a.order.Tag(&run[i]))
 		}
 		return nil
 	}
@@ -125,31 +130,18 @@ func (a *applier) applyStream(s *Stream, run []wal.Record) (n int, err error) {
 	svc := s.activeLocked()
 	for i := range run {
 		rec := &run[i]
-		res := proposal.Result{Replica: r, LSN: rec.LSN}
-		if svc != nil {
-			res.Result, err = svc.ApplyLocked(rec, &a.answers.Replies)
-		} else {
-			res.Result, err = r.ApplyLocked(rec)
-		}
-		if err != nil {
+		var res proposal.Result
+		if err := applyRecord(r, svc, rec, &a.answers, &res); err != nil {
 			return i, fmt.Errorf("applying record %d: %w", rec.LSN, err)
 		}
 		if a.live && uint32(res.Seq) != rec.Last && (command.Messages(rec.Data) > 0 || res.Kind == command.KindPurge) {
 			a.order.CorrectLast(rec, r.Store.State().Last)
 		}
-		tag := a.tag(rec)
-		if _, waits := tag.(*proposal.Call); waits && svc != nil {
-			res.Removals = svc.Sweeper.WatchLocked(res.Begun)
-		}
-		a.answers.Applied(tag, s.acc, &res)
+		answerRecord(s, svc, a.tag(rec), &a.answers, &res)
 		a.octets += int64(len(rec.Data))
 		a.largest = max(a.largest, len(rec.Data))
 	}
-	if svc != nil {
-		svc.SettleLocked()
-	} else {
-		r.MeasureLocked()
-	}
+	settleRun(r, svc)
 	return len(run), nil
 }
 

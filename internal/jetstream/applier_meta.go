@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
@@ -35,6 +36,9 @@ func (a *applier) applyMeta(r *wal.Record) error {
 func (a *applier) applyCreate(c *command.StreamCreate, r *wal.Record) error {
 	group := storage.GroupID(c.Group)
 	a.book.Used(c.Group)
+	if a.book.Replicated(c.Group) { // converted since
+		return nil
+	}
 	if a.groups[group] != nil || a.repairs.Of(group) != nil { // its directory was found without the list of streams
 		return a.recreate(r)
 	}
@@ -102,6 +106,10 @@ func (a *applier) superseded(id catalog.ID, group storage.GroupID, r *wal.Record
 
 func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 	a.book.Used(c.Group)
+	if a.book.Replicated(c.Group) { // only the cluster removes a replica
+		a.answers.Reject(a.tag(r), api.ErrClusterNotAvail)
+		return
+	}
 	s := a.groups[storage.GroupID(c.Group)]
 	if s != nil {
 		a.book.Remove(c.Group, s.replica, r.LSN, s.replica.Holds()) // before remove, so that Trim always sees its hold

@@ -293,7 +293,7 @@ func TestWindowOfBoardWithoutClock(t *testing.T) {
 	ctx, dir, clock := testContext(t), t.TempDir(), new(leaping)
 	start := func(by time.Duration) (*node, jetstream.JetStream) {
 		clock.by.Store(int64(by))
-		n := startNode(t, dir, func(o *Options) { o.now = clock.now })
+		n := startNode(t, dir, func(o *Options) { o.Now = clock.now })
 		_, js := n.connect()
 		return n, js
 	}
@@ -336,7 +336,7 @@ func expiresIn(t *testing.T, n *node, name string) time.Duration {
 	if !ok {
 		t.Fatalf("nothing of %s is going to expire: %+v", name, s.replica.Store.State())
 	}
-	return time.Duration(at - n.e.clock.Aged(n.e.o.now()))
+	return time.Duration(at - n.e.clock.Aged(n.e.o.Now()))
 }
 
 // A board without a battery begins in 1970, and later with the right time. What it
@@ -348,7 +348,7 @@ func TestBoardWithoutClock(t *testing.T) {
 		t.Run(fmt.Sprintf("stop=%v", stop), func(t *testing.T) {
 			ctx, dir, clock := testContext(t), t.TempDir(), new(leaping)
 			start := func() (*node, jetstream.JetStream) {
-				n := startNode(t, dir, func(o *Options) { o.now = clock.now })
+				n := startNode(t, dir, func(o *Options) { o.Now = clock.now })
 				_, js := n.connect()
 				return n, js
 			}
@@ -384,7 +384,7 @@ func TestExpiryAfterQuietStart(t *testing.T) {
 	old := time.Now().Add(-72 * time.Hour).UnixNano()
 	must(must2(n.e.Stream("TTL")).propose((&command.Publish{Time: old, Steady: old, Subject: "ttl.old"}).AppendTo(nil)))
 	n.stop()
-	n = startNode(t, dir, func(o *Options) { o.now = clock.now })
+	n = startNode(t, dir, func(o *Options) { o.Now = clock.now })
 	nc, js := n.connect()
 	for _, by := range []time.Duration{0, 2 * time.Hour, -100 * time.Hour, 50 * time.Hour} {
 		clock.by.Store(int64(by))
@@ -549,7 +549,7 @@ func TestAgesOfOlderProgram(t *testing.T) {
 	dir, clock := t.TempDir(), new(leaping)
 	start := func(after time.Duration) *node {
 		clock.by.Store(int64(after))
-		return startNode(t, dir, func(o *Options) { o.now = clock.now })
+		return startNode(t, dir, func(o *Options) { o.Now = clock.now })
 	}
 	n := start(0)
 	_, js := n.connect()
@@ -577,7 +577,7 @@ func TestAgesOfOlderProgram(t *testing.T) {
 	n = start(3 * time.Hour)
 	s = must2(n.e.Stream("S"))
 	s.replica.Lock()
-	due := s.replica.Machine.Due(0, n.e.clock.Aged(n.e.o.now()))
+	due := s.replica.Machine.Due(0, n.e.clock.Aged(n.e.o.Now()))
 	s.replica.Unlock()
 	if due.Below > 2 {
 		t.Errorf("messages below %d are due", due.Below)
@@ -596,7 +596,7 @@ func TestTimersAndLeaps(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			const ackWait = 200 * time.Millisecond
 			clock := new(leaping)
-			n := startNode(t, t.TempDir(), func(o *Options) { o.now = clock.now })
+			n := startNode(t, t.TempDir(), func(o *Options) { o.Now = clock.now })
 			_, js := n.connect()
 			ctx := testContext(t)
 			createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})

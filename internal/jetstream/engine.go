@@ -52,12 +52,14 @@ type Engine struct {
 	stores      *stores
 	factory     *streamEnv
 	streams     *streamSet
+	replicated  *replicatedEnv
 	applier     *applier
 	repairer    *repairer
 	maintenance *maintenance
 	eraser      *erasure.Eraser
 	housekeeper *housekeeper
 	admin       *admin
+	placer      *placer
 	frontend    *frontend
 }
 
@@ -115,7 +117,7 @@ func newEngine(o Options) *Engine {
 	}
 	res.accounts.Quota.Set(o.MaxMemory, o.MaxStore)
 	res.accounts.SetAll(o.Accounts)
-	res.clock = clock.New(o.now, o.Log, res.chores.Wake)
+	res.clock = clock.New(o.Now, o.Log, res.chores.Wake)
 	writes := &writeCounter{resources: res}
 	res.space = space.New(space.Options{
 		FS: o.FS, Dir: o.Dir, Log: o.Log, Capacity: o.capacity,
@@ -140,6 +142,8 @@ func newEngine(o Options) *Engine {
 	e.admin = &admin{resources: res, streams: e.streams, stores: e.stores}
 	e.factory = &streamEnv{resources: res, admin: e.admin}
 	e.applier = &applier{resources: res, streams: e.streams, stores: e.stores, factory: e.factory, groups: map[storage.GroupID]*Stream{}}
+	e.replicated = &replicatedEnv{resources: res, streams: e.streams, stores: e.stores, factory: e.factory, byID: map[catalog.ID]*Replicated{}}
+	e.placer = &placer{replicatedEnv: e.replicated, applier: e.applier, admin: e.admin}
 	*e.repairer = repairer{resources: res, streams: e.streams, stores: e.stores, factory: e.factory, applier: e.applier}
 	e.maintenance = &maintenance{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}
 	res.checkpointer = e.maintenance.newCheckpointer()
@@ -153,12 +157,12 @@ func newEngine(o Options) *Engine {
 func (e *Engine) recover() error {
 	r := &recovery{
 		resources: e.resources, streams: e.streams, stores: e.stores, factory: e.factory, applier: e.applier,
-		orphans: map[storage.GroupID]storage.LSN{},
+		replicated: e.replicated, orphans: map[storage.GroupID]storage.LSN{},
 	}
 	if err := r.open(); err != nil {
 		return err
 	}
-	e.eraser = e.maintenance.newEraser()
+	e.eraser = e.maintenance.newEraser(e.replicated.erasables)
 	e.factory.replicas = replica.Env{
 		Log: e.log, Dir: e.dir, Meta: e.meta, Damage: &e.repairs.Counters, Catalog: e.book, CatalogChanged: e.chores.Wake,
 		SyncLog: e.order.Sync, Rules: e.journal.Rules, Skew: e.clock.Skew,
@@ -167,7 +171,7 @@ func (e *Engine) recover() error {
 	e.factory.services = service.Env{
 		Log: e.log, Life: e.life, Order: e.order, Clock: e.clock, Meta: e.meta, Space: e.space, Quota: e.accounts.Quota,
 		Checkpointer: e.checkpointer, Async: e.async, Interest: e.interest, WakeEraser: e.eraser.Wake,
-		StreamsChanged: e.watchers.changed, SweepSlice: e.o.SweepSlice, DeferredSync: e.o.SyncInterval > 0,
+		StreamsChanged: e.watchers.changed, SweepSlice: e.o.SweepSlice, DeferredSync: e.o.SyncInterval > 0, Batches: new(service.Batches),
 	}
 	return r.run()
 }
@@ -194,11 +198,11 @@ func (e *Engine) openRuns() error {
 	return nil
 }
 
-// start starts the background work, leads all streams and takes requests.
+// start starts the background work, leads the local streams and takes requests.
 func (e *Engine) start() error {
 	var latest clock.Reading
 	for _, s := range e.streams.all() {
-		if aged, wall := s.replica.Machine.Told(); aged > latest.Aged {
+		if aged, wall := s.replica.Machine.Told(); aged > latest.Aged && !s.Replicated() {
 			latest = clock.Reading{Aged: aged, Wall: wall}
 		}
 	}
@@ -338,10 +342,13 @@ func (e *Engine) release() error {
 
 // AfterRead is for broker.Options.AfterRead. It commits the read's proposals, on the read loop
 // itself if the publisher is alone.
-func (e *Engine) AfterRead() { e.order.KickOrCommit() }
+func (e *Engine) AfterRead() {
+	e.kicks.Kick()
+	e.order.KickOrCommit()
+}
 
 // Kick starts committing the pending proposals.
-func (e *Engine) Kick() { e.order.Kick() }
+func (e *Engine) Kick() { e.kick() }
 
 // Checkpoint writes all applied changes to the streams' stores and trims the log.
 func (e *Engine) Checkpoint() error { return e.maintenance.checkpointAll() }

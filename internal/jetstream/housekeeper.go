@@ -136,7 +136,7 @@ func worthSaving(s *Stream, memory, now int64) bool {
 	if s.replica.Table().Octets() >= worthClosing {
 		return true
 	}
-	if memory < worthClosing || s.replica.Holds() == 0 || s.savedAt != 0 && now-s.savedAt < saveSubjectsAgain {
+	if memory < worthClosing || !s.replica.Unsaved() || s.savedAt != 0 && now-s.savedAt < saveSubjectsAgain {
 		return false
 	}
 	s.savedAt = now

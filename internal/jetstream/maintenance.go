@@ -93,7 +93,7 @@ func (m *maintenance) newCheckpointer() *checkpointer.Checkpointer {
 			}
 			return nil
 		},
-		Kick:   func() { m.order.Kick() },
+		Kick:   m.kick,
 		Chores: m.chores.Wake,
 		Done:   m.life.Done(), Broken: m.life.Broken(),
 	})
@@ -165,17 +165,25 @@ func (m *maintenance) compact() error {
 			return s != nil && s.replica == r
 		},
 		Settle:  func(k compaction.Stream, err error) error { return m.repairer.contain(k.(*replica.Replica), err) },
-		Damaged: func(f *filestore.Store, err error) { m.stores.foundDamage(f, 0, err) },
+		Damaged: (*filestore.Store).Report,
 		Log:     m.log,
 	})
 	return c.Run(ctx)
 }
 
 // newEraser needs the log to be open.
-func (m *maintenance) newEraser() *erasure.Eraser {
+func (m *maintenance) newEraser(replicated iter.Seq[erasure.Replica]) *erasure.Eraser {
+	local := func(yield func(erasure.Stream) bool) {
+		for _, s := range m.streams.all() {
+			if !s.Replicated() && !yield(s.replica) {
+				return
+			}
+		}
+	}
 	return erasure.New(erasure.Options{
 		After:      m.o.eraseAfter,
-		Streams:    replicas(m.streams, func(r *replica.Replica) erasure.Stream { return r }),
+		Streams:    local,
+		Replicas:   replicated,
 		Applied:    m.journal.Applied,
 		Log:        m.journal.Segments(),
 		Trim:       m.Trim,

@@ -55,7 +55,8 @@ type Options struct {
 	MaxOpenStores int
 	IdleClose     time.Duration
 
-	Log *slog.Logger // default discards
+	Now func() time.Time // the wall clock with the monotonic one; default time.Now
+	Log *slog.Logger     // default discards
 	// OnFail is called once when the storage has failed. Nothing is
 	// acknowledged any more: the process has to end and recover.
 	OnFail func(error)
@@ -67,9 +68,8 @@ type Options struct {
 	longRepair   int64                                           // longRepair, or a test's
 	// openStore is msgstore.Open, or a test's.
 	openStore func(dir string, o msgstore.Options) (filestore.Backing, error)
-	now       func() time.Time // time.Now, or a test's clock that leaps
-	capacity  int64            // msgstore.Capacity, or a test's
-	replica   bool             // see Replica
+	capacity  int64 // msgstore.Capacity, or a test's
+	replica   bool  // see Replica
 	// wrapLog lets a test stand between the engine and its log.
 	wrapLog func(ordering.Log) ordering.Log
 }
@@ -129,8 +129,8 @@ func (o Options) withDefaults() Options {
 	if o.scrubFirst <= 0 {
 		o.scrubFirst = compaction.ScrubFirst
 	}
-	if o.now == nil {
-		o.now = time.Now
+	if o.Now == nil {
+		o.Now = time.Now
 	}
 	if o.longRepair <= 0 {
 		o.longRepair = longRepair

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"petiole/internal/jetstream/api"
@@ -27,10 +28,11 @@ const loaders = 4
 // recovery restores the streams from catalog, checkpoints and log. It exists only during a start.
 type recovery struct {
 	*resources
-	streams *streamSet
-	stores  *stores
-	factory *streamEnv
-	applier *applier
+	streams    *streamSet
+	stores     *stores
+	factory    *streamEnv
+	applier    *applier
+	replicated *replicatedEnv
 
 	known    *catalog.Contents
 	newest   storage.LSN // the newest checkpoint of any stream
@@ -65,7 +67,7 @@ func (rc *recovery) open() (err error) {
 func (rc *recovery) run() error {
 	rc.applier.mu.Lock()
 	defer rc.applier.mu.Unlock()
-	for _, step := range []func() error{rc.loadStreams, rc.replayLog, rc.checkLogEnd, rc.putAsideRest, rc.journal.Recovered} {
+	for _, step := range []func() error{rc.loadStreams, rc.replayLog, rc.checkLogEnd, rc.putAsideRest, rc.loadReplicas, rc.journal.Recovered} {
 		if err := step(); err != nil {
 			return err
 		}
@@ -76,20 +78,21 @@ func (rc *recovery) run() error {
 	return nil
 }
 
-// loadStreams restores the catalog's streams from their checkpoints.
+// loadStreams restores the local streams from their checkpoints.
 func (rc *recovery) loadStreams() error {
-	for i := range rc.known.Records {
-		if r := &rc.known.Records[i]; r.Config.Storage == api.MemoryStorage {
-			r.UID = newUID()
+	rc.book.Load(rc.known)
+	local := slices.DeleteFunc(slices.Clone(rc.known.Records), func(r catalog.Record) bool { return r.Replicated })
+	for i := range local {
+		if local[i].InMemory() {
+			local[i].UID = newUID() // the catalog keeps the first
 		}
 	}
-	rc.book.Load(rc.known)
 	// A stream without files starts empty if the log has all its records.
-	created, err := rc.creations(rc.known.Records)
+	created, err := rc.creations(local)
 	if err != nil {
 		return err
 	}
-	if rc.newest, err = rc.load(rc.known.Records, created); err != nil {
+	if rc.newest, err = rc.load(local, created); err != nil {
 		return err
 	}
 	if rc.known.Adopt {
@@ -144,6 +147,11 @@ func (rc *recovery) load(records []catalog.Record, created map[uint64]bool) (new
 	var loaded []*Stream
 	for i, s := range streams {
 		r := &records[i]
+		if errors.Is(errs[i], replica.ErrReplicated) {
+			r.Replicated = true
+			rc.book.Put(r, 0)
+			continue
+		}
 		isNew := created[r.Group] && r.Last == 0
 		if repair.IsDamage(errs[i]) || isNew && rc.applier.waitsForRoom(errs[i]) {
 			rc.log.Error("a stream's files are damaged or cannot be opened: they are going to be repaired", "stream", r.ID().String(),
@@ -262,7 +270,7 @@ func (rc *recovery) replay(r *wal.Record, metaApplied storage.LSN) error {
 		d.Hold(r.LSN) // it is read again when the stream's files are repaired
 		return nil
 	}
-	if s == nil && rc.metaLost {
+	if s == nil && rc.metaLost && !rc.book.Replicated(uint64(r.Group)) {
 		rc.orphans[r.Group] = storage.Earlier(rc.orphans[r.Group], r.LSN)
 	}
 	if s == nil {

@@ -107,8 +107,12 @@ func (rc *recovery) adoptStreams(c *catalog.Contents) error {
 
 // recordOf rebuilds a stream's catalog record from its store. It returns nil for an empty store.
 func (rc *recovery) recordOf(group uint64, dir string) (*catalog.Record, error) {
-	s, err := msgstore.Open(dir, msgstore.Options{Log: rc.log})
-	if err != nil && repair.IsDamage(err) {
+	s, err := msgstore.Open(dir, msgstore.Options{Log: rc.log, Strict: true})
+	damaged := repair.IsDamage(err)
+	if damaged { // it may only need a new index
+		s, err = msgstore.Open(dir, msgstore.Options{Log: rc.log})
+	}
+	if repair.IsDamage(err) {
 		if _, err = rc.repairs.SalvageFile(rc.life.Context(), dir); err == nil {
 			s, err = msgstore.Open(dir, msgstore.Options{Log: rc.log})
 		}
@@ -130,8 +134,12 @@ func (rc *recovery) recordOf(group uint64, dir string) (*catalog.Record, error) 
 		return nil
 	})
 	applied := s.Applied()
-	if err = errors.Join(err, s.Close()); err != nil {
+	mark, markErr := catalog.ReadMark(s)
+	if err = errors.Join(err, markErr, s.Close()); err != nil {
 		return nil, err
+	}
+	if mark != nil {
+		r.UID, r.Replicated, r.Salvaged = mark.UID, true, damaged
 	}
 	if applied == 0 && config == nil {
 		return nil, nil
@@ -140,7 +148,9 @@ func (rc *recovery) recordOf(group uint64, dir string) (*catalog.Record, error) 
 		return nil, fmt.Errorf("%w: its configuration is lost", storage.ErrCorrupt)
 	}
 	r.Name, r.Created = r.Config.Name, time.Now().UnixNano()
-	if fi, err := os.Stat(dir); err == nil {
+	if mark != nil {
+		r.Created = mark.Created
+	} else if fi, err := os.Stat(dir); err == nil {
 		r.Created = fi.ModTime().UnixNano()
 	}
 	return r, nil

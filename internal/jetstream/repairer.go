@@ -41,6 +41,9 @@ func (rp *repairer) contain(r *replica.Replica, err error) error {
 		return nil // offline or deleted meanwhile
 	case errors.Is(err, storage.ErrFailed) || !errors.Is(err, storage.ErrCorrupt):
 		return err
+	case r.Replicated:
+		r.File().Report(err)
+		return nil
 	}
 	rp.repair(r, err)
 	return nil

@@ -1,6 +1,7 @@
 package jetstream
 
 import (
+	"errors"
 	"log/slog"
 
 	"petiole/internal/jetstream/catalog"
@@ -14,6 +15,7 @@ import (
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/tenant"
+	"petiole/storage"
 	"petiole/storage/metadb"
 )
 
@@ -33,9 +35,24 @@ type resources struct {
 	repairs      *repair.Repairs
 	checkpointer *checkpointer.Checkpointer
 	watchers     *watchers
+	kicks        ordering.Kicks // replicated logs with new proposals
 
 	// Opened by recovery.
 	meta  *metadb.DB
 	runs  *exports.Book // how far streams have been exported
-	order ordering.Log  // the only way into the log
+	order ordering.Log  // the only way into the local log
+}
+
+// kick starts committing the pending proposals of all logs.
+func (res *resources) kick() {
+	res.kicks.Kick()
+	res.order.Kick()
+}
+
+// fatal returns err, and stops the engine if that is a failed write or sync.
+func (res *resources) fatal(err error) error {
+	if errors.Is(err, storage.ErrFailed) {
+		res.life.Fail(err)
+	}
+	return err
 }

@@ -1,7 +1,9 @@
 package jetstream
 
 import (
+	"context"
 	"errors"
+	"io"
 	"maps"
 	"sync"
 	"sync/atomic"
@@ -74,6 +76,22 @@ func (st *stores) openFile(dir string, o msgstore.Options) (filestore.Backing, e
 		}
 	}
 	return st.o.openStore(dir, o)
+}
+
+// replicaOptions is fileOptions for a replicated stream, whose file the local log cannot complete.
+func (st *stores) replicaOptions(g storage.GroupID, create, strict bool) filestore.Options {
+	o := st.fileOptions(g, create)
+	o.Open = func(dir string, o msgstore.Options) (filestore.Backing, error) {
+		o.Log, o.Wrote, o.Strict = st.log, st.writes.file, strict
+		return st.o.openStore(dir, o)
+	}
+	return o
+}
+
+// receive makes a group's files from a snapshot.
+func (st *stores) receive(ctx context.Context, from io.Reader, g storage.GroupID) error {
+	_, err := msgstore.Receive(ctx, from, st.dir.Stream(g), msgstore.Options{Log: st.log, Wrote: st.writes.file})
+	return st.fatal(err)
 }
 
 // foundDamage queues damage that a reader met: of one message, or of the file if seq is 0.

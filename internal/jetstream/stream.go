@@ -20,21 +20,25 @@ import (
 )
 
 // Stream is one stream on this node: a replica and, while the node leads, a service. A repair
-// replaces it with a new Stream.
+// or a snapshot replaces it with a new Stream.
 type Stream struct {
 	env     *streamEnv
 	acc     *tenant.Account
 	replica *replica.Replica
+	member  *membership // nil for a local stream
 	// service is nil while the stream follows. A stopped stream keeps its closed service. It
 	// changes under the replica's lock.
 	service atomic.Pointer[service.Service]
+	leading atomic.Bool // its service is open
 	led     atomic.Bool // it has had a service
 	stopped bool        // for good; guarded by the replica's lock
 
+	roles       callbacks  // see WatchRole
 	consumersMu sync.Mutex // serializes requests that change consumers
 
-	touched bool  // by the current commit; owned by the applier
-	savedAt int64 // the tick of the last idle checkpoint; owned by the housekeeper
+	touched bool   // by the current commit; owned by the applier
+	fence   *fence // set while it becomes a replica; owned by the applier
+	savedAt int64  // the tick of the last idle checkpoint; owned by the housekeeper
 }
 
 // streamEnv makes streams and holds what they share.
@@ -52,12 +56,16 @@ type streamEnv struct {
 
 // newStream restores a stream from its store. The stream does not serve yet.
 func (env *streamEnv) newStream(rec *catalog.Record, store storage.Store) (*Stream, error) {
+	return env.openStream(&env.replicas, rec, store)
+}
+
+func (env *streamEnv) openStream(in *replica.Env, rec *catalog.Record, store storage.Store) (*Stream, error) {
 	acc, memory := env.accounts.Get(rec.ID().Account), rec.Config.Storage == api.MemoryStorage
-	r, err := replica.Open(&env.replicas, rec, store, func(delta int64) { acc.Use(memory, delta) })
+	r, err := replica.Open(in, rec, store, func(delta int64) { acc.Use(memory, delta) })
 	if err != nil {
 		return nil, err
 	}
-	if !memory {
+	if !r.Memory {
 		env.checkpointer.Count(r.Table())
 	}
 	return &Stream{env: env, acc: acc, replica: r}, nil
@@ -74,8 +82,8 @@ func (s *Stream) propose(cmd []byte) (proposal.Result, error) {
 	if svc := s.serving(); svc != nil {
 		return svc.Propose(cmd)
 	}
-	if s.replica.Memory {
-		return proposal.Result{Rejected: api.ErrStreamNotFound}, nil
+	if s.replica.Memory || s.Replicated() {
+		return proposal.Result{Rejected: api.ErrClusterNotAvail}, nil
 	}
 	return proposal.Wait(s.env.order, s.env.life, s.replica.Group, cmd)
 }
@@ -118,7 +126,7 @@ func (s *Stream) NumConsumers() int {
 func (s *Stream) ConsumerInfos() []*api.ConsumerInfo {
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	now := s.env.clock.Moment()
+	now := s.clock().Moment()
 	list := make([]*api.ConsumerInfo, 0, s.replica.Consumers.Len())
 	for _, name := range s.replica.Consumers.Names() {
 		list = append(list, s.consumerInfoLocked(name, now))
@@ -165,9 +173,12 @@ func (s *Stream) Watch(fn func()) (cancel func()) { return s.replica.Durable.Wat
 func (s *Stream) WatchApplied(fn func()) (cancel func()) { return s.replica.Durable.WatchApplied(fn) }
 
 // Sync returns when everything applied so far is durable. That is at once
-// unless Options.SyncInterval is set.
+// unless Options.SyncInterval is set. The leader of a replicated stream waits for its proposals.
 func (s *Stream) Sync() error {
-	if s.replica.Memory {
+	if s.Replicated() && s.Leading() && s.member.term.Load().Commit() != nil {
+		return api.ErrClusterNotAvail
+	}
+	if s.replica.Memory || s.Replicated() {
 		return nil
 	}
 	if err := s.env.order.Sync(); err != nil {
@@ -203,6 +214,12 @@ func (s *Stream) Delete() error { return s.env.admin.remove(s) }
 // OnDelete calls fn when the stream is deleted, unless cancel was called. A repair is no deletion.
 // fn must not block.
 func (s *Stream) OnDelete(fn func()) (cancel func()) {
+	if m := s.member; m != nil { // for a replica: when it leaves this node
+		if cancel = s.env.watchers.watchDelete(m.key, fn); m.removed.Load() {
+			s.env.watchers.deleted(m.key)
+		}
+		return cancel
+	}
 	g := s.replica.Group
 	cancel = s.env.watchers.watchDelete(g, fn)
 	if _, ok := s.env.book.Record(uint64(g)); !ok { // already deleted

@@ -25,7 +25,7 @@ func (s *Stream) Hold(h *command.Hold) error {
 
 // Confirm is Hold without waiting. The record goes with the next commit.
 func (s *Stream) Confirm(h *command.Hold) error {
-	if s.replica.Memory {
+	if s.replica.Memory || s.Replicated() {
 		return s.Hold(h)
 	}
 	if err := s.env.order.ProposeLazy(s.replica.Group, nil, h.AppendTo(nil)); err != nil {

@@ -16,19 +16,22 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// streamSet finds streams by name. Only the applier changes the set.
+// streamSet finds streams by name. The applier adds and removes local streams, and a replicated
+// one does that itself.
 type streamSet struct {
 	offline  *repair.Offline
-	restores atomic.Uint64 // counts the calls of restore
+	restores atomic.Uint64 // counts the streams that came past the admin
 
 	mu     sync.RWMutex // guards online, and makes restore atomic
 	online map[catalog.ID]*Stream
+	// reserved names the replicated streams. They exist even while they are not online.
+	reserved map[catalog.ID]bool
 	// shared says that a caller of all has the map, so the next change needs a copy.
 	shared atomic.Bool
 }
 
 func newStreamSet(offline *repair.Offline) *streamSet {
-	return &streamSet{offline: offline, online: map[catalog.ID]*Stream{}}
+	return &streamSet{offline: offline, online: map[catalog.ID]*Stream{}, reserved: map[catalog.ID]bool{}}
 }
 
 // all returns the online streams. The map never changes, and must not be changed.
@@ -61,7 +64,11 @@ func (set *streamSet) find(account, name string) (*Stream, bool) {
 func (set *streamSet) lookup(id catalog.ID) (*Stream, *api.Error) {
 	set.mu.RLock()
 	s, d := set.online[id], set.offline.Find(id)
+	absent := s == nil && set.reserved[id]
 	set.mu.RUnlock()
+	if absent {
+		return nil, api.ErrClusterNotAvail
+	}
 	if d != nil {
 		return nil, d.Refusal()
 	}
@@ -121,7 +128,7 @@ func (set *streamSet) count(info *api.AccountInfo, a *tenant.Account) *api.Accou
 		}
 		info.Streams++
 		info.Consumers += s.NumConsumers()
-		if reserved := uint64(max(s.replica.Config().MaxBytes, 0)); s.replica.Memory {
+		if reserved := uint64(max(s.replica.Config().MaxBytes, 0)); s.replica.CountsAsMemory() {
 			info.ReservedMemory += reserved
 		} else {
 			info.ReservedStore += reserved
@@ -190,4 +197,14 @@ func (set *streamSet) restore(d *repair.Stream, s *Stream) {
 		set.offline.Remove(d)
 		set.online[s.replica.ID] = s
 	})
+}
+
+// reserve reserves or frees the name of a replicated stream.
+func (set *streamSet) reserve(id catalog.ID, on bool) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	set.restores.Add(1)
+	if delete(set.reserved, id); on {
+		set.reserved[id] = true
+	}
 }

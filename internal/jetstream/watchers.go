@@ -1,7 +1,6 @@
 package jetstream
 
 import (
-	"maps"
 	"slices"
 	"sync"
 
@@ -10,38 +9,21 @@ import (
 
 // watchers holds the callbacks for changes to the set of streams.
 type watchers struct {
+	onChange callbacks
+
 	mu       sync.Mutex
 	lastID   int
-	onChange map[int]func()
 	onDelete map[storage.GroupID]map[int]func()
 }
 
 func newWatchers() *watchers {
-	return &watchers{onChange: map[int]func(){}, onDelete: map[storage.GroupID]map[int]func(){}}
+	return &watchers{onDelete: map[storage.GroupID]map[int]func(){}}
 }
 
-func (w *watchers) watchChanges(fn func()) (cancel func()) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.lastID++
-	id := w.lastID
-	w.onChange[id] = fn
-	return func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		delete(w.onChange, id)
-	}
-}
+func (w *watchers) watchChanges(fn func()) (cancel func()) { return w.onChange.add(fn) }
 
 // changed reports that a stream came, went or changed its subjects.
-func (w *watchers) changed() {
-	w.mu.Lock()
-	fns := slices.Collect(maps.Values(w.onChange))
-	w.mu.Unlock()
-	for _, fn := range fns {
-		fn()
-	}
-}
+func (w *watchers) changed() { w.onChange.call() }
 
 func (w *watchers) watchDelete(g storage.GroupID, fn func()) (cancel func()) {
 	w.mu.Lock()
@@ -69,5 +51,31 @@ func (w *watchers) deleted(g storage.GroupID) {
 	w.mu.Unlock()
 	for _, fn := range fns {
 		fn()
+	}
+}
+
+// callbacks is a set of functions. The zero value is empty.
+type callbacks struct {
+	mu  sync.Mutex
+	fns []*func()
+}
+
+func (c *callbacks) add(fn func()) (cancel func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.fns = append(c.fns, &fn)
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.fns = slices.DeleteFunc(c.fns, func(p *func()) bool { return p == &fn })
+	}
+}
+
+func (c *callbacks) call() {
+	c.mu.Lock()
+	fns := slices.Clone(c.fns)
+	c.mu.Unlock()
+	for _, fn := range fns {
+		(*fn)()
 	}
 }

@@ -34,7 +34,7 @@ type Book struct {
 
 	mu      sync.Mutex
 	records map[uint64]*Record  // by group; records are replaced, not changed
-	next    uint64              // the group of the next stream, as of what was applied
+	next    uint64              // the group of the next stream
 	applied storage.LSN         // last record of the meta group applied
 	from    storage.LSN         // first one the log has to keep, as the database does not reflect it; 0: none
 	saving  storage.LSN         // the same, of what is being saved
@@ -83,13 +83,6 @@ func (b *Book) Load(c *Contents) {
 	b.consumers = c.consumers
 }
 
-// NextGroup returns the number of the next stream's group.
-func (b *Book) NextGroup() uint64 {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.next
-}
-
 // Knows reports whether there is a stream of that group, or one that is being deleted.
 func (b *Book) Knows(group uint64) bool {
 	b.mu.Lock()
@@ -111,6 +104,7 @@ func (b *Book) Removed(group uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.dead[group] = struct{}{}
+	b.next = max(b.next, group+1) // a group from Scratch may be unknown otherwise
 }
 
 // Pause keeps the book from being saved until Resume; for tests.
@@ -149,7 +143,13 @@ func (b *Book) Put(r *Record, lsn storage.LSN) {
 func (b *Book) Remove(group uint64, s Files, lsn, held storage.LSN) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.remove(group, s)
+	b.noted(lsn, storage.Earlier(lsn, held))
+}
+
+func (b *Book) remove(group uint64, s Files) {
 	if _, ok := b.records[group]; ok {
+		delete(b.dead, group) // of an unsaved Replace
 		delete(b.records, group)
 		for name := range b.consumers[group] {
 			b.changed[consumerKey{group, name}] = struct{}{}
@@ -158,7 +158,6 @@ func (b *Book) Remove(group uint64, s Files, lsn, held storage.LSN) {
 		b.dirty[group] = struct{}{}
 		b.dying[group] = s
 	}
-	b.noted(lsn, storage.Earlier(lsn, held))
 }
 
 // PutConsumer takes a consumer's record in, or out if r is nil.
@@ -246,8 +245,9 @@ func (b *Book) Save(meta *metadb.DB, sync func() error) (gone map[uint64]Files, 
 		}
 		v, err := json.Marshal(r) // strings and numbers: always has a JSON form
 		if err == nil {
-			// A version that knows no accounts would show the stream to everybody.
-			kvs = append(kvs, metadb.KV{Key: Key(g), Value: v, Newer: r.Account != ""})
+			// A version that knows no accounts would show the stream to everybody. One that knows
+			// no replicas would serve it alone.
+			kvs = append(kvs, metadb.KV{Key: Key(g), Value: v, Newer: r.Account != "" || r.Replicated})
 		}
 	}
 	for k := range changed {

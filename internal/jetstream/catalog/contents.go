@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 
-	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/storage"
 	"petiole/storage/metadb"
@@ -118,6 +117,8 @@ type Stream struct {
 	Group  storage.GroupID
 	Memory bool   // its messages are in memory only
 	Dir    string // of its messages, within the store directory
+	// Replicated says that its LSNs are not those of the local log.
+	Replicated bool
 }
 
 // Streams reads which streams a store has, for those who look at one that
@@ -134,7 +135,7 @@ func Streams(meta *metadb.DB) ([]Stream, error) {
 	for _, r := range c.Records {
 		g := storage.GroupID(r.Group)
 		out = append(out, Stream{
-			Name: r.ID().String(), Group: g, Memory: r.Config.Storage == api.MemoryStorage,
+			Name: r.ID().String(), Group: g, Memory: r.InMemory(), Replicated: r.Replicated,
 			Dir: filepath.Join("streams", GroupDir(g)),
 		})
 	}

@@ -31,6 +31,10 @@ type Record struct {
 	UID     []byte           `json:"uid"`
 	Created int64            `json:"created"` // Unix nanoseconds
 	Config  api.StreamConfig `json:"config"`
+	// Replicated says that the stream's LSNs are indexes of a replicated log. Salvaged says that a
+	// local repair has changed such a replica, which then counts as damaged.
+	Replicated bool `json:"replicated,omitempty"`
+	Salvaged   bool `json:"salvaged,omitempty"`
 	// Sequences held at the last stop, and the position in the log that they
 	// are of: where the stream goes on should its files be lost.
 	First  uint64 `json:"first,omitempty"`

@@ -20,7 +20,7 @@ func TestAccountsShutOutOlderPrograms(t *testing.T) {
 			t.Fatal(err)
 		}
 		book := NewBook()
-		book.Put(&Record{Group: book.NextGroup(), Account: account}, 1)
+		book.Put(&Record{Group: uint64(book.Allocate()), Account: account}, 1)
 		_, err = book.Save(meta, func() error { return nil })
 		if err := errors.Join(err, meta.Close()); err != nil {
 			t.Fatal(err)

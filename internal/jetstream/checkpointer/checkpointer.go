@@ -27,6 +27,8 @@ type Stream interface {
 	Table() *Table
 	// Holds returns the first record that the log has to keep for it; 0 if it needs none.
 	Holds() storage.LSN
+	// Unsaved reports whether it has changes to write. A replicated stream has them without a hold.
+	Unsaved() bool
 	// Busy reports whether its file is being repaired for so long that nobody can wait for
 	// that. It cannot be checkpointed meanwhile. Yield ends such a repair.
 	Busy() bool
@@ -66,7 +68,7 @@ type Options struct {
 type Checkpointer struct {
 	o     Options
 	now   chan struct{}
-	since int64 // octets since it was looked at the budget, see Due
+	since atomic.Int64 // octets since it was looked at the budget, see Due
 
 	tables atomic.Int64 // octets of all
 	limit  atomic.Int64 // of tables, with the room there is
@@ -262,6 +264,11 @@ func (c *Checkpointer) ends() bool {
 // write another may make room for, as its messages have been purged.
 func (c *Checkpointer) whileFull() error {
 	list := c.holders(math.MaxInt)
+	for s := range c.o.Streams {
+		if s.Holds() == 0 && s.Unsaved() {
+			list = append(list, load{stream: s, table: s.Table().Octets()})
+		}
+	}
 	slices.SortStableFunc(list, func(a, b load) int { return cmp.Compare(a.table, b.table) })
 	var failed error
 	for i, l := range list {

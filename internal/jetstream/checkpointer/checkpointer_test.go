@@ -38,6 +38,8 @@ type fake struct {
 }
 
 func (s *fake) Table() *Table { return &s.table }
+func (s *fake) Unsaved() bool { return s.Holds() != 0 }
+
 func (s *fake) Holds() storage.LSN {
 	s.r.mu.Lock()
 	defer s.r.mu.Unlock()

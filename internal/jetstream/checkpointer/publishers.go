@@ -3,13 +3,22 @@ package checkpointer
 import "math"
 
 // Due is told how many octets of records have been applied, or are about to be. It reports
-// whether it is time to look at the budget. One goroutine at a time calls it.
+// whether it is time to look at the budget.
 func (c *Checkpointer) Due(octets int64) bool {
-	if c.since += octets; c.since < c.o.Budget.CheckEvery() {
+	if c.since.Add(octets) < c.o.Budget.CheckEvery() {
 		return false
 	}
-	c.since = 0
+	c.since.Store(0)
 	return true
+}
+
+// Applied counts applied records, the largest of that size, and checks the budget when that is due.
+func (c *Checkpointer) Applied(octets int64, largest int) {
+	if c.Due(octets) {
+		c.Expect(largest)
+		c.Regulate()
+		c.Wake()
+	}
 }
 
 // Expect sets the size of the records that Regulate leaves room for.
@@ -36,10 +45,13 @@ func (c *Checkpointer) Regulate() {
 // budget, and while all tables do by far, unless it is not this one that is large.
 func (c *Checkpointer) Pass(t *Table) {
 	c.await(&c.logGate)
-	if c.tableGate.shut.Load() && c.overShare(t) {
+	if c.Crowded(t) {
 		c.await(&c.tableGate)
 	}
 }
+
+// Crowded reports whether a stream has to wait for checkpoints before its table grows.
+func (c *Checkpointer) Crowded(t *Table) bool { return c.tableGate.shut.Load() && c.overShare(t) }
 
 // overShare reports whether a stream's publishers wait at the shut table gate. A small table is
 // judged by its growth: checkpoints pass it over, so even a slow stream fills it in time.

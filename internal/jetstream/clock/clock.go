@@ -169,8 +169,9 @@ func (c *Ages) Since(then, aged int64) time.Duration {
 type Clock struct {
 	read   func() time.Time // the wall clock, with the monotonic one
 	log    *slog.Logger
-	turned func()    // is told that there is something to save; must not block
-	begun  time.Time // when it was started
+	turned func()        // is told that there is something to save; must not block
+	begun  time.Time     // when it was started
+	shift  time.Duration // of Moment, for the clock of a replicated stream
 	ages   Ages
 }
 
@@ -264,7 +265,7 @@ func (c *Clock) Moment() time.Time {
 	if c.begun.IsZero() {
 		return now
 	}
-	return c.begun.Add(now.Sub(c.begun))
+	return c.begun.Add(now.Sub(c.begun) + c.shift)
 }
 
 // Skew returns how far the wall clock is ahead of Moment. Less than a second is nothing: both
@@ -274,7 +275,7 @@ func (c *Clock) Skew() time.Duration {
 		return 0
 	}
 	now := c.read()
-	by := now.Round(0).Sub(c.begun.Round(0)) - now.Sub(c.begun)
+	by := now.Round(0).Sub(c.begun.Round(0)) - now.Sub(c.begun) - c.shift
 	if by.Abs() < time.Second {
 		return 0
 	}

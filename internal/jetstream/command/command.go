@@ -73,6 +73,26 @@ func Messages(b []byte) int {
 	return 0
 }
 
+// Time returns the proposer's wall clock in a record that stores or expires messages.
+func Time(b []byte) (int64, bool) {
+	if len(b) == 0 {
+		return 0, false
+	}
+	r := newReader(b, KindOf(b))
+	switch KindOf(b) {
+	case KindPublish:
+	case KindFast, KindExpire:
+		r.uint()
+	case KindBatch:
+		r.uint()
+		r = newReader(r.bytes(), KindPublish)
+	default:
+		return 0, false
+	}
+	t := r.int()
+	return t, r.ok
+}
+
 // Unknown is the error for a command of a kind that is not the group's that it
 // is of. Checksums have proved it intact: a kind that this version does not have
 // at all comes from one that knows more (storage.ErrFormat).

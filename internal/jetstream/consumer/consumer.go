@@ -112,6 +112,8 @@ type Env struct {
 	// Stream is the configuration of the consumer's stream. The machine reads
 	// Name, Subjects, Retention, Storage, MaxMsgsPer and MaxMsgSize.
 	Stream *api.StreamConfig
+	// Replicated says that the stream has a log even if it is in memory.
+	Replicated bool
 	// MaxPayload bounds message sizes where the stream does not; it is the
 	// burst of a rate limit. 0: 1 MiB.
 	MaxPayload int

@@ -161,7 +161,7 @@ func (m *Machine) configure() {
 	m.filter = storage.Filter{Patterns: m.cfg.Filters()}
 	m.likely = sameSet(m.filter.Patterns, m.env.Stream.Subjects)
 	// Once logged, always logged: the log's later records build on it.
-	m.durable = m.durable || Logged(m.cfg, m.env.Stream)
+	m.durable = m.durable || Logged(m.cfg, m.env.Stream, m.env.Replicated)
 	if m.retain = m.env.Stream.Retention != api.LimitsPolicy; !m.retain {
 		clear(m.unsettled)
 	}
@@ -345,12 +345,10 @@ func (m *Machine) Created() time.Time { return m.created }
 // Config returns the current configuration, which must not be changed.
 func (m *Machine) Config() *api.ConsumerConfig { return m.cfg }
 
-// Logged reports whether a consumer's state is kept in the log. Not if it, or
-// its stream, is in memory; but what consumers have acknowledged decides what a
-// stream with interest retention holds, and that must be found again by replay:
-// there, a consumer asked to be in memory is kept like any other.
-func Logged(cfg *api.ConsumerConfig, stream *api.StreamConfig) bool {
-	return stream.Storage == api.FileStorage && (!cfg.MemoryStorage || stream.Retention == api.InterestPolicy)
+// Logged reports whether the log keeps a consumer's state. A local stream in memory has no log.
+// A consumer in memory is logged only under interest retention, where it decides which messages stay.
+func Logged(cfg *api.ConsumerConfig, stream *api.StreamConfig, replicated bool) bool {
+	return (stream.Storage == api.FileStorage || replicated) && (!cfg.MemoryStorage || stream.Retention == api.InterestPolicy)
 }
 
 // Durable reports whether the machine's state is logged and checkpointed. If
@@ -453,9 +451,14 @@ func (m *Machine) Deleted() {
 
 // Leave tells waiting clients that the server is about to stop: nothing comes
 // of their requests.
-func (m *Machine) Leave() {
+func (m *Machine) Leave() { m.dismiss("409 Server Shutdown") }
+
+// HandOver tells waiting clients to ask the next leader.
+func (m *Machine) HandOver() { m.dismiss("409 Leadership Change") }
+
+func (m *Machine) dismiss(status string) {
 	for _, r := range m.wait.all() {
-		m.status(r.reply, "409 Server Shutdown", r.n, r.bytes)
+		m.status(r.reply, status, r.n, r.bytes)
 	}
 	m.wait.reset()
 }

@@ -65,13 +65,14 @@ type Log interface {
 	Commit() error
 }
 
-// Options configure an Eraser. All are required.
+// Options configure an Eraser. All but Replicas are required.
 type Options struct {
-	After   time.Duration // how long requests are gathered
-	Streams iter.Seq[Stream]
-	Applied func() storage.LSN // the last record that has been applied
-	Log     Log
-	Trim    func() error // has the log give up what nobody needs
+	After    time.Duration // how long requests are gathered
+	Streams  iter.Seq[Stream]
+	Replicas iter.Seq[Replica]
+	Applied  func() storage.LSN // the last record that has been applied
+	Log      Log
+	Trim     func() error // has the log give up what nobody needs
 	// Checkpoint checkpoints a stream. Its error concerns all of the store.
 	Checkpoint func(Stream) error
 	SaveList   func() error // of streams: the log does without it
@@ -144,8 +145,10 @@ func (e *Eraser) erase(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("stream %q: %w", s.String(), err))
 		}
 	}
-	if err := e.EraseLog(ctx, e.upTo); err != nil {
-		return errors.Join(append(errs, err)...)
+	if e.upTo != 0 { // else the log never had a record
+		if err := e.EraseLog(ctx, e.upTo); err != nil {
+			return errors.Join(append(errs, err)...)
+		}
 	}
 	upTo := e.upTo
 	e.upTo = 0
@@ -158,20 +161,24 @@ func (e *Eraser) erase(ctx context.Context) error {
 			errs = append(errs, e.o.Checkpoint(s))
 		}
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, e.eraseReplicas(ctx))...)
 }
 
 // eraseFile overwrites what the stream's file has of messages that are to be erased.
 func (e *Eraser) eraseFile(ctx context.Context, s Stream) error {
 	seqs, applied := s.ToErase()
-	f := s.File()
-	if f == nil || len(seqs) == 0 {
+	if s.File() == nil || len(seqs) == 0 {
 		return nil
 	}
 	if err := e.checkpointed(s, applied); err != nil {
 		return err
 	}
-	if err := f.With(func(st filestore.Backing) error {
+	return e.overwrite(ctx, s, seqs)
+}
+
+// overwrite erases messages whose deletion is checkpointed.
+func (e *Eraser) overwrite(ctx context.Context, s Stream, seqs []uint64) error {
+	if err := s.File().With(func(st filestore.Backing) error {
 		if t, ok := st.(filestore.Maintainable); ok {
 			return t.Erase(seqs, e.pace(ctx))
 		}

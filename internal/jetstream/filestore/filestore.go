@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -86,6 +87,9 @@ func (f *Store) Damage() error {
 	}
 	return nil
 }
+
+// Report reports damage to the file that was found past its methods.
+func (f *Store) Report(err error) { f.damaged(0, err) }
 
 func (f *Store) damaged(seq uint64, err error) {
 	f.met.CompareAndSwap(nil, &err)
@@ -305,8 +309,11 @@ func (f *Store) Subjects(pattern string, fn func(subject string, s storage.Subje
 
 // NumPending implements storage.Store.
 func (f *Store) NumPending(filter storage.Filter, seq uint64) uint64 {
-	if f.State().Last < seq {
+	switch s := f.State(); {
+	case s.Last < seq:
 		return 0
+	case s.Deleted == 0 && len(filter.Patterns) == 0: // a closed file stays closed
+		return min(s.Last-max(seq, 1)+1, s.Msgs)
 	}
 	st, err := f.Acquire()
 	if err != nil {
@@ -354,6 +361,11 @@ func (f *Store) SeqAtTime(t int64) uint64 {
 
 // Has implements storage.Store. Of a file that cannot be opened nothing is known to be gone.
 func (f *Store) Has(seq uint64) bool {
+	if !f.IsOpen() {
+		if s := f.State(); s.Msgs > 0 && s.Deleted == 0 {
+			return s.First <= seq && seq <= s.Last
+		}
+	}
 	st, err := f.Acquire()
 	if err != nil {
 		return true
@@ -451,6 +463,7 @@ func (f *Store) Destroy() error {
 type Maintainable interface {
 	Backing
 	Install() error
+	Ship(ctx context.Context, w io.Writer) (storage.LSN, error)
 	Waste() (msgstore.Waste, error)
 	Compact(ctx context.Context, o msgstore.CompactOptions) (msgstore.CompactReport, error)
 	Erase(seqs []uint64, pace func(octets int) error) error

@@ -99,3 +99,6 @@ func (o *Local) CorrectLast(r *wal.Record, last uint64) { o.log.CorrectLast(r, l
 
 // ForgetLast implements Log.
 func (o *Local) ForgetLast(g storage.GroupID) { o.log.ForgetLast(g) }
+
+// Abandoned implements Proposer. The local log answers every proposal.
+func (o *Local) Abandoned() <-chan struct{} { return nil }

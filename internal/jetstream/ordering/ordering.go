@@ -3,8 +3,7 @@
 //
 //	engine ──Propose──► Log ──► storage/wal ──► OnCommit ──► engine: Tag, Apply
 //
-// Today that is the log of a single node. A replicated group takes the same place: it hands
-// what its leader proposes to its members, and to their logs by AppendEntry.
+// [Local] is the node's own log. A replicated stream proposes through a [Term] instead.
 package ordering
 
 import (
@@ -12,20 +11,27 @@ import (
 	"petiole/storage/wal"
 )
 
+// Proposer is a service's way into a log. All methods may be called from any goroutine.
+type Proposer interface {
+	storage.Proposer
+	// Commit returns when everything handed in before has been applied. It must not be
+	// called under locks that applying takes.
+	Commit() error
+	// Backlog returns how many records have been handed in and not been applied.
+	Backlog() uint64
+	// Abandoned is closed when proposers should stop waiting for their outcomes.
+	Abandoned() <-chan struct{}
+}
+
 // Log orders the records of groups. All methods may be called from any goroutine.
 type Log interface {
-	storage.Proposer
+	Proposer
 	// KickOrCommit is Kick for a goroutine that may wait for the disk.
 	KickOrCommit()
 	// ProposeEntry hands in a record that others have committed. It neither waits nor is
 	// refused while the reserve lasts: what holds up one node is not to hold up others.
 	ProposeEntry(g storage.GroupID, data []byte) error
 
-	// Commit returns when everything handed in before has been applied. It must not be
-	// called under locks that applying takes.
-	Commit() error
-	// Backlog returns how many records have been handed in and not been applied.
-	Backlog() uint64
 	// Tag returns what a record that comes back was handed in with on this node, once; nil
 	// if with nothing, or on another node.
 	Tag(r *wal.Record) any

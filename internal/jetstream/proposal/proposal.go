@@ -100,7 +100,7 @@ func Err(res Result, err error) error {
 }
 
 // Wait proposes a command and waits until it is applied.
-func Wait(log ordering.Log, life *lifecycle.Group, g storage.GroupID, rec []byte) (Result, error) {
+func Wait(log ordering.Proposer, life *lifecycle.Group, g storage.GroupID, rec []byte) (Result, error) {
 	ch := make(chan Result, 1)
 	propose := log.ProposeUrgent
 	switch command.KindOf(rec) {
@@ -117,6 +117,8 @@ func Wait(log ordering.Log, life *lifecycle.Group, g storage.GroupID, rec []byte
 	select {
 	case r := <-ch:
 		return r, r.Unknown
+	case <-log.Abandoned():
+		return Result{}, ErrUnknown
 	case <-life.Broken():
 		return Result{}, storage.ErrFailed
 	case <-life.Done():

@@ -163,6 +163,11 @@ func (r *Repairs) try(ctx context.Context, d *Stream) error {
 	if err := r.repairOpen(ctx, d); err != nil {
 		return err
 	}
+	return r.restore(ctx, d, r.o.Streams.Rebuild)
+}
+
+// restore salvages closed files until rebuild accepts them.
+func (r *Repairs) restore(ctx context.Context, d *Stream, rebuild func(*Stream) error) error {
 	err := d.Cause
 	if undamaged(err) {
 		d.whole = true
@@ -178,7 +183,7 @@ func (r *Repairs) try(ctx context.Context, d *Stream) error {
 			}
 			d.whole = true
 		}
-		if err = r.o.Streams.Rebuild(d); err == nil || !IsDamage(err) || space.NoAddresses(err) {
+		if err = rebuild(d); err == nil || !IsDamage(err) || space.NoAddresses(err) {
 			return err
 		}
 		d.whole = false
@@ -238,12 +243,16 @@ func (r *Repairs) TakesLong(g storage.GroupID) (bool, error) {
 
 // SalvageFile salvages the files in a stream's directory, which are not open, unless ctx ends.
 func (r *Repairs) SalvageFile(ctx context.Context, dir string) (msgstore.RepairReport, error) {
+	return r.salvageFile(ctx, dir, false)
+}
+
+func (r *Repairs) salvageFile(ctx context.Context, dir string, replicated bool) (msgstore.RepairReport, error) {
 	if r.o.Salvage != nil {
 		return r.o.Salvage(dir)
 	}
 	o := msgstore.SalvageOptions{Context: ctx, Log: r.o.Log, LogFrom: r.o.Records.Oldest()}
-	if floor, err := msgstore.ReadFloor(dir); err == nil && floor.Applied > r.o.Records.Written() {
-		o.LogFrom = 0 // the log ends before: it is a new one, or an older copy
+	if floor, err := msgstore.ReadFloor(dir); replicated || err == nil && floor.Applied > r.o.Records.Written() {
+		o.LogFrom = 0 // the log is not the stream's, or is new or an older copy
 	}
 	return msgstore.Salvage(dir, o)
 }
@@ -254,7 +263,7 @@ func (r *Repairs) salvage(ctx context.Context, d *Stream) error {
 		return r.accept(d, stale)
 	}
 	dir, path := r.o.Dir.Stream(d.Group()), r.o.Dir.StoreFile(d.Group())
-	rep, err := r.SalvageFile(ctx, dir)
+	rep, err := r.salvageFile(ctx, dir, d.Record.Replicated)
 	if err == nil {
 		d.Reports = append(d.Reports, rep)
 		return nil

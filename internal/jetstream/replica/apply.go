@@ -36,8 +36,8 @@ func (r *Replica) ApplyLocked(rec *wal.Record) (stream.Result, error) {
 		r.dirtyFrom = rec.LSN
 	}
 	res, err := r.ExecuteLocked(rec.Data)
-	if err == nil && r.env.Strict && heedsDamage && r.File() != nil {
-		err = r.File().Damage()
+	if err == nil && r.env.Strict && heedsDamage {
+		err = r.Damage()
 	}
 	if err != nil {
 		r.torn = true

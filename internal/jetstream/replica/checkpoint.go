@@ -58,13 +58,15 @@ func (r *Replica) Checkpoint() error {
 	if set.from == 0 {
 		return nil
 	}
-	// The store must not get ahead of the log: after a power cut the log would reuse the
-	// numbers of lost records.
-	if err := r.env.SyncLog(); err != nil {
-		return err
-	}
-	if len(set.positions) > 0 {
-		err = exports.CopyPositions(r.env.Meta, r.Group, set.through, r.Store.Applied(), set.positions)
+	if !r.Replicated {
+		// The store must not get ahead of the log: after a power cut the log would reuse the
+		// numbers of lost records.
+		if err := r.env.SyncLog(); err != nil {
+			return err
+		}
+		if len(set.positions) > 0 {
+			err = exports.CopyPositions(r.env.Meta, r.Group, set.through, r.Store.Applied(), set.positions)
+		}
 	}
 	if err == nil {
 		err = r.Store.Checkpoint()
@@ -94,11 +96,7 @@ func (r *Replica) freeze() (set frozenSet, pinned *filestore.Store, err error) {
 			return set, nil, err
 		}
 	}
-	kvs := r.erasures.Changes(r.Consumers.sweep.changes(append(r.Machine.Changes(), r.lost.Changes(r.Store.State().First)...)))
-	if r.accountDirty {
-		kvs = append(kvs, storage.KV{Key: catalog.KeyAccount, Value: []byte(r.ID.Account)})
-	}
-	kvs, undo := r.Consumers.changes(kvs)
+	kvs, undo := r.changes()
 	if !r.Store.Freeze(r.applied, kvs) {
 		undo()
 		return set, pinned, errors.New("a set is frozen already")
@@ -110,6 +108,19 @@ func (r *Replica) freeze() (set frozenSet, pinned *filestore.Store, err error) {
 	r.frozen = frozenSet{from: r.dirtyFrom, through: r.applied, positions: positionsOf(kvs)}
 	r.dirtyFrom, r.accountDirty = 0, false
 	return r.frozen, pinned, nil
+}
+
+// changes returns the keyed state for the next checkpoint. The caller holds the lock, and calls
+// undo if there is none.
+func (r *Replica) changes() (_ []storage.KV, undo func()) {
+	kvs := r.erasures.Changes(r.Consumers.sweep.changes(append(r.Machine.Changes(), r.lost.Changes(r.Store.State().First)...)))
+	if r.accountDirty {
+		kvs = append(kvs, storage.KV{Key: catalog.KeyAccount, Value: []byte(r.ID.Account)})
+	}
+	if r.mark != nil {
+		kvs = marked(kvs, r.mark)
+	}
+	return r.Consumers.changes(kvs)
 }
 
 // endCheckpoint forgets the frozen set. It returns the parked records that it covered, or nil.
@@ -132,17 +143,24 @@ func positionsOf(kvs []storage.KV) (list []storage.KV) {
 	return list
 }
 
-// Holds returns the first record that the log must keep for the stream, or 0.
+// Holds returns the first record that the local log must keep for the stream, or 0.
 func (r *Replica) Holds() storage.LSN {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
-	case r.Memory || r.destroyed:
+	case r.Memory || r.Replicated || r.destroyed:
 		return 0
 	case r.frozen.from != 0:
 		return storage.Earlier(r.frozen.from, r.Repair.Holds())
 	}
 	return storage.Earlier(r.dirtyFrom, r.Repair.Holds())
+}
+
+// Unsaved reports whether a checkpoint has anything to write.
+func (r *Replica) Unsaved() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return !r.Memory && !r.destroyed && (r.dirtyFrom != 0 || r.frozen.from != 0)
 }
 
 // Table returns the size of the changes that await a checkpoint.

@@ -30,10 +30,11 @@ type Consumer struct {
 // Consumers holds a stream's consumers and removes the messages that they no longer need. The
 // caller of every method holds the replica's lock.
 type Consumers struct {
-	env   *Env
-	group storage.GroupID
-	m     *stream.Machine
-	store storage.Store
+	env        *Env
+	group      storage.GroupID
+	m          *stream.Machine
+	store      storage.Store
+	replicated bool
 
 	byName   map[string]*Consumer
 	deleted  map[string]struct{} // logged ones, since the last checkpoint
@@ -71,7 +72,7 @@ func (cs *Consumers) newConsumer() *Consumer { return &Consumer{sink: sink{disca
 
 func (cs *Consumers) envOf(c *Consumer) consumer.Env {
 	return consumer.Env{
-		Sink: &c.sink, Messages: cs.messages(), Stream: cs.m.Config(), MaxPayload: cs.env.MaxPayload, Skew: cs.env.Skew,
+		Sink: &c.sink, Messages: cs.messages(), Stream: cs.m.Config(), MaxPayload: cs.env.MaxPayload, Skew: cs.env.Skew, Replicated: cs.replicated,
 		Whole:   func() bool { return !cs.m.Sifts() },
 		Expired: func() func(*storage.Message) bool { return cs.observer.Expired() }, // only forks deliver
 	}
@@ -142,7 +143,9 @@ func (cs *Consumers) put(name string, cfg *api.ConsumerConfig, created time.Time
 		c = cs.newConsumer()
 		m := consumer.New(name, cfg, created, cs.envOf(c))
 		c.Machine, c.decides, c.logged = m, m, m.Durable()
-		cs.add(c)
+		if c.logged || !cs.replicated || cs.observer != nil { // a follower would never hear of its deletion
+			cs.add(c)
+		}
 		return false
 	}
 	refiltered = !slices.Equal(c.Machine.Config().Filters(), cfg.Filters())
@@ -235,6 +238,16 @@ func (cs *Consumers) applyEvent(cmd []byte) error {
 		return cs.loseInterest()
 	}
 	return nil
+}
+
+// List adds the logged consumers that the catalog lacks.
+func (cs *Consumers) List() {
+	known := cs.env.Catalog.ConsumersOf(uint64(cs.group))
+	for name := range cs.byName {
+		if known[name] == nil {
+			cs.updateCatalog(name)
+		}
+	}
 }
 
 // updateCatalog copies a logged consumer's configuration, or its deletion, to the catalog.

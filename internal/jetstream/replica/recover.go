@@ -134,19 +134,14 @@ func (r *Replica) PutAsideUnreadable() error {
 	if keys := r.Machine.Unreadable(); len(keys) > 0 {
 		r.env.Log.Error("parts of a stream's state cannot be read: the stream goes on without them", "stream", r.ID.String(), "keys", keys)
 	}
-	known := r.env.Catalog.ConsumersOf(uint64(r.Group))
-	for name, c := range r.Consumers.byName {
-		if known[name] == nil && c.Machine.Durable() {
-			r.Consumers.updateCatalog(name)
-		}
-	}
+	r.Consumers.List()
 	return nil
 }
 
 // restorePositions replaces lost or outdated export positions with their copies. The caller holds
 // the lock.
 func (r *Replica) restorePositions() error {
-	if r.Memory {
+	if r.Memory || r.Replicated {
 		return nil
 	}
 	err := exports.EachPosition(r.env.Meta, r.Group, r.Store.Applied(), func(name string, value []byte) {

@@ -60,7 +60,9 @@ type Replica struct {
 	Created time.Time
 	Store   storage.Store
 	Memory  bool // its records bypass the log
-	env     *Env
+	// Replicated says that its LSNs are indexes of a replicated log. It needs nothing of the local one.
+	Replicated bool
+	env        *Env
 
 	// Safe for concurrent use.
 	Durable   Durable
@@ -82,8 +84,9 @@ type Replica struct {
 	applied      storage.LSN
 	dirtyFrom    storage.LSN // the first record that is in no frozen set; 0: none
 	frozen       frozenSet
-	accountDirty bool // no checkpoint names the account yet
-	torn         bool // a record failed halfway, so this state must never be saved
+	mark         *catalog.Mark // nil for a local stream
+	accountDirty bool          // no checkpoint names the account yet
+	torn         bool          // a record failed halfway, so this state must never be saved
 	destroyed    bool
 	unreadable   []storage.KV // keyed state that passes its checksum but does not decode
 	parked       *parkedFile  // nil: none
@@ -98,14 +101,18 @@ func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(delta
 	}
 	r := &Replica{
 		ID: rec.ID(), Group: storage.GroupID(rec.Group), UID: m.UID(), Created: time.Unix(0, rec.Created).UTC(),
-		Store: store, Memory: rec.Config.Storage == api.MemoryStorage,
+		Store: store, Memory: rec.InMemory(), Replicated: rec.Replicated,
 		env: env, usage: usage{report: resized}, Machine: m, applied: store.Applied(),
 	}
 	r.Consumers = newConsumers(env, r.Group, m, store)
+	r.Consumers.replicated = r.Replicated
 	m.Cut(env.SweepSlice)
 	r.publishConfig()
 	r.Durable.Set(store.State())
 	if err := r.restore(); err != nil {
+		return nil, err
+	}
+	if err := r.restoreMark(rec); err != nil {
 		return nil, err
 	}
 	return r, nil

@@ -82,6 +82,7 @@ func (in *Intake) publishFast(cfg *api.StreamConfig, subj, reply, header, data [
 		in.env.Order.Kick()
 		select {
 		case <-idle:
+		case <-in.env.Order.Abandoned():
 		case <-in.env.Life.Broken():
 		case <-in.env.Life.Done():
 		}

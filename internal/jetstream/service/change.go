@@ -20,7 +20,7 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 		return err
 	}
 	cmd := (&command.ConsumerCreate{Name: name, Created: created.UnixNano(), Config: b}).Append(nil)
-	if consumer.Logged(cfg, d.r.Config()) {
+	if consumer.Logged(cfg, d.r.Config(), d.r.Replicated) {
 		return proposal.Err(d.propose(cmd))
 	}
 	return d.change(name, cmd)
@@ -88,7 +88,7 @@ func (d *Delivery) LogConsumers(cfg *api.StreamConfig) error {
 	defer d.r.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(d.consumers)) {
 		c := d.consumers[name]
-		if d.closed || c.m.Durable() || !consumer.Logged(c.m.Config(), cfg) {
+		if d.closed || c.m.Durable() || !consumer.Logged(c.m.Config(), cfg, d.r.Replicated) {
 			continue
 		}
 		rec := (&command.ConsumerState{Name: name, State: c.m.Snapshot()}).Append(nil)

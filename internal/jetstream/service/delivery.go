@@ -1,6 +1,7 @@
 package service
 
 import (
+	"sync/atomic"
 	"time"
 
 	"petiole/internal/jetstream/consumer"
@@ -17,6 +18,7 @@ type Delivery struct {
 	held      map[string]struct{} // consumers whose creation is not answered yet
 	unlogged  []uint64            // messages that unlogged consumers are done with
 	tallies   tallies
+	acks      atomic.Uint32
 
 	wake    lifecycle.Signal
 	pumping bool

@@ -3,6 +3,7 @@ package service
 import (
 	"time"
 
+	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
 )
@@ -37,12 +38,23 @@ func (e *Expiry) applied(removed uint64) {
 	})
 }
 
+// next returns when the next Expire command is due. An idle replicated stream gets one now and
+// then, because a new or restarted node has no other way to learn the age of its messages.
+func (e *Expiry) next() (int64, bool) {
+	at, ok := e.r.Machine.NextExpiry()
+	if ok && e.r.Replicated {
+		told, _ := e.r.Machine.Told()
+		at = min(at, told+int64(clock.SeenEvery))
+	}
+	return at, ok
+}
+
 // schedule arms the timer for the next expiry. The caller holds the lock.
 func (e *Expiry) schedule() {
 	if e.proposed || e.closed {
 		return
 	}
-	if at, ok := e.r.Machine.NextExpiry(); ok {
+	if at, ok := e.next(); ok {
 		// One record for all that expire within a slack, not one for each.
 		slack := 100 * time.Millisecond
 		if age := e.r.Machine.Config().MaxAge; age > 0 {
@@ -55,7 +67,7 @@ func (e *Expiry) schedule() {
 
 // tick expires the messages that are due. The caller holds the lock.
 func (e *Expiry) tick() {
-	at, ok := e.r.Machine.NextExpiry()
+	at, ok := e.next()
 	if !ok || e.proposed {
 		return
 	}

@@ -34,8 +34,15 @@ func (d *Delivery) Ack(name string, ref consumer.AckRef, m *broker.Msg) bool {
 			d.ack(c, ref, data, reply)
 		})
 	}
+	if d.r.Replicated && d.acks.Add(1)%64 == 0 && d.env.Order.Backlog() > ackBacklog {
+		_ = d.env.Order.Commit() // it fails when the term ends
+	}
 	return c != nil
 }
+
+// ackBacklog is the number of a replicated stream's unapplied commands at which acknowledging
+// clients wait. Their proposals are lazy, so nothing else holds them back.
+const ackBacklog = 16 << 10
 
 // tryAck finds the consumer and acknowledges, unless m is also a pull request.
 func (d *Delivery) tryAck(name string, ref consumer.AckRef, m *broker.Msg, reply string) (c *liveConsumer, later bool) {
@@ -55,7 +62,7 @@ func (d *Delivery) tryAck(name string, ref consumer.AckRef, m *broker.Msg, reply
 // ambiguous reports whether the acknowledgement may be for another account or server, whose
 // stream and consumer can have the same names.
 func (d *Delivery) ambiguous(m *broker.Msg) bool {
-	return d.acc.Clustered() || m.Client != nil && m.Client.Account != d.acc.Name() || d.acc.Asks(unsafe.String(unsafe.SliceData(m.Subject), len(m.Subject)))
+	return d.acc.Clustered() && !d.r.Replicated || m.Client != nil && m.Client.Account != d.acc.Name() || d.acc.Asks(unsafe.String(unsafe.SliceData(m.Subject), len(m.Subject)))
 }
 
 // matches compares an acknowledgement's timestamp with the stored message. An explicit

@@ -33,15 +33,15 @@ type Intake struct {
 
 func newIntake(t *term, ages *ages) *Intake {
 	s := &Intake{term: t, ages: ages}
-	s.fast = batch.NewFast(t.r.ID.Name, &t.env.fastBatches, func(reply, doc []byte) { t.acc.PublishBytes(reply, nil, nil, doc) })
-	s.atomic = batch.NewAtomic(&t.env.atomicBatches, s.batchAbandoned)
+	s.fast = batch.NewFast(t.r.ID.Name, &t.env.Batches.fast, func(reply, doc []byte) { t.acc.PublishBytes(reply, nil, nil, doc) })
+	s.atomic = batch.NewAtomic(&t.env.Batches.atomic, s.batchAbandoned)
 	return s
 }
 
 // subscribe replaces the subscriptions with the configured subjects in one step, so that no
 // publisher finds neither. The caller holds the lock.
 func (in *Intake) subscribe() (err error) {
-	if in.subs, err = in.acc.Rehandle(in.subs, in.r.Machine.Config().Subjects, in.onPublish); err != nil {
+	if in.subs, err = in.acc.Reclaim(in.subs, in.r.Machine.Config().Subjects, in.r.ID.Name, in.env.Term, in.onPublish); err != nil {
 		return fmt.Errorf("stream %q: %w", in.r.ID.Name, err)
 	}
 	return nil
@@ -164,12 +164,13 @@ func (in *Intake) admit() {
 
 // room refuses n more octets if the server, the account or the disk has no room for them.
 func (in *Intake) room(n int) *api.Error {
-	limit, used := in.env.Quota.Bounds(in.r.Memory)
+	memory := in.r.CountsAsMemory()
+	limit, used := in.env.Quota.Bounds(memory)
 	if limit > 0 && used+int64(n) > limit && used+int64(in.r.Growth(n)) > limit {
-		in.env.Quota.Refuse(in.r.Memory, n)
+		in.env.Quota.Refuse(memory, n)
 		return api.ErrInsufficientResources
 	}
-	if !in.acc.Room(in.r.Memory, n) && !in.acc.Room(in.r.Memory, in.r.Growth(n)) {
+	if !in.acc.Room(memory, n) && !in.acc.Room(memory, in.r.Growth(n)) {
 		return api.ErrAccountResourcesExceeded
 	}
 	if in.r.Unsettled() {
@@ -193,6 +194,9 @@ func logRefusal(err error) *api.Error {
 	if space.Missing(err) || errors.Is(err, api.ErrInsufficientResources) {
 		return api.ErrInsufficientResources
 	}
+	if errors.Is(err, api.ErrClusterNotAvail) {
+		return api.ErrClusterNotAvail
+	}
 	return api.ErrStreamStoreFailed.With("err", err)
 }
 
@@ -211,6 +215,9 @@ func (in *Intake) storeInMemory(reply []byte, parts ...[]byte) (stream.Result, b
 	in.r.Lock()
 	defer in.r.Unlock()
 	if in.closed {
+		if errors.Is(in.refusal, api.ErrClusterNotAvail) { // it continues as a replica
+			in.refuse(reply, in.refusal)
+		}
 		return stream.Result{}, false
 	}
 	r, err := in.applyNow(rec)

@@ -33,11 +33,13 @@ import (
 	"petiole/storage/wal"
 )
 
-// Env is shared by all services of a node.
+// Env is shared by all local services of a node. A replicated stream gets a copy for each term,
+// with its own Order, Term and Clock.
 type Env struct {
 	Log   *slog.Logger
 	Life  *lifecycle.Group
-	Order ordering.Log
+	Order ordering.Proposer
+	Term  uint64 // of all nodes that claim the subjects, the highest term gets the messages
 	Clock *clock.Clock
 	Meta  *metadb.DB
 	Space *space.Space
@@ -51,9 +53,13 @@ type Env struct {
 	StreamsChanged func()
 	SweepSlice     int
 	DeferredSync   bool // records are applied before they are durable
+	Batches        *Batches
+}
 
-	atomicBatches batch.Totals
-	fastBatches   atomic.Int64
+// Batches counts the unfinished batches of a node.
+type Batches struct {
+	atomic batch.Totals
+	fast   atomic.Int64
 }
 
 // Service serves one stream. It stays safe to call once closed.
@@ -99,7 +105,7 @@ func Start(env *Env, r *replica.Replica, acc *tenant.Account) (*Service, error) 
 // ask again.
 func (s *Service) ResignLocked() {
 	for _, c := range s.Delivery.consumers {
-		c.m.Leave()
+		c.m.HandOver()
 	}
 	s.pub.Flush()
 	s.close(api.ErrClusterNotAvail)

@@ -18,7 +18,14 @@ type sink struct {
 	entry *liveConsumer
 }
 
+// stopped reports whether the consumer may have passed over damage. Another replica has that
+// message, so clients must not see what follows it.
+func (k *sink) stopped() bool { return k.d.r.Replicated && k.d.r.Damage() != nil }
+
 func (k *sink) Deliver(subject string, reply []byte, m *storage.Message) {
+	if k.stopped() {
+		return
+	}
 	k.d.pub.Deliver(subject, m.Subject, reply, m.Header, m.Data)
 }
 
@@ -46,6 +53,9 @@ func (k *sink) Congested(subject string) bool {
 }
 
 func (k *sink) Advisory(subject string, a *api.ConsumerAdvisory) {
+	if k.stopped() {
+		return
+	}
 	if a.Reason == consumer.ReasonDamaged {
 		k.d.env.Log.Error("a consumer passes over a message that is damaged on disk; delete the message to be rid of it",
 			"stream", k.d.r.ID.String(), "consumer", a.Consumer, "seq", a.StreamSeq)

@@ -2,6 +2,7 @@ package service
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -35,7 +36,10 @@ func (in *Intake) publishTraced(m *broker.Msg, t *broker.Trace) {
 	case err != nil:
 		res.Refused = api.ErrStreamStoreFailed.With("err", err)
 	case !t.Only:
-		res = in.publishAndWait(m)
+		if res = in.publishAndWait(m); res.Err != nil { // any answer could be wrong
+			t.Stream(in.r.ID.Name, "", false, res.Err.Error())
+			return
+		}
 	case res.Refused == nil && !res.Duplicate:
 		res.Refused = in.room(len(m.Subject) + len(m.Header) + len(m.Data))
 	}
@@ -67,6 +71,8 @@ func (in *Intake) publishAndWait(m *broker.Msg) stream.Result {
 	rec := command.AppendPublishHead(nil, now.UnixNano(), in.ages.steady(now), m.Subject, len(header))
 	r, err := in.propose(append(append(rec, header...), m.Data...))
 	switch {
+	case errors.Is(err, proposal.ErrUnknown):
+		r.Err = err
 	case err != nil:
 		r.Refused = logRefusal(err)
 	case r.Rejected != nil:

@@ -158,10 +158,19 @@ func unlimited[T int | int64](limit T) T {
 
 // Replies buffers the replies of one commit, by account. An engine has one, which only the
 // applying goroutine uses.
-type Replies struct{ accounts []*Account }
+type Replies struct {
+	accounts []*Account
+	own      *broker.Publisher // see NewReplies
+}
+
+// NewReplies returns replies to this account alone, for a stream that applies on its own goroutine.
+func (a *Account) NewReplies() Replies { return Replies{own: a.NewPublisher()} }
 
 // To returns the publisher for replies to an account's clients.
 func (r *Replies) To(a *Account) *broker.Publisher {
+	if r.own != nil {
+		return r.own
+	}
 	if !a.unflushed {
 		a.unflushed = true
 		r.accounts = append(r.accounts, a)
@@ -171,6 +180,9 @@ func (r *Replies) To(a *Account) *broker.Publisher {
 
 // Flush sends the replies.
 func (r *Replies) Flush() {
+	if r.own != nil {
+		r.own.Flush()
+	}
 	for _, a := range r.accounts {
 		a.replies.Flush()
 		a.unflushed = false

@@ -1,0 +1,95 @@
+package jetstream
+
+import (
+	"bytes"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/accounts"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/clock"
+	"petiole/internal/jetstream/ordering"
+	"petiole/storage"
+	"petiole/storage/replication"
+)
+
+// membership connects a replicated stream to its group. It outlives the Streams that snapshots
+// replace.
+type membership struct {
+	key     storage.GroupID // names the stream to watchers; a snapshot changes its local group
+	log     atomic.Pointer[replication.Log]
+	term    atomic.Pointer[ordering.Term] // this node's latest; nil if it never led
+	clock   atomic.Pointer[clock.Clock]   // that term's, or the node's
+	removed atomic.Bool
+}
+
+// attached returns the group's log, or nil.
+func (m *membership) attached() replication.Log {
+	if l := m.log.Load(); l != nil {
+		return *l
+	}
+	return nil
+}
+
+// endTerm refuses the service's further proposals. It takes no lock.
+func (m *membership) endTerm() {
+	if t := m.term.Load(); t != nil {
+		t.End()
+	}
+}
+
+// Spec describes a stream that the cluster has checked and created.
+type Spec struct {
+	Account string
+	Config  api.StreamConfig
+	UID     [16]byte
+	Created time.Time
+}
+
+// record returns the catalog's record of the stream, without a group.
+func (s *Spec) record() *catalog.Record {
+	rec := &catalog.Record{Name: s.Config.Name, UID: bytes.Clone(s.UID[:]), Created: s.Created.UnixNano(), Config: s.Config}
+	if s.Account != accounts.Global {
+		rec.Account = s.Account
+	}
+	return rec
+}
+
+// Spec describes the stream with its current configuration. Unlike [Stream.UID], its UID survives
+// the restart of a stream in memory.
+func (s *Stream) Spec() Spec {
+	spec := Spec{Account: s.Account(), Config: s.Config(), UID: s.UID(), Created: s.Created()}
+	if rec, ok := s.env.book.Record(uint64(s.replica.Group)); ok {
+		spec.UID = [16]byte(rec.UID)
+	}
+	return spec
+}
+
+// Replicated reports whether a replicated log drives the stream.
+func (s *Stream) Replicated() bool { return s.member != nil }
+
+// Read calls done when the stream has every change that was acknowledged before the call, or with
+// [api.ErrClusterNotAvail] if this node does not lead. A local stream calls it at once. done must
+// not block.
+func (s *Stream) Read(done func(error)) {
+	finish := func(err error) {
+		if err != nil || !s.Leading() {
+			err = api.ErrClusterNotAvail
+		}
+		done(err)
+	}
+	if s.member == nil || s.member.attached() == nil {
+		finish(nil)
+		return
+	}
+	s.member.attached().Read(finish)
+}
+
+// clock returns the clock of the stream's messages and consumers.
+func (s *Stream) clock() *clock.Clock {
+	if s.member != nil {
+		return s.member.clock.Load()
+	}
+	return s.env.clock
+}

@@ -1,0 +1,130 @@
+package ordering
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/storage"
+	"petiole/storage/replication"
+	"petiole/storage/wal"
+)
+
+// Term is the [Proposer] of a replicated stream during one term of leadership. It ignores the
+// group numbers, which belong to the local log.
+type Term struct {
+	log    replication.Log
+	number uint64
+	kicks  *Kicks
+
+	queued    atomic.Bool // in kicks
+	ended     atomic.Bool
+	abandoned chan struct{}
+}
+
+var _ Proposer = (*Term)(nil)
+
+// grace is how long proposers wait for their outcomes after a term. A connected node learns them
+// from the next leader, and an isolated one never does.
+const grace = 2 * time.Second
+
+// NewTerm returns the proposer for a term of log.
+func NewTerm(log replication.Log, number uint64, kicks *Kicks) *Term {
+	return &Term{log: log, number: number, kicks: kicks, abandoned: make(chan struct{})}
+}
+
+// End refuses all further proposals. It does not block.
+func (t *Term) End() {
+	if !t.ended.Swap(true) {
+		time.AfterFunc(grace, func() { close(t.abandoned) })
+	}
+}
+
+func (t *Term) propose(class replication.Class, tag any, parts [][]byte) error {
+	if t.ended.Load() {
+		return api.ErrClusterNotAvail
+	}
+	switch err := t.log.Propose(t.number, class, tag, parts...); {
+	case err == nil:
+	case errors.Is(err, replication.ErrNotLeader):
+		return api.ErrClusterNotAvail
+	case errors.Is(err, replication.ErrNoRoom):
+		return fmt.Errorf("%w: %w", err, wal.ErrNoSpace)
+	default:
+		return err
+	}
+	if class != replication.Lazy && !t.queued.Load() {
+		t.kicks.add(t)
+	}
+	return nil
+}
+
+// Propose implements [storage.Proposer].
+func (t *Term) Propose(_ storage.GroupID, tag any, parts ...[]byte) error {
+	return t.propose(replication.Normal, tag, parts)
+}
+
+// ProposeUrgent implements [storage.Proposer].
+func (t *Term) ProposeUrgent(_ storage.GroupID, tag any, parts ...[]byte) error {
+	return t.propose(replication.Urgent, tag, parts)
+}
+
+// ProposeLazy implements [storage.Proposer].
+func (t *Term) ProposeLazy(_ storage.GroupID, tag any, parts ...[]byte) error {
+	return t.propose(replication.Lazy, tag, parts)
+}
+
+// Kick implements [storage.Proposer].
+func (t *Term) Kick() { t.log.Kick() }
+
+// Commit implements [Proposer].
+func (t *Term) Commit() error { return t.log.Commit() }
+
+// Backlog implements [Proposer].
+func (t *Term) Backlog() uint64 { return t.log.Backlog() }
+
+// Abandoned implements [Proposer].
+func (t *Term) Abandoned() <-chan struct{} { return t.abandoned }
+
+// Kicks collects the terms that have new proposals. The zero value is ready for use.
+type Kicks struct {
+	waiting atomic.Bool // terms is not empty
+	mu      sync.Mutex
+	terms   []*Term
+}
+
+func (k *Kicks) add(t *Term) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.waiting.Store(true) // first: whoever sees queued must not skip its Kick
+	if !t.queued.Swap(true) {
+		k.terms = append(k.terms, t)
+	}
+}
+
+// Kick kicks the collected terms.
+func (k *Kicks) Kick() {
+	if !k.waiting.Load() {
+		return
+	}
+	var room [8]*Term
+	for _, t := range k.take(room[:0]) {
+		t.Kick()
+	}
+}
+
+func (k *Kicks) take(dst []*Term) []*Term {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, t := range k.terms {
+		t.queued.Store(false)
+	}
+	dst = append(dst, k.terms...)
+	clear(k.terms)
+	k.terms = k.terms[:0]
+	k.waiting.Store(false)
+	return dst
+}

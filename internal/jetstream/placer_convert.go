@@ -1,0 +1,133 @@
+package jetstream
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/service"
+	"petiole/internal/jetstream/space"
+	"petiole/storage"
+)
+
+// A local stream becomes a replica in four steps:
+//
+//  1. The service ends, and its proposals are applied and answered.
+//  2. A fence keeps later records of the local log from the stream.
+//  3. A checkpoint marks the store. From here on a restart finds a replica.
+//  4. The store is opened again as a replica, and catalog and local log learn of it.
+//
+// A stream in memory is copied to a file in step 3, and is a replica once the catalog is saved.
+
+// memoryStart is the index of a converted stream in memory. Index 1 stands for an empty stream.
+const memoryStart = 2
+
+func (p *placer) replicate(s *Stream) (*Replicated, error) {
+	id := s.replica.ID
+	defer p.names.lock(id)()
+	if r := p.find(id); r != nil && r.Spec().UID == s.Spec().UID {
+		return p.listed(r)
+	}
+	if err := p.prepare(s); err != nil {
+		return nil, err
+	}
+	if err := p.quiesce(s); err != nil {
+		return nil, err
+	}
+	rec, err := p.mark(s)
+	if err != nil {
+		p.applier.releaseFence(s, proposal.Unknown) // a restart may replay them
+		return nil, fmt.Errorf("replicating stream %q: %w", id, err)
+	}
+	if !p.applier.handOver(s, rec) {
+		p.applier.releaseFence(s, proposal.Unknown)
+		return nil, p.admin.interruption(s)
+	}
+	_ = s.replica.BetweenCheckpoints(storage.Store.Close) // closing writes nothing
+	r := p.newReplicated(rec)
+	p.add(r, r.open(rec, false))
+	p.applier.releaseFence(s, proposal.NotTaken)
+	if _, err := p.listed(r); err != nil {
+		return nil, err
+	}
+	// This keeps a replay without meta.db from reviving the local stream after the replica has gone.
+	_ = p.order.ProposeLazy(storage.MetaGroup, nil, (&command.StreamDelete{Group: rec.Group}).AppendTo(nil))
+	return r, nil
+}
+
+// prepare does the slow work and finds the likely failures while the stream still serves.
+func (p *placer) prepare(s *Stream) error {
+	r := s.replica
+	switch {
+	case p.life.Stopping() || !p.applier.whileOnline(r, func(*Stream) {}):
+		return p.admin.interruption(s)
+	case r.Repairing() || r.Unsettled():
+		return api.ErrStreamOfflineReason.With("err", repairingText)
+	case p.space.Full.Load():
+		return api.ErrInsufficientResources
+	case !r.Memory:
+		return errors.Join(p.save(r), p.saveCatalog())
+	}
+	if free, err := p.space.Free(); err == nil && free < 2*int64(s.State().Bytes)+space.LowWater {
+		return api.ErrInsufficientResources
+	}
+	return nil
+}
+
+// quiesce carries out steps 1 and 2.
+func (p *placer) quiesce(s *Stream) (err error) {
+	s.endService(func(svc *service.Service) {
+		err = s.replica.Consumers.Keep()
+		svc.ResignLocked()
+	})
+	s.stop()
+	if err := errors.Join(err, p.order.Commit()); err != nil {
+		return err
+	}
+	if !p.applier.whileOnline(s.replica, func(s *Stream) { s.fence = new(fence) }) {
+		return p.admin.interruption(s)
+	}
+	return nil
+}
+
+// mark carries out step 3, and returns the replica's record.
+func (p *placer) mark(s *Stream) (*catalog.Record, error) {
+	r, spec := s.replica, s.Spec()
+	rec := spec.record()
+	rec.Group, rec.Replicated = uint64(r.Group), true
+	m := &catalog.Mark{UID: rec.UID, Created: rec.Created}
+	if steady, then := r.Machine.Window(); steady != 0 { // nothing changes the machine now
+		aged := p.clock.Aged(p.clock.Now())
+		m.Steady = time.Duration(steady-aged) + p.clock.Since(then, aged)
+	}
+	r.Mark(m)
+	if r.Memory {
+		return rec, p.writeFile(r)
+	}
+	for range 2 { // the first checkpoint may write an older frozen set
+		if err := p.save(r); err != nil || !r.Unsaved() {
+			return rec, err
+		}
+	}
+	return nil, p.unsaved(r)
+}
+
+// writeFile copies a stream in memory to its directory.
+func (p *placer) writeFile(r *replica.Replica) error {
+	if err := filestore.RemoveDir(p.o.FS, p.dir.Stream(r.Group)); err != nil { // of an earlier attempt
+		return p.fatal(err)
+	}
+	from, to := io.Pipe()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { to.CloseWithError(r.ShipMemory(p.life.Context(), to, memoryStart)) })
+	return errors.Join(p.stores.receive(p.life.Context(), from, r.Group), from.Close())
+}

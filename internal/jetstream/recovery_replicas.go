@@ -1,0 +1,43 @@
+package jetstream
+
+import (
+	"errors"
+	"fmt"
+
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/repair"
+	"petiole/storage"
+	"petiole/storage/wal"
+)
+
+// loadReplicas restores the replicated streams. They come last, because nothing in the local log
+// concerns them. A damaged one waits for a snapshot.
+func (rc *recovery) loadReplicas() error {
+	var records []*catalog.Record
+	for i := range rc.known.Records {
+		rec, ok := rc.book.Record(rc.known.Records[i].Group)
+		switch {
+		case !ok || !rec.Replicated:
+		case rc.applier.superseded(rec.ID(), storage.GroupID(rec.Group), &wal.Record{LSN: rc.end}):
+			rc.book.Remove(rec.Group, nil, 0, 0) // its removal was not saved
+		default:
+			records = append(records, rec)
+		}
+	}
+	errs := make([]error, len(records))
+	inParallel(loaders, len(records), func(i int) {
+		r := rc.replicated.newReplicated(records[i])
+		r.time.Restarted = true
+		g := r.open(records[i], false)
+		err := g.err()
+		if err == nil {
+			err = rc.closeSurplus(g.stream)
+		}
+		if err != nil && !repair.IsDamage(err) {
+			errs[i] = fmt.Errorf("stream %q: %w", r.id, err)
+			return
+		}
+		rc.replicated.add(r, g)
+	})
+	return errors.Join(errs...)
+}

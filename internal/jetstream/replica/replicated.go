@@ -1,0 +1,99 @@
+package replica
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/stream"
+	"petiole/storage"
+	"petiole/storage/msgstore"
+)
+
+// ErrReplicated says that a stream listed as local has a replica's store. A stop has interrupted
+// its conversion, or the meta database is an older copy.
+var ErrReplicated = errors.New("the stream's files belong to a replicated stream; restart the server")
+
+// restoreMark checks that store and catalog agree on replication. A store without keyed state
+// gets its mark with the first checkpoint.
+func (r *Replica) restoreMark(rec *catalog.Record) (err error) {
+	switch r.mark, err = catalog.ReadMark(r.Store); {
+	case err != nil:
+		return err
+	case r.mark != nil && !r.Replicated:
+		return ErrReplicated
+	case !r.Replicated || !r.env.Strict:
+		return nil
+	case r.mark == nil && r.applied > 0, r.mark != nil && !bytes.Equal(r.mark.UID, rec.UID):
+		return fmt.Errorf("%w: the files of stream %q belong to another stream or are an older copy", storage.ErrCorrupt, r.ID.Name)
+	case len(r.unreadable) > 0 || len(r.Machine.Unreadable()) > 0:
+		return fmt.Errorf("%w: parts of the state of stream %q are unreadable", storage.ErrCorrupt, r.ID.Name)
+	}
+	return r.Damage()
+}
+
+// Mark makes the next checkpoint mark the store as a replica's. An existing mark stays.
+func (r *Replica) Mark(m *catalog.Mark) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mark = cmp.Or(r.mark, m)
+	r.markAllDirty()
+}
+
+// marked replaces the UID among changed keys with the mark.
+func marked(kvs []storage.KV, m *catalog.Mark) []storage.KV {
+	i := slices.IndexFunc(kvs, func(kv storage.KV) bool { return kv.Key == stream.KeyUID })
+	if i < 0 {
+		return kvs
+	}
+	kvs[i].Value = nil
+	return append(kvs, storage.KV{Key: catalog.KeyReplica, Value: m.Encode()})
+}
+
+// SteadyLocked returns [catalog.Mark.Steady].
+func (r *Replica) SteadyLocked() time.Duration {
+	if r.mark == nil {
+		return 0
+	}
+	return r.mark.Steady
+}
+
+// Damage returns the first damage found in a strict replica's file, or nil. It takes no lock.
+func (r *Replica) Damage() error {
+	if !r.env.Strict || r.File() == nil {
+		return nil
+	}
+	return r.File().Damage()
+}
+
+// CountsAsMemory reports whether the stream counts towards the limits of memory.
+func (r *Replica) CountsAsMemory() bool { return r.Config().Storage == api.MemoryStorage }
+
+// ShipMemory writes a snapshot of a stopped stream in memory. Call Mark first.
+func (r *Replica) ShipMemory(ctx context.Context, w io.Writer, index storage.LSN) error {
+	r.mu.Lock()
+	kvs, _ := r.changes()
+	r.mu.Unlock()
+	return msgstore.ShipFrom(ctx, w, r.Store, index, kvs)
+}
+
+// Keep makes the consumers of a stream in memory outlive its service, if a replicated stream
+// would log them.
+func (cs *Consumers) Keep() error {
+	for _, c := range cs.byName {
+		if !c.logged && consumer.Logged(c.Machine.Config(), cs.m.Config(), true) {
+			if err := cs.load(c, c.Machine.Snapshot()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,208 @@
+package jetstream
+
+import (
+	"cmp"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/clock"
+	"petiole/internal/jetstream/ordering"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/service"
+	"petiole/storage"
+	"petiole/storage/replication"
+)
+
+// Replicated is this node's replica of a replicated stream. A [replication.Log] drives it in place
+// of the applier, and the log's indexes are its store's LSNs. It never repairs itself: damage
+// stops it until a snapshot replaces its files.
+type Replicated struct {
+	env     *replicatedEnv
+	id      catalog.ID
+	member  membership
+	current atomic.Pointer[generation]
+	// mu is held while a generation enters or leaves the set of streams.
+	mu sync.Mutex
+
+	// Owned by the log's calls of Apply, Lead, Follow and Install.
+	answers *proposal.Answers
+	time    clock.Follower
+}
+
+var _ replication.Machine = (*Replicated)(nil)
+
+// generation is a replica's state in one directory. Each snapshot starts another.
+type generation struct {
+	record *catalog.Record
+	stream *Stream               // nil if the files did not open
+	index  atomic.Uint64         // the last entry applied, with or without commands
+	damage atomic.Pointer[error] // why it takes no entries
+}
+
+func (g *generation) err() error {
+	if err := g.damage.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Attach connects the replica to its log, before that starts it. It replaces an earlier log.
+func (r *Replicated) Attach(log replication.Log) { r.member.log.Store(&log) }
+
+// Spec describes the stream with the last configuration known here.
+func (r *Replicated) Spec() Spec {
+	g := r.current.Load()
+	spec := Spec{Account: r.id.Account, Config: g.record.Config, UID: [16]byte(g.record.UID), Created: time.Unix(0, g.record.Created).UTC()}
+	if g.stream != nil {
+		spec.Config = g.stream.Config()
+	}
+	return spec
+}
+
+// Stream returns the current stream, or nil while the replica is damaged.
+func (r *Replicated) Stream() *Stream {
+	s, _ := r.healthy()
+	return s
+}
+
+func (r *Replicated) healthy() (*Stream, error) {
+	g := r.current.Load()
+	if err := g.err(); err != nil {
+		return nil, err
+	}
+	return g.stream, nil
+}
+
+// Applied implements [replication.Machine].
+func (r *Replicated) Applied() (uint64, error) {
+	g := r.current.Load()
+	return g.index.Load(), g.err()
+}
+
+// Busy implements [replication.Machine]. A full disk does not make it busy, because an entry may
+// free room.
+func (r *Replicated) Busy() bool {
+	s := r.Stream()
+	return s != nil && r.env.checkpointer.Crowded(s.replica.Table())
+}
+
+// Lose implements [replication.Machine].
+func (r *Replicated) Lose(tag any, fate replication.Fate) {
+	if fate == replication.NotTaken {
+		proposal.Lose(tag, proposal.NotTaken)
+	} else {
+		proposal.Lose(tag, proposal.Unknown)
+	}
+}
+
+// Lead implements [replication.Machine].
+func (r *Replicated) Lead(term uint64) {
+	g := r.current.Load()
+	if g.err() != nil || r.env.life.Stopping() {
+		return
+	}
+	order := ordering.NewTerm(r.member.attached(), term, &r.env.kicks)
+	r.member.term.Store(order)
+	if err := r.serve(g, order, term); err != nil {
+		r.fail(g, err)
+	}
+	g.stream.roleChanged()
+}
+
+func (r *Replicated) serve(g *generation, order *ordering.Term, term uint64) error {
+	s := g.stream
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	if s.stopped || g.err() != nil { // earlier damage has not ended this term
+		return nil
+	}
+	env := s.env.services
+	env.Order, env.Term, env.DeferredSync = order, term, false
+	env.Clock = r.time.Lead(lastReading(s.replica))
+	r.member.clock.Store(env.Clock)
+	return s.startLocked(&env)
+}
+
+// lastReading returns the latest time in a replica's state. The caller holds its lock.
+func lastReading(r *replica.Replica) clock.Reading {
+	aged, wall := r.Machine.Told()
+	if steady, _ := r.Machine.Window(); steady != 0 {
+		later := max(steady-int64(r.SteadyLocked())-aged, 0)
+		aged, wall = aged+later, wall+later
+	}
+	return clock.Reading{Aged: aged, Wall: wall}
+}
+
+// Follow implements [replication.Machine].
+func (r *Replicated) Follow() {
+	r.member.endTerm()
+	if s := r.current.Load().stream; s != nil {
+		s.Follow()
+	}
+}
+
+// Dismiss tells the waiting clients that the stream is deleted, and stops serving.
+func (r *Replicated) Dismiss() {
+	r.member.endTerm()
+	if s := r.Stream(); s != nil {
+		s.endService((*service.Service).DeleteLocked)
+	}
+}
+
+// Saved implements [replication.Machine].
+func (r *Replicated) Saved() uint64 {
+	if s := r.current.Load().stream; s != nil {
+		return uint64(s.replica.Store.Applied())
+	}
+	return 0
+}
+
+// Save implements [replication.Machine].
+func (r *Replicated) Save() error {
+	s, err := r.healthy()
+	if err != nil {
+		return err
+	}
+	return r.env.save(s.replica)
+}
+
+// Digest hashes messages, configuration, consumers and positions. Its index is that of the last
+// entry with commands. Replicas at the same index have the same sum.
+func (r *Replicated) Digest() (index uint64, sum [32]byte, err error) {
+	g := r.current.Load()
+	if err := g.err(); err != nil {
+		return 0, sum, err
+	}
+	at, sum, err := g.stream.replica.Digest()
+	return uint64(at), sum, cmp.Or(err, g.err())
+}
+
+// fail stops a generation and asks for a snapshot. The store calls it, under any lock.
+func (r *Replicated) fail(g *generation, cause error) {
+	if errors.Is(cause, storage.ErrFailed) {
+		r.env.life.Fail(cause)
+	}
+	if !g.damage.CompareAndSwap(nil, &cause) || r.current.Load() != g {
+		return
+	}
+	r.member.endTerm()
+	if r.env.life.Stopping() {
+		return
+	}
+	if log := r.member.attached(); log != nil {
+		log.Damaged(cause)
+	}
+	r.env.life.Go(func() {
+		r.logDamage(g)
+		r.retire(g)
+	})
+}
+
+func (r *Replicated) logDamage(g *generation) {
+	r.env.log.Error("a stream's replica is damaged and waits for a copy from another node. Check the disk. If no intact replica is left, run `hub recover`",
+		"stream", r.id.String(), "directory", r.env.dir.Stream(storage.GroupID(g.record.Group)), "err", g.err())
+}

@@ -1,0 +1,97 @@
+package jetstream
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"petiole/internal/jetstream/clock"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/proposal"
+	"petiole/storage"
+	"petiole/storage/replication"
+	"petiole/storage/wal"
+)
+
+// Apply implements [replication.Machine]. Different streams apply in parallel.
+func (r *Replicated) Apply(entries []replication.Entry) error {
+	g := r.current.Load()
+	for i := range entries {
+		e := &entries[i]
+		n, err := 0, cmp.Or(g.err(), r.env.life.Err())
+		if err == nil && len(e.Commands) > 0 {
+			n, err = r.applyEntry(g.stream, e)
+		}
+		if err != nil {
+			r.fail(g, fmt.Errorf("applying entry %d: %w", e.Index, err))
+			abandon(entries[i:], n)
+			return g.err()
+		}
+		g.index.Store(e.Index)
+	}
+	return nil
+}
+
+// abandon ends the tags of entries that only other replicas apply, except the first skip.
+func abandon(entries []replication.Entry, skip int) {
+	for _, e := range entries {
+		for _, tag := range e.Tags[min(skip, len(e.Tags)):] {
+			proposal.Lose(tag, proposal.Unknown)
+		}
+		skip = 0
+	}
+}
+
+// applyEntry applies and answers an entry. It returns how many commands it applied.
+func (r *Replicated) applyEntry(s *Stream, e *replication.Entry) (int, error) {
+	// Some reads cannot report that the file did not open.
+	if _, err := s.replica.File().Acquire(); err != nil {
+		return 0, err
+	}
+	defer s.replica.File().Release()
+	if r.answers == nil {
+		r.answers = &proposal.Answers{Replies: s.acc.NewReplies()}
+	}
+	defer r.answers.Flush()
+	if n, err := r.applyCommands(s, e); err != nil {
+		return n, err
+	}
+	s.replica.Durable.Set(s.State())
+	octets, largest := 0, 0
+	for _, cmd := range e.Commands {
+		octets, largest = octets+len(cmd), max(largest, len(cmd))
+	}
+	r.env.checkpointer.Applied(int64(octets), largest)
+	return len(e.Commands), nil
+}
+
+// applyCommands holds the lock for the whole entry. Its commands share an index, so no checkpoint
+// may fall between them.
+func (r *Replicated) applyCommands(s *Stream, e *replication.Entry) (int, error) {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	if s.stopped {
+		return 0, ErrClosed
+	}
+	svc, erasures := s.activeLocked(), s.replica.ErasuresLocked().Len()
+	for i, cmd := range e.Commands {
+		var res proposal.Result
+		if err := applyRecord(s.replica, svc, &wal.Record{LSN: storage.LSN(e.Index), Data: cmd}, r.answers, &res); err != nil {
+			return i, err
+		}
+		if e.Tags != nil {
+			answerRecord(s, svc, e.Tags[i], r.answers, &res)
+		}
+	}
+	settleRun(s.replica, svc)
+	for _, cmd := range slices.Backward(e.Commands) {
+		if wall, ok := command.Time(cmd); ok {
+			r.time.Observe(clock.Reading{Aged: wall + s.replica.Machine.Ahead(), Wall: wall})
+			break
+		}
+	}
+	if s.replica.ErasuresLocked().Len() > erasures {
+		s.env.services.WakeEraser()
+	}
+	return len(e.Commands), nil
+}

@@ -1,0 +1,136 @@
+package jetstream
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"syscall"
+
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/clock"
+	"petiole/internal/jetstream/erasure"
+	"petiole/internal/jetstream/replica"
+	"petiole/storage"
+)
+
+// replicatedEnv lists the node's replicated streams and holds what they share.
+type replicatedEnv struct {
+	*resources
+	streams *streamSet
+	stores  *stores
+	factory *streamEnv
+	names   nameLocks
+
+	mu   sync.Mutex // guards byID
+	byID map[catalog.ID]*Replicated
+}
+
+// newReplicated returns a replica without a generation.
+func (env *replicatedEnv) newReplicated(rec *catalog.Record) *Replicated {
+	r := &Replicated{env: env, id: rec.ID(), time: clock.Follower{Node: env.clock}}
+	r.member.key = storage.GroupID(rec.Group)
+	r.member.clock.Store(env.clock)
+	return r
+}
+
+// add lists a replica with its first generation.
+func (env *replicatedEnv) add(r *Replicated, g *generation) {
+	r.activate(g)
+	env.mu.Lock()
+	defer env.mu.Unlock()
+	env.byID[r.id] = r
+}
+
+func (env *replicatedEnv) find(id catalog.ID) *Replicated {
+	env.mu.Lock()
+	defer env.mu.Unlock()
+	return env.byID[id]
+}
+
+func (env *replicatedEnv) forget(id catalog.ID) {
+	env.streams.reserve(id, false)
+	env.mu.Lock()
+	defer env.mu.Unlock()
+	delete(env.byID, id)
+}
+
+func (env *replicatedEnv) all() []*Replicated {
+	env.mu.Lock()
+	defer env.mu.Unlock()
+	return slices.SortedFunc(maps.Values(env.byID), func(a, b *Replicated) int { return a.id.Compare(b.id) })
+}
+
+// saveCatalog makes the list of replicas durable. No log has it.
+func (env *replicatedEnv) saveCatalog() error {
+	defer env.chores.Wake() // removes replaced files, or tries again
+	return env.space.With(env.stores.saveCatalog)
+}
+
+// save checkpoints everything that a replica has applied, or says why it cannot.
+func (env *replicatedEnv) save(r *replica.Replica) error {
+	target := r.Applied()
+	for range 2 { // the first checkpoint may write an older frozen set
+		if err := env.checkpointer.Checkpoint(r); err != nil {
+			return env.fatal(err)
+		}
+		if r.Store.Applied() >= target {
+			return nil
+		}
+	}
+	return cmp.Or(r.Damage(), env.unsaved(r))
+}
+
+// unsaved is the error for a checkpoint that had to be postponed.
+func (env *replicatedEnv) unsaved(r *replica.Replica) error {
+	if env.space.Full.Load() {
+		return fmt.Errorf("stream %q cannot be checkpointed: %w", r.ID, syscall.ENOSPC)
+	}
+	return fmt.Errorf("stream %q cannot be checkpointed now; see the server's log", r.ID)
+}
+
+// erasable adapts a replicated stream to the eraser.
+type erasable struct {
+	*replica.Replica
+	owner *Replicated
+}
+
+func (e erasable) Save() error { return e.owner.env.save(e.Replica) }
+
+func (e erasable) EraseLog(ctx context.Context, upTo storage.LSN) error {
+	log := e.owner.member.attached()
+	if log == nil {
+		return errors.New("its group has not started")
+	}
+	return log.Erase(ctx, uint64(upTo))
+}
+
+// erasables yields the healthy replicas.
+func (env *replicatedEnv) erasables(yield func(erasure.Replica) bool) {
+	for _, r := range env.all() {
+		if s := r.Stream(); s != nil && !yield(erasable{s.replica, r}) {
+			return
+		}
+	}
+}
+
+// nameLocks serializes the creation, replacement and removal of streams with the same name.
+// Different names proceed in parallel and share syncs.
+type nameLocks struct{ held sync.Map }
+
+func (l *nameLocks) lock(id catalog.ID) (unlock func()) {
+	mine := make(chan struct{})
+	for {
+		other, taken := l.held.LoadOrStore(id, mine)
+		if !taken {
+			return func() {
+				l.held.Delete(id)
+				close(mine)
+			}
+		}
+		<-other.(chan struct{})
+	}
+}

@@ -1,0 +1,165 @@
+package jetstream
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/replica"
+	"petiole/storage"
+	"petiole/storage/msgstore"
+)
+
+// errRetired is the state of a generation that was replaced or removed.
+var errRetired = errors.New("the replica has been replaced or removed")
+
+// open restores a generation from its directory, which it makes if create is set. The generation's
+// err reports a failure.
+func (r *Replicated) open(rec *catalog.Record, create bool) *generation {
+	g := &generation{record: rec}
+	if rec.Salvaged {
+		r.fail(g, fmt.Errorf("%w: its file was damaged together with meta.db", storage.ErrCorrupt))
+		return g
+	}
+	o := r.env.stores.replicaOptions(storage.GroupID(rec.Group), create, true)
+	o.Draft, o.Damaged = create, func(_ *filestore.Store, _ uint64, err error) { r.fail(g, err) }
+	store, env := filestore.New(o), r.env.factory.replicas
+	env.Strict, env.Skew = true, func() time.Duration { return r.member.clock.Load().Skew() }
+	s, err := r.env.factory.openStream(&env, rec, store)
+	if err != nil {
+		_ = store.Close() // the first error counts
+		r.fail(g, err)
+		return g
+	}
+	s.member, g.stream = &r.member, s
+	g.index.Store(uint64(store.Applied()))
+	return g
+}
+
+// files returns what the catalog removes with the generation. Nil stands for its directory.
+func (g *generation) files() catalog.Files {
+	if g.stream == nil {
+		return nil
+	}
+	return g.stream.replica
+}
+
+// activate makes g the current generation. The catalog has its record.
+func (r *Replicated) activate(g *generation) {
+	if !r.enter(g) {
+		r.logDamage(g)
+		r.retire(g)
+		return
+	}
+	r.env.watchers.changed()
+}
+
+func (r *Replicated) enter(g *generation) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.current.Store(g)
+	r.env.streams.reserve(r.id, true)
+	if g.err() != nil {
+		return false
+	}
+	s := g.stream
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	s.replica.MeasureLocked()
+	s.replica.Consumers.List()
+	r.env.streams.add(s)
+	if s.replica.ErasuresLocked().Len() > 0 {
+		s.env.services.WakeEraser()
+	}
+	return true
+}
+
+// retire takes a generation out of service and closes its file. It may be repeated.
+func (r *Replicated) retire(g *generation) {
+	g.damage.CompareAndSwap(nil, &errRetired)
+	s := g.stream
+	if s == nil {
+		return
+	}
+	r.mu.Lock()
+	if r.env.streams.get(r.id) == s {
+		r.env.streams.remove(s)
+	}
+	r.mu.Unlock()
+	s.Follow()
+	s.stop()
+	s.replica.Retire()
+	_ = s.replica.BetweenCheckpoints(storage.Store.Close) // closing writes nothing
+	r.env.watchers.changed()
+}
+
+// Remove removes the replica and its files, durably. The log no longer calls it. After an error
+// the engine finishes the removal when it can.
+func (r *Replicated) Remove() error {
+	defer r.env.names.lock(r.id)()
+	if !r.member.removed.Swap(true) {
+		g := r.current.Load()
+		r.Dismiss()
+		r.retire(g)
+		r.env.book.Remove(g.record.Group, g.files(), 0, 0)
+		r.env.forget(r.id)
+		r.env.watchers.deleted(r.member.key)
+	}
+	return r.env.saveCatalog()
+}
+
+// Salvage repairs a damaged replica from its own files, and announces the lost messages. The result
+// differs from other replicas, so it must continue in a new group. A healthy replica stays as it is.
+func (r *Replicated) Salvage() error {
+	defer r.env.names.lock(r.id)()
+	old := r.current.Load()
+	if old.err() == nil {
+		return nil
+	}
+	known, ok := r.env.book.Record(old.record.Group)
+	if !ok {
+		return errRetired
+	}
+	r.retire(old)
+	// A crash must not bring a half-repaired replica back into its group.
+	marked, rec := *known, *known
+	marked.Salvaged, rec.Salvaged = true, false
+	r.env.book.Put(&marked, 0)
+	if err := r.env.saveCatalog(); err != nil {
+		return err
+	}
+	floor, _ := msgstore.ReadFloor(r.env.dir.Stream(storage.GroupID(rec.Group))) // zero if unreadable
+	d := &repair.Stream{Record: &rec, Cause: old.err(), Since: time.Now()}
+	if err := r.env.repairs.SalvageReplica(d, func(d *repair.Stream) error { return r.env.rebuild(d, floor.Applied) }); err != nil {
+		return fmt.Errorf("salvaging stream %q: %w", r.id, err)
+	}
+	r.env.book.Put(&rec, 0)
+	g := r.open(&rec, false)
+	r.activate(g)
+	return errors.Join(g.err(), r.env.saveCatalog())
+}
+
+// rebuild completes salvaged files, so that a strict replica opens them. floor is the index of
+// their last checkpoint, whose sequences are not given out again.
+func (env *replicatedEnv) rebuild(d *repair.Stream, floor storage.LSN) (err error) {
+	o := env.stores.replicaOptions(d.Group(), d.Create, false)
+	o.Accept, o.Damaged = d.Accept, func(*filestore.Store, uint64, error) {}
+	store := filestore.New(o)
+	defer func() { err = errors.Join(err, store.Close()) }()
+	r, err := replica.Open(&env.factory.replicas, d.Record, store, func(int64) {})
+	if err != nil {
+		return err
+	}
+	if err := r.Rebuild(d, env.journal); err != nil { // without a backlog it reads no log
+		return err
+	}
+	if err := r.CatchUp(d); err != nil {
+		return err
+	}
+	r.Begin(floor)
+	r.Mark(&catalog.Mark{UID: d.Record.UID, Created: d.Record.Created})
+	return r.Checkpoint()
+}

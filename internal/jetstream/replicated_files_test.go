@@ -1,0 +1,264 @@
+package jetstream
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/jetstream/api"
+	"petiole/storage"
+)
+
+func TestReplicatedSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{FirstSeq: 10})
+		a, b, c := g.found()
+		c.join() // of a stream without entries
+		r := b.r
+		b.attach(nil)
+		a.addConsumer(jetstream.ConsumerConfig{Durable: "C"})
+		a.put("one", "two")
+		a.expectNext("one", true)
+
+		b.check(g.receive(r).Discard())
+		if _, err := r.Receive(t.Context(), strings.NewReader("short")); err == nil {
+			t.Fatal("a broken snapshot was accepted")
+		}
+		b.expectDirs(1)
+		snap := g.receive(r)
+		image := copyLive(t, b.dir)
+		b.check(snap.Discard())
+		b.restart(false, func() { b.dir = image })
+		if b.expectDirs(1); b.r.Saved() != 0 {
+			t.Fatal("a restart installed the snapshot")
+		}
+
+		b.join()
+		b.expectDirs(1)
+		if used, want := b.e.Total().Store, a.e.Total().Store; used != want {
+			t.Errorf("usage %d, want %d", used, want)
+		}
+		if b.restart(false); b.r.Saved() != snap.Index() {
+			t.Fatalf("index %d after a crash, want %d", b.r.Saved(), snap.Index())
+		}
+		g.elect(b)
+		b.expectNext("two", true)
+		g.expectEqual(2)
+	})
+}
+
+// However damage shows, the replica stops and a snapshot brings all messages back.
+func TestReplicatedDamage(t *testing.T) {
+	const text = "the damaged message"
+	for name, find := range map[string]func(*peer){
+		"start": func(p *peer) { file := p.file(); p.restart(true, func() { ruin(p.t, file) }) },
+		"directory gone": func(p *peer) {
+			p.restart(true, func() { p.check(os.RemoveAll(p.e.dir.Streams())) })
+		},
+		"scrub":  func(*peer) { time.Sleep(2 * time.Hour) },
+		"digest": func(p *peer) { _, _, _ = p.r.Digest() },
+		"ship":   func(p *peer) { _, _ = p.r.Ship(p.t.Context(), io.Discard) },
+		"apply": func(p *peer) {
+			p.g.leader.addConsumer(jetstream.ConsumerConfig{Durable: "D", FilterSubject: "s.b", DeliverPolicy: jetstream.DeliverLastPolicy})
+		},
+		"consumer": func(p *peer) {
+			p.g.elect(p)
+			if m := must(nextMsg(p.send(nextPrefix+"S.C", `{"batch":5}`), patience)); len(m.Data) > 0 {
+				p.t.Errorf("the consumer skipped to %q", m.Data)
+			}
+		},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			g := newTrio(t, api.StreamConfig{})
+			a, b, _ := g.found()
+			a.addConsumer(jetstream.ConsumerConfig{Durable: "C"})
+			must(a.js.Publish(testContext(t), "s.b", []byte(text)))
+			a.put("two")
+			file := b.file()
+			b.restart(true, func() { b.flipText(file, text) })
+			started := b.r
+			must(started.Applied())
+			find(b)
+			g.elect(a)
+			if _, err := b.r.Applied(); !errors.Is(err, storage.ErrCorrupt) || b.r.Stream() != nil || b.r == started && !b.damaged.Load() {
+				t.Fatalf("Applied: %v; log told: %v", err, b.damaged.Load())
+			}
+			if _, err := b.js.Stream(testContext(t), "S"); errorCode(err) != 10008 {
+				t.Errorf("a request for the damaged stream: %v", err)
+			}
+			a.put("three")
+			b.join()
+			b.expectDirs(1)
+			g.elect(b)
+			b.expectNext(text, true)
+			g.expectEqual(3)
+		})
+	}
+}
+
+func TestReplicatedSalvage(t *testing.T) {
+	for name, tc := range map[string]struct {
+		harm func(p *peer, file string)
+		next string
+		msgs uint64
+	}{
+		"message":   {func(p *peer, file string) { p.flipText(file, "the first message") }, "two", 2},
+		"file":      {func(p *peer, file string) { p.check(os.Remove(file)) }, "three", 1},
+		"directory": {func(p *peer, file string) { p.check(os.RemoveAll(filepath.Dir(file))) }, "three", 1},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			g := newTrio(t, api.StreamConfig{})
+			a, b, c := g.found()
+			a.addConsumer(jetstream.ConsumerConfig{Durable: "C"})
+			a.put("the first message", "two")
+			file := a.file()
+			a.restart(true, func() { tc.harm(a, file) })
+			if _, _, err := a.r.Digest(); err == nil {
+				t.Fatal("no damage found")
+			}
+			a.check(a.r.Salvage())
+			if lost := a.e.Damage().LostMsgs; lost != 3-tc.msgs {
+				t.Errorf("%d messages reported lost", lost)
+			}
+			a.restart(false)
+			g.elect(a)
+			if ack := a.put("three"); ack.Sequence != 3 {
+				t.Fatalf("the stream continues at %d", ack.Sequence)
+			}
+			a.expectNext(tc.next, true)
+			b.join()
+			c.join()
+			g.expectEqual(tc.msgs)
+		})
+	}
+}
+
+func TestReplicatedNames(t *testing.T) {
+	inBothStorages(t, func(t *testing.T, kind api.StorageType) {
+		g := newTrio(t, api.StreamConfig{Storage: kind})
+		a, b, _ := g.found()
+		other := g.spec
+		other.UID[0]++
+		taken := func(_ any, err error) {
+			t.Helper()
+			if !errors.Is(err, ErrNameTaken) {
+				t.Fatalf("got %v, want ErrNameTaken", err)
+			}
+		}
+		a.put("one")
+		b.restart(true, b.loseMeta)
+		if must(b.e.CreateReplica(g.spec)) != b.r || !b.r.Spec().Created.Equal(g.spec.Created) || b.r.Stream().Leading() {
+			t.Fatal("the directory did not restore the replica")
+		}
+		g.expectEqual(1)
+		taken(b.e.CreateReplica(other))
+		taken(b.e.CreateLocal(g.spec))
+
+		deleted := false
+		b.r.Stream().OnDelete(func() { deleted = true })
+		b.join()
+		if b.check(b.r.Remove()); !deleted || b.e.Total().Streams != 0 {
+			t.Fatal("the replica remains")
+		}
+		b.expectDirs(0)
+		must(b.e.CreateLocal(other))
+		b.restart(true)
+		if s := must(b.e.CreateLocal(other)); s.Replicated() || !s.Leading() || b.r != nil {
+			t.Fatal("the local stream does not serve")
+		}
+		taken(b.e.CreateLocal(g.spec))
+		taken(b.e.CreateReplica(other))
+	})
+}
+
+// convert replicates a's local stream, and starts the group with it.
+func (g *trio) convert(a *peer) {
+	a.attach(must(a.e.Replicate(must2(a.e.Stream("S")))))
+	g.index = must(a.r.Applied())
+	g.elect(a)
+}
+
+func TestReplicateKeepsState(t *testing.T) {
+	inBothStorages(t, func(t *testing.T, kind api.StorageType) {
+		g := newTrio(t, api.StreamConfig{Storage: kind})
+		a, b, c := g.peers[0], g.peers[1], g.peers[2]
+		must(a.e.CreateLocal(g.spec))
+		a.restart(true)
+		a.addConsumer(jetstream.ConsumerConfig{Durable: "C"})
+		a.put("one", "two")
+		a.expectNext("one", true)
+		g.convert(a)
+		a.put("three")
+		b.join()
+		c.join()
+		g.elect(b)
+		a.restart(false, a.loseMeta) // the local log has the stream's creation and messages
+		if !b.put("two").Duplicate {
+			t.Error("a message id was lost")
+		}
+		b.expectNext("two", true)
+		g.expectEqual(3)
+		a.check(a.r.Remove())
+		if a.restart(false, a.loseMeta); len(a.e.Streams()) != 0 {
+			t.Error("the local stream is back")
+		}
+	})
+}
+
+// The store's mark counts, even if the catalog never learned of it.
+func TestReplicateInterrupted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{})
+		a := g.peers[0]
+		s := must(a.e.CreateLocal(g.spec))
+		a.put("one")
+		a.check(errors.Join(a.e.placer.prepare(s), a.e.placer.quiesce(s)))
+		must(a.e.placer.mark(s))
+		a.check(a.e.order.Propose(s.replica.Group, nil, publishRecord("s.late")))
+		a.check(a.e.order.Commit())
+		if a.restart(false); a.r == nil || a.r.Stream().State().Msgs != 1 {
+			t.Fatal("the restart did not find the replica with its one message")
+		}
+	})
+}
+
+// Publishers that are inside the old service get true answers.
+func TestReplicateUnderLoad(t *testing.T) {
+	inBothStorages(t, func(t *testing.T, kind api.StorageType) {
+		g := newTrio(t, api.StreamConfig{Storage: kind})
+		a := g.peers[0]
+		intake := must(a.e.CreateLocal(g.spec)).serving().Intake
+		answers := must(a.nc.SubscribeSync("answers"))
+		synctest.Wait()
+		const n = 2000
+		publish := func() {
+			intake.Publish([]byte("s.a"), []byte("answers"), nil, nil)
+			a.e.AfterRead()
+		}
+		publish()
+		go func() {
+			for range n - 2 {
+				publish()
+			}
+		}()
+		g.convert(a)
+		publish()
+		stored := uint64(0)
+		for range n {
+			if m := must(nextMsg(answers, patience)); !bytes.Contains(m.Data, []byte("10008")) {
+				stored++
+			}
+		}
+		if got := a.r.Stream().State().Msgs; got != stored || stored == 0 || stored == n {
+			t.Fatalf("%d of %d messages acknowledged, %d stored", stored, n, got)
+		}
+	})
+}

@@ -1,0 +1,105 @@
+package jetstream
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync/atomic"
+
+	"petiole/internal/jetstream/filestore"
+	"petiole/storage"
+	"petiole/storage/replication"
+)
+
+// Ship implements [replication.Machine].
+func (r *Replicated) Ship(ctx context.Context, w io.Writer) (uint64, error) {
+	s, err := r.healthy()
+	if err != nil {
+		return 0, err
+	}
+	if err := r.env.save(s.replica); err != nil {
+		return 0, err
+	}
+	var index storage.LSN
+	err = s.replica.File().With(func(b filestore.Backing) (err error) {
+		file, ok := b.(filestore.Maintainable)
+		if !ok {
+			return errors.ErrUnsupported
+		}
+		index, err = file.Ship(ctx, w)
+		return err
+	})
+	return uint64(index), err
+}
+
+// snapshot is a generation in the directory of a new local group. The catalog decides which
+// directory counts, so one transaction installs it and nothing is renamed.
+type snapshot struct {
+	r       *Replicated
+	g       *generation
+	settled atomic.Bool // installed or discarded
+}
+
+// Receive implements [replication.Machine].
+func (r *Replicated) Receive(ctx context.Context, from io.Reader) (replication.Snapshot, error) {
+	group, err := r.env.book.Scratch(r.env.meta)
+	if err != nil {
+		return nil, err
+	}
+	spec := r.Spec()
+	rec := spec.record()
+	rec.Group, rec.Replicated = uint64(group), true
+	snap := &snapshot{r: r, g: &generation{record: rec}}
+	if err = r.env.stores.receive(ctx, from, group); err == nil {
+		snap.g = r.open(rec, false)
+		err = snap.g.err()
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("receiving stream %q: %w", r.id, err), snap.Discard())
+	}
+	rec.Config = snap.g.stream.Config()
+	return snap, nil
+}
+
+func (s *snapshot) Index() uint64 { return uint64(s.g.stream.replica.Store.Applied()) }
+
+func (s *snapshot) Install() error {
+	r := s.r
+	defer r.env.names.lock(r.id)()
+	if r.member.removed.Load() || s.settled.Swap(true) {
+		return errors.Join(errRetired, s.Discard())
+	}
+	old := r.current.Load()
+	damage := old.err()
+	r.retire(old)
+	r.env.book.Replace(old.record.Group, old.files(), s.g.record)
+	if err := r.env.saveCatalog(); err != nil { // a restart may find either generation
+		r.fail(s.g, fmt.Errorf("installing a copy of stream %q: %w", r.id, err))
+	}
+	r.activate(s.g)
+	if damage != nil && s.g.err() == nil {
+		r.env.repairs.Repairs.Add(1)
+		r.env.log.Info("a damaged replica has been replaced with a copy from another node", "stream", r.id.String())
+	}
+	return s.g.err()
+}
+
+func (s *snapshot) Discard() error {
+	if s.settled.Swap(true) {
+		return nil
+	}
+	return s.r.env.discard(s.g)
+}
+
+// discard removes a generation that never entered the catalog.
+func (env *replicatedEnv) discard(g *generation) error {
+	if g.stream != nil {
+		_ = g.stream.replica.Close() // nobody needs its contents
+	}
+	err := filestore.RemoveDir(env.o.FS, env.dir.Stream(storage.GroupID(g.record.Group)))
+	if err == nil {
+		env.book.Removed(g.record.Group)
+	}
+	return env.fatal(err)
+}

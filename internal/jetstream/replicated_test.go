@@ -1,0 +1,220 @@
+package jetstream
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/jetstream/api"
+	"petiole/storage/replication"
+)
+
+func TestReplicatedFailOver(t *testing.T) {
+	inBothStorages(t, func(t *testing.T, kind api.StorageType) {
+		g := newTrio(t, api.StreamConfig{Storage: kind, Retention: api.WorkQueuePolicy, RePublish: &api.RePublish{Source: "s.*", Destination: "out.$1"}})
+		a, b, c := g.found()
+		republished, onFollower := must(a.nc.SubscribeSync("out.*")), must(b.nc.SubscribeSync(">"))
+		a.addConsumer(jetstream.ConsumerConfig{Durable: "C"})
+		a.put("one", "two", "three")
+		a.expectNext("one", true)
+		g.expectEqual(2)
+		must(nextMsg(republished, patience))
+		if m, err := nextMsg(onFollower, time.Second); err == nil {
+			t.Fatalf("a follower published on %s", m.Subject)
+		}
+		if u := b.e.Total(); (u.Memory > 0) != (kind == api.MemoryStorage) || (u.Store > 0) != (kind == api.FileStorage) {
+			t.Fatalf("a follower uses %d of memory and %d of storage", u.Memory, u.Store)
+		}
+		b.restart(false)
+		c.restart(true)
+		if b.r.Saved() != 0 || c.r.Saved() == 0 || c.e.Damage() != (DamageStats{}) || c.r.Stream().Leading() {
+			t.Fatalf("saved %d after a crash and %d after a stop; damage %+v", b.r.Saved(), c.r.Saved(), c.e.Damage())
+		}
+		g.elect(c)
+		if ack := c.put("one"); !ack.Duplicate || ack.Sequence != 1 {
+			t.Fatalf("a repeated message got %+v", ack)
+		}
+		c.expectNext("two", true)
+		g.expectEqual(1)
+	})
+}
+
+// A replay starts from the first configuration, although the catalog has a later one.
+func TestReplicatedReplaysOldLimits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{MaxMsgs: 1})
+		a, b, _ := g.found()
+		a.put("one", "two")
+		a.check(a.r.Stream().Reconfigure(func(c *api.StreamConfig) { c.MaxMsgs = 5 }))
+		b.restart(false)
+		g.expectEqual(1)
+	})
+}
+
+func TestReplicatedDeposedLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{})
+		a, b, _ := g.found()
+		s, told := a.r.Stream(), false
+		a.addConsumer(jetstream.ConsumerConfig{Durable: "C"})
+		a.put("one")
+		defer s.WatchRole(func() { told = !s.Leading() })()
+
+		g.isolateLeader()
+		pull := a.send(nextPrefix+"S.C", `{"batch":2}`)
+		acked, published := a.send(must(nextMsg(pull, patience)).Reply, ""), a.send("s.a", "lost")
+		configured := make(chan error)
+		go func() { configured <- s.Configure(&g.spec.Config) }()
+		tags := g.elect(b)
+
+		if m := must(nextMsg(pull, patience)); m.Header.Get("Description") != "Leadership Change" || !told {
+			t.Errorf("the waiting pull got %v; watcher told: %v", m.Header, told)
+		}
+		if err := <-configured; !errors.Is(err, ErrUnknown) {
+			t.Errorf("a change without an outcome: %v", err)
+		}
+		s.Read(func(err error) {
+			if !errors.Is(err, api.ErrClusterNotAvail) {
+				t.Errorf("a read on the old leader: %v", err)
+			}
+		})
+		for _, tag := range tags {
+			a.r.Lose(tag, replication.NotTaken)
+		}
+		if m := must(nextMsg(published, patience)); !bytes.Contains(m.Data, []byte("10008")) {
+			t.Errorf("the lost publish got %s", m.Data)
+		}
+		if _, err := nextMsg(acked, time.Second); err == nil {
+			t.Error("the lost acknowledgement was confirmed")
+		}
+		g.elect(a) // it has forgotten what it could not commit
+		a.expectNext("one", true)
+		g.expectEqual(1)
+	})
+}
+
+// Each period ends on time, although the leader changes to other wall clocks in between.
+func TestReplicatedClocks(t *testing.T) {
+	for _, skew := range []time.Duration{0, 3 * time.Second, -time.Hour, 400 * 24 * time.Hour} {
+		runInBubble(t, skew.String(), func(t *testing.T) {
+			g := newTrio(t, api.StreamConfig{Duplicates: 40 * time.Second, MaxAge: time.Minute}, 0, skew, -skew)
+			a, b, c := g.found()
+			begin := time.Now()
+			at := func(second time.Duration) { time.Sleep(second*time.Second - time.Since(begin)) }
+			a.addConsumer(jetstream.ConsumerConfig{Durable: "C", AckWait: 20 * time.Second, InactiveThreshold: 25 * time.Second})
+			a.put("one")
+			a.expectNext("one", false)
+			at(10)
+			g.elect(b)
+			at(19)
+			b.expectNext("", false)
+			at(21)
+			b.expectNext("one", true)
+			b.put("two")
+			at(30)
+			g.elect(c)
+			if at(39); !c.put("one").Duplicate {
+				t.Error("the message id was forgotten early")
+			}
+			if at(41); c.put("one").Duplicate {
+				t.Error("the message id was kept too long")
+			}
+			if at(54); a.r.Stream().NumConsumers() != 1 {
+				t.Error("the consumer's client had too little time to find the new leader")
+			}
+			if at(59); a.r.Stream().NumConsumers() != 0 {
+				t.Error("the inactive consumer remains")
+			}
+			g.expectEqual(3)
+			at(61)
+			g.expectEqual(2)
+			g.elect(a)
+			at(80)
+			g.expectEqual(2)
+			at(82)
+			g.expectEqual(1)
+		})
+	}
+}
+
+// Neither a replay nor a snapshot makes the messages of an idle stream young again.
+func TestReplicatedAgesSurvive(t *testing.T) {
+	for _, how := range []string{"replay", "new disk"} {
+		runInBubble(t, how, func(t *testing.T) {
+			g := newTrio(t, api.StreamConfig{MaxAge: 30 * time.Hour})
+			a, b, _ := g.found()
+			a.put("one")
+			time.Sleep(29 * time.Hour)
+			if b.restart(false); how == "new disk" {
+				b.restart(true, func() { b.check(os.RemoveAll(b.dir)) })
+				b.join()
+			}
+			g.elect(b)
+			time.Sleep(time.Hour - time.Second)
+			g.expectEqual(1)
+			time.Sleep(2 * time.Second)
+			g.expectEqual(0)
+		})
+	}
+}
+
+func TestReplicatedElectionOpensNoFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{MaxAge: time.Hour})
+		a, b, _ := g.found()
+		a.addConsumer(jetstream.ConsumerConfig{Durable: "C", AckWait: time.Hour})
+		a.put("one", "two")
+		a.expectNext("one", false)
+		g.expectEqual(2)
+		b.check(b.r.Save())
+		time.Sleep(2 * DefaultIdleClose)
+		g.elect(b)
+		b.check(b.r.Save())
+		synctest.Wait()
+		if n, info := b.e.Stats().OpenStores, b.r.Stream().consumerInfo("C"); n != 0 || info.NumPending != 1 || info.NumAckPending != 1 {
+			t.Fatalf("%d open files; consumer %+v", n, info)
+		}
+	})
+}
+
+func TestReplicatedIngest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{})
+		a, b, _ := g.found()
+		begin := time.Now()
+		must(ingestOne(t, a.node, a.r.Stream(), "edge", [16]byte{7}, 1, 3))
+		if d := time.Since(begin); d != 0 {
+			t.Errorf("the batch waited %v for the local log", d)
+		}
+		b.join()
+		g.expectEqual(3)
+		if _, err := ingestOne(t, b.node, b.r.Stream(), "edge", [16]byte{8}, 1, 1); !errors.Is(err, api.ErrClusterNotAvail) {
+			t.Errorf("a follower answered %v", err)
+		}
+	})
+}
+
+func TestReplicatedErasure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{})
+		a, _, _ := g.found()
+		a.put("one", "a secret text", "three")
+		g.expectEqual(3)
+		for _, p := range g.peers {
+			p.check(p.r.Save())
+		}
+		must(nextMsg(a.send(apiPrefix+"STREAM.MSG.DELETE.S", `{"seq":2}`), patience))
+		time.Sleep(time.Minute)
+		g.expectEqual(2)
+		for i, p := range g.peers {
+			if files := filesWith(t, p.dir, []byte("a secret text")); len(files) > 0 || p.erased.Load() != p.r.Saved() {
+				t.Errorf("replica %d has the text in %v; its log is erased through %d of %d", i, files, p.erased.Load(), p.r.Saved())
+			}
+		}
+	})
+}

@@ -1,0 +1,39 @@
+package jetstream
+
+import (
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/service"
+	"petiole/storage/wal"
+)
+
+// Local and replicated streams share these steps. The caller holds the replica's lock, and svc is
+// the open service or nil.
+
+// applyRecord applies a committed record and fills in res.
+func applyRecord(r *replica.Replica, svc *service.Service, rec *wal.Record, out *proposal.Answers, res *proposal.Result) (err error) {
+	res.Replica, res.LSN = r, rec.LSN
+	if svc != nil {
+		res.Result, err = svc.ApplyLocked(rec, &out.Replies)
+	} else {
+		res.Result, err = r.ApplyLocked(rec)
+	}
+	return err
+}
+
+// answerRecord answers the proposer of the record just applied.
+func answerRecord(s *Stream, svc *service.Service, tag any, out *proposal.Answers, res *proposal.Result) {
+	if _, waits := tag.(*proposal.Call); waits && svc != nil {
+		res.Removals = svc.Sweeper.WatchLocked(res.Begun)
+	}
+	out.Applied(tag, s.acc, res)
+}
+
+// settleRun ends a run of records.
+func settleRun(r *replica.Replica, svc *service.Service) {
+	if svc != nil {
+		svc.SettleLocked()
+	} else {
+		r.MeasureLocked()
+	}
+}
