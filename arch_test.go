@@ -82,6 +82,7 @@ var never = []struct{ from, to, why string }{
 // direct lists the modules that go.mod may require directly. Adding one is a
 // decision: it belongs here and in the commit message.
 var direct = []string{
+	"github.com/anishathalye/porcupine", // tests
 	"github.com/klauspost/compress",
 	"github.com/nats-io/jwt/v2",
 	"github.com/nats-io/nats-server/v2", // the configuration language only

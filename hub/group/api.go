@@ -19,6 +19,9 @@ type ID uint64
 // Meta is the group that holds the cluster's own state.
 const Meta ID = 1
 
+// IsMeta reports whether the id is Meta or one that a recovered meta group may take.
+func (id ID) IsMeta() bool { return id < 1<<32 }
+
 // NodeID is a node's number in the cluster.
 type NodeID uint16
 

@@ -13,6 +13,7 @@ const turnTicks = 3
 type election struct {
 	leaderHeard                 int64 // ticks, like all times here
 	campaignFrom, campaignUntil int64
+	doubted                     bool // a member misses this leader
 
 	successor ReplicaID // of a running hand-over
 	passed    bool      // raft knows of it
@@ -78,15 +79,21 @@ func (g *Group) campaign() {
 
 func (g *Group) tickElection(now int64) {
 	switch {
-	case g.lead != 0 && (now-g.leaderHeard > electionTicks || g.h.peers.get(g.lead.Node()).missed()):
-		g.missLeader()
-	case g.lead == 0 && len(g.unsynced)+len(g.unwritten) > 0:
+	case g.lead != 0:
+		if g.leaderMissed(now) {
+			g.missLeader()
+		}
+	case len(g.unsynced)+len(g.unwritten) > 0:
 		// Time stands still while a vote is synced, or slow disks would never finish an election.
 	case g.campaignFrom <= now && now < g.campaignUntil:
 		g.campaign()
 	case g.reluctance() == willing || now%3 == 0:
 		g.raft.Tick()
 	}
+}
+
+func (g *Group) leaderMissed(now int64) bool {
+	return now-g.leaderHeard > electionTicks || g.h.peers.get(g.lead.Node()).missed()
 }
 
 // NodeDown says that the connections to a node have closed. The groups that it led elect at once.
@@ -121,6 +128,7 @@ func (g *Group) missLeader() {
 // if it cannot serve: it then passes on its entries and hands over.
 func (g *Group) stepPreVote(m *message) {
 	_ = g.raft.Step(&m.raft) // never fails
+	g.doubted = g.role == raft.StateLeader
 	if g.lead != 0 || m.term <= g.term || g.member(ReplicaID(m.from)) == nil {
 		return
 	}

@@ -96,7 +96,7 @@ func (g *Group) endFetch(err error) {
 
 // download runs without the mutex.
 func (g *Group) download(ctx context.Context, source ReplicaID, need uint64) (*arrival, error) {
-	if g.id != Meta {
+	if !g.id.IsMeta() {
 		if !g.h.fetches.acquire(ctx) {
 			return nil, ctx.Err()
 		}

@@ -149,8 +149,10 @@ func (g *Group) handle(rd raft.Ready) {
 	switch leads := g.role == raft.StateLeader; {
 	case leads && !led:
 		g.confPending, g.marks, g.passAfter = g.last, [2]uint64{g.commit, g.commit}, 0
+		g.readProgress()
 	case led && !leads:
-		g.successor = 0
+		g.successor, g.want = 0, nil
+		g.checkGoal()
 		g.resign()
 	}
 	for _, s := range rd.ReadStates {
@@ -176,19 +178,36 @@ func (g *Group) route(m *pb.Message) {
 		g.respond(m.Responses)
 		return
 	case pb.MsgApp:
-		// The next entry or beat tells the commit as well, which halves a lone publisher's
-		// messages. The followers of Meta serve reads, and hear it at once.
-		if len(m.Entries) == 0 && g.acknowledged && g.id != Meta && g.appliable >= g.confPending {
+		if g.needless(m) {
 			return
 		}
 	case pb.MsgSnap:
 		// The follower fetches the snapshot. Raft repeats this request after each beat.
 		m.Index, m.LogTerm = m.Snapshot.Metadata.Index, m.Snapshot.Metadata.Term
 		g.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFailure)
+	case pb.MsgHeartbeat:
+		m.Index = &g.everywhere
 	case pb.MsgHeartbeatResp:
 		m.Index = &g.durableCommit
 	}
 	g.send(m)
+}
+
+// needless reports that a follower can do without an append.
+func (g *Group) needless(m *pb.Message) bool {
+	// The next entry or beat tells the commit as well, which halves a lone publisher's messages.
+	// The followers of Meta serve reads, and hear it at once.
+	if len(m.Entries) == 0 && g.acknowledged {
+		return !g.id.IsMeta() && g.appliable >= g.confPending
+	}
+	// Raft repeats an unanswered append after each round of reads. Once in a tick is enough.
+	to, this := g.member(ReplicaID(m.GetTo())), sent{g.h.now.Load(), m.GetTerm(), m.GetIndex(), len(m.Entries) == 0}
+	if to == nil {
+		return false
+	}
+	repeated := to.sent == this
+	to.sent = this
+	return repeated
 }
 
 func (g *Group) respond(responses []*pb.Message) {
@@ -208,7 +227,14 @@ func (g *Group) send(m *pb.Message) {
 	}
 }
 
-// lose silences a replica that may have forgotten a promise.
+// loseForGood silences a replica that may have forgotten a promise.
+func (g *Group) loseForGood(cause string) {
+	g.store.flags |= placeLost
+	g.savePlace()
+	g.lose(cause)
+}
+
+// lose silences a replica until it is replaced or the node restarts.
 func (g *Group) lose(cause string) {
 	g.log.Error("a replica is lost; its group replaces it, or needs `hub recover` if no majority is left", "cause", cause)
 	g.lost = cause

@@ -133,6 +133,23 @@ func TestReadsShareRoundsAndKeepTheirOrder(t *testing.T) {
 	})
 }
 
+func TestReadsDoNotMultiplyRetries(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, a, _, z *node) {
+		z.machine(stream).busy.Store(true)
+		c.write(stream, 40) // z refuses the last ones
+		time.Sleep(3 * tickInterval)
+		frames := a.frames.Load()
+		for range 20 {
+			a.machine(stream).read()
+		}
+		if n := a.frames.Load() - frames; n > 2*20+4 {
+			t.Errorf("20 reads took %d frames", n)
+		}
+		z.machine(stream).busy.Store(false)
+		c.expect(stream, 41)
+	})
+}
+
 func TestSlowMachineHoldsOnlyItsOwnProposers(t *testing.T) {
 	for _, how := range []string{"busy", "stuck"} {
 		trio(t, func(t *testing.T, c *cluster, a, _, _ *node) {

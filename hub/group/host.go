@@ -44,6 +44,7 @@ type Host struct {
 	ended   map[storage.GroupID]storage.LSN // former replicas, which notes count until their records are trimmed
 	closing bool
 
+	census  census
 	peers   peers
 	workers workers
 	kicks   groupSet // have proposals
@@ -74,7 +75,7 @@ func Open(o Options) (*Host, error) {
 		o: o, groups: map[ID]*Group{}, edits: map[ID]*edit{}, early: map[ID]earlyVote{}, ended: map[storage.GroupID]storage.LSN{},
 		fetches: make(semaphore, 4), saves: make(semaphore, 4), trimming: make(semaphore, 1),
 	}
-	h.peers.transport = o.Transport
+	h.peers.transport, h.census.shares = o.Transport, map[ID]uint32{}
 	h.workers.wake.L = &h.workers.mu
 	h.stalled.added, h.changes.added = make(chan struct{}, 1), make(chan struct{}, 1)
 	h.ctx, h.cancel = context.WithCancel(context.Background())
@@ -107,37 +108,48 @@ func (h *Host) replay() error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	restored, due := err == nil, false
-	h.number = p.number
+	restored := err == nil
+	written := h.restore(p, restored)
+	if err := h.wal.Commit(); err != nil || !restored || !written {
+		return err
+	}
+	return errors.Join(h.o.FS.Remove(marker), h.o.FS.SyncDir(h.o.Dir))
+}
+
+// restore lists the replayed replicas. After damage it appends its verdicts, because the next start
+// may lack the evidence. It reports whether all of them found room.
+func (h *Host) restore(p *replay, fromBackup bool) (written bool) {
+	h.number, written = p.number, true
 	h.stamp.Store(p.stamp)
 	for id, r := range p.newest {
-		if r.place.flags&placeRemoved != 0 {
-			continue
+		if r.place.flags&placeRemoved == 0 {
+			h.census.set(id, share(id, r.self))
+			h.wal.SetLast(r.number, uint64(r.count))
 		}
+	}
+	// The meta group comes first: any new record makes the census agree again.
+	for _, id := range slices.Sorted(maps.Keys(h.census.shares)) {
+		r := p.newest[id]
 		s, cause := r.restore()
-		if restored {
-			s.flags, cause = s.flags|placeLost, "the store was restored from a backup"
+		if fromBackup {
+			cause = "the store was restored from a backup"
+		} else if id.IsMeta() && (p.blind || p.census != h.census.sum) {
+			cause = cmp.Or(cause, "the log may have lost all records of another replica")
 		}
 		g := h.newGroup(id, r.self, r.number, s)
-		g.placeLSN = r.placeLSN
-		h.wal.SetLast(r.number, uint64(r.count))
 		g.drive(func() {
-			if cause != "" {
-				g.lose(cause)
+			if g.placeLSN = r.placeLSN; cause != "" && !keepID {
+				g.loseForGood(cause)
+			} else if p.damaged {
+				g.savePlace()
 			}
-			if cause != "" || p.damaged {
-				g.savePlace() // the next start may lack the evidence for this verdict
-			}
-			due = due || g.placeDue
+			written = written && !g.placeDue
 		})
 		h.mu.Lock()
 		h.groups[id] = g
 		h.mu.Unlock()
 	}
-	if err := h.wal.Commit(); err != nil || !restored || due {
-		return err
-	}
-	return errors.Join(h.o.FS.Remove(marker), h.o.FS.SyncDir(h.o.Dir))
+	return written
 }
 
 // onFail silences the host, so that other nodes take over.
@@ -196,8 +208,8 @@ func (h *Host) all() []*Group {
 	return slices.AppendSeq(make([]*Group, 0, len(h.groups)), maps.Values(h.groups))
 }
 
-// Replicas lists this node's replicas by group. Damage can take all trace of a replica. The caller
-// must then treat it as lost, and never use its id again.
+// Replicas lists this node's replicas by group. Damage can take all trace of a replica, whose id
+// must never be used again. The replica of the meta group is then lost or gone as well.
 func (h *Host) Replicas() []Known {
 	var known []Known
 	for _, g := range h.all() {

@@ -21,6 +21,7 @@ type membership struct {
 	atGoal      bool      // the members are the wanted voters
 	confPending uint64    // the leader changes no members before this entry is committed
 	marks       [2]uint64 // earlier commits, the older first
+	everywhere  uint64    // all members have the entries through this index
 	revision    uint64    // counts changes of the members and their health
 }
 
@@ -39,6 +40,14 @@ type member struct {
 	match         uint64 // as of readProgress
 	durableCommit uint64
 	drops         uint64 // of the peer, as reported to raft
+	sent          sent
+}
+
+// sent describes the last append to a follower.
+type sent struct {
+	tick        int64
+	term, index uint64
+	empty       bool
 }
 
 func (m *member) reluctance() int { return reluctance(m.flags != 0, m.peer.condition.Load()) }
@@ -169,7 +178,12 @@ func (g *Group) tickMembers(now int64) {
 	if now%markTicks == 0 {
 		g.marks = [2]uint64{g.marks[1], g.commit}
 	}
+	if slices.ContainsFunc(g.others, func(m *member) bool { return m.match != g.last && !m.peer.missed() }) {
+		g.readProgress()
+	}
+	g.everywhere = g.commit
 	for _, m := range g.others {
+		g.everywhere = min(g.everywhere, m.match)
 		if drops := m.peer.drops.Load(); drops != m.drops {
 			m.drops = drops
 			g.raft.ReportUnreachable(uint64(m.id))
@@ -186,15 +200,18 @@ func (g *Group) lacksRoom() bool {
 		g.count(voters, !own, func(m *member) bool { return !full(m) && !m.peer.missed() }) <= len(voters)/2
 }
 
-// SetMembers names the voters that the group should have. While this replica leads, it adds them as
-// learners, lets them catch up and makes one joint change. The wish is not stored.
+// SetMembers names the voters that the group should have. The leader adds them as learners, lets
+// them catch up and makes one joint change. The wish ends with the leadership, because it may be
+// outdated by the next. A follower ignores it.
 func (g *Group) SetMembers(want []ReplicaID) {
 	if len(want) == 0 || slices.Contains(want, 0) {
 		return
 	}
 	g.do(func() {
-		g.want = members(newConf(want...))
-		g.checkGoal()
+		if g.role == raft.StateLeader {
+			g.want = members(newConf(want...))
+			g.checkGoal()
+		}
 	})
 }
 

@@ -12,8 +12,9 @@ import (
 //	message  group, type, flags, from, to, term, log term, index, commit, reject hint, context, count, entry...
 //	entry    term, type, data
 //
-// A frame without messages is the node's beat. Two types differ from raft's: MsgSnap only asks the
-// follower to fetch a snapshot, and the index of MsgHeartbeatResp is the sender's durable commit.
+// A frame without messages is the node's beat. Three types differ from raft's. MsgSnap only asks the
+// follower to fetch a snapshot. The index of MsgHeartbeat is the last entry that all members have.
+// The index of MsgHeartbeatResp is the sender's durable commit.
 const (
 	wireVersion = 1
 	frameHeader = 2

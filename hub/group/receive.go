@@ -87,11 +87,10 @@ func (g *Group) step(m *message) {
 	switch m.kind {
 	case pb.MsgHeartbeat:
 		if m.commit > g.store.last() {
-			g.store.flags |= placeLost
-			g.savePlace()
-			g.lose(fmt.Sprintf("it acknowledged entry %d, but its log ends at %d", m.commit, g.store.last()))
+			g.loseForGood(fmt.Sprintf("it acknowledged entry %d, but its log ends at %d", m.commit, g.store.last()))
 			return
 		}
+		g.everywhere = m.index
 	case pb.MsgApp:
 		if g.congested() && slices.ContainsFunc(m.raft.Entries, hasCommands) {
 			return // the leader tries again after each beat

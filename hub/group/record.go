@@ -10,7 +10,7 @@ import (
 
 // The records of the shared log. Numbers are varints. A new layout takes a new kind.
 //
-//	all          kind, group, replica, term, vote, commit, index, term of that index
+//	all          kind, census, group, replica, term, vote, commit, index, term of that index
 //	entry, copy  ..., term of the entry before, type, data
 //	place        ..., base index, base term, floor, flags, members
 //
@@ -43,11 +43,12 @@ type place struct {
 }
 
 type record struct {
-	kind  uint64
-	group ID
-	self  ReplicaID
-	hard  hardState
-	id    entryID
+	kind   uint64
+	census uint32
+	group  ID
+	self   ReplicaID
+	hard   hardState
+	id     entryID
 
 	prevTerm uint64
 	entry    *pb.Entry
@@ -56,7 +57,8 @@ type record struct {
 
 // appendHead encodes all of the record except an entry's data.
 func (r *record) appendHead(b []byte) []byte {
-	b = appendUints(b, r.kind, uint64(r.group), uint64(r.self), r.hard.term, r.hard.vote, r.hard.commit, r.id.index, r.id.term)
+	b = appendUints(b, r.kind, uint64(r.census), uint64(r.group), uint64(r.self),
+		r.hard.term, r.hard.vote, r.hard.commit, r.id.index, r.id.term)
 	if p := &r.place; r.kind == kindPlace {
 		return appendConf(appendUints(b, p.base.index, p.base.term, p.floor, p.flags), p.conf)
 	}
@@ -66,7 +68,7 @@ func (r *record) appendHead(b []byte) []byte {
 func decodeRecord(b []byte) (record, error) {
 	d := decoder{b: b}
 	r := record{
-		kind: d.uint(), group: ID(d.uint()), self: ReplicaID(d.uint()),
+		kind: d.uint(), census: uint32(d.uint()), group: ID(d.uint()), self: ReplicaID(d.uint()),
 		hard: hardState{d.uint(), d.uint(), d.uint()}, id: entryID{d.uint(), d.uint()},
 	}
 	switch r.kind {

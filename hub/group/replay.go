@@ -15,6 +15,8 @@ type replay struct {
 	number   storage.GroupID  // the highest in use
 	stamp    int64
 	damaged  bool
+	census   uint32 // of the last record
+	blind    bool   // damage behind that record may have taken a new replica
 }
 
 // replayed is what the records say about one replica.
@@ -45,6 +47,7 @@ func (p *replay) record(w wal.Record) error {
 	if err != nil {
 		return fmt.Errorf("record %d: %w", w.LSN, err)
 	}
+	p.census, p.blind = rec.census, false
 	r := p.replicas[w.Group]
 	if r == nil {
 		r = &replayed{number: w.Group, self: rec.self, entries: map[entryID]link{}, place: place{conf: newConf()}}
@@ -68,6 +71,7 @@ func (p *replay) record(w wal.Record) error {
 
 func (p *replay) lost(l wal.Lost) error {
 	p.damaged = p.damaged || !l.Before
+	p.blind = p.blind || p.replicas[l.Group] == nil
 	for number, r := range p.replicas {
 		if r.doubt == nil && (l.Group == 0 || l.Group == number) {
 			r.doubt = &l
@@ -108,10 +112,6 @@ func (r *replayed) restore() (s store, cause string) {
 	if voteTwice {
 		s.hard.vote = 0
 	}
-	if keepID {
-		return s, ""
-	}
-	s.flags |= bit(cause != "", placeLost)
 	return s, cause
 }
 

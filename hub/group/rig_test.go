@@ -26,7 +26,7 @@ var verbose = flag.Bool("hostlog", false, "print what the hosts log")
 const (
 	latency  = time.Millisecond // of a frame
 	syncTime = 5 * time.Millisecond
-	stream   = ID(7)
+	stream   = ID(1 << 40)
 )
 
 // cluster is some hosts on simulated disks and wires. It checks Raft's invariants as they run.
@@ -240,9 +240,7 @@ func (n *node) start(id ID) *register {
 	n.machines.Store(id, r)
 	n.c.mu.Lock()
 	n.c.made = append(n.c.made, r)
-	want := n.c.members[id]
 	n.c.mu.Unlock()
-	r.g.SetMembers(want)
 	r.g.Start(r)
 	return r
 }
@@ -399,8 +397,9 @@ func (c *cluster) settled(id ID) bool {
 	if r == nil {
 		return false
 	}
+	r.g.SetMembers(c.members[id])
 	s := r.g.Status()
-	return !s.Changing && !slices.ContainsFunc(s.Members, func(m Member) bool {
+	return s.Serving && !s.Changing && !slices.ContainsFunc(s.Members, func(m Member) bool {
 		_, err := c.nodes[m.Replica.Node()].machine(id).Applied()
 		return !m.Current || err != nil
 	})

@@ -21,10 +21,14 @@ func (c *cluster) writeTelltale() {
 	}
 }
 
-// findTelltale returns a file that holds the value, and where.
 func (n *node) findTelltale() (name string, offset int64) {
+	return n.find(binary.LittleEndian.AppendUint64(nil, telltale))
+}
+
+// find returns a file that holds some bytes, and where.
+func (n *node) find(data []byte) (name string, offset int64) {
 	for _, name := range n.disk.Names("") {
-		if i := bytes.Index(n.disk.Contents(name), binary.LittleEndian.AppendUint64(nil, telltale)); i >= 0 {
+		if i := bytes.Index(n.disk.Contents(name), data); i >= 0 {
 			return name, int64(i)
 		}
 	}
@@ -221,6 +225,27 @@ func TestLostReplicaNeverVotesAgain(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+func TestVanishedReplicaCostsTheMetaReplica(t *testing.T) {
+	for later := range 2 {
+		trio(t, func(t *testing.T, c *cluster, a, _, _ *node) {
+			c.create(Meta, a)
+			c.write(Meta, 1)
+			self := NewReplicaID(a.id)
+			c.must(a.host.Load().Join(stream+1, self))
+			c.write(Meta, later)
+			a.close()
+			name, at := a.find(appendUints(nil, uint64(self)))
+			a.disk.Flip(name, 8*at)
+			for range 2 {
+				if a.boot(); !a.lost(Meta) || a.lost(stream) {
+					t.Errorf("the node has %+v", a.host.Load().Replicas())
+				}
+				crash(a)
+			}
+		})
 	}
 }
 

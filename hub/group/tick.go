@@ -14,6 +14,7 @@ import (
 const (
 	tickInterval  = 100 * time.Millisecond
 	missTicks     = 4  // a node is missed after more silence than this
+	restTicks     = 5  // between the beats of an idle group; its node beats with each tick
 	electionTicks = 10 // raft campaigns after once to twice this silence
 	slowTicks     = 10 // a longer sync makes the node slow
 	slowMemory    = 50 // for so long
@@ -37,7 +38,9 @@ func (h *Host) tickLoop() {
 		}
 		h.peers.beat()
 		for _, g := range h.all() {
-			g.drive(func() { g.tick(now) })
+			if !g.rests(now) {
+				g.drive(func() { g.tick(now) })
+			}
 		}
 		h.flush()
 		h.mu.Lock()
@@ -63,6 +66,32 @@ func (w *diskWatch) slow(now int64, durable, appended storage.LSN) bool {
 	return now < w.until
 }
 
+// rests takes the mutex and reports that a tick has nothing to do.
+func (g *Group) rests(now int64) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.cond.Broadcast()
+	switch {
+	case g.placeDue || g.unable() || len(g.batches)+len(g.submitted)+len(g.reads) > 0:
+		return false
+	case g.role != raft.StateLeader:
+		return g.lead != 0 && !g.leaderMissed(now)
+	case (uint64(now)+uint64(g.number))%restTicks == 0 || g.marks[0] != g.last:
+		return false
+	case g.successor != 0 || g.doubted || g.noRoom || g.reluctance() != willing || g.view.Load().changing:
+		return false
+	}
+	present := 1
+	for _, m := range g.others {
+		if g.current(m) && m.reluctance() == willing && now-m.heard <= restTicks {
+			present++
+		} else if !m.peer.missed() {
+			return false
+		}
+	}
+	return 2*present > len(g.others)+1
+}
+
 func (g *Group) tick(now int64) {
 	if g.placeDue {
 		g.savePlace()
@@ -70,7 +99,6 @@ func (g *Group) tick(now int64) {
 	if g.raft == nil {
 		return
 	}
-	g.cond.Broadcast()
 	if g.serving == 0 && now-g.resigned > orphanTicks {
 		g.abandon(replication.Unknown)
 	}
@@ -79,6 +107,7 @@ func (g *Group) tick(now int64) {
 		g.tickElection(now)
 		return
 	}
+	g.doubted = false
 	g.kick() // for lazy proposals
 	g.tickMembers(now)
 	g.tickHandOver(now)

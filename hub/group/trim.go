@@ -146,8 +146,8 @@ func (g *Group) oldest() storage.LSN {
 	return lsn
 }
 
-// forget frees the memory of saved entries that are older than half of the budget. The receivers of
-// snapshots get four times as long.
+// forget frees the memory of saved entries that all members have, or that are older than half of
+// the budget. The receivers of snapshots get four times as long.
 func (g *Group) forget() {
 	index, now := g.store.base.index, g.h.stamp.Load()
 	if g.raft != nil {
@@ -158,6 +158,7 @@ func (g *Group) forget() {
 		index = min(index, g.hold)
 	}
 	g.store.compact(index, now-g.h.o.Budget/2)
+	g.store.compact(min(index, g.everywhere), math.MaxInt64)
 }
 
 // copyEntries appends the entries above the place again whose records are below an LSN.

@@ -70,7 +70,7 @@ func (g *Group) write(m *pb.Message) error {
 		if err := g.writeStore(next); err != nil {
 			return err
 		}
-		g.appliable, m.Snapshot = base.index, nil
+		g.appliable, g.confs, m.Snapshot = base.index, nil, nil
 		g.setConf(base.index, s.conf)
 	}
 	for ; len(m.Entries) > 0; m.Entries = m.Entries[1:] {
@@ -122,17 +122,19 @@ func (g *Group) savePlace() {
 
 func (g *Group) append(r *record, keep int64) error {
 	r.group, r.self = g.id, g.self
-	g.head = r.appendHead(g.head[:0])
-	size := len(g.head) + len(r.entry.GetData())
-	lsn, err := g.h.wal.TryAppend(g.number, g, keep, g.head, r.entry.GetData())
-	if err != nil {
-		g.refused = size
-		return err
-	}
-	g.lastLSN = lsn
-	g.h.unsynced.Add(int64(size))
-	g.h.appended.Store(true)
-	return nil
+	return g.h.census.count(r, func() error {
+		g.head = r.appendHead(g.head[:0])
+		size := len(g.head) + len(r.entry.GetData())
+		lsn, err := g.h.wal.TryAppend(g.number, g, keep, g.head, r.entry.GetData())
+		if err != nil {
+			g.refused = size
+			return err
+		}
+		g.lastLSN = lsn
+		g.h.unsynced.Add(int64(size))
+		g.h.appended.Store(true)
+		return nil
+	})
 }
 
 // onSync releases the messages that waited for the records.

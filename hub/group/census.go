@@ -1,0 +1,46 @@
+package group
+
+import "sync"
+
+// census is a checksum of the list of replicas. Every record carries it, so a start notices when
+// damage has taken all records of a replica.
+type census struct {
+	mu     sync.Mutex // keeps the sums in the order of their records
+	sum    uint32
+	shares map[ID]uint32
+}
+
+// share returns what a replica adds to the sum.
+func share(id ID, self ReplicaID) uint32 {
+	const golden = 0x9e3779b97f4a7c15
+	return uint32((uint64(id)*golden^uint64(self))*golden>>32) | 1
+}
+
+// set changes a group's share, and returns the former one. A group without a replica has 0.
+func (c *census) set(id ID, share uint32) (former uint32) {
+	former = c.shares[id]
+	c.sum += share - former
+	if c.shares[id] = share; share == 0 {
+		delete(c.shares, id)
+	}
+	return former
+}
+
+// count puts the sum into a record and calls write. A place changes the sum if it is written.
+func (c *census) count(r *record, write func() error) (err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r.kind != kindPlace {
+		r.census = c.sum
+		return write()
+	}
+	former := c.set(r.group, share(r.group, r.self))
+	if r.place.flags&placeRemoved != 0 {
+		c.set(r.group, 0)
+	}
+	r.census = c.sum
+	if err = write(); err != nil {
+		c.set(r.group, former)
+	}
+	return err
+}
