@@ -1,0 +1,142 @@
+package meta
+
+import (
+	"petiole/hub/group"
+	"petiole/internal/jetstream/api"
+)
+
+// Version is the highest version of commands that this program knows. A new command, or a new
+// rule for an old one, needs a new version; placement is such a rule.
+const Version = 1
+
+// Command is one change of the state. It is logged as JSON.
+type Command struct {
+	// Version selects the rules. The leader sets it to [State.CommonVersion].
+	Version int
+	// ID is random. A command that is repeated soon has no further effect, and gets the first
+	// result. ID also seeds new replica ids.
+	ID string
+	View
+
+	// Exactly one of these is set.
+	Admit      *Admit      `json:",omitempty"`
+	Drain      *Drain      `json:",omitempty"`
+	Remove     *Remove     `json:",omitempty"`
+	Create     *Create     `json:",omitempty"`
+	Adopt      *Adopt      `json:",omitempty"`
+	Update     *Update     `json:",omitempty"`
+	Configured *Configured `json:",omitempty"`
+	Delete     *Delete     `json:",omitempty"`
+	RemovePeer *RemovePeer `json:",omitempty"`
+	Replace    *Replace    `json:",omitempty"`
+	Settle     *Settle     `json:",omitempty"`
+	Recover    *Recover    `json:",omitempty"`
+	Bury       *Tombstone  `json:",omitempty"` // the node has removed its copy
+	Put        []Change    `json:",omitempty"`
+	Repair     bool        `json:",omitempty"` // see [State.NeedsRepair]
+	Rebalance  bool        `json:",omitempty"` // evens out the nodes' numbers of replicas
+}
+
+// View is what the meta leader knows beyond the state.
+type View struct {
+	Online []string // the members that are ready for replicas
+	// UniqueTag is a prefix. The nodes of a stream need different tags that begin with it.
+	UniqueTag string `json:",omitempty"`
+}
+
+// Admit adds a node or updates its entry. A new identity displaces the one that had the name.
+type Admit struct {
+	Profile
+	Group group.ID
+	// Replica is the node's meta replica. It gets another number if this one is taken.
+	Replica group.ReplicaID
+}
+
+// Drain starts or ends the draining of a node.
+type Drain struct {
+	Peer string
+	On   bool
+}
+
+// Remove removes a node. One that is online first hands over its replicas.
+type Remove struct{ Peer string }
+
+// Create creates a stream, unless it exists with the same configuration.
+type Create struct {
+	Spec
+	Limits Limits
+	Near   string // the node that wins a tie
+}
+
+// Adopt lists a local stream that a node already has.
+type Adopt struct {
+	Spec
+	Node string
+}
+
+// Update changes a stream's configuration, and its replicas accordingly.
+type Update struct {
+	Account string
+	Config  api.StreamConfig
+	Limits  Limits
+	Leader  string // keeps its replica when the stream shrinks
+}
+
+// Configured reports the configuration that a stream has after revision Rev.
+type Configured struct {
+	Key
+	Rev     uint64
+	Config  api.StreamConfig
+	Refusal *api.Error `json:",omitempty"`
+}
+
+// Delete deletes a stream, or all of the account's if All is set.
+type Delete struct {
+	Key
+	All bool `json:",omitempty"`
+}
+
+// RemovePeer moves one replica to another node.
+type RemovePeer struct {
+	Key
+	Peer string
+}
+
+// Replace gives a lost replica a new id on the same node. Without Old it reports an unlisted copy.
+type Replace struct {
+	Key
+	Old, New group.ReplicaID
+}
+
+// Settle reports that a stream has the replicas of revision Rev.
+type Settle struct {
+	Key
+	Rev uint64
+}
+
+// Recover founds a new group on one node's copy of a stream. It lists the stream if need be.
+type Recover struct {
+	Spec
+	Node  string
+	Group group.ID // the group that the copy belongs to, if any
+}
+
+// Result is the outcome of a command.
+type Result struct {
+	Err *api.Error `json:",omitempty"`
+	// Stale says that the command was made for an earlier state, and had no effect.
+	Stale   bool            `json:",omitempty"`
+	Created bool            `json:",omitempty"`
+	Replica group.ReplicaID `json:",omitempty"` // of an admitted node
+	Moved   int             `json:",omitempty"` // replicas, by Rebalance
+	Rev     uint64
+}
+
+// CommonVersion returns the highest version that this program and all members know.
+func (s *State) CommonVersion() int {
+	v := Version
+	for _, n := range s.Nodes {
+		v = min(v, n.Version)
+	}
+	return v
+}

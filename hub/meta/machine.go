@@ -1,0 +1,183 @@
+package meta
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"petiole/hub/group"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/subject"
+)
+
+// ErrVersion says that a newer program has written a command or a snapshot.
+var ErrVersion = errors.New("the cluster's metadata needs a newer version of this program")
+
+// remembered is the least number of results that the state keeps for repeated commands.
+const remembered = 1024
+
+// Machine applies commands. It is not safe for concurrent use, but its states are.
+type Machine struct {
+	state    *State
+	subjects subject.Index[Key]
+}
+
+// NewMachine returns a machine that goes on from s.
+func NewMachine(s *State) *Machine {
+	m := &Machine{state: s}
+	for st := range s.All() {
+		m.claim(st)
+	}
+	return m
+}
+
+// State returns the current state.
+func (m *Machine) State() *State { return m.state }
+
+// Apply applies an encoded command, and names the streams whose entries or tombstones changed.
+// After an error the state is unchanged, and no later command may be applied.
+func (m *Machine) Apply(index uint64, command []byte) (res Result, changed []Key, err error) {
+	var c Command
+	switch err := json.Unmarshal(command, &c); {
+	case c.Version > Version:
+		return res, nil, ErrVersion
+	case err != nil:
+		return res, nil, fmt.Errorf("meta command %d: %w", index, err)
+	}
+	next := *m.state
+	next.Index, m.state = index, &next
+	for _, results := range next.results {
+		if first := results.get(c.ID); first != nil {
+			return *first, nil, nil
+		}
+	}
+	next.Rev++
+	next.Version = max(next.Version, c.Version)
+	t := step{State: &next, machine: m, view: c.View, seed: c.ID}
+	res = t.run(&c)
+	res.Rev = next.Rev
+	if next.Rev%remembered == 0 {
+		next.results = [2]*tree[*Result]{nil, next.results[0]}
+	}
+	next.results[0] = next.results[0].with(c.ID, new(res))
+	return res, t.changed, nil
+}
+
+// step is one command at work on a state that nobody sees yet. Each command checks all its
+// conditions before it changes anything.
+type step struct {
+	*State
+	machine *Machine
+	view    View
+	seed    string
+	drawn   uint64
+	changed []Key
+}
+
+func (t *step) run(c *Command) Result {
+	switch {
+	case c.Admit != nil:
+		return t.admit(c.Admit)
+	case c.Drain != nil:
+		return Result{Err: t.drain(c.Drain)}
+	case c.Remove != nil:
+		return Result{Err: t.remove(c.Remove)}
+	case c.Create != nil:
+		return t.create(c.Create)
+	case c.Adopt != nil:
+		return t.adopt(c.Adopt)
+	case c.Update != nil:
+		return Result{Err: t.update(c.Update)}
+	case c.Configured != nil:
+		return Result{Stale: !t.configured(c.Configured)}
+	case c.Delete != nil:
+		return Result{Err: t.delete(c.Delete)}
+	case c.RemovePeer != nil:
+		return Result{Err: t.removePeer(c.RemovePeer)}
+	case c.Replace != nil:
+		return Result{Stale: !t.replace(c.Replace)}
+	case c.Settle != nil:
+		return Result{Stale: !t.settle(c.Settle)}
+	case c.Recover != nil:
+		return Result{Err: t.recover(c.Recover)}
+	case c.Bury != nil:
+		return Result{Stale: !t.bury(c.Bury)}
+	case c.Put != nil:
+		return t.put(c.Put)
+	case c.Repair:
+		t.repair()
+		return Result{}
+	case c.Rebalance:
+		return Result{Moved: t.rebalance()}
+	}
+	return Result{Err: api.ErrBadRequest}
+}
+
+// random returns the next number that derives from the command's ID.
+func (t *step) random() uint64 {
+	t.drawn++
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %d", t.seed, t.Rev, t.drawn))
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+// newID returns an unused replica id, in the range of [group.NewReplicaID].
+func (t *step) newID(n group.NodeID) group.ReplicaID {
+	return group.ReplicaID(1+t.random()>>17)<<16 | group.ReplicaID(n)
+}
+
+// store enters a new or changed stream. Its nodes keep what they have of it.
+func (t *step) store(s *Stream) {
+	k := s.Key()
+	if old := t.streams.get(k.path()); old != nil {
+		t.drop(old)
+	} else {
+		t.changed = append(t.changed, k)
+	}
+	t.streams = t.streams.with(k.path(), s)
+	t.count(1, s)
+	t.machine.claim(s)
+	for _, r := range s.Replicas {
+		t.tombstones = t.tombstones.without((&Tombstone{Node: r.Node, Key: k, UID: s.UID}).path())
+	}
+}
+
+func (t *step) drop(s *Stream) {
+	t.streams = t.streams.without(s.Key().path())
+	t.count(-1, s)
+	t.machine.release(s)
+	t.changed = append(t.changed, s.Key())
+}
+
+// indexed is the form of a subject in the index. The account is encoded to make one token.
+func indexed(account, subj string) string {
+	return "a" + hex.EncodeToString([]byte(account)) + "." + subj
+}
+
+func (m *Machine) claim(s *Stream) {
+	for _, subj := range s.Config.Subjects {
+		_ = m.subjects.Insert(indexed(s.Account, subj), "", s.Key()) // the subjects of streams are valid
+	}
+}
+
+func (m *Machine) release(s *Stream) {
+	for _, subj := range s.Config.Subjects {
+		m.subjects.Remove(indexed(s.Account, subj), "", s.Key())
+	}
+}
+
+// overlaps reports whether a stream of another name has one of the subjects.
+func (t *step) overlaps(account string, cfg *api.StreamConfig) bool {
+	if own := t.Stream(account, cfg.Name); own != nil {
+		t.machine.release(own)
+		defer t.machine.claim(own)
+	}
+	return slices.ContainsFunc(cfg.Subjects, func(s string) bool { return t.machine.subjects.Overlaps(indexed(account, s)) })
+}
+
+func refusal(format string, args ...any) *api.Error {
+	return api.ErrRaftGeneral.With("err", fmt.Sprintf(format, args...))
+}

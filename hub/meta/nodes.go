@@ -1,0 +1,112 @@
+package meta
+
+import (
+	"slices"
+
+	"petiole/hub/group"
+	"petiole/internal/jetstream/api"
+)
+
+func (t *step) admit(c *Admit) Result {
+	switch same := t.Peer(c.Identity); {
+	case slices.Contains(t.Removed, c.Identity):
+		return Result{Err: api.ErrClusterServerNotMember}
+	case same != nil && same.Name != c.Name:
+		return Result{Err: refusal("the store of %s is a copy of that of %s; start it with an empty store", c.Name, same.Name)}
+	case c.Version < t.Version:
+		return Result{Err: refusal("the cluster uses version %d of its protocol and %s knows only %d; upgrade it", t.Version, c.Name, c.Version)}
+	}
+	var n Node
+	old := t.Node(c.Name)
+	if old != nil {
+		n = *old
+	}
+	replica := c.Replica
+	if n.Identity != c.Identity {
+		for replica.Node() == 0 || t.Numbered(replica.Node()) != nil {
+			replica = t.newID(group.NodeID(t.random()))
+		}
+		if old != nil { // a new disk
+			t.Removed = append(slices.Clip(t.Removed), old.Identity)
+		}
+	} else if replica.Node() != n.Number() { // it has missed the answer that gave it a number
+		replica = t.newID(n.Number())
+	}
+	if n.Replica != replica || n.Group != c.Group {
+		n.Replica, n.Group, n.Since = replica, c.Group, t.Rev
+	}
+	n.Profile = c.Profile
+	t.storeNode(n)
+	return Result{Replica: replica}
+}
+
+func (t *step) storeNode(n Node) {
+	t.Nodes = slices.Clone(t.Nodes)
+	if i, ok := t.findNode(n.Name); ok {
+		t.Nodes[i] = &n
+	} else {
+		t.Nodes = slices.Insert(t.Nodes, i, &n)
+	}
+}
+
+func (t *step) drain(c *Drain) *api.Error {
+	old := t.Peer(c.Peer)
+	if old == nil {
+		return api.ErrClusterServerNotMember
+	}
+	n := *old
+	n.Draining, n.Leaving = c.On, n.Leaving && c.On
+	t.storeNode(n)
+	t.repair()
+	return nil
+}
+
+func (t *step) remove(c *Remove) *api.Error {
+	old := t.Peer(c.Peer)
+	if old == nil {
+		return api.ErrClusterServerNotMember
+	}
+	if !t.dispensable(t.view, old) {
+		return refusal("without %s the cluster has no majority online; first start or remove the nodes that are offline", old.Name)
+	}
+	n := *old
+	n.Leaving = true
+	t.storeNode(n)
+	t.repair()
+	return nil
+}
+
+// dispensable reports whether the meta group keeps a majority without a node.
+func (s *State) dispensable(v View, n *Node) bool {
+	var rest []string
+	for _, o := range s.Nodes {
+		if o != n && !o.Leaving && o.Group >= n.Group {
+			rest = append(rest, o.Name)
+		}
+	}
+	return v.majority(rest) || !v.online(n.Name) && slices.ContainsFunc(rest, v.online)
+}
+
+// mayGo reports whether a leaving node has handed over all that it can.
+func (s *State) mayGo(v View, n *Node) bool {
+	if !n.Leaving || !s.dispensable(v, n) {
+		return false
+	}
+	if v.online(n.Name) {
+		for st := range s.All() {
+			if st.On(n.Name) != nil {
+				return false
+			}
+		}
+		for range s.Tombstones(n.Name) {
+			return false
+		}
+	}
+	return true
+}
+
+// expel ends a membership. Tombstones stay, for the node's files may return under a new identity.
+func (t *step) expel(n *Node) {
+	t.Nodes = slices.DeleteFunc(slices.Clone(t.Nodes), func(o *Node) bool { return o == n })
+	t.Removed = append(slices.Clip(t.Removed), n.Identity)
+}

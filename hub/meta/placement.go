@@ -1,0 +1,189 @@
+package meta
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"petiole/internal/jetstream/api"
+)
+
+func (v View) online(node string) bool { return slices.Contains(v.Online, node) }
+
+// majority reports whether more than half of the nodes are online.
+func (v View) majority(nodes []string) bool {
+	up := 0
+	for _, name := range nodes {
+		if v.online(name) {
+			up++
+		}
+	}
+	return up > len(nodes)/2
+}
+
+// excludeTag keeps all new replicas off a node.
+const excludeTag = "!jetstream"
+
+// Mismatch says why a node does not satisfy the tags, or returns "". A tag that begins with "!"
+// must be missing. Case does not matter.
+func (n *Node) Mismatch(tags []string) string {
+	for _, tag := range tags {
+		switch name, negated := strings.CutPrefix(tag, "!"); {
+		case negated && n.has(name):
+			return fmt.Sprintf("tags excluded ['%s']", name)
+		case !negated && !n.has(name):
+			return fmt.Sprintf("tags not matched ['%s']", name)
+		}
+	}
+	return ""
+}
+
+func (n *Node) has(tag string) bool {
+	return slices.ContainsFunc(n.Tags, func(t string) bool { return strings.EqualFold(t, tag) })
+}
+
+// withPrefix returns the first tag with the prefix in lower case, or "".
+func withPrefix(tags []string, prefix string) string {
+	for _, tag := range tags {
+		if tag = strings.ToLower(tag); strings.HasPrefix(tag, strings.ToLower(prefix)) {
+			return tag
+		}
+	}
+	return ""
+}
+
+// placement chooses the nodes of one stream.
+type placement struct {
+	*State
+	View
+	config *api.StreamConfig
+	// old is nil for a new stream. Only that may get replicas on nodes that are offline: a group
+	// would wait for them to catch up.
+	old   *Stream
+	near  string // wins a tie
+	avoid string
+}
+
+// mover returns the placement for a stream whose configuration stays.
+func (s *State) mover(v View, st *Stream) *placement {
+	return &placement{State: s, View: v, config: &st.Config, old: st}
+}
+
+func (p *placement) rule() api.Placement { return *cmp.Or(p.config.Placement, &api.Placement{}) }
+
+// objection says why a node cannot be added to the chosen ones, or returns "".
+func (p *placement) objection(n *Node, chosen []string) string {
+	switch why := n.Mismatch(p.rule().Tags); {
+	case why != "":
+		return why
+	case n.has(excludeTag):
+		return "exclude tag set"
+	case !n.Accepts() || n.Name == p.avoid:
+		return "peer draining"
+	case p.old != nil && !p.online(n.Name):
+		return "peer offline"
+	case !p.fits(n, p.config, p.old):
+		return "insufficient storage"
+	case !p.unique(n, chosen):
+		return "server tag not unique"
+	}
+	return ""
+}
+
+// unique applies the unique tag, unless the stream asks for one such tag.
+func (p *placement) unique(n *Node, chosen []string) bool {
+	if p.UniqueTag == "" || withPrefix(p.rule().Tags, p.UniqueTag) != "" {
+		return true
+	}
+	own := withPrefix(n.Tags, p.UniqueTag)
+	return own != "" && !slices.ContainsFunc(chosen, func(name string) bool {
+		o := p.Node(name)
+		return o != nil && withPrefix(o.Tags, p.UniqueTag) == own
+	})
+}
+
+// favor orders the name for which a condition holds before the one for which it does not.
+func favor(a, b string, holds func(string) bool) int {
+	switch x, y := holds(a), holds(b); {
+	case x == y:
+		return 0
+	case x:
+		return -1
+	}
+	return 1
+}
+
+func is(name string) func(string) bool { return func(n string) bool { return n == name } }
+
+// fill adds suitable nodes to chosen, the best first, until it has n or none is left.
+func (p *placement) fill(chosen []string, n int) []string {
+	if len(chosen) >= n {
+		return chosen
+	}
+	holds := func(name string) bool { return p.old != nil && p.old.On(name) != nil }
+	nodes := slices.SortedStableFunc(slices.Values(p.Nodes), func(x, y *Node) int {
+		a, b := x.Name, y.Name
+		return cmp.Or(favor(a, b, p.online), favor(a, b, is(p.rule().Preferred)), favor(a, b, holds),
+			p.loads.get(a).streams-p.loads.get(b).streams, favor(a, b, is(p.near)))
+	})
+	for _, node := range nodes {
+		if len(chosen) < n && !slices.Contains(chosen, node.Name) && p.objection(node, chosen) == "" {
+			chosen = append(slices.Clip(chosen), node.Name)
+		}
+	}
+	return chosen
+}
+
+// complete fills chosen up to the configured number, or says why it cannot.
+func (p *placement) complete(chosen []string) ([]string, *api.Error) {
+	if name := p.rule().Preferred; name != "" && p.Node(name) == nil {
+		return nil, NoPeers(fmt.Sprintf("preferred server %q is not a member", name))
+	}
+	chosen = p.fill(chosen, p.config.Replicas)
+	if len(chosen) == p.config.Replicas {
+		if !p.majority(chosen) {
+			return nil, NoPeers("peer offline")
+		}
+		return chosen, nil
+	}
+	var reasons []string
+	for _, n := range p.Nodes {
+		if !slices.Contains(chosen, n.Name) {
+			reasons = append(reasons, p.objection(n, chosen))
+		}
+	}
+	slices.Sort(reasons)
+	return nil, NoPeers(slices.Compact(reasons)...)
+}
+
+// NoPeers returns the error of a placement that failed.
+func NoPeers(reasons ...string) *api.Error {
+	return api.ErrClusterNoPeers.With("err", strings.Join(append([]string{"no suitable peers for placement"}, reasons...), ", "))
+}
+
+// retain returns the preferred node and those present nodes that suit the configuration.
+func (p *placement) retain(present []string) (kept []string) {
+	rule := p.rule()
+	if n := p.Node(rule.Preferred); n != nil && p.objection(n, nil) == "" {
+		kept = append(kept, n.Name)
+		present = except(present, n.Name)
+	}
+	accepts := func(name string) bool { return p.Node(name).Accepts() }
+	for _, name := range slices.SortedStableFunc(slices.Values(present), func(a, b string) int {
+		return cmp.Or(favor(a, b, p.online), favor(a, b, accepts), favor(a, b, is(p.near)))
+	}) {
+		if n := p.Node(name); len(kept) < p.config.Replicas && n != nil && n.Mismatch(rule.Tags) == "" && p.unique(n, kept) {
+			kept = append(kept, name)
+		}
+	}
+	return kept
+}
+
+// leaderFirst orders a new stream's nodes so that leaderships are spread.
+func (p *placement) leaderFirst(nodes []string) []string {
+	return slices.SortedStableFunc(slices.Values(nodes), func(a, b string) int {
+		return cmp.Or(favor(a, b, p.online), favor(a, b, is(p.rule().Preferred)),
+			p.loads.get(a).firsts-p.loads.get(b).firsts, favor(a, b, is(p.near)))
+	})
+}

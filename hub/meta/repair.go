@@ -1,0 +1,133 @@
+package meta
+
+import "slices"
+
+// NeedsRepair reports whether the command Repair would change anything. Repair moves replicas off
+// nodes that drain or leave, adds missing replicas, and removes the nodes that have left.
+func (s *State) NeedsRepair(v View) bool {
+	for st := range s.All() {
+		if !sameSet(s.repaired(v, st), st.Nodes()) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(s.Nodes, func(n *Node) bool { return s.mayGo(v, n) })
+}
+
+func (t *step) repair() {
+	for old := range t.All() {
+		nodes := t.repaired(t.view, old)
+		if sameSet(nodes, old.Nodes()) {
+			continue
+		}
+		s := old.clone()
+		if cfg := s.Config; s.Grows && len(nodes) > cfg.Replicas {
+			cfg.Replicas = len(nodes)
+			t.setConfig(s, &cfg)
+		}
+		t.assign(s, nodes)
+		t.store(s)
+	}
+	for _, n := range t.Nodes {
+		if t.mayGo(t.view, n) {
+			t.expel(n)
+		}
+	}
+}
+
+// repaired returns the nodes that a stream should have now.
+func (s *State) repaired(v View, st *Stream) []string {
+	present := st.Nodes()
+	if !slices.ContainsFunc(st.Replicas, func(r Replica) bool { return v.online(r.Node) }) {
+		return present // nobody could copy it
+	}
+	p := s.mover(v, st)
+	nodes := slices.DeleteFunc(st.Nodes(), func(name string) bool { return !s.Node(name).Accepts() })
+	want := st.Config.Replicas
+	if st.Grows && want < grownReplicas && len(p.fill(nodes, grownReplicas)) == grownReplicas {
+		want = grownReplicas
+	}
+	nodes = p.fill(nodes, want)
+	for _, name := range present { // a draining node keeps what no other can take
+		if n := s.Node(name); len(nodes) < want && n != nil && n.Draining && !n.Leaving {
+			nodes = append(nodes, name)
+		}
+	}
+	if !v.majority(nodes) {
+		return present
+	}
+	return nodes
+}
+
+// rebalance moves replicas to nodes that have at least two fewer, and counts the moves. It leaves
+// streams alone that are changing or have a node offline. Local streams move last, as a move makes
+// them groups.
+func (t *step) rebalance() (moved int) {
+	for _, local := range []bool{false, true} {
+		for s := range t.All() {
+			offline := slices.ContainsFunc(s.Nodes(), func(name string) bool { return !t.view.online(name) })
+			if (s.Group == 0) != local || !s.Settled || offline {
+				continue
+			}
+			for t.relieve(t.streams.get(s.Key().path())) {
+				moved++
+			}
+		}
+	}
+	return moved
+}
+
+// relieve moves one replica from the busiest node that can give it up to the idlest.
+func (t *step) relieve(s *Stream) bool {
+	p := t.mover(t.view, s)
+	count := func(name string) int { return t.loads.get(name).streams }
+	var best []string
+	gain := 1
+	for _, from := range except(s.Nodes(), p.rule().Preferred) {
+		rest := except(s.Nodes(), from)
+		for _, to := range t.Nodes {
+			if d := count(from) - count(to.Name); d > gain && !slices.Contains(rest, to.Name) && p.objection(to, rest) == "" {
+				best, gain = append(slices.Clip(rest), to.Name), d
+			}
+		}
+	}
+	if best != nil {
+		t.move(s, best)
+	}
+	return best != nil
+}
+
+// SpreadLeaders returns the new leaders that even out the nodes' leaderships, given the present
+// ones. A stream's preferred node always leads if it can.
+func (s *State) SpreadLeaders(v View, leaders map[Key]string) map[Key]string {
+	count := map[string]int{}
+	for _, name := range leaders {
+		count[name]++
+	}
+	moves := map[Key]string{}
+	for again := true; again; {
+		again = false
+		for st := range s.All() {
+			k := st.Key()
+			from, moved := moves[k]
+			if !moved {
+				from = leaders[k]
+			}
+			able := slices.DeleteFunc(st.Nodes(), func(name string) bool { return !v.online(name) || !s.Node(name).Accepts() })
+			if from == "" || !st.Settled || len(able) == 0 {
+				continue
+			}
+			to := slices.MinFunc(able, func(a, b string) int { return count[a] - count[b] })
+			if p := st.Config.Placement; p != nil && slices.Contains(able, p.Preferred) {
+				to = p.Preferred
+			} else if count[from]-count[to] < 2 {
+				continue
+			}
+			count[from]--
+			count[to]++
+			if moves[k], again = to, again || to != from; to == leaders[k] {
+				delete(moves, k)
+			}
+		}
+	}
+	return moves
+}

@@ -1,0 +1,140 @@
+package meta
+
+import (
+	"slices"
+
+	"petiole/hub/group"
+	"petiole/internal/jetstream/api"
+)
+
+func (t *step) newReplica(node string) Replica {
+	var number group.NodeID // none for a node that was removed
+	if n := t.Node(node); n != nil {
+		number = n.Number()
+	}
+	return Replica{Node: node, ID: t.newID(number), Born: t.Rev}
+}
+
+// assign makes nodes the wanted ones. The other replicas stay until the group has settled.
+func (t *step) assign(s *Stream, nodes []string) {
+	if sameSet(s.Nodes(), nodes) {
+		return
+	}
+	if s.Group == 0 { // a local stream first becomes a group of one
+		s.Replicas[0] = t.newReplica(s.Replicas[0].Node)
+		s.Group, s.Founders = FamilyOf(s.UID)+1, s.Voters()
+	}
+	for _, name := range nodes {
+		if s.On(name) == nil {
+			s.Replicas = append(s.Replicas, t.newReplica(name))
+		}
+	}
+	for i := range s.Replicas {
+		s.Replicas[i].Leaving = !slices.Contains(nodes, s.Replicas[i].Node)
+	}
+	s.MembersRev, s.Settled = t.Rev, false
+}
+
+func sameSet(a, b []string) bool {
+	return len(a) == len(b) && !slices.ContainsFunc(a, func(x string) bool { return !slices.Contains(b, x) })
+}
+
+func except(names []string, name string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(n string) bool { return n == name })
+}
+
+func (t *step) move(old *Stream, nodes []string) {
+	s := old.clone()
+	t.assign(s, nodes)
+	t.store(s)
+}
+
+func (t *step) removePeer(c *RemovePeer) *api.Error {
+	old := t.streams.get(c.path())
+	if old == nil {
+		return api.ErrStreamNotFound
+	}
+	n := t.Peer(c.Peer)
+	if n == nil || !slices.Contains(old.Nodes(), n.Name) {
+		return api.ErrClusterPeerNotMember
+	}
+	p := t.mover(t.view, old)
+	p.avoid = n.Name
+	want := len(old.Nodes())
+	nodes := p.fill(except(old.Nodes(), n.Name), want)
+	if len(nodes) < want || !t.view.majority(nodes) {
+		return api.ErrPeerRemap
+	}
+	t.move(old, nodes)
+	return nil
+}
+
+func (t *step) replace(c *Replace) bool {
+	old, n := t.streams.get(c.path()), t.Numbered(c.New.Node())
+	if old == nil || old.Group == 0 || n == nil {
+		return false
+	}
+	s := old.clone()
+	r := s.On(n.Name)
+	switch {
+	case r == nil && c.Old == 0: // an unlisted copy goes once the group has settled without it
+		s.Replicas = append(s.Replicas, Replica{Node: n.Name, ID: c.New, Leaving: true})
+	case r == nil || r.ID != c.Old:
+		return false
+	default:
+		r.ID, r.Born = c.New, t.Rev
+	}
+	s.MembersRev, s.Settled = t.Rev, false
+	t.store(s)
+	return true
+}
+
+func (t *step) settle(c *Settle) bool {
+	old := t.streams.get(c.path())
+	if old == nil || old.MembersRev != c.Rev {
+		return false
+	}
+	s := old.clone()
+	s.Replicas, s.Settled, s.Blank = nil, true, s.Blank && s.Group != 0
+	for _, r := range old.Replicas {
+		if r.Leaving {
+			t.condemn(r.Node, s, false)
+		} else {
+			s.Replicas = append(s.Replicas, r)
+		}
+	}
+	t.store(s)
+	return true
+}
+
+func (t *step) recover(c *Recover) *api.Error {
+	old := t.Stream(c.Account, c.Config.Name)
+	switch {
+	case t.Node(c.Node) == nil:
+		return api.ErrClusterServerNotMember
+	case t.condemned(c.Node, &c.Spec):
+		return refusal("the copy on %s is being removed; recover the stream on another node", c.Node)
+	case old != nil && old.UID != c.UID:
+		return api.ErrStreamNameExist
+	case old == nil && t.overlaps(c.Account, &c.Config):
+		return api.ErrStreamSubjectOverlap
+	case old == nil:
+		old = &Stream{Spec: c.Spec}
+	}
+	s := old.clone()
+	t.setConfig(s, &old.Config) // the copy may have an earlier one
+	generation := max(old.Group&generationMask, c.Group&generationMask)
+	s.Group = FamilyOf(s.UID) + generation%generationMask + 1
+	s.Replicas = []Replica{t.newReplica(c.Node)}
+	s.Founders, s.Blank = s.Voters(), false
+	nodes := t.mover(t.view, old).fill([]string{c.Node}, s.Config.Replicas)
+	for _, r := range old.Replicas {
+		if r.Node != c.Node {
+			s.Replicas = append(s.Replicas, t.newReplica(r.Node))
+		}
+	}
+	t.assign(s, nodes)
+	s.MembersRev, s.Settled = t.Rev, false
+	t.store(s)
+	return nil
+}

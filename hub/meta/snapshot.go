@@ -1,0 +1,62 @@
+package meta
+
+import (
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+)
+
+// snapshot is a State as JSON.
+type snapshot struct {
+	State
+	Streams    []*Stream
+	Tombstones []*Tombstone
+	Values     map[string]Value
+	Results    [2]map[string]*Result
+}
+
+// Encode returns the state's snapshot. Equal states have equal snapshots.
+func (s *State) Encode() ([]byte, error) {
+	return json.Marshal(&snapshot{
+		State:      *s,
+		Streams:    slices.Collect(s.All()),
+		Tombstones: slices.Collect(s.tombstones.values("")),
+		Values:     maps.Collect(s.Values("")),
+		Results:    [2]map[string]*Result{maps.Collect(s.results[0].all("")), maps.Collect(s.results[1].all(""))},
+	})
+}
+
+// Decode returns the state of a snapshot.
+func Decode(b []byte) (*State, error) {
+	var snap snapshot
+	err := json.Unmarshal(b, &snap)
+	invalid := func(st *Stream) bool {
+		return st == nil || len(st.Nodes()) == 0 || st.Config.Replicas > 1<<8
+	}
+	switch {
+	case snap.Version > Version:
+		return nil, ErrVersion
+	case err != nil:
+		return nil, err
+	case slices.Contains(snap.Nodes, nil), slices.Contains(snap.Tombstones, nil), slices.ContainsFunc(snap.Streams, invalid):
+		return nil, errors.New("the snapshot of the cluster's metadata has an invalid entry")
+	}
+	s := snap.State
+	for _, st := range snap.Streams {
+		s.streams = s.streams.with(st.Key().path(), st)
+		s.count(1, st)
+	}
+	for _, t := range snap.Tombstones {
+		s.tombstones = s.tombstones.with(t.path(), t)
+	}
+	for key, v := range snap.Values {
+		s.values = s.values.with(key, v)
+	}
+	for i, results := range snap.Results {
+		for id, res := range results {
+			s.results[i] = s.results[i].with(id, res)
+		}
+	}
+	return &s, nil
+}

@@ -1,0 +1,274 @@
+// Package meta is the replicated state of a cluster: its nodes, its streams, where their replicas
+// belong, and small values.
+//
+// The [Machine] is pure. Commands carry what it may not look up: a random seed, the time, limits,
+// and which nodes are online. Each command yields a new immutable [State].
+//
+// The state says what is wanted, and package cluster makes it so:
+//
+//	Create, Update, Drain … ─► Stream.Replicas ─► the stream's leader changes its group
+//	                                                            │
+//	Bury ◄─ the node removes its files ◄─ Tombstone ◄─ Settle ◄─┘
+package meta
+
+import (
+	"encoding/binary"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/hub/group"
+	"petiole/internal/accounts"
+	"petiole/internal/jetstream/api"
+)
+
+// State is the cluster's state after some command. Nothing reachable from it may be changed. The
+// zero value is the state before the first command.
+type State struct {
+	// Index is the log index of the last command.
+	Index uint64
+	// Rev counts the commands. All revisions in the state are earlier values of it.
+	Rev uint64
+	// Version is the highest version of the commands so far.
+	Version int
+	Nodes   []*Node  // by name
+	Removed []string // identities that are refused for ever
+
+	streams    *tree[*Stream]
+	tombstones *tree[*Tombstone]
+	values     *tree[Value]
+	results    [2]*tree[*Result] // of recent commands, by ID; the newer generation first
+
+	// Derived from streams.
+	accounts *tree[load]
+	loads    *tree[load] // by node
+}
+
+// Profile is what a node says about itself.
+type Profile struct {
+	Name     string
+	Identity string   // random, and kept in its store
+	Version  int      // the highest version of commands that it knows
+	Tags     []string `json:",omitempty"`
+	// MaxMemory and MaxStore are the server's limits. 0 is no limit.
+	MaxMemory, MaxStore int64
+}
+
+// Equal reports whether two profiles say the same.
+func (p *Profile) Equal(o *Profile) bool {
+	return p.Name == o.Name && p.Identity == o.Identity && p.Version == o.Version &&
+		slices.Equal(p.Tags, o.Tags) && p.MaxMemory == o.MaxMemory && p.MaxStore == o.MaxStore
+}
+
+// Node is a member of the cluster.
+type Node struct {
+	Profile
+	// Replica is its replica in Group, a meta group. The id includes the node's number.
+	Replica group.ReplicaID
+	Group   group.ID
+	// Since is the revision that named Replica. A node that still has that replica has kept its
+	// list of replicas since then.
+	Since uint64
+	// A draining node gives up replicas and leaderships if others can take them. A leaving node
+	// gives them up in any case, and is then removed.
+	Draining, Leaving bool `json:",omitempty"`
+}
+
+// Number returns the node's number.
+func (n *Node) Number() group.NodeID { return n.Replica.Node() }
+
+// Accepts reports whether the node takes new replicas and leaderships. n may be nil.
+func (n *Node) Accepts() bool { return n != nil && !n.Draining && !n.Leaving }
+
+// Key names a stream.
+type Key struct{ Account, Name string }
+
+func (k Key) String() string { return accounts.Label(k.Account, k.Name) }
+
+func (k Key) path() string { return k.Account + "\x00" + k.Name }
+
+// Spec describes a stream apart from its replicas.
+type Spec struct {
+	Account string
+	Config  api.StreamConfig
+	UID     [16]byte
+	Created time.Time
+}
+
+// Key returns the stream's name.
+func (s *Spec) Key() Key { return Key{s.Account, s.Config.Name} }
+
+// Stream is a stream and its replicas.
+type Stream struct {
+	Spec
+	// Initial is the configuration at the start of the log, if Config has changed since.
+	Initial *api.StreamConfig `json:",omitempty"`
+	// ConfigRev is the revision of Config. Pending says that the leader has yet to apply it, and
+	// Refusal why the leader would not.
+	ConfigRev uint64
+	Pending   bool       `json:",omitempty"`
+	Refusal   *api.Error `json:",omitempty"`
+	// Grows says that the stream gets three replicas as nodes allow.
+	Grows bool `json:",omitempty"`
+
+	// Group is 0 for a local stream, which has one replica and no Raft group.
+	Group group.ID
+	// Founders are the group's first voters. They start from what their node has of the stream,
+	// which may be nothing only if Blank is set.
+	Founders []group.ReplicaID `json:",omitempty"`
+	Blank    bool              `json:",omitempty"`
+	// Replicas has at most one entry for each node. The first one is meant to lead.
+	Replicas []Replica
+	// MembersRev is the revision of Replicas. Settled says that they are the group's voters, or
+	// that a local stream has been created.
+	MembersRev uint64
+	Settled    bool
+}
+
+// Replica is a node's copy of a stream.
+type Replica struct {
+	Node string
+	ID   group.ReplicaID
+	Born uint64 // the revision that named ID
+	// Leaving says that it is not wanted, but may still vote.
+	Leaving bool `json:",omitempty"`
+}
+
+// On returns the stream's replica on a node, or nil.
+func (s *Stream) On(node string) *Replica {
+	for i := range s.Replicas {
+		if s.Replicas[i].Node == node {
+			return &s.Replicas[i]
+		}
+	}
+	return nil
+}
+
+// Nodes returns the nodes of the wanted replicas.
+func (s *Stream) Nodes() (names []string) {
+	for _, r := range s.Replicas {
+		if !r.Leaving {
+			names = append(names, r.Node)
+		}
+	}
+	return names
+}
+
+// Voters returns the wanted replicas.
+func (s *Stream) Voters() (ids []group.ReplicaID) {
+	for _, r := range s.Replicas {
+		if !r.Leaving {
+			ids = append(ids, r.ID)
+		}
+	}
+	return ids
+}
+
+func (s *Stream) clone() *Stream {
+	c := *s
+	c.Replicas = slices.Clone(s.Replicas)
+	return &c
+}
+
+// A stream's group ID is a marker bit, 46 bits of its UID, and a generation that each recovery
+// raises. So a node pairs its logs with its streams without any meta state.
+const (
+	streamBit      group.ID = 1 << 62
+	generationMask group.ID = 1<<16 - 1
+)
+
+// FamilyOf returns the part that all group IDs of a stream share.
+func FamilyOf(uid [16]byte) group.ID {
+	return streamBit | group.ID(binary.BigEndian.Uint64(uid[:])>>2)&^generationMask
+}
+
+// Family returns the part that id shares with the stream's other group IDs. For all meta groups
+// it returns [group.Meta].
+func Family(id group.ID) group.ID {
+	if id&streamBit == 0 {
+		return group.Meta
+	}
+	return id &^ generationMask
+}
+
+// NextMetaGroup returns the ID under which a node recovers the meta group id. Of two meta groups
+// in one cluster the higher one counts.
+func NextMetaGroup(id group.ID, n group.NodeID) group.ID {
+	return (id | generationMask) + 1 + group.ID(n)
+}
+
+// Tombstone tells a node to remove its copy of a stream.
+type Tombstone struct {
+	Node string
+	Key
+	UID     [16]byte
+	Rev     uint64
+	Deleted bool // the stream is gone, not only this replica
+	Local   bool // the node is known to have had it as a local stream
+}
+
+func (t *Tombstone) path() string { return t.Node + "\x00" + t.Key.path() + "\x00" + string(t.UID[:]) }
+
+// Node returns the member of that name, or nil.
+func (s *State) Node(name string) *Node {
+	if i, ok := s.findNode(name); ok {
+		return s.Nodes[i]
+	}
+	return nil
+}
+
+func (s *State) findNode(name string) (int, bool) {
+	return slices.BinarySearchFunc(s.Nodes, name, func(n *Node, name string) int { return strings.Compare(n.Name, name) })
+}
+
+// Peer returns the member with that identity or name, or nil.
+func (s *State) Peer(peer string) *Node {
+	for _, n := range s.Nodes {
+		if n.Identity == peer {
+			return n
+		}
+	}
+	return s.Node(peer)
+}
+
+// Numbered returns the member with that number, or nil.
+func (s *State) Numbered(number group.NodeID) *Node {
+	for _, n := range s.Nodes {
+		if n.Number() == number {
+			return n
+		}
+	}
+	return nil
+}
+
+// Voters returns the replicas that a meta group should have.
+func (s *State) Voters(id group.ID) (ids []group.ReplicaID) {
+	for _, n := range s.Nodes {
+		if n.Group == id {
+			ids = append(ids, n.Replica)
+		}
+	}
+	return ids
+}
+
+// Stream returns an account's stream, or nil.
+func (s *State) Stream(account, name string) *Stream {
+	return s.streams.get(Key{account, name}.path())
+}
+
+// Streams yields an account's streams, by name.
+func (s *State) Streams(account string) iter.Seq[*Stream] { return s.streams.values(account + "\x00") }
+
+// All yields all streams, by account and name.
+func (s *State) All() iter.Seq[*Stream] { return s.streams.values("") }
+
+// Tombstones yields a node's tombstones.
+func (s *State) Tombstones(node string) iter.Seq[*Tombstone] {
+	return s.tombstones.values(node + "\x00")
+}
+
+// TombstonesOf yields a node's tombstones for streams of one name.
+func (s *State) TombstonesOf(node string, k Key) iter.Seq[*Tombstone] {
+	return s.tombstones.values(node + "\x00" + k.path() + "\x00")
+}

@@ -1,0 +1,178 @@
+package meta
+
+import (
+	"cmp"
+	"reflect"
+	"slices"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/requests"
+)
+
+// KeyGrow is the metadata key that, with the value "true", makes a stream grow to three replicas.
+// [api.MetaIngest] does the same. Growth ends when the owner chooses a number.
+const KeyGrow = "petiole.grow"
+
+const grownReplicas = 3
+
+func grows(cfg *api.StreamConfig) bool {
+	return cfg.Replicas == 1 && (cfg.Metadata[api.MetaIngest] == "true" || cfg.Metadata[KeyGrow] == "true")
+}
+
+func (t *step) create(c *Create) Result {
+	if old := t.Stream(c.Account, c.Config.Name); old != nil {
+		if old.Grows && grows(&c.Config) {
+			c.Config.Replicas = old.Config.Replicas
+		}
+		if !requests.SameConfig(&old.Config, &c.Config) {
+			return Result{Err: api.ErrStreamNameExist}
+		}
+		return Result{}
+	}
+	if t.overlaps(c.Account, &c.Config) {
+		return Result{Err: api.ErrStreamSubjectOverlap}
+	}
+	s := &Stream{Spec: c.Spec, ConfigRev: t.Rev, MembersRev: t.Rev, Grows: grows(&c.Config), Blank: true}
+	p := placement{State: t.State, View: t.view, config: &s.Config, near: c.Near}
+	if s.Grows {
+		s.Config.Replicas = max(len(p.fill(nil, grownReplicas)), 1)
+	}
+	if err := t.checkLimits(s.Account, &s.Config, nil, c.Limits); err != nil {
+		return Result{Err: err}
+	}
+	nodes, err := p.complete(nil)
+	if err != nil {
+		return Result{Err: err}
+	}
+	for _, name := range p.leaderFirst(nodes) {
+		s.Replicas = append(s.Replicas, t.newReplica(name))
+	}
+	if len(nodes) > 1 {
+		s.Group, s.Founders, s.Settled = FamilyOf(s.UID)+1, s.Voters(), true
+	}
+	t.store(s)
+	return Result{Created: true}
+}
+
+func (t *step) adopt(c *Adopt) Result {
+	old := t.Stream(c.Account, c.Config.Name)
+	switch {
+	case t.Node(c.Node) == nil, t.condemned(c.Node, &c.Spec):
+		return Result{Stale: true}
+	case old != nil && old.UID == c.UID && old.On(c.Node) != nil:
+		return Result{}
+	case old != nil && (old.Group != 0 || old.On(c.Node) == nil):
+		// Only the entry of a local stream on this very node describes no other messages.
+		return Result{Err: api.ErrStreamNameExist}
+	case t.overlaps(c.Account, &c.Config):
+		return Result{Err: api.ErrStreamSubjectOverlap}
+	}
+	c.Config.Replicas = max(c.Config.Replicas, 1)
+	t.store(&Stream{
+		Spec: c.Spec, ConfigRev: t.Rev, Grows: grows(&c.Config),
+		Replicas: []Replica{t.newReplica(c.Node)}, MembersRev: t.Rev, Settled: true,
+	})
+	return Result{Created: true}
+}
+
+func (t *step) update(c *Update) *api.Error {
+	old, cfg := t.Stream(c.Account, c.Config.Name), &c.Config
+	if old == nil {
+		return api.ErrStreamNotFound
+	}
+	if err := requests.CheckUpdate(&old.Config, cfg); err != nil {
+		return err
+	}
+	cfg.FirstSeq = old.Config.FirstSeq
+	if t.overlaps(c.Account, cfg) {
+		return api.ErrStreamSubjectOverlap
+	}
+	if err := t.checkLimits(c.Account, cfg, old, c.Limits); err != nil {
+		return err
+	}
+	nodes, err := t.nodesFor(old, cfg, c.Leader)
+	if err != nil {
+		return err
+	}
+	s := old.clone()
+	t.setConfig(s, cfg)
+	s.Grows = cfg.Replicas == old.Config.Replicas && (old.Grows || grows(cfg) && !grows(&old.Config))
+	t.assign(s, nodes)
+	t.store(s)
+	return nil
+}
+
+// nodesFor returns the nodes that a stream needs for a new configuration. It moves few replicas.
+func (t *step) nodesFor(old *Stream, cfg *api.StreamConfig, leader string) (nodes []string, err *api.Error) {
+	nodes = old.Nodes()
+	if cfg.Replicas != old.Config.Replicas || !reflect.DeepEqual(cfg.Placement, old.Config.Placement) {
+		p := placement{State: t.State, View: t.view, config: cfg, old: old, near: leader}
+		if nodes, err = p.complete(p.retain(nodes)); err != nil {
+			return nil, err
+		}
+	}
+	for _, name := range nodes {
+		if n := t.Node(name); n != nil && !t.fits(n, cfg, old) {
+			return nil, errExceeded(cfg)
+		}
+	}
+	return nodes, nil
+}
+
+// setConfig asks the stream's leader for a new configuration.
+func (t *step) setConfig(s *Stream, cfg *api.StreamConfig) {
+	s.Initial = cmp.Or(s.Initial, new(s.Config))
+	s.Config, s.ConfigRev, s.Pending, s.Refusal = *cfg, t.Rev, true, nil
+}
+
+// configured takes the stream's own configuration as the truth.
+func (t *step) configured(c *Configured) bool {
+	old := t.streams.get(c.path())
+	if old == nil || old.ConfigRev != c.Rev || c.Config.Name != c.Name {
+		return false
+	}
+	s := old.clone()
+	if c.Config.Replicas = max(c.Config.Replicas, 1); !requests.SameConfig(&c.Config, &old.Config) {
+		s.Initial, s.Config = cmp.Or(s.Initial, new(s.Config)), c.Config
+		if nodes, err := t.nodesFor(old, &s.Config, ""); err == nil {
+			t.assign(s, nodes)
+		}
+	}
+	s.Pending, s.Refusal = false, c.Refusal
+	t.store(s)
+	return true
+}
+
+func (t *step) delete(c *Delete) *api.Error {
+	doomed := []*Stream{t.streams.get(c.path())}
+	if c.All {
+		doomed = slices.Collect(t.Streams(c.Account))
+	} else if doomed[0] == nil {
+		return api.ErrStreamNotFound
+	}
+	for _, s := range doomed {
+		t.drop(s)
+		for _, r := range s.Replicas {
+			t.condemn(r.Node, s, true)
+		}
+	}
+	return nil
+}
+
+func (t *step) condemn(node string, s *Stream, deleted bool) {
+	stone := &Tombstone{Node: node, Key: s.Key(), UID: s.UID, Rev: t.Rev, Deleted: deleted, Local: s.Group == 0 && s.Settled}
+	t.tombstones = t.tombstones.with(stone.path(), stone)
+}
+
+func (t *step) condemned(node string, s *Spec) bool {
+	return t.tombstones.get((&Tombstone{Node: node, Key: s.Key(), UID: s.UID}).path()) != nil
+}
+
+func (t *step) bury(c *Tombstone) bool {
+	if have := t.tombstones.get(c.path()); have == nil || have.Rev != c.Rev {
+		return false
+	}
+	t.tombstones = t.tombstones.without(c.path())
+	t.changed = append(t.changed, c.Key)
+	return true
+}

@@ -1,0 +1,130 @@
+package meta
+
+import (
+	"math"
+	"math/bits"
+
+	"petiole/internal/jetstream/api"
+)
+
+// Usage counts streams and the octets that their max_bytes reserve.
+type Usage struct {
+	Streams       int
+	Memory, Store int64
+}
+
+// Usage returns what an account has. Each replica reserves octets.
+func (s *State) Usage(account string) Usage { return s.accounts.get(account).usage() }
+
+// Load returns what a node is meant to have.
+func (s *State) Load(node string) Usage { return s.loads.get(node).usage() }
+
+// load is the running total of an account or a node.
+type load struct {
+	streams       int
+	firsts        int // streams that the node is meant to lead
+	memory, store total
+}
+
+func (l load) usage() Usage { return Usage{l.streams, l.memory.value(), l.store.value()} }
+
+// plus counts a stream with some copies, or discounts it if sign is -1.
+func (l load) plus(sign int, cfg *api.StreamConfig, copies int) load {
+	l.streams += sign
+	for range copies {
+		l.reserved(cfg).add(int64(sign) * max(cfg.MaxBytes, 0))
+	}
+	return l
+}
+
+func (l *load) reserved(cfg *api.StreamConfig) *total {
+	if cfg.Storage == api.MemoryStorage {
+		return &l.memory
+	}
+	return &l.store
+}
+
+// total is a sum of 128 bits, because clients choose any max_bytes.
+type total struct{ hi, lo uint64 }
+
+func (t *total) add(n int64) {
+	var carry uint64
+	t.lo, carry = bits.Add64(t.lo, uint64(n), 0)
+	t.hi += uint64(n>>63) + carry
+}
+
+func (t *total) value() int64 {
+	if t.hi > 0 {
+		return math.MaxInt64
+	}
+	return int64(min(t.lo, math.MaxInt64))
+}
+
+// count adds a stream to the totals, or subtracts it if sign is -1.
+func (s *State) count(sign int, st *Stream) {
+	s.accounts = withLoad(s.accounts, st.Account, s.accounts.get(st.Account).plus(sign, &st.Config, st.Config.Replicas))
+	for i, node := range st.Nodes() {
+		l := s.loads.get(node).plus(sign, &st.Config, 1)
+		if i == 0 {
+			l.firsts += sign
+		}
+		s.loads = withLoad(s.loads, node, l)
+	}
+}
+
+func withLoad(t *tree[load], key string, l load) *tree[load] {
+	if l.streams == 0 {
+		return t.without(key)
+	}
+	return t.with(key, l)
+}
+
+// Limits are those of an account's limits that depend on its other streams. 0 is no limit.
+type Limits struct {
+	MaxStreams          int
+	MaxMemory, MaxStore int64
+}
+
+// checkLimits refuses a configuration that exceeds the account's limits. old is the stream that it
+// changes, or nil. A change that reserves no more than before always passes.
+func (s *State) checkLimits(account string, cfg *api.StreamConfig, old *Stream, limits Limits) *api.Error {
+	before := s.accounts.get(account)
+	after := before.plus(1, cfg, cfg.Replicas)
+	if old != nil {
+		after = after.plus(-1, &old.Config, old.Config.Replicas)
+	} else if limits.MaxStreams > 0 && after.streams > limits.MaxStreams {
+		return api.ErrMaximumStreamsLimit
+	}
+	if exceeds(cfg, before, after, limits.MaxMemory, limits.MaxStore) {
+		return errExceeded(cfg)
+	}
+	return nil
+}
+
+// fits reports whether a node's limits allow a replica. old is the stream as it is counted, or nil.
+func (s *State) fits(n *Node, cfg *api.StreamConfig, old *Stream) bool {
+	before := s.loads.get(n.Name)
+	after := before.plus(1, cfg, 1)
+	if old != nil {
+		if r := old.On(n.Name); r != nil && !r.Leaving {
+			after = after.plus(-1, &old.Config, 1)
+		}
+	}
+	return !exceeds(cfg, before, after, n.MaxMemory, n.MaxStore)
+}
+
+func exceeds(cfg *api.StreamConfig, before, after load, maxMemory, maxStore int64) bool {
+	limit := maxStore
+	if cfg.Storage == api.MemoryStorage {
+		limit = maxMemory
+	}
+	b, a := before.reserved(cfg), after.reserved(cfg)
+	return limit > 0 && a.value() > limit && (a.hi > b.hi || a.hi == b.hi && a.lo > b.lo)
+}
+
+func errExceeded(cfg *api.StreamConfig) *api.Error {
+	if cfg.Storage == api.MemoryStorage {
+		return api.ErrMemoryResourcesExceeded
+	}
+	return api.ErrStorageResourcesExceeded
+}

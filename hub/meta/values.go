@@ -1,0 +1,54 @@
+package meta
+
+import (
+	"errors"
+	"iter"
+	"math"
+)
+
+// Value is a small replicated fact.
+type Value struct {
+	Data []byte
+	Rev  uint64 // 0 if the key does not exist
+}
+
+// Change sets a value, or deletes it if Value is nil.
+type Change struct {
+	Key   string // valid UTF-8
+	Value []byte
+	// IfRev is the revision that the value must have, [Absent], or 0 for any.
+	IfRev uint64 `json:",omitempty"`
+}
+
+// Absent is the IfRev of a key that must not exist.
+const Absent uint64 = math.MaxUint64
+
+// ErrRevision says that the condition of a [Change] does not hold.
+var ErrRevision = errors.New("the value has changed meanwhile")
+
+// Value returns a key's value.
+func (s *State) Value(key string) Value { return s.values.get(key) }
+
+// Values yields the values whose keys have the prefix, by key.
+func (s *State) Values(prefix string) iter.Seq2[string, Value] { return s.values.all(prefix) }
+
+// put makes all changes or none.
+func (t *step) put(changes []Change) Result {
+	for _, c := range changes {
+		have := t.values.get(c.Key).Rev
+		if have == 0 {
+			have = Absent
+		}
+		if c.IfRev != 0 && c.IfRev != have {
+			return Result{Stale: true}
+		}
+	}
+	for _, c := range changes {
+		if c.Value == nil {
+			t.values = t.values.without(c.Key)
+		} else {
+			t.values = t.values.with(c.Key, Value{c.Value, t.Rev})
+		}
+	}
+	return Result{}
+}
