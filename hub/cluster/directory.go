@@ -1,0 +1,315 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+)
+
+// journalSize is how many changes a node may miss before it gets all leaderships again.
+const journalSize = 4096
+
+// lead is a node's claim to serve a stream or the meta group. A local stream has its family as
+// Group. The zero value is no claim.
+type lead struct {
+	Group group.ID
+	Term  uint64
+}
+
+func (l lead) compare(o lead) int {
+	return cmp.Or(cmp.Compare(l.Group, o.Group), cmp.Compare(l.Term, o.Term))
+}
+
+// octets is an account's usage on one node.
+type octets struct{ Memory, Store int64 }
+
+// listing is all that a node has said since it connected.
+type listing struct {
+	contact
+	leads  map[group.ID]lead // by family
+	usage  map[string]octets // by account; replaced, never changed
+	cancel context.CancelFunc
+}
+
+// directory knows the connected nodes and what each leads. Nothing in it is durable, and it needs
+// no meta leader.
+type directory struct {
+	onChange func()
+	routes   atomic.Pointer[routes]
+
+	mu       sync.RWMutex
+	self     *listing
+	listings []*listing // by name, with self
+	closed   bool
+	// seq counts this node's changes. journal has the families of the last ones, or 0 for others.
+	seq     uint64
+	journal []group.ID
+	fresh   chan struct{} // closed when seq moves
+	// reign ends when metaLeader changes.
+	metaLeader string
+	reign      context.Context
+	endReign   context.CancelFunc
+}
+
+// routes pairs the numbers and names of the nodes that exchange Raft messages with this one.
+type routes struct {
+	names   map[group.NodeID]string
+	numbers map[string]group.NodeID
+}
+
+func newDirectory(name string, onChange func()) *directory {
+	self := &listing{contact: contact{name: name, card: card{Version: meta.Version, Oldest: oldestVersion}}, leads: map[group.ID]lead{}}
+	d := &directory{onChange: onChange, self: self, listings: []*listing{self}, seq: 1, fresh: make(chan struct{})}
+	d.reign, d.endReign = context.WithCancel(context.Background())
+	d.routes.Store(new(routes))
+	return d
+}
+
+// close reports whether the directory was open.
+func (d *directory) close() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	open := !d.closed
+	d.closed = true
+	d.endReign()
+	return open
+}
+
+// add lists a node and calls start, unless the directory is closed.
+func (d *directory) add(l *listing, start func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.closed {
+		d.listings = append(d.listings, l)
+		slices.SortFunc(d.listings, func(a, b *listing) int { return strings.Compare(a.name, b.name) })
+		start()
+	}
+}
+
+func (d *directory) remove(name string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if i := slices.IndexFunc(d.listings, func(l *listing) bool { return l != d.self && l.name == name }); i >= 0 {
+		d.listings[i].cancel()
+		d.listings = slices.Delete(d.listings, i, i+1)
+	}
+}
+
+// review judges all nodes anew, and finds the meta leader. It returns the nodes that have got an
+// objection, and the numbers that have lost their route.
+func (d *directory) review(state func() *meta.State, voting []group.NodeID) (refused []contact, down []group.NodeID) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	r := &routes{map[group.NodeID]string{}, map[string]group.NodeID{}}
+	for _, l := range d.listings {
+		if l == d.self {
+			continue
+		}
+		number, objection := judge(d.self.card, &l.contact, state(), voting)
+		if objection != l.objection {
+			if l.objection = objection; objection != "" {
+				refused = append(refused, l.contact)
+			}
+			d.noteLocked(0)
+		}
+		if number != 0 {
+			r.names[number], r.numbers[l.name] = l.name, number
+		}
+	}
+	for number := range d.routes.Swap(r).names {
+		if r.names[number] == "" {
+			down = append(down, number)
+		}
+	}
+	name, l := d.leaderLocked(group.Meta)
+	if l.Group < d.newestLocked() {
+		name = ""
+	}
+	if name != d.metaLeader && !d.closed {
+		d.endReign()
+		d.metaLeader = name
+		for _, l := range d.listings { // they may have waited for a leader
+			l.changed = time.Now()
+		}
+		d.reign, d.endReign = context.WithCancel(context.Background())
+	}
+	return refused, down
+}
+
+// contacts returns this node and the connected ones, by name.
+func (d *directory) contacts() []contact {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	list := make([]contact, len(d.listings))
+	for i, l := range d.listings {
+		list[i] = l.contact
+	}
+	return list
+}
+
+// contact returns a connected node, or the zero value.
+func (d *directory) contact(name string) *contact {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	for _, l := range d.listings {
+		if l.name == name {
+			return new(l.contact)
+		}
+	}
+	return new(contact)
+}
+
+func (d *directory) own() card {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return d.self.card
+}
+
+// newest returns the highest meta group that a trusted node has.
+func (d *directory) newest() group.ID {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return d.newestLocked()
+}
+
+func (d *directory) newestLocked() (id group.ID) {
+	for _, l := range d.listings {
+		if l.stores() {
+			id = max(id, l.Group)
+		}
+	}
+	return id
+}
+
+// meta returns the meta leader or "", and a context that ends when that changes.
+func (d *directory) meta() (string, context.Context) {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return d.metaLeader, d.reign
+}
+
+// leader returns the node with the highest claim in a family, or "".
+func (d *directory) leader(family group.ID) (string, lead) {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	return d.leaderLocked(family)
+}
+
+func (d *directory) leaderLocked(family group.ID) (name string, best lead) {
+	for _, l := range d.listings {
+		if claim := l.leads[family]; claim.compare(best) > 0 && l.stores() {
+			name, best = l.name, claim
+		}
+	}
+	return name, best
+}
+
+// edit changes this node's card.
+func (d *directory) edit(change func(*card)) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	c := d.self.card
+	if change(&c); d.self.setCard(c) {
+		d.noteLocked(0)
+		d.onChange()
+	}
+}
+
+func (l *listing) setCard(c card) (changed bool) {
+	if changed = !reflect.DeepEqual(l.card, c); changed {
+		l.card, l.changed = c, time.Now()
+	}
+	return changed
+}
+
+// claim sets this node's claim in a family, and reports whether it changed.
+func (d *directory) claim(family group.ID, l lead) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.self.leads[family] == l {
+		return false
+	}
+	d.self.setLead(family, l)
+	d.noteLocked(family)
+	d.onChange()
+	return true
+}
+
+func (l *listing) setLead(family group.ID, claim lead) {
+	if claim == (lead{}) {
+		delete(l.leads, family)
+	} else {
+		l.leads[family] = claim
+	}
+}
+
+// exchangeUsage sets this node's usage, and returns the sum of the others'.
+func (d *directory) exchangeUsage(own map[string]octets) map[string]octets {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !maps.Equal(d.self.usage, own) {
+		d.self.usage = own
+		d.noteLocked(0)
+	}
+	sum := map[string]octets{}
+	for _, l := range d.listings {
+		if l == d.self || !l.stores() {
+			continue
+		}
+		for account, u := range l.usage {
+			sum[account] = octets{sum[account].Memory + u.Memory, sum[account].Store + u.Store}
+		}
+	}
+	return sum
+}
+
+func (d *directory) noteLocked(family group.ID) {
+	d.seq++
+	d.journal = append(d.journal[max(len(d.journal)-journalSize, 0):], family)
+	close(d.fresh)
+	d.fresh = make(chan struct{})
+}
+
+// since returns this node's news after seq, or a channel that is closed when there is any.
+func (d *directory) since(seq uint64) (*news, <-chan struct{}) {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	if seq == d.seq {
+		return nil, d.fresh
+	}
+	out := &news{Seq: d.seq, Card: d.self.card, Usage: d.self.usage, Leads: map[group.ID]lead{}}
+	if missed := d.seq - seq; missed > uint64(len(d.journal)) {
+		out.Whole, out.Leads = true, maps.Clone(d.self.leads)
+	} else {
+		for _, family := range d.journal[len(d.journal)-int(missed):] {
+			out.Leads[family] = d.self.leads[family]
+		}
+		delete(out.Leads, 0)
+	}
+	return out, nil
+}
+
+// hear enters another node's news.
+func (d *directory) hear(l *listing, in *news) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if l.setCard(in.Card) || in.Whole || len(in.Leads) > 0 || l.refuses != in.Refused {
+		d.onChange()
+	}
+	l.refuses, l.usage = in.Refused, in.Usage
+	if in.Whole {
+		clear(l.leads)
+	}
+	for family, claim := range in.Leads {
+		l.setLead(family, claim)
+	}
+}

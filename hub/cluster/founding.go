@@ -1,0 +1,65 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// announceFounders puts the founders on the node's card while no cluster is in sight.
+func (n *Node) announceFounders() {
+	if n.dir.own().Cluster != "" {
+		return
+	}
+	names := slices.Clone(n.o.Nodes)
+	if len(names) == 0 {
+		if reached, all := n.net.mesh.Load().RouteNames(); all && len(reached) > 0 {
+			names = append(slices.Clone(reached), n.o.Name)
+		}
+	}
+	slices.Sort(names)
+	n.dir.edit(func(c *card) { c.Founders = slices.Compact(names) })
+}
+
+// obstacle says why a node that belongs to no cluster must not found one, or returns "". The first
+// founder with JetStream founds it, once all founders are connected and agree.
+func obstacle(self string, contacts []contact) string {
+	var names []string
+	cards := map[string]contact{}
+	for _, c := range contacts {
+		if c.Cluster != "" {
+			return fmt.Sprintf("node %s belongs to a cluster, whose meta leader has to admit this node; start a majority of its nodes", c.name)
+		}
+		names, cards[c.name] = append(names, c.name), c
+	}
+	remedy := fmt.Sprintf("name all nodes in every node's cluster block, such as: nodes: [%s]", strings.Join(names, ", "))
+	founders := cards[self].Founders
+	if len(founders) == 0 {
+		return "the routes do not reach all other nodes; start them, or " + remedy
+	}
+	first := ""
+	for _, name := range founders {
+		switch c, ok := cards[name]; {
+		case !ok:
+			return fmt.Sprintf("founder %s is not connected; start it, and check its server_name and routes", name)
+		case c.objection != "":
+			return fmt.Sprintf("founder %s is refused: %s", name, c.objection)
+		case !slices.Equal(c.Founders, founders):
+			return fmt.Sprintf("node %s takes %v for the founders and this node %v; %s", name, c.Founders, founders, remedy)
+		case first == "" && c.stores():
+			first = name
+		}
+	}
+	for _, c := range contacts {
+		if len(c.Founders) > 0 && !slices.ContainsFunc(c.Founders, func(name string) bool { return slices.Contains(founders, name) }) {
+			return fmt.Sprintf("node %s would found a second cluster of %v; %s", c.name, c.Founders, remedy)
+		}
+	}
+	switch first {
+	case self:
+		return ""
+	case "":
+		return "no founder has JetStream; " + remedy
+	}
+	return fmt.Sprintf("node %s is about to found the cluster", first)
+}

@@ -1,0 +1,66 @@
+package cluster
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"math"
+	mrand "math/rand/v2"
+
+	"petiole/hub/group"
+)
+
+// identityFiles hold the same document. The first one is written first.
+var identityFiles = []string{"identity.1", "identity.2"}
+
+// identity ties a store to a node and a cluster.
+type identity struct {
+	ID      string
+	Name    string
+	Number  group.NodeID
+	Cluster string // random; empty until the node has founded or joined one
+}
+
+func newIdentifier() string { return rand.Text()[:16] }
+
+// loadIdentity reads the identity and restores a bad copy. A store without one gets a new one.
+func loadIdentity(disk files, name string, log *slog.Logger) (identity, error) {
+	var copies []identity
+	for _, file := range identityFiles {
+		var id identity
+		switch b, err := disk.read(file); {
+		case errors.Is(err, fs.ErrNotExist):
+		case errors.Is(err, errDamaged), err == nil && json.Unmarshal(b, &id) != nil:
+			log.Warn("a copy of the node's identity is damaged; without the other copy the node joins as a new one", "file", file)
+		case err != nil:
+			return id, err
+		default:
+			copies = append(copies, id)
+		}
+	}
+	if len(copies) == 0 || copies[0].Name != name && copies[0].Cluster == "" {
+		id := identity{ID: newIdentifier(), Name: name, Number: 1 + mrand.N[group.NodeID](math.MaxUint16)}
+		return id, id.save(disk)
+	}
+	id := copies[0]
+	switch {
+	case id.Name != name:
+		return id, fmt.Errorf("the store belongs to node %q, not %q; set server_name back, or give this node an empty store", id.Name, name)
+	case len(copies) == 1 || copies[1] != id:
+		return id, id.save(disk)
+	}
+	return id, nil
+}
+
+func (id identity) save(disk files) error {
+	b, err := json.Marshal(id)
+	for _, file := range identityFiles {
+		if err == nil {
+			err = disk.write(file, b)
+		}
+	}
+	return err
+}

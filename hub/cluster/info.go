@@ -1,0 +1,131 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+	"petiole/internal/jetstream/api"
+)
+
+// Info describes a stream's replicas, or returns nil if State lacks the stream. Only the leader
+// knows how far the others are. Info asks no other node.
+func (n *Node) Info(account, name string) *api.ClusterInfo {
+	state := n.State()
+	s := state.Stream(account, name)
+	if s == nil {
+		return nil
+	}
+	info := &api.ClusterInfo{Name: n.o.Cluster, Leader: n.leaderOf(s)}
+	if s.Group == 0 {
+		return info
+	}
+	info.RaftGroup = fmt.Sprintf("S-%x", uint64(s.Group))
+	var st group.Status
+	if h := n.local.get(s.Key()); h.group != nil {
+		if st = h.group.Status(); st.Serving {
+			if info.Leader = n.o.Name; !h.since.IsZero() {
+				info.LeaderSince = &h.since
+			}
+		}
+	}
+	info.Replicas = n.followers(state, s.Replicas, info.Leader, st)
+	return info
+}
+
+// MetaInfo describes the meta group. It asks no other node.
+func (n *Node) MetaInfo() *api.MetaClusterInfo {
+	state := n.State()
+	info := &api.MetaClusterInfo{Name: n.o.Cluster, Leader: n.MetaLeader(), Size: len(state.Nodes)}
+	info.Peer = n.dir.contact(info.Leader).Identity
+	if n.host == nil {
+		return info
+	}
+	st := n.member.status()
+	info.QuorumNeeded, info.Pending = len(voters(st))/2+1, int(lag(st.Commit, st.Applied))
+	if st.Serving {
+		info.Replicas = n.followers(state, metaReplicas(state), info.Leader, st)
+	}
+	return info
+}
+
+func metaReplicas(s *meta.State) (list []meta.Replica) {
+	for _, node := range s.Nodes {
+		list = append(list, meta.Replica{Node: node.Name, ID: node.Replica})
+	}
+	return list
+}
+
+func (n *Node) followers(state *meta.State, replicas []meta.Replica, leader string, st group.Status) (list []*api.PeerInfo) {
+	for _, r := range replicas {
+		if r.Node == leader {
+			continue
+		}
+		m := memberOf(st, r.ID)
+		p := &api.PeerInfo{Name: r.Node, Offline: !n.dir.contact(r.Node).stores()}
+		if node := state.Node(r.Node); node != nil {
+			p.Peer = node.Identity
+		}
+		if !m.LastHeard.IsZero() {
+			p.Active = time.Since(m.LastHeard)
+		}
+		if st.Serving {
+			p.Current, p.Lag, p.Pending = m.Current && !p.Offline, lag(st.Commit, m.Match), !m.Voter
+		}
+		list = append(list, p)
+	}
+	slices.SortFunc(list, func(a, b *api.PeerInfo) int { return strings.Compare(a.Name, b.Name) })
+	return list
+}
+
+// memberOf returns a group's member, or the zero value.
+func memberOf(st group.Status, id group.ReplicaID) group.Member {
+	if i := slices.IndexFunc(st.Members, func(m group.Member) bool { return m.Replica == id }); i >= 0 {
+		return st.Members[i]
+	}
+	return group.Member{}
+}
+
+func lag(commit, index uint64) uint64 { return commit - min(commit, index) }
+
+// healthyLag is how many committed entries a healthy replica may have left to apply.
+const healthyLag = 1024
+
+// Health returns nil if the node is a ready member, and all its replicas vote and follow a leader.
+// It asks no other node.
+func (n *Node) Health() error {
+	if n.host == nil {
+		return nil
+	}
+	if problem := *n.member.problem.Load(); problem != "" {
+		return errors.New(problem)
+	}
+	if !n.dir.own().Ready {
+		return errCatchingUp
+	}
+	for s := range n.State().All() {
+		mine := s.On(n.o.Name)
+		if mine == nil || mine.Leaving {
+			continue
+		}
+		var st group.Status
+		h := n.local.get(s.Key())
+		if h.group != nil {
+			st = h.group.Status()
+		}
+		switch {
+		case h.trouble != "":
+			return errors.New(h.trouble)
+		case n.leaderOf(s) == "":
+			return fmt.Errorf("stream %s has no leader", s.Key())
+		case s.Group == 0:
+		case st.Self != mine.ID, st.Leader == 0, st.Lost, st.Damaged, !memberOf(st, st.Self).Voter, lag(st.Commit, st.Applied) > healthyLag:
+			return fmt.Errorf("the replica of stream %s is catching up", s.Key())
+		}
+	}
+	return nil
+}

@@ -1,0 +1,143 @@
+package cluster
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+	"petiole/internal/jetstream"
+)
+
+// holding is what the node has under one stream's name. The zero value is nothing.
+type holding struct {
+	family  group.ID
+	local   bool // a local stream that serves
+	machine *jetstream.Replicated
+	group   *group.Group // the log that drives the machine, or nil
+	id      group.ID     // of that log
+
+	since     time.Time // when this node began to lead
+	confirmed uint64    // the term in which the meta state was last refreshed
+	salvaged  time.Time
+	conflict  bool   // the cluster has refused to adopt the local stream
+	trouble   string // cause and remedy
+}
+
+// inventory lists the node's streams and logs, and tells the directory which of them it leads.
+type inventory struct {
+	dir *directory
+
+	mu       sync.Mutex
+	holdings map[meta.Key]holding
+	keys     map[group.ID]meta.Key   // by family
+	logs     map[group.ID][]group.ID // by family, ascending
+	// For advisories: the streams that it has begun to lead, and since when others lack a leader.
+	elected    map[meta.Key]bool
+	leaderless map[meta.Key]time.Time
+}
+
+func newInventory(dir *directory) *inventory {
+	return &inventory{
+		dir: dir, holdings: map[meta.Key]holding{}, keys: map[group.ID]meta.Key{}, logs: map[group.ID][]group.ID{},
+		elected: map[meta.Key]bool{}, leaderless: map[meta.Key]time.Time{},
+	}
+}
+
+func (v *inventory) get(k meta.Key) holding {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.holdings[k]
+}
+
+func (v *inventory) all() map[meta.Key]holding {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return maps.Clone(v.holdings)
+}
+
+func (v *inventory) keyOf(id group.ID) (meta.Key, bool) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	k, ok := v.keys[meta.Family(id)]
+	return k, ok
+}
+
+// edit changes a holding, and announces its role as it is now.
+func (v *inventory) edit(k meta.Key, change func(*holding)) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	h := v.holdings[k]
+	before := h.family
+	if change(&h); before != h.family {
+		delete(v.keys, before)
+		delete(v.leaderless, k)
+		v.dir.claim(before, lead{})
+	}
+	if h.family != 0 {
+		v.keys[h.family] = k
+		v.announceLocked(k, &h)
+	}
+	if v.holdings[k] = h; h.family == 0 && h.trouble == "" {
+		delete(v.holdings, k)
+	}
+}
+
+func (v *inventory) announceLocked(k meta.Key, h *holding) {
+	var claim lead
+	var st group.Status
+	if h.local {
+		claim.Group = h.family
+	} else if h.group != nil {
+		if st = h.group.Status(); st.Serving {
+			claim = lead{h.id, st.Term}
+		}
+	}
+	if v.dir.claim(h.family, claim) && st.Serving {
+		h.since, v.elected[k] = time.Now().UTC(), true
+	}
+	if h.group == nil || st.Leader != 0 {
+		delete(v.leaderless, k)
+	} else if _, ok := v.leaderless[k]; !ok {
+		v.leaderless[k] = time.Now()
+	}
+}
+
+// takeEvents returns the streams that the node has begun to lead, and those that have had no leader
+// for d. The latter come again after another d.
+func (v *inventory) takeEvents(d time.Duration) (elected, leaderless []meta.Key) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	elected = slices.Collect(maps.Keys(v.elected))
+	clear(v.elected)
+	for k, since := range v.leaderless {
+		if time.Since(since) >= d {
+			leaderless, v.leaderless[k] = append(leaderless, k), time.Now()
+		}
+	}
+	return elected, leaderless
+}
+
+// addLog notes that the host may have a log.
+func (v *inventory) addLog(id group.ID) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	ids := v.logs[meta.Family(id)]
+	if i, ok := slices.BinarySearch(ids, id); !ok {
+		v.logs[meta.Family(id)] = slices.Insert(ids, i, id)
+	}
+}
+
+func (v *inventory) forgetLogs(family group.ID) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	delete(v.logs, family)
+}
+
+func (v *inventory) logsOf(family group.ID) []group.ID {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return slices.Clone(v.logs[family])
+}

@@ -1,0 +1,171 @@
+package cluster
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+	"petiole/internal/jetstream/api"
+	"petiole/storage/replication"
+)
+
+// Leader returns the node that serves a stream, or "". exists says whether State has the stream.
+func (n *Node) Leader(account, name string) (node string, exists bool) {
+	s := n.State().Stream(account, name)
+	if s == nil {
+		return "", false
+	}
+	return n.leaderOf(s), true
+}
+
+func (n *Node) leaderOf(s *meta.Stream) string {
+	node, claim := n.dir.leader(meta.FamilyOf(s.UID))
+	if claim.Group < s.Group || claim.Term == 0 && s.On(node) == nil {
+		return "" // of a group before a recovery, or of a stale local copy
+	}
+	return node
+}
+
+// AwaitLeader waits until a stream has a leader. It asks the meta leader before it returns
+// [api.ErrStreamNotFound].
+func (n *Node) AwaitLeader(ctx context.Context, account, name string) (string, error) {
+	node, exists := n.Leader(account, name)
+	if node != "" {
+		return node, nil
+	}
+	ctx, cancel := bounded(ctx)
+	defer cancel()
+	for synced := false; ; synced = true {
+		err := n.await(ctx, func() bool { node, exists = n.Leader(account, name); return node != "" || !exists })
+		switch {
+		case err != nil || exists:
+			return node, err
+		case synced:
+			return "", api.ErrStreamNotFound
+		}
+		if err := n.Sync(ctx); err != nil {
+			return "", err
+		}
+	}
+}
+
+// MetaLeader returns the node that leads the meta group, or "".
+func (n *Node) MetaLeader() string {
+	name, _ := n.dir.meta()
+	return name
+}
+
+// Members returns the connected nodes that have joined the cluster, this one included. Those that
+// are ready come first.
+func (n *Node) Members() []string {
+	var ready, others []string
+	for _, c := range n.dir.contacts() {
+		switch {
+		case !c.stores() || c.Cluster == "":
+		case c.Ready && !c.Stopping:
+			ready = append(ready, c.name)
+		default:
+			others = append(others, c.name)
+		}
+	}
+	return append(ready, others...)
+}
+
+// stepDown asks a leader to hand over. The zero key means the meta group.
+type stepDown struct {
+	meta.Key
+	Placement *api.Placement
+}
+
+// StepDown moves a stream's leadership to another replica that suits the placement, which may be
+// nil. A stream with one replica keeps its leader.
+func (n *Node) StepDown(ctx context.Context, account, name string, p *api.Placement) error {
+	ctx, cancel := bounded(ctx)
+	defer cancel()
+	k := meta.Key{Account: account, Name: name}
+	if _, err := n.AwaitLeader(ctx, account, name); err != nil {
+		return err
+	}
+	if err := n.stepDown(ctx, stepDown{k, p}, func() string { node, _ := n.Leader(account, name); return node }); err != nil {
+		return err
+	}
+	return n.awaitService(ctx, k)
+}
+
+// MetaStepDown is StepDown for the meta group.
+func (n *Node) MetaStepDown(ctx context.Context, p *api.Placement) error {
+	ctx, cancel := bounded(ctx)
+	defer cancel()
+	return n.stepDown(ctx, stepDown{Placement: p}, n.MetaLeader)
+}
+
+func (n *Node) stepDown(ctx context.Context, req stepDown, leader func() string) error {
+	if err := n.checkCluster(req.Placement); err != nil {
+		return err
+	}
+	for {
+		var old string
+		if err := n.await(ctx, func() bool { old = leader(); return old != "" }); err != nil {
+			return err
+		}
+		switch moved, err := call[bool](ctx, n, old, stepDownService, req); {
+		case moved && err == nil:
+			return n.await(ctx, func() bool { now := leader(); return now != "" && now != old })
+		case err == nil || final(err) != nil:
+			return err
+		case !sleep(ctx, retryPause) || n.ctx.Err() != nil:
+			return api.ErrClusterNotAvail
+		}
+	}
+}
+
+func (n *Node) serveStepDown(ctx context.Context, _ string, req stepDown) (moved bool, _ error) {
+	var g *group.Group
+	var want []group.ReplicaID
+	state, p := n.State(), req.Placement
+	if s := state.Stream(req.Account, req.Name); s != nil {
+		g, want = n.local.get(req.Key).group, s.Voters()
+	} else if seat := n.member.seat.Load(); req.Name == "" && seat != nil {
+		g, want = seat.Group, state.Voters(seat.id)
+	}
+	switch {
+	case p != nil && p.Preferred == n.o.Name:
+		return false, meta.NoPeers("the preferred server already leads")
+	case len(want) == 1 && (p == nil || p.Preferred == ""):
+		return false, nil
+	case len(want) == 1:
+		return false, meta.NoPeers("there is no other replica")
+	case g == nil:
+		return false, replication.ErrNotLeader
+	}
+	var to []group.ReplicaID
+	var st group.Status
+	n.linger(ctx, courtesy, func() bool { // a new leader has yet to hear from its followers
+		st = g.Status()
+		to = successors(state, st, want, p)
+		return len(to) > 0 || !st.Serving
+	})
+	switch {
+	case !st.Serving:
+		return false, replication.ErrNotLeader
+	case len(to) == 0:
+		return false, meta.NoPeers("no current replica suits the request")
+	}
+	return true, g.Transfer(ctx, to[rand.N(len(to))])
+}
+
+// successors returns the wanted voters that could lead now. p may be nil.
+func successors(s *meta.State, st group.Status, want []group.ReplicaID, p *api.Placement) (ids []group.ReplicaID) {
+	for _, m := range st.Members {
+		node := s.Numbered(m.Replica.Node())
+		if m.Replica == st.Self || !m.Voter || !m.Current || !slices.Contains(want, m.Replica) || !node.Accepts() {
+			continue
+		}
+		if p == nil || node.Mismatch(p.Tags) == "" && (p.Preferred == "" || p.Preferred == node.Name) {
+			ids = append(ids, m.Replica)
+		}
+	}
+	return ids
+}

@@ -1,0 +1,190 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"petiole/hub/meta"
+	"petiole/storage/replication"
+)
+
+const (
+	stateFile = "state"
+	saveDelay = time.Second
+)
+
+// machine drives a [meta.Machine] from the meta group's log, and keeps its state in one file.
+type machine struct {
+	disk     files
+	onChange func(keys []meta.Key, all bool)
+
+	core         *meta.Machine // used by Apply and Install only
+	state, saved atomic.Pointer[meta.State]
+	term         atomic.Uint64 // in which it leads, or 0
+	unsaved      chan struct{}
+	writing      chan struct{} // a semaphore for the file
+}
+
+// outcome is the tag of a proposal. It is closed without a value if the proposal is lost.
+type outcome chan metaAnswer
+
+func newMachine(disk files, onChange func([]meta.Key, bool)) *machine {
+	m := &machine{disk: disk, onChange: onChange, unsaved: make(chan struct{}, 1), writing: make(chan struct{}, 1)}
+	m.reset(new(meta.State))
+	return m
+}
+
+func (m *machine) reset(s *meta.State) {
+	m.core = meta.NewMachine(s)
+	m.state.Store(s)
+	m.saved.Store(s)
+}
+
+// load reads the saved state. Without one the machine starts empty, and the log or a snapshot
+// brings it back.
+func (m *machine) load(log *slog.Logger) error {
+	b, err := m.disk.read(stateFile)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case errors.Is(err, errDamaged):
+		log.Warn("the saved list of nodes and streams is damaged; it is rebuilt from the log or another node", "err", err)
+		return nil
+	case err != nil:
+		return err
+	}
+	s, err := meta.Decode(b)
+	if err == nil {
+		m.reset(s)
+	}
+	return err
+}
+
+func (m *machine) Applied() (uint64, error) { return m.state.Load().Index, nil }
+func (m *machine) Saved() uint64            { return m.saved.Load().Index }
+func (m *machine) Busy() bool               { return false }
+func (m *machine) Lead(term uint64)         { m.term.Store(term) }
+func (m *machine) Follow()                  { m.term.Store(0) }
+
+func (m *machine) Lose(tag any, _ replication.Fate) {
+	if c, ok := tag.(outcome); ok {
+		close(c)
+	}
+}
+
+func (m *machine) Apply(entries []replication.Entry) (err error) {
+	for _, e := range entries {
+		var results []meta.Result
+		if err == nil && len(e.Commands) > 0 {
+			results, err = m.apply(e)
+		}
+		for i, tag := range e.Tags {
+			if c, ok := tag.(outcome); ok && err == nil {
+				c <- metaAnswer{Index: e.Index, Result: results[i]}
+			} else {
+				m.Lose(tag, replication.Unknown)
+			}
+		}
+	}
+	return err
+}
+
+// apply publishes the state only after the whole entry, so that its index names it.
+func (m *machine) apply(e replication.Entry) (results []meta.Result, _ error) {
+	before := m.state.Load()
+	var changed []meta.Key
+	for _, command := range e.Commands {
+		res, keys, err := m.core.Apply(e.Index, command)
+		if err != nil {
+			m.core = meta.NewMachine(before)
+			return nil, err
+		}
+		results, changed = append(results, res), append(changed, keys...)
+	}
+	m.state.Store(m.core.State())
+	m.onChange(changed, !slices.Equal(before.Nodes, m.core.State().Nodes))
+	poke(m.unsaved)
+	return results, nil
+}
+
+func (m *machine) Save() error {
+	m.writing <- struct{}{}
+	defer func() { <-m.writing }()
+	s := m.state.Load()
+	if s == m.saved.Load() {
+		return nil
+	}
+	b, err := s.Encode()
+	if err == nil {
+		err = m.disk.write(stateFile, b)
+	}
+	if err == nil {
+		m.saved.Store(s)
+	}
+	return err
+}
+
+// autosave saves soon after changes, because a node that restarts alone cannot tell whether its
+// last entries are committed. It takes a twentieth of the time at most.
+func (m *machine) autosave(ctx context.Context) {
+	for delay := saveDelay; ; {
+		select {
+		case <-m.unsaved:
+		case <-ctx.Done():
+		}
+		if !sleep(ctx, delay) {
+			return
+		}
+		start := time.Now()
+		_ = m.Save() // a failure has ended the node, and with a full disk the log keeps the entries
+		delay = max(saveDelay, 20*time.Since(start))
+	}
+}
+
+func (m *machine) Ship(_ context.Context, w io.Writer) (uint64, error) {
+	s := m.state.Load()
+	b, err := s.Encode()
+	if err == nil {
+		_, err = w.Write(seal(b))
+	}
+	return s.Index, err
+}
+
+func (m *machine) Receive(_ context.Context, r io.Reader) (replication.Snapshot, error) {
+	b, err := unseal(r)
+	if err != nil {
+		return nil, err
+	}
+	s, err := meta.Decode(b)
+	if err != nil {
+		return nil, err
+	}
+	return &snapshot{m, s, b}, nil
+}
+
+// snapshot is a received state. It is small, and waits in memory.
+type snapshot struct {
+	m       *machine
+	state   *meta.State
+	encoded []byte
+}
+
+func (s *snapshot) Index() uint64  { return s.state.Index }
+func (s *snapshot) Discard() error { return nil }
+
+func (s *snapshot) Install() error {
+	s.m.writing <- struct{}{}
+	defer func() { <-s.m.writing }()
+	if err := s.m.disk.write(stateFile, s.encoded); err != nil {
+		return err
+	}
+	s.m.reset(s.state)
+	s.m.onChange(nil, true)
+	return nil
+}

@@ -1,0 +1,325 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+)
+
+// patience is how long a state may last before it counts as a problem.
+const patience = 3 * time.Second
+
+// seat is this node's replica of the meta group.
+type seat struct {
+	*group.Group
+	id     group.ID
+	joined bool // in this run
+	// current says that the state has caught up with a leader in this run. Before that it may be
+	// older than what the node has acted on.
+	current atomic.Bool
+}
+
+// membership founds or joins the cluster, and keeps the node's seat in the meta group.
+type membership struct {
+	n       *Node
+	disk    files
+	seat    atomic.Pointer[seat]
+	problem atomic.Pointer[string] // why the node is not ready
+	claimMu sync.Mutex             // orders announcements
+
+	busy     chan struct{} // a semaphore for the fields below and for changing seats
+	id       identity
+	admitted uint64    // the index of this seat's admission in this run, or 0
+	heard    time.Time // when the seat last had a leader, or was admitted
+	since    time.Time // of the problem; zero once it is logged
+}
+
+func openMembership(n *Node, disk files, id identity) (*membership, error) {
+	m := &membership{n: n, disk: disk, id: id, busy: make(chan struct{}, 1)}
+	m.problem.Store(new(""))
+	known := n.host.Replicas()
+	slices.SortFunc(known, func(a, b group.Known) int { return cmp.Compare(b.Group, a.Group) })
+	for _, k := range known {
+		if meta.Family(k.Group) != group.Meta {
+			continue
+		}
+		if m.seat.Load() == nil && id.Cluster != "" && k.Replica.Node() == id.Number {
+			m.seat.Store(&seat{Group: n.host.Group(k.Group), id: k.Group})
+		} else if err := n.host.Remove(k.Group); err != nil { // left by a crash or another identity
+			return nil, err
+		}
+	}
+	m.show()
+	return m, nil
+}
+
+func (m *membership) start() {
+	if s := m.seat.Load(); s != nil {
+		s.Start(m.n.machine)
+	}
+	if m.n.State().Node(m.id.Name) != nil {
+		m.n.markReady()
+	}
+	m.n.whenever(func() {
+		m.busy <- struct{}{}
+		err := m.advance()
+		m.note(err)
+		<-m.busy
+		if final(err) != nil { // each refusal is a command in the log
+			sleep(m.n.ctx, patience)
+		}
+	})
+}
+
+// show puts the identity and a new seat on the card.
+func (m *membership) show() {
+	m.n.dir.edit(func(c *card) {
+		c.Identity, c.Cluster, c.Number, c.Ready = m.id.ID, m.id.Cluster, m.id.Number, false
+		if s := m.seat.Load(); s != nil {
+			c.Group = s.id
+		}
+	})
+}
+
+// status returns the seat's status, or the zero value.
+func (m *membership) status() group.Status {
+	if s := m.seat.Load(); s != nil {
+		return s.Status()
+	}
+	return group.Status{}
+}
+
+// announce tells the directory whether this node leads the meta group.
+func (m *membership) announce() {
+	m.claimMu.Lock()
+	defer m.claimMu.Unlock()
+	var l lead
+	if s := m.seat.Load(); s != nil {
+		if st := s.Status(); st.Serving {
+			l = lead{s.id, st.Term}
+		}
+	}
+	m.n.dir.claim(group.Meta, l)
+	m.n.changes.raise()
+}
+
+// entry returns the node's entry in a state that it may act on, or nil.
+func (m *membership) entry() (*meta.State, *meta.Node) {
+	seat := m.seat.Load()
+	if seat == nil || !seat.current.Load() {
+		return m.n.State(), nil
+	}
+	s := m.n.State()
+	if me := s.Node(m.n.o.Name); me != nil && me.Replica == seat.Self() {
+		return s, me
+	}
+	return s, nil
+}
+
+// removed reports whether the cluster has removed this node's identity.
+func (n *Node) removed() bool {
+	own := n.dir.own()
+	return slices.Contains(n.State().Removed, own.Identity) && own.Group >= n.dir.newest() ||
+		slices.ContainsFunc(n.dir.contacts(), func(c contact) bool { return c.refuses && c.stores() })
+}
+
+var (
+	errRemoved      = errors.New("this node was removed from the cluster; stop it, or " + rejoin)
+	errNoMetaLeader = errors.New("the cluster has no meta leader; start a majority of its nodes")
+	errCatchingUp   = errors.New("this node is catching up with the meta leader")
+)
+
+// advance takes the next step towards being a ready member, and says why the node is none yet.
+func (m *membership) advance() error {
+	n, s, st := m.n, m.seat.Load(), m.status()
+	usable := s != nil && !st.Lost && s.id >= n.dir.newest()
+	removed := n.removed()
+	if s != nil && (!usable || removed) {
+		s.current.Store(false)
+		m.show()
+	}
+	if st.Leader != 0 || n.MetaLeader() == "" {
+		m.heard = time.Now()
+	}
+	switch {
+	case removed:
+		return errRemoved
+	case n.MetaLeader() == "" && m.id.Cluster == "":
+		return m.found()
+	case n.MetaLeader() == "":
+		return errNoMetaLeader
+	case !usable:
+		return cmp.Or(m.admit(n.dir.newest(), group.NewReplicaID(m.id.Number)), errCatchingUp)
+	case m.admitted == 0 || time.Since(m.heard) > patience: // the group may have dropped the seat
+		return cmp.Or(m.admit(s.id, s.Self()), errCatchingUp)
+	case st.Damaged || n.State().Index < m.admitted:
+		return errCatchingUp
+	}
+	if me := n.State().Node(m.id.Name); me == nil || me.Replica != s.Self() || !me.Equal(m.profile()) {
+		return m.admit(s.id, s.Self())
+	}
+	if !s.current.Swap(true) {
+		n.local.markAll()
+		n.changes.raise()
+	}
+	votes := !st.Changing && slices.Contains(voters(st), s.Self())
+	if own := n.dir.own(); !own.Ready && (own.Adopting || s.joined && !votes) {
+		return errCatchingUp
+	}
+	n.dir.edit(func(c *card) { c.Ready = true })
+	if n.assembled() {
+		n.markReady()
+	}
+	return nil
+}
+
+// note records the problem, and logs it if it lasts.
+func (m *membership) note(err error) {
+	text := ""
+	if err != nil {
+		text = err.Error()
+	}
+	if *m.problem.Swap(&text) != text {
+		m.since = time.Now()
+	}
+	if err != nil && m.n.ctx.Err() == nil && !m.since.IsZero() && time.Since(m.since) >= patience {
+		m.since = time.Time{}
+		m.n.log.Warn("JetStream waits for the cluster", "reason", text)
+	}
+}
+
+func (m *membership) profile() *meta.Profile {
+	quota := m.n.o.Engine.Tenants().Quota
+	memory, _ := quota.Bounds(true)
+	store, _ := quota.Bounds(false)
+	return &meta.Profile{
+		Name: m.id.Name, Identity: m.id.ID, Version: meta.Version, Tags: m.n.o.Tags,
+		MaxMemory: max(memory, 0), MaxStore: max(store, 0),
+	}
+}
+
+// found makes this node the only voter of a new cluster. The identity comes last, so a crash
+// before it leaves nothing that counts.
+func (m *membership) found() error {
+	n := m.n
+	n.announceFounders()
+	if why := obstacle(m.id.Name, n.dir.contacts()); why != "" {
+		return errors.New("the cluster is not founded: " + why)
+	}
+	if self := group.NewReplicaID(m.id.Number); n.host.Group(group.Meta) == nil {
+		if err := n.host.Create(group.Meta, self, []group.ReplicaID{self}, 1); err != nil {
+			return err
+		}
+	}
+	if err := m.belong(newIdentifier(), m.id.Number); err != nil {
+		return err
+	}
+	n.log.Info("this node has founded the cluster", "cluster", n.o.Cluster, "founders", n.dir.own().Founders, "number", m.id.Number)
+	m.sit(group.Meta, false)
+	return errCatchingUp
+}
+
+// admit asks the meta leader to list the node with a replica, and joins if that is a new one.
+func (m *membership) admit(id group.ID, replica group.ReplicaID) error {
+	n := m.n
+	ctx, cancel := bounded(n.ctx)
+	defer cancel()
+	answer, err := n.askMeta(ctx, id, &meta.Command{Admit: &meta.Admit{Profile: *m.profile(), Group: id, Replica: replica}})
+	if err != nil {
+		return err
+	}
+	if answer.Result.Err != nil {
+		return answer.Result.Err
+	}
+	if s := m.seat.Load(); s == nil || s.Self() != answer.Result.Replica {
+		if err := m.join(answer.Cluster, id, answer.Result.Replica); err != nil {
+			return err
+		}
+	}
+	m.admitted, m.heard = answer.Index, time.Now()
+	n.changes.raise()
+	return nil
+}
+
+func (m *membership) join(cluster string, id group.ID, replica group.ReplicaID) error {
+	if err := m.belong(cluster, replica.Node()); err != nil {
+		return err
+	}
+	if old := m.seat.Load(); old != nil && old.id != id {
+		if err := m.n.host.Remove(old.id); err != nil {
+			return err
+		}
+	}
+	if err := m.n.host.Join(id, replica); err != nil {
+		return err
+	}
+	m.n.log.Info("this node joins the cluster", "cluster", m.n.o.Cluster, "number", replica.Node())
+	m.sit(id, true)
+	return nil
+}
+
+func (m *membership) belong(cluster string, number group.NodeID) error {
+	id := m.id
+	if id.Cluster, id.Number = cluster, number; id == m.id {
+		return nil
+	}
+	if err := id.save(m.disk); err != nil {
+		return err
+	}
+	m.id = id
+	return nil
+}
+
+// sit starts the node's new replica of a meta group.
+func (m *membership) sit(id group.ID, joined bool) {
+	s := &seat{Group: m.n.host.Group(id), id: id, joined: joined}
+	m.admitted = 0
+	m.seat.Store(s)
+	m.show()
+	m.n.review()
+	s.Start(m.n.machine)
+	m.announce()
+}
+
+// recover makes this node the only voter of the next meta group.
+func (m *membership) recover(ctx context.Context) error {
+	select {
+	case m.busy <- struct{}{}:
+		defer func() { <-m.busy }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	n := m.n
+	id, self := meta.NextMetaGroup(n.dir.newest(), m.id.Number), group.NewReplicaID(m.id.Number)
+	var err error
+	if old := m.seat.Load(); old != nil {
+		err = n.host.Recover(old.id, id, self)
+	} else {
+		err = n.host.Create(id, self, []group.ReplicaID{self}, n.State().Index)
+	}
+	if err == nil {
+		m.sit(id, false)
+	}
+	return err
+}
+
+func voters(st group.Status) (ids []group.ReplicaID) {
+	for _, m := range st.Members {
+		if m.Voter {
+			ids = append(ids, m.Replica)
+		}
+	}
+	return ids
+}
+
+// reached reports whether a group has exactly the wanted voters, for good.
+func reached(st group.Status, want []group.ReplicaID) bool {
+	return !st.Changing && slices.Equal(voters(st), slices.Sorted(slices.Values(want)))
+}

@@ -1,0 +1,112 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"petiole/hub/group"
+	"petiole/hub/mesh"
+	"petiole/internal/jetstream/api"
+)
+
+// news is a node's answer to a long poll. The mesh delivers it behind that node's interest, so
+// whoever knows a leader also knows its subjects.
+type news struct {
+	Seq     uint64
+	Card    card
+	Whole   bool              `json:",omitempty"` // Leads has all claims, not only the changed ones
+	Leads   map[group.ID]lead `json:",omitempty"`
+	Usage   map[string]octets `json:",omitempty"`
+	Refused bool              `json:",omitempty"` // the asking node was removed
+}
+
+// Hello returns what the mesh tells a node that connects.
+func (n *Node) Hello() []byte {
+	b, _ := json.Marshal(n.dir.own()) // strings and numbers
+	return b
+}
+
+func (n *Node) peerChanged(p mesh.Peer, up bool) {
+	n.dir.remove(p.Name)
+	if up {
+		ctx, cancel := context.WithCancel(n.ctx)
+		l := &listing{contact: contact{name: p.Name, changed: time.Now()}, leads: map[group.ID]lead{}, cancel: cancel}
+		if json.Unmarshal(p.Hello, &l.card) != nil {
+			l.card = card{} // of version 0, which is refused
+		}
+		n.dir.add(l, func() { n.wg.Go(func() { n.poll(ctx, l) }) })
+	}
+	n.review()
+	n.changes.raise()
+}
+
+// review brings routes and the meta leader up to date.
+func (n *Node) review() {
+	var voting []group.NodeID
+	if len(n.State().Removed) > 0 {
+		for _, m := range n.member.status().Members {
+			voting = append(voting, m.Replica.Node())
+		}
+	}
+	refused, down := n.dir.review(n.State, voting)
+	for _, c := range refused {
+		n.log.Warn("a connected node takes no part in JetStream", "name", c.name, "reason", c.objection)
+	}
+	for _, number := range down {
+		n.host.NodeDown(number)
+	}
+}
+
+// poll follows a node's news while it is connected.
+func (n *Node) poll(ctx context.Context, l *listing) {
+	for seq := uint64(0); ctx.Err() == nil; {
+		in, err := call[news](ctx, n, l.name, newsService, seq)
+		if err != nil {
+			sleep(ctx, tick)
+			continue
+		}
+		seq = in.Seq
+		n.dir.hear(l, &in)
+	}
+}
+
+func (n *Node) serveNews(ctx context.Context, from string, seq uint64) (*news, error) {
+	for {
+		out, fresh := n.dir.since(seq)
+		if out != nil {
+			c := n.dir.contact(from)
+			out.Refused = c.objection != "" && slices.Contains(n.State().Removed, c.Identity)
+			return out, nil
+		}
+		select {
+		case <-fresh:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-n.ctx.Done():
+			return nil, api.ErrClusterNotAvail
+		}
+	}
+}
+
+// shareUsage makes each account's limits count its octets on all connected nodes.
+func (n *Node) shareUsage() {
+	tenants := n.o.Engine.Tenants()
+	names, own := tenants.Names(), map[string]octets{}
+	for _, name := range names {
+		if n.State().Usage(name).Streams == 0 {
+			continue
+		}
+		if memory, store := tenants.Get(name).Used(); memory != 0 || store != 0 {
+			own[name] = octets{memory, store}
+		}
+	}
+	others := n.dir.exchangeUsage(own)
+	for _, name := range names {
+		if u := others[name]; u != n.remote[name] {
+			tenants.Get(name).SetRemote(u.Memory, u.Store)
+			n.remote[name] = u
+		}
+	}
+}

@@ -1,0 +1,314 @@
+// Package cluster makes several hubs one. It keeps this node's replica of the meta state, and makes
+// the local store agree with that state. README.md explains the protocols.
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unicode/utf8"
+
+	"petiole/hub/group"
+	"petiole/hub/mesh"
+	"petiole/hub/meta"
+	"petiole/internal/broker"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/storage/vfs"
+)
+
+const (
+	tick        = 250 * time.Millisecond // between looks at what signals no change
+	retryPause  = 20 * time.Millisecond  // before a call is repeated
+	callTimeout = 10 * time.Second       // of an operation whose context has no deadline
+	// courtesy bounds a wait that only spares clients a surprise, so that one silent node does not
+	// fail their request.
+	courtesy = time.Second
+)
+
+// Options configures a node. Name is required, and so is Dir if there is an Engine.
+type Options struct {
+	FS      vfs.FS // default vfs.OS
+	Dir     string // STORE/cluster
+	Name    string // of the server
+	Cluster string
+	// Nodes names the founders. By default they are the nodes that the routes reach.
+	Nodes []string
+	Tags  []string
+	// UniqueTag is a prefix. The nodes of a stream need different tags that begin with it.
+	UniqueTag string
+	// Engine is nil on a node without JetStream, which stores nothing and is no member.
+	Engine *jetstream.Engine
+	// System returns the account that gets copies of advisories, or nil. It is optional.
+	System func() *broker.Account
+	Log    *slog.Logger
+	// OnFail is called when a write or sync has failed. The process has to end.
+	OnFail func(error)
+	// Host tunes the replicated log by Budget, SegmentSize, KeepFree and Full.
+	Host group.Options
+}
+
+// Node is this server's part in the cluster. Its operations work on any member. They return an
+// [*api.Error]; after [api.ErrClusterNotAvail] the outcome is unknown.
+type Node struct {
+	o       Options
+	log     *slog.Logger
+	changes *signal
+	dir     *directory
+	machine *machine
+	net     transport
+	remote  map[string]octets // as last given to the accounts; owned by shareUsage
+
+	// Nil without an engine.
+	host   *group.Host
+	member *membership
+	local  *reconciler
+
+	opened    atomic.Bool // the fields above are set
+	ready     chan struct{}
+	markReady func()
+	ctx       context.Context
+	cancel    context.CancelFunc
+	wg        sync.WaitGroup
+}
+
+// Open reads the node's identity, its meta state and its replicated log.
+func Open(o Options) (*Node, error) {
+	if o.FS == nil {
+		o.FS = vfs.OS
+	}
+	if o.Log == nil {
+		o.Log = slog.New(slog.DiscardHandler)
+	}
+	if o.OnFail == nil {
+		o.OnFail = func(error) {}
+	}
+	n := &Node{o: o, log: o.Log, changes: newSignal(), remote: map[string]octets{}, ready: make(chan struct{})}
+	n.ctx, n.cancel = context.WithCancel(context.Background())
+	n.markReady = sync.OnceFunc(func() { close(n.ready) })
+	n.dir = newDirectory(o.Name, n.changes.raise)
+	n.net.dir = n.dir
+	disk := files{o.FS, o.Dir, o.OnFail}
+	n.machine = newMachine(disk, n.stateChanged)
+	if o.Engine == nil {
+		n.markReady()
+		return n, nil
+	}
+	if err := n.openStore(disk); err != nil {
+		n.cancel()
+		return nil, fmt.Errorf("open the cluster's state in %s: %w", o.Dir, err)
+	}
+	n.opened.Store(true)
+	return n, nil
+}
+
+func (n *Node) openStore(disk files) error {
+	if err := disk.fs.MkdirAll(disk.dir); err != nil {
+		return err
+	}
+	id, err := loadIdentity(disk, n.o.Name, n.log)
+	if err != nil {
+		return err
+	}
+	if id.Cluster == "" {
+		err = disk.remove(stateFile) // of an earlier identity
+	} else {
+		err = n.machine.load(n.log)
+	}
+	if err != nil {
+		return err
+	}
+	ho := n.o.Host
+	ho.FS, ho.Dir, ho.Transport, ho.Log, ho.OnFail, ho.OnChange = disk.fs, disk.dir, &n.net, n.log, n.o.OnFail, n.groupChanged
+	if ho.Full == nil {
+		ho.Full = n.o.Engine.Full
+	}
+	if n.host, err = group.Open(ho); err != nil {
+		return err
+	}
+	if n.member, err = openMembership(n, disk, id); err != nil {
+		return errors.Join(err, n.host.Close())
+	}
+	n.local = newReconciler(n)
+	return nil
+}
+
+// Start registers the node with a mesh that has not started yet, and starts the replicas on disk.
+// They serve as soon as their own groups have a majority.
+func (n *Node) Start(m *mesh.Mesh) {
+	n.net.mesh.Store(m)
+	m.Watch(n.peerChanged)
+	serve(m, newsService, n.serveNews)
+	n.wg.Go(func() { n.changes.run(n.ctx, n.review) })
+	n.every(tick, n.announceFounders)
+	if n.host == nil {
+		return
+	}
+	n.net.receive(n.host)
+	serve(m, metaService, trusting(n, n.serveMeta))
+	serve(m, settleService, trusting(n, n.serveSettle))
+	serve(m, stepDownService, trusting(n, n.serveStepDown))
+	serve(m, reportService, trusting(n, n.serveReport))
+	serve(m, digestService, trusting(n, n.serveDigest))
+	n.local.start()
+	n.member.start()
+	n.whenever((&steward{n: n}).work)
+	n.every(tick, (&advisor{n: n}).work)
+	n.every(tick, n.shareUsage)
+	n.wg.Go(func() { n.machine.autosave(n.ctx) })
+}
+
+// Leave hands over all leaderships before a stop. New replicas go to other nodes if possible.
+func (n *Node) Leave(ctx context.Context) error {
+	if n.host == nil {
+		return nil
+	}
+	n.dir.edit(func(c *card) { c.Stopping = true })
+	return n.host.HandOver(ctx)
+}
+
+// Close stops the node without a hand-over. The engine is closed after it.
+func (n *Node) Close() error {
+	if !n.dir.close() {
+		return nil
+	}
+	n.cancel()
+	if n.host == nil {
+		n.wg.Wait()
+		return nil
+	}
+	err := n.host.Close() // ends the waits for proposals
+	n.wg.Wait()
+	if err == nil {
+		if err = n.machine.Save(); vfs.IsNoSpace(err) {
+			return nil // the log has the rest
+		}
+	}
+	return err
+}
+
+// Ready is closed once the node is a member and has a state, which may come from its disk.
+func (n *Node) Ready() <-chan struct{} { return n.ready }
+
+// State returns the meta state as this node has it. It is empty before the node has joined.
+func (n *Node) State() *meta.State { return n.machine.state.Load() }
+
+// Host returns the node's replicated groups, or nil without an engine.
+func (n *Node) Host() *group.Host { return n.host }
+
+// Watch calls fn after the state, the leaders or the connected nodes have changed. One call may
+// stand for many changes. fn must not block.
+func (n *Node) Watch(fn func()) (cancel func()) { return n.changes.watch(fn) }
+
+// Value returns a value and its revision, which is 0 if there is none.
+func (n *Node) Value(key string) (value []byte, rev uint64) {
+	v := n.State().Value(key)
+	return v.Data, v.Rev
+}
+
+// Values yields the values whose keys have the prefix, all from one state.
+func (n *Node) Values(prefix string) iter.Seq2[string, meta.Value] { return n.State().Values(prefix) }
+
+// Put makes all changes, or none with [meta.ErrRevision]. State has the outcome when it returns.
+func (n *Node) Put(ctx context.Context, changes ...meta.Change) error {
+	if len(changes) == 0 {
+		return nil
+	}
+	for _, c := range changes {
+		if !utf8.ValidString(c.Key) {
+			return api.ErrBadRequest
+		}
+	}
+	res, err := n.propose(ctx, meta.Command{Put: changes})
+	if err == nil && res.Stale {
+		return meta.ErrRevision
+	}
+	return err
+}
+
+// stateChanged is called by the machine. With all, any stream may have changed.
+func (n *Node) stateChanged(keys []meta.Key, all bool) {
+	if all {
+		n.local.markAll()
+	}
+	n.local.queue.add(keys...)
+	n.changes.raise()
+}
+
+func (n *Node) groupChanged(id group.ID) {
+	switch {
+	case !n.opened.Load(): // Start looks at all groups
+	case meta.Family(id) == group.Meta:
+		n.member.announce()
+	default:
+		n.local.groupChanged(id)
+	}
+}
+
+// every calls fn at intervals until Close.
+func (n *Node) every(d time.Duration, fn func()) {
+	n.wg.Go(func() {
+		for fn(); sleep(n.ctx, d); {
+			fn()
+		}
+	})
+}
+
+// whenever calls fn after each change and each tick until Close.
+func (n *Node) whenever(fn func()) {
+	n.wg.Go(func() {
+		_ = n.await(n.ctx, func() bool { fn(); return false }) // ends with n.ctx
+	})
+}
+
+// await waits until done reports true. It asks after each change and each tick.
+func (n *Node) await(ctx context.Context, done func() bool) error {
+	var ticks <-chan time.Time
+	for {
+		next := n.changes.next()
+		if done() {
+			return nil
+		}
+		if ticks == nil {
+			ticks = time.Tick(tick)
+		}
+		select {
+		case <-next:
+		case <-ticks:
+		case <-ctx.Done():
+		case <-n.ctx.Done():
+		}
+		if ctx.Err() != nil || n.ctx.Err() != nil {
+			return api.ErrClusterNotAvail
+		}
+	}
+}
+
+// linger is await for at most d, and reports whether done held.
+func (n *Node) linger(ctx context.Context, d time.Duration, done func() bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	defer cancel()
+	return n.await(ctx, done) == nil
+}
+
+// bounded gives ctx a deadline if it has none.
+func bounded(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, callTimeout)
+}
+
+// sleep reports whether d passed before ctx ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}

@@ -1,0 +1,199 @@
+package cluster
+
+import (
+	"slices"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+)
+
+// kind says what the engine has under a stream's name.
+type kind uint8
+
+const (
+	absent     kind = iota
+	local           // a stream without a group
+	offline         // a local stream under repair, whose UID is unknown
+	replicated      // the machine of a replica
+)
+
+// facts are all that the next step for one stream's name depends on.
+type facts struct {
+	// From the meta state. Only me is never nil.
+	me        *meta.Node
+	stream    *meta.Stream
+	tombstone *meta.Tombstone
+
+	// From the engine.
+	kind    kind
+	uid     [16]byte
+	drifted bool // it serves with another configuration than the listed one
+
+	// From the host: the newest log of the stream or 0, its status, and an older log or 0.
+	log, older group.ID
+	status     group.Status
+	started    bool
+
+	led       bool // some node leads the listed group
+	confirmed bool // the meta state was read after this node's leadership began
+}
+
+// action is one durable step, or a verdict. A crash may follow any step.
+type action string
+
+const (
+	// Verdicts.
+	rest  action = "rest"
+	wait  action = "wait"  // for another node or a repair
+	stray action = "stray" // the node has a replica that the meta state does not describe
+	gone  action = "gone"  // the node should have the only copy, and has none
+
+	// Steps on the store.
+	bury          action = "bury"           // remove what the tombstone names, and report that
+	createLocal   action = "create local"   // make an empty local stream
+	createMachine action = "create machine" // make an empty machine
+	replicate     action = "replicate"      // turn the local stream into a machine
+	foundLog      action = "found log"      // make a founder's log
+	recoverLog    action = "recover log"    // carry the log over into the recovered group
+	joinLog       action = "join log"       // make an empty log, which fetches a snapshot
+	dropOlder     action = "drop older"     // remove the log of an earlier group
+	start         action = "start"
+
+	// Steps that ask the meta leader.
+	adopt   action = "adopt"   // list the local stream
+	disown  action = "disown"  // report a copy that is not wanted
+	replace action = "replace" // ask for a new replica id
+	salvage action = "salvage" // recover the only replica, which is damaged
+	settle  action = "settle"  // report that the local stream exists
+
+	// Steps of a stream's leader.
+	refresh   action = "refresh"   // catch up with the meta state
+	configure action = "configure" // make the stream and its entry agree
+	steer     action = "steer"     // move the group towards the wanted members, and report when it has them
+	handOver  action = "hand over"
+)
+
+// plan returns the next step towards what the meta state wants. Only bury removes messages.
+func plan(f *facts) action {
+	s := f.stream
+	foreign := f.kind != absent && (s == nil || f.kind != offline && f.uid != s.UID)
+	switch {
+	case f.tombstone != nil:
+		return bury
+	case foreign:
+		return planUnlisted(f)
+	case s == nil:
+		return rest
+	}
+	mine := s.On(f.me.Name)
+	switch {
+	case mine == nil && f.kind == absent:
+		return rest
+	case mine == nil && s.Group == 0, f.kind == offline:
+		return planUnlisted(f)
+	case s.Group == 0:
+		return planLocal(f)
+	case f.log > s.Group: // the meta state was recovered from an old copy
+		return stray
+	case mine == nil:
+		return whenLed(f, disown)
+	case f.log == s.Group && f.status.Self == mine.ID && mine.ID.Node() == f.me.Number() && !f.status.Lost:
+		return planMember(f)
+	}
+	return planNewReplica(f, mine)
+}
+
+func planUnlisted(f *facts) action {
+	switch f.kind {
+	case local:
+		return adopt
+	case replicated:
+		return stray
+	}
+	return wait
+}
+
+func planLocal(f *facts) action {
+	switch {
+	case f.kind == replicated:
+		return stray
+	case f.kind == absent && f.stream.Settled:
+		return gone
+	case f.kind == absent:
+		return createLocal
+	case !f.stream.Settled:
+		return settle
+	case f.stream.Pending || f.drifted:
+		return configure
+	}
+	return rest
+}
+
+// planNewReplica plans for a listed replica that has no sound log here.
+func planNewReplica(f *facts, mine *meta.Replica) action {
+	s := f.stream
+	// A replica is created once: made anew, it would vote as if it had acknowledged nothing. The
+	// host has forgotten no replica since me.Since, so a later one that it lacks never existed.
+	unborn := mine.Born > f.me.Since && f.status.Self != mine.ID
+	founder := unborn && slices.Contains(s.Founders, mine.ID)
+	switch {
+	case founder && f.kind == local:
+		return replicate
+	case founder && f.kind == absent && s.Blank:
+		return createMachine
+	case founder && f.kind == absent:
+		return gone
+	case founder && f.log != 0:
+		return recoverLog
+	case founder:
+		return foundLog
+	case mine.Leaving:
+		return rest
+	case !unborn:
+		return whenLed(f, replace)
+	case f.kind == absent && f.log == 0:
+		return joinLog
+	}
+	return whenLed(f, joinLog)
+}
+
+// whenLed delays a step that gives up a copy. Without a leader an operator may need that copy.
+func whenLed(f *facts, a action) action {
+	if f.led {
+		return a
+	}
+	return wait
+}
+
+// planMember plans for a replica whose log is the listed one.
+func planMember(f *facts) action {
+	s, st := f.stream, f.status
+	switch {
+	case f.older != 0:
+		return dropOlder
+	case f.kind == absent && alone(st):
+		return gone
+	case f.kind == absent:
+		return createMachine
+	case f.kind == local:
+		return replicate
+	case !f.started:
+		return start
+	case st.Damaged && alone(st) && len(s.Replicas) == 1:
+		return salvage
+	case !st.Serving:
+		return rest
+	case s.Pending || f.drifted:
+		return configure
+	case (!s.Settled || !reached(st, s.Voters())) && !f.confirmed:
+		return refresh // an old wish may name replicas that are being removed
+	case !s.Settled || !reached(st, s.Voters()):
+		return steer
+	case !f.me.Accepts():
+		return handOver
+	}
+	return rest
+}
+
+// alone reports whether a replica is its group's only voter.
+func alone(st group.Status) bool { return slices.Equal(voters(st), []group.ReplicaID{st.Self}) }

@@ -1,0 +1,183 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+	"petiole/internal/jetstream/api"
+	"petiole/storage/replication"
+)
+
+// A node that has just connected is awaited for so long after contact.changed.
+const (
+	arrivalGrace  = 3 * time.Second
+	adoptionGrace = time.Minute
+)
+
+// metaRequest asks the meta leader to commit a command, or only for its index.
+type metaRequest struct {
+	Group   group.ID
+	Command *meta.Command `json:",omitempty"`
+}
+
+type metaAnswer struct {
+	Cluster string
+	Index   uint64
+	Result  meta.Result
+}
+
+// Sync waits until State has everything that was committed before the call, and the local streams
+// of nodes that have just joined.
+func (n *Node) Sync(ctx context.Context) error {
+	ctx, cancel := bounded(ctx)
+	defer cancel()
+	if err := n.await(ctx, func() bool { return n.MetaLeader() != "" && !slices.ContainsFunc(n.dir.contacts(), adopting) }); err != nil {
+		return err
+	}
+	return n.catchUp(ctx)
+}
+
+func adopting(c contact) bool {
+	return c.stores() && c.Adopting && time.Since(c.changed) < adoptionGrace
+}
+
+// arriving reports whether a node is about to be ready.
+func arriving(c contact) bool {
+	return adopting(c) || c.stores() && !c.Ready && time.Since(c.changed) < arrivalGrace
+}
+
+func (n *Node) assembled() bool { return !slices.ContainsFunc(n.dir.contacts(), arriving) }
+
+func (n *Node) catchUp(ctx context.Context) error {
+	_, err := n.commit(ctx, nil)
+	return err
+}
+
+// propose commits a command, and waits until State has it.
+func (n *Node) propose(ctx context.Context, c meta.Command) (meta.Result, error) {
+	res, err := n.commit(ctx, &c)
+	if err == nil && res.Err != nil {
+		err = res.Err
+	}
+	return res, err
+}
+
+func (n *Node) commit(ctx context.Context, c *meta.Command) (meta.Result, error) {
+	if n.host == nil {
+		return meta.Result{}, api.ErrClusterNotAvail
+	}
+	ctx, cancel := bounded(ctx)
+	defer cancel()
+	var seat *seat
+	if err := n.await(ctx, func() bool { seat = n.member.seat.Load(); return seat != nil && seat.current.Load() }); err != nil {
+		return meta.Result{}, err
+	}
+	answer, err := n.askMeta(ctx, seat.id, c)
+	if err == nil {
+		err = n.await(ctx, func() bool { return n.State().Index >= answer.Index || n.removed() })
+	}
+	return answer.Result, err
+}
+
+// askMeta repeats a request until a leader of the meta group answers. The command's ID makes the
+// repetition harmless.
+func (n *Node) askMeta(ctx context.Context, id group.ID, c *meta.Command) (metaAnswer, error) {
+	if c != nil {
+		c.ID = newIdentifier()
+	}
+	for {
+		var leader string
+		var reign context.Context
+		err := n.await(ctx, func() bool { leader, reign = n.dir.meta(); return leader != "" })
+		if err != nil || n.dir.newest() != id || n.removed() {
+			return metaAnswer{}, api.ErrClusterNotAvail
+		}
+		attempt, cancel := context.WithCancel(ctx)
+		stop := context.AfterFunc(reign, cancel)
+		answer, err := call[metaAnswer](attempt, n, leader, metaService, metaRequest{id, c})
+		stop()
+		cancel()
+		if err == nil || final(err) != nil {
+			return answer, err
+		}
+		if !sleep(ctx, retryPause) || n.ctx.Err() != nil {
+			return answer, api.ErrClusterNotAvail
+		}
+	}
+}
+
+func (n *Node) serveMeta(ctx context.Context, from string, req metaRequest) (answer metaAnswer, err error) {
+	seat, c := n.member.seat.Load(), req.Command
+	switch {
+	case seat == nil || seat.id != req.Group:
+		return answer, replication.ErrNotLeader
+	case c == nil:
+		err = confirm(ctx, seat.Read)
+		return metaAnswer{Index: n.State().Index}, err
+	case c.Admit != nil && (c.Admit.Name != from || c.Admit.Identity != n.dir.contact(from).Identity):
+		return answer, errUntrusted // the mesh has one node of a name, so a connected identity is never displaced
+	case c.Create != nil, c.Update != nil, c.RemovePeer != nil, c.Remove != nil, c.Rebalance:
+		if err := n.await(ctx, n.assembled); err != nil {
+			return answer, err
+		}
+	}
+	answer, err = n.submit(ctx, seat, c)
+	answer.Cluster = n.dir.own().Cluster
+	return answer, err
+}
+
+// submit proposes a command on the meta leader.
+func (n *Node) submit(ctx context.Context, seat *seat, c *meta.Command) (metaAnswer, error) {
+	c.Version, c.View = n.State().CommonVersion(), n.view()
+	b, err := json.Marshal(c)
+	if err != nil {
+		return metaAnswer{}, err
+	}
+	class, done := replication.Urgent, make(outcome, 1)
+	if c.Create != nil {
+		class = replication.Normal
+	}
+	if err := seat.Propose(n.machine.term.Load(), class, done, b); errors.Is(err, replication.ErrNoRoom) {
+		return metaAnswer{}, api.ErrInsufficientResources
+	} else if err != nil {
+		return metaAnswer{}, err
+	}
+	seat.Kick()
+	select {
+	case answer, ok := <-done:
+		if !ok {
+			return answer, replication.ErrNotLeader
+		}
+		return answer, nil
+	case <-ctx.Done():
+		return metaAnswer{}, ctx.Err()
+	}
+}
+
+// view returns the members that are ready for replicas.
+func (n *Node) view() meta.View {
+	s, v := n.State(), meta.View{UniqueTag: n.o.UniqueTag}
+	for _, c := range n.dir.contacts() {
+		if m := s.Node(c.name); m != nil && m.Identity == c.Identity && c.stores() && c.Ready && !c.Stopping {
+			v.Online = append(v.Online, c.name)
+		}
+	}
+	return v
+}
+
+// confirm waits for a linearizable read.
+func confirm(ctx context.Context, read func(done func(error))) error {
+	done := make(chan error, 1)
+	read(func(err error) { done <- err })
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}

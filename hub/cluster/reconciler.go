@@ -1,0 +1,266 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/requests"
+	"petiole/storage/replication"
+)
+
+const (
+	workers      = 32          // they share syncs and meta entries
+	maxSteps     = 16          // for one stream in a row
+	auditEvery   = time.Minute // between passes over all streams that nothing has asked for
+	troubleRetry = time.Second
+)
+
+// reconciler makes the local store agree with the meta state. For each stream that may have
+// changed, it observes the facts, asks [plan] for a step, takes it, and starts over.
+type reconciler struct {
+	*inventory
+	n      *Node
+	engine *jetstream.Engine
+	queue  *queue
+	audit  chan struct{}
+
+	adoption struct {
+		sync.Mutex
+		pending map[meta.Key]bool // local streams that the saved state lacked
+	}
+}
+
+func newReconciler(n *Node) *reconciler {
+	r := &reconciler{inventory: newInventory(n.dir), n: n, engine: n.o.Engine, queue: newQueue(), audit: make(chan struct{}, 1)}
+	for _, k := range n.host.Replicas() {
+		r.addLog(k.Group)
+	}
+	for _, m := range r.engine.AllReplicated() {
+		r.hold(m)
+	}
+	r.adoption.pending = map[meta.Key]bool{}
+	for _, s := range r.engine.Streams() {
+		if spec := meta.Spec(s.Spec()); !s.Replicated() {
+			r.edit(spec.Key(), func(h *holding) { h.family, h.local = meta.FamilyOf(spec.UID), true })
+			if n.State().Stream(spec.Account, spec.Config.Name) == nil {
+				r.adoption.pending[spec.Key()] = true
+			}
+		}
+	}
+	n.dir.edit(func(c *card) { c.Adopting = len(r.adoption.pending) > 0 })
+	return r
+}
+
+func (r *reconciler) hold(m *jetstream.Replicated) {
+	spec := meta.Spec(m.Spec())
+	r.edit(spec.Key(), func(h *holding) { *h = holding{family: meta.FamilyOf(spec.UID), machine: m} })
+}
+
+// start starts every machine that has a log of this identity. That needs no meta state.
+func (r *reconciler) start() {
+	n, own := r.n, r.dir.own()
+	for k, h := range r.all() {
+		id, _ := r.logsAt(h.family)
+		if g := n.host.Group(id); g != nil && h.machine != nil && own.Cluster != "" && g.Self().Node() == own.Number {
+			r.attach(k, h.machine, id)
+		}
+	}
+	for range workers {
+		n.wg.Go(func() { r.queue.work(n.ctx, r.reconcile) })
+	}
+	n.every(tick/2, r.queue.addDue)
+	n.wg.Go(func() {
+		for {
+			select {
+			case <-r.audit:
+			case <-time.After(auditEvery):
+			case <-n.ctx.Done():
+				return
+			}
+			r.queue.add(r.allKeys()...)
+		}
+	})
+}
+
+func (r *reconciler) attach(k meta.Key, m *jetstream.Replicated, id group.ID) {
+	g := r.n.host.Group(id)
+	m.Attach(g)
+	r.edit(k, func(h *holding) { h.group, h.id, h.confirmed = g, id, 0 })
+	g.Start(m)
+}
+
+// markAll asks for a pass over all streams. It does not block.
+func (r *reconciler) markAll() { poke(r.audit) }
+
+func (r *reconciler) allKeys() (keys []meta.Key) {
+	state, name := r.n.State(), r.n.o.Name
+	for t := range state.Tombstones(name) {
+		keys = append(keys, t.Key)
+	}
+	for s := range state.All() {
+		if s.On(name) != nil {
+			keys = append(keys, s.Key())
+		}
+	}
+	for k := range r.all() {
+		keys = append(keys, k)
+	}
+	for _, s := range r.engine.Streams() {
+		keys = append(keys, meta.Key{Account: s.Account(), Name: s.Name()})
+	}
+	for _, s := range r.engine.OfflineStreams() {
+		keys = append(keys, meta.Key{Account: s.Account, Name: s.Name})
+	}
+	return keys
+}
+
+func (r *reconciler) groupChanged(id group.ID) {
+	if k, ok := r.keyOf(id); ok {
+		r.edit(k, func(*holding) {})
+		r.queue.add(k)
+	}
+}
+
+// logsAt returns a family's newest log and an older one. Either may be 0.
+func (r *reconciler) logsAt(family group.ID) (newest, older group.ID) {
+	for _, id := range r.logsOf(family) {
+		if r.n.host.Group(id) != nil {
+			newest, older = id, newest
+		}
+	}
+	return newest, older
+}
+
+// situation is the facts about one name, and the objects that they came from.
+type situation struct {
+	facts
+	key     meta.Key
+	state   *meta.State
+	holding holding
+	served  *jetstream.Stream // nil unless the engine has the stream open
+}
+
+// observe returns nil while the node must not act on its meta state.
+func (r *reconciler) observe(k meta.Key) *situation {
+	state, me := r.n.member.entry()
+	if me == nil {
+		return nil
+	}
+	s := &situation{key: k, state: state, holding: r.get(k), facts: facts{me: me, stream: state.Stream(k.Account, k.Name)}}
+	for s.tombstone = range state.TombstonesOf(me.Name, k) {
+		break
+	}
+	r.observeEngine(s)
+	if s.stream == nil {
+		return s
+	}
+	family := meta.FamilyOf(s.stream.UID)
+	s.log, s.older = r.logsAt(family)
+	if g := r.n.host.Group(s.log); g != nil {
+		s.status, s.started = g.Status(), s.holding.group == g
+		s.confirmed = s.holding.confirmed == s.status.Term
+	}
+	_, claim := r.dir.leader(family)
+	s.led = claim.Group == s.stream.Group
+	if s.served != nil && (s.kind == local || s.status.Serving) {
+		s.drifted = !requests.SameConfig(&s.stream.Config, new(listed(s.served.Config())))
+	}
+	return s
+}
+
+func (r *reconciler) observeEngine(s *situation) {
+	if m := s.holding.machine; m != nil {
+		s.kind, s.uid, s.served = replicated, m.Spec().UID, m.Stream()
+		return
+	}
+	for range 2 { // a repair moves the stream from one list to the other
+		if served, ok := r.engine.StreamOf(s.key.Account, s.key.Name); ok {
+			s.kind, s.uid, s.served = local, served.Spec().UID, served
+			return
+		}
+		if slices.ContainsFunc(r.engine.OfflineStreams(), func(o jetstream.OfflineStream) bool {
+			return o.Account == s.key.Account && o.Name == s.key.Name
+		}) {
+			s.kind = offline
+			return
+		}
+	}
+}
+
+// listed returns a stream's own configuration as the meta state keeps it.
+func listed(cfg api.StreamConfig) api.StreamConfig {
+	cfg.Metadata, cfg.Replicas = api.WithoutVersions(cfg.Metadata), max(cfg.Replicas, 1)
+	return cfg
+}
+
+// errLater says that a step is under way, or has to wait.
+var errLater = errors.New("not yet")
+
+// reconcile works on one name, and returns when it wants to do so again, or 0.
+func (r *reconciler) reconcile(k meta.Key) time.Duration {
+	for range maxSteps {
+		s := r.observe(k)
+		if s == nil {
+			return 0 // markAll follows
+		}
+		a := plan(&s.facts)
+		err := r.serveLocal(s)
+		if err == nil {
+			err = r.take(a, s)
+		}
+		switch {
+		case r.n.ctx.Err() != nil:
+			return 0
+		case errors.Is(err, api.ErrClusterNotAvail), errors.Is(err, replication.ErrNotLeader):
+			return tick / 2
+		case errors.Is(err, errLater):
+			r.conclude(k, "")
+			return tick / 2
+		case err != nil:
+			r.conclude(k, fmt.Sprintf("stream %s on node %s: %v", k, r.n.o.Name, err))
+			return troubleRetry
+		case a == rest:
+			r.conclude(k, "")
+			return 0
+		}
+		r.n.log.Debug("a stream is one step closer to its entry", "stream", k.String(), "step", string(a))
+	}
+	return troubleRetry
+}
+
+// serveLocal announces a local stream that is listed on this node.
+func (r *reconciler) serveLocal(s *situation) error {
+	if s.stream == nil || s.stream.Group != 0 || s.stream.On(s.me.Name) == nil || s.kind == replicated {
+		return nil
+	}
+	family, serves := meta.FamilyOf(s.stream.UID), s.kind == offline || s.kind == local && s.uid == s.stream.UID
+	if serves && s.holding.conflict && s.served != nil {
+		if err := s.served.Lead(); err != nil {
+			return err
+		}
+	}
+	r.edit(s.key, func(h *holding) { h.family, h.local, h.conflict = family, serves, h.conflict && !serves })
+	return nil
+}
+
+// conclude records how the work on a name has ended.
+func (r *reconciler) conclude(k meta.Key, trouble string) {
+	if r.get(k).trouble != trouble {
+		if r.edit(k, func(h *holding) { h.trouble = trouble }); trouble != "" {
+			r.n.log.Warn("a stream needs attention", "reason", trouble)
+		}
+	}
+	r.adoption.Lock()
+	defer r.adoption.Unlock()
+	if pending := r.adoption.pending; pending[k] {
+		delete(pending, k)
+		r.dir.edit(func(c *card) { c.Adopting = len(pending) > 0 })
+	}
+}

@@ -1,0 +1,188 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+	"petiole/internal/accounts"
+	"petiole/internal/admin"
+)
+
+// survey is all that the status is made of.
+type survey struct {
+	self     string
+	state    *meta.State
+	contacts []contact
+	reports  map[string]report   // by node
+	leaders  map[meta.Key]string // the zero key is the meta group's
+
+	severe, mild []admin.Trouble
+}
+
+func (v *survey) trouble(severe bool, format string, args ...any) {
+	if t := (admin.Trouble{Severe: severe, Text: fmt.Sprintf(format, args...)}); severe {
+		v.severe = append(v.severe, t)
+	} else {
+		v.mild = append(v.mild, t)
+	}
+}
+
+func (v *survey) online(node string) bool {
+	return slices.ContainsFunc(v.contacts, func(c contact) bool { return c.name == node && c.stores() })
+}
+
+func (v *survey) status() admin.Replication {
+	out := admin.Replication{Members: []admin.Member{}, Streams: []admin.Group{}}
+	for _, c := range v.contacts {
+		out.Founded = out.Founded || c.name == v.self && c.Cluster != ""
+		v.checkContact(c)
+	}
+	out.Meta = v.describe(meta.Key{}, group.Meta, metaReplicas(v.state), len(v.state.Nodes))
+	if out.Founded && out.Meta.Leader == "" {
+		v.trouble(true, "the cluster has no meta leader, so streams cannot be created or changed; %s", v.remedy(meta.Key{}, &out.Meta))
+	}
+	replicas, leads := map[string]int{}, map[string]int{}
+	for s := range v.state.All() {
+		g := v.describeStream(s)
+		for _, r := range g.Replicas {
+			replicas[r.Node]++
+		}
+		leads[g.Leader]++
+		out.Streams = append(out.Streams, g)
+	}
+	for _, n := range v.state.Nodes {
+		m := admin.Member{Name: n.Name, Online: v.online(n.Name), Draining: !n.Accepts(), Tags: n.Tags, Replicas: replicas[n.Name], Leads: leads[n.Name]}
+		if !m.Online {
+			v.trouble(false, "node %s is offline; start it, or run `nats server cluster peer-remove %[1]s` if it is gone for good", n.Name)
+		} else if n.Leaving {
+			v.trouble(false, "node %s is removed once other nodes have taken its %d replicas; if they cannot, change the streams' placement", n.Name, m.Replicas)
+		}
+		out.Members = append(out.Members, m)
+	}
+	out.Troubles = append(v.severe, v.mild...)
+	return out
+}
+
+func (v *survey) checkContact(c contact) {
+	r, answered := v.reports[c.name]
+	switch {
+	case c.objection != "":
+		v.trouble(false, "node %s takes no part in JetStream: %s", c.name, c.objection)
+	case !answered && c.stores() && !c.refuses && len(v.reports) > 0:
+		v.trouble(false, "node %s is connected but does not answer; check its load and its log", c.name)
+	case r.Problem != "" && r.Problem != errNoMetaLeader.Error() && (c.name == v.self || len(v.state.Nodes) > 0):
+		v.trouble(c.name == v.self, "node %s: %s", c.name, r.Problem)
+	}
+	if r.Disk.Full {
+		v.trouble(false, "the disk of node %s is full; free room there, or purge streams", c.name)
+	}
+	if r.Disk.Slow {
+		v.trouble(false, "the disk of node %s takes more than a second to sync; check the device", c.name)
+	}
+	for _, text := range r.Troubles {
+		v.trouble(true, "%s", text)
+	}
+}
+
+func (v *survey) describeStream(s *meta.Stream) admin.Group {
+	k := s.Key()
+	g := v.describe(k, meta.FamilyOf(s.UID), s.Replicas, s.Config.Replicas)
+	switch first := &g.Replicas[0]; {
+	case len(g.Replicas) == 1 && first.State == admin.ReplicaOffline:
+		v.trouble(true, "stream %s is offline with its only node; start %s, or delete the stream", k, first.Node)
+	case s.Group == 0 && g.Leader != "":
+		first.State = admin.ReplicaCurrent
+	case s.Group == 0:
+		first.State = admin.ReplicaLost // its node says why
+	case g.Leader == "":
+		v.trouble(true, "stream %s has no leader; %s", k, v.remedy(k, &g))
+	case len(s.Nodes()) < s.Config.Replicas:
+		v.trouble(false, "stream %s has %d of %d replicas; add a node that suits its placement, or lower its replicas", k, len(s.Nodes()), s.Config.Replicas)
+	}
+	for _, r := range g.Replicas {
+		if g.Leader != "" && (r.State == admin.ReplicaLost || r.State == admin.ReplicaDamaged) {
+			v.trouble(false, "the replica of stream %s on %s is %s, and is copied again; check that disk if this recurs", k, r.Node, r.State)
+		}
+	}
+	return g
+}
+
+// describe joins the leader's view of a group with what each replica says of itself.
+func (v *survey) describe(k meta.Key, family group.ID, replicas []meta.Replica, wanted int) admin.Group {
+	g := admin.Group{Name: k.Name, Leader: v.leaders[k], Wanted: wanted, Replicas: []admin.Replica{}}
+	if k.Account != accounts.Global {
+		g.Account = k.Account
+	}
+	leader := v.reports[g.Leader]
+	lead := leader.Groups[family]
+	g.Term, g.Commit = lead.Term, lead.Commit
+	for _, r := range replicas {
+		own, m := v.reports[r.Node].Groups[family], memberOf(lead, r.ID)
+		out := admin.Replica{Node: r.Node, State: admin.ReplicaBehind, Index: max(own.Last, own.Applied)}
+		if lead.Serving {
+			out.Index, out.Lag, out.Learner = m.Match, lag(lead.Commit, m.Match), !m.Voter
+		}
+		if !m.LastHeard.IsZero() && r.Node != g.Leader {
+			out.Active = max(leader.Time.Sub(m.LastHeard), 0)
+		}
+		switch {
+		case !v.online(r.Node):
+			out.State = admin.ReplicaOffline
+		case own.Lost || m.Lost:
+			out.State = admin.ReplicaLost
+		case (own.Damaged || m.Damaged) && !out.Learner:
+			out.State = admin.ReplicaDamaged
+		case m.Current:
+			out.State = admin.ReplicaCurrent
+		}
+		g.Replicas = append(g.Replicas, out)
+	}
+	slices.SortFunc(g.Replicas, func(a, b admin.Replica) int { return strings.Compare(a.Node, b.Node) })
+	return g
+}
+
+// remedy says how a group gets a leader again.
+func (v *survey) remedy(k meta.Key, g *admin.Group) string {
+	var offline []string
+	var best admin.Replica
+	sound := 0
+	for _, r := range g.Replicas {
+		switch {
+		case r.State == admin.ReplicaOffline && v.state.Node(r.Node) != nil:
+			offline = append(offline, r.Node)
+		case r.State == admin.ReplicaBehind && r.Index > 0:
+			sound++
+		}
+		if r.Index > best.Index {
+			best = r
+		}
+	}
+	last := fmt.Sprintf("run `%s` on %s, which has the longest log", recoverCommand(k), best.Node)
+	switch {
+	case best.Node != "":
+	case k.Name == "":
+		last = fmt.Sprintf("run `%s`", recoverCommand(k))
+	default:
+		last = "restore a backup, or delete the stream"
+	}
+	switch {
+	case sound > len(g.Replicas)/2:
+		return "an election is under way; if it lasts, check the network between its nodes"
+	case len(offline) > 0:
+		return fmt.Sprintf("start %s; if that is impossible, %s", strings.Join(offline, " and "), last)
+	}
+	return "too many replicas are lost; " + last
+}
+
+func recoverCommand(k meta.Key) string {
+	switch {
+	case k.Name == "":
+		return "hub recover"
+	case k.Account == accounts.Global:
+		return "hub recover " + k.Name
+	}
+	return fmt.Sprintf("hub recover --account %s %s", k.Account, k.Name)
+}

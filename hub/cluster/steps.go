@@ -1,0 +1,267 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/requests"
+)
+
+// salvageEvery limits how often a stream's only replica is salvaged without an operator.
+const salvageEvery = time.Minute
+
+// take takes one step.
+func (r *reconciler) take(a action, s *situation) error {
+	switch a {
+	case rest:
+		return nil
+	case stray:
+		return fmt.Errorf("the cluster does not list this replica, as after restoring a backup; "+
+			"to go on with it run `%s` there, otherwise give the node an empty store", recoverCommand(s.key))
+	case gone:
+		return errors.New("its only copy is missing; restore the node's store from a backup, or delete the stream and create it again")
+	case bury:
+		return r.bury(s)
+	case createLocal:
+		_, err := r.engine.CreateLocal(jetstream.Spec(s.stream.Spec))
+		return err
+	case createMachine:
+		spec := jetstream.Spec(s.stream.Spec)
+		spec.Config = *cmp.Or(s.stream.Initial, &spec.Config)
+		return r.keep(r.engine.CreateReplica(spec))
+	case replicate:
+		r.edit(s.key, func(h *holding) { h.local = false })
+		return r.keep(r.engine.Replicate(s.served))
+	case foundLog, recoverLog, joinLog:
+		return r.makeLog(a, s)
+	case dropOlder:
+		return r.n.host.Remove(s.older)
+	case start:
+		return r.startMachine(s)
+	case adopt:
+		return r.adopt(s)
+	case disown, replace:
+		return r.replace(s)
+	case salvage:
+		return r.salvage(s)
+	case settle:
+		return r.report(meta.Command{Settle: &meta.Settle{Key: s.key, Rev: s.stream.MembersRev}})
+	case refresh:
+		return r.refresh(s)
+	case configure:
+		return r.configure(s)
+	case steer:
+		return r.steer(s)
+	case handOver:
+		return r.handOver(s)
+	}
+	return errLater
+}
+
+func (r *reconciler) report(c meta.Command) error {
+	_, err := r.n.propose(r.n.ctx, c)
+	return err
+}
+
+func (r *reconciler) keep(m *jetstream.Replicated, err error) error {
+	if err == nil {
+		r.hold(m)
+	}
+	return err
+}
+
+// bury removes the logs before the machine, and the tombstone last.
+func (r *reconciler) bury(s *situation) error {
+	t := s.tombstone
+	family := meta.FamilyOf(t.UID)
+	// A tombstone goes before anything else gets the name, so an offline stream is the one it means.
+	named := s.uid == t.UID || s.kind == offline && t.Local
+	led := named && s.served != nil && s.served.Leading()
+	if named && s.kind == replicated && t.Deleted {
+		s.holding.machine.Dismiss()
+	}
+	for _, id := range r.logsOf(family) {
+		if err := r.n.host.Remove(id); err != nil {
+			return err
+		}
+	}
+	r.forgetLogs(family)
+	var err error
+	if named && s.kind == replicated {
+		err = s.holding.machine.Remove()
+	} else if named {
+		err = r.engine.RemoveLocal(t.Account, t.Name)
+	}
+	if err != nil {
+		return err
+	}
+	if named || s.kind == absent {
+		r.edit(s.key, func(h *holding) { *h = holding{} })
+	}
+	if led {
+		r.n.spreadInterest(r.n.ctx)
+	}
+	return r.report(meta.Command{Bury: t})
+}
+
+func (r *reconciler) makeLog(a action, s *situation) error {
+	host, id, self := r.n.host, s.stream.Group, s.stream.On(s.me.Name).ID
+	r.addLog(id)
+	switch {
+	case a == joinLog:
+		return host.Join(id, self)
+	case a == recoverLog:
+		return host.Recover(s.log, id, self)
+	case len(s.stream.Founders) > 1:
+		return host.Create(id, self, s.stream.Founders, 1)
+	}
+	index, err := salvaged(s.holding.machine)
+	if err != nil {
+		return err
+	}
+	return host.Create(id, self, s.stream.Founders, index)
+}
+
+// salvaged returns the index of a machine that has nobody to get a snapshot from.
+func salvaged(m *jetstream.Replicated) (uint64, error) {
+	if _, damage := m.Applied(); damage != nil {
+		if err := m.Salvage(); err != nil {
+			return 0, fmt.Errorf("salvage its only replica: %w", err)
+		}
+	}
+	return m.Applied()
+}
+
+func (r *reconciler) startMachine(s *situation) error {
+	if alone(s.status) {
+		if _, err := salvaged(s.holding.machine); err != nil {
+			return err
+		}
+	}
+	r.attach(s.key, s.holding.machine, s.log)
+	return nil
+}
+
+// adopt lists a local stream. One that conflicts keeps its messages, and stops serving.
+func (r *reconciler) adopt(s *situation) error {
+	spec := meta.Spec(s.served.Spec())
+	spec.Config = listed(s.served.Config())
+	var rival *meta.Stream
+	if s.holding.conflict {
+		rival = rivalOf(s.state, &spec, s.me.Name)
+	}
+	if rival == nil {
+		err := r.report(meta.Command{Adopt: &meta.Adopt{Spec: spec, Node: s.me.Name}})
+		if errors.Is(err, api.ErrStreamNameExist) || errors.Is(err, api.ErrStreamSubjectOverlap) {
+			r.edit(s.key, func(h *holding) { h.family, h.local, h.conflict = meta.FamilyOf(spec.UID), false, true })
+			return nil
+		}
+		return err
+	}
+	s.served.Follow()
+	return fmt.Errorf("it is kept but not served, because the cluster's stream %s has its name or subjects; "+
+		"delete that one, or start the node without its cluster block and delete this one", rival.Key())
+}
+
+// rivalOf returns a listed stream that keeps a node's local stream from being adopted, or nil.
+func rivalOf(state *meta.State, spec *meta.Spec, node string) *meta.Stream {
+	for s := range state.Streams(spec.Account) {
+		if s.Config.Name == spec.Config.Name {
+			if s.Group != 0 || s.On(node) == nil {
+				return s
+			}
+		} else if requests.Overlap(s.Config.Subjects, spec.Config.Subjects) {
+			return s
+		}
+	}
+	return nil
+}
+
+// replace lists the node's replica under its true id if it is sound, and otherwise under a new one.
+func (r *reconciler) replace(s *situation) error {
+	c := &meta.Replace{Key: s.key, New: s.status.Self}
+	if s.log != s.stream.Group || s.status.Lost || c.New.Node() != s.me.Number() {
+		c.New = group.NewReplicaID(s.me.Number())
+	}
+	if mine := s.stream.On(s.me.Name); mine != nil {
+		c.Old = mine.ID
+		r.n.log.Info("a lost replica is copied again from its leader", "stream", s.key.String())
+	}
+	return r.report(meta.Command{Replace: c})
+}
+
+func (r *reconciler) salvage(s *situation) error {
+	if time.Since(s.holding.salvaged) < salvageEvery {
+		return fmt.Errorf("its only replica is damaged again (%s); check the disk", s.status.Cause)
+	}
+	err := r.report(meta.Command{Recover: &meta.Recover{Spec: s.stream.Spec, Node: s.me.Name, Group: s.log}})
+	if err == nil {
+		r.n.log.Warn("the only replica of a stream is damaged, and goes on with what can be read", "stream", s.key.String(), "cause", s.status.Cause)
+		r.edit(s.key, func(h *holding) { h.salvaged = time.Now() })
+	}
+	return err
+}
+
+func (r *reconciler) refresh(s *situation) error {
+	err := r.n.catchUp(r.n.ctx)
+	if err == nil {
+		r.edit(s.key, func(h *holding) { h.confirmed = s.status.Term })
+	}
+	return err
+}
+
+// configure applies a pending configuration, and reports the one that the stream has. It reads
+// both sides linearizably first: an old configuration could remove messages.
+func (r *reconciler) configure(s *situation) error {
+	n := r.n
+	if s.served == nil || n.catchUp(n.ctx) != nil || confirm(n.ctx, s.served.Read) != nil {
+		return errLater
+	}
+	if now := n.State().Stream(s.key.Account, s.key.Name); now == nil || now.ConfigRev != s.stream.ConfigRev || now.Pending != s.stream.Pending {
+		return nil
+	}
+	c := &meta.Configured{Key: s.key, Rev: s.stream.ConfigRev}
+	if cfg := s.stream.Config; s.stream.Pending {
+		err := s.served.CheckConfig(&cfg)
+		if err == nil {
+			err = s.served.Configure(&cfg)
+		}
+		if c.Refusal = final(err); err != nil && (c.Refusal == nil || !s.served.Leading()) {
+			return errLater
+		}
+		n.spreadInterest(n.ctx)
+	}
+	c.Config = listed(s.served.Config())
+	return r.report(meta.Command{Configured: c})
+}
+
+func (r *reconciler) steer(s *situation) error {
+	g, want := s.holding.group, s.stream.Voters()
+	done := func() bool {
+		st := g.Status()
+		return st.Serving && st.Term == s.status.Term && reached(st, want)
+	}
+	// The report removes the other replicas, so a deposed leader must not make it.
+	if g.SetMembers(want); !done() || confirm(r.n.ctx, g.Read) != nil || !done() {
+		return errLater
+	}
+	return r.report(meta.Command{Settle: &meta.Settle{Key: s.key, Rev: s.stream.MembersRev}})
+}
+
+func (r *reconciler) handOver(s *situation) error {
+	ctx, cancel := context.WithTimeout(r.n.ctx, patience)
+	defer cancel()
+	to := successors(s.state, s.status, s.stream.Voters(), nil)
+	if len(to) == 0 || s.holding.group.Transfer(ctx, to[rand.N(len(to))]) != nil {
+		return errLater
+	}
+	return nil
+}

@@ -1,0 +1,53 @@
+package cluster
+
+import (
+	"slices"
+	"time"
+
+	"petiole/hub/meta"
+)
+
+// steward does the meta leader's own work: it keeps the meta group's members and proposes repairs.
+type steward struct {
+	n *Node
+	// What the last search for repairs saw, and when.
+	state  *meta.State
+	online []string
+	at     time.Time
+}
+
+func (w *steward) work() {
+	n := w.n
+	seat := n.member.seat.Load()
+	if seat == nil || n.machine.term.Load() == 0 {
+		return
+	}
+	s, st := n.State(), seat.Status() // a leader's state is never stale
+	want := s.Voters(seat.id)
+	if !slices.Contains(want, seat.Self()) && !n.removed() {
+		return // its own admission comes first
+	}
+	if !reached(st, want) {
+		seat.SetMembers(want)
+	}
+	if time.Since(w.at) < tick || !n.dir.own().Ready || !n.assembled() {
+		return
+	}
+	w.at = time.Now()
+	ctx, cancel := bounded(n.ctx)
+	defer cancel()
+	if !s.Node(n.o.Name).Accepts() {
+		if to := successors(s, st, want, nil); len(to) > 0 && seat.Transfer(ctx, to[0]) == nil {
+			return
+		}
+	}
+	v := n.view()
+	if s == w.state && slices.Equal(v.Online, w.online) {
+		return
+	}
+	if w.state, w.online = s, v.Online; s.NeedsRepair(v) {
+		if _, err := n.submit(ctx, seat, &meta.Command{ID: newIdentifier(), Repair: true}); err != nil {
+			w.state = nil
+		}
+	}
+}

@@ -1,0 +1,150 @@
+package cluster
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"time"
+
+	"petiole/hub/meta"
+	"petiole/internal/jetstream/api"
+)
+
+// CreateStream creates a stream with a normalized configuration, unless it exists with the same
+// one. It returns when the stream has a leader whose subjects the other nodes know.
+func (n *Node) CreateStream(ctx context.Context, account string, cfg *api.StreamConfig) (created bool, err error) {
+	ctx, cancel := bounded(ctx)
+	defer cancel()
+	c := &meta.Create{Spec: meta.Spec{Account: account, Config: *cfg, Created: time.Now().UTC()}, Near: n.o.Name}
+	if c.Limits, err = n.check(account, cfg); err != nil {
+		return false, err
+	}
+	rand.Read(c.UID[:])
+	res, err := n.propose(ctx, meta.Command{Create: c})
+	if err != nil {
+		return false, err
+	}
+	return res.Created, n.awaitService(ctx, c.Key())
+}
+
+// check makes the checks that need no other stream, and returns the limits for the rest.
+func (n *Node) check(account string, cfg *api.StreamConfig) (meta.Limits, error) {
+	if n.host == nil {
+		return meta.Limits{}, api.ErrClusterNotAvail
+	}
+	tenant := n.o.Engine.Tenant(account)
+	limits := tenant.Limits()
+	if limits == nil {
+		return meta.Limits{}, api.ErrNotEnabledForAccount
+	}
+	if err := tenant.CheckStream(cfg, false, slices.Values([]*api.StreamConfig{})); err != nil {
+		return meta.Limits{}, err
+	}
+	return meta.Limits{MaxStreams: limits.MaxStreams, MaxMemory: limits.MaxMemory, MaxStore: limits.MaxStore}, n.checkCluster(cfg.Placement)
+}
+
+func (n *Node) checkCluster(p *api.Placement) error {
+	if p != nil && p.Cluster != "" && p.Cluster != n.o.Cluster {
+		return meta.NoPeers(fmt.Sprintf("this is cluster %q, not %q", n.o.Cluster, p.Cluster))
+	}
+	return nil
+}
+
+// awaitService waits until a stream has a leader, and that has announced its subjects.
+func (n *Node) awaitService(ctx context.Context, k meta.Key) error {
+	leader, err := n.AwaitLeader(ctx, k.Account, k.Name)
+	if err == nil {
+		ctx, cancel := context.WithTimeout(ctx, 2*courtesy)
+		defer cancel()
+		_, _ = call[struct{}](ctx, n, leader, settleService, nil) // a successor announces them by itself
+	}
+	return err
+}
+
+func (n *Node) serveSettle(ctx context.Context, _ string, _ struct{}) (struct{}, error) {
+	n.spreadInterest(ctx)
+	return struct{}{}, nil
+}
+
+// spreadInterest waits until the nodes that answer know this node's subjects.
+func (n *Node) spreadInterest(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, courtesy)
+	defer cancel()
+	_ = n.net.mesh.Load().Settle(ctx) // the others learn them later
+}
+
+// UpdateStream changes a stream's configuration, and returns when its leader has applied it.
+// Replicas are added, moved and removed in the background.
+func (n *Node) UpdateStream(ctx context.Context, account string, cfg *api.StreamConfig) (err error) {
+	ctx, cancel := bounded(ctx)
+	defer cancel()
+	c := &meta.Update{Account: account, Config: *cfg}
+	if c.Leader, err = n.AwaitLeader(ctx, account, cfg.Name); err != nil {
+		return err
+	}
+	if c.Limits, err = n.check(account, cfg); err != nil {
+		return err
+	}
+	res, err := n.propose(ctx, meta.Command{Update: c})
+	if err != nil {
+		return err
+	}
+	var s *meta.Stream
+	err = n.await(ctx, func() bool { s = n.State().Stream(account, cfg.Name); return s == nil || !s.Pending })
+	switch {
+	case err != nil:
+		return err
+	case s == nil:
+		return api.ErrStreamNotFound
+	case s.ConfigRev == res.Rev && s.Refusal != nil:
+		return s.Refusal
+	case s.MembersRev == res.Rev: // a small stream has its replicas when the answer leaves
+		n.linger(ctx, courtesy, func() bool { return n.settled(s.Key()) })
+	}
+	return nil
+}
+
+func (n *Node) settled(k meta.Key) bool {
+	s := n.State().Stream(k.Account, k.Name)
+	return s == nil || s.Settled
+}
+
+// DeleteStream deletes a stream, even one without a leader. Nodes that are offline remove their
+// files when they return.
+func (n *Node) DeleteStream(ctx context.Context, account, name string) error {
+	return n.delete(ctx, &meta.Delete{Key: meta.Key{Account: account, Name: name}})
+}
+
+// PurgeAccount deletes all streams of an account.
+func (n *Node) PurgeAccount(ctx context.Context, account string) error {
+	return n.delete(ctx, &meta.Delete{Key: meta.Key{Account: account}, All: true})
+}
+
+func (n *Node) delete(ctx context.Context, c *meta.Delete) error {
+	res, err := n.propose(ctx, meta.Command{Delete: c})
+	if err != nil {
+		return err
+	}
+	n.linger(ctx, 2*courtesy, func() bool {
+		for _, node := range n.view().Online {
+			for t := range n.State().Tombstones(node) {
+				if t.Rev == res.Rev {
+					return false
+				}
+			}
+		}
+		return true
+	})
+	return nil
+}
+
+// RemovePeer moves a stream's replica from a node, given by name or identity, to another one.
+func (n *Node) RemovePeer(ctx context.Context, account, name, peer string) error {
+	k := meta.Key{Account: account, Name: name}
+	_, err := n.propose(ctx, meta.Command{RemovePeer: &meta.RemovePeer{Key: k, Peer: peer}})
+	if err == nil {
+		n.linger(ctx, courtesy, func() bool { return n.settled(k) })
+	}
+	return err
+}

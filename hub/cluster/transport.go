@@ -1,0 +1,128 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"sync/atomic"
+
+	"petiole/hub/group"
+	"petiole/hub/mesh"
+	"petiole/internal/jetstream/api"
+)
+
+// The services on the mesh.
+const (
+	snapshotService = "cluster.snapshot"
+	newsService     = "cluster.news"
+	metaService     = "cluster.meta"
+	settleService   = "cluster.settle"
+	stepDownService = "cluster.stepdown"
+	reportService   = "cluster.report"
+	digestService   = "cluster.digest"
+)
+
+// transport carries Raft over the mesh, to and from the nodes that [judge] gives a number.
+type transport struct {
+	dir  *directory
+	mesh atomic.Pointer[mesh.Mesh] // set before there are routes
+}
+
+func (t *transport) Send(to group.NodeID, lane group.Lane, frame []byte) bool {
+	name, ok := t.dir.routes.Load().names[to]
+	if lane == group.Entries {
+		return ok && t.mesh.Load().Send(name, mesh.Entries, frame)
+	}
+	return ok && t.mesh.Load().Send(name, mesh.Control, frame)
+}
+
+func (t *transport) Dial(ctx context.Context, to group.NodeID) (net.Conn, error) {
+	name, ok := t.dir.routes.Load().names[to]
+	if !ok {
+		return nil, fmt.Errorf("node %d is not connected", to)
+	}
+	return t.mesh.Load().Dial(ctx, name, snapshotService)
+}
+
+func (t *transport) receive(h *group.Host) {
+	t.mesh.Load().OnFrame(func(from string, lane mesh.Lane, frame []byte) {
+		switch number, ok := t.dir.routes.Load().numbers[from]; {
+		case !ok:
+		case lane == mesh.Entries:
+			h.Receive(number, group.Entries, frame)
+		default:
+			h.Receive(number, group.Control, frame)
+		}
+	})
+	t.mesh.Load().Accept(snapshotService, func(from string, c net.Conn) {
+		if number, ok := t.dir.routes.Load().numbers[from]; ok {
+			h.ServeSnapshot(number, c)
+		} else {
+			c.Close()
+		}
+	})
+}
+
+// envelope is an answer. Err is final, while a call that fails otherwise may be repeated.
+type envelope[A any] struct {
+	Answer A
+	Err    *api.Error `json:",omitempty"`
+}
+
+type handler[Q, A any] func(ctx context.Context, from string, req Q) (A, error)
+
+func serve[Q, A any](m *mesh.Mesh, service string, h handler[Q, A]) {
+	m.Serve(service, func(ctx context.Context, from string, b []byte) ([]byte, error) {
+		var req Q
+		var out envelope[A]
+		err := json.Unmarshal(b, &req)
+		if err == nil {
+			out.Answer, err = h(ctx, from, req)
+		}
+		if out.Err = final(err); err != nil && out.Err == nil {
+			return nil, err
+		}
+		return json.Marshal(out)
+	})
+}
+
+// final returns err if a repetition would not help, or nil.
+func final(err error) *api.Error {
+	if e, ok := errors.AsType[*api.Error](err); ok && !errors.Is(e, api.ErrClusterNotAvail) {
+		return e
+	}
+	return nil
+}
+
+var errUntrusted = errors.New("the calling node is not a member of this cluster")
+
+// trusting restricts a handler to the nodes of this cluster.
+func trusting[Q, A any](n *Node, h handler[Q, A]) handler[Q, A] {
+	return func(ctx context.Context, from string, req Q) (answer A, _ error) {
+		if !n.dir.contact(from).stores() {
+			return answer, errUntrusted
+		}
+		return h(ctx, from, req)
+	}
+}
+
+func call[A any](ctx context.Context, n *Node, node, service string, req any) (A, error) {
+	var in envelope[A]
+	m := n.net.mesh.Load()
+	if m == nil {
+		return in.Answer, mesh.ErrNotSent
+	}
+	b, err := json.Marshal(req)
+	if err == nil {
+		b, err = m.Call(ctx, node, service, b)
+	}
+	if err == nil {
+		err = json.Unmarshal(b, &in)
+	}
+	if err == nil && in.Err != nil {
+		err = in.Err
+	}
+	return in.Answer, err
+}
