@@ -76,6 +76,12 @@ func (s *Store) Verify() (*Report, error) {
 		if rec.Memory {
 			continue
 		}
+		if rec.Replicated {
+			if err := s.verifyReplica(r, rec); err != nil {
+				return nil, err
+			}
+			continue
+		}
 		info, err := msgstore.Verify(s.path(rec.Dir), func(err error) {
 			var stale *msgstore.StaleError
 			if errors.As(err, &stale) && !stale.Foreign && oldest != 0 && oldest <= stale.Applied+1 {
@@ -107,7 +113,7 @@ func (s *Store) Verify() (*Report, error) {
 			})
 		}
 	}
-	return r, nil
+	return r, s.verifyClusterLog(r)
 }
 
 // BeyondSalvage returns what is damaged and no repair of a stream's file mends.

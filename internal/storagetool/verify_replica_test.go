@@ -1,0 +1,37 @@
+package storagetool
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"testing"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/storage/replication"
+)
+
+// A replica's index may be far beyond the local log, and its storage may be memory.
+func TestVerifyReplica(t *testing.T) {
+	dir := t.TempDir()
+	srv := must(broker.New(broker.Options{NoListen: true}))
+	e := must(jetstream.Open(jetstream.Options{Account: srv.Account(), Dir: dir, SegmentSize: 1 << 20}))
+	r := must(e.CreateReplica(jetstream.Spec{Config: api.StreamConfig{Name: "S", Storage: api.MemoryStorage, MaxMsgSize: -1}}))
+	cmd := (&command.Publish{Time: 1, Subject: "S", Data: []byte("the text")}).AppendTo(nil)
+	if err := errors.Join(r.Apply([]replication.Entry{{Index: 1000, Commands: [][]byte{cmd}}}), e.Close()); err != nil {
+		t.Fatal(err)
+	}
+	s := open(t, dir)
+	if rep := must(s.Verify()); len(rep.Damage) != 0 || rep.Messages != 1 {
+		t.Fatalf("intact: %+v", rep)
+	}
+	file := s.file(must(s.streams())[0])
+	if err := os.WriteFile(file, bytes.ReplaceAll(must(os.ReadFile(file)), []byte("the text"), []byte("THE TEXT")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if rep := must(s.Verify()); len(rep.Damage) == 0 || rep.Damage[0].Remedy != remedyReplica {
+		t.Fatalf("damaged: %+v", rep)
+	}
+}
