@@ -9,7 +9,19 @@ import (
 // reader returns a reader that hides expired messages. They stay in the store for a moment, because
 // one record removes many.
 func (s *Stream) reader() *requests.Reader {
-	return &requests.Reader{Store: s.replica.Store, Expired: s.expired, Behind: s.behindExpired}
+	r := &requests.Reader{Store: s.replica.Store, Expired: s.expired, Behind: s.behindExpired}
+	if s.Replicated() {
+		r.Damage = s.unreadable
+	}
+	return r
+}
+
+// unreadable returns an error once a replica is damaged. It names no message, because none is lost.
+func (s *Stream) unreadable() error {
+	if s.replica.Damage() != nil {
+		return storage.ErrCorrupt
+	}
+	return nil
 }
 
 // expired reports whether a message has expired.

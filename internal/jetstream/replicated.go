@@ -190,14 +190,13 @@ func (r *Replicated) fail(g *generation, cause error) {
 		return
 	}
 	r.member.endTerm()
-	if r.env.life.Stopping() {
-		return
-	}
 	if log := r.member.attached(); log != nil {
 		log.Damaged(cause)
 	}
 	r.env.life.Go(func() {
-		r.logDamage(g)
+		if !r.env.life.Stopping() {
+			r.logDamage(g)
+		}
 		r.retire(g)
 	})
 }

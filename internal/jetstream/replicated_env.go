@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"syscall"
+	"time"
 
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/clock"
@@ -105,6 +106,8 @@ func (e erasable) EraseLog(ctx context.Context, upTo storage.LSN) error {
 	if log == nil {
 		return errors.New("its group has not started")
 	}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute) // a stalled group must not hold up the others
+	defer cancel()
 	return log.Erase(ctx, uint64(upTo))
 }
 

@@ -112,7 +112,7 @@ func (r *Replicated) Remove() error {
 }
 
 // Salvage repairs a damaged replica from its own files, and announces the lost messages. The result
-// differs from other replicas, so it must continue in a new group. A healthy replica stays as it is.
+// differs from other replicas, so it must have left its group before. A healthy replica stays as it is.
 func (r *Replicated) Salvage() error {
 	defer r.env.names.lock(r.id)()
 	old := r.current.Load()

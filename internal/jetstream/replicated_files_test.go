@@ -6,7 +6,10 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,7 +17,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/space"
 	"petiole/storage"
+	"petiole/storage/msgstore"
+	"petiole/storage/replication"
 )
 
 func TestReplicatedSnapshot(t *testing.T) {
@@ -69,6 +76,12 @@ func TestReplicatedDamage(t *testing.T) {
 		"apply": func(p *peer) {
 			p.g.leader.addConsumer(jetstream.ConsumerConfig{Durable: "D", FilterSubject: "s.b", DeliverPolicy: jetstream.DeliverLastPolicy})
 		},
+		"batch get": func(p *peer) {
+			p.g.elect(p)
+			if m := must(nextMsg(p.send(directPrefix+"S", `{"seq":1,"batch":5}`), patience)); m.Header.Get("Status") != "500" {
+				p.t.Errorf("the reader got %q, %v", m.Data, m.Header)
+			}
+		},
 		"consumer": func(p *peer) {
 			p.g.elect(p)
 			if m := must(nextMsg(p.send(nextPrefix+"S.C", `{"batch":5}`), patience)); len(m.Data) > 0 {
@@ -77,7 +90,7 @@ func TestReplicatedDamage(t *testing.T) {
 		},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
-			g := newTrio(t, api.StreamConfig{})
+			g := newTrio(t, api.StreamConfig{AllowDirect: true})
 			a, b, _ := g.found()
 			a.addConsumer(jetstream.ConsumerConfig{Durable: "C"})
 			must(a.js.Publish(testContext(t), "s.b", []byte(text)))
@@ -260,5 +273,98 @@ func TestReplicateUnderLoad(t *testing.T) {
 		if got := a.r.Stream().State().Msgs; got != stored || stored == 0 || stored == n {
 			t.Fatalf("%d of %d messages acknowledged, %d stored", stored, n, got)
 		}
+	})
+}
+
+// A follower's table stays within the budget, and a full disk neither damages it nor stops a purge.
+func TestReplicatedFollowerRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{})
+		a, b, _ := g.found()
+		disk := &reluctantDisk{resume: make(chan struct{})}
+		b.tweak = append(b.tweak, func(o *Options) { o.TableBudget, o.openStore = 16<<10, disk.open })
+		b.restart(true)
+		flood := func() {
+			must(a.js.Publish(testContext(t), "s.a", make([]byte, 200<<10)))
+			synctest.Wait()
+		}
+		if flood(); !b.r.Busy() {
+			t.Error("the follower takes entries although its checkpoint hangs")
+		}
+		close(disk.resume)
+		if synctest.Wait(); b.r.Busy() || b.r.Saved() == 0 {
+			t.Fatal("no checkpoint has freed the table")
+		}
+
+		disk.full.Store(true)
+		flood()
+		time.Sleep(time.Minute)
+		if err := b.r.Save(); !space.Missing(err) || !b.e.Full() || b.r.Busy() {
+			t.Fatalf("on a full disk: Save %v, full %v, busy %v", err, b.e.Full(), b.r.Busy())
+		}
+		must(nextMsg(a.send(apiPrefix+"STREAM.PURGE.S", ""), patience))
+		g.expectEqual(0)
+		disk.full.Store(false)
+		if time.Sleep(time.Minute); b.e.Full() || b.e.checkpointer.TableBytes() > 16<<10 {
+			t.Fatal("the follower has not recovered by itself")
+		}
+	})
+}
+
+// reluctantDisk delays checkpoints until resume is closed, and refuses them while it is full.
+type reluctantDisk struct {
+	resume chan struct{}
+	full   atomic.Bool
+}
+
+type reluctantStore struct {
+	*msgstore.Store
+	disk *reluctantDisk
+}
+
+func (d *reluctantDisk) open(dir string, o msgstore.Options) (filestore.Backing, error) {
+	s, err := msgstore.Open(dir, o)
+	return reluctantStore{s, d}, err
+}
+
+func (s reluctantStore) Checkpoint() error {
+	if <-s.disk.resume; s.disk.full.Load() {
+		return syscall.ENOSPC
+	}
+	return s.Store.Checkpoint()
+}
+
+// A checkpoint has all commands of an entry or none, and so has a digest.
+func TestReplicatedSavesWholeEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const each, entries = 500, 40
+		g := newTrio(t, api.StreamConfig{MaxMsgs: each})
+		a, b := must(g.peers[0].e.CreateReplica(g.spec)), must(g.peers[1].e.CreateReplica(g.spec))
+		apply := func(r *Replicated, index uint64) {
+			if err := r.Apply([]replication.Entry{{Index: index, Commands: slices.Repeat([][]byte{publishRecord("s.a")}, each)}}); err != nil {
+				t.Error(err)
+			}
+		}
+		var sums [entries + 1][32]byte
+		for i := range uint64(entries) {
+			apply(b, i+1)
+			_, sums[i+1], _ = b.Digest()
+		}
+		apply(a, 1)
+		go func() {
+			for i := range uint64(entries - 1) {
+				apply(a, i+2)
+			}
+		}()
+		for a.Saved() < entries && !t.Failed() {
+			g.peers[0].check(a.Save())
+			if f := must(msgstore.ReadFloor(g.peers[0].e.dir.Stream(a.Stream().replica.Group))); f.Last != each*uint64(f.Applied) {
+				t.Errorf("the checkpoint of entry %d ends at message %d", f.Applied, f.Last)
+			}
+			if at, sum, err := a.Digest(); err != nil || sum != sums[at] {
+				t.Errorf("the digest of entry %d differs: %v", at, err)
+			}
+		}
+		synctest.Wait()
 	})
 }

@@ -11,16 +11,16 @@ import (
 )
 
 // Programs without accounts refuse a database that has a value of version 2. The record of
-// an account's stream has that version; a record of the global account does not.
+// an account's stream has that version, and so has that of a replica.
 func TestAccountsShutOutOlderPrograms(t *testing.T) {
-	for account, want := range map[string]byte{"": 1, "A": 2} {
+	for rec, want := range map[*Record]byte{{Group: 2}: 1, {Group: 2, Account: "A"}: 2, {Group: 2, Replicated: true}: 2} {
 		path := filepath.Join(t.TempDir(), "meta.db")
 		meta, err := metadb.Open(path)
 		if err != nil {
 			t.Fatal(err)
 		}
 		book := NewBook()
-		book.Put(&Record{Group: uint64(book.Allocate()), Account: account}, 1)
+		book.Put(rec, 1)
 		_, err = book.Save(meta, func() error { return nil })
 		if err := errors.Join(err, meta.Close()); err != nil {
 			t.Fatal(err)
@@ -39,7 +39,7 @@ func TestAccountsShutOutOlderPrograms(t *testing.T) {
 			})
 		})
 		if err := errors.Join(err, db.Close()); err != nil || newest != want {
-			t.Errorf("account %q: version %d, want %d (%v)", account, newest, want, err)
+			t.Errorf("record %+v: version %d, want %d (%v)", rec, newest, want, err)
 		}
 	}
 }

@@ -58,15 +58,13 @@ func (r *Replica) Checkpoint() error {
 	if set.from == 0 {
 		return nil
 	}
+	// The store must not get ahead of the log: after a power cut the log would reuse the
+	// numbers of lost records. A replicated log applies only synced entries.
 	if !r.Replicated {
-		// The store must not get ahead of the log: after a power cut the log would reuse the
-		// numbers of lost records.
-		if err := r.env.SyncLog(); err != nil {
-			return err
-		}
-		if len(set.positions) > 0 {
-			err = exports.CopyPositions(r.env.Meta, r.Group, set.through, r.Store.Applied(), set.positions)
-		}
+		err = r.env.SyncLog()
+	}
+	if err == nil && len(set.positions) > 0 {
+		err = exports.CopyPositions(r.env.Meta, r.Group, set.through, r.Store.Applied(), set.positions)
 	}
 	if err == nil {
 		err = r.Store.Checkpoint()

@@ -141,7 +141,7 @@ func (r *Replica) PutAsideUnreadable() error {
 // restorePositions replaces lost or outdated export positions with their copies. The caller holds
 // the lock.
 func (r *Replica) restorePositions() error {
-	if r.Memory || r.Replicated {
+	if r.Memory {
 		return nil
 	}
 	err := exports.EachPosition(r.env.Meta, r.Group, r.Store.Applied(), func(name string, value []byte) {

@@ -1,6 +1,7 @@
 package requests
 
 import (
+	"cmp"
 	"errors"
 	"math"
 	"slices"
@@ -27,6 +28,17 @@ type Reader struct {
 	Store
 	Expired func(*storage.Message) bool
 	Behind  func(seq uint64) uint64 // where reading goes on behind an expired message
+	// Damage returns the damage met so far, if that must end an answer: another replica has the
+	// messages. It may be nil.
+	Damage func() error
+}
+
+// strict returns the damage that ends an answer, or else err.
+func (r *Reader) strict(err error) error {
+	if r.Damage == nil {
+		return err
+	}
+	return cmp.Or(r.Damage(), err)
 }
 
 // Answer takes the messages of an answer of many.
@@ -70,7 +82,7 @@ func (r *Reader) Find(req *api.MsgGetRequest) (storage.Message, error) {
 		default:
 			m, err = r.Load(seq)
 		}
-		if err != nil || !r.Expired(&m) {
+		if err = r.strict(err); err != nil || !r.Expired(&m) {
 			return m, err
 		}
 		if upTo = m.Seq - 1; one || req.LastFor != "" && upTo == 0 {
@@ -113,7 +125,7 @@ func (r *Reader) Batch(req *api.MsgGetRequest, to Answer) (end []string, err err
 			seq = bad + 1
 			m, err = r.LoadNext(f, seq)
 		}
-		if errors.Is(err, storage.ErrEOF) && sent > 0 {
+		if err = r.strict(err); errors.Is(err, storage.ErrEOF) && sent > 0 {
 			break
 		}
 		if err != nil {
@@ -154,7 +166,7 @@ func (r *Reader) LastOfEach(req *api.MsgGetRequest, to Answer) (end []string, _ 
 		upTo = r.State().Last
 	}
 	seqs, total, err := r.lastSeqs(req, upTo)
-	switch {
+	switch err = r.strict(err); {
 	case err != nil:
 		return nil, nil, err
 	case total > maxSubjects:
@@ -170,6 +182,9 @@ func (r *Reader) LastOfEach(req *api.MsgGetRequest, to Answer) (end []string, _ 
 		}
 		pending--
 		m, err := r.Load(seq)
+		if err := r.strict(nil); err != nil {
+			return nil, nil, err
+		}
 		if isMissing(err) || err == nil && r.Expired(&m) {
 			continue
 		}
