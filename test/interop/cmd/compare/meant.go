@@ -131,7 +131,7 @@ var meantOfStreams = []meantDifference{
 		name: "purged-for-good", part: ofStream, behind: re(`^purge .*"seq"`),
 		also: func(d *difference) bool {
 			was := d.was.stream
-			return was.config.Retention == "interest" &&
+			return (was.config.Retention == "interest" || d.after.verb == "restart") &&
 				d.ofNats.stream.exceeds(d.ofEdge.stream, func(m stored) bool { return m.seq <= was.last && !was.has(m) })
 		},
 	},
@@ -232,8 +232,8 @@ var meantOfConsumers = []meantDifference{
 		name: "purge-of-pending", step: aRemoval, part: consumerPart,
 		also: func(d *difference) bool { return d.removed() && d.released() },
 	},
-	{ // A limit removes a pending message that the consumer's new filter excludes.
-		name: "purge-of-pending", step: re(`^(publish|batch|edit) `), part: consumerPart,
+	{ // A limit or another consumer's answer removes a pending message that the consumer's new filter excludes.
+		name: "purge-of-pending", step: re(`^(publish|batch|edit|ack) `), part: consumerPart,
 		also: func(d *difference) bool { return len(d.filters()) > 1 && d.removed() && d.released() },
 	},
 	{name: "purge-of-pending", step: aRestart, part: consumerPart, behind: aRemoval, also: (*difference).released},
