@@ -1,0 +1,122 @@
+package router
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"petiole/hub/gateway"
+	"petiole/internal/jetstream/lifecycle"
+)
+
+const (
+	// catalogPoll is how often a node without JetStream asks another for the list of streams.
+	catalogPoll = time.Second
+	// settleWait is how long a change waits for other clusters, one of which may be cut off.
+	settleWait = time.Second
+)
+
+// catalog keeps the gateway's list of this cluster's streams current.
+type catalog struct {
+	mu    sync.Mutex
+	index uint64 // of the meta state that the gateway has
+}
+
+// catalogQuery asks for the list of streams.
+type catalogQuery struct {
+	Have uint64 `json:"have"` // the asker needs no list up to this index
+	Want uint64 `json:"want"` // the list must be at least this new
+}
+
+// listing answers a catalogQuery.
+type listing struct {
+	Index   uint64           `json:"index"`
+	Streams []gateway.Stream `json:"streams,omitempty"`
+}
+
+func (r *Router) startCatalog() {
+	r.catalog = &catalog{}
+	r.o.Mesh.Serve(serviceSettle, service(func(ctx context.Context, index *uint64) (struct{}, error) {
+		if err := r.refreshCatalog(ctx, *index); err != nil {
+			return struct{}{}, err
+		}
+		return struct{}{}, r.o.Gateway.Settle(ctx)
+	}))
+	r.life.Go(func() {
+		ctx, changed := r.life.Context(), lifecycle.NewSignal()
+		defer r.o.Cluster.Watch(changed.Wake)()
+		var poll <-chan time.Time
+		if r.o.Engine == nil {
+			poll = time.Tick(catalogPoll)
+		}
+		for {
+			_ = r.refreshCatalog(ctx, 0) // only a node that polls can fail
+			select {
+			case <-changed:
+			case <-poll:
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+}
+
+// refreshCatalog gives the gateway a list of streams that is at least as new as a meta index.
+func (r *Router) refreshCatalog(ctx context.Context, want uint64) (err error) {
+	var list listing
+	if q := (&catalogQuery{Have: r.catalog.have(), Want: want}); r.o.Engine != nil {
+		list, err = r.listCatalog(ctx, q)
+	} else {
+		list, err = call[listing](ctx, r.o.Mesh, cmp.Or(r.o.Cluster.Members()...), serviceCatalog, q)
+	}
+	if err == nil {
+		r.catalog.set(r.o.Gateway, list)
+	}
+	return err
+}
+
+func (c *catalog) have() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.index
+}
+
+func (c *catalog) set(g *gateway.Gateway, list listing) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if list.Index > c.index {
+		c.index = list.Index
+		g.SetCatalog(list.Streams)
+	}
+}
+
+func (r *Router) listCatalog(ctx context.Context, q *catalogQuery) (listing, error) {
+	if r.o.Cluster.State().Index < q.Want {
+		if err := r.sync(ctx); err != nil {
+			return listing{}, err
+		}
+	}
+	state := r.o.Cluster.State()
+	list := listing{Index: state.Index}
+	if state.Index > q.Have {
+		for s := range state.All() {
+			list.Streams = append(list.Streams, gateway.Stream{Account: s.Account, Name: s.Config.Name, Subjects: s.Config.Subjects})
+		}
+	}
+	return list, nil
+}
+
+// settle waits briefly until the connected clusters know this one's streams and their subjects.
+// Every node takes part, because each has gateway connections of its own.
+func (r *Router) settle(ctx context.Context) {
+	if r.o.Gateway == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, settleWait)
+	defer cancel()
+	index := r.o.Cluster.State().Index
+	survey(append(r.peers(), r.self), func(node string) (struct{}, error) {
+		return call[struct{}](ctx, r.o.Mesh, node, serviceSettle, index)
+	})
+}

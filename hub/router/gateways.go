@@ -1,0 +1,90 @@
+package router
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"petiole/hub/gateway"
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/requests"
+)
+
+// home returns the other cluster that should get a message for a stream, or "". This cluster's
+// own stream takes precedence, and a request crosses one gateway at most.
+func (r *Router) home(account, stream string, m *broker.Msg) string {
+	if r.o.Gateway == nil || broker.CrossedGateway(m.Reply) || r.o.Cluster.State().Stream(account, stream) != nil {
+		return ""
+	}
+	name, _ := r.o.Gateway.Locate(account, stream)
+	return name
+}
+
+// anyHome is home for a cluster without JetStream. It falls back on a cluster that has streams of
+// the account, then on any.
+func (r *Router) anyHome(account, stream string, m *broker.Msg) string {
+	if home := r.home(account, stream, m); home != "" || r.o.Gateway == nil {
+		return home
+	}
+	for _, s := range r.remoteStreams(account) {
+		if s.Connected {
+			return s.Cluster
+		}
+	}
+	return cmp.Or(r.o.Gateway.Clusters()...)
+}
+
+// remoteStreams lists an account's streams in other clusters.
+func (r *Router) remoteStreams(account string) []gateway.RemoteStream {
+	if r.o.Gateway == nil {
+		return nil
+	}
+	return r.o.Gateway.Streams(account)
+}
+
+// place returns nil if this cluster decides about creating a stream. Otherwise it passes the
+// request to the cluster that has the name or that the placement names, or refuses it.
+func (r *request) place(cfg *api.StreamConfig) error {
+	if r.o.Gateway == nil || r.o.Cluster.State().Stream(r.acc.Name(), cfg.Name) != nil {
+		return nil
+	}
+	if home, taken := r.o.Gateway.Locate(r.acc.Name(), cfg.Name); taken {
+		if r.acc.toCluster(home, r.msg) { // it compares the configurations
+			return errForwarded
+		}
+		return api.ErrStreamNameExist
+	}
+	p := cfg.Placement
+	if p == nil || p.Cluster == "" || p.Cluster == r.o.Name {
+		return nil
+	}
+	if r.acc.toCluster(p.Cluster, r.msg) {
+		return errForwarded
+	}
+	return api.ErrClusterNoPeers.With("err", fmt.Sprintf("no suitable peers for placement, cluster %q is not connected", p.Cluster))
+}
+
+// checkRemoteSubjects refuses new subjects that a stream of another cluster has. A conflict that
+// arose during a cut does not prevent other changes.
+func (r *request) checkRemoteSubjects(cfg *api.StreamConfig) error {
+	added := slices.Clone(cfg.Subjects)
+	if old := r.o.Cluster.State().Stream(r.acc.Name(), cfg.Name); old != nil {
+		added = slices.DeleteFunc(added, func(s string) bool { return slices.Contains(old.Config.Subjects, s) })
+	}
+	for _, s := range r.remoteStreams(r.acc.Name()) {
+		if requests.Overlap(s.Subjects, added) {
+			return api.ErrStreamSubjectOverlap
+		}
+	}
+	return nil
+}
+
+// describeForGateway answers another cluster's query.
+func (r *Router) describeForGateway(ctx context.Context, q *query) (descriptions, error) {
+	if r.o.Engine == nil {
+		return call[descriptions](ctx, r.o.Mesh, cmp.Or(r.o.Cluster.Members()...), serviceDescribe, q)
+	}
+	return r.describe(ctx, q), nil
+}

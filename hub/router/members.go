@@ -1,0 +1,88 @@
+package router
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/requests"
+)
+
+func (r *request) streamStepDown(ctx context.Context) (any, error) {
+	var req api.StepDownRequest
+	if err := requests.DecodeOptions(r.msg.Data, &req); err != nil {
+		return nil, err
+	}
+	err := r.o.Cluster.StepDown(ctx, r.acc.Name(), r.Stream, req.Placement)
+	if err == nil {
+		r.settle(ctx)
+	}
+	return success(err)
+}
+
+// consumerStepDown moves the stream's leader, which leads its consumers too.
+func (r *request) consumerStepDown(ctx context.Context) (any, error) {
+	s, ok := r.o.Engine.StreamOf(r.acc.Name(), r.Stream)
+	if !ok {
+		return nil, api.ErrClusterNotAvail
+	}
+	if !slices.ContainsFunc(s.ConsumerInfos(), func(c *api.ConsumerInfo) bool { return c.Name == r.Args[1] }) {
+		return nil, api.ErrConsumerNotFound
+	}
+	return r.streamStepDown(ctx)
+}
+
+func (r *request) peerRemove(ctx context.Context) (any, error) {
+	var req api.PeerRemoveRequest
+	if err := requests.Decode(r.msg.Data, &req); err != nil {
+		return nil, err
+	}
+	if req.Peer == "" {
+		return nil, api.ErrBadRequest
+	}
+	if err := r.here(ctx); err != nil {
+		return nil, err
+	}
+	return success(r.o.Cluster.RemovePeer(ctx, r.acc.Name(), r.Stream, req.Peer))
+}
+
+func (r *request) metaStepDown(ctx context.Context) (any, error) {
+	var req api.StepDownRequest
+	if err := requests.DecodeOptions(r.msg.Data, &req); err != nil {
+		return nil, err
+	}
+	if err := r.sync(ctx); err != nil {
+		return nil, err
+	}
+	return success(r.o.Cluster.MetaStepDown(ctx, req.Placement))
+}
+
+func (r *request) serverRemove(ctx context.Context) (any, error) {
+	node, err := r.server(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return success(r.o.Cluster.RemoveNode(ctx, node))
+}
+
+func (r *request) serverEvacuate(ctx context.Context) (any, error) {
+	node, err := r.server(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return success(r.o.Cluster.Drain(ctx, node, true))
+}
+
+// server returns the name or identity of the node that the request concerns, and syncs.
+func (r *request) server(ctx context.Context) (string, error) {
+	var req api.ServerRequest
+	if err := requests.Decode(r.msg.Data, &req); err != nil {
+		return "", err
+	}
+	node := cmp.Or(req.ID, req.Name)
+	if node == "" {
+		return "", api.ErrBadRequest
+	}
+	return node, r.sync(ctx)
+}

@@ -1,0 +1,125 @@
+package router
+
+import (
+	"context"
+	"errors"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+)
+
+// scope says where, and for whom, an operation runs.
+type scope uint8
+
+const (
+	atLeader scope = iota // of the stream
+	anyNode
+	system // on any node, for the system account only
+)
+
+// operation is a request that the router serves itself. The engine serves all others.
+type operation struct {
+	scope scope
+	serve func(*request, context.Context) (any, error)
+}
+
+var operations = map[string]operation{
+	"INFO":                     {anyNode, (*request).accountInfo},
+	"STREAM.NAMES":             {anyNode, (*request).streamNames},
+	"STREAM.LIST":              {anyNode, (*request).streamList},
+	"STREAM.CREATE":            {anyNode, (*request).streamCreate},
+	"STREAM.UPDATE":            {atLeader, (*request).streamUpdate},
+	"STREAM.DELETE":            {anyNode, (*request).streamDelete},
+	"STREAM.PEER.REMOVE":       {anyNode, (*request).peerRemove},
+	"STREAM.LEADER.STEPDOWN":   {atLeader, (*request).streamStepDown},
+	"CONSUMER.LEADER.STEPDOWN": {atLeader, (*request).consumerStepDown},
+	"META.LEADER.STEPDOWN":     {system, (*request).metaStepDown},
+	"SERVER.REMOVE":            {system, (*request).serverRemove},
+	"SERVER.EVACUATE":          {system, (*request).serverEvacuate},
+}
+
+var (
+	errSystemOnly = &api.Error{Code: 403, ErrCode: api.ErrBadRequest.ErrCode, Description: "bad request: only users of the system account may manage the cluster"}
+	// errForwarded says that another cluster answers the request.
+	errForwarded = errors.New("the request went to another cluster")
+)
+
+// request is a running operation.
+type request struct {
+	*Router
+	jetstream.Target
+	acc *account
+	msg *broker.Msg
+}
+
+// start runs an operation on a goroutine of its own.
+func (a *account) start(op operation, m *broker.Msg) {
+	octets := goroutineCost + cost(m)
+	if !a.reserve(octets) {
+		a.refuse(m, api.ErrStreamTooManyRequests)
+		return
+	}
+	m = m.Clone()
+	r := &request{Router: a.r, Target: jetstream.TargetOf(m), acc: a, msg: m}
+	if !a.r.life.Go(func() {
+		defer a.release(octets)
+		r.run(op)
+	}) {
+		a.release(octets)
+		a.refuse(m, api.ErrClusterNotAvail)
+	}
+}
+
+// reserve takes octets from the account's budget, unless that is used up.
+func (a *account) reserve(octets int) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.octets >= accountBudget {
+		return false
+	}
+	a.octets += octets
+	return true
+}
+
+func (a *account) release(octets int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.octets -= octets
+}
+
+func (r *request) run(op operation) {
+	ctx, cancel := context.WithTimeout(r.life.Context(), changeWait)
+	defer cancel()
+	doc, err := op.serve(r, ctx)
+	if errors.Is(err, errForwarded) {
+		return
+	}
+	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
+		err = api.ErrClusterNotAvail
+	}
+	r.o.Engine.Respond(r.acc.tenant, r.msg, &r.Target, doc, err)
+}
+
+// sync catches up with the meta group. Changes begin with it too: without a majority they fail
+// while the client still listens, and do not take effect long after.
+func (r *Router) sync(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	return r.o.Cluster.Sync(ctx)
+}
+
+// here is sync for a request that names a stream. It passes the request on if the stream is
+// another cluster's.
+func (r *request) here(ctx context.Context) error {
+	switch home := r.home(r.acc.Name(), r.Stream, r.msg); {
+	case home == "":
+		return r.sync(ctx)
+	case r.acc.toCluster(home, r.msg):
+		return errForwarded
+	}
+	return api.ErrStreamOffline
+}
+
+// success is the result of an operation that has nothing to report.
+func success(err error) (any, error) { return &api.SuccessResponse{Success: true}, err }

@@ -1,0 +1,216 @@
+package router
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+)
+
+// Bounds on waiting messages, and their costs, in octets.
+const (
+	streamBudget  = 16 << 20
+	accountBudget = 64 << 20
+	messageCost   = 256
+	goroutineCost = 8 << 10
+)
+
+// minAttempt is the least time for one attempt, even if its oldest message is overdue.
+const minAttempt = 250 * time.Millisecond
+
+// errNoLeader is ErrClusterNotAvail after the full patience. Only then is a client told to pull
+// again, so that it cannot spin.
+var errNoLeader = api.ErrClusterNotAvail.With()
+
+// entry is a waiting message.
+type entry struct {
+	msg  *broker.Msg
+	kind jetstream.Kind
+	came time.Time
+}
+
+func cost(m *broker.Msg) int {
+	return messageCost + len(m.Subject) + len(m.Reply) + len(m.Header) + len(m.Data)
+}
+
+// due reports whether the message may be passed on. The delay doubles with each hop, so the hops
+// last until the nodes agree.
+func (e *entry) due() bool {
+	return e.msg.Hops < freeHops || time.Since(e.came) >= retryPause<<(e.msg.Hops-freeHops)
+}
+
+// queue holds the waiting messages of one stream. It has a goroutine, and ends when it is empty.
+type queue struct {
+	a      *account
+	stream string
+
+	// Guarded by a.mu. The entries include those being dispatched.
+	entries []entry
+	flows   int // the entries for which isFlow holds
+	octets  int
+}
+
+// waiting reports whether any messages wait for a stream, and whether flows are among them.
+func (a *account) waiting(stream string) (messages, flows bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	q := a.queues[stream]
+	return q != nil, q != nil && q.flows > 0
+}
+
+// enqueue appends a copy of m to its stream's queue.
+func (a *account) enqueue(t *jetstream.Target, m *broker.Msg) *api.Error {
+	e := entry{m.Clone(), t.Kind, time.Now()}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	q := a.queues[t.Stream]
+	if a.octets >= accountBudget || q != nil && q.octets >= streamBudget {
+		return api.ErrStreamTooManyRequests
+	}
+	if q == nil {
+		q = &queue{a: a, stream: strings.Clone(t.Stream)}
+		if !a.r.life.Go(q.run) {
+			return api.ErrClusterNotAvail
+		}
+		a.queues[q.stream] = q
+		a.octets += goroutineCost
+	}
+	q.entries = append(q.entries, e)
+	q.countLocked(&e, 1)
+	return nil
+}
+
+func (q *queue) countLocked(e *entry, sign int) {
+	q.octets += sign * cost(e.msg)
+	q.a.octets += sign * cost(e.msg)
+	if isFlow(e.kind) {
+		q.flows += sign
+	}
+}
+
+// advance removes the first n entries and returns the others. If there are none, the queue ends.
+func (q *queue) advance(n int) []entry {
+	q.a.mu.Lock()
+	defer q.a.mu.Unlock()
+	for i := range n {
+		q.countLocked(&q.entries[i], -1)
+	}
+	if q.entries = slices.Delete(q.entries, 0, n); len(q.entries) == 0 {
+		delete(q.a.queues, q.stream)
+		q.a.octets -= goroutineCost
+	}
+	return q.entries
+}
+
+func (q *queue) run() {
+	ctx := q.a.r.life.Context()
+	for batch := q.advance(0); len(batch) > 0; {
+		n, err := q.dispatch(ctx, batch)
+		for ; n < len(batch); n++ {
+			why := verdict(ctx, &batch[n], err)
+			if why == nil {
+				pause(ctx)
+				break
+			}
+			q.a.refuse(batch[n].msg, why)
+		}
+		batch = q.advance(n)
+	}
+}
+
+// verdict returns the refusal of a message after a failed attempt, or nil if it waits on.
+func verdict(ctx context.Context, e *entry, err error) *api.Error {
+	var refusal *api.Error
+	switch {
+	case errors.Is(err, api.ErrStreamNotFound):
+		return api.ErrStreamNotFound
+	case ctx.Err() != nil:
+		return api.ErrClusterNotAvail
+	case time.Since(e.came) < patience:
+		return nil
+	case e.kind == jetstream.Request && errors.As(err, &refusal):
+		return refusal
+	}
+	return errNoLeader
+}
+
+// dispatch makes one attempt, and returns how many entries it has served or passed on. It learns
+// its facts after the whole batch has come, so they are current for every entry.
+func (q *queue) dispatch(ctx context.Context, batch []entry) (int, error) {
+	a, r := q.a, q.a.r
+	ctx, cancel := context.WithTimeout(ctx, max(patience-time.Since(batch[0].came), minAttempt))
+	defer cancel()
+	if home := r.home(a.Name(), q.stream, batch[0].msg); home != "" {
+		return forward(batch, func(e *entry) bool { return a.toCluster(home, e.msg) }), api.ErrStreamOffline
+	}
+	leader, err := r.o.Cluster.AwaitLeader(ctx, a.Name(), q.stream)
+	switch {
+	case err != nil && r.stranded(a.Name(), q.stream):
+		return 0, api.ErrStreamOffline
+	case err != nil:
+		return 0, err
+	case leader == r.self:
+		return q.serve(ctx, batch)
+	}
+	return forward(batch, func(e *entry) bool { return a.toNode(leader, e.kind, e.msg) }), nil
+}
+
+// stranded reports whether a stream's only node is away, so that no election can help.
+func (r *Router) stranded(account, name string) bool {
+	s := r.o.Cluster.State().Stream(account, name)
+	leader, _ := r.o.Cluster.Leader(account, name)
+	return s != nil && s.Group == 0 && leader == ""
+}
+
+// forward sends entries until one has to wait, and returns their number.
+func forward(batch []entry, send func(*entry) bool) (n int) {
+	for n < len(batch) && batch[n].due() && send(&batch[n]) {
+		n++
+	}
+	return n
+}
+
+// serve confirms the leadership once for the batch, and hands the entries to the engine.
+func (q *queue) serve(ctx context.Context, batch []entry) (n int, err error) {
+	a := q.a
+	s := a.r.leading(a.Name(), q.stream)
+	if s == nil {
+		if reason, ok := a.r.offline(a.Name())[q.stream]; ok {
+			err = api.ErrStreamOfflineReason.With("err", reason)
+		}
+		return 0, err
+	}
+	if !confirmed(ctx, confirm(s)) {
+		return 0, nil
+	}
+	pub := a.publishers.Get().(*broker.Publisher)
+	defer a.publishers.Put(pub)
+	defer pub.FlushRead()
+	for ; n < len(batch) && s.Leading(); n++ {
+		batch[n].msg.Hops = admitted
+		pub.Direct(batch[n].msg)
+	}
+	return n, nil
+}
+
+// confirm asks a majority whether this node still leads the stream.
+func confirm(s *jetstream.Stream) <-chan error {
+	done := make(chan error, 1)
+	s.Read(func(err error) { done <- err })
+	return done
+}
+
+// confirmed waits for the result of confirm.
+func confirmed(ctx context.Context, result <-chan error) bool {
+	select {
+	case err := <-result:
+		return err == nil
+	case <-ctx.Done():
+		return len(result) > 0 && <-result == nil
+	}
+}

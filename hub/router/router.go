@@ -1,0 +1,99 @@
+// Package router makes every node of a cluster answer the JetStream API alike. It takes the
+// clients' requests, pulls, acknowledgements and flow control, and decides who serves them:
+//
+//	create, delete, lists, account info    any node, through the meta group
+//	all else that names a stream           the stream's leader, which answers the client directly
+//	a stream of another cluster            that cluster, through a gateway
+//	anything, on a node without JetStream  a node that has it
+//
+// A handler never waits for another node. A message that cannot go on at once joins its stream's
+// queue, which keeps the order and is bounded in size and time. The leader serves a request only
+// after a majority has confirmed it, so reads are linearizable. A node says "stream not found"
+// only after it has caught up with the meta group.
+package router
+
+import (
+	"context"
+	"time"
+
+	"petiole/hub/cluster"
+	"petiole/hub/gateway"
+	"petiole/hub/mesh"
+	"petiole/internal/broker"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/lifecycle"
+)
+
+const (
+	// patience is how long a message waits for a leader. Clients give up after 5 s by default,
+	// and should learn the reason before.
+	patience = 4 * time.Second
+	// surveyWait is how long an answer waits for the parts that other nodes contribute.
+	surveyWait = 2 * time.Second
+	// changeWait bounds a change that the cluster has begun.
+	changeWait = 30 * time.Second
+	// retryPause separates attempts to reach a leader.
+	retryPause = 20 * time.Millisecond
+)
+
+// Options configure a router.
+type Options struct {
+	Broker  *broker.Server
+	Mesh    *mesh.Mesh
+	Cluster *cluster.Node
+	Engine  *jetstream.Engine // nil on a node without JetStream
+	Gateway *gateway.Gateway  // nil without gateways
+	Name    string            // of the cluster
+}
+
+// Router routes the JetStream messages of one node.
+type Router struct {
+	o       Options
+	self    string // this node's name
+	life    *lifecycle.Group
+	pulls   pulls
+	catalog *catalog // nil without gateways
+}
+
+// New takes over the JetStream subjects in all accounts. Call it before the broker, the mesh and
+// the gateway start.
+func New(o Options) *Router {
+	r := &Router{o: o, self: o.Mesh.Name(), life: lifecycle.New(nil)}
+	if o.Engine != nil {
+		o.Engine.Join(announcer{o.Cluster, r})
+		o.Mesh.Serve(serviceLed, service(r.describeLed))
+		o.Mesh.Serve(serviceDescribe, service(r.describeForGateway))
+		o.Mesh.Serve(serviceUsage, service(r.localUsage))
+		o.Mesh.Serve(serviceCatalog, service(r.listCatalog))
+	}
+	o.Mesh.Watch(func(p mesh.Peer, up bool) {
+		if !up {
+			r.pulls.abort(p.Name)
+		}
+	})
+	if o.Gateway != nil {
+		r.startCatalog()
+		o.Gateway.Serve(serviceDescribe, service(r.describeForGateway))
+	}
+	o.Broker.EachAccount(r.attend)
+	return r
+}
+
+// Stop refuses the waiting messages and all later ones.
+func (r *Router) Stop() {
+	r.life.BeginClose()
+	r.life.Cancel()
+	r.life.Seal()
+}
+
+// Wait waits for the router's goroutines after Stop.
+func (r *Router) Wait() { r.life.Wait() }
+
+// pause waits for retryPause. It reports false if ctx has ended.
+func pause(ctx context.Context) bool {
+	select {
+	case <-time.After(retryPause):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}

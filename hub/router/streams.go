@@ -1,0 +1,125 @@
+package router
+
+import (
+	"context"
+	"slices"
+
+	"petiole/hub/cluster"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/requests"
+)
+
+func (r *request) streamCreate(ctx context.Context) (any, error) {
+	asked, err := requests.CreateStream(r.Stream, r.msg.Data)
+	if err != nil {
+		return nil, err
+	}
+	cfg, refused := requests.NormalizeClustered(asked)
+	if refused != nil {
+		return nil, refused
+	}
+	if err := requests.CheckCreate(cfg); err != nil {
+		return nil, err
+	}
+	if err := r.place(cfg); err != nil {
+		return nil, err
+	}
+	if err := r.sync(ctx); err != nil {
+		return nil, err
+	}
+	if err := r.checkRemoteSubjects(cfg); err != nil {
+		return nil, err
+	}
+	created, err := r.o.Cluster.CreateStream(ctx, r.acc.Name(), cfg)
+	if err != nil {
+		return nil, err
+	}
+	if created {
+		r.acc.tenant.StreamAction(api.StreamCreatedSubject, r.Stream, api.ActionCreated)
+	}
+	info, err := r.changed(ctx)
+	return &api.StreamCreateResponse{StreamInfo: info, DidCreate: created}, err
+}
+
+func (r *request) streamUpdate(ctx context.Context) (any, error) {
+	req, err := requests.UpdateStream(r.Stream, r.msg.Data)
+	if err != nil {
+		return nil, err
+	}
+	if refused := requests.CheckPedantic(&req.StreamConfig); req.Pedantic && refused != nil {
+		return nil, refused
+	}
+	cfg, refused := requests.NormalizeClustered(&req.StreamConfig)
+	if refused != nil {
+		return nil, refused
+	}
+	s, ok := r.o.Engine.StreamOf(r.acc.Name(), r.Stream)
+	if !ok {
+		return nil, api.ErrClusterNotAvail
+	}
+	if err := s.CheckConfig(cfg); err != nil {
+		return nil, err
+	}
+	if err := r.sync(ctx); err != nil {
+		return nil, err
+	}
+	if err := r.checkRemoteSubjects(cfg); err != nil {
+		return nil, err
+	}
+	if err := r.o.Cluster.UpdateStream(ctx, r.acc.Name(), cfg); err != nil {
+		return nil, err
+	}
+	r.acc.tenant.StreamAction(api.StreamUpdatedSubject, r.Stream, api.ActionModified)
+	info, err := r.changed(ctx)
+	return &api.StreamCreateResponse{StreamInfo: info}, err
+}
+
+// changed tells the other clusters of a new or updated stream, and describes it.
+func (r *request) changed(ctx context.Context) (*api.StreamInfo, error) {
+	r.settle(ctx)
+	found := r.describe(ctx, &query{Account: r.acc.Name(), Streams: []string{r.Stream}, Wait: patience})
+	if info := found[r.Stream].Info; info != nil {
+		return info, nil
+	}
+	return nil, api.ErrClusterNotAvail
+}
+
+func (r *request) streamDelete(ctx context.Context) (any, error) {
+	if err := requests.CheckEmpty(r.msg.Data); err != nil {
+		return nil, err
+	}
+	if err := r.here(ctx); err != nil {
+		return nil, err
+	}
+	return success(announcer{r.o.Cluster, r.Router}.DeleteStream(ctx, r.acc.Name(), r.Stream))
+}
+
+// announcer is a cluster whose deletions are announced, by the node that asked for them.
+type announcer struct {
+	*cluster.Node
+	r *Router
+}
+
+func (a announcer) DeleteStream(ctx context.Context, account, name string) error {
+	if err := a.Node.DeleteStream(ctx, account, name); err != nil {
+		return err
+	}
+	a.r.o.Engine.Tenant(account).StreamAction(api.StreamDeletedSubject, name, api.ActionDeleted)
+	a.r.settle(ctx)
+	return nil
+}
+
+func (a announcer) PurgeAccount(ctx context.Context, account string) error {
+	if err := a.r.sync(ctx); err != nil {
+		return err
+	}
+	streams := slices.Collect(a.State().Streams(account))
+	if err := a.Node.PurgeAccount(ctx, account); err != nil {
+		return err
+	}
+	for _, s := range streams {
+		a.r.o.Engine.Tenant(account).StreamAction(api.StreamDeletedSubject, s.Config.Name, api.ActionDeleted)
+	}
+	a.r.settle(ctx)
+	return nil
+}

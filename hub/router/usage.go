@@ -1,0 +1,68 @@
+package router
+
+import (
+	"context"
+	"math"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+)
+
+// accountInfo adds up the usage on all nodes that answer. Every replica counts, as in nats-server.
+func (r *request) accountInfo(ctx context.Context) (any, error) {
+	if err := r.sync(ctx); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, surveyWait)
+	defer cancel()
+	name := r.acc.Name()
+	info := r.usage(name)
+	for _, part := range survey(r.peers(), func(node string) (api.AccountInfo, error) {
+		return call[api.AccountInfo](ctx, r.o.Mesh, node, serviceUsage, name)
+	}) {
+		info.Memory += part.Memory
+		info.Store += part.Store
+		info.Consumers += part.Consumers
+		info.API.Total += part.API.Total
+		info.API.Errors += part.API.Errors
+		info.API.Inflight += part.API.Inflight
+		if name == broker.GlobalAccount { // its limits are those of the nodes
+			info.Limits.MaxMemory = addLimits(info.Limits.MaxMemory, part.Limits.MaxMemory)
+			info.Limits.MaxStore = addLimits(info.Limits.MaxStore, part.Limits.MaxStore)
+		}
+	}
+	reserved := r.o.Cluster.State().Usage(name)
+	info.Streams, info.ReservedMemory, info.ReservedStore = reserved.Streams, uint64(reserved.Memory), uint64(reserved.Store)
+	return info, nil
+}
+
+// addLimits adds two limits, of which -1 means none.
+func addLimits(a, b int64) int64 {
+	if a < 0 || b < 0 {
+		return -1
+	}
+	return a + min(b, math.MaxInt64-a)
+}
+
+// usage returns an account's usage on this node. Consumers count where their stream is led.
+func (r *Router) usage(account string) *api.AccountInfo {
+	info := r.o.Engine.Tenant(account).Info()
+	for _, s := range r.o.Engine.StreamsOf(account) {
+		if s.Leading() {
+			info.Consumers += s.NumConsumers()
+		}
+	}
+	return info
+}
+
+func (r *Router) localUsage(_ context.Context, account *string) (*api.AccountInfo, error) {
+	return r.usage(*account), nil
+}
+
+// peers returns the names of the other connected nodes.
+func (r *Router) peers() (names []string) {
+	for _, p := range r.o.Mesh.Peers() {
+		names = append(names, p.Name)
+	}
+	return names
+}
