@@ -1,0 +1,126 @@
+// Package node assembles one node of a cluster on a broker and an engine: the mesh, the gateway,
+// the replicated groups and the router. The hub program and all tests use it, in this order:
+//
+//	broker.New, jetstream.Open, New, Broker.Start, Start … Leave, Broker.Shutdown, Close, Engine.Close
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"petiole/hub/cluster"
+	"petiole/hub/gateway"
+	"petiole/hub/mesh"
+	"petiole/hub/router"
+	"petiole/internal/broker"
+	"petiole/internal/jetstream"
+)
+
+// Options configure a node. [New] fills in what the parts share: broker, engine, interest, names,
+// network and log.
+type Options struct {
+	Broker *broker.Server
+	Engine *jetstream.Engine // nil: the node has no JetStream
+	Log    *slog.Logger
+
+	// Mesh needs the broker's Interest. Without Listen, the node is a cluster by itself.
+	Mesh    mesh.Options
+	Cluster cluster.Options
+	Gateway *gateway.Options // nil: no other clusters
+}
+
+// Node is one node of a cluster. Its fields do not change.
+type Node struct {
+	Mesh    *mesh.Mesh
+	Cluster *cluster.Node
+	Gateway *gateway.Gateway // nil without Options.Gateway
+
+	router *router.Router
+}
+
+// ErrGateway marks an error of [Node.Start] that concerns the gateway's listener, not the mesh's.
+var ErrGateway = errors.New("gateway")
+
+// New opens the node's replicated state and takes over the JetStream API. It uses no network.
+func New(o Options) (*Node, error) {
+	o = o.withDefaults()
+	c, err := cluster.Open(o.Cluster)
+	if err != nil {
+		return nil, err
+	}
+	o.Mesh.Hello = c.Hello
+	n := &Node{Mesh: mesh.New(o.Mesh), Cluster: c}
+	if o.Gateway != nil {
+		o.Gateway.Mesh = n.Mesh
+		n.Gateway = gateway.New(*o.Gateway)
+	}
+	n.router = router.New(router.Options{Broker: o.Broker, Engine: o.Engine, Mesh: n.Mesh, Cluster: c, Gateway: n.Gateway, Name: o.Mesh.Cluster})
+	c.Start(n.Mesh)
+	return n, nil
+}
+
+func (o Options) withDefaults() Options {
+	m, c := &o.Mesh, &o.Cluster
+	m.Broker, m.Log = o.Broker, cmp.Or(m.Log, o.Log, slog.New(slog.DiscardHandler))
+	m.Name, m.ID = cmp.Or(m.Name, o.Broker.Name()), cmp.Or(m.ID, o.Broker.ID())
+	if o.Gateway != nil {
+		g := *o.Gateway
+		m.Cluster = cmp.Or(m.Cluster, g.Cluster)
+		g.Broker, g.Interest, g.Log = o.Broker, m.Interest, cmp.Or(g.Log, m.Log)
+		g.Cluster, g.Name, g.ID, g.Software = m.Cluster, m.Name, m.ID, cmp.Or(g.Software, m.Software)
+		if g.Network == nil {
+			g.Network = m.Network
+		}
+		if g.Find == nil {
+			g.Find = m.Find
+		}
+		o.Gateway = &g
+	}
+	c.Engine, c.Name, c.Cluster, c.Log = o.Engine, m.Name, m.Cluster, cmp.Or(c.Log, m.Log)
+	if m.Listen == "" {
+		c.Nodes = []string{m.Name}
+	}
+	if c.System == nil {
+		c.System = func() *broker.Account {
+			if name := o.Broker.Settings().SystemAccount; name != "" {
+				return o.Broker.Account().Named(name)
+			}
+			return nil
+		}
+	}
+	return o
+}
+
+// Start listens, and connects to the other nodes and clusters. Call Close even if it fails.
+func (n *Node) Start() error {
+	if err := n.Mesh.Start(); err != nil {
+		return err
+	}
+	if n.Gateway != nil {
+		if err := n.Gateway.Start(); err != nil {
+			return fmt.Errorf("%w: %w", ErrGateway, err)
+		}
+	}
+	return nil
+}
+
+// Leave hands over all that the node leads, and has the others stop advertising it to clients.
+// The node still serves its own clients.
+func (n *Node) Leave(ctx context.Context) error {
+	n.Mesh.Leave()
+	return n.Cluster.Leave(ctx)
+}
+
+// Close stops the node. It hands nothing over, and needs neither disk nor network.
+func (n *Node) Close() error {
+	n.router.Stop()
+	errs := []error{n.Cluster.Close()} // releases those who wait for a group
+	n.router.Wait()
+	if n.Gateway != nil {
+		errs = append(errs, n.Gateway.Close())
+	}
+	return errors.Join(append(errs, n.Mesh.Close())...)
+}
