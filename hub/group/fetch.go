@@ -26,10 +26,7 @@ type snapshots struct {
 	arrival     *arrival // waits for the worker, or is being installed
 	installed   uint64   // the machine's own index of the last snapshot
 	generation  uint64   // changes when the machine's state is damaged or replaced
-
-	shipping  int
-	hold      uint64
-	holdUntil int64
+	hold        hold
 }
 
 // arrival is a received snapshot.
@@ -50,7 +47,7 @@ func (g *Group) tickSnapshots() {
 }
 
 // fetch gets a snapshot with at least the given index in the background. Any member can be the
-// source, because a machine holds only committed entries. The leader is asked first.
+// source, because a machine holds only committed entries. Each is asked twice, the leader first.
 func (g *Group) fetch(need uint64) {
 	if g.fetching || g.h.now.Load() < g.fetchAfter {
 		return
@@ -67,7 +64,7 @@ func (g *Group) fetch(need uint64) {
 	if len(sources) == 0 {
 		return
 	}
-	source, need := sources[g.failures%len(sources)], max(need, g.store.base.index)
+	source, need := sources[g.failures/2%len(sources)], max(need, g.store.base.index)
 	ctx, cancel := context.WithCancel(g.ctx)
 	g.fetching, g.source, g.cancelFetch = true, g.h.peers.get(source.Node()), cancel
 	g.tasks++

@@ -201,7 +201,7 @@ func TestTransferAndHandOver(t *testing.T) {
 			t.Fatal("the transfer lost a write or missed its target")
 		}
 		c.must(a.host.Load().HandOver(t.Context()))
-		c.agree(stream)
+		time.Sleep(tickInterval) // the others hear that it leaves
 		c.must(z.host.Load().HandOver(t.Context()))
 		if c.leader(stream) != b.machine(stream) {
 			t.Fatal("a leaving node leads")

@@ -15,7 +15,7 @@ const (
 )
 
 // Transfer hands the leadership to a voter, or to the best one if to is 0. It returns when another
-// replica leads.
+// replica leads and the machine has stopped serving.
 func (g *Group) Transfer(ctx context.Context, to ReplicaID) error {
 	// A new leader has yet to hear from its followers.
 	patience := g.h.now.Load() + missTicks
@@ -72,7 +72,7 @@ func (g *Group) awaitSuccessor(ctx context.Context, want ReplicaID, deadline int
 	var lead ReplicaID
 	err := g.await(ctx, func() bool {
 		lead = g.lead
-		return lead != 0 && g.successor == 0 || g.raft == nil || g.h.now.Load() > deadline
+		return lead != 0 && g.successor == 0 && g.leading == g.serving || g.raft == nil || g.h.now.Load() > deadline
 	})
 	if err == nil && (lead == 0 || lead == g.self || want != 0 && lead != want) {
 		return ErrNoSuccessor

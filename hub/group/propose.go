@@ -99,7 +99,7 @@ func (g *Group) refuses(class replication.Class) bool { return g.noRoom && class
 // crowded reports that proposers have to wait. Each group has a small allowance beyond the host's
 // limit, so that a stuck group does not stop the others.
 func (g *Group) crowded() bool {
-	return g.bytes > g.h.o.Budget/2048 && g.h.proposed.Load() > g.h.o.Budget/16
+	return g.bytes > g.h.o.Budget/2048 && g.h.proposed.Load() > g.h.o.Budget/16 || g.outpaces()
 }
 
 // charge adds to the counts of unapplied proposals.

@@ -16,9 +16,6 @@ import (
 //	state    the machine's bytes in any number of chunks, then an empty one
 //	trailer  index, its term, the source's term, members
 
-// holdTicks is how long a source keeps the entries behind a snapshot that it has sent.
-const holdTicks = 300
-
 // ServeSnapshot answers another host's [Transport.Dial], and closes the connection.
 func (h *Host) ServeSnapshot(from NodeID, conn net.Conn) {
 	defer conn.Close()
@@ -46,7 +43,7 @@ func (h *Host) serveSnapshot(from NodeID, c *chunks) error {
 	if !ok {
 		return c.send([]byte("its replica is damaged or behind"))
 	}
-	defer g.endTask(func() { g.shipping, g.holdUntil = g.shipping-1, h.now.Load()+holdTicks })
+	defer g.endTask(g.endHold)
 	defer context.AfterFunc(g.ctx, func() { c.conn.Close() })()
 	if err := g.ship(c, applied, generation); err != nil {
 		return fmt.Errorf("group %d: %w", id, err)
@@ -66,19 +63,13 @@ func (g *Group) beginShip(to ReplicaID, need uint64) (applied, generation uint64
 		ok = applied >= max(need, g.store.base.index) && applied <= g.appliable && g.arrival == nil &&
 			slices.Contains(members(g.confsFrom(applied)[0].conf), uint64(to))
 		if ok {
-			if !g.holding() {
-				g.hold = applied
-			}
-			g.shipping++
+			g.beginHold()
 			g.tasks++
 		}
 		return ok
 	})
 	return applied, generation, ok
 }
-
-// holding reports that the receiver of a snapshot may need the entries above hold.
-func (g *Group) holding() bool { return g.shipping > 0 || g.h.now.Load() < g.holdUntil }
 
 // ship runs without the mutex.
 func (g *Group) ship(c *chunks, applied, generation uint64) error {

@@ -150,6 +150,24 @@ func TestSlowSnapshotKeepsItsEntries(t *testing.T) {
 	})
 }
 
+func TestSnapshotOutlastsFastPublishers(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, _, _, z *node) {
+		for _, n := range c.nodes {
+			n.machine(stream).on(func(event string) {
+				if event == "ship" {
+					time.Sleep(4 * time.Second)
+				}
+			})
+		}
+		c.replace(stream, z, z)
+		for start := time.Now(); !c.settled(stream); c.write(stream, 1) {
+			if time.Since(start) > 11*time.Second {
+				t.Fatal("two snapshots were not enough")
+			}
+		}
+	})
+}
+
 func TestDamagedMachine(t *testing.T) {
 	t.Run("leader", func(t *testing.T) {
 		trio(t, func(t *testing.T, c *cluster, a, _, _ *node) {

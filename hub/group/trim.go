@@ -147,15 +147,11 @@ func (g *Group) oldest() storage.LSN {
 }
 
 // forget frees the memory of saved entries that all members have, or that are older than half of
-// the budget. The receivers of snapshots get four times as long.
+// the budget.
 func (g *Group) forget() {
-	index, now := g.store.base.index, g.h.stamp.Load()
+	index, now := g.unheld(g.store.base.index), g.h.stamp.Load()
 	if g.raft != nil {
 		index = min(index, g.applied)
-	}
-	if g.holding() {
-		g.store.compact(index, now-2*g.h.o.Budget)
-		index = min(index, g.hold)
 	}
 	g.store.compact(index, now-g.h.o.Budget/2)
 	g.store.compact(min(index, g.everywhere), math.MaxInt64)

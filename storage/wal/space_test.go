@@ -706,3 +706,28 @@ func TestEntriesDoNotWait(t *testing.T) {
 		}
 	})
 }
+
+func TestTryAppendKeepsRoomAndNeverAllocates(t *testing.T) {
+	const segment = 16 << 10
+	l, err := wal.Open(wal.Options{FS: simfs.New(1), Dir: "/log", SegmentSize: segment})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	large := make([]byte, 8*segment)
+	if _, err := l.TryAppend(2, nil, int64(len(large)), []byte("a")); !errors.Is(err, wal.ErrNoSpace) {
+		t.Fatalf("a record that leaves too little room: %v", err)
+	}
+	if _, err := l.TryAppend(2, nil, 0, large); !errors.Is(err, wal.ErrNoSpace) {
+		t.Fatalf("a record that fits no file: %v", err)
+	}
+	_, first := l.TryAppend(2, nil, 0, []byte("a"))
+	grown := l.Grow(len(large))
+	lsn, err := l.TryAppend(2, nil, 0, large)
+	if err := errors.Join(first, grown, err, l.Commit()); err != nil {
+		t.Fatal(err)
+	}
+	if near, far := l.Horizon(int64(len(large))), l.Horizon(2*int64(len(large))); near != lsn || far != lsn-1 {
+		t.Errorf("the horizons are %d and %d, want %d and %d", near, far, lsn, lsn-1)
+	}
+}
