@@ -23,9 +23,9 @@ func (r *request) streamStepDown(ctx context.Context) (any, error) {
 
 // consumerStepDown moves the stream's leader, which leads its consumers too.
 func (r *request) consumerStepDown(ctx context.Context) (any, error) {
-	s, ok := r.o.Engine.StreamOf(r.acc.Name(), r.Stream)
-	if !ok {
-		return nil, api.ErrClusterNotAvail
+	s, err := r.led()
+	if err != nil {
+		return nil, err
 	}
 	if !slices.ContainsFunc(s.ConsumerInfos(), func(c *api.ConsumerInfo) bool { return c.Name == r.Args[1] }) {
 		return nil, api.ErrConsumerNotFound

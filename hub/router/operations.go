@@ -41,8 +41,8 @@ var operations = map[string]operation{
 
 var (
 	errSystemOnly = &api.Error{Code: 403, ErrCode: api.ErrBadRequest.ErrCode, Description: "bad request: only users of the system account may manage the cluster"}
-	// errForwarded says that another cluster answers the request.
-	errForwarded = errors.New("the request went to another cluster")
+	// errForwarded says that another node answers the request.
+	errForwarded = errors.New("the request went to another node")
 )
 
 // request is a running operation.
@@ -119,6 +119,17 @@ func (r *request) here(ctx context.Context) error {
 		return errForwarded
 	}
 	return api.ErrStreamOffline
+}
+
+// led returns the stream of an operation at the leader, or passes the request to the next leader.
+func (r *request) led() (*jetstream.Stream, error) {
+	if s := r.leading(r.acc.Name(), r.Stream); s != nil {
+		return s, nil
+	}
+	if r.acc.reroute(r.msg) {
+		return nil, errForwarded
+	}
+	return nil, api.ErrClusterNotAvail
 }
 
 // success is the result of an operation that has nothing to report.

@@ -192,7 +192,7 @@ func (q *queue) serve(ctx context.Context, batch []entry) (n int, err error) {
 	defer a.publishers.Put(pub)
 	defer pub.FlushRead()
 	for ; n < len(batch) && s.Leading(); n++ {
-		batch[n].msg.Hops = admitted
+		batch[n].msg.Hops |= admitted
 		pub.Direct(batch[n].msg)
 	}
 	return n, nil

@@ -14,6 +14,7 @@ package router
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"petiole/hub/cluster"
@@ -48,11 +49,12 @@ type Options struct {
 
 // Router routes the JetStream messages of one node.
 type Router struct {
-	o       Options
-	self    string // this node's name
-	life    *lifecycle.Group
-	pulls   pulls
-	catalog *catalog // nil without gateways
+	o        Options
+	self     string // this node's name
+	life     *lifecycle.Group
+	accounts sync.Map // *account by *broker.Account
+	pulls    pulls
+	catalog  *catalog // nil without gateways
 }
 
 // New takes over the JetStream subjects in all accounts. Call it before the broker, the mesh and
@@ -60,7 +62,7 @@ type Router struct {
 func New(o Options) *Router {
 	r := &Router{o: o, self: o.Mesh.Name(), life: lifecycle.New(nil)}
 	if o.Engine != nil {
-		o.Engine.Join(announcer{o.Cluster, r})
+		o.Engine.Join(seam{o.Cluster, r})
 		o.Mesh.Serve(serviceLed, service(r.describeLed))
 		o.Mesh.Serve(serviceDescribe, service(r.describeForGateway))
 		o.Mesh.Serve(serviceUsage, service(r.localUsage))

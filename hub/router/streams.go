@@ -2,9 +2,7 @@ package router
 
 import (
 	"context"
-	"slices"
 
-	"petiole/hub/cluster"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
 )
@@ -53,9 +51,9 @@ func (r *request) streamUpdate(ctx context.Context) (any, error) {
 	if refused != nil {
 		return nil, refused
 	}
-	s, ok := r.o.Engine.StreamOf(r.acc.Name(), r.Stream)
-	if !ok {
-		return nil, api.ErrClusterNotAvail
+	s, err := r.led()
+	if err != nil {
+		return nil, err
 	}
 	if err := s.CheckConfig(cfg); err != nil {
 		return nil, err
@@ -91,35 +89,5 @@ func (r *request) streamDelete(ctx context.Context) (any, error) {
 	if err := r.here(ctx); err != nil {
 		return nil, err
 	}
-	return success(announcer{r.o.Cluster, r.Router}.DeleteStream(ctx, r.acc.Name(), r.Stream))
-}
-
-// announcer is a cluster whose deletions are announced, by the node that asked for them.
-type announcer struct {
-	*cluster.Node
-	r *Router
-}
-
-func (a announcer) DeleteStream(ctx context.Context, account, name string) error {
-	if err := a.Node.DeleteStream(ctx, account, name); err != nil {
-		return err
-	}
-	a.r.o.Engine.Tenant(account).StreamAction(api.StreamDeletedSubject, name, api.ActionDeleted)
-	a.r.settle(ctx)
-	return nil
-}
-
-func (a announcer) PurgeAccount(ctx context.Context, account string) error {
-	if err := a.r.sync(ctx); err != nil {
-		return err
-	}
-	streams := slices.Collect(a.State().Streams(account))
-	if err := a.Node.PurgeAccount(ctx, account); err != nil {
-		return err
-	}
-	for _, s := range streams {
-		a.r.o.Engine.Tenant(account).StreamAction(api.StreamDeletedSubject, s.Config.Name, api.ActionDeleted)
-	}
-	a.r.settle(ctx)
-	return nil
+	return success(seam{r.o.Cluster, r.Router}.DeleteStream(ctx, r.acc.Name(), r.Stream))
 }

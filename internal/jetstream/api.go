@@ -35,6 +35,8 @@ type request struct {
 	to      *paced      // of an answer of many messages; otherwise nil
 	client  *broker.ClientInfo
 	subject string // as the client sent it
+	hops    uint8
+	applied bool // it has had an effect, and must not be repeated
 	// answered is called when the answer has been sent; nil: nobody waits for that.
 	answered func()
 }
@@ -111,7 +113,7 @@ func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 		}
 		return
 	}
-	r := &request{front: f, acc: acc, reply: m.Reply, header: m.Header, data: m.Data, msg: m, client: m.Client, subject: name}
+	r := &request{front: f, acc: acc, reply: m.Reply, header: m.Header, data: m.Data, msg: m, client: m.Client, subject: name, hops: m.Hops}
 	if strings.HasPrefix(name, directPrefix) {
 		r.directGet(name[len(directPrefix):])
 		return
@@ -132,7 +134,7 @@ func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 	}
 	if op.Inline {
 		res, err := op.Serve(r)
-		r.respond(op.Type, res, r.inCluster(err))
+		r.finish(op.Type, res, err)
 		return
 	}
 	acc.Inflight.Add(1)
@@ -143,7 +145,7 @@ func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 		defer func() { <-f.apiSlots }()
 		defer acc.Inflight.Add(-1)
 		res, err := serve(r)
-		r.respond(op.Type, res, r.inCluster(err))
+		r.finish(op.Type, res, err)
 	}
 	// The engine's files are not closed, nor its directory given to another process,
 	// while a request works on them.

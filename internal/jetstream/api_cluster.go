@@ -12,12 +12,16 @@ import (
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/tenant"
+	"petiole/storage"
 )
 
 // Cluster decides which streams exist when the engine is one node of several.
 type Cluster interface {
 	// Info describes a stream's replicas. It does not wait for other nodes.
 	Info(account, stream string) *api.ClusterInfo
+	// Reroute takes back a message that had no effect, because this node has just ceased to lead
+	// its stream. It reports false if it does not.
+	Reroute(acc *tenant.Account, m *broker.Msg) bool
 	CreateStream(ctx context.Context, account string, cfg *api.StreamConfig) (created bool, err error)
 	UpdateStream(ctx context.Context, account string, cfg *api.StreamConfig) error
 	DeleteStream(ctx context.Context, account, name string) error
@@ -198,12 +202,40 @@ func (r *request) clusterInfo(s *Stream) *api.ClusterInfo {
 	return nil
 }
 
-// inCluster corrects the errors that mean something else in a cluster.
+// reroute gives a message back to the cluster, if there is one, and reports whether it was taken.
+func (f *frontend) reroute(acc *tenant.Account, m *broker.Msg) bool {
+	c := f.admin.cluster()
+	return c != nil && c.Reroute(acc, m)
+}
+
+// deposed reports whether this node of a cluster does not lead a stream.
+func (f *frontend) deposed(acc *tenant.Account, stream string) bool {
+	if f.admin.cluster() == nil {
+		return false
+	}
+	s, ok := f.streams.find(acc.Name(), stream)
+	return !ok || !s.Leading()
+}
+
+// finish answers a request, unless the stream's next leader can do better.
+func (r *request) finish(typ string, doc any, err error) {
+	if err != nil && r.clustered() {
+		err = r.inCluster(err)
+	}
+	if errors.Is(err, api.ErrClusterNotAvail) && !r.applied && r.front.reroute(r.acc, &broker.Msg{
+		Subject: []byte(r.subject), Reply: r.reply, Header: r.header, Data: r.data, Client: r.client, Origin: broker.FromClient, Hops: r.hops,
+	}) {
+		err = ErrUnknown // no answer from here
+	}
+	r.respond(typ, doc, err)
+}
+
+// inCluster corrects the errors that mean something else in a cluster. Only the meta group knows
+// which streams exist, and only a leader which consumers do.
 func (r *request) inCluster(err error) error {
 	switch {
-	case err == nil || !r.clustered():
-		return err
-	case errors.Is(err, api.ErrStreamNotFound), errors.Is(err, ErrClosed): // it may live on elsewhere
+	case errors.Is(err, api.ErrStreamNotFound), errors.Is(err, ErrClosed), errors.Is(err, storage.ErrClosed),
+		errors.Is(err, api.ErrConsumerNotFound) && r.front.deposed(r.acc, r.args[0]):
 		return api.ErrClusterNotAvail
 	case errors.Is(err, api.ErrStreamReplicasNotSupported):
 		return api.ErrConsumerReplicasExceedsStream

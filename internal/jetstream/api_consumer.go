@@ -283,6 +283,7 @@ func (r *request) consumerReset() (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	r.applied = true
 	svc.Sweeper.AwaitSweep()
 	info := r.describe(s, r.args[1])
 	if info == nil {

@@ -22,6 +22,9 @@ func (r *request) directGet(rest string) {
 	}
 	name, last, bySubject := strings.Cut(rest, ".")
 	s, ok := r.front.streams.find(r.acc.Name(), name)
+	if !ok && r.front.reroute(r.acc, r.msg) {
+		return
+	}
 	if !ok || !s.replica.Config().AllowDirect {
 		r.msg.Decline()
 		return
@@ -76,7 +79,9 @@ func (r *request) directEnd(s *Stream, end []string, err error) {
 		r.send(wire.AppendStatus(nil, 204, "EOB", end...), nil)
 	case err == nil, errors.Is(err, errUnheard):
 	case errors.Is(err, storage.ErrClosed) && r.clustered(): // another replica may have the message
-		r.status(503, "")
+		if r.msg == nil || !r.front.reroute(r.acc, r.msg) {
+			r.status(503, "")
+		}
 	case errors.Is(err, storage.ErrNotFound), errors.Is(err, storage.ErrEOF), errors.Is(err, storage.ErrClosed): // the stream was deleted meanwhile
 		r.status(404, "Message Not Found")
 	case isDamaged(err):

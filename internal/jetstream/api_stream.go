@@ -141,6 +141,7 @@ func (r *request) streamPurge() (any, error) {
 	if err := proposal.Err(res, err); err != nil {
 		return nil, err
 	}
+	r.applied = true
 	removed, err := r.front.admin.awaitRemovals(s, &res)
 	if err != nil {
 		return nil, err

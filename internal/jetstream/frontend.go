@@ -90,6 +90,10 @@ func (f *frontend) ack(acc *tenant.Account, m *broker.Msg) bool {
 	if !ok {
 		return false
 	}
+	return f.ackConsumer(acc, streamName, name, ref, m) || f.deposed(acc, streamName) && f.reroute(acc, m)
+}
+
+func (f *frontend) ackConsumer(acc *tenant.Account, streamName, name string, ref consumer.AckRef, m *broker.Msg) bool {
 	s, ok := f.streams.find(acc.Name(), streamName)
 	if !ok {
 		return false
@@ -98,8 +102,8 @@ func (f *frontend) ack(acc *tenant.Account, m *broker.Msg) bool {
 		defer f.throttle()
 		return svc.Delivery.Ack(name, ref, m)
 	}
-	cfg, _ := s.consumerConfig(name) // a follower drops it, and the next leader redelivers
-	return cfg != nil && cfg.AckPolicy != api.AckNone
+	cfg, _ := s.consumerConfig(name) // if a follower drops it, the next leader redelivers
+	return f.reroute(acc, m) || cfg != nil && cfg.AckPolicy != api.AckNone
 }
 
 // view returns b as a string that must not outlive it.
@@ -108,6 +112,10 @@ func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 // pull serves $JS.API.CONSUMER.MSG.NEXT.<stream>.<consumer>. It reports whether the consumer exists.
 func (f *frontend) pull(acc *tenant.Account, rest string, m *broker.Msg) bool {
 	streamName, name, _ := strings.Cut(rest, ".")
+	return f.pullConsumer(acc, streamName, name, m) || f.deposed(acc, streamName) && f.reroute(acc, m)
+}
+
+func (f *frontend) pullConsumer(acc *tenant.Account, streamName, name string, m *broker.Msg) bool {
 	s, ok := f.streams.find(acc.Name(), streamName)
 	if !ok {
 		return false
@@ -116,7 +124,7 @@ func (f *frontend) pull(acc *tenant.Account, rest string, m *broker.Msg) bool {
 		return svc.Delivery.Pull(name, m)
 	}
 	cfg, _ := s.consumerConfig(name)
-	return cfg != nil
+	return f.reroute(acc, m) || cfg != nil
 }
 
 // onFlow takes the clients' answers to flow control.

@@ -1,0 +1,193 @@
+package router
+
+import (
+	"sync"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/tenant"
+	"petiole/internal/wire"
+)
+
+const (
+	// admitted is set in the hop count of a message that a queue hands back to the handler, because
+	// only a handler may call the engine. The mesh carries no such count.
+	admitted = 0x80
+	// freeHops is how often a message is passed on without delay. More hops mean that nodes
+	// disagree about the leader.
+	freeHops = 2
+	// maxReroutes bounds the hops of a message that engines give back.
+	maxReroutes = 8
+)
+
+// account routes the messages of one account.
+type account struct {
+	*broker.Account
+	r          *Router
+	tenant     *tenant.Account // nil on a node without JetStream
+	publishers sync.Pool       // of *broker.Publisher
+
+	mu     sync.Mutex        // guards the fields below, and those of the queues
+	queues map[string]*queue // by stream, while messages wait
+	octets int               // held by queues and running operations
+}
+
+// attend registers the handlers of an account.
+func (r *Router) attend(b *broker.Account) {
+	a := &account{Account: b, r: r, queues: map[string]*queue{}}
+	a.publishers.New = func() any { return b.NewPublisher() }
+	r.accounts.Store(b, a)
+	handle := a.relay
+	if r.o.Engine != nil {
+		a.tenant, handle = r.o.Engine.Tenants().Add(b), a.handle
+	}
+	for _, subject := range jetstream.Subjects() {
+		_, _ = b.Handle(subject, handle) // the subjects are valid
+	}
+}
+
+// handle is the handler on a node with JetStream.
+func (a *account) handle(m *broker.Msg) {
+	t := jetstream.TargetOf(m)
+	op, own := operations[t.Op]
+	switch {
+	case m.Origin == broker.FromServer:
+		a.r.o.Engine.Serve(a.tenant, m) // which ignores it
+	case op.scope == system && a.isSystem(m):
+		a.start(op, m)
+	case t.Kind == jetstream.Malformed, !a.tenant.Enabled():
+		a.r.o.Engine.Serve(a.tenant, m) // which refuses it
+	case op.scope == system:
+		a.refuse(m, errSystemOnly)
+	case own && (op.scope == anyNode || m.Hops&admitted != 0):
+		a.start(op, m)
+	case m.Hops&admitted != 0:
+		a.r.o.Engine.Serve(a.tenant, m)
+	default:
+		a.route(&t, m)
+	}
+}
+
+// isSystem reports whether a user of the system account asks, and not through an import.
+func (a *account) isSystem(m *broker.Msg) bool {
+	return a.Name() == a.r.o.Broker.Settings().SystemAccount && m.Client.Account == a.Name()
+}
+
+// route sends a message towards its stream's leader, or queues it.
+func (a *account) route(t *jetstream.Target, m *broker.Msg) {
+	leader, exists := a.r.o.Cluster.Leader(a.Name(), t.Stream)
+	if t.Kind != jetstream.Request && a.shared(m) {
+		if !exists && a.r.home(a.Name(), t.Stream, m) == "" && (t.Kind == jetstream.Ack || m.Client.Account == a.Name()) {
+			m.Decline() // the stream is the other account's
+			return
+		}
+		if t.Kind == jetstream.Ack {
+			m = withoutStatus(m)
+		}
+	}
+	waiting, waitingFlow := a.waiting(t.Stream)
+	switch {
+	case leader == a.r.self:
+		// A flow may overtake requests, which wait for a majority.
+		if isFlow(t.Kind) && !waitingFlow && a.r.leading(a.Name(), t.Stream) != nil && a.r.o.Engine.Offer(a.tenant, t.Kind, m) {
+			return
+		}
+	case waiting, m.Hops >= freeHops:
+	case exists && a.toNode(leader, t.Kind, m):
+		return
+	case !exists && a.toCluster(a.r.home(a.Name(), t.Stream, m), m):
+		return
+	}
+	if err := a.enqueue(t, m); err != nil {
+		a.refuse(m, err)
+	}
+}
+
+// reroute queues a message again whose stream has just lost its leader.
+func (a *account) reroute(m *broker.Msg) bool {
+	t, again := jetstream.TargetOf(m), *m
+	again.Hops = m.Hops&^admitted + 1
+	return again.Hops <= maxReroutes && a.enqueue(&t, &again) == nil
+}
+
+// isFlow reports whether messages of a kind drive a consumer. They need no confirmed leader.
+func isFlow(k jetstream.Kind) bool {
+	return k == jetstream.Pull || k == jetstream.Ack || k == jetstream.FlowReply
+}
+
+// shared reports whether an import gives the message to another account as well.
+func (a *account) shared(m *broker.Msg) bool {
+	return m.Hops == 0 && len(m.Reply) > 0 && (m.Client.Account != a.Name() || a.Asks(string(m.Subject)))
+}
+
+// withoutStatus returns a view of m that causes no "no responders", which could overtake another
+// account's answer.
+func withoutStatus(m *broker.Msg) *broker.Msg {
+	view, client := *m, *m.Client
+	view.Client, client.NoResponders = &client, false
+	return &view
+}
+
+// leading returns a stream if this node serves it, or nil.
+func (r *Router) leading(account, name string) *jetstream.Stream {
+	if s, ok := r.o.Engine.StreamOf(account, name); ok && s.Leading() {
+		return s
+	}
+	return nil
+}
+
+// toNode passes a message to another node, and reports whether it was sent.
+func (a *account) toNode(node string, kind jetstream.Kind, m *broker.Msg) bool {
+	if node == "" || !a.r.o.Mesh.Direct(node, a.Name(), m) {
+		return false
+	}
+	if kind == jetstream.Pull {
+		a.r.pulls.add(node, a.Account, m)
+	}
+	return true
+}
+
+// toCluster passes a message to another cluster, and reports whether it was sent.
+func (a *account) toCluster(name string, m *broker.Msg) bool {
+	return name != "" && a.r.o.Gateway != nil && !broker.CrossedGateway(m.Reply) && a.r.o.Gateway.Direct(name, a.Name(), m)
+}
+
+// relay is the handler on a node without JetStream. It always picks the same node, to keep the order.
+func (a *account) relay(m *broker.Msg) {
+	if m.Origin == broker.FromServer {
+		m.Decline()
+		return
+	}
+	t, next := jetstream.TargetOf(m), m
+	if t.Kind == jetstream.Ack && a.shared(m) || a.Asks(string(m.Subject)) {
+		next = withoutStatus(m)
+	}
+	for _, node := range a.r.o.Cluster.Members() {
+		if a.toNode(node, t.Kind, next) {
+			return
+		}
+	}
+	if m.Hops > 0 || !a.toCluster(a.r.anyHome(a.Name(), t.Stream, m), next) {
+		m.Decline()
+	}
+}
+
+// refuse tells the client why its message is not served, in the form that it expects.
+func (a *account) refuse(m *broker.Msg, why *api.Error) {
+	switch t := jetstream.TargetOf(m); {
+	case t.Kind == jetstream.Request:
+		a.r.o.Engine.Respond(a.tenant, m, &t, nil, why)
+	case t.Kind == jetstream.Pull && why == errNoLeader:
+		pullAgain(a.Account, string(m.Reply))
+	default:
+		a.NoResponders(m)
+	}
+}
+
+// pullAgain ends a pull request with the status that makes clients send a new one.
+func pullAgain(acc *broker.Account, reply string) {
+	if reply != "" {
+		acc.Publish(reply, "", wire.AppendStatus(nil, 409, "Leadership Change"), nil)
+	}
+}
