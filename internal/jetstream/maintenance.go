@@ -158,13 +158,15 @@ func (m *maintenance) compact() error {
 	}()
 	c := compaction.New(compaction.Options{
 		Every: m.o.compactEvery, ScrubFirst: m.o.scrubFirst,
-		Streams: replicas(m.streams, func(r *replica.Replica) compaction.Stream { return r }),
+		Streams: replicas(m.streams, func(r *replica.Replica) compaction.Stream { return replica.Compactable{Replica: r} }),
 		Serves: func(k compaction.Stream) bool {
-			r := k.(*replica.Replica)
+			r := k.(replica.Compactable).Replica
 			s := m.streams.get(r.ID)
 			return s != nil && s.replica == r
 		},
-		Settle:  func(k compaction.Stream, err error) error { return m.repairer.contain(k.(*replica.Replica), err) },
+		Settle: func(k compaction.Stream, err error) error {
+			return m.repairer.contain(k.(replica.Compactable).Replica, err)
+		},
 		Damaged: (*filestore.Store).Report,
 		Log:     m.log,
 	})
@@ -175,7 +177,7 @@ func (m *maintenance) compact() error {
 func (m *maintenance) newEraser(replicated iter.Seq[erasure.Replica]) *erasure.Eraser {
 	local := func(yield func(erasure.Stream) bool) {
 		for _, s := range m.streams.all() {
-			if !s.Replicated() && !yield(s.replica) {
+			if !s.Replicated() && !yield(replica.Erasable{Replica: s.replica}) {
 				return
 			}
 		}
@@ -187,7 +189,7 @@ func (m *maintenance) newEraser(replicated iter.Seq[erasure.Replica]) *erasure.E
 		Applied:    m.journal.Applied,
 		Log:        m.journal.Segments(),
 		Trim:       m.Trim,
-		Checkpoint: func(k erasure.Stream) error { return m.checkpointer.Checkpoint(k.(*replica.Replica)) },
+		Checkpoint: func(k erasure.Stream) error { return m.checkpointer.Checkpoint(k.(replica.Erasable).Replica) },
 		SaveList:   m.saveCatalog,
 		Logger:     m.log,
 	})

@@ -128,6 +128,6 @@ func (p *placer) writeFile(r *replica.Replica) error {
 	from, to := io.Pipe()
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { to.CloseWithError(r.ShipMemory(p.life.Context(), to, memoryStart)) })
+	wg.Go(func() { to.CloseWithError(replica.ShipMemory(p.life.Context(), to, r, memoryStart)) })
 	return errors.Join(p.stores.receive(p.life.Context(), from, r.Group), from.Close())
 }

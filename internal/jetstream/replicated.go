@@ -110,7 +110,7 @@ func (r *Replicated) Lead(term uint64) {
 	if err := r.serve(g, order, term); err != nil {
 		r.fail(g, err)
 	}
-	g.stream.roleChanged()
+	g.stream.roles.call()
 }
 
 func (r *Replicated) serve(g *generation, order *ordering.Term, term uint64) error {
@@ -131,7 +131,7 @@ func (r *Replicated) serve(g *generation, order *ordering.Term, term uint64) err
 func lastReading(r *replica.Replica) clock.Reading {
 	aged, wall := r.Machine.Told()
 	if steady, _ := r.Machine.Window(); steady != 0 {
-		later := max(steady-int64(r.SteadyLocked())-aged, 0)
+		later := max(steady-int64(r.Steady)-aged, 0)
 		aged, wall = aged+later, wall+later
 	}
 	return clock.Reading{Aged: aged, Wall: wall}
@@ -177,7 +177,7 @@ func (r *Replicated) Digest() (index uint64, sum [32]byte, err error) {
 	if err := g.err(); err != nil {
 		return 0, sum, err
 	}
-	at, sum, err := g.stream.replica.Digest()
+	at, sum, err := replica.Digest(g.stream.replica)
 	return uint64(at), sum, cmp.Or(err, g.err())
 }
 

@@ -95,7 +95,7 @@ func (env *replicatedEnv) unsaved(r *replica.Replica) error {
 
 // erasable adapts a replicated stream to the eraser.
 type erasable struct {
-	*replica.Replica
+	replica.Erasable
 	owner *Replicated
 }
 
@@ -114,7 +114,7 @@ func (e erasable) EraseLog(ctx context.Context, upTo storage.LSN) error {
 // erasables yields the healthy replicas.
 func (env *replicatedEnv) erasables(yield func(erasure.Replica) bool) {
 	for _, r := range env.all() {
-		if s := r.Stream(); s != nil && !yield(erasable{s.replica, r}) {
+		if s := r.Stream(); s != nil && !yield(erasable{replica.Erasable{Replica: s.replica}, r}) {
 			return
 		}
 	}

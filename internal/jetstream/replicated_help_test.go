@@ -67,6 +67,7 @@ func newTrio(t *testing.T, cfg api.StreamConfig, skews ...time.Duration) *trio {
 	for i, skew := range append(skews, 0, 0, 0)[:3] {
 		g.peers[i] = &peer{g: g, tweak: []func(*Options){soon, func(o *Options) {
 			o.Now, o.SyncInterval = func() time.Time { return time.Now().Add(skew) }, time.Hour
+			o.compactEvery, o.IdleClose = time.Hour, 10*time.Minute // tests let days pass
 		}}}
 		g.peers[i].start(t.TempDir())
 	}

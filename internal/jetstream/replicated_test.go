@@ -172,7 +172,7 @@ func TestReplicatedElectionOpensNoFile(t *testing.T) {
 		a.expectNext("one", false)
 		g.expectEqual(2)
 		b.check(b.r.Save())
-		time.Sleep(2 * DefaultIdleClose)
+		time.Sleep(2 * b.e.o.IdleClose)
 		g.elect(b)
 		b.check(b.r.Save())
 		synctest.Wait()

@@ -2,9 +2,26 @@ package jetstream
 
 import (
 	"fmt"
+	"sync/atomic"
 
+	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/service"
+	"petiole/internal/jetstream/tenant"
 )
+
+// role holds a replica, and its service while this node leads.
+type role struct {
+	acc     *tenant.Account
+	replica *replica.Replica
+	// service is nil while the stream follows. A stopped stream keeps its closed service. It
+	// changes under the replica's lock.
+	service atomic.Pointer[service.Service]
+	leading atomic.Bool // its service is open
+	led     atomic.Bool // it has had a service
+	stopped bool        // for good; guarded by the replica's lock
+
+	roles callbacks // see WatchRole
+}
 
 // Lead starts a service for a local stream. An engine leads those from the start, and a
 // replicated one when its log says so.
@@ -12,7 +29,7 @@ func (s *Stream) Lead() error {
 	if s.Replicated() {
 		return nil
 	}
-	defer s.roleChanged()
+	defer s.roles.call()
 	if s.led.Load() && s.service.Load() == nil {
 		// The new consumers must start behind the previous term's proposals.
 		if err := s.env.order.Commit(); err != nil {
@@ -36,7 +53,7 @@ func (s *Stream) leadLocked() error {
 	return s.startLocked(&s.env.services)
 }
 
-func (s *Stream) startLocked(env *service.Env) error {
+func (s *role) startLocked(env *service.Env) error {
 	svc, err := service.Start(env, s.replica, s.acc)
 	s.service.Store(svc)
 	s.leading.Store(err == nil)
@@ -45,15 +62,15 @@ func (s *Stream) startLocked(env *service.Env) error {
 
 // Follow discards the service, and the stream only applies records. Waiting clients are told to
 // ask again, and unlogged consumers end. A stream in memory has no other copy and keeps serving.
-func (s *Stream) Follow() {
+func (s *role) Follow() {
 	if !s.replica.Memory {
 		s.endService((*service.Service).ResignLocked)
 	}
 }
 
 // endService discards an open service, which end closes.
-func (s *Stream) endService(end func(*service.Service)) {
-	defer s.roleChanged()
+func (s *role) endService(end func(*service.Service)) {
+	defer s.roles.call()
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	if svc := s.activeLocked(); svc != nil {
@@ -64,8 +81,8 @@ func (s *Stream) endService(end func(*service.Service)) {
 }
 
 // stop closes the service for good.
-func (s *Stream) stop() {
-	defer s.roleChanged()
+func (s *role) stop() {
+	defer s.roles.call()
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	if svc := s.activeLocked(); svc != nil {
@@ -76,8 +93,8 @@ func (s *Stream) stop() {
 }
 
 // stopDeleted is stop for a deleted stream. It also ends the consumers.
-func (s *Stream) stopDeleted() {
-	defer s.roleChanged()
+func (s *role) stopDeleted() {
+	defer s.roles.call()
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	if svc := s.activeLocked(); svc != nil {
@@ -90,7 +107,7 @@ func (s *Stream) stopDeleted() {
 
 // serving returns the service, which may be closed, or nil if the stream follows. It waits for a
 // service that is starting.
-func (s *Stream) serving() *service.Service {
+func (s *role) serving() *service.Service {
 	if svc := s.service.Load(); svc != nil {
 		return svc
 	}
@@ -100,7 +117,7 @@ func (s *Stream) serving() *service.Service {
 }
 
 // activeLocked returns the service if it is open, else nil.
-func (s *Stream) activeLocked() *service.Service {
+func (s *role) activeLocked() *service.Service {
 	if s.stopped {
 		return nil
 	}
@@ -108,10 +125,8 @@ func (s *Stream) activeLocked() *service.Service {
 }
 
 // Leading reports whether this node serves the stream. It takes no lock.
-func (s *Stream) Leading() bool { return s.leading.Load() && s.replica.Damage() == nil }
+func (s *role) Leading() bool { return s.leading.Load() && s.replica.Damage() == nil }
 
 // WatchRole calls fn when Leading may have changed or the stream has stopped for good, until cancel
 // is called. fn must not block.
-func (s *Stream) WatchRole(fn func()) (cancel func()) { return s.roles.add(fn) }
-
-func (s *Stream) roleChanged() { s.roles.call() }
+func (s *role) WatchRole(fn func()) (cancel func()) { return s.roles.add(fn) }

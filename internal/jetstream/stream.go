@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strconv"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"petiole/internal/broker"
@@ -15,25 +14,16 @@ import (
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/service"
-	"petiole/internal/jetstream/tenant"
 	"petiole/storage"
 )
 
 // Stream is one stream on this node: a replica and, while the node leads, a service. A repair
 // or a snapshot replaces it with a new Stream.
 type Stream struct {
-	env     *streamEnv
-	acc     *tenant.Account
-	replica *replica.Replica
-	member  *membership // nil for a local stream
-	// service is nil while the stream follows. A stopped stream keeps its closed service. It
-	// changes under the replica's lock.
-	service atomic.Pointer[service.Service]
-	leading atomic.Bool // its service is open
-	led     atomic.Bool // it has had a service
-	stopped bool        // for good; guarded by the replica's lock
+	role
+	env    *streamEnv
+	member *membership // nil for a local stream
 
-	roles       callbacks  // see WatchRole
 	consumersMu sync.Mutex // serializes requests that change consumers
 
 	touched bool   // by the current commit; owned by the applier
@@ -68,7 +58,7 @@ func (env *streamEnv) openStream(in *replica.Env, rec *catalog.Record, store sto
 	if !r.Memory {
 		env.checkpointer.Count(r.Table())
 	}
-	return &Stream{env: env, acc: acc, replica: r}, nil
+	return &Stream{env: env, role: role{acc: acc, replica: r}}, nil
 }
 
 func newUID() []byte {

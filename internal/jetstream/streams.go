@@ -128,7 +128,7 @@ func (set *streamSet) count(info *api.AccountInfo, a *tenant.Account) *api.Accou
 		}
 		info.Streams++
 		info.Consumers += s.NumConsumers()
-		if reserved := uint64(max(s.replica.Config().MaxBytes, 0)); s.replica.CountsAsMemory() {
+		if reserved := uint64(max(s.replica.Config().MaxBytes, 0)); s.replica.CountsAsMemory {
 			info.ReservedMemory += reserved
 		} else {
 			info.ReservedStore += reserved

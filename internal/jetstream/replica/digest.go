@@ -14,7 +14,7 @@ import (
 
 // Digest hashes the messages, configuration, logged consumers and positions as of one record.
 // Records are applied meanwhile. If they remove unread messages, a second pass makes them wait.
-func (r *Replica) Digest() (at storage.LSN, sum [32]byte, err error) {
+func Digest(r *Replica) (at storage.LSN, sum [32]byte, err error) {
 	r.mu.Lock()
 	d := newDigest(r)
 	r.mu.Unlock()

@@ -55,13 +55,6 @@ func (r *Replica) BetweenCheckpoints(fn func(storage.Store) error) error {
 // Repairing reports whether an online repair runs.
 func (r *Replica) Repairing() bool { return r.Repair.Running() }
 
-// Removing reports whether a removal in pieces is unfinished.
-func (r *Replica) Removing() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.Machine.Removal() != nil
-}
-
 // Busy reports whether a long online repair prevents checkpoints.
 func (r *Replica) Busy() bool { return r.Repair.Long() }
 
@@ -90,17 +83,7 @@ func (r *Replica) Repaired(rep *msgstore.RepairReport, since time.Time) {
 	r.markAllDirty()
 }
 
-// Postponed records why compaction has to wait. Nil clears the reason.
-func (r *Replica) Postponed(why error) {
-	if why == nil {
-		r.postponed.Store(nil)
-		return
-	}
-	text := why.Error()
-	r.postponed.Store(&text)
-}
-
-// CompactionPostponed returns that reason, or "".
+// CompactionPostponed returns why compaction has to wait, or "".
 func (r *Replica) CompactionPostponed() string {
 	if why := r.postponed.Load(); why != nil {
 		return *why
@@ -110,28 +93,3 @@ func (r *Replica) CompactionPostponed() string {
 
 // ErasuresLocked returns the deleted messages that wait to be overwritten.
 func (r *Replica) ErasuresLocked() *erasure.List { return &r.erasures }
-
-// ToErase implements [erasure.Stream].
-func (r *Replica) ToErase() ([]uint64, storage.LSN) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.erasures.InFile(), r.applied
-}
-
-// Erased implements [erasure.Stream].
-func (r *Replica) Erased(n int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.erasures.Erased(n)
-}
-
-// Logged implements [erasure.Stream].
-func (r *Replica) Logged(upTo storage.LSN) (changed, more bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	changed = r.erasures.Logged(upTo)
-	if changed {
-		r.markDirty()
-	}
-	return changed, r.erasures.Len() > 0
-}

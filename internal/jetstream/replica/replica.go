@@ -61,8 +61,10 @@ type Replica struct {
 	Store   storage.Store
 	Memory  bool // its records bypass the log
 	// Replicated says that its LSNs are indexes of a replicated log. It needs nothing of the local one.
-	Replicated bool
-	env        *Env
+	Replicated     bool
+	Steady         time.Duration // see [catalog.Mark]
+	CountsAsMemory bool          // towards limits; a replicated stream still has a file
+	env            *Env
 
 	// Safe for concurrent use.
 	Durable   Durable
@@ -101,7 +103,7 @@ func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(delta
 	}
 	r := &Replica{
 		ID: rec.ID(), Group: storage.GroupID(rec.Group), UID: m.UID(), Created: time.Unix(0, rec.Created).UTC(),
-		Store: store, Memory: rec.InMemory(), Replicated: rec.Replicated,
+		Store: store, Memory: rec.InMemory(), Replicated: rec.Replicated, CountsAsMemory: rec.Config.Storage == api.MemoryStorage,
 		env: env, usage: usage{report: resized}, Machine: m, applied: store.Applied(),
 	}
 	r.Consumers = newConsumers(env, r.Group, m, store)
@@ -112,8 +114,11 @@ func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(delta
 	if err := r.restore(); err != nil {
 		return nil, err
 	}
-	if err := r.restoreMark(rec); err != nil {
+	if err := restoreMark(r, rec); err != nil {
 		return nil, err
+	}
+	if r.mark != nil {
+		r.Steady = r.mark.Steady
 	}
 	return r, nil
 }

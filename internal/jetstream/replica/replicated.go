@@ -8,9 +8,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"time"
 
-	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/stream"
@@ -24,7 +22,7 @@ var ErrReplicated = errors.New("the stream's files belong to a replicated stream
 
 // restoreMark checks that store and catalog agree on replication. A store without keyed state
 // gets its mark with the first checkpoint.
-func (r *Replica) restoreMark(rec *catalog.Record) (err error) {
+func restoreMark(r *Replica, rec *catalog.Record) (err error) {
 	switch r.mark, err = catalog.ReadMark(r.Store); {
 	case err != nil:
 		return err
@@ -58,14 +56,6 @@ func marked(kvs []storage.KV, m *catalog.Mark) []storage.KV {
 	return append(kvs, storage.KV{Key: catalog.KeyReplica, Value: m.Encode()})
 }
 
-// SteadyLocked returns [catalog.Mark.Steady].
-func (r *Replica) SteadyLocked() time.Duration {
-	if r.mark == nil {
-		return 0
-	}
-	return r.mark.Steady
-}
-
 // Damage returns the first damage found in a strict replica's file, or nil. It takes no lock.
 func (r *Replica) Damage() error {
 	if !r.env.Strict || r.File() == nil {
@@ -74,11 +64,8 @@ func (r *Replica) Damage() error {
 	return r.File().Damage()
 }
 
-// CountsAsMemory reports whether the stream counts towards the limits of memory.
-func (r *Replica) CountsAsMemory() bool { return r.Config().Storage == api.MemoryStorage }
-
 // ShipMemory writes a snapshot of a stopped stream in memory. Call Mark first.
-func (r *Replica) ShipMemory(ctx context.Context, w io.Writer, index storage.LSN) error {
+func ShipMemory(ctx context.Context, w io.Writer, r *Replica, index storage.LSN) error {
 	r.mu.Lock()
 	kvs, _ := r.changes()
 	r.mu.Unlock()

@@ -22,7 +22,7 @@ func startAges(t *term) (*ages, error) {
 	c, m := t.env.Clock, t.r.Machine
 	now := c.Now()
 	if t.r.Replicated { // one clock serves both purposes, and the first record marks it
-		s := &ages{term: t, steadyBase: c.Aged(now) + int64(t.r.SteadyLocked()-c.Running(now))}
+		s := &ages{term: t, steadyBase: c.Aged(now) + int64(t.r.Steady-c.Running(now))}
 		s.ahead.Store(m.Ahead())
 		return s, nil
 	}

@@ -164,7 +164,7 @@ func (in *Intake) admit() {
 
 // room refuses n more octets if the server, the account or the disk has no room for them.
 func (in *Intake) room(n int) *api.Error {
-	memory := in.r.CountsAsMemory()
+	memory := in.r.CountsAsMemory
 	limit, used := in.env.Quota.Bounds(memory)
 	if limit > 0 && used+int64(n) > limit && used+int64(in.r.Growth(n)) > limit {
 		in.env.Quota.Refuse(memory, n)

@@ -1,0 +1,51 @@
+package replica
+
+import "petiole/storage"
+
+// Compactable is the compactor's view of a replica.
+type Compactable struct{ *Replica }
+
+// Removing reports whether a removal in pieces is unfinished.
+func (r Compactable) Removing() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.Machine.Removal() != nil
+}
+
+// Postponed records why compaction has to wait. Nil clears the reason.
+func (r Compactable) Postponed(why error) {
+	if why == nil {
+		r.postponed.Store(nil)
+		return
+	}
+	text := why.Error()
+	r.postponed.Store(&text)
+}
+
+// Erasable is the eraser's view of a replica.
+type Erasable struct{ *Replica }
+
+// ToErase implements [erasure.Stream].
+func (r Erasable) ToErase() ([]uint64, storage.LSN) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.erasures.InFile(), r.applied
+}
+
+// Erased implements [erasure.Stream].
+func (r Erasable) Erased(n int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.erasures.Erased(n)
+}
+
+// Logged implements [erasure.Stream].
+func (r Erasable) Logged(upTo storage.LSN) (changed, more bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	changed = r.erasures.Logged(upTo)
+	if changed {
+		r.markDirty()
+	}
+	return changed, r.erasures.Len() > 0
+}
