@@ -112,7 +112,7 @@ func writeSalvaged(out io.Writer, done []storagetool.Salvaged) error {
 		name := streamName(v.Stream, v.Group)
 		if v.Report == nil {
 			p.line("%s: not repaired: %s", name, v.Problem)
-			p.line("  remedy: restore the store from a backup; the file is as it was")
+			p.line("  remedy: %s; the file is as it was", v.Remedy)
 			continue
 		}
 		r := v.Report
@@ -279,6 +279,9 @@ backup was made, and goes on from the last point that both agree on.`,
 			}
 			p := &printer{out: cmd.OutOrStdout()}
 			p.line("%s: restored as of %s, %s, %s", dir, m.Created.Format(time.RFC3339), count(uint64(len(m.Files)), "file"), size(m.Bytes()))
+			if storagetool.IsNodeStore(dir) {
+				p.line("note: restored replicas never vote; the cluster replaces them. If the whole cluster is lost, start this node and run `%s recover`", Called(f.program.Program))
+			}
 			if m.Damaged {
 				p.line("note: the store was damaged when it was copied; `%s storage verify` says where", Called(f.program.Program))
 			}

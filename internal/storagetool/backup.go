@@ -559,6 +559,9 @@ func restoreTo(ctx context.Context, from, tmp string) (*Manifest, error) {
 		return hex.EncodeToString(h.Sum(nil)), err
 	})
 	if err == nil {
+		err = markRestored(w)
+	}
+	if err == nil {
 		err = w.close()
 	}
 	if err != nil {

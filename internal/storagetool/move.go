@@ -17,6 +17,9 @@ func (s *Store) Move(from, to, stream string) ([]string, error) {
 	if err := s.forChange(); err != nil {
 		return nil, err
 	}
+	if IsNodeStore(s.dir) {
+		return nil, fmt.Errorf("%w: this store belongs to a node, and its cluster records the accounts of streams; create the stream in the other account and copy the messages", catalog.ErrNotMoved)
+	}
 	st, err := s.Stat()
 	switch {
 	case err != nil:

@@ -25,6 +25,8 @@ type directory struct {
 	path  string
 	group storage.GroupID
 	name  string // of the stream; empty if the list of streams does not have it
+
+	replica bool
 }
 
 // directories returns those of all streams with files, or of the one named.
@@ -37,7 +39,7 @@ func (s *Store) directories(stream string) ([]directory, error) {
 	var out []directory
 	for _, r := range records {
 		if !r.Memory && (stream == "" || r.Name == stream) {
-			out = append(out, directory{s.path(r.Dir), r.Group, r.Name})
+			out = append(out, directory{s.path(r.Dir), r.Group, r.Name, r.Replicated})
 		}
 	}
 	if stream != "" {
@@ -75,6 +77,7 @@ type Salvaged struct {
 	Report *msgstore.RepairReport `json:"report,omitempty"`
 	// Problem says why nothing could be done; the file is as it was.
 	Problem string `json:"problem,omitempty"`
+	Remedy string `json:"remedy,omitempty"`
 }
 
 // Salvage repairs the files of streams that are damaged (see msgstore.Salvage).
@@ -117,7 +120,12 @@ func (s *Store) Salvage(ctx context.Context, o SalvageOptions) ([]Salvaged, erro
 		default:
 			return out, err
 		}
-		if v.Found == 0 && !o.All {
+		if v.Found == 0 && (!o.All || d.replica) {
+			continue
+		}
+		if d.replica { // with gaps in place of the damage it would pass for whole
+			v.Problem, v.Remedy = "a repaired replica would differ from the others", remedyReplica
+			out = append(out, v)
 			continue
 		}
 		r, err := msgstore.Salvage(d.path, msgstore.SalvageOptions{LogFrom: oldest, Log: o.Log})
@@ -125,7 +133,7 @@ func (s *Store) Salvage(ctx context.Context, o SalvageOptions) ([]Salvaged, erro
 		case err == nil:
 			v.Report = &r
 		case errors.Is(err, storage.ErrCorrupt):
-			v.Problem = reason(err)
+			v.Problem, v.Remedy = reason(err), "restore the store from a backup"
 		default:
 			return out, err
 		}
@@ -199,7 +207,7 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) ([]Compacted, err
 
 func (s *Store) compact(ctx context.Context, d directory, all bool) (c Compacted, err error) {
 	c = Compacted{Stream: d.name, Group: uint64(d.group)}
-	st, err := msgstore.Open(d.path, msgstore.Options{})
+	st, err := msgstore.Open(d.path, msgstore.Options{Strict: d.replica})
 	if errors.Is(err, storage.ErrCorrupt) {
 		c.Problem, c.Remedy = reason(err), s.remedySalvage()
 		return c, nil

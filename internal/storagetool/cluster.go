@@ -1,0 +1,42 @@
+package storagetool
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+// Files of a cluster's node. The hub's replication owns their contents.
+const (
+	clusterDir = "cluster"
+	// stateFile appears once the node has founded or joined a cluster.
+	stateFile = "state"
+	// restoredMark has the next start declare all replicas lost.
+	restoredMark = clusterDir + "/restored"
+)
+
+// ClusterDir returns the directory of a node's identity and of its replicas' log.
+func ClusterDir(store string) string { return filepath.Join(store, clusterDir) }
+
+// IsNodeStore reports whether a store belongs to a node that has joined a cluster. A hub that
+// has only tried to may go on alone.
+func IsNodeStore(store string) bool {
+	_, err := os.Stat(filepath.Join(ClusterDir(store), stateFile))
+	return err == nil
+}
+
+// markRestored keeps the replicas of an unpacked backup from voting. They have forgotten the
+// votes and acknowledgements given since, and could help elect a leader that lacks messages.
+func markRestored(w *dirWriter) error {
+	if _, err := os.Stat(ClusterDir(w.root)); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	err := w.add(restoredMark, 0, 0o600, time.Time{}, strings.NewReader(""))
+	if errors.Is(err, fs.ErrExist) { // the backup of a restored store
+		return nil
+	}
+	return err
+}
