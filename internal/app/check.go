@@ -39,6 +39,9 @@ func (f *Flags) check(cmd *cobra.Command) error {
 	for _, w := range cfg.Warnings {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.program.Program, w)
 	}
+	for _, w := range cfg.Exposure() {
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.program.Program, w)
+	}
 	if cfg.Open() {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: everybody who reaches port %d of this machine may connect without a login: add `authorization`, or listen on 127.0.0.1 only\n", f.program.Program, cfg.Port)
 	}

@@ -51,6 +51,26 @@ func (c *Config) ClusterName() string {
 	return ""
 }
 
+// Exposure returns a warning for each listener between hubs that the network can read or join.
+func (c *Config) Exposure() (warnings []string) {
+	check := func(block string, l *Listener) {
+		switch {
+		case l.TLS != nil || loopback(l.Host):
+		case l.User == "":
+			warnings = append(warnings, fmt.Sprintf("everybody who reaches %s can read and change the messages and streams of all accounts: add `%s { authorization, tls }`", l.Addr(), block))
+		default:
+			warnings = append(warnings, fmt.Sprintf("connections on %s are not encrypted: add `%s { tls }`", l.Addr(), block))
+		}
+	}
+	if c.Cluster != nil {
+		check("cluster", &c.Cluster.Listener)
+	}
+	if c.Gateway != nil {
+		check("gateway", &c.Gateway.Listener)
+	}
+	return warnings
+}
+
 // Read returns the configuration of connections between nodes with what its files have now.
 func (t *TLS) Read() (*tls.Config, error) {
 	pairs := t.Certs
@@ -202,11 +222,16 @@ func (d *decoder) checkCluster(c *Config, at func(string) value) {
 		return
 	}
 	c.Cluster.completeAdvertise(d, at("cluster.advertise"))
-	if c.JetStream.Enabled && c.ServerName == "" {
-		d.fail(at("cluster"), "server_name is missing: the cluster finds a node's streams by it", "", "give each node a `server_name` of its own, and never change it")
-	}
+	d.requireName(c, at("cluster"))
 	if !c.JetStream.Enabled && slices.Contains(c.Cluster.Nodes, c.ServerName) {
 		d.fail(at("cluster.nodes"), show(c.ServerName)+" cannot found the cluster, because its JetStream is off", "", "turn `jetstream` on, or remove the name from the list on all nodes")
+	}
+}
+
+// requireName refuses a node with streams whose name would change at each start.
+func (d *decoder) requireName(c *Config, block value) {
+	if c.JetStream.Enabled && c.ServerName == "" {
+		d.fail(block, "server_name is missing: the cluster finds a node's streams by it", "", "give each node a `server_name` of its own, and never change it")
 	}
 }
 

@@ -48,6 +48,7 @@ func TestWrongClusters(t *testing.T) {
 		`gateway { name: x, gateways: [{ name: y, url: "nats://u:hidden@a:b" }] }`:  "bad value",
 		`gateway { name: x, gateways: [{ name: y, url: a }, { name: y, url: b }] }`: `"y" is there twice`,
 		`edges { advertise: ["a:1", "quic://b"] }`:                                  `bad value "quic://b"`,
+		`jetstream: true, gateway { name: x }`:                                      "server_name is missing",
 		`cluster { nam: x }`:                                                        `did you mean "name"?`,
 		`cluster { permissions { import: "a" } }`:                                   "nodes of a cluster trust each other",
 		`cluster { tls { cert_file: "no.pem", key_file: "x" } }`:                    "cannot read no.pem",
@@ -83,6 +84,9 @@ gateway {
 	}
 	if !reflect.DeepEqual(cfg.Gateway, want) {
 		t.Errorf("%+v, want %+v", cfg.Gateway, want)
+	}
+	if w := cfg.Exposure(); len(w) != 2 || !strings.Contains(w[0], "cluster { authorization") || !strings.Contains(w[1], "gateway { tls }") {
+		t.Errorf("exposure: %q", w)
 	}
 	if cfg.Cluster.Name != "east" || cfg.JetStream.UniqueTag != "az:" || !reflect.DeepEqual(cfg.Tags, []string{"az:1", "ssd"}) || len(cfg.Warnings) != 2 {
 		t.Errorf("cluster %q, unique tag %q, tags %q, warnings %v", cfg.Cluster.Name, cfg.JetStream.UniqueTag, cfg.Tags, cfg.Warnings)

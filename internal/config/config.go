@@ -137,10 +137,11 @@ func (c *Config) At(key string) *Problem {
 
 // Open reports whether everybody on the network may connect.
 func (c *Config) Open() bool {
-	ip := net.ParseIP(c.Host)
-	local := c.NoListen || c.Host == "localhost" || ip != nil && ip.IsLoopback()
+	local := c.NoListen || loopback(c.Host)
 	return !local && c.Operator == nil && c.Auth.User == "" && c.Auth.Token == "" && len(c.Auth.Users) == 0 && (c.TLS == nil || !c.TLS.Verify)
 }
+
+func loopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
 
 // HTTP says where monitoring tools and browsers are answered. At most one of the ports is set.
 type HTTP struct {

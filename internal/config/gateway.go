@@ -74,6 +74,8 @@ func (d *decoder) checkGateway(c *Config, at func(string) value) {
 		if g.Name != cl.Name {
 			d.fail(at("gateway.name"), fmt.Sprintf("%s differs from cluster.name %s", show(g.Name), show(cl.Name)), "", "give both the same name")
 		}
+	} else {
+		d.requireName(c, at("gateway"))
 	}
 	if g.Name == "" {
 		d.fail(at("gateway"), "name is missing", "", "name the cluster that this hub belongs to")
