@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -13,6 +14,8 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,11 +29,16 @@ import (
 	"petiole/internal/operator/optest"
 )
 
-// startNodes starts hubs that belong to one cluster; each knows the one before it.
+const clientsConfig = `listen: "127.0.0.1:-1"
+accounts { ONE { users: [ { user: one, password: p } ], jetstream: enabled }, SYS { users: [ { user: sys, password: p } ] } }
+system_account: SYS, authorization { timeout: 60 }`
+
+// startNodes starts hubs that belong to one cluster. The first founds it, and each knows the one
+// before it.
 func startNodes(t *testing.T, n int) []*app.Node {
 	t.Helper()
 	var nodes []*app.Node
-	route := ""
+	route := "nodes: [n0]"
 	for i := range n {
 		node := startNode(t, i, route)
 		nodes = append(nodes, node)
@@ -46,12 +54,8 @@ func startNodes(t *testing.T, n int) []*app.Node {
 func startNode(t *testing.T, i int, more string) *app.Node {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), fmt.Sprintf("n%d", i))
-	text := fmt.Sprintf(`
-listen: "127.0.0.1:-1", server_name: n%d
-jetstream { store_dir: %q }
-accounts { ONE { users: [ { user: one, password: p } ], jetstream: enabled }, SYS { users: [ { user: sys, password: p } ] } }
-system_account: SYS, authorization { timeout: 60 }
-cluster { name: C, listen: "127.0.0.1:-1", authorization { user: r, password: s3cret }, %s }`, i, name, more)
+	text := fmt.Sprintf(`%s, server_name: n%d, server_tags: "az:%[2]d", jetstream { store_dir: %q }
+cluster { name: C, listen: "127.0.0.1:-1", authorization { user: r, password: s3cret }, %s }`, clientsConfig, i, name, more)
 	return startFile(t, name+".conf", text)
 }
 
@@ -94,47 +98,17 @@ func userOf(t *testing.T, n *app.Node, user string) *nats.Conn {
 	return nc
 }
 
-// A stream takes what clients of other nodes publish, and acknowledges it there; the system
-// account hears all nodes.
+// The system account hears all nodes, and their documents describe the replicas.
 func TestHubsOfACluster(t *testing.T) {
 	nodes := startNodes(t, 3)
 	if shown := nodes[1].Hub().Nodes; len(shown) != 3 || shown[0].Name != "n1" || !shown[1].Well || !shown[2].Well {
 		t.Errorf("the page shows the nodes %+v", shown)
 	}
-	at, far := userOf(t, nodes[0], "one"), userOf(t, nodes[2], "one")
-	js, err := jetstream.New(at, jetstream.WithDefaultTimeout(patience))
-	if err != nil {
-		t.Fatal(err)
-	}
-	s, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	there, err := jetstream.New(far, jetstream.WithDefaultTimeout(patience))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for seq := uint64(1); seq <= 10; seq++ {
-		ack, err := there.Publish(t.Context(), "s.x", fmt.Append(nil, seq))
-		for errors.Is(err, jetstream.ErrNoStreamResponse) { // what the first node wants is still on its way
-			ack, err = there.Publish(t.Context(), "s.x", fmt.Append(nil, seq))
-		}
-		if err != nil || ack.Sequence != seq {
-			t.Fatalf("%v, %v", ack, err)
-		}
-	}
-	c, err := s.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "C", DeliverSubject: ""})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for seq := 1; seq <= 10; seq++ {
-		m, err := c.Next(jetstream.FetchMaxWait(patience))
-		if err != nil || string(m.Data()) != fmt.Sprint(seq) {
-			t.Fatalf("%v, %v", m, err)
-		}
-	}
-
+	createStream(t, nodes[0], 3)
 	sys := userOf(t, nodes[1], "sys")
+	document(t, sys, "JSZ", `{"leader_only":true}`, `"meta_cluster":{"name":"C","leader":"n\d".*"cluster_size":3`)
+	document(t, sys, "JSZ", `{"tags":["AZ:2"],"streams":true}`, `^{"server":{"name":"n2".*"ha_assets":1.*"name":"S".*"leader":"n\d".*"replicas":\[{.*},{`)
+	document(t, sys, "HEALTHZ", `{"cluster":"C","account":"ONE","stream":"S"}`, `"status":"ok"`)
 	for i, node := range nodes { // a node is listed before its subscriptions have arrived
 		marker := fmt.Sprint("marker.", i)
 		if _, err := userOf(t, node, "sys").SubscribeSync(marker); err != nil {
@@ -160,59 +134,78 @@ func TestHubsOfACluster(t *testing.T) {
 	}
 }
 
-// Nodes may have streams and consumers of the same names. An acknowledgement is for that one
-// which has delivered the message.
-func TestAcknowledgeAtOneNode(t *testing.T) {
-	nodes := startNodes(t, 2)
-	var messages []jetstream.Msg
-	var consumers []jetstream.Consumer
-	var clients []*nats.Conn
-	for i, node := range nodes {
-		nc := userOf(t, node, "one")
-		js, err := jetstream.New(nc, jetstream.WithDefaultTimeout(patience))
+// document asks for one of the system account's documents until a server's answer has the text.
+func document(t *testing.T, sys *nats.Conn, name, options, want string) (doc string) {
+	t.Helper()
+	err := insist(patient(t), func(ctx context.Context) error {
+		m, err := sys.RequestWithContext(ctx, "$SYS.REQ.SERVER.PING."+name, []byte(options))
 		if err != nil {
-			t.Fatal(err)
+			return err
 		}
-		subject := fmt.Sprintf("s%d", i) // each has messages of its own, under the same numbers
-		if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "S", Subjects: []string{subject}}); err != nil {
-			t.Fatal(err)
+		if doc = string(m.Data); !regexp.MustCompile(want).MatchString(doc) {
+			return errors.New(doc)
 		}
-		c, err := js.CreateConsumer(t.Context(), "S", jetstream.ConsumerConfig{Durable: "C", AckPolicy: jetstream.AckExplicitPolicy})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := js.Publish(t.Context(), subject, nil); err != nil {
-			t.Fatal(err)
-		}
-		m, err := c.Next(jetstream.FetchMaxWait(patience))
-		if err != nil {
-			t.Fatal(err)
-		}
-		messages, consumers, clients = append(messages, m), append(consumers, c), append(clients, nc)
+		return nil
+	})
+	if err != nil {
+		t.Fatalf("%s %s: want %s, got %v", name, options, want, err)
 	}
-	if err := messages[0].DoubleAck(t.Context()); err != nil {
-		t.Fatal(err)
+	return doc
+}
+
+func patient(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// createStream creates S at a node of a cluster.
+func createStream(t *testing.T, n *app.Node, replicas int) {
+	t.Helper()
+	js, err := jetstream.New(userOf(t, n, "one"))
+	if err == nil {
+		err = insist(patient(t), func(ctx context.Context) error {
+			_, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "S", Replicas: replicas})
+			return err
+		})
 	}
-	// What the same client publishes next arrives behind the acknowledgement.
-	sub, err := clients[1].SubscribeSync("next")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := clients[1].Flush(); err != nil {
-		t.Fatal(err)
+}
+
+// Two hubs without cluster blocks connect by gateways. Each is a cluster of one.
+func TestGateways(t *testing.T) {
+	start := func(name, remotes string) *app.Node {
+		return startFile(t, filepath.Join(t.TempDir(), "hub.conf"), fmt.Sprintf(`%s, server_name: %s1, jetstream { store_dir: %q }
+			gateway { name: %[2]s, listen: "127.0.0.1:-1", authorization { user: g, password: s3cret }, gateways: [%[4]s] }`,
+			clientsConfig, name, t.TempDir(), remotes))
 	}
-	until(t, "a subscriber at the other node", func() bool {
-		if err := clients[0].Publish("next", nil); err != nil {
-			t.Fatal(err)
-		}
-		_, err := sub.NextMsg(10 * time.Millisecond)
-		return err == nil
-	})
-	for i, want := range []int{0, 1} {
-		if info, err := consumers[i].Info(t.Context()); err != nil || info.NumAckPending != want {
-			t.Errorf("node %d waits for %d acknowledgements, want %d (%v)", i, info.NumAckPending, want, err)
-		}
+	east := start("east", "")
+	west := start("west", fmt.Sprintf("{ name: east, url: %q }", east.Status().Gateways.Addr))
+	createStream(t, east, 1)
+	sys := userOf(t, west, "sys")
+	document(t, sys, "GATEWAYZ", `{"cluster":"west"}`, `"outbound_gateways":{"east":{"configured":true,"connection":{"name":"east1"`)
+	document(t, sys, "STATSZ", `{"cluster":"east"}`, `"inbound_connections":1}],"active_servers":2`)
+	document(t, sys, "JSZ", `{"leader_only":true}`, `"meta_cluster":{"name":"west","leader":"west1"`)
+	if doc := document(t, sys, "JSZ", `{"cluster":"east"}`, `"streams":1`); strings.Contains(doc, "meta_cluster") {
+		t.Errorf("the nats CLI would see two meta leaders: %s", doc)
 	}
+}
+
+// A node is unhealthy until it has a cluster. A reload may give it the route that it lacks.
+func TestReloadRoutes(t *testing.T) {
+	first, second := startNode(t, 0, "nodes: [n0, n1]"), startNode(t, 1, "nodes: [n0, n1], routes: []")
+	sys := userOf(t, second, "sys")
+	document(t, sys, "HEALTHZ", "", `"status_code":503`)
+	document(t, sys, "HEALTHZ", `{"js-meta-only":true}`, `"status_code":503`)
+	document(t, sys, "HEALTHZ", `{"js-server-only":true}`, `"status":"ok"`)
+	next := load(t, second.Config().Path)
+	next.Cluster.Routes = []config.Route{{Addr: clusterOf(first).Addr}}
+	if changed, err := second.Reload(next); err != nil || fmt.Sprint(changed) != "[cluster.routes]" {
+		t.Fatalf("changed %v, %v", changed, err)
+	}
+	document(t, sys, "HEALTHZ", `{"server_name":"n1"}`, `"status":"ok"`)
 }
 
 // Certificates of nodes are renewed by replacing their files: neither a restart nor a reload is

@@ -24,11 +24,13 @@ each message once, in the edge's order, across outages of either side.
   hub -c hub.conf                         serve as configured
   hub invite store-42 --streams SALES     let in an edge, with the command it prints
   hub edges                               show how the edges fare, the worst first
-  hub status -c hub.conf                  ask the running server`,
+  hub status -c hub.conf                  ask the running server
+  hub demo                                see a cluster work, with a leader that is killed`,
 		Link:    startLink,
-		Cluster: cluster,
+		Cluster: newMember,
 		Commands: func(root *cobra.Command, f *app.Flags) {
-			root.AddCommand(inviteCommand(f), edgesCommand(f))
+			root.AddCommand(inviteCommand(f), edgesCommand(f), demoCommand())
+			root.AddCommand(verifyCommand(f), drainCommand(f), rebalanceCommand(f), removeCommand(f), recoverCommand(f))
 		},
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -41,6 +42,8 @@ func TestScripts(t *testing.T) { apptest.Run(t, "testdata/script") }
 //
 //	client URL stream NAME SUBJECT     make a stream
 //	client URL publish SUBJECT DATA... publish messages, each acknowledged
+//	client URL insist SUBJECT DATA...  likewise, repeating each until a leader takes it
+//	client URL replicas NAME NUMBER    scale a stream
 //	client URL await NAME DATA...      wait until the stream holds exactly these messages
 //	client URL last NAME               print subject and headers of the stream's last message
 //	client URL key PATTERN TEXT        wait until a key of the hub's bucket has the text
@@ -89,6 +92,26 @@ func clientDo(url, verb, name string, args []string) error {
 			}
 		}
 		return nil
+	case "insist":
+		for _, data := range args {
+			err = errors.Join(err, insist(ctx, func(ctx context.Context) error {
+				_, err := js.Publish(ctx, name, []byte(data), jetstream.WithMsgID(data))
+				return err
+			}))
+		}
+		return err
+	case "replicas":
+		return insist(ctx, func(ctx context.Context) error {
+			s, err := js.Stream(ctx, name)
+			if err != nil {
+				return err
+			}
+			cfg := s.CachedInfo().Config
+			if cfg.Replicas, err = strconv.Atoi(args[0]); err == nil {
+				_, err = js.UpdateStream(ctx, cfg)
+			}
+			return err
+		})
 	case "key":
 		kv, err := js.KeyValue(ctx, book.Bucket)
 		for errors.Is(err, jetstream.ErrBucketNotFound) && ctx.Err() == nil { // it comes with the first edge
@@ -128,6 +151,18 @@ func clientDo(url, verb, name string, args []string) error {
 		}
 	}
 	return fmt.Errorf("client: unknown verb %q", verb)
+}
+
+// insist repeats a request until it succeeds. A cluster may drop requests while it elects.
+func insist(ctx context.Context, request func(context.Context) error) error {
+	for {
+		attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
+		err := request(attempt)
+		cancel()
+		if err == nil || pause(ctx) != nil {
+			return err
+		}
+	}
 }
 
 // messages returns what the stream holds.

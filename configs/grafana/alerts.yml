@@ -17,6 +17,27 @@ groups:
         annotations:
           summary: "Stream {{ $labels.stream }} on {{ $labels.instance }} is out of service"
           description: "Its files are damaged. The log says whether it is repaired by itself or needs `storage salvage`."
+      - alert: PetioleNoLeader
+        expr: petiole_cluster_leaderless_streams > 0 or petiole_cluster_has_leader == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} finds no leader for streams of its cluster"
+          description: "Start the missing nodes. `hub status` names them."
+      - alert: PetioleUnderReplicated
+        expr: petiole_cluster_under_replicated_streams > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Streams in the cluster of {{ $labels.instance }} lack a current replica"
+          description: "One more failure may stop them. `hub status` names the nodes."
+      - alert: PetioleGatewayDown
+        expr: petiole_gateway_up == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not reach cluster {{ $labels.gateway }}"
+          description: "`hub status` shows the reason."
       - alert: PetioleStoreFull
         expr: petiole_store_full == 1 or petiole_edge_store_full == 1
         labels: { severity: critical }

@@ -40,7 +40,12 @@ type Group struct {
 }
 
 // Label names the stream, with its account if it has one.
-func (g *Group) Label() string { return accounts.Label(g.Account, g.Name) }
+func (g *Group) Label() string {
+	if g.Name == "" {
+		return "(metadata)"
+	}
+	return accounts.Label(g.Account, g.Name)
+}
 
 // Current counts the replicas that are current.
 func (g *Group) Current() (n int) {

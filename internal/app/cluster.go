@@ -1,23 +1,51 @@
 package app
 
 import (
+	"context"
+	"fmt"
+	"time"
+
 	"petiole/internal/admin"
 	"petiole/internal/broker"
+	"petiole/internal/config"
+	"petiole/internal/monitor"
+	"petiole/internal/storagetool"
 )
 
-// Cluster is a program's part in a cluster of servers.
+// Cluster is a program's part in a cluster. A node calls Prepare, Open and Start in this order.
+// Errors have exit codes.
 type Cluster interface {
-	// Prepare adds what the broker needs for it.
+	// Prepare adds the options that the broker needs.
 	Prepare(*broker.Options)
-	// Start begins to connect to the others, once clients are served. Its error has an exit code.
-	Start(*Node) error
-	// Describe adds what is known of the others to a status.
-	Describe(*admin.Status)
-	// Leave tells the others that clients are to leave this node.
-	Leave()
-	// Close ends the connections. What waits for the others is sent first, if they take it.
+	// Open recovers the replicas and takes over the JetStream API. No client can connect before,
+	// so none creates a stream that the cluster does not know.
+	Open(*Node) error
+	// Start connects to the other nodes. The broker listens by then.
+	Start() error
+	// Reload applies the settings that may change at run time.
+	Reload(*config.Config)
+	// Leave hands all leaderships over, and tells the others to send no clients here.
+	Leave(context.Context) error
+	// Close ends the connections and closes the replicas' log.
 	Close() error
+
+	monitor.Cluster
+	// Replication asks the other nodes about their replicas, until ctx ends. It returns nil if
+	// the node knows no streams of a cluster.
+	Replication(context.Context) *admin.Replication
+	// Command returns the admin command of that name, or nil.
+	Command(name string) admin.Command
 }
+
+const (
+	// handOverTimeout bounds the wait for new leaders. After it the others elect, as after a crash.
+	handOverTimeout = 5 * time.Second
+	// surveyTimeout is how long a status waits for other nodes.
+	surveyTimeout = 2 * time.Second
+)
+
+// Cluster returns the program's part in a cluster, or nil if it is alone.
+func (n *Node) Cluster() Cluster { return n.cluster }
 
 // prepareCluster makes the node part of the configured cluster, if there is one.
 func (n *Node) prepareCluster(o *broker.Options) {
@@ -29,12 +57,43 @@ func (n *Node) prepareCluster(o *broker.Options) {
 	}
 }
 
-// describeCluster returns what is known of the cluster; nil if there is none.
+// refuseNodeStore keeps a single server off the store of a cluster's node. It would miss the
+// entries of the cluster's log, and change streams behind the cluster's back.
+func (n *Node) refuseNodeStore() error {
+	dir := n.Config().JetStream.StoreDir
+	if n.cluster != nil || len(n.Engine.AllReplicated()) == 0 && !storagetool.IsNodeStore(dir) {
+		return nil
+	}
+	return Exit(ExitConfig, fmt.Errorf("store directory %s belongs to a node of a cluster, but there is no `cluster` block: start `%[2]s` with that block again; if the other nodes are gone for good, then run `%[2]s recover`",
+		dir, Called(config.Hub)))
+}
+
+// handOver moves this node's leaderships to the other nodes.
+func (n *Node) handOver(ctx context.Context) {
+	if n.cluster == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
+	defer cancel()
+	if err := n.cluster.Leave(ctx); err != nil {
+		n.Log.Warn("not all leaderships were handed over; the other nodes elect leaders if they have a majority", "error", err)
+	}
+}
+
+// describeCluster returns the connections to the other nodes; nil without a cluster.
 func (n *Node) describeCluster() *admin.Cluster {
 	if n.cluster == nil {
 		return nil
 	}
-	var st admin.Status
-	n.cluster.Describe(&st)
-	return st.Cluster
+	return n.cluster.Routes()
+}
+
+// surveyCluster adds routes, gateways and replicas to a status.
+func (n *Node) surveyCluster(st *admin.Status) {
+	if n.cluster == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), surveyTimeout)
+	defer cancel()
+	st.Cluster, st.Gateways, st.Replication = n.cluster.Routes(), n.cluster.Gateways(), n.cluster.Replication(ctx)
 }

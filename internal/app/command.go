@@ -37,6 +37,11 @@ func (n *Node) do(ctx context.Context, name string, request []byte) (any, error)
 	if name == doLink && n.program.Program == config.Edge {
 		return n.linkJoined(ctx)
 	}
+	if n.cluster != nil {
+		if command := n.cluster.Command(name); command != nil {
+			return command(ctx, name, request)
+		}
+	}
 	link := n.currentLink()
 	if link == nil && n.Config().Edges != nil { // a reload is beginning it anew
 		n.reloading.Lock()
@@ -59,12 +64,17 @@ func UnknownCommand(name string) error {
 
 // Do has the running program that the flags point to do a command, and stores its answer.
 func (f *Flags) Do(cmd *cobra.Command, name string, request, answer any) error {
+	ctx, cancel := context.WithTimeout(cmd.Context(), 2*askTimeout)
+	defer cancel()
+	return f.DoContext(ctx, cmd, name, request, answer)
+}
+
+// DoContext is Do for commands that may take long: it waits until ctx ends.
+func (f *Flags) DoContext(ctx context.Context, cmd *cobra.Command, name string, request, answer any) error {
 	path, err := f.SocketPath(cmd)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), 2*askTimeout)
-	defer cancel()
 	err = f.unanswered(path, admin.Do(ctx, path, name, request, answer))
 	var refusal *admin.CommandError
 	if errors.As(err, &refusal) {

@@ -65,8 +65,8 @@ func ExitCode(err error) int {
 	return ExitFailure
 }
 
-// storeError explains why the store directory dir could not be opened.
-func storeError(dir string, err error) error {
+// StoreError explains why the store directory dir could not be opened.
+func StoreError(dir string, err error) error {
 	switch {
 	case errors.Is(err, storage.ErrLocked):
 		return Exit(ExitCannotStore, fmt.Errorf("store directory %s is %w: stop it, or choose another directory with -sd", dir, storage.ErrLocked))

@@ -25,6 +25,11 @@ func (n *Node) Fleet() (fleet.Report, bool) {
 // Hub describes this server and the other nodes of its cluster, without streams and history.
 func (n *Node) Hub() fleet.Hub {
 	self := fleet.Node{Name: n.Broker.Name(), Version: Version, Free: n.Disk().Free, Trouble: n.storeTrouble()}
+	if n.cluster != nil && n.Engine != nil && self.Trouble == "" {
+		if err := n.cluster.Health(); err != nil {
+			self.Trouble = err.Error()
+		}
+	}
 	self.Well = self.Trouble == ""
 	h := fleet.Hub{Name: self.Name, Version: Version, Started: n.Started(), History: []*int64{}, Streams: []fleet.Stream{}, Nodes: []fleet.Node{self}}
 	if c := n.describeCluster(); c != nil {

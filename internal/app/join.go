@@ -150,7 +150,7 @@ func (f *Flags) linkNow(cmd *cobra.Command, cfg *config.Config, name string) err
 // the hub says. Its errors have exit codes. It may be repeated.
 func joinHub(ctx context.Context, dir string, t *invite.Token, name string, log *slog.Logger) (*invite.Welcome, error) {
 	if err := vfs.OS.MkdirAll(dir); err != nil {
-		return nil, storeError(dir, err)
+		return nil, StoreError(dir, err)
 	}
 	device, err := link.LoadDevice(dir, nil, log)
 	if errors.Is(err, fs.ErrPermission) {

@@ -526,9 +526,7 @@ func (n *Node) run(signals <-chan os.Signal, load func() (*config.Config, error)
 				if m := n.monitor.Load(); m != nil {
 					m.LameDuck()
 				}
-				if n.cluster != nil {
-					n.cluster.Leave()
-				}
+				go n.handOver(ctx) // Stop waits for the rest
 				go func() { duck <- n.Broker.LameDuck(ctx, c.LameDuck, c.LameDuckGrace) }()
 			case slices.Contains(lameDuckSignals, sig):
 			case sig == syscall.SIGTERM && duck != nil:

@@ -28,7 +28,7 @@ func (n *Node) watch(cfg *config.Config) {
 func (n *Node) source() monitor.Source {
 	src := monitor.Source{
 		Broker: n.Broker, Engine: n.Engine, HTTP: n.describeHTTP,
-		Cluster: n.describeCluster,
+		Cluster: n.cluster,
 		JetStream: func() monitor.JetStreamConfig {
 			c := n.Config().JetStream
 			return monitor.JetStreamConfig{

@@ -134,6 +134,11 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		}
 		n.Broker.EachAccount(n.Engine.Attend)
 	}
+	if n.cluster != nil {
+		if err := n.cluster.Open(n); err != nil {
+			return n, err
+		}
+	}
 	if n.operator != nil {
 		if err := n.operator.Serve(n.Broker, n.Engine, cfg.SystemAccount); err != nil {
 			return n, Exit(ExitConfig, err)
@@ -148,7 +153,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		return n, listenError(addr, "-p", err)
 	}
 	if n.cluster != nil {
-		if err := n.cluster.Start(n); err != nil {
+		if err := n.cluster.Start(); err != nil {
 			return n, err
 		}
 	}
@@ -238,18 +243,13 @@ func (n *Node) openStore() error {
 		ServerName:    n.Broker.Name,
 		Version:       Version,
 		Log:           n.Log,
-		OnFail: func(err error) {
-			select {
-			case n.failed <- err:
-			default: // one failure is enough to end the process
-			}
-		},
+		OnFail:        n.Fail,
 	})
 	if err != nil {
-		return storeError(cfg.JetStream.StoreDir, err)
+		return StoreError(cfg.JetStream.StoreDir, err)
 	}
 	n.Engine = engine
-	return nil
+	return n.refuseNodeStore()
 }
 
 func fileExists(name string) bool {
@@ -259,6 +259,14 @@ func fileExists(name string) bool {
 
 // Config returns the configuration that the node runs with.
 func (n *Node) Config() *config.Config { return n.conf.Load() }
+
+// Fail reports that a write or sync has failed. The program ends with [ExitStorage].
+func (n *Node) Fail(err error) {
+	select {
+	case n.failed <- err:
+	default: // one failure is enough to end the process
+	}
+}
 
 // Failed delivers the storage's failure. Nothing is acknowledged after it.
 func (n *Node) Failed() <-chan error { return n.failed }
@@ -350,9 +358,7 @@ func (n *Node) Status() admin.Status {
 			}
 		}
 	}
-	if n.cluster != nil {
-		n.cluster.Describe(&st)
-	}
+	n.surveyCluster(&st)
 	return st
 }
 
@@ -381,13 +387,14 @@ func (n *Node) setLink(link Link) (old Link) {
 // storeDir names the store directory in full.
 func (n *Node) storeDir() string { return fullPath(n.Config().JetStream.StoreDir) }
 
-// Stop ends everything in the opposite order: no replay, those who wait for
+// Stop ends everything in the opposite order: no leadership, no replay, those who wait for
 // messages hear of it, clients get what is queued for them, and a last checkpoint.
 func (n *Node) Stop() error {
 	var errs []error
 	began := time.Now()
 	n.leaving.Store(&began)
-	n.closeHTTP() // before what it tells about is closed
+	n.handOver(context.Background()) // while clients and edges can still be answered
+	n.closeHTTP()                    // before what it tells about is closed
 	// A reload under way may start a link. Later ones are refused.
 	n.reloading.Lock()
 	link := n.setLink(nil)

@@ -64,8 +64,14 @@ var settings = []setting{
 			return nil
 		}
 		cl := *c.Cluster
-		cl.TLS = withoutContents(cl.TLS)
+		cl.TLS, cl.Routes = withoutContents(cl.TLS), nil
 		return cl
+	}},
+	{"cluster.routes", applied, func(c *config.Config) any {
+		if c.Cluster == nil {
+			return nil
+		}
+		return c.Cluster.Routes
 	}},
 	{"gateway", restarts, func(c *config.Config) any {
 		if c.Gateway == nil {
@@ -259,6 +265,9 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 	}
 	n.conf.Store(next)
 	n.tls.Store(opts.TLS)
+	if n.cluster != nil {
+		n.cluster.Reload(next)
+	}
 	if r, ok := n.currentLink().(Reviewer); ok {
 		r.Review()
 	}

@@ -157,7 +157,10 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		}
 	}
 	if c := st.Cluster; c != nil {
-		writeCluster(row, c)
+		row("cluster", "%s at %s, %s connected", cmp.Or(c.Name, "unnamed"), c.Addr, count(uint64(len(c.Nodes)), "other node"))
+	}
+	if g := st.Gateways; g != nil {
+		row("gateway", "%s at %s, %s connected", g.Name, g.Addr, count(uint64(len(g.Outbound)), "other cluster"))
 	}
 	if h := st.Edges; h != nil {
 		row("edges", "%d connected at %s, certificate %s", len(h.Edges), h.Addr, h.Fingerprint)
@@ -181,6 +184,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 			}
 		}
 	}
+	writeCluster(w, st)
 	return w.Flush()
 }
 
@@ -257,19 +261,4 @@ func Bytes(n uint64) string {
 		f, i = f/1024, i+1
 	}
 	return fmt.Sprintf("%.1f %ciB", f, units[i])
-}
-
-// writeCluster prints the other nodes.
-func writeCluster(row func(name, format string, args ...any), c *admin.Cluster) {
-	row("cluster", "%s at %s, %s connected", cmp.Or(c.Name, "unnamed"), c.Addr, count(uint64(len(c.Nodes)), "other node"))
-	for _, n := range c.Nodes {
-		text := fmt.Sprintf("%s, version %s, for %s, round trip %s", n.Addr, n.Version, time.Since(n.Since).Round(time.Second), n.RTT.Round(10*time.Microsecond))
-		if n.Leaving {
-			text += ", takes no more clients"
-		}
-		row("node "+n.Name, "%s", text)
-	}
-	for _, m := range c.Missing {
-		row("node at "+m.Addr, "not connected: %s", m.Reason)
-	}
 }

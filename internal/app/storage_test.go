@@ -82,7 +82,7 @@ func TestWritePositions(t *testing.T) {
 
 func TestNewerStore(t *testing.T) {
 	err := fmt.Errorf("store/meta.db: it has version 2: %w", storage.ErrFormat)
-	for _, err := range []error{storeError("store", err), storageError(err)} {
+	for _, err := range []error{StoreError("store", err), storageError(err)} {
 		var coded *Error
 		if !errors.As(err, &coded) || coded.Code != ExitCannotStore {
 			t.Errorf("exit code of %v", err)

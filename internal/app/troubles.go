@@ -9,12 +9,6 @@ import (
 	"petiole/internal/admin"
 )
 
-// trouble is something that is wrong with a running program, or with its edges.
-type trouble struct {
-	Severe bool   `json:"severe"` // messages are refused, or not served
-	Text   string `json:"text"`   // what is wrong, or what to do
-}
-
 // checkStatus prints the troubles that a status has. Its error is the exit code.
 func checkStatus(out io.Writer, st *admin.Status, asJSON bool) error {
 	list := troublesOf(st)
@@ -46,11 +40,13 @@ func checkStatus(out io.Writer, st *admin.Status, asJSON bool) error {
 }
 
 // troublesOf lists what is wrong, what is severe first.
-func troublesOf(st *admin.Status) []trouble {
-	list, others := []trouble{}, []trouble{}
-	severe := func(format string, args ...any) { list = append(list, trouble{true, fmt.Sprintf(format, args...)}) }
+func troublesOf(st *admin.Status) []admin.Trouble {
+	list, others := []admin.Trouble{}, []admin.Trouble{}
+	severe := func(format string, args ...any) {
+		list = append(list, admin.Trouble{Severe: true, Text: fmt.Sprintf(format, args...)})
+	}
 	other := func(format string, args ...any) {
-		others = append(others, trouble{false, fmt.Sprintf(format, args...)})
+		others = append(others, admin.Trouble{Text: fmt.Sprintf(format, args...)})
 	}
 	if js := st.JetStream; js != nil {
 		if js.Log.Stalled > 0 {
@@ -70,6 +66,13 @@ func troublesOf(st *admin.Status) []trouble {
 			default:
 				severe("stream %s is out of service: %s", s.Label(), s.Reason)
 			}
+		}
+	}
+	for _, t := range clusterTroubles(st) {
+		if t.Severe {
+			list = append(list, t)
+		} else {
+			others = append(others, t)
 		}
 	}
 	if st.Refused != nil {

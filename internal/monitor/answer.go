@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/klauspost/compress/gzip"
@@ -23,7 +24,7 @@ var serverRequests = map[string]func(*Documents, []byte) (any, error){
 	"SUBSZ":    func(d *Documents, opts []byte) (any, error) { return d.subsz("", opts) },
 	"ACCOUNTZ": (*Documents).accountz,
 	"HEALTHZ":  (*Documents).healthz,
-	"JSZ":      (*Documents).jsz,
+	"JSZ":      func(d *Documents, opts []byte) (any, error) { return d.jsz(opts) },
 	"ROUTEZ":   (*Documents).routez,
 	"GATEWAYZ": (*Documents).gatewayz,
 	"LEAFZ":    (*Documents).leafz,
@@ -52,12 +53,14 @@ type filter struct {
 	Domain  string   `json:"domain"`
 }
 
-// means reports whether this server is asked. It has neither cluster nor tags nor domain.
+// means reports whether this server is asked. It has no domain.
 func (f *filter) means(s *broker.Server) bool {
 	same := func(want, is string) bool {
 		return want == "" || want == is || !f.Exact && strings.Contains(is, want)
 	}
-	return same(f.Name, s.Name()) && same(f.Host, s.Settings().Host) && same(f.Cluster, "") && len(f.Tags) == 0 && f.Domain == ""
+	set := s.Settings()
+	lacks := func(tag string) bool { return !slices.Contains(set.Tags, strings.ToLower(tag)) }
+	return same(f.Name, s.Name()) && same(f.Host, set.Host) && same(f.Cluster, set.Cluster) && !slices.ContainsFunc(f.Tags, lacks) && f.Domain == ""
 }
 
 // apiError is how a request that cannot be served is answered.

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"petiole/internal/admin"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
 )
@@ -18,8 +17,8 @@ type Source struct {
 	Claims    *Claims // nil without an operator
 	// HTTP returns what there is to tell about the HTTP listener; nil: there is none.
 	HTTP func() HTTP
-	// Cluster returns what is known of the other nodes; nil, or without a result: there are none.
-	Cluster func() *admin.Cluster
+	// Cluster is nil if the server is alone.
+	Cluster Cluster
 }
 
 // HTTP is what VARZ tells about the HTTP listener: as it is configured, and how often it was
@@ -40,6 +39,9 @@ type Documents struct {
 
 // NewDocuments returns the documents about a server.
 func NewDocuments(o Source) *Documents {
+	if o.Cluster == nil {
+		o.Cluster = alone{}
+	}
 	d := &Documents{o: o}
 	d.usage.sample()
 	return d

@@ -29,10 +29,16 @@ type healthOptions struct {
 	Enabled     bool   `json:"js-enabled"`
 	EnabledOnly bool   `json:"js-enabled-only"`
 	ServerOnly  bool   `json:"js-server-only"`
+	MetaOnly    bool   `json:"js-meta-only"`
 	Account     string `json:"account"`
 	Stream      string `json:"stream"`
 	Consumer    string `json:"consumer"`
 	Details     bool   `json:"details"`
+}
+
+// covers reports whether the check includes a stream.
+func (o *healthOptions) covers(account, stream string) bool {
+	return !o.MetaOnly && (o.Account == "" || o.Account == account) && (o.Stream == "" || o.Stream == stream)
 }
 
 func (d *Documents) healthz(text []byte) (any, error) { return d.health(text) }
@@ -74,7 +80,7 @@ func (d *Documents) problems(o *healthOptions) (code int, _ []healthProblem) {
 	case o.Account != "" && !slices.Contains(e.Accounts(), o.Account):
 		return http.StatusNotFound, []healthProblem{{Type: "ACCOUNT", Account: o.Account, Error: fmt.Sprintf("JetStream account %q not found", o.Account)}}
 	}
-	if list := d.down(o); len(list) > 0 {
+	if list := append(d.down(o), d.unready(o)...); len(list) > 0 {
 		return http.StatusServiceUnavailable, list
 	}
 	if o.Stream == "" {
@@ -103,8 +109,32 @@ func (d *Documents) down(o *healthOptions) (list []healthProblem) {
 		list = append(list, healthProblem{Type: "JETSTREAM", Error: "JetStream takes no messages: " + space.Reason})
 	}
 	for _, s := range d.o.Engine.OfflineStreams() {
-		if (o.Account == "" || o.Account == s.Account) && (o.Stream == "" || o.Stream == s.Name) {
+		if o.covers(s.Account, s.Name) {
 			list = append(list, healthProblem{Type: "STREAM", Account: s.Account, Stream: s.Name, Error: fmt.Sprintf("JetStream stream '%s > %s' is out of service: %s", s.Account, s.Name, s.Reason)})
+		}
+	}
+	return list
+}
+
+// unready says why this node is not a full member of its cluster. A rolling upgrade waits until
+// it is. A check of an account or a stream asks only for leaders.
+func (d *Documents) unready(o *healthOptions) (list []healthProblem) {
+	c := d.o.Cluster
+	if o.Account == "" && !o.MetaOnly {
+		if err := c.Health(); err != nil {
+			return []healthProblem{{Type: "JETSTREAM", Error: "JetStream is not current: " + err.Error()}}
+		}
+		return nil
+	}
+	if meta := c.Meta(); meta != nil && meta.Leader == "" {
+		return []healthProblem{{Type: "JETSTREAM", Error: "JetStream has not established contact with a meta leader"}}
+	}
+	if o.MetaOnly {
+		return nil
+	}
+	for _, s := range d.o.Engine.StreamsOf(o.Account) {
+		if o.covers(o.Account, s.Name()) && d.streamCluster(o.Account, s.Name()).Leader == "" {
+			list = append(list, healthProblem{Type: "STREAM", Account: o.Account, Stream: s.Name(), Error: fmt.Sprintf("JetStream stream '%s > %s' has no leader", o.Account, s.Name())})
 		}
 	}
 	return list

@@ -47,8 +47,9 @@ func statsOf(u *api.AccountInfo) jetStreamStats {
 
 // jetStreamVarz is the part about JetStream of documents about the server.
 type jetStreamVarz struct {
-	Config *JetStreamConfig `json:"config,omitempty"`
-	Stats  *jetStreamStats  `json:"stats,omitempty"`
+	Config *JetStreamConfig     `json:"config,omitempty"`
+	Stats  *jetStreamStats      `json:"stats,omitempty"`
+	Meta   *api.MetaClusterInfo `json:"meta,omitempty"`
 }
 
 func (d *Documents) jetStreamVarz(full bool) *jetStreamVarz {
@@ -59,7 +60,7 @@ func (d *Documents) jetStreamVarz(full bool) *jetStreamVarz {
 	if !full {
 		cfg.StoreDir = ""
 	}
-	return &jetStreamVarz{&cfg, &st}
+	return &jetStreamVarz{&cfg, &st, d.o.Cluster.Meta()}
 }
 
 // jetStreamConfig returns the engine's configuration. Where it sets no bound the machine
@@ -78,6 +79,7 @@ func (d *Documents) jetStreamConfig() JetStreamConfig {
 func (d *Documents) jetStreamStats() jetStreamStats {
 	st := statsOf(d.o.Engine.Total())
 	st.Accounts, st.API.Level = len(d.o.Engine.Accounts()), jetstream.APILevel
+	st.Assets = len(d.o.Engine.AllReplicated())
 	return st
 }
 
@@ -91,22 +93,26 @@ type jszOptions struct {
 	Offset    int    `json:"offset"`
 	Limit     int    `json:"limit"`
 	Raft      bool   `json:"raft"`
+
+	LeaderOnly       bool `json:"leader_only"`        // only the meta leader answers
+	StreamLeaderOnly bool `json:"stream_leader_only"` // only streams that this server leads are described
 }
 
 type jsz struct {
 	jetStreamStats
-	ID              string           `json:"server_id"`
-	Now             time.Time        `json:"now"`
-	Disabled        bool             `json:"disabled,omitempty"`
-	Config          JetStreamConfig  `json:"config"`
-	Streams         int              `json:"streams"`
-	StreamsLeader   int              `json:"streams_leader,omitempty"`
-	Consumers       int              `json:"consumers"`
-	ConsumersLeader int              `json:"consumers_leader,omitempty"`
-	Messages        uint64           `json:"messages"`
-	Bytes           uint64           `json:"bytes"`
-	Details         []*accountDetail `json:"account_details,omitempty"`
-	Total           int              `json:"total"`
+	ID              string               `json:"server_id"`
+	Now             time.Time            `json:"now"`
+	Disabled        bool                 `json:"disabled,omitempty"`
+	Config          JetStreamConfig      `json:"config"`
+	Streams         int                  `json:"streams"`
+	StreamsLeader   int                  `json:"streams_leader,omitempty"`
+	Consumers       int                  `json:"consumers"`
+	ConsumersLeader int                  `json:"consumers_leader,omitempty"`
+	Messages        uint64               `json:"messages"`
+	Bytes           uint64               `json:"bytes"`
+	Meta            *api.MetaClusterInfo `json:"meta_cluster,omitempty"`
+	Details         []*accountDetail     `json:"account_details,omitempty"`
+	Total           int                  `json:"total"`
 }
 
 // accountDetail describes an account's streams.
@@ -120,15 +126,10 @@ type accountDetail struct {
 type streamDetail struct {
 	Name      string            `json:"name"`
 	Created   time.Time         `json:"created"`
-	Cluster   *leader           `json:"cluster"`
+	Cluster   *api.ClusterInfo  `json:"cluster"`
 	Config    *api.StreamConfig `json:"config,omitempty"`
 	State     api.StreamState   `json:"state"`
 	Consumers []consumerDetail  `json:"consumer_detail,omitempty"`
-}
-
-// leader names the server that leads a stream: this one.
-type leader struct {
-	Name string `json:"leader"`
 }
 
 // consumerDetail describes a consumer, with its configuration only if that is wanted.
@@ -137,17 +138,25 @@ type consumerDetail struct {
 	Config *api.ConsumerConfig `json:"config,omitempty"`
 }
 
+var errNotLeader = fmt.Errorf("%w: not leader", errSilent)
+
 // defaultAccounts is how many accounts JSZ describes if the request does not say.
 const defaultAccounts = 1024
 
 // jsz tells what JetStream holds: sums, and the streams of accounts if that is wanted.
-func (d *Documents) jsz(text []byte) (any, error) {
+func (d *Documents) jsz(text []byte) (*jsz, error) {
 	opts, err := options[jszOptions](text)
 	if err != nil {
 		return nil, err
 	}
 	doc := &jsz{ID: d.o.Broker.ID(), Now: time.Now().UTC()}
 	e := d.o.Engine
+	if e != nil {
+		doc.Meta = d.o.Cluster.Meta()
+	}
+	if opts.LeaderOnly && (e == nil || doc.Meta != nil && doc.Meta.Leader != d.o.Broker.Name()) {
+		return nil, errNotLeader
+	}
 	if e == nil {
 		doc.Disabled = true
 		return doc, nil
@@ -161,9 +170,10 @@ func (d *Documents) jsz(text []byte) (any, error) {
 		doc.Consumers += s.NumConsumers()
 		doc.Messages += st.Msgs
 		doc.Bytes += st.Bytes
-	}
-	if opts.Raft {
-		doc.StreamsLeader, doc.ConsumersLeader = doc.Streams, doc.Consumers
+		if opts.Raft && s.Leading() {
+			doc.StreamsLeader++
+			doc.ConsumersLeader += s.NumConsumers()
+		}
 	}
 	opts.Streams = opts.Streams || opts.Consumers
 	switch {
@@ -209,13 +219,17 @@ func (d *Documents) accountDetail(account string, opts *jszOptions) *accountDeta
 		return doc
 	}
 	for _, s := range d.o.Engine.StreamsOf(account) {
+		if opts.StreamLeaderOnly && !s.Leading() {
+			continue
+		}
 		info := s.Info()
-		detail := streamDetail{Name: s.Name(), Created: info.Created, Cluster: &leader{d.o.Broker.Name()}, State: info.State}
+		detail := streamDetail{Name: s.Name(), Created: info.Created, Cluster: d.streamCluster(account, s.Name()), State: info.State}
 		if opts.Config {
 			detail.Config = &info.Config
 		}
 		if opts.Consumers {
 			for _, c := range s.ConsumerInfos() {
+				c.Cluster = d.o.Cluster.Stream(account, s.Name())
 				about := consumerDetail{ConsumerInfo: c}
 				if opts.Config {
 					about.Config = c.Config

@@ -9,15 +9,17 @@ import (
 	"petiole/internal/broker"
 )
 
-// Documents about links between servers of the kinds that nats-server has. Of gateways and
-// leaf nodes there are none here, which tools want to be told.
-
 // route is a connection to another node of the cluster.
 type route struct {
-	RID      int       `json:"rid"`
-	RemoteID string    `json:"remote_id"`
-	Name     string    `json:"remote_name"`
-	Dialled  bool      `json:"did_solicit"`
+	RID      int    `json:"rid"`
+	RemoteID string `json:"remote_id"`
+	Name     string `json:"remote_name"`
+	Dialled  bool   `json:"did_solicit"`
+	connection
+}
+
+// connection is what routes and gateways have in common.
+type connection struct {
 	IP       string    `json:"ip"`
 	Port     int       `json:"port"`
 	Start    time.Time `json:"start"`
@@ -30,25 +32,22 @@ type route struct {
 	Subs     int64     `json:"subscriptions"`
 }
 
-// cluster returns what is known of the cluster; nil if there is none.
-func (d *Documents) cluster() *admin.Cluster {
-	if d.o.Cluster == nil {
-		return nil
-	}
-	return d.o.Cluster()
+// hostPort splits an address that a listener or connection has reported.
+func hostPort(addr string) (host string, port int) {
+	host, text, _ := net.SplitHostPort(addr)
+	port, _ = strconv.Atoi(text)
+	return host, port
 }
 
 func (d *Documents) routez([]byte) (any, error) {
 	now, list := time.Now(), []route{}
-	if c := d.cluster(); c != nil {
+	if c := d.o.Cluster.Routes(); c != nil {
 		for i, n := range c.Nodes {
-			host, text, _ := net.SplitHostPort(n.Addr)
-			port, _ := strconv.Atoi(text)
-			list = append(list, route{
-				RID: i + 1, RemoteID: n.ID, Name: n.Name, Dialled: n.Dialled, IP: host, Port: port, Start: n.Since.UTC(),
-				RTT: n.RTT.String(), Uptime: broker.Span(now.Sub(n.Since)),
+			host, port := hostPort(n.Addr)
+			list = append(list, route{RID: i + 1, RemoteID: n.ID, Name: n.Name, Dialled: n.Dialled, connection: connection{
+				IP: host, Port: port, Start: n.Since.UTC(), RTT: n.RTT.String(), Uptime: broker.Span(now.Sub(n.Since)),
 				InMsgs: n.InMsgs, OutMsgs: n.OutMsgs, InBytes: n.InBytes, OutBytes: n.OutBytes, Subs: n.Subscriptions,
-			})
+			}})
 		}
 	}
 	return &struct {
@@ -80,8 +79,7 @@ func (v *varz) addCluster(c *admin.Cluster) {
 	if c == nil {
 		return
 	}
-	host, text, _ := net.SplitHostPort(c.Addr)
-	port, _ := strconv.Atoi(text)
+	host, port := hostPort(c.Addr)
 	v.Cluster = clusterVarz{c.Name, host, port}
 	v.Routes, v.Remotes = len(c.Nodes), len(c.Nodes)
 }
@@ -98,15 +96,7 @@ func (s *statsz) addCluster(c *admin.Cluster) {
 	}
 }
 
-func (d *Documents) gatewayz([]byte) (any, error) {
-	return &struct {
-		ID  string         `json:"server_id"`
-		Now time.Time      `json:"now"`
-		Out map[string]any `json:"outbound_gateways"`
-		In  map[string]any `json:"inbound_gateways"`
-	}{d.o.Broker.ID(), time.Now().UTC(), map[string]any{}, map[string]any{}}, nil
-}
-
+// leafz tells tools that there are no leaf nodes.
 func (d *Documents) leafz([]byte) (any, error) {
 	return &struct {
 		ID    string    `json:"server_id"`

@@ -110,7 +110,12 @@ func (m *Monitor) handle() error {
 		handlers[prefix+"IDZ"], handlers[prefix+"STATSZ"] = m.idz, m.statsz
 		for name, answer := range serverRequests {
 			handlers[prefix+name] = func(msg *broker.Msg) {
-				m.answer(msg, func() (any, error) { return answer(m.Documents, msg.Data) })
+				m.answer(msg, func() (any, error) {
+					if name == "JSZ" && broker.CrossedGateway(msg.Reply) {
+						return m.foreignJsz(msg.Data)
+					}
+					return answer(m.Documents, msg.Data)
+				})
 			}
 		}
 	}

@@ -29,6 +29,8 @@ type varz struct {
 	TLSVerify     bool           `json:"tls_verify,omitempty"`
 	ConnectURLs   []string       `json:"connect_urls,omitempty"`
 	Cluster       clusterVarz    `json:"cluster,omitzero"`
+	Gateway       gatewayVarz    `json:"gateway,omitzero"`
+	Tags          []string       `json:"tags,omitempty"`
 	MaxConn       int            `json:"max_connections"`
 	MaxSubs       int            `json:"max_subscriptions,omitempty"`
 	PingInterval  time.Duration  `json:"ping_interval"`
@@ -118,8 +120,9 @@ func (d *Documents) varz([]byte) (any, error) {
 		OutMsgs: st.OutMsgs, OutBytes: st.OutBytes, OutClient: st.OutMsgs, OutClientB: st.OutBytes,
 		Slow: st.SlowConsumers, Stale: st.StaleConns, Stalled: st.Stalls, Subscriptions: st.Subscriptions, Loaded: set.Loaded.UTC(),
 		SystemAccount: d.system(), SlowStats: clientsOnly{st.SlowConsumers}, StaleStats: clientsOnly{st.StaleConns},
+		Gateway: gatewayListener(d.o.Cluster.Gateways()), Tags: set.Tags,
 	}
-	doc.addCluster(d.cluster())
+	doc.addCluster(d.o.Cluster.Routes())
 	return doc, nil
 }
 
@@ -141,6 +144,7 @@ type statsz struct {
 	StaleStats     *clientsOnly     `json:"stale_connection_stats,omitempty"`
 	Stalled        uint64           `json:"stalled_clients,omitempty"`
 	Routes         []routeStats     `json:"routes,omitempty"`
+	Gateways       []gatewayStats   `json:"gateways,omitempty"`
 	Servers        int              `json:"active_servers"`
 	JetStream      *jetStreamVarz   `json:"jetstream,omitempty"`
 }
@@ -165,7 +169,8 @@ func (d *Documents) stats() *serverStats {
 	if st.StaleConns > 0 {
 		doc.StaleStats = &clientsOnly{st.StaleConns}
 	}
-	doc.addCluster(d.cluster())
+	doc.addCluster(d.o.Cluster.Routes())
+	doc.addGateways(d.o.Cluster.Gateways())
 	for _, name := range s.Accounts() {
 		if a, _ := s.Lookup(name); a != nil && a.Stat().Conns > 0 {
 			doc.ActiveAccounts++

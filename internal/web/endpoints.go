@@ -55,7 +55,7 @@ var endpoints = map[string]endpoint{
 	"/accountz": {"ACCOUNTZ", []param{{"acc", "account", text}}},
 	"/accstatz": {"ACCSTATZ", []param{{"unused", "include_unused", boolean}}},
 	"/routez":   {"ROUTEZ", []param{{"subs", "subscriptions", boolean}}},
-	"/gatewayz": {"GATEWAYZ", []param{{"subs", "subscriptions", boolean}, {"accs", "accounts", boolean}}},
+	"/gatewayz": {"GATEWAYZ", []param{{"subs", "subscriptions", boolean}, {"accs", "accounts", boolean}, {"gw_name", "name", text}}},
 	"/leafz":    {"LEAFZ", []param{{"subs", "subscriptions", boolean}}},
 }
 

@@ -39,6 +39,17 @@ var definitions = []definition{
 	{"consumer_unacknowledged_messages", "account stream consumer", "Messages that were sent and wait for an acknowledgement."},
 	{"consumer_redelivered_messages", "account stream consumer", "Of these, messages that were sent more than once."},
 
+	{"cluster_routes", "", "Other nodes that are connected."},
+	{"cluster_node_up", "node", "1 if this node reaches that member of the cluster."},
+	{"cluster_has_leader", "", "1 if the meta group has a leader, so that streams can be created and changed."},
+	{"cluster_led_streams", "", "Streams that this node leads."},
+	{"cluster_leaderless_streams", "", "Streams of the cluster that have no leader and refuse messages."},
+	{"cluster_under_replicated_streams", "", "Streams of the cluster that are served with fewer current replicas than configured."},
+	{"replica_lag_entries", "account stream node", "Committed log entries that a replica lacks; reported by the stream's leader."},
+	{"gateway_up", "gateway", "1 if this node is connected to that cluster."},
+	{"gateway_sent_bytes_total", "gateway", "Octets sent to that cluster."},
+	{"gateway_dropped_messages_total", "gateway", "Messages for that cluster that were dropped."},
+
 	{"edges", "state", "Edges by how they fare: step, behind, silent, check, awaited, revoked."},
 	{"edge_up", "edge", "1 if edge and hub are connected."},
 	{"edge_needs_attention", "edge", "1 if somebody has to do something; the page and the status say what."},

@@ -11,12 +11,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"petiole/internal/admin"
 	"petiole/internal/broker"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 )
 
-// Source says what metrics are about. Engine may be nil, all else is required.
+// Source says what metrics are about. Engine and Cluster may be nil, all else is required.
 type Source struct {
 	Program, Version string
 	Broker           *broker.Server
@@ -24,6 +25,7 @@ type Source struct {
 	Healthy          func() bool                 // as /healthz says
 	Reloaded         func() bool                 // false: the configuration in force is an older one
 	Fleet            func() (fleet.Report, bool) // false: there is no link
+	Cluster          func(*admin.Status)         // fills in routes, replicas and gateways
 	Public           bool                        // the scraper has not logged in: edges are counted, not named
 }
 
@@ -95,6 +97,9 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	s.server()
 	if src.Engine != nil {
 		s.jetstream()
+	}
+	if src.Cluster != nil {
+		s.cluster()
 	}
 	if r, ok := src.Fleet(); ok {
 		s.fleet(&r)

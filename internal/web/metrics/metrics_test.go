@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
+	"petiole/internal/admin"
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
@@ -62,6 +63,16 @@ func source(t *testing.T) *metrics.Source {
 	return &metrics.Source{
 		Program: "hub", Version: "1", Broker: n.Broker, Engine: n.Engine, Healthy: func() bool { return true }, Reloaded: func() bool { return true },
 		Fleet: func() (fleet.Report, bool) { return edges.Report(sample.Start) },
+		Cluster: func(st *admin.Status) {
+			self := n.Broker.Name()
+			st.Cluster = &admin.Cluster{}
+			st.Gateways = &admin.Gateways{Outbound: []admin.GatewayConn{{Cluster: "west", Dropped: 4}}}
+			st.Replication = &admin.Replication{Members: []admin.Member{{Name: self, Online: true}}, Streams: []admin.Group{
+				{Name: "SALES", Leader: self, Wanted: 3, Replicas: []admin.Replica{{Node: "b", State: admin.ReplicaBehind, Lag: 7}}},
+				{Name: "WELL", Leader: "b", Wanted: 1, Replicas: []admin.Replica{{Node: "b", State: admin.ReplicaCurrent}}},
+				{Name: "DOWN", Wanted: 3},
+			}}
+		},
 	}
 }
 
@@ -105,6 +116,8 @@ func TestMetrics(t *testing.T) {
 	for name, want := range map[string]float64{
 		"petiole_healthy": 1, "petiole_client_connections": 1, "petiole_streams": 1, "petiole_stream_messages": 3, "petiole_stream_last_sequence": 3,
 		"petiole_consumer_pending_messages": 3, "petiole_config_reload_failed": 0, "petiole_store_full": 0,
+		"petiole_cluster_has_leader": 0, "petiole_cluster_led_streams": 1, "petiole_cluster_leaderless_streams": 1,
+		"petiole_cluster_under_replicated_streams": 1, "petiole_replica_lag_entries": 7, "petiole_gateway_dropped_messages_total": 4,
 	} {
 		if v := got[name]; len(v) != 1 || v[0] != want {
 			t.Errorf("%s is %v, want %v", name, v, want)

@@ -1,0 +1,60 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"petiole/hub/cluster"
+	"petiole/internal/admin"
+	"petiole/internal/app"
+)
+
+func TestJudgeReplicas(t *testing.T) {
+	for _, tc := range []struct {
+		problem string
+		exit    int
+		change  func(*admin.Group, []cluster.Digest)
+	}{
+		{"", 0, func(*admin.Group, []cluster.Digest) {}},
+		{"nodes a and c differ at index 9", 2, func(_ *admin.Group, d []cluster.Digest) { d[2].Sum[31] = 1 }},
+		{"nodes b and c differ", 2, func(g *admin.Group, d []cluster.Digest) { g.Leader, d[0].Index, d[2].Sum[0] = "", 8, 1 }},
+		{"changed during", 1, func(_ *admin.Group, d []cluster.Digest) { d[1].Index, d[1].Sum[0] = 8, 1 }},
+		{"no leader", 1, func(g *admin.Group, _ []cluster.Digest) { g.Leader = "" }},
+		{"2 of 3", 1, func(g *admin.Group, _ []cluster.Digest) { g.Replicas = g.Replicas[:2] }},
+		{"node b is lost", 1, func(g *admin.Group, _ []cluster.Digest) { g.Replicas[1].State = admin.ReplicaLost }},
+		{"does not vote", 1, func(g *admin.Group, _ []cluster.Digest) { g.Replicas[1].Learner = true }},
+		{"node c has sent no digest", 1, func(_ *admin.Group, d []cluster.Digest) { d[2].Node = "x" }},
+	} {
+		g := &admin.Group{Name: "S", Leader: "a", Wanted: 3}
+		var digests []cluster.Digest
+		for _, node := range []string{"a", "b", "c"} {
+			g.Replicas = append(g.Replicas, admin.Replica{Node: node, State: admin.ReplicaCurrent})
+			digests = append(digests, cluster.Digest{Node: node, Index: 9})
+		}
+		tc.change(g, digests)
+		v, problem := judge(g, digests)
+		if exit := app.ExitCode(worstVerdict([]comparison{{Verdict: v}, {Verdict: equal}})); exit != tc.exit || !strings.Contains(problem, tc.problem) {
+			t.Errorf("exit code %d, %q; want %d, %q", exit, problem, tc.exit, tc.problem)
+		}
+	}
+}
+
+func TestPlanRecovery(t *testing.T) {
+	g := &admin.Group{Name: "S", Replicas: []admin.Replica{
+		{Node: "a", State: admin.ReplicaBehind, Index: 5},
+		{Node: "b", State: admin.ReplicaLost, Index: 7},
+		{Node: "c", State: admin.ReplicaOffline},
+	}}
+	if !stranded(g) {
+		t.Error("one voter of three counts as a majority")
+	}
+	const elsewhere = "node b has a newer replica; run the command there"
+	for node, want := range map[string]recovery{"a": {"S", 5, elsewhere}, "b": {"S", 7, ""}, "d": {"S", 0, elsewhere}} {
+		if got := planRecovery(g, node); got != want {
+			t.Errorf("on %s: %+v, want %+v", node, got, want)
+		}
+	}
+	if g.Replicas[1].State = admin.ReplicaBehind; stranded(g) {
+		t.Error("a group would be recovered in the middle of an election")
+	}
+}

@@ -1,0 +1,132 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"petiole/internal/accounts"
+	"petiole/internal/admin"
+	"petiole/internal/app"
+)
+
+const doDrain = "drain"
+
+type drainRequest struct {
+	Node string        `json:"node"` // empty: the node that is asked
+	Undo bool          `json:"undo"`
+	Wait time.Duration `json:"wait_ns"`
+}
+
+// drainReport names the streams that are still on a draining node.
+type drainReport struct {
+	Node   string   `json:"node"`
+	Moving []string `json:"moving"` // a replica or a leadership is on its way
+	Kept   []string `json:"kept"`   // no other node can take the replica
+	Needed []string `json:"needed"` // likewise, and the stream has no majority without it
+}
+
+func drainCommand(f *app.Flags) *cobra.Command {
+	var req drainRequest
+	c := &cobra.Command{
+		Use:   "drain [NODE]",
+		Short: "Move streams and leaderships off a node before maintenance",
+		Long: `Move streams and leaderships off a node, by default the one that is asked. It gets no new
+streams until --undo, also after a restart. It keeps the replicas that no other node can
+take, and its clients.
+
+The exit code is 0 if the node can stop without interrupting a stream.`,
+		Args: optionalArg(&req.Node, "node"),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var r drainReport
+			if err := askCluster(cmd, f, doDrain, req, &r); err != nil {
+				return err
+			}
+			switch out := cmd.OutOrStdout(); {
+			case req.Undo:
+				fmt.Fprintf(out, "node %s takes streams again; `hub rebalance` gives it its share\n", r.Node)
+			case len(r.Needed) > 0:
+				return fmt.Errorf("node %s is draining, but these have no majority without it: %s; start the other nodes, or add one that fits their placement", r.Node, some(r.Needed))
+			case len(r.Moving) > 0:
+				return fmt.Errorf("node %s is still handing over %s; repeat the command to wait longer", r.Node, some(r.Moving))
+			case len(r.Kept) > 0:
+				fmt.Fprintf(out, "node %s leads no stream and can stop; no other node can take its replicas of %s\n", r.Node, some(r.Kept))
+			default:
+				fmt.Fprintf(out, "node %s is empty and can stop\n", r.Node)
+			}
+			return nil
+		},
+	}
+	c.Flags().BoolVar(&req.Undo, "undo", false, "let the node take streams again")
+	c.Flags().DurationVar(&req.Wait, "wait", 10*time.Minute, "how long to wait; the draining goes on afterwards")
+	return c
+}
+
+// some lists the first few names.
+func some(names []string) string {
+	const most = 5
+	if len(names) > most {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	}
+	return strings.Join(names, ", ")
+}
+
+// drain marks a node, and waits until nothing more can leave it.
+func (m *member) drain(ctx context.Context, req drainRequest) (drainReport, error) {
+	r := drainReport{Node: cmp.Or(req.Node, m.app.Broker.Name())}
+	change, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	if err := m.node.Cluster.Drain(change, r.Node, !req.Undo); err != nil || req.Undo {
+		return r, explain(err)
+	}
+	if n := m.node.Cluster.State().Peer(r.Node); n != nil {
+		r.Node = n.Name // it may have been named by its peer id
+	}
+	for deadline := time.Now().Add(req.Wait); ; {
+		if r = m.leftOn(ctx, r.Node); len(r.Moving) == 0 || time.Now().After(deadline) {
+			return r, nil
+		}
+		if err := pause(ctx); err != nil {
+			return r, err
+		}
+	}
+}
+
+func (m *member) leftOn(ctx context.Context, node string) drainReport {
+	r := drainReport{Node: node}
+	state, now := m.node.Cluster.State(), m.survey(ctx)
+	if needs(&now.Meta, node) {
+		r.Needed = append(r.Needed, now.Meta.Label())
+	}
+	for _, g := range now.Streams {
+		switch s := state.Stream(cmp.Or(g.Account, accounts.Global), g.Name); {
+		case s == nil || s.On(node) == nil:
+		case !s.Settled:
+			r.Moving = append(r.Moving, g.Label())
+		case needs(&g, node):
+			r.Needed = append(r.Needed, g.Label())
+		case g.Leader == node || g.Leader == "":
+			r.Moving = append(r.Moving, g.Label())
+		default:
+			r.Kept = append(r.Kept, g.Label())
+		}
+	}
+	return r
+}
+
+// needs reports whether a group has no majority without a node.
+func needs(g *admin.Group, node string) bool {
+	voters := slices.DeleteFunc(slices.Clone(g.Replicas), func(r admin.Replica) bool { return r.Learner })
+	others := 0
+	for _, r := range voters {
+		if r.Node != node && r.State != admin.ReplicaOffline && r.State != admin.ReplicaLost {
+			others++
+		}
+	}
+	return others <= len(voters)/2
+}

@@ -1,0 +1,164 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"petiole/internal/accounts"
+	"petiole/internal/admin"
+	"petiole/internal/app"
+)
+
+const doRecover = "recover"
+
+type recoverRequest struct {
+	streamFilter
+	Force bool `json:"force"`
+}
+
+// recovery concerns one group without a majority.
+type recovery struct {
+	Label   string `json:"label"`
+	Index   uint64 `json:"index"`             // of this node's replica
+	Problem string `json:"problem,omitempty"` // why it is not recovered here
+}
+
+func recoverCommand(f *app.Flags) *cobra.Command {
+	var req recoverRequest
+	c := &cobra.Command{
+		Use:   "recover [STREAM]",
+		Short: "Go on with this node's replicas after the majority is gone for good",
+		Long: `Go on with the replicas of the running node after their majority is gone for good. This
+concerns the cluster's metadata and every stream without a majority, or the one named.
+Each continues from this node's copy alone, and grows again when nodes join.
+
+Acknowledged messages that only the missing nodes have are lost, even if those return.
+If they can be started, start them instead. They must not be running behind a network
+fault, or there will be two clusters. Without --force the command only shows its plan.`,
+		Args: optionalArg(&req.Stream, "stream"),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var list []recovery
+			if err := askCluster(cmd, f, doRecover, req, &list); err != nil {
+				return err
+			}
+			return req.report(cmd.OutOrStdout(), list)
+		},
+	}
+	req.flag(c)
+	c.Flags().BoolVar(&req.Force, "force", false, "recover, and give up what only the missing nodes have")
+	return c
+}
+
+// report prints the outcome. It returns nil if no group is left without a majority.
+func (req *recoverRequest) report(out io.Writer, list []recovery) (err error) {
+	if len(list) == 0 {
+		fmt.Fprintln(out, "nothing to recover: no majority is missing")
+	}
+	for _, r := range list {
+		switch {
+		case r.Problem != "":
+			fmt.Fprintf(out, "%s: not recovered: %s\n", r.Label, r.Problem)
+			err = cmp.Or(err, errors.New("not everything is recovered"))
+		case req.Force:
+			fmt.Fprintf(out, "%s: continues from this node's replica\n", r.Label)
+		default:
+			fmt.Fprintf(out, "%s: would continue from this node's replica, at index %d\n", r.Label, r.Index)
+			err = errors.New("nothing is changed; if the missing nodes are gone for good, repeat with --force, which gives up the messages that only they have")
+		}
+	}
+	return err
+}
+
+// recover continues the groups that have no majority, the meta group first.
+func (m *member) recover(ctx context.Context, req recoverRequest) (list []recovery, _ error) {
+	now := m.survey(ctx)
+	if !now.Founded {
+		return nil, errors.New("this node has not joined a cluster, so it has no replicas: run the command on a node that has")
+	}
+	if stranded(&now.Meta) {
+		if list = append(list, m.recoverGroup(ctx, &now.Meta, req.Force)); list[0].Problem != "" {
+			return list, nil
+		}
+		now = m.survey(ctx) // the rest of the meta log may have changed streams
+	}
+	groups, err := req.of(now)
+	groups = slices.DeleteFunc(groups, func(g admin.Group) bool { return g.Name == "" || !stranded(&g) })
+	if len(groups) == 0 && req.Stream != "" && req.Force {
+		// A restored node may have a replica that the cluster does not list.
+		groups = []admin.Group{{Account: req.Account, Name: req.Stream}}
+	} else if err != nil {
+		return nil, err
+	}
+	// Each recovery first waits for an election, so they run side by side.
+	streams := make([]recovery, len(groups))
+	slots := make(chan struct{}, 64)
+	var wg sync.WaitGroup
+	for i := range groups {
+		slots <- struct{}{}
+		wg.Go(func() {
+			streams[i] = m.recoverGroup(ctx, &groups[i], req.Force)
+			<-slots
+		})
+	}
+	wg.Wait()
+	return append(list, streams...), nil
+}
+
+// stranded reports whether a group has no leader and cannot elect one.
+func stranded(g *admin.Group) bool {
+	sound := 0
+	for _, r := range g.Replicas {
+		if r.Index > 0 && (r.State == admin.ReplicaCurrent || r.State == admin.ReplicaBehind) {
+			sound++
+		}
+	}
+	return g.Leader == "" && sound <= len(g.Replicas)/2
+}
+
+// planRecovery refuses to continue a stream from a node's replica if a better one is reachable.
+func planRecovery(g *admin.Group, node string) recovery {
+	r := recovery{Label: g.Label()}
+	own := slices.IndexFunc(g.Replicas, func(r admin.Replica) bool { return r.Node == node })
+	switch {
+	case own >= 0:
+		r.Index = g.Replicas[own].Index
+	case len(g.Replicas) > 0:
+		r.Problem = "this node has no replica; `hub status` says what to do"
+	}
+	if g.Name == "" {
+		return r // the cluster compares copies of the metadata itself
+	}
+	best := r.Index
+	for _, other := range g.Replicas {
+		if other.Index > best && other.State != admin.ReplicaOffline && other.State != admin.ReplicaDamaged {
+			best, r.Problem = other.Index, fmt.Sprintf("node %s has a newer replica; run the command there", other.Node)
+		}
+	}
+	return r
+}
+
+func (m *member) recoverGroup(ctx context.Context, g *admin.Group, force bool) recovery {
+	r := planRecovery(g, m.app.Broker.Name())
+	if !force || r.Problem != "" {
+		return r
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	var err error
+	if g.Name == "" {
+		err = m.node.Cluster.RecoverMeta(ctx)
+	} else {
+		err = m.node.Cluster.Recover(ctx, cmp.Or(g.Account, accounts.Global), g.Name)
+	}
+	if err != nil {
+		r.Problem = explain(err).Error()
+	}
+	return r
+}

@@ -1,0 +1,116 @@
+package app
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/internal/admin"
+)
+
+// writeCluster prints the cluster's part of a status, as tables for a tabwriter.
+func writeCluster(w io.Writer, st *admin.Status) {
+	if st.Cluster != nil {
+		writeNodes(w, st)
+	}
+	if r := st.Replication; r != nil && r.Founded {
+		fmt.Fprintln(w, "\nSTREAM\tLEADER\tINDEX\tREPLICAS")
+		writeGroup(w, &r.Meta)
+		for i := range r.Streams {
+			writeGroup(w, &r.Streams[i])
+		}
+	}
+	if g := st.Gateways; g != nil && len(g.Outbound) > 0 {
+		fmt.Fprintln(w, "\nGATEWAY\tSENT\tDROPPED\tCONNECTION")
+		for _, c := range g.Outbound {
+			fmt.Fprintf(w, "%s\t%d (%s)\t%d\tnode %s at %s\n", c.Cluster, c.OutMsgs, Bytes(c.OutBytes), c.Dropped, c.Node, connectionText(c.Addr, c.Since, c.RTT))
+		}
+	}
+	for i, t := range clusterTroubles(st) {
+		if i == 0 {
+			fmt.Fprintln(w, "\nPROBLEMS")
+		}
+		fmt.Fprintln(w, t.Text)
+	}
+}
+
+// writeNodes prints the members and the connected nodes. Nodes without JetStream are no members.
+func writeNodes(w io.Writer, st *admin.Status) {
+	connections := map[string]string{st.ServerName: "this node"}
+	for _, n := range st.Cluster.Nodes {
+		connections[n.Name] = connectionText(n.Addr, n.Since, n.RTT) + ", version " + n.Version
+		if n.Dropped > 0 {
+			connections[n.Name] += fmt.Sprintf(", %d dropped", n.Dropped)
+		}
+		if n.Leaving {
+			connections[n.Name] += ", stopping"
+		}
+	}
+	members := make(map[string]admin.Member)
+	if st.Replication != nil {
+		for _, m := range st.Replication.Members {
+			members[m.Name] = m
+			connections[m.Name] = cmp.Or(connections[m.Name], "not connected")
+			if m.Draining {
+				connections[m.Name] += ", draining"
+			}
+		}
+	}
+	fmt.Fprintln(w, "\nNODE\tSTREAMS\tLEADS\tTAGS\tCONNECTION")
+	for _, name := range slices.Sorted(maps.Keys(connections)) {
+		if m, ok := members[name]; ok {
+			fmt.Fprintf(w, "%s\t%d\t%d\t%s\t%s\n", name, m.Replicas, m.Leads, cmp.Or(strings.Join(m.Tags, ","), "-"), connections[name])
+		} else {
+			fmt.Fprintf(w, "%s\t-\t-\t-\t%s\n", name, connections[name])
+		}
+	}
+}
+
+func connectionText(addr string, since time.Time, rtt time.Duration) string {
+	return fmt.Sprintf("%s for %s, round trip %s", addr, time.Since(since).Round(time.Second), rtt.Round(10*time.Microsecond))
+}
+
+func writeGroup(w io.Writer, g *admin.Group) {
+	var replicas []string
+	for _, r := range g.Replicas {
+		text := r.Node + " " + string(r.State)
+		if r.Lag > 0 {
+			text += fmt.Sprintf(" (lag %d)", r.Lag)
+		}
+		if r.Learner {
+			text += " (no vote)"
+		}
+		replicas = append(replicas, text)
+	}
+	if len(g.Replicas) < g.Wanted {
+		replicas = append(replicas, fmt.Sprintf("%d missing", g.Wanted-len(g.Replicas)))
+	}
+	index := "-" // the stream is not replicated, or no replica answers
+	if g.Commit > 0 {
+		index = fmt.Sprint(g.Commit)
+	}
+	fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", g.Label(), cmp.Or(g.Leader, "none"), index, strings.Join(replicas, ", "))
+}
+
+// clusterTroubles lists what is wrong with replicas, routes and gateways.
+func clusterTroubles(st *admin.Status) (list []admin.Trouble) {
+	if st.Replication != nil {
+		list = append(list, st.Replication.Troubles...)
+	}
+	if st.Cluster != nil {
+		for _, m := range st.Cluster.Missing {
+			list = append(list, admin.Trouble{Text: fmt.Sprintf("no node is connected at %s (%s): start it, or correct `routes`", m.Addr, m.Reason)})
+		}
+	}
+	if g := st.Gateways; g != nil {
+		for _, m := range g.Missing {
+			list = append(list, admin.Trouble{Text: fmt.Sprintf("cluster %s is not connected (%s): check the network and `gateways`", m.Cluster, m.Reason)})
+		}
+		list = append(list, g.Troubles...)
+	}
+	return list
+}

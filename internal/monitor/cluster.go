@@ -1,0 +1,49 @@
+package monitor
+
+import (
+	"petiole/internal/admin"
+	"petiole/internal/jetstream/api"
+)
+
+// Cluster is what a node knows of its cluster. Handlers call these methods, so none may wait for
+// another node. Each returns nil if the node has no such part.
+type Cluster interface {
+	Routes() *admin.Cluster
+	Gateways() *admin.Gateways
+	// Meta describes the group that replicates the list of streams.
+	Meta() *api.MetaClusterInfo
+	// Stream describes the replicas of a stream.
+	Stream(account, name string) *api.ClusterInfo
+	// Health says why one of this node's replicas has no leader or is not current.
+	Health() error
+}
+
+// alone is the Cluster of a single server.
+type alone struct{}
+
+func (alone) Routes() *admin.Cluster              { return nil }
+func (alone) Gateways() *admin.Gateways           { return nil }
+func (alone) Meta() *api.MetaClusterInfo          { return nil }
+func (alone) Stream(_, _ string) *api.ClusterInfo { return nil }
+func (alone) Health() error                       { return nil }
+
+// streamCluster describes the replicas of a stream of this server.
+func (d *Documents) streamCluster(account, name string) *api.ClusterInfo {
+	if info := d.o.Cluster.Stream(account, name); info != nil {
+		return info
+	}
+	return &api.ClusterInfo{Leader: d.o.Broker.Name()}
+}
+
+// foreignJsz answers a request from another cluster. That has a meta leader of its own, and the
+// nats CLI refuses to act when it sees two.
+func (d *Documents) foreignJsz(text []byte) (any, error) {
+	if opts, err := options[jszOptions](text); err == nil && opts.LeaderOnly {
+		return nil, errNotLeader
+	}
+	doc, err := d.jsz(text)
+	if err == nil {
+		doc.Meta = nil
+	}
+	return doc, err
+}
