@@ -15,7 +15,7 @@ import (
 func (s *Sink) adoptBuckets() {
 	for _, st := range s.o.Engine.Streams() {
 		cfg := st.Config()
-		if st.Account() != accounts.Global { // where older programs have put none
+		if st.Account() != accounts.Global || !st.Leading() { // older programs had neither accounts nor replicas
 			continue
 		}
 		if cfg.Metadata[jetstream.MetaIngest] != "true" || len(cfg.Subjects) > 0 || cfg.Bucket() != "" {

@@ -37,6 +37,21 @@ func (b *budget) take(ctx context.Context, n int64) error {
 	}
 }
 
+// takeBoth takes n bytes of two budgets, or of neither. It fails if ctx has ended.
+func takeBoth(ctx context.Context, own, total *budget, n int64) error {
+	if err := context.Cause(ctx); err != nil {
+		return err
+	}
+	if err := own.take(ctx, n); err != nil {
+		return err
+	}
+	err := total.take(ctx, n)
+	if err != nil {
+		own.give(n)
+	}
+	return err
+}
+
 // used returns how many bytes are in use.
 func (b *budget) used() int64 {
 	b.mu.Lock()

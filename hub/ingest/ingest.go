@@ -6,23 +6,24 @@
 //	link: batch ──► budget ──► Stream.Ingest ──► log, fdatasync ──► Apply
 //	  ▲                                                              │
 //	  └───────────── position (acknowledgement) ◄────────────────────┘
+//
+// In a cluster this runs on the stream's leader. The edge's node authorizes the offer and relays
+// the commands (relay.go, serve.go). An export ends with the leadership, and the edge offers it
+// anew: nothing is retried here, because only the next leader's position tells what was stored.
 package ingest
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"petiole/internal/accounts"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/jetstream/stream"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 )
@@ -36,6 +37,8 @@ const (
 // Options configure a Sink.
 type Options struct {
 	Engine *jetstream.Engine
+	// Cluster is nil on a single hub.
+	Cluster Cluster
 	// Template is the configuration of streams that are created for exports;
 	// Name and Subjects are set for each. The zero value is a file stream
 	// without limits.
@@ -60,11 +63,16 @@ type Sink struct {
 
 	accounts sync.Map // name → *atomic.Int64: what of total is under way to each
 
-	waiting sync.Map // *link.Identity → the target of that connection that waits for room
+	waiting sync.Map // account and edge → its target that waits for room
 	stuck   sync.Map // exportKey → shortage: exports that have waited in vain
 
-	mu   sync.Mutex
-	open map[string]map[*target]struct{} // exports in use, by edge
+	ctx     context.Context // of the connections between nodes
+	cancel  context.CancelFunc
+	running sync.WaitGroup // relays
+
+	mu     sync.Mutex
+	relays map[string]*relay               // by node
+	open   map[string]map[*target]struct{} // exports in use, by edge
 }
 
 var _ link.Sink = (*Sink)(nil)
@@ -80,7 +88,8 @@ func New(o Options) *Sink {
 	if o.Patience <= 0 {
 		o.Patience = DefaultPatience
 	}
-	s := &Sink{o: o, log: o.Log, total: newBudget(o.Total), open: map[string]map[*target]struct{}{}}
+	s := &Sink{o: o, log: o.Log, total: newBudget(o.Total), open: map[string]map[*target]struct{}{}, relays: map[string]*relay{}}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
@@ -99,105 +108,63 @@ func (s *Sink) Open(ctx context.Context, id *link.Identity, o *frame.Offer) (lin
 	if err != nil {
 		return nil, err
 	}
-	account, label := cmp.Or(id.Account, accounts.Global), accounts.Label(id.Account, o.To)
-	if !s.o.Engine.Serves(account) {
-		return nil, failure(label, api.ErrNotEnabledForAccount)
+	r := newRequest(id, o)
+	var w writer
+	switch {
+	case s.o.Cluster != nil:
+		w, err = s.route(ctx, r, o.Stream)
+	case s.o.Engine.Serves(r.Account):
+		w, err = s.openSingle(ctx, r, o.Stream)
+	default:
+		err = api.ErrNotEnabledForAccount
 	}
-	st, ok := s.o.Engine.StreamOf(account, o.To)
-	if ok && !id.Names(o.To) && st.Own() {
-		return nil, &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
-			"stream %q holds messages of the hub's own, which user %q does not reach by a wildcard: %s, or export to another one", o.To, id.User, id.Remedy(o.To))}
+	if errors.Is(err, link.ErrIsolated) {
+		return nil, err
 	}
-	if !ok {
-		if s.o.NoCreate {
-			return nil, &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
-				"the hub has no stream %q and does not create any: create it with metadata %s=true", o.To, jetstream.MetaIngest)}
-		}
-		var err error
-		if st, err = s.create(account, o); err != nil {
-			return nil, failure(label, err)
-		}
-		s.log.Info("stream created for an export", "stream", label, "edge", id.EdgeID, "name", id.Name)
-	}
-	switch cfg := st.Config(); {
-	case cfg.Mirror != nil || len(cfg.Sources) > 0:
-		return nil, &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
-			"stream %q of the hub mirrors others and cannot take an export: export to another one", o.To)}
-	case cfg.Sealed:
-		return nil, &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
-			"stream %q of the hub is sealed: export to another one", o.To)}
-	}
-	under, _ := s.accounts.LoadOrStore(account, new(atomic.Int64))
-	t := &target{sink: s, stream: st, name: label, id: id, uid: o.UID, own: newBudget(s.o.PerExport), of: under.(*atomic.Int64), mark: mark}
-	if err := t.stuckStill(); err != nil {
-		return nil, failure(label, err)
-	}
-	s.use(ctx, t)
-	p, known, err := st.DurablePosition(id.EdgeID, t.uid)
 	if err != nil {
-		return nil, failure(label, err)
+		return nil, failure(r.label(), err)
 	}
-	if known {
-		t.pos, t.known = position(p), true
-		for _, r := range p.Ladder {
-			t.pos.Ladder = append(t.pos.Ladder, frame.Rung{Through: r.Through, Chain: r.Chain})
-		}
-		for _, r := range p.Past {
-			t.pos.Past = append(t.pos.Past, frame.Reach(r))
-		}
-	}
-	return t, nil
+	return &export{writer: w, req: r, mark: mark, log: s.log}, nil
 }
 
-// create makes the stream that an offer asks for, in the account.
-func (s *Sink) create(account string, o *frame.Offer) (*jetstream.Stream, error) {
+// openSingle opens an export on a hub without a cluster. from is the edge's stream.
+func (s *Sink) openSingle(ctx context.Context, r *request, from string) (*target, error) {
+	st, ok := s.o.Engine.StreamOf(r.Account, r.To)
+	if !ok {
+		cfg, err := s.template(r.To, from)
+		if err != nil {
+			return nil, err
+		}
+		if st, err = s.o.Engine.EnsureStreamOf(r.Account, cfg); err != nil {
+			return nil, err
+		}
+		s.logCreated(r)
+	}
+	return s.openTarget(ctx, st, r)
+}
+
+func (s *Sink) logCreated(r *request) {
+	s.log.Info("stream created for an export", "stream", r.label(), "edge", r.Edge, "name", r.Name)
+}
+
+// template returns the configuration of a new stream that takes the edge's stream from.
+func (s *Sink) template(name, from string) (api.StreamConfig, error) {
 	cfg := s.o.Template
-	cfg.Name, cfg.Subjects = o.To, nil
-	meta := map[string]string{jetstream.MetaIngest: "true"}
-	for k, v := range s.o.Template.Metadata {
-		meta[k] = v
+	if s.o.NoCreate {
+		return cfg, &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
+			"the hub has no stream %q and does not create any: create it with metadata %s=true", name, jetstream.MetaIngest)}
 	}
-	cfg.Metadata = meta
-	if cfg.Replicas == 0 {
-		cfg.Replicas = 1
-	}
-	cfg.BucketFrom(o.Stream)
-	return s.o.Engine.EnsureStreamOf(account, cfg)
+	cfg.Name, cfg.Subjects, cfg.Replicas = name, nil, max(cfg.Replicas, 1)
+	cfg.Metadata = map[string]string{jetstream.MetaIngest: "true"}
+	maps.Copy(cfg.Metadata, s.o.Template.Metadata)
+	cfg.BucketFrom(from)
+	return cfg, nil
 }
 
-// use notes that an export is in use until ctx ends. A stream remembers a limited
-// number of an edge's exports: where many have come and gone, those in use are made
-// the last to be forgotten.
-func (s *Sink) use(ctx context.Context, t *target) {
-	edge := t.id.EdgeID
-	s.mu.Lock()
-	if s.open[edge] == nil {
-		s.open[edge] = map[*target]struct{}{}
-	}
-	s.open[edge][t] = struct{}{}
-	used := slices.Collect(maps.Keys(s.open[edge]))
-	twin := s.namesake(t)
+// Close ends the connections to and from other nodes. A single hub need not call it.
+func (s *Sink) Close() {
+	s.mu.Lock() // no relay starts after this
+	s.cancel()
 	s.mu.Unlock()
-	if twin != "" {
-		s.log.Warn("two edges of one name fill the same stream: give each a server_name of its own, or a stream",
-			"name", t.id.Name, "stream", t.name, "edge", edge, "other", twin)
-	}
-	context.AfterFunc(ctx, func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if delete(s.open[edge], t); len(s.open[edge]) == 0 {
-			delete(s.open, edge)
-		}
-	})
-	if t.stream.Lives(edge) < stream.MaxLives/2 {
-		return
-	}
-	for _, x := range used {
-		if x.stream != t.stream {
-			continue
-		}
-		if err := x.stream.Keep(edge, x.uid); err != nil { // a full disk, say: then it stays where it is
-			s.log.Debug("the position of an export in use is not renewed", "edge", edge, "stream", x.name, "err", err)
-		}
-	}
+	s.running.Wait()
 }

@@ -43,7 +43,7 @@ func line(s string) string {
 func (s *Sink) namesake(t *target) string {
 	for edge, targets := range s.open {
 		for x := range targets {
-			if edge != t.id.EdgeID && x.stream == t.stream && x.id.Name == t.id.Name && x.id.Name != "" {
+			if edge != t.req.Edge && x.stream == t.stream && x.req.Name == t.req.Name && x.req.Name != "" {
 				return edge
 			}
 		}

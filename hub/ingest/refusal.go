@@ -9,6 +9,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
 	"petiole/storage"
+	"petiole/storage/replication"
 	"petiole/sync/frame"
 )
 
@@ -18,9 +19,15 @@ const fullRetry = 2
 
 // failure is what an edge is told of an error of the engine.
 func failure(name string, err error) *frame.Error {
-	fe := &frame.Error{Code: frame.CodeInternal, Text: fmt.Sprintf("stream %q of the hub: %v", name, err)}
+	var fe *frame.Error
+	if errors.As(err, &fe) {
+		return fe
+	}
+	fe = &frame.Error{Code: frame.CodeInternal, Text: fmt.Sprintf("stream %q of the hub: %v", name, err)}
 	var ae *api.Error
 	switch {
+	case errors.Is(err, api.ErrClusterNotAvail), errors.Is(err, replication.ErrNotLeader):
+		return errMoved
 	case errors.Is(err, command.ErrStaleIncarnation):
 		fe.Code = frame.CodeStale
 	case errors.Is(err, command.ErrOutOfOrder):
@@ -48,7 +55,7 @@ func failure(name string, err error) *frame.Error {
 	case errors.Is(err, api.ErrStreamMaxBytesRequired):
 		fe.Code = frame.CodeTarget
 		fe.Text = fmt.Sprintf("stream %q cannot be made at the hub, where its account requires max_bytes of each: create it there, with max_bytes and without subjects", name)
-	case errors.Is(err, api.ErrInsufficientResources):
+	case errors.Is(err, api.ErrInsufficientResources), errors.Is(err, replication.ErrNoRoom):
 		fe.Code = frame.CodeStorage
 		fe.RetryAfter = fullRetry
 		fe.Text = fmt.Sprintf("the hub's store or its disk is full, stream %q takes no more: make room on the disk, raise max_file_store, or remove messages", name)

@@ -37,15 +37,15 @@ func (t *target) roomy() bool {
 // squeeze stores a batch of that size part by part.
 func (t *target) squeeze(ctx context.Context, in *command.Ingest, size int64, done func(frame.Position, error)) error {
 	if len(in.Msgs) > 0 && !t.stream.Room(size) {
-		t.sink.stuck.Store(t.key(), shortage{account: size})
-		done(frame.Position{}, failure(t.name, t.refusedRoom()))
+		t.sink.stuck.Store(t.req.exportKey, shortage{account: size})
+		done(frame.Position{}, t.failure(t.refusedRoom()))
 		return nil
 	}
 	for {
 		if now, ok := t.sink.o.Engine.StreamOf(t.stream.Account(), t.stream.Name()); ok && now != t.stream {
 			// What t.stream says of its room is of before the repair.
 			done(frame.Position{}, &frame.Error{
-				Code: frame.CodeOrder, Text: fmt.Sprintf("stream %q of the hub has been repaired; the export goes on", t.name),
+				Code: frame.CodeOrder, Text: fmt.Sprintf("stream %q of the hub has been repaired; the export goes on", t.req.label()),
 			})
 			return nil
 		}
@@ -57,7 +57,7 @@ func (t *target) squeeze(ctx context.Context, in *command.Ingest, size int64, do
 			done(position(pos), nil)
 			return nil
 		case err != nil && (!errors.Is(err, stream.ErrFull) || len(in.Msgs) == 0): // a sealed stream takes no gaps either
-			done(position(pos), failure(t.name, err))
+			done(position(pos), t.failure(err))
 			return nil
 		}
 		if pos.Incarnation == in.Incarnation && pos.Through >= in.First {
@@ -67,7 +67,7 @@ func (t *target) squeeze(ctx context.Context, in *command.Ingest, size int64, do
 			continue
 		}
 		if err := t.await(ctx, stream.NeedOf(in, 0)); errors.Is(err, stream.ErrFull) {
-			done(position(pos), failure(t.name, err))
+			done(position(pos), t.failure(err))
 			return nil
 		} else if err != nil {
 			return err
@@ -162,11 +162,12 @@ func gapsThrough(in *command.Ingest, through uint64) (n int) {
 // what the connection may have under way.
 func (t *target) await(ctx context.Context, need stream.Need) error {
 	s := t.sink
-	if _, another := s.waiting.LoadOrStore(t.id, t); another {
-		s.stuck.Store(t.key(), shortage{need: need})
+	edge := [2]string{t.req.Account, t.req.Edge}
+	if _, another := s.waiting.LoadOrStore(edge, t); another {
+		s.stuck.Store(t.req.exportKey, shortage{need: need})
 		return stream.ErrFull
 	}
-	defer s.waiting.Delete(t.id)
+	defer s.waiting.Delete(edge)
 	changed, cancel := t.applied()
 	defer cancel()
 	patience := time.NewTimer(s.o.Patience)
@@ -175,23 +176,13 @@ func (t *target) await(ctx context.Context, need stream.Need) error {
 		select {
 		case <-changed:
 		case <-patience.C:
-			s.stuck.Store(t.key(), shortage{need: need})
+			s.stuck.Store(t.req.exportKey, shortage{need: need})
 			return stream.ErrFull
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
 	}
 	return nil
-}
-
-// exportKey names an export.
-type exportKey struct {
-	account, edge, to string
-	uid               frame.UID
-}
-
-func (t *target) key() exportKey {
-	return exportKey{t.stream.Account(), t.id.EdgeID, t.stream.Name(), t.uid}
 }
 
 // shortage is what an export has waited for in vain.
@@ -211,7 +202,7 @@ func (t *target) refusedRoom() error {
 // stuckStill returns why an export that found no room would find none again: the edge need
 // not send anything to learn that.
 func (t *target) stuckStill() error {
-	found, ok := t.sink.stuck.Load(t.key())
+	found, ok := t.sink.stuck.Load(t.req.exportKey)
 	if !ok {
 		return nil
 	}
@@ -222,6 +213,6 @@ func (t *target) stuckStill() error {
 	case short.account == 0 && !t.stream.Fits(short.need):
 		return stream.ErrFull
 	}
-	t.sink.stuck.Delete(t.key())
+	t.sink.stuck.Delete(t.req.exportKey)
 	return nil
 }

@@ -2,55 +2,125 @@ package ingest
 
 import (
 	"context"
-	"sync"
+	"fmt"
+	"maps"
+	"slices"
 	"sync/atomic"
-	"time"
 
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/stream"
 	"petiole/sync/frame"
-	"petiole/sync/link"
 )
 
-// target is an export's end in a stream.
+// target is an export's writer on the node that leads the stream.
 type target struct {
-	sink   *Sink
-	stream *jetstream.Stream
-	name   string // of the stream, with whose it is
-	id     *link.Identity
-	uid    frame.UID
-	own    *budget
-	of     *atomic.Int64  // octets under way to its account
-	pos    frame.Position // when the export was taken up
-	known  bool
-	ahead  bool // the edge's clock was found to be ahead
-	mark   command.Mark
+	opened
+	sink    *Sink
+	stream  *jetstream.Stream
+	own     *budget
+	of      *atomic.Int64 // octets under way to its account
+	writing chan struct{} // a lock, held by write and for good after the end
+	stopped chan struct{} // closed when the target proposes nothing more
 }
 
-// commands are on their way into the engine, which copies them. What they were made
-// of is not kept: there may be thousands of exports, and large messages.
-var commands = sync.Pool{New: func() any { return new(command.Ingest) }}
-
-// maxCommand is how many messages, or gaps, a command has room for that is kept.
-const maxCommand = 4096
-
-func release(in *command.Ingest) {
-	clear(in.Msgs)
-	if cap(in.Msgs) > maxCommand || cap(in.Gaps) > maxCommand {
-		*in = command.Ingest{}
+// openTarget opens an export. It ends with ctx, the stream or this node's leadership.
+func (s *Sink) openTarget(ctx context.Context, st *jetstream.Stream, r *request) (*target, error) {
+	under, _ := s.accounts.LoadOrStore(r.Account, new(atomic.Int64))
+	t := &target{
+		opened: newOpened(ctx, r), sink: s, stream: st, own: newBudget(s.o.PerExport), of: under.(*atomic.Int64),
+		writing: make(chan struct{}, 1), stopped: make(chan struct{}),
 	}
-	commands.Put(in)
+	if err := t.start(); err != nil {
+		t.end(t.failure(err))
+		return nil, context.Cause(t.ctx)
+	}
+	return t, nil
 }
 
-// maxAhead is how far an edge's clock may be ahead of the hub's. Times in a
-// stream never go back: what a wrong clock says would stay with the messages of
-// every other edge.
-const maxAhead = 10 * time.Second
+func (t *target) start() error {
+	if err := t.check(); err != nil {
+		return err
+	}
+	used := t.register()
+	context.AfterFunc(t.ctx, t.stream.OnDelete(func() { t.end(t.failure(api.ErrStreamNotFound)) }))
+	if t.sink.o.Cluster != nil {
+		context.AfterFunc(t.ctx, t.stream.WatchRole(func() { t.end(errMoved) }))
+		if err := t.fence(used); err != nil {
+			return err
+		}
+	}
+	t.renew(used)
+	p, known, err := t.stream.DurablePosition(t.req.Edge, t.req.UID)
+	if err != nil {
+		return err
+	}
+	t.pos, t.known = position(p), known
+	for _, r := range p.Ladder {
+		t.pos.Ladder = append(t.pos.Ladder, frame.Rung{Through: r.Through, Chain: r.Chain})
+	}
+	for _, r := range p.Past {
+		t.pos.Past = append(t.pos.Past, frame.Reach(r))
+	}
+	return context.Cause(t.ctx)
+}
 
-// Position implements link.Target.
-func (t *target) Position() (frame.Position, bool) {
-	return t.pos, t.known
+// check returns why the stream does not take the export.
+func (t *target) check() error {
+	switch cfg := t.stream.Config(); {
+	case t.req.IfOwn != "" && t.stream.Own():
+		return &frame.Error{Code: frame.CodeDenied, Text: t.req.IfOwn}
+	case cfg.Mirror != nil || len(cfg.Sources) > 0:
+		return &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
+			"stream %q of the hub mirrors others and cannot take an export: export to another one", t.req.To)}
+	case cfg.Sealed:
+		return &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
+			"stream %q of the hub is sealed: export to another one", t.req.To)}
+	}
+	return t.stuckStill()
+}
+
+// register lists the target until it has stopped, and returns all targets of its edge.
+func (t *target) register() []*target {
+	s, edge := t.sink, t.req.Edge
+	s.mu.Lock()
+	if s.open[edge] == nil {
+		s.open[edge] = map[*target]struct{}{}
+	}
+	s.open[edge][t] = struct{}{}
+	used := slices.Collect(maps.Keys(s.open[edge]))
+	twin := s.namesake(t)
+	s.mu.Unlock()
+	if twin != "" {
+		s.log.Warn("two edges of one name fill the same stream: give each a server_name of its own, or a stream",
+			"name", t.req.Name, "stream", t.req.label(), "edge", edge, "other", twin)
+	}
+	context.AfterFunc(t.ctx, func() {
+		t.writing <- struct{}{}
+		close(t.stopped)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if delete(s.open[edge], t); len(s.open[edge]) == 0 {
+			delete(s.open, edge)
+		}
+	})
+	return used
+}
+
+// renew protects the positions in use: a stream evicts an edge's least recently used ones.
+func (t *target) renew(used []*target) {
+	if t.stream.Lives(t.req.Edge) < stream.MaxLives/2 {
+		return
+	}
+	for _, x := range used {
+		if x.stream != t.stream {
+			continue
+		}
+		if err := x.stream.Keep(x.req.Edge, x.req.UID); err != nil { // a full disk, say: then it stays where it is
+			t.sink.log.Debug("the position of an export in use is not renewed", "edge", x.req.Edge, "stream", x.req.label(), "err", err)
+		}
+	}
 }
 
 // position leaves the ladder out: acknowledgements do without.
@@ -58,22 +128,17 @@ func position(p command.Position) frame.Position {
 	return frame.Position{Incarnation: p.Incarnation, Through: p.Through, Chain: p.Chain, Gaps: p.Gaps, Msgs: p.Msgs}
 }
 
-// Ingest implements link.Target.
-func (t *target) Ingest(ctx context.Context, b *frame.Batch, done func(frame.Position, error)) error {
-	var size int64
-	for i := range b.Msgs {
-		m := &b.Msgs[i]
-		size += int64(len(m.Subject) + len(m.Header) + len(m.Data) + 32)
+// write implements writer.
+func (t *target) write(in *command.Ingest, done func(frame.Position, error)) error {
+	select {
+	case t.writing <- struct{}{}:
+		defer func() { <-t.writing }()
+	case <-t.ctx.Done():
 	}
-	size += int64(len(b.Gaps))*32 + 128
-	if err := t.own.take(ctx, size); err != nil {
+	size, msgs := sizeOf(in), int64(len(in.Msgs))
+	if err := takeBoth(t.ctx, t.own, t.sink.total, size); err != nil {
 		return err
 	}
-	if err := t.sink.total.take(ctx, size); err != nil {
-		t.own.give(size)
-		return err
-	}
-	msgs := int64(len(b.Msgs))
 	t.sink.msgs.Add(msgs)
 	t.of.Add(size)
 	give := func() {
@@ -82,17 +147,17 @@ func (t *target) Ingest(ctx context.Context, b *frame.Batch, done func(frame.Pos
 		t.sink.total.give(size)
 		t.sink.msgs.Add(-msgs)
 	}
-	in := commands.Get().(*command.Ingest)
-	defer release(in)
-	t.fill(in, b)
 	if !t.roomy() {
 		defer give()
-		return t.squeeze(ctx, in, size, done)
+		return t.squeeze(t.ctx, in, size, done)
+	}
+	if t.sink.o.Cluster != nil {
+		done = t.untilEnd(done)
 	}
 	t.stream.Ingest(in, func(p command.Position, err error) {
 		give()
 		if err != nil {
-			done(position(p), failure(t.name, err))
+			done(position(p), t.failure(err))
 			return
 		}
 		done(position(p), nil)
@@ -101,34 +166,12 @@ func (t *target) Ingest(ctx context.Context, b *frame.Batch, done func(frame.Pos
 	return nil
 }
 
-// fill makes the command that stores a batch.
-func (t *target) fill(in *command.Ingest, b *frame.Batch) {
-	*in = command.Ingest{
-		Edge: t.id.EdgeID, UID: t.uid, Incarnation: b.Incarnation, Base: b.Base, First: b.First, Through: b.Through,
-		PrevChain: b.Prev, Chain: b.Chain, Gaps: in.Gaps[:0], Msgs: in.Msgs[:0], Mark: t.mark,
+// failure is what the edge is told of an error. A node that has stopped leading speaks for its own
+// replica only, which may have been removed, damaged or closed.
+func (t *target) failure(err error) *frame.Error {
+	fe := failure(t.req.label(), err)
+	if t.sink.o.Cluster != nil && (fe.Code == frame.CodeShutdown || !t.stream.Leading()) {
+		return errMoved
 	}
-	for _, g := range b.Gaps {
-		in.Gaps = append(in.Gaps, command.Gap{First: g.First, Last: g.Last, Reason: uint8(g.Reason)})
-	}
-	latest := time.Now().Add(maxAhead).UnixNano()
-	for i := range b.Msgs {
-		m := &b.Msgs[i]
-		if m.Time > latest && !t.ahead {
-			t.ahead = true
-			t.sink.log.Warn("the clock of an edge is ahead of the hub's: its messages get the hub's time; set the clocks",
-				"edge", t.id.EdgeID, "name", t.id.Name, "stream", t.name, "message_time", time.Unix(0, m.Time).UTC())
-		}
-		if m.Time > latest {
-			m.Time = latest - int64(maxAhead)
-		}
-		in.Msgs = append(in.Msgs, command.IngestMsg{Seq: m.Seq, Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})
-	}
-}
-
-// Close implements link.Target.
-func (t *target) Close() {}
-
-// OnEnd implements link.Ender: a stream that has been deleted takes nothing more.
-func (t *target) OnEnd(ctx context.Context, fn func(error)) {
-	context.AfterFunc(ctx, t.stream.OnDelete(func() { go fn(failure(t.name, api.ErrStreamNotFound)) }))
+	return fe
 }

@@ -1,0 +1,153 @@
+package ingest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/sync/frame"
+	"petiole/sync/link"
+)
+
+// Cluster is what a Sink needs of a hub with several nodes.
+type Cluster interface {
+	// Name returns this node's.
+	Name() string
+	// Leader returns the node that leads a stream as far as this node knows, or "". It does not wait.
+	Leader(account, stream string) string
+	// Locate waits for a stream's leader. It returns [api.ErrStreamNotFound] only if a majority
+	// confirms that.
+	Locate(ctx context.Context, account, stream string) (node string, err error)
+	// Create creates a stream unless one of that name exists, and reports whether it did.
+	Create(ctx context.Context, account string, cfg api.StreamConfig) (bool, error)
+	// Isolated reports whether this node reaches no majority.
+	Isolated() bool
+	// Dial returns a connection that the other node hands to [Sink.Serve]. It closes when that node goes down.
+	Dial(ctx context.Context, node string) (net.Conn, error)
+}
+
+const (
+	// leaderPatience is how long an offer waits for a leader before the edge is told.
+	leaderPatience = 5 * time.Second
+	// leaderRetry is the pause after asking a node that does not lead.
+	leaderRetry = 100 * time.Millisecond
+)
+
+// errMoved ends an export that has to be offered anew. The new offer tells which batches were stored.
+var errMoved = &frame.Error{Code: frame.CodeMoved, Text: "the hub's stream has another leader; the export goes on"}
+
+// transient reports whether an error passes when the stream has a leader.
+func transient(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || failure("", err).Code == frame.CodeMoved
+}
+
+// route opens an export at its stream's leader. from is the edge's stream.
+func (s *Sink) route(ctx context.Context, r *request, from string) (writer, error) {
+	search, cancel := context.WithTimeout(ctx, leaderPatience)
+	defer cancel()
+	for search.Err() == nil {
+		var w writer
+		node, err := s.locate(search, r, from)
+		if err == nil && node == s.o.Cluster.Name() {
+			w, err = s.openLed(ctx, r)
+		} else if err == nil {
+			w, err = s.relayTo(node).open(ctx, r)
+		}
+		if err == nil || !transient(err) {
+			return w, err
+		}
+		select {
+		case <-time.After(leaderRetry):
+		case <-search.Done():
+		}
+	}
+	switch {
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	case s.o.Cluster.Isolated():
+		return nil, link.ErrIsolated
+	}
+	return nil, &frame.Error{Code: frame.CodeStorage, RetryAfter: 1, Text: fmt.Sprintf(
+		"stream %q of the hub has no leader: start the nodes that hold it; `hub status` names them", r.label())}
+}
+
+// locate returns the leader of the export's stream, which it creates if need be.
+func (s *Sink) locate(ctx context.Context, r *request, from string) (string, error) {
+	node, err := s.o.Cluster.Locate(ctx, r.Account, r.To)
+	if !errors.Is(err, api.ErrStreamNotFound) {
+		return node, err
+	}
+	cfg, err := s.template(r.To, from)
+	if err != nil {
+		return "", err
+	}
+	created, err := s.o.Cluster.Create(ctx, r.Account, cfg)
+	if err != nil {
+		return "", err
+	}
+	if created {
+		s.logCreated(r)
+	}
+	return s.o.Cluster.Locate(ctx, r.Account, r.To)
+}
+
+// openLed opens an export on a stream that this node is said to lead.
+func (s *Sink) openLed(ctx context.Context, r *request) (*target, error) {
+	st, ok := s.o.Engine.StreamOf(r.Account, r.To)
+	if !ok || !st.Leading() {
+		return nil, errMoved
+	}
+	return s.openTarget(ctx, st, r)
+}
+
+// fence makes the stream's position final. An edge that has changed nodes may still have batches
+// under way through the former one. Stored after the position was answered, they would be sent again
+// under a new incarnation, and so stored twice.
+func (t *target) fence(others []*target) error {
+	for _, older := range others {
+		if older == t || older.req.exportKey != t.req.exportKey {
+			continue
+		}
+		older.end(errMoved)
+		select {
+		case <-older.stopped:
+		case <-t.ctx.Done():
+			return context.Cause(t.ctx)
+		}
+	}
+	return Confirm(t.ctx, t.stream)
+}
+
+// untilEnd returns done, which fails by itself if the export ends first. A deposed leader learns
+// the outcome of its proposals only when it reaches a majority again.
+func (t *target) untilEnd(done func(frame.Position, error)) func(frame.Position, error) {
+	stop := context.AfterFunc(t.ctx, func() { done(frame.Position{}, context.Cause(t.ctx)) })
+	return func(pos frame.Position, err error) {
+		if stop() {
+			done(pos, err)
+		}
+	}
+}
+
+// Confirm waits until a stream has applied all earlier proposals, and a majority has confirmed
+// that this node leads it.
+func Confirm(ctx context.Context, st *jetstream.Stream) error {
+	read := make(chan error, 1)
+	go func() { // ends with the leadership at the latest
+		if err := st.Sync(); err != nil {
+			read <- err
+			return
+		}
+		st.Read(func(err error) { read <- err })
+	}()
+	select {
+	case err := <-read:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}

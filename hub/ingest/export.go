@@ -1,0 +1,151 @@
+package ingest
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"petiole/internal/accounts"
+	"petiole/internal/jetstream/command"
+	"petiole/sync/frame"
+	"petiole/sync/link"
+)
+
+// exportKey names an export.
+type exportKey struct {
+	Account string    `json:"account"`
+	Edge    string    `json:"edge"` // public device key
+	To      string    `json:"to"`
+	UID     frame.UID `json:"uid"`
+}
+
+// request is an authorized offer. Nodes exchange it as JSON.
+type request struct {
+	exportKey
+	Name string `json:"name"` // of the edge
+	// IfOwn is the refusal if the stream holds the hub's own messages; empty: the edge may write it.
+	IfOwn string `json:"if_own,omitempty"`
+}
+
+func newRequest(id *link.Identity, o *frame.Offer) *request {
+	r := &request{exportKey: exportKey{cmp.Or(id.Account, accounts.Global), id.EdgeID, o.To, o.UID}, Name: id.Name}
+	if !id.Names(o.To) {
+		r.IfOwn = fmt.Sprintf("stream %q holds messages of the hub's own, which user %q does not reach by a wildcard: %s, or export to another one",
+			o.To, id.User, id.Remedy(o.To))
+	}
+	return r
+}
+
+// label names the stream with its account.
+func (r *request) label() string { return accounts.Label(r.Account, r.To) }
+
+// writer stores an export's commands: a target on this node, or a relayed one.
+type writer interface {
+	link.Ender
+	Position() (frame.Position, bool)
+	// write is like [link.Target.Ingest]. It may change in, and keeps nothing of it.
+	write(in *command.Ingest, done func(frame.Position, error)) error
+}
+
+// opened is the part that all writers share.
+type opened struct {
+	req   *request
+	ctx   context.Context // ends with the export
+	end   context.CancelCauseFunc
+	pos   frame.Position // at the opening
+	known bool
+}
+
+func newOpened(ctx context.Context, req *request) opened {
+	ctx, end := context.WithCancelCause(ctx)
+	return opened{req: req, ctx: ctx, end: end}
+}
+
+// Position implements link.Target.
+func (o *opened) Position() (frame.Position, bool) { return o.pos, o.known }
+
+// OnEnd implements link.Ender.
+func (o *opened) OnEnd(ctx context.Context, fn func(error)) {
+	context.AfterFunc(o.ctx, func() {
+		if ctx.Err() == nil {
+			fn(context.Cause(o.ctx))
+		}
+	})
+}
+
+// export implements [link.Target] on the edge's node: it turns batches into commands.
+type export struct {
+	writer
+	req   *request
+	mark  command.Mark
+	log   *slog.Logger
+	ahead bool // the edge's clock was found to be ahead
+}
+
+// Ingest implements link.Target. The context of Open bounds it.
+func (x *export) Ingest(_ context.Context, b *frame.Batch, done func(frame.Position, error)) error {
+	in := commands.Get().(*command.Ingest)
+	defer release(in)
+	x.fill(in, b)
+	return x.write(in, done)
+}
+
+// Close implements link.Target.
+func (x *export) Close() {}
+
+// sizeOf returns what a command takes of a budget.
+func sizeOf(in *command.Ingest) int64 {
+	size := int64(len(in.Gaps))*32 + 128
+	for i := range in.Msgs {
+		m := &in.Msgs[i]
+		size += int64(len(m.Subject) + len(m.Header) + len(m.Data) + 32)
+	}
+	return size
+}
+
+// commands are on their way into the engine, which copies them. What they were made
+// of is not kept: there may be thousands of exports, and large messages.
+var commands = sync.Pool{New: func() any { return new(command.Ingest) }}
+
+// maxCommand is how many messages, or gaps, a command has room for that is kept.
+const maxCommand = 4096
+
+func release(in *command.Ingest) {
+	clear(in.Msgs)
+	if cap(in.Msgs) > maxCommand || cap(in.Gaps) > maxCommand {
+		*in = command.Ingest{}
+	}
+	commands.Put(in)
+}
+
+// maxAhead is how far an edge's clock may be ahead of the hub's. Times in a
+// stream never go back: what a wrong clock says would stay with the messages of
+// every other edge.
+const maxAhead = 10 * time.Second
+
+// fill makes the command that stores a batch.
+func (x *export) fill(in *command.Ingest, b *frame.Batch) {
+	*in = command.Ingest{
+		Edge: x.req.Edge, UID: x.req.UID, Incarnation: b.Incarnation, Base: b.Base, First: b.First, Through: b.Through,
+		PrevChain: b.Prev, Chain: b.Chain, Gaps: in.Gaps[:0], Msgs: in.Msgs[:0], Mark: x.mark,
+	}
+	for _, g := range b.Gaps {
+		in.Gaps = append(in.Gaps, command.Gap{First: g.First, Last: g.Last, Reason: uint8(g.Reason)})
+	}
+	latest := time.Now().Add(maxAhead).UnixNano()
+	for i := range b.Msgs {
+		m := &b.Msgs[i]
+		if m.Time > latest && !x.ahead {
+			x.ahead = true
+			x.log.Warn("the clock of an edge is ahead of the hub's: its messages get the hub's time; set the clocks",
+				"edge", x.req.Edge, "name", x.req.Name, "stream", x.req.label(), "message_time", time.Unix(0, m.Time).UTC())
+		}
+		if m.Time > latest {
+			m.Time = latest - int64(maxAhead)
+		}
+		in.Msgs = append(in.Msgs, command.IngestMsg{Seq: m.Seq, Time: m.Time, Subject: m.Subject, Header: m.Header, Data: m.Data})
+	}
+}

@@ -1,0 +1,207 @@
+package ingest
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"petiole/internal/jetstream/command"
+	"petiole/sync/frame"
+)
+
+// relay carries this node's exports to the streams that another node leads.
+type relay struct {
+	sink  *Sink
+	node  string
+	wire  *wire
+	total *budget
+
+	mu      sync.Mutex
+	lastID  uint32
+	exports map[uint32]*relayed
+}
+
+// relayTo returns the relay to a node. A new one connects in the background.
+func (s *Sink) relayTo(node string) *relay {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.relays[node]
+	if r == nil || r.wire.ctx.Err() != nil {
+		r = &relay{sink: s, node: node, wire: newWire(s.ctx), total: newBudget(s.o.Total / 4), exports: map[uint32]*relayed{}}
+		s.relays[node] = r
+		if s.ctx.Err() == nil {
+			s.running.Go(r.run)
+		}
+	}
+	return r
+}
+
+// Reroute ends the relayed exports whose streams have lost their leader. A leader that is paused or
+// cut off cannot say so itself.
+func (s *Sink) Reroute() {
+	s.mu.Lock()
+	relays := slices.Collect(maps.Values(s.relays))
+	s.mu.Unlock()
+	for _, r := range relays {
+		r.mu.Lock()
+		exports := slices.Collect(maps.Values(r.exports))
+		r.mu.Unlock()
+		for _, x := range exports {
+			x.checkLeader()
+		}
+	}
+}
+
+func (r *relay) run() {
+	defer r.wire.cancel()
+	ctx, cancel := context.WithTimeout(r.wire.ctx, stallTimeout)
+	conn, err := r.sink.o.Cluster.Dial(ctx, r.node)
+	cancel()
+	if err == nil {
+		err = r.wire.run(conn, r.handle)
+	}
+	r.sink.log.Debug("the connection for exports to another node has ended", "node", r.node, "error", err)
+}
+
+// handle takes a frame of the leader.
+func (r *relay) handle(t frame.Type, content []byte) error {
+	switch t {
+	case frame.TypeAccept:
+		a, err := frame.DecodeAccept(content)
+		if x := r.find(a.Offer); err == nil && x != nil {
+			select {
+			case x.accepted <- a:
+			default:
+			}
+		}
+		return err
+	case frame.TypePosition:
+		id, pos, err := frame.DecodePosition(content)
+		if x := r.find(id); err == nil && x != nil {
+			x.settle(pos, nil)
+		}
+		return err
+	case frame.TypeError:
+		fe, err := frame.DecodeError(content)
+		if err != nil {
+			return err
+		}
+		if x := r.find(fe.Offer); x != nil {
+			x.end(fe)
+		}
+		return nil
+	}
+	return fmt.Errorf("%v from a stream's leader: %w", t, frame.ErrMalformed)
+}
+
+func (r *relay) find(id uint32) *relayed {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.exports[id]
+}
+
+// relayed is an export's writer when another node leads the stream.
+type relayed struct {
+	opened
+	relay    *relay
+	id       uint32
+	own      *budget
+	accepted chan frame.Accept
+
+	mu      sync.Mutex // also orders the calls of done
+	pending []pendingBatch
+}
+
+type pendingBatch struct {
+	size int64
+	done func(frame.Position, error)
+}
+
+// open returns when the leader has answered. The export lasts until ctx ends.
+func (r *relay) open(ctx context.Context, req *request) (*relayed, error) {
+	doc, err := json.Marshal(req)
+	if err != nil {
+		return nil, err
+	}
+	x := &relayed{opened: newOpened(ctx, req), relay: r, own: newBudget(r.sink.o.PerExport / 2), accepted: make(chan frame.Accept, 1)}
+	r.mu.Lock()
+	r.lastID++
+	x.id = r.lastID
+	r.exports[x.id] = x
+	r.mu.Unlock()
+	r.wire.send((&frame.Ask{ID: x.id, About: relayVersion, Data: doc}).Append)
+	unwatch := context.AfterFunc(r.wire.ctx, func() { x.end(errMoved) })
+	context.AfterFunc(x.ctx, func() {
+		unwatch()
+		x.close()
+	})
+	x.checkLeader() // Reroute may have run just before
+	select {
+	case a := <-x.accepted:
+		x.pos, x.known = a.Position, a.Known
+		return x, nil
+	case <-x.ctx.Done():
+		return nil, context.Cause(x.ctx)
+	}
+}
+
+func (x *relayed) checkLeader() {
+	if x.relay.sink.o.Cluster.Leader(x.req.Account, x.req.To) != x.relay.node {
+		x.end(errMoved)
+	}
+}
+
+// write implements writer.
+func (x *relayed) write(in *command.Ingest, done func(frame.Position, error)) error {
+	size := sizeOf(in)
+	if err := takeBoth(x.ctx, x.own, x.relay.total, size); err != nil {
+		return err
+	}
+	x.mu.Lock()
+	x.pending = append(x.pending, pendingBatch{size, done})
+	x.mu.Unlock()
+	if x.ctx.Err() != nil { // close may have missed this batch
+		x.failPending()
+		return nil
+	}
+	content := in.AppendTo(binary.BigEndian.AppendUint32(make([]byte, 0, size), x.id))
+	x.relay.wire.send(func(b []byte) []byte { return frame.Append(b, frame.TypeBatch, content, false) })
+	return nil
+}
+
+// settle reports the outcome of the oldest batch; false if there is none. Once the export has ended,
+// a position may belong to a batch that was failed, and is ignored.
+func (x *relayed) settle(pos frame.Position, err error) bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if len(x.pending) == 0 || err == nil && x.ctx.Err() != nil {
+		return false
+	}
+	b := x.pending[0]
+	x.pending[0] = pendingBatch{}
+	x.pending = x.pending[1:]
+	x.own.give(b.size)
+	x.relay.total.give(b.size)
+	b.done(pos, err)
+	return true
+}
+
+func (x *relayed) failPending() {
+	for more := true; more; {
+		more = x.settle(frame.Position{}, context.Cause(x.ctx))
+	}
+}
+
+// close runs when the export has ended.
+func (x *relayed) close() {
+	r := x.relay
+	r.mu.Lock()
+	delete(r.exports, x.id)
+	r.mu.Unlock()
+	r.wire.send((&frame.Error{Code: frame.CodeShutdown, Offer: x.id}).Append)
+	x.failPending()
+}

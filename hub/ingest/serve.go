@@ -1,0 +1,123 @@
+package ingest
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"net"
+	"sync"
+
+	"petiole/internal/jetstream/command"
+	"petiole/sync/frame"
+)
+
+// server is the leader's end of a relay. Only the connection's reader uses exports.
+type server struct {
+	sink    *Sink
+	wire    *wire
+	exports map[uint32]*served
+	workers sync.WaitGroup
+}
+
+// served is one relayed export. A goroutine of its own hands its batches to the stream.
+type served struct {
+	id   uint32
+	ctx  context.Context
+	end  context.CancelCauseFunc
+	wake chan struct{}
+
+	mu    sync.Mutex
+	queue [][]byte // encoded commands
+}
+
+// Serve stores the exports that another node relays. It returns when the connection has ended.
+func (s *Sink) Serve(node string, conn net.Conn) {
+	v := &server{sink: s, wire: newWire(s.ctx), exports: map[uint32]*served{}}
+	err := v.wire.run(conn, v.handle)
+	v.workers.Wait()
+	s.log.Debug("the connection for exports from another node has ended", "node", node, "error", err)
+}
+
+func (v *server) handle(t frame.Type, content []byte) error {
+	switch {
+	case t == frame.TypeAsk:
+		return v.open(content)
+	case t == frame.TypeBatch && len(content) > 4:
+		if x := v.exports[binary.BigEndian.Uint32(content)]; x != nil && x.ctx.Err() == nil {
+			x.mu.Lock()
+			x.queue = append(x.queue, content[4:])
+			x.mu.Unlock()
+			signal(x.wake)
+		}
+		return nil
+	case t == frame.TypeError:
+		fe, err := frame.DecodeError(content)
+		if err == nil && v.exports[fe.Offer] != nil {
+			v.exports[fe.Offer].end(fe)
+			delete(v.exports, fe.Offer)
+		}
+		return err
+	}
+	return fmt.Errorf("%v from a relaying node: %w", t, frame.ErrMalformed)
+}
+
+func (v *server) open(content []byte) error {
+	q, err := frame.DecodeAsk(content)
+	if err != nil {
+		return err
+	}
+	req := &request{}
+	if q.About != relayVersion || json.Unmarshal(q.Data, req) != nil || v.exports[q.ID] != nil {
+		v.wire.send((&frame.Error{Code: frame.CodeVersion, Offer: q.ID, Text: "the stream's leader does not understand this node: update all nodes of the hub"}).Append)
+		return nil
+	}
+	x := &served{id: q.ID, wake: make(chan struct{}, 1)}
+	x.ctx, x.end = context.WithCancelCause(v.wire.ctx)
+	v.exports[q.ID] = x
+	v.workers.Go(func() {
+		x.end(v.store(x, req))
+		if v.wire.ctx.Err() == nil {
+			fe := *failure(req.label(), context.Cause(x.ctx))
+			fe.Offer = x.id
+			v.wire.send(fe.Append)
+		}
+	})
+	return nil
+}
+
+// store runs an export and returns why it ended.
+func (v *server) store(x *served, req *request) error {
+	t, err := v.sink.openLed(x.ctx, req)
+	if err != nil {
+		return err
+	}
+	v.wire.send((&frame.Accept{Offer: x.id, Position: t.pos, Known: t.known}).Append)
+	done := func(pos frame.Position, err error) {
+		if err != nil {
+			x.end(err)
+		} else if x.ctx.Err() == nil {
+			v.wire.send(func(b []byte) []byte { return frame.AppendPosition(b, x.id, &pos) })
+		}
+	}
+	for {
+		select {
+		case <-t.ctx.Done():
+			return context.Cause(t.ctx)
+		case <-x.wake:
+		}
+		x.mu.Lock()
+		queue := x.queue
+		x.queue = nil
+		x.mu.Unlock()
+		for _, b := range queue {
+			var in command.Ingest
+			if err := in.Decode(b); err != nil {
+				return err
+			}
+			if err := t.write(&in, done); err != nil {
+				return err
+			}
+		}
+	}
+}

@@ -1,0 +1,106 @@
+package ingest
+
+import (
+	"bufio"
+	"context"
+	"net"
+	"sync"
+	"time"
+
+	"petiole/sync/frame"
+)
+
+// A node relays all its exports to another node over one connection, in the link's frames.
+//
+//	to the leader    Ask       opens export ID: About is relayVersion, Data a request
+//	                 Batch     the ID in four octets, and a command.Ingest
+//	                 Error     closes the export
+//	from the leader  Accept    the export's position
+//	                 Position  one for each batch, in order
+//	                 Error     refuses or ends the export, with all batches under way
+//
+// The sender's budgets bound what is unanswered. So the leader always reads, and an export that
+// waits for room does not block the others.
+const relayVersion = "export/1"
+
+const (
+	// maxRelayed bounds a command: the largest message, or a full batch with its subjects spelled out.
+	maxRelayed = 1 << 30
+	// stallTimeout is how long the other node may take to accept a connection, or writeChunk octets.
+	stallTimeout = 10 * time.Second
+	writeChunk   = 1 << 20
+)
+
+// wire is one end of such a connection.
+type wire struct {
+	ctx    context.Context // ends with the connection
+	cancel context.CancelFunc
+	wake   chan struct{}
+
+	mu    sync.Mutex
+	queue []byte
+}
+
+func newWire(ctx context.Context) *wire {
+	w := &wire{wake: make(chan struct{}, 1)}
+	w.ctx, w.cancel = context.WithCancel(ctx)
+	return w
+}
+
+// send queues the frames that fn appends. It does not block.
+func (w *wire) send(fn func([]byte) []byte) {
+	w.mu.Lock()
+	w.queue = fn(w.queue)
+	w.mu.Unlock()
+	signal(w.wake)
+}
+
+func signal(ch chan<- struct{}) {
+	select {
+	case ch <- struct{}{}:
+	default:
+	}
+}
+
+// run writes the queue and reads frames until the connection ends. handle may keep the content.
+func (w *wire) run(conn net.Conn, handle func(frame.Type, []byte) error) error {
+	context.AfterFunc(w.ctx, func() { conn.Close() })
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	defer w.cancel()
+	writer.Go(func() { w.flush(conn) })
+	r := frame.NewReader(bufio.NewReader(conn), maxRelayed)
+	for {
+		t, content, err := r.Next(nil)
+		if err == nil {
+			err = handle(t, content)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func (w *wire) flush(conn net.Conn) {
+	defer w.cancel()
+	var out []byte
+	for {
+		select {
+		case <-w.ctx.Done():
+			return
+		case <-w.wake:
+		}
+		w.mu.Lock()
+		out, w.queue = w.queue, out[:0]
+		w.mu.Unlock()
+		for at := 0; at < len(out); at += writeChunk {
+			conn.SetWriteDeadline(time.Now().Add(stallTimeout))
+			if _, err := conn.Write(out[at:min(at+writeChunk, len(out))]); err != nil {
+				return
+			}
+		}
+		if cap(out) > writeChunk {
+			out = nil
+		}
+	}
+}
