@@ -56,7 +56,7 @@ func Open(store Store) (*Book, error) {
 }
 
 // Close waits for a change that is under way, and refuses others. Another book may be opened
-// then: it would not know what this one still does. A shared book needs no Close.
+// then: it would not know what this one still does. A shared book ignores Close.
 func (b *Book) Close() {
 	b.writing.Lock()
 	defer b.writing.Unlock()

@@ -66,7 +66,8 @@ func (b *Book) put(account string, now time.Time, list []change) error {
 		b.anew()
 		return err
 	}
-	if !errors.Is(err, jetstream.ErrClosed) && now.Sub(b.failed[home]) > retell {
+	passing := errors.Is(err, jetstream.ErrClosed) || errors.Is(err, api.ErrClusterNotAvail)
+	if !passing && now.Sub(b.failed[home]) > retell {
 		b.failed[home] = now
 		b.log.Warn("how the edges fare is not kept; the hub tells it as long as it runs", "bucket", accounts.Label(home, Bucket), "error", err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"petiole/hub/cluster"
 	"petiole/hub/gateway"
+	"petiole/hub/links"
 	"petiole/hub/mesh"
 	"petiole/hub/router"
 	"petiole/internal/broker"
@@ -37,6 +38,7 @@ type Node struct {
 	Mesh    *mesh.Mesh
 	Cluster *cluster.Node
 	Gateway *gateway.Gateway // nil without Options.Gateway
+	Edges   *links.Member    // nil without JetStream
 
 	router *router.Router
 }
@@ -53,12 +55,20 @@ func New(o Options) (*Node, error) {
 	}
 	o.Mesh.Hello = c.Hello
 	n := &Node{Mesh: mesh.New(o.Mesh), Cluster: c}
+	if o.Engine != nil { // before the router: it may still change the streams of a former single hub
+		if n.Edges, err = links.NewMember(links.Options{Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Log: o.Cluster.Log}); err != nil {
+			return nil, errors.Join(err, c.Close())
+		}
+	}
 	if o.Gateway != nil {
 		o.Gateway.Mesh = n.Mesh
 		n.Gateway = gateway.New(*o.Gateway)
 	}
 	n.router = router.New(router.Options{Broker: o.Broker, Engine: o.Engine, Mesh: n.Mesh, Cluster: c, Gateway: n.Gateway, Name: o.Mesh.Cluster})
 	c.Start(n.Mesh)
+	if n.Edges != nil {
+		n.Edges.Start()
+	}
 	return n, nil
 }
 
@@ -117,6 +127,9 @@ func (n *Node) Leave(ctx context.Context) error {
 // Close stops the node. It hands nothing over, and needs neither disk nor network.
 func (n *Node) Close() error {
 	n.router.Stop()
+	if n.Edges != nil {
+		n.Edges.Close()
+	}
 	errs := []error{n.Cluster.Close()} // releases those who wait for a group
 	n.router.Wait()
 	if n.Gateway != nil {

@@ -1,0 +1,113 @@
+package links
+
+import (
+	"context"
+	"errors"
+
+	"petiole/hub/edges"
+	"petiole/hub/ingest"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+)
+
+// bucketWrite asks a bucket's leader to store records.
+type bucketWrite struct {
+	Account string         `json:"account"`
+	Records []edges.Record `json:"records"`
+}
+
+func (m *Member) serveBuckets() {
+	led := func(ctx context.Context, account string) (*jetstream.Stream, error) {
+		st, ok := m.o.Engine.StreamOf(account, edges.Stream)
+		if !ok {
+			return nil, api.ErrClusterNotAvail
+		}
+		return st, ingest.Confirm(ctx, st)
+	}
+	serve(m.o.Mesh, serviceReadBucket, func(ctx context.Context, account string) ([]edges.Record, error) {
+		st, err := led(ctx, account)
+		if err != nil {
+			return nil, err
+		}
+		return edges.ReadBucket(st)
+	})
+	serve(m.o.Mesh, serviceWriteBucket, func(ctx context.Context, w bucketWrite) (struct{}, error) {
+		st, err := led(ctx, w.Account)
+		if err == nil {
+			err = edges.WriteBucket(m.o.Engine, st, w.Records)
+		}
+		return struct{}{}, err
+	})
+}
+
+// buckets implements [edges.Buckets] by asking their leaders. The book makes one call at a time.
+type buckets struct {
+	leaders
+	life    context.Context
+	fetched map[string][]edges.Record
+	exists  map[string]bool // by account
+}
+
+// fetchBuckets reads all buckets or fails: a book that lacks one would overwrite its histories.
+func fetchBuckets(ctx context.Context, m *Member) (*buckets, error) {
+	o := m.o
+	b := &buckets{leaders{o}, m.work.ctx, map[string][]edges.Record{}, map[string]bool{}}
+	if b.Isolated() {
+		return nil, api.ErrClusterNotAvail
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*commitTimeout)
+	defer cancel()
+	if err := o.Cluster.Sync(ctx); err != nil {
+		return nil, err
+	}
+	for s := range o.Cluster.State().All() {
+		if !edges.IsBucket(&s.Config) {
+			continue
+		}
+		node := b.Leader(s.Account, edges.Stream)
+		if node == "" {
+			return nil, api.ErrClusterNotAvail
+		}
+		records, err := ask[[]edges.Record](ctx, o.Mesh, node, serviceReadBucket, s.Account)
+		if err != nil {
+			return nil, err
+		}
+		b.fetched[s.Account], b.exists[s.Account] = records, true
+	}
+	return b, nil
+}
+
+// Read hands over what was fetched.
+func (b *buckets) Read() (map[string][]edges.Record, error) {
+	all := b.fetched
+	b.fetched = nil
+	return all, nil
+}
+
+// Write reports a missing leader as [api.ErrClusterNotAvail], and does not wait for one.
+func (b *buckets) Write(account string, records []edges.Record) error {
+	ctx, cancel := context.WithTimeout(b.life, commitTimeout)
+	defer cancel()
+	_, exists := b.Cluster.Leader(account, edges.Stream)
+	switch {
+	case b.Isolated():
+		return api.ErrClusterNotAvail
+	case !exists && b.exists[account]:
+		delete(b.exists, account)
+		return api.ErrStreamNotFound
+	case !exists:
+		if _, err := b.Create(ctx, account, edges.BucketConfig()); err != nil {
+			return err
+		}
+	}
+	node := b.Leader(account, edges.Stream)
+	if node == "" {
+		return api.ErrClusterNotAvail
+	}
+	b.exists[account] = true
+	_, err := ask[struct{}](ctx, b.Mesh, node, serviceWriteBucket, bucketWrite{account, records})
+	if err != nil && (ctx.Err() != nil || b.Leader(account, edges.Stream) != node) {
+		return errors.Join(api.ErrClusterNotAvail, err)
+	}
+	return err
+}

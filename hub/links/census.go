@@ -1,0 +1,113 @@
+package links
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/hub/mesh"
+	"petiole/internal/fleet"
+)
+
+// connected is a node's answer about its own edges.
+type connected struct {
+	Edges   []connection      `json:"edges"`
+	Refused map[string]string `json:"refused"` // the reasons, by device key
+
+	at time.Time // when it came
+}
+
+// connection is an edge at one node.
+type connection struct {
+	Edge     fleet.Edge    `json:"edge"`
+	Age      time.Duration `json:"age_ns"`
+	Inferred []int         `json:"inferred,omitempty"` // exports with that flag, which JSON omits
+}
+
+type edgeID struct{ account, device string }
+
+func (l *Listener) connected() connected {
+	now, c := time.Now(), connected{Refused: l.Hub.Refusals()}
+	ages := map[edgeID]time.Duration{}
+	for _, e := range l.Hub.Status().Edges {
+		ages[edgeID{e.Account, e.EdgeID}] = now.Sub(e.Since)
+	}
+	for _, e := range l.Hub.Fleet(now) {
+		e.Node = l.m.o.Mesh.Name()
+		conn := connection{Edge: e, Age: ages[edgeID{e.Account, e.ID}]}
+		for i := range e.Exports {
+			if e.Exports[i].Inferred {
+				conn.Inferred = append(conn.Inferred, i)
+			}
+		}
+		c.Edges = append(c.Edges, conn)
+	}
+	return c
+}
+
+// answerLife is how long a node's last answer stands for one that is late.
+const answerLife = 6 * time.Second
+
+// census collects the edges of all nodes.
+type census struct {
+	l *Listener
+
+	mu    sync.Mutex
+	nodes map[string]connected
+}
+
+// take returns the connected edges. A node may not have noticed yet that an edge has moved, so the
+// newest connection counts.
+func (c *census) take(now time.Time) []fleet.Edge {
+	newest := map[edgeID]connection{}
+	for _, node := range c.ask(now) {
+		for _, conn := range node.Edges {
+			conn.Age += now.Sub(node.at)
+			id := edgeID{conn.Edge.Account, conn.Edge.ID}
+			if other, ok := newest[id]; !ok || conn.Age < other.Age {
+				newest[id] = conn
+			}
+		}
+	}
+	list, seen := make([]fleet.Edge, 0, len(newest)), map[string]bool{"": true}
+	for _, conn := range newest {
+		e := conn.Edge
+		e.Seen, e.Exports = now, slices.Clone(e.Exports) // the book changes them
+		for i := range e.Exports {
+			e.Exports[i].Inferred = slices.Contains(conn.Inferred, i)
+		}
+		if !seen[e.Account] && c.l.FindAccount != nil && !c.l.m.o.Engine.Serves(e.Account) {
+			c.l.FindAccount(e.Account)
+		}
+		list, seen[e.Account] = append(list, e), true
+	}
+	return list
+}
+
+// ask returns the latest answer of each node that is up.
+func (c *census) ask(now time.Time) []connected {
+	m := c.l.m.o.Mesh
+	answers, peers := askAll[connected](m, serviceConnected, nil), m.Peers()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.nodes, func(node string, a connected) bool {
+		up := node == m.Name() || slices.ContainsFunc(peers, func(p mesh.Peer) bool { return p.Name == node })
+		return !up || now.Sub(a.at) > answerLife
+	})
+	for node, a := range answers {
+		a.at = now
+		c.nodes[node] = a
+	}
+	return slices.Collect(maps.Values(c.nodes))
+}
+
+// refused returns why a node does not let an edge in. Of several reasons it always picks the same.
+func (c *census) refused(device string) (reason string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, node := range c.nodes {
+		reason = max(reason, node.Refused[device])
+	}
+	return reason
+}

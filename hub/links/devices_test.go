@@ -1,0 +1,143 @@
+package links_test
+
+import (
+	"context"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nkeys"
+
+	"petiole/hub/devices"
+	"petiole/hub/ingest"
+	"petiole/hub/node/nodetest"
+	"petiole/internal/broker"
+	"petiole/internal/jetstream"
+	"petiole/sync/frame"
+	"petiole/sync/link"
+)
+
+func (r *rig) book(i int) *devices.Book { return r.Nodes[i].Node.Edges.Devices }
+
+func invitation(name string) devices.Request {
+	return devices.Request{Name: name, Rights: devices.Rights{Streams: []string{"SALES"}}, Valid: time.Hour}
+}
+
+// join uses an invitation for a new device, and returns what makes an edge that device.
+func join(b *devices.Book, i devices.Invited) func(*link.EdgeOptions) {
+	device := must(nkeys.CreateUser())
+	must(b.Join(must(device.PublicKey()), i.Secret.String()))
+	return func(o *link.EdgeOptions) { o.Device, o.Config.Auth = device, link.Auth{} }
+}
+
+func (r *rig) awaitRefusal(e *edge, reason string) {
+	r.t.Helper()
+	r.Await(e.name+" hears: "+reason, func() bool { st := e.Status(); return !st.Connected && strings.Contains(st.LastError, reason) })
+}
+
+func TestInvitationWorksOnce(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		for _, made := range must(r.book(0).Invite(invitation("a"), invitation("b"), invitation("c"))) {
+			var joined atomic.Int32
+			var wg sync.WaitGroup
+			for i, m := range r.Nodes {
+				wg.Go(func() {
+					if _, err := r.book(i).Join(made.Name+m.Name, made.Secret.String()); err == nil {
+						joined.Add(1)
+					} else if !strings.Contains(err.Error(), "works once") {
+						t.Error(err)
+					}
+				})
+			}
+			if wg.Wait(); joined.Load() != 1 {
+				t.Errorf("%d devices have joined by one invitation", joined.Load())
+			}
+		}
+	})
+}
+
+func TestReplaceAndRevoke(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		old := r.edge("old", 2, join(r.book(1), must(r.book(0).Invite(invitation("shop")))[0]))
+		old.add(1)
+		r.drain(old)
+		successor := join(r.book(0), must(r.book(1).Replace(invitation("shop"))))
+		r.awaitRefusal(old, "has taken the place")
+		e := r.edge("new", 1, successor)
+		e.add(1)
+		r.drain(e)
+
+		r.kill(2)
+		r.Ready()
+		r.check(r.book(0).Revoke("shop"))
+		r.awaitRefusal(e, "shut out")
+		r.restart(2)
+		r.awaitRefusal(r.edge("again", 2, successor), "shut out")
+	})
+}
+
+// A single hub becomes the last founder, with its certificate, edges, invitations and positions.
+func TestSingleHubIsAdopted(t *testing.T) {
+	var (
+		pinned string
+		device func(*link.EdgeOptions)
+		open   devices.Invited
+	)
+	id, offer := &link.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{To: "EARLIER"}
+	single := func(i int, c *nodetest.Config) {
+		if i != 2 || pinned != "" {
+			return
+		}
+		pinned = must(link.NewHub(link.HubOptions{Config: link.HubConfig{TLS: link.ServerTLS{Dir: c.Engine.Dir}}})).Fingerprint()
+		ctx, cancel := context.WithCancel(context.Background())
+		defer cancel()
+		b, o := must(broker.New(broker.Options{NoListen: true, JetStream: true})), *c.Engine
+		defer b.Shutdown(ctx)
+		o.Account = b.Account()
+		e := must(jetstream.Open(o))
+		defer e.Close()
+		book := must(devices.Open(devices.Meta(e.Meta(), slog.Default())))
+		made := must(book.Invite(invitation("shop"), invitation("later")))
+		device, open = join(book, made[0]), made[1]
+		stored := make(chan error, 1)
+		must(0, must(ingest.New(ingest.Options{Engine: e}).Open(ctx, id, offer)).Ingest(ctx, firstBatch(), func(_ frame.Position, err error) { stored <- err }))
+		must(0, <-stored)
+	}
+	simulate(t, single, func(t *testing.T, r *rig) {
+		if pos, _ := must(r.Nodes[0].Node.Edges.Sink.Open(t.Context(), id, offer)).Position(); pos.Through != 1 {
+			t.Errorf("the position is %+v", pos)
+		}
+		for i, m := range r.Nodes {
+			if got := r.hubs[i].Hub.Fingerprint(); got != pinned {
+				t.Errorf("%s presents %s, want %s", m.Name, got, pinned)
+			}
+			r.Await(m.Name+" has a replica", func() bool { s, ok := m.Engine.Stream("EARLIER"); return ok && s.State().Msgs == 1 })
+		}
+		e := r.edge("shop", 0, device)
+		e.add(1)
+		r.drain(e)
+		later := join(r.book(1), open)
+		r.check(r.book(0).Revoke("later"))
+		time.Sleep(time.Second)
+
+		// Alone, a node starts at once and knows all that. It acknowledges and changes nothing.
+		for i := range r.Nodes {
+			r.kill(i)
+		}
+		begin := time.Now()
+		if r.restart(2); time.Since(begin) > time.Second {
+			t.Errorf("the start took %v", time.Since(begin))
+		}
+		e.add(1)
+		r.awaitRefusal(r.edge("later", 2, later), "shut out")
+		r.Await("the edge hears why", func() bool { return strings.Contains(e.Status().LastError, "no majority") })
+		if err := r.book(2).Revoke("shop"); err == nil || e.acknowledged() != 1 {
+			t.Errorf("without a majority: %d acknowledged, revoking gives %v", e.acknowledged(), err)
+		}
+		r.restart(1)
+		r.verify(e)
+	})
+}

@@ -1,0 +1,192 @@
+package links_test
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/hub/node/nodetest"
+	"petiole/internal/accounts"
+	"petiole/internal/jetstream/api"
+	"petiole/sync/frame"
+	"petiole/sync/link"
+)
+
+var fleetSize = flag.Int("edges", 0, "run TestFleetLosesNode with so many edges, on the real clock and loopback")
+
+// Each edge sends a message a second, and the stream's leader is killed.
+func TestFleetLosesNode(t *testing.T) {
+	if *fleetSize > 0 {
+		loseNode(t, start(t, nodetest.Options{}), *fleetSize, 10*time.Second)
+		return
+	}
+	simulate(t, nil, func(t *testing.T, r *rig) { loseNode(t, r, 9, 3*time.Second) })
+}
+
+func loseNode(t *testing.T, r *rig, n int, limit time.Duration) {
+	var all []*edge
+	for i := range n {
+		all = append(all, r.edge(fmt.Sprint("store-", i), i%3))
+		all[i].add(1)
+	}
+	r.drain(all...)
+	var publisher sync.WaitGroup
+	defer publisher.Wait()
+	publisher.Go(func() {
+		begin := time.Now()
+		for i := range 2 * n * int(limit/time.Second) {
+			time.Sleep(time.Until(begin.Add(time.Duration(i) * time.Second / time.Duration(n))))
+			all[i%n].add(1)
+		}
+	})
+	time.Sleep(limit)
+	killed := time.Now()
+	r.kill(r.Leader("SALES"))
+	for _, e := range all {
+		e.add(1)
+	}
+	r.drain(all...)
+	took := time.Since(killed)
+	if t.Logf("%d edges replay again %v after the kill", n, took); took > limit {
+		t.Errorf("that is more than %v", limit)
+	}
+	publisher.Wait()
+	r.verify(all...)
+}
+
+func TestBacklogSurvivesLeaders(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		r.net.SetDelay(10 * time.Millisecond)
+		narrow := func(o *link.EdgeOptions) { o.Config.Window, o.Config.NoCompression = 128<<10, true }
+		all := []*edge{r.edge("a", 0, narrow), r.edge("b", 1, narrow)}
+		for range 3 {
+			from := all[0].last.Load()
+			all[0].add(2500)
+			all[1].add(2500)
+			r.Await("the backlog flows", func() bool { return all[0].acknowledged() > from })
+			if all[0].acknowledged() == all[0].last.Load() {
+				t.Fatal("the backlog is gone before the kill")
+			}
+			leader := r.Leader("SALES")
+			r.kill(leader)
+			r.drain(all...)
+			r.restart(leader)
+			r.Ready()
+		}
+		r.verify(all...)
+	})
+}
+
+// A hand-over is quick, and no edge reports it as trouble. A deleted stream is filled again.
+func TestStepDownAndDelete(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		all := []*edge{r.edge("a", 0), r.edge("b", 1), r.edge("c", 2)}
+		all[0].add(1)
+		r.drain(all...)
+		for range 8 {
+			begin := time.Now()
+			all[1].add(10)
+			r.check(r.Nodes[0].Node.Cluster.StepDown(t.Context(), accounts.Global, "SALES", nil))
+			all[2].add(10)
+			if r.drain(all...); time.Since(begin) > time.Second {
+				t.Errorf("a hand-over stopped the edges for %v", time.Since(begin))
+			}
+		}
+		for _, e := range all {
+			if st := e.Status(); st.Connects != 1 || st.Exports[0].LastError != "" {
+				t.Errorf("status %+v", st)
+			}
+		}
+		r.verify(all...)
+		r.check(r.js(0).DeleteStream(t.Context(), "SALES"))
+		time.Sleep(time.Second)
+		r.verify(all...)
+	})
+}
+
+// An edge still reaches a leader that is cut off from the other nodes.
+func TestIsolatedNode(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		first := r.edge("first", 0)
+		first.add(1)
+		r.drain(first)
+		i := r.Leader("SALES")
+		all := []*edge{first, r.edge("inside", i), r.edge("outside", (i+1)%3)}
+		time.Sleep(time.Second)
+		r.net.Partition([]string{r.Nodes[i].Name}, []string{r.Nodes[(i+1)%3].Name, r.Nodes[(i+2)%3].Name})
+		begin := time.Now()
+		for _, e := range all {
+			e.add(100)
+		}
+		if r.drain(all[2]); time.Since(begin) > 3*time.Second {
+			t.Errorf("an edge of the majority waited %v", time.Since(begin))
+		}
+		if r.drain(all...); time.Since(begin) > 10*time.Second {
+			t.Errorf("an edge of the isolated node waited %v", time.Since(begin))
+		}
+		r.net.Heal()
+		r.verify(all...)
+	})
+}
+
+func firstBatch() *frame.Batch {
+	return &frame.Batch{Incarnation: 1, Base: 1, First: 1, Through: 1, Prev: frame.Seed(frame.UID{}, 1, 1), Msgs: []frame.Msg{{Seq: 1, Subject: "s"}}}
+}
+
+// A batch that is delayed at the edge's former node must not move a position that was answered.
+func TestFormerConnectionIsFenced(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		open := func(node int) link.Target {
+			return must(r.Nodes[node%3].Node.Edges.Sink.Open(t.Context(), &link.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{To: "SALES"}))
+		}
+		open(0)
+		i := r.Leader("SALES")
+		former := open(i + 1)
+		r.net.Slow(r.Nodes[(i+1)%3].Name, r.Nodes[i].Name, 300*time.Millisecond)
+		outcome := make(chan error, 1)
+		r.check(former.Ingest(t.Context(), firstBatch(), func(_ frame.Position, err error) { outcome <- err }))
+		for range 2 {
+			if pos, known := open(i + 2).Position(); known {
+				t.Errorf("the delayed batch was stored: %+v", pos)
+			}
+			time.Sleep(time.Second)
+		}
+		var fe *frame.Error
+		if err := <-outcome; !errors.As(err, &fe) || fe.Code != frame.CodeMoved {
+			t.Errorf("the delayed batch ended with %v", err)
+		}
+	})
+}
+
+// A full stream holds back its own export only, and its refusal reaches the edge through the relay.
+func TestRelayToFullStream(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		js := r.js(0)
+		cfg := jetstream.StreamConfig{Name: "SALES", Replicas: 3, MaxMsgs: 10, Discard: jetstream.DiscardNew}
+		must(js.CreateStream(t.Context(), cfg))
+		must(js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OTHER", Replicas: 3}))
+		i := r.Leader("SALES")
+		r.Await("one node leads both", func() bool {
+			_ = r.Nodes[0].Node.Cluster.StepDown(t.Context(), accounts.Global, "OTHER", &api.Placement{Preferred: r.Nodes[i].Name}) // fails if it does
+			return r.Leader("OTHER") == i
+		})
+		r.unlisten(i) // a leader need not listen for edges
+		full, other := r.edge("full", (i+1)%3), r.edge("other", (i+1)%3, func(o *link.EdgeOptions) { o.Config.Exports[0].To = "OTHER" })
+		full.add(2000)
+		time.Sleep(time.Second)
+		other.add(10)
+		if time.Sleep(time.Second); other.acknowledged() != 10 {
+			t.Error("the other export waits")
+		}
+		r.Await("the edge is told", func() bool { return strings.Contains(full.Status().Exports[0].LastError, "is full") })
+		cfg.MaxMsgs = -1
+		must(js.UpdateStream(t.Context(), cfg))
+		r.verify(full)
+	})
+}

@@ -1,0 +1,65 @@
+package links_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/hub/edges"
+)
+
+// expectFleet waits until every listening node reports these edges.
+func (r *rig) expectFleet(want string) {
+	r.t.Helper()
+	for i, h := range r.hubs {
+		if h == nil {
+			continue
+		}
+		r.Await(r.Nodes[i].Name+" reports "+want, func() bool {
+			report := h.Report()
+			var got []string
+			for _, e := range report.Edges {
+				got = append(got, fmt.Sprintf("%s:%t", e.Name, e.Online))
+			}
+			slices.Sort(got)
+			return strings.Join(got, " ") == want && report.Hub.Name == r.Nodes[i].Name
+		})
+	}
+}
+
+func TestFleetOnEveryNode(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		all := []*edge{r.edge("a", 0), r.edge("b", 1), r.edge("c", 2), r.edge("d", 2)}
+		all[0].add(7)
+		r.drain(all...)
+		r.expectFleet("a:true b:true c:true d:true")
+		for _, h := range r.hubs {
+			if got := edges.Streams(h.Report().Edges, h.Measure); len(got) != 1 || got[0].Msgs != 7 {
+				t.Errorf("streams %+v", got)
+			}
+		}
+		time.Sleep(5 * time.Second)
+		bucket := must(r.js(1).Stream(t.Context(), edges.Stream)).CachedInfo()
+		if bucket.Config.Replicas != 3 || bucket.State.Msgs != 5 { // with the hub's own key
+			t.Errorf("bucket %+v", bucket)
+		}
+		all[1].Close()
+		all[3].Close()
+		r.expectFleet("a:true b:false c:true d:false")
+		if n, err := r.hubs[2].Forget("d"); n != 1 {
+			t.Errorf("%d forgotten: %v", n, err)
+		}
+		time.Sleep(5 * time.Second)
+
+		r.kill(0) // the keeper
+		all[0].add(1)
+		r.drain(all[0])
+		r.expectFleet("a:true b:false c:true")
+		time.Sleep(5 * time.Second)
+		all[0].Close()
+		r.kill(1) // and the majority
+		r.expectFleet("a:false b:false c:true")
+	})
+}

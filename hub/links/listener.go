@@ -1,0 +1,146 @@
+package links
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/hub/meta"
+	"petiole/internal/fleet"
+	"petiole/sync/link"
+)
+
+// Keys of the cluster's values.
+const (
+	keyringKey = "edges/keyring"
+	urlsKey    = "edges/urls/" // and a node's name: its URLs, separated by blanks
+)
+
+// ListenerOptions describe a node's listener for edges.
+type ListenerOptions struct {
+	// Hub is started, with HubConfig.Clustered and the member's Sink and Devices.
+	Hub *link.Hub
+	// Advertise are the URLs at which edges reach this node.
+	Advertise []string
+	// Describe returns the hub as this node sees it.
+	Describe func() fleet.Hub
+	// FindAccount loads an account that this node has not needed yet. It may be nil.
+	FindAccount func(account string)
+}
+
+// Listener ties a node's links to the cluster.
+type Listener struct {
+	ListenerOptions
+	m      *Member
+	since  time.Time
+	work   *workers
+	keeper keeper
+
+	merging chan struct{} // a lock for merged and Hub.MergeKeyring
+	merged  uint64        // revision of the keyring in use
+}
+
+// Listen shares a hub's certificates, URLs and edges with the cluster until Close. It does not wait.
+func (m *Member) Listen(o ListenerOptions) *Listener {
+	l := &Listener{ListenerOptions: o, m: m, since: time.Now(), work: newWorkers(m.o), merging: make(chan struct{}, 1)}
+	l.keeper.lock = make(chan struct{}, 1)
+	m.listener.Store(l)
+	l.work.wg.Go(func() { l.Hub.Review() }) // a change may have come since the hub started
+	l.work.follow(l.shareKeyring)
+	l.work.follow(l.shareURLs)
+	l.work.wg.Go(l.keep)
+	return l
+}
+
+// Close comes before the hub's, so that the edges are noted as connected. It waits only briefly for
+// that note: the other nodes may be stopping too.
+func (l *Listener) Close() {
+	stopped := make(chan struct{})
+	l.m.work.wg.Go(func() {
+		defer close(stopped)
+		l.work.stop()
+	})
+	select {
+	case <-stopped:
+	case <-time.After(askTimeout):
+	}
+	l.m.listener.CompareAndSwap(l, nil)
+}
+
+// Sync waits until the hub has the cluster's certificates, URLs and invited edges.
+func (l *Listener) Sync(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
+	defer cancel()
+	err := l.m.o.Cluster.Sync(ctx)
+	if err == nil {
+		err = l.shareKeyring(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("this needs a majority of the cluster (%w): start the nodes that `hub status` names as missing", err)
+	}
+	return l.m.Devices.Refresh()
+}
+
+// shareKeyring merges this node's keyring into the cluster's, and uses the result.
+func (l *Listener) shareKeyring(ctx context.Context) error {
+	select {
+	case l.merging <- struct{}{}:
+		defer func() { <-l.merging }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	c := l.m.o.Cluster
+	if _, rev := c.Value(keyringKey); rev != 0 && rev == l.merged {
+		return nil
+	}
+	for ctx.Err() == nil {
+		if err := c.Sync(ctx); err != nil { // this node's state may be older than its keyring
+			return err
+		}
+		shared, rev := c.Value(keyringKey)
+		update, err := l.Hub.MergeKeyring(shared)
+		if err != nil {
+			return err
+		}
+		if update == nil {
+			l.merged = rev
+			return nil
+		}
+		if err := c.Put(ctx, meta.Change{Key: keyringKey, Value: update, IfRev: cmp.Or(rev, meta.Absent)}); err != nil && !errors.Is(err, meta.ErrRevision) {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// shareURLs tells the edges all nodes' URLs, and the cluster this node's.
+func (l *Listener) shareURLs(ctx context.Context) error {
+	c := l.m.o.Cluster
+	if len(c.State().Nodes) == 0 { // edges keep what they know
+		return nil
+	}
+	l.Hub.SetNodes(l.URLs())
+	own := meta.Change{Key: urlsKey + l.m.o.Mesh.Name()}
+	if len(l.Advertise) > 0 {
+		own.Value = []byte(strings.Join(l.Advertise, " "))
+	}
+	if has, _ := c.Value(own.Key); slices.Equal(has, own.Value) {
+		return nil
+	}
+	return c.Put(ctx, own)
+}
+
+// URLs returns those of all nodes, running or not, in the same order on every node.
+func (l *Listener) URLs() (urls []string) {
+	c := l.m.o.Cluster
+	for _, n := range c.State().Nodes {
+		value, _ := c.Value(urlsKey + n.Name)
+		urls = append(urls, strings.Fields(string(value))...)
+	}
+	slices.Sort(urls)
+	return slices.Compact(urls)
+}

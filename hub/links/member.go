@@ -1,0 +1,202 @@
+// Package links makes the nodes of a cluster one hub for edges.
+//
+//	exports          go to their stream's leader                 leaders.go, hub/ingest
+//	invited edges    are values of the meta group                devices.go, hub/devices
+//	URLs, keyring    likewise; each node adds its own            listener.go, sync/link
+//	the fleet        is kept by one node, which asks the others  fleet.go, buckets.go, hub/edges
+//
+// Every node with JetStream is a [Member], because it may lead a stream that edges fill. A node
+// that takes connections from edges also has a [Listener]. Both start from what the node has on
+// its disk, and catch up with the cluster in the background.
+package links
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/hub/cluster"
+	"petiole/hub/devices"
+	"petiole/hub/ingest"
+	"petiole/hub/mesh"
+	"petiole/internal/jetstream"
+)
+
+// Services of the mesh.
+const (
+	serviceExports     = "edges.exports"
+	serviceSince       = "edges.since"
+	serviceConnected   = "edges.connected"
+	serviceReport      = "edges.report"
+	serviceForget      = "edges.forget"
+	serviceStreams     = "edges.streams"
+	serviceReadBucket  = "edges.bucket.read"
+	serviceWriteBucket = "edges.bucket.write"
+)
+
+const (
+	// askTimeout bounds a question that another node answers from memory.
+	askTimeout = time.Second
+	// commitTimeout bounds work that needs a majority, or further questions.
+	commitTimeout = 3 * time.Second
+	// retryDelay is the pause after background work has failed.
+	retryDelay = 500 * time.Millisecond
+)
+
+// Options are what a Member is made of.
+type Options struct {
+	Engine  *jetstream.Engine
+	Cluster *cluster.Node
+	Mesh    *mesh.Mesh
+	Log     *slog.Logger
+}
+
+// Member is a node's part in serving edges. It outlasts reloads of the configuration.
+type Member struct {
+	Sink    *ingest.Sink
+	Devices *devices.Book
+
+	o        Options
+	work     *workers
+	listener atomic.Pointer[Listener]
+}
+
+// NewMember registers the services. The mesh must not be started yet.
+func NewMember(o Options) (*Member, error) {
+	if o.Log == nil {
+		o.Log = slog.New(slog.DiscardHandler)
+	}
+	m := &Member{o: o, work: newWorkers(o)}
+	var err error
+	if m.Devices, err = devices.OpenShared(devices.SharedOptions{
+		Shared: sharedDevices{o.Cluster}, Former: devices.Meta(o.Engine.Meta(), o.Log), Changed: m.review, Log: o.Log,
+	}); err != nil {
+		return nil, err
+	}
+	m.Sink = ingest.New(ingest.Options{Engine: o.Engine, Cluster: leaders{o}, Log: o.Log})
+	o.Mesh.Accept(serviceExports, m.Sink.Serve)
+	m.serveFleet()
+	m.serveBuckets()
+	return m, nil
+}
+
+// Start begins to follow the cluster, which has been started.
+func (m *Member) Start() {
+	m.work.follow(func(context.Context) error {
+		m.Sink.Reroute()
+		return m.Devices.Refresh()
+	})
+	m.work.follow(m.Devices.Adopt)
+}
+
+// review disconnects the edges of an account that another node has shut out or replaced.
+func (m *Member) review(account string) {
+	if l := m.listener.Load(); l != nil {
+		go l.Hub.Review(account)
+	}
+}
+
+// Close ends the relayed exports. It comes after the listener's Close, and before the mesh's.
+func (m *Member) Close() {
+	m.work.stop()
+	m.Sink.Close()
+}
+
+// workers are goroutines that end together.
+type workers struct {
+	o      Options
+	ctx    context.Context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+}
+
+func newWorkers(o Options) *workers {
+	ctx, cancel := context.WithCancel(context.Background())
+	return &workers{o: o, ctx: ctx, cancel: cancel}
+}
+
+func (w *workers) stop() {
+	w.cancel()
+	w.wg.Wait()
+}
+
+// follow runs fn now, after each change of the cluster, and again while it fails.
+func (w *workers) follow(fn func(context.Context) error) {
+	changed := make(chan struct{}, 1)
+	unwatch := w.o.Cluster.Watch(func() {
+		select {
+		case changed <- struct{}{}:
+		default:
+		}
+	})
+	w.wg.Go(func() {
+		defer unwatch()
+		for w.ctx.Err() == nil {
+			ctx, cancel := context.WithTimeout(w.ctx, commitTimeout)
+			err := fn(ctx)
+			cancel()
+			var retry <-chan time.Time
+			if err != nil {
+				w.o.Log.Debug("this node's facts about edges differ from the cluster's; it tries again", "error", err)
+				retry = time.After(retryDelay)
+			}
+			select {
+			case <-w.ctx.Done():
+			case <-changed:
+			case <-retry:
+			}
+		}
+	})
+}
+
+// serve registers a service whose question and answer are JSON.
+func serve[Q, A any](m *mesh.Mesh, service string, fn func(context.Context, Q) (A, error)) {
+	m.Serve(service, func(ctx context.Context, _ string, doc []byte) ([]byte, error) {
+		var question Q
+		if err := json.Unmarshal(doc, &question); err != nil {
+			return nil, err
+		}
+		answer, err := fn(ctx, question)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(answer)
+	})
+}
+
+// ask calls such a service.
+func ask[A any](ctx context.Context, m *mesh.Mesh, node, service string, question any) (answer A, err error) {
+	doc, err := json.Marshal(question)
+	if err == nil {
+		doc, err = m.Call(ctx, node, service, doc)
+	}
+	if err == nil {
+		err = json.Unmarshal(doc, &answer)
+	}
+	return answer, err
+}
+
+// askAll asks this node and all that are up, and returns the answers that come in time, by node.
+func askAll[A any](m *mesh.Mesh, service string, question any) map[string]A {
+	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
+	defer cancel()
+	var (
+		wg      sync.WaitGroup
+		mu      sync.Mutex
+		answers = map[string]A{}
+	)
+	for _, p := range append([]mesh.Peer{{Name: m.Name()}}, m.Peers()...) {
+		wg.Go(func() {
+			if a, err := ask[A](ctx, m, p.Name, service, question); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				answers[p.Name] = a
+			}
+		})
+	}
+	wg.Wait()
+	return answers
+}
