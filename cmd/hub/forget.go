@@ -28,7 +28,11 @@ sent stay. It is not shut out: if it comes back, it is listed again.`,
 
 // forget has the hub forget the edges of a name that are away.
 func (e edges) forget(name string) error {
-	if e.known.Forget(name) == 0 {
+	n, err := e.scope.Forget(name)
+	if err != nil {
+		return err
+	}
+	if n == 0 {
 		return fmt.Errorf("no edge %q is away: `hub edges --offline` lists those that are", name)
 	}
 	e.node.Log.Info("edge forgotten", "name", name)

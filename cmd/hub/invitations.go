@@ -68,6 +68,16 @@ func (e edges) invite(ctx context.Context, i *invitation) (*issued, error) {
 	if out.URLs, out.Guess, err = e.urls(i.URLs); err != nil {
 		return nil, err
 	}
+	if err := e.scope.Sync(ctx); err != nil {
+		return nil, err
+	}
+	if len(i.URLs) == 0 { // the edge can join while this node is down
+		for _, u := range e.scope.URLs() {
+			if len(out.URLs) < 2*maxAddresses && !slices.Contains(out.URLs, u) {
+				out.URLs = append(out.URLs, u)
+			}
+		}
+	}
 	var made []devices.Invited
 	if i.Replace {
 		made, err = e.replace(i)
@@ -229,11 +239,14 @@ func (e edges) revoke(name string) error {
 	return nil
 }
 
-// urls returns where edges find the hub: as the user says, or where it listens.
+// urls returns where edges find this node: as the user or the configuration says, or where it listens.
 func (e edges) urls(given []string) (urls []string, guess bool, err error) {
 	_, port, err := net.SplitHostPort(e.Addr().String())
 	if err != nil {
 		return nil, false, err
+	}
+	if len(given) == 0 {
+		given = e.node.Config().Edges.Advertise
 	}
 	for _, u := range given {
 		if !strings.Contains(u, "://") {

@@ -9,7 +9,6 @@ import (
 
 	"petiole/hub/devices"
 	book "petiole/hub/edges"
-	"petiole/hub/ingest"
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
 	"petiole/internal/app"
@@ -23,7 +22,7 @@ type edges struct {
 	*link.Hub
 	node    *app.Node
 	invited *devices.Book
-	known   *book.Book
+	scope   scope
 	unwatch func()
 	untune  func()
 }
@@ -48,6 +47,8 @@ func startLink(n *app.Node) (app.Link, error) {
 		Name:   n.Broker.Name(),
 		ID:     n.Broker.ID(),
 		TLS:    link.ServerTLS{Dir: c.JetStream.StoreDir},
+
+		Clustered: clusterNode(n) != nil,
 	}
 	if t := c.Edges.TLS; t != nil {
 		lc.TLS.CertFile, lc.TLS.KeyFile = t.CertFile, t.KeyFile
@@ -63,13 +64,13 @@ func startLink(n *app.Node) (app.Link, error) {
 	if c.Operator != nil {
 		credentials = login(n.Broker)
 	}
-	invited, err := devices.Open(devices.Meta(n.Engine.Meta(), n.Log))
+	sink, invited, err := openStores(n)
 	if err != nil {
 		return nil, app.Exit(app.ExitStorage, err)
 	}
 	hub, err := link.NewHub(link.HubOptions{
 		Config:   lc,
-		Sink:     book.Guard(ingest.New(ingest.Options{Engine: n.Engine, Log: n.Log})),
+		Sink:     book.Guard(sink),
 		Login:    credentials,
 		Devices:  invited.Edges(),
 		Admit:    admit(n.Engine, n.FindAccount),
@@ -83,13 +84,16 @@ func startLink(n *app.Node) (app.Link, error) {
 	if err := hub.Start(); err != nil {
 		return nil, app.ListenError(lc.Listen, "edges { listen }", err)
 	}
-	if len(c.Edges.Users) == 0 && c.Operator == nil && len(invited.List()) == 0 {
+	if !lc.Clustered && len(c.Edges.Users) == 0 && c.Operator == nil && len(invited.List()) == 0 {
 		n.Log.Info("no edge may connect yet: `hub invite NAME` lets one in")
 	}
-	known := book.Open(book.Options{
-		Engine: n.Engine, Links: hub.Fleet, Refused: hub.Refused, Hub: n.Hub, Devices: invited.List, Log: n.Log,
-	})
-	return edges{Hub: hub, node: n, invited: invited, known: known, unwatch: watchLogins(n.Broker, hub), untune: tuneGC(hub.Links)}, nil
+	e := edges{Hub: hub, node: n, invited: invited}
+	if e.scope, err = e.openScope(); err != nil {
+		hub.Close()
+		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges { advertise }: %w", err))
+	}
+	e.unwatch, e.untune = watchLogins(n.Broker, hub), tuneGC(hub.Links)
+	return e, nil
 }
 
 // admit refuses edges whose account has no JetStream. An account that is not there is looked for
@@ -119,7 +123,7 @@ func (e edges) Close(ctx context.Context) error {
 	e.unwatch()
 	e.untune()
 	return app.CloseWithin(ctx, "link to the edges", func() error {
-		e.known.Close() // while the edges are connected: that is how they are known again
+		e.scope.Close() // while the edges are connected: that is how they are known again
 		defer e.invited.Close()
 		return e.Hub.Close()
 	})
