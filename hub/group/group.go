@@ -156,7 +156,7 @@ func (g *Group) handle(rd raft.Ready) {
 		g.resign()
 	}
 	for _, s := range rd.ReadStates {
-		g.confirmed(s.Index)
+		g.confirmed(s)
 	}
 	for _, m := range rd.Messages {
 		g.route(m)

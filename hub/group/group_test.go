@@ -310,6 +310,25 @@ func TestMembersConverge(t *testing.T) {
 	})
 }
 
+func TestReadsOutliveTheLastFollower(t *testing.T) {
+	for shift := range time.Duration(4) {
+		trio(t, func(t *testing.T, c *cluster, a, b, z *node) {
+			c.replace(stream, b, nil)
+			c.replace(stream, z, nil)
+			answers := make(chan error, 200)
+			time.Sleep(shift * latency / 2)
+			for range cap(answers) {
+				a.machine(stream).g.Read(func(err error) { answers <- err })
+				time.Sleep(latency / 3)
+			}
+			c.until("the reads", func() bool { return len(answers) == cap(answers) })
+			for range cap(answers) {
+				c.must(<-answers)
+			}
+		})
+	}
+}
+
 func TestMalformedFramesChangeNothing(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, a, b, _ *node) {
 		ids := c.members[stream]

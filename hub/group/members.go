@@ -126,6 +126,7 @@ func (g *Group) applyConfChange(e *pb.Entry) {
 		panic(fmt.Errorf("entry %d: %w", e.GetIndex(), err))
 	}
 	g.setConf(e.GetIndex(), g.raft.ApplyConfChange(cc))
+	g.asked = 0 // the running round of reads may wait for a member that is gone
 	g.store.flags &^= placeRecovered
 	g.savePlace() // see changing
 }

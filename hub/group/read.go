@@ -3,14 +3,17 @@ package group
 import (
 	"slices"
 
+	"go.etcd.io/raft/v3"
+
 	"petiole/storage/replication"
 )
 
 // reader queues reads. One round of beats confirms all that waited when it began.
 type reader struct {
 	reads   []read
-	decided int // so many of the first have an index or an error
-	asked   int // so many behind those are in the running round
+	decided int    // so many of the first have an index or an error
+	asked   int    // so many behind those are in the running round
+	round   uint64 // its number
 }
 
 type read struct {
@@ -34,14 +37,18 @@ func (g *Group) confirmReads() bool {
 		return false
 	}
 	g.asked = len(g.reads) - g.decided
-	g.raft.ReadIndex(nil)
+	g.round++
+	g.raft.ReadIndex(appendUints(nil, g.round))
 	return true
 }
 
-// confirmed ends the running round. Raft drops the rounds of earlier terms.
-func (g *Group) confirmed(index uint64) {
+// confirmed ends a round, unless it was given up.
+func (g *Group) confirmed(s raft.ReadState) {
+	if d := (decoder{b: s.RequestCtx}); d.uint() != g.round {
+		return
+	}
 	for ; g.asked > 0; g.asked-- {
-		g.reads[g.decided].index = index
+		g.reads[g.decided].index = s.Index
 		g.decided++
 	}
 }

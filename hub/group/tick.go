@@ -36,6 +36,7 @@ func (h *Host) tickLoop() {
 		for _, p := range h.peers.all() {
 			p.silence.Add(1)
 		}
+		h.Kick() // for lazy proposals
 		h.peers.beat()
 		for _, g := range h.all() {
 			if !g.rests(now) {
@@ -108,7 +109,6 @@ func (g *Group) tick(now int64) {
 		return
 	}
 	g.doubted = false
-	g.kick() // for lazy proposals
 	g.tickMembers(now)
 	g.tickHandOver(now)
 	g.raft.Tick()
