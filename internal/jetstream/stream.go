@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"strconv"
-	"sync"
 	"time"
 
 	"petiole/internal/broker"
@@ -24,7 +23,7 @@ type Stream struct {
 	env    *streamEnv
 	member *membership // nil for a local stream
 
-	consumersMu sync.Mutex // serializes requests that change consumers
+	consumersMu commitLock // serializes requests that change consumers
 
 	touched bool   // by the current commit; owned by the applier
 	fence   *fence // set while it becomes a replica; owned by the applier
