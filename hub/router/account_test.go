@@ -50,7 +50,7 @@ func consumeOne(js jetstream.JetStream, stream string) uint64 {
 func TestAccount_UsageCountsTheCluster(t *testing.T) {
 	run(t, withAccounts, func(t *testing.T, r *rig) {
 		js := r.js(0, as("A"))
-		s := create(js, "S", 3)
+		s := must(js.CreateStream(ctx, jetstream.StreamConfig{Name: "S", Replicas: 3, MaxBytes: 3200}))
 		create(r.js(1, as("A")), "T", 1)
 		create(r.js(1, as("B")), "S", 1)
 		expect(t, r.js(2, as("A")), "STREAM.CREATE.U", `{"name":"U"}`, 10027)
@@ -59,7 +59,7 @@ func TestAccount_UsageCountsTheCluster(t *testing.T) {
 		time.Sleep(timeout) // nodes report their usage
 		for i := range r.Nodes {
 			info := must(r.js(i, as("A")).AccountInfo(ctx))
-			equal(t, "usage", []any{info.Streams, info.Consumers, info.Store}, []any{2, 1, 3 * must(s.Info(ctx)).State.Bytes})
+			equal(t, "usage", []any{info.Streams, info.Consumers, info.ReservedStore, info.Store}, []any{2, 1, 3200, 3 * must(s.Info(ctx)).State.Bytes})
 		}
 		_, err := js.Publish(ctx, "T", make([]byte, 3000))
 		equal(t, fmt.Sprint("over the limit: ", err), errors.Is(err, &jetstream.APIError{ErrorCode: 10002}), true)

@@ -31,6 +31,8 @@ func TestConsumers_GoOnAcrossStepDowns(t *testing.T) {
 		push := must(s.CreatePushConsumer(ctx, jetstream.ConsumerConfig{Durable: "push", DeliverSubject: "out", FlowControl: true, IdleHeartbeat: time.Second}))
 		defer must(push.Consume(handler("push"))).Stop()
 		defer must(must(s.OrderedConsumer(ctx, jetstream.OrderedConsumerConfig{})).Consume(handler("ordered"))).Stop()
+		volatile := must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{MemoryStorage: true, Replicas: 1}))
+		equal(t, "followers of a consumer in memory", len(volatile.CachedInfo().Cluster.Replicas), 0)
 		for round := range 4 {
 			publish(js, "S", 5)
 			for name, ch := range got {

@@ -32,6 +32,7 @@ var operations = map[string]operation{
 	"STREAM.UPDATE":            {atLeader, (*request).streamUpdate},
 	"STREAM.DELETE":            {anyNode, (*request).streamDelete},
 	"STREAM.PEER.REMOVE":       {anyNode, (*request).peerRemove},
+	"STREAM.PEER.EVACUATE":     {anyNode, (*request).peerRemove}, // a removal waits for its replacement too
 	"STREAM.LEADER.STEPDOWN":   {atLeader, (*request).streamStepDown},
 	"CONSUMER.LEADER.STEPDOWN": {atLeader, (*request).consumerStepDown},
 	"META.LEADER.STEPDOWN":     {system, (*request).metaStepDown},

@@ -117,12 +117,14 @@ func TestStreams_ScaleAndRemovePeer(t *testing.T) {
 			check(m.DoubleAck(ctx))
 			equal(t, "sequence", seq(m), i+1)
 		}
-		old := s.CachedInfo().Cluster.Leader
-		expect(t, js, "STREAM.PEER.REMOVE.S", fmt.Sprintf(`{"peer":%q}`, old), 0)
-		r.Await("the peer is replaced", func() bool {
-			now := must(s.Info(ctx)).Cluster
-			return now.Leader != old && len(now.Replicas) == 1 && now.Replicas[0].Name != old
-		})
+		for _, op := range []string{"STREAM.PEER.REMOVE.S", "STREAM.PEER.EVACUATE.S"} {
+			old := s.CachedInfo().Cluster.Leader
+			expect(t, js, op, fmt.Sprintf(`{"peer":%q}`, old), 0)
+			r.Await("the peer is replaced", func() bool {
+				now := must(s.Info(ctx)).Cluster
+				return now.Leader != old && len(now.Replicas) == 1 && now.Replicas[0].Name != old
+			})
+		}
 		equal(t, "messages", s.CachedInfo().State.Msgs, 3)
 	})
 }

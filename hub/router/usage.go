@@ -8,7 +8,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// accountInfo adds up the usage on all nodes that answer. Every replica counts, as in nats-server.
+// accountInfo adds up the usage on all nodes that answer. As in nats-server, the usage counts every
+// replica and the reservation each stream once.
 func (r *request) accountInfo(ctx context.Context) (any, error) {
 	if err := r.sync(ctx); err != nil {
 		return nil, err
@@ -31,8 +32,14 @@ func (r *request) accountInfo(ctx context.Context) (any, error) {
 			info.Limits.MaxStore = addLimits(info.Limits.MaxStore, part.Limits.MaxStore)
 		}
 	}
-	reserved := r.o.Cluster.State().Usage(name)
-	info.Streams, info.ReservedMemory, info.ReservedStore = reserved.Streams, uint64(reserved.Memory), uint64(reserved.Store)
+	for s := range r.o.Cluster.State().Streams(name) {
+		info.Streams++
+		if reserved := uint64(max(s.Config.MaxBytes, 0)); s.Config.Storage == api.MemoryStorage {
+			info.ReservedMemory += reserved
+		} else {
+			info.ReservedStore += reserved
+		}
+	}
 	return info, nil
 }
 

@@ -69,6 +69,7 @@ var operations = requests.Operations[handler]{
 	"STREAM.SNAPSHOT":          inline(api.TypeStreamSnapshot, 1, unsupportedOp("stream snapshot")),
 	"STREAM.RESTORE":           inline(api.TypeStreamRestore, 1, unsupportedOp("stream restore")),
 	"STREAM.PEER.REMOVE":       inline(api.TypeStreamPeerRemove, 1, clusterOp),
+	"STREAM.PEER.EVACUATE":     inline(api.TypePeerEvacuate, 1, clusterOp),
 	"STREAM.LEADER.STEPDOWN":   inline(api.TypeStreamStepDown, 1, clusterOp),
 	"CONSUMER.LEADER.STEPDOWN": inline(api.TypeConsumerStepDown, 2, clusterOp),
 	"META.LEADER.STEPDOWN":     inline(api.TypeMetaStepDown, 0, clusterOp),

@@ -194,12 +194,21 @@ func (e *Engine) Respond(acc *tenant.Account, m *broker.Msg, t *Target, doc any,
 // clustered reports whether the engine has joined a cluster.
 func (r *request) clustered() bool { return r.front.admin.cluster() != nil }
 
-// clusterInfo describes the replicas of a stream and its consumers. It is nil on a single server.
+// clusterInfo describes the replicas of a stream. It is nil on a single server.
 func (r *request) clusterInfo(s *Stream) *api.ClusterInfo {
 	if c := r.front.admin.cluster(); c != nil {
 		return c.Info(s.Account(), s.Name())
 	}
 	return nil
+}
+
+// consumerCluster derives a consumer's cluster part from its stream's. An unlogged consumer lives
+// on the leader only.
+func consumerCluster(s *Stream, cfg *api.ConsumerConfig, stream *api.ClusterInfo) *api.ClusterInfo {
+	if stream == nil || consumer.Logged(cfg, s.replica.Config(), s.Replicated()) {
+		return stream
+	}
+	return &api.ClusterInfo{Name: stream.Name, Leader: stream.Leader}
 }
 
 // reroute gives a message back to the cluster, if there is one, and reports whether it was taken.

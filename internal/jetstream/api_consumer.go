@@ -130,7 +130,7 @@ func (r *request) consumerDoc(s *Stream, name string) (any, error) {
 func (r *request) describe(s *Stream, name string) *api.ConsumerInfo {
 	info := s.consumerInfo(name)
 	if info != nil {
-		info.Cluster = r.clusterInfo(s)
+		info.Cluster = consumerCluster(s, info.Config, r.clusterInfo(s))
 	}
 	return info
 }
@@ -185,7 +185,7 @@ func (r *request) consumerList() (any, error) {
 	res.Consumers, res.Paged = requests.Page(s.ConsumerInfos(), req.Offset, api.ListLimit)
 	cluster := r.clusterInfo(s)
 	for _, info := range res.Consumers {
-		info.Cluster = cluster
+		info.Cluster = consumerCluster(s, info.Config, cluster)
 	}
 	return res, nil
 }

@@ -7,6 +7,7 @@ const (
 	TypeStreamStepDown   = TypePrefix + "stream_leader_stepdown_response"
 	TypeConsumerStepDown = TypePrefix + "consumer_leader_stepdown_response"
 	TypeMetaStepDown     = TypePrefix + "meta_leader_stepdown_response"
+	TypePeerEvacuate     = TypePrefix + "stream_evacuate_peer_response"
 	TypeServerRemove     = TypePrefix + "meta_server_remove_response"
 	TypeServerEvacuate   = TypePrefix + "meta_server_evacuate_response"
 )
@@ -54,7 +55,7 @@ type StepDownRequest struct {
 	Placement *Placement `json:"placement,omitempty"`
 }
 
-// PeerRemoveRequest is the body of STREAM.PEER.REMOVE.
+// PeerRemoveRequest is the body of STREAM.PEER.REMOVE and STREAM.PEER.EVACUATE.
 type PeerRemoveRequest struct {
 	Peer string `json:"peer"` // a node's name or identity
 }
