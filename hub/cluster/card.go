@@ -51,13 +51,13 @@ func judge(own card, c *contact, s *meta.State, voting []group.NodeID) (number g
 		return 0, ""
 	case c.Cluster != "" && c.Cluster != own.Cluster:
 		return 0, "its store belongs to another cluster; correct the routes, or " + rejoin
-	case c.Group > own.Group: // it has recovered the meta group, so s does not count
-		return c.Number, ""
 	case slices.Contains(s.Removed, c.Identity):
 		if slices.Contains(voting, c.Number) {
 			return c.Number, ""
 		}
 		return 0, "it was removed from the cluster; stop it, or " + rejoin
+	case c.Group > own.Group: // it has recovered the meta group, whose numbers count
+		return c.Number, ""
 	}
 	if n := s.Node(c.name); n != nil && n.Identity == c.Identity {
 		return n.Number(), ""

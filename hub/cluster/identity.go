@@ -13,6 +13,9 @@ import (
 	"petiole/hub/group"
 )
 
+// ErrRenamed says that the store has joined its cluster under another server name.
+var ErrRenamed = errors.New("a node of a cluster cannot be renamed")
+
 // identityFiles hold the same document. The first one is written first.
 var identityFiles = []string{"identity.1", "identity.2"}
 
@@ -48,7 +51,7 @@ func loadIdentity(disk files, name string, log *slog.Logger) (identity, error) {
 	id := copies[0]
 	switch {
 	case id.Name != name:
-		return id, fmt.Errorf("the store belongs to node %q, not %q; set server_name back, or give this node an empty store", id.Name, name)
+		return id, fmt.Errorf("%w: the store belongs to node %q, not %q; set server_name back, or give this node an empty store", ErrRenamed, id.Name, name)
 	case len(copies) == 1 || copies[1] != id:
 		return id, id.save(disk)
 	}

@@ -27,6 +27,7 @@ type facts struct {
 	// From the engine.
 	kind    kind
 	uid     [16]byte
+	deleted bool // the meta state remembers the deletion of that UID
 	drifted bool // it serves with another configuration than the listed one
 
 	// From the host: the newest log of the stream or 0, its status, and an older log or 0.
@@ -61,6 +62,7 @@ const (
 
 	// Steps that ask the meta leader.
 	adopt   action = "adopt"   // list the local stream
+	condemn action = "condemn" // ask for a tombstone for a deleted stream that a backup has brought back
 	disown  action = "disown"  // report a copy that is not wanted
 	replace action = "replace" // ask for a new replica id
 	salvage action = "salvage" // recover the only replica, which is damaged
@@ -80,6 +82,8 @@ func plan(f *facts) action {
 	switch {
 	case f.tombstone != nil:
 		return bury
+	case foreign && f.deleted && (f.kind == replicated || s != nil):
+		return condemn // a local stream whose name is free is adopted, as on a single hub
 	case foreign:
 		return planUnlisted(f)
 	case s == nil:

@@ -17,17 +17,26 @@ type queue struct {
 	order   []meta.Key
 	wanted  map[meta.Key]bool
 	running map[meta.Key]bool
-	later   map[meta.Key]time.Time
+	later   map[meta.Key]retry
+}
+
+// The delay before a key comes again doubles, until something else adds it.
+const minRetry, maxRetry = tick / 2, time.Second
+
+type retry struct {
+	at    time.Time // zero once it is due
+	delay time.Duration
 }
 
 func newQueue() *queue {
-	return &queue{wake: make(chan struct{}, 1), wanted: map[meta.Key]bool{}, running: map[meta.Key]bool{}, later: map[meta.Key]time.Time{}}
+	return &queue{wake: make(chan struct{}, 1), wanted: map[meta.Key]bool{}, running: map[meta.Key]bool{}, later: map[meta.Key]retry{}}
 }
 
 func (q *queue) add(keys ...meta.Key) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, k := range keys {
+		delete(q.later, k)
 		q.addLocked(k)
 	}
 }
@@ -38,7 +47,6 @@ func (q *queue) addLocked(k meta.Key) {
 		poke(q.wake)
 	}
 	q.wanted[k] = true
-	delete(q.later, k)
 }
 
 // addDue adds the keys whose delay has passed.
@@ -46,15 +54,16 @@ func (q *queue) addDue() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	now := time.Now()
-	for k, at := range q.later {
-		if !at.After(now) {
+	for k, r := range q.later {
+		if !r.at.IsZero() && !r.at.After(now) {
+			q.later[k] = retry{delay: r.delay}
 			q.addLocked(k)
 		}
 	}
 }
 
-// work calls fn for keys until ctx ends. fn returns when it wants the key again, or 0.
-func (q *queue) work(ctx context.Context, fn func(meta.Key) time.Duration) {
+// work calls fn for keys until ctx ends. fn reports whether it wants the key again later.
+func (q *queue) work(ctx context.Context, fn func(meta.Key) bool) {
 	for ctx.Err() == nil {
 		if k, ok := q.take(); ok {
 			q.finish(k, fn(k))
@@ -81,12 +90,15 @@ func (q *queue) take() (k meta.Key, ok bool) {
 	return k, true
 }
 
-func (q *queue) finish(k meta.Key, again time.Duration) {
+func (q *queue) finish(k meta.Key, again bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if delete(q.running, k); q.wanted[k] {
 		q.order = append(q.order, k)
-	} else if again > 0 {
-		q.later[k] = time.Now().Add(again)
+	} else if again {
+		delay := min(max(2*q.later[k].delay, minRetry), maxRetry)
+		q.later[k] = retry{time.Now().Add(delay), delay}
+	} else {
+		delete(q.later, k)
 	}
 }

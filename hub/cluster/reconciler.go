@@ -16,10 +16,9 @@ import (
 )
 
 const (
-	workers      = 32          // they share syncs and meta entries
-	maxSteps     = 16          // for one stream in a row
-	auditEvery   = time.Minute // between passes over all streams that nothing has asked for
-	troubleRetry = time.Second
+	workers    = 32          // they share syncs and meta entries
+	maxSteps   = 16          // for one stream in a row
+	auditEvery = time.Minute // between passes over all streams that nothing has asked for
 )
 
 // reconciler makes the local store agree with the meta state. For each stream that may have
@@ -75,7 +74,7 @@ func (r *reconciler) start() {
 	for range workers {
 		n.wg.Go(func() { r.queue.work(n.ctx, r.reconcile) })
 	}
-	n.every(tick/2, r.queue.addDue)
+	n.every(minRetry, r.queue.addDue)
 	n.wg.Go(func() {
 		for {
 			select {
@@ -158,6 +157,7 @@ func (r *reconciler) observe(k meta.Key) *situation {
 		break
 	}
 	r.observeEngine(s)
+	s.deleted = state.Deleted(s.uid)
 	if s.stream == nil {
 		return s
 	}
@@ -203,12 +203,12 @@ func listed(cfg api.StreamConfig) api.StreamConfig {
 // errLater says that a step is under way, or has to wait.
 var errLater = errors.New("not yet")
 
-// reconcile works on one name, and returns when it wants to do so again, or 0.
-func (r *reconciler) reconcile(k meta.Key) time.Duration {
+// reconcile works on one name, and reports whether work is left.
+func (r *reconciler) reconcile(k meta.Key) (again bool) {
 	for range maxSteps {
 		s := r.observe(k)
 		if s == nil {
-			return 0 // markAll follows
+			return false // markAll follows
 		}
 		a := plan(&s.facts)
 		err := r.serveLocal(s)
@@ -217,22 +217,22 @@ func (r *reconciler) reconcile(k meta.Key) time.Duration {
 		}
 		switch {
 		case r.n.ctx.Err() != nil:
-			return 0
+			return false
 		case errors.Is(err, api.ErrClusterNotAvail), errors.Is(err, replication.ErrNotLeader):
-			return tick / 2
+			return true
 		case errors.Is(err, errLater):
 			r.conclude(k, "")
-			return tick / 2
+			return true
 		case err != nil:
 			r.conclude(k, fmt.Sprintf("stream %s on node %s: %v", k, r.n.o.Name, err))
-			return troubleRetry
+			return true
 		case a == rest:
 			r.conclude(k, "")
-			return 0
+			return false
 		}
 		r.n.log.Debug("a stream is one step closer to its entry", "stream", k.String(), "step", string(a))
 	}
-	return troubleRetry
+	return true
 }
 
 // serveLocal announces a local stream that is listed on this node.

@@ -56,7 +56,7 @@ func (v *survey) status() admin.Replication {
 	for _, n := range v.state.Nodes {
 		m := admin.Member{Name: n.Name, Online: v.online(n.Name), Draining: !n.Accepts(), Tags: n.Tags, Replicas: replicas[n.Name], Leads: leads[n.Name]}
 		if !m.Online {
-			v.trouble(false, "node %s is offline; start it, or run `nats server cluster peer-remove %[1]s` if it is gone for good", n.Name)
+			v.trouble(false, "node %s is offline; start it, or run `hub remove %[1]s` if it is gone for good", n.Name)
 		} else if n.Leaving {
 			v.trouble(false, "node %s is removed once other nodes have taken its %d replicas; if they cannot, change the streams' placement", n.Name, m.Replicas)
 		}

@@ -24,7 +24,7 @@ func (r *reconciler) take(a action, s *situation) error {
 	case rest:
 		return nil
 	case stray:
-		return fmt.Errorf("the cluster does not list this replica, as after restoring a backup; "+
+		return fmt.Errorf("the cluster does not list this replica, as after a loss of its metadata; "+
 			"to go on with it run `%s` there, otherwise give the node an empty store", recoverCommand(s.key))
 	case gone:
 		return errors.New("its only copy is missing; restore the node's store from a backup, or delete the stream and create it again")
@@ -48,6 +48,8 @@ func (r *reconciler) take(a action, s *situation) error {
 		return r.startMachine(s)
 	case adopt:
 		return r.adopt(s)
+	case condemn:
+		return r.report(meta.Command{Condemn: &meta.Tombstone{Node: s.me.Name, Key: s.key, UID: s.uid}})
 	case disown, replace:
 		return r.replace(s)
 	case salvage:

@@ -75,7 +75,7 @@ func (n *Node) spreadInterest(ctx context.Context) {
 }
 
 // UpdateStream changes a stream's configuration, and returns when its leader has applied it.
-// Replicas are added, moved and removed in the background.
+// Replicas are added, moved and removed in the background. Replicas 0 keeps their number.
 func (n *Node) UpdateStream(ctx context.Context, account string, cfg *api.StreamConfig) (err error) {
 	ctx, cancel := bounded(ctx)
 	defer cancel()
@@ -86,6 +86,7 @@ func (n *Node) UpdateStream(ctx context.Context, account string, cfg *api.Stream
 	if c.Limits, err = n.check(account, cfg); err != nil {
 		return err
 	}
+	old := n.State().Stream(account, cfg.Name)
 	res, err := n.propose(ctx, meta.Command{Update: c})
 	if err != nil {
 		return err
@@ -101,6 +102,9 @@ func (n *Node) UpdateStream(ctx context.Context, account string, cfg *api.Stream
 		return s.Refusal
 	case s.MembersRev == res.Rev: // a small stream has its replicas when the answer leaves
 		n.linger(ctx, courtesy, func() bool { return n.settled(s.Key()) })
+	}
+	if to := s.Preferred(); to != "" && old != nil && to != old.Preferred() && n.settled(s.Key()) {
+		_ = n.StepDown(ctx, account, cfg.Name, &api.Placement{Preferred: to}) // it may lead already, or be unable to
 	}
 	return nil
 }

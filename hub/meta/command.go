@@ -31,6 +31,7 @@ type Command struct {
 	Replace    *Replace    `json:",omitempty"`
 	Settle     *Settle     `json:",omitempty"`
 	Recover    *Recover    `json:",omitempty"`
+	Condemn    *Tombstone  `json:",omitempty"` // a deleted stream is back on the node, from a backup
 	Bury       *Tombstone  `json:",omitempty"` // the node has removed its copy
 	Put        []Change    `json:",omitempty"`
 	Repair     bool        `json:",omitempty"` // see [State.NeedsRepair]
@@ -74,7 +75,7 @@ type Adopt struct {
 	Node string
 }
 
-// Update changes a stream's configuration, and its replicas accordingly.
+// Update changes a stream's configuration, and its replicas accordingly. Replicas 0 keeps their number.
 type Update struct {
 	Account string
 	Config  api.StreamConfig

@@ -17,9 +17,6 @@ import (
 // ErrVersion says that a newer program has written a command or a snapshot.
 var ErrVersion = errors.New("the cluster's metadata needs a newer version of this program")
 
-// remembered is the least number of results that the state keeps for repeated commands.
-const remembered = 1024
-
 // Machine applies commands. It is not safe for concurrent use, but its states are.
 type Machine struct {
 	state    *State
@@ -50,20 +47,15 @@ func (m *Machine) Apply(index uint64, command []byte) (res Result, changed []Key
 	}
 	next := *m.state
 	next.Index, m.state = index, &next
-	for _, results := range next.results {
-		if first := results.get(c.ID); first != nil {
-			return *first, nil, nil
-		}
+	if first := next.results.get(c.ID); first != nil {
+		return *first, nil, nil
 	}
 	next.Rev++
 	next.Version = max(next.Version, c.Version)
 	t := step{State: &next, machine: m, view: c.View, seed: c.ID}
 	res = t.run(&c)
 	res.Rev = next.Rev
-	if next.Rev%remembered == 0 {
-		next.results = [2]*tree[*Result]{nil, next.results[0]}
-	}
-	next.results[0] = next.results[0].with(c.ID, new(res))
+	next.results = next.results.with(c.ID, new(res))
 	return res, t.changed, nil
 }
 
@@ -104,6 +96,8 @@ func (t *step) run(c *Command) Result {
 		return Result{Stale: !t.settle(c.Settle)}
 	case c.Recover != nil:
 		return Result{Err: t.recover(c.Recover)}
+	case c.Condemn != nil:
+		return Result{Stale: !t.condemnAgain(c.Condemn)}
 	case c.Bury != nil:
 		return Result{Stale: !t.bury(c.Bury)}
 	case c.Put != nil:

@@ -71,7 +71,9 @@ func (t *step) remove(c *Remove) *api.Error {
 	}
 	n := *old
 	n.Leaving = true
-	t.storeNode(n)
+	if t.storeNode(n); !t.view.online(n.Name) {
+		t.expel(t.Node(n.Name))
+	}
 	t.repair()
 	return nil
 }
@@ -87,20 +89,18 @@ func (s *State) dispensable(v View, n *Node) bool {
 	return v.majority(rest) || !v.online(n.Name) && slices.ContainsFunc(rest, v.online)
 }
 
-// mayGo reports whether a leaving node has handed over all that it can.
+// mayGo reports whether a leaving node has handed over everything. A restart does not cut that short.
 func (s *State) mayGo(v View, n *Node) bool {
 	if !n.Leaving || !s.dispensable(v, n) {
 		return false
 	}
-	if v.online(n.Name) {
-		for st := range s.All() {
-			if st.On(n.Name) != nil {
-				return false
-			}
-		}
-		for range s.Tombstones(n.Name) {
+	for st := range s.All() {
+		if st.On(n.Name) != nil {
 			return false
 		}
+	}
+	for range s.Tombstones(n.Name) {
+		return !v.online(n.Name)
 	}
 	return true
 }

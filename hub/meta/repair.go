@@ -97,7 +97,8 @@ func (t *step) relieve(s *Stream) bool {
 }
 
 // SpreadLeaders returns the new leaders that even out the nodes' leaderships, given the present
-// ones. A stream's preferred node always leads if it can.
+// ones. No leader then has two more than one of its followers, except that a stream's preferred
+// node always leads if it can.
 func (s *State) SpreadLeaders(v View, leaders map[Key]string) map[Key]string {
 	count := map[string]int{}
 	for _, name := range leaders {
@@ -117,8 +118,8 @@ func (s *State) SpreadLeaders(v View, leaders map[Key]string) map[Key]string {
 				continue
 			}
 			to := slices.MinFunc(able, func(a, b string) int { return count[a] - count[b] })
-			if p := st.Config.Placement; p != nil && slices.Contains(able, p.Preferred) {
-				to = p.Preferred
+			if slices.Contains(able, st.Preferred()) {
+				to = st.Preferred()
 			} else if count[from]-count[to] < 2 {
 				continue
 			}

@@ -14,6 +14,7 @@ type snapshot struct {
 	Tombstones []*Tombstone
 	Values     map[string]Value
 	Results    [2]map[string]*Result
+	Deleted    [2]map[string]bool
 }
 
 // Encode returns the state's snapshot. Equal states have equal snapshots.
@@ -23,7 +24,8 @@ func (s *State) Encode() ([]byte, error) {
 		Streams:    slices.Collect(s.All()),
 		Tombstones: slices.Collect(s.tombstones.values("")),
 		Values:     maps.Collect(s.Values("")),
-		Results:    [2]map[string]*Result{maps.Collect(s.results[0].all("")), maps.Collect(s.results[1].all(""))},
+		Results:    s.results.generations(),
+		Deleted:    s.deleted.generations(),
 	})
 }
 
@@ -50,13 +52,6 @@ func Decode(b []byte) (*State, error) {
 	for _, t := range snap.Tombstones {
 		s.tombstones = s.tombstones.with(t.path(), t)
 	}
-	for key, v := range snap.Values {
-		s.values = s.values.with(key, v)
-	}
-	for i, results := range snap.Results {
-		for id, res := range results {
-			s.results[i] = s.results[i].with(id, res)
-		}
-	}
+	s.values, s.results, s.deleted = treeOf(snap.Values), recentOf(snap.Results), recentOf(snap.Deleted)
 	return &s, nil
 }

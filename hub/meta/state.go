@@ -13,6 +13,7 @@ package meta
 
 import (
 	"encoding/binary"
+	"encoding/hex"
 	"iter"
 	"slices"
 	"strings"
@@ -38,7 +39,8 @@ type State struct {
 	streams    *tree[*Stream]
 	tombstones *tree[*Tombstone]
 	values     *tree[Value]
-	results    [2]*tree[*Result] // of recent commands, by ID; the newer generation first
+	results    recent[*Result] // of commands, by ID
+	deleted    recent[bool]    // the UIDs of deleted streams, in hex
 
 	// Derived from streams.
 	accounts *tree[load]
@@ -98,6 +100,14 @@ type Spec struct {
 
 // Key returns the stream's name.
 func (s *Spec) Key() Key { return Key{s.Account, s.Config.Name} }
+
+// Preferred returns the node that the stream's placement prefers, or "".
+func (s *Spec) Preferred() string {
+	if p := s.Config.Placement; p != nil {
+		return p.Preferred
+	}
+	return ""
+}
 
 // Stream is a stream and its replicas.
 type Stream struct {
@@ -186,7 +196,7 @@ func FamilyOf(uid [16]byte) group.ID {
 // Family returns the part that id shares with the stream's other group IDs. For all meta groups
 // it returns [group.Meta].
 func Family(id group.ID) group.ID {
-	if id&streamBit == 0 {
+	if id.IsMeta() {
 		return group.Meta
 	}
 	return id &^ generationMask
@@ -262,6 +272,9 @@ func (s *State) Streams(account string) iter.Seq[*Stream] { return s.streams.val
 
 // All yields all streams, by account and name.
 func (s *State) All() iter.Seq[*Stream] { return s.streams.values("") }
+
+// Deleted reports whether a stream is among those deleted last.
+func (s *State) Deleted(uid [16]byte) bool { return s.deleted.get(hex.EncodeToString(uid[:])) }
 
 // Tombstones yields a node's tombstones.
 func (s *State) Tombstones(node string) iter.Seq[*Tombstone] {

@@ -2,6 +2,7 @@ package meta
 
 import (
 	"cmp"
+	"encoding/hex"
 	"reflect"
 	"slices"
 
@@ -83,7 +84,7 @@ func (t *step) update(c *Update) *api.Error {
 	if err := requests.CheckUpdate(&old.Config, cfg); err != nil {
 		return err
 	}
-	cfg.FirstSeq = old.Config.FirstSeq
+	cfg.FirstSeq, cfg.Replicas = old.Config.FirstSeq, cmp.Or(cfg.Replicas, old.Config.Replicas)
 	if t.overlaps(c.Account, cfg) {
 		return api.ErrStreamSubjectOverlap
 	}
@@ -152,6 +153,7 @@ func (t *step) delete(c *Delete) *api.Error {
 	}
 	for _, s := range doomed {
 		t.drop(s)
+		t.deleted = t.deleted.with(hex.EncodeToString(s.UID[:]), true)
 		for _, r := range s.Replicas {
 			t.condemn(r.Node, s, true)
 		}
@@ -162,6 +164,16 @@ func (t *step) delete(c *Delete) *api.Error {
 func (t *step) condemn(node string, s *Stream, deleted bool) {
 	stone := &Tombstone{Node: node, Key: s.Key(), UID: s.UID, Rev: t.Rev, Deleted: deleted, Local: s.Group == 0 && s.Settled}
 	t.tombstones = t.tombstones.with(stone.path(), stone)
+}
+
+func (t *step) condemnAgain(c *Tombstone) bool {
+	if s := t.streams.get(c.Key.path()); !t.Deleted(c.UID) || s != nil && s.UID == c.UID {
+		return false
+	}
+	c.Rev, c.Deleted = t.Rev, true
+	t.tombstones = t.tombstones.with(c.path(), c)
+	t.changed = append(t.changed, c.Key)
+	return true
 }
 
 func (t *step) condemned(node string, s *Spec) bool {

@@ -18,6 +18,13 @@ type tree[V any] struct {
 // priorities decides the shape of trees, which nothing observes.
 var priorities = maphash.MakeSeed()
 
+func treeOf[V any](m map[string]V) (t *tree[V]) {
+	for key, v := range m {
+		t = t.with(key, v)
+	}
+	return t
+}
+
 // get returns the key's value, or the zero value.
 func (t *tree[V]) get(key string) (v V) {
 	for t != nil {

@@ -1,0 +1,141 @@
+package cluster
+
+import (
+	"bytes"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+)
+
+func TestObstacle(t *testing.T) {
+	node := func(name, founders string) contact {
+		return contact{name: name, card: card{Identity: name, Founders: strings.Fields(founders)}}
+	}
+	a, b := node("a", "a b"), node("b", "a b")
+	member, core := b, a
+	member.Cluster, core.Identity = "x", ""
+	for _, c := range []struct {
+		self     string
+		contacts []contact
+		want     string
+	}{
+		{"a", []contact{a, b}, ""},
+		{"a", []contact{a, b, node("c", "a c")}, ""},
+		{"b", []contact{core, b}, ""},
+		{"b", []contact{a, b}, "node a is about to found"},
+		{"a", []contact{a}, "founder b is not connected"},
+		{"a", []contact{a, member}, "node b belongs to a cluster"},
+		{"a", []contact{a, node("b", "a b c")}, "node b takes [a b c]"},
+		{"a", []contact{node("a", ""), b, node("c", "a c")}, "nodes: [a, b, c]"},
+		{"a", []contact{a, b, node("c", "c d")}, "second cluster"},
+	} {
+		if got := obstacle(c.self, c.contacts); !strings.Contains(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("%s among %v: got %q, want %q", c.self, c.contacts, got, c.want)
+		}
+	}
+}
+
+func TestJudge(t *testing.T) {
+	own := card{Version: 2, Oldest: 1, Identity: "own", Cluster: "x", Group: group.Meta}
+	state := &meta.State{Nodes: []*meta.Node{{Profile: meta.Profile{Name: "b", Identity: "b1"}, Replica: 7}}, Removed: []string{"b0"}}
+	for _, c := range []struct {
+		card
+		number    group.NodeID
+		objection string
+	}{
+		{card{Version: 1, Identity: "b1"}, 7, ""},
+		{card{Version: 3, Oldest: 2, Identity: "b2", Cluster: "x", Number: 8}, 8, ""},
+		{card{Version: 2, Identity: "b2", Cluster: "x", Number: 7}, 0, ""},
+		{card{Version: 2, Identity: "b2", Number: 8}, 0, ""},
+		{card{Version: 4, Oldest: 3, Identity: "b1"}, 0, "upgrade"},
+		{card{Version: 2, Identity: "b1", Cluster: "y", Number: 7, Group: 1 << 16}, 0, "another cluster"},
+		{card{Version: 2, Identity: "b0", Cluster: "x", Number: 6}, 0, "removed"},
+		{card{Version: 2, Identity: "b0", Cluster: "x", Number: 6, Group: 1 << 16}, 0, "removed"},
+		{card{Version: 2, Identity: "b0", Cluster: "x", Number: 5}, 5, ""}, // it still votes
+	} {
+		number, objection := judge(own, &contact{name: "b", card: c.card}, state, []group.NodeID{5})
+		if number != c.number || !strings.Contains(objection, c.objection) || c.objection == "" && objection != "" {
+			t.Errorf("%+v: got %d, %q", c, number, objection)
+		}
+	}
+}
+
+// The rules that protect data hold for any facts, possible or not.
+func TestPlanIsSafe(t *testing.T) {
+	const id, other = 1<<16 | 7, 2<<16 | 7
+	for bits := range 1 << 18 {
+		choose := func(n int) int { v := bits % n; bits /= n; return v }
+		flip := func() bool { return choose(2) == 1 }
+		mine := meta.Replica{Node: []string{"a", "b"}[choose(2)], ID: id, Born: uint64(5 + choose(2)), Leaving: flip()}
+		s := &meta.Stream{Group: group.ID(2 * choose(2)), Replicas: []meta.Replica{mine}, Blank: flip(), Settled: flip(), Founders: []group.ReplicaID{id}[:choose(2)]}
+		f := &facts{
+			me: &meta.Node{Profile: meta.Profile{Name: "a"}, Replica: 7, Since: 5}, stream: s,
+			kind: kind(choose(4)), uid: [16]byte{byte(choose(2))}, log: group.ID(choose(4)), started: flip(), led: flip(), confirmed: flip(),
+		}
+		if f.log != 0 {
+			f.status = group.Status{Self: []group.ReplicaID{id, other}[choose(2)], Lost: flip(), Serving: flip()}
+		}
+		ours, ok := f.kind == absent || f.uid == s.UID, true
+		a := plan(f)
+		switch a {
+		case bury, condemn:
+			ok = false // there is no tombstone, and no deletion
+		case foundLog, recoverLog, joinLog:
+			ok = ours && mine.Node == "a" && mine.Born > f.me.Since && f.status.Self != id && (a != joinLog || f.led || f.kind == absent && f.log == 0)
+		case replace, disown:
+			ok = ours && f.led
+		case createLocal:
+			ok = f.kind == absent && !s.Settled
+		case start:
+			ok = ours && f.kind == replicated && f.log == s.Group && f.status.Self == id && !f.status.Lost
+		case steer:
+			ok = f.confirmed && f.status.Serving
+		}
+		if !ok {
+			t.Fatalf("%s for %+v and %+v", a, f, s)
+		}
+	}
+}
+
+func TestNewsRebuildTheClaims(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		d, heard, seq := newDirectory("a", func() {}), &listing{leads: map[group.ID]lead{}}, uint64(0)
+		for _, changes := range rapid.SliceOfN(rapid.SampledFrom([]int{0, 1, 2, 7, journalSize + 3}), 1, 4).Draw(t, "bursts") {
+			d.claim(9, lead{Group: group.ID(rapid.IntRange(0, 2).Draw(t, "claim"))})
+			for i := range changes {
+				d.claim(group.ID(1+i%3), lead{Group: group.ID(d.seq % 5)})
+			}
+			if in, _ := d.since(seq); in != nil {
+				seq = in.Seq
+				d.hear(heard, in)
+			}
+			if !maps.Equal(heard.leads, d.self.leads) {
+				t.Fatalf("heard %v, want %v", heard.leads, d.self.leads)
+			}
+		}
+	})
+}
+
+func TestSealFindsDamage(t *testing.T) {
+	b := seal([]byte("content"))
+	r := bytes.NewReader(append(slices.Clone(b), 0))
+	if got, err := unseal(r); err != nil || string(got) != "content" || r.Len() != 1 {
+		t.Fatalf("got %q, %v, and %d octets left", got, err, r.Len())
+	}
+	for i := range b {
+		flipped := slices.Clone(b)
+		flipped[i] ^= 1
+		for _, bad := range [][]byte{flipped, b[:i]} {
+			if _, err := unseal(bytes.NewReader(bad)); !errors.Is(err, errDamaged) {
+				t.Errorf("%q: %v", bad, err)
+			}
+		}
+	}
+}

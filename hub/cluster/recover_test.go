@@ -1,0 +1,138 @@
+package cluster_test
+
+import (
+	"testing"
+
+	"petiole/internal/jetstream/api"
+)
+
+func TestRecover(t *testing.T) {
+	for name, oldDisks := range map[string]bool{"new disks": false, "the old majority returns": true} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 3, nil, func(r *rig) {
+				r.create("A", 3)
+				r.converged("A", 3, 1)
+				r.refused(r.node(2).Recover(r.ctx, global, "A"), api.ErrRaftGeneral, "needs no recovery")
+				r.refused(r.node(2).RecoverMeta(r.ctx), api.ErrRaftGeneral, "needs no recovery")
+				for i := range 2 {
+					if r.Kill(i); !oldDisks {
+						r.lose(i, ".")
+					}
+				}
+				r.troubled(2, "no meta leader", "`hub recover` on n2")
+				r.troubled(2, "stream A has no leader", "`hub recover A` on n2")
+				r.refused(r.node(2).Recover(r.ctx, global, "A"), api.ErrRaftGeneral, "first run")
+				r.must(r.node(2).RecoverMeta(r.ctx))
+				r.must(r.node(2).Recover(r.ctx, global, "A"))
+				r.publish("A", 2)
+				for i := range 3 {
+					r.Restart(2 - i)
+				}
+				r.converged("A", 3, 2)
+				r.healthy()
+				r.Kill(2)
+				r.publish("A", 3)
+				r.create("B", 3)
+			})
+		})
+	}
+}
+
+func TestRestoreOneNode(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("GROWN", 1, on("n2"))
+		r.create("MOVED", 1, on("n2"))
+		r.create("DELETED", 3)
+		r.create("AGAIN", 3)
+		r.healthy()
+		restore := r.backup(2)
+		r.must(r.update("GROWN", 3))
+		r.must(r.update("MOVED", 1, on("n0")))
+		r.must(r.first().DeleteStream(r.ctx, global, "DELETED"))
+		r.must(r.first().DeleteStream(r.ctx, global, "AGAIN"))
+		r.create("AGAIN", 3)
+		r.create("NEW", 3)
+		r.publish("GROWN", 2)
+		r.converged("MOVED", 1, 1)
+		r.healthy()
+		restore()
+		r.Restart(2)
+		r.converged("GROWN", 3, 2)
+		r.converged("MOVED", 1, 1)
+		r.converged("NEW", 3, 1)
+		r.converged("AGAIN", 3, 1)
+		r.healthy()
+	})
+}
+
+func TestRestoreCluster(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 3)
+		r.converged("A", 3, 1)
+		r.backup(1)()
+		r.lose(0, ".")
+		r.lose(2, ".")
+		for i := range 3 {
+			r.Restart(i)
+		}
+		r.troubled(1, "no meta leader", "`hub recover` on n1")
+		r.refused(r.node(0).RecoverMeta(r.ctx), api.ErrRaftGeneral, "has not joined")
+		r.must(r.node(1).RecoverMeta(r.ctx))
+		r.refused(r.node(0).Recover(r.ctx, global, "A"), api.ErrRaftGeneral, "no copy")
+		r.must(r.node(1).Recover(r.ctx, global, "A"))
+		r.converged("A", 3, 1)
+		r.healthy()
+	})
+}
+
+// Metadata that is lost or old removes nothing.
+func TestUnlistedReplicas(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 3)
+		r.create("B", 1)
+		r.converged("A", 3, 1)
+		for i := range 3 {
+			r.lose(i, "cluster")
+		}
+		for i := range 3 {
+			r.Restart(i)
+		}
+		r.troubled(0, "stream A on node n1", "does not list", "hub recover A")
+		r.must(r.node(1).Recover(r.ctx, global, "A"))
+		r.converged("A", 3, 1)
+		r.converged("B", 1, 1)
+		r.healthy()
+	})
+}
+
+func TestRecoverOldMetadata(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 3, func(c *api.StreamConfig) { c.MaxMsgs = 1 })
+		r.converged("A", 3, 1)
+		r.Kill(2)
+		r.must(r.update("A", 3))
+		r.publish("A", 2)
+		r.Kill(0)
+		r.Kill(1)
+		r.Restart(2)
+		r.must(r.node(2).RecoverMeta(r.ctx))
+		r.Restart(0)
+		r.Restart(1)
+		r.Await("the entry follows the stream", func() bool { return r.node(2).State().Stream(global, "A").Config.MaxMsgs == -1 })
+		r.converged("A", 3, 2)
+		r.healthy()
+	})
+}
+
+func TestOnlyReplicaDamaged(t *testing.T) {
+	run(t, 2, nil, func(r *rig) {
+		r.create("A", 2)
+		r.must(r.update("A", 1, on("n1")))
+		r.converged("A", 1, 1)
+		before := r.entry("A").Group
+		r.node(1).Host().Group(before).Damaged(api.ErrStreamStoreFailed)
+		r.Await("it is recovered", func() bool { return r.entry("A").Group > before })
+		r.publish("A", 2)
+		r.healthy()
+	})
+}

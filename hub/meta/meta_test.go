@@ -1,0 +1,230 @@
+package meta
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"petiole/hub/group"
+	"petiole/internal/jetstream/api"
+)
+
+// driver feeds a machine as a leader does.
+type driver struct {
+	*Machine
+	t       interface{ Fatalf(string, ...any) }
+	view    View
+	serial  uint64
+	last    []byte
+	changed []Key
+}
+
+// newDriver admits the nodes, each given as its name and tags.
+func newDriver(t interface{ Fatalf(string, ...any) }, nodes ...string) *driver {
+	d := &driver{Machine: NewMachine(new(State)), t: t}
+	for _, n := range nodes {
+		f := strings.Fields(n)
+		d.do(Command{Admit: d.admission(f[0], f[1:]...)})
+		d.view.Online = append(d.view.Online, f[0])
+	}
+	return d
+}
+
+// admission is for a new identity. All of them ask for the same number.
+func (d *driver) admission(name string, tags ...string) *Admit {
+	d.serial++
+	return &Admit{Profile{Name: name, Identity: fmt.Sprint("id", d.serial), Version: Version, Tags: tags}, group.Meta, group.ReplicaID(d.serial<<16 | 1)}
+}
+
+func (d *driver) spec(name string, replicas int) Spec {
+	d.serial++
+	sum := sha256.Sum256(fmt.Append(nil, d.serial))
+	return Spec{Account: "A", UID: [16]byte(sum[:]), Config: api.StreamConfig{Name: name, Subjects: []string{name + ".>"}, Replicas: replicas}}
+}
+
+func (d *driver) do(c Command) (res Result) {
+	d.serial++
+	c.Version, c.ID, c.View = Version, fmt.Sprint(d.serial), d.view
+	var err error
+	if d.last, err = json.Marshal(c); err == nil {
+		res, d.changed, err = d.Apply(d.serial, d.last)
+	}
+	if err != nil {
+		d.t.Fatalf("%v", err)
+	}
+	return res
+}
+
+func TestPlacement(t *testing.T) {
+	for _, c := range []struct {
+		replicas        int
+		rule            api.Placement
+		unique, offline string
+		want            string
+	}{
+		{replicas: 1, want: "[b]"},
+		{replicas: 3, want: "[b a c]"},
+		{replicas: 3, offline: "b", want: "[a c d]"},
+		{replicas: 4, offline: "b", want: "[a c d b]"},
+		{replicas: 5, want: "exclude tag set"},
+		{replicas: 2, rule: api.Placement{Preferred: "d"}, want: "[d b]"},
+		{replicas: 1, rule: api.Placement{Preferred: "d"}, offline: "d", want: "[b]"},
+		{replicas: 1, rule: api.Placement{Preferred: "x"}, want: "not a member"},
+		{replicas: 2, rule: api.Placement{Tags: []string{"SSD"}}, want: "[a d]"},
+		{replicas: 2, rule: api.Placement{Tags: []string{"ssd"}}, offline: "a", want: "peer offline"},
+		{replicas: 3, rule: api.Placement{Tags: []string{"ssd"}}, want: "tags not matched ['ssd']"},
+		{replicas: 2, rule: api.Placement{Tags: []string{"!ssd"}}, want: "[b c]"},
+		{replicas: 2, unique: "az:", want: "[b c]"},
+		{replicas: 3, unique: "az:", want: "server tag not unique"},
+		{replicas: 2, unique: "az:", rule: api.Placement{Tags: []string{"az:1"}}, want: "[b a]"},
+	} {
+		d := newDriver(t, "a az:1 ssd", "b az:1", "c az:2", "d ssd", "e !jetstream")
+		d.view = View{except(d.view.Online, c.offline), c.unique}
+		spec := d.spec("S", c.replicas)
+		spec.Config.Placement = &c.rule
+		got := fmt.Sprint(d.do(Command{Create: &Create{Spec: spec, Near: "b"}}).Err)
+		if s := d.State().Stream("A", "S"); s != nil {
+			got = fmt.Sprint(s.Nodes())
+		}
+		if !strings.Contains(got, c.want) {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}
+
+func TestRebalance(t *testing.T) {
+	d := newDriver(t, "a", "b", "c", "d", "e")
+	all := d.view.Online
+	d.view.Online = all[:3]
+	for i := range 50 {
+		d.do(Command{Create: &Create{Spec: d.spec(fmt.Sprint(i), 3)}})
+	}
+	d.view.Online = all
+	if moved := d.do(Command{Rebalance: true}).Moved; moved != 60 {
+		t.Errorf("%d replicas moved, want 60", moved)
+	}
+	leaders, leads := map[Key]string{}, map[string]int{}
+	for s := range d.State().All() {
+		d.do(Command{Settle: &Settle{s.Key(), s.MembersRev}})
+		leaders[s.Key()] = slices.Min(s.Nodes())
+	}
+	for k, to := range d.State().SpreadLeaders(d.view, leaders) {
+		leaders[k] = to
+	}
+	for _, name := range leaders {
+		leads[name]++
+	}
+	for _, name := range all {
+		if have := d.State().Load(name).Streams; have != 30 || leads[name] < 9 || leads[name] > 11 {
+			t.Errorf("%s has %d replicas and leads %d", name, have, leads[name])
+		}
+	}
+}
+
+func TestCreationCostsDoNotGrowLinearly(t *testing.T) {
+	d := newDriver(t, "a", "b", "c")
+	create := func() {
+		spec := d.spec(fmt.Sprint(d.serial), 3)
+		spec.Config.MaxBytes = 1
+		if res := d.do(Command{Create: &Create{Spec: spec, Limits: Limits{MaxStreams: 1e6, MaxStore: 1e6}}}); !res.Created || len(d.changed) != 1 {
+			t.Fatalf("%+v changed %v", res, d.changed)
+		}
+	}
+	allocated := func(n int) uint64 {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		for range n {
+			create()
+		}
+		runtime.ReadMemStats(&after)
+		return after.TotalAlloc - before.TotalAlloc
+	}
+	first := allocated(100)
+	allocated(1800)
+	if last := allocated(100); last > 2*first {
+		t.Errorf("the first hundred streams took %d octets, the twentieth %d", first, last)
+	}
+}
+
+func TestHugeReservations(t *testing.T) {
+	d := newDriver(t, "a", "b", "c")
+	create := func(name string, bytes, limit int64) *api.Error {
+		spec := d.spec(name, 3)
+		spec.Config.MaxBytes = bytes
+		return d.do(Command{Create: &Create{Spec: spec, Limits: Limits{MaxStore: limit}}}).Err
+	}
+	if create("HUGE", math.MaxInt64, 0) != nil || create("S", 1, 3) == nil || create("UNBOUNDED", -1, 3) != nil {
+		t.Fatal("the sum has overflowed")
+	}
+	d.do(Command{Delete: &Delete{Key: Key{"A", "HUGE"}}})
+	if err := create("S", 1, 3); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestLeavingNodeMayRestart(t *testing.T) {
+	d := newDriver(t, "a", "b", "c")
+	d.do(Command{Adopt: &Adopt{d.spec("S", 1), "c"}})
+	d.do(Command{Remove: &Remove{"c"}})
+	d.view.Online = []string{"a", "b"}
+	if d.do(Command{Repair: true}); d.State().Node("c") == nil {
+		t.Error("the node was removed with a stream's only copy")
+	}
+	if d.do(Command{Remove: &Remove{"c"}}); d.State().Node("c") != nil {
+		t.Error("an operator cannot remove it")
+	}
+}
+
+func TestGrowth(t *testing.T) {
+	d := newDriver(t, "a", "b", "c")
+	spec := d.spec("S", 1)
+	spec.Config.Metadata = map[string]string{KeyGrow: "true"}
+	d.do(Command{Adopt: &Adopt{spec, "c"}})
+	for _, c := range []struct{ asked, want int }{{1, 3}, {0, 3}, {1, 1}, {0, 1}} {
+		spec.Config.Replicas = c.asked
+		d.do(Command{Update: &Update{Account: "A", Config: spec.Config}})
+		d.do(Command{Repair: true})
+		if s := d.State().Stream("A", "S"); len(s.Nodes()) != c.want || s.Config.Replicas != c.want {
+			t.Fatalf("%+v: got %+v", c, s)
+		}
+	}
+}
+
+func TestVersions(t *testing.T) {
+	d := newDriver(t, "a")
+	newer, older := d.admission("b"), d.admission("c")
+	newer.Version++
+	older.Version--
+	if d.do(Command{Admit: newer}).Err != nil || d.State().CommonVersion() != Version {
+		t.Error("a newer node must join, and change nothing")
+	}
+	if d.do(Command{Admit: older}).Err == nil {
+		t.Error("a node joined that cannot read the log")
+	}
+	future, before := fmt.Appendf(nil, `{"Version":%d,"Repair":{}}`, Version+1), d.State()
+	if _, _, err := d.Apply(99, future); !errors.Is(err, ErrVersion) || d.State() != before {
+		t.Errorf("a newer command: %v", err)
+	}
+	if _, err := Decode(future); !errors.Is(err, ErrVersion) {
+		t.Errorf("a newer snapshot: %v", err)
+	}
+}
+
+func FuzzDecode(f *testing.F) {
+	d := newDriver(f, "a", "b")
+	d.do(Command{Create: &Create{Spec: d.spec("S", 2)}})
+	b, _ := d.State().Encode()
+	f.Add(b)
+	f.Add([]byte(`{"Streams":[null],"Nodes":[null]}`))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if s, err := Decode(b); err == nil {
+			(&driver{Machine: NewMachine(s), t: t, view: d.view, serial: 99}).do(Command{Repair: true})
+		}
+	})
+}
