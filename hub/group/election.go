@@ -93,7 +93,7 @@ func (g *Group) tickElection(now int64) {
 }
 
 func (g *Group) leaderMissed(now int64) bool {
-	return now-g.leaderHeard > electionTicks || g.h.peers.get(g.lead.Node()).missed()
+	return now-g.leaderHeard > restTicks+electionTicks || g.h.peers.get(g.lead.Node()).missed()
 }
 
 // NodeDown says that the connections to a node have closed. The groups that it led elect at once.

@@ -39,6 +39,7 @@ func (h *Host) dispatch(p *peer, lane Lane, frame []byte) bool {
 		} else {
 			h.keepEarly(m)
 		}
+		p.silence.Store(0) // the next beat waits behind this frame
 	}
 	return true
 }
