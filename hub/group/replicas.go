@@ -11,6 +11,19 @@ import (
 	"petiole/storage/wal"
 )
 
+// recoveryLead is the head start in terms of a recovered group. Messages go to the highest term, and
+// must not reach former members that return and elect a leader among themselves.
+const recoveryLead = 1 << 16
+
+// firstTerm returns the term in which a group is founded. The low 16 bits of a stream's id count
+// its lives from 1.
+func firstTerm(id ID, voters int) uint64 {
+	if life := uint64(uint16(id)); life > 1 && voters == 1 && !id.IsMeta() {
+		return 1 + (life-1)*recoveryLead
+	}
+	return 1
+}
+
 // edit is a running Create, Join, Remove or Recover.
 type edit struct {
 	pin  storage.LSN // its records come from here on
@@ -65,7 +78,7 @@ func (h *Host) Create(id ID, self ReplicaID, voters []ReplicaID, index uint64) e
 		return fmt.Errorf("create group %d: the voters %v must be distinct and include %v", id, voters, self)
 	}
 	base := entryID{max(index, 1), 1}
-	s := store{place: place{base: base, conf: conf}, hard: hardState{term: 1, commit: base.index}, before: base}
+	s := store{place: place{base: base, conf: conf}, hard: hardState{term: firstTerm(id, len(voters)), commit: base.index}, before: base}
 	if index > 1 {
 		s.floor = index
 	}
@@ -137,7 +150,7 @@ func (g *Group) survivor(self ReplicaID) store {
 		}
 		s.put(e)
 	}
-	s.hard = hardState{term: old.hard.term + 1, commit: s.last()}
+	s.hard = hardState{term: old.hard.term + recoveryLead, commit: s.last()}
 	return s
 }
 

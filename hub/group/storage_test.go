@@ -320,7 +320,9 @@ func TestRecover(t *testing.T) {
 				if got := a.host.Load().Replicas(); !slices.Equal(got, []Known{{to, self, false}}) {
 					t.Fatalf("the node has %+v", got)
 				}
-				c.expect(to, writes)
+				if c.expect(to, writes); c.leader(to).serving() < recoveryLead {
+					t.Error("the former members' terms can overtake the survivor's")
+				}
 				b.boot()
 				c.replace(to, nil, b)
 				c.write(to, 1)
@@ -340,7 +342,10 @@ func TestCreateAndRemove(t *testing.T) {
 		if h.Create(stream+1, other, ids, 1) == nil {
 			t.Error("a founder need not be a voter")
 		}
-		c.must(h.Remove(stream))
+		if c.create(stream+3, a); c.leader(stream+3).serving() != 2*recoveryLead+2 {
+			t.Error("a stream's third life has no head start")
+		}
+		c.must(errors.Join(h.Remove(stream), h.Remove(stream+3)))
 		if _, err := a.machine(stream).read(); !errors.Is(err, replication.ErrNotLeader) {
 			t.Errorf("a read after Remove returned %v", err)
 		}
