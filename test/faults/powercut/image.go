@@ -5,12 +5,12 @@ package main
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"time"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"petiole/test/faults/rig"
 )
 
 // image is an ext4 or XFS file system in a file.
@@ -40,12 +40,12 @@ func newImage(dir, fs string, sizeMiB int64) (*image, error) {
 	if fs == "xfs" {
 		force = "-f"
 	}
-	return img, tool("mkfs."+fs, "-q", force, img.file)
+	return img, rig.Tool("mkfs."+fs, "-q", force, img.file)
 }
 
 // mount mounts the image over a loop device that goes away with the mount.
 func (i *image) mount() (err error) {
-	if err := tool("mount", "-o", "loop", "-t", i.fs, i.file, i.mountPoint); err != nil {
+	if err := rig.Tool("mount", "-o", "loop", "-t", i.fs, i.file, i.mountPoint); err != nil {
 		return err
 	}
 	i.root, err = os.Open(i.mountPoint)
@@ -69,25 +69,5 @@ func (i *image) unmount() error {
 	return fmt.Errorf("unmount %s: %w", i.mountPoint, err)
 }
 
-// Of ext4.h and xfs_fs.h: EXT4_IOC_SHUTDOWN and XFS_IOC_GOINGDOWN are both
-// _IOR('X', 125, __u32), and flag 2 leaves the journal as it is on disk.
-const (
-	iocShutdown     = 0x8004587d
-	flagsNoLogFlush = 2
-)
-
-// shutdown cuts the file system off: nothing reaches the image any more.
-func (i *image) shutdown() error {
-	flags := uint32(flagsNoLogFlush)
-	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, i.root.Fd(), iocShutdown, uintptr(unsafe.Pointer(&flags))); errno != 0 {
-		return fmt.Errorf("shut %s on %s down: %w", i.fs, i.mountPoint, errno)
-	}
-	return nil
-}
-
-func tool(name string, args ...string) error {
-	if out, err := exec.Command(name, args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", name, err, out)
-	}
-	return nil
-}
+// shutdown cuts the file system off.
+func (i *image) shutdown() error { return rig.Shutdown(i.root) }

@@ -37,6 +37,7 @@ type Command struct {
 	NeedsHub bool
 	Tags     []string
 	Mounts   bool          // the rig mounts something
+	Networks bool          // the rig makes network interfaces
 	Timeout  time.Duration // for the whole run, unless -timeout is given
 	Dir      string        // given with -dir
 	timeout  time.Duration
@@ -70,8 +71,8 @@ func (c *Command) Choice(p *[]string, name string, all []string, usage string) {
 // Work calls fn with the directory to work in and the programs to run. It ends
 // fn's context after the time for the run, and keeps the directory if fn fails.
 func (c *Command) Work(ctx context.Context, fn func(ctx context.Context, dir string, p Programs) error) (err error) {
-	if c.Mounts {
-		if inside, err := InNamespace(); !inside {
+	if c.Mounts || c.Networks {
+		if inside, err := InNamespace(c.Networks); !inside {
 			return err
 		}
 	}

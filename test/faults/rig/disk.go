@@ -107,6 +107,17 @@ func (d *Disk) Thaw() error {
 	return d.ioctl("FITHAW", ioctlThaw)
 }
 
+// Shutdown cuts off the ext4 or XFS file system of dir, as a power cut would: nothing reaches the
+// device any more, not even the journal.
+func Shutdown(dir *os.File) error {
+	// EXT4_IOC_SHUTDOWN and XFS_IOC_GOINGDOWN are both _IOR('X', 125, __u32).
+	const request, noLogFlush = 0x8004587d, 2
+	if err := unix.IoctlSetPointerInt(int(dir.Fd()), request, noLogFlush); err != nil {
+		return fmt.Errorf("shut the file system on %s down: %w", dir.Name(), err)
+	}
+	return nil
+}
+
 func (d *Disk) ioctl(name string, number uintptr) error {
 	f, err := os.Open(d.MountPoint)
 	if err != nil {
@@ -151,9 +162,13 @@ const namespaceEnv = "PETIOLE_RIG_NAMESPACE"
 // InNamespace runs this program again, with the same arguments, in a mount
 // namespace of its own, so that nothing stays mounted however it ends. In that
 // process it returns inside true at once, otherwise when that process has ended.
-func InNamespace() (inside bool, err error) {
+// With network it also gets a network namespace, whose loopback is up.
+func InNamespace(network bool) (inside bool, err error) {
 	if os.Getenv(namespaceEnv) != "" {
-		return true, nil
+		if network {
+			err = Tool("ip", "link", "set", "lo", "up")
+		}
+		return err == nil, err
 	}
 	if os.Geteuid() != 0 {
 		return false, errors.New("needs root to mount an image: run it with sudo")
@@ -162,6 +177,9 @@ func InNamespace() (inside bool, err error) {
 	cmd.Env = append(os.Environ(), namespaceEnv+"=1")
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGTERM}
+	if network {
+		cmd.SysProcAttr.Unshareflags |= syscall.CLONE_NEWNET
+	}
 	if err := cmd.Run(); err != nil {
 		return false, fmt.Errorf("the run failed: %w", err)
 	}

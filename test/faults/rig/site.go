@@ -58,6 +58,7 @@ type Site struct {
 	EdgeAddr, HubAddr string // client ports
 	LinkAddr          string // the hub's UDP port for edges
 	Pin               string // fingerprint of the hub's certificate
+	cert, key         string // its files
 
 	Edge, Hub *Process
 }
@@ -88,18 +89,23 @@ func (s *Site) Prepare() error {
 	if s.Uplink == "" {
 		s.Uplink = s.LinkAddr
 	}
-	cert, key, pin, err := Certificate(s.Dir, "hub")
-	if err != nil {
+	var err error
+	if s.cert, s.key, s.Pin, err = Certificate(s.Dir, "hub"); err != nil {
 		return err
 	}
-	s.Pin = pin
 	if err := s.WriteEdgeConfig(""); err != nil {
 		return err
 	}
 	_, err = WriteFile(s.Dir, "hub.conf", fmt.Sprintf(`listen: %q
 server_name: rig-hub
 jetstream { store_dir: %q, sync_interval: always }
-edges {
+%s`, s.HubAddr, s.HubStore, s.edgesBlock(s.LinkAddr)))
+	return err
+}
+
+// edgesBlock configures a hub to take the site's edge on an address.
+func (s *Site) edgesBlock(listen string) string {
+	return fmt.Sprintf(`edges {
   listen: %q
   tls { cert_file: %q, key_file: %q }
   users: [
@@ -107,8 +113,7 @@ edges {
     { user: %s, password: %q, streams: %s }
   ]
 }
-`, s.HubAddr, s.HubStore, s.LinkAddr, cert, key, EdgeUser, EdgePassword, LimitedUser, LimitedPassword, LimitedStream))
-	return err
+`, listen, s.cert, s.key, EdgeUser, EdgePassword, LimitedUser, LimitedPassword, LimitedStream)
 }
 
 // WriteEdgeConfig writes the edge's configuration file with further text at its

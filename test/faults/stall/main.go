@@ -558,13 +558,6 @@ func (b *bench) settled() int {
 	return last
 }
 
-// Of ext4.h: _IOR('X', 125, __u32). The flags: without writing anything back,
-// the journal included.
-const (
-	ext4IOCShutdown = 0x8004587d
-	flagsNoLogFlush = 2
-)
-
 // shutdown lets the whole file system fail.
 func (b *bench) shutdown(ctx context.Context) (time.Duration, error) {
 	if err := b.site.StartEdge(); err != nil {
@@ -587,7 +580,7 @@ func (b *bench) shutdown(ctx context.Context) (time.Duration, error) {
 	// it wrote to are not recorded, which no disk does that fails.
 	err = b.site.Edge.Halt()
 	if err == nil {
-		err = unix.IoctlSetPointerInt(int(dir.Fd()), ext4IOCShutdown, flagsNoLogFlush)
+		err = rig.Shutdown(dir)
 	}
 	f := &failure{at: time.Now()}
 	f.acked, _ = b.ledger.Acknowledged()
