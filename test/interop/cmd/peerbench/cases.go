@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io/fs"
@@ -23,15 +24,18 @@ type benchCase struct {
 	// syncAlways asks nats-server to fsync before it acknowledges, which
 	// petiole always does here.
 	syncAlways bool
-	// extra is how long the case may take beyond what follows from -duration.
+	// extra is how long the case may take beyond what follows from -duration, for
+	// each million of -messages.
 	extra time.Duration
 	// most is how often the case is repeated at most, if its figures hardly
 	// differ; 0: as often as asked for.
 	most int
 	// accounts is among how many the clients are; 0: there are none.
 	accounts int
-	conf     string // further lines of the configuration
-	run      func(context.Context, *env) (ms []metric, messages int, cpu time.Duration, err error)
+	// replicated runs the case on the leader of three nodes; Petiole's are hubs.
+	replicated bool
+	conf       string // further lines of the configuration
+	run        func(context.Context, *env) (ms []metric, messages int, cpu time.Duration, err error)
 }
 
 func cases() []benchCase {
@@ -53,6 +57,8 @@ func cases() []benchCase {
 		{name: "js-async-always", syncAlways: true, run: benchAsyncPublish},
 		{name: "js-async-default", run: benchAsyncPublish},
 		{name: "js-consume", run: benchConsume},
+		{name: "r3-sync-always", replicated: true, syncAlways: true, run: benchSyncPublish},
+		{name: "r3-async-default", replicated: true, run: benchAsyncPublish},
 		{name: casePublishers, syncAlways: true, extra: 2 * time.Minute, run: benchPublishers},
 		{name: "js-disk", extra: 5 * time.Minute, most: 2, run: benchDisk},
 	}, waitBenches(), growthBenches())
@@ -308,7 +314,7 @@ func (e *env) stream(ctx context.Context, opts ...jetstream.JetStreamOpt) (jetst
 		return nil, err
 	}
 	_, err = js.CreateOrUpdateStream(ctx, jetstream.StreamConfig{
-		Name: "BENCH", Subjects: []string{"bench.js"}, Storage: jetstream.FileStorage,
+		Name: "BENCH", Subjects: []string{"bench.js"}, Storage: jetstream.FileStorage, Replicas: e.replicas,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("create stream: %w", err)
@@ -406,7 +412,7 @@ func (e *env) async(ctx context.Context) (jetstream.JetStream, func(more func(se
 	var acked atomic.Int64
 	var failed atomic.Pointer[error]
 	js, err := e.stream(ctx,
-		jetstream.WithPublishAsyncMaxPending(asyncWindow),
+		jetstream.WithPublishAsyncMaxPending(cmp.Or(e.window, asyncWindow)),
 		jetstream.WithPublishAsyncAckHandler(func(jetstream.JetStream, *nats.Msg, *jetstream.PubAck) { acked.Add(1) }),
 		jetstream.WithPublishAsyncErrHandler(func(_ jetstream.JetStream, _ *nats.Msg, err error) { failed.CompareAndSwap(nil, &err) }))
 	if err != nil {

@@ -34,6 +34,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"petiole/test/faults/rig"
 	"petiole/test/interop/programs"
 )
 
@@ -45,6 +46,7 @@ type options struct {
 	accounts   int
 	dir        string
 	edge       string
+	hub        string
 	natsServer string
 	peers      []string
 	jsonPath   string
@@ -78,6 +80,7 @@ func parse(args []string) (options, error) {
 	fs.IntVar(&o.accounts, "accounts", 0, "measure each case twice, the second time with clients in `n` accounts, of which one has the load")
 	fs.StringVar(&o.dir, "dir", os.TempDir(), "directory on the disk that is to be measured")
 	fs.StringVar(&o.edge, "edge", "", "edge binary (default: built from this repository)")
+	fs.StringVar(&o.hub, "hub", "", "hub binary for the cases r3-* (default: built from this repository)")
 	fs.StringVar(&o.natsServer, "nats-server", "", "nats-server binary (default: built from this module's go.mod)")
 	peers := fs.String("peers", "nats-server,petiole", "servers to measure")
 	fs.StringVar(&o.jsonPath, "json", "", "also write every sample to this `file` as JSON (- for standard output instead of the table)")
@@ -266,5 +269,10 @@ func build(ctx context.Context, o *options, dir string) (map[string]string, erro
 		}
 	}
 	err := p.Missing(ctx, dir)
+	if err == nil && slices.ContainsFunc(cases(), func(c benchCase) bool { return c.replicated && o.run.MatchString(c.name) }) {
+		own := rig.Programs{Edge: p.Edge, Hub: o.hub}
+		err = own.Missing(ctx, dir, true)
+		o.hub = own.Hub
+	}
 	return map[string]string{peerPetiole: p.Edge, peerNATS: p.NatsServer}, err
 }

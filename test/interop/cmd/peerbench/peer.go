@@ -34,6 +34,8 @@ type env struct {
 	duration time.Duration
 	messages int // of a busy stream
 	accounts int // 0: there are none
+	replicas int // of the stream; 0: the default
+	window   int // publishes in flight; 0: asyncWindow
 	conns    []*nats.Conn
 	raws     []*rawConn
 	clients  time.Duration // CPU time of the clients within what was measured
@@ -149,6 +151,9 @@ func runOnce(ctx context.Context, c benchCase, peer, binary, work string, o *opt
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
+	if c.replicated {
+		return runReplicated(ctx, c, peer, binary, dir, o)
+	}
 	port, err := rig.FreePort()
 	if err != nil {
 		return nil, err
@@ -164,7 +169,7 @@ func runOnce(ctx context.Context, c benchCase, peer, binary, work string, o *opt
 	}
 	defer e.kill()
 	// Not everything in a client can be told to give up. Without a server it does.
-	ctx, cancel := context.WithTimeout(ctx, 4*o.duration+30*time.Second+c.extra)
+	ctx, cancel := context.WithTimeout(ctx, 4*o.duration+30*time.Second+c.extra*time.Duration(max(1, o.messages/1_000_000)))
 	defer cancel()
 	defer context.AfterFunc(ctx, e.kill)()
 	if err := e.start(); err != nil {
