@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"petiole/test/conformance/tester"
 )
 
 // Baseline is what nats-server makes of a suite, by the names of its tests.
@@ -189,6 +191,9 @@ func RunAndJudge(ctx context.Context, o Options) ([]*Verdict, error) {
 	later, err := ReadLater(dir)
 	if err != nil {
 		return nil, err
+	}
+	if o.Kind != tester.Edge {
+		maps.DeleteFunc(later, func(_, reason string) bool { return reason == "clusters" })
 	}
 	results, err := Run(ctx, o)
 	if err != nil {

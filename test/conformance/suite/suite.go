@@ -44,6 +44,7 @@ func Names() []string { return []string{"core", "micro", "jetstream"} }
 // Options say what to run.
 type Options struct {
 	Kind     tester.Kind
+	Nodes    int // see [tester.Options]
 	Suites   []string
 	Run      *regexp.Regexp // tests, "test/TestName"; nil for all
 	Parallel int            // tests at a time; those that fail are tried again alone
@@ -56,6 +57,7 @@ type Options struct {
 // job is what the process in the sandbox has to do.
 type job struct {
 	Kind     tester.Kind
+	Nodes    int
 	Server   string // binary
 	Tests    []test
 	Parallel int
@@ -94,7 +96,7 @@ func Run(ctx context.Context, o Options) (_ Results, err error) {
 			return nil, err
 		}
 	}
-	j := job{Kind: o.Kind, Server: filepath.Join(bin, string(o.Kind)), Parallel: o.Parallel}
+	j := job{Kind: o.Kind, Nodes: o.Nodes, Server: filepath.Join(bin, string(o.Kind)), Parallel: o.Parallel}
 	if o.Kind != tester.NATSServer || !there(o.Bin, j.Server) {
 		if err := buildServer(ctx, o.Kind, j.Server); err != nil {
 			return nil, err

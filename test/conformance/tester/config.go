@@ -66,6 +66,7 @@ log_file: "{{.LogFile}}"
   name: "{{.ClusterName}}"
   host: "127.0.0.1"
   port: {{.ClusterPort}}
+  no_advertise: {{eq .Kind "server"}}
   routes: [ {{range $i, $r := .Routes}}{{if $i}}, {{end}}"nats://{{$r}}"{{end}} ]
 }{{end}}
 {{template "slot" .Snippets.tls}}

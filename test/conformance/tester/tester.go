@@ -4,8 +4,7 @@
 // services. It starts edge, hub or nats-server as processes of their own, each
 // with a configuration file, a directory and ports of 127.0.0.1.
 //
-// Not served: super-clusters, trace capture, traffic shaping; of edge and hub
-// what they do not have, clusters first of all, is an error of the request.
+// Not served: super-clusters, trace capture, traffic shaping, and clusters of edges.
 package tester
 
 import (
@@ -45,6 +44,9 @@ type Options struct {
 	Binary string // the program's path
 	Dir    string // exists; what is made in it goes with Close
 	Log    *slog.Logger
+	// Nodes, above 1, makes a single server the only visible node of a cluster of that size,
+	// unless its test brings a whole configuration.
+	Nodes int
 }
 
 // Tester is the running service. Its own requests go through a server of the
@@ -68,6 +70,7 @@ type instance struct {
 	created               time.Time
 	tls                   *certificates
 	servers               []*server
+	hidden                []*server // see Options.Nodes
 }
 
 // Start starts a tester.
@@ -202,7 +205,10 @@ func (t *Tester) createServer(data []byte) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return t.create("server", req, 1)
+	if req.Template != "" {
+		return t.create("server", req, 1)
+	}
+	return t.create("server", req, max(t.o.Nodes, 1))
 }
 
 func (t *Tester) createCluster(data []byte) (any, error) {
@@ -210,7 +216,7 @@ func (t *Tester) createCluster(data []byte) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t.o.Kind != NATSServer {
+	if t.o.Kind == Edge {
 		return nil, failed("003", "%s has no clusters", t.o.Kind)
 	}
 	if req.Servers < 2 || req.Servers > 20 {
@@ -258,12 +264,18 @@ func (t *Tester) create(kind string, req api.CreateServerRequest, size int) (*ap
 			if err != nil {
 				return err
 			}
-			inst.servers = append(inst.servers, s)
+			if kind == "server" && i > 0 {
+				inst.hidden = append(inst.hidden, s)
+			} else {
+				inst.servers = append(inst.servers, s)
+			}
 		}
-		for _, s := range inst.servers {
+		for _, s := range slices.Concat(inst.hidden, inst.servers) {
 			if err := s.start(); err != nil {
 				return err
 			}
+		}
+		for _, s := range inst.servers {
 			resp.Servers = append(resp.Servers, s.managed())
 		}
 		return nil
@@ -280,7 +292,7 @@ func (t *Tester) create(kind string, req api.CreateServerRequest, size int) (*ap
 // remove ends an instance's servers and takes its directory away.
 func (t *Tester) remove(inst *instance) error {
 	var errs []error
-	for _, s := range inst.servers {
+	for _, s := range slices.Concat(inst.servers, inst.hidden) {
 		errs = append(errs, s.stop())
 		t.ports.give(s.port)
 		t.ports.give(s.route)

@@ -22,6 +22,7 @@ import (
 func main() {
 	sandbox.Main(suite.Inside)
 	server := flag.String("server", "edge", "edge, hub or nats-server")
+	nodes := flag.Int("nodes", 1, "make each single server one node of a cluster of so many")
 	names := flag.String("suite", "core,micro", "suites, with commas between them: "+strings.Join(suite.Names(), ", "))
 	run := flag.String("run", "", "only tests whose name (test/TestName) matches this expression")
 	parallel := flag.Int("parallel", 8, "tests at a time; what fails then is tried again alone")
@@ -35,7 +36,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	o := suite.Options{
-		Kind: tester.Kind(*server), Suites: strings.Split(*names, ","),
+		Kind: tester.Kind(*server), Nodes: *nodes, Suites: strings.Split(*names, ","),
 		Parallel: *parallel, Bin: *bin, Verbose: *verbose, Keep: *keep, Out: os.Stdout,
 	}
 	if err := do(ctx, o, *run, *least, *write); err != nil {
