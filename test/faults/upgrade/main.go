@@ -4,7 +4,7 @@
 // this checkout in their place, one after the other, as people upgrade: the hub
 // first or the edge first, stopped or killed. In between an old program is linked
 // to a new one. In the end both are stopped, and the released ones start on what
-// the new ones have left.
+// the new ones have left. Last, the hub's store becomes the first node of a cluster.
 //
 // Nothing that was acknowledged may be missing, doubled or changed at either side
 // after any step, and streams, consumers and buckets have to be as they were.

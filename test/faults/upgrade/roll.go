@@ -84,7 +84,48 @@ func (r *roll) steps(ctx context.Context, w way) error {
 			return fmt.Errorf("old %s again: %w", program, err)
 		}
 	}
-	return nil
+	return r.grow(ctx, w.killed)
+}
+
+// grow makes the released hub's store the first node of a cluster, while the released edge stays
+// linked. Then it restarts the nodes one by one.
+func (r *roll) grow(ctx context.Context, kill bool) error {
+	if kill {
+		r.site.Hub.Kill()
+	} else if err := r.site.Hub.Stop(rig.StopTimeout); err != nil {
+		return err
+	}
+	c, err := rig.NewCluster(r.site.Dir, r.now.Hub)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if err := c.Serve(r.site); err != nil {
+		return err
+	}
+	if err := c.Start(c.Nodes...); err != nil {
+		return err
+	}
+	for _, n := range c.Nodes {
+		stop := r.begin(ctx)
+		acked, _ := r.ledger.Acknowledged()
+		if err := errors.Join(r.ledger.WaitAcknowledged(ctx, acked+r.o.rows), stop()); err != nil {
+			return err
+		}
+		if _, err := c.Leader(ctx, arrived, 2); err != nil { // the stream gets its replicas by itself
+			return err
+		}
+		if err := n.Stop(rig.StopTimeout); err != nil {
+			return err
+		}
+		if err := c.Start(n); err != nil {
+			return err
+		}
+	}
+	if err := r.settle(ctx, "as a cluster"); err != nil {
+		return err
+	}
+	return c.Verify(ctx)
 }
 
 // replace ends a program while the edge takes messages that the hub does not have
