@@ -47,6 +47,7 @@ rig upgrade 240 -rows 300 "${programs[@]}" # builds the released programs
 rig scale 150 -case streams -streams 40 -minutes 0.02 "${programs[@]}" # the others take long
 rig badinput 150 -noise 1s -conns 300 "${programs[@]}"
 rig quiet 150 -short "${programs[@]}"
+rig cluster 400 -seed 1 -faults 3 -streams 30 -rows 60000 "${programs[@]}"
 rig outage 240 -short "${programs[@]}"
 
 known[wine]=1 # needs packages that are not small: run it by itself
