@@ -1,0 +1,30 @@
+// Package simtest simulates a cluster under faults. It has tests only.
+//
+// Three or five whole nodes (broker, engine and hub/node) run in one testing/synctest bubble. Their
+// logs are on simfs, their databases on simbolt, their connections on simnet. The logs are small, so
+// a node that was away needs snapshots. Clients speak the NATS protocol to random nodes. They publish
+// with message ids, consume, work off a queue, compare and set keys, purge, delete, scale a stream,
+// move leaders, and create and delete streams.
+//
+// A run has several lives. Each life applies faults to the traffic, ends them, and then checks:
+//
+//   - Every stream takes messages again, and its replicas have the same digest. So does the meta group.
+//   - Every acknowledged message is there once, at its sequence. Sequences rise with real time.
+//   - Whatever a client has read stays true.
+//   - Consumers got every message, and none again after its acknowledgement was confirmed.
+//   - The history of each key is linearizable.
+//   - No stream is gone unless a client deleted it, and none has come back.
+//
+// The faults are powercut, blackout, kill, restart, partition, pause, slow, full, ioerror, clock,
+// operator (drains and moves), and on one node flip, truncate and lose. "damage" names the last three.
+//
+//	go test ./hub/simtest                                            a quick run
+//	go test ./hub/simtest -run Seeds -v -seeds 450 -faults damage    more seeds, of some faults
+//	go test ./hub/simtest -run Seeds -first 17 -seeds 1 -tries 20 -logs /tmp
+//
+// A seed does not decide the order of goroutines or Raft's timeouts, so a failure may need several
+// tries. -logs keeps the whole log of each failed run.
+//
+// A pause stops a node's network and its log's syncs, but not its timers. Only the replicated log's
+// syncs take time. Damage spares the last batch of a log, which looks like a torn write.
+package simtest

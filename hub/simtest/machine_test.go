@@ -1,0 +1,138 @@
+package simtest
+
+import (
+	"os"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"petiole/storage/simbolt"
+	"petiole/storage/vfs/simfs"
+)
+
+// machine is a computer that runs a node. Most faults do nothing while it is down.
+type machine struct {
+	w     *world
+	name  string
+	disk  *disk
+	proc  *process     // nil while it is down
+	clock atomic.Int64 // by how much its wall clock is ahead
+}
+
+func (w *world) newMachine(name, dir string) *machine {
+	w.must("make a store directory", os.Mkdir(dir, 0o700))
+	w.net.Host(name)
+	d := &disk{dir: dir, mem: simfs.New(w.Uint64()), bolt: simbolt.New(dir, w.Uint64())}
+	d.mem.TearSectors(0.1)
+	return &machine{w: w, name: name, disk: d}
+}
+
+// suffers logs a fault if the machine is up.
+func (m *machine) suffers(fault string) bool {
+	if m.proc != nil {
+		m.w.logf("FAULT %s: %s", m.name, fault)
+	}
+	return m.proc != nil
+}
+
+// heal starts the machine, or ends its faults.
+func (m *machine) heal() {
+	if m.proc == nil {
+		m.w.logf("START %s", m.name)
+		m.proc = m.newProcess()
+		m.w.must("start "+m.name, m.proc.start())
+	}
+	m.proc.host.Resume()
+	m.proc.slowness.Store(0)
+	m.disk.makeRoom()
+}
+
+func (m *machine) powerCut() {
+	if m.suffers("power cut") {
+		m.down(true)
+	}
+}
+
+func (m *machine) kill() {
+	if m.suffers("kill") {
+		m.down(false)
+	}
+}
+
+// stop hands over and closes the node. Then the power goes.
+func (m *machine) stop() {
+	if m.suffers("clean stop") {
+		m.proc.slowness.Store(0)
+		m.proc.leave()
+		m.proc.close()
+		m.down(true)
+	}
+}
+
+func (m *machine) down(power bool) {
+	m.proc.end(power)
+	m.proc.close()
+	next, err := m.disk.reboot()
+	m.proc, m.disk = nil, next
+	m.w.must("restore the disk of "+m.name, err)
+}
+
+// cutWhenIdle turns the machine off after its logs have noted their ends. Damage to them cannot look
+// like a torn write then.
+func (m *machine) cutWhenIdle() {
+	m.heal()
+	if m.w.IntN(3) == 0 {
+		m.stop()
+		return
+	}
+	m.suffers("isolated")
+	m.proc.host.Pause()
+	time.Sleep(3500 * time.Millisecond)
+	m.powerCut()
+}
+
+func (m *machine) damage(files []string, harm func([]byte, int) []byte) {
+	for _, name := range files {
+		m.w.logf("FAULT %s: damage to %s", m.name, m.disk.rel(name))
+		m.w.must("damage a file", m.disk.damage(name, harm))
+	}
+}
+
+func (m *machine) pause() {
+	if m.suffers("pause") {
+		m.proc.host.Pause()
+		m.proc.slowness.Store(int64(time.Hour))
+	}
+}
+
+func (m *machine) slowDown(d time.Duration) {
+	if m.suffers("syncs take " + d.String()) {
+		m.proc.slowness.Store(int64(d))
+	}
+}
+
+func (m *machine) fill() {
+	if m.suffers("full disk") {
+		m.disk.fill()
+	}
+}
+
+// fail lets one write or sync fail. The process has to end by itself then.
+func (m *machine) fail() {
+	if !m.suffers("I/O error") {
+		return
+	}
+	m.proc.failing.Store(true)
+	if w := m.w; w.IntN(3) == 0 {
+		m.disk.bolt.FailUpdate(1+w.IntN(4), simbolt.Fault(w.IntN(2)), syscall.EIO)
+	} else {
+		m.disk.mem.Inject(simfs.Fault{Op: simfs.OpAny, After: w.IntN(100), Err: syscall.EIO})
+	}
+	time.Sleep(2 * time.Second)
+	m.kill()
+}
+
+func (m *machine) setClock(ahead time.Duration) {
+	m.w.logf("FAULT %s: the clock is ahead by %v", m.name, ahead)
+	m.clock.Store(int64(ahead))
+}

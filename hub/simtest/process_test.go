@@ -1,0 +1,301 @@
+package simtest
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/hub/cluster"
+	"petiole/hub/group"
+	"petiole/hub/mesh"
+	"petiole/hub/node"
+	"petiole/internal/broker"
+	"petiole/internal/jetstream"
+	"petiole/internal/simnet"
+	"petiole/storage/vfs/simfs"
+)
+
+const (
+	clientPort = ":4222"
+	meshPort   = ":6222"
+
+	snapshotLine = "installed a snapshot" // in the log of a node
+	metaState    = "cluster/state"        // the prefix of the meta group's files
+)
+
+// process is a node from its start to its end.
+type process struct {
+	w     *world
+	name  string
+	host  *simnet.Host
+	disk  *disk
+	clock *atomic.Int64
+
+	broker   *broker.Server
+	engine   *jetstream.Engine
+	node     *node.Node
+	listener net.Listener
+	closed   bool
+
+	dead      atomic.Bool  // nothing that it does counts any more
+	failing   atomic.Bool  // its disk returns an error, for which it may end
+	slowness  atomic.Int64 // what a sync takes beyond the usual
+	countdown atomic.Int64 // disk operations until trap is called
+	trap      atomic.Pointer[func()]
+}
+
+func (m *machine) newProcess() *process {
+	return &process{w: m.w, name: m.name, host: m.w.net.Host(m.name), disk: m.disk, clock: &m.clock}
+}
+
+func (p *process) start() (err error) {
+	w, log, interest := p.w, p.logger(), mesh.NewInterest()
+	p.disk.mem.SetHook(p.hook)
+	p.broker, err = broker.New(broker.Options{
+		ServerName: p.name, Cluster: "sim", NoListen: true, Interest: interest.Change, Log: slog.New(slog.DiscardHandler),
+		AfterRead: func() { p.engine.AfterRead() },
+	})
+	if err != nil {
+		return err
+	}
+	p.engine, err = jetstream.Open(jetstream.Options{
+		Account: p.broker.Account(), ServerName: p.broker.Name, Dir: p.disk.dir, FS: p.disk, Log: log, OnFail: p.onFail,
+		SegmentSize: 32 << 10, WALBudget: 128 << 10, TableBudget: 64 << 10 << w.IntN(4), SweepSlice: 8,
+		Now: func() time.Time { return time.Now().Add(time.Duration(p.clock.Load())) },
+	})
+	if err != nil {
+		return err
+	}
+	var routes []mesh.Route
+	for _, m := range w.machines {
+		routes = append(routes, mesh.Route{Addr: m.name + meshPort})
+	}
+	p.node, err = node.New(node.Options{
+		Broker: p.broker, Engine: p.engine, Log: log,
+		Mesh: mesh.Options{Interest: interest, Cluster: "sim", Network: p.host, Listen: meshPort, Routes: routes},
+		Cluster: cluster.Options{
+			FS: p.disk, Dir: filepath.Join(p.disk.dir, "cluster"), Nodes: names(w.machines), OnFail: p.onFail,
+			Host: group.Options{Budget: 256 << 10 << (w.seed % 3), SegmentSize: 64 << 10},
+		},
+	})
+	if err != nil {
+		return err
+	}
+	if p.listener, err = p.host.Listen(clientPort); err != nil {
+		return err
+	}
+	go p.serveClients()
+	return p.node.Start()
+}
+
+func (p *process) onFail(err error) {
+	if p.failing.Load() {
+		p.w.logf("%s ends: %v", p.name, err)
+		p.end(false)
+	} else if !p.dead.Load() {
+		p.w.violate("node %s has failed: %v", p.name, err)
+	}
+}
+
+func (p *process) logger() *slog.Logger {
+	return slog.New(slog.NewTextHandler(p, &slog.HandlerOptions{Level: slog.LevelDebug, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == slog.TimeKey {
+			return slog.Attr{}
+		}
+		return a
+	}}))
+}
+
+// Write takes a line of the node's log.
+func (p *process) Write(line []byte) (int, error) {
+	has := func(text string) bool { return bytes.Contains(line, []byte(text)) }
+	if !p.dead.Load() && (!has(`DEBUG msg="raft: `) || has("became leader") || has("switched to")) {
+		p.w.logf("%s %s", p.name, strings.ReplaceAll(strings.TrimSpace(string(line)), p.disk.dir, ""))
+	}
+	if has("please report") && !p.dead.Load() {
+		p.w.violate("node %s asks for a bug report", p.name)
+	}
+	return len(line), nil
+}
+
+// serveClients connects simulated connections to the broker.
+func (p *process) serveClients() {
+	splice := func(to, from net.Conn) {
+		io.CopyBuffer(to, from, make([]byte, 4096))
+		to.Close()
+		from.Close()
+	}
+	for {
+		outer, err := p.listener.Accept()
+		if err != nil {
+			return
+		}
+		inner, err := p.broker.InProcessConn()
+		if err != nil {
+			outer.Close()
+			continue
+		}
+		go splice(inner, outer)
+		go splice(outer, inner)
+	}
+}
+
+// hook runs before each change of the logs' disk.
+func (p *process) hook(op simfs.Op, name string) error {
+	if p.countdown.Add(-1) == 0 {
+		(*p.trap.Load())()
+	}
+	if op == simfs.OpSync && strings.HasPrefix(p.disk.rel(name), "cluster/log/") {
+		began := time.Now()
+		time.Sleep(rand.N(2 * time.Millisecond))
+		for time.Since(began) < time.Duration(p.slowness.Load()) && !p.dead.Load() {
+			time.Sleep(rand.N(20 * time.Millisecond))
+		}
+	}
+	return nil
+}
+
+// interrupt calls cut within the nth commit of a database or change of the logs' disk, or after two seconds.
+func (p *process) interrupt(database bool, n int, cut func()) {
+	done := make(chan struct{})
+	trap := sync.OnceFunc(func() {
+		cut()
+		close(done)
+	})
+	if p.trap.Store(&trap); database {
+		p.disk.bolt.CutAtUpdate(n, trap)
+	} else {
+		p.countdown.Store(int64(n))
+	}
+	select {
+	case <-done:
+	case <-time.After(2 * time.Second):
+		trap()
+	}
+}
+
+// end takes the network first, so that nobody hears of what the disk no longer takes.
+func (p *process) end(power bool) {
+	if p.dead.Store(true); power {
+		p.host.PowerOff()
+	} else {
+		p.host.Kill()
+	}
+	p.disk.end(power)
+}
+
+func (p *process) leave() {
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+	defer cancel()
+	p.node.Leave(ctx)
+}
+
+// close ends the goroutines of the process, whether it is dead or not.
+func (p *process) close() {
+	if p.closed {
+		return
+	}
+	p.closed = true
+	defer time.AfterFunc(patience, func() { p.w.hang("closing node " + p.name) }).Stop()
+	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
+	defer cancel()
+	if p.listener != nil {
+		p.listener.Close()
+	}
+	if p.broker != nil {
+		p.broker.Shutdown(ctx)
+	}
+	if p.node != nil {
+		p.node.Close()
+	}
+	if p.engine != nil {
+		p.engine.Close()
+	}
+}
+
+// leads reports whether the machine takes itself for the stream's leader.
+func (m *machine) leads(stream string) bool {
+	if m.proc == nil {
+		return false
+	}
+	leader, _ := m.proc.node.Cluster.Leader(broker.GlobalAccount, stream)
+	return leader == m.name
+}
+
+// operate has a node do what an operator asks for.
+func (m *machine) operate() {
+	what, stream := []string{"meta step-down", "drain", "rebalance", "remove peer"}[m.w.IntN(4)], m.w.streams()[m.w.IntN(len(m.w.streams()))]
+	if !m.suffers(what) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), m.w.upTo(time.Second))
+	defer cancel()
+	switch n := m.proc.node.Cluster; what {
+	case "meta step-down":
+		n.MetaStepDown(ctx, nil)
+	case "rebalance":
+		n.Rebalance(ctx)
+	case "drain":
+		n.Drain(ctx, m.name, true)
+	default:
+		if len(m.w.machines) > 3 && stream != "LOG" && stream != "SCALED" { // another node can take its place
+			n.RemovePeer(ctx, broker.GlobalAccount, stream, m.name)
+		}
+	}
+}
+
+// describe logs the node's view of the cluster.
+func (m *machine) describe() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	status := m.proc.node.Cluster.Status(ctx)
+	m.w.logf("STATUS %s: %v %v", m.name, status.Members, status.Troubles)
+	for _, g := range append(status.Streams, status.Meta) {
+		m.w.logf("STATUS %s: %v", m.name, g)
+	}
+	for s := range m.proc.node.Cluster.State().All() {
+		m.w.logf("ENTRY %s: %s group %d, replicas %+v, settled %t", m.name, s.Config.Name, s.Group, s.Replicas, s.Settled)
+	}
+	host := m.proc.node.Cluster.Host()
+	for _, k := range host.Replicas() {
+		if g := host.Group(k.Group); g != nil {
+			m.w.logf("GROUP %s: %d %+v", m.name, k.Group, g.Status())
+		}
+	}
+}
+
+// compare checks that a stream, or with no name the meta group, has so many equal replicas.
+func (w *world) compare(stream string, replicas int) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	account := broker.GlobalAccount
+	if stream == "" {
+		account = ""
+	}
+	for _, m := range w.machines {
+		if err := m.proc.node.Cluster.Health(); err != nil {
+			return fmt.Errorf("health of %s: %w", m.name, err)
+		}
+	}
+	all, err := w.shuffled()[0].proc.node.Cluster.Digests(ctx, account, stream)
+	if err != nil || max(len(all), 1) != replicas { // an unreplicated stream has no digest
+		return fmt.Errorf("%d digests of %d: %v", len(all), replicas, err)
+	}
+	for _, d := range all {
+		if first := all[0]; d.Sum != first.Sum && d.Index == first.Index {
+			w.violate("the replicas of %q on %s and %s differ at index %d", stream, first.Node, d.Node, d.Index)
+		} else if d.Sum != first.Sum {
+			return fmt.Errorf("%s is at index %d, %s at %d", first.Node, first.Index, d.Node, d.Index)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,171 @@
+package simtest
+
+import (
+	"flag"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+var (
+	flagSeeds  = flag.Uint64("seeds", 0, "how many seeds each test simulates (default: a few)")
+	flagFirst  = flag.Uint64("first", 0, "the first seed")
+	flagTries  = flag.Int("tries", 1, "how often to simulate each seed")
+	flagFor    = flag.Duration("for", 0, "begin no further run after this real time")
+	flagFaults = flag.String("faults", "", "the kinds of faults in TestSeeds, separated by commas (default: all)")
+	flagLogs   = flag.String("logs", "", "keep the logs of failed runs in this directory, and go on after them")
+	flagStuck  = flag.Duration("stuck", 5*time.Minute, "the real time after which a run counts as deadlocked")
+)
+
+// eachSeed runs the seeds that the flags select, and logs the sum.
+func eachSeed(t *testing.T, few uint64, run func(seed uint64) counts) {
+	if *flagSeeds > 0 {
+		few = *flagSeeds
+	} else if testing.Short() {
+		few = 1
+	}
+	var sum counts
+	began, tries := time.Now(), uint64(*flagTries)
+	for i := range few * tries {
+		sum.add(run(*flagFirst + i/tries))
+		if t.Failed() && *flagLogs == "" || *flagFor > 0 && time.Since(began) > *flagFor {
+			break
+		}
+	}
+	t.Log(sum)
+}
+
+func isDamage(kind string) bool { return slices.Contains(damageFaults, kind) }
+
+// faultsOf returns the kinds of faults for a seed. By default even seeds do no damage, so that they
+// can scale a stream down to one replica.
+func faultsOf(t *testing.T, seed uint64) []string {
+	all := slices.Sorted(maps.Keys(faults))
+	if *flagFaults == "" {
+		return slices.DeleteFunc(all, func(kind string) bool { return seed%2 == 0 && isDamage(kind) })
+	}
+	kinds := strings.Split(strings.ReplaceAll(*flagFaults, "damage", strings.Join(damageFaults, ",")), ",")
+	for _, kind := range kinds {
+		if faults[kind] == nil {
+			t.Fatalf("-faults: %q is neither damage nor one of %v", kind, all)
+		}
+	}
+	return kinds
+}
+
+func TestSeeds(t *testing.T) {
+	eachSeed(t, 3, func(seed uint64) counts {
+		kinds := faultsOf(t, seed)
+		p := plan{seed: seed, nodes: []int{3, 3, 5, 3, 3}[seed%5], fewestReplicas: 1}
+		if slices.ContainsFunc(kinds, isDamage) {
+			p.fewestReplicas = 3
+		}
+		return simulate(t, p, func(w *world) {
+			for range 2 {
+				w.life(func() { w.trouble(kinds) })
+			}
+		})
+	})
+}
+
+// scenario runs one life on three nodes. The roles are those in the stream LOG.
+func scenario(t *testing.T, trouble func(w *world, leader, second, third *machine)) {
+	eachSeed(t, 1, func(seed uint64) counts {
+		return simulate(t, plan{seed: seed, nodes: 3, fewestReplicas: 3}, func(w *world) {
+			w.life(func() {
+				m := w.byRole("LOG")
+				w.faults++
+				trouble(w, m[0], m[1], m[2])
+			})
+		})
+	})
+}
+
+// progress returns right after the stream LOG has acknowledged new messages.
+func (w *world) progress() {
+	log := w.ledgers[0]
+	for began, last := time.Now(), log.last(); log.last() < last+20; time.Sleep(time.Millisecond) {
+		if time.Since(began) > patience {
+			w.violate("a healthy majority takes no messages")
+		}
+		w.stopIfViolated()
+	}
+}
+
+// All nodes lose power right after an acknowledgement, while their syncs are slow. The followers
+// come back first, and must have every acknowledged message without the leader.
+func TestCoordinatedPowerFailure(t *testing.T) {
+	scenario(t, func(w *world, _, _, _ *machine) {
+		for range 3 {
+			for _, m := range w.machines {
+				m.slowDown(40 * time.Millisecond)
+			}
+			w.progress()
+			all := w.byRole("LOG")
+			for _, m := range all {
+				m.proc.end(true)
+			}
+			for _, m := range all {
+				m.powerCut()
+			}
+			all[1].heal()
+			all[2].heal()
+			w.progress()
+			w.heal()
+		}
+	})
+}
+
+// Two nodes acknowledge while the third is paused. Then the follower's operating system crashes and
+// the leader pauses. Only the crashed node's disk can tell the new majority of those messages.
+func TestCrashWithPausesElsewhere(t *testing.T) {
+	scenario(t, func(w *world, leader, crashed, behind *machine) {
+		behind.pause()
+		crashed.slowDown(40 * time.Millisecond)
+		w.progress()
+		leader.pause()
+		w.net.Reset(leader.name, behind.name)
+		crashed.powerCut()
+		crashed.heal()
+		behind.heal()
+		w.progress()
+	})
+}
+
+// A node's saved states, of the streams and of the meta group, are damaged. Its log is newer than
+// that of the only other running node, so it would win every election. It must not make its losses
+// the cluster's state.
+func TestDamagedSnapshotsDoNotLead(t *testing.T) {
+	scenario(t, func(w *world, leader, damaged, behind *machine) {
+		damaged.stop() // saves all states
+		damaged.heal()
+		behind.kill()
+		w.progress()
+		leader.powerCut()
+		damaged.cutWhenIdle()
+		states := slices.Concat(damaged.disk.files("streams/"), damaged.disk.files(metaState))
+		damaged.damage(states, []func([]byte, int) []byte{w.truncate, w.flip, w.lose}[w.seed%3])
+		damaged.heal()
+		behind.heal()
+		time.Sleep(8 * time.Second)
+	})
+}
+
+// Two nodes acknowledge while the third is down. Then the leader fails, and the other's log is
+// damaged. Its vote would elect the node that lacks those messages.
+func TestDamagedLogDoesNotVote(t *testing.T) {
+	scenario(t, func(w *world, leader, damaged, behind *machine) {
+		behind.kill()
+		w.progress()
+		leader.powerCut()
+		damaged.cutWhenIdle()
+		segments := slices.DeleteFunc(damaged.disk.files("cluster/log/"), func(name string) bool { return !strings.HasSuffix(name, ".wal") })
+		newest := segments[max(0, len(segments)-1-w.IntN(3)):]
+		damaged.damage(newest, []func([]byte, int) []byte{w.lose, w.truncate, w.flip}[w.seed%3])
+		damaged.heal()
+		behind.heal()
+		time.Sleep(8 * time.Second)
+	})
+}

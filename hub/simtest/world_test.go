@@ -1,0 +1,239 @@
+package simtest
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"runtime"
+	"runtime/debug"
+	"runtime/pprof"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"petiole/internal/simnet"
+)
+
+// patience is the simulated time that a healed cluster gets for anything.
+const patience = time.Minute
+
+// plan describes a run.
+type plan struct {
+	seed           uint64
+	nodes          int
+	fewestReplicas int // of the scaled stream; 3 where disks are damaged
+}
+
+// world is one run. Its random numbers and its machines' states belong to the script's goroutine.
+type world struct {
+	plan
+	*rand.Rand
+	t        *testing.T
+	net      *simnet.Network
+	machines []*machine
+	damaged  *machine // in this life
+
+	jobs      []job
+	ledgers   []*ledger
+	keys      keys
+	temporary map[string]bool // whether a stream exists; no entry: unknown
+	busy      atomic.Bool     // the traffic runs
+	ticks     atomic.Int64
+
+	faults  int
+	audited counts
+
+	mu        sync.Mutex
+	log       []string
+	violation string // the first
+}
+
+// counts says what runs have done. Acknowledged messages are found, or removed by requests and limits.
+type counts struct {
+	runs, faults, snapshots       int
+	acked, found, removed, keyOps int
+	simulated                     time.Duration
+}
+
+func (c *counts) add(o counts) {
+	*c = counts{
+		c.runs + o.runs, c.faults + o.faults, c.snapshots + o.snapshots,
+		c.acked + o.acked, c.found + o.found, c.removed + o.removed, c.keyOps + o.keyOps, c.simulated + o.simulated,
+	}
+}
+
+func (c counts) String() string {
+	return fmt.Sprintf("%d runs, %v simulated, %d faults, %d snapshots; %d messages acknowledged, %d found, %d removed by requests and limits; %d key operations",
+		c.runs, c.simulated.Round(time.Second), c.faults, c.snapshots, c.acked, c.found, c.removed, c.keyOps)
+}
+
+// simulate starts a cluster with its streams, and runs script.
+func simulate(t *testing.T, p plan, script func(*world)) (sum counts) {
+	dir, err := os.MkdirTemp("/dev/shm", "petiole-sim-") // bbolt's syncs cost nothing there
+	if err != nil {
+		dir = t.TempDir()
+	}
+	defer os.RemoveAll(dir)
+	w := &world{plan: p, Rand: rand.New(rand.NewPCG(p.seed, 1)), t: t, temporary: map[string]bool{}}
+	w.keys.w = w
+	// synctest does not see a deadlock of mutexes. This timer runs in real time.
+	defer time.AfterFunc(*flagStuck, func() { w.hang("the run") }).Stop()
+	synctest.Test(t, func(*testing.T) {
+		began := time.Now()
+		w.net = simnet.New()
+		w.net.SetDelay(100 * time.Microsecond << w.IntN(6))
+		var wg sync.WaitGroup
+		wg.Go(func() { // a violation ends this goroutine
+			for _, name := range []string{"a", "b", "c", "d", "e"}[:p.nodes] {
+				w.machines = append(w.machines, w.newMachine(name, filepath.Join(dir, name)))
+			}
+			w.heal()
+			w.disturbFounding()
+			w.createStreams()
+			script(w)
+		})
+		wg.Wait()
+		sum = w.audited
+		sum.runs, sum.faults, sum.snapshots, sum.simulated = 1, w.faults, w.logged(snapshotLine), time.Since(began)
+		w.close()
+	})
+	if report := w.report(); report != "" {
+		t.Error(report)
+	}
+	return sum
+}
+
+func (w *world) close() {
+	for _, m := range w.machines {
+		m.disk.bolt.Close()
+		if m.proc != nil {
+			m.proc.dead.Store(true)
+			m.proc.host.Kill()
+		}
+	}
+	for _, m := range w.machines {
+		if m.proc != nil {
+			m.proc.close()
+		}
+	}
+}
+
+// life runs traffic beside trouble, heals the cluster and checks it.
+func (w *world) life(trouble func()) {
+	w.logf("A LIFE BEGINS")
+	w.damaged = nil
+	stop := w.startTraffic()
+	defer stop()
+	time.Sleep(time.Second + w.upTo(2*time.Second))
+	trouble()
+	w.heal()
+	time.Sleep(w.upTo(3 * time.Second))
+	stop()
+	w.check()
+	w.stopIfViolated()
+}
+
+// await repeats try until it succeeds.
+func (w *world) await(what string, try func(*client) error) {
+	c := w.newClient()
+	defer c.close()
+	for began := time.Now(); ; time.Sleep(50*time.Millisecond + time.Since(began)/20) {
+		w.stopIfViolated()
+		err := try(c)
+		if err == nil {
+			if took := time.Since(began); took > time.Second {
+				w.logf("waited %v for %s", took, what)
+			}
+			return
+		}
+		if time.Since(began) > patience {
+			for _, m := range w.machines {
+				m.describe()
+			}
+			if *flagLogs != "" {
+				var stacks strings.Builder
+				pprof.Lookup("goroutine").WriteTo(&stacks, 1)
+				w.logf("%s", &stacks)
+			}
+			w.violate("waited %v for %s: %v", patience, what, err)
+		}
+	}
+}
+
+// tick returns a number above all before. It orders events of the same simulated instant.
+func (w *world) tick() int64 { return w.ticks.Add(1) }
+
+func (w *world) logf(format string, args ...any) {
+	line := time.Now().Format("04:05.0000 ") + fmt.Sprintf(format, args...)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.violation == "" {
+		w.log = append(w.log, line)
+	}
+}
+
+// logged counts the lines of the log that contain text.
+func (w *world) logged(text string) (n int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, line := range w.log {
+		if strings.Contains(line, text) {
+			n++
+		}
+	}
+	return n
+}
+
+// violate fails the run, and ends its log. Any goroutine may call it.
+func (w *world) violate(format string, args ...any) {
+	w.logf("VIOLATION "+format, args...)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.violation == "" {
+		w.violation = fmt.Sprintf(format, args...)
+	}
+}
+
+func (w *world) stopIfViolated() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.violation != "" {
+		runtime.Goexit()
+	}
+}
+
+// must ends the script after an error.
+func (w *world) must(what string, err error) {
+	if err != nil {
+		w.violate("%s: %v", what, err)
+		runtime.Goexit()
+	}
+}
+
+// hang ends the program with the stacks of all goroutines.
+func (w *world) hang(what string) {
+	w.violate("%s does not end", what)
+	debug.SetTraceback("all")
+	panic(w.report())
+}
+
+// report describes the violation, if there is one.
+func (w *world) report() string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.violation == "" {
+		return ""
+	}
+	details := strings.Join(w.log[max(0, len(w.log)-150):], "\n")
+	if *flagLogs != "" {
+		name := filepath.Join(*flagLogs, fmt.Sprintf("%s-%d.log", w.t.Name(), w.seed))
+		if os.WriteFile(name, []byte(strings.Join(w.log, "\n")+"\n"), 0o600) == nil {
+			details = name
+		}
+	}
+	return fmt.Sprintf("seed %d: %s\n%s", w.seed, w.violation, details)
+}

@@ -1,0 +1,54 @@
+package simbolt
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"petiole/storage/internal/boltfile"
+)
+
+// Synced says that a directory was synced past the seam. Subdirectories that were removed from it
+// stay removed. It must not run between a rename and its call of Moved.
+func (d *Disk) Synced(dir string) {
+	tap{}.Done(boltfile.OpSyncDir, dir, "")
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.off {
+		return
+	}
+	const separator = string(filepath.Separator)
+	for _, name := range slices.Concat(sorted(d.names), sorted(d.kept)) {
+		rest, below := strings.CutPrefix(name, dir+separator)
+		if sub, _, nested := strings.Cut(rest, separator); below && nested {
+			if _, err := os.Stat(filepath.Join(dir, sub)); err != nil {
+				delete(d.names, name)
+				delete(d.kept, name)
+				delete(d.ops, filepath.Dir(name))
+			}
+		}
+	}
+}
+
+// Damaged says that a test has changed or removed a file after PowerCut. The medium holds that from now on.
+func (d *Disk) Damaged(name string) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	f := d.names[name]
+	if f == nil {
+		return nil
+	}
+	im, err := d.capture(name, f.cur, false)
+	if errors.Is(err, fs.ErrNotExist) {
+		delete(d.names, name)
+		delete(d.kept, name)
+		return nil
+	}
+	if err == nil {
+		f.cur, f.durable = im, im
+	}
+	return err
+}
