@@ -75,7 +75,7 @@ func (s *session) outwait() *dialed {
 	tick := time.NewTicker(step)
 	defer tick.Stop()
 	stats, ticks := s.d.conn.ConnectionStats(), 0
-	roundTrip := int((stats.SmoothedRTT + 4*stats.MeanDeviation) / step)
+	roundTrip, jitter := int(stats.SmoothedRTT/step), int(4*stats.MeanDeviation/step)
 	// silent waits n ticks, or until done. It reports whether the node has sent nothing.
 	silent := func(n int, done func() bool) bool {
 		for ; n > 0 && (done == nil || !done()); n-- {
@@ -91,13 +91,13 @@ func (s *session) outwait() *dialed {
 		return true
 	}
 	due := func() bool { return s.asked.Load() > stats.PacketsReceived }
-	if !silent(pingTicks+roundTrip, due) || !due() && !s.waits() {
+	if !silent(pingTicks, due) || !due() && !s.waits() {
 		return nil
 	}
 	if !due() {
 		s.ping()
 	}
-	if !silent(s.e.alarms.patience()+2*roundTrip, nil) {
+	if !silent(s.e.alarms.patience()+roundTrip+jitter, nil) {
 		return nil
 	}
 	found, stop := s.e.dialOthers(s.ctx, s.d.t, spreadTicks*step)
