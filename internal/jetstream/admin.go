@@ -264,13 +264,13 @@ func (a *admin) reconfigure(s *Stream, change func(*api.StreamConfig)) error {
 func (a *admin) awaitRemovals(s *Stream, res *proposal.Result) (removed uint64, err error) {
 	removed = res.Removed
 	if len(res.Removals) < len(res.Begun) {
-		return removed, a.interruption(s)
+		return removed, a.unfinished(s)
 	}
 	for _, ch := range res.Removals {
 		select {
 		case n, ok := <-ch:
 			if !ok {
-				return removed, a.interruption(s)
+				return removed, a.unfinished(s)
 			}
 			removed += n
 		case <-a.life.Broken():
@@ -278,6 +278,15 @@ func (a *admin) awaitRemovals(s *Stream, res *proposal.Result) (removed uint64, 
 		}
 	}
 	return removed, nil
+}
+
+// unfinished is the error for a removal that outlasts its service. In a cluster the next leader
+// finishes it, so it must not be repeated.
+func (a *admin) unfinished(s *Stream) error {
+	if s.Replicated() || a.cluster() != nil {
+		return ErrUnknown
+	}
+	return a.interruption(s)
 }
 
 // interruption returns why a stream's service ended before a removal did.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/storage/replication"
 )
@@ -216,5 +217,54 @@ func TestReplicatedErasure(t *testing.T) {
 				t.Errorf("replica %d has the text in %v; its log is erased through %d of %d", i, files, p.erased.Load(), p.r.Saved())
 			}
 		}
+	})
+}
+
+func TestReplicatedHandOverTellsClients(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{})
+		a, b, _ := g.found()
+		ordered := must(a.nc.SubscribeSync("ordered"))
+		must(nextMsg(a.send(apiPrefix+"CONSUMER.CREATE.S.O", `{"stream_name":"S","config":{"name":"O","deliver_subject":"ordered",
+			"ack_policy":"none","mem_storage":true,"flow_control":true,"idle_heartbeat":5000000000}}`), patience))
+		a.addConsumer(jetstream.ConsumerConfig{Durable: "C"})
+		svc := a.r.Stream().serving()
+		must(a.srv.Account().Handle("racing", func(m *broker.Msg) {
+			svc.Delivery.Pull("C", m) // served after this handler
+			a.r.Follow()
+			if svc.Delivery.Pull("C", m) {
+				t.Error("the resigned service takes a pull request")
+			}
+		}))
+		if m := must(nextMsg(a.send("racing", ""), patience)); m.Header.Get("Description") != "Leadership Change" {
+			t.Errorf("the pull request got %v", m.Header)
+		}
+		if m := must(nextMsg(ordered, time.Second)); m.Header.Get("Nats-Last-Consumer") != "1" {
+			t.Errorf("the ordered consumer got %v", m.Header)
+		}
+		g.elect(b)
+		g.expectEqual(0)
+	})
+}
+
+// A purge that has begun is never reported as not taken, and the next leader finishes it.
+func TestReplicatedPurgeOutlastsTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{})
+		a, b, _ := g.found()
+		for range 3 * DefaultSweepSlice {
+			a.check(a.nc.Publish("s.a", nil))
+		}
+		g.isolateLeader()
+		answer := a.send(apiPrefix+"STREAM.PURGE.S", `{"filter":"s.a","keep":1}`)
+		synctest.Wait()
+		a.r.Follow()
+		g.cut = false
+		g.commit()
+		if m, err := nextMsg(answer, time.Minute); err == nil {
+			t.Errorf("the purge got %s", m.Data)
+		}
+		g.elect(b)
+		g.expectEqual(1)
 	})
 }

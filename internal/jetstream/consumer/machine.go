@@ -453,8 +453,16 @@ func (m *Machine) Deleted() {
 // of their requests.
 func (m *Machine) Leave() { m.dismiss("409 Server Shutdown") }
 
-// HandOver tells waiting clients to ask the next leader.
-func (m *Machine) HandOver() { m.dismiss("409 Leadership Change") }
+// HandOver tells waiting clients to ask the next leader. The machine must not be used afterwards.
+func (m *Machine) HandOver() {
+	m.dismiss("409 Leadership Change")
+	// An ordered push consumer ends here. A gap makes its client create another at once, instead
+	// of after two missed heartbeats.
+	if c := m.cfg; m.active && !m.durable && c.MemoryStorage && c.FlowControl && c.AckPolicy == api.AckNone {
+		m.dseq++
+		m.heartbeat(c.DeliverSubject)
+	}
+}
 
 func (m *Machine) dismiss(status string) {
 	for _, r := range m.wait.all() {

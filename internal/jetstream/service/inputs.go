@@ -10,17 +10,41 @@ import (
 	"petiole/internal/jetstream/consumer"
 )
 
-// Pull takes a pull request. It reports whether the consumer exists.
+// Pull takes a pull request. It reports whether the consumer is served here.
 func (d *Delivery) Pull(name string, m *broker.Msg) bool {
-	c := d.consumer(name)
+	d.r.Lock()
+	c := d.served(name)
+	d.r.Unlock()
 	if c == nil || len(m.Reply) == 0 {
 		return c != nil
 	}
 	reply, data := m.Reply, m.Data
 	m.Later(func() { // the client may be about to unsubscribe
-		d.withConsumer(c, func(now time.Time) { c.m.Next(now, string(reply), data) })
+		d.r.Lock()
+		defer d.r.Unlock()
+		if !d.redirect(string(reply)) && !c.deleted {
+			d.input(c, func(now time.Time) { c.m.Next(now, string(reply), data) })
+		}
 	})
 	return true
+}
+
+// served returns a consumer, or nil once the service has resigned. The caller holds the lock.
+func (d *Delivery) served(name string) *liveConsumer {
+	if d.resigned() {
+		return nil
+	}
+	return d.consumers[name]
+}
+
+// redirect sends a pull request to the next leader if the service has resigned since it came, and
+// reports that. The caller holds the lock.
+func (d *Delivery) redirect(reply string) bool {
+	if d.resigned() && reply != "" {
+		d.pub.Publish(reply, "", []byte("NATS/1.0 409 Leadership Change\r\n\r\n"), nil)
+		d.pub.Flush()
+	}
+	return d.resigned()
 }
 
 // Ack takes an acknowledgement. It reports whether it is meant for this consumer.
@@ -31,7 +55,9 @@ func (d *Delivery) Ack(name string, ref consumer.AckRef, m *broker.Msg) bool {
 		m.Later(func() {
 			d.r.Lock()
 			defer d.r.Unlock()
-			d.ack(c, ref, data, reply)
+			if !d.redirect(reply) {
+				d.ack(c, ref, data, reply)
+			}
 		})
 	}
 	if d.r.Replicated && d.acks.Add(1)%64 == 0 && d.env.Order.Backlog() > ackBacklog {
@@ -48,7 +74,7 @@ const ackBacklog = 16 << 10
 func (d *Delivery) tryAck(name string, ref consumer.AckRef, m *broker.Msg, reply string) (c *liveConsumer, later bool) {
 	d.r.Lock()
 	defer d.r.Unlock()
-	c = d.consumers[name]
+	c = d.served(name)
 	if c == nil || c.m.Config().AckPolicy == api.AckNone || d.ambiguous(m) && !d.matches(c, ref) {
 		return nil, false
 	}

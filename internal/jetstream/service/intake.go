@@ -215,7 +215,7 @@ func (in *Intake) storeInMemory(reply []byte, parts ...[]byte) (stream.Result, b
 	in.r.Lock()
 	defer in.r.Unlock()
 	if in.closed {
-		if errors.Is(in.refusal, api.ErrClusterNotAvail) { // it continues as a replica
+		if in.resigned() { // it continues as a replica
 			in.refuse(reply, in.refusal)
 		}
 		return stream.Result{}, false

@@ -31,6 +31,9 @@ type term struct {
 	timerAt     time.Time // zero: not armed
 }
 
+// resigned reports whether the service was closed for a successor. The caller holds the lock.
+func (t *term) resigned() bool { return t.refusal == api.ErrClusterNotAvail }
+
 // arm makes the timer fire no later than at, a [clock.Clock.Moment]. The caller holds the lock.
 func (t *term) arm(at time.Time) {
 	if at.IsZero() || t.closed || !t.timerAt.IsZero() && !at.Before(t.timerAt) {
