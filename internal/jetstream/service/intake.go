@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
@@ -41,11 +42,15 @@ func newIntake(t *term, ages *ages) *Intake {
 // subscribe replaces the subscriptions with the configured subjects in one step, so that no
 // publisher finds neither. The caller holds the lock.
 func (in *Intake) subscribe() (err error) {
-	if in.subs, err = in.acc.Reclaim(in.subs, in.r.Machine.Config().Subjects, in.r.ID.Name, in.env.Term, in.onPublish); err != nil {
+	if in.subs, err = in.acc.Reclaim(in.subs, in.r.Machine.Config().Subjects, in.r.ID.Name, rank(in.r.Created, in.env.Term), in.onPublish); err != nil {
 		return fmt.Errorf("stream %q: %w", in.r.ID.Name, err)
 	}
 	return nil
 }
+
+// rank orders the claims of one name in a cluster: the later stream wins, then the later term. So
+// a node that has not heard of a deletion yet takes no messages from the stream's successor.
+func rank(created time.Time, term uint64) uint64 { return uint64(created.Unix())<<32 + term }
 
 func (in *Intake) close() {
 	in.atomic.Close()

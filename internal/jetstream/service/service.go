@@ -39,7 +39,7 @@ type Env struct {
 	Log   *slog.Logger
 	Life  *lifecycle.Group
 	Order ordering.Proposer
-	Term  uint64 // of all nodes that claim the subjects, the highest term gets the messages
+	Term  uint64 // 0 for a local stream
 	Clock *clock.Clock
 	Meta  *metadb.DB
 	Space *space.Space

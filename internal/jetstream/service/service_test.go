@@ -54,3 +54,10 @@ func TestResignLeavesNothing(t *testing.T) {
 		t.Errorf("a closed service answers %v", err)
 	}
 }
+
+func TestRank(t *testing.T) {
+	old, later := time.Unix(2e9, 0), time.Unix(2e9+1, 0)
+	if rank(later, 0) <= rank(old, 1<<31) || rank(old, 2) <= rank(old, 1) {
+		t.Fatal("an older stream or term wins the claim")
+	}
+}
