@@ -279,6 +279,11 @@ func TestDirectAndCall(t *testing.T) {
 		m, err := sub.NextMsgWithContext(second(t))
 		check(t, err)
 		equal(t, m.Subject+" "+m.Reply, "stored $JS.ACK.S.C.1")
+		check(t, nc.PublishRequest("$JS.API.PULL", "inbox", nil))
+		equal(t, b.acc.HasInterest(<-replies), true, "the next request")
+		check(t, sub.Unsubscribe())
+		rest()
+		equal(t, b.acc.HasInterest(reply), false, "a fresh one whose subscriber has left")
 
 		from, err := a.Call(t.Context(), "b", "create", []byte("NEW"))
 		check(t, err)

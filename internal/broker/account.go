@@ -186,7 +186,7 @@ func (a *Account) PublishBytes(subject, reply, hdr, data []byte) {
 // subject; for the answer to a request of another account, whether one there does.
 func (a *Account) HasInterest(subject string) bool {
 	if r, ok := a.srv.parseReply(bytesOf(subject)); ok {
-		return a.HasInterest(text(r.subject)) || a.srv.gatewayOf(r) != nil && a.srv.recent.has(subject)
+		return a.hearsReply(subject, r)
 	}
 	if to, reply, ours := a.follow(subject); ours {
 		return to != nil && to.HasInterest(reply)

@@ -133,6 +133,23 @@ func (r *recentReplies) has(reply string) bool {
 	return ok && time.Since(at) <= replyGrace
 }
 
+func (r *recentReplies) remove(reply string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.new, reply)
+	delete(r.old, reply)
+}
+
+// hearsReply is [Account.HasInterest] for a mapped reply subject. The grace ends once the interest
+// has been seen, so that nothing is delivered to a client that has left again.
+func (a *Account) hearsReply(mapped string, r mappedReply) bool {
+	if a.HasInterest(text(r.subject)) {
+		a.srv.recent.remove(mapped)
+		return true
+	}
+	return a.srv.gatewayOf(r) != nil && a.srv.recent.has(mapped)
+}
+
 // awaitReply is [Publisher.Await] for a mapped reply subject.
 func (p *Publisher) awaitReply(to []byte, r mappedReply, done <-chan struct{}) bool {
 	for p.acc.HasInterest(text(to)) {
