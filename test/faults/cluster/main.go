@@ -14,6 +14,7 @@
 //	failover   from the leader's SIGKILL to the next acknowledgement
 //	idle       the CPU time of many idle streams, and their elections after a kill
 //	backlog    an edge's backlog, drained while the leader is killed three times
+//	gateways   two clusters whose link is cut and healed; needs root, ip, ss and nsenter
 //
 // powercut and partition need root, mkfs.ext4 and loop devices; partition also ip and nsenter.
 package main
@@ -44,7 +45,7 @@ func main() { rig.Main("cluster", run) }
 func run(ctx context.Context, args []string) error {
 	var o options
 	c := rig.NewCommand("cluster")
-	c.Choice(&o.cases, "cases", []string{"kill", "powercut", "damage", "partition", "failover", "idle", "backlog"}, "which cases to run")
+	c.Choice(&o.cases, "cases", []string{"kill", "powercut", "damage", "partition", "failover", "idle", "backlog", "gateways"}, "which cases to run")
 	c.IntVar(&o.faults, "faults", 50, "faults in each case")
 	c.IntVar(&o.streams, "streams", 1000, "streams in the case idle")
 	c.IntVar(&o.rows, "rows", 1_000_000, "messages in the case backlog")
@@ -58,7 +59,7 @@ func run(ctx context.Context, args []string) error {
 	if min(o.faults, o.streams, o.rows) < 1 {
 		return fmt.Errorf("-faults, -streams and -rows must be at least 1")
 	}
-	c.NeedsHub, c.Mounts, c.Networks = true, slices.Contains(o.cases, "powercut"), slices.Contains(o.cases, "partition")
+	c.NeedsHub, c.Mounts, c.Networks = true, slices.Contains(o.cases, "powercut"), slices.Contains(o.cases, "partition") || slices.Contains(o.cases, "gateways")
 	c.Timeout = time.Duration(len(o.cases)*(20+o.faults)) * time.Minute
 	return c.Work(ctx, func(ctx context.Context, dir string, p rig.Programs) error {
 		fmt.Println("cluster: seed", *seed)
@@ -67,6 +68,8 @@ func run(ctx context.Context, args []string) error {
 			switch name {
 			case "failover":
 				return o.failover(ctx)
+			case "gateways":
+				return o.gateways(ctx)
 			case "idle":
 				return o.withCluster(name, p.Hub, func(c *rig.Cluster) error { return o.idle(ctx, c) })
 			case "backlog":

@@ -18,6 +18,7 @@ import (
 
 // Cluster is three nodes of hub or of nats-server, which take the same configuration.
 type Cluster struct {
+	Name         string
 	Dir, Program string
 	SyncAlways   bool // sets sync_interval, which nats-server needs to sync
 	Nodes        []*Node
@@ -37,7 +38,7 @@ func (n *Node) URL() string { return "nats://" + n.Addr }
 
 // NewCluster chooses names, ports and stores. It starts nothing.
 func NewCluster(dir, program string) (*Cluster, error) {
-	c := &Cluster{Dir: dir, Program: program}
+	c := &Cluster{Name: "rig", Dir: dir, Program: program}
 	for _, name := range []string{"a", "b", "c"} {
 		clients, err1 := FreePort()
 		routes, err2 := FreePort()
@@ -80,8 +81,8 @@ func (c *Cluster) configuration(n *Node) string {
 	if c.SyncAlways {
 		sync = ", sync_interval: always"
 	}
-	return fmt.Sprintf("listen: %q\nserver_name: %q\njetstream { store_dir: %q%s }\ncluster { name: rig, listen: %q, routes: [%s] }\n%s\n",
-		n.Addr, n.Name, n.Store, sync, n.RouteAddr, strings.Join(routes, ", "), n.More)
+	return fmt.Sprintf("listen: %q\nserver_name: %q\njetstream { store_dir: %q%s }\ncluster { name: %s, listen: %q, routes: [%s] }\n%s\n",
+		n.Addr, n.Name, n.Store, sync, c.Name, n.RouteAddr, strings.Join(routes, ", "), n.More)
 }
 
 // Others returns all nodes but n.
