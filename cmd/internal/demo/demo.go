@@ -21,7 +21,7 @@ import (
 	"petiole/internal/config"
 )
 
-// patience bounds the client's waits that take no context.
+// patience bounds a single wait.
 const patience = time.Minute
 
 // Options configure a demonstration.

@@ -161,15 +161,11 @@ func (d *failover) compare(ctx context.Context) error {
 			return err
 		}
 		for _, node := range nodeNames {
-			if nc, err = d.connect(ctx, node); err != nil {
-				return err
+			got, err := d.readReplica(ctx, node, e.to)
+			if err != nil {
+				return fmt.Errorf("read %s at node %s: %w", e.to, node, err)
 			}
-			if err := retry(ctx, func() error { return makeLeader(ctx, nc, e.to) }); err != nil {
-				return err
-			}
-			if err := t.check(ctx, "node "+node, nc, e.to, d.pub.sent[i]); err != nil {
-				return err
-			}
+			t.add("node "+node, e.to, d.pub.sent[i], got)
 		}
 	}
 	if err := t.end(); err != nil {
@@ -183,6 +179,26 @@ func (d *failover) compare(ctx context.Context) error {
 	d.say("`hub verify` finds the digests of all replicas equal")
 	d.say("the edges and all three replicas hold exactly what was published: %d messages, once, in order, byte for byte", d.pub.total())
 	return nil
+}
+
+// readReplica reads a stream while the node leads it.
+func (d *failover) readReplica(ctx context.Context, node, stream string) (got []*nats.Msg, _ error) {
+	nc, err := d.connect(ctx, node)
+	if err != nil {
+		return nil, err
+	}
+	err = retry(ctx, func() (err error) {
+		ctx, cancel := context.WithTimeout(ctx, patience/2)
+		defer cancel()
+		if err := makeLeader(ctx, nc, stream); err != nil {
+			return err
+		}
+		if got, err = read(ctx, nc, stream); err != nil {
+			return err
+		}
+		return makeLeader(ctx, nc, stream) // after an election another replica has answered
+	})
+	return got, err
 }
 
 // makeLeader returns nil if the client's node leads the stream. Otherwise it asks the leader to

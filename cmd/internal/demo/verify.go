@@ -36,12 +36,16 @@ func (t *table) check(ctx context.Context, holder string, nc *nats.Conn, stream 
 	if err != nil {
 		return fmt.Errorf("read %s at %s: %w", stream, holder, err)
 	}
+	t.add(holder, stream, sent, got)
+	return nil
+}
+
+func (t *table) add(holder, stream string, sent, got []*nats.Msg) {
 	v := judge(sent, got)
 	if !v.good(len(sent)) {
 		t.verdict = ErrMismatch
 	}
 	fmt.Fprintf(t.out, rowFormat, holder+" "+stream, v.messages, v.missing, v.duplicated, v.disordered, v.different)
-	return nil
 }
 
 // end returns ErrMismatch if a row shows a difference.
