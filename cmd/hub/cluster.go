@@ -61,7 +61,10 @@ func (m *member) Open(n *app.Node) (err error) {
 	if c.Cluster != nil {
 		o.Cluster.Nodes = c.Cluster.Nodes
 	}
-	if m.node, err = node.New(o); err != nil {
+	switch m.node, err = node.New(o); {
+	case errors.Is(err, cluster.ErrRenamed):
+		return app.Exit(app.ExitConfig, err)
+	case err != nil:
 		return app.StoreError(c.JetStream.StoreDir, err)
 	}
 	return nil

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -56,5 +57,24 @@ func TestPlanRecovery(t *testing.T) {
 	}
 	if g.Replicas[1].State = admin.ReplicaBehind; stranded(g) {
 		t.Error("a group would be recovered in the middle of an election")
+	}
+}
+
+// A node can stop only if the others are a current majority, and one of them leads.
+func TestDrainReport(t *testing.T) {
+	r := drainReport{Node: "a"}
+	add := func(name, leader string, third admin.ReplicaState, settled bool) {
+		r.add(&admin.Group{Name: name, Leader: leader, Replicas: []admin.Replica{
+			{Node: "a", State: admin.ReplicaCurrent}, {Node: "b", State: admin.ReplicaCurrent}, {Node: "c", State: third},
+		}}, settled)
+	}
+	add("", "a", admin.ReplicaCurrent, true)
+	add("KEPT", "b", admin.ReplicaCurrent, true)
+	add("LED", "a", admin.ReplicaCurrent, true)
+	add("BEHIND", "b", admin.ReplicaBehind, true)
+	add("MOVES", "b", admin.ReplicaCurrent, false)
+	add("SHORT", "b", admin.ReplicaOffline, true)
+	if got := fmt.Sprintf("%+v", r); got != "{Node:a Moving:[LED BEHIND MOVES] Kept:[KEPT] Needed:[SHORT]}" {
+		t.Error(got)
 	}
 }

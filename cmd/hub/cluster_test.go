@@ -104,7 +104,7 @@ func TestHubsOfACluster(t *testing.T) {
 	if shown := nodes[1].Hub().Nodes; len(shown) != 3 || shown[0].Name != "n1" || !shown[1].Well || !shown[2].Well {
 		t.Errorf("the page shows the nodes %+v", shown)
 	}
-	createStream(t, nodes[0], 3)
+	createStream(t, userOf(t, nodes[0], "one"), 3)
 	sys := userOf(t, nodes[1], "sys")
 	document(t, sys, "JSZ", `{"leader_only":true}`, `"meta_cluster":{"name":"C","leader":"n\d".*"cluster_size":3`)
 	document(t, sys, "JSZ", `{"tags":["AZ:2"],"streams":true}`, `^{"server":{"name":"n2".*"ha_assets":1.*"name":"S".*"leader":"n\d".*"replicas":\[{.*},{`)
@@ -160,9 +160,9 @@ func patient(t *testing.T) context.Context {
 }
 
 // createStream creates S at a node of a cluster.
-func createStream(t *testing.T, n *app.Node, replicas int) {
+func createStream(t *testing.T, nc *nats.Conn, replicas int) {
 	t.Helper()
-	js, err := jetstream.New(userOf(t, n, "one"))
+	js, err := jetstream.New(nc)
 	if err == nil {
 		err = insist(patient(t), func(ctx context.Context) error {
 			_, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "S", Replicas: replicas})
@@ -183,7 +183,7 @@ func TestGateways(t *testing.T) {
 	}
 	east := start("east", "")
 	west := start("west", fmt.Sprintf("{ name: east, url: %q }", east.Status().Gateways.Addr))
-	createStream(t, east, 1)
+	createStream(t, userOf(t, east, "one"), 1)
 	sys := userOf(t, west, "sys")
 	document(t, sys, "GATEWAYZ", `{"cluster":"west"}`, `"outbound_gateways":{"east":{"configured":true,"connection":{"name":"east1"`)
 	document(t, sys, "STATSZ", `{"cluster":"east"}`, `"inbound_connections":1}],"active_servers":2`)
@@ -288,4 +288,40 @@ func TestImportAtOtherNodeOfOperator(t *testing.T) {
 		_, err := sub.NextMsg(10 * time.Millisecond)
 		return err == nil
 	})
+}
+
+// An operator's account is loaded when needed. A node that none of its clients has visited must
+// serve its stream when the leader hands over.
+func TestHandOverOfOperatorsStream(t *testing.T) {
+	op := optest.NewOperator(t)
+	sys, shop := op.Account("SYS"), op.Account("SHOP", func(c *jwt.AccountClaims) {
+		c.Limits.JetStreamLimits = jwt.JetStreamLimits{DiskStorage: -1, Streams: -1, Consumer: -1}
+	})
+	start := func(name, routes string) *app.Node {
+		return startFile(t, filepath.Join(t.TempDir(), "hub.conf"), fmt.Sprintf(`listen: "127.0.0.1:-1", server_name: %s, jetstream { store_dir: %q }
+			operator: %s, system_account: %s, resolver { type: full, dir: %q }, resolver_preload { %s: %s, %s: %s }
+			cluster { listen: "127.0.0.1:-1", nodes: [a, b], routes: [%s] }`,
+			name, t.TempDir(), op.JWT, sys.Key, t.TempDir(), sys.Key, sys.JWT, shop.Key, shop.JWT, routes))
+	}
+	a := start("a", "")
+	b := start("b", fmt.Sprintf("%q", clusterOf(a).Addr))
+	nc, err := nats.Connect(b.Broker.ClientURL(), nats.UserCredentials(shop.User("till").Creds()), nats.Timeout(patience))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	createStream(t, nc, 2)
+	err = insist(patient(t), func(ctx context.Context) error {
+		if err := b.Cluster().Leave(ctx); err != nil {
+			return err
+		}
+		m, err := nc.RequestWithContext(ctx, "$JS.API.STREAM.INFO.S", nil)
+		if err == nil && !strings.Contains(string(m.Data), `"leader":"a"`) {
+			err = errors.New(string(m.Data))
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 }

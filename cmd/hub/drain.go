@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -100,33 +99,35 @@ func (m *member) drain(ctx context.Context, req drainRequest) (drainReport, erro
 func (m *member) leftOn(ctx context.Context, node string) drainReport {
 	r := drainReport{Node: node}
 	state, now := m.node.Cluster.State(), m.survey(ctx)
-	if needs(&now.Meta, node) {
-		r.Needed = append(r.Needed, now.Meta.Label())
-	}
+	r.add(&now.Meta, true)
 	for _, g := range now.Streams {
-		switch s := state.Stream(cmp.Or(g.Account, accounts.Global), g.Name); {
-		case s == nil || s.On(node) == nil:
-		case !s.Settled:
-			r.Moving = append(r.Moving, g.Label())
-		case needs(&g, node):
-			r.Needed = append(r.Needed, g.Label())
-		case g.Leader == node || g.Leader == "":
-			r.Moving = append(r.Moving, g.Label())
-		default:
-			r.Kept = append(r.Kept, g.Label())
+		if s := state.Stream(cmp.Or(g.Account, accounts.Global), g.Name); s != nil && s.On(node) != nil {
+			r.add(&g, s.Settled)
 		}
 	}
 	return r
 }
 
-// needs reports whether a group has no majority without a node.
-func needs(g *admin.Group, node string) bool {
-	voters := slices.DeleteFunc(slices.Clone(g.Replicas), func(r admin.Replica) bool { return r.Learner })
-	others := 0
-	for _, r := range voters {
-		if r.Node != node && r.State != admin.ReplicaOffline && r.State != admin.ReplicaLost {
-			others++
+// add files a group that has a replica on the node. Settled groups have the members they should.
+func (r *drainReport) add(g *admin.Group, settled bool) {
+	online, current, half := 0, 0, len(g.Replicas)/2
+	for _, other := range g.Replicas {
+		if other.Node == r.Node || other.State == admin.ReplicaOffline {
+			continue
+		}
+		if online++; other.State == admin.ReplicaCurrent && !other.Learner {
+			current++
 		}
 	}
-	return others <= len(voters)/2
+	switch {
+	case settled && online <= half:
+		r.Needed = append(r.Needed, g.Label())
+	case !settled || current <= half:
+		r.Moving = append(r.Moving, g.Label())
+	case g.Name == "": // every node keeps the metadata, and hands it over when it stops
+	case g.Leader == r.Node:
+		r.Moving = append(r.Moving, g.Label())
+	default:
+		r.Kept = append(r.Kept, g.Label())
+	}
 }

@@ -93,7 +93,7 @@ func writeComparisons(out io.Writer, list []comparison) error {
 		}
 		text := strings.Join(append([]string{c.Problem}, details...), "\n\t\t")
 		if c.Verdict == equal {
-			text = strings.Join(nodes, ", ")
+			text = cmp.Or(strings.Join(nodes, ", "), "not replicated")
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\n", (&admin.Group{Account: c.Account, Name: c.Stream}).Label(), c.Verdict, text)
 	}
@@ -106,7 +106,7 @@ func worstVerdict(list []comparison) (err error) {
 		switch c.Verdict {
 		case equal:
 		case different:
-			return app.Exit(app.ExitNotWell, errors.New("replicas differ: copy the nodes' stores for a bug report, then replace the odd replica with `nats stream cluster peer-remove`"))
+			return app.Exit(app.ExitNotWell, errors.New("replicas differ: copy the nodes' stores for a bug report, then `hub drain` the odd node and start it with an empty store"))
 		default:
 			err = errors.New("some replicas are missing or behind: `hub status` says what to do")
 		}
@@ -187,7 +187,7 @@ func judge(g *admin.Group, digests []cluster.Digest) (verdict, string) {
 		switch {
 		case r.State != admin.ReplicaCurrent:
 			return unproven, fmt.Sprintf("the replica on node %s is %s", r.Node, r.State)
-		case r.Learner && g.Name != "": // a large cluster's meta group has learners for good
+		case r.Learner:
 			return unproven, fmt.Sprintf("the replica on node %s does not vote yet", r.Node)
 		case len(g.Replicas) == 1: // nothing to compare with
 		case i < 0:

@@ -526,8 +526,10 @@ func (n *Node) run(signals <-chan os.Signal, load func() (*config.Config, error)
 				if m := n.monitor.Load(); m != nil {
 					m.LameDuck()
 				}
-				go n.handOver(ctx) // Stop waits for the rest
-				go func() { duck <- n.Broker.LameDuck(ctx, c.LameDuck, c.LameDuckGrace) }()
+				go func() {
+					n.handOver(ctx)
+					duck <- n.Broker.LameDuck(ctx, c.LameDuck, c.LameDuckGrace)
+				}()
 			case slices.Contains(lameDuckSignals, sig):
 			case sig == syscall.SIGTERM && duck != nil:
 				// Whoever supervises the program sends it after the hook that

@@ -101,7 +101,7 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 		row("store", "%s, sync %s", js.StoreDir, sync)
 		row("log", "%s (budget %s), %s and %s since the start", Bytes(uint64(js.Log.Bytes)), Bytes(uint64(js.Log.Budget)),
 			count(js.Log.Records, "record"), count(js.Log.Syncs, "sync"))
-		if wr := js.Written; wr.Amplification > 0 {
+		if wr := js.Written; wr.Amplification > 0 && st.Replication == nil { // it omits the cluster's log
 			row("written", "%.2f times what came in, since %s: %s of messages, %s of log, %s of streams' files",
 				wr.Amplification, wr.Since.Format(time.DateOnly), Bytes(wr.Messages), Bytes(wr.Log), Bytes(wr.Files))
 		}

@@ -78,7 +78,7 @@ func writeGroup(w io.Writer, g *admin.Group) {
 	var replicas []string
 	for _, r := range g.Replicas {
 		text := r.Node + " " + string(r.State)
-		if r.Lag > 0 {
+		if r.Lag > 0 && r.Index > 0 { // a new leader knows nothing of a silent replica
 			text += fmt.Sprintf(" (lag %d)", r.Lag)
 		}
 		if r.Learner {

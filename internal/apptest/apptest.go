@@ -27,6 +27,7 @@ const await = time.Minute
 //	config FILE         replace ${NAME} in FILE by environment variables
 //	poll REGEXP CMD...  run CMD until its output holds a match; CMD must only
 //	                    read, and succeed each time
+//	retry REGEXP CMD... likewise, but CMD may fail until then
 func Run(t *testing.T, dir string) {
 	t.Helper()
 	testscript.Run(t, testscript.Params{
@@ -42,6 +43,7 @@ func Run(t *testing.T, dir string) {
 			"busyport": cmdBusyPort,
 			"config":   cmdConfig,
 			"poll":     cmdPoll,
+"retry": cmdRetry,
 		},
 	})
 }
@@ -68,15 +70,22 @@ func cmdAwait(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Fatalf("no match for %s in %s within %s:\n%s", args[1], args[0], await, text)
 }
 
-func cmdPoll(ts *testscript.TestScript, neg bool, args []string) {
+func cmdPoll(ts *testscript.TestScript, neg bool, args []string) { repeat(ts, neg, args, ts.Check) }
+
+func cmdRetry(ts *testscript.TestScript, neg bool, args []string) {
+	repeat(ts, neg, args, func(err error) { ts.Logf("%v", err) })
+}
+
+func repeat(ts *testscript.TestScript, neg bool, args []string, failed func(error)) {
 	if neg || len(args) < 2 {
-		ts.Fatalf("usage: poll REGEXP CMD...")
+		ts.Fatalf("usage: poll|retry REGEXP CMD...")
 	}
 	re, err := regexp.Compile("(?m)" + args[0])
 	ts.Check(err)
 	for deadline := time.Now().Add(await); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
-		ts.Check(ts.Exec(args[1], args[2:]...))
-		if re.MatchString(ts.ReadFile("stdout")) {
+		if err := ts.Exec(args[1], args[2:]...); err != nil {
+failed(err)
+} else if re.MatchString(ts.ReadFile("stdout")) {
 			return
 		}
 	}

@@ -34,4 +34,9 @@ func TestVerifyReplica(t *testing.T) {
 	if rep := must(s.Verify()); len(rep.Damage) == 0 || rep.Damage[0].Remedy != remedyReplica {
 		t.Fatalf("damaged: %+v", rep)
 	}
+	before := must(os.ReadFile(file))
+	done := must(s.Salvage(t.Context(), SalvageOptions{All: true}))
+	if len(done) != 1 || done[0].Remedy != remedyReplica || !bytes.Equal(before, must(os.ReadFile(file))) {
+		t.Errorf("salvage has not left the replica alone: %+v", done)
+	}
 }

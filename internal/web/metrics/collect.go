@@ -56,7 +56,7 @@ func (s *scrape) jetstream() {
 		s.put("stream_bytes", float64(state.Bytes), account, name)
 		s.put("stream_last_sequence", float64(state.Last), account, name)
 		n := stream.NumConsumers()
-		if n == 0 {
+		if n == 0 || !stream.Leading() { // only the leader counts pending messages
 			continue
 		}
 		if consumers+n > maxConsumers {

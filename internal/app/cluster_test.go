@@ -1,0 +1,103 @@
+package app
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"petiole/internal/admin"
+	"petiole/internal/broker"
+	"petiole/internal/config"
+)
+
+// recordedCluster notes the node's calls.
+type recordedCluster struct {
+	Cluster
+	node  *Node
+	mu    sync.Mutex
+	calls []string
+}
+
+func (c *recordedCluster) note(call string) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.calls = append(c.calls, call)
+	return nil
+}
+
+func (c *recordedCluster) Open(n *Node) error {
+	c.node = n
+	return c.note(fmt.Sprint("open, listening ", n.Broker.Addr() != nil))
+}
+
+func (c *recordedCluster) Start() error {
+	return c.note(fmt.Sprint("start, listening ", c.node.Broker.Addr() != nil))
+}
+
+func (c *recordedCluster) Prepare(*broker.Options)     {}
+func (c *recordedCluster) Leave(context.Context) error { return c.note("leave") }
+func (c *recordedCluster) Close() error                { return c.note("close") }
+
+// The cluster stands before the first client, and hands over before it closes.
+func TestClusterLifeCycle(t *testing.T) {
+	for _, sig := range append([]os.Signal{os.Interrupt}, lameDuckSignals...) {
+		c, cfg := &recordedCluster{}, config.Default()
+		cfg.Host, cfg.Port, cfg.LameDuckGrace = "127.0.0.1", -1, 0
+		n, err := Start(Program{Cluster: func(*config.Config) Cluster { return c }}, cfg, slog.New(slog.DiscardHandler))
+		if err != nil {
+			t.Fatal(err)
+		}
+		signals := make(chan os.Signal, 1)
+		signals <- sig
+		err = n.run(signals, nil)
+		close(signals)
+		want := []string{"open, listening false", "start, listening true", "leave", "close"}
+		if sig != os.Interrupt { // at the start of the mode, and at its end
+			want = slices.Insert(want, 2, "leave")
+		}
+		if err != nil || !slices.Equal(c.calls, want) {
+			t.Errorf("%v: %q, %v", sig, c.calls, err)
+		}
+	}
+}
+
+func TestClusterStatus(t *testing.T) {
+	st := &admin.Status{
+		ServerName: "a",
+		Cluster:    &admin.Cluster{},
+		Gateways:   &admin.Gateways{Missing: []admin.MissingGateway{{Cluster: "west", Reason: "why"}}},
+		Replication: &admin.Replication{
+			Founded: true,
+			Members: []admin.Member{{Name: "a", Replicas: 1, Leads: 1, Tags: []string{"ssd"}}, {Name: "b", Replicas: 1, Draining: true}},
+			Meta:    admin.Group{Replicas: []admin.Replica{{Node: "b", State: admin.ReplicaOffline, Lag: 9}}},
+			Streams: []admin.Group{{Account: "SHOP", Name: "SALES", Leader: "a", Commit: 9, Wanted: 3, Replicas: []admin.Replica{
+				{Node: "a", State: admin.ReplicaCurrent}, {Node: "b", State: admin.ReplicaBehind, Index: 5, Lag: 4, Learner: true},
+			}}},
+			Troubles: []admin.Trouble{{Severe: true, Text: "no leader"}},
+		},
+	}
+	const problems = "no leader\ncluster west is not connected (why): check the network and `gateways`\n"
+	var out strings.Builder
+	if err := writeStatus(&out, st); err != nil || !strings.HasSuffix(out.String(), `
+NODE  STREAMS  LEADS  TAGS  CONNECTION
+a     1        1      ssd   this node
+b     1        0      -     not connected, draining
+
+STREAM      LEADER  INDEX  REPLICAS
+(metadata)  none    -      b offline
+SHOP/SALES  a       9      a current, b behind (lag 4) (no vote), 1 missing
+
+PROBLEMS
+`+problems) {
+		t.Errorf("%v\n%s", err, &out)
+	}
+	out.Reset()
+	if err := checkStatus(&out, st, false); ExitCode(err) != ExitNotWell || out.String() != problems {
+		t.Errorf("code %d\n%s", ExitCode(err), &out)
+	}
+}
