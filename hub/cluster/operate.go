@@ -22,8 +22,8 @@ func (n *Node) RemoveNode(ctx context.Context, peer string) error {
 	return err
 }
 
-// Drain starts or ends the draining of a node. A draining node gets nothing new, and gives up the
-// leaderships and replicas that other nodes can take.
+// Drain starts or ends the draining of a node. A draining node has only the leaderships and
+// replicas that no other node can take.
 func (n *Node) Drain(ctx context.Context, peer string, on bool) error {
 	_, err := n.propose(ctx, meta.Command{Drain: &meta.Drain{Peer: peer, On: on}})
 	return err

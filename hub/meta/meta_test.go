@@ -66,12 +66,16 @@ func TestPlacement(t *testing.T) {
 		replicas        int
 		rule            api.Placement
 		unique, offline string
+		draining        string
 		want            string
 	}{
 		{replicas: 1, want: "[b]"},
 		{replicas: 3, want: "[b a c]"},
 		{replicas: 3, offline: "b", want: "[a c d]"},
 		{replicas: 4, offline: "b", want: "[a c d b]"},
+		{replicas: 3, draining: "b", want: "[a c d]"},
+		{replicas: 4, draining: "b", want: "[a c d b]"},
+		{replicas: 1, draining: "c", rule: api.Placement{Tags: []string{"az:2"}}, want: "peer draining"},
 		{replicas: 5, want: "exclude tag set"},
 		{replicas: 2, rule: api.Placement{Preferred: "d"}, want: "[d b]"},
 		{replicas: 1, rule: api.Placement{Preferred: "d"}, offline: "d", want: "[b]"},
@@ -86,6 +90,7 @@ func TestPlacement(t *testing.T) {
 	} {
 		d := newDriver(t, "a az:1 ssd", "b az:1", "c az:2", "d ssd", "e !jetstream")
 		d.view = View{except(d.view.Online, c.offline), c.unique}
+		d.do(Command{Drain: &Drain{c.draining, true}})
 		spec := d.spec("S", c.replicas)
 		spec.Config.Placement = &c.rule
 		got := fmt.Sprint(d.do(Command{Create: &Create{Spec: spec, Near: "b"}}).Err)

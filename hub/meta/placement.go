@@ -72,14 +72,17 @@ func (s *State) mover(v View, st *Stream) *placement {
 
 func (p *placement) rule() api.Placement { return *cmp.Or(p.config.Placement, &api.Placement{}) }
 
-// objection says why a node cannot be added to the chosen ones, or returns "".
+func (p *placement) accepts(node string) bool { return p.Node(node).Accepts() }
+
+// objection says why a node cannot be added to the chosen ones, or returns "". A draining node is
+// the last resort for the followers of a new stream.
 func (p *placement) objection(n *Node, chosen []string) string {
 	switch why := n.Mismatch(p.rule().Tags); {
 	case why != "":
 		return why
 	case n.has(excludeTag):
 		return "exclude tag set"
-	case !n.Accepts() || n.Name == p.avoid:
+	case n.Leaving, n.Name == p.avoid, n.Draining && (p.old != nil || len(chosen) == 0):
 		return "peer draining"
 	case p.old != nil && !p.online(n.Name):
 		return "peer offline"
@@ -124,7 +127,7 @@ func (p *placement) fill(chosen []string, n int) []string {
 	holds := func(name string) bool { return p.old != nil && p.old.On(name) != nil }
 	nodes := slices.SortedStableFunc(slices.Values(p.Nodes), func(x, y *Node) int {
 		a, b := x.Name, y.Name
-		return cmp.Or(favor(a, b, p.online), favor(a, b, is(p.rule().Preferred)), favor(a, b, holds),
+		return cmp.Or(favor(a, b, p.online), favor(a, b, p.accepts), favor(a, b, is(p.rule().Preferred)), favor(a, b, holds),
 			p.loads.get(a).streams-p.loads.get(b).streams, favor(a, b, is(p.near)))
 	})
 	for _, node := range nodes {
@@ -169,9 +172,8 @@ func (p *placement) retain(present []string) (kept []string) {
 		kept = append(kept, n.Name)
 		present = except(present, n.Name)
 	}
-	accepts := func(name string) bool { return p.Node(name).Accepts() }
 	for _, name := range slices.SortedStableFunc(slices.Values(present), func(a, b string) int {
-		return cmp.Or(favor(a, b, p.online), favor(a, b, accepts), favor(a, b, is(p.near)))
+		return cmp.Or(favor(a, b, p.online), favor(a, b, p.accepts), favor(a, b, is(p.near)))
 	}) {
 		if n := p.Node(name); len(kept) < p.config.Replicas && n != nil && n.Mismatch(rule.Tags) == "" && p.unique(n, kept) {
 			kept = append(kept, name)
@@ -183,7 +185,7 @@ func (p *placement) retain(present []string) (kept []string) {
 // leaderFirst orders a new stream's nodes so that leaderships are spread.
 func (p *placement) leaderFirst(nodes []string) []string {
 	return slices.SortedStableFunc(slices.Values(nodes), func(a, b string) int {
-		return cmp.Or(favor(a, b, p.online), favor(a, b, is(p.rule().Preferred)),
+		return cmp.Or(favor(a, b, p.online), favor(a, b, p.accepts), favor(a, b, is(p.rule().Preferred)),
 			p.loads.get(a).firsts-p.loads.get(b).firsts, favor(a, b, is(p.near)))
 	})
 }
