@@ -1,8 +1,11 @@
 package cluster_test
 
 import (
+	"fmt"
 	"testing"
+	"time"
 
+	"petiole/hub/node/nodetest"
 	"petiole/internal/jetstream/api"
 )
 
@@ -134,5 +137,44 @@ func TestOnlyReplicaDamaged(t *testing.T) {
 		r.Await("it is recovered", func() bool { return r.entry("A").Group > before })
 		r.publish("A", 2)
 		r.healthy()
+	})
+}
+
+// Nodes that return without reaching the meta leader still serve what was deleted or recovered.
+// They must not get the messages that are published on other nodes.
+func TestStaleLeadersGetNoMessages(t *testing.T) {
+	run(t, 5, func(i int, c *nodetest.Config) { c.Node.Cluster.Tags = []string{fmt.Sprint(i >= 2)} }, func(r *rig) {
+		streams := []string{"AGAIN", "RECOVERED"}
+		for _, name := range streams {
+			r.create(name, 3, tagged("true"))
+			r.converged(name, 3, 1)
+		}
+		r.Kill(2)
+		for range 4 { // raises the old groups' terms
+			for _, name := range streams {
+				r.must(r.first().StepDown(r.ctx, global, name, nil))
+			}
+		}
+		r.Kill(3)
+		r.Kill(4)
+		r.Restart(2)
+		r.Await("there is a meta leader", func() bool { return r.node(2).Sync(r.ctx) == nil })
+		r.must(r.node(2).Recover(r.ctx, global, "RECOVERED"))
+		r.must(r.first().DeleteStream(r.ctx, global, "AGAIN"))
+		r.create("AGAIN", 1)
+		if r.first().MetaLeader() != "n1" {
+			r.must(r.first().MetaStepDown(r.ctx, &api.Placement{Preferred: "n1"}))
+		}
+		r.net.Partition([]string{"n1"}, []string{"n3", "n4"})
+		r.Restart(3)
+		r.Restart(4)
+		time.Sleep(5 * time.Second)
+		for _, name := range streams {
+			r.publish(name, 2)
+		}
+		r.net.Heal()
+		r.healthy()
+		r.converged("AGAIN", 1, 2)
+		r.converged("RECOVERED", 3, 2)
 	})
 }
