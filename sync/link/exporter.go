@@ -468,7 +468,8 @@ func (r *run) replay(src export.Source, d *export.Decision) (progress bool, err 
 	x := r.x
 	stream, err := r.s.d.conn.OpenUniStreamSync(r.ctx)
 	if err != nil {
-		return false, fmt.Errorf("open export stream: %w", err)
+		r.cancel(fmt.Errorf("open export stream: %w", err))
+		return false, context.Cause(r.ctx) // the hub's reason, if it has ended the offer
 	}
 	x.mu.Lock()
 	limit := x.e.limiter()

@@ -1,6 +1,7 @@
 package link
 
 import (
+	"context"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -165,4 +166,17 @@ func TestMovedForOlderEdges(t *testing.T) {
 	if delay = x.wait(&fe, 0); delay > 100*time.Millisecond {
 		t.Errorf("a busy export waits %v", delay)
 	}
+}
+
+// The hub may end an offer between its answer and the first batch. Its reason decides on the delay.
+func TestOfferEndsBeforeItsStream(t *testing.T) {
+	simulateNodes(t, func(t *testing.T, c *nodes) {
+		e := c.connect(t)
+		r := &run{x: e.exports[0], s: e.session}
+		r.ctx, r.cancel = context.WithCancelCause(t.Context())
+		r.cancel(&frame.Error{Code: frame.CodeMoved})
+		if _, err := r.replay(c.stream, nil); codeOf(err) != frame.CodeMoved {
+			t.Errorf("the run ends with %v", err)
+		}
+	})
 }
