@@ -88,7 +88,7 @@ func (c *census) take(now time.Time) []fleet.Edge {
 // ask returns the latest answer of each node that is up.
 func (c *census) ask(now time.Time) []connected {
 	m := c.l.m.o.Mesh
-	answers, peers := askAll[connected](m, serviceConnected, nil), m.Peers()
+	answers, peers := askAll[connected](c.l, serviceConnected, nil), m.Peers()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.nodes, func(node string, a connected) bool {

@@ -24,6 +24,13 @@ type keeper struct {
 	lock chan struct{}
 	book *edges.Book
 	name atomic.Pointer[string] // of the keeper, as last found
+	hung atomic.Pointer[timeout]
+}
+
+// timeout is a call that a node did not answer.
+type timeout struct {
+	node string
+	at   time.Time
 }
 
 func (m *Member) serveFleet() {
@@ -60,7 +67,7 @@ func serveListener[Q, A any](m *Member, service string, fn func(context.Context,
 // keeperName returns the node that has listened longest, of those that answer.
 func (l *Listener) keeperName() string {
 	name, since := l.m.o.Mesh.Name(), l.since
-	for node, t := range askAll[time.Time](l.m.o.Mesh, serviceSince, nil) {
+	for node, t := range askAll[time.Time](l, serviceSince, nil) {
 		if t.Before(since) || t.Equal(since) && node < name {
 			name, since = node, t
 		}
@@ -74,7 +81,11 @@ func askKeeper[A any](l *Listener, service string, question any) (A, error) {
 	ctx, cancel := context.WithTimeout(l.work.ctx, 2*askTimeout)
 	defer cancel()
 	if name := l.keeper.name.Load(); name != nil {
-		if answer, err := ask[A](ctx, l.m.o.Mesh, *name, service, question); err == nil || ctx.Err() != nil {
+		answer, err := ask[A](ctx, l.m.o.Mesh, *name, service, question)
+		if ctx.Err() != nil {
+			l.keeper.hung.Store(&timeout{*name, time.Now()})
+		}
+		if err == nil || ctx.Err() != nil {
 			return answer, err
 		}
 	}
@@ -164,7 +175,7 @@ func (l *Listener) Forget(name string) (int, error) {
 
 // Measure is [edges.Measure] for the cluster. While a leader changes, a stream may come twice.
 func (l *Listener) Measure(streams []fleet.Stream) (measured []fleet.Stream) {
-	for _, led := range askAll[[]fleet.Stream](l.m.o.Mesh, serviceStreams, streams) {
+	for _, led := range askAll[[]fleet.Stream](l, serviceStreams, streams) {
 		measured = append(measured, led...)
 	}
 	return measured

@@ -63,3 +63,20 @@ func TestFleetOnEveryNode(t *testing.T) {
 		r.expectFleet("a:false b:false c:true")
 	})
 }
+
+// `hub status` includes the report, and gives up after five seconds.
+func TestReportWhileNodeHangs(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		r.edge("a", 2)
+		for _, hung := range [][]string{{"n1", "n0", "n2"}, {"n0", "n1", "n2"}} { // n0 is the keeper
+			time.Sleep(5 * time.Second)
+			r.net.Partition(hung[:1], hung[1:])
+			begin, report := time.Now(), r.hubs[2].Report()
+			edges.Streams(report.Edges, r.hubs[2].Measure)
+			if took := time.Since(begin); took > 2500*time.Millisecond || len(report.Edges) != 1 || !report.Edges[0].Online {
+				t.Errorf("%s hangs; after %v the edges are %+v", hung[0], took, report.Edges)
+			}
+			r.net.Heal()
+		}
+	})
+}

@@ -180,7 +180,9 @@ func ask[A any](ctx context.Context, m *mesh.Mesh, node, service string, questio
 }
 
 // askAll asks this node and all that are up, and returns the answers that come in time, by node.
-func askAll[A any](m *mesh.Mesh, service string, question any) map[string]A {
+// It skips a keeper that has just timed out, so that one report waits for a hung node once.
+func askAll[A any](l *Listener, service string, question any) map[string]A {
+	m, hung := l.m.o.Mesh, l.keeper.hung.Load()
 	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
 	defer cancel()
 	var (
@@ -189,6 +191,9 @@ func askAll[A any](m *mesh.Mesh, service string, question any) map[string]A {
 		answers = map[string]A{}
 	)
 	for _, p := range append([]mesh.Peer{{Name: m.Name()}}, m.Peers()...) {
+		if hung != nil && hung.node == p.Name && p.Name != m.Name() && time.Since(hung.at) < askTimeout {
+			continue
+		}
 		wg.Go(func() {
 			if a, err := ask[A](ctx, m, p.Name, service, question); err == nil {
 				mu.Lock()
