@@ -36,7 +36,7 @@ rig crash 150 -kills 9 -edge "$bin/edge-small"
 rig metamorph 150 -rounds 3 -ops 60 -seed 1 -edge "$bin/edge-small"
 rig powercut 150 -cycles 6 "${programs[@]}"
 rig powercut 150 -cycles 4 -fs xfs "${programs[@]}"
-rig mutants 240 -rigs "$bin"
+rig mutants 400 -rigs "$bin"
 rig sweep 150 -most 16 -modes kill,torn,EIO -edge "$bin/edge"
 # Every class once. The same damages each time, as far as two runs write the same stores.
 rig bitflip 150 -flips 30 -turns -seed 20 -edge "$bin/edge-small" -hub "$bin/hub"

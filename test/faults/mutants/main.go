@@ -99,6 +99,20 @@ var mutants = []mutant{
 		tag: "anyaccount", rig: goTest, module: "test/interop", args: []string{"-run", "TestHistories", "./accounts"},
 		evidence: `nats-server says .*import not authorized`,
 	},
+	failing("ackunsynced", "./hub/group", "TestAcknowledgedWritesSurvivePowerCuts"),
+	failing("votetwice", "./hub/group", "TestVoteSurvivesPowerCut"),
+	failing("keepid", "./hub/group", "TestLostReplicaNeverVotesAgain"),
+	failing("applyearly", "./hub/group", "TestDeposedLeaderReturnsTagsAndRefusesReads"),
+	failing("copycuts", "./hub/group", "TestNoReplicaPinsTheLog"),
+	failing("gatewayloop", "./hub/gateway", "TestNoLoops"),
+	failing("replyinterest", "./hub/gateway", "TestRepliesFindBack"),
+	failing("queueeverywhere", "./hub/gateway", "TestNearestMember"),
+	failing("beforeend", "./hub/gateway", "TestNothingCrossesBeforeEnd"),
+}
+
+// failing returns a mutant that fails the test written for its fault.
+func failing(tag, pkg, test string) mutant {
+	return mutant{tag: tag, rig: goTest, args: []string{"-run", "^" + test + "$", pkg}, evidence: "--- FAIL: " + test}
 }
 
 type options struct {
