@@ -35,9 +35,9 @@ func drainCommand(f *app.Flags) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "drain [NODE]",
 		Short: "Move streams and leaderships off a node before maintenance",
-		Long: `Move streams and leaderships off a node, by default the one that is asked. It gets no new
-streams until --undo, also after a restart. It keeps the replicas that no other node can
-take, and its clients.
+		Long: `Move streams and leaderships off a node, by default the one that is asked. Until --undo,
+also after a restart, it holds only the replicas that no other node can take. It keeps
+its clients.
 
 The exit code is 0 if the node can stop without interrupting a stream.`,
 		Args: optionalArg(&req.Node, "node"),
