@@ -20,9 +20,7 @@ func TestConsumers_GoOnAcrossStepDowns(t *testing.T) {
 			ch := make(chan uint64, 100)
 			got[name] = ch
 			return func(m jetstream.Msg) {
-				if name != "ordered" {
-					equal(t, name+" acknowledges", m.DoubleAck(ctx), nil)
-				}
+				equal(t, name+" acknowledges", m.DoubleAck(ctx), nil)
 				ch <- seq(m)
 			}
 		}
@@ -30,13 +28,16 @@ func TestConsumers_GoOnAcrossStepDowns(t *testing.T) {
 		defer must(pull.Consume(handler("pull"), jetstream.PullMaxMessages(4))).Stop()
 		push := must(s.CreatePushConsumer(ctx, jetstream.ConsumerConfig{Durable: "push", DeliverSubject: "out", FlowControl: true, IdleHeartbeat: time.Second}))
 		defer must(push.Consume(handler("push"))).Stop()
-		defer must(must(s.OrderedConsumer(ctx, jetstream.OrderedConsumerConfig{})).Consume(handler("ordered"))).Stop()
+		// An ordered consumer holds a mutex while it resets. A second goroutine would stop the clock.
+		ordered := must(must(s.OrderedConsumer(ctx, jetstream.OrderedConsumerConfig{})).Messages())
+		defer ordered.Stop()
 		volatile := must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{MemoryStorage: true, Replicas: 1}))
 		equal(t, "followers of a consumer in memory", len(volatile.CachedInfo().Cluster.Replicas), 0)
 		for round := range 4 {
 			publish(js, "S", 5)
-			for name, ch := range got {
-				for i := range 5 {
+			for i := range 5 {
+				equal(t, "ordered", seq(must(ordered.Next(jetstream.NextMaxWait(timeout)))), 5*round+i+1)
+				for name, ch := range got {
 					equal(t, name, receive(ch, timeout), 5*round+i+1)
 				}
 			}

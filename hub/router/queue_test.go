@@ -3,10 +3,13 @@ package router_test
 import (
 	"fmt"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/node/nodetest"
 )
@@ -83,5 +86,44 @@ func TestQueue_IsBoundedAndBlocksNobody(t *testing.T) {
 		equal(t, "answered at once", time.Since(began) < time.Second, true)
 		time.Sleep(timeout)
 		expect(t, js, "STREAM.INFO.S", "", 10008)
+	})
+}
+
+func TestQueue_HidesPlannedChanges(t *testing.T) {
+	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
+		admin, got := r.js(0), make(chan uint64, 100)
+		c := must(create(admin, "S", 1).CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C"}))
+		defer must(c.Consume(func(m jetstream.Msg) {
+			equal(t, "acknowledgement", m.DoubleAck(ctx), nil)
+			got <- seq(m)
+		})).Stop()
+		publish(admin, "S", 1)
+		receive(got, timeout)
+		var (
+			clients sync.WaitGroup
+			done    atomic.Bool
+		)
+		defer clients.Wait()
+		defer done.Store(true)
+		for i, m := range r.Nodes {
+			js := r.js(i)
+			clients.Go(func() {
+				for !done.Load() {
+					expect(t, js, "CONSUMER.CREATE.S."+m.Name, fmt.Sprintf(`{"stream_name":"S","config":{"durable_name":%q}}`, m.Name), 0)
+					expect(t, js, "CONSUMER.INFO.S."+m.Name, "", 0)
+					expect(t, js, "CONSUMER.DELETE.S."+m.Name, "", 0)
+					expect(t, js, "STREAM.MSG.GET.S", `{"seq":1}`, 0)
+				}
+			})
+		}
+		for i, replicas := range []int{3, 0, 0, 0, 0, 2, 0, 0, 1, 3, 0, 0} {
+			if replicas == 0 {
+				expect(t, admin, "STREAM.LEADER.STEPDOWN.S", "", 0)
+			} else {
+				expect(t, admin, "STREAM.UPDATE.S", fmt.Sprintf(`{"name":"S","num_replicas":%d}`, replicas), 0)
+			}
+			publish(admin, "S", 1)
+			equal(t, "consumed", receive(got, timeout), i+2)
+		}
 	})
 }
