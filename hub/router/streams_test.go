@@ -153,3 +153,18 @@ func TestAdvisories_EachOnce(t *testing.T) {
 		})
 	})
 }
+
+func TestStreams_EngineChangesGoThroughTheCluster(t *testing.T) {
+	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
+		js := r.js(1)
+		s := must(r.Nodes[0].Engine.EnsureStream(api.StreamConfig{Name: "S"}))
+		check(s.Reconfigure(func(cfg *api.StreamConfig) {
+			expect(t, js, "STREAM.UPDATE.S", `{"name":"S","num_replicas":3}`, 0)
+			cfg.MaxMsgs = 7
+		}))
+		cfg := must(js.Stream(ctx, "S")).CachedInfo().Config
+		equal(t, "limit and replicas", []any{cfg.MaxMsgs, cfg.Replicas}, "[7 3]")
+		check(s.Delete())
+		expect(t, js, "STREAM.INFO.S", "", 10059)
+	})
+}

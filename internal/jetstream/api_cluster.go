@@ -73,10 +73,14 @@ func (a *admin) createIn(c Cluster, acc *tenant.Account, in *api.StreamConfig) (
 // reconfigureIn is reconfigure in a cluster.
 func (a *admin) reconfigureIn(c Cluster, s *Stream, change func(*api.StreamConfig)) error {
 	in := s.Config()
+	replicas := in.Replicas
 	change(&in)
 	cfg, refused := requests.NormalizeClustered(&in)
 	if refused != nil {
 		return refused
+	}
+	if in.Replicas == replicas {
+		cfg.Replicas = 0 // keeps the cluster's number, which may have grown meanwhile
 	}
 	return a.bounded(func(ctx context.Context) error { return c.UpdateStream(ctx, s.Account(), cfg) })
 }
