@@ -455,10 +455,13 @@ func (m *Machine) Leave() { m.dismiss("409 Server Shutdown") }
 
 // HandOver tells waiting clients to ask the next leader. The machine must not be used afterwards.
 func (m *Machine) HandOver() {
-	m.dismiss("409 Leadership Change")
-	// An ordered push consumer ends here. A gap makes its client create another at once, instead
-	// of after two missed heartbeats.
-	if c := m.cfg; m.active && !m.durable && c.MemoryStorage && c.FlowControl && c.AckPolicy == api.AckNone {
+	if m.durable || !m.cfg.MemoryStorage {
+		m.dismiss("409 Leadership Change")
+		return
+	}
+	m.dismiss("409 Consumer Deleted") // it ends here, and ordered clients create another
+	// A gap makes an ordered push client do so at once, instead of after two missed heartbeats.
+	if c := m.cfg; m.active && c.FlowControl && c.AckPolicy == api.AckNone {
 		m.dseq++
 		m.heartbeat(c.DeliverSubject)
 	}
