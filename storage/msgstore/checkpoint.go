@@ -280,8 +280,12 @@ func (im *image) writeKVs(tx *bbolt.Tx, lsn storage.LSN, kvs []storage.KV) error
 	// for the same key the later counts.
 	kvs = slices.Clone(kvs)
 	slices.SortStableFunc(kvs, func(a, b storage.KV) int { return strings.Compare(a.Key, b.Key) })
+	var change uint64
 	for _, kv := range kvs {
 		key := []byte(kv.Key)
+		if im.strict != nil {
+			change -= share(b.Get(key))
+		}
 		var err error
 		if kv.Value == nil {
 			err = b.Delete(key)
@@ -289,12 +293,13 @@ func (im *image) writeKVs(tx *bbolt.Tx, lsn storage.LSN, kvs []storage.KV) error
 			v := appendNumbers(make([]byte, overhead, overhead+binary.MaxVarintLen64+len(kv.Value)), uint64(lsn))
 			v = append(v, kv.Value...)
 			err = b.Put(key, im.kv.finish(key, v))
+			change += share(v)
 		}
 		if err != nil {
 			return fmt.Errorf("key %q: %w", kv.Key, err)
 		}
 	}
-	return nil
+	return im.updateTotal(tx, change)
 }
 
 func (im *image) writePages(tx *bbolt.Tx, pages map[uint64]*table.Page, mem *arena) error {

@@ -415,6 +415,9 @@ func (c *compaction) finish() error {
 			return err
 		}
 	}
+	if err := im.copyTotal(func(v []byte) error { return c.w.put(bucketStore, keyTotal, v) }); err != nil {
+		return err
+	}
 	var state, staged []byte
 	if err := im.view(func(tx *bbolt.Tx) error {
 		if _, _, _, _, err := im.readState(tx); err != nil {

@@ -24,6 +24,7 @@ import (
 //	store   "identity"             uid [16], cipher u8, key id u32 LE   (once)
 //	        "file"                 random u64, made with the file, not with the store
 //	        "state"                numbers, see encodeState
+//	        "kvtotal"              uvarint, in strict stores: see complete.go
 //	        "sparse"               uvarint distances of the bases of chunks of
 //	                               which little lives, if there are any
 //	        "staged"               three uvarints: numbers of the stagings begun, done
@@ -76,6 +77,7 @@ var (
 	keyFile     = []byte("file")
 	keyState    = []byte("state")
 	keySparse   = []byte("sparse")
+	keyTotal    = []byte("kvtotal")
 	keyStaged   = []byte("staged")
 )
 

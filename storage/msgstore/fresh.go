@@ -86,7 +86,7 @@ func (s *Store) makeFresh(path string, f table.Frozen) (err error) {
 		return err
 	}
 	im := newImage(path, db)
-	im.slice, im.wrote = s.image.slice, s.image.wrote
+	im.slice, im.wrote, im.strict = s.image.slice, s.image.wrote, s.image.strict
 	im.seals(s.image.uid)
 	defer func() { err = errors.Join(err, im.close()) }()
 	if err := s.image.copyKVs(im); err != nil {
@@ -140,5 +140,7 @@ func (im *image) copyKVs(to *image) error {
 			return err
 		}
 	}
-	return nil
+	return im.copyTotal(func(v []byte) error {
+		return to.update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketStore).Put(keyTotal, v) })
+	})
 }

@@ -85,6 +85,7 @@ type Options struct {
 	// Strict is for a replica, which damage must not make different from others. Open rebuilds no
 	// index. Damaged is called for all damage that the open store meets, on any goroutine, also by
 	// methods that return no error. Checkpoint and Ship fail with storage.ErrCorrupt from then on.
+	// With Inherited, the keyed state and the postings are checked for completeness.
 	Strict bool
 	// Wrote is told how many octets of pages each transaction has written, those of
 	// compactions included, for whoever wants to know how much is written for a
@@ -207,6 +208,10 @@ func Open(dir string, o Options) (*Store, error) {
 			err = s.load(o.lazy)
 		}
 	}
+	suspect := o.Strict && o.Inherited
+	if err == nil && suspect {
+		err = s.checkComplete()
+	}
 	if err == nil && floorErr == nil {
 		err = s.checkFloor(o, missing)
 	}
@@ -225,6 +230,10 @@ func Open(dir string, o Options) (*Store, error) {
 	if st := s.State(); st.Subjects > eagerSubjects && !o.lazy {
 		s.auditing.Store(true)
 		s.audits.Go(s.audit)
+	}
+	if suspect && s.State().Msgs > eagerPosts {
+		s.auditing.Store(true)
+		s.audits.Go(s.auditPosts)
 	}
 	return s, nil
 }

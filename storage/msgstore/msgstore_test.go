@@ -24,7 +24,7 @@ func TestStore(t *testing.T) {
 			// Every other time subjects are looked up when they are used.
 			return Open(dir, Options{
 				noSync: true, lazy: opened.Add(1)%2 == 0, slice: []int{0, 100}[opened.Load()/2%2],
-				Strict: opened.Load()%3 > 0, Damaged: func(err error) { t.Errorf("an intact store reports %v", err) },
+				Inherited: true, Strict: opened.Load()%3 > 0, Damaged: func(err error) { t.Errorf("an intact store reports %v", err) },
 			})
 		},
 		Dir:     func() string { return filepath.Join(root, strconv.FormatInt(n.Add(1), 10)) },

@@ -26,7 +26,7 @@ func Receive(ctx context.Context, r io.Reader, dir string, o Options) (storage.L
 	if entries, _ := os.ReadDir(dir); len(entries) > 0 { // Open reports other trouble
 		return fail(fs.ErrExist)
 	}
-	o.Draft, o.Damaged = false, nil
+	o.Strict, o.Draft, o.Damaged = true, false, nil
 	s, err := Open(dir, o)
 	if err != nil {
 		return fail(errors.Join(err, destroyFiles(dir)))

@@ -138,6 +138,9 @@ func (sh *shipment) readEnd(tx *bbolt.Tx, spans []table.Span) error {
 	if bad > 0 {
 		return im.corruptIndex("index of deleted messages", errChecksum)
 	}
+	if err := im.checkKeys(tx); err != nil {
+		return err
+	}
 	sh.gone = table.NewGone(pages, spans)
 	return tx.Bucket(bucketKV).ForEach(func(k, v []byte) error {
 		value, _, err := im.openKV(k, v)

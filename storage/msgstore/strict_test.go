@@ -1,9 +1,13 @@
 package msgstore
 
 import (
+	"bytes"
 	"errors"
 	"io"
+	"path/filepath"
 	"testing"
+
+	"go.etcd.io/bbolt"
 
 	"petiole/storage"
 )
@@ -57,4 +61,65 @@ func TestStrictReadsOverLargeMessages(t *testing.T) {
 	dump(t, s)
 	s.Remove(1)
 	checkpoint(t, s, 2)
+}
+
+// rawUpdate changes a closed store behind its back, as a flipped count or page number does.
+func rawUpdate(t *testing.T, dir string, fn func(*bbolt.Tx) error) {
+	db, err := bbolt.Open(filepath.Join(dir, FileName), 0o600, &bbolt.Options{NoSync: true})
+	noError(t, err)
+	noError(t, errors.Join(db.Update(fn), db.Close()))
+}
+
+func dropLast(bucket []byte) func(*bbolt.Tx) error {
+	return func(tx *bbolt.Tx) error {
+		k, _ := tx.Bucket(bucket).Cursor().Last()
+		return tx.Bucket(bucket).Delete(k)
+	}
+}
+
+func TestStrictFindsHiddenValues(t *testing.T) {
+	var old []byte
+	for name, harm := range map[string]func(*bbolt.Tx) error{
+		"nothing":     func(*bbolt.Tx) error { return nil },
+		"a key":       dropLast(bucketKV),
+		"postings":    dropLast(bucketPost),
+		"a new value": func(tx *bbolt.Tx) error { return tx.Bucket(bucketKV).Put([]byte("<key>"), old) },
+	} {
+		dir := t.TempDir()
+		s := marked(t, dir)
+		s.image.view(func(tx *bbolt.Tx) error {
+			old = bytes.Clone(tx.Bucket(bucketKV).Get([]byte("<key>")))
+			return nil
+		})
+		// The total has to survive both ways of replacing the file.
+		s.image.fresh = 1
+		s.Purge("", 0, 0)
+		s.Append(storage.Message{Time: 1, Subject: "s"})
+		s.Freeze(2, []storage.KV{{Key: "<key>", Value: []byte("new")}, {Key: "z", Value: []byte("1")}, {Key: "z"}})
+		noError(t, s.Checkpoint())
+		_, err := s.Compact(t.Context(), CompactOptions{Free: func(string) (int64, error) { return 1 << 40, nil }})
+		noError(t, errors.Join(err, s.Close()))
+		rawUpdate(t, dir, harm)
+		if s, err = Open(dir, Options{Strict: true, Inherited: true}); err == nil {
+			s.Close()
+		}
+		if errors.Is(err, storage.ErrCorrupt) == (name == "nothing") {
+			t.Errorf("without %s, Open returns %v", name, err)
+		}
+		if _, err := openSliced(t, dir).Ship(t.Context(), io.Discard); (err == nil) != (name == "nothing" || name == "postings") {
+			t.Errorf("without %s, Ship returns %v", name, err)
+		}
+	}
+}
+
+func TestStrictAuditsManyPostings(t *testing.T) {
+	dir := written(t, eagerPosts+1)
+	rawUpdate(t, dir, dropLast(bucketPost))
+	var told error
+	s, err := Open(dir, Options{Strict: true, Inherited: true, Damaged: func(err error) { told = err }})
+	noError(t, err)
+	defer s.Close()
+	if s.audits.Wait(); !errors.Is(told, storage.ErrCorrupt) {
+		t.Errorf("told %v", told)
+	}
 }

@@ -1,0 +1,141 @@
+package msgstore
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"go.etcd.io/bbolt"
+
+	"petiole/storage/internal/table"
+)
+
+// Checksums prove the values that are found. A flipped bit in a page's count or in a page number
+// hides values, or shows old ones. The summary exposes that for messages, subjects and deletions.
+// A strict store also checks that its keyed state and its postings are complete.
+
+// eagerPosts is the number of messages up to which Open waits for the check of the postings.
+const eagerPosts = 1 << 16
+
+// share returns what a keyed value adds to the total: one for the count, and its checksum.
+func share(v []byte) uint64 {
+	if len(v) < overhead {
+		return 0
+	}
+	return 1 + uint64(binary.LittleEndian.Uint32(v[1:]))<<32
+}
+
+// readTotal returns the recorded total of the keyed state, if the file has one.
+func (im *image) readTotal(tx *bbolt.Tx) (total uint64, ok bool, err error) {
+	v := tx.Bucket(bucketStore).Get(keyTotal)
+	if v == nil {
+		return 0, false, nil
+	}
+	c, err := im.store.open(keyTotal, v)
+	if err == nil {
+		_, err = decodeNumbers(c, &total)
+	}
+	if err != nil {
+		return 0, false, im.corruptIndex("total of the keyed state", err)
+	}
+	return total, true, nil
+}
+
+// addKeys verifies the keyed values and returns their total.
+func (im *image) addKeys(tx *bbolt.Tx) (total uint64, err error) {
+	err = tx.Bucket(bucketKV).ForEach(func(k, v []byte) error {
+		if _, err := im.kv.open(k, v); err != nil {
+			return im.corruptIndex(fmt.Sprintf("state under key %q", k), err)
+		}
+		total += share(v)
+		return nil
+	})
+	return total, err
+}
+
+// updateTotal records a change that the transaction has made. A store that is not strict drops the total.
+func (im *image) updateTotal(tx *bbolt.Tx, change uint64) error {
+	b := tx.Bucket(bucketStore)
+	if im.strict == nil {
+		return b.Delete(keyTotal)
+	}
+	total, ok, err := im.readTotal(tx)
+	if total += change; !ok && err == nil {
+		total, err = im.addKeys(tx)
+	}
+	if err != nil {
+		return err
+	}
+	return b.Put(keyTotal, im.store.finish(keyTotal, appendNumbers(make([]byte, overhead), total)))
+}
+
+// copyTotal passes the recorded total, if there is one, to a file that gets the keyed state.
+func (im *image) copyTotal(put func(v []byte) error) error {
+	var v []byte
+	if err := im.view(func(tx *bbolt.Tx) error {
+		v = bytes.Clone(tx.Bucket(bucketStore).Get(keyTotal))
+		return nil
+	}); err != nil || v == nil {
+		return err
+	}
+	return put(v)
+}
+
+// checkKeys compares the keyed state with its recorded total.
+func (im *image) checkKeys(tx *bbolt.Tx) error {
+	want, ok, err := im.readTotal(tx)
+	if !ok {
+		return err
+	}
+	got, err := im.addKeys(tx)
+	if err == nil && got != want {
+		return im.corruptIndex("keyed state", errors.New("values are missing or outdated"))
+	}
+	return err
+}
+
+// checkPosts verifies that every message has a posting. It gives up once stop is true.
+func (im *image) checkPosts(tx *bbolt.Tx, stop func() bool) error {
+	_, st, _, spans, err := im.readState(tx)
+	if err != nil {
+		return err
+	}
+	pages, _ := im.readPages(tx, nil) // Open has verified them
+	gone := table.NewGone(pages, spans)
+	var seqs []uint64
+	var found uint64
+	b := &block{c: tx.Bucket(bucketPost).Cursor()}
+	for b.k, b.v = b.c.First(); b.k != nil; b.next() {
+		if seqs, err = im.allPosts(b, seqs[:0]); err != nil || stop() {
+			return err
+		}
+		for _, seq := range seqs {
+			if seq >= st.First && seq <= st.Last && !gone.Contains(seq) {
+				found++
+			}
+		}
+	}
+	if found < st.Msgs {
+		return im.corruptIndex("index of subjects", fmt.Errorf("it has %d of %d messages", found, st.Msgs))
+	}
+	return nil
+}
+
+// checkComplete is a strict store's check at a process's first opening.
+func (s *Store) checkComplete() error {
+	im, eager := s.image, s.State().Msgs <= eagerPosts
+	return im.view(func(tx *bbolt.Tx) error {
+		if err := im.checkKeys(tx); err != nil || !eager {
+			return err
+		}
+		return im.checkPosts(tx, func() bool { return false })
+	})
+}
+
+// auditPosts checks the postings of a large store in the background.
+func (s *Store) auditPosts() {
+	_ = s.image.view(func(tx *bbolt.Tx) error { // reports damage itself
+		return s.image.checkPosts(tx, func() bool { return !s.auditing.Load() })
+	})
+}
