@@ -15,8 +15,9 @@
 //   - The history of each key is linearizable.
 //   - No stream is gone unless a client deleted it, and none has come back.
 //
-// The faults are powercut, blackout, kill, restart, partition, pause, slow, full, ioerror, clock,
-// operator (drains and moves), and on one node flip, truncate and lose. "damage" names the last three.
+// The faults are powercut, blackout, ambush (cuts during repairs and moves), kill, restart, partition,
+// pause, slow, full, ioerror, clock, operator (drains and moves), and on one node flip, truncate and
+// lose. "damage" names the last three.
 //
 //	go test ./hub/simtest                                            a quick run
 //	go test ./hub/simtest -run Seeds -v -seeds 450 -faults damage    more seeds, of some faults

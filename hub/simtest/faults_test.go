@@ -9,6 +9,7 @@ import (
 var faults = map[string]func(*world){
 	"powercut":  func(w *world) { w.cutWhileWriting(w.victim()) },
 	"blackout":  func(w *world) { w.cutWhileWriting(w.shuffled()...) },
+	"ambush":    (*world).ambush,
 	"kill":      func(w *world) { w.victim().kill() },
 	"restart":   func(w *world) { w.victim().stop() },
 	"partition": (*world).partition,
@@ -105,6 +106,29 @@ func (w *world) cutWhileWriting(machines ...*machine) {
 	for _, m := range machines {
 		m.powerCut()
 	}
+}
+
+// ambush cuts the power a few times in the middle of a repair, a move or a change of members.
+func (w *world) ambush() {
+	for range 1 + w.IntN(3) {
+		w.heal()
+		all, name := w.shuffled(), w.awaitSteps(1+w.IntN(8))
+		i := max(0, slices.Index(names(all), name))
+		all[0], all[i] = all[i], all[0]
+		w.cutWhileWriting(all[:1+w.IntN(len(all))]...)
+	}
+}
+
+// awaitSteps waits briefly for n steps, and returns the node that took the last one.
+func (w *world) awaitSteps(n int) (node string) {
+	for timeout := time.After(3 * time.Second); n > 0; n-- {
+		select {
+		case node = <-w.steps:
+		case <-timeout:
+			return node
+		}
+	}
+	return node
 }
 
 func names(machines []*machine) (names []string) {

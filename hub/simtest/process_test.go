@@ -124,6 +124,12 @@ func (p *process) Write(line []byte) (int, error) {
 	if has("please report") && !p.dead.Load() {
 		p.w.violate("node %s asks for a bug report", p.name)
 	}
+	if has(snapshotLine) || has("switched to") || has("step=") && !has("TEMP") {
+		select {
+		case p.w.steps <- p.name:
+		default:
+		}
+	}
 	return len(line), nil
 }
 

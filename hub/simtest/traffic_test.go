@@ -62,8 +62,8 @@ func (w *world) startTraffic() (stop func()) {
 	done := make(chan struct{})
 	for _, j := range w.jobs {
 		c := w.newClient()
-		if j.every < time.Second && w.seed%4 != 1 {
-			j.every *= 3 // light traffic leaves the processor to the faults
+		if j.every < time.Second {
+			j.every *= []time.Duration{3, 1, 8, 8, 3, 8, 8}[w.seed%7] // light traffic leaves the processor to the faults
 		}
 		clients.Go(func() {
 			defer c.close()

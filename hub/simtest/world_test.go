@@ -35,7 +35,8 @@ type world struct {
 	t        *testing.T
 	net      *simnet.Network
 	machines []*machine
-	damaged  *machine // in this life
+	damaged  *machine    // in this life
+	steps    chan string // names a node that has just changed a replica or its members
 
 	jobs      []job
 	ledgers   []*ledger
@@ -84,7 +85,7 @@ func simulate(t *testing.T, p plan, script func(*world)) (sum counts) {
 	defer time.AfterFunc(*flagStuck, func() { w.hang("the run") }).Stop()
 	synctest.Test(t, func(*testing.T) {
 		began := time.Now()
-		w.net = simnet.New()
+		w.net, w.steps = simnet.New(), make(chan string)
 		w.net.SetDelay(100 * time.Microsecond << w.IntN(6))
 		var wg sync.WaitGroup
 		wg.Go(func() { // a violation ends this goroutine
