@@ -18,6 +18,8 @@ type holding struct {
 	machine *jetstream.Replicated
 	group   *group.Group // the log that drives the machine, or nil
 	id      group.ID     // of that log
+	// burying is a removal that has begun. It has to end even if its tombstone is withdrawn.
+	burying *meta.Tombstone
 
 	since     time.Time // when this node began to lead
 	confirmed uint64    // the term in which the meta state was last refreshed

@@ -153,6 +153,7 @@ func (r *reconciler) observe(k meta.Key) *situation {
 		return nil
 	}
 	s := &situation{key: k, state: state, holding: r.get(k), facts: facts{me: me, stream: state.Stream(k.Account, k.Name)}}
+	s.tombstone = s.holding.burying
 	for s.tombstone = range state.TombstonesOf(me.Name, k) {
 		break
 	}

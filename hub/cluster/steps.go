@@ -98,6 +98,7 @@ func (r *reconciler) bury(s *situation) error {
 	r.forgetLogs(family)
 	var err error
 	if named && s.kind == replicated {
+		r.edit(s.key, func(h *holding) { h.burying = t })
 		err = s.holding.machine.Remove()
 	} else if named {
 		err = r.engine.RemoveLocal(t.Account, t.Name)

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -167,5 +168,25 @@ func TestDamagedLogDoesNotVote(t *testing.T) {
 		damaged.heal()
 		behind.heal()
 		time.Sleep(8 * time.Second)
+	})
+}
+
+// Full disks interrupt the removal of a replica. The stream wants that node again before there is room.
+func TestScaleUpDuringFailedRemoval(t *testing.T) {
+	simulate(t, plan{nodes: 3, fewestReplicas: 3}, func(w *world) {
+		scale := func(n int) {
+			w.await("scaling", func(c *client) error {
+				return c.call("STREAM.UPDATE.SCALED", streamConfig("SCALED", object{"num_replicas": n}), nil)
+			})
+		}
+		w.check()
+		for _, m := range w.byRole("SCALED")[1:] {
+			m.disk.bolt.SetFull(syscall.ENOSPC)
+		}
+		scale(2)
+		time.Sleep(3 * time.Second)
+		scale(3)
+		w.heal()
+		w.check()
 	})
 }
