@@ -19,8 +19,6 @@ type flagSpec struct {
 	remedy string
 }
 
-const clusterRemedy = "put a cluster block into the configuration file of a hub"
-
 // flagSpecs lists every flag of the two programs, and nats-server's that are
 // refused by name.
 var flagSpecs = []flagSpec{
@@ -50,6 +48,12 @@ var flagSpecs = []flagSpec{
 	{long: "user", value: true},
 	{long: "pass", value: true},
 	{long: "auth", value: true},
+	{long: "cluster", other: []string{"cluster_listen"}, value: true},
+	{long: "routes", value: true},
+	{long: "cluster_name", value: true},
+	{long: "cluster_advertise", value: true},
+	{long: "no_advertise"},
+	{long: "connect_retries", value: true},
 	{long: "version", other: []string{"v"}},
 	{long: "help", other: []string{"h"}},
 	{long: "test", other: []string{"t"}},
@@ -69,13 +73,6 @@ var flagSpecs = []flagSpec{
 	{long: "help_tls", remedy: "see `tls` in docs/configuration.md"},
 	{long: "trace_verbose", other: []string{"VV"}, remedy: "use -V"},
 	{long: "debug_trace_verbose", other: []string{"DVV"}, remedy: "use -DV"},
-	{long: "cluster", value: true, remedy: clusterRemedy},
-	{long: "cluster_listen", value: true, remedy: clusterRemedy},
-	{long: "cluster_name", value: true, remedy: clusterRemedy},
-	{long: "cluster_advertise", value: true, remedy: clusterRemedy},
-	{long: "routes", value: true, remedy: clusterRemedy},
-	{long: "no_advertise", remedy: clusterRemedy},
-	{long: "connect_retries", value: true, remedy: clusterRemedy},
 }
 
 // lookupFlag finds the spec of a name without its dashes.

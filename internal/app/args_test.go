@@ -61,7 +61,7 @@ func TestArgs(t *testing.T) {
 }
 
 func TestArgsRefusesByName(t *testing.T) {
-	for _, line := range []string{"-profile 8223", "--profile=8223", "-cluster nats://x", "--routes x", "-s", "-DVV"} {
+	for _, line := range []string{"-profile 8223", "--profile=8223", "-s", "-DVV"} {
 		_, err := Args(strings.Fields(line))
 		if err == nil || ExitCode(err) != ExitUsage || !strings.Contains(err.Error(), "is not supported yet; ") {
 			t.Errorf("%q: got %v", line, err)
@@ -109,12 +109,12 @@ func TestEveryFlagOfNatsServer(t *testing.T) {
 		{"r remote_syslog", true, no},
 		{"v version", false, yes},
 		{"profile", true, no},
-		{"routes", true, no},
-		{"cluster cluster_listen", true, no},
-		{"cluster_advertise", true, no},
-		{"no_advertise", false, no},
-		{"connect_retries", true, no},
-		{"cluster_name", true, no},
+		{"routes", true, yes},
+		{"cluster cluster_listen", true, yes},
+		{"cluster_advertise", true, yes},
+		{"no_advertise", false, yes},
+		{"connect_retries", true, yes},
+		{"cluster_name", true, yes},
 		{"help_tls", false, no},
 		{"tls", false, yes},
 		{"tlsverify", false, yes},

@@ -170,6 +170,7 @@ func Command(p Program) *cobra.Command {
 	own.StringVar(&f.User, "user", "", "`user` that clients log in as")
 	own.StringVar(&f.Pass, "pass", "", "`password` of that user")
 	own.StringVar(&f.Token, "auth", "", "`token` that clients log in with")
+	f.addClusterFlags(root)
 	own.BoolVarP(&f.Test, "test", "t", false, "check the configuration and exit")
 	own.BoolVarP(&f.version, "version", "v", false, "print the version and exit")
 	own.BoolP("help", "h", false, "print this help")
@@ -274,7 +275,10 @@ func (f *Flags) read(cmd *cobra.Command) (*config.Config, error) {
 			return nil, Exit(ExitUsage, errors.New("-c needs a file; leave it out if there is none"))
 		}
 		cfg := config.Default()
-		return cfg, f.over(cmd, cfg)
+		if err := f.over(cmd, cfg); err != nil {
+			return nil, err
+		}
+		return cfg, cfg.CheckCluster()
 	}
 	var wrong error
 	cfg, err := config.Load(f.Config, f.program.Program, func(c *config.Config) { wrong = f.over(cmd, c) })
@@ -375,7 +379,7 @@ func (f *Flags) over(cmd *cobra.Command, cfg *config.Config) error {
 	if given("store_dir") && !cfg.JetStream.Enabled {
 		cfg.Warnings = append(cfg.Warnings, idleStore)
 	}
-	return nil
+	return Exit(ExitUsage, f.applyClusterFlags(cmd, cfg))
 }
 
 // idleStore warns of a store directory that nothing uses.

@@ -231,7 +231,7 @@ func (d *decoder) checkCluster(c *Config, at func(string) value) {
 // requireName refuses a node with streams whose name would change at each start.
 func (d *decoder) requireName(c *Config, block value) {
 	if c.JetStream.Enabled && c.ServerName == "" {
-		d.fail(block, "server_name is missing: the cluster finds a node's streams by it", "", "give each node a `server_name` of its own, and never change it")
+		d.fail(block, "server_name is missing: the cluster finds a node's streams by it", "", "give each node a `server_name` (-n) of its own, and never change it")
 	}
 }
 
@@ -251,15 +251,19 @@ const routesAccepted = `"host:port" or "nats-route://user:password@host:port", o
 
 // parseRoute takes an address apart, as people write them for nats-server.
 func parseRoute(raw any, defaultPort int) (Route, bool) {
-	s, ok := raw.(string)
-	if !ok || s == "" {
-		return Route{}, false
-	}
+	s, _ := raw.(string)
+	r, ok := parseURL(s, defaultPort)
+	host, _, err := HostPort(r.Addr)
+	return r, ok && err == nil && host != ""
+}
+
+// parseURL splits a route's or a listener's URL. It checks neither host nor port.
+func parseURL(s string, defaultPort int) (Route, bool) {
 	if !strings.Contains(s, "://") {
 		s = "nats-route://" + s
 	}
 	u, err := url.Parse(s)
-	if err != nil || u.Hostname() == "" || u.Path != "" && u.Path != "/" || !slices.Contains([]string{"nats", "nats-route", "nats-gateway", "tls"}, u.Scheme) {
+	if err != nil || u.Host == "" || u.Path != "" && u.Path != "/" || !slices.Contains([]string{"nats", "nats-route", "nats-gateway", "tls"}, u.Scheme) {
 		return Route{}, false
 	}
 	port := u.Port()
