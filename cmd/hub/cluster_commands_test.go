@@ -20,6 +20,9 @@ func TestJudgeReplicas(t *testing.T) {
 		{"nodes a and c differ at index 9", 2, func(_ *admin.Group, d []cluster.Digest) { d[2].Sum[31] = 1 }},
 		{"nodes b and c differ", 2, func(g *admin.Group, d []cluster.Digest) { g.Leader, d[0].Index, d[2].Sum[0] = "", 8, 1 }},
 		{"changed during", 1, func(_ *admin.Group, d []cluster.Digest) { d[1].Index, d[1].Sum[0] = 8, 1 }},
+		{"node c is lost", 1, func(g *admin.Group, d []cluster.Digest) {
+			d[1].Index, d[1].Sum[0], g.Replicas[2].State = 8, 1, admin.ReplicaLost
+		}},
 		{"no leader", 1, func(g *admin.Group, _ []cluster.Digest) { g.Leader = "" }},
 		{"2 of 3", 1, func(g *admin.Group, _ []cluster.Digest) { g.Replicas = g.Replicas[:2] }},
 		{"node b is lost", 1, func(g *admin.Group, _ []cluster.Digest) { g.Replicas[1].State = admin.ReplicaLost }},
@@ -36,6 +39,15 @@ func TestJudgeReplicas(t *testing.T) {
 		v, problem := judge(g, digests)
 		if exit := app.ExitCode(worstVerdict([]comparison{{Verdict: v}, {Verdict: equal}})); exit != tc.exit || !strings.Contains(problem, tc.problem) {
 			t.Errorf("exit code %d, %q; want %d, %q", exit, problem, tc.exit, tc.problem)
+		}
+	}
+}
+
+// A busy stream is not reported as a fault, and hides none.
+func TestWorstVerdict(t *testing.T) {
+	for other, want := range map[verdict]string{equal: "no sign of damage", unproven: "missing or behind", different: "replicas differ"} {
+		if err := worstVerdict([]comparison{{Verdict: busy}, {Verdict: other}, {Verdict: busy}}); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("busy and %s: %v", other, err)
 		}
 	}
 }
@@ -57,6 +69,10 @@ func TestPlanRecovery(t *testing.T) {
 	}
 	if g.Replicas[1].State = admin.ReplicaBehind; stranded(g) {
 		t.Error("a group would be recovered in the middle of an election")
+	}
+	g.Replicas[0] = admin.Replica{Node: "a", State: admin.ReplicaDamaged, Index: 7}
+	if a, b := planRecovery(g, "a"), planRecovery(g, "b"); !strings.Contains(a.Problem, "node b has an undamaged") || b.Problem != "" {
+		t.Errorf("on the damaged node: %+v; on the sound one: %+v", a, b)
 	}
 }
 

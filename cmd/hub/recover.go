@@ -14,6 +14,7 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
 	"petiole/internal/app"
+	"petiole/internal/jetstream"
 )
 
 const doRecover = "recover"
@@ -69,7 +70,11 @@ func (req *recoverRequest) report(out io.Writer, list []recovery) (err error) {
 		case req.Force:
 			fmt.Fprintf(out, "%s: continues from this node's replica\n", r.Label)
 		default:
-			fmt.Fprintf(out, "%s: would continue from this node's replica, at index %d\n", r.Label, r.Index)
+			at := "" // the index of an unlisted replica is unknown
+			if r.Index > 0 {
+				at = fmt.Sprint(", at index ", r.Index)
+			}
+			fmt.Fprintf(out, "%s: would continue from this node's replica%s\n", r.Label, at)
 			err = errors.New("nothing is changed; if the missing nodes are gone for good, repeat with --force, which gives up the messages that only they have")
 		}
 	}
@@ -82,19 +87,21 @@ func (m *member) recover(ctx context.Context, req recoverRequest) (list []recove
 	if !now.Founded {
 		return nil, errors.New("this node has not joined a cluster, so it has no replicas: run the command on a node that has")
 	}
+	// Recovering the meta group cannot be undone, so a mistyped name must fail first.
+	if _, err := req.of(now); err != nil && !m.stores(req.streamFilter) {
+		return nil, err
+	}
 	if stranded(&now.Meta) {
 		if list = append(list, m.recoverGroup(ctx, &now.Meta, req.Force)); list[0].Problem != "" {
 			return list, nil
 		}
 		now = m.survey(ctx) // the rest of the meta log may have changed streams
 	}
-	groups, err := req.of(now)
+	groups, unlisted := req.of(now)
 	groups = slices.DeleteFunc(groups, func(g admin.Group) bool { return g.Name == "" || !stranded(&g) })
-	if len(groups) == 0 && req.Stream != "" && req.Force {
+	if len(groups) == 0 && req.Stream != "" && (req.Force || unlisted != nil) {
 		// A restored node may have a replica that the cluster does not list.
 		groups = []admin.Group{{Account: req.Account, Name: req.Stream}}
-	} else if err != nil {
-		return nil, err
 	}
 	// Each recovery first waits for an election, so they run side by side.
 	streams := make([]recovery, len(groups))
@@ -109,6 +116,17 @@ func (m *member) recover(ctx context.Context, req recoverRequest) (list []recove
 	}
 	wg.Wait()
 	return append(list, streams...), nil
+}
+
+// stores reports whether this node has a copy of the stream, even if the cluster does not list it.
+func (m *member) stores(f streamFilter) bool {
+	account := cmp.Or(f.Account, accounts.Global)
+	for _, r := range m.app.Engine.AllReplicated() { // damaged ones too
+		if spec := r.Spec(); spec.Account == account && spec.Config.Name == f.Stream {
+			return true
+		}
+	}
+	return slices.ContainsFunc(m.app.Engine.StreamsOf(account), func(s *jetstream.Stream) bool { return s.Name() == f.Stream })
 }
 
 // stranded reports whether a group has no leader and cannot elect one.
@@ -135,10 +153,13 @@ func planRecovery(g *admin.Group, node string) recovery {
 	if g.Name == "" {
 		return r // the cluster compares copies of the metadata itself
 	}
-	best := r.Index
+	best, better := r.Index, "a newer"
+	if best > 0 && g.Replicas[own].State == admin.ReplicaDamaged {
+		best, better = best-1, "an undamaged" // it wins at the same index too
+	}
 	for _, other := range g.Replicas {
 		if other.Index > best && other.State != admin.ReplicaOffline && other.State != admin.ReplicaDamaged {
-			best, r.Problem = other.Index, fmt.Sprintf("node %s has a newer replica; run the command there", other.Node)
+			best, r.Problem = other.Index, fmt.Sprintf("node %s has %s replica; run the command there", other.Node, better)
 		}
 	}
 	return r

@@ -32,6 +32,7 @@ type verdict string
 const (
 	equal     verdict = "equal"
 	unproven  verdict = "unproven"  // a replica is missing or behind
+	busy      verdict = "busy"      // all replicas are current, but were read at different log indexes
 	different verdict = "different" // replicas differ at the same log index
 )
 
@@ -61,7 +62,8 @@ of messages, configuration, consumers and the edges' positions. A stream must be
 for a moment, so that its replicas stand at the same log index.
 
 The exit code is 0 if all replicas are present, current and equal; 1 if a replica is missing
-or behind; 2 if replicas differ. "hub storage verify" checks the files of a stopped node.`,
+or behind, or a stream was never idle ("busy"); 2 if replicas differ.
+"hub storage verify" checks the files of a stopped node.`,
 		Args: optionalArg(&req.Stream, "stream"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var list []comparison
@@ -77,7 +79,7 @@ or behind; 2 if replicas differ. "hub storage verify" checks the files of a stop
 		},
 	}
 	req.flag(c)
-	c.Flags().DurationVar(&req.Wait, "wait", 5*time.Second, "how long to wait for replicas that are missing or behind")
+	c.Flags().DurationVar(&req.Wait, "wait", 5*time.Second, "how long to wait for missing replicas, and for a pause in busy streams")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
@@ -107,6 +109,8 @@ func worstVerdict(list []comparison) (err error) {
 		case equal:
 		case different:
 			return app.Exit(app.ExitNotWell, errors.New("replicas differ: copy the nodes' stores for a bug report, then `hub drain` the odd node and start it with an empty store"))
+		case busy:
+			err = cmp.Or(err, errors.New("busy streams were not compared, which is no sign of damage: raise --wait, or pause their publishers and consumers"))
 		default:
 			err = errors.New("some replicas are missing or behind: `hub status` says what to do")
 		}
@@ -114,7 +118,7 @@ func worstVerdict(list []comparison) (err error) {
 	return err
 }
 
-// verify compares replicas. It repeats the unproven comparisons until the request's time is over.
+// verify compares replicas. It repeats unproven and busy comparisons until the request's time is over.
 func (m *member) verify(ctx context.Context, req verifyRequest) ([]comparison, error) {
 	deadline := time.Now().Add(req.Wait)
 	settled := make(map[streamFilter]comparison)
@@ -122,11 +126,11 @@ func (m *member) verify(ctx context.Context, req verifyRequest) ([]comparison, e
 		// A node that has just started may not know all streams yet.
 		stale := m.sync(ctx)
 		groups, err := req.of(m.survey(ctx))
-		if err != nil {
-			return nil, err
+		if err != nil && (stale == nil || time.Now().After(deadline)) {
+			return nil, cmp.Or(stale, err)
 		}
 		var list []comparison
-		again := false
+		again := err != nil
 		for _, g := range groups {
 			key := streamFilter{g.Account, g.Name}
 			c, ok := settled[key]
@@ -136,13 +140,13 @@ func (m *member) verify(ctx context.Context, req verifyRequest) ([]comparison, e
 			if stale != nil && g.Name == "" && c.Verdict == equal {
 				c.Verdict, c.Problem = unproven, stale.Error()
 			}
-			if list = append(list, c); c.Verdict == unproven {
+			if list = append(list, c); c.Verdict == unproven || c.Verdict == busy {
 				again = true
 			} else {
 				settled[key] = c
 			}
 		}
-		if !again || time.Now().After(deadline) {
+		if !again || err == nil && time.Now().After(deadline) {
 			return list, nil
 		}
 		if err := pause(ctx); err != nil {
@@ -183,18 +187,18 @@ func judge(g *admin.Group, digests []cluster.Digest) (verdict, string) {
 		return unproven, fmt.Sprintf("there are %d of %d replicas", len(g.Replicas), g.Wanted)
 	}
 	for _, r := range g.Replicas {
-		i := slices.IndexFunc(digests, func(d cluster.Digest) bool { return d.Node == r.Node })
 		switch {
 		case r.State != admin.ReplicaCurrent:
 			return unproven, fmt.Sprintf("the replica on node %s is %s", r.Node, r.State)
 		case r.Learner:
 			return unproven, fmt.Sprintf("the replica on node %s does not vote yet", r.Node)
 		case len(g.Replicas) == 1: // nothing to compare with
-		case i < 0:
+		case !slices.ContainsFunc(digests, func(d cluster.Digest) bool { return d.Node == r.Node }):
 			return unproven, fmt.Sprintf("node %s has sent no digest", r.Node)
-		case digests[i].Sum != digests[0].Sum:
-			return unproven, "the stream changed during the comparison; repeat it when the stream is idle"
 		}
+	}
+	if slices.ContainsFunc(digests, func(d cluster.Digest) bool { return d.Sum != digests[0].Sum }) {
+		return busy, "the stream changed during the comparison, so the nodes read it at different indexes"
 	}
 	return equal, ""
 }
