@@ -101,9 +101,10 @@ func userOf(t *testing.T, n *app.Node, user string) *nats.Conn {
 // The system account hears all nodes, and their documents describe the replicas.
 func TestHubsOfACluster(t *testing.T) {
 	nodes := startNodes(t, 3)
-	if shown := nodes[1].Hub().Nodes; len(shown) != 3 || shown[0].Name != "n1" || !shown[1].Well || !shown[2].Well {
-		t.Errorf("the page shows the nodes %+v", shown)
-	}
+	until(t, "all nodes on the page", func() bool {
+		shown := nodes[1].Hub().Nodes
+		return len(shown) == 3 && shown[0].Name == "n1" && shown[1].Well && shown[2].Well
+	})
 	createStream(t, userOf(t, nodes[0], "one"), 3)
 	sys := userOf(t, nodes[1], "sys")
 	document(t, sys, "JSZ", `{"leader_only":true}`, `"meta_cluster":{"name":"C","leader":"n\d".*"cluster_size":3`)
@@ -262,7 +263,7 @@ func TestImportAtOtherNodeOfOperator(t *testing.T) {
 	route := ""
 	for i, u := range []*optest.User{line.User("line"), office.User("office")} {
 		file := filepath.Join(t.TempDir(), "hub.conf")
-		text := fmt.Sprintf(`listen: "127.0.0.1:-1", server_name: n%d, jetstream { store_dir: %q }, operator: %s, system_account: %s, resolver: MEMORY
+		text := fmt.Sprintf(`listen: "127.0.0.1:-1", server_name: n%d, jetstream { store_dir: %q }, operator: %s, system_account: %s, resolver: MEMORY, authorization { timeout: 60 }
 			resolver_preload { %s: %s, %s: %s, %s: %s }, cluster { name: C, listen: "127.0.0.1:-1", %s }`,
 			i, t.TempDir(), op.JWT, sys.Key, sys.Key, sys.JWT, line.Key, line.JWT, office.Key, office.JWT, route)
 		node := startFile(t, file, text)
@@ -278,7 +279,7 @@ func TestImportAtOtherNodeOfOperator(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := clients[1].Flush(); err != nil {
+	if err := clients[1].FlushTimeout(patience); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "a message from the other node", func() bool {
@@ -300,7 +301,7 @@ func TestHandOverOfOperatorsStream(t *testing.T) {
 	start := func(name, routes string) *app.Node {
 		return startFile(t, filepath.Join(t.TempDir(), "hub.conf"), fmt.Sprintf(`listen: "127.0.0.1:-1", server_name: %s, jetstream { store_dir: %q }
 			operator: %s, system_account: %s, resolver { type: full, dir: %q }, resolver_preload { %s: %s, %s: %s }
-			cluster { listen: "127.0.0.1:-1", nodes: [a, b], routes: [%s] }`,
+			authorization { timeout: 60 }, cluster { listen: "127.0.0.1:-1", nodes: [a, b], routes: [%s] }`,
 			name, t.TempDir(), op.JWT, sys.Key, t.TempDir(), sys.Key, sys.JWT, shop.Key, shop.JWT, routes))
 	}
 	a := start("a", "")

@@ -139,7 +139,9 @@ func clientDo(url, verb, name string, args []string) error {
 	case "await":
 		// The link tells nobody here when a message is there.
 		for {
-			got, err := messages(ctx, js, name)
+			attempt, cancel := context.WithTimeout(ctx, 10*time.Second) // an election may drop a request
+			got, err := messages(attempt, js, name)
+			cancel()
 			if err == nil && slices.Equal(got, args) {
 				return nil
 			}

@@ -27,7 +27,8 @@ const await = time.Minute
 //	config FILE         replace ${NAME} in FILE by environment variables
 //	poll REGEXP CMD...  run CMD until its output holds a match; CMD must only
 //	                    read, and succeed each time
-//	retry REGEXP CMD... likewise, but CMD may fail until then
+//	retry REGEXP CMD... likewise, but CMD may fail until then; after ! it must
+//	                    fail each time, and its errors count as output
 func Run(t *testing.T, dir string) {
 	t.Helper()
 	testscript.Run(t, testscript.Params{
@@ -43,7 +44,7 @@ func Run(t *testing.T, dir string) {
 			"busyport": cmdBusyPort,
 			"config":   cmdConfig,
 			"poll":     cmdPoll,
-"retry": cmdRetry,
+			"retry":    cmdRetry,
 		},
 	})
 }
@@ -70,22 +71,38 @@ func cmdAwait(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Fatalf("no match for %s in %s within %s:\n%s", args[1], args[0], await, text)
 }
 
-func cmdPoll(ts *testscript.TestScript, neg bool, args []string) { repeat(ts, neg, args, ts.Check) }
-
-func cmdRetry(ts *testscript.TestScript, neg bool, args []string) {
-	repeat(ts, neg, args, func(err error) { ts.Logf("%v", err) })
+func cmdPoll(ts *testscript.TestScript, neg bool, args []string) {
+	if neg {
+		ts.Fatalf("usage: poll REGEXP CMD...")
+	}
+	repeat(ts, args, func(err error) (string, bool) {
+		ts.Check(err)
+		return ts.ReadFile("stdout"), true
+	})
 }
 
-func repeat(ts *testscript.TestScript, neg bool, args []string, failed func(error)) {
-	if neg || len(args) < 2 {
+func cmdRetry(ts *testscript.TestScript, neg bool, args []string) {
+	repeat(ts, args, func(err error) (string, bool) {
+		if err != nil {
+			ts.Logf("%v", err)
+			return ts.ReadFile("stdout") + ts.ReadFile("stderr"), neg
+		}
+		if neg {
+			ts.Fatalf("unexpected command success")
+		}
+		return ts.ReadFile("stdout"), true
+	})
+}
+
+// repeat runs a command until outcome accepts how it ended, and returns a matching output.
+func repeat(ts *testscript.TestScript, args []string, outcome func(error) (output string, ok bool)) {
+	if len(args) < 2 {
 		ts.Fatalf("usage: poll|retry REGEXP CMD...")
 	}
 	re, err := regexp.Compile("(?m)" + args[0])
 	ts.Check(err)
 	for deadline := time.Now().Add(await); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
-		if err := ts.Exec(args[1], args[2:]...); err != nil {
-failed(err)
-} else if re.MatchString(ts.ReadFile("stdout")) {
+		if output, ok := outcome(ts.Exec(args[1], args[2:]...)); ok && re.MatchString(output) {
 			return
 		}
 	}

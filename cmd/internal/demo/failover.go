@@ -36,7 +36,7 @@ type failover struct {
 // edges drain a backlog. It returns nil only if the edges and all replicas hold exactly what was
 // published, in order.
 func Failover(ctx context.Context, o Options) error {
-	return run(ctx, o, 3*time.Minute, func(d *demo) scenario { return &failover{demo: d, running: map[string]*process{}} })
+	return run(ctx, o, 5*time.Minute, func(d *demo) scenario { return &failover{demo: d, running: map[string]*process{}} })
 }
 
 func (d *failover) show(ctx context.Context) (err error) {

@@ -20,8 +20,9 @@ import (
 // stopTimeout is how long a program may take to stop before it is killed. Each
 // lets go of the other (2 s at most) and of its clients (5 s), and takes into its
 // files what only the log has: some thirty syncs in a row, which a disk that
-// others use, too, may answer in tenths of a second each.
-const stopTimeout = 20 * time.Second
+// others use, too, may answer in tenths of a second each. A cluster's node also
+// hands over (5 s) and closes a second log.
+const stopTimeout = 40 * time.Second
 
 // process is a program that runs on its own.
 type process struct {

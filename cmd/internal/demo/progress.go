@@ -10,8 +10,10 @@ import (
 // poll is how often a running program is asked for its progress.
 const poll = 5 * time.Millisecond
 
-// retry calls try until it succeeds. When ctx ends it returns the last failure.
+// retry calls try until it succeeds. When ctx ends it returns the last failure. The pauses grow
+// with the wait, so that polling does not slow a busy machine further.
 func retry(ctx context.Context, try func() error) error {
+	began := time.Now()
 	for last := error(nil); ; {
 		err := try()
 		if err == nil {
@@ -20,7 +22,7 @@ func retry(ctx context.Context, try func() error) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%w (%w)", cmp.Or(last, err), ctx.Err()) // the final attempt may be cut short
-		case <-time.After(poll):
+		case <-time.After(poll + min(time.Since(began)/50, time.Second)):
 			last = err
 		}
 	}
