@@ -26,13 +26,16 @@ const maxPendingFrames = 32 << 20
 // node is not up or has too large a backlog.
 func (m *Mesh) Send(node string, lane Lane, frame []byte) bool {
 	n := m.peer(node)
-	return n != nil && len(frame) <= peering.MaxContent &&
-		n.out[lane].Offer(maxPendingFrames, func(dst []byte) []byte { return peering.Append(dst, peering.TypeOpaque, frame) })
+	return n != nil && len(frame) <= peering.MaxContent && n.out[lane].Push(maxPendingFrames, peering.TypeOpaque, frame)
 }
 
 // OnFrame registers the receiver of what other nodes Send. frame is valid during the call. While
 // fn blocks, only that lane of that node waits.
 func (m *Mesh) OnFrame(fn func(from string, lane Lane, frame []byte)) { m.onFrame = fn }
+
+// OnIdle registers a function that a lane of Entries calls before it waits for input. It may block
+// like that of OnFrame.
+func (m *Mesh) OnIdle(fn func()) { m.onIdle = fn }
 
 // Serve registers a service. Calls run concurrently, in no order, and may keep req. ctx has the
 // caller's deadline, and ends when the caller gives up or is gone.

@@ -83,6 +83,7 @@ type Mesh struct {
 
 	// Fixed at Start.
 	onFrame   func(from string, lane Lane, frame []byte)
+	onIdle    func()
 	services  peering.Services
 	acceptors map[string]func(from string, c net.Conn)
 	watchers  []func(p Peer, up bool)

@@ -110,6 +110,9 @@ func (n *node) serve(lane Lane, c *peering.Conn) {
 	switch lane {
 	case Control, Entries:
 		s.Frame = func(t peering.Type, content []byte) error { return n.onFrame(lane, t, content) }
+		if lane == Entries {
+			s.Idle = n.m.onIdle
+		}
 	case messages:
 		s.Frame, s.Idle = n.onMessage, n.inbox.Flush
 	case calls:

@@ -15,6 +15,8 @@ type Outbox struct {
 	changed sync.Cond // of mu: frames were added or written
 	buf     []byte
 	closed  bool
+
+	tryWrite func([]byte) int // see tryWriter; used under mu while nothing is pending
 }
 
 // NewOutbox returns an empty outbox.
@@ -35,7 +37,7 @@ func (o *Outbox) Add(frames func(dst []byte) []byte) bool {
 	before := len(o.buf)
 	o.buf = frames(o.buf)
 	o.pending.Add(int64(len(o.buf) - before))
-	if before == 0 {
+	if before == 0 && len(o.buf) > 0 {
 		o.changed.Broadcast()
 	}
 	return true
@@ -45,6 +47,21 @@ func (o *Outbox) Add(frames func(dst []byte) []byte) bool {
 // empty outbox.
 func (o *Outbox) Offer(limit int, frames func(dst []byte) []byte) bool {
 	return o.Pending() <= limit && o.Add(frames)
+}
+
+// maxPush is the largest content that Push writes itself.
+const maxPush = 4 << 10
+
+// Push is Offer for a frame that somebody waits for. It writes a small one to an idle socket
+// itself, which saves waking the connection's writer. It never blocks.
+func (o *Outbox) Push(limit int, t Type, content []byte) bool {
+	return o.Offer(limit, func(dst []byte) []byte {
+		dst = Append(dst, t, content)
+		if o.tryWrite != nil && o.Pending() == 0 && len(content) <= maxPush {
+			dst = dst[:copy(dst, dst[o.tryWrite(dst):])]
+		}
+		return dst
+	})
 }
 
 // Send queues one frame.
@@ -93,6 +110,9 @@ const maxWrite = 256 << 10
 // drain writes frames to w until the outbox is closed. It sets no deadline: a peer may stop
 // reading as backpressure, and a dead one is found by its silence.
 func (o *Outbox) drain(w io.Writer) error {
+	o.mu.Lock()
+	o.tryWrite = tryWriter(w)
+	o.mu.Unlock()
 	var spare []byte
 	for {
 		buf := o.take(spare)

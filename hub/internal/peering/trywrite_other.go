@@ -1,0 +1,8 @@
+//go:build !unix
+
+package peering
+
+import "io"
+
+// tryWriter returns nil, because every write may wait on this system.
+func tryWriter(io.Writer) func([]byte) int { return nil }
