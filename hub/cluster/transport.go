@@ -30,12 +30,14 @@ type transport struct {
 	mesh atomic.Pointer[mesh.Mesh] // set before there are routes
 }
 
-func (t *transport) Send(to group.NodeID, lane group.Lane, frame []byte) bool {
-	name, ok := t.dir.routes.Load().names[to]
-	if lane == group.Entries {
-		return ok && t.mesh.Load().Send(name, mesh.Entries, frame)
+func (t *transport) Send(to group.NodeID, lane group.Lane, frame []byte) {
+	switch name, ok := t.dir.routes.Load().names[to]; {
+	case !ok:
+	case lane == group.Entries:
+		t.mesh.Load().Send(name, mesh.Entries, frame)
+	default:
+		t.mesh.Load().Send(name, mesh.Control, frame)
 	}
-	return ok && t.mesh.Load().Send(name, mesh.Control, frame)
 }
 
 func (t *transport) Dial(ctx context.Context, to group.NodeID) (net.Conn, error) {
@@ -56,6 +58,7 @@ func (t *transport) receive(h *group.Host) {
 			h.Receive(number, group.Control, frame)
 		}
 	})
+	t.mesh.Load().OnIdle(h.Idle)
 	t.mesh.Load().Accept(snapshotService, func(from string, c net.Conn) {
 		if number, ok := t.dir.routes.Load().numbers[from]; ok {
 			h.ServeSnapshot(number, c)

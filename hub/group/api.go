@@ -58,9 +58,9 @@ const (
 
 // Transport connects the hosts. It may lose frames, and must not damage them.
 type Transport interface {
-	// Send copies a frame for the other node's [Host.Receive], and reports false if it drops it.
+	// Send copies a frame for the other node's [Host.Receive], or drops it.
 	// It is called with locks held, and must neither wait nor call a host.
-	Send(to NodeID, lane Lane, frame []byte) bool
+	Send(to NodeID, lane Lane, frame []byte)
 	// Dial connects to the other node's [Host.ServeSnapshot].
 	Dial(ctx context.Context, to NodeID) (net.Conn, error)
 }

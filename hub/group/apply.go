@@ -14,6 +14,8 @@ import (
 const (
 	// maxApply bounds the weight of one turn's entries, so that other groups get theirs.
 	maxApply = 1 << 20
+	// gather is the weight of entries that a follower applies without waiting for a beat.
+	gather = 32 << 10
 	// A busy machine is asked again after a pause that doubles from minPause to maxPause.
 	minPause, maxPause = time.Millisecond, 32 * time.Millisecond
 )
@@ -29,9 +31,13 @@ type applier struct {
 	leading   uint64              // the term between Lead and Follow, or 0
 	led       uint64              // the term of the last Lead
 	working   bool                // the workers have the group
-	paused    bool                // the machine is busy
+	released  uint64              // the commit at the last beat or tick
+	busy      bool                // the machine's last answer; it is asked until that changes
+	paused    bool                // it is not asked now
 	pause     time.Duration       // the worker's own
 	tasks     int                 // goroutines that use the machine beside the worker
+
+	stall stallWatch
 
 	saving    bool
 	saveAfter int64 // the tick before which a failed Save is not repeated
@@ -106,7 +112,7 @@ func (g *Group) schedule() {
 
 // nextJob returns what a worker has to do, or nil. Jobs run without the mutex.
 func (g *Group) nextJob() func(*Group) {
-	entries := !g.paused && len(g.due()) > 0
+	entries := !g.paused && len(g.due()) > 0 && !g.gathers()
 	switch {
 	case g.answerable(0):
 		return (*Group).answerReads
@@ -118,10 +124,18 @@ func (g *Group) nextJob() func(*Group) {
 		return (*Group).install
 	case g.mayLead():
 		return (*Group).beginLead
-	case entries:
+	case entries || g.busy && !g.paused && g.healthy():
 		return (*Group).apply
 	}
 	return nil
+}
+
+// gathers reports that entries wait for the next beat. Nobody reads from a stream's follower, so it
+// need not wake a worker for each small one.
+func (g *Group) gathers() bool {
+	follows := g.role == raft.StateFollower && g.lead != 0 && g.leading == 0 && len(g.submitted) == 0
+	return follows && !g.id.IsMeta() && g.applied >= g.released &&
+		g.store.weight(g.applied, g.appliable) < min(gather, g.h.o.Budget/16)
 }
 
 // work does one job, and reports whether the group has another.
@@ -139,7 +153,7 @@ func (g *Group) takeJob() func(*Group) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	job := g.nextJob()
-	g.working = job != nil
+	g.working, g.stall.inJob = job != nil, 0
 	g.cond.Broadcast()
 	return job
 }
@@ -162,7 +176,7 @@ func (g *Group) foreign(e *pb.Entry) bool { return g.leading != 0 && e.GetTerm()
 func (g *Group) apply() {
 	if g.machine.Busy() {
 		g.pause = min(max(2*g.pause, minPause), maxPause)
-		g.do(func() { g.paused = true })
+		g.do(func() { g.busy, g.paused = true, true })
 		time.AfterFunc(g.pause, func() { g.do(func() { g.paused = false }) })
 		return
 	}
@@ -175,8 +189,11 @@ func (g *Group) apply() {
 		g.Damaged(err)
 		return
 	}
+	// A busy leader may hold its proposers back, so that no further entry would show the stall.
+	busy := g.machine.Busy()
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	g.busy = busy
 	if g.applied += uint64(len(entries)); g.serving != 0 {
 		g.charge(-count, -size)
 	}

@@ -26,6 +26,7 @@ const (
 	willing = iota
 	strained
 	leaving
+	hung
 	unfit
 )
 
@@ -41,7 +42,13 @@ func reluctance(unable bool, condition uint32) int {
 	return willing
 }
 
-func (g *Group) reluctance() int { return reluctance(g.unable(), g.h.peers.own.Load()) }
+func (g *Group) reluctance() int {
+	r := reluctance(g.unable(), g.h.peers.own.Load())
+	if g.stall.ticks() >= hangTicks {
+		return max(r, hung)
+	}
+	return r
+}
 
 // Campaign asks for votes if the group has no leader.
 func (g *Group) Campaign() {

@@ -172,6 +172,10 @@ func (g *Group) install() {
 			g.restore(a, index)
 		}
 	})
+	// Until here, a report about the new state looked like one about the old.
+	if _, err := g.machine.Applied(); err != nil {
+		g.Damaged(err)
+	}
 }
 
 // restore lets the log go on behind an installed snapshot.

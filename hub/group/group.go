@@ -20,6 +20,8 @@ const (
 	maxMessage       = 1 << 20
 	maxInflight      = 256
 	maxInflightBytes = 16 << 20
+	repeatRate       = 64 << 10 // bytes per tick
+	maxBackoff       = 50       // ticks
 )
 
 // Group is this node's replica of one group. Its methods are safe for concurrent use.
@@ -200,14 +202,27 @@ func (g *Group) needless(m *pb.Message) bool {
 	if len(m.Entries) == 0 && g.acknowledged {
 		return !g.id.IsMeta() && g.appliable >= g.confPending
 	}
-	// Raft repeats an unanswered append after each round of reads. Once in a tick is enough.
-	to, this := g.member(ReplicaID(m.GetTo())), sent{g.h.now.Load(), m.GetTerm(), m.GetIndex(), len(m.Entries) == 0}
-	if to == nil {
-		return false
+	to := g.member(ReplicaID(m.GetTo()))
+	return to != nil && to.tooSoon(m, g.h.now.Load())
+}
+
+// tooSoon paces the repetitions of an unanswered append. Raft makes one after each beat and each
+// round of reads, which would flood a slow link.
+func (m *member) tooSoon(msg *pb.Message, now int64) bool {
+	switch this := (sent{msg.GetTerm(), msg.GetIndex(), len(msg.Entries) == 0}); {
+	case this != m.sent:
+		m.sent, m.backoff = this, 1
+	case now-m.sentAt < m.backoff:
+		return true
+	default:
+		var size int64
+		for _, e := range msg.Entries {
+			size += weight(e)
+		}
+		m.backoff = min(2*m.backoff, 1+size/repeatRate, maxBackoff)
 	}
-	repeated := to.sent == this
-	to.sent = this
-	return repeated
+	m.sentAt = now
+	return false
 }
 
 func (g *Group) respond(responses []*pb.Message) {
@@ -223,7 +238,8 @@ func (g *Group) respond(responses []*pb.Message) {
 func (g *Group) send(m *pb.Message) {
 	// Another replica on this node is one that this replica replaces.
 	if to := ReplicaID(m.GetTo()); to != 0 && to.Node() != g.self.Node() {
-		g.h.peers.post(g.id, bit(g.unable(), flagDamaged)|bit(g.lost != "", flagLost), m)
+		flags := bit(g.unable(), flagDamaged) | bit(g.lost != "", flagLost) | bit(g.stall.ticks() >= stallTicks, flagStalled)
+		g.h.peers.post(g.id, flags, m)
 	}
 }
 

@@ -64,6 +64,18 @@ func TestLoneWriteTakesOneSyncAndOneFrame(t *testing.T) {
 	})
 }
 
+func TestFollowersApplyLoneWritesTogether(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, _, b, _ *node) {
+		calls := make(chan string, 100)
+		b.machine(stream).on(func(event string) { calls <- event })
+		c.write(stream, 20)
+		time.Sleep(tickInterval + 2*latency)
+		if n := b.machine(stream).state().Writes; n != 21 || len(calls) > 8 {
+			t.Errorf("a beat later the follower has %d writes, from %d calls", n, len(calls))
+		}
+	})
+}
+
 func TestFailOver(t *testing.T) {
 	for name, limit := range map[string]time.Duration{"closed": 50 * time.Millisecond, "silent": 650 * time.Millisecond} {
 		for behind := range NodeID(3) { // 0: no follower
@@ -166,7 +178,7 @@ func TestSlowMachineHoldsOnlyItsOwnProposers(t *testing.T) {
 					}
 				}
 			})
-			time.Sleep(5 * time.Second)
+			time.Sleep(4 * time.Second) // a longer stall costs the leadership
 			c.write(stream+1, 3)
 			_, err := r.propose(replication.Lazy, 6, 8)
 			if n := r.g.Backlog(); err != nil || n != 8+1 {
@@ -347,5 +359,89 @@ func TestMalformedFramesChangeNothing(t *testing.T) {
 		if s := h.Group(stream).Status(); !s.Serving || s.Term != 2 {
 			t.Errorf("the leader has come to %+v", s)
 		}
+	})
+}
+
+func TestHungLeaderHandsOver(t *testing.T) {
+	for _, how := range []string{"in Apply", "in a read", "busy with entries", "busy without entries"} {
+		t.Run(how, func(t *testing.T) {
+			trio(t, func(t *testing.T, c *cluster, a, b, z *node) {
+				r, free := a.machine(stream), make(chan struct{})
+				resume := sync.OnceFunc(func() { close(free) })
+				defer resume()
+				b.machine(stream).busy.Store(true)
+				switch how {
+				case "in Apply":
+					r.on(func(string) { <-free })
+				case "in a read":
+					r.g.Read(func(error) { <-free })
+				case "busy with entries":
+					r.busy.Store(true)
+				default:
+					r.on(func(string) { r.busy.Store(true) })
+				}
+				r.propose(replication.Normal, 5, 8)
+				if took := c.awaitOtherLeader(a); took > 6*time.Second || c.leader(stream) != z.machine(stream) {
+					t.Errorf("after %v, %v leads", took, c.leader(stream).g.Self())
+				}
+				c.write(stream, 1)
+				r.on(func(string) {})
+				r.busy.Store(false)
+				b.machine(stream).busy.Store(false)
+				resume()
+				c.expect(stream, 3)
+			})
+		})
+	}
+}
+
+func TestLongWorkEverywhereKeepsTheLeader(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, a, _, _ *node) {
+		for _, n := range c.nodes {
+			work := sync.OnceFunc(func() { time.Sleep(8 * time.Second) })
+			n.machine(stream).on(func(string) { work() })
+		}
+		c.write(stream, 1)
+		if c.expect(stream, 2); a.machine(stream).serving() != 2 {
+			t.Error("the leader has changed")
+		}
+	})
+}
+
+func TestHungDiskHandsOverToLeavingNodes(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, a, b, z *node) {
+		c.must(errors.Join(b.host.Load().HandOver(t.Context()), z.host.Load().HandOver(t.Context())))
+		a.syncTime.Store(int64(20 * time.Second))
+		a.machine(stream).propose(replication.Normal, 5, 8)
+		if took := c.awaitOtherLeader(a); took > 6*time.Second {
+			t.Errorf("the hand-over took %v", took)
+		}
+	})
+}
+
+func TestSlowLinkIsNotFlooded(t *testing.T) {
+	t.Run("after a dropped frame", func(t *testing.T) {
+		trio(t, func(t *testing.T, c *cluster, _, _, z *node) {
+			z.jammed.Store(true)
+			c.write(stream, 20)
+			if time.Sleep(3 * time.Second); z.offered.Load() > 30<<10 {
+				t.Errorf("the leader sent %d KiB for 21 KiB of entries", z.offered.Load()>>10)
+			}
+			c.heal()
+			c.expect(stream, 21)
+		})
+	})
+	t.Run("with probes", func(t *testing.T) {
+		trio(t, func(t *testing.T, c *cluster, _, b, z *node) {
+			z.jammed.Store(true)
+			b.machine(stream).unsaving.Store(true)
+			c.must(c.leader(stream).g.Transfer(t.Context(), c.members[stream][1]))
+			c.leader(stream).propose(replication.Normal, 5, 512<<10)
+			if time.Sleep(3 * time.Second); z.offered.Load() > 4<<20 {
+				t.Errorf("the leader sent %d KiB for 512 KiB of entries", z.offered.Load()>>10)
+			}
+			c.heal()
+			c.expect(stream, 2)
+		})
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
 
 	"petiole/storage/replication"
 )
@@ -85,7 +86,7 @@ func (g *Group) awaitSuccessor(ctx context.Context, want ReplicaID, deadline int
 func (g *Group) choose(only ReplicaID, limit int) (best *member) {
 	g.readProgress()
 	cost := func(m *member) uint64 {
-		return bit(!g.current(m), 16) + bit(!slices.Contains(g.want, uint64(m.id)), 8) + uint64(m.reluctance())
+		return bit(!g.current(m) || m.stalled, 16) + bit(!slices.Contains(g.want, uint64(m.id)), 8) + uint64(m.reluctance())
 	}
 	for _, m := range g.others {
 		ok := (only == 0 || m.id == only) && g.alive(m) && m.reluctance() < limit && slices.Contains(g.conf().Voters, uint64(m.id))
@@ -128,8 +129,18 @@ func (g *Group) tickHandOver(now int64) {
 			g.successor, g.passAfter = 0, now+retryTicks
 		}
 	case own != willing && now >= g.passAfter:
-		if m := g.choose(0, own); m != nil && g.current(m) {
+		if m := g.choose(0, own); m != nil && g.current(m) && !m.stalled {
 			g.beginPass(m)
+		} else if own == unfit && g.damage == nil {
+			g.beginTerm()
 		}
 	}
+}
+
+// beginTerm makes a leader campaign again. Its repaired machine can serve only in a new term.
+func (g *Group) beginTerm() {
+	// Raft has no call to step down, but yields to any message of a higher term.
+	_ = g.raft.Step(&pb.Message{Type: pb.MsgAppResp.Enum(), From: new(uint64(g.self)), Term: new(g.term + 1)}) // never fails
+	g.advance()
+	g.campaignIn(0)
 }

@@ -39,13 +39,14 @@ type member struct {
 	flags         uint64
 	match         uint64 // as of readProgress
 	durableCommit uint64
-	drops         uint64 // of the peer, as reported to raft
-	sent          sent
+	stalled       bool
+
+	sent            sent
+	sentAt, backoff int64 // ticks
 }
 
 // sent describes the last append to a follower.
 type sent struct {
-	tick        int64
 	term, index uint64
 	empty       bool
 }
@@ -141,6 +142,7 @@ func (g *Group) hear(msg *message) {
 	if m == nil {
 		return
 	}
+	m.stalled = msg.flags&flagStalled != 0
 	if m.heard = now; msg.kind == pb.MsgHeartbeatResp {
 		m.durableCommit = msg.index
 	}
@@ -185,10 +187,6 @@ func (g *Group) tickMembers(now int64) {
 	g.everywhere = g.commit
 	for _, m := range g.others {
 		g.everywhere = min(g.everywhere, m.match)
-		if drops := m.peer.drops.Load(); drops != m.drops {
-			m.drops = drops
-			g.raft.ReportUnreachable(uint64(m.id))
-		}
 	}
 	g.noRoom = g.lacksRoom()
 }

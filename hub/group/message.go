@@ -32,6 +32,7 @@ const (
 	flagReject  = 1 << iota
 	flagDamaged // the sender waits for a snapshot
 	flagLost    // the sender asks to be replaced; raft does not see the message
+	flagStalled // the sender's machine makes no progress
 )
 
 // message is a decoded message together with the values that raft's fields point to.

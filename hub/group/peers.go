@@ -22,9 +22,8 @@ type peers struct {
 type peer struct {
 	node      NodeID
 	condition atomic.Uint32
-	silence   atomic.Int64  // ticks since its last frame
-	drops     atomic.Uint64 // frames of entries that the transport refused
-	garbled   atomic.Bool   // a malformed frame has been logged
+	silence   atomic.Int64 // ticks since its last frame
+	garbled   atomic.Bool  // a malformed frame has been logged
 	lanes     [2]outbox
 }
 
@@ -124,9 +123,7 @@ func (ps *peers) send(p *peer, lane Lane) {
 		return
 	}
 	o.frame[1] = byte(ps.own.Load())
-	if !ps.transport.Send(p.node, lane, o.frame) && lane == Entries {
-		p.drops.Add(1)
-	}
+	ps.transport.Send(p.node, lane, o.frame)
 	if o.frame = o.frame[:0]; cap(o.frame) > 2*maxMessage {
 		o.frame = nil
 	}

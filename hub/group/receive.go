@@ -7,8 +7,11 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
+// smallFrame is the size up to which entries are synced by [Host.Idle].
+const smallFrame = 4 << 10
+
 // Receive handles a frame from another node, and does not keep it. On the lane of entries it waits
-// while the log has too much to sync.
+// while the log has too much to sync, and [Host.Idle] must follow the last frame at hand.
 func (h *Host) Receive(from NodeID, lane Lane, frame []byte) {
 	if lane == Entries && h.unsynced.Load() > h.o.Budget/4 && h.wal.Commit() != nil || h.ctx.Err() != nil {
 		return
@@ -17,7 +20,19 @@ func (h *Host) Receive(from NodeID, lane Lane, frame []byte) {
 	if !h.dispatch(p, lane, frame) && !p.garbled.Swap(true) {
 		h.o.Log.Warn("dropped a Raft frame that cannot be read; check that the nodes run neighbouring versions", "node", from)
 	}
-	h.flush()
+	if lane == Entries && len(frame) <= smallFrame {
+		h.peers.flush()
+	} else {
+		h.flush()
+	}
+}
+
+// Idle says that a lane of entries has no further frame at hand. It syncs a lone entry on the
+// caller's goroutine, which saves a hand-off, and so it may wait for the disk.
+func (h *Host) Idle() {
+	if h.appended.Swap(false) {
+		h.wal.KickOrCommit()
+	}
 }
 
 // dispatch hands a frame's messages to their groups, and reports whether all were well-formed.
@@ -91,7 +106,7 @@ func (g *Group) step(m *message) {
 			g.loseForGood(fmt.Sprintf("it acknowledged entry %d, but its log ends at %d", m.commit, g.store.last()))
 			return
 		}
-		g.everywhere = m.index
+		g.everywhere, g.released = m.index, max(g.commit, m.commit)
 	case pb.MsgApp:
 		if g.congested() && slices.ContainsFunc(m.raft.Entries, hasCommands) {
 			return // the leader tries again after each beat

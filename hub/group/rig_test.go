@@ -27,6 +27,7 @@ const (
 	latency  = time.Millisecond // of a frame
 	syncTime = 5 * time.Millisecond
 	stream   = ID(1 << 40)
+	maxJam   = 8 // frames
 )
 
 // cluster is some hosts on simulated disks and wires. It checks Raft's invariants as they run.
@@ -56,6 +57,8 @@ type node struct {
 	syncTime atomic.Int64
 	paused   atomic.Bool // its frames and syncs wait
 	frames   atomic.Int64
+	jammed   atomic.Bool  // entries for it wait, and are dropped beyond maxJam
+	offered  atomic.Int64 // bytes of entries for it
 }
 
 type packet struct {
@@ -121,8 +124,14 @@ func (c *cluster) carry(from, to *node, lane Lane) {
 			}
 			from.resumed()
 			to.resumed()
+			for lane == Entries && to.jammed.Load() {
+				time.Sleep(50 * time.Millisecond)
+			}
 			if h := to.host.Load(); h != nil {
 				h.Receive(from.id, lane, p.frame)
+				if lane == Entries && len(from.wires[to.id][lane]) == 0 {
+					h.Idle()
+				}
 			}
 		}
 	}
@@ -134,21 +143,24 @@ func (n *node) resumed() {
 	}
 }
 
-func (n *node) Send(to NodeID, lane Lane, frame []byte) bool {
+func (n *node) Send(to NodeID, lane Lane, frame []byte) {
 	if n.host.Load() == nil {
-		return false
+		return
 	}
 	if n.frames.Add(1); lane == Control && !n.c.real {
 		n.c.countVotes(frame)
 	}
 	if n.cut[to].Load() {
-		return true
+		return
+	}
+	if other := n.c.nodes[to]; lane == Entries {
+		if other.offered.Add(int64(len(frame))); other.jammed.Load() && len(n.wires[to][lane]) >= maxJam {
+			return
+		}
 	}
 	select {
 	case n.wires[to][lane] <- packet{time.Now().Add(latency), bytes.Clone(frame)}:
-		return true
 	default:
-		return false
 	}
 }
 
@@ -303,6 +315,7 @@ func (c *cluster) heal() {
 			n.cut[i].Store(false)
 		}
 		n.paused.Store(false)
+		n.jammed.Store(false)
 		n.syncTime.Store(int64(syncTime))
 		n.disk.SetCapacity(0)
 	}

@@ -88,6 +88,24 @@ func TestNoReplicaPinsTheLog(t *testing.T) {
 	})
 }
 
+func TestEntryLargerThanASegmentDoesNotPinTheLog(t *testing.T) {
+	simulate(t, 1, 1, func(t *testing.T, c *cluster) {
+		a := c.nodes[0]
+		c.create(stream, a)
+		c.create(stream+1, a)
+		c.leader(stream + 1).unsaving.Store(true)
+		c.leader(stream+1).propose(replication.Normal, 5, 20<<10)
+		c.write(stream, 200)
+		time.Sleep(time.Second)
+		if h := a.host.Load(); h.Health().LogBytes > h.o.Budget+40<<10 {
+			t.Errorf("the log has %d bytes", h.Health().LogBytes)
+		}
+		crash(a)
+		a.boot()
+		c.expect(stream+1, 1)
+	})
+}
+
 func TestFollowerCatchesUpFromSavedEntries(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, a, b, z *node) {
 		crash(z)
@@ -189,6 +207,36 @@ func TestDamagedMachine(t *testing.T) {
 			c.write(stream, 1)
 			a.boot()
 			c.expect(stream, 5)
+		})
+	})
+	t.Run("is the only voter", func(t *testing.T) {
+		simulate(t, 3, 1, func(_ *testing.T, c *cluster) {
+			a, b, z := c.nodes[0], c.nodes[1], c.nodes[2]
+			c.create(stream, a)
+			c.write(stream, 1)
+			c.isolate(z) // b stays a learner
+			c.replace(stream, nil, z)
+			c.replace(stream, nil, b)
+			c.until("the learner", func() bool { return b.machine(stream).installs.Load() > 0 })
+			a.machine(stream).g.Damaged(errBroken)
+			c.until("the repair", func() bool { return a.machine(stream).installs.Load() > 0 })
+			c.write(stream, 1)
+			c.heal()
+			c.expect(stream, 2)
+		})
+	})
+	t.Run("again during the repair", func(t *testing.T) {
+		trio(t, func(_ *testing.T, c *cluster, _, _, z *node) {
+			r := z.machine(stream)
+			r.on(func(event string) {
+				if event == "installed" && r.installs.Load() == 1 {
+					r.with(func() { r.broken = true })
+					r.g.Damaged(errBroken)
+				}
+			})
+			r.g.Damaged(errBroken)
+			c.until("the second repair", func() bool { return r.installs.Load() == 2 })
+			c.expect(stream, 1)
 		})
 	})
 	t.Run("went back in time", func(t *testing.T) {

@@ -67,13 +67,14 @@ func (w *diskWatch) slow(now int64, durable, appended storage.LSN) bool {
 	return now < w.until
 }
 
-// rests takes the mutex and reports that a tick has nothing to do.
+// rests takes the mutex, counts a tick, and reports that it has nothing else to do.
 func (g *Group) rests(now int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.cond.Broadcast()
+	g.tickStall()
 	switch {
-	case g.placeDue || g.unable() || len(g.batches)+len(g.submitted)+len(g.reads) > 0:
+	case g.placeDue || g.applied < g.appliable || g.unable() || len(g.batches)+len(g.submitted)+len(g.reads) > 0:
 		return false
 	case g.role != raft.StateLeader:
 		return g.lead != 0 && !g.leaderMissed(now)
@@ -103,6 +104,7 @@ func (g *Group) tick(now int64) {
 	if g.serving == 0 && now-g.resigned > orphanTicks {
 		g.abandon(replication.Unknown)
 	}
+	g.released = g.commit
 	g.tickSnapshots()
 	if g.role != raft.StateLeader {
 		g.tickElection(now)

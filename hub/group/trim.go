@@ -23,6 +23,7 @@ type round struct {
 	force   storage.LSN // entries below it are copied without waiting for that
 	pin     storage.LSN // the oldest record that is still needed
 	carried int64       // the weight of the replicas that depend on copies
+	refused int         // the largest copy that found no room
 }
 
 func (h *Host) trimLoop() {
@@ -55,6 +56,9 @@ func (h *Host) trim(r round) error {
 	}
 	h.carried = r.carried
 	h.flush()
+	if r.refused > 0 {
+		_ = h.wal.Grow(r.refused) // for the next round; on a full disk the entry pins the log
+	}
 	if r.pin <= h.wal.Oldest() {
 		return nil
 	}
@@ -129,7 +133,9 @@ func (g *Group) release(r *round) {
 			g.save()
 		}
 		if !savable || g.saveAfter != 0 || oldest < r.force {
-			_ = g.copyEntries(r.cut) // without room they pin the log
+			if g.copyEntries(r.cut) != nil {
+				r.refused = max(r.refused, g.refused)
+			}
 			oldest = g.oldest()
 		}
 	}

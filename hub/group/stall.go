@@ -1,0 +1,30 @@
+package group
+
+// A leader hands over much later than a follower reports its stall. So long work that all replicas
+// do changes no leader.
+const (
+	stallTicks = 10
+	hangTicks  = 50
+)
+
+// stallWatch counts the ticks without progress of a replica's machine.
+type stallWatch struct {
+	inJob   int64 // since a worker's last job began or ended
+	behind  int64 // since the last entry, while the machine is busy or lacks committed ones
+	applied uint64
+}
+
+func (w *stallWatch) ticks() int64 { return max(w.inJob, w.behind) }
+
+func (g *Group) tickStall() {
+	w := &g.stall
+	if g.working {
+		w.inJob++
+	}
+	if w.behind++; w.applied != g.applied || g.damage != nil || g.applied >= g.commit && !g.busy {
+		w.behind, w.applied = 0, g.applied
+	}
+	if w.ticks() == hangTicks && g.serving != 0 {
+		g.log.Warn("a leader makes no progress, and hands over if another replica does; check this node's disk", "for", hangTicks*tickInterval)
+	}
+}
