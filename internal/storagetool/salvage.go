@@ -26,7 +26,7 @@ type directory struct {
 	group storage.GroupID
 	name  string // of the stream; empty if the list of streams does not have it
 
-	replica bool
+	replica bool // or it may be one
 }
 
 // directories returns those of all streams with files, or of the one named.
@@ -52,11 +52,13 @@ func (s *Store) directories(stream string) ([]directory, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+	_, err = os.Stat(ClusterDir(s.dir))
+	clustered := err == nil
 	for _, e := range entries {
 		g, err := strconv.ParseUint(e.Name(), 16, 64)
 		path := s.path(filepath.Join("streams", e.Name()))
 		if err == nil && e.IsDir() && !slices.ContainsFunc(out, func(d directory) bool { return d.path == path }) {
-			out = append(out, directory{path: path, group: storage.GroupID(g)})
+			out = append(out, directory{path: path, group: storage.GroupID(g), replica: clustered})
 		}
 	}
 	return out, nil
@@ -77,7 +79,7 @@ type Salvaged struct {
 	Report *msgstore.RepairReport `json:"report,omitempty"`
 	// Problem says why nothing could be done; the file is as it was.
 	Problem string `json:"problem,omitempty"`
-	Remedy string `json:"remedy,omitempty"`
+	Remedy  string `json:"remedy,omitempty"`
 }
 
 // Salvage repairs the files of streams that are damaged (see msgstore.Salvage).
@@ -207,9 +209,13 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) ([]Compacted, err
 
 func (s *Store) compact(ctx context.Context, d directory, all bool) (c Compacted, err error) {
 	c = Compacted{Stream: d.name, Group: uint64(d.group)}
+	remedy := s.remedySalvage()
+	if d.replica {
+		remedy = remedyReplica
+	}
 	st, err := msgstore.Open(d.path, msgstore.Options{Strict: d.replica})
 	if errors.Is(err, storage.ErrCorrupt) {
-		c.Problem, c.Remedy = reason(err), s.remedySalvage()
+		c.Problem, c.Remedy = reason(err), remedy
 		return c, nil
 	}
 	if err != nil {
@@ -217,7 +223,7 @@ func (s *Store) compact(ctx context.Context, d directory, all bool) (c Compacted
 	}
 	defer func() { err = errors.Join(err, st.Close()) }()
 	if c.Waste, err = st.Waste(); errors.Is(err, storage.ErrCorrupt) {
-		c.Problem, c.Remedy = reason(err), s.remedySalvage()
+		c.Problem, c.Remedy = reason(err), remedy
 		return c, nil
 	}
 	if err != nil || !c.Waste.Worth && !all {
@@ -228,7 +234,7 @@ func (s *Store) compact(ctx context.Context, d directory, all bool) (c Compacted
 	case err == nil:
 		c.Report = &r
 	case errors.Is(err, storage.ErrCorrupt):
-		c.Problem, c.Remedy, err = reason(err), s.remedySalvage(), nil
+		c.Problem, c.Remedy, err = reason(err), remedy, nil
 	case errors.Is(err, msgstore.ErrPostponed):
 		c.Problem, c.Remedy, err = err.Error(), "make room on the file system", nil
 	}

@@ -33,7 +33,7 @@ func (s *Store) verifyReplica(r *Report, rec catalog.Stream) error {
 // verifyClusterLog checks the log of the replicated groups, if there is one.
 func (s *Store) verifyClusterLog(r *Report) error {
 	defer r.replaceRemedies(len(r.Damage))
-	dir := filepath.Join(s.path("cluster"), "log")
+	dir := filepath.Join(ClusterDir(s.dir), "log")
 	info, err := wal.Scan(dir, func(wal.Record) error { r.Records++; return nil })
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

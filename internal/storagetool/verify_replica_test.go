@@ -35,8 +35,20 @@ func TestVerifyReplica(t *testing.T) {
 		t.Fatalf("damaged: %+v", rep)
 	}
 	before := must(os.ReadFile(file))
-	done := must(s.Salvage(t.Context(), SalvageOptions{All: true}))
-	if len(done) != 1 || done[0].Remedy != remedyReplica || !bytes.Equal(before, must(os.ReadFile(file))) {
-		t.Errorf("salvage has not left the replica alone: %+v", done)
+	expectUntouched := func() {
+		t.Helper()
+		if done := must(s.Compact(t.Context(), CompactOptions{All: true})); len(done) != 1 || done[0].Remedy != remedyReplica {
+			t.Errorf("compact: %+v", done)
+		}
+		done := must(s.Salvage(t.Context(), SalvageOptions{All: true}))
+		if len(done) != 1 || done[0].Remedy != remedyReplica || !bytes.Equal(before, must(os.ReadFile(file))) {
+			t.Errorf("salvage has not left the replica alone: %+v", done)
+		}
 	}
+	expectUntouched()
+	// Without the list of streams, any directory of a node may be a replica's.
+	if err := errors.Join(os.Mkdir(ClusterDir(dir), 0o700), os.Remove(s.path("meta.db"))); err != nil {
+		t.Fatal(err)
+	}
+	expectUntouched()
 }
