@@ -118,6 +118,11 @@ func (r *roll) grow(ctx context.Context, kill bool) error {
 		if err := n.Stop(rig.StopTimeout); err != nil {
 			return err
 		}
+		if n.Store == r.site.HubStore {
+			if err := r.refused(); err != nil {
+				return err
+			}
+		}
 		if err := c.Start(n); err != nil {
 			return err
 		}
@@ -126,6 +131,19 @@ func (r *roll) grow(ctx context.Context, kill bool) error {
 		return err
 	}
 	return c.Verify(ctx)
+}
+
+// refused checks that the released hub refuses its store once that has replicas. It would serve
+// them alone otherwise.
+func (r *roll) refused() error {
+	switch err := r.site.StartHub(); {
+	case err == nil:
+		return errors.New("the released hub serves a store with replicas")
+	case !errors.Is(err, rig.ErrEnded) || !strings.Contains(err.Error(), "with status 73;") || !strings.Contains(err.Error(), "another version of the program"):
+		return fmt.Errorf("the released hub does not refuse a store with replicas for its version: %w", err)
+	}
+	fmt.Println("upgrade: the released hub refuses a store with replicas")
+	return nil
 }
 
 // replace ends a program while the edge takes messages that the hub does not have
