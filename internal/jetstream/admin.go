@@ -212,7 +212,7 @@ func (a *admin) proposeConfig(s *Stream, svc *service.Service, cfg *api.StreamCo
 		return res, err
 	}
 	a.addHolds(s, cfg)
-	res, err = s.propose((&command.SetConfig{JSON: b}).AppendTo(nil))
+	res, err = svc.Propose((&command.SetConfig{JSON: b}).AppendTo(nil)) // in the term that logged the consumers
 	if err == nil && res.Rejected != nil {
 		err = res.Rejected
 	}
@@ -332,17 +332,17 @@ func (a *admin) removeLocal(account, name string) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	var group storage.GroupID
-	s, _, err := a.streams.serving(account, name)
-	switch d := a.repairs.Find(catalog.ID{Account: account, Name: name}); {
-	case err == nil:
+	id := catalog.ID{Account: account, Name: name}
+	s, offline := a.streams.lookup(id)
+	switch d := a.repairs.Find(id); {
+	case s != nil: // it need not serve: a conversion may wait for room
 		group = s.replica.Group
 	case d != nil:
 		group = d.Group()
 	default:
-		return err
+		return cmp.Or(offline, api.ErrStreamNotFound)
 	}
-	_, err = proposal.Wait(a.order, a.life, storage.MetaGroup, (&command.StreamDelete{Group: uint64(group)}).AppendTo(nil))
-	return err
+	return proposal.Err(proposal.Wait(a.order, a.life, storage.MetaGroup, (&command.StreamDelete{Group: uint64(group)}).AppendTo(nil)))
 }
 
 // removeAll deletes all streams of an account.

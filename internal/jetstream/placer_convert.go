@@ -53,7 +53,9 @@ func (p *placer) replicate(s *Stream) (*Replicated, error) {
 	}
 	_ = s.replica.BetweenCheckpoints(storage.Store.Close) // closing writes nothing
 	r := p.newReplicated(rec)
-	p.add(r, r.open(rec, false))
+	g := r.open(rec, false)
+	g.time.Observe(p.clock.Aged(p.clock.Now())) // the stream has aged by this clock so far
+	p.add(r, g)
 	p.applier.releaseFence(s, proposal.NotTaken)
 	if _, err := p.listed(r); err != nil {
 		return nil, err

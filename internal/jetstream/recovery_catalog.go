@@ -133,10 +133,13 @@ func (rc *recovery) recordOf(group uint64, dir string) (*catalog.Record, error) 
 		}
 		return nil
 	})
-	applied := s.Applied()
+	applied, msgs := s.Applied(), s.State().Msgs
 	mark, markErr := catalog.ReadMark(s)
 	if err = errors.Join(err, markErr, s.Close()); err != nil {
 		return nil, err
+	}
+	if mark != nil && !damaged && applied == 0 && msgs > 0 {
+		return nil, errors.New("it holds an unfinished snapshot")
 	}
 	if mark != nil {
 		r.UID, r.Replicated, r.Salvaged = mark.UID, true, damaged

@@ -27,7 +27,6 @@ func (rc *recovery) loadReplicas() error {
 	errs := make([]error, len(records))
 	inParallel(loaders, len(records), func(i int) {
 		r := rc.replicated.newReplicated(records[i])
-		r.time.Restarted = true
 		g := r.open(records[i], false)
 		err := g.err()
 		if err == nil {

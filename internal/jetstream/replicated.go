@@ -3,6 +3,7 @@ package jetstream
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/service"
 	"petiole/storage"
@@ -27,10 +29,10 @@ type Replicated struct {
 	current atomic.Pointer[generation]
 	// mu is held while a generation enters or leaves the set of streams.
 	mu sync.Mutex
+	// outdated says what this program could not understand. Only a newer one can continue.
+	outdated atomic.Pointer[error]
 
-	// Owned by the log's calls of Apply, Lead, Follow and Install.
-	answers *proposal.Answers
-	time    clock.Follower
+	answers *proposal.Answers // owned by Apply
 }
 
 var _ replication.Machine = (*Replicated)(nil)
@@ -41,6 +43,7 @@ type generation struct {
 	stream *Stream               // nil if the files did not open
 	index  atomic.Uint64         // the last entry applied, with or without commands
 	damage atomic.Pointer[error] // why it takes no entries
+	time   clock.Follower        // owned by Apply and Lead
 }
 
 func (g *generation) err() error {
@@ -122,12 +125,12 @@ func (r *Replicated) serve(g *generation, order *ordering.Term, term uint64) err
 	}
 	env := s.env.services
 	env.Order, env.Term, env.DeferredSync = order, term, false
-	env.Clock = r.time.Lead(lastReading(s.replica))
+	env.Clock = g.time.Lead(lastReading(s.replica))
 	r.member.clock.Store(env.Clock)
 	return s.startLocked(&env)
 }
 
-// lastReading returns the latest time in a replica's state. The caller holds its lock.
+// lastReading returns the latest time in a replica's state. The state must not change meanwhile.
 func lastReading(r *replica.Replica) clock.Reading {
 	aged, wall := r.Machine.Told()
 	if steady, _ := r.Machine.Window(); steady != 0 {
@@ -186,6 +189,10 @@ func (r *Replicated) fail(g *generation, cause error) {
 	if errors.Is(cause, storage.ErrFailed) {
 		r.env.life.Fail(cause)
 	}
+	if errors.Is(cause, storage.ErrFormat) {
+		cause = fmt.Errorf("this node needs an upgrade: %w", cause)
+		r.outdated.CompareAndSwap(nil, &cause)
+	}
 	if !g.damage.CompareAndSwap(nil, &cause) || r.current.Load() != g {
 		return
 	}
@@ -202,6 +209,11 @@ func (r *Replicated) fail(g *generation, cause error) {
 }
 
 func (r *Replicated) logDamage(g *generation) {
-	r.env.log.Error("a stream's replica is damaged and waits for a copy from another node. Check the disk. If no intact replica is left, run `hub recover`",
-		"stream", r.id.String(), "directory", r.env.dir.Stream(storage.GroupID(g.record.Group)), "err", g.err())
+	text := "a stream's replica has stopped and waits for a copy from another node. If none comes, remove the cause and restart this node"
+	if errors.Is(g.err(), storage.ErrFormat) {
+		text = "a stream's replica has stopped at a command of a newer version. Upgrade this node"
+	} else if repair.IsDamage(g.err()) {
+		text = "a stream's replica is damaged and waits for a copy from another node. Check the disk. If no intact replica is left, run `hub recover`"
+	}
+	r.env.log.Error(text, "stream", r.id.String(), "directory", r.env.dir.Stream(storage.GroupID(g.record.Group)), "err", g.err())
 }

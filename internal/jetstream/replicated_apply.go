@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
 	"petiole/storage"
@@ -20,7 +19,7 @@ func (r *Replicated) Apply(entries []replication.Entry) error {
 		e := &entries[i]
 		n, err := 0, cmp.Or(g.err(), r.env.life.Err())
 		if err == nil && len(e.Commands) > 0 {
-			n, err = r.applyEntry(g.stream, e)
+			n, err = r.applyEntry(g, e)
 		}
 		if err != nil {
 			r.fail(g, fmt.Errorf("applying entry %d: %w", e.Index, err))
@@ -43,7 +42,8 @@ func abandon(entries []replication.Entry, skip int) {
 }
 
 // applyEntry applies and answers an entry. It returns how many commands it applied.
-func (r *Replicated) applyEntry(s *Stream, e *replication.Entry) (int, error) {
+func (r *Replicated) applyEntry(g *generation, e *replication.Entry) (int, error) {
+	s := g.stream
 	// Some reads cannot report that the file did not open.
 	if _, err := s.replica.File().Acquire(); err != nil {
 		return 0, err
@@ -53,7 +53,7 @@ func (r *Replicated) applyEntry(s *Stream, e *replication.Entry) (int, error) {
 		r.answers = &proposal.Answers{Replies: s.acc.NewReplies()}
 	}
 	defer r.answers.Flush()
-	if n, err := r.applyCommands(s, e); err != nil {
+	if n, err := r.applyCommands(g, e); err != nil {
 		return n, err
 	}
 	s.replica.Durable.Set(s.State())
@@ -67,7 +67,8 @@ func (r *Replicated) applyEntry(s *Stream, e *replication.Entry) (int, error) {
 
 // applyCommands holds the lock for the whole entry. Its commands share an index, so no checkpoint
 // may fall between them.
-func (r *Replicated) applyCommands(s *Stream, e *replication.Entry) (int, error) {
+func (r *Replicated) applyCommands(g *generation, e *replication.Entry) (int, error) {
+	s := g.stream
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	if s.stopped {
@@ -86,7 +87,7 @@ func (r *Replicated) applyCommands(s *Stream, e *replication.Entry) (int, error)
 	settleRun(s.replica, svc)
 	for _, cmd := range slices.Backward(e.Commands) {
 		if wall, ok := command.Time(cmd); ok {
-			r.time.Observe(clock.Reading{Aged: wall + s.replica.Machine.Ahead(), Wall: wall})
+			g.time.Observe(wall + s.replica.Machine.Ahead())
 			break
 		}
 	}

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/catalog"
-	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/erasure"
 	"petiole/internal/jetstream/replica"
 	"petiole/storage"
@@ -32,7 +31,7 @@ type replicatedEnv struct {
 
 // newReplicated returns a replica without a generation.
 func (env *replicatedEnv) newReplicated(rec *catalog.Record) *Replicated {
-	r := &Replicated{env: env, id: rec.ID(), time: clock.Follower{Node: env.clock}}
+	r := &Replicated{env: env, id: rec.ID()}
 	r.member.key = storage.GroupID(rec.Group)
 	r.member.clock.Store(env.clock)
 	return r

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/replica"
@@ -19,7 +20,7 @@ var errRetired = errors.New("the replica has been replaced or removed")
 // open restores a generation from its directory, which it makes if create is set. The generation's
 // err reports a failure.
 func (r *Replicated) open(rec *catalog.Record, create bool) *generation {
-	g := &generation{record: rec}
+	g := &generation{record: rec, time: clock.Follower{Node: r.env.clock}}
 	if rec.Salvaged {
 		r.fail(g, fmt.Errorf("%w: its file was damaged together with meta.db", storage.ErrCorrupt))
 		return g
@@ -36,6 +37,7 @@ func (r *Replicated) open(rec *catalog.Record, create bool) *generation {
 	}
 	s.member, g.stream = &r.member, s
 	g.index.Store(uint64(store.Applied()))
+	g.time.Observe(lastReading(s.replica).Aged)
 	return g
 }
 
@@ -114,6 +116,9 @@ func (r *Replicated) Remove() error {
 // Salvage repairs a damaged replica from its own files, and announces the lost messages. The result
 // differs from other replicas, so it must have left its group before. A healthy replica stays as it is.
 func (r *Replicated) Salvage() error {
+	if err := r.outdated.Load(); err != nil {
+		return *err
+	}
 	defer r.env.names.lock(r.id)()
 	old := r.current.Load()
 	if old.err() == nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
@@ -115,6 +116,53 @@ func TestReplicatedDamage(t *testing.T) {
 			g.expectEqual(3)
 		})
 	}
+}
+
+// No snapshot or salvage lets a replica pass over what a newer version wrote.
+func TestReplicatedNewerVersion(t *testing.T) {
+	for name, meet := range map[string]func(a, b *peer) error{
+		"command": func(a, b *peer) error {
+			return b.r.Apply([]replication.Entry{{Index: a.g.index + 1, Commands: [][]byte{publishRecord("s.a"), {255}}}})
+		},
+		"rules": func(a, b *peer) error {
+			var buf bytes.Buffer
+			mark := storage.KV{Key: catalog.KeyReplica, Value: []byte(`{"uid":"AQAAAAAAAAAAAAAAAAAAAA==","rules":255}`)}
+			a.check(msgstore.ShipFrom(a.t.Context(), &buf, a.r.Stream().replica.Store, 9, []storage.KV{mark}))
+			_, err := b.r.Receive(a.t.Context(), &buf)
+			return err
+		},
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			g := newTrio(t, api.StreamConfig{})
+			a, b, _ := g.found()
+			a.put("one")
+			g.expectEqual(1)
+			met := meet(a, b)
+			var buf bytes.Buffer
+			must(a.r.Ship(t.Context(), &buf))
+			_, received := b.r.Receive(t.Context(), &buf)
+			for i, err := range []error{met, received, b.r.Salvage()} {
+				if !errors.Is(err, storage.ErrFormat) {
+					t.Errorf("step %d returned %v", i, err)
+				}
+			}
+			b.restart(true) // its files are as they were
+			g.expectEqual(1)
+		})
+	}
+}
+
+// Without meta.db, a snapshot that lacks only its index must not pass for a new replica.
+func TestReplicatedUnfinishedSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{})
+		a, b, _ := g.found()
+		must(a.js.Publish(testContext(t), "s.a", nil))
+		var buf bytes.Buffer
+		a.check(msgstore.ShipFrom(t.Context(), &buf, a.r.Stream().replica.Store, 0, nil))
+		b.restart(true, b.loseMeta, func() { must(msgstore.Receive(t.Context(), &buf, b.e.dir.Stream(99), msgstore.Options{})) })
+		g.expectEqual(1)
+	})
 }
 
 func TestReplicatedSalvage(t *testing.T) {
@@ -241,6 +289,56 @@ func TestReplicateInterrupted(t *testing.T) {
 			t.Fatal("the restart did not find the replica with its one message")
 		}
 	})
+}
+
+func TestReplicateKeepsAges(t *testing.T) {
+	inBothStorages(t, func(t *testing.T, kind api.StorageType) {
+		g := newTrio(t, api.StreamConfig{Storage: kind, MaxAge: time.Hour})
+		a := g.peers[0]
+		must(a.e.CreateLocal(g.spec))
+		a.put("one")
+		time.Sleep(time.Hour - time.Second)
+		g.convert(a)
+		g.peers[1].join()
+		g.peers[2].join()
+		g.expectEqual(1)
+		time.Sleep(2 * time.Second)
+		g.expectEqual(0)
+	})
+}
+
+// A conversion that finds the disk full can be repeated, and its stream can be deleted for room.
+func TestReplicateWithoutRoom(t *testing.T) {
+	for _, then := range []string{"repeat", "delete"} {
+		runInBubble(t, then, func(t *testing.T) {
+			g := newTrio(t, api.StreamConfig{})
+			a, disk := g.peers[0], &reluctantDisk{resume: make(chan struct{})}
+			close(disk.resume)
+			a.tweak = append(a.tweak, func(o *Options) { o.openStore = disk.open })
+			a.restart(true)
+			s := must(a.e.CreateLocal(g.spec))
+			a.put("one")
+			cancel := s.WatchRole(func() { disk.full.Store(true) })
+			if _, err := a.e.Replicate(s); !space.Missing(err) {
+				t.Errorf("the conversion returned %v", err)
+			}
+			cancel()
+			defer disk.full.Store(false)
+			if then == "delete" {
+				a.check(a.e.RemoveLocal(g.spec.Account, "S"))
+				a.expectDirs(0)
+				return
+			}
+			disk.full.Store(false)
+			time.Sleep(time.Minute)
+			if g.convert(a); a.put("two").Sequence != 2 {
+				t.Error("a message was lost")
+			}
+			if a.e.RemoveLocal(g.spec.Account, "S") == nil {
+				t.Error("RemoveLocal claims to have removed a replica")
+			}
+		})
+	}
 }
 
 // Publishers that are inside the old service get true answers.

@@ -43,6 +43,9 @@ type snapshot struct {
 
 // Receive implements [replication.Machine].
 func (r *Replicated) Receive(ctx context.Context, from io.Reader) (replication.Snapshot, error) {
+	if err := r.outdated.Load(); err != nil { // it would continue by other rules than its group
+		return nil, *err
+	}
 	group, err := r.env.book.Scratch(r.env.meta)
 	if err != nil {
 		return nil, err

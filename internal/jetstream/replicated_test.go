@@ -143,30 +143,50 @@ func TestReplicatedClocks(t *testing.T) {
 	}
 }
 
-// Neither a replay nor a snapshot makes the messages of an idle stream young again.
+// A leader that has seen no live entry expires messages a little late at worst, whatever its wall
+// clock says.
 func TestReplicatedAgesSurvive(t *testing.T) {
-	for _, how := range []string{"replay", "new disk"} {
-		runInBubble(t, how, func(t *testing.T) {
-			g := newTrio(t, api.StreamConfig{MaxAge: 30 * time.Hour})
-			a, b, _ := g.found()
-			a.put("one")
-			time.Sleep(29 * time.Hour)
-			if b.restart(false); how == "new disk" {
-				b.restart(true, func() { b.check(os.RemoveAll(b.dir)) })
-				b.join()
-			}
-			g.elect(b)
-			time.Sleep(time.Hour - time.Second)
-			g.expectEqual(1)
-			time.Sleep(2 * time.Second)
-			g.expectEqual(0)
-		})
+	for name, forget := range map[string]func(*peer){
+		"replay":   func(p *peer) { p.restart(false) },
+		"restart":  func(p *peer) { p.restart(true) },
+		"snapshot": (*peer).join,
+		"new disk": func(p *peer) {
+			p.restart(true, func() { p.check(os.RemoveAll(p.dir)) })
+			p.join()
+		},
+	} {
+		for _, skew := range []time.Duration{0, 8 * time.Hour, -8 * time.Hour} {
+			runInBubble(t, name+"/"+skew.String(), func(t *testing.T) {
+				g := newTrio(t, api.StreamConfig{MaxAge: time.Hour}, 0, skew)
+				a, b, _ := g.found()
+				a.put("one")
+				time.Sleep(55 * time.Minute)
+				forget(b)
+				g.elect(b)
+				time.Sleep(5*time.Minute - time.Second)
+				g.expectEqual(1)
+				time.Sleep(time.Minute + 2*time.Second)
+				g.expectEqual(0)
+			})
+		}
 	}
+}
+
+func TestReplicatedWrongClockKeepsIDs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{}, 0, time.Hour)
+		a, b, _ := g.found()
+		a.put("one")
+		b.restart(true)
+		if g.elect(b); !b.put("one").Duplicate {
+			t.Error("a repeated message was stored twice")
+		}
+	})
 }
 
 func TestReplicatedElectionOpensNoFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newTrio(t, api.StreamConfig{MaxAge: time.Hour})
+		g := newTrio(t, api.StreamConfig{MaxAge: 24 * time.Hour})
 		a, b, _ := g.found()
 		a.addConsumer(jetstream.ConsumerConfig{Durable: "C", AckWait: time.Hour})
 		a.put("one", "two")

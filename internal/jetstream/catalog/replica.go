@@ -20,6 +20,8 @@ type Mark struct {
 	Created int64  `json:"created"` // Unix nanoseconds
 	// Steady is how far the clock of message ids is ahead of the age clock.
 	Steady time.Duration `json:"steady,omitempty"`
+	// Rules is the version of the rules by which the group applies its entries.
+	Rules uint8 `json:"rules"`
 }
 
 // Encode returns the value of KeyReplica.

@@ -5,47 +5,27 @@ import (
 	"time"
 )
 
-// replayFor is how long after its first entry a restarted replica expects entries from before the
-// restart. Their arrival says nothing about the leader's clock.
-const replayFor = 10 * time.Second
-
 // Follower carries a replicated stream's age clock from one leader to the next, whatever their wall
-// clocks say. It notes the time in the newest entry, and when that arrived by the monotonic clock.
-// A late entry makes messages expire later, never earlier. It is not safe for concurrent use.
+// clocks say. It notes the stream's newest reading, and when that arrived by the monotonic clock.
+// A late reading makes messages expire later, never earlier. It is not safe for concurrent use.
 type Follower struct {
-	Node      *Clock
-	Restarted bool // the replica is older than this process
+	Node *Clock
 
-	first   time.Time // when the first entry arrived
-	newest  Reading   // zero: none
+	newest  int64 // by the age clock; 0: the stream has no time yet
 	arrived time.Time
 }
 
-// Observe notes the leader's clocks in an entry that is applied now.
-func (f *Follower) Observe(r Reading) {
-	now := f.Node.Now()
-	if f.first.IsZero() {
-		f.first = now
-	}
-	if f.Restarted && now.Sub(f.first) < replayFor && r.Wall < f.Node.begun.UnixNano() {
-		f.newest = Reading{}
-		return
-	}
-	f.newest, f.arrived = r, now
-}
+// Observe notes the age clock of an entry that is applied now, or of a state that is opened now.
+func (f *Follower) Observe(aged int64) { f.newest, f.arrived = aged, f.Node.Now() }
 
 // Lead returns the stream's clock for a term of this node. Its Moment equals its age clock. last is
-// the latest reading in the stream's state; without an entry, the rule of restarts continues that.
+// the latest reading in the stream's state.
 func (f *Follower) Lead(last Reading) *Clock {
 	now := f.Node.Now()
-	wall, aged := now.UnixNano(), last.Aged
-	switch {
-	case f.newest != Reading{}:
-		aged = max(aged, f.newest.Aged+int64(now.Sub(f.arrived)))
-	case last.Aged == 0:
-		aged = wall
-	case last.Wall < wall:
-		aged += int64(f.Node.Since(last.Wall, f.Node.Aged(now)))
+	wall := now.UnixNano()
+	aged := wall
+	if f.newest != 0 {
+		aged = max(last.Aged, f.newest+int64(now.Sub(f.arrived)))
 	}
 	if same := wall + last.Aged - last.Wall; time.Duration(same-aged).Abs() < LeapMin {
 		aged = same // the wall clocks agree, so the entry's delay need not count
@@ -54,4 +34,10 @@ func (f *Follower) Lead(last Reading) *Clock {
 	c.begun, c.shift = now, time.Duration(aged-wall)
 	c.ages.Start(Saved{}, Reading{aged, wall}, wall)
 	return c
+}
+
+// NextReading returns when a leader logs the time again. It did so at told, and the next message
+// expires at due. The gap bounds how much age a restarted successor can miss.
+func NextReading(told, due int64) int64 {
+	return told + min(max((due-told)/8, int64(time.Minute)), int64(SeenEvery))
 }

@@ -28,6 +28,8 @@ func restoreMark(r *Replica, rec *catalog.Record) (err error) {
 		return err
 	case r.mark != nil && !r.Replicated:
 		return ErrReplicated
+	case r.mark != nil && stream.Rules(r.mark.Rules) > stream.RulesInForce:
+		return fmt.Errorf("stream %q follows rules of version %d, and is %w", r.ID.Name, r.mark.Rules, storage.ErrFormat)
 	case !r.Replicated || !r.env.Strict:
 		return nil
 	case r.mark == nil && r.applied > 0, r.mark != nil && !bytes.Equal(r.mark.UID, rec.UID):
@@ -42,6 +44,7 @@ func restoreMark(r *Replica, rec *catalog.Record) (err error) {
 func (r *Replica) Mark(m *catalog.Mark) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	m.Rules = uint8(stream.RulesInForce)
 	r.mark = cmp.Or(r.mark, m)
 	r.markAllDirty()
 }

@@ -44,7 +44,7 @@ func (e *Expiry) next() (int64, bool) {
 	at, ok := e.r.Machine.NextExpiry()
 	if ok && e.r.Replicated {
 		told, _ := e.r.Machine.Told()
-		at = min(at, told+int64(clock.SeenEvery))
+		at = min(at, clock.NextReading(told, at))
 	}
 	return at, ok
 }

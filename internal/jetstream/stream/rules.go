@@ -10,7 +10,8 @@ const (
 	// send is stored whatever the stream's settings are; nothing expires once a stream
 	// is sealed; messages of a batch may expect sequences that it gives itself.
 	RulesFirst Rules = 1
-	// RulesInForce are those of records that are applied for the first time.
+	// RulesInForce are those of records that are applied for the first time. Replicas must change
+	// them at the same entry: see "Rules" in the engine's README.
 	RulesInForce Rules = 2
 )
 
