@@ -27,5 +27,6 @@
 // tries. -logs keeps the whole log of each failed run.
 //
 // A pause stops a node's network and its log's syncs, but not its timers. Only the replicated log's
-// syncs take time. Damage spares the last batch of a log, which looks like a torn write.
+// syncs take time. A wall clock changes only with a restart.
+// Damage spares the last batch of a log, which looks like a torn write.
 package simtest

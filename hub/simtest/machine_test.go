@@ -2,7 +2,6 @@ package simtest
 
 import (
 	"os"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -15,8 +14,8 @@ type machine struct {
 	w     *world
 	name  string
 	disk  *disk
-	proc  *process     // nil while it is down
-	clock atomic.Int64 // by how much its wall clock is ahead
+	proc  *process      // nil while it is down
+	clock time.Duration // by how much its wall clock is ahead
 }
 
 func (w *world) newMachine(name, dir string) *machine {
@@ -132,7 +131,11 @@ func (m *machine) fail() {
 	m.kill()
 }
 
+// setClock restarts the node with another wall clock. Times in a bubble have no separate monotonic
+// reading, so a leap within a process would move that clock too.
 func (m *machine) setClock(ahead time.Duration) {
 	m.w.logf("FAULT %s: the clock is ahead by %v", m.name, ahead)
-	m.clock.Store(int64(ahead))
+	m.clock = ahead
+	m.kill()
+	m.heal()
 }

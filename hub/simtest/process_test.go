@@ -38,7 +38,7 @@ type process struct {
 	name  string
 	host  *simnet.Host
 	disk  *disk
-	clock *atomic.Int64
+	clock time.Duration
 
 	broker   *broker.Server
 	engine   *jetstream.Engine
@@ -54,7 +54,7 @@ type process struct {
 }
 
 func (m *machine) newProcess() *process {
-	return &process{w: m.w, name: m.name, host: m.w.net.Host(m.name), disk: m.disk, clock: &m.clock}
+	return &process{w: m.w, name: m.name, host: m.w.net.Host(m.name), disk: m.disk, clock: m.clock}
 }
 
 func (p *process) start() (err error) {
@@ -70,7 +70,7 @@ func (p *process) start() (err error) {
 	p.engine, err = jetstream.Open(jetstream.Options{
 		Account: p.broker.Account(), ServerName: p.broker.Name, Dir: p.disk.dir, FS: p.disk, Log: log, OnFail: p.onFail,
 		SegmentSize: 32 << 10, WALBudget: 128 << 10, TableBudget: 64 << 10 << w.IntN(4), SweepSlice: 8,
-		Now: func() time.Time { return time.Now().Add(time.Duration(p.clock.Load())) },
+		Now: func() time.Time { return time.Now().Add(p.clock) },
 	})
 	if err != nil {
 		return err
