@@ -24,8 +24,6 @@ var (
 func eachSeed(t *testing.T, few uint64, run func(seed uint64) counts) {
 	if *flagSeeds > 0 {
 		few = *flagSeeds
-	} else if testing.Short() {
-		few = 1
 	}
 	var sum counts
 	began, tries := time.Now(), uint64(*flagTries)
@@ -57,6 +55,9 @@ func faultsOf(t *testing.T, seed uint64) []string {
 }
 
 func TestSeeds(t *testing.T) {
+	if testing.Short() && *flagSeeds == 0 {
+		t.Skip("the named cases are the short form")
+	}
 	eachSeed(t, 3, func(seed uint64) counts {
 		kinds := faultsOf(t, seed)
 		p := plan{seed: seed, nodes: []int{3, 3, 5, 3, 3}[seed%5], fewestReplicas: 1}
