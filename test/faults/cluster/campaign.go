@@ -37,6 +37,7 @@ var nemeses = map[string]nemesis{
 type round struct {
 	*rig.Cluster
 	rand    *rand.Rand
+	pace    time.Duration
 	disks   map[*rig.Node]*rig.Disk
 	network network
 	load    *load
@@ -58,7 +59,7 @@ func (o *options) campaign(ctx context.Context, name string) error {
 	for left := o.faults; left > 0; left -= faultsPerRound {
 		sum := tally[name]
 		if err := o.withCluster(name, o.programs.Hub, func(c *rig.Cluster) error {
-			r := &round{Cluster: c, rand: o.rand, disks: map[*rig.Node]*rig.Disk{}}
+			r := &round{Cluster: c, rand: o.rand, pace: o.pace, disks: map[*rig.Node]*rig.Disk{}}
 			err := r.run(ctx, nemeses[name], min(left, faultsPerRound), &sum)
 			if err != nil {
 				err = fmt.Errorf("%w\nfaults: %q", err, r.story)
@@ -101,7 +102,7 @@ func (r *round) run(ctx context.Context, n nemesis, faults int, sum *counts) (er
 	if err := r.setUp(n); err != nil {
 		return err
 	}
-	if r.load, err = startLoad(ctx, r.Cluster); err != nil {
+	if r.load, err = startLoad(ctx, r.Cluster, r.pace); err != nil {
 		return err
 	}
 	defer r.load.stop()

@@ -44,7 +44,7 @@ func connect(n *rig.Node) (jetstream.JetStream, error) {
 	return jetstream.New(nc)
 }
 
-func startLoad(ctx context.Context, c *rig.Cluster) (*load, error) {
+func startLoad(ctx context.Context, c *rig.Cluster, pace time.Duration) (*load, error) {
 	if err := c.CreateStream(ctx, ledgerStream, ledgerSubject); err != nil {
 		return nil, err
 	}
@@ -61,10 +61,10 @@ func startLoad(ctx context.Context, c *rig.Cluster) (*load, error) {
 		}
 		l.clients = append(l.clients, js)
 		for k := range publishersPerNode {
-			l.repeat(ctx, 5*time.Millisecond, l.publisher(js, i*publishersPerNode+k))
+			l.repeat(ctx, pace, l.publisher(js, i*publishersPerNode+k))
 		}
-		l.repeat(ctx, 20*time.Millisecond, func(ctx context.Context) error { return l.register.step(ctx, js, i) })
-		l.repeat(ctx, 20*time.Millisecond, func(ctx context.Context) error { return l.reader.step(ctx, js) })
+		l.repeat(ctx, 4*pace, func(ctx context.Context) error { return l.register.step(ctx, js, i) })
+		l.repeat(ctx, 4*pace, func(ctx context.Context) error { return l.reader.step(ctx, js) })
 	}
 	return l, nil
 }

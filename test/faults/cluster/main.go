@@ -36,6 +36,7 @@ type options struct {
 	faults, streams, rows  int
 	tally, natsServer, dir string
 	check                  bool
+	pace                   time.Duration
 	programs               rig.Programs
 	rand                   *rand.Rand
 }
@@ -49,6 +50,7 @@ func run(ctx context.Context, args []string) error {
 	c.IntVar(&o.faults, "faults", 50, "faults in each case")
 	c.IntVar(&o.streams, "streams", 1000, "streams in the case idle")
 	c.IntVar(&o.rows, "rows", 1_000_000, "messages in the case backlog")
+	c.DurationVar(&o.pace, "pace", 5*time.Millisecond, "pause of each publisher; a longer one lets several runs share a machine")
 	c.StringVar(&o.tally, "tally", "", "`file` that adds up the counts of several runs")
 	c.StringVar(&o.natsServer, "nats-server", "", "nats-server binary to measure in the case failover, too")
 	c.BoolVar(&o.check, "check", false, "fail if a time misses its goal; needs an idle machine")
