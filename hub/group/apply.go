@@ -164,11 +164,14 @@ func (g *Group) due() []slot {
 	if applyEarly {
 		span = g.store.span(g.applied, g.last)
 	}
-	if g.raft == nil || g.damage != nil || len(span) == 0 || g.foreign(span[0].entry) {
+	if g.raft == nil || g.damage != nil || g.detached() || len(span) == 0 || g.foreign(span[0].entry) {
 		return nil
 	}
 	return span
 }
+
+// detached reports that the log begins behind the machine's next entry.
+func (g *Group) detached() bool { return g.applied < g.store.before.index }
 
 // foreign reports that an entry is a later leader's, and has to wait for Follow.
 func (g *Group) foreign(e *pb.Entry) bool { return g.leading != 0 && e.GetTerm() > g.leading }

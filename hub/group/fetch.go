@@ -41,6 +41,9 @@ func (g *Group) tickSnapshots() {
 	if g.fetching && g.source.silence.Load() > sourceTicks {
 		g.cancelFetch()
 	}
+	if g.damage == nil && g.detached() {
+		g.setDamage(fmt.Errorf("the state ends at entry %d, but the log begins behind entry %d", g.applied, g.store.before.index))
+	}
 	if g.damage != nil {
 		g.fetch(0)
 	}

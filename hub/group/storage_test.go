@@ -465,3 +465,23 @@ func TestFullDisks(t *testing.T) {
 		c.expect(stream, writes+102)
 	})
 }
+
+// A full log delays the place of a snapshot. If damage makes the replica install an older snapshot
+// meanwhile, its machine ends before its log begins.
+func TestMachineBehindTheLogSkipsNothing(t *testing.T) {
+	trio(t, func(_ *testing.T, c *cluster, _, _, z *node) {
+		old := c.agree(stream)
+		c.write(stream, 300)
+		c.agree(stream)
+		m := z.machine(stream)
+		g := m.g
+		c.until("the log to be trimmed", func() (trimmed bool) {
+			g.do(func() { trimmed = g.store.before.index > old.Index && !g.saving })
+			return trimmed
+		})
+		m.with(func() { m.live, m.saved = old, old })
+		g.do(func() { g.applied = old.Index })
+		c.write(stream, 1)
+		c.expect(stream, 302)
+	})
+}
