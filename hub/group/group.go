@@ -97,6 +97,9 @@ func (g *Group) Start(m replication.Machine) {
 	})
 }
 
+// Stop ends the replica's part in its group until the host is opened again. Its log stays.
+func (g *Group) Stop() { g.stop() }
+
 // do is drive for a single event.
 func (g *Group) do(event func()) {
 	g.drive(event)

@@ -79,6 +79,15 @@ type OfflineStream struct {
 	Since       time.Time
 }
 
+// OfflineSpec describes a stream that does not serve because its files are damaged.
+func (e *Engine) OfflineSpec(account, name string) (Spec, bool) {
+	d := e.repairs.Find(catalog.ID{Account: account, Name: name})
+	if d == nil {
+		return Spec{}, false
+	}
+	return Spec{Account: account, Config: d.Record.Config, UID: [16]byte(d.Record.UID), Created: time.Unix(0, d.Record.Created).UTC()}, true
+}
+
 // OfflineStreams returns the streams that do not serve because their files are
 // damaged, by account and name.
 func (e *Engine) OfflineStreams() []OfflineStream {

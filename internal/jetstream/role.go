@@ -64,9 +64,12 @@ func (s *role) startLocked(env *service.Env) error {
 // ask again, and unlogged consumers end. A stream in memory has no other copy and keeps serving.
 func (s *role) Follow() {
 	if !s.replica.Memory {
-		s.endService((*service.Service).ResignLocked)
+		s.Suspend()
 	}
 }
+
+// Suspend is Follow for any stream. One in memory keeps its messages and loses its consumers.
+func (s *role) Suspend() { s.endService((*service.Service).ResignLocked) }
 
 // endService discards an open service, which end closes.
 func (s *role) endService(end func(*service.Service)) {
