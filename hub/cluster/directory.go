@@ -302,10 +302,11 @@ func (d *directory) since(seq uint64) (*news, <-chan struct{}) {
 func (d *directory) hear(l *listing, in *news) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if l.setCard(in.Card) || in.Whole || len(in.Leads) > 0 || l.refuses != in.Refused {
+	refuses := in.Refused != "" && in.Refused == d.self.Identity
+	if l.setCard(in.Card) || in.Whole || len(in.Leads) > 0 || l.refuses != refuses {
 		d.onChange()
 	}
-	l.refuses, l.usage = in.Refused, in.Usage
+	l.refuses, l.usage = refuses, in.Usage
 	if in.Whole {
 		clear(l.leads)
 	}

@@ -4,7 +4,29 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
+
+// foundingGrace is several of the mesh's pauses between attempts to connect.
+const foundingGrace = time.Second
+
+// MeshStarted tells the node that others can connect from now on, if its mesh listens at all.
+func (n *Node) MeshStarted() {
+	end := time.Now()
+	if n.net.mesh.Load().Addr() != nil {
+		end = end.Add(foundingGrace)
+	}
+	n.graceEnd.Store(&end)
+	n.changes.raise()
+}
+
+// hasty reports whether a sole founder still has to wait. It may have a new disk, and no other
+// founder can tell it so; only members that connect can.
+func (n *Node) hasty() bool {
+	witness := func(name string) bool { return name != n.o.Name && n.dir.contact(name).stores() }
+	end := n.graceEnd.Load()
+	return (end == nil || time.Now().Before(*end)) && !slices.ContainsFunc(n.dir.own().Founders, witness)
+}
 
 // announceFounders puts the founders on the node's card while no cluster is in sight.
 func (n *Node) announceFounders() {
@@ -51,7 +73,12 @@ func obstacle(self string, contacts []contact) string {
 		}
 	}
 	for _, c := range contacts {
-		if len(c.Founders) > 0 && !slices.ContainsFunc(c.Founders, func(name string) bool { return slices.Contains(founders, name) }) {
+		// A founder who is ours, or has another list, keeps c from founding.
+		dissents := func(name string) bool {
+			list := cards[name].Founders
+			return slices.Contains(founders, name) || len(list) > 0 && !slices.Equal(list, c.Founders)
+		}
+		if len(c.Founders) > 0 && !slices.ContainsFunc(c.Founders, dissents) {
 			return fmt.Sprintf("node %s would found a second cluster of %v; %s", c.name, c.Founders, remedy)
 		}
 	}

@@ -24,6 +24,7 @@ type holding struct {
 	since     time.Time // when this node began to lead
 	confirmed uint64    // the term in which the meta state was last refreshed
 	salvaged  time.Time
+	fenced    bool   // the local stream is suspended, or the group stopped
 	conflict  bool   // the cluster has refused to adopt the local stream
 	trouble   string // cause and remedy
 }

@@ -22,7 +22,7 @@ func (n *Node) Leader(account, name string) (node string, exists bool) {
 
 func (n *Node) leaderOf(s *meta.Stream) string {
 	node, claim := n.dir.leader(meta.FamilyOf(s.UID))
-	if claim.Group < s.Group || claim.Term == 0 && s.On(node) == nil {
+	if local := claim.Term == 0; local && !origin(s, node) || !local && claim.Group < s.Group {
 		return "" // of a group before a recovery, or of a stale local copy
 	}
 	return node

@@ -33,6 +33,10 @@ type membership struct {
 	seat    atomic.Pointer[seat]
 	problem atomic.Pointer[string] // why the node is not ready
 	claimMu sync.Mutex             // orders announcements
+	// amnesic says that the node started without a sound seat, as from a backup, and has not caught up.
+	amnesic atomic.Bool
+	// expelled says that the node has learned of its removal in this run, and serves no streams.
+	expelled atomic.Bool
 
 	busy     chan struct{} // a semaphore for the fields below and for changing seats
 	id       identity
@@ -56,6 +60,7 @@ func openMembership(n *Node, disk files, id identity) (*membership, error) {
 			return nil, err
 		}
 	}
+	m.amnesic.Store(m.seat.Load() == nil || m.status().Lost)
 	m.show()
 	return m, nil
 }
@@ -124,10 +129,20 @@ func (m *membership) entry() (*meta.State, *meta.Node) {
 }
 
 // removed reports whether the cluster has removed this node's identity.
-func (n *Node) removed() bool {
+func (n *Node) removed() bool { return n.member.expelled.Load() || n.removedSince(0) }
+
+// removedSince is removed without the word of nodes whose meta group is older than id.
+func (n *Node) removedSince(id group.ID) bool {
 	own := n.dir.own()
 	return slices.Contains(n.State().Removed, own.Identity) && own.Group >= n.dir.newest() ||
-		slices.ContainsFunc(n.dir.contacts(), func(c contact) bool { return c.refuses && c.stores() })
+		slices.ContainsFunc(n.dir.contacts(), func(c contact) bool { return c.refuses && c.stores() && c.Group >= id })
+}
+
+// expel fences all streams. A node from before a recovery cannot cause that.
+func (m *membership) expel() {
+	if n := m.n; n.removedSince(n.dir.own().Group) && !m.expelled.Swap(true) {
+		n.local.markAll()
+	}
 }
 
 var (
@@ -150,6 +165,7 @@ func (m *membership) advance() error {
 	}
 	switch {
 	case removed:
+		m.expel()
 		return errRemoved
 	case n.MetaLeader() == "" && m.id.Cluster == "":
 		return m.found()
@@ -165,6 +181,7 @@ func (m *membership) advance() error {
 	if me := n.State().Node(m.id.Name); me == nil || me.Replica != s.Self() || !me.Equal(m.profile()) {
 		return m.admit(s.id, s.Self())
 	}
+	m.amnesic.Store(false)
 	if !s.current.Swap(true) {
 		n.local.markAll()
 		n.changes.raise()
@@ -212,6 +229,9 @@ func (m *membership) found() error {
 	n.announceFounders()
 	if why := obstacle(m.id.Name, n.dir.contacts()); why != "" {
 		return errors.New("the cluster is not founded: " + why)
+	}
+	if n.hasty() {
+		return errors.New("the cluster is not founded: its only founder waits a moment for members of an earlier one")
 	}
 	if self := group.NewReplicaID(m.id.Number); n.host.Group(group.Meta) == nil {
 		if err := n.host.Create(group.Meta, self, []group.ReplicaID{self}, 1); err != nil {

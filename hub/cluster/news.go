@@ -19,7 +19,7 @@ type news struct {
 	Whole   bool              `json:",omitempty"` // Leads has all claims, not only the changed ones
 	Leads   map[group.ID]lead `json:",omitempty"`
 	Usage   map[string]octets `json:",omitempty"`
-	Refused bool              `json:",omitempty"` // the asking node was removed
+	Refused string            `json:",omitempty"` // the asking node's identity, if that was removed
 }
 
 // Hello returns what the mesh tells a node that connects.
@@ -76,8 +76,9 @@ func (n *Node) serveNews(ctx context.Context, from string, seq uint64) (*news, e
 	for {
 		out, fresh := n.dir.since(seq)
 		if out != nil {
-			c := n.dir.contact(from)
-			out.Refused = c.objection != "" && slices.Contains(n.State().Removed, c.Identity)
+			if c := n.dir.contact(from); c.objection != "" && slices.Contains(n.State().Removed, c.Identity) {
+				out.Refused = c.Identity
+			}
 			return out, nil
 		}
 		select {

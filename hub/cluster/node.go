@@ -69,7 +69,8 @@ type Node struct {
 	member *membership
 	local  *reconciler
 
-	opened    atomic.Bool // the fields above are set
+	opened    atomic.Bool               // the fields above are set
+	graceEnd  atomic.Pointer[time.Time] // see hasty
 	ready     chan struct{}
 	markReady func()
 	ctx       context.Context

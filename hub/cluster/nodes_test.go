@@ -18,6 +18,7 @@ import (
 )
 
 func TestFoundingByRoutes(t *testing.T) {
+	long(t)
 	run(t, 4, func(i int, c *nodetest.Config) {
 		if c.Node.Cluster.Nodes = nil; i == 0 {
 			c.Engine = nil
@@ -32,6 +33,7 @@ func TestFoundingByRoutes(t *testing.T) {
 }
 
 func TestStreamsServeWithoutMetaLeader(t *testing.T) {
+	long(t)
 	run(t, 5, func(i int, c *nodetest.Config) { c.Node.Cluster.Tags = []string{fmt.Sprint(i < 3)} }, func(r *rig) {
 		r.create("A", 3, tagged("true"))
 		r.create("B", 1, on("n1"))
@@ -61,7 +63,12 @@ func TestStreamsServeWithoutMetaLeader(t *testing.T) {
 func TestNewDisk(t *testing.T) {
 	run(t, 3, nil, func(r *rig) {
 		r.create("A", 3)
-		r.create("ONE", 1, on("n0"))
+		r.net.SetDelay(10 * time.Millisecond)
+		r.must(r.tryCreate("ONE", 1, on("n0")))
+		if !r.entry("ONE").Settled {
+			r.t.Error("the cluster does not know yet that the stream exists")
+		}
+		r.publish("ONE", 1)
 		r.Kill(0) // the founder, which must not found again
 		old := r.Nodes[0].Dir
 		r.Nodes[0].Dir = filepath.Join(old, "new")
@@ -85,6 +92,7 @@ func TestNewDisk(t *testing.T) {
 }
 
 func TestLostFiles(t *testing.T) {
+	long(t)
 	for _, c := range []struct {
 		files                   string
 		newIdentity, newReplica bool
@@ -123,6 +131,7 @@ func TestLostFiles(t *testing.T) {
 
 // Two of three replicas made anew would elect a leader without the acknowledged message.
 func TestReplicaIsCreatedOnce(t *testing.T) {
+	long(t)
 	run(t, 5, func(i int, c *nodetest.Config) { c.Node.Cluster.Tags = []string{fmt.Sprint(i >= 2)} }, func(r *rig) {
 		r.Kill(4)
 		r.create("A", 3, tagged("true"))
@@ -172,6 +181,7 @@ func TestNodeOfAnotherCluster(t *testing.T) {
 }
 
 func TestRemoveDeadNode(t *testing.T) {
+	long(t)
 	run(t, 3, nil, func(r *rig) {
 		r.create("A", 3)
 		r.Kill(2)
@@ -207,6 +217,7 @@ func TestRemoveLiveNode(t *testing.T) {
 }
 
 func TestDrainAndRebalance(t *testing.T) {
+	long(t)
 	run(t, 3, nil, func(r *rig) {
 		for i := range 6 {
 			r.create(fmt.Sprint("S", i), 1+i/3*2)
@@ -274,5 +285,20 @@ func TestIsolatedMetaLeader(t *testing.T) {
 		r.must(err)
 		r.net.Heal()
 		r.converged("A", 3, 0)
+	})
+}
+
+func TestOnlyFounderGetsNewDisk(t *testing.T) {
+	long(t)
+	run(t, 1, nil, func(r *rig) {
+		r.Add()
+		r.Add()
+		r.healthy()
+		r.create("A", 3)
+		r.lose(0, ".")
+		time.Sleep(2 * time.Second)
+		r.Restart(0)
+		r.healthy()
+		r.converged("A", 3, 1)
 	})
 }

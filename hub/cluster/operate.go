@@ -96,27 +96,19 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 	healthy := n.linger(ctx, patience, func() bool { // an election may be under way
 		s = n.local.observe(k)
 		leader, _ = n.Leader(account, name)
-		return s != nil && leader != "" && plan(&s.facts) != stray
+		return s.me != nil && leader != "" && plan(&s.facts) != stray
 	})
-	c := &meta.Recover{Node: n.o.Name}
 	switch {
-	case s == nil:
+	case s.me == nil:
 		return api.ErrClusterNotAvail
 	case healthy:
 		return refusal("stream %s needs no recovery: %s leads it", k, leader)
-	case s.kind == replicated:
-		c.Spec = meta.Spec(s.holding.machine.Spec())
-	case s.kind == local:
-		c.Spec = meta.Spec(s.served.Spec())
-	case s.stream == nil:
+	case s.kind == absent && s.stream == nil:
 		return api.ErrStreamNotFound
-	}
-	if s.kind == absent || s.kind == offline || s.kind == replicated && blank(s) {
+	case s.kind == absent, s.kind == offline, s.kind == replicated && blank(s):
 		return refusal("%s has no copy of stream %s; recover it on a node that has one, or delete it", n.o.Name, k)
 	}
-	if s.served != nil {
-		c.Config = listed(s.served.Config())
-	}
+	c := &meta.Recover{Spec: s.spec, Node: n.o.Name}
 	c.Group, _ = n.local.logsAt(meta.FamilyOf(c.UID))
 	if _, err := n.propose(ctx, meta.Command{Recover: c}); err != nil {
 		return err

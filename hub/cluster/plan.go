@@ -13,13 +13,13 @@ type kind uint8
 const (
 	absent     kind = iota
 	local           // a stream without a group
-	offline         // a local stream under repair, whose UID is unknown
+	offline         // a local stream under repair or in quarantine
 	replicated      // the machine of a replica
 )
 
 // facts are all that the next step for one stream's name depends on.
 type facts struct {
-	// From the meta state. Only me is never nil.
+	// From the meta state. plan needs me; the others may be nil.
 	me        *meta.Node
 	stream    *meta.Stream
 	tombstone *meta.Tombstone
@@ -78,7 +78,7 @@ const (
 // plan returns the next step towards what the meta state wants. Only bury removes messages.
 func plan(f *facts) action {
 	s := f.stream
-	foreign := f.kind != absent && (s == nil || f.kind != offline && f.uid != s.UID)
+	foreign := f.kind != absent && (s == nil || f.uid != s.UID)
 	switch {
 	case f.tombstone != nil:
 		return bury
@@ -93,8 +93,10 @@ func plan(f *facts) action {
 	switch {
 	case mine == nil && f.kind == absent:
 		return rest
-	case mine == nil && s.Group == 0, f.kind == offline:
+	case mine == nil && s.Group == 0:
 		return planUnlisted(f)
+	case mine != nil && f.kind == offline:
+		return wait
 	case s.Group == 0:
 		return planLocal(f)
 	case f.log > s.Group: // the meta state was recovered from an old copy
@@ -108,13 +110,10 @@ func plan(f *facts) action {
 }
 
 func planUnlisted(f *facts) action {
-	switch f.kind {
-	case local:
-		return adopt
-	case replicated:
+	if f.kind == replicated {
 		return stray
 	}
-	return wait
+	return adopt
 }
 
 func planLocal(f *facts) action {

@@ -28,6 +28,7 @@ func TestObstacle(t *testing.T) {
 	}{
 		{"a", []contact{a, b}, ""},
 		{"a", []contact{a, b, node("c", "a c")}, ""},
+		{"a", []contact{node("a", "a"), b, node("c", "b c")}, ""}, // a chain of routes
 		{"b", []contact{core, b}, ""},
 		{"b", []contact{a, b}, "node a is about to found"},
 		{"a", []contact{a}, "founder b is not connected"},
@@ -69,6 +70,9 @@ func TestJudge(t *testing.T) {
 
 // The rules that protect data hold for any facts, possible or not.
 func TestPlanIsSafe(t *testing.T) {
+	if testing.Short() {
+		t.Skip("skipped in short mode")
+	}
 	const id, other = 1<<16 | 7, 2<<16 | 7
 	for bits := range 1 << 18 {
 		choose := func(n int) int { v := bits % n; bits /= n; return v }

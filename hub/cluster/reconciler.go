@@ -3,7 +3,6 @@ package cluster
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -45,12 +44,9 @@ func newReconciler(n *Node) *reconciler {
 		r.hold(m)
 	}
 	r.adoption.pending = map[meta.Key]bool{}
-	for _, s := range r.engine.Streams() {
-		if spec := meta.Spec(s.Spec()); !s.Replicated() {
-			r.edit(spec.Key(), func(h *holding) { h.family, h.local = meta.FamilyOf(spec.UID), true })
-			if n.State().Stream(spec.Account, spec.Config.Name) == nil {
-				r.adoption.pending[spec.Key()] = true
-			}
+	for _, k := range r.engineKeys() {
+		if r.get(k).machine == nil && n.State().Stream(k.Account, k.Name) == nil {
+			r.adoption.pending[k] = true
 		}
 	}
 	n.dir.edit(func(c *card) { c.Adopting = len(r.adoption.pending) > 0 })
@@ -70,6 +66,9 @@ func (r *reconciler) start() {
 		if g := n.host.Group(id); g != nil && h.machine != nil && own.Cluster != "" && g.Self().Node() == own.Number {
 			r.attach(k, h.machine, id)
 		}
+	}
+	for _, k := range r.engineKeys() {
+		_ = r.fence(r.observe(k)) // before clients connect; only lifting a fence can fail
 	}
 	for range workers {
 		n.wg.Go(func() { r.queue.work(n.ctx, r.reconcile) })
@@ -91,7 +90,7 @@ func (r *reconciler) start() {
 func (r *reconciler) attach(k meta.Key, m *jetstream.Replicated, id group.ID) {
 	g := r.n.host.Group(id)
 	m.Attach(g)
-	r.edit(k, func(h *holding) { h.group, h.id, h.confirmed = g, id, 0 })
+	r.edit(k, func(h *holding) { h.group, h.id, h.confirmed, h.fenced = g, id, 0, false })
 	g.Start(m)
 }
 
@@ -111,6 +110,10 @@ func (r *reconciler) allKeys() (keys []meta.Key) {
 	for k := range r.all() {
 		keys = append(keys, k)
 	}
+	return append(keys, r.engineKeys()...)
+}
+
+func (r *reconciler) engineKeys() (keys []meta.Key) {
 	for _, s := range r.engine.Streams() {
 		keys = append(keys, meta.Key{Account: s.Account(), Name: s.Name()})
 	}
@@ -143,22 +146,20 @@ type situation struct {
 	key     meta.Key
 	state   *meta.State
 	holding holding
+	spec    meta.Spec         // of the node's copy
 	served  *jetstream.Stream // nil unless the engine has the stream open
 }
 
-// observe returns nil while the node must not act on its meta state.
+// observe leaves me nil while the meta state is not current. The store must not change then.
 func (r *reconciler) observe(k meta.Key) *situation {
 	state, me := r.n.member.entry()
-	if me == nil {
-		return nil
-	}
 	s := &situation{key: k, state: state, holding: r.get(k), facts: facts{me: me, stream: state.Stream(k.Account, k.Name)}}
 	s.tombstone = s.holding.burying
-	for s.tombstone = range state.TombstonesOf(me.Name, k) {
+	for s.tombstone = range state.TombstonesOf(r.n.o.Name, k) {
 		break
 	}
 	r.observeEngine(s)
-	s.deleted = state.Deleted(s.uid)
+	s.uid, s.deleted, s.spec.Config = s.spec.UID, state.Deleted(s.spec.UID), listed(s.spec.Config)
 	if s.stream == nil {
 		return s
 	}
@@ -178,18 +179,16 @@ func (r *reconciler) observe(k meta.Key) *situation {
 
 func (r *reconciler) observeEngine(s *situation) {
 	if m := s.holding.machine; m != nil {
-		s.kind, s.uid, s.served = replicated, m.Spec().UID, m.Stream()
+		s.kind, s.spec, s.served = replicated, meta.Spec(m.Spec()), m.Stream()
 		return
 	}
 	for range 2 { // a repair moves the stream from one list to the other
 		if served, ok := r.engine.StreamOf(s.key.Account, s.key.Name); ok {
-			s.kind, s.uid, s.served = local, served.Spec().UID, served
+			s.kind, s.spec, s.served = local, meta.Spec(served.Spec()), served
 			return
 		}
-		if slices.ContainsFunc(r.engine.OfflineStreams(), func(o jetstream.OfflineStream) bool {
-			return o.Account == s.key.Account && o.Name == s.key.Name
-		}) {
-			s.kind = offline
+		if spec, ok := r.engine.OfflineSpec(s.key.Account, s.key.Name); ok {
+			s.kind, s.spec = offline, meta.Spec(spec)
 			return
 		}
 	}
@@ -208,11 +207,11 @@ var errLater = errors.New("not yet")
 func (r *reconciler) reconcile(k meta.Key) (again bool) {
 	for range maxSteps {
 		s := r.observe(k)
-		if s == nil {
-			return false // markAll follows
+		err := r.fence(s)
+		if s.me == nil { // markAll follows, but a repair may lift a fence before
+			return err != nil || r.get(k).fenced
 		}
 		a := plan(&s.facts)
-		err := r.serveLocal(s)
 		if err == nil {
 			err = r.take(a, s)
 		}
@@ -234,21 +233,6 @@ func (r *reconciler) reconcile(k meta.Key) (again bool) {
 		r.n.log.Debug("a stream is one step closer to its entry", "stream", k.String(), "step", string(a))
 	}
 	return true
-}
-
-// serveLocal announces a local stream that is listed on this node.
-func (r *reconciler) serveLocal(s *situation) error {
-	if s.stream == nil || s.stream.Group != 0 || s.stream.On(s.me.Name) == nil || s.kind == replicated {
-		return nil
-	}
-	family, serves := meta.FamilyOf(s.stream.UID), s.kind == offline || s.kind == local && s.uid == s.stream.UID
-	if serves && s.holding.conflict && s.served != nil {
-		if err := s.served.Lead(); err != nil {
-			return err
-		}
-	}
-	r.edit(s.key, func(h *holding) { h.family, h.local, h.conflict = family, serves, h.conflict && !serves })
-	return nil
 }
 
 // conclude records how the work on a name has ended.

@@ -10,6 +10,7 @@ import (
 )
 
 func TestRecover(t *testing.T) {
+	long(t)
 	for name, oldDisks := range map[string]bool{"new disks": false, "the old majority returns": true} {
 		t.Run(name, func(t *testing.T) {
 			run(t, 3, nil, func(r *rig) {
@@ -42,6 +43,7 @@ func TestRecover(t *testing.T) {
 }
 
 func TestRestoreOneNode(t *testing.T) {
+	long(t)
 	run(t, 3, nil, func(r *rig) {
 		r.create("GROWN", 1, on("n2"))
 		r.create("MOVED", 1, on("n2"))
@@ -90,6 +92,7 @@ func TestRestoreCluster(t *testing.T) {
 
 // Metadata that is lost or old removes nothing.
 func TestUnlistedReplicas(t *testing.T) {
+	long(t)
 	run(t, 3, nil, func(r *rig) {
 		r.create("A", 3)
 		r.create("B", 1)
@@ -109,6 +112,7 @@ func TestUnlistedReplicas(t *testing.T) {
 }
 
 func TestRecoverOldMetadata(t *testing.T) {
+	long(t)
 	run(t, 3, nil, func(r *rig) {
 		r.create("A", 3, func(c *api.StreamConfig) { c.MaxMsgs = 1 })
 		r.converged("A", 3, 1)
@@ -143,6 +147,7 @@ func TestOnlyReplicaDamaged(t *testing.T) {
 // Nodes that return without reaching the meta leader still serve what was deleted or recovered.
 // They must not get the messages that are published on other nodes.
 func TestStaleLeadersGetNoMessages(t *testing.T) {
+	long(t)
 	run(t, 5, func(i int, c *nodetest.Config) { c.Node.Cluster.Tags = []string{fmt.Sprint(i >= 2)} }, func(r *rig) {
 		streams := []string{"AGAIN", "RECOVERED"}
 		for _, name := range streams {
@@ -176,5 +181,41 @@ func TestStaleLeadersGetNoMessages(t *testing.T) {
 		r.healthy()
 		r.converged("AGAIN", 1, 2)
 		r.converged("RECOVERED", 3, 2)
+	})
+}
+
+// Old metadata has orders that were carried out and reversed since.
+func TestOldMetadataRemovesNothing(t *testing.T) {
+	long(t)
+	run(t, 3, nil, func(r *rig) {
+		r.create("LIMITED", 3, func(c *api.StreamConfig) { c.MaxMsgs = 1 })
+		r.create("MOVED", 3)
+		r.healthy()
+		r.Kill(1)
+		r.must(r.update("MOVED", 1, on("n0")))
+		r.Await("n2 knows n1's tombstone", func() bool { return r.node(2).State().Stream(global, "MOVED").On("n1") == nil })
+		r.lose(2, "cluster/log")
+		r.Restart(1)
+		r.Await("n1 is back", func() bool { return r.node(1).Health() == nil })
+		r.must(r.update("MOVED", 1, on("n1")))
+		r.converged("MOVED", 1, 1)
+		r.must(r.update("LIMITED", 3))
+		r.publish("LIMITED", 2)
+		r.Kill(0)
+		r.Kill(1)
+
+		r.Restart(2)
+		r.must(r.node(2).RecoverMeta(r.ctx))
+		r.Restart(1)
+		r.must(r.node(1).Recover(r.ctx, global, "LIMITED"))
+		time.Sleep(time.Second)
+		for name, want := range map[string]uint64{"LIMITED": 2, "MOVED": 1} {
+			if s, ok := r.Nodes[1].Engine.Stream(name); !ok || s.State().Msgs != want {
+				r.t.Errorf("stream %s has lost messages", name)
+			}
+		}
+		r.Restart(0)
+		r.converged("LIMITED", 3, 2)
+		r.converged("MOVED", 1, 1)
 	})
 }

@@ -21,7 +21,7 @@ type report struct {
 	Time     time.Time // by its clock, like the times in Groups
 	Rev      uint64    // of its meta state
 	Disk     group.Health
-	Groups   map[group.ID]group.Status // by family; a machine without a log counts as lost
+	Groups   map[group.ID]group.Status // by family; a machine that is fenced or has no log counts as lost
 	Problem  string                    // why it is no ready member
 	Troubles []string                  // of its streams
 }
@@ -71,7 +71,9 @@ func (n *Node) report() report {
 	}
 	for _, h := range n.local.all() {
 		if h.group != nil {
-			r.Groups[h.family] = h.group.Status()
+			st := h.group.Status()
+			st.Lost = st.Lost || h.fenced
+			r.Groups[h.family] = st
 		} else if h.machine != nil {
 			r.Groups[h.family] = group.Status{Lost: true, Applied: h.machine.Saved()}
 		}

@@ -44,6 +44,14 @@ type smallDisk struct{ vfs.FS }
 
 func (smallDisk) Free(string) (int64, error) { return 64 << 20, nil }
 
+// long skips a test in short mode. The remaining ones cover the same goroutines.
+func long(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("skipped in short mode")
+	}
+}
+
 func run(t *testing.T, nodes int, configure func(int, *nodetest.Config), test func(*rig)) {
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // the clients' timers end

@@ -38,8 +38,7 @@ func (r *reconciler) take(a action, s *situation) error {
 		spec.Config = *cmp.Or(s.stream.Initial, &spec.Config)
 		return r.keep(r.engine.CreateReplica(spec))
 	case replicate:
-		r.edit(s.key, func(h *holding) { h.local = false })
-		return r.keep(r.engine.Replicate(s.served))
+		return r.replicate(s)
 	case foundLog, recoverLog, joinLog:
 		return r.makeLog(a, s)
 	case dropOlder:
@@ -80,12 +79,21 @@ func (r *reconciler) keep(m *jetstream.Replicated, err error) error {
 	return err
 }
 
+// replicate holds requests back while the local stream becomes a machine.
+func (r *reconciler) replicate(s *situation) error {
+	r.edit(s.key, func(h *holding) { h.local = false })
+	err := r.keep(r.engine.Replicate(s.served))
+	if serves := s.served.Leading(); err != nil {
+		r.edit(s.key, func(h *holding) { h.local = serves })
+	}
+	return err
+}
+
 // bury removes the logs before the machine, and the tombstone last.
 func (r *reconciler) bury(s *situation) error {
 	t := s.tombstone
 	family := meta.FamilyOf(t.UID)
-	// A tombstone goes before anything else gets the name, so an offline stream is the one it means.
-	named := s.uid == t.UID || s.kind == offline && t.Local
+	named := s.kind != absent && s.uid == t.UID
 	led := named && s.served != nil && s.served.Leading()
 	if named && s.kind == replicated && t.Deleted {
 		s.holding.machine.Dismiss()
@@ -153,25 +161,22 @@ func (r *reconciler) startMachine(s *situation) error {
 	return nil
 }
 
-// adopt lists a local stream. One that conflicts keeps its messages, and stops serving.
+// adopt lists a local stream. One that conflicts keeps its messages, and stays fenced.
 func (r *reconciler) adopt(s *situation) error {
-	spec := meta.Spec(s.served.Spec())
-	spec.Config = listed(s.served.Config())
 	var rival *meta.Stream
 	if s.holding.conflict {
-		rival = rivalOf(s.state, &spec, s.me.Name)
+		rival = rivalOf(s.state, &s.spec, s.me.Name)
 	}
 	if rival == nil {
-		err := r.report(meta.Command{Adopt: &meta.Adopt{Spec: spec, Node: s.me.Name}})
+		err := r.report(meta.Command{Adopt: &meta.Adopt{Spec: s.spec, Node: s.me.Name}})
 		if errors.Is(err, api.ErrStreamNameExist) || errors.Is(err, api.ErrStreamSubjectOverlap) {
-			r.edit(s.key, func(h *holding) { h.family, h.local, h.conflict = meta.FamilyOf(spec.UID), false, true })
+			r.edit(s.key, func(h *holding) { h.conflict = true })
 			return nil
 		}
 		return err
 	}
-	s.served.Follow()
 	return fmt.Errorf("it is kept but not served, because the cluster's stream %s has its name or subjects; "+
-		"delete that one, or start the node without its cluster block and delete this one", rival.Key())
+		"delete that one, or give this one up: run `hub drain %s`, start that node with an empty store, and undo the drain", rival.Key(), s.me.Name)
 }
 
 // rivalOf returns a listed stream that keeps a node's local stream from being adopted, or nil.

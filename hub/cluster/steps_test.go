@@ -33,6 +33,7 @@ func (w tripwire) Handle(ctx context.Context, rec slog.Record) error {
 }
 
 func TestRestartAfterEveryStep(t *testing.T) {
+	long(t)
 	var tripped, seen sync.Map
 	run(t, 3, func(i int, c *nodetest.Config) {
 		c.Node.Cluster.Log = slog.New(tripwire{c.Node.Log.Handler(), func(step string) {

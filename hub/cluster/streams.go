@@ -25,6 +25,11 @@ func (n *Node) CreateStream(ctx context.Context, account string, cfg *api.Stream
 	if err != nil {
 		return false, err
 	}
+	// Until a local stream has settled, a node that loses its disk would create it again, empty.
+	exists := func() bool { s := n.State().Stream(account, cfg.Name); return s == nil || s.Group != 0 || s.Settled }
+	if err := n.await(ctx, exists); err != nil {
+		return res.Created, err
+	}
 	return res.Created, n.awaitService(ctx, c.Key())
 }
 

@@ -15,6 +15,7 @@ import (
 )
 
 func TestScale(t *testing.T) {
+	long(t)
 	run(t, 5, nil, func(r *rig) {
 		r.create("A", 1)
 		r.create("M", 1, inMemory)
@@ -30,6 +31,7 @@ func TestScale(t *testing.T) {
 }
 
 func TestMove(t *testing.T) {
+	long(t)
 	run(t, 5, func(i int, c *nodetest.Config) { c.Node.Cluster.Tags = []string{fmt.Sprint("az:", min(i/2, 1))} }, func(r *rig) {
 		r.create("A", 2, tagged("az:0"))
 		r.refused(r.update("A", 3, tagged("az:0")), api.ErrClusterNoPeers, "tags not matched ['az:0']")
@@ -79,6 +81,7 @@ func TestStepDown(t *testing.T) {
 }
 
 func TestChangesWhileOffline(t *testing.T) {
+	long(t)
 	run(t, 3, nil, func(r *rig) {
 		r.create("A", 3)
 		r.create("B", 1, on("n2"))
@@ -100,6 +103,7 @@ func TestChangesWhileOffline(t *testing.T) {
 }
 
 func TestAdoption(t *testing.T) {
+	long(t)
 	subject := func(c *api.StreamConfig) { c.Subjects = []string{"EDGE"} }
 	run(t, 3, func(i int, c *nodetest.Config) {
 		switch i {

@@ -201,6 +201,24 @@ func TestGrowth(t *testing.T) {
 	}
 }
 
+func TestRecoveryRevokesOrders(t *testing.T) {
+	d := newDriver(t, "a", "b")
+	spec := d.spec("S", 2)
+	d.do(Command{Create: &Create{Spec: spec}})
+	d.do(Command{Adopt: &Adopt{d.spec("DELETED", 1), "b"}})
+	d.do(Command{Delete: &Delete{Key: Key{"A", "DELETED"}}})
+	spec.Config.Replicas = 1
+	d.do(Command{Settle: &Settle{spec.Key(), d.do(Command{Update: &Update{Account: "A", Config: spec.Config, Leader: "a"}}).Rev}})
+	a := d.State().Node("a")
+	for i, id := range []group.ID{a.Group, NextMetaGroup(a.Group, a.Number())} {
+		d.do(Command{Admit: &Admit{a.Profile, id, a.Replica}})
+		stones, s := slices.Collect(d.State().Tombstones("b")), d.State().Stream("A", "S")
+		if len(stones) != 2-i || !stones[0].Deleted || s.Pending != (i == 0) {
+			t.Errorf("group %d has %d tombstones and %+v", id, len(stones), s)
+		}
+	}
+}
+
 func TestVersions(t *testing.T) {
 	d := newDriver(t, "a")
 	newer, older := d.admission("b"), d.admission("c")

@@ -16,6 +16,9 @@ func (t *step) admit(c *Admit) Result {
 	case c.Version < t.Version:
 		return Result{Err: refusal("the cluster uses version %d of its protocol and %s knows only %d; upgrade it", t.Version, c.Name, c.Version)}
 	}
+	if len(t.Nodes) > 0 && !slices.ContainsFunc(t.Nodes, func(n *Node) bool { return n.Group >= c.Group }) {
+		t.revoke()
+	}
 	var n Node
 	old := t.Node(c.Name)
 	if old != nil {
@@ -38,6 +41,24 @@ func (t *step) admit(c *Admit) Result {
 	n.Profile = c.Profile
 	t.storeNode(n)
 	return Result{Replica: replica}
+}
+
+// revoke begins a recovered meta group. It drops the open orders that remove messages, because
+// lost commands may have reversed them. Nodes report unwanted copies again.
+func (t *step) revoke() {
+	t.Recovered = t.Rev
+	for stone := range t.tombstones.values("") {
+		if !stone.Deleted {
+			t.bury(stone)
+		}
+	}
+	for old := range t.All() {
+		if old.Pending {
+			s := old.clone()
+			s.Pending = false
+			t.store(s)
+		}
+	}
 }
 
 func (t *step) storeNode(n Node) {

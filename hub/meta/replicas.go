@@ -122,7 +122,9 @@ func (t *step) recover(c *Recover) *api.Error {
 		old = &Stream{Spec: c.Spec}
 	}
 	s := old.clone()
-	t.setConfig(s, &old.Config) // the copy may have an earlier one
+	if old.ConfigRev > t.Recovered { // the copy may have an earlier configuration, but no later one
+		t.setConfig(s, &old.Config)
+	}
 	generation := max(old.Group&generationMask, c.Group&generationMask)
 	s.Group = FamilyOf(s.UID) + generation%generationMask + 1
 	s.Replicas = []Replica{t.newReplica(c.Node)}

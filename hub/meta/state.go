@@ -35,6 +35,9 @@ type State struct {
 	Version int
 	Nodes   []*Node  // by name
 	Removed []string // identities that are refused for ever
+	// Recovered is the first revision after the last recovery of the meta group, or 0. The streams
+	// may have changed in ways that earlier revisions do not show.
+	Recovered uint64 `json:",omitempty"`
 
 	streams    *tree[*Stream]
 	tombstones *tree[*Tombstone]
@@ -214,8 +217,8 @@ type Tombstone struct {
 	Key
 	UID     [16]byte
 	Rev     uint64
-	Deleted bool // the stream is gone, not only this replica
-	Local   bool // the node is known to have had it as a local stream
+	Deleted bool      // the stream is gone, not only this replica
+	Created time.Time // of the stream
 }
 
 func (t *Tombstone) path() string { return t.Node + "\x00" + t.Key.path() + "\x00" + string(t.UID[:]) }

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"reflect"
 	"slices"
+	"time"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
@@ -51,8 +52,19 @@ func (t *step) create(c *Create) Result {
 	if len(nodes) > 1 {
 		s.Group, s.Founders, s.Settled = FamilyOf(s.UID)+1, s.Voters(), true
 	}
+	t.outrank(s)
 	t.store(s)
 	return Result{Created: true}
+}
+
+// outrank dates a new stream after its deleted namesakes that some node still has, whatever the
+// clocks say. Of two streams with one name, that of the later second gets the messages.
+func (t *step) outrank(s *Stream) {
+	for stone := range t.tombstones.values("") {
+		if stone.Key == s.Key() && stone.Created.Unix() >= s.Created.Unix() {
+			s.Created = time.Unix(stone.Created.Unix()+1, 0).UTC()
+		}
+	}
 }
 
 func (t *step) adopt(c *Adopt) Result {
@@ -162,7 +174,7 @@ func (t *step) delete(c *Delete) *api.Error {
 }
 
 func (t *step) condemn(node string, s *Stream, deleted bool) {
-	stone := &Tombstone{Node: node, Key: s.Key(), UID: s.UID, Rev: t.Rev, Deleted: deleted, Local: s.Group == 0 && s.Settled}
+	stone := &Tombstone{Node: node, Key: s.Key(), UID: s.UID, Rev: t.Rev, Deleted: deleted, Created: s.Created}
 	t.tombstones = t.tombstones.with(stone.path(), stone)
 }
 

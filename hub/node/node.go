@@ -109,6 +109,7 @@ func (n *Node) Start() error {
 	if err := n.Mesh.Start(); err != nil {
 		return err
 	}
+	n.Cluster.MeshStarted()
 	if n.Gateway != nil {
 		if err := n.Gateway.Start(); err != nil {
 			return fmt.Errorf("%w: %w", ErrGateway, err)

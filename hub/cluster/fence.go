@@ -1,0 +1,63 @@
+package cluster
+
+import (
+	"slices"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+)
+
+// fence keeps a stale copy from serving, and announces a local stream that serves. A stale copy
+// would acknowledge messages whenever the true stream has no leader, and be overwritten later.
+// fence changes no files, so it also acts on a meta state that is not current.
+func (r *reconciler) fence(s *situation) error {
+	switch {
+	case s.tombstone != nil && s.tombstone.UID == s.uid && s.me != nil:
+		return nil // bury tells the clients of the deletion
+	case s.kind == replicated:
+		r.fenceReplica(s)
+		return nil
+	case s.kind == absent:
+		r.edit(s.key, func(h *holding) { *h = holding{trouble: h.trouble} })
+		return nil
+	}
+	serves := r.mayServe(s)
+	switch {
+	case s.served == nil:
+	case !serves:
+		s.served.Suspend()
+	case s.holding.fenced:
+		if err := s.served.Lead(); err != nil {
+			return err
+		}
+	}
+	r.edit(s.key, func(h *holding) {
+		h.family, h.local, h.fenced, h.conflict = meta.FamilyOf(s.uid), serves, !serves, h.conflict && !serves
+	})
+	return nil
+}
+
+// fenceReplica stops a replica of a removed node, or of a group before a recovery.
+func (r *reconciler) fenceReplica(s *situation) {
+	h := s.holding
+	superseded := s.stream != nil && s.stream.UID == s.uid && h.id < s.stream.Group
+	if h.group != nil && !h.fenced && (superseded || r.n.member.expelled.Load()) {
+		h.group.Stop()
+		r.edit(s.key, func(h *holding) { h.fenced = true })
+	}
+}
+
+// mayServe reports whether a local stream is the one that the meta state lists.
+func (r *reconciler) mayServe(s *situation) bool {
+	m, me := r.n.member, s.state.Node(r.n.o.Name)
+	if m.expelled.Load() || m.amnesic.Load() || me == nil || s.stream == nil || s.stream.UID != s.uid {
+		return false
+	}
+	return origin(s.stream, me.Name) && (s.stream.Group == 0 || s.stream.On(me.Name).Born > me.Since)
+}
+
+// origin reports whether a stream is local to a node, or has a group that starts from that node's copy.
+func origin(s *meta.Stream, node string) bool {
+	r := s.On(node)
+	return r != nil && (s.Group == 0 || slices.Equal(s.Founders, []group.ReplicaID{r.ID}))
+}

@@ -1,0 +1,193 @@
+package cluster_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"petiole/hub/node/nodetest"
+	"petiole/storage/vfs"
+)
+
+// unacknowledged fails if a stream stores a message that is published on node i.
+func (r *rig) unacknowledged(i int, subject string) {
+	r.t.Helper()
+	synctest.Wait()
+	nc := r.Connect(i)
+	defer nc.Close()
+	ctx, cancel := context.WithTimeout(r.ctx, time.Second)
+	defer cancel()
+	if reply, err := nc.RequestWithContext(ctx, subject, nil); err == nil && !strings.Contains(string(reply.Data), `"error"`) {
+		r.t.Errorf("a stale copy has acknowledged a message: %s", reply.Data)
+	}
+}
+
+// The old majority must not stand in for a recovered stream, which overwrites it later.
+func TestFenceOldGroup(t *testing.T) {
+	long(t)
+	run(t, 4, func(i int, c *nodetest.Config) { c.Node.Cluster.Tags = []string{fmt.Sprint(i > 0)} }, func(r *rig) {
+		r.create("A", 3, tagged("true"))
+		r.converged("A", 3, 1)
+		r.net.Partition([]string{"n1"}, []string{"n2", "n3"})
+		r.net.Partition([]string{"n2"}, []string{"n3"})
+		time.Sleep(7 * time.Second)
+		r.must(r.node(1).Recover(r.ctx, global, "A"))
+		r.publish("A", 2)
+		r.Kill(1)
+		r.net.Heal()
+		time.Sleep(8 * time.Second)
+		r.unacknowledged(0, "A")
+		r.troubled(0, "stream A has no leader", "start n1")
+		r.Restart(1)
+		r.converged("A", 3, 2)
+	})
+}
+
+func TestFenceRemovedNodes(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 3)
+		r.create("B", 1, on("n1"))
+		r.converged("A", 3, 1)
+		r.Kill(1)
+		r.Kill(2)
+		r.troubled(0, "no meta leader")
+		r.must(r.node(0).RecoverMeta(r.ctx))
+		r.must(r.node(0).Recover(r.ctx, global, "A"))
+		r.must(r.node(0).DeleteStream(r.ctx, global, "B"))
+		for i := 1; i <= 2; i++ {
+			r.must(r.node(0).RemoveNode(r.ctx, r.Nodes[i].Name))
+			r.Restart(i)
+			r.troubled(i, "this node was removed")
+		}
+		r.unacknowledged(0, "B")
+		r.Kill(0)
+		time.Sleep(3 * time.Second)
+		r.unacknowledged(1, "A")
+	})
+}
+
+// A backup has the local copy of a stream that has moved since.
+func TestFenceRestoredCopy(t *testing.T) {
+	long(t)
+	run(t, 4, nil, func(r *rig) {
+		r.create("A", 1, on("n2"))
+		r.healthy()
+		restore := r.backup(2)
+		r.must(r.update("A", 1, on("n3")))
+		r.converged("A", 1, 1)
+		r.healthy()
+		restore()
+		r.net.Partition([]string{"n2"}, []string{"n0", "n1", "n3"})
+		r.Restart(2)
+		r.unacknowledged(2, "A")
+		r.net.Heal()
+		r.net.Partition([]string{"n2"}, []string{"n3"})
+		r.Await("n2 has caught up", func() bool { return r.node(2).Sync(r.ctx) == nil })
+		r.unacknowledged(2, "A")
+		r.net.Heal()
+		r.converged("A", 1, 1)
+	})
+}
+
+// A new node brings younger streams, whose claims would win.
+func TestFenceNamesakes(t *testing.T) {
+	run(t, 2, func(i int, c *nodetest.Config) {
+		if i == 2 {
+			singleHub(t, *c.Engine, config("A", 1), config("M", 1, inMemory))
+		}
+	}, func(r *rig) {
+		for _, name := range []string{"A", "M"} {
+			r.create(name, 1, on("n0"))
+			r.publish(name, 2)
+		}
+		r.Kill(1) // nobody can admit the new node
+		time.Sleep(3 * time.Second)
+		r.Add()
+		time.Sleep(time.Second)
+		r.publish("A", 3)
+		r.Restart(1)
+		r.troubled(0, "stream M on node n2", "kept but not served")
+		r.publish("M", 3)
+		r.must(r.first().DeleteStream(r.ctx, global, "M"))
+		r.publish("M", 1)
+	})
+}
+
+func TestSuccessorOutranksDeletedStream(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second)))
+		r.create("A", 1, on("n2"))
+		old := r.entry("A").Created
+		r.Kill(2)
+		r.must(r.first().DeleteStream(r.ctx, global, "A"))
+		r.create("A", 1)
+		if now := r.entry("A").Created; now.Unix() <= old.Unix() {
+			r.t.Errorf("created at %v and again at %v", old, now)
+		}
+	})
+}
+
+// unrepairable keeps a repair from making a stream's directory again.
+type unrepairable struct {
+	vfs.FS
+	dirs []string
+}
+
+func (d unrepairable) MkdirAll(dir string) error {
+	if slices.Contains(d.dirs, dir) {
+		return os.ErrPermission
+	}
+	return d.FS.MkdirAll(dir)
+}
+
+func TestQuarantinedStreamIsAdopted(t *testing.T) {
+	run(t, 1, func(_ int, c *nodetest.Config) {
+		singleHub(t, *c.Engine, config("A", 1))
+		dirs, _ := filepath.Glob(filepath.Join(c.Engine.Dir, "streams", "*"))
+		if len(dirs) != 1 || os.RemoveAll(dirs[0]) != nil {
+			t.Errorf("cannot ruin %v", dirs)
+		}
+		c.Engine.FS = unrepairable{c.Engine.FS, dirs}
+	}, func(r *rig) {
+		if len(r.Nodes[0].Engine.OfflineStreams()) != 1 {
+			r.t.Fatal("the stream is not offline")
+		}
+		r.must(r.first().DeleteStream(r.ctx, global, "A"))
+		r.create("A", 1)
+	})
+}
+
+type shrinkingDisk struct {
+	vfs.FS
+	free *atomic.Int64
+}
+
+func (d shrinkingDisk) Free(string) (int64, error) { return d.free.Load(), nil }
+
+// The owner may have to purge a stream to make room for its replication.
+func TestStreamIsLedUntilItIsReplicated(t *testing.T) {
+	long(t)
+	var free atomic.Int64
+	free.Store(64 << 20)
+	run(t, 2, func(i int, c *nodetest.Config) {
+		if i == 1 {
+			c.Engine.FS = shrinkingDisk{vfs.OS, &free}
+		}
+	}, func(r *rig) {
+		r.create("M", 1, inMemory, on("n1"))
+		free.Store(1 << 20)
+		r.update("M", 2, inMemory) // stays pending
+		r.troubled(0, "stream M on node n1", "insufficient")
+		_, err := r.first().AwaitLeader(r.ctx, global, "M")
+		r.must(err)
+		free.Store(64 << 20)
+		r.converged("M", 2, 1)
+	})
+}
