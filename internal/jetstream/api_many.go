@@ -34,17 +34,17 @@ func (r *request) many(serve func(*request)) {
 	if r.client != nil {
 		client = requests.Client{Server: r.client.Server, ID: r.client.ID}
 	}
-	answers, shared := r.front.answers, r.clustered()
-	if !answers.Admit(client) {
+	answers, shared, octets := r.front.answers, r.clustered(), len(r.data)
+	if !answers.Admit(client, octets) {
 		r.status(429, "Too Many Requests")
 		return
 	}
 	if !shared {
-		answers.Begin(client)
+		answers.Begin(client, octets)
 	}
 	if !r.front.life.Go(func() {
 		if shared {
-			answers.Begin(client)
+			answers.Begin(client, octets)
 		}
 		defer answers.End(client)
 		serve(&c)

@@ -5,8 +5,11 @@ import "sync"
 // MaxAnswers is how many answers of many messages a client gets at a time.
 const MaxAnswers = 16
 
-// MaxAdmitted is how many more of them may wait for their turn.
+// MaxAdmitted is how many more of them may wait for their turn. Large requests count for more.
 const MaxAdmitted = 1024
+
+// weight is how much a request of that size counts against MaxAdmitted.
+func weight(octets int) int { return 1 + octets/(8<<10) }
 
 // Client identifies a client in a cluster.
 type Client struct {
@@ -29,26 +32,27 @@ func NewAnswers() *Answers {
 	return a
 }
 
-// Admit reports whether one more answer to a client may wait in Begin.
-func (a *Answers) Admit(client Client) bool {
+// Admit reports whether one more answer to a client may wait in Begin. octets is the size of its
+// request.
+func (a *Answers) Admit(client Client, octets int) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.admitted[client] >= MaxAdmitted {
 		return false
 	}
-	a.admitted[client]++
+	a.admitted[client] += weight(octets)
 	return true
 }
 
 // Begin counts one more answer to a client. It waits while there are MaxAnswers.
-func (a *Answers) Begin(client Client) {
+func (a *Answers) Begin(client Client, octets int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for a.under[client] >= MaxAnswers {
 		a.ended.Wait()
 	}
 	a.under[client]++
-	if a.admitted[client]--; a.admitted[client] <= 0 {
+	if a.admitted[client] -= weight(octets); a.admitted[client] <= 0 {
 		delete(a.admitted, client)
 	}
 }

@@ -10,14 +10,14 @@ func TestAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := NewAnswers()
 		for range MaxAnswers {
-			a.Begin(Client{ID: 1})
+			a.Begin(Client{ID: 1}, 0)
 		}
 		begun := false
 		go func() {
-			a.Begin(Client{ID: 1})
+			a.Begin(Client{ID: 1}, 0)
 			begun = true
 		}()
-		a.Begin(Client{ID: 2})
+		a.Begin(Client{ID: 2}, 0)
 		synctest.Wait()
 		if begun || a.Clients() != 2 {
 			t.Fatalf("one more answer has begun: %t; %d clients", begun, a.Clients())
@@ -44,12 +44,22 @@ func TestAnswers(t *testing.T) {
 func TestAnswers_AdmitIsBounded(t *testing.T) {
 	a, c := NewAnswers(), Client{ID: 1}
 	for range MaxAdmitted {
-		a.Admit(c)
+		a.Admit(c, 0)
 	}
-	if a.Admit(c) || !a.Admit(Client{Server: "b", ID: 1}) {
+	if a.Admit(c, 0) || !a.Admit(Client{Server: "b", ID: 1}, 0) {
 		t.Error("the bound must hold for each client by itself")
 	}
-	if a.Begin(c); !a.Admit(c) {
+	if a.Begin(c, 0); !a.Admit(c, 0) {
 		t.Error("an answer that has begun still counts as waiting")
+	}
+}
+
+func TestAnswers_AdmitsFewLargeRequests(t *testing.T) {
+	a, n := NewAnswers(), 0
+	for a.Admit(Client{}, 1<<20) {
+		n++
+	}
+	if a.Begin(Client{}, 1<<20); n != 8 || !a.Admit(Client{}, 1<<20) {
+		t.Errorf("%d requests of 1 MiB wait; want 8, and another when one has begun", n)
 	}
 }
