@@ -83,6 +83,13 @@ func (g *Gateway) applyCatalog(r *remote, change *catalogChange) {
 	}
 }
 
+// Complete reports whether all known clusters are connected, so that their catalogs have arrived.
+func (g *Gateway) Complete() bool {
+	g.mu.RLock()
+	defer g.mu.RUnlock()
+	return len(*g.connected.Load()) >= len(g.remotes)
+}
+
 // Locate returns the other cluster that has a stream. That cluster may be away. Of several it
 // returns the first by name, so that an acknowledgement goes where the delivery came from.
 func (g *Gateway) Locate(account, name string) (cluster string, ok bool) {

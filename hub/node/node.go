@@ -64,7 +64,9 @@ func New(o Options) (*Node, error) {
 		o.Gateway.Mesh = n.Mesh
 		n.Gateway = gateway.New(*o.Gateway)
 	}
-	n.router = router.New(router.Options{Broker: o.Broker, Engine: o.Engine, Mesh: n.Mesh, Cluster: c, Gateway: n.Gateway, Name: o.Mesh.Cluster})
+	n.router = router.New(router.Options{
+		Broker: o.Broker, Engine: o.Engine, Mesh: n.Mesh, Cluster: c, Gateway: n.Gateway, Name: o.Mesh.Cluster, Find: o.Mesh.Find,
+	})
 	c.Start(n.Mesh)
 	if n.Edges != nil {
 		n.Edges.Start()
@@ -106,6 +108,7 @@ func (o Options) withDefaults() Options {
 
 // Start listens, and connects to the other nodes and clusters. Call Close even if it fails.
 func (n *Node) Start() error {
+	n.router.Start()
 	if err := n.Mesh.Start(); err != nil {
 		return err
 	}

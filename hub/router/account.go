@@ -2,6 +2,7 @@ package router
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
@@ -14,11 +15,13 @@ const (
 	// admitted is set in the hop count of a message that a queue hands back to the handler, because
 	// only a handler may call the engine. The mesh carries no such count.
 	admitted = 0x80
-	// freeHops is how often a message is passed on without delay. More hops mean that nodes
-	// disagree about the leader.
-	freeHops = 2
+	// offered is admitted for a flow, without a confirmation of the leadership.
+	offered = 0x40
+	// freeHops is how often a message is passed on without delay. That suffices for a gateway with
+	// a node without JetStream on each side. More hops mean that nodes disagree about the leader.
+	freeHops = 4
 	// maxReroutes bounds the hops of a message that engines give back.
-	maxReroutes = 8
+	maxReroutes = freeHops + 6
 )
 
 // account routes the messages of one account.
@@ -27,6 +30,8 @@ type account struct {
 	r          *Router
 	tenant     *tenant.Account // nil on a node without JetStream
 	publishers sync.Pool       // of *broker.Publisher
+	lists      chan struct{}   // one element for each running stream list
+	loading    atomic.Bool     // a lookup of the account runs
 
 	mu     sync.Mutex        // guards the fields below, and those of the queues
 	queues map[string]*queue // by stream, while messages wait
@@ -35,7 +40,7 @@ type account struct {
 
 // attend registers the handlers of an account.
 func (r *Router) attend(b *broker.Account) {
-	a := &account{Account: b, r: r, queues: map[string]*queue{}}
+	a := &account{Account: b, r: r, queues: map[string]*queue{}, lists: make(chan struct{}, maxLists)}
 	a.publishers.New = func() any { return b.NewPublisher() }
 	r.accounts.Store(b, a)
 	handle := a.relay
@@ -56,7 +61,9 @@ func (a *account) handle(m *broker.Msg) {
 		a.r.o.Engine.Serve(a.tenant, m) // which ignores it
 	case op.scope == system && a.isSystem(m):
 		a.start(op, m)
-	case t.Kind == jetstream.Malformed, !a.tenant.Enabled():
+	case (m.Hops == 0 || !a.unloaded()) && !a.tenant.Enabled():
+		jetstream.RefuseDisabled(a.tenant, m)
+	case t.Kind == jetstream.Malformed:
 		a.r.o.Engine.Serve(a.tenant, m) // which refuses it
 	case op.scope == system:
 		a.refuse(m, errSystemOnly)
@@ -64,6 +71,9 @@ func (a *account) handle(m *broker.Msg) {
 		a.start(op, m)
 	case m.Hops&admitted != 0:
 		a.r.o.Engine.Serve(a.tenant, m)
+	case m.Hops&offered != 0:
+		m.Hops &^= offered
+		a.offer(&t, m)
 	default:
 		a.route(&t, m)
 	}
@@ -90,7 +100,8 @@ func (a *account) route(t *jetstream.Target, m *broker.Msg) {
 	switch {
 	case leader == a.r.self:
 		// A flow may overtake requests, which wait for a majority.
-		if isFlow(t.Kind) && !waitingFlow && a.r.leading(a.Name(), t.Stream) != nil && a.r.o.Engine.Offer(a.tenant, t.Kind, m) {
+		if isFlow(t.Kind) && !waitingFlow && a.serves(t.Stream) {
+			a.offer(t, m)
 			return
 		}
 	case waiting, m.Hops >= freeHops:
@@ -99,7 +110,26 @@ func (a *account) route(t *jetstream.Target, m *broker.Msg) {
 	case !exists && a.toCluster(a.r.home(a.Name(), t.Stream, m), m):
 		return
 	}
-	if err := a.enqueue(t, m); err != nil {
+	if err := a.enqueue(t, m, isFlow(t.Kind)); err != nil {
+		a.refuse(m, err)
+	}
+}
+
+// serves reports whether a stream's consumers run on this node.
+func (a *account) serves(stream string) bool {
+	return a.tenant.Enabled() && a.r.leading(a.Name(), stream) != nil
+}
+
+// offer gives a flow to its consumer. Only a confirmed leader may say that there is none, so the
+// flow then waits like a request.
+func (a *account) offer(t *jetstream.Target, m *broker.Msg) {
+	if t.Kind == jetstream.Pull {
+		a.r.pulls.add(a.r.self, a.Account, m) // its former leader's death no longer concerns it
+	}
+	if a.r.o.Engine.Offer(a.tenant, t.Kind, m) {
+		return
+	}
+	if err := a.enqueue(t, m, false); err != nil {
 		a.refuse(m, err)
 	}
 }
@@ -108,7 +138,7 @@ func (a *account) route(t *jetstream.Target, m *broker.Msg) {
 func (a *account) reroute(m *broker.Msg) bool {
 	t, again := jetstream.TargetOf(m), *m
 	again.Hops = m.Hops&^admitted + 1
-	return again.Hops <= maxReroutes && a.enqueue(&t, &again) == nil
+	return again.Hops <= maxReroutes && a.enqueue(&t, &again, isFlow(t.Kind)) == nil
 }
 
 // isFlow reports whether messages of a kind drive a consumer. They need no confirmed leader.
@@ -176,6 +206,8 @@ func (a *account) relay(m *broker.Msg) {
 // refuse tells the client why its message is not served, in the form that it expects.
 func (a *account) refuse(m *broker.Msg, why *api.Error) {
 	switch t := jetstream.TargetOf(m); {
+	case t.Kind == jetstream.Request && why == api.ErrStreamNotFound:
+		a.r.o.Engine.RefuseAbsent(a.tenant, m, &t)
 	case t.Kind == jetstream.Request:
 		a.r.o.Engine.Respond(a.tenant, m, &t, nil, why)
 	case t.Kind == jetstream.Pull && why == errNoLeader:

@@ -15,10 +15,14 @@ const (
 	catalogPoll = time.Second
 	// settleWait is how long a change waits for other clusters, one of which may be cut off.
 	settleWait = time.Second
+	// meetWait is how long a node that starts waits for the other clusters' catalogs.
+	meetWait = 3 * time.Second
 )
 
 // catalog keeps the gateway's list of this cluster's streams current.
 type catalog struct {
+	met chan struct{} // closed by meetClusters
+
 	mu    sync.Mutex
 	index uint64 // of the meta state that the gateway has
 }
@@ -36,7 +40,7 @@ type listing struct {
 }
 
 func (r *Router) startCatalog() {
-	r.catalog = &catalog{}
+	r.catalog = &catalog{met: make(chan struct{})}
 	r.o.Mesh.Serve(serviceSettle, service(func(ctx context.Context, index *uint64) (struct{}, error) {
 		if err := r.refreshCatalog(ctx, *index); err != nil {
 			return struct{}{}, err
@@ -60,6 +64,32 @@ func (r *Router) startCatalog() {
 			}
 		}
 	})
+}
+
+// meetClusters ends the wait for the other clusters' catalogs.
+func (r *Router) meetClusters() {
+	defer close(r.catalog.met)
+	ctx, cancel := context.WithTimeout(r.life.Context(), meetWait)
+	defer cancel()
+	for !r.o.Gateway.Complete() {
+		if !pause(ctx) {
+			return
+		}
+	}
+}
+
+// awaitCatalogs keeps a node that has just started from denying another cluster's stream, or from
+// creating it a second time. It does not wait for a stream of this cluster. "" means all streams.
+func (r *Router) awaitCatalogs(ctx context.Context, account, stream string) error {
+	if r.catalog == nil || r.o.Cluster.State().Stream(account, stream) != nil {
+		return nil
+	}
+	select {
+	case <-r.catalog.met:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // refreshCatalog gives the gateway a list of streams that is at least as new as a meta index.

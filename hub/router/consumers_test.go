@@ -90,3 +90,21 @@ func TestBuckets_AcrossStepDowns(t *testing.T) {
 		equal(t, "object is whole", bytes.Equal(must(store.GetBytes(ctx, "blob")), blob), true)
 	})
 }
+
+func TestConsumers_FormerLeadersDeathEndsNoPull(t *testing.T) {
+	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
+		js := r.js(0)
+		expect(t, js, "STREAM.CREATE.S", `{"name":"S","num_replicas":3,"placement":{"preferred":"n1"}}`, 0)
+		must(js.CreateConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "C"}))
+		inbox := must(js.Conn().SubscribeSync("inbox"))
+		pull := func() { check(js.Conn().PublishRequest("$JS.API.CONSUMER.MSG.NEXT.S.C", inbox.Subject, nil)) }
+		pull()
+		expect(t, js, "STREAM.LEADER.STEPDOWN.S", `{"placement":{"preferred":"n2"}}`, 0)
+		equal(t, "status", must(inbox.NextMsg(timeout)).Header.Get("Status"), 409)
+		pull()
+		check(js.Conn().Flush())
+		r.kill(1)
+		publish(js, "S", 1)
+		equal(t, "subject", must(inbox.NextMsg(timeout)).Subject, "S")
+	})
+}

@@ -15,7 +15,15 @@ import (
 // home returns the other cluster that should get a message for a stream, or "". This cluster's
 // own stream takes precedence, and a request crosses one gateway at most.
 func (r *Router) home(account, stream string, m *broker.Msg) string {
-	if r.o.Gateway == nil || broker.CrossedGateway(m.Reply) || r.o.Cluster.State().Stream(account, stream) != nil {
+	if broker.CrossedGateway(m.Reply) {
+		return ""
+	}
+	return r.elsewhere(account, stream)
+}
+
+// elsewhere returns the other cluster that has a stream which this one lacks, or "".
+func (r *Router) elsewhere(account, stream string) string {
+	if r.o.Gateway == nil || r.o.Cluster.State().Stream(account, stream) != nil {
 		return ""
 	}
 	name, _ := r.o.Gateway.Locate(account, stream)

@@ -1,7 +1,11 @@
 package router_test
 
 import (
+	"fmt"
 	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/node/nodetest"
 	"petiole/internal/jetstream/api"
@@ -89,4 +93,45 @@ func TestGateways_SmallClusters(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestGateways_RestartedNodeAwaitsTheCatalogs(t *testing.T) {
+	twoClusters(t, nodetest.Options{Nodes: 1}, func(t *testing.T, a, b *rig) {
+		create(b.js(0), "FAR", 1)
+		a.net.Slow("a2", "b0", 300*time.Millisecond)
+		restarted := func() jetstream.JetStream {
+			a.Stop(2)
+			a.Restart(2)
+			return a.js(2)
+		}
+		expect(t, restarted(), "STREAM.INFO.FAR", "", 0)
+		equal(t, "names", ask[api.StreamNamesResponse](restarted(), "STREAM.NAMES", "").Streams, "[FAR]")
+		equal(t, "home", create(restarted(), "FAR", 1).CachedInfo().Cluster.Name, "b")
+		expect(t, restarted(), "STREAM.DELETE.FAR", "", 0)
+	})
+}
+
+func TestGateways_NodeWithoutJetStream(t *testing.T) {
+	secondIsBare := func(i int, c *nodetest.Config) {
+		if i == 1 {
+			c.Engine = nil
+		}
+	}
+	twoClusters(t, nodetest.Options{Nodes: 1, Configure: secondIsBare}, func(t *testing.T, a, b *rig) {
+		js := b.js(b.Add())
+		b.Ready()
+		awaitGateways(1, b)
+		for _, m := range a.Nodes {
+			expect(t, a.js(0), "STREAM.CREATE."+m.Name, fmt.Sprintf(`{"name":%[1]q,"placement":{"preferred":%[1]q}}`, m.Name), 0)
+			began := time.Now()
+			expect(t, js, "STREAM.INFO."+m.Name, "", 0)
+			equal(t, "passed on without a pause", time.Since(began) < 20*delay, true)
+		}
+		create(js, "OWN", 1)
+		b.kill(0)
+		time.Sleep(timeout) // the gateways move to the remaining node
+		awaitGateways(1, a)
+		expect(t, js, "STREAM.INFO.OWN", "", 10118)
+		expect(t, js, "STREAM.DELETE.OWN", "", 10118)
+	})
 }

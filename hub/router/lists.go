@@ -41,7 +41,16 @@ func (r *request) streamNames(ctx context.Context) (any, error) {
 	return &api.StreamNamesResponse{Paged: paged, Streams: append([]string{}, names...)}, err
 }
 
+// maxLists bounds an account's concurrent stream lists. Each holds a page of infos on several nodes.
+const maxLists = 16
+
 func (r *request) streamList(ctx context.Context) (any, error) {
+	select {
+	case r.acc.lists <- struct{}{}:
+		defer func() { <-r.acc.lists }()
+	case <-time.After(patience):
+		return nil, api.ErrStreamTooManyRequests
+	}
 	names, homes, paged, err := r.page(ctx, api.ListLimit)
 	if err != nil {
 		return nil, err
@@ -130,6 +139,9 @@ func (r *Router) describe(ctx context.Context, q *query) descriptions {
 func (r *Router) describeLed(ctx context.Context, q *query) (descriptions, error) {
 	ctx, cancel := context.WithTimeout(ctx, q.Wait)
 	defer cancel()
+	if err := r.account(q.Account).awaitEnabled(ctx); err != nil { // a new stream takes no messages before
+		return nil, err
+	}
 	found, offline := descriptions{}, r.offline(q.Account)
 	reads := map[*jetstream.Stream]<-chan error{}
 	for _, name := range q.Streams {

@@ -92,7 +92,7 @@ func (a *account) release(octets int) {
 func (r *request) run(op operation) {
 	ctx, cancel := context.WithTimeout(r.life.Context(), changeWait)
 	defer cancel()
-	doc, err := op.serve(r, ctx)
+	doc, err := r.serve(ctx, op)
 	if errors.Is(err, errForwarded) {
 		return
 	}
@@ -100,6 +100,19 @@ func (r *request) run(op operation) {
 		err = api.ErrClusterNotAvail
 	}
 	r.o.Engine.Respond(r.acc.tenant, r.msg, &r.Target, doc, err)
+}
+
+// serve runs an operation once the node knows the account and the other clusters' streams.
+func (r *request) serve(ctx context.Context, op operation) (any, error) {
+	if op.scope == anyNode {
+		if err := r.acc.awaitEnabled(ctx); err != nil {
+			return nil, err
+		}
+		if err := r.awaitCatalogs(ctx, r.acc.Name(), r.Stream); err != nil {
+			return nil, err
+		}
+	}
+	return op.serve(r, ctx)
 }
 
 // sync catches up with the meta group. Changes begin with it too: without a majority they fail
@@ -113,7 +126,7 @@ func (r *Router) sync(ctx context.Context) error {
 // here is sync for a request that names a stream. It passes the request on if the stream is
 // another cluster's.
 func (r *request) here(ctx context.Context) error {
-	switch home := r.home(r.acc.Name(), r.Stream, r.msg); {
+	switch home := r.elsewhere(r.acc.Name(), r.Stream); {
 	case home == "":
 		return r.sync(ctx)
 	case r.acc.toCluster(home, r.msg):

@@ -10,64 +10,82 @@ import (
 const (
 	// maxReplies is how many reply subjects are remembered for one client and consumer.
 	maxReplies = 8
-	// maxPullers is the size of one generation of pulls.
-	maxPullers = 16 << 10
+	// pullsBudget is the size of one generation of pulls, in octets.
+	pullsBudget = 8 << 20
 )
 
 // pulls remembers the recent pull requests that went to other nodes. A leader that dies cannot end
 // them, and their clients would wait until they expire.
 type pulls struct {
 	mu sync.Mutex
-	// Reply subjects, in two generations. The older one is dropped when the newer is full.
-	newer, older map[puller][]string
+	// Two generations. The older one is dropped when the newer is full.
+	newer, older map[puller][]pull
+	octets       int // put into newer
 }
 
-// puller is a client that pulls from one consumer at one node.
+// puller is a client that pulls from one consumer.
 type puller struct {
-	node    string
 	acc     *broker.Account
 	server  string
 	client  uint64
 	subject string
 }
 
+// pull is a reply subject, and the node that got its latest request.
+type pull struct{ reply, node string }
+
+func (k *puller) cost(list []pull) int {
+	octets := messageCost + len(k.subject)
+	for _, p := range list {
+		octets += len(p.reply)
+	}
+	return octets
+}
+
 // add remembers a pull request that went to a node.
 func (p *pulls) add(node string, acc *broker.Account, m *broker.Msg) {
-	key := puller{node, acc, m.Client.Server, m.Client.ID, string(m.Subject)}
+	key := puller{acc, m.Client.Server, m.Client.ID, string(m.Subject)}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	replies, known := p.newer[key]
-	if !known {
-		replies = p.older[key]
+	if p.newer == nil || p.octets >= pullsBudget {
+		p.newer, p.older, p.octets = map[puller][]pull{}, p.newer, 0
+	}
+	list, known := p.newer[key]
+	if known {
+		p.octets -= key.cost(list)
+	} else {
+		list = p.older[key]
 		delete(p.older, key)
-		if p.newer == nil || len(p.newer) >= maxPullers {
-			p.newer, p.older = map[puller][]string{}, p.newer
-		}
 	}
-	if !slices.Contains(replies, string(m.Reply)) {
-		replies = append(slices.Delete(replies, 0, len(replies)/maxReplies), string(m.Reply))
+	if i := slices.IndexFunc(list, func(old pull) bool { return old.reply == string(m.Reply) }); i >= 0 {
+		list[i].node = node
+	} else {
+		list = append(slices.Delete(list, 0, len(list)/maxReplies), pull{string(m.Reply), node})
 	}
-	p.newer[key] = replies
+	p.newer[key] = list
+	p.octets += key.cost(list)
 }
 
 // abort tells the clients that have pulled from a node to pull again.
 func (p *pulls) abort(node string) {
-	for key, replies := range p.take(node) {
+	for acc, replies := range p.take(node) {
 		for _, reply := range replies {
-			pullAgain(key.acc, reply)
+			pullAgain(acc, reply)
 		}
 	}
 }
 
-func (p *pulls) take(node string) map[puller][]string {
+func (p *pulls) take(node string) map[*broker.Account][]string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	taken := map[puller][]string{}
-	for _, generation := range []map[puller][]string{p.older, p.newer} {
-		for key, replies := range generation {
-			if key.node == node {
-				taken[key] = replies
-				delete(generation, key)
+	taken := map[*broker.Account][]string{}
+	for _, generation := range []map[puller][]pull{p.older, p.newer} {
+		for key, list := range generation {
+			for i := range list {
+				if list[i].node == node {
+					list[i].node = ""
+					taken[key.acc] = append(taken[key.acc], list[i].reply)
+				}
 			}
 		}
 	}

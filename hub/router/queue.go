@@ -31,6 +31,7 @@ var errNoLeader = api.ErrClusterNotAvail.With()
 type entry struct {
 	msg  *broker.Msg
 	kind jetstream.Kind
+	flow bool // later flows stay behind it, and it may overtake the other entries
 	came time.Time
 }
 
@@ -51,7 +52,7 @@ type queue struct {
 
 	// Guarded by a.mu. The entries include those being dispatched.
 	entries []entry
-	flows   int // the entries for which isFlow holds
+	flows   int // the entries with flow set
 	octets  int
 }
 
@@ -64,8 +65,8 @@ func (a *account) waiting(stream string) (messages, flows bool) {
 }
 
 // enqueue appends a copy of m to its stream's queue.
-func (a *account) enqueue(t *jetstream.Target, m *broker.Msg) *api.Error {
-	e := entry{m.Clone(), t.Kind, time.Now()}
+func (a *account) enqueue(t *jetstream.Target, m *broker.Msg, flow bool) *api.Error {
+	e := entry{m.Clone(), t.Kind, flow, time.Now()}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	q := a.queues[t.Stream]
@@ -88,7 +89,7 @@ func (a *account) enqueue(t *jetstream.Target, m *broker.Msg) *api.Error {
 func (q *queue) countLocked(e *entry, sign int) {
 	q.octets += sign * cost(e.msg)
 	q.a.octets += sign * cost(e.msg)
-	if isFlow(e.kind) {
+	if e.flow {
 		q.flows += sign
 	}
 }
@@ -107,12 +108,32 @@ func (q *queue) advance(n int) []entry {
 	return q.entries
 }
 
+// promoteFlows moves the flows to the front and returns them, if this node can serve them. If they
+// waited for a majority, later flows would queue behind them without end.
+func (q *queue) promoteFlows() []entry {
+	a := q.a
+	if leader, _ := a.r.o.Cluster.Leader(a.Name(), q.stream); leader != a.r.self || !a.serves(q.stream) {
+		return nil
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if q.flows > 0 && q.flows < len(q.entries) {
+		others := slices.DeleteFunc(slices.Clone(q.entries), func(e entry) bool { return e.flow })
+		q.entries = append(slices.DeleteFunc(q.entries, func(e entry) bool { return !e.flow }), others...)
+	}
+	return q.entries[:q.flows]
+}
+
 func (q *queue) run() {
 	ctx := q.a.r.life.Context()
 	for batch := q.advance(0); len(batch) > 0; {
+		if flows := q.promoteFlows(); len(flows) > 0 {
+			batch = q.advance(q.handBack(flows, offered, func() bool { return q.a.serves(q.stream) }))
+			continue
+		}
 		n, err := q.dispatch(ctx, batch)
 		for ; n < len(batch); n++ {
-			why := verdict(ctx, &batch[n], err)
+			why := q.verdict(ctx, &batch[n], err)
 			if why == nil {
 				pause(ctx)
 				break
@@ -124,16 +145,20 @@ func (q *queue) run() {
 }
 
 // verdict returns the refusal of a message after a failed attempt, or nil if it waits on.
-func verdict(ctx context.Context, e *entry, err error) *api.Error {
+func (q *queue) verdict(ctx context.Context, e *entry, err error) *api.Error {
 	var refusal *api.Error
-	switch {
-	case errors.Is(err, api.ErrStreamNotFound):
+	switch absent := errors.Is(err, api.ErrStreamNotFound); {
+	case absent && q.a.r.elsewhere(q.a.Name(), q.stream) == "":
 		return api.ErrStreamNotFound
+	case broker.CrossedGateway(e.msg.Reply) && q.a.r.elsewhere(q.a.Name(), q.stream) != "":
+		return api.ErrStreamOffline // it may not cross another
+	case errors.Is(err, api.ErrNotEnabledForAccount):
+		return api.ErrNotEnabledForAccount
 	case ctx.Err() != nil:
 		return api.ErrClusterNotAvail
 	case time.Since(e.came) < patience:
 		return nil
-	case e.kind == jetstream.Request && errors.As(err, &refusal):
+	case e.kind == jetstream.Request && !absent && errors.As(err, &refusal):
 		return refusal
 	}
 	return errNoLeader
@@ -145,6 +170,12 @@ func (q *queue) dispatch(ctx context.Context, batch []entry) (int, error) {
 	a, r := q.a, q.a.r
 	ctx, cancel := context.WithTimeout(ctx, max(patience-time.Since(batch[0].came), minAttempt))
 	defer cancel()
+	if err := a.awaitEnabled(ctx); err != nil {
+		return 0, err
+	}
+	if err := r.awaitCatalogs(ctx, a.Name(), q.stream); err != nil {
+		return 0, err
+	}
 	if home := r.home(a.Name(), q.stream, batch[0].msg); home != "" {
 		return forward(batch, func(e *entry) bool { return a.toCluster(home, e.msg) }), api.ErrStreamOffline
 	}
@@ -188,14 +219,19 @@ func (q *queue) serve(ctx context.Context, batch []entry) (n int, err error) {
 	if !confirmed(ctx, confirm(s)) {
 		return 0, nil
 	}
-	pub := a.publishers.Get().(*broker.Publisher)
-	defer a.publishers.Put(pub)
+	return q.handBack(batch, admitted, s.Leading), nil
+}
+
+// handBack marks entries and gives them to the handler while leading holds. It returns their number.
+func (q *queue) handBack(batch []entry, mark uint8, leading func() bool) (n int) {
+	pub := q.a.publishers.Get().(*broker.Publisher)
+	defer q.a.publishers.Put(pub)
 	defer pub.FlushRead()
-	for ; n < len(batch) && s.Leading(); n++ {
-		batch[n].msg.Hops |= admitted
+	for ; n < len(batch) && leading(); n++ {
+		batch[n].msg.Hops |= mark
 		pub.Direct(batch[n].msg)
 	}
-	return n, nil
+	return n
 }
 
 // confirm asks a majority whether this node still leads the stream.

@@ -1,6 +1,7 @@
 package router_test
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -124,6 +125,54 @@ func TestQueue_HidesPlannedChanges(t *testing.T) {
 			}
 			publish(admin, "S", 1)
 			equal(t, "consumed", receive(got, timeout), i+2)
+		}
+	})
+}
+
+// Flows keep their order, so a steady supply of them could keep each other in the queue for ever.
+func TestQueue_FlowsDoNotStayQueued(t *testing.T) {
+	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
+		must(create(r.js(0), "S", 3).CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C"}))
+		next := (r.Leader("S") + 1) % 3
+		js := r.js(next)
+		var (
+			client sync.WaitGroup
+			done   atomic.Bool
+		)
+		defer client.Wait()
+		defer done.Store(true)
+		client.Go(func() {
+			for ; !done.Load(); time.Sleep(delay / 2) {
+				for _, subject := range []string{"$JS.FC.S.C.x", "$JS.ACK.S.GONE.1.1.1.1.0", "$JS.API.DIRECT.GET.S.S"} {
+					check(js.Conn().Publish(subject, nil))
+				}
+			}
+		})
+		expect(t, js, "STREAM.LEADER.STEPDOWN.S", fmt.Sprintf(`{"placement":{"preferred":"n%d"}}`, next), 0)
+		time.Sleep(100 * delay)
+		began := time.Now()
+		m := must(js.Conn().Request("$JS.API.CONSUMER.MSG.NEXT.S.C", []byte(`{"batch":1,"no_wait":true}`), timeout))
+		equal(t, "status and time", []any{m.Header.Get("Status"), time.Since(began)}, []any{404, 2 * delay})
+	})
+}
+
+// The leader is cut off at each step of a deletion. A second execution would answer with an error.
+func TestQueue_NeverRepeatsAChange(t *testing.T) {
+	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
+		const steps = 6
+		s := create(r.js(0), "S", 3)
+		publish(r.js(0), "S", steps)
+		for step := range steps {
+			leader := r.Leader("S")
+			js := r.js(leader)
+			time.AfterFunc(time.Duration(step)*delay+delay/2, func() { r.isolate(leader) })
+			time.AfterFunc(2500*time.Millisecond, r.net.Heal)
+			m, err := js.Conn().Request("$JS.API.STREAM.MSG.DELETE.S", fmt.Appendf(nil, `{"seq":%d}`, step+1), timeout)
+			time.Sleep(timeout)
+			if err == nil { // no answer means that the outcome is unknown
+				_, err = s.GetMsg(ctx, uint64(step+1))
+				equal(t, "deleted after "+string(m.Data), errors.Is(err, jetstream.ErrMsgNotFound), strings.Contains(string(m.Data), `"success":true`))
+			}
 		}
 	})
 }

@@ -45,6 +45,8 @@ type Options struct {
 	Engine  *jetstream.Engine // nil on a node without JetStream
 	Gateway *gateway.Gateway  // nil without gateways
 	Name    string            // of the cluster
+	// Find, if set, loads an account that no client of this node has used. It may block.
+	Find func(account string)
 }
 
 // Router routes the JetStream messages of one node.
@@ -81,6 +83,16 @@ func New(o Options) *Router {
 	return r
 }
 
+// Start begins the work that needs the account resolver or the network.
+func (r *Router) Start() {
+	if r.o.Engine != nil && r.o.Find != nil {
+		r.life.Go(r.loadOwners)
+	}
+	if r.o.Gateway != nil {
+		r.life.Go(r.meetClusters)
+	}
+}
+
 // Stop refuses the waiting messages and all later ones.
 func (r *Router) Stop() {
 	r.life.BeginClose()
@@ -92,9 +104,11 @@ func (r *Router) Stop() {
 func (r *Router) Wait() { r.life.Wait() }
 
 // pause waits for retryPause. It reports false if ctx has ended.
-func pause(ctx context.Context) bool {
+func pause(ctx context.Context) bool { return sleep(ctx, retryPause) }
+
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
-	case <-time.After(retryPause):
+	case <-time.After(d):
 	case <-ctx.Done():
 	}
 	return ctx.Err() == nil

@@ -56,6 +56,11 @@ func TestStreams_Refusals(t *testing.T) {
 				{"STREAM.CREATE.X", `{"name":"Y"}`, 10056},
 				{"STREAM.CREATE.X", `{`, 10025},
 				{"STREAM.UPDATE.X", `{"name":"X"}`, 10059},
+				{"STREAM.UPDATE.X", `{"name":"Y"}`, 10056},
+				{"CONSUMER.CREATE.X.C", `{"stream_name":"Y","config":{}}`, 10056},
+				{"STREAM.PURGE.X", `{`, 10025},
+				{"STREAM.PURGE.X", "", 10059},
+				{"STREAM.RESTORE.X", "", 10003},
 				{"STREAM.UPDATE.S", `{"name":"S","storage":"memory"}`, 10052},
 				{"STREAM.UPDATE.S", `{"name":"S","subjects":["out"]}`, 10081},
 				{"STREAM.DELETE.X", "", 10059},
@@ -71,6 +76,10 @@ func TestStreams_Refusals(t *testing.T) {
 				{"META.LEADER.STEPDOWN", "", 10003},
 			} {
 				expect(t, js, c.op, c.body, c.code)
+			}
+			for _, op := range strings.Fields(`STREAM.INFO.X STREAM.MSG.GET.X CONSUMER.NAMES.X CONSUMER.LIST.X CONSUMER.INFO.X.C
+				CONSUMER.DELETE.X.C CONSUMER.PAUSE.X.C CONSUMER.RESET.X.C CONSUMER.LEADER.STEPDOWN.X.C`) {
+				expect(t, js, op, "", 10059)
 			}
 			for _, subject := range []string{"API.DIRECT.GET.X.a", "API.CONSUMER.MSG.NEXT.X.C", "API.CONSUMER.MSG.NEXT.S.X", "ACK.S.X.1.1.1.1.0", "ACK.S"} {
 				_, err := js.Conn().Request("$JS."+subject, nil, timeout)
@@ -166,5 +175,23 @@ func TestStreams_EngineChangesGoThroughTheCluster(t *testing.T) {
 		equal(t, "limit and replicas", []any{cfg.MaxMsgs, cfg.Replicas}, "[7 3]")
 		check(s.Delete())
 		expect(t, js, "STREAM.INFO.S", "", 10059)
+	})
+}
+
+func TestStreams_FewListsAtATime(t *testing.T) {
+	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
+		const n = 100
+		js := r.js(0)
+		create(js, "S", 3)
+		answers := must(js.Conn().SubscribeSync("answers"))
+		var times []time.Time
+		for range n {
+			check(js.Conn().PublishRequest("$JS.API.STREAM.LIST", answers.Subject, nil))
+		}
+		for range n {
+			equal(t, "listed", strings.Contains(string(must(answers.NextMsg(timeout)).Data), `"name":"S"`), true)
+			times = append(times, time.Now())
+		}
+		equal(t, "several rounds", times[n-1].Sub(times[0]) >= 12*delay, true)
 	})
 }

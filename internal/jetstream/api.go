@@ -37,6 +37,7 @@ type request struct {
 	subject string // as the client sent it
 	hops    uint8
 	applied bool // it has had an effect, and must not be repeated
+	absent  bool // the cluster has no such stream, whatever this node still holds
 	// answered is called when the answer has been sent; nil: nobody waits for that.
 	answered func()
 }
@@ -218,6 +219,9 @@ func (r *request) stream() (*Stream, error) {
 
 // served returns that stream with its service.
 func (r *request) served() (*Stream, *service.Service, error) {
+	if r.absent {
+		return nil, nil, api.ErrStreamNotFound
+	}
 	return r.front.streams.serving(r.acc.Name(), r.args[0])
 }
 

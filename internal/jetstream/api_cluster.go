@@ -195,6 +195,16 @@ func (e *Engine) Respond(acc *tenant.Account, m *broker.Msg, t *Target, doc any,
 	r.respond(t.Type, doc, err)
 }
 
+// RefuseAbsent answers a Request for the leader of a stream that does not exist. As on a single
+// server, the request's own faults come first.
+func (e *Engine) RefuseAbsent(acc *tenant.Account, m *broker.Msg, t *Target) {
+	_, err := operations[t.Op].Serve(&request{acc: acc, args: t.Args, data: m.Data, absent: true})
+	if errors.Is(err, api.ErrClusterRequired) {
+		err = api.ErrStreamNotFound
+	}
+	e.Respond(acc, m, t, nil, err)
+}
+
 // clustered reports whether the engine has joined a cluster.
 func (r *request) clustered() bool { return r.front.admin.cluster() != nil }
 

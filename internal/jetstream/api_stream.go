@@ -31,6 +31,9 @@ func (r *request) streamUpdate() (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if r.absent {
+		return nil, api.ErrStreamNotFound
+	}
 	s, err := r.front.admin.update(r.acc, &req.StreamConfig, req.Pedantic)
 	if err != nil {
 		return nil, err

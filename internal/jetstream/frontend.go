@@ -40,7 +40,7 @@ func (f *frontend) subscribe(a *tenant.Account) []*broker.Subscription {
 func (f *frontend) serve(a *tenant.Account, m *broker.Msg) {
 	switch subject := view(m.Subject); {
 	case !a.Enabled():
-		refuseDisabled(a, m)
+		RefuseDisabled(a, m)
 	case strings.HasPrefix(subject, ackPrefix):
 		f.onAck(a, m)
 	case strings.HasPrefix(subject, flowPrefix):
@@ -50,9 +50,9 @@ func (f *frontend) serve(a *tenant.Account, m *broker.Msg) {
 	}
 }
 
-// refuseDisabled tells a client that its account has no JetStream. If the account imports part of
+// RefuseDisabled tells a client that its account has no JetStream. If the account imports part of
 // the API, the rest has no responder.
-func refuseDisabled(a *tenant.Account, m *broker.Msg) {
+func RefuseDisabled(a *tenant.Account, m *broker.Msg) {
 	name, isAPI := strings.CutPrefix(string(m.Subject), apiPrefix)
 	op, _, _, known := operations.Find(name)
 	if !isAPI || !known || m.Origin == broker.FromServer || a.Asks(apiPrefix+">") {

@@ -1,0 +1,85 @@
+package router
+
+import (
+	"context"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/lifecycle"
+)
+
+// A node loads an operator's account when a client logs in. It needs the account as well for the
+// streams that it stores, and for the requests of other nodes' clients.
+
+const (
+	// The pause after a failed lookup doubles between these bounds.
+	minLookupPause = time.Second
+	maxLookupPause = time.Minute
+	// scanPause separates two scans of all streams.
+	scanPause = 250 * time.Millisecond
+)
+
+// account returns the account of that name.
+func (r *Router) account(name string) *account {
+	a, _ := r.accounts.Load(r.o.Broker.Account().Named(name)) // Named has called attend
+	return a.(*account)
+}
+
+// unloaded reports whether this node lacks the account, and may yet find it.
+func (a *account) unloaded() bool {
+	if a.r.o.Find == nil || a.tenant.Enabled() {
+		return false
+	}
+	known, _ := a.r.o.Broker.Lookup(a.Name())
+	return known == nil
+}
+
+// load looks for an unloaded account in the background. It retries while the account has streams.
+func (a *account) load() {
+	if !a.unloaded() || a.loading.Swap(true) {
+		return
+	}
+	a.r.life.Go(func() {
+		defer a.loading.Store(false)
+		for wait := minLookupPause; ; wait = min(2*wait, maxLookupPause) {
+			a.r.o.Find(a.Name())
+			if !a.unloaded() || !sleep(a.r.life.Context(), wait) || a.r.o.Cluster.State().Usage(a.Name()).Streams == 0 {
+				return
+			}
+		}
+	})
+}
+
+// awaitEnabled waits until the account is loaded, and fails if it has no JetStream.
+func (a *account) awaitEnabled(ctx context.Context) error {
+	for began := time.Now(); a.unloaded(); {
+		if a.load(); !pause(ctx) || time.Since(began) >= patience {
+			return api.ErrClusterNotAvail
+		}
+	}
+	if !a.tenant.Enabled() {
+		return api.ErrNotEnabledForAccount
+	}
+	return nil
+}
+
+// loadOwners loads the accounts of this node's streams, which take no messages without them.
+func (r *Router) loadOwners() {
+	ctx, changed := r.life.Context(), lifecycle.NewSignal()
+	defer r.o.Cluster.Watch(changed.Wake)()
+	for scanned := uint64(0); sleep(ctx, scanPause); {
+		if state, last := r.o.Cluster.State(), ""; state.Index != scanned {
+			scanned = state.Index
+			for s := range state.All() {
+				if s.Account != last && s.On(r.self) != nil {
+					last = s.Account
+					r.account(last).load()
+				}
+			}
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
