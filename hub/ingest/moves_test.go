@@ -265,3 +265,49 @@ func TestQueueHasRoomAtOnce(t *testing.T) {
 		until(t, "room", func() bool { _, err := js.Publish(ctx, "w", nil); return err == nil })
 	}
 }
+
+// The hold of an export by name follows its configuration, from the moment that the link has started.
+func TestNamedHoldFollowsExport(t *testing.T) {
+	t.Parallel()
+	edge, h, js, _ := pair(t, nil)
+	if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a"}, MaxMsgs: 1}); err != nil {
+		t.Fatal(err)
+	}
+	own, _ := edge.engine.Stream("OWN")
+	l := configured(t, edge, h, timing, link.Export{Stream: "OWN", To: "PLANT", OnFull: export.Reject})
+	if len(own.Holds()) != 1 {
+		t.Error("the link has started, and the stream holds nothing for it")
+	}
+	l.Close()
+	configured(t, edge, h, timing, link.Export{Stream: "OWN", To: "PLANT", OnFull: export.DropOldest})
+	for i := range uint64(3) {
+		if _, err := js.Publish(t.Context(), "a", nil); err != nil {
+			t.Fatalf("the former on_full still counts: %v", err)
+		}
+		until(t, "the hub to have it", func() bool { return last(h, "PLANT") == i+1 })
+	}
+}
+
+// An export that gives up subjects of the user's stream says how many messages the hub will not get.
+func TestSettleReportsAbandoned(t *testing.T) {
+	t.Parallel()
+	for subjects, want := range map[string]string{"a.b": "messages=1", "elsewhere": "messages=2"} {
+		edge, _, js, _ := pair(t, nil)
+		if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*"}, Retention: jetstream.InterestPolicy}); err != nil {
+			t.Fatal(err)
+		}
+		var log strings.Builder
+		settle := func(subject string) {
+			export.Settle(edge.engine, []export.Choice{{Subjects: []string{subject}, To: "PLANT"}}, func(_, _, _ string) bool { return false }, slog.New(slog.NewTextHandler(&log, nil)))
+		}
+		settle("a.*")
+		for _, s := range []string{"a.b", "a.c"} {
+			if _, err := js.Publish(t.Context(), s, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if settle(subjects); !strings.Contains(log.String(), want) {
+			t.Errorf("%s: the log has %q", subjects, log.String())
+		}
+	}
+}

@@ -171,15 +171,18 @@ func (s chooser) unsent(st *jetstream.Stream, h *Hold) bool {
 	return n > 0
 }
 
-// place returns where the messages of a choice are from now on.
-func (s chooser) place(account string, c *Choice) (Found, error) {
-	var list []local
+func (s chooser) locals(account string) (list []local) {
 	for _, st := range s.e.Streams() {
 		if cfg := st.Config(); st.Account() == account {
 			list = append(list, local{st.Name(), cfg.Subjects, cfg.Metadata[jetstream.MetaExport], cfg.SubjectTransform != nil})
 		}
 	}
-	found, own := choose(c, list, s.claimed(account))
+	return list
+}
+
+// place returns where the messages of a choice are from now on.
+func (s chooser) place(account string, c *Choice) (Found, error) {
+	found, own := choose(c, s.locals(account), s.claimed(account))
 	if found.Stream != "" && own != nil && own.name != found.Stream && own.of == c.To {
 		return found, s.retire(account, own.name)
 	}

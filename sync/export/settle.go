@@ -19,6 +19,9 @@ import (
 func Settle(e *jetstream.Engine, choices []Choice, named Named, log *slog.Logger) {
 	s := chooser{engine{e}, choices, named}
 	s.part(log)
+	for i := range choices {
+		s.warnNarrowed(&choices[i], log)
+	}
 	chosen := map[[3]string]bool{}
 	again := false
 	find := func() {
@@ -72,6 +75,30 @@ func (s chooser) part(log *slog.Logger) {
 			if err != nil {
 				log.Warn("a stream made for an export keeps subjects that another export wants", "stream", accounts.Label(account, st.Name()), "err", err)
 			}
+		}
+	}
+}
+
+// warnNarrowed logs the unsent messages that a choice leaves behind in a stream that it goes on using.
+func (s chooser) warnNarrowed(c *Choice, log *slog.Logger) {
+	account := cmp.Or(c.Account, accounts.Global)
+	found, _ := choose(c, s.locals(account), s.claimed(account))
+	st, ok := s.e.StreamOf(account, found.Stream)
+	if !ok || found.Only == nil || s.named(account, found.Stream, c.To) {
+		return
+	}
+	for _, h := range st.Holds() {
+		if h.To != c.To || slices.Equal(h.Subjects, c.Subjects) {
+			continue
+		}
+		var both []string // nil: all
+		if len(h.Subjects) > 0 {
+			both = slices.Concat(h.Subjects, c.Subjects)
+		}
+		all, _ := st.Pending(both, h.Through)
+		if kept, _ := st.Pending(c.Subjects, h.Through); all > kept {
+			log.Warn("an export has given up subjects before the hub had all their messages; the hub will not get them",
+				"stream", accounts.Label(account, st.Name()), "to", c.To, "messages", all-kept)
 		}
 	}
 }

@@ -149,6 +149,7 @@ func (e *Edge) Start() {
 	var followers sync.WaitGroup
 	followers.Go(func() { e.observer.run(ctx) })
 	for _, x := range e.exports {
+		x.holdNamed()
 		followers.Go(func() { x.follow(ctx) })
 	}
 	go func() {

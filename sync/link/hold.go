@@ -67,17 +67,50 @@ func (x *exporter) hold(src export.Source) error {
 	if i >= 0 { // what the stream knows was durable at the hub
 		want.Through = have[i].Through
 	}
-	if !needed {
-		h = nil
-	} else if i < 0 || have[i].Rules != want.Rules || !slices.Equal(have[i].Subjects, want.Subjects) {
+	if outdated(have, &want, needed) {
 		if err := h.Hold(&want); err != nil {
 			return err
 		}
+	}
+	if !needed {
+		h = nil
 	}
 	x.mu.Lock()
 	x.held = holding{holder: h, hold: want}
 	x.mu.Unlock()
 	return nil
+}
+
+// outdated reports whether a stream lacks a needed hold, or has one from an earlier configuration.
+func outdated(have []export.Hold, want *export.Hold, needed bool) bool {
+	for _, h := range have {
+		if h.To == want.To {
+			return h.Rules != want.Rules || !slices.Equal(h.Subjects, want.Subjects)
+		}
+	}
+	return needed
+}
+
+// holdNamed brings the hold of an export by name up to date before the exporter runs.
+// [export.Settle] does that for exports by subject.
+func (x *exporter) holdNamed() {
+	c, bySubject := x.conf.Choice()
+	if bySubject {
+		return
+	}
+	src, found := x.e.sources.Stream(x.conf.Account, x.conf.Stream)
+	h, holds := src.(export.Holder)
+	if !found || !holds {
+		return
+	}
+	if want, needed := export.HoldOf(h, &c, &export.Found{}); !outdated(h.Holds(), &want, needed) {
+		return
+	}
+	x.busy <- struct{}{}
+	defer func() { <-x.busy }()
+	if _, err := x.load(); err != nil { // follow tries again
+		x.fail(err)
+	}
 }
 
 // leave ends the export of a stream of which the hub has got what it lacked: the others are elsewhere.
