@@ -26,6 +26,8 @@ type Options struct {
 	Hub    func() fleet.Hub                 // describes the hub itself
 	// Refused returns why the edge with a device key is not let in, if it asks to be (nil: none does).
 	Refused func(device string) string
+	// Orphaned decides [fleet.Edge.Orphaned] (nil: a single hub).
+	Orphaned func(*fleet.Edge) bool
 	// Devices returns the edges that were invited (nil: there are none).
 	Devices func() []devices.Device
 	// Buckets store the book (nil: those of Engine).
@@ -157,7 +159,9 @@ func (b *Book) report(now time.Time) fleet.Report {
 	r.Edges = b.remembered()
 	b.mu.Unlock()
 	for i := range r.Edges {
-		if e := &r.Edges[i]; !e.Online && b.o.Refused != nil {
+		e := &r.Edges[i]
+		e.Orphaned = !e.Online && b.o.Orphaned != nil && b.o.Orphaned(e)
+		if !e.Online && b.o.Refused != nil {
 			e.Refused = b.o.Refused(e.ID)
 		}
 	}

@@ -156,7 +156,7 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 		return soon
 	case is.State == fleet.Awaited:
 		return never // it is as it was, or will be silent
-	case is.Online != had.Online, is.State != had.State, is.Name != had.Name, is.Version != had.Version, !is.Revoked.Equal(had.Revoked),
+	case is.Online != had.Online, is.State != had.State, is.Name != had.Name, is.Node != had.Node, is.Version != had.Version, !is.Revoked.Equal(had.Revoked),
 		is.Disk.Full != had.Disk.Full, is.Disk.Limit != had.Disk.Limit, is.Refused != had.Refused, lastError(is) != lastError(had), !slices.EqualFunc(is.Exports, had.Exports, alike):
 		if since < pause {
 			return never

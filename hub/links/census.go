@@ -13,7 +13,8 @@ import (
 // connected is a node's answer about its own edges.
 type connected struct {
 	Edges   []connection      `json:"edges"`
-	Refused map[string]string `json:"refused"` // the reasons, by device key
+	Refused map[string]string `json:"refused"`   // the reasons, by device key
+	Uptime  time.Duration     `json:"uptime_ns"` // of the listener
 
 	at time.Time // when it came
 }
@@ -28,7 +29,7 @@ type connection struct {
 type edgeID struct{ account, device string }
 
 func (l *Listener) connected() connected {
-	now, c := time.Now(), connected{Refused: l.Hub.Refusals()}
+	now, c := time.Now(), connected{Refused: l.Hub.Refusals(), Uptime: time.Since(l.since)}
 	ages := map[edgeID]time.Duration{}
 	for _, e := range l.Hub.Status().Edges {
 		ages[edgeID{e.Account, e.EdgeID}] = now.Sub(e.Since)
@@ -100,6 +101,14 @@ func (c *census) ask(now time.Time) []connected {
 		c.nodes[node] = a
 	}
 	return slices.Collect(maps.Values(c.nodes))
+}
+
+// orphaned reports whether the node that an edge was last seen at has stopped or restarted since.
+func (c *census) orphaned(e *fleet.Edge) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	node, up := c.nodes[e.Node]
+	return e.Node != "" && (!up || node.Uptime < node.at.Sub(e.Seen))
 }
 
 // refused returns why a node does not let an edge in. Of several reasons it always picks the same.

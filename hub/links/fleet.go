@@ -148,7 +148,7 @@ func (l *Listener) bookOptions(b edges.Buckets) edges.Options {
 	c := &census{l: l, nodes: map[string]connected{}}
 	return edges.Options{
 		Engine: l.m.o.Engine, Buckets: b, Started: l.since,
-		Links: c.take, Refused: c.refused, Hub: l.Describe, Devices: l.m.Devices.List, Log: l.m.o.Log,
+		Links: c.take, Refused: c.refused, Orphaned: c.orphaned, Hub: l.Describe, Devices: l.m.Devices.List, Log: l.m.o.Log,
 	}
 }
 

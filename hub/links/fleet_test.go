@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/hub/edges"
+	"petiole/internal/fleet"
 )
 
 // expectFleet waits until every listening node reports these edges.
@@ -79,4 +80,34 @@ func TestReportWhileNodeHangs(t *testing.T) {
 			r.net.Heal()
 		}
 	})
+}
+
+// An idle edge needs time to notice that its node is gone. Nobody has to call the shop for that.
+func TestEdgesOfLostNodeAreAwaited(t *testing.T) {
+	for lost, name := range []string{"the keeper", "another node"} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, nil, func(t *testing.T, r *rig) {
+				orphan, other := r.edge("orphan", lost), r.edge("other", 2)
+				expect := func(after time.Duration, want fleet.State) {
+					t.Helper()
+					time.Sleep(after)
+					got := map[string]fleet.State{}
+					for _, e := range r.hubs[2].Report().Edges {
+						got[e.Name] = e.State
+					}
+					if got["orphan"] != want || got["other"] != fleet.Silent {
+						t.Errorf("states %v, want the orphan %s", got, want)
+					}
+				}
+				time.Sleep(10 * time.Second)
+				r.kill(lost)
+				orphan.Close()
+				other.Close()
+				expect(8*time.Second, fleet.Awaited)
+				r.restart(lost)
+				expect(5*time.Second, fleet.Awaited)
+				expect(2*time.Minute, fleet.Silent)
+			})
+		})
+	}
 }

@@ -65,6 +65,8 @@ type Edge struct {
 	Revoked time.Time `json:"revoked,omitzero"`
 	// Refused is why the hub, which answers, does not let the edge in, or the edge does not trust it.
 	Refused string `json:"refused,omitempty"`
+	// Orphaned says that its node has stopped since it was seen, so it needs time to find another.
+	Orphaned bool `json:"-"`
 
 	Exports []Export `json:"exports"`
 	Disk    Disk     `json:"disk"`

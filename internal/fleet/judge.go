@@ -16,7 +16,7 @@ const (
 	Silent  State = "silent"  // not connected
 	Behind  State = "behind"  // messages have been waiting for more than a minute
 	Check   State = "check"   // in step, and something is wrong with it
-	Awaited State = "awaited" // the hub has just started: the edge is expected back
+	Awaited State = "awaited" // the hub has just started or lost a node: the edge is expected back
 	Revoked State = "revoked" // shut out
 	InStep  State = "step"
 )
@@ -37,7 +37,7 @@ type Verdict struct {
 const (
 	late       = time.Minute     // who waits for longer is behind
 	wrongClock = time.Minute     // a clock that is further off is to be set
-	comeback   = 2 * time.Minute // how long edges are awaited when the hub has started
+	comeback   = 2 * time.Minute // how long edges are awaited when the hub has started or lost a node
 	fresh      = 24 * time.Hour  // how long a loss calls for somebody
 )
 
@@ -172,8 +172,11 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	return Verdict{State: InStep, Rank: 6}
 }
 
-// awaits reports whether the edge was connected when the hub stopped, and has not been since.
+// awaits reports whether the edge was connected when the hub or its node stopped, and has not been since.
 func (r *Report) awaits(e *Edge) bool {
+	if e.Orphaned && e.Refused == "" && r.Time.Sub(e.Seen) < comeback {
+		return true
+	}
 	h := &r.Hub
 	return !h.Stopped.IsZero() && !e.Seen.Before(h.Stopped.Add(-late)) && !e.Seen.After(h.Started) && r.Time.Sub(h.Started) < comeback
 }

@@ -23,7 +23,7 @@ function drawVerdict() {
   if (!members) {
     announce('', 'No edge yet', 'Invite the first one:', 'This prints one line to run on the machine in the shop. The edge appears here as soon as it has joined.');
   } else if (awaited) {
-    announce(sign('awaited'), 'The hub has just started', `${number(members - awaited)} of ${number(members)} edges are back, the others follow within two minutes.`,
+    announce(sign('awaited'), all.some(edge => edge.node) ? 'Edges are reconnecting' : 'The hub has just started', `${number(members - awaited)} of ${number(members)} edges are back, the others follow within two minutes.`,
       'Until then they keep their messages.');
   } else if (silent || behind) {
     announce(sign(silent ? 'silent' : 'behind', act), [silent && `${number(silent)} silent`, behind && `${number(behind)} behind`].filter(Boolean).join(', '),
