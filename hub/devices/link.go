@@ -3,6 +3,7 @@ package devices
 import (
 	"encoding/json"
 
+	"petiole/sync/frame"
 	"petiole/sync/link"
 )
 
@@ -15,8 +16,14 @@ type edges struct{ b *Book }
 func (e edges) Find(key string) (*link.Invited, error) {
 	d, err := e.b.Find(key)
 	if d == nil { // it may have joined at another node just now
-		e.b.Sync()
-		d, err = e.b.Find(key)
+		current := e.b.catchUp()
+		switch d, err = e.b.Find(key); {
+		case d != nil || current:
+		case err == nil:
+			return nil, link.ErrIsolated
+		default: // not final: the edge has to ask the other nodes
+			return nil, &frame.Error{Code: frame.CodeBusy, Text: "this node reaches no majority of its cluster; as far as it knows, " + err.Error()}
+		}
 	}
 	if d == nil || err != nil {
 		return nil, err

@@ -91,17 +91,19 @@ func (b *Book) Refresh() error {
 	return err
 }
 
-// Sync applies all changes that were made before the call. It does nothing on a single hub, and
+// catchUp applies all changes that were made before the call, and reports whether it could. It
 // gives up soon without a majority.
-func (b *Book) Sync() {
+func (b *Book) catchUp() bool {
 	if b.replica == nil {
-		return
+		return true
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), syncTimeout)
 	defer cancel()
 	if err := errors.Join(b.replica.Shared.Sync(ctx), b.Refresh()); err != nil {
 		b.replica.Log.Debug("this node may not know all invited edges", "error", err)
+		return false
 	}
+	return true
 }
 
 // Adopt gives the cluster the entries of the former single hub, unless it has them.
@@ -192,7 +194,7 @@ func (b *Book) changeShared(ctx context.Context, decide func(*state, time.Time) 
 		}
 		switch err := r.Shared.Swap(ctx, v.version, changes); {
 		case err == nil && len(v.unadopted) == 0:
-			b.Sync()
+			b.catchUp()
 			return nil
 		case err != nil && !errors.Is(err, ErrConflict):
 			return unconfirmed(err)

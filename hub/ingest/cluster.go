@@ -40,6 +40,15 @@ const (
 // errMoved ends an export that has to be offered anew. The new offer tells which batches were stored.
 var errMoved = &frame.Error{Code: frame.CodeMoved, Text: "the hub's stream has another leader; the export goes on"}
 
+// errTakenOver ends the export of an edge's former connection. If that still lives, it is a clone's:
+// offering anew at once, the two would displace each other without pause.
+var errTakenOver = &frame.Error{
+	Code: frame.CodeBusy,
+	Text: "another connection with the same device key has taken over the export; if this edge has been cloned, give each clone a device key of its own",
+}
+
+var errRevoked = &frame.Error{Code: frame.CodeDenied, Text: "the hub has shut out or replaced this edge: have it invited again with `hub invite`"}
+
 // transient reports whether an error passes when the stream has a leader.
 func transient(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || failure("", err).Code == frame.CodeMoved
@@ -112,7 +121,7 @@ func (t *target) fence(others []*target) error {
 		if older == t || older.req.exportKey != t.req.exportKey {
 			continue
 		}
-		older.end(errMoved)
+		older.end(errTakenOver)
 		select {
 		case <-older.stopped:
 		case <-t.ctx.Done():

@@ -25,13 +25,14 @@ type exportKey struct {
 // request is an authorized offer. Nodes exchange it as JSON.
 type request struct {
 	exportKey
-	Name string `json:"name"` // of the edge
+	Name    string `json:"name"` // of the edge
+	Invited bool   `json:"invited,omitempty"`
 	// IfOwn is the refusal if the stream holds the hub's own messages; empty: the edge may write it.
 	IfOwn string `json:"if_own,omitempty"`
 }
 
 func newRequest(id *link.Identity, o *frame.Offer) *request {
-	r := &request{exportKey: exportKey{cmp.Or(id.Account, accounts.Global), id.EdgeID, o.To, o.UID}, Name: id.Name}
+	r := &request{exportKey: exportKey{cmp.Or(id.Account, accounts.Global), id.EdgeID, o.To, o.UID}, Name: id.Name, Invited: id.Invited()}
 	if !id.Names(o.To) {
 		r.IfOwn = fmt.Sprintf("stream %q holds messages of the hub's own, which user %q does not reach by a wildcard: %s, or export to another one",
 			o.To, id.User, id.Remedy(o.To))

@@ -39,6 +39,9 @@ type Options struct {
 	Engine *jetstream.Engine
 	// Cluster is nil on a single hub.
 	Cluster Cluster
+	// Revoked reports whether an invited device key was revoked or replaced. A stream's leader asks
+	// it, because the edge's node may be behind. It must not wait, and may be nil.
+	Revoked func(edge string) bool
 	// Template is the configuration of streams that are created for exports;
 	// Name and Subjects are set for each. The zero value is a file stream
 	// without limits.

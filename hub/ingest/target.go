@@ -69,6 +69,8 @@ func (t *target) start() error {
 // check returns why the stream does not take the export.
 func (t *target) check() error {
 	switch cfg := t.stream.Config(); {
+	case t.revoked():
+		return errRevoked
 	case t.req.IfOwn != "" && t.stream.Own():
 		return &frame.Error{Code: frame.CodeDenied, Text: t.req.IfOwn}
 	case cfg.Mirror != nil || len(cfg.Sources) > 0:
@@ -79,6 +81,10 @@ func (t *target) check() error {
 			"stream %q of the hub is sealed: export to another one", t.req.To)}
 	}
 	return t.stuckStill()
+}
+
+func (t *target) revoked() bool {
+	return t.req.Invited && t.sink.o.Revoked != nil && t.sink.o.Revoked(t.req.Edge)
 }
 
 // register lists the target until it has stopped, and returns all targets of its edge.
@@ -134,6 +140,9 @@ func (t *target) write(in *command.Ingest, done func(frame.Position, error)) err
 	case t.writing <- struct{}{}:
 		defer func() { <-t.writing }()
 	case <-t.ctx.Done():
+	}
+	if t.revoked() {
+		t.end(errRevoked)
 	}
 	size, msgs := sizeOf(in), int64(len(in.Msgs))
 	if err := takeBoth(t.ctx, t.own, t.sink.total, size); err != nil {

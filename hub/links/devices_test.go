@@ -3,6 +3,7 @@ package links_test
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,8 +15,10 @@ import (
 	"petiole/hub/devices"
 	"petiole/hub/ingest"
 	"petiole/hub/node/nodetest"
+	"petiole/internal/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 )
@@ -139,5 +142,69 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		}
 		r.restart(1)
 		r.verify(e)
+	})
+}
+
+// A node that is cut off has missed the join. Its refusal must not keep the edge from the others.
+func TestStaleRefusal(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		device := must(nkeys.CreateUser())
+		enter := func() {
+			must(r.book(0).Join(must(device.PublicKey()), must(r.book(0).Invite(invitation("shop")))[0].Secret.String()))
+		}
+		stored := states{new(sync.Map)}
+		shop := func(o *link.EdgeOptions) { o.Device, o.Config.Auth, o.States = device, link.Auth{}, stored }
+		enter()
+		e := r.edge("shop", 2, shop)
+		r.Await("the edge knows all nodes", func() bool { return len(e.Status().LearnedURLs) == 2 })
+		r.check(r.book(2).Revoke("shop"))
+		e.Close()
+		r.net.Partition([]string{"n2"}, []string{"n0", "n1"})
+		time.Sleep(15 * time.Second)
+		enter()
+		e = r.edge("shop", 2, shop)
+		unknown := r.edge("new", 2, join(r.book(0), must(r.book(0).Invite(invitation("new")))[0]))
+		if time.Sleep(10 * time.Second); !e.Status().Connected {
+			t.Errorf("the edge stays away: %s", e.Status().LastError)
+		}
+		r.awaitRefusal(unknown, "no majority")
+	})
+}
+
+// The edge's node reaches the stream's leader, but not the leader that spreads the revocation.
+func TestRevokedBehindStaleNode(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		c := r.Nodes[0].Node.Cluster
+		i := slices.Index([]string{"n0", "n1", "n2"}, c.MetaLeader())
+		leader, stale := (i+1)%3, (i+2)%3
+		e := r.edge("shop", stale, join(r.book(i), must(r.book(i).Invite(invitation("shop")))[0]))
+		e.add(1)
+		r.verify(e)
+		r.Await("the third node leads the stream", func() bool {
+			_ = c.StepDown(t.Context(), accounts.Global, "SALES", &api.Placement{Preferred: r.Nodes[leader].Name}) // fails if it does
+			return r.Leader("SALES") == leader
+		})
+		time.Sleep(time.Second)
+		r.net.Partition([]string{r.Nodes[i].Name}, []string{r.Nodes[stale].Name})
+		r.check(r.book(leader).Revoke("shop"))
+		time.Sleep(time.Second)
+		e.add(1)
+		if time.Sleep(10 * time.Second); e.acknowledged() != 1 {
+			t.Error("the hub has stored a message of a revoked edge")
+		}
+	})
+}
+
+// Clones at different nodes take the export from each other. They have to say so, and to pause.
+func TestClonesAtTwoNodes(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		device := join(r.book(0), must(r.book(0).Invite(invitation("shop")))[0])
+		first := r.edge("shop", 0, device)
+		time.Sleep(2 * time.Second)
+		r.edge("shop", 1, device)
+		time.Sleep(2 * time.Second)
+		if st := first.Status().Exports[0]; !strings.Contains(st.LastError, "cloned") {
+			t.Errorf("status %+v", st)
+		}
 	})
 }

@@ -158,7 +158,7 @@ func TestFormerConnectionIsFenced(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		var fe *frame.Error
-		if err := <-outcome; !errors.As(err, &fe) || fe.Code != frame.CodeMoved {
+		if err := <-outcome; !errors.As(err, &fe) || fe.Code != frame.CodeBusy {
 			t.Errorf("the delayed batch ended with %v", err)
 		}
 	})

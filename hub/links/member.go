@@ -76,7 +76,7 @@ func NewMember(o Options) (*Member, error) {
 	}); err != nil {
 		return nil, err
 	}
-	m.Sink = ingest.New(ingest.Options{Engine: o.Engine, Cluster: leaders{o}, Log: o.Log})
+	m.Sink = ingest.New(ingest.Options{Engine: o.Engine, Cluster: leaders{o}, Revoked: m.revoked, Log: o.Log})
 	o.Mesh.Accept(serviceExports, m.Sink.Serve)
 	m.serveFleet()
 	m.serveBuckets()
@@ -90,6 +90,11 @@ func (m *Member) Start() {
 		return m.Devices.Refresh()
 	})
 	m.work.follow(m.Devices.Adopt)
+}
+
+func (m *Member) revoked(edge string) bool {
+	_, err := m.Devices.Find(edge)
+	return err != nil
 }
 
 // review disconnects the edges of an account that another node has shut out or replaced.

@@ -19,7 +19,7 @@ import (
 // Devices is a hub's book of the edges that were invited.
 type Devices interface {
 	// Find returns the edge with a device key; nil if the key is unknown. An error is what the
-	// edge is told that may not connect any more.
+	// edge is told that may not connect any more. [ErrIsolated] says that only other nodes may know the key.
 	Find(edge string) (*Invited, error)
 	// Join has the edge use the invitation with a secret, and returns what it is told. That it
 	// may connect from now on is durable then.
@@ -47,6 +47,9 @@ func (i *Invited) grant() *Grant {
 // aboutJoin is what a hub's answer to an edge that joins is about.
 const aboutJoin = "join"
 
+// Invited reports whether the edge has its rights from an invitation.
+func (id *Identity) Invited() bool { return id.invited }
+
 // enter makes id the edge that g speaks of.
 func (id *Identity) enter(g *Grant) {
 	id.invited = true
@@ -59,6 +62,12 @@ func (v *verifier) invited(edge string) (*Grant, error) {
 		return nil, nil
 	}
 	i, err := v.devices.Find(edge)
+	if errors.Is(err, ErrIsolated) {
+		if _, listed := v.nkeys[edge]; listed {
+			return nil, nil
+		}
+		return nil, asError(err, frame.CodeBusy)
+	}
 	if err != nil {
 		return nil, asError(err, frame.CodeAuth)
 	}
