@@ -17,6 +17,8 @@ type Msg struct {
 	Client  *ClientInfo // the publishing client; nil if Origin is not FromClient
 	Origin  Origin
 	Hops    uint8 // how often handlers have directed it to a node
+	// Relayed says that another node has forwarded it. The caller holds no lock, whatever the Origin.
+	Relayed bool
 
 	pub      *Publisher
 	declined bool
@@ -141,7 +143,7 @@ func (s *Subscription) deliver(p *Publisher) bool {
 	}
 	p.root.handled = true
 	m := &p.msg
-	*m = Msg{Subject: p.subj, Reply: p.reply, Header: p.hdr, Data: p.data, Hops: p.hops, pub: p.nested()}
+	*m = Msg{Subject: p.subj, Reply: p.reply, Header: p.hdr, Data: p.data, Hops: p.hops, Relayed: p.reach != everywhere, pub: p.nested()}
 	if p.client != nil {
 		m.Client, m.Origin = p.client.info.Load(), FromClient
 	} else if p.as != nil {

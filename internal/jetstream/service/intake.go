@@ -67,7 +67,7 @@ func (in *Intake) onPublish(m *broker.Msg) {
 		m.Decline()
 		return
 	}
-	if m.Origin == broker.FromServer { // the sender may hold a lock or be applying records
+	if m.Origin == broker.FromServer && !m.Relayed { // the sender may hold a lock or be applying records
 		c := cloneMsg(m)
 		in.env.Async.Add(msgSize(m), func() {
 			in.Publish(c.Subject, c.Reply, c.Header, c.Data)
