@@ -18,7 +18,6 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/jetstream/api"
-	"petiole/internal/secret"
 	"petiole/internal/storagetool"
 	"petiole/storage/vfs"
 )
@@ -71,7 +70,7 @@ func (m *member) Open(n *app.Node) (err error) {
 }
 
 func (m *member) meshOptions(c *config.Cluster) mesh.Options {
-	o := mesh.Options{Interest: m.interest, Software: app.Version, Check: secret.Matches, Find: func(account string) {
+	o := mesh.Options{Interest: m.interest, Software: app.Version, Find: func(account string) {
 		if nkeys.IsValidPublicAccountKey(account) { // others are in the configuration
 			m.app.FindAccount(account)
 		}

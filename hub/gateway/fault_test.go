@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -114,5 +115,40 @@ func TestSecuredSingleHubs(t *testing.T) {
 		b.answer("line", "ask")
 		rest()
 		equal(t, a.ask("line", "ask"), "b1")
+	})
+}
+
+// A node that has lost siblings cannot pass messages on to them.
+func TestLeavesIsolatedNode(t *testing.T) {
+	for _, lost := range [][]string{{"a2", "a3"}, {"a3"}} {
+		simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
+			b := w.nodes["b1"]
+			w.start("a2", nil)
+			w.start("a3", nil).answer("line", "ask")
+			pass(time.Second)
+			equal(t, b.Status().Outbound[0].Node, "a1")
+			w.Partition([]string{"a1"}, lost)
+			pass(15 * time.Second)
+			equal(t, b.ask("line", "ask"), "a3", "a1 has lost", lost)
+			since := b.Status().Outbound[0].Since
+			pass(time.Minute)
+			equal(t, b.Status().Outbound[0].Since, since, "the connection stays")
+		})
+	}
+}
+
+// A resolver may fail at first.
+func TestLooksForAccountAgain(t *testing.T) {
+	simulate(t, []string{"a1"}, func(t *testing.T, w *world) {
+		var lookups atomic.Int32
+		w.start("b1", func(o *gateway.Options) { o.Find = func(string) { lookups.Add(1) } })
+		for round := range int32(2) {
+			pass(11 * time.Second)
+			for range 3 {
+				w.nodes["a1"].Direct("b", "LATE", &broker.Msg{Subject: []byte("x")})
+			}
+			rest()
+			equal(t, lookups.Load(), round+1, "lookups")
+		}
 	})
 }

@@ -8,7 +8,8 @@
 //
 // A cluster counts as connected from the end of its initial interest. A message that has crossed
 // one gateway never crosses another. A queue group is served in another cluster, the nearest, only
-// if it has no member in this one.
+// if it has no member in this one. A dialler moves on when its node reaches fewer siblings than
+// another does.
 //
 // An inbox is announced on another connection than its request, so the answer may be ready first.
 // Reply subjects therefore cross in mapped form, see [broker.ReplyPrefix].
@@ -77,7 +78,7 @@ type Gateway struct {
 	cancel      context.CancelFunc
 	wg          sync.WaitGroup
 	wake        chan struct{} // for gossip
-	unknown     sync.Map      // accounts that have been logged as not configured
+	unknown     sync.Map      // accounts that are not configured: the time of the last lookup, by name
 
 	connected atomic.Pointer[[]*outbound] // by cluster name; replaced under mu
 

@@ -13,7 +13,7 @@ import (
 // gossipService carries a directory to the other nodes of this cluster.
 const gossipService = "gateway.gossip"
 
-// maxAddrs bounds the addresses that are kept for a cluster while it is not connected.
+// maxAddrs bounds the addresses that are kept for a cluster.
 const maxAddrs = 32
 
 // directory holds the gateway addresses that a node knows.
@@ -72,7 +72,7 @@ func (g *Gateway) directory(peers []mesh.Peer) directory {
 		}
 	}
 	for _, o := range *g.connected.Load() {
-		d.Clusters[o.remote.Name] = o.remote.addrs
+		d.Clusters[o.remote.Name] = o.view
 	}
 	return d
 }
@@ -101,19 +101,22 @@ func (g *Gateway) hearRemote(l *link, d *directory) {
 	addrs := slices.Sorted(slices.Values(append(d.Siblings, l.hello.Addr)))
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if o := g.byName(l.hello.Cluster); o != nil && &o.link == l && !slices.Equal(o.remote.addrs, addrs) {
-		o.remote.addrs = addrs
-		g.poke()
+	if o := g.byName(l.hello.Cluster); o != nil && &o.link == l {
+		o.remote.learn(addrs, true)
+		if !slices.Equal(l.view, addrs) {
+			g.poke()
+		}
 	}
+	l.view = addrs
 	g.hintLocked(l.hello.Cluster, addrs)
 	for name, addrs := range d.Clusters {
 		g.hintLocked(name, addrs)
 	}
 }
 
-// hintLocked adds addresses to a cluster that is not connected, and starts to dial a new one.
+// hintLocked takes any node's view of a cluster, and starts to dial a new cluster.
 func (g *Gateway) hintLocked(cluster string, addrs []string) {
-	if len(addrs) == 0 || cluster == g.o.Cluster || !g.welcomes(cluster) || g.byName(cluster) != nil {
+	if len(addrs) == 0 || cluster == g.o.Cluster || !g.welcomes(cluster) {
 		return
 	}
 	r := g.remotes[cluster]
@@ -124,9 +127,22 @@ func (g *Gateway) hintLocked(cluster string, addrs []string) {
 		}
 	}
 	r.seen = time.Now()
+	if g.byName(cluster) == nil || len(addrs) > r.size {
+		r.learn(addrs, false)
+	}
+}
+
+// learn adds a view's addresses. The dialled node's view replaces them, unless it lacks nodes that
+// were there lately: that node may be the one that is cut off.
+func (r *remote) learn(addrs []string, dialled bool) {
+	if len(addrs) >= r.size || dialled && time.Since(r.sized) > forgetAfter {
+		if r.size, r.sized = len(addrs), time.Now(); dialled {
+			r.addrs = nil
+		}
+	}
 	for _, addr := range addrs {
 		if !slices.Contains(r.addrs, addr) {
-			r.addrs = append(slices.Clip(r.addrs), addr) // directories share the old list
+			r.addrs = append(r.addrs, addr)
 		}
 	}
 	r.addrs = r.addrs[max(0, len(r.addrs)-maxAddrs):]

@@ -4,6 +4,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"time"
 
 	"petiole/hub/internal/peering"
 	"petiole/internal/broker"
@@ -25,6 +26,8 @@ func (g *Gateway) admit(c *peering.Conn, h *peering.Hello) (answer peering.Hello
 		err = peering.Refuse("both nodes belong to cluster %q: correct `gateway { name }` or the `urls` in `gateways`", h.Cluster)
 	case !g.welcomes(h.Cluster):
 		err = peering.Refuse("cluster %q has `reject_unknown_cluster`: add %q to its `gateways`", g.o.Cluster, h.Cluster)
+	case h.Reached > len(g.directory(g.peers()).Siblings):
+		err = &peering.Refusal{Code: "no better", Text: "this node reaches no more nodes"}
 	}
 	return g.hello(), func() {
 		in := &inbound{link: newLink(g, c, h), inbox: peering.NewInbox(g.account)}
@@ -94,11 +97,18 @@ func (in *inbound) deliver(p *broker.Publisher, m *broker.Forwarded) {
 	}
 }
 
-// account returns a configured account, or nil. An unknown one is looked for and logged once.
+// account returns a configured account, or nil. An unknown one is logged once. Only its first
+// lookup holds up the connection.
 func (g *Gateway) account(name string) *broker.Account {
 	a, _ := g.o.Broker.Lookup(name)
-	if _, logged := g.unknown.Load(name); a != nil || logged {
+	if a != nil {
 		return a
+	}
+	if last, logged := g.unknown.Load(name); logged {
+		if g.o.Find != nil && time.Since(last.(time.Time)) > peering.FindAgain && g.unknown.CompareAndSwap(name, last, time.Now()) {
+			g.wg.Go(func() { g.o.Find(name) })
+		}
+		return nil
 	}
 	if g.o.Find != nil {
 		g.o.Find(name)
@@ -106,7 +116,7 @@ func (g *Gateway) account(name string) *broker.Account {
 			return a
 		}
 	}
-	if _, logged := g.unknown.LoadOrStore(name, nil); !logged {
+	if _, logged := g.unknown.LoadOrStore(name, time.Now()); !logged {
 		g.log.Warn("messages from another cluster are dropped because their account is not configured here; give all nodes the same accounts", "account", name)
 	}
 	return nil

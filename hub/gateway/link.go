@@ -17,10 +17,13 @@ type link struct {
 	end   context.CancelCauseFunc
 	out   *peering.Outbox
 	calls *peering.Calls
+	// view has the addresses of the other node and of the siblings that it reaches. The gateway's
+	// lock guards it.
+	view []string
 }
 
 func newLink(g *Gateway, c *peering.Conn, h *peering.Hello) link {
-	l := link{g: g, conn: c, hello: h, since: time.Now(), out: peering.NewOutbox()}
+	l := link{g: g, conn: c, hello: h, since: time.Now(), out: peering.NewOutbox(), view: []string{h.Addr}}
 	l.ctx, l.end = context.WithCancelCause(g.ctx)
 	l.calls = peering.NewCalls(l.ctx, l.out, h.Cluster, g.services, nil)
 	return l

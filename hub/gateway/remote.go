@@ -1,8 +1,9 @@
 package gateway
 
 import (
+	"context"
+	"errors"
 	"math/rand/v2"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +20,8 @@ type remote struct {
 
 	// Guarded by the gateway's lock.
 	addrs   []string  // of its nodes, as last heard
+	size    int       // of the largest recent view
+	sized   time.Time // when that was last heard
 	seen    time.Time // when it was last connected to this or any other node
 	trouble string    // why it is not connected
 	catalog catalog
@@ -32,11 +35,14 @@ const forgetAfter = time.Hour
 func (g *Gateway) keep(r *remote) {
 	var logged time.Time
 	for turn := rand.Uint(); ; turn++ {
-		o, err := g.dial(r, turn)
-		if err == nil {
+		o, err := g.dialNext(r, turn)
+		for o != nil {
+			better := make(chan *outbound, 1)
+			g.wg.Go(func() { better <- g.findBetter(o) })
 			if err = o.serve(); o.ready.Load() {
 				logged = time.Time{}
 			}
+			o = <-better
 		}
 		if !g.failed(r, err) {
 			return
@@ -51,6 +57,26 @@ func (g *Gateway) keep(r *remote) {
 	}
 }
 
+// findBetter ends o and returns its successor when another node reaches more of the cluster. It
+// asks only while o's node lacks some. It returns nil if o ends first.
+func (g *Gateway) findBetter(o *outbound) *outbound {
+	for peering.Sleep(o.ctx, g.o.Timing.Silence) {
+		for _, to := range g.targets(o.remote) {
+			g.mu.RLock()
+			reached, size := len(o.view), max(o.remote.size, len(o.remote.Routes))
+			g.mu.RUnlock()
+			if reached >= size || !o.ready.Load() {
+				break
+			}
+			if next, err := g.dial(o.ctx, o.remote, to, reached); err == nil {
+				o.end(errors.New("another node reaches more of the cluster"))
+				return next
+			}
+		}
+	}
+	return nil
+}
+
 // failed records why a cluster is not connected, and reports whether to try again.
 func (g *Gateway) failed(r *remote, err error) bool {
 	g.mu.Lock()
@@ -63,12 +89,19 @@ func (g *Gateway) failed(r *remote, err error) bool {
 	return g.running
 }
 
-func (g *Gateway) dial(r *remote, turn uint) (*outbound, error) {
+func (g *Gateway) dialNext(r *remote, turn uint) (*outbound, error) {
 	targets := g.targets(r)
 	if len(targets) == 0 {
 		return nil, peering.Refuse("no address is known: add `urls` to its entry in `gateways`")
 	}
-	c, h, err := g.endpoint.Dial(g.ctx, targets[turn%uint(len(targets))], g.hello())
+	return g.dial(g.ctx, r, targets[turn%uint(len(targets))], 0)
+}
+
+// dial connects to a node that reaches more than so many nodes of its cluster, itself included.
+func (g *Gateway) dial(ctx context.Context, r *remote, to peering.Target, reached int) (*outbound, error) {
+	hello := g.hello()
+	hello.Reached, to.TLS = reached, r.TLS
+	c, h, err := g.endpoint.Dial(ctx, to, hello)
 	if err != nil {
 		return nil, err
 	}
@@ -79,32 +112,19 @@ func (g *Gateway) dial(r *remote, turn uint) (*outbound, error) {
 	return newOutbound(g, r, c, h), nil
 }
 
-// targets lists the configured and the discovered addresses of a cluster. Discovered ones take
-// the credentials of the first configured one. An IP address also takes its host name, for the
-// certificate check.
+// targets lists the configured and the discovered addresses of a cluster.
 func (g *Gateway) targets(r *remote) (list []peering.Target) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
-	var first mesh.Route
 	for _, route := range r.Routes {
-		first, list = r.Routes[0], append(list, peering.Target{Route: route, TLS: r.TLS})
+		list = append(list, peering.Target{Route: route})
 	}
 	for _, addr := range r.addrs {
-		if slices.ContainsFunc(r.Routes, func(o mesh.Route) bool { return o.Addr == addr }) {
-			continue
+		if !slices.ContainsFunc(r.Routes, func(o mesh.Route) bool { return o.Addr == addr }) {
+			list = append(list, peering.Discovered(addr, r.Routes))
 		}
-		to := peering.Target{Route: first, At: addr, TLS: r.TLS}
-		if hasHostName(addr) || !hasHostName(first.Addr) {
-			to.Addr = addr
-		}
-		list = append(list, to)
 	}
 	return list
-}
-
-func hasHostName(addr string) bool {
-	host, _, err := net.SplitHostPort(addr)
-	return err == nil && net.ParseIP(host) == nil
 }
 
 // markConnected publishes a connection whose initial interest is complete.

@@ -31,7 +31,7 @@ func (g *Gateway) connections() admin.Gateways {
 			continue
 		}
 		c := o.describe()
-		c.Configured, c.Nodes, c.Subscriptions = r.configured, max(1, len(r.addrs)), o.subs.Len()
+		c.Configured, c.Nodes, c.Subscriptions = r.configured, len(o.view), o.subs.Len()
 		c.OutMsgs, c.OutBytes, c.Dropped = r.sent.Msgs.Load(), r.sent.Octets.Load(), r.sent.Dropped.Load()
 		st.Outbound = append(st.Outbound, c)
 	}

@@ -51,17 +51,24 @@ func (m *Mesh) connect(addr string) {
 	}
 }
 
-// route returns the route of an address. A discovered one has the credentials of the first
-// configured one, because this node may know its own password only as a hash.
-func (m *Mesh) route(addr string) (r Route, configured bool) {
+// target says how to dial an address.
+func (m *Mesh) target(addr string) (to peering.Target, configured bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	i := slices.IndexFunc(m.routes, func(r Route) bool { return r.Addr == addr })
-	if len(m.routes) > 0 {
-		r = m.routes[max(i, 0)]
+	if i := slices.IndexFunc(m.routes, func(r Route) bool { return r.Addr == addr }); i >= 0 {
+		return peering.Target{Route: m.routes[i]}, true
 	}
-	r.Addr = addr
-	return r, i >= 0
+	return peering.Discovered(addr, m.routes), false
+}
+
+// maxAbsence bounds how long a discovered address is tried while a configured route fails.
+const maxAbsence = 7 * 24 * time.Hour
+
+// routeFails reports whether a configured route reaches no node.
+func (m *Mesh) routeFails() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.ContainsFunc(m.routes, func(r Route) bool { return m.trouble[r.Addr] != "" })
 }
 
 // release marks that an address has no goroutine any more.
@@ -76,34 +83,42 @@ func (m *Mesh) release(addr string) {
 }
 
 // keep connects to an address, and again whenever its node has gone. It gives up on a discovered
-// address after Timing.Forget.
+// address after Timing.Forget, unless a configured route fails: the node that would introduce the
+// two again may be dead.
 func (m *Mesh) keep(addr string) {
 	defer m.release(addr)
-	host, _, _ := net.SplitHostPort(addr)
 	var logged time.Time
 	for seen := time.Now(); ; {
-		r, configured := m.route(addr)
-		if !configured && time.Since(seen) > m.o.Timing.Forget {
+		to, configured := m.target(addr)
+		stale := !configured && time.Since(seen) > m.o.Timing.Forget
+		if stale && (time.Since(seen) > maxAbsence || !m.routeFails()) {
 			return
 		}
-		found, err := m.dial(r)
+		found, err := m.dial(to)
 		if m.ctx.Err() != nil {
 			return
 		}
-		m.note(r.Addr, found.name, err)
+		if stale && err != nil {
+			m.note(addr, "", nil) // it is not missed any more
+			peering.Sleep(m.ctx, m.o.Timing.Silence)
+			continue
+		}
+		m.note(addr, found.name, err)
 		pause := m.o.Timing.Pause(err)
 		switch {
 		case err != nil:
 			if configured && time.Since(logged) > m.o.Timing.Forget {
 				logged = time.Now()
-				m.log.Warn("a node of the cluster is not connected", "addr", r.Addr, "reason", err.Error(), "again_in", pause)
+				m.log.Warn("a node of the cluster is not connected", "addr", addr, "reason", err.Error(), "again_in", pause)
 			}
+		case configured && found.name == "": // further hosts of the name may become reachable
+			pause = m.o.Timing.Forget / 4
 		case found.id != m.o.ID:
 			if n := m.node(found.id); n != nil {
 				n.await(m.ctx.Done())
 			}
 			seen, logged = time.Now(), time.Time{}
-		case configured && net.ParseIP(host) == nil: // the name may gain further hosts
+		case configured && peering.HasHostName(addr): // the name may gain further hosts
 			pause = m.o.Timing.Forget
 		default:
 			return
@@ -129,27 +144,29 @@ func (m *Mesh) note(addr, name string, err error) {
 // identity is the node at an address.
 type identity struct{ id, name string }
 
-// dial connects to one host of a route, another node if possible. The name is empty if the route
-// has several hosts.
-func (m *Mesh) dial(r Route) (found identity, err error) {
-	addrs, err := m.resolve(r.Addr)
-	single := oneHost(addrs)
-	for _, addr := range addrs {
-		at, failed := m.dialAt(peering.Target{Route: r, At: addr})
-		if failed != nil {
-			if _, refused := errors.AsType[*peering.Refusal](err); !refused {
+// dial connects to all hosts of a target, and returns one of them, another node if possible. The
+// name is empty if there are several.
+func (m *Mesh) dial(to peering.Target) (found identity, err error) {
+	addrs, err := m.resolve(to.Addr)
+	for _, to.At = range addrs {
+		at, failed := m.dialAt(to)
+		_, refused := errors.AsType[*peering.Refusal](err)
+		switch {
+		case failed != nil:
+			if !refused {
 				err = failed
 			}
-			continue
-		}
-		if found = at; !single {
-			found.name = ""
-		}
-		if single || found.id != m.o.ID {
-			return found, nil
+		case oneHost(addrs):
+			return at, nil
+		case at.id != m.o.ID:
+			found.id = at.id
+			m.connect(to.At) // which reconnects without waiting for the next lookup
 		}
 	}
-	return found, err
+	if found.id != "" {
+		return found, nil
+	}
+	return identity{id: m.o.ID}, err
 }
 
 // oneHost reports whether there is at most one address of each IP version.

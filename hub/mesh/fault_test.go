@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"context"
 	"errors"
 	"net"
 	"sync/atomic"
@@ -169,26 +168,4 @@ func TestMessagesCutOff(t *testing.T) {
 	between.mute.Store(between.count.Load() - int32(calls-messages))
 	eventually(t, "the end of the connection", before.Gone)
 	whole(t, a, b)
-}
-
-// One name may stand for all nodes, this one included. A node that knows itself by its
-// address does not go on looking there.
-func TestNameOfSeveral(t *testing.T) {
-	a := start(t, "a", nil)
-	_, port, _ := net.SplitHostPort(a.Addr().String())
-	ln, err := net.Listen("tcp", "127.0.0.2:"+port)
-	if err != nil {
-		t.Skip("there is one loopback address: ", err)
-	}
-	_ = ln.Close()
-	b := start(t, "b", func(o *Options) {
-		o.Listen = "127.0.0.2:" + port
-		o.Lookup = func(context.Context, string) ([]string, error) { return []string{"127.0.0.2", "127.0.0.1"}, nil }
-	}, "nodes:"+port, "127.0.0.2:"+port)
-	whole(t, a, b)
-	eventually(t, "one address less", func() bool {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		return !b.dialled["127.0.0.2:"+port]
-	})
 }

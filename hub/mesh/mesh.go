@@ -52,10 +52,9 @@ type Options struct {
 	Routes    []Route  // nodes to connect to; the others are learned from them
 	ClientURL []string // "host:port" of this node's client listener, for clients of the others
 
-	// User and Password are required of nodes that connect, unless both are empty.
+	// User and Password are required of nodes that connect, unless both are empty. Password may
+	// be a bcrypt hash.
 	User, Password string
-	// Check compares a password with the configured one; nil accepts plain text and bcrypt.
-	Check func(configured, given string) bool
 	// TLS is called for each connection, so that certificates can be renewed; nil: plain TCP.
 	TLS func() *tls.Config
 
@@ -105,7 +104,7 @@ type Mesh struct {
 func New(o Options) *Mesh {
 	e := peering.Endpoint{
 		Block: "cluster", Network: o.Network, Advertise: o.Advertise,
-		User: o.User, Password: o.Password, Check: o.Check, TLS: o.TLS, Timing: o.Timing, Log: o.Log,
+		User: o.User, Password: o.Password, TLS: o.TLS, Timing: o.Timing, Log: o.Log,
 	}.WithDefaults()
 	o.Timing = e.Timing
 	if o.MaxPending <= 0 {

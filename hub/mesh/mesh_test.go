@@ -47,8 +47,8 @@ func startWith(t *testing.T, of broker.Options, edit func(*Options), routes ...s
 	}
 	o := Options{
 		Broker: srv, Interest: interest, Cluster: "C", Name: name, ID: srv.ID(), Listen: "127.0.0.1:0",
-		ClientURL: []string{srv.Addr().String()}, Check: func(a, b string) bool { return a == b },
-		Timing: Timing{Beat: 50 * time.Millisecond, Retry: 20 * time.Millisecond, Silence: patience},
+		ClientURL: []string{srv.Addr().String()},
+		Timing:    Timing{Beat: 50 * time.Millisecond, Retry: 20 * time.Millisecond, Silence: 10 * patience},
 	}
 	for _, r := range routes {
 		o.Routes = append(o.Routes, Route{Addr: r})

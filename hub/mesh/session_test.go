@@ -30,7 +30,7 @@ type simNode struct {
 	waiting atomic.Int32   // calls of the service "wait"
 }
 
-func boot(t *testing.T, network *simnet.Network, name string) *simNode {
+func boot(t *testing.T, network *simnet.Network, name string, edits ...func(*Options)) *simNode {
 	interest := NewInterest()
 	srv, err := broker.New(broker.Options{
 		NoListen: true, ServerName: name, Interest: interest.Change,
@@ -43,10 +43,14 @@ func boot(t *testing.T, network *simnet.Network, name string) *simNode {
 	is(t, err, nil)
 	srv.AnswerSystem()
 	n := &simNode{t: t, acc: srv.Account().Named("LINE"), events: make(chan string, 100), frames: [2]chan string{make(chan string), make(chan string)}}
-	n.Mesh = New(Options{
+	o := Options{
 		Broker: srv, Interest: interest, Name: name, ID: srv.ID(), Hello: func() []byte { return []byte("!") }, MaxPending: 1 << 20,
 		Network: network.Host(name), Listen: ":6222", Routes: []Route{{Addr: "a:6222"}, {Addr: "b:6222"}, {Addr: "c:6222"}},
-	})
+	}
+	for _, edit := range edits {
+		edit(&o)
+	}
+	n.Mesh = New(o)
 	n.Watch(func(p Peer, up bool) { n.events <- fmt.Sprint(p.Name, string(p.Hello), up) })
 	n.OnFrame(func(from string, lane Lane, frame []byte) {
 		select {
@@ -102,10 +106,16 @@ func (n *simNode) seen() (list []string) {
 	return list
 }
 
-// ask sends a request from a new client, and returns all answers.
-func (n *simNode) ask(user, subject string) (answers string) {
+func (n *simNode) client(user string) *nats.Conn {
 	nc, err := nats.Connect("", nats.InProcessServer(n.o.Broker), nats.UserInfo(user, "p"), nats.SyncQueueLen(16))
 	is(n.t, err, nil)
+	n.t.Cleanup(nc.Close)
+	return nc
+}
+
+// ask sends a request from a new client, and returns all answers.
+func (n *simNode) ask(user, subject string) (answers string) {
+	nc := n.client(user)
 	defer nc.Close()
 	sub, _ := nc.SubscribeSync(nats.NewInbox())
 	is(n.t, nc.PublishRequest(subject, sub.Subject, nil), nil)
@@ -331,5 +341,26 @@ func TestCloseDeliversQueuedMessages(t *testing.T) {
 		}
 		is(t, a.Close(), nil)
 		equal(t, got.Load(), 100)
+	})
+}
+
+func TestEveryNodeReportsConnections(t *testing.T) {
+	simulate(t, func(t *testing.T, _ *simnet.Network, a, _, _ *simNode) {
+		for _, subject := range []string{"ACCOUNT.PING.CONNZ", "SERVER.PING.CONNZ"} {
+			equal(t, strings.Count(a.ask("line", "$SYS.REQ."+subject), `"num_connections"`), 3)
+		}
+	})
+}
+
+// An answer through an import is the one way for another node's client to reach a node-local handler.
+func TestUserInfoOfRemoteResponder(t *testing.T) {
+	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
+		responder := b.client("line")
+		requests, _ := responder.SubscribeSync("$JS.API.X")
+		pass(time.Second)
+		is(t, a.client("office").PublishRequest("line.API.X", "$SYS.REQ.USER.INFO", nil), nil)
+		m, err := requests.NextMsgWithContext(second(t))
+		is(t, err, nil)
+		equal(t, b.ask("line", m.Reply), "503")
 	})
 }

@@ -24,6 +24,9 @@ func (m *Mesh) Status() admin.Cluster {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, addr := range slices.Sorted(maps.Keys(m.trouble)) {
+		if slices.ContainsFunc(st.Nodes, func(n admin.ClusterNode) bool { return n.Addr == addr }) {
+			continue // it has dialled this node, or was reached by another address
+		}
 		st.Missing = append(st.Missing, admin.MissingNode{Addr: addr, Reason: m.trouble[addr]})
 	}
 	return st

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/subtle"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -60,8 +61,7 @@ type Endpoint struct {
 	Network        Network // nil: TCP
 	Advertise      string
 	User, Password string
-	Check          func(configured, given string) bool // nil: secret.Matches
-	TLS            func() *tls.Config                  // nil: plain
+	TLS            func() *tls.Config // nil: plain
 	Timing         Timing
 	Log            *slog.Logger
 
@@ -75,9 +75,6 @@ func (e Endpoint) WithDefaults() *Endpoint {
 	t.Silence, t.Handshake = cmp.Or(t.Silence, 5*time.Second), cmp.Or(t.Handshake, 5*time.Second)
 	if e.Network == nil {
 		e.Network = tcp{}
-	}
-	if e.Check == nil {
-		e.Check = secret.Matches
 	}
 	if e.Log == nil {
 		e.Log = slog.New(slog.DiscardHandler)
@@ -120,7 +117,7 @@ func (e *Endpoint) Authenticate(h *Hello) error {
 		return nil
 	}
 	user := subtle.ConstantTimeCompare([]byte(h.User), []byte(e.User)) == 1
-	if !e.Check(e.Password, given) || !user {
+	if !secret.Matches(e.Password, given) || !user {
 		return Refuse("user or password is wrong: they have to match `%s { authorization }` of the node that is dialled", e.Block)
 	}
 	return nil
@@ -202,10 +199,39 @@ type Target struct {
 	Route                    // its host is the name that a certificate must have
 	At    string             // the address to dial, if it is not the route's
 	TLS   func() *tls.Config // nil: the endpoint's
+	alias string             // an address whose host the certificate may have instead
+}
+
+// Discovered returns the target of an address that another node has told of. It has the credentials
+// of the first configured route, because this node may know its own password only as a hash. At an
+// IP address, a certificate for that route's host is good too.
+func Discovered(addr string, configured []Route) (to Target) {
+	if len(configured) > 0 {
+		if to.Route = configured[0]; HasHostName(to.Addr) && !HasHostName(addr) {
+			to.alias = to.Addr
+		}
+	}
+	to.Addr = addr
+	return to
+}
+
+// HasHostName reports whether "host:port" has a name instead of an IP address.
+func HasHostName(addr string) bool {
+	host, _, err := net.SplitHostPort(addr)
+	return err == nil && net.ParseIP(host) == nil
 }
 
 // Dial connects to a node and exchanges hellos.
 func (e *Endpoint) Dial(ctx context.Context, to Target, h Hello) (*Conn, *Hello, error) {
+	c, peer, err := e.dial(ctx, to, h)
+	if _, misnamed := errors.AsType[x509.HostnameError](err); misnamed && to.alias != "" {
+		to.At, to.Addr = to.Addr, to.alias
+		return e.dial(ctx, to, h)
+	}
+	return c, peer, err
+}
+
+func (e *Endpoint) dial(ctx context.Context, to Target, h Hello) (*Conn, *Hello, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, e.Timing.Handshake, fmt.Errorf("no answer within %v", e.Timing.Handshake))
 	defer cancel()
 	began := time.Now()

@@ -3,31 +3,35 @@ package peering
 import (
 	"context"
 	"sync"
+	"time"
 )
 
 // maxFinds bounds the concurrent lookups of one connection.
 const maxFinds = 4
 
-// Finder looks up the accounts that a peer has interest in, each once and in the background.
+// FindAgain is the least time between two lookups of one account. A resolver may have failed.
+const FindAgain = 10 * time.Second
+
+// Finder looks up the accounts that a peer has interest in, in the background.
 // They may import what this node's clients publish. It belongs to the reading goroutine.
 type Finder struct {
 	find  func(account string)
-	met   map[string]bool
+	met   map[string]time.Time // of the last lookup
 	slots chan struct{}
 	wg    sync.WaitGroup
 }
 
 // NewFinder returns a finder. With a nil find it does nothing.
 func NewFinder(find func(account string)) *Finder {
-	return &Finder{find: find, met: map[string]bool{}, slots: make(chan struct{}, maxFinds)}
+	return &Finder{find: find, met: map[string]time.Time{}, slots: make(chan struct{}, maxFinds)}
 }
 
-// Meet starts the lookup of a new account.
+// Meet starts the lookup of an account, unless there was one lately.
 func (f *Finder) Meet(ctx context.Context, account string) {
-	if f.find == nil || f.met[account] {
+	if f.find == nil || time.Since(f.met[account]) < FindAgain {
 		return
 	}
-	f.met[account] = true
+	f.met[account] = time.Now()
 	f.wg.Go(func() {
 		select {
 		case f.slots <- struct{}{}:

@@ -28,6 +28,9 @@ type Hello struct {
 	ID       string `json:"id"` // new at each start
 	Software string `json:"software,omitempty"`
 
+	// Of gateways only: the dialler wants a node that reaches more nodes of its cluster than this.
+	Reached int `json:"reached,omitempty"`
+
 	// Of routes only.
 	Lane      int      `json:"lane,omitempty"`
 	Session   string   `json:"session,omitempty"` // the dialler's secret, which admits further connections

@@ -1,0 +1,94 @@
+package mesh
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"petiole/internal/simnet"
+)
+
+// behind returns the options of a node whose only route is a name for the hosts.
+func behind(network *simnet.Network, name string, hosts ...string) func(*Options) {
+	return func(o *Options) {
+		o.Routes = []Route{{Addr: name + ":6222"}}
+		o.Lookup = func(context.Context, string) (ips []string, _ error) {
+			for _, host := range hosts {
+				ips = append(ips, network.Host(host).IP().String())
+			}
+			return ips, nil
+		}
+	}
+}
+
+// One name may stand for all nodes. A neighbour behind it must not end the search for the rest.
+func TestNameOfSeveral(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, names := simnet.New(), []string{"a", "b", "c", "d"}
+		var all []*simNode
+		for _, name := range names {
+			all = append(all, boot(t, network, name, behind(network, "nodes", names...)))
+		}
+		pass(time.Second)
+		network.Partition(names[:2], names[2:])
+		pass(2 * time.Minute)
+		network.Heal()
+		pass(20 * time.Second)
+		for _, n := range all {
+			equal(t, len(n.Peers()), 3)
+		}
+		network.Reset("a", "b")
+		pass(time.Second)
+		equal(t, len(all[0].Peers()), 3)
+	})
+}
+
+func TestMajorityMeetsWithoutSeed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := simnet.New()
+		seed := func(o *Options) { o.Routes = o.Routes[:1] }
+		_, b, _ := boot(t, network, "a", seed), boot(t, network, "b", seed), boot(t, network, "c", seed)
+		pass(time.Second)
+		network.Host("a").Kill()
+		network.Host("c").Kill()
+		pass(2 * time.Minute)
+		equal(t, len(b.Status().Missing), 1)
+		boot(t, network, "c", seed)
+		pass(6 * time.Second)
+		equal(t, len(b.Peers()), 1)
+	})
+}
+
+// Nodes are discovered by IP address, but their certificate may have only the route's name.
+func TestDiscoveryWithTLS(t *testing.T) {
+	web := httptest.NewTLSServer(nil) // for its certificate, which names example.com
+	web.Close()
+	config := &tls.Config{Certificates: web.TLS.Certificates, RootCAs: x509.NewCertPool()}
+	config.RootCAs.AddCert(web.Certificate())
+	secure := func(o *Options) { o.TLS = func() *tls.Config { return config } }
+	synctest.Test(t, func(t *testing.T) {
+		network := simnet.New()
+		var n *simNode
+		for _, name := range []string{"a", "b", "c"} {
+			n = boot(t, network, name, secure, behind(network, "example.com", "a"))
+		}
+		stranger := boot(t, network, "d", secure, behind(network, "other.test", "a"))
+		pass(time.Second)
+		equal(t, len(n.Peers()), 2)
+		equal(t, len(stranger.Peers()), 0)
+	})
+}
+
+// A node that is up is not missing, even if only it can dial.
+func TestConnectedIsNotMissing(t *testing.T) {
+	simulate(t, func(t *testing.T, network *simnet.Network, a, _, _ *simNode) {
+		boot(t, network, "d", func(o *Options) { o.Routes, o.Advertise = o.Routes[1:2], "d:1" })
+		pass(time.Second)
+		equal(t, len(a.Peers()), 3)
+		equal(t, a.Status().Missing, nil)
+	})
+}
