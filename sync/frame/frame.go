@@ -58,6 +58,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"slices"
 
 	"github.com/klauspost/compress/s2"
 )
@@ -242,11 +243,7 @@ func appendOne(dst []byte, t Type, flags uint8, payload []byte, compress bool) [
 	at := len(dst)
 	dst = append(dst, make([]byte, HeaderSize)...)
 	if compress && len(payload) >= minCompress {
-		if need := s2.MaxEncodedLen(len(payload)); cap(dst)-len(dst) < need {
-			grown := make([]byte, len(dst), len(dst)+need+len(payload))
-			copy(grown, dst)
-			dst = grown
-		}
+		dst = slices.Grow(dst, s2.MaxEncodedLen(len(payload)))
 		room := dst[len(dst):cap(dst)]
 		enc := s2.Encode(room, payload)
 		// Less than one part in sixteen is not worth expanding at the hub.
