@@ -211,7 +211,7 @@ func TestCuts(t *testing.T) {
 			for name, n := range w.nodes {
 				n.SetCatalog(catalogs[name[0]])
 			}
-			pass([]time.Duration{6000, 4500, 11000, 1000}[round%4] * time.Millisecond)
+			pass(time.Duration([]int{6000, 4500, 11000, 1000}[round%4]) * time.Millisecond)
 			for name, n := range w.nodes {
 				equal(t, n.ask("line", "ask"), name[:1]+"2", "cut", round, name)
 			}

@@ -323,12 +323,12 @@ func TestMembersConverge(t *testing.T) {
 }
 
 func TestReadsOutliveTheLastFollower(t *testing.T) {
-	for shift := range time.Duration(4) {
+	for shift := range 4 {
 		trio(t, func(t *testing.T, c *cluster, a, b, z *node) {
 			c.replace(stream, b, nil)
 			c.replace(stream, z, nil)
 			answers := make(chan error, 200)
-			time.Sleep(shift * latency / 2)
+			time.Sleep(time.Duration(shift) * latency / 2)
 			for range cap(answers) {
 				a.machine(stream).g.Read(func(err error) { answers <- err })
 				time.Sleep(latency / 3)

@@ -106,7 +106,7 @@ func TestReplicatedClocks(t *testing.T) {
 			g := newTrio(t, api.StreamConfig{Duplicates: 40 * time.Second, MaxAge: time.Minute}, 0, skew, -skew)
 			a, b, c := g.found()
 			begin := time.Now()
-			at := func(second time.Duration) { time.Sleep(second*time.Second - time.Since(begin)) }
+			at := func(second int) { time.Sleep(time.Duration(second)*time.Second - time.Since(begin)) }
 			a.addConsumer(jetstream.ConsumerConfig{Durable: "C", AckWait: 20 * time.Second, InactiveThreshold: 25 * time.Second})
 			a.put("one")
 			a.expectNext("one", false)
