@@ -46,6 +46,7 @@ type Node struct {
 
 	program Program
 	conf    atomic.Pointer[config.Config] // replaced by Reload
+	settled atomic.Pointer[config.Config] // its exports were settled before the first link
 	log     *logger                       // nil if the log is not the program's own
 	boss    *supervisor                   // nil: none, or not the program's own
 	start   time.Time
@@ -145,6 +146,10 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		}
 	}
 	n.watch(cfg)
+	if len(cfg.Exports) > 0 { // clients publish as soon as they can connect
+		n.settleExports(cfg)
+		n.settled.Store(cfg)
+	}
 	if err := n.Broker.Start(); err != nil {
 		addr := cfg.Host // the port is the system's choice
 		if cfg.Port > 0 {

@@ -25,6 +25,24 @@ type uplink struct {
 	unfollow func() // ends what asks the hub about accounts
 }
 
+// byName reports which streams are exported by their names.
+func byName(exports []link.Export) export.Named {
+	return func(account, stream, to string) bool {
+		return slices.ContainsFunc(exports, func(x link.Export) bool {
+			return cmp.Or(x.Account, accounts.Global) == account && x.Stream == stream && x.To == to
+		})
+	}
+}
+
+// settleExports makes the streams capture and hold what c exports. A start without a
+// configuration ends no exports.
+func (n *Node) settleExports(c *config.Config) {
+	if n.Engine != nil && c.HubUnknown == "" && (c.Path != "" || c.Uplink != nil) {
+		exports, choices := exportsOf(c)
+		export.Settle(n.Engine, choices, byName(exports), n.Log)
+	}
+}
+
 // Uplink is the edge's [Program.Link]: it connects to the hub in the background;
 // the edge is ready without.
 func Uplink(n *Node) (Link, error) {
@@ -33,13 +51,9 @@ func Uplink(n *Node) (Link, error) {
 		return noUplink{n, errors.New(c.HubUnknown), time.Now(), c.Exports}, nil
 	}
 	exports, choices := exportsOf(c)
-	named := func(account, stream, to string) bool {
-		return slices.ContainsFunc(exports, func(x link.Export) bool {
-			return cmp.Or(x.Account, accounts.Global) == account && x.Stream == stream && x.To == to
-		})
-	}
-	if n.Engine != nil && (c.Path != "" || c.Uplink != nil) { // who starts it without a configuration wants no exports to end
-		export.Settle(n.Engine, choices, named, n.Log)
+	named := byName(exports)
+	if n.settled.Swap(nil) != c {
+		n.settleExports(c)
 	}
 	if c.Uplink == nil {
 		return nil, nil

@@ -89,3 +89,16 @@ func TestDamagedDeviceKey(t *testing.T) {
 		t.Errorf("status %+v, log:\n%s", st, log)
 	}
 }
+
+// Clients that reconnect publish at once, before the link has started.
+func TestExportCapturesBeforeClientsConnect(t *testing.T) {
+	streams := 0
+	startLinked(t, head+"jetstream { store_dir: \""+t.TempDir()+"\" }\nhub { urls: [\"quic://127.0.0.1:9\"] }\nexports [ { subjects: [\"pos.>\"], to: SALES } ]\n",
+		func(n *Node) (Link, error) {
+			streams = len(n.Engine.Streams())
+			return nil, nil
+		})
+	if streams != 1 {
+		t.Errorf("%d streams capture while clients can publish, want 1", streams)
+	}
+}
