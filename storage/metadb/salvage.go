@@ -57,6 +57,13 @@ func (d *DB) eachIntact(bucket, prefix string, fn func(KV) error, bad func(key s
 // keeps it from some of that. Values that are damaged are no reason to.
 func (d *DB) Walk() error {
 	err := d.view(func(tx *bbolt.Tx) error {
+		fi, err := os.Stat(d.path)
+		if err != nil {
+			return err
+		}
+		if fi.Size() < tx.Size() { // even if only free pages are missing: the next change uses them
+			return &storage.CorruptError{File: d.path, Reason: fmt.Sprintf("the file has been cut to %d of %d bytes", fi.Size(), tx.Size())}
+		}
 		if err := boltfile.CheckLengths(tx); err != nil {
 			return err
 		}

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"go.etcd.io/bbolt"
+
 	"petiole/storage"
 )
 
@@ -82,5 +84,31 @@ func TestWalkOverflow(t *testing.T) {
 	db = openTest(t, path)
 	if err := db.Walk(); !errors.Is(err, storage.ErrCorrupt) {
 		t.Errorf("walk: %v", err)
+	}
+}
+
+// A truncated file may lack only free pages. Readers never notice that, but writers do.
+func TestWalkTruncated(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "meta.db")
+	db := openTest(t, path)
+	for _, size := range []int{1, 1, 100_000, 1, 1, 1} {
+		if err := db.Put("a", KV{Key: "k", Value: make([]byte, size)}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var size int64
+	err := db.view(func(tx *bbolt.Tx) error { size = tx.Size(); return nil })
+	if err := errors.Join(err, db.Close(), os.Truncate(path, size-1)); err != nil {
+		t.Fatal(err)
+	}
+	db = openTest(t, path)
+	if err := db.Walk(); !errors.Is(err, storage.ErrCorrupt) {
+		t.Errorf("walk: %v, want damage", err)
+	}
+	if err := db.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if r, err := Salvage(path); err != nil || r.Kept != 1 {
+		t.Errorf("salvage: %+v, %v, want the one entry", r, err)
 	}
 }
