@@ -187,10 +187,11 @@ func (m *Mesh) gossip() {
 	}
 }
 
-// discover connects to the nodes that another has told of.
+// discover connects to the nodes that another has told of. That includes those that have dialled
+// this one, because they forget its address when they restart.
 func (m *Mesh) discover(doc nodes) {
 	for _, a := range doc.Nodes {
-		if a.ID != m.o.ID && m.node(a.ID) == nil {
+		if a.ID != m.o.ID {
 			m.connect(a.Addr)
 		}
 	}
