@@ -301,6 +301,20 @@ func (d *difference) heeded() bool {
 	return d.released() || d.lead("num_redelivered") > 0 || len(d.ofEdge.view["notices"]) > len(d.ofNats.view["notices"])
 }
 
+// redeliveriesPermuted reports whether the deliveries differ only in the order of repeated ones.
+func (d *difference) redeliveriesPermuted() bool {
+	unordered := func(came string) []string {
+		lines := strings.Split(came, "\n")
+		for i, line := range lines {
+			if !strings.Contains(line, "delivery 1,") {
+				lines[i] = re(`, as \d+`).ReplaceAllString(line, "")
+			}
+		}
+		return slices.Sorted(slices.Values(lines))
+	}
+	return slices.Equal(unordered(d.edge), unordered(d.nats))
+}
+
 // tooLarge reports whether a pull request of the consumer has ended at its max_bytes.
 func (d *difference) tooLarge() bool {
 	for part, came := range d.ofNats.view {

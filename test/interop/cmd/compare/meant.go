@@ -260,6 +260,10 @@ var meantOfConsumers = []meantDifference{
 		life: re(`(?s)"ack_policy":"all".*"-NAK.*\nack `), also: (*difference).heeded,
 	},
 	{
+		name: "order-of-naks", part: re(`^what came to pull`), life: re(`(?s)"priority_policy".*"-NAK".*"-NAK"`),
+		also: (*difference).redeliveriesPermuted, rare: true,
+	},
+	{
 		name: "reset-to-floor", step: re(`^reset`), edge: re(`^next is`), nats: re(`^next is`),
 		also: func(d *difference) bool {
 			lower := len(d.edge) < len(d.nats) || len(d.edge) == len(d.nats) && d.edge < d.nats
