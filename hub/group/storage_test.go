@@ -48,8 +48,22 @@ func TestAcknowledgedWritesSurvivePowerCuts(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, _, _, _ *node) {
 		for i := range uint64(8) {
 			c.write(stream, 10)
+			acknowledged, copies := c.leader(stream).state().Index, 0
 			crash(c.nodes...)
-			c.bootAll()
+			for _, n := range c.nodes {
+				c.isolate(n)
+				n.boot()
+				g := n.machine(stream).g
+				g.do(func() {
+					if g.store.last() >= acknowledged {
+						copies++
+					}
+				})
+			}
+			if copies < 2 {
+				t.Fatalf("%d of 3 disks have entry %d", copies, acknowledged)
+			}
+			c.heal()
 			c.expect(stream, 11+10*i)
 		}
 	})

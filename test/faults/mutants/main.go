@@ -103,16 +103,17 @@ var mutants = []mutant{
 	failing("votetwice", "./hub/group", "TestVoteSurvivesPowerCut"),
 	failing("keepid", "./hub/group", "TestLostReplicaNeverVotesAgain"),
 	failing("applyearly", "./hub/group", "TestDeposedLeaderReturnsTagsAndRefusesReads"),
-	failing("copycuts", "./hub/group", "TestNoReplicaPinsTheLog"),
+	failing("copycuts", "./hub/group", "TestCopiedEntryKeepsItsSuccessors"),
 	failing("gatewayloop", "./hub/gateway", "TestNoLoops"),
 	failing("replyinterest", "./hub/gateway", "TestRepliesFindBack"),
 	failing("queueeverywhere", "./hub/gateway", "TestNearestMember"),
 	failing("beforeend", "./hub/gateway", "TestNothingCrossesBeforeEnd"),
 }
 
-// failing returns a mutant that fails the test written for its fault.
+// failing returns a mutant that fails the test written for its fault. The test is repeated,
+// because no seed fixes the scheduler or the timeouts of Raft.
 func failing(tag, pkg, test string) mutant {
-	return mutant{tag: tag, rig: goTest, args: []string{"-run", "^" + test + "$", pkg}, evidence: "--- FAIL: " + test}
+	return mutant{tag: tag, rig: goTest, args: []string{"-count", "10", "-failfast", "-run", "^" + test + "$", pkg}, evidence: "--- FAIL: " + test}
 }
 
 type options struct {
