@@ -445,3 +445,14 @@ func TestSlowLinkIsNotFlooded(t *testing.T) {
 		})
 	})
 }
+
+// Consumers record deliveries and acknowledgements lazily. A planned change must not repeat them.
+func TestHandOverKeepsLazyProposals(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, a, _, _ *node) {
+		c.agree(stream)
+		_, err := a.machine(stream).propose(replication.Lazy, 5, 8)
+		c.must(err)
+		c.must(a.machine(stream).g.Transfer(t.Context(), 0))
+		c.expect(stream, 2)
+	})
+}

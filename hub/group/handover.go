@@ -48,6 +48,7 @@ func (h *Host) HandOver(ctx context.Context) error {
 	var led []*Group
 	for _, g := range h.all() {
 		g.drive(func() {
+			g.kick() // also where no successor takes over
 			if g.role == raft.StateLeader && len(g.conf().Voters) > 1 {
 				g.beginPass(g.choose(0, leaving))
 				led = append(led, g)
@@ -103,6 +104,7 @@ func (g *Group) beginPass(to *member) {
 		return
 	}
 	g.successor, g.passed, g.passBegan = to.id, false, g.h.now.Load()
+	g.owed = len(g.batches)
 }
 
 // pass tells raft of the hand-over once the submitted proposals can be answered. The successor has
@@ -112,7 +114,7 @@ func (g *Group) pass() bool {
 		return false
 	}
 	m := g.member(g.successor)
-	drained := g.appliable == g.last && m != nil && (len(g.confs) == 1 || m.durableCommit >= g.confIndex())
+	drained := g.owed == 0 && g.appliable == g.last && m != nil && (len(g.confs) == 1 || m.durableCommit >= g.confIndex())
 	if !drained && g.h.now.Load()-g.passBegan <= drainTicks {
 		return false
 	}

@@ -24,6 +24,7 @@ type proposer struct {
 	serving   uint64  // the term in which proposals are taken, or 0
 	batches   []batch // not given to raft yet; the last one takes more
 	kicked    bool    // the last batch is due
+	owed      int     // the first batches, which precede a hand-over
 	submitted []batch // wait to be applied
 	dropped   []batch // wait for Machine.Lose
 	lastCount int     // commands in the previous batch
@@ -129,10 +130,11 @@ func (h *Host) Kick() {
 
 func (g *Group) kick() { g.kicked = len(g.batches) > 0 }
 
-// submit gives raft the oldest batch if it is due. Batches wait during a hand-over, which may fail.
+// submit gives raft the oldest batch if it is due. Batches begun during a hand-over wait, because it
+// may fail.
 func (g *Group) submit() bool {
 	due := len(g.batches) > 1 || g.kicked && g.last-g.commit < pipeline
-	if !due || g.successor != 0 || g.raft.Propose(*g.batches[0].data) != nil {
+	if g.owed == 0 && (!due || g.successor != 0) || g.raft.Propose(*g.batches[0].data) != nil {
 		return false
 	}
 	b := g.batches[0]
@@ -141,7 +143,7 @@ func (g *Group) submit() bool {
 	}
 	b.data, b.id = nil, entryID{g.last + 1, g.term}
 	g.batches, g.submitted, g.lastCount = drop(g.batches, 1), append(g.submitted, b), len(b.tags)
-	g.kicked = g.kicked && len(g.batches) > 0
+	g.kicked, g.owed = g.kicked && len(g.batches) > 0, max(g.owed-1, 0)
 	return true
 }
 
@@ -172,7 +174,7 @@ func (g *Group) resign() {
 		g.serving, g.resigned = 0, g.h.now.Load()
 	}
 	g.dropped = append(g.dropped, g.batches...) // NotTaken
-	g.batches, g.kicked = nil, false
+	g.batches, g.kicked, g.owed = nil, false, 0
 	g.charge(-int(g.backlog.Load()), -g.bytes)
 	g.refuseReads()
 	g.cond.Broadcast()
