@@ -166,7 +166,9 @@ test('figures change in place, rows when asked to', async t => {
   await until(page, '#resort:not([hidden])', 'changed: sort again');
   assert.notEqual(await text(page, '#rows tr:has-text("Zentrallager") .waiting'), waiting);
   assert.deepEqual(await names(page), before);
+  // The fleet goes on changing, so the button may be back with the next update.
+  await page.locator('#resort').evaluate(button => button.addEventListener('click', () => { window.hiddenByClick = button.hidden; }));
   await page.getByRole('button', { name: 'sort again' }).click();
   assert.notDeepEqual(await names(page), before);
-  await page.locator('#resort').waitFor({ state: 'hidden' });
+  assert.equal(await page.evaluate(() => window.hiddenByClick), true);
 });
