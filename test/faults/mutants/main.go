@@ -85,7 +85,7 @@ var mutants = []mutant{
 	},
 	{
 		tag: "retryfsync", program: "edge", rig: "sweep", args: []string{"-modes", "EIO", "-only", "fdatasync wal", "-most", "3"},
-		evidence: `exit code 0, want one of \[74\]`,
+		evidence: `exit code 0, want one of \[74\]|the edge runs on after EIO`,
 	},
 	{
 		tag: "sameincarnation", program: "edge", needs: []string{"hub"}, rig: "rollback", args: []string{"-cases", "edge", "-rounds", "1", "-rows", "500", "-timeout", "25s"},
@@ -115,6 +115,10 @@ var mutants = []mutant{
 func failing(tag, pkg, test string) mutant {
 	return mutant{tag: tag, rig: goTest, args: []string{"-count", "10", "-failfast", "-run", "^" + test + "$", pkg}, evidence: "--- FAIL: " + test}
 }
+
+// tries is how often a rig may look for a mutant. Rigs choose their faults at random, and a kill
+// may miss its moment.
+const tries = 3
 
 type options struct {
 	bin      string
@@ -189,6 +193,10 @@ func (o options) all(ctx context.Context, chosen []mutant) error {
 			for n := 1; n <= o.runs; n++ {
 				began := time.Now()
 				line, err := o.catch(ctx, m, binary)
+				for try := 1; err != nil && try < tries && ctx.Err() == nil; try++ {
+					fmt.Printf("mutants: %s: try %d of %d: %v\n", m.tag, try, tries, err)
+					line, err = o.catch(ctx, m, binary)
+				}
 				if err != nil {
 					fail(m, "run %d: %v", n, err)
 					return
