@@ -24,7 +24,8 @@
 //	go test ./hub/simtest -run Seeds -first 17 -seeds 1 -tries 20 -logs /tmp
 //
 // A seed does not decide the order of goroutines or Raft's timeouts, so a failure may need several
-// tries. -logs keeps the whole log of each failed run.
+// tries. -logs keeps the whole log of each failed run. With -tally FILE an interrupted command
+// continues where it stopped, and adds up its counts.
 //
 // A pause stops a node's network and its log's syncs, but not its timers. Only the replicated log's
 // syncs take time. A wall clock changes only with a restart.

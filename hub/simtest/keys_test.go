@@ -134,7 +134,7 @@ func (k *keys) audit(stored map[uint64][]byte, sum *counts) {
 			}
 			ops = append(ops, porcupine.Operation{Input: op, Call: op.call, Return: op.reply})
 		}
-		sum.keyOps += len(ops)
+		sum.KeyOps += len(ops)
 		if !porcupine.CheckOperations(register, ops) {
 			for _, op := range ops {
 				k.w.logf("%+v", op.Input)

@@ -209,10 +209,10 @@ func (l *ledger) audit(stored map[uint64][]byte, sum *counts) {
 		case l.durable && !l.delivered[seq]:
 			l.w.violate("%s: the consumer never got message %d", l.name, seq)
 		case there || l.delivered[seq]:
-			sum.found++
+			sum.Found++
 		default:
-			sum.removed++
+			sum.Removed++
 		}
 	}
-	sum.acked += len(l.acked)
+	sum.Acked += len(l.acked)
 }

@@ -17,6 +17,7 @@ var (
 	flagFor    = flag.Duration("for", 0, "begin no further run after this real time")
 	flagFaults = flag.String("faults", "", "the kinds of faults in TestSeeds, separated by commas (default: all)")
 	flagLogs   = flag.String("logs", "", "keep the logs of failed runs in this directory, and go on after them")
+	flagTally  = flag.String("tally", "", "add up the runs in this file, and continue behind those that it has")
 	flagStuck  = flag.Duration("stuck", 5*time.Minute, "the real time after which a run counts as deadlocked")
 )
 
@@ -25,10 +26,15 @@ func eachSeed(t *testing.T, few uint64, run func(seed uint64) counts) {
 	if *flagSeeds > 0 {
 		few = *flagSeeds
 	}
-	var sum counts
+	all := readTally(t)
+	sum := all[t.Name()]
 	began, tries := time.Now(), uint64(*flagTries)
-	for i := range few * tries {
+	for i := uint64(sum.Runs); i < few*tries; i++ {
 		sum.add(run(*flagFirst + i/tries))
+		if *flagTally != "" && !t.Failed() {
+			all[t.Name()] = sum
+			all.write(t)
+		}
 		if t.Failed() && *flagLogs == "" || *flagFor > 0 && time.Since(began) > *flagFor {
 			break
 		}

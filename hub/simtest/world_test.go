@@ -53,25 +53,6 @@ type world struct {
 	violation string // the first
 }
 
-// counts says what runs have done. Acknowledged messages are found, or removed by requests and limits.
-type counts struct {
-	runs, faults, snapshots       int
-	acked, found, removed, keyOps int
-	simulated                     time.Duration
-}
-
-func (c *counts) add(o counts) {
-	*c = counts{
-		c.runs + o.runs, c.faults + o.faults, c.snapshots + o.snapshots,
-		c.acked + o.acked, c.found + o.found, c.removed + o.removed, c.keyOps + o.keyOps, c.simulated + o.simulated,
-	}
-}
-
-func (c counts) String() string {
-	return fmt.Sprintf("%d runs, %v simulated, %d faults, %d snapshots; %d messages acknowledged, %d found, %d removed by requests and limits; %d key operations",
-		c.runs, c.simulated.Round(time.Second), c.faults, c.snapshots, c.acked, c.found, c.removed, c.keyOps)
-}
-
 // simulate starts a cluster with its streams, and runs script.
 func simulate(t *testing.T, p plan, script func(*world)) (sum counts) {
 	dir, err := os.MkdirTemp("/dev/shm", "petiole-sim-") // bbolt's syncs cost nothing there
@@ -99,7 +80,7 @@ func simulate(t *testing.T, p plan, script func(*world)) (sum counts) {
 		})
 		wg.Wait()
 		sum = w.audited
-		sum.runs, sum.faults, sum.snapshots, sum.simulated = 1, w.faults, w.logged(snapshotLine), time.Since(began)
+		sum.Runs, sum.Faults, sum.Snapshots, sum.Simulated = 1, w.faults, w.logged(snapshotLine), time.Since(began)
 		w.close()
 	})
 	if report := w.report(); report != "" {
