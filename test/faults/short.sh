@@ -24,10 +24,10 @@ rig() {
 		return
 	fi
 	echo "== $name $*"
-	timeout --kill-after=10 "$limit" "$bin/$name" "$@" </dev/null || rc=$?
+	timeout --kill-after=10 "$limit" "$bin/$name" "$@" </dev/null 2>&1 | tee "$bin/log" || rc=$?
 	echo "== $name: exit $rc after $((SECONDS - t)) s"
 	if ((rc)); then
-		failed+=("$name $*")
+		failed+=("$name, exit $rc"$'\n'"$(grep -av '^time=' "$bin/log" | tail -n 7)")
 	fi
 }
 
@@ -36,7 +36,7 @@ rig crash 150 -kills 9 -edge "$bin/edge-small"
 rig metamorph 150 -rounds 3 -ops 60 -seed 1 -edge "$bin/edge-small"
 rig powercut 150 -cycles 6 "${programs[@]}"
 rig powercut 150 -cycles 4 -fs xfs "${programs[@]}"
-rig mutants 400 -rigs "$bin"
+rig mutants 600 -rigs "$bin"
 rig sweep 150 -most 16 -modes kill,torn,EIO -edge "$bin/edge"
 # Every class once. The same damages each time, as far as two runs write the same stores.
 rig bitflip 150 -flips 30 -turns -seed 20 -edge "$bin/edge-small" -hub "$bin/hub"
