@@ -113,11 +113,11 @@ func clientDo(url, verb, name string, args []string) error {
 			return err
 		})
 	case "key":
-		kv, err := js.KeyValue(ctx, book.Bucket)
-		for errors.Is(err, jetstream.ErrBucketNotFound) && ctx.Err() == nil { // it comes with the first edge
-			time.Sleep(10 * time.Millisecond)
+		var kv jetstream.KeyValue
+		err := insist(ctx, func(ctx context.Context) (err error) { // the bucket comes with the first edge
 			kv, err = js.KeyValue(ctx, book.Bucket)
-		}
+			return err
+		})
 		if err != nil {
 			return err
 		}
@@ -137,20 +137,14 @@ func clientDo(url, verb, name string, args []string) error {
 			}
 		}
 	case "await":
-		// The link tells nobody here when a message is there.
-		for {
-			attempt, cancel := context.WithTimeout(ctx, 10*time.Second) // an election may drop a request
-			got, err := messages(attempt, js, name)
-			cancel()
-			if err == nil && slices.Equal(got, args) {
-				return nil
+		// A consumer could signal each message, but would change the stream under test.
+		return insist(ctx, func(ctx context.Context) error {
+			got, err := messages(ctx, js, name)
+			if err != nil || !slices.Equal(got, args) {
+				return errors.Join(fmt.Errorf("stream %s holds %q, want %q", name, got, args), err)
 			}
-			select {
-			case <-ctx.Done():
-				return fmt.Errorf("stream %s holds %q, want %q (%v)", name, got, args, err)
-			case <-time.After(10 * time.Millisecond):
-			}
-		}
+			return nil
+		})
 	}
 	return fmt.Errorf("client: unknown verb %q", verb)
 }

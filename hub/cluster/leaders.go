@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"petiole/hub/group"
+	"petiole/hub/internal/wait"
 	"petiole/hub/meta"
 	"petiole/internal/jetstream/api"
 	"petiole/storage/replication"
@@ -115,7 +116,7 @@ func (n *Node) stepDown(ctx context.Context, req stepDown, leader func() string)
 			return n.await(ctx, func() bool { now := leader(); return now != "" && now != old })
 		case err == nil || final(err) != nil:
 			return err
-		case !sleep(ctx, retryPause) || n.ctx.Err() != nil:
+		case !wait.Sleep(ctx, retryPause) || n.ctx.Err() != nil:
 			return api.ErrClusterNotAvail
 		}
 	}

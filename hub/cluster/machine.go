@@ -10,7 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"petiole/hub/internal/wait"
 	"petiole/hub/meta"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/storage/replication"
 )
 
@@ -27,7 +29,7 @@ type machine struct {
 	core         *meta.Machine // used by Apply and Install only
 	state, saved atomic.Pointer[meta.State]
 	term         atomic.Uint64 // in which it leads, or 0
-	unsaved      chan struct{}
+	unsaved      lifecycle.Signal
 	writing      chan struct{} // a semaphore for the file
 }
 
@@ -35,7 +37,7 @@ type machine struct {
 type outcome chan metaAnswer
 
 func newMachine(disk files, onChange func([]meta.Key, bool)) *machine {
-	m := &machine{disk: disk, onChange: onChange, unsaved: make(chan struct{}, 1), writing: make(chan struct{}, 1)}
+	m := &machine{disk: disk, onChange: onChange, unsaved: lifecycle.NewSignal(), writing: make(chan struct{}, 1)}
 	m.reset(new(meta.State))
 	return m
 }
@@ -109,7 +111,7 @@ func (m *machine) apply(e replication.Entry) (results []meta.Result, _ error) {
 	}
 	m.state.Store(m.core.State())
 	m.onChange(changed, !slices.Equal(before.Nodes, m.core.State().Nodes))
-	poke(m.unsaved)
+	m.unsaved.Wake()
 	return results, nil
 }
 
@@ -138,7 +140,7 @@ func (m *machine) autosave(ctx context.Context) {
 		case <-m.unsaved:
 		case <-ctx.Done():
 		}
-		if !sleep(ctx, delay) {
+		if !wait.Sleep(ctx, delay) {
 			return
 		}
 		start := time.Now()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"petiole/hub/group"
+	"petiole/hub/internal/wait"
 	"petiole/hub/meta"
 )
 
@@ -78,7 +79,7 @@ func (m *membership) start() {
 		m.note(err)
 		<-m.busy
 		if final(err) != nil { // each refusal is a command in the log
-			sleep(m.n.ctx, patience)
+			wait.Sleep(m.n.ctx, patience)
 		}
 	})
 }

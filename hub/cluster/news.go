@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/hub/group"
+	"petiole/hub/internal/wait"
 	"petiole/hub/mesh"
 	"petiole/internal/jetstream/api"
 )
@@ -64,7 +65,7 @@ func (n *Node) poll(ctx context.Context, l *listing) {
 	for seq := uint64(0); ctx.Err() == nil; {
 		in, err := call[news](ctx, n, l.name, newsService, seq)
 		if err != nil {
-			sleep(ctx, tick)
+			wait.Sleep(ctx, tick)
 			continue
 		}
 		seq = in.Seq

@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"petiole/hub/group"
+	"petiole/hub/internal/wait"
 	"petiole/hub/mesh"
 	"petiole/hub/meta"
 	"petiole/internal/broker"
@@ -58,7 +59,7 @@ type Options struct {
 type Node struct {
 	o       Options
 	log     *slog.Logger
-	changes *signal
+	changes *notifier
 	dir     *directory
 	machine *machine
 	net     transport
@@ -89,7 +90,7 @@ func Open(o Options) (*Node, error) {
 	if o.OnFail == nil {
 		o.OnFail = func(error) {}
 	}
-	n := &Node{o: o, log: o.Log, changes: newSignal(), remote: map[string]octets{}, ready: make(chan struct{})}
+	n := &Node{o: o, log: o.Log, changes: newNotifier(), remote: map[string]octets{}, ready: make(chan struct{})}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.markReady = sync.OnceFunc(func() { close(n.ready) })
 	n.dir = newDirectory(o.Name, n.changes.raise)
@@ -254,7 +255,7 @@ func (n *Node) groupChanged(id group.ID) {
 // every calls fn at intervals until Close.
 func (n *Node) every(d time.Duration, fn func()) {
 	n.wg.Go(func() {
-		for fn(); sleep(n.ctx, d); {
+		for fn(); wait.Sleep(n.ctx, d); {
 			fn()
 		}
 	})
@@ -303,13 +304,4 @@ func bounded(ctx context.Context) (context.Context, context.CancelFunc) {
 		return ctx, func() {}
 	}
 	return context.WithTimeout(ctx, callTimeout)
-}
-
-// sleep reports whether d passed before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

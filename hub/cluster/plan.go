@@ -45,7 +45,7 @@ type action string
 const (
 	// Verdicts.
 	rest  action = "rest"
-	wait  action = "wait"  // for another node or a repair
+	pause action = "pause" // for another node or a repair
 	stray action = "stray" // the node has a replica that the meta state does not describe
 	gone  action = "gone"  // the node should have the only copy, and has none
 
@@ -96,7 +96,7 @@ func plan(f *facts) action {
 	case mine == nil && s.Group == 0:
 		return planUnlisted(f)
 	case mine != nil && f.kind == offline:
-		return wait
+		return pause
 	case s.Group == 0:
 		return planLocal(f)
 	case f.log > s.Group: // the meta state was recovered from an old copy
@@ -165,7 +165,7 @@ func whenLed(f *facts, a action) action {
 	if f.led {
 		return a
 	}
-	return wait
+	return pause
 }
 
 // planMember plans for a replica whose log is the listed one.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/hub/group"
+	"petiole/hub/internal/wait"
 	"petiole/hub/meta"
 	"petiole/internal/jetstream/api"
 	"petiole/storage/replication"
@@ -105,7 +106,7 @@ func (n *Node) askMeta(ctx context.Context, id group.ID, c *meta.Command) (metaA
 		if err == nil || final(err) != nil {
 			return answer, err
 		}
-		if !sleep(ctx, retryPause) || n.ctx.Err() != nil {
+		if !wait.Sleep(ctx, retryPause) || n.ctx.Err() != nil {
 			return answer, api.ErrClusterNotAvail
 		}
 	}

@@ -71,7 +71,7 @@ func TestJudge(t *testing.T) {
 // The rules that protect data hold for any facts, possible or not.
 func TestPlanIsSafe(t *testing.T) {
 	if testing.Short() {
-		t.Skip("skipped in short mode")
+		t.Skip("262,144 cases on one goroutine are slow under the race detector, and show it nothing")
 	}
 	const id, other = 1<<16 | 7, 2<<16 | 7
 	for bits := range 1 << 18 {

@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"petiole/hub/meta"
+	"petiole/internal/jetstream/lifecycle"
 )
 
 // queue hands out keys in order, each to one worker at a time. A key that is added while it is
 // worked on is handed out again.
 type queue struct {
-	wake chan struct{}
+	wake lifecycle.Signal
 
 	mu      sync.Mutex
 	order   []meta.Key
@@ -29,7 +30,7 @@ type retry struct {
 }
 
 func newQueue() *queue {
-	return &queue{wake: make(chan struct{}, 1), wanted: map[meta.Key]bool{}, running: map[meta.Key]bool{}, later: map[meta.Key]retry{}}
+	return &queue{wake: lifecycle.NewSignal(), wanted: map[meta.Key]bool{}, running: map[meta.Key]bool{}, later: map[meta.Key]retry{}}
 }
 
 func (q *queue) add(keys ...meta.Key) {
@@ -44,7 +45,7 @@ func (q *queue) add(keys ...meta.Key) {
 func (q *queue) addLocked(k meta.Key) {
 	if !q.wanted[k] && !q.running[k] {
 		q.order = append(q.order, k)
-		poke(q.wake)
+		q.wake.Wake()
 	}
 	q.wanted[k] = true
 }
@@ -83,7 +84,7 @@ func (q *queue) take() (k meta.Key, ok bool) {
 		return k, false
 	}
 	if k, q.order = q.order[0], q.order[1:]; len(q.order) > 0 {
-		poke(q.wake)
+		q.wake.Wake()
 	}
 	delete(q.wanted, k)
 	q.running[k] = true

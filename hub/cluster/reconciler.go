@@ -10,6 +10,7 @@ import (
 	"petiole/hub/meta"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/requests"
 	"petiole/storage/replication"
 )
@@ -27,7 +28,7 @@ type reconciler struct {
 	n      *Node
 	engine *jetstream.Engine
 	queue  *queue
-	audit  chan struct{}
+	audit  lifecycle.Signal
 
 	adoption struct {
 		sync.Mutex
@@ -36,7 +37,7 @@ type reconciler struct {
 }
 
 func newReconciler(n *Node) *reconciler {
-	r := &reconciler{inventory: newInventory(n.dir), n: n, engine: n.o.Engine, queue: newQueue(), audit: make(chan struct{}, 1)}
+	r := &reconciler{inventory: newInventory(n.dir), n: n, engine: n.o.Engine, queue: newQueue(), audit: lifecycle.NewSignal()}
 	for _, k := range n.host.Replicas() {
 		r.addLog(k.Group)
 	}
@@ -95,7 +96,7 @@ func (r *reconciler) attach(k meta.Key, m *jetstream.Replicated, id group.ID) {
 }
 
 // markAll asks for a pass over all streams. It does not block.
-func (r *reconciler) markAll() { poke(r.audit) }
+func (r *reconciler) markAll() { r.audit.Wake() }
 
 func (r *reconciler) allKeys() (keys []meta.Key) {
 	state, name := r.n.State(), r.n.o.Name

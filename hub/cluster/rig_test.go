@@ -44,11 +44,11 @@ type smallDisk struct{ vfs.FS }
 
 func (smallDisk) Free(string) (int64, error) { return 64 << 20, nil }
 
-// long skips a test in short mode. The remaining ones cover the same goroutines.
+// long skips a test in short mode.
 func long(t *testing.T) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("skipped in short mode")
+		t.Skip("whole nodes are slow under the race detector, and the short tests run the same goroutines")
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 
+	"petiole/hub/internal/wait"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -27,7 +28,7 @@ type round struct {
 }
 
 func (h *Host) trimLoop() {
-	for n := 1; sleep(h.ctx, tickInterval) && h.trimming.acquire(h.ctx); n++ {
+	for n := 1; wait.Sleep(h.ctx, tickInterval) && h.trimming.acquire(h.ctx); n++ {
 		// Copies extend the budget, or they would be copied round and round.
 		r := round{cut: h.wal.Horizon(h.o.Budget/2 + 2*h.carried), force: h.wal.Horizon(h.o.Budget + 2*h.carried)}
 		if h.full() {
@@ -220,7 +221,7 @@ func (g *Group) Erase(ctx context.Context, index uint64) error {
 		if g.ctx.Err() != nil {
 			return ErrClosed
 		}
-		if !sleep(ctx, tickInterval) {
+		if !wait.Sleep(ctx, tickInterval) {
 			return ctx.Err()
 		}
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
-	"time"
 )
 
 // Machines may wait for their disks, so there can be more workers than processors.
@@ -120,7 +119,7 @@ func (s *groupSet) take(list []*Group) []*Group {
 	return list
 }
 
-// await waits for an addition. It reports false if ctx ends first, as do acquire and sleep.
+// await waits for an addition. It reports false if ctx ends first, as does acquire.
 func (s *groupSet) await(ctx context.Context) bool {
 	select {
 	case <-s.added:
@@ -142,12 +141,3 @@ func (s semaphore) acquire(ctx context.Context) bool {
 }
 
 func (s semaphore) release() { <-s }
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

@@ -3,6 +3,7 @@ package group
 import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"petiole/hub/internal/wait"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -175,7 +176,7 @@ func (h *Host) growLoop() {
 		}
 		h.flush()
 		if size > 0 && h.wal.Grow(size) != nil {
-			sleep(h.ctx, tickInterval)
+			wait.Sleep(h.ctx, tickInterval)
 		}
 	}
 }

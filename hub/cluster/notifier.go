@@ -1,0 +1,67 @@
+package cluster
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"petiole/internal/jetstream/lifecycle"
+)
+
+// notifier tells waiters and watchers that something has changed. It merges changes that come fast.
+type notifier struct {
+	raised lifecycle.Signal
+
+	mu       sync.Mutex
+	wake     chan struct{}
+	watchers map[*func()]struct{}
+}
+
+func newNotifier() *notifier {
+	return &notifier{raised: lifecycle.NewSignal(), wake: make(chan struct{}), watchers: map[*func()]struct{}{}}
+}
+
+// raise never blocks, and may be called under any lock.
+func (n *notifier) raise() { n.raised.Wake() }
+
+// next returns a channel that is closed after the next change.
+func (n *notifier) next() <-chan struct{} {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.wake
+}
+
+func (n *notifier) watch(fn func()) (cancel func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.watchers[&fn] = struct{}{}
+	return func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		delete(n.watchers, &fn)
+	}
+}
+
+// run delivers changes until ctx ends. It calls first before it tells anybody else.
+func (n *notifier) run(ctx context.Context, first func()) {
+	for {
+		select {
+		case <-n.raised:
+		case <-ctx.Done():
+			return
+		}
+		first()
+		for _, fn := range n.release() {
+			(*fn)()
+		}
+	}
+}
+
+func (n *notifier) release() (watchers []*func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	close(n.wake)
+	n.wake = make(chan struct{})
+	return slices.Collect(maps.Keys(n.watchers))
+}
