@@ -104,6 +104,9 @@ func (g *Group) endTask(event func()) {
 }
 
 func (g *Group) schedule() {
+	if g.working {
+		g.sendRefusals()
+	}
 	if !g.working && g.nextJob() != nil {
 		g.working = true
 		g.h.workers.add(g)
@@ -258,14 +261,5 @@ func (g *Group) returnTags() {
 				g.machine.Lose(tag, b.fate)
 			}
 		}
-	}
-}
-
-func (g *Group) answerReads() {
-	g.mu.Lock()
-	reads := g.takeReads()
-	g.mu.Unlock()
-	for _, r := range reads {
-		r.done(r.err)
 	}
 }

@@ -14,6 +14,8 @@ type reader struct {
 	decided int    // so many of the first have an index or an error
 	asked   int    // so many behind those are in the running round
 	round   uint64 // its number
+	// answering says that a goroutine calls done. Later reads wait for it, to keep their order.
+	answering bool
 }
 
 type read struct {
@@ -23,6 +25,7 @@ type read struct {
 }
 
 // Read implements [replication.Log]. A worker calls done, between its calls of the machine.
+// A refusal does not wait for the machine.
 func (g *Group) Read(done func(error)) {
 	g.do(func() {
 		if g.reads = append(g.reads, read{done: done}); g.serving == 0 {
@@ -60,15 +63,52 @@ func (g *Group) refuseReads() {
 	g.decided, g.asked = len(g.reads), 0
 }
 
-func (g *Group) answerable(i int) bool { return i < g.decided && g.reads[i].index <= g.applied }
+func (g *Group) answerable(i int) bool {
+	return !g.answering && i < g.decided && g.reads[i].index <= g.applied
+}
 
-// takeReads removes the reads that can be answered.
-func (g *Group) takeReads() []read {
+func (g *Group) readRefused(i int) bool { return g.answerable(i) && g.reads[i].err != nil }
+
+// takeReads removes the first reads that are due. If it returns any, the caller resets answering.
+func (g *Group) takeReads(due func(i int) bool) []read {
 	n := 0
-	for g.answerable(n) {
+	for due(n) {
 		n++
 	}
 	reads := slices.Clone(g.reads[:n])
-	g.reads, g.decided = drop(g.reads, n), g.decided-n
+	g.reads, g.decided, g.answering = drop(g.reads, n), g.decided-n, g.answering || n > 0
 	return reads
+}
+
+// answerReads is a worker's job.
+func (g *Group) answerReads() {
+	g.mu.Lock()
+	reads := g.takeReads(g.answerable)
+	g.mu.Unlock()
+	if len(reads) == 0 {
+		return
+	}
+	answer(reads)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.answering = false
+}
+
+// sendRefusals answers refused reads beside the group's worker, which may hang in the machine.
+func (g *Group) sendRefusals() {
+	if !g.readRefused(0) {
+		return
+	}
+	reads := g.takeReads(g.readRefused)
+	g.tasks++
+	go func() {
+		answer(reads)
+		g.endTask(func() { g.answering = false })
+	}()
+}
+
+func answer(reads []read) {
+	for _, r := range reads {
+		r.done(r.err)
+	}
 }

@@ -36,6 +36,7 @@ func (h *Host) tickLoop() {
 		for _, p := range h.peers.all() {
 			p.silence.Add(1)
 		}
+		h.workers.tick()
 		h.Kick() // for lazy proposals
 		h.peers.beat()
 		for _, g := range h.all() {

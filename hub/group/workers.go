@@ -10,6 +10,8 @@ import (
 const (
 	maxWorkers  = 64
 	idleWorkers = 8
+	// maxOverdue bounds the further workers that hung machines may hold. Each may block a thread.
+	maxOverdue = 2048
 )
 
 // workers call the machines. Groups take turns, and one worker at a time has a group.
@@ -19,6 +21,9 @@ type workers struct {
 	queue         []*Group
 	running, idle int
 	closed        bool
+	// busy workers are in a job. Overdue ones began it before the last tick, and are replaced.
+	busy, overdue int
+	ticks         uint64
 }
 
 func (w *workers) add(g *Group) {
@@ -29,30 +34,52 @@ func (w *workers) add(g *Group) {
 	case w.idle > 0:
 		w.idle--
 		w.wake.Signal()
-	case w.running < maxWorkers:
+	case w.running < w.limit():
+		w.running++
+		go w.run()
+	}
+}
+
+func (w *workers) limit() int { return maxWorkers + min(w.overdue, maxOverdue) }
+
+// tick starts workers in place of those that hung machines hold.
+func (w *workers) tick() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.ticks++
+	w.overdue = w.busy
+	for range min(len(w.queue), w.limit()-w.running) {
 		w.running++
 		go w.run()
 	}
 }
 
 func (w *workers) run() {
-	for g := w.next(nil); g != nil; g = w.next(g) {
-		if !g.work() {
-			g = nil
+	w.mu.Lock()
+	for g := w.next(); g != nil; g = w.next() {
+		began := w.ticks
+		w.busy++
+		w.mu.Unlock()
+		unfinished := g.work()
+		w.mu.Lock()
+		if w.busy--; began != w.ticks {
+			w.overdue--
+		}
+		if unfinished {
+			w.queue = append(w.queue, g)
 		}
 	}
+	w.running--
+	w.mu.Unlock()
 }
 
-// next queues an unfinished group again and waits for a group. It returns nil to end the worker.
-func (w *workers) next(unfinished *Group) *Group {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if unfinished != nil {
-		w.queue = append(w.queue, unfinished)
+// next waits for a group, or returns nil to end the worker. The caller holds the mutex.
+func (w *workers) next() *Group {
+	if w.running-w.idle > w.limit() {
+		return nil
 	}
 	for len(w.queue) == 0 {
 		if w.closed || w.idle >= idleWorkers {
-			w.running--
 			return nil
 		}
 		w.idle++
