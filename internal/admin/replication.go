@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"time"
 
 	"petiole/internal/accounts"
@@ -9,19 +10,30 @@ import (
 // Replication describes the replicated state of a cluster as one node sees it.
 type Replication struct {
 	// Founded is false until this node has founded or joined a cluster.
-	Founded bool     `json:"founded"`
-	Members []Member `json:"members"` // by name, this node included
+	Founded bool `json:"founded"`
+	// Protocol is the version of the cluster protocol in force.
+	Protocol int      `json:"protocol"`
+	Members  []Member `json:"members"` // by name, this node included
 	// Meta is the group that replicates the list of nodes and streams.
 	Meta    Group   `json:"meta"`
 	Streams []Group `json:"streams"` // by account and name; unreplicated ones too
+	// Log is this node's log, which all its replicas share.
+	Log ReplicaLog `json:"log"`
 	// Troubles lists what is wrong, the severe first.
 	Troubles []Trouble `json:"troubles,omitempty"`
+}
+
+// ReplicaLog describes a node's replicated log.
+type ReplicaLog struct {
+	Bytes int64  `json:"bytes"`
+	Syncs uint64 `json:"syncs"` // since the start
 }
 
 // Member is a node that stores streams.
 type Member struct {
 	Name     string   `json:"name"`
 	Online   bool     `json:"online"`
+	Protocol int      `json:"protocol"` // the highest version that it knows
 	Draining bool     `json:"draining,omitempty"`
 	Tags     []string `json:"tags,omitempty"`
 	Replicas int      `json:"replicas"` // streams that it stores
@@ -36,6 +48,7 @@ type Group struct {
 	Term     uint64    `json:"term,omitempty"`
 	Commit   uint64    `json:"commit,omitempty"` // the last committed log index
 	Wanted   int       `json:"wanted"`           // the configured number of replicas
+	Voters   int       `json:"voters,omitempty"` // includes replaced replicas that still count; 0 if unknown
 	Replicas []Replica `json:"replicas"`         // by node, the leader included
 }
 
@@ -47,14 +60,25 @@ func (g *Group) Label() string {
 	return accounts.Label(g.Account, g.Name)
 }
 
-// Current counts the replicas that are current.
+// Current counts the replicas that are current and vote.
 func (g *Group) Current() (n int) {
 	for _, r := range g.Replicas {
-		if r.State == ReplicaCurrent {
+		if r.State == ReplicaCurrent && !r.Learner {
 			n++
 		}
 	}
 	return n
+}
+
+// HasQuorum reports whether a majority of the voters is known to be sound.
+func (g *Group) HasQuorum() bool {
+	sound := 0
+	for _, r := range g.Replicas {
+		if r.Index > 0 && !r.Learner && (r.State == ReplicaCurrent || r.State == ReplicaBehind) {
+			sound++
+		}
+	}
+	return sound > cmp.Or(g.Voters, len(g.Replicas))/2
 }
 
 // Replica is one node's copy of a group.
@@ -62,6 +86,7 @@ type Replica struct {
 	Node    string        `json:"node"`
 	State   ReplicaState  `json:"state"`
 	Learner bool          `json:"learner,omitempty"`   // it does not vote
+	Silent  bool          `json:"silent,omitempty"`    // its node is connected but has not answered
 	Index   uint64        `json:"index"`               // the last log index that it is known to have
 	Lag     uint64        `json:"lag"`                 // committed entries that it lacks
 	Active  time.Duration `json:"active_ns,omitempty"` // since the leader heard from it

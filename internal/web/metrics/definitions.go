@@ -42,6 +42,8 @@ var definitions = []definition{
 	{"cluster_routes", "", "Other nodes that are connected."},
 	{"cluster_node_up", "node", "1 if this node reaches that member of the cluster."},
 	{"cluster_has_leader", "", "1 if the meta group has a leader, so that streams can be created and changed."},
+	{"cluster_log_bytes", "", "Size of the log that this node's replicas share."},
+	{"cluster_log_syncs_total", "", "Times that the replicas' log was synced to disk."},
 	{"cluster_led_streams", "", "Streams that this node leads."},
 	{"cluster_leaderless_streams", "", "Streams of the cluster that have no leader and refuse messages."},
 	{"cluster_under_replicated_streams", "", "Streams of the cluster that are served with fewer current replicas than configured."},
