@@ -74,6 +74,12 @@ func TestPlanRecovery(t *testing.T) {
 	if a, b := planRecovery(g, "a"), planRecovery(g, "b"); !strings.Contains(a.Problem, "node b has an undamaged") || b.Problem != "" {
 		t.Errorf("on the damaged node: %+v; on the sound one: %+v", a, b)
 	}
+	g.Replicas[2] = admin.Replica{Node: "c", State: admin.ReplicaBehind, Silent: true}
+	for _, g.Name = range []string{"S", ""} {
+		if r := planRecovery(g, "b"); !strings.Contains(r.Problem, "node c is connected but has not answered") {
+			t.Errorf("beside a silent node: %+v", r)
+		}
+	}
 }
 
 // A node can stop only if the others are a current majority, and one of them leads.

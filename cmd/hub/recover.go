@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/hub/cluster"
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
 	"petiole/internal/app"
@@ -130,17 +131,9 @@ func (m *member) stores(f streamFilter) bool {
 }
 
 // stranded reports whether a group has no leader and cannot elect one.
-func stranded(g *admin.Group) bool {
-	sound := 0
-	for _, r := range g.Replicas {
-		if r.Index > 0 && (r.State == admin.ReplicaCurrent || r.State == admin.ReplicaBehind) {
-			sound++
-		}
-	}
-	return g.Leader == "" && sound <= len(g.Replicas)/2
-}
+func stranded(g *admin.Group) bool { return g.Leader == "" && !g.HasQuorum() }
 
-// planRecovery refuses to continue a stream from a node's replica if a better one is reachable.
+// planRecovery refuses to continue a stream from a node's replica if a better one may be reachable.
 func planRecovery(g *admin.Group, node string) recovery {
 	r := recovery{Label: g.Label()}
 	own := slices.IndexFunc(g.Replicas, func(r admin.Replica) bool { return r.Node == node })
@@ -150,18 +143,7 @@ func planRecovery(g *admin.Group, node string) recovery {
 	case len(g.Replicas) > 0:
 		r.Problem = "this node has no replica; `hub status` says what to do"
 	}
-	if g.Name == "" {
-		return r // the cluster compares copies of the metadata itself
-	}
-	best, better := r.Index, "a newer"
-	if best > 0 && g.Replicas[own].State == admin.ReplicaDamaged {
-		best, better = best-1, "an undamaged" // it wins at the same index too
-	}
-	for _, other := range g.Replicas {
-		if other.Index > best && other.State != admin.ReplicaOffline && other.State != admin.ReplicaDamaged {
-			best, r.Problem = other.Index, fmt.Sprintf("node %s has %s replica; run the command there", other.Node, better)
-		}
-	}
+	r.Problem = cmp.Or(cluster.RecoveryObstacle(g, node), r.Problem)
 	return r
 }
 

@@ -143,3 +143,30 @@ func TestSealFindsDamage(t *testing.T) {
 		}
 	}
 }
+
+// Replica 4 replaces the lost voter 2 on node b.
+func TestLearnersMakeNoQuorum(t *testing.T) {
+	st := group.Status{Last: 9, Members: []group.Member{
+		{Replica: 1, Voter: true, Current: true}, {Replica: 2, Voter: true}, {Replica: 3, Voter: true}, {Replica: 4, Current: true},
+	}}
+	k, replicas := meta.Key{Name: "S"}, []meta.Replica{{Node: "a", ID: 1}, {Node: "b", ID: 4}, {Node: "c", ID: 3}}
+	groups := map[group.ID]group.Status{7: st}
+	v := survey{state: new(meta.State), reports: map[string]report{}}
+	connect := func(node string) {
+		v.contacts, v.reports[node] = append(v.contacts, contact{name: node, card: card{Identity: node}}), report{Groups: groups}
+	}
+	connect("a")
+	connect("b")
+	if g := v.describe(k, 7, replicas, 3); g.HasQuorum() || !strings.Contains(v.remedy(k, &g), "hub recover") {
+		t.Errorf("one voter and a learner: %+v: %s", g, v.remedy(k, &g))
+	}
+	connect("c")
+	if g := v.describe(k, 7, replicas, 3); !g.HasQuorum() {
+		t.Errorf("two voters: %+v", g)
+	}
+	st.Serving = true
+	groups[7], v.leaders = st, map[meta.Key]string{k: "a"}
+	if g := v.describe(k, 7, replicas, 3); g.Current() != 1 {
+		t.Errorf("%d replicas count as current: %+v", g.Current(), g)
+	}
+}

@@ -219,3 +219,37 @@ func TestOldMetadataRemovesNothing(t *testing.T) {
 		r.converged("MOVED", 1, 1)
 	})
 }
+
+// A survivor that answers late may have the only copy of acknowledged data.
+func TestRecoverDoesNotPassOverSlowSurvivors(t *testing.T) {
+	long(t)
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 3)
+		r.converged("A", 3, 1)
+		restore := r.backup(0)
+		r.publish("A", 2)
+		r.converged("A", 3, 2)
+		r.healthy()
+		r.lose(2, ".")
+		restore()
+		r.Restart(0)
+		r.troubled(0, "stream A has no leader", "on n1")
+		whileSlow := func(recovery func() error) {
+			r.net.Slow("n1", "n0", 3500*time.Millisecond)
+			r.refused(recovery(), api.ErrRaftGeneral, "n1 is connected but has not answered")
+			r.troubled(0, "stream A has no leader", "first check n1")
+			r.net.Slow("n1", "n0", 0)
+			r.troubled(0, "stream A has no leader", "on n1")
+		}
+		r.troubled(0, "no meta leader")
+		whileSlow(func() error { return r.node(0).RecoverMeta(r.ctx) })
+		r.must(r.node(1).RecoverMeta(r.ctx))
+		r.Restart(2) // as the meta leader, it answers in time
+		r.Ready()
+		r.eventually(func() error { return r.node(0).MetaStepDown(r.ctx, &api.Placement{Preferred: "n2"}) })
+		whileSlow(func() error { return r.node(0).Recover(r.ctx, global, "A") })
+		r.refused(r.node(0).Recover(r.ctx, global, "A"), api.ErrRaftGeneral, "n1 has a newer replica")
+		r.must(r.node(1).Recover(r.ctx, global, "A"))
+		r.converged("A", 3, 2)
+	})
+}

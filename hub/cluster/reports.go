@@ -29,20 +29,30 @@ type report struct {
 // Status describes the cluster. It asks all connected nodes, and leaves out what has not come when
 // ctx ends.
 func (n *Node) Status(ctx context.Context) admin.Replication {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	v := survey{self: n.o.Name, reports: map[string]report{}, leaders: map[meta.Key]string{}}
-	for _, r := range n.reports(ctx) {
-		v.reports[r.Node] = r
-	}
-	v.state, v.contacts, v.leaders[meta.Key{}] = n.State(), n.dir.contacts(), n.MetaLeader()
+	v := n.survey(ctx, allFamilies)
+	v.leaders = map[meta.Key]string{{}: n.MetaLeader()}
 	for s := range v.state.All() {
 		v.leaders[s.Key()] = n.leaderOf(s)
 	}
 	return v.status()
 }
 
-func (n *Node) reports(ctx context.Context) []report {
+// allFamilies asks for a report on every group.
+const allFamilies group.ID = 0
+
+// survey asks the connected nodes about a family of groups. It names no leaders.
+func (n *Node) survey(ctx context.Context, family group.ID) *survey {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	v := &survey{self: n.o.Name, reports: map[string]report{}}
+	for _, r := range n.reports(ctx, family) {
+		v.reports[r.Node] = r
+	}
+	v.state, v.contacts = n.State(), n.dir.contacts()
+	return v
+}
+
+func (n *Node) reports(ctx context.Context, family group.ID) []report {
 	if n.host == nil {
 		return nil
 	}
@@ -51,18 +61,20 @@ func (n *Node) reports(ctx context.Context) []report {
 	var wg sync.WaitGroup
 	for i, c := range contacts {
 		if c.name == n.o.Name {
-			list[i] = n.report()
+			list[i] = n.report(family)
 		} else if c.stores() {
-			wg.Go(func() { list[i], _ = call[report](ctx, n, c.name, reportService, nil) }) // the status names who is silent
+			wg.Go(func() { list[i], _ = call[report](ctx, n, c.name, reportService, family) }) // the status names who is silent
 		}
 	}
 	wg.Wait()
 	return slices.DeleteFunc(list, func(r report) bool { return r.Node == "" })
 }
 
-func (n *Node) serveReport(context.Context, string, struct{}) (report, error) { return n.report(), nil }
+func (n *Node) serveReport(_ context.Context, _ string, family group.ID) (report, error) {
+	return n.report(family), nil
+}
 
-func (n *Node) report() report {
+func (n *Node) report(family group.ID) report {
 	r := report{Node: n.o.Name, Rev: n.State().Rev, Disk: n.host.Health(), Problem: *n.member.problem.Load(), Groups: map[group.ID]group.Status{}}
 	if st := n.member.status(); st.Self != 0 {
 		r.Groups[group.Meta] = st
@@ -70,6 +82,9 @@ func (n *Node) report() report {
 		r.Groups[group.Meta] = group.Status{Lost: true, Applied: index}
 	}
 	for _, h := range n.local.all() {
+		if family != allFamilies && h.family != family {
+			continue
+		}
 		if h.group != nil {
 			st := h.group.Status()
 			st.Lost = st.Lost || h.fenced

@@ -34,8 +34,19 @@ func (v *survey) online(node string) bool {
 	return slices.ContainsFunc(v.contacts, func(c contact) bool { return c.name == node && c.stores() })
 }
 
+// silent reports whether a node should have answered, and has not.
+func (v *survey) silent(node string) bool {
+	_, answered := v.reports[node]
+	return !answered && len(v.reports) > 0 &&
+		slices.ContainsFunc(v.contacts, func(c contact) bool { return c.name == node && c.stores() && !c.refuses })
+}
+
 func (v *survey) status() admin.Replication {
-	out := admin.Replication{Members: []admin.Member{}, Streams: []admin.Group{}}
+	disk := v.reports[v.self].Disk
+	out := admin.Replication{
+		Protocol: v.state.Version, Members: []admin.Member{}, Streams: []admin.Group{},
+		Log: admin.ReplicaLog{Bytes: disk.LogBytes, Syncs: disk.Syncs},
+	}
 	for _, c := range v.contacts {
 		out.Founded = out.Founded || c.name == v.self && c.Cluster != ""
 		v.checkContact(c)
@@ -54,7 +65,10 @@ func (v *survey) status() admin.Replication {
 		out.Streams = append(out.Streams, g)
 	}
 	for _, n := range v.state.Nodes {
-		m := admin.Member{Name: n.Name, Online: v.online(n.Name), Draining: !n.Accepts(), Tags: n.Tags, Replicas: replicas[n.Name], Leads: leads[n.Name]}
+		m := admin.Member{
+			Name: n.Name, Online: v.online(n.Name), Protocol: n.Version, Draining: !n.Accepts(), Tags: n.Tags,
+			Replicas: replicas[n.Name], Leads: leads[n.Name],
+		}
 		if !m.Online {
 			v.trouble(false, "node %s is offline; start it, or run `hub remove %[1]s` if it is gone for good", n.Name)
 		} else if n.Leaving {
@@ -67,11 +81,11 @@ func (v *survey) status() admin.Replication {
 }
 
 func (v *survey) checkContact(c contact) {
-	r, answered := v.reports[c.name]
+	r := v.reports[c.name]
 	switch {
 	case c.objection != "":
 		v.trouble(false, "node %s takes no part in JetStream: %s", c.name, c.objection)
-	case !answered && c.stores() && !c.refuses && len(v.reports) > 0:
+	case v.silent(c.name):
 		v.trouble(false, "node %s is connected but does not answer; check its load and its log", c.name)
 	case r.Problem != "" && r.Problem != errNoMetaLeader.Error() && (c.name == v.self || len(v.state.Nodes) > 0):
 		v.trouble(c.name == v.self, "node %s: %s", c.name, r.Problem)
@@ -118,12 +132,17 @@ func (v *survey) describe(k meta.Key, family group.ID, replicas []meta.Replica, 
 	}
 	leader := v.reports[g.Leader]
 	lead := leader.Groups[family]
-	g.Term, g.Commit = lead.Term, lead.Commit
+	voting := voters(lead)
+	if !lead.Serving {
+		voting = v.lastVoters(family, replicas)
+	}
+	g.Term, g.Commit, g.Voters = lead.Term, lead.Commit, len(voting)
 	for _, r := range replicas {
 		own, m := v.reports[r.Node].Groups[family], memberOf(lead, r.ID)
-		out := admin.Replica{Node: r.Node, State: admin.ReplicaBehind, Index: max(own.Last, own.Applied)}
+		out := admin.Replica{Node: r.Node, State: admin.ReplicaBehind, Index: max(own.Last, own.Applied), Silent: v.silent(r.Node)}
+		out.Learner = len(voting) > 0 && !slices.Contains(voting, r.ID)
 		if lead.Serving {
-			out.Index, out.Lag, out.Learner = m.Match, lag(lead.Commit, m.Match), !m.Voter
+			out.Index, out.Lag = m.Match, lag(lead.Commit, m.Match)
 		}
 		if !m.LastHeard.IsZero() && r.Node != g.Leader {
 			out.Active = max(leader.Time.Sub(m.LastHeard), 0)
@@ -133,7 +152,7 @@ func (v *survey) describe(k meta.Key, family group.ID, replicas []meta.Replica, 
 			out.State = admin.ReplicaOffline
 		case own.Lost || m.Lost:
 			out.State = admin.ReplicaLost
-		case (own.Damaged || m.Damaged) && !out.Learner:
+		case (own.Damaged || m.Damaged) && (!out.Learner || !lead.Serving): // a leader's new learner only awaits its copy
 			out.State = admin.ReplicaDamaged
 		case m.Current:
 			out.State = admin.ReplicaCurrent
@@ -144,17 +163,27 @@ func (v *survey) describe(k meta.Key, family group.ID, replicas []meta.Replica, 
 	return g
 }
 
+// lastVoters returns the voters of a group without a leader, as its most advanced replica knows them.
+func (v *survey) lastVoters(family group.ID, replicas []meta.Replica) []group.ReplicaID {
+	var best group.Status
+	for _, r := range replicas {
+		if st := v.reports[r.Node].Groups[family]; !st.Lost && len(st.Members) > 0 && st.Commit >= best.Commit {
+			best = st
+		}
+	}
+	return voters(best)
+}
+
 // remedy says how a group gets a leader again.
 func (v *survey) remedy(k meta.Key, g *admin.Group) string {
-	var offline []string
+	var offline, silent []string
 	var best admin.Replica
-	sound := 0
 	for _, r := range g.Replicas {
 		switch {
 		case r.State == admin.ReplicaOffline && v.state.Node(r.Node) != nil:
 			offline = append(offline, r.Node)
-		case r.State == admin.ReplicaBehind && r.Index > 0:
-			sound++
+		case r.Silent:
+			silent = append(silent, r.Node)
 		}
 		if r.Index > best.Index {
 			best = r
@@ -169,8 +198,10 @@ func (v *survey) remedy(k meta.Key, g *admin.Group) string {
 		last = "restore a backup, or delete the stream"
 	}
 	switch {
-	case sound > len(g.Replicas)/2:
+	case g.HasQuorum():
 		return "an election is under way; if it lasts, check the network between its nodes"
+	case len(silent) > 0:
+		return fmt.Sprintf("first check %s, which did not answer", strings.Join(silent, " and "))
 	case len(offline) > 0:
 		return fmt.Sprintf("start %s; if that is impossible, %s", strings.Join(offline, " and "), last)
 	}

@@ -1,0 +1,131 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+	"petiole/internal/admin"
+	"petiole/internal/jetstream/api"
+)
+
+// Recover continues a stream that has lost its majority from this node's copy. Messages that only
+// offline nodes have are lost. The stream then grows back to its number of replicas.
+func (n *Node) Recover(ctx context.Context, account, name string) error {
+	ctx, cancel := bounded(ctx)
+	defer cancel()
+	if !n.linger(ctx, patience, func() bool { return n.MetaLeader() != "" }) {
+		return refusal("the cluster has no meta leader; start a majority of its nodes, or first run `%s`", recoverCommand(meta.Key{}))
+	}
+	if err := n.Sync(ctx); err != nil {
+		return err
+	}
+	k := meta.Key{Account: account, Name: name}
+	var s *situation
+	var leader string
+	healthy := n.linger(ctx, patience, func() bool { // an election may be under way
+		s = n.local.observe(k)
+		leader, _ = n.Leader(account, name)
+		return s.me != nil && leader != "" && plan(&s.facts) != stray
+	})
+	switch {
+	case s.me == nil:
+		return api.ErrClusterNotAvail
+	case healthy:
+		return refusal("stream %s needs no recovery: %s leads it", k, leader)
+	case s.kind == absent && s.stream == nil:
+		return api.ErrStreamNotFound
+	case s.kind == absent, s.kind == offline, s.kind == replicated && blank(s):
+		return refusal("%s has no copy of stream %s; recover it on a node that has one, or delete it", n.o.Name, k)
+	}
+	if why := RecoveryObstacle(n.copies(ctx, s), n.o.Name); why != "" {
+		return refusal("%s", why)
+	}
+	c := &meta.Recover{Spec: s.spec, Node: n.o.Name}
+	c.Group, _ = n.local.logsAt(meta.FamilyOf(c.UID))
+	if _, err := n.propose(ctx, meta.Command{Recover: c}); err != nil {
+		return err
+	}
+	n.log.Warn("a stream goes on from this node's copy, as an operator has asked", "stream", k.String())
+	return n.awaitService(ctx, k)
+}
+
+// blank reports whether a replica still waits for its first snapshot.
+func blank(s *situation) bool {
+	index, err := s.holding.machine.Applied()
+	return err == nil && index == 0 && s.status.Damaged
+}
+
+// RecoverMeta continues the meta group, which has lost its majority, from this node's copy. The
+// other nodes join it when they connect. Streams without a majority need [Node.Recover] next.
+func (n *Node) RecoverMeta(ctx context.Context) error {
+	ctx, cancel := bounded(ctx)
+	defer cancel()
+	switch {
+	case n.dir.own().Cluster == "":
+		return refusal("%s has not joined a cluster; recover on a node that has", n.o.Name)
+	case n.removed():
+		return refusal("%v", errRemoved)
+	case n.linger(ctx, patience, func() bool { return n.MetaLeader() != "" }):
+		return refusal("the meta group needs no recovery: %s leads it", n.MetaLeader())
+	}
+	v := n.survey(ctx, group.Meta)
+	for _, c := range v.contacts {
+		switch {
+		case v.silent(c.name):
+			return refusal("%s", unanswered(c.name))
+		case v.reports[c.name].Rev > v.state.Rev:
+			return refusal("%s has a newer copy of the metadata; recover there", c.name)
+		}
+	}
+	if ctx.Err() != nil {
+		return api.ErrClusterNotAvail
+	}
+	if err := n.member.recover(ctx); err != nil {
+		return refusal("recover the meta group: %v", err)
+	}
+	n.log.Warn("the cluster's metadata goes on from this node's copy, as an operator has asked")
+	return n.await(ctx, func() bool { return n.dir.own().Ready })
+}
+
+// copies asks the connected nodes for their copies of a stream. Any node may have an unlisted one.
+func (n *Node) copies(ctx context.Context, s *situation) *admin.Group {
+	family := meta.FamilyOf(s.uid)
+	v := n.survey(ctx, family)
+	replicas := metaReplicas(v.state)
+	if s.stream != nil && s.stream.UID == s.uid && s.stream.On(n.o.Name) != nil {
+		replicas = s.stream.Replicas
+	}
+	return new(v.describe(s.key, family, replicas, 0))
+}
+
+// RecoveryObstacle says why a group must not continue from a node's replica: a connected node has
+// a better one, or may have. It returns "" if there is no obstacle.
+func RecoveryObstacle(g *admin.Group, node string) (why string) {
+	if i := slices.IndexFunc(g.Replicas, func(r admin.Replica) bool { return r.Silent }); i >= 0 {
+		return unanswered(g.Replicas[i].Node)
+	}
+	if g.Name == "" {
+		return "" // RecoverMeta compares revisions
+	}
+	var own admin.Replica
+	if i := slices.IndexFunc(g.Replicas, func(r admin.Replica) bool { return r.Node == node }); i >= 0 {
+		own = g.Replicas[i]
+	}
+	best, better := own.Index, "a newer"
+	if best > 0 && own.State == admin.ReplicaDamaged {
+		best, better = best-1, "an undamaged" // it wins at the same index too
+	}
+	for _, other := range g.Replicas {
+		if other.Index > best && other.State != admin.ReplicaOffline && other.State != admin.ReplicaDamaged {
+			best, why = other.Index, fmt.Sprintf("node %s has %s replica; run the command there", other.Node, better)
+		}
+	}
+	return why
+}
+
+func unanswered(node string) string {
+	return fmt.Sprintf("node %s is connected but has not answered, and may have newer data; try again, or stop that node to give its data up", node)
+}
