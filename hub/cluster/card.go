@@ -9,9 +9,6 @@ import (
 	"petiole/hub/meta"
 )
 
-// oldestVersion is the lowest [meta.Version] that this program works with.
-const oldestVersion = 1
-
 // card is what a node tells the others about itself.
 type card struct {
 	Version, Oldest int

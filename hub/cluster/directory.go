@@ -66,8 +66,8 @@ type routes struct {
 	numbers map[string]group.NodeID
 }
 
-func newDirectory(name string, onChange func()) *directory {
-	self := &listing{contact: contact{name: name, card: card{Version: meta.Version, Oldest: oldestVersion}}, leads: map[group.ID]lead{}}
+func newDirectory(name string, version int, onChange func()) *directory {
+	self := &listing{contact: contact{name: name, card: card{Version: version, Oldest: oldestVersion}}, leads: map[group.ID]lead{}}
 	d := &directory{onChange: onChange, self: self, listings: []*listing{self}, seq: 1, fresh: make(chan struct{})}
 	d.reign, d.endReign = context.WithCancel(context.Background())
 	d.routes.Store(new(routes))

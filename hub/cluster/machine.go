@@ -24,6 +24,7 @@ const (
 // machine drives a [meta.Machine] from the meta group's log, and keeps its state in one file.
 type machine struct {
 	disk     files
+	version  int
 	onChange func(keys []meta.Key, all bool)
 
 	core         *meta.Machine // used by Apply and Install only
@@ -36,14 +37,14 @@ type machine struct {
 // outcome is the tag of a proposal. It is closed without a value if the proposal is lost.
 type outcome chan metaAnswer
 
-func newMachine(disk files, onChange func([]meta.Key, bool)) *machine {
-	m := &machine{disk: disk, onChange: onChange, unsaved: lifecycle.NewSignal(), writing: make(chan struct{}, 1)}
+func newMachine(disk files, version int, onChange func([]meta.Key, bool)) *machine {
+	m := &machine{disk: disk, version: version, onChange: onChange, unsaved: lifecycle.NewSignal(), writing: make(chan struct{}, 1)}
 	m.reset(new(meta.State))
 	return m
 }
 
 func (m *machine) reset(s *meta.State) {
-	m.core = meta.NewMachine(s)
+	m.core = meta.NewMachine(s, m.version)
 	m.state.Store(s)
 	m.saved.Store(s)
 }
@@ -61,7 +62,7 @@ func (m *machine) load(log *slog.Logger) error {
 	case err != nil:
 		return err
 	}
-	s, err := meta.Decode(b)
+	s, err := meta.Decode(b, m.version)
 	if err == nil {
 		m.reset(s)
 	}
@@ -104,7 +105,7 @@ func (m *machine) apply(e replication.Entry) (results []meta.Result, _ error) {
 	for _, command := range e.Commands {
 		res, keys, err := m.core.Apply(e.Index, command)
 		if err != nil {
-			m.core = meta.NewMachine(before)
+			m.core = meta.NewMachine(before, m.version)
 			return nil, err
 		}
 		results, changed = append(results, res), append(changed, keys...)
@@ -163,7 +164,7 @@ func (m *machine) Receive(_ context.Context, r io.Reader) (replication.Snapshot,
 	if err != nil {
 		return nil, err
 	}
-	s, err := meta.Decode(b)
+	s, err := meta.Decode(b, m.version)
 	if err != nil {
 		return nil, err
 	}

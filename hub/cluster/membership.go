@@ -218,7 +218,7 @@ func (m *membership) profile() *meta.Profile {
 	memory, _ := quota.Bounds(true)
 	store, _ := quota.Bounds(false)
 	return &meta.Profile{
-		Name: m.id.Name, Identity: m.id.ID, Version: meta.Version, Tags: m.n.o.Tags,
+		Name: m.id.Name, Identity: m.id.ID, Version: m.n.o.protocol.version, Tags: m.n.o.Tags,
 		MaxMemory: max(memory, 0), MaxStore: max(store, 0),
 	}
 }

@@ -52,6 +52,8 @@ type Options struct {
 	OnFail func(error)
 	// Host tunes the replicated log by Budget, SegmentSize, KeepFree and Full.
 	Host group.Options
+
+	protocol protocol // this program's, or a test's
 }
 
 // Node is this server's part in the cluster. Its operations work on any member. They return an
@@ -90,13 +92,16 @@ func Open(o Options) (*Node, error) {
 	if o.OnFail == nil {
 		o.OnFail = func(error) {}
 	}
+	if o.protocol.version == 0 {
+		o.protocol = protocol{meta.Version, commandVersion}
+	}
 	n := &Node{o: o, log: o.Log, changes: newNotifier(), remote: map[string]octets{}, ready: make(chan struct{})}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.markReady = sync.OnceFunc(func() { close(n.ready) })
-	n.dir = newDirectory(o.Name, n.changes.raise)
+	n.dir = newDirectory(o.Name, o.protocol.version, n.changes.raise)
 	n.net.dir = n.dir
 	disk := files{o.FS, o.Dir, o.OnFail}
-	n.machine = newMachine(disk, n.stateChanged)
+	n.machine = newMachine(disk, o.protocol.version, n.stateChanged)
 	if o.Engine == nil {
 		n.markReady()
 		return n, nil

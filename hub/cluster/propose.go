@@ -134,7 +134,7 @@ func (n *Node) serveMeta(ctx context.Context, from string, req metaRequest) (ans
 
 // submit proposes a command on the meta leader.
 func (n *Node) submit(ctx context.Context, seat *seat, c *meta.Command) (metaAnswer, error) {
-	c.Version, c.View = n.State().CommonVersion(), n.view()
+	c.Version, c.View = n.State().CommonVersion(n.o.protocol.version), n.view()
 	b, err := json.Marshal(c)
 	if err != nil {
 		return metaAnswer{}, err
@@ -153,6 +153,9 @@ func (n *Node) submit(ctx context.Context, seat *seat, c *meta.Command) (metaAns
 	case answer, ok := <-done:
 		if !ok {
 			return answer, replication.ErrNotLeader
+		}
+		if answer.Result.Skipped {
+			return answer, api.ErrClusterNotAvail
 		}
 		return answer, nil
 	case <-ctx.Done():

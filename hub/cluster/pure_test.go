@@ -12,6 +12,9 @@ import (
 
 	"petiole/hub/group"
 	"petiole/hub/meta"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/stream"
+	"petiole/storage"
 )
 
 func TestObstacle(t *testing.T) {
@@ -110,7 +113,7 @@ func TestPlanIsSafe(t *testing.T) {
 
 func TestNewsRebuildTheClaims(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		d, heard, seq := newDirectory("a", func() {}), &listing{leads: map[group.ID]lead{}}, uint64(0)
+		d, heard, seq := newDirectory("a", meta.Version, func() {}), &listing{leads: map[group.ID]lead{}}, uint64(0)
 		for _, changes := range rapid.SliceOfN(rapid.SampledFrom([]int{0, 1, 2, 7, journalSize + 3}), 1, 4).Draw(t, "bursts") {
 			d.claim(9, lead{Group: group.ID(rapid.IntRange(0, 2).Draw(t, "claim"))})
 			for i := range changes {
@@ -168,5 +171,20 @@ func TestLearnersMakeNoQuorum(t *testing.T) {
 	groups[7], v.leaders = st, map[meta.Key]string{k: "a"}
 	if g := v.describe(k, 7, replicas, 3); g.Current() != 1 {
 		t.Errorf("%d replicas count as current: %+v", g.Current(), g)
+	}
+}
+
+// This test fails when commands or rules change without the steps under "Versions" in README.md.
+func TestCommandsAndRulesHaveVersions(t *testing.T) {
+	for i := range 255 {
+		k := command.Kind(i + 1)
+		ofCatalog := k >= command.KindStreamCreate && k < command.ConsumerKinds
+		exists := !ofCatalog && !errors.Is(command.Unknown(k, ""), storage.ErrFormat)
+		if v := commandVersion([]byte{byte(k)}); exists != (v <= meta.Version) {
+			t.Errorf("kind %d: exists is %t, and it needs version %d", k, exists, v)
+		}
+	}
+	if stream.RulesInForce != 2 || stream.DefaultSlice != 1024 {
+		t.Error("replicas of version 1 apply entries by other rules; a command has to start the new ones")
 	}
 }

@@ -90,7 +90,7 @@ func (r *reconciler) start() {
 
 func (r *reconciler) attach(k meta.Key, m *jetstream.Replicated, id group.ID) {
 	g := r.n.host.Group(id)
-	m.Attach(g)
+	m.Attach(&gate{g, r.n})
 	r.edit(k, func(h *holding) { h.group, h.id, h.confirmed, h.fenced = g, id, 0, false })
 	g.Start(m)
 }

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -294,4 +295,30 @@ func singleHub(t *testing.T, o jetstream.Options, streams ...*api.StreamConfig) 
 		e.Kick()
 		synctest.Wait()
 	}
+}
+
+// keepPublishing publishes through a node until stop, which returns the number of messages.
+func (r *rig) keepPublishing(node int, stream string, pause time.Duration) (stop func() uint64) {
+	js, err := r.Connect(node).JetStream(nats.MaxWait(time.Second))
+	r.must(err)
+	quit, done := make(chan struct{}), make(chan uint64)
+	go func() {
+		var count uint64
+		defer func() { done <- count }()
+		for r.ctx.Err() == nil {
+			time.Sleep(pause)
+			if _, err := js.Publish(stream, nil, nats.MsgId(fmt.Sprint("steady", count))); err != nil {
+				continue
+			}
+			count++
+			select {
+			case <-quit:
+				return
+			default:
+			}
+		}
+	}()
+	stop = sync.OnceValue(func() uint64 { close(quit); return <-done })
+	r.t.Cleanup(func() { stop() })
+	return stop
 }

@@ -7,7 +7,8 @@ import (
 	"petiole/hub/meta"
 )
 
-// steward does the meta leader's own work: it keeps the meta group's members and proposes repairs.
+// steward does the meta leader's own work: it keeps the meta group's members, proposes repairs
+// and raises the version.
 type steward struct {
 	n *Node
 	// What the last search for repairs saw, and when.
@@ -45,7 +46,8 @@ func (w *steward) work() {
 	if s == w.state && slices.Equal(v.Online, w.online) {
 		return
 	}
-	if w.state, w.online = s, v.Online; s.NeedsRepair(v) {
+	upgraded := s.CommonVersion(n.o.protocol.version) > s.Version // any command raises it
+	if w.state, w.online = s, v.Online; upgraded || s.NeedsRepair(v) {
 		if _, err := n.submit(ctx, seat, &meta.Command{ID: newIdentifier(), Repair: true}); err != nil {
 			w.state = nil
 		}

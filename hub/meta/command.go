@@ -5,8 +5,9 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Version is the highest version of commands that this program knows. A new command, or a new
-// rule for an old one, needs a new version; placement is such a rule.
+// Version is the highest version of the cluster protocol that this program knows. A new command of
+// the meta group or of streams needs a new version. So does a new rule for an old command, such as
+// another placement. See "Versions" in the README of package cluster.
 const Version = 1
 
 // Command is one change of the state. It is logged as JSON.
@@ -125,19 +126,12 @@ type Recover struct {
 // Result is the outcome of a command.
 type Result struct {
 	Err *api.Error `json:",omitempty"`
+	// Skipped says that a member does not know the command's version. It has to be proposed again.
+	Skipped bool `json:"-"`
 	// Stale says that the command was made for an earlier state, and had no effect.
 	Stale   bool            `json:",omitempty"`
 	Created bool            `json:",omitempty"`
 	Replica group.ReplicaID `json:",omitempty"` // of an admitted node
 	Moved   int             `json:",omitempty"` // replicas, by Rebalance
 	Rev     uint64
-}
-
-// CommonVersion returns the highest version that this program and all members know.
-func (s *State) CommonVersion() int {
-	v := Version
-	for _, n := range s.Nodes {
-		v = min(v, n.Version)
-	}
-	return v
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -14,18 +13,16 @@ import (
 	"petiole/internal/subject"
 )
 
-// ErrVersion says that a newer program has written a command or a snapshot.
-var ErrVersion = errors.New("the cluster's metadata needs a newer version of this program")
-
 // Machine applies commands. It is not safe for concurrent use, but its states are.
 type Machine struct {
 	state    *State
+	known    int // the highest version
 	subjects subject.Index[Key]
 }
 
-// NewMachine returns a machine that goes on from s.
-func NewMachine(s *State) *Machine {
-	m := &Machine{state: s}
+// NewMachine returns a machine that goes on from s. known is the program's [Version].
+func NewMachine(s *State, known int) *Machine {
+	m := &Machine{state: s, known: known}
 	for st := range s.All() {
 		m.claim(st)
 	}
@@ -40,7 +37,12 @@ func (m *Machine) State() *State { return m.state }
 func (m *Machine) Apply(index uint64, command []byte) (res Result, changed []Key, err error) {
 	var c Command
 	switch err := json.Unmarshal(command, &c); {
-	case c.Version > Version:
+	case c.Version > m.state.CommonVersion(c.Version):
+		// An older node was admitted after the proposal. All nodes skip it, and the asker repeats it.
+		m.state = new(*m.state)
+		m.state.Index = index
+		return Result{Skipped: true}, nil, nil
+	case c.Version > m.known:
 		return res, nil, ErrVersion
 	case err != nil:
 		return res, nil, fmt.Errorf("meta command %d: %w", index, err)

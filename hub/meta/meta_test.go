@@ -27,7 +27,7 @@ type driver struct {
 
 // newDriver admits the nodes, each given as its name and tags.
 func newDriver(t interface{ Fatalf(string, ...any) }, nodes ...string) *driver {
-	d := &driver{Machine: NewMachine(new(State)), t: t}
+	d := &driver{Machine: NewMachine(new(State), Version), t: t}
 	for _, n := range nodes {
 		f := strings.Fields(n)
 		d.do(Command{Admit: d.admission(f[0], f[1:]...)})
@@ -224,17 +224,28 @@ func TestVersions(t *testing.T) {
 	newer, older := d.admission("b"), d.admission("c")
 	newer.Version++
 	older.Version--
-	if d.do(Command{Admit: newer}).Err != nil || d.State().CommonVersion() != Version {
+	if d.do(Command{Admit: newer}).Err != nil || d.State().CommonVersion(Version+1) != Version {
 		t.Error("a newer node must join, and change nothing")
 	}
 	if d.do(Command{Admit: older}).Err == nil {
 		t.Error("a node joined that cannot read the log")
 	}
 	future, before := fmt.Appendf(nil, `{"Version":%d,"Repair":{}}`, Version+1), d.State()
+	for _, known := range []int{Version, Version + 1} {
+		m := NewMachine(before, known)
+		res, _, err := m.Apply(98, future)
+		if s := m.State(); err != nil || !res.Skipped || s.Index != 98 || s.Version != Version || s.Rev != before.Rev {
+			t.Errorf("version %d must skip a command that a member does not know: %+v, %v", known, res, err)
+		}
+	}
+	upgraded := d.admission("a")
+	upgraded.Version++
+	d.do(Command{Admit: upgraded})
+	before = d.State()
 	if _, _, err := d.Apply(99, future); !errors.Is(err, ErrVersion) || d.State() != before {
 		t.Errorf("a newer command: %v", err)
 	}
-	if _, err := Decode(future); !errors.Is(err, ErrVersion) {
+	if _, err := Decode(future, Version); !errors.Is(err, ErrVersion) {
 		t.Errorf("a newer snapshot: %v", err)
 	}
 }
@@ -246,8 +257,8 @@ func FuzzDecode(f *testing.F) {
 	f.Add(b)
 	f.Add([]byte(`{"Streams":[null],"Nodes":[null]}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if s, err := Decode(b); err == nil {
-			(&driver{Machine: NewMachine(s), t: t, view: d.view, serial: 99}).do(Command{Repair: true})
+		if s, err := Decode(b, Version); err == nil {
+			(&driver{Machine: NewMachine(s, Version), t: t, view: d.view, serial: 99}).do(Command{Repair: true})
 		}
 	})
 }

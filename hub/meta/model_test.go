@@ -60,18 +60,18 @@ func encoded(t *rapid.T, s *State) []byte {
 func TestAnyCommands(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		d := newDriver(t, "a t", "b t", "c", "d")
-		twin, ids := NewMachine(d.State()), map[group.ReplicaID]bool{}
+		twin, ids := NewMachine(d.State(), Version), map[group.ReplicaID]bool{}
 		var frozen *State
 		var image []byte
 		for i := range rapid.IntRange(20, 60).Draw(t, "commands") {
 			before := d.State()
 			if i%16 == 0 { // the twin restarts from a snapshot
 				frozen, image = before, encoded(t, before)
-				s, err := Decode(encoded(t, twin.State()))
+				s, err := Decode(encoded(t, twin.State()), Version)
 				if err != nil {
 					t.Fatal(err)
 				}
-				twin = NewMachine(s)
+				twin = NewMachine(s, Version)
 			}
 			offline := rapid.SliceOfN(rapid.SampledFrom(nodeNames), 0, 2).Draw(t, "offline")
 			d.view.Online = slices.DeleteFunc(slices.Clone(nodeNames), func(n string) bool { return before.Node(n) == nil || slices.Contains(offline, n) })

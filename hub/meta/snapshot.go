@@ -29,15 +29,15 @@ func (s *State) Encode() ([]byte, error) {
 	})
 }
 
-// Decode returns the state of a snapshot.
-func Decode(b []byte) (*State, error) {
+// Decode returns the state of a snapshot. known is the program's [Version].
+func Decode(b []byte, known int) (*State, error) {
 	var snap snapshot
 	err := json.Unmarshal(b, &snap)
 	invalid := func(st *Stream) bool {
 		return st == nil || len(st.Nodes()) == 0 || st.Config.Replicas > 1<<8
 	}
 	switch {
-	case snap.Version > Version:
+	case snap.Version > known:
 		return nil, ErrVersion
 	case err != nil:
 		return nil, err

@@ -31,7 +31,7 @@ type State struct {
 	Index uint64
 	// Rev counts the commands. All revisions in the state are earlier values of it.
 	Rev uint64
-	// Version is the highest version of the commands so far.
+	// Version is the version in force: the highest of the commands so far. No member is older.
 	Version int
 	Nodes   []*Node  // by name
 	Removed []string // identities that are refused for ever

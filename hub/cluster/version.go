@@ -1,0 +1,46 @@
+package cluster
+
+import (
+	"petiole/hub/group"
+	"petiole/hub/meta"
+	"petiole/internal/jetstream/command"
+	"petiole/storage/replication"
+)
+
+// oldestVersion is the lowest [meta.Version] that this program works with.
+const oldestVersion = 1
+
+// protocol is the version that a program knows, and the version that each stream command needs.
+type protocol struct {
+	version int
+	needs   func(head []byte) int
+}
+
+// commandVersion returns the version that introduced a stream's command, given its first part.
+// A kind that is not listed here is never proposed.
+func commandVersion(head []byte) int {
+	switch k := command.KindOf(head); {
+	case k >= command.KindPublish && k <= command.KindMarked,
+		k >= command.KindConsumerCreate && k <= command.KindConsumerState:
+		return 1
+	default:
+		return meta.Version + 1
+	}
+}
+
+// gate is a stream's log that takes only commands that all members of the cluster know. Commands
+// only raise the version in force, so a stale meta state errs on the safe side.
+type gate struct {
+	*group.Group
+	n *Node
+}
+
+func (g *gate) Propose(term uint64, class replication.Class, tag any, parts ...[]byte) error {
+	// Commands that every program knows need no meta state.
+	if v := g.n.o.protocol.needs(parts[0]); v > oldestVersion {
+		if err := g.n.State().Require(v); err != nil {
+			return err
+		}
+	}
+	return g.Group.Propose(term, class, tag, parts...)
+}
