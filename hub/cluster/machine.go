@@ -150,7 +150,7 @@ func (m *machine) autosave(ctx context.Context) {
 	}
 }
 
-func (m *machine) Ship(_ context.Context, w io.Writer) (uint64, error) {
+func (m *machine) Ship(_ context.Context, w io.ReadWriter) (uint64, error) {
 	s := m.state.Load()
 	b, err := s.Encode()
 	if err == nil {
@@ -159,7 +159,7 @@ func (m *machine) Ship(_ context.Context, w io.Writer) (uint64, error) {
 	return s.Index, err
 }
 
-func (m *machine) Receive(_ context.Context, r io.Reader) (replication.Snapshot, error) {
+func (m *machine) Receive(_ context.Context, r io.ReadWriter) (replication.Snapshot, error) {
 	b, err := unseal(r)
 	if err != nil {
 		return nil, err

@@ -18,19 +18,20 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// chunks frames a snapshot's connection. As a reader and writer it carries the machine's bytes,
-// which end with an empty chunk.
+// chunks frames a snapshot's connection. As a reader and writer it carries the machines' bytes.
+// The source's end with an empty chunk.
 type chunks struct {
 	conn        net.Conn
 	buf, unread []byte
+	out         []byte
 	err         error // of Read
 }
 
 func (c *chunks) send(p []byte) error {
-	c.buf = binary.LittleEndian.AppendUint32(c.buf[:0], uint32(len(p)))
-	c.buf = append(binary.LittleEndian.AppendUint32(c.buf, crc32.Checksum(p, castagnoli)), p...)
+	c.out = binary.LittleEndian.AppendUint32(c.out[:0], uint32(len(p)))
+	c.out = append(binary.LittleEndian.AppendUint32(c.out, crc32.Checksum(p, castagnoli)), p...)
 	c.conn.SetWriteDeadline(time.Now().Add(chunkTimeout))
-	_, err := c.conn.Write(c.buf)
+	_, err := c.conn.Write(c.out)
 	return err
 }
 

@@ -11,22 +11,26 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"petiole/storage/replication"
+	"petiole/storage/vfs"
 )
 
 // sourceTicks is the silence of a snapshot's source after which the receiver gives up.
 const sourceTicks = 30
 
+// roomTicks bounds the pause after a snapshot that found no room, and spaces the warnings.
+const roomTicks = 3000
+
 // snapshots is a replica's state as receiver and source of snapshots.
 type snapshots struct {
-	fetching    bool
-	source      *peer
-	cancelFetch context.CancelFunc
-	failures    int
-	fetchAfter  int64    // the tick
-	arrival     *arrival // waits for the worker, or is being installed
-	installed   uint64   // the machine's own index of the last snapshot
-	generation  uint64   // changes when the machine's state is damaged or replaced
-	hold        hold
+	fetching                          bool
+	source                            *peer
+	cancelFetch                       context.CancelFunc
+	failures                          int
+	fetchBegan, fetchAfter, warnAfter int64    // ticks
+	arrival                           *arrival // waits for the worker, or is being installed
+	installed                         uint64   // the machine's own index of the last snapshot
+	generation                        uint64   // changes when the machine's state is damaged or replaced
+	hold                              hold
 }
 
 // arrival is a received snapshot.
@@ -70,6 +74,7 @@ func (g *Group) fetch(need uint64) {
 	source, need := sources[g.failures/2%len(sources)], max(need, g.store.base.index)
 	ctx, cancel := context.WithCancel(g.ctx)
 	g.fetching, g.source, g.cancelFetch = true, g.h.peers.get(source.Node()), cancel
+	g.fetchBegan = g.h.now.Load()
 	g.tasks++
 	go func() {
 		defer cancel()
@@ -85,12 +90,27 @@ func (g *Group) fetch(need uint64) {
 func (g *Group) endFetch(err error) {
 	g.fetching, g.arrival = false, nil
 	if err == nil {
-		g.failures = 0
+		g.failures, g.warnAfter = 0, 0
+		return
+	}
+	if vfs.IsNoSpace(err) {
+		g.awaitRoom(err)
 		return
 	}
 	g.fetchAfter = g.h.now.Load() + 1<<min(g.failures, 5)
 	if g.failures++; g.failures%32 == 3 && g.raft != nil {
 		g.log.Warn("a replica cannot get a snapshot, and keeps trying", "from_node", g.source.node, "err", err)
+	}
+}
+
+// awaitRoom postpones the next fetch. A transfer that failed late waits longer, so that futile
+// copying takes little of the disks' time.
+func (g *Group) awaitRoom(err error) {
+	now := g.h.now.Load()
+	g.fetchAfter = now + min(1<<min(g.failures, 7)+4*(now-g.fetchBegan), roomTicks)
+	if g.failures++; now >= g.warnAfter {
+		g.warnAfter = now + roomTicks
+		g.log.Warn("a replica has no room for a snapshot, and stays behind. Make room on this node's disk, or purge the stream; it then continues by itself", "err", err)
 	}
 }
 

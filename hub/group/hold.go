@@ -31,9 +31,13 @@ func (g *Group) beginHold() {
 	h.transfers++
 }
 
-func (g *Group) endHold() {
+// endHold ends a transfer. One that was refused or broke off leaves nothing to hold entries for,
+// unless publishers outran it: then the next one needs a pace.
+func (g *Group) endHold(shipped bool) {
 	h, now := &g.hold, g.h.now.Load()
-	h.took, h.until = now-h.began+1, now+holdTicks
+	if shipped || h.overrun {
+		h.took, h.until = now-h.began+1, now+holdTicks
+	}
 	if h.transfers--; h.transfers == 0 {
 		h.pace = 0
 	}

@@ -32,6 +32,7 @@ type register struct {
 
 	calls, tags    atomic.Int64
 	busy, unsaving atomic.Bool
+	unavailable    atomic.Bool
 	installs       atomic.Int64
 	hook           atomic.Pointer[func(event string)]
 
@@ -80,6 +81,15 @@ func (r *register) Applied() (index uint64, err error) {
 
 func (r *register) Apply(entries []replication.Entry) (err error) {
 	r.serial("apply", func() {
+		if r.unavailable.Load() {
+			for _, e := range entries {
+				for _, tag := range e.Tags {
+					r.answer(tag, outcome{fate: replication.Unknown})
+				}
+			}
+			err = replication.ErrUnavailable
+			return
+		}
 		if r.broken {
 			err = errBroken
 		}
@@ -137,13 +147,13 @@ func (r *register) Save() (err error) {
 	return err
 }
 
-func (r *register) Ship(_ context.Context, w io.Writer) (uint64, error) {
+func (r *register) Ship(_ context.Context, w io.ReadWriter) (uint64, error) {
 	s := r.state()
 	r.event("ship")
 	return s.Index, binary.Write(w, binary.LittleEndian, s)
 }
 
-func (r *register) Receive(_ context.Context, from io.Reader) (replication.Snapshot, error) {
+func (r *register) Receive(_ context.Context, from io.ReadWriter) (replication.Snapshot, error) {
 	s := &snapshot{r: r}
 	r.event("receive")
 	return s, binary.Read(from, binary.LittleEndian, &s.state)

@@ -13,7 +13,7 @@ import (
 //
 //	request  version, group, source, receiver, lowest useful index
 //	answer   empty, or the reason for a refusal
-//	state    the machine's bytes in any number of chunks, then an empty one
+//	state    the machines' bytes in both directions, then an empty chunk from the source
 //	trailer  index, its term, the source's term, members
 
 // ServeSnapshot answers another host's [Transport.Dial], and closes the connection.
@@ -43,9 +43,10 @@ func (h *Host) serveSnapshot(from NodeID, c *chunks) error {
 	if !ok {
 		return c.send([]byte("its replica is damaged or behind"))
 	}
-	defer g.endTask(g.endHold)
+	var shipped bool
+	defer g.endTask(func() { g.endHold(shipped) })
 	defer context.AfterFunc(g.ctx, func() { c.conn.Close() })()
-	if err := g.ship(c, applied, generation); err != nil {
+	if shipped, err = g.ship(c, applied, generation); err != nil {
 		return fmt.Errorf("group %d: %w", id, err)
 	}
 	return nil
@@ -71,21 +72,21 @@ func (g *Group) beginShip(to ReplicaID, need uint64) (applied, generation uint64
 	return applied, generation, ok
 }
 
-// ship runs without the mutex.
-func (g *Group) ship(c *chunks, applied, generation uint64) error {
+// ship runs without the mutex. It reports whether the machine has sent all its state.
+func (g *Group) ship(c *chunks, applied, generation uint64) (bool, error) {
 	if err := c.send(nil); err != nil {
-		return err
+		return false, err
 	}
 	index, err := g.machine.Ship(g.ctx, c)
 	if err != nil {
-		return err
+		return false, err
 	}
 	// The entries between the machine's index and applied have no commands.
 	trailer, err := g.trailer(max(index, applied), generation)
 	if err != nil {
-		return err
+		return true, err
 	}
-	return errors.Join(c.send(nil), c.send(trailer))
+	return true, errors.Join(c.send(nil), c.send(trailer))
 }
 
 // trailer takes the mutex and describes a snapshot for raft.

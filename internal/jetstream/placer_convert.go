@@ -16,6 +16,7 @@ import (
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
+	"petiole/storage/msgstore"
 )
 
 // A local stream becomes a replica in four steps:
@@ -131,5 +132,5 @@ func (p *placer) writeFile(r *replica.Replica) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { to.CloseWithError(replica.ShipMemory(p.life.Context(), to, r, memoryStart)) })
-	return errors.Join(p.stores.receive(p.life.Context(), from, r.Group), from.Close())
+	return errors.Join(p.stores.receive(p.life.Context(), from, r.Group, msgstore.ReceiveOptions{}), from.Close())
 }

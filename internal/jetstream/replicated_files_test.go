@@ -3,11 +3,9 @@ package jetstream
 import (
 	"bytes"
 	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -37,7 +35,7 @@ func TestReplicatedSnapshot(t *testing.T) {
 		a.expectNext("one", true)
 
 		b.check(g.receive(r).Discard())
-		if _, err := r.Receive(t.Context(), strings.NewReader("short")); err == nil {
+		if _, err := r.Receive(t.Context(), bytes.NewBufferString("short")); err == nil {
 			t.Fatal("a broken snapshot was accepted")
 		}
 		b.expectDirs(1)
@@ -73,7 +71,7 @@ func TestReplicatedDamage(t *testing.T) {
 		},
 		"scrub":  func(*peer) { time.Sleep(2 * time.Hour) },
 		"digest": func(p *peer) { _, _, _ = p.r.Digest() },
-		"ship":   func(p *peer) { _, _ = p.r.Ship(p.t.Context(), io.Discard) },
+		"ship":   func(p *peer) { _, _ = p.g.transfer(p.r, p.g.peers[2].r) },
 		"apply": func(p *peer) {
 			p.g.leader.addConsumer(jetstream.ConsumerConfig{Durable: "D", FilterSubject: "s.b", DeliverPolicy: jetstream.DeliverLastPolicy})
 		},
@@ -138,9 +136,7 @@ func TestReplicatedNewerVersion(t *testing.T) {
 			a.put("one")
 			g.expectEqual(1)
 			met := meet(a, b)
-			var buf bytes.Buffer
-			must(a.r.Ship(t.Context(), &buf))
-			_, received := b.r.Receive(t.Context(), &buf)
+			_, received := g.transfer(a.r, b.r)
 			for i, err := range []error{met, received, b.r.Salvage()} {
 				if !errors.Is(err, storage.ErrFormat) {
 					t.Errorf("step %d returned %v", i, err)
@@ -160,7 +156,7 @@ func TestReplicatedUnfinishedSnapshot(t *testing.T) {
 		must(a.js.Publish(testContext(t), "s.a", nil))
 		var buf bytes.Buffer
 		a.check(msgstore.ShipFrom(t.Context(), &buf, a.r.Stream().replica.Store, 0, nil))
-		b.restart(true, b.loseMeta, func() { must(msgstore.Receive(t.Context(), &buf, b.e.dir.Stream(99), msgstore.Options{})) })
+		b.restart(true, b.loseMeta, func() { must(msgstore.Receive(t.Context(), &buf, b.e.dir.Stream(99), msgstore.ReceiveOptions{})) })
 		g.expectEqual(1)
 	})
 }

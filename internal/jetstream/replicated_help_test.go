@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -31,6 +33,7 @@ type trio struct {
 	spec  Spec
 	peers [3]*peer
 	wake  lifecycle.Signal
+	sent  bytes.Buffer // the last snapshot
 
 	applying sync.Mutex // held while machines are called; guards entries and peer.r
 	entries  []replication.Entry
@@ -215,14 +218,30 @@ func (g *trio) expectEqual(msgs uint64) {
 // receive gives r a snapshot of the leader.
 func (g *trio) receive(r *Replicated) replication.Snapshot {
 	g.t.Helper()
+	return must(g.transfer(g.leader.r, r))
+}
+
+// transfer runs both ends of a snapshot, and returns the receiver's result.
+func (g *trio) transfer(from, to *Replicated) (replication.Snapshot, error) {
+	g.t.Helper()
 	synctest.Wait()
-	var b bytes.Buffer
-	index := must(g.leader.r.Ship(g.t.Context(), &b))
-	snap := must(r.Receive(g.t.Context(), &b))
-	if snap.Index() != index {
+	source, sink := net.Pipe()
+	shipped := make(chan uint64)
+	go func() {
+		index, _ := from.Ship(g.t.Context(), source)
+		source.Close()
+		shipped <- index
+	}()
+	g.sent.Reset()
+	snap, err := to.Receive(g.t.Context(), struct {
+		io.Reader
+		io.Writer
+	}{io.TeeReader(sink, &g.sent), sink})
+	sink.Close()
+	if index := <-shipped; err == nil && snap.Index() != index {
 		g.t.Fatalf("received index %d, shipped %d", snap.Index(), index)
 	}
-	return snap
+	return snap, err
 }
 
 // join replaces p's state with the leader's.

@@ -5,15 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"sync/atomic"
 
 	"petiole/internal/jetstream/filestore"
 	"petiole/storage"
+	"petiole/storage/msgstore"
 	"petiole/storage/replication"
 )
 
 // Ship implements [replication.Machine].
-func (r *Replicated) Ship(ctx context.Context, w io.Writer) (uint64, error) {
+func (r *Replicated) Ship(ctx context.Context, conn io.ReadWriter) (uint64, error) {
 	s, err := r.healthy()
 	if err != nil {
 		return 0, err
@@ -27,7 +29,7 @@ func (r *Replicated) Ship(ctx context.Context, w io.Writer) (uint64, error) {
 		if !ok {
 			return errors.ErrUnsupported
 		}
-		index, err = file.Ship(ctx, w)
+		index, err = file.Ship(ctx, conn)
 		return err
 	})
 	return uint64(index), err
@@ -42,9 +44,16 @@ type snapshot struct {
 }
 
 // Receive implements [replication.Machine].
-func (r *Replicated) Receive(ctx context.Context, from io.Reader) (replication.Snapshot, error) {
+func (r *Replicated) Receive(ctx context.Context, conn io.ReadWriter) (replication.Snapshot, error) {
 	if err := r.outdated.Load(); err != nil { // it would continue by other rules than its group
 		return nil, *err
+	}
+	base := &snapshotBase{r: r, g: r.current.Load()}
+	defer base.close()
+	claim := r.env.space.Claim(r.env.fileLength(base.g))
+	defer claim.Release()
+	if err := claim.Renew(0, 0); err != nil {
+		return nil, fmt.Errorf("receiving stream %q: %w", r.id, err)
 	}
 	group, err := r.env.book.Scratch(r.env.meta)
 	if err != nil {
@@ -54,7 +63,7 @@ func (r *Replicated) Receive(ctx context.Context, from io.Reader) (replication.S
 	rec := spec.record()
 	rec.Group, rec.Replicated = uint64(group), true
 	snap := &snapshot{r: r, g: &generation{record: rec}}
-	if err = r.env.stores.receive(ctx, from, group); err == nil {
+	if err = r.env.stores.receive(ctx, conn, group, msgstore.ReceiveOptions{Answers: conn, Base: base, Room: claim.Renew}); err == nil {
 		snap.g = r.open(rec, false)
 		err = snap.g.err()
 	}
@@ -63,6 +72,15 @@ func (r *Replicated) Receive(ctx context.Context, from io.Reader) (replication.S
 	}
 	rec.Config = snap.g.stream.Config()
 	return snap, nil
+}
+
+// fileLength returns the length of a generation's file, or 0.
+func (env *replicatedEnv) fileLength(g *generation) int64 {
+	fi, err := os.Stat(env.dir.StoreFile(storage.GroupID(g.record.Group)))
+	if err != nil {
+		return 0
+	}
+	return fi.Size()
 }
 
 func (s *snapshot) Index() uint64 { return uint64(s.g.stream.replica.Store.Applied()) }
@@ -103,6 +121,7 @@ func (env *replicatedEnv) discard(g *generation) error {
 	err := filestore.RemoveDir(env.o.FS, env.dir.Stream(storage.GroupID(g.record.Group)))
 	if err == nil {
 		env.book.Removed(g.record.Group)
+		env.chores.Wake() // saves that, or each failed attempt would leave a mark
 	}
-	return env.fatal(err)
+	return env.fatal(expendable(err))
 }

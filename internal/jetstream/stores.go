@@ -3,10 +3,12 @@ package jetstream
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"maps"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
@@ -17,6 +19,7 @@ import (
 	"petiole/storage"
 	"petiole/storage/memstore"
 	"petiole/storage/msgstore"
+	"petiole/storage/vfs"
 )
 
 // stores creates, counts and removes the stores of streams.
@@ -89,9 +92,19 @@ func (st *stores) replicaOptions(g storage.GroupID, create, strict bool) filesto
 }
 
 // receive makes a group's files from a snapshot.
-func (st *stores) receive(ctx context.Context, from io.Reader, g storage.GroupID) error {
-	_, err := msgstore.Receive(ctx, from, st.dir.Stream(g), msgstore.Options{Log: st.log, Wrote: st.writes.file})
-	return st.fatal(err)
+func (st *stores) receive(ctx context.Context, from io.Reader, g storage.GroupID, o msgstore.ReceiveOptions) error {
+	o.Log, o.Wrote = st.log, st.writes.file
+	_, err := msgstore.Receive(ctx, from, st.dir.Stream(g), o)
+	return st.fatal(expendable(err))
+}
+
+// expendable is the error of files that are thrown away after it. A sync of theirs that finds no
+// room loses nothing, so it is no storage.ErrFailed.
+func expendable(err error) error {
+	if errors.Is(err, storage.ErrFailed) && vfs.IsNoSpace(err) {
+		return fmt.Errorf("%w (%v)", syscall.ENOSPC, err)
+	}
+	return err
 }
 
 // foundDamage queues damage that a reader met: of one message, or of the file if seq is 0.

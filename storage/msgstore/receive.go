@@ -15,23 +15,38 @@ import (
 	"petiole/storage/internal/table"
 )
 
+// ReceiveOptions configure [Receive]. All are optional.
+type ReceiveOptions struct {
+	Options
+	// Answers leads back to the sender. [Store.Ship] needs it.
+	Answers io.Writer
+	// Base supplies the messages that prove equal to the sender's. It is only read.
+	Base Base
+	// Room is called before the first message and before each write, with the octets written and an
+	// estimate of those to come. Its error ends Receive.
+	Room func(written, more int64) error
+}
+
 // Receive makes a closed, synced store of a snapshot in dir, which must be empty or missing, and
 // returns its LSN. It reads nothing behind the snapshot's end. The caller unblocks r when ctx ends.
 //
 // A damaged snapshot is storage.ErrCorrupt, a short one io.ErrUnexpectedEOF, one of a newer version
 // ErrFormat. After an error dir is gone. After a crash it holds an incomplete store, which the
 // caller must remove.
-func Receive(ctx context.Context, r io.Reader, dir string, o Options) (storage.LSN, error) {
+func Receive(ctx context.Context, r io.Reader, dir string, o ReceiveOptions) (storage.LSN, error) {
 	fail := func(err error) (storage.LSN, error) { return 0, fmt.Errorf("receive snapshot in %s: %w", dir, err) }
 	if entries, _ := os.ReadDir(dir); len(entries) > 0 { // Open reports other trouble
 		return fail(fs.ErrExist)
 	}
 	o.Strict, o.Draft, o.Damaged = true, false, nil
-	s, err := Open(dir, o)
+	s, err := Open(dir, o.Options)
 	if err != nil {
 		return fail(errors.Join(err, destroyFiles(dir)))
 	}
-	rc := receipt{s: s, in: snapshotReader{r: r}}
+	if o.Answers == nil {
+		o.Answers = io.Discard
+	}
+	rc := receipt{s: s, o: o, in: snapshotReader{r: r}, out: snapshotWriter{ctx: ctx, w: o.Answers}}
 	if err = rc.run(ctx); err == nil {
 		err = s.Close()
 	}
@@ -44,7 +59,10 @@ func Receive(ctx context.Context, r io.Reader, dir string, o Options) (storage.L
 // receipt is a Receive under way. It writes by the store's ordinary path, at LSN 0 until the end.
 type receipt struct {
 	s       *Store
+	o       ReceiveOptions
 	in      snapshotReader
+	out     snapshotWriter
+	size    int64        // the sender's estimate of the file
 	kvs     []storage.KV // for the next checkpoint
 	kvBytes int64
 	erased  bool
@@ -65,6 +83,10 @@ func (rc *receipt) run(ctx context.Context) error {
 			return err
 		}
 		switch kind {
+		case frameSize:
+			err = rc.accept(c)
+		case frameOffer:
+			err = rc.reuse(c)
 		case frameMessages:
 			err = rc.each(c, rc.message)
 		case frameGaps:
@@ -83,6 +105,50 @@ func (rc *receipt) run(ctx context.Context) error {
 		}
 	}
 	return ctx.Err()
+}
+
+// accept checks the room for the announced size, and tells the sender where the base ends.
+func (rc *receipt) accept(c []byte) error {
+	size, _, ok := uvarint(c)
+	if !ok || size > math.MaxInt64/2 {
+		return badSnapshot(errLayout)
+	}
+	rc.size = int64(size)
+	if err := rc.room(0); err != nil {
+		return err
+	}
+	if rc.o.Base == nil {
+		return rc.out.answer(0)
+	}
+	return rc.out.answer(rc.o.Base.State().Last)
+}
+
+// room asks for the rest of the estimated size, and at least for the next write.
+func (rc *receipt) room(next int64) error {
+	if rc.o.Room == nil {
+		return nil
+	}
+	w, err := rc.s.Waste()
+	if err != nil {
+		return err
+	}
+	return rc.o.Room(w.Used, max(rc.size-w.Used, next))
+}
+
+// reuse answers an offer. It writes afterwards, while the sender reads its next slice.
+func (rc *receipt) reuse(c []byte) error {
+	o, err := decodeOffer(c)
+	if err != nil || rc.o.Base == nil {
+		return badSnapshot(errLayout)
+	}
+	content := o.find(rc.o.Base)
+	if content == nil {
+		return rc.out.answer(0)
+	}
+	if err := rc.out.answer(1); err != nil {
+		return err
+	}
+	return rc.each(content, rc.message)
 }
 
 // each takes the items of a frame.
@@ -149,6 +215,9 @@ func (rc *receipt) relieve() error {
 }
 
 func (rc *receipt) checkpoint(lsn storage.LSN) error {
+	if err := rc.room(rc.s.TableBytes() + rc.kvBytes); err != nil {
+		return err
+	}
 	rc.s.Freeze(lsn, rc.kvs) // no set is pending: a failed checkpoint ends the receipt
 	rc.kvs, rc.kvBytes = nil, 0
 	return rc.s.Checkpoint()
@@ -169,7 +238,9 @@ func (rc *receipt) end(ctx context.Context, c []byte) error {
 	if err := rc.checkpoint(lsn); err != nil || !rc.erased {
 		return err
 	}
-	// A full disk fails the compaction itself.
+	if err := rc.room(lengthOf(rc.s.image.path)); err != nil {
+		return err
+	}
 	_, err = rc.s.Compact(ctx, CompactOptions{BytesPerSecond: -1, Free: func(string) (int64, error) { return math.MaxInt64, nil }})
 	return err
 }

@@ -20,16 +20,16 @@ import (
 const shipMessages = 8192
 
 // Ship writes a snapshot of a checkpoint for [Receive], and returns its LSN. That is at least what
-// Applied returned before the call.
+// Applied returned before the call. It sends only the messages that the receiver lacks: see [offer].
 //
 // Appends, checkpoints and compactions go on meanwhile. Ship reads messages in slices, and holds no
 // transaction or lock while it writes. The transaction that finds the last message also reads the
 // deletions and the keyed state, and so decides the checkpoint. A receiver that stays slower than
-// the store's writer therefore keeps Ship busy until ctx ends. The caller unblocks w then.
+// the store's writer therefore keeps Ship busy until ctx ends. The caller unblocks conn then.
 //
 // Damage is never shipped: Ship fails with storage.ErrCorrupt, and the snapshot has no end.
-func (s *Store) Ship(ctx context.Context, w io.Writer) (storage.LSN, error) {
-	sh := shipment{im: s.image, lsn: s.Applied(), out: newSnapshotWriter(ctx, w)}
+func (s *Store) Ship(ctx context.Context, conn io.ReadWriter) (storage.LSN, error) {
+	sh := shipment{im: s.image, lsn: s.Applied(), out: newSnapshotWriter(ctx, conn), in: snapshotReader{r: conn}}
 	if err := sh.run(s); err != nil {
 		return 0, fmt.Errorf("ship %s: %w", s.image.path, err)
 	}
@@ -40,6 +40,9 @@ func (s *Store) Ship(ctx context.Context, w io.Writer) (storage.LSN, error) {
 type shipment struct {
 	im      *image
 	out     *snapshotWriter
+	in      snapshotReader
+	base    uint64 // the last sequence that the receiver may have
+	shipped uint64 // how many messages it has got or reused
 	next    uint64 // the first sequence not read yet
 	records raws   // of the slice at hand
 
@@ -52,6 +55,14 @@ type shipment struct {
 
 func (sh *shipment) run(s *Store) error {
 	erasures := s.erased.begun.Load()
+	waste, err := s.Waste()
+	if err != nil {
+		return err
+	}
+	sh.out.item(frameSize, uint64(min(waste.Used, 2*waste.After))) // some sizes of messages fill only half of each page
+	if sh.base, err = sh.ask(); err != nil {
+		return err
+	}
 	for sh.gone == nil {
 		err := errors.Join(sh.out.err, s.writable(), sh.im.strict.damage())
 		if err == nil {
@@ -71,6 +82,22 @@ func (sh *shipment) run(s *Store) error {
 		sh.out.item(frameErased)
 	}
 	return sh.out.end(sh.lsn, sh.st, sh.kvs)
+}
+
+// ask sends the open frame, and returns the receiver's answer.
+func (sh *shipment) ask() (uint64, error) {
+	if sh.out.flush(); sh.out.err != nil {
+		return 0, sh.out.err
+	}
+	kind, c, err := sh.in.next()
+	n, _, ok := uvarint(c)
+	if err == nil && (kind != frameAnswer || !ok) {
+		err = errLayout
+	}
+	if err != nil { // not wrapped: a damaged answer must not pass for damage to this store
+		return 0, fmt.Errorf("the receiver has not answered; see its log: %v", err)
+	}
+	return n, nil
 }
 
 // read copies the next slice out of the file.
@@ -155,17 +182,30 @@ func (sh *shipment) readEnd(tx *bbolt.Tx, spans []table.Span) error {
 // sendSlice first lets the receiver drop what limits have removed, so that its copy stays within them.
 func (sh *shipment) sendSlice() error {
 	sh.out.item(frameGaps, 0, sh.st.First-1)
+	msgs := make([]storage.Message, 0, len(sh.records.rs))
 	for _, r := range sh.records.rs {
 		m, err := sh.im.decode(r)
 		if err != nil {
 			return err
 		}
-		sh.out.message(&m)
+		msgs = append(msgs, m)
+	}
+	sh.shipped += uint64(len(msgs))
+	if n := sort.Search(len(msgs), func(i int) bool { return msgs[i].Seq > sh.base }); n > 0 {
+		sh.out.offer(msgs[:n])
+		if has, err := sh.ask(); err != nil {
+			return err
+		} else if has == 1 {
+			msgs = msgs[n:]
+		}
+	}
+	for i := range msgs {
+		sh.out.message(&msgs[i])
 	}
 	return nil
 }
 
-// sendGaps sends all interior gaps. They include the messages deleted after they were sent.
+// sendGaps sends all interior gaps if any message was deleted after it was shipped.
 func (sh *shipment) sendGaps() error {
 	var msgs uint64
 	for seq := sh.st.First; seq <= sh.st.Last; {
@@ -175,7 +215,7 @@ func (sh *shipment) sendGaps() error {
 		} else {
 			next = sh.st.Last + 1
 		}
-		if next > seq {
+		if next > seq && sh.shipped != sh.st.Msgs {
 			sh.out.item(frameGaps, seq, next-1)
 		}
 		seq = next + 1
@@ -187,7 +227,8 @@ func (sh *shipment) sendGaps() error {
 }
 
 // ShipFrom is [Store.Ship] for any store that does not change meanwhile. It ships the present
-// messages as the state at lsn. The keyed state is the store's, changed by kvs as by Freeze.
+// messages as the state at lsn. The keyed state is the store's, changed by kvs as by Freeze. It
+// sends everything, and needs no answers.
 func ShipFrom(ctx context.Context, w io.Writer, s storage.Store, lsn storage.LSN, kvs []storage.KV) error {
 	out, st := newSnapshotWriter(ctx, w), s.State()
 	kvs, err := mergeKVs(s, kvs)

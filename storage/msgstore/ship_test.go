@@ -97,7 +97,7 @@ func (m *meddler) Write(p []byte) (int, error) {
 func received(t *testing.T, r io.Reader, want storage.LSN) *Store {
 	t.Helper()
 	dir := t.TempDir()
-	lsn, err := Receive(t.Context(), r, dir, sliced())
+	lsn, err := Receive(t.Context(), r, dir, ReceiveOptions{Options: sliced()})
 	noError(t, err)
 	s := openSliced(t, dir)
 	if lsn != want || s.Applied() != want {
@@ -125,7 +125,7 @@ func TestShipBesideChanges(t *testing.T) {
 				states[s.Applied()] = dump(t, s)
 			}
 		}}
-		lsn, err := s.Ship(t.Context(), w)
+		lsn, err := s.Ship(t.Context(), withoutBase(w))
 		noError(t, err)
 		w.WriteString("behind")
 		if got := dump(t, received(t, w, lsn)); got != states[lsn] || w.String() != "behind" {
@@ -161,10 +161,10 @@ func TestShipRefusesDamage(t *testing.T) {
 		noError(t, marked(t, dir).Close())
 		damage(t, dir, text, 1)
 		var buf bytes.Buffer
-		if _, err := openSliced(t, dir).Ship(t.Context(), &buf); !errors.Is(err, storage.ErrCorrupt) {
+		if _, err := openSliced(t, dir).Ship(t.Context(), withoutBase(&buf)); !errors.Is(err, storage.ErrCorrupt) {
 			t.Errorf("%s: Ship returns %v", text, err)
 		}
-		if _, err := Receive(t.Context(), &buf, t.TempDir(), sliced()); !errors.Is(err, io.ErrUnexpectedEOF) {
+		if _, err := Receive(t.Context(), &buf, t.TempDir(), ReceiveOptions{Options: sliced()}); !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Errorf("%s: Receive returns %v", text, err)
 		}
 	}
@@ -179,7 +179,7 @@ func TestShipLeavesNoErasedMessage(t *testing.T) {
 			noError(t, s.Erase([]uint64{2}, func(int) error { return nil }))
 		}
 	}}
-	_, err := s.Ship(t.Context(), w)
+	_, err := s.Ship(t.Context(), withoutBase(w))
 	noError(t, err)
 	sent := strings.Contains(w.String(), "<text 2>")
 	file, err := os.ReadFile(received(t, w, 2).image.path)
@@ -192,7 +192,7 @@ func TestShipLeavesNoErasedMessage(t *testing.T) {
 func TestReceiveRefuses(t *testing.T) {
 	used, dir := t.TempDir(), filepath.Join(t.TempDir(), "copy")
 	var good, newer, lacking bytes.Buffer
-	_, err := marked(t, used).Ship(t.Context(), &good)
+	_, err := marked(t, used).Ship(t.Context(), withoutBase(&good))
 	noError(t, err)
 	w := &snapshotWriter{ctx: t.Context(), w: &newer}
 	w.item(frameBegin, snapshotVersion+1)
@@ -200,7 +200,7 @@ func TestReceiveRefuses(t *testing.T) {
 	newSnapshotWriter(t.Context(), &lacking).end(1, storage.State{Msgs: 1, First: 1, Last: 1}, nil)
 	refuses := func(ctx context.Context, snapshot []byte, want error) {
 		t.Helper()
-		_, err := Receive(ctx, bytes.NewReader(snapshot), dir, sliced())
+		_, err := Receive(ctx, bytes.NewReader(snapshot), dir, ReceiveOptions{Options: sliced()})
 		if _, left := os.Stat(dir); !errors.Is(err, want) || left == nil {
 			t.Fatalf("got %v, want %v; the directory is left: %t", err, want, left == nil)
 		}
@@ -216,7 +216,7 @@ func TestReceiveRefuses(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	refuses(ended, good.Bytes(), context.Canceled)
-	if _, err := Receive(t.Context(), &good, used, sliced()); !errors.Is(err, fs.ErrExist) {
+	if _, err := Receive(t.Context(), &good, used, ReceiveOptions{Options: sliced()}); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("over another store: %v", err)
 	}
 }
@@ -224,11 +224,11 @@ func TestReceiveRefuses(t *testing.T) {
 func TestReceiveSurvivesPowerCut(t *testing.T) {
 	s, dir := marked(t, t.TempDir()), t.TempDir()
 	var buf bytes.Buffer
-	_, err := s.Ship(t.Context(), &buf)
+	_, err := s.Ship(t.Context(), withoutBase(&buf))
 	noError(t, err)
 	disk := simbolt.New(dir, 1)
 	defer disk.Close()
-	_, err = Receive(t.Context(), &buf, dir, Options{})
+	_, err = Receive(t.Context(), &buf, dir, ReceiveOptions{})
 	noError(t, errors.Join(err, disk.PowerCut()))
 	if dump(t, openSliced(t, dir)) != dump(t, s) {
 		t.Error("the copy differs")

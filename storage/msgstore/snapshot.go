@@ -21,11 +21,18 @@ import (
 //
 //	kind      content (uvarints; a string is a length and its octets)
 //	begin     version
+//	size      the estimated length of the receiver's file
+//	offer     length, SHA-256 as a string, repeated: sequences skipped, sequences offered
 //	messages  repeated: sequence, time, subject, header, data
 //	gaps      repeated: first and last of sequences that hold no message (any more)
 //	keys      repeated: key, value
 //	erased    nothing; a message was erased meanwhile, and must leave no trace
 //	end       the summary, see encodeState
+//
+// The sender waits for an answer to two kinds. An answer is a frame with one number.
+//
+//	size      the last sequence of the receiver's base, or 0; only messages up to it are offered
+//	offer     1 if the receiver has the messages; after 0 they follow
 const (
 	snapshotVersion = 1
 
@@ -35,6 +42,9 @@ const (
 	frameKeys     = 'K'
 	frameErased   = 'X'
 	frameEnd      = 'E'
+	frameSize     = 'S'
+	frameOffer    = 'O'
+	frameAnswer   = 'A'
 
 	frameHeader = 5
 	// frameBytes is the size at which a frame takes no further item.
@@ -68,8 +78,20 @@ func (w *snapshotWriter) item(kind byte, numbers ...uint64) {
 }
 
 func (w *snapshotWriter) message(m *storage.Message) {
-	w.item(frameMessages, m.Seq, uint64(m.Time))
-	w.frame = appendString(appendString(appendString(w.frame, m.Subject), m.Header), m.Data)
+	w.item(frameMessages)
+	w.frame = appendMessage(w.frame, m)
+}
+
+func appendMessage(v []byte, m *storage.Message) []byte {
+	v = appendNumbers(v, m.Seq, uint64(m.Time))
+	return appendString(appendString(appendString(v, m.Subject), m.Header), m.Data)
+}
+
+// answer sends an answer at once.
+func (w *snapshotWriter) answer(n uint64) error {
+	w.item(frameAnswer, n)
+	w.flush()
+	return w.err
 }
 
 // end writes the keyed state and the summary.

@@ -19,6 +19,9 @@ var (
 	ErrNotLeader = errors.New("this node does not lead the group")
 	// ErrNoRoom says that no majority has room on its disks. The proposal was not taken.
 	ErrNoRoom = errors.New("too many of the group's nodes have full disks")
+	// ErrUnavailable says that a machine is intact, but cannot work for now. It needs no snapshot.
+	// The log ends its leadership, and continues with the same entries when it is not Busy.
+	ErrUnavailable = errors.New("the replica is unavailable for now")
 )
 
 // Entry is a committed entry. Entries of the consensus protocol itself have no commands.
@@ -80,9 +83,10 @@ type Machine interface {
 	// error says that the state is damaged or gone, and needs a snapshot.
 	Applied() (uint64, error)
 	// Apply applies consecutive entries above Applied. It disposes of all their tags, even if it
-	// fails. After an error the machine gets no entries until a snapshot is installed.
+	// fails. After an error the machine gets no entries until a snapshot is installed. The
+	// exception is ErrUnavailable, with which it has applied none of them.
 	Apply([]Entry) error
-	// Busy reports that the machine has too much unsaved state. Entries wait meanwhile.
+	// Busy reports that the machine has too much unsaved state, or is unavailable. Entries wait meanwhile.
 	Busy() bool
 	// Lose returns the tag of a proposal that Apply will not see.
 	Lose(tag any, fate Fate)
@@ -100,10 +104,11 @@ type Machine interface {
 
 	// Ship writes a snapshot while entries are applied, and returns its index. That is at least
 	// the index of the last entry with commands that was applied before the call. The snapshot
-	// marks its own end.
-	Ship(ctx context.Context, w io.Writer) (index uint64, err error)
-	// Receive verifies a snapshot and syncs it beside the state. A restart discards it.
-	Receive(ctx context.Context, r io.Reader) (Snapshot, error)
+	// marks its own end. Ship and Receive may take turns on conn, to leave out what the receiver has.
+	Ship(ctx context.Context, conn io.ReadWriter) (index uint64, err error)
+	// Receive verifies a snapshot and syncs it beside the state. A restart discards it. The error
+	// is ENOSPC if the disk cannot spare the room.
+	Receive(ctx context.Context, conn io.ReadWriter) (Snapshot, error)
 }
 
 // Snapshot is a received state that is not in use yet.

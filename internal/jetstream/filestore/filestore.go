@@ -463,7 +463,7 @@ func (f *Store) Destroy() error {
 type Maintainable interface {
 	Backing
 	Install() error
-	Ship(ctx context.Context, w io.Writer) (storage.LSN, error)
+	Ship(ctx context.Context, conn io.ReadWriter) (storage.LSN, error)
 	Waste() (msgstore.Waste, error)
 	Compact(ctx context.Context, o msgstore.CompactOptions) (msgstore.CompactReport, error)
 	Erase(seqs []uint64, pace func(octets int) error) error

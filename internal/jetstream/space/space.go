@@ -74,6 +74,7 @@ type Space struct {
 	since   time.Time // when it became full; zero: it is not
 	err     error
 	retry   *time.Timer
+	claimed int64 // the sum of all claims
 }
 
 // New returns the state of a store's room: there is some.
