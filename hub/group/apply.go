@@ -75,6 +75,14 @@ func (g *Group) Damaged(cause error) {
 	g.do(func() { g.setDamage(cause) })
 }
 
+// suspend ends the leadership of an unavailable machine, and treats it as busy.
+func (g *Group) suspend() {
+	g.resign()
+	g.abandon(replication.Unknown)
+	g.busy, g.paused = true, true
+	time.AfterFunc(maxPause, func() { g.do(func() { g.paused = false }) })
+}
+
 func (g *Group) setDamage(cause error) {
 	if g.damage != nil || g.ctx.Err() != nil {
 		return
@@ -190,6 +198,10 @@ func (g *Group) apply() {
 	entries, count, size, err := g.takeEntries()
 	if len(entries) > 0 {
 		err = errors.Join(err, g.machine.Apply(entries))
+	}
+	if errors.Is(err, replication.ErrUnavailable) {
+		g.do(g.suspend)
+		return
 	}
 	if err != nil {
 		g.Damaged(err)

@@ -22,6 +22,8 @@ type housekeeper struct {
 	stores      *stores
 	repairer    *repairer
 	maintenance *maintenance
+
+	warnedFiles time.Time // of the last warning about descriptors
 }
 
 // idleTicks is how many ticks of the housekeeper make Options.IdleClose.
@@ -194,7 +196,10 @@ func (h *housekeeper) evict(open []candidate, now int64) error {
 	over := int(h.stores.opened.Load()) - h.o.MaxOpenStores
 	few := h.space.FewFiles.Swap(false)
 	if few { // a stream waits for a descriptor
-		h.log.Warn("too many files are open in this process or system, or more than it can map, files of streams are closed for others; raise the limit (ulimit -n, LimitNOFILE of systemd)", "streams_open", len(open))
+		if time.Since(h.warnedFiles) >= time.Minute {
+			h.warnedFiles = time.Now()
+			h.log.Warn("too many files are open in this process or system, or more than it can map, files of streams are closed for others; raise the limit (ulimit -n, LimitNOFILE of systemd)", "streams_open", len(open))
+		}
 		over = max(over, (len(open)+1)/2)
 	}
 	if over <= 0 {

@@ -44,6 +44,8 @@ type generation struct {
 	index  atomic.Uint64         // the last entry applied, with or without commands
 	damage atomic.Pointer[error] // why it takes no entries
 	time   clock.Follower        // owned by Apply and Lead
+
+	suspended atomic.Bool // its file does not open for now
 }
 
 func (g *generation) err() error {
@@ -89,8 +91,8 @@ func (r *Replicated) Applied() (uint64, error) {
 // Busy implements [replication.Machine]. A full disk does not make it busy, because an entry may
 // free room.
 func (r *Replicated) Busy() bool {
-	s := r.Stream()
-	return s != nil && r.env.checkpointer.Crowded(s.replica.Table())
+	g := r.current.Load()
+	return g.err() == nil && (g.suspended.Load() || r.env.checkpointer.Crowded(g.stream.replica.Table()))
 }
 
 // Lose implements [replication.Machine].

@@ -15,6 +15,20 @@ import (
 // Apply implements [replication.Machine]. Different streams apply in parallel.
 func (r *Replicated) Apply(entries []replication.Entry) error {
 	g := r.current.Load()
+	// The file opens before any entry, because some reads cannot report that it did not.
+	if g.err() == nil && slices.ContainsFunc(entries, func(e replication.Entry) bool { return len(e.Commands) > 0 }) {
+		file := g.stream.replica.File()
+		switch _, err := file.Acquire(); {
+		case err == nil:
+			defer file.Release()
+		case transient(err):
+			err = r.suspend(g, err)
+			abandon(entries, 0)
+			return err
+		default:
+			r.fail(g, fmt.Errorf("applying entry %d: %w", entries[0].Index, err))
+		}
+	}
 	for i := range entries {
 		e := &entries[i]
 		n, err := 0, cmp.Or(g.err(), r.env.life.Err())
@@ -44,11 +58,6 @@ func abandon(entries []replication.Entry, skip int) {
 // applyEntry applies and answers an entry. It returns how many commands it applied.
 func (r *Replicated) applyEntry(g *generation, e *replication.Entry) (int, error) {
 	s := g.stream
-	// Some reads cannot report that the file did not open.
-	if _, err := s.replica.File().Acquire(); err != nil {
-		return 0, err
-	}
-	defer s.replica.File().Release()
 	if r.answers == nil {
 		r.answers = &proposal.Answers{Replies: s.acc.NewReplies()}
 	}

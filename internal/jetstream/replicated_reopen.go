@@ -1,0 +1,51 @@
+package jetstream
+
+import (
+	"errors"
+	"fmt"
+	"syscall"
+	"time"
+
+	"petiole/internal/jetstream/space"
+	"petiole/storage"
+	"petiole/storage/replication"
+	"petiole/storage/vfs"
+)
+
+// transient reports whether an intact file did not open for lack of descriptors, memory or room.
+func transient(err error) bool {
+	return !errors.Is(err, storage.ErrFailed) && !errors.Is(err, storage.ErrCorrupt) &&
+		(vfs.IsNoFiles(err) || vfs.IsNoSpace(err) || errors.Is(err, syscall.ENOMEM))
+}
+
+// suspend ends the term, and keeps the replica busy until its file opens. It returns the error
+// for the log.
+func (r *Replicated) suspend(g *generation, cause error) error {
+	r.member.endTerm()
+	if !g.suspended.Swap(true) {
+		r.env.log.Error("a stream's replica cannot open its file, and keeps trying. Raise the limit of open files, or free memory or disk space",
+			"stream", r.id.String(), "err", cause)
+		r.env.life.Go(func() { r.reopen(g) })
+	}
+	return fmt.Errorf("%w: %w", replication.ErrUnavailable, cause)
+}
+
+// reopen runs in the background, because each attempt may take seconds.
+func (r *Replicated) reopen(g *generation) {
+	defer g.suspended.Store(false)
+	for file := g.stream.replica.File(); ; {
+		select {
+		case <-r.env.life.Done():
+			return
+		case <-time.After(space.Retry):
+		}
+		_, err := file.Acquire()
+		if err == nil {
+			file.Release()
+			r.env.log.Info("a stream's replica has opened its file, and continues", "stream", r.id.String())
+		}
+		if !transient(err) { // the next entry meets any other error
+			return
+		}
+	}
+}

@@ -1,0 +1,110 @@
+package jetstream
+
+import (
+	"bytes"
+	"errors"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/space"
+	"petiole/storage"
+	"petiole/storage/msgstore"
+	"petiole/storage/replication"
+	"petiole/storage/simbolt"
+)
+
+// The damage is known before the snapshot, or the snapshot finds it.
+func TestReplicatedSnapshotReusesDamagedFile(t *testing.T) {
+	for _, name := range []string{"known", "unknown"} {
+		runInBubble(t, name, func(t *testing.T) {
+			g := newTrio(t, api.StreamConfig{})
+			a, b, _ := g.found()
+			a.put("the damaged message")
+			for range 3 { // they fill the first slice
+				must(a.js.Publish(testContext(t), "s.a", make([]byte, 700<<10)))
+			}
+			a.put("the intact message")
+			file := b.file()
+			b.restart(true, func() { b.flipText(file, "the damaged message") })
+			if name == "known" {
+				b.r.Digest()
+			}
+			b.join()
+			if sent := g.sent.Bytes(); !bytes.Contains(sent, []byte("the damaged")) || bytes.Contains(sent, []byte("the intact")) {
+				t.Error("the snapshot lacks the damaged message, or has the intact one")
+			}
+			g.expectEqual(5)
+			b.expectDirs(1)
+		})
+	}
+}
+
+// The disk fills up although it has promised room.
+func TestReplicatedSnapshotMeetsFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{})
+		a, b, _ := g.found()
+		a.put("one")
+		g.expectEqual(1)
+		disk := simbolt.New(b.e.dir.Streams(), 1)
+		defer disk.Close()
+		for _, how := range []simbolt.Fault{simbolt.FailWrite, simbolt.FailSync} {
+			for n := 1; n <= 2; n++ {
+				disk.FailUpdate(n, how, syscall.ENOSPC)
+				if _, err := g.transfer(a.r, b.r); !space.Missing(err) || b.e.life.Failed() {
+					t.Fatalf("fault %d in update %d: %v; the engine: %v", how, n, err, b.e.life.Err())
+				}
+				b.expectDirs(1)
+			}
+		}
+		b.join()
+		g.expectEqual(1)
+	})
+	if err := expendable(errors.Join(storage.ErrFailed, syscall.ENOSPC)); errors.Is(err, storage.ErrFailed) || !space.Missing(err) {
+		t.Errorf("a directory's sync without room is %v", err)
+	}
+	if err := expendable(errors.Join(storage.ErrFailed, syscall.EIO)); !errors.Is(err, storage.ErrFailed) {
+		t.Errorf("a failed sync is %v", err)
+	}
+}
+
+func TestReplicatedWaitsForDescriptors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{})
+		a, b, _ := g.found()
+		var scarce atomic.Bool
+		b.tweak = append(b.tweak, func(o *Options) {
+			o.openStore = func(dir string, o msgstore.Options) (filestore.Backing, error) {
+				if scarce.Load() {
+					return nil, syscall.EMFILE
+				}
+				return msgstore.Open(dir, o)
+			}
+		})
+		b.restart(true)
+		r := b.r
+		b.attach(nil)
+		must(r.Stream().replica.CloseIdle())
+		scarce.Store(true)
+		a.put("one")
+		synctest.Wait()
+		before := must(r.Applied())
+		if err := r.Apply(g.entries); !errors.Is(err, replication.ErrUnavailable) {
+			t.Fatalf("Apply returns %v", err)
+		}
+		if time.Sleep(15 * time.Second); !r.Busy() || must(r.Applied()) != before {
+			t.Fatal("the replica does not wait")
+		}
+		scarce.Store(false)
+		if time.Sleep(2 * space.Retry); r.Busy() || b.damaged.Load() {
+			t.Fatal("the replica does not continue")
+		}
+		b.attach(r)
+		g.expectEqual(1)
+	})
+}
