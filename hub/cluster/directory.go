@@ -13,6 +13,7 @@ import (
 
 	"petiole/hub/group"
 	"petiole/hub/meta"
+	"petiole/internal/jetstream/tenant"
 )
 
 // journalSize is how many changes a node may miss before it gets all leaderships again.
@@ -30,7 +31,7 @@ func (l lead) compare(o lead) int {
 }
 
 // octets is an account's usage on one node.
-type octets struct{ Memory, Store int64 }
+type octets = tenant.Usage
 
 // listing is all that a node has said since it connected.
 type listing struct {
@@ -266,7 +267,7 @@ func (d *directory) exchangeUsage(own map[string]octets) map[string]octets {
 			continue
 		}
 		for account, u := range l.usage {
-			sum[account] = octets{sum[account].Memory + u.Memory, sum[account].Store + u.Store}
+			sum[account] = sum[account].Plus(u)
 		}
 	}
 	return sum

@@ -100,14 +100,14 @@ func (n *Node) shareUsage() {
 		if n.State().Usage(name).Streams == 0 {
 			continue
 		}
-		if memory, store := tenants.Get(name).Used(); memory != 0 || store != 0 {
-			own[name] = octets{memory, store}
+		if u := tenants.Get(name).Used(); u != (octets{}) {
+			own[name] = u
 		}
 	}
 	others := n.dir.exchangeUsage(own)
 	for _, name := range names {
 		if u := others[name]; u != n.remote[name] {
-			tenants.Get(name).SetRemote(u.Memory, u.Store)
+			tenants.Get(name).SetRemote(u)
 			n.remote[name] = u
 		}
 	}

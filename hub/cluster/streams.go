@@ -43,10 +43,17 @@ func (n *Node) check(account string, cfg *api.StreamConfig) (meta.Limits, error)
 	if limits == nil {
 		return meta.Limits{}, api.ErrNotEnabledForAccount
 	}
-	if err := tenant.CheckStream(cfg, false, slices.Values([]*api.StreamConfig{})); err != nil {
+	next := *cfg
+	if old := n.State().Stream(account, cfg.Name); old != nil && (cfg.Replicas == 0 || cfg.Replicas == old.Config.Replicas) {
+		next.Replicas = old.Config.Replicas
+	} else if !limits.Permits(cfg.Replicas) {
+		return meta.Limits{}, api.ErrNoLimits
+	}
+	if err := tenant.CheckStream(&next, false, slices.Values([]*api.StreamConfig{})); err != nil {
 		return meta.Limits{}, err
 	}
-	return meta.Limits{MaxStreams: limits.MaxStreams, MaxMemory: limits.MaxMemory, MaxStore: limits.MaxStore}, n.checkCluster(cfg.Placement)
+	l := limits.For(next.Replicas)
+	return meta.Limits{MaxStreams: l.MaxStreams, MaxMemory: l.MaxMemory, MaxStore: l.MaxStore, Tiered: limits.Tiers != nil}, n.checkCluster(cfg.Placement)
 }
 
 func (n *Node) checkCluster(p *api.Placement) error {

@@ -83,15 +83,36 @@ func withLoad(t *tree[load], key string, l load) *tree[load] {
 type Limits struct {
 	MaxStreams          int
 	MaxMemory, MaxStore int64
+	// Tiered limits count only the streams with the same number of replicas, and each once.
+	Tiered bool `json:",omitempty"`
+}
+
+func (l Limits) copies(cfg *api.StreamConfig) int {
+	if l.Tiered {
+		return 1
+	}
+	return cfg.Replicas
+}
+
+func (s *State) tierLoad(account string, replicas int) (l load) {
+	for st := range s.Streams(account) {
+		if st.Config.Replicas == replicas {
+			l = l.plus(1, &st.Config, 1)
+		}
+	}
+	return l
 }
 
 // checkLimits refuses a configuration that exceeds the account's limits. old is the stream that it
 // changes, or nil. A change that reserves no more than before always passes.
 func (s *State) checkLimits(account string, cfg *api.StreamConfig, old *Stream, limits Limits) *api.Error {
 	before := s.accounts.get(account)
-	after := before.plus(1, cfg, cfg.Replicas)
-	if old != nil {
-		after = after.plus(-1, &old.Config, old.Config.Replicas)
+	if limits.Tiered {
+		before = s.tierLoad(account, cfg.Replicas)
+	}
+	after := before.plus(1, cfg, limits.copies(cfg))
+	if old != nil && (!limits.Tiered || old.Config.Replicas == cfg.Replicas) {
+		after = after.plus(-1, &old.Config, limits.copies(&old.Config))
 	} else if limits.MaxStreams > 0 && after.streams > limits.MaxStreams {
 		return api.ErrMaximumStreamsLimit
 	}

@@ -21,9 +21,10 @@ func (r *request) accountInfo(ctx context.Context) (any, error) {
 	for _, part := range survey(r.peers(), func(node string) (api.AccountInfo, error) {
 		return call[api.AccountInfo](ctx, r.o.Mesh, node, serviceUsage, name)
 	}) {
-		info.Memory += part.Memory
-		info.Store += part.Store
-		info.Consumers += part.Consumers
+		info.AccountTier = info.Plus(part.AccountTier)
+		for tier, u := range info.Tiers {
+			info.Tiers[tier] = u.Plus(part.Tiers[tier])
+		}
 		info.API.Total += part.API.Total
 		info.API.Errors += part.API.Errors
 		info.API.Inflight += part.API.Inflight
@@ -33,12 +34,7 @@ func (r *request) accountInfo(ctx context.Context) (any, error) {
 		}
 	}
 	for s := range r.o.Cluster.State().Streams(name) {
-		info.Streams++
-		if reserved := uint64(max(s.Config.MaxBytes, 0)); s.Config.Storage == api.MemoryStorage {
-			info.ReservedMemory += reserved
-		} else {
-			info.ReservedStore += reserved
-		}
+		info.CountStream(&s.Config, 0)
 	}
 	return info, nil
 }
@@ -56,7 +52,7 @@ func (r *Router) usage(account string) *api.AccountInfo {
 	info := r.o.Engine.Tenant(account).Info()
 	for _, s := range r.o.Engine.StreamsOf(account) {
 		if s.Leading() {
-			info.Consumers += s.NumConsumers()
+			info.Count(s.Config().Replicas, api.AccountTier{Consumers: s.NumConsumers()})
 		}
 	}
 	return info

@@ -551,8 +551,11 @@ func permissions(p *config.Permissions) *broker.Permissions {
 func streamLimits(c *config.Config) map[string]jetstream.AccountLimits {
 	limits := make(map[string]jetstream.AccountLimits)
 	for _, a := range c.Accounts {
-		if a.JetStream != nil {
-			limits[a.Name] = jetstream.AccountLimits(*a.JetStream)
+		if l := a.JetStream; l != nil {
+			limits[a.Name] = jetstream.AccountLimits{
+				MaxMemory: l.MaxMemory, MaxStore: l.MaxStore, MaxStreams: l.MaxStreams, MaxConsumers: l.MaxConsumers, MaxAckPending: l.MaxAckPending,
+				MaxMemoryStream: l.MaxMemoryStream, MaxStoreStream: l.MaxStoreStream, NeedMaxBytes: l.NeedMaxBytes,
+			}
 		}
 	}
 	return limits

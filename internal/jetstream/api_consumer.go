@@ -86,7 +86,8 @@ func consumerChange(s *Stream, req *api.CreateConsumerRequest) (*requests.Consum
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	c := &requests.ConsumerChange{
-		CreateConsumerRequest: req, Stream: &cfg, Count: s.replica.Consumers.Len(), Full: s.acc.ConsumersFull(s.replica.Consumers.Len()), Limits: s.acc.ConsumerLimits(),
+		CreateConsumerRequest: req, Stream: &cfg, Count: s.replica.Consumers.Len(),
+		Full: s.acc.ConsumersFull(cfg.Replicas, s.replica.Consumers.Len()), Limits: s.acc.ConsumerLimits(cfg.Replicas),
 	}
 	if cfg.Retention == api.WorkQueuePolicy { // it has few consumers; others have thousands
 		for name, other := range s.replica.Consumers.All() {

@@ -154,7 +154,7 @@ func (env *replicatedEnv) rebuild(d *repair.Stream, floor storage.LSN) (err erro
 	o.Accept, o.Damaged = d.Accept, func(*filestore.Store, uint64, error) {}
 	store := filestore.New(o)
 	defer func() { err = errors.Join(err, store.Close()) }()
-	r, err := replica.Open(&env.factory.replicas, d.Record, store, func(int64) {})
+	r, err := replica.Open(&env.factory.replicas, d.Record, store, func(int, int64) {})
 	if err != nil {
 		return err
 	}

@@ -50,7 +50,7 @@ func (env *streamEnv) newStream(rec *catalog.Record, store storage.Store) (*Stre
 
 func (env *streamEnv) openStream(in *replica.Env, rec *catalog.Record, store storage.Store) (*Stream, error) {
 	acc, memory := env.accounts.Get(rec.ID().Account), rec.Config.Storage == api.MemoryStorage
-	r, err := replica.Open(in, rec, store, func(delta int64) { acc.Use(memory, delta) })
+	r, err := replica.Open(in, rec, store, func(replicas int, delta int64) { acc.Use(memory, replicas, delta) })
 	if err != nil {
 		return nil, err
 	}

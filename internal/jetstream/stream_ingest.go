@@ -104,5 +104,5 @@ func (s *Stream) Within(pattern string) bool {
 
 // Room reports whether the account's limits let the stream take n more octets.
 func (s *Stream) Room(n int64) bool {
-	return s.acc.Room(s.replica.CountsAsMemory, s.replica.Growth(int(n)))
+	return s.acc.Room(s.replica.CountsAsMemory, s.replica.Config().Replicas, s.replica.Growth(int(n)))
 }

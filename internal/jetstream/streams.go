@@ -126,13 +126,7 @@ func (set *streamSet) count(info *api.AccountInfo, a *tenant.Account) *api.Accou
 		if a != nil && s.acc != a {
 			continue
 		}
-		info.Streams++
-		info.Consumers += s.NumConsumers()
-		if reserved := uint64(max(s.replica.Config().MaxBytes, 0)); s.replica.CountsAsMemory {
-			info.ReservedMemory += reserved
-		} else {
-			info.ReservedStore += reserved
-		}
+		info.CountStream(s.replica.Config(), s.NumConsumers())
 	}
 	return info
 }

@@ -18,6 +18,8 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/requests"
 	"petiole/internal/subject"
 	"petiole/internal/subject/transform"
 )
@@ -321,15 +323,25 @@ func importOf(im *jwt.Import) (i imported, err error) {
 	return i, err
 }
 
-// streamLimits returns what one server keeps for an account: streams with one replica.
+// streamLimits returns an account's JetStream limits, or nil if it has no JetStream.
 func streamLimits(l *jwt.OperatorLimits) *jetstream.AccountLimits {
 	if !l.IsJSEnabled() {
 		return nil
 	}
-	js := l.JetStreamLimits
-	if len(l.JetStreamTieredLimits) > 0 {
-		js = l.JetStreamTieredLimits["R1"] // without it nothing is permitted
+	if len(l.JetStreamTieredLimits) == 0 {
+		return tierLimits(l.JetStreamLimits)
 	}
+	limits := tierLimits(l.JetStreamTieredLimits["R1"]) // a missing tier permits nothing
+	limits.Tiers = map[int]*jetstream.AccountLimits{}
+	for replicas := 1; replicas <= requests.MaxReplicas; replicas++ {
+		if tier, ok := l.JetStreamTieredLimits[api.TierName(replicas)]; ok {
+			limits.Tiers[replicas] = tierLimits(tier)
+		}
+	}
+	return limits
+}
+
+func tierLimits(js jwt.JetStreamLimits) *jetstream.AccountLimits {
 	return &jetstream.AccountLimits{
 		MaxMemory: int64(limit(js.MemoryStorage)), MaxStore: int64(limit(js.DiskStorage)),
 		MaxStreams: int(max(js.Streams, 0)), MaxConsumers: int(max(js.Consumer, 0)), MaxAckPending: int(max(js.MaxAckPending, 0)),

@@ -380,8 +380,14 @@ func TestJetStreamOfAccounts(t *testing.T) {
 			&jetstream.AccountLimits{MaxMemory: -1, MaxStore: 100, MaxStreams: 5, MaxConsumers: 10, MaxAckPending: 7, MaxStoreStream: 50, NeedMaxBytes: true},
 		},
 		"everything": {jwt.OperatorLimits{JetStreamLimits: jwt.JetStreamLimits{MemoryStorage: -1, DiskStorage: -1, Streams: -1, Consumer: -1}}, &jetstream.AccountLimits{}},
-		"tiers":      {jwt.OperatorLimits{JetStreamTieredLimits: jwt.JetStreamTieredLimits{"R1": {DiskStorage: 9}, "R3": {DiskStorage: 7}}}, &jetstream.AccountLimits{MaxMemory: -1, MaxStore: 9}},
-		"other tier": {jwt.OperatorLimits{JetStreamTieredLimits: jwt.JetStreamTieredLimits{"R3": {DiskStorage: 7}}}, &jetstream.AccountLimits{MaxMemory: -1, MaxStore: -1}},
+		"tiers": {
+			jwt.OperatorLimits{JetStreamTieredLimits: jwt.JetStreamTieredLimits{"R1": {DiskStorage: 9}, "R3": {DiskStorage: 7}}},
+			&jetstream.AccountLimits{MaxMemory: -1, MaxStore: 9, Tiers: map[int]*jetstream.AccountLimits{1: {MaxMemory: -1, MaxStore: 9}, 3: {MaxMemory: -1, MaxStore: 7}}},
+		},
+		"other tier": {
+			jwt.OperatorLimits{JetStreamTieredLimits: jwt.JetStreamTieredLimits{"R3": {DiskStorage: 7}}},
+			&jetstream.AccountLimits{MaxMemory: -1, MaxStore: -1, Tiers: map[int]*jetstream.AccountLimits{3: {MaxMemory: -1, MaxStore: 7}}},
+		},
 	} {
 		a := op.Account("A", func(ac *jwt.AccountClaims) {
 			ac.Limits.JetStreamLimits, ac.Limits.JetStreamTieredLimits = c.limits.JetStreamLimits, c.limits.JetStreamTieredLimits

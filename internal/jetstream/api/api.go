@@ -106,6 +106,31 @@ type AccountInfo struct {
 	AccountTier
 	Domain string   `json:"domain,omitempty"`
 	API    APIStats `json:"api"`
+	// Tiers are set if the limits depend on the number of replicas.
+	Tiers map[string]AccountTier `json:"tiers,omitempty"`
+}
+
+// TierName names the tier of streams with so many replicas.
+func TierName(replicas int) string { return "R" + strconv.Itoa(max(replicas, 1)) }
+
+// Count adds usage to the total, and to its tier if the account has tiers.
+func (i *AccountInfo) Count(replicas int, u AccountTier) {
+	i.AccountTier = i.Plus(u)
+	if i.Tiers != nil && u != (AccountTier{}) {
+		name := TierName(replicas)
+		i.Tiers[name] = i.Tiers[name].Plus(u)
+	}
+}
+
+// CountStream counts a stream and the octets that it reserves.
+func (i *AccountInfo) CountStream(cfg *StreamConfig, consumers int) {
+	u := AccountTier{Streams: 1, Consumers: consumers}
+	if reserved := uint64(max(cfg.MaxBytes, 0)); cfg.Storage == MemoryStorage {
+		u.ReservedMemory = reserved
+	} else {
+		u.ReservedStore = reserved
+	}
+	i.Count(cfg.Replicas, u)
 }
 
 // AccountTier is an account's usage and limits.
@@ -117,6 +142,17 @@ type AccountTier struct {
 	Streams        int           `json:"streams"`
 	Consumers      int           `json:"consumers"`
 	Limits         AccountLimits `json:"limits"`
+}
+
+// Plus returns t with the usage of u added.
+func (t AccountTier) Plus(u AccountTier) AccountTier {
+	t.Memory += u.Memory
+	t.Store += u.Store
+	t.ReservedMemory += u.ReservedMemory
+	t.ReservedStore += u.ReservedStore
+	t.Streams += u.Streams
+	t.Consumers += u.Consumers
+	return t
 }
 
 // AccountLimits are an account's limits; -1 means "none".

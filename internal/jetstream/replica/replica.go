@@ -96,7 +96,7 @@ type Replica struct {
 
 // Open restores a replica from its store's last checkpoint. resized is called under the lock
 // with each change of the stream's size in octets.
-func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(delta int64)) (*Replica, error) {
+func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(replicas int, delta int64)) (*Replica, error) {
 	m, err := stream.New(rec.Config, [16]byte(rec.UID), store)
 	if err != nil {
 		return nil, err
@@ -191,6 +191,7 @@ func (r *Replica) Config() *api.StreamConfig { return r.cfg.Load() }
 func (r *Replica) publishConfig() {
 	cfg := *r.Machine.Config()
 	r.cfg.Store(&cfg)
+	r.usage.scale(cfg.Replicas)
 }
 
 // Growth returns how much n more octets can enlarge the stream. At max_bytes they replace others.
@@ -212,11 +213,21 @@ func (r *Replica) Retire() {
 
 // usage reports changes of a stream's size.
 type usage struct {
-	octets uint64
-	report func(delta int64)
+	octets   uint64
+	replicas int
+	report   func(replicas int, delta int64)
+}
+
+// scale moves the octets to the tier of a new number of replicas.
+func (u *usage) scale(replicas int) {
+	if octets := u.octets; replicas != u.replicas {
+		u.set(0)
+		u.replicas = replicas
+		u.set(octets)
+	}
 }
 
 func (u *usage) set(octets uint64) {
-	u.report(int64(octets) - int64(u.octets))
+	u.report(u.replicas, int64(octets)-int64(u.octets))
 	u.octets = octets
 }

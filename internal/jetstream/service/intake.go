@@ -175,7 +175,7 @@ func (in *Intake) room(n int) *api.Error {
 		in.env.Quota.Refuse(memory, n)
 		return api.ErrInsufficientResources
 	}
-	if !in.acc.Room(memory, n) && !in.acc.Room(memory, in.r.Growth(n)) {
+	if replicas := in.r.Config().Replicas; !in.acc.Room(memory, replicas, n) && !in.acc.Room(memory, replicas, in.r.Growth(n)) {
 		return api.ErrAccountResourcesExceeded
 	}
 	if in.r.Unsettled() {

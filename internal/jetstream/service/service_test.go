@@ -29,7 +29,7 @@ func TestResignLeavesNothing(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	acc := tenant.NewRegistry(srv.Account(), log).Get(broker.GlobalAccount)
 	cfg := api.StreamConfig{Name: "S", Subjects: []string{"s"}, Storage: api.MemoryStorage}
-	r, err := replica.Open(&replica.Env{SweepSlice: 1}, &catalog.Record{Name: "S", UID: make([]byte, 16), Config: cfg}, memstore.New(), func(int64) {})
+	r, err := replica.Open(&replica.Env{SweepSlice: 1}, &catalog.Record{Name: "S", UID: make([]byte, 16), Config: cfg}, memstore.New(), func(int, int64) {})
 	check(err)
 	env := &Env{Batches: new(Batches), Log: log, Life: lifecycle.New(nil), Clock: clock.New(time.Now, log, func() {}), Async: lifecycle.NewQueue(), Interest: lifecycle.NewQueue()}
 	r.Lock()

@@ -19,6 +19,9 @@ type Limits struct {
 	MaxAckPending                   int // of a consumer
 	MaxMemoryStream, MaxStoreStream int64
 	NeedMaxBytes                    bool // every stream has to have max_bytes
+
+	// Tiers, if set, are the limits by number of replicas. The fields above then repeat those of R1.
+	Tiers map[int]*Limits
 }
 
 // Account is a broker account with its JetStream limits and usage. An account that loses
@@ -29,10 +32,9 @@ type Account struct {
 	Requests, Errors atomic.Uint64
 	Inflight         atomic.Int64
 
-	quota                  *Quota
-	limits                 atomic.Pointer[Limits] // nil: no JetStream
-	memUsed, storeUsed     atomic.Int64           // octets
-	memRemote, storeRemote atomic.Int64           // octets on the other nodes of a cluster
+	quota        *Quota
+	limits       atomic.Pointer[Limits] // nil: no JetStream
+	used, remote counters               // on this node, and on the others of a cluster
 
 	// Owned by Replies.
 	replies   *broker.Publisher
@@ -45,38 +47,6 @@ func (a *Account) Enabled() bool { return a.limits.Load() != nil }
 // Limits returns the account's limits, which must not be changed, or nil if it has no JetStream.
 func (a *Account) Limits() *Limits { return a.limits.Load() }
 
-// Used returns the octets of the account's streams on this node.
-func (a *Account) Used() (memory, store int64) { return a.memUsed.Load(), a.storeUsed.Load() }
-
-// SetRemote sets the octets of the account's streams on other nodes. They count against its limits.
-func (a *Account) SetRemote(memory, store int64) {
-	a.memRemote.Store(memory)
-	a.storeRemote.Store(store)
-}
-
-// Use adds n octets to the usage of the account and the server. n may be negative.
-func (a *Account) Use(memory bool, n int64) {
-	total, own := &a.quota.storeUsed, &a.storeUsed
-	if memory {
-		total, own = &a.quota.memUsed, &a.memUsed
-	}
-	total.Add(n)
-	own.Add(n)
-}
-
-// Room reports whether the account's limits allow n more octets.
-func (a *Account) Room(memory bool, n int) bool {
-	l := a.limits.Load()
-	if l == nil {
-		return false
-	}
-	limit, used := l.MaxStore, a.storeUsed.Load()+a.storeRemote.Load()
-	if memory {
-		limit, used = l.MaxMemory, a.memUsed.Load()+a.memRemote.Load()
-	}
-	return limit == 0 || used+int64(n) <= limit
-}
-
 // CheckStream refuses a new or changed stream that exceeds the account's limits. others are the
 // account's other streams.
 func (a *Account) CheckStream(cfg *api.StreamConfig, isNew bool, others iter.Seq[*api.StreamConfig]) *api.Error {
@@ -84,6 +54,10 @@ func (a *Account) CheckStream(cfg *api.StreamConfig, isNew bool, others iter.Seq
 	if l == nil {
 		return api.ErrNotEnabledForAccount
 	}
+	if isNew && !l.Permits(cfg.Replicas) {
+		return api.ErrNoLimits
+	}
+	l = l.For(cfg.Replicas)
 	memory := cfg.Storage == api.MemoryStorage
 	most, each, exceeded := l.MaxStore, l.MaxStoreStream, api.ErrStorageResourcesExceeded
 	if memory {
@@ -112,15 +86,15 @@ func (a *Account) CheckStream(cfg *api.StreamConfig, isNew bool, others iter.Seq
 }
 
 // ConsumersFull reports whether a stream with n consumers may have no more.
-func (a *Account) ConsumersFull(n int) bool {
+func (a *Account) ConsumersFull(replicas, n int) bool {
 	l := a.limits.Load()
-	return l != nil && l.MaxConsumers > 0 && n >= l.MaxConsumers
+	return l != nil && l.For(replicas).MaxConsumers > 0 && n >= l.For(replicas).MaxConsumers
 }
 
 // ConsumerLimits returns the limits of each consumer.
-func (a *Account) ConsumerLimits() consumer.Limits {
+func (a *Account) ConsumerLimits(replicas int) consumer.Limits {
 	if l := a.limits.Load(); l != nil {
-		return consumer.Limits{MaxAckPending: max(l.MaxAckPending, 0)}
+		return consumer.Limits{MaxAckPending: max(l.For(replicas).MaxAckPending, 0)}
 	}
 	return consumer.Limits{}
 }
@@ -131,7 +105,6 @@ func (a *Account) Info() *api.AccountInfo {
 		Level: api.ServerLevel, Total: a.Requests.Load(), Errors: a.Errors.Load(),
 		Inflight: uint64(max(a.Inflight.Load(), 0)),
 	}}
-	info.Memory, info.Store = uint64(max(a.memUsed.Load(), 0)), uint64(max(a.storeUsed.Load(), 0))
 	l := Limits{}
 	if own := a.limits.Load(); own != nil {
 		l = *own
@@ -139,13 +112,26 @@ func (a *Account) Info() *api.AccountInfo {
 	if a.Name() == broker.GlobalAccount { // its limits are the server's
 		l.MaxMemory, l.MaxStore = max(a.quota.maxMemory.Load(), 0), max(a.quota.maxStore.Load(), 0)
 	}
-	info.Limits = api.AccountLimits{
+	info.Limits = l.document()
+	if l.Tiers != nil {
+		info.Tiers = map[string]api.AccountTier{}
+	}
+	for replicas, tier := range l.Tiers {
+		info.Tiers[api.TierName(replicas)] = api.AccountTier{Limits: tier.document()}
+	}
+	for i, u := range a.Used() {
+		info.Count(i+1, api.AccountTier{Memory: uint64(u.Memory), Store: uint64(u.Store)})
+	}
+	return info
+}
+
+func (l *Limits) document() api.AccountLimits {
+	return api.AccountLimits{
 		MaxMemory: unlimited(l.MaxMemory), MaxStore: unlimited(l.MaxStore),
 		MaxStreams: unlimited(l.MaxStreams), MaxConsumers: unlimited(l.MaxConsumers), MaxAckPending: unlimited(l.MaxAckPending),
 		MemoryMaxStreamBytes: unlimited(l.MaxMemoryStream), StoreMaxStreamBytes: unlimited(l.MaxStoreStream),
 		MaxBytesRequired: l.NeedMaxBytes,
 	}
-	return info
 }
 
 // unlimited converts a limit to the API's form: -1 is no limit, and 0 permits nothing.

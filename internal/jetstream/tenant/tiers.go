@@ -1,0 +1,102 @@
+package tenant
+
+import "sync/atomic"
+
+// numTiers is the highest number of replicas. A tier is the streams with the same number.
+const numTiers = 5
+
+func tierIndex(replicas int) int { return min(max(replicas, 1), numTiers) - 1 }
+
+// For returns the limits of streams with so many replicas.
+func (l *Limits) For(replicas int) *Limits {
+	if tier := l.Tiers[replicas]; tier != nil {
+		return tier
+	}
+	return l
+}
+
+// Permits reports whether a client may ask for so many replicas.
+func (l *Limits) Permits(replicas int) bool { return l.Tiers == nil || l.Tiers[replicas] != nil }
+
+// payer returns the tier whose storage limit a stream counts against. That is R1 for a stream
+// without a tier, such as one that edges fill and that has grown by itself.
+func (l *Limits) payer(replicas int) int {
+	if l.Tiers[replicas] == nil {
+		return 1
+	}
+	return replicas
+}
+
+// Usage is the octets of an account's replicas, by tier.
+type Usage [numTiers]struct {
+	Memory, Store int64 `json:",omitempty"`
+}
+
+// Plus returns the sum of two usages.
+func (u Usage) Plus(other Usage) Usage {
+	for i := range u {
+		u[i].Memory += other[i].Memory
+		u[i].Store += other[i].Store
+	}
+	return u
+}
+
+// counters hold a Usage that changes concurrently.
+type counters [numTiers]struct{ memory, store atomic.Int64 }
+
+func (c *counters) of(memory bool, replicas int) *atomic.Int64 {
+	if memory {
+		return &c[tierIndex(replicas)].memory
+	}
+	return &c[tierIndex(replicas)].store
+}
+
+// Used returns the account's usage on this node.
+func (a *Account) Used() (u Usage) {
+	for i := range u {
+		u[i].Memory, u[i].Store = max(a.used[i].memory.Load(), 0), max(a.used[i].store.Load(), 0)
+	}
+	return u
+}
+
+// SetRemote sets the account's usage on other nodes. It counts against the limits.
+func (a *Account) SetRemote(u Usage) {
+	for i := range u {
+		a.remote[i].memory.Store(u[i].Memory)
+		a.remote[i].store.Store(u[i].Store)
+	}
+}
+
+// Use adds n octets to the usage of the account and the server. n may be negative.
+func (a *Account) Use(memory bool, replicas int, n int64) {
+	if memory {
+		a.quota.memUsed.Add(n)
+	} else {
+		a.quota.storeUsed.Add(n)
+	}
+	a.used.of(memory, replicas).Add(n)
+}
+
+// Room reports whether the account's limits allow n more octets in a stream with so many replicas.
+// A tier's limit counts a message once. A limit without tiers counts every replica.
+func (a *Account) Room(memory bool, replicas, n int) bool {
+	l := a.limits.Load()
+	if l == nil {
+		return false
+	}
+	limit := l.For(replicas).MaxStore
+	if memory {
+		limit = l.For(replicas).MaxMemory
+	}
+	if limit == 0 {
+		return true
+	}
+	payer, used := l.payer(replicas), int64(0)
+	for r := 1; r <= numTiers; r++ {
+		if l.payer(r) == payer {
+			used += a.used.of(memory, r).Load() + a.remote.of(memory, r).Load()
+		}
+	}
+	// This node has at most one replica of a stream. Its own count holds while others are down or late.
+	return max(used/int64(payer), a.used.of(memory, payer).Load())+int64(n) <= limit
+}
