@@ -28,6 +28,7 @@ type member struct {
 	app      *app.Node   // nil before Open
 	node     *node.Node  // nil before Open
 	started  atomic.Bool // the listeners have addresses
+	unshare  func()      // ends shareAccounts; nil before Start
 }
 
 // newMember is the hub's [app.Program.Cluster]. A hub with only a gateway is a cluster of one.
@@ -127,6 +128,7 @@ func (m *member) Start() error {
 	if c.Cluster != nil && !c.Cluster.NoAdvertise {
 		m.node.Mesh.SetClientURL(m.app.Broker.ClientAddrs())
 	}
+	m.unshare = m.shareAccounts()
 	switch err := m.node.Start(); {
 	case errors.Is(err, node.ErrGateway):
 		return app.ListenError(c.Gateway.Addr(), "gateway { listen }", err)
@@ -157,6 +159,9 @@ func (m *member) Leave(ctx context.Context) error { return m.node.Leave(ctx) }
 func (m *member) Close() error {
 	if m.node == nil {
 		return nil
+	}
+	if m.unshare != nil {
+		m.unshare()
 	}
 	return app.Exit(app.ExitStorage, m.node.Close())
 }

@@ -17,6 +17,7 @@ import (
 // operated is what a node has in operator mode.
 type operated struct {
 	*registry.Registry
+	trust    *operator.Trust
 	claims   monitor.Claims
 	resolver resolver.Resolver
 	// cache follows a hub's accounts; nil: the resolver is another one.
@@ -32,7 +33,7 @@ func (n *Node) operate(cfg *config.Config) error {
 	if o == nil {
 		return nil
 	}
-	op := &operated{preload: func(map[string]string) error { return nil }}
+	op := &operated{trust: operator.NewTrust(o.Claims, o.TrustedKeys), preload: func(map[string]string) error { return nil }}
 	var from resolver.Resolver
 	r := o.Resolver
 	// keep has what is preloaded replace older JWTs only: newer ones have been pushed since.
@@ -95,9 +96,10 @@ func (n *Node) operate(cfg *config.Config) error {
 	}
 	service := &caller.Operated{Caller: &n.callouts, Account: func(ctx context.Context, key string) (*operator.Account, error) { return op.Account(ctx, key) }}
 	op.Registry = registry.New(registry.Options{
-		Trust: operator.NewTrust(o.Claims, o.TrustedKeys), Resolver: from, Sentinel: o.Sentinel, Pinned: o.Pinned, Callout: service.Admit, Log: n.Log,
+		Trust: op.trust, Resolver: from, Sentinel: o.Sentinel, Pinned: o.Pinned, Callout: service.Admit, Log: n.Log,
 	})
 	op.resolver, op.claims.Operator = from, telling{op.Registry, n}
+	op.claims.Holds = op.holds(cfg)
 	n.operator = op
 	return nil
 }

@@ -43,6 +43,8 @@ type Claims struct {
 	// none, and only accounts in use are updated.
 	Dir   *resolver.Dir
 	Cache bool
+	// Holds, if set, reports whether an unused account has a JWT here that a push must replace.
+	Holds func(account string) bool
 }
 
 // claimsQueue is how many requests may wait while one is served.
@@ -176,7 +178,7 @@ func (m *Monitor) updateClaims(r *claimsRequest) {
 		m.report(r, account, what+" resulted in error", err)
 		return
 	}
-	if (c.Cache || c.Dir == nil) && !c.Operator.Serves(account) {
+	if (c.Cache || c.Dir == nil) && !c.Operator.Serves(account) && (c.Holds == nil || !c.Holds(account)) {
 		m.report(r, account, what+" skipped", nil)
 		return
 	}

@@ -225,6 +225,11 @@ func (d *Dir) Delete(key string) error {
 	}
 	d.writing.Lock()
 	defer d.writing.Unlock()
+	return d.remove(name)
+}
+
+// remove deletes a file. The caller holds the lock.
+func (d *Dir) remove(name string) (err error) {
 	switch d.o.Deletion {
 	case SetAway:
 		err = d.o.FS.Rename(name, name+suffixDeleted)

@@ -1,0 +1,134 @@
+package app
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/nats-io/jwt/v2"
+
+	"petiole/internal/config"
+	"petiole/internal/resolver"
+)
+
+// A push reaches only the nodes that are connected. The others catch up from their peers.
+
+const (
+	servicePull   = "accounts.pull"   // for full resolvers
+	serviceLookup = "accounts.lookup" // for caches
+
+	defaultPullInterval = time.Minute
+	pullTimeout         = 30 * time.Second
+	// peerScan is how often new peers are noticed, and failed pulls repeated.
+	peerScan = time.Second
+)
+
+// Peer calls a service of another node or cluster.
+type Peer func(ctx context.Context, service string, req []byte) ([]byte, error)
+
+// ServeAccounts registers the services that the resolvers of other nodes call.
+func (n *Node) ServeAccounts(serve func(string, func(ctx context.Context, from string, req []byte) ([]byte, error))) {
+	var dir *resolver.Dir // nil: this node does not have all accounts
+	if n.operator != nil {
+		dir, _ = n.operator.resolver.(*resolver.Dir)
+	}
+	if dir == nil {
+		serve(servicePull, func(context.Context, string, []byte) ([]byte, error) { return []byte("{}"), nil })
+		return
+	}
+	serve(servicePull, func(ctx context.Context, _ string, req []byte) ([]byte, error) { return dir.AnswerPull(ctx, req) })
+	serve(serviceLookup, func(ctx context.Context, _ string, req []byte) ([]byte, error) {
+		return resolver.Answer(ctx, dir, req, n.Log), nil
+	})
+}
+
+// FollowAccounts keeps the resolver's directory current until ctx ends. peers returns the
+// connected peers by name, and connected signals a new connection.
+func (n *Node) FollowAccounts(ctx context.Context, peers func() map[string]Peer, connected <-chan struct{}) {
+	op := n.operator
+	if op == nil || op.claims.Dir == nil {
+		return
+	}
+	catchUp := n.pullAccounts
+	if op.cache != nil {
+		done := make(chan struct{})
+		defer func() { <-done }()
+		go func() {
+			defer close(done)
+			op.cache.Follow(ctx, lookUpAt(peers), func() <-chan struct{} { return nil })
+		}()
+		catchUp = func(ctx context.Context, _ Peer) error { return op.cache.Refresh(ctx) }
+	}
+	interval := cmp.Or(n.Config().Operator.Resolver.Interval, defaultPullInterval)
+	for due := map[string]time.Time{}; ctx.Err() == nil; {
+		next := map[string]time.Time{}
+		for name, peer := range peers() {
+			if time.Now().Before(due[name]) {
+				next[name] = due[name]
+			} else if err := catchUp(ctx, peer); err != nil {
+				n.Log.Debug("accounts not compared", "peer", name, "err", err)
+			} else {
+				next[name] = time.Now().Add(interval)
+			}
+		}
+		due = next
+		select {
+		case <-connected:
+			clear(due)
+		case <-time.After(peerScan):
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (n *Node) pullAccounts(ctx context.Context, peer Peer) error {
+	claims := n.operator.claims
+	ask := func(ctx context.Context, question []byte) ([]byte, error) {
+		ctx, cancel := context.WithTimeout(ctx, pullTimeout)
+		defer cancel()
+		return peer(ctx, servicePull, question)
+	}
+	check := func(token string) error { // an expired JWT still replaces an older one
+		c, err := jwt.DecodeAccountClaims(token)
+		if err != nil {
+			return err
+		}
+		return n.operator.trust.Check(c)
+	}
+	return claims.Dir.Pull(ctx, ask, check, func(key string) {
+		if err := claims.Operator.Update(key); err != nil {
+			n.Log.Error("account not changed", "account", key, "err", err)
+			return
+		}
+		n.Log.Info("account updated from another node", "account", key)
+	})
+}
+
+// lookUpAt asks one peer after the other, until one with a full resolver answers.
+func lookUpAt(peers func() map[string]Peer) resolver.Hub {
+	return func(ctx context.Context, question []byte) ([]byte, error) {
+		for _, peer := range peers() {
+			if answer, err := peer(ctx, serviceLookup, question); err == nil {
+				return answer, nil
+			}
+		}
+		return nil, errors.New("no node with `resolver { type: full }` answers")
+	}
+}
+
+// holds returns [monitor.Claims.Holds]. A single server skips pushes of unused accounts, as
+// nats-server does. In a cluster that would let a revoked user in at the next node.
+func (op *operated) holds(cfg *config.Config) func(string) bool {
+	if cfg.ClusterName() == "" || op.claims.Save == nil {
+		return nil
+	}
+	local := op.resolver
+	if op.cache != nil {
+		local = op.cache.Dir
+	}
+	return func(key string) bool {
+		_, err := local.Fetch(context.Background(), key)
+		return err == nil
+	}
+}

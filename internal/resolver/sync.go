@@ -1,0 +1,163 @@
+package resolver
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// The directories of a cluster's nodes pull from each other the pushes and deletions that they
+// have missed. The JWT that was issued last wins.
+
+// version orders the states of an account. A deletion follows the JWT that it removed.
+type version struct {
+	Issued  int64
+	Deleted bool `json:",omitempty"`
+}
+
+func (v version) after(other version) bool {
+	return v.Issued > other.Issued || v.Issued == other.Issued && v.Deleted && !other.Deleted
+}
+
+type pullRequest struct {
+	Have  map[string]version // by account
+	After string             // the last account of the previous answer
+}
+
+type pullAnswer struct {
+	Changes []change // sorted by account
+	More    bool
+}
+
+type change struct {
+	Account string
+	JWT     string
+	version
+}
+
+// latest returns an account's newest state. A JWT that was pushed again after its deletion stays
+// in force here: its version is that of the deletion, which is therefore not pulled again.
+func (d *Dir) latest(key string) (c change, live bool) {
+	c.Account = key
+	if jwt, t, err := d.read(key); err == nil {
+		c.JWT, c.Issued, live = jwt, t.Issued, true
+	}
+	name, err := d.file(key)
+	if err != nil {
+		return c, live
+	}
+	if text, err := d.contents(name + suffixDeleted); err == nil {
+		jwt := strings.TrimSpace(string(text))
+		if t, err := Peek(jwt); err == nil && (!live || t.Issued == c.Issued) {
+			if c.version = (version{t.Issued, true}); !live {
+				c.JWT = jwt
+			}
+		}
+	}
+	return c, live
+}
+
+// everKnown returns the sorted accounts that have a file, deleted ones included.
+func (d *Dir) everKnown() (keys []string, err error) {
+	names, err := d.o.FS.List(d.path)
+	for _, name := range names {
+		if key, ok := strings.CutSuffix(strings.TrimSuffix(name, suffixDeleted), suffix); ok {
+			keys = append(keys, key)
+		}
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys), err
+}
+
+// AnswerPull answers another directory's [Dir.Pull].
+func (d *Dir) AnswerPull(_ context.Context, question []byte) ([]byte, error) {
+	var req pullRequest
+	if err := json.Unmarshal(question, &req); err != nil {
+		return nil, err
+	}
+	keys, err := d.everKnown()
+	if err != nil {
+		return nil, err
+	}
+	var res pullAnswer
+	size := 0
+	for _, key := range keys {
+		if res.More = size >= answerSize; res.More {
+			break
+		}
+		if key <= req.After {
+			continue
+		}
+		c, live := d.latest(key)
+		if c.Deleted = !live; c.JWT != "" && c.after(req.Have[key]) {
+			res.Changes = append(res.Changes, c)
+			size += len(c.JWT)
+		}
+	}
+	return json.Marshal(res)
+}
+
+// Pull takes over the newer JWTs and deletions of another directory. It skips the JWTs that check
+// refuses, and calls changed for each account that it has changed.
+func (d *Dir) Pull(ctx context.Context, from Hub, check func(jwt string) error, changed func(key string)) error {
+	keys, err := d.everKnown()
+	if err != nil {
+		return err
+	}
+	req := pullRequest{Have: make(map[string]version, len(keys))}
+	for _, key := range keys {
+		c, _ := d.latest(key)
+		req.Have[key] = c.version
+	}
+	for {
+		question, _ := json.Marshal(req) // strings and numbers
+		answer, err := from(ctx, question)
+		if err != nil {
+			return err
+		}
+		var res pullAnswer
+		if err := json.Unmarshal(answer, &res); err != nil {
+			return err
+		}
+		for _, c := range res.Changes {
+			req.After = c.Account
+			if took, err := d.take(c, check); err != nil {
+				d.o.Log.Warn("another node's change of an account is not applied", "account", c.Account, "err", err)
+			} else if took {
+				changed(c.Account)
+			}
+		}
+		if !res.More || len(res.Changes) == 0 {
+			return nil
+		}
+	}
+}
+
+// take applies a change, unless a push or a deletion has overtaken it.
+func (d *Dir) take(c change, check func(jwt string) error) (took bool, err error) {
+	t, err := Peek(c.JWT)
+	if err != nil || t.Subject != c.Account || t.Issued != c.Issued {
+		return false, fmt.Errorf("%w: it is not the announced one", ErrDamaged)
+	}
+	name, err := d.file(c.Account)
+	if err = errors.Join(err, check(c.JWT)); err != nil {
+		return false, err
+	}
+	d.writing.Lock()
+	defer d.writing.Unlock()
+	own, live := d.latest(c.Account)
+	switch {
+	case !c.after(own.version), c.Deleted && !live:
+		return false, nil
+	case c.Deleted:
+		return true, d.remove(name)
+	case !live:
+		if err := d.room(); err != nil {
+			return false, err
+		}
+	}
+	return true, d.write(name, c.JWT)
+}
