@@ -141,6 +141,19 @@ func (s *server) start() error {
 	}
 }
 
+// leaderLines are what the logs say when a node knows its meta leader: nats-server's, ours.
+var leaderLines = []string{"new metadata leader", "new JetStream cluster metadata leader", "has a new meta leader"}
+
+// await returns when the log has one of the lines.
+func (s *server) await(lines []string) error {
+	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+		if log, err := s.logged(); err != nil || has(log, lines) {
+			return err
+		}
+	}
+	return fmt.Errorf("server %s has logged none of %q after %v: %s", s.name, lines, patience, s.said())
+}
+
 // logged is all that the process has written, to its log or elsewhere.
 func (s *server) logged() (string, error) {
 	var all strings.Builder

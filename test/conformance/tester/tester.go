@@ -276,6 +276,12 @@ func (t *Tester) create(kind string, req api.CreateServerRequest, size int) (*ap
 			}
 		}
 		for _, s := range inst.servers {
+			// A test of a single server expects JetStream to answer at once.
+			if req.JetStream && len(inst.hidden) > 0 {
+				if err := s.await(leaderLines); err != nil {
+					return err
+				}
+			}
 			resp.Servers = append(resp.Servers, s.managed())
 		}
 		return nil
