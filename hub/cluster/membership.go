@@ -219,7 +219,7 @@ func (m *membership) profile() *meta.Profile {
 	store, _ := quota.Bounds(false)
 	return &meta.Profile{
 		Name: m.id.Name, Identity: m.id.ID, Version: m.n.o.protocol.version, Tags: m.n.o.Tags,
-		MaxMemory: max(memory, 0), MaxStore: max(store, 0),
+		MaxMemory: max(memory, 0), MaxStore: max(store, 0), MaxHAAssets: quota.MaxHAAssets,
 	}
 }
 

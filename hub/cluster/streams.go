@@ -46,6 +46,8 @@ func (n *Node) check(account string, cfg *api.StreamConfig) (meta.Limits, error)
 	next := *cfg
 	if old := n.State().Stream(account, cfg.Name); old != nil && (cfg.Replicas == 0 || cfg.Replicas == old.Config.Replicas) {
 		next.Replicas = old.Config.Replicas
+	} else if planned := meta.PlannedReplicas(cfg); old == nil && planned <= len(n.State().Nodes) && limits.Permits(planned) {
+		next.Replicas = planned
 	} else if !limits.Permits(cfg.Replicas) {
 		return meta.Limits{}, api.ErrNoLimits
 	}

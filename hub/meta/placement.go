@@ -88,6 +88,8 @@ func (p *placement) objection(n *Node, chosen []string) string {
 		return "peer offline"
 	case !p.fits(n, p.config, p.old):
 		return "insufficient storage"
+	case p.exceedsAssets(n, p.config, p.old):
+		return tooManyAssets
 	case !p.unique(n, chosen):
 		return "server tag not unique"
 	}

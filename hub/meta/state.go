@@ -58,12 +58,14 @@ type Profile struct {
 	Tags     []string `json:",omitempty"`
 	// MaxMemory and MaxStore are the server's limits. 0 is no limit.
 	MaxMemory, MaxStore int64
+	// MaxHAAssets bounds the node's replicated streams. 0 is no limit.
+	MaxHAAssets int `json:",omitempty"`
 }
 
 // Equal reports whether two profiles say the same.
 func (p *Profile) Equal(o *Profile) bool {
 	return p.Name == o.Name && p.Identity == o.Identity && p.Version == o.Version &&
-		slices.Equal(p.Tags, o.Tags) && p.MaxMemory == o.MaxMemory && p.MaxStore == o.MaxStore
+		slices.Equal(p.Tags, o.Tags) && p.MaxMemory == o.MaxMemory && p.MaxStore == o.MaxStore && p.MaxHAAssets == o.MaxHAAssets
 }
 
 // Node is a member of the cluster.

@@ -21,6 +21,14 @@ func grows(cfg *api.StreamConfig) bool {
 	return cfg.Replicas == 1 && (cfg.Metadata[api.MetaIngest] == "true" || cfg.Metadata[KeyGrow] == "true")
 }
 
+// PlannedReplicas returns how many replicas a stream gets if there are enough nodes.
+func PlannedReplicas(cfg *api.StreamConfig) int {
+	if grows(cfg) {
+		return grownReplicas
+	}
+	return cfg.Replicas
+}
+
 func (t *step) create(c *Create) Result {
 	if old := t.Stream(c.Account, c.Config.Name); old != nil {
 		if old.Grows && grows(&c.Config) {
@@ -125,6 +133,9 @@ func (t *step) nodesFor(old *Stream, cfg *api.StreamConfig, leader string) (node
 		}
 	}
 	for _, name := range nodes {
+		if n := t.Node(name); n != nil && t.exceedsAssets(n, cfg, old) {
+			return nil, NoPeers(tooManyAssets)
+		}
 		if n := t.Node(name); n != nil && !t.fits(n, cfg, old) {
 			return nil, errExceeded(cfg)
 		}

@@ -23,6 +23,7 @@ func (s *State) Load(node string) Usage { return s.loads.get(node).usage() }
 type load struct {
 	streams       int
 	firsts        int // streams that the node is meant to lead
+	replicated    int // streams that have several replicas, or will get them
 	memory, store total
 }
 
@@ -31,6 +32,9 @@ func (l load) usage() Usage { return Usage{l.streams, l.memory.value(), l.store.
 // plus counts a stream with some copies, or discounts it if sign is -1.
 func (l load) plus(sign int, cfg *api.StreamConfig, copies int) load {
 	l.streams += sign
+	if PlannedReplicas(cfg) > 1 {
+		l.replicated += sign
+	}
 	for range copies {
 		l.reserved(cfg).add(int64(sign) * max(cfg.MaxBytes, 0))
 	}
@@ -124,14 +128,28 @@ func (s *State) checkLimits(account string, cfg *api.StreamConfig, old *Stream, 
 
 // fits reports whether a node's limits allow a replica. old is the stream as it is counted, or nil.
 func (s *State) fits(n *Node, cfg *api.StreamConfig, old *Stream) bool {
-	before := s.loads.get(n.Name)
-	after := before.plus(1, cfg, 1)
+	before, after := s.loadWith(n, cfg, old)
+	return !exceeds(cfg, before, after, n.MaxMemory, n.MaxStore)
+}
+
+const tooManyAssets = "max_ha_assets reached"
+
+// exceedsAssets reports whether a replica would take a node beyond its MaxHAAssets.
+func (s *State) exceedsAssets(n *Node, cfg *api.StreamConfig, old *Stream) bool {
+	before, after := s.loadWith(n, cfg, old)
+	return n.MaxHAAssets > 0 && after.replicated > max(n.MaxHAAssets, before.replicated)
+}
+
+// loadWith returns a node's load before and after it gets a replica.
+func (s *State) loadWith(n *Node, cfg *api.StreamConfig, old *Stream) (before, after load) {
+	before = s.loads.get(n.Name)
+	after = before.plus(1, cfg, 1)
 	if old != nil {
 		if r := old.On(n.Name); r != nil && !r.Leaving {
 			after = after.plus(-1, &old.Config, 1)
 		}
 	}
-	return !exceeds(cfg, before, after, n.MaxMemory, n.MaxStore)
+	return before, after
 }
 
 func exceeds(cfg *api.StreamConfig, before, after load, maxMemory, maxStore int64) bool {

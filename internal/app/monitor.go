@@ -33,6 +33,7 @@ func (n *Node) source() monitor.Source {
 			c := n.Config().JetStream
 			return monitor.JetStreamConfig{
 				MaxMemory: c.MaxMemory, MaxStore: c.MaxStore, StoreDir: n.storeDir(), Sync: c.SyncInterval, Always: c.SyncInterval == 0, Strict: true,
+				Domain: c.Domain,
 			}
 		},
 	}

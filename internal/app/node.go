@@ -236,14 +236,18 @@ func (n *Node) openStore() error {
 	if err := storagetool.CheckEntries(cfg.JetStream.StoreDir); err != nil {
 		return Exit(ExitCannotStore, err)
 	}
+	limits := cfg.JetStream.Limits
 	engine, err := jetstream.Open(jetstream.Options{
-		Account:       n.Broker.Account(),
-		Dir:           cfg.JetStream.StoreDir,
-		SyncInterval:  cfg.JetStream.SyncInterval,
-		MaxMemory:     cfg.JetStream.MaxMemory,
-		MaxStore:      cfg.JetStream.MaxStore,
-		MaxPayload:    cfg.MaxPayload,
-		Accounts:      streamLimits(cfg),
+		Account:      n.Broker.Account(),
+		Dir:          cfg.JetStream.StoreDir,
+		SyncInterval: cfg.JetStream.SyncInterval,
+		MaxMemory:    cfg.JetStream.MaxMemory,
+		MaxStore:     cfg.JetStream.MaxStore,
+		MaxPayload:   cfg.MaxPayload,
+		Accounts:     streamLimits(cfg),
+		Server: jetstream.ServerSettings{
+			Domain: cfg.JetStream.Domain, MaxAckPending: limits.MaxAckPending, MaxRequestBatch: limits.MaxRequestBatch, MaxHAAssets: limits.MaxHAAssets,
+		},
 		MaxOpenStores: stores,
 		ServerName:    n.Broker.Name,
 		Version:       Version,
@@ -504,6 +508,7 @@ func brokerOptions(c *config.Config) broker.Options {
 		NoAuthUser:     c.Auth.NoAuthUser,
 		SystemAccount:  c.SystemAccount,
 		JetStream:      c.JetStream.Enabled,
+		Domain:         c.JetStream.Domain,
 		APILevel:       jetstream.APILevel,
 		Mappings:       c.Mappings,
 		Advertise:      c.ClientAdvertise,

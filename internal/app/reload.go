@@ -85,6 +85,8 @@ var settings = []setting{
 		return g
 	}},
 	{"server_tags", restarts, func(c *config.Config) any { return c.Tags }},
+	{"jetstream.domain", restarts, func(c *config.Config) any { return c.JetStream.Domain }},
+	{"jetstream.limits", restarts, func(c *config.Config) any { return c.JetStream.Limits }},
 	{"jetstream.unique_tag", restarts, func(c *config.Config) any { return c.JetStream.UniqueTag }},
 
 	{"max_payload", applied, func(c *config.Config) any { return c.MaxPayload }},

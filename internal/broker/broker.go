@@ -121,6 +121,8 @@ type Options struct {
 
 	JetStream bool // advertised in INFO
 	APILevel  int  // JetStream API level advertised in INFO; 0 omits it
+	// Domain makes JetStream answer under $JS.DOMAIN.API as well. It does not change.
+	Domain string
 
 	Log *slog.Logger // nil discards
 	// Trace logs what the protocol carries, less secrets and payloads, at

@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"petiole/internal/accounts"
-	"petiole/internal/subject/transform"
 	"petiole/internal/wire"
 )
 
@@ -29,7 +28,7 @@ func (s *Server) SetAccount(o AccountOptions) (left []error, err error) {
 	if o.Name == "" || o.Name == GlobalAccount {
 		return nil, fmt.Errorf("account %q: the name is taken, or empty", o.Name)
 	}
-	maps, err := transform.NewMap(o.Mappings)
+	maps, err := newMap(&o, s.set.Load().Domain)
 	if err != nil {
 		return nil, fmt.Errorf("account %q: %w", o.Name, err)
 	}

@@ -325,6 +325,7 @@ type info struct {
 	Nonce       string   `json:"nonce,omitempty"`
 	Cluster     string   `json:"cluster,omitempty"`
 	ConnectURLs []string `json:"connect_urls,omitempty"`
+	Domain      string   `json:"domain,omitempty"`
 	APILevel    int      `json:"api_lvl,omitempty"`
 	LameDuck    bool     `json:"ldm,omitempty"`
 	Connected   bool     `json:"connect_info,omitempty"` // follows the PONG for the first PING after CONNECT
@@ -387,7 +388,7 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why occasion) []
 		TLS: offered && (first || !set.TLSOptions.Optional), TLSOptional: offered && set.TLSOptions.Optional,
 		TLSVerify:  offered && set.TLS.ClientAuth >= tls.RequireAnyClientCert,
 		MaxPayload: max(payload, 0), JetStream: set.JetStream, ClientID: ci.ID, ClientIP: ip,
-		Nonce: nonce, Cluster: set.Cluster, ConnectURLs: urls, APILevel: set.APILevel, LameDuck: why == lameDuck, Connected: why == connects, Account: account,
+		Nonce: nonce, Cluster: set.Cluster, Domain: set.Domain, ConnectURLs: urls, APILevel: set.APILevel, LameDuck: why == lameDuck, Connected: why == connects, Account: account,
 		System: account != "" && account == set.SystemAccount,
 	})
 	return slices.Concat([]byte("INFO "), doc, lineEnd)

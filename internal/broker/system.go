@@ -64,6 +64,7 @@ type ServerInfo struct {
 	Host      string    `json:"host"`
 	ID        string    `json:"id"`
 	Cluster   string    `json:"cluster,omitempty"`
+	Domain    string    `json:"domain,omitempty"`
 	Version   string    `json:"ver"`
 	Tags      []string  `json:"tags,omitempty"`
 	JetStream bool      `json:"jetstream"`
@@ -76,7 +77,8 @@ type ServerInfo struct {
 func (s *Server) Introduce() ServerInfo {
 	set := s.set.Load()
 	doc := ServerInfo{
-		Name: s.Name(), Host: set.Host, ID: s.id(), Cluster: set.Cluster, Version: set.Version, Tags: set.Tags, JetStream: set.JetStream, Seq: s.documents.Add(1), Time: time.Now().UTC(),
+		Name: s.Name(), Host: set.Host, ID: s.id(), Cluster: set.Cluster, Domain: set.Domain,
+		Version: set.Version, Tags: set.Tags, JetStream: set.JetStream, Seq: s.documents.Add(1), Time: time.Now().UTC(),
 	}
 	if set.JetStream {
 		doc.Flags = 1

@@ -55,7 +55,10 @@ func (c *Config) ClusterName() string {
 func (c *Config) Exposure() (warnings []string) {
 	check := func(block string, l *Listener) {
 		switch {
-		case l.TLS != nil || loopback(l.Host):
+		case loopback(l.Host):
+		case l.TLS != nil && l.TLS.CAFile == "" && l.User == "":
+			warnings = append(warnings, fmt.Sprintf("everybody who reaches %s with a certificate of a public authority can read and change the messages and streams of all accounts: add `ca_file` or `authorization` in `%s`", l.Addr(), block))
+		case l.TLS != nil:
 		case l.User == "":
 			warnings = append(warnings, fmt.Sprintf("everybody who reaches %s can read and change the messages and streams of all accounts: add `%s { authorization, tls }`", l.Addr(), block))
 		default:
@@ -84,6 +87,9 @@ func (t *TLS) Read() (*tls.Config, error) {
 		if c.Certificates[i], err = tls.LoadX509KeyPair(p.CertFile, p.KeyFile); err != nil {
 			return nil, fmt.Errorf("load %s and %s: %w", p.CertFile, p.KeyFile, err)
 		}
+	}
+	if t.CAFile == "" {
+		return c, nil
 	}
 	pem, err := os.ReadFile(t.CAFile)
 	if err != nil {
@@ -177,16 +183,16 @@ func (l *Listener) completeAdvertise(d *decoder, v value) {
 	}
 }
 
-// mutualTLSKey stores a configuration with which both ends verify each other.
+// mutualTLSKey stores a configuration with which both ends verify each other: by ca_file, or else
+// by the system's authorities.
 func mutualTLSKey(to **TLS) func(*decoder, value, string) {
-	set := serverTLSKey(to, func(t *TLS) []key { return append(tlsKeys(t), cipherKeys(t)...) })
+	set := serverTLSKey(to, func(t *TLS) []key {
+		t.mutual = true
+		return append(tlsKeys(t), cipherKeys(t)...)
+	})
 	return func(d *decoder, v value, accepts string) {
 		set(d, v, accepts)
-		switch t := *to; {
-		case t == nil:
-		case t.CAFile == "":
-			d.fail(v, "ca_file is missing", "a PEM file", "name the authority that signs the nodes' certificates: each checks the others'")
-		case t.Config != nil: // its files were readable
+		if t := *to; t != nil && t.Config != nil { // its files were readable
 			t.Config.RootCAs, t.Config.ClientAuth = t.Config.ClientCAs, tls.RequireAndVerifyClientCert
 		}
 	}

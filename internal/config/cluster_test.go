@@ -1,6 +1,8 @@
 package config
 
 import (
+	"crypto/tls"
+	"fmt"
 	"reflect"
 	"strings"
 	"testing"
@@ -42,6 +44,9 @@ func TestWrongClusters(t *testing.T) {
 		`cluster { nodes: ["a b"] }`:                                                "a list of server names",
 		`jetstream: true, cluster { name: x }`:                                      "server_name is missing",
 		`server_name: a, cluster { nodes: [a] }`:                                    "its JetStream is off",
+		`cluster { permissions { import: a } }`:                                     "not supported",
+		`jetstream { limits { duplicate_window: "1m" } }`:                           "not supported",
+		`jetstream { domain: "a.b" }`:                                               "without blanks, dots or wildcards",
 		`gateway { port: 7222 }`:                                                    "name is missing",
 		`cluster { name: x }, gateway { name: y }`:                                  `"y" differs from cluster.name "x"`,
 		`gateway { name: x, gateways: [{ name: y }] }`:                              "name or urls is missing",
@@ -90,5 +95,31 @@ gateway {
 	}
 	if cfg.Cluster.Name != "east" || cfg.JetStream.UniqueTag != "az:" || !reflect.DeepEqual(cfg.Tags, []string{"az:1", "ssd"}) || len(cfg.Warnings) != 2 {
 		t.Errorf("cluster %q, unique tag %q, tags %q, warnings %v", cfg.Cluster.Name, cfg.JetStream.UniqueTag, cfg.Tags, cfg.Warnings)
+	}
+}
+
+// The file has the shape that the NATS Helm chart renders.
+func TestClusterWithSystemAuthorities(t *testing.T) {
+	cert, key := pems(t)
+	t.Setenv("SERVER_NAME", "nats-0")
+	cfg, err := Load(write(t, "nats.conf", fmt.Sprintf(`{
+  "cluster": {
+    "name": "nats", "no_advertise": true, "port": 6222,
+    "routes": ["tls://nats-0.nats-headless:6222", "tls://nats-1.nats-headless:6222", "tls://nats-2.nats-headless:6222"],
+    "tls": { "cert_file": %q, "key_file": %q, "verify": true }
+  },
+  "http_port": 8222,
+  "jetstream": { "domain": "hub", "limits": { "max_ha_assets": 2000 }, "max_file_store": 10Gi, "max_memory_store": 0, "store_dir": "/data" },
+  "lame_duck_duration": "30s", "lame_duck_grace_period": "10s", "pid_file": "/var/run/nats/nats.pid", "port": 4222,
+  "server_name": $SERVER_NAME
+}`, cert, key)), Hub)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c, err := cfg.Cluster.TLS.Read(); err != nil || c.RootCAs != nil || c.ClientCAs != nil || c.ClientAuth != tls.RequireAndVerifyClientCert {
+		t.Errorf("%+v, %v: want mutual verification by the system's authorities", c, err)
+	}
+	if w := cfg.Exposure(); len(w) != 1 || !strings.Contains(w[0], "public authority") {
+		t.Errorf("warnings %q", w)
 	}
 }

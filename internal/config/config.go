@@ -200,6 +200,8 @@ type Responses struct {
 // TLS is a TLS configuration. Relative names of files are relative to the
 // working directory, as in nats-server.
 type TLS struct {
+	mutual bool // between hubs, where ca_file is optional
+
 	CertFile string
 	KeyFile  string
 	Certs    []KeyPair     // certs, instead of the two above
@@ -237,10 +239,19 @@ type JetStream struct {
 	// UniqueTag is a prefix of server tags, such as "az:". The nodes that hold a stream's
 	// replicas differ in the tag that has it.
 	UniqueTag string
+	// Domain is a second name of the API: $JS.DOMAIN.API.
+	Domain string
+	Limits JetStreamLimits
 	// SyncInterval is zero for `always`, the default: fsync comes before the
 	// acknowledgement. Above zero an acknowledged message may be lost to a
 	// power cut within that time.
 	SyncInterval time.Duration
+}
+
+// JetStreamLimits apply to all accounts. 0 is no limit.
+type JetStreamLimits struct {
+	MaxAckPending, MaxRequestBatch int // of a consumer
+	MaxHAAssets                    int // replicated streams on this node
 }
 
 // Logging configures the log.

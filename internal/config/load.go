@@ -135,7 +135,7 @@ func topKeys(c *Config) []key {
 var topIgnored = map[string]string{
 	"connect_error_reports":   "a failed connection is logged when its cause changes",
 	"reconnect_error_reports": "a failed connection is logged when its cause changes",
-	"default_js_domain":       "there are no domains",
+	"default_js_domain":       "requests without a domain go to this program's JetStream",
 	"disable_sublist_cache":   "lookups are cached for each client",
 	"no_sublist_cache":        "lookups are cached for each client",
 	"max_closed_clients":      "no list of closed clients is kept",
@@ -381,13 +381,17 @@ func (c *Config) jetstream(d *decoder, v value, accepts string) {
 				durationKey(&js.SyncInterval, time.Millisecond)(d, v, accepts)
 			}},
 			{names: []string{"enabled", "enable"}, accepts: "true or false", set: boolKey(&js.Enabled)},
+			{names: []string{"domain"}, accepts: "a name without blanks, dots or wildcards", only: only(Hub), set: func(d *decoder, v value, accepts string) {
+				if nameKey(&js.Domain)(d, v, accepts); strings.ContainsAny(js.Domain, ".*>") {
+					d.wrong(v, accepts)
+				}
+			}},
+			{names: []string{"limits"}, accepts: "a block { max_ack_pending, max_request_batch, max_ha_assets }", set: js.Limits.decode},
 			{names: []string{"unique_tag"}, accepts: `a prefix of server tags, such as "az:"`, only: only(Hub), set: func(d *decoder, v value, accepts string) {
 				nonEmpty(&js.UniqueTag)(d, v, accepts)
 				js.UniqueTag = strings.ToLower(strings.TrimSpace(js.UniqueTag))
 			}},
 		}, ignored(jetStreamIgnored), unsupported(map[string]string{
-			"domain":              "remove it: there are no domains, the JetStream of each program is its own",
-			"limits":              "set limits on the streams",
 			"key":                 "encrypt the disk underneath",
 			"ek":                  "encrypt the disk underneath",
 			"encryption_key":      "encrypt the disk underneath",
@@ -401,6 +405,19 @@ func (c *Config) jetstream(d *decoder, v value, accepts string) {
 	default:
 		d.wrong(v, accepts)
 	}
+}
+
+func (l *JetStreamLimits) decode(d *decoder, v value, _ string) {
+	const accepts = "a number; 0 for no bound"
+	d.block(v, append([]key{
+		{names: []string{"max_ack_pending"}, accepts: accepts, set: intKey(&l.MaxAckPending, -1, math.MaxInt32)},
+		{names: []string{"max_request_batch"}, accepts: accepts, set: intKey(&l.MaxRequestBatch, -1, math.MaxInt32)},
+		{names: []string{"max_ha_assets"}, accepts: accepts, set: intKey(&l.MaxHAAssets, -1, math.MaxInt32)},
+	}, unsupported(map[string]string{
+		"batch":                 "remove it: the limits of atomic batches are fixed",
+		"default_max_consumers": "set max_consumers on the accounts or the streams",
+		"duplicate_window":      "set it on the streams",
+	})...))
 }
 
 // jetStreamIgnored are nats-server's tuning keys of the jetstream block, with the reason.

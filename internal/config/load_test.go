@@ -211,7 +211,7 @@ func TestMistakes(t *testing.T) {
 		{
 			name: "of nats-server's jetstream, not here",
 			text: "jetstream {\n domain: leaf\n}\n",
-			want: []string{"FILE:2: jetstream.domain: not supported yet; remove it: there are no domains, the JetStream of each program is its own"},
+			want: []string{"FILE:2: jetstream.domain: belongs to the configuration of the hub program; remove it here"},
 		},
 		{
 			name: "hub's key at an edge",
@@ -428,8 +428,8 @@ func TestWhatIsAccepted(t *testing.T) {
 		"mappings { \"foo.*\": \"bar.$2\" }":       "; accepted: $1, for foo.* has one wildcard * only",
 		"mappings { \"foo.*.*\": \"bar.$3\" }":     "; accepted: $1 to $2, one for each wildcard * of foo.*.*",
 		"mappings { foo: \"bar.$1\" }":             "; accepted: no reference, for foo has no wildcard *",
-		"jetstream { domain: x }":                  ": jetstream.domain: not supported yet; remove it: there are no domains, the JetStream of each program is its own",
-		"jetstream { quorum: 3 }":                  ": jetstream.quorum: unknown key; accepted: store_dir, max_mem, max_file, sync_interval, enabled",
+		"jetstream { domain: x }":                  ": jetstream.domain: belongs to the configuration of the hub program; remove it here",
+		"jetstream { quorum: 3 }":                  ": jetstream.quorum: unknown key; accepted: store_dir, max_mem, max_file, sync_interval, enabled, limits",
 		"exports: [ { stream: A, retention: 3 } ]": "unknown key; accepted: subjects, stream, to, keep, on_full, prefix, origin, account",
 	} {
 		_, err := Load(write(t, "x.conf", text), Edge)

@@ -226,7 +226,7 @@ func (t *TLS) load(d *decoder, v value) {
 	sum.Sum(t.Digest[:0])
 	t.Verify = t.Verify || t.Map
 	if t.Verify {
-		if t.CAFile == "" {
+		if t.CAFile == "" && !t.mutual {
 			d.fail(v, "verify needs ca_file", "", "name the authority that signs the clients' certificates")
 			return
 		}

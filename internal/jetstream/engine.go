@@ -115,6 +115,7 @@ func newEngine(o Options) *Engine {
 		life: lifecycle.New(o.OnFail), chores: lifecycle.NewSignal(),
 		accounts: tenant.NewRegistry(o.Account, o.Log), book: catalog.NewBook(), watchers: newWatchers(),
 	}
+	res.accounts.Quota.Settings = o.Server
 	res.accounts.Quota.Set(o.MaxMemory, o.MaxStore)
 	res.accounts.SetAll(o.Accounts)
 	res.clock = clock.New(o.Now, o.Log, res.chores.Wake)

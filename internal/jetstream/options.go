@@ -34,6 +34,7 @@ type Options struct {
 	// Accounts are those that have JetStream beside Account, which is
 	// [broker.GlobalAccount]; see SetAccounts.
 	Accounts map[string]AccountLimits
+	Server   ServerSettings
 
 	ServerName func() string
 	Version    string
@@ -80,6 +81,9 @@ const (
 	DefaultIdleClose     = 30 * time.Second
 	DefaultSweepSlice    = stream.DefaultSlice
 )
+
+// ServerSettings apply to all accounts.
+type ServerSettings = tenant.Settings
 
 // AccountLimits bound an account's streams and consumers.
 type AccountLimits = tenant.Limits

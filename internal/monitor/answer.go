@@ -53,14 +53,15 @@ type filter struct {
 	Domain  string   `json:"domain"`
 }
 
-// means reports whether this server is asked. It has no domain.
+// means reports whether this server is asked.
 func (f *filter) means(s *broker.Server) bool {
 	same := func(want, is string) bool {
 		return want == "" || want == is || !f.Exact && strings.Contains(is, want)
 	}
 	set := s.Settings()
 	lacks := func(tag string) bool { return !slices.Contains(set.Tags, strings.ToLower(tag)) }
-	return same(f.Name, s.Name()) && same(f.Host, set.Host) && same(f.Cluster, set.Cluster) && !slices.ContainsFunc(f.Tags, lacks) && f.Domain == ""
+	return same(f.Name, s.Name()) && same(f.Host, set.Host) && same(f.Cluster, set.Cluster) && !slices.ContainsFunc(f.Tags, lacks) &&
+		(f.Domain == "" || f.Domain == set.Domain)
 }
 
 // apiError is how a request that cannot be served is answered.

@@ -15,6 +15,7 @@ type JetStreamConfig struct {
 	MaxMemory int64         `json:"max_memory"`
 	MaxStore  int64         `json:"max_storage"`
 	StoreDir  string        `json:"store_dir,omitempty"`
+	Domain    string        `json:"domain,omitempty"`
 	Sync      time.Duration `json:"sync_interval,omitempty"`
 	Always    bool          `json:"sync_always,omitempty"` // acknowledged is on disk
 	Strict    bool          `json:"strict,omitempty"`      // unknown fields are refused

@@ -93,15 +93,18 @@ func (a *Account) ConsumersFull(replicas, n int) bool {
 
 // ConsumerLimits returns the limits of each consumer.
 func (a *Account) ConsumerLimits(replicas int) consumer.Limits {
+	limits := consumer.Limits{MaxAckPending: a.quota.MaxAckPending, MaxRequestBatch: a.quota.MaxRequestBatch}
 	if l := a.limits.Load(); l != nil {
-		return consumer.Limits{MaxAckPending: max(l.For(replicas).MaxAckPending, 0)}
+		if own := l.For(replicas).MaxAckPending; own > 0 && (limits.MaxAckPending <= 0 || own < limits.MaxAckPending) {
+			limits.MaxAckPending = own
+		}
 	}
-	return consumer.Limits{}
+	return limits
 }
 
 // Info returns usage and limits. The caller adds the counts of streams and consumers.
 func (a *Account) Info() *api.AccountInfo {
-	info := &api.AccountInfo{API: api.APIStats{
+	info := &api.AccountInfo{Domain: a.quota.Domain, API: api.APIStats{
 		Level: api.ServerLevel, Total: a.Requests.Load(), Errors: a.Errors.Load(),
 		Inflight: uint64(max(a.Inflight.Load(), 0)),
 	}}

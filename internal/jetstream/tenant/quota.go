@@ -10,8 +10,17 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
+// Settings apply to all accounts of a server, and do not change. 0 is no limit.
+type Settings struct {
+	Domain                         string
+	MaxAckPending, MaxRequestBatch int // of a consumer
+	MaxHAAssets                    int // replicated streams on this node
+}
+
 // Quota holds the server's limits, max_mem and max_file, and the usage of all accounts.
 type Quota struct {
+	Settings // set before the first request
+
 	log                 *slog.Logger
 	maxMemory, maxStore atomic.Int64 // 0 or less: no limit
 	memUsed, storeUsed  atomic.Int64
