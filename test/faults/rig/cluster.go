@@ -28,6 +28,7 @@ type Cluster struct {
 type Node struct {
 	Name, Store     string
 	Addr, RouteAddr string
+	JetStream       string   // further keys of the jetstream block
 	More            string   // further configuration
 	Wrapper         []string // a command that execs the program
 	*Process                 // nil before the first start
@@ -81,8 +82,8 @@ func (c *Cluster) configuration(n *Node) string {
 	if c.SyncAlways {
 		sync = ", sync_interval: always"
 	}
-	return fmt.Sprintf("listen: %q\nserver_name: %q\njetstream { store_dir: %q%s }\ncluster { name: %s, listen: %q, routes: [%s] }\n%s\n",
-		n.Addr, n.Name, n.Store, sync, c.Name, n.RouteAddr, strings.Join(routes, ", "), n.More)
+	return fmt.Sprintf("listen: %q\nserver_name: %q\njetstream { store_dir: %q%s\n%s }\ncluster { name: %s, listen: %q, routes: [%s] }\n%s\n",
+		n.Addr, n.Name, n.Store, sync, n.JetStream, c.Name, n.RouteAddr, strings.Join(routes, ", "), n.More)
 }
 
 // Others returns all nodes but n.

@@ -190,7 +190,7 @@ func ping(addr string, deadline time.Time) error {
 			return err
 		}
 		switch {
-		case strings.HasPrefix(line, "PONG"):
+		case strings.HasPrefix(line, "PONG"), strings.Contains(line, "Authorization Violation"): // it serves those with a login
 			return nil
 		case strings.HasPrefix(line, "-ERR"):
 			return fmt.Errorf("%s refused: %s", addr, strings.TrimSpace(line))

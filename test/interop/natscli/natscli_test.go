@@ -23,6 +23,7 @@ var (
 	cliFlag    = flag.String("nats", "", "nats CLI binary (default: built from this module's go.mod)")
 	serverFlag = flag.String("nats-server", "", "nats-server binary (default: built from this module's go.mod)")
 	edgeFlag   = flag.String("edge", "", "edge binary (default: built from this repository)")
+	hubFlag    = flag.String("hub", "", "hub binary (default: built from this repository)")
 	stepsFlag  = flag.String("steps", ".", "run only steps whose name matches this expression; the list of failures is not judged then")
 	baseFlag   = flag.Bool("baseline-only", false, "run against nats-server only")
 )
@@ -59,6 +60,16 @@ func TestCLI(t *testing.T) {
 		t.Run("auth/nats-server", func(t *testing.T) { pushAndQuery(t, cli, server) })
 		if !*baseFlag {
 			t.Run("auth/edge", func(t *testing.T) { pushAndQuery(t, cli, edge) })
+		}
+	}
+	if pick.MatchString("cluster") && !*baseFlag {
+		own := rig.Programs{Edge: edge, Hub: *hubFlag}
+		check(t, own.Missing(t.Context(), bin, true))
+		t.Run("cluster/commands", func(t *testing.T) { clusterCommands(t, cli, own.Hub) })
+		t.Run("cluster/full-resolver", func(t *testing.T) { fullResolvers(t, own.Hub) })
+		t.Run("cluster/memory-resolver", func(t *testing.T) { memoryResolvers(t, own.Hub) })
+		if *stepsFlag == "cluster" {
+			return
 		}
 	}
 	// Both at the same time: much of a step is waiting.

@@ -1,0 +1,60 @@
+package resolver
+
+import (
+	"errors"
+	"strings"
+	"testing"
+)
+
+func TestPull(t *testing.T) {
+	// A digit pushes the JWT issued at that time, and x deletes. Nobody trusts JWT 9.
+	cases := []struct{ own, other, want string }{
+		{"", "1", "1"},
+		{"1", "2", "2"},
+		{"2", "1", "2"},
+		{"1", "", "1"},
+		{"1", "9", "1"},
+		{"1", "1x", ""},
+		{"1", "2x", ""},
+		{"2", "1x", "2"},
+		{"1x", "1", ""},
+		{"1x", "1x2", "2"},
+		{"1x1", "1x", "1"},
+		{"", "1x1", "1"},
+	}
+	jwtOf := func(key string, digit byte) string { // large, so that the answer has several pages
+		return token(Token{Subject: key, Issued: int64(digit - '0')}) + strings.Repeat("A", answerSize/3)
+	}
+	own, other := openDir(t, t.TempDir(), DirOptions{Deletion: SetAway}), openDir(t, t.TempDir(), DirOptions{Deletion: SetAway})
+	keys := make([]string, len(cases))
+	for i, c := range cases {
+		keys[i] = newKey(t)
+		for d, history := range map[*Dir]string{own: c.own, other: c.other} {
+			for _, step := range []byte(history) {
+				if step != 'x' {
+					save(t, d, jwtOf(keys[i], step), true)
+				} else if err := d.Delete(keys[i]); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+	}
+	check := func(jwt string) error {
+		if tok, _ := Peek(jwt); tok.Issued == 9 {
+			return errors.New("not trusted")
+		}
+		return nil
+	}
+	for _, want := range []int{6, 0} {
+		changes := 0
+		if err := own.Pull(t.Context(), other.AnswerPull, check, func(string) { changes++ }); err != nil || changes != want {
+			t.Errorf("%d changes, %v; want %d", changes, err, want)
+		}
+	}
+	for i, c := range cases {
+		got, err := own.Fetch(t.Context(), keys[i])
+		if c.want == "" && !errors.Is(err, ErrUnknown) || c.want != "" && got != jwtOf(keys[i], c.want[0]) {
+			t.Errorf("%+v: got %.160q, %v", c, got, err)
+		}
+	}
+}
