@@ -46,7 +46,7 @@ func TestWrongClusters(t *testing.T) {
 		`server_name: a, cluster { nodes: [a] }`:                                    "its JetStream is off",
 		`cluster { permissions { import: a } }`:                                     "not supported",
 		`jetstream { limits { duplicate_window: "1m" } }`:                           "not supported",
-		`jetstream { domain: "a.b" }`:                                               "without blanks, dots or wildcards",
+		`jetstream { domain: "a.b" }`:                                               "without blanks, dots, quotes or wildcards",
 		`gateway { port: 7222 }`:                                                    "name is missing",
 		`cluster { name: x }, gateway { name: y }`:                                  `"y" differs from cluster.name "x"`,
 		`gateway { name: x, gateways: [{ name: y }] }`:                              "name or urls is missing",

@@ -381,8 +381,8 @@ func (c *Config) jetstream(d *decoder, v value, accepts string) {
 				durationKey(&js.SyncInterval, time.Millisecond)(d, v, accepts)
 			}},
 			{names: []string{"enabled", "enable"}, accepts: "true or false", set: boolKey(&js.Enabled)},
-			{names: []string{"domain"}, accepts: "a name without blanks, dots or wildcards", only: only(Hub), set: func(d *decoder, v value, accepts string) {
-				if nameKey(&js.Domain)(d, v, accepts); strings.ContainsAny(js.Domain, ".*>") {
+			{names: []string{"domain"}, accepts: "a name without blanks, dots, quotes or wildcards", set: func(d *decoder, v value, accepts string) {
+				if nameKey(&js.Domain)(d, v, accepts); strings.ContainsAny(js.Domain, ".*>") || fmt.Sprintf("%q", js.Domain) != `"`+js.Domain+`"` {
 					d.wrong(v, accepts)
 				}
 			}},

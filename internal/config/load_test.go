@@ -210,8 +210,8 @@ func TestMistakes(t *testing.T) {
 		},
 		{
 			name: "of nats-server's jetstream, not here",
-			text: "jetstream {\n domain: leaf\n}\n",
-			want: []string{"FILE:2: jetstream.domain: belongs to the configuration of the hub program; remove it here"},
+			text: "jetstream {\n cipher: aes\n}\n",
+			want: []string{"FILE:2: jetstream.cipher: not supported yet; encrypt the disk underneath"},
 		},
 		{
 			name: "hub's key at an edge",
@@ -428,8 +428,8 @@ func TestWhatIsAccepted(t *testing.T) {
 		"mappings { \"foo.*\": \"bar.$2\" }":       "; accepted: $1, for foo.* has one wildcard * only",
 		"mappings { \"foo.*.*\": \"bar.$3\" }":     "; accepted: $1 to $2, one for each wildcard * of foo.*.*",
 		"mappings { foo: \"bar.$1\" }":             "; accepted: no reference, for foo has no wildcard *",
-		"jetstream { domain: x }":                  ": jetstream.domain: belongs to the configuration of the hub program; remove it here",
-		"jetstream { quorum: 3 }":                  ": jetstream.quorum: unknown key; accepted: store_dir, max_mem, max_file, sync_interval, enabled, limits",
+		"jetstream { cipher: x }":                  ": jetstream.cipher: not supported yet; encrypt the disk underneath",
+		"jetstream { quorum: 3 }":                  ": jetstream.quorum: unknown key; accepted: store_dir, max_mem, max_file, sync_interval, enabled, domain, limits",
 		"exports: [ { stream: A, retention: 3 } ]": "unknown key; accepted: subjects, stream, to, keep, on_full, prefix, origin, account",
 	} {
 		_, err := Load(write(t, "x.conf", text), Edge)

@@ -101,7 +101,7 @@ func (s *Stream) Info() *api.StreamInfo {
 	st := s.replica.Store.State()
 	cfg := s.Config()
 	cfg.Metadata = api.ShowVersions(cfg.Metadata, broker.DefaultVersion, APILevel, cfg.Level())
-	return &api.StreamInfo{Config: cfg, Created: s.replica.Created, TimeStamp: time.Now().UTC(), State: requests.State(&st, s.NumConsumers())}
+	return &api.StreamInfo{Config: cfg, Domain: s.acc.Domain(), Created: s.replica.Created, TimeStamp: time.Now().UTC(), State: requests.State(&st, s.NumConsumers())}
 }
 
 // NumConsumers returns how many consumers the stream has.

@@ -18,7 +18,7 @@ func (a *Answers) Applied(tag any, acc *tenant.Account, res *Result) {
 	switch tag := tag.(type) {
 	case *Publish:
 		if len(tag.Reply) > 0 {
-			a.scratch = AppendAck(a.scratch[:0], res.Replica.ID.Name, &res.Result)
+			a.scratch = acc.WithDomain(AppendAck(a.scratch[:0], res.Replica.ID.Name, &res.Result))
 			a.Replies.To(acc).PublishBytes(tag.Reply, nil, nil, a.scratch)
 		}
 		tag.Release()
@@ -27,7 +27,7 @@ func (a *Answers) Applied(tag any, acc *tenant.Account, res *Result) {
 		a.fast = append(a.fast, tag)
 	case *Batch:
 		if len(tag.Reply) > 0 {
-			a.scratch = tag.AppendAck(a.scratch[:0], res.Replica.ID.Name, &res.Result)
+			a.scratch = acc.WithDomain(tag.AppendAck(a.scratch[:0], res.Replica.ID.Name, &res.Result))
 			a.Replies.To(acc).PublishBytes(tag.Reply, nil, nil, a.scratch)
 		}
 	case *Ack:

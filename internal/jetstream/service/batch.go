@@ -50,7 +50,7 @@ func (in *Intake) commitBatch(req *proposal.Batch, msgs [][]byte) {
 	parts := slices.Insert(msgs, 0, command.AppendBatchHead(nil, len(msgs)))
 	if in.r.Memory {
 		if r, ok := in.storeInMemory(nil, parts...); ok && len(req.Reply) > 0 {
-			in.acc.PublishBytes(req.Reply, nil, nil, req.AppendAck(nil, in.r.ID.Name, &r))
+			in.acc.PublishBytes(req.Reply, nil, nil, in.acc.WithDomain(req.AppendAck(nil, in.r.ID.Name, &r)))
 		}
 		return
 	}

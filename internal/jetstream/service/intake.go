@@ -148,7 +148,7 @@ func (in *Intake) answerDuplicate(reply, header []byte) bool {
 	seq, ok := in.r.Machine.Known(header, in.ages.steady(in.env.Clock.Now()))
 	in.r.Unlock()
 	if ok && len(reply) > 0 {
-		in.acc.PublishBytes(reply, nil, nil, api.AppendPubAck(nil, in.r.ID.Name, seq, true))
+		in.acc.PublishBytes(reply, nil, nil, in.acc.WithDomain(api.AppendPubAck(nil, in.r.ID.Name, seq, true)))
 	}
 	return ok
 }
@@ -234,7 +234,7 @@ func (in *Intake) storeInMemory(reply []byte, parts ...[]byte) (stream.Result, b
 		in.republisher.send(in.pub, &r)
 	}
 	if len(reply) > 0 {
-		in.scratch = proposal.AppendAck(in.scratch[:0], in.r.ID.Name, &r)
+		in.scratch = in.acc.WithDomain(proposal.AppendAck(in.scratch[:0], in.r.ID.Name, &r))
 		in.pub.PublishBytes(reply, nil, nil, in.scratch)
 	}
 	in.pub.Flush()

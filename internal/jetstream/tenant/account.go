@@ -102,6 +102,18 @@ func (a *Account) ConsumerLimits(replicas int) consumer.Limits {
 	return limits
 }
 
+// Domain returns the server's JetStream domain, or "".
+func (a *Account) Domain() string { return a.quota.Domain }
+
+// WithDomain adds the domain, if there is one, to the JSON of an acknowledgement. It changes ack.
+func (a *Account) WithDomain(ack []byte) []byte {
+	if a.Domain() == "" {
+		return ack
+	}
+	ack = append(ack[:len(ack)-1], `,"domain":"`...)
+	return append(append(ack, a.Domain()...), `"}`...)
+}
+
 // Info returns usage and limits. The caller adds the counts of streams and consumers.
 func (a *Account) Info() *api.AccountInfo {
 	info := &api.AccountInfo{Domain: a.quota.Domain, API: api.APIStats{

@@ -12,9 +12,9 @@ import (
 
 // Settings apply to all accounts of a server, and do not change. 0 is no limit.
 type Settings struct {
-	Domain                         string
-	MaxAckPending, MaxRequestBatch int // of a consumer
-	MaxHAAssets                    int // replicated streams on this node
+	Domain                         string // needs no escaping in JSON
+	MaxAckPending, MaxRequestBatch int    // of a consumer
+	MaxHAAssets                    int    // replicated streams on this node
 }
 
 // Quota holds the server's limits, max_mem and max_file, and the usage of all accounts.

@@ -79,9 +79,10 @@ func clusterCommands(t *testing.T, cli, hub string) {
 	const threeCurrent = `Leader: [abc].*\s+Replica: [abc], current.*\s+Replica: [abc], current`
 	run("server list 3", `│ a +│ rig`, `│ b +│ rig`, `│ c +│ rig`)
 	run("stream add S --subjects s --defaults", `Replicas: 1`)
-	run("pub s hello -J -H Nats-Msg-Id:1", `Sequence: 1`)
+	run("pub s hello -J -H Nats-Msg-Id:1", `Sequence: 1`, `Domain: "?hub`)
 	run("stream edit S --replicas 3 -f", `Replicas: 3|No difference`)
 	run("stream info S", threeCurrent, `Messages: 1\n`)
+	run("stream info S --json --trace", `"domain": ?"hub"`)
 	run("stream report", `│ S .*a\*?, b\*?, c\*? `)
 	run("server report jetstream 3", `RAFT Meta Group`, `(?s)(│ true +│ true .*){3}`)
 	run("consumer add S C --pull --defaults", `Max Ack Pending: 50\n`, `Max Pull Batch: 7\n`)
