@@ -58,11 +58,11 @@ func verifyCommand(f *app.Flags) *cobra.Command {
 		Use:   "verify [STREAM]",
 		Short: "Compare the replicas of all streams, or of one",
 		Long: `Compare the replicas in a running cluster. Each node reads its copy and computes a digest
-of messages, configuration, consumers and the edges' positions. A stream must be idle
-for a moment, so that its replicas stand at the same log index.
+of messages, configuration, consumers and the edges' positions. A stream that keeps
+changing is read at an agreed log index, which takes about a second.
 
 The exit code is 0 if all replicas are present, current and equal; 1 if a replica is missing
-or behind, or a stream was never idle ("busy"); 2 if replicas differ.
+or behind, or a stream changed too fast ("busy"); 2 if replicas differ.
 "hub storage verify" checks the files of a stopped node.`,
 		Args: optionalArg(&req.Stream, "stream"),
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -79,7 +79,7 @@ or behind, or a stream was never idle ("busy"); 2 if replicas differ.
 		},
 	}
 	req.flag(c)
-	c.Flags().DurationVar(&req.Wait, "wait", 5*time.Second, "how long to wait for missing replicas, and for a pause in busy streams")
+	c.Flags().DurationVar(&req.Wait, "wait", 5*time.Second, "how long to wait for missing replicas, and to try busy streams again")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
 }
@@ -155,6 +155,7 @@ func (m *member) verify(ctx context.Context, req verifyRequest) ([]comparison, e
 	}
 }
 
+// compare compares a group's replicas. It reads a busy stream again at an agreed index.
 func (m *member) compare(ctx context.Context, g *admin.Group) comparison {
 	c := comparison{Account: g.Account, Stream: g.Name, Replicas: []digest{}}
 	account := g.Account
@@ -162,6 +163,11 @@ func (m *member) compare(ctx context.Context, g *admin.Group) comparison {
 		account = cmp.Or(account, accounts.Global)
 	}
 	digests, err := m.node.Cluster.Digests(ctx, account, g.Name)
+	if v, _ := judge(g, digests); v == busy && err == nil {
+		if aligned, err := m.node.Cluster.AlignedDigests(ctx, account, g.Name); err == nil { // otherwise it stays busy
+			digests = aligned
+		}
+	}
 	for _, d := range digests {
 		c.Replicas = append(c.Replicas, digest{d.Node, d.Index, fmt.Sprintf("%x", d.Sum)})
 	}

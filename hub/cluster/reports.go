@@ -2,9 +2,6 @@ package cluster
 
 import (
 	"context"
-	"crypto/sha256"
-	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -12,7 +9,6 @@ import (
 	"petiole/hub/group"
 	"petiole/hub/meta"
 	"petiole/internal/admin"
-	"petiole/internal/jetstream/api"
 )
 
 // report is one node's part of the status.
@@ -99,53 +95,4 @@ func (n *Node) report(family group.ID) report {
 	slices.Sort(r.Troubles)
 	r.Time = time.Now()
 	return r
-}
-
-// Digest is a hash of one replica's state. Replicas at the same index have the same sum.
-type Digest struct {
-	Node  string
-	Index uint64
-	Sum   [sha256.Size]byte
-}
-
-// Digests returns the digests of a stream's replicas by node, or those of the meta state if name is
-// empty. The error names the replicas that gave none. A local stream has no digest.
-func (n *Node) Digests(ctx context.Context, account, name string) ([]Digest, error) {
-	var nodes []string
-	switch s := n.State().Stream(account, name); {
-	case name == "":
-		for _, node := range n.State().Nodes {
-			nodes = append(nodes, node.Name)
-		}
-	case s == nil:
-		return nil, api.ErrStreamNotFound
-	case s.Group != 0:
-		nodes = slices.Sorted(slices.Values(s.Nodes()))
-	}
-	list, errs := make([]Digest, len(nodes)), make([]error, len(nodes))
-	var wg sync.WaitGroup
-	for i, node := range nodes {
-		wg.Go(func() {
-			if list[i], errs[i] = call[Digest](ctx, n, node, digestService, meta.Key{Account: account, Name: name}); errs[i] != nil {
-				list[i], errs[i] = Digest{}, fmt.Errorf("node %s: %w", node, errs[i])
-			}
-		})
-	}
-	wg.Wait()
-	return slices.DeleteFunc(list, func(d Digest) bool { return d.Node == "" }), errors.Join(errs...)
-}
-
-func (n *Node) serveDigest(_ context.Context, _ string, k meta.Key) (d Digest, err error) {
-	if k.Name == "" {
-		s := n.State()
-		b, err := s.Encode()
-		return Digest{n.o.Name, s.Index, sha256.Sum256(b)}, err
-	}
-	m := n.local.get(k).machine
-	if m == nil {
-		return d, group.ErrNotFound
-	}
-	d.Node = n.o.Name
-	d.Index, d.Sum, err = m.Digest()
-	return d, err
 }

@@ -194,3 +194,17 @@ func TestAdvisories(t *testing.T) {
 		}
 	})
 }
+
+func TestAlignedDigestsOfABusyStream(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 3, func(c *api.StreamConfig) { c.MaxMsgs = 5 })
+		r.healthy()
+		r.net.SetDelay(time.Millisecond)
+		r.keepPublishing(0, "A", 5*time.Millisecond)
+		d, err := r.first().AlignedDigests(r.ctx, global, "A")
+		r.must(err)
+		if d[0].Index < 20 || d[1].Index != d[0].Index || d[2].Index != d[0].Index || d[1].Sum != d[0].Sum || d[2].Sum != d[0].Sum {
+			r.t.Errorf("the digests are %v", d)
+		}
+	})
+}

@@ -32,7 +32,8 @@ type Replicated struct {
 	// outdated says what this program could not understand. Only a newer one can continue.
 	outdated atomic.Pointer[error]
 
-	answers *proposal.Answers // owned by Apply
+	answers *proposal.Answers             // owned by Apply
+	digest  atomic.Pointer[digestRequest] // see DigestAt
 }
 
 var _ replication.Machine = (*Replicated)(nil)

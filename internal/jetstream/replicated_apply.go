@@ -41,6 +41,7 @@ func (r *Replicated) Apply(entries []replication.Entry) error {
 			return g.err()
 		}
 		g.index.Store(e.Index)
+		r.beginDigest(g, e.Index)
 	}
 	return nil
 }

@@ -5,7 +5,9 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"hash"
+	"math"
 	"slices"
 
 	"petiole/internal/jetstream/command"
@@ -18,14 +20,43 @@ func Digest(r *Replica) (at storage.LSN, sum [32]byte, err error) {
 	r.mu.Lock()
 	d := newDigest(r)
 	r.mu.Unlock()
-	if err := d.addMessages(r.Store); err != nil || d.left == 0 {
+	if err := d.addMessages(r.Store, math.MaxInt64); err != nil || d.left == 0 {
 		return d.at, [32]byte(d.hash.Sum(nil)), err
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	d = newDigest(r)
-	err = d.addMessages(r.Store)
+	err = d.addMessages(r.Store, math.MaxInt64)
 	return d.at, [32]byte(d.hash.Sum(nil)), err
+}
+
+// ErrOvertaken says that records have removed messages before a digest has read them.
+var ErrOvertaken = errors.New("messages were removed before the digest had read them")
+
+const (
+	// headStart is the weight of the messages that BeginDigest reads. Limits and work queues
+	// remove the oldest first.
+	headStart = 2 << 20
+	// messageWeight is what a message weighs beside its octets.
+	messageWeight = 64
+)
+
+// BeginDigest starts a [Digest] of the present state. Call it between two records. finish reads the
+// remaining messages while records are applied, and never makes them wait.
+func BeginDigest(r *Replica) (finish func() (storage.LSN, [32]byte, error)) {
+	r.mu.Lock()
+	d := newDigest(r)
+	r.mu.Unlock()
+	err := d.addMessages(r.Store, headStart)
+	return func() (storage.LSN, [32]byte, error) {
+		if err == nil {
+			err = d.addMessages(r.Store, math.MaxInt64)
+		}
+		if err == nil && d.left > 0 {
+			err = ErrOvertaken
+		}
+		return d.at, [32]byte(d.hash.Sum(nil)), err
+	}
 }
 
 type digest struct {
@@ -34,12 +65,13 @@ type digest struct {
 	at    storage.LSN
 	state storage.State
 	left  uint64 // messages of state that are not hashed
+	next  uint64 // the sequence to go on from
 }
 
 // newDigest hashes everything but the messages. The caller holds the lock.
 func newDigest(r *Replica) *digest {
 	st := r.Store.State()
-	d := &digest{hash: sha256.New(), at: r.applied, state: st, left: st.Msgs}
+	d := &digest{hash: sha256.New(), at: r.applied, state: st, left: st.Msgs, next: st.First}
 	d.numbers(st.Msgs, st.Bytes, st.First, st.Last)
 	cfg, _ := json.Marshal(r.Machine.Config()) // strings and numbers
 	d.fields(cfg)
@@ -58,18 +90,20 @@ func newDigest(r *Replica) *digest {
 	return d
 }
 
-func (d *digest) addMessages(store storage.Store) error {
+// addMessages hashes the next messages, until they have the weight.
+func (d *digest) addMessages(store storage.Store, weight int64) error {
 	if d.left == 0 {
 		return nil
 	}
-	return store.Range(d.state.First, func(m storage.Message) bool {
+	return store.Range(d.next, func(m storage.Message) bool {
 		if m.Seq > d.state.Last {
 			return false
 		}
-		d.left--
+		d.left, d.next = d.left-1, m.Seq+1
 		d.numbers(m.Seq, uint64(m.Time))
 		d.fields([]byte(m.Subject), m.Header, m.Data)
-		return true
+		weight -= int64(messageWeight + len(m.Subject) + len(m.Header) + len(m.Data))
+		return weight > 0
 	})
 }
 

@@ -1,0 +1,51 @@
+package jetstream
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"petiole/internal/jetstream/replica"
+	"petiole/storage"
+)
+
+var (
+	errDigestWaits = errors.New("another digest waits for its entry")
+	errDigestLate  = errors.New("the replica has passed the entry of the digest")
+)
+
+// digestRequest asks Apply to begin a digest behind an entry.
+type digestRequest struct {
+	index  uint64
+	begun  chan struct{} // closed when the fields below are set
+	g      *generation
+	finish func() (storage.LSN, [32]byte, error)
+}
+
+// DigestAt is [Replicated.Digest] as of a future entry, for which it waits until ctx ends. So
+// replicas can be compared while they change. Entries wait only while it reads the oldest messages.
+func (r *Replicated) DigestAt(ctx context.Context, entry uint64) (index uint64, sum [32]byte, err error) {
+	req := &digestRequest{index: entry, begun: make(chan struct{})}
+	if r.current.Load().index.Load() >= entry {
+		return 0, sum, errDigestLate
+	}
+	if !r.digest.CompareAndSwap(nil, req) {
+		return 0, sum, errDigestWaits
+	}
+	select {
+	case <-req.begun:
+		at, sum, err := req.finish()
+		return uint64(at), sum, cmp.Or(err, req.g.err())
+	case <-ctx.Done():
+		r.digest.CompareAndSwap(req, nil)
+		return 0, sum, ctx.Err()
+	}
+}
+
+// beginDigest serves a request that is due after the entry just applied.
+func (r *Replicated) beginDigest(g *generation, index uint64) {
+	if req := r.digest.Load(); req != nil && index >= req.index && r.digest.CompareAndSwap(req, nil) {
+		req.g, req.finish = g, replica.BeginDigest(g.stream.replica)
+		close(req.begun)
+	}
+}
