@@ -82,16 +82,19 @@ func (g *Group) takeReads(due func(i int) bool) []read {
 
 // answerReads is a worker's job.
 func (g *Group) answerReads() {
-	g.mu.Lock()
-	reads := g.takeReads(g.answerable)
-	g.mu.Unlock()
-	if len(reads) == 0 {
-		return
+	if reads := g.takeAnswerable(); len(reads) > 0 {
+		answer(reads)
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		g.answering = false
 	}
-	answer(reads)
+}
+
+// takeAnswerable takes the mutex.
+func (g *Group) takeAnswerable() []read {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.answering = false
+	return g.takeReads(g.answerable)
 }
 
 // sendRefusals answers refused reads beside the group's worker, which may hang in the machine.

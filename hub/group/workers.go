@@ -54,40 +54,42 @@ func (w *workers) tick() {
 	}
 }
 
-func (w *workers) run() {
-	w.mu.Lock()
-	for g := w.next(); g != nil; g = w.next() {
-		began := w.ticks
-		w.busy++
-		w.mu.Unlock()
-		unfinished := g.work()
-		w.mu.Lock()
-		if w.busy--; began != w.ticks {
-			w.overdue--
-		}
-		if unfinished {
-			w.queue = append(w.queue, g)
-		}
-	}
-	w.running--
-	w.mu.Unlock()
+// turn is a worker's job in one group.
+type turn struct {
+	group *Group
+	began uint64 // the tick
 }
 
-// next waits for a group, or returns nil to end the worker. The caller holds the mutex.
-func (w *workers) next() *Group {
-	if w.running-w.idle > w.limit() {
-		return nil
+func (w *workers) run() {
+	for t := w.next(turn{}, false); t.group != nil; {
+		t = w.next(t, t.group.work())
 	}
-	for len(w.queue) == 0 {
-		if w.closed || w.idle >= idleWorkers {
-			return nil
+}
+
+// next ends a turn, queues an unfinished group again, and waits for a turn. The zero turn ends the worker.
+func (w *workers) next(last turn, unfinished bool) turn {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if last.group != nil {
+		if w.busy--; last.began != w.ticks {
+			w.overdue--
 		}
+	}
+	if unfinished {
+		w.queue = append(w.queue, last.group)
+	}
+	for len(w.queue) == 0 && !w.closed && w.idle < idleWorkers {
 		w.idle++
 		w.wake.Wait()
 	}
-	g := w.queue[0]
+	if len(w.queue) == 0 || w.running-w.idle > w.limit() {
+		w.running--
+		return turn{}
+	}
+	t := turn{w.queue[0], w.ticks}
 	w.queue = drop(w.queue, 1)
-	return g
+	w.busy++
+	return t
 }
 
 // close ends idle workers. A late Read still gets a worker for its refusal.
