@@ -54,6 +54,9 @@ type Options struct {
 	// Find, if set, loads an account whose clients are in other clusters. It may block.
 	Find func(account string)
 
+	// StreamOf is as in [mesh.Options].
+	StreamOf func(*broker.Msg) string
+
 	// MaxPending is the backlog for one cluster above which messages are dropped; default 32 MiB.
 	MaxPending int
 	Log        *slog.Logger

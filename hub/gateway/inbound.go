@@ -30,7 +30,10 @@ func (g *Gateway) admit(c *peering.Conn, h *peering.Hello) (answer peering.Hello
 		err = &peering.Refusal{Code: "no better", Text: "this node reaches no more nodes"}
 	}
 	return g.hello(), func() {
-		in := &inbound{link: newLink(g, c, h), inbox: peering.NewInbox(g.account)}
+		in := &inbound{link: newLink(g, c, h)}
+		in.inbox = peering.NewInbox(in.ctx, peering.InboxOptions{
+			Account: g.account, Deliver: in.deliver, StreamOf: g.o.StreamOf, MaxPending: g.o.MaxPending, Overflow: in.overflow,
+		})
 		in.serve()
 	}, err
 }
@@ -41,6 +44,7 @@ func (g *Gateway) welcomes(cluster string) bool {
 }
 
 func (in *inbound) serve() {
+	defer in.inbox.Drain()
 	defer in.calls.Wait()
 	in.g.enrol(in)
 	defer in.g.dismiss(in)
@@ -77,10 +81,11 @@ func (g *Gateway) accepted() []*inbound {
 func (in *inbound) onFrame(t peering.Type, content []byte) error {
 	switch t {
 	case peering.TypeMessage:
-		return in.inbox.Message(content, in.deliver)
+		return in.inbox.Message(t, content)
 	case peering.TypeDirected:
 		return in.inbox.Directed(content)
 	case peering.TypeBye:
+		in.inbox.Drain()
 		return io.EOF
 	}
 	return in.onCommon(t, content)
@@ -88,13 +93,17 @@ func (in *inbound) onFrame(t peering.Type, content []byte) error {
 
 // deliver publishes a message in this cluster. An answer is published by the node that has asked,
 // because only that one is sure to know the inbox.
-func (in *inbound) deliver(p *broker.Publisher, m *broker.Forwarded) {
+func (in *inbound) deliver(_ peering.Type, p *broker.Publisher, m *broker.Forwarded) {
 	if mutateDelivery(p, m) {
 		return
 	}
 	if routes := in.g.o.Mesh; len(m.Node) == 0 || routes == nil || !routes.Enter(m) {
 		p.RelayGateway(m)
 	}
+}
+
+func (in *inbound) overflow(account, stream string) {
+	in.g.log.Warn("messages from another cluster are dropped because their stream does not keep up; wait for acknowledgements when publishing", "cluster", in.hello.Cluster, "account", account, "stream", stream)
 }
 
 // account returns a configured account, or nil. An unknown one is logged once. Only its first

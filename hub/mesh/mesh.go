@@ -7,8 +7,8 @@
 //
 //	control    votes, heartbeats, acknowledgements, discovery    always read
 //	entries    log entries                                       read while the log has room
-//	calls      interest, calls and answers, in one order         always read
-//	messages   messages for subscribers and handlers             read while handlers keep up
+//	calls      interest, calls, answers, pauses, in one order    always read
+//	messages   messages for subscribers and handlers             read while the streams' queues have room
 //
 // A message never overtakes the interest that was announced before it, so the inbox of a request
 // is known when the request arrives. Every lane beats, and the end of one ends the session.
@@ -62,6 +62,10 @@ type Options struct {
 	Find func(account string)
 	// Lookup returns the addresses of a host. Nil asks the system, or leaves names to Network.
 	Lookup func(ctx context.Context, host string) ([]string, error)
+
+	// StreamOf, if set, names the stream that a directed message concerns. The message then keeps
+	// its order with that stream's publishes, and waits for no other stream.
+	StreamOf func(*broker.Msg) string
 
 	// MaxPending is the backlog of messages for one node above which more are dropped; default
 	// 64 MiB. Publishers are held back from a quarter of it.

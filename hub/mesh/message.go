@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"slices"
 	"time"
 
 	"petiole/hub/internal/peering"
@@ -8,9 +9,9 @@ import (
 )
 
 // Direct sends msg to the handlers of one node, see [broker.Publisher.Direct]. They get it in order
-// with this node's other messages, with its client's description and one hop more. msg is a
-// handler's argument or a clone. Direct reports false if it was not sent. It blocks only for this
-// node's own name, whose handlers it calls.
+// with this node's other messages for the same stream, with its client's description and one hop
+// more. msg is a handler's argument or a clone. Direct reports false if it was not sent. It blocks
+// only for this node's own name, whose handlers it calls.
 func (m *Mesh) Direct(node, account string, msg *broker.Msg) bool {
 	if msg.Hops >= peering.MaxHops {
 		return false
@@ -28,7 +29,17 @@ func (m *Mesh) Direct(node, account string, msg *broker.Msg) bool {
 	if n.Behind() {
 		msg.HoldBack(n)
 	}
-	return n.queue(msg.Header, msg.Data, func(dst []byte) []byte { return peering.AppendDirected(dst, m.o.Name, account, msg) })
+	frame := func(dst []byte) []byte { return peering.AppendDirected(dst, m.o.Name, account, msg) }
+	if n.pauses.Any() {
+		stream := peering.StreamOf(m.o.StreamOf).Name(msg)
+		if paused := n.Paused(account, stream); paused != nil {
+			msg.HoldBack(paused)
+			if !n.admit(account, stream, len(frame(nil))) {
+				return false
+			}
+		}
+	}
+	return n.queue(msg.Header, msg.Data, frame)
 }
 
 // Enter passes an answer from a gateway to the node that msg.Node names, which publishes it in
@@ -43,7 +54,41 @@ func (m *Mesh) Enter(msg *broker.Forwarded) bool {
 }
 
 func (n *node) forward(t peering.Type, m *broker.Forwarded) bool {
+	if n.pauses.Any() && len(m.Groups) > 0 {
+		m = n.withoutOverrun(m)
+	}
 	return n.queue(m.Header, m.Data, func(dst []byte) []byte { return peering.AppendMessage(dst, t, m) })
+}
+
+// withoutOverrun returns m without the streams that take no more. Subscribers still get it.
+func (n *node) withoutOverrun(m *broker.Forwarded) *broker.Forwarded {
+	octets := len(m.Subject) + len(m.To) + len(m.Reply) + len(m.Header) + len(m.Data)
+	for i, g := range slices.Backward(m.Groups) {
+		if broker.IsClaim(g) && !n.admit(m.Account, broker.ClaimKey(g), octets) {
+			rest := *m
+			rest.Groups = slices.Concat(m.Groups[:i], m.Groups[i+1:])
+			m = &rest
+		}
+	}
+	return m
+}
+
+// admit reports whether a stream takes a message, and counts it as dropped otherwise.
+func (n *node) admit(account, stream string, octets int) bool {
+	ok := n.pauses.Admit(account, stream, octets)
+	if !ok && n.sent.Dropped.Add(1) == 1 {
+		n.m.log.Warn("messages for a stream are dropped because its leader does not keep up; check its disk and replicas", "name", n.hello.Name, "account", account, "stream", stream)
+	}
+	return ok
+}
+
+// deliver publishes a message of another node.
+func deliver(t peering.Type, p *broker.Publisher, m *broker.Forwarded) {
+	if t == peering.TypeEntering {
+		p.RelayGateway(m)
+	} else {
+		p.Relay(m)
+	}
 }
 
 // queue adds a message to its lane, behind a fence if interest has changed since the last one.
@@ -62,13 +107,11 @@ func (n *node) queue(header, data []byte, frame func(dst []byte) []byte) bool {
 	return ok
 }
 
-// onMessage takes a frame of the messages lane. Handlers run here, and hold back only this lane.
+// onMessage takes a frame of the messages lane.
 func (n *node) onMessage(t peering.Type, content []byte) error {
 	switch t {
-	case peering.TypeMessage:
-		return n.inbox.Message(content, (*broker.Publisher).Relay)
-	case peering.TypeEntering:
-		return n.inbox.Message(content, (*broker.Publisher).RelayGateway)
+	case peering.TypeMessage, peering.TypeEntering:
+		return n.inbox.Message(t, content)
 	case peering.TypeDirected:
 		return n.inbox.Directed(content)
 	case peering.TypeFence:
@@ -79,6 +122,7 @@ func (n *node) onMessage(t peering.Type, content []byte) error {
 		}
 		return err
 	case peering.TypeBye:
+		n.inbox.Drain()
 		return errStopped
 	}
 	return nil
@@ -89,6 +133,9 @@ func (n *node) Forward(m *broker.Forwarded) (behind bool) {
 	n.forward(peering.TypeMessage, m)
 	return n.Behind()
 }
+
+// Paused implements [broker.Pauser].
+func (n *node) Paused(account, stream string) broker.Backlog { return n.pauses.Find(account, stream) }
 
 // Gone implements [broker.Peer].
 func (n *node) Gone() bool { return n.ctx.Err() != nil }

@@ -45,6 +45,7 @@ type node struct {
 	feed   peering.Feed // our interest
 	fenced uint64       // feed.Sent at the last fence; guarded by out[messages]
 	sent   peering.Traffic
+	pauses *peering.Pauses
 
 	subs    peering.Subscriptions // its interest
 	applied atomic.Uint64         // interest frames
@@ -55,7 +56,7 @@ type node struct {
 func newNode(m *Mesh, h *peering.Hello, control *peering.Conn, target *peering.Target) *node {
 	n := &node{
 		m: m, hello: *h, token: peering.Token(h.Name), target: target, since: time.Now(), control: control,
-		reported: make(chan struct{}), advance: make(chan struct{}, 1), inbox: peering.NewInbox(m.o.Broker.Account().Named),
+		reported: make(chan struct{}), advance: make(chan struct{}, 1),
 	}
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
 	n.leaving.Store(h.Leaving)
@@ -63,6 +64,10 @@ func newNode(m *Mesh, h *peering.Hello, control *peering.Conn, target *peering.T
 		n.out[i] = peering.NewOutbox()
 	}
 	n.calls = peering.NewCalls(n.ctx, n.out[calls], h.Name, m.services, n.reported)
+	n.pauses = peering.NewPauses(n.ctx, m.o.MaxPending, m.o.Timing.Beat)
+	n.inbox = peering.NewInbox(n.ctx, peering.InboxOptions{
+		Account: m.o.Broker.Account().Named, Deliver: deliver, StreamOf: m.o.StreamOf, MaxPending: m.o.MaxPending, Feedback: n.out[calls],
+	})
 	n.feed.Out = n.out[calls]
 	n.subs.Changed = m.o.Interest.addToCluster
 	n.subs.Subscribe = func(k peering.Key) (*broker.PeerSubscription, error) {
@@ -114,6 +119,7 @@ func (n *node) serve(lane Lane, c *peering.Conn) {
 			s.Idle = n.m.onIdle
 		}
 	case messages:
+		defer n.inbox.Drain()
 		s.Frame, s.Idle = n.onMessage, n.inbox.Flush
 	case calls:
 		finder := peering.NewFinder(n.m.o.Find)
@@ -169,6 +175,8 @@ func (n *node) onCall(finder *peering.Finder, t peering.Type, content []byte) er
 		default:
 		}
 		return err
+	case peering.TypePause:
+		return n.pauses.Frame(content)
 	case peering.TypeEnd:
 		n.m.markUp(n)
 		return nil

@@ -78,8 +78,10 @@ func (o Options) withDefaults() Options {
 	m, c := &o.Mesh, &o.Cluster
 	m.Broker, m.Log = o.Broker, cmp.Or(m.Log, o.Log, slog.New(slog.DiscardHandler))
 	m.Name, m.ID = cmp.Or(m.Name, o.Broker.Name()), cmp.Or(m.ID, o.Broker.ID())
+	m.StreamOf = func(msg *broker.Msg) string { return jetstream.TargetOf(msg).Stream }
 	if o.Gateway != nil {
 		g := *o.Gateway
+		g.StreamOf = m.StreamOf
 		m.Cluster = cmp.Or(m.Cluster, g.Cluster)
 		g.Broker, g.Interest, g.Log = o.Broker, m.Interest, cmp.Or(g.Log, m.Log)
 		g.Cluster, g.Name, g.ID, g.Software = m.Cluster, m.Name, m.ID, cmp.Or(g.Software, m.Software)

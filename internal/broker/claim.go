@@ -15,6 +15,27 @@ const AnyClaim = " "
 // IsClaim reports whether a queue group consists of claims.
 func IsClaim(queue string) bool { return strings.HasPrefix(queue, AnyClaim) }
 
+// ClaimKey returns the key of the claims in a queue group.
+func ClaimKey(queue string) string { return queue[len(AnyClaim):] }
+
+// AppendClaims appends the groups of claims that a peer's message is for.
+func (p *Publisher) AppendClaims(dst []string, m *Forwarded) []string {
+	if slices.Contains(m.Groups, AnyClaim) {
+		for _, g := range p.cache.Lookup(m.target()).Queues {
+			if IsClaim(g.Name) {
+				dst = append(dst, g.Name)
+			}
+		}
+		return dst
+	}
+	for _, name := range m.Groups {
+		if IsClaim(name) {
+			dst = append(dst, name)
+		}
+	}
+	return dst
+}
+
 // Claim registers a handler that competes with those of other nodes. Of the cluster's matching
 // claims with one key, only that with the highest term gets a message. Another cluster gets it
 // only if no claim matches in this one. Outside a cluster a claim is an ordinary handler.

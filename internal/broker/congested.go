@@ -85,7 +85,7 @@ func lags(e *subject.Entry[destination]) bool {
 }
 
 // laggard returns a client or a peer that congests what is delivered by e; nil if none does.
-func laggard(e *subject.Entry[destination]) (*client, Peer) {
+func laggard(e *subject.Entry[destination]) (*client, Backlog) {
 	best := best(e)
 	for _, d := range e.Plain {
 		switch s := d.(type) {
@@ -106,7 +106,7 @@ next:
 			continue
 		}
 		var c *client
-		var peer Peer
+		var peer Backlog
 		for _, d := range members {
 			switch s := d.(type) {
 			case *clientSub:
@@ -115,10 +115,9 @@ next:
 				}
 				c = s.c
 			case *PeerSubscription:
-				if !s.peer.Behind() {
+				if peer = s.backlog(); peer == nil {
 					continue next
 				}
-				peer = s.peer
 			default:
 				continue next
 			}

@@ -72,11 +72,11 @@ func (a *Account) NoResponders(m *Msg) {
 	}
 }
 
-// HoldBack makes the publisher of m wait briefly for a congested peer, after the input at hand.
-// It does nothing for a clone.
-func (m *Msg) HoldBack(peer Peer) {
+// HoldBack makes the publisher of m wait briefly for a backlog, after the input at hand.
+// It does nothing for a clone or a nil backlog.
+func (m *Msg) HoldBack(b Backlog) {
 	if m.pub != nil {
-		m.pub.root.crowded = peer
+		m.pub.holdFor(b)
 	}
 }
 

@@ -23,8 +23,19 @@ type Peer interface {
 	Gone() bool
 	// Behind reports whether much waits for the peer.
 	Behind() bool
-	// Await waits until less does, but no longer than patience.
+	Backlog
+}
+
+// Backlog is a queue for which publishers are held back.
+type Backlog interface {
+	// Await waits until the queue is short, or for about patience.
 	Await(patience time.Duration)
+}
+
+// Pauser is a peer that can be behind with a single claim.
+type Pauser interface {
+	// Paused returns the backlog of the claim with that key, or nil if it keeps up.
+	Paused(account, key string) Backlog
 }
 
 // Forwarded is a message on its way from one server to another.
@@ -41,6 +52,14 @@ type Forwarded struct {
 	Sole bool
 	// Node is the NODE token of the mapped reply subject that the message was published to.
 	Node []byte
+}
+
+// target returns the subject whose subscribers get the message.
+func (m *Forwarded) target() []byte {
+	if len(m.To) > 0 {
+		return m.To
+	}
+	return m.Subject
 }
 
 // MaxMoves bounds how often a message follows the members of a queue group to other servers.
@@ -73,6 +92,7 @@ type PeerSubscription struct {
 	place
 	peer    Peer
 	gateway Gateway // the peer, if it is another cluster
+	pauser  Pauser  // the peer, if this is a claim that it may pause
 	group   string  // the queue group as the peer knows it
 	term    uint64  // of a claim
 }
@@ -90,6 +110,9 @@ func (a *Account) SubscribePeerTerm(peer Peer, subj, queue string, term uint64) 
 		return nil, fmt.Errorf("subscribe a peer to %q: the queue group %q is reserved", subj, queue)
 	}
 	s := &PeerSubscription{place: place{acc: a, subject: subj, queue: queue}, peer: peer, group: queue, term: term}
+	if IsClaim(queue) {
+		s.pauser, _ = peer.(Pauser)
+	}
 	return s.open()
 }
 
@@ -112,6 +135,29 @@ func (s *PeerSubscription) Close() {
 
 func (s *PeerSubscription) live() bool { return !s.closed.Load() && !s.peer.Gone() }
 
+// paused returns the backlog of a paused claim, or nil.
+func (s *PeerSubscription) paused() Backlog {
+	if s.pauser == nil {
+		return nil
+	}
+	return s.pauser.Paused(s.acc.name, ClaimKey(s.group))
+}
+
+// backlog returns what a publisher should wait for, or nil.
+func (s *PeerSubscription) backlog() Backlog {
+	if s.peer.Behind() {
+		return s.peer
+	}
+	return s.paused()
+}
+
+// holdFor makes a client wait for a backlog at the end of its batch. b may be nil.
+func (p *Publisher) holdFor(b Backlog) {
+	if r := p.root; b != nil && r.client != nil && !slices.Contains(r.crowded, b) {
+		r.crowded = append(r.crowded, b)
+	}
+}
+
 // reach is how far a message may still travel. It only shrinks, so there are no loops.
 type reach uint8
 
@@ -129,6 +175,7 @@ func (s *PeerSubscription) deliver(p *Publisher) bool {
 	}
 	if c := p.copyFor(s.peer); s.group != "" {
 		c.groups = append(c.groups, s.group)
+		p.holdFor(s.paused())
 	}
 	return true
 }
@@ -165,7 +212,7 @@ func (p *Publisher) forward() {
 	for i, c := range p.copies {
 		m.Groups, m.Node = c.groups, c.node
 		if c.peer.Forward(m) {
-			p.root.crowded = c.peer
+			p.holdFor(c.peer)
 		}
 		p.copies[i] = peerCopy{groups: c.groups[:0]}
 	}
@@ -181,13 +228,10 @@ func (p *Publisher) Relay(m *Forwarded) { p.relay(m, thisNode) }
 func (p *Publisher) RelayGateway(m *Forwarded) { p.relay(m, thisCluster) }
 
 func (p *Publisher) relay(m *Forwarded, within reach) {
-	to := m.Subject
-	if len(m.To) > 0 {
-		to = m.To
-	}
+	to := m.target()
 	e := p.cache.Lookup(to)
 	p.begin(m.Subject, m.Reply, m.Header, m.Data)
-	p.to, p.reach, p.sole = to, within, m.Sole
+	p.to, p.reach, p.sole, p.moves = to, within, m.Sole, m.Moves
 	if m.Asked {
 		p.as = p.acc.elsewhere
 	}

@@ -13,17 +13,17 @@ type Publisher struct {
 	root    *Publisher // outermost of those nested in handlers
 	child   *Publisher // for publishing from within a handler that this one calls
 	depth   int
-	several bool     // the message may get more than one copy
-	handled bool     // (root) a handler ran in this batch
-	crowded Peer     // (root) one for which much waits, met in this batch
-	later   []func() // (root) what handlers have put off to the end of the batch
-	picky   bool     // clients with much to read already do not take the message
-	status  bool     // the message is the server's to the client, not the client's
-	reach   reach    // of the message
-	sole    bool     // see Forwarded
-	hops    uint8    // see Msg
-	moves   uint8    // see Forwarded
-	aloof   bool     // the message left its account unasked: nobody waits for who reads it slowly
+	several bool      // the message may get more than one copy
+	handled bool      // (root) a handler ran in this batch
+	crowded []Backlog // (root) those met in this batch
+	later   []func()  // (root) what handlers have put off to the end of the batch
+	picky   bool      // clients with much to read already do not take the message
+	status  bool      // the message is the server's to the client, not the client's
+	reach   reach     // of the message
+	sole    bool      // see Forwarded
+	hops    uint8     // see Msg
+	moves   uint8     // see Forwarded
+	aloof   bool      // the message left its account unasked: nobody waits for who reads it slowly
 	// as is whom the messages are of that no connection publishes; nil: the server.
 	as *ClientInfo
 
@@ -229,9 +229,9 @@ func (p *Publisher) flush(hold bool) {
 				break
 			}
 		}
-		if p.crowded != nil {
+		for _, b := range p.crowded {
 			p.acc.srv.stalls.Add(1)
-			p.crowded.Await(p.acc.srv.stallMax)
+			b.Await(p.acc.srv.stallMax)
 		}
 	}
 	p.endBatch()

@@ -44,6 +44,7 @@ const (
 	typeCancel                   // the caller has given up
 	TypeCatalog                  // JSON: changes of a cluster's streams
 	TypeBye                      // the sender stops, and has sent all its messages
+	TypePause                    // a stream, and the octets that wait for it at the sender
 )
 
 const (

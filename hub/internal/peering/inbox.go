@@ -1,6 +1,8 @@
 package peering
 
 import (
+	"context"
+	"slices"
 	"sync/atomic"
 
 	"petiole/internal/broker"
@@ -19,84 +21,120 @@ func (t *Traffic) Count(header, data []byte, carried bool) {
 	t.Octets.Add(uint64(len(header) + len(data)))
 }
 
-// Inbox hands the messages of one connection to the broker. It belongs to the reading goroutine.
+// StreamOf names the stream that a directed message concerns, or returns "". The result may alias
+// the message.
+type StreamOf func(*broker.Msg) string
+
+// Name calls f. A nil function knows no streams.
+func (f StreamOf) Name(m *broker.Msg) string {
+	if f == nil {
+		return ""
+	}
+	return f(m)
+}
+
+// InboxOptions configure an inbox.
+type InboxOptions struct {
+	// Account finds an account. Its messages are dropped if it returns nil.
+	Account func(name string) *broker.Account
+	// Deliver publishes a message. Calls run concurrently.
+	Deliver  func(Type, *broker.Publisher, *broker.Forwarded)
+	StreamOf StreamOf
+	// MaxPending is the sender's bound on its backlog. The queues hold twice as much.
+	MaxPending int
+	// Feedback leads to the sender's [Pauses]. Without it, a stream's excess is dropped here.
+	Feedback *Outbox
+	// Overflow is told of the first such drop.
+	Overflow func(account, stream string)
+}
+
+// Inbox hands the messages of one connection to the broker. Subscribers get them at once. Streams
+// may block, so each gets its publishes and directed messages from a queue, in one order. An inbox
+// belongs to the reading goroutine.
 type Inbox struct {
 	Traffic
 
-	account  func(name string) *broker.Account
-	relays   map[string]*relay
-	touched  []*relay
-	groups   map[string]string
-	clients  map[string]*broker.ClientInfo
-	message  broker.Forwarded
-	directed broker.Msg
+	o      InboxOptions
+	dec    *decoder
+	queues *queues
+	claims []string
 }
 
-// relay publishes in one account.
-type relay struct {
-	*broker.Publisher
-	account string
-	touched bool
+// NewInbox returns an inbox. It discards its queues when ctx ends, because they would be out of
+// order with the next connection's.
+func NewInbox(ctx context.Context, o InboxOptions) *Inbox {
+	return &Inbox{o: o, dec: newDecoder(o.Account), queues: newQueues(ctx, o)}
 }
 
-// NewInbox returns an inbox. It drops the messages for which account returns nil.
-func NewInbox(account func(name string) *broker.Account) *Inbox {
-	return &Inbox{account: account, relays: map[string]*relay{}, groups: map[string]string{}, clients: map[string]*broker.ClientInfo{}}
-}
-
-// Message decodes a message, and calls deliver with the publisher of its account.
-func (in *Inbox) Message(content []byte, deliver func(*broker.Publisher, *broker.Forwarded)) error {
-	m := &in.message
-	account, err := decodeMessage(content, m, in.groups)
+// Message takes a frame of TypeMessage or TypeEntering.
+func (in *Inbox) Message(t Type, content []byte) error {
+	defer in.dec.forget()
+	m, p, err := in.dec.message(content)
 	if err != nil {
 		return err
 	}
-	r := in.relay(account)
-	if in.Count(m.Header, m.Data, r != nil); r != nil {
-		m.Account = r.account
-		deliver(r.Publisher, m)
+	carried := p != nil
+	switch {
+	case !carried:
+	case slices.ContainsFunc(m.Groups, broker.IsClaim):
+		carried = in.split(t, p, m)
+	default:
+		in.o.Deliver(t, p, m)
 	}
-	*m = broker.Forwarded{Groups: m.Groups}
+	in.Count(m.Header, m.Data, carried)
 	return nil
 }
 
-// Directed gives a frame of TypeDirected to this node's handlers.
+// split delivers a message to its subscribers, and queues a copy for each stream. A copy is routed
+// when its turn comes, so it follows a leader that has moved meanwhile.
+func (in *Inbox) split(t Type, p *broker.Publisher, m *broker.Forwarded) (carried bool) {
+	in.claims = p.AppendClaims(in.claims[:0], m)
+	queued := *m
+	queued.Node, queued.Moves = nil, max(m.Moves, 1) // for its group only
+	m.Groups, m.Sole = slices.DeleteFunc(m.Groups, broker.IsClaim), m.Sole && len(in.claims) == 0
+	in.o.Deliver(t, p, m)
+	carried = true
+	for i, claim := range in.claims {
+		queued.Groups = in.claims[i : i+1]
+		e := entry{stream: streamID{m.Account, broker.ClaimKey(claim)}, typ: t, size: len(m.Data), paced: len(m.To) > 0}
+		carried = in.add(e, func(dst []byte) []byte {
+			return appendForwarded(dst, &queued)
+		}) && carried
+	}
+	return carried
+}
+
+// Directed takes a frame of TypeDirected.
 func (in *Inbox) Directed(content []byte) error {
-	m := &in.directed
-	account, err := decodeDirected(content, m, in.clients)
+	defer in.dec.forget()
+	m, r, err := in.dec.directed(content)
 	if err != nil {
 		return err
 	}
-	r := in.relay(account)
-	if in.Count(m.Header, m.Data, r != nil); r != nil {
-		r.Direct(m)
-	}
-	*m = broker.Msg{}
+	in.Count(m.Header, m.Data, r != nil && in.add(entry{stream: streamID{r.account, in.o.StreamOf.Name(m)}, typ: TypeDirected, size: len(content)}, func(dst []byte) []byte {
+		return append(dst, content...)
+	}))
 	return nil
 }
 
-func (in *Inbox) relay(account []byte) *relay {
-	r := in.relays[string(account)]
-	if r == nil {
-		a := in.account(string(account))
-		if a == nil {
-			return nil
-		}
-		r = &relay{Publisher: a.NewPublisher(), account: a.Name()}
-		in.relays[r.account] = r
+// add queues a message, and reports false if it is dropped.
+func (in *Inbox) add(e entry, content func(dst []byte) []byte) bool {
+	added, full := in.queues.add(e, content)
+	if full {
+		in.Flush()
+		in.queues.awaitRoom()
 	}
-	if !r.touched {
-		r.touched = true
-		in.touched = append(in.touched, r)
-	}
-	return r
+	return added
 }
 
 // Flush ends a batch of messages.
 func (in *Inbox) Flush() {
-	for _, r := range in.touched {
-		r.touched = false
-		r.FlushRead()
-	}
-	in.touched = in.touched[:0]
+	in.dec.flush()
+	in.queues.start()
+}
+
+// Drain waits until the queued messages are delivered or discarded.
+func (in *Inbox) Drain() {
+	in.Flush()
+	in.queues.workers.Wait()
 }

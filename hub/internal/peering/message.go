@@ -23,7 +23,10 @@ const maxInterned = 10_000
 
 // AppendMessage appends a message as a frame.
 func AppendMessage(dst []byte, t Type, m *broker.Forwarded) []byte {
-	at := len(dst)
+	return endFrame(appendForwarded(beginFrame(dst, t), m), len(dst))
+}
+
+func appendForwarded(dst []byte, m *broker.Forwarded) []byte {
 	flags := m.Moves << movesShift
 	if m.Asked {
 		flags |= fromClient
@@ -37,7 +40,7 @@ func AppendMessage(dst []byte, t Type, m *broker.Forwarded) []byte {
 	if len(m.Node) > 0 {
 		flags |= mapped
 	}
-	dst = append(beginFrame(dst, t), flags)
+	dst = append(dst, flags)
 	dst = appendText(dst, m.Account)
 	dst = appendText(dst, m.Subject)
 	if len(m.To) > 0 {
@@ -52,7 +55,7 @@ func AppendMessage(dst []byte, t Type, m *broker.Forwarded) []byte {
 		dst = appendText(dst, g)
 	}
 	dst = appendText(dst, m.Header)
-	return endFrame(append(dst, m.Data...), at)
+	return append(dst, m.Data...)
 }
 
 // decodeMessage decodes a message into m without allocating. The account and the fields of m

@@ -1,0 +1,81 @@
+package peering
+
+import "petiole/internal/broker"
+
+// decoder decodes messages and finds the publishers of their accounts. One goroutine uses it at a
+// time. A message is valid until the next one is decoded.
+type decoder struct {
+	account   func(name string) *broker.Account
+	relays    map[string]*relay
+	touched   []*relay
+	groups    map[string]string
+	clients   map[string]*broker.ClientInfo
+	forwarded broker.Forwarded
+	msg       broker.Msg
+}
+
+// relay publishes in one account.
+type relay struct {
+	*broker.Publisher
+	account string
+	touched bool
+}
+
+func newDecoder(account func(name string) *broker.Account) *decoder {
+	return &decoder{account: account, relays: map[string]*relay{}, groups: map[string]string{}, clients: map[string]*broker.ClientInfo{}}
+}
+
+// message decodes a message for subscribers. The publisher is nil for an unknown account.
+func (d *decoder) message(content []byte) (*broker.Forwarded, *broker.Publisher, error) {
+	m := &d.forwarded
+	account, err := decodeMessage(content, m, d.groups)
+	if err != nil {
+		return nil, nil, err
+	}
+	r := d.relay(account)
+	if r == nil {
+		return m, nil, nil
+	}
+	m.Account = r.account
+	return m, r.Publisher, nil
+}
+
+// directed decodes a message for handlers. The relay is nil for an unknown account.
+func (d *decoder) directed(content []byte) (*broker.Msg, *relay, error) {
+	account, err := decodeDirected(content, &d.msg, d.clients)
+	if err != nil {
+		return nil, nil, err
+	}
+	return &d.msg, d.relay(account), nil
+}
+
+func (d *decoder) relay(account []byte) *relay {
+	r := d.relays[string(account)]
+	if r == nil {
+		a := d.account(string(account))
+		if a == nil {
+			return nil
+		}
+		r = &relay{Publisher: a.NewPublisher(), account: a.Name()}
+		d.relays[r.account] = r
+	}
+	if !r.touched {
+		r.touched = true
+		d.touched = append(d.touched, r)
+	}
+	return r
+}
+
+// flush ends a batch of messages.
+func (d *decoder) flush() {
+	for _, r := range d.touched {
+		r.touched = false
+		r.FlushRead()
+	}
+	d.touched = d.touched[:0]
+}
+
+// forget releases the memory that the last messages alias.
+func (d *decoder) forget() {
+	d.forwarded, d.msg = broker.Forwarded{Groups: d.forwarded.Groups}, broker.Msg{}
+}

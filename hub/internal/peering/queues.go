@@ -1,0 +1,204 @@
+package peering
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// Sizes in octets.
+const (
+	chunkSize   = 64 << 10 // a chunk takes messages until it is this long
+	entryHeader = 5        // of a message in a chunk: length and type
+	queueCost   = 16 << 10 // of a queue's goroutine and decoder
+)
+
+// streamID names a stream.
+type streamID struct{ account, name string }
+
+// queue holds one stream's messages. It has a goroutine, and ends when it is empty.
+type queue struct {
+	id     streamID
+	chunks []*[]byte
+	octets int // including the chunk being delivered
+	paused bool
+}
+
+// chunks recycles the memory of queues.
+var chunks = sync.Pool{New: func() any { return new([]byte) }}
+
+// newChunk returns a chunk for a message of about that size. Small messages get no large chunk,
+// because only their own octets are counted.
+func newChunk(size int) *[]byte {
+	if c := chunks.Get().(*[]byte); cap(*c) <= 3*max(size, chunkSize) {
+		return c
+	}
+	return new([]byte)
+}
+
+// entry is a message on its way into a queue.
+type entry struct {
+	stream streamID
+	typ    Type
+	size   int  // approximate
+	paced  bool // its sender slows down with the connection, so it is never dropped
+}
+
+// queues are those of one inbox. They share twice MaxPending. The sender is told to pause a stream
+// long before that is used up. Only then does the whole connection wait.
+type queues struct {
+	ctx      context.Context
+	o        InboxOptions
+	decoders sync.Pool
+	workers  sync.WaitGroup
+	shrunk   chan struct{}
+
+	// Of the reading goroutine.
+	fresh      []*queue // without a goroutine yet
+	overflowed bool
+
+	mu       sync.Mutex // guards the fields below, and those of each queue
+	byStream map[streamID]*queue
+	octets   int
+}
+
+func newQueues(ctx context.Context, o InboxOptions) *queues {
+	s := &queues{ctx: ctx, o: o, shrunk: make(chan struct{}, 1), byStream: map[streamID]*queue{}}
+	s.decoders.New = func() any { return newDecoder(o.Account) }
+	return s
+}
+
+func (s *queues) roomLocked() int { return 2*s.o.MaxPending - s.octets }
+
+// windowLocked returns the length at which a queue pauses its stream. It shrinks as others fill.
+func (s *queues) windowLocked() int {
+	return max((s.o.MaxPending/2-s.octets)/4, s.o.MaxPending/128)
+}
+
+// add appends a message to its stream's queue. Without feedback it refuses a queue that is twice as
+// long as the remaining room, which leaves room for the others.
+func (s *queues) add(e entry, content func(dst []byte) []byte) (added, full bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	q := s.byStream[e.stream]
+	if q == nil {
+		q = &queue{id: streamID{e.stream.account, strings.Clone(e.stream.name)}}
+		s.byStream[q.id], s.fresh = q, append(s.fresh, q)
+		s.octets += queueCost
+	} else if s.o.Feedback == nil && !e.paced && q.octets > 2*s.roomLocked() {
+		if !s.overflowed {
+			s.overflowed = true
+			s.o.Overflow(q.id.account, q.id.name)
+		}
+		return false, false
+	}
+	s.octets += q.push(e, content)
+	if !q.paused && q.octets > s.windowLocked() {
+		q.paused = true
+		s.reportLocked(q)
+	}
+	return true, s.roomLocked() <= 0
+}
+
+// push appends a message and returns its size.
+func (q *queue) push(e entry, content func(dst []byte) []byte) int {
+	if n := len(q.chunks); n == 0 || len(*q.chunks[n-1]) >= chunkSize {
+		q.chunks = append(q.chunks, newChunk(e.size))
+	}
+	last := q.chunks[len(q.chunks)-1]
+	at := len(*last)
+	*last = content(append(*last, 0, 0, 0, 0, byte(e.typ)))
+	size := len(*last) - at
+	binary.BigEndian.PutUint32((*last)[at:], uint32(size))
+	q.octets += size
+	return size
+}
+
+// reportLocked tells the sender whether a stream is paused.
+func (s *queues) reportLocked(q *queue) {
+	backlog := 0
+	if q.paused {
+		backlog = q.octets
+	}
+	if out := s.o.Feedback; out != nil {
+		out.Add(func(dst []byte) []byte { return appendPause(dst, q.id, backlog) })
+	}
+}
+
+// awaitRoom waits until there is room, or the connection ends.
+func (s *queues) awaitRoom() {
+	for full := true; full; {
+		select {
+		case <-s.shrunk:
+		case <-s.ctx.Done():
+			return
+		}
+		s.mu.Lock()
+		full = s.roomLocked() <= 0
+		s.mu.Unlock()
+	}
+}
+
+// start gives the new queues their goroutines. Starting them any earlier would split batches.
+func (s *queues) start() {
+	for _, q := range s.fresh {
+		s.workers.Go(func() { s.run(q) })
+	}
+	s.fresh = slices.Delete(s.fresh, 0, len(s.fresh))
+}
+
+func (s *queues) run(q *queue) {
+	d := s.decoders.Get().(*decoder)
+	defer s.decoders.Put(d)
+	defer d.forget()
+	for chunk := s.next(q, 0); chunk != nil; {
+		s.deliver(d, *chunk)
+		done := len(*chunk)
+		if *chunk = (*chunk)[:0]; cap(*chunk) <= keepBuffer {
+			chunks.Put(chunk)
+		}
+		chunk = s.next(q, done)
+	}
+}
+
+// next releases the octets of a delivered chunk, and returns the next one. Nil ends the queue.
+func (s *queues) next(q *queue, done int) *[]byte {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	q.octets -= done
+	s.octets -= done
+	select {
+	case s.shrunk <- struct{}{}:
+	default:
+	}
+	if q.paused {
+		q.paused = q.octets > s.windowLocked()/2
+		s.reportLocked(q)
+	}
+	if len(q.chunks) == 0 {
+		delete(s.byStream, q.id)
+		s.octets -= queueCost
+		return nil
+	}
+	chunk := q.chunks[0]
+	q.chunks = slices.Delete(q.chunks, 0, 1)
+	return chunk
+}
+
+// deliver hands a chunk to the broker. The inbox has checked its messages.
+func (s *queues) deliver(d *decoder, chunk []byte) {
+	for len(chunk) > 0 && s.ctx.Err() == nil {
+		size := binary.BigEndian.Uint32(chunk)
+		if t, content := Type(chunk[entryHeader-1]), chunk[entryHeader:size:size]; t == TypeDirected {
+			if m, r, _ := d.directed(content); r != nil {
+				r.Direct(m)
+			}
+		} else if m, p, _ := d.message(content); p != nil {
+			s.o.Deliver(t, p, m)
+		}
+		chunk = chunk[size:]
+	}
+	d.flush()
+}
