@@ -41,13 +41,22 @@ func (m *Mesh) SetRoutes(routes []Route) {
 	}
 }
 
-// connect starts the goroutine of an address, unless it has one.
+// connect starts the goroutine of an address, or tells it that the address is still in use.
 func (m *Mesh) connect(addr string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !m.closed && !m.dialled[addr] && m.o.Listen != "" {
-		m.dialled[addr] = true
-		m.wg.Go(func() { m.keep(addr) })
+	switch named := m.dialled[addr]; {
+	case m.closed || m.o.Listen == "":
+	case named == nil:
+		named = make(chan struct{}, 1)
+		m.dialled[addr] = named
+		m.wg.Go(func() {
+			for again := true; again; again = !m.release(addr) {
+				m.keep(addr, named)
+			}
+		})
+	case len(named) == 0:
+		named <- struct{}{}
 	}
 }
 
@@ -71,24 +80,33 @@ func (m *Mesh) routeFails() bool {
 	return slices.ContainsFunc(m.routes, func(r Route) bool { return m.trouble[r.Addr] != "" })
 }
 
-// release marks that an address has no goroutine any more.
-func (m *Mesh) release(addr string) {
+// release marks that an address has no goroutine any more. It reports false if the address has
+// just been named again.
+func (m *Mesh) release(addr string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if len(m.dialled[addr]) > 0 && !m.closed {
+		return false
+	}
 	delete(m.dialled, addr)
 	delete(m.trouble, addr)
 	if m.reached[addr] != m.o.Name {
 		delete(m.reached, addr)
 	}
+	return true
 }
 
 // keep connects to an address, and again whenever its node has gone. It gives up on a discovered
 // address after Timing.Forget, unless a configured route fails: the node that would introduce the
 // two again may be dead.
-func (m *Mesh) keep(addr string) {
-	defer m.release(addr)
+func (m *Mesh) keep(addr string, named <-chan struct{}) {
 	var logged time.Time
 	for seen := time.Now(); ; {
+		select {
+		case <-named:
+			seen = time.Now()
+		default:
+		}
 		to, configured := m.target(addr)
 		stale := !configured && time.Since(seen) > m.o.Timing.Forget
 		if stale && (time.Since(seen) > maxAbsence || !m.routeFails()) {
@@ -100,7 +118,12 @@ func (m *Mesh) keep(addr string) {
 		}
 		if stale && err != nil {
 			m.note(addr, "", nil) // it is not missed any more
-			peering.Sleep(m.ctx, m.o.Timing.Silence)
+			select {
+			case <-named:
+				seen = time.Now()
+			case <-time.After(m.o.Timing.Silence):
+			case <-m.ctx.Done():
+			}
 			continue
 		}
 		m.note(addr, found.name, err)

@@ -92,3 +92,22 @@ func TestConnectedIsNotMissing(t *testing.T) {
 		equal(t, a.Status().Missing, nil)
 	})
 }
+
+// Nodes that have stopped missing each other meet as soon as their seed introduces them.
+func TestSeedReintroducesAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := simnet.New()
+		seed := func(o *Options) { o.Routes = o.Routes[:1] }
+		_, b, _ := boot(t, network, "a", seed), boot(t, network, "b", seed), boot(t, network, "c", seed)
+		pass(time.Second)
+		for i := range 5 { // meets each phase of the attempts
+			network.Host("a").Kill()
+			network.Partition([]string{"b"}, []string{"c"})
+			pass(time.Duration(80+2*i) * time.Second)
+			network.Heal()
+			boot(t, network, "a", seed)
+			pass(2 * time.Second)
+			equal(t, len(b.Peers()), 2)
+		}
+	})
+}

@@ -99,9 +99,9 @@ type Mesh struct {
 	routes  []Route
 	nodes   map[string]*node // with a control lane, by id
 	events  []event
-	dialled map[string]bool   // addresses that have a goroutine
-	reached map[string]string // node names by address
-	trouble map[string]string // by address
+	dialled map[string]chan struct{} // addresses that have a goroutine; signals that one was named again
+	reached map[string]string        // node names by address
+	trouble map[string]string        // by address
 }
 
 // New returns a node that is not connected. Register all handlers before Start.
@@ -119,7 +119,7 @@ func New(o Options) *Mesh {
 	}
 	m := &Mesh{
 		o: o, routes: o.Routes, log: e.Log, endpoint: e, wake: make(chan struct{}, 1), acceptors: map[string]func(string, net.Conn){},
-		nodes: map[string]*node{}, dialled: map[string]bool{}, reached: map[string]string{}, trouble: map[string]string{},
+		nodes: map[string]*node{}, dialled: map[string]chan struct{}{}, reached: map[string]string{}, trouble: map[string]string{},
 	}
 	m.services = peering.Services{dialService: m.dialBack}
 	m.up.Store(&map[string]*node{})
