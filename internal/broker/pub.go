@@ -3,7 +3,6 @@ package broker
 import (
 	"bytes"
 	"strconv"
-	"unsafe"
 
 	"petiole/internal/subject"
 	"petiole/internal/wire"
@@ -76,16 +75,21 @@ func gatewayReply(subj []byte) bool {
 }
 
 // mapped replaces the subject of ev by the one that a mapping gives it, if there is one,
-// or says that the mapping wants the message to be lost instead.
+// or says that the mapping wants the message to be lost instead. Mappings see a reply from
+// another cluster without its [ReplyPrefix].
 func (c *client) mapped(ev *wire.Event) (mapped, lost bool) {
 	if !subject.ValidPublished(ev.Subject) {
 		return false, false // nobody gets it
 	}
-	p := c.pub
-	to, ok := c.maps.Apply(p.mapped[:0], unsafe.String(unsafe.SliceData(ev.Subject), len(ev.Subject)))
+	p, subj := c.pub, ev.Subject
+	r, crossed := c.srv.parseReply(subj)
+	if crossed {
+		subj = r.subject
+	}
+	to, ok := c.maps.Apply(p.mapped[:0], text(subj))
 	p.mapped = to
 	switch {
-	case !ok:
+	case !ok, crossed && bytes.Equal(to, subj):
 		return false, false
 	case len(to) > 0:
 		ev.Subject = to
