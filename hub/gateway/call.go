@@ -50,6 +50,9 @@ func (g *Gateway) Direct(cluster, account string, msg *broker.Msg) bool {
 	})
 }
 
+// OnGone registers fn for the end of a connection that Direct uses. Call it before Start.
+func (g *Gateway) OnGone(fn func(cluster string)) { g.onGone = fn }
+
 // Serve registers a service for other clusters. Call it before Start.
 func (g *Gateway) Serve(service string, fn func(ctx context.Context, cluster string, req []byte) ([]byte, error)) {
 	g.services[service] = fn

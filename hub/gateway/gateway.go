@@ -76,7 +76,8 @@ type Gateway struct {
 	log         *slog.Logger
 	endpoint    *peering.Endpoint
 	replyPrefix string
-	services    peering.Services // fixed at Start
+	services    peering.Services     // fixed at Start
+	onGone      func(cluster string) // likewise
 	ctx         context.Context
 	cancel      context.CancelFunc
 	wg          sync.WaitGroup

@@ -45,6 +45,9 @@ func (o *outbound) serve() error {
 	o.run(o.onFrame, nil)
 	o.g.markGone(o)
 	o.subs.Clear()
+	if o.g.onGone != nil {
+		o.g.onGone(o.hello.Cluster)
+	}
 	o.calls.Wait()
 	o.finder.Wait()
 	return context.Cause(o.ctx)

@@ -17,6 +17,7 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/broker"
 	"petiole/internal/simnet"
+	"petiole/internal/subject/transform"
 )
 
 // world is a simulated network of clusters. Node "a1" belongs to cluster "a".
@@ -83,7 +84,10 @@ func (w *world) start(name string, edit func(*gateway.Options)) *node {
 			{Name: "responder", Password: "p", Account: "LINE", Permissions: &broker.Permissions{Responses: &broker.ResponsePermission{}}},
 		},
 		Accounts: []broker.AccountOptions{
-			{Account: accounts.Account{Name: "LINE", Exports: []accounts.Export{{Subject: "line.>"}, {Subject: "ask", Service: true}}}},
+			{
+				Account:  accounts.Account{Name: "LINE", Exports: []accounts.Export{{Subject: "line.>"}, {Subject: "ask", Service: true}}},
+				Mappings: []transform.Mapping{{Source: "unmapped", Destinations: []transform.Destination{{Subject: "mapped", Weight: 100}}}},
+			},
 			{Account: accounts.Account{Name: "OFFICE", Imports: []accounts.Import{
 				{Account: "LINE", Subject: "line.>", To: "factory.>"}, {Account: "LINE", Subject: "ask", Service: true},
 			}}},

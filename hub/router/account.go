@@ -124,7 +124,7 @@ func (a *account) serves(stream string) bool {
 // flow then waits like a request.
 func (a *account) offer(t *jetstream.Target, m *broker.Msg) {
 	if t.Kind == jetstream.Pull {
-		a.r.pulls.add(a.r.self, a.Account, m) // its former leader's death no longer concerns it
+		a.r.pulls.add(hop{node: a.r.self}, a.Account, m) // its former leader's death no longer concerns it
 	}
 	if a.r.o.Engine.Offer(a.tenant, t.Kind, m) {
 		return
@@ -173,14 +173,20 @@ func (a *account) toNode(node string, kind jetstream.Kind, m *broker.Msg) bool {
 		return false
 	}
 	if kind == jetstream.Pull {
-		a.r.pulls.add(node, a.Account, m)
+		a.r.pulls.add(hop{node: node}, a.Account, m)
 	}
 	return true
 }
 
 // toCluster passes a message to another cluster, and reports whether it was sent.
 func (a *account) toCluster(name string, m *broker.Msg) bool {
-	return name != "" && a.r.o.Gateway != nil && !broker.CrossedGateway(m.Reply) && a.r.o.Gateway.Direct(name, a.Name(), m)
+	if name == "" || a.r.o.Gateway == nil || broker.CrossedGateway(m.Reply) || !a.r.o.Gateway.Direct(name, a.Name(), m) {
+		return false
+	}
+	if jetstream.TargetOf(m).Kind == jetstream.Pull {
+		a.r.pulls.add(hop{cluster: name}, a.Account, m)
+	}
+	return true
 }
 
 // relay is the handler on a node without JetStream. It always picks the same node, to keep the order.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"petiole/hub/internal/peering"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/lifecycle"
 )
@@ -43,7 +44,7 @@ func (a *account) load() {
 		defer a.loading.Store(false)
 		for wait := minLookupPause; ; wait = min(2*wait, maxLookupPause) {
 			a.r.o.Find(a.Name())
-			if !a.unloaded() || !sleep(a.r.life.Context(), wait) || a.r.o.Cluster.State().Usage(a.Name()).Streams == 0 {
+			if !a.unloaded() || !peering.Sleep(a.r.life.Context(), wait) || a.r.o.Cluster.State().Usage(a.Name()).Streams == 0 {
 				return
 			}
 		}
@@ -67,7 +68,7 @@ func (a *account) awaitEnabled(ctx context.Context) error {
 func (r *Router) loadOwners() {
 	ctx, changed := r.life.Context(), lifecycle.NewSignal()
 	defer r.o.Cluster.Watch(changed.Wake)()
-	for scanned := uint64(0); sleep(ctx, scanPause); {
+	for scanned := uint64(0); peering.Sleep(ctx, scanPause); {
 		if state, last := r.o.Cluster.State(), ""; state.Index != scanned {
 			scanned = state.Index
 			for s := range state.All() {

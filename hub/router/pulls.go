@@ -14,8 +14,8 @@ const (
 	pullsBudget = 8 << 20
 )
 
-// pulls remembers the recent pull requests that went to other nodes. A leader that dies cannot end
-// them, and their clients would wait until they expire.
+// pulls remembers the recent pull requests that went to other nodes or clusters. A leader that dies
+// cannot end them, and their clients would wait until they expire.
 type pulls struct {
 	mu sync.Mutex
 	// Two generations. The older one is dropped when the newer is full.
@@ -31,8 +31,14 @@ type puller struct {
 	subject string
 }
 
-// pull is a reply subject, and the node that got its latest request.
-type pull struct{ reply, node string }
+// hop is the node or the cluster that a pull request went to.
+type hop struct{ node, cluster string }
+
+// pull is a reply subject, and where its latest request went.
+type pull struct {
+	reply string
+	to    hop
+}
 
 func (k *puller) cost(list []pull) int {
 	octets := messageCost + len(k.subject)
@@ -42,8 +48,8 @@ func (k *puller) cost(list []pull) int {
 	return octets
 }
 
-// add remembers a pull request that went to a node.
-func (p *pulls) add(node string, acc *broker.Account, m *broker.Msg) {
+// add remembers a pull request.
+func (p *pulls) add(to hop, acc *broker.Account, m *broker.Msg) {
 	key := puller{acc, m.Client.Server, m.Client.ID, string(m.Subject)}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -58,32 +64,32 @@ func (p *pulls) add(node string, acc *broker.Account, m *broker.Msg) {
 		delete(p.older, key)
 	}
 	if i := slices.IndexFunc(list, func(old pull) bool { return old.reply == string(m.Reply) }); i >= 0 {
-		list[i].node = node
+		list[i].to = to
 	} else {
-		list = append(slices.Delete(list, 0, len(list)/maxReplies), pull{string(m.Reply), node})
+		list = append(slices.Delete(list, 0, len(list)/maxReplies), pull{string(m.Reply), to})
 	}
 	p.newer[key] = list
 	p.octets += key.cost(list)
 }
 
-// abort tells the clients that have pulled from a node to pull again.
-func (p *pulls) abort(node string) {
-	for acc, replies := range p.take(node) {
+// abort tells the clients that have pulled through a lost hop to pull again.
+func (p *pulls) abort(to hop) {
+	for acc, replies := range p.take(to) {
 		for _, reply := range replies {
 			pullAgain(acc, reply)
 		}
 	}
 }
 
-func (p *pulls) take(node string) map[*broker.Account][]string {
+func (p *pulls) take(to hop) map[*broker.Account][]string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	taken := map[*broker.Account][]string{}
 	for _, generation := range []map[puller][]pull{p.older, p.newer} {
 		for key, list := range generation {
 			for i := range list {
-				if list[i].node == node {
-					list[i].node = ""
+				if list[i].to == to {
+					list[i].to = hop{}
 					taken[key.acc] = append(taken[key.acc], list[i].reply)
 				}
 			}

@@ -19,6 +19,7 @@ import (
 
 	"petiole/hub/cluster"
 	"petiole/hub/gateway"
+	"petiole/hub/internal/peering"
 	"petiole/hub/mesh"
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
@@ -72,11 +73,12 @@ func New(o Options) *Router {
 	}
 	o.Mesh.Watch(func(p mesh.Peer, up bool) {
 		if !up {
-			r.pulls.abort(p.Name)
+			r.pulls.abort(hop{node: p.Name})
 		}
 	})
 	if o.Gateway != nil {
 		r.startCatalog()
+		o.Gateway.OnGone(func(name string) { r.pulls.abort(hop{cluster: name}) })
 		o.Gateway.Serve(serviceDescribe, service(r.describeForGateway))
 	}
 	o.Broker.EachAccount(r.attend)
@@ -104,12 +106,4 @@ func (r *Router) Stop() {
 func (r *Router) Wait() { r.life.Wait() }
 
 // pause waits for retryPause. It reports false if ctx has ended.
-func pause(ctx context.Context) bool { return sleep(ctx, retryPause) }
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}
+func pause(ctx context.Context) bool { return peering.Sleep(ctx, retryPause) }

@@ -27,6 +27,8 @@ type Account struct {
 	// From and to clients; slow are those disconnected because they did not keep up.
 	inMsgs, inBytes, outMsgs, outBytes, slow atomic.Uint64
 
+	recent recentReplies
+
 	answersOnce sync.Once
 	answers     *answers // to requests of other accounts
 
@@ -186,7 +188,7 @@ func (a *Account) PublishBytes(subject, reply, hdr, data []byte) {
 // subject; for the answer to a request of another account, whether one there does.
 func (a *Account) HasInterest(subject string) bool {
 	if r, ok := a.srv.parseReply(bytesOf(subject)); ok {
-		return a.hearsReply(subject, r)
+		return a.hearsReply(r)
 	}
 	if to, reply, ours := a.follow(subject); ours {
 		return to != nil && to.HasInterest(reply)

@@ -79,8 +79,9 @@ func (to *answer) permitted() bool {
 	return true
 }
 
-// expect returns a reply subject in the account from which answers go to where to says.
-func (a *Account) expect(to answer) (answerKey, []byte) {
+// expect returns a reply subject in the account from which answers go to where to says. If inbox
+// is set, the subject ends with that subscription.
+func (a *Account) expect(to answer, inbox *clientSub) (answerKey, []byte) {
 	if to.threshold <= 0 {
 		to.threshold = accounts.DefaultThreshold
 	}
@@ -92,19 +93,41 @@ func (a *Account) expect(to answer) (answerKey, []byte) {
 	who := x.askers[to.acc]
 	if who == nil {
 		who = &asker{open: make(map[answerKey]answer), turned: now}
-		scramble(who.name[:])
-		x.askers[to.acc], x.names[who.name] = who, who
-		// The name is this node's own, so other nodes send it only its own answers.
-		at := place{acc: a, subject: answersPrefix + string(who.name[:]) + ".*"}
-		at.enter(x, true)
-		a.own.Add(1)
+		x.askers[to.acc], who.name = who, a.addNameLocked(who)
+	}
+	name := who.name
+	if inbox != nil {
+		name = inbox.nameLocked(a, who)
 	}
 	var key answerKey
-	n := copy(key[:], who.name[:])
+	n := copy(key[:], name[:])
 	key[n] = '.'
 	scramble(key[n+1:])
 	who.keep(key, to, now)
 	return key, append([]byte(answersPrefix), key[:]...)
+}
+
+// addNameLocked subscribes to the answers under a new name. The name is this node's own, so other
+// nodes send it only its own answers.
+func (a *Account) addNameLocked(who *asker) (name askerName) {
+	scramble(name[:])
+	a.answers.names[name] = who
+	name.place(a).enter(a.answers, true)
+	a.own.Add(1)
+	return name
+}
+
+// removeNameLocked undoes addNameLocked. Further calls do nothing.
+func (a *Account) removeNameLocked(name askerName) {
+	if a.answers.names[name] != nil {
+		delete(a.answers.names, name)
+		name.place(a).leave(a.answers, true)
+		a.own.Add(-1)
+	}
+}
+
+func (n askerName) place(a *Account) *place {
+	return &place{acc: a, subject: answersPrefix + string(n[:]) + ".*"}
 }
 
 // keep notes an answer that is expected from now on.
@@ -130,9 +153,10 @@ func (a *Account) forget(key answerKey) {
 	x := a.answers
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	who := x.names[askerName(key[:])]
-	delete(who.open, key)
-	delete(who.older, key)
+	if who := x.names[askerName(key[:])]; who != nil {
+		delete(who.open, key)
+		delete(who.older, key)
+	}
 }
 
 // find returns what is expected under the key and who expects it, unless it is too late.
@@ -215,7 +239,7 @@ func (x *answers) deliver(p *Publisher) bool {
 	q.came, q.as, q.aloof = asked, p.asker(), true
 	reply := p.reply
 	if len(reply) > 0 && !bytes.HasPrefix(reply, []byte("$JS.ACK.")) { // the answer is a request itself
-		_, reply = to.acc.expect(answer{acc: p.acc, reply: string(p.reply), threshold: to.threshold, by: to.by})
+		_, reply = to.acc.expect(answer{acc: p.acc, reply: string(p.reply), threshold: to.threshold, by: to.by}, nil)
 	}
 	return q.pass([]byte(to.reply), p.shown(), reply, p.hdr, p.data)
 }

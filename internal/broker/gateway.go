@@ -2,6 +2,7 @@ package broker
 
 import (
 	"bytes"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -27,6 +28,7 @@ func (a *Account) SubscribeGateway(g Gateway, subj, queue string) (*PeerSubscrip
 	if queue != "" {
 		s.queue = remoteGroup + queue
 	}
+	defer a.recent.remove(subj)
 	return s.open()
 }
 
@@ -106,7 +108,8 @@ func (p *Publisher) routeReply(to, subj, reply, hdr, data []byte) bool {
 // interest in it travels on another connection.
 const replyGrace = 2 * time.Second
 
-// recentReplies remembers the mapped replies of directed requests for replyGrace.
+// recentReplies remembers the inboxes of directed requests from other clusters, until their
+// interest arrives or replyGrace has passed.
 type recentReplies struct {
 	mu       sync.Mutex
 	new, old map[string]time.Time
@@ -133,21 +136,35 @@ func (r *recentReplies) has(reply string) bool {
 	return ok && time.Since(at) <= replyGrace
 }
 
-func (r *recentReplies) remove(reply string) {
+// remove forgets the inboxes that match a subscription.
+func (r *recentReplies) remove(filter string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delete(r.new, reply)
-	delete(r.old, reply)
+	for _, generation := range [...]map[string]time.Time{r.new, r.old} {
+		if subject.ValidLiteral(filter) {
+			delete(generation, filter)
+			continue
+		}
+		maps.DeleteFunc(generation, func(inbox string, at time.Time) bool {
+			return time.Since(at) > replyGrace || subject.Matches(filter, inbox)
+		})
+	}
 }
 
-// hearsReply is [Account.HasInterest] for a mapped reply subject. The grace ends once the interest
-// has been seen, so that nothing is delivered to a client that has left again.
-func (a *Account) hearsReply(mapped string, r mappedReply) bool {
-	if a.HasInterest(text(r.subject)) {
-		a.srv.recent.remove(mapped)
-		return true
+// grantGrace makes a mapped reply count as listened to until its interest arrives.
+func (a *Account) grantGrace(reply []byte) {
+	if r, ok := a.srv.parseReply(reply); ok && !a.HasInterest(text(r.subject)) {
+		a.recent.add(r.subject)
+		if a.HasInterest(text(r.subject)) { // it has arrived meanwhile
+			a.recent.remove(text(r.subject))
+		}
 	}
-	return a.srv.gatewayOf(r) != nil && a.srv.recent.has(mapped)
+}
+
+// hearsReply is [Account.HasInterest] for a mapped reply subject. It looks at the grace first,
+// which ends only after the interest has arrived.
+func (a *Account) hearsReply(r mappedReply) bool {
+	return a.recent.has(text(r.subject)) && a.srv.gatewayOf(r) != nil || a.HasInterest(text(r.subject))
 }
 
 // awaitReply is [Publisher.Await] for a mapped reply subject.

@@ -100,7 +100,7 @@ func (x *passage) deliver(p *Publisher) bool {
 		return q.pass(q.mapped, p.shown(), p.reply, hdr, p.data)
 	}
 	to := answer{acc: p.acc, reply: string(p.reply), many: x.answers != accounts.Single, threshold: x.threshold, by: x, meter: m}
-	key, reply := x.into.expect(to)
+	key, reply := x.into.expect(to, p.pullInbox(q.mapped))
 	delivered := q.pass(q.mapped, p.shown(), reply, hdr, p.data)
 	if !delivered || only {
 		x.into.forget(key)

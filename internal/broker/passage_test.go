@@ -250,9 +250,9 @@ func TestForgottenRequests(t *testing.T) {
 	s := run(t, sharing(nil, nil))
 	line, office := s.account("LINE"), s.account("OFFICE")
 	by := s.newPassage(passageSpec{importer: "OFFICE", Import: accounts.Import{Service: true, Account: "LINE", Subject: "q"}})
-	first, _ := line.expect(answer{acc: office, reply: "r", by: by})
+	first, _ := line.expect(answer{acc: office, reply: "r", by: by}, nil)
 	for range 2 * maxAnswers {
-		line.expect(answer{acc: office, reply: "r", by: by})
+		line.expect(answer{acc: office, reply: "r", by: by}, nil)
 	}
 	x := line.answers
 	if n := len(x.askers[office].open) + len(x.askers[office].older); n > 2*maxAnswers {
@@ -261,7 +261,7 @@ func TestForgottenRequests(t *testing.T) {
 	if _, ok := x.take(first, false); ok {
 		t.Error("the oldest is remembered")
 	}
-	key, _ := line.expect(answer{acc: office, reply: "r", threshold: time.Nanosecond, by: by})
+	key, _ := line.expect(answer{acc: office, reply: "r", threshold: time.Nanosecond, by: by}, nil)
 	time.Sleep(time.Microsecond)
 	if _, ok := x.take(key, false); ok {
 		t.Error("an answer comes after its time")

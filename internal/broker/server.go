@@ -48,7 +48,6 @@ type Server struct {
 	interest func(InterestChange)
 	urls     atomic.Pointer[[]string] // see SetClusterURLs
 	gateways atomic.Pointer[func(cluster []byte) Gateway]
-	recent   recentReplies
 
 	mu      sync.Mutex
 	ln      net.Listener

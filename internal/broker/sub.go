@@ -21,6 +21,7 @@ type clientSub struct {
 	// precision is that of subject, to tell for whom a message is from who listens in.
 	precision int
 	filter    atomic.Bool // some of what matches is denied to the client
+	names     atomic.Pointer[inboxName]
 
 	// Guarded by the client's out.mu.
 	delivered int
@@ -110,4 +111,5 @@ func (c *client) unsubscribe(sub *clientSub, async bool) {
 	}
 	c.mu.Unlock()
 	sub.leave(sub, async)
+	sub.removeNames()
 }
