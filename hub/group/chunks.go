@@ -22,22 +22,32 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // The source's end with an empty chunk.
 type chunks struct {
 	conn        net.Conn
+	began       time.Time // set at the source
 	buf, unread []byte
 	out         []byte
 	err         error // of Read
 }
 
+// deadline bounds the wait for one chunk. A source adds the transfer's time so far, because its
+// receiver may have to remove all that it has stored.
+func (c *chunks) deadline() time.Time {
+	if c.began.IsZero() {
+		return time.Now().Add(chunkTimeout)
+	}
+	return time.Now().Add(chunkTimeout + time.Since(c.began))
+}
+
 func (c *chunks) send(p []byte) error {
 	c.out = binary.LittleEndian.AppendUint32(c.out[:0], uint32(len(p)))
 	c.out = append(binary.LittleEndian.AppendUint32(c.out, crc32.Checksum(p, castagnoli)), p...)
-	c.conn.SetWriteDeadline(time.Now().Add(chunkTimeout))
+	c.conn.SetWriteDeadline(c.deadline())
 	_, err := c.conn.Write(c.out)
 	return err
 }
 
 // next returns a chunk, which is valid until the next call.
 func (c *chunks) next() ([]byte, error) {
-	c.conn.SetReadDeadline(time.Now().Add(chunkTimeout))
+	c.conn.SetReadDeadline(c.deadline())
 	if err := c.fill(chunkHeader); err != nil {
 		return nil, err
 	}

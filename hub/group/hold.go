@@ -1,14 +1,15 @@
 package group
 
-// holdTicks is how long a source keeps the entries behind a snapshot that it has sent.
+// holdTicks is how long a source keeps the entries behind a snapshot for a receiver that takes none.
 const holdTicks = 300
 
 // hold keeps the entries in memory that the receivers of snapshots need next, up to twice the
-// log's budget. A group that writes more during a transfer is slowed down for the next one, or its
-// receiver would never catch up.
+// log's budget. A group that writes more before the receiver continues is slowed down for the next
+// transfer, or its receiver would never catch up.
 type hold struct {
 	transfers    int
 	index        uint64 // the entries above it are held
+	shipped      uint64 // the index of the last snapshot
 	began, until int64  // ticks
 	overrun      bool
 	took         int64 // the ticks of the last transfer
@@ -48,11 +49,18 @@ func (g *Group) unheld(index uint64) uint64 {
 	h := &g.hold
 	if h.transfers == 0 && g.everywhere > h.index {
 		h.index, h.overrun = g.everywhere, false
+		if g.holding() && h.index < index { // a receiver is catching up
+			h.until = g.h.now.Load() + holdTicks
+		}
 	}
 	if !g.holding() {
 		return index
 	}
-	if h.overrun = h.overrun || g.held() > 2*g.h.o.Budget; h.overrun {
+	h.overrun = h.overrun || g.held() > 2*g.h.o.Budget
+	if h.overrun && h.shipped > h.index && h.shipped >= g.store.before.index {
+		h.index, h.overrun = h.shipped, false // the snapshot includes what was written during its transfer
+	}
+	if h.overrun {
 		return index
 	}
 	return min(index, h.index)

@@ -20,7 +20,7 @@ import (
 func (h *Host) ServeSnapshot(from NodeID, conn net.Conn) {
 	defer conn.Close()
 	defer context.AfterFunc(h.ctx, func() { conn.Close() })()
-	if err := h.serveSnapshot(from, &chunks{conn: conn}); err != nil && h.ctx.Err() == nil {
+	if err := h.serveSnapshot(from, &chunks{conn: conn, began: time.Now()}); err != nil && h.ctx.Err() == nil {
 		h.o.Log.Info("a snapshot was not sent; the other node asks again", "node", from, "err", err)
 	}
 }
@@ -49,6 +49,7 @@ func (h *Host) serveSnapshot(from NodeID, c *chunks) error {
 	if shipped, err = g.ship(c, applied, generation); err != nil {
 		return fmt.Errorf("group %d: %w", id, err)
 	}
+	_, _ = c.next() // the hold lasts until the receiver has stored the snapshot and closes
 	return nil
 }
 
@@ -100,5 +101,6 @@ func (g *Group) trailer(index, generation uint64) ([]byte, error) {
 	case id.term == 0 || conf.index > index:
 		return nil, errors.New("the group has moved on too far meanwhile")
 	}
+	g.hold.shipped = index
 	return appendConf(appendUints(nil, id.index, id.term, g.term), conf.conf), nil
 }
