@@ -216,9 +216,8 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) (CompactReport, e
 		return fail(err)
 	}
 	w.im.wrote = im.wrote
-	s.erased.watch(true)
-	defer s.erased.watch(false)
 	c := &compaction{s: s, o: o, w: w, ctx: ctx, limit: rate.NewLimiter(rate.Inf, 0), had: map[uint64]int{}}
+	defer s.erased.watch(&c.erased)()
 	if o.BytesPerSecond > 0 {
 		c.limit = rate.NewLimiter(rate.Limit(o.BytesPerSecond), int(o.SliceBytes))
 	}
@@ -246,6 +245,7 @@ type compaction struct {
 	w      *rewriter
 	ctx    context.Context
 	limit  *rate.Limiter
+	erased []uint64 // see erasures
 	report CompactReport
 	next   uint64 // first sequence not looked at
 	bytes  uint64 // of the messages copied, as limits count them

@@ -6,7 +6,6 @@ import (
 	"os"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"go.etcd.io/bbolt"
 
@@ -40,7 +39,6 @@ func (s *Store) Erase(seqs []uint64, pace func(octets int) error) error {
 	if err := s.Install(); err != nil {
 		return fail(err)
 	}
-	s.erased.begun.Add(1)
 	if err := s.dropRecords(seqs); err != nil {
 		return fail(err)
 	}
@@ -87,43 +85,45 @@ func (s *Store) dropRecords(seqs []uint64) error {
 	return s.ended(err)
 }
 
-// erasures are the messages that have been erased since a compaction began: its file
-// may have them.
+// erasures tells running compactions and shipments of erased messages, which their copies may have.
 type erasures struct {
-	begun atomic.Uint64 // calls of Erase, for Ship
-
-	mu      sync.Mutex
-	copying bool
-	seqs    []uint64
+	mu    sync.Mutex // also guards the contents of the lists
+	lists []*[]uint64
 }
 
-func (e *erasures) watch(copying bool) {
+// watch adds erased sequences to list until stop is called.
+func (e *erasures) watch(list *[]uint64) (stop func()) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.copying, e.seqs = copying, nil
+	e.lists = append(e.lists, list)
+	return func() {
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.lists = slices.DeleteFunc(e.lists, func(l *[]uint64) bool { return l == list })
+	}
 }
 
 func (e *erasures) add(seqs []uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.copying {
-		e.seqs = append(e.seqs, seqs...)
+	for _, list := range e.lists {
+		*list = append(*list, seqs...)
 	}
 }
 
-// take returns them once, ascending.
-func (e *erasures) take() []uint64 {
+// take empties a watched list, and returns its sequences in ascending order.
+func (e *erasures) take(list *[]uint64) []uint64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	seqs := e.seqs
-	e.seqs = nil
+	seqs := *list
+	*list = nil
 	slices.Sort(seqs)
 	return slices.Compact(seqs)
 }
 
 // erase takes messages that have been erased meanwhile out of the new file.
 func (c *compaction) erase() error {
-	seqs := c.s.erased.take()
+	seqs := c.s.erased.take(&c.erased)
 	if len(seqs) == 0 {
 		return nil
 	}

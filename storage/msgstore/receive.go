@@ -65,7 +65,7 @@ type receipt struct {
 	size    int64        // the sender's estimate of the file
 	kvs     []storage.KV // for the next checkpoint
 	kvBytes int64
-	erased  bool
+	erased  []uint64
 }
 
 func (rc *receipt) run(ctx context.Context) error {
@@ -94,7 +94,7 @@ func (rc *receipt) run(ctx context.Context) error {
 		case frameKeys:
 			err = rc.each(c, rc.key)
 		case frameErased:
-			rc.erased = true
+			err = rc.each(c, rc.erasure)
 		case frameEnd:
 			return rc.end(ctx, c)
 		default:
@@ -206,6 +206,15 @@ func (rc *receipt) key(c []byte) ([]byte, error) {
 	return c, nil
 }
 
+func (rc *receipt) erasure(c []byte) ([]byte, error) {
+	seq, c, ok := uvarint(c)
+	if n := len(rc.erased); !ok || n > 0 && seq <= rc.erased[n-1] {
+		return nil, badSnapshot(errLayout)
+	}
+	rc.erased = append(rc.erased, seq)
+	return c, nil
+}
+
 // relieve bounds memory by a checkpoint.
 func (rc *receipt) relieve() error {
 	if rc.s.TableBytes()+rc.kvBytes < 4*int64(rc.s.image.slice) {
@@ -235,12 +244,8 @@ func (rc *receipt) end(ctx context.Context, c []byte) error {
 	if got.Msgs != want.Msgs || got.First != want.First || got.Last != want.Last {
 		return badSnapshot(fmt.Errorf("its messages add up to %+v, its summary says %+v", got, want))
 	}
-	if err := rc.checkpoint(lsn); err != nil || !rc.erased {
+	if err := rc.checkpoint(lsn); err != nil || len(rc.erased) == 0 {
 		return err
 	}
-	if err := rc.room(lengthOf(rc.s.image.path)); err != nil {
-		return err
-	}
-	_, err = rc.s.Compact(ctx, CompactOptions{BytesPerSecond: -1, Free: func(string) (int64, error) { return math.MaxInt64, nil }})
-	return err
+	return rc.s.Erase(rc.erased, func(int) error { return ctx.Err() })
 }

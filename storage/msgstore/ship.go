@@ -54,7 +54,8 @@ type shipment struct {
 }
 
 func (sh *shipment) run(s *Store) error {
-	erasures := s.erased.begun.Load()
+	var erased []uint64
+	defer s.erased.watch(&erased)()
 	waste, err := s.Waste()
 	if err != nil {
 		return err
@@ -78,8 +79,10 @@ func (sh *shipment) run(s *Store) error {
 	if err := sh.sendGaps(); err != nil {
 		return err
 	}
-	if s.erased.begun.Load() != erasures {
-		sh.out.item(frameErased)
+	for _, seq := range s.erased.take(&erased) {
+		if seq <= sh.st.Last {
+			sh.out.item(frameErased, seq)
+		}
 	}
 	return sh.out.end(sh.lsn, sh.st, sh.kvs)
 }

@@ -2,6 +2,7 @@ package msgstore
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -182,7 +183,15 @@ func TestShipLeavesNoErasedMessage(t *testing.T) {
 	_, err := s.Ship(t.Context(), withoutBase(w))
 	noError(t, err)
 	sent := strings.Contains(w.String(), "<text 2>")
-	file, err := os.ReadFile(received(t, w, 2).image.path)
+	dir, most := t.TempDir(), int64(0)
+	_, err = Receive(t.Context(), w, dir, ReceiveOptions{Options: sliced(), Room: func(written, more int64) error {
+		if most = cmp.Or(most, 2*(written+more)); written+more > most {
+			return errors.New("erasing takes room for a second copy")
+		}
+		return nil
+	}})
+	noError(t, err)
+	file, err := os.ReadFile(filepath.Join(dir, FileName))
 	noError(t, err)
 	if kept := bytes.Contains(file, []byte("<text 2>")); !sent || kept {
 		t.Errorf("the erased message was sent: %t, and kept: %t", sent, kept)

@@ -26,7 +26,7 @@ import (
 //	messages  repeated: sequence, time, subject, header, data
 //	gaps      repeated: first and last of sequences that hold no message (any more)
 //	keys      repeated: key, value
-//	erased    nothing; a message was erased meanwhile, and must leave no trace
+//	erased    repeated, ascending: a sequence that was erased meanwhile, and must leave no trace
 //	end       the summary, see encodeState
 //
 // The sender waits for an answer to two kinds. An answer is a frame with one number.
