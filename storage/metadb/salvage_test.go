@@ -112,3 +112,24 @@ func TestWalkTruncated(t *testing.T) {
 		t.Errorf("salvage: %+v, %v, want the one entry", r, err)
 	}
 }
+
+// A small bucket lies within another page. A lower count there hides its last entries.
+func TestWalkFlippedCount(t *testing.T) {
+	const element, countBeforeElements = 16, 6
+	path := filepath.Join(t.TempDir(), "meta.db")
+	db := openTest(t, path)
+	if err := errors.Join(db.Put("a", KV{Key: "<key>", Value: []byte("v")}), db.Close()); err != nil {
+		t.Fatal(err)
+	}
+	file, err := os.ReadFile(path)
+	parts := bytes.Split(file, []byte("<key>"))
+	for _, p := range parts[:len(parts)-1] {
+		clear(p[len(p)-element-countBeforeElements:][:2])
+	}
+	if err := errors.Join(err, os.WriteFile(path, file, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if err := openTest(t, path).Walk(); !errors.Is(err, storage.ErrCorrupt) {
+		t.Errorf("walk: %v, want damage", err)
+	}
+}

@@ -8,11 +8,13 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"petiole/storage/internal/boltfile"
 	"petiole/storage/internal/table"
 )
 
 // Checksums prove the values that are found. A flipped bit in a page's count or in a page number
 // hides values, or shows old ones. The summary exposes that for messages, subjects and deletions.
+// Every store checks the counts in the pages of its keyed state.
 // A strict store also checks that its keyed state and its postings are complete.
 
 // eagerPosts is the number of messages up to which Open waits for the check of the postings.
@@ -122,10 +124,13 @@ func (im *image) checkPosts(tx *bbolt.Tx, stop func() bool) error {
 	return nil
 }
 
-// checkComplete is a strict store's check at a process's first opening.
-func (s *Store) checkComplete() error {
+// checkComplete is the check at a process's first opening.
+func (s *Store) checkComplete(strict bool) error {
 	im, eager := s.image, s.State().Msgs <= eagerPosts
 	return im.view(func(tx *bbolt.Tx) error {
+		if err := boltfile.CheckBucket(tx, bucketKV); err != nil || !strict {
+			return err
+		}
 		if err := im.checkKeys(tx); err != nil || !eager {
 			return err
 		}

@@ -128,8 +128,8 @@ type Store struct {
 
 	compacting sync.Mutex // one at a time
 	compacted  atomic.Pointer[compacted]
-	erased     erasures // for the compaction that is under way
-	floor      Floor    // last written; guarded by checkpoint
+	erased     erasures
+	floor      Floor // last written; guarded by checkpoint
 	stale      *StaleError
 }
 
@@ -208,9 +208,8 @@ func Open(dir string, o Options) (*Store, error) {
 			err = s.load(o.lazy)
 		}
 	}
-	suspect := o.Strict && o.Inherited
-	if err == nil && suspect {
-		err = s.checkComplete()
+	if err == nil && o.Inherited {
+		err = s.checkComplete(o.Strict)
 	}
 	if err == nil && floorErr == nil {
 		err = s.checkFloor(o, missing)
@@ -231,7 +230,7 @@ func Open(dir string, o Options) (*Store, error) {
 		s.auditing.Store(true)
 		s.audits.Go(s.audit)
 	}
-	if suspect && s.State().Msgs > eagerPosts {
+	if o.Strict && o.Inherited && s.State().Msgs > eagerPosts {
 		s.auditing.Store(true)
 		s.audits.Go(s.auditPosts)
 	}

@@ -1,6 +1,7 @@
 package boltfile
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"reflect"
@@ -54,19 +55,52 @@ func DeleteBucket(tx *bbolt.Tx, name []byte) error {
 // files. Transactions that only read will do.
 func CheckLengths(tx *bbolt.Tx) error {
 	c := newLengths(tx)
-	root := uint64(tx.Cursor().Bucket().Root())
-	if err := c.tree(root); err != nil {
-		return err
-	}
-	if err := tx.ForEach(func(_ []byte, b *bbolt.Bucket) error {
-		if b == nil || b.Root() == 0 {
-			return nil
-		}
-		return c.tree(uint64(b.Root()))
-	}); err != nil {
+	if err := c.buckets(tx, nil); err != nil {
 		return err
 	}
 	return c.freelist(tx, reflect.ValueOf(tx).Elem().FieldByName("meta").Elem().FieldByName("freelist").Uint())
+}
+
+// CheckBucket fails with storage.ErrCorrupt if a page of a bucket has a wrong count or length. A low
+// count would hide entries from readers.
+func CheckBucket(tx *bbolt.Tx, name []byte) error { return newLengths(tx).buckets(tx, name) }
+
+// buckets checks the committed pages of the named bucket, or of all if name is nil.
+func (c *lengths) buckets(tx *bbolt.Tx, name []byte) error {
+	return c.walk(uint64(tx.Cursor().Bucket().Root()), func(no uint64, p lengthPage) error {
+		for i := 0; i < p.count && !p.branch; i++ {
+			e := p.b[pageHeader+element*i:]
+			u32 := func(at int) uint64 { return uint64(binary.NativeEndian.Uint32(e[at:])) }
+			key, value, end := u32(4), u32(4)+u32(8), u32(4)+u32(8)+u32(12)
+			if end > uint64(len(e)) {
+				return c.corrupt(no, "element %d lies outside", i)
+			}
+			if name != nil && !bytes.Equal(name, e[key:value]) {
+				continue
+			}
+			if err := c.bucketValue(no, e[value:end]); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// bucketHeader is the length of a bucket's root and sequence. A leaf follows if the root is 0.
+const bucketHeader = 16
+
+// bucketValue checks the bucket that a value on page no describes.
+func (c *lengths) bucketValue(no uint64, v []byte) error {
+	if len(v) == bucketHeader {
+		return c.tree(binary.NativeEndian.Uint64(v))
+	}
+	if len(v) >= bucketHeader+pageHeader && binary.NativeEndian.Uint64(v) == 0 {
+		leaf := v[bucketHeader:]
+		if end, ok := contentEnd(leaf, false, int(binary.NativeEndian.Uint16(leaf[10:]))); ok && end == uint64(len(leaf)) {
+			return nil
+		}
+	}
+	return c.corrupt(no, "a bucket within it has a wrong count or length")
 }
 
 // Commit is tx.Commit of a transaction that Update does not run.
@@ -138,8 +172,8 @@ func (c *lengths) page(no uint64) (p lengthPage, err error) {
 // contentEnd returns where what is in a page ends: contents are in the order of
 // the elements, one behind the other.
 func contentEnd(b []byte, branch bool, count int) (end uint64, ok bool) {
-	if count == 0 {
-		return pageHeader, !branch
+	if count == 0 { // an empty page has zeros in place of its first element
+		return pageHeader, !branch && (len(b) < pageHeader+element || binary.NativeEndian.Uint32(b[pageHeader+4:]) == 0)
 	}
 	at := pageHeader + element*(count-1)
 	if at+element > len(b) {
@@ -180,6 +214,11 @@ func (p *lengthPage) small(size uint64) bool {
 
 // tree checks all pages of a tree.
 func (c *lengths) tree(root uint64) error {
+	return c.walk(root, func(uint64, lengthPage) error { return nil })
+}
+
+// walk checks and visits all pages of a tree.
+func (c *lengths) walk(root uint64, visit func(no uint64, p lengthPage) error) error {
 	seen := make([]uint64, c.pages/64+1)
 	level := []uint64{root}
 	for len(level) > 0 {
@@ -193,6 +232,9 @@ func (c *lengths) tree(root uint64) error {
 				return c.corrupt(no, "more than one page leads to it")
 			}
 			seen[no/64] |= 1 << (no % 64)
+			if err := visit(no, p); err != nil {
+				return err
+			}
 			next = append(next, p.children()...)
 		}
 		level = next

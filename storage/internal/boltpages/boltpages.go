@@ -432,6 +432,9 @@ func (w *Walker) Walk(b Bucket, entry func(Entry) error) error {
 		w.damage(Damage{Kind: KindLeaf, Page: page, Reason: err.Error()})
 		return nil
 	}
+	if b.size > headerSize {
+		w.recount(KindLeaf, page, b.off, &h)
+	}
 	if h.count == 0 && b.size > headerSize {
 		w.damage(Damage{Kind: KindLeaf, Page: page, Reason: "a bucket within a leaf holds something, and says that it has no elements"})
 		return nil
@@ -475,6 +478,7 @@ func (w *Walker) page(no uint64, low, high []byte, depth int) error {
 		bad(kind, "it takes itself for page %d", h.id)
 		return nil
 	}
+	w.recount(kind, no, off, &h)
 	run := uint64(h.overflow) + 1
 	if n, ok := f.run(off, h); ok && n != run {
 		w.damage(Damage{Kind: kind, Page: no, Whole: true, Reason: fmt.Sprintf(
@@ -502,6 +506,28 @@ func (w *Walker) page(no uint64, low, high []byte, depth int) error {
 		return w.leaf(no, off, end, h, low, high)
 	}
 	return w.branch(no, off, end, h, low, high, depth)
+}
+
+// recount corrects a damaged count. The first element's content begins where the elements end, so
+// its position tells their number. All elements have to agree with that.
+func (w *Walker) recount(kind Kind, no uint64, off int64, h *header) {
+	var pos [4]byte
+	at := off + headerSize
+	if kind == KindLeaf {
+		at += 4 // behind the flags
+	}
+	if w.f.read(pos[:], at) != nil {
+		return
+	}
+	fixed := *h
+	fixed.count = int(uint16(binary.NativeEndian.Uint32(pos[:]) / elementSize))
+	if fixed.count == 0 || fixed.count == h.count {
+		return
+	}
+	if _, ok := w.f.run(off, fixed); ok {
+		w.damage(Damage{Kind: kind, Page: no, Whole: true, Reason: fmt.Sprintf("it says that it has %d elements, and has %d", h.count, fixed.count)})
+		*h = fixed
+	}
 }
 
 // run returns how many pages a branch or leaf takes by its content, which is in
