@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/replica"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/replication"
@@ -67,6 +68,9 @@ func (r *Replicated) Receive(ctx context.Context, conn io.ReadWriter) (replicati
 		snap.g = r.open(rec, false)
 		err = snap.g.err()
 	}
+	if err == nil {
+		err = r.env.fatal(expendable(replica.Erasable{Replica: snap.g.stream.replica}.Repeat()))
+	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("receiving stream %q: %w", r.id, err), snap.Discard())
 	}
@@ -116,6 +120,7 @@ func (s *snapshot) Discard() error {
 // discard removes a generation that never entered the catalog.
 func (env *replicatedEnv) discard(g *generation) error {
 	if g.stream != nil {
+		g.stream.replica.Retire()
 		_ = g.stream.replica.Close() // nobody needs its contents
 	}
 	err := filestore.RemoveDir(env.o.FS, env.dir.Stream(storage.GroupID(g.record.Group)))

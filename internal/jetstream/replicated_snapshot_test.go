@@ -78,14 +78,7 @@ func TestReplicatedWaitsForDescriptors(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
 		a, b, _ := g.found()
 		var scarce atomic.Bool
-		b.tweak = append(b.tweak, func(o *Options) {
-			o.openStore = func(dir string, o msgstore.Options) (filestore.Backing, error) {
-				if scarce.Load() {
-					return nil, syscall.EMFILE
-				}
-				return msgstore.Open(dir, o)
-			}
-		})
+		b.tweak = append(b.tweak, withoutDescriptors(&scarce))
 		b.restart(true)
 		r := b.r
 		b.attach(nil)
@@ -106,5 +99,40 @@ func TestReplicatedWaitsForDescriptors(t *testing.T) {
 		}
 		b.attach(r)
 		g.expectEqual(1)
+	})
+}
+
+// withoutDescriptors lets no stream's file open while scarce is set.
+func withoutDescriptors(scarce *atomic.Bool) func(*Options) {
+	return func(o *Options) {
+		o.openStore = func(dir string, o msgstore.Options) (filestore.Backing, error) {
+			if scarce.Load() {
+				return nil, syscall.EMFILE
+			}
+			return msgstore.Open(dir, o)
+		}
+	}
+}
+
+// A replica has a message in its log, and a snapshot takes it past the command that erases it.
+func TestReplicatedSnapshotErasesTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{})
+		a, b, _ := g.found()
+		a.put("one", "a secret text")
+		b.join()
+		if time.Sleep(time.Minute); b.erased.Load() != 0 {
+			t.Error("the log was erased without a reason")
+		}
+		b.attach(nil)
+		must(nextMsg(a.send(apiPrefix+"STREAM.MSG.DELETE.S", `{"seq":2}`), patience))
+		time.Sleep(time.Minute)
+		b.join()
+		b.restart(false)
+		time.Sleep(time.Minute)
+		g.expectEqual(1)
+		if files := filesWith(t, b.dir, []byte("a secret text")); len(files) > 0 || b.erased.Load() != b.r.Saved() {
+			t.Errorf("the text is in %v; the log is erased through %d of %d", files, b.erased.Load(), b.r.Saved())
+		}
 	})
 }

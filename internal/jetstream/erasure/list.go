@@ -16,6 +16,10 @@ const Key = "erase"
 // List has a stream's deleted messages whose text files may still have, in the order of
 // their deletion. It is guarded by the stream's lock.
 type List struct {
+	// Lasting keeps Key, with an empty value, after the last message. See [List.Repeat].
+	Lasting bool
+
+	used  bool // it has had a message
 	msgs  []message
 	wiped int  // 1 if the stream's file has no more of the first, which stands for those before
 	fresh bool // no checkpoint has them as they are
@@ -28,7 +32,17 @@ type message struct {
 
 // Add adds a message that the record at an LSN has deleted.
 func (l *List) Add(seq uint64, at storage.LSN) {
-	l.msgs, l.fresh = append(l.msgs, message{seq, at}), true
+	l.msgs, l.fresh, l.used = append(l.msgs, message{seq, at}), true, true
+}
+
+// Repeat has the log erased through at, if a lasting list has ever had a message. It reports
+// whether the list has changed.
+func (l *List) Repeat(at storage.LSN) bool {
+	if !l.used || len(l.msgs) > 0 {
+		return false
+	}
+	l.Add(0, at) // no message has this sequence
+	return true
 }
 
 // Len returns how many messages there are.
@@ -75,6 +89,7 @@ func (l *List) Logged(upTo storage.LSN) bool {
 
 // Restore reads the value of Key from a checkpoint that reflects the records up to at.
 func (l *List) Restore(value []byte, at storage.LSN) error {
+	l.used = true
 	for seq := uint64(0); len(value) > 0; {
 		d, n := binary.Uvarint(value)
 		if n <= 0 {
@@ -92,6 +107,9 @@ func (l *List) Changes(kvs []storage.KV) []storage.KV {
 		return kvs
 	}
 	kv := storage.KV{Key: Key}
+	if l.Lasting && l.used {
+		kv.Value = []byte{}
+	}
 	last := uint64(0)
 	for _, seq := range l.seqs() {
 		kv.Value = binary.AppendUvarint(kv.Value, seq-last)

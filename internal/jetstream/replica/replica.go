@@ -107,7 +107,7 @@ func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(repli
 		env: env, usage: usage{report: resized}, Machine: m, applied: store.Applied(),
 	}
 	r.Consumers = newConsumers(env, r.Group, m, store)
-	r.Consumers.replicated = r.Replicated
+	r.Consumers.replicated, r.erasures.Lasting = r.Replicated, r.Replicated
 	m.Cut(env.SweepSlice)
 	r.publishConfig()
 	r.Durable.Set(store.State())

@@ -39,6 +39,21 @@ func (r Erasable) Erased(n int) {
 	r.erasures.Erased(n)
 }
 
+// Repeat durably asks for the logs to be erased, if the stream has ever erased a message. A
+// snapshot may have skipped that command, while this node's logs have the message.
+func (r Erasable) Repeat() error {
+	r.mu.Lock()
+	changed := r.erasures.Repeat(r.applied)
+	if changed {
+		r.markDirty()
+	}
+	r.mu.Unlock()
+	if !changed {
+		return nil
+	}
+	return r.Checkpoint()
+}
+
 // Logged implements [erasure.Stream].
 func (r Erasable) Logged(upTo storage.LSN) (changed, more bool) {
 	r.mu.Lock()
