@@ -7,6 +7,7 @@ import (
 
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/space"
 	"petiole/storage"
 	"petiole/storage/replication"
 	"petiole/storage/wal"
@@ -21,7 +22,7 @@ func (r *Replicated) Apply(entries []replication.Entry) error {
 		switch _, err := file.Acquire(); {
 		case err == nil:
 			defer file.Release()
-		case transient(err):
+		case space.Transient(err):
 			err = r.suspend(g, err)
 			abandon(entries, 0)
 			return err

@@ -1,22 +1,12 @@
 package jetstream
 
 import (
-	"errors"
 	"fmt"
-	"syscall"
 	"time"
 
 	"petiole/internal/jetstream/space"
-	"petiole/storage"
 	"petiole/storage/replication"
-	"petiole/storage/vfs"
 )
-
-// transient reports whether an intact file did not open for lack of descriptors, memory or room.
-func transient(err error) bool {
-	return !errors.Is(err, storage.ErrFailed) && !errors.Is(err, storage.ErrCorrupt) &&
-		(vfs.IsNoFiles(err) || vfs.IsNoSpace(err) || errors.Is(err, syscall.ENOMEM))
-}
 
 // suspend ends the term, and keeps the replica busy until its file opens. It returns the error
 // for the log.
@@ -44,7 +34,7 @@ func (r *Replicated) reopen(g *generation) {
 			file.Release()
 			r.env.log.Info("a stream's replica has opened its file, and continues", "stream", r.id.String())
 		}
-		if !transient(err) { // the next entry meets any other error
+		if !space.Transient(err) { // the next entry meets any other error
 			return
 		}
 	}

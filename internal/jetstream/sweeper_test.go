@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -284,5 +285,39 @@ func replaceBranchKeys(t *testing.T, path, pattern, key string) {
 	}
 	if err := os.WriteFile(path, file, 0o600); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// Long work continues when its stream's file opens again.
+func TestSweeperWaitsForDescriptors(t *testing.T) {
+	for _, name := range []string{"subjects", "interest"} {
+		runInBubble(t, name, func(t *testing.T) {
+			var scarce atomic.Bool
+			pieces := &noPieces{}
+			n := startInProcess(t, t.TempDir(), through(pieces, &pieces.Log), withoutDescriptors(&scarce), func(o *Options) { o.SweepSlice = 7 })
+			_, js := n.connect()
+			stream := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}, Retention: jetstream.InterestPolicy})
+			must(stream.CreateConsumer(testContext(t), jetstream.ConsumerConfig{Durable: "A"}))
+			must(stream.CreateConsumer(testContext(t), jetstream.ConsumerConfig{Durable: "B", FilterSubject: "s.none"}))
+			fillSubjects(t, js, 50)
+			s := must2(n.e.Stream("S"))
+			if name == "subjects" {
+				must(s.propose((&command.Purge{Subject: "s.*.*"}).AppendTo(nil)))
+			} else if err := stream.DeleteConsumer(testContext(t), "A"); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(space.Retry / 2) // between two attempts
+			if err := s.replica.Checkpoint(); err != nil || !must(s.replica.CloseIdle()) || s.State().Msgs == 0 {
+				t.Fatalf("the file is open, or no work is left: %v", err)
+			}
+			scarce.Store(true)
+			pieces.open.Store(true)
+			time.Sleep(35 * time.Second)
+			scarce.Store(false)
+			time.Sleep(3 * space.Retry)
+			if left := s.State().Msgs; left != 0 || n.e.life.Failed() {
+				t.Errorf("%d messages are left; the engine: %v", left, n.e.life.Err())
+			}
+		})
 	}
 }

@@ -109,7 +109,8 @@ func (s *Sweeper) run(done chan struct{}) {
 			return
 		}
 		switch err := s.do(w); {
-		case errors.Is(err, api.ErrInsufficientResources), errors.Is(err, storage.ErrCorrupt): // wait for room or repair
+		case errors.Is(err, api.ErrInsufficientResources), errors.Is(err, storage.ErrCorrupt), // wait for room or repair
+			space.Transient(err) && !s.env.Life.Stopping():
 			select {
 			case <-time.After(space.Retry):
 			case <-s.env.Life.Done():
@@ -121,6 +122,14 @@ func (s *Sweeper) run(done chan struct{}) {
 }
 
 func (s *Sweeper) do(w work) error {
+	// The file stays open until the pieces are applied, because Apply cannot wait for it.
+	if file := s.r.File(); file != nil {
+		if _, err := file.Acquire(); err == nil {
+			defer file.Release()
+		} else if space.Transient(err) {
+			return err
+		}
+	}
 	if w.removal != nil {
 		return s.remove(w.removal)
 	}

@@ -90,6 +90,12 @@ func Missing(err error) bool {
 	return err != nil && (vfs.IsNoSpace(err) || errors.Is(err, wal.ErrNoSpace) || errors.Is(err, berrors.ErrMaxSizeReached) || NoAddresses(err))
 }
 
+// Transient reports whether an intact file did not open for lack of descriptors, memory or room.
+func Transient(err error) bool {
+	return !errors.Is(err, storage.ErrFailed) && !errors.Is(err, storage.ErrCorrupt) &&
+		(vfs.IsNoFiles(err) || vfs.IsNoSpace(err) || errors.Is(err, syscall.ENOMEM))
+}
+
 // OnLog is told by the log whether it has room for another segment.
 func (s *Space) OnLog(full bool) {
 	s.LogFull.Store(full)
