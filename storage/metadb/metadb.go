@@ -54,6 +54,7 @@ type KV struct {
 type DB struct {
 	path   string
 	db     *bbolt.DB
+	damage structure
 	failed atomic.Pointer[func(error)]
 	// stuck says that a transaction could not be taken back; writing is held by who
 	// writes, so that nobody waits for the lock that it keeps.
@@ -84,32 +85,7 @@ func Open(path string) (*DB, error) {
 	if err != nil {
 		return nil, err
 	}
-	return known(&DB{path: path, db: db})
-}
-
-// known closes a database again in which there is a value of another version,
-// with storage.ErrFormat. What damage hides is for those who read it to find.
-func known(d *DB) (*DB, error) {
-	var newer error
-	_ = d.view(func(tx *bbolt.Tx) error {
-		return tx.ForEach(func(name []byte, b *bbolt.Bucket) error {
-			c := b.Cursor()
-			for k, v := c.First(); k != nil; k, v = c.Next() {
-				if len(v) > 0 && v[0] != version {
-					if _, err := d.open(string(name), string(k), v); errors.Is(err, storage.ErrFormat) {
-						newer = err
-						return err
-					}
-				}
-			}
-			return nil
-		})
-	})
-	if newer != nil {
-		_ = d.Close() // nothing has been written
-		return nil, newer
-	}
-	return d, nil
+	return checked(&DB{path: path, db: db})
 }
 
 // Path returns the file's path.
@@ -118,7 +94,7 @@ func (d *DB) Path() string { return d.path }
 // Get returns a copy of the value under key, or storage.ErrNotFound.
 func (d *DB) Get(bucket, key string) ([]byte, error) {
 	var out []byte
-	err := d.view(func(tx *bbolt.Tx) error {
+	err := d.view(bucket, func(tx *bbolt.Tx) error {
 		b := tx.Bucket([]byte(bucket))
 		if b == nil {
 			return storage.ErrNotFound
@@ -181,7 +157,7 @@ func (d *DB) Put(bucket string, kvs ...KV) error {
 // keep, and fn may call any method: it sees what was there when ForEach began.
 func (d *DB) ForEach(bucket, prefix string, fn func(key string, value []byte) error) error {
 	var kvs []KV
-	err := d.view(func(tx *bbolt.Tx) error {
+	err := d.view(bucket, func(tx *bbolt.Tx) error {
 		b := tx.Bucket([]byte(bucket))
 		if b == nil {
 			return nil
@@ -218,11 +194,18 @@ func (d *DB) Close() error {
 	return nil
 }
 
-func (d *DB) view(fn func(*bbolt.Tx) error) error {
+// view runs a transaction that reads only that bucket.
+func (d *DB) view(bucket string, fn func(*bbolt.Tx) error) error {
+	if err := d.damage.readable(bucket); err != nil {
+		return err
+	}
 	return boltfile.View(d.path, d.db, fn)
 }
 
 func (d *DB) update(fn func(*bbolt.Tx) error) error {
+	if d.damage.first != nil {
+		return d.damage.first
+	}
 	d.writing.Lock()
 	defer d.writing.Unlock()
 	if d.stuck.Load() {
@@ -286,29 +269,5 @@ func OpenReadOnly(path string) (*DB, error) {
 	if err != nil {
 		return nil, err
 	}
-	return known(&DB{path: path, db: db})
-}
-
-// Verify reads everything in a database opened by OpenReadOnly and calls found
-// for each damage. It returns the number of intact entries.
-func (d *DB) Verify(found func(error)) int {
-	n := 0
-	err := d.view(func(tx *bbolt.Tx) error {
-		return tx.ForEach(func(name []byte, b *bbolt.Bucket) error {
-			c := b.Cursor()
-			for k, v := c.First(); k != nil; k, v = c.Next() {
-				if _, err := d.open(string(name), string(k), v); err != nil {
-					found(err)
-				} else {
-					n++
-				}
-			}
-			return nil
-		})
-	})
-	if err != nil {
-		found(err)
-	}
-	boltfile.Check(d.db, found)
-	return n
+	return checked(&DB{path: path, db: db})
 }

@@ -2,11 +2,14 @@ package metadb
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"go.etcd.io/bbolt"
 
@@ -16,19 +19,14 @@ import (
 )
 
 // ForEachIntact is ForEach that passes over damaged values, of which it tells
-// bad. It fails with storage.ErrCorrupt if the file itself is damaged, after fn
-// has been called for what lies before the damage.
+// bad. It fails with storage.ErrCorrupt if the bucket's pages are damaged.
 func (d *DB) ForEachIntact(bucket, prefix string, fn func(key string, value []byte) error, bad func(key string, err error)) error {
-	return d.eachIntact(bucket, prefix, func(kv KV) error { return fn(kv.Key, kv.Value) }, bad)
-}
-
-func (d *DB) eachIntact(bucket, prefix string, fn func(KV) error, bad func(key string, err error)) error {
 	type entry struct {
 		KV
 		err error
 	}
 	var list []entry
-	err := d.view(func(tx *bbolt.Tx) error {
+	err := d.view(bucket, func(tx *bbolt.Tx) error {
 		b := tx.Bucket([]byte(bucket))
 		if b == nil {
 			return nil
@@ -36,14 +34,14 @@ func (d *DB) eachIntact(bucket, prefix string, fn func(KV) error, bad func(key s
 		c := b.Cursor()
 		for k, v := c.Seek([]byte(prefix)); k != nil && bytes.HasPrefix(k, []byte(prefix)); k, v = c.Next() {
 			content, err := d.open(bucket, string(k), v)
-			list = append(list, entry{KV{Key: string(k), Value: bytes.Clone(content), Newer: len(v) > 0 && v[0] == newest}, err})
+			list = append(list, entry{KV{Key: string(k), Value: bytes.Clone(content)}, err})
 		}
 		return nil
 	})
 	for _, e := range list {
 		if e.err != nil {
 			bad(e.Key, e.err)
-		} else if ferr := fn(e.KV); ferr != nil {
+		} else if ferr := fn(e.Key, e.Value); ferr != nil {
 			return ferr
 		}
 	}
@@ -53,10 +51,13 @@ func (d *DB) eachIntact(bucket, prefix string, fn func(KV) error, bad func(key s
 	return nil
 }
 
-// Walk visits everything in the file, and fails with storage.ErrCorrupt if damage
-// keeps it from some of that. Values that are damaged are no reason to.
+// Walk fails with storage.ErrCorrupt if the file's structure is damaged, even where only a write
+// would notice. It ignores damaged values.
 func (d *DB) Walk() error {
-	err := d.view(func(tx *bbolt.Tx) error {
+	if d.damage.first != nil {
+		return d.damage.first
+	}
+	err := d.view("", func(tx *bbolt.Tx) error {
 		fi, err := os.Stat(d.path)
 		if err != nil {
 			return err
@@ -64,12 +65,7 @@ func (d *DB) Walk() error {
 		if fi.Size() < tx.Size() { // even if only free pages are missing: the next change uses them
 			return &storage.CorruptError{File: d.path, Reason: fmt.Sprintf("the file has been cut to %d of %d bytes", fi.Size(), tx.Size())}
 		}
-		if err := boltfile.CheckLengths(tx); err != nil {
-			return err
-		}
-		return tx.ForEach(func(_ []byte, b *bbolt.Bucket) error {
-			return b.ForEach(func(_, _ []byte) error { return nil })
-		})
+		return boltfile.CheckLengths(tx)
 	})
 	if err != nil {
 		return fmt.Errorf("read %s: %w", d.path, err)
@@ -97,17 +93,9 @@ func Salvage(path string) (r SalvageReport, err error) {
 	if err != nil {
 		return r, err
 	}
-	if old, err := boltfile.OpenReadOnly(path, false); err != nil {
-		r.Damage = append(r.Damage, err.Error())
-	} else {
-		err = r.copy(path, old, fresh)
-		if cerr := old.Close(); err == nil {
-			err = cerr
-		}
-		if err != nil {
-			_ = fresh.Close() // the first error counts
-			return r, err
-		}
+	if err := r.copy(path, fresh); err != nil {
+		_ = fresh.Close() // the first error counts
+		return r, err
 	}
 	if err := fresh.Close(); err != nil {
 		return r, err
@@ -129,47 +117,28 @@ func Salvage(path string) (r SalvageReport, err error) {
 	return r, boltfile.SyncDir(filepath.Dir(path))
 }
 
-// copy copies the intact entries. Only the new file's errors end it.
-func (r *SalvageReport) copy(path string, old *bbolt.DB, fresh *DB) error {
-	d := &DB{path: path, db: old}
-	var buckets []string
-	err := d.view(func(tx *bbolt.Tx) error {
-		return tx.ForEach(func(name []byte, _ *bbolt.Bucket) error {
-			buckets = append(buckets, string(name))
-			return nil
-		})
+// copy copies the intact entries. A value of a newer version ends it, because that is no damage.
+func (r *SalvageReport) copy(path string, fresh *DB) error {
+	var newer error
+	buckets := map[string][]KV{}
+	old := &DB{path: path}
+	s, err := old.scan(func(bucket string, kv KV) { buckets[bucket] = append(buckets[bucket], kv) }, func(err error) {
+		if errors.Is(err, storage.ErrFormat) {
+			newer = err
+		}
+		r.Damage = append(r.Damage, err.Error())
 	})
-	if err != nil {
+	if newer != nil {
+		return newer
+	}
+	if err = cmp.Or(err, s.first); err != nil {
 		r.Damage = append(r.Damage, err.Error())
 	}
-	for _, bucket := range buckets {
-		var newer error
-		var kvs []KV
-		err := d.eachIntact(bucket, "", func(kv KV) error {
-			kvs = append(kvs, kv)
-			return nil
-		}, func(_ string, err error) {
-			if errors.Is(err, storage.ErrFormat) {
-				newer = err
-			}
-			r.Damage = append(r.Damage, err.Error())
-		})
-		if newer != nil {
-			return newer // nothing of it is damage, nor for us to leave out
-		}
-		if err != nil {
-			if !errors.Is(err, storage.ErrCorrupt) {
-				return err
-			}
-			r.Damage = append(r.Damage, err.Error())
-		}
-		if len(kvs) == 0 {
-			continue
-		}
-		if err := fresh.Put(bucket, kvs...); err != nil {
+	for _, bucket := range slices.Sorted(maps.Keys(buckets)) {
+		if err := fresh.Put(bucket, buckets[bucket]...); err != nil {
 			return err
 		}
-		r.Kept += len(kvs)
+		r.Kept += len(buckets[bucket])
 	}
 	return nil
 }

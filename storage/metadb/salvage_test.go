@@ -97,7 +97,7 @@ func TestWalkTruncated(t *testing.T) {
 		}
 	}
 	var size int64
-	err := db.view(func(tx *bbolt.Tx) error { size = tx.Size(); return nil })
+	err := db.view("", func(tx *bbolt.Tx) error { size = tx.Size(); return nil })
 	if err := errors.Join(err, db.Close(), os.Truncate(path, size-1)); err != nil {
 		t.Fatal(err)
 	}

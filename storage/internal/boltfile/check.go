@@ -26,15 +26,27 @@ func Check(db *bbolt.DB, found func(error)) {
 	if err := checkMetas(db, corrupt); err != nil {
 		found(fmt.Errorf("read %s: %w", db.Path(), err))
 	}
-	if err := checkPages(db.Path(), func(format string, args ...any) {
-		corrupt(storage.StructurePrefix+format, args...)
-	}); err != nil {
+	if err := Scan(db.Path(), Visitor{Tree: func(_ string, err error) { found(err) }, Freelist: found}); err != nil {
 		found(fmt.Errorf("read %s: %w", db.Path(), err))
 	}
 }
 
-// checkPages walks all pages: each is in use once, or free.
-func checkPages(path string, corrupt func(string, ...any)) error {
+// Visitor gets what [Scan] finds. Damage is a storage.CorruptError.
+type Visitor struct {
+	// Entry may keep the value. If it is nil, no values are read.
+	Entry func(bucket, key string, value []byte)
+	// Tree gets damage to a bucket's pages. The tree of buckets is "".
+	Tree func(bucket string, err error)
+	// Freelist gets damage that only a write would meet.
+	Freelist func(error)
+}
+
+// Scan walks all pages without bbolt: each must be in use once, or free.
+// The file must not change meanwhile.
+func Scan(path string, v Visitor) error {
+	corrupt := func(format string, args ...any) error {
+		return &storage.CorruptError{File: path, Reason: fmt.Sprintf(storage.StructurePrefix+format, args...)}
+	}
 	file, err := os.Open(path)
 	if err != nil {
 		return err
@@ -47,38 +59,57 @@ func checkPages(path string, corrupt func(string, ...any)) error {
 	f := boltpages.Open(file, fi.Size())
 	metas := f.Metas()
 	if len(metas) == 0 {
-		corrupt("no meta page is intact")
+		v.Tree("", corrupt("no meta page is intact"))
 		return nil
 	}
-	m, whole := metas[0], true
-	w := f.NewWalker(func(d boltpages.Damage) {
+	m, whole, bucket := metas[0], true, ""
+	damaged := func(format string, args ...any) {
 		whole = false
-		corrupt("%v", &d)
-	})
+		v.Tree(bucket, corrupt(format, args...))
+	}
+	w := f.NewWalker(func(d boltpages.Damage) { damaged("%v", &d) })
 	var entry func(boltpages.Entry) error
 	entry = func(e boltpages.Entry) error {
-		if !e.IsBucket {
+		if e.IsBucket || bucket == "" {
+			b, err := f.Bucket(e)
+			if err != nil {
+				damaged("bucket %.64q on page %d: %v", e.Key, e.Page, err)
+				return nil
+			}
+			if bucket == "" { // a nested bucket counts as part of its parent
+				bucket = string(e.Key)
+				defer func() { bucket = "" }()
+			}
+			return w.Walk(b, entry)
+		}
+		if v.Entry == nil {
 			return nil
 		}
-		b, err := f.Bucket(e)
-		if err != nil {
-			whole = false
-			corrupt("bucket %q on page %d: %v", e.Key, e.Page, err)
-			return nil
+		if value, err := e.Value(nil); err != nil {
+			damaged("value %.64q on page %d: %v", e.Key, e.Page, err)
+		} else {
+			v.Entry(bucket, string(e.Key), value)
 		}
-		return w.Walk(b, entry)
+		return nil
 	}
 	if err := w.Walk(f.Root(m), entry); err != nil {
 		return err
 	}
+	checkFreelist(f, w, whole, func(format string, args ...any) { v.Freelist(corrupt(format, args...)) })
+	return nil
+}
+
+// checkFreelist compares the free list with the pages that w has seen. whole says that it met no damage.
+func checkFreelist(f *boltpages.File, w *boltpages.Walker, whole bool, corrupt func(string, ...any)) {
+	m := f.Metas()[0]
 	if !m.Persisted() {
 		corrupt("the list of free pages is missing")
-		return nil
+		return
 	}
 	free, err := f.Freelist(m)
 	if err != nil {
 		corrupt("%v", err)
-		return nil
+		return
 	}
 	list := m.Freelist + uint64(f.Info(m.Freelist).Overflow)
 	for no := uint64(2); no < m.HighWater; no++ {
@@ -93,7 +124,6 @@ func checkPages(path string, corrupt func(string, ...any)) error {
 			corrupt("page %d is neither in use nor in the list of free pages", no)
 		}
 	}
-	return nil
 }
 
 // metaSize is the length of what the checksum of a meta page covers; it stands

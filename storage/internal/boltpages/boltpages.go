@@ -381,6 +381,7 @@ type Walker struct {
 	entry  func(Entry) error
 	damage func(Damage)
 	vain   uint64 // pages looked at that were another's
+	first  []byte // the key under which the parent lists the current page, until that is checked
 }
 
 // NewWalker returns a Walker. For what it cannot read it calls damage.
@@ -438,6 +439,9 @@ func (w *Walker) Walk(b Bucket, entry func(Entry) error) error {
 	if h.count == 0 && b.size > headerSize {
 		w.damage(Damage{Kind: KindLeaf, Page: page, Reason: "a bucket within a leaf holds something, and says that it has no elements"})
 		return nil
+	}
+	if h.id != 0 {
+		w.damage(Damage{Kind: KindLeaf, Page: page, Whole: true, Reason: "a bucket within a leaf has a page number"})
 	}
 	return w.leaf(page, b.off, b.off+b.size, h, nil, nil)
 }
@@ -631,10 +635,15 @@ func (w *Walker) branch(no uint64, off, end int64, h header, low, high []byte, d
 	if !sound {
 		// Which keys are whose cannot be told: the children may still do.
 		report("its keys make no sense")
+	} else if w.misfiled(children[0].key) {
+		w.damage(Damage{Kind: KindBranch, Page: no, Whole: true, Reason: reasonMisfiled})
 	}
+	defer func() { w.first = nil }()
 	for i, c := range children {
 		from, to := low, high
+		w.first = nil
 		if sound {
+			w.first = c.key
 			if i > 0 || low != nil {
 				from = c.key
 			}
@@ -650,8 +659,9 @@ func (w *Walker) branch(no uint64, off, end int64, h header, low, high []byte, d
 }
 
 func (w *Walker) leaf(no uint64, off, end int64, h header, low, high []byte) error {
-	outside := ""
+	outside, misfiled := "", false
 	bad, err := w.f.leaf(no, off, end, h, func(e Entry) error {
+		misfiled = w.misfiled(e.Key) || misfiled
 		if bytes.Compare(e.Key, low) < 0 || high != nil && bytes.Compare(e.Key, high) >= 0 {
 			outside = "it holds a key that belongs on another page"
 		}
@@ -662,8 +672,20 @@ func (w *Walker) leaf(no uint64, off, end int64, h header, low, high []byte) err
 	}
 	if bad != "" {
 		w.damage(Damage{Kind: KindLeaf, Page: no, Reason: bad, Low: bytes.Clone(low), High: bytes.Clone(high)})
+	} else if misfiled {
+		w.damage(Damage{Kind: KindLeaf, Page: no, Whole: true, Reason: reasonMisfiled})
 	}
 	return err
+}
+
+const reasonMisfiled = "its parent lists it under another key"
+
+// misfiled reports whether a page's first key differs from its parent's entry. Readers do not mind,
+// but bbolt finds that entry by the key when it rewrites the page.
+func (w *Walker) misfiled(key []byte) bool {
+	first := w.first
+	w.first = nil
+	return first != nil && !bytes.Equal(first, key)
 }
 
 // leaf calls entry for what a leaf holds. It says what makes no sense.
