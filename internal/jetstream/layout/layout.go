@@ -133,7 +133,7 @@ func NeverUsed(dir string) bool {
 	if _, err := os.Stat(filepath.Join(dir, msgstore.FileName)); errors.Is(err, fs.ErrNotExist) {
 		return len(entries) == 0
 	}
-	s, err := msgstore.Open(dir, msgstore.Options{})
+	s, err := msgstore.Open(dir, msgstore.Options{Strict: true}) // a damaged store may only look empty
 	if err != nil {
 		return false
 	}
