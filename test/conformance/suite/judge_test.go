@@ -8,7 +8,7 @@ import (
 )
 
 // mostLater is how many tests of each suite later.txt lists. It may only be lowered.
-var mostLater = map[string]int{"core": 20, "micro": 0, "jetstream": 50}
+var mostLater = map[string]int{"core": 19, "micro": 0, "jetstream": 43}
 
 // TestLists holds the kept files against each other.
 func TestLists(t *testing.T) {
