@@ -87,12 +87,6 @@ func (h *hub) pass(d, step time.Duration) {
 		h.now = h.now.Add(step)
 		h.look(h.now, calm)
 	}
-	// A write returns a moment before Range and DurableState show it. Sync waits for its commit to end.
-	for _, s := range h.engine.Streams() {
-		if err := s.Sync(); err != nil {
-			h.t.Fatal(err)
-		}
-	}
 }
 
 func (h *hub) bucket(t testing.TB) jetstream.KeyValue {

@@ -180,8 +180,8 @@ func check(t *testing.T, h *hub, name string, n int) {
 	}
 }
 
-// readable returns a stream once Range and DurableState show all that it has applied. An
-// acknowledgement may be a moment ahead of them.
+// readable returns a stream once Range and DurableState show all that it has applied. State is a
+// moment ahead of them.
 func readable(t *testing.T, s *engine.Stream) *engine.Stream {
 	t.Helper()
 	applied := s.State().Last

@@ -10,24 +10,25 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/proposal"
+	"petiole/storage"
 	"petiole/storage/msgstore"
 )
 
 // A batch that waits for a deferred sync is answered even if a later record of its commit meets damage.
 func TestIngestBeforeDamage(t *testing.T) {
-	var fails atomic.Bool
+	var failed atomic.Bool
 	n := startNode(t, t.TempDir(), func(o *Options) {
 		o.SyncInterval = time.Hour
 		o.openStore = func(dir string, o msgstore.Options) (filestore.Backing, error) {
 			s, err := msgstore.Open(dir, o)
-			return failingAppend{s, &fails}, err
+			return failingAppend{s, func(m storage.Message) bool { return m.Subject == "damaged" && !failed.Swap(true) }}, err
 		}
 	})
 	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S"}))
 	other := must(n.e.EnsureStream(api.StreamConfig{Name: "O"}))
-	publish := func(s *Stream, applied func()) {
+	publish := func(s *Stream, subject string, applied func()) {
 		t.Helper()
-		if err := n.e.order.Propose(s.replica.Group, &proposal.Call{Done: func(proposal.Result) { applied() }}, publishRecord(s.Name())); err != nil {
+		if err := n.e.order.Propose(s.replica.Group, &proposal.Call{Done: func(proposal.Result) { applied() }}, publishRecord(subject)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -35,7 +36,7 @@ func TestIngestBeforeDamage(t *testing.T) {
 	entered, gate := make(chan struct{}), make(chan struct{})
 	release := sync.OnceFunc(func() { close(gate) })
 	defer release()
-	publish(other, func() { close(entered); <-gate })
+	publish(other, "O", func() { close(entered); <-gate })
 	n.e.Kick()
 	<-entered
 
@@ -44,8 +45,7 @@ func TestIngestBeforeDamage(t *testing.T) {
 		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: command.Seed([16]byte{}, 1, 1),
 		Msgs: []command.IngestMsg{{Seq: 1, Time: 1, Subject: "S"}},
 	}, func(_ command.Position, err error) { done <- err })
-	publish(s, func() { fails.Store(true) })
-	publish(s, func() {})
+	publish(s, "damaged", func() {})
 	release()
 	if err := n.e.order.Commit(); err != nil {
 		t.Fatal(err)
@@ -60,5 +60,21 @@ func TestIngestBeforeDamage(t *testing.T) {
 		}
 	case <-time.After(patience):
 		t.Error("the batch is never answered")
+	}
+}
+
+// A batch is readable when it is acknowledged. Otherwise a key that it overwrites has no value for a
+// moment: the old one is removed, and Range ends before the new one.
+func TestIngestIsReadableWhenAnswered(t *testing.T) {
+	n := startNode(t, t.TempDir())
+	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S"}))
+	durable := make(chan uint64, 1)
+	s.Ingest(&command.Ingest{
+		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: command.Seed([16]byte{}, 1, 1),
+		Msgs: []command.IngestMsg{{Seq: 1, Time: 1, Subject: "S"}},
+	}, func(command.Position, error) { durable <- s.DurableState().Last })
+	n.e.Kick()
+	if last := <-durable; last != 1 {
+		t.Errorf("the batch is acknowledged while the stream is readable up to %d", last)
 	}
 }

@@ -172,7 +172,7 @@ func (e *Engine) recover() error {
 	e.factory.services = service.Env{
 		Log: e.log, Life: e.life, Order: e.order, Clock: e.clock, Meta: e.meta, Space: e.space, Quota: e.accounts.Quota,
 		Checkpointer: e.checkpointer, Async: e.async, Interest: e.interest, WakeEraser: e.eraser.Wake,
-		StreamsChanged: e.watchers.changed, SweepSlice: e.o.SweepSlice, DeferredSync: e.o.SyncInterval > 0, Batches: new(service.Batches),
+		StreamsChanged: e.watchers.changed, SweepSlice: e.o.SweepSlice, Batches: new(service.Batches),
 	}
 	return r.run()
 }

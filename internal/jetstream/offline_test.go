@@ -242,11 +242,11 @@ func TestDamageAtRunTime(t *testing.T) {
 // failingAppend is a store that meets damage when it is told to.
 type failingAppend struct {
 	*msgstore.Store
-	fails *atomic.Bool
+	fails func(storage.Message) bool
 }
 
 func (s failingAppend) Append(m storage.Message) (uint64, error) {
-	if s.fails.CompareAndSwap(true, false) {
+	if s.fails(m) {
 		return 0, &storage.CorruptError{Reason: "test"}
 	}
 	return s.Store.Append(m)
@@ -262,7 +262,7 @@ func TestRefusedForDamageOnce(t *testing.T) {
 			if err != nil {
 				return nil, err
 			}
-			return failingAppend{s, &fails}, nil
+			return failingAppend{s, func(storage.Message) bool { return fails.CompareAndSwap(true, false) }}, nil
 		}
 	})
 	nc, js := n.connect()

@@ -127,7 +127,7 @@ func (r *Replicated) serve(g *generation, order *ordering.Term, term uint64) err
 		return nil
 	}
 	env := s.env.services
-	env.Order, env.Term, env.DeferredSync = order, term, false
+	env.Order, env.Term = order, term
 	env.Clock = g.time.Lead(lastReading(s.replica))
 	r.member.clock.Store(env.Clock)
 	return s.startLocked(&env)

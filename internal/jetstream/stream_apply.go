@@ -12,7 +12,7 @@ import (
 
 // applyRecord applies a committed record and fills in res.
 func applyRecord(r *replica.Replica, svc *service.Service, rec *wal.Record, out *proposal.Answers, res *proposal.Result) (err error) {
-	res.Replica, res.LSN = r, rec.LSN
+	res.Replica = r
 	if svc != nil {
 		res.Result, err = svc.ApplyLocked(rec, &out.Replies)
 	} else {

@@ -11,6 +11,13 @@ type Answers struct {
 	Replies tenant.Replies
 	scratch []byte
 	fast    []*batch.Message
+	calls   []answer
+}
+
+// answer is the result of a call until Flush hands it over.
+type answer struct {
+	call *Call
+	res  Result
 }
 
 // Applied answers the tag of an applied record. acc owns the stream.
@@ -33,7 +40,7 @@ func (a *Answers) Applied(tag any, acc *tenant.Account, res *Result) {
 	case *Ack:
 		a.Replies.To(acc).Publish(tag.Reply, "", nil, nil)
 	case *Call:
-		tag.Done(*res)
+		a.calls = append(a.calls, answer{tag, *res})
 	}
 }
 
@@ -55,14 +62,20 @@ func (a *Answers) Reject(tag any, refused *api.Error) {
 			a.Replies.To(tag.Account).PublishBytes(tag.Reply, nil, nil, a.scratch)
 		}
 	case *Call:
-		tag.Done(Result{Rejected: refused})
+		a.calls = append(a.calls, answer{tag, Result{Rejected: refused}})
 	}
 }
 
-// Flush sends the answers. Those to fast batches go last.
+// Flush sends the answers, and then ends the calls. A caller therefore finds its command in the
+// stream's durable state.
 func (a *Answers) Flush() {
 	a.Replies.Flush()
 	batch.Settle(a.fast)
 	clear(a.fast)
 	a.fast = a.fast[:0]
+	for i := range a.calls {
+		a.calls[i].call.Done(a.calls[i].res)
+	}
+	clear(a.calls)
+	a.calls = a.calls[:0]
 }

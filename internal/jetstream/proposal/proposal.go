@@ -78,7 +78,6 @@ type Result struct {
 	stream.Result
 	// Replica applied the command. After a repair it differs from the one that proposed it.
 	Replica  *replica.Replica
-	LSN      storage.LSN
 	Rejected *api.Error // why the command never reached its stream
 	Unknown  error      // ErrUnknown, or nil
 	// Removals has a channel for each of Begun, if the stream is served. It yields the number of

@@ -47,11 +47,15 @@ func (d *Durable) Set(st storage.State) {
 	d.notify(true)
 }
 
-// After calls done when the record being applied, lsn, is durable. It needs a [SyncTracker].
-func (d *Durable) After(lsn storage.LSN, done func()) {
+// After calls done once the commits that have ended are durable, which may be at once.
+func (d *Durable) After(done func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.waiters = append(d.waiters, waiter{lsn, done})
+	if len(d.pending) == 0 {
+		done()
+		return
+	}
+	d.waiters = append(d.waiters, waiter{d.pending[len(d.pending)-1].lsn, done})
 }
 
 // advance makes the states up to lsn durable, and reports whether others remain.
@@ -68,7 +72,7 @@ func (d *Durable) advance(lsn storage.LSN) (more bool) {
 		d.waiters[0].done()
 		d.waiters = d.waiters[1:]
 	}
-	more = len(d.pending) > 0 || len(d.waiters) > 0
+	more = len(d.pending) > 0
 	d.mu.Unlock()
 	if grown {
 		d.notify(true)

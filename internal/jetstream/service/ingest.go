@@ -30,11 +30,11 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 		} else if r.Unknown != nil {
 			err = r.Unknown
 		}
-		if !in.env.DeferredSync || in.r.Memory || r.Replica == nil {
+		if r.Replica == nil {
 			done(pos, err)
 			return
 		}
-		r.Replica.Durable.After(r.LSN, func() { done(pos, err) })
+		r.Replica.Durable.After(func() { done(pos, err) })
 	}
 	in.awaitRepublished()
 	if refused := in.room(0); refused != nil {

@@ -52,7 +52,6 @@ type Env struct {
 	// StreamsChanged runs on Async after a change that concerns exports.
 	StreamsChanged func()
 	SweepSlice     int
-	DeferredSync   bool // records are applied before they are durable
 	Batches        *Batches
 }
 
