@@ -163,7 +163,8 @@ func (t *Table) replaceList(list, kept []*subj, gen uint64) {
 func (t *Table) mayHave(name string) bool { return t.names == nil || t.names.has(name) }
 
 // filter knows names that have been added, and says of one in a hundred others that it
-// does, too. It has parts, each twice as large as the one before.
+// does, too. It has parts, each twice as large as the one before. Beyond two million names
+// it stops growing and errs more often, which costs lookups in the image instead of memory.
 type filter struct {
 	parts []filterPart
 	left  int // names that the last part still takes
@@ -174,6 +175,7 @@ type filterPart [][8]uint64
 
 const (
 	filterFirst   = 1 << 17 // names in the first part
+	filterParts   = 4       // at most: 3 MiB
 	filterPerLine = 40      // names in a line of 512 bits
 	filterBits    = 6       // that a name sets
 )
@@ -190,7 +192,7 @@ func (f *filter) add(name string) {
 	if f.has(name) {
 		return
 	}
-	if f.left == 0 {
+	if f.left == 0 && len(f.parts) < filterParts {
 		n := filterFirst << len(f.parts)
 		f.parts = append(f.parts, make(filterPart, n/filterPerLine))
 		f.left = n

@@ -30,3 +30,20 @@ func TestFilter(t *testing.T) {
 		t.Errorf("%d parts, want 3", parts)
 	}
 }
+
+// A full filter takes no more memory, and still knows every name.
+func TestFullFilter(t *testing.T) {
+	f := filter{parts: make([]filterPart, filterParts)}
+	for i := range f.parts {
+		f.parts[i] = make(filterPart, 1)
+	}
+	for i := range 1000 {
+		name := strconv.Itoa(i)
+		if f.add(name); !f.has(name) {
+			t.Fatalf("it does not know %s", name)
+		}
+	}
+	if len(f.parts) != filterParts {
+		t.Errorf("%d parts, want %d", len(f.parts), filterParts)
+	}
+}
