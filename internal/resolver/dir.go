@@ -81,7 +81,7 @@ func OpenDir(path string, o DirOptions) (*Dir, error) {
 	for _, name := range names {
 		key, ok := strings.CutSuffix(name, suffix)
 		switch {
-		case strings.HasSuffix(name, suffix+suffixNew):
+		case strings.HasSuffix(name, suffix+suffixNew), strings.HasSuffix(name, suffix+suffixDeleted+suffixNew):
 			if err := o.FS.Remove(filepath.Join(path, name)); err != nil { // of a process that died
 				return nil, err
 			}

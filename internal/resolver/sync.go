@@ -150,10 +150,17 @@ func (d *Dir) take(c change, check func(jwt string) error) (took bool, err error
 	defer d.writing.Unlock()
 	own, live := d.latest(c.Account)
 	switch {
-	case !c.after(own.version), c.Deleted && !live:
+	case !c.after(own.version):
 		return false, nil
 	case c.Deleted:
-		return true, d.remove(name)
+		if live {
+			err = d.remove(name)
+		}
+		// The deleted JWT is kept, or a node that still has it would bring the account back.
+		if err == nil && d.o.Deletion == SetAway && c.Issued != own.Issued {
+			err = d.write(name+suffixDeleted, c.JWT)
+		}
+		return live, err
 	case !live:
 		if err := d.room(); err != nil {
 			return false, err

@@ -58,3 +58,24 @@ func TestPull(t *testing.T) {
 		}
 	}
 }
+
+// A node that has missed a deletion must not bring the account back to one that has heard of it.
+func TestPullRemembersDeletions(t *testing.T) {
+	for _, hadOlder := range []bool{false, true} {
+		open := func() *Dir { return openDir(t, t.TempDir(), DirOptions{Deletion: SetAway}) }
+		own, current, stale, key := open(), open(), open(), newKey(t)
+		if hadOlder {
+			save(t, own, token(Token{Subject: key, Issued: 1}), true)
+		}
+		last := token(Token{Subject: key, Issued: 2})
+		save(t, current, last, true)
+		save(t, stale, last, true)
+		err := current.Delete(key)
+		for _, from := range []*Dir{current, stale} {
+			err = errors.Join(err, own.Pull(t.Context(), from.AnswerPull, func(string) error { return nil }, func(string) {}))
+		}
+		if err != nil || !own.Deleted(key) {
+			t.Errorf("with an older JWT: %v: deleted: %v, %v", hadOlder, own.Deleted(key), err)
+		}
+	}
+}
