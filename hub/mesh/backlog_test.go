@@ -104,3 +104,25 @@ func TestWaitingMessagesFollowTheLeader(t *testing.T) {
 		equal(t, []uint64{stored.Load(), heard.Load()}, []uint64{9, 10})
 	})
 }
+
+func TestBlockedStreamsShareOneWait(t *testing.T) {
+	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
+		const streams = 10
+		blocked, release := context.WithCancel(t.Context())
+		defer release()
+		for i := range streams {
+			b.acc.Claim(strconv.Itoa(i), strconv.Itoa(i), 1, func(*broker.Msg) { <-blocked.Done() })
+		}
+		pass(time.Second)
+		nc := a.client("line")
+		for i := range streams {
+			a.acc.Publish(strconv.Itoa(i), "", nil, make([]byte, 120<<10))
+		}
+		pass(time.Second)
+		for i := range streams {
+			is(t, nc.Publish(strconv.Itoa(i), nil), nil)
+		}
+		pass(3 * time.Second)
+		is(t, nc.FlushWithContext(second(t)), nil)
+	})
+}

@@ -158,6 +158,21 @@ func (p *Publisher) holdFor(b Backlog) {
 	}
 }
 
+// maxHold is the time after which a batch waits for no further backlog.
+const maxHold = time.Second
+
+// awaitBacklogs waits for the backlogs of a batch. Their number does not prolong the wait, so the
+// client's pings are still answered.
+func (p *Publisher) awaitBacklogs() {
+	began := time.Now()
+	for _, b := range p.crowded {
+		p.acc.srv.stalls.Add(1)
+		if b.Await(p.acc.srv.stallMax); time.Since(began) >= maxHold {
+			return
+		}
+	}
+}
+
 // reach is how far a message may still travel. It only shrinks, so there are no loops.
 type reach uint8
 

@@ -229,9 +229,8 @@ func (p *Publisher) flush(hold bool) {
 				break
 			}
 		}
-		for _, b := range p.crowded {
-			p.acc.srv.stalls.Add(1)
-			b.Await(p.acc.srv.stallMax)
+		if len(p.crowded) > 0 {
+			p.awaitBacklogs()
 		}
 	}
 	p.endBatch()
