@@ -37,3 +37,20 @@ func TestGraceEndsWithTheInbox(t *testing.T) {
 		}
 	})
 }
+
+// The grace begins when a request arrives, not when its stream takes it.
+func TestGraceEndsWhileARequestWaits(t *testing.T) {
+	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
+		a, b := w.nodes["a1"], w.nodes["b1"]
+		heard := make(chan bool)
+		b.acc.Handle("$JS.API.PULL", func(m *broker.Msg) { heard <- b.acc.HasInterest(string(m.Reply)) })
+		sub, _ := a.acc.Handle("inbox", func(*broker.Msg) {})
+		for range 2 {
+			a.Direct("b", "LINE", &broker.Msg{Subject: []byte("$JS.API.PULL"), Reply: []byte("inbox")})
+		}
+		rest()
+		sub.Close()
+		rest()
+		equal(t, []bool{<-heard, <-heard}, []bool{true, false})
+	})
+}

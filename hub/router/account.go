@@ -167,8 +167,12 @@ func (r *Router) leading(account, name string) *jetstream.Stream {
 	return nil
 }
 
-// toNode passes a message to another node, and reports whether it was sent.
+// toNode passes a message to another node, and reports whether it is done with. An abandoned pull
+// ends here, because that node would give its inbox a new grace.
 func (a *account) toNode(node string, kind jetstream.Kind, m *broker.Msg) bool {
+	if kind == jetstream.Pull && a.Abandoned(m.Reply) {
+		return true
+	}
 	if node == "" || !a.r.o.Mesh.Direct(node, a.Name(), m) {
 		return false
 	}

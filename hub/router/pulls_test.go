@@ -74,3 +74,21 @@ func TestPulls_ThroughGatewaysAndImports(t *testing.T) {
 		endsPulls("the death of the leader, which b has dialled", func() { a.kill(0) })
 	})
 }
+
+func TestPulls_AbandonedDuringAnElection(t *testing.T) {
+	twoClusters(t, nodetest.Options{Nodes: 1}, func(t *testing.T, a, b *rig) {
+		js := a.js(0)
+		expect(t, js, "STREAM.CREATE.S", `{"name":"S","num_replicas":3,"placement":{"preferred":"a1"}}`, 0)
+		c := must(js.CreateConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "C", AckWait: time.Hour}))
+		publish(js, "S", 1)
+		far := farPuller{prefix: "$JS.API", nc: b.Connect(0)}
+		a.kill(1)
+		a.kill(2)
+		check(far.pull().Unsubscribe())
+		time.Sleep(100 * delay)
+		a.Restart(1)
+		a.Leader("S")
+		time.Sleep(100 * delay)
+		equal(t, "messages left", must(c.Info(ctx)).NumPending, 1)
+	})
+}

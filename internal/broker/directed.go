@@ -27,7 +27,6 @@ func (m *Msg) Clone() *Msg {
 // handlers match, only they get it: all others had their copy when it was published. If all
 // decline, the client gets "no responders". Answers leave with the next Flush.
 func (p *Publisher) Direct(m *Msg) {
-	p.acc.grantGrace(m.Reply)
 	e := p.cache.Lookup(m.Subject)
 	p.begin(m.Subject, m.Reply, m.Header, m.Data)
 	as := p.as

@@ -151,14 +151,22 @@ func (r *recentReplies) remove(filter string) {
 	}
 }
 
-// grantGrace makes a mapped reply count as listened to until its interest arrives.
-func (a *Account) grantGrace(reply []byte) {
+// GrantGrace makes a mapped reply count as listened to until its interest arrives. Call it when
+// the request reaches this node: after a wait its inbox may have come and gone.
+func (p *Publisher) GrantGrace(reply []byte) {
+	a := p.acc
 	if r, ok := a.srv.parseReply(reply); ok && !a.HasInterest(text(r.subject)) {
 		a.recent.add(r.subject)
 		if a.HasInterest(text(r.subject)) { // it has arrived meanwhile
 			a.recent.remove(text(r.subject))
 		}
 	}
+}
+
+// Abandoned reports whether a mapped reply leads to a connected cluster where nobody listens to it.
+func (a *Account) Abandoned(reply []byte) bool {
+	r, ok := a.srv.parseReply(reply)
+	return ok && a.srv.gatewayOf(r) != nil && !a.hearsReply(r)
 }
 
 // hearsReply is [Account.HasInterest] for a mapped reply subject. It looks at the grace first,

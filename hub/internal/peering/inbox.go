@@ -111,6 +111,9 @@ func (in *Inbox) Directed(content []byte) error {
 	if err != nil {
 		return err
 	}
+	if r != nil {
+		r.GrantGrace(m.Reply)
+	}
 	in.Count(m.Header, m.Data, r != nil && in.add(entry{stream: streamID{r.account, in.o.StreamOf.Name(m)}, typ: TypeDirected, size: len(content)}, func(dst []byte) []byte {
 		return append(dst, content...)
 	}))
