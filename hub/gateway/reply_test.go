@@ -54,3 +54,13 @@ func TestGraceEndsWhileARequestWaits(t *testing.T) {
 		equal(t, []bool{<-heard, <-heard}, []bool{true, false})
 	})
 }
+
+func TestMappingsDependOnTheCluster(t *testing.T) {
+	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
+		a, b := w.nodes["a1"], w.nodes["b1"]
+		a.answer("line", "service.a")
+		b.answer("line", "service.other")
+		rest()
+		equal(t, a.ask("line", "service")+b.ask("line", "service"), "a1b1")
+	})
+}

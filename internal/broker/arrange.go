@@ -40,7 +40,7 @@ type accountSettings struct {
 
 // newAccounts checks what accounts share and makes it ready for use.
 func newAccounts(o *Options) (map[string]*accountSettings, error) {
-	maps, err := newMap(&AccountOptions{Mappings: o.Mappings}, o.Domain)
+	maps, err := newMap(&AccountOptions{Mappings: o.Mappings}, o)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func newAccounts(o *Options) (map[string]*accountSettings, error) {
 		if all[a.Name] != nil || a.Name == "" {
 			return nil, fmt.Errorf("account %q: the name is taken, or empty", a.Name)
 		}
-		if maps, err = newMap(&a, o.Domain); err != nil {
+		if maps, err = newMap(&a, o); err != nil {
 			return nil, fmt.Errorf("account %q: %w", a.Name, err)
 		}
 		all[a.Name], list[i] = &accountSettings{AccountOptions: a, maps: maps, offer: a.Offer()}, a.Account

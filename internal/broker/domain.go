@@ -11,16 +11,16 @@ import (
 
 // newMap compiles an account's mappings, and adds those from a JetStream domain's prefix to the
 // plain subjects. The account's own mappings and imports under that prefix take precedence.
-func newMap(a *AccountOptions, domain string) (*transform.Map, error) {
-	prefix, all := "$JS."+domain+".API.", slices.Clip(a.Mappings)
+func newMap(a *AccountOptions, o *Options) (*transform.Map, error) {
+	prefix, all := "$JS."+o.Domain+".API.", slices.Clip(a.Mappings)
 	imported := func(i accounts.Import) bool { return strings.HasPrefix(cmp.Or(i.To, i.Subject), prefix) }
-	if domain == "" || slices.ContainsFunc(a.Imports, imported) {
-		return transform.NewMap(all)
+	if o.Domain == "" || slices.ContainsFunc(a.Imports, imported) {
+		return transform.NewMap(all, o.Cluster)
 	}
 	for from, to := range map[string]string{">": "$JS.API.>", "$KV.>": "$KV.>", "$OBJ.>": "$OBJ.>"} {
 		if !slices.ContainsFunc(a.Mappings, func(m transform.Mapping) bool { return m.Source == prefix+from }) {
 			all = append(all, transform.Mapping{Source: prefix + from, Destinations: []transform.Destination{{Subject: to, Weight: 100}}})
 		}
 	}
-	return transform.NewMap(all)
+	return transform.NewMap(all, o.Cluster)
 }

@@ -28,7 +28,7 @@ func (s *Server) SetAccount(o AccountOptions) (left []error, err error) {
 	if o.Name == "" || o.Name == GlobalAccount {
 		return nil, fmt.Errorf("account %q: the name is taken, or empty", o.Name)
 	}
-	maps, err := newMap(&o, s.set.Load().Domain)
+	maps, err := newMap(&o, &s.set.Load().Options)
 	if err != nil {
 		return nil, fmt.Errorf("account %q: %w", o.Name, err)
 	}

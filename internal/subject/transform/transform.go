@@ -479,14 +479,15 @@ type Map struct {
 // NewMap checks the mappings and makes them ready for use. Where several
 // sources match a subject, the most specific one counts: token by token, a
 // literal comes before "*" and "*" before ">". The error names the source. The
-// Map is nil if there are no mappings.
-func NewMap(mappings []Mapping) (*Map, error) {
+// Map is nil if there are no mappings. A mapping's destinations for the given
+// cluster replace those that name none.
+func NewMap(mappings []Mapping, cluster string) (*Map, error) {
 	if len(mappings) == 0 {
 		return nil, nil
 	}
 	m := &Map{literal: make(map[string]*route)}
 	for _, mp := range mappings {
-		r, err := newRoute(mp)
+		r, err := newRoute(mp, cluster)
 		if err != nil {
 			return nil, fmt.Errorf("mapping for %q: %w", mp.Source, err)
 		}
@@ -505,7 +506,7 @@ func NewMap(mappings []Mapping) (*Map, error) {
 
 // Check reports what is wrong with one mapping; nil if nothing is.
 func (m Mapping) Check() error {
-	_, err := newRoute(m)
+	_, err := newRoute(m, "")
 	return err
 }
 
@@ -525,9 +526,12 @@ func specific(a, b string) int {
 	})
 }
 
-func newRoute(mp Mapping) (*route, error) {
+func newRoute(mp Mapping, cluster string) (*route, error) {
 	if !subject.Valid(mp.Source) {
 		return nil, ErrBadSubject
+	}
+	if !slices.ContainsFunc(mp.Destinations, func(d Destination) bool { return d.Cluster == cluster }) {
+		cluster = ""
 	}
 	r := &route{source: mp.Source}
 	seen := make(map[string]bool)
@@ -547,11 +551,11 @@ func newRoute(mp Mapping) (*route, error) {
 		if err != nil {
 			return nil, err
 		}
-		if d.Cluster == "" { // no program is part of a cluster
-			r.choices = append(r.choices, choice{uint32(total[""]), t})
+		if d.Cluster == cluster {
+			r.choices = append(r.choices, choice{uint32(total[cluster]), t})
 		}
 	}
-	if total[""] < 100 && !seen[mp.Source] {
+	if total[cluster] < 100 && !seen[mp.Source] {
 		t, err := New(mp.Source, Tokenize(mp.Source))
 		if err != nil {
 			return nil, err

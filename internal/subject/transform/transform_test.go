@@ -136,11 +136,11 @@ func TestMapErrors(t *testing.T) {
 		}}},
 		`mapping for "a": invalid mapping destination: wildcard index out of range in $1`: {{"a", []Destination{{Subject: "$1", Weight: 60, Cluster: "x"}}}},
 	} {
-		if _, err := NewMap(ms); err == nil || err.Error() != want {
+		if _, err := NewMap(ms, ""); err == nil || err.Error() != want {
 			t.Errorf("%v, want %s", err, want)
 		}
 	}
-	if m, err := NewMap(nil); m != nil || err != nil {
+	if m, err := NewMap(nil, ""); m != nil || err != nil {
 		t.Error("no mappings are not nil")
 	}
 	if err := (Mapping{Source: "a", Destinations: []Destination{{Subject: "b", Weight: 7}}}).Check(); err != nil {
@@ -150,7 +150,7 @@ func TestMapErrors(t *testing.T) {
 
 func newMap(t *testing.T, ms ...Mapping) *Map {
 	t.Helper()
-	m, err := NewMap(ms)
+	m, err := NewMap(ms, "")
 	if err != nil {
 		t.Fatal(err)
 	}
