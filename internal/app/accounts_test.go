@@ -173,3 +173,41 @@ func TestStatusAfterAStartIn1970(t *testing.T) {
 		t.Errorf("up %s", up)
 	}
 }
+
+// Beside a lone system account, clients without a login use the global one. A reload that adds
+// `authorization` ends that.
+func TestGuestsBesideTheSystemAccount(t *testing.T) {
+	file := `
+listen: "127.0.0.1:-1"
+jetstream { store_dir: "` + t.TempDir() + `" }
+accounts { $SYS { users: [ { user: admin, password: p } ] } }
+`
+	n, load, _ := startNode(t, file)
+	connect := func(opts ...nats.Option) (*nats.Conn, error) {
+		nc, err := nats.Connect(n.Broker.ClientURL(), append(opts, nats.Timeout(patience), nats.NoReconnect())...)
+		if err == nil {
+			t.Cleanup(nc.Close)
+		}
+		return nc, err
+	}
+	nc, err := connect()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := nc.Request("$JS.API.STREAM.NAMES", nil, patience); err != nil {
+		t.Errorf("JetStream of a guest: %v", err)
+	}
+	if _, err := connect(nats.UserInfo("admin", "wrong")); !errors.Is(err, nats.ErrAuthorization) {
+		t.Errorf("a wrong password: %v", err)
+	}
+	cfg, err := load(file + "authorization { users: [ { user: till, password: p } ] }")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := n.Reload(cfg); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := connect(); !errors.Is(err, nats.ErrAuthorization) {
+		t.Errorf("a guest after the reload: %v", err)
+	}
+}

@@ -522,6 +522,9 @@ func brokerOptions(c *config.Config) broker.Options {
 			Name: u.Name, Password: u.Password, NKey: u.Nkey, Account: u.Account, ConnTypes: u.ConnTypes, Permissions: permissions(u.Permissions),
 		})
 	}
+	if c.Auth.Guests {
+		o.Users, o.NoAuthUser = append(o.Users, broker.User{Name: guestUser}), guestUser
+	}
 	for _, a := range c.Accounts {
 		o.Accounts = append(o.Accounts, broker.AccountOptions{
 			Account: a.Account, Mappings: a.Mappings, MaxConn: a.MaxConn, MaxSubs: a.MaxSubs, MaxPayload: a.MaxPayload,
@@ -539,6 +542,9 @@ func brokerOptions(c *config.Config) broker.Options {
 	}
 	return o
 }
+
+// guestUser is the user that [config.Authorization.Guests] count as.
+const guestUser = "$guest"
 
 // permissions translates those of a user.
 func permissions(p *config.Permissions) *broker.Permissions {

@@ -77,7 +77,7 @@ func (o onlookers) Ways() page.Ways {
 	w := page.Ways{Token: cfg.Auth.Token != "" && o.may(nil) == nil}
 	for i := range opts.Users {
 		u := &opts.Users[i]
-		if cfg.Auth.NoAuthUser != "" && cfg.Auth.NoAuthUser == u.Name+u.NKey || o.may(u) != nil {
+		if opts.NoAuthUser != "" && opts.NoAuthUser == u.Name+u.NKey || o.may(u) != nil {
 			continue
 		}
 		w.File = w.File || u.NKey != ""

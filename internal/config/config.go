@@ -138,7 +138,7 @@ func (c *Config) At(key string) *Problem {
 // Open reports whether everybody on the network may connect.
 func (c *Config) Open() bool {
 	local := c.NoListen || loopback(c.Host)
-	return !local && c.Operator == nil && c.Auth.User == "" && c.Auth.Token == "" && len(c.Auth.Users) == 0 && (c.TLS == nil || !c.TLS.Verify)
+	return !local && c.Operator == nil && c.Auth.User == "" && c.Auth.Token == "" && (len(c.Auth.Users) == 0 || c.Auth.Guests) && (c.TLS == nil || !c.TLS.Verify)
 }
 
 func loopback(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
@@ -164,6 +164,9 @@ type Authorization struct {
 	NoAuthUser string        // no_auth_user: whom clients without credentials count as
 	Timeout    time.Duration // how long a client may take to authenticate; 0: 2 s, or 1 s more than a TLS handshake
 	Callout    *Callout      // auth_callout; nil: what stands here decides alone
+	// Guests may connect without credentials, to the global account. As with nats-server, that is so
+	// if the file has the system account and no other, and no `authorization`.
+	Guests bool
 }
 
 // User is one client login.

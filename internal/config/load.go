@@ -656,6 +656,9 @@ func (d *decoder) check(c *Config) {
 	case name != "" && !there(name):
 		d.fail(at("system_account"), "there is no account "+show(name), "the name of one of accounts", "")
 	}
+	if _, guarded := d.where["authorization"]; !guarded && c.Operator == nil && c.Auth.NoAuthUser == "" {
+		c.Auth.Guests = len(c.Auth.Users) > 0 && len(c.Accounts) == 1 && c.Accounts[0].Name == c.SystemAccount
+	}
 	d.checkLink(c, at)
 	d.checkCluster(c, at)
 	d.checkGateway(c, at)

@@ -30,3 +30,24 @@ func TestSystemAccount(t *testing.T) {
 		}
 	}
 }
+
+// A file with only the system account lets clients without a login in, as nats-server does.
+func TestGuests(t *testing.T) {
+	const system = "accounts { $SYS { users: [ { user: admin, password: p } ] } }\n"
+	for text, want := range map[string]bool{
+		system: true,
+		"system_account: S, accounts { S { users: [ { user: admin, password: p } ] } }": true,
+		system + "authorization { timeout: 1 }":                                         false,
+		system + "authorization { users: [ { user: a, password: p } ] }":                false,
+		system + "no_auth_user: admin":                                                  false,
+		"accounts { A {}, $SYS { users: [ { user: admin, password: p } ] } }":           false,
+		"accounts { A { users: [ { user: a, password: p } ] } }":                        false,
+	} {
+		cfg, err := Load(write(t, "x.conf", text), Edge)
+		if err != nil {
+			t.Errorf("%s: %v", text, err)
+		} else if cfg.Auth.Guests != want || cfg.Open() != want {
+			t.Errorf("%s: guests %t, open %t, want %t", text, cfg.Auth.Guests, cfg.Open(), want)
+		}
+	}
+}
