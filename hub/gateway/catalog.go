@@ -15,6 +15,8 @@ type Stream struct {
 	Account  string   `json:"account"`
 	Name     string   `json:"name"`
 	Subjects []string `json:"subjects,omitempty"`
+	// PerCluster marks a stream that each cluster keeps for itself under the same name.
+	PerCluster bool `json:"per_cluster,omitempty"`
 }
 
 // RemoteStream is a stream of another cluster.
@@ -134,9 +136,9 @@ func (g *Gateway) conflicts() (texts []string) {
 	for _, theirs := range g.remoteStreams(func(string) bool { return true }) {
 		for _, ours := range own {
 			switch {
-			case ours.Account != theirs.Account:
+			case ours.Account != theirs.Account, ours.PerCluster:
 			case ours.Name == theirs.Name:
-				texts = append(texts, fmt.Sprintf("stream %q of account %q exists in cluster %q as well, and each cluster uses its own: delete one of them",
+				texts = append(texts, fmt.Sprintf("stream %q of account %q exists in cluster %q as well, and each cluster uses its own: save the messages of one, then delete it",
 					ours.Name, ours.Account, theirs.Cluster))
 			case overlap(ours.Subjects, theirs.Subjects):
 				texts = append(texts, fmt.Sprintf("stream %q of account %q shares subjects with stream %q in cluster %q, and only one stores each message: change the subjects of one",

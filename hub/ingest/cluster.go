@@ -22,6 +22,8 @@ type Cluster interface {
 	// Locate waits for a stream's leader. It returns [api.ErrStreamNotFound] only if a majority
 	// confirms that.
 	Locate(ctx context.Context, account, stream string) (node string, err error)
+	// Elsewhere returns the other cluster that has a stream which this one lacks, or "".
+	Elsewhere(ctx context.Context, account, stream string) (cluster string, err error)
 	// Create creates a stream unless one of that name exists, and reports whether it did.
 	Create(ctx context.Context, account string, cfg api.StreamConfig) (bool, error)
 	// Isolated reports whether this node reaches no majority.
@@ -89,6 +91,13 @@ func (s *Sink) locate(ctx context.Context, r *request, from string) (string, err
 	node, err := s.o.Cluster.Locate(ctx, r.Account, r.To)
 	if !errors.Is(err, api.ErrStreamNotFound) {
 		return node, err
+	}
+	switch home, err := s.o.Cluster.Elsewhere(ctx, r.Account, r.To); {
+	case err != nil:
+		return "", err
+	case home != "": // a second stream of that name would hide the first from this cluster's clients
+		return "", &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
+			"stream %q lives in cluster %q, and an edge fills only streams of its own cluster: export to another stream, or link the edge to %[2]q", r.label(), home)}
 	}
 	cfg, err := s.template(r.To, from)
 	if err != nil {

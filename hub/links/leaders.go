@@ -23,6 +23,10 @@ func (l leaders) Locate(ctx context.Context, account, stream string) (string, er
 	return l.Cluster.AwaitLeader(ctx, account, stream)
 }
 
+func (l leaders) Elsewhere(ctx context.Context, account, stream string) (string, error) {
+	return l.Home(ctx, account, stream)
+}
+
 func (l leaders) Create(ctx context.Context, account string, cfg api.StreamConfig) (bool, error) {
 	normal, refused := requests.NormalizeClustered(&cfg)
 	if refused != nil {

@@ -51,7 +51,9 @@ type Options struct {
 	Engine  *jetstream.Engine
 	Cluster *cluster.Node
 	Mesh    *mesh.Mesh
-	Log     *slog.Logger
+	// Home is [ingest.Cluster.Elsewhere].
+	Home func(ctx context.Context, account, stream string) (string, error)
+	Log  *slog.Logger
 }
 
 // Member is a node's part in serving edges. It outlasts reloads of the configuration.

@@ -45,13 +45,18 @@ type hub struct {
 // simulate runs a test on a simulated clock and network. configure is nodetest's.
 func simulate(t *testing.T, configure func(int, *nodetest.Config), test func(*testing.T, *rig)) {
 	t.Helper()
+	simulateAs(t, nodetest.Options{Configure: configure}, test)
+}
+
+func simulateAs(t *testing.T, o nodetest.Options, test func(*testing.T, *rig)) {
+	t.Helper()
 	defer runtime.GC() // two collections empty nats.go's pool of timers, which belong to the bubble
 	defer runtime.GC()
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(nodetest.Patience) }) // the clock stops with the test, so sleepers have to end first
-		n := simnet.New()
-		n.SetDelay(time.Millisecond)
-		test(t, start(t, nodetest.Options{Net: n, Configure: configure}))
+		o.Net = simnet.New()
+		o.Net.SetDelay(time.Millisecond)
+		test(t, start(t, o))
 	})
 }
 

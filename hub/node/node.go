@@ -56,7 +56,10 @@ func New(o Options) (*Node, error) {
 	o.Mesh.Hello = c.Hello
 	n := &Node{Mesh: mesh.New(o.Mesh), Cluster: c}
 	if o.Engine != nil { // before the router: it may still change the streams of a former single hub
-		if n.Edges, err = links.NewMember(links.Options{Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Log: o.Cluster.Log}); err != nil {
+		home := func(ctx context.Context, account, stream string) (string, error) {
+			return n.router.Elsewhere(ctx, account, stream)
+		}
+		if n.Edges, err = links.NewMember(links.Options{Engine: o.Engine, Cluster: c, Mesh: n.Mesh, Home: home, Log: o.Cluster.Log}); err != nil {
 			return nil, errors.Join(err, c.Close())
 		}
 	}

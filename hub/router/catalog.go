@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"petiole/hub/edges"
 	"petiole/hub/gateway"
 	"petiole/internal/jetstream/lifecycle"
 )
@@ -131,7 +132,9 @@ func (r *Router) listCatalog(ctx context.Context, q *catalogQuery) (listing, err
 	list := listing{Index: state.Index}
 	if state.Index > q.Have {
 		for s := range state.All() {
-			list.Streams = append(list.Streams, gateway.Stream{Account: s.Account, Name: s.Config.Name, Subjects: s.Config.Subjects})
+			list.Streams = append(list.Streams, gateway.Stream{
+				Account: s.Account, Name: s.Config.Name, Subjects: s.Config.Subjects, PerCluster: edges.IsBucket(&s.Config),
+			})
 		}
 	}
 	return list, nil

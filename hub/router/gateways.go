@@ -21,7 +21,16 @@ func (r *Router) home(account, stream string, m *broker.Msg) string {
 	return r.elsewhere(account, stream)
 }
 
-// elsewhere returns the other cluster that has a stream which this one lacks, or "".
+// Elsewhere returns the other cluster that has a stream which this one lacks, or "". A node that
+// has just started waits for the catalogs first.
+func (r *Router) Elsewhere(ctx context.Context, account, stream string) (string, error) {
+	if err := r.awaitCatalogs(ctx, account, stream); err != nil {
+		return "", err
+	}
+	return r.elsewhere(account, stream), nil
+}
+
+// elsewhere is Elsewhere without the wait.
 func (r *Router) elsewhere(account, stream string) string {
 	if r.o.Gateway == nil || r.o.Cluster.State().Stream(account, stream) != nil {
 		return ""
