@@ -11,8 +11,10 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/hub/edges"
 	"petiole/hub/node/nodetest"
 	"petiole/internal/accounts"
+	"petiole/internal/fleet"
 	"petiole/internal/jetstream/api"
 	"petiole/sync/frame"
 	"petiole/sync/link"
@@ -188,5 +190,66 @@ func TestRelayToFullStream(t *testing.T) {
 		cfg.MaxMsgs = -1
 		must(js.UpdateStream(t.Context(), cfg))
 		r.verify(full)
+	})
+}
+
+// Without a majority, edge and hub name that cause at every moment, linked or not.
+func TestNoMajorityIsNamed(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		e := r.edge("shop", 0)
+		e.add(1)
+		r.drain(e)
+		r.Await("the bucket has the edge", func() bool {
+			s, ok := r.Nodes[0].Engine.Stream(edges.Stream)
+			return ok && s.DurableState().Msgs > 0
+		})
+		r.kill(1)
+		r.kill(2)
+		e.add(1)
+		named := func(report fleet.Report) bool {
+			report.Judge()
+			return len(report.Edges) == 1 && strings.Contains(report.Edges[0].Advice, "reaches no majority")
+		}
+		atEdge := func() fleet.Report {
+			return fleet.Report{Time: time.Now(), Here: "shop", Edges: []fleet.Edge{e.Fleet()}}
+		}
+		r.Await("the edge is sent away", func() bool { return named(atEdge()) })
+		for range 30 { // two rounds of being sent away
+			time.Sleep(400 * time.Millisecond)
+			for _, report := range []fleet.Report{atEdge(), r.hubs[0].Report()} {
+				if !named(report) {
+					t.Fatalf("at %q: %+v", report.Here, report.Edges)
+				}
+			}
+		}
+		r.restart(1)
+		r.drain(e)
+		r.Await("the cause has passed", func() bool { return !named(atEdge()) && !named(r.hubs[0].Report()) })
+	})
+}
+
+// Edges create no stream that another cluster has, and the fleet buckets of two clusters do not conflict.
+func TestEdgesOfTwoClusters(t *testing.T) {
+	simulateAs(t, nodetest.Options{Name: "north", Gateways: []string{"south"}}, func(t *testing.T, north *rig) {
+		south := start(t, nodetest.Options{Name: "south", Gateways: []string{"north"}, Net: north.net})
+		first := north.edge("first", 0)
+		first.add(1)
+		north.drain(first)
+		known := func(r *rig, stream string) bool {
+			_, ok := r.Nodes[0].Node.Gateway.Locate("$G", stream)
+			return ok
+		}
+		south.Await("south knows SALES", func() bool { return known(south, "SALES") })
+		second := south.edge("second", 0)
+		second.add(1)
+		south.Await("the export waits", func() bool {
+			return strings.Contains(second.Status().Exports[0].LastError, `lives in cluster "north"`)
+		})
+		south.Await("both keep a bucket", func() bool { return known(south, edges.Stream) && known(north, edges.Stream) })
+		for _, r := range []*rig{north, south} {
+			if conflicts := r.Nodes[0].Node.Gateway.Status().Troubles; len(conflicts) > 0 {
+				t.Error(conflicts)
+			}
+		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"petiole/hub/edges"
 	"petiole/internal/fleet"
+	"petiole/sync/link"
 )
 
 // The node that has listened longest keeps the book of edges, and the others ask it. That needs
@@ -157,11 +158,31 @@ func (l *Listener) bookOptions(b edges.Buckets) edges.Options {
 func (l *Listener) Report() fleet.Report {
 	r, err := askKeeper[fleet.Report](l, serviceReport, nil)
 	if err != nil {
-		return edges.Peek(l.bookOptions(nil))
+		r = edges.Peek(l.bookOptions(nil))
+	} else {
+		here := l.Describe()
+		r.Hub.Name, r.Hub.Version, r.Hub.Nodes = here.Name, here.Version, here.Nodes
 	}
-	here := l.Describe()
-	r.Hub.Name, r.Hub.Version, r.Hub.Nodes = here.Name, here.Version, here.Nodes
+	if (leaders{l.m.o}).Isolated() {
+		blameIsolation(&r)
+	}
 	return r
+}
+
+// blameIsolation names this node as the cause for all edges. It sends them away, so that they would
+// seem silent or about to catch up in turns.
+func blameIsolation(r *fleet.Report) {
+	cause := link.ErrIsolated.Error()
+	for i := range r.Edges {
+		e := &r.Edges[i]
+		if !e.Online {
+			e.Refused = cause
+		}
+		for j := range e.Exports {
+			e.Exports[j].Error = cause
+		}
+	}
+	r.Judge()
 }
 
 // Forget is [edges.Book.Forget] for the cluster.

@@ -269,6 +269,12 @@ func (e *Edge) after(t *target, s *session, err error) {
 			t.next = now.Add(e.conf.Timing.Reconnect)
 		}
 	}
+	if code == frame.CodeMoved { // the next node may take the edge, and be isolated as well
+		kind = code.String()
+		for _, x := range e.exports {
+			x.sentAway(fe)
+		}
+	}
 	if code == frame.CodeSuperseded {
 		err = fmt.Errorf("%w; if this edge has been cloned, give each clone a device key of its own (move %s away)", err, DeviceFile)
 	}

@@ -80,6 +80,15 @@ func (x *exporter) fail(err error) {
 	x.e.log.Log(context.Background(), level, "export does not proceed", "stream", x.conf.String(), "to", x.conf.To, "error", text)
 }
 
+// sentAway makes an isolated node's reason the export's, until a node accepts the export.
+func (x *exporter) sentAway(reason error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.src != nil { // without a stream it offers nothing
+		x.err, x.errTime, x.failing = reason.Error(), time.Now(), true
+	}
+}
+
 // load, with busy held, finds the stream and what is remembered of its export. It returns nil
 // if there is no such stream.
 func (x *exporter) load() (export.Source, error) {
