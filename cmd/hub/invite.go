@@ -25,6 +25,7 @@ func inviteCommand(f *app.Flags) *cobra.Command {
 		Long: `Invite an edge: print the command by which it joins this hub.
 
   hub invite store-42 --export 'pos.>=SALES'          what is published to pos.> there arrives in SALES
+  hub invite store-42 --export 'pos.>,stock.*=SALES'  likewise, for several subjects
   hub invite store-42 --streams SALES,STORE_42_*      it may fill these, and its configuration says with what
   hub invite store --count 400 --export 'pos.>=SALES' --prefix 'store-{n}' > tokens
 
@@ -40,7 +41,7 @@ hub is and how to know it. Keep it as secret as a password until then.`,
 		},
 	}
 	i.flags(c)
-	c.Flags().IntVar(&i.Count, "count", 0, "invite so many edges, `n`amed NAME-1, NAME-2 and so on; {n} in streams and exports is the number")
+	c.Flags().IntVar(&i.Count, "count", 0, "invite so many edges, `n`amed NAME-1, NAME-2 and so on, skipping names in use; {n} in streams and exports is the number")
 	return c
 }
 

@@ -27,7 +27,8 @@ func (m *Mesh) Status() admin.Cluster {
 		if slices.ContainsFunc(st.Nodes, func(n admin.ClusterNode) bool { return n.Addr == addr }) {
 			continue // it has dialled this node, or was reached by another address
 		}
-		st.Missing = append(st.Missing, admin.MissingNode{Addr: addr, Reason: m.trouble[addr]})
+		configured := slices.ContainsFunc(m.routes, func(r Route) bool { return r.Addr == addr })
+		st.Missing = append(st.Missing, admin.MissingNode{Addr: addr, Reason: m.trouble[addr], Discovered: !configured})
 	}
 	return st
 }

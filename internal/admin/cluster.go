@@ -33,4 +33,6 @@ type ClusterNode struct {
 type MissingNode struct {
 	Addr   string `json:"addr"`
 	Reason string `json:"reason"`
+	// Discovered says that no configured route has the address.
+	Discovered bool `json:"discovered,omitempty"`
 }

@@ -103,7 +103,11 @@ func clusterTroubles(st *admin.Status) (list []admin.Trouble) {
 	}
 	if st.Cluster != nil {
 		for _, m := range st.Cluster.Missing {
-			list = append(list, admin.Trouble{Text: fmt.Sprintf("no node is connected at %s (%s): start it, or correct `routes`", m.Addr, m.Reason)})
+			remedy := "start it, or correct `routes`"
+			if m.Discovered {
+				remedy = "start it; if it has left for good, this ends in a minute"
+			}
+			list = append(list, admin.Trouble{Text: fmt.Sprintf("no node is connected at %s (%s): %s", m.Addr, m.Reason, remedy)})
 		}
 	}
 	if g := st.Gateways; g != nil {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nkeys"
@@ -39,7 +41,8 @@ func (i *Invited) grant() *Grant {
 		User: i.Name, Account: i.Account,
 		MayWrite: func(stream string) (bool, bool) { return may.MayWrite(stream), may.Names(stream) },
 		Remedy: func(stream string) string {
-			return fmt.Sprintf("have it invited anew with `hub edges replace --streams %s`, and join again", stream)
+			return fmt.Sprintf("have it invited anew with `hub edges replace '%s' --streams '%s'`, and join again",
+				i.Name, strings.Join(append(slices.Clip(i.Streams), stream), ","))
 		},
 	}
 }
