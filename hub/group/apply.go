@@ -75,6 +75,9 @@ func (g *Group) Damaged(cause error) {
 	g.do(func() { g.setDamage(cause) })
 }
 
+// Unavailable implements [replication.Log].
+func (g *Group) Unavailable() { g.do(g.suspend) }
+
 // suspend ends the leadership of an unavailable machine, and treats it as busy.
 func (g *Group) suspend() {
 	g.resign()
@@ -200,7 +203,7 @@ func (g *Group) apply() {
 		err = errors.Join(err, g.machine.Apply(entries))
 	}
 	if errors.Is(err, replication.ErrUnavailable) {
-		g.do(g.suspend)
+		g.Unavailable()
 		return
 	}
 	if err != nil {

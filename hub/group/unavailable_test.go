@@ -19,3 +19,17 @@ func TestUnavailableMachineNeedsNoSnapshot(t *testing.T) {
 		}
 	})
 }
+
+func TestUnavailableLeaderHandsOverWithoutEntries(t *testing.T) {
+	trio(t, func(t *testing.T, c *cluster, a, _, _ *node) {
+		r := a.machine(stream)
+		r.busy.Store(true)
+		a.host.Load().Group(stream).Unavailable()
+		c.awaitOtherLeader(a)
+		c.write(stream, 3)
+		r.busy.Store(false)
+		if c.expect(stream, 4); r.installs.Load() != 0 {
+			t.Error("the machine got a snapshot")
+		}
+	})
+}

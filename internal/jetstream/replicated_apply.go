@@ -22,10 +22,9 @@ func (r *Replicated) Apply(entries []replication.Entry) error {
 		switch _, err := file.Acquire(); {
 		case err == nil:
 			defer file.Release()
-		case space.Transient(err):
-			err = r.suspend(g, err)
+		case space.Transient(err): // the store has called suspend
 			abandon(entries, 0)
-			return err
+			return fmt.Errorf("%w: %w", replication.ErrUnavailable, err)
 		default:
 			r.fail(g, fmt.Errorf("applying entry %d: %w", entries[0].Index, err))
 		}

@@ -27,6 +27,7 @@ func (r *Replicated) open(rec *catalog.Record, create bool) *generation {
 	}
 	o := r.env.stores.replicaOptions(storage.GroupID(rec.Group), create, true)
 	o.Draft, o.Damaged = create, func(_ *filestore.Store, _ uint64, err error) { r.fail(g, err) }
+	o.Unopened = func(err error) { r.suspend(g, err) }
 	store, env := filestore.New(o), r.env.factory.replicas
 	env.Strict, env.Skew = true, func() time.Duration { return r.member.clock.Load().Skew() }
 	s, err := r.env.factory.openStream(&env, rec, store)

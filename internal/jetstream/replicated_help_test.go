@@ -55,6 +55,7 @@ type peer struct {
 	js      jetstream.JetStream
 	tweak   []func(*Options)
 	damaged atomic.Bool
+	resigns atomic.Bool
 	erased  atomic.Uint64
 }
 
@@ -142,6 +143,7 @@ func (p *peer) Commit() error         { p.g.commit(); return nil }
 func (p *peer) Backlog() uint64       { return 0 }
 func (p *peer) Read(done func(error)) { done(nil) }
 func (p *peer) Damaged(error)         { p.damaged.Store(true) }
+func (p *peer) Unavailable()          { p.resigns.Store(true) }
 
 func (p *peer) Erase(_ context.Context, index uint64) error {
 	p.erased.Store(index)

@@ -1,23 +1,26 @@
 package jetstream
 
 import (
-	"fmt"
 	"time"
 
 	"petiole/internal/jetstream/space"
-	"petiole/storage/replication"
 )
 
-// suspend ends the term, and keeps the replica busy until its file opens. It returns the error
-// for the log.
-func (r *Replicated) suspend(g *generation, cause error) error {
+// suspend ends the term, and keeps the replica busy until its file opens. The store calls it,
+// under any lock.
+func (r *Replicated) suspend(g *generation, cause error) {
+	if !space.Transient(cause) || r.current.Load() != g {
+		return
+	}
 	r.member.endTerm()
 	if !g.suspended.Swap(true) {
 		r.env.log.Error("a stream's replica cannot open its file, and keeps trying. Raise the limit of open files, or free memory or disk space",
 			"stream", r.id.String(), "err", cause)
 		r.env.life.Go(func() { r.reopen(g) })
 	}
-	return fmt.Errorf("%w: %w", replication.ErrUnavailable, cause)
+	if log := r.member.attached(); log != nil {
+		log.Unavailable()
+	}
 }
 
 // reopen runs in the background, because each attempt may take seconds.

@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/space"
@@ -102,12 +104,59 @@ func TestReplicatedWaitsForDescriptors(t *testing.T) {
 	})
 }
 
+// A leader gives way when a read finds that its file does not open. No entry may come to tell it.
+func TestReplicatedReaderNeedsTheFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{})
+		a, _, _ := g.found()
+		var scarce atomic.Bool
+		a.tweak = append(a.tweak, withoutRoomToOpen(&scarce))
+		a.addConsumer(jetstream.ConsumerConfig{Durable: "C"})
+		a.put("one")
+		a.restart(true)
+		g.elect(a)
+		closeFile(t, a.r.Stream())
+		scarce.Store(true)
+		a.send(nextPrefix+"S.C", `{"batch":1}`)
+		if synctest.Wait(); !a.resigns.Load() || !a.r.Busy() {
+			t.Fatal("the leader cannot deliver, and keeps its term")
+		}
+		scarce.Store(false)
+		if time.Sleep(2 * space.Retry); a.r.Busy() || a.damaged.Load() {
+			t.Fatal("the replica does not continue")
+		}
+		g.elect(a)
+		a.expectNext("one", true)
+		g.expectEqual(1)
+	})
+}
+
+// closeFile closes the file of a stream in a bubble.
+func closeFile(t *testing.T, s *Stream) {
+	t.Helper()
+	synctest.Wait()
+	err := s.replica.Checkpoint()
+	if must(s.replica.CloseIdle()); err != nil || s.replica.File().IsOpen() {
+		t.Fatalf("the file stays open: %v", err)
+	}
+}
+
 // withoutDescriptors lets no stream's file open while scarce is set.
 func withoutDescriptors(scarce *atomic.Bool) func(*Options) {
+	return failingOpen(scarce, syscall.EMFILE)
+}
+
+// withoutRoomToOpen is withoutDescriptors for an error that is not retried. Retries under a
+// stream's lock would stop a bubble's clock.
+func withoutRoomToOpen(scarce *atomic.Bool) func(*Options) {
+	return failingOpen(scarce, syscall.ENOSPC)
+}
+
+func failingOpen(scarce *atomic.Bool, err error) func(*Options) {
 	return func(o *Options) {
 		o.openStore = func(dir string, o msgstore.Options) (filestore.Backing, error) {
 			if scarce.Load() {
-				return nil, syscall.EMFILE
+				return nil, err
 			}
 			return msgstore.Open(dir, o)
 		}

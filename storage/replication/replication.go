@@ -71,6 +71,8 @@ type Log interface {
 	Read(done func(error))
 	// Damaged says that the machine needs a snapshot. It does not wait.
 	Damaged(cause error)
+	// Unavailable is ErrUnavailable for a machine that learns it outside Apply. It does not wait.
+	Unavailable()
 	// Erase waits until this node's disk holds nothing of the entries through index, which the
 	// machine has saved.
 	Erase(ctx context.Context, index uint64) error

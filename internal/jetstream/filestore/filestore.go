@@ -50,7 +50,7 @@ type Store struct {
 	applied atomic.Uint64
 }
 
-// Options configure a fileStore. All functions are required.
+// Options configure a fileStore. All functions but Unopened are required.
 type Options struct {
 	Dir    string
 	FS     vfs.FS
@@ -67,6 +67,8 @@ type Options struct {
 	Damaged func(f *Store, seq uint64, err error)
 	Stored  func(size uint64) // counts appended messages
 	Total   *atomic.Int64     // of what the files of all streams have in use; nil: nobody wants to know
+	// Unopened is told why the file did not open. It may not block or call the store.
+	Unopened func(err error)
 }
 
 // New returns a store whose file is closed.
@@ -137,6 +139,9 @@ func (f *Store) wake() error {
 	var st Backing
 	err := f.o.WithRoom(func() (err error) { st, err = f.o.Open(f.o.Dir, o); return err })
 	if err != nil {
+		if f.o.Unopened != nil {
+			f.o.Unopened(err)
+		}
 		return f.note(err)
 	}
 	f.st, f.o.Create, f.o.Accept, f.ours = st, false, false, true
