@@ -9,7 +9,7 @@ import (
 // reader returns a reader that hides expired messages. They stay in the store for a moment, because
 // one record removes many.
 func (s *Stream) reader() *requests.Reader {
-	r := &requests.Reader{Store: s.replica.Store, Expired: s.expired, Behind: s.behindExpired}
+	r := &requests.Reader{Store: s.replica.Store, Expired: s.expired, Behind: s.behindExpired, Pin: s.replica.Pin}
 	if s.Replicated() {
 		r.Damage = s.unreadable
 	}

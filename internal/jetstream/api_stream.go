@@ -54,7 +54,15 @@ func (r *request) streamInfo() (any, error) {
 	if res.Cluster = r.clusterInfo(s); res.Cluster == nil { // programs read it without asking whether there is a cluster
 		res.Cluster = &api.ClusterInfo{Leader: r.front.o.ServerName()}
 	}
-	if req.DeletedDetails && res.State.NumDeleted > 0 {
+	gaps := req.DeletedDetails && res.State.NumDeleted > 0
+	if gaps || req.SubjectsFilter != "" {
+		release, err := s.replica.Pin()
+		if err != nil {
+			return nil, api.ErrInsufficientResources
+		}
+		defer release()
+	}
+	if gaps {
 		res.State.Deleted = requests.Deleted(s.replica.Store.Gaps(res.State.FirstSeq, res.State.LastSeq))
 	}
 	if req.SubjectsFilter != "" {

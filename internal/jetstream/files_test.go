@@ -3,9 +3,11 @@ package jetstream
 import (
 	"fmt"
 	"io/fs"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -51,4 +53,42 @@ func TestFewFiles(t *testing.T) {
 		}
 	}
 	createStream(t, js, jetstream.StreamConfig{Name: "MORE", Subjects: []string{"more"}})
+}
+
+// A request fails if its stream's file does not open. It neither takes the stream for empty nor
+// stops the engine.
+func TestRequestsNeedTheFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var scarce atomic.Bool
+		n := startInProcess(t, t.TempDir(), withoutRoomToOpen(&scarce))
+		nc, js := n.connect()
+		createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, AllowDirect: true})
+		for _, subject := range []string{"s.a", "s.b", "s.a"} {
+			must(js.Publish(testContext(t), subject, nil))
+		}
+		s := must2(n.e.Stream("S"))
+		const lastOfEach = `"deliver_policy":"last_per_subject","filter_subject":"s.*"`
+		for _, req := range [][2]string{
+			{apiPrefix + "CONSUMER.CREATE.S", `{"stream_name":"S","config":{"mem_storage":true,` + lastOfEach + `}}`},
+			{apiPrefix + "CONSUMER.CREATE.S.C", `{"stream_name":"S","config":{"durable_name":"C",` + lastOfEach + `}}`},
+			{apiPrefix + "STREAM.INFO.S", `{"subjects_filter":">"}`},
+			{apiPrefix + "DIRECT.GET.S", `{"multi_last":["s.*"]}`},
+			{apiPrefix + "STREAM.PURGE.S", `{"filter":"s.a","keep":1}`},
+			{"s.a", "a message"},
+		} {
+			closeFile(t, s)
+			scarce.Store(true)
+			m, err := nc.Request(req[0], []byte(req[1]), patience)
+			scarce.Store(false)
+			if err != nil || n.e.life.Failed() {
+				t.Fatalf("%s: %v; the engine: %v", req[0], err, n.e.life.Err())
+			}
+			if m.Header.Get("Status") != "500" && !strings.Contains(string(m.Data), `"error"`) {
+				t.Errorf("%s is answered with %v %s", req[0], m.Header, m.Data)
+			}
+		}
+		if ack := must(js.Publish(testContext(t), "s.a", nil)); ack.Sequence != 4 || s.State().Msgs != 4 || s.NumConsumers() != 0 {
+			t.Errorf("a refused request has had an effect: %+v, %d consumers", s.State(), s.NumConsumers())
+		}
+	})
 }

@@ -5,6 +5,7 @@ import (
 
 	"petiole/internal/jetstream/erasure"
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/space"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 )
@@ -13,6 +14,19 @@ import (
 func (r *Replica) File() *filestore.Store {
 	f, _ := r.Store.(*filestore.Store)
 	return f
+}
+
+// Pin keeps the file open until release, because some reads cannot report that it did not open. It
+// fails only for a [space.Transient] cause: the reads meet any other error themselves.
+func (r *Replica) Pin() (release func(), err error) {
+	if f := r.File(); f != nil {
+		if _, err := f.Acquire(); err == nil {
+			return f.Release, nil
+		} else if space.Transient(err) {
+			return nil, err
+		}
+	}
+	return func() {}, nil
 }
 
 // CloseIdle closes the file if it is unused and fully checkpointed, and reports whether it did.

@@ -28,6 +28,8 @@ type Reader struct {
 	Store
 	Expired func(*storage.Message) bool
 	Behind  func(seq uint64) uint64 // where reading goes on behind an expired message
+	// Pin keeps the store readable until release, for the reads that return no error.
+	Pin func() (release func(), err error)
 	// Damage returns the damage met so far, if that must end an answer: another replica has the
 	// messages. It may be nil.
 	Damage func() error
@@ -66,6 +68,11 @@ var (
 func (r *Reader) Find(req *api.MsgGetRequest) (storage.Message, error) {
 	upTo, seq := uint64(0), req.Seq
 	if req.StartTime != nil {
+		release, err := r.Pin()
+		if err != nil {
+			return storage.Message{}, err
+		}
+		defer release()
 		seq = r.SeqAtTime(api.UnixNano(*req.StartTime))
 	}
 	one := req.LastFor == "" && req.NextFor == "" && req.StartTime == nil
@@ -106,6 +113,11 @@ func sizeOf(m *storage.Message) int { return len(m.Subject) + len(m.Header) + le
 // Batch answers with messages from a position on. It passes over damaged ones, as consumers do,
 // and returns the headers of the answer's end.
 func (r *Reader) Batch(req *api.MsgGetRequest, to Answer) (end []string, err error) {
+	release, err := r.Pin()
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	seq := req.Seq
 	if req.StartTime != nil {
 		seq = r.SeqAtTime(api.UnixNano(*req.StartTime))
@@ -154,6 +166,11 @@ func (r *Reader) Batch(req *api.MsgGetRequest, to Answer) (end []string, err err
 // LastOfEach answers with the last message of each subject that matches. It returns the headers
 // of the answer's end, or a status if there is nothing to answer.
 func (r *Reader) LastOfEach(req *api.MsgGetRequest, to Answer) (end []string, _ *Status, _ error) {
+	release, err := r.Pin()
+	if err != nil {
+		return nil, nil, err
+	}
+	defer release()
 	upTo := req.UpToSeq
 	if req.UpToTime != nil {
 		upTo = r.SeqAtTime(api.UnixNano(*req.UpToTime))

@@ -47,7 +47,10 @@ func testReader(t *testing.T) *Reader {
 	if _, err := s.Remove(4); err != nil {
 		t.Fatal(err)
 	}
-	return &Reader{Store: s, Expired: func(m *storage.Message) bool { return m.Seq == 5 }, Behind: func(seq uint64) uint64 { return seq + 1 }}
+	return &Reader{
+		Store: s, Expired: func(m *storage.Message) bool { return m.Seq == 5 }, Behind: func(seq uint64) uint64 { return seq + 1 },
+		Pin: func() (func(), error) { return func() {}, nil },
+	}
 }
 
 func get(t *testing.T, body string) *api.MsgGetRequest {

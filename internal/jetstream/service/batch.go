@@ -76,7 +76,10 @@ func (in *Intake) publishFast(cfg *api.StreamConfig, subj, reply, header, data [
 		m.Unfit = !api.KnowsLevel(level)
 		header = wire.WithoutHeader(nil, header, api.HeaderRequiredLevel)
 	}
-	in.admit()
+	if no := in.admit(); no != nil {
+		in.refuseFast(m, no)
+		return
+	}
 	fast := in.fast
 	if idle := fast.Unsure(m); idle != nil {
 		in.env.Order.Kick()

@@ -23,6 +23,11 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 	if consumer.Logged(cfg, d.r.Config(), d.r.Replicated) {
 		return proposal.Err(d.propose(cmd))
 	}
+	release, err := d.r.Pin() // the consumer looks for its start
+	if err != nil {
+		return api.ErrInsufficientResources
+	}
+	defer release()
 	return d.change(name, cmd)
 }
 

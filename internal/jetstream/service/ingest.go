@@ -41,7 +41,10 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 		done(command.Position{}, refused)
 		return
 	}
-	in.admit()
+	if refused := in.admit(); refused != nil {
+		done(command.Position{}, refused)
+		return
+	}
 	if splitPosition(in, b, finish) {
 		return
 	}

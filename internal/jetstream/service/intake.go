@@ -114,13 +114,16 @@ func (in *Intake) Publish(subj, reply, header, data []byte) {
 	if cfg.NoAck {
 		reply = nil
 	}
-	if refused := in.room(len(subj) + len(header) + len(data)); refused != nil {
+	refused := in.room(len(subj) + len(header) + len(data))
+	if refused == nil {
+		refused = in.admit()
+	}
+	if refused != nil {
 		if !in.answerDuplicate(reply, header) { // that needs no room
 			in.refuse(reply, refused)
 		}
 		return
 	}
-	in.admit()
 	if cfg.AllowAtomicPublish && !cfg.Sealed && len(header) > 0 && in.publishBatched(subj, reply, header, data) {
 		return
 	}
@@ -154,17 +157,21 @@ func (in *Intake) answerDuplicate(reply, header []byte) bool {
 }
 
 // admit waits until tables and log are within their budgets. It also opens the stream's file, so
-// that the applying goroutine need not. That goroutine meets any error again.
-func (in *Intake) admit() {
+// that the applying goroutine need not. It refuses the message if that goroutine would have to stop
+// the engine. Damage and a lack of addresses only take the stream offline there.
+func (in *Intake) admit() *api.Error {
 	if in.r.Memory {
-		return
+		return nil
 	}
 	in.env.Checkpointer.Pass(in.r.Table())
 	if f := in.r.File(); !f.IsOpen() {
 		if _, err := f.Acquire(); err == nil {
 			f.Release()
+		} else if !in.r.Replicated && space.Transient(err) && !space.NoAddresses(err) {
+			return api.ErrInsufficientResources
 		}
 	}
+	return nil
 }
 
 // room refuses n more octets if the server, the account or the disk has no room for them.

@@ -123,20 +123,18 @@ func (s *Sweeper) run(done chan struct{}) {
 
 func (s *Sweeper) do(w work) error {
 	// The file stays open until the pieces are applied, because Apply cannot wait for it.
-	if file := s.r.File(); file != nil {
-		if _, err := file.Acquire(); err == nil {
-			defer file.Release()
-		} else if space.Transient(err) {
-			return err
-		}
+	release, err := s.r.Pin()
+	if err != nil {
+		return err
 	}
+	defer release()
 	if w.removal != nil {
 		return s.remove(w.removal)
 	}
 	// Reading ahead keeps the disk out of Apply, which meets any error again.
 	left := w.n
 	_ = storage.RangeIntact(s.r.Store, w.from, func(storage.Message) bool { left--; return left > 0 })
-	_, err := s.proposePiece(&command.Sweep{Max: w.n})
+	_, err = s.proposePiece(&command.Sweep{Max: w.n})
 	return err
 }
 

@@ -51,6 +51,13 @@ func (t *term) arm(at time.Time) {
 // propose proposes a command and waits until it is applied.
 func (t *term) propose(cmd []byte) (proposal.Result, error) {
 	if !t.r.Memory {
+		if !t.r.Replicated { // a replica's Apply can wait for the file
+			release, err := t.r.Pin()
+			if err != nil {
+				return proposal.Result{}, api.ErrInsufficientResources
+			}
+			defer release()
+		}
 		return proposal.Wait(t.env.Order, t.env.Life, t.r.Group, cmd)
 	}
 	t.r.Lock()

@@ -65,7 +65,9 @@ func (in *Intake) publishAndWait(m *broker.Msg) stream.Result {
 	if refused := in.room(len(m.Subject) + len(header) + len(m.Data)); refused != nil {
 		return stream.Result{Refused: refused}
 	}
-	in.admit()
+	if refused := in.admit(); refused != nil {
+		return stream.Result{Refused: refused}
+	}
 	now := in.env.Clock.Now()
 	in.ages.mark(now, false)
 	rec := command.AppendPublishHead(nil, now.UnixNano(), in.ages.steady(now), m.Subject, len(header))
