@@ -113,7 +113,7 @@ func (a *applier) applyGroup(run []wal.Record) error {
 		a.touched = append(a.touched, s)
 	}
 	if err != nil {
-		if !repair.IsDamage(err) {
+		if waits := a.live && repair.NoDescriptors(err); !waits && !repair.IsDamage(err) {
 			return err
 		}
 		a.takeOffline(s, err, run[n:])

@@ -13,7 +13,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/filestore"
+	"petiole/internal/jetstream/parked"
 	"petiole/storage/msgstore"
+	"petiole/storage/vfs"
 )
 
 // Where no more files may be open those of other streams are closed: nothing fails
@@ -89,6 +91,66 @@ func TestRequestsNeedTheFile(t *testing.T) {
 		}
 		if ack := must(js.Publish(testContext(t), "s.a", nil)); ack.Sequence != 4 || s.State().Msgs != 4 || s.NumConsumers() != 0 {
 			t.Errorf("a refused request has had an effect: %+v, %d consumers", s.State(), s.NumConsumers())
+		}
+	})
+}
+
+// unopenedPurge is a store whose purges find no descriptor while scarce is set.
+type unopenedPurge struct {
+	*msgstore.Store
+	scarce *atomic.Bool
+}
+
+func (s unopenedPurge) Purge(pattern string, upto, keep uint64) (uint64, error) {
+	if s.scarce.Load() {
+		return 0, syscall.EMFILE
+	}
+	return s.Store.Purge(pattern, upto, keep)
+}
+
+// unopenedParking is a file system without a descriptor for parked records while scarce is set.
+type unopenedParking struct {
+	vfs.FS
+	scarce *atomic.Bool
+}
+
+func (f unopenedParking) Open(name string, create bool) (vfs.File, error) {
+	if f.scarce.Load() && strings.Contains(name, parked.FileName) {
+		return nil, syscall.EMFILE
+	}
+	return f.FS.Open(name, create)
+}
+
+// No request precedes an expiry. Its stream waits offline for a descriptor, and the others go on.
+func TestExpiryWaitsForDescriptors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var scarce atomic.Bool
+		n := startInProcess(t, t.TempDir(), func(o *Options) {
+			o.FS = unopenedParking{vfs.OS, &scarce}
+			o.IdleClose = time.Hour // a failed opening under the stream's lock would stop the clock
+			o.openStore = func(dir string, o msgstore.Options) (filestore.Backing, error) {
+				if scarce.Load() {
+					return nil, syscall.EMFILE
+				}
+				s, err := msgstore.Open(dir, o)
+				return unopenedPurge{s, &scarce}, err
+			}
+		})
+		_, js := n.connect()
+		createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxAge: 5 * time.Minute})
+		createStream(t, js, jetstream.StreamConfig{Name: "O", Subjects: []string{"o"}, Storage: jetstream.MemoryStorage})
+		must(js.Publish(testContext(t), "s", nil))
+		time.Sleep(4 * time.Minute)
+		must(js.Publish(testContext(t), "s", nil))
+		scarce.Store(true)
+		if time.Sleep(2 * time.Minute); n.e.life.Failed() {
+			t.Fatal(n.e.life.Err())
+		}
+		must(js.Publish(testContext(t), "o", nil))
+		scarce.Store(false)
+		time.Sleep(time.Minute)
+		if s, ok := n.e.Stream("S"); !ok || s.State().Msgs != 1 || s.State().Last != 2 || n.e.repairs.Repairs.Load() != 0 {
+			t.Fatalf("the stream is not back as it was: %+v", n.e.Damage())
 		}
 	})
 }

@@ -29,7 +29,7 @@ func decide(err error, stopping bool) outcome {
 		return failed
 	case stopping:
 		return done
-	case space.Missing(err):
+	case space.Missing(err), NoDescriptors(err):
 		return lacksRoom
 	}
 	return impossible

@@ -25,6 +25,7 @@ func TestDecide(t *testing.T) {
 		{syscall.ENOSPC, false, lacksRoom},
 		{wal.ErrNoSpace, false, lacksRoom},
 		{storage.ErrNoAddresses, false, lacksRoom},
+		{syscall.EMFILE, false, lacksRoom},
 		{syscall.ENOSPC, true, done},
 		{&storage.CorruptError{}, false, impossible},
 		{&storage.CorruptError{}, true, done},

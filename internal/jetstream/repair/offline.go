@@ -34,8 +34,13 @@ func NoRoomForFile(err error) bool {
 	return errors.Is(err, msgstore.ErrDraftLost) || vfs.IsNoSpace(err) && !IsDamage(err) && !errors.Is(err, storage.ErrFailed)
 }
 
-// undamaged reports whether a stream that is offline for this cause needs only room.
-func undamaged(cause error) bool { return space.NoAddresses(cause) || NoRoomForFile(cause) }
+// NoDescriptors reports whether an intact file did not open because too many others are open.
+func NoDescriptors(err error) bool { return vfs.IsNoFiles(err) && space.Transient(err) }
+
+// undamaged reports whether a stream that is offline for this cause needs only room or a descriptor.
+func undamaged(cause error) bool {
+	return space.NoAddresses(cause) || NoRoomForFile(cause) || NoDescriptors(cause)
+}
 
 // Stream is a stream out of service.
 type Stream struct {

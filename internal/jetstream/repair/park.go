@@ -42,7 +42,7 @@ func (r *Repairs) parkBacklog(d *Stream) error {
 	}
 	from, upTo, records := d.All()
 	err := r.write(d, from, upTo, records)
-	if vfs.IsNoSpace(err) { // the log keeps them until there is
+	if vfs.IsNoSpace(err) || NoDescriptors(err) { // the log keeps them meanwhile
 		r.o.Log.Debug("the log's records of a stream out of service are not parked yet", "stream", d.ID().String(), "err", err)
 		return nil
 	}

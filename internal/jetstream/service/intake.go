@@ -157,8 +157,8 @@ func (in *Intake) answerDuplicate(reply, header []byte) bool {
 }
 
 // admit waits until tables and log are within their budgets. It also opens the stream's file, so
-// that the applying goroutine need not. It refuses the message if that goroutine would have to stop
-// the engine. Damage and a lack of addresses only take the stream offline there.
+// that the applying goroutine need not. It refuses a local stream's message if the file does not open
+// for now. Damage and a lack of addresses are left to that goroutine, which takes the stream offline.
 func (in *Intake) admit() *api.Error {
 	if in.r.Memory {
 		return nil
