@@ -74,6 +74,10 @@ func TestPlanRecovery(t *testing.T) {
 	if a, b := planRecovery(g, "a"), planRecovery(g, "b"); !strings.Contains(a.Problem, "node b has an undamaged") || b.Problem != "" {
 		t.Errorf("on the damaged node: %+v; on the sound one: %+v", a, b)
 	}
+	g.Replicas[1] = admin.Replica{Node: "b", State: admin.ReplicaDamaged, Index: 900}
+	if a, b := planRecovery(g, "a"), planRecovery(g, "b"); !strings.Contains(a.Problem, "node b has a newer") || b.Problem != "" {
+		t.Errorf("both are damaged; on the older: %+v; on the newer: %+v", a, b)
+	}
 	g.Replicas[2] = admin.Replica{Node: "c", State: admin.ReplicaBehind, Silent: true}
 	for _, g.Name = range []string{"S", ""} {
 		if r := planRecovery(g, "b"); !strings.Contains(r.Problem, "node c is connected but has not answered") {

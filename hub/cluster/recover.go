@@ -119,8 +119,12 @@ func RecoveryObstacle(g *admin.Group, node string) (why string) {
 		best, better = best-1, "an undamaged" // it wins at the same index too
 	}
 	for _, other := range g.Replicas {
-		if other.Index > best && other.State != admin.ReplicaOffline && other.State != admin.ReplicaDamaged {
+		switch {
+		case other.State == admin.ReplicaOffline:
+		case other.State != admin.ReplicaDamaged && other.Index > best:
 			best, why = other.Index, fmt.Sprintf("node %s has %s replica; run the command there", other.Node, better)
+		case other.State == admin.ReplicaDamaged && own.State == admin.ReplicaDamaged && other.Index > own.Index && why == "":
+			why = fmt.Sprintf("node %s has a newer replica, which is damaged too; run the command there", other.Node)
 		}
 	}
 	return why
