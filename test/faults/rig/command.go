@@ -72,7 +72,7 @@ func (c *Command) Choice(p *[]string, name string, all []string, usage string) {
 // fn's context after the time for the run, and keeps the directory if fn fails.
 func (c *Command) Work(ctx context.Context, fn func(ctx context.Context, dir string, p Programs) error) (err error) {
 	if c.Mounts || c.Networks {
-		if inside, err := InNamespace(c.Networks); !inside {
+		if inside, err := InNamespace(ctx, c.Networks); !inside {
 			return err
 		}
 	}

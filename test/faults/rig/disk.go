@@ -3,6 +3,7 @@
 package rig
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -163,7 +164,7 @@ const namespaceEnv = "PETIOLE_RIG_NAMESPACE"
 // namespace of its own, so that nothing stays mounted however it ends. In that
 // process it returns inside true at once, otherwise when that process has ended.
 // With network it also gets a network namespace, whose loopback is up.
-func InNamespace(network bool) (inside bool, err error) {
+func InNamespace(ctx context.Context, network bool) (inside bool, err error) {
 	if os.Getenv(namespaceEnv) != "" {
 		if network {
 			err = Tool("ip", "link", "set", "lo", "up")
@@ -173,7 +174,8 @@ func InNamespace(network bool) (inside bool, err error) {
 	if os.Geteuid() != 0 {
 		return false, errors.New("needs root to mount an image: run it with sudo")
 	}
-	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
+	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // it cleans up before it ends
 	cmd.Env = append(os.Environ(), namespaceEnv+"=1")
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGTERM}
