@@ -269,8 +269,8 @@ func TestLongRepairMakesWayForBusy(t *testing.T) {
 	eventually(t, "the log is kept", func() bool { return s.replica.Repair.Holds() != 0 })
 	more := func() {
 		p := proposal.NewPublish(other.acc, nil)
-		p.Head = command.AppendPublishHead(p.Head[:0], time.Now().UnixNano(), 0, "o", 0)
-		if err := n.e.order.Propose(other.replica.Group, p, p.Head, make([]byte, 1000)); err == nil {
+		head := command.AppendPublishHead(nil, time.Now().UnixNano(), 0, "o", 0)
+		if err := n.e.order.Propose(other.replica.Group, p, head, make([]byte, 1000)); err == nil {
 			_ = n.e.order.Commit()
 		}
 	}

@@ -18,16 +18,19 @@ import (
 	"petiole/storage"
 )
 
-// Publish is the tag of a published message.
+// Publish is the tag of a published message. One processor fills it and another reads it, so it
+// takes a single cache line if the reply is short.
 type Publish struct {
 	Account *tenant.Account
 	Reply   []byte
-	// Head and Parts are reusable buffers for the record.
-	Head  []byte
-	Parts [3][]byte
+	room    [32]byte // for Reply
 }
 
-var pubPool = sync.Pool{New: func() any { return new(Publish) }}
+var pubPool = sync.Pool{New: func() any {
+	p := new(Publish)
+	p.Reply = p.room[:0]
+	return p
+}}
 
 // NewPublish returns a pooled tag with a copy of reply.
 func NewPublish(a *tenant.Account, reply []byte) *Publish {
@@ -38,7 +41,7 @@ func NewPublish(a *tenant.Account, reply []byte) *Publish {
 
 // Release returns the tag to the pool.
 func (p *Publish) Release() {
-	p.Parts, p.Account = [3][]byte{}, nil
+	p.Account = nil
 	pubPool.Put(p)
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -131,16 +132,24 @@ func (in *Intake) Publish(subj, reply, header, data []byte) {
 		in.publishMemory(subj, reply, header, data)
 		return
 	}
-	p := proposal.NewPublish(in.acc, reply)
+	p, rec := proposal.NewPublish(in.acc, reply), recordPool.Get().(*record)
 	now := in.env.Clock.Now()
 	in.ages.mark(now, false)
-	p.Head = command.AppendPublishHead(p.Head[:0], now.UnixNano(), in.ages.steady(now), subj, len(header))
-	p.Parts = [3][]byte{p.Head, header, data}
-	if err := in.env.Order.Propose(in.r.Group, p, p.Parts[:]...); err != nil {
+	*rec = record{command.AppendPublishHead(rec[0][:0], now.UnixNano(), in.ages.steady(now), subj, len(header)), header, data}
+	err := in.env.Order.Propose(in.r.Group, p, rec[:]...)
+	rec[1], rec[2] = nil, nil
+	recordPool.Put(rec)
+	if err != nil {
 		p.Release()
 		in.refuse(reply, logRefusal(err))
 	}
 }
+
+// record holds head, header and data of a message until the log has copied them. It is no part of
+// the tag, so that it stays in the publishing processor's cache.
+type record [3][]byte
+
+var recordPool = sync.Pool{New: func() any { return new(record) }}
 
 // answerDuplicate acknowledges a message that the stream already has, and reports whether it did.
 func (in *Intake) answerDuplicate(reply, header []byte) bool {
