@@ -211,3 +211,31 @@ accounts { $SYS { users: [ { user: admin, password: p } ] } }
 		t.Errorf("a guest after the reload: %v", err)
 	}
 }
+
+// Guests have no name that a login could claim or collide with. INFO still asks for a login, as that
+// of nats-server does: some clients send their credentials only then.
+func TestGuestsLeaveLoginsAlone(t *testing.T) {
+	connect := func(t *testing.T, listed string, opts ...nats.Option) (*nats.Conn, error) {
+		n, _, _ := startNode(t, `listen: "127.0.0.1:-1", accounts { $SYS { users: [ { `+listed+` } ] } }`)
+		nc, err := nats.Connect(n.Broker.ClientURL(), append(opts, nats.Timeout(patience), nats.NoReconnect())...)
+		t.Cleanup(nc.Close)
+		return nc, err
+	}
+	t.Run("INFO", func(t *testing.T) {
+		for _, listed := range []string{"user: admin, password: p", "nkey: UDXU4RCSJNZOIQHZNWXHXORDPRTGNJAHAHFRGZNEEJCPQTT2M7NLCNF4"} {
+			if nc, err := connect(t, listed); err != nil || !nc.AuthRequired() {
+				t.Errorf("%s: no login is asked for, or the guest is refused: %v", listed, err)
+			}
+		}
+	})
+	t.Run("claimed", func(t *testing.T) {
+		if _, err := connect(t, "user: admin, password: p", nats.UserInfo("$guest", "")); !errors.Is(err, nats.ErrAuthorization) {
+			t.Errorf("an unknown user: %v", err)
+		}
+	})
+	t.Run("listed", func(t *testing.T) {
+		if _, err := connect(t, `user: "$guest", password: p`, nats.UserInfo("$guest", "p")); err != nil {
+			t.Error(err)
+		}
+	})
+}

@@ -506,6 +506,7 @@ func brokerOptions(c *config.Config) broker.Options {
 		AuthTimeout:    c.Auth.Timeout,
 		AuthToken:      c.Auth.Token,
 		NoAuthUser:     c.Auth.NoAuthUser,
+		Guests:         c.Auth.Guests,
 		SystemAccount:  c.SystemAccount,
 		JetStream:      c.JetStream.Enabled,
 		Domain:         c.JetStream.Domain,
@@ -521,9 +522,6 @@ func brokerOptions(c *config.Config) broker.Options {
 		o.Users = append(o.Users, broker.User{
 			Name: u.Name, Password: u.Password, NKey: u.Nkey, Account: u.Account, ConnTypes: u.ConnTypes, Permissions: permissions(u.Permissions),
 		})
-	}
-	if c.Auth.Guests {
-		o.Users, o.NoAuthUser = append(o.Users, broker.User{Name: guestUser}), guestUser
 	}
 	for _, a := range c.Accounts {
 		o.Accounts = append(o.Accounts, broker.AccountOptions{
@@ -542,9 +540,6 @@ func brokerOptions(c *config.Config) broker.Options {
 	}
 	return o
 }
-
-// guestUser is the user that [config.Authorization.Guests] count as.
-const guestUser = "$guest"
 
 // permissions translates those of a user.
 func permissions(p *config.Permissions) *broker.Permissions {

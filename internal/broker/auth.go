@@ -20,6 +20,7 @@ type auth struct {
 	nkeys  map[string]*User // by public key
 	token  string
 	noAuth *User
+	guests bool // noAuth is in no table, so no login or certificate can name it
 	// mapUsers: users are found by what their certificates say.
 	mapUsers bool
 	dns      map[*User]dn // user names that are distinguished names
@@ -68,6 +69,9 @@ func newAuth(o *Options) (*auth, error) {
 			return nil, fmt.Errorf("no_auth_user %q is not one of the users", secret.Mask(o.NoAuthUser))
 		}
 	}
+	if o.Guests {
+		a.noAuth, a.guests = &User{Name: "$guest"}, true
+	}
 	return a, nil
 }
 
@@ -93,10 +97,10 @@ func (p *Permissions) check() error {
 	return nil
 }
 
-// required reports whether clients have to present credentials. With a user
+// required reports whether INFO asks clients for credentials. With a user
 // for those that have none, they still have to send CONNECT before all else.
 func (a *auth) required() bool {
-	return a.token != "" || (a.asks || len(a.users)+len(a.nkeys) > 0) && a.noAuth == nil
+	return a.token != "" || a.guests || (a.asks || len(a.users)+len(a.nkeys) > 0) && a.noAuth == nil
 }
 
 // on reports whether credentials are looked at at all.
@@ -148,6 +152,8 @@ func (a *auth) claimed(id *identity) (u *User, ok bool) {
 	case arg.NKey != "" && len(a.nkeys) > 0:
 		u = a.nkeys[arg.NKey]
 	case silent && arg.NKey == "" && a.noAuth != nil && a.noAuth.NKey != "":
+		u = a.noAuth
+	case silent && a.guests && !a.mapUsers:
 		u = a.noAuth
 	case len(a.users) == 0:
 		return nil, true

@@ -89,6 +89,9 @@ type Options struct {
 	Users      []User // if not empty, clients have to authenticate as one of them
 	AuthToken  string // if not empty, clients may authenticate with this token (plain or bcrypt)
 	NoAuthUser string // name or nkey of the user for clients that send no credentials; "" is none
+	// Guests lets clients without credentials into the global account, in place of NoAuthUser. INFO
+	// still asks for a login, because some clients send theirs only then.
+	Guests bool
 
 	// Admit, if set, decides who may log in, instead of what the fields above say; it may ask for that
 	// ([Login.Listed]). It may take long, but has to return soon after its context
