@@ -58,6 +58,20 @@ func (n *Node) MetaLeader() string {
 	return name
 }
 
+// Outnumbered reports that there is no meta leader, and that too few nodes are connected to elect one.
+func (n *Node) Outnumbered() bool {
+	if n.MetaLeader() != "" {
+		return false
+	}
+	nodes, members, present := n.State().Nodes, n.Members(), 0
+	for _, node := range nodes {
+		if slices.Contains(members, node.Name) {
+			present++
+		}
+	}
+	return present <= len(nodes)/2
+}
+
 // Members returns the connected nodes that have joined the cluster, this one included. Those that
 // are ready come first.
 func (n *Node) Members() []string {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -225,6 +226,30 @@ func TestNoMajorityIsNamed(t *testing.T) {
 		r.restart(1)
 		r.drain(e)
 		r.Await("the cause has passed", func() bool { return !named(atEdge()) && !named(r.hubs[0].Report()) })
+	})
+}
+
+// An election among a majority is no reason to act at any edge.
+func TestElectionIsNoIsolation(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		leader := slices.IndexFunc(r.Nodes, func(m *nodetest.Member) bool { return m.Name == m.Node.Cluster.MetaLeader() })
+		other := (leader + 1) % len(r.Nodes)
+		e := r.edge("shop", other)
+		e.add(1)
+		r.drain(e)
+		r.Await("the bucket has the edge", func() bool {
+			s, ok := r.Nodes[other].Engine.Stream(edges.Stream)
+			return ok && s.DurableState().Msgs > 0
+		})
+		r.kill(leader)
+		for range 500 {
+			for _, e := range r.hubs[other].Report().Edges {
+				if strings.Contains(e.Advice, "reaches no majority") {
+					t.Fatal(e.Advice)
+				}
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
 	})
 }
 

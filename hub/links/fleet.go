@@ -163,7 +163,7 @@ func (l *Listener) Report() fleet.Report {
 		here := l.Describe()
 		r.Hub.Name, r.Hub.Version, r.Hub.Nodes = here.Name, here.Version, here.Nodes
 	}
-	if (leaders{l.m.o}).Isolated() {
+	if l.m.o.Cluster.Outnumbered() {
 		blameIsolation(&r)
 	}
 	return r
