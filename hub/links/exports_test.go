@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream/api"
+	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 )
@@ -250,6 +252,36 @@ func TestElectionIsNoIsolation(t *testing.T) {
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
+	})
+}
+
+// deletable is an edge's stream until deleted is set.
+type deletable struct {
+	export.Sources
+	deleted atomic.Bool
+}
+
+func (d *deletable) Stream(account, name string) (export.Source, bool) {
+	if d.deleted.Load() {
+		return nil, false
+	}
+	return d.Sources.Stream(account, name)
+}
+
+// No node accepts an export whose stream is gone. Its error ends all the same.
+func TestIsolationEndsForADeletedStream(t *testing.T) {
+	simulate(t, nil, func(t *testing.T, r *rig) {
+		var stream deletable
+		e := r.edge("shop", 0, func(o *link.EdgeOptions) { stream.Sources, o.Sources = o.Sources, &stream })
+		e.add(1)
+		r.drain(e)
+		r.kill(1)
+		r.kill(2)
+		e.add(1)
+		r.Await("the edge is sent away", func() bool { return e.Status().Exports[0].Failing })
+		stream.deleted.Store(true)
+		r.restart(1)
+		r.Await("the error has passed", func() bool { return e.Fleet().Online && !e.Status().Exports[0].Failing })
 	})
 }
 

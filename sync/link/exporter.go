@@ -80,7 +80,8 @@ func (x *exporter) fail(err error) {
 	x.e.log.Log(context.Background(), level, "export does not proceed", "stream", x.conf.String(), "to", x.conf.To, "error", text)
 }
 
-// sentAway makes an isolated node's reason the export's, until a node accepts the export.
+// sentAway makes an isolated node's reason the export's, until a node accepts the export or
+// its stream is gone.
 func (x *exporter) sentAway(reason error) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -105,7 +106,7 @@ func (x *exporter) load() (export.Source, error) {
 	}
 	if !ok {
 		x.mu.Lock()
-		x.src, x.loaded = nil, false
+		x.src, x.loaded, x.failing = nil, false, false // no acceptance would end the error
 		x.mu.Unlock()
 		return nil, nil
 	}
