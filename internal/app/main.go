@@ -440,6 +440,7 @@ func serve(cmd *cobra.Command, f *Flags) error {
 	for _, w := range cfg.Warnings {
 		log.Warn("setting to look at", "at", w.String())
 	}
+	relaxTimers() // before a thread can wait for the disk, because all of them have to take part
 	// For good: a signal that comes while the program ends, for a reason of its
 	// own, must not take the place of the exit code.
 	signals := incoming(slices.Concat([]os.Signal{os.Interrupt, syscall.SIGTERM}, reopenSignals, reloadSignals, lameDuckSignals)...)
