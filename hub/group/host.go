@@ -227,10 +227,10 @@ func (h *Host) Health() Health {
 
 // flush starts the sends and the sync that steps of groups have prepared.
 func (h *Host) flush() {
+	h.peers.flush() // first: a follower's way to its disk and back is longer than the leader's own
 	if h.appended.Swap(false) {
 		h.wal.Kick()
 	}
-	h.peers.flush()
 }
 
 func (h *Host) notifyLoop() {
