@@ -16,7 +16,7 @@ const (
 	// subjectCost is the memory of a changed subject: summary, map entry and the checkpoint's
 	// copies. It counts for new subjects and in streams of many, only while a checkpoint runs.
 	// So it bounds bursts, and causes no extra checkpoints, which wear the flash, at a steady pace.
-	subjectCost = 576
+	subjectCost = 832
 	// copiesFrom is from what size on messages count twice.
 	copiesFrom = 256 << 10
 	// removedCost is what remembering one removal costs.
