@@ -115,9 +115,9 @@ const atOnce = 2
 // too large, and those that hold back the oldest records while the log is too long,
 // whether they are busy or idle.
 func (c *Checkpointer) keepBudget() error {
-	kept := false
+	kept, size := false, c.o.Log.Size()
 	defer func() {
-		c.makeWay()
+		c.makeWay(size)
 		if !kept { // Nothing helps for now. The next commit, or space, sees to it.
 			c.logGate.set(false)
 			c.tableGate.set(false)
@@ -131,7 +131,8 @@ func (c *Checkpointer) keepBudget() error {
 	for {
 		c.Regulate()
 		list := c.largest()
-		long := c.o.Budget.long(c.o.Log.Size())
+		size = c.o.Log.Size()
+		long := c.o.Budget.long(size)
 		if long {
 			list = union(c.holders(atOnce), list)
 		}
@@ -144,7 +145,7 @@ func (c *Checkpointer) keepBudget() error {
 			kept = !c.logGate.shut.Load() // not the size: another trim may have changed it since
 			return err
 		}
-		gained, err := c.shorten(list)
+		gained, err := c.shorten(list, size)
 		if err != nil || c.o.Space.Full.Load() || c.ends() { // a full disk is tried again soon
 			return err
 		}
@@ -154,8 +155,8 @@ func (c *Checkpointer) keepBudget() error {
 	}
 }
 
-// shorten checkpoints streams and trims the log. It reports whether anything was gained.
-func (c *Checkpointer) shorten(list []load) (gained bool, err error) {
+// shorten checkpoints streams and trims the log of that size. It reports whether anything was gained.
+func (c *Checkpointer) shorten(list []load, size int64) (gained bool, err error) {
 	for i := range list {
 		list[i].holds = list[i].stream.Holds()
 	}
@@ -169,7 +170,7 @@ func (c *Checkpointer) shorten(list []load) (gained bool, err error) {
 	if c.o.Log.Oldest() != before {
 		return true, nil
 	}
-	c.makeWay() // with others in use all the time this may go on for long
+	c.makeWay(size) // with others in use all the time this may go on for long
 	return slices.ContainsFunc(list, func(l load) bool {
 		h := l.stream.Holds()
 		return h == 0 || h > l.holds
@@ -241,9 +242,10 @@ func (c *Checkpointer) holders(n int) []load {
 }
 
 // makeWay ends the repairs that take long if log and tables take too much when everything
-// else has been checkpointed, or that does not help.
-func (c *Checkpointer) makeWay() {
-	if !c.o.Budget.crowded(c.o.Log.Size(), c.tables.Load(), c.limit.Load()) && !c.tableGate.shut.Load() {
+// else has been checkpointed, or that does not help. The log had that size when the checkpoints
+// were chosen. Later growth does not count: no checkpoint has been tried against it.
+func (c *Checkpointer) makeWay(size int64) {
+	if !c.o.Budget.crowded(min(size, c.o.Log.Size()), c.tables.Load(), c.limit.Load()) && !c.tableGate.shut.Load() {
 		return
 	}
 	for s := range c.o.Streams {

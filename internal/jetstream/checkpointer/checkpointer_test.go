@@ -323,3 +323,29 @@ func TestConcurrentTrimLeavesGateOpen(t *testing.T) {
 		}
 	}
 }
+
+// growing is a log that gets longer whenever somebody asks for its size.
+type growing struct{ *rig }
+
+func (g growing) Size() int64 {
+	size := g.rig.Size()
+	g.newest++
+	return size
+}
+
+// A repair yields only to a log that checkpoints have failed to shorten.
+func TestRepairOutlastsLogThatHasJustGrown(t *testing.T) {
+	for newest := storage.LSN(40); newest < 60; newest++ {
+		r := newRig(t, newest)
+		r.o.Log = growing{r}
+		repaired := r.add("a", 0, 1)
+		repaired.busy = true
+		r.add("b", 0, 2)
+		if err := r.keepBudget(); err != nil {
+			t.Fatal(err)
+		}
+		if repaired.yields > 0 && len(r.order) == 0 {
+			t.Errorf("a log of %d octets ended the repair before any checkpoint", newest)
+		}
+	}
+}
