@@ -11,6 +11,7 @@ import (
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/space"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -112,11 +113,14 @@ func (a *applier) applyGroup(run []wal.Record) error {
 		s.touched = true
 		a.touched = append(a.touched, s)
 	}
-	if err != nil {
-		if waits := a.live && repair.NoDescriptors(err); !waits && !repair.IsDamage(err) {
-			return err
-		}
+	switch {
+	case err == nil:
+	case repair.IsDamage(err):
 		a.takeOffline(s, err, run[n:])
+	case a.live && space.Transient(err):
+		a.takeOffline(s, fmt.Errorf("%w: %w", repair.ErrUnopened, err), run[n:])
+	default:
+		return err
 	}
 	return nil
 }

@@ -95,45 +95,53 @@ func TestRequestsNeedTheFile(t *testing.T) {
 	})
 }
 
-// unopenedPurge is a store whose purges find no descriptor while scarce is set.
+// unopenedPurge is a store whose purges fail for a lack while scarce is set.
 type unopenedPurge struct {
 	*msgstore.Store
 	scarce *atomic.Bool
+	lack   error
 }
 
 func (s unopenedPurge) Purge(pattern string, upto, keep uint64) (uint64, error) {
 	if s.scarce.Load() {
-		return 0, syscall.EMFILE
+		return 0, s.lack
 	}
 	return s.Store.Purge(pattern, upto, keep)
 }
 
-// unopenedParking is a file system without a descriptor for parked records while scarce is set.
+// unopenedParking is a file system that opens no file of parked records while scarce is set.
 type unopenedParking struct {
 	vfs.FS
 	scarce *atomic.Bool
+	lack   error
 }
 
 func (f unopenedParking) Open(name string, create bool) (vfs.File, error) {
 	if f.scarce.Load() && strings.Contains(name, parked.FileName) {
-		return nil, syscall.EMFILE
+		return nil, f.lack
 	}
 	return f.FS.Open(name, create)
 }
 
-// No request precedes an expiry. Its stream waits offline for a descriptor, and the others go on.
-func TestExpiryWaitsForDescriptors(t *testing.T) {
+// No request precedes an expiry. Its stream waits offline for its file, and the others go on.
+func TestExpiryWaitsForFile(t *testing.T) {
+	for _, lack := range []error{syscall.EMFILE, syscall.ENOSPC, syscall.ENOMEM} {
+		t.Run(lack.Error(), func(t *testing.T) { expireDespite(t, lack) })
+	}
+}
+
+func expireDespite(t *testing.T, lack error) {
 	synctest.Test(t, func(t *testing.T) {
 		var scarce atomic.Bool
 		n := startInProcess(t, t.TempDir(), func(o *Options) {
-			o.FS = unopenedParking{vfs.OS, &scarce}
+			o.FS = unopenedParking{vfs.OS, &scarce, lack}
 			o.IdleClose = time.Hour // a failed opening under the stream's lock would stop the clock
 			o.openStore = func(dir string, o msgstore.Options) (filestore.Backing, error) {
 				if scarce.Load() {
-					return nil, syscall.EMFILE
+					return nil, lack
 				}
 				s, err := msgstore.Open(dir, o)
-				return unopenedPurge{s, &scarce}, err
+				return unopenedPurge{s, &scarce, lack}, err
 			}
 		})
 		_, js := n.connect()

@@ -31,15 +31,17 @@ func IsDamage(err error) bool {
 // NoRoomForFile reports whether the creation of a stream's file failed on a full disk. Nothing is
 // lost: the log has all records of such a stream.
 func NoRoomForFile(err error) bool {
-	return errors.Is(err, msgstore.ErrDraftLost) || vfs.IsNoSpace(err) && !IsDamage(err) && !errors.Is(err, storage.ErrFailed)
+	return errors.Is(err, msgstore.ErrDraftLost) ||
+		vfs.IsNoSpace(err) && !IsDamage(err) && !errors.Is(err, storage.ErrFailed) && !errors.Is(err, ErrUnopened)
 }
 
-// NoDescriptors reports whether an intact file did not open because too many others are open.
-func NoDescriptors(err error) bool { return vfs.IsNoFiles(err) && space.Transient(err) }
+// ErrUnopened wraps the [space.Transient] error of a file that exists. Unlike a file that was never
+// created, it cannot be rebuilt from the log.
+var ErrUnopened = errors.New("the stream's file does not open for now")
 
-// undamaged reports whether a stream that is offline for this cause needs only room or a descriptor.
+// undamaged reports whether a stream that is offline for this cause needs only room, memory or a descriptor.
 func undamaged(cause error) bool {
-	return space.NoAddresses(cause) || NoRoomForFile(cause) || NoDescriptors(cause)
+	return space.NoAddresses(cause) || NoRoomForFile(cause) || errors.Is(cause, ErrUnopened)
 }
 
 // Stream is a stream out of service.

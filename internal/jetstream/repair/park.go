@@ -6,6 +6,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/loss"
 	"petiole/internal/jetstream/parked"
+	"petiole/internal/jetstream/space"
 	"petiole/storage"
 	"petiole/storage/vfs"
 	"petiole/storage/wal"
@@ -42,7 +43,7 @@ func (r *Repairs) parkBacklog(d *Stream) error {
 	}
 	from, upTo, records := d.All()
 	err := r.write(d, from, upTo, records)
-	if vfs.IsNoSpace(err) || NoDescriptors(err) { // the log keeps them meanwhile
+	if vfs.IsNoSpace(err) || space.Transient(err) { // the log keeps them meanwhile
 		r.o.Log.Debug("the log's records of a stream out of service are not parked yet", "stream", d.ID().String(), "err", err)
 		return nil
 	}

@@ -222,7 +222,7 @@ func (r *Repairs) repairOpen(ctx context.Context, d *Stream) error {
 }
 
 func (r *Repairs) canRepairOpen(f *filestore.Store, cause error) bool {
-	return f.IsOpen() && r.o.Salvage == nil && !errors.Is(cause, msgstore.ErrStale) && !NoRoomForFile(cause) && !NoDescriptors(cause)
+	return f.IsOpen() && r.o.Salvage == nil && !errors.Is(cause, msgstore.ErrStale) && !NoRoomForFile(cause) && !errors.Is(cause, ErrUnopened)
 }
 
 // Online reports whether a file can be repaired while its stream goes on serving, and whether
