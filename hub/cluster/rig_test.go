@@ -23,6 +23,7 @@ import (
 	"petiole/hub/node/nodetest"
 	"petiole/internal/admin"
 	"petiole/internal/broker"
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/requests"
@@ -54,7 +55,7 @@ func long(t *testing.T) {
 }
 
 func run(t *testing.T, nodes int, configure func(int, *nodetest.Config), test func(*rig)) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // the clients' timers end
 		r := &rig{t: t, ctx: t.Context(), net: simnet.New()}
 		r.Cluster = nodetest.Start(t, nodetest.Options{Nodes: nodes, Net: r.net, Configure: func(i int, c *nodetest.Config) {

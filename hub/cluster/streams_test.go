@@ -74,6 +74,7 @@ func TestStepDown(t *testing.T) {
 			return len(f) == 2 && f[0].Current && f[1].Offline && !f[1].Current && f[1].Peer == n.State().Node("n2").Identity
 		})
 		r.must(n.MetaStepDown(r.ctx, nil))
+		r.Await("n1 knows that it leads", func() bool { return r.node(1).MetaInfo().Leader == "n1" })
 		if info := r.node(1).MetaInfo(); n.MetaLeader() != "n1" || info.Size != 3 || info.QuorumNeeded != 2 || len(info.Replicas) != 2 {
 			r.t.Errorf("%s leads: %+v", n.MetaLeader(), info)
 		}

@@ -5,12 +5,10 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -20,6 +18,7 @@ import (
 	"petiole/hub/edges"
 	"petiole/hub/links"
 	"petiole/hub/node/nodetest"
+	"petiole/internal/bubble"
 	"petiole/internal/fleet"
 	"petiole/internal/simnet"
 	"petiole/storage"
@@ -50,9 +49,7 @@ func simulate(t *testing.T, configure func(int, *nodetest.Config), test func(*te
 
 func simulateAs(t *testing.T, o nodetest.Options, test func(*testing.T, *rig)) {
 	t.Helper()
-	defer runtime.GC() // two collections empty nats.go's pool of timers, which belong to the bubble
-	defer runtime.GC()
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(nodetest.Patience) }) // the clock stops with the test, so sleepers have to end first
 		o.Net = simnet.New()
 		o.Net.SetDelay(time.Millisecond)

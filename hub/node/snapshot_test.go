@@ -7,12 +7,12 @@ import (
 	"log/slog"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"petiole/hub/node/nodetest"
+	"petiole/internal/bubble"
 	"petiole/internal/simnet"
 	"petiole/storage/vfs"
 )
@@ -38,7 +38,7 @@ func (c *lineCounter) Write(line []byte) (int, error) {
 
 // A node misses more than the log keeps. It waits for room, then fetches only the new messages.
 func TestNode_CatchesUpWithWhatItLacks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const size, had, missed = 32 << 10, 200, 30
 		network, disk := simnet.New(), &tightDisk{FS: vfs.OS}
 		installs, warnings := &lineCounter{text: "installed a snapshot"}, &lineCounter{text: "no room for a snapshot"}

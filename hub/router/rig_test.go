@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"runtime"
 	"runtime/debug"
 	"testing"
 	"testing/synctest"
@@ -14,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/node/nodetest"
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/simnet"
 )
@@ -33,10 +33,7 @@ type rig struct {
 }
 
 func run(t *testing.T, o nodetest.Options, test func(*testing.T, *rig)) {
-	// nats.go pools timers, which must not outlive their bubble. Two collections empty a pool.
-	defer runtime.GC()
-	defer runtime.GC()
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // nats.go's timers end
 		defer func() {
 			if p := recover(); p != nil {

@@ -30,6 +30,9 @@ func TestSecondInterrupt(t *testing.T) {
 		time.Sleep(time.Minute)
 		return
 	}
+	// A shell's background job ignores SIGINT. Its child does too, unless the job has a handler.
+	_, stop := signal.NotifyContext(t.Context(), os.Interrupt)
+	defer stop()
 	c := exec.Command(os.Args[0], "-test.run=^TestSecondInterrupt$")
 	c.Env = append(os.Environ(), "PETIOLE_INTERRUPTED=yes")
 	out, err := c.StdoutPipe()

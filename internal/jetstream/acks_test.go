@@ -7,12 +7,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/service"
@@ -169,7 +169,7 @@ func TestAcknowledgedWithoutRoom(t *testing.T) {
 }
 
 // What waits for room is not all tried again whenever something happens.
-func TestManyAcknowledgedWithoutRoom(t *testing.T) { synctest.Test(t, testManyAcknowledgedWithoutRoom) }
+func TestManyAcknowledgedWithoutRoom(t *testing.T) { bubble.Test(t, testManyAcknowledgedWithoutRoom) }
 
 func testManyAcknowledgedWithoutRoom(t *testing.T) {
 	const msgs = 500
@@ -204,7 +204,7 @@ func testManyAcknowledgedWithoutRoom(t *testing.T) {
 
 // An acknowledgement that is answered is durable, even if the log had no room for
 // it when it was made first, and it was repeated.
-func TestConfirmedWithoutRoom(t *testing.T) { synctest.Test(t, testConfirmedWithoutRoom) }
+func TestConfirmedWithoutRoom(t *testing.T) { bubble.Test(t, testConfirmedWithoutRoom) }
 
 func testConfirmedWithoutRoom(t *testing.T) {
 	dir := t.TempDir()
@@ -250,7 +250,7 @@ func testConfirmedWithoutRoom(t *testing.T) {
 
 // A consumer whose records wait for room takes no more acknowledgements than have
 // room in memory, and goes on afterwards where it was.
-func TestRecordsWaitingAreBounded(t *testing.T) { synctest.Test(t, testRecordsWaitingAreBounded) }
+func TestRecordsWaitingAreBounded(t *testing.T) { bubble.Test(t, testRecordsWaitingAreBounded) }
 
 func testRecordsWaitingAreBounded(t *testing.T) {
 	full := &fullProposer{}

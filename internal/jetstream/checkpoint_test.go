@@ -12,13 +12,14 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/filestore"
 	"petiole/storage/msgstore"
 )
 
 // A checkpoint that finds no room to open the stream's file is made when there is some, even if
 // that is at once.
-func TestCheckpointOpensFileLater(t *testing.T) { synctest.Test(t, testCheckpointOpensFileLater) }
+func TestCheckpointOpensFileLater(t *testing.T) { bubble.Test(t, testCheckpointOpensFileLater) }
 
 func testCheckpointOpensFileLater(t *testing.T) {
 	dir := t.TempDir()
@@ -58,7 +59,7 @@ func testCheckpointOpensFileLater(t *testing.T) {
 }
 
 // The log keeps its budget while the housekeeper is late with the catalog.
-func TestLateCatalogKeepsLogBudget(t *testing.T) { synctest.Test(t, testLateCatalogKeepsLogBudget) }
+func TestLateCatalogKeepsLogBudget(t *testing.T) { bubble.Test(t, testLateCatalogKeepsLogBudget) }
 
 func testLateCatalogKeepsLogBudget(t *testing.T) {
 	const budget = 256 << 10

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 	"unsafe"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/command"
@@ -471,7 +471,7 @@ func TestReadBehindExpired(t *testing.T) {
 func TestExpiredIsNotDelivered(t *testing.T) {
 	for _, kind := range []string{"file", "memory"} {
 		t.Run(kind, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				n := startNodeOn(t, t.TempDir(), broker.Options{NoListen: true})
 				nc := must(nats.Connect("", nats.InProcessServer(n.srv)))
 				defer nc.Close()

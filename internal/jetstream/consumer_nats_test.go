@@ -10,13 +10,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/consumer"
 )
 
@@ -749,7 +749,7 @@ func TestConsumerTranscripts(t *testing.T) {
 			if *recordFrom != "" {
 				run(t)
 			} else {
-				synctest.Test(t, run)
+				bubble.Test(t, run)
 			}
 		})
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/filestore"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
@@ -48,7 +49,7 @@ func expectWhole(t *testing.T, n *node, messages int) {
 func TestDraftAtStartOnFullDisk(t *testing.T) {
 	for _, c := range []struct{ others, messages int }{{0, 3}, {1, 0}, {1, 3}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { testDraftAtStartOnFullDisk(t, c.others, c.messages) })
+			bubble.Test(t, func(t *testing.T) { testDraftAtStartOnFullDisk(t, c.others, c.messages) })
 		})
 	}
 }
@@ -100,7 +101,7 @@ func (lostDraft) Checkpoint() error { return msgstore.ErrDraftLost }
 // A draft whose sync finds no room is rebuilt from the log when there is some.
 func TestLostDraft(t *testing.T) {
 	for _, by := range []string{"catalog", "checkpoint"} {
-		t.Run(by, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { testLostDraft(t, by) }) })
+		t.Run(by, func(t *testing.T) { bubble.Test(t, func(t *testing.T) { testLostDraft(t, by) }) })
 	}
 }
 

@@ -10,12 +10,12 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/storage"
@@ -214,7 +214,7 @@ func (f *brokenFile) Datasync() error {
 	return f.File.Datasync()
 }
 
-func TestStorageFailure(t *testing.T) { synctest.Test(t, testStorageFailure) }
+func TestStorageFailure(t *testing.T) { bubble.Test(t, testStorageFailure) }
 
 func testStorageFailure(t *testing.T) {
 	disk := &brokenFS{FS: vfs.OS}

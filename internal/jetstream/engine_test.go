@@ -10,13 +10,13 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/ordering"
 	"petiole/storage"
@@ -46,8 +46,7 @@ func startNode(t *testing.T, dir string, tweak ...func(*Options)) *node {
 	return startNodeOn(t, dir, broker.Options{Host: "127.0.0.1", Port: -1}, tweak...)
 }
 
-// startInProcess is startNode without sockets, for tests in a synctest bubble. Such tests must use
-// the calls of nats.go that take a context: the others share pooled timers across bubbles.
+// startInProcess is startNode without sockets, for tests in a bubble.
 func startInProcess(t *testing.T, dir string, tweak ...func(*Options)) *node {
 	t.Helper()
 	return startNodeOn(t, dir, broker.Options{NoListen: true}, tweak...)
@@ -56,7 +55,7 @@ func startInProcess(t *testing.T, dir string, tweak ...func(*Options)) *node {
 // runInBubble runs a subtest in a synctest bubble.
 func runInBubble(t *testing.T, name string, test func(*testing.T)) {
 	t.Helper()
-	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
+	t.Run(name, func(t *testing.T) { bubble.Test(t, test) })
 }
 
 // nextMsg is sub.NextMsg without a pooled timer.

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 )
 
@@ -129,7 +129,7 @@ func TestEvents(t *testing.T) {
 }
 
 // An event tells when a pause runs out.
-func TestEventAtEndOfPause(t *testing.T) { synctest.Test(t, testEventAtEndOfPause) }
+func TestEventAtEndOfPause(t *testing.T) { bubble.Test(t, testEventAtEndOfPause) }
 
 func testEventAtEndOfPause(t *testing.T) {
 	nc, js := startInProcess(t, t.TempDir()).connect()

@@ -7,11 +7,11 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/parked"
 	"petiole/storage/msgstore"
@@ -60,7 +60,7 @@ func TestFewFiles(t *testing.T) {
 // A request fails if its stream's file does not open. It neither takes the stream for empty nor
 // stops the engine.
 func TestRequestsNeedTheFile(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var scarce atomic.Bool
 		n := startInProcess(t, t.TempDir(), withoutRoomToOpen(&scarce))
 		nc, js := n.connect()
@@ -131,7 +131,7 @@ func TestExpiryWaitsForFile(t *testing.T) {
 }
 
 func expireDespite(t *testing.T, lack error) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		var scarce atomic.Bool
 		n := startInProcess(t, t.TempDir(), func(o *Options) {
 			o.FS = unopenedParking{vfs.OS, &scarce, lack}

@@ -3,14 +3,15 @@ package jetstream
 import (
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/bubble"
 )
 
 // A consumer whose filter equals the stream's subjects gets what its filter says, not
 // what other subjects took before, nor what a transform has put under others.
-func TestFilterEqualToSubjects(t *testing.T) { synctest.Test(t, testFilterEqualToSubjects) }
+func TestFilterEqualToSubjects(t *testing.T) { bubble.Test(t, testFilterEqualToSubjects) }
 
 func testFilterEqualToSubjects(t *testing.T) {
 	n := startInProcess(t, t.TempDir())

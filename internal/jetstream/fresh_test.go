@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/bubble"
 )
 
 // A store without messages takes little of a small disk, its ballast included.
-func TestFreshStoreIsSmall(t *testing.T) { synctest.Test(t, testFreshStoreIsSmall) }
+func TestFreshStoreIsSmall(t *testing.T) { bubble.Test(t, testFreshStoreIsSmall) }
 
 func testFreshStoreIsSmall(t *testing.T) {
 	const most = 10 << 20

@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/filestore"
@@ -421,7 +422,7 @@ func (p *refusing) ProposeLazy(g storage.GroupID, tag any, parts ...[]byte) erro
 
 // Messages expire though there was no room to say so the first time, and nothing
 // else happens to their stream.
-func TestExpiryIsTriedAgain(t *testing.T) { synctest.Test(t, testExpiryIsTriedAgain) }
+func TestExpiryIsTriedAgain(t *testing.T) { bubble.Test(t, testExpiryIsTriedAgain) }
 
 func testExpiryIsTriedAgain(t *testing.T) {
 	p := &refusing{}
@@ -439,7 +440,7 @@ func testExpiryIsTriedAgain(t *testing.T) {
 
 // What a stream republishes to another one, which takes it slowly, takes no more
 // memory than it should: those who publish wait.
-func TestRepublishedWaits(t *testing.T) { synctest.Test(t, testRepublishedWaits) }
+func TestRepublishedWaits(t *testing.T) { bubble.Test(t, testRepublishedWaits) }
 
 func testRepublishedWaits(t *testing.T) {
 	n := startInProcess(t, t.TempDir())

@@ -3,9 +3,9 @@ package jetstream
 import (
 	"strconv"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/space"
@@ -28,7 +28,7 @@ func TestPauseEndsWhenFilesAreShort(t *testing.T) {
 		{"many files", func(h *housekeeper) { h.stores.opened.Store(streams) }, wakeAt},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
 				res := &resources{life: lifecycle.New(nil), chores: lifecycle.NewSignal(), space: new(space.Space)}
 				res.o.MaxOpenStores = DefaultMaxOpenStores
 				h := &housekeeper{resources: res, streams: new(streamSet), stores: new(stores)}

@@ -7,11 +7,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/parked"
@@ -47,7 +47,7 @@ func openFiles(dir string) (n int, ok bool) {
 
 // Streams that are not in use have no files open, are described without opening
 // any, and go on where they were when they are used again.
-func TestIdleStreams(t *testing.T) { synctest.Test(t, testIdleStreams) }
+func TestIdleStreams(t *testing.T) { bubble.Test(t, testIdleStreams) }
 
 func testIdleStreams(t *testing.T) {
 	const streams, bound = 24, 8
@@ -120,7 +120,7 @@ func testIdleStreams(t *testing.T) {
 
 // A stream that has much in memory and is not used gets a checkpoint and is closed, so that
 // its memory is free; one with little waits for company.
-func TestIdleMemory(t *testing.T) { synctest.Test(t, testIdleMemory) }
+func TestIdleMemory(t *testing.T) { bubble.Test(t, testIdleMemory) }
 
 func testIdleMemory(t *testing.T) {
 	ctx := testContext(t)
@@ -148,7 +148,7 @@ func testIdleMemory(t *testing.T) {
 }
 
 // A stream with many subjects and a message now and then does not get a checkpoint for each.
-func TestIdleSubjects(t *testing.T) { synctest.Test(t, testIdleSubjects) }
+func TestIdleSubjects(t *testing.T) { bubble.Test(t, testIdleSubjects) }
 
 func testIdleSubjects(t *testing.T) {
 	ctx := testContext(t)

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/bubble"
 	"petiole/internal/subject"
 )
 
@@ -151,7 +151,7 @@ func TestInterestModel(t *testing.T) {
 
 // A consumer in memory has a state in the log from when its stream keeps messages by
 // interest: what it had before that is found after a crash.
-func TestMemoryConsumerIsKept(t *testing.T) { synctest.Test(t, testMemoryConsumerIsKept) }
+func TestMemoryConsumerIsKept(t *testing.T) { bubble.Test(t, testMemoryConsumerIsKept) }
 
 func testMemoryConsumerIsKept(t *testing.T) {
 	ctx, dir := testContext(t), t.TempDir()

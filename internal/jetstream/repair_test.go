@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
@@ -142,7 +143,7 @@ func (p *urgentRefusing) ProposeUrgent(g storage.GroupID, tag any, parts ...[]by
 
 // A message found damaged is given up though there was no room to say so the
 // first time.
-func TestGivingUpIsTriedAgain(t *testing.T) { synctest.Test(t, testGivingUpIsTriedAgain) }
+func TestGivingUpIsTriedAgain(t *testing.T) { bubble.Test(t, testGivingUpIsTriedAgain) }
 
 func testGivingUpIsTriedAgain(t *testing.T) {
 	dir := t.TempDir()
@@ -193,7 +194,7 @@ func TestManyDamagedMessages(t *testing.T) {
 
 // Damage that the housekeeper listed before a repair ended does not start another repair.
 func TestFindingIsRepairedOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		n := startInProcess(t, t.TempDir())
 		f := must(n.e.EnsureStream(api.StreamConfig{Name: "S"})).replica.File()
 		n.e.stores.foundDamage(f, 0, &storage.CorruptError{Reason: "test"})

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/replica"
 	"petiole/storage/replication"
@@ -15,7 +16,7 @@ import (
 
 // The stream keeps 3 MiB, which is more than a digest reads at its beginning.
 func TestDigestAt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const limit = 12
 		g := newTrio(t, api.StreamConfig{MaxMsgs: limit})
 		r, index := must(g.peers[0].e.CreateReplica(g.spec)), uint64(0)

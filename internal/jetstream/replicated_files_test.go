@@ -14,6 +14,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
@@ -24,7 +25,7 @@ import (
 )
 
 func TestReplicatedSnapshot(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{FirstSeq: 10})
 		a, b, c := g.found()
 		c.join() // of a stream without entries
@@ -150,7 +151,7 @@ func TestReplicatedNewerVersion(t *testing.T) {
 
 // Without meta.db, a snapshot that lacks only its index must not pass for a new replica.
 func TestReplicatedUnfinishedSnapshot(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
 		a, b, _ := g.found()
 		must(a.js.Publish(testContext(t), "s.a", nil))
@@ -272,7 +273,7 @@ func TestReplicateKeepsState(t *testing.T) {
 
 // The store's mark counts, even if the catalog never learned of it.
 func TestReplicateInterrupted(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
 		a := g.peers[0]
 		s := must(a.e.CreateLocal(g.spec))
@@ -372,7 +373,7 @@ func TestReplicateUnderLoad(t *testing.T) {
 
 // A follower's table stays within the budget, and a full disk neither damages it nor stops a purge.
 func TestReplicatedFollowerRoom(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
 		a, b, _ := g.found()
 		disk := &reluctantDisk{resume: make(chan struct{})}
@@ -430,7 +431,7 @@ func (s reluctantStore) Checkpoint() error {
 
 // A checkpoint has all commands of an entry or none, and so has a digest.
 func TestReplicatedSavesWholeEntries(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		const each, entries = 500, 40
 		g := newTrio(t, api.StreamConfig{MaxMsgs: each})
 		a, b := must(g.peers[0].e.CreateReplica(g.spec)), must(g.peers[1].e.CreateReplica(g.spec))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/space"
@@ -48,7 +49,7 @@ func TestReplicatedSnapshotReusesDamagedFile(t *testing.T) {
 
 // The disk fills up although it has promised room.
 func TestReplicatedSnapshotMeetsFullDisk(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
 		a, b, _ := g.found()
 		a.put("one")
@@ -76,7 +77,7 @@ func TestReplicatedSnapshotMeetsFullDisk(t *testing.T) {
 }
 
 func TestReplicatedWaitsForDescriptors(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
 		a, b, _ := g.found()
 		var scarce atomic.Bool
@@ -106,7 +107,7 @@ func TestReplicatedWaitsForDescriptors(t *testing.T) {
 
 // A leader gives way when a read finds that its file does not open. No entry may come to tell it.
 func TestReplicatedReaderNeedsTheFile(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
 		a, _, _ := g.found()
 		var scarce atomic.Bool
@@ -165,7 +166,7 @@ func failingOpen(scarce *atomic.Bool, err error) func(*Options) {
 
 // A replica has a message in its log, and a snapshot takes it past the command that erases it.
 func TestReplicatedSnapshotErasesTheLog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
 		a, b, _ := g.found()
 		a.put("one", "a secret text")

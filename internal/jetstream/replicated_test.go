@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/storage/replication"
 )
@@ -47,7 +48,7 @@ func TestReplicatedFailOver(t *testing.T) {
 
 // A replay starts from the first configuration, although the catalog has a later one.
 func TestReplicatedReplaysOldLimits(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{MaxMsgs: 1})
 		a, b, _ := g.found()
 		a.put("one", "two")
@@ -58,7 +59,7 @@ func TestReplicatedReplaysOldLimits(t *testing.T) {
 }
 
 func TestReplicatedDeposedLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
 		a, b, _ := g.found()
 		s, told := a.r.Stream(), false
@@ -173,7 +174,7 @@ func TestReplicatedAgesSurvive(t *testing.T) {
 }
 
 func TestReplicatedWrongClockKeepsIDs(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{}, 0, time.Hour)
 		a, b, _ := g.found()
 		a.put("one")
@@ -185,7 +186,7 @@ func TestReplicatedWrongClockKeepsIDs(t *testing.T) {
 }
 
 func TestReplicatedElectionOpensNoFile(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{MaxAge: 24 * time.Hour})
 		a, b, _ := g.found()
 		a.addConsumer(jetstream.ConsumerConfig{Durable: "C", AckWait: time.Hour})
@@ -204,7 +205,7 @@ func TestReplicatedElectionOpensNoFile(t *testing.T) {
 }
 
 func TestReplicatedIngest(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
 		a, b, _ := g.found()
 		begin := time.Now()
@@ -221,7 +222,7 @@ func TestReplicatedIngest(t *testing.T) {
 }
 
 func TestReplicatedErasure(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
 		a, _, _ := g.found()
 		a.put("one", "a secret text", "three")
@@ -241,7 +242,7 @@ func TestReplicatedErasure(t *testing.T) {
 }
 
 func TestReplicatedHandOverTellsClients(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
 		a, b, _ := g.found()
 		ordered := must(a.nc.SubscribeSync("ordered"))
@@ -269,7 +270,7 @@ func TestReplicatedHandOverTellsClients(t *testing.T) {
 
 // A purge that has begun is never reported as not taken, and the next leader finishes it.
 func TestReplicatedPurgeOutlastsTerm(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
 		a, b, _ := g.found()
 		for range 3 * DefaultSweepSlice {

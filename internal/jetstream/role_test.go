@@ -6,12 +6,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/ordering"
@@ -121,7 +121,7 @@ func (p *forgetful) ProposeUrgent(g storage.GroupID, tag any, parts ...[]byte) e
 
 // Nobody waits for ever for a proposal that is lost. Who hears that it was not taken can
 // rely on that; who cannot be told for sure hears nothing.
-func TestLostProposals(t *testing.T) { synctest.Test(t, testLostProposals) }
+func TestLostProposals(t *testing.T) { bubble.Test(t, testLostProposals) }
 
 func testLostProposals(t *testing.T) {
 	p := &forgetful{}

@@ -19,6 +19,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/broker"
+	"petiole/internal/bubble"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/proposal"
@@ -128,7 +129,7 @@ func TestRemovalRestart(t *testing.T) {
 
 // Who waits for a removal is told when the stream is taken out of service, also if the
 // removal has only just been begun then.
-func TestRemovalOfStreamTakenOffline(t *testing.T) { synctest.Test(t, testRemovalOfStreamTakenOffline) }
+func TestRemovalOfStreamTakenOffline(t *testing.T) { bubble.Test(t, testRemovalOfStreamTakenOffline) }
 
 func testRemovalOfStreamTakenOffline(t *testing.T) {
 	n := startInProcess(t, t.TempDir(), func(o *Options) { o.SweepSlice = 7 })
@@ -162,7 +163,7 @@ func testRemovalOfStreamTakenOffline(t *testing.T) {
 
 // Consumers come and go while a stream removes messages, for however long.
 func TestConsumersDuringRemoval(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		pieces := &noPieces{}
 		n := startNodeOn(t, t.TempDir(), broker.Options{NoListen: true}, through(pieces, &pieces.Log), func(o *Options) { o.SweepSlice = 7 })
 		nc := must(nats.Connect("", nats.InProcessServer(n.srv)))
