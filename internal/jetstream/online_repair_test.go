@@ -14,9 +14,11 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/proposal"
+	"petiole/storage"
 	"petiole/storage/msgstore"
 )
 
@@ -410,5 +412,24 @@ func TestDeliveryGoesOnAfterRepair(t *testing.T) {
 	eventually(t, "the repair is counted", func() bool { return n.e.Damage().Repairs > 0 })
 	if d := n.e.Damage(); d.Repairs != 1 {
 		t.Errorf("%+v", d)
+	}
+}
+
+// Damage that two goroutines meet is repaired once, even if the second reports it after the repair.
+func TestLateFindingStartsNoRepair(t *testing.T) {
+	n := startNode(t, t.TempDir())
+	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S"}))
+	if err := n.e.Checkpoint(); err != nil {
+		t.Fatal(err)
+	}
+	meet := func() error {
+		return s.replica.File().With(func(filestore.Backing) error { return &storage.CorruptError{Reason: "test"} })
+	}
+	for want := range uint64(2) { // new damage counts again
+		late := meet()
+		eventually(t, "the file is repaired", func() bool { return n.e.Damage().Repairs == want+1 && !s.replica.Repair.Running() })
+		if err := n.e.repairer.contain(s.replica, late); err != nil || s.replica.Repair.Running() || n.e.Damage().Repairs != want+1 {
+			t.Fatalf("the repair is repeated: %v, %+v", err, n.e.Damage())
+		}
 	}
 }

@@ -89,7 +89,7 @@ func (rp *repairer) takeOffline(r *replica.Replica, cause error) {
 // startOnline starts repairing a file while its stream serves, and reports whether it can. The
 // caller holds the applier's lock.
 func (rp *repairer) startOnline(r *replica.Replica, f *filestore.Store, cause error) bool {
-	if r.Repair.Running() {
+	if r.Repair.Running() || f.Outdated(cause) { // in this order: a repair outdates before it ends
 		return true // the same damage once more, or it will be met again
 	}
 	can, long := rp.repairs.Online(r.Group, f, cause)

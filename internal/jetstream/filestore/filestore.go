@@ -38,6 +38,8 @@ type Store struct {
 	met   atomic.Pointer[error] // what damage has been found first
 	bytes atomic.Int64          // what the file has in use, of fileOptions.Total
 
+	repairs atomic.Uint64
+
 	// refs counts those who use the file; it is far below zero while none is
 	// open. used is when it was last used, by the coarse clock.
 	refs atomic.Int64
@@ -193,11 +195,30 @@ func (f *Store) remember() {
 
 // note passes an error on, and tells of damage that is not one message's.
 func (f *Store) note(err error) error {
-	if err != nil && errors.Is(err, storage.ErrCorrupt) {
-		seq, _ := storage.Damaged(err)
-		f.damaged(seq, err)
+	if err == nil || !errors.Is(err, storage.ErrCorrupt) {
+		return err
 	}
+	err = &finding{err, f.repairs.Load()}
+	seq, _ := storage.Damaged(err)
+	f.damaged(seq, err)
 	return err
+}
+
+// finding is damage that was met after so many repairs.
+type finding struct {
+	error
+	repairs uint64
+}
+
+func (e *finding) Unwrap() error { return e.error }
+
+// Repaired outdates all damage that has been met so far.
+func (f *Store) Repaired() { f.repairs.Add(1) }
+
+// Outdated reports whether the file has been repaired since one of its methods returned err.
+func (f *Store) Outdated(err error) bool {
+	e, ok := errors.AsType[*finding](err)
+	return ok && e.repairs != f.repairs.Load()
 }
 
 // With runs fn on the open file.

@@ -96,6 +96,7 @@ func (f *Found) Forget(m Message) {
 
 // Repaired says that a file has been repaired: what was found before counts no more.
 func (f *Found) Repaired(s *filestore.Store) {
+	s.Repaired()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.files = slices.DeleteFunc(f.files, func(x File) bool { return x.Store == s })
