@@ -128,6 +128,7 @@ func TestSystemRequests(t *testing.T) {
 		}
 	}
 
+	check(t, ada.Flush()) // a request is counted after its answer may have left
 	detail := ask(t, bob, "SERVER.PING.CONNZ", `{"cid":1,"subscriptions_detail":true}`)["data"].(map[string]any)["connections"].([]any)[0].(map[string]any)
 	subs, _ := json.Marshal(detail["subscriptions_list_detail"])
 	if want := `{"cid":1,"msgs":0,"qgroup":"q","sid":"2","subject":"c.*"}`; !strings.Contains(string(subs), want) {
