@@ -118,15 +118,14 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 			a.chores.Wake()
 			a.watchers.changed()
 		}
-	} else {
-		held, files := storage.LSN(0), catalog.Files(nil)
-		if d := a.repairs.Of(storage.GroupID(c.Group)); d != nil {
-			held = d.Holds()
-			files = a.repairs.Files(d)
-			d.Delete()
-			defer a.repairs.Offline.Remove(d)
-		}
+	} else if d := a.repairs.Of(storage.GroupID(c.Group)); d != nil {
+		held, files := d.Holds(), a.repairs.Files(d)
+		d.Delete()
 		a.book.Remove(c.Group, files, r.LSN, held)
+		a.repairs.Offline.Remove(d) // before the answer, which lets a client use the name again
+		a.chores.Wake()
+	} else {
+		a.book.Remove(c.Group, nil, r.LSN, 0)
 		a.chores.Wake()
 	}
 	a.watchers.deleted(storage.GroupID(c.Group))

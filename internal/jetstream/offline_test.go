@@ -143,6 +143,11 @@ func TestDeleteQuarantined(t *testing.T) {
 		o.salvage = func(string) (msgstore.RepairReport, error) { return msgstore.RepairReport{}, syscall.EIO }
 	})
 	_, js = n.connect()
+	defer n.e.applier.watchers.watchDelete(a.replica.Group, func() { // runs just before the answer
+		if n.e.repairs.Of(a.replica.Group) != nil {
+			t.Error("the deletion is announced while the name is taken")
+		}
+	})()
 	if err := js.DeleteStream(ctx, "A"); err != nil {
 		t.Fatal(err)
 	}
