@@ -11,14 +11,12 @@ import (
 // the open service or nil.
 
 // applyRecord applies a committed record and fills in res.
-func applyRecord(r *replica.Replica, svc *service.Service, rec *wal.Record, out *proposal.Answers, res *proposal.Result) (err error) {
+func applyRecord(r *replica.Replica, svc *service.Service, rec *wal.Record, out *proposal.Answers, res *proposal.Result) error {
 	res.Replica = r
 	if svc != nil {
-		res.Result, err = svc.ApplyLocked(rec, &out.Replies)
-	} else {
-		res.Result, err = r.ApplyLocked(rec)
+		return svc.ApplyLocked(rec, &res.Result, &out.Replies)
 	}
-	return err
+	return r.ApplyLocked(rec, &res.Result)
 }
 
 // answerRecord answers the proposer of the record just applied.

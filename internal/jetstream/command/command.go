@@ -223,7 +223,9 @@ func (c *Publish) Decode(b []byte) error {
 
 func (c *Publish) read(r *reader) {
 	c.Time = r.int()
-	c.Subject = r.string()
+	if subject := r.bytes(); string(subject) != c.Subject { // a repeated subject is not allocated
+		c.Subject = string(subject)
+	}
 	c.Steady, c.Header = 0, nil
 	if n := r.uint(); n > 0 {
 		c.Steady = c.Time + r.int()

@@ -28,7 +28,6 @@ func (a *Answers) Applied(tag any, acc *tenant.Account, res *Result) {
 			a.scratch = acc.WithDomain(AppendAck(a.scratch[:0], res.Replica.ID.Name, &res.Result))
 			a.Replies.To(acc).PublishBytes(tag.Reply, nil, nil, a.scratch)
 		}
-		tag.Release()
 	case *batch.Message:
 		tag.Result(&res.Result)
 		a.fast = append(a.fast, tag)
@@ -52,7 +51,6 @@ func (a *Answers) Reject(tag any, refused *api.Error) {
 			a.scratch = api.AppendPubErr(a.scratch[:0], "", refused)
 			a.Replies.To(tag.Account).PublishBytes(tag.Reply, nil, nil, a.scratch)
 		}
-		tag.Release()
 	case *batch.Message:
 		tag.Refused = refused
 		a.fast = append(a.fast, tag)

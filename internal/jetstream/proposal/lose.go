@@ -32,7 +32,6 @@ func Lose(tag any, f Fate) {
 	switch tag := tag.(type) {
 	case *Publish:
 		answer(tag.Account, tag.Reply)
-		tag.Release()
 	case *Batch:
 		answer(tag.Account, tag.Reply)
 	case *batch.Message:

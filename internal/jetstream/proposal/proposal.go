@@ -26,23 +26,25 @@ type Publish struct {
 	room    [32]byte // for Reply
 }
 
-var pubPool = sync.Pool{New: func() any {
-	p := new(Publish)
-	p.Reply = p.room[:0]
-	return p
-}}
+// tagBlock is a run of unused tags. Publisher and applier both walk it in order, so the processor
+// prefetches it. Tags pooled one by one missed the cache twice for every message.
+type tagBlock struct{ tags []Publish }
 
-// NewPublish returns a pooled tag with a copy of reply.
+const blockTags = 128
+
+var tagBlocks = sync.Pool{New: func() any { return new(tagBlock) }}
+
+// NewPublish returns a tag with a copy of reply.
 func NewPublish(a *tenant.Account, reply []byte) *Publish {
-	p := pubPool.Get().(*Publish)
-	p.Account, p.Reply = a, append(p.Reply[:0], reply...)
+	b := tagBlocks.Get().(*tagBlock)
+	if len(b.tags) == 0 {
+		b.tags = make([]Publish, blockTags)
+	}
+	p := &b.tags[0]
+	b.tags = b.tags[1:]
+	tagBlocks.Put(b)
+	p.Account, p.Reply = a, append(p.room[:0], reply...)
 	return p
-}
-
-// Release returns the tag to the pool.
-func (p *Publish) Release() {
-	p.Account = nil
-	pubPool.Put(p)
 }
 
 // AppendAck appends the named stream's answer to a publish.

@@ -29,35 +29,40 @@ func (r *Replica) Begin(lsn storage.LSN) {
 	}
 }
 
-// ApplyLocked applies a committed record. Call MeasureLocked after the last of a run.
-func (r *Replica) ApplyLocked(rec *wal.Record) (stream.Result, error) {
+// ApplyLocked applies a committed record and sets res, which is too large to return for every
+// message. Call MeasureLocked after the last of a run.
+func (r *Replica) ApplyLocked(rec *wal.Record, res *stream.Result) error {
 	r.applied = rec.LSN
 	if r.dirtyFrom == 0 {
 		r.dirtyFrom = rec.LSN
 	}
-	res, err := r.ExecuteLocked(rec.Data)
+	err := r.execute(rec.Data, res)
 	if err == nil && r.env.Strict && heedsDamage {
 		err = r.Damage()
 	}
 	if err != nil {
 		r.torn = true
 	}
-	return res, err
+	return err
 }
 
 // ExecuteLocked runs a command without advancing the position in the log. Streams in memory and
 // unlogged consumers change this way.
-func (r *Replica) ExecuteLocked(cmd []byte) (stream.Result, error) {
+func (r *Replica) ExecuteLocked(cmd []byte) (res stream.Result, err error) {
+	err = r.execute(cmd, &res)
+	return res, err
+}
+
+func (r *Replica) execute(cmd []byte, res *stream.Result) error {
 	if kind := command.KindOf(cmd); command.IsConsumer(kind) {
 		refused, err := r.Consumers.apply(cmd)
-		return stream.Result{Kind: kind, Refused: refused}, err
+		*res = stream.Result{Kind: kind, Refused: refused}
+		return err
 	}
-	res := r.Machine.Apply(cmd)
-	if res.Fatal != nil {
-		return res, res.Fatal
+	if *res = r.Machine.Apply(cmd); res.Fatal != nil {
+		return res.Fatal
 	}
-	err := r.propagate(cmd, &res)
-	return res, err
+	return r.propagate(cmd, res)
 }
 
 // propagate applies a stream command to the state outside the machine.

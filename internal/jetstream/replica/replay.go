@@ -6,6 +6,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/stream"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -37,7 +38,7 @@ func (r *Replica) replay(rec *wal.Record) error {
 		}
 	}
 	r.Machine.Replay(r.env.Rules(rec.LSN))
-	_, err := r.ApplyLocked(rec)
+	err := r.ApplyLocked(rec, new(stream.Result))
 	return err
 }
 

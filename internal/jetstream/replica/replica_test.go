@@ -35,7 +35,8 @@ func apply(t *testing.T, r *Replica, cmd []byte) {
 	t.Helper()
 	r.Lock()
 	defer r.Unlock()
-	if res, err := r.ApplyLocked(&wal.Record{LSN: r.applied + 1, Data: cmd}); err != nil || res.Refused != nil {
+	var res stream.Result
+	if err := r.ApplyLocked(&wal.Record{LSN: r.applied + 1, Data: cmd}, &res); err != nil || res.Refused != nil {
 		t.Fatal(err, res.Refused)
 	}
 }
@@ -95,7 +96,7 @@ func (damagedStore) Append(storage.Message) (uint64, error) { return 0, storage.
 func TestNoCheckpointAfterFailedRecord(t *testing.T) {
 	r := open(t, api.LimitsPolicy, damagedStore{memstore.New()})
 	r.Lock()
-	_, err := r.ApplyLocked(&wal.Record{LSN: 7, Data: publish("q.a")})
+	err := r.ApplyLocked(&wal.Record{LSN: 7, Data: publish("q.a")}, new(stream.Result))
 	r.Unlock()
 	if err == nil {
 		t.Fatal("the record is applied")

@@ -140,7 +140,6 @@ func (in *Intake) Publish(subj, reply, header, data []byte) {
 	rec[1], rec[2] = nil, nil
 	recordPool.Put(rec)
 	if err != nil {
-		p.Release()
 		in.refuse(reply, logRefusal(err))
 	}
 }

@@ -142,16 +142,16 @@ func (s *Service) Propose(cmd []byte) (proposal.Result, error) { return s.propos
 
 // ApplyLocked applies a committed record to the replica and carries out its effects. The service
 // must be open. Call SettleLocked after the last record of a run.
-func (s *Service) ApplyLocked(rec *wal.Record, out *tenant.Replies) (stream.Result, error) {
+func (s *Service) ApplyLocked(rec *wal.Record, res *stream.Result, out *tenant.Replies) error {
 	began := pieceStart(rec.Data)
-	res, err := s.r.ApplyLocked(rec)
+	err := s.r.ApplyLocked(rec, res)
 	if err == nil {
-		err = s.react(rec.Data, &res, began)
+		err = s.react(rec.Data, res, began)
 	}
 	if err == nil && s.republisher.enabled() {
-		s.republisher.send(out.To(s.acc), &res)
+		s.republisher.send(out.To(s.acc), res)
 	}
-	return res, err
+	return err
 }
 
 // applyUnlogged implements term.applyNow.

@@ -90,6 +90,7 @@ type Machine struct {
 
 	lastTime  int64  // time of the last message ever stored
 	lastID    string // message id of the last message stored
+	subject   string // of the last publish, for Decode to reuse; no state
 	positions map[string]*command.Position
 	past      map[string][]command.Reach // of the same exports; never changed in place
 
@@ -231,13 +232,14 @@ func (m *Machine) UID() [16]byte { return m.uid }
 
 // Apply does what a record says. The record may be retained: message contents
 // alias it.
-func (m *Machine) Apply(record []byte) Result {
-	r := Result{Kind: command.KindOf(record)}
+func (m *Machine) Apply(record []byte) (r Result) {
+	r.Kind = command.KindOf(record)
 	var err error
 	switch r.Kind {
 	case command.KindPublish:
-		var c command.Publish
+		c := command.Publish{Subject: m.subject}
 		if err = c.Decode(record); err == nil {
+			m.subject = c.Subject
 			err = m.publish(&c, false, &r)
 		}
 	case command.KindFast:
