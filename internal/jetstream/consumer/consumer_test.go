@@ -501,6 +501,22 @@ func TestReplayOriginal(t *testing.T) {
 	r.want("d:4 d:5")
 }
 
+// A timer that is late does not delay the next message, unless it is late by far.
+func TestReplayOriginalMakesUpForLateTimers(t *testing.T) {
+	for late, gap := range map[time.Duration]time.Duration{3 * time.Millisecond: 997 * time.Millisecond, 300 * time.Millisecond: time.Second} {
+		r := newRig(t, "a", "b", "c") // a second apart
+		r.start(api.ConsumerConfig{DeliverSubject: "d", ReplayPolicy: api.ReplayOriginal})
+		r.want("d:1")
+		r.now = r.now.Add(time.Second + late)
+		r.pass(0)
+		r.want("d:2")
+		r.pass(gap - 1)
+		r.want("")
+		r.pass(1)
+		r.want("d:3")
+	}
+}
+
 // At the original pace only first deliveries wait for their time.
 func TestReplayOriginalRedelivers(t *testing.T) {
 	cfg := explicit

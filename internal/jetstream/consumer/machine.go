@@ -106,7 +106,7 @@ type Machine struct {
 	pace     bool // replaying at the original pace
 	paceEnd  uint64
 	paceLast int64 // time at which the last message delivered for the first time was stored
-	paceAt   int64 // when it was delivered
+	paceAt   int64 // when it was delivered, or due shortly before
 	pinID    string
 	pinGroup string
 	pinSince time.Time

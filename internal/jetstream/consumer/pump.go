@@ -298,7 +298,7 @@ func (m *Machine) send(now int64, msg *storage.Message, attempt uint64) (int, in
 
 	m.rate.take(size)
 	if attempt == 1 {
-		m.paceLast, m.paceAt = msg.Time, now
+		m.paced(msg.Time, now)
 	}
 	m.note(seq, attempt)
 	m.setDelivered(seq, m.dseq, attempt, now)
@@ -437,4 +437,17 @@ func (m *Machine) InterestChanged(now time.Time, interest bool) {
 	m.active = interest
 	m.idle = now.UnixNano()
 	m.hbAt = now.UnixNano() + span(m.cfg.Heartbeat)
+}
+
+// maxLate is how much lateness a replay at the original pace makes up for.
+const maxLate = int64(20 * time.Millisecond)
+
+// paced notes a first delivery. The next gap counts from when the message was due, so that late
+// timers do not add up. After a longer delay the pace begins anew.
+func (m *Machine) paced(stored, now int64) {
+	due := m.paceAt + stored - m.paceLast
+	if m.paceLast == 0 || due > now || now-due > maxLate {
+		due = now
+	}
+	m.paceLast, m.paceAt = stored, due
 }
