@@ -18,12 +18,11 @@ import (
 	"petiole/storage"
 )
 
-// Publish is the tag of a published message. One processor fills it and another reads it, so it
-// takes a single cache line if the reply is short.
+// Publish is the tag of a published message. One processor fills it and another reads it.
 type Publish struct {
 	Account *tenant.Account
 	Reply   []byte
-	room    [32]byte // for Reply
+	room    [48]byte // for Reply; the inboxes of common clients fit
 }
 
 // tagBlock is a run of unused tags. Publisher and applier both walk it in order, so the processor
