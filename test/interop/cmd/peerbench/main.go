@@ -53,6 +53,7 @@ type options struct {
 	check      bool
 	list       bool
 	limit      time.Duration
+	steal      float64
 }
 
 // errMissed says that -check is not content.
@@ -87,6 +88,7 @@ func parse(args []string) (options, error) {
 	fs.BoolVar(&o.check, "check", false, "compare the ratios with the targets, and fail if one is missed")
 	fs.BoolVar(&o.list, "list", false, "list cases and targets, and run nothing")
 	fs.DurationVar(&o.limit, "limit", 3*time.Hour, "time for the whole run")
+	fs.Float64Var(&o.steal, "steal", 100, "measure a repetition again if a virtual machine's host took more than this `percentage` of the processors")
 	if err := fs.Parse(args); err != nil {
 		return o, err
 	}
@@ -99,6 +101,9 @@ func parse(args []string) (options, error) {
 	}
 	if o.count < 1 || o.duration <= 0 || o.duration > time.Minute {
 		return o, fmt.Errorf("-count must be at least 1 and -duration between 0 and 1m")
+	}
+	if o.steal < 0 {
+		return o, errors.New("-steal must not be negative")
 	}
 	if o.messages < 1000 {
 		return o, errors.New("-messages must be at least 1000")
@@ -201,14 +206,16 @@ func (r *report) measure(ctx context.Context, o *options, c benchCase, binaries 
 	if c.accounts > 0 {
 		name += inAccounts
 	}
-	for i := range count {
+	for i := 0; i < count; {
 		order := slices.Clone(o.peers)
 		if i%2 == 1 {
 			slices.Reverse(order)
 		}
+		kept, before := len(r.Samples), readTicks()
 		for _, peer := range order {
 			if ctx.Err() != nil {
-				r.Failures = append(r.Failures, fmt.Sprintf("%s on %s was not run %d times: %v", name, peer, count, context.Cause(ctx)))
+				r.Samples = r.Samples[:kept]
+				r.Failures = append(r.Failures, fmt.Sprintf("%s was run %d of %d times: %v", name, i, count, context.Cause(ctx)))
 				return
 			}
 			fmt.Fprintf(os.Stderr, "%s %s %d/%d: ", name, peer, i+1, count)
@@ -221,6 +228,12 @@ func (r *report) measure(ctx context.Context, o *options, c benchCase, binaries 
 			fmt.Fprintln(os.Stderr, summary(m))
 			r.Samples = append(r.Samples, sample{Case: name, Peer: peer, Metrics: m})
 		}
+		if stolen := readTicks().stolenSince(before); stolen > o.steal { // for both servers, whatever they achieved
+			fmt.Fprintf(os.Stderr, "%s %d/%d is repeated: the host took %.1f %% of the processors\n", name, i+1, count, stolen)
+			r.Samples = r.Samples[:kept]
+			continue
+		}
+		i++
 	}
 }
 

@@ -1,0 +1,31 @@
+package main
+
+import (
+	"fmt"
+	"os"
+)
+
+// ticks is the processor time of the machine, and the part of it that its host gave to others.
+type ticks struct{ all, stolen uint64 }
+
+// readTicks returns zero where there is no /proc/stat.
+func readTicks() ticks {
+	stat, _ := os.ReadFile("/proc/stat")
+	return parseTicks(string(stat))
+}
+
+func parseTicks(stat string) ticks {
+	var user, nice, system, idle, wait, irq, softirq, steal uint64
+	if _, err := fmt.Sscan(stat, new(string), &user, &nice, &system, &idle, &wait, &irq, &softirq, &steal); err != nil {
+		return ticks{}
+	}
+	return ticks{user + nice + system + idle + wait + irq + softirq + steal, steal}
+}
+
+// stolenSince returns a percentage.
+func (t ticks) stolenSince(before ticks) float64 {
+	if t.all <= before.all {
+		return 0
+	}
+	return 100 * float64(t.stolen-before.stolen) / float64(t.all-before.all)
+}
