@@ -31,8 +31,9 @@ type invitation struct {
 	Valid          time.Duration `json:"valid_ns"`
 	URLs           []string      `json:"urls,omitempty"` // of the hub; empty: as it finds itself
 
-	prefix string // of all exports
-	origin bool
+	// Options of all exports.
+	prefix, keep, onFull string
+	origin, outbox       bool
 }
 
 // issued is the answer.

@@ -98,6 +98,9 @@ func (i *invitation) flags(c *cobra.Command) {
 	fl.Var((*exportFlag)(&i.Exports), "export", "`what=stream`: subjects, or a stream, of the edge, and the hub's stream that gets them; may be repeated")
 	fl.StringVar(&i.prefix, "prefix", "", "`text` that the hub puts before the subjects of what is exported, such as store-42")
 	fl.BoolVar(&i.origin, "origin", false, "have the hub add headers that say where messages came from")
+	fl.StringVar(&i.keep, "keep", "", "`time` for which the edge keeps delivered messages, such as 7d; a hub restored from a backup fetches them again")
+	fl.StringVar(&i.onFull, "on-full", "", "`policy` of a full edge: reject refuses new messages, drop_oldest removes unsent ones")
+	fl.BoolVar(&i.outbox, "outbox", false, "have the edge remove delivered messages from an exported work queue that has no consumer")
 	fl.StringVar(&i.Account, "account", "", "`account` of the hub whose streams these are")
 	i.Valid = 24 * time.Hour
 	fl.Var((*days)(&i.Valid), "expires", "`time` for which the invitation is open, such as 2h or 30d")
@@ -110,8 +113,12 @@ func (i *invitation) send(cmd *cobra.Command, f *app.Flags) error {
 	if len(i.Exports) == 0 && (i.prefix != "" || i.origin) {
 		return usage("--prefix and --origin are about what is exported: name that with --export")
 	}
+	if len(i.Exports) == 0 && (i.keep != "" || i.onFull != "" || i.outbox) {
+		return usage("--keep, --on-full and --outbox apply to exports: name those with --export")
+	}
 	for k := range i.Exports {
-		i.Exports[k].Prefix, i.Exports[k].Origin = i.prefix, i.origin
+		x := &i.Exports[k]
+		x.Prefix, x.Origin, x.Keep, x.OnFull, x.Outbox = i.prefix, i.origin, i.keep, i.onFull, i.outbox
 	}
 	var got issued
 	if err := f.Do(cmd, doInvite, i, &got); err != nil {

@@ -316,8 +316,10 @@ type Export struct {
 	Subjects []string // with wildcards
 	To       string   // the hub's stream
 	Account  string   // whose messages they are; empty: of users in no account
-	// Keep is how long a copy of what the hub has stays here, if a stream is made for Subjects.
+	// Keep is how long a message stays at the edge after its delivery.
 	Keep time.Duration
+	// Outbox makes a work queue remove delivered messages that no consumer waits for.
+	Outbox bool
 	// OnFull is what limits do to messages that the hub does not have yet: "reject" new ones or
 	// "drop_oldest"; empty: what is usual.
 	OnFull string

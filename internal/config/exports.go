@@ -30,6 +30,7 @@ func (c *Config) exports(d *decoder, v value, _ string) {
 			{names: []string{"to"}, accepts: acceptsStream, set: nonEmpty(&e.To)},
 			{names: []string{"keep"}, accepts: `a duration such as "7d" or "12h"`, set: keepKey(&e.Keep)},
 			{names: []string{"on_full"}, accepts: "reject or drop_oldest", set: enumKey(&e.OnFull, "reject", "drop_oldest")},
+			{names: []string{"outbox"}, accepts: "true or false", set: boolKey(&e.Outbox)},
 			{names: []string{"prefix"}, accepts: `the beginning of a subject, such as "store-42"`, set: prefixKey(&e.Prefix)},
 			{names: []string{"origin"}, accepts: "true or false", set: boolKey(&e.Origin)},
 			{names: []string{"account"}, accepts: "the name of one of `accounts`", set: accountKey(&e.Account)},

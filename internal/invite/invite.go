@@ -23,6 +23,9 @@ type Export struct {
 	To       string   `json:"to"`                 // the hub's
 	Prefix   string   `json:"prefix,omitempty"`   // what the hub puts before subjects
 	Origin   bool     `json:"origin,omitempty"`   // the hub adds headers that say where messages came from
+	Keep     string   `json:"keep,omitempty"`     // how long the edge keeps delivered messages, such as "7d"
+	OnFull   string   `json:"on_full,omitempty"`  // "reject" or "drop_oldest"
+	Outbox   bool     `json:"outbox,omitempty"`   // the edge removes delivered messages from a work queue
 }
 
 // ErrExport says that a text describes no export.
