@@ -23,7 +23,7 @@ type Account struct {
 	// Permissions are those of users that have none; nil permits everything.
 	Permissions *Permissions // default_permissions
 
-	// 0 is as the server has it.
+	// 0 is as the server has it, and -1 permits none.
 	MaxConn    int // limits.max_connections: of all its clients
 	MaxSubs    int // limits.max_subscriptions of one client
 	MaxPayload int // limits.max_payload
@@ -38,7 +38,7 @@ type Account struct {
 // AccountJetStream bounds what the clients of an account may keep; what is 0 is bounded by
 // the server's limits only.
 type AccountJetStream struct {
-	MaxMemory, MaxStore             int64
+	MaxMemory, MaxStore             int64 // -1 permits none
 	MaxStreams                      int
 	MaxConsumers                    int // of a stream
 	MaxAckPending                   int // of a consumer
@@ -165,9 +165,9 @@ func (c *Config) accountKeys(a *Account, logins map[[2]string]bool, imported fun
 		}},
 		{names: []string{"limits"}, accepts: "a block { max_connections, max_subscriptions, max_payload }", set: func(d *decoder, v value, _ string) {
 			d.block(v, append([]key{
-				{names: []string{"max_connections", "max_conn"}, accepts: "a number of clients, or -1 for no bound", set: limitKey(&a.MaxConn)},
-				{names: []string{"max_subscriptions", "max_subs"}, accepts: "a number for each client, or -1 for no bound", set: limitKey(&a.MaxSubs)},
-				{names: []string{"max_payload", "max_pay"}, accepts: "octets, or -1 for no bound", set: limitKey(&a.MaxPayload)},
+				{names: []string{"max_connections", "max_conn"}, accepts: "a number of clients, or -1 for no bound", set: quotaKey(&a.MaxConn, math.MaxInt32, "admits no client")},
+				{names: []string{"max_subscriptions", "max_subs"}, accepts: "a number for each client, or -1 for no bound", set: quotaKey(&a.MaxSubs, math.MaxInt32, "permits no subscription")},
+				{names: []string{"max_payload", "max_pay"}, accepts: "octets, or -1 for no bound", set: quotaKey(&a.MaxPayload, math.MaxInt32, "permits only empty messages")},
 			}, ignored(map[string]string{
 				"max_leafnodes": "there are no leaf nodes",
 				"max_leafs":     "there are no leaf nodes",
@@ -234,8 +234,8 @@ func (a *Account) jetstream(d *decoder, v value, accepts string) {
 	case isBlock:
 		const octets = "octets, such as 10GB, or -1 for no bound"
 		d.block(v, append([]key{
-			{names: []string{"max_memory", "max_mem", "mem", "memory"}, accepts: octets, set: octetsKey(&js.MaxMemory)},
-			{names: []string{"max_store", "max_file", "max_disk", "store", "disk"}, accepts: octets, set: octetsKey(&js.MaxStore)},
+			{names: []string{"max_memory", "max_mem", "mem", "memory"}, accepts: octets, set: quotaKey(&js.MaxMemory, math.MaxInt64, "permits no new streams or messages in memory")},
+			{names: []string{"max_store", "max_file", "max_disk", "store", "disk"}, accepts: octets, set: quotaKey(&js.MaxStore, math.MaxInt64, "permits no new streams or messages on disk (stored ones stay)")},
 			{names: []string{"max_streams", "streams"}, accepts: "a number, or -1 for no bound", set: limitKey(&js.MaxStreams)},
 			{names: []string{"max_consumers", "consumers"}, accepts: "a number for each stream, or -1 for no bound", set: limitKey(&js.MaxConsumers)},
 			{names: []string{"max_ack_pending"}, accepts: "a number for each consumer, or -1 for no bound", set: limitKey(&js.MaxAckPending)},
@@ -253,6 +253,28 @@ func (a *Account) jetstream(d *decoder, v value, accepts string) {
 		return
 	}
 	a.JetStream = js
+}
+
+// quotaKey stores a limit of which 0 forbids everything, and warns of that with effect. In a file
+// -1 is no limit; the broker and JetStream use 0 and -1 the other way round.
+func quotaKey[T int | int64](to *T, most int64, effect string) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		n := T(-1)
+		intKey(&n, -1, most)(d, v, accepts)
+		if *to = max(n, 0); n == 0 {
+			*to = -1
+			d.warn(v, "0 "+effect, "write -1 for no limit")
+		}
+	}
+}
+
+// serverQuotaKey stores the server's max_mem or max_file, and warns of a 0, which limits nothing.
+func serverQuotaKey(to *int64) func(*decoder, value, string) {
+	return func(d *decoder, v value, accepts string) {
+		if intKey(to, -1, math.MaxInt64)(d, v, accepts); *to == 0 {
+			d.warn(v, "0 is no limit here, while nats-server would store nothing", "write -1 for no limit, or 1 to store nothing")
+		}
+	}
 }
 
 // octetsKey stores octets; -1 is no bound.

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"petiole/internal/secret"
 )
 
 // DefaultClusterPort is where the nodes of a cluster meet.
@@ -162,7 +164,7 @@ func (l *Listener) authorization(d *decoder, v value, accepts string) {
 		"token":       "use user and password",
 		"users":       "use user and password: all nodes have the same",
 	})))
-	if len(d.problems) == before && (l.User == "" || l.Password == "") {
+	if len(d.problems) == before && (l.User == "") != (l.Password == "") {
 		d.fail(v, "user or password is missing", accepts, "")
 	}
 }
@@ -253,7 +255,7 @@ func routesKey(to *[]Route, defaultPort int) func(*decoder, value, string) {
 	}
 }
 
-const routesAccepted = `"host:port" or "nats-route://user:password@host:port", or a list of them`
+const routesAccepted = `"host:port" or "nats-route://` + secret.ExampleLogin + `host:port", or a list of them`
 
 // parseRoute takes an address apart, as people write them for nats-server.
 func parseRoute(raw any, defaultPort int) (Route, bool) {
@@ -263,13 +265,19 @@ func parseRoute(raw any, defaultPort int) (Route, bool) {
 	return r, ok && err == nil && host != ""
 }
 
+// routeScheme reports whether a URL may name a node. nats-server ignores the scheme, so files
+// have many spellings.
+func routeScheme(scheme string) bool {
+	return strings.HasPrefix(scheme, "nats") || slices.Contains([]string{"route", "tcp", "tls"}, scheme)
+}
+
 // parseURL splits a route's or a listener's URL. It checks neither host nor port.
 func parseURL(s string, defaultPort int) (Route, bool) {
 	if !strings.Contains(s, "://") {
 		s = "nats-route://" + s
 	}
 	u, err := url.Parse(s)
-	if err != nil || u.Host == "" || u.Path != "" && u.Path != "/" || !slices.Contains([]string{"nats", "nats-route", "nats-gateway", "tls"}, u.Scheme) {
+	if err != nil || u.Host == "" || u.Path != "" && u.Path != "/" || !routeScheme(u.Scheme) {
 		return Route{}, false
 	}
 	port := u.Port()

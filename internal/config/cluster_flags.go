@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
+
+	"petiole/internal/secret"
 )
 
 // ClusterFlag is one of nats-server's flags that set a key of the cluster block.
@@ -16,7 +18,7 @@ type ClusterFlag struct {
 
 // ClusterFlags must be applied in this order: the first creates the block.
 var ClusterFlags = []ClusterFlag{
-	{Name: "cluster", Usage: "`URL` where this node accepts the other nodes", accepts: "nats://host:port or nats://user:password@host:port", set: setClusterURL},
+	{Name: "cluster", Usage: "`URL` where this node accepts the other nodes", accepts: "nats://host:port or nats://" + secret.ExampleLogin + "host:port", set: setClusterURL},
 	{Name: "routes", Usage: "`URLs` of other nodes, separated by commas", accepts: "URLs such as nats://host:6222, separated by commas", set: setRoutes},
 	{Name: "cluster_name", Usage: "`name` of the cluster", accepts: "a name without blanks", set: func(c *Config, text string) bool {
 		c.Cluster.Name = text

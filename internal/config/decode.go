@@ -62,6 +62,11 @@ func (d *decoder) fail(v value, what, accepts, remedy string) {
 	})
 }
 
+// warn reports a value that is accepted, but may not do what the user expects.
+func (d *decoder) warn(v value, what, remedy string) {
+	d.warnings = append(d.warnings, &Problem{File: v.file, Line: v.line, Key: secret.MaskKeys(v.key), What: what, Remedy: remedy})
+}
+
 // wrong reports a value of the wrong type or out of range.
 func (d *decoder) wrong(v value, accepts string) {
 	what := "bad value"
@@ -124,7 +129,7 @@ func (d *decoder) block(v value, keys []key) bool {
 		d.wrong(v, "a block { ... }")
 		return false
 	}
-	seen := make(map[string]string)
+	seen := make(map[string]string) // the name under which each setting came first
 	names := make([]string, 0, len(m))
 	for name := range m {
 		names = append(names, name)
@@ -175,7 +180,9 @@ func (d *decoder) block(v value, keys []key) bool {
 			continue
 		}
 		if other, dup := seen[k.names[0]]; dup {
-			d.fail(c, fmt.Sprintf("%q and %q are names of one setting", other, name), "", "keep one of them")
+			if !d.sameScalar(c, child(v, other, m[other])) {
+				d.fail(c, fmt.Sprintf("%q and %q are names of one setting", other, name), "", "keep one of them")
+			}
 			continue
 		}
 		seen[k.names[0]] = name
@@ -183,6 +190,7 @@ func (d *decoder) block(v value, keys []key) bool {
 		if d.misplaced(c) {
 			continue
 		}
+		d.checkQuotes(c)
 		k.set(d, c, k.accepts)
 	}
 	return true
@@ -245,6 +253,7 @@ func (d *decoder) list(v value, fn func(value)) {
 			c.key = fmt.Sprintf("%s[%d]", v.key, i)
 		}
 		if !d.misplaced(c) {
+			d.checkQuotes(c)
 			fn(c)
 		}
 	}

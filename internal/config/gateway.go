@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+
+	"petiole/internal/secret"
 )
 
 // DefaultGatewayPort is where clusters connect to each other.
@@ -25,7 +27,7 @@ type RemoteGateway struct {
 	TLS    *TLS // nil: that of the listener
 }
 
-const gatewayURLsAccepted = `"host:port" or "nats://user:password@host:port", or a list of them`
+const gatewayURLsAccepted = `"host:port" or "nats://` + secret.ExampleLogin + `host:port", or a list of them`
 
 // gateway decodes the block of the same name.
 func (c *Config) gateway(d *decoder, v value, _ string) {

@@ -145,6 +145,7 @@ var topIgnored = map[string]string{
 	"no_system_account":       "without system_account there is none",
 	"server_metadata":         "monitoring documents carry `server_tags` only",
 	"prof_block_rate":         "there is no profiling port",
+	"prof_port":               "there is no profiling port",
 }
 
 // topUnsupported are nats-server's top-level keys that Petiole refuses, with
@@ -156,7 +157,6 @@ var topUnsupported = map[string]string{
 	"mqtt":          "remove it: clients speak the NATS protocol",
 	"ocsp":          "remove it: nothing asks an OCSP responder, nor staples its answers; use certificates that expire soon, or `tls { pinned_certs }`",
 	"ocsp_cache":    "remove it: nothing asks an OCSP responder",
-	"prof_port":     "remove it",
 	"proxies":       "remove it: proxies are not known by keys; `proxy_protocol` takes a client's address from one",
 	"remote_syslog": "use `log_file`, or let the service manager collect standard error",
 	"syslog":        "use `log_file`, or let the service manager collect standard error",
@@ -371,8 +371,8 @@ func (c *Config) jetstream(d *decoder, v value, accepts string) {
 		js.Enabled = true
 		d.block(v, slices.Concat([]key{
 			{names: []string{"store_dir", "storedir", "store"}, accepts: "a directory", set: nonEmpty(&js.StoreDir)},
-			{names: []string{"max_mem", "max_mem_store", "max_memory_store"}, accepts: "octets, such as 256MB, or -1 for no bound", set: intKey(&js.MaxMemory, -1, math.MaxInt64)},
-			{names: []string{"max_file", "max_file_store"}, accepts: "octets, such as 10GB, or -1 for no bound", set: intKey(&js.MaxStore, -1, math.MaxInt64)},
+			{names: []string{"max_mem", "max_mem_store", "max_memory_store"}, accepts: "octets, such as 256MB, or -1 for no bound", set: serverQuotaKey(&js.MaxMemory)},
+			{names: []string{"max_file", "max_file_store"}, accepts: "octets, such as 10GB, or -1 for no bound", set: serverQuotaKey(&js.MaxStore)},
 			{names: []string{"sync_interval", "sync"}, accepts: `always, or a duration such as "100ms"`, set: func(d *decoder, v value, accepts string) {
 				if s, ok := v.raw.(string); ok && strings.EqualFold(s, "always") {
 					js.SyncInterval = 0

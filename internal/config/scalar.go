@@ -82,6 +82,27 @@ func (d *decoder) text(v value) (string, bool) {
 	return text, text != ""
 }
 
+// sameScalar reports whether both values are scalars that are written alike.
+func (d *decoder) sameScalar(a, b value) bool {
+	x, ok := d.text(a)
+	y, _ := d.text(b)
+	return ok && x == y
+}
+
+// typographicQuotes are what word processors and chat programs make of straight quotes.
+const typographicQuotes = "“”„‟‘’‚‛«»‹›"
+
+// checkQuotes warns of a text between typographic quotes, which the parser takes for letters. The
+// warning omits the text, because it may be a password.
+func (d *decoder) checkQuotes(v value) {
+	text, _ := v.raw.(string)
+	first, n := utf8.DecodeRuneInString(text)
+	last, _ := utf8.DecodeLastRuneInString(text[n:])
+	if strings.ContainsRune(typographicQuotes, first) && strings.ContainsRune(typographicQuotes+`"'`, last) {
+		d.warn(v, "stands between typographic quotes, which count as part of the value", `replace them with straight quotes (")`)
+	}
+}
+
 // variable returns how the variable's value is written, in the file or in the
 // environment.
 func (d *decoder) variable(name string) string {

@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"errors"
+	"strings"
 
 	"github.com/nats-io/nkeys"
 	"golang.org/x/crypto/bcrypt"
@@ -16,6 +17,9 @@ import (
 
 // Redacted stands for a secret in what is printed.
 const Redacted = "[REDACTED]"
+
+// ExampleLogin shows in advice where a URL has its login. [MaskKeys] keeps it.
+const ExampleLogin = "USER:PASSWORD@"
 
 var (
 	// seed matches seeds and private keys, also those that miss a few letters.
@@ -27,7 +31,7 @@ var (
 	// login matches user and password of a URL, whatever is in them, and a query.
 	login = lazy.Regexp(`(?s)^([a-z]+://)?.*:.*@`)
 	// inText matches them within a text, as far as they have no blank or slash.
-	inText = lazy.Regexp(`\b([a-z]+://)[^\s/"']*@`)
+	inText = lazy.Regexp(`\b[a-z]+://[^\s/"']*@`)
 	query  = lazy.Regexp(`(?s)^([^?]*://[^?]*\?).+`)
 )
 
@@ -40,7 +44,13 @@ func Mask(value string) string {
 // MaskKeys returns text without seeds, hashes and the logins of URLs: what is told
 // from words by its form alone.
 func MaskKeys(text string) string {
-	text = inText().ReplaceAllString(text, "${1}"+Redacted+"@")
+	text = inText().ReplaceAllStringFunc(text, func(found string) string {
+		scheme, login, _ := strings.Cut(found, "://")
+		if login == ExampleLogin {
+			return found
+		}
+		return scheme + "://" + Redacted + "@"
+	})
 	return hashText().ReplaceAllString(seed().ReplaceAllString(text, Redacted), Redacted)
 }
 

@@ -50,6 +50,13 @@ func TestMaskKeys(t *testing.T) {
 	}
 }
 
+func TestAdviceKeepsItsExample(t *testing.T) {
+	advice := "accepted: nats-route://" + ExampleLogin + "host:port"
+	if got := MaskKeys(advice + ", not nats://u:" + ExampleLogin + "host"); got != advice+", not nats://[REDACTED]@host" {
+		t.Error(got)
+	}
+}
+
 func TestCheck(t *testing.T) {
 	made, err := bcrypt.GenerateFromPassword([]byte("x"), bcrypt.MinCost)
 	if err != nil {
