@@ -28,7 +28,7 @@ func (e edges) Find(key string) (*link.Invited, error) {
 	if d == nil || err != nil {
 		return nil, err
 	}
-	return &link.Invited{Name: d.Name, Account: d.Account, Streams: d.Streams}, nil
+	return &link.Invited{Name: d.Name, Account: d.Account, Streams: d.Streams, Exports: d.Exports}, nil
 }
 
 // Join implements [link.Devices].

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -91,6 +92,9 @@ func (x *export) Ingest(_ context.Context, b *frame.Batch, done func(frame.Posit
 	in := commands.Get().(*command.Ingest)
 	defer release(in)
 	x.fill(in, b)
+	if slices.ContainsFunc(in.Msgs, hasReserved) {
+		return x.writeStripped(*in, done)
+	}
 	return x.write(in, done)
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"petiole/internal/invite"
 	"petiole/sync/frame"
 )
 
@@ -32,6 +33,8 @@ type Grant struct {
 	MayWrite func(stream string) (may, named bool)
 	// Remedy says how the edge is permitted to write a stream.
 	Remedy func(stream string) string
+
+	exports []invite.Export // of an invitation
 }
 
 // ErrNoOperator is what an edge with credentials is told where nobody can decide about them.

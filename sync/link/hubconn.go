@@ -334,6 +334,8 @@ func (h *Hub) review(c *edgeConn) {
 		if !c.id.MayWrite(in.o.To) {
 			in.stop(&frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
 				"user %q may not write stream %q of the hub any more: %s", c.id.User, in.o.To, c.id.Remedy(in.o.To))})
+		} else if o := in.o; c.id.enforce(&o) {
+			in.stop(&frame.Error{Code: frame.CodeOrder, Text: "the edge's invitation has another prefix or origin now; the export goes on with these"})
 		}
 	}
 }
@@ -435,6 +437,10 @@ func (c *edgeConn) find(id uint32) *intake {
 func (c *edgeConn) offer(o *frame.Offer) error {
 	in := &intake{c: c, o: *o, ready: make(chan struct{})}
 	in.ctx, in.cancel = context.WithCancelCause(c.ctx)
+	if c.id.enforce(&in.o) {
+		c.h.log.Info("an export gets the prefix and origin of the edge's invitation, not those of its configuration; `hub edges replace` changes them",
+			"name", c.id.Name, "to", c.target(o), "prefix", in.o.Prefix, "configured", printable(o.Prefix))
+	}
 	c.mu.Lock()
 	var older []*intake
 	others := 0 // exports beside this one; of its own an earlier run may still be ending

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nkeys"
 	"github.com/quic-go/quic-go"
 
+	"petiole/internal/invite"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 )
@@ -33,18 +34,41 @@ type Invited struct {
 	Name    string
 	Account string   // whose streams it writes at the hub; empty: of the account that every hub has
 	Streams []string // that it may write there; "*" matches any run of characters
+	// Exports are those of its invitation. The hub enforces their prefix and origin.
+	Exports []invite.Export
 }
 
 func (i *Invited) grant() *Grant {
 	may := &Identity{Streams: i.Streams}
 	return &Grant{
-		User: i.Name, Account: i.Account,
+		User: i.Name, Account: i.Account, exports: i.Exports,
 		MayWrite: func(stream string) (bool, bool) { return may.MayWrite(stream), may.Names(stream) },
 		Remedy: func(stream string) string {
 			return fmt.Sprintf("have it invited anew with `hub edges replace '%s' --streams '%s'`, and join again",
 				i.Name, strings.Join(append(slices.Clip(i.Streams), stream), ","))
 		},
 	}
+}
+
+// enforce gives an offer the prefix and origin that the edge's invitation sets for the hub's stream,
+// and reports whether that changed it. The edge may extend the prefix by further tokens.
+func (id *Identity) enforce(o *frame.Offer) (changed bool) {
+	g := id.grant.Load()
+	if g == nil {
+		return false
+	}
+	i := slices.IndexFunc(g.exports, func(x invite.Export) bool { return x.To == o.To })
+	if i < 0 {
+		return false
+	}
+	x := &g.exports[i] // an invitation has one prefix and origin for all its exports
+	if x.Prefix != "" && !strings.HasPrefix(o.Prefix+".", x.Prefix+".") {
+		o.Prefix, changed = x.Prefix, true
+	}
+	if x.Origin && !o.Origin {
+		o.Origin, changed = true, true
+	}
+	return changed
 }
 
 // aboutJoin is what a hub's answer to an edge that joins is about.

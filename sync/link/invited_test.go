@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"petiole/internal/invite"
 	"petiole/sync/frame"
 )
 
@@ -177,4 +178,51 @@ func TestJoinElsewhere(t *testing.T) {
 	if _, err := r.join(t, "s3cret", nil); err == nil || !strings.Contains(err.Error(), "takes no invitations") {
 		t.Errorf("a hub without a book: %v", err)
 	}
+}
+
+// markSink notes the prefix and origin of the latest offer for each stream.
+type markSink struct {
+	Sink
+	marks sync.Map
+}
+
+type marks struct {
+	prefix string
+	origin bool
+}
+
+func (s *markSink) Open(ctx context.Context, id *Identity, o *frame.Offer) (Target, error) {
+	s.marks.Store(o.To, marks{o.Prefix, o.Origin})
+	return s.Sink.Open(ctx, id, o)
+}
+
+func TestInvitationSetsPrefixAndOrigin(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		key, _ := r.device.PublicKey()
+		b, sink := &book{edge: key, who: Invited{Name: "store-1", Streams: []string{"*"}}}, &markSink{Sink: r.sink}
+		cases := map[string]struct{ invited, configured, want marks }{
+			"OTHER":    {marks{"store-1", true}, marks{"store-2", false}, marks{"store-1", true}},
+			"NONE":     {marks{"store-1", false}, marks{}, marks{"store-1", false}},
+			"LONGER":   {marks{"store-1", false}, marks{"store-10", true}, marks{"store-1", true}},
+			"EXTENDED": {marks{"store-1", false}, marks{"store-1.till", false}, marks{"store-1.till", false}},
+			"FREE":     {marks{}, marks{"any", false}, marks{"any", false}},
+		}
+		var exports []Export
+		for to, c := range cases {
+			b.who.Exports = append(b.who.Exports, invite.Export{To: to, Prefix: c.invited.prefix, Origin: c.invited.origin})
+			exports = append(exports, Export{Stream: "READINGS", To: to, Prefix: c.configured.prefix, Origin: c.configured.origin})
+		}
+		r.prepareHub(t, func(h *Hub) { h.verifier.devices, h.sink = b, sink })
+		r.stream.addN(1, 8)
+		r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth, o.Config.Exports = Auth{}, exports })
+		for to, c := range cases {
+			r.sink.waitCount(t, to, 1)
+			if got, _ := sink.marks.Load(to); got != c.want {
+				t.Errorf("%s: %v, want %v", to, got, c.want)
+			}
+		}
+		b.set(func() { b.who.Exports = []invite.Export{{To: "FREE", Prefix: "now"}} })
+		r.hub.Review()
+		until(t, "the new prefix", func() bool { got, _ := sink.marks.Load("FREE"); return got == marks{prefix: "now"} })
+	})
 }
