@@ -75,7 +75,11 @@ func BucketConfig() api.StreamConfig {
 // IsBucket reports whether a stream is the hub's bucket, and not a user's of the same name.
 func IsBucket(cfg *api.StreamConfig) bool { return cfg.Name == Stream && cfg.Metadata[mark] == "true" }
 
-// ReadBucket returns the keys that are not deleted.
+// errForged says that a bucket has the hub's mark and a client's records. Clients can set the mark,
+// and can give the hub's bucket subjects.
+var errForged = errors.New("a client has written to it, so the hub replaces it; deny clients $JS.API.STREAM.CREATE and UPDATE for " + Stream)
+
+// ReadBucket returns the keys that are not deleted, or none if a client has written to the bucket.
 func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
 	err = st.Range(1, func(m storage.Message) bool {
 		if key, ok := strings.CutPrefix(m.Subject, space); ok && len(m.Header) == 0 {
@@ -83,6 +87,9 @@ func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
 		}
 		return true
 	})
+	if st.Own() { // after the reading, so that it covers all records
+		return nil, nil
+	}
 	if err != nil {
 		err = fmt.Errorf("bucket %s: %w", accounts.Label(st.Account(), Bucket), err)
 	}
@@ -104,8 +111,11 @@ func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) er
 	if !IsBucket(&cfg) {
 		return errors.New("there is another bucket of that name: give it another one")
 	}
-	if len(cfg.Subjects) > 0 { // clients could write it
-		if err := st.Reconfigure(func(c *api.StreamConfig) { c.Subjects = nil }); err != nil {
+	if st.Own() {
+		return errors.Join(errForged, st.Delete()) // the next write creates it
+	}
+	if len(cfg.Subjects) > 0 || cfg.SubjectTransform != nil { // clients could write it, or move its keys
+		if err := st.Reconfigure(func(c *api.StreamConfig) { c.Subjects, c.SubjectTransform = nil, nil }); err != nil {
 			return err
 		}
 	}

@@ -69,6 +69,22 @@ func TestWildcardSparesTheHubsOwn(t *testing.T) {
 			t.Errorf("%s by %q: %v, want denied %v", c.stream, c.may, err, c.denied)
 		}
 	}
+
+	// What one edge has written opens a stream to others only if edges wrote all of it.
+	for _, stream := range []string{"KV_own", "FRESH"} {
+		if target, err = open(stream, stream); err != nil {
+			t.Fatal(err)
+		}
+		b.Reset(1, 1, 1, 1, frame.Seed(frame.UID{9}, 1, 1))
+		b.Msg(1, "s", nil, nil)
+		take(t, target, &b)
+	}
+	for stream, denied := range map[string]bool{"KV_own": true, "FILLED": true, "FRESH": false} {
+		_, err := sink.Open(ctx, &link.Identity{EdgeID: "OTHER", Streams: []string{"*"}}, &frame.Offer{ID: 1, To: stream})
+		if (err != nil) != denied {
+			t.Errorf("%s by another edge: %v, want denied %v", stream, err, denied)
+		}
+	}
 }
 
 // Both sides say why an export stands still, and the hub's stream stays as it is.

@@ -71,7 +71,7 @@ func (t *target) check() error {
 	switch cfg := t.stream.Config(); {
 	case t.revoked():
 		return errRevoked
-	case t.req.IfOwn != "" && t.stream.Own():
+	case t.req.IfOwn != "" && t.intrudes(&cfg):
 		return &frame.Error{Code: frame.CodeDenied, Text: t.req.IfOwn}
 	case cfg.Mirror != nil || len(cfg.Sources) > 0:
 		return &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
@@ -81,6 +81,12 @@ func (t *target) check() error {
 			"stream %q of the hub is sealed: export to another one", t.req.To)}
 	}
 	return t.stuckStill()
+}
+
+// intrudes reports whether the edge would be new to a stream that has had messages of the hub's
+// clients. An edge that fills the stream already goes on: one publish must not stop a fleet.
+func (t *target) intrudes(cfg *api.StreamConfig) bool {
+	return cfg.Metadata[api.MetaIngest] != "true" && t.stream.Lives(t.req.Edge) == 0 && t.stream.Own()
 }
 
 func (t *target) revoked() bool {

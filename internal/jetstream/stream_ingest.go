@@ -62,12 +62,22 @@ func (s *Stream) Positions() map[string]command.Position {
 	return list
 }
 
-// Own reports whether the stream has had messages, none of them from an edge.
+// Own reports whether the stream has had a message that no export brought: it has used more
+// sequences than its positions count. Delete markers and the messages of evicted positions are
+// among these.
 func (s *Stream) Own() bool {
+	var lost uint64 // a repair skips sequences
+	for _, span := range s.Lost(0) {
+		lost += span.Len()
+	}
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	cfg := s.replica.Machine.Config()
-	return s.replica.Store.State().Last >= max(cfg.FirstSeq, 1) && !s.replica.Machine.Filled() && cfg.Metadata[MetaIngest] != "true"
+	var exported uint64
+	s.replica.Machine.Positions(func(_ string, _ [16]byte, p *command.Position) { exported += p.Msgs })
+	if exported > 0 {
+		exported += lost
+	}
+	return s.replica.Store.State().Last >= max(s.replica.Machine.Config().FirstSeq, 1)+exported
 }
 
 // Fits reports whether the stream's own limits leave room for a message of an edge.

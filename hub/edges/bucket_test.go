@@ -1,0 +1,46 @@
+package edges
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"petiole/internal/jetstream/api"
+)
+
+// The hub believes no bucket that a client has written to, and replaces it.
+func TestForgedBucket(t *testing.T) {
+	for name, hubFirst := range map[string]bool{"a client creates it": false, "a client gives it subjects": true} {
+		t.Run(name, func(t *testing.T) {
+			h := startHub(t, t.TempDir(), noon, edge("a", 0))
+			if hubFirst {
+				h.pass(10*time.Second, lookEvery)
+			}
+			st, err := h.engine.EnsureStream(BucketConfig())
+			if err == nil {
+				err = st.Reconfigure(func(c *api.StreamConfig) { c.Subjects = []string{space + ">"} })
+			}
+			if err == nil {
+				_, err = h.bucket(t).Put(t.Context(), "forged.UX", []byte(`{"edge_id":"UX","name":"forged"}`))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			listed := func() (names []string) {
+				h.open()
+				for _, e := range h.report(h.now).Edges {
+					names = append(names, e.Name)
+				}
+				return names
+			}
+			if got := listed(); !slices.Equal(got, []string{"a"}) {
+				t.Errorf("edges after a restart: %q", got)
+			}
+			h.pass(20*time.Second, lookEvery)
+			h.edges = nil
+			if got := listed(); !slices.Equal(got, []string{"a"}) {
+				t.Errorf("edges in the new bucket: %q", got)
+			}
+		})
+	}
+}
