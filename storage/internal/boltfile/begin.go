@@ -14,8 +14,8 @@ import (
 // bbolt panics when neither meta page makes sense, and faults when they cannot be
 // read, as it begins a transaction: with locks held that it lets go of only at the
 // end of one. Nobody would ever begin another, or close the database. So those locks,
-// which are variables of bbolt's own, are let go of here; a test says if another
-// version of it has others.
+// which are variables of bbolt's own, are let go of here; pin.go checks that
+// it has them.
 
 // View is db.View of the file at path, guarded (see Guard).
 func View(path string, db *bbolt.DB, fn func(*bbolt.Tx) error) error {

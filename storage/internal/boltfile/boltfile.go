@@ -65,6 +65,9 @@ func Open(path string, o bbolt.Options, init func(*bbolt.Tx) error) (*bbolt.DB, 
 }
 
 func open(path string, o bbolt.Options) (db *bbolt.DB, err error) {
+	if err := pinned(); err != nil {
+		return nil, err
+	}
 	var file *os.File
 	openFile := o.OpenFile
 	if openFile == nil {

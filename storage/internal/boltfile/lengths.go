@@ -25,7 +25,7 @@ import (
 //	list     of free pages
 //
 // Which those are bbolt does not tell. Its variables do, which are only read here;
-// a test says if another version of it has others.
+// pin.go checks that it has them.
 
 // checkLengths fails with storage.ErrCorrupt if the pages that committing tx gives
 // free are not what their content says.
