@@ -2,6 +2,7 @@ package boltfile
 
 import (
 	"errors"
+	"fmt"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -17,6 +18,10 @@ func dropCache(f *os.File) error {
 	err = rc.Control(func(fd uintptr) { dropErr = unix.Fadvise(int(fd), 0, 0, unix.FADV_DONTNEED) })
 	if err == nil && !errors.Is(dropErr, unix.ENOSYS) {
 		err = dropErr
+	}
+	if errors.Is(err, unix.EPERM) { // not wrapped: it would pass for a lack of rights to the file
+		return fmt.Errorf("a system call filter refuses fadvise, without which %s could be read from a cache that the disk lacks; "+
+			"allow the call (systemd: SystemCallFilter=arm_fadvise64_64 fadvise64)", f.Name())
 	}
 	if err != nil {
 		return &os.PathError{Op: "fadvise", Path: f.Name(), Err: err}
