@@ -3,6 +3,14 @@
 groups:
   - name: petiole
     rules:
+      # A program that is down reports nothing, so this goes by the targets that have reported before.
+      - alert: PetioleDown
+        expr: up == 0 and on (job, instance) last_over_time(petiole_healthy[7d])
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          description: "The program or its machine is down, or Prometheus cannot reach it. Look at its service and its log."
       - alert: PetioleUnhealthy
         expr: petiole_healthy == 0
         for: 1m
