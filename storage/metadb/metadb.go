@@ -138,9 +138,9 @@ func (d *DB) Put(bucket string, kvs ...KV) error {
 	}
 	err = d.wrap("put", bucket, "", err)
 	// What the kernel could not write or sync may be lost although another try
-	// succeeds. Want of space is another matter: it may come back.
+	// succeeds. A write that found no room is another matter: room may come back.
 	var errno syscall.Errno
-	if !errors.Is(err, storage.ErrFailed) && !errors.As(err, &errno) || vfs.IsNoSpace(err) {
+	if !errors.Is(err, storage.ErrFailed) && (!errors.As(err, &errno) || vfs.IsNoSpace(err)) {
 		return err
 	}
 	if !errors.Is(err, storage.ErrFailed) {

@@ -533,8 +533,11 @@ func failure(err error) error {
 	return fmt.Errorf("%w: %w", storage.ErrFailed, err)
 }
 
-// full reports whether err is for want of space, which may come back.
+// full reports whether err is for want of space, which may come back. A failed sync is final.
 func full(err error) bool {
+	if errors.Is(err, storage.ErrFailed) {
+		return false
+	}
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) ||
 		errors.Is(err, berrors.ErrMaxSizeReached) || errors.Is(err, storage.ErrNoAddresses)
 }

@@ -168,7 +168,7 @@ func TestNewFileFails(t *testing.T) {
 					}
 					switch {
 					case op == boltfile.OpRemove: // of what is in the way
-					case fault == syscall.EIO, op == boltfile.OpSyncDir && errors.Is(err, storage.ErrFailed):
+					case fault == syscall.EIO, (op == boltfile.OpSyncDir || op == boltfile.OpSync) && errors.Is(err, storage.ErrFailed):
 						if !errors.Is(err, storage.ErrFailed) || !errors.Is(err, fault) {
 							t.Errorf("change %d, %v: %v", at, op, err)
 						}

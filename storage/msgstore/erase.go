@@ -318,7 +318,7 @@ func clearFree(path string, from uint64, most int) (octets int, next uint64, err
 		}
 	}
 	if written {
-		err = boltfile.Sync(f)
+		err = boltfile.SyncFailed(path, boltfile.Sync(f))
 	}
 	return octets, next, err
 }

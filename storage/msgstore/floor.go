@@ -221,7 +221,7 @@ func putFloor(dir string, f Floor) error {
 	}
 	_, err = w.WriteAt(f.encode(), int64(f.Generation%2)*floorSlot)
 	if err == nil {
-		err = boltfile.Sync(w)
+		err = boltfile.SyncFailed(path, boltfile.Sync(w))
 	}
 	return errors.Join(err, w.Close())
 }

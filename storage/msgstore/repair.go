@@ -113,7 +113,7 @@ func Salvage(dir string, o SalvageOptions) (RepairReport, error) {
 			return failure(err)
 		}
 		if err := boltfile.SyncDir(dir); err != nil {
-			return failure(err)
+			return boltfile.SyncFailed(dir, err)
 		}
 		return nil
 	}); err != nil {

@@ -239,14 +239,14 @@ func TestCrashBetweenSlices(t *testing.T) {
 }
 
 // Whichever transaction or change of a file fails, the store says why: want of
-// space is nothing lost, anything else the end.
+// space is nothing lost, anything else the end. So is a failed sync of a file that stays in use.
 func TestFailedSlices(t *testing.T) {
 	for _, purge := range []bool{false, true} {
 		for _, fault := range []error{syscall.ENOSPC, syscall.EIO} {
 			for at := 1; ; at++ {
 				s, _, after := twoStates(t, purge)
 				p := &tap{}
-				failed := false
+				failed, final, renamed := false, fault == syscall.EIO, ""
 				fail := func() error {
 					if failed || p.n != at {
 						return nil
@@ -255,8 +255,15 @@ func TestFailedSlices(t *testing.T) {
 					return &os.PathError{Op: "write", Path: "x", Err: fault}
 				}
 				p.update = func(int) error { return fail() }
-				p.before = func(boltfile.Op, string) error {
+				p.before = func(op boltfile.Op, name string) error {
 					p.n++
+					replaced := op == boltfile.OpSyncDir && filepath.Base(renamed) == FileName+".fresh"
+					if p.n == at && (replaced || op == boltfile.OpSync && filepath.Base(name) == FloorName) {
+						final = true
+					}
+					if op == boltfile.OpRename {
+						renamed = name
+					}
 					return fail()
 				}
 				setTap(t, p)
@@ -272,8 +279,8 @@ func TestFailedSlices(t *testing.T) {
 					break
 				}
 				ctx := fmt.Sprintf("purge %v, change %d: %v: %v", purge, at, fault, err)
-				switch fault {
-				case syscall.EIO:
+				switch {
+				case final:
 					if !errors.Is(err, storage.ErrFailed) || !errors.Is(err, fault) {
 						t.Fatal(ctx)
 					}

@@ -73,7 +73,7 @@ func outcomeOf(err error, ending bool) outcome {
 		return done
 	case ending && !errors.Is(err, storage.ErrFailed), errors.Is(err, storage.ErrClosed):
 		return ended
-	case errors.Is(err, msgstore.ErrPostponed), vfs.IsNoSpace(err):
+	case errors.Is(err, msgstore.ErrPostponed), vfs.IsNoSpace(err) && !errors.Is(err, storage.ErrFailed):
 		return postponed
 	case errors.Is(err, storage.ErrCorrupt), errors.Is(err, storage.ErrFailed):
 		return damaged

@@ -85,9 +85,10 @@ func New(o Options) *Space { return &Space{o: o} }
 func NoAddresses(err error) bool { return errors.Is(err, storage.ErrNoAddresses) }
 
 // Missing reports whether err is for want of room on the file system, or of
-// addresses for what is on it.
+// addresses for what is on it. A failed sync is not: it must not be tried again.
 func Missing(err error) bool {
-	return err != nil && (vfs.IsNoSpace(err) || errors.Is(err, wal.ErrNoSpace) || errors.Is(err, berrors.ErrMaxSizeReached) || NoAddresses(err))
+	return err != nil && !errors.Is(err, storage.ErrFailed) &&
+		(vfs.IsNoSpace(err) || errors.Is(err, wal.ErrNoSpace) || errors.Is(err, berrors.ErrMaxSizeReached) || NoAddresses(err))
 }
 
 // Transient reports whether an intact file did not open for lack of descriptors, memory or room.

@@ -2,6 +2,8 @@ package boltfile
 
 import (
 	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 	"strings"
 	"sync/atomic"
@@ -9,6 +11,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"petiole/storage"
 	"petiole/storage/vfs"
 )
 
@@ -53,18 +56,50 @@ func SetTap(t Tap) {
 // say; see lengths.go.
 //
 // An error of the operating system's is to be had with errors.As, also where
-// bbolt has but its words.
-func Update(db *bbolt.DB, change func(*bbolt.Tx) error) error {
+// bbolt has but its words. A failed sync is storage.ErrFailed, also if it found no room: the new
+// meta page may be visible although bbolt has rolled back, so a retry would overwrite pages in use.
+func Update(db *bbolt.DB, change func(*bbolt.Tx) error) (err error) {
+	committing := false
 	fn := func(tx *bbolt.Tx) error {
-		if err := change(tx); err != nil {
-			return err
+		err := change(tx)
+		if err == nil {
+			err = checkLengths(tx)
 		}
-		return checkLengths(tx)
+		committing = err == nil
+		return err
 	}
 	if t := tap.Load(); t != nil {
-		return withErrno((*t).Update(db, fn))
+		err = (*t).Update(db, fn)
+	} else {
+		err = db.Update(fn)
 	}
-	return withErrno(db.Update(fn))
+	if committing && fromSync(err) {
+		return SyncFailed(db.Path(), withErrno(err))
+	}
+	return withErrno(err)
+}
+
+// fromSync reports whether the error of a commit is that of a sync. bbolt returns fdatasync's errno
+// bare, and the errors of all other calls wrapped.
+func fromSync(err error) bool {
+	switch err := err.(type) { //nolint:errorlint // wrapping is what tells the calls apart
+	case nil:
+		return false
+	case syscall.Errno:
+		return true
+	case *fs.PathError:
+		return err.Op == "sync"
+	}
+	return strings.HasPrefix(err.Error(), "file sync error: ")
+}
+
+// SyncFailed marks the error of a sync as storage.ErrFailed, because the kernel may have dropped
+// the pages. It is for files that stay in use. It passes on nil and a lack of descriptors.
+func SyncFailed(path string, err error) error {
+	if err == nil || vfs.IsNoFiles(err) {
+		return err
+	}
+	return fmt.Errorf("%w: sync %s: %w", storage.ErrFailed, path, err)
 }
 
 // withErrno returns err, which a transaction has ended with, so that it wraps

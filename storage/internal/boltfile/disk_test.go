@@ -1,6 +1,7 @@
 package boltfile
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -10,6 +11,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"petiole/storage"
 	"petiole/storage/vfs"
 )
 
@@ -71,5 +73,43 @@ func TestUpdateThatCannotGrow(t *testing.T) {
 	})
 	if !errors.Is(err, syscall.EIO) {
 		t.Fatalf("got %v, want an error that says %v", err, syscall.EIO)
+	}
+}
+
+// commitFails is a Tap whose commits fail after the change has run.
+type commitFails struct {
+	Tap
+	err error
+}
+
+func (c commitFails) Update(db *bbolt.DB, fn func(*bbolt.Tx) error) error {
+	return db.Update(func(tx *bbolt.Tx) error { return cmp.Or(fn(tx), c.err) })
+}
+
+// A commit may be repeated after a write that found no room, and never after a sync.
+func TestFailedSync(t *testing.T) {
+	db, err := Open(filepath.Join(t.TempDir(), "db"), bbolt.Options{}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { SetTap(nil); db.Close() })
+	for _, c := range []struct {
+		name           string
+		change, commit error
+		failed         bool
+	}{
+		{"fdatasync", nil, syscall.ENOSPC, true},
+		{"fdatasync over quota", nil, syscall.EDQUOT, true},
+		{"fsync", nil, &os.PathError{Op: "sync", Path: "db", Err: syscall.ENOSPC}, true},
+		{"fsync after growing", nil, fmt.Errorf("file sync error: %s", syscall.ENOSPC), true},
+		{"growing", nil, fmt.Errorf("file resize error: %s", syscall.ENOSPC), false},
+		{"write", nil, &os.PathError{Op: "write", Path: "db", Err: syscall.ENOSPC}, false},
+		{"the change", syscall.ENOSPC, nil, false},
+	} {
+		SetTap(commitFails{err: c.commit})
+		err := Update(db, func(*bbolt.Tx) error { return c.change })
+		if errors.Is(err, storage.ErrFailed) != c.failed || !vfs.IsNoSpace(err) {
+			t.Errorf("%s: got %v, want no room and failed = %v", c.name, err, c.failed)
+		}
 	}
 }

@@ -95,7 +95,7 @@ func Install(db *bbolt.DB, path string) error {
 	}
 	return syncDirAfter(dir, func() error {
 		if err := SyncDB(db); err != nil {
-			return syncFailed(db.Path(), err)
+			return draftSyncFailed(db.Path(), err)
 		}
 		if err := Rename(db.Path(), path); err != nil {
 			return err
@@ -117,14 +117,14 @@ func syncDirAfter(dir string, change func() error) error {
 		return err
 	}
 	if err := do(OpSyncDir, dir, "", f.Sync); err != nil {
-		return syncFailed(dir, err)
+		return draftSyncFailed(dir, err)
 	}
 	return nil
 }
 
-// syncFailed does not wrap the cause, so that nobody retries after ENOSPC: the kernel may have
+// draftSyncFailed does not wrap the cause, so that nobody retries after ENOSPC: the kernel may have
 // dropped the pages, and nothing writes them again.
-func syncFailed(path string, cause error) error {
+func draftSyncFailed(path string, cause error) error {
 	kind := storage.ErrFailed
 	if vfs.IsNoSpace(cause) {
 		kind = ErrDraftLost

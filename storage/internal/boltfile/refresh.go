@@ -22,7 +22,7 @@ func Refresh(path string) error {
 		if err != nil {
 			return err
 		}
-		if err = f.Sync(); err == nil {
+		if err = SyncFailed(path, f.Sync()); err == nil {
 			err = dropCache(f)
 		}
 		return errors.Join(err, f.Close())

@@ -150,8 +150,16 @@ func (c *cycle) fails() {
 // fatal reports whether the edge has to end at the point.
 func (c *cycle) fatal() bool {
 	name, _, _ := strings.Cut(c.point.kind, " ")
+	if c.point.mode == modeENOSPC { // other files may be new, and are rebuilt then
+		return name == "fdatasync" && slices.ContainsFunc([]string{"/msgs.db", " meta.db"}, func(file string) bool {
+			return strings.HasSuffix(c.point.kind, file)
+		})
+	}
 	return c.point.mode == modeEIO && slices.Contains(keeps, name)
 }
+
+// syncs reports whether the point is a sync. Its failure may end the edge, whatever the cause.
+func (c *cycle) syncs() bool { return strings.Contains(c.point.kind, "sync ") }
 
 // setAside reports whether the point is a write into a segment of the log, whose
 // room is reserved before. A full disk does not refuse it; what does is a disk
@@ -304,7 +312,7 @@ func (c *cycle) judge(p *rig.Process, starting bool) error {
 	switch {
 	case !slices.Contains(allowed, c.code):
 		return fmt.Errorf("exit code %d, want one of %v", c.code, allowed)
-	case c.point.mode == modeENOSPC && !starting && !c.setAside() && c.code != exitCannotStore:
+	case c.point.mode == modeENOSPC && !starting && !c.setAside() && !c.syncs() && c.code != exitCannotStore:
 		return fmt.Errorf("a full disk ended the edge with status %d", c.code)
 	case c.fatal() && c.ended > exitWithin && c.ended > rig.Allow(exitWithin, c.site.Programs.Edge):
 		return fmt.Errorf("%w: %v, want %v", errLate, c.ended.Round(time.Millisecond), exitWithin)
