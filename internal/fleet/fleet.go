@@ -86,6 +86,22 @@ type Export struct {
 	Subjects []string `json:"subjects,omitempty"` // what it is chosen by, if by subject
 	To       string   `json:"to"`                 // the hub's
 
+	// Ledger has the counts; read it with [Export.Counts]. Waiting, Lost, Damaged, Rejected and
+	// LostLast summarize it.
+	Ledger *Ledger `json:"ledger,omitempty"`
+	// Carried is the part of Ledger that only the hub knows: it is from replaced hardware, from
+	// an older version of the edge, or from before the edge was restored.
+	Carried *Ledger `json:"carried,omitempty"`
+	// Key names the export at its edge, whichever stream it reads. It is empty for older edges.
+	Key string `json:"key,omitempty"`
+	// Epoch changes when the edge's ledger begins again or goes back to a backup.
+	Epoch uint32 `json:"epoch,omitempty"`
+	// Provisional says that the hub may yet turn out to have messages that count as lost.
+	Provisional bool `json:"provisional,omitempty"`
+	// Retired says that the export is no longer configured. It is listed while its messages
+	// wait, and for a day after a loss.
+	Retired bool `json:"retired,omitempty"`
+
 	Waiting      uint64    `json:"waiting_msgs"` // not at the hub yet
 	WaitingBytes uint64    `json:"waiting_bytes"`
 	Oldest       time.Time `json:"oldest,omitzero"` // of those that wait
@@ -93,7 +109,7 @@ type Export struct {
 	Leaves       float64   `json:"leaves_per_second"`
 	Lost         uint64    `json:"lost_msgs"` // never stored at the hub
 	// Damaged counts those of them that damage has taken, Rejected those that the settings of
-	// the hub's stream left out. The edge's limits took the others.
+	// the hub's stream left out.
 	Damaged  uint64 `json:"damaged_msgs,omitempty"`
 	Rejected uint64 `json:"rejected_msgs,omitempty"`
 	// LostLast is when the last of them were; zero: nobody knows.

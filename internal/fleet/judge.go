@@ -139,14 +139,8 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 		}
 	}
 	for i := range e.Exports {
-		switch x := &e.Exports[i]; {
-		case x.Lost == 0, !x.LostLast.IsZero() && r.Time.Sub(x.LostLast) >= fresh:
-		case x.Lost > x.Damaged+x.Rejected:
-			return connected(2, "Raise the limit for %s: %s messages have been dropped.", x.Label(), Number(x.Lost-x.Damaged-x.Rejected))
-		case x.Rejected > 0:
-			return connected(2, "Check max_msg_size and discard_new_per_subject of %s at the hub: it has rejected %s messages.", x.To, Number(x.Rejected))
-		default:
-			return connected(2, "Check its disk: damage has taken %s messages of %s.", Number(x.Lost), x.Label())
+		if advice := e.Exports[i].lossAdvice(r.Time); advice != "" {
+			return connected(2, "%s", advice)
 		}
 	}
 	if slices.ContainsFunc(behind, func(x *Export) bool { return x.Comes > 0 && x.Leaves <= x.Comes }) {

@@ -1,0 +1,177 @@
+package fleet
+
+import (
+	"encoding/json"
+	"slices"
+	"time"
+)
+
+// Ledger accounts for the messages of one export of one edge:
+//
+//	acknowledged = stored at the hub + waiting + lost
+//
+// The edge keeps it and reports it to the hub. Every command, the page and the metrics read it.
+type Ledger struct {
+	Stored  uint64 `json:"stored_msgs"`  // the hub has stored them
+	Waiting uint64 `json:"waiting_msgs"` // the edge has them, and the hub does not
+	Lost    Losses `json:"lost,omitzero"`
+	// Refused counts publishes that the edge did not take. They were never acknowledged.
+	Refused Count `json:"refused,omitzero"`
+	// Superseded counts messages that a later one or their own TTL removed before they were sent,
+	// as in a key-value bucket. The application meant them to go, so they are not part of the sum.
+	Superseded uint64 `json:"superseded_msgs,omitempty"`
+}
+
+// Count is a number of messages.
+type Count struct {
+	Msgs uint64    `json:"msgs"`
+	Last time.Time `json:"last,omitzero"` // when Msgs last rose
+	// Unknown says that there may be more, which neither the edge nor the hub can know of.
+	Unknown bool `json:"unknown,omitempty"`
+}
+
+// Cause is why messages were lost.
+type Cause uint8
+
+// The causes of loss.
+const (
+	Dropped      Cause = iota // a limit at the edge removed them
+	Deleted                   // they, or their stream, were purged or deleted at the edge
+	Damaged                   // the edge's disk lost them
+	Unexported                // their export was removed or narrowed
+	Rejected                  // the settings of the hub's stream left them out
+	HubRestored               // the hub went back to a backup, and the edge had released them
+	HubDeleted                // the hub's stream was deleted, and the edge had released them
+	EdgeRestored              // the edge went back to a backup
+	EdgeReplaced              // they waited on hardware that was replaced
+	Other                     // an older or newer version of the edge does not say why
+
+	// NumCauses is the number of causes.
+	NumCauses = int(Other) + 1
+)
+
+var causeNames = [NumCauses]string{
+	"dropped", "deleted", "damaged", "unexported", "rejected", "hub_restored", "hub_deleted", "edge_restored", "edge_replaced", "other",
+}
+
+// String returns the name that JSON and the metrics use.
+func (c Cause) String() string { return causeNames[c] }
+
+// Losses has a count for each [Cause].
+type Losses [NumCauses]Count
+
+// Acknowledged returns how many messages the edge has taken for the export.
+func (l *Ledger) Acknowledged() uint64 { return l.Stored + l.Waiting + l.Lost.Total().Msgs }
+
+// Add adds the counts of another ledger.
+func (l *Ledger) Add(o *Ledger) {
+	l.Stored, l.Waiting, l.Superseded = l.Stored+o.Stored, l.Waiting+o.Waiting, l.Superseded+o.Superseded
+	l.Refused.merge(o.Refused)
+	for c := range l.Lost {
+		l.Lost[c].merge(o.Lost[c])
+	}
+}
+
+// Recent reports whether messages were lost or refused within the last day.
+func (l *Ledger) Recent(now time.Time) bool {
+	return l.Refused.Recent(now) || slices.ContainsFunc(l.Lost[:], func(c Count) bool { return c.Recent(now) })
+}
+
+// Shift moves all times by d, from one machine's clock to another's.
+func (l *Ledger) Shift(d time.Duration) {
+	l.Refused.shift(d)
+	for c := range l.Lost {
+		l.Lost[c].shift(d)
+	}
+}
+
+// Total returns the sum over all causes.
+func (l *Losses) Total() (sum Count) {
+	for _, c := range l {
+		sum.merge(c)
+	}
+	return sum
+}
+
+// Add counts n more messages at now.
+func (c *Count) Add(n uint64, now time.Time) {
+	if n > 0 {
+		c.Msgs, c.Last = c.Msgs+n, now.Round(0).Truncate(time.Second).UTC()
+	}
+}
+
+// Recent reports whether the count has risen within the last day, or at an unknown time.
+func (c Count) Recent(now time.Time) bool {
+	return c.Msgs > 0 && (c.Last.IsZero() || now.Sub(c.Last) < fresh)
+}
+
+func (c *Count) merge(o Count) {
+	c.Msgs, c.Unknown = c.Msgs+o.Msgs, c.Unknown || o.Unknown
+	if o.Msgs > 0 && o.Last.After(c.Last) {
+		c.Last = o.Last
+	}
+}
+
+func (c *Count) shift(d time.Duration) {
+	if !c.Last.IsZero() {
+		c.Last = c.Last.Add(d)
+	}
+}
+
+// MarshalJSON adds the sum, so that readers need not know every cause.
+func (l Ledger) MarshalJSON() ([]byte, error) {
+	type fields Ledger
+	return json.Marshal(struct {
+		fields
+		Acknowledged uint64 `json:"acknowledged_msgs"`
+	}{fields(l), l.Acknowledged()})
+}
+
+// MarshalJSON writes an object with the causes that have occurred.
+func (l Losses) MarshalJSON() ([]byte, error) {
+	byName := map[string]Count{}
+	for c, n := range l {
+		if n != (Count{}) {
+			byName[causeNames[c]] = n
+		}
+	}
+	return json.Marshal(byName)
+}
+
+// UnmarshalJSON counts the causes of later versions as [Other].
+func (l *Losses) UnmarshalJSON(b []byte) error {
+	var byName map[string]Count
+	if err := json.Unmarshal(b, &byName); err != nil {
+		return err
+	}
+	*l = Losses{}
+	for name, n := range byName {
+		c := slices.Index(causeNames[:], name)
+		if c < 0 {
+			c = int(Other)
+		}
+		l[c].merge(n)
+	}
+	return nil
+}
+
+// SetLedger sets the export's ledger, and the older fields that summarize it.
+func (x *Export) SetLedger(l Ledger) {
+	lost := l.Lost.Total()
+	x.Ledger, x.Waiting, x.Lost, x.LostLast = &l, l.Waiting, lost.Msgs, lost.Last
+	x.Damaged, x.Rejected = l.Lost[Damaged].Msgs, l.Lost[Rejected].Msgs
+}
+
+// Counts returns the export's ledger. An older version sends only the summary, which is converted.
+func (x *Export) Counts() Ledger {
+	if x.Ledger != nil {
+		return *x.Ledger
+	}
+	l := Ledger{Waiting: x.Waiting}
+	for c, n := range [...]uint64{Dropped: x.Lost - min(x.Lost, x.Damaged+x.Rejected), Damaged: x.Damaged, Rejected: x.Rejected} {
+		if n > 0 {
+			l.Lost[c] = Count{Msgs: n, Last: x.LostLast}
+		}
+	}
+	return l
+}
