@@ -65,7 +65,7 @@ func HasWildcard(pattern string) bool {
 func (f Filter) All() bool {
 	for _, p := range f.Patterns {
 		if p == "" || p == ">" {
-			return true
+			return !f.literal
 		}
 	}
 	return len(f.Patterns) == 0
@@ -75,6 +75,9 @@ func (f Filter) All() bool {
 func (f Filter) Match(subject string) bool {
 	if len(f.Patterns) == 0 {
 		return true
+	}
+	if f.literal {
+		return f.Patterns[0] == subject
 	}
 	for _, p := range f.Patterns {
 		if MatchSubject(p, subject) {

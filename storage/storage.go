@@ -125,6 +125,19 @@ type KV struct {
 // NATS subjects with wildcards; a message matches if any pattern does.
 type Filter struct {
 	Patterns []string
+	literal  bool
+}
+
+// Named returns the filter that selects one stored subject. A stored name is never a pattern,
+// though a client may publish to one that looks like it, such as "a.*".
+func Named(name string) Filter { return Filter{Patterns: []string{name}, literal: true} }
+
+// Name returns the subject of a filter that selects no other.
+func (f Filter) Name() (string, bool) {
+	if len(f.Patterns) != 1 {
+		return "", false
+	}
+	return f.Patterns[0], f.literal || !HasWildcard(f.Patterns[0])
 }
 
 // Store holds the messages of one stream, with a small keyed state of the

@@ -2,7 +2,6 @@ package consumer
 
 import (
 	"fmt"
-	"slices"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
@@ -127,11 +126,10 @@ func (m *Machine) settled(seq uint64) {
 func (m *Machine) setDelivered(seq, dseq, attempt uint64, t int64) {
 	m.dseq = dseq + 1
 	m.lastDlv = t
-	if len(m.skip) > 0 && attempt == 1 {
+	if m.skip.len() > 0 && attempt == 1 {
 		// Messages of the list that are gone were passed over.
-		i, _ := slices.BinarySearch(m.skip, seq+1)
-		if m.skip = m.skip[i:]; len(m.skip) == 0 {
-			m.skip, m.sseq = nil, max(m.resume, seq+1)
+		if m.skip.removeThrough(seq); m.skip.len() == 0 {
+			m.sseq = max(m.resume, seq+1)
 		} else {
 			m.sseq = seq + 1
 		}
@@ -277,7 +275,7 @@ func (m *Machine) applyReset(seq uint64) {
 	m.rdq.reset()
 	m.order.reset()
 	m.dues = m.dues[:0]
-	m.skip, m.resume = nil, 0
+	m.skip, m.resume = seqList{}, 0
 	m.sseq, m.dseq, m.lastS = seq, 1, seq-1
 	m.floorD, m.floorS = 0, seq-1
 	m.lastDlv, m.lastAck = 0, 0

@@ -86,7 +86,7 @@ func FuzzRestore(f *testing.F) {
 	r.next("in", "3")
 	r.ack(1, "", "")
 	r.ack(0, "-NAK", "")
-	r.m.skip, r.m.resume = []uint64{7, 9}, 12
+	r.m.skip, r.m.resume = newSeqList([]uint64{7, 9}), 12
 	f.Add(r.m.Snapshot())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := Restore(b, r.env())

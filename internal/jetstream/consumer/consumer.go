@@ -102,6 +102,7 @@ type Messages interface {
 	Range(seq uint64, fn func(storage.Message) bool) error
 	Subjects(pattern string, fn func(subject string, s storage.SubjectState) bool)
 	NumPending(f storage.Filter, seq uint64) uint64
+	NumIn(f storage.Filter, spans []storage.Span) uint64
 	SeqAtTime(t int64) uint64
 }
 

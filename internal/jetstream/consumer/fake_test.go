@@ -119,6 +119,13 @@ func (s *fakeStore) NumPending(f storage.Filter, seq uint64) (n uint64) {
 	return n
 }
 
+func (s *fakeStore) NumIn(f storage.Filter, spans []storage.Span) (n uint64) {
+	for _, span := range spans {
+		n += s.NumPending(f, span.First) - s.NumPending(f, span.Last+1)
+	}
+	return n
+}
+
 func (s *fakeStore) SeqAtTime(t int64) uint64 {
 	for _, m := range s.msgs {
 		if m.Time >= t {

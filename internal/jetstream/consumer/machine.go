@@ -75,7 +75,7 @@ type Machine struct {
 	pend    map[uint64]pending // by stream sequence
 	redeliv map[uint64]uint64  // redeliveries by stream sequence; kept when exhausted
 	rdq     rdqueue            // to be redelivered now, a subset of pend
-	skip    []uint64           // last-per-subject: what is delivered first, ascending
+	skip    seqList            // last-per-subject: what is delivered first, ascending
 	resume  uint64             // after skip, look from here
 	// What a snapshot of an earlier version says is done with, though the record that
 	// says so is still to come; only where the stream wants to know. For the stream,
@@ -244,19 +244,20 @@ func (m *Machine) start() uint64 {
 		if len(patterns) == 0 {
 			patterns = []string{""}
 		}
+		var lasts []uint64
 		for _, p := range patterns {
 			m.env.Messages.Subjects(p, func(_ string, s storage.SubjectState) bool {
-				m.skip = append(m.skip, s.Last)
+				lasts = append(lasts, s.Last)
 				return true
 			})
 		}
-		slices.Sort(m.skip)
-		m.skip = slices.Compact(m.skip)
+		slices.Sort(lasts)
+		m.skip = newSeqList(slices.Compact(lasts))
 		m.resume = st.Last + 1
-		if len(m.skip) == 0 {
+		if m.skip.len() == 0 {
 			return m.resume
 		}
-		return m.skip[0]
+		return m.skip.first()
 	case api.DeliverNew:
 		seq = st.Last + 1
 	case api.DeliverByStartTime:
@@ -278,7 +279,7 @@ func (m *Machine) Start(now time.Time) {
 	m.live = true
 	m.idle = now.UnixNano()
 	m.setBack(now.UnixNano())
-	m.reconcile()
+	m.reconcile(everySeq)
 	m.recount()
 	m.schedule()
 	m.pause(now)
@@ -326,14 +327,18 @@ func (m *Machine) follow(t int64) {
 func (m *Machine) recount() {
 	st := m.env.Messages.State()
 	m.npf = st.Last
-	from := m.sseq
-	if len(m.skip) > 0 {
-		from = m.resume
-	}
-	m.npc = int64(len(m.skip))
-	if from <= st.Last {
+	m.npc = int64(m.skip.len())
+	if from := m.backlogFrom(); from <= st.Last {
 		m.npc += int64(m.env.Messages.NumPending(m.filter, from))
 	}
+}
+
+// backlogFrom returns the sequence from which all selected messages are still to be delivered.
+func (m *Machine) backlogFrom() uint64 {
+	if m.skip.len() > 0 {
+		return m.resume
+	}
+	return m.sseq
 }
 
 // Name returns the consumer's name.
@@ -370,16 +375,16 @@ func (m *Machine) Update(now time.Time, cfg *api.ConsumerConfig) {
 	m.schedule()
 	refiltered := !sameSet(cfg.Filters(), old.Filters())
 	if refiltered {
-		m.skip = slices.DeleteFunc(m.skip, func(seq uint64) bool {
+		m.skip.remove(everySeq, func(seq uint64) bool {
 			msg, err := m.env.Messages.Load(seq)
 			return err == nil && !m.Wants(msg.Subject)
 		})
 	}
-	if refiltered && len(m.skip) == 0 {
+	if refiltered && m.skip.len() == 0 {
 		// What the old filter has passed over is no part of the logged state: the
 		// new one begins behind the last delivery, now and after a restart, and behind
 		// what a list of last messages was made from.
-		m.skip, m.sseq = nil, max(m.lastS+1, m.resume)
+		m.sseq = max(m.lastS+1, m.resume)
 	}
 	if cfg.DeliverSubject != old.DeliverSubject {
 		// The old subscriber will not answer for what it got.

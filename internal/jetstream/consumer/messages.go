@@ -1,13 +1,18 @@
 package consumer
 
 import (
+	"math"
 	"slices"
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/subject"
+	"petiole/storage"
 )
 
 // What the stream tells of its messages, and asks about them.
+
+// everySeq is the span of all sequences.
+var everySeq = storage.Span{Last: math.MaxUint64}
 
 // MsgAppended says that a message was stored. Pump delivers it.
 func (m *Machine) MsgAppended(seq uint64, subject string) {
@@ -36,14 +41,13 @@ func (m *Machine) MsgsAppended(first, last uint64, n int64) {
 // age, by a client, or because everybody acknowledged it. What awaited an
 // acknowledgement of it counts as acknowledged.
 func (m *Machine) MsgRemoved(seq uint64, subject string) {
-	if i, ok := slices.BinarySearch(m.skip, seq); ok {
-		m.skip = slices.Delete(m.skip, i, i+1)
+	if m.skip.len() > 0 && m.skip.remove(storage.Span{First: seq, Last: seq}, nil) > 0 {
 		m.npc--
-		if len(m.skip) == 0 {
+		if m.skip.len() == 0 {
 			m.sseq = max(m.sseq, m.resume)
 		}
 		m.dirty = true
-	} else if m.live && seq >= m.sseq && (len(m.skip) == 0 || seq >= m.resume) && m.Wants(subject) {
+	} else if m.live && seq >= m.sseq && (m.skip.len() == 0 || seq >= m.resume) && m.Wants(subject) {
 		m.npc--
 	}
 	if p, ok := m.pend[seq]; ok {
@@ -70,14 +74,40 @@ func (m *Machine) lost(seq uint64, p pending) {
 // MsgsPurged says that any number of messages were removed at once; it
 // inspects the stream instead of being told which.
 func (m *Machine) MsgsPurged() {
-	m.reconcile()
+	m.purged(everySeq)
+	m.Recount()
+}
+
+// MsgsCutting says that messages in span are about to be removed, all of the stored subject name
+// unless that is empty. MsgsCut follows. Together they are MsgsPurged, but count only the span.
+func (m *Machine) MsgsCutting(name string, span storage.Span) { m.npc -= m.backlogIn(name, span) }
+
+// MsgsCut ends what MsgsCutting began.
+func (m *Machine) MsgsCut(name string, span storage.Span) {
+	m.npc += m.backlogIn(name, span)
+	m.purged(span)
+}
+
+// backlogIn counts a live consumer's backlog in span, of one stored subject unless name is empty.
+func (m *Machine) backlogIn(name string, span storage.Span) int64 {
+	span.First = max(span.First, m.backlogFrom())
+	if !m.live || span.First > span.Last || name != "" && !m.Wants(name) {
+		return 0
+	}
+	f := m.filter
+	if name != "" {
+		f = storage.Named(name)
+	}
+	return int64(m.env.Messages.NumIn(f, []storage.Span{span}))
+}
+
+// purged brings the logged state up to date after removals in span.
+func (m *Machine) purged(span storage.Span) {
+	m.reconcile(span)
 	if st := m.env.Messages.State(); len(m.pend) == 0 && st.First > 0 && m.floorS < st.First-1 {
 		// Nothing below the first message will ever be delivered.
 		m.lastS = max(m.lastS, st.First-1)
 		m.floorS = max(m.floorS, st.First-1)
-	}
-	if m.live {
-		m.recount()
 	}
 }
 
@@ -89,8 +119,9 @@ func (m *Machine) Recount() {
 	}
 }
 
-// reconcile drops what refers to messages that the stream no longer has.
-func (m *Machine) reconcile() {
+// reconcile drops what refers to messages that the stream no longer has. All removals outside
+// span have been reported.
+func (m *Machine) reconcile(span storage.Span) {
 	st := m.env.Messages.State()
 	gone := func(seq uint64) bool { return seq < st.First || !m.env.Messages.Has(seq) }
 	m.expired = m.expired[:0]
@@ -114,13 +145,13 @@ func (m *Machine) reconcile() {
 			delete(m.unsettled, seq)
 		}
 	}
-	if len(m.skip) > 0 {
-		m.skip = slices.DeleteFunc(m.skip, gone)
-		if len(m.skip) == 0 {
+	if m.skip.len() > 0 {
+		m.npc -= int64(m.skip.remove(span, gone))
+		if m.skip.len() == 0 {
 			m.sseq = max(m.sseq, m.resume)
 		}
 	}
-	if m.sseq < st.First && len(m.skip) == 0 {
+	if m.sseq < st.First && m.skip.len() == 0 {
 		m.sseq = st.First
 	}
 	m.dirty = true
@@ -160,9 +191,8 @@ func (m *Machine) NeedsAck(seq uint64, subj string) bool {
 		if _, ok := m.pend[seq]; ok {
 			return true
 		}
-		if len(m.skip) > 0 {
-			_, ok := slices.BinarySearch(m.skip, seq)
-			return ok || seq >= m.resume
+		if m.skip.len() > 0 {
+			return m.skip.has(seq) || seq >= m.resume
 		}
 		return seq >= m.sseq
 	}

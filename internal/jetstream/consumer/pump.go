@@ -143,8 +143,8 @@ func (m *Machine) peek(now int64) (*storage.Message, uint64, int) {
 	if m.cfg.AckPolicy != api.AckNone && m.cfg.MaxAckPending > 0 && len(m.pend) >= m.cfg.MaxAckPending {
 		return nil, 0, stopPending
 	}
-	for len(m.skip) > 0 {
-		msg, err := m.env.Messages.Load(m.skip[0])
+	for m.skip.len() > 0 {
+		msg, err := m.env.Messages.Load(m.skip.first())
 		if err == nil {
 			m.ahead, m.aheadAt = append(m.ahead[:0], msg), 0
 			return &m.ahead[0], 1, 0
@@ -153,8 +153,8 @@ func (m *Machine) peek(now int64) (*storage.Message, uint64, int) {
 			return nil, 0, stopError
 		}
 		m.npc--
-		if m.skip = m.skip[1:]; len(m.skip) == 0 {
-			m.skip, m.sseq = nil, max(m.sseq, m.resume)
+		if m.skip.removeThrough(m.skip.first()); m.skip.len() == 0 {
+			m.sseq = max(m.sseq, m.resume)
 		}
 	}
 	if m.aheadAt < len(m.ahead) {

@@ -59,9 +59,9 @@ func (m *Machine) Snapshot() []byte {
 	for _, s := range q {
 		u(s)
 	}
-	u(uint64(len(m.skip)))
+	u(uint64(m.skip.len()))
 	prev = 0
-	for _, s := range m.skip {
+	for s := range m.skip.all() {
 		u(s - prev)
 		prev = s
 	}
@@ -116,10 +116,12 @@ func Restore(snapshot []byte, env Env) (*Machine, error) {
 		}
 	}
 	prev = 0
+	var skip []uint64
 	for range r.count() {
 		prev += r.uint()
-		m.skip = append(m.skip, prev)
+		skip = append(skip, prev)
 	}
+	m.skip = newSeqList(skip)
 	if len(r.b) > 0 { // the first snapshots end here
 		prev = 0
 		for range r.count() {
@@ -146,7 +148,7 @@ func (m *Machine) Clone() *Machine {
 	for _, seq := range m.rdq.all() {
 		c.rdq.push(seq)
 	}
-	c.skip = slices.Clone(m.skip)
+	c.skip = m.skip.clone()
 	c.dirty = true
 	c.schedule()
 	return c

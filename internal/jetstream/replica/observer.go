@@ -3,16 +3,15 @@ package replica
 import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/stream"
 	"petiole/storage"
 )
 
 // Observer follows a replica's changes to keep live consumers current. It has no say in what a
 // record does. All methods are called under the replica's lock.
 type Observer interface {
-	// Appended, Removed and Purged report on messages while the stream has consumers.
-	Appended(seq uint64, subject string)
-	Removed(seq uint64, subject string)
-	Purged()
+	// The machine reports on messages while the stream has consumers.
+	stream.Observer
 
 	// ConsumerAdded must call [Consumer.Fork]. The next three repeat a command on the fork.
 	ConsumerAdded(c *Consumer)
@@ -97,6 +96,26 @@ func (cs *Consumers) Purged() {
 	for _, c := range cs.byName {
 		if cs.drives(c) {
 			c.Machine.MsgsPurged()
+		}
+		cs.advanced(c)
+	}
+}
+
+// Cutting is called by the stream's machine. Only served consumers count their backlog.
+func (cs *Consumers) Cutting(name string, span storage.Span) {
+	if cs.observer != nil {
+		cs.observer.Cutting(name, span)
+	}
+}
+
+// Cut is called by the stream's machine.
+func (cs *Consumers) Cut(name string, span storage.Span) {
+	if cs.observer != nil {
+		cs.observer.Cut(name, span)
+	}
+	for _, c := range cs.byName {
+		if cs.drives(c) {
+			c.Machine.MsgsCut(name, span)
 		}
 		cs.advanced(c)
 	}

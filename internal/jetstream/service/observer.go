@@ -44,6 +44,22 @@ func (d *Delivery) Purged() {
 	}
 }
 
+// Cutting implements [replica.Observer].
+func (d *Delivery) Cutting(name string, span storage.Span) {
+	d.tallies.flush()
+	for _, c := range d.consumers {
+		d.tallies.catchUp(c)
+		c.m.MsgsCutting(name, span)
+	}
+}
+
+// Cut implements [replica.Observer].
+func (d *Delivery) Cut(name string, span storage.Span) {
+	for _, c := range d.consumers {
+		c.m.MsgsCut(name, span)
+	}
+}
+
 // ConsumerAdded implements [replica.Observer].
 func (d *Delivery) ConsumerAdded(applied *replica.Consumer) {
 	d.tallies.flush() // the new consumer sees these messages, and must hear of their removal

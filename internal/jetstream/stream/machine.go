@@ -79,6 +79,10 @@ type Observer interface {
 	Removed(seq uint64, subject string)
 	// Purged says that any number of messages were removed.
 	Purged()
+	// Cutting says that at least one message in span is about to be removed, and none outside it.
+	// All have the stored subject name, unless that is empty. Cut follows in place of Purged.
+	Cutting(name string, span storage.Span)
+	Cut(name string, span storage.Span)
 }
 
 // Machine is the state of one stream. It is not safe for concurrent use; its

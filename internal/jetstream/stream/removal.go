@@ -211,6 +211,15 @@ func (m *Machine) below(subject string, seq uint64) uint64 {
 	return have - min(m.store.NumPending(f, seq), have)
 }
 
+// count returns how many messages a stored subject (all if empty) has below a sequence.
+func (m *Machine) count(name string, below uint64) uint64 {
+	var f storage.Filter
+	if name != "" {
+		f = storage.Named(name)
+	}
+	return m.store.NumIn(f, []storage.Span{{Last: max(below, 1) - 1}})
+}
+
 // trim removes the first n messages of a subject, but most at the most.
 func (m *Machine) trim(subject string, below, n, most uint64) (removed uint64, done bool, err error) {
 	removed, err = m.store.Trim(subject, below, min(n, most))

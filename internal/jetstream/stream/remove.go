@@ -124,12 +124,61 @@ func (m *Machine) remove(seq uint64) error {
 	return nil
 }
 
-func (m *Machine) doPurge(subject string, upto, keep uint64) (uint64, error) {
-	n, err := m.store.Purge(subject, upto, keep)
+// doPurge is [storage.Store.Purge], and tells the observer.
+func (m *Machine) doPurge(pattern string, upto, keep uint64) (uint64, error) {
+	purge := func() (uint64, error) { return m.store.Purge(pattern, upto, keep) }
+	switch {
+	case pattern == "" || pattern == ">":
+		return m.cut("", upto, keep, purge)
+	case !storage.HasWildcard(pattern):
+		return m.cut(pattern, upto, keep, purge)
+	}
+	return m.purged(purge())
+}
+
+// purged tells the observer that n messages were removed, and passes its arguments on.
+func (m *Machine) purged(n uint64, err error) (uint64, error) {
 	if n > 0 && m.obs != nil {
 		m.obs.Purged()
 	}
 	return n, err
+}
+
+// cut calls remove, which removes the messages of a stored subject (all if empty) below upto but
+// the last keep. Expiry and rollups do so many times a second. So cut tells the observer where
+// those messages lie, and consumers need not count their whole backlog again.
+func (m *Machine) cut(name string, upto, keep uint64, remove func() (uint64, error)) (uint64, error) {
+	// Consumers have not heard of a running removal's pieces, and do not see consumed messages.
+	if m.obs == nil || len(m.removals.list) > 0 || len(m.holds.consumed) > 0 {
+		return m.purged(remove())
+	}
+	span, ok := m.cutSpan(name, upto, keep)
+	if !ok {
+		return m.purged(remove())
+	}
+	m.obs.Cutting(name, span)
+	n, err := remove()
+	m.obs.Cut(name, span)
+	return n, err
+}
+
+// cutSpan returns a span that holds all messages of a cut. It reports false if there are none, or
+// if counting the rest of the stream is cheaper.
+func (m *Machine) cutSpan(name string, upto, keep uint64) (storage.Span, bool) {
+	st := m.store.State()
+	if upto == 0 || upto > st.Last {
+		upto = st.Last + 1
+	}
+	have := m.count(name, upto)
+	if have <= keep {
+		return storage.Span{}, false
+	}
+	if name != "" {
+		s, _ := m.store.Subject(name)
+		return storage.Span{First: s.First, Last: min(s.Last, upto-1)}, true
+	}
+	// With keep the span ends too late if the stream has gaps. That only costs some counting.
+	return storage.Span{First: st.First, Last: upto - 1 - keep}, have-keep <= maxAged && have-keep < st.Msgs
 }
 
 // Acked removes a message that no consumer needs any more, for streams whose

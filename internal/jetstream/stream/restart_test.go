@@ -16,6 +16,8 @@ type notices []string
 
 func (*notices) Appended(uint64, string)        {}
 func (n *notices) Removed(seq uint64, _ string) { *n = append(*n, fmt.Sprint("removed ", seq)) }
+func (*notices) Cutting(string, storage.Span)   {}
+func (n *notices) Cut(string, storage.Span)     { n.Purged() }
 func (n *notices) Purged()                      { *n = append(*n, "purged") }
 
 // restarted returns the machine that a checkpoint of m restores.

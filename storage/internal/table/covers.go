@@ -9,7 +9,7 @@ import (
 // wholePrefix returns what a name has to begin with for a pattern "a.b.>" to select it;
 // false for any other pattern.
 func wholePrefix(f storage.Filter) (prefix string, ok bool) {
-	if len(f.Patterns) != 1 {
+	if _, named := f.Name(); named || len(f.Patterns) != 1 {
 		return "", false
 	}
 	prefix, ok = strings.CutSuffix(f.Patterns[0], ".>")

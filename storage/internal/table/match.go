@@ -143,6 +143,13 @@ func (c *matchCache) setAhead(key string, from, through uint64, seqs []uint64) {
 // match returns the subjects that f selects, some perhaps without messages.
 // It takes the lock itself.
 func (t *Table) match(f storage.Filter) ([]*subj, error) {
+	if name, ok := f.Name(); ok {
+		s, err := t.find(name)
+		if s == nil {
+			return nil, err
+		}
+		return []*subj{s}, nil
+	}
 	var literals [1]*subj
 	subs := literals[:0]
 	whole := len(f.Patterns) == 0
