@@ -264,6 +264,41 @@ func TestCalloutIsPrivate(t *testing.T) {
 	}
 }
 
+// A user of the service's account cannot collect the passwords of others in a stream.
+func TestStreamsGetNoCallouts(t *testing.T) {
+	d := newDoorman(t)
+	conf := strings.Replace(d.conf(""), "AUTH {", "AUTH { jetstream: enabled,", 1)
+	n, _, _ := startNode(t, conf+fmt.Sprintf("jetstream { store_dir: %q }", t.TempDir()))
+	d.serve(n)
+	spy, err := login(n, "AUTH.spy")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer spy.Close()
+	js, err := spy.JetStream(nats.MaxWait(patience))
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The stream acknowledges nothing, so the test waits for a message of the server to be stored.
+	if _, err := js.AddStream(&nats.StreamConfig{Name: "S", Subjects: []string{"$SYS.REQ.*.AUTH"}, NoAck: true}); err != nil {
+		t.Fatal(err)
+	}
+	victim, err := login(n, "APP.al")
+	if err != nil {
+		t.Fatal(err)
+	}
+	victim.Close()
+	n.Broker.Account().Named("AUTH").Publish("$SYS.REQ.END.AUTH", "", nil, nil)
+	var first *nats.RawStreamMsg
+	eventually(t, "a stored message", func() bool {
+		first, err = js.GetMsg("S", 1)
+		return err == nil
+	})
+	if first.Subject != "$SYS.REQ.END.AUTH" {
+		t.Errorf("the stream has stored %s", first.Subject)
+	}
+}
+
 // next receives, but not for ever.
 func next[T any](t *testing.T, from <-chan T) (v T) {
 	t.Helper()

@@ -97,7 +97,7 @@ func (o onlookers) may(u *broker.User) error {
 		return page.RefusalError("This page is for users of the system account.")
 	case account != cmp.Or(system, broker.GlobalAccount):
 		return page.RefusalError("This page is for users of the system account, and there is none: name one with system_account.")
-	case !u.Permissions.MaySubscribe(">"):
+	case !u.Permissions.MayReadAll():
 		return page.RefusalError("This page is for users who may subscribe to everything.")
 	}
 	return nil

@@ -63,6 +63,13 @@ func TestOnlookers(t *testing.T) {
 		"till": {`authorization { users: [{ user: till, password: p, permissions: { subscribe: "till.>" } }] }`, page.Ways{}, []try{
 			{user("till", "p"), "subscribe to everything"}, {user("till", "q"), wrong},
 		}},
+		"denied": {`authorization { users: [
+			{ user: all, password: p, permissions: { subscribe: { deny: ["*", "*.>"] } } }
+			{ user: some, password: p, permissions: { subscribe: { allow: ">", deny: "pay.>" } } }
+			{ user: group, password: p, permissions: { subscribe: { deny: ["> workers", "$SYS.REQ.USER.AUTH"] } } }
+		] }`, page.Ways{Password: true}, []try{
+			{user("all", "p"), "subscribe to everything"}, {user("some", "p"), "subscribe to everything"}, {user("group", "p"), ""},
+		}},
 		"nkey": {fmt.Sprintf("authorization { users: [{ nkey: %s }] }", key), page.Ways{File: true}, []try{
 			{signedWith(t, pair, ""), ""}, {signedWith(t, other, ""), wrong}, {&page.Credentials{NKey: key, Signature: "x", Nonce: "nonce"}, wrong},
 		}},

@@ -236,9 +236,10 @@ func (x *answers) deliver(p *Publisher) bool {
 	to.meter.answered(p.asker())
 	q := p.inside(to.acc)
 	defer q.back()
-	q.came, q.as, q.aloof = asked, p.asker(), true
+	q.came, q.as, q.aloof = answered, p.asker(), true
+	q.request = p.request && p.acc.srv.serverReply(bytesOf(to.reply)) // the caller chose any other subject
 	reply := p.reply
-	if len(reply) > 0 && !bytes.HasPrefix(reply, []byte("$JS.ACK.")) { // the answer is a request itself
+	if len(reply) > 0 && !bytes.HasPrefix(reply, ackPrefix) { // the answer is a request itself
 		_, reply = to.acc.expect(answer{acc: p.acc, reply: string(p.reply), threshold: to.threshold, by: to.by}, nil)
 	}
 	return q.pass([]byte(to.reply), p.shown(), reply, p.hdr, p.data)

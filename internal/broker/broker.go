@@ -224,4 +224,6 @@ type ClientInfo struct {
 	c     *client
 	start time.Time     // without c
 	rtt   time.Duration // without c
+	// unshared says that the client's request came through an import that hides who asks.
+	unshared bool
 }

@@ -29,8 +29,7 @@ func (m *Msg) Clone() *Msg {
 func (p *Publisher) Direct(m *Msg) {
 	e := p.cache.Lookup(m.Subject)
 	p.begin(m.Subject, m.Reply, m.Header, m.Data)
-	as := p.as
-	p.as, p.hops = m.Client, m.Hops
+	p.as, p.request, p.hops = m.Client, m.Client != nil, m.Hops
 	local := slices.ContainsFunc(e.Plain, func(d destination) bool {
 		s, ok := d.(*Subscription)
 		return ok && s.local
@@ -47,7 +46,7 @@ func (p *Publisher) Direct(m *Msg) {
 		taken = slices.ContainsFunc(e.Queues[i].Members, offer) || taken
 	}
 	p.end()
-	p.as, p.hops = as, 0
+	p.as, p.request, p.hops = nil, false, 0
 	if !taken && m.wantsStatus() {
 		p.PublishBytes(m.Reply, nil, appendNoResponders(nil, m.Subject), nil)
 	}

@@ -107,6 +107,7 @@ var reasons = []struct {
 	{wire.ErrStale, "Stale Connection"},
 	{wire.ErrMaxConn, "Maximum Connections Exceeded"},
 	{wire.ErrMaxAccountConn, "Maximum Account Connections Exceeded"},
+	{wire.ErrMaxSubs, "Maximum Subscriptions Exceeded"},
 	{wire.ErrMaxPayload, "Maximum Message Payload Exceeded"},
 	{wire.ErrMaxControlLine, "Maximum Control Line Exceeded"},
 	{wire.ErrHeaders, "Message Header Violation"},

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"petiole/internal/callout"
 	"petiole/internal/subject"
 )
 
@@ -17,25 +18,12 @@ type Msg struct {
 	Client  *ClientInfo // the publishing client; nil if Origin is not FromClient
 	Origin  Origin
 	Hops    uint8 // how often handlers have directed it to a node
-	// Relayed says that another node has forwarded it. The caller holds no lock, whatever the Origin.
+	// Relayed says that a client or another node has sent it. The caller holds no lock, whatever the Origin.
 	Relayed bool
 
 	pub      *Publisher
 	declined bool
 }
-
-// Origin tells who published a message, and so what it may ask for: whatever the
-// server itself sends, clients have chosen its subject and content, but nobody has
-// checked whether they may publish there.
-type Origin uint8
-
-const (
-	// FromServer is what the server itself delivers, republishes, answers or
-	// announces. It is a message like others, but never a request.
-	FromServer Origin = iota
-	// FromClient is what a client published that was permitted to.
-	FromClient
-)
 
 // Handler receives messages. It runs on the publisher's read loop (or the
 // goroutine that publishes) with no lock of the broker held, and may publish.
@@ -98,6 +86,7 @@ func (s *Subscription) open() (*Subscription, error) {
 // once: one that both have or that overlap is handled once at every moment. What was
 // on its way to one that goes is still handled. Of a message that is only traced h says
 // what it would do with it, see [Msg.Trace]; other handlers do not get such messages.
+// Rehandle is for streams, so h never gets an authorization request.
 func (a *Account) Rehandle(subs []*Subscription, subjects []string, h Handler) ([]*Subscription, error) {
 	return a.rehandle(subs, subjects, "", 0, h)
 }
@@ -137,17 +126,19 @@ func (s *Subscription) deliver(p *Publisher) bool {
 	if s.closed.Load() || s.local && p.reach != everywhere {
 		return false
 	}
+	if s.judges && string(p.subj) == callout.Subject {
+		return false // it carries a password, and every user of the account could read the stream
+	}
 	if p.depth >= maxDepth {
 		p.acc.srv.log.Error("message dropped: handlers publish to each other without end", "subject", string(p.subj))
 		return false
 	}
 	p.root.handled = true
 	m := &p.msg
-	*m = Msg{Subject: p.subj, Reply: p.reply, Header: p.hdr, Data: p.data, Hops: p.hops, Relayed: p.reach != everywhere, pub: p.nested()}
-	if p.client != nil {
-		m.Client, m.Origin = p.client.info.Load(), FromClient
-	} else if p.as != nil {
-		m.Client, m.Origin = p.as, FromClient
+	relayed := p.client != nil || p.as != nil || p.reach != everywhere
+	*m = Msg{Subject: p.subj, Reply: p.reply, Header: p.hdr, Data: p.data, Hops: p.hops, Relayed: relayed, pub: p.nested()}
+	if m.Client = p.requester(); m.Client != nil {
+		m.Origin = FromClient
 	}
 	s.handler(m)
 	declined := m.declined

@@ -55,7 +55,7 @@ func (x *passage) measure(p, q *Publisher) *meter {
 			return nil
 		}
 	}
-	m.asker = x.describe(q.as, x.Share)
+	m.asker = x.describe(q.as)
 	threshold := x.threshold
 	if threshold <= 0 {
 		threshold = accounts.DefaultThreshold
@@ -72,7 +72,7 @@ func (m *meter) answered(by *ClientInfo) {
 	doc := &latencyMetric{Status: 200}
 	took := time.Since(m.start)
 	if by != nil {
-		doc.Responder = m.by.describe(by, true)
+		doc.Responder = m.by.describe(by)
 		doc.Service = max(took-doc.Responder.RTT, 0)
 	}
 	doc.Total = m.asker.RTT + took

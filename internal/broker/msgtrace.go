@@ -187,7 +187,7 @@ func (c *client) traced(ev *wire.Event) (done bool) {
 		}
 	}
 	e := c.pub.cache.Lookup(ev.Subject)
-	if refused := c.refusal(e.Note, ev); refused != "" {
+	if refused := c.authorize(e.Note, ev); refused != "" {
 		t.doc.Events[0].(*traceArrival).Error = refused
 		c.violation(refused)
 		return true

@@ -142,21 +142,29 @@ func (c *client) handshake(set *settings, pre []byte) error {
 		c.cert.Store(certs[0])
 	}
 	c.tlsState.Store(&tlsState{state.Version, state.CipherSuite})
-	if pins := set.TLSOptions.Pinned; len(pins) > 0 {
-		cert := c.cert.Load()
-		if cert == nil {
-			return fmt.Errorf("%w: %w", errHandshake, errNotPinned)
-		}
-		sum := sha256.Sum256(cert.RawSubjectPublicKeyInfo)
-		if !pins[hex.EncodeToString(sum[:])] {
-			return fmt.Errorf("%w: %w", errHandshake, errNotPinned)
-		}
+	if err := c.checkPin(); err != nil {
+		return err
 	}
 	c.tls.Store(true)
 	c.out.mu.Lock()
 	c.conn = tc
 	c.out.mu.Unlock()
 	return nil
+}
+
+// checkPin compares the certificate of a finished handshake with the current pins. A concurrent
+// reload either sees that handshake, or has stored its pins before.
+func (c *client) checkPin() error {
+	pins := c.srv.set.Load().TLSOptions.Pinned
+	if len(pins) == 0 || c.tlsState.Load() == nil {
+		return nil
+	}
+	if cert := c.cert.Load(); cert != nil {
+		if sum := sha256.Sum256(cert.RawSubjectPublicKeyInfo); pins[hex.EncodeToString(sum[:])] {
+			return nil
+		}
+	}
+	return fmt.Errorf("%w: %w", errHandshake, errNotPinned)
 }
 
 // peeked gives back first what was read in advance.

@@ -54,8 +54,14 @@ type arrival uint8
 const (
 	published arrival = iota // by a client, a handler or the server
 	imported                 // as that of a stream
-	asked                    // as a request to a service, or its answer
+	asked                    // as a request to a service
+	answered                 // as a service's answer
 )
+
+// passes reports whether a message that came in that way may take the import.
+func (came arrival) passes(x *passage) bool {
+	return !x.closed.Load() && (came == published || came != imported && x.Service)
+}
 
 // deliver publishes the message in the other account. What has been imported as a stream
 // goes no further, and what came as a request is not heard by others: only requests pass
@@ -64,7 +70,7 @@ const (
 // Where there are other servers, the one that a client publishes to does this for all of
 // them: the members of a queue group may be at any of them, and get one copy.
 func (x *passage) deliver(p *Publisher) bool {
-	if p.reach != everywhere || x.closed.Load() || p.came == imported || p.came == asked && !x.Service || p.depth >= maxDepth {
+	if p.reach != everywhere || !p.came.passes(x) || p.depth >= maxDepth {
 		return false
 	}
 	q := p.inside(x.into)
@@ -83,7 +89,7 @@ func (x *passage) deliver(p *Publisher) bool {
 			q.mapped, q.scratch = q.scratch, q.mapped
 		}
 	}
-	q.came, q.as, q.aloof = asked, p.asker(), p.aloof
+	q.came, q.as, q.request, q.aloof = asked, x.sender(p), p.request, p.aloof
 	only := false
 	if t := p.traced; t != nil {
 		t.add(&traceService{event("si"), x.into.name, string(p.to), string(q.mapped)})
@@ -95,7 +101,7 @@ func (x *passage) deliver(p *Publisher) bool {
 	}
 	m := x.measure(p, q)
 	hdr := x.introduce(p, q)
-	if len(p.reply) == 0 || bytes.HasPrefix(p.reply, []byte("$JS.ACK.")) {
+	if len(p.reply) == 0 || bytes.HasPrefix(p.reply, ackPrefix) {
 		m.end(&latencyMetric{Status: 400, Error: "Bad Request"})
 		return q.pass(q.mapped, p.shown(), p.reply, hdr, p.data)
 	}
@@ -140,7 +146,7 @@ func (a *Account) hears(subj string, came arrival, depth int) bool {
 		switch {
 		case !ok:
 			return true
-		case x.closed.Load() || came == imported || came == asked && !x.Service || depth >= maxDepth:
+		case !came.passes(x) || depth >= maxDepth:
 			return false
 		case x.Service:
 			next = asked
@@ -190,17 +196,19 @@ func (q *Publisher) back() {
 	for n := q; n != nil; n = n.child {
 		n.root = q
 	}
-	q.depth, q.came, q.as, q.aloof = 0, published, nil, false
+	q.depth, q.came, q.as, q.request, q.aloof = 0, published, nil, false, false
 	q.traced, q.veiled = nil, false
 	q.acc.pool.Put(q)
 }
 
-// asker returns the client whose message p has; nil if it is the server's.
-func (p *Publisher) asker() *ClientInfo {
-	if p.client != nil {
-		return p.client.info.Load()
+// sender returns what the exporting account may know of the client that sent p's message. The
+// first import decides, because it belongs to the client's own account.
+func (x *passage) sender(p *Publisher) *ClientInfo {
+	c := p.asker()
+	if c == nil || p.came == asked || p.came == published && x.Share {
+		return c
 	}
-	return p.as
+	return &ClientInfo{ID: c.ID, Account: c.Account, Headers: c.Headers, NoResponders: c.NoResponders, Server: c.Server, c: c.c, unshared: true}
 }
 
 // headerRequestInfo tells a service of another account who asks.
@@ -231,7 +239,7 @@ type requester struct {
 	Type    string        `json:"client_type,omitempty"`
 }
 
-// introduce returns the headers of p's message with who asks: the account, and more if the
+// introduce returns the headers of p's message with who asks: the account, and more if its
 // import shares that. What the client itself says there does not count.
 func (x *passage) introduce(p, q *Publisher) []byte {
 	hdr := WithoutRequester(p.hdr)
@@ -239,8 +247,8 @@ func (x *passage) introduce(p, q *Publisher) []byte {
 	if c == nil {
 		return hdr
 	}
-	doc := x.describe(c, x.Share)
-	if p.came == asked {
+	doc := x.describe(c)
+	if p.came != published {
 		doc.Service = p.acc.name
 	}
 	who, err := json.Marshal(doc)
@@ -251,12 +259,12 @@ func (x *passage) introduce(p, q *Publisher) []byte {
 }
 
 // describe tells who the client is: its account only, or all.
-func (x *passage) describe(c *ClientInfo, all bool) *requester {
+func (x *passage) describe(c *ClientInfo) *requester {
 	doc := &requester{Account: c.Account}
 	if c.c == nil {
 		return doc
 	}
-	if doc.RTT = c.RTT(); all {
+	if doc.RTT = c.RTT(); !c.unshared {
 		start := c.Start().UTC()
 		doc.Start, doc.Host, doc.ID, doc.User, doc.Name, doc.Lang, doc.Version = &start, c.IP, c.ID, c.User, c.Name, c.Lang, c.Version
 		doc.Server, doc.Kind, doc.Type = x.acc.srv.Name(), "Client", "nats"

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -170,6 +171,33 @@ func TestServiceOverTwoAccounts(t *testing.T) {
 	}
 	if n, _, _ := heard.Pending(); n != 0 {
 		t.Errorf("%d requests are heard", n)
+	}
+}
+
+// The import of the caller's own account decides what every account after it learns.
+func TestFirstImportShares(t *testing.T) {
+	export := []accounts.Export{{Subject: "q", Service: true}}
+	for _, share := range [][2]bool{{false, false}, {false, true}, {true, false}, {true, true}} {
+		s := run(t, Options{
+			Users: []User{{Name: "alice", Password: "p", Account: "A"}},
+			Accounts: []AccountOptions{
+				{Account: accounts.Account{Name: "A", Imports: []accounts.Import{{Service: true, Account: "B", Subject: "q", Share: share[0]}}}},
+				{Account: accounts.Account{Name: "B", Exports: export, Imports: []accounts.Import{{Service: true, Account: "C", Subject: "q", Share: share[1]}}}},
+				{Account: accounts.Account{Name: "C", Exports: export}},
+			},
+		})
+		_, err := s.account("C").Handle("q", func(m *Msg) {
+			c := m.Client // JetStream puts it into audit events
+			m.Respond(nil, fmt.Append(nil, string(m.Header), c.User, c.Name, c.IP))
+		})
+		check(t, err)
+		m, err := dial(t, s, nats.UserInfo("alice", "p"), nats.Name("till")).Request("q", nil, patience)
+		check(t, err)
+		for _, detail := range []string{"alice", "till", "127.0.0.1"} {
+			if n := strings.Count(string(m.Data), detail); share[0] && n != 2 || !share[0] && n != 0 {
+				t.Errorf("share %v: the service learns %q", share, m.Data)
+			}
+		}
 	}
 }
 

@@ -44,7 +44,7 @@ type Forwarded struct {
 	Subject, Reply, Header, Data []byte
 	To                           []byte   // whose subscribers get it, see [Publisher.Deliver]; empty: those of Subject
 	Groups                       []string // queue groups of which a member at the peer gets it
-	Asked                        bool     // a client has published it: handlers serve it
+	Asked                        bool     // it is a request, see [FromClient]
 	// Moves counts the servers that found no member of Groups any more and sent the
 	// message on. Then it is for those groups only.
 	Moves uint8
@@ -221,7 +221,7 @@ func (p *Publisher) forward() {
 	m := p.forwarded
 	*m = Forwarded{
 		Account: p.acc.name, Subject: p.subj, To: p.shownTo(), Reply: p.reply, Header: p.hdr, Data: p.data,
-		Asked: p.client != nil || p.as != nil, Moves: p.moves,
+		Asked: p.request, Moves: p.moves,
 		Sole: len(p.reply) > 0 && !p.several && len(p.copies) == 1 && (p.sole || p.client != nil && p.client.noResp),
 	}
 	for i, c := range p.copies {
@@ -248,7 +248,7 @@ func (p *Publisher) relay(m *Forwarded, within reach) {
 	p.begin(m.Subject, m.Reply, m.Header, m.Data)
 	p.to, p.reach, p.sole, p.moves = to, within, m.Sole, m.Moves
 	if m.Asked {
-		p.as = p.acc.elsewhere
+		p.as, p.request = p.acc.elsewhere, true
 	}
 	p.several = len(e.Plain)+len(m.Groups) > 1
 	taken := false
@@ -271,7 +271,7 @@ func (p *Publisher) relay(m *Forwarded, within reach) {
 		taken = taken || ok
 	}
 	p.end()
-	p.as, p.moves, p.reach, p.sole = nil, 0, everywhere, false
+	p.as, p.request, p.moves, p.reach, p.sole = nil, false, 0, everywhere, false
 	if !taken && m.Sole {
 		p.PublishBytes(m.Reply, nil, appendNoResponders(nil, m.Subject), nil)
 	}

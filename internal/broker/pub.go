@@ -28,11 +28,9 @@ func (c *client) onPub(ev *wire.Event) {
 	if c.pedantic && e.Note&noteLiteral == 0 {
 		c.sendErrSoon(wire.ErrPublishSubject.Error()) // a warning: the message goes on
 	}
-	if e.Note&notePermitted == 0 || len(ev.Reply) > 0 {
-		if refused := c.refusal(e.Note, ev); refused != "" {
-			c.violation(refused)
-			return
-		}
+	if refused := c.authorize(e.Note, ev); refused != "" {
+		c.violation(refused)
+		return
 	}
 	c.ok()
 	delivered := e.Note&noteValid != 0 && p.route(e, ev.Subject, ev.Subject, ev.Reply, ev.Header, ev.Data)
@@ -41,26 +39,19 @@ func (c *client) onPub(ev *wire.Event) {
 	}
 }
 
-// refusal says which permission the client lacks for the message of ev, whose subject
-// has that note; empty if none.
-func (c *client) refusal(note uint8, ev *wire.Event) string {
-	if note&notePermitted == 0 && !c.mayRespond(ev.Subject) {
-		return "Permissions Violation for Publish to " + strconv.Quote(string(ev.Subject))
+// authorize decides whether the message of ev, whose subject has that note, is a request. It
+// returns the permission that the client lacks for the message, or "".
+func (c *client) authorize(note uint8, ev *wire.Event) string {
+	if c.pub.request = note&notePermitted != 0; !c.pub.request {
+		if !c.mayRespond(ev.Subject) {
+			return "Permissions Violation for Publish to " + strconv.Quote(string(ev.Subject))
+		}
+		c.pub.request = c.srv.serverReply(ev.Subject)
 	}
-	if len(ev.Reply) > 0 && reservedReply(ev.Reply) {
+	if len(ev.Reply) > 0 && !c.mayAwait(ev.Reply) {
 		return "Permissions Violation for Publish with Reply of " + strconv.Quote(string(ev.Reply))
 	}
 	return ""
-}
-
-// reservedReply reports whether only a server may ask for answers there: what
-// gateways and imported services route answers by, and the subjects by which
-// consumers of JetStream learn what was acknowledged.
-func reservedReply(reply []byte) bool {
-	if reply[0] != '$' && reply[0] != '_' {
-		return false
-	}
-	return gatewayReply(reply) || bytes.HasPrefix(reply, []byte("_R_.")) || bytes.HasPrefix(reply, []byte("$JS.ACK."))
 }
 
 // serversOnly reports whether clients may never publish to subj: servers talk to each

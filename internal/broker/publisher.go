@@ -26,6 +26,8 @@ type Publisher struct {
 	aloof   bool      // the message left its account unasked: nobody waits for who reads it slowly
 	// as is whom the messages are of that no connection publishes; nil: the server.
 	as *ClientInfo
+	// request says that the sender may ask for something by the message; see origin.go.
+	request bool
 
 	// Destinations of the batch (of root only).
 	dirty   []*client
@@ -119,7 +121,7 @@ func (a *Account) NewPublisher() *Publisher { return newPublisher(a, nil) }
 // may publish anything: handlers serve its requests.
 func (a *Account) NewPublisherFor(c *ClientInfo) *Publisher {
 	p := newPublisher(a, nil)
-	p.as = c
+	p.as, p.request = c, true
 	return p
 }
 

@@ -26,8 +26,9 @@ var ErrNeedsRestart = errors.New("needs a restart")
 // disconnected, one whose credentials are no longer valid too, with
 // "Authorization Violation". The others get their user's new permissions, lose
 // the subscriptions that these no longer permit and are told each. Clients
-// beyond a lower MaxConn, of the server or of their account, are disconnected, any of them. Connections with TLS
-// stay as they are; new ones use the new certificates.
+// beyond a lower MaxConn, of the server or of their account, are disconnected, any of them. So are clients
+// with more subscriptions than they may have now, and those whose certificate is no longer pinned.
+// Other connections with TLS stay as they are; new ones use the new certificates.
 func (s *Server) Reload(opts Options) error {
 	old := s.set.Load()
 	for _, same := range []struct {
@@ -63,6 +64,11 @@ func (s *Server) Reload(opts Options) error {
 	for i, c := range clients {
 		if i < len(clients)-max(set.MaxConn, 0) {
 			c.expel(wire.ErrMaxConn)
+			continue
+		}
+		if err := c.checkPin(); err != nil {
+			c.log.Info("client may not stay", "cid", c.info.Load().ID, "reason", errNotPinned)
+			c.disconnect(err)
 			continue
 		}
 		if set.Admit == nil {
@@ -148,6 +154,11 @@ func (c *client) reauthenticate(set *settings) {
 	info.Admission = adm
 	c.info.Store(&info)
 	c.until(adm)
+	if most := c.maxSubs(); most != 0 && c.numSubs() > max(most, 0) {
+		c.log.Info("client may not stay: it has more subscriptions than the limit", "cid", info.ID, "user", secret.Mask(info.User), "limit", max(most, 0))
+		c.expel(wire.ErrMaxSubs)
+		return
+	}
 	var perms *perms
 	if adm.User != nil {
 		perms = newPerms(adm.User.Permissions)
@@ -172,6 +183,12 @@ func (c *client) reauthenticate(set *settings) {
 	for _, sub := range subs {
 		c.recheck(sub)
 	}
+}
+
+func (c *client) numSubs() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.subs)
 }
 
 // same reports whether both permit the same.

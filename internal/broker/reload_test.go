@@ -400,3 +400,27 @@ func TestLameDuckEndsEarly(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestReloadLowersSubscriptions(t *testing.T) {
+	for name, lower := range map[string]func(*Options){
+		"server":  func(o *Options) { o.MaxSubs = 1 },
+		"account": func(o *Options) { o.Accounts[0].MaxSubs = 1 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := run(t, sharing(nil, nil))
+			const login = `CONNECT {"verbose":false,"user":"line","pass":"p"}` + "\r\n"
+			many, few := rawDial(t, s), rawDial(t, s)
+			many.send(login + "SUB a 1\r\nSUB b 2\r\nPING\r\n")
+			many.expect("PONG\r\n")
+			few.send(login + "SUB a 1\r\nPING\r\n")
+			few.expect("PONG\r\n")
+			o := sharing(nil, nil)
+			lower(&o)
+			check(t, reload(s, o))
+			many.expect("-ERR 'maximum subscriptions exceeded'\r\n")
+			many.expectEOF()
+			few.send("PUB a 0\r\n\r\n")
+			few.expect("MSG a 1 0\r\n\r\n")
+		})
+	}
+}

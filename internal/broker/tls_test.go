@@ -134,6 +134,24 @@ func TestTLSPinned(t *testing.T) {
 	}
 }
 
+func TestReloadUnpins(t *testing.T) {
+	ca := newAuthority(t)
+	stays, goes := ca.issue(t, x509.Certificate{}), ca.issue(t, x509.Certificate{})
+	cfg := ca.server(t)
+	cfg.ClientAuth = tls.RequireAndVerifyClientCert
+	s := run(t, Options{TLS: cfg})
+	with := func(cert tls.Certificate) *nats.Conn {
+		return dial(t, s, nats.NoReconnect(), nats.Secure(&tls.Config{RootCAs: ca.pool, Certificates: []tls.Certificate{cert}}))
+	}
+	pinned, unpinned := with(stays), with(goes)
+	sum := sha256.Sum256(stays.Leaf.RawSubjectPublicKeyInfo)
+	check(t, reload(s, Options{TLS: cfg, TLSOptions: TLSOptions{Pinned: map[string]bool{hex.EncodeToString(sum[:]): true}}}))
+	if err := unpinned.FlushTimeout(patience); err == nil {
+		t.Error("a client stays whose certificate is not pinned")
+	}
+	check(t, pinned.FlushTimeout(patience))
+}
+
 func TestTLSHandshakeTimeoutAndRate(t *testing.T) {
 	ca := newAuthority(t)
 	s := run(t, Options{TLS: ca.server(t), TLSOptions: TLSOptions{Timeout: 30 * time.Millisecond, RateLimit: 2}})

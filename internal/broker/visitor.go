@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"slices"
+
+	"petiole/internal/callout"
 )
 
 // Edges come over links and people over HTTP, not as clients, and may show the same credentials.
@@ -92,12 +94,14 @@ func (p *Permissions) MayPublish(subject string) bool {
 	return newPerms(p).mayPublish([]byte(subject))
 }
 
-// MaySubscribe reports whether the permissions let somebody subscribe to the subject, though parts
-// of it may be denied; nil permits everything.
-func (p *Permissions) MaySubscribe(subject string) bool {
+// MayReadAll reports whether the permissions let a user receive every message; nil does.
+// Authorization requests do not count, because only their service may ever read them.
+func (p *Permissions) MayReadAll() bool {
 	if p == nil {
 		return true
 	}
-	ok, _ := newPerms(p).maySubscribe(subject, "")
-	return ok
+	may := perms{sub: p.Subscribe}
+	may.sub.Deny = slices.DeleteFunc(slices.Clone(may.sub.Deny), func(s string) bool { return s == callout.Subject })
+	ok, filtered := may.maySubscribe(">", "")
+	return ok && !filtered
 }

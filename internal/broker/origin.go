@@ -1,0 +1,72 @@
+package broker
+
+import "bytes"
+
+// Handlers act on requests: they delete streams, replace accounts and close connections. A message
+// is a request only if its sender chose the subject and has the permission to publish there. Most
+// other messages go to a subject that another party chose: answers, deliveries, republished
+// messages and traces.
+//
+// Publisher.request holds that fact, and is false unless one of these sets it:
+//   - client.authorize, from the client's permissions;
+//   - a service import, which passes a request on as a request;
+//   - an answer from another account, if the server chose its subject;
+//   - a peer, which repeats what its own broker found;
+//   - NewPublisherFor, for code of this process.
+//
+// Knowing the sender, see Publisher.asker, never makes a message a request.
+
+// Origin says whether a message may ask for something.
+type Origin uint8
+
+const (
+	// FromServer is any message that is not a request: what the server delivers, republishes,
+	// answers or announces, and what a client publishes to a subject that another client chose.
+	FromServer Origin = iota
+	// FromClient is what a client published by its own permissions.
+	FromClient
+)
+
+// requester returns the client that asks for something by the message at hand, or nil if the
+// message is no request.
+func (p *Publisher) requester() *ClientInfo {
+	if !p.request {
+		return nil
+	}
+	return p.asker()
+}
+
+// asker returns the client that sent the message at hand, or nil for the server.
+func (p *Publisher) asker() *ClientInfo {
+	if p.client != nil {
+		return p.client.info.Load()
+	}
+	return p.as
+}
+
+var (
+	ackPrefix  = []byte("$JS.ACK.")
+	flowPrefix = []byte("$JS.FC.")
+)
+
+// serverReply reports whether subj is a reply subject that a server hands out. A response there
+// acknowledges a message, continues a flow or returns to another account. See client.mayAwait for
+// why a client cannot borrow that.
+func (s *Server) serverReply(subj []byte) bool {
+	if r, ok := s.parseReply(subj); ok {
+		subj = r.subject
+	}
+	return bytes.HasPrefix(subj, ackPrefix) || bytes.HasPrefix(subj, flowPrefix) || bytes.HasPrefix(subj, []byte(answersPrefix))
+}
+
+// mayAwait reports whether the client may name a reply subject. Those of gateways, imported
+// services and acknowledgements are reserved. One of flow control needs the permission to publish.
+func (c *client) mayAwait(reply []byte) bool {
+	switch {
+	case reply[0] != '$' && reply[0] != '_':
+		return true
+	case bytes.HasPrefix(reply, flowPrefix):
+		return c.perms.Load().mayPublish(reply)
+	}
+	return !gatewayReply(reply) && !bytes.HasPrefix(reply, []byte(answersPrefix)) && !bytes.HasPrefix(reply, ackPrefix)
+}
