@@ -36,6 +36,8 @@ type Export struct {
 	// Position is the token of the subject, from 1, that has to be the name of the
 	// account that imports it; 0: none.
 	Position int
+	// Private says that only an activated import may have it. Position takes precedence.
+	Private bool
 
 	// Of services:
 	Answers   Answers
@@ -79,6 +81,8 @@ type Import struct {
 	Share bool // of services: the exporting account learns who asks
 	// AllowTrace, of streams, has who traces a message learn who gets it here.
 	AllowTrace bool
+	// Activated says that the exporting account has given it a token that is valid now.
+	Activated bool
 }
 
 // A Route is the way of a message from one account into another.
@@ -100,6 +104,7 @@ func (r *Route) AppendTo(dst []byte, subj string) []byte {
 // Errors of [Import.Route].
 var (
 	ErrSubject    = errors.New("is not a valid subject")
+	ErrFunction   = errors.New("the exporting account's subject may have wildcards, but no mapping functions or references")
 	ErrReferences = errors.New("does not refer to each wildcard * of the subject once")
 	ErrTail       = errors.New("ends in > if the subject does, and only then")
 )
@@ -111,6 +116,9 @@ func (im *Import) Route(account string) (*Route, error) {
 		local = im.Subject
 	}
 	refs, plain := references(local)
+	if im.computed() {
+		return nil, ErrFunction
+	}
 	if !subject.Valid(im.Subject) || !subject.Valid(plain) {
 		return nil, ErrSubject
 	}
@@ -155,6 +163,20 @@ func (im *Import) Route(account string) (*Route, error) {
 	}
 	r.transform = t
 	return r, nil
+}
+
+// computed reports whether a transform would replace a token of the exporting account's subject.
+// Requests would then arrive on another subject than the one that the export was checked against.
+func (im *Import) computed() bool {
+	transformed := im.Service && subject.HasWildcard(im.Subject)
+	for tok := range strings.SplitSeq(im.Subject, ".") {
+		number, dollar := strings.CutPrefix(tok, "$")
+		_, err := strconv.Atoi(number)
+		if strings.HasPrefix(tok, "{{") && strings.HasSuffix(tok, "}}") || transformed && dollar && err == nil {
+			return true
+		}
+	}
+	return false
 }
 
 func upTo(n int) []int {

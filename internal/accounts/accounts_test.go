@@ -31,6 +31,13 @@ func TestRoute(t *testing.T) {
 		{Import{Service: true, Subject: "q.*.*", To: "ask.$2.$1"}, "ask.x.y", "ask.*.*", "q.y.x", ""},
 		{Import{Service: true, Subject: "q.>", To: "ask.>"}, "ask.x.y", "ask.>", "q.x.y", ""},
 
+		{Import{Service: true, Subject: "q.$1", To: "ask"}, "ask", "ask", "q.$1", ""},
+		{Import{Service: true, Subject: "$JS.*", To: "ask.*"}, "ask.x", "ask.*", "$JS.x", ""},
+
+		{Import{Service: true, Subject: "q.{{split(1,-)}}.HERE.*", To: "ask.*"}, "", "", "", "no mapping functions"},
+		{Import{Service: true, Subject: "q.{{random(9)}}.>", To: "ask.>"}, "", "", "", "no mapping functions"},
+		{Import{Service: true, Subject: "q.$1.*", To: "ask.*"}, "", "", "", "no mapping functions"},
+		{Import{Subject: "a.{{wildcard(1)}}.*"}, "", "", "", "no mapping functions"},
 		{Import{Subject: "a..b"}, "", "", "", "not a valid subject"},
 		{Import{Subject: "a.*", To: "b"}, "", "", "", "does not refer to each wildcard"},
 		{Import{Subject: "a.*.*", To: "b.$1.$1"}, "", "", "", "does not refer to each wildcard"},
@@ -53,6 +60,34 @@ func TestRoute(t *testing.T) {
 		}
 		if got := string(r.AppendTo(nil, tt.subj)); got != tt.want || r.Source != tt.source {
 			t.Errorf("%+v: %s takes %s and makes %s of it, want %s and %s", tt.im, r.Source, tt.subj, got, tt.source, tt.want)
+		}
+	}
+}
+
+func TestGrants(t *testing.T) {
+	for _, tt := range []struct {
+		name    string
+		exports []Export
+		im      Import
+		want    string // the accounts that get it, of B, C and D
+	}{
+		{"public, then restricted", []Export{{Subject: "s"}, {Subject: "s", Accounts: []string{"C"}}}, Import{Subject: "s"}, "C"},
+		{"restricted, then public", []Export{{Subject: "s.*", Accounts: []string{"C"}}, {Subject: "s.*"}}, Import{Subject: "s.x"}, "C"},
+		{"restricted twice", []Export{{Subject: "s", Accounts: []string{"B"}}, {Subject: "s", Accounts: []string{"C"}}}, Import{Subject: "s"}, "BC"},
+		{"public, then by position", []Export{{Subject: "s.*"}, {Subject: "s.*", Position: 2}}, Import{Subject: "s.D"}, "D"},
+		{"stream and service", []Export{{Subject: "s"}, {Subject: "s", Service: true, Accounts: []string{"C"}}}, Import{Subject: "s"}, "BCD"},
+		{"private", []Export{{Subject: "s", Private: true}}, Import{Subject: "s"}, ""},
+		{"private and activated", []Export{{Subject: "s", Private: true}}, Import{Subject: "s", Activated: true}, "BCD"},
+		{"private beside a position", []Export{{Subject: "*.x", Position: 1}, {Subject: "s.*", Private: true}}, Import{Subject: "s.x"}, ""},
+	} {
+		offer, got := (&Account{Exports: tt.exports}).Offer(), ""
+		for _, account := range []string{"B", "C", "D"} {
+			if offer.Grants(&tt.im, account) != nil {
+				got += account
+			}
+		}
+		if got != tt.want {
+			t.Errorf("%s: granted to %q, want %q", tt.name, got, tt.want)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package accounts
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -19,42 +20,61 @@ type offered struct {
 	service bool
 }
 
-// Offer returns what the account exports; it is valid as long as the exports do not change.
+// Offer returns what the account exports. Exports of one subject count as one.
 func (a *Account) Offer() *Offer {
 	o := &Offer{exact: make(map[offered]*Export, len(a.Exports))}
-	for i := range a.Exports {
-		e := &a.Exports[i]
-		if key := (offered{e.Subject, e.Service}); o.exact[key] == nil {
-			o.exact[key] = e
+	for _, e := range a.Exports {
+		key := offered{e.Subject, e.Service}
+		if first := o.exact[key]; first != nil {
+			first.merge(&e)
+			continue
 		}
+		o.exact[key] = &e
 		if subject.HasWildcard(e.Subject) {
-			o.patterns = append(o.patterns, e)
+			o.patterns = append(o.patterns, &e)
 		}
 	}
 	return o
+}
+
+// merge adds a later export of the same subject. A restriction in either holds for both, as in
+// nats-server.
+func (e *Export) merge(later *Export) {
+	e.Accounts = slices.Concat(e.Accounts, later.Accounts)
+	e.Position, e.Private = cmp.Or(later.Position, e.Position), e.Private || later.Private
+	e.Answers, e.Threshold = cmp.Or(e.Answers, later.Answers), cmp.Or(e.Threshold, later.Threshold)
+	e.Latency, e.AllowTrace = cmp.Or(e.Latency, later.Latency), e.AllowTrace || later.AllowTrace
 }
 
 // Grants returns the export that lets the account of that name have the import; nil if
 // none does. The export of exactly its subject decides if there is one.
 func (o *Offer) Grants(im *Import, account string) *Export {
 	if e := o.exact[offered{im.Subject, im.Service}]; e != nil {
-		if e.permits(account, im.Subject) {
+		if e.permits(account, im) {
 			return e
 		}
 		return nil
 	}
 	for _, e := range o.patterns {
-		if e.Service == im.Service && subject.Subset(im.Subject, e.Subject) && e.permits(account, im.Subject) {
+		if e.Service == im.Service && subject.Subset(im.Subject, e.Subject) && e.permits(account, im) {
 			return e
 		}
 	}
 	return nil
 }
 
-func (e *Export) permits(account, subj string) bool {
-	if e.Position > 0 {
-		tokens := strings.Split(subj, ".")
-		return e.Position <= len(tokens) && tokens[e.Position-1] == account
+func (e *Export) permits(account string, im *Import) bool {
+	switch {
+	case e.Position > 0:
+		return e.Names(account, im.Subject)
+	case e.Private:
+		return im.Activated
 	}
 	return len(e.Accounts) == 0 || anyAccount || slices.Contains(e.Accounts, account)
+}
+
+// Names reports whether subj has the account's name at the export's Position, which must be set.
+func (e *Export) Names(account, subj string) bool {
+	tokens := strings.Split(subj, ".")
+	return e.Position <= len(tokens) && tokens[e.Position-1] == account
 }

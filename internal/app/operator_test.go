@@ -99,11 +99,11 @@ func TestOperatorMode(t *testing.T) {
 				t.Error(err)
 			}
 			expired := a.Edit(func(c *jwt.AccountClaims) { c.Limits.Streams, c.Expires = 1, 1 })
-			if m, err := admin.Request("$SYS.REQ.ACCOUNT."+a.Key+".CLAIMS.UPDATE", []byte(expired), time.Minute); err != nil || !strings.Contains(string(m.Data), "has expired") {
+			if m, err := admin.Request("$SYS.REQ.ACCOUNT."+a.Key+".CLAIMS.UPDATE", []byte(expired), time.Minute); err != nil || !strings.Contains(string(m.Data), "jwt updated") {
 				t.Errorf("%v, %v", m, err)
 			}
-			if err := n.operator.Update(a.Key); err != nil {
-				t.Errorf("a JWT that was refused is kept: %v", err)
+			if token, _, _ := n.operator.Current(a.Key); token != expired {
+				t.Error("an older JWT stays in force after an expired one")
 			}
 			a.Edit(func(c *jwt.AccountClaims) { c.Expires = 0 })
 		})

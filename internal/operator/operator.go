@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -95,6 +96,7 @@ type Account struct {
 	signers                      map[string]*jwt.UserScope // who may sign users; nil: for anything
 	revoked                      jwt.RevocationList        // of users
 	defaults                     *broker.Permissions       // of users without
+	badDefaults                  error                     // why those users are refused
 	exports                      []export
 	imports                      []imported
 	mappings                     []transform.Mapping
@@ -106,7 +108,6 @@ type Account struct {
 
 type export struct {
 	accounts.Export
-	private bool               // needs an activation
 	revoked jwt.RevocationList // of activations, by the account they are for
 }
 
@@ -130,7 +131,10 @@ func (t *Trust) Account(token string) (*Account, error) {
 		Key: c.Subject, Name: c.Name, Tags: c.Tags, Issuer: c.Issuer, Issued: at(c.IssuedAt), NotBefore: at(c.NotBefore), Expires: at(c.Expires),
 		Callout: c.Authorization, JetStream: streamLimits(&c.Limits),
 		maxConn: limit(c.Limits.Conn), maxSubs: limit(c.Limits.Subs), maxPayload: limit(c.Limits.Payload), noBearer: c.Limits.DisallowBearer,
-		signers: make(map[string]*jwt.UserScope, len(c.SigningKeys)+1), revoked: c.Revocations, defaults: permissions(&c.DefaultPermissions),
+		signers: make(map[string]*jwt.UserScope, len(c.SigningKeys)+1), revoked: c.Revocations,
+	}
+	if a.defaults, a.badDefaults = permissions(&c.DefaultPermissions); a.badDefaults != nil {
+		a.leave("default_permissions admit no user: %w", a.badDefaults)
 	}
 	if c.Trace != nil {
 		a.trace.dest, a.trace.sampling = string(c.Trace.Destination), c.Trace.Sampling
@@ -152,7 +156,7 @@ func (t *Trust) Account(token string) (*Account, error) {
 	for _, im := range c.Imports {
 		i, err := importOf(im)
 		if err != nil {
-			a.leave("import of %q from account %s: %w", im.Subject, im.Account, err)
+			a.leave("import of %q from account %q: %w", im.Subject, im.Account, err)
 			continue
 		}
 		a.imports = append(a.imports, i)
@@ -241,7 +245,7 @@ func (a *Account) View(lookup func(key string) *Account, now time.Time) *View {
 	for i := range a.imports {
 		im := &a.imports[i]
 		from := lookup(im.Account)
-		end, err := from.grants(im, now)
+		activated, end, err := from.grants(im, a.Key, now)
 		if !end.IsZero() && (v.Until.IsZero() || end.Before(v.Until)) {
 			v.Until = end
 		}
@@ -249,21 +253,42 @@ func (a *Account) View(lookup func(key string) *Account, now time.Time) *View {
 			v.Problems = append(v.Problems, fmt.Errorf("import of %q from account %s: %w", im.Subject, im.Account, err))
 			continue
 		}
-		v.Imports = append(v.Imports, im.Import)
+		granted := im.Import
+		granted.Activated = activated
+		v.Imports = append(v.Imports, granted)
 	}
 	return v
 }
 
-// grants returns why the import is not granted, though its subject may be exported, and
-// until when that holds; zero: until something changes.
-func (a *Account) grants(im *imported, now time.Time) (until time.Time, err error) {
+// grants decides about the activation of another account's import. The error says why the import is
+// refused, although its subject is exported. until is when the result changes; zero: never.
+//
+// The broker checks the exports again, and gives a private one only to an activated import. So an
+// export that a push adds is closed until this has looked at it.
+func (a *Account) grants(im *imported, importer string, now time.Time) (activated bool, until time.Time, err error) {
 	if a == nil {
-		return until, errors.New("that account is not there")
+		return false, until, errors.New("that account is not there")
 	}
-	i := slices.IndexFunc(a.exports, func(e export) bool { return e.Service == im.Service && subject.Subset(im.Subject, e.Subject) })
-	if i < 0 || !a.exports[i].private || a.exports[i].Position > 0 {
-		return until, nil // as the broker finds by itself
+	var covering []*export
+	for i := range a.exports {
+		e := &a.exports[i]
+		if e.Service == im.Service && subject.Subset(im.Subject, e.Subject) && (e.Position == 0 || e.Names(importer, im.Subject)) {
+			covering = append(covering, e)
+		}
 	}
+	if len(covering) == 0 {
+		return false, until, nil // the broker refuses it
+	}
+	// A token also counts for a public export, so that no message is lost when that becomes private.
+	until, err = a.activates(im, covering, now)
+	if first := covering[0]; err != nil && (!first.Private || first.Position > 0) {
+		return false, until, nil
+	}
+	return err == nil, until, err
+}
+
+// activates returns what is wrong with the import's token for those exports, and until when.
+func (a *Account) activates(im *imported, exports []*export, now time.Time) (until time.Time, err error) {
 	act := im.activation
 	if act == nil {
 		return until, errors.New("it is private; add an activation token of that account")
@@ -273,18 +298,20 @@ func (a *Account) grants(im *imported, now time.Time) (until time.Time, err erro
 	switch {
 	case act.IssuerAccount != "" && (act.IssuerAccount != a.Key || !signer):
 		return until, fmt.Errorf("its activation token is signed by %s, which is no signing key of that account", act.Issuer)
+	case !subject.Subset(im.Subject, string(act.ImportSubject)): // the JWT library lets a token for a.* pass for a.>
+		return until, fmt.Errorf("its activation token is only for %q", act.ImportSubject)
 	case !end.IsZero() && !now.Before(end):
 		return until, fmt.Errorf("its activation token has expired on %s", end.UTC().Format(time.RFC3339))
 	case now.Before(at(act.NotBefore)):
 		return at(act.NotBefore), fmt.Errorf("its activation token is not valid before %s", at(act.NotBefore).UTC().Format(time.RFC3339))
-	case a.exports[i].revoked.IsRevoked(act.Subject, at(act.IssuedAt)):
+	case slices.ContainsFunc(exports, func(e *export) bool { return e.revoked.IsRevoked(act.Subject, at(act.IssuedAt)) }):
 		return until, errors.New("its activation token has been revoked")
 	}
 	return end, nil
 }
 
 func exportOf(e *jwt.Export) export {
-	x := export{private: e.TokenReq, revoked: e.Revocations}
+	x := export{Export: accounts.Export{Private: e.TokenReq}, revoked: e.Revocations}
 	x.Subject, x.Service, x.Position, x.Threshold = string(e.Subject), e.IsService(), int(e.AccountTokenPosition), e.ResponseThreshold
 	if x.AllowTrace = e.AllowTrace; e.Latency != nil {
 		x.Latency = accounts.Latency{Subject: string(e.Latency.Results), Sampling: int(e.Latency.Sampling)}
@@ -301,6 +328,9 @@ func exportOf(e *jwt.Export) export {
 func importOf(im *jwt.Import) (i imported, err error) {
 	i.Service, i.Account, i.Subject, i.Share = im.IsService(), im.Account, string(im.Subject), im.Share
 	i.AllowTrace = im.AllowTrace
+	if !nkeys.IsValidPublicAccountKey(im.Account) {
+		return i, errors.New("that is not the public key of an account")
+	}
 	old := im.GetTo()
 	switch {
 	case im.LocalSubject != "":
@@ -343,22 +373,25 @@ func streamLimits(l *jwt.OperatorLimits) *jetstream.AccountLimits {
 
 func tierLimits(js jwt.JetStreamLimits) *jetstream.AccountLimits {
 	return &jetstream.AccountLimits{
-		MaxMemory: int64(limit(js.MemoryStorage)), MaxStore: int64(limit(js.DiskStorage)),
-		MaxStreams: int(max(js.Streams, 0)), MaxConsumers: int(max(js.Consumer, 0)), MaxAckPending: int(max(js.MaxAckPending, 0)),
+		MaxMemory: limit64(js.MemoryStorage), MaxStore: limit64(js.DiskStorage),
+		MaxStreams: max(limit(js.Streams), 0), MaxConsumers: max(limit(js.Consumer), 0), MaxAckPending: max(limit(js.MaxAckPending), 0),
 		MaxMemoryStream: max(js.MemoryMaxStreamBytes, 0), MaxStoreStream: max(js.DiskMaxStreamBytes, 0), NeedMaxBytes: js.MaxBytesRequired,
 	}
 }
 
-// limit translates a limit of a JWT, where less than 0 is none and 0 permits nothing, into
+// limit is limit64 for a count, which has to fit an int on 32-bit machines.
+func limit(n int64) int { return int(min(limit64(n), math.MaxInt)) }
+
+// limit64 translates a limit of a JWT, where less than 0 is none and 0 permits nothing, into
 // one of the broker and of JetStream, where it is the other way round.
-func limit(n int64) int {
+func limit64(n int64) int64 {
 	switch {
 	case n < 0:
 		return 0
 	case n == 0:
 		return -1
 	}
-	return int(n)
+	return n
 }
 
 // valid returns the first thing that is wrong with claims, whatever the time is.

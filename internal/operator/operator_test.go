@@ -238,6 +238,11 @@ func TestScopes(t *testing.T) {
 		{pub: []string{"{{tag(a)}}.{{tag(b)}}.{{tag(a)}}"}, tags: []string{"a:1", "a:2", "b:3"}, want: broker.SubjectPermission{Allow: []string{"1.3.1", "2.3.2"}}},
 		{pub: []string{"{{tag(bucket)}}.>"}, want: broker.SubjectPermission{Deny: []string{">"}}},
 		{pub: []string{"x"}, deny: []string{"{{tag(bucket)}}.>"}, err: "makes no subject"},
+		{pub: []string{"x"}, deny: []string{"{{tag(a)}}.x"}, tags: []string{"a:1", "a:>"}, err: "is malformed"},
+		{pub: []string{"x"}, deny: []string{"x q"}, err: "is malformed"},
+		{pub: []string{"x.{{tag(a)}}"}, tags: []string{"a:b c", "a:d"}, want: broker.SubjectPermission{Allow: []string{"x.d"}}},
+		{pub: []string{"x"}, deny: []string{"x.{{tag(a)}}"}, tags: []string{"a:b c", "a:d"}, err: "has a blank"},
+		{pub: []string{"x.{{tag(a)}}"}, tags: []string{"a:b.>"}, want: broker.SubjectPermission{Allow: []string{"x.b.>"}}},
 		{pub: []string{"{{tags(bucket)}}"}, err: "is not known"},
 		{pub: []string{"{{tag(a)}}.{{tag(b)}}"}, tags: many("a:", 70), err: ""},
 		{pub: []string{"{{tag(a)}}.{{tag(b)}}"}, tags: append(many("a:", 70), many("b:", 70)...), err: "more than 4096"},
@@ -256,6 +261,91 @@ func TestScopes(t *testing.T) {
 	a := account(t, trusting(t, op), made)
 	if _, err := admit(t, a, made.SignedBy(signer, "al"), time.Now()); !says(err, "scoped users require no permissions") {
 		t.Errorf("a user with permissions of its own, signed by a key with a scope: %v", err)
+	}
+}
+
+func TestNamesStayOneToken(t *testing.T) {
+	op := optest.NewOperator(t)
+	signer, key := optest.Pair(t, nkeys.CreateAccount)
+	scope := jwt.NewUserScope()
+	scope.Key = key
+	scope.Template.Sub.Allow.Add("users.{{name()}}")
+	made := op.Account("A", func(c *jwt.AccountClaims) { c.SigningKeys.AddScopedSigner(scope) })
+	a := account(t, trusting(t, op), made)
+	for name, ok := range map[string]bool{"bob": true, "bob*": true, "bob.smith": false, "*": false, ">": false, "{{tag(x)}}": false} {
+		if _, err := admit(t, a, made.SignedBy(signer, name, optest.Scoped()), time.Now()); ok && err != nil || !ok && !says(err, "not one token") {
+			t.Errorf("%q: %v", name, err)
+		}
+	}
+	adm, err := admit(t, a, made.SignedBy(signer, "bob smith", optest.Scoped()), time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := adm.User.Permissions.Subscribe; !reflect.DeepEqual(got, broker.SubjectPermission{Deny: []string{">"}}) {
+		t.Errorf("a name with a blank may subscribe to %+v", got)
+	}
+}
+
+func TestMalformedDenialsRefuseLogins(t *testing.T) {
+	op := optest.NewOperator(t)
+	made := op.Account("A", func(c *jwt.AccountClaims) { c.DefaultPermissions.Sub.Deny.Add("a.>.b") })
+	a := account(t, trusting(t, op), made)
+	for name, c := range map[string]struct {
+		edit func(*jwt.UserClaims)
+		want string
+	}{
+		"the account's": {func(*jwt.UserClaims) {}, `"a.>.b" is malformed`},
+		"the user's":    {func(c *jwt.UserClaims) { c.Pub.Deny.Add("ok", "c\td") }, `"c\td" is malformed`},
+		"well-formed":   {func(c *jwt.UserClaims) { c.Sub.Deny.Add("a.> workers") }, ""},
+	} {
+		if _, err := admit(t, a, made.User("al", c.edit), time.Now()); !says(err, c.want) {
+			t.Errorf("%s: %v, want %q", name, err, c.want)
+		}
+	}
+}
+
+// The broker sees an exporter's new JWT before the importer's next view. Neither that moment nor
+// an overlapping export opens a private one.
+func TestPrivateExports(t *testing.T) {
+	op := optest.NewOperator(t)
+	trust, exporter, importer := trusting(t, op), op.Account("A"), op.Account("B")
+	private := jwt.Export{Subject: "secret.>", Type: jwt.Stream, TokenReq: true}
+	public, revoked := private, private
+	public.TokenReq = false
+	revoked.RevokeAt(importer.Key, time.Now().Add(time.Minute))
+	overlap := jwt.Export{Subject: "*.status", Type: jwt.Stream, AccountTokenPosition: 1}
+	exporting := func(list jwt.Exports) *Account {
+		exporter.Edit(func(c *jwt.AccountClaims) { c.Exports = list })
+		return account(t, trust, exporter)
+	}
+	for name, c := range map[string]struct {
+		seen, now     jwt.Exports // by the importer's view, and by the broker
+		subject, upTo jwt.Subject // of the import, and of its token
+		want          bool
+	}{
+		"overlap":                  {jwt.Exports{&overlap, &private}, jwt.Exports{&overlap, &private}, "secret.status", "", false},
+		"overlap with a token":     {jwt.Exports{&overlap, &private}, jwt.Exports{&overlap, &private}, "secret.status", "secret.*", true},
+		"added":                    {nil, jwt.Exports{&private}, "secret.a", "", false},
+		"added with a revocation":  {nil, jwt.Exports{&revoked}, "secret.a", "secret.a", false},
+		"made private":             {jwt.Exports{&public}, jwt.Exports{&private}, "secret.a", "", false},
+		"made private with token":  {jwt.Exports{&public}, jwt.Exports{&private}, "secret.a", "secret.a", true},
+		"token for fewer subjects": {jwt.Exports{&private}, jwt.Exports{&private}, "secret.>", "secret.*", false},
+	} {
+		im := &jwt.Import{Account: exporter.Key, Subject: c.subject, Type: jwt.Stream}
+		if c.upTo != "" {
+			token := jwt.NewActivationClaims(importer.Key)
+			token.ImportSubject, token.ImportType = c.upTo, jwt.Stream
+			var err error
+			if im.Token, err = token.Encode(exporter.Pair); err != nil {
+				t.Fatal(err)
+			}
+		}
+		importer.Edit(func(c *jwt.AccountClaims) { c.Imports = jwt.Imports{im} })
+		v := account(t, trust, importer).View(func(string) *Account { return exporting(c.seen) }, time.Now())
+		offer := exporting(c.now).View(nil, time.Now()).Offer()
+		if got := len(v.Imports) > 0 && offer.Grants(&v.Imports[0], importer.Key) != nil; got != c.want {
+			t.Errorf("%s: granted %v, problems %v", name, got, v.Problems)
+		}
 	}
 }
 
@@ -313,7 +403,7 @@ func TestView(t *testing.T) {
 	}
 	later := now.Add(time.Hour).Unix()
 	stranger, _ := optest.Pair(t, nkeys.CreateAccount)
-	stream := accounts.Import{Account: exporter.Key, Subject: "private.a"}
+	stream := accounts.Import{Account: exporter.Key, Subject: "private.a", Activated: true}
 	for name, c := range map[string]struct {
 		im    jwt.Import
 		want  accounts.Import
@@ -331,6 +421,8 @@ func TestView(t *testing.T) {
 		"token of a signing key":   {im: jwt.Import{Subject: "private.a", Type: jwt.Stream, Token: token(signer, later)}, want: stream, until: later},
 		"token of another account": {im: jwt.Import{Subject: "private.a", Type: jwt.Stream, Token: token(stranger, 0)}, err: "no signing key"},
 		"token that has expired":   {im: jwt.Import{Subject: "private.a", Type: jwt.Stream, Token: token(exporter.Pair, 1)}, err: "has expired"},
+		"no account's key":         {im: jwt.Import{Account: "../other?x=1", Subject: "x", Type: jwt.Stream}, err: "not the public key"},
+		"mapping function":         {im: jwt.Import{Subject: "a.{{split(1,-)}}.*", LocalSubject: "b.*", Type: jwt.Service}, err: "no mapping functions"},
 		"account not there":        {im: jwt.Import{Account: op.Account("GONE").Key, Subject: "x", Type: jwt.Stream}, err: "not there"},
 	} {
 		if c.im.Account == "" {
@@ -379,7 +471,8 @@ func TestJetStreamOfAccounts(t *testing.T) {
 			jwt.OperatorLimits{JetStreamLimits: jwt.JetStreamLimits{DiskStorage: 100, Streams: 5, Consumer: 10, MaxAckPending: 7, DiskMaxStreamBytes: 50, MaxBytesRequired: true}},
 			&jetstream.AccountLimits{MaxMemory: -1, MaxStore: 100, MaxStreams: 5, MaxConsumers: 10, MaxAckPending: 7, MaxStoreStream: 50, NeedMaxBytes: true},
 		},
-		"everything": {jwt.OperatorLimits{JetStreamLimits: jwt.JetStreamLimits{MemoryStorage: -1, DiskStorage: -1, Streams: -1, Consumer: -1}}, &jetstream.AccountLimits{}},
+		"more than 32 bits": {jwt.OperatorLimits{JetStreamLimits: jwt.JetStreamLimits{MemoryStorage: 3 << 30, DiskStorage: 4 << 30}}, &jetstream.AccountLimits{MaxMemory: 3 << 30, MaxStore: 4 << 30}},
+		"everything":        {jwt.OperatorLimits{JetStreamLimits: jwt.JetStreamLimits{MemoryStorage: -1, DiskStorage: -1, Streams: -1, Consumer: -1}}, &jetstream.AccountLimits{}},
 		"tiers": {
 			jwt.OperatorLimits{JetStreamTieredLimits: jwt.JetStreamTieredLimits{"R1": {DiskStorage: 9}, "R3": {DiskStorage: 7}}},
 			&jetstream.AccountLimits{MaxMemory: -1, MaxStore: 9, Tiers: map[int]*jetstream.AccountLimits{1: {MaxMemory: -1, MaxStore: 9}, 3: {MaxMemory: -1, MaxStore: 7}}},

@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/nats-io/jwt/v2"
 
 	"petiole/internal/lazy"
-	"petiole/internal/subject"
 )
 
 // field matches what a scope leaves to be filled in: {{name()}}, {{tag(x)}} and the like.
@@ -21,7 +21,8 @@ const maxFilled = 4096
 // fill replaces the fields in the permissions of a scope by what they are for the user.
 //
 // A field with several values makes as many subjects, one with none makes none: a list of what
-// is permitted then permits less, and one of what is denied cannot be had.
+// is permitted then permits less, and one of what is denied cannot be had. [permissions] judges the
+// subjects that result.
 func (a *Account) fill(p *jwt.Permissions, u *jwt.UserClaims) error {
 	for _, s := range []*jwt.Permission{&p.Pub, &p.Sub} {
 		allow, _, err := a.filled(s.Allow, u)
@@ -33,7 +34,7 @@ func (a *Account) fill(p *jwt.Permissions, u *jwt.UserClaims) error {
 			return err
 		}
 		if missing != "" {
-			return fmt.Errorf("%q is denied, and makes no subject for the user", missing)
+			return fmt.Errorf("%q is denied, and makes no subject for the user: a name or tag is missing, or has a blank", missing)
 		}
 		if len(s.Allow) > 0 && len(allow) == 0 {
 			deny = append(deny, ">")
@@ -43,7 +44,7 @@ func (a *Account) fill(p *jwt.Permissions, u *jwt.UserClaims) error {
 	return nil
 }
 
-// filled returns the list filled in, and an entry that no subject has become of.
+// filled returns the list filled in, and an entry that lacks a subject for one of its values.
 func (a *Account) filled(list []string, u *jwt.UserClaims) (full []string, missing string, err error) {
 	for _, entry := range list {
 		made := []string{entry}
@@ -54,6 +55,10 @@ func (a *Account) filled(list []string, u *jwt.UserClaims) (full []string, missi
 			values, err := a.values(strings.TrimSpace(f[1]), u)
 			if err != nil {
 				return nil, "", fmt.Errorf("%q: %w", entry, err)
+			}
+			// No subject has a blank, and what follows one would count as a queue group.
+			if slices.ContainsFunc(values, hasBlank) {
+				values, missing = slices.DeleteFunc(values, hasBlank), entry
 			}
 			var next []string
 			for _, s := range made {
@@ -68,10 +73,6 @@ func (a *Account) filled(list []string, u *jwt.UserClaims) (full []string, missi
 				break
 			}
 		}
-		made = slices.DeleteFunc(made, func(s string) bool {
-			subj, _, _ := strings.Cut(s, " ")
-			return !subject.Valid(subj)
-		})
 		if len(made) == 0 {
 			missing = entry
 		}
@@ -100,13 +101,24 @@ func (a *Account) values(op string, u *jwt.UserClaims) ([]string, error) {
 		return tags(a.Tags), nil
 	case arg != "":
 	case name == "name":
-		return []string{u.Name}, nil
+		return oneToken(u.Name)
 	case name == "subject":
 		return []string{u.Subject}, nil
 	case name == "account-name":
-		return []string{a.Name}, nil
+		return oneToken(a.Name)
 	case name == "account-subject":
 		return []string{a.Key}, nil
 	}
 	return nil, fmt.Errorf("{{%s}} is not known; there are name(), subject(), account-name(), account-subject(), tag(KEY) and account-tag(KEY)", op)
 }
+
+// oneToken returns a name as the value of a field. With a dot or as a wildcard it would reach the
+// subjects of other users.
+func oneToken(name string) ([]string, error) {
+	if name == "*" || name == ">" || strings.Contains(name, ".") || field().MatchString(name) {
+		return nil, fmt.Errorf("the name %q is not one token of a subject; choose one without dots or wildcards, or use a tag", name)
+	}
+	return []string{name}, nil
+}
+
+func hasBlank(s string) bool { return strings.ContainsFunc(s, unicode.IsSpace) }

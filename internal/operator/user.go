@@ -86,9 +86,12 @@ func (a *Account) Place(l *broker.Login, u *jwt.UserClaims, now time.Time) (*bro
 	if end := at(u.Expires); !end.IsZero() && (expires.IsZero() || end.Before(expires)) {
 		expires = end
 	}
-	perms := permissions(&may.Permissions)
-	if perms == nil {
-		perms = a.defaults
+	perms, err := permissions(&may.Permissions)
+	if perms == nil && err == nil {
+		perms, err = a.defaults, a.badDefaults
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the user's permissions: %w", err)
 	}
 	return &broker.Admission{
 		User: &broker.User{NKey: u.Subject, Account: a.Key, Permissions: perms}, Expires: expires,
@@ -173,36 +176,47 @@ func open(ranges []jwt.TimeRange, place string, now time.Time) (until time.Time,
 	return until, ok
 }
 
-// permissions translates those of a JWT; nil: there are none. Subjects that are none permit
-// nothing, and deny nothing.
-func permissions(p *jwt.Permissions) *broker.Permissions {
+// permissions translates those of a JWT; nil: there are none. They fail closed: a malformed entry
+// allows nothing, and is an error in a deny list.
+func permissions(p *jwt.Permissions) (*broker.Permissions, error) {
 	if p.Pub.Empty() && p.Sub.Empty() && p.Resp == nil {
-		return nil
+		return nil, nil
 	}
-	list := func(p jwt.Permission) broker.SubjectPermission {
-		is := func(s string) bool {
-			subj, _, _ := strings.Cut(s, " ")
-			return subject.Valid(subj)
-		}
-		s := broker.SubjectPermission{Allow: keep(p.Allow, is), Deny: keep(p.Deny, is)}
-		if len(p.Allow) > 0 && len(s.Allow) == 0 {
-			s.Deny = append(s.Deny, ">")
-		}
-		return s
+	pub, err := subjectPermission(p.Pub, subject.Valid[string])
+	if err != nil {
+		return nil, err
 	}
-	to := &broker.Permissions{Publish: list(p.Pub), Subscribe: list(p.Sub)}
+	sub, err := subjectPermission(p.Sub, validSubscription)
+	if err != nil {
+		return nil, err
+	}
+	to := &broker.Permissions{Publish: pub, Subscribe: sub}
 	if p.Resp != nil {
 		to.Responses = &broker.ResponsePermission{Max: p.Resp.MaxMsgs, Expires: p.Resp.Expires}
 	}
-	return to
+	return to, nil
 }
 
-// keep returns the entries that are right, in a list of their own.
-func keep(list []string, right func(string) bool) (kept []string) {
-	for _, s := range list {
-		if right(s) {
-			kept = append(kept, s)
+func subjectPermission(p jwt.Permission, valid func(string) bool) (s broker.SubjectPermission, err error) {
+	for _, entry := range p.Allow {
+		if valid(entry) {
+			s.Allow = append(s.Allow, entry)
 		}
 	}
-	return kept
+	for _, entry := range p.Deny {
+		if !valid(entry) {
+			return s, fmt.Errorf("the denied subject %q is malformed; correct it and sign the JWT again", entry)
+		}
+		s.Deny = append(s.Deny, entry)
+	}
+	if len(p.Allow) > 0 && len(s.Allow) == 0 {
+		s.Deny = append(s.Deny, ">")
+	}
+	return s, nil
+}
+
+// validSubscription reports whether entry is a subject, or a subject and a queue group.
+func validSubscription(entry string) bool {
+	subj, queue, grouped := strings.Cut(entry, " ")
+	return subject.Valid(subj) && (!grouped || len(strings.Fields(queue)) == 1)
 }

@@ -233,6 +233,8 @@ func (r *Registry) find(ctx context.Context, key string) error {
 // found is what a search has found about an account.
 type found struct {
 	key, token string
+	// Account is nil unless the JWT is the operator's. It is set beside err if the JWT has expired
+	// or is not valid yet: such a one brings no account into use, but replaces an older one.
 	*operator.Account
 	err error
 }
@@ -256,7 +258,7 @@ func (r *Registry) search(key string, s *search, began uint64) {
 		switch e := r.accounts[f.key]; {
 		case f.err != nil && e == nil:
 			r.o.Log.Warn("account not found", "account", f.key, "err", f.err)
-		case f.err != nil:
+		case f.Account == nil:
 			e.tried = time.Now()
 		case r.changed[f.key] > began:
 			// Update has seen to it since.
@@ -318,6 +320,9 @@ func (r *Registry) fetch(ctx context.Context, key string) *found {
 	if f.token, f.err = r.o.Resolver.Fetch(ctx, key); f.err == nil {
 		f.Account, f.err = r.read(key, f.token)
 	}
+	if f.err == nil {
+		f.err = f.Current(time.Now())
+	}
 	return f
 }
 
@@ -327,10 +332,7 @@ var errOther = errors.New("the JWT is that of another account")
 func (r *Registry) read(key, token string) (*operator.Account, error) {
 	a, err := r.o.Trust.Account(token)
 	if err == nil && a.Key != key {
-		err = fmt.Errorf("%w: %s", errOther, a)
-	}
-	if err == nil {
-		err = a.Current(time.Now())
+		return nil, fmt.Errorf("%w: %s", errOther, a)
 	}
 	return a, err
 }
@@ -338,13 +340,22 @@ func (r *Registry) read(key, token string) (*operator.Account, error) {
 // Signs reports whether the operator signs with the key.
 func (r *Registry) Signs(key string) bool { return r.o.Trust.Signs(key) }
 
-// Check says why there can be no account as claims have it, or why they do not count, or not now:
-// whoever kept them would have no account after a restart.
+// Check says why pushed claims are refused. Expired ones end the account, unless the resolver has
+// newer ones: a stale copy must not lock users out.
 func (r *Registry) Check(claims *jwt.AccountClaims) error {
 	if err := r.o.Trust.Check(claims); err != nil {
 		return err
 	}
-	return operator.Current(claims, time.Now())
+	err := operator.Current(claims, time.Now())
+	if !errors.Is(err, broker.ErrAccountExpired) {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(r.life, resolver.DefaultTimeout)
+	defer cancel()
+	if held := r.fetch(ctx, claims.Subject); held.Account != nil && held.Issued.Unix() > claims.IssuedAt {
+		return err
+	}
+	return nil
 }
 
 // Serves reports whether the account is in use.
@@ -380,7 +391,7 @@ func (r *Registry) Update(key string) error {
 	ctx, cancel := context.WithTimeout(r.life, resolver.DefaultTimeout)
 	defer cancel()
 	f := r.fetch(ctx, key)
-	if f.err != nil && !errors.Is(f.err, resolver.ErrUnknown) {
+	if f.Account == nil && !errors.Is(f.err, resolver.ErrUnknown) {
 		return f.err
 	}
 	r.mu.Lock()
@@ -389,7 +400,7 @@ func (r *Registry) Update(key string) error {
 	case r.changed[key] != began || e != nil && e.token == f.token && !e.missing:
 		r.mu.Unlock() // somebody else sees to it, or nothing has changed
 		return nil
-	case f.err == nil:
+	case f.err == nil, f.Account != nil && e != nil:
 		r.place(f.Account, f.token)
 	case e != nil:
 		r.remove(e)
@@ -422,6 +433,9 @@ func (r *Registry) place(a *operator.Account, token string) {
 	delete(r.wanted, a.Key)
 	if r.engine != nil { // before clients come, who may publish at once
 		r.engine.SetAccount(a.Key, a.JetStream)
+	}
+	if err := a.Current(now); err != nil {
+		r.o.Log.Warn("the account's newest JWT admits no user", "account", a.String(), "reason", err)
 	}
 	for _, p := range r.show(e) {
 		r.o.Log.Warn("part of an account is left out", "account", a.String(), "problem", p)

@@ -215,17 +215,7 @@ func TestAccountExpiresAndIsRenewed(t *testing.T) {
 		o.ReconnectedCB = func(*nats.Conn) { back <- true }
 		return nil
 	})
-	// Update refuses a JWT that expires on its way, so the account is placed directly.
-	a.Edit(func(c *jwt.AccountClaims) { c.Expires = time.Now().Unix() + 1 })
-	w.put(a)
-	expiring, err := w.reg.o.Trust.Account(a.JWT)
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.reg.mu.Lock()
-	w.reg.place(expiring, a.JWT)
-	w.reg.mu.Unlock()
-	w.srv.Reconsider(a.Key)
+	w.push(a, func(c *jwt.AccountClaims) { c.Expires = time.Now().Unix() + 1 })
 	expect(t, errs, "account authentication expired")
 	w.push(a, func(c *jwt.AccountClaims) { c.Expires = 0 })
 	for timeout := time.After(patience); ; {
@@ -237,6 +227,66 @@ func TestAccountExpiresAndIsRenewed(t *testing.T) {
 			t.Fatal("the client does not come back")
 		}
 	}
+}
+
+// The newest JWT replaces the one in use although it has expired, however it arrives.
+func TestExpiredJWTCounts(t *testing.T) {
+	for name, notice := range map[string]func(*world, string) error{
+		"update": func(w *world, key string) error { return w.reg.Update(key) },
+		"search": func(w *world, key string) error { _ = w.reg.find(w.t.Context(), key); return nil },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			a := w.op.Account("A")
+			al := a.User("al")
+			w.put(a)
+			_, errs := w.in(al)
+			a.Edit(func(c *jwt.AccountClaims) { c.Expires = 1 })
+			w.put(a)
+			if err := notice(w, a.Key); err != nil {
+				t.Fatal(err)
+			}
+			expect(t, errs, "account authentication expired")
+			w.out(al)
+			w.push(a, func(c *jwt.AccountClaims) { c.Expires = 0 })
+			w.in(al)
+		})
+	}
+}
+
+func TestStaleExpiredPushIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := quiet(t)
+		a := w.op.Account("A", func(c *jwt.AccountClaims) { c.Expires = 1 })
+		stale := *a.Claims
+		time.Sleep(time.Minute)
+		w.push(a, func(c *jwt.AccountClaims) { c.Expires = 0 })
+		if err := w.reg.Check(&stale); !errors.Is(err, broker.ErrAccountExpired) {
+			t.Errorf("an older JWT: %v", err)
+		}
+		time.Sleep(time.Minute)
+		a.Edit(func(c *jwt.AccountClaims) { c.Expires = 1 })
+		if err := w.reg.Check(a.Claims); err != nil {
+			t.Errorf("a newer JWT: %v", err)
+		}
+	})
+}
+
+func TestPushLowersSubscriptions(t *testing.T) {
+	w := newWorld(t)
+	a := w.op.Account("A")
+	w.put(a)
+	nc, errs := w.in(a.User("al"))
+	for range 2 {
+		if _, err := nc.SubscribeSync("x"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := nc.FlushTimeout(patience); err != nil {
+		t.Fatal(err)
+	}
+	w.push(a, func(c *jwt.AccountClaims) { c.Limits.Subs = 1 })
+	expect(t, errs, "maximum subscriptions exceeded")
 }
 
 // What is not to be had yet holds up nobody else.

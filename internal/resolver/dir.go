@@ -95,8 +95,8 @@ func OpenDir(path string, o DirOptions) (*Dir, error) {
 // file returns the name of the account's file. Whatever key is, it leads out of the
 // directory nowhere.
 func (d *Dir) file(key string) (string, error) {
-	if !nkeys.IsValidPublicAccountKey(key) {
-		return "", fmt.Errorf("%q is not the public key of an account", key)
+	if err := checkKey(key); err != nil {
+		return "", err
 	}
 	return filepath.Join(d.path, key+suffix), nil
 }

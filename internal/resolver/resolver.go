@@ -29,6 +29,14 @@ var (
 	ErrDamaged = errors.New("damaged JWT")
 )
 
+// checkKey refuses what must not become part of a file name or a URL.
+func checkKey(key string) error {
+	if !nkeys.IsValidPublicAccountKey(key) {
+		return fmt.Errorf("%q is not the public key of an account", key)
+	}
+	return nil
+}
+
 // MaxSize bounds a JWT, in octets.
 const MaxSize = 1 << 20
 

@@ -57,6 +57,9 @@ func sameServer(to *http.Request, via []*http.Request) error {
 
 // Fetch implements Resolver.
 func (u *URL) Fetch(ctx context.Context, key string) (string, error) {
+	if err := checkKey(key); err != nil {
+		return "", err
+	}
 	fail := func(err error) (string, error) {
 		return "", fmt.Errorf("ask %s for account %s: %w", u.shown, key, err)
 	}

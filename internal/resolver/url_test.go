@@ -10,7 +10,7 @@ import (
 )
 
 func TestURLAsksForOneAccount(t *testing.T) {
-	key, other := newKey(t), newKey(t)
+	key, other, wrong, slow, broken := newKey(t), newKey(t), newKey(t), newKey(t), newKey(t)
 	jwt := token(Token{Subject: key})
 	elsewhere := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a server was asked that is not configured") }))
 	defer elsewhere.Close()
@@ -21,11 +21,11 @@ func TestURLAsksForOneAccount(t *testing.T) {
 			_, _ = w.Write([]byte(jwt + "\n"))
 		case name == other:
 			http.Redirect(w, r, elsewhere.URL+"/"+other, http.StatusFound)
-		case name == "wrong":
+		case name == wrong:
 			_, _ = w.Write([]byte(jwt))
-		case name == "slow":
+		case name == slow:
 			<-hang
-		case name == "broken":
+		case name == broken:
 			w.WriteHeader(http.StatusInternalServerError)
 		default:
 			http.NotFound(w, r)
@@ -44,10 +44,10 @@ func TestURLAsksForOneAccount(t *testing.T) {
 	if _, err := u.Fetch(t.Context(), newKey(t)); !errors.Is(err, ErrUnknown) {
 		t.Errorf("an unknown account: %v", err)
 	}
-	if _, err := u.Fetch(t.Context(), "wrong"); !errors.Is(err, ErrDamaged) {
+	if _, err := u.Fetch(t.Context(), wrong); !errors.Is(err, ErrDamaged) {
 		t.Errorf("the JWT of another account: %v", err)
 	}
-	for _, name := range []string{other, "broken"} {
+	for _, name := range []string{other, broken, "../other?x=1", key + "?x=1", ""} {
 		if _, err := u.Fetch(t.Context(), name); err == nil || errors.Is(err, ErrUnknown) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -57,7 +57,7 @@ func TestURLAsksForOneAccount(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer hasty.Close()
-	if _, err := hasty.Fetch(t.Context(), "slow"); err == nil || errors.Is(err, ErrUnknown) {
+	if _, err := hasty.Fetch(t.Context(), slow); err == nil || errors.Is(err, ErrUnknown) {
 		t.Errorf("a server that hangs: %v", err)
 	}
 	for _, bad := range []string{"", "nats://host", "http://", "://"} {
