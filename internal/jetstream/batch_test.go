@@ -3,6 +3,7 @@ package jetstream
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -75,5 +76,59 @@ func TestBatchIsRepublished(t *testing.T) {
 		}
 		_ = sub.Unsubscribe()
 		ask(t, nc, "STREAM.DELETE.S", "")
+	}
+}
+
+// sendBatch publishes a batch with payloads of the given sizes, and returns the answer to its commit.
+// The last message gets the further header lines.
+func sendBatch(t *testing.T, nc *nats.Conn, subject string, sizes []int, last ...string) string {
+	t.Helper()
+	var answer *nats.Msg
+	for i, size := range sizes {
+		m := &nats.Msg{Subject: subject, Data: make([]byte, size), Header: nats.Header{"Nats-Batch-Id": {"b"}, "Nats-Batch-Sequence": {fmt.Sprint(i + 1)}}}
+		if i == len(sizes)-1 {
+			m.Header.Set("Nats-Batch-Commit", "1")
+			for k := 0; k < len(last); k += 2 {
+				m.Header.Set(last[k], last[k+1])
+			}
+		}
+		answer = must(nc.RequestMsg(m, patience))
+	}
+	return string(answer.Data)
+}
+
+// The server's limit sees the sum of a batch. A refused batch stores nothing and is no duplicate.
+func TestBatchQuota(t *testing.T) {
+	const limit, part = 100_000, 15_000
+	for _, kind := range []string{"file", "memory"} {
+		runInBubble(t, kind, func(t *testing.T) {
+			n := startInProcess(t, t.TempDir(), func(o *Options) { o.MaxMemory, o.MaxStore = limit, limit })
+			nc, _ := n.connect()
+			for _, cfg := range []string{`"S","allow_atomic":true`, `"PLAIN"`} {
+				name := strings.Split(cfg, `"`)[1]
+				if a, raw := ask(t, nc, "STREAM.CREATE."+name, `{"name":`+cfg+`,"storage":"`+kind+`"}`); a.Error != nil {
+					t.Fatalf("%s", raw)
+				}
+				must(nc.RequestMsg(&nats.Msg{Subject: name, Data: make([]byte, part), Header: nats.Header{"Nats-Msg-Id": {"known"}}}, patience))
+			}
+			for _, c := range []struct {
+				name, subject string
+				sizes         []int
+				last          []string
+			}{
+				{"each message fits", "S", slices.Repeat([]int{part}, 5), nil},
+				{"refused long before the commit", "S", slices.Repeat([]int{part}, 20), nil},
+				{"empty messages", "S", make([]int, 900), nil},
+				{"known id", "S", []int{1, limit}, []string{"Nats-Msg-Id", "known"}},
+				{"known id without batches", "PLAIN", []int{limit}, []string{"Nats-Msg-Id", "known"}},
+			} {
+				if got := sendBatch(t, nc, c.subject, c.sizes, c.last...); !strings.Contains(got, `"err_code":10023`) {
+					t.Errorf("%s: %s", c.name, got)
+				}
+			}
+			if got := sendBatch(t, nc, "S", slices.Repeat([]int{part}, 4)); !strings.Contains(got, `"seq":5,`) {
+				t.Errorf("a batch that fits: %s", got)
+			}
+		})
 	}
 }

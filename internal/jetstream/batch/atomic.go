@@ -13,6 +13,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/wire"
+	"petiole/storage"
 )
 
 // Headers and limits of atomic batch publishing (ADR-50).
@@ -44,6 +45,7 @@ func AppendAck(dst []byte, stream, id string, seq, msgs uint64, duplicate bool) 
 type atomicBatch struct {
 	msgs   [][]byte // see command.Batch
 	octets int64
+	stored int // what the stream would count for them
 	last   time.Time
 	// refused is why nothing more is taken of it. The client may ask for answers
 	// with the commit only, and is to hear of it then.
@@ -56,6 +58,7 @@ type Totals struct{ batches, octets atomic.Int64 }
 // Atomic are those of a stream.
 type Atomic struct {
 	total     *Totals
+	room      func(bytes int) *api.Error
 	abandoned func(id, reason string) // is told of batches that are given up
 
 	mu     sync.Mutex
@@ -65,9 +68,9 @@ type Atomic struct {
 }
 
 // NewAtomic returns the atomic batches of a stream. abandoned is told of those that are
-// given up; it must not block.
-func NewAtomic(total *Totals, abandoned func(id, reason string)) *Atomic {
-	return &Atomic{total: total, abandoned: abandoned}
+// given up. room refuses a batch whose messages so far exceed a limit. Neither may block.
+func NewAtomic(total *Totals, room func(bytes int) *api.Error, abandoned func(id, reason string)) *Atomic {
+	return &Atomic{total: total, room: room, abandoned: abandoned}
 }
 
 // Take adds a message to its batch. If it is the last one, the batch's messages are
@@ -107,6 +110,11 @@ func (a *Atomic) Take(id string, c *command.Publish) (msgs [][]byte, no *api.Err
 			b.closeLast()
 		} else {
 			a.add(id, b, c)
+		}
+	}
+	if b.refused == nil {
+		if no := a.room(b.stored); no != nil {
+			a.refuse(b, no)
 		}
 	}
 	if !committing {
@@ -165,13 +173,20 @@ func (a *Atomic) add(id string, b *atomicBatch, c *command.Publish) {
 	msg := c.Batched()
 	size := int64(len(msg))
 	if a.total.octets.Add(size) > maxBatchedOctets {
-		a.total.octets.Add(-size - b.octets)
-		b.msgs, b.octets, b.refused = nil, 0, api.ErrAtomicPublishTooManyInflight
+		a.total.octets.Add(-size)
+		a.refuse(b, api.ErrAtomicPublishTooManyInflight)
 		a.abandoned(id, api.BatchLarge)
 		return
 	}
 	b.msgs = append(b.msgs, msg)
 	b.octets += size
+	b.stored += int((&storage.Message{Subject: c.Subject, Header: c.Header, Data: c.Data}).Size())
+}
+
+// refuse frees a batch's messages, and gives all its further ones the same answer.
+func (a *Atomic) refuse(b *atomicBatch, no *api.Error) {
+	a.total.octets.Add(-b.octets)
+	b.msgs, b.octets, b.refused = nil, 0, no
 }
 
 // closeLast marks the last message as such.

@@ -27,7 +27,7 @@ func (c *batchClient) gaveUp() []string {
 }
 
 func (c *batchClient) stream(total *Totals) *Atomic {
-	return &Atomic{total: total, abandoned: func(id, reason string) {
+	return &Atomic{total: total, room: func(int) *api.Error { return nil }, abandoned: func(id, reason string) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.abandoned = append(c.abandoned, id+" "+reason)

@@ -14,13 +14,19 @@ import (
 
 var batchPrefix = []byte(stream.HeaderBatchID)
 
+// batchID returns the id of a message's atomic batch, or nothing.
+func batchID(header []byte) []byte {
+	if !bytes.Contains(header, batchPrefix) {
+		return nil
+	}
+	id, _ := wire.HeaderValue(header, stream.HeaderBatchID)
+	return id
+}
+
 // publishBatched takes a message of an atomic batch. It reports false for any other message.
 func (in *Intake) publishBatched(subj, reply, header, data []byte) bool {
-	if !bytes.Contains(header, batchPrefix) {
-		return false
-	}
-	id, ok := wire.HeaderValue(header, stream.HeaderBatchID)
-	if !ok || len(id) == 0 {
+	id := batchID(header)
+	if len(id) == 0 {
 		return false
 	}
 	if most := in.r.Config().MaxMsgSize; most >= 0 && len(header)+len(data) > int(most) {
@@ -46,6 +52,10 @@ func (in *Intake) publishBatched(subj, reply, header, data []byte) bool {
 
 // commitBatch proposes the encoded messages of a complete batch as one record.
 func (in *Intake) commitBatch(req *proposal.Batch, msgs [][]byte) {
+	if no := in.admit(); no != nil {
+		in.refuse(req.Reply, no)
+		return
+	}
 	in.ages.mark(in.env.Clock.Now(), false)
 	parts := slices.Insert(msgs, 0, command.AppendBatchHead(nil, len(msgs)))
 	if in.r.Memory {

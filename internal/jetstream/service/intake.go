@@ -36,7 +36,7 @@ type Intake struct {
 func newIntake(t *term, ages *ages) *Intake {
 	s := &Intake{term: t, ages: ages}
 	s.fast = batch.NewFast(t.r.ID.Name, &t.env.Batches.fast, func(reply, doc []byte) { t.acc.PublishBytes(reply, nil, nil, doc) })
-	s.atomic = batch.NewAtomic(&t.env.Batches.atomic, s.batchAbandoned)
+	s.atomic = batch.NewAtomic(&t.env.Batches.atomic, s.room, s.batchAbandoned)
 	return s
 }
 
@@ -115,6 +115,9 @@ func (in *Intake) Publish(subj, reply, header, data []byte) {
 	if cfg.NoAck {
 		reply = nil
 	}
+	if cfg.AllowAtomicPublish && !cfg.Sealed && len(header) > 0 && in.publishBatched(subj, reply, header, data) {
+		return
+	}
 	refused := in.room(len(subj) + len(header) + len(data))
 	if refused == nil {
 		refused = in.admit()
@@ -123,9 +126,6 @@ func (in *Intake) Publish(subj, reply, header, data []byte) {
 		if !in.answerDuplicate(reply, header) { // that needs no room
 			in.refuse(reply, refused)
 		}
-		return
-	}
-	if cfg.AllowAtomicPublish && !cfg.Sealed && len(header) > 0 && in.publishBatched(subj, reply, header, data) {
 		return
 	}
 	if in.r.Memory {
@@ -151,8 +151,9 @@ type record [3][]byte
 var recordPool = sync.Pool{New: func() any { return new(record) }}
 
 // answerDuplicate acknowledges a message that the stream already has, and reports whether it did.
+// The answer to a message of a batch would stand for the others too.
 func (in *Intake) answerDuplicate(reply, header []byte) bool {
-	if len(header) == 0 {
+	if len(header) == 0 || len(batchID(header)) > 0 {
 		return false
 	}
 	in.r.Lock()
