@@ -11,7 +11,7 @@ const keptFiles = 2 * jetstream.DefaultMaxOpenStores
 const fewClients = 1000
 
 // divideFiles says how many of the files that may be open are for clients, and
-// how many for those of streams.
+// how many for those of streams. Streams also borrow what clients do not use.
 func divideFiles(limit int) (clients, stores int) {
 	kept := min(keptFiles, limit/2)
 	return limit - kept, max(kept/2, 1)

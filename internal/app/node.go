@@ -107,6 +107,11 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 			n.Engine.AfterRead()
 		}
 	}
+	opts.BeforeAccept = func() {
+		if n.Engine != nil {
+			n.Engine.AwaitDescriptor()
+		}
+	}
 	n.prepareCluster(&opts)
 	if n.Broker, err = broker.New(opts); err != nil {
 		return n, Exit(ExitConfig, err)
@@ -228,7 +233,7 @@ func (n *Node) openStore() error {
 			n.Log.Warn("the store directory is that of an edge: what it holds is served as the hub's own, and no edge has exported it; if that is not meant, stop the hub and name its own store directory with -c or -sd", "store_dir", cfg.JetStream.StoreDir, "device_key", key)
 		}
 	}
-	_, stores := divideFiles(openFiles())
+	clients, stores := divideFiles(openFiles())
 	for _, l := range storagetool.Leftovers(cfg.JetStream.StoreDir) {
 		// If it was killed just before its end, this is a start without the store.
 		n.Log.Warn("a restore of the store was killed before its end; restore the backup again if the store is not the one wanted, and remove what is left, unless the restore still runs", "left", l.Path)
@@ -249,6 +254,7 @@ func (n *Node) openStore() error {
 			Domain: cfg.JetStream.Domain, MaxAckPending: limits.MaxAckPending, MaxRequestBatch: limits.MaxRequestBatch, MaxHAAssets: limits.MaxHAAssets,
 		},
 		MaxOpenStores: stores,
+		SpareFiles:    func() int { return clients - n.Broker.Sockets() },
 		ServerName:    n.Broker.Name,
 		Version:       Version,
 		Log:           n.Log,

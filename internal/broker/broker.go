@@ -136,6 +136,8 @@ type Options struct {
 	// buffer has been parsed in which at least one internal handler ran. It
 	// must not block.
 	AfterRead func()
+	// BeforeAccept, if set, is called before each client is accepted. It may wait for a descriptor.
+	BeforeAccept func()
 }
 
 // TLSOptions say how clients use TLS; they count only with [Options.TLS].

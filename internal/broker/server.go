@@ -44,10 +44,11 @@ type Server struct {
 	stallFrom            int64
 	stallMax, stuckAfter time.Duration
 
-	name     string // fixed by New; empty: the ID
-	interest func(InterestChange)
-	urls     atomic.Pointer[[]string] // see SetClusterURLs
-	gateways atomic.Pointer[func(cluster []byte) Gateway]
+	name         string // fixed by New; empty: the ID
+	interest     func(InterestChange)
+	beforeAccept func()
+	urls         atomic.Pointer[[]string] // see SetClusterURLs
+	gateways     atomic.Pointer[func(cluster []byte) Gateway]
 
 	mu      sync.Mutex
 	ln      net.Listener
@@ -97,7 +98,7 @@ func New(opts Options) (*Server, error) {
 		return id
 	})
 	s := &Server{
-		id: id, key: kp, name: set.ServerName, interest: opts.Interest, log: set.Log, start: time.Now(),
+		id: id, key: kp, name: set.ServerName, interest: opts.Interest, beforeAccept: opts.BeforeAccept, log: set.Log, start: time.Now(),
 		clients: make(map[uint64]*client), refused: make(map[uint64]*client), accounts: make(map[string]*Account), importers: make(map[string]map[*Account]bool), circular: make(map[*Account]bool),
 		stallFrom: min(stallFrom, set.MaxPending/4), stallMax: stallMax, stuckAfter: stuckAfter,
 	}
@@ -153,6 +154,9 @@ func (s *Server) acceptLoop(ln net.Listener) {
 	const most = time.Second
 	pause := 5 * time.Millisecond
 	for {
+		if wait := s.beforeAccept; wait != nil {
+			wait()
+		}
 		conn, err := ln.Accept()
 		if err != nil {
 			if errors.Is(err, net.ErrClosed) {
@@ -498,6 +502,13 @@ func (a *Account) addTo(st *Stats) {
 	st.OutMsgs += a.outMsgs.Load()
 	st.OutBytes += a.outBytes.Load()
 	st.SlowConsumers += a.slow.Load()
+}
+
+// Sockets returns the number of client connections, including those that are being refused.
+func (s *Server) Sockets() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.clients) + len(s.refused)
 }
 
 // Stats returns the server's counters.

@@ -11,7 +11,6 @@ import (
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/replica"
-	"petiole/internal/jetstream/space"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -96,9 +95,10 @@ func (a *applier) applyGroup(run []wal.Record) error {
 		for i := range run {
 			if d != nil {
 				d.Backlog.Add(&run[i])
-				refused = d.Refusal()
+				a.postpone(d, &run[i])
+			} else {
+				a.answers.Reject(a.order.Tag(&run[i]), refused)
 			}
-			a.answers.Reject(a.order.Tag(&run[i]), refused)
 		}
 		return nil
 	}
@@ -113,16 +113,11 @@ func (a *applier) applyGroup(run []wal.Record) error {
 		s.touched = true
 		a.touched = append(a.touched, s)
 	}
-	switch {
-	case err == nil:
-	case repair.IsDamage(err):
+	if err = a.markUnopened(err); concernsOneStream(err) {
 		a.takeOffline(s, err, run[n:])
-	case a.live && space.Transient(err):
-		a.takeOffline(s, fmt.Errorf("%w: %w", repair.ErrUnopened, err), run[n:])
-	default:
-		return err
+		return nil
 	}
-	return nil
+	return err
 }
 
 // applyStream applies records to a stream, through its service if it has one. It returns how many

@@ -1,11 +1,19 @@
 package jetstream
 
 import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/space"
+	"petiole/internal/jetstream/stream"
+	"petiole/storage"
 	"petiole/storage/wal"
 )
 
@@ -24,7 +32,7 @@ func (a *applier) takeOffline(s *Stream, cause error, rest []wal.Record) {
 	a.repairs.Offline.Add(d) // before remove, so that Trim always sees its hold
 	a.remove(s, s.stop)
 	for i := range rest {
-		a.answers.Reject(a.order.Tag(&rest[i]), a.streams.offlineError(s.replica.ID))
+		a.postpone(d, &rest[i])
 	}
 	if a.live {
 		a.refuseSubjects(d)
@@ -32,6 +40,16 @@ func (a *applier) takeOffline(s *Stream, cause error, rest []wal.Record) {
 	if a.live && !a.life.Closing() {
 		a.watchers.changed()
 		a.life.Go(func() { a.repairs.Repair(d) })
+	}
+}
+
+// postpone holds back the answer to a committed record until its stream is online. The caller holds mu.
+func (a *applier) postpone(d *repair.Stream, rec *wal.Record) {
+	if tag := a.order.Tag(rec); a.answers.Postpone(tag, d.Refusal()) {
+		if d.Unanswered == nil {
+			d.Unanswered = map[storage.LSN]any{}
+		}
+		d.Unanswered[rec.LSN] = tag
 	}
 }
 
@@ -82,12 +100,20 @@ func (a *applier) bringOnline(d *repair.Stream, s *Stream) (bool, error) {
 	if d.Deleted() {
 		return false, r.Close()
 	}
-	if err := r.CatchUp(d); err != nil {
+	results := map[storage.LSN]stream.Result{}
+	if err := r.CatchUp(d, results); err != nil {
 		return false, err
 	}
 	a.runs.Reopen(r.Group, r.UID, r.Store.State().Last)
 	if err := a.add(s, d); err != nil || !a.live {
 		return false, err
+	}
+	for _, lsn := range slices.Sorted(maps.Keys(results)) {
+		a.answers.Applied(d.Unanswered[lsn], s.acc, &proposal.Result{Result: results[lsn], Replica: r})
+	}
+	if len(results) > 0 {
+		a.committed(r, a.journal.Applied())
+		a.answers.Flush()
 	}
 	a.watchers.changed()
 	return true, nil
@@ -96,5 +122,18 @@ func (a *applier) bringOnline(d *repair.Stream, s *Stream) (bool, error) {
 // waitsForRoom reports whether a start leaves a new stream offline after its file failed to open
 // with err. A Replica fails instead, because it never brings a stream back.
 func (a *applier) waitsForRoom(err error) bool {
-	return !a.live && !a.o.replica && repair.NoRoomForFile(err)
+	return !a.live && !a.o.replica && (repair.NoRoomForFile(err) || space.Transient(err))
+}
+
+// markUnopened wraps [repair.ErrUnopened] around the error of an intact file that does not open for now.
+func (a *applier) markUnopened(err error) error {
+	if a.o.replica || repair.IsDamage(err) || !space.Transient(err) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", repair.ErrUnopened, err)
+}
+
+// concernsOneStream reports whether err takes its stream offline, and not the engine down.
+func concernsOneStream(err error) bool {
+	return repair.IsDamage(err) || errors.Is(err, repair.ErrUnopened)
 }

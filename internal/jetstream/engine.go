@@ -19,6 +19,7 @@ import (
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/erasure"
+	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/journal"
 	"petiole/internal/jetstream/layout"
 	"petiole/internal/jetstream/lifecycle"
@@ -58,6 +59,7 @@ type Engine struct {
 	maintenance *maintenance
 	eraser      *erasure.Eraser
 	housekeeper *housekeeper
+	evictor     *evictor
 	admin       *admin
 	placer      *placer
 	frontend    *frontend
@@ -119,6 +121,7 @@ func newEngine(o Options) *Engine {
 	res.accounts.Quota.Set(o.MaxMemory, o.MaxStore)
 	res.accounts.SetAll(o.Accounts)
 	res.clock = clock.New(o.Now, o.Log, res.chores.Wake)
+	res.files = filestore.NewBudget(o.openFileLimit, max(o.MaxOpenStores/2, 2))
 	writes := &writeCounter{resources: res}
 	res.space = space.New(space.Options{
 		FS: o.FS, Dir: o.Dir, Log: o.Log, Capacity: o.capacity,
@@ -126,7 +129,7 @@ func newEngine(o Options) *Engine {
 			_, used := res.accounts.Quota.Bounds(false)
 			return used >= space.FirstBallast || writes.messages.Load() >= space.FirstBallast
 		},
-		Chores:  res.chores.Wake,
+		Chores:  func() { res.chores.Wake(); res.files.Wake() },
 		Retry:   func() { res.checkpointer.Wake(); res.chores.Wake() },
 		Closing: res.life.Closing, Fail: res.life.Fail,
 	})
@@ -149,7 +152,8 @@ func newEngine(o Options) *Engine {
 	e.maintenance = &maintenance{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}
 	res.checkpointer = e.maintenance.newCheckpointer()
 	e.stores.beforeInstall = e.maintenance.checkpointDraft
-	e.housekeeper = &housekeeper{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer, maintenance: e.maintenance}
+	e.housekeeper = &housekeeper{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}
+	e.evictor = &evictor{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}
 	e.frontend = &frontend{resources: res, streams: e.streams, admin: e.admin, answers: requests.NewAnswers(), apiSlots: make(chan struct{}, maxInflight)}
 	return e
 }
@@ -158,7 +162,7 @@ func newEngine(o Options) *Engine {
 func (e *Engine) recover() error {
 	r := &recovery{
 		resources: e.resources, streams: e.streams, stores: e.stores, factory: e.factory, applier: e.applier,
-		replicated: e.replicated, orphans: map[storage.GroupID]storage.LSN{},
+		evictor: e.evictor, replicated: e.replicated, orphans: map[storage.GroupID]storage.LSN{},
 	}
 	if err := r.open(); err != nil {
 		return err
@@ -214,6 +218,8 @@ func (e *Engine) start() error {
 	e.life.Run(e.checkpointer.Run)
 	e.checkpointer.Wake() // replay may have exceeded the tables' budget
 	e.life.Run(e.housekeeper.run)
+	e.life.Run(e.evictor.run)
+	e.files.Enforce(e.life.Done())
 	e.life.Run(e.maintenance.compact)
 	e.life.Run(func() error { return e.eraser.Run(e.life.Context()) })
 	e.life.Go(e.async.Run)
@@ -227,6 +233,10 @@ func (e *Engine) start() error {
 	e.accounts.Serve(e.frontend.subscribe)
 	return nil
 }
+
+// AwaitDescriptor returns when the streams' files leave a descriptor for one more client. See
+// Options.SpareFiles.
+func (e *Engine) AwaitDescriptor() { e.files.Reserve()() }
 
 // Leave ends the waiting pull requests because the server is about to stop. Call it while the
 // clients are still connected.

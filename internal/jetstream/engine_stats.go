@@ -19,7 +19,7 @@ type Stats struct {
 
 // Stats describes the engine's use of resources.
 func (e *Engine) Stats() Stats {
-	return Stats{OpenStores: int(e.stores.opened.Load()), WALBytes: e.journal.Size(), WALBudget: e.o.WALBudget, WAL: e.journal.Stats()}
+	return Stats{OpenStores: e.files.Open(), WALBytes: e.journal.Size(), WALBudget: e.o.WALBudget, WAL: e.journal.Stats()}
 }
 
 // Damage returns what damage has been met since the start.

@@ -28,7 +28,7 @@ func TestFewFiles(t *testing.T) {
 	n = startNode(t, t.TempDir(), func(o *Options) {
 		o.IdleClose = time.Hour
 		o.openStore = func(dir string, so msgstore.Options) (filestore.Backing, error) {
-			if limited.Load() && n.e.stores.opened.Load() >= most {
+			if limited.Load() && n.e.files.Open() >= most {
 				return nil, fmt.Errorf("open message store: %w", &fs.PathError{Op: "open", Path: dir, Err: syscall.EMFILE})
 			}
 			return msgstore.Open(dir, so)
@@ -42,8 +42,8 @@ func TestFewFiles(t *testing.T) {
 	}
 	limited.Store(true)
 	n.e.space.FewFiles.Store(true)
-	n.e.chores.Wake()
-	eventually(t, "files are closed", func() bool { return n.e.stores.opened.Load() <= streams/2 })
+	n.e.files.Wake()
+	eventually(t, "files are closed", func() bool { return n.e.files.Open() <= streams/2 })
 	for range 3 {
 		for i := range streams {
 			must(js.Publish(ctx, subject(i), nil))

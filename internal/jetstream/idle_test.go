@@ -63,13 +63,13 @@ func testIdleStreams(t *testing.T) {
 		}
 	}
 	// Above the bound, those with tables not checkpointed are checkpointed.
-	eventually(t, "no more files open than allowed", func() bool { return n.e.stores.opened.Load() <= bound })
+	eventually(t, "no more files open than allowed", func() bool { return n.e.files.Open() <= bound })
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
 	none := func(n *node) {
 		t.Helper()
-		eventually(t, "no files open", func() bool { return n.e.stores.opened.Load() == 0 })
+		eventually(t, "no files open", func() bool { return n.e.files.Open() == 0 })
 		if got, ok := openFiles(filepath.Join(dir, "streams")); ok && got != 0 {
 			t.Fatalf("%d descriptors of streams", got)
 		}
@@ -84,7 +84,7 @@ func testIdleStreams(t *testing.T) {
 				t.Fatalf("%s: %+v", info.Config.Name, info.State)
 			}
 		}
-		if open := n.e.stores.opened.Load(); seen != streams || open != 0 {
+		if open := n.e.files.Open(); seen != streams || open != 0 {
 			t.Fatalf("%d streams described, with %d opened", seen, open)
 		}
 	}

@@ -116,7 +116,7 @@ func (m *maintenance) checkpointAll() error {
 // take a checkpoint anyway, and that of a draft needs few syncs.
 func (m *maintenance) checkpointDraft(d draft) error {
 	s := m.streams.get(d.id)
-	if s == nil || s.replica.File() != d.file || s.replica.Repairing() || m.stores.opened.Load() <= int64(m.o.MaxOpenStores) {
+	if s == nil || s.replica.File() != d.file || s.replica.Repairing() || m.files.Open() <= m.o.MaxOpenStores {
 		return nil
 	}
 	return m.checkpointer.Checkpoint(s.replica)

@@ -257,9 +257,8 @@ func (s failingAppend) Append(m storage.Message) (uint64, error) {
 	return s.Store.Append(m)
 }
 
-// Who is told that a stream does not serve hears nothing else when the records that met
-// the damage are applied after the repair: the answer would be somebody else's by then.
-func TestRefusedForDamageOnce(t *testing.T) {
+// A publish whose record meets damage is stored by the repair, so it is not refused.
+func TestPublishThatMeetsDamage(t *testing.T) {
 	var fails atomic.Bool
 	n := startNode(t, t.TempDir(), func(o *Options) {
 		o.openStore = func(dir string, o msgstore.Options) (filestore.Backing, error) {
@@ -272,20 +271,24 @@ func TestRefusedForDamageOnce(t *testing.T) {
 	})
 	nc, js := n.connect()
 	must(n.e.EnsureStream(api.StreamConfig{Name: "S", Subjects: []string{"s"}, AllowBatchPublish: true}))
-	for _, reply := range []string{"plain", "fast.b.10.fail.1.2.$FI"} {
+	for i, c := range []struct{ reply, want string }{{"plain", `{"stream":"S","seq":1}`}, {"fast.b.10.fail.1.2.$FI", ""}} {
 		s := must2(n.e.Stream("S"))
-		answers := must(nc.SubscribeSync(reply))
+		answers := must(nc.SubscribeSync(c.reply))
 		fails.Store(true)
-		if err := errors.Join(nc.PublishRequest("s", reply, nil), nc.Flush()); err != nil {
+		if err := errors.Join(nc.PublishRequest("s", c.reply, nil), nc.Flush()); err != nil {
 			t.Fatal(err)
 		}
-		if m := must(answers.NextMsg(patience)); !strings.Contains(string(m.Data), "10194") {
-			t.Errorf("%s: %s", reply, m.Data)
-		}
 		n.awaitRepair("S", s)
-		must(js.Publish(testContext(t), "s", nil)) // what is said to others has been said before
-		if m, err := answers.NextMsg(100 * time.Millisecond); err == nil {
-			t.Errorf("%s: then %s", reply, m.Data)
+		// What is said to others has been said before this answer.
+		if ack := must(js.Publish(testContext(t), "s", nil)); ack.Sequence != uint64(2*i+2) {
+			t.Errorf("%s: the next message is at %d", c.reply, ack.Sequence)
+		}
+		got := ""
+		for queued, _, _ := answers.Pending(); queued > 0; queued-- {
+			got += string(must(answers.NextMsg(patience)).Data)
+		}
+		if got != c.want {
+			t.Errorf("%s is answered %q, want %q", c.reply, got, c.want)
 		}
 	}
 }

@@ -55,6 +55,9 @@ type Options struct {
 	// below that number; default 30 s.
 	MaxOpenStores int
 	IdleClose     time.Duration
+	// SpareFiles, if set, returns how many descriptors are meant for clients and unused. Streams
+	// borrow half of them. Call [Engine.AwaitDescriptor] before accepting a client.
+	SpareFiles func() int
 
 	Now func() time.Time // the wall clock with the monotonic one; default time.Now
 	Log *slog.Logger     // default discards
@@ -146,4 +149,15 @@ func (o Options) withDefaults() Options {
 		o.openStore = func(dir string, o msgstore.Options) (filestore.Backing, error) { return msgstore.Open(dir, o) }
 	}
 	return o
+}
+
+// maxBorrowedFiles bounds what streams borrow, because each open file takes memory.
+const maxBorrowedFiles = 2400
+
+// openFileLimit returns how many files of streams may stay open now.
+func (o *Options) openFileLimit() int {
+	if o.SpareFiles == nil || o.capacity > 0 { // 32 bits lack the addresses for more
+		return o.MaxOpenStores
+	}
+	return o.MaxOpenStores + min(max(o.SpareFiles()/2, 0), maxBorrowedFiles)
 }

@@ -1,6 +1,7 @@
 package jetstream
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -32,6 +33,7 @@ type recovery struct {
 	stores     *stores
 	factory    *streamEnv
 	applier    *applier
+	evictor    *evictor
 	replicated *replicatedEnv
 
 	known    *catalog.Contents
@@ -153,7 +155,10 @@ func (rc *recovery) load(records []catalog.Record, created map[uint64]bool) (new
 			continue
 		}
 		isNew := created[r.Group] && r.Last == 0
-		if repair.IsDamage(errs[i]) || isNew && rc.applier.waitsForRoom(errs[i]) {
+		if !isNew {
+			errs[i] = rc.applier.markUnopened(errs[i])
+		}
+		if concernsOneStream(errs[i]) || isNew && rc.applier.waitsForRoom(errs[i]) {
 			rc.log.Error("a stream's files are damaged or cannot be opened: they are going to be repaired", "stream", r.ID().String(),
 				"directory", rc.dir.Stream(storage.GroupID(r.Group)), "err", errs[i])
 			rc.repairs.Offline.Add(&repair.Stream{Record: r, Cause: errs[i], Since: time.Now(), Create: created[r.Group]})
@@ -203,9 +208,9 @@ func (rc *recovery) loadStream(r *catalog.Record, created bool) (*Stream, error)
 }
 
 // closeSurplus closes a stream's file unless few are open and all can be mapped. Large files are
-// slow to reopen, and the housekeeper closes the unused ones later.
+// slow to reopen, and the evictor closes the unused ones later.
 func (rc *recovery) closeSurplus(s *Stream) error {
-	few := rc.stores.opened.Load() <= int64(rc.o.MaxOpenStores)/4
+	few := rc.files.Open() <= rc.o.MaxOpenStores/4
 	if most := rc.o.capacity; few && (most == 0 || rc.space.FileBytes.Load() <= most) {
 		return nil
 	}
@@ -231,9 +236,12 @@ func (rc *recovery) replayLog() error {
 	return nil
 }
 
-// boundReplay makes the checkpoints that are due before a record. It must not trim: streams whose
-// records are still to come do not hold the log yet.
+// boundReplay makes the checkpoints that are due before a record, and closes surplus files. It must
+// not trim: streams whose records are still to come do not hold the log yet.
 func (rc *recovery) boundReplay(r *wal.Record) error {
+	if err := rc.evictor.evictWanted(); err != nil {
+		return err
+	}
 	list := rc.checkpointer.Replaying(int64(len(r.Data)))
 	if len(list) > 0 {
 		rc.journal.SetApplied(r.LSN - 1) // for takeOffline
@@ -276,8 +284,8 @@ func (rc *recovery) replay(r *wal.Record, metaApplied storage.LSN) error {
 	if s == nil {
 		return nil // deleted
 	}
-	err := s.replica.Replay(r)
-	if err != nil && repair.IsDamage(err) {
+	err := rc.applier.markUnopened(s.replica.Replay(r))
+	if concernsOneStream(err) {
 		rc.applier.takeOffline(s, err, []wal.Record{*r})
 		return nil
 	}
@@ -299,7 +307,7 @@ func (rc *recovery) putAsideRest() error {
 		if err := s.replica.PutAsideUnreadable(); err != nil {
 			return err
 		}
-		if err := rc.closeSurplus(s); err != nil {
+		if err := cmp.Or(rc.closeSurplus(s), rc.evictor.evictWanted()); err != nil {
 			return err
 		}
 	}

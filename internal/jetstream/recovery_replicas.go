@@ -6,12 +6,13 @@ import (
 
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/space"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
 
 // loadReplicas restores the replicated streams. They come last, because nothing in the local log
-// concerns them. A damaged one waits for a snapshot.
+// concerns them. One that is damaged, or does not open, waits for a snapshot.
 func (rc *recovery) loadReplicas() error {
 	var records []*catalog.Record
 	for i := range rc.known.Records {
@@ -32,7 +33,7 @@ func (rc *recovery) loadReplicas() error {
 		if err == nil {
 			err = rc.closeSurplus(g.stream)
 		}
-		if err != nil && !repair.IsDamage(err) {
+		if err != nil && !repair.IsDamage(err) && !space.Transient(err) {
 			errs[i] = fmt.Errorf("stream %q: %w", r.id, err)
 			return
 		}

@@ -34,7 +34,7 @@ func (rp *repairer) contain(r *replica.Replica, err error) error {
 		return nil
 	case vfs.IsNoFiles(err) && !errors.Is(err, storage.ErrFailed):
 		rp.space.FewFiles.Store(true) // it is tried again; meanwhile others are closed
-		rp.chores.Wake()
+		rp.files.Wake()
 		time.Sleep(space.FilesRetry)
 		return nil
 	case errors.Is(err, storage.ErrClosed) && !rp.applier.whileOnline(r, func(*Stream) {}):

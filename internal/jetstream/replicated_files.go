@@ -162,7 +162,7 @@ func (env *replicatedEnv) rebuild(d *repair.Stream, floor storage.LSN) (err erro
 	if err := r.Rebuild(d, env.journal); err != nil { // without a backlog it reads no log
 		return err
 	}
-	if err := r.CatchUp(d); err != nil {
+	if err := r.CatchUp(d, nil); err != nil {
 		return err
 	}
 	r.Begin(floor)

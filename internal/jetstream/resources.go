@@ -8,6 +8,7 @@ import (
 	"petiole/internal/jetstream/checkpointer"
 	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/exports"
+	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/journal"
 	"petiole/internal/jetstream/layout"
 	"petiole/internal/jetstream/lifecycle"
@@ -29,6 +30,7 @@ type resources struct {
 	chores       lifecycle.Signal // wakes the housekeeper
 	clock        *clock.Clock
 	space        *space.Space
+	files        *filestore.Budget // of open files of streams
 	accounts     *tenant.Registry
 	book         *catalog.Book
 	journal      *journal.Journal

@@ -26,8 +26,7 @@ import (
 type stores struct {
 	*resources
 	writes *writeCounter
-	opened atomic.Int64 // files that are open
-	ticks  atomic.Int64 // the clock by which files become idle; the housekeeper advances it
+	ticks  atomic.Int64 // the clock by which files become idle; the evictor advances it
 	drafts drafts
 	// beforeInstall is called for each draft. Its error is fatal.
 	beforeInstall func(draft) error
@@ -56,12 +55,8 @@ func (st *stores) fileOptions(g storage.GroupID, create bool) filestore.Options 
 		Stored:   st.writes.message,
 		Now:      st.ticks.Load,
 		WithRoom: st.space.With,
-		Opened: func(n int64) {
-			if open := st.opened.Add(n); n > 0 && (open == 1 || open > int64(st.o.MaxOpenStores)) {
-				st.chores.Wake()
-			}
-		},
-		Damaged: st.foundDamage,
+		Budget:   st.files,
+		Damaged:  st.foundDamage,
 	}
 	if st.o.capacity > 0 {
 		o.Total = &st.space.FileBytes

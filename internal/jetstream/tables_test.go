@@ -51,7 +51,7 @@ func TestReplayKeepsTablesSmall(t *testing.T) {
 		t.Errorf("the log begins with record %d before the streams serve", oldest)
 	}
 	// To open the file of a large store takes its time.
-	if open := e.stores.opened.Load(); open != streams {
+	if open := e.files.Open(); open != streams {
 		t.Errorf("%d stores are open, want all %d, so that none is opened twice", open, streams)
 	}
 	if err := e.release(); err != nil { // as if it was killed in the middle of its start

@@ -63,9 +63,9 @@ type Options struct {
 	// WithRoom runs fn, again with more room on the file system if it found none.
 	WithRoom func(fn func() error) error
 	Now      func() int64 // a coarse clock, for UsedAt
-	// Opened is told how many files more are open, Damaged which message has been
-	// found damaged, 0 if it is not one's. Neither may block or call the store.
-	Opened  func(n int64)
+	Budget   *Budget      // counts and bounds the open files
+	// Damaged is told which message has been found damaged, 0 if it is not one's. It may
+	// not block or call the store.
 	Damaged func(f *Store, seq uint64, err error)
 	Stored  func(size uint64) // counts appended messages
 	Total   *atomic.Int64     // of what the files of all streams have in use; nil: nobody wants to know
@@ -138,6 +138,7 @@ func (f *Store) wake() error {
 			return f.note(&storage.CorruptError{File: filepath.Join(f.o.Dir, msgstore.FileName), Reason: "the file is gone"})
 		}
 	}
+	defer f.o.Budget.Reserve()()
 	var st Backing
 	err := f.o.WithRoom(func() (err error) { st, err = f.o.Open(f.o.Dir, o); return err })
 	if err != nil {
@@ -148,7 +149,7 @@ func (f *Store) wake() error {
 	}
 	f.st, f.o.Create, f.o.Accept, f.ours = st, false, false, true
 	f.refs.Add(resting + 1)
-	f.o.Opened(1)
+	f.o.Budget.count(1)
 	f.measure(st)
 	return nil
 }
@@ -182,7 +183,7 @@ func (f *Store) Rest() (bool, error) {
 	f.remember()
 	err := f.st.Close()
 	f.st = nil
-	f.o.Opened(-1)
+	f.o.Budget.count(-1)
 	return true, err
 }
 
@@ -472,7 +473,7 @@ func (f *Store) Close() error {
 	}
 	f.remember()
 	f.refs.Add(-resting) // those who use it come to storage.ErrClosed
-	f.o.Opened(-1)
+	defer f.o.Budget.count(-1)
 	return f.st.Close()
 }
 

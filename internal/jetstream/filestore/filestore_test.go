@@ -15,7 +15,7 @@ func TestSeqAtTimeWithoutFile(t *testing.T) {
 		Open:     func(string, msgstore.Options) (Backing, error) { return memstore.New(), nil },
 		WithRoom: func(fn func() error) error { return fn() },
 		Now:      func() int64 { return 0 },
-		Opened:   func(int64) {},
+		Budget:   NewBudget(func() int { return 1 }, 1),
 		Damaged:  func(*Store, uint64, error) {},
 		Stored:   func(uint64) {},
 	})

@@ -64,6 +64,21 @@ func (a *Answers) Reject(tag any, refused *api.Error) {
 	}
 }
 
+// Postpone deals with the tag of a committed record that its stream will apply when it is back in
+// service. A publish is not refused, because its message will be stored: Postpone reports true if
+// the caller should keep the tag for [Answers.Applied]. A call gets the reason.
+func (a *Answers) Postpone(tag any, reason *api.Error) (keep bool) {
+	switch tag.(type) {
+	case *Publish, *Batch:
+		return true
+	case *Call:
+		a.Reject(tag, reason)
+	default:
+		Lose(tag, Unknown)
+	}
+	return false
+}
+
 // Flush sends the answers, and then ends the calls. A caller therefore finds its command in the
 // stream's durable state.
 func (a *Answers) Flush() {

@@ -41,7 +41,7 @@ var ErrUnopened = errors.New("the stream's file does not open for now")
 
 // undamaged reports whether a stream that is offline for this cause needs only room, memory or a descriptor.
 func undamaged(cause error) bool {
-	return space.NoAddresses(cause) || NoRoomForFile(cause) || errors.Is(cause, ErrUnopened)
+	return space.NoAddresses(cause) || NoRoomForFile(cause) || space.Transient(cause)
 }
 
 // Stream is a stream out of service.
@@ -60,6 +60,8 @@ type Stream struct {
 	Served func(fn func(storage.Store) error) error
 	// Refuses: who publishes to it is told.
 	Refuses bool
+	// Unanswered has the tags of publishes that were committed and not applied.
+	Unanswered map[storage.LSN]any
 
 	repairing sync.Mutex                         // held by its repair, and by who parks its backlog
 	end       atomic.Pointer[context.CancelFunc] // ends its repair

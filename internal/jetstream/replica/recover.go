@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/parked"
 	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/stream"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
@@ -63,15 +64,20 @@ func (r *Replica) Rebuild(d *repair.Stream, log repair.Log) error {
 	return log.Scan(r.Group, r.applied+1, upTo, r.LoseRecordsLocked, r.replay, r.ApplyNoteLocked)
 }
 
-// CatchUp applies the records committed while the stream was offline, and records its losses.
-func (r *Replica) CatchUp(d *repair.Stream) error {
+// CatchUp applies the records committed while the stream was offline, and records its losses. It
+// adds the results of d.Unanswered to results, except those of parked records.
+func (r *Replica) CatchUp(d *repair.Stream, results map[storage.LSN]stream.Result) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	_, _, records := d.Backlog.All()
 	for i := range records {
 		if rec := &records[i]; rec.LSN > r.applied {
-			if err := r.replay(rec); err != nil {
+			var res stream.Result
+			if err := r.replayInto(rec, &res); err != nil {
 				return err
+			}
+			if d.Unanswered[rec.LSN] != nil {
+				results[rec.LSN] = res
 			}
 		}
 	}

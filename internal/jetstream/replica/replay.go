@@ -27,7 +27,9 @@ func (r *Replica) Replay(rec *wal.Record) error {
 }
 
 // replay skips the sequences of lost records, then applies rec. The caller holds the lock.
-func (r *Replica) replay(rec *wal.Record) error {
+func (r *Replica) replay(rec *wal.Record) error { return r.replayInto(rec, new(stream.Result)) }
+
+func (r *Replica) replayInto(rec *wal.Record, res *stream.Result) error {
 	if r.missing.Open() {
 		last := r.Store.State().Last
 		if n := r.missing.Before(rec, last); n > 0 {
@@ -38,8 +40,7 @@ func (r *Replica) replay(rec *wal.Record) error {
 		}
 	}
 	r.Machine.Replay(r.env.Rules(rec.LSN))
-	err := r.ApplyLocked(rec, new(stream.Result))
-	return err
+	return r.ApplyLocked(rec, res)
 }
 
 // LoseRecordsLocked notes lost records of the log that may have been this stream's.

@@ -281,7 +281,7 @@ func (s *Space) With(fn func() error) error {
 	if NoAddresses(err) {
 		wait = Retry // a stream may do without, for a while
 	}
-	for begun := time.Now(); (vfs.IsNoFiles(err) || NoAddresses(err) && s.Serving.Load()) && !s.o.Closing() && time.Since(begun) < wait; err = fn() {
+	for begun := time.Now(); (vfs.IsNoFiles(err) || NoAddresses(err)) && s.Serving.Load() && !s.o.Closing() && time.Since(begun) < wait; err = fn() {
 		s.FewFiles.Store(true)
 		s.o.Chores()
 		time.Sleep(FilesRetry)

@@ -1,0 +1,230 @@
+package jetstream
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/jetstream/space"
+	"petiole/storage"
+)
+
+// evictor closes the files of streams: the idle ones, and the least recently used ones beyond the
+// budget. A goroutine may wait for it while holding the applier's lock or that of a stream whose
+// file is closed. So it takes only the locks of streams whose files are open.
+type evictor struct {
+	*resources
+	streams  *streamSet
+	stores   *stores
+	repairer *repairer
+
+	warned time.Time // of the last warning about descriptors
+}
+
+// idleTicks is how many ticks of the evictor make Options.IdleClose.
+const idleTicks = 6
+
+// run works until the engine ends. Its error is fatal.
+func (ev *evictor) run() error {
+	files := ev.files
+	tick := time.NewTimer(ev.o.IdleClose / idleTicks)
+	defer tick.Stop()
+	for ticking := true; ; {
+		var err error
+		select {
+		case <-ev.life.Done():
+			return nil
+		case <-files.Wanted():
+		case <-tick.C:
+			ticking = false
+			ev.stores.ticks.Add(1)
+			ev.chores.Wake()
+			err = ev.closeIdle()
+		}
+		if err = cmp.Or(err, ev.evict()); err != nil {
+			return err
+		}
+		if !ticking && files.Open() > 0 { // an idle program sets no timer
+			ticking = true
+			tick.Reset(ev.o.IdleClose / idleTicks)
+		}
+	}
+}
+
+// evictWanted does the work of run during recovery, on the caller's goroutine.
+func (ev *evictor) evictWanted() error {
+	select {
+	case <-ev.files.Wanted():
+		return ev.evict()
+	default:
+		return nil
+	}
+}
+
+// candidate is a stream whose file is open.
+type candidate struct {
+	*Stream
+	usedAt int64
+}
+
+// candidates lists the open files, the least recently used first.
+func (ev *evictor) candidates() (open []candidate) {
+	for _, s := range ev.streams.all() {
+		if f := s.replica.File(); f != nil && f.IsOpen() && !s.replica.Repair.Long() {
+			open = append(open, candidate{s, f.UsedAt()})
+		}
+	}
+	slices.SortFunc(open, func(a, b candidate) int { return cmp.Compare(a.usedAt, b.usedAt) })
+	return open
+}
+
+// worthClosing is the memory, in bytes, from which an idle stream is checkpointed so that its file
+// can close. A lower value would write a checkpoint for every occasional message.
+const worthClosing = 1 << 20
+
+// saveSubjectsAgain is the least number of ticks between two such checkpoints that only free the
+// subject index: an hour by default. It spares the flash when one of many keys changes each minute.
+const saveSubjectsAgain = 120 * idleTicks
+
+// subjectMemory is roughly the memory of one subject of an open file, in bytes.
+const subjectMemory = 100
+
+// worthReturning is the freed memory, in bytes, from which it is returned to the system at once.
+// The collector of an idle program is slow to do so.
+const worthReturning = 8 << 20
+
+// worthSaving reports whether an idle stream that uses this much memory should be checkpointed.
+func worthSaving(s *Stream, memory, now int64) bool {
+	if s.replica.Table().Octets() >= worthClosing {
+		return true
+	}
+	if memory < worthClosing || !s.replica.Unsaved() || s.savedAt != 0 && now-s.savedAt < saveSubjectsAgain {
+		return false
+	}
+	s.savedAt = now
+	return true
+}
+
+// closeIdle closes the files that have not been used for Options.IdleClose.
+func (ev *evictor) closeIdle() error {
+	now := ev.stores.ticks.Load()
+	freed := int64(0) // bytes that the closed files had in memory
+	for _, c := range ev.candidates() {
+		if now-c.usedAt < idleTicks || ev.life.Closing() { // Close checkpoints in parallel
+			break
+		}
+		memory := c.replica.Table().Octets() + subjectMemory*int64(c.replica.Store.State().Subjects)
+		closed, err := ev.close(c.Stream, worthSaving(c.Stream, memory, now))
+		if err != nil {
+			return err
+		}
+		if closed {
+			freed += memory
+		}
+	}
+	if freed >= worthReturning {
+		debug.FreeOSMemory()
+	}
+	return nil
+}
+
+// evict closes the least recently used files beyond the budget, or half of all if the system has
+// refused a descriptor.
+func (ev *evictor) evict() error {
+	files := ev.files
+	over, urgent := files.Excess()
+	few := ev.space.FewFiles.Swap(false)
+	if over <= 0 && !few {
+		return nil
+	}
+	open, now := ev.candidates(), ev.stores.ticks.Load()
+	if few {
+		ev.warn(len(open))
+		over = max(over, (len(open)+1)/2)
+	} else if !urgent { // a file in constant use would reopen at once
+		open = slices.DeleteFunc(open, func(c candidate) bool { return c.usedAt == now })
+	}
+	before := over
+	for over > 0 && len(open) > 0 && !ev.life.Closing() {
+		n := min(over, len(open))
+		if few { // each checkpoint needs a descriptor
+			n = 1
+		}
+		closed, err := ev.closeAll(open[:n])
+		if err != nil {
+			return err
+		}
+		open, over = open[n:], over-closed
+	}
+	if urgent && over == before {
+		files.Stuck()
+	}
+	return nil
+}
+
+func (ev *evictor) warn(open int) {
+	if time.Since(ev.warned) >= time.Minute {
+		ev.warned = time.Now()
+		ev.log.Warn("too many files are open in this process or system, or more than it can map, files of streams are closed for others; raise the limit (ulimit -n, LimitNOFILE of systemd)", "streams_open", open)
+	}
+}
+
+// closeAll checkpoints streams, and returns how many of their files it could close.
+func (ev *evictor) closeAll(list []candidate) (int, error) {
+	var n atomic.Int64
+	err := syncTogether(len(list), func(i int) error {
+		closed, err := ev.close(list[i].Stream, !ev.life.Closing())
+		if closed {
+			n.Add(1)
+		}
+		return err
+	})
+	return int(n.Load()), err
+}
+
+// close closes a stream's file, unless that is in use or lacks changes. With checkpoint set, it
+// writes the changes first.
+func (ev *evictor) close(s *Stream, checkpoint bool) (closed bool, err error) {
+	r := s.replica
+	if checkpoint {
+		if err = r.Fits(); err == nil {
+			err = r.Checkpoint()
+		}
+		if errors.Is(err, storage.ErrFailed) {
+			return false, fmt.Errorf("stream %q: %w", s.Name(), err)
+		}
+		if err != nil {
+			ev.report(s, err)
+			return false, nil
+		}
+	}
+	if r.Store.Applied() == 0 && !ev.space.Serving.Load() { // the sequences that it skips are only in memory
+		return false, nil
+	}
+	if closed, err = r.CloseIdle(); err != nil {
+		return false, fmt.Errorf("closing the files of stream %q: %w", s.Name(), err)
+	}
+	return closed, nil
+}
+
+// report hands the error of a checkpoint to the repairer, which may need the applier's lock. During
+// recovery it drops the error: the next checkpoint meets it again.
+func (ev *evictor) report(s *Stream, cause error) {
+	if !ev.space.Serving.Load() {
+		return
+	}
+	if space.Missing(cause) {
+		ev.space.Lacks(cause)
+		return
+	}
+	ev.life.Run(func() error {
+		if err := ev.repairer.contain(s.replica, cause); err != nil {
+			return fmt.Errorf("stream %q: %w", s.Name(), err)
+		}
+		return nil
+	})
+}

@@ -1,0 +1,176 @@
+package jetstream
+
+import (
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/bubble"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/filestore"
+	"petiole/storage/msgstore"
+)
+
+// descriptors is a system that lets a limited number of stores be open.
+type descriptors struct {
+	limit                 int64
+	open, opened, refused atomic.Int64
+}
+
+type countedStore struct {
+	*msgstore.Store
+	of *descriptors
+}
+
+func (s countedStore) Close() error {
+	defer s.of.open.Add(-1)
+	return s.Store.Close()
+}
+
+func (d *descriptors) openStore(dir string, o msgstore.Options) (filestore.Backing, error) {
+	if d.open.Add(1) > d.limit {
+		d.open.Add(-1)
+		d.refused.Add(1)
+		return nil, &fs.PathError{Op: "open", Path: dir, Err: syscall.EMFILE}
+	}
+	s, err := msgstore.Open(dir, o)
+	if err != nil {
+		d.open.Add(-1)
+		return nil, err
+	}
+	d.opened.Add(1)
+	return countedStore{s, d}, nil
+}
+
+// createNumbered creates the streams S0, S1 and so on. Each has a consumer with a filter.
+func createNumbered(t *testing.T, js jetstream.JetStream, streams int) {
+	for i := range streams {
+		name := fmt.Sprint("S", i)
+		createStream(t, js, jetstream.StreamConfig{Name: name})
+		must(js.CreateConsumer(testContext(t), name, jetstream.ConsumerConfig{Durable: "C", FilterSubject: name}))
+	}
+}
+
+// publishToAll sends one message to each stream in one burst.
+func publishToAll(t *testing.T, js jetstream.JetStream, streams int) {
+	t.Helper()
+	var acks []jetstream.PubAckFuture
+	for i := range streams {
+		acks = append(acks, must(js.PublishAsync(fmt.Sprint("S", i), nil)))
+	}
+	for _, ack := range acks {
+		select {
+		case <-ack.Ok():
+		case err := <-ack.Err():
+			t.Fatalf("%s: %v", ack.Msg().Subject, err)
+		case <-time.After(patience):
+			t.Fatalf("%s: no answer", ack.Msg().Subject)
+		}
+	}
+}
+
+// Bursts, replay and the start of consumers all stay within the budget of open files.
+func TestMoreStreamsThanFiles(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const streams = 30
+		dir, system := t.TempDir(), &descriptors{limit: 16}
+		limited := func(o *Options) { o.MaxOpenStores, o.openStore = 8, system.openStore }
+		n := startInProcess(t, dir) // this run keeps all files open, so the next replays into all
+		_, js := n.connect()
+		createNumbered(t, js, streams)
+		if err := n.e.Checkpoint(); err != nil {
+			t.Fatal(err)
+		}
+		for round, end := range []func(*node){(*node).crash, (*node).crash, (*node).stop} {
+			begun := time.Now()
+			publishToAll(t, js, streams)
+			end(n)
+			n = startInProcess(t, dir, limited)
+			_, js = n.connect()
+			for i := range streams {
+				c := must(js.Consumer(testContext(t), fmt.Sprint("S", i), "C"))
+				if got := c.CachedInfo().NumPending; got != uint64(round+1) {
+					t.Fatalf("round %d: stream %d has %d messages pending", round, i, got)
+				}
+			}
+			if took := time.Since(begun); took >= time.Second || system.refused.Load() > 0 {
+				t.Fatalf("round %d took %v, and the system refused %d files", round, took, system.refused.Load())
+			}
+		}
+	})
+}
+
+// Busy streams borrow the descriptors that clients do not use, and return them when clients come.
+func TestBorrowedFiles(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const streams, own = 20, 4
+		var spare atomic.Int64
+		spare.Store(2 * streams)
+		system := &descriptors{limit: streams}
+		n := startInProcess(t, t.TempDir(), func(o *Options) {
+			o.MaxOpenStores, o.openStore, o.SpareFiles = own, system.openStore, func() int { return int(spare.Load()) }
+		})
+		_, js := n.connect()
+		createNumbered(t, js, streams)
+		for range 3 {
+			publishToAll(t, js, streams)
+		}
+		if got := system.opened.Load(); got != streams {
+			t.Errorf("%d streams opened files %d times", streams, got)
+		}
+		spare.Store(0)
+		n.e.AwaitDescriptor()
+		if got := n.e.files.Open(); got >= own+own/2 {
+			t.Errorf("a client was accepted with %d files open", got)
+		}
+	})
+}
+
+// A file that does not open at the start makes only its stream wait.
+func TestStartWithoutOneFile(t *testing.T) {
+	for _, errno := range []syscall.Errno{syscall.EMFILE, syscall.ENOMEM, syscall.ENOSPC} {
+		t.Run(errno.Error(), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				ctx, dir := testContext(t), t.TempDir()
+				n := startInProcess(t, dir)
+				_, js := n.connect()
+				createNumbered(t, js, 2)
+				if err := n.e.Checkpoint(); err != nil {
+					t.Fatal(err)
+				}
+				publishToAll(t, js, 2)
+				stuck := catalog.GroupDir(must2(n.e.Stream("S0")).replica.Group)
+				n.crash()
+
+				var mended atomic.Bool
+				n = startInProcess(t, dir, func(o *Options) {
+					o.openStore = func(dir string, so msgstore.Options) (filestore.Backing, error) {
+						if filepath.Base(dir) == stuck && !mended.Load() {
+							return nil, &fs.PathError{Op: "open", Path: dir, Err: errno}
+						}
+						return msgstore.Open(dir, so)
+					}
+				})
+				_, js = n.connect()
+				if ack := must(js.Publish(ctx, "S1", nil)); ack.Sequence != 2 {
+					t.Errorf("the other stream is at %d, want 2", ack.Sequence)
+				}
+				if _, err := js.Publish(ctx, "S0", nil); err == nil {
+					t.Error("the stream without a file took a message")
+				}
+				mended.Store(true)
+				n.e.space.Again()
+				eventually(t, "the stream serves", func() bool { _, ok := n.e.Stream("S0"); return ok })
+				if ack := must(js.Publish(testContext(t), "S0", nil)); ack.Sequence != 2 {
+					t.Errorf("the stream is at %d, want 2: the refused message must not be stored", ack.Sequence)
+				}
+			})
+		})
+	}
+}

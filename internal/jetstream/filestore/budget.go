@@ -1,0 +1,126 @@
+package filestore
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Budget counts the open files of streams, and holds back a goroutine that would open too many.
+// Another goroutine, the evictor, closes files when [Budget.Wanted] tells it to.
+//
+// The count may exceed the limit by a margin, so that files close in batches. At the end of the
+// margin openers wait.
+type Budget struct {
+	limit  func() int
+	margin int
+	wanted chan struct{}
+	open   atomic.Int64
+
+	mu      sync.Mutex
+	done    <-chan struct{} // nil until an evictor runs
+	opening int             // reservations
+	changed chan struct{}   // closed when waiters should look again; nil if there are none
+	stuck   int             // how often the evictor could close nothing
+}
+
+// NewBudget returns a budget whose limit may change at any time.
+func NewBudget(limit func() int, margin int) *Budget {
+	return &Budget{limit: limit, margin: margin, wanted: make(chan struct{}, 1)}
+}
+
+// Enforce makes openers wait from now on, until done is closed. An evictor must be running.
+func (b *Budget) Enforce(done <-chan struct{}) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.done = done
+}
+
+// Open returns the number of open files.
+func (b *Budget) Open() int { return int(b.open.Load()) }
+
+// Excess returns the number of open files beyond the limit. From half of the margin on it is
+// urgent: files in use have to close too.
+func (b *Budget) Excess() (n int, urgent bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	n = b.Open() - b.limit()
+	return n, n > 0 && (2*n >= b.margin || b.changed != nil)
+}
+
+// Wanted signals that the evictor has work.
+func (b *Budget) Wanted() <-chan struct{} { return b.wanted }
+
+// Wake raises [Budget.Wanted]. It never blocks.
+func (b *Budget) Wake() {
+	select {
+	case b.wanted <- struct{}{}:
+	default:
+	}
+}
+
+// count adds n to the open files.
+func (b *Budget) count(n int64) {
+	open := b.open.Add(n)
+	if n < 0 {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.notify()
+	} else if _, urgent := b.Excess(); urgent || open == 1 { // the first file starts the evictor's clock
+		b.Wake()
+	}
+}
+
+// Stuck lets the waiters go on: the evictor has found no file that it can close.
+func (b *Budget) Stuck() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.stuck++
+	b.notify()
+}
+
+func (b *Budget) notify() {
+	if b.changed != nil {
+		close(b.changed)
+		b.changed = nil
+	}
+}
+
+// reserveWait bounds a wait for an evictor that a slow disk holds up. The system may well have a
+// descriptor to spare.
+const reserveWait = 5 * time.Second
+
+// Reserve waits until one more file may be open. The caller opens it and then calls release.
+func (b *Budget) Reserve() (release func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	var late <-chan time.Time
+	for stuck, waiting := b.stuck, b.done != nil; waiting && stuck == b.stuck && b.Open()+b.opening >= b.limit()+b.margin; {
+		if late == nil {
+			late = time.After(reserveWait)
+		}
+		if b.changed == nil {
+			b.changed = make(chan struct{})
+		}
+		changed, done := b.changed, b.done
+		b.mu.Unlock()
+		b.Wake()
+		select {
+		case <-changed:
+		case <-late:
+			waiting = false
+		case <-done:
+			waiting = false
+		}
+		b.mu.Lock()
+	}
+	b.opening++
+	return b.release
+}
+
+func (b *Budget) release() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.opening--
+	b.notify()
+}
