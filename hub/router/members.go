@@ -27,10 +27,27 @@ func (r *request) consumerStepDown(ctx context.Context) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !slices.ContainsFunc(s.ConsumerInfos(), func(c *api.ConsumerInfo) bool { return c.Name == r.Args[1] }) {
+	consumers := s.ConsumerInfos()
+	if !slices.ContainsFunc(consumers, func(c *api.ConsumerInfo) bool { return c.Name == r.Args[1] }) {
 		return nil, api.ErrConsumerNotFound
 	}
+	if len(consumers) > 1 && r.spreads() {
+		return success(nil)
+	}
 	return r.streamStepDown(ctx)
+}
+
+// spreads reports whether a step-down names both the stream's cluster and one of its replicas.
+// Balancers ask so for one consumer after the other. Each move would take all of them along, and
+// interrupt the stream for nothing.
+func (r *request) spreads() bool {
+	var req api.StepDownRequest
+	if requests.DecodeOptions(r.msg.Data, &req) != nil || req.Placement == nil {
+		return false
+	}
+	p, info := req.Placement, r.o.Cluster.Info(r.acc.Name(), r.Stream)
+	return info != nil && p.Cluster == info.Name &&
+		(p.Preferred == info.Leader || slices.ContainsFunc(info.Replicas, func(peer *api.PeerInfo) bool { return peer.Name == p.Preferred }))
 }
 
 func (r *request) peerRemove(ctx context.Context) (any, error) {
