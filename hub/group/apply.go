@@ -136,6 +136,10 @@ func (g *Group) nextJob() func(*Group) {
 		return (*Group).returnTags
 	case g.arrival != nil && g.leading == g.serving:
 		return (*Group).install
+	case g.mustPause():
+		return (*Group).pauseMachine
+	case g.mayResume():
+		return (*Group).resumeMachine
 	case g.mayLead():
 		return (*Group).beginLead
 	case entries || g.busy && !g.paused && g.healthy():
@@ -241,9 +245,9 @@ func (g *Group) takeEntries() (entries []replication.Entry, count int, size int6
 	return entries, count, size, nil
 }
 
-// mayLead reports that this replica leads, and its machine has an entry of the term.
+// mayLead reports that this replica leads, does not hand over, and its machine has an entry of the term.
 func (g *Group) mayLead() bool {
-	return g.role == raft.StateLeader && g.led != g.term && g.leading == 0 && g.damage == nil &&
+	return g.role == raft.StateLeader && g.led != g.term && g.leading == 0 && g.damage == nil && g.successor == 0 &&
 		g.store.id(g.applied).term == g.term
 }
 
@@ -262,7 +266,7 @@ func (g *Group) beginLead() {
 
 func (g *Group) follow() {
 	g.machine.Follow()
-	g.do(func() { g.leading = 0 })
+	g.do(func() { g.leading, g.quiet = 0, false })
 }
 
 func (g *Group) returnTags() {

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	drainTicks = 2  // a hand-over waits so long for the entries under way
+	pauseTicks = 10 // a hand-over waits so long for the machine to pause
+	drainTicks = 2  // and then for the entries under way
 	retryTicks = 30 // between a failed hand-over and the next that nobody asked for
 )
 
@@ -107,15 +108,54 @@ func (g *Group) beginPass(to *member) {
 	g.owed = len(g.batches)
 }
 
+// mustPause reports that a hand-over waits for the machine to pause.
+func (g *Group) mustPause() bool {
+	if g.successor == 0 || g.quiet || g.serving == 0 {
+		return false
+	}
+	_, ok := g.machine.(replication.Pauser)
+	return ok
+}
+
+// pauseMachine is a worker's job. The hand-over carries what the machine has proposed until now.
+func (g *Group) pauseMachine() {
+	g.machine.(replication.Pauser).Pause()
+	g.do(func() {
+		if g.quiet = true; g.successor != 0 && !g.passed {
+			g.owed, g.passBegan = len(g.batches), g.h.now.Load()
+		}
+	})
+}
+
+// mayResume reports that the machine is paused for a hand-over that has failed.
+func (g *Group) mayResume() bool { return g.quiet && g.successor == 0 && g.serving != 0 }
+
+// resumeMachine is a worker's job. The next hand-over may have begun meanwhile.
+func (g *Group) resumeMachine() {
+	var due bool
+	g.do(func() {
+		if due = g.mayResume(); due {
+			g.quiet = false
+		}
+	})
+	if due {
+		g.machine.(replication.Pauser).Resume()
+	}
+}
+
 // pass tells raft of the hand-over once the submitted proposals can be answered. The successor has
 // to know the members first, or it would refuse to campaign.
 func (g *Group) pass() bool {
 	if g.successor == 0 || g.passed {
 		return false
 	}
+	waited := g.h.now.Load() - g.passBegan
+	if g.mustPause() && waited <= pauseTicks && g.stall.inJob < stallTicks { // a hung machine never pauses
+		return false
+	}
 	m := g.member(g.successor)
 	drained := g.owed == 0 && g.appliable == g.last && m != nil && (len(g.confs) == 1 || m.durableCommit >= g.confIndex())
-	if !drained && g.h.now.Load()-g.passBegan <= drainTicks {
+	if !drained && waited <= drainTicks {
 		return false
 	}
 	g.passed = true

@@ -25,6 +25,7 @@ type proposer struct {
 	batches   []batch // not given to raft yet; the last one takes more
 	kicked    bool    // the last batch is due
 	owed      int     // the first batches, which precede a hand-over
+	quiet     bool    // the machine is paused for a hand-over
 	submitted []batch // wait to be applied
 	dropped   []batch // wait for Machine.Lose
 	lastCount int     // commands in the previous batch

@@ -219,7 +219,7 @@ func (r *request) clusterInfo(s *Stream) *api.ClusterInfo {
 // consumerCluster derives a consumer's cluster part from its stream's. An unlogged consumer lives
 // on the leader only.
 func consumerCluster(s *Stream, cfg *api.ConsumerConfig, stream *api.ClusterInfo) *api.ClusterInfo {
-	if stream == nil || consumer.Logged(cfg, s.replica.Config(), s.Replicated()) {
+	if stream == nil || consumer.Kept(cfg, s.replica.Config(), s.Replicated()) {
 		return stream
 	}
 	return &api.ClusterInfo{Name: stream.Name, Leader: stream.Leader}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/broker"
 )
 
 // Who asks for messages and unsubscribes in one breath gets none: they would wait to
@@ -63,4 +65,33 @@ func TestPullTakenBack(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 	waiting(0)
+}
+
+// Of pull requests that arrive together, the one with the highest priority gets the waiting messages.
+func TestPullsOfOneReadGoByPriority(t *testing.T) {
+	n := startNode(t, t.TempDir())
+	_, js := n.connect()
+	s := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
+	publishN(t, js, "s", 3)
+	cons := must(s.CreateConsumer(testContext(t), jetstream.ConsumerConfig{
+		Durable: "C", PriorityPolicy: jetstream.PriorityPolicyPrioritized, PriorityGroups: []string{"g"},
+	}))
+	svc := must2(n.e.Stream("S")).serving()
+	must(n.srv.Account().Handle("both", func(m *broker.Msg) { // one read, whatever TCP does
+		for _, priority := range []int{1, 0} {
+			pull := *m
+			pull.Reply, pull.Data = fmt.Appendf(nil, "in.%d", priority), fmt.Appendf(nil, `{"batch":3,"group":"g","priority":%d}`, priority)
+			svc.Delivery.Pull("C", &pull)
+		}
+	}))
+	low, high := must(js.Conn().SubscribeSync("in.1")), must(js.Conn().SubscribeSync("in.0"))
+	if err := js.Conn().Publish("both", nil); err != nil {
+		t.Fatal(err)
+	}
+	for range 3 {
+		must(high.NextMsg(patience))
+	}
+	if info := must(cons.Info(testContext(t))); info.NumWaiting != 1 {
+		t.Errorf("%d requests wait, want that of %s", info.NumWaiting, low.Subject)
+	}
 }

@@ -36,7 +36,10 @@ type Replicated struct {
 	digest  atomic.Pointer[digestRequest] // see DigestAt
 }
 
-var _ replication.Machine = (*Replicated)(nil)
+var (
+	_ replication.Machine = (*Replicated)(nil)
+	_ replication.Pauser  = (*Replicated)(nil)
+)
 
 // generation is a replica's state in one directory. Each snapshot starts another.
 type generation struct {
@@ -141,6 +144,20 @@ func lastReading(r *replica.Replica) clock.Reading {
 		aged, wall = aged+later, wall+later
 	}
 	return clock.Reading{Aged: aged, Wall: wall}
+}
+
+// Pause implements [replication.Pauser].
+func (r *Replicated) Pause() {
+	if s := r.Stream(); s != nil {
+		s.setPaused(true)
+	}
+}
+
+// Resume implements [replication.Pauser].
+func (r *Replicated) Resume() {
+	if s := r.Stream(); s != nil {
+		s.setPaused(false)
+	}
 }
 
 // Follow implements [replication.Machine].

@@ -16,7 +16,7 @@ type role struct {
 	// service is nil while the stream follows. A stopped stream keeps its closed service. It
 	// changes under the replica's lock.
 	service atomic.Pointer[service.Service]
-	leading atomic.Bool // its service is open
+	leading atomic.Bool // its service is open and not paused
 	led     atomic.Bool // it has had a service
 	stopped bool        // for good; guarded by the replica's lock
 
@@ -70,6 +70,17 @@ func (s *role) Follow() {
 
 // Suspend is Follow for any stream. One in memory keeps its messages and loses its consumers.
 func (s *role) Suspend() { s.endService((*service.Service).ResignLocked) }
+
+// setPaused pauses the consumers for a hand-over, or resumes them. A paused stream does not count as
+// leading, so requests and acknowledgements wait in the cluster's queues for the next leader.
+func (s *role) setPaused(paused bool) {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	if svc := s.activeLocked(); svc != nil {
+		s.leading.Store(!paused)
+		svc.Delivery.PauseLocked(paused)
+	}
+}
 
 // endService discards an open service, which end closes.
 func (s *role) endService(end func(*service.Service)) {
@@ -130,6 +141,6 @@ func (s *role) activeLocked() *service.Service {
 // Leading reports whether this node serves the stream. It takes no lock.
 func (s *role) Leading() bool { return s.leading.Load() && s.replica.Damage() == nil }
 
-// WatchRole calls fn when Leading may have changed or the stream has stopped for good, until cancel
-// is called. fn must not block.
+// WatchRole calls fn when a service may have begun or ended, or the stream has stopped for good,
+// until cancel is called. fn must not block.
 func (s *role) WatchRole(fn func()) (cancel func()) { return s.roles.add(fn) }

@@ -113,6 +113,16 @@ type Machine interface {
 	Receive(ctx context.Context, conn io.ReadWriter) (Snapshot, error)
 }
 
+// Pauser is a [Machine] whose service acts before its proposals commit. A hand-over pauses it first,
+// so that the successor learns of all that it has done. The log calls these methods between Lead and
+// Follow, one at a time with Apply. They must not wait for the log.
+type Pauser interface {
+	// Pause stops acting ahead of the log. The hand-over carries all earlier proposals.
+	Pause()
+	// Resume ends the pause after a failed hand-over. Follow ends it too.
+	Resume()
+}
+
 // Snapshot is a received state that is not in use yet.
 type Snapshot interface {
 	// Index returns what Ship returned.

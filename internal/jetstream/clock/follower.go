@@ -36,8 +36,11 @@ func (f *Follower) Lead(last Reading) *Clock {
 	return c
 }
 
-// NextReading returns when a leader logs the time again. It did so at told, and the next message
-// expires at due. The gap bounds how much age a restarted successor can miss.
-func NextReading(told, due int64) int64 {
-	return told + min(max((due-told)/8, int64(time.Minute)), int64(SeenEvery))
+// MinReadingGap is the least time between two readings that a leader logs for the same wait.
+const MinReadingGap = 5 * time.Second
+
+// NextReading returns when a leader logs the time during a wait that lasts from since until due.
+// The gap bounds how much of the wait a restarted successor can miss.
+func NextReading(since, due int64) int64 {
+	return since + min(max((due-since)/8, int64(MinReadingGap)), int64(SeenEvery))
 }

@@ -28,6 +28,7 @@ func (m *Machine) Ack(now time.Time, ref AckRef, payload []byte, replyTo string)
 	}
 	t := now.UnixNano()
 	m.idle = max(m.idle, t)
+	m.adopt(t, ref)
 	switch {
 	case len(payload) == 0, bytes.Equal(payload, ackAck), bytes.Equal(payload, ackOK):
 		m.sample(t, ref)
@@ -115,7 +116,7 @@ func (m *Machine) ackOne(kind command.Kind, t int64, seq uint64, replyTo string)
 // nak takes in a negative acknowledgement with the delay in arg, if any.
 func (m *Machine) nak(now time.Time, ref AckRef, arg []byte, replyTo string) {
 	t := now.UnixNano()
-	if _, ok := m.pend[ref.Seq]; !ok || ref.ConsumerSeq <= m.floorD || ref.ConsumerSeq > m.dseq {
+	if _, ok := m.pend[ref.Seq]; !ok || ref.ConsumerSeq <= m.floorD || ref.ConsumerSeq > m.dseq && !m.inherited.covers(t, ref) {
 		m.confirm(ref.Seq, t, replyTo)
 		return
 	}

@@ -269,6 +269,7 @@ func (m *Machine) setExhausted(seq uint64) {
 
 func (m *Machine) applyReset(seq uint64) {
 	m.rev += resetRevs
+	m.inherited = inheritance{}
 	m.dirty = true
 	clear(m.pend)
 	clear(m.redeliv)

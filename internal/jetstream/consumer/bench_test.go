@@ -15,6 +15,8 @@ type countSink struct {
 	last               AckRef
 }
 
+func (s *countSink) Withhold() {}
+
 func (s *countSink) Deliver(_ string, reply []byte, m *storage.Message) {
 	s.n++
 	s.last = AckRef{Seq: m.Seq, Deliveries: 1}

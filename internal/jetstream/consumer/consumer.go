@@ -62,6 +62,10 @@ type Sink interface {
 	// reply and m are valid during the call only; m.Header and m.Data are
 	// immutable and may be retained, except when headers-only is configured.
 	Deliver(subject string, reply []byte, m *storage.Message)
+	// Withhold says that the next delivery is the last that max_deliver permits. It and
+	// all later deliveries and statuses should wait until the next record is applied, so
+	// that no successor repeats it.
+	Withhold()
 	// Status sends an empty message with the header block to subject; reply
 	// is set for flow control only. A nil header makes a plain empty message
 	// (the answer to an acknowledgement that asks for one). header is valid

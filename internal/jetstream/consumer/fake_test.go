@@ -168,6 +168,8 @@ func (s *fakeSink) Deliver(subject string, reply []byte, m *storage.Message) {
 	}
 }
 
+func (s *fakeSink) Withhold() {}
+
 func (s *fakeSink) Status(subject, reply string, header []byte) {
 	t := subject + ": " + strings.ReplaceAll(string(header), "\r\n", "|")
 	if reply != "" {

@@ -113,6 +113,7 @@ type Machine struct {
 	// pauseLook is when to look whether the pause is over.
 	pauseLook int64
 	pinUntil  int64
+	inherited inheritance
 
 	// Scratch.
 	run     command.ConsumerDelivered
@@ -350,8 +351,16 @@ func (m *Machine) Created() time.Time { return m.created }
 // Config returns the current configuration, which must not be changed.
 func (m *Machine) Config() *api.ConsumerConfig { return m.cfg }
 
-// Logged reports whether the log keeps a consumer's state. A local stream in memory has no log.
-// A consumer in memory is logged only under interest retention, where it decides which messages stay.
+// Kept reports whether the log is to keep a consumer's state. That includes the durable consumers in
+// memory of a replicated stream, which outlast their leader. Because [Logged] is a rule of replay,
+// these enter the log as a snapshot.
+func Kept(cfg *api.ConsumerConfig, stream *api.StreamConfig, replicated bool) bool {
+	return Logged(cfg, stream, replicated) || replicated && cfg.Durable != ""
+}
+
+// Logged reports whether the command that creates a consumer makes the log keep its state. A local
+// stream in memory has no log. A consumer in memory is logged only under interest retention, where
+// it decides which messages stay.
 func Logged(cfg *api.ConsumerConfig, stream *api.StreamConfig, replicated bool) bool {
 	return (stream.Storage == api.FileStorage || replicated) && (!cfg.MemoryStorage || stream.Retention == api.InterestPolicy)
 }

@@ -308,6 +308,9 @@ func (m *Machine) send(now int64, msg *storage.Message, attempt uint64) (int, in
 	m.dirty = true
 	m.idle = max(m.idle, now)
 	m.hbAt = now + span(m.cfg.Heartbeat)
+	if m.durable && m.cfg.MaxDeliver > 0 && attempt >= uint64(m.cfg.MaxDeliver) {
+		m.env.Sink.Withhold()
+	}
 	m.env.Sink.Deliver(subject, b, msg)
 	m.aheadAt++
 

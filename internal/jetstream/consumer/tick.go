@@ -49,6 +49,18 @@ func (m *Machine) Deadline() time.Time {
 	return time.Unix(0, at)
 }
 
+// NextRedelivery returns a time no later than the next deadline for an acknowledgement, in Unix
+// nanoseconds, or 0 if there is none.
+func (m *Machine) NextRedelivery() int64 {
+	if len(m.dues) == 0 {
+		return 0
+	}
+	return m.dues[0].at
+}
+
+// AwaitsAcks reports whether any delivered message is unacknowledged.
+func (m *Machine) AwaitsAcks() bool { return len(m.pend) > 0 }
+
 // Tick does what has become due: redelivery, expiry of pull requests,
 // heartbeats, end of a pause. It returns the new Deadline, and dead if the
 // consumer was not used for its inactive threshold and is to be deleted (it

@@ -158,15 +158,20 @@ func (cs *Consumers) put(name string, cfg *api.ConsumerConfig, created time.Time
 	return refiltered
 }
 
-// applyState turns an unlogged consumer into a logged one. If it is served, its old machine
-// continues as the fork.
+// Draft returns the snapshot of a consumer that would be created now, for a ConsumerState command.
+func (cs *Consumers) Draft(name string, cfg *api.ConsumerConfig, created time.Time) []byte {
+	return consumer.New(name, cfg, created, cs.envOf(cs.newConsumer())).Snapshot()
+}
+
+// applyState creates a logged consumer, or turns an unlogged one into that. If it is served, its
+// old machine continues as the fork.
 func (cs *Consumers) applyState(cmd []byte) error {
 	var state command.ConsumerState
 	if err := state.Decode(cmd); err != nil {
 		return err
 	}
 	c, known := cs.byName[state.Name]
-	if !known { // another node or an earlier term proposed it
+	if !known { // it is new, or another node or an earlier term has served it
 		c = cs.newConsumer()
 	}
 	if c.logged {

@@ -160,6 +160,7 @@ func (k *sink) Acked(seq uint64, logged bool) {
 type discard struct{}
 
 func (discard) Deliver(string, []byte, *storage.Message) {}
+func (discard) Withhold()                                {}
 func (discard) Status(string, string, []byte)            {}
 func (discard) Record([]byte, string)                    {}
 func (discard) Interest(string) bool                     { return false }

@@ -79,7 +79,7 @@ func ShipMemory(ctx context.Context, w io.Writer, r *Replica, index storage.LSN)
 // would log them.
 func (cs *Consumers) Keep() error {
 	for _, c := range cs.byName {
-		if !c.logged && consumer.Logged(c.Machine.Config(), cs.m.Config(), true) {
+		if !c.logged && consumer.Kept(c.Machine.Config(), cs.m.Config(), true) {
 			if err := cs.load(c, c.Machine.Snapshot()); err != nil {
 				return err
 			}

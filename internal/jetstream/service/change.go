@@ -28,7 +28,32 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 		return api.ErrInsufficientResources
 	}
 	defer release()
-	return d.change(name, cmd)
+	if !consumer.Kept(cfg, d.r.Config(), d.r.Replicated) {
+		return d.change(name, cmd)
+	}
+	if state := d.draft(name, cfg, created); state != nil {
+		return proposal.Err(d.propose(state))
+	}
+	if err := d.change(name, cmd); err != nil {
+		return err
+	}
+	if err := d.LogConsumers(d.r.Config()); err != nil { // the update may have made it durable
+		return err
+	}
+	if d.env.Order.Commit() != nil {
+		return proposal.ErrUnknown
+	}
+	return nil
+}
+
+// draft returns the command that creates a logged consumer in memory, or nil if the name exists.
+func (d *Delivery) draft(name string, cfg *api.ConsumerConfig, created time.Time) []byte {
+	d.r.Lock()
+	defer d.r.Unlock()
+	if d.consumers[name] != nil {
+		return nil
+	}
+	return (&command.ConsumerState{Name: name, State: d.r.Consumers.Draft(name, cfg, created)}).Append(nil)
 }
 
 // Delete deletes a consumer. If created is not zero, only the one created at that time.
@@ -93,7 +118,7 @@ func (d *Delivery) LogConsumers(cfg *api.StreamConfig) error {
 	defer d.r.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(d.consumers)) {
 		c := d.consumers[name]
-		if d.closed || c.m.Durable() || !consumer.Logged(c.m.Config(), cfg, d.r.Replicated) {
+		if d.closed || c.m.Durable() || !consumer.Kept(c.m.Config(), cfg, d.r.Replicated) {
 			continue
 		}
 		rec := (&command.ConsumerState{Name: name, State: c.m.Snapshot()}).Append(nil)

@@ -19,6 +19,7 @@ type Delivery struct {
 	unlogged  []uint64            // messages that unlogged consumers are done with
 	tallies   tallies
 	acks      atomic.Uint32
+	paused    bool // for a hand-over
 
 	wake    lifecycle.Signal
 	pumping bool
@@ -40,6 +41,8 @@ type liveConsumer struct {
 	waiting []waitingRecord // for room in the log
 	octets  int             // of waiting
 	active  bool            // in Delivery.active
+	outbox  *outbox         // nil until a delivery has to wait for its record
+	parcel  *parcel         // waits for the consumer's next record
 
 	tally    *tally
 	heardSeq uint64 // the last message that m has heard of
@@ -64,6 +67,25 @@ func (d *Delivery) close() {
 		}
 	}
 	close(d.wake)
+}
+
+// inherit tells a replicated stream's consumers that they have had another leader. The caller holds
+// the lock.
+func (d *Delivery) inherit() {
+	if d.r.Replicated {
+		for _, c := range d.consumers {
+			c.m.Inherit(d.env.Clock.Moment())
+		}
+	}
+}
+
+// PauseLocked stops or resumes deliveries, deadlines and acknowledgements. Their records would not
+// reach the log during a hand-over.
+func (d *Delivery) PauseLocked(paused bool) {
+	if d.paused = paused; !paused {
+		d.wakePump(nil)
+		d.arm(d.env.Clock.Moment())
+	}
 }
 
 // MachineLocked returns a consumer's live machine, or nil. The caller only reads it.
@@ -109,7 +131,7 @@ func (d *Delivery) input(c *liveConsumer, input func(now time.Time)) {
 	d.tallies.catchUp(c)
 	input(now)
 	d.setActive(c, true)
-	if c.m.Pump(now) {
+	if !d.paused && c.m.Pump(now) {
 		d.wakePump(c)
 	}
 	d.settleUnlogged()
@@ -148,6 +170,9 @@ func (d *Delivery) watchInterest(c *liveConsumer) {
 
 // tick serves the consumers' deadlines. The caller holds the lock.
 func (d *Delivery) tick() {
+	if d.paused {
+		return
+	}
 	now := d.env.Clock.Moment()
 	for name, c := range d.consumers {
 		next := c.m.Deadline()

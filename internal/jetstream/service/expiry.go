@@ -3,7 +3,6 @@ package service
 import (
 	"time"
 
-	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
 )
@@ -12,7 +11,7 @@ import (
 // to each other, and clients' read loops wait for several records.
 const expiryGap = time.Millisecond
 
-// Expiry proposes the removal of expired messages.
+// Expiry proposes the removal of expired messages. Its commands also log the time (readings.go).
 type Expiry struct {
 	*term
 	ages *ages
@@ -20,6 +19,7 @@ type Expiry struct {
 	// Guarded by the lock.
 	proposed bool // an Expire command is in flight, or the checkpoint that follows it
 	pace     pacer
+	acks     ackReading
 }
 
 // applied allows the next Expire command. Many delete markers are checkpointed first. The caller
@@ -38,15 +38,13 @@ func (e *Expiry) applied(removed uint64) {
 	})
 }
 
-// next returns when the next Expire command is due. An idle replicated stream gets one now and
-// then, because a new or restarted node has no other way to learn the age of its messages.
+// next returns when the next Expire command is due.
 func (e *Expiry) next() (int64, bool) {
 	at, ok := e.r.Machine.NextExpiry()
-	if ok && e.r.Replicated {
-		told, _ := e.r.Machine.Told()
-		at = min(at, clock.NextReading(told, at))
+	if !e.r.Replicated {
+		return at, ok
 	}
-	return at, ok
+	return e.nextWithReadings(at, ok)
 }
 
 // schedule arms the timer for the next expiry. The caller holds the lock.
@@ -93,6 +91,7 @@ func (e *Expiry) expire(now time.Time) {
 		e.arm(e.env.Clock.Moment().Add(space.Retry))
 		return
 	}
+	e.acks = ackReading{}
 	e.env.Order.Kick()
 }
 

@@ -14,34 +14,55 @@ import (
 func (d *Delivery) Pull(name string, m *broker.Msg) bool {
 	d.r.Lock()
 	c := d.served(name)
-	d.r.Unlock()
-	if c == nil || len(m.Reply) == 0 {
-		return c != nil
+	var serve func()
+	if c != nil && len(m.Reply) > 0 {
+		serve = d.request(c, string(m.Reply), m.Data)
 	}
-	reply, data := m.Reply, m.Data
-	m.Later(func() { // the client may be about to unsubscribe
-		d.r.Lock()
-		defer d.r.Unlock()
-		if !d.redirect(string(reply)) && !c.deleted {
-			d.input(c, func(now time.Time) { c.m.Next(now, string(reply), data) })
-		}
-	})
-	return true
+	d.r.Unlock()
+	if serve != nil {
+		m.Later(serve)
+	}
+	return c != nil
 }
 
-// served returns a consumer, or nil once the service has resigned. The caller holds the lock.
+// request takes a pull request. The caller holds the lock, and passes serve to [broker.Msg.Later]:
+// the client may be about to unsubscribe, or to send a request of a higher priority.
+func (d *Delivery) request(c *liveConsumer, reply string, data []byte) (serve func()) {
+	if c.m.Config().PriorityPolicy == api.PriorityPrioritized && !d.closed {
+		d.tallies.catchUp(c)
+		c.m.Next(d.env.Clock.Moment(), reply, data)
+		d.pub.Flush()
+		return func() { // the pump, because requests from other nodes are not put off
+			d.r.Lock()
+			defer d.r.Unlock()
+			d.wakePump(c)
+		}
+	}
+	return func() {
+		d.r.Lock()
+		defer d.r.Unlock()
+		if !d.redirect(reply) && !c.deleted {
+			d.input(c, func(now time.Time) { c.m.Next(now, reply, data) })
+		}
+	}
+}
+
+// served returns a consumer, or nil while the next leader has to serve it. The caller holds the lock.
 func (d *Delivery) served(name string) *liveConsumer {
-	if d.resigned() {
+	if d.paused || d.resigned() {
 		return nil
 	}
 	return d.consumers[name]
 }
 
+// leadershipChange is the status that makes a client repeat its pull request.
+var leadershipChange = []byte("NATS/1.0 409 Leadership Change\r\n\r\n")
+
 // redirect sends a pull request to the next leader if the service has resigned since it came, and
 // reports that. The caller holds the lock.
 func (d *Delivery) redirect(reply string) bool {
 	if d.resigned() && reply != "" {
-		d.pub.Publish(reply, "", []byte("NATS/1.0 409 Leadership Change\r\n\r\n"), nil)
+		d.pub.Publish(reply, "", leadershipChange, nil)
 		d.pub.Flush()
 	}
 	return d.resigned()
@@ -49,16 +70,9 @@ func (d *Delivery) redirect(reply string) bool {
 
 // Ack takes an acknowledgement. It reports whether it is meant for this consumer.
 func (d *Delivery) Ack(name string, ref consumer.AckRef, m *broker.Msg) bool {
-	data, reply := m.Data, string(m.Reply)
-	c, later := d.tryAck(name, ref, m, reply)
-	if later {
-		m.Later(func() {
-			d.r.Lock()
-			defer d.r.Unlock()
-			if !d.redirect(reply) {
-				d.ack(c, ref, data, reply)
-			}
-		})
+	c, serve := d.tryAck(name, ref, m)
+	if serve != nil {
+		m.Later(serve)
 	}
 	if d.r.Replicated && d.acks.Add(1)%64 == 0 && d.env.Order.Backlog() > ackBacklog {
 		_ = d.env.Order.Commit() // it fails when the term ends
@@ -70,19 +84,24 @@ func (d *Delivery) Ack(name string, ref consumer.AckRef, m *broker.Msg) bool {
 // clients wait. Their proposals are lazy, so nothing else holds them back.
 const ackBacklog = 16 << 10
 
-// tryAck finds the consumer and acknowledges, unless m is also a pull request.
-func (d *Delivery) tryAck(name string, ref consumer.AckRef, m *broker.Msg, reply string) (c *liveConsumer, later bool) {
+// tryAck finds the consumer and acknowledges. If m is also a pull request, serve is as for request.
+func (d *Delivery) tryAck(name string, ref consumer.AckRef, m *broker.Msg) (c *liveConsumer, serve func()) {
 	d.r.Lock()
 	defer d.r.Unlock()
 	c = d.served(name)
 	if c == nil || c.m.Config().AckPolicy == api.AckNone || d.ambiguous(m) && !d.matches(c, ref) {
-		return nil, false
+		return nil, nil
 	}
-	if bytes.HasPrefix(m.Data, []byte("+NXT")) {
-		return c, true
+	if c.backlogged() {
+		return c, nil
 	}
-	d.ack(c, ref, m.Data, reply)
-	return c, false
+	data, reply := m.Data, string(m.Reply)
+	if next, pulls := bytes.CutPrefix(data, []byte("+NXT")); pulls {
+		d.input(c, func(now time.Time) { c.m.Ack(now, ref, nil, "") })
+		return c, d.request(c, reply, next)
+	}
+	d.input(c, func(now time.Time) { c.m.Ack(now, ref, data, reply) })
+	return c, nil
 }
 
 // ambiguous reports whether the acknowledgement may be for another account or server, whose
@@ -99,13 +118,6 @@ func (d *Delivery) matches(c *liveConsumer, ref consumer.AckRef) bool {
 		return c.m.Config().AckPolicy == api.AckExplicit
 	}
 	return m.Time == ref.Time
-}
-
-// ack hands an acknowledgement to a consumer. The caller holds the lock.
-func (d *Delivery) ack(c *liveConsumer, ref consumer.AckRef, data []byte, reply string) {
-	if !c.deleted && !c.backlogged() {
-		d.input(c, func(now time.Time) { c.m.Ack(now, ref, data, reply) })
-	}
 }
 
 // FlowReply takes a client's answer to flow control.

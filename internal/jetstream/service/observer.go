@@ -138,7 +138,9 @@ func (d *Delivery) crossNotifyEach() {
 
 // ConsumerAdvanced implements [replica.Observer].
 func (d *Delivery) ConsumerAdvanced(logged *consumer.Machine) {
-	d.consumers[logged.Name()].m.SyncFloor(logged)
+	live := d.consumers[logged.Name()].m
+	live.SyncFloor(logged)
+	d.expiry.awaitAcks(live, 0)
 }
 
 // Expired implements [replica.Observer].

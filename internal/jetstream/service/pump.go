@@ -108,6 +108,10 @@ func (d *Delivery) deliver(r *pumpRound) bool {
 	if d.closed {
 		return false
 	}
+	if d.paused { // resuming wakes all consumers
+		r.left, r.more = nil, false
+		return true
+	}
 	if len(r.left) == 0 {
 		clear(r.list)
 		r.list, r.more = d.ready.take(r.list[:0], d.active), false

@@ -88,10 +88,12 @@ func Start(env *Env, r *replica.Replica, acc *tenant.Account) (*Service, error) 
 	s.Sweeper = newSweeper(t)
 	s.Intake = newIntake(t, ages)
 	r.Consumers.Attach(s.Delivery)
+	s.Delivery.inherit()
 	if err := s.Intake.subscribe(); err != nil {
 		s.close(api.ErrClusterNotAvail)
 		return nil, err
 	}
+	s.Delivery.planReading()
 	s.Expiry.schedule()
 	s.Sweeper.start()
 	if r.ErasuresLocked().Len() > 0 {
@@ -196,6 +198,7 @@ func (s *Service) react(cmd []byte, res *stream.Result, began time.Time) error {
 		}
 	case command.KindExpire:
 		s.Expiry.applied(res.Removed)
+		s.Delivery.planReading()
 	}
 	return nil
 }
@@ -230,6 +233,7 @@ func (s *Service) tick() {
 	}
 	s.timerAt = time.Time{}
 	s.Delivery.tick()
+	s.Delivery.dropReading()
 	s.Expiry.tick()
 	s.Delivery.retryRecords()
 	s.Delivery.settleUnlogged()

@@ -26,16 +26,37 @@ func (k *sink) Deliver(subject string, reply []byte, m *storage.Message) {
 	if k.stopped() {
 		return
 	}
-	k.d.pub.Deliver(subject, m.Subject, reply, m.Header, m.Data)
+	if o := k.entry.outbox; o == nil || !o.addDelivery(subject, reply, m) {
+		k.d.pub.Deliver(subject, m.Subject, reply, m.Header, m.Data)
+	}
+}
+
+// Withhold delays only a replicated stream's deliveries. A local stream does not wait for its disk.
+func (k *sink) Withhold() {
+	c := k.entry
+	if !k.d.r.Replicated || c.parcel != nil {
+		return
+	}
+	if c.outbox == nil {
+		c.outbox = &outbox{pub: k.d.acc.NewPublisher(), pull: !c.m.Config().Push()}
+	}
+	c.parcel = c.outbox.open()
 }
 
 func (k *sink) Status(subject, reply string, header []byte) {
-	k.d.pub.Publish(subject, reply, header, nil)
+	if o := k.entry.outbox; o == nil || !o.addStatus(subject, reply, header) {
+		k.d.pub.Publish(subject, reply, header, nil)
+	}
 }
 
 // Record queues the record while the log has no room. Later records and their replies wait behind it.
 func (k *sink) Record(cmd []byte, ackReply string) {
 	c := k.entry
+	if p := c.parcel; p != nil { // a replicated log always has room for it
+		c.parcel = nil
+		k.d.recordParcel(cmd, c.outbox, p)
+		return
+	}
 	if len(c.waiting) == 0 && !space.Missing(k.d.record(cmd, ackReply)) {
 		return // done, or the log has failed or is closed, which others report
 	}
@@ -49,7 +70,7 @@ func (k *sink) Interest(subject string) bool { return k.d.acc.HasInterest(subjec
 func (k *sink) Listens(subject, group string) bool { return k.d.acc.Listens(subject, group) }
 
 func (k *sink) Congested(subject string) bool {
-	return k.d.env.Async.Full() || k.entry.backlogged() || k.d.pub.Congested(subject)
+	return k.d.env.Async.Full() || k.entry.backlogged() || k.entry.outbox.full() || k.d.pub.Congested(subject)
 }
 
 func (k *sink) Advisory(subject string, a *api.ConsumerAdvisory) {
@@ -89,6 +110,16 @@ func (d *Delivery) record(cmd []byte, ackReply string) error {
 		d.env.Order.Kick()
 	}
 	return err
+}
+
+// recordParcel proposes the record of the deliveries in p, whose outcome settles p.
+func (d *Delivery) recordParcel(cmd []byte, o *outbox, p *parcel) {
+	tag := &proposal.Call{Done: func(res proposal.Result) { o.settle(p, res.Rejected == nil && res.Unknown == nil) }}
+	if d.env.Order.ProposeLazy(d.r.Group, tag, cmd) != nil {
+		o.settle(p, false)
+		return
+	}
+	d.env.Order.Kick()
 }
 
 // retryRecords proposes the records that waited for room. The caller holds the lock.

@@ -1,0 +1,77 @@
+package consumer
+
+import (
+	"slices"
+	"time"
+
+	"petiole/internal/jetstream/command"
+)
+
+// A leader delivers before its record commits. If it fails in between, clients acknowledge
+// deliveries that the next leader does not know. That one then records them itself.
+
+// maxInherited bounds the unknown deliveries that a machine accepts from its predecessor.
+const maxInherited = 16 * pumpMsgs
+
+// inheritance describes the deliveries that a predecessor may have made without a record. The zero
+// value covers none.
+type inheritance struct {
+	dseq  uint64 // the first consumer sequence that the log did not have
+	last  uint64 // the stream's last sequence at that time
+	until int64  // their acknowledgements are overdue by then
+}
+
+func (h *inheritance) covers(now int64, ref AckRef) bool {
+	return now <= h.until && ref.Seq <= h.last && ref.ConsumerSeq >= h.dseq && ref.ConsumerSeq-h.dseq < maxInherited
+}
+
+// Inherit says that another leader may have served the consumer until now. Call it after Start. A
+// consumer with max_deliver 1 inherits nothing, because each of its deliveries follows its record.
+func (m *Machine) Inherit(now time.Time) {
+	if m.durable && m.cfg.MaxDeliver != 1 {
+		m.inherited = inheritance{m.dseq, m.env.Messages.State().Last, now.UnixNano() + max(m.ackWait(0), int64(time.Minute))}
+	}
+}
+
+// adopt records an unknown delivery that ref proves, and those that must have preceded it. They
+// then await their acknowledgements like any others.
+func (m *Machine) adopt(now int64, ref AckRef) {
+	if ref.Seq < m.sseq || !m.inherited.covers(now, ref) {
+		return
+	}
+	if msg, err := m.env.Messages.Load(ref.Seq); err != nil || msg.Time != ref.Time {
+		return
+	}
+	// Each first delivery takes a consumer sequence. So ref bounds their number.
+	seqs := m.undelivered(ref.Seq, int(ref.ConsumerSeq-m.inherited.dseq)+1)
+	if !slices.Contains(seqs, ref.Seq) {
+		return
+	}
+	m.dseq = max(m.dseq, ref.ConsumerSeq+1-uint64(len(seqs)))
+	m.run = command.ConsumerDelivered{Name: m.name, Time: now, DSeq: m.dseq, Ranges: m.run.Ranges[:0]}
+	for _, seq := range seqs {
+		m.note(seq, 1)
+		m.setDelivered(seq, m.dseq, 1, now)
+	}
+	m.npc -= int64(len(seqs))
+	m.dirty = true
+	m.flush(now)
+}
+
+// undelivered returns the next messages for a first delivery: at most n, and none after through.
+func (m *Machine) undelivered(through uint64, n int) (seqs []uint64) {
+	for seq := range m.skip.all() {
+		if seq > through || len(seqs) == n {
+			return seqs
+		}
+		seqs = append(seqs, seq)
+	}
+	for from := m.backlogFrom(); from <= through && len(seqs) < n; {
+		msg, err := m.env.Messages.LoadNext(m.filter, from)
+		if err != nil || msg.Seq > through {
+			break
+		}
+		seqs, from = append(seqs, msg.Seq), msg.Seq+1
+	}
+	return seqs
+}

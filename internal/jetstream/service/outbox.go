@@ -1,0 +1,113 @@
+package service
+
+import (
+	"bytes"
+	"slices"
+	"sync"
+
+	"petiole/internal/broker"
+	"petiole/storage"
+)
+
+// maxOutbox is the number of withheld bytes at which a consumer stops delivering.
+const maxOutbox = 8 << 20
+
+// outbox holds a consumer's deliveries until their record is applied. All that the consumer sends
+// later waits behind them, so clients see the usual order. The outbox outlives the service, because
+// a former leader may still learn that the record has committed. Its lock comes after the replica's.
+type outbox struct {
+	pull bool // of a pull consumer
+
+	mu      sync.Mutex
+	pub     *broker.Publisher
+	parcels []*parcel // oldest first
+	bytes   int
+}
+
+// parcel is what waits for one record.
+type parcel struct {
+	letters          []letter
+	settled, applied bool
+}
+
+// letter is a delivery, or a status if its message has no subject.
+type letter struct {
+	to    string
+	reply []byte
+	msg   storage.Message
+}
+
+func (l *letter) size() int { return len(l.to) + len(l.reply) + int(l.msg.Size()) }
+
+// open begins a parcel.
+func (o *outbox) open() *parcel {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	p := new(parcel)
+	o.parcels = append(o.parcels, p)
+	return p
+}
+
+// addDelivery queues a delivery if anything waits, and reports whether it did.
+func (o *outbox) addDelivery(to string, reply []byte, m *storage.Message) bool {
+	return o.add(letter{to, reply, *m})
+}
+
+// addStatus is addDelivery for a status.
+func (o *outbox) addStatus(to, reply string, header []byte) bool {
+	return o.add(letter{to, []byte(reply), storage.Message{Header: header}})
+}
+
+func (o *outbox) add(l letter) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if len(o.parcels) == 0 {
+		return false
+	}
+	l.reply, l.msg.Header = bytes.Clone(l.reply), bytes.Clone(l.msg.Header) // the consumer reuses them
+	p := o.parcels[len(o.parcels)-1]
+	p.letters = append(p.letters, l)
+	o.bytes += l.size()
+	return true
+}
+
+// full reports whether the consumer has to wait for the log. o may be nil.
+func (o *outbox) full() bool {
+	if o == nil {
+		return false
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.bytes >= maxOutbox
+}
+
+// settle takes the outcome of a parcel's record, and sends or drops the parcels that are due.
+func (o *outbox) settle(p *parcel, applied bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	p.settled, p.applied = true, applied
+	n := 0
+	for ; n < len(o.parcels) && o.parcels[n].settled; n++ {
+		o.release(o.parcels[n])
+	}
+	o.parcels = slices.Delete(o.parcels, 0, n)
+	o.pub.Flush()
+}
+
+// release sends a settled parcel. If its record is lost, each pull request is told to ask again.
+func (o *outbox) release(p *parcel) {
+	told := map[string]bool{}
+	for i := range p.letters {
+		l := &p.letters[i]
+		o.bytes -= l.size()
+		switch {
+		case p.applied && l.msg.Subject != "":
+			o.pub.Deliver(l.to, l.msg.Subject, l.reply, l.msg.Header, l.msg.Data)
+		case p.applied:
+			o.pub.Publish(l.to, string(l.reply), l.msg.Header, nil)
+		case o.pull && !told[l.to]:
+			told[l.to] = true
+			o.pub.Publish(l.to, "", leadershipChange, nil)
+		}
+	}
+}
