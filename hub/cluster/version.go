@@ -23,6 +23,8 @@ func commandVersion(head []byte) int {
 	case k >= command.KindPublish && k <= command.KindMarked,
 		k >= command.KindConsumerCreate && k <= command.KindConsumerState:
 		return 1
+	case k == command.KindRules:
+		return 2
 	default:
 		return meta.Version + 1
 	}

@@ -8,7 +8,7 @@ import (
 // Version is the highest version of the cluster protocol that this program knows. A new command of
 // the meta group or of streams needs a new version. So does a new rule for an old command, such as
 // another placement. See "Versions" in the README of package cluster.
-const Version = 1
+const Version = 2
 
 // Command is one change of the state. It is logged as JSON.
 type Command struct {

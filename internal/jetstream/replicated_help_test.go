@@ -20,6 +20,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/requests"
 	"petiole/storage"
@@ -44,6 +45,7 @@ type trio struct {
 	index   uint64
 	pending replication.Entry
 	cut     bool // the leader has no majority
+	mixed   bool // some nodes know only version 1 of the cluster protocol
 }
 
 // peer is one engine, and its view of the log.
@@ -130,6 +132,9 @@ func (p *peer) Propose(term uint64, class replication.Class, tag any, parts ...[
 	defer g.mu.Unlock()
 	if g.leader != p || g.term != term {
 		return replication.ErrNotLeader
+	}
+	if g.mixed && command.KindOf(parts[0]) == command.KindRules {
+		return api.ErrClusterNotAvail
 	}
 	g.pending.Commands, g.pending.Tags = append(g.pending.Commands, slices.Concat(parts...)), append(g.pending.Tags, tag)
 	if class == replication.Lazy {

@@ -1,6 +1,7 @@
 package jetstream
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -45,7 +46,7 @@ func TestRecordsAreReplayedByTheirRules(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if err := db.Put("rules", metadb.KV{Key: strconv.Itoa(int(stream.RulesInForce))}); err != nil {
+				if err := db.Put("rules", metadb.KV{Key: strconv.Itoa(int(stream.RulesSecond))}); err != nil {
 					t.Fatal(err)
 				}
 				if err := db.Close(); err != nil {
@@ -57,6 +58,38 @@ func TestRecordsAreReplayedByTheirRules(t *testing.T) {
 				st, _ := n.e.Stream("S")
 				if got := st.State().Msgs; got != want {
 					t.Errorf("%d messages after the replay, want %d", got, want)
+				}
+				n.crash()
+			}
+		})
+	}
+}
+
+// A log that the previous release wrote is replayed with its mistake, because clients have seen it.
+func TestSecondRulesAreReplayed(t *testing.T) {
+	for name, c := range map[string]struct {
+		entry []byte // where the third rules begin
+		want  uint64
+	}{"this release": {[]byte("1"), 2}, "no entry": {nil, 1}, "an outdated entry": {[]byte("0"), 1}} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			n := startNode(t, dir)
+			_, js := n.connect()
+			cfg := jetstream.StreamConfig{Name: "S", Subjects: []string{"a.>"}}
+			createStream(t, js, cfg)
+			publishN(t, js, "a.b", 1)
+			publishN(t, js, "a.*", 2)
+			cfg.MaxMsgsPerSubject = 1
+			must(js.UpdateStream(testContext(t), cfg))
+			n.crash()
+			db := must(metadb.Open(filepath.Join(dir, "meta.db")))
+			if err := errors.Join(db.Put("rules", metadb.KV{Key: "3", Value: c.entry}), db.Close()); err != nil {
+				t.Fatal(err)
+			}
+			for range 2 {
+				n = startNode(t, dir)
+				if got := must2(n.e.Stream("S")).State().Msgs; got != c.want {
+					t.Errorf("%d messages after the replay, want %d", got, c.want)
 				}
 				n.crash()
 			}

@@ -149,6 +149,10 @@ func fieldsOf(b []byte) (kind, fields string, err error) {
 			return "sweep", fmt.Sprintf("removal %d messages %d of subjects %q last %t", c.Removal, c.Remove, c.Subjects, c.Last), err
 		}
 		return "sweep", fmt.Sprintf("messages %d", c.Max), err
+	case command.KindRules:
+		var c command.Rules
+		err = c.Decode(b)
+		return "rules", fmt.Sprintf("number %d", c.Number), err
 	case command.KindHold:
 		var c command.Hold
 		err = c.Decode(b)

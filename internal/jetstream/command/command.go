@@ -35,7 +35,8 @@ const (
 	KindFast      Kind = 12 // stream: store a message of a fast batch
 	KindHold      Kind = 13 // stream: a hub has so much, or there is no such export
 	KindMarked    Kind = 14 // stream: the same as KindIngest, with a mark on the messages
-	kindStreamEnd Kind = 15
+	KindRules     Kind = 15 // stream: newer rules apply from here on
+	kindStreamEnd Kind = 16
 
 	KindStreamCreate Kind = 32 // meta: a stream exists
 	KindStreamDelete Kind = 33 // meta: a stream is gone

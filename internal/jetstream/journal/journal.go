@@ -32,7 +32,7 @@ type Journal struct {
 	dir         string
 	segmentSize int64
 	lost        loss.Records
-	rulesFrom   storage.LSN // the first record applied by the current rules
+	rulesFrom   ruleStarts
 
 	rulesSaved bool // owned by the caller of SaveRules
 	applied    atomic.Uint64

@@ -54,7 +54,7 @@ func (j *Journal) CheckEnd(newest storage.LSN, lost func(wal.Lost) error) error 
 
 // Recovered ends recovery. It saves the rules and the log's start.
 func (j *Journal) Recovered() error {
-	j.rulesFrom = min(j.rulesFrom, j.Applied()+1)
+	j.rulesFrom.begin(j.Applied() + 1)
 	if err := j.SaveRules(); err != nil {
 		return err
 	}

@@ -17,40 +17,54 @@ import (
 //	key    number of the rules
 //	value  LSN of the first record, both in decimal
 //
-// A clean stop that needs no logged or parked record removes the entry, because an older version
+// A clean stop that needs no logged or parked record removes the entries, because an older version
 // may run next.
 const bucketRules = "rules"
 
 // noRules is the start of rules that have applied no record.
 const noRules = ^storage.LSN(0)
 
-var rulesKey = strconv.Itoa(int(stream.RulesInForce))
+// ruleStarts holds the first record of each set of rules, by their number. Those of the first
+// rules have no entry.
+type ruleStarts [stream.RulesInForce + 1]storage.LSN
 
-// loadRules reads where the current rules begin. A new or older store has no entry.
-func (j *Journal) loadRules() error {
-	b, err := j.meta.Get(bucketRules, rulesKey)
-	switch {
-	case errors.Is(err, storage.ErrNotFound), errors.Is(err, storage.ErrCorrupt):
-		j.rulesFrom = noRules
-		return nil
-	case err != nil:
-		return fmt.Errorf("reading by which rules the log is to be replayed: %w", err)
+// begin starts the rules that have applied no record yet.
+func (s *ruleStarts) begin(next storage.LSN) {
+	for r := stream.RulesSecond; r <= stream.RulesInForce; r++ {
+		s[r] = min(s[r], next)
 	}
-	from, err := strconv.ParseUint(string(b), 10, 64)
-	if j.rulesFrom, j.rulesSaved = storage.LSN(from), true; err != nil {
-		j.rulesFrom, j.rulesSaved = noRules, false
+}
+
+func rulesKey(r stream.Rules) string { return strconv.Itoa(int(r)) }
+
+// loadRules reads where the rules begin. A new or older store lacks entries.
+func (j *Journal) loadRules() error {
+	j.rulesSaved = true
+	for r := stream.RulesSecond; r <= stream.RulesInForce; r++ {
+		b, err := j.meta.Get(bucketRules, rulesKey(r))
+		if err != nil && !errors.Is(err, storage.ErrNotFound) && !errors.Is(err, storage.ErrCorrupt) {
+			return fmt.Errorf("reading by which rules the log is to be replayed: %w", err)
+		}
+		from, err := strconv.ParseUint(string(b), 10, 64)
+		// An older program's clean stop removes only the entries that it knows. The others then
+		// lie before their predecessors, and are void.
+		if j.rulesFrom[r] = storage.LSN(from); err != nil || j.rulesFrom[r] < j.rulesFrom[r-1] {
+			j.rulesFrom[r], j.rulesSaved = noRules, false
+		}
 	}
 	return nil
 }
 
-// SaveRules saves where the current rules begin, once. On a full disk the next call retries.
+// SaveRules saves where the rules begin, once. On a full disk the next call retries.
 func (j *Journal) SaveRules() error {
 	if j.rulesSaved {
 		return nil
 	}
-	err := j.space.With(func() error {
-		return j.meta.Put(bucketRules, metadb.KV{Key: rulesKey, Value: strconv.AppendUint(nil, uint64(j.rulesFrom), 10)})
-	})
+	var entries []metadb.KV
+	for r := stream.RulesSecond; r <= stream.RulesInForce; r++ {
+		entries = append(entries, metadb.KV{Key: rulesKey(r), Value: strconv.AppendUint(nil, uint64(j.rulesFrom[r]), 10)})
+	}
+	err := j.space.With(func() error { return j.meta.Put(bucketRules, entries...) })
 	if err != nil && !space.Missing(err) {
 		return fmt.Errorf("saving by which rules the log is to be replayed: %w", err)
 	}
@@ -58,10 +72,20 @@ func (j *Journal) SaveRules() error {
 	return nil
 }
 
+// forgetRules removes the entries.
+func (j *Journal) forgetRules() error {
+	var entries []metadb.KV
+	for r := stream.RulesSecond; r <= stream.RulesInForce; r++ {
+		entries = append(entries, metadb.KV{Key: rulesKey(r)})
+	}
+	return j.meta.Put(bucketRules, entries...)
+}
+
 // Rules returns the rules by which a record was first applied.
 func (j *Journal) Rules(lsn storage.LSN) stream.Rules {
-	if lsn < j.rulesFrom {
-		return stream.RulesInForce - 1
+	r := stream.RulesInForce
+	for r > stream.RulesFirst && lsn < j.rulesFrom[r] {
+		r--
 	}
-	return stream.RulesInForce
+	return r
 }

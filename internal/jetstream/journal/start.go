@@ -5,7 +5,6 @@ import (
 
 	"petiole/internal/jetstream/loss"
 	"petiole/storage"
-	"petiole/storage/metadb"
 	"petiole/storage/vfs"
 )
 
@@ -47,7 +46,7 @@ func (j *Journal) MarkClean(needed func() storage.LSN, anyParked func() bool) er
 	}
 	var err error
 	if !anyParked() {
-		err = j.meta.Put(bucketRules, metadb.KV{Key: rulesKey})
+		err = j.forgetRules()
 	}
 	if err == nil && j.start.From != 0 {
 		err = loss.Start{}.Write(j.meta)

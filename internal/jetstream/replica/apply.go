@@ -100,6 +100,8 @@ func (r *Replica) propagate(cmd []byte, res *stream.Result) error {
 		if c.Decode(cmd) == nil {
 			return r.Consumers.sweepSlice(c.Max)
 		}
+	case command.KindRules:
+		r.markRules()
 	case command.KindHold:
 		return r.Consumers.release(res.Released)
 	}

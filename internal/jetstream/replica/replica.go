@@ -120,6 +120,9 @@ func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(repli
 	if r.mark != nil {
 		r.Steady = r.mark.Steady
 	}
+	if r.Replicated {
+		m.Replay(r.markedRules())
+	}
 	return r, nil
 }
 

@@ -44,9 +44,26 @@ func restoreMark(r *Replica, rec *catalog.Record) (err error) {
 func (r *Replica) Mark(m *catalog.Mark) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	m.Rules = uint8(stream.RulesInForce)
+	m.Rules = uint8(stream.RulesSecond) // its first leader raises them
 	r.mark = cmp.Or(r.mark, m)
 	r.markAllDirty()
+}
+
+// markedRules returns the rules by which a replicated stream applies the entry after its checkpoint.
+func (r *Replica) markedRules() stream.Rules {
+	if r.mark == nil {
+		return stream.RulesSecond
+	}
+	return max(stream.Rules(r.mark.Rules), stream.RulesSecond)
+}
+
+// markRules copies the machine's rules to the mark.
+func (r *Replica) markRules() {
+	if r.mark != nil {
+		mark := *r.mark
+		mark.Rules = uint8(r.Machine.Rules())
+		r.mark = &mark
+	}
 }
 
 // marked replaces the UID among changed keys with the mark.

@@ -77,7 +77,7 @@ func Start(env *Env, r *replica.Replica, acc *tenant.Account) (*Service, error) 
 	t := &term{env: env, r: r, acc: acc, pub: acc.NewPublisher(), removals: removalWaiters{}}
 	s := &Service{term: t, cfg: r.Config()}
 	t.applyNow, t.onTimer = s.applyUnlogged, s.tick
-	r.Machine.Replay(stream.RulesInForce)
+	t.raiseRules()
 	ages, err := startAges(t)
 	if err != nil {
 		return nil, err
@@ -232,6 +232,7 @@ func (s *Service) tick() {
 		return
 	}
 	s.timerAt = time.Time{}
+	s.raiseRules()
 	s.Delivery.tick()
 	s.Delivery.dropReading()
 	s.Expiry.tick()

@@ -29,6 +29,8 @@ type term struct {
 	removals    removalWaiters
 	timer       *time.Timer
 	timerAt     time.Time // zero: not armed
+
+	rulesProposed bool // see raiseRules
 }
 
 // resigned reports whether the service was closed for a successor. The caller holds the lock.

@@ -307,6 +307,11 @@ func (m *Machine) Apply(record []byte) (r Result) {
 		if err = c.Decode(record); err == nil {
 			err = m.hold(&c, &r)
 		}
+	case command.KindRules:
+		var c command.Rules
+		if err = c.Decode(record); err == nil {
+			err = m.raise(&c)
+		}
 	case command.KindIngest, command.KindMarked:
 		var c command.Ingest
 		if err = c.Decode(record); err == nil {

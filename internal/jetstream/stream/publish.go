@@ -176,7 +176,7 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 				return nil
 			}
 		}
-		last, err := m.lastOf(subject, b)
+		last, err := m.lastOf(subject, h.expectedSubj == "", b)
 		if err != nil {
 			return err
 		}
@@ -254,8 +254,12 @@ func (m *Machine) outliveMarker(p *prepared) {
 }
 
 // lastOf returns the sequence of the last message that matches a pattern; 0 if
-// there is none.
-func (m *Machine) lastOf(pattern string, b *staged) (uint64, error) {
+// there is none. own says that pattern is the message's own subject, which matches only itself.
+func (m *Machine) lastOf(pattern string, own bool, b *staged) (uint64, error) {
+	if own && storage.HasWildcard(pattern) && !m.misreads(pattern) {
+		s, _ := m.store.Subject(pattern) // a batch has not written to it, or it was refused
+		return s.Last, nil
+	}
 	var last uint64
 	if b != nil {
 		for s, st := range b.subjects {
@@ -378,7 +382,7 @@ func (m *Machine) lastSeq(subject string) uint64 {
 func (m *Machine) rollUp(p *prepared) (err error) {
 	switch p.h.rollup {
 	case "sub":
-		_, err = m.doPurge(p.msg.Subject, 0, 0)
+		err = m.keepLast(p.msg.Subject, 0)
 	case "all":
 		_, err = m.doPurge("", 0, 0)
 	}

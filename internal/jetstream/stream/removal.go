@@ -198,17 +198,16 @@ func (m *Machine) cutPurged(subject string, below, keep, most uint64) (n uint64,
 	return m.trim(subject, below, have-keep, most)
 }
 
-// below returns how many messages a subject (all if empty) has below a sequence.
-func (m *Machine) below(subject string, seq uint64) uint64 {
-	have, f := m.store.State().Msgs, storage.Filter{}
-	if subject != "" {
-		s, _ := m.store.Subject(subject)
-		if have = s.Msgs; s.Last < seq {
-			return have
-		}
-		f.Patterns = []string{subject}
+// below is count by the rules of the record.
+func (m *Machine) below(name string, seq uint64) uint64 {
+	if !m.misreads(name) {
+		return m.count(name, seq)
 	}
-	return have - min(m.store.NumPending(f, seq), have)
+	s, _ := m.store.Subject(name)
+	if s.Last < seq {
+		return s.Msgs
+	}
+	return s.Msgs - min(m.store.NumPending(storage.Filter{Patterns: []string{name}}, seq), s.Msgs)
 }
 
 // count returns how many messages a stored subject (all if empty) has below a sequence.

@@ -50,7 +50,7 @@ func (m *Machine) enforceSubjects(r *Result) error {
 	})
 	slices.Sort(over)
 	for _, s := range over {
-		if _, err := m.doPurge(s, 0, limit); err != nil {
+		if err := m.keepLast(s, limit); err != nil {
 			return fmt.Errorf("purging %q to its new limit: %w", s, err)
 		}
 	}
@@ -134,6 +134,17 @@ func (m *Machine) doPurge(pattern string, upto, keep uint64) (uint64, error) {
 		return m.cut(pattern, upto, keep, purge)
 	}
 	return m.purged(purge())
+}
+
+// keepLast removes all but the last keep messages of a stored subject.
+func (m *Machine) keepLast(name string, keep uint64) error {
+	if m.misreads(name) || !storage.HasWildcard(name) {
+		_, err := m.doPurge(name, 0, keep)
+		return err
+	}
+	s, _ := m.store.Subject(name)
+	_, err := m.cut(name, 0, keep, func() (uint64, error) { return m.store.Trim(name, 0, s.Msgs-min(s.Msgs, keep)) })
+	return err
 }
 
 // purged tells the observer that n messages were removed, and passes its arguments on.

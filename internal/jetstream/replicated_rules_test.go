@@ -1,0 +1,40 @@
+package jetstream
+
+import (
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"petiole/internal/bubble"
+	"petiole/internal/jetstream/api"
+)
+
+// Replicas keep the second rules while an older node may apply their entries. Then they change
+// together, and stay with the new rules after a restart and a snapshot.
+func TestReplicatedRulesRise(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		g := newTrio(t, api.StreamConfig{AllowRollup: true})
+		g.mixed = true
+		a, b, c := g.found()
+		rollUp := func(leader *peer) {
+			must(leader.js.Publish(testContext(t), "s.a", nil))
+			must(leader.js.PublishMsg(testContext(t), &nats.Msg{Subject: "s.*", Header: nats.Header{"Nats-Rollup": {"sub"}}}))
+		}
+		rollUp(a)
+		g.expectEqual(1)
+
+		g.mu.Lock()
+		g.mixed = false
+		g.mu.Unlock()
+		time.Sleep(time.Minute)
+		rollUp(a)
+		b.restart(false) // replays entries of both rules
+		g.expectEqual(2)
+
+		b.restart(true)
+		c.join()
+		rollUp(a)
+		g.expectEqual(3)
+	})
+}
