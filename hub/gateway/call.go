@@ -43,7 +43,7 @@ func (g *Gateway) byToken(token []byte) broker.Gateway {
 // never blocks, and reports false if the message was not sent.
 func (g *Gateway) Direct(cluster, account string, msg *broker.Msg) bool {
 	o := g.byName(cluster)
-	return o != nil && msg.Hops < peering.MaxHops && o.queue(msg.Header, msg.Data, func(dst []byte) []byte {
+	return o != nil && msg.Hops < peering.MaxHops && o.Direct(o, account, g.o.StreamOf, msg, func(dst []byte) []byte {
 		mapped := *msg
 		mapped.Reply = o.mapReply(msg.Reply)
 		return peering.AppendDirected(dst, g.o.Name, account, &mapped)

@@ -52,26 +52,6 @@ func TestNothingCrossesBeforeEnd(t *testing.T) {
 	})
 }
 
-func TestOverflowDropsAndCounts(t *testing.T) {
-	simulate(t, []string{"a1"}, func(t *testing.T, w *world) {
-		got := w.nodes["a1"].listen("line", "x", "")
-		b := w.start("b1", func(o *gateway.Options) { o.MaxPending = 100 << 10 })
-		rest()
-		w.Cut("b1", "a1")
-		nc, began := b.client("line"), time.Now()
-		for range 100 {
-			check(t, nc.Publish("x", make([]byte, 10<<10)))
-		}
-		check(t, nc.FlushWithContext(second(t)))
-		equal(t, time.Since(began), 0, "the publisher's wait")
-		w.Heal()
-		rest()
-		dropped := int(b.Status().Outbound[0].Dropped)
-		equal(t, dropped > 50, true, "dropped", dropped)
-		equal(t, got(), 100-dropped, "delivered")
-	})
-}
-
 func TestUnknownAccount(t *testing.T) {
 	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
 		for range 3 {

@@ -4,6 +4,7 @@
 //	dialler (outbound)                          node dialled (inbound)
 //	  │◄────────────── hello, beats, addresses ──────────────►│
 //	  │◄─── catalog, its whole cluster's interest, end ───────│  then changes of both
+//	  │◄─── pauses of streams and of slow readers ────────────│
 //	  │──── messages, directed messages, calls ──────────────►│
 //
 // A cluster counts as connected from the end of its initial interest. A message that has crossed
@@ -57,7 +58,7 @@ type Options struct {
 	// StreamOf is as in [mesh.Options].
 	StreamOf func(*broker.Msg) string
 
-	// MaxPending is the backlog for one cluster above which messages are dropped; default 32 MiB.
+	// MaxPending scales the backlog for one cluster, see [peering.Sender]; default 32 MiB.
 	MaxPending int
 	Log        *slog.Logger
 	Timing     mesh.Timing

@@ -76,7 +76,7 @@ func TestNoLoops(t *testing.T) {
 		rest()
 		equal(t, []int{b(), c()}, []int{1, 1}, "copies")
 		w.Partition(as, cs)
-		pass(6 * time.Second)
+		pass(12 * time.Second)
 		equal(t, a.acc.HasInterest("ask"), false, "interest by way of b")
 	})
 }

@@ -10,6 +10,9 @@ import (
 	"petiole/internal/broker"
 )
 
+// interestWindow is [peering.Feed.Window]. It is large, because each window takes a round trip.
+const interestWindow = 32 << 10
+
 // inbound is a connection that a node of another cluster has dialled.
 type inbound struct {
 	link
@@ -31,9 +34,14 @@ func (g *Gateway) admit(c *peering.Conn, h *peering.Hello) (answer peering.Hello
 	}
 	return g.hello(), func() {
 		in := &inbound{link: newLink(g, c, h)}
-		in.inbox = peering.NewInbox(in.ctx, peering.InboxOptions{
-			Account: g.account, Deliver: in.deliver, StreamOf: g.o.StreamOf, MaxPending: g.o.MaxPending, Overflow: in.overflow,
-		})
+		o := peering.InboxOptions{
+			Account: g.account, Deliver: in.deliver, StreamOf: g.o.StreamOf, MaxPending: g.o.MaxPending,
+			Gateway: true, Caps: h.Caps, Overflow: in.overflow,
+		}
+		if h.Caps&peering.CapFlow != 0 {
+			o.Feedback = in.out
+		}
+		in.inbox = peering.NewInbox(in.ctx, o)
 		in.serve()
 	}, err
 }
@@ -44,12 +52,23 @@ func (g *Gateway) welcomes(cluster string) bool {
 }
 
 func (in *inbound) serve() {
-	defer in.inbox.Drain()
+	defer in.discard()
 	defer in.calls.Wait()
 	in.g.enrol(in)
 	defer in.g.dismiss(in)
-	defer in.g.o.Interest.Cluster().Follow(&peering.Feed{Out: in.out})()
-	in.run(in.onFrame, in.inbox.Flush)
+	defer in.g.o.Interest.Cluster().Follow(&peering.Feed{Calls: in.calls, Window: interestWindow})()
+	in.run(peering.Session{Frame: in.onFrame, Idle: in.inbox.Flush, Bulk: true, Silent: in.grace})
+}
+
+// discard counts the messages that the connection's end has left in its queues.
+func (in *inbound) discard() {
+	n := in.inbox.Discard()
+	in.discarded("undelivered", n)
+	in.g.mu.RLock()
+	defer in.g.mu.RUnlock()
+	if r := in.g.remotes[in.hello.Cluster]; r != nil {
+		r.dropped.Add(uint64(n))
+	}
 }
 
 // enrol sends a new connection the catalog, and its changes from then on. It also starts the
@@ -97,7 +116,7 @@ func (in *inbound) deliver(_ peering.Type, p *broker.Publisher, m *broker.Forwar
 	if mutateDelivery(p, m) {
 		return
 	}
-	if routes := in.g.o.Mesh; len(m.Node) == 0 || routes == nil || !routes.Enter(m) {
+	if routes := in.g.o.Mesh; len(m.Node) == 0 || routes == nil || !routes.Enter(p, m) {
 		p.RelayGateway(m)
 	}
 }

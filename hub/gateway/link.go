@@ -29,9 +29,21 @@ func newLink(g *Gateway, c *peering.Conn, h *peering.Hello) link {
 	return l
 }
 
-// run serves the connection until it ends.
-func (l *link) run(frame func(peering.Type, []byte) error, idle func()) {
-	l.conn.Serve(l.ctx, peering.Session{Out: l.out, Timing: l.g.o.Timing, Frame: frame, Idle: idle, Fail: l.end})
+// run serves the connection until it ends. s has the handlers.
+func (l *link) run(s peering.Session) {
+	s.Out, s.Timing, s.Fail = l.out, l.g.o.Timing, l.end
+	l.conn.Serve(l.ctx, s)
+}
+
+// grace returns how long a silent connection is kept.
+func (l *link) grace() time.Duration { return l.g.o.Timing.Grace(l.g.o.Broker.WriteDeadline()) }
+
+// discarded logs the messages that the connection's end has left in its queues.
+func (l *link) discarded(kind string, messages int) {
+	if messages > 0 {
+		l.g.log.Warn("messages are dropped because a connection with another cluster has ended; check its node and the network",
+			"cluster", l.hello.Cluster, "node", l.hello.Name, kind, messages)
+	}
 }
 
 // onCommon takes the frames that travel in both directions.

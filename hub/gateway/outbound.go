@@ -3,6 +3,7 @@ package gateway
 import (
 	"bytes"
 	"context"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -13,10 +14,10 @@ import (
 // outbound is a connection that this node has dialled. For the broker it is the other cluster.
 type outbound struct {
 	link
+	*peering.Sender
 	remote *remote
 	token  string      // the cluster in mapped reply subjects
 	ready  atomic.Bool // messages may cross
-	warned atomic.Bool // of an overflow
 	reply  []byte      // for mapReply; guarded by the outbox
 
 	// Of the reading goroutine.
@@ -30,6 +31,10 @@ func newOutbound(g *Gateway, r *remote, c *peering.Conn, h *peering.Hello) *outb
 		link: newLink(g, c, h), remote: r, token: peering.Token(r.Name),
 		initial: map[peering.Key]int{}, finder: peering.NewFinder(g.o.Find),
 	}
+	o.Sender = peering.NewSender(o.ctx, peering.SenderOptions{
+		Out: o.out, Traffic: &r.sent, Dropped: &r.dropped, MaxPending: g.o.MaxPending, Beat: g.o.Timing.Beat,
+		Deadline: g.o.Broker.WriteDeadline, Dropping: o.dropping,
+	})
 	// Interest is kept for any account, because a reload may configure it.
 	o.subs.Subscribe = func(k peering.Key) (*broker.PeerSubscription, error) {
 		return g.o.Broker.Account().Named(k.Account).SubscribeGateway(o, k.Subject, mutateGroup(k.Queue, r.Name))
@@ -42,8 +47,9 @@ func (o *outbound) serve() error {
 	if mutant == sendBeforeEnd {
 		_ = o.activate() // there is no interest that could be wrong
 	}
-	o.run(o.onFrame, nil)
+	o.run(peering.Session{Frame: o.onFrame, Silent: o.onSilence, Heard: func() { o.SetSilent(false) }})
 	o.g.markGone(o)
+	o.discarded("unsent", o.Discard())
 	o.subs.Clear()
 	if o.g.onGone != nil {
 		o.g.onGone(o.hello.Cluster)
@@ -51,6 +57,11 @@ func (o *outbound) serve() error {
 	o.calls.Wait()
 	o.finder.Wait()
 	return context.Cause(o.ctx)
+}
+
+func (o *outbound) onSilence() time.Duration {
+	o.SetSilent(true)
+	return o.grace()
 }
 
 func (o *outbound) onFrame(t peering.Type, content []byte) error {
@@ -66,6 +77,8 @@ func (o *outbound) onFrame(t peering.Type, content []byte) error {
 		}
 		o.initial[k] = weight
 		return nil
+	case peering.TypePause, peering.TypeSlowReader:
+		return o.Frame(t, content)
 	case peering.TypeEnd:
 		return o.activate()
 	case peering.TypeCatalog:
@@ -113,34 +126,28 @@ func (o *outbound) mapReply(reply []byte) []byte {
 	return o.reply
 }
 
-// queue adds a message unless the backlog is full.
-func (o *outbound) queue(header, data []byte, frame func(dst []byte) []byte) bool {
-	ok := o.out.Offer(o.g.o.MaxPending, frame)
-	o.remote.sent.Count(header, data, ok)
-	if !ok && !o.Gone() && !o.warned.Swap(true) {
-		o.g.log.Warn("messages for another cluster are dropped because its connection does not keep up; publish less or use a stream", "cluster", o.hello.Cluster)
+// dropping logs the first drop.
+func (o *outbound) dropping(account, stream string) {
+	if stream == "" {
+		o.g.log.Warn("messages for another cluster are dropped because it does not take them; check its load and the network", "cluster", o.hello.Cluster)
+	} else {
+		o.g.log.Warn("messages for another cluster are dropped because their stream does not take them; check its disk and replicas",
+			"cluster", o.hello.Cluster, "account", account, "stream_or_subject", strings.TrimSpace(stream))
 	}
-	return ok
 }
 
-// Forward implements [broker.Peer]. Publishers never wait for a gateway.
-func (o *outbound) Forward(m *broker.Forwarded) (behind bool) {
-	o.queue(m.Header, m.Data, func(dst []byte) []byte {
+// Forward implements [broker.Peer].
+func (o *outbound) Forward(m *broker.Forwarded) (crowded bool) {
+	o.Queue(m.Header, m.Data, m.Expendable, func(dst []byte) []byte {
 		mapped := *m
 		mapped.Reply = o.mapReply(m.Reply)
 		return peering.AppendMessage(dst, peering.TypeMessage, &mapped)
 	})
-	return false
+	return o.Crowded()
 }
 
 // Gone implements [broker.Peer].
 func (o *outbound) Gone() bool { return !o.ready.Load() || o.ctx.Err() != nil }
-
-// Behind implements [broker.Peer]. Consumers pace their deliveries by it.
-func (o *outbound) Behind() bool { return o.out.Pending() > o.g.o.MaxPending/4 }
-
-// Await implements [broker.Peer].
-func (o *outbound) Await(patience time.Duration) { o.out.Await(o.g.o.MaxPending/8, patience) }
 
 // RTT implements [broker.Gateway].
 func (o *outbound) RTT() time.Duration { return o.conn.MinRTT() }

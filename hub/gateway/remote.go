@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"petiole/hub/internal/peering"
@@ -17,6 +18,7 @@ type remote struct {
 	Remote
 	configured bool
 	sent       peering.Traffic
+	dropped    atomic.Uint64 // messages, also those from the cluster that a connection's end has discarded
 
 	// Guarded by the gateway's lock.
 	addrs   []string  // of its nodes, as last heard

@@ -27,12 +27,12 @@ func (g *Gateway) connections() admin.Gateways {
 	for _, name := range slices.Sorted(maps.Keys(g.remotes)) {
 		r, o := g.remotes[name], g.byName(name)
 		if o == nil {
-			st.Missing = append(st.Missing, admin.MissingGateway{Cluster: name, Reason: cmp.Or(r.trouble, "connecting")})
+			st.Missing = append(st.Missing, admin.MissingGateway{Cluster: name, Reason: cmp.Or(r.trouble, "connecting"), Dropped: r.dropped.Load()})
 			continue
 		}
 		c := o.describe()
 		c.Configured, c.Nodes, c.Subscriptions = r.configured, len(o.view), o.subs.Len()
-		c.OutMsgs, c.OutBytes, c.Dropped = r.sent.Msgs.Load(), r.sent.Octets.Load(), r.sent.Dropped.Load()
+		c.OutMsgs, c.OutBytes, c.Dropped = r.sent.Msgs.Load(), r.sent.Octets.Load(), r.dropped.Load()
 		st.Outbound = append(st.Outbound, c)
 	}
 	for in := range g.inbound {

@@ -23,8 +23,9 @@ import (
 // world is a simulated network of clusters. Node "a1" belongs to cluster "a".
 type world struct {
 	*simnet.Network
-	t     *testing.T
-	nodes map[string]*node
+	t            *testing.T
+	nodes        map[string]*node
+	routeBacklog int // MaxPending of the nodes that start next
 }
 
 type node struct {
@@ -46,7 +47,7 @@ var (
 // simulate runs a test in fake time, with the named nodes connected.
 func simulate(t *testing.T, names []string, test func(t *testing.T, w *world)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{simnet.New(), t, map[string]*node{}}
+		w := &world{Network: simnet.New(), t: t, nodes: map[string]*node{}}
 		w.SetDelay(time.Millisecond)
 		for _, from := range all {
 			for _, to := range all {
@@ -100,7 +101,7 @@ func (w *world) start(name string, edit func(*gateway.Options)) *node {
 	n := &node{t: w.t, name: name, srv: srv, acc: srv.Account().Named("LINE")}
 	n.mesh = mesh.New(mesh.Options{
 		Broker: srv, Interest: interest, Cluster: cluster, Name: name, ID: srv.ID(),
-		Network: host, Listen: ":6222", Routes: []mesh.Route{{Addr: cluster + "1:6222"}},
+		MaxPending: w.routeBacklog, Network: host, Listen: ":6222", Routes: []mesh.Route{{Addr: cluster + "1:6222"}},
 	})
 	o := gateway.Options{
 		Broker: srv, Interest: interest, Mesh: n.mesh, Cluster: cluster, Name: name, ID: srv.ID(),

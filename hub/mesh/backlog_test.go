@@ -1,10 +1,13 @@
 package mesh
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -13,16 +16,33 @@ import (
 	"petiole/internal/simnet"
 )
 
-// flood publishes numbered messages of 4,000 octets as fast as the node reads them.
-func (n *simNode) flood(count int, subject func(i int) string) {
+// raw connects a client without nats.go, whose locks stop the simulated time while it is held back.
+func (n *simNode) raw(user string) net.Conn {
 	c, err := n.o.Broker.InProcessConn()
 	is(n.t, err, nil)
 	n.t.Cleanup(func() { c.Close() })
+	bufio.NewReader(c).ReadString('\n') // INFO
+	fmt.Fprintf(c, `CONNECT {"user":%q,"pass":"p","verbose":false}`+"\r\n", user)
+	return c
+}
+
+// flood publishes numbered messages of 4,000 octets as fast as the node reads them.
+func (n *simNode) flood(count int, subject func(i int) string) {
+	c := n.raw("line")
 	go io.Copy(io.Discard, c)
-	io.WriteString(c, `CONNECT {"user":"line","pass":"p","verbose":false}`+"\r\n")
 	for i := range count {
 		fmt.Fprintf(c, "PUB %s %d 4000\r\n%s\r\n", subject(i), i, make([]byte, 4000))
 	}
+}
+
+func only(subject string) func(int) string { return func(int) string { return subject } }
+
+// count counts an account's messages on a subject.
+func (n *simNode) count(account, subject string) *atomic.Uint64 {
+	var got atomic.Uint64
+	n.acc.Named(account).Handle(subject, func(*broker.Msg) { got.Add(1) })
+	is(n.t, n.Settle(n.t.Context()), nil)
+	return &got
 }
 
 // inOrder returns a handler that calls wait, then counts a message if its number has risen.
@@ -55,7 +75,7 @@ func TestSlowStreamsLoseNothing(t *testing.T) {
 	}
 }
 
-// The server's own messages cannot be held back. Their excess is dropped, and nothing else.
+// The server's own messages cannot be held back. They wait for their stream, and nothing else does.
 func TestBlockedStreamDelaysNothingElse(t *testing.T) {
 	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
 		blocked, release := context.WithCancel(t.Context())
@@ -82,8 +102,119 @@ func TestBlockedStreamDelaysNothingElse(t *testing.T) {
 		release()
 		pass(time.Second)
 		equal(t, p.Congested("blocked"), false)
-		equal(t, got.Load() > 20 && got.Load() < 30, true) // MaxPending, and what came before the pause
-		equal(t, got.Load()+a.peer("b").sent.Dropped.Load(), 100)
+		equal(t, got.Load(), 100)
+	})
+}
+
+// A receiver that takes nothing stops its publishers until the write deadline. Then the excess is
+// dropped and counted.
+func TestStuckReceiverLosesItsExcess(t *testing.T) {
+	for _, kind := range []string{"stream", "node"} {
+		simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
+			const count = 1000
+			blocked, release := context.WithCancel(t.Context())
+			defer release()
+			var got atomic.Uint64
+			if handler := inOrder(&got, func() { <-blocked.Done() }); kind == "stream" {
+				b.acc.Claim("x", "X", 1, handler)
+			} else {
+				b.acc.Handle("x", handler)
+			}
+			is(t, b.Settle(t.Context()), nil)
+			go a.flood(count, only("x"))
+			pass(9 * time.Second)
+			equal(t, a.peer("b").sent.Msgs.Load() < count/2, true)
+			equal(t, a.Status().Dropped, 0)
+			pass(5 * time.Second)
+			release()
+			pass(time.Second)
+			equal(t, got.Load() < count/2, true)
+			equal(t, got.Load()+a.Status().Dropped, count)
+		})
+	}
+}
+
+func TestBurstLosesNothing(t *testing.T) {
+	simulate(t, func(t *testing.T, network *simnet.Network, a, b, _ *simNode) {
+		const publishers, each = 40, 100 // sixteen times MaxPending
+		big, small := b.count("LINE", "big"), b.count("OFFICE", "small")
+		network.Slow("a", "b", 200*time.Millisecond) // the burst outlasts the write deadline
+		var wg sync.WaitGroup
+		for range publishers {
+			wg.Go(func() { a.flood(each, only("big")) })
+		}
+		quiet, backlog := a.client("office"), 0
+		for range 100 {
+			began := time.Now()
+			is(t, quiet.Publish("small", nil), nil)
+			is(t, quiet.FlushWithContext(second(t)), nil)
+			equal(t, time.Since(began), 0)
+			time.Sleep(100 * time.Millisecond)
+			backlog = max(backlog, a.peer("b").out[messages].Pending())
+		}
+		wg.Wait()
+		pass(5 * time.Second)
+		equal(t, []uint64{big.Load(), small.Load(), a.Status().Dropped}, []uint64{publishers * each, 100, 0})
+		equal(t, backlog < 4*a.o.MaxPending, true)
+	})
+}
+
+// A handler's messages cannot wait, so the client that causes them does.
+func TestHandlersSlowTheirClients(t *testing.T) {
+	simulate(t, func(t *testing.T, network *simnet.Network, a, b, _ *simNode) {
+		const count = 10_000
+		got, backlog := b.count("LINE", "out"), 0
+		network.Slow("a", "b", 20*time.Millisecond)
+		a.acc.Handle("in", func(m *broker.Msg) {
+			a.acc.Publish("out", "", nil, m.Data)
+			backlog = max(backlog, a.peer("b").out[messages].Pending())
+		})
+		a.flood(count, only("in"))
+		pass(5 * time.Second)
+		equal(t, got.Load(), count)
+		equal(t, backlog < 20<<20, true)
+	})
+}
+
+// A long answer waits for its client at another node, and not for a slower onlooker at a third.
+func TestSlowReaderPacesItsAnswer(t *testing.T) {
+	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, c *simNode) {
+		const count, size = 100, 100_000
+		reader := b.raw("line")
+		io.WriteString(reader, "SUB box 1\r\n")
+		io.WriteString(c.raw("line"), "SUB > 1\r\n")
+		pass(time.Second)
+		var sent atomic.Int64
+		go func() {
+			for p := a.acc.NewPublisher(); sent.Load() < count && p.Await([]byte("box"), t.Context().Done()); sent.Add(1) {
+				p.Publish("box", "", nil, make([]byte, size))
+				p.Flush()
+			}
+		}()
+		began := time.Now()
+		for read := range int64(count) {
+			time.Sleep(50 * time.Millisecond)
+			equal(t, sent.Load()-read < count/4, true)
+			_, err := io.CopyN(io.Discard, reader, size)
+			is(t, err, nil)
+		}
+		equal(t, time.Since(began) < 6*time.Second, true)
+	})
+}
+
+// Clients that change their subscriptions without pause wait for the other nodes.
+func TestInterestStaysWithinItsWindow(t *testing.T) {
+	simulate(t, func(t *testing.T, network *simnet.Network, a, b, _ *simNode) {
+		const pairs = 10_000
+		network.Slow("a", "b", 50*time.Millisecond)
+		c, lag := a.raw("line"), uint64(0)
+		go io.Copy(io.Discard, c)
+		for i := range pairs {
+			fmt.Fprintf(c, "SUB in.%d 1\r\nUNSUB 1\r\n", i)
+			applied := b.peer("a").applied.Load()
+			lag = max(lag, a.peer("b").feed.Sent.Load()-applied)
+		}
+		equal(t, lag < 2*interestWindow, true)
 	})
 }
 

@@ -49,11 +49,29 @@ func (m *Mesh) Call(ctx context.Context, node, service string, req []byte) ([]by
 	if node == m.o.Name {
 		return m.services.Call(ctx, node, service, req)
 	}
-	n := m.peer(node)
-	if n == nil {
+	n, up := m.reach(node)
+	if up == nil {
 		return nil, notConnected(node)
 	}
-	return n.calls.Call(ctx, service, req)
+	return n.calls.CallWhile(ctx, up, service, req)
+}
+
+// reach returns a node that is up, and a context that ends when it goes down. Else the context is nil.
+func (m *Mesh) reach(name string) (*node, context.Context) {
+	n := m.peer(name)
+	if n == nil {
+		return nil, nil
+	}
+	return n, n.whileUp()
+}
+
+// barrier waits until both nodes know each other's present interest, or the other is down.
+func (n *node) barrier(ctx context.Context) error {
+	up := n.whileUp()
+	if up == nil {
+		return nil
+	}
+	return n.calls.BarrierWhile(ctx, up)
 }
 
 func notConnected(node string) error {
@@ -70,7 +88,7 @@ func (m *Mesh) Settle(ctx context.Context) error {
 		if !n.complete() { // it gets all interest before it sees this node come up
 			continue
 		}
-		wg.Go(func() { errs[i] = n.calls.Barrier(ctx) })
+		wg.Go(func() { errs[i] = n.barrier(ctx) })
 	}
 	wg.Wait()
 	return errors.Join(errs...)

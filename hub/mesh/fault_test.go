@@ -151,7 +151,7 @@ func (r *cutter) serve() {
 // The connection for messages may be cut off while beats go on.
 func TestMessagesCutOff(t *testing.T) {
 	short := func(o *Options) { o.Timing.Silence = 500 * time.Millisecond }
-	a := start(t, "a", short)
+	a := startWith(t, broker.Options{ServerName: "a", WriteDeadline: 600 * time.Millisecond}, short)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -159,7 +159,7 @@ func TestMessagesCutOff(t *testing.T) {
 	between := &cutter{Listener: ln, to: a.Addr().String()}
 	go between.serve()
 	defer func() { _ = ln.Close() }()
-	b := start(t, "b", short, ln.Addr().String())
+	b := startWith(t, broker.Options{ServerName: "b", WriteDeadline: 600 * time.Millisecond}, short, ln.Addr().String())
 	var before *node // on a busy machine it may end at any time
 	eventually(t, "a connection", func() bool {
 		before = b.peer("a")

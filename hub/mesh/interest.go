@@ -25,6 +25,12 @@ func (i *Interest) Change(c broker.InterestChange) {
 	i.addToCluster(k, c.Delta)
 }
 
+// await holds back a client that has changed much interest, while other nodes or clusters lag.
+func (i *Interest) await(done <-chan struct{}) {
+	i.local.Await(done)
+	i.cluster.Await(done)
+}
+
 // Cluster returns the interest of all connected nodes, this one included.
 func (i *Interest) Cluster() *peering.Table { return i.cluster }
 

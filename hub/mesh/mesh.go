@@ -11,7 +11,8 @@
 //	messages   messages for subscribers and handlers             read while the streams' queues have room
 //
 // A message never overtakes the interest that was announced before it, so the inbox of a request
-// is known when the request arrives. Every lane beats, and the end of one ends the session.
+// is known when the request arrives. Every lane beats, and the end of one ends the session. A
+// silent node is down at once, but its session outlasts a pause of the write deadline.
 package mesh
 
 import (
@@ -67,8 +68,7 @@ type Options struct {
 	// its order with that stream's publishes, and waits for no other stream.
 	StreamOf func(*broker.Msg) string
 
-	// MaxPending is the backlog of messages for one node above which more are dropped; default
-	// 64 MiB. Publishers are held back from a quarter of it.
+	// MaxPending scales the backlog of messages for one node, see [peering.Sender]; default 64 MiB.
 	MaxPending int
 	Log        *slog.Logger
 	Timing     Timing
@@ -102,6 +102,8 @@ type Mesh struct {
 	dialled map[string]chan struct{} // addresses that have a goroutine; signals that one was named again
 	reached map[string]string        // node names by address
 	trouble map[string]string        // by address
+
+	dropped sync.Map // *atomic.Uint64 by node name: messages, over all sessions
 }
 
 // New returns a node that is not connected. Register all handlers before Start.
@@ -121,6 +123,7 @@ func New(o Options) *Mesh {
 		o: o, routes: o.Routes, log: e.Log, endpoint: e, wake: make(chan struct{}, 1), acceptors: map[string]func(string, net.Conn){},
 		nodes: map[string]*node{}, dialled: map[string]chan struct{}{}, reached: map[string]string{}, trouble: map[string]string{},
 	}
+	o.Broker.PaceInterest(o.Interest.await)
 	m.services = peering.Services{dialService: m.dialBack}
 	m.up.Store(&map[string]*node{})
 	m.ctx, m.cancel = context.WithCancel(context.Background())

@@ -1,9 +1,6 @@
 package mesh
 
 import (
-	"slices"
-	"time"
-
 	"petiole/hub/internal/peering"
 	"petiole/internal/broker"
 )
@@ -23,30 +20,19 @@ func (m *Mesh) Direct(node, account string, msg *broker.Msg) bool {
 		return true
 	}
 	n := m.peer(node)
-	if n == nil {
-		return false
-	}
-	if n.Behind() {
-		msg.HoldBack(n)
-	}
-	frame := func(dst []byte) []byte { return peering.AppendDirected(dst, m.o.Name, account, msg) }
-	if n.pauses.Any() {
-		stream := peering.StreamOf(m.o.StreamOf).Name(msg)
-		if paused := n.Paused(account, stream); paused != nil {
-			msg.HoldBack(paused)
-			if !n.admit(account, stream, len(frame(nil))) {
-				return false
-			}
-		}
-	}
-	return n.queue(msg.Header, msg.Data, frame)
+	return n != nil && n.Direct(n, account, m.o.StreamOf, msg, func(dst []byte) []byte {
+		return peering.AppendDirected(n.fence(dst), m.o.Name, account, msg)
+	})
 }
 
 // Enter passes an answer from a gateway to the node that msg.Node names, which publishes it in
-// the cluster. It reports false if that is this node, or is not up.
-func (m *Mesh) Enter(msg *broker.Forwarded) bool {
+// the cluster. It holds p back for that node. It reports false if that is this node, or is not up.
+func (m *Mesh) Enter(p *broker.Publisher, msg *broker.Forwarded) bool {
 	for _, n := range *m.up.Load() {
 		if n.token == string(msg.Node) {
+			if n.Crowded() {
+				p.HoldBack(n, msg.Size())
+			}
 			return n.forward(peering.TypeEntering, msg)
 		}
 	}
@@ -54,32 +40,34 @@ func (m *Mesh) Enter(msg *broker.Forwarded) bool {
 }
 
 func (n *node) forward(t peering.Type, m *broker.Forwarded) bool {
-	if n.pauses.Any() && len(m.Groups) > 0 {
-		m = n.withoutOverrun(m)
-	}
-	return n.queue(m.Header, m.Data, func(dst []byte) []byte { return peering.AppendMessage(dst, t, m) })
+	return n.Queue(m.Header, m.Data, m.Expendable, func(dst []byte) []byte { return peering.AppendMessage(n.fence(dst), t, m) })
 }
 
-// withoutOverrun returns m without the streams that take no more. Subscribers still get it.
-func (n *node) withoutOverrun(m *broker.Forwarded) *broker.Forwarded {
-	octets := len(m.Subject) + len(m.To) + len(m.Reply) + len(m.Header) + len(m.Data)
-	for i, g := range slices.Backward(m.Groups) {
-		if broker.IsClaim(g) && !n.admit(m.Account, broker.ClaimKey(g), octets) {
-			rest := *m
-			rest.Groups = slices.Concat(m.Groups[:i], m.Groups[i+1:])
-			m = &rest
-		}
+// fence appends a fence if interest has changed since the last one.
+func (n *node) fence(dst []byte) []byte {
+	if sent := n.feed.Sent.Load(); sent != n.fenced {
+		n.fenced, dst = sent, peering.AppendNumber(dst, peering.TypeFence, sent)
 	}
-	return m
+	return dst
 }
 
-// admit reports whether a stream takes a message, and counts it as dropped otherwise.
-func (n *node) admit(account, stream string, octets int) bool {
-	ok := n.pauses.Admit(account, stream, octets)
-	if !ok && n.sent.Dropped.Add(1) == 1 {
-		n.m.log.Warn("messages for a stream are dropped because its leader does not keep up; check its disk and replicas", "name", n.hello.Name, "account", account, "stream", stream)
+// dropping logs the first drop. The session stays, because Raft depends on it.
+func (n *node) dropping(account, stream string) {
+	if stream == "" {
+		n.m.log.Warn("messages for a node are dropped because it does not take them; check its load and the network", "name", n.hello.Name)
+	} else {
+		n.m.log.Warn("messages for a stream are dropped because its leader does not take them; check its disk and replicas", "name", n.hello.Name, "account", account, "stream", stream)
 	}
-	return ok
+}
+
+// discard counts the messages that the session's end has left in its queues.
+func (n *node) discard() {
+	unsent, undelivered := n.Discard(), n.inbox.Discard()
+	if unsent+undelivered > 0 {
+		n.m.log.Warn("messages are dropped because the connection to a node has ended; check that node and the network",
+			"name", n.hello.Name, "unsent", unsent, "undelivered", undelivered)
+	}
+	n.dropped.Add(uint64(undelivered))
 }
 
 // deliver publishes a message of another node.
@@ -89,22 +77,6 @@ func deliver(t peering.Type, p *broker.Publisher, m *broker.Forwarded) {
 	} else {
 		p.Relay(m)
 	}
-}
-
-// queue adds a message to its lane, behind a fence if interest has changed since the last one.
-// An overflow drops the message but keeps the session, which Raft depends on.
-func (n *node) queue(header, data []byte, frame func(dst []byte) []byte) bool {
-	ok := n.out[messages].Offer(n.m.o.MaxPending, func(dst []byte) []byte {
-		if sent := n.feed.Sent.Load(); sent != n.fenced {
-			n.fenced, dst = sent, peering.AppendNumber(dst, peering.TypeFence, sent)
-		}
-		return frame(dst)
-	})
-	if !ok && !n.Gone() && n.sent.Dropped.Load() == 0 {
-		n.m.log.Warn("messages for a node are dropped because it does not keep up; check its disk and the network", "name", n.hello.Name)
-	}
-	n.sent.Count(header, data, ok)
-	return ok
 }
 
 // onMessage takes a frame of the messages lane.
@@ -129,23 +101,10 @@ func (n *node) onMessage(t peering.Type, content []byte) error {
 }
 
 // Forward implements [broker.Peer].
-func (n *node) Forward(m *broker.Forwarded) (behind bool) {
+func (n *node) Forward(m *broker.Forwarded) (crowded bool) {
 	n.forward(peering.TypeMessage, m)
-	return n.Behind()
+	return n.Crowded()
 }
-
-// Paused implements [broker.Pauser].
-func (n *node) Paused(account, stream string) broker.Backlog { return n.pauses.Find(account, stream) }
 
 // Gone implements [broker.Peer].
 func (n *node) Gone() bool { return n.ctx.Err() != nil }
-
-// Behind implements [broker.Peer].
-func (n *node) Behind() bool { return n.out[messages].Pending() > n.m.o.MaxPending/4 }
-
-// Await implements [broker.Peer]. Above half of MaxPending it waits up to a beat longer, so that
-// publishers nearly stop before their messages are dropped.
-func (n *node) Await(patience time.Duration) {
-	n.out[messages].Await(n.m.o.MaxPending/2, n.m.o.Timing.Beat)
-	n.out[messages].Await(n.m.o.MaxPending/8, patience)
-}

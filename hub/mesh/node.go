@@ -24,17 +24,25 @@ const (
 	streamLane Lane = -1 // in the hello of a stream
 )
 
+// interestWindow is [peering.Feed.Window]. Messages wait for that many changes at their fence.
+const interestWindow = 2048
+
 // node is the session with another node. For the broker it is a peer.
 type node struct {
-	m        *Mesh
-	hello    peering.Hello
-	token    string          // its name in mapped reply subjects
-	target   *peering.Target // nil: the other node has dialled
-	since    time.Time
-	ctx      context.Context // ends with the session
-	cancel   context.CancelCauseFunc
-	reported chan struct{} // closed when the watchers have seen the node come up
-	leaving  atomic.Bool
+	*peering.Sender
+
+	m       *Mesh
+	hello   peering.Hello
+	token   string          // its name in mapped reply subjects
+	target  *peering.Target // nil: the other node has dialled
+	since   time.Time
+	ctx     context.Context // ends with the session
+	cancel  context.CancelCauseFunc
+	leaving atomic.Bool
+
+	presence atomic.Pointer[presence] // the current one, or the next
+	opaque   atomic.Pointer[[]byte]   // its latest Options.Hello
+	greeted  bool                     // TypeResume is sent, and the other end's is due
 
 	control  *peering.Conn
 	attached [lanes]atomic.Bool
@@ -42,10 +50,10 @@ type node struct {
 	calls    *peering.Calls
 	tickets  sync.Map // of streams that were asked for: *ticket by name
 
-	feed   peering.Feed // our interest
-	fenced uint64       // feed.Sent at the last fence; guarded by out[messages]
-	sent   peering.Traffic
-	pauses *peering.Pauses
+	feed    peering.Feed // our interest
+	fenced  uint64       // feed.Sent at the last fence; guarded by out[messages]
+	sent    peering.Traffic
+	dropped *atomic.Uint64 // shared by the node's sessions
 
 	subs    peering.Subscriptions // its interest
 	applied atomic.Uint64         // interest frames
@@ -56,19 +64,26 @@ type node struct {
 func newNode(m *Mesh, h *peering.Hello, control *peering.Conn, target *peering.Target) *node {
 	n := &node{
 		m: m, hello: *h, token: peering.Token(h.Name), target: target, since: time.Now(), control: control,
-		reported: make(chan struct{}), advance: make(chan struct{}, 1),
+		advance: make(chan struct{}, 1),
 	}
 	n.ctx, n.cancel = context.WithCancelCause(context.Background())
 	n.leaving.Store(h.Leaving)
+	n.opaque.Store(&h.Opaque)
+	n.nextPresence()
+	n.dropped = m.droppedFor(h.Name)
 	for i := range n.out {
 		n.out[i] = peering.NewOutbox()
 	}
 	n.calls = peering.NewCalls(n.ctx, n.out[calls], h.Name, m.services, n.reported)
-	n.pauses = peering.NewPauses(n.ctx, m.o.MaxPending, m.o.Timing.Beat)
-	n.inbox = peering.NewInbox(n.ctx, peering.InboxOptions{
-		Account: m.o.Broker.Account().Named, Deliver: deliver, StreamOf: m.o.StreamOf, MaxPending: m.o.MaxPending, Feedback: n.out[calls],
+	n.Sender = peering.NewSender(n.ctx, peering.SenderOptions{
+		Out: n.out[messages], Traffic: &n.sent, Dropped: n.dropped, MaxPending: m.o.MaxPending, Beat: m.o.Timing.Beat,
+		Deadline: m.o.Broker.WriteDeadline, Dropping: n.dropping,
 	})
-	n.feed.Out = n.out[calls]
+	n.inbox = peering.NewInbox(n.ctx, peering.InboxOptions{
+		Account: m.o.Broker.Account().Named, Deliver: deliver, StreamOf: m.o.StreamOf, MaxPending: m.o.MaxPending,
+		Caps: h.Caps, Feedback: n.out[calls], Origins: origins{n},
+	})
+	n.feed.Calls, n.feed.Window = n.calls, interestWindow
 	n.subs.Changed = m.o.Interest.addToCluster
 	n.subs.Subscribe = func(k peering.Key) (*broker.PeerSubscription, error) {
 		return m.o.Broker.Account().Named(k.Account).SubscribePeerTerm(n, k.Subject, k.Queue, k.Term)
@@ -77,7 +92,7 @@ func newNode(m *Mesh, h *peering.Hello, control *peering.Conn, target *peering.T
 }
 
 func (n *node) describe() Peer {
-	return Peer{Name: n.hello.Name, ID: n.hello.ID, Addr: n.hello.Addr, Hello: n.hello.Opaque, Leaving: n.leaving.Load()}
+	return Peer{Name: n.hello.Name, ID: n.hello.ID, Addr: n.hello.Addr, Hello: *n.opaque.Load(), Leaving: n.leaving.Load()}
 }
 
 // dialler returns the id of the node that has dialled.
@@ -111,16 +126,18 @@ func (n *node) await(ch <-chan struct{}) bool {
 
 // serve runs a lane until the session ends.
 func (n *node) serve(lane Lane, c *peering.Conn) {
-	s := peering.Session{Out: n.out[lane], Timing: n.m.o.Timing, Fail: n.end}
+	s := peering.Session{Out: n.out[lane], Timing: n.m.o.Timing, Fail: n.end, Silent: n.grace}
 	switch lane {
 	case Control, Entries:
 		s.Frame = func(t peering.Type, content []byte) error { return n.onFrame(lane, t, content) }
 		if lane == Entries {
 			s.Idle = n.m.onIdle
+		} else {
+			s.Silent, s.Heard = n.onSilence, n.greet
 		}
 	case messages:
-		defer n.inbox.Drain()
-		s.Frame, s.Idle = n.onMessage, n.inbox.Flush
+		defer n.discard()
+		s.Frame, s.Idle, s.Bulk = n.onMessage, n.inbox.Flush, true
 	case calls:
 		finder := peering.NewFinder(n.m.o.Find)
 		defer finder.Wait()
@@ -139,8 +156,12 @@ func (n *node) serve(lane Lane, c *peering.Conn) {
 func (n *node) onFrame(lane Lane, t peering.Type, content []byte) error {
 	switch t {
 	case peering.TypeOpaque:
-		if n.m.onFrame != nil && n.await(n.reported) {
+		if p := n.presence.Load(); n.m.onFrame != nil && !n.Silent() && n.await(p.reported) {
 			n.m.onFrame(n.hello.Name, lane, content)
+		}
+	case peering.TypeResume:
+		if lane == Control {
+			return n.onResume(content)
 		}
 	case peering.TypeNodes:
 		var doc nodes
@@ -175,8 +196,8 @@ func (n *node) onCall(finder *peering.Finder, t peering.Type, content []byte) er
 		default:
 		}
 		return err
-	case peering.TypePause:
-		return n.pauses.Frame(content)
+	case peering.TypePause, peering.TypeSlowReader:
+		return n.Frame(t, content)
 	case peering.TypeEnd:
 		n.m.markUp(n)
 		return nil

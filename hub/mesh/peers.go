@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"strings"
@@ -14,7 +15,7 @@ type Peer struct {
 	Name    string
 	ID      string // new at each start
 	Addr    string // of its listener
-	Hello   []byte // its Options.Hello when it connected; read only
+	Hello   []byte // its Options.Hello when it came up; read only
 	Leaving bool   // it takes no more clients
 }
 
@@ -55,8 +56,10 @@ func sorted(nodes map[string]*node) []*node {
 
 // event says that a node came up or went down.
 type event struct {
-	n  *node
-	up bool
+	n      *node
+	during *presence
+	peer   Peer // as it was then
+	up     bool
 }
 
 // markUp publishes a node whose session is complete.
@@ -64,7 +67,7 @@ func (m *Mesh) markUp(n *node) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.nodes[n.hello.ID] == n && m.peer(n.hello.Name) == nil {
-		m.publishLocked(event{n, true})
+		m.publishLocked(n, true)
 	}
 }
 
@@ -80,11 +83,12 @@ func (m *Mesh) partLocked(n *node) {
 		delete(m.nodes, n.hello.ID)
 	}
 	if m.peer(n.hello.Name) == n {
-		m.publishLocked(event{n, false})
+		m.publishLocked(n, false)
 	}
 }
 
-func (m *Mesh) publishLocked(e event) {
+func (m *Mesh) publishLocked(n *node, isUp bool) {
+	e := event{n, n.presence.Load(), n.describe(), isUp}
 	up := maps.Clone(*m.up.Load())
 	if e.up {
 		up[e.n.hello.Name] = e.n
@@ -132,7 +136,7 @@ func (m *Mesh) notify() {
 
 func (m *Mesh) report(e event) {
 	n := e.n
-	switch why := n.cause(); {
+	switch why := context.Cause(e.during.ctx); {
 	case e.up:
 		m.log.Info("a node of the cluster is connected", "name", n.hello.Name, "addr", n.control.Remote(), "version", n.hello.Software)
 	case why == errStopped:
@@ -141,10 +145,10 @@ func (m *Mesh) report(e event) {
 		m.log.Warn("a node of the cluster is gone", "name", n.hello.Name, "addr", n.control.Remote(), "reason", why.Error())
 	}
 	for _, fn := range m.watchers {
-		fn(n.describe(), e.up)
+		fn(e.peer, e.up)
 	}
 	if e.up {
-		close(n.reported)
+		close(e.during.reported)
 		m.gossip()
 	}
 }

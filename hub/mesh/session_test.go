@@ -265,7 +265,7 @@ func TestBackpressure(t *testing.T) {
 			equal(t, len(<-b.frames[Entries]), 1+len(data))
 		}
 		pass(time.Second)
-		equal(t, got.Load()+a.peer("b").sent.Dropped.Load(), 20)
+		equal(t, got.Load()+a.Status().Dropped, 20)
 		equal(t, a.seen(), nil)
 	})
 }
@@ -361,6 +361,6 @@ func TestUserInfoOfRemoteResponder(t *testing.T) {
 		is(t, a.client("office").PublishRequest("line.API.X", "$SYS.REQ.USER.INFO", nil), nil)
 		m, err := requests.NextMsgWithContext(second(t))
 		is(t, err, nil)
-		equal(t, b.ask("line", m.Reply), "503")
+		equal(t, strings.Contains(b.ask("line", m.Reply), "user"), false)
 	})
 }

@@ -3,6 +3,7 @@ package mesh
 import (
 	"maps"
 	"slices"
+	"sync/atomic"
 
 	"petiole/internal/admin"
 )
@@ -18,8 +19,16 @@ func (m *Mesh) Status() admin.Cluster {
 			Name: n.hello.Name, ID: n.hello.ID, Version: n.hello.Software, Addr: n.hello.Addr, Since: n.since,
 			RTT: n.control.RTT(), Leaving: n.leaving.Load(), Dialled: n.target != nil, Subscriptions: n.subs.Len(),
 			InMsgs: n.inbox.Msgs.Load(), InBytes: n.inbox.Octets.Load(), OutMsgs: n.sent.Msgs.Load(), OutBytes: n.sent.Octets.Load(),
-			Dropped: n.sent.Dropped.Load(),
+			Dropped: n.dropped.Load(),
 		})
+	}
+	for _, n := range m.connected() {
+		if n.Silent() {
+			st.Missing = append(st.Missing, admin.MissingNode{Addr: n.hello.Addr, Reason: "it is silent", Discovered: !m.configured(n)})
+		}
+	}
+	for _, count := range m.dropped.Range {
+		st.Dropped += count.(*atomic.Uint64).Load()
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -31,4 +40,16 @@ func (m *Mesh) Status() admin.Cluster {
 		st.Missing = append(st.Missing, admin.MissingNode{Addr: addr, Reason: m.trouble[addr], Discovered: !configured})
 	}
 	return st
+}
+
+// configured reports whether a configured route has reached the node.
+func (m *Mesh) configured(n *node) bool {
+	names, _ := m.RouteNames()
+	return slices.Contains(names, n.hello.Name)
+}
+
+// droppedFor returns the count of the messages that were dropped between this node and another.
+func (m *Mesh) droppedFor(name string) *atomic.Uint64 {
+	count, _ := m.dropped.LoadOrStore(name, new(atomic.Uint64))
+	return count.(*atomic.Uint64)
 }

@@ -30,18 +30,18 @@ func (m *Mesh) Dial(ctx context.Context, node, service string) (net.Conn, error)
 	if node == m.o.Name {
 		return m.dialSelf(service)
 	}
-	n := m.peer(node)
-	if n == nil {
+	n, up := m.reach(node)
+	if up == nil {
 		return nil, notConnected(node)
 	}
 	if n.target != nil {
-		return n.dialStream(ctx, service, "")
+		return n.dialStream(ctx, up, service, "")
 	}
 	name, t := rand.Text(), &ticket{make(chan net.Conn), make(chan struct{})}
 	n.tickets.Store(name, t)
 	defer n.tickets.Delete(name)
 	defer close(t.done)
-	if _, err := n.calls.Call(ctx, dialService, []byte(name+" "+service)); err != nil {
+	if _, err := n.calls.CallWhile(ctx, up, dialService, []byte(name+" "+service)); err != nil {
 		return nil, err
 	}
 	select {
@@ -49,7 +49,7 @@ func (m *Mesh) Dial(ctx context.Context, node, service string) (net.Conn, error)
 		return c, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
-	case <-n.ctx.Done():
+	case <-up.Done():
 		return nil, notConnected(node)
 	}
 }
@@ -76,31 +76,31 @@ func (m *Mesh) dialSelf(service string) (net.Conn, error) {
 	return near, nil
 }
 
-func (n *node) dialStream(ctx context.Context, service, ticket string) (net.Conn, error) {
+func (n *node) dialStream(ctx, up context.Context, service, ticket string) (net.Conn, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(n.ctx, cancel)()
+	defer context.AfterFunc(up, cancel)()
 	h := n.m.hello(streamLane, n.hello.Session)
 	h.Service, h.Ticket = service, ticket
 	c, _, err := n.m.endpoint.Dial(ctx, *n.target, h)
 	if err != nil {
 		return nil, fmt.Errorf("connect to node %q: %w", n.hello.Name, err)
 	}
-	return c.Stream(n.ctx), nil
+	return c.Stream(up), nil
 }
 
 // dialBack serves dialService.
 func (m *Mesh) dialBack(ctx context.Context, from string, req []byte) ([]byte, error) {
 	ticket, service, _ := strings.Cut(string(req), " ")
-	n := m.peer(from)
-	if n == nil || n.target == nil {
+	n, up := m.reach(from)
+	if up == nil || n.target == nil {
 		return nil, notConnected(from)
 	}
 	accept, err := m.acceptor(service)
 	if err != nil {
 		return nil, err
 	}
-	c, err := n.dialStream(ctx, service, ticket)
+	c, err := n.dialStream(ctx, up, service, ticket)
 	if err == nil {
 		m.wg.Go(func() { accept(from, c) })
 	}
@@ -109,10 +109,11 @@ func (m *Mesh) dialBack(ctx context.Context, from string, req []byte) ([]byte, e
 
 // admitStream returns the function that hands an incoming stream to its owner.
 func (n *node) admitStream(c *peering.Conn, h *peering.Hello) (serve func(), err error) {
+	p := n.presence.Load()
 	if h.Ticket == "" {
 		accept, err := n.m.acceptor(h.Service)
 		return func() {
-			if conn := c.Stream(n.ctx); n.await(n.reported) {
+			if conn := c.Stream(p.ctx); n.await(p.reported) {
 				accept(n.hello.Name, conn)
 			}
 		}, err
@@ -122,7 +123,7 @@ func (n *node) admitStream(c *peering.Conn, h *peering.Hello) (serve func(), err
 		return nil, n.m.refusal(codeGone, "nobody waits for the stream")
 	}
 	return func() {
-		t, conn := v.(*ticket), c.Stream(n.ctx)
+		t, conn := v.(*ticket), c.Stream(p.ctx)
 		select {
 		case t.conn <- conn:
 		case <-t.done:

@@ -33,15 +33,19 @@ type account struct {
 	lists      chan struct{}   // one element for each running stream list
 	loading    atomic.Bool     // a lookup of the account runs
 
-	mu     sync.Mutex        // guards the fields below, and those of the queues
-	queues map[string]*queue // by stream, while messages wait
-	octets int               // held by queues and running operations
+	mu     sync.Mutex          // guards the fields below, and those of the queues
+	queues map[queueKey]*queue // while messages wait
+	octets int                 // held by queues and running operations
 }
 
 // attend registers the handlers of an account.
 func (r *Router) attend(b *broker.Account) {
-	a := &account{Account: b, r: r, queues: map[string]*queue{}, lists: make(chan struct{}, maxLists)}
-	a.publishers.New = func() any { return b.NewPublisher() }
+	a := &account{Account: b, r: r, queues: map[queueKey]*queue{}, lists: make(chan struct{}, maxLists)}
+	a.publishers.New = func() any {
+		p := b.NewPublisher()
+		p.Pace(r.life.Context().Done())
+		return p
+	}
 	r.accounts.Store(b, a)
 	handle := a.relay
 	if r.o.Engine != nil {
@@ -96,7 +100,7 @@ func (a *account) route(t *jetstream.Target, m *broker.Msg) {
 			m = withoutStatus(m)
 		}
 	}
-	waiting, waitingFlow := a.waiting(t.Stream)
+	waiting, waitingFlow := a.waiting(a.keyOf(t, m))
 	switch {
 	case leader == a.r.self:
 		// A flow may overtake requests, which wait for a majority.

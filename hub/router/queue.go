@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -45,10 +46,18 @@ func (e *entry) due() bool {
 	return e.msg.Hops < freeHops || time.Since(e.came) >= retryPause<<(e.msg.Hops-freeHops)
 }
 
-// queue holds the waiting messages of one stream. It has a goroutine, and ends when it is empty.
+// queueKey names a stream, and the node of its clients. Each node has its own queue, so a slow way
+// back to one node does not delay the clients of others.
+type queueKey struct{ stream, origin string }
+
+func (a *account) keyOf(t *jetstream.Target, m *broker.Msg) queueKey {
+	return queueKey{t.Stream, cmp.Or(m.Client.Server, a.r.self)}
+}
+
+// queue holds waiting messages. It has a goroutine, and ends when it is empty.
 type queue struct {
-	a      *account
-	stream string
+	queueKey
+	a *account
 
 	// Guarded by a.mu. The entries include those being dispatched.
 	entries []entry
@@ -56,11 +65,11 @@ type queue struct {
 	octets  int
 }
 
-// waiting reports whether any messages wait for a stream, and whether flows are among them.
-func (a *account) waiting(stream string) (messages, flows bool) {
+// waiting reports whether any messages wait in a queue, and whether flows are among them.
+func (a *account) waiting(key queueKey) (messages, flows bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	q := a.queues[stream]
+	q := a.queues[key]
 	return q != nil, q != nil && q.flows > 0
 }
 
@@ -69,16 +78,17 @@ func (a *account) enqueue(t *jetstream.Target, m *broker.Msg, flow bool) *api.Er
 	e := entry{m.Clone(), t.Kind, flow, time.Now()}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	q := a.queues[t.Stream]
+	key := a.keyOf(t, m)
+	q := a.queues[key]
 	if a.octets >= accountBudget || q != nil && q.octets >= streamBudget {
 		return api.ErrStreamTooManyRequests
 	}
 	if q == nil {
-		q = &queue{a: a, stream: strings.Clone(t.Stream)}
+		q = &queue{a: a, queueKey: queueKey{strings.Clone(key.stream), key.origin}}
 		if !a.r.life.Go(q.run) {
 			return api.ErrClusterNotAvail
 		}
-		a.queues[q.stream] = q
+		a.queues[q.queueKey] = q
 		a.octets += goroutineCost
 	}
 	q.entries = append(q.entries, e)
@@ -102,7 +112,7 @@ func (q *queue) advance(n int) []entry {
 		q.countLocked(&q.entries[i], -1)
 	}
 	if q.entries = slices.Delete(q.entries, 0, n); len(q.entries) == 0 {
-		delete(q.a.queues, q.stream)
+		delete(q.a.queues, q.queueKey)
 		q.a.octets -= goroutineCost
 	}
 	return q.entries
@@ -223,13 +233,17 @@ func (q *queue) serve(ctx context.Context, batch []entry) (n int, err error) {
 }
 
 // handBack marks entries and gives them to the handler while leading holds. It returns their number.
+// It waits while the answers pile up on their way to another node.
 func (q *queue) handBack(batch []entry, mark uint8, leading func() bool) (n int) {
 	pub := q.a.publishers.Get().(*broker.Publisher)
 	defer q.a.publishers.Put(pub)
 	defer pub.FlushRead()
 	for ; n < len(batch) && leading(); n++ {
 		batch[n].msg.Hops |= mark
-		pub.Direct(batch[n].msg)
+		if pub.Direct(batch[n].msg); pub.HeldBack() {
+			pub.FlushRead()
+			pub.AwaitBacklogs()
+		}
 	}
 	return n
 }

@@ -9,6 +9,8 @@ type Cluster struct {
 	Nodes []ClusterNode `json:"nodes"` // the others, by name
 	// Missing are addresses where no node is connected.
 	Missing []MissingNode `json:"missing,omitempty"`
+	// Dropped counts the messages that were dropped on all routes, past ones included.
+	Dropped uint64 `json:"dropped_msgs,omitempty"`
 }
 
 // ClusterNode is another node that is connected.
@@ -26,7 +28,7 @@ type ClusterNode struct {
 	InBytes       uint64        `json:"in_bytes"`
 	OutMsgs       uint64        `json:"out_msgs"`
 	OutBytes      uint64        `json:"out_bytes"`
-	Dropped       uint64        `json:"dropped_msgs,omitempty"` // because it did not keep up
+	Dropped       uint64        `json:"dropped_msgs,omitempty"` // it did not take them, or a connection ended
 }
 
 // MissingNode is where a node should be.

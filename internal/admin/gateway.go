@@ -35,4 +35,5 @@ type GatewayConn struct {
 type MissingGateway struct {
 	Cluster string `json:"cluster"`
 	Reason  string `json:"reason"`
+	Dropped uint64 `json:"dropped_msgs,omitempty"`
 }

@@ -27,7 +27,8 @@ type Account struct {
 	// From and to clients; slow are those disconnected because they did not keep up.
 	inMsgs, inBytes, outMsgs, outBytes, slow atomic.Uint64
 
-	recent recentReplies
+	recent  recentReplies
+	overrun overrun
 
 	answersOnce sync.Once
 	answers     *answers // to requests of other accounts

@@ -21,7 +21,7 @@ func ClaimKey(queue string) string { return queue[len(AnyClaim):] }
 // AppendClaims appends the groups of claims that a peer's message is for.
 func (p *Publisher) AppendClaims(dst []string, m *Forwarded) []string {
 	if slices.Contains(m.Groups, AnyClaim) {
-		for _, g := range p.cache.Lookup(m.target()).Queues {
+		for _, g := range p.cache.Lookup(m.Target()).Queues {
 			if IsClaim(g.Name) {
 				dst = append(dst, g.Name)
 			}
@@ -34,6 +34,21 @@ func (p *Publisher) AppendClaims(dst []string, m *Forwarded) []string {
 		}
 	}
 	return dst
+}
+
+// ClaimSubject returns the subject by which a group of claims matches a peer's message.
+func (p *Publisher) ClaimSubject(m *Forwarded, claim string) string {
+	for _, g := range p.cache.Lookup(m.Target()).Queues {
+		if g.Name == claim {
+			switch s := g.Members[0].(type) {
+			case *Subscription:
+				return s.subject
+			case *PeerSubscription:
+				return s.subject
+			}
+		}
+	}
+	return ""
 }
 
 // Claim registers a handler that competes with those of other nodes. Of the cluster's matching

@@ -238,8 +238,10 @@ func (c *client) parse(buf []byte, ev *wire.Event) (r, need int) {
 			octets += uint64(len(ev.Header) + len(ev.Data))
 			c.onPub(ev)
 		case wire.OpSub:
+			c.pub.changes++
 			c.onSub(ev)
 		case wire.OpUnsub:
+			c.pub.changes++
 			c.onUnsub(ev)
 		case wire.OpPing:
 			c.onPing()
@@ -304,6 +306,7 @@ func (c *client) endBatch() {
 	if len(p.dirty) > 0 || p.crowded != nil {
 		p.flush(true)
 	}
+	c.awaitInterest()
 }
 
 // forget drops what the client knows of others, once its read loop has ended.

@@ -6,12 +6,22 @@ import (
 	"petiole/internal/subject"
 )
 
+// NewProbe returns a Publisher that only answers Congested and Await, for messages that have come
+// over a route or through a gateway. It ignores the peers that those do not reach.
+func (a *Account) NewProbe(gateway bool) *Publisher {
+	p := newPublisher(a, nil)
+	if p.reach = thisNode; gateway {
+		p.reach = thisCluster
+	}
+	return p
+}
+
 // Congested reports whether who gets what is delivered to the subject has so much
 // pending that publishers would be held back for it. Who has much to deliver should
 // wait a few milliseconds and ask again, or [Publisher.Await] it. A client that takes
 // nothing any more counts as well: it is disconnected in the end.
 //
-// Peers count, as the way to them is everybody's, and
+// Peers count, as the way to them is everybody's, with the slow readers that they report, and
 // those whose subscriptions name the subject most precisely. Others, such as
 // somebody who looks at everything, only listen in: they neither hold up what is not
 // for them nor hurry it along. Of a queue group one member that keeps up will do.
@@ -28,7 +38,7 @@ func (p *Publisher) Congested(to string) bool {
 		defer q.back()
 		return q.Congested(reply)
 	}
-	return lags(p.cache.Lookup(bytesOf(to))) || slices.ContainsFunc(p.acc.streamsOf(to), func(x *passage) bool {
+	return p.lags(bytesOf(to)) || p.reach == everywhere && slices.ContainsFunc(p.acc.streamsOf(to), func(x *passage) bool {
 		return x.congested(p, to)
 	})
 }
@@ -39,8 +49,7 @@ func (x *passage) congested(p *Publisher, to string) bool {
 	q := p.inside(x.into)
 	defer q.back()
 	to = x.lead(to)
-	e := q.cache.Lookup(bytesOf(to))
-	return best(e) == subject.Precision(to) && lags(e)
+	return best(q.cache.Lookup(bytesOf(to))) == subject.Precision(to) && q.lags(bytesOf(to))
 }
 
 // Await waits until what is delivered to the subject is not [Publisher.Congested].
@@ -62,11 +71,11 @@ func (p *Publisher) Await(to []byte, done <-chan struct{}) bool {
 		if e.Empty() {
 			return false
 		}
-		switch c, peer := laggard(e); {
+		switch c, peer := p.laggard(e, to); {
 		case c != nil:
 			below(&c.out, c.out.low, done)
 		case peer != nil:
-			peer.Await(p.acc.srv.stallMax)
+			peer.Await(p.acc.srv.stallMax, done)
 		default:
 			return true
 		}
@@ -78,14 +87,14 @@ func (p *Publisher) Await(to []byte, done <-chan struct{}) bool {
 	}
 }
 
-// lags reports whether somebody congests what is delivered by e.
-func lags(e *subject.Entry[destination]) bool {
-	c, peer := laggard(e)
+// lags reports whether a receiver of the subject is congested.
+func (p *Publisher) lags(to []byte) bool {
+	c, peer := p.laggard(p.cache.Lookup(to), to)
 	return c != nil || peer != nil
 }
 
 // laggard returns a client or a peer that congests what is delivered by e; nil if none does.
-func laggard(e *subject.Entry[destination]) (*client, Backlog) {
+func (p *Publisher) laggard(e *subject.Entry[destination], to []byte) (*client, Backlog) {
 	best := best(e)
 	for _, d := range e.Plain {
 		switch s := d.(type) {
@@ -94,8 +103,8 @@ func laggard(e *subject.Entry[destination]) (*client, Backlog) {
 				return s.c, nil
 			}
 		case *PeerSubscription:
-			if s.peer.Behind() {
-				return nil, s.peer
+			if b := s.backlog(to); b != nil && s.within(p.reach) {
+				return nil, b
 			}
 		}
 	}
@@ -115,14 +124,19 @@ next:
 				}
 				c = s.c
 			case *PeerSubscription:
-				if peer = s.backlog(); peer == nil {
+				if !s.within(p.reach) {
+					continue
+				}
+				if peer = s.backlog(to); peer == nil {
 					continue next
 				}
 			default:
 				continue next
 			}
 		}
-		return c, peer
+		if c != nil || peer != nil {
+			return c, peer
+		}
 	}
 	return nil, nil
 }
@@ -136,12 +150,17 @@ func best(e *subject.Entry[destination]) int {
 	return best
 }
 
-// precision returns that of the most precise subscription of clients.
+// precision returns that of the most precise subscription of clients, here or at peers.
 func precision(list []destination) int {
 	best := -1
 	for _, d := range list {
-		if s, ok := d.(*clientSub); ok {
+		switch s := d.(type) {
+		case *clientSub:
 			best = max(best, s.precision)
+		case *PeerSubscription:
+			if !IsClaim(s.group) {
+				best = max(best, s.precision)
+			}
 		}
 	}
 	return best

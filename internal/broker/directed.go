@@ -68,13 +68,18 @@ func (a *Account) NoResponders(m *Msg) {
 	}
 }
 
-// HoldBack makes the publisher of m wait briefly for a backlog, after the input at hand.
-// It does nothing for a clone or a nil backlog.
+// HoldBack is [Publisher.HoldBack] for the publisher of m. It does nothing for a clone.
 func (m *Msg) HoldBack(b Backlog) {
 	if m.pub != nil {
-		m.pub.holdFor(b)
+		m.pub.HoldBack(b, m.Size())
 	}
 }
+
+// Expendable is [Forwarded.Expendable] for m.
+func (m *Msg) Expendable() bool { return m.pub != nil && m.pub.expendable() }
+
+// Size returns the approximate size of the message in bytes.
+func (m *Msg) Size() int { return len(m.Subject) + len(m.Reply) + len(m.Header) + len(m.Data) }
 
 func (m *Msg) wantsStatus() bool { return len(m.Reply) > 0 && m.Client != nil && m.Client.NoResponders }
 

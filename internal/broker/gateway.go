@@ -28,6 +28,9 @@ func (a *Account) SubscribeGateway(g Gateway, subj, queue string) (*PeerSubscrip
 	if queue != "" {
 		s.queue = remoteGroup + queue
 	}
+	if IsClaim(queue) {
+		s.key = AnyClaim + subj
+	}
 	defer a.recent.remove(subj)
 	return s.open()
 }
@@ -183,9 +186,9 @@ func (p *Publisher) awaitReply(to []byte, r mappedReply, done <-chan struct{}) b
 			return p.Await(r.subject, done)
 		}
 		if !g.Behind() {
-			return true
+			return !p.Congested(text(r.subject)) || p.Await(r.subject, done)
 		}
-		g.Await(p.acc.srv.stallMax)
+		g.Await(p.acc.srv.stallMax, done)
 		select {
 		case <-done:
 			return false

@@ -134,6 +134,7 @@ func (s *Subscription) deliver(p *Publisher) bool {
 		return false
 	}
 	p.root.handled = true
+	p.holdForOverrun()
 	m := &p.msg
 	relayed := p.client != nil || p.as != nil || p.reach != everywhere
 	*m = Msg{Subject: p.subj, Reply: p.reply, Header: p.hdr, Data: p.data, Hops: p.hops, Relayed: relayed, pub: p.nested()}

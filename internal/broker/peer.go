@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"petiole/internal/subject"
 )
@@ -16,26 +15,14 @@ import (
 // account's index for all of them, and finds them itself.
 type Peer interface {
 	// Forward takes a message that somebody at the peer wants: once, however many they
-	// are. It must not block, and m is valid during the call only. behind says that much
-	// waits for the peer already.
-	Forward(m *Forwarded) (behind bool)
+	// are. It must not block, and m is valid during the call only. crowded says that the
+	// publisher should wait for the peer after its batch.
+	Forward(m *Forwarded) (crowded bool)
 	// Gone reports that the peer gets nothing any more, though its subscriptions are still there.
 	Gone() bool
 	// Behind reports whether much waits for the peer.
 	Behind() bool
 	Backlog
-}
-
-// Backlog is a queue for which publishers are held back.
-type Backlog interface {
-	// Await waits until the queue is short, or for about patience.
-	Await(patience time.Duration)
-}
-
-// Pauser is a peer that can be behind with a single claim.
-type Pauser interface {
-	// Paused returns the backlog of the claim with that key, or nil if it keeps up.
-	Paused(account, key string) Backlog
 }
 
 // Forwarded is a message on its way from one server to another.
@@ -52,10 +39,16 @@ type Forwarded struct {
 	Sole bool
 	// Node is the NODE token of the mapped reply subject that the message was published to.
 	Node []byte
+	// Expendable says that no publisher waits for the message, so a peer that is far behind may
+	// drop it. It is not sent.
+	Expendable bool
 }
 
-// target returns the subject whose subscribers get the message.
-func (m *Forwarded) target() []byte {
+// Size returns the approximate size of the message in bytes.
+func (m *Forwarded) Size() int { return len(m.Subject) + len(m.Reply) + len(m.Header) + len(m.Data) }
+
+// Target returns the subject whose subscribers get the message.
+func (m *Forwarded) Target() []byte {
 	if len(m.To) > 0 {
 		return m.To
 	}
@@ -90,11 +83,13 @@ func (a *Account) tellInterest(p subject.Place[destination], delta int) {
 // PeerSubscription is the interest of a peer in a subject.
 type PeerSubscription struct {
 	place
-	peer    Peer
-	gateway Gateway // the peer, if it is another cluster
-	pauser  Pauser  // the peer, if this is a claim that it may pause
-	group   string  // the queue group as the peer knows it
-	term    uint64  // of a claim
+	peer      Peer
+	gateway   Gateway // the peer, if it is another cluster
+	pauser    Pauser  // the peer, if it is one
+	key       string  // of a claim, for the pauser
+	group     string  // the queue group as the peer knows it
+	term      uint64  // of a claim
+	precision int     // of the subject
 }
 
 // SubscribePeer has messages on subj forwarded to the peer. Of a queue group it is called
@@ -111,7 +106,7 @@ func (a *Account) SubscribePeerTerm(peer Peer, subj, queue string, term uint64) 
 	}
 	s := &PeerSubscription{place: place{acc: a, subject: subj, queue: queue}, peer: peer, group: queue, term: term}
 	if IsClaim(queue) {
-		s.pauser, _ = peer.(Pauser)
+		s.key = ClaimKey(queue)
 	}
 	return s.open()
 }
@@ -120,6 +115,8 @@ func (s *PeerSubscription) open() (*PeerSubscription, error) {
 	if !subject.Valid(s.subject) {
 		return nil, fmt.Errorf("subscribe a peer to %q: %w", s.subject, subject.ErrInvalid)
 	}
+	s.pauser, _ = s.peer.(Pauser)
+	s.precision = subject.Precision(s.subject)
 	s.enter(s, true)
 	s.acc.own.Add(1)
 	return s, nil
@@ -136,41 +133,44 @@ func (s *PeerSubscription) Close() {
 func (s *PeerSubscription) live() bool { return !s.closed.Load() && !s.peer.Gone() }
 
 // paused returns the backlog of a paused claim, or nil.
-func (s *PeerSubscription) paused() Backlog {
-	if s.pauser == nil {
+func (s *PeerSubscription) paused() Pause {
+	if s.pauser == nil || s.key == "" {
 		return nil
 	}
-	return s.pauser.Paused(s.acc.name, ClaimKey(s.group))
+	return s.pauser.Paused(s.acc.name, s.key)
 }
 
-// backlog returns what a publisher should wait for, or nil.
-func (s *PeerSubscription) backlog() Backlog {
-	if s.peer.Behind() {
+// backlog returns what a sender of many messages to the subject should wait for, or nil.
+func (s *PeerSubscription) backlog(to []byte) Backlog {
+	switch {
+	case s.peer.Behind():
 		return s.peer
+	case s.pauser == nil:
+		return nil
+	case IsClaim(s.group):
+		return s.paused()
 	}
-	return s.paused()
+	return s.pauser.SlowReader(s.acc.name, text(to))
 }
 
-// holdFor makes a client wait for a backlog at the end of its batch. b may be nil.
-func (p *Publisher) holdFor(b Backlog) {
-	if r := p.root; b != nil && r.client != nil && !slices.Contains(r.crowded, b) {
-		r.crowded = append(r.crowded, b)
-	}
+// within reports whether the peer gets messages of that reach.
+func (s *PeerSubscription) within(r reach) bool {
+	return r == everywhere || r == thisCluster && s.gateway == nil
 }
 
-// maxHold is the time after which a batch waits for no further backlog.
-const maxHold = time.Second
-
-// awaitBacklogs waits for the backlogs of a batch. Their number does not prolong the wait, so the
-// client's pings are still answered.
-func (p *Publisher) awaitBacklogs() {
-	began := time.Now()
-	for _, b := range p.crowded {
-		p.acc.srv.stalls.Add(1)
-		if b.Await(p.acc.srv.stallMax); time.Since(began) >= maxHold {
-			return
-		}
+// Reaches reports whether a message on subj would go to the peer. With a nil peer it reports
+// whether the subject has any interest.
+func (p *Publisher) Reaches(peer Peer, subj []byte) bool {
+	e := p.cache.Lookup(subj)
+	if peer == nil {
+		return !e.Empty()
 	}
+	at := func(d destination) bool {
+		s, ok := d.(*PeerSubscription)
+		return ok && s.peer == peer
+	}
+	return slices.ContainsFunc(e.Plain, at) ||
+		slices.ContainsFunc(e.Queues, func(g subject.Group[destination]) bool { return slices.ContainsFunc(g.Members, at) })
 }
 
 // reach is how far a message may still travel. It only shrinks, so there are no loops.
@@ -185,12 +185,17 @@ const (
 // deliver notes that the peer gets the message. The copy leaves after routing, because more of
 // the peer's subscriptions may match.
 func (s *PeerSubscription) deliver(p *Publisher) bool {
-	if p.reach == thisNode || p.reach == thisCluster && s.gateway != nil || !s.live() || p.picky && s.peer.Behind() {
+	if !s.within(p.reach) || !s.live() || p.picky && s.backlog(p.to) != nil {
 		return false
+	}
+	if pause := s.paused(); pause != nil {
+		size := len(p.subj) + len(p.reply) + len(p.hdr) + len(p.data)
+		if p.HoldBack(pause, size); !pause.Admit(size, p.expendable()) {
+			return true
+		}
 	}
 	if c := p.copyFor(s.peer); s.group != "" {
 		c.groups = append(c.groups, s.group)
-		p.holdFor(s.paused())
 	}
 	return true
 }
@@ -224,10 +229,11 @@ func (p *Publisher) forward() {
 		Asked: p.request, Moves: p.moves,
 		Sole: len(p.reply) > 0 && !p.several && len(p.copies) == 1 && (p.sole || p.client != nil && p.client.noResp),
 	}
+	m.Expendable = p.expendable()
 	for i, c := range p.copies {
 		m.Groups, m.Node = c.groups, c.node
 		if c.peer.Forward(m) {
-			p.holdFor(c.peer)
+			p.HoldBack(c.peer, m.Size())
 		}
 		p.copies[i] = peerCopy{groups: c.groups[:0]}
 	}
@@ -243,7 +249,7 @@ func (p *Publisher) Relay(m *Forwarded) { p.relay(m, thisNode) }
 func (p *Publisher) RelayGateway(m *Forwarded) { p.relay(m, thisCluster) }
 
 func (p *Publisher) relay(m *Forwarded, within reach) {
-	to := m.target()
+	to := m.Target()
 	e := p.cache.Lookup(to)
 	p.begin(m.Subject, m.Reply, m.Header, m.Data)
 	p.to, p.reach, p.sole, p.moves = to, within, m.Sole, m.Moves

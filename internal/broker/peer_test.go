@@ -23,7 +23,9 @@ func (r *route) Forward(m *Forwarded) bool {
 	return false
 }
 
-func (*route) Await(time.Duration) {}
+func (*route) Await(time.Duration, <-chan struct{}) {}
+
+func (*route) Full() bool { return false }
 
 func (*route) Behind() bool { return false }
 

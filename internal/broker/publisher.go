@@ -13,21 +13,22 @@ type Publisher struct {
 	root    *Publisher // outermost of those nested in handlers
 	child   *Publisher // for publishing from within a handler that this one calls
 	depth   int
-	several bool      // the message may get more than one copy
-	handled bool      // (root) a handler ran in this batch
-	crowded []Backlog // (root) those met in this batch
-	later   []func()  // (root) what handlers have put off to the end of the batch
-	picky   bool      // clients with much to read already do not take the message
-	status  bool      // the message is the server's to the client, not the client's
-	reach   reach     // of the message
-	sole    bool      // see Forwarded
-	hops    uint8     // see Msg
-	moves   uint8     // see Forwarded
-	aloof   bool      // the message left its account unasked: nobody waits for who reads it slowly
+	several bool     // the message may get more than one copy
+	handled bool     // (root) a handler ran in this batch
+	later   []func() // (root) what handlers have put off to the end of the batch
+	picky   bool     // clients with much to read already do not take the message
+	status  bool     // the message is the server's to the client, not the client's
+	reach   reach    // of the message
+	sole    bool     // see Forwarded
+	hops    uint8    // see Msg
+	moves   uint8    // see Forwarded
+	aloof   bool     // the message left its account unasked: nobody waits for who reads it slowly
 	// as is whom the messages are of that no connection publishes; nil: the server.
 	as *ClientInfo
 	// request says that the sender may ask for something by the message; see origin.go.
 	request bool
+
+	pacing // of root only
 
 	// Destinations of the batch (of root only).
 	dirty   []*client
@@ -231,9 +232,7 @@ func (p *Publisher) flush(hold bool) {
 				break
 			}
 		}
-		if len(p.crowded) > 0 {
-			p.awaitBacklogs()
-		}
+		p.AwaitBacklogs()
 	}
 	p.endBatch()
 }
@@ -244,7 +243,9 @@ func (p *Publisher) endBatch() {
 	if cap(p.dirty) > 4096 {
 		p.dirty = nil
 	}
-	p.dirty, p.crowded = p.dirty[:0], nil
+	if p.dirty = p.dirty[:0]; !p.paced {
+		p.crowded = nil
+	}
 	p.batch++
 	p.own = 0
 	p.count()

@@ -50,6 +50,8 @@ type Server struct {
 	urls         atomic.Pointer[[]string] // see SetClusterURLs
 	gateways     atomic.Pointer[func(cluster []byte) Gateway]
 
+	awaitInterest atomic.Pointer[func(done <-chan struct{})] // see PaceInterest
+
 	mu      sync.Mutex
 	ln      net.Listener
 	addr    net.Addr // of ln; stays when it is closed

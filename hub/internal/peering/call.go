@@ -94,7 +94,7 @@ type Calls struct {
 	out      *Outbox
 	peer     string
 	services Services
-	open     <-chan struct{}
+	open     func() <-chan struct{}
 	wg       sync.WaitGroup
 
 	mu      sync.Mutex
@@ -103,9 +103,9 @@ type Calls struct {
 	serving map[uint64]context.CancelFunc
 }
 
-// NewCalls returns the calls of a connection that ends with life. Services wait until open is
-// closed, unless it is nil.
-func NewCalls(life context.Context, out *Outbox, peer string, services Services, open <-chan struct{}) *Calls {
+// NewCalls returns the calls of a connection that ends with life. If open is set, services wait
+// until its result is closed.
+func NewCalls(life context.Context, out *Outbox, peer string, services Services, open func() <-chan struct{}) *Calls {
 	return &Calls{
 		life: life, out: out, peer: peer, services: services, open: open,
 		waiting: map[uint64]chan answer{}, serving: map[uint64]context.CancelFunc{},
@@ -114,6 +114,11 @@ func NewCalls(life context.Context, out *Outbox, peer string, services Services,
 
 // Call sends a request and waits for its answer.
 func (c *Calls) Call(ctx context.Context, service string, req []byte) ([]byte, error) {
+	return c.CallWhile(ctx, c.life, service, req)
+}
+
+// CallWhile is Call for a peer that counts as gone when up ends. up must end with the connection.
+func (c *Calls) CallWhile(ctx, up context.Context, service string, req []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
 	}
@@ -126,7 +131,7 @@ func (c *Calls) Call(ctx context.Context, service string, req []byte) ([]byte, e
 	}
 	id, done := c.expect()
 	defer c.takeWaiter(id)
-	if c.life.Err() != nil || !c.out.Offer(maxPendingCalls, func(dst []byte) []byte {
+	if up.Err() != nil || !c.out.Offer(maxPendingCalls, func(dst []byte) []byte {
 		at := len(dst)
 		dst = binary.AppendUvarint(binary.AppendUvarint(beginFrame(dst, typeCall), id), uint64(timeout))
 		return endFrame(append(appendText(dst, service), req...), at)
@@ -139,10 +144,11 @@ func (c *Calls) Call(ctx context.Context, service string, req []byte) ([]byte, e
 	case <-ctx.Done():
 		c.out.Add(func(dst []byte) []byte { return AppendNumber(dst, typeCancel, id) })
 		return nil, fmt.Errorf("%w: %w", ErrUnknown, ctx.Err())
-	case <-c.life.Done():
+	case <-up.Done():
 		if len(done) > 0 {
 			return (<-done).result()
 		}
+		c.out.Add(func(dst []byte) []byte { return AppendNumber(dst, typeCancel, id) })
 		return nil, fmt.Errorf("%w: the connection to %s has ended", ErrUnknown, c.peer)
 	}
 }
@@ -150,9 +156,13 @@ func (c *Calls) Call(ctx context.Context, service string, req []byte) ([]byte, e
 // barrierService answers at once. Every node has it.
 const barrierService = "barrier"
 
-// Barrier waits until the peer has processed all frames that are queued now, or is gone.
-func (c *Calls) Barrier(ctx context.Context) error {
-	if _, err := c.Call(ctx, barrierService, nil); err != nil && c.life.Err() == nil {
+// Barrier waits until the peer has processed all frames that are queued now, or is gone. By then
+// this node has processed those that the peer had queued before.
+func (c *Calls) Barrier(ctx context.Context) error { return c.BarrierWhile(ctx, c.life) }
+
+// BarrierWhile is Barrier, with up as in CallWhile.
+func (c *Calls) BarrierWhile(ctx, up context.Context) error {
+	if _, err := c.CallWhile(ctx, up, barrierService, nil); err != nil && up.Err() == nil {
 		return fmt.Errorf("wait for %s: %w", c.peer, err)
 	}
 	return nil
@@ -186,7 +196,7 @@ func (c *Calls) serve(id uint64, timeout time.Duration, service string, req []by
 		defer c.cancel(id)
 		if c.open != nil {
 			select {
-			case <-c.open:
+			case <-c.open():
 			case <-ctx.Done():
 				return
 			}

@@ -19,7 +19,7 @@ type Conn struct {
 	conn    net.Conn
 	in      frameReader
 	since   time.Time
-	silence time.Duration // after which a read fails; 0: never
+	session *Session // nil outside Serve
 
 	rtt, minRTT atomic.Int64
 	echoed      atomic.Int64 // when the last echoed beat left, from since
@@ -35,10 +35,32 @@ func newConn(raw, conn net.Conn) *Conn {
 type timedReader struct{ *Conn }
 
 func (r timedReader) Read(b []byte) (int, error) {
-	if r.silence > 0 {
-		if err := r.conn.SetReadDeadline(time.Now().Add(r.silence)); err != nil {
-			return 0, err
+	s := r.session
+	if s == nil {
+		return r.conn.Read(b)
+	}
+	n, err := r.readWithin(b, s.Timing.Silence)
+	if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+		return n, err
+	}
+	var grace time.Duration
+	if s.Silent != nil {
+		grace = max(s.Silent(), 0)
+	}
+	if grace > 0 {
+		if n, err = r.readWithin(b, grace); n > 0 && s.Heard != nil {
+			s.Heard()
 		}
+	}
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		err = fmt.Errorf("it has been silent for %v", s.Timing.Silence+grace)
+	}
+	return n, err
+}
+
+func (r timedReader) readWithin(b []byte, d time.Duration) (int, error) {
+	if err := r.conn.SetReadDeadline(time.Now().Add(d)); err != nil {
+		return 0, err
 	}
 	return r.conn.Read(b)
 }
@@ -77,13 +99,22 @@ type Session struct {
 	Frame func(t Type, content []byte) error
 	// Idle, if set, is called before the connection waits for input, and at its end.
 	Idle func()
+	// Bulk asks for a large read buffer.
+	Bulk bool
+	// Silent, if set, is called after Timing.Silence without input. It returns how much longer to wait.
+	Silent func() time.Duration
+	// Heard, if set, is called when input arrives within that time.
+	Heard func()
 	// Fail is told of errors at once, even while Frame blocks. It has to cancel the context.
 	Fail func(error)
 }
 
 // Serve reads, writes and beats until ctx ends. It closes the connection and the outbox.
 func (c *Conn) Serve(ctx context.Context, s Session) {
-	c.silence, c.in.limit = s.Timing.Silence, maxFrame
+	c.session, c.in.limit = &s, maxFrame
+	if s.Bulk { // the small buffer passes large reads through once it is empty
+		c.in.r = bufio.NewReaderSize(c.in.r, maxWrite)
+	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() {
@@ -105,8 +136,6 @@ func (c *Conn) Serve(ctx context.Context, s Session) {
 		}
 	}
 	switch {
-	case errors.Is(err, os.ErrDeadlineExceeded):
-		s.Fail(fmt.Errorf("it has been silent for %v", c.silence))
 	case errors.Is(err, io.EOF):
 		s.Fail(errors.New("it has closed the connection"))
 	case err != nil:

@@ -6,6 +6,7 @@ import "petiole/internal/broker"
 // time. A message is valid until the next one is decoded.
 type decoder struct {
 	account   func(name string) *broker.Account
+	pace      func(*broker.Publisher) // prepares a new publisher; may be nil
 	relays    map[string]*relay
 	touched   []*relay
 	groups    map[string]string
@@ -17,16 +18,18 @@ type decoder struct {
 // relay publishes in one account.
 type relay struct {
 	*broker.Publisher
+	acc     *broker.Account
 	account string
+	probe   *broker.Publisher // see readers; nil until needed
 	touched bool
 }
 
-func newDecoder(account func(name string) *broker.Account) *decoder {
-	return &decoder{account: account, relays: map[string]*relay{}, groups: map[string]string{}, clients: map[string]*broker.ClientInfo{}}
+func newDecoder(account func(name string) *broker.Account, pace func(*broker.Publisher)) *decoder {
+	return &decoder{account: account, pace: pace, relays: map[string]*relay{}, groups: map[string]string{}, clients: map[string]*broker.ClientInfo{}}
 }
 
-// message decodes a message for subscribers. The publisher is nil for an unknown account.
-func (d *decoder) message(content []byte) (*broker.Forwarded, *broker.Publisher, error) {
+// message decodes a message for subscribers. The relay is nil for an unknown account.
+func (d *decoder) message(content []byte) (*broker.Forwarded, *relay, error) {
 	m := &d.forwarded
 	account, err := decodeMessage(content, m, d.groups)
 	if err != nil {
@@ -37,7 +40,7 @@ func (d *decoder) message(content []byte) (*broker.Forwarded, *broker.Publisher,
 		return m, nil, nil
 	}
 	m.Account = r.account
-	return m, r.Publisher, nil
+	return m, r, nil
 }
 
 // directed decodes a message for handlers. The relay is nil for an unknown account.
@@ -56,7 +59,10 @@ func (d *decoder) relay(account []byte) *relay {
 		if a == nil {
 			return nil
 		}
-		r = &relay{Publisher: a.NewPublisher(), account: a.Name()}
+		r = &relay{Publisher: a.NewPublisher(), acc: a, account: a.Name()}
+		if d.pace != nil {
+			d.pace(r.Publisher)
+		}
 		d.relays[r.account] = r
 	}
 	if !r.touched {
@@ -66,11 +72,14 @@ func (d *decoder) relay(account []byte) *relay {
 	return r
 }
 
-// flush ends a batch of messages.
+// flush ends a batch of messages. Paced publishers then wait for the backlogs that they have met.
 func (d *decoder) flush() {
 	for _, r := range d.touched {
-		r.touched = false
 		r.FlushRead()
+	}
+	for _, r := range d.touched {
+		r.touched = false
+		r.AwaitBacklogs()
 	}
 	d.touched = d.touched[:0]
 }

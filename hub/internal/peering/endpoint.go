@@ -40,7 +40,7 @@ type Route struct {
 // Timing holds intervals and timeouts. Zero fields take their defaults.
 type Timing struct {
 	Beat      time.Duration // between beats: 1 s
-	Silence   time.Duration // after which a node is gone: 5 s
+	Silence   time.Duration // after which a node is down: 5 s; see Grace
 	Handshake time.Duration // for connecting: 5 s
 	Retry     time.Duration // after a refusal: 1 s; a quarter of it after other failures
 	Forget    time.Duration // how long a discovered address is tried: 1 min
@@ -52,6 +52,15 @@ func (t Timing) Pause(err error) time.Duration {
 		return t.Retry
 	}
 	return t.Retry / 4
+}
+
+// maxPause bounds the write deadline as far as it keeps the connection to a dead node.
+const maxPause = time.Minute
+
+// Grace returns how long a connection is kept beyond Silence, so that it outlasts a pause of the
+// write deadline. The last beat may have come one Beat before the pause.
+func (t Timing) Grace(deadline time.Duration) time.Duration {
+	return min(deadline, maxPause) + t.Beat - t.Silence
 }
 
 // Endpoint listens, dials and shakes hands.
@@ -189,7 +198,7 @@ func (e *Endpoint) greet(ctx context.Context, raw net.Conn, admit Admit) (serve 
 }
 
 func (e *Endpoint) writeHello(c *Conn, h Hello) error {
-	h.Version, h.Oldest, h.Block, h.Addr = version, oldest, e.Block, e.Advertised()
+	h.Version, h.Oldest, h.Caps, h.Block, h.Addr = version, oldest, allCaps, e.Block, e.Advertised()
 	_, err := c.conn.Write(AppendJSON(nil, typeHello, h))
 	return err
 }

@@ -26,25 +26,27 @@ type Type uint8
 
 // The frame types. Their values are never reused, and a node skips types that it does not know.
 const (
-	typeHello    Type = iota + 1 // JSON: the first frame of both ends
-	typeRefusal                  // JSON, instead of a hello
-	typeBeat                     // the sender's clock, to be echoed
-	typeEcho                     // a beat's content
-	TypeNodes                    // JSON: addresses of further nodes
-	TypeNews                     // JSON: a change of the sender
-	TypeInterest                 // a change of the sender's subscriptions
-	TypeEnd                      // the initial interest is complete
-	TypeMessage                  // a message for subscribers
-	TypeDirected                 // a message for handlers
-	TypeEntering                 // a message from a gateway, for the receiver to publish
-	TypeFence                    // the number of interest frames that precede the next messages
-	TypeOpaque                   // a frame of the replication protocol
-	typeCall                     // a request to a service
-	typeAnswer                   // its result
-	typeCancel                   // the caller has given up
-	TypeCatalog                  // JSON: changes of a cluster's streams
-	TypeBye                      // the sender stops, and has sent all its messages
-	TypePause                    // a stream, and the octets that wait for it at the sender
+	typeHello      Type = iota + 1 // JSON: the first frame of both ends
+	typeRefusal                    // JSON, instead of a hello
+	typeBeat                       // the sender's clock, to be echoed
+	typeEcho                       // a beat's content
+	TypeNodes                      // JSON: addresses of further nodes
+	TypeNews                       // JSON: a change of the sender
+	TypeInterest                   // a change of the sender's subscriptions
+	TypeEnd                        // the initial interest is complete
+	TypeMessage                    // a message for subscribers
+	TypeDirected                   // a message for handlers
+	TypeEntering                   // a message from a gateway, for the receiver to publish
+	TypeFence                      // the number of interest frames that precede the next messages
+	TypeOpaque                     // a frame of the replication protocol
+	typeCall                       // a request to a service
+	typeAnswer                     // its result
+	typeCancel                     // the caller has given up
+	TypeCatalog                    // JSON: changes of a cluster's streams
+	TypeBye                        // the sender stops, and has sent all its messages
+	TypePause                      // a stream, and the octets that wait for it at the sender
+	TypeSlowReader                 // a subject, and whether its subscribers at the sender lag; needs CapFlow
+	TypeResume                     // the sender's Hello.Opaque, after a silence; needs CapResume
 )
 
 const (
@@ -130,7 +132,26 @@ func (r *frameReader) next() (Type, []byte, error) {
 	if size > r.limit {
 		return 0, nil, fmt.Errorf("%w: type %d with %d octets", ErrMalformed, t, size)
 	}
-	n := int(size)
+	content, err := r.content(int(size))
+	if errors.Is(err, io.EOF) {
+		err = io.ErrUnexpectedEOF
+	}
+	if err != nil {
+		return 0, nil, err
+	}
+	if sum := crc32.Update(crc32.Checksum(r.head[:5], castagnoli), castagnoli, content); sum != binary.BigEndian.Uint32(r.head[5:]) {
+		return 0, nil, fmt.Errorf("%w: type %d with a wrong checksum", ErrMalformed, t)
+	}
+	return t, content, nil
+}
+
+// content reads n bytes. It copies them only if they are many for the read buffer.
+func (r *frameReader) content(n int) ([]byte, error) {
+	if n <= max(r.r.Buffered(), r.r.Size()/4) {
+		b, err := r.r.Peek(n)
+		_, _ = r.r.Discard(len(b)) // they are buffered
+		return b[:len(b):len(b)], err
+	}
 	// The buffer grows by what has arrived, not by what is announced.
 	const step = 1 << 20
 	r.buf = r.buf[:0]
@@ -142,16 +163,10 @@ func (r *frameReader) next() (Type, []byte, error) {
 		}
 		r.buf = r.buf[:at+more]
 		if _, err := io.ReadFull(r.r, r.buf[at:]); err != nil {
-			if errors.Is(err, io.EOF) {
-				err = io.ErrUnexpectedEOF
-			}
-			return 0, nil, err
+			return nil, err
 		}
 	}
-	if sum := crc32.Update(crc32.Checksum(r.head[:5], castagnoli), castagnoli, r.buf); sum != binary.BigEndian.Uint32(r.head[5:]) {
-		return 0, nil, fmt.Errorf("%w: type %d with a wrong checksum", ErrMalformed, t)
-	}
-	return t, r.buf, nil
+	return r.buf, nil
 }
 
 // more reports whether a whole frame has arrived that can be read without waiting.

@@ -13,11 +13,24 @@ const (
 	oldest  = 2
 )
 
+// Caps are the additions to the protocol that a node understands.
+type Caps uint64
+
+const (
+	// CapFlow says that the node obeys TypeSlowReader, and TypePause on a gateway too.
+	CapFlow Caps = 1 << iota
+	// CapResume says that the node continues a route after a silence, with TypeResume.
+	CapResume
+
+	allCaps = CapFlow | CapResume
+)
+
 // Hello is the first frame of both ends.
 type Hello struct {
 	// The endpoint fills these in.
 	Version  int    `json:"version"`
 	Oldest   int    `json:"oldest"`
+	Caps     Caps   `json:"caps,omitempty"`
 	Block    string `json:"block"` // see Endpoint
 	Addr     string `json:"addr,omitempty"`
 	User     string `json:"user,omitempty"`

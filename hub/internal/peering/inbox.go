@@ -8,15 +8,10 @@ import (
 	"petiole/internal/broker"
 )
 
-// Traffic counts the messages of one direction.
-type Traffic struct{ Msgs, Octets, Dropped atomic.Uint64 }
+// Traffic counts the messages that one direction has carried.
+type Traffic struct{ Msgs, Octets atomic.Uint64 }
 
-// Count counts a message as carried or as dropped.
-func (t *Traffic) Count(header, data []byte, carried bool) {
-	if !carried {
-		t.Dropped.Add(1)
-		return
-	}
+func (t *Traffic) add(header, data []byte) {
 	t.Msgs.Add(1)
 	t.Octets.Add(uint64(len(header) + len(data)))
 }
@@ -40,12 +35,28 @@ type InboxOptions struct {
 	// Deliver publishes a message. Calls run concurrently.
 	Deliver  func(Type, *broker.Publisher, *broker.Forwarded)
 	StreamOf StreamOf
-	// MaxPending is the sender's bound on its backlog. The queues hold twice as much.
+	// MaxPending is as in [SenderOptions]. The queues hold twice as much.
 	MaxPending int
-	// Feedback leads to the sender's [Pauses]. Without it, a stream's excess is dropped here.
+	// Gateway says that the sender is in another cluster. The reading goroutine then waits for
+	// routes that are full. That of a route waits for no peer, so the waits form no cycle.
+	Gateway bool
+	// Caps are those of the sender.
+	Caps Caps
+	// Feedback leads to the [Sender]. Without it, a stream's excess is dropped here.
 	Feedback *Outbox
 	// Overflow is told of the first such drop.
 	Overflow func(account, stream string)
+	// Origins is nil for a gateway, whose answers need no interest.
+	Origins Origins
+}
+
+// Origins are the nodes of a cluster, as the origins of requests. A request that comes through a
+// third node can overtake the interest in its reply subject. The origin "" stands for any node.
+type Origins interface {
+	// Listens reports whether an answer would reach the origin now, as far as waiting can help.
+	Listens(origin string, p *broker.Publisher, reply []byte) bool
+	// Sync waits for the interest that the origin has announced so far.
+	Sync(origin string)
 }
 
 // Inbox hands the messages of one connection to the broker. Subscribers get them at once. Streams
@@ -53,41 +64,57 @@ type InboxOptions struct {
 // belongs to the reading goroutine.
 type Inbox struct {
 	Traffic
+	Dropped atomic.Uint64
 
-	o      InboxOptions
-	dec    *decoder
-	queues *queues
-	claims []string
+	o       InboxOptions
+	dec     *decoder
+	queues  *queues
+	readers readers
+	claims  []string
 }
 
 // NewInbox returns an inbox. It discards its queues when ctx ends, because they would be out of
 // order with the next connection's.
 func NewInbox(ctx context.Context, o InboxOptions) *Inbox {
-	return &Inbox{o: o, dec: newDecoder(o.Account), queues: newQueues(ctx, o)}
+	in := &Inbox{o: o, dec: newDecoder(o.Account, nil), queues: newQueues(ctx, o), readers: readers{ctx: ctx, o: o, slow: map[streamID]bool{}}}
+	if o.Gateway {
+		in.dec.pace = func(p *broker.Publisher) { p.PaceByRoutes(ctx.Done()) }
+	}
+	return in
 }
 
 // Message takes a frame of TypeMessage or TypeEntering.
 func (in *Inbox) Message(t Type, content []byte) error {
 	defer in.dec.forget()
-	m, p, err := in.dec.message(content)
+	m, r, err := in.dec.message(content)
 	if err != nil {
 		return err
 	}
-	carried := p != nil
-	switch {
-	case !carried:
-	case slices.ContainsFunc(m.Groups, broker.IsClaim):
-		carried = in.split(t, p, m)
-	default:
-		in.o.Deliver(t, p, m)
-	}
-	in.Count(m.Header, m.Data, carried)
+	in.count(m.Header, m.Data, r != nil && in.deliver(t, r, m))
 	return nil
+}
+
+// deliver delivers or queues a message, and reports false if it is dropped.
+func (in *Inbox) deliver(t Type, r *relay, m *broker.Forwarded) bool {
+	if !m.Asked && in.o.Caps&CapFlow != 0 {
+		in.readers.sample(r, m)
+	}
+	early := m.Moves > 0 && in.queues.early("", r, m.Reply)
+	switch {
+	case slices.ContainsFunc(m.Groups, broker.IsClaim):
+		return in.split(t, r.Publisher, m, early)
+	case early:
+		return in.add(entry{stream: streamID{account: m.Account}, typ: t, size: len(m.Data), early: true}, func(dst []byte) []byte {
+			return appendForwarded(dst, m)
+		})
+	}
+	in.o.Deliver(t, r.Publisher, m)
+	return true
 }
 
 // split delivers a message to its subscribers, and queues a copy for each stream. A copy is routed
 // when its turn comes, so it follows a leader that has moved meanwhile.
-func (in *Inbox) split(t Type, p *broker.Publisher, m *broker.Forwarded) (carried bool) {
+func (in *Inbox) split(t Type, p *broker.Publisher, m *broker.Forwarded, early bool) (carried bool) {
 	in.claims = p.AppendClaims(in.claims[:0], m)
 	queued := *m
 	queued.Node, queued.Moves = nil, max(m.Moves, 1) // for its group only
@@ -96,7 +123,10 @@ func (in *Inbox) split(t Type, p *broker.Publisher, m *broker.Forwarded) (carrie
 	carried = true
 	for i, claim := range in.claims {
 		queued.Groups = in.claims[i : i+1]
-		e := entry{stream: streamID{m.Account, broker.ClaimKey(claim)}, typ: t, size: len(m.Data), paced: len(m.To) > 0}
+		e := entry{stream: streamID{m.Account, broker.ClaimKey(claim)}, typ: t, size: len(m.Data), paced: len(m.To) > 0, early: early}
+		if in.o.Gateway {
+			e.subject = p.ClaimSubject(m, claim)
+		}
 		carried = in.add(e, func(dst []byte) []byte {
 			return appendForwarded(dst, &queued)
 		}) && carried
@@ -111,13 +141,24 @@ func (in *Inbox) Directed(content []byte) error {
 	if err != nil {
 		return err
 	}
-	if r != nil {
-		r.GrantGrace(m.Reply)
+	if r == nil {
+		in.count(m.Header, m.Data, false)
+		return nil
 	}
-	in.Count(m.Header, m.Data, r != nil && in.add(entry{stream: streamID{r.account, in.o.StreamOf.Name(m)}, typ: TypeDirected, size: len(content)}, func(dst []byte) []byte {
-		return append(dst, content...)
-	}))
+	r.GrantGrace(m.Reply)
+	e := entry{stream: streamID{r.account, in.o.StreamOf.Name(m)}, typ: TypeDirected, size: len(content)}
+	e.early = m.Client != nil && in.queues.early(m.Client.Server, r, m.Reply)
+	in.count(m.Header, m.Data, in.add(e, func(dst []byte) []byte { return append(dst, content...) }))
 	return nil
+}
+
+// count counts a message as carried or as dropped.
+func (in *Inbox) count(header, data []byte, carried bool) {
+	if carried {
+		in.Traffic.add(header, data)
+	} else {
+		in.Dropped.Add(1)
+	}
 }
 
 // add queues a message, and reports false if it is dropped.
@@ -132,12 +173,20 @@ func (in *Inbox) add(e entry, content func(dst []byte) []byte) bool {
 
 // Flush ends a batch of messages.
 func (in *Inbox) Flush() {
-	in.dec.flush()
 	in.queues.start()
+	in.dec.flush()
 }
 
 // Drain waits until the queued messages are delivered or discarded.
 func (in *Inbox) Drain() {
 	in.Flush()
 	in.queues.workers.Wait()
+}
+
+// Discard waits for the inbox's goroutines after ctx has ended. It returns the number of queued
+// messages that were not delivered.
+func (in *Inbox) Discard() int {
+	in.Drain()
+	in.readers.watchers.Wait()
+	return int(in.queues.discarded.Load())
 }

@@ -32,17 +32,6 @@ type Table struct {
 // NewTable returns an empty table that announces up to maxWeight members of a queue group.
 func NewTable(maxWeight int) *Table { return &Table{maxWeight: maxWeight, count: make(map[Key]int)} }
 
-// Feed is a connection that follows a table.
-type Feed struct {
-	Out  *Outbox
-	Sent atomic.Uint64 // interest frames queued so far
-}
-
-func (f *Feed) send(k Key, weight int) {
-	f.Out.Add(func(dst []byte) []byte { return appendInterest(dst, k, weight) })
-	f.Sent.Add(1)
-}
-
 // Add changes the number of subscriptions to k. The announcements are queued when it returns.
 func (t *Table) Add(k Key, delta int) {
 	// The caller's strings may be parts of larger ones, and a map keeps the latest key.
@@ -70,6 +59,16 @@ func (t *Table) weight(k Key, n int) int {
 	return min(n, t.maxWeight)
 }
 
+// Await holds back a client that has changed much interest, while a peer lags behind the table.
+func (t *Table) Await(done <-chan struct{}) {
+	t.mu.Lock()
+	feeds := slices.Clone(t.feeds)
+	t.mu.Unlock()
+	for _, f := range feeds {
+		f.await(done)
+	}
+}
+
 // Follow sends f the whole table, then TypeEnd, then every change until stop is called.
 func (t *Table) Follow(f *Feed) (stop func()) {
 	t.mu.Lock()
@@ -77,7 +76,7 @@ func (t *Table) Follow(f *Feed) (stop func()) {
 	for k, n := range t.count {
 		f.send(k, t.weight(k, n))
 	}
-	f.Out.Send(TypeEnd, nil)
+	f.Calls.out.Send(TypeEnd, nil)
 	t.feeds = append(t.feeds, f)
 	return func() {
 		t.mu.Lock()

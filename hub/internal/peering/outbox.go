@@ -1,7 +1,9 @@
 package peering
 
 import (
+	"encoding/binary"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -9,41 +11,67 @@ import (
 
 // Outbox queues frames for a connection. Adding never blocks.
 type Outbox struct {
-	pending atomic.Int64 // octets queued or being written; changes under mu
+	pending atomic.Int64 // bytes queued or being written; changes under mu
 
 	mu      sync.Mutex
-	changed sync.Cond // of mu: frames were added or written
-	buf     []byte
+	added   sync.Cond // of mu
+	chunks  []*[]byte // of whole frames
+	current *[]byte   // the chunk that the writer has taken
+	offset  int       // bytes of current that are written
+	written int64     // bytes in all
+	writing time.Time // when the write under way began; zero if there is none
+	moved   chan struct{}
 	closed  bool
 
 	tryWrite func([]byte) int // see tryWriter; used under mu while nothing is pending
 }
 
+// Bounds of one write, in bytes. A slow connection gets small writes, so that its progress shows.
+const (
+	minWrite = 16 << 10
+	maxWrite = 256 << 10
+)
+
+// outChunks recycles the memory of outboxes. A backlog is a list of chunks, so it grows without
+// copying.
+var outChunks = sync.Pool{New: func() any { return new([]byte) }}
+
 // NewOutbox returns an empty outbox.
 func NewOutbox() *Outbox {
 	o := &Outbox{}
-	o.changed.L = &o.mu
+	o.added.L = &o.mu
 	return o
 }
 
 // Add queues what frames appends, and reports false if the outbox is closed. frames runs under
 // the outbox's lock.
-func (o *Outbox) Add(frames func(dst []byte) []byte) bool {
+func (o *Outbox) Add(frames func(dst []byte) []byte) bool { return o.add(0, frames) }
+
+// add is Add for frames with a payload of size bytes.
+func (o *Outbox) add(size int, frames func(dst []byte) []byte) bool {
+	const headroom = 1 << 10 // for the rest of the frames
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.closed {
 		return false
 	}
-	before := len(o.buf)
-	o.buf = frames(o.buf)
-	o.pending.Add(int64(len(o.buf) - before))
-	if before == 0 && len(o.buf) > 0 {
-		o.changed.Broadcast()
+	var tail *[]byte
+	if n := len(o.chunks); n > 0 {
+		tail = o.chunks[n-1]
+	}
+	if tail == nil || len(*tail) > 0 && len(*tail)+size+headroom > max(cap(*tail), maxWrite) {
+		tail = outChunks.Get().(*[]byte)
+		o.chunks = append(o.chunks, tail)
+	}
+	before := len(*tail)
+	*tail = frames(*tail)
+	if n := int64(len(*tail) - before); n > 0 && o.pending.Add(n) == n {
+		o.added.Signal()
 	}
 	return true
 }
 
-// Offer is Add unless more than limit octets are pending already. So a frame of any size fits an
+// Offer is Add unless more than limit bytes are pending already. So a frame of any size fits an
 // empty outbox.
 func (o *Outbox) Offer(limit int, frames func(dst []byte) []byte) bool {
 	return o.Pending() <= limit && o.Add(frames)
@@ -52,10 +80,10 @@ func (o *Outbox) Offer(limit int, frames func(dst []byte) []byte) bool {
 // maxPush is the largest content that Push writes itself.
 const maxPush = 4 << 10
 
-// Push is Offer for a frame that somebody waits for. It writes a small one to an idle socket
-// itself, which saves waking the connection's writer. It never blocks.
+// Push is Offer for an urgent frame. It writes a small one to an idle socket itself, which saves
+// waking the connection's writer. It never blocks.
 func (o *Outbox) Push(limit int, t Type, content []byte) bool {
-	return o.Offer(limit, func(dst []byte) []byte {
+	return o.Pending() <= limit && o.add(len(content), func(dst []byte) []byte {
 		dst = Append(dst, t, content)
 		if o.tryWrite != nil && o.Pending() == 0 && len(content) <= maxPush {
 			dst = dst[:copy(dst, dst[o.tryWrite(dst):])]
@@ -72,40 +100,85 @@ func (o *Outbox) Send(t Type, content []byte) {
 // SendJSON queues one document.
 func (o *Outbox) SendJSON(t Type, doc any) {
 	frame := AppendJSON(nil, t, doc)
-	o.Add(func(dst []byte) []byte { return append(dst, frame...) })
+	o.add(len(frame), func(dst []byte) []byte { return append(dst, frame...) })
 }
 
-// Pending returns the octets that are not written yet.
+// Pending returns the bytes that are not written yet.
 func (o *Outbox) Pending() int { return int(o.pending.Load()) }
 
-// Await waits until at most limit octets are pending, but no longer than patience.
-func (o *Outbox) Await(limit int, patience time.Duration) {
-	late := false
-	t := time.AfterFunc(patience, func() {
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		late = true
-		o.changed.Broadcast()
-	})
-	defer t.Stop()
+// end returns the position after the last queued byte.
+func (o *Outbox) end() int64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for !late && !o.closed && o.Pending() > limit {
-		o.changed.Wait()
-	}
+	return o.written + o.pending.Load()
 }
 
-// Close drops the queued frames and refuses further ones.
+// ahead returns the pending bytes before a position, and a channel that closes when they change.
+func (o *Outbox) ahead(position int64) (int, <-chan struct{}) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.closed {
+		return 0, nil
+	}
+	if o.moved == nil {
+		o.moved = make(chan struct{})
+	}
+	return int(max(position-o.written, 0)), o.moved
+}
+
+// stalled returns for how long the connection has taken nothing.
+func (o *Outbox) stalled() time.Duration {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.writing.IsZero() {
+		return 0
+	}
+	return time.Since(o.writing)
+}
+
+// Close ends the writing, and refuses further frames.
 func (o *Outbox) Close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.closed, o.buf = true, nil
+	o.closed = true
 	o.pending.Store(0)
-	o.changed.Broadcast()
+	o.added.Signal()
+	o.movedLocked()
 }
 
-// maxWrite bounds one write, so that waiting publishers see progress.
-const maxWrite = 256 << 10
+func (o *Outbox) movedLocked() {
+	if o.moved != nil {
+		close(o.moved)
+		o.moved = nil
+	}
+}
+
+// discard empties an outbox whose writer has ended, and returns the number of messages that were
+// not written in full. It does not work after Push.
+func (o *Outbox) discard() (messages int) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.current != nil {
+		messages = countMessages(*o.current, o.offset)
+	}
+	for _, c := range o.chunks {
+		messages += countMessages(*c, 0)
+	}
+	o.current, o.chunks = nil, nil
+	return messages
+}
+
+// countMessages counts the messages among frames that end after an offset.
+func countMessages(frames []byte, offset int) (n int) {
+	for at := 0; at < len(frames); {
+		t := Type(frames[at+4])
+		at += frameHeader + int(binary.BigEndian.Uint32(frames[at:]))
+		if at > offset && (t == TypeMessage || t == TypeDirected || t == TypeEntering) {
+			n++
+		}
+	}
+	return n
+}
 
 // drain writes frames to w until the outbox is closed. It sets no deadline: a peer may stop
 // reading as backpressure, and a dead one is found by its silence.
@@ -113,43 +186,47 @@ func (o *Outbox) drain(w io.Writer) error {
 	o.mu.Lock()
 	o.tryWrite = tryWriter(w)
 	o.mu.Unlock()
-	var spare []byte
-	for {
-		buf := o.take(spare)
-		if len(buf) == 0 {
-			return nil
+	var n int
+	var err error
+	for size := minWrite; ; {
+		rest, took := o.advance(n, err == nil)
+		if len(rest) == 0 {
+			return err
 		}
-		for b := buf; len(b) > 0; {
-			n, err := w.Write(b[:min(len(b), maxWrite)])
-			if err != nil {
-				return err
+		if size = min(2*size, maxWrite); took > hiccup/2 {
+			size = minWrite
+		}
+		n, err = w.Write(rest[:min(len(rest), size)])
+	}
+}
+
+// advance records a write of n bytes, and returns how long it took. With more it waits for the
+// bytes to write next. There are none after Close.
+func (o *Outbox) advance(n int, more bool) (rest []byte, took time.Duration) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !o.writing.IsZero() {
+		took, o.writing = time.Since(o.writing), time.Time{}
+	}
+	if o.offset += n; o.closed || !more {
+		return nil, took
+	}
+	o.written += int64(n)
+	o.pending.Add(-int64(n))
+	o.movedLocked()
+	for o.current == nil || o.offset == len(*o.current) {
+		if c := o.current; c != nil && cap(*c) <= keepBuffer {
+			*c = (*c)[:0]
+			outChunks.Put(c)
+		}
+		for o.current, o.offset = nil, 0; o.Pending() == 0; o.added.Wait() {
+			if o.closed {
+				return nil, took
 			}
-			o.written(n)
-			b = b[n:]
 		}
-		if spare = buf; cap(spare) > keepBuffer {
-			spare = nil
-		}
+		o.current = o.chunks[0]
+		o.chunks = slices.Delete(o.chunks, 0, 1)
 	}
-}
-
-// take waits for frames and swaps them for spare. It returns none after Close.
-func (o *Outbox) take(spare []byte) []byte {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for len(o.buf) == 0 && !o.closed {
-		o.changed.Wait()
-	}
-	buf := o.buf
-	o.buf = spare[:0]
-	return buf
-}
-
-func (o *Outbox) written(n int) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if !o.closed {
-		o.pending.Add(-int64(n))
-		o.changed.Broadcast()
-	}
+	o.writing = time.Now()
+	return (*o.current)[o.offset:], took
 }

@@ -10,39 +10,40 @@ import (
 	"petiole/internal/broker"
 )
 
-// appendPause appends a frame of TypePause. A backlog of 0 resumes the stream.
-func appendPause(dst []byte, id streamID, backlog int) []byte {
-	frame := appendText(appendText(beginFrame(dst, TypePause), id.account), id.name)
-	return endFrame(binary.AppendUvarint(frame, uint64(backlog)), len(dst))
+// sendPause queues a frame of TypePause or TypeSlowReader. A backlog of 0 ends the pause.
+func sendPause(out *Outbox, t Type, id streamID, backlog int) {
+	out.Add(func(dst []byte) []byte {
+		frame := appendText(appendText(beginFrame(dst, t), id.account), id.name)
+		return endFrame(binary.AppendUvarint(frame, uint64(backlog)), len(dst))
+	})
 }
 
-// Pauses are the streams for which a peer's [Inbox] has asked this node to hold publishers back.
-type Pauses struct {
-	ctx        context.Context
-	maxPending int
-	patience   time.Duration
-	some       atomic.Bool // byStream is not empty
+// pauses are the streams, or the subjects, whose publishers a peer's [Inbox] wants held back.
+type pauses struct {
+	ctx    context.Context
+	sender *Sender
+	some   atomic.Bool // byID is not empty
 
-	mu       sync.Mutex
-	byStream map[streamID]*pause
-	excess   int // of all pauses
+	mu     sync.Mutex // also guards the fields of each pause
+	byID   map[streamID]*pause
+	excess int // of all pauses
 }
 
-// pause is a paused stream.
+// pause implements [broker.Pause].
 type pause struct {
-	of      *Pauses
-	resumed chan struct{}
-	excess  int // octets that were sent despite the pause, and still wait
+	of       *pauses
+	id       streamID
+	resumed  chan struct{}
+	reported time.Time // the peer reports each step that the stream makes
+	excess   int       // bytes that were sent despite the pause, and still wait
 }
 
-// NewPauses returns the pauses of a connection that ends with ctx. A publisher waits for patience
-// at a time, so that its connection stays alive.
-func NewPauses(ctx context.Context, maxPending int, patience time.Duration) *Pauses {
-	return &Pauses{ctx: ctx, maxPending: maxPending, patience: patience, byStream: map[streamID]*pause{}}
+func newPauses(ctx context.Context, s *Sender) *pauses {
+	return &pauses{ctx: ctx, sender: s, byID: map[streamID]*pause{}}
 }
 
-// Frame takes a frame of TypePause.
-func (s *Pauses) Frame(content []byte) error {
+// frame is the inverse of sendPause.
+func (s *pauses) frame(content []byte) error {
 	in := input{b: content}
 	id, backlog := streamID{string(in.text()), string(in.text())}, in.uvarint()
 	if in.bad {
@@ -50,58 +51,86 @@ func (s *Pauses) Frame(content []byte) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p := s.byStream[id]
+	p := s.byID[id]
 	if p == nil {
-		p = &pause{of: s, resumed: make(chan struct{})}
-		s.byStream[id] = p
+		p = &pause{of: s, id: id, resumed: make(chan struct{})}
+		s.byID[id] = p
 	}
 	left := int(min(uint64(p.excess), backlog))
-	s.excess, p.excess = s.excess-p.excess+left, left
+	s.excess, p.excess, p.reported = s.excess-p.excess+left, left, time.Now()
 	if backlog == 0 {
 		close(p.resumed)
-		delete(s.byStream, id)
+		delete(s.byID, id)
 	}
-	s.some.Store(len(s.byStream) > 0)
+	s.some.Store(len(s.byID) > 0)
 	return nil
 }
 
-// Any reports whether a stream is paused.
-func (s *Pauses) Any() bool { return s.some.Load() }
-
-// Find returns what the publishers of a stream wait for, or nil.
-func (s *Pauses) Find(account, stream string) broker.Backlog {
-	if !s.Any() {
+// find returns a pause, or nil.
+func (s *pauses) find(account, name string) broker.Pause {
+	if !s.some.Load() {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p := s.byStream[streamID{account, stream}]; p != nil {
+	if p := s.byID[streamID{account, name}]; p != nil {
 		return p
 	}
 	return nil
 }
 
-// Admit counts a message for a stream. It reports false if the paused streams have got maxPending
-// octets in excess, and this one a good part of them.
-func (s *Pauses) Admit(account, stream string, octets int) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if p := s.byStream[streamID{account, stream}]; p != nil {
-		if s.excess > s.maxPending && p.excess > s.maxPending/16 {
-			return false
-		}
-		octets += frameHeader + len(account) + len(stream)
-		p.excess += octets
-		s.excess += octets
-	}
-	return true
+// state reports whether the stream has got much despite its pause, and whether it has taken nothing
+// for the write deadline.
+func (p *pause) state() (full, stuck bool) {
+	p.of.mu.Lock()
+	defer p.of.mu.Unlock()
+	o := &p.of.sender.o
+	return p.excess > o.MaxPending/16, time.Since(p.reported) >= o.Deadline()
 }
 
-// Await implements [broker.Backlog].
-func (p *pause) Await(patience time.Duration) {
-	select {
-	case <-p.resumed:
-	case <-p.of.ctx.Done():
-	case <-time.After(p.of.patience + patience):
+// Full implements [broker.Backlog].
+func (p *pause) Full() bool {
+	full, _ := p.state()
+	return full
+}
+
+// Admit implements [broker.Pause].
+func (p *pause) Admit(size int, expendable bool) bool {
+	s, sender := p.of, p.of.sender
+	full, stuck := p.state()
+	s.mu.Lock()
+	refused := full && (stuck || expendable && s.excess > sender.o.MaxPending)
+	if !refused && s.byID[p.id] == p {
+		size += frameHeader + len(p.id.account) + len(p.id.name)
+		p.excess += size
+		s.excess += size
+	}
+	s.mu.Unlock()
+	if refused {
+		sender.o.Dropped.Add(1)
+		if !sender.warned[1].Swap(true) {
+			sender.o.Dropping(p.id.account, p.id.name)
+		}
+	}
+	return !refused
+}
+
+// Await implements [broker.Backlog]. Unless the stream is full, the publisher goes on after a beat,
+// so that its pings are answered.
+func (p *pause) Await(patience time.Duration, done <-chan struct{}) {
+	if _, stuck := p.state(); !stuck {
+		patience += p.of.sender.o.Beat
+	}
+	for timer := time.NewTimer(patience); ; timer.Reset(hiccup / 5) {
+		select {
+		case <-timer.C:
+			if full, stuck := p.state(); full && !stuck {
+				continue
+			}
+		case <-p.resumed:
+		case <-p.of.ctx.Done():
+		case <-done:
+		}
+		return
 	}
 }

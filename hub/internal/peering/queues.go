@@ -6,6 +6,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+
+	"petiole/internal/broker"
 )
 
 // Sizes in octets.
@@ -15,15 +18,19 @@ const (
 	queueCost   = 16 << 10 // of a queue's goroutine and decoder
 )
 
+// earlyBit marks the type of an early entry in a chunk.
+const earlyBit = 0x80
+
 // streamID names a stream.
 type streamID struct{ account, name string }
 
 // queue holds one stream's messages. It has a goroutine, and ends when it is empty.
 type queue struct {
-	id     streamID
-	chunks []*[]byte
-	octets int // including the chunk being delivered
-	paused bool
+	id      streamID
+	chunks  []*[]byte
+	octets  int // including the chunk being delivered
+	paused  bool
+	aliases []string // by which the sender has been told of the pause
 }
 
 // chunks recycles the memory of queues.
@@ -40,20 +47,24 @@ func newChunk(size int) *[]byte {
 
 // entry is a message on its way into a queue.
 type entry struct {
-	stream streamID
-	typ    Type
-	size   int  // approximate
-	paced  bool // its sender slows down with the connection, so it is never dropped
+	stream  streamID
+	typ     Type
+	size    int    // approximate
+	paced   bool   // its sender slows down with the connection, so it is never dropped
+	early   bool   // its reply subject is not known yet, see Origins
+	subject string // of the claim, by which a sender in another cluster knows the stream
 }
 
 // queues are those of one inbox. They share twice MaxPending. The sender is told to pause a stream
-// long before that is used up. Only then does the whole connection wait.
+// long before that is used up. Only then does the whole connection wait. A long queue counts only in
+// part, so that a blocked stream cannot stop the connection: its sender bounds it.
 type queues struct {
-	ctx      context.Context
-	o        InboxOptions
-	decoders sync.Pool
-	workers  sync.WaitGroup
-	shrunk   chan struct{}
+	ctx       context.Context
+	o         InboxOptions
+	decoders  sync.Pool
+	workers   sync.WaitGroup
+	shrunk    chan struct{}
+	discarded atomic.Int64 // messages
 
 	// Of the reading goroutine.
 	fresh      []*queue // without a goroutine yet
@@ -62,15 +73,30 @@ type queues struct {
 	mu       sync.Mutex // guards the fields below, and those of each queue
 	byStream map[streamID]*queue
 	octets   int
+	beyond   int // the part of octets that does not count
 }
 
 func newQueues(ctx context.Context, o InboxOptions) *queues {
 	s := &queues{ctx: ctx, o: o, shrunk: make(chan struct{}, 1), byStream: map[streamID]*queue{}}
-	s.decoders.New = func() any { return newDecoder(o.Account) }
+	s.decoders.New = func() any { return newDecoder(o.Account, func(p *broker.Publisher) { p.Pace(ctx.Done()) }) }
 	return s
 }
 
-func (s *queues) roomLocked() int { return 2*s.o.MaxPending - s.octets }
+func (s *queues) roomLocked() int { return 2*s.o.MaxPending - s.octets + s.beyond }
+
+// growLocked adds n bytes to a queue's count; n may be negative.
+func (s *queues) growLocked(q *queue, n int) {
+	if share := s.o.MaxPending / 8; s.o.Feedback != nil {
+		s.beyond += max(q.octets+n, share) - max(q.octets, share)
+	}
+	q.octets += n
+	s.octets += n
+}
+
+// early reports whether a request has overtaken the interest in its reply subject.
+func (s *queues) early(origin string, r *relay, reply []byte) bool {
+	return s.o.Origins != nil && len(reply) > 0 && !broker.CrossedGateway(reply) && !s.o.Origins.Listens(origin, r.Publisher, reply)
+}
 
 // windowLocked returns the length at which a queue pauses its stream. It shrinks as others fill.
 func (s *queues) windowLocked() int {
@@ -94,10 +120,16 @@ func (s *queues) add(e entry, content func(dst []byte) []byte) (added, full bool
 		}
 		return false, false
 	}
-	s.octets += q.push(e, content)
+	s.growLocked(q, q.push(e, content))
 	if !q.paused && q.octets > s.windowLocked() {
 		q.paused = true
-		s.reportLocked(q)
+		s.reportLocked(q, q.id.name)
+	}
+	if q.paused && e.subject != "" {
+		if alias := broker.AnyClaim + e.subject; !slices.Contains(q.aliases, alias) {
+			q.aliases = append(q.aliases, alias)
+			s.reportLocked(q, alias)
+		}
 	}
 	return true, s.roomLocked() <= 0
 }
@@ -109,21 +141,26 @@ func (q *queue) push(e entry, content func(dst []byte) []byte) int {
 	}
 	last := q.chunks[len(q.chunks)-1]
 	at := len(*last)
+	if e.early {
+		e.typ |= earlyBit
+	}
 	*last = content(append(*last, 0, 0, 0, 0, byte(e.typ)))
 	size := len(*last) - at
 	binary.BigEndian.PutUint32((*last)[at:], uint32(size))
-	q.octets += size
 	return size
 }
 
-// reportLocked tells the sender whether a stream is paused.
-func (s *queues) reportLocked(q *queue) {
+// reportLocked tells the sender whether a stream is paused, by these names.
+func (s *queues) reportLocked(q *queue, names ...string) {
+	if s.o.Feedback == nil {
+		return
+	}
 	backlog := 0
 	if q.paused {
 		backlog = q.octets
 	}
-	if out := s.o.Feedback; out != nil {
-		out.Add(func(dst []byte) []byte { return appendPause(dst, q.id, backlog) })
+	for _, name := range names {
+		sendPause(s.o.Feedback, TypePause, streamID{q.id.account, name}, backlog)
 	}
 }
 
@@ -167,15 +204,17 @@ func (s *queues) run(q *queue) {
 func (s *queues) next(q *queue, done int) *[]byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	q.octets -= done
-	s.octets -= done
+	s.growLocked(q, -done)
 	select {
 	case s.shrunk <- struct{}{}:
 	default:
 	}
 	if q.paused {
 		q.paused = q.octets > s.windowLocked()/2
-		s.reportLocked(q)
+		s.reportLocked(q, q.id.name)
+		if s.reportLocked(q, q.aliases...); !q.paused {
+			q.aliases = nil
+		}
 	}
 	if len(q.chunks) == 0 {
 		delete(s.byStream, q.id)
@@ -189,16 +228,32 @@ func (s *queues) next(q *queue, done int) *[]byte {
 
 // deliver hands a chunk to the broker. The inbox has checked its messages.
 func (s *queues) deliver(d *decoder, chunk []byte) {
-	for len(chunk) > 0 && s.ctx.Err() == nil {
-		size := binary.BigEndian.Uint32(chunk)
-		if t, content := Type(chunk[entryHeader-1]), chunk[entryHeader:size:size]; t == TypeDirected {
+	var synced []string // the whole chunk has arrived, so one wait for each origin is enough
+	awaitInbox := func(origin string, r *relay, reply []byte) {
+		if !slices.Contains(synced, origin) && s.early(origin, r, reply) {
+			synced = append(synced, origin)
+			r.FlushRead()
+			s.o.Origins.Sync(origin)
+		}
+	}
+	for len(chunk) > 0 {
+		size, mark := binary.BigEndian.Uint32(chunk), chunk[entryHeader-1]
+		t, early, content := Type(mark&^earlyBit), mark&earlyBit != 0, chunk[entryHeader:size:size]
+		if chunk = chunk[size:]; s.ctx.Err() != nil {
+			s.discarded.Add(1)
+		} else if t == TypeDirected {
 			if m, r, _ := d.directed(content); r != nil {
+				if early {
+					awaitInbox(m.Client.Server, r, m.Reply)
+				}
 				r.Direct(m)
 			}
-		} else if m, p, _ := d.message(content); p != nil {
-			s.o.Deliver(t, p, m)
+		} else if m, r, _ := d.message(content); r != nil {
+			if early {
+				awaitInbox("", r, m.Reply)
+			}
+			s.o.Deliver(t, r.Publisher, m)
 		}
-		chunk = chunk[size:]
 	}
 	d.flush()
 }

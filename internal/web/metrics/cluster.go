@@ -13,6 +13,7 @@ func (s *scrape) cluster() {
 	s.Cluster(&st)
 	if st.Cluster != nil {
 		s.put("cluster_routes", float64(len(st.Cluster.Nodes)))
+		s.put("cluster_dropped_messages_total", float64(st.Cluster.Dropped))
 	}
 	if st.Replication != nil {
 		s.replication(st.Replication)
@@ -25,6 +26,9 @@ func (s *scrape) cluster() {
 		}
 		for _, m := range g.Missing {
 			s.put("gateway_up", 0, m.Cluster)
+			if m.Dropped > 0 {
+				s.put("gateway_dropped_messages_total", float64(m.Dropped), m.Cluster)
+			}
 		}
 	}
 }

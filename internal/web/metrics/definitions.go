@@ -40,6 +40,7 @@ var definitions = []definition{
 	{"consumer_redelivered_messages", "account stream consumer", "Of these, messages that were sent more than once."},
 
 	{"cluster_routes", "", "Other nodes that are connected."},
+	{"cluster_dropped_messages_total", "", "Messages that were dropped on routes to other nodes."},
 	{"cluster_node_up", "node", "1 if this node reaches that member of the cluster."},
 	{"cluster_has_leader", "", "1 if the meta group has a leader, so that streams can be created and changed."},
 	{"cluster_log_bytes", "", "Size of the log that this node's replicas share."},

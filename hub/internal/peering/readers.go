@@ -1,0 +1,60 @@
+package peering
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+
+	"petiole/internal/broker"
+)
+
+const (
+	// probeEvery is the mean number of bytes between two probes. The distances are random, so that
+	// no pattern of messages escapes them.
+	probeEvery = 64 << 10
+	// maxSlowReaders bounds the subjects that one connection reports at a time.
+	maxSlowReaders = 1024
+)
+
+// readers tells the sender of subjects whose subscribers do not keep up. Its consumers and long
+// answers then wait as they do for a local client, and the connection's reader does not.
+type readers struct {
+	ctx      context.Context
+	o        InboxOptions
+	due      int // bytes until the next probe; of the reading goroutine
+	watchers sync.WaitGroup
+
+	mu   sync.Mutex
+	slow map[streamID]bool // by account and subject
+}
+
+// sample counts a message that is about to be delivered, and now and then probes its subscribers.
+func (s *readers) sample(r *relay, m *broker.Forwarded) {
+	if s.due -= len(m.Subject) + len(m.Header) + len(m.Data); s.due > 0 {
+		return
+	}
+	s.due = rand.IntN(2 * probeEvery)
+	if r.probe == nil {
+		r.probe = r.acc.NewProbe(s.o.Gateway)
+	}
+	id := streamID{r.account, string(m.Target())}
+	if !r.probe.Congested(id.name) {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.slow[id] && len(s.slow) < maxSlowReaders {
+		s.slow[id] = true
+		sendPause(s.o.Feedback, TypeSlowReader, id, 1)
+		s.watchers.Go(func() { s.watch(r.acc, id) })
+	}
+}
+
+// watch ends the report when the subscribers have caught up, or are gone.
+func (s *readers) watch(a *broker.Account, id streamID) {
+	a.NewProbe(s.o.Gateway).Await([]byte(id.name), s.ctx.Done())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.slow, id)
+	sendPause(s.o.Feedback, TypeSlowReader, id, 0)
+}

@@ -1,0 +1,154 @@
+package peering
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/broker"
+)
+
+// hiccup is the time without progress after which a peer counts as paused, not as slow.
+const hiccup = 500 * time.Millisecond
+
+// SenderOptions configure a sender.
+type SenderOptions struct {
+	Out     *Outbox
+	Traffic *Traffic
+	Dropped *atomic.Uint64 // counts messages
+	// MaxPending sets the levels of the backlog, see [Sender].
+	MaxPending int
+	Beat       time.Duration
+	// Deadline returns the write deadline.
+	Deadline func() time.Duration
+	// Dropping is told of the first message that is dropped for the connection (with an empty
+	// stream), and of the first one that is dropped for a stream.
+	Dropping func(account, stream string)
+}
+
+// Sender queues messages for a peer, and tells their publishers when to wait. It implements most
+// of [broker.Peer], and [broker.Pauser]. The backlog has these levels, in parts of MaxPending:
+//
+//	1/64   publishers wait briefly after each batch, which keeps the backlog in the processor's cache
+//	1/8    publishers wait for their turn while the peer reads
+//	1/4    consumers stop, and queue groups prefer other members
+//	1/2    publishers also wait for a peer that has paused, until the write deadline; then
+//	       messages are dropped
+//	1      expendable messages are dropped
+type Sender struct {
+	o       SenderOptions
+	streams *pauses
+	readers *pauses
+	silent  atomic.Bool
+	warned  [2]atomic.Bool // for the connection, for a stream
+}
+
+// NewSender returns the sender of a connection that ends with ctx.
+func NewSender(ctx context.Context, o SenderOptions) *Sender {
+	s := &Sender{o: o}
+	s.streams, s.readers = newPauses(ctx, s), newPauses(ctx, s)
+	return s
+}
+
+// Queue adds the message that frame appends, or counts it as dropped. It never blocks.
+func (s *Sender) Queue(header, data []byte, expendable bool, frame func(dst []byte) []byte) bool {
+	refused := s.Full() && (expendable && s.o.Out.Pending() > s.o.MaxPending || s.o.Out.stalled() >= s.o.Deadline())
+	if refused && !s.warned[0].Swap(true) {
+		s.o.Dropping("", "")
+	}
+	if refused || !s.o.Out.add(len(header)+len(data), frame) {
+		s.o.Dropped.Add(1)
+		return false
+	}
+	s.o.Traffic.add(header, data)
+	return true
+}
+
+// Direct is Queue for a handler's message that concerns a stream. It holds the publisher back
+// for peer, which is the sender's owner, and for the stream.
+func (s *Sender) Direct(peer broker.Peer, account string, streamOf StreamOf, m *broker.Msg, frame func(dst []byte) []byte) bool {
+	if s.Crowded() {
+		m.HoldBack(peer)
+	}
+	if s.streams.some.Load() {
+		if p := s.Paused(account, streamOf.Name(m)); p != nil {
+			if m.HoldBack(p); !p.Admit(m.Size(), m.Expendable()) {
+				return false
+			}
+		}
+	}
+	return s.Queue(m.Header, m.Data, m.Expendable(), frame)
+}
+
+// Frame takes a frame of TypePause or TypeSlowReader.
+func (s *Sender) Frame(t Type, content []byte) error {
+	if t == TypePause {
+		return s.streams.frame(content)
+	}
+	return s.readers.frame(content)
+}
+
+// Discard counts the messages that are left after the connection's end as dropped, and returns
+// their number.
+func (s *Sender) Discard() int {
+	n := s.o.Out.discard()
+	s.o.Dropped.Add(uint64(n))
+	return n
+}
+
+// SetSilent records whether the peer is silent. A silent peer counts as behind.
+func (s *Sender) SetSilent(silent bool) { s.silent.Store(silent) }
+
+// Silent returns what SetSilent has recorded.
+func (s *Sender) Silent() bool { return s.silent.Load() }
+
+// Crowded reports whether publishers should wait after their batch.
+func (s *Sender) Crowded() bool { return s.o.Out.Pending() > s.o.MaxPending/64 }
+
+// Behind implements [broker.Peer].
+func (s *Sender) Behind() bool { return s.o.Out.Pending() > s.o.MaxPending/4 || s.Silent() }
+
+// Full implements [broker.Backlog].
+func (s *Sender) Full() bool { return s.o.Out.Pending() > s.o.MaxPending/2 }
+
+// Await implements [broker.Backlog]. It counts only the bytes that are queued now, so publishers
+// go on in the order in which they came.
+func (s *Sender) Await(patience time.Duration, done <-chan struct{}) {
+	end := s.o.Out.end()
+	timer := time.NewTimer(patience)
+	defer timer.Stop()
+	for late := false; ; {
+		ahead, moved := s.o.Out.ahead(end)
+		if moved == nil || ahead <= s.o.MaxPending/128 && !s.Silent() || late && ahead <= s.allowance() {
+			return
+		}
+		select {
+		case <-moved:
+		case <-timer.C:
+			late = true
+			timer.Reset(hiccup / 5)
+		case <-done:
+			return
+		}
+	}
+}
+
+// allowance returns the bytes that may be ahead of a publisher that has waited briefly. A paused
+// peer gets more, so that a short pause does not stop the publisher's other subscribers.
+func (s *Sender) allowance() int {
+	switch stalled := s.o.Out.stalled(); {
+	case stalled >= s.o.Deadline():
+		return s.o.Out.Pending()
+	case stalled >= hiccup:
+		return s.o.MaxPending / 2
+	}
+	return s.o.MaxPending / 8
+}
+
+// Paused implements [broker.Pauser].
+func (s *Sender) Paused(account, key string) broker.Pause { return s.streams.find(account, key) }
+
+// SlowReader implements [broker.Pauser].
+func (s *Sender) SlowReader(account, subject string) broker.Backlog {
+	return s.readers.find(account, subject)
+}

@@ -1,0 +1,34 @@
+package mesh
+
+import (
+	"context"
+
+	"petiole/internal/broker"
+)
+
+// origins implements [peering.Origins] for the messages that come from one node.
+type origins struct{ *node }
+
+// Listens implements [peering.Origins]. The sender's own requests are behind a fence.
+func (o origins) Listens(origin string, p *broker.Publisher, reply []byte) bool {
+	switch origin {
+	case o.hello.Name:
+		return true
+	case "":
+		return p.Reaches(nil, reply)
+	}
+	n := o.m.peer(origin)
+	return n == nil || p.Reaches(n, reply)
+}
+
+// Sync implements [peering.Origins]. A node that does not answer within a beat may lose its answer,
+// but delays the requests of others no longer.
+func (o origins) Sync(origin string) {
+	ctx, cancel := context.WithTimeout(o.ctx, o.m.o.Timing.Beat)
+	defer cancel()
+	if origin == "" {
+		_ = o.m.Settle(ctx)
+	} else if n := o.m.peer(origin); n != nil {
+		_ = n.barrier(ctx)
+	}
+}

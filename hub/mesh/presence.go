@@ -1,0 +1,96 @@
+package mesh
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"petiole/hub/internal/peering"
+)
+
+// A node that falls silent is down for watchers, frames, calls and streams. Its session stays until
+// the write deadline, and keeps its messages. When the node is heard again, both ends exchange
+// TypeResume. Each then sees the other go down and come up, as after a new connection.
+//
+// The reader of the control lane makes all these changes.
+
+// presence is one period in which a node is up.
+type presence struct {
+	ctx      context.Context // ends when the node goes down
+	cancel   context.CancelCauseFunc
+	reported chan struct{} // closed when the watchers have seen the node come up
+}
+
+var errMissed = errors.New("it has not heard this node for a while")
+
+// nextPresence prepares the period that begins when the node comes up.
+func (n *node) nextPresence() {
+	p := &presence{reported: make(chan struct{})}
+	p.ctx, p.cancel = context.WithCancelCause(n.ctx)
+	n.presence.Store(p)
+}
+
+// reported returns a channel that closes when the watchers know the node as up.
+func (n *node) reported() <-chan struct{} { return n.presence.Load().reported }
+
+// whileUp returns a context that ends when the node goes down, or nil if it is silent.
+func (n *node) whileUp() context.Context {
+	if p := n.presence.Load(); !n.Silent() {
+		return p.ctx
+	}
+	return nil
+}
+
+// grace returns how long a silent lane is kept.
+func (n *node) grace() time.Duration {
+	if n.hello.Caps&peering.CapResume == 0 {
+		return 0
+	}
+	return n.m.o.Timing.Grace(n.m.o.Broker.WriteDeadline())
+}
+
+// onSilence implements [peering.Session.Silent] for the control lane.
+func (n *node) onSilence() time.Duration {
+	grace := n.grace()
+	if grace <= 0 || !n.suspend(fmt.Errorf("it has been silent for %v", n.m.o.Timing.Silence)) {
+		return 0
+	}
+	return grace
+}
+
+// suspend takes the node down without ending its session. It reports false if the node was never up.
+func (n *node) suspend(why error) bool {
+	n.m.mu.Lock()
+	defer n.m.mu.Unlock()
+	if n.m.peer(n.hello.Name) == n {
+		n.SetSilent(true)
+		n.presence.Load().cancel(why)
+		n.m.publishLocked(n, false)
+		n.nextPresence()
+	}
+	return n.Silent()
+}
+
+// greet sends this end's TypeResume, once for each suspension.
+func (n *node) greet() {
+	if !n.greeted {
+		n.greeted = true
+		n.out[Control].Send(peering.TypeResume, n.m.hello(Control, "").Opaque)
+	}
+}
+
+// onResume takes the other end's TypeResume.
+func (n *node) onResume(opaque []byte) error {
+	if !n.suspend(errMissed) {
+		return errMissed
+	}
+	n.greet()
+	opaque = bytes.Clone(opaque)
+	n.opaque.Store(&opaque)
+	n.greeted = false
+	n.SetSilent(false)
+	n.m.markUp(n)
+	return nil
+}
