@@ -63,6 +63,7 @@ func (a *applier) refuseSubjects(d *repair.Stream) {
 	for _, subj := range d.Record.Config.Subjects {
 		sub, err := acc.Handle(subj, func(m *broker.Msg) {
 			if m.Origin != broker.FromServer {
+				a.refusals.Add(d.ID(), string(m.Subject), 1)
 				m.Respond(nil, api.AppendPubErr(nil, d.Record.Name, d.Refusal()))
 			}
 		})

@@ -170,7 +170,7 @@ func (e *Engine) recover() error {
 	e.eraser = e.maintenance.newEraser(e.replicated.erasables)
 	e.factory.replicas = replica.Env{
 		Log: e.log, Dir: e.dir, Meta: e.meta, Damage: &e.repairs.Counters, Catalog: e.book, CatalogChanged: e.chores.Wake,
-		SyncLog: e.order.Sync, Rules: e.journal.Rules, Skew: e.clock.Skew,
+		Refusals: &e.refusals, SyncLog: e.order.Sync, Rules: e.journal.Rules, Skew: e.clock.Skew,
 		MaxPayload: e.o.MaxPayload, SweepSlice: e.o.SweepSlice, Capacity: e.o.capacity, Strict: e.o.replica,
 	}
 	e.factory.services = service.Env{
@@ -212,6 +212,7 @@ func (e *Engine) start() error {
 		}
 	}
 	e.clock.Start(e.meta, latest)
+	e.refusals.Take() // an earlier run has counted those of the replayed log
 	e.applier.live = true
 	e.space.Serving.Store(true)
 	e.stores.writes.counting.Store(true)

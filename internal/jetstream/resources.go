@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream/lifecycle"
 	"petiole/internal/jetstream/ordering"
 	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/space"
 	"petiole/internal/jetstream/tenant"
 	"petiole/storage"
@@ -37,6 +38,7 @@ type resources struct {
 	repairs      *repair.Repairs
 	checkpointer *checkpointer.Checkpointer
 	watchers     *watchers
+	refusals     replica.Refusals
 	kicks        ordering.Kicks // replicated logs with new proposals
 
 	// Opened by recovery.

@@ -62,6 +62,9 @@ func (r *Replica) execute(cmd []byte, res *stream.Result) error {
 	if *res = r.Machine.Apply(cmd); res.Fatal != nil {
 		return res.Fatal
 	}
+	if res.Refused != nil {
+		r.refusedRecord(cmd, res)
+	}
 	return r.propagate(cmd, res)
 }
 

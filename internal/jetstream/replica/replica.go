@@ -34,6 +34,8 @@ type Env struct {
 	Dir    layout.Dir
 	Meta   *metadb.DB
 	Damage *repair.Counters
+	// Refusals counts the publishes that local streams could not take. It may be nil.
+	Refusals *Refusals
 	// Catalog gets copies of configurations. CatalogChanged asks for it to be saved.
 	Catalog        *catalog.Book
 	CatalogChanged func()

@@ -30,6 +30,7 @@ func (in *Intake) publishBatched(subj, reply, header, data []byte) bool {
 		return false
 	}
 	if most := in.r.Config().MaxMsgSize; most >= 0 && len(header)+len(data) > int(most) {
+		in.r.Refused(string(subj), api.ErrStreamMessageExceedsMaximum)
 		in.refuse(reply, api.ErrStreamMessageExceedsMaximum)
 		return true
 	}
@@ -65,6 +66,9 @@ func (in *Intake) commitBatch(req *proposal.Batch, msgs [][]byte) {
 		return
 	}
 	if err := in.env.Order.Propose(in.r.Group, req, parts...); err != nil {
+		for range req.Msgs {
+			in.r.Refused("", logRefusal(err))
+		}
 		in.refuse(req.Reply, logRefusal(err))
 	}
 }
@@ -79,6 +83,7 @@ func (in *Intake) publishFast(cfg *api.StreamConfig, subj, reply, header, data [
 	m := batch.NewMessage(reply)
 	m.Quiet = cfg.NoAck
 	if no := in.checkFast(cfg, m, subj, header, data); no != nil {
+		in.r.Refused(string(subj), no)
 		in.refuseFast(m, no)
 		return
 	}
@@ -87,6 +92,7 @@ func (in *Intake) publishFast(cfg *api.StreamConfig, subj, reply, header, data [
 		header = wire.WithoutHeader(nil, header, api.HeaderRequiredLevel)
 	}
 	if no := in.admit(); no != nil {
+		in.r.Refused(string(subj), no)
 		in.refuseFast(m, no)
 		return
 	}
@@ -123,6 +129,7 @@ func (in *Intake) publishFast(cfg *api.StreamConfig, subj, reply, header, data [
 	}
 	m.Parts = [3][]byte{m.Head, header, data}
 	if err := in.env.Order.Propose(in.r.Group, m, m.Parts[:]...); err != nil {
+		in.r.Refused(string(subj), logRefusal(err))
 		fast.Fail(m, logRefusal(err))
 	}
 }

@@ -124,6 +124,7 @@ func (in *Intake) Publish(subj, reply, header, data []byte) {
 	}
 	if refused != nil {
 		if !in.answerDuplicate(reply, header) { // that needs no room
+			in.r.Refused(string(subj), refused)
 			in.refuse(reply, refused)
 		}
 		return
@@ -140,6 +141,7 @@ func (in *Intake) Publish(subj, reply, header, data []byte) {
 	rec[1], rec[2] = nil, nil
 	recordPool.Put(rec)
 	if err != nil {
+		in.r.Refused(string(subj), logRefusal(err))
 		in.refuse(reply, logRefusal(err))
 	}
 }

@@ -62,10 +62,12 @@ func (in *Intake) publishTraced(m *broker.Msg, t *broker.Trace) {
 // publishAndWait stores a message without its trace headers and returns the result.
 func (in *Intake) publishAndWait(m *broker.Msg) stream.Result {
 	header := broker.WithoutTrace(broker.WithoutRequester(m.Header))
-	if refused := in.room(len(m.Subject) + len(header) + len(m.Data)); refused != nil {
-		return stream.Result{Refused: refused}
+	refused := in.room(len(m.Subject) + len(header) + len(m.Data))
+	if refused == nil {
+		refused = in.admit()
 	}
-	if refused := in.admit(); refused != nil {
+	if refused != nil {
+		in.r.Refused(string(m.Subject), refused)
 		return stream.Result{Refused: refused}
 	}
 	now := in.env.Clock.Now()
@@ -77,6 +79,7 @@ func (in *Intake) publishAndWait(m *broker.Msg) stream.Result {
 		r.Err = err
 	case err != nil:
 		r.Refused = logRefusal(err)
+		in.r.Refused(string(m.Subject), r.Refused)
 	case r.Rejected != nil:
 		r.Refused = r.Rejected
 	}

@@ -84,6 +84,8 @@ func (m *Machine) full(subj string, size uint64, b *staged) (limit, error) {
 
 // lose notes what limits are about to remove, from one sequence to another.
 func (m *Machine) lose(first, last uint64) {
+	m.removed.Dropped += last + 1 - first
+	m.removed.DroppedAt = last
 	for i := range m.holds.list {
 		h := &m.holds.list[i]
 		from := max(first, h.Through+1)

@@ -29,6 +29,7 @@ type holds struct {
 	list     []hold
 	consumed spans // of a work queue: held, and of no use to consumers
 	fresh    bool  // no checkpoint has them
+	counted  bool  // no checkpoint has their counts
 }
 
 type hold struct {
@@ -36,6 +37,7 @@ type hold struct {
 	// lost is how many messages limits have removed that the hub lacked, the last of them at
 	// lostAt.
 	lost, lostAt uint64
+	taken        uint64 // see tally.go
 	// begins is up to where no message is lacked, and found says that the one there is. Both
 	// follow from what is stored.
 	begins uint64

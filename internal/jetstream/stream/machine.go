@@ -103,6 +103,7 @@ type Machine struct {
 	ttls     ttls
 	removals removals
 	holds    holds
+	removed  Removed
 	ended    ended
 	obs      Observer // nil if nobody wants to know
 	// needed tells whether a consumer needs a message; nil: nobody knows.
@@ -131,6 +132,7 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 	}
 	m.ids.init()
 	var saved []ddEntry
+	var taken []byte
 	err := store.KVs("", func(key string, value []byte) error {
 		switch {
 		case key == KeyConfig:
@@ -164,6 +166,8 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 			if !m.holds.decode(value) {
 				m.unreadable = append(m.unreadable, key)
 			}
+		case key == KeyTaken:
+			taken = slices.Clone(value)
 		case key == KeyEnded:
 			if !m.ended.decode(value) {
 				m.unreadable = append(m.unreadable, key)
@@ -195,6 +199,9 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("reading the keyed state of stream %q: %w", cfg.Name, err)
+	}
+	if !m.holds.decodeTaken(taken) {
+		m.unreadable = append(m.unreadable, KeyTaken)
 	}
 	m.ids.load(saved)
 	st := store.State()
@@ -397,6 +404,11 @@ func (m *Machine) Changes() []storage.KV {
 	if m.holds.fresh {
 		kvs = append(kvs, storage.KV{Key: KeyHolds, Value: m.holds.appendTo(nil)})
 	}
+	if m.holds.fresh || m.holds.counted {
+		if b := m.holds.encodeTaken(); b != nil {
+			kvs = append(kvs, storage.KV{Key: KeyTaken, Value: b})
+		}
+	}
 	if through := m.ages.reach(m.store.State().Last); m.ages.fresh || through != m.ages.through {
 		kvs = append(kvs, storage.KV{Key: KeyAges, Value: m.ages.appendTo(nil, through)})
 	}
@@ -435,7 +447,7 @@ func (m *Machine) Unreadable() []string { return m.unreadable }
 // Saved says that what Changes returned is part of a frozen set of the store.
 func (m *Machine) Saved() {
 	m.dirtyConfig, m.dirtyLastID, m.ages.fresh, m.ended.fresh = false, false, false, false
-	m.removals.fresh, m.holds.fresh = false, false
+	m.removals.fresh, m.holds.fresh, m.holds.counted = false, false, false
 	m.ages.through = m.ages.reach(m.store.State().Last)
 	clear(m.dirtyPos)
 	clear(m.dirtyPast)

@@ -291,6 +291,9 @@ const (
 	maxBytes   limit = "maximum bytes exceeded"
 )
 
+// SubjectFull reports whether a message was refused because its subject has all that it may have.
+func SubjectFull(refused *api.Error) bool { return refused.Description == string(maxMsgsPer) }
+
 // admit decides by the stream's limits whether a message may be stored. One that rolls
 // up its subject restores the limit of that itself.
 func (m *Machine) admit(subject string, size uint64, rollsUp bool, b *staged) (limit, error) {
@@ -415,6 +418,7 @@ func (m *Machine) append(msg *storage.Message, stored int64, ttl time.Duration) 
 		return fmt.Errorf("storing a message on %q: %w", msg.Subject, err)
 	}
 	msg.Seq = seq
+	m.holds.take(msg.Subject)
 	m.lastTime = msg.Time
 	if m.ages.now == 0 {
 		stored = msg.Time

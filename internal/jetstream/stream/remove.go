@@ -241,6 +241,9 @@ func (m *Machine) purge(c *command.Purge, r *Result) error {
 		r.Refused = api.ErrStreamPurgeFailed.With("err", "stream purge not permitted")
 		return nil
 	}
+	if c.Subject == "" || c.Subject == ">" {
+		m.removed.PurgedAt = m.store.State().Last
+	}
 	if m.long(c) {
 		subject := c.Subject
 		if subject == ">" {

@@ -1,0 +1,99 @@
+package replica
+
+import (
+	"sync"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/stream"
+)
+
+// Refusal names publishes that a stream could not take.
+type Refusal struct {
+	Stream  catalog.ID
+	Subject string // empty: not known
+}
+
+// maxRefusals bounds the subjects that Refusals tells apart.
+const maxRefusals = 1024
+
+// Refusals counts refused publishes until the exports' ledgers collect them. The zero value is ready.
+type Refusals struct {
+	mu     sync.Mutex
+	counts map[Refusal]uint64
+}
+
+// Add counts n publishes.
+func (rs *Refusals) Add(id catalog.ID, subject string, n uint64) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if rs.counts == nil {
+		rs.counts = map[Refusal]uint64{}
+	}
+	key := Refusal{id, subject}
+	if len(rs.counts) >= maxRefusals && rs.counts[key] == 0 {
+		key.Subject = ""
+	}
+	rs.counts[key] += n
+}
+
+// Take returns the counts since the last call.
+func (rs *Refusals) Take() map[Refusal]uint64 {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	counts := rs.counts
+	rs.counts = nil
+	return counts
+}
+
+// Refused counts a publish that the stream did not take for the reason.
+func (r *Replica) Refused(subject string, reason *api.Error) {
+	if r.counts(reason) {
+		r.env.Refusals.Add(r.ID, subject, 1)
+	}
+}
+
+// counts reports whether the stream could not take a message. A publisher's failed condition, such
+// as an expected sequence, is an ordinary answer.
+func (r *Replica) counts(reason *api.Error) bool {
+	if r.env.Refusals == nil || r.Replicated {
+		return false
+	}
+	switch reason.ErrCode {
+	case api.ErrInsufficientResources.ErrCode, api.ErrAccountResourcesExceeded.ErrCode,
+		api.ErrStreamMessageExceedsMaximum.ErrCode, api.ErrStreamSealed.ErrCode:
+		return true
+	case api.ErrStreamStoreFailed.ErrCode:
+		return !stream.SubjectFull(reason)
+	}
+	return false
+}
+
+// refusedRecord counts the messages of a record that the machine has refused.
+func (r *Replica) refusedRecord(cmd []byte, res *stream.Result) {
+	if !r.counts(res.Refused) {
+		return
+	}
+	var msgs []command.Publish
+	switch res.Kind {
+	case command.KindPublish:
+		var c command.Publish
+		if c.Decode(cmd) == nil {
+			msgs = append(msgs, c)
+		}
+	case command.KindFast:
+		var c command.Fast
+		if c.Decode(cmd) == nil {
+			msgs = append(msgs, c.Publish)
+		}
+	case command.KindBatch:
+		var c command.Batch
+		if c.Decode(cmd) == nil {
+			msgs = c.Msgs
+		}
+	}
+	for i := range msgs {
+		r.env.Refusals.Add(r.ID, msgs[i].Subject, 1)
+	}
+}

@@ -1,0 +1,77 @@
+package stream
+
+import (
+	"encoding/binary"
+	"slices"
+)
+
+// An export's ledger finds losses by comparing how many messages the stream has taken for it with
+// how many are left. Sequences count what a whole stream has taken. The machine counts for the
+// exports of some subjects.
+
+// KeyTaken is the key of those counts in the keyed state: a length, the export's name and its
+// count for each, as uvarints.
+const KeyTaken = "taken"
+
+// Removed hints at why messages are gone. It is not saved, and starts from zero with the machine.
+type Removed struct {
+	Dropped   uint64 // sequences that limits have removed, whether or not a hub had them
+	DroppedAt uint64 // the last of them
+	PurgedAt  uint64 // the stream's last sequence at the latest purge of all subjects
+}
+
+// Removed returns the hints.
+func (m *Machine) Removed() Removed { return m.removed }
+
+// Taken returns a count that rises with each message that the stream takes for an export. It is
+// comparable as long as the export's subjects stay the same.
+func (m *Machine) Taken(to string) uint64 {
+	for i := range m.holds.list {
+		if h := &m.holds.list[i]; h.To == to && len(h.Subjects) > 0 {
+			return h.taken
+		}
+	}
+	return m.store.State().Last
+}
+
+// take counts a new message.
+func (hs *holds) take(subject string) {
+	for i := range hs.list {
+		if h := &hs.list[i]; len(h.Subjects) > 0 && h.covers(subject) {
+			h.taken++
+			hs.counted = true
+		}
+	}
+}
+
+// encodeTaken returns the value of KeyTaken, or nil if no export needs a count.
+func (hs *holds) encodeTaken() (b []byte) {
+	for i := range hs.list {
+		if h := &hs.list[i]; len(h.Subjects) > 0 {
+			b = append(binary.AppendUvarint(b, uint64(len(h.To))), h.To...)
+			b = binary.AppendUvarint(b, h.taken)
+		}
+	}
+	return b
+}
+
+// decodeTaken gives the holds their counts, and reports whether b was well-formed.
+func (hs *holds) decodeTaken(b []byte) bool {
+	for len(b) > 0 {
+		size, n := binary.Uvarint(b)
+		if n <= 0 || size > uint64(len(b)-n) {
+			return false
+		}
+		to := string(b[n : n+int(size)])
+		b = b[n+int(size):]
+		taken, n := binary.Uvarint(b)
+		if n <= 0 {
+			return false
+		}
+		b = b[n:]
+		if i := slices.IndexFunc(hs.list, func(h hold) bool { return h.To == to }); i >= 0 {
+			hs.list[i].taken = taken
+		}
+	}
+	return true
+}

@@ -1,0 +1,51 @@
+package jetstream
+
+import (
+	"slices"
+
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/replica"
+	"petiole/internal/jetstream/stream"
+	"petiole/storage"
+)
+
+// Tally is what a stream knows about the messages of one export.
+type Tally struct {
+	Taken   uint64 // see [stream.Machine.Taken]
+	Pending uint64 // the export's messages after the sequence that was asked for
+	State   storage.State
+	Hold    command.Hold // the export's, if Held
+	Held    bool
+	Lost    uint64 // see [Stream.LostBy]
+	Stopped bool   // the stream is deleted or offline: only Taken and Hold are set
+	stream.Removed
+}
+
+// Tally counts the messages of the export to a hub's stream, all as of one record. To count those
+// of some subjects takes time, and the stream waits. With skip, Pending is left out.
+func (s *Stream) Tally(to string, after uint64, skip bool) Tally {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	m := s.replica.Machine
+	t := Tally{Taken: m.Taken(to), Stopped: s.stopped}
+	holds := m.Holds()
+	if i := slices.IndexFunc(holds, func(h command.Hold) bool { return h.To == to }); i >= 0 {
+		t.Hold, t.Held = holds[i], true
+	}
+	if s.stopped {
+		return t
+	}
+	t.State, t.Removed = s.replica.Store.State(), m.Removed()
+	t.Lost, _ = m.LostBy(to)
+	if !skip {
+		t.Pending = s.replica.Store.NumPending(storage.Filter{Patterns: t.Hold.Subjects}, after+1)
+	}
+	return t
+}
+
+// Refusal names publishes that a stream could not take.
+type Refusal = replica.Refusal
+
+// TakeRefusals returns the publishes that streams have refused since the last call, for lack of
+// room, for their size, or because the stream was sealed or offline.
+func (e *Engine) TakeRefusals() map[Refusal]uint64 { return e.refusals.Take() }
