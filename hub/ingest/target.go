@@ -63,6 +63,12 @@ func (t *target) start() error {
 	for _, r := range p.Past {
 		t.pos.Past = append(t.pos.Past, frame.Reach(r))
 	}
+	t.pos.Others = []frame.Other{}
+	for uid, msgs := range t.stream.StoredOf(t.req.Edge) {
+		if uid != t.req.UID {
+			t.pos.Others = append(t.pos.Others, frame.Other{UID: uid, Msgs: msgs})
+		}
+	}
 	return context.Cause(t.ctx)
 }
 

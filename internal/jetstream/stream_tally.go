@@ -43,6 +43,18 @@ func (s *Stream) Tally(to string, after uint64, skip bool) Tally {
 	return t
 }
 
+// StoredOf returns how many messages the stream has stored of each of an edge's streams.
+func (s *Stream) StoredOf(edge string) map[[16]byte]uint64 {
+	s.replica.Lock()
+	defer s.replica.Unlock()
+	return s.replica.Machine.StoredOf(edge)
+}
+
+// RangeApplied is [Stream.Range] that includes messages which are not durable yet.
+func (s *Stream) RangeApplied(from uint64, fn func(storage.Message) bool) error {
+	return s.replica.Store.Range(from, fn)
+}
+
 // Refusal names publishes that a stream could not take.
 type Refusal = replica.Refusal
 

@@ -223,7 +223,19 @@ type Position struct {
 	// Past is how far earlier incarnations had come when others took their place,
 	// oldest first. Only an Accept carries it; nil if the hub does not tell.
 	Past []Reach
+	// Others are the edge's other streams that have filled the hub's stream. Only an Accept
+	// carries them; nil if the hub does not tell.
+	Others []Other
 }
+
+// Other is how many messages a hub's stream has stored of one of an edge's streams.
+type Other struct {
+	UID  UID
+	Msgs uint64
+}
+
+// MaxOthers is the most that an Accept tells of. A list of that length may be incomplete.
+const MaxOthers = 255
 
 // MaxPast is the most earlier incarnations that an Accept tells of.
 const MaxPast = 1024
@@ -276,6 +288,20 @@ func (in *input) past() []Reach {
 	return list
 }
 
+func (in *input) others() []Other {
+	n := in.uvarint()
+	if n > MaxOthers {
+		in.fail()
+		return nil
+	}
+	list := make([]Other, n)
+	for i := range list {
+		copy(list[i].UID[:], in.take(len(UID{})))
+		list[i].Msgs = in.uvarint()
+	}
+	return list
+}
+
 // Accept answers an offer: the export may start, from Position if the hub has
 // one; or Error.Code says why not.
 type Accept struct {
@@ -297,6 +323,13 @@ func (a *Accept) Append(dst []byte) []byte {
 		c = binary.AppendUvarint(c, r.Incarnation)
 		c = binary.AppendUvarint(c, r.Through)
 	}
+	if others := a.Position.Others; others != nil {
+		others = others[:min(len(others), MaxOthers)]
+		c = binary.AppendUvarint(c, uint64(len(others)))
+		for _, o := range others {
+			c = binary.AppendUvarint(append(c, o.UID[:]...), o.Msgs)
+		}
+	}
 	return Append(dst, TypeAccept, c, false)
 }
 
@@ -307,6 +340,9 @@ func DecodeAccept(content []byte) (Accept, error) {
 	a := Accept{Offer: uint32(id), Known: in.byte() != 0, Position: in.position(), Error: in.error()}
 	if len(in.b) > 0 { // hubs of the first version end here
 		a.Position.Past = in.past()
+	}
+	if len(in.b) > 0 {
+		a.Position.Others = in.others()
 	}
 	if in.bad || id == 0 || id > 1<<32-1 {
 		return Accept{}, fmt.Errorf("accept: %w", ErrMalformed)

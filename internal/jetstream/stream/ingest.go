@@ -270,6 +270,20 @@ func (m *Machine) Lives(edge string) (n int) {
 	return n
 }
 
+// StoredOf returns how many messages the stream has stored of each of an edge's streams.
+func (m *Machine) StoredOf(edge string) map[[16]byte]uint64 {
+	stored := map[[16]byte]uint64{}
+	for key, p := range m.positions {
+		if !isLife(key, edge) {
+			continue
+		}
+		if uid, err := hex.DecodeString(key[len(edge)+1:]); err == nil {
+			stored[[16]byte(uid)] = p.Msgs
+		}
+	}
+	return stored
+}
+
 func isLife(key, edge string) bool {
 	return strings.HasPrefix(key, edge) && len(key) == len(edge)+1+2*16
 }
