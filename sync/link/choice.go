@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"petiole/internal/accounts"
-	"petiole/storage"
 	"petiole/sync/export"
 )
 
@@ -112,21 +111,4 @@ func (x *exporter) only() []string {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.found.Only
-}
-
-// behind completes a status for an export that leaves out some of what its stream has.
-func (x *exporter) behind(src export.Source, only []string, st *ExportStatus) {
-	st.LagMsgs, st.LagBytes = 0, 0
-	p, ok := src.(interface {
-		Pending(subjects []string, after uint64) (n uint64, first storage.Message)
-	})
-	if !ok {
-		return
-	}
-	n, first := p.Pending(only, st.Through)
-	if st.LagMsgs = n; n > 0 {
-		have := src.DurableState()
-		st.LagBytes = n * have.Bytes / max(have.Msgs, 1)
-		st.LagAge = max(0, time.Since(time.Unix(0, first.Time)))
-	}
 }

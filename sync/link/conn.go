@@ -132,13 +132,19 @@ type outbox struct {
 	buf   []byte
 	spare []byte // the buffer of the latest write
 	large int    // octets of answers in buf
-	pos   map[uint32]frame.Position
+	pos   map[uint32]queuedPosition
 	order []uint32 // offers in pos
+}
+
+// queuedPosition is an acknowledgement that waits to be written.
+type queuedPosition struct {
+	frame.Position
+	complete bool // it must not go in its brief form
 }
 
 // newOutbox returns an outbox that only queues until start is called.
 func newOutbox(w *quic.Stream, fail context.CancelCauseFunc) *outbox {
-	return &outbox{w: w, wrote: func() {}, fail: fail, pos: map[uint32]frame.Position{}}
+	return &outbox{w: w, wrote: func() {}, fail: fail, pos: map[uint32]queuedPosition{}}
 }
 
 // start begins writing. It is called once.
@@ -171,14 +177,15 @@ func (o *outbox) answer(fn func([]byte) []byte) (queued bool) {
 	return queued
 }
 
-// position queues an acknowledgement, replacing an earlier one of the offer.
-func (o *outbox) position(offer uint32, p frame.Position) {
+// position queues an acknowledgement, replacing an earlier one of the offer. complete says that
+// the edge needs its counts, because the hub has not stored all that it was sent.
+func (o *outbox) position(offer uint32, p frame.Position, complete bool) {
 	p.Ladder = nil
 	o.mu.Lock()
 	if _, queued := o.pos[offer]; !queued {
 		o.order = append(o.order, offer)
 	}
-	o.pos[offer] = p
+	o.pos[offer] = queuedPosition{p, complete || o.pos[offer].complete}
 	o.mu.Unlock()
 	o.kick()
 }
@@ -215,10 +222,10 @@ func (o *outbox) take() []byte {
 	out := o.buf
 	for _, id := range o.order {
 		p := o.pos[id]
-		if o.brief {
-			out = frame.AppendAck(out, id, &p)
+		if o.brief && !p.complete {
+			out = frame.AppendAck(out, id, &p.Position)
 		} else {
-			out = frame.AppendPosition(out, id, &p)
+			out = frame.AppendPosition(out, id, &p.Position)
 		}
 	}
 	clear(o.pos)

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nkeys"
@@ -52,6 +53,8 @@ type Edge struct {
 	log      *slog.Logger
 	targets  []*target // configured
 	exports  []*exporter
+	ledgers  *export.Ledgers
+	unsaved  atomic.Bool // the last attempt to save them has failed
 	observer *observer
 
 	failed    func(failure) // hears of each failed attempt, if set before Start
@@ -126,7 +129,8 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		}
 		e.exports = append(e.exports, &exporter{e: e, conf: x, busy: make(chan struct{}, 1), troubles: troubles{}})
 	}
-	e.observer = &observer{e: e, disk: o.Disk, gauges: make([]gauge, len(e.exports))}
+	e.openLedgers()
+	e.observer = &observer{e: e, disk: o.Disk, gauges: make([]gauge, len(e.ledgers.Rows()))}
 	return e, nil
 }
 
@@ -136,6 +140,7 @@ func (e *Edge) Start() {
 	e.cancel = cancel
 	e.status.Since = time.Now()
 	unwatch := e.sources.WatchStreams(func() {
+		e.ledgers.Changed()
 		e.mu.Lock()
 		close(e.streams)
 		e.streams = make(chan struct{})
@@ -169,7 +174,7 @@ func (e *Edge) Close() error {
 	e.cancel()
 	<-e.done
 	<-e.saved
-	var errs []error
+	errs := []error{e.ledgers.Close()}
 	for _, x := range e.exports {
 		errs = append(errs, x.save(false))
 	}
@@ -321,6 +326,7 @@ func (e *Edge) save(ctx context.Context) {
 			}
 			quiet = true
 		}
+		e.saveLedgers(time.Now()) // before the streams release what the hub has
 		for _, x := range e.exports {
 			if err := errors.Join(x.confirm(), x.note()); err != nil {
 				x.fail(err)
@@ -341,16 +347,21 @@ func (e *Edge) saveSoon() {
 
 // Status returns a snapshot.
 func (e *Edge) Status() EdgeStatus {
+	now := time.Now()
+	st := e.snapshot(now)
+	st.Exports = slices.DeleteFunc(st.Exports, func(x ExportStatus) bool { return x.settled(now) })
+	return st
+}
+
+// snapshot is Status with an entry for each of the ledgers' rows.
+func (e *Edge) snapshot(now time.Time) EdgeStatus {
 	e.mu.Lock()
 	st, s := e.status, e.session
 	e.mu.Unlock()
 	if s != nil && st.Connected {
 		st.RTT = s.d.conn.ConnectionStats().SmoothedRTT
 	}
-	st.Exports = make([]ExportStatus, 0, len(e.exports))
-	for _, x := range e.exports {
-		st.Exports = append(st.Exports, x.status())
-	}
+	st.Exports = e.exportStatuses(now)
 	return st
 }
 

@@ -20,8 +20,9 @@ import (
 
 // exporter is one configured export, over all connections.
 type exporter struct {
-	e    *Edge
-	conf Export
+	e      *Edge
+	conf   Export
+	ledger *export.Ledger
 
 	saveMu sync.Mutex // orders writes of the state
 	holdMu sync.Mutex // orders what the stream is told of the hub
@@ -47,16 +48,14 @@ type exporter struct {
 	gaps       uint64
 	gapped     uint64
 	// damaged counts the sequences in gaps whose messages are damaged.
-	damaged uint64
-	// through is how far the hub is known to be, read how far its messages are on their way.
-	through, read uint64
-	dropped       dropping
-	err           string // the last failure
-	errTime       time.Time
-	failing       bool // err still stands: neither has the export resumed since, nor has the connection ended
-	copied        bool // err says that a copy of this store exports, which a new connection does not change
-	troubles      troubles
-	told          bool // err has been logged, and nothing was acknowledged since
+	damaged  uint64
+	through  uint64 // how far the hub is known to be
+	err      string // the last failure
+	errTime  time.Time
+	failing  bool // err still stands: neither has the export resumed since, nor has the connection ended
+	copied   bool // err says that a copy of this store exports, which a new connection does not change
+	troubles troubles
+	told     bool // err has been logged, and nothing was acknowledged since
 }
 
 // errGone says that the stream was deleted, created anew, or taken out of service.
@@ -97,13 +96,6 @@ func (x *exporter) load() (export.Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	x.mu.Lock()
-	old := x.src
-	x.mu.Unlock()
-	if repairer, may := x.e.sources.(export.Repairer); old != nil && (!ok || src.UID() != old.UID()) &&
-		(ok || !may || !repairer.Repairing(x.conf.Account, x.stream())) {
-		x.gone(old)
-	}
 	if !ok {
 		x.mu.Lock()
 		x.src, x.loaded, x.failing = nil, false, false // no acceptance would end the error
@@ -119,6 +111,7 @@ func (x *exporter) load() (export.Source, error) {
 		if err := x.hold(src); err != nil { // the stream may have been changed
 			return nil, err
 		}
+		x.followLedger(src)
 		return src, x.secure()
 	}
 	st, fresh, err := x.remembered(uid)
@@ -141,7 +134,6 @@ func (x *exporter) load() (export.Source, error) {
 	if n := len(st.Ladder); n > 0 {
 		x.through = st.Ladder[n-1].Through
 	}
-	x.dropped = dropping{n: x.dropped.n, to: x.through}
 	x.dirty = fresh || adopted
 	if x.dirty {
 		x.need++
@@ -152,6 +144,7 @@ func (x *exporter) load() (export.Source, error) {
 	if err := x.hold(src); err != nil {
 		return nil, err
 	}
+	x.followLedger(src)
 	return src, x.secure()
 }
 
@@ -345,17 +338,6 @@ func codeOf(err error) frame.Code {
 	return frame.CodeNone
 }
 
-// gone tells what a deleted stream takes with it, whether there is a hub or not.
-func (x *exporter) gone(src export.Source) {
-	x.mu.Lock()
-	through := x.through
-	x.mu.Unlock()
-	if last := src.DurableState().Last; last > through {
-		x.e.log.Warn("exported stream was deleted before the hub had all of it",
-			"stream", x.conf.String(), "to", x.conf.To, "hub_has", through, "last", last)
-	}
-}
-
 // wait returns how long to wait after a failure, given how long it was before.
 func (x *exporter) wait(err error, last time.Duration) time.Duration {
 	t := &x.e.conf.Timing
@@ -423,8 +405,9 @@ func (x *exporter) once(s *session, src export.Source) (progress bool, err error
 		delete(s.runs, r.id)
 		s.mu.Unlock()
 		x.mu.Lock()
-		x.win, x.active, x.read = nil, false, 0
+		x.win, x.active = nil, false
 		x.mu.Unlock()
+		x.ledger.Pause()
 	}()
 	var a frame.Accept
 	select {
@@ -453,6 +436,8 @@ func (x *exporter) once(s *session, src export.Source) (progress bool, err error
 	x.through = d.Next - 1
 	told := x.told
 	x.mu.Unlock()
+	x.ledger.Resume(&a.Position, a.Known, &d)
+	x.e.saveLedgers(time.Now())
 	if err := x.confirm(); err != nil {
 		return false, err
 	}
@@ -561,10 +546,9 @@ func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export
 		if !r.linger(src, c.Ahead()) {
 			return nil
 		}
+		r.x.ledger.Reading()
 		bs, err := c.Read(nil, chunk)
-		r.x.mu.Lock()
-		r.x.read = c.Ahead() - 1
-		r.x.mu.Unlock()
+		r.x.ledger.Read(bs, c.Ahead()-1)
 		if len(bs) > 0 {
 			select {
 			case out <- bs:
@@ -693,11 +677,11 @@ func (r *run) brief(a frame.Ack) {
 		r.cancel(fmt.Errorf("position %d: %w", a.Through, replay.ErrAck))
 		return
 	}
-	r.ack(frame.Position{Through: rung.Through, Chain: rung.Chain})
+	r.ack(frame.Position{Through: rung.Through, Chain: rung.Chain}, nil)
 }
 
-// ack takes the hub's position.
-func (r *run) ack(p frame.Position) {
+// ack takes the hub's position. stored is its count of messages, which a brief one lacks.
+func (r *run) ack(p frame.Position, stored *uint64) {
 	x := r.x
 	now := time.Now()
 	x.mu.Lock()
@@ -706,6 +690,7 @@ func (r *run) ack(p frame.Position) {
 	again := false
 	if x.win != nil && r.ctx.Err() == nil {
 		again, x.told = x.told && p.Through > x.through, x.told && p.Through <= x.through
+		sent, through := x.sent, x.through
 		err = x.win.Ack(p.Through, p.Chain, now, func(it replay.Item) {
 			x.state.Acknowledge(it.Rung)
 			x.sent += it.Msgs
@@ -717,6 +702,9 @@ func (r *run) ack(p frame.Position) {
 			x.through = it.Rung.Through
 			x.dirty = true
 		})
+		if x.through > through {
+			x.ledger.Acknowledged(x.through, x.sent-sent, stored)
+		}
 	}
 	x.mu.Unlock()
 	if again {
@@ -739,16 +727,15 @@ func (r *run) ack(p frame.Position) {
 	}
 }
 
-// status returns a snapshot.
-func (x *exporter) status() ExportStatus {
-	now := time.Now()
+// status returns a snapshot without the ledger.
+func (x *exporter) status(now time.Time) ExportStatus {
 	x.mu.Lock()
 	src := x.src
 	st := ExportStatus{
 		Account: x.conf.Account, Stream: cmp.Or(x.conf.Stream, x.found.Stream), Subjects: x.conf.Subjects, Overlaps: x.found.Overlaps,
 		To: x.conf.To, Active: x.active, Through: x.through,
 		Incarnation: frame.Generation(x.state.Incarnation), Base: x.state.Base, Regressions: x.state.Regressions,
-		Sent: x.sent, Gaps: x.gaps, GapMsgs: x.gapped, DamagedMsgs: x.damaged, DroppedMsgs: x.dropped.n, Failing: x.failing || x.copied, LastError: x.err, LastErrorTime: x.errTime,
+		Sent: x.sent, Gaps: x.gaps, GapMsgs: x.gapped, DamagedMsgs: x.damaged, Failing: x.failing || x.copied, LastError: x.err, LastErrorTime: x.errTime,
 	}
 	if x.win != nil {
 		st.InFlight, _ = x.win.InFlight()
@@ -763,21 +750,5 @@ func (x *exporter) status() ExportStatus {
 	}
 	have := src.DurableState()
 	st.First, st.Last = have.First, have.Last
-	if have.Last <= st.Through {
-		return st
-	}
-	st.LagMsgs = have.Last - st.Through
-	if held := have.Last - max(st.Through, have.First-1); have.Msgs > 0 && have.Last >= have.First {
-		st.LagBytes = uint64(float64(have.Bytes) * min(1, float64(held)/float64(have.Last-have.First+1)))
-	}
-	if only := x.only(); only != nil {
-		x.behind(src, only, &st)
-		return st
-	}
-	// Without an answer the age stays unknown; the export itself reports errors.
-	_ = storage.RangeIntact(src, st.Through+1, func(m storage.Message) bool {
-		st.LagAge = max(0, now.Sub(time.Unix(0, m.Time)))
-		return false
-	})
 	return st
 }

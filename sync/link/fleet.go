@@ -27,10 +27,10 @@ func (s *EdgeStatus) Fleet(now time.Time) fleet.Edge {
 
 // fleet describes the export as its edge knows it, with a gauge if there is one.
 func (s *ExportStatus) fleet(now time.Time, g *gauge) fleet.Export {
-	x := fleet.Export{
-		Stream: s.Stream, Subjects: s.Subjects, To: s.To,
-		Waiting: s.LagMsgs, WaitingBytes: s.LagBytes, Leaves: s.MsgRate,
-		Lost: s.DroppedMsgs + s.DamagedMsgs, Damaged: s.DamagedMsgs, // what was deleted one by one was meant to be
+	x := fleet.Export{Stream: s.Stream, Subjects: s.Subjects, To: s.To, WaitingBytes: s.LagBytes, Leaves: s.MsgRate, Retired: s.Retired}
+	x.SetLedger(s.Ledger)
+	if v := s.view; v != nil {
+		x.Key, x.Epoch, x.Provisional = v.Key, v.Epoch, v.Provisional
 	}
 	if s.LagMsgs > 0 && s.LagAge > 0 {
 		x.Oldest = now.Add(-s.LagAge).Round(time.Millisecond)

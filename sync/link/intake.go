@@ -233,14 +233,15 @@ func (c *edgeConn) receive(rs *quic.ReceiveStream) error {
 // settled takes the outcome of a batch.
 func (in *intake) settled(p *parcel, pos frame.Position, err error) {
 	in.mu.Lock()
-	failed := in.failed != nil
+	failed, leftOut := in.failed != nil, uint64(0)
 	if err == nil && !failed {
 		var bytes int
 		for i := range p.batch.Msgs {
 			m := &p.batch.Msgs[i]
 			bytes += len(m.Subject) + len(m.Header) + len(m.Data)
 		}
-		in.rejected += rejected(&p.batch, &in.pos, &pos)
+		leftOut = rejected(&p.batch, &in.pos, &pos)
+		in.rejected += leftOut
 		in.pos, in.progress = pos, true
 		for _, g := range p.batch.Gaps {
 			if int(g.Reason) < len(in.lost) {
@@ -256,7 +257,7 @@ func (in *intake) settled(p *parcel, pos frame.Position, err error) {
 	case err != nil:
 		in.stop(err)
 	default:
-		in.c.out.position(in.o.ID, pos)
+		in.c.out.position(in.o.ID, pos, leftOut > 0)
 		in.tellLost(time.Now())
 	}
 	in.mu.Lock()

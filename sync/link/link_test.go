@@ -194,11 +194,11 @@ func TestDeletedDuringOutage(t *testing.T) {
 		r.stream.addN(10, 50)
 		until(t, "the stream is known", func() bool { return e.Status().Exports[0].Last == 10 })
 		r.sources.set("READINGS", newMemStream(9))
-		const text = "exported stream was deleted before the hub had all of it"
+		const text = "lost to the hub: purged or deleted at the edge"
 		until(t, "the loss is told", func() bool { return log.count(text) > 0 })
 		r.sources.set("READINGS", nil)
 		until(t, "the stream is gone", func() bool { return e.Status().Exports[0].Last == 0 })
-		if n := log.count(text); n != 1 || log.count("hub_has=0 last=10") != 1 {
+		if n := log.count(text); n != 1 || log.count("messages=10") != 1 {
 			t.Errorf("told %d times:\n%s", n, log.all())
 		}
 	})

@@ -24,6 +24,9 @@ type report struct {
 	// Export counts exports from 1, as the edge's configuration does; 0: the edge itself.
 	Export int           `json:"n"`
 	Is     *fleet.Export `json:"export,omitempty"`
+	// Sending is the part of the ledger's stored messages that is from the stream being sent. The
+	// hub puts its own count in its place, so that progress needs no report.
+	Sending *uint64 `json:"sending,omitempty"`
 
 	Disk   *fleet.Disk   `json:"disk,omitempty"`
 	Clock  time.Time     `json:"clock,omitzero"` // what the edge's says
@@ -62,7 +65,7 @@ func (r *report) than(r0 *report) int {
 		return grave
 	}
 	if r.Is != nil {
-		return exportChange(r0.Is, r.Is)
+		return max(exportChange(r0.Is, r.Is), ledgerChange(r0, r))
 	}
 	was := r0.Clock.Add(r.Clock.Sub(r0.Clock)) // by the steady clock; Round(0) is the one that people set
 	set := r.Clock.Round(0).Sub(was.Round(0)).Abs()
@@ -85,6 +88,34 @@ func exportChange(a, b *fleet.Export) int {
 		return slight
 	}
 	return same
+}
+
+// ledgerChange is exportChange for the ledger. New losses and refusals go soon, unless they add
+// little to others of the last minute.
+func ledgerChange(r0, r *report) int {
+	a, b := r0.Is.Counts(), r.Is.Counts()
+	if r0.Sending != nil && r.Sending != nil {
+		a.Stored, b.Stored = a.Stored-*r0.Sending, b.Stored-*r.Sending
+	}
+	a.Waiting, b.Waiting = 0, 0
+	switch {
+	case (r0.Sending == nil) != (r.Sending == nil), r0.Is.Epoch != r.Is.Epoch, r0.Is.Provisional != r.Is.Provisional, a.Stored != b.Stored:
+		return grave
+	case a == b:
+		return same
+	}
+	news := func(a, b fleet.Count) bool {
+		return differs(float64(a.Msgs), float64(b.Msgs), 8) || a.Unknown != b.Unknown || b.Last.Sub(a.Last) > time.Minute
+	}
+	for c := range a.Lost {
+		if news(a.Lost[c], b.Lost[c]) {
+			return grave
+		}
+	}
+	if news(a.Refused, b.Refused) {
+		return grave
+	}
+	return slight
 }
 
 // differs reports whether b is off a by more than one part in n.
@@ -217,6 +248,8 @@ func (o *observer) run(ctx context.Context) {
 		}
 		now := time.Now()
 		moved := o.look(now, step)
+		o.e.ledgers.Update(now)
+		o.e.saveLedgers(now)
 		o.e.mu.Lock()
 		s := o.e.session
 		o.e.mu.Unlock()
@@ -265,7 +298,7 @@ func (o *observer) look(now time.Time, step time.Duration) (moved bool) {
 
 // state returns all that the hub is to know.
 func (o *observer) state(now time.Time) []*report {
-	st := o.e.Status()
+	st := o.e.snapshot(now)
 	disk := fleet.Disk{Free: -1}
 	if o.disk != nil {
 		disk = o.disk()
@@ -274,13 +307,15 @@ func (o *observer) state(now time.Time) []*report {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for i := range st.Exports[:min(len(st.Exports), frame.MaxOffers)] {
-		x := st.Exports[i].fleet(now, &o.gauges[i])
-		if !o.gauges[i].behind { // the hub knows how fast it comes
-			x.Waiting, x.WaitingBytes, x.Oldest, x.Comes = 0, 0, time.Time{}, 0
+		x, v := st.Exports[i].fleet(now, &o.gauges[i]), st.Exports[i].view
+		if !o.gauges[i].behind && v.Queued == 0 { // the hub knows how fast it comes
+			x.Ledger.Waiting, x.Waiting, x.WaitingBytes, x.Oldest, x.Comes = 0, 0, 0, time.Time{}, 0
 		}
+		// An older hub reads the summary, and adds the messages that it has rejected.
+		x.Lost, x.Rejected, x.LostLast = x.Lost-x.Rejected, 0, time.Time{}
 		x.Leaves = 0
 		x.Stream, x.Error = accounts.Label(st.Exports[i].Account, st.Exports[i].Stream), bounded(x.Error)
-		list = append(list, &report{Export: i + 1, Is: &x})
+		list = append(list, &report{Export: i + 1, Is: &x, Sending: v.Sending})
 	}
 	return list
 }
@@ -304,7 +339,9 @@ func (s *EdgeStatus) errors() []fleet.Error {
 	}
 	add(s.LastErrorTime, s.LastError)
 	for i := range s.Exports {
-		add(s.Exports[i].LastErrorTime, s.Exports[i].LastError)
+		if x := &s.Exports[i]; !x.Retired { // that error is a state, without a time
+			add(x.LastErrorTime, x.LastError)
+		}
 	}
 	slices.SortStableFunc(list, func(a, b fleet.Error) int { return b.Time.Compare(a.Time) })
 	return list[:min(len(list), maxErrors)]
@@ -321,7 +358,7 @@ func (e *Edge) Fleet() fleet.Edge {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for i := range f.Exports {
+	for i := range e.exports {
 		f.Exports[i] = st.Exports[i].fleet(now, &o.gauges[i])
 	}
 	f.History = o.curve.Values()

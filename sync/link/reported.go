@@ -18,9 +18,9 @@ type reported struct {
 	wire    frame.ReportDecoder
 	disk    *fleet.Disk
 	errors  []fleet.Error
-	exports []*fleet.Export // by their numbers, less 1; nil: not told of
-	clock   time.Time       // what the edge's clock said
-	at      time.Time       // when it did
+	exports []*report // by their numbers, less 1; nil: not told of
+	clock   time.Time // what the edge's clock said
+	at      time.Time // when it did
 }
 
 // told takes a report. Only one that cannot be decoded is an error: what is in it may be of
@@ -55,14 +55,17 @@ func (c *edgeConn) told(rest []byte) error {
 		return nil
 	}
 	x.Stream, x.To, x.Error = printable(x.Stream), printable(x.To), readable(x.Error)
-	x.Rejected = 0 // the hub counts these
+	x.Key, x.Carried, x.Rejected = readable(x.Key), nil, 0 // the hub adds these
+	if x.Ledger != nil {
+		x.SetLedger(*x.Ledger)
+	}
 	for i := range x.Subjects {
 		x.Subjects[i] = printable(x.Subjects[i])
 	}
 	for len(t.exports) < r.Export {
 		t.exports = append(t.exports, nil)
 	}
-	t.exports[r.Export-1] = x
+	t.exports[r.Export-1] = &r
 	return nil
 }
 
@@ -124,17 +127,47 @@ func (c *edgeConn) fleet(now time.Time) fleet.Edge {
 		e.Errors = append(e.Errors, fleet.Error{Time: here(err.Time), Text: err.Text})
 	}
 	e.Exports = make([]fleet.Export, 0, max(len(t.exports), len(c.offers)))
-	for _, x := range t.exports {
-		if x != nil {
-			x := *x
-			x.Oldest = here(x.Oldest)
-			e.Exports = append(e.Exports, x)
+	for _, r := range t.exports {
+		if r == nil {
+			continue
 		}
+		x := *r.Is
+		x.Oldest = here(x.Oldest)
+		if x.Ledger != nil {
+			l := *x.Ledger
+			l.Shift(-e.Clock.Round(time.Minute)) // a loss keeps its time from one look to the next
+			if stored, ok := c.stored(&x); ok && r.Sending != nil && l.Waiting == 0 {
+				l.Stored += stored - min(l.Stored, *r.Sending)
+			}
+			if x.SetLedger(l); x.Retired && l.Waiting == 0 && !l.Recent(now) {
+				continue
+			}
+		}
+		e.Exports = append(e.Exports, x)
 	}
 	for _, in := range c.offers {
 		in.describe(now, &e)
 	}
 	return e
+}
+
+// stored returns how many messages the hub has of the stream that an export is sending. The caller
+// holds c.mu.
+func (c *edgeConn) stored(x *fleet.Export) (msgs uint64, ok bool) {
+	var latest uint32
+	for id, in := range c.offers {
+		in.mu.Lock()
+		if stream, to := in.names(); id > latest && in.target != nil && stream == x.Stream && to == x.To {
+			latest, msgs = id, in.pos.Msgs
+		}
+		in.mu.Unlock()
+	}
+	return msgs, latest > 0
+}
+
+// names returns the offer's streams as a report has them.
+func (in *intake) names() (stream, to string) {
+	return printable(accounts.Label(in.o.Account, in.o.Stream)), printable(in.o.To)
 }
 
 // describe adds to an edge what the hub knows of one of its exports.
@@ -144,10 +177,10 @@ func (in *intake) describe(now time.Time, e *fleet.Edge) {
 	if in.failed != nil && (in.failed.Code == frame.CodeNone || in.failed.Code == frame.CodeMoved) { // it is offered anew
 		return
 	}
-	stream, to := printable(accounts.Label(in.o.Account, in.o.Stream)), printable(in.o.To)
+	stream, to := in.names()
 	var x *fleet.Export
 	for i := range e.Exports {
-		if e.Exports[i].Stream == stream && e.Exports[i].To == to {
+		if e.Exports[i].Stream == stream && e.Exports[i].To == to && !e.Exports[i].Retired {
 			x = &e.Exports[i]
 		}
 	}
@@ -158,7 +191,9 @@ func (in *intake) describe(now time.Time, e *fleet.Edge) {
 			x.Waiting = in.o.Last - max(in.pos.Through, in.o.First-min(in.o.First, 1))
 		}
 	}
-	x.Lost, x.Rejected = x.Lost+in.rejected, x.Rejected+in.rejected
+	if x.Ledger == nil { // an older edge does not count these
+		x.Lost, x.Rejected = x.Lost+in.rejected, x.Rejected+in.rejected
+	}
 	x.Leaves, _ = in.meter.Rate(now)
 	if x.Waiting == 0 {
 		x.Comes = x.Leaves

@@ -239,7 +239,7 @@ func (s *session) handle(t frame.Type, content []byte) error {
 			return err
 		}
 		if r := s.find(id); r != nil {
-			r.ack(p)
+			r.ack(p, &p.Msgs)
 		}
 	case frame.TypeAck:
 		a, err := frame.DecodeAck(content)

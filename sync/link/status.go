@@ -4,6 +4,8 @@ import (
 	"time"
 
 	"petiole/internal/accounts"
+	"petiole/internal/fleet"
+	"petiole/sync/export"
 )
 
 // EdgeStatus is a snapshot of an edge's side of the link.
@@ -42,7 +44,7 @@ type ExportStatus struct {
 	Incarnation uint64   `json:"incarnation"` // 0: not started
 	Base        uint64   `json:"base"`
 	Regressions uint64   `json:"regressions"` // new incarnations after a lost tail
-	LagMsgs     uint64   `json:"lag_msgs"`    // sequences the hub does not have yet
+	LagMsgs     uint64   `json:"lag_msgs"`    // messages that wait for the hub
 	// LagBytes estimates their bytes from the stream's average message.
 	LagBytes uint64 `json:"lag_bytes"`
 	// LagAge is the age of the oldest message that the hub does not have.
@@ -54,16 +56,21 @@ type ExportStatus struct {
 	Gaps        uint64        `json:"gaps"`              // runs of messages lost before replay
 	GapMsgs     uint64        `json:"gap_msgs"`          // sequences in them
 	DamagedMsgs uint64        `json:"damaged_msgs"`      // of these, damaged on disk
-	// DroppedMsgs counts those that were removed here before the hub had them, when that
-	// happened. The hub hears of it as a gap, later.
+	// DroppedMsgs counts the messages that limits, purges and deletions removed before the hub had them.
 	DroppedMsgs   uint64    `json:"dropped_msgs"`
 	Failing       bool      `json:"failing"` // it does not proceed, because of LastError; otherwise that is past
 	LastError     string    `json:"last_error,omitempty"`
 	LastErrorTime time.Time `json:"last_error_time,omitzero"`
+	// Ledger has the counts since the export began. LagMsgs and DroppedMsgs summarize it.
+	Ledger fleet.Ledger `json:"ledger"`
+	// Retired is that of [fleet.Export].
+	Retired bool `json:"retired,omitempty"`
+
+	view *export.View // nil in a status that was decoded
 }
 
 // Lost returns how many messages the hub does not have and will not get.
-func (s *ExportStatus) Lost() uint64 { return max(s.GapMsgs, s.DroppedMsgs) }
+func (s *ExportStatus) Lost() uint64 { return s.Ledger.Lost.Total().Msgs }
 
 // Label names what is exported as its owner has chosen it.
 func (s *ExportStatus) Label() string { return chosen(s.Account, s.Stream, s.Subjects) }

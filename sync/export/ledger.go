@@ -1,0 +1,180 @@
+package export
+
+import (
+	"slices"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/storage"
+	"petiole/sync/frame"
+)
+
+// Ledger is an exporter's handle on its export's counts.
+type Ledger struct {
+	all     *Ledgers
+	record  *record
+	first   bool  // of the exporters that share the record: it shows the losses
+	current *life // of the stream that the exporter reads; guarded by all.mu
+}
+
+// Follow says which stream the exporter reads, and how far its state says that the hub is.
+func (x *Ledger) Follow(src Source, stream string, through uint64) {
+	ls, r, now := x.all, x.record, time.Now()
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	ls.Changed()
+	if x.current = r.life(src); x.current == nil || x.current.Ended {
+		x.current = ls.begin(r, src, stream, through, now)
+	} else {
+		ls.attach(r, x.current, src, now)
+	}
+}
+
+// with calls fn for the current life, unless that has ended.
+func (x *Ledger) with(fn func(*life)) {
+	x.all.mu.Lock()
+	defer x.all.mu.Unlock()
+	if l := x.current; l != nil && !l.Ended {
+		fn(l)
+	}
+}
+
+// Resume takes the hub's answer to an offer, and the decision that follows from it.
+func (x *Ledger) Resume(hub *frame.Position, known bool, d *Decision) {
+	r, now := x.record, time.Now()
+	x.all.Changed() // an earlier life may have ended a moment ago
+	x.all.Update(now)
+	x.with(func(l *life) {
+		if l.src == nil {
+			return
+		}
+		t := tally(l.src, r.To, d.Next-1, false)
+		if t.Stopped {
+			return
+		}
+		l.resume(hub, known, d, &t, now)
+		if d.Action == Renew { // the messages that the lost store took and never sent left no trace
+			r.Rest.Lost[fleet.EdgeRestored].Unknown, r.Epoch = true, newEpoch()
+		}
+		if hub.Others != nil {
+			r.reconcile(l, hub.Others, known, d.Action == Renew, now)
+		}
+		r.report(x.all.log)
+	})
+}
+
+// Reading says that the cursor begins to read. [Ledger.Read] has to follow.
+func (x *Ledger) Reading() { x.with(func(l *life) { l.reading = l.sending }) }
+
+// Read takes the batches that the cursor has made, and the last sequence that it has looked at.
+func (x *Ledger) Read(batches []*Batch, through uint64) {
+	x.with(func(l *life) {
+		if l.reading = false; !l.sending {
+			return
+		}
+		l.read = through
+		for _, b := range batches {
+			l.flying += b.Msgs
+			l.skipped += uint64(len(b.Damaged))
+		}
+	})
+}
+
+// Acknowledged says that the hub has taken msgs more messages, up to a sequence. A complete position
+// also tells how many it has stored in all; stored is nil for a brief one.
+func (x *Ledger) Acknowledged(through, msgs uint64, stored *uint64) {
+	x.with(func(l *life) {
+		if !l.sending {
+			return
+		}
+		l.Through, l.flying = through, l.flying-min(l.flying, msgs)
+		l.Counts.Stored += msgs
+		if stored != nil && *stored < l.Counts.Stored {
+			l.lose(fleet.Rejected, l.Counts.Stored-*stored, time.Now())
+			l.Counts.Stored = *stored
+		}
+	})
+}
+
+// Pause says that the offer has ended.
+func (x *Ledger) Pause() { x.with((*life).pause) }
+
+// View is a snapshot of a ledger.
+type View struct {
+	Spec
+	Counts fleet.Ledger
+	// Key, Epoch, Provisional and Retired are those of [fleet.Export].
+	Key                  string
+	Epoch                uint32
+	Provisional, Retired bool
+	// Sending is the part of Counts.Stored that is from the stream being sent; nil if none is.
+	Sending *uint64
+	// Queued is the part of Counts.Waiting that is in other streams than the exporter's.
+	Queued     uint64
+	LastStream string // the stream of the latest life
+
+	backlogs []backlog
+}
+
+// backlog is where messages wait.
+type backlog struct {
+	src         Source
+	only        []string
+	after, msgs uint64
+}
+
+// Relevant reports whether messages wait, or were lost or refused within the last day.
+func (v View) Relevant(now time.Time) bool { return v.Counts.Waiting > 0 || v.Counts.Recent(now) }
+
+// Backlog estimates the bytes of the waiting messages, and returns the time of the oldest.
+func (v View) Backlog() (bytes uint64, oldest time.Time) {
+	for _, b := range v.backlogs {
+		have := b.src.DurableState()
+		bytes += uint64(float64(have.Bytes) * min(1, float64(b.msgs)/float64(max(have.Msgs, 1))))
+		var first storage.Message
+		if t, ok := b.src.(Tallier); ok && b.only != nil {
+			_, first = t.Pending(b.only, b.after)
+		} else { // without an answer the age stays unknown; the exporter reports errors
+			_ = storage.RangeIntact(b.src, b.after+1, func(m storage.Message) bool { first.Time = m.Time; return false })
+		}
+		if at := time.Unix(0, first.Time); first.Time != 0 && (oldest.IsZero() || at.Before(oldest)) {
+			oldest = at
+		}
+	}
+	return bytes, oldest
+}
+
+// View returns the counts as of the last [Ledgers.Update] and acknowledgement.
+func (x *Ledger) View() View {
+	x.all.mu.Lock()
+	defer x.all.mu.Unlock()
+	return x.view()
+}
+
+func (x *Ledger) view() View {
+	r := x.record
+	v := View{Spec: r.Spec, Retired: r.retired}
+	if x.first {
+		v.Counts, v.Key, v.Epoch = r.Rest, r.key(), r.Epoch
+	}
+	for _, l := range r.Lives {
+		counts, own := l.ledger(), l == x.current
+		if !x.first {
+			counts = fleet.Ledger{Stored: counts.Stored, Waiting: counts.Waiting}
+		}
+		if !own && (!x.first || slices.ContainsFunc(x.all.rows, func(o *Ledger) bool { return o.current == l })) {
+			counts.Stored, counts.Waiting = 0, 0
+		}
+		v.Counts.Add(&counts)
+		v.Provisional, v.LastStream = v.Provisional || x.first && l.doubtful(), l.Stream
+		if own && l.sending {
+			v.Sending = &counts.Stored
+		} else if !own {
+			v.Queued += counts.Waiting
+		}
+		if counts.Waiting > 0 && l.src != nil {
+			v.backlogs = append(v.backlogs, backlog{l.src, l.Only, l.Through, counts.Waiting})
+		}
+	}
+	return v
+}

@@ -1,0 +1,296 @@
+package export
+
+import (
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/accounts"
+	"petiole/internal/fleet"
+	"petiole/internal/jetstream"
+	"petiole/internal/subject"
+)
+
+// Spec names an export as it is configured.
+type Spec struct {
+	Account  string   `json:"account,omitempty"` // empty: the one that every program has
+	Stream   string   `json:"stream,omitempty"`  // empty: it is chosen by Subjects
+	Subjects []string `json:"subjects,omitempty"`
+	To       string   `json:"to"`
+}
+
+// key names the export's ledger. An export by subject keeps it when its subjects change.
+func (s *Spec) key() string { return accounts.Label(s.Account, s.Stream) + ">" + s.To }
+
+// Ledgers keeps the [fleet.Ledger] of each export of an edge, and of former exports that have left
+// messages or losses behind. It is safe for concurrent use.
+type Ledgers struct {
+	sources Sources
+	store   ledgerStore
+	log     *slog.Logger
+	specs   []Spec
+	stale   atomic.Bool // streams or holds may have changed
+
+	mu      sync.Mutex
+	records []*record // of configured exports, then of retired ones
+	rows    []*Ledger // one for each of specs, then for retired exports worth showing
+}
+
+// OpenLedgers reads the ledgers and brings them up to date. Call it after [Settle], and before
+// anything is sent.
+func OpenLedgers(sources Sources, states StateStore, specs []Spec, log *slog.Logger) *Ledgers {
+	ls := &Ledgers{sources: sources, store: ledgerStore{states: states, log: log}, log: log}
+	for _, s := range specs {
+		s.Account = shown(s.Account)
+		r := ls.record(&s)
+		ls.specs, ls.rows = append(ls.specs, s), append(ls.rows, &Ledger{all: ls, record: r, first: r.retired})
+		if r.retired {
+			r.Spec, r.retired = s, false
+		}
+	}
+	for _, s := range ls.store.index() {
+		ls.record(&s)
+	}
+	now := time.Now()
+	ls.Changed()
+	ls.Update(now)
+	for _, r := range ls.records {
+		if row := (&Ledger{all: ls, record: r, first: true}); r.retired && row.view().Relevant(now) {
+			ls.rows = append(ls.rows, row)
+		}
+	}
+	return ls
+}
+
+// record returns an export's record, which it reads or begins if need be. A new one is retired.
+func (ls *Ledgers) record(s *Spec) *record {
+	for _, r := range ls.records {
+		if r.Account == s.Account && r.Stream == s.Stream && r.To == s.To {
+			return r
+		}
+	}
+	r := ls.store.read(s)
+	ls.records = append(ls.records, r)
+	return r
+}
+
+// Rows returns a ledger for each configured export, in order, and then those of retired exports.
+func (ls *Ledgers) Rows() []*Ledger { return ls.rows }
+
+// Changed says that streams have come, gone or changed. It does not block.
+func (ls *Ledgers) Changed() { ls.stale.Store(true) }
+
+// Update compares the ledgers with the streams.
+func (ls *Ledgers) Update(now time.Time) {
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	auditor, audits := ls.sources.(Auditor)
+	if audits {
+		ls.refused(auditor.TakeRefusals(), now)
+	}
+	if ls.stale.Swap(false) {
+		ls.locate(now)
+		if audits {
+			ls.discover(auditor.Holds(), now)
+		}
+	}
+	for _, r := range ls.records {
+		for _, l := range r.Lives {
+			if l.src != nil {
+				ls.compare(r, l, false, now)
+			}
+		}
+		r.report(ls.log)
+	}
+}
+
+// refused counts each refused publish for the exports that would have taken it.
+func (ls *Ledgers) refused(counts map[jetstream.Refusal]uint64, now time.Time) {
+	for refusal, n := range counts {
+		account, stream := shown(refusal.Stream.Account), refusal.Stream.Name
+		takes := func(l *life) bool {
+			return !l.Ended && l.Stream == stream && (l.Only == nil || refusal.Subject == "" ||
+				slices.ContainsFunc(l.Only, func(p string) bool { return subject.Matches(p, refusal.Subject) }))
+		}
+		for _, r := range ls.records {
+			if !r.retired && r.Account == account && (r.Stream == stream || slices.ContainsFunc(r.Lives, takes)) && !fleet.Omits("refused") {
+				r.Rest.Refused.Add(n, now)
+			}
+		}
+	}
+}
+
+// locate finds the stream of each life, and ends those whose stream is gone.
+func (ls *Ledgers) locate(now time.Time) {
+	repairer, repairs := ls.sources.(Repairer)
+	for _, r := range ls.records {
+		for _, l := range r.Lives {
+			if l.Ended {
+				continue
+			}
+			switch src, ok := ls.sources.Stream(r.Account, l.Stream); {
+			case ok && uidOf(src) == l.UID:
+				ls.attach(r, l, src, now)
+			case !ok && repairs && repairer.Repairing(r.Account, l.Stream):
+				l.src = nil
+			default:
+				if l.src != nil {
+					if t := tally(l.src, r.To, 0, true); slices.Equal(t.Hold.Subjects, l.Only) {
+						l.take(t.Taken)
+					}
+				} else if r.crashed { // it may have taken more since the ledger was saved
+					l.Counts.Lost[fleet.Deleted].Unknown = true
+				}
+				l.end(fleet.Deleted, now)
+			}
+		}
+	}
+}
+
+// discover begins a life for each hold that has none: a backlog that waits for its turn, or whose
+// export is gone.
+func (ls *Ledgers) discover(holds []Held, now time.Time) {
+	for _, h := range holds {
+		if ls.configured(h.Account, h.Stream, h.To) {
+			continue // its exporter follows it
+		}
+		src, ok := ls.sources.Stream(h.Account, h.Stream)
+		if !ok {
+			continue
+		}
+		r := ls.record(&Spec{Account: h.Account, Subjects: h.Subjects, To: h.To})
+		if l := r.life(src); l == nil || l.Ended {
+			ls.begin(r, src, h.Stream, h.Through, now)
+		}
+	}
+}
+
+// configured reports whether an export names a stream. An empty to stands for any hub stream.
+func (ls *Ledgers) configured(account, stream, to string) bool {
+	return slices.ContainsFunc(ls.specs, func(s Spec) bool { return s.Account == account && s.Stream == stream && (to == "" || s.To == to) })
+}
+
+// begin starts a life at the hub's position, or takes an ended one up again.
+func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, now time.Time) *life {
+	l := r.life(src)
+	if l == nil {
+		l = r.add(src, stream)
+	}
+	t := tally(src, r.To, 0, true)
+	l.Through = max(l.Through, through, t.Hold.Through)
+	t = tally(src, r.To, l.Through, false)
+	l.src, l.Only, l.Taken, l.seen = src, t.Hold.Subjects, t.Taken, t
+	if l.Ended {
+		l.Ended = false
+		l.recover(t.Pending, fleet.Unexported)
+		l.rebase(t.Pending)
+		return l
+	}
+	// Holes from before the export are no loss. What has gone from the front since is.
+	gone := t.Lost
+	if l.Only == nil {
+		gone = t.State.First - min(t.State.First, l.Through+1)
+	}
+	l.rebase(t.Pending + gone)
+	l.seen = Tally{}
+	l.compare(&t, hintsOf(src, l.Through, true), now)
+	return l
+}
+
+// attach gives a life its stream: after a start, or a repair.
+func (ls *Ledgers) attach(r *record, l *life, src Source, now time.Time) {
+	if l.src == src {
+		return
+	}
+	l.src, l.seen = src, Tally{}
+	if t := tally(src, r.To, 0, true); t.Held && t.Hold.Through > l.Through && slices.Equal(t.Hold.Subjects, l.Only) {
+		t = tally(src, r.To, t.Hold.Through, false)
+		l.catchUp(&t)
+	}
+	ls.compare(r, l, true, now)
+}
+
+// compare brings a life up to date with its stream. first is that of [hintsOf].
+func (ls *Ledgers) compare(r *record, l *life, first bool, now time.Time) {
+	filtered := l.Only != nil
+	t := tally(l.src, r.To, l.after(), filtered)
+	if t.Stopped {
+		ls.Changed()
+		return
+	}
+	owned := r.Stream == "" && t.Held && !ls.configured(r.Account, l.Stream, r.To) || r.Stream != "" && !r.retired
+	if !owned || !slices.Equal(t.Hold.Subjects, l.Only) {
+		ls.reselect(r, l, &t, owned, now)
+		return
+	}
+	removals := func(t *Tally) uint64 { return t.State.Last - t.State.Msgs }
+	if l.reading || filtered && !first && l.skipped == 0 && removals(&t) == removals(&l.seen) {
+		if t.Taken > l.Taken {
+			l.take(t.Taken)
+		}
+		return
+	}
+	if filtered {
+		// The stream goes on while the subjects are counted. New messages may then hide a loss
+		// until the next comparison, but cannot feign one.
+		t.Pending = selecting(l.Only).count(l.src.(Tallier), l.after())
+		later := tally(l.src, r.To, 0, true)
+		if later.Stopped {
+			return
+		}
+		if t.Removed = later.Removed; later.Taken != t.Taken {
+			t.State = l.seen.State // so that there is a next one
+		}
+	}
+	var h hints
+	if t.Taken != l.Taken || l.missing(t.Pending) > 0 {
+		h = hintsOf(l.src, l.after(), first)
+	}
+	l.compare(&t, h, now)
+}
+
+// reselect handles an export that has other subjects in a stream now, or has left it. Waiting
+// messages that another export takes over move to its ledger. The others are lost to the hub.
+func (ls *Ledgers) reselect(r *record, l *life, t *Tally, stays bool, now time.Time) {
+	src, ok := l.src.(Tallier)
+	if !ok {
+		l.end(fleet.Unexported, now)
+		return
+	}
+	after, old := l.after(), selecting(l.Only)
+	past := *t
+	if past.Pending = old.count(src, after); l.Only != nil || t.Hold.Subjects != nil {
+		past.Taken = l.Taken // the counts are not comparable
+	}
+	l.compare(&past, hintsOf(l.src, after, true), now)
+	l.rebase(past.Pending)
+
+	others := selection{all: ls.configured(r.Account, l.Stream, "") && !stays || src.Config().Metadata[jetstream.MetaExport] != ""}
+	for _, h := range src.Holds() {
+		others = others.with(selecting(h.Subjects))
+	}
+	l.lose(fleet.Unexported, old.beyond(others, src, after), now)
+	if !stays {
+		l.pause()
+		l.rebase(0)
+		l.Ended, l.src = true, nil
+		return
+	}
+	next := tally(l.src, r.To, after, false)
+	l.recover(selecting(next.Hold.Subjects).beyond(old, src, after), fleet.Unexported)
+	l.Only, l.Taken, l.seen = next.Hold.Subjects, next.Taken, next
+	l.rebase(next.Pending)
+}
+
+// Save stores the ledgers that have changed.
+func (ls *Ledgers) Save(now time.Time) error { return ls.save(now, false) }
+
+// Close brings the ledgers up to date and makes them durable. The exporters must have ended.
+func (ls *Ledgers) Close() error {
+	now := time.Now()
+	ls.Changed()
+	ls.Update(now)
+	return ls.save(now, true)
+}

@@ -1,0 +1,235 @@
+package export
+
+import (
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/internal/jetstream"
+	"petiole/sync/frame"
+)
+
+// Tally is what a stream knows about the messages of one export.
+type Tally = jetstream.Tally
+
+// life is the part of a ledger that covers one life of one stream. It does no I/O.
+//
+// It counts no removals. It compares three numbers that are durable where they arise: what the
+// stream has taken, what is left of that, and what the hub has stored. The difference is lost. So
+// a crash cannot hide a loss or count it twice: the next comparison finds it.
+type life struct {
+	UID     string   `json:"uid"`
+	Stream  string   `json:"stream"`
+	Only    []string `json:"only,omitempty"` // the subjects exported; nil: all
+	Through uint64   `json:"through"`        // the hub's position
+	Taken   uint64   `json:"taken"`          // Tally.Taken at the last comparison
+	Acked   uint64   `json:"acked"`          // messages taken, including superseded ones
+	// Counts has everything but Waiting, which is the remainder of Acked.
+	Counts fleet.Ledger `json:"counts"`
+	// Doubt is the part of Counts that went while no hub was connected. It may have been on its way.
+	Doubt fleet.Ledger `json:"doubt,omitzero"`
+	// Synced says that a hub has answered, so that Counts.Stored is known.
+	Synced bool `json:"synced,omitempty"`
+	// Ended says that the export has left the stream, or that the stream is gone.
+	Ended bool `json:"ended,omitempty"`
+
+	src     Source // nil until the stream is found in this run, and while it is offline
+	seen    Tally  // the last one of src
+	sending bool   // a hub has accepted the export
+	reading bool   // a cursor is reading messages that flying does not count yet
+	read    uint64 // while sending: the cursor's position
+	flying  uint64 // messages after Through and up to read
+	skipped uint64 // damaged messages that the cursor has passed since the last comparison
+}
+
+// hints say why messages are missing.
+type hints struct {
+	damaged  uint64 // sequences that the stream knows as lost to damage
+	replaces bool   // the stream removes messages that others supersede
+	limited  bool   // the stream has limits, and what they removed is not known
+}
+
+// waiting returns the remainder of Acked. It is negative if the hub has stored messages that no
+// comparison has seen yet.
+func (l *life) waiting() int64 {
+	return int64(l.Acked - l.Counts.Stored - l.Counts.Lost.Total().Msgs - l.Counts.Superseded)
+}
+
+// ledger returns the counts with Waiting.
+func (l *life) ledger() fleet.Ledger {
+	counts := l.Counts
+	if !fleet.Omits("waiting") {
+		counts.Waiting = uint64(max(l.waiting(), 0))
+	}
+	if fleet.Omits("stored") {
+		counts.Stored = 0
+	}
+	return counts
+}
+
+// after returns the sequence after which a tally has to count.
+func (l *life) after() uint64 { return max(l.Through, l.read) }
+
+// take adds the messages that the stream has taken since the last tally. It reports whether the
+// stream has gone back instead: its disk has lost acknowledged records.
+func (l *life) take(taken uint64) (wentBack bool) {
+	wentBack = taken < l.Taken
+	l.Acked += taken - min(taken, l.Taken)
+	l.Taken = taken
+	return wentBack
+}
+
+// missing returns how many messages are neither stored, nor lost, nor on their way, nor pending.
+func (l *life) missing(pending uint64) int64 { return l.waiting() - int64(l.flying+pending) }
+
+// rebase makes pending the number of waiting messages, without a loss.
+func (l *life) rebase(pending uint64) { l.Acked -= uint64(l.missing(pending)) }
+
+// lose counts n messages as lost.
+func (l *life) lose(cause fleet.Cause, n uint64, now time.Time) {
+	if fleet.Omits(cause.String()) {
+		l.Acked -= n
+		return
+	}
+	l.Counts.Lost[cause].Add(n, now)
+}
+
+// removed counts n messages that the stream has removed.
+func (l *life) removed(cause fleet.Cause, n uint64, now time.Time) {
+	before := l.Counts.Lost[cause]
+	l.lose(cause, n, now)
+	if doubt := &l.Doubt.Lost[cause]; !l.sending && l.Synced && n > 0 {
+		if doubt.Msgs == 0 {
+			doubt.Last = before.Last // to go back to
+		}
+		doubt.Msgs += l.Counts.Lost[cause].Msgs - before.Msgs
+	}
+}
+
+// compare counts what is missing from the stream by its likely cause. The sum is exact. Where two
+// causes meet between two comparisons, their shares may not be.
+func (l *life) compare(t *Tally, h hints, now time.Time) {
+	wentBack := l.take(t.Taken)
+	left := uint64(max(l.missing(t.Pending), 0))
+	share := func(most uint64) uint64 {
+		n := min(left, most)
+		left -= n
+		return n
+	}
+	after := l.after()
+	if wentBack {
+		l.lose(fleet.Damaged, share(left), now)
+	}
+	l.lose(fleet.Damaged, share(max(l.skipped, h.damaged-min(h.damaged, l.Counts.Lost[fleet.Damaged].Msgs))), now)
+	if t.DroppedAt > after {
+		l.removed(fleet.Dropped, share(min(t.Dropped-l.seen.Dropped, t.DroppedAt-after)), now)
+	}
+	switch {
+	case t.PurgedAt > max(after, l.seen.PurgedAt):
+		l.removed(fleet.Deleted, left, now)
+	case h.replaces:
+		l.Counts.Superseded += left
+		if !l.sending && l.Synced {
+			l.Doubt.Superseded += left
+		}
+	case h.limited:
+		l.removed(fleet.Dropped, left, now)
+	default:
+		l.removed(fleet.Deleted, left, now)
+	}
+	l.seen, l.skipped = *t, 0
+}
+
+// catchUp moves the position to the one that the stream's hold has: a power cut took the latest
+// version of the ledger. The messages in between count as stored until a hub says otherwise.
+func (l *life) catchUp(t *Tally) {
+	l.take(t.Taken)
+	l.Through = t.Hold.Through
+	l.Counts.Stored += uint64(max(l.missing(t.Pending+t.Lost), 0))
+}
+
+// end closes the life. The messages that still wait are lost for the cause.
+func (l *life) end(cause fleet.Cause, now time.Time) {
+	l.pause()
+	l.removed(cause, uint64(max(l.waiting(), 0)), now)
+	l.Ended, l.src = true, nil
+}
+
+// pause notes that nothing is on its way any more.
+func (l *life) pause() { l.sending, l.reading, l.read, l.flying = false, false, 0, 0 }
+
+// resume takes a hub's answer to an offer. t counts from d.Next on.
+func (l *life) resume(hub *frame.Position, known bool, d *Decision, t *Tally, now time.Time) {
+	back := hub.Through < l.Through || !known
+	l.take(t.Taken)
+	l.Through, l.Counts.Stored = d.Next-1, hub.Msgs
+	switch n := l.missing(t.Pending); {
+	case !l.Synced: // what happened before the ledger began is not known
+	case n > 0 && !known:
+		l.lose(fleet.HubDeleted, uint64(n), now)
+	case n > 0 && back:
+		l.lose(fleet.HubRestored, uint64(n), now)
+	case n > 0 && d.Action == Renew:
+		l.lose(fleet.EdgeRestored, uint64(n), now)
+	case n > 0:
+		l.lose(fleet.Rejected, uint64(n), now)
+	case d.Action != Renew:
+		found := l.resolve(uint64(-n))
+		if back { // these are sent again
+			found = l.recover(found, fleet.Rejected, fleet.Damaged)
+		}
+		l.recover(found, fleet.HubRestored, fleet.HubDeleted) // another hub has them
+	}
+	l.rebase(t.Pending)
+	l.Doubt, l.Synced, l.sending = fleet.Ledger{}, true, true
+}
+
+// reconcile takes how many messages the hub has of a life that is not being offered. restored says
+// that the edge has gone back to a backup.
+func (l *life) reconcile(stored uint64, cause fleet.Cause, restored bool, now time.Time) {
+	if stored < l.Counts.Stored {
+		l.lose(cause, l.Counts.Stored-stored, now)
+		l.Counts.Stored = stored
+	}
+	more := stored - l.Counts.Stored
+	left := more
+	if !restored {
+		left = l.recover(l.resolve(more), fleet.HubRestored, fleet.HubDeleted)
+	}
+	l.Counts.Stored += more - left
+	if l.Ended { // otherwise the stream may have them still, and the next offer sorts that out
+		l.Counts.Stored += left
+		l.Acked += left
+		l.Doubt = fleet.Ledger{}
+	}
+}
+
+// resolve takes back up to n doubtful counts, because the hub has stored n more messages than
+// expected. It returns how many of them remain unexplained.
+func (l *life) resolve(n uint64) uint64 {
+	for c := range l.Doubt.Lost {
+		doubt, lost := &l.Doubt.Lost[c], &l.Counts.Lost[c]
+		k := min(n, doubt.Msgs, lost.Msgs)
+		n, doubt.Msgs, lost.Msgs = n-k, doubt.Msgs-k, lost.Msgs-k
+		if k > 0 && doubt.Msgs == 0 {
+			lost.Last = doubt.Last
+		}
+	}
+	k := min(n, l.Doubt.Superseded)
+	l.Doubt.Superseded, l.Counts.Superseded = l.Doubt.Superseded-k, l.Counts.Superseded-k
+	return n - k
+}
+
+// recover is resolve for the losses of some causes.
+func (l *life) recover(n uint64, causes ...fleet.Cause) uint64 {
+	for _, c := range causes {
+		lost := &l.Counts.Lost[c]
+		k := min(n, lost.Msgs)
+		if n, lost.Msgs = n-k, lost.Msgs-k; lost.Msgs == 0 {
+			lost.Last = time.Time{}
+		}
+	}
+	return n
+}
+
+// doubtful reports whether the hub may have messages that count as lost.
+func (l *life) doubtful() bool { return l.Doubt.Lost.Total().Msgs > 0 }

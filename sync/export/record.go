@@ -1,0 +1,233 @@
+package export
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/accounts"
+	"petiole/internal/fleet"
+	"petiole/sync/frame"
+)
+
+// record is the ledger of one export as it is stored, in JSON.
+type record struct {
+	Spec
+	Epoch uint32       `json:"epoch"`         // see [fleet.Export]
+	Rest  fleet.Ledger `json:"rest,omitzero"` // refusals, and the sum of lives that are no longer listed
+	Lives []*life      `json:"lives"`         // oldest first
+	// Closed says that the edge wrote the record as it stopped.
+	Closed bool `json:"closed,omitempty"`
+	// Puts counts the durable writes. A note for an earlier one then never matches a later one.
+	Puts uint64 `json:"puts"`
+
+	retired bool         // the export is not configured
+	crashed bool         // the record was read without Closed
+	logged  fleet.Losses // the losses that the log has
+
+	// Guarded by the store's lock.
+	saved    []byte       // the latest write
+	durable  fleet.Ledger // the losses and refusals of the latest durable one
+	putEpoch uint32       // its epoch
+	put      time.Time    // when the latest durable one was tried
+}
+
+// maxLives bounds the ended lives that a record lists, so that it fits a note.
+const maxLives = 8
+
+func newEpoch() uint32 { return rand.Uint32N(1<<20) + 1 }
+
+func uidOf(src Source) string { return frame.UID(src.UID()).String() }
+
+// life returns the life of a stream, or nil.
+func (r *record) life(src Source) *life {
+	uid := uidOf(src)
+	if i := slices.IndexFunc(r.Lives, func(l *life) bool { return l.UID == uid }); i >= 0 {
+		return r.Lives[i]
+	}
+	return nil
+}
+
+// add begins a life, and folds the oldest ended one into Rest if there are too many.
+func (r *record) add(src Source, stream string) *life {
+	if i := slices.IndexFunc(r.Lives, func(l *life) bool { return l.Ended }); i >= 0 && len(r.Lives) >= maxLives {
+		r.Rest.Add(&r.Lives[i].Counts)
+		r.Lives = slices.Delete(r.Lives, i, i+1)
+	}
+	l := &life{UID: uidOf(src), Stream: stream}
+	r.Lives = append(r.Lives, l)
+	return l
+}
+
+// sum returns the losses and refusals of all lives.
+func (r *record) sum() fleet.Ledger {
+	sum := r.Rest
+	for _, l := range r.Lives {
+		sum.Add(&l.Counts)
+	}
+	return fleet.Ledger{Lost: sum.Lost, Refused: sum.Refused}
+}
+
+// reconcile checks the lives that are not being sent against what the hub's stream has of them.
+func (r *record) reconcile(current *life, others []frame.Other, known, restored bool, now time.Time) {
+	cause := fleet.HubRestored
+	if !known && len(others) == 0 {
+		cause = fleet.HubDeleted
+		r.Rest.Lost[cause].Add(r.Rest.Stored, now)
+		r.Rest.Stored = 0
+	}
+	for _, l := range r.Lives {
+		if l == current || l.sending || !l.Synced {
+			continue
+		}
+		if i := slices.IndexFunc(others, func(o frame.Other) bool { return o.UID.String() == l.UID }); i >= 0 {
+			l.reconcile(others[i].Msgs, cause, restored, now)
+		} else if len(others) < frame.MaxOthers { // otherwise the hub may have evicted the position
+			l.reconcile(0, cause, restored, now)
+		}
+	}
+}
+
+// report logs the losses since its last call.
+func (r *record) report(log *slog.Logger) {
+	lost := r.sum().Lost
+	for c, n := range lost {
+		if n.Msgs <= r.logged[c].Msgs {
+			continue
+		}
+		text := "acknowledged messages are lost to the hub: " + fleet.Cause(c).Text()
+		if fleet.Cause(c) == fleet.Dropped {
+			text = "messages were removed before the hub had them, by a limit; with on_full: reject the edge refuses new ones instead"
+		}
+		stream := r.Stream
+		if k := len(r.Lives); k > 0 {
+			stream = r.Lives[k-1].Stream
+		}
+		log.Warn(text, "stream", accounts.Label(r.Account, stream), "to", r.To, "messages", n.Msgs-r.logged[c].Msgs, "cause", fleet.Cause(c).String())
+	}
+	r.logged = lost
+}
+
+// Keys in the StateStore. Released versions ignore both.
+const (
+	indexKey     = "ledgers" // the Spec of each record
+	recordPrefix = "ledger/" // and the export's key
+)
+
+const (
+	// maxRetired bounds the records of former exports that are remembered.
+	maxRetired = 64
+	// putEvery bounds how often new losses or refusals cost a sync. In between they are noted.
+	putEvery = time.Minute
+)
+
+// ledgerStore keeps records in a StateStore.
+type ledgerStore struct {
+	states StateStore
+	log    *slog.Logger
+
+	mu      sync.Mutex // orders the writes
+	indexed []byte     // the index as it is stored
+}
+
+// get decodes the value of a key into v, and returns it; nil if there is no intact one.
+func (s *ledgerStore) get(key string, v any) (b []byte, err error) {
+	if b, err = s.states.Get(key); err == nil && b != nil {
+		err = json.Unmarshal(b, v)
+	}
+	if err != nil {
+		s.log.Error("a ledger of exports cannot be read; its counts begin again", "key", key, "err", err)
+		return nil, err
+	}
+	return b, nil
+}
+
+// index returns the exports that have records.
+func (s *ledgerStore) index() (specs []Spec) {
+	var err error
+	if s.indexed, err = s.get(indexKey, &specs); err != nil {
+		return nil
+	}
+	return specs
+}
+
+// read returns an export's record, or a new one.
+func (s *ledgerStore) read(spec *Spec) *record {
+	r := &record{}
+	b, err := s.get(recordPrefix+spec.key(), r)
+	if b == nil {
+		r = &record{Spec: *spec, Epoch: newEpoch()}
+		r.Rest.Lost[fleet.Other].Unknown = err != nil
+	} else {
+		r.saved, r.durable, r.putEpoch, r.crashed = b, r.sum(), r.Epoch, !r.Closed
+	}
+	r.retired, r.logged = true, r.durable.Lost
+	return r
+}
+
+// save writes the records that have changed, and the index. Progress is only noted, because the next
+// comparison recovers it. closing makes everything durable.
+func (ls *Ledgers) save(now time.Time, closing bool) error {
+	s := &ls.store
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ls.mu.Lock()
+	records := slices.Clone(ls.records[:min(len(ls.records), len(ls.specs)+maxRetired)])
+	ls.mu.Unlock()
+	var errs []error
+	specs := make([]Spec, len(records))
+	for i, r := range records {
+		specs[i] = Spec{Account: r.Account, Stream: r.Stream, To: r.To}
+		errs = append(errs, ls.saveRecord(r, now, closing))
+	}
+	if b, _ := json.Marshal(specs); len(specs) > 0 && !bytes.Equal(b, s.indexed) && errors.Join(errs...) == nil {
+		if errs = append(errs, s.states.Put(indexKey, b)); errs[len(errs)-1] == nil {
+			s.indexed = b
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		return fmt.Errorf("store the ledgers of exports: %w", err)
+	}
+	return nil
+}
+
+func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
+	ls.mu.Lock()
+	r.Closed = closing || r.retired && !slices.ContainsFunc(r.Lives, func(l *life) bool { return !l.Ended })
+	sum, epoch := r.sum(), r.Epoch
+	b, _ := json.Marshal(r) // strings and numbers
+	changed := !bytes.Equal(b, r.saved)
+	important := sum != r.durable || epoch != r.putEpoch
+	noter, notes := ls.store.states.(Noter)
+	put := important && (closing || now.Sub(r.put) >= putEvery) || changed && (closing || !notes)
+	if put {
+		r.Puts++
+		b, _ = json.Marshal(r)
+	}
+	ls.mu.Unlock()
+
+	key := recordPrefix + r.key()
+	var err error
+	if put {
+		r.put = now
+		if err = ls.store.states.Put(key, b); err == nil {
+			r.durable, r.putEpoch = sum, epoch
+		}
+	}
+	// A note also follows a Put: it reserves the page that a full disk could not give.
+	if notes && (put || changed) && (!closing || err != nil) {
+		if noted := noter.Note(key, b); noted == nil || !put {
+			err = noted
+		}
+	}
+	if err == nil {
+		r.saved = b
+	}
+	return err
+}

@@ -1,0 +1,117 @@
+package export
+
+import (
+	"slices"
+
+	"petiole/internal/accounts"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/storage"
+)
+
+// Tallier is a Source that counts the messages of its exports.
+type Tallier interface {
+	Holder
+	// Tally is [jetstream.Stream.Tally].
+	Tally(to string, after uint64, skip bool) Tally
+	// Pending counts the messages on the subjects after a sequence, and returns the first.
+	Pending(subjects []string, after uint64) (n uint64, first storage.Message)
+	Config() api.StreamConfig
+}
+
+// Auditor is Sources that show the ledgers what no exporter sees.
+type Auditor interface {
+	// Holds returns the holds of all streams.
+	Holds() []Held
+	// TakeRefusals is [jetstream.Engine.TakeRefusals].
+	TakeRefusals() map[jetstream.Refusal]uint64
+}
+
+// Held is a hold with its stream.
+type Held struct {
+	Account, Stream string // an empty account is the one that every program has
+	Hold
+}
+
+var (
+	_ Auditor = engine{}
+	_ Tallier = (*jetstream.Stream)(nil)
+)
+
+func (s engine) Holds() (list []Held) {
+	for _, st := range s.e.Streams() {
+		for _, h := range st.Holds() {
+			list = append(list, Held{shown(st.Account()), st.Name(), h})
+		}
+	}
+	return list
+}
+
+func (s engine) TakeRefusals() map[jetstream.Refusal]uint64 { return s.e.TakeRefusals() }
+
+// shown is empty for the account that every program has.
+func shown(account string) string {
+	if account == accounts.Global {
+		return ""
+	}
+	return account
+}
+
+// tally is [Tallier.Tally] for any Source. One that cannot count is taken to have no holes.
+func tally(src Source, to string, after uint64, skip bool) Tally {
+	if t, ok := src.(Tallier); ok {
+		return t.Tally(to, after, skip)
+	}
+	st := src.DurableState()
+	return Tally{Taken: st.Last, State: st, Pending: st.Last - min(st.Last, max(after, max(st.First, 1)-1))}
+}
+
+// hintsOf returns why a stream may lack messages after a sequence. first says that it has not been
+// compared in this run, so that its tally may lack what limits removed before.
+func hintsOf(src Source, after uint64, first bool) (h hints) {
+	if l, ok := src.(Loser); ok {
+		for _, span := range l.Lost(after + 1) {
+			h.damaged += span.Last + 1 - max(span.First, after+1)
+		}
+	}
+	t, ok := src.(Tallier)
+	if !ok {
+		return hints{damaged: h.damaged, limited: true}
+	}
+	cfg := t.Config()
+	h.replaces, h.limited = t.Replaces(), first && (cfg.MaxMsgs > 0 || cfg.MaxBytes > 0 || cfg.MaxAge > 0)
+	return h
+}
+
+// selection is a set of subjects. The zero value is empty.
+type selection struct {
+	all      bool
+	subjects []string
+}
+
+// selecting returns the selection of a hold's subjects.
+func selecting(subjects []string) selection { return selection{len(subjects) == 0, subjects} }
+
+func (s selection) with(o selection) selection {
+	return selection{s.all || o.all, slices.Concat(s.subjects, o.subjects)}
+}
+
+// count returns how many messages of the selection a stream has after a sequence.
+func (s selection) count(src Tallier, after uint64) (n uint64) {
+	if s.all {
+		n, _ = src.Pending(nil, after)
+	} else if len(s.subjects) > 0 {
+		n, _ = src.Pending(s.subjects, after)
+	}
+	return n
+}
+
+// beyond returns how many messages after a sequence are in the selection and not in another.
+func (s selection) beyond(o selection, src Tallier, after uint64) uint64 {
+	theirs := o.count(src, after) // first: a message that comes meanwhile may be in both
+	both := s.with(o).count(src, after)
+	if again := o.count(src, after); again > theirs {
+		theirs = again
+	}
+	return both - min(both, theirs)
+}
