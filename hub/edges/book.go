@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -153,19 +154,21 @@ func (b *Book) Report() fleet.Report {
 func (b *Book) report(now time.Time) fleet.Report {
 	r := fleet.Report{Time: now, Hub: b.o.Hub()}
 	links := b.o.Links(now)
+	revoked, replaced := b.devices()
 	b.mu.Lock()
 	b.hear(now, links)
+	b.succeed(now, replaced)
 	r.Hub.Started, r.Hub.Stopped = b.started, b.stopped
 	r.Edges = b.remembered()
 	b.mu.Unlock()
 	for i := range r.Edges {
 		e := &r.Edges[i]
+		e.Revoked = revoked[idOf(e)]
 		e.Orphaned = !e.Online && b.o.Orphaned != nil && b.o.Orphaned(e)
 		if !e.Online && b.o.Refused != nil {
 			e.Refused = b.o.Refused(e.ID)
 		}
 	}
-	b.revoked(&r)
 	r.Judge()
 	return r
 }
@@ -206,44 +209,22 @@ func (b *Book) room() {
 	delete(b.edges, at)
 }
 
-// revoked marks the edges that were shut out, and leaves out replaced ones. A replaced edge
-// stays until its successor has linked, so that a shop never drops out of the list.
-func (b *Book) revoked(r *fleet.Report) {
+// devices returns when invited edges were shut out (zero: they are not), and which have replaced
+// which. A replaced edge stays until its successor has linked, so that a shop never drops out of
+// the list.
+func (b *Book) devices() (revoked map[id]time.Time, replaced []replacement) {
 	if b.o.Devices == nil {
-		return
+		return nil, nil
 	}
-	out := map[id]time.Time{}
-	former, known := map[id]bool{}, map[id]bool{}
-	for i := range r.Edges {
-		known[idOf(&r.Edges[i])] = true
-	}
+	revoked = map[id]time.Time{}
 	for _, d := range b.o.Devices() {
-		account := cmp.Or(d.Account, accounts.Global)
-		out[id{account, d.Key}] = d.Revoked
+		next := id{cmp.Or(d.Account, accounts.Global), d.Key}
+		revoked[next] = d.Revoked
 		for _, key := range d.Former {
-			former[id{account, key}] = known[id{account, d.Key}]
+			replaced = append(replaced, replacement{id{next.account, key}, next})
 		}
 	}
-	left := r.Edges[:0]
-	for i := range r.Edges {
-		e := &r.Edges[i]
-		if _, now := out[idOf(e)]; former[idOf(e)] && !now && !e.Online {
-			b.forget(idOf(e))
-			continue
-		}
-		e.Revoked = out[idOf(e)]
-		left = append(left, *e)
-	}
-	r.Edges = left
-}
-
-// forget has the bucket lose the edge with the next look.
-func (b *Book) forget(id id) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if e := b.edges[id]; e != nil {
-		e.gone = true
-	}
+	return revoked, slices.DeleteFunc(replaced, func(r replacement) bool { _, current := revoked[r.former]; return current })
 }
 
 // key is where the bucket has an edge: name and device, so that "store-42.*" finds it whatever

@@ -1,8 +1,11 @@
 package edges
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -81,12 +84,25 @@ var errForged = errors.New("a client has written to it, so the hub replaces it; 
 
 // ReadBucket returns the keys that are not deleted, or none if a client has written to the bucket.
 func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
-	err = st.Range(1, func(m storage.Message) bool {
-		if key, ok := strings.CutPrefix(m.Subject, space); ok && len(m.Header) == 0 {
-			records = append(records, Record{strings.Clone(key), time.Unix(0, m.Time), append([]byte{}, m.Data...)})
+	// An overwrite removes a key's message that the reading may not have reached, and appends
+	// one that it may not see. So it goes on until no more have come.
+	values := map[string]Record{}
+	for read := uint64(0); err == nil; {
+		last := st.State().Last
+		if last <= read {
+			break
 		}
-		return true
-	})
+		err = st.RangeApplied(read+1, func(m storage.Message) bool {
+			key, ok := strings.CutPrefix(m.Subject, space)
+			if delete(values, key); ok && len(m.Header) == 0 {
+				key = strings.Clone(key)
+				values[key] = Record{key, time.Unix(0, m.Time), append([]byte{}, m.Data...)}
+			}
+			return true
+		})
+		read = last
+	}
+	records = slices.SortedFunc(maps.Values(values), func(a, b Record) int { return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.Key, b.Key)) })
 	if st.Own() { // after the reading, so that it covers all records
 		return nil, nil
 	}

@@ -9,10 +9,11 @@ import (
 
 // entry is what is remembered of an edge.
 type entry struct {
-	edge  fleet.Edge // as it was heard of last, without verdict and history
-	curve fleet.Curve
-	lost  map[route]*loss // exports that have lost messages
-	gone  bool            // another has taken its place
+	edge    fleet.Edge // as it was heard of last, without verdict and history
+	curve   fleet.Curve
+	exports []fleet.Export  // the latest description of each export, also of those that edge lacks
+	lost    map[route]*loss // for an edge that is older than ledgers: exports that have lost messages
+	gone    bool            // another has taken its place
 
 	kept  fleet.Edge // as the bucket has it
 	key   string     // where
@@ -52,9 +53,10 @@ func (c *counter) add(told uint64) (more uint64) {
 
 // recall has the entry know what the bucket has of losses.
 func (e *entry) recall() {
-	for i := range e.edge.Exports {
-		if x := &e.edge.Exports[i]; x.Lost > 0 {
-			l := e.loss(x)
+	e.exports = slices.Clone(e.edge.Exports)
+	for _, x := range e.exports {
+		if x.SetLedger(own(&x)); x.Lost > 0 && x.Epoch == 0 {
+			l := e.loss(&x)
 			l.atEdge.total, l.damaged.total, l.rejected.total, l.last = x.Lost-x.Rejected, x.Damaged, x.Rejected, x.LostLast
 		}
 	}
@@ -81,8 +83,8 @@ func (e *entry) hear(now time.Time, is *fleet.Edge) {
 				x.Oldest = e.edge.Exports[j].Oldest
 			}
 		}
-		e.lose(now, x)
 	}
+	e.account(now, is)
 	e.edge, e.gone = *is, false
 }
 
@@ -171,10 +173,10 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 	return never
 }
 
-// alike reports whether two exports differ in figures only.
+// alike reports whether two exports differ only in figures other than losses and refusals.
 func alike(a, b fleet.Export) bool {
-	return a.Stream == b.Stream && a.To == b.To && a.Error == b.Error && (a.Lost == 0) == (b.Lost == 0) &&
-		slices.Equal(a.Subjects, b.Subjects)
+	return a.Stream == b.Stream && a.To == b.To && a.Error == b.Error && a.Lost == b.Lost && a.Epoch == b.Epoch &&
+		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && slices.Equal(a.Subjects, b.Subjects)
 }
 
 // far reports whether b is off a by more than one part in n.
