@@ -13,7 +13,7 @@
 // another does.
 //
 // An inbox is announced on another connection than its request, so the answer may be ready first.
-// Reply subjects therefore cross in mapped form, see [broker.ReplyPrefix].
+// Reply subjects therefore cross in mapped form, see [broker.ReplyPrefix]. Clients see the original.
 package gateway
 
 import (

@@ -1,7 +1,11 @@
 package gateway_test
 
 import (
+	"strings"
 	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"petiole/internal/broker"
 )
@@ -16,6 +20,27 @@ func TestMappingsApplyToReplies(t *testing.T) {
 		a.acc.Publish("q", "unmapped", nil, nil)
 		rest()
 		equal(t, []int{before(), after()}, []int{0, 1})
+	})
+}
+
+// A dispatcher passes a request on with its reply subject, whose interest is still on its way.
+func TestSubscribersSeeTheOriginalReply(t *testing.T) {
+	simulate(t, []string{"a1", "b1", "c1"}, func(t *testing.T, w *world) {
+		asker, dispatcher := w.start("a2", nil), w.nodes["b1"].client("line")
+		w.start("b2", nil)
+		pass(3 * time.Second)
+		w.Slow("a2", "a1", 300*time.Millisecond) // a1 announces the interest to the other clusters
+		for _, at := range []string{"b1", "b2", "c1"} {
+			w.nodes[at].answer("responder", "worker."+at)
+			_, err := dispatcher.Subscribe("front."+at, func(m *nats.Msg) {
+				if strings.HasPrefix(m.Reply, nats.InboxPrefix) {
+					dispatcher.PublishRequest("worker."+at, m.Reply, nil)
+				}
+			})
+			check(t, err)
+			rest()
+			equal(t, asker.ask("line", "front."+at), at)
+		}
 	})
 }
 

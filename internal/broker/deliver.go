@@ -89,8 +89,12 @@ func (s *clientSub) deliver(p *Publisher) bool {
 	s.delivered++
 	last := s.delivered == s.max
 	if len(p.reply) > 0 {
+		reply := p.shownReply()
+		if len(reply) != len(p.reply) {
+			o.returns.add(p.reply, len(reply))
+		}
 		if perms := c.perms.Load(); perms != nil && perms.responses != nil {
-			perms.expect(p.reply)
+			perms.expect(reply)
 		}
 	}
 	p.touch(c)
@@ -108,7 +112,7 @@ func (s *clientSub) deliver(p *Publisher) bool {
 
 func (p *Publisher) replyPart(b []byte) []byte {
 	if len(p.reply) > 0 {
-		b = append(b, p.reply...)
+		b = append(b, p.shownReply()...)
 		b = append(b, ' ')
 	}
 	return b

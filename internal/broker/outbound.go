@@ -38,6 +38,8 @@ type outbound struct {
 	wake   chan struct{} // closed when less than wakeAt is pending; nil if nobody waits
 	wakeAt int64
 
+	returns returns
+
 	// The publisher that last put this client on its list of clients to
 	// flush, and in which of its batches.
 	by    *Publisher

@@ -33,7 +33,14 @@ func (c *client) onPub(ev *wire.Event) {
 		return
 	}
 	c.ok()
-	delivered := e.Note&noteValid != 0 && p.route(e, ev.Subject, ev.Subject, ev.Reply, ev.Header, ev.Data)
+	delivered := false
+	switch {
+	case e.Note&noteValid == 0:
+	case c.out.returns.some.Load():
+		delivered = c.routeReturning(ev)
+	default:
+		delivered = p.route(e, ev.Subject, ev.Subject, ev.Reply, ev.Header, ev.Data)
+	}
 	if !delivered && c.noResp && len(ev.Reply) > 0 {
 		c.noResponders(ev.Subject, ev.Reply)
 	}

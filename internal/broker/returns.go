@@ -1,0 +1,82 @@
+package broker
+
+import (
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/wire"
+)
+
+// A client sees a request from another cluster with its original reply subject. The interest in that
+// subject may still be on its way, so the broker remembers the mapped form for a while, and puts it
+// back into what the client publishes.
+
+// maxReturns bounds one generation of a client's mapped replies.
+const maxReturns = 16 << 10
+
+// returns are the mapped replies of one client's recent requests, by their original subject. Each
+// stays for at least replyGrace, unless maxReturns others follow. The client's out.mu guards them.
+type returns struct {
+	some         atomic.Bool // read without the lock
+	newer, older map[string]string
+	rotated      time.Time
+}
+
+func (r *returns) add(mapped []byte, original int) {
+	if r.age(); len(r.newer) >= maxReturns {
+		r.newer, r.older = nil, r.newer
+	}
+	if r.newer == nil {
+		r.newer, r.rotated = make(map[string]string), time.Now()
+		r.some.Store(true)
+	}
+	s := string(mapped)
+	r.newer[s[len(s)-original:]] = s
+}
+
+// age drops the generations that have had their grace.
+func (r *returns) age() {
+	switch since := time.Since(r.rotated); {
+	case since > 2*replyGrace:
+		r.newer, r.older = nil, nil
+		r.some.Store(false)
+	case since > replyGrace && r.newer != nil:
+		r.newer, r.older = nil, r.newer
+	}
+}
+
+// restore returns the mapped form of a subject, or the subject itself.
+func (r *returns) restore(subj []byte) []byte {
+	for _, generation := range [...]map[string]string{r.newer, r.older} {
+		if mapped, ok := generation[string(subj)]; ok {
+			return bytesOf(mapped)
+		}
+	}
+	return subj
+}
+
+// shownReply returns the reply subject of the message at hand as clients see it.
+func (p *Publisher) shownReply() []byte {
+	if r, ok := p.acc.srv.parseReply(p.reply); ok {
+		return r.subject
+	}
+	return p.reply
+}
+
+// routeReturning routes a message of a client that has got requests from other clusters. It may be
+// an answer, or a request that the client passes on. Requests to the server keep their reply,
+// because a mapped one would stop them from crossing a gateway.
+func (c *client) routeReturning(ev *wire.Event) bool {
+	r, reply := &c.out.returns, ev.Reply
+	c.out.mu.Lock()
+	r.age()
+	subj := r.restore(ev.Subject)
+	if len(reply) > 0 && subj[0] != '$' {
+		reply = r.restore(reply)
+	}
+	c.out.mu.Unlock()
+	if len(subj) != len(ev.Subject) {
+		return c.pub.routeReply(subj, subj, reply, ev.Header, ev.Data)
+	}
+	return c.pub.route(c.pub.cache.Lookup(subj), subj, subj, reply, ev.Header, ev.Data)
+}
