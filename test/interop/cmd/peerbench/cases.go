@@ -34,8 +34,10 @@ type benchCase struct {
 	accounts int
 	// replicated runs the case on the leader of three nodes; Petiole's are hubs.
 	replicated bool
-	conf       string // further lines of the configuration
-	run        func(context.Context, *env) (ms []metric, messages int, cpu time.Duration, err error)
+	// hop runs the case on two nodes, with a route or a gateway between them; Petiole's are hubs.
+	hop  string
+	conf string // further lines of the configuration
+	run  func(context.Context, *env) (ms []metric, messages int, cpu time.Duration, err error)
 }
 
 func cases() []benchCase {
@@ -51,6 +53,10 @@ func cases() []benchCase {
 		{name: "nats.go-1x1-8KiB", run: benchCore(shape{pubs: 1, subs: 1, size: 8 << 10})},
 		{name: "nats.go-4x4", run: benchCore(shape{pubs: 4, subs: 4, size: 128})},
 		{name: "nats.go-1x10", run: benchCore(shape{pubs: 1, subs: 10, size: 128})},
+		{name: "route-128B", hop: hopRoute, run: benchRaw(shape{pubs: 1, subs: 1, size: 128})},
+		{name: "route-16KiB", hop: hopRoute, run: benchRaw(shape{pubs: 1, subs: 1, size: 16 << 10})},
+		{name: "gateway-128B", hop: hopGateway, run: benchRaw(shape{pubs: 1, subs: 1, size: 128})},
+		{name: "gateway-16KiB", hop: hopGateway, run: benchRaw(shape{pubs: 1, subs: 1, size: 16 << 10})},
 		{name: "core-request", run: benchRequest},
 		{name: "core-subs", run: benchSubs},
 		{name: "js-sync-always", syncAlways: true, run: benchSyncPublish},
@@ -89,19 +95,18 @@ func (e *env) meter() (meter, error) {
 	if err != nil {
 		return meter{}, err
 	}
-	u, err := e.proc.Usage()
-	return meter{e: e, start: time.Now(), cpu: u.CPU, clients: own}, err
+	cpu, err := e.cpu()
+	return meter{e: e, start: time.Now(), cpu: cpu, clients: own}, err
 }
 
 func (m meter) stop() (wall, cpu time.Duration, err error) {
 	wall = time.Since(m.start)
-	u, err := m.e.proc.Usage()
-	if err != nil {
+	if cpu, err = m.e.cpu(); err != nil {
 		return 0, 0, err
 	}
 	own, err := ownCPU()
 	m.e.clients = own - m.clients
-	return wall, u.CPU - m.cpu, err
+	return wall, cpu - m.cpu, err
 }
 
 // ownCPU is the CPU time that this process has used.

@@ -81,7 +81,7 @@ func parse(args []string) (options, error) {
 	fs.IntVar(&o.accounts, "accounts", 0, "measure each case twice, the second time with clients in `n` accounts, of which one has the load")
 	fs.StringVar(&o.dir, "dir", os.TempDir(), "directory on the disk that is to be measured")
 	fs.StringVar(&o.edge, "edge", "", "edge binary (default: built from this repository)")
-	fs.StringVar(&o.hub, "hub", "", "hub binary for the cases r3-* (default: built from this repository)")
+	fs.StringVar(&o.hub, "hub", "", "hub binary for the cases r3-*, route-* and gateway-* (default: built from this repository)")
 	fs.StringVar(&o.natsServer, "nats-server", "", "nats-server binary (default: built from this module's go.mod)")
 	peers := fs.String("peers", "nats-server,petiole", "servers to measure")
 	fs.StringVar(&o.jsonPath, "json", "", "also write every sample to this `file` as JSON (- for standard output instead of the table)")
@@ -282,7 +282,7 @@ func build(ctx context.Context, o *options, dir string) (map[string]string, erro
 		}
 	}
 	err := p.Missing(ctx, dir)
-	if err == nil && slices.ContainsFunc(cases(), func(c benchCase) bool { return c.replicated && o.run.MatchString(c.name) }) {
+	if err == nil && slices.ContainsFunc(cases(), func(c benchCase) bool { return (c.replicated || c.hop != "") && o.run.MatchString(c.name) }) {
 		own := rig.Programs{Edge: p.Edge, Hub: o.hub}
 		err = own.Missing(ctx, dir, true)
 		o.hub = own.Hub

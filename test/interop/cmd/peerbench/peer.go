@@ -32,10 +32,11 @@ type env struct {
 	url      string
 	ready    time.Duration // process creation to first PONG
 	duration time.Duration
-	messages int // of a busy stream
-	accounts int // 0: there are none
-	replicas int // of the stream; 0: the default
-	window   int // publishes in flight; 0: asyncWindow
+	messages int  // of a busy stream
+	accounts int  // 0: there are none
+	replicas int  // of the stream; 0: the default
+	window   int  // publishes in flight; 0: asyncWindow
+	far      *env // the subscribers' node; nil: this one
 	conns    []*nats.Conn
 	raws     []*rawConn
 	clients  time.Duration // CPU time of the clients within what was measured
@@ -151,6 +152,9 @@ func runOnce(ctx context.Context, c benchCase, peer, binary, work string, o *opt
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
+	if c.hop != "" {
+		return runHop(ctx, c, peer, binary, dir, o)
+	}
 	if c.replicated {
 		return runReplicated(ctx, c, peer, binary, dir, o)
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -136,17 +137,17 @@ func (r *rawConn) receive(size int, want func() int64) (n int64, err error) {
 // benchRaw is benchCore with raw clients.
 func benchRaw(sh shape) func(context.Context, *env) ([]metric, int, time.Duration, error) {
 	return func(ctx context.Context, e *env) ([]metric, int, time.Duration, error) {
-		open := func(n int) ([]*rawConn, error) {
+		open := func(at *env, n int) ([]*rawConn, error) {
 			out := make([]*rawConn, n)
 			for i := range out {
 				var err error
-				if out[i], err = e.raw(ctx); err != nil {
+				if out[i], err = at.raw(ctx); err != nil {
 					return nil, err
 				}
 			}
 			return out, nil
 		}
-		subs, err := open(sh.subs)
+		subs, err := open(cmp.Or(e.far, e), sh.subs)
 		if err != nil {
 			return nil, 0, 0, err
 		}
@@ -155,7 +156,10 @@ func benchRaw(sh shape) func(context.Context, *env) ([]metric, int, time.Duratio
 				return nil, 0, 0, err
 			}
 		}
-		pubs, err := open(sh.pubs)
+		if err := e.awaitFar(ctx); err != nil {
+			return nil, 0, 0, err
+		}
+		pubs, err := open(e, sh.pubs)
 		if err != nil {
 			return nil, 0, 0, err
 		}

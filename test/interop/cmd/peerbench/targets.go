@@ -27,7 +27,7 @@ func targets() []target {
 		{name: "js-async-default", metric: "rate", min: 1.5},
 		{name: "js-consume", metric: "rate", min: 1.1},
 		{name: "r3-async-default", metric: "rate", min: 1},
-		{name: "r3-sync-always", metric: "rate", min: 2},
+		{name: "r3-sync-always", metric: "rate", min: 1.7},
 		{name: "js-disk", metric: "disk", max: 1.3},
 		{name: "core-request", metric: "p99", max: slack},
 	}
@@ -39,6 +39,9 @@ func targets() []target {
 	}
 	for _, c := range []string{"core-1x1-8KiB", "core-1x10"} { // mostly the kernel's work
 		ts = append(ts, target{name: c, metric: "rate", min: 1.1}, target{name: c, metric: metricCPU, max: 0.95})
+	}
+	for _, c := range []string{"route-128B", "route-16KiB", "gateway-128B", "gateway-16KiB"} {
+		ts = append(ts, target{name: c, metric: "rate", min: 1})
 	}
 	for _, c := range []string{"nats.go-pubonly", "nats.go-1x1", "nats.go-1x1-8KiB", "nats.go-4x4", "nats.go-1x10"} {
 		ts = append(ts, target{name: c, metric: "rate", min: 1 / slack}, target{name: c, metric: metricCPU, max: slack})

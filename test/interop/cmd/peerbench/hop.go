@@ -1,0 +1,109 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"petiole/test/faults/rig"
+)
+
+// What lies between the publisher's node and the subscriber's, by the name of its block.
+const (
+	hopRoute   = "cluster"
+	hopGateway = "gateway"
+)
+
+// runHop is runOnce for two nodes without JetStream. Subscribers connect to the second one.
+func runHop(ctx context.Context, c benchCase, peer, binary, dir string, o *options) (ms []metric, err error) {
+	if peer == peerPetiole {
+		binary = o.hub
+	}
+	var addrs [4]string // of the two nodes' clients, then of the hop's ends
+	for i := range addrs {
+		port, err := rig.FreePort()
+		if err != nil {
+			return nil, err
+		}
+		addrs[i] = rig.Addr(port)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 4*o.duration+rig.Patience)
+	defer cancel()
+	var nodes [2]*env
+	for i := range nodes {
+		e := &env{peer: peer, binary: binary, dir: filepath.Join(dir, fmt.Sprint(i)), addr: addrs[i], url: "nats://" + addrs[i], duration: o.duration}
+		if err := e.writeHop(c.hop, i, addrs[2+i], addrs[3-i]); err != nil {
+			return nil, err
+		}
+		defer e.kill()
+		defer context.AfterFunc(ctx, e.kill)()
+		if err := e.start(); err != nil {
+			return nil, err
+		}
+		defer func() { err = errors.Join(err, e.stop()) }()
+		nodes[i] = e
+	}
+	nodes[0].far = nodes[1]
+	ms, messages, cpu, err := c.run(ctx, nodes[0])
+	if messages > 0 {
+		ms = append(ms, metric{metricCPU, "us/msg", "less", cpu.Seconds() * 1e6 / float64(messages)})
+	}
+	return ms, err
+}
+
+// writeHop writes the configuration of node i.
+func (e *env) writeHop(hop string, i int, listen, other string) error {
+	text := fmt.Sprintf("listen: %q\nserver_name: n%d\n", e.addr, i)
+	if e.peer == peerPetiole {
+		text += fmt.Sprintf("store_dir: %q\n", e.store())
+	}
+	if hop == hopRoute {
+		text += fmt.Sprintf("cluster { name: c, listen: %q, routes: [%q] }\n", listen, "nats://"+other)
+	} else {
+		text += fmt.Sprintf("gateway { name: c%d, listen: %q, gateways: [{ name: c%d, url: %q }] }\n", i, listen, 1-i, "nats://"+other)
+	}
+	if err := os.Mkdir(e.dir, 0o700); err != nil {
+		return err
+	}
+	_, err := rig.WriteFile(e.dir, confName, text)
+	return err
+}
+
+// awaitFar waits until this node knows the subscriptions that the far one has now. They travel in
+// order, so it waits for a later one.
+func (e *env) awaitFar(ctx context.Context) error {
+	const subject = "bench.hop"
+	if e.far == nil {
+		return nil
+	}
+	far, err := e.far.connect()
+	if err != nil {
+		return err
+	}
+	if _, err := far.Subscribe(subject, func(m *nats.Msg) { _ = m.Respond(nil) }); err != nil {
+		return err
+	}
+	near, err := e.connect()
+	if err != nil {
+		return err
+	}
+	return rig.Retry(ctx, func(context.Context) error {
+		_, err := near.Request(subject, nil, time.Second)
+		return err
+	})
+}
+
+// cpu returns the processor time of the server, and of the far one.
+func (e *env) cpu() (time.Duration, error) {
+	u, err := e.proc.Usage()
+	if err != nil || e.far == nil {
+		return u.CPU, err
+	}
+	far, err := e.far.cpu()
+	return u.CPU + far, err
+}
