@@ -11,6 +11,7 @@ import (
 
 	"petiole/internal/admin"
 	"petiole/internal/config"
+	"petiole/internal/escape"
 )
 
 // Commander is a Link that does what is asked for over the admin socket.
@@ -76,11 +77,20 @@ func (f *Flags) DoContext(ctx context.Context, cmd *cobra.Command, name string, 
 		return err
 	}
 	err = f.unanswered(path, admin.Do(ctx, path, name, request, answer))
+	escapeAnswer(cmd, answer)
 	var refusal *admin.CommandError
 	if errors.As(err, &refusal) {
 		return Exit(refusal.Exit, refusal)
 	}
 	return Exit(ExitUnavailable, err)
+}
+
+// escapeAnswer makes a running program's answer safe to print: it holds the text of edges, clients
+// and strangers. JSON output keeps that text, in JSON's own escapes.
+func escapeAnswer(cmd *cobra.Command, answer any) {
+	if asJSON, _ := cmd.Flags().GetBool("json"); !asJSON {
+		escape.All(answer)
+	}
 }
 
 // unanswered says what to do if no program answers on the socket at path.

@@ -18,6 +18,7 @@ import (
 
 	"petiole/internal/admin"
 	"petiole/internal/config"
+	"petiole/internal/escape"
 	"petiole/internal/fleet"
 	"petiole/internal/invite"
 	"petiole/storage/vfs"
@@ -122,7 +123,7 @@ func (f *Flags) join(cmd *cobra.Command, t *invite.Token, patience time.Duration
 		}
 		fmt.Fprintf(cmd.ErrOrStderr(), "edge: this machine's clock is %s %s the hub's: set it, or switch on time synchronisation, for messages carry its time\n", fleet.Span(off.Abs()), is)
 	}
-	return f.linkNow(cmd, cfg, w.Name)
+	return f.linkNow(cmd, cfg, escape.Line(w.Name))
 }
 
 // linkNow has the edge link that has joined as name, if it runs, and says what became of it.
@@ -132,6 +133,7 @@ func (f *Flags) linkNow(cmd *cobra.Command, cfg *config.Config, name string) err
 	out := cmd.OutOrStdout()
 	var st linked
 	err := admin.Do(ctx, SocketPath(cfg), doLink, nil, &st)
+	escape.All(&st)
 	switch {
 	case errors.Is(err, admin.ErrNotRunning):
 		fmt.Fprintf(out, "joined as %s; the edge links when it starts next (%s says so)\n", name, fullPath(filepath.Join(cfg.JetStream.StoreDir, config.JoinedFile)))
@@ -192,9 +194,9 @@ func notJoined(err error) error {
 	case errors.As(err, &cert):
 		return Exit(ExitUnavailable, fmt.Errorf("another hub answers at %s than the one that made this invitation, with the certificate %s: check the address, or have a new invitation made if the hub was set up anew", cert.URL, cert.Actual))
 	case errors.As(err, &refused) && refused.Code == frame.CodeAuth:
-		return Exit(ExitRefused, errors.New(refused.Text))
+		return Exit(ExitRefused, errors.New(escape.Line(refused.Text)))
 	case refused != nil:
-		return Exit(ExitUnavailable, fmt.Errorf("the hub cannot let this edge in now, and the invitation is still good: %s", refused.Text))
+		return Exit(ExitUnavailable, fmt.Errorf("the hub cannot let this edge in now, and the invitation is still good: %s", escape.Line(refused.Text)))
 	}
 	return Exit(ExitUnavailable, fmt.Errorf("the hub was not reached, and the invitation is still good: %w", err))
 }

@@ -19,6 +19,7 @@ import (
 
 	"petiole/internal/admin"
 	"petiole/internal/config"
+	"petiole/internal/escape"
 )
 
 // Program describes what makes a program edge or hub.
@@ -95,7 +96,7 @@ func Run(p Program, args []string, stdout, stderr io.Writer) int {
 	}
 	for _, line := range lines(err) {
 		if line != "" { // the output says it all
-			fmt.Fprintf(stderr, "%s: %s\n", name, line)
+			fmt.Fprintf(stderr, "%s: %s\n", name, escape.Line(line))
 		}
 	}
 	if ExitCode(err) == ExitUsage {
