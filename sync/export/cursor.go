@@ -16,7 +16,7 @@ type TooLargeError struct {
 }
 
 func (e *TooLargeError) Error() string {
-	return fmt.Sprintf("message %d has %d bytes, the hub takes %d: delete it from the stream, or have the hub take larger ones",
+	return fmt.Sprintf("message %d has %d bytes, the hub takes %d: delete it from the stream, or have the hub take larger ones (`payload` in the JWTs of the link's account and user)",
 		e.Seq, e.Size, e.Limit)
 }
 

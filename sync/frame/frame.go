@@ -119,6 +119,8 @@ const (
 	FeatureMark uint64 = 1 << 10
 	// FeatureNodes says that the hub is a cluster. It names its nodes, and may send CodeMoved.
 	FeatureNodes uint64 = 1 << 11
+	// FeatureMove says that the edge moves to another node when the hub asks it to.
+	FeatureMove uint64 = 1 << 15
 )
 
 // Type says what a frame holds.

@@ -187,7 +187,7 @@ func (v *verifier) verify(h *frame.Hello, exporter []byte) (*Identity, *frame.Er
 		k, ok := v.nkeys[h.EdgeID]
 		if !ok {
 			return refuse("the hub does not know this edge: have it invited there with `hub invite` (anew, if the hub was restored from a backup), and use that here with `edge join`; or set user and password of the link, or add the edge's device key to the hub's nkeys: "+h.EdgeID,
-				"no credentials, and device key neither invited nor listed")
+				"the hub does not know its device key, as after a restore from an older backup; invite it with `hub invite`, and run the printed command at the edge")
 		}
 		id.User, id.Account, id.Streams = k.Public, k.Account, k.Streams
 	case frame.AuthInvite:

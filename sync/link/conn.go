@@ -84,12 +84,8 @@ func tlsSecret(c *quic.Conn) ([]byte, error) {
 
 // closeWith ends a connection for a reason that the peer gets to see.
 func closeWith(c *quic.Conn, e *frame.Error) {
-	// The reason has to fit into one packet.
-	text := e.Text
-	if len(text) > 600 {
-		text = text[:600]
-	}
-	c.CloseWithError(quic.ApplicationErrorCode(e.Code), text)
+	const maxReason = 600 // it has to fit into one packet
+	c.CloseWithError(quic.ApplicationErrorCode(e.Code), shorten(e.Text, maxReason))
 }
 
 // remote returns the error with which the peer closed the connection, nil if

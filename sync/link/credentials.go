@@ -28,6 +28,7 @@ func newPass(h *frame.Hello, signed []byte) *Pass {
 type Grant struct {
 	User, Account string
 	Expires       time.Time // ends the connection; zero: never
+	Payload       int       // the user's limit, as in [Limits]
 	// MayWrite reports whether the edge may write the account's stream, and whether that is
 	// permitted by its very name, not by a wildcard or since nothing is forbidden.
 	MayWrite func(stream string) (may, named bool)

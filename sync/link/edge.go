@@ -216,10 +216,12 @@ func (e *Edge) run(ctx context.Context) {
 			e.status.Connected, e.status.Since, e.status.RTT = false, time.Now(), 0
 		}
 		e.mu.Unlock()
-		if d = s.successor; ctx.Err() != nil {
+		if d = s.successor.Load(); ctx.Err() != nil {
 			break
 		}
-		e.after(s.d.t, s, err)
+		if !errors.Is(err, errMoving) {
+			e.after(s.d.t, s, err)
+		}
 		if e.clustered = s.clustered(); e.clustered {
 			targets = e.rotation(s.d.t)
 		} else {

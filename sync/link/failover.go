@@ -54,8 +54,9 @@ func (f *falseAlarms) patience() int {
 func (s *session) failover() error {
 	for ready := s.ready; ready != nil || s.clustered(); {
 		for s.ctx.Err() == nil && s.clustered() && s.waits() {
-			if s.successor = s.outwait(); s.successor != nil {
-				return fmt.Errorf("%s does not answer; going on at %s", s.d.t.url, s.successor.t.url)
+			if d := s.outwait(); d != nil {
+				s.handOver(d)
+				return fmt.Errorf("%s does not answer; going on at %s", s.d.t.url, d.t.url)
 			}
 		}
 		select {
@@ -114,10 +115,15 @@ func (s *session) outwait() *dialed {
 	return nil
 }
 
-// dialOthers makes one attempt to each target until one succeeds. The current target comes last:
-// its name may stand for several nodes. stop closes the connections that were not taken.
+// dialOthers is dialAny for all targets. The current one comes last: its name may stand for several nodes.
 func (e *Edge) dialOthers(ctx context.Context, current *target, spread time.Duration) (found <-chan *dialed, stop func()) {
 	targets := slices.DeleteFunc(e.rotation(current), func(t *target) bool { return t != current && t.backoff > 0 && time.Until(t.next) > 0 })
+	return e.dialAny(ctx, targets, spread)
+}
+
+// dialAny makes one attempt to each target until one succeeds. stop closes the connections that
+// were not taken.
+func (e *Edge) dialAny(ctx context.Context, targets []*target, spread time.Duration) (found <-chan *dialed, stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	conns := make(chan *dialed, len(targets))
 	var wg sync.WaitGroup

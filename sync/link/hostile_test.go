@@ -426,7 +426,7 @@ func TestRefusalsAreBounded(t *testing.T) {
 // Edges that come all at once are no more than there may be.
 func TestMaxEdgesAtOnce(t *testing.T) {
 	var log lines
-	h := &Hub{conf: HubConfig{MaxEdges: 3}, log: log.logger(), edges: map[login]*edgeConn{}, logged: map[string]*refusals{}}
+	h := &Hub{conf: HubConfig{MaxEdges: 3}, log: log.logger(), edges: map[login]*edgeConn{}, perAccount: map[string]int{}, logged: map[string]*refusals{}}
 	var admitted atomic.Int64
 	var wg sync.WaitGroup
 	for i := range 50 {

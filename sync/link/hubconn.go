@@ -8,11 +8,9 @@ import (
 	"maps"
 	"net"
 	"slices"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/quic-go/quic-go"
 
@@ -34,6 +32,11 @@ type edgeConn struct {
 	talk  *dialogue
 	large parts
 	brief bool // brief frames are agreed on
+
+	number      uint64        // see Connection.ID
+	limits      Limits        // at the welcome
+	msgs        atomic.Uint64 // received
+	askedToMove time.Time     // under the hub's lock
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -57,7 +60,7 @@ type edgeConn struct {
 func (h *Hub) serve(conn *quic.Conn, leave func()) {
 	defer leave()
 	c := &edgeConn{
-		h: h, conn: conn, since: time.Now(), done: make(chan struct{}),
+		h: h, conn: conn, since: time.Now(), done: make(chan struct{}), number: firstConnectionID + connections.Add(1),
 		offers: map[uint32]*intake{},
 	}
 	c.large.of, c.large.max = &h.large, largePerEdge*h.largest()
@@ -108,6 +111,7 @@ func (h *Hub) serve(conn *quic.Conn, leave func()) {
 		}
 	}
 	h.log.Info("edge connected", "edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User, "account", cmp.Or(c.id.Account, accounts.Global), "addr", c.id.Addr, "version", c.hello.Software)
+	c.announce("")
 	out.start()
 	c.goDo(func() error { return c.read(r) })
 	h.wg.Go(func() {
@@ -135,7 +139,6 @@ func (c *edgeConn) reject(ctl *quic.Stream, refusal *frame.Error) {
 // close tears down a registered connection whose context has ended.
 func (c *edgeConn) close() {
 	h, conn := c.h, c.conn
-	defer h.unregister(c)
 	c.expire() // stops the timer
 
 	cause := context.Cause(c.ctx)
@@ -168,32 +171,44 @@ func (c *edgeConn) close() {
 			"edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr)
 	}
 	h.log.Info("edge disconnected", "edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr, "reason", reason)
+	h.unregister(c)
+	c.announce(readable(reason))
 }
 
 // register makes c the connection of its edge, unless there are as many edges as
 // may be. It returns the one before.
 func (h *Hub) register(c *edgeConn) (older *edgeConn, refusal *frame.Error) {
 	h.mu.Lock()
-	older = h.edges[c.id.login()]
-	full := older == nil && len(h.edges) >= h.conf.MaxEdges
-	if !full {
+	switch older = h.edges[c.id.login()]; {
+	case older != nil:
+	case len(h.edges) >= h.conf.MaxEdges:
+		refusal = &frame.Error{Code: frame.CodeBusy, Text: fmt.Sprintf("the hub has its %d edges: raise max_edges", h.conf.MaxEdges)}
+	case c.limits.Edges != 0 && h.perAccount[c.id.Account] >= c.limits.Edges: // others were admitted at the same time
+		refusal = tooManyEdges(c.limits.Edges)
+	default:
+		h.perAccount[c.id.Account]++
+	}
+	if refusal == nil {
 		h.edges[c.id.login()] = c
 		delete(h.turned, c.id.EdgeID)
 	}
 	h.mu.Unlock()
-	if full {
-		h.refuse("", "full", "edge refused, too many are connected", "edge", c.id.EdgeID, "addr", c.id.Addr, "max_edges", h.conf.MaxEdges)
-		h.turnAway(c.id.EdgeID, "too many are connected; raise max_edges")
-		return nil, &frame.Error{Code: frame.CodeBusy, Text: fmt.Sprintf("the hub has its %d edges: raise max_edges", h.conf.MaxEdges)}
+	if refusal != nil {
+		h.refuse("", "full "+refusal.Text, "edge refused, too many are connected", "edge", c.id.EdgeID, "addr", c.id.Addr, "reason", refusal.Text)
+		c.turnAway(c.id, refusal.Text)
 	}
-	return older, nil
+	return older, refusal
 }
 
 func (h *Hub) unregister(c *edgeConn) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.edges[c.id.login()] == c {
-		delete(h.edges, c.id.login())
+	if h.edges[c.id.login()] != c {
+		return
+	}
+	delete(h.edges, c.id.login())
+	if h.perAccount[c.id.Account]--; h.perAccount[c.id.Account] == 0 {
+		delete(h.perAccount, c.id.Account)
 	}
 }
 
@@ -237,7 +252,8 @@ func (c *edgeConn) admit() (*quic.Stream, *frame.Reader, *frame.Welcome, *frame.
 	if refusal != nil {
 		h.refuse(host, "auth "+why, "edge refused", "addr", addr, "edge", printable(hello.EdgeID), "name", printable(hello.Name), "reason", why)
 		if id != nil {
-			h.turnAway(id.EdgeID, why)
+			id.Addr = addr
+			c.turnAway(id, why)
 		}
 		return ctl, nil, nil, refusal
 	}
@@ -249,15 +265,15 @@ func (c *edgeConn) admit() (*quic.Stream, *frame.Reader, *frame.Welcome, *frame.
 	if id.pass != nil {
 		id.pass.Addr = addr
 	}
-	if refusal := h.admits(ctx, c); refusal != nil {
+	if c.limits, refusal = h.admits(ctx, c); refusal != nil {
 		return ctl, nil, nil, refusal
 	}
 	w := &frame.Welcome{
 		Version: min(hello.MaxVersion, frame.Version), Features: hello.Features & hubFeatures,
-		HubID: h.conf.ID, Name: h.conf.Name, Software: h.software, MaxMessage: uint64(h.conf.MaxMessage),
+		HubID: h.conf.ID, Name: h.conf.Name, Software: h.software, MaxMessage: uint64(c.maxMessage()),
 	}
 	if h.conf.Clustered {
-		w.Features |= hello.Features & frame.FeatureNodes
+		w.Features |= hello.Features & (frame.FeatureNodes | frame.FeatureMove)
 	}
 	if w.Features&frame.FeatureAccounts != 0 {
 		w.Account = id.Account
@@ -267,22 +283,26 @@ func (c *edgeConn) admit() (*quic.Stream, *frame.Reader, *frame.Welcome, *frame.
 
 func (id *Identity) login() login { return login{id.Account, id.EdgeID} }
 
-// admits returns why the edge may not be connected now, nil if it may.
-func (h *Hub) admits(ctx context.Context, c *edgeConn) *frame.Error {
+// admits returns the edge's limits, or why it may not be connected now.
+func (h *Hub) admits(ctx context.Context, c *edgeConn) (limits Limits, _ *frame.Error) {
 	err := h.pass(ctx, c.id)
 	if err == nil && h.admit != nil {
 		err = h.admit(c.id)
 	}
+	if err == nil && c.id.welcome == nil { // an edge that joins leaves again
+		limits = h.limitsOf(ctx, c.id)
+		err = h.checkEdges(c, limits.Edges)
+	}
 	if err == nil {
-		return nil
+		return limits, nil
 	}
 	fe := asError(err, frame.CodeDenied)
 	if c.ctx.Err() != nil { // it has left, and nobody could decide
-		return fe
+		return limits, fe
 	}
 	h.refuse(c.id.EdgeID, "admit "+fe.Text, "edge refused", "edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User, "addr", c.id.Addr, "reason", err.Error())
-	h.turnAway(c.id.EdgeID, err.Error())
-	return fe
+	c.turnAway(c.id, err.Error())
+	return limits, fe
 }
 
 // reviewers is how many edges are looked at again at a time: it may be slow for one.
@@ -322,7 +342,11 @@ func (h *Hub) review(c *edgeConn) {
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, helloTimeout)
 	defer cancel()
-	if fe := h.admits(ctx, c); fe != nil {
+	limits, fe := h.admits(ctx, c)
+	if fe == nil && limits.Payload != c.limits.Payload {
+		fe = errPayloadChanged
+	}
+	if fe != nil {
 		c.cancel(fe)
 		return
 	}
@@ -338,31 +362,6 @@ func (h *Hub) review(c *edgeConn) {
 			in.stop(&frame.Error{Code: frame.CodeOrder, Text: "the edge's invitation has another prefix or origin now; the export goes on with these"})
 		}
 	}
-}
-
-// printable bounds and cleans what a peer calls itself, for logs and displays.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		// A terminal obeys control characters, also those above 0x7f, and marks of direction
-		// have what follows them read as something else.
-		if unicode.IsControl(r) || r == 0xfffd || r >= 0x2028 && r <= 0x202e || r >= 0x2066 && r <= 0x2069 {
-			return '?'
-		}
-		return r
-	}, cut(s, 128))
-}
-
-// cut returns as much of the text as fits into n octets, in whole characters.
-func cut(s string, n int) string {
-	if len(s) <= n {
-		return s
-	}
-	for i := n; i > n-utf8.UTFMax; i-- {
-		if utf8.RuneStart(s[i]) {
-			return s[:i]
-		}
-	}
-	return s[:n] // it is no text
 }
 
 func (c *edgeConn) goDo(fn func() error) {

@@ -218,7 +218,9 @@ func (c *edgeConn) receive(rs *quic.ReceiveStream) error {
 		in.mu.Lock()
 		in.pending++
 		in.mu.Unlock()
-		err = target.Ingest(in.ctx, &p.batch, func(pos frame.Position, err error) { in.settled(p, pos, err) })
+		if err = c.take(&p.batch); err == nil {
+			err = target.Ingest(in.ctx, &p.batch, func(pos frame.Position, err error) { in.settled(p, pos, err) })
+		}
 		if err != nil {
 			in.settled(p, frame.Position{}, err)
 			return nil

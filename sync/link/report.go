@@ -36,7 +36,7 @@ type report struct {
 // Limits of what is told.
 const (
 	maxErrors    = 3
-	maxErrorText = 256 // octets
+	maxErrorText = 400 // bytes
 )
 
 // How grave it is that the hub does not know something.
@@ -168,7 +168,7 @@ func (r *report) encode() []byte {
 			short.Is = &x
 		case r.Is != nil && r.Is.Error != "":
 			x := *r.Is
-			x.Error = cut(x.Error, len(x.Error)/2)
+			x.Error = shorten(x.Error, len(x.Error)/2)
 			short.Is = &x
 		case len(r.Errors) > 0:
 			short.Errors = r.Errors[:len(r.Errors)-1]
@@ -322,11 +322,7 @@ func (o *observer) state(now time.Time) []*report {
 
 // bounded returns the text of an error without secrets, and not too long.
 func bounded(text string) string {
-	text = secrets.MaskKeys(text)
-	if len(text) > maxErrorText {
-		return cut(text, maxErrorText-3) + "…"
-	}
-	return text
+	return shorten(secrets.MaskKeys(text), maxErrorText)
 }
 
 // errors returns what went wrong last, the newest first.

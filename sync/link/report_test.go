@@ -94,7 +94,7 @@ func TestReadable(t *testing.T) {
 	if got := readable(long); got != long {
 		t.Errorf("%q", got)
 	}
-	if got := bounded(long); !utf8.ValidString(got) || len(got) > maxErrorText || !strings.HasSuffix(got, "…") {
+	if got := bounded(long); !utf8.ValidString(got) || len(got) > maxErrorText || !strings.Contains(got, "…") {
 		t.Errorf("%q", got)
 	}
 	if got := printable(strings.Repeat("x", 127) + "ö"); got != strings.Repeat("x", 127) {

@@ -27,7 +27,8 @@ type session struct {
 	asked     atomic.Uint64 // packets received when something was last written, and 1
 	written   chan struct{} // wakes failover
 	pings     atomic.Uint64
-	successor *dialed // the connection to go on with; read after run has returned
+	moving    atomic.Bool            // see move
+	successor atomic.Pointer[dialed] // the connection to go on with
 
 	ctx    context.Context
 	cancel context.CancelCauseFunc
@@ -41,7 +42,10 @@ type session struct {
 }
 
 func newSession(e *Edge, d *dialed) *session {
-	return &session{e: e, d: d, began: time.Now(), runs: map[uint32]*run{}, ready: make(chan struct{}), large: newTurns(), written: make(chan struct{}, 1)}
+	return &session{
+		e: e, d: d, began: time.Now(), runs: map[uint32]*run{}, ready: make(chan struct{}), large: newTurns(),
+		written: make(chan struct{}, 1),
+	}
 }
 
 // run uses the connection until it ends and returns why it did.
@@ -107,7 +111,7 @@ func (s *session) start() error {
 	}
 	h := frame.Hello{
 		MinVersion: frame.MinVersion, MaxVersion: frame.Version,
-		Features: frame.FeatureQuiet | frame.FeatureBrief | frame.FeatureTokens | frame.FeatureAsk | frame.FeatureAccounts | frame.FeatureMark | frame.FeatureReport | frame.FeatureNodes,
+		Features: frame.FeatureQuiet | frame.FeatureBrief | frame.FeatureTokens | frame.FeatureAsk | frame.FeatureAccounts | frame.FeatureMark | frame.FeatureReport | frame.FeatureNodes | frame.FeatureMove,
 		Name:     s.e.conf.Name, Software: s.e.software,
 	}
 	if !s.e.conf.NoCompression {
@@ -137,6 +141,13 @@ func (s *session) clustered() bool {
 		return s.welcome.Features&frame.FeatureNodes != 0
 	}
 	return s.e.clustered
+}
+
+// handOver makes d the connection to go on with, unless there is one already.
+func (s *session) handOver(d *dialed) {
+	if !s.successor.CompareAndSwap(nil, d) {
+		d.close(&frame.Error{Text: errOvertaken.Error()})
+	}
 }
 
 // goDo runs fn beside; its failure ends the session.
@@ -250,7 +261,7 @@ func (s *session) handle(t frame.Type, content []byte) error {
 			r.brief(a)
 		}
 	case frame.TypeAsk:
-		if q, err := frame.DecodeAsk(content); err == nil && s.e.notice(&q) {
+		if q, err := frame.DecodeAsk(content); err == nil && (s.e.notice(&q) || s.moveNotice(&q)) {
 			return nil
 		}
 		return s.talk.request(s.ctx, content, s.goDo)

@@ -86,6 +86,7 @@ type HubStatus struct {
 	LastError   string     `json:"last_error,omitempty"`
 	ErrorTime   time.Time  `json:"last_error_time,omitzero"`
 	Edges       []EdgeConn `json:"edges"`
+	Down        string     `json:"down,omitempty"` // why the hub does not listen at the moment
 }
 
 // EdgeConn is one edge connected to a hub.

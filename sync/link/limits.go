@@ -1,0 +1,86 @@
+package link
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"petiole/sync/frame"
+)
+
+// Limits are what an account's JWT allows its edges. For each, 0 is no limit and a negative value
+// allows nothing.
+type Limits struct {
+	Edges   int // connected at a time
+	Payload int // bytes of header and data of a message
+}
+
+// Seniority is an edge's place among those of its account. At the limit the older connections stay.
+type Seniority struct {
+	Account string        `json:"account"`
+	Edge    string        `json:"edge"` // public device key
+	Age     time.Duration `json:"age_ns"`
+}
+
+// CountOlder returns how many other edges of the account have been connected here for as long.
+func (h *Hub) CountOlder(s Seniority) (n int) {
+	since := time.Now().Add(-s.Age)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for l, c := range h.edges {
+		if l.account == s.Account && l.edge != s.Edge && (c.since.Before(since) || c.since.Equal(since) && l.edge < s.Edge) {
+			n++
+		}
+	}
+	return n
+}
+
+// limitsOf returns the limits of the edge's account, with its user's payload if that is lower.
+func (h *Hub) limitsOf(ctx context.Context, id *Identity) (l Limits) {
+	if h.limits != nil {
+		l = h.limits(ctx, id.Account)
+	}
+	if g := id.grant.Load(); g != nil && g.Payload != 0 && (l.Payload == 0 || g.Payload < l.Payload) {
+		l.Payload = g.Payload
+	}
+	return l
+}
+
+// checkEdges refuses an edge if its account has as many older connections as it may.
+func (h *Hub) checkEdges(c *edgeConn, limit int) error {
+	if limit == 0 || limit > 0 && h.countOlder(Seniority{c.id.Account, c.id.EdgeID, time.Since(c.since)}) < limit {
+		return nil
+	}
+	return tooManyEdges(limit)
+}
+
+func tooManyEdges(limit int) *frame.Error {
+	return &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
+		"the account's JWT allows %d connected edges, and this one keeps its messages: raise its `leaf` limit (nsc edit account --leaf-conns), and push it", max(limit, 0))}
+}
+
+// maxMessage returns the limit for the welcome, where 0 would mean none. The edge sends what comes
+// before a larger message, and then waits.
+func (c *edgeConn) maxMessage() int {
+	if c.limits.Payload == 0 {
+		return c.h.conf.MaxMessage
+	}
+	return min(max(c.limits.Payload, 1), c.h.conf.MaxMessage)
+}
+
+// take counts a batch that has arrived, or refuses it if the edge has ignored its payload limit.
+func (c *edgeConn) take(b *frame.Batch) error {
+	if limit := c.limits.Payload; limit != 0 {
+		for i := range b.Msgs {
+			if size := len(b.Msgs[i].Header) + len(b.Msgs[i].Data); size > max(limit, 0) {
+				return &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
+					"message %d has %d bytes, and the JWTs allow %d: raise `payload` of the account and the user, or delete the message at the edge", b.Msgs[i].Seq, size, max(limit, 0))}
+			}
+		}
+	}
+	c.msgs.Add(uint64(len(b.Msgs)))
+	return nil
+}
+
+// errPayloadChanged makes the edge connect again at once: only a welcome can carry the new limit.
+var errPayloadChanged = &frame.Error{Code: frame.CodeShutdown, Text: "the payload limit of this edge has changed; it connects again"}

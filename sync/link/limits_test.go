@@ -1,0 +1,87 @@
+package link
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"petiole/sync/frame"
+)
+
+// limit restarts the hub with limits, and returns how to change them.
+func (r *rig) limit(t *testing.T, first Limits) (set func(Limits)) {
+	var now atomic.Pointer[Limits]
+	now.Store(&first)
+	r.prepareHub(t, func(h *Hub) { h.limits = func(context.Context, string) Limits { return *now.Load() } })
+	return func(l Limits) {
+		now.Store(&l)
+		r.hub.Review()
+	}
+}
+
+func TestEdgesLimit(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		set := r.limit(t, Limits{Edges: 2})
+		var all []*Edge
+		for range 3 {
+			all = append(all, r.edge(t, r.url(), func(o *EdgeOptions) { o.Device, o.Config.Exports = device(t), nil }))
+			time.Sleep(time.Second)
+		}
+		// The first n are connected, and the others say why not.
+		expect := func(n int) {
+			t.Helper()
+			time.Sleep(5 * time.Second)
+			for i, e := range all {
+				if st := e.Status(); st.Connected != (i < n) || !st.Connected && !strings.Contains(st.LastError, "raise its `leaf` limit") {
+					t.Errorf("limit %d, edge %d: %+v", n, i, st)
+				}
+			}
+			if links, refused := r.hub.LinksOf(""), r.hub.RefusedEdges(); links != n || len(refused) != len(all)-n {
+				t.Errorf("limit %d: %d connected, refused %+v", n, links, refused)
+			}
+		}
+		expect(2)
+		set(Limits{Edges: 1})
+		expect(1)
+		if n := all[0].Status().Connects; n != 1 {
+			t.Errorf("the oldest edge has connected %d times", n)
+		}
+		set(Limits{Edges: -1})
+		expect(0)
+		set(Limits{})
+		expect(3)
+	})
+}
+
+// The export waits at the first message that is too large, and goes on when the limit is raised.
+func TestPayloadLimit(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		set := r.limit(t, Limits{Payload: 100})
+		r.stream.addN(1, 100)
+		r.stream.addN(1, 101)
+		r.stream.addN(1, 8)
+		e := r.edge(t, r.url(), nil)
+		until(t, "the cause", func() bool { return strings.Contains(e.Status().Exports[0].LastError, "`payload`") })
+		inOrder(t, r.sink.seqs("PLANT"), 1, 1)
+		set(Limits{Payload: 101})
+		r.sink.waitCount(t, "PLANT", 3)
+		inOrder(t, r.sink.seqs("PLANT"), 1, 3)
+	})
+}
+
+// The hub does not rely on the edge, and applies the lower of the account's and the user's limit.
+func TestPayloadLimitAtTheHub(t *testing.T) {
+	for _, c := range []struct{ account, user, largest int }{{10, 0, 10}, {0, 10, 10}, {10, 20, 10}, {20, 10, 10}, {-1, 10, 0}, {10, -1, 0}} {
+		h, id := &Hub{limits: func(context.Context, string) Limits { return Limits{Payload: c.account} }}, &Identity{}
+		id.grant.Store(&Grant{Payload: c.user})
+		conn := &edgeConn{limits: h.limitsOf(t.Context(), id)}
+		for size := c.largest; size <= c.largest+1; size++ {
+			m := frame.Msg{Header: make([]byte, size/2), Data: make([]byte, size-size/2)}
+			if err := conn.take(&frame.Batch{Msgs: []frame.Msg{m}}); (err != nil) != (size > c.largest) {
+				t.Errorf("%+v, %d bytes: %v", c, size, err)
+			}
+		}
+	}
+}
