@@ -6,6 +6,7 @@ import (
 
 	"petiole/internal/config"
 	"petiole/internal/monitor"
+	"petiole/sync/link"
 )
 
 // watch has the system account of cfg served, if there is one, and no other.
@@ -28,7 +29,7 @@ func (n *Node) watch(cfg *config.Config) {
 func (n *Node) source() monitor.Source {
 	src := monitor.Source{
 		Broker: n.Broker, Engine: n.Engine, HTTP: n.describeHTTP,
-		Cluster: n.cluster,
+		Cluster: n.cluster, Edges: n.edges,
 		JetStream: func() monitor.JetStreamConfig {
 			c := n.Config().JetStream
 			return monitor.JetStreamConfig{
@@ -41,6 +42,19 @@ func (n *Node) source() monitor.Source {
 		src.Claims = &n.operator.claims
 	}
 	return src
+}
+
+// edges returns the hub's end of the links, or nil.
+func (n *Node) edges() monitor.Edges {
+	e, _ := n.currentLink().(monitor.Edges)
+	return e
+}
+
+// ObserveEdge is the hub's [link.HubOptions.Observe].
+func (n *Node) ObserveEdge(c *link.Connection) {
+	if m := n.monitor.Load(); m != nil {
+		m.ObserveEdge(c)
+	}
 }
 
 // reloadFile reads the configuration anew, as a signal has it done.

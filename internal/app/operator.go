@@ -12,6 +12,7 @@ import (
 	"petiole/internal/operator"
 	"petiole/internal/registry"
 	"petiole/internal/resolver"
+	"petiole/sync/link"
 )
 
 // operated is what a node has in operator mode.
@@ -112,6 +113,19 @@ func (n *Node) FindAccount(key string) {
 	if _, err := n.operator.Account(context.Background(), key); err != nil {
 		n.Log.Warn("account not found", "account", key, "err", err)
 	}
+}
+
+// EdgeLimits is the hub's [link.HubOptions.Limits].
+func (n *Node) EdgeLimits(ctx context.Context, account string) link.Limits {
+	if n.operator == nil || account == "" {
+		return link.Limits{}
+	}
+	a, err := n.operator.Account(ctx, account)
+	if err != nil { // it was deleted after the edge was admitted
+		return link.Limits{Edges: -1}
+	}
+	edges, payload := a.EdgeLimits()
+	return link.Limits{Edges: edges, Payload: payload}
 }
 
 // refresh has an account be what its JWT says by now.

@@ -29,6 +29,7 @@ func (f *Flags) Ask(cmd *cobra.Command) (admin.Status, error) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), askTimeout)
 	defer cancel()
 	st, err := admin.Ask(ctx, path)
+	escapeAnswer(cmd, &st)
 	return st, Exit(ExitUnavailable, f.unanswered(path, err))
 }
 
@@ -164,6 +165,9 @@ func writeStatus(out io.Writer, st *admin.Status) error {
 	}
 	if h := st.Edges; h != nil {
 		row("edges", "%d connected at %s, certificate %s", len(h.Edges), h.Addr, h.Fingerprint)
+		if h.Down != "" {
+			row("", "%s", h.Down)
+		}
 		if h.Refused > 0 {
 			row("", "%s refused, the last %s ago: %s", count(h.Refused, "connection"), time.Since(h.ErrorTime).Round(time.Second), h.LastError)
 		}

@@ -68,6 +68,9 @@ func troublesOf(st *admin.Status) []admin.Trouble {
 			}
 		}
 	}
+	if st.Edges != nil && st.Edges.Down != "" {
+		severe("%s", st.Edges.Down)
+	}
 	for _, t := range clusterTroubles(st) {
 		if t.Severe {
 			list = append(list, t)

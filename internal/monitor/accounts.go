@@ -119,11 +119,11 @@ func (d *Documents) accountInfo(name string) (*accountInfo, error) {
 	if a == nil {
 		return nil, errors.New("Account " + name + " does not exist") // as nats-server says it
 	}
-	st := a.Stat()
+	st := d.stat(a)
 	doc := &accountInfo{
 		Name: name, Updated: d.o.Broker.Settings().Loaded.UTC(), System: name == d.system(), Complete: true,
 		JetStream: d.o.Engine != nil && d.o.Engine.Serves(name),
-		Clients:   st.Conns, Subscriptions: st.Subscriptions, Mappings: mappingsInfo(set.Mappings), NameTag: a.Label(),
+		Clients:   st.Conns, Leafnodes: st.Leafnodes, Subscriptions: st.Subscriptions, Mappings: mappingsInfo(set.Mappings), NameTag: a.Label(),
 	}
 	for _, e := range set.Exports {
 		info := exportInfo{Subject: e.Subject, Type: kindOf(e.Service), Position: e.Position, Accounts: e.Accounts}
@@ -221,7 +221,7 @@ func (d *Documents) accountStatz(account string, text []byte) (any, error) {
 	}{d.o.Broker.ID(), time.Now().UTC(), []broker.AccountStat{}}
 	for _, name := range names {
 		if a, _ := d.o.Broker.Lookup(name); a != nil {
-			if st := a.Stat(); st.Conns > 0 || opts.Unused {
+			if st := d.stat(a); st.TotalConns > 0 || opts.Unused {
 				doc.Accounts = append(doc.Accounts, st)
 			}
 		}
@@ -242,7 +242,7 @@ func (m *Monitor) connsRequest(msg *broker.Msg) {
 	if err != nil || opts.Account != "" && opts.Account != name || a == nil || msg.Origin != broker.FromClient {
 		return
 	}
-	if st := a.Stat(); st.Conns > 0 {
+	if st := m.stat(a); st.TotalConns > 0 {
 		m.respond(msg, m.connsEvent(st))
 	}
 }

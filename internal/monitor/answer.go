@@ -27,7 +27,7 @@ var serverRequests = map[string]func(*Documents, []byte) (any, error){
 	"JSZ":      func(d *Documents, opts []byte) (any, error) { return d.jsz(opts) },
 	"ROUTEZ":   (*Documents).routez,
 	"GATEWAYZ": (*Documents).gatewayz,
-	"LEAFZ":    (*Documents).leafz,
+	"LEAFZ":    func(d *Documents, opts []byte) (any, error) { return d.leafz("", opts) },
 }
 
 // Requests about the account that the subject names.
@@ -37,7 +37,7 @@ var accountRequests = map[string]func(*Documents, string, []byte) (any, error){
 	"INFO":  func(d *Documents, account string, _ []byte) (any, error) { return d.accountInfo(account) },
 	"STATZ": (*Documents).accountStatz,
 	"JSZ":   (*Documents).accountJsz,
-	"LEAFZ": func(d *Documents, _ string, _ []byte) (any, error) { return d.leafz(nil) },
+	"LEAFZ": (*Documents).leafz,
 }
 
 // errSilent has a request not be answered: others may know more.

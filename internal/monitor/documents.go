@@ -19,6 +19,8 @@ type Source struct {
 	HTTP func() HTTP
 	// Cluster is nil if the server is alone.
 	Cluster Cluster
+	// Edges returns the hub's end of the links, or nil. It may be nil.
+	Edges func() Edges
 }
 
 // HTTP is what VARZ tells about the HTTP listener: as it is configured, and how often it was

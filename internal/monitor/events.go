@@ -47,7 +47,7 @@ type clientInfo struct {
 	NameTag string        `json:"name_tag"` // of the account
 	Tags    []string      `json:"tags,omitempty"`
 	Kind    string        `json:"kind"`
-	Type    string        `json:"client_type"`
+	Type    string        `json:"client_type,omitempty"`
 }
 
 type connectEvent struct {
@@ -162,18 +162,18 @@ func (m *Monitor) countClients(account string) {
 	if a == nil || account == broker.GlobalAccount {
 		return
 	}
-	st := a.Stat()
+	st := m.stat(a)
 	m.mu.Lock()
 	switch t := m.beats[account]; {
 	case m.beats == nil: // closed
 		m.mu.Unlock()
 		return
-	case st.Conns == 0 && t != nil:
+	case st.TotalConns == 0 && t != nil:
 		t.Stop()
 		delete(m.beats, account)
-	case st.Conns > 0 && t != nil:
+	case st.TotalConns > 0 && t != nil:
 		t.Reset(beatEvery)
-	case st.Conns > 0:
+	case st.TotalConns > 0:
 		m.beats[account] = time.AfterFunc(beatEvery, func() { m.countClients(account) })
 	}
 	m.mu.Unlock()

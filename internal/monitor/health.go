@@ -68,6 +68,7 @@ func (d *Documents) problems(o *healthOptions) (code int, _ []healthProblem) {
 	bad := func(what, without string) (int, []healthProblem) {
 		return http.StatusBadRequest, []healthProblem{{Type: "BAD_REQUEST", Error: fmt.Sprintf("%q must not be empty when checking %s health", without, what)}}
 	}
+	deaf := d.edges().Err()
 	switch e := d.o.Engine; {
 	case o.Account == "" && o.Stream != "":
 		return bad("stream", "account")
@@ -75,6 +76,8 @@ func (d *Documents) problems(o *healthOptions) (code int, _ []healthProblem) {
 		return bad("consumer", "stream")
 	case d.o.Broker.Lame(): // so that load balancers send clients elsewhere
 		return http.StatusInternalServerError, []healthProblem{{Type: "CONNECTION", Error: "no more clients are taken: the server is about to stop"}}
+	case deaf != nil:
+		return http.StatusServiceUnavailable, []healthProblem{{Type: "CONNECTION", Error: deaf.Error()}}
 	case o.ServerOnly || e == nil || o.Enabled || o.EnabledOnly:
 		return http.StatusOK, nil
 	case o.Account != "" && !slices.Contains(e.Accounts(), o.Account):

@@ -95,13 +95,3 @@ func (s *statsz) addCluster(c *admin.Cluster) {
 		})
 	}
 }
-
-// leafz tells tools that there are no leaf nodes.
-func (d *Documents) leafz([]byte) (any, error) {
-	return &struct {
-		ID    string    `json:"server_id"`
-		Now   time.Time `json:"now"`
-		Num   int       `json:"leafnodes"`
-		Leafs []any     `json:"leafs"`
-	}{d.o.Broker.ID(), time.Now().UTC(), 0, []any{}}, nil
-}

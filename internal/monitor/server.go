@@ -123,6 +123,7 @@ func (d *Documents) varz([]byte) (any, error) {
 		Gateway: gatewayListener(d.o.Cluster.Gateways()), Tags: set.Tags,
 	}
 	doc.addCluster(d.o.Cluster.Routes())
+	doc.Leafnodes = d.edges().Links()
 	return doc, nil
 }
 

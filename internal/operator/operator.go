@@ -92,6 +92,7 @@ type Account struct {
 	Problems []error
 
 	maxConn, maxSubs, maxPayload int // as in broker.AccountOptions
+	maxEdges                     int // likewise
 	noBearer                     bool
 	signers                      map[string]*jwt.UserScope // who may sign users; nil: for anything
 	revoked                      jwt.RevocationList        // of users
@@ -136,6 +137,7 @@ func (t *Trust) Account(token string) (*Account, error) {
 	if a.defaults, a.badDefaults = permissions(&c.DefaultPermissions); a.badDefaults != nil {
 		a.leave("default_permissions admit no user: %w", a.badDefaults)
 	}
+	a.maxEdges = limit(c.Limits.LeafNodeConn)
 	if c.Trace != nil {
 		a.trace.dest, a.trace.sampling = string(c.Trace.Destination), c.Trace.Sampling
 	}
@@ -181,6 +183,10 @@ func (t *Trust) Account(token string) (*Account, error) {
 func Configured(name, signer string, defaults *broker.Permissions) *Account {
 	return &Account{Key: name, signers: map[string]*jwt.UserScope{signer: nil}, defaults: defaults}
 }
+
+// EdgeLimits returns how many edges may be connected, and the size of their messages. For each, 0
+// is no limit and a negative value allows nothing.
+func (a *Account) EdgeLimits() (edges, payload int) { return a.maxEdges, a.maxPayload }
 
 // Signers lists the keys that may sign users of the account.
 func (a *Account) Signers() []string { return slices.Collect(maps.Keys(a.signers)) }

@@ -56,7 +56,7 @@ var endpoints = map[string]endpoint{
 	"/accstatz": {"ACCSTATZ", []param{{"unused", "include_unused", boolean}}},
 	"/routez":   {"ROUTEZ", []param{{"subs", "subscriptions", boolean}}},
 	"/gatewayz": {"GATEWAYZ", []param{{"subs", "subscriptions", boolean}, {"accs", "accounts", boolean}, {"gw_name", "name", text}}},
-	"/leafz":    {"LEAFZ", []param{{"subs", "subscriptions", boolean}}},
+	"/leafz":    {"LEAFZ", []param{{"subs", "subscriptions", boolean}, {"acc", "account", text}}},
 }
 
 // healthParams are those of /healthz, whose answer has a status of its own.

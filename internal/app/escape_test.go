@@ -1,0 +1,42 @@
+package app
+
+import (
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"petiole/internal/admin"
+	"petiole/internal/config"
+	"petiole/sync/link"
+)
+
+// What a running program passes on from strangers reaches the terminal as text.
+func TestAnswersAreEscaped(t *testing.T) {
+	const foreign = "\x1b[2J\nforged"
+	socket := filepath.Join(t.TempDir(), "s")
+	s, err := admin.Serve(socket, func() (admin.Status, error) {
+		return admin.Status{
+			Edges:     &link.HubStatus{Refused: 1, LastError: foreign, Down: "it does not listen"},
+			Attention: []admin.Attention{{Edge: foreign}},
+		}, nil
+	}, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	for _, c := range []struct {
+		args, want string
+		code       int
+	}{
+		{"status", `\x1b[2J\nforged`, ExitOK},
+		{"status --check", "it does not listen\n" + `edge \x1b[2J\nforged`, ExitNotWell},
+		{"status --json", `"\u001b[2J\nforged"`, ExitOK},
+	} {
+		var out strings.Builder
+		code := Run(Program{Program: config.Hub}, append(strings.Fields(c.args), "--socket", socket), &out, &out)
+		if code != c.code || !strings.Contains(out.String(), c.want) || strings.Contains(out.String(), "\x1b") {
+			t.Errorf("%s: code %d, output %q", c.args, code, out.String())
+		}
+	}
+}
