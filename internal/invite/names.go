@@ -1,0 +1,148 @@
+package invite
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// separators are those that spreadsheets put between cells. Of two that fit, the earlier is less
+// likely to be part of a cell.
+const separators = "\t;,|"
+
+// Name is an edge's name in a list.
+type Name struct {
+	Line int    `json:"line"`
+	Name string `json:"name"` // empty: the row has other cells, and no name
+}
+
+// row is a record of a list that is not empty.
+type row struct {
+	line  int
+	cells []string
+}
+
+// ReadNames reads one name a line, or the first column of a CSV file as spreadsheets save it. A
+// cell "name" marks the header and chooses the column. above counts the rows that it skips before
+// that header. It does not check the names.
+func ReadNames(file []byte) (names []Name, above int, err error) {
+	text, err := plainText(file)
+	if err != nil {
+		return nil, 0, err
+	}
+	rows, separator, err := table(text)
+	if err != nil {
+		return nil, 0, err
+	}
+	column, columns := 0, false
+	if at, col := header(rows); at >= 0 {
+		column, columns, above, rows = col, len(rows[at].cells) > 1, at, rows[at+1:]
+	}
+	for _, r := range rows {
+		var name string
+		if column < len(r.cells) {
+			name = r.cells[column]
+		}
+		switch {
+		case isHeader(name): // lists that were put together repeat it
+		case !columns && separator == ',' && len(r.cells) > 1 && strings.HasPrefix(r.cells[1], " "):
+			return nil, 0, fmt.Errorf("line %d: %q may be one name or several columns: put the name in double quotes, or add a header with the cell `name`", r.line, strings.Join(r.cells, ","))
+		default:
+			names = append(names, Name{r.line, strings.TrimSpace(name)})
+		}
+	}
+	if len(names) == 0 {
+		return nil, 0, errors.New("there are no names: write one on each line")
+	}
+	return names, above, nil
+}
+
+// plainText returns a file's text, with LF at the ends of lines.
+func plainText(file []byte) (string, error) {
+	text := string(file)
+	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
+		if len(file) >= 2 && len(file)%2 == 0 && order.Uint16(file) == 0xfeff {
+			units := make([]uint16, len(file)/2)
+			for i := range units {
+				units[i] = order.Uint16(file[2*i:])
+			}
+			text = string(utf16.Decode(units))
+		}
+	}
+	if bytes.HasPrefix(file, []byte("PK\x03\x04")) || bytes.HasPrefix(file, []byte("\xd0\xcf\x11\xe0")) {
+		return "", errors.New("this is a spreadsheet's own format: save it as CSV UTF-8")
+	}
+	text = strings.NewReplacer("\ufeff", "", "\r\n", "\n", "\r", "\n").Replace(strings.TrimSuffix(text, "\x1a"))
+	for i, line := range strings.Split(text, "\n") {
+		if !utf8.ValidString(line) || strings.Contains(line, "\x00") {
+			return "", fmt.Errorf("line %d: the text is not UTF-8: save the file as CSV UTF-8", i+1)
+		}
+	}
+	return text, nil
+}
+
+// table splits a text at its separator: the one that Excel's "sep=" line names, or that gives a
+// header several columns, or that splits the most rows.
+func table(text string) (rows []row, separator rune, err error) {
+	candidates := separators
+	if first, _, _ := strings.Cut(text, "\n"); len(first) == len("sep=;") && strings.HasPrefix(first, "sep=") {
+		candidates, text = first[len("sep="):], text[len(first):]
+	}
+	best := -1
+	for _, sep := range candidates {
+		found, failure := split(text, sep)
+		score := 0
+		for _, r := range found {
+			if len(r.cells) > 1 {
+				score++
+			}
+		}
+		switch at, _ := header(found); {
+		case at >= 0 && len(found[at].cells) > 1:
+			return found, sep, failure
+		case score > best || score == best && failure == nil && err != nil:
+			rows, separator, err, best = found, sep, failure, score
+		}
+	}
+	return rows, separator, err
+}
+
+// split returns the rows that are not empty; with an error, those before it.
+func split(text string, separator rune) (rows []row, _ error) {
+	r := csv.NewReader(strings.NewReader(text))
+	r.Comma, r.FieldsPerRecord = separator, -1
+	for {
+		cells, err := r.Read()
+		var bad *csv.ParseError
+		switch {
+		case errors.Is(err, io.EOF):
+			return rows, nil
+		case errors.As(err, &bad):
+			return rows, fmt.Errorf("line %d: a double quote is out of place: put the whole cell in double quotes, and write those inside it twice", bad.StartLine)
+		case err != nil:
+			return rows, err
+		case strings.TrimSpace(strings.Trim(strings.Join(cells, ""), separators)) != "":
+			line, _ := r.FieldPos(0)
+			rows = append(rows, row{line, cells})
+		}
+	}
+}
+
+// header returns the first row with a header cell and that cell's column, or -1.
+func header(rows []row) (at, column int) {
+	for at, r := range rows {
+		if column := slices.IndexFunc(r.cells, isHeader); column >= 0 {
+			return at, column
+		}
+	}
+	return -1, -1
+}
+
+func isHeader(cell string) bool { return strings.EqualFold(strings.TrimSpace(cell), "name") }
