@@ -17,6 +17,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/broker"
 	"petiole/internal/config"
+	"petiole/internal/fleet"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/storagetool"
 	"petiole/storage/vfs"
@@ -66,6 +67,9 @@ func (m *member) Open(n *app.Node) (err error) {
 		return app.Exit(app.ExitConfig, err)
 	case err != nil:
 		return app.StoreError(c.JetStream.StoreDir, err)
+	}
+	if m.node.Edges != nil {
+		m.node.Edges.SetDescribe(n.Self)
 	}
 	return nil
 }
@@ -172,6 +176,13 @@ func (m *member) Routes() *admin.Cluster {
 	}
 	st := m.node.Mesh.Status()
 	return &st
+}
+
+func (m *member) Peers() []fleet.Node {
+	if routes := m.Routes(); routes != nil {
+		return m.node.Edges.Peers(routes)
+	}
+	return nil
 }
 
 func (m *member) Gateways() *admin.Gateways {

@@ -70,7 +70,7 @@ const createSubject = "$JS.API.STREAM.CREATE."
 // grant says what an edge may do that is let in as a client's user would be.
 func grant(adm *broker.Admission) *link.Grant {
 	u := adm.User
-	g := &link.Grant{User: u.NKey + u.Name, Account: u.Account, Expires: adm.Expires}
+	g := &link.Grant{User: u.NKey + u.Name, Account: u.Account, Expires: adm.Expires, Payload: adm.MaxPayload}
 	if g.Account == accounts.Global {
 		g.Account = ""
 	}

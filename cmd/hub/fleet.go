@@ -1,8 +1,14 @@
 package main
 
 import (
+	"fmt"
+	"io"
+	"slices"
+	"text/tabwriter"
+
 	book "petiole/hub/edges"
 	"petiole/internal/app"
+	"petiole/internal/config"
 	"petiole/internal/fleet"
 )
 
@@ -12,5 +18,41 @@ var _ app.Fleeter = edges{}
 func (e edges) Fleet() fleet.Report {
 	r := e.scope.Report()
 	r.Hub.Streams = book.Streams(r.Edges, e.scope.Measure)
+	addRefused(&r, e.scope.RefusedEdges())
+	for _, i := range e.invited.Unused() {
+		r.Invitations = append(r.Invitations, fleet.Invitation{Name: i.Name, Account: i.Account, Made: i.Made, Expires: i.Expires})
+	}
 	return r
+}
+
+// addRefused adds the edges that ask to be let in and have never linked, such as a shop that joined
+// after the backup which the hub was restored from. Any stranger can be one, so none is stored.
+func addRefused(r *fleet.Report, refused []fleet.Edge) {
+	listed := map[string]bool{}
+	for i := range r.Edges {
+		listed[r.Edges[i].ID] = true
+	}
+	slices.SortFunc(refused, func(a, b fleet.Edge) int { return a.Seen.Compare(b.Seen) })
+	for _, e := range refused {
+		if !listed[e.ID] {
+			listed[e.ID], r.Edges = true, append(r.Edges, e)
+		}
+	}
+}
+
+// writeInvitations prints the invitations that no edge has used.
+func writeInvitations(out io.Writer, r *fleet.Report) {
+	if len(r.Invitations) == 0 {
+		return
+	}
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "\nINVITED\tINVITATION\tTO DO")
+	for _, i := range r.Invitations {
+		if left := i.Expires.Sub(r.Time); left > 0 {
+			fmt.Fprintf(w, "%s\tunused, ends in %s\tRun its `%s join` command in the shop.\n", i.Name, fleet.Span(left), app.Called(config.Edge))
+		} else {
+			fmt.Fprintf(w, "%s\tunused, ended %s ago\tInvite it again, or withdraw it with `%s edges revoke`.\n", i.Name, fleet.Span(-left), app.Called(config.Hub))
+		}
+	}
+	_ = w.Flush() // the lines before it report a broken output
 }

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/url"
 	"slices"
@@ -26,6 +27,7 @@ import (
 type invitation struct {
 	Name           string        `json:"name"`
 	Count          int           `json:"count,omitempty"` // so many edges, whose names get numbers; 0: one, of that name
+	Names          []invite.Name `json:"names,omitempty"` // instead of Name
 	Replace        bool          `json:"replace,omitempty"`
 	devices.Rights               // in replacing: empty for those of the edge
 	Valid          time.Duration `json:"valid_ns"`
@@ -62,7 +64,7 @@ func (e edges) invite(ctx context.Context, i *invitation) (*issued, error) {
 		return nil, usage("--expires %v: accepted: a duration such as 24h or 7d", i.Valid)
 	}
 	if text, _ := json.Marshal(i.Rights); i.Count == 0 && bytes.Contains(text, []byte("{n}")) {
-		return nil, usage("{n} is the number of one of several edges: say how many with --count")
+		return nil, usage("{n} is the number of one of several edges: say how many with --count, or write {name}")
 	}
 	out := &issued{}
 	var err error
@@ -72,28 +74,55 @@ func (e edges) invite(ctx context.Context, i *invitation) (*issued, error) {
 	if err := e.scope.Sync(ctx); err != nil {
 		return nil, err
 	}
+	var nodes []string
 	if len(i.URLs) == 0 { // the edge can join while this node is down
-		for _, u := range e.scope.URLs() {
+		nodes = e.scope.URLs()
+		for _, u := range nodes {
 			if len(out.URLs) < 2*maxAddresses && !slices.Contains(out.URLs, u) {
 				out.URLs = append(out.URLs, u)
 			}
 		}
 	}
 	var made []devices.Invited
-	if i.Replace {
+	switch {
+	case i.Replace:
 		made, err = e.replace(i)
-	} else {
+	case len(i.Names) > 0:
+		made, err = e.inviteListed(ctx, i)
+	default:
 		made, err = e.inviteNew(ctx, i)
 	}
 	if err != nil {
 		return nil, err
 	}
-	for _, m := range made {
-		t := invite.Token{URLs: out.URLs, Pins: e.Pins(), Secret: m.Secret}
+	first := rand.N(max(len(nodes), 1))
+	for k, m := range made {
+		urls := out.URLs
+		if len(nodes) > 1 { // an edge links to the first URL that answers, so the nodes take turns
+			urls = beginWith(urls, nodes[(first+k)%len(nodes)])
+		}
+		t := invite.Token{URLs: urls, Pins: e.Pins(), Secret: m.Secret}
 		out.Tokens = append(out.Tokens, token{m.Name, t.String(), m.Expires})
 	}
-	e.node.Log.Info("edges invited", "name", i.Name, "count", len(made), "until", made[0].Expires.UTC().Format(time.DateTime+" MST"))
+	e.node.Log.Info("edges invited", "name", cmp.Or(i.Name, made[0].Name), "count", len(made), "until", made[0].Expires.UTC().Format(time.DateTime+" MST"))
 	return out, nil
+}
+
+// beginWith returns the URLs with first in front. Their number stays.
+func beginWith(urls []string, first string) []string {
+	others := slices.DeleteFunc(slices.Clone(urls), func(u string) bool { return u == first })
+	return append([]string{first}, others...)[:len(urls)]
+}
+
+// rights returns those of a new edge. One that was shut out comes back with what it had, unless
+// the invitation says otherwise.
+func (e edges) rights(i *invitation, name string) devices.Rights {
+	r := i.filledIn(name)
+	if d, err := e.invited.Device(name); err == nil && len(r.Streams)+len(r.Exports) == 0 {
+		r.Account, r.Streams, r.Exports = cmp.Or(r.Account, d.Account), d.Streams, d.Exports
+	}
+	complete(&r)
+	return r
 }
 
 func (e edges) inviteNew(ctx context.Context, i *invitation) ([]devices.Invited, error) {
@@ -102,12 +131,7 @@ func (e edges) inviteNew(ctx context.Context, i *invitation) ([]devices.Invited,
 	}
 	checked := 0 // length of the names for which the rights were looked at: others differ in digits
 	request := func(name string) (devices.Request, error) {
-		r := i.numbered(name)
-		if d, err := e.invited.Device(name); err == nil && len(r.Streams)+len(r.Exports) == 0 {
-			// It was shut out, and comes back with what it had.
-			r.Account, r.Streams, r.Exports = cmp.Or(r.Account, d.Account), d.Streams, d.Exports
-		}
-		complete(&r)
+		r := e.rights(i, name)
 		err := ctx.Err() // invitations that nobody waits for any more would only take names away
 		if err == nil && len(name) != checked {
 			err = e.check(name, &r)
@@ -136,11 +160,12 @@ func (e edges) replace(i *invitation) ([]devices.Invited, error) {
 		return nil, err
 	}
 	r := devices.Rights{Account: cmp.Or(i.Account, d.Account), Streams: d.Streams, Exports: d.Exports}
-	if len(i.Streams) > 0 {
-		r.Streams = i.Streams
+	given := i.filledIn(i.Name)
+	if len(given.Streams) > 0 {
+		r.Streams = given.Streams
 	}
-	if len(i.Exports) > 0 {
-		r.Exports = i.Exports
+	if len(given.Exports) > 0 {
+		r.Exports = given.Exports
 	}
 	complete(&r)
 	if err := e.check(i.Name, &r); err != nil {
@@ -150,12 +175,9 @@ func (e edges) replace(i *invitation) ([]devices.Invited, error) {
 	return []devices.Invited{made}, err
 }
 
-// numbered returns the rights of one of many edges: {n} in them is its number.
-func (i *invitation) numbered(name string) devices.Rights {
-	if i.Count == 0 {
-		return i.Rights
-	}
-	put := strings.NewReplacer("{n}", strings.TrimPrefix(name, i.Name+"-"))
+// filledIn returns the rights of one edge: {name} in them is its name, and {n} its number.
+func (i *invitation) filledIn(name string) devices.Rights {
+	put := strings.NewReplacer("{name}", name, "{n}", strings.TrimPrefix(name, i.Name+"-"))
 	r := devices.Rights{Account: i.Account}
 	for _, s := range i.Streams {
 		r.Streams = append(r.Streams, put.Replace(s))

@@ -19,6 +19,7 @@ import (
 // inviteCommand has the running hub make invitations.
 func inviteCommand(f *app.Flags) *cobra.Command {
 	i := &invitation{}
+	var list string
 	c := &cobra.Command{
 		Use:   "invite NAME",
 		Short: "Invite an edge: print the command by which it joins this hub",
@@ -28,12 +29,25 @@ func inviteCommand(f *app.Flags) *cobra.Command {
   hub invite store-42 --export 'pos.>,stock.*=SALES'  likewise, for several subjects
   hub invite store-42 --streams SALES,STORE_42_*      it may fill these, and its configuration says with what
   hub invite store --count 400 --export 'pos.>=SALES' --prefix 'store-{n}' > tokens
+  hub invite --names shops.csv --export 'pos.>=SALES' --prefix '{name}' > tokens
 
 The command that is printed works once, for a day, and says to the edge where the
 hub is and how to know it. Keep it as secret as a password until then.`,
-		Args: oneName,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			i.Name = args[0]
+		Args: func(cmd *cobra.Command, args []string) error {
+			if !cmd.Flags().Changed("names") {
+				return oneName(cmd, args)
+			}
+			if len(args) > 0 || cmd.Flags().Changed("count") {
+				return usage("--names takes the place of NAME and --count: leave these out")
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if len(args) > 0 {
+				i.Name = args[0]
+			} else if i.Names, err = readNames(cmd, list); err != nil {
+				return err
+			}
 			if cmd.Flags().Changed("count") && i.Count < 1 {
 				return usage("--count %d: accepted: 1 to %d", i.Count, maxInvited)
 			}
@@ -42,6 +56,7 @@ hub is and how to know it. Keep it as secret as a password until then.`,
 	}
 	i.flags(c)
 	c.Flags().IntVar(&i.Count, "count", 0, "invite so many edges, `n`amed NAME-1, NAME-2 and so on, skipping names in use; {n} in streams and exports is the number")
+	c.Flags().StringVar(&list, "names", "", "invite the edges of a `file`: one name a line, or a CSV file's column \"name\" or its first; {name} in streams and exports is the name")
 	return c
 }
 
@@ -130,7 +145,7 @@ func (i *invitation) send(cmd *cobra.Command, f *app.Flags) error {
 	if got.Guess {
 		fmt.Fprintf(cmd.ErrOrStderr(), "hub: edges will look for this hub at %s; if they reach it elsewhere, say where with --url\n", strings.Join(got.URLs, ", "))
 	}
-	return got.write(cmd.OutOrStdout(), i.Count > 0)
+	return got.write(cmd.OutOrStdout(), i.Count > 0 || len(i.Names) > 0)
 }
 
 // write prints a command for each edge, with its name if that is not clear.

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/admin"
 	"petiole/internal/app"
 	"petiole/internal/jetstream"
+	"petiole/internal/monitor"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 )
@@ -27,7 +28,10 @@ type edges struct {
 	untune  func()
 }
 
-var _ app.Reviewer = edges{}
+var (
+	_ app.Reviewer  = edges{}
+	_ monitor.Edges = edges{}
+)
 
 // startLink listens for edges.
 func startLink(n *app.Node) (app.Link, error) {
@@ -68,15 +72,22 @@ func startLink(n *app.Node) (app.Link, error) {
 	if err != nil {
 		return nil, app.Exit(app.ExitStorage, err)
 	}
+	var countOlder func(link.Seniority) int
+	if lc.Clustered {
+		countOlder = clusterNode(n).Edges.CountOlder
+	}
 	hub, err := link.NewHub(link.HubOptions{
-		Config:   lc,
-		Sink:     book.Guard(sink),
-		Login:    credentials,
-		Devices:  invited.Edges(),
-		Admit:    admit(n.Engine, n.FindAccount),
-		Answer:   n.AnswerEdge,
-		Software: app.Version,
-		Log:      n.Log,
+		Config:     lc,
+		Sink:       book.Guard(sink),
+		Login:      credentials,
+		Devices:    invited.Edges(),
+		Admit:      admit(n.Engine, n.FindAccount),
+		Limits:     n.EdgeLimits,
+		CountOlder: countOlder,
+		Observe:    n.ObserveEdge,
+		Answer:     n.AnswerEdge,
+		Software:   app.Version,
+		Log:        n.Log,
 	})
 	if err != nil {
 		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges: %w", err))

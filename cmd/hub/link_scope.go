@@ -10,6 +10,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
+	"petiole/sync/link"
 )
 
 // scope answers for all edges of the hub: a single hub's own, or those of all nodes. See
@@ -18,6 +19,7 @@ type scope interface {
 	Sync(context.Context) error
 	URLs() []string
 	Report() fleet.Report
+	RefusedEdges() []fleet.Edge
 	Measure([]fleet.Stream) []fleet.Stream
 	Forget(name string) (int, error)
 	Close()
@@ -27,9 +29,11 @@ type scope interface {
 type single struct {
 	*book.Book
 	engine *jetstream.Engine
+	hub    *link.Hub
 }
 
 func (single) Sync(context.Context) error        { return nil }
+func (s single) RefusedEdges() []fleet.Edge      { return s.hub.RefusedEdges() }
 func (single) URLs() []string                    { return nil }
 func (s single) Forget(name string) (int, error) { return s.Book.Forget(name), nil }
 
@@ -56,7 +60,7 @@ func (e edges) openScope() (scope, error) {
 	if node == nil {
 		return single{book.Open(book.Options{
 			Engine: n.Engine, Links: e.Hub.Fleet, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, Log: n.Log,
-		}), n.Engine}, nil
+		}), n.Engine, e.Hub}, nil
 	}
 	urls, _, err := e.urls(nil)
 	if err != nil {

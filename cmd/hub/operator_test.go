@@ -85,34 +85,36 @@ func (p *pushed) push(key, jwt string) {
 	p.hub.Reconsider(key)
 }
 
+// startProgram runs a program with JetStream and more configuration, until the test ends.
+func startProgram(t *testing.T, p app.Program, text string) *app.Node {
+	t.Helper()
+	name := filepath.Join(t.TempDir(), p.Program.String())
+	if err := os.WriteFile(name+".conf", fmt.Appendf(nil, "listen: \"127.0.0.1:-1\"\njetstream { store_dir: %q }\n%s", name, text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cfg, err := config.Load(name+".conf", p.Program)
+	if err != nil {
+		t.Fatal(err)
+	}
+	n, err := app.Start(p, cfg, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := n.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
+	return n
+}
+
 // The hub program lets edges in by credentials, and by logins of its own that name an account of
 // the operator.
 func TestHubOfAnOperator(t *testing.T) {
 	op := optest.NewOperator(t)
 	streams := func(c *jwt.AccountClaims) { c.Limits.JetStreamLimits.DiskStorage, c.Limits.Streams = -1, -1 }
 	one, two, sys := op.Account("ONE", streams), op.Account("TWO", streams), op.Account("SYS")
-	start := func(p app.Program, text string) *app.Node {
-		t.Helper()
-		name := filepath.Join(t.TempDir(), p.Program.String())
-		if err := os.WriteFile(name+".conf", fmt.Appendf(nil, "listen: \"127.0.0.1:-1\"\njetstream { store_dir: %q }\n%s", name, text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		cfg, err := config.Load(name+".conf", p.Program)
-		if err != nil {
-			t.Fatal(err)
-		}
-		n, err := app.Start(p, cfg, slog.New(slog.DiscardHandler))
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			if err := n.Stop(); err != nil {
-				t.Error(err)
-			}
-		})
-		return n
-	}
-	hub := start(program(), fmt.Sprintf(`operator: %s, system_account: %s, resolver: MEMORY
+	hub := startProgram(t, program(), fmt.Sprintf(`operator: %s, system_account: %s, resolver: MEMORY
 		resolver_preload { %s: %s, %s: %s, %s: %s }
 		edges { listen: "127.0.0.1:-1", users: [ { user: plant, password: p, account: %s, streams: "*" } ] }`,
 		op.JWT, sys.Key, sys.Key, sys.JWT, one.Key, one.JWT, two.Key, two.JWT, two.Key))
@@ -121,7 +123,7 @@ func TestHubOfAnOperator(t *testing.T) {
 		one.Key: fmt.Sprintf("credentials: %q", one.User("press").Creds()),
 		two.Key: "user: plant, password: p",
 	} {
-		edge := start(app.Program{Program: config.Edge, Link: app.Uplink}, fmt.Sprintf(
+		edge := startProgram(t, app.Program{Program: config.Edge, Link: app.Uplink}, fmt.Sprintf(
 			"hub { urls: \"quic://%s\", %s, tls { pinned: %q } }\nexports: S", at.Addr, login, at.Fingerprint))
 		if _, err := edge.Engine.EnsureStream(api.StreamConfig{Name: "S", Subjects: []string{"s"}}); err != nil {
 			t.Fatal(err)

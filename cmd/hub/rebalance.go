@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -15,21 +16,30 @@ const doRebalance = "rebalance"
 type rebalanced struct {
 	Replicas int `json:"replicas"`
 	Leaders  int `json:"leaders"`
+	Edges    int `json:"edges"`
+	Uneven   int `json:"edges_uneven"` // that would have to move as well
 }
 
 func rebalanceCommand(f *app.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rebalance",
-		Short: "Spread replicas and leaders evenly over the nodes",
+		Short: "Spread replicas, leaders and edges evenly over the nodes",
 		Long: `Spread replicas and leaders over the nodes, by their number and within each stream's
 placement. Use it after adding or restarting nodes. Streams keep serving while they move.
-Large ones go on moving after the command; repeat it later to spread their leaders.`,
+Large ones go on moving after the command; repeat it later to spread their leaders.
+Edges move from the nodes that have most, and lose no message by that.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var r rebalanced
 			if err := askCluster(cmd, f, doRebalance, struct{}{}, &r); err != nil {
 				return err
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "replicas reassigned: %d, leaders moved: %d\n", r.Replicas, r.Leaders)
+			if r.Edges+r.Uneven > 0 {
+				fmt.Fprintf(cmd.OutOrStdout(), "edges moved: %d\n", r.Edges)
+			}
+			if r.Uneven > 0 {
+				fmt.Fprintf(cmd.OutOrStdout(), "edges that have not moved yet: %d; repeat this, and check that edges reach each node's `edges { advertise }`\n", r.Uneven)
+			}
 			return nil
 		},
 	}
@@ -38,6 +48,9 @@ Large ones go on moving after the command; repeat it later to spread their leade
 func (m *member) rebalance(ctx context.Context, _ struct{}) (r rebalanced, err error) {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
+	var wg sync.WaitGroup
+	wg.Go(func() { r.Edges, r.Uneven = m.node.Edges.Rebalance(ctx) })
 	r.Replicas, r.Leaders, err = m.node.Cluster.Rebalance(ctx)
+	wg.Wait()
 	return r, explain(err)
 }

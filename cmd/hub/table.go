@@ -15,6 +15,9 @@ import (
 // writeEdges prints how the edges fare, for people.
 func writeEdges(out io.Writer, r *fleet.Report, which selection) error {
 	fmt.Fprintln(out, summary(r.Edges))
+	if which == (selection{}) {
+		defer writeInvitations(out, r)
+	}
 	edges := which.of(r.Edges)
 	if len(edges) == 0 {
 		return nil

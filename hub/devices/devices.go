@@ -109,6 +109,17 @@ func CheckName(name string) error {
 	return nil
 }
 
+// CheckNew says why an edge cannot be invited by a name.
+func (b *Book) CheckNew(name string) error { return b.state.Load().checkNew(name) }
+
+func (s *state) checkNew(name string) error {
+	if d, ok := s.devices[name]; ok && d.Revoked.IsZero() {
+		return fmt.Errorf("edge %q %w, joined on %s: `hub edges replace` invites new hardware in its place, `hub edges revoke` shuts it out",
+			name, ErrTaken, day(d.Joined))
+	}
+	return CheckName(name)
+}
+
 // Request is who is to be invited.
 type Request struct {
 	Name string
@@ -153,12 +164,8 @@ func (b *Book) invite(whom func(*state, time.Time) ([]Request, error)) ([]Invite
 		made = nil // of an attempt that met a conflict
 		changes := s.forget(now)
 		for _, r := range requests {
-			if err := CheckName(r.Name); err != nil {
+			if err := s.checkNew(r.Name); err != nil {
 				return nil, err
-			}
-			if d, ok := s.devices[r.Name]; ok && d.Revoked.IsZero() {
-				return nil, fmt.Errorf("edge %q %w, joined on %s: `hub edges replace` invites new hardware in its place, `hub edges revoke` shuts it out",
-					r.Name, ErrTaken, day(d.Joined))
 			}
 			i := Invited{r.Name, invite.NewSecret(), now.Add(r.Valid)}
 			made = append(made, i)
@@ -216,6 +223,25 @@ func (b *Book) List() []Device {
 	return slices.SortedFunc(maps.Values(b.state.Load().devices), func(a, b Device) int { return cmp.Compare(a.Name, b.Name) })
 }
 
+// Unused returns the invitations that were neither used nor withdrawn, by name. Expired ones count
+// until they are withdrawn or forgotten: their shop is still missing.
+func (b *Book) Unused() (list []Invitation) {
+	s, now := b.state.Load(), b.now()
+	for _, name := range slices.Sorted(maps.Keys(s.unused)) {
+		var latest Invitation
+		for _, hash := range s.unused[name] {
+			if i := s.invitations[hash]; i.Made.After(latest.Made) {
+				latest = i
+			}
+		}
+		// Older versions left an expired invitation as it was when they made the next.
+		if d := s.devices[name]; !d.Invited.After(latest.Made) && now.Sub(latest.Expires) <= remembered {
+			list = append(list, latest)
+		}
+	}
+	return list
+}
+
 // Join has the device with a key use the invitation with a secret. The same device may do
 // that again, for it may not have heard the answer.
 func (b *Book) Join(key, secret string) (*invite.Welcome, error) {
@@ -247,9 +273,9 @@ func (i *Invitation) refusal(known bool, now time.Time) string {
 		return "the hub knows no such invitation: have a new one made there with `hub invite`"
 	case !i.Used.IsZero():
 		return fmt.Sprintf("the invitation of %q was used on %s, and works once: have a new one made at the hub, with `hub edges replace` if this device takes the place of that one", i.Name, day(i.Used))
-	case !i.Withdrawn.IsZero():
+	case !i.Withdrawn.IsZero() && i.Withdrawn.Before(i.Expires):
 		return fmt.Sprintf("the invitation of %q was withdrawn on %s: use the one that was made later, or have a new one made with `hub invite`", i.Name, day(i.Withdrawn))
-	case !now.Before(i.Expires):
+	case !now.Before(i.Expires) || !i.Withdrawn.IsZero():
 		return fmt.Sprintf("the invitation of %q ended on %s, and the hub's clock says %s: have a new one made there with `hub invite`, or that clock set if it is wrong", i.Name, day(i.Expires), day(now))
 	}
 	return ""

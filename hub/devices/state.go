@@ -51,10 +51,6 @@ type Invitation struct {
 // remembered is for how long an invitation is kept after its end.
 const remembered = 90 * 24 * time.Hour
 
-func (i *Invitation) open(now time.Time) bool {
-	return i.Used.IsZero() && i.Withdrawn.IsZero() && now.Before(i.Expires)
-}
-
 // Entry is a change of the book: what is kept under a key from now on; nil: nothing. The same
 // entries in the same order make the same book, wherever they are applied.
 type Entry struct {
@@ -133,9 +129,10 @@ func set[T any](m map[string]T, key string, value []byte) error {
 // free returns n names that nobody has and nobody is invited by.
 func (s *state) free(prefix string, n int, now time.Time) []string {
 	names := make([]string, 0, n)
+	open := func(hash string) bool { return now.Before(s.invitations[hash].Expires) }
 	for k := 1; len(names) < n; k++ {
 		name := fmt.Sprintf("%s-%d", prefix, k)
-		if _, taken := s.devices[name]; !taken && len(s.withdraw(name, now)) == 0 {
+		if _, taken := s.devices[name]; !taken && !slices.ContainsFunc(s.unused[name], open) {
 			names = append(names, name)
 		}
 	}
@@ -157,10 +154,10 @@ func (s *state) forget(now time.Time) (changes []Entry) {
 	return changes
 }
 
-// withdraw ends the invitations for a name.
+// withdraw ends the unused invitations for a name, expired ones too.
 func (s *state) withdraw(name string, now time.Time) (changes []Entry) {
 	for _, hash := range s.unused[name] {
-		if i := s.invitations[hash]; i.open(now) {
+		if i := s.invitations[hash]; now.Sub(i.Expires) <= remembered {
 			i.Withdrawn = now
 			changes = append(changes, entry(invitationKey+hash, i))
 		}

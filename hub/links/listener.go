@@ -53,6 +53,7 @@ func (m *Member) Listen(o ListenerOptions) *Listener {
 	l.work.follow(l.shareKeyring)
 	l.work.follow(l.shareURLs)
 	l.work.wg.Go(l.keep)
+	l.work.wg.Go(l.watchNodes)
 	return l
 }
 

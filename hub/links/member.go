@@ -4,6 +4,7 @@
 //	invited edges    are values of the meta group                devices.go, hub/devices
 //	URLs, keyring    likewise; each node adds its own            listener.go, sync/link
 //	the fleet        is kept by one node, which asks the others  fleet.go, buckets.go, hub/edges
+//	nodes            ask each other, and even out their edges    nodes.go, spread.go
 //
 // Every node with JetStream is a [Member], because it may lead a stream that edges fill. A node
 // that takes connections from edges also has a [Listener]. Both start from what the node has on
@@ -22,6 +23,7 @@ import (
 	"petiole/hub/devices"
 	"petiole/hub/ingest"
 	"petiole/hub/mesh"
+	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 )
 
@@ -33,6 +35,9 @@ const (
 	serviceReport      = "edges.report"
 	serviceForget      = "edges.forget"
 	serviceStreams     = "edges.streams"
+	serviceNode        = "edges.node"
+	serviceOlder       = "edges.older"
+	serviceMove        = "edges.move"
 	serviceReadBucket  = "edges.bucket.read"
 	serviceWriteBucket = "edges.bucket.write"
 )
@@ -64,6 +69,10 @@ type Member struct {
 	o        Options
 	work     *workers
 	listener atomic.Pointer[Listener]
+
+	describe atomic.Pointer[func() fleet.Node]
+	surveyed atomic.Pointer[survey]
+	wanted   chan struct{} // asks for a new survey
 }
 
 // NewMember registers the services. The mesh must not be started yet.
@@ -72,6 +81,9 @@ func NewMember(o Options) (*Member, error) {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
 	m := &Member{o: o, work: newWorkers(o)}
+	m.SetDescribe(func() fleet.Node { return fleet.Node{Free: -1, Well: true} })
+	m.wanted = make(chan struct{}, 1)
+	m.surveyed.Store(&survey{})
 	var err error
 	if m.Devices, err = devices.OpenShared(devices.SharedOptions{
 		Shared: sharedDevices{o.Cluster}, Former: devices.Meta(o.Engine.Meta(), o.Log), Changed: m.review, Log: o.Log,
@@ -82,6 +94,7 @@ func NewMember(o Options) (*Member, error) {
 	o.Mesh.Accept(serviceExports, m.Sink.Serve)
 	m.serveFleet()
 	m.serveBuckets()
+	m.serveNodes()
 	return m, nil
 }
 
@@ -92,6 +105,7 @@ func (m *Member) Start() {
 		return m.Devices.Refresh()
 	})
 	m.work.follow(m.Devices.Adopt)
+	m.work.wg.Go(m.keepSurvey)
 }
 
 func (m *Member) revoked(edge string) bool {
@@ -186,6 +200,11 @@ func ask[A any](ctx context.Context, m *mesh.Mesh, node, service string, questio
 	return answer, err
 }
 
+// everyNode lists this node and all that are up.
+func (m *Member) everyNode() []mesh.Peer {
+	return append([]mesh.Peer{{Name: m.o.Mesh.Name()}}, m.o.Mesh.Peers()...)
+}
+
 // askAll asks this node and all that are up, and returns the answers that come in time, by node.
 // It skips a keeper that has just timed out, so that one report waits for a hung node once.
 func askAll[A any](l *Listener, service string, question any) map[string]A {
@@ -197,7 +216,7 @@ func askAll[A any](l *Listener, service string, question any) map[string]A {
 		mu      sync.Mutex
 		answers = map[string]A{}
 	)
-	for _, p := range append([]mesh.Peer{{Name: m.Name()}}, m.Peers()...) {
+	for _, p := range l.m.everyNode() {
 		if hung != nil && hung.node == p.Name && p.Name != m.Name() && time.Since(hung.at) < askTimeout {
 			continue
 		}

@@ -8,6 +8,7 @@ import (
 	"petiole/internal/admin"
 	"petiole/internal/broker"
 	"petiole/internal/config"
+	"petiole/internal/fleet"
 	"petiole/internal/monitor"
 	"petiole/internal/storagetool"
 )
@@ -33,6 +34,8 @@ type Cluster interface {
 	// Replication asks the other nodes about their replicas, until ctx ends. It returns nil if
 	// the node knows no streams of a cluster.
 	Replication(context.Context) *admin.Replication
+	// Peers describes the other nodes as they last described themselves. It does not wait.
+	Peers() []fleet.Node
 	// Command returns the admin command of that name, or nil.
 	Command(name string) admin.Command
 }

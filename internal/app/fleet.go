@@ -24,23 +24,28 @@ func (n *Node) Fleet() (fleet.Report, bool) {
 
 // Hub describes this server and the other nodes of its cluster, without streams and history.
 func (n *Node) Hub() fleet.Hub {
+	nodes := []fleet.Node{n.Self()}
+	if n.cluster != nil {
+		nodes = append(nodes, n.cluster.Peers()...)
+	}
+	return fleet.Hub{Name: nodes[0].Name, Version: Version, Started: n.Started(), History: []*int64{}, Streams: []fleet.Stream{}, Nodes: nodes}
+}
+
+// Self describes this server, with its worst trouble.
+func (n *Node) Self() fleet.Node {
 	self := fleet.Node{Name: n.Broker.Name(), Version: Version, Free: n.Disk().Free, Trouble: n.storeTrouble()}
+	if e := n.edges(); e != nil && self.Trouble == "" {
+		if err := e.Err(); err != nil {
+			self.Trouble = err.Error()
+		}
+	}
 	if n.cluster != nil && n.Engine != nil && self.Trouble == "" {
 		if err := n.cluster.Health(); err != nil {
 			self.Trouble = err.Error()
 		}
 	}
 	self.Well = self.Trouble == ""
-	h := fleet.Hub{Name: self.Name, Version: Version, Started: n.Started(), History: []*int64{}, Streams: []fleet.Stream{}, Nodes: []fleet.Node{self}}
-	if c := n.describeCluster(); c != nil {
-		for i := range c.Nodes {
-			h.Nodes = append(h.Nodes, fleet.Node{Name: c.Nodes[i].Name, Version: c.Nodes[i].Version, Free: -1, Well: true})
-		}
-		for _, m := range c.Missing {
-			h.Nodes = append(h.Nodes, fleet.Node{Name: m.Addr, Free: -1, Trouble: m.Reason})
-		}
-	}
-	return h
+	return self
 }
 
 // storeTrouble returns the store's worst trouble, or "".

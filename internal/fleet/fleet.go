@@ -12,6 +12,16 @@ type Report struct {
 	Here  string `json:"here,omitempty"`
 	Hub   Hub    `json:"hub"`
 	Edges []Edge `json:"edges"` // worst first
+	// Invitations are those that no edge has used, by name. They count as no edge.
+	Invitations []Invitation `json:"invitations,omitempty"`
+}
+
+// Invitation is one that is open, or has expired unused.
+type Invitation struct {
+	Name    string    `json:"name"`
+	Account string    `json:"account,omitempty"`
+	Made    time.Time `json:"made"`
+	Expires time.Time `json:"expires"`
 }
 
 // Hub is the hub itself.

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"petiole/hub/devices"
+	"petiole/internal/app"
+	"petiole/internal/invite"
+)
+
+const (
+	// maxNamesFile bounds the file of --names, in bytes.
+	maxNamesFile = 8 << 20
+	// maxBadNames is how many bad names are reported at a time.
+	maxBadNames = 20
+)
+
+// readNames reads the list of --names; "-" is standard input.
+func readNames(cmd *cobra.Command, path string) ([]invite.Name, error) {
+	in := cmd.InOrStdin()
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, usage("--names: %w", err)
+		}
+		defer f.Close()
+		in = f
+	}
+	file, err := io.ReadAll(io.LimitReader(in, maxNamesFile+1))
+	if err != nil {
+		return nil, usage("--names: %w", err)
+	}
+	if len(file) > maxNamesFile {
+		return nil, usage("--names %s: the file has more than %s: keep only the column with the names", path, app.Bytes(maxNamesFile))
+	}
+	names, above, err := invite.ReadNames(file)
+	if err != nil {
+		return nil, app.Exit(app.ExitData, fmt.Errorf("--names %s: %w", path, err))
+	}
+	if above > 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s: rows skipped above the header `name`: %d\n", cmd.Root().Name(), above)
+	}
+	return names, nil
+}
+
+// inviteListed invites all edges of a list, or none.
+func (e edges) inviteListed(ctx context.Context, i *invitation) ([]devices.Invited, error) {
+	if len(i.Names) > maxInvited {
+		return nil, usage("--names: the list has %d names, and the hub invites %d at a time: split it", len(i.Names), maxInvited)
+	}
+	sample := e.rights(i, "edge") // a mistake in the flags is not the fault of a line
+	if len(sample.Streams) > 0 {
+		if err := e.check("edge", &sample); err != nil {
+			return nil, err
+		}
+	}
+	var (
+		requests []devices.Request
+		bad      []error
+		lines    = map[string]int{}
+	)
+	for _, n := range i.Names {
+		r := e.rights(i, n.Name)
+		err := e.invited.CheckNew(n.Name)
+		switch first, twice := lines[n.Name]; {
+		case ctx.Err() != nil:
+			return nil, ctx.Err()
+		case n.Name == "":
+			err = errors.New("the row has no name: fill it in, or remove the row")
+		case twice:
+			err = fmt.Errorf("%q is on line %d too: give each edge its own name", n.Name, first)
+		case err == nil:
+			lines[n.Name], err = n.Line, e.check(n.Name, &r)
+		}
+		if err != nil {
+			bad = append(bad, fmt.Errorf("--names, line %d: %w", n.Line, err))
+		}
+		requests = append(requests, devices.Request{Name: n.Name, Rights: r, Valid: i.Valid})
+	}
+	if n := len(bad); n > 0 {
+		bad = append(bad[:min(n, maxBadNames)], fmt.Errorf("no edge is invited; lines to correct: %d", n))
+		return nil, app.Exit(app.ExitData, errors.Join(bad...))
+	}
+	return e.invited.Invite(requests...)
+}

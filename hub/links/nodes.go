@@ -1,0 +1,167 @@
+package links
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/hub/meta"
+	"petiole/internal/admin"
+	"petiole/internal/fleet"
+	"petiole/sync/link"
+)
+
+// A node asks all nodes about themselves in the background, so that no report waits for that.
+
+// surveyPause is the least time between two surveys.
+const surveyPause = time.Second
+
+// nodeState is a node's answer about itself.
+type nodeState struct {
+	Node    fleet.Node   `json:"node"`
+	Edges   int          `json:"edges"`             // connected
+	URLs    []string     `json:"urls,omitempty"`    // empty: it takes no edges from other nodes
+	Refused []fleet.Edge `json:"refused,omitempty"` // see [link.Hub.RefusedEdges]
+}
+
+// survey has the answers by node. Older versions give none, and neither do nodes without JetStream.
+type survey map[string]nodeState
+
+// SetDescribe sets how this node describes itself to the others.
+func (m *Member) SetDescribe(fn func() fleet.Node) { m.describe.Store(&fn) }
+
+func (m *Member) serveNodes() {
+	serve(m.o.Mesh, serviceNode, func(context.Context, any) (s nodeState, _ error) {
+		s.Node = (*m.describe.Load())()
+		if l := m.listener.Load(); l != nil {
+			s.Edges, s.Refused = l.Hub.Links(), l.Hub.RefusedEdges()
+			if l.Hub.Err() == nil && !(leaders{m.o}).Isolated() {
+				s.URLs = l.Advertise
+			}
+		}
+		return s, nil
+	})
+	serveListener(m, serviceOlder, func(_ context.Context, l *Listener, s link.Seniority) (int, error) { return l.Hub.CountOlder(s), nil })
+	serveListener(m, serviceMove, func(_ context.Context, l *Listener, q moveRequest) (int, error) {
+		return l.Hub.Move(q.URLs, q.Edges, true), nil
+	})
+}
+
+// survey asks this node and all that are up.
+func (m *Member) survey(ctx context.Context) survey {
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
+	defer cancel()
+	var (
+		wg  sync.WaitGroup
+		mu  sync.Mutex
+		all = survey{}
+	)
+	for _, p := range m.everyNode() {
+		wg.Go(func() {
+			s, err := ask[nodeState](ctx, m.o.Mesh, p.Name, serviceNode, nil)
+			switch {
+			case errors.Is(err, context.DeadlineExceeded):
+				s.Node = fleet.Node{Free: -1, Trouble: "it is connected and does not answer: check its machine and its log"}
+			case err != nil:
+				return
+			case p.Leaving:
+				s.URLs = nil
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			all[p.Name] = s
+		})
+	}
+	wg.Wait()
+	return all
+}
+
+// keepSurvey renews the survey while it is in use.
+func (m *Member) keepSurvey() {
+	for ctx := m.work.ctx; ctx.Err() == nil; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-m.wanted:
+		}
+		all := m.survey(ctx)
+		m.surveyed.Store(&all)
+		select {
+		case <-ctx.Done():
+		case <-time.After(surveyPause):
+		}
+	}
+}
+
+// lastSurvey returns the latest survey, and asks for the next.
+func (m *Member) lastSurvey() survey {
+	select {
+	case m.wanted <- struct{}{}:
+	default:
+	}
+	return *m.surveyed.Load()
+}
+
+// Peers describes the other nodes: those that are connected, then those that are missing. It does
+// not wait. m is nil on a node without JetStream, which knows only its routes.
+func (m *Member) Peers(routes *admin.Cluster) (list []fleet.Node) {
+	var all survey
+	if m != nil {
+		all = m.lastSurvey()
+	}
+	for _, p := range routes.Nodes {
+		n := fleet.Node{Free: -1, Well: true} // all that the connection tells
+		if s, ok := all[p.Name]; ok {
+			n = s.Node
+		}
+		n.Name, n.Version = p.Name, p.Version
+		list = append(list, n)
+	}
+	if m != nil {
+		for _, member := range m.o.Cluster.State().Nodes {
+			if member.Name != m.o.Mesh.Name() && !slices.ContainsFunc(list, func(n fleet.Node) bool { return n.Name == member.Name }) {
+				list = append(list, fleet.Node{Name: member.Name, Free: -1, Trouble: "it is not connected: start it, or check the network to it"})
+			}
+		}
+	}
+	if len(routes.Missing) > len(list)-len(routes.Nodes) { // otherwise these are the members' addresses
+		for _, r := range routes.Missing {
+			list = append(list, fleet.Node{Name: r.Addr, Free: -1, Trouble: "no node is connected there (" + r.Reason + "): start it, or correct `routes`"})
+		}
+	}
+	return list
+}
+
+// RefusedEdges is [link.Hub.RefusedEdges] for the cluster. An edge comes once for each node that it asks.
+func (l *Listener) RefusedEdges() []fleet.Edge {
+	list := l.Hub.RefusedEdges()
+	for node, s := range l.m.lastSurvey() {
+		if node != l.m.o.Mesh.Name() {
+			list = append(list, s.Refused...)
+		}
+	}
+	return list
+}
+
+// CountOlder is [link.HubOptions.CountOlder]. It omits nodes that do not answer.
+func (m *Member) CountOlder(s link.Seniority) (n int) {
+	if l := m.listener.Load(); l != nil {
+		for _, older := range askAll[int](l, serviceOlder, s) {
+			n += older
+		}
+	}
+	return n
+}
+
+// loads counts the edges of the nodes that may share them.
+func (m *Member) loads(all survey) map[string]int {
+	loads, members := map[string]int{}, m.o.Cluster.State().Nodes
+	for node, s := range all {
+		if len(s.URLs) > 0 && !slices.ContainsFunc(members, func(n *meta.Node) bool { return n.Name == node && n.Draining }) {
+			loads[node] = s.Edges
+		}
+	}
+	return loads
+}
