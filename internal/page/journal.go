@@ -24,6 +24,8 @@ type document struct {
 	// no longer there.
 	Part bool     `json:"part,omitempty"`
 	Gone []string `json:"gone,omitempty"`
+	// Causes has the words for the causes of loss. Only a whole document has it.
+	Causes map[string]string `json:"causes,omitempty"`
 }
 
 // freshness is how old a report may be that is shown: all who look share one.
@@ -74,6 +76,10 @@ func (j *journal) since(next string) *document {
 	d := &document{Report: j.report, Alone: !j.linked, Page: j.page, Next: fmt.Sprintf("%s-%d", j.run, j.number)}
 	var number uint64
 	if _, err := fmt.Sscanf(next, j.run+"-%d", &number); err != nil || number > j.number {
+		d.Causes = map[string]string{}
+		for c := range fleet.Cause(fleet.NumCauses) {
+			d.Causes[c.String()] = c.Text()
+		}
 		return d
 	}
 	d.Part, d.Edges = true, []fleet.Edge{}

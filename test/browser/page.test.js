@@ -46,6 +46,25 @@ test('the verdict comes first, then the worst edge', async t => {
   for (const [act, colour] of colours) assert.equal(colour === accent, act);
 });
 
+test('each trouble is told in plain words, to its end', async t => {
+  for (const [path, headline, ...wanted] of [
+    ['restored/', '1 silent, 1 behind', '1 more to check. 2 of 5 edges are in step.', 'All 5', 'Revoked 1', 'invite it with hub invite', 'not joined yet: 2'],
+    ['restored/#edge=Shop+Leeds', '1 silent, 1 behind', '800 lost: missing since the hub was restored', '21,500 of 22,300', '37 refused', 'An unknown number lost'],
+    ['nodes/', '2 of 3 nodes need you', 'zurich-3: it is not connected', 'zurich-2: its streams have reached max_file'],
+    ['edge-blocked/', '2 messages cannot leave', 'blocked'],
+    ['edge-lost/', 'Messages were lost', 'the restored hub lacks 800 messages'],
+    ['edge-refused/', 'Not linked to the hub for 5 h', 'use it here with edge join.'],
+  ]) {
+    const page = await visit(t, path), all = await text(page, 'body');
+    assert.equal(await text(page, 'h1'), headline);
+    for (const words of wanted) assert.ok(all.includes(words), `${path} lacks "${words}":\n${all}`);
+    assert.doesNotMatch(all, /Infinity|NaN|undefined|`|\((auth|storage)\)|on the way/);
+    assert.deepEqual(await page.locator('td.advice').evaluateAll(cells => cells.filter(c => c.scrollWidth > c.clientWidth).map(c => c.textContent)), []);
+    if (path === 'restored/') assert.equal((await names(page)).length, 5);
+    await page.context().close();
+  }
+});
+
 test('the address says what is shown', async t => {
   const page = await visit(t, 'usual/');
   await page.getByRole('searchbox').fill('werk halle');
@@ -119,7 +138,7 @@ test('a server that starts says so', async t => {
 
 test('everybody can read it', async t => {
   const axe = createRequire(import.meta.url).resolve('axe-core/axe.min.js');
-  for (const path of ['usual/#state=behind', 'usual/#edge=Boutique+Nîmes+Gare&q=gare', 'usual/#view=hub', 'edge/', 'login/', 'none/']) {
+  for (const path of ['usual/#state=behind', 'usual/#edge=Boutique+Nîmes+Gare&q=gare', 'usual/#view=hub', 'edge/', 'login/', 'none/', 'restored/', 'nodes/']) {
     for (const colorScheme of path === 'usual/#state=behind' ? ['light', 'dark'] : ['light']) {
       const page = await visit(t, path, { colorScheme, bypassCSP: true });
       await page.addScriptTag({ path: axe });
@@ -131,7 +150,7 @@ test('everybody can read it', async t => {
 });
 
 test('a phone shows all of it', async t => {
-  for (const path of ['usual/', 'usual/#edge=Boutique+Nîmes+Gare', 'usual/#view=hub', 'edge/', 'alone/', 'none/', 'started/', 'login/']) {
+  for (const path of ['usual/', 'usual/#edge=Boutique+Nîmes+Gare', 'usual/#view=hub', 'edge/', 'alone/', 'none/', 'started/', 'login/', 'restored/', 'nodes/#view=hub', 'edge-refused/']) {
     const page = await visit(t, path, { viewport: { width: 360, height: 780 } });
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${path} is too wide`);
     await page.context().close();

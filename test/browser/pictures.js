@@ -8,7 +8,9 @@ mkdirSync(dir, { recursive: true });
 const { url, browser, stop } = await start();
 const wide = { width: 1440, height: 900 }, phone = { width: 360, height: 780 };
 const views = [['fleet', 'usual/'], ['open', 'usual/#edge=Boutique Nîmes Gare'], ['hub', 'usual/#view=hub'], ['well', 'well/'], ['none', 'none/'],
-  ['started', 'started/'], ['edge', 'edge/'], ['edge-well', 'edge-well/'], ['alone', 'alone/'], ['login', 'login/']];
+  ['started', 'started/'], ['edge', 'edge/'], ['edge-well', 'edge-well/'], ['alone', 'alone/'], ['login', 'login/'],
+  ['restored', 'restored/'], ['lost', 'restored/#edge=Shop Leeds'], ['unknown', 'restored/#edge=Shop Derby'], ['nodes', 'nodes/'], ['nodes-hub', 'nodes/#view=hub'],
+  ['edge-blocked', 'edge-blocked/'], ['edge-lost', 'edge-lost/'], ['edge-refused', 'edge-refused/']];
 for (const [size, viewport] of Object.entries({ wide, phone })) {
   for (const colorScheme of ['light', 'dark']) {
     const context = await browser.newContext({ viewport, colorScheme, deviceScaleFactor: size === 'phone' ? 2 : 1 });

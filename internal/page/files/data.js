@@ -3,6 +3,7 @@
 export const edges = new Map();  // all edges, by key
 export let fleet = null;         // the last answer; what is about edges stands in the map
 export let now = 0;              // the server's time then
+export let causes = {};          // the words for each cause of loss
 let next = '';
 
 // Locked says that somebody has to log in.
@@ -35,7 +36,9 @@ export async function read() {
   for (const key of told.gone || []) edges.delete(key);
   const changed = told.edges.map(readEdge);
   for (const edge of changed) edges.set(edge.key, edge);
+  told.invitations = (told.invitations || []).map(i => ({ ...i, expires: time(i.expires) }));
   told.hub.started = time(told.hub.started);
+  causes = told.causes || causes;
   next = told.next;
   now = time(told.time);
   fleet = told;

@@ -1,5 +1,5 @@
 // Elements. Text from outside only ever becomes a text node.
-import { day, inWeek, number, when } from './words.js';
+import { day, inWeek, number, untagged, when } from './words.js';
 import { now } from './data.js';
 
 export const $ = id => document.getElementById(id);
@@ -17,6 +17,14 @@ export function html(tag, ...children) {  // html('td.waiting.number', '12')
 const svg = (tag, attributes) => set(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes);
 export const pair = (left, right) => html('div.pair', html('span', left), html('span', right));
 export function put(node, text) { if (node.textContent !== text) node.textContent = text; }
+
+// prose makes nodes of a sentence of the server, which puts commands between backticks.
+export const prose = text => untagged(text).split(/`([^`]*)`/).map((part, i) => i % 2 ? html('code', part) : part);
+const said = new WeakMap();
+export function say(node, text) {
+  if (said.get(node) !== text) node.replaceChildren(...prose(text));
+  said.set(node, text);
+}
 
 export function sign(state, act) {
   const node = svg('svg', { class: act ? 'sign act' : 'sign', 'aria-hidden': 'true' });
@@ -54,7 +62,7 @@ export function figure(title, values, floor) {
 export function announce(mark, headline, summary, ...rest) {
   $('mark').replaceChildren(mark);
   put($('headline'), headline);
-  put($('summary'), summary);
-  put($('rest'), rest.filter(Boolean).join(' '));
+  say($('summary'), summary);
+  say($('rest'), rest.filter(Boolean).join(' '));
   if (document.title !== headline + ' · Petiole') document.title = headline + ' · Petiole';
 }

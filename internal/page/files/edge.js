@@ -1,22 +1,42 @@
 // One edge: the same sections serve the panel at the hub and the page at the edge.
 import { chosen, link, named } from './address.js';
-import { edges, fleet, now } from './data.js';
-import { $, announce, figure, html, pair, set, sign } from './draw.js';
+import { causes, edges, fleet, now } from './data.js';
+import { $, announce, figure, html, pair, prose, set, sign } from './draw.js';
 import { day, number, plural, size, span, states, when } from './words.js';
 
-function exported(e, online) {
+// pace says how the backlog of an export goes on.
+function pace(e, online) {
   const { waiting_msgs: waiting, comes_per_second: comes, leaves_per_second: leaves } = e;
+  if (!online || !waiting) return '';
+  if (e.error || e.retired) return 'blocked';
+  if (leaves <= comes) return 'not catching up';
   const left = waiting / (leaves - comes) * 1000;
-  const pace = !online || !waiting ? '' : left > 0 ? `${number(leaves)}/s, ${span(left)} left` : 'not catching up';
-  return html('li', pair(`${e.subjects?.join(', ') || e.stream} to ${e.to}`, waiting ? `${number(waiting)} waiting` : 'in step'),
-    html('div.soft', pair(waiting && e.oldest ? `At the hub up to ${when(e.oldest)}` : waiting ? '' : 'Everything is at the hub', pace)),
-    e.error ? html('div', e.error) : '', e.lost_msgs ? html('div.act', `${plural(e.lost_msgs, 'message')} lost`) : '');
+  return `${number(leaves)}/s, ${left > 365 * day ? 'more than a year' : span(left)} left`;
+}
+
+// losses has a line for each cause of loss, and one for refusals. An older edge tells only the sum.
+function losses({ ledger, lost_msgs: lost }) {
+  if (!ledger) return lost ? [html('div.act', `${plural(lost, 'message')} lost`)] : [];
+  const line = ({ msgs, last, unknown }, what) => html(!last || now - Date.parse(last) < day ? 'div.act' : 'div',
+    `${!unknown ? number(msgs) : msgs ? 'At least ' + number(msgs) : 'An unknown number'} ${what}${last ? `, last ${when(Date.parse(last))}` : ''}`);
+  return [...Object.entries(ledger.lost || {}).map(([cause, count]) => line(count, `lost: ${causes[cause] || cause}`)),
+    ledger.refused ? line(ledger.refused, 'refused, and never acknowledged') : ''];
+}
+
+function exported(e, online) {
+  const { waiting_msgs: waiting, ledger } = e, whole = !e.lost_msgs && !ledger?.lost;
+  const state = waiting ? `${number(waiting)} waiting` : e.error ? 'blocked' : online && whole ? 'in step' : 'nothing waiting';
+  const reach = waiting ? e.oldest ? `Waiting since ${when(e.oldest)}` : '' : online && whole && !e.error ? 'Everything is at the hub' : '';
+  return html('li', pair(`${e.subjects?.join(', ') || e.stream} to ${e.to}${e.retired ? ' (no longer exported)' : ''}`, state),
+    html('div.soft', pair(reach, pace(e, online))),
+    ledger ? html('div.soft', `${number(ledger.stored_msgs)} of ${number(ledger.acknowledged_msgs)} acknowledged reached the hub`) : '',
+    e.error ? html('div', ...prose(e.error)) : '', ...losses(e));
 }
 
 // lasts is how long the disk takes what now comes in, if nothing leaves; NaN if that is not known.
 function lasts({ disk, exports }) {
-  const pace = exports.reduce((sum, e) => sum + (e.waiting_msgs ? e.comes_per_second * e.waiting_bytes / e.waiting_msgs : 0), 0);
-  return disk.free > 0 && pace > 0 ? disk.free / pace * 1000 : NaN;
+  const growth = exports.reduce((sum, e) => sum + (e.waiting_msgs ? e.comes_per_second * e.waiting_bytes / e.waiting_msgs : 0), 0);
+  return disk.free > 0 && growth > 0 ? disk.free / growth * 1000 : NaN;
 }
 
 function clock(ns) {
@@ -28,8 +48,8 @@ function machine(edge) {
   const { disk } = edge, fact = (name, value, bad) => value ? [html('dt', name), html(bad ? 'dd.act' : 'dd', value)] : [];
   const room = disk.full ? 'full' : disk.free < 0 ? '' : `${size(disk.free)} free`;
   return html('dl', ...fact('Disk', room && room + (disk.size ? `${disk.full ? ':' : ' of'} ${size(disk.size)}` : ''), disk.full),
-    ...fact('Clock', clock(edge.clock_ns)),
-    ...fact('Line', edge.online ? `answers in ${Math.max(1, Math.round(edge.rtt_ns / 1e6))} ms` : edge.refused ? 'not let in' : `no answer since ${when(edge.seen)}`, edge.act && !edge.online),
+    ...fact('Clock', (edge.online || edge.clock_ns) && clock(edge.clock_ns)),
+    ...fact('Line', edge.online ? `answers in ${Math.max(1, Math.round(edge.rtt_ns / 1e6))} ms` : edge.refused ? 'not let in' : edge.seen ? `no answer since ${when(edge.seen)}` : 'no answer', edge.act && !edge.online),
     ...fact('Address', edge.addr), ...fact('Account', edge.account), ...fact('Version', edge.version));
 }
 
@@ -42,9 +62,10 @@ function neighbours(edge) {
 }
 
 function sections(edge) {
-  const errors = edge.errors.map(error => html('li', html('span.soft', when(error.time)), ' ', error.text));
+  const errors = edge.errors.map(error => html('li', html('span.soft', when(error.time)), ' ', ...prose(error.text)));
   const near = neighbours(edge).map(other =>
     html('li', pair(set(html('a', other.name.slice(other.name.indexOf(' / ') + 3)), { href: link({ edge: named(other) }) }), states[other.state])));
+  if (!fleet.here && edge.refused && !edge.exports.length) return [section('Machine', machine(edge))];  // it has told nothing else
   return [
     figure(`${edge.waiting ? plural(edge.waiting, 'message') : 'No message'} waiting${edge.online || fleet.here ? '' : ' when last heard'}`, edge.history),
     section('Exports', edge.exports.length ? html('ul', ...edge.exports.map(e => exported(e, edge.online))) : html('p.soft', 'None')),
@@ -63,17 +84,29 @@ export function drawPanel() {
   if (!open) return;
   const since = edge.since ? ` for ${span(now - edge.since)}, since ${when(edge.since)}` : '';
   $('details').replaceChildren(html('div', set(html('h2', edge.name), { id: 'chosen' }),
-    html(edge.act ? 'p.act' : 'p.soft', sign(edge.state), states[edge.state] + since), html('p.remedy', edge.advice || 'Nothing to do.')), ...sections(edge));
+    html(edge.act ? 'p.act' : 'p.soft', sign(edge.state), states[edge.state] + since), html('p.remedy', ...prose(edge.advice || 'Nothing to do.'))), ...sections(edge));
+}
+
+// trouble is the headline of an edge that is linked and not well.
+function trouble({ exports, disk, waiting }) {
+  const recent = count => count?.msgs && (!count.last || now - Date.parse(count.last) < day);
+  const stuck = exports.reduce((sum, e) => sum + (e.error || e.retired ? e.waiting_msgs : 0), 0);
+  if (disk.full || disk.limit) return 'New messages are refused';
+  if (stuck) return `${plural(stuck, 'message')} cannot leave`;
+  if (exports.some(e => e.error)) return 'An export is blocked';
+  if (exports.some(e => recent({ msgs: e.lost_msgs, last: e.lost_last }))) return 'Messages were lost';
+  if (exports.some(e => recent(e.ledger?.refused))) return 'Messages were refused';
+  return waiting ? `${plural(waiting, 'message')} on the way` : 'Something to check';
 }
 
 // The page at an edge speaks to the person in front of the machine.
 export function drawHere(edge) {
   const waiting = plural(edge.waiting, 'message'), room = lasts(edge);
   if (!edge.online) {
-    announce(sign('silent', edge.act), edge.seen ? `No line to the hub for ${span(now - edge.seen)}` : 'No line to the hub', edge.advice || '',
+    announce(sign('silent', edge.act), (edge.refused ? 'Not linked to the hub' : 'No line to the hub') + (edge.seen ? ` for ${span(now - edge.seen)}` : ''), edge.advice || '',
       edge.waiting ? `${waiting} waiting here.` : '', room && !edge.disk.full ? `There is room for ${room > 365 * day ? 'more than a year' : span(room) + ' more'}.` : '');
   } else if (edge.state === 'step') announce(sign('step'), 'All is well', 'Messages from here reach the hub within a minute.');
-  else announce(sign(edge.state, edge.act), edge.waiting ? `${waiting} on the way` : 'Something to check', edge.advice || '');
+  else announce(sign(edge.state, edge.act), trouble(edge), edge.advice || '');
   const [history, exports, ...others] = sections(edge);
   $('here').replaceChildren(html('div.about', history, exports), html('div.about', ...others));
 }

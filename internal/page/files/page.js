@@ -4,9 +4,9 @@ import { Locked, Unready, edges, fleet, forget, now, read } from './data.js';
 import { $, announce, figure, put, set, sign } from './draw.js';
 import { drawHere, drawPanel } from './edge.js';
 import * as login from './login.js';
-import { drawServer } from './server.js';
+import { announceNodes, drawIll, drawInvitations, drawServer, illNodes } from './server.js';
 import { clearTable, drawTable, rowOf, updateRows } from './table.js';
-import { minute, number, states, toSecond } from './words.js';
+import { minute, number, plural, states, toSecond } from './words.js';
 
 function go(changes) {
   history.replaceState(null, '', link(changes));
@@ -18,28 +18,34 @@ function drawVerdict() {
   const all = [...edges.values()], count = state => all.filter(edge => edge.state === state).length;
   const [silent, behind, check, awaited, revoked, step] = Object.keys(states).map(count), members = all.length - revoked;
   const act = all.filter(edge => edge.act).length, alone = all.filter(edge => edge.state === 'behind' && !edge.act).length;
-  const inStep = `${number(step)} of ${number(members)} edges are in step.`;
+  const inStep = `${number(step)} of ${plural(members, 'edge')} ${step === 1 ? 'is' : 'are'} in step.`;
+  const need = act ? `${number(act)} ${act === 1 ? 'needs' : 'need'} you, worst first.` : illNodes().length ? '' : 'Nothing to do.';
+  const invited = fleet.invitations.length;
 
-  if (!members) {
+  if (illNodes().length && !act) {
+    announceNodes(members && inStep, awaited && `${number(awaited)} ${awaited === 1 ? 'is' : 'are'} reconnecting.`);
+  } else if (!members && invited) {
+    announce('', 'No edge yet', `${plural(invited, 'invitation')} ${invited === 1 ? 'is' : 'are'} unused.`, 'An edge appears here as soon as it has linked.');
+  } else if (!members) {
     announce('', 'No edge yet', 'Invite the first one:', 'This prints one line to run on the machine in the shop. The edge appears here as soon as it has joined.');
   } else if (awaited) {
-    announce(sign('awaited'), all.some(edge => edge.node) ? 'Edges are reconnecting' : 'The hub has just started', `${number(members - awaited)} of ${number(members)} edges are back, the others follow within two minutes.`,
-      'Until then they keep their messages.');
+    announce(sign('awaited'), all.some(edge => edge.node) ? 'Edges are reconnecting' : 'The hub has just started',
+      `${number(members - awaited - silent)} of ${number(members)} edges are back, ${number(awaited)} more should follow within two minutes.`, 'Until then they keep their messages.', act && need);
   } else if (silent || behind) {
-    announce(sign(silent ? 'silent' : 'behind', act), [silent && `${number(silent)} silent`, behind && `${number(behind)} behind`].filter(Boolean).join(', '),
-      act ? `${number(act)} ${act === 1 ? 'needs' : 'need'} you, worst first.` : 'Nothing to do.',
-      alone && `${number(alone)} ${alone === 1 ? 'catches up on its' : 'catch up on their'} own.`, inStep);
+    announce(sign(silent ? 'silent' : 'behind', act), [silent && `${number(silent)} silent`, behind && `${number(behind)} behind`].filter(Boolean).join(', '), need,
+      alone && `${number(alone)} ${alone === 1 ? 'catches up on its' : 'catch up on their'} own.`, check && `${number(check)} more to check.`, inStep);
   } else if (check) {
-    announce(sign('check', act), `${number(check)} to check`, 'No message waits longer than a minute.', inStep);
+    announce(sign('check', act), `${number(check)} to check`, need, inStep);
   } else {
     announce(sign('step'), members === 1 ? 'The edge is in step' : `All ${number(members)} edges are in step`, 'No message waits longer than a minute.');
   }
-  $('invite').hidden = members > 0;
+  $('invite').hidden = members + invited + illNodes().length > 0;
+  drawInvitations();
   if (all.length) $('total').replaceChildren(figure('Edges silent or behind, last 24 h', fleet.hub.history, 20));
 
   const current = address().get('state') || '';
   for (const a of $('filters').children) {
-    const { state } = a.dataset, n = state ? count(state) : all.length;
+    const { state } = a.dataset, n = state ? count(state) : members;
     put(a, `${states[state] || 'All'} ${number(n)}`);
     set(a, { href: link({ state }), 'aria-current': state === current ? 'true' : null });
     a.hidden = !n && state !== current;
@@ -49,7 +55,9 @@ function drawVerdict() {
 function drawHead() {
   const server = fleet.alone || address().get('view') === 'hub';
   server ? drawServer() : drawVerdict();
+  drawIll();
   if (server) $('invite').hidden = true;
+  $('invited').hidden = server || !fleet.invitations.length;
   $('hub').hidden = !server;
   $('edges').hidden = $('total').hidden = server || !edges.size;
   for (const a of $('views').children) set(a, { 'aria-current': (a.hash === '#view=hub') === server ? 'page' : null });
@@ -82,13 +90,11 @@ function drawLost(error) {
 
 async function lock() {
   forget();
-  for (const id of ['views', 'edges', 'hub', 'here', 'place', 'total', 'panel', 'logout', 'invite']) $(id).hidden = true;
+  for (const id of ['views', 'edges', 'hub', 'here', 'place', 'total', 'panel', 'logout', 'invite', 'invited', 'ill']) $(id).hidden = true;
   for (const part of document.querySelectorAll('header, main')) part.inert = false;
   document.body.classList.remove('open', 'at-edge');
   clearTable();
-  $('details').replaceChildren();
-  $('here').replaceChildren();
-  $('hub').replaceChildren();
+  for (const id of ['details', 'here', 'hub', 'invited', 'ill']) $(id).replaceChildren();
   put($('clock'), '');
   if ($('login').hidden) await login.show();
 }

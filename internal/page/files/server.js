@@ -1,7 +1,7 @@
 // The server itself: a hub with its nodes and streams, or one that stands alone.
 import { fleet, now } from './data.js';
-import { $, announce, html, set, sign } from './draw.js';
-import { number, size, span } from './words.js';
+import { $, announce, html, prose, set, sign } from './draw.js';
+import { number, size, span, when } from './words.js';
 
 function table(title, heads, lines) {
   const line = (tag, [name, ...values]) => html('tr', set(html('th', name), { scope: tag === 'th' ? 'col' : 'row' }), ...values.map(value => html(tag + '.number', value)));
@@ -9,16 +9,36 @@ function table(title, heads, lines) {
     : html('p.soft', 'None'));
 }
 
+export const illNodes = () => (fleet.hub.nodes || []).filter(node => !node.well);
+
+export function announceNodes(...rest) {
+  const ill = illNodes();
+  announce(sign('silent', true), ill.length > 1 ? `${ill.length} of ${fleet.hub.nodes.length} nodes need you` : `${ill[0].name} needs you`, '', ...rest);
+}
+
+// drawIll lists the nodes in trouble below the verdict of any view.
+export function drawIll() {
+  $('ill').replaceChildren(...illNodes().map(node => html('li', html('strong.act', node.name), ': ', ...prose(node.trouble || 'it is silent'), '.')));
+  $('ill').hidden = !$('ill').children.length;
+}
+
+export function drawInvitations() {
+  const line = ({ name, expires }) => html('li', html('strong', name), ' ', html('span.soft', ...prose(expires > now
+    ? `Run its \`edge join\` command in the shop, by ${when(expires)}.` : `The invitation ended ${span(now - expires)} ago. Invite it again, or withdraw it with \`hub edges revoke\`.`)));
+  const most = 50, all = fleet.invitations, node = $('invited');
+  if (!getSelection().isCollapsed && node.contains(getSelection().anchorNode)) return;
+  node.replaceChildren(html('section', html('h2.part', `Invited, and not joined yet: ${number(all.length)}`),
+    html('ul', ...all.slice(0, most).map(line), all.length > most ? html('li', ...prose('`hub edges` lists the others.')) : '')));
+}
+
 export function drawServer() {
-  const { name, started } = fleet.hub, nodes = fleet.hub.nodes || [], streams = fleet.hub.streams || [], ill = nodes.filter(node => !node.well);
+  const { name, started } = fleet.hub, nodes = fleet.hub.nodes || [], streams = fleet.hub.streams || [];
   const runs = started ? `It has been running for ${span(now - started)}.` : '';
-  if (ill.length) {
-    announce(sign('silent', true), nodes.length > 1 ? `${ill.length} of ${nodes.length} nodes need you` : `${name} needs you`,
-      ill.map(node => node.trouble ? `${node.name}: ${node.trouble}` : `${node.name} is silent`).join('. ') + '.', runs);
-  } else if (nodes.length > 1) announce(sign('step'), `All ${nodes.length} nodes are in step`, `The hub has been running for ${span(now - started)}.`);
+  if (illNodes().length) announceNodes(runs);
+  else if (nodes.length > 1) announce(sign('step'), `All ${nodes.length} nodes are in step`, `The hub has been running for ${span(now - started)}.`);
   else announce(sign('step'), `${name} is well`, runs, fleet.alone ? 'It has no link: neither to a hub, nor for edges.' : '');
   $('hub').replaceChildren(
-    table('Nodes', ['Name', 'Version', 'Free disk', 'State'], nodes.map(n => [n.name, n.version, size(n.free), n.well ? 'In step' : n.trouble || 'Silent'])),
+    table('Nodes', ['Name', 'Version', 'Free disk', 'State'], nodes.map(n => [n.name, n.version || 'unknown', size(n.free), n.well ? 'In step' : html('span.act', 'Needs you')])),
     table('Streams', ['Name', 'Messages', 'Size', 'Rate'],
       streams.map(s => [s.account ? `${s.account}: ${s.name}` : s.name, number(s.msgs), size(s.bytes), number(s.msgs_per_second) + '/s'])));
 }

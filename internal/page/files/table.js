@@ -1,7 +1,7 @@
 // The table of edges. Its rows are made once, and moved when they are sorted.
 import { address, chosen, link, named } from './address.js';
 import { edges, now } from './data.js';
-import { $, curve, html, put, set, sign } from './draw.js';
+import { $, curve, html, put, say, set, sign } from './draw.js';
 import { number, plural, span, states } from './words.js';
 
 const rows = new Map();    // by key of the edge
@@ -40,7 +40,7 @@ function fillRow(row, edge) {
     state.replaceChildren(sign(edge.state), states[edge.state] || edge.state);
   }
   put(waiting, edge.waiting ? (edge.online ? '' : '≥ ') + number(edge.waiting) : '');  // nobody knows what a silent edge has gathered since
-  put(advice, edge.advice || '');
+  say(advice, edge.advice || '');
   if (edge.history.length) history.replaceChildren(curve(edge.history, 22));
   passTime(row, edge);
 }
@@ -77,9 +77,10 @@ function place(from, count) {
   if (more) coming = setTimeout(place, 0, from + count, moreRows);
 }
 
+// Revoked edges count as none: only their filter and a search show them.
 export function drawTable() {
   const at = address(), sort = at.get('sort') || 'worst', words = (at.get('q') || '').toLowerCase().split(/\s+/);
-  const list = [...edges.values()].filter(edge => (!at.get('state') || edge.state === at.get('state'))
+  const list = [...edges.values()].filter(edge => (at.get('state') ? edge.state === at.get('state') : edge.state !== 'revoked' || at.get('q'))
     && words.every(word => `${edge.name} ${edge.addr || ''} ${edge.version || ''} ${edge.account || ''}`.toLowerCase().includes(word)));
   list.sort(orders[sort.replace('-', '')] || orders.worst);
   if (sort.startsWith('-')) list.reverse();

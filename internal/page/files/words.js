@@ -29,3 +29,7 @@ export function span(ms) {
   if (ms < 3 * hour && ms % hour >= minute) return `${Math.floor(ms / hour)} h ${Math.floor(ms % hour / minute)} min`;
   return ms < 2 * day ? Math.round(ms / hour) + ' h' : Math.round(ms / day) + ' days';
 }
+
+// Errors of the link end with their code, which is for logs.
+const codes = / \((?:none|protocol|too-large|version|auth|denied|superseded|shutdown|stale|order|diverged|storage|busy|internal|target|timeout|moved)\)(?=[.;,]|$)/g;
+export const untagged = text => text.replace(codes, '');

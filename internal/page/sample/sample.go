@@ -20,7 +20,7 @@ type Fleet struct {
 }
 
 // Fleets names all that [New] can invent.
-var Fleets = []string{"usual", "well", "big", "none", "started", "edge", "edge-well", "alone"}
+var Fleets = []string{"usual", "well", "big", "none", "started", "edge", "edge-well", "alone", "restored", "nodes", "edge-blocked", "edge-lost", "edge-refused"}
 
 // New returns one of [Fleets]; nil if there is none of that name.
 func New(name string) *Fleet {
@@ -51,6 +51,14 @@ func New(name string) *Fleet {
 	case "edge-well":
 		r.Here = "Shop York Riverside"
 		r.Edges = []fleet.Edge{edge(r.Here, trouble{}, rand.New(rand.NewPCG(2, 2)))}
+	case "restored":
+		restored(&r)
+	case "nodes":
+		r.Edges = edges(8, nil)
+		sicken(&r.Hub)
+	case "edge-blocked", "edge-lost", "edge-refused":
+		r.Here = "Shop Bath"
+		r.Edges = []fleet.Edge{rare(r.Here, strings.NewReplacer("edge-", "", "refused", "shut out").Replace(name))}
 	case "alone":
 		r.Hub.Name, r.Hub.Nodes, f.alone = "store-42", r.Hub.Nodes[:1], true
 		r.Hub.Nodes[0].Name = r.Hub.Name
@@ -60,7 +68,7 @@ func New(name string) *Fleet {
 	for i := range fleet.Slots {
 		var n int64
 		for _, e := range r.Edges {
-			if v := e.History[i]; v == nil || *v > 100 {
+			if i < len(e.History) && (e.History[i] == nil || *e.History[i] > 100) {
 				n++
 			}
 		}

@@ -1,0 +1,54 @@
+package sample
+
+import (
+	"math/rand/v2"
+	"time"
+
+	"petiole/internal/fleet"
+)
+
+const (
+	hubFull = `stream "SALES" of the hub is full: raise its limits, or remove messages from it (storage)`
+	unknown = "the hub does not know its device key, as after a restore from an older backup; invite it with `hub invite`, and run the printed command at the edge"
+	shutOut = "the hub has shut out this edge, \"Shop Bath\", on 2026-03-10 09:00 UTC; it goes on without, and keeps its messages. " +
+		"To let it in again, make an invitation at the hub with `hub invite`, and use it here with `edge join` (auth)"
+)
+
+// rare returns an edge with one of the rarer troubles.
+func rare(name, kind string) fleet.Edge {
+	e := edge(name, trouble{}, rand.New(rand.NewPCG(uint64(len(name)), uint64(len(kind)))))
+	e.ID = name
+	x, l := &e.Exports[0], fleet.Ledger{Stored: 21500}
+	switch kind {
+	case "blocked": // nothing comes, and nothing leaves
+		l.Waiting, x.Oldest, x.Comes, x.Leaves, x.Error = 2, Start.Add(-time.Hour), 0, 0, hubFull
+		e.Errors = []fleet.Error{{Time: x.Oldest, Text: hubFull}}
+	case "lost":
+		l.Lost[fleet.HubRestored].Add(800, Start.Add(-time.Hour))
+		l.Lost[fleet.EdgeRestored].Unknown = true
+		l.Refused.Add(37, Start.Add(-3*time.Hour))
+	case "unknown":
+		return fleet.Edge{Name: name, ID: name, Address: e.Address, Seen: Start.Add(-4 * time.Minute), Refused: unknown, Disk: fleet.Disk{Free: -1}}
+	case "shut out":
+		e.Online, e.Seen, e.Refused = false, Start.Add(-5*time.Hour), shutOut
+	case "revoked":
+		e.Online, e.Seen, e.Revoked = false, Start.Add(-5*time.Hour), Start.Add(-5*time.Hour)
+	}
+	x.SetLedger(l)
+	return e
+}
+
+// restored is a small fleet after its hub was restored from a backup.
+func restored(r *fleet.Report) {
+	r.Edges = []fleet.Edge{
+		rare("Shop Hull", "blocked"), rare("Shop Leeds", "lost"), rare("Shop Derby", "unknown"), rare("Shop Bath", "revoked"),
+		rare("Shop York", ""), rare("Shop Exeter", ""),
+	}
+	r.Invitations = []fleet.Invitation{{Name: "Shop Lincoln", Expires: Start.Add(20 * time.Hour)}, {Name: "Shop Oxford", Expires: Start.Add(-3 * day)}}
+}
+
+// sicken makes one node of a hub full, and another dead.
+func sicken(h *fleet.Hub) {
+	h.Nodes[1].Well, h.Nodes[1].Trouble = false, "its streams have reached max_file: messages are refused until it is raised"
+	h.Nodes[2] = fleet.Node{Name: h.Nodes[2].Name, Free: -1, Trouble: "it is not connected: start it, or check the network to it"}
+}
