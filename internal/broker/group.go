@@ -42,10 +42,26 @@ func (p *Publisher) deliverOne(members []destination) bool {
 	if len(members) == 1 {
 		return members[0].deliver(p)
 	}
-	first := int(rand.Uint32N(uint32(len(members))))
+	p.picky = true
+	taken := members[rand.Uint32N(uint32(len(members)))].deliver(p)
+	p.picky = false
+	return taken || p.offerAll(len(members), func(i int) bool { return members[i].deliver(p) })
+}
+
+// offerAll offers the message to n members until one takes it: first to those that keep up, then
+// to any. The order is random, so all others share the part of a member that refuses.
+func (p *Publisher) offerAll(n int, offer func(i int) bool) bool {
+	if len(p.order) != n {
+		p.order = p.order[:0]
+		for i := range n {
+			p.order = append(p.order, i)
+		}
+	}
 	for _, p.picky = range [...]bool{true, false} {
-		for i := range members {
-			if members[(first+i)%len(members)].deliver(p) {
+		for i := range n { // a shuffle that stops early; it may start from any order
+			k := i + rand.IntN(n-i)
+			p.order[i], p.order[k] = p.order[k], p.order[i]
+			if offer(p.order[i]) {
 				p.picky = false
 				return true
 			}

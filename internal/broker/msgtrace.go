@@ -329,16 +329,7 @@ func (p *Publisher) routeTraced(e *subject.Entry[destination], to, subj, reply, 
 // deliverOneTraced is deliverOne for a message that is traced. Members that only lag
 // behind are not mentioned when another one gets it.
 func (p *Publisher) deliverOneTraced(members []destination) bool {
-	first := rand.IntN(len(members))
-	for _, p.picky = range [...]bool{true, false} {
-		for i := range members {
-			if p.deliverTraced(members[(first+i)%len(members)], !p.picky) {
-				p.picky = false
-				return true
-			}
-		}
-	}
-	return false
+	return p.offerAll(len(members), func(i int) bool { return p.deliverTraced(members[i], !p.picky) })
 }
 
 // deliverTraced gives the message to one destination, if it is not only traced, and notes

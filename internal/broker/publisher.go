@@ -15,6 +15,7 @@ type Publisher struct {
 	depth   int
 	several bool     // the message may get more than one copy
 	handled bool     // (root) a handler ran in this batch
+	order   []int    // a permutation, for offerAll
 	later   []func() // (root) what handlers have put off to the end of the batch
 	picky   bool     // clients with much to read already do not take the message
 	status  bool     // the message is the server's to the client, not the client's
