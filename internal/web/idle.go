@@ -3,18 +3,29 @@ package web
 import (
 	"net"
 	"net/http"
+	"slices"
 	"sync"
+	"time"
 )
 
-// idlers are the connections that wait for another request. Browsers and exporters keep theirs
-// open; when there are as many as there may be, the one that has waited for longest makes room,
-// so that a probe is always answered.
+// silentGrace is how long a new connection may take for its request while the server is full.
+const silentGrace = 100 * time.Millisecond
+
+// idlers are the connections that wait for a request. Browsers and exporters keep theirs open, and
+// others never send one. On a full server the one that has waited longest makes room, so that a
+// probe is always answered.
 type idlers struct {
 	most int // connections that there may be
 
-	mu   sync.Mutex
-	open map[net.Conn]bool
-	idle []net.Conn // the one that has waited for longest first
+	mu    sync.Mutex
+	open  map[net.Conn]bool
+	idle  []idler // the one that has waited longest first
+	retry *time.Timer
+}
+
+type idler struct {
+	conn net.Conn
+	keep time.Time // it does not make room before
 }
 
 func newIdlers(most int) *idlers { return &idlers{most: most, open: make(map[net.Conn]bool)} }
@@ -23,23 +34,37 @@ func newIdlers(most int) *idlers { return &idlers{most: most, open: make(map[net
 func (i *idlers) note(c net.Conn, state http.ConnState) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	for n, other := range i.idle {
-		if other == c {
-			i.idle = append(i.idle[:n], i.idle[n+1:]...)
-			break
-		}
-	}
+	i.idle = slices.DeleteFunc(i.idle, func(other idler) bool { return other.conn == c })
 	switch state {
 	case http.StateNew:
 		i.open[c] = true
+		i.idle = append(i.idle, idler{c, time.Now().Add(silentGrace)})
 	case http.StateIdle:
-		i.idle = append(i.idle, c)
+		i.idle = append(i.idle, idler{conn: c})
 	case http.StateClosed, http.StateHijacked:
 		delete(i.open, c)
 	case http.StateActive:
 	}
-	if len(i.open) >= i.most && len(i.idle) > 0 {
-		go i.idle[0].Close() // it says so by itself; TLS may take a while
-		i.idle = i.idle[1:]
+	i.makeRoom()
+}
+
+// makeRoom closes a waiting connection if the server is full. The caller holds the lock.
+func (i *idlers) makeRoom() {
+	if len(i.open) < i.most || len(i.idle) == 0 {
+		return
+	}
+	now := time.Now()
+	if n := slices.IndexFunc(i.idle, func(c idler) bool { return !now.Before(c.keep) }); n >= 0 {
+		conn := i.idle[n].conn
+		i.idle = slices.Delete(i.idle, n, n+1)
+		delete(i.open, conn)
+		go conn.Close() // TLS may take a while
+	} else if i.retry == nil {
+		i.retry = time.AfterFunc(i.idle[0].keep.Sub(now), func() {
+			i.mu.Lock()
+			defer i.mu.Unlock()
+			i.retry = nil
+			i.makeRoom()
+		})
 	}
 }

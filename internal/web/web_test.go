@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"petiole/internal/fleet"
@@ -114,4 +115,28 @@ func TestExports(t *testing.T) {
 			t.Errorf("%s: %d %s", query, code, body)
 		}
 	}
+}
+
+// Connections that never send a request do not keep a probe waiting for their timeout.
+func TestSilentGiveWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		idlers := newIdlers(3)
+		var clients []net.Conn
+		for _, state := range []http.ConnState{http.StateActive, http.StateNew, http.StateNew} {
+			client, server := net.Pipe()
+			clients = append(clients, client)
+			idlers.note(server, http.StateNew)
+			if state != http.StateNew {
+				idlers.note(server, state)
+			}
+		}
+		begun := time.Now()
+		if _, err := clients[1].Read(make([]byte, 1)); err != io.EOF || time.Since(begun) != silentGrace {
+			t.Errorf("the oldest silent connection ended after %v with %v", time.Since(begun), err)
+		}
+		time.Sleep(time.Second)
+		if len(idlers.open) != 2 {
+			t.Errorf("%d connections are open, want 2", len(idlers.open))
+		}
+	})
 }
