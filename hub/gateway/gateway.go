@@ -141,6 +141,19 @@ func (g *Gateway) Start() error {
 	return nil
 }
 
+// SetLogins replaces [Options.User], [Options.Password] and the routes of the configured remotes.
+// Connections stay.
+func (g *Gateway) SetLogins(user, password string, remotes []Remote) {
+	g.endpoint.SetLogin(user, password)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, next := range remotes {
+		if r := g.remotes[next.Name]; r != nil && r.configured {
+			r.Routes = next.Routes
+		}
+	}
+}
+
 // Addr returns the address listened on.
 func (g *Gateway) Addr() net.Addr { return g.endpoint.Addr() }
 

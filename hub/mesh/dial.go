@@ -31,15 +31,23 @@ func (m *Mesh) RouteNames() (names []string, all bool) {
 }
 
 // SetRoutes replaces the configured routes of a started mesh. The node of a removed route stays
-// connected, as a discovered one.
+// connected while anything else ties it to the cluster.
 func (m *Mesh) SetRoutes(routes []Route) {
+	before, _ := m.RouteNames()
 	m.mu.Lock()
 	m.routes = slices.Clone(routes)
 	m.mu.Unlock()
 	for _, r := range routes {
 		m.connect(r.Addr)
 	}
+	after, _ := m.RouteNames()
+	if removed := slices.DeleteFunc(before, func(name string) bool { return slices.Contains(after, name) }); len(removed) > 0 {
+		m.spawn(func() { m.prune(removed) })
+	}
 }
+
+// SetLogin replaces [Options.User] and [Options.Password]. Connected nodes stay.
+func (m *Mesh) SetLogin(user, password string) { m.endpoint.SetLogin(user, password) }
 
 // connect starts the goroutine of an address, or tells it that the address is still in use.
 func (m *Mesh) connect(addr string) {
@@ -108,6 +116,9 @@ func (m *Mesh) keep(addr string, named <-chan struct{}) {
 		default:
 		}
 		to, configured := m.target(addr)
+		if !configured && m.isUnrouted(addr) {
+			return
+		}
 		stale := !configured && time.Since(seen) > m.o.Timing.Forget
 		if stale && (time.Since(seen) > maxAbsence || !m.routeFails()) {
 			return

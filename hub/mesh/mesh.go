@@ -23,6 +23,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"petiole/hub/internal/peering"
 	"petiole/internal/broker"
@@ -58,6 +59,9 @@ type Options struct {
 	User, Password string
 	// TLS is called for each connection, so that certificates can be renewed; nil: plain TCP.
 	TLS func() *tls.Config
+
+	// Members, if set, names nodes that stay connected when their routes are removed.
+	Members func() []string
 
 	// Find, if set, loads an account whose clients are at other nodes. It may block.
 	Find func(account string)
@@ -103,6 +107,8 @@ type Mesh struct {
 	reached map[string]string        // node names by address
 	trouble map[string]string        // by address
 
+	unrouted map[string]time.Time // when nodes were split off, by name; guarded by mu
+
 	dropped sync.Map // *atomic.Uint64 by node name: messages, over all sessions
 }
 
@@ -122,9 +128,10 @@ func New(o Options) *Mesh {
 	m := &Mesh{
 		o: o, routes: o.Routes, log: e.Log, endpoint: e, wake: make(chan struct{}, 1), acceptors: map[string]func(string, net.Conn){},
 		nodes: map[string]*node{}, dialled: map[string]chan struct{}{}, reached: map[string]string{}, trouble: map[string]string{},
+		unrouted: map[string]time.Time{},
 	}
 	o.Broker.PaceInterest(o.Interest.await)
-	m.services = peering.Services{dialService: m.dialBack}
+	m.services = peering.Services{tiesService: m.answerTies, splitService: m.split, dialService: m.dialBack}
 	m.up.Store(&map[string]*node{})
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m

@@ -41,6 +41,7 @@ type Node struct {
 	Edges   *links.Member    // nil without JetStream
 
 	router *router.Router
+	conns  *connCounter
 }
 
 // ErrGateway marks an error of [Node.Start] that concerns the gateway's listener, not the mesh's.
@@ -54,6 +55,12 @@ func New(o Options) (*Node, error) {
 		return nil, err
 	}
 	o.Mesh.Hello = c.Hello
+	o.Mesh.Members = func() (names []string) {
+		for _, node := range c.State().Nodes {
+			names = append(names, node.Name)
+		}
+		return names
+	}
 	n := &Node{Mesh: mesh.New(o.Mesh), Cluster: c}
 	if o.Engine != nil { // before the router: it may still change the streams of a former single hub
 		home := func(ctx context.Context, account, stream string) (string, error) {
@@ -70,6 +77,7 @@ func New(o Options) (*Node, error) {
 	n.router = router.New(router.Options{
 		Broker: o.Broker, Engine: o.Engine, Mesh: n.Mesh, Cluster: c, Gateway: n.Gateway, Name: o.Mesh.Cluster, Find: o.Mesh.Find,
 	})
+	n.conns = startConnCounter(o.Mesh.ID, o.Broker, n.Mesh, n.Gateway)
 	c.Start(n.Mesh)
 	if n.Edges != nil {
 		n.Edges.Start()
@@ -135,6 +143,7 @@ func (n *Node) Leave(ctx context.Context) error {
 
 // Close stops the node. It hands nothing over, and needs neither disk nor network.
 func (n *Node) Close() error {
+	n.conns.close()
 	n.router.Stop()
 	if n.Edges != nil {
 		n.Edges.Close()

@@ -115,6 +115,7 @@ func (c *client) leave() {
 		c.acc.membersMu.Lock()
 		delete(c.acc.members, c)
 		c.acc.membersMu.Unlock()
+		c.acc.connsChanged()
 	}
 	c.joined = false
 }
@@ -122,9 +123,13 @@ func (c *client) leave() {
 // take notes that the client is one of the account's, if there is room for it.
 func (a *Account) take(c *client) bool {
 	most := a.set.Load().MaxConn
+	limited := most != 0
+	if limited {
+		most -= a.connsElsewhere()
+	}
 	a.membersMu.Lock()
 	defer a.membersMu.Unlock()
-	if most != 0 && len(a.members) >= most {
+	if limited && len(a.members) >= most {
 		staying := 0
 		for m := range a.members {
 			if !m.closing.Load() {
@@ -139,6 +144,7 @@ func (a *Account) take(c *client) bool {
 		a.members = make(map[*client]struct{})
 	}
 	a.members[c] = struct{}{}
+	a.connsChanged()
 	return true
 }
 

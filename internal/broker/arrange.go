@@ -77,6 +77,7 @@ func (s *Server) arrange(set *settings) {
 			now = &accountSettings{}
 		}
 		a.set.Store(now)
+		a.connsChanged()
 	}
 	for _, a := range s.allAccounts() {
 		if now := a.set.Load(); !now.live {

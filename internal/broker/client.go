@@ -87,6 +87,7 @@ type client struct {
 	closing  atomic.Bool // input is to be thrown away
 	parsing  atomic.Bool // the read loop is at work on what it has read, and reads nothing
 	activity atomic.Int64
+	spoke    atomic.Bool // it has sent something
 	rtt      atomic.Int64
 	inMsgs   atomic.Uint64
 	inBytes  atomic.Uint64
@@ -160,6 +161,7 @@ func (c *client) readLoop() error {
 		}
 		if n > 0 {
 			c.activity.Store(time.Now().UnixNano())
+			c.spoke.Store(true)
 			c.parsing.Store(true)
 			in.w += n
 			r := 0

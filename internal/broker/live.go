@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"petiole/internal/accounts"
-	"petiole/internal/wire"
 )
 
 // Accounts that come, change and go while the server runs, one by one. Each costs what it
@@ -47,6 +46,7 @@ func (s *Server) replace(name string, set *accountSettings) (left []error) {
 		delete(s.importers[im.Account], a)
 	}
 	a.set.Store(set)
+	a.connsChanged()
 	for _, im := range set.Imports {
 		if s.importers[im.Account] == nil {
 			s.importers[im.Account] = make(map[*Account]bool)
@@ -63,13 +63,7 @@ func (s *Server) replace(name string, set *accountSettings) (left []error) {
 	}
 	cs.apply()
 	s.reload.Unlock()
-	if most := set.MaxConn; most != 0 {
-		clients := a.clients()
-		slices.SortFunc(clients, func(x, y *client) int { return x.start.Compare(y.start) })
-		for _, c := range clients[min(max(most, 0), len(clients)):] {
-			c.expel(wire.ErrMaxAccountConn)
-		}
-	}
+	a.ExpelSurplus(0)
 	return left
 }
 

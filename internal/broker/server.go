@@ -59,6 +59,7 @@ type Server struct {
 	lame    bool // no more clients are taken
 	clients map[uint64]*client
 	refused map[uint64]*client // told that they are one too many; they take no place
+	swept   time.Time          // see evictSilent
 	serving sync.WaitGroup     // accept loop and clients
 
 	accMu    sync.Mutex
@@ -75,6 +76,8 @@ type Server struct {
 	circular  map[*Account]bool            // live accounts that lack an import because of a circle; likewise
 	circles   accounts.Circles             // of live accounts; likewise
 	revisions atomic.Uint64                // counts those of accounts
+
+	remoteConns atomic.Pointer[RemoteConns]
 
 	handshakes rate
 	observer   atomic.Pointer[func(*ConnEvent)] // see Observe
@@ -209,6 +212,9 @@ func (s *Server) accept(conn net.Conn, kind string) bool {
 		var b [11]byte
 		_, _ = rand.Read(b[:]) // never fails
 		c.nonce = base64.RawURLEncoding.EncodeToString(b[:])
+	}
+	if len(s.clients) >= set.MaxConn {
+		s.evictSilent(c.start)
 	}
 	full := len(s.clients) >= set.MaxConn
 	switch {
@@ -356,10 +362,7 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why occasion) []
 	if a, ok := s.Addr().(*net.TCPAddr); ok {
 		port = a.Port
 	}
-	host, urls := set.Host, set.ConnectURLs
-	if others := s.urls.Load(); others != nil {
-		urls = *others
-	}
+	host, urls := set.Host, s.ConnectURLs()
 	if set.Advertise != "" {
 		// Not among the addresses to reconnect to: a client whose check of the
 		// certificate fails for the address it was given would go on to that one.
@@ -397,6 +400,14 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why occasion) []
 		System: account != "" && account == set.SystemAccount,
 	})
 	return slices.Concat([]byte("INFO "), doc, lineEnd)
+}
+
+// ConnectURLs returns the addresses that clients are told to reconnect to.
+func (s *Server) ConnectURLs() []string {
+	if cluster := s.urls.Load(); cluster != nil {
+		return *cluster
+	}
+	return s.set.Load().ConnectURLs
 }
 
 // Addr returns the address listened on; nil before Start.

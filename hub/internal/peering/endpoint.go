@@ -11,9 +11,11 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
+	"petiole/internal/pending"
 	"petiole/internal/secret"
 )
 
@@ -69,12 +71,13 @@ type Endpoint struct {
 	Block          string
 	Network        Network // nil: TCP
 	Advertise      string
-	User, Password string
+	User, Password string             // at first; see SetLogin
 	TLS            func() *tls.Config // nil: plain
 	Timing         Timing
 	Log            *slog.Logger
 
-	ln net.Listener
+	ln    net.Listener
+	login *atomic.Pointer[Route] // without an address
 }
 
 // WithDefaults returns e with its empty fields filled in.
@@ -88,7 +91,14 @@ func (e Endpoint) WithDefaults() *Endpoint {
 	if e.Log == nil {
 		e.Log = slog.New(slog.DiscardHandler)
 	}
+	e.login = new(atomic.Pointer[Route])
+	e.SetLogin(e.User, e.Password)
 	return &e
+}
+
+// SetLogin replaces the login that other nodes must present. Connected nodes stay.
+func (e *Endpoint) SetLogin(user, password string) {
+	e.login.Store(&Route{User: user, Password: password})
 }
 
 // Listen opens the listener. Accept has to follow.
@@ -121,12 +131,12 @@ func (e *Endpoint) Advertised() string {
 
 // Authenticate checks the credentials of a hello, and erases its password.
 func (e *Endpoint) Authenticate(h *Hello) error {
-	given := h.Password
-	if h.Password = ""; e.User == "" && e.Password == "" {
+	given, want := h.Password, e.login.Load()
+	if h.Password = ""; want.User == "" && want.Password == "" {
 		return nil
 	}
-	user := subtle.ConstantTimeCompare([]byte(h.User), []byte(e.User)) == 1
-	if !secret.Matches(e.Password, given) || !user {
+	user := subtle.ConstantTimeCompare([]byte(h.User), []byte(want.User)) == 1
+	if !secret.Matches(want.Password, given) || !user {
 		return Refuse("user or password is wrong: they have to match `%s { authorization }` of the node that is dialled", e.Block)
 	}
 	return nil
@@ -136,7 +146,7 @@ func (e *Endpoint) Authenticate(h *Hello) error {
 // then owns the connection, or a refusal.
 type Admit func(c *Conn, h *Hello) (answer Hello, serve func(), err error)
 
-// maxHandshakes bounds the incoming handshakes under way.
+// maxHandshakes bounds the incoming handshakes under way. The oldest gives way to a new one.
 const maxHandshakes = 256
 
 // Accept takes connections until ctx ends. Then it closes the listener and waits for them.
@@ -147,7 +157,7 @@ func (e *Endpoint) Accept(ctx context.Context, admit Admit) {
 		<-ctx.Done()
 		_ = e.ln.Close()
 	})
-	slots := make(chan struct{}, maxHandshakes)
+	handshakes := pending.NewSet(maxHandshakes, 0)
 	for {
 		raw, err := e.ln.Accept()
 		if err != nil {
@@ -158,10 +168,10 @@ func (e *Endpoint) Accept(ctx context.Context, admit Admit) {
 			Sleep(ctx, e.Timing.Retry)
 			continue
 		}
-		slots <- struct{}{}
+		done, _ := handshakes.Add(raw.RemoteAddr(), func() { _ = raw.Close() }) // without a grace it admits all
 		wg.Go(func() {
 			serve := e.greet(ctx, raw, admit)
-			<-slots
+			done()
 			serve()
 		})
 	}
@@ -253,7 +263,8 @@ func (e *Endpoint) dial(ctx context.Context, to Target, h Hello) (*Conn, *Hello,
 	c.measured(rtt)
 	stop := context.AfterFunc(ctx, c.Close)
 	if h.User, h.Password = to.User, to.Password; to.User == "" && to.Password == "" {
-		h.User, h.Password = e.User, e.Password
+		own := e.login.Load()
+		h.User, h.Password = own.User, own.Password
 	}
 	var peer *Hello
 	if err = e.writeHello(c, h); err == nil {

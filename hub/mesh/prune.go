@@ -1,0 +1,111 @@
+package mesh
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+// A cluster consists of the nodes that configured routes or the meta group tie together, directly
+// or through others. When a reload removes a route, its node asks all others for their ties. If the
+// cluster has come apart, each node closes its sessions to the other parts.
+
+const (
+	tiesService  = "mesh.ties"
+	splitService = "mesh.split"
+)
+
+var errUnrouted = errors.New("no configured route leads to it any more")
+
+// ties lists the nodes that one node wants in its cluster.
+type ties struct {
+	Names []string `json:"names"`
+	All   bool     `json:"all"` // false: a route has reached no node yet, so Names may lack any
+}
+
+func (m *Mesh) answerTies(context.Context, string, []byte) ([]byte, error) {
+	var t ties
+	if t.Names, t.All = m.RouteNames(); m.o.Members != nil {
+		t.Names = append(t.Names, m.o.Members()...)
+	}
+	return json.Marshal(t)
+}
+
+// prune splits the cluster if nothing ties it to the nodes of removed routes. It changes nothing
+// unless every node answers, which older versions do not.
+func (m *Mesh) prune(removed []string) {
+	ctx, cancel := context.WithTimeout(m.ctx, m.o.Timing.Handshake)
+	defer cancel()
+	names := append(slices.Collect(maps.Keys(*m.up.Load())), m.o.Name)
+	graph := map[string][]string{}
+	for _, name := range names {
+		var t ties
+		if doc, err := m.Call(ctx, name, tiesService, nil); err != nil || json.Unmarshal(doc, &t) != nil || !t.All {
+			return
+		}
+		graph[name] = t.Names
+	}
+	parts := components(graph)
+	if !slices.ContainsFunc(removed, func(name string) bool { return parts[name] != "" && parts[name] != parts[m.o.Name] }) {
+		return
+	}
+	doc, _ := json.Marshal(parts) // strings
+	var wg sync.WaitGroup
+	for _, name := range names {
+		wg.Go(func() { _, _ = m.Call(ctx, name, splitService, doc) }) // a node that misses it keeps its routes
+	}
+	wg.Wait()
+}
+
+// components maps each node of an undirected graph to one node of its component.
+func components(graph map[string][]string) map[string]string {
+	parent := map[string]string{}
+	root := func(name string) string {
+		for parent[name] != "" && parent[name] != name {
+			name = parent[name]
+		}
+		parent[name] = name
+		return name
+	}
+	for name, others := range graph {
+		root(name)
+		for _, other := range others {
+			parent[root(other)] = root(name)
+		}
+	}
+	for name := range parent {
+		parent[name] = root(name)
+	}
+	return parent
+}
+
+// split closes the sessions to nodes of other parts. It waits one beat, so that those nodes hear
+// of the split first and do not dial again.
+func (m *Mesh) split(_ context.Context, _ string, doc []byte) ([]byte, error) {
+	var parts map[string]string
+	if err := json.Unmarshal(doc, &parts); err != nil {
+		return nil, err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.unrouted, func(_ string, since time.Time) bool { return time.Since(since) > m.o.Timing.Forget })
+	for _, n := range m.nodes {
+		if part := parts[n.hello.Name]; part != "" && part != parts[m.o.Name] {
+			m.unrouted[n.hello.Name] = time.Now()
+			time.AfterFunc(m.o.Timing.Beat, func() { n.end(errUnrouted) })
+		}
+	}
+	return nil, nil
+}
+
+// isUnrouted reports whether the node at a discovered address was split off a moment ago.
+func (m *Mesh) isUnrouted(addr string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	since, ok := m.unrouted[m.reached[addr]]
+	return ok && time.Since(since) < m.o.Timing.Silence
+}

@@ -1,0 +1,189 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+	"time"
+
+	"petiole/hub/gateway"
+	"petiole/hub/internal/peering"
+	"petiole/hub/mesh"
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/lifecycle"
+)
+
+const (
+	connsService = "connections"
+	// connsPause is the least time between two reports of a node.
+	connsPause = 50 * time.Millisecond
+	// connsRenewal is how often a node repeats its report. Others forget it after connsLease.
+	connsRenewal = 2 * time.Second
+	connsLease   = 3 * connsRenewal
+	// connsSettle is how long an account stays above its limit before clients are disconnected.
+	// A client that has moved counts twice until its old node has reported.
+	connsSettle = time.Second
+)
+
+// connReport has the clients of one node, for the accounts that limit them.
+type connReport struct {
+	Node   string         `json:"node"` // its id
+	Seq    uint64         `json:"seq"`
+	Counts map[string]int `json:"counts,omitempty"`
+
+	heard time.Time
+}
+
+// connCounter makes the connection limits of accounts count across routes and gateways. Each node
+// reports its own clients to all others. Logins on two nodes at the same moment may overshoot.
+type connCounter struct {
+	id      string
+	broker  *broker.Server
+	mesh    *mesh.Mesh
+	gateway *gateway.Gateway // may be nil
+
+	changed, heard lifecycle.Signal
+	stop           context.CancelFunc
+	running        sync.WaitGroup
+
+	mu      sync.Mutex
+	reports map[string]*connReport // of other nodes, by id
+}
+
+func startConnCounter(id string, b *broker.Server, m *mesh.Mesh, g *gateway.Gateway) *connCounter {
+	c := &connCounter{
+		id: id, broker: b, mesh: m, gateway: g,
+		changed: lifecycle.NewSignal(), heard: lifecycle.NewSignal(), reports: map[string]*connReport{},
+	}
+	m.Serve(connsService, func(_ context.Context, _ string, doc []byte) ([]byte, error) { return nil, c.hear(doc) })
+	m.Watch(func(p mesh.Peer, up bool) {
+		if up {
+			c.changed.Wake()
+		} else {
+			c.forget(p.ID)
+		}
+	})
+	if g != nil { // a gateway reaches one node, which passes the report on
+		g.Serve(connsService, func(ctx context.Context, _ string, doc []byte) ([]byte, error) {
+			err := c.hear(doc)
+			c.send(ctx, doc, nil)
+			return nil, err
+		})
+	}
+	b.CountElsewhere(&broker.RemoteConns{Count: func(account string) int { return c.sum(account, "") }, Changed: c.changed.Wake})
+	ctx, stop := context.WithCancel(context.Background())
+	c.stop = stop
+	c.running.Go(func() { c.report(ctx) })
+	c.running.Go(func() { c.enforce(ctx) })
+	return c
+}
+
+func (c *connCounter) close() {
+	c.stop()
+	c.running.Wait()
+}
+
+// report sends this node's counts when they change, and renews them. It is silent without limits.
+func (c *connCounter) report(ctx context.Context) {
+	var last connReport
+	for renew := (<-chan time.Time)(nil); peering.Sleep(ctx, connsPause); {
+		select {
+		case <-c.changed:
+		case <-renew:
+		case <-ctx.Done():
+			return
+		}
+		now := connReport{Node: c.id, Seq: last.Seq + 1, Counts: c.broker.LimitedConns()}
+		if renew = nil; len(now.Counts) > 0 {
+			renew = time.After(connsRenewal)
+			c.heard.Wake() // a limit may have been lowered
+		} else if len(last.Counts) == 0 {
+			continue
+		}
+		var clusters []string
+		if c.gateway != nil {
+			clusters = c.gateway.Clusters()
+		}
+		doc, _ := json.Marshal(now) // plain fields
+		c.send(ctx, doc, clusters)
+		last = now
+	}
+}
+
+// send gives a report to the other nodes of this cluster, and to the named clusters. The next
+// renewal makes up for a failure, and older versions lack the service. So it waits only briefly.
+func (c *connCounter) send(ctx context.Context, doc []byte, clusters []string) {
+	ctx, cancel := context.WithTimeout(ctx, connsSettle/2)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, p := range c.mesh.Peers() {
+		wg.Go(func() { _, _ = c.mesh.Call(ctx, p.Name, connsService, doc) })
+	}
+	for _, name := range clusters {
+		wg.Go(func() { _, _ = c.gateway.Call(ctx, name, connsService, doc) })
+	}
+	wg.Wait()
+}
+
+func (c *connCounter) hear(doc []byte) error {
+	r := &connReport{heard: time.Now()}
+	if err := json.Unmarshal(doc, r); err != nil {
+		return err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id, old := range c.reports {
+		if time.Since(old.heard) > connsLease {
+			delete(c.reports, id)
+		}
+	}
+	if old := c.reports[r.Node]; old == nil || old.Seq < r.Seq {
+		c.reports[r.Node] = r
+		c.heard.Wake()
+	}
+	return nil
+}
+
+func (c *connCounter) forget(id string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.reports, id)
+}
+
+// sum returns an account's clients on other nodes: on those with an id below the given one, or on
+// all if that is empty.
+func (c *connCounter) sum(account, below string) (n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id, r := range c.reports {
+		if (below == "" || id < below) && time.Since(r.heard) <= connsLease {
+			n += r.Counts[account]
+		}
+	}
+	return n
+}
+
+// enforce disconnects the clients beyond a limit. Nodes with lower ids keep theirs first, so all
+// nodes together disconnect no more than the surplus.
+func (c *connCounter) enforce(ctx context.Context) {
+	for {
+		select {
+		case <-c.heard:
+		case <-ctx.Done():
+			return
+		}
+		var over []*broker.Account
+		for name := range c.broker.LimitedConns() {
+			if a := c.broker.Account().Named(name); a.SurplusConns(c.sum(name, c.id)) > 0 {
+				over = append(over, a)
+			}
+		}
+		if len(over) == 0 {
+			peering.Sleep(ctx, connsPause)
+		} else if peering.Sleep(ctx, connsSettle) {
+			for _, a := range over {
+				a.ExpelSurplus(c.sum(a.Name(), c.id))
+			}
+		}
+	}
+}

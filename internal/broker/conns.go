@@ -1,0 +1,91 @@
+package broker
+
+import (
+	"slices"
+	"time"
+
+	"petiole/internal/wire"
+)
+
+// RemoteConns connects the connection limits of accounts to other servers. Neither function may
+// block or call the server.
+type RemoteConns struct {
+	Count   func(account string) int // returns the account's clients on other servers
+	Changed func()                   // is called when [Server.LimitedConns] may have changed
+}
+
+// CountElsewhere makes clients on other servers count towards the limits of accounts.
+func (s *Server) CountElsewhere(r *RemoteConns) { s.remoteConns.Store(r) }
+
+// LimitedConns returns the number of clients of each account that has some and limits them.
+func (s *Server) LimitedConns() map[string]int {
+	counts := map[string]int{}
+	for _, a := range s.allAccounts() {
+		if a.set.Load().MaxConn <= 0 {
+			continue
+		}
+		if n := a.conns(); n > 0 {
+			counts[a.name] = n
+		}
+	}
+	return counts
+}
+
+// connsElsewhere returns the account's clients on other servers.
+func (a *Account) connsElsewhere() int {
+	if r := a.srv.remoteConns.Load(); r != nil {
+		return r.Count(a.name)
+	}
+	return 0
+}
+
+// connsChanged reports a change of the account's clients or of its limit.
+func (a *Account) connsChanged() {
+	if r := a.srv.remoteConns.Load(); r != nil && a.set.Load().MaxConn > 0 {
+		r.Changed()
+	}
+}
+
+// SurplusConns returns by how many clients the account exceeds its limit, given the number of
+// places that are taken elsewhere.
+func (a *Account) SurplusConns(elsewhere int) int {
+	if most := a.set.Load().MaxConn; most != 0 {
+		return a.conns() - max(most-elsewhere, 0)
+	}
+	return 0
+}
+
+// ExpelSurplus disconnects the newest clients beyond the account's limit, given the number of
+// places that are taken elsewhere.
+func (a *Account) ExpelSurplus(elsewhere int) {
+	most := a.set.Load().MaxConn
+	if most == 0 {
+		return
+	}
+	clients := slices.DeleteFunc(a.clients(), func(c *client) bool { return c.closing.Load() })
+	slices.SortFunc(clients, func(x, y *client) int { return x.start.Compare(y.start) })
+	for _, c := range clients[min(max(most-elsewhere, 0), len(clients)):] {
+		c.expel(wire.ErrMaxAccountConn)
+	}
+}
+
+const (
+	// silentGrace is how long a connection that has sent nothing keeps its place on a full server.
+	silentGrace = 2 * time.Second
+	// silentSweep is the least time between two searches for such connections.
+	silentSweep = 100 * time.Millisecond
+)
+
+// evictSilent frees the places of connections that have never sent anything. The caller holds the lock.
+func (s *Server) evictSilent(now time.Time) {
+	if now.Sub(s.swept) < silentSweep {
+		return
+	}
+	s.swept = now
+	for id, c := range s.clients {
+		if now.Sub(c.start) >= silentGrace && !c.spoke.Load() {
+			delete(s.clients, id)
+			go c.disconnect(wire.ErrMaxConn)
+		}
+	}
+}

@@ -1,0 +1,87 @@
+// Package pending bounds the connections that have not logged in, so that silent ones cannot keep
+// others out of a listener.
+package pending
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Set holds a limited number of pending connections. When it is full, a new one displaces the
+// oldest connection of the address that has the most.
+type Set struct {
+	size  int
+	grace time.Duration
+
+	mu     sync.Mutex
+	byAddr map[netip.Prefix][]*entry // the oldest first
+	n      int
+}
+
+type entry struct {
+	from  netip.Prefix
+	since time.Time
+	evict func()
+}
+
+// NewSet returns a set of the given size. A connection younger than grace gives way only to an
+// address that has fewer, so that a crowd behind one address cannot starve itself.
+func NewSet(size int, grace time.Duration) *Set {
+	return &Set{size: size, grace: grace, byAddr: map[netip.Prefix][]*entry{}}
+}
+
+// Add admits a connection, or reports false. The caller calls remove when the connection has logged
+// in or ended; further calls do nothing. evict must close the connection without blocking.
+func (s *Set) Add(addr net.Addr, evict func()) (remove func(), ok bool) {
+	e := &entry{from: source(addr), since: time.Now(), evict: evict}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.n >= s.size {
+		most := s.byAddr[e.from]
+		for _, list := range s.byAddr {
+			if len(list) > len(most) {
+				most = list
+			}
+		}
+		oldest := most[0]
+		if oldest.from == e.from && e.since.Sub(oldest.since) < s.grace {
+			return nil, false
+		}
+		s.remove(oldest)
+		oldest.evict()
+	}
+	s.byAddr[e.from] = append(s.byAddr[e.from], e)
+	s.n++
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.remove(e)
+	}, true
+}
+
+func (s *Set) remove(e *entry) {
+	list := s.byAddr[e.from]
+	i := slices.Index(list, e)
+	if i < 0 {
+		return
+	}
+	if s.n--; len(list) == 1 {
+		delete(s.byAddr, e.from)
+	} else {
+		s.byAddr[e.from] = slices.Delete(list, i, i+1)
+	}
+}
+
+// source returns what counts as one address: an IPv4 address, or the /64 of an IPv6 customer.
+func source(addr net.Addr) netip.Prefix {
+	a, ok := addr.(interface{ AddrPort() netip.AddrPort })
+	if !ok {
+		return netip.Prefix{}
+	}
+	ip := a.AddrPort().Addr().Unmap().WithZone("")
+	p, _ := ip.Prefix(min(ip.BitLen(), 64)) // the length fits the family
+	return p
+}
