@@ -68,6 +68,9 @@ func (g *Gateway) SetCatalog(streams []Stream) {
 		for in := range g.inbound {
 			in.out.SendJSON(peering.TypeCatalog, change)
 		}
+		for _, r := range g.remotes {
+			g.logDoubled(change.Put, r)
+		}
 	}
 }
 
@@ -82,6 +85,20 @@ func (g *Gateway) applyCatalog(r *remote, change *catalogChange) {
 	}
 	for _, s := range change.Delete {
 		delete(r.catalog, streamID{s.Account, s.Name})
+	}
+	g.logDoubled(change.Put, r)
+}
+
+// logDoubled reports the streams of a change that exist both here and in r. Two clusters can create
+// the same stream at the same moment. The caller holds the lock.
+func (g *Gateway) logDoubled(changed []Stream, r *remote) {
+	for _, s := range changed {
+		id := streamID{s.Account, s.Name}
+		_, here := g.catalog[id]
+		if _, there := r.catalog[id]; here && there && !s.PerCluster {
+			g.log.Error("a stream exists in two clusters, and each uses its own: save the messages of one, then delete it",
+				"account", s.Account, "stream", s.Name, "other_cluster", r.Name)
+		}
 	}
 }
 
