@@ -146,6 +146,11 @@ func (o *outbound) Forward(m *broker.Forwarded) (crowded bool) {
 	return o.Crowded()
 }
 
+// Server implements [broker.NotePeer].
+func (o *outbound) Server() (name string, readsNotes bool) {
+	return o.hello.Name, o.hello.Caps&peering.CapNotes != 0
+}
+
 // Gone implements [broker.Peer].
 func (o *outbound) Gone() bool { return !o.ready.Load() || o.ctx.Err() != nil }
 

@@ -40,6 +40,9 @@ func (m *Mesh) Enter(p *broker.Publisher, msg *broker.Forwarded) bool {
 }
 
 func (n *node) forward(t peering.Type, m *broker.Forwarded) bool {
+	if len(m.Note) > 0 && n.hello.Caps&peering.CapNotes == 0 { // an answer that Enter passes on
+		m.Note = nil
+	}
 	return n.Queue(m.Header, m.Data, m.Expendable, func(dst []byte) []byte { return peering.AppendMessage(n.fence(dst), t, m) })
 }
 
@@ -104,6 +107,11 @@ func (n *node) onMessage(t peering.Type, content []byte) error {
 func (n *node) Forward(m *broker.Forwarded) (crowded bool) {
 	n.forward(peering.TypeMessage, m)
 	return n.Crowded()
+}
+
+// Server implements [broker.NotePeer].
+func (n *node) Server() (name string, readsNotes bool) {
+	return n.hello.Name, n.hello.Caps&peering.CapNotes != 0
 }
 
 // Gone implements [broker.Peer].

@@ -45,6 +45,15 @@ type (
 	askerName [8]byte
 )
 
+// measuredMark begins the second token of the reply subject of a measured request.
+const measuredMark = '-'
+
+// isMeasured reports whether subj looks like such a reply subject.
+func isMeasured(subj []byte) bool {
+	const length, mark = len(answersPrefix) + len(answerKey{}), len(answersPrefix) + len(askerName{}) + 1
+	return len(subj) == length && subj[mark] == measuredMark && bytes.HasPrefix(subj, []byte(answersPrefix))
+}
+
 // scramble fills b, of at most ten octets, with what nobody can guess.
 func scramble(b []byte) {
 	const digits = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
@@ -102,7 +111,9 @@ func (a *Account) expect(to answer, inbox *clientSub) (answerKey, []byte) {
 	var key answerKey
 	n := copy(key[:], name[:])
 	key[n] = '.'
-	scramble(key[n+1:])
+	if scramble(key[n+1:]); to.meter != nil {
+		key[n+1] = measuredMark
+	}
 	who.keep(key, to, now)
 	return key, append([]byte(answersPrefix), key[:]...)
 }

@@ -227,5 +227,6 @@ type ClientInfo struct {
 	start time.Time     // without c
 	rtt   time.Duration // without c
 	// unshared says that the client's request came through an import that hides who asks.
-	unshared bool
+	unshared  bool
+	responder *requester // as the server of a remote client describes it, for latency reports
 }

@@ -55,7 +55,7 @@ func (x *passage) measure(p, q *Publisher) *meter {
 			return nil
 		}
 	}
-	m.asker = x.describe(q.as)
+	m.asker = x.acc.srv.describeClient(q.as)
 	threshold := x.threshold
 	if threshold <= 0 {
 		threshold = accounts.DefaultThreshold
@@ -72,11 +72,19 @@ func (m *meter) answered(by *ClientInfo) {
 	doc := &latencyMetric{Status: 200}
 	took := time.Since(m.start)
 	if by != nil {
-		doc.Responder = m.by.describe(by)
+		doc.Responder = m.by.acc.srv.describeResponder(by)
 		doc.Service = max(took-doc.Responder.RTT, 0)
 	}
 	doc.Total = m.asker.RTT + took
 	m.end(doc)
+}
+
+// describeResponder describes a client that answers, here or on another server.
+func (s *Server) describeResponder(c *ClientInfo) *requester {
+	if c.responder != nil {
+		return c.responder
+	}
+	return s.describeClient(c)
 }
 
 // end tells what has become of the request, once.

@@ -78,15 +78,17 @@ type Trace struct {
 	// Only says that the message is to be judged, but must not have any effect.
 	Only bool
 
-	dest    string
-	account string // of the client whose message it is
-	hdr     []byte // of the document
-	doc     traceDoc
+	dest      string
+	account   string // of the client whose message it is
+	hdr       []byte // of the document
+	doc       traceDoc
+	hopPrefix string // of the hops that leave this server
 }
 
 type traceDoc struct {
 	Server  ServerInfo   `json:"server"`
 	Request traceRequest `json:"request"`
+	Hops    int          `json:"hops,omitempty"` // to servers that send documents too
 	Events  []any        `json:"events"`
 }
 
@@ -124,6 +126,7 @@ type traceDelivery struct {
 	Kind    int    `json:"kind"`
 	CID     uint64 `json:"cid"`
 	Name    string `json:"name,omitempty"`
+	Hop     string `json:"hop,omitempty"`
 	Account string `json:"acc,omitempty"` // if it is another one
 	Subject string `json:"sub,omitempty"`
 	Queue   string `json:"queue,omitempty"`
@@ -175,7 +178,7 @@ func (c *client) traced(ev *wire.Event) (done bool) {
 	if t == nil {
 		return done
 	}
-	defer c.sendTrace(t)
+	defer c.srv.sendTrace(t)
 	if c.maps != nil {
 		mapped, lost := c.mapped(ev)
 		if lost {
@@ -209,19 +212,14 @@ func (c *client) tracedTooLarge(ev *wire.Event) {
 	}
 	if t, _ := c.newTrace(ev, ev.Max); t != nil {
 		t.doc.Events[0].(*traceArrival).Error = "maximum payload exceeded"
-		c.sendTrace(t)
+		c.srv.sendTrace(t)
 	}
 }
 
 // newTrace begins the trace that the headers of ev ask for. Without one, done says that
 // the message must not go on either.
 func (c *client) newTrace(ev *wire.Event, size int) (t *Trace, done bool) {
-	hdr := make(map[string][]string)
-	for k, v := range wire.Headers(ev.Header) {
-		if len(v) > 0 {
-			hdr[string(k)] = append(hdr[string(k)], string(v))
-		}
-	}
+	hdr := headerMap(ev.Header)
 	first := func(key string) string {
 		if v := hdr[key]; len(v) > 0 {
 			return v[0]
@@ -267,6 +265,17 @@ func (c *client) newTrace(ev *wire.Event, size int) (t *Trace, done bool) {
 	return t, false
 }
 
+// headerMap returns the headers of a block that have a value.
+func headerMap(block []byte) map[string][]string {
+	hdr := make(map[string][]string)
+	for k, v := range wire.Headers(block) {
+		if len(v) > 0 {
+			hdr[string(k)] = append(hdr[string(k)], string(v))
+		}
+	}
+	return hdr
+}
+
 // drop acknowledges a message that goes nowhere.
 func (c *client) drop() bool {
 	c.ok()
@@ -280,11 +289,11 @@ func WithoutTrace(hdr []byte) []byte {
 }
 
 // sendTrace publishes what has been found out.
-func (c *client) sendTrace(t *Trace) {
-	t.doc.Server = c.srv.Introduce()
+func (s *Server) sendTrace(t *Trace) {
+	t.doc.Server = s.Introduce()
 	doc, err := json.Marshal(&t.doc)
 	if err != nil {
-		c.log.Error("message trace not sent", "dest", t.dest, "err", err)
+		s.log.Error("message trace not sent", "dest", t.dest, "err", err)
 		return
 	}
 	if bytes.Contains(t.hdr, []byte("gzip")) {
@@ -294,7 +303,7 @@ func (c *client) sendTrace(t *Trace) {
 		_ = w.Close()
 		doc = b.Bytes()
 	}
-	c.acc.Publish(t.dest, "", t.hdr, doc)
+	s.account(t.account).Publish(t.dest, "", t.hdr, doc)
 }
 
 // routeTraced is route for a message that is traced.
@@ -345,6 +354,10 @@ func (p *Publisher) deliverTraced(d destination, say bool) bool {
 	if p.veiled {
 		return t.Only || d.deliver(p)
 	}
+	if s, ok := d.(*PeerSubscription); ok { // a peer that reads no notes would deliver it in earnest
+		_, reads := readsNotes(s.peer)
+		return (reads || !t.Only) && d.deliver(p)
+	}
 	s, ok := d.(*clientSub)
 	if !ok {
 		h, ok := d.(*Subscription)
@@ -362,7 +375,7 @@ func (p *Publisher) deliverTraced(d destination, say bool) bool {
 		if p.acc.name != t.account {
 			account = p.acc.name
 		}
-		t.add(&traceDelivery{event("eg"), 0, info.ID, info.Name, account, s.subject, s.queue, refused})
+		t.add(&traceDelivery{event("eg"), 0, info.ID, info.Name, "", account, s.subject, s.queue, refused})
 	}
 	return refused == ""
 }

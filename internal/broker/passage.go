@@ -247,7 +247,7 @@ func (x *passage) introduce(p, q *Publisher) []byte {
 	if c == nil {
 		return hdr
 	}
-	doc := x.describe(c)
+	doc := x.acc.srv.describeClient(c)
 	if p.came != published {
 		doc.Service = p.acc.name
 	}
@@ -258,8 +258,8 @@ func (x *passage) introduce(p, q *Publisher) []byte {
 	return wire.WithHeader(nil, hdr, headerRequestInfo, text(who)) // see [Msg.Later]
 }
 
-// describe tells who the client is: its account only, or all.
-func (x *passage) describe(c *ClientInfo) *requester {
+// describeClient tells who the client is: its account only, or all.
+func (s *Server) describeClient(c *ClientInfo) *requester {
 	doc := &requester{Account: c.Account}
 	if c.c == nil {
 		return doc
@@ -267,7 +267,7 @@ func (x *passage) describe(c *ClientInfo) *requester {
 	if doc.RTT = c.RTT(); !c.unshared {
 		start := c.Start().UTC()
 		doc.Start, doc.Host, doc.ID, doc.User, doc.Name, doc.Lang, doc.Version = &start, c.IP, c.ID, c.User, c.Name, c.Lang, c.Version
-		doc.Server, doc.Kind, doc.Type = x.acc.srv.Name(), "Client", "nats"
+		doc.Server, doc.Kind, doc.Type = s.Name(), "Client", "nats"
 	}
 	return doc
 }

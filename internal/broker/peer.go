@@ -42,6 +42,11 @@ type Forwarded struct {
 	// Expendable says that no publisher waits for the message, so a peer that is far behind may
 	// drop it. It is not sent.
 	Expendable bool
+	// Note is for the broker of the peer, and mostly empty. See [NotePeer].
+	Note []byte
+	// Partial says that a copy of the message for further groups follows on this server. Relaying
+	// then replaces Note with the one for that copy. It is not sent.
+	Partial bool
 }
 
 // Size returns the approximate size of the message in bytes.
@@ -230,8 +235,11 @@ func (p *Publisher) forward() {
 		Sole: len(p.reply) > 0 && !p.several && len(p.copies) == 1 && (p.sole || p.client != nil && p.client.noResp),
 	}
 	m.Expendable = p.expendable()
+	noted := p.wantsNote()
 	for i, c := range p.copies {
-		m.Groups, m.Node = c.groups, c.node
+		if m.Groups, m.Node = c.groups, c.node; noted {
+			m.Note = p.noteFor(c.peer)
+		}
 		if c.peer.Forward(m) {
 			p.HoldBack(c.peer, m.Size())
 		}
@@ -256,11 +264,14 @@ func (p *Publisher) relay(m *Forwarded, within reach) {
 	if m.Asked {
 		p.as, p.request = p.acc.elsewhere, true
 	}
+	if len(m.Note) > 0 {
+		defer p.openNote(m)()
+	}
 	p.several = len(e.Plain)+len(m.Groups) > 1
 	taken := false
 	if m.Moves == 0 {
 		for _, d := range e.Plain {
-			taken = d.deliver(p) || taken
+			taken = p.give(d) || taken
 		}
 	}
 	for i := range e.Queues {

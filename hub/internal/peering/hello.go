@@ -21,8 +21,10 @@ const (
 	CapFlow Caps = 1 << iota
 	// CapResume says that the node continues a route after a silence, with TypeResume.
 	CapResume
+	// CapNotes says that the node reads the notes of messages.
+	CapNotes
 
-	allCaps = CapFlow | CapResume
+	allCaps = CapFlow | CapResume | CapNotes
 )
 
 // Hello is the first frame of both ends.

@@ -119,8 +119,9 @@ func (in *Inbox) split(t Type, p *broker.Publisher, m *broker.Forwarded, early b
 	queued := *m
 	queued.Node, queued.Moves = nil, max(m.Moves, 1) // for its group only
 	m.Groups, m.Sole = slices.DeleteFunc(m.Groups, broker.IsClaim), m.Sole && len(in.claims) == 0
+	m.Partial = len(in.claims) > 0
 	in.o.Deliver(t, p, m)
-	carried = true
+	queued.Note, carried = m.Note, true
 	for i, claim := range in.claims {
 		queued.Groups = in.claims[i : i+1]
 		e := entry{stream: streamID{m.Account, broker.ClaimKey(claim)}, typ: t, size: len(m.Data), paced: len(m.To) > 0, early: early}

@@ -31,7 +31,7 @@ func appendForwarded(dst []byte, m *broker.Forwarded) []byte {
 	if m.Asked {
 		flags |= fromClient
 	}
-	if len(m.To) > 0 {
+	if len(m.To)+len(m.Note) > 0 {
 		flags |= redirected
 	}
 	if m.Sole {
@@ -43,7 +43,10 @@ func appendForwarded(dst []byte, m *broker.Forwarded) []byte {
 	dst = append(dst, flags)
 	dst = appendText(dst, m.Account)
 	dst = appendText(dst, m.Subject)
-	if len(m.To) > 0 {
+	if len(m.Note) > 0 { // the flags are used up, so an empty redirection announces it
+		dst = appendText(appendText(dst, ""), m.Note)
+	}
+	if flags&redirected != 0 {
 		dst = appendText(dst, m.To)
 	}
 	if len(m.Node) > 0 {
@@ -68,8 +71,10 @@ func decodeMessage(content []byte, m *broker.Forwarded, groups map[string]string
 	flags := content[0]
 	m.Asked, m.Moves, m.To = flags&fromClient != 0, flags>>movesShift, nil
 	account, m.Subject = in.text(), in.text()
-	if flags&redirected != 0 {
-		m.To = in.text()
+	if m.Note, m.Partial = nil, false; flags&redirected != 0 {
+		if m.To = in.text(); len(m.To) == 0 {
+			m.Note, m.To = in.text(), in.text()
+		}
 	}
 	m.Sole, m.Node = flags&sole != 0, nil
 	if flags&mapped != 0 {
