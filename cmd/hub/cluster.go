@@ -154,7 +154,11 @@ func (m *member) Start() error {
 
 func (m *member) Reload(c *config.Config) {
 	if c.Cluster != nil {
+		m.node.Mesh.SetLogin(c.Cluster.User, c.Cluster.Password)
 		m.node.Mesh.SetRoutes(routes(c.Cluster.Routes))
+	}
+	if g := gatewayOptions(c.Gateway, m.app.Log); g != nil {
+		m.node.Gateway.SetLogins(g.User, g.Password, g.Remotes)
 	}
 }
 

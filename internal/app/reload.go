@@ -64,7 +64,7 @@ var settings = []setting{
 			return nil
 		}
 		cl := *c.Cluster
-		cl.TLS, cl.Routes = withoutContents(cl.TLS), nil
+		cl.TLS, cl.Routes, cl.User, cl.Password = withoutContents(cl.TLS), nil, "", ""
 		return cl
 	}},
 	{"cluster.routes", applied, func(c *config.Config) any {
@@ -73,14 +73,35 @@ var settings = []setting{
 		}
 		return c.Cluster.Routes
 	}},
+	{"cluster.authorization", applied, func(c *config.Config) any {
+		if c.Cluster == nil {
+			return nil
+		}
+		return [2]string{c.Cluster.User, c.Cluster.Password}
+	}},
+	{"gateway.authorization", applied, func(c *config.Config) any {
+		if c.Gateway == nil {
+			return nil
+		}
+		logins := []config.Route{{User: c.Gateway.User, Password: c.Gateway.Password}}
+		for _, r := range c.Gateway.Remotes {
+			logins = append(logins, r.Routes...)
+		}
+		return logins
+	}},
 	{"gateway", restarts, func(c *config.Config) any {
 		if c.Gateway == nil {
 			return nil
 		}
 		g := *c.Gateway
 		g.TLS, g.Remotes = withoutContents(g.TLS), slices.Clone(g.Remotes)
+		g.User, g.Password = "", ""
 		for i := range g.Remotes {
-			g.Remotes[i].TLS = withoutContents(g.Remotes[i].TLS)
+			r := &g.Remotes[i]
+			r.TLS, r.Routes = withoutContents(r.TLS), slices.Clone(r.Routes)
+			for k := range r.Routes {
+				r.Routes[k].User, r.Routes[k].Password = "", ""
+			}
 		}
 		return g
 	}},
