@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -41,6 +42,10 @@ func (f *Flags) check(cmd *cobra.Command) error {
 	}
 	for _, w := range cfg.Exposure() {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.program.Program, w)
+	}
+	if c := cfg.Cluster; c != nil && cfg.JetStream.Enabled && len(c.Nodes) == 0 && len(c.Routes) == 1 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s: JetStream cannot found a cluster of more than two nodes from a single route: "+
+			"add the server names of all nodes to every node's `cluster` block, as in `nodes: [%s, NAME, NAME]`\n", f.program.Program, cmp.Or(cfg.ServerName, "NAME"))
 	}
 	if cfg.Open() {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: everybody who reaches port %d of this machine may connect without a login: add `authorization`, or listen on 127.0.0.1 only\n", f.program.Program, cfg.Port)

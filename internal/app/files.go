@@ -3,6 +3,7 @@ package app
 import (
 	"encoding/json"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -57,8 +58,17 @@ func portsFile(dir string) string {
 // ports is what a ports file holds.
 type ports struct {
 	NATS       []string `json:"nats,omitempty"`       // URLs for clients
+	Cluster    []string `json:"cluster,omitempty"`    // URL for routes
 	Monitoring []string `json:"monitoring,omitempty"` // URL of the HTTP listener
 	Edges      []string `json:"edges,omitempty"`      // URLs for edges
+}
+
+// reachable returns an address under which this machine reaches a listener.
+func reachable(addr string) string {
+	if host, port, err := net.SplitHostPort(addr); err == nil && net.ParseIP(host).IsUnspecified() {
+		return net.JoinHostPort("127.0.0.1", port)
+	}
+	return addr
 }
 
 // writePorts writes the ports file, if there is to be one.
@@ -67,6 +77,11 @@ func (n *Node) writePorts(dir string) error {
 		return nil
 	}
 	doc := ports{NATS: []string{n.Broker.ClientURL()}}
+	if n.cluster != nil {
+		if routes := n.cluster.Routes(); routes != nil {
+			doc.Cluster = []string{"nats://" + reachable(routes.Addr)}
+		}
+	}
 	if n.web != nil {
 		doc.Monitoring = []string{n.web.URL()}
 	}

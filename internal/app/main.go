@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"os"
 	"os/signal"
 	"slices"
@@ -618,11 +619,21 @@ func (n *Node) reload(load func() (*config.Config, error)) error {
 }
 
 // announce logs the line that says that clients can connect.
+// Test launchers and containers wait for the two lines around it, which nats-server logs too.
 func (n *Node) announce() {
 	attrs := []slog.Attr{
 		slog.String("version", Version),
 		slog.String("name", n.Broker.Name()),
 		slog.String("clients", n.Broker.ClientURL()),
+	}
+	var listen []slog.Attr
+	if a, ok := n.Broker.Addr().(*net.TCPAddr); ok {
+		addr := a.String()
+		if a.IP.IsUnspecified() { // Go reports both families as "::"
+			addr = net.JoinHostPort(cmp.Or(n.Config().Host, "0.0.0.0"), strconv.Itoa(a.Port))
+		}
+		n.Log.Info("Listening for client connections on " + addr)
+		listen = append(listen, slog.String("listen", addr))
 	}
 	if n.Engine != nil {
 		sync := "always"
@@ -649,5 +660,6 @@ func (n *Node) announce() {
 		attrs = append(attrs, slog.String("http", n.web.URL()))
 	}
 	attrs = append(attrs, slog.String("ready", n.Ready().Round(100*time.Microsecond).String()))
-	n.Log.LogAttrs(context.Background(), slog.LevelInfo, n.program.Program.String()+" is ready", attrs...)
+	n.Log.LogAttrs(context.Background(), slog.LevelInfo, n.program.Program.String()+" is ready", append(attrs, listen...)...)
+	n.Log.Info("Server is ready")
 }

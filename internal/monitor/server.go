@@ -110,7 +110,7 @@ func (d *Documents) varz([]byte) (any, error) {
 	}
 	doc := &varz{
 		ID: s.ID(), Name: s.Name(), Version: set.Version, Proto: 1, GitCommit: set.GitCommit, Go: runtime.Version(),
-		Host: set.Host, Port: port, Auth: set.AuthRequired, TLS: set.TLS != nil && !set.TLSOptions.Optional, TLSVerify: set.TLS != nil && set.TLS.ClientAuth >= tls.RequireAnyClientCert, ConnectURLs: set.ConnectURLs,
+		Host: set.Host, Port: port, Auth: set.AuthRequired, TLS: set.TLS != nil && !set.TLSOptions.Optional, TLSVerify: set.TLS != nil && set.TLS.ClientAuth >= tls.RequireAnyClientCert, ConnectURLs: s.ConnectURLs(),
 		HTTPHost: http.Host, HTTPPort: http.Port, HTTPBasePath: http.BasePath, HTTPSPort: http.SecurePort, HTTPRequests: http.Requests,
 		MaxConn: set.MaxConn, MaxSubs: set.MaxSubs, PingInterval: set.PingInterval, MaxPingsOut: set.MaxPingsOut,
 		AuthTimeout: set.AuthTimeout.Seconds(), MaxLine: set.MaxControlLine, MaxPayload: set.MaxPayload, MaxPending: set.MaxPending,
