@@ -13,6 +13,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"petiole/internal/pending"
 	"petiole/sync/frame"
 )
 
@@ -88,8 +89,8 @@ type Hub struct {
 	wg     sync.WaitGroup
 	large  parts
 
-	lobby   *lobby
-	refused atomic.Uint64
+	strangers *pending.Set // connections that have not logged in
+	refused   atomic.Uint64
 
 	mu         sync.Mutex
 	edges      map[login]*edgeConn
@@ -114,7 +115,7 @@ func NewHub(o HubOptions) (*Hub, error) {
 	}
 	h := &Hub{
 		conf: c, sink: o.Sink, software: o.Software, login: o.Login, admit: o.Admit, answer: o.Answer, listen: o.Listen, log: o.Log,
-		edges: map[login]*edgeConn{}, logged: map[string]*refusals{}, lobby: newLobby(maxStrangers),
+		edges: map[login]*edgeConn{}, logged: map[string]*refusals{}, strangers: pending.NewSet(maxStrangers, strangerGrace),
 		limits: o.Limits, countOlder: o.CountOlder, observe: o.Observe, perAccount: map[string]int{},
 	}
 	if h.countOlder == nil {
@@ -152,8 +153,8 @@ func (h *Hub) greet(conn *quic.Conn) {
 		h.refused.Add(1)
 		closeWith(conn, &frame.Error{Code: frame.CodeBusy, Text: "too many connections at once, try again later"})
 	}
-	if g := h.lobby.enter(conn.RemoteAddr(), func() { go away() }); g != nil {
-		h.serve(conn, sync.OnceFunc(func() { h.lobby.leave(g) }))
+	if known, ok := h.strangers.Add(conn.RemoteAddr(), func() { go away() }); ok {
+		h.serve(conn, known)
 		return
 	}
 	away()
@@ -197,3 +198,10 @@ func (h *Hub) Status() HubStatus {
 	st.findNamesakes()
 	return st
 }
+
+const (
+	// maxStrangers bounds the connections that have not logged in.
+	maxStrangers = 256
+	// strangerGrace is how long one of them keeps its place against others of its address.
+	strangerGrace = 2 * time.Second
+)
