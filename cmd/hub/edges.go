@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"petiole/internal/app"
 	"petiole/internal/fleet"
@@ -92,7 +91,7 @@ func again(ctx context.Context, show func() error) error {
 
 // clearScreen has a terminal begin anew; in a file one table follows the other.
 func clearScreen(out io.Writer) {
-	if f, ok := out.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+	if app.IsTerminal(out) {
 		fmt.Fprint(out, "\x1b[H\x1b[2J\x1b[3J")
 	}
 }

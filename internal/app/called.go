@@ -2,13 +2,17 @@ package app
 
 import (
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
 
+	"golang.org/x/term"
+
 	"petiole/internal/config"
+	"petiole/internal/lazy"
 )
 
 // packaged is what packages put before the programs' names: Debian has another hub.
@@ -52,4 +56,36 @@ func installedConfig(p config.Program) string {
 		return ""
 	}
 	return path // if this user may not read it, that is what there is to say
+}
+
+// quotedCommand finds the commands in advice, such as `hub status`. It passes over the
+// configuration block `hub { … }`.
+var quotedCommand = lazy.Regexp("`((?:hub|edge) [a-z-])")
+
+// calledInAdvice returns text with its commands as they are typed here. Advice comes from all
+// packages and from other machines, so it is renamed where it is shown.
+func calledInAdvice(text []byte) []byte {
+	if !isPackaged() {
+		return text
+	}
+	return quotedCommand().ReplaceAll(text, []byte("`"+packaged+"$1"))
+}
+
+// adviceWriter applies calledInAdvice to text for people.
+type adviceWriter struct{ io.Writer }
+
+func (w adviceWriter) Write(p []byte) (int, error) {
+	if _, err := w.Writer.Write(calledInAdvice(p)); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+// IsTerminal reports whether a command's output goes to a terminal.
+func IsTerminal(out io.Writer) bool {
+	if w, ok := out.(adviceWriter); ok {
+		out = w.Writer
+	}
+	f, ok := out.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
 }

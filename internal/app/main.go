@@ -80,6 +80,7 @@ func Main(p Program) {
 // Run runs the program with args and returns its exit code.
 func Run(p Program, args []string, stdout, stderr io.Writer) int {
 	name := Called(p.Program)
+	stderr = adviceWriter{stderr}
 	help := name // the command whose help may help
 	args, err := Args(args)
 	if err == nil {
@@ -133,6 +134,9 @@ func Command(p Program) *cobra.Command {
 		},
 	}
 	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
+		if cmd.HasParent() && cmd.Parent().Name() != "storage" { // those may print stored data
+			cmd.SetOut(adviceWriter{cmd.OutOrStdout()})
+		}
 		given := cmd.Flags().Changed
 		if cmd != root && !given("config") && !given("store_dir") && !given("socket") {
 			f.Config = installedConfig(p.Program)

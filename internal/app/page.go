@@ -22,8 +22,12 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 	}
 	local := cfg.HTTP.Login == config.LoginAuto && onLoopback(httpHost(cfg))
 	streams := rates{}
+	var rename func([]byte) []byte
+	if isPackaged() {
+		rename = calledInAdvice
+	}
 	return page.New(page.Options{
-		Unready: n.quiet, Login: login, Local: local, Log: n.Log,
+		Unready: n.quiet, Login: login, Local: local, Rename: rename, Log: n.Log,
 		Report: func() (fleet.Report, bool) {
 			r, linked := n.Fleet()
 			if !linked {

@@ -34,7 +34,9 @@ type Options struct {
 	Login Login
 	// Local says that only the machine itself can reach the page: nobody has to log in there.
 	Local bool
-	Log   *slog.Logger // nil discards
+	// Rename, if set, rewrites the commands that advice names, in the JSON of the page's data.
+	Rename func([]byte) []byte
+	Log    *slog.Logger // nil discards
 }
 
 // Handler serves the page.
@@ -156,6 +158,12 @@ func (h *Handler) data(w http.ResponseWriter, r *http.Request) {
 	}
 	d := h.journal.since(r.URL.Query().Get("since"))
 	d.User = user
+	if h.Rename != nil {
+		if text, err := json.Marshal(d); err == nil {
+			say(w, http.StatusOK, json.RawMessage(h.Rename(text)))
+			return
+		}
+	}
 	say(w, http.StatusOK, d)
 }
 
