@@ -1,9 +1,13 @@
 package config
 
 import (
-	"reflect"
+	"cmp"
+	"fmt"
+	"slices"
 
 	"github.com/nats-io/nats-server/v2/conf"
+
+	"petiole/internal/subject"
 )
 
 // JoinedFile is the name of the file in an edge's store directory that says which hub it has
@@ -36,21 +40,79 @@ func Joined(name string, text []byte) (*Uplink, []Export, error) {
 	return c.Uplink, c.Exports, nil
 }
 
-// Join has c lead to the hub that an edge has joined, as file says. What c exports by itself
-// counts more than what the hub has asked for.
+// Join points c at the hub that an edge has joined, and adds the invitation's exports, which file
+// holds. Where an export cannot be added, c's own counts and a warning says so.
 func (c *Config) Join(file string, up *Uplink, exports []Export) {
 	c.Uplink = up
-	own := c.Exports
-	for i := range exports {
-		d := &decoder{}
-		fits := true
-		for k := range own {
-			same := reflect.DeepEqual(own[k], exports[i])
-			fits = fits && !same && d.beside(value{file: file, key: "exports"}, &exports[i], &own[k], true)
-		}
-		if fits {
-			c.Exports = append(c.Exports, exports[i])
-		}
-		c.Warnings = append(c.Warnings, d.problems...)
+	own := slices.Clone(c.Exports)
+	warn := func(what, remedy string) {
+		c.Warnings = append(c.Warnings, &Problem{File: file, Key: "exports", What: what, Remedy: remedy})
 	}
+	for _, invited := range exports {
+		twin := slices.IndexFunc(own, func(e Export) bool {
+			return e.Account == invited.Account && e.Stream == invited.Stream && (e.Stream != "" || e.To == invited.To)
+		})
+		if twin >= 0 && own[twin].To != invited.To {
+			warn(fmt.Sprintf("the invitation exports stream %q to %q, and the configuration to %q, which counts", invited.Stream, invited.To, own[twin].To),
+				"remove that export from the configuration to have the invitation's")
+			continue
+		}
+		invited.Subjects = slices.DeleteFunc(slices.Clone(invited.Subjects), func(subj string) bool {
+			for i, e := range own {
+				for _, other := range e.Subjects {
+					nested := subject.Subset(subj, other) || subject.Subset(other, subj)
+					if e.Account == invited.Account && subject.Overlaps(subj, other) && (i != twin || !nested) {
+						warn(fmt.Sprintf("the invitation's export of %s to %q is off, because the configuration exports %s to %q", show(subj), invited.To, show(other), e.To),
+							"remove the overlapping subject from the configuration, or name all that is to be exported there")
+						return true
+					}
+				}
+			}
+			return false
+		})
+		switch {
+		case twin >= 0:
+			c.Exports[twin].merge(&invited, warn)
+		case invited.Stream != "" || len(invited.Subjects) > 0:
+			c.Exports = append(c.Exports, invited)
+		}
+	}
+}
+
+// merge adds an invitation's export to a configured one with the same stream at the hub. Their
+// subjects are disjoint or nested. The invitation's prefix and origin stay. The configured
+// retention counts, but neither export weakens the retention of subjects that only the other names.
+func (e *Export) merge(invited *Export, warn func(what, remedy string)) {
+	added := slices.DeleteFunc(slices.Clone(invited.Subjects), func(subj string) bool { return within(subj, e.Subjects) })
+	extra := slices.ContainsFunc(e.Subjects, func(subj string) bool { return !within(subj, invited.Subjects) })
+	e.Subjects = slices.Concat(added, slices.DeleteFunc(slices.Clone(e.Subjects), func(subj string) bool { return within(subj, added) }))
+	differs := func(key string, counts any) {
+		warn(fmt.Sprintf("the invitation and the configuration export to %q with a different %s; %s counts for both", e.To, key, show(fmt.Sprint(counts))),
+			"use the same in both, or export to another stream of the hub")
+	}
+	switch {
+	case invited.Prefix != "" && e.Prefix != "" && e.Prefix != invited.Prefix:
+		differs("prefix", invited.Prefix)
+	case invited.Prefix == "" && e.Prefix != "" && len(added) > 0:
+		differs("prefix", e.Prefix)
+	}
+	e.Prefix = cmp.Or(invited.Prefix, e.Prefix)
+	e.Origin, e.Outbox = e.Origin || invited.Origin, e.Outbox || invited.Outbox
+	if e.Keep == 0 || len(added) > 0 {
+		e.Keep = max(e.Keep, invited.Keep)
+	}
+	if e.OnFull == "drop_oldest" && invited.OnFull != e.OnFull && len(added) > 0 {
+		e.OnFull = invited.OnFull
+		differs("on_full", cmp.Or(e.OnFull, "the default"))
+	}
+	if e.OnFull == "" && invited.OnFull == "drop_oldest" && extra {
+		differs("on_full", "the default")
+		return
+	}
+	e.OnFull = cmp.Or(e.OnFull, invited.OnFull)
+}
+
+// within reports whether one of the patterns matches all that subj does.
+func within(subj string, patterns []string) bool {
+	return slices.ContainsFunc(patterns, func(p string) bool { return subject.Subset(subj, p) })
 }

@@ -4,6 +4,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"petiole/internal/config"
 	"petiole/internal/invite"
@@ -41,5 +42,52 @@ func TestJoined(t *testing.T) {
 	c.Join("joined.conf", up, append(exports, config.Export{Stream: "B", To: "B"}))
 	if got := []config.Export{{Stream: "A", To: "OTHER"}, want[0], {Stream: "B", To: "B"}}; !reflect.DeepEqual(c.Exports, got) || len(c.Warnings) != 1 {
 		t.Errorf("%+v, %v", c.Exports, c.Warnings)
+	}
+}
+
+// A configured export adds to the invitation's, and a warning names what does not fit.
+func TestJoinMerges(t *testing.T) {
+	type list = []config.Export
+	by := func(to, subjects string, x config.Export) config.Export {
+		x.To, x.Subjects = to, strings.Fields(subjects)
+		return x
+	}
+	plain, shop := config.Export{}, config.Export{Prefix: "shop", Origin: true, Keep: time.Hour}
+	drops := config.Export{OnFull: "drop_oldest"}
+	for name, c := range map[string]struct {
+		invited, own, want list
+		warns              string
+	}{
+		"more subjects": {list{by("S", "pos.>", shop)}, list{by("S", "stock.>", plain)}, list{by("S", "pos.> stock.>", shop)}, ""},
+		"narrower":      {list{by("S", "pos.>", shop)}, list{by("S", "pos.1 x", plain)}, list{by("S", "pos.> x", shop)}, ""},
+		"wider":         {list{by("S", "pos.1", shop)}, list{by("S", "pos.>", plain)}, list{by("S", "pos.>", shop)}, ""},
+		"other options": {list{by("S", "a", plain)}, list{by("S", "a", drops)}, list{by("S", "a", drops)}, ""},
+		"another prefix": {
+			list{by("S", "a", shop)}, list{by("S", "b", config.Export{Prefix: "mine"})}, list{by("S", "a b", shop)}, `different prefix; "shop" counts`,
+		},
+		"only the configuration drops": {list{by("S", "a", plain)}, list{by("S", "b", drops)}, list{by("S", "a b", plain)}, "different on_full"},
+		"only the invitation drops":    {list{by("S", "a", drops)}, list{by("S", "b", plain)}, list{by("S", "a b", plain)}, "different on_full"},
+		"one subject goes elsewhere": {
+			list{by("S", "a b", shop)}, list{by("T", "b", plain)}, list{by("T", "b", plain), by("S", "a", shop)}, `export of "b" to "S" is off`,
+		},
+		"crossing subjects": {
+			list{by("S", "*.a b", shop)}, list{by("S", "a.*", plain)}, list{by("S", "b a.*", shop)}, `export of "*.a" to "S" is off`,
+		},
+		"a whole stream": {
+			list{{Stream: "A", To: "S", Prefix: "shop"}},
+			list{{Stream: "A", To: "S", OnFull: "reject"}},
+			list{{Stream: "A", To: "S", Prefix: "shop", OnFull: "reject"}},
+			"",
+		},
+	} {
+		cfg := config.Default()
+		cfg.Exports = c.own
+		cfg.Join("joined.conf", &config.Uplink{}, c.invited)
+		if !reflect.DeepEqual(cfg.Exports, c.want) {
+			t.Errorf("%s: %+v, want %+v", name, cfg.Exports, c.want)
+		}
+		if n := len(cfg.Warnings); c.warns == "" && n > 0 || c.warns != "" && (n != 1 || !strings.Contains(cfg.Warnings[0].String(), c.warns)) {
+			t.Errorf("%s: warnings %v, want %q", name, cfg.Warnings, c.warns)
+		}
 	}
 }
