@@ -36,6 +36,8 @@ func exportNote(st *admin.Status, e *link.ExportStatus) string {
 	switch {
 	case e.Active && len(e.Overlaps) > 0:
 		return "some subjects are not captured: stream " + strings.Join(e.Overlaps, ", ") + " has some of them and not all"
+	case e.Active && e.Advice != "":
+		return e.Advice
 	case e.Active: // what failed before does not matter any more
 		return "-"
 	case e.Failing:

@@ -149,3 +149,40 @@ func TestBucketOfBeforeIsAdopted(t *testing.T) {
 		t.Errorf("a bucket with another one's keys: %v", err)
 	}
 }
+
+// Two edges put an object of one name. Their prefixes keep both, also with links and deletions.
+func TestObjectsGetThePrefix(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	h := startHub(t, t.TempDir(), "127.0.0.1:0", nil)
+	for _, shop := range []string{"north", "south"} {
+		edge := startNode(t, t.TempDir())
+		store, err := connect(t, edge).CreateObjectStore(ctx, jetstream.ObjectStoreConfig{Bucket: "files"})
+		must(t, err)
+		report, err := store.PutString(ctx, "report.txt", shop)
+		must(t, err)
+		_, err = store.AddLink(ctx, "latest", report)
+		must(t, err)
+		_, err = store.PutString(ctx, "draft", shop)
+		must(t, err)
+		l := startEdge(t, edge, h, link.Export{Stream: "OBJ_files", Prefix: shop})
+		delivered := func() bool { x := l.Status().Exports[0]; return x.Last > 0 && x.Through == x.Last }
+		until(t, "acknowledged", delivered)
+		if shop == "south" {
+			must(t, store.Delete(ctx, "draft"))
+			_, err = store.PutString(ctx, "end", shop) // durable after the deletion
+			must(t, err)
+			until(t, "acknowledged", delivered)
+		}
+	}
+	at, err := connect(t, h.node).ObjectStore(ctx, "files")
+	must(t, err)
+	for name, want := range map[string]string{
+		"north.report.txt": "north", "south.report.txt": "south", "north.latest": "north", "south.latest": "south", "north.draft": "north",
+		"south.draft": "", "report.txt": "",
+	} {
+		if got, err := at.GetString(ctx, name); got != want || (err == nil) != (want != "") {
+			t.Errorf("%s: %q, %v; want %q", name, got, err, want)
+		}
+	}
+}

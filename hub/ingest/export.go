@@ -92,8 +92,8 @@ func (x *export) Ingest(_ context.Context, b *frame.Batch, done func(frame.Posit
 	in := commands.Get().(*command.Ingest)
 	defer release(in)
 	x.fill(in, b)
-	if slices.ContainsFunc(in.Msgs, hasReserved) {
-		return x.writeStripped(*in, done)
+	if slices.ContainsFunc(in.Msgs, x.rewrites) {
+		return x.writeRewritten(*in, done)
 	}
 	return x.write(in, done)
 }

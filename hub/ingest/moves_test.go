@@ -29,7 +29,24 @@ func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...li
 	named := func(_, stream, to string) bool {
 		return slices.ContainsFunc(exports, func(x link.Export) bool { return x.Stream == stream && x.To == to })
 	}
-	export.Settle(n.engine, choices, named, slog.New(slog.DiscardHandler))
+	log := slog.New(slog.DiscardHandler)
+	for _, x := range exports {
+		if c, bySubject := x.Choice(); !bySubject {
+			export.Succeed(n.engine, x.Stream, &c, choices, named, log)
+		}
+	}
+	export.Settle(n.engine, choices, named, log)
+	var parts []link.Export
+	for _, x := range exports {
+		c, bySubject := x.Choice()
+		if !bySubject {
+			parts = append(parts, x)
+			continue
+		}
+		for _, x.Subjects = range export.Parts(n.engine, &c) {
+			parts = append(parts, x)
+		}
+	}
 	device, err := link.LoadDevice(n.dir, nil, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -38,7 +55,7 @@ func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...li
 		Device: device, Sources: export.Choosing(n.engine, choices, named), States: export.Meta(n.engine.Meta()),
 		Config: link.EdgeConfig{
 			URLs: []string{"quic://" + h.link.Addr().String()}, Auth: link.Auth{User: "edge", Password: "pw"},
-			TLS: link.ClientTLS{Pinned: h.link.Fingerprint()}, Exports: exports, Timing: timing,
+			TLS: link.ClientTLS{Pinned: h.link.Fingerprint()}, Exports: parts, Timing: timing,
 		},
 	})
 	if err != nil {
@@ -84,7 +101,15 @@ func TestExportMoves(t *testing.T) {
 		},
 		"into one": {
 			before: []link.Export{by("PLANT_A", "a"), by("PLANT_B", "b")}, after: []link.Export{by("PLANT_A", "a", "b")},
-			publish: [2]string{"a", "a b"}, want: map[string]string{"PLANT_A": "a a b"},
+			publish: [2]string{"b b a", "a b"}, want: map[string]string{"PLANT_A": "b b a a b"},
+		},
+		"renamed": {
+			before: []link.Export{by("PLANT_A", "a.>")}, after: []link.Export{by("PLANT_B", "a.>")},
+			publish: [2]string{"a.1", "a.2"}, want: map[string]string{"PLANT_B": "a.1 a.2"},
+		},
+		"to two heirs": {
+			before: []link.Export{by("PLANT_A", "a.>")}, after: []link.Export{by("PLANT_B", "a.b"), by("PLANT_C", "a.c")},
+			publish: [2]string{"a.b a.c a.b", "a.c"}, want: map[string]string{"PLANT_B": "a.b a.b", "PLANT_C": "a.c a.c"}, ends: "a.d",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

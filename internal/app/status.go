@@ -228,6 +228,9 @@ func exportText(e *link.ExportStatus, now time.Time) string {
 	if len(e.Overlaps) > 0 && e.Stream != "" {
 		text += fmt.Sprintf(", some subjects are not captured: stream %s has some of them and not all", strings.Join(e.Overlaps, ", "))
 	}
+	if e.Advice != "" {
+		text += ", " + e.Advice
+	}
 	switch {
 	case e.LastError == "":
 	case !e.Failing:

@@ -5,13 +5,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
+	"sync"
 	"syscall"
 	"time"
 
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
 	"petiole/internal/config"
+	"petiole/internal/jetstream"
 	"petiole/internal/resolver"
 	"petiole/storage"
 	"petiole/sync/export"
@@ -23,6 +26,7 @@ type uplink struct {
 	*link.Edge
 	node     *Node
 	unfollow func() // ends what asks the hub about accounts
+	unwatch  func() // ends watchParts
 }
 
 // byName reports which streams are exported by their names.
@@ -39,6 +43,11 @@ func byName(exports []link.Export) export.Named {
 func (n *Node) settleExports(c *config.Config) {
 	if n.Engine != nil && c.HubUnknown == "" && (c.Path != "" || c.Uplink != nil) {
 		exports, choices := exportsOf(c)
+		for i := range exports {
+			if choice, bySubject := exports[i].Choice(); !bySubject {
+				export.Succeed(n.Engine, exports[i].Stream, &choice, choices, byName(exports), n.Log)
+			}
+		}
 		export.Settle(n.Engine, choices, byName(exports), n.Log)
 	}
 }
@@ -85,7 +94,7 @@ func Uplink(n *Node) (Link, error) {
 		TLS:  link.ClientTLS{CAFile: c.Uplink.CAFile, Pinned: c.Uplink.Pinned, ServerName: c.Uplink.ServerName},
 
 		Linger:  c.Uplink.Linger,
-		Exports: exports,
+		Exports: partsOf(n.Engine, exports),
 	}
 	var cache *resolver.Cache
 	if n.operator != nil {
@@ -105,14 +114,66 @@ func Uplink(n *Node) (Link, error) {
 		return nil, Exit(ExitConfig, fmt.Errorf("hub: %w", err))
 	}
 	edge.Start()
-	return uplink{edge, n, follow(cache, edge)}, nil
+	return uplink{edge, n, follow(cache, edge), n.watchParts(exports, lc.Exports)}, nil
+}
+
+// partsOf returns one export for each stream that the exports take messages from.
+func partsOf(e *jetstream.Engine, exports []link.Export) (parts []link.Export) {
+	for _, x := range exports {
+		choice, bySubject := x.Choice()
+		if !bySubject {
+			parts = append(parts, x)
+			continue
+		}
+		for _, subjects := range export.Parts(e, &choice) {
+			x.Subjects = subjects
+			parts = append(parts, x)
+		}
+	}
+	return parts
+}
+
+// watchParts restarts the link when streams have come or gone so that the exports have other parts.
+func (n *Node) watchParts(exports, parts []link.Export) (stop func()) {
+	if !slices.ContainsFunc(exports, func(x link.Export) bool { return len(x.Subjects) > 1 }) {
+		return func() {}
+	}
+	changed, stopped := make(chan struct{}, 1), make(chan struct{})
+	unwatch := n.Engine.WatchStreams(func() {
+		select {
+		case changed <- struct{}{}:
+		default:
+		}
+	})
+	go func() {
+		for {
+			var same bool
+			// Place waits for the end of a handover, in which the parts are not final.
+			n.Engine.Place(func(jetstream.Placer) { same = reflect.DeepEqual(partsOf(n.Engine, exports), parts) })
+			if !same {
+				break
+			}
+			select {
+			case <-stopped:
+				return
+			case <-changed:
+			}
+		}
+		if err := n.restartLink(); err != nil && !errors.Is(err, errStopping) {
+			n.Log.Error("an export's subjects have moved to another stream, and the link cannot follow; restart this edge", "err", err)
+		}
+	}()
+	return sync.OnceFunc(func() { // it must not wait: restartLink calls it
+		unwatch()
+		close(stopped)
+	})
 }
 
 // exportsOf returns the configured exports, and those of them that are chosen by subject.
 func exportsOf(c *config.Config) (list []link.Export, choices []export.Choice) {
 	for _, e := range c.Exports {
 		x := link.Export{
-			Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, To: e.To, Keep: e.Keep, OnFull: export.OnFull(e.OnFull),
+			Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, To: e.To, Keep: e.Keep, Outbox: e.Outbox, OnFull: export.OnFull(e.OnFull),
 			Prefix: e.Prefix, Origin: e.Origin,
 		}
 		list = append(list, x)
@@ -155,6 +216,7 @@ func (u uplink) Describe(st *admin.Status) {
 // Close implements Link.
 func (u uplink) Close(ctx context.Context) error {
 	return CloseWithin(ctx, "link to the hub", func() error {
+		u.unwatch()
 		u.unfollow()
 		return u.Edge.Close()
 	})

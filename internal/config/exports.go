@@ -69,8 +69,6 @@ func (d *decoder) export(item value, e *Export) bool {
 		d.fail(item, "to is missing", acceptsExport, "name the stream of the hub that gets the messages")
 	case len(e.Subjects) == 0 && e.Stream == "":
 		d.fail(item, "subjects is missing", acceptsExport, "name what is to be exported")
-	case e.Stream != "" && e.Keep != 0:
-		d.fail(item, "keep is for streams that are made for subjects", acceptsExport, "set the stream's own maximum age")
 	case e.Stream != "" && !ValidStreamName(e.Stream):
 		d.fail(item, show(e.Stream)+" cannot be a stream", acceptsStream, "")
 	case !ValidStreamName(e.To):

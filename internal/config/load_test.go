@@ -297,7 +297,6 @@ func TestMistakes(t *testing.T) {
 				`FILE:9: exports[6]: subjects "pos.>" and "pos.1" of two exports overlap; let one of them have these: a message goes to one stream of the hub`,
 				`FILE:10: exports[7]: subjects go to "SALES" twice; put all of them into one export`,
 				"FILE:11: exports[8]: subjects is missing; accepted: { subjects: [...], to: NAME } or { stream: NAME, to: NAME }; name what is to be exported",
-				"FILE:12: exports[9]: keep is for streams that are made for subjects; accepted: { subjects: [...], to: NAME } or { stream: NAME, to: NAME }; set the stream's own maximum age",
 				`FILE:13: exports[10].keep: bad value "0d"; accepted: a duration such as "7d" or "12h"`,
 				`FILE:13: exports[10].on_full: bad value "wait"; accepted: reject or drop_oldest`,
 				`FILE:13: exports[10].prefix: bad value "a.*"; accepted: the beginning of a subject, such as "store-42"`,

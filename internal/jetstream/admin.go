@@ -32,7 +32,11 @@ type admin struct {
 	stores  *stores
 	// wantedHolds returns the holds that exports want on a stream; see Engine.OnKeep.
 	wantedHolds atomic.Pointer[func(account, stream string) []command.Hold]
-	joined      atomic.Pointer[Cluster] // see Engine.Join
+	joined      atomic.Pointer[Cluster]    // see Engine.Join
+	planner     atomic.Pointer[Planner]    // see Engine.OnSubjects
+	heir        atomic.Pointer[catalog.ID] // the stream that is taking subjects over
+
+	placing commitLock // see Engine.Place; taken before mu
 
 	mu     sync.Mutex // serializes changes and guards what follows; held while waiting for the log
 	claims claims
@@ -43,6 +47,13 @@ func (a *admin) create(acc *tenant.Account, in *api.StreamConfig) (s *Stream, cr
 	if c := a.cluster(); c != nil {
 		return a.createIn(c, acc, in)
 	}
+	a.placing.Lock()
+	defer a.placing.Unlock()
+	return a.createLocal(acc, in, a.plan)
+}
+
+// createLocal is create without a cluster. The caller holds placing.
+func (a *admin) createLocal(acc *tenant.Account, in *api.StreamConfig, plan Planner) (s *Stream, created bool, err error) {
 	cfg, refused := requests.Normalize(in)
 	if refused != nil {
 		return nil, false, refused
@@ -65,7 +76,8 @@ func (a *admin) create(acc *tenant.Account, in *api.StreamConfig) (s *Stream, cr
 		}
 		return s, false, nil
 	}
-	if err := a.checkOverlap(acc, cfg); err != nil {
+	h, err := a.planHandover(acc, cfg, plan)
+	if err != nil {
 		return nil, false, err
 	}
 	if refused := a.checkAccount(acc, cfg, nil); refused != nil {
@@ -74,13 +86,20 @@ func (a *admin) create(acc *tenant.Account, in *api.StreamConfig) (s *Stream, cr
 	if err := a.checkQuota(cfg, nil); err != nil {
 		return nil, false, err
 	}
-	if err := a.proposeCreate(acc, cfg, [16]byte(newUID()), time.Now()); err != nil {
+	err = h.run(func() error {
+		if err := a.proposeCreate(acc, cfg, [16]byte(newUID()), time.Now()); err != nil {
+			return err
+		}
+		if s, refused = a.streams.lookup(id); s == nil { // damaged at once
+			return cmp.Or(refused, api.ErrStreamNotFound)
+		}
+		a.addHolds(s, cfg)
+		h.hold(s)
+		return nil
+	})
+	if err != nil {
 		return nil, false, err
 	}
-	if s, refused = a.streams.lookup(id); s == nil { // damaged at once
-		return nil, false, cmp.Or(refused, api.ErrStreamNotFound)
-	}
-	a.addHolds(s, cfg)
 	return s, true, nil
 }
 
@@ -162,6 +181,8 @@ func (a *admin) update(acc *tenant.Account, in *api.StreamConfig, pedantic bool)
 }
 
 func (a *admin) proposeUpdate(acc *tenant.Account, in *api.StreamConfig, pedantic bool) (_ *Stream, res proposal.Result, _ error) {
+	a.placing.Lock()
+	defer a.placing.Unlock()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	s, svc, err := a.streams.serving(acc.Name(), in.Name)
@@ -188,7 +209,8 @@ func (a *admin) proposeUpdate(acc *tenant.Account, in *api.StreamConfig, pedanti
 	if closesCycle(s.replica, &old, cfg) {
 		return nil, res, api.ErrConsumerDeliverCycle
 	}
-	if err := a.checkOverlap(acc, cfg); err != nil {
+	h, err := a.planHandover(acc, cfg, a.plan)
+	if err != nil {
 		return nil, res, err
 	}
 	if err := a.checkQuota(cfg, s); err != nil {
@@ -197,7 +219,11 @@ func (a *admin) proposeUpdate(acc *tenant.Account, in *api.StreamConfig, pedanti
 	if refused := a.checkAccount(acc, cfg, s); refused != nil {
 		return nil, res, refused
 	}
-	res, err = a.proposeConfig(s, svc, cfg)
+	err = h.run(func() (err error) {
+		h.hold(s)
+		res, err = a.proposeConfig(s, svc, cfg)
+		return err
+	})
 	return s, res, err
 }
 
@@ -244,20 +270,29 @@ func (a *admin) reconfigure(s *Stream, change func(*api.StreamConfig)) error {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	return a.reconfigureLocked(s, change, nil)
+}
+
+// reconfigureLocked is reconfigure without a cluster. plan may be nil.
+func (a *admin) reconfigureLocked(s *Stream, change func(*api.StreamConfig), plan Planner) error {
 	in := s.Config()
 	change(&in)
 	cfg, refused := requests.Normalize(&in)
 	if refused != nil {
 		return refused
 	}
-	if err := a.checkOverlap(s.acc, cfg); err != nil {
+	h, err := a.planHandover(s.acc, cfg, plan)
+	if err != nil {
 		return err
 	}
 	b, err := json.Marshal(cfg)
 	if err != nil {
 		return fmt.Errorf("stream %q: %w", s.Name(), err)
 	}
-	return proposal.Err(s.propose((&command.SetConfig{JSON: b}).AppendTo(nil)))
+	return h.run(func() error {
+		h.hold(s)
+		return proposal.Err(s.propose((&command.SetConfig{JSON: b}).AppendTo(nil)))
+	})
 }
 
 // awaitRemovals waits for the removals that a command began, and counts all removed messages.

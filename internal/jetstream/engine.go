@@ -61,6 +61,7 @@ type Engine struct {
 	housekeeper *housekeeper
 	evictor     *evictor
 	admin       *admin
+	reclaimer   *reclaimer
 	placer      *placer
 	frontend    *frontend
 }
@@ -154,6 +155,7 @@ func newEngine(o Options) *Engine {
 	e.stores.beforeInstall = e.maintenance.checkpointDraft
 	e.housekeeper = &housekeeper{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}
 	e.evictor = &evictor{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}
+	e.reclaimer = &reclaimer{maintenance: e.maintenance, admin: e.admin}
 	e.frontend = &frontend{resources: res, streams: e.streams, admin: e.admin, answers: requests.NewAnswers(), apiSlots: make(chan struct{}, maxInflight)}
 	return e
 }
@@ -177,6 +179,7 @@ func (e *Engine) recover() error {
 		Log: e.log, Life: e.life, Order: e.order, Clock: e.clock, Meta: e.meta, Space: e.space, Quota: e.accounts.Quota,
 		Checkpointer: e.checkpointer, Async: e.async, Interest: e.interest, WakeEraser: e.eraser.Wake,
 		StreamsChanged: e.watchers.changed, SweepSlice: e.o.SweepSlice, Batches: new(service.Batches),
+		Reclaimer: e.reclaimer, Inherits: e.admin.inherits,
 	}
 	return r.run()
 }

@@ -12,11 +12,12 @@ import (
 
 // This file has the methods that an edge's exports use.
 
-// MetaExport is the metadata key of a stream created for an export. Its value names the hub's stream.
-const MetaExport = "petiole.export"
+// MetaExport is [api.MetaExport].
+const MetaExport = api.MetaExport
 
 // Hold makes the stream keep messages for an export. It returns when the hold is applied.
 func (s *Stream) Hold(h *command.Hold) error {
+	s.markDelivery(h)
 	if err := proposal.Err(s.propose(h.AppendTo(nil))); err != nil {
 		return fmt.Errorf("stream %q cannot keep messages for the export to %s: %w", s.Name(), h.To, err)
 	}
@@ -28,10 +29,28 @@ func (s *Stream) Confirm(h *command.Hold) error {
 	if s.replica.Memory || s.Replicated() {
 		return s.Hold(h)
 	}
+	s.markDelivery(h)
 	if err := s.env.order.ProposeLazy(s.replica.Group, nil, h.AppendTo(nil)); err != nil {
 		return fmt.Errorf("stream %q: %w", s.Name(), err)
 	}
 	return nil
+}
+
+// markDelivery logs the time from which the hold's keep counts.
+func (s *Stream) markDelivery(h *command.Hold) {
+	if svc := s.serving(); svc != nil && h.Rules.Keep() > 0 {
+		svc.Expiry.Mark()
+	}
+}
+
+// PendingSubjects calls fn for each subject that has messages after a sequence. fn must not call the stream.
+func (s *Stream) PendingSubjects(after uint64, fn func(subject string)) {
+	s.replica.Store.Subjects("", func(subject string, st storage.SubjectState) bool {
+		if st.Last > after {
+			fn(subject)
+		}
+		return true
+	})
 }
 
 // Holds returns the holds of all exports.
@@ -74,6 +93,11 @@ func (s *Stream) Refuses(held bool) bool {
 	cfg := s.replica.Config()
 	limited := cfg.MaxMsgs > 0 || cfg.MaxBytes > 0
 	return limited && held || cfg.Discard == api.DiscardNew && (limited || cfg.MaxMsgsPer > 0)
+}
+
+// Unconsumed reports whether the stream is a work queue without consumers.
+func (s *Stream) Unconsumed() bool {
+	return s.replica.Config().Retention == api.WorkQueuePolicy && s.NumConsumers() == 0
 }
 
 // Keeps reports whether the stream removes messages that consumers are done with.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -13,14 +14,16 @@ import (
 	"petiole/internal/subject"
 )
 
-// Choice is an export of what is published on some subjects. Where a stream has all of
-// them it is used, with what it has beside them left out; otherwise one is made.
+// Choice is an export of what is published on some subjects. It takes each subject from the stream
+// that covers it. A capture stream takes the subjects that no stream covers.
 type Choice struct {
 	Account  string   // whose messages they are; empty: of the account that every program has
 	Subjects []string // none overlaps another
 	To       string   // stream at the hub; one choice of an account for each
-	// Keep is how long a stream made for it keeps what the hub has; 0: not at all.
+	// Keep is how long a message stays after its delivery.
 	Keep time.Duration
+	// Outbox makes a work queue remove delivered messages that no consumer waits for.
+	Outbox bool
 	// OnFull is what limits do to messages that the hub does not have yet; empty: Reject where a
 	// stream is made for it, otherwise DropOldest.
 	OnFull OnFull
@@ -31,6 +34,8 @@ type Found struct {
 	Stream string // its name; empty: nowhere, because of Overlaps
 	// Leaves says that the messages are elsewhere now, but for what the hub lacks of those here.
 	Leaves bool
+	// Captured says that the stream is a capture stream, also where Only is set.
+	Captured bool
 	// Only are the subjects that go to the hub; nil: all that the stream has.
 	Only []string
 	// Overlaps are streams that have some of the subjects and not all. As long as there
@@ -51,34 +56,58 @@ type local struct {
 	mapped   bool   // its messages are stored under other subjects
 }
 
-// choose returns where the messages of a choice are, or are to be: in the stream found or, if
-// that names none and nothing overlaps, in own, the one made for it (nil: there is none yet). One
-// that was made for another export is no place for them: that empties it.
-// claimed tells whether a stream at the hub has a choice of its own.
-func choose(c *Choice, streams []local, claimed func(to string) bool) (found Found, own *local) {
-	overlaps := func(s *local) bool { return overlap(s.subjects, c.Subjects) }
-	if i := slices.IndexFunc(streams, func(s local) bool { return s.of == c.To }); i >= 0 {
-		own = &streams[i]
-	} else if i := slices.IndexFunc(streams, func(s local) bool { return s.of != "" && !claimed(s.of) && overlaps(&s) }); i >= 0 {
-		own = &streams[i] // the export has another stream at the hub now
+// covers reports whether a client's stream stores all messages of a subject under that subject.
+func (s *local) covers(subj string) bool { return s.of == "" && !s.mapped && within(subj, s.subjects) }
+
+// within reports whether one of the patterns matches all that subj does.
+func within(subj string, patterns []string) bool {
+	return slices.ContainsFunc(patterns, func(p string) bool { return subject.Subset(subj, p) })
+}
+
+// part is the subjects of a choice that come from one stream.
+type part struct {
+	stream   string // empty: the capture stream
+	subjects []string
+}
+
+// split groups subjects by the stream that covers them, in the order of their first subjects.
+func split(subjects []string, streams []local) (parts []part) {
+	for _, subj := range subjects {
+		name := ""
+		if i := slices.IndexFunc(streams, func(s local) bool { return s.covers(subj) }); i >= 0 {
+			name = streams[i].name
+		}
+		i := slices.IndexFunc(parts, func(p part) bool { return p.stream == name })
+		if i < 0 {
+			i, parts = len(parts), append(parts, part{stream: name})
+		}
+		parts[i].subjects = append(parts[i].subjects, subj)
 	}
+	return parts
+}
+
+// site is where a choice's capture stream stands among the other streams.
+type site struct {
+	own      *local   // the capture stream; nil: there is none yet
+	donors   []string // capture streams of exports that are gone, with some of its subjects
+	overlaps []string // other streams with some of its subjects
+}
+
+// survey returns the site of the capture stream that takes subjects for the hub's stream to.
+// claimed tells whether a stream at the hub has a choice.
+func survey(to string, subjects []string, streams []local, claimed func(to string) bool) (at site) {
 	for i := range streams {
-		s := &streams[i]
-		if s == own || !overlaps(s) {
-			continue
+		switch s := &streams[i]; {
+		case s.of == to && at.own == nil:
+			at.own = s
+		case !overlap(s.subjects, subjects):
+		case s.of != "" && !claimed(s.of):
+			at.donors = append(at.donors, s.name)
+		default:
+			at.overlaps = append(at.overlaps, s.name)
 		}
-		all := s.of == "" && !s.mapped && !slices.ContainsFunc(c.Subjects, func(want string) bool {
-			return !slices.ContainsFunc(s.subjects, func(have string) bool { return subject.Subset(want, have) })
-		})
-		if all { // no other can overlap
-			return Found{Stream: s.name, Only: c.Subjects}, own
-		}
-		found.Overlaps = append(found.Overlaps, s.name)
 	}
-	if own != nil && len(found.Overlaps) > 0 {
-		found.Stream = own.name // goes on as it is
-	}
-	return found, own
+	return at
 }
 
 // overlap reports whether a message may be on subjects of both.
@@ -110,59 +139,118 @@ var _ Finder = chooser{}
 
 func (s chooser) claimed(account string) func(to string) bool {
 	return func(to string) bool {
-		return slices.ContainsFunc(s.choices, func(c Choice) bool { return c.To == to && cmp.Or(c.Account, accounts.Global) == account })
+		return slices.ContainsFunc(s.choices, func(c Choice) bool { return c.To == to && c.account() == account })
 	}
 }
 
-// Find implements Finder.
-func (s chooser) Find(c *Choice) (Found, error) {
-	account := cmp.Or(c.Account, accounts.Global)
-	found, err := s.capture(account, c)
-	if err != nil {
-		return found, err
+// Parts returns the subjects of a choice, grouped by the stream that they come from. Each group
+// needs an exporter of its own. The groups change when streams do.
+func Parts(e *jetstream.Engine, c *Choice) (groups [][]string) {
+	if len(c.Subjects) == 1 {
+		return [][]string{c.Subjects}
 	}
-	for _, st := range s.e.Streams() {
-		if st.Account() != account || st.Name() == found.Stream {
+	for _, p := range split(c.Subjects, locals(e, c.account())) {
+		groups = append(groups, p.subjects)
+	}
+	return groups
+}
+
+func (c *Choice) account() string { return cmp.Or(c.Account, accounts.Global) }
+
+// Find implements Finder. c may be one of the [Parts] of a choice. It stands for the part that
+// begins with its first subject, and the first part also drains the choice's former streams.
+func (s chooser) Find(c *Choice) (found Found, err error) {
+	first := c.Subjects[0]
+	if i := slices.IndexFunc(s.choices, func(o Choice) bool { return o.To == c.To && o.account() == c.account() }); i >= 0 {
+		c = &s.choices[i]
+	}
+	s.e.Place(func(p jetstream.Placer) {
+		streams := locals(s.e, c.account())
+		parts := split(c.Subjects, streams)
+		if i := slices.IndexFunc(parts, func(p part) bool { return p.subjects[0] == first }); i >= 0 {
+			found, err = s.place(p, c, parts[i], streams)
+		}
+		if err == nil && first == c.Subjects[0] {
+			err = s.former(c, parts, &found)
+		}
+	})
+	return found, err
+}
+
+// former replaces found by a stream that takes no more messages for a choice, if the hub lacks some
+// of that. It removes the capture streams that are done.
+func (s chooser) former(c *Choice, parts []part, found *Found) (err error) {
+	captures := slices.ContainsFunc(parts, func(p part) bool { return p.stream == "" })
+	for _, st := range s.e.StreamsOf(c.account()) {
+		if st.Name() == found.Stream {
 			continue
 		}
-		for _, h := range st.Holds() {
-			if h.To == c.To && s.unsent(st, &h) {
-				found.Stream, found.Only, found.Leaves = st.Name(), h.Subjects, true
-				return found, nil
-			}
+		of := captureOf(st)
+		if of == c.To && !captures {
+			err = errors.Join(err, closeCapture(st))
+		}
+		if h, held := holdFor(st, c.To); held && !found.Leaves && s.unsent(st, &h) {
+			*found = Found{Stream: st.Name(), Only: h.Subjects, Leaves: true, Captured: of != ""}
+		} else if closed(st) && (of != c.To || !captures) && (held || of == c.To) {
+			_, failed := tidy(st)
+			err = errors.Join(err, failed)
 		}
 	}
-	return found, nil
+	return err
 }
 
-// capture returns the stream that takes new messages of a choice, and makes it hold them. The
+// place returns the stream that takes the new messages of a part, and makes it hold them. The
 // exporter cannot do that: it starts later, and may have a former stream to drain first.
-func (s chooser) capture(account string, c *Choice) (Found, error) {
-	found, err := s.place(account, c)
-	st, ok := s.e.StreamOf(account, found.Stream)
+func (s chooser) place(p jetstream.Placer, c *Choice, of part, streams []local) (found Found, err error) {
+	if of.stream == "" {
+		found, err = s.capture(p, c, of.subjects, streams)
+	} else {
+		found = Found{Stream: of.stream, Only: of.subjects}
+	}
+	st, ok := s.e.StreamOf(c.account(), found.Stream)
 	if !ok {
 		return found, err
 	}
-	want, _ := HoldOf(st, c, &found) // every choice needs one
-	want.Through = max(st.State().First, 1) - 1
-	for _, have := range st.Holds() {
-		if have.To != c.To {
-			continue
-		}
-		if have.Rules == want.Rules && slices.Equal(have.Subjects, want.Subjects) || s.named(account, st.Name(), c.To) {
-			return found, err
-		}
-		want.Through = have.Through
+	want, outdated := s.holdOn(st, c, &found)
+	if outdated {
+		err = errors.Join(err, st.Hold(&want))
 	}
-	return found, errors.Join(err, st.Hold(&want))
+	return found, err
+}
+
+// holdOn returns the hold that a choice needs on a stream, and whether the stream lacks that. It
+// adds the subjects that the stream has lost to found, because their messages may be unsent.
+func (s chooser) holdOn(st *jetstream.Stream, c *Choice, found *Found) (want Hold, outdated bool) {
+	have, held := holdFor(st, c.To)
+	if found.Only != nil {
+		found.Only = slices.DeleteFunc(slices.Clone(c.Subjects), func(subj string) bool {
+			return !slices.Contains(found.Only, subj) && !slices.Contains(have.Subjects, subj)
+		})
+	}
+	want = c.Hold(found)
+	if !held {
+		want.Through = s.inherited(st, found.Only)
+		return want, true
+	}
+	want.Through = have.Through
+	return want, (have.Rules != want.Rules || !slices.Equal(have.Subjects, want.Subjects)) && !s.named(st.Account(), st.Name(), c.To)
+}
+
+// holdFor returns a stream's hold for the export to a stream of the hub.
+func holdFor(st *jetstream.Stream, to string) (Hold, bool) {
+	for _, h := range st.Holds() {
+		if h.To == to {
+			return h, true
+		}
+	}
+	return Hold{}, false
 }
 
 // unsent reports whether a stream that takes no more for an export has something left for it.
 func (s chooser) unsent(st *jetstream.Stream, h *Hold) bool {
-	cfg := st.Config()
-	ended := !overlap(cfg.Subjects, h.Subjects)
+	ended := !overlap(st.Config().Subjects, h.Subjects)
 	if len(h.Subjects) == 0 { // all that it has
-		ended = cfg.Metadata[jetstream.MetaExport] == h.To && slices.Equal(cfg.Subjects, nowhere(st.Name()))
+		ended = captureOf(st) == h.To && closed(st)
 	}
 	if !ended || s.named(st.Account(), st.Name(), h.To) {
 		return false
@@ -171,90 +259,110 @@ func (s chooser) unsent(st *jetstream.Stream, h *Hold) bool {
 	return n > 0
 }
 
-func (s chooser) locals(account string) (list []local) {
-	for _, st := range s.e.Streams() {
-		if cfg := st.Config(); st.Account() == account {
-			list = append(list, local{st.Name(), cfg.Subjects, cfg.Metadata[jetstream.MetaExport], cfg.SubjectTransform != nil})
+// locals lists an account's streams. One that is being repaired keeps its subjects.
+func locals(e *jetstream.Engine, account string) (list []local) {
+	for _, st := range e.StreamsOf(account) {
+		cfg := st.Config()
+		list = append(list, localOf(&cfg))
+	}
+	for _, d := range e.OfflineStreams() {
+		if spec, ok := e.OfflineSpec(d.Account, d.Name); ok && d.Account == account {
+			list = append(list, localOf(&spec.Config))
 		}
 	}
 	return list
 }
 
-// place returns where the messages of a choice are from now on.
-func (s chooser) place(account string, c *Choice) (Found, error) {
-	found, own := choose(c, s.locals(account), s.claimed(account))
-	if found.Stream != "" && own != nil && own.name != found.Stream && own.of == c.To {
-		return found, s.retire(account, own.name)
-	}
-	if found.Stream != "" || len(found.Overlaps) > 0 {
-		return found, nil
-	}
-	if own != nil {
-		found.Stream = own.name
-		return found, s.keep(account, own, c)
-	}
-	cfg := api.StreamConfig{Description: "made for the export to " + c.To, Replicas: 1}
-	fit(&cfg, c)
-	for i := 1; ; i++ {
-		cfg.Name = prefixMade + c.To[:min(len(c.To), api.MaxNameLen-len(prefixMade)-4)]
-		if i > 1 {
-			cfg.Name = fmt.Sprint(cfg.Name, "_", i)
-		}
-		if _, taken := s.e.StreamOf(account, cfg.Name); taken {
-			continue // somebody else's
-		}
-		st, err := s.e.EnsureStreamOf(account, cfg)
-		if err != nil {
-			return Found{}, fmt.Errorf("a stream for %v cannot be made: %w", c.Subjects, err)
-		}
-		found.Stream = st.Name()
-		return found, nil
-	}
+func localOf(cfg *api.StreamConfig) local {
+	return local{cfg.Name, cfg.Subjects, cfg.Metadata[jetstream.MetaExport], cfg.SubjectTransform != nil}
 }
 
-// fit gives the stream made for a choice what follows from that.
-func fit(cfg *api.StreamConfig, c *Choice) {
-	cfg.Subjects, cfg.MaxAge = c.Subjects, c.Keep
-	if c.Keep > 0 && cfg.Duplicates > c.Keep {
-		cfg.Duplicates = 0 // as long as it may be
+// capture creates or changes the capture stream of a choice, so that it takes the subjects.
+func (s chooser) capture(p jetstream.Placer, c *Choice, subjects []string, streams []local) (found Found, _ error) {
+	account := c.account()
+	at := survey(c.To, subjects, streams, s.claimed(account))
+	if at.own != nil {
+		found.Stream = at.own.name
 	}
+	if found.Overlaps = at.overlaps; len(at.overlaps) > 0 {
+		return found, nil // it goes on as it is
+	}
+	plan := jetstream.Plan{Donors: s.online(account, at.donors)}
+	if at.own != nil {
+		st, ok := s.e.StreamOf(account, found.Stream)
+		if !ok || slices.Equal(at.own.subjects, subjects) && st.Config().MaxAge == 0 {
+			return found, nil
+		}
+		if err := p.Reconfigure(st, func(cfg *api.StreamConfig) { fit(cfg, c.To, subjects) }, plan); err != nil {
+			return found, fmt.Errorf("stream %s cannot take %v: %w", found.Stream, subjects, err)
+		}
+		return found, nil
+	}
+	base := prefixMade + c.To[:min(len(c.To), api.MaxNameLen-len(prefixMade)-4)]
+	cfg := api.StreamConfig{Name: base, Description: "made for the export to " + c.To, Replicas: 1}
+	for i := 2; slices.ContainsFunc(streams, func(s local) bool { return s.name == cfg.Name }); i++ {
+		cfg.Name = fmt.Sprint(base, "_", i)
+	}
+	fit(&cfg, c.To, subjects)
+	plan.Holds = []Hold{c.Hold(&found)}
+	if _, err := p.Create(account, &cfg, plan); err != nil {
+		return found, fmt.Errorf("a stream for %v cannot be made: %w", subjects, err)
+	}
+	found.Stream = cfg.Name
+	return found, nil
+}
+
+// online returns those of the named streams that serve.
+func (s chooser) online(account string, names []string) (list []*jetstream.Stream) {
+	for _, name := range names {
+		if st, ok := s.e.StreamOf(account, name); ok {
+			list = append(list, st)
+		}
+	}
+	return list
+}
+
+// fit configures a capture stream. It has no maximum age, which older versions used for the keep.
+func fit(cfg *api.StreamConfig, to string, subjects []string) {
+	cfg.Subjects, cfg.MaxAge = subjects, 0
 	meta := map[string]string{}
-	for k, v := range cfg.Metadata {
-		meta[k] = v
-	}
-	meta[jetstream.MetaExport] = c.To
+	maps.Copy(meta, cfg.Metadata)
+	meta[jetstream.MetaExport] = to
 	cfg.Metadata = meta
 }
 
-// keep brings a stream made for a choice in line with that.
-func (s chooser) keep(account string, own *local, c *Choice) error {
-	st, ok := s.e.StreamOf(account, own.name)
-	if !ok || slices.Equal(own.subjects, c.Subjects) && own.of == c.To && st.Config().MaxAge == c.Keep {
-		return nil
+// plan implements [jetstream.Planner]: capture streams hand their subjects over to a client's stream.
+func (s chooser) plan(account string, cfg *api.StreamConfig) (plan jetstream.Plan, _ error) {
+	heir := localOf(cfg)
+	wanted := func(c Choice) bool { return c.account() == account && overlap(c.Subjects, cfg.Subjects) }
+	if heir.of != "" || !slices.ContainsFunc(s.choices, wanted) {
+		return plan, nil
 	}
-	if err := st.Reconfigure(func(cfg *api.StreamConfig) { fit(cfg, c) }); err != nil {
-		return fmt.Errorf("stream %s cannot take %v: %w", own.name, c.Subjects, err)
+	for _, st := range s.e.StreamsOf(account) {
+		subjects := st.Config().Subjects
+		if captureOf(st) == "" || st.Name() == cfg.Name || !overlap(subjects, cfg.Subjects) {
+			continue
+		}
+		for _, subj := range subjects {
+			if overlap([]string{subj}, cfg.Subjects) && !heir.covers(subj) { // the export would lose the rest
+				refused := *api.ErrStreamSubjectOverlap
+				refused.Description += fmt.Sprintf(": %s captures %q for the hub; take all of that subject, without a transform, or change the export", st.Name(), subj)
+				return plan, &refused
+			}
+		}
+		plan.Donors = append(plan.Donors, st)
 	}
-	return nil
-}
-
-// nowhere are the subjects of a stream that takes no more.
-func nowhere(name string) []string { return []string{name} }
-
-// retire has a stream made for an export take no more, as another one has its subjects. It goes when
-// it is empty.
-func (s chooser) retire(account, name string) error {
-	st, ok := s.e.StreamOf(account, name)
-	if !ok {
-		return nil
-	}
-	if !slices.Equal(st.Config().Subjects, nowhere(name)) {
-		if err := st.Reconfigure(func(cfg *api.StreamConfig) { cfg.Subjects = nowhere(name) }); err != nil {
-			return fmt.Errorf("stream %s cannot be given up: %w", name, err)
+	st, exists := s.e.StreamOf(account, cfg.Name)
+	for _, c := range s.choices {
+		found := Found{Only: slices.DeleteFunc(slices.Clone(c.Subjects), func(subj string) bool { return !heir.covers(subj) })}
+		if c.account() != account || len(found.Only) == 0 || s.named(account, cfg.Name, c.To) {
+			continue
+		}
+		if !exists {
+			plan.Holds = append(plan.Holds, c.Hold(&found))
+		} else if want, outdated := s.holdOn(st, &c, &found); outdated {
+			plan.Holds = append(plan.Holds, want)
 		}
 	}
-	if st.State().Msgs > 0 {
-		return nil
-	}
-	return st.Delete()
+	return plan, nil
 }

@@ -2,57 +2,62 @@ package export
 
 import (
 	"reflect"
-	"slices"
+	"strings"
 	"testing"
 )
 
-// TestChoose: where the messages of an export by subject are.
-func TestChoose(t *testing.T) {
+// Each subject of an export comes from the stream that covers it, or from the capture stream.
+func TestSplit(t *testing.T) {
 	pos := []string{"pos.>", "stock.*.count"}
 	for name, c := range map[string]struct {
 		streams []local
-		found   Found
-		own     string
+		want    []part
 	}{
-		"nothing there": {nil, Found{}, ""},
-		"others":        {[]local{{name: "A", subjects: []string{"a"}}}, Found{}, ""},
-		"one has all": {
-			[]local{{name: "A", subjects: []string{"a"}}, {name: "SHOP", subjects: []string{"pos.>", "stock.>"}}},
-			Found{Stream: "SHOP", Only: pos},
-			"",
-		},
-		"one has all, under other subjects": {
-			[]local{{name: "SHOP", subjects: []string{"pos.>", "stock.>"}, mapped: true}}, Found{Overlaps: []string{"SHOP"}}, "",
-		},
-		"two have some": {
-			[]local{{name: "POS", subjects: []string{"pos.>"}}, {name: "STOCK", subjects: []string{"stock.>"}}},
-			Found{Overlaps: []string{"POS", "STOCK"}},
-			"",
-		},
-		"one has a part of a subject": {
-			[]local{{name: "TILL", subjects: []string{"pos.1.*"}}}, Found{Overlaps: []string{"TILL"}}, "",
-		},
-		"made before": {
-			[]local{{name: "EXPORT_SALES", subjects: pos[:1], of: "SALES"}}, Found{}, "EXPORT_SALES",
-		},
-		"made before, and now another has some": {
-			[]local{{name: "EXPORT_SALES", subjects: pos[:1], of: "SALES"}, {name: "STOCK", subjects: []string{"stock.>"}}},
-			Found{Stream: "EXPORT_SALES", Overlaps: []string{"STOCK"}},
-			"EXPORT_SALES",
-		},
-		"made for what is called otherwise now": {
-			[]local{{name: "EXPORT_OLD", subjects: pos[:1], of: "OLD"}}, Found{}, "EXPORT_OLD",
-		},
-		"made for another export": {
-			[]local{{name: "EXPORT_ORDERS", subjects: pos[:1], of: "ORDERS"}}, Found{Overlaps: []string{"EXPORT_ORDERS"}}, "",
-		},
+		"nothing there":           {nil, []part{{"", pos}}},
+		"one has all":             {[]local{{name: "A", subjects: []string{"a"}}, {name: "SHOP", subjects: []string{"pos.>", "stock.>"}}}, []part{{"SHOP", pos}}},
+		"under other subjects":    {[]local{{name: "SHOP", subjects: []string{"pos.>", "stock.>"}, mapped: true}}, []part{{"", pos}}},
+		"two have one each":       {[]local{{name: "STOCK", subjects: []string{"stock.>"}}, {name: "POS", subjects: pos[:1]}}, []part{{"POS", pos[:1]}, {"STOCK", pos[1:]}}},
+		"one has one":             {[]local{{name: "STOCK", subjects: []string{"stock.>"}}}, []part{{"", pos[:1]}, {"STOCK", pos[1:]}}},
+		"one has part of one":     {[]local{{name: "TILL", subjects: []string{"pos.1.*"}}}, []part{{"", pos}}},
+		"made for another export": {[]local{{name: "EXPORT_ORDERS", subjects: pos, of: "ORDERS"}}, []part{{"", pos}}},
 	} {
-		found, own := choose(&Choice{Subjects: pos, To: "SALES"}, c.streams, func(to string) bool { return to == "SALES" || to == "ORDERS" })
-		if !reflect.DeepEqual(found, c.found) || (own == nil) != (c.own == "") || own != nil && own.name != c.own {
-			t.Errorf("%s: %+v, %+v", name, found, own)
+		if got := split(pos, c.streams); !reflect.DeepEqual(got, c.want) {
+			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
-		if slices.Contains(found.Overlaps, found.Stream) {
-			t.Errorf("%s: a stream overlaps with itself", name)
+	}
+}
+
+func TestSurvey(t *testing.T) {
+	streams := []local{
+		{name: "OTHER", subjects: []string{"x"}},
+		{name: "TILL", subjects: []string{"pos.1"}},
+		{name: "EXPORT_OLD", subjects: []string{"pos.2"}, of: "OLD"},
+		{name: "EXPORT_ORDERS", subjects: []string{"pos.3"}, of: "ORDERS"},
+		{name: "EXPORT_SALES", subjects: []string{"y"}, of: "SALES"},
+	}
+	got := survey("SALES", []string{"pos.>"}, streams, func(to string) bool { return to != "OLD" })
+	if want := (site{&streams[4], []string{"EXPORT_OLD"}, []string{"TILL", "EXPORT_ORDERS"}}); !reflect.DeepEqual(got, want) {
+		t.Errorf("%+v, want %+v", got, want)
+	}
+}
+
+func TestIntersection(t *testing.T) {
+	for pair, want := range map[[2]string]string{
+		{"a.>", "a.b.*"}: "a.b.*", {"a.b.*", "a.>"}: "a.b.*", {"*.b", "a.*"}: "a.b", {"*.>", "a.*.c"}: "a.*.c", {"a.*", ">"}: "a.*",
+		{"*.b.>", "a.>"}: "a.b.>", {"a", "b"}: "", {"a b", "*"}: "a b",
+	} {
+		if got := strings.Join(intersection(strings.Fields(pair[0]), strings.Fields(pair[1])), " "); got != want {
+			t.Errorf("%q: %q, want %q", pair, got, want)
+		}
+	}
+}
+
+func TestWiden(t *testing.T) {
+	for _, c := range [][4]string{ // subject, bounds, to avoid, result
+		{"a.b.c", "", "x.>", "a.>"}, {"a.b.c", "", "a.x.>", "a.b.>"}, {"a.b.c", "", "a.*.x", "a.b.c"}, {"a.b.c", "a.b.>", "x", "a.b.>"}, {"a", "", "x", "a"},
+	} {
+		if got := widen(c[0], strings.Fields(c[1]), strings.Fields(c[2])); got != c[3] {
+			t.Errorf("%q: %q", c, got)
 		}
 	}
 }

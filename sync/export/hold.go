@@ -18,6 +18,8 @@ type Holder interface {
 	LostBy(to string) (n, last uint64)
 	// Keeps reports whether the stream removes messages that consumers are done with.
 	Keeps() bool
+	// Unconsumed reports whether the stream is a work queue without consumers.
+	Unconsumed() bool
 	// Refuses reports whether the stream may refuse messages for want of room; held says that it
 	// removes none for that which the export wants kept.
 	Refuses(held bool) bool
@@ -31,6 +33,9 @@ type Holder interface {
 type Keeper interface {
 	// OnKeep has fn asked until cancel is called.
 	OnKeep(fn func(account, stream string) []Hold) (cancel func())
+	// OnPressure has fn called before a message is refused for lack of room. fn tells the streams
+	// what the hub has, and returns when they know.
+	OnPressure(fn func()) (cancel func())
 }
 
 // OnFull is what the limits of a stream do to messages that its hub does not have yet.
@@ -45,13 +50,21 @@ const (
 // HoldOf returns what an export of a stream asks of it; false if it goes on as if it were
 // not exported.
 func HoldOf(h Holder, c *Choice, found *Found) (Hold, bool) {
-	hold := Hold{To: c.To, Subjects: found.Only}
-	made := len(c.Subjects) > 0 && found.Only == nil
-	if c.OnFull == Reject || made && c.OnFull == "" {
+	hold := c.Hold(found)
+	return hold, h.Keeps() || hold.Rules != 0 || len(c.Subjects) > 0
+}
+
+// Hold returns what the export asks of the stream found.
+func (c *Choice) Hold(found *Found) Hold {
+	hold := Hold{To: c.To, Subjects: found.Only, Rules: command.HoldKeep(c.Keep)}
+	captured := len(c.Subjects) > 0 && found.Only == nil || found.Captured
+	if c.OnFull == Reject || captured && c.OnFull == "" {
 		hold.Rules |= command.HoldLimits
 	}
-	if made && c.Keep == 0 {
+	if captured {
 		hold.Rules |= command.HoldFrees
+	} else if c.Outbox {
+		hold.Rules |= command.HoldOutbox
 	}
-	return hold, h.Keeps() || hold.Rules != 0 || len(c.Subjects) > 0
+	return hold
 }

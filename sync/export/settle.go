@@ -1,9 +1,9 @@
 package export
 
 import (
-	"cmp"
 	"log/slog"
 	"slices"
+	"strings"
 
 	"petiole/internal/accounts"
 	"petiole/internal/jetstream"
@@ -13,42 +13,54 @@ import (
 
 // Settle brings the streams in line with the exports that there are: the choices, and those
 // for which named says that a stream goes to one of the hub by its name. What no export wants
-// any more is not captured any longer, nor kept for a hub; a stream that was made for an export
-// and has nothing left goes. It is for a link that begins, and for an edge without one: what is
+// any more is not captured any longer, nor kept for a hub. Captured messages pass to the exports
+// that name their subjects. It is for a link that begins, and for an edge without one: what is
 // to be exported later is kept from now on.
 func Settle(e *jetstream.Engine, choices []Choice, named Named, log *slog.Logger) {
 	s := chooser{engine{e}, choices, named}
+	e.Place(func(p jetstream.Placer) {
+		e.OnSubjects(s.plan)
+		s.settle(p, log)
+	})
+}
+
+func (s chooser) settle(p jetstream.Placer, log *slog.Logger) {
+	states := Meta(s.e.Meta()).(meta)
+	defer states.Close() // it was only read
+	for _, st := range s.e.Streams() {
+		s.catchUp(st, states, log)
+	}
 	s.part(log)
-	for i := range choices {
-		s.warnNarrowed(&choices[i], log)
-	}
 	chosen := map[[3]string]bool{}
-	again := false
-	find := func() {
-		again = false
-		for i := range choices {
-			c := &choices[i]
-			account := cmp.Or(c.Account, accounts.Global)
-			found, err := s.capture(account, c)
-			if err != nil { // the exporter tries again, and tells of it
-				log.Debug("what is to be exported is not captured yet", "to", c.To, "err", err)
-			}
-			again = again || err != nil || len(found.Overlaps) > 0
-			for _, name := range append(found.Overlaps, found.Stream) { // a waiting export keeps its holds
-				chosen[[3]string{account, name, c.To}] = true
+	find := func() (again bool) {
+		for i := range s.choices {
+			c := &s.choices[i]
+			streams := locals(s.e, c.account())
+			for _, of := range split(c.Subjects, streams) {
+				s.warnNarrowed(c, of, log)
+				found, err := s.place(p, c, of, streams)
+				if err != nil { // the exporter tries again, and tells of it
+					log.Debug("what is to be exported is not captured yet", "to", c.To, "err", err)
+				}
+				again = again || err != nil || len(found.Overlaps) > 0
+				for _, name := range append(found.Overlaps, found.Stream) { // a waiting export keeps its holds
+					chosen[[3]string{c.account(), name, c.To}] = true
+				}
 			}
 		}
+		return again
 	}
-	find()
-	for _, st := range e.Streams() {
-		made, claimed := st.Config().Metadata[jetstream.MetaExport], s.claimed(st.Account())
+	again := find()
+	for _, st := range s.e.Streams() {
+		of, claimed := captureOf(st), s.claimed(st.Account())
 		for _, h := range st.Holds() {
-			if h.To != made && !chosen[[3]string{st.Account(), st.Name(), h.To}] && !named(st.Account(), st.Name(), h.To) && !(claimed(h.To) && s.unsent(st, &h)) {
-				letGo(st, h, log)
+			captured := h.To == of || of != "" && h.Rules&command.HoldFrees != 0
+			if !captured && !chosen[[3]string{st.Account(), st.Name(), h.To}] && !s.named(st.Account(), st.Name(), h.To) && (!claimed(h.To) || !s.unsent(st, &h)) {
+				s.letGo(st, h, log)
 			}
 		}
-		if made != "" && !claimed(made) {
-			giveUp(st, made, log)
+		if of != "" && !claimed(of) {
+			s.giveUp(st, states, log)
 		}
 	}
 	if again { // what was in the way may be gone
@@ -56,58 +68,74 @@ func Settle(e *jetstream.Engine, choices []Choice, named Named, log *slog.Logger
 	}
 }
 
-// part has streams that were made for exports leave to others what these want now.
+// part has capture streams leave to others what these want now.
 func (s chooser) part(log *slog.Logger) {
 	for i := range s.choices {
 		c := &s.choices[i]
-		account := cmp.Or(c.Account, accounts.Global)
-		for _, st := range s.e.Streams() {
-			cfg := st.Config()
-			if st.Account() != account || cfg.Metadata[jetstream.MetaExport] != c.To || !slices.ContainsFunc(s.choices, func(o Choice) bool {
-				return o.To != c.To && cmp.Or(o.Account, accounts.Global) == account && overlap(o.Subjects, cfg.Subjects)
+		for _, st := range s.e.StreamsOf(c.account()) {
+			if captureOf(st) != c.To || !slices.ContainsFunc(s.choices, func(o Choice) bool {
+				return o.To != c.To && o.account() == c.account() && overlap(o.Subjects, st.Config().Subjects)
 			}) {
 				continue
 			}
-			err := st.Reconfigure(func(cfg *api.StreamConfig) { fit(cfg, c) })
+			err := st.Reconfigure(func(cfg *api.StreamConfig) { fit(cfg, c.To, c.Subjects) })
 			if err != nil { // another one has what it is to take
-				err = st.Reconfigure(func(cfg *api.StreamConfig) { cfg.Subjects = nowhere(st.Name()) })
+				err = closeCapture(st)
 			}
 			if err != nil {
-				log.Warn("a stream made for an export keeps subjects that another export wants", "stream", accounts.Label(account, st.Name()), "err", err)
+				log.Warn("a stream made for an export keeps subjects that another export wants", "stream", label(st), "err", err)
 			}
 		}
 	}
 }
 
+func label(st *jetstream.Stream) string { return accounts.Label(st.Account(), st.Name()) }
+
 // warnNarrowed logs the unsent messages that a choice leaves behind in a stream that it goes on using.
-func (s chooser) warnNarrowed(c *Choice, log *slog.Logger) {
-	account := cmp.Or(c.Account, accounts.Global)
-	found, _ := choose(c, s.locals(account), s.claimed(account))
-	st, ok := s.e.StreamOf(account, found.Stream)
-	if !ok || found.Only == nil || s.named(account, found.Stream, c.To) {
+func (s chooser) warnNarrowed(c *Choice, of part, log *slog.Logger) {
+	st, ok := s.e.StreamOf(c.account(), of.stream)
+	if !ok || s.named(c.account(), of.stream, c.To) {
 		return
 	}
-	for _, h := range st.Holds() {
-		if h.To != c.To || slices.Equal(h.Subjects, c.Subjects) {
-			continue
-		}
-		var both []string // nil: all
-		if len(h.Subjects) > 0 {
-			both = slices.Concat(h.Subjects, c.Subjects)
-		}
-		all, _ := st.Pending(both, h.Through)
-		if kept, _ := st.Pending(c.Subjects, h.Through); all > kept {
-			log.Warn("an export has given up subjects before the hub had all their messages; the hub will not get them",
-				"stream", accounts.Label(account, st.Name()), "to", c.To, "messages", all-kept)
-		}
+	h, held := holdFor(st, c.To)
+	if !held || slices.Equal(h.Subjects, of.subjects) {
+		return
+	}
+	if n := abandoned(st, &h, c.Subjects); n > 0 {
+		log.Warn("an export has given up subjects before the hub had all their messages; the hub will not get them",
+			"stream", label(st), "to", c.To, "messages", n)
 	}
 }
 
-// letGo ends what a stream keeps for an export that is gone.
-func letGo(st *jetstream.Stream, h Hold, log *slog.Logger) {
-	waiting, _ := st.Pending(h.Subjects, h.Through)
+// abandoned counts the unsent messages of a hold that are on none of the subjects.
+func abandoned(st *jetstream.Stream, h *Hold, subjects []string) uint64 {
+	var both []string // nil: all
+	if len(h.Subjects) > 0 {
+		both = slices.Concat(h.Subjects, subjects)
+	}
+	n, _ := st.Pending(both, h.Through)
+	if len(subjects) > 0 {
+		kept, _ := st.Pending(subjects, h.Through)
+		n -= min(n, kept)
+	}
+	return n
+}
+
+// letGo ends what a client's stream keeps for an export that is gone.
+func (s chooser) letGo(st *jetstream.Stream, h Hold, log *slog.Logger) {
+	var carried []string // other exports send these from no later position
+	for _, o := range st.Holds() {
+		switch {
+		case o.To == h.To || o.Through > h.Through || s.gone(st, &o):
+		case len(o.Subjects) == 0:
+			carried = append(carried, ">")
+		default:
+			carried = append(carried, o.Subjects...)
+		}
+	}
+	waiting := abandoned(st, &h, carried)
 	h.Rules = command.HoldEnds
-	log = log.With("stream", accounts.Label(st.Account(), st.Name()), "to", h.To)
+	log = log.With("stream", label(st), "to", h.To)
 	switch err := st.Hold(&h); {
 	case err != nil:
 		log.Warn("a stream goes on keeping messages for an export that is gone", "err", err)
@@ -118,24 +146,24 @@ func letGo(st *jetstream.Stream, h Hold, log *slog.Logger) {
 	}
 }
 
-// giveUp has a stream that was made for an export which is gone capture nothing more, and
-// deletes it if it is empty.
-func giveUp(st *jetstream.Stream, to string, log *slog.Logger) {
-	log = log.With("stream", accounts.Label(st.Account(), st.Name()), "to", to)
-	err := error(nil)
-	if !slices.Equal(st.Config().Subjects, nowhere(st.Name())) {
-		err = st.Reconfigure(func(cfg *api.StreamConfig) { cfg.Subjects = nowhere(st.Name()) })
+// giveUp closes the capture stream of an export that is gone, and passes its backlog on.
+func (s chooser) giveUp(st *jetstream.Stream, states StateStore, log *slog.Logger) {
+	log = log.With("stream", label(st), "to", strings.TrimSuffix(captureOf(st), bequeathed))
+	var stranded uint64
+	deleted := false
+	err := closeCapture(st)
+	if err == nil {
+		stranded, err = s.bequeath(st, states, log)
 	}
-	left := st.State().Msgs
-	if err == nil && left == 0 {
-		err = st.Delete()
+	if err == nil {
+		deleted, err = tidy(st)
 	}
 	switch {
 	case err != nil:
 		log.Warn("a stream made for an export that is gone cannot be given up", "err", err)
-	case left > 0:
-		log.Warn("the export that a stream was made for is gone, and it takes no more; have the export back, or delete the stream", "messages", left)
-	default:
+	case stranded > 0:
+		log.Warn("the export that a stream was made for is gone, and it takes no more; export the subjects of its messages again, or delete the stream", "messages", stranded)
+	case deleted:
 		log.Info("the stream made for an export is gone with that")
 	}
 }

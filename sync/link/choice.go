@@ -17,7 +17,8 @@ type Export struct {
 	Stream   string        // local stream; empty: the one that has Subjects
 	Subjects []string      // see export.Choice
 	To       string        // stream at the hub (default: the same name), of the login's account there
-	Keep     time.Duration // how long a copy of what the hub has stays, where a stream is made for Subjects
+	Keep     time.Duration // how long a message stays after its delivery
+	Outbox   bool          // see export.Choice
 	// OnFull is what limits do to messages that the hub does not have yet; empty: Reject where a
 	// stream is made for Subjects, otherwise DropOldest.
 	OnFull export.OnFull
@@ -36,7 +37,7 @@ func chosen(account, stream string, subjects []string) string {
 
 // Choice returns the export as one by subject; false if it names a stream.
 func (x *Export) Choice() (export.Choice, bool) {
-	return export.Choice{Account: x.Account, Subjects: x.Subjects, To: x.To, Keep: x.Keep, OnFull: x.OnFull}, len(x.Subjects) > 0
+	return export.Choice{Account: x.Account, Subjects: x.Subjects, To: x.To, Keep: x.Keep, Outbox: x.Outbox, OnFull: x.OnFull}, len(x.Subjects) > 0
 }
 
 // same reports whether both take the same to the same place.
@@ -68,6 +69,20 @@ func (x *exporter) find() (src export.Source, ok bool, err error) {
 	}
 	src, ok = x.e.sources.Stream(x.conf.Account, name)
 	return src, ok, nil
+}
+
+// begin returns the state of an export that never ran on a stream. An export that has taken over
+// from another one starts after the messages that the other has delivered.
+func (x *exporter) begin(src export.Source) export.State {
+	have := src.DurableState()
+	if h, ok := src.(export.Holder); ok {
+		for _, hold := range h.Holds() {
+			if hold.To == x.conf.To {
+				have.First = max(have.First, min(hold.Through, have.Last)+1)
+			}
+		}
+	}
+	return export.Begin(src.UID(), have)
 }
 
 // take notes where the messages of the export are.

@@ -68,6 +68,10 @@ type Edge struct {
 	saver  chan struct{} // wakes the saver
 	saved  chan struct{} // closed when the saver has ended
 
+	closing atomic.Bool   // no further batch is sent
+	acked   chan struct{} // wakes Close
+	advised sync.Map      // the exporters that have logged their advice
+
 	mu       sync.Mutex
 	streams  chan struct{} // closed, and replaced, when streams come or go
 	up       chan struct{} // closed, and replaced, when a hub has welcomed the edge
@@ -87,7 +91,7 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 	e := &Edge{
 		conf: c, sources: o.Sources, states: o.States, software: o.Software,
 		limiter: o.Limiter, answer: o.Answer, listen: o.Listen, log: o.Log,
-		done: make(chan struct{}), saver: make(chan struct{}, 1), saved: make(chan struct{}),
+		done: make(chan struct{}), saver: make(chan struct{}, 1), saved: make(chan struct{}), acked: make(chan struct{}, 1),
 		streams: make(chan struct{}), up: make(chan struct{}), troubles: troubles{}, alarms: newFalseAlarms(),
 	}
 	if e.log == nil {
@@ -146,9 +150,9 @@ func (e *Edge) Start() {
 		e.streams = make(chan struct{})
 		e.mu.Unlock()
 	})
-	unkeep := func() {}
+	unkeep, unpress := func() {}, func() {}
 	if k, ok := e.sources.(export.Keeper); ok {
-		unkeep = k.OnKeep(e.holds)
+		unkeep, unpress = k.OnKeep(e.holds), k.OnPressure(e.relieve)
 	}
 	go e.save(ctx)
 	var followers sync.WaitGroup
@@ -162,6 +166,7 @@ func (e *Edge) Start() {
 		defer followers.Wait()
 		defer unwatch()
 		defer unkeep()
+		defer unpress()
 		e.run(ctx)
 	}()
 }
@@ -171,9 +176,11 @@ func (e *Edge) Close() error {
 	if e.cancel == nil {
 		return nil
 	}
+	e.finishSending()
 	e.cancel()
 	<-e.done
 	<-e.saved
+	e.relieve()
 	errs := []error{e.ledgers.Close()}
 	for _, x := range e.exports {
 		errs = append(errs, x.save(false))
@@ -182,6 +189,37 @@ func (e *Edge) Close() error {
 		errs = append(errs, c.Close())
 	}
 	return errors.Join(errs...)
+}
+
+// closeWait bounds how long Close waits for acknowledgements.
+const closeWait = time.Second
+
+// finishSending waits for the acknowledgements of the batches under way. If the next configuration
+// sends their stream elsewhere, an unacknowledged batch arrives in both places.
+func (e *Edge) finishSending() {
+	if e.closing.Swap(true) {
+		return
+	}
+	timer := time.NewTimer(closeWait)
+	defer timer.Stop()
+	for slices.ContainsFunc(e.exports, (*exporter).sending) {
+		select {
+		case <-e.acked:
+		case <-timer.C:
+			return
+		}
+	}
+}
+
+// sending reports whether batches wait for their acknowledgement.
+func (x *exporter) sending() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.win == nil {
+		return false
+	}
+	_, batches := x.win.InFlight()
+	return batches > 0
 }
 
 // streamsChanged returns a channel that is closed when streams come or go.

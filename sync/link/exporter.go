@@ -119,7 +119,7 @@ func (x *exporter) load() (export.Source, error) {
 		return nil, err
 	}
 	if fresh {
-		st = export.Begin(uid, src.DurableState())
+		st = x.begin(src)
 	}
 	if st.Only = x.only(); st.Only != nil {
 		st.Moved = true // the stream may have other exports: what one hub has of it says nothing about another
@@ -638,7 +638,7 @@ func (r *run) send(stream *quic.SendStream, win *replay.Window, in <-chan []*exp
 			}
 			for {
 				r.x.mu.Lock()
-				room := win.Room() > 0
+				room := win.Room() > 0 && !r.x.e.closing.Load()
 				if room {
 					it.Sent = time.Now()
 					win.Sent(it)
@@ -719,7 +719,7 @@ func (r *run) ack(p frame.Position, stored *uint64) {
 		return
 	}
 	r.large.acked(p.Through)
-	for _, ch := range []chan struct{}{r.room, r.acked, x.e.saver} {
+	for _, ch := range []chan struct{}{r.room, r.acked, x.e.saver, x.e.acked} {
 		select {
 		case ch <- struct{}{}:
 		default:
@@ -749,6 +749,6 @@ func (x *exporter) status(now time.Time) ExportStatus {
 		return st
 	}
 	have := src.DurableState()
-	st.First, st.Last = have.First, have.Last
+	st.First, st.Last, st.Advice = have.First, have.Last, x.advice(src, st.Through)
 	return st
 }

@@ -19,11 +19,8 @@ func (e *Edge) holds(account, stream string) (list []export.Hold) {
 		if x.conf.Stream != stream || cmp.Or(x.conf.Account, accounts.Global) != account {
 			continue
 		}
-		h := export.Hold{To: x.conf.To}
-		if x.conf.OnFull == export.Reject {
-			h.Rules = command.HoldLimits
-		}
-		list = append(list, h)
+		c, _ := x.conf.Choice()
+		list = append(list, c.Hold(&export.Found{}))
 	}
 	return list
 }
@@ -34,6 +31,7 @@ type holding struct {
 	hold   export.Hold   // as it was told last
 	at     time.Time     // when that was
 	later  bool          // it will be told more
+	lazy   bool          // the stream may not have applied hold yet
 }
 
 // fewConfirmed is how many messages are not worth a record of their own. They wait for
@@ -133,17 +131,29 @@ func (x *exporter) leave(src export.Source, through uint64) error {
 }
 
 // confirm tells the stream how far the hub is.
-func (x *exporter) confirm() error {
+func (x *exporter) confirm() error { return x.tell(false) }
+
+// relieve tells all streams at once how far the hub is, because room is short or the link ends.
+func (e *Edge) relieve() {
+	for _, x := range e.exports {
+		if err := x.tell(true); err != nil {
+			e.saveSoon() // the saver tries again, and reports it
+		}
+	}
+}
+
+// tell is confirm. If urgent, it returns when the stream has removed what the hub has.
+func (x *exporter) tell(urgent bool) error {
 	x.holdMu.Lock() // what one hub has is not to be told after another one has been found to lack it
 	defer x.holdMu.Unlock()
 	x.mu.Lock()
 	h, next, through := x.held.holder, x.held.hold, x.through
-	if h == nil || next.Through == through {
+	if h == nil || next.Through == through && (!urgent || !x.held.lazy) {
 		x.mu.Unlock()
 		return nil
 	}
 	now, most := time.Now(), 2*x.e.conf.Timing.RetryMin
-	if x.held.mayWait(through, now, most) {
+	if !urgent && x.held.mayWait(through, now, most) {
 		if !x.held.later {
 			x.held.later = true
 			time.AfterFunc(most-now.Sub(x.held.at), x.e.saveSoon)
@@ -161,16 +171,17 @@ func (x *exporter) confirm() error {
 		}
 	}
 	tell := h.Confirm
-	if back { // nothing more may go that it does not have
+	if back || urgent { // nothing more may go that it does not have
 		tell = h.Hold
 	}
 	if err := tell(&next); err != nil {
 		return err
 	}
+	x.adviseOnce(src, through)
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.held.holder == h {
-		x.held = holding{holder: h, hold: next, at: now}
+		x.held = holding{holder: h, hold: next, at: now, lazy: !back && !urgent}
 	}
 	return nil
 }

@@ -61,6 +61,8 @@ type ExportStatus struct {
 	Failing       bool      `json:"failing"` // it does not proceed, because of LastError; otherwise that is past
 	LastError     string    `json:"last_error,omitempty"`
 	LastErrorTime time.Time `json:"last_error_time,omitzero"`
+	// Advice names something that works as configured, but may not be what the operator wants.
+	Advice string `json:"advice,omitempty"`
 	// Ledger has the counts since the export began. LagMsgs and DroppedMsgs summarize it.
 	Ledger fleet.Ledger `json:"ledger"`
 	// Retired is that of [fleet.Export].

@@ -59,6 +59,9 @@ func (c *StreamConfig) BucketFrom(source string) {
 	c.Discard, c.AllowRollup, c.AllowDirect = DiscardNew, true, true
 }
 
+// MetaExport is the metadata key of a capture stream. Its value names the hub's stream.
+const MetaExport = "petiole.export"
+
 // MetaIngest is the metadata key that marks, with the value "true", a stream that edges alone
 // fill, and that therefore needs no subjects.
 const MetaIngest = "petiole.ingest"

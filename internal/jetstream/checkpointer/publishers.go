@@ -1,6 +1,10 @@
 package checkpointer
 
-import "math"
+import (
+	"math"
+
+	"petiole/internal/jetstream/space"
+)
 
 // Due is told how many octets of records have been applied, or are about to be. It reports
 // whether it is time to look at the budget.
@@ -31,6 +35,7 @@ func (c *Checkpointer) Regulate() {
 		free = math.MaxInt64
 	}
 	limit, burst := c.o.Budget.limits(free)
+	c.o.Space.Short.Store(free < space.Margin)
 	if !c.o.Space.Full.Load() {
 		if why := c.o.Space.Tight(); why != nil {
 			c.o.Space.Low(why)

@@ -1,6 +1,9 @@
 package command
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"time"
+)
 
 // Hold says how far a hub has the stream, by which messages may go, or ends that.
 type Hold struct {
@@ -21,7 +24,52 @@ const (
 	HoldFrees HoldRules = 1 << 1
 	// HoldEnds: there is no such export any more.
 	HoldEnds HoldRules = 1 << 2
+	// HoldOutbox: a work queue treats a delivered message as consumed, unless a consumer waits for it.
+	HoldOutbox HoldRules = 1 << 3
+
+	holdEvicts       HoldRules = 1 << 4 // see Evict
+	holdEvictsUnsent HoldRules = 1 << 5
+
+	// keepShift is where the seconds of HoldKeep begin. Older versions ignore these bits.
+	keepShift = 16
 )
+
+// HoldKeep returns the rule that keeps a message for d after its delivery, rounded up to seconds.
+func HoldKeep(d time.Duration) HoldRules {
+	if d <= 0 {
+		return 0
+	}
+	return HoldRules((min(d, maxKeep)-1)/time.Second+1) << keepShift
+}
+
+// maxKeep leaves room to add a keep to a time.
+const maxKeep = 100 * 365 * 24 * time.Hour
+
+// Keep returns how long a message stays after its delivery.
+func (r HoldRules) Keep() time.Duration {
+	return time.Duration(min(r>>keepShift, HoldRules(maxKeep/time.Second))) * time.Second
+}
+
+// Evict makes room by removing the oldest messages that exports can spare.
+type Evict struct {
+	Bytes  uint64 // how much to remove
+	Unsent bool   // messages of a drop_oldest export may go, too; otherwise only kept copies
+}
+
+// AppendTo appends the record to dst. The record ends a hold without a name, so an older version
+// replays it as a no-op.
+func (c Evict) AppendTo(dst []byte) []byte {
+	h := Hold{Through: c.Bytes, Rules: HoldEnds | holdEvicts}
+	if c.Unsent {
+		h.Rules |= holdEvictsUnsent
+	}
+	return h.AppendTo(dst)
+}
+
+// Evict returns the eviction that the record stands for, if it is one.
+func (c *Hold) Evict() (Evict, bool) {
+	return Evict{Bytes: c.Through, Unsent: c.Rules&holdEvictsUnsent != 0}, c.Rules&holdEvicts != 0
+}
 
 // AppendTo appends the record to dst.
 func (c *Hold) AppendTo(dst []byte) []byte { return c.AppendBody(append(dst, byte(KindHold))) }

@@ -42,7 +42,7 @@ func (k *Mark) On(m *IngestMsg) IngestMsg {
 }
 
 // subject returns a subject with the prefix. In a key-value bucket that is part of the key; the
-// parts of an object have to keep theirs.
+// hub's ingest renames objects before they reach the log.
 func (k *Mark) subject(subj string) string {
 	switch rest, kv := strings.CutPrefix(subj, "$KV."); {
 	case k.Prefix == "", strings.HasPrefix(subj, "$O."):

@@ -107,6 +107,10 @@ func (r *Replica) propagate(cmd []byte, res *stream.Result) error {
 		r.markRules()
 	case command.KindHold:
 		return r.Consumers.release(res.Released)
+	case command.KindExpire:
+		if res.Released.Last != 0 {
+			return r.Consumers.release(res.Released)
+		}
 	}
 	return nil
 }

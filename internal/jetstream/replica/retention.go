@@ -65,7 +65,7 @@ func (cs *Consumers) loseInterest() error {
 func (cs *Consumers) beginSweep() error {
 	st := cs.store.State()
 	switch {
-	case cs.m.Config().Retention != api.InterestPolicy:
+	case cs.m.Config().Retention != api.InterestPolicy && !cs.m.Outbox():
 		return nil
 	case len(cs.byName) == 0 && len(cs.m.Holds()) == 0: // nobody needs any message
 		cs.sweep.set(0, 0)
@@ -142,10 +142,21 @@ func (cs *Consumers) needed(seq uint64, subject string) bool {
 	return false
 }
 
+// awaited is needed for an outbox. It ignores consumers that a replay would not see.
+func (cs *Consumers) awaited(seq uint64, subject string) bool {
+	replayed := cs.m.Config().Storage == api.FileStorage
+	for _, c := range cs.byName {
+		if (!replayed || !c.decides.Config().MemoryStorage) && c.decides.NeedsAck(seq, subject) {
+			return true
+		}
+	}
+	return false
+}
+
 // done reports whether all consumers are done with a message.
 func (cs *Consumers) done(seq uint64, subject string) bool {
 	if cs.m.Config().Retention == api.WorkQueuePolicy {
-		return cs.m.Consumed(seq)
+		return cs.m.Consumed(seq) || cs.m.Sent(seq, subject) && !cs.awaited(seq, subject)
 	}
 	return !cs.needed(seq, subject)
 }

@@ -28,6 +28,8 @@ type Intake struct {
 	leftOut   atomic.Uint64 // messages of edges dropped since leftOutAt
 	leftOutAt atomic.Int64  // when that was last logged, in Unix nanoseconds
 
+	handover handover
+
 	// Guarded by the lock.
 	subs    []*broker.Subscription
 	scratch []byte
@@ -43,6 +45,10 @@ func newIntake(t *term, ages *ages) *Intake {
 // subscribe replaces the subscriptions with the configured subjects in one step, so that no
 // publisher finds neither. The caller holds the lock.
 func (in *Intake) subscribe() (err error) {
+	in.handover.possible.Store(in.r.Machine.Config().Metadata[api.MetaExport] != "")
+	if in.env.Inherits != nil && in.env.Inherits(in.r.ID) { // Inherit subscribes
+		return nil
+	}
 	if in.subs, err = in.acc.Reclaim(in.subs, in.r.Machine.Config().Subjects, in.r.ID.Name, rank(in.r.Created, in.env.Term), in.onPublish); err != nil {
 		return fmt.Errorf("stream %q: %w", in.r.ID.Name, err)
 	}
@@ -107,6 +113,14 @@ func cloneMsg(m *broker.Msg) *broker.Msg {
 
 // Publish proposes a message. The slices are not retained.
 func (in *Intake) Publish(subj, reply, header, data []byte) {
+	if !in.handover.possible.Load() {
+		in.publish(subj, reply, header, data)
+	} else if heir := in.publishOrForward(subj, reply, header, data); heir != nil {
+		heir.Publish(subj, reply, header, data)
+	}
+}
+
+func (in *Intake) publish(subj, reply, header, data []byte) {
 	cfg := in.r.Config()
 	if batch.IsFast(reply) {
 		in.publishFast(cfg, subj, reply, header, data)
@@ -189,17 +203,17 @@ func (in *Intake) admit() *api.Error {
 func (in *Intake) room(n int) *api.Error {
 	memory := in.r.CountsAsMemory
 	limit, used := in.env.Quota.Bounds(memory)
-	if limit > 0 && used+int64(n) > limit && used+int64(in.r.Growth(n)) > limit {
+	if limit > 0 && used+int64(n) > limit && used+int64(in.r.Growth(n)) > limit && !in.reclaimServer(n) {
 		in.env.Quota.Refuse(memory, n)
 		return api.ErrInsufficientResources
 	}
-	if replicas := in.r.Config().Replicas; !in.acc.Room(memory, replicas, n) && !in.acc.Room(memory, replicas, in.r.Growth(n)) {
+	if replicas := in.r.Config().Replicas; !in.acc.Room(memory, replicas, n) && !in.acc.Room(memory, replicas, in.r.Growth(n)) && !in.reclaimAccount(n) {
 		return api.ErrAccountResourcesExceeded
 	}
 	if in.r.Unsettled() {
 		return api.ErrInsufficientResources
 	}
-	if !in.r.Memory && in.env.Space.Full.Load() { // no checkpoint could move it out of the log
+	if !in.r.Memory && (in.env.Space.Short.Load() || in.env.Space.Full.Load()) && !in.reclaimDisk(n) { // no checkpoint could move it out of the log
 		return api.ErrInsufficientResources
 	}
 	return nil

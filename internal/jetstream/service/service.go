@@ -19,6 +19,7 @@ import (
 
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/batch"
+	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/checkpointer"
 	"petiole/internal/jetstream/clock"
 	"petiole/internal/jetstream/command"
@@ -53,6 +54,10 @@ type Env struct {
 	StreamsChanged func()
 	SweepSlice     int
 	Batches        *Batches
+	// Reclaimer makes room before a message is refused. It may be nil.
+	Reclaimer Reclaimer
+	// Inherits reports whether a stream is about to take subjects over; see [Intake.Inherit]. It may be nil.
+	Inherits func(catalog.ID) bool
 }
 
 // Batches counts the unfinished batches of a node.

@@ -35,6 +35,8 @@ const (
 	// LowWater is what publishing leaves free on the file system: without any
 	// room nothing could be made anew for what has been purged.
 	LowWater = 2 << 20
+	// Margin is the free room below which exports give up what they can spare.
+	Margin = 16 << 20
 	// ballastPart is which part of what is free the ballast takes at most.
 	ballastPart = 16
 	// Retry is how long what found no room waits before it is tried again.
@@ -62,6 +64,7 @@ type Space struct {
 
 	LogFull atomic.Bool // the log has no room for another segment
 	Full    atomic.Bool // a checkpoint, or the list of streams, found no room
+	Short   atomic.Bool // less than Margin is free
 	// Unsettled: what the log has lost could not be settled for want of room.
 	Unsettled atomic.Bool
 	Freed     atomic.Uint64 // how often it was found that there is room again

@@ -153,6 +153,9 @@ func (m *Machine) NextExpiry() (int64, bool) {
 	if m.nextTTL(); len(m.ttls.heap) > 0 && (!ok || m.ttls.heap[0].at < next) {
 		next, ok = m.ttls.heap[0].at, true
 	}
+	if at, keeps := m.nextRelease(); keeps && (!ok || at < next) {
+		next, ok = at, true
+	}
 	return next, ok
 }
 
@@ -315,6 +318,9 @@ func (m *Machine) expire(c *command.Expire, r *Result) error {
 		c.Time, c.Below, c.Seqs = c.Now, d.Below, d.Seqs
 	} else {
 		m.ages.tick(c.Time, agedBy(c.Aged), m.store.State().Last+1, m.lastTime)
+	}
+	if err := m.releaseCopies(r); err != nil {
+		return err
 	}
 	c.Below = min(c.Below, m.unseen())
 	if err := m.expireAged(c, r); err != nil {

@@ -20,22 +20,23 @@ func (m *Machine) guarded(seq uint64) bool { return len(m.holds.list) > 0 && m.h
 func (m *Machine) guardedFrom() uint64 {
 	from := uint64(math.MaxUint64)
 	for i := range m.holds.list {
-		if h := &m.holds.list[i]; guards(h) && !m.first() {
-			from = min(from, m.firstLacked(h))
+		if h := &m.holds.list[i]; (guards(h) || h.Rules.Keep() > 0) && !m.first() {
+			from = min(from, m.firstHeld(h))
 		}
 	}
 	return from
 }
 
-// firstLacked returns the first message that the hub of an export lacks: others get no older for it.
-func (m *Machine) firstLacked(h *hold) uint64 {
+// firstHeld returns the first message that an export has not released.
+func (m *Machine) firstHeld(h *hold) uint64 {
+	released := h.released()
 	if len(h.Subjects) == 0 {
-		return h.Through + 1
+		return released + 1
 	}
-	if h.found && h.begins > h.Through && m.store.Has(h.begins) {
+	if h.found && h.begins > released && m.store.Has(h.begins) {
 		return h.begins
 	}
-	from := max(h.begins, h.Through+1)
+	from := max(h.begins, released+1)
 	msg, err := m.store.LoadNext(h.filter(), from)
 	switch seq, damaged := storage.Damaged(err); {
 	case damaged:

@@ -42,6 +42,7 @@ type hold struct {
 	// follow from what is stored.
 	begins uint64
 	found  bool
+	copies copies // if the export has a keep
 }
 
 // covers reports whether the export has messages on a subject.
@@ -82,6 +83,18 @@ func (m *Machine) Consumed(seq uint64) bool { return m.holds.consumed.has(seq) }
 // ConsumedIn returns the sequences from seq on of which some wait for a hub only, ascending.
 func (m *Machine) ConsumedIn(seq uint64) []storage.Span { return m.holds.consumed.from(seq) }
 
+// Outbox reports whether the stream is a work queue that an export empties.
+func (m *Machine) Outbox() bool {
+	return m.cfg.Retention == api.WorkQueuePolicy && slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.Rules&command.HoldOutbox != 0 })
+}
+
+// Sent reports whether an export that empties the work queue has delivered the message.
+func (m *Machine) Sent(seq uint64, subj string) bool {
+	return slices.ContainsFunc(m.holds.list, func(h hold) bool {
+		return h.Rules&command.HoldOutbox != 0 && seq <= h.Through && h.covers(subj)
+	})
+}
+
 // holdsNew reports whether an export wants a message that is being stored.
 func (m *Machine) holdsNew(subj string) bool {
 	return slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.covers(subj) })
@@ -94,10 +107,15 @@ func (m *Machine) held(seq uint64, f func(*hold) bool) bool { return !m.first() 
 // lacks reports whether the hub of an export that f selects lacks a message. One that is damaged
 // it lacks: what it was cannot be told.
 func (m *Machine) lacks(seq uint64, f func(*hold) bool) bool {
+	return m.exports(seq, func(h *hold) bool { return seq > h.Through && f(h) })
+}
+
+// exports reports whether a message belongs to an export that f selects.
+func (m *Machine) exports(seq uint64, f func(*hold) bool) bool {
 	subj, read := "", false
 	for i := range m.holds.list {
 		h := &m.holds.list[i]
-		if seq <= h.Through || !f(h) {
+		if !f(h) {
 			continue
 		}
 		if len(h.Subjects) == 0 {
@@ -124,6 +142,9 @@ func anyHold(*hold) bool { return true }
 
 // hold takes what an export says.
 func (m *Machine) hold(c *command.Hold, r *Result) error {
+	if evict, ok := c.Evict(); ok {
+		return m.evict(evict, r)
+	}
 	hs := &m.holds
 	i, found := slices.BinarySearchFunc(hs.list, c.To, func(h hold, to string) int { return strings.Compare(h.To, to) })
 	st := m.store.State()
@@ -133,16 +154,30 @@ func (m *Machine) hold(c *command.Hold, r *Result) error {
 		if !found {
 			return nil
 		}
-		from, to = hs.list[i].Through, st.Last
+		from, to = hs.list[i].released(), st.Last
 		hs.list = slices.Delete(hs.list, i, i+1)
 	case !found:
 		hs.list = slices.Insert(hs.list, i, hold{Hold: *c})
+		hs.list[i].copies.deliver(c, m.ages.now)
+		if c.Rules&command.HoldOutbox != 0 {
+			from = 0
+		}
 	default:
 		h := &hs.list[i]
 		from = min(h.Through, c.Through)
 		if !slices.Equal(h.Subjects, c.Subjects) {
 			to = st.Last
 		}
+		if h.Rules.Keep() > 0 && (c.Rules.Keep() == 0 || !slices.Equal(h.Subjects, c.Subjects)) {
+			from = min(from, h.released())
+		}
+		if c.Rules&^h.Rules&command.HoldOutbox != 0 {
+			from = 0
+		}
+		if h.Rules.Keep() == 0 {
+			h.copies = copies{}
+		}
+		h.copies.deliver(c, m.ages.now)
 		h.begins, h.found = 0, false
 		if h.Hold = *c; h.lostAt <= c.Through {
 			h.lost, h.lostAt = 0, 0
@@ -151,7 +186,7 @@ func (m *Machine) hold(c *command.Hold, r *Result) error {
 	hs.fresh = true
 	low := uint64(math.MaxUint64)
 	for i := range hs.list {
-		low = min(low, hs.list[i].Through)
+		low = min(low, hs.list[i].released())
 	}
 	if s := hs.consumed.from(0); len(s) > 0 && s[0].First <= low { // an older version of the program may have left some
 		from = min(from, s[0].First-1)
@@ -170,7 +205,7 @@ func (m *Machine) free(r *Result) error {
 	for i := range m.holds.list {
 		h := &m.holds.list[i]
 		frees = frees || h.Rules&command.HoldFrees != 0
-		below = min(below, h.Through+1)
+		below = min(below, h.released()+1)
 	}
 	for i := range m.removals.list { // a hub may have gone back
 		if rm := &m.removals.list[i]; rm.kind == removeFreed {
@@ -199,7 +234,7 @@ func (m *Machine) free(r *Result) error {
 // keeps reports whether an export holds a message that consumers are done with, and then takes
 // note of that.
 func (m *Machine) keeps(seq uint64) bool {
-	if len(m.holds.list) == 0 || !m.store.Has(seq) || !m.held(seq, anyHold) {
+	if len(m.holds.list) == 0 || m.first() || !m.store.Has(seq) || !m.exports(seq, func(h *hold) bool { return seq > h.released() }) {
 		return false
 	}
 	if m.cfg.Retention == api.WorkQueuePolicy && m.holds.consumed.add(seq) {

@@ -132,7 +132,7 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 	}
 	m.ids.init()
 	var saved []ddEntry
-	var taken []byte
+	var taken, kept []byte
 	err := store.KVs("", func(key string, value []byte) error {
 		switch {
 		case key == KeyConfig:
@@ -168,6 +168,8 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 			}
 		case key == KeyTaken:
 			taken = slices.Clone(value)
+		case key == KeyCopies:
+			kept = slices.Clone(value)
 		case key == KeyEnded:
 			if !m.ended.decode(value) {
 				m.unreadable = append(m.unreadable, key)
@@ -202,6 +204,9 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 	}
 	if !m.holds.decodeTaken(taken) {
 		m.unreadable = append(m.unreadable, KeyTaken)
+	}
+	if len(kept) > 0 && !m.holds.decodeCopies(kept) {
+		m.unreadable = append(m.unreadable, KeyCopies)
 	}
 	m.ids.load(saved)
 	st := store.State()
@@ -402,7 +407,7 @@ func (m *Machine) Changes() []storage.KV {
 		kvs = append(kvs, storage.KV{Key: KeyRemovals, Value: m.removals.appendTo(nil)})
 	}
 	if m.holds.fresh {
-		kvs = append(kvs, storage.KV{Key: KeyHolds, Value: m.holds.appendTo(nil)})
+		kvs = append(kvs, storage.KV{Key: KeyHolds, Value: m.holds.appendTo(nil)}, storage.KV{Key: KeyCopies, Value: m.holds.appendCopies(nil)})
 	}
 	if m.holds.fresh || m.holds.counted {
 		if b := m.holds.encodeTaken(); b != nil {

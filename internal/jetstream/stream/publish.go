@@ -113,6 +113,11 @@ func (m *Machine) prepare(p *prepared, c *command.Publish, b *staged, r *Result)
 			return err
 		}
 	}
+	if len(m.holds.list) > 0 && !p.trial {
+		if err := m.yieldCopies(p, b); err != nil {
+			return err
+		}
+	}
 	exceeded, err := m.admit(p.msg.Subject, p.msg.Size(), p.h.rollup != "", b)
 	if err == nil && exceeded != "" {
 		r.Refused = api.ErrStreamStoreFailed.With("err", string(exceeded))

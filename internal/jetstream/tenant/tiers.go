@@ -80,6 +80,11 @@ func (a *Account) Use(memory bool, replicas int, n int64) {
 // Room reports whether the account's limits allow n more octets in a stream with so many replicas.
 // A tier's limit counts a message once. A limit without tiers counts every replica.
 func (a *Account) Room(memory bool, replicas, n int) bool {
+	return a.RoomAfter(memory, replicas, int64(n))
+}
+
+// RoomAfter is Room for a change of the usage, which may be negative.
+func (a *Account) RoomAfter(memory bool, replicas int, n int64) bool {
 	l := a.limits.Load()
 	if l == nil {
 		return false
@@ -98,5 +103,5 @@ func (a *Account) Room(memory bool, replicas, n int) bool {
 		}
 	}
 	// This node has at most one replica of a stream. Its own count holds while others are down or late.
-	return max(used/int64(payer), a.used.of(memory, payer).Load())+int64(n) <= limit
+	return max(used/int64(payer), a.used.of(memory, payer).Load())+n <= limit
 }

@@ -1,0 +1,209 @@
+package ingest_test
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	engine "petiole/internal/jetstream"
+	"petiole/storage"
+	"petiole/sync/export"
+	"petiole/sync/link"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// send publishes an empty message to each subject.
+func send(t *testing.T, js jetstream.JetStream, subjects string) {
+	t.Helper()
+	for s := range strings.FieldsSeq(subjects) {
+		_, err := js.Publish(t.Context(), s, nil)
+		must(t, err)
+	}
+}
+
+// arrive waits until the hub's stream has as many messages as wanted, and compares their subjects.
+func arrive(t *testing.T, h *hub, to, want string) {
+	t.Helper()
+	until(t, fmt.Sprintf("%s to have %q", to, want), func() bool { return len(subjectsOf(h.node, to)) >= len(want) })
+	if got := subjectsOf(h.node, to); got != want {
+		t.Errorf("%s has %q, want %q", to, got, want)
+	}
+}
+
+// waitingFor counts the messages that the edge's streams hold for a stream of the hub.
+func waitingFor(edge *node, to string) (n uint64) {
+	for _, s := range edge.engine.Streams() {
+		for _, h := range s.Holds() {
+			if pending, _ := s.Pending(h.Subjects, h.Through); h.To == to {
+				n += pending
+			}
+		}
+	}
+	return n
+}
+
+// After a change of to, the new stream gets the backlog and nothing that the old one has.
+func TestRenameSendsOnlyTheBacklog(t *testing.T) {
+	t.Parallel()
+	lazy := timing
+	lazy.RetryMin = time.Hour // the streams hear late of acknowledgements
+	for name, c := range map[string]struct {
+		export link.Export
+		own    *jetstream.StreamConfig
+	}{
+		"capture stream":  {export: link.Export{Subjects: []string{"a.*"}}},
+		"with a keep":     {export: link.Export{Subjects: []string{"a.*"}, Keep: time.Hour}},
+		"client's stream": {link.Export{Subjects: []string{"a.*"}}, &jetstream.StreamConfig{}},
+		"interest":        {link.Export{Stream: "OWN"}, &jetstream.StreamConfig{Retention: jetstream.InterestPolicy}},
+		"work queue":      {link.Export{Stream: "OWN"}, &jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			edge, h, js, _ := pair(t, nil)
+			if c.own != nil {
+				c.own.Name, c.own.Subjects = "OWN", []string{"a.*"}
+				_, err := js.CreateStream(t.Context(), *c.own)
+				must(t, err)
+			}
+			c.export.To = "PLANT_A"
+			l := configured(t, edge, h, lazy, c.export)
+			send(t, js, "a.1")
+			arrive(t, h, "PLANT_A", "a.1")
+			send(t, js, "a.2 a.3")
+			arrive(t, h, "PLANT_A", "a.1 a.2 a.3")
+			until(t, "acknowledged", through(l, 3))
+			must(t, l.Close())
+			send(t, js, "a.4")
+			c.export.To = "PLANT_B"
+			configured(t, edge, h, timing, c.export)
+			send(t, js, "a.5")
+			arrive(t, h, "PLANT_B", "a.4 a.5")
+		})
+	}
+}
+
+// Captured messages that no export names stay and wait, until one does.
+func TestStrandedBacklogWaits(t *testing.T) {
+	t.Parallel()
+	edge, h, js, _ := pair(t, nil)
+	by := func(to string, subjects ...string) link.Export { return link.Export{Subjects: subjects, To: to} }
+	must(t, configured(t, edge, h, timing, by("PLANT_A", "a.>")).Close())
+	send(t, js, "a.b.1 a.c.1 a.b.2 a.d")
+
+	l := configured(t, edge, h, timing, by("PLANT_B", "a.b.*"))
+	send(t, js, "a.b.3")
+	arrive(t, h, "PLANT_B", "a.b.1 a.b.2 a.b.3")
+	must(t, l.Close())
+	if n := waitingFor(edge, "PLANT_A"); n != 2 {
+		t.Errorf("%d messages wait, want 2", n)
+	}
+
+	configured(t, edge, h, timing, by("PLANT_A", "a.>"))
+	send(t, js, "a.e")
+	arrive(t, h, "PLANT_A", "a.c.1 a.d a.e")
+	until(t, "the old streams to go", func() bool {
+		return !slices.ContainsFunc(edge.engine.Streams(), func(s *engine.Stream) bool { return s.State().Msgs > 0 })
+	})
+}
+
+// A client creates or widens its stream while others publish to the captured subject. The hub gets
+// each message once, and each publisher's in order.
+func TestClientTakesCapturedSubjects(t *testing.T) {
+	t.Parallel()
+	for name, before := range map[string][]string{"create": nil, "update": {"other"}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			edge, h, js, _ := pair(t, nil)
+			cfg := jetstream.StreamConfig{Name: "POS", Subjects: before, Retention: jetstream.InterestPolicy}
+			if before != nil {
+				_, err := js.CreateStream(t.Context(), cfg)
+				must(t, err)
+			}
+			configured(t, edge, h, timing, link.Export{Subjects: []string{"pos.>"}, To: "PLANT"})
+			send(t, js, "pos.first")
+			taken := make(chan struct{})
+			var sent [3]int
+			var publishers sync.WaitGroup
+			for i := range sent {
+				nc := connect(t, edge).Conn()
+				publishers.Go(func() {
+					for after := 0; after < 20 && sent[i] < 100_000; sent[i]++ { // plain publishes, which nobody would repeat
+						if err := errors.Join(nc.Publish(fmt.Sprint("pos.", i), []byte(strconv.Itoa(sent[i]))), nc.FlushTimeout(patience)); err != nil {
+							t.Error(err)
+							return
+						}
+						select {
+						case <-taken:
+							after++
+						default:
+						}
+					}
+				})
+			}
+			until(t, "publishers to run", func() bool { return last(h, "PLANT") > 10 })
+			cfg.Subjects = append(before, "pos.>")
+			_, err := js.CreateOrUpdateStream(t.Context(), cfg)
+			close(taken)
+			publishers.Wait()
+			must(t, err)
+			if ack, err := js.Publish(t.Context(), "pos.last", nil); err != nil || ack.Stream != "POS" {
+				t.Fatalf("%+v, %v", ack, err)
+			}
+			until(t, "the last message", func() bool { return strings.HasSuffix(subjectsOf(h.node, "PLANT"), "pos.last") })
+			var got [3]int
+			plant, _ := h.engine.Stream("PLANT")
+			must(t, plant.Range(2, func(m storage.Message) bool {
+				i, err := strconv.Atoi(m.Subject[len("pos."):])
+				if err == nil && string(m.Data) == strconv.Itoa(got[i]) {
+					got[i]++
+				} else if err == nil {
+					t.Errorf("publisher %d: message %s after %d others", i, m.Data, got[i])
+				}
+				return !t.Failed()
+			}))
+			if got != sent {
+				t.Errorf("the hub has %v of %v", got, sent)
+			}
+			until(t, "the capture stream to go", func() bool { _, ok := edge.engine.Stream("EXPORT_PLANT"); return !ok })
+		})
+	}
+}
+
+// A stream that cannot take a captured subject whole, or that is refused for another reason, leaves
+// the capture as it is.
+func TestRefusedStreamLeavesCapture(t *testing.T) {
+	t.Parallel()
+	edge, _, js, _ := pair(t, nil)
+	edge.engine.SetLimits(0, 1<<20)
+	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OTHER", Subjects: []string{"other"}})
+	must(t, err)
+	export.Settle(edge.engine, []export.Choice{{Subjects: []string{"pos.>"}, To: "PLANT"}}, func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
+	for says, cfg := range map[string]jetstream.StreamConfig{
+		`captures "pos.>" for the hub`: {Subjects: []string{"pos.1"}},
+		"without a transform":          {Subjects: []string{"pos.>"}, SubjectTransform: &jetstream.SubjectTransformConfig{Source: "pos.>", Destination: "p.>"}},
+		"subjects overlap":             {Subjects: []string{"pos.>", "other"}},
+		"insufficient storage":         {Subjects: []string{"pos.>"}, MaxBytes: 2 << 20},
+	} {
+		cfg.Name = "POS"
+		if _, err := js.CreateStream(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), says) {
+			t.Errorf("%v, want %q", err, says)
+		}
+		if ack, err := js.Publish(t.Context(), "pos.1", nil); err != nil || ack.Stream != "EXPORT_PLANT" {
+			t.Errorf("after %q: %+v, %v", says, ack, err)
+		}
+	}
+}

@@ -1,0 +1,173 @@
+package ingest_test
+
+import (
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"petiole/internal/accounts"
+	engine "petiole/internal/jetstream"
+	"petiole/storage/vfs"
+	"petiole/sync/export"
+	"petiole/sync/link"
+)
+
+// smallDisk reports the room of a disk that holds only a store.
+type smallDisk struct {
+	vfs.FS
+	dir  string
+	size int64
+}
+
+func (d smallDisk) Free(string) (int64, error) {
+	free := d.size
+	_ = filepath.WalkDir(d.dir, func(_ string, e fs.DirEntry, err error) error { // files come and go
+		if err == nil {
+			if info, err := e.Info(); err == nil {
+				free -= info.Size()
+			}
+		}
+		return nil
+	})
+	return max(free, 0), nil
+}
+
+// limited are edges with one limit each, and how much to publish to exceed that by far.
+var limited = map[string]struct {
+	start      func(t *testing.T) *node
+	size, msgs int
+}{
+	"max_file": {func(t *testing.T) *node {
+		return startNode(t, t.TempDir(), func(o *engine.Options) { o.MaxStore = 100_000 })
+	}, 10_000, 30},
+	"account": {func(t *testing.T) *node {
+		n := startNode(t, t.TempDir())
+		n.engine.SetAccount(accounts.Global, &engine.AccountLimits{MaxStore: 100_000})
+		return n
+	}, 10_000, 30},
+	"disk": {func(t *testing.T) *node {
+		return startNode(t, t.TempDir(), func(o *engine.Options) { o.FS = smallDisk{vfs.OS, o.Dir, 28 << 20} })
+	}, 500_000, 80},
+}
+
+// Copies give way to the export's own messages, and to those of another stream.
+func TestKeptCopiesGiveWay(t *testing.T) {
+	t.Parallel()
+	lazy := timing
+	lazy.RetryMin = time.Hour // the streams hear late of acknowledgements
+	for name, c := range limited {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			edge, h := c.start(t), startHub(t, t.TempDir(), "127.0.0.1:0", nil)
+			js := connect(t, edge)
+			_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OTHER", Subjects: []string{"other"}})
+			must(t, err)
+			l := configured(t, edge, h, lazy, link.Export{Subjects: []string{"pos"}, To: "PLANT", Keep: time.Hour})
+			data := make([]byte, c.size)
+			for i := range uint64(c.msgs) {
+				_, err := js.Publish(t.Context(), "pos", data)
+				must(t, err)
+				until(t, "acknowledged", through(l, i+1))
+			}
+			capture, _ := edge.engine.Stream("EXPORT_PLANT")
+			if n := capture.State().Msgs; n < 5 {
+				t.Errorf("only %d copies are left", n)
+			}
+			for range 5 + c.msgs/8 {
+				_, err := js.Publish(t.Context(), "other", data)
+				must(t, err)
+			}
+		})
+	}
+}
+
+// With drop_oldest a capture stream takes each new message and counts the old ones as lost. With
+// reject it loses none.
+func TestOnFullAtEachLimit(t *testing.T) {
+	t.Parallel()
+	for name, c := range limited {
+		for _, onFull := range []export.OnFull{export.DropOldest, export.Reject} {
+			t.Run(name+" "+string(onFull), func(t *testing.T) {
+				t.Parallel()
+				edge := c.start(t)
+				js := connect(t, edge)
+				export.Settle(edge.engine, []export.Choice{{Subjects: []string{"temp"}, To: "PLANT", OnFull: onFull, Keep: time.Hour}},
+					func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
+				taken := uint64(0)
+				for data := make([]byte, c.size); taken < uint64(c.msgs); taken++ {
+					if _, err := js.Publish(t.Context(), "temp", data); err != nil {
+						break
+					}
+				}
+				capture, _ := edge.engine.Stream("EXPORT_PLANT")
+				lost, _ := capture.LostBy("PLANT")
+				st, drops := capture.State(), onFull == export.DropOldest
+				if drops != (taken == uint64(c.msgs)) || drops != (lost > 0) || st.Msgs+lost != taken || st.Msgs < 5 || st.First != lost+1 {
+					t.Errorf("%d of %d taken, %d lost, %d left from %d", taken, c.msgs, lost, st.Msgs, st.First)
+				}
+				if _, err := js.Publish(t.Context(), "temp", make([]byte, 200_000)); name != "disk" && (err == nil || capture.State().Msgs != st.Msgs) {
+					t.Errorf("a message beyond the limit: %v; %d of %d messages are left", err, capture.State().Msgs, st.Msgs)
+				}
+			})
+		}
+	}
+}
+
+// A keep holds delivered messages in a client's stream, too, and then lets them go.
+func TestKeepOnClientsStream(t *testing.T) {
+	t.Parallel()
+	for name, cfg := range map[string]jetstream.StreamConfig{
+		"maximum age": {MaxAge: 100 * time.Millisecond}, "interest": {Retention: jetstream.InterestPolicy}, "outbox": {Retention: jetstream.WorkQueuePolicy},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			edge, h, js, _ := pair(t, nil)
+			cfg.Name, cfg.Subjects = "OWN", []string{"a"}
+			_, err := js.CreateStream(t.Context(), cfg)
+			must(t, err)
+			configured(t, edge, h, timing, link.Export{Subjects: []string{"a"}, To: "PLANT", Keep: time.Second, Outbox: true})
+			began := time.Now()
+			send(t, js, "a a")
+			arrive(t, h, "PLANT", "a a")
+			own, _ := edge.engine.Stream("OWN")
+			until(t, "the keep to end", func() bool { return own.State().Msgs == 0 })
+			if kept := time.Since(began); kept < time.Second {
+				t.Errorf("the copies have stayed for %v", kept)
+			}
+		})
+	}
+}
+
+// A work queue keeps delivered messages for a later consumer, and says so. An outbox keeps them
+// only for a consumer that exists.
+func TestOutbox(t *testing.T) {
+	t.Parallel()
+	edge, h, js, _ := pair(t, nil)
+	queue, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "WORK", Subjects: []string{"w.*"}, Retention: jetstream.WorkQueuePolicy})
+	must(t, err)
+	x := link.Export{Stream: "WORK", To: "PLANT"}
+	l := configured(t, edge, h, timing, x)
+	send(t, js, strings.Repeat("w.a ", 29)+"w.b")
+	work, _ := edge.engine.Stream("WORK")
+	until(t, "the queue to know of the delivery", func() bool { return work.Holds()[0].Through == 30 })
+	if advice := l.Status().Exports[0].Advice; work.State().Msgs != 30 || !strings.Contains(advice, "outbox: true") {
+		t.Errorf("%d messages, advice %q", work.State().Msgs, advice)
+	}
+	must(t, l.Close())
+
+	_, err = queue.CreateConsumer(t.Context(), jetstream.ConsumerConfig{Durable: "B", FilterSubject: "w.b"})
+	must(t, err)
+	x.Outbox = true
+	configured(t, edge, h, timing, x)
+	send(t, js, "w.a w.b")
+	until(t, "only the consumer's messages to stay", func() bool {
+		return work.Holds()[0].Through == 32 && subjectsOf(edge, "WORK") == "w.b w.b"
+	})
+	must(t, queue.DeleteConsumer(t.Context(), "B"))
+	until(t, "the queue to be empty", func() bool { return work.State().Msgs == 0 })
+}

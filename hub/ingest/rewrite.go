@@ -1,0 +1,75 @@
+package ingest
+
+import (
+	"slices"
+	"sync/atomic"
+
+	"petiole/internal/jetstream/command"
+	"petiole/sync/frame"
+)
+
+// rewrites reports whether the hub changes a message before it proposes it.
+func (x *export) rewrites(m command.IngestMsg) bool {
+	return hasReserved(m) || x.mark.Prefix != "" && isObjectInfo(m.Subject)
+}
+
+// rewrite removes a message's reserved headers, and gives an object the export's prefix.
+func (x *export) rewrite(m *command.IngestMsg) {
+	if hasReserved(*m) {
+		m.Header = withoutReserved(m.Header)
+	}
+	if x.mark.Prefix != "" && isObjectInfo(m.Subject) {
+		m.Subject, m.Data = prefixObject(x.mark.Prefix, m.Subject, m.Data)
+	}
+}
+
+// writeRewritten stores a batch of which the hub changes some messages.
+//
+// The chain covers what the edge sent, and a stream that takes only the start of a command computes
+// the chain of that start. So each changed message ends a command.
+func (x *export) writeRewritten(rest command.Ingest, done func(frame.Position, error)) error {
+	var failed atomic.Pointer[error] // the first failure, which makes the later commands fail too
+	note := func(_ frame.Position, err error) {
+		if err != nil {
+			failed.CompareAndSwap(nil, &err)
+		}
+	}
+	for failed.Load() == nil {
+		part := x.cutRewritten(&rest)
+		if part == nil {
+			return x.write(&rest, func(pos frame.Position, err error) {
+				if first := failed.Load(); first != nil {
+					err = *first
+				}
+				done(pos, err)
+			})
+		}
+		if err := x.write(part, note); err != nil {
+			return err
+		}
+	}
+	return *failed.Load()
+}
+
+// cutRewritten changes the first message that needs it, and moves everything up to it
+// into a new command. It returns nil if rest needs no further cut.
+func (x *export) cutRewritten(rest *command.Ingest) *command.Ingest {
+	i := slices.IndexFunc(rest.Msgs, x.rewrites)
+	if i < 0 {
+		return nil
+	}
+	m := &rest.Msgs[i]
+	chain := rest.ChainAt(m.Seq)
+	x.rewrite(m)
+	if m.Seq == rest.Through {
+		return nil
+	}
+	gaps := 0
+	for gaps < len(rest.Gaps) && rest.Gaps[gaps].First < m.Seq {
+		gaps++
+	}
+	part := *rest
+	part.Through, part.Chain, part.Msgs, part.Gaps = m.Seq, chain, rest.Msgs[:i+1], rest.Gaps[:gaps]
+	rest.First, rest.PrevChain, rest.Msgs, rest.Gaps = m.Seq+1, chain, rest.Msgs[i+1:], rest.Gaps[gaps:]
+	return &part
+}

@@ -1,0 +1,214 @@
+package jetstream
+
+import (
+	"errors"
+	"slices"
+
+	"petiole/internal/broker"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/requests"
+	"petiole/internal/jetstream/service"
+	"petiole/internal/jetstream/tenant"
+)
+
+// A capture stream stands in for a stream that does not exist yet. So it hands its subjects over to
+// a new or changed stream that wants them, without losing or doubling a message:
+//
+//  1. The capture stream gives the subjects up in its configuration, and still takes their messages.
+//  2. The heir gets its configuration and the exports' holds, and takes no new subject yet.
+//  3. The broker switches the subjects to the heir in one step.
+//
+// The configurations never overlap, so a crash in between leaves subjects that the next start
+// captures again.
+
+// Plan says what follows for exports when a stream gets a configuration.
+type Plan struct {
+	Donors []*Stream      // capture streams that give up the subjects that overlap the configuration
+	Holds  []command.Hold // what exports ask of the stream before it takes those subjects
+}
+
+// Planner makes the plan for a configuration, or refuses that. It may read streams, but not change them.
+type Planner func(account string, cfg *api.StreamConfig) (Plan, error)
+
+// OnSubjects sets the planner for the streams that clients create or update.
+func (e *Engine) OnSubjects(p Planner) { e.admin.planner.Store(&p) }
+
+// Placer creates and changes capture streams.
+type Placer struct{ a *admin }
+
+// Place runs fn while no client creates or updates a stream, so fn sees no handover half done.
+func (e *Engine) Place(fn func(Placer)) {
+	e.admin.placing.Lock()
+	defer e.admin.placing.Unlock()
+	fn(Placer{e.admin})
+}
+
+// Create creates a stream by a plan.
+func (p Placer) Create(account string, cfg *api.StreamConfig, plan Plan) (*Stream, error) {
+	acc := p.a.accounts.Get(account)
+	if !acc.Enabled() {
+		return nil, api.ErrNotEnabledForAccount
+	}
+	s, _, err := p.a.createLocal(acc, cfg, plan.planner)
+	return s, err
+}
+
+// Reconfigure changes a stream by a plan.
+func (p Placer) Reconfigure(s *Stream, change func(*api.StreamConfig), plan Plan) error {
+	p.a.mu.Lock()
+	defer p.a.mu.Unlock()
+	return p.a.reconfigureLocked(s, change, plan.planner)
+}
+
+func (p Plan) planner(string, *api.StreamConfig) (Plan, error) { return p, nil }
+
+// NoSubjects returns the subjects of a capture stream that takes no more messages.
+func NoSubjects(stream string) []string { return []string{stream} }
+
+// plan asks the planner, if there is one.
+func (a *admin) plan(account string, cfg *api.StreamConfig) (Plan, error) {
+	if p := a.planner.Load(); p != nil {
+		return (*p)(account, cfg)
+	}
+	return Plan{}, nil
+}
+
+// inherits implements [service.Env.Inherits].
+func (a *admin) inherits(id catalog.ID) bool {
+	heir := a.heir.Load()
+	return heir != nil && *heir == id
+}
+
+// handover carries out a plan. The admin's lock is held throughout.
+type handover struct {
+	Plan
+	a   *admin
+	acc *tenant.Account
+	cfg *api.StreamConfig // the heir's
+}
+
+// planHandover refuses subjects that another stream has and keeps. plan may be nil.
+func (a *admin) planHandover(acc *tenant.Account, cfg *api.StreamConfig, plan Planner) (h *handover, err error) {
+	h = &handover{a: a, acc: acc, cfg: cfg}
+	if plan != nil {
+		if h.Plan, err = plan(acc.Name(), cfg); err != nil {
+			return nil, err
+		}
+	}
+	if len(h.Donors) == 0 {
+		return h, a.checkOverlap(acc, cfg)
+	}
+	for id, taken := range a.streams.subjects {
+		gives := slices.ContainsFunc(h.Donors, func(s *Stream) bool { return s.replica.ID == id })
+		if id.Account == acc.Name() && id.Name != cfg.Name && !gives && requests.Overlap(taken, cfg.Subjects) {
+			return nil, api.ErrStreamSubjectOverlap
+		}
+	}
+	return h, nil
+}
+
+// hold adds the plan's holds to the heir.
+func (h *handover) hold(s *Stream) {
+	for i := range h.Holds {
+		if err := s.Hold(&h.Holds[i]); err != nil { // the export tries again
+			h.a.log.Warn("a stream does not keep messages for its export yet", "err", err)
+		}
+	}
+}
+
+// gift is what one donor has given up.
+type gift struct {
+	from   *Stream
+	intake *service.Intake
+	had    []string // its subjects before
+	subs   []*broker.Subscription
+}
+
+// run calls configure, which creates or changes the heir, and moves the subjects. If configure
+// fails, the donors get their subjects back.
+func (h *handover) run(configure func() error) error {
+	if len(h.Donors) == 0 && len(h.Holds) == 0 {
+		return configure()
+	}
+	a, id := h.a, catalog.ID{Account: h.acc.Name(), Name: h.cfg.Name}
+	defer a.watchers.changed()
+	gifts, err := h.collect()
+	if err == nil {
+		err = a.checkOverlap(h.acc, h.cfg)
+	}
+	if err == nil {
+		a.heir.Store(&id)
+		err = configure()
+		a.heir.Store(nil)
+	}
+	if err != nil {
+		if back := h.giveBack(gifts); back != nil { // the export tries again
+			a.log.Warn("a capture stream has given up subjects that no stream has taken", "err", back)
+		}
+		return err
+	}
+	var subs []*broker.Subscription
+	for _, g := range gifts {
+		subs = append(subs, g.subs...)
+	}
+	heir, err := h.inherit(id, subs)
+	if err != nil {
+		return err
+	}
+	for _, g := range gifts {
+		g.intake.Forward(heir)
+	}
+	if err := a.order.Commit(); err != nil { // exports must see the donors' last messages
+		return err
+	}
+	return a.order.Sync()
+}
+
+// collect takes the overlapping subjects from the donors' configurations.
+func (h *handover) collect() (gifts []gift, _ error) {
+	for _, s := range h.Donors {
+		svc := s.serving()
+		if svc == nil {
+			return gifts, api.ErrStreamSubjectOverlap
+		}
+		had := s.Config().Subjects
+		kept := slices.DeleteFunc(slices.Clone(had), func(subj string) bool { return requests.Overlap([]string{subj}, h.cfg.Subjects) })
+		if len(kept) == 0 {
+			kept = NoSubjects(s.Name())
+		}
+		gifts = append(gifts, gift{s, svc.Intake, had, svc.Intake.Detach(kept)})
+		if err := h.a.reconfigureLocked(s, func(cfg *api.StreamConfig) { cfg.Subjects = kept }, nil); err != nil {
+			return gifts, err
+		}
+	}
+	return gifts, nil
+}
+
+// giveBack undoes collect.
+func (h *handover) giveBack(gifts []gift) (err error) {
+	for _, g := range gifts {
+		id := g.from.replica.ID
+		h.a.heir.Store(&id)
+		undone := h.a.reconfigureLocked(g.from, func(cfg *api.StreamConfig) { cfg.Subjects = g.had }, nil)
+		h.a.heir.Store(nil)
+		_, back := h.inherit(id, g.subs)
+		err = errors.Join(err, undone, back)
+	}
+	return err
+}
+
+// inherit gives detached subscriptions to a stream, or closes them.
+func (h *handover) inherit(id catalog.ID, subs []*broker.Subscription) (*service.Intake, error) {
+	_, svc, err := h.a.streams.serving(id.Account, id.Name)
+	if err == nil {
+		if err = svc.Intake.Inherit(subs); err == nil {
+			return svc.Intake, nil
+		}
+	}
+	for _, sub := range subs {
+		sub.Close()
+	}
+	return nil, err
+}

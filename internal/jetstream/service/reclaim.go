@@ -1,0 +1,67 @@
+package service
+
+import (
+	"petiole/internal/jetstream/command"
+	"petiole/internal/jetstream/proposal"
+	"petiole/internal/jetstream/replica"
+)
+
+// Reclaimer removes messages that exports can spare, so that a new message fits. Its methods wait
+// for the log, and report whether the message may be stored.
+type Reclaimer interface {
+	// Quota reclaims for n bytes from the streams of one account, or of all if account is empty.
+	// fits reports whether the message fits once that many more bytes are freed.
+	Quota(account string, memory bool, n int, fits func(freed int64) bool) bool
+	// Disk reclaims for n more bytes in a stream's file.
+	Disk(r *replica.Replica, n int) bool
+}
+
+func (in *Intake) reclaimServer(n int) bool {
+	memory := in.r.CountsAsMemory
+	return in.env.Reclaimer != nil && in.env.Reclaimer.Quota("", memory, n, func(freed int64) bool {
+		limit, used := in.env.Quota.Bounds(memory)
+		return limit <= 0 || used-freed+int64(in.r.Growth(n)) <= limit
+	})
+}
+
+func (in *Intake) reclaimAccount(n int) bool {
+	memory, replicas := in.r.CountsAsMemory, in.r.Config().Replicas
+	return in.env.Reclaimer != nil && in.env.Reclaimer.Quota(in.acc.Name(), memory, n, func(freed int64) bool {
+		return in.acc.RoomAfter(memory, replicas, int64(in.r.Growth(n))-freed)
+	})
+}
+
+func (in *Intake) reclaimDisk(n int) bool {
+	if in.env.Reclaimer == nil {
+		return !in.env.Space.Full.Load()
+	}
+	return in.env.Reclaimer.Disk(in.r, n)
+}
+
+// Mark logs the age clock ahead of the next record.
+func (e *Expiry) Mark() { e.ages.mark(e.env.Clock.Now(), true) }
+
+// Spare returns the time of the oldest message that the stream can spare. See [command.Evict].
+func (e *Expiry) Spare(unsent bool) (stored int64, ok bool) {
+	e.r.Lock()
+	defer e.r.Unlock()
+	if e.closed {
+		return 0, false
+	}
+	return e.r.Machine.Spare(unsent, e.env.Clock.Aged(e.env.Clock.Now()))
+}
+
+// Evict removes spare messages, and returns how many. The usage is up to date when it returns.
+func (e *Expiry) Evict(c command.Evict) (uint64, error) {
+	e.Mark()
+	res, err := e.propose(c.AppendTo(nil))
+	if err := proposal.Err(res, err); err != nil {
+		return 0, err
+	}
+	e.r.Lock()
+	defer e.r.Unlock()
+	if !e.closed {
+		e.r.MeasureLocked()
+	}
+	return res.Removed, nil
+}

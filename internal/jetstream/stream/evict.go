@@ -1,0 +1,114 @@
+package stream
+
+import (
+	"slices"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/storage"
+)
+
+// Exports can spare two kinds of messages when room is short: copies that only a keep holds, and
+// the unsent messages of a capture stream with drop_oldest. The stream's own limits evict copies
+// while a message is applied. For the limits of account, server and disk, the engine proposes an
+// Evict record.
+
+// maxCopySearch bounds how many messages of an interest stream are read to find a copy.
+const maxCopySearch = 64
+
+// Spare returns the time of the message that an Evict record would remove first. now is the age
+// clock's.
+func (m *Machine) Spare(unsent bool, now int64) (stored int64, ok bool) {
+	if _, ok = m.nextCopy(now); !ok && unsent {
+		_, ok = m.nextUnsent()
+	}
+	return m.store.State().FirstTime, ok
+}
+
+// evict removes spare messages, at most one slice.
+func (m *Machine) evict(c command.Evict, r *Result) error {
+	r.Released = storage.Span{First: 1} // none
+	before := m.store.State().Bytes
+	for r.Removed < m.slice() && before-m.store.State().Bytes < c.Bytes {
+		seq, ok := m.nextCopy(m.ages.now)
+		if !ok && c.Unsent {
+			seq, ok = m.nextUnsent()
+		}
+		if !ok {
+			break
+		}
+		m.lose(seq, seq)
+		if err := m.remove(seq); err != nil {
+			return err
+		}
+		r.Removed++
+	}
+	return nil
+}
+
+// yieldCopies removes copies until the stream's limits have room for a message.
+func (m *Machine) yieldCopies(p *prepared, b *staged) error {
+	cfg := &m.cfg
+	if cfg.MaxMsgs <= 0 && cfg.MaxBytes <= 0 || cfg.MaxBytes > 0 && p.msg.Size() > uint64(cfg.MaxBytes) {
+		return nil
+	}
+	msgs, bytes := uint64(1), p.msg.Size()
+	if b != nil {
+		msgs, bytes = msgs+b.msgs, bytes+b.bytes
+	}
+	for {
+		st := m.store.State()
+		if (cfg.MaxMsgs <= 0 || st.Msgs+msgs <= uint64(cfg.MaxMsgs)) && (cfg.MaxBytes <= 0 || st.Bytes+bytes <= uint64(cfg.MaxBytes)) {
+			return nil
+		}
+		seq, ok := m.nextCopy(m.ages.at(p.cmd.Time))
+		if !ok {
+			return nil
+		}
+		if err := m.remove(seq); err != nil {
+			return err
+		}
+	}
+}
+
+// nextCopy returns the oldest message that would be gone without a keep.
+func (m *Machine) nextCopy(now int64) (uint64, bool) {
+	st := m.store.State()
+	if st.Msgs == 0 || m.first() || !slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.Rules.Keep() > 0 }) {
+		return 0, false
+	}
+	seq, ok := m.firstUnused(&st)
+	if _, never := m.ttls.never[st.First]; !ok && !never && m.cfg.MaxAge > 0 {
+		seq, ok = st.First, after(m.ages.stored(st.First, st.FirstTime), m.cfg.MaxAge) <= now
+	}
+	return seq, ok && m.store.Has(seq) && !m.lacks(seq, anyHold)
+}
+
+// firstUnused returns the oldest message that the stream has for exports alone.
+func (m *Machine) firstUnused(st *storage.State) (seq uint64, ok bool) {
+	switch {
+	case m.cfg.Retention == api.LimitsPolicy:
+		return st.First, m.captures()
+	case m.cfg.Retention == api.WorkQueuePolicy && len(m.holds.consumed) > 0:
+		return m.holds.consumed[0].First, true
+	case m.cfg.Retention == api.InterestPolicy && m.needed != nil:
+		left := maxCopySearch
+		_ = storage.RangeIntact(m.store, st.First, func(msg storage.Message) bool { // the store reports its failures
+			seq, ok = msg.Seq, !m.needed(msg.Seq, msg.Subject)
+			left--
+			return !ok && left > 0
+		})
+	}
+	return seq, ok
+}
+
+// nextUnsent returns the oldest message of a capture stream, unless an export rejects instead.
+func (m *Machine) nextUnsent() (uint64, bool) {
+	st := m.store.State()
+	return st.First, st.Msgs > 0 && m.captures() && !m.guarded(st.First)
+}
+
+// captures reports whether the stream exists for its exports alone.
+func (m *Machine) captures() bool {
+	return m.cfg.Retention == api.LimitsPolicy && slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.Rules&command.HoldFrees != 0 })
+}

@@ -1,0 +1,250 @@
+package export
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+	"petiole/internal/subject"
+)
+
+// When exports are renamed or merged, the backlog of an export that is gone passes to the exports
+// that name its subjects. No message is copied. Each heir gets a hold on the old stream that starts
+// where the old export stopped, and drains that stream first. The old hold keeps the subjects that
+// no export names, so that their messages stay and show as waiting.
+
+// bequeathed ends the metadata of a capture stream whose backlog has passed to other exports. No
+// stream name ends like that, so no export captures into the stream again.
+const bequeathed = "."
+
+// captureOf returns the hub's stream that a capture stream was made for, or "" for another stream.
+func captureOf(st *jetstream.Stream) string { return st.Config().Metadata[jetstream.MetaExport] }
+
+// closed reports whether st is a capture stream that takes no more messages.
+func closed(st *jetstream.Stream) bool {
+	return captureOf(st) != "" && slices.Equal(st.Config().Subjects, jetstream.NoSubjects(st.Name()))
+}
+
+// closeCapture makes a capture stream take no more messages.
+func closeCapture(st *jetstream.Stream) error {
+	if closed(st) {
+		return nil
+	}
+	if err := st.Reconfigure(func(cfg *api.StreamConfig) { cfg.Subjects = jetstream.NoSubjects(st.Name()) }); err != nil {
+		return fmt.Errorf("stream %s cannot be given up: %w", st.Name(), err)
+	}
+	return nil
+}
+
+// tidy lets a closed capture stream remove what its exports have delivered, and deletes it if
+// nothing is left.
+func tidy(st *jetstream.Stream) (deleted bool, err error) {
+	last := st.State().Last
+	for _, h := range st.Holds() {
+		if n, _ := st.Pending(h.Subjects, h.Through); n == 0 && h.Through < last && len(h.Subjects) > 0 {
+			h.Through = last // the rest belongs to other exports
+			err = errors.Join(err, st.Hold(&h))
+		}
+	}
+	if err != nil || st.State().Msgs > 0 {
+		return false, err
+	}
+	return true, st.Delete()
+}
+
+// gone reports whether no export has that hold any more.
+func (s chooser) gone(st *jetstream.Stream, h *Hold) bool {
+	return !s.claimed(st.Account())(h.To) && !s.named(st.Account(), st.Name(), h.To)
+}
+
+// acknowledged returns how far the hub had a stream when its export to that stream last ran.
+func acknowledged(states StateStore, st *jetstream.Stream, to string) uint64 {
+	b, err := states.Get(Key(st.UID(), to))
+	if err != nil || b == nil {
+		return 0
+	}
+	state, err := DecodeState(b)
+	if err != nil || len(state.Ladder) == 0 {
+		return 0
+	}
+	return state.Ladder[len(state.Ladder)-1].Through
+}
+
+// catchUp gives the holds of exports that are gone their last acknowledged position. An exporter
+// tells its stream late, and an heir would send those messages again.
+func (s chooser) catchUp(st *jetstream.Stream, states StateStore, log *slog.Logger) {
+	for _, h := range st.Holds() {
+		if !s.gone(st, &h) {
+			continue
+		}
+		if through := min(acknowledged(states, st, h.To), st.State().Last); through > h.Through {
+			h.Through = through
+			if err := st.Hold(&h); err != nil {
+				log.Warn("messages that the hub has may be sent again", "stream", label(st), "to", h.To, "err", err)
+			}
+		}
+	}
+}
+
+// inherited returns the sequence after which a new export of some subjects starts in a stream:
+// where the exports that had all these subjects stopped, or else before the first message.
+func (s chooser) inherited(st *jetstream.Stream, subjects []string) uint64 {
+	start := max(st.State().First, 1) - 1
+	if len(subjects) == 0 {
+		return start
+	}
+	holds := slices.DeleteFunc(st.Holds(), func(h Hold) bool { return !s.gone(st, &h) })
+	through := uint64(math.MaxUint64)
+	for _, subj := range subjects {
+		i := slices.IndexFunc(holds, func(h Hold) bool { return len(h.Subjects) == 0 || within(subj, h.Subjects) })
+		if i < 0 {
+			return start
+		}
+		through = min(through, holds[i].Through)
+	}
+	return max(start, through)
+}
+
+// Succeed gives the export of a whole work queue or interest stream the backlog of an export of
+// that stream that is gone. Call it before [Settle], which would release that backlog.
+func Succeed(e *jetstream.Engine, stream string, c *Choice, choices []Choice, named Named, log *slog.Logger) {
+	s := chooser{engine{e}, choices, named}
+	st, ok := e.StreamOf(c.account(), stream)
+	if !ok || !st.Keeps() {
+		return
+	}
+	if _, held := holdFor(st, c.To); held {
+		return
+	}
+	states := Meta(e.Meta()).(meta)
+	defer states.Close() // it was only read
+	s.catchUp(st, states, log)
+	want := c.Hold(&Found{})
+	want.Through = s.inherited(st, []string{">"})
+	if err := st.Hold(&want); err != nil { // the exporter tries again
+		log.Warn("a stream does not keep messages for its export yet", "err", err)
+	}
+}
+
+// bequeath passes the backlog of a closed capture stream to the exports that name its subjects. It
+// returns how many messages no export sends.
+func (s chooser) bequeath(st *jetstream.Stream, states StateStore, log *slog.Logger) (stranded uint64, _ error) {
+	for _, old := range st.Holds() {
+		if !s.gone(st, &old) {
+			continue
+		}
+		var taken []string
+		for i := range s.choices {
+			heir, n := s.heir(st, &old, &s.choices[i], states)
+			if n == 0 {
+				continue
+			}
+			if err := errors.Join(markBequeathed(st), st.Hold(&heir)); err != nil {
+				return stranded, err
+			}
+			taken = append(taken, s.choices[i].Subjects...)
+			log.Info("captured messages go to the export that names their subjects now", "now_to", heir.To, "messages", n)
+		}
+		if len(taken) > 0 {
+			if old.Subjects = remainder(st, &old, taken); len(old.Subjects) == 0 {
+				old.Rules = command.HoldEnds
+			}
+			if err := st.Hold(&old); err != nil {
+				return stranded, err
+			}
+		}
+		if old.Rules != command.HoldEnds {
+			n, _ := st.Pending(old.Subjects, old.Through)
+			stranded += n
+		}
+	}
+	return stranded, nil
+}
+
+// heir returns the hold by which a choice sends its share of an old backlog, and the size of that.
+func (s chooser) heir(st *jetstream.Stream, old *Hold, c *Choice, states StateStore) (heir Hold, n uint64) {
+	share := c.Subjects
+	if len(old.Subjects) > 0 {
+		share = intersection(c.Subjects, old.Subjects)
+	}
+	if c.account() != st.Account() || len(share) == 0 || s.named(st.Account(), st.Name(), c.To) {
+		return heir, 0
+	}
+	n, first := st.Pending(share, old.Through)
+	if n == 0 || acknowledged(states, st, c.To) >= first.Seq { // the hub takes each sequence of a stream once
+		return heir, 0
+	}
+	heir = c.Hold(&Found{Only: share, Captured: true})
+	heir.Through = old.Through
+	if have, held := holdFor(st, c.To); held {
+		heir.Through = min(heir.Through, have.Through)
+		heir.Subjects = slices.Concat(have.Subjects, slices.DeleteFunc(slices.Clone(share), func(subj string) bool { return within(subj, have.Subjects) }))
+	}
+	return heir, n
+}
+
+func markBequeathed(st *jetstream.Stream) error {
+	of := captureOf(st)
+	if strings.HasSuffix(of, bequeathed) {
+		return nil
+	}
+	return st.Reconfigure(func(cfg *api.StreamConfig) { fit(cfg, of+bequeathed, cfg.Subjects) })
+}
+
+// remainder returns patterns for the unsent messages of a hold that are on none of the subjects
+// taken. The stream is closed, so its subjects are known.
+func remainder(st *jetstream.Stream, h *Hold, taken []string) []string {
+	rest := map[string]bool{}
+	st.PendingSubjects(h.Through, func(subj string) {
+		if !within(subj, taken) && (len(h.Subjects) == 0 || within(subj, h.Subjects)) {
+			rest[widen(subj, h.Subjects, taken)] = true
+		}
+	})
+	return slices.Sorted(maps.Keys(rest))
+}
+
+// widen returns the widest pattern of the form "a.b.>" that matches subj, stays inside one of the
+// bounds (if there are any) and overlaps nothing to avoid. If there is none, it returns subj.
+func widen(subj string, bounds, avoid []string) string {
+	for i, r := range subj {
+		if r != '.' {
+			continue
+		}
+		if p := subj[:i+1] + ">"; !overlap([]string{p}, avoid) && (len(bounds) == 0 || within(p, bounds)) {
+			return p
+		}
+	}
+	return strings.Clone(subj)
+}
+
+// intersection returns patterns for the subjects that both lists match.
+func intersection(a, b []string) (both []string) {
+	for _, x := range a {
+		for _, y := range b {
+			if subject.Overlaps(x, y) {
+				both = append(both, narrower(strings.Split(x, "."), strings.Split(y, ".")))
+			}
+		}
+	}
+	return both
+}
+
+// narrower intersects the tokens of two patterns that overlap. It changes x.
+func narrower(x, y []string) string {
+	for i := range min(len(x), len(y)) {
+		switch {
+		case x[i] == ">":
+			return strings.Join(append(x[:i], y[i:]...), ".")
+		case x[i] == "*" && y[i] != ">":
+			x[i] = y[i]
+		}
+	}
+	return strings.Join(x, ".")
+}
