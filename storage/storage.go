@@ -167,6 +167,9 @@ type Store interface {
 	// LoadLast returns the last message at or below max (0: no bound) that
 	// matches the pattern, or ErrNotFound.
 	LoadLast(pattern string, max uint64) (Message, error)
+	// NthLast returns the sequence of the n-th last message that matches the
+	// pattern, or ErrNotFound if there are fewer. It reads no messages.
+	NthLast(pattern string, n uint64) (uint64, error)
 	// Range calls fn for the messages from seq on, in order, until fn returns
 	// false or the end is reached. It reads ahead: the way to read many.
 	Range(seq uint64, fn func(Message) bool) error

@@ -148,7 +148,7 @@ func (r *request) streamPurge() (any, error) {
 	if err := requests.CheckPurge(&req); err != nil {
 		return nil, err
 	}
-	res, err := s.propose((&command.Purge{Subject: req.Subject, Seq: req.Sequence, Keep: req.Keep}).AppendTo(nil))
+	res, err := s.propose(s.replica.PlanPurge(command.Purge{Subject: req.Subject, Seq: req.Sequence, Keep: req.Keep}).AppendTo(nil))
 	if err := proposal.Err(res, err); err != nil {
 		return nil, err
 	}

@@ -112,9 +112,13 @@ func (im *image) parseSubject(k, v []byte) (subjEntry, error) {
 		e, err = decodeEntry(string(k), c)
 	}
 	if err != nil {
-		return e, im.corruptIndex(fmt.Sprintf("summary of subject %q", k), fmt.Errorf("%w: %w", errDamagedIndex, err))
+		return e, im.damagedSummary(k, err)
 	}
 	return e, nil
+}
+
+func (im *image) damagedSummary(name []byte, err error) error {
+	return im.corruptIndex(fmt.Sprintf("summary of subject %q", name), fmt.Errorf("%w: %w", errDamagedIndex, err))
 }
 
 // decodeSubject returns the summary that stands under a subject's name; ok is

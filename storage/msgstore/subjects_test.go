@@ -71,7 +71,7 @@ func TestSubjectsOnDemand(t *testing.T) {
 		}
 	}
 	used := table.InMemory(s.Table)
-	if used != (n+999)/1000 {
+	if used != 0 {
 		t.Errorf("%d subjects in memory", used)
 	}
 	// Writing takes in what it changes.
@@ -86,17 +86,17 @@ func TestSubjectsOnDemand(t *testing.T) {
 	if _, err := s.Remove(5000); err != nil { // a subject less
 		t.Fatal(err)
 	}
-	if st := s.State(); st.Subjects != n-1 || table.InMemory(s.Table) > used+10 {
+	if st := s.State(); st.Subjects != n-1 || table.InMemory(s.Table) > used+11 {
 		t.Errorf("%+v, %d in memory", st, table.InMemory(s.Table))
 	}
 	checkpoint(t, s, 2)
 	if st, ok := s.Subject(keyName(4999)); ok {
 		t.Errorf("there is %+v of a key that is gone", st)
 	}
-	// A pattern takes in all.
+	// A pattern takes in none.
 	seen := 0
 	s.Subjects("$KV.bucket.>", func(string, storage.SubjectState) bool { seen++; return true })
-	if seen != n-1 || table.InMemory(s.Table) != n-1 {
+	if seen != n-1 || table.InMemory(s.Table) > 11 {
 		t.Errorf("%d subjects seen, %d in memory", seen, table.InMemory(s.Table))
 	}
 	if n, err := s.Purge("$KV.bucket.key-0001*", 0, 0); err != nil || n != 0 {
@@ -231,7 +231,7 @@ func BenchmarkOpenKeys(b *testing.B) {
 }
 
 // Subjects leave memory with the checkpoint after the one that brings them, unless they
-// are in use or a pattern needs all.
+// are in use.
 func TestSubjectsLeaveMemory(t *testing.T) {
 	t.Parallel()
 	s := openFast(t, t.TempDir())
@@ -272,7 +272,7 @@ func TestSubjectsLeaveMemory(t *testing.T) {
 	seen := 0
 	s.Subjects("*.*."+keyName(7)[len("$KV.bucket."):], func(string, storage.SubjectState) bool { seen++; return true })
 	fill()
-	if n := table.InMemory(s.Table); seen != 1 || n != next {
+	if n := table.InMemory(s.Table); seen != 1 || n > 2*each+1 {
 		t.Errorf("%d subjects of a pattern, %d of %d in memory after it", seen, n, next)
 	}
 	if _, err := s.Append(storage.Message{Subject: "other", Time: 1}); err != nil {

@@ -33,6 +33,8 @@ func Run(t *testing.T, h Harness) {
 	t.Run("Jumps", func(t *testing.T) { jumps(t, h) })
 	t.Run("Closed", func(t *testing.T) { closed(t, h) })
 	t.Run("Concurrent", func(t *testing.T) { concurrent(t, h) })
+	t.Run("ManySubjects", func(t *testing.T) { manySubjects(t, h) })
+	t.Run("Sparse", func(t *testing.T) { sparse(t, h) })
 	t.Run("Model", rapid.MakeCheck(func(t *rapid.T) { model(t, h) }))
 }
 
@@ -256,6 +258,7 @@ func (n *naive) checkReads(t tb, s storage.Store, f storage.Filter, seq uint64, 
 		t.Fatalf("Load(%d) = %s, %v, want not found", seq, show(m), err)
 	}
 	for _, p := range append([]string{"", ">"}, f.Patterns...) {
+		n.checkNthLast(t, s, p, 1+seq%300)
 		for _, upto := range []uint64{0, seq} {
 			var want storage.Message
 			for _, m := range n.msgs {
@@ -293,6 +296,21 @@ func (n *naive) checkReads(t tb, s storage.Store, f storage.Filter, seq uint64, 
 	}
 }
 
+func (n *naive) checkNthLast(t tb, s storage.Store, pattern string, nth uint64) {
+	t.Helper()
+	want, left := uint64(0), nth
+	for _, m := range slices.Backward(n.msgs) {
+		if storage.MatchSubject(pattern, m.Subject) {
+			if left--; left == 0 {
+				want = m.Seq
+			}
+		}
+	}
+	if got, err := s.NthLast(pattern, nth); got != want || (want == 0) != errors.Is(err, storage.ErrNotFound) {
+		t.Fatalf("NthLast(%q, %d) = %d, %v, want %d", pattern, nth, got, err, want)
+	}
+}
+
 func (n *naive) checkKVs(t tb, s storage.Store, prefix string) {
 	t.Helper()
 	var want, got []string
@@ -311,7 +329,7 @@ func (n *naive) checkKVs(t tb, s storage.Store, prefix string) {
 }
 
 var (
-	subjectGen = rapid.SampledFrom([]string{"a", "b", "p.l1.t", "p.l1.h", "p.l2.t", "p.l2.h", "x.y.z.w", "rare.one"})
+	subjectGen = rapid.SampledFrom([]string{"a", "b", "p.l1.t", "p.l1.h", "p.l2.t", "p.l2.h", "x.y.z.w", "rare.one", "p.*.t"})
 	patternGen = rapid.SampledFrom([]string{"", ">", "a", "b", "*", "p.>", "p.*.t", "p.l1.*", "x.>", "rare.*", "rare.one", "none", "none.>"})
 )
 
@@ -491,6 +509,9 @@ func model(t *rapid.T, h Harness) {
 		},
 		"read": func(t *rapid.T) {
 			f := storage.Filter{Patterns: rapid.SliceOfN(patternGen, 0, 3).Draw(t, "patterns")}
+			if rapid.IntRange(0, 5).Draw(t, "named") == 0 {
+				f = storage.Named(subjectGen.Draw(t, "subject"))
+			}
 			cur.checkReads(t, s, f, anySeq(), now-int64(rapid.IntRange(-2, 1000).Draw(t, "ago")))
 		},
 		"": func(t *rapid.T) { cur.checkState(t, s) },

@@ -87,11 +87,11 @@ func (c *Cursor) Next() (m storage.Message, ok bool) {
 		if r.c == nil {
 			continue
 		}
-		for c.j < chunkLen {
+		for c.j < len(r.c.slots) {
 			j := c.j
 			c.j++
 			if sl := &r.c.slots[j]; sl.subj != nil {
-				return sl.message(r.no<<chunkShift + uint64(j)), true
+				return sl.message(r.seq(j)), true
 			}
 		}
 	}
@@ -109,34 +109,21 @@ func (f Frozen) Added() (seqs []uint64, ends []int) {
 	}
 	ends = make([]int, len(dirty)+1)
 	n := 0
-	f.slots(func(sl *slot, _ uint64) {
+	for _, sl := range f.s.messages() {
 		ends[sl.subj.mark]++
 		n++
-	})
+	}
 	at := 0
 	for i := range ends { // where those of each begin
 		at, ends[i] = at+ends[i], at
 	}
 	seqs = make([]uint64, n)
-	f.slots(func(sl *slot, seq uint64) {
+	for seq, sl := range f.s.messages() {
 		p := &ends[sl.subj.mark]
 		seqs[*p] = seq
 		*p++
-	})
-	return seqs, ends[:len(dirty)]
-}
-
-func (f Frozen) slots(fn func(sl *slot, seq uint64)) {
-	for _, r := range f.s.chunks {
-		if r.c == nil {
-			continue
-		}
-		for i := range r.c.slots {
-			if sl := &r.c.slots[i]; sl.subj != nil {
-				fn(sl, r.no<<chunkShift+uint64(i))
-			}
-		}
 	}
+	return seqs, ends[:len(dirty)]
 }
 
 // Dirty returns how many subjects have changed.

@@ -35,7 +35,7 @@ func (g *gone) runs(from, to uint64) (runs []storage.Span) {
 	i, _ := g.span(from)
 	for _, no := range slices.Sorted(maps.Keys(g.pages)) {
 		base := no << pageShift
-		// A span is longer than a page: it lies behind all of one, or before.
+		// A span is at least as long as a page: it lies behind all of one, or before.
 		for ; i < len(g.spans) && g.spans[i].First < base; i++ {
 			add(g.spans[i].First, g.spans[i].Last)
 		}

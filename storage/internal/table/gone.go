@@ -1,7 +1,9 @@
 package table
 
 import (
+	"math"
 	"math/bits"
+	"slices"
 	"sort"
 )
 
@@ -20,7 +22,7 @@ import (
 // them: the generation says so.
 type gone struct {
 	pages map[uint64]*Page
-	spans []Span // ascending, disjoint; only appended to and cut at the head
+	spans []Span // ascending, disjoint; but for fold, only appended to and cut at the head
 	low   uint64 // no page has a smaller number
 }
 
@@ -190,8 +192,8 @@ func (g *gone) count(from, to uint64) uint64 {
 }
 
 // mark notes that seq holds no message; dirty, unless nil, collects
-// the changed page.
-func (g *gone) mark(seq, gen uint64, dirty map[uint64]*Page) {
+// the changed page. It returns that page.
+func (g *gone) mark(seq, gen uint64, dirty map[uint64]*Page) *Page {
 	no := seq >> pageShift
 	p := g.pages[no]
 	if p == nil || p.gen != gen {
@@ -211,6 +213,31 @@ func (g *gone) mark(seq, gen uint64, dirty map[uint64]*Page) {
 		}
 	}
 	p.Bits[seq%pageBits/64] |= 1 << (seq % 64)
+	return p
+}
+
+// full reports whether all bits are set. It looks at the word of seq first.
+func (p *Page) full(seq uint64) bool {
+	return p.Bits[seq%pageBits/64] == math.MaxUint64 && slices.Min(p.Bits[:]) == math.MaxUint64
+}
+
+// fold replaces a full page by a span, and joins that with its neighbours. A stream in memory
+// would otherwise keep a bit for each message since its oldest. A table with an image must not
+// fold: its frozen set shares the spans.
+func (g *gone) fold(no uint64) {
+	delete(g.pages, no)
+	s := Span{no << pageShift, no<<pageShift + pageBits - 1}
+	from, _ := g.span(s.First)
+	to := from
+	if from > 0 && g.spans[from-1].Last+1 == s.First {
+		from--
+		s.First = g.spans[from].First
+	}
+	if to < len(g.spans) && g.spans[to].First == s.Last+1 {
+		s.Last = g.spans[to].Last
+		to++
+	}
+	g.spans = slices.Replace(g.spans, from, to, s)
 }
 
 // skip notes that none of [from, to], which follow the last sequence, holds

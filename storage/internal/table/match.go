@@ -7,21 +7,34 @@ import (
 	"petiole/storage"
 )
 
-// matchCache remembers, per pattern, which subjects it selects and, per
-// filter, which sequences come next. Both only ever grow stale towards too
-// much, which whoever uses them sorts out: a subject without messages is
-// skipped, and so is a sequence that does not exist.
+const (
+	// matchBytes bounds each of a table's three caches of matches.
+	matchBytes = 8 << 20
+	// wordBytes is the size of a sequence, and at least that of a pointer.
+	wordBytes = 8
+)
+
+// matchCache remembers which subjects a pattern selects, and which sequences come next for a
+// filter. Subjects in memory and sequences only go stale towards too much, which their users sort
+// out: they skip a subject without messages and a sequence that does not exist.
 type matchCache struct {
-	mu       sync.Mutex
-	patterns map[string]*matched
-	names    names  // of the list with that generation
-	namesGen uint64 // 0: there are none
-	filters  map[string]*upcoming
+	mu sync.Mutex
+
+	// About the subjects in memory.
+	listGen  uint64
+	patterns cache[matched]
+	sorted   sorted
+	names    names
+
+	// About the image. Its answers hold until a subject leaves memory.
+	thaws  uint64
+	stored cache[[]Subject]
+
+	filters cache[*upcoming]
 }
 
 type matched struct {
-	gen  uint64 // of the list
-	upto int    // how far into the list has been looked
+	upto int // how much of the list has been searched
 	subs []*subj
 }
 
@@ -31,43 +44,80 @@ type upcoming struct {
 	loaded        *softRun // messages of some of them, read ahead
 }
 
-// selected returns the subjects of list that pattern selects.
+// selected returns the subjects of list, which is of generation gen, that pattern selects.
 func (c *matchCache) selected(pattern string, list []*subj, gen uint64) []*subj {
+	if pattern == "" || pattern == ">" {
+		return list
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e := c.patterns[pattern]
-	if e == nil || e.gen != gen {
-		if c.patterns == nil {
-			c.patterns = make(map[string]*matched)
-		}
-		evict(c.patterns)
-		e = &matched{gen: gen}
-		c.patterns[pattern] = e
+	if gen < c.listGen { // the caller is late
+		return appendMatching(nil, pattern, list)
 	}
-	if len(list)-e.upto >= worthNames {
-		if token, literal := lastToken(pattern); literal && c.named(list, gen) {
-			c.names.ending(token, e.upto, len(list), func(i int) {
-				if storage.MatchSubject(pattern, list[i].name) {
-					e.subs = append(e.subs, list[i])
-				}
-			})
-			e.upto = len(list)
-		}
+	c.follow(gen)
+	e, _ := c.patterns.get(pattern)
+	if e.upto >= len(list) {
+		return slices.Clip(e.subs)
 	}
-	for ; e.upto < len(list); e.upto++ {
-		if s := list[e.upto]; storage.MatchSubject(pattern, s.name) {
-			e.subs = append(e.subs, s)
-		}
+	c.byPrefix(&e, pattern, list)
+	c.byEnding(&e, pattern, list)
+	if e.upto < len(list) {
+		e = matched{len(list), appendMatching(e.subs, pattern, list[e.upto:])}
 	}
+	// A stream in memory has any number of subjects, and may have each in a few entries.
+	c.patterns.put(pattern, e, wordBytes*cap(e.subs), matchBytes/8+4*wordBytes*len(list))
 	return slices.Clip(e.subs)
 }
 
-// named brings the names up to date with the list.
-func (c *matchCache) named(list []*subj, gen uint64) bool {
-	if c.namesGen != gen {
-		c.names, c.namesGen = names{}, gen
+func appendMatching(dst []*subj, pattern string, subs []*subj) []*subj {
+	for _, s := range subs {
+		if storage.MatchSubject(pattern, s.name) {
+			dst = append(dst, s)
+		}
 	}
-	return len(c.names.ends) >= len(list) || c.names.extend(list)
+	return dst
+}
+
+// byPrefix advances e by the sorted names, if few begin as the pattern does.
+func (c *matchCache) byPrefix(e *matched, pattern string, list []*subj) {
+	prefix := Prefix(pattern)
+	if prefix == "" || len(list)-e.upto < minRun {
+		return
+	}
+	c.sorted.extend(list)
+	parts, n := c.sorted.under(prefix)
+	if 4*n >= c.sorted.n-e.upto {
+		return
+	}
+	*e = matched{upto: c.sorted.n}
+	for _, part := range parts {
+		e.subs = appendMatching(e.subs, pattern, part)
+	}
+}
+
+// byEnding advances e by the ends of the names, if the pattern's last token is literal.
+func (c *matchCache) byEnding(e *matched, pattern string, list []*subj) {
+	token, literal := lastToken(pattern)
+	if !literal || len(list)-e.upto < worthNames || len(c.names.ends) < len(list) && !c.names.extend(list) {
+		return
+	}
+	c.names.ending(token, e.upto, len(list), func(i int) { e.subs = appendMatching(e.subs, pattern, list[i:i+1]) })
+	e.upto = len(list)
+}
+
+// follow drops what refers to older generations of the list. The caller holds c.mu.
+func (c *matchCache) follow(gen uint64) {
+	if gen > c.listGen {
+		c.listGen, c.patterns, c.sorted, c.names = gen, cache[matched]{}, sorted{}, names{}
+	}
+}
+
+// forget lets go of subjects that have left memory. The table's list is of generation gen now.
+func (c *matchCache) forget(gen uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.follow(gen)
+	c.stored = cache[[]Subject]{}
 }
 
 // selectsFew reports whether it is known which subjects a pattern selects, and that they
@@ -76,30 +126,32 @@ func (t *Table) selectsFew(pattern string) bool {
 	t.mu.RLock()
 	n, gen, complete := len(t.list), t.listGen, t.complete
 	t.mu.RUnlock()
-	if complete && n < nearMax {
-		return true
+	if !complete || n < nearMax {
+		return complete
 	}
 	c := &t.matches
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e := c.patterns[pattern]
-	return complete && e != nil && e.gen == gen && n-e.upto < nearMax && len(e.subs) < nearMax
+	e, ok := c.patterns.get(pattern)
+	return ok && c.listGen == gen && n-e.upto < nearMax && len(e.subs) < nearMax
 }
 
-// forget drops what refers to subjects.
-func (c *matchCache) forget() {
+// inImage returns what a search of the image for pattern found at the table's count of thaws.
+func (c *matchCache) inImage(pattern string, thaws uint64) ([]Subject, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.patterns, c.names, c.namesGen = nil, names{}, 0
+	subs, ok := c.stored.get(pattern)
+	return subs, ok && c.thaws == thaws
 }
 
-// evict makes room for one more.
-func evict[V any](m map[string]V) {
-	for k := range m {
-		if len(m) < matchCached {
-			return
-		}
-		delete(m, k)
+func (c *matchCache) setInImage(pattern string, thaws uint64, subs []Subject, size int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if thaws > c.thaws {
+		c.thaws, c.stored = thaws, cache[[]Subject]{}
+	}
+	if thaws == c.thaws {
+		c.stored.put(pattern, subs, size, matchBytes)
 	}
 }
 
@@ -108,7 +160,7 @@ func evict[V any](m map[string]V) {
 func (c *matchCache) ahead(key string, seq uint64) (seqs []uint64, loaded *run, through uint64, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	u := c.filters[key]
+	u, _ := c.filters.get(key)
 	if u == nil || seq < u.from || seq > u.through {
 		return nil, nil, 0, false
 	}
@@ -120,93 +172,29 @@ func (c *matchCache) ahead(key string, seq uint64) (seqs []uint64, loaded *run, 
 func (c *matchCache) setLoaded(key string, loaded *run) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if u := c.filters[key]; u != nil {
+	if u, _ := c.filters.get(key); u != nil {
 		u.loaded.clear()
 		u.loaded = newSoftRun(loaded)
 	}
 }
 
+// setAhead keeps the sequences that a filter selects in [from, through]. The fuller the cache is,
+// the fewer it keeps, so that more filters fit.
 func (c *matchCache) setAhead(key string, from, through uint64, seqs []uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.filters == nil {
-		c.filters = make(map[string]*upcoming)
-	}
-	if old := c.filters[key]; old != nil {
+	if old, _ := c.filters.get(key); old != nil {
 		old.loaded.clear()
-	} else {
-		evict(c.filters)
+		c.filters.remove(key)
 	}
-	c.filters[key] = &upcoming{from: from, through: through, seqs: seqs}
+	if most := max((matchBytes/2-c.filters.bytes)/wordBytes/16, lookAhead/2); len(seqs) > most {
+		seqs, through = seqs[:most], seqs[most-1]
+	}
+	c.filters.put(key, &upcoming{from: from, through: through, seqs: slices.Clone(seqs)}, wordBytes*len(seqs), matchBytes)
 }
 
-// match returns the subjects that f selects, some perhaps without messages.
-// It takes the lock itself.
-func (t *Table) match(f storage.Filter) ([]*subj, error) {
-	if name, ok := f.Name(); ok {
-		s, err := t.find(name)
-		if s == nil {
-			return nil, err
-		}
-		return []*subj{s}, nil
-	}
-	var literals [1]*subj
-	subs := literals[:0]
-	whole := len(f.Patterns) == 0
-	for _, p := range f.Patterns {
-		if storage.HasWildcard(p) {
-			whole = true
-			continue
-		}
-		s, err := t.find(p)
-		if err != nil {
-			return nil, err
-		}
-		if s != nil {
-			subs = append(subs, s)
-		}
-	}
-	if whole {
-		if err := t.all(); err != nil {
-			return nil, err
-		}
-	}
-	t.mu.RLock()
-	list, gen := t.list, t.listGen
-	t.mu.RUnlock()
-	wild := 0
-	if len(f.Patterns) == 0 {
-		return list, nil
-	}
-	for _, p := range f.Patterns {
-		switch {
-		case p == "":
-			return list, nil
-		case storage.HasWildcard(p):
-			wild++
-			more := t.matches.selected(p, list, gen)
-			if len(subs) == 0 {
-				subs = more
-			} else {
-				subs = append(slices.Clip(subs), more...)
-			}
-		}
-	}
-	if wild == len(f.Patterns) && wild == 1 || len(subs) < 2 {
-		return subs, nil
-	}
-	seen := make(map[*subj]struct{}, len(subs))
-	out := make([]*subj, 0, len(subs))
-	for _, s := range subs {
-		if _, dup := seen[s]; !dup {
-			seen[s] = struct{}{}
-			out = append(out, s)
-		}
-	}
-	return out, nil
-}
-
-// matchLocked is match for one pattern, by the writer who holds the lock.
+// matchLocked returns the subjects that a pattern selects, for the writer who holds the lock. It
+// takes them into memory, and all others with them if the pattern has a wildcard.
 func (t *Table) matchLocked(pattern string) ([]*subj, error) {
 	if storage.HasWildcard(pattern) {
 		if err := t.allLocked(); err != nil {

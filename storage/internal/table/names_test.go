@@ -1,6 +1,7 @@
 package table
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -29,7 +30,7 @@ func TestSelected(t *testing.T) {
 			block := rapid.SliceOfN(name, 1, 40).Draw(t, "names")
 			for range 1 + worthNames/len(block) {
 				for _, n := range block {
-					list = append(list, &subj{name: n})
+					list = append(list, &subj{name: n, id: uint64(len(list))})
 				}
 			}
 			var want []*subj
@@ -38,7 +39,8 @@ func TestSelected(t *testing.T) {
 					want = append(want, s)
 				}
 			}
-			if got := c.selected(pattern, list, 1); !slices.Equal(got, want) {
+			got := slices.Clone(c.selected(pattern, list, 1))
+			if slices.SortFunc(got, func(a, b *subj) int { return cmp.Compare(a.id, b.id) }); !slices.Equal(got, want) {
 				t.Fatalf("%s selects %d of %d subjects, want %d", pattern, len(got), len(list), len(want))
 			}
 		}

@@ -1,6 +1,7 @@
 package table
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -12,17 +13,16 @@ import (
 
 // Sizes of what is read from the image at once.
 const (
-	runMin      = 16
-	runMax      = 256
-	runBytes    = 128 << 10
-	runsCached  = 8
-	scanBudget  = 16   // messages tried before the index is asked
-	fetchMax    = 32   // messages loaded at once that the index names
-	lookAhead   = 1024 // sequences taken from the index at once
-	rangeChunk  = 128  // messages that Range copies under one lock, or loads first
-	rangeMax    = 1024 // messages that Range loads at most
-	rangeBytes  = 256 << 10
-	matchCached = 32
+	runMin     = 16
+	runMax     = 256
+	runBytes   = 128 << 10
+	runsCached = 8
+	scanBudget = 16   // messages tried before the index is asked
+	fetchMax   = 32   // messages loaded at once that the index names
+	lookAhead  = 1024 // sequences taken from the index at once
+	rangeChunk = 128  // messages that Range copies under one lock, or loads first
+	rangeMax   = 1024 // messages that Range loads at most
+	rangeBytes = 256 << 10
 )
 
 // Load returns the message at seq; see storage.Store.
@@ -225,8 +225,10 @@ func (t *Table) LoadNext(f storage.Filter, seq uint64) (storage.Message, error) 
 	var key string
 	if !all {
 		key = f.Patterns[0]
-		if len(f.Patterns) > 1 {
+		if _, named := f.Name(); len(f.Patterns) > 1 {
 			key = strings.Join(f.Patterns, "\x00")
+		} else if named && storage.HasWildcard(key) {
+			key = "\x00" + key
 		}
 	}
 	for from := seq; ; {
@@ -307,78 +309,6 @@ func (t *Table) firstOf(key string, seqs []uint64, loaded *run) (storage.Message
 	return storage.Message{}, nil
 }
 
-// collect asks the index for sequences from from on that f selects; beyond
-// through it does not know. Some may not exist any more.
-func (t *Table) collect(f storage.Filter, from uint64) (seqs []uint64, through uint64, err error) {
-	t.mu.RLock()
-	through = t.last
-	t.mu.RUnlock()
-	subs, err := t.match(f)
-	if err != nil {
-		return nil, 0, err
-	}
-	n := max(lookAhead/max(len(subs), 1), 8)
-	for _, s := range subs {
-		had := len(seqs)
-		var upto uint64
-		if seqs, upto, err = t.postings(s, from, n, seqs); err != nil {
-			return nil, 0, err
-		}
-		if len(seqs) > had {
-			through = min(through, upto)
-		}
-	}
-	slices.Sort(seqs)
-	seqs = slices.Compact(seqs)
-	i, found := slices.BinarySearch(seqs, through)
-	if found {
-		i++
-	}
-	return seqs[:i], through, nil
-}
-
-// postings appends sequences of s from from on, complete up to through. It
-// takes the lock itself.
-func (t *Table) postings(s *subj, from uint64, n int, dst []uint64) (seqs []uint64, through uint64, err error) {
-	had := len(dst)
-	t.mu.RLock()
-	if s.msgs == 0 || s.last < from {
-		t.mu.RUnlock()
-		return dst, End, nil
-	}
-	from = max(from, s.first, t.first)
-	through = End
-	recent := s.recent[s.searchRecent(from):]
-	whole := len(s.recent) > 0 && s.recent[0] <= from // recent is a complete tail
-	if len(recent) > n {
-		recent, through = recent[:n], recent[n-1]
-	}
-	disk := from < t.diskEnd() && !whole
-	if !disk {
-		dst = append(dst, recent...)
-		t.mu.RUnlock()
-		return dst, through, nil
-	}
-	recent = slices.Clone(recent)
-	t.mu.RUnlock()
-	dst, upto, err := t.image.Posts(s.id, from, n, dst)
-	if err != nil {
-		return dst[:had], 0, err
-	}
-	if upto != End {
-		return dst, upto, nil
-	}
-	for _, q := range recent {
-		if len(dst) == had || q > dst[len(dst)-1] {
-			dst = append(dst, q)
-		}
-	}
-	if through != End && len(dst) > had {
-		through = max(through, dst[len(dst)-1])
-	}
-	return dst, through, nil
-}
-
 // Has reports whether there is a message at seq; see storage.Store.
 func (t *Table) Has(seq uint64) bool {
 	t.mu.RLock()
@@ -423,17 +353,25 @@ func (t *Table) lastSeq(pattern string, upto uint64) (uint64, error) {
 			return seq, nil
 		}
 	}
-	subs, err := t.match(storage.Filter{Patterns: []string{pattern}})
-	if err != nil {
-		return 0, err
-	}
-	t.mu.RLock()
-	if t.closed {
-		t.mu.RUnlock()
+	var best uint64
+	var failed error
+	err := t.each(storage.Filter{Patterns: []string{pattern}}, 0, unlimited, func(subs []*subj) bool {
+		best, failed = t.lastAmong(subs, upto, best)
+		return failed == nil
+	})
+	switch err = cmp.Or(err, failed); {
+	case t.Closed():
 		return 0, storage.ErrClosed
+	case err == nil && best == 0:
+		return 0, storage.ErrNotFound
 	}
-	best := uint64(0)
+	return best, err
+}
+
+// lastAmong returns the last sequence up to upto of any of subs, or best if that is higher.
+func (t *Table) lastAmong(subs []*subj, upto, best uint64) (uint64, error) {
 	var rest []*subj
+	t.mu.RLock()
 	for _, s := range subs {
 		switch {
 		case s.msgs == 0 || s.first > upto:
@@ -451,9 +389,6 @@ func (t *Table) lastSeq(pattern string, upto uint64) (uint64, error) {
 			return 0, err
 		}
 		best = max(best, seq)
-	}
-	if best == 0 {
-		return 0, storage.ErrNotFound
 	}
 	return best, nil
 }
@@ -599,7 +534,7 @@ func (t *Table) Subject(subject string) (storage.SubjectState, bool) {
 	if s == nil || s.msgs == 0 {
 		return storage.SubjectState{}, false
 	}
-	return storage.SubjectState{Msgs: s.msgs, First: s.first, Last: s.last}, true
+	return s.state(), true
 }
 
 // Subjects calls fn for matching subjects; see storage.Store.
@@ -608,138 +543,30 @@ func (t *Table) Subjects(pattern string, fn func(string, storage.SubjectState) b
 		name string
 		st   storage.SubjectState
 	}
-	subs, err := t.match(storage.Filter{Patterns: []string{pattern}})
-	if err != nil {
-		return
-	}
 	var buf [64]entry
-	for len(subs) > 0 {
-		part := subs[:min(len(buf), len(subs))]
-		subs = subs[len(part):]
-		n := 0
-		t.mu.RLock()
-		for _, s := range part {
-			if s.msgs == 0 {
-				continue
-			}
-			now := t.subjects[s.name]
-			if now == nil && !t.complete {
-				now = s // it has left memory
-			}
-			if now != nil && now.msgs > 0 {
-				buf[n] = entry{s.name, storage.SubjectState{Msgs: now.msgs, First: now.first, Last: now.last}}
-				n++
-			}
-		}
-		t.mu.RUnlock()
-		for _, e := range buf[:n] {
-			if !fn(e.name, e.st) {
-				return
-			}
-		}
-	}
-}
-
-// NumPending counts messages; see storage.Store.
-func (t *Table) NumPending(f storage.Filter, seq uint64) uint64 {
-	if t.covers(f) {
-		t.mu.RLock()
-		defer t.mu.RUnlock()
-		switch {
-		case t.msgs == 0 || seq > t.last:
-			return 0
-		case seq <= t.first:
-			return t.msgs
-		case t.last-t.first+1 == t.msgs:
-			return t.last - seq + 1
-		}
-		return t.last - seq + 1 - t.gone.count(seq, t.last)
-	}
-	var n uint64
-	var part []*subj
-	subs, err := t.match(f)
-	if err != nil {
-		return 0 // reading will say why
-	}
-	t.mu.RLock()
-	for _, s := range subs {
-		switch {
-		case s.msgs == 0 || s.last < seq:
-		case s.first >= seq:
-			n += s.msgs
-		default:
-			part = append(part, s)
-		}
-	}
-	t.mu.RUnlock()
-	var buf []uint64
-	for _, s := range part {
-		for from := seq; ; {
-			seqs, through, err := t.postings(s, from, lookAhead, buf[:0])
-			if err != nil {
-				break // the messages themselves will say so when read
-			}
+	// The next write reports damage.
+	_ = t.each(storage.Filter{Patterns: []string{pattern}}, 0, unlimited, func(subs []*subj) bool {
+		for part := range slices.Chunk(subs, len(buf)) {
+			n := 0
 			t.mu.RLock()
-			for _, q := range seqs {
-				if q >= seq && t.exists(q) {
+			for _, s := range part {
+				if s.msgs == 0 { // a newer subject may have its name
+					continue
+				}
+				if now := t.current(s.name, s.sums); now.msgs > 0 {
+					buf[n] = entry{s.name, now.state()}
 					n++
 				}
 			}
 			t.mu.RUnlock()
-			if through == End {
-				break
-			}
-			buf, from = seqs, through+1
-		}
-	}
-	return n
-}
-
-// NumIn counts messages in spans; see storage.Store. It goes through the postings once, however
-// many spans there are.
-func (t *Table) NumIn(f storage.Filter, spans []storage.Span) (n uint64) {
-	if len(spans) == 0 {
-		return 0
-	}
-	if t.covers(f) {
-		t.mu.RLock()
-		defer t.mu.RUnlock()
-		for _, s := range spans {
-			if from, to := max(s.First, t.first), min(s.Last, t.last); t.msgs > 0 && from <= to {
-				n += to - from + 1 - t.gone.count(from, to)
-			}
-		}
-		return n
-	}
-	subs, err := t.match(f)
-	if err != nil {
-		return 0 // reading will say why
-	}
-	end := spans[len(spans)-1].Last
-	var buf []uint64
-	for _, s := range subs {
-		for from, left := spans[0].First, spans; from <= end; {
-			seqs, through, err := t.postings(s, from, lookAhead, buf[:0])
-			if err != nil {
-				break // the messages themselves will say so when read
-			}
-			t.mu.RLock()
-			for _, q := range seqs {
-				for len(left) > 0 && left[0].Last < q {
-					left = left[1:]
-				}
-				if len(left) > 0 && left[0].First <= q && q >= from && t.exists(q) {
-					n++
+			for _, e := range buf[:n] {
+				if !fn(e.name, e.st) {
+					return false
 				}
 			}
-			t.mu.RUnlock()
-			if through == End {
-				break
-			}
-			buf, from = seqs, through+1
 		}
-	}
-	return n
+		return true
+	})
 }
 
 // SeqAtTime finds a sequence by time; see storage.Store.

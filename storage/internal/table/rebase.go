@@ -86,7 +86,7 @@ func Rebase(t, fresh *Table, lsn storage.LSN, lost []storage.Span) ([]storage.Sp
 	t.firstTime, t.lastTime = fresh.firstTime, fresh.lastTime
 	t.gone, t.live, t.subjects, t.list = fresh.gone, fresh.live, fresh.subjects, fresh.list
 	t.complete, t.broken, t.damage, t.hidden = fresh.complete, nil, nil, nil
-	t.absent = fresh.absent
+	t.absent, t.looked = fresh.absent, foundCache{}
 	t.names = nil // it lacks those of a frozen set that fresh has from the image
 	t.thaws++
 	t.listGen++
@@ -139,32 +139,22 @@ func (t *Table) overlay(s *set, first, last uint64, lastTime int64) error {
 			return err
 		}
 	}
-	for _, r := range s.chunks {
-		if r.c == nil {
-			continue
+	for seq, sl := range s.messages() {
+		if seq > t.last+1 {
+			t.skip(seq - 1)
 		}
-		for i := range r.c.slots {
-			sl := &r.c.slots[i]
-			if sl.subj == nil {
-				continue
-			}
-			seq := r.no<<chunkShift + uint64(i)
-			if seq > t.last+1 {
-				t.skip(seq - 1)
-			}
-			had, err := t.lookup(sl.subj.name)
-			if err != nil {
-				return err
-			}
-			if had == nil {
-				n := &subj{name: sl.subj.name, id: sl.subj.id, recent: make([]uint64, 0, 2)}
-				t.subjects[n.name] = n
-				t.list = append(t.list, n)
-				t.nextID = max(t.nextID, n.id+1)
-			}
-			if _, err := t.append(sl.message(seq)); err != nil {
-				return err
-			}
+		had, err := t.lookup(sl.subj.name)
+		if err != nil {
+			return err
+		}
+		if had == nil {
+			n := &subj{name: sl.subj.name, id: sl.subj.id, recent: make([]uint64, 0, 2)}
+			t.subjects[n.name] = n
+			t.list = append(t.list, n)
+			t.nextID = max(t.nextID, n.id+1)
+		}
+		if _, err := t.append(sl.message(seq)); err != nil {
+			return err
 		}
 	}
 	t.skip(last)

@@ -2,46 +2,41 @@ package table
 
 import "petiole/storage"
 
-// ScanSubjects is Subjects in steps, and takes no subject into memory. The first step has the
+// ScanSubjects is Subjects in steps, and reports damage. The first step has the
 // cursor "", and the last one returns it. A subject that exists throughout is reported once or
 // twice: the first step covers those in memory, and all steps together cover the image.
 func (t *Table) ScanSubjects(pattern, cursor string, fn func(string, storage.SubjectState)) (next string, err error) {
 	t.mu.RLock()
-	list, complete, err := t.list, t.complete, t.writable()
+	list, gen, complete, err := t.list, t.listGen, t.complete, t.writable()
 	t.mu.RUnlock()
 	if err != nil {
 		return "", err
 	}
-	report := func(name string, v sums) {
-		if pattern != "" && !storage.MatchSubject(pattern, name) {
-			return
-		}
-		if v = t.current(name, v); v.msgs > 0 {
-			fn(name, storage.SubjectState{Msgs: v.msgs, First: v.first, Last: v.last})
+	report := func(s *subj) {
+		t.mu.RLock()
+		now := t.current(s.name, s.sums)
+		t.mu.RUnlock()
+		if now.msgs > 0 {
+			fn(s.name, now.state())
 		}
 	}
 	if cursor == "" {
-		for _, s := range list {
-			t.mu.RLock()
-			v := s.sums
-			t.mu.RUnlock()
-			report(s.name, v)
+		for _, s := range t.matches.selected(pattern, list, gen) {
+			report(s)
 		}
 		if complete {
 			return "", nil
 		}
 	}
-	subs, err := t.image.SubjectsAfter(cursor, subjectsRead, nil)
+	subs, next, err := t.image.Select(pattern, cursor, subjectsRead, nil)
 	if err != nil {
 		return "", t.breaks(err)
 	}
 	for _, v := range subs {
-		report(v.Name, sums{v.Msgs, v.Bytes, v.First, v.Last})
+		s := v.subj()
+		report(&s)
 	}
-	if len(subs) < subjectsRead {
-		return "", nil
-	}
-	return subs[len(subs)-1].Name, nil
+	return next, nil
 }
 
 // IsComplete reports whether all subjects are in memory.
@@ -51,10 +46,8 @@ func IsComplete(t *Table) bool {
 	return t.complete
 }
 
-// current returns a subject's sums, or known if only the image has it.
+// current returns a subject's sums, or known if only the image has it. The caller holds the lock.
 func (t *Table) current(name string, known sums) sums {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
 	if s := t.subjects[name]; s != nil {
 		return s.sums
 	}

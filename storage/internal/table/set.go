@@ -1,16 +1,13 @@
 package table
 
 import (
+	"slices"
 	"sort"
-	"sync"
 
 	"petiole/storage"
 )
 
-// chunkShift: a chunk holds 256 consecutive sequences.
 const (
-	chunkShift = 8
-	chunkLen   = 1 << chunkShift
 	// slotCost is what a message costs in memory beside its contents.
 	slotCost = 64
 	// subjectCost is the memory of a changed subject: summary, map entry and the checkpoint's
@@ -47,28 +44,13 @@ func (s *slot) cost() int64 {
 	return slotCost + n + max(n-copiesFrom, 0)
 }
 
-type chunk struct {
-	live  int
-	slots [chunkLen]slot
-}
-
-var chunkPool = sync.Pool{New: func() any { return new(chunk) }}
-
-func (c *chunk) release() {
-	if c != nil {
-		*c = chunk{}
-		chunkPool.Put(c)
-	}
-}
-
-type chunkRef struct {
-	no uint64 // sequence >> chunkShift
-	c  *chunk // nil once all its messages are removed
-}
-
 // sums is what is kept about one subject.
 type sums struct {
 	msgs, bytes, first, last uint64
+}
+
+func (s sums) state() storage.SubjectState {
+	return storage.SubjectState{Msgs: s.msgs, First: s.first, Last: s.last}
 }
 
 // subj is one subject of the stream. A subject without messages stays until
@@ -136,6 +118,7 @@ type set struct {
 	gen     uint64
 	base    uint64 // sequences from here on are this set's (or a later one's)
 	chunks  []chunkRef
+	emptied int // how many of them have no chunk
 	bytes   int64
 	removed []uint64 // sequences an earlier set or the image holds, removed in this
 	dirty   []*subj
@@ -175,7 +158,7 @@ func (s *set) slot(seq uint64) *slot {
 	if !ok || s.chunks[i].c == nil {
 		return nil
 	}
-	if sl := &s.chunks[i].c.slots[seq%chunkLen]; sl.subj != nil {
+	if sl := s.chunks[i].c.slot(seq); sl != nil && sl.subj != nil {
 		return sl
 	}
 	return nil
@@ -186,10 +169,14 @@ func (s *set) add(seq uint64) *slot {
 	no := seq >> chunkShift
 	n := len(s.chunks)
 	if n == 0 || s.chunks[n-1].no != no {
-		s.chunks = append(s.chunks, chunkRef{no: no, c: chunkPool.Get().(*chunk)})
+		if n > 1 {
+			s.chunks[n-1].c = s.chunks[n-1].c.packed()
+		}
+		s.chunks = append(s.chunks, chunkRef{no: no, c: newChunk()})
 		n++
 	} else if s.chunks[n-1].c == nil {
-		s.chunks[n-1].c = chunkPool.Get().(*chunk)
+		s.chunks[n-1].c = newChunk()
+		s.emptied--
 	}
 	c := s.chunks[n-1].c
 	c.live++
@@ -200,7 +187,7 @@ func (s *set) add(seq uint64) *slot {
 func (s *set) remove(seq uint64) {
 	i, _ := s.find(seq >> chunkShift)
 	c := s.chunks[i].c
-	sl := &c.slots[seq%chunkLen]
+	sl := c.slot(seq)
 	s.bytes -= sl.cost()
 	if sl.subj.charged {
 		sl.subj.charged = false
@@ -208,12 +195,25 @@ func (s *set) remove(seq uint64) {
 	}
 	*sl = slot{}
 	if c.live--; c.live > 0 {
+		// The last chunk takes more messages, and a queue is about to empty the first.
+		if i > 0 && i < len(s.chunks)-1 {
+			s.chunks[i].c = c.packed()
+		}
 		return
 	}
 	c.release()
 	s.chunks[i].c = nil
+	s.emptied++
 	for len(s.chunks) > 0 && s.chunks[0].c == nil {
-		s.chunks = s.chunks[1:]
+		s.chunks, s.emptied = s.chunks[1:], s.emptied-1
+	}
+	if s.emptied > 64 && s.emptied > len(s.chunks)/2 {
+		// The last entry stays, or a packed chunk would take its place.
+		last := s.chunks[len(s.chunks)-1].no
+		s.chunks = slices.Clone(slices.DeleteFunc(s.chunks, func(r chunkRef) bool { return r.c == nil && r.no != last }))
+		if s.emptied = 0; s.chunks[len(s.chunks)-1].c == nil {
+			s.emptied = 1
+		}
 	}
 }
 

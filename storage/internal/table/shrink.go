@@ -7,18 +7,13 @@ import (
 
 // Of very many subjects not all stay in memory. After a checkpoint the image has them
 // as they are, but for those that have changed since; of the others only those that the
-// checkpoint has brought are kept, as what is in use is among them. Patterns need all:
-// as long as some are asked for, none is dropped.
+// checkpoint has brought are kept, as what is in use is among them.
 //
 // Most subjects that are looked up and not in memory are new. So that the image need
 // not be asked for each of them, a filter knows which names it may have.
 
-const (
-	// keepSubjects is up to how many subjects all of them stay.
-	keepSubjects = 1 << 15
-	// patternThaws is for how many checkpoints they stay after a pattern has needed them.
-	patternThaws = 64
-)
+// keepSubjects is up to how many subjects all of them stay.
+const keepSubjects = 1 << 15
 
 // survivors collects the subjects that stay in memory.
 type survivors struct {
@@ -42,10 +37,10 @@ func (v *survivors) add(subs []*subj) {
 // shrink drops subjects from memory after the checkpoint of written. It collects the
 // survivors without the lock: lists of subjects are append-only, and names never change.
 func (t *Table) shrink(written *set) {
-	if t.patterns.Load() > 0 {
-		t.patterns.Add(-1)
-		return
+	if !t.loading.TryLock() {
+		return // a purge takes them all in
 	}
+	defer t.loading.Unlock()
 	t.mu.RLock()
 	v := survivors{listGen: t.listGen, from: t.active}
 	ok, n := t.mayShrink(), len(t.active.dirty)
@@ -89,11 +84,11 @@ func (t *Table) collectChanged(v *survivors) bool {
 }
 
 // keepOnly collects the remaining survivors and drops all other subjects. It does nothing
-// if a purge, a repair or a pattern came in between.
+// if a purge or a repair came in between.
 func (t *Table) keepOnly(v *survivors) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.listGen != v.listGen || t.patterns.Load() > 0 || !t.mayShrink() {
+	if t.listGen != v.listGen || !t.mayShrink() {
 		return
 	}
 	if v.names != nil {
@@ -113,7 +108,7 @@ func (t *Table) keepOnly(v *survivors) {
 	}
 	t.subjects, t.list = v.subjects, v.list
 	t.listGen++
-	t.matches.forget()
+	t.matches.forget(t.listGen)
 	t.thaws++
 	t.complete = false
 }

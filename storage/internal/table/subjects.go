@@ -10,20 +10,25 @@ import (
 // A table over an image of many subjects does not begin with all of them in
 // memory. One that is not is in the image exactly as it is now: whatever changes
 // one takes it into memory first, and lets go of it only when an image that has
-// the change is in place, which counts in thaws. Patterns need all, and take
-// them in.
+// the change is in place, which counts in thaws. Readers leave subjects in the
+// image (select.go, found.go). Only a purge by pattern and damage need all.
 
 // subjectsRead is how many summaries are read from the image at once.
 const subjectsRead = 512
 
+// subj returns the subject as memory would hold it.
+func (v Subject) subj() subj {
+	return subj{name: v.Name, id: v.ID, sums: sums{v.Msgs, v.Bytes, v.First, v.Last}}
+}
+
 // adopt takes in a subject that the image has, and memory has not.
-func (t *Table) adopt(v Subject) *subj {
-	s := &subj{name: v.Name, id: v.ID, sums: sums{v.Msgs, v.Bytes, v.First, v.Last}}
-	t.absent.msgs -= v.Msgs
-	t.absent.bytes -= v.Bytes
-	t.subjects[v.Name] = s
-	t.list = append(t.list, s)
-	return s
+func (t *Table) adopt(s subj) *subj {
+	t.looked.remove(s.name)
+	t.absent.msgs -= s.msgs
+	t.absent.bytes -= s.bytes
+	t.subjects[s.name] = &s
+	t.list = append(t.list, &s)
+	return &s
 }
 
 // lookup returns the subject of that name, nil if there is none. The caller
@@ -31,6 +36,9 @@ func (t *Table) adopt(v Subject) *subj {
 func (t *Table) lookup(name string) (*subj, error) {
 	if s := t.subjects[name]; s != nil || t.complete || !t.mayHave(name) {
 		return s, nil
+	}
+	if s := t.looked.get(name); s != nil {
+		return t.adopt(*s), nil
 	}
 	v, ok, err := t.image.Subject(name)
 	if err != nil {
@@ -40,52 +48,51 @@ func (t *Table) lookup(name string) (*subj, error) {
 	if !ok {
 		return nil, nil
 	}
-	return t.adopt(v), nil
+	return t.adopt(v.subj()), nil
 }
 
-// find is lookup that takes the lock itself.
+// find is lookup for readers. It takes the lock itself, and no subject into memory.
 func (t *Table) find(name string) (*subj, error) {
-	for {
-		t.mu.RLock()
-		s, done, thaws := t.subjects[name], t.complete || !t.mayHave(name), t.thaws
-		t.mu.RUnlock()
-		if s != nil || done {
-			return s, nil
-		}
-		v, ok, err := t.image.Subject(name)
-		if err != nil {
-			return nil, t.breaks(err)
-		}
-		if !ok {
-			return nil, nil
-		}
-		t.mu.Lock()
-		if s = t.subjects[name]; s == nil && !t.complete && t.thaws == thaws {
-			s = t.adopt(v)
-		}
-		done = s != nil || t.complete
-		t.mu.Unlock()
-		if done {
-			return s, nil
-		}
+	t.mu.RLock()
+	s, known, thaws := t.subjects[name], t.complete || !t.mayHave(name), t.thaws
+	if s == nil && !known {
+		s = t.looked.get(name)
 	}
+	t.mu.RUnlock()
+	if s != nil || known {
+		return s, nil
+	}
+	v, ok, err := t.image.Subject(name)
+	if err != nil {
+		return nil, t.breaks(err)
+	}
+	if !ok {
+		return nil, nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s = t.subjects[name]; s != nil || t.complete {
+		return s, nil
+	}
+	if s = new(v.subj()); t.thaws == thaws { // else it may have changed and left memory since
+		t.looked.put(s)
+	}
+	return s, nil
 }
 
 // all takes in all subjects. It takes the lock itself.
 func (t *Table) all() error {
-	t.patterns.Store(patternThaws)
 	t.mu.RLock()
 	done := t.complete
 	t.mu.RUnlock()
 	if done {
 		return nil
 	}
-	t.loading.Lock()
+	t.loading.Lock() // none is dropped meanwhile
 	defer t.loading.Unlock()
 	t.reserve()
 	var subs []Subject // grows as needed: most streams have few
 	for after := ""; ; {
-		t.patterns.Store(patternThaws) // none is dropped meanwhile
 		t.mu.RLock()
 		done, thaws := t.complete, t.thaws
 		t.mu.RUnlock()
@@ -124,7 +131,6 @@ func (t *Table) reserve() {
 
 // allLocked is all for the writer, who holds the lock.
 func (t *Table) allLocked() error {
-	t.patterns.Store(patternThaws)
 	buf := make([]Subject, 0, subjectsRead)
 	for after := ""; !t.complete; {
 		subs, err := t.image.SubjectsAfter(after, subjectsRead, buf[:0])
@@ -147,7 +153,7 @@ func (t *Table) allLocked() error {
 func (t *Table) take(subs []Subject) error {
 	for _, v := range subs {
 		if t.subjects[v.Name] == nil {
-			t.adopt(v)
+			t.adopt(v.subj())
 		}
 	}
 	if len(subs) == subjectsRead {
@@ -212,8 +218,4 @@ func (t *Table) writable() error {
 
 // Complete takes in all subjects of a table that has been restored: their sums
 // agree with what the image says.
-func Complete(t *Table) error {
-	err := t.all()
-	t.patterns.Store(0) // none has been asked for
-	return err
-}
+func Complete(t *Table) error { return t.all() }

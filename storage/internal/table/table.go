@@ -23,7 +23,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 
 	"petiole/storage"
 )
@@ -64,6 +63,10 @@ type Image interface {
 	// SubjectsAfter appends to dst, in the order of names, the n subjects whose
 	// names come after the given one, or as many as there are.
 	SubjectsAfter(name string, n int, dst []Subject) ([]Subject, error)
+	// Select appends to dst, in the order of names, the subjects from the name from
+	// on that pattern selects. It looks at n names or so, and returns the one to go
+	// on from; "" if none is left.
+	Select(pattern, from string, n int, dst []Subject) (subs []Subject, next string, err error)
 	// PostsBefore appends, ascending, some of the subject's highest sequences
 	// up to upto; down says down to where the answer is complete (0: there
 	// are none below).
@@ -93,10 +96,10 @@ type Table struct {
 	thaws    uint64
 	broken   error
 	loading  sync.Mutex
-	absent   sums         // messages and octets of the subjects that are not in memory, unless complete
-	keep     int          // up to how many stay, see shrink.go
-	patterns atomic.Int32 // for how many checkpoints all of them do
-	names    *filter      // of those in the image; nil: nobody knows
+	absent   sums       // messages and octets of the subjects that are not in memory, unless complete
+	keep     int        // up to how many stay, see shrink.go
+	looked   foundCache // some that are not in memory
+	names    *filter    // of those in the image; nil: nobody knows
 	// damage is what a removal has met in the image and worked around; onDamage is told.
 	// hidden is what sizes it hides, by subject, as far as anybody has asked.
 	damage   error
@@ -339,7 +342,9 @@ func (t *Table) unlink(seq uint64) {
 		t.firstTime = 0
 		t.gone.forget(t.first, t.active.pages)
 	default:
-		t.gone.mark(seq, t.gen, t.active.pages)
+		if p := t.gone.mark(seq, t.gen, t.active.pages); t.image == nil && p.full(seq) {
+			t.gone.fold(seq >> pageShift)
+		}
 	}
 }
 
@@ -704,11 +709,13 @@ func (t *Table) purgeAll() uint64 {
 	t.first, t.firstTime = t.last+1, 0
 	t.gone = gone{}
 	t.subjects = make(map[string]*subj)
+	t.looked = foundCache{}
 	t.complete, t.names = true, nil // whatever the image has
 	t.broken, t.damage, t.hidden = nil, nil, nil
 	t.thaws++
 	t.list = nil
 	t.listGen++
+	t.matches.forget(t.listGen)
 	t.front = nil
 	t.active.release()
 	a := t.newSet(t.first)

@@ -1,0 +1,90 @@
+package table
+
+import (
+	"iter"
+	"slices"
+	"sync"
+)
+
+// chunkShift: a chunk covers 256 consecutive sequences.
+const (
+	chunkShift = 8
+	chunkLen   = 1 << chunkShift
+)
+
+// chunk holds the messages of chunkLen sequences. It begins with a slot for each. Once most of them
+// are empty it is packed, or one key that stays would hold the slots of 255 that were replaced.
+type chunk struct {
+	live  int
+	slots []slot
+	// places holds, ascending, the place in the chunk of each slot. It is nil until the chunk is packed.
+	places []uint8
+}
+
+var chunkPool = sync.Pool{New: func() any { return &chunk{slots: make([]slot, chunkLen)} }}
+
+func newChunk() *chunk { return chunkPool.Get().(*chunk) }
+
+func (c *chunk) release() {
+	if c != nil && c.places == nil {
+		c.live = 0
+		clear(c.slots)
+		chunkPool.Put(c)
+	}
+}
+
+// slot returns the slot of seq, which may be empty; nil if a packed chunk has none.
+func (c *chunk) slot(seq uint64) *slot {
+	if c.places == nil {
+		return &c.slots[seq%chunkLen]
+	}
+	if i, ok := slices.BinarySearch(c.places, uint8(seq%chunkLen)); ok {
+		return &c.slots[i]
+	}
+	return nil
+}
+
+// place returns the place in the chunk of the i-th slot.
+func (c *chunk) place(i int) uint64 {
+	if c.places == nil {
+		return uint64(i)
+	}
+	return uint64(c.places[i])
+}
+
+// packed returns a smaller chunk in the place of c if at most a quarter of its slots is in use,
+// else c. No message may be added to it afterwards.
+func (c *chunk) packed() *chunk {
+	if c == nil || c.live > len(c.slots)/4 {
+		return c
+	}
+	p := &chunk{live: c.live, slots: make([]slot, 0, c.live), places: make([]uint8, 0, c.live)}
+	for i := range c.slots {
+		if c.slots[i].subj != nil {
+			p.slots, p.places = append(p.slots, c.slots[i]), append(p.places, uint8(c.place(i)))
+		}
+	}
+	c.release()
+	return p
+}
+
+type chunkRef struct {
+	no uint64 // sequence >> chunkShift
+	c  *chunk // nil once all its messages are removed
+}
+
+// seq returns the sequence of the i-th slot.
+func (r chunkRef) seq(i int) uint64 { return r.no<<chunkShift + r.c.place(i) }
+
+// messages yields the set's messages in order.
+func (s *set) messages() iter.Seq2[uint64, *slot] {
+	return func(yield func(uint64, *slot) bool) {
+		for _, r := range s.chunks {
+			for i := 0; r.c != nil && i < len(r.c.slots); i++ {
+				if sl := &r.c.slots[i]; sl.subj != nil && !yield(r.seq(i), sl) {
+					return
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,124 @@
+package table
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"petiole/storage"
+)
+
+func put(t *testing.T, tb *Table, subject string) uint64 {
+	t.Helper()
+	seq, err := tb.Append(storage.Message{Subject: subject, Time: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return seq
+}
+
+// What a table in memory keeps follows its messages, not the sequences between them.
+func TestSparseMemory(t *testing.T) {
+	for _, distance := range []int{256, 50_000} {
+		const total = 400_000
+		tb, hot := New(nil, ""), uint64(0)
+		for i := range total {
+			if i%distance == 0 {
+				put(t, tb, fmt.Sprint("k.", i))
+			}
+			old := hot
+			if hot = put(t, tb, "hot"); old != 0 {
+				if _, err := tb.Remove(old); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		slots, msgs := 0, int(tb.State().Msgs)
+		for _, r := range tb.active.chunks {
+			if r.c != nil {
+				slots += len(r.c.slots)
+			}
+		}
+		if slots > 4*msgs+2*chunkLen || len(tb.active.chunks) > 2*msgs+66 || len(tb.gone.pages)+len(tb.gone.spans) > 2*msgs {
+			t.Errorf("%d messages hold %d slots, %d chunks, %d pages and %d spans", msgs, slots, len(tb.active.chunks), len(tb.gone.pages), len(tb.gone.spans))
+		}
+	}
+}
+
+// A pattern with a prefix looks at few of the subjects in memory, once they are sorted.
+func TestPrefixLooksAtFew(t *testing.T) {
+	const n = 3*maxRun + 1000
+	tb := New(nil, "")
+	for i := range n {
+		put(t, tb, fmt.Sprintf("o.%d.created", i*7919%n))
+	}
+	for i := range 5 {
+		if m, err := tb.LoadLast(fmt.Sprintf("o.%d.*", i), 0); err != nil || m.Subject != fmt.Sprintf("o.%d.created", i) {
+			t.Fatalf("last of aggregate %d: %q, %v", i, m.Subject, err)
+		}
+	}
+	var e matched
+	if tb.matches.byPrefix(&e, "o.77.*", tb.list); n-e.upto >= minRun || len(e.subs) != 1 || len(tb.matches.sorted.runs) > 4 {
+		t.Errorf("found %d subjects in %d runs, and left %d to look at", len(e.subs), len(tb.matches.sorted.runs), n-e.upto)
+	}
+}
+
+// Hundreds of filters keep their sequences, and any number stays within the cache's bytes.
+func TestFiltersStayCached(t *testing.T) {
+	var c matchCache
+	seqs := make([]uint64, collectMax)
+	for i := range seqs {
+		seqs[i] = uint64(i + 1)
+	}
+	for i := range 10_000 {
+		c.setAhead(fmt.Sprint(i), 1, collectMax, seqs)
+		if i < 300 && len(c.filters.entries) != i+1 || c.filters.bytes > matchBytes {
+			t.Fatalf("of %d filters %d are cached, in %d bytes", i+1, len(c.filters.entries), c.filters.bytes)
+		}
+		if got, _, through, _ := c.ahead(fmt.Sprint(i), 1); got[len(got)-1] != through {
+			t.Fatalf("sequences up to %d pass for all up to %d", got[len(got)-1], through)
+		}
+	}
+}
+
+// NextCandidate moves on, and skips no name that the pattern selects.
+func TestNextCandidate(t *testing.T) {
+	tokens := func(of ...string) *rapid.Generator[string] {
+		return rapid.Map(rapid.SliceOfN(rapid.SampledFrom(of), 1, 4), func(s []string) string { return strings.Join(s, ".") })
+	}
+	name := tokens("a", "a-", "a/", "ab", "b", "*", "")
+	rapid.Check(t, func(t *rapid.T) {
+		pattern := tokens("a", "a-", "b", "*", "*", ">").Draw(t, "pattern")
+		names := rapid.SliceOfN(name, 40, 80).Draw(t, "names")
+		for _, at := range names {
+			if storage.MatchSubject(pattern, at) {
+				if !strings.HasPrefix(at, Prefix(pattern)) {
+					t.Fatalf("%q lacks the prefix %q", at, Prefix(pattern))
+				}
+				continue
+			}
+			bound, more := NextCandidate(nil, pattern, at)
+			if more && string(bound) <= at {
+				t.Fatalf("goes back from %q to %q", at, bound)
+			}
+			for _, later := range names {
+				if later > at && (!more || later < string(bound)) && storage.MatchSubject(pattern, later) {
+					t.Fatalf("skips %q from %q", later, at)
+				}
+			}
+		}
+	})
+}
+
+// Names that readers look up take a bounded amount of memory.
+func TestFoundCacheIsBounded(t *testing.T) {
+	var c foundCache
+	for i := range 5 * foundMax {
+		c.put(&subj{name: fmt.Sprint(i)})
+	}
+	if n := len(c.young) + len(c.old); n > 2*foundMax || c.get(fmt.Sprint(4*foundMax)) == nil {
+		t.Errorf("%d names are cached, or not the newest", n)
+	}
+}
