@@ -56,7 +56,7 @@ func (in *inbound) serve() {
 	defer in.calls.Wait()
 	in.g.enrol(in)
 	defer in.g.dismiss(in)
-	defer in.g.o.Interest.Cluster().Follow(&peering.Feed{Calls: in.calls, Window: interestWindow})()
+	defer in.g.o.Interest.Cluster().Follow(&peering.Feed{Calls: in.calls, Window: interestWindow, Merge: true})()
 	in.run(peering.Session{Frame: in.onFrame, Idle: in.inbox.Flush, Bulk: true, Silent: in.grace})
 }
 

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// maxPendingInterest is the backlog of a feed's connection, in bytes, up to which a client waits
-// only briefly for a peer.
+// maxPendingInterest is the backlog of a feed's connection, in bytes, up to which changes are not
+// merged and a client waits only briefly.
 const maxPendingInterest = 1 << 20
 
 // Feed is a connection that follows a [Table].
@@ -17,16 +17,52 @@ type Feed struct {
 	// Window is the number of changes that the peer may have yet to apply before clients wait.
 	// The buffers of a connection hold far more, and all that follows would wait for them.
 	Window uint64
-	Sent   atomic.Uint64 // interest frames queued so far
+	// Merge lets changes replace each other while the connection is slow. It is for a table that
+	// routes change too, whose readers cannot wait. Sent does not count frames then.
+	Merge bool
+	Sent  atomic.Uint64 // changes so far
+
+	merged map[Key]change // not queued yet; guarded by the outbox
 
 	mu         sync.Mutex
 	applied    uint64        // by the peer, at least
 	confirming chan struct{} // closed when the barrier under way has ended; nil without one
 }
 
-func (f *Feed) send(k Key, weight int) {
-	f.Calls.out.Add(func(dst []byte) []byte { return appendInterest(dst, k, weight) })
+// change is that of a key's weight.
+type change struct{ from, to int }
+
+func (f *Feed) send(k Key, c change) {
+	if out := f.Calls.out; f.Merge && out.Pending() > maxPendingInterest {
+		out.postpone(func() { f.merge(k, c) }, f.appendMerged)
+	} else {
+		out.Add(func(dst []byte) []byte { return appendInterest(dst, k, c.to) })
+	}
 	f.Sent.Add(1)
+}
+
+func (f *Feed) merge(k Key, c change) {
+	if earlier, ok := f.merged[k]; ok {
+		c.from = earlier.from
+	} else if f.merged == nil {
+		f.merged = map[Key]change{}
+	}
+	if f.merged[k] = c; c.from == c.to {
+		delete(f.merged, k)
+	}
+}
+
+// appendMerged appends the removals last, so that a subscription that replaces another leaves no gap.
+func (f *Feed) appendMerged(dst []byte) []byte {
+	for _, removals := range [...]bool{false, true} {
+		for k, c := range f.merged {
+			if (c.to == 0) == removals {
+				dst = appendInterest(dst, k, c.to)
+			}
+		}
+	}
+	f.merged = nil
+	return dst
 }
 
 // await waits until the changes so far are within the window.

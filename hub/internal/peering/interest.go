@@ -45,9 +45,9 @@ func (t *Table) Add(k Key, delta int) {
 	} else {
 		t.count[k] = now
 	}
-	if w := t.weight(k, now); w != t.weight(k, before) {
+	if c := (change{t.weight(k, before), t.weight(k, now)}); c.from != c.to {
 		for _, f := range t.feeds {
-			f.send(k, w)
+			f.send(k, c)
 		}
 	}
 }
@@ -74,7 +74,7 @@ func (t *Table) Follow(f *Feed) (stop func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for k, n := range t.count {
-		f.send(k, t.weight(k, n))
+		f.send(k, change{to: t.weight(k, n)})
 	}
 	f.Calls.out.Send(TypeEnd, nil)
 	t.feeds = append(t.feeds, f)

@@ -22,6 +22,7 @@ type Outbox struct {
 	writing time.Time // when the write under way began; zero if there is none
 	moved   chan struct{}
 	closed  bool
+	prelude func(dst []byte) []byte // see postpone
 
 	tryWrite func([]byte) int // see tryWriter; used under mu while nothing is pending
 }
@@ -64,11 +65,23 @@ func (o *Outbox) add(size int, frames func(dst []byte) []byte) bool {
 		o.chunks = append(o.chunks, tail)
 	}
 	before := len(*tail)
+	if o.prelude != nil {
+		*tail, o.prelude = o.prelude(*tail), nil
+	}
 	*tail = frames(*tail)
 	if n := int64(len(*tail) - before); n > 0 && o.pending.Add(n) == n {
 		o.added.Signal()
 	}
 	return true
+}
+
+// postpone calls change under the outbox's lock, and has frames run before the next frame is
+// added. That is a beat at the latest.
+func (o *Outbox) postpone(change func(), frames func(dst []byte) []byte) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	change()
+	o.prelude = frames
 }
 
 // Offer is Add unless more than limit bytes are pending already. So a frame of any size fits an
