@@ -192,9 +192,10 @@ func TestReplicatedElectionOpensNoFile(t *testing.T) {
 		a.addConsumer(jetstream.ConsumerConfig{Durable: "C", AckWait: 24 * time.Hour})
 		a.put("one", "two")
 		a.expectNext("one", false)
+		time.Sleep(g.spec.Config.Duplicates + time.Second) // the leader logs the time until the ids lapse
 		g.expectEqual(2)
 		b.check(b.r.Save())
-		time.Sleep(3 * b.e.o.IdleClose)
+		time.Sleep(2 * b.e.o.IdleClose)
 		g.elect(b)
 		b.check(b.r.Save())
 		synctest.Wait()
