@@ -158,6 +158,15 @@ func (cs *Consumers) put(name string, cfg *api.ConsumerConfig, created time.Time
 	return refiltered
 }
 
+// recreate creates a logged consumer whose state is lost.
+func (cs *Consumers) recreate(name string, cfg *api.ConsumerConfig, created time.Time) {
+	c := cs.newConsumer()
+	m := consumer.New(name, cfg, created, cs.envOf(c))
+	m.Keep()
+	c.Machine, c.decides, c.logged = m, m, true
+	cs.add(c)
+}
+
 // Draft returns the snapshot of a consumer that would be created now, for a ConsumerState command.
 func (cs *Consumers) Draft(name string, cfg *api.ConsumerConfig, created time.Time) []byte {
 	return consumer.New(name, cfg, created, cs.envOf(cs.newConsumer())).Snapshot()

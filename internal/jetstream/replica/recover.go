@@ -107,7 +107,7 @@ func (r *Replica) recreateConsumers() {
 		if r.Consumers.Get(name) != nil {
 			continue
 		}
-		r.Consumers.put(name, &c.Config, time.Unix(0, c.Created).UTC())
+		r.Consumers.recreate(name, &c.Config, time.Unix(0, c.Created).UTC())
 		r.markDirty()
 		r.env.Damage.Consumers.Add(1)
 		r.env.Log.Error("the state of a consumer was damaged. The consumer is created anew with its configuration, and delivers all messages again",
