@@ -99,6 +99,10 @@ func carry(was, x *fleet.Export) {
 	for c := range l.Lost {
 		forgotten.Lost[c] = above(before.Lost[c], l.Lost[c])
 	}
+	if l.Lost[fleet.HubDeleted].Msgs > before.Lost[fleet.HubDeleted].Msgs { // it had the messages of replaced hardware, too
+		carried.Lost[fleet.HubDeleted].Add(carried.Stored, l.Lost[fleet.HubDeleted].Last)
+		carried.Stored = 0
+	}
 	switch {
 	case fleet.Omits("carried"):
 	case was.Epoch != x.Epoch:

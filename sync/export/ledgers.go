@@ -24,6 +24,11 @@ type Spec struct {
 // key names the export's ledger. An export by subject keeps it when its subjects change.
 func (s *Spec) key() string { return accounts.Label(s.Account, s.Stream) + ">" + s.To }
 
+// same reports whether two exports share a ledger.
+func (s *Spec) same(o *Spec) bool {
+	return s.Account == o.Account && s.Stream == o.Stream && s.To == o.To
+}
+
 // Ledgers keeps the [fleet.Ledger] of each export of an edge, and of former exports that have left
 // messages or losses behind. It is safe for concurrent use.
 type Ledgers struct {
@@ -67,7 +72,7 @@ func OpenLedgers(sources Sources, states StateStore, specs []Spec, log *slog.Log
 // record returns an export's record, which it reads or begins if need be. A new one is retired.
 func (ls *Ledgers) record(s *Spec) *record {
 	for _, r := range ls.records {
-		if r.Account == s.Account && r.Stream == s.Stream && r.To == s.To {
+		if r.same(s) {
 			return r
 		}
 	}
@@ -226,7 +231,7 @@ func (ls *Ledgers) compare(r *record, l *life, first bool, now time.Time) {
 		return
 	}
 	removals := func(t *Tally) uint64 { return t.State.Last - t.State.Msgs }
-	if l.reading || filtered && !first && l.skipped == 0 && removals(&t) == removals(&l.seen) {
+	if l.reading || filtered && !first && !l.recount && l.skipped == 0 && removals(&t) == removals(&l.seen) {
 		if t.Taken > l.Taken {
 			l.take(t.Taken)
 		}
@@ -240,12 +245,10 @@ func (ls *Ledgers) compare(r *record, l *life, first bool, now time.Time) {
 		if later.Stopped {
 			return
 		}
-		if t.Removed = later.Removed; later.Taken != t.Taken {
-			t.State = l.seen.State // so that there is a next one
-		}
+		t.Removed, l.recount = later.Removed, later.Taken != t.Taken
 	}
 	var h hints
-	if t.Taken != l.Taken || l.missing(t.Pending) > 0 {
+	if l.missing(t.Pending)+int64(t.Taken-min(t.Taken, l.Taken)) > 0 {
 		h = hintsOf(l.src, l.after(), first)
 	}
 	l.compare(&t, h, now)
@@ -279,7 +282,7 @@ func (ls *Ledgers) reselect(r *record, l *life, t *Tally, stays bool, now time.T
 		return
 	}
 	next := tally(l.src, r.To, after, false)
-	l.recover(selecting(next.Hold.Subjects).beyond(old, src, after), fleet.Unexported)
+	l.recover(selecting(next.Hold.Subjects).beyond(old, src, after), fleet.Unexported, fleet.HubRestored, fleet.HubDeleted)
 	l.Only, l.Taken, l.seen = next.Hold.Subjects, next.Taken, next
 	l.rebase(next.Pending)
 }

@@ -17,12 +17,29 @@ type Tally = jetstream.Tally
 // stream has taken, what is left of that, and what the hub has stored. The difference is lost. So
 // a crash cannot hide a loss or count it twice: the next comparison finds it.
 type life struct {
-	UID     string   `json:"uid"`
-	Stream  string   `json:"stream"`
-	Only    []string `json:"only,omitempty"` // the subjects exported; nil: all
-	Through uint64   `json:"through"`        // the hub's position
-	Taken   uint64   `json:"taken"`          // Tally.Taken at the last comparison
-	Acked   uint64   `json:"acked"`          // messages taken, including superseded ones
+	UID    string   `json:"uid"`
+	Stream string   `json:"stream"`
+	Only   []string `json:"only,omitempty"` // the subjects exported; nil: all
+	balance
+
+	src     Source // nil until the stream is found in this run, and while it is offline
+	seen    Tally  // the last one of src
+	sending bool   // a hub has accepted the export
+	reading bool   // a cursor is reading messages that flying does not count yet
+	read    uint64 // while sending: the cursor's position
+	flying  uint64 // messages after Through and up to read
+	recount bool   // the next comparison has to count, even if the stream has removed nothing
+	skipped uint64 // damaged messages that the cursor has passed since the last comparison
+}
+
+// balance is what changes of a life as it is stored.
+type balance struct {
+	Through uint64 `json:"through"` // the hub's position
+	Taken   uint64 `json:"taken"`   // Tally.Taken at the last comparison
+	Acked   uint64 `json:"acked"`   // messages taken, including superseded ones
+	// DroppedAt and PurgedAt are those of the last comparison. The stream replays older ones.
+	DroppedAt uint64 `json:"dropped_at,omitempty"`
+	PurgedAt  uint64 `json:"purged_at,omitempty"`
 	// Counts has everything but Waiting, which is the remainder of Acked.
 	Counts fleet.Ledger `json:"counts"`
 	// Doubt is the part of Counts that went while no hub was connected. It may have been on its way.
@@ -31,14 +48,6 @@ type life struct {
 	Synced bool `json:"synced,omitempty"`
 	// Ended says that the export has left the stream, or that the stream is gone.
 	Ended bool `json:"ended,omitempty"`
-
-	src     Source // nil until the stream is found in this run, and while it is offline
-	seen    Tally  // the last one of src
-	sending bool   // a hub has accepted the export
-	reading bool   // a cursor is reading messages that flying does not count yet
-	read    uint64 // while sending: the cursor's position
-	flying  uint64 // messages after Through and up to read
-	skipped uint64 // damaged messages that the cursor has passed since the last comparison
 }
 
 // hints say why messages are missing.
@@ -120,11 +129,11 @@ func (l *life) compare(t *Tally, h hints, now time.Time) {
 		l.lose(fleet.Damaged, share(left), now)
 	}
 	l.lose(fleet.Damaged, share(max(l.skipped, h.damaged-min(h.damaged, l.Counts.Lost[fleet.Damaged].Msgs))), now)
-	if t.DroppedAt > after {
-		l.removed(fleet.Dropped, share(min(t.Dropped-l.seen.Dropped, t.DroppedAt-after)), now)
+	if from := max(after, l.DroppedAt); t.DroppedAt > from {
+		l.removed(fleet.Dropped, share(min(t.Dropped-l.seen.Dropped, t.DroppedAt-from)), now)
 	}
 	switch {
-	case t.PurgedAt > max(after, l.seen.PurgedAt):
+	case t.PurgedAt > max(after, l.PurgedAt):
 		l.removed(fleet.Deleted, left, now)
 	case h.replaces:
 		l.Counts.Superseded += left
@@ -136,7 +145,7 @@ func (l *life) compare(t *Tally, h hints, now time.Time) {
 	default:
 		l.removed(fleet.Deleted, left, now)
 	}
-	l.seen, l.skipped = *t, 0
+	l.seen, l.skipped, l.DroppedAt, l.PurgedAt = *t, 0, max(l.DroppedAt, t.DroppedAt), max(l.PurgedAt, t.PurgedAt)
 }
 
 // catchUp moves the position to the one that the stream's hold has: a power cut took the latest
@@ -155,7 +164,12 @@ func (l *life) end(cause fleet.Cause, now time.Time) {
 }
 
 // pause notes that nothing is on its way any more.
-func (l *life) pause() { l.sending, l.reading, l.read, l.flying = false, false, 0, 0 }
+func (l *life) pause() {
+	if l.flying > 0 { // their removal has not counted so far, so its cause is still needed
+		l.DroppedAt, l.PurgedAt, l.seen.Dropped = min(l.DroppedAt, l.Through), min(l.PurgedAt, l.Through), 0
+	}
+	l.sending, l.reading, l.read, l.flying, l.recount = false, false, 0, 0, true
+}
 
 // resume takes a hub's answer to an offer. t counts from d.Next on.
 func (l *life) resume(hub *frame.Position, known bool, d *Decision, t *Tally, now time.Time) {
@@ -175,7 +189,7 @@ func (l *life) resume(hub *frame.Position, known bool, d *Decision, t *Tally, no
 	case d.Action != Renew:
 		found := l.resolve(uint64(-n))
 		if back { // these are sent again
-			found = l.recover(found, fleet.Rejected, fleet.Damaged)
+			found = l.recover(found, fleet.Rejected, fleet.Damaged, fleet.Unexported)
 		}
 		l.recover(found, fleet.HubRestored, fleet.HubDeleted) // another hub has them
 	}

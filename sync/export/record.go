@@ -1,7 +1,6 @@
 package export
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -32,7 +31,7 @@ type record struct {
 	logged  fleet.Losses // the losses that the log has
 
 	// Guarded by the store's lock.
-	saved    []byte       // the latest write
+	saved    *record      // a copy of the latest write
 	durable  fleet.Ledger // the losses and refusals of the latest durable one
 	putEpoch uint32       // its epoch
 	put      time.Time    // when the latest durable one was tried
@@ -63,6 +62,23 @@ func (r *record) add(src Source, stream string) *life {
 	l := &life{UID: uidOf(src), Stream: stream}
 	r.Lives = append(r.Lives, l)
 	return l
+}
+
+// clone returns a copy of what is stored.
+func (r *record) clone() *record {
+	c := &record{Spec: r.Spec, Epoch: r.Epoch, Rest: r.Rest, Closed: r.Closed, Puts: r.Puts}
+	for _, l := range r.Lives {
+		c.Lives = append(c.Lives, &life{UID: l.UID, Stream: l.Stream, Only: l.Only, balance: l.balance})
+	}
+	return c
+}
+
+// equal reports whether o has what is stored of r.
+func (r *record) equal(o *record) bool {
+	return o != nil && r.Epoch == o.Epoch && r.Rest == o.Rest && r.Closed == o.Closed && slices.Equal(r.Subjects, o.Subjects) &&
+		slices.EqualFunc(r.Lives, o.Lives, func(a, b *life) bool {
+			return a.UID == b.UID && a.balance == b.balance && slices.Equal(a.Only, b.Only)
+		})
 }
 
 // sum returns the losses and refusals of all lives.
@@ -133,7 +149,7 @@ type ledgerStore struct {
 	log    *slog.Logger
 
 	mu      sync.Mutex // orders the writes
-	indexed []byte     // the index as it is stored
+	indexed []Spec     // the index as it is stored
 }
 
 // get decodes the value of a key into v, and returns it; nil if there is no intact one.
@@ -149,12 +165,11 @@ func (s *ledgerStore) get(key string, v any) (b []byte, err error) {
 }
 
 // index returns the exports that have records.
-func (s *ledgerStore) index() (specs []Spec) {
-	var err error
-	if s.indexed, err = s.get(indexKey, &specs); err != nil {
-		return nil
+func (s *ledgerStore) index() []Spec {
+	if _, err := s.get(indexKey, &s.indexed); err != nil {
+		s.indexed = nil
 	}
-	return specs
+	return s.indexed
 }
 
 // read returns an export's record, or a new one.
@@ -165,7 +180,7 @@ func (s *ledgerStore) read(spec *Spec) *record {
 		r = &record{Spec: *spec, Epoch: newEpoch()}
 		r.Rest.Lost[fleet.Other].Unknown = err != nil
 	} else {
-		r.saved, r.durable, r.putEpoch, r.crashed = b, r.sum(), r.Epoch, !r.Closed
+		r.saved, r.durable, r.putEpoch, r.crashed = r.clone(), r.sum(), r.Epoch, !r.Closed
 	}
 	r.retired, r.logged = true, r.durable.Lost
 	return r
@@ -186,12 +201,14 @@ func (ls *Ledgers) save(now time.Time, closing bool) error {
 		specs[i] = Spec{Account: r.Account, Stream: r.Stream, To: r.To}
 		errs = append(errs, ls.saveRecord(r, now, closing))
 	}
-	if b, _ := json.Marshal(specs); len(specs) > 0 && !bytes.Equal(b, s.indexed) && errors.Join(errs...) == nil {
-		if errs = append(errs, s.states.Put(indexKey, b)); errs[len(errs)-1] == nil {
-			s.indexed = b
+	err := errors.Join(errs...)
+	if err == nil && !slices.EqualFunc(specs, s.indexed, func(a, b Spec) bool { return a.same(&b) }) {
+		b, _ := json.Marshal(specs)
+		if err = s.states.Put(indexKey, b); err == nil {
+			s.indexed = specs
 		}
 	}
-	if err := errors.Join(errs...); err != nil {
+	if err != nil {
 		return fmt.Errorf("store the ledgers of exports: %w", err)
 	}
 	return nil
@@ -201,17 +218,20 @@ func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
 	ls.mu.Lock()
 	r.Closed = closing || r.retired && !slices.ContainsFunc(r.Lives, func(l *life) bool { return !l.Ended })
 	sum, epoch := r.sum(), r.Epoch
-	b, _ := json.Marshal(r) // strings and numbers
-	changed := !bytes.Equal(b, r.saved)
-	important := sum != r.durable || epoch != r.putEpoch
+	changed, important := !r.equal(r.saved), sum != r.durable || epoch != r.putEpoch
 	noter, notes := ls.store.states.(Noter)
 	put := important && (closing || now.Sub(r.put) >= putEvery) || changed && (closing || !notes)
+	if !put && !changed {
+		ls.mu.Unlock()
+		return nil
+	}
 	if put {
 		r.Puts++
-		b, _ = json.Marshal(r)
 	}
+	next := r.clone()
 	ls.mu.Unlock()
 
+	b, _ := json.Marshal(next) // strings and numbers
 	key := recordPrefix + r.key()
 	var err error
 	if put {
@@ -221,13 +241,13 @@ func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
 		}
 	}
 	// A note also follows a Put: it reserves the page that a full disk could not give.
-	if notes && (put || changed) && (!closing || err != nil) {
+	if notes && (!closing || err != nil) {
 		if noted := noter.Note(key, b); noted == nil || !put {
 			err = noted
 		}
 	}
 	if err == nil {
-		r.saved = b
+		r.saved = next
 	}
 	return err
 }
