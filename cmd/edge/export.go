@@ -12,6 +12,7 @@ import (
 	"petiole/internal/admin"
 	"petiole/internal/app"
 	"petiole/internal/config"
+	"petiole/internal/fleet"
 	"petiole/sync/link"
 )
 
@@ -34,6 +35,8 @@ func hasStream(js *admin.JetStream, e *link.ExportStatus) bool {
 // exportNote says why an export does not proceed now, if it does not.
 func exportNote(st *admin.Status, e *link.ExportStatus) string {
 	switch {
+	case e.Retired && !e.Failing:
+		return "no longer exported"
 	case e.Active && len(e.Overlaps) > 0:
 		return "some subjects are not captured: stream " + strings.Join(e.Overlaps, ", ") + " has some of them and not all"
 	case e.Active && e.Advice != "":
@@ -48,6 +51,15 @@ func exportNote(st *admin.Status, e *link.ExportStatus) string {
 		return "the hub is not connected, see " + app.Called(config.Edge) + " status"
 	}
 	return "-"
+}
+
+// ledgerNote adds to an export's note what its LOST column does not tell: the causes, and refusals.
+func ledgerNote(note string, l *fleet.Ledger) string {
+	parts := l.Details()
+	if note != "-" || len(parts) == 0 {
+		parts = slices.Insert(parts, 0, note)
+	}
+	return strings.Join(parts, "; ")
 }
 
 // exportList shows each export of the running edge.
@@ -81,6 +93,8 @@ func exportList(f *app.Flags) *cobra.Command {
 			for _, e := range exports {
 				state := "waiting"
 				switch {
+				case e.Retired && e.LagMsgs == 0:
+					state = "removed"
 				case e.Active && e.LagMsgs == 0:
 					state = "in step"
 				case e.Active:
@@ -90,7 +104,7 @@ func exportList(f *app.Flags) *cobra.Command {
 				if e.LagMsgs > 0 {
 					oldest = e.LagAge.Round(time.Second).String()
 				}
-				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d\t%s\t%d\t%s\n", e.Label(), e.To, state, e.Last, e.Through, e.LagMsgs, oldest, e.Lost(), exportNote(&st, &e))
+				fmt.Fprintf(w, "%s\t%s\t%s\t%d\t%d\t%d\t%s\t%d\t%s\n", e.Label(), e.To, state, e.Last, e.Through, e.LagMsgs, oldest, e.Lost(), ledgerNote(exportNote(&st, &e), &e.Ledger))
 			}
 			return w.Flush()
 		},

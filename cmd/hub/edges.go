@@ -63,7 +63,7 @@ is asked, as by "hub status".`,
 	c.Flags().BoolVar(&which.offline, "offline", false, "only those that are not connected (with --behind: these, too)")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	c.Flags().BoolVar(&watch, "watch", false, "show them again every two seconds, until interrupted")
-	c.AddCommand(revokeCommand(f), replaceCommand(f), forgetCommand(f))
+	c.AddCommand(showCommand(f), revokeCommand(f), replaceCommand(f), forgetCommand(f))
 	return c
 }
 

@@ -71,6 +71,11 @@ func troubles(now time.Time, e *fleet.Edge) (list []string) {
 			told += x.Error
 		}
 	}
+	for i := range e.Exports {
+		if l := e.Exports[i].Counts(); e.Exports[i].Ledger != nil && l.Recent(now) {
+			list = append(list, e.Exports[i].Label()+": "+strings.Join(l.Details(), ", "))
+		}
+	}
 	if len(e.Errors) > 0 && e.State != fleet.InStep && !strings.Contains(told, strings.TrimSuffix(e.Errors[0].Text, ".")) {
 		list = append(list, fleet.Span(now.Sub(e.Errors[0].Time))+" ago: "+e.Errors[0].Text)
 	}
@@ -104,8 +109,9 @@ func exportCells(now time.Time, e *fleet.Edge, x *fleet.Export) string {
 	} else if e.Online && x.Leaves >= 0.05 {
 		rate = fmt.Sprintf("%.3g/s", x.Leaves)
 	}
-	if x.Lost > 0 {
-		lost = fleet.Number(x.Lost)
+	l := x.Counts()
+	if total := l.Lost.Total(); total.Msgs > 0 || total.Unknown {
+		lost = total.String()
 	}
 	return strings.Join([]string{name, behind, oldest, rate, left, lost}, "\t")
 }

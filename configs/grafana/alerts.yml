@@ -92,7 +92,13 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ or $labels.edge $labels.instance }} has lost messages"
-          description: "The page names the cause: a limit at the edge, a setting of the hub's stream, or damage."
+          description: "hub edges show NAME and the page name the cause."
+      - alert: PetioleMessagesRefused
+        expr: increase(petiole_export_refused_messages_total[1h]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.edge }} has refused messages for {{ $labels.to }}"
+          description: "The edge had no room for them. Publishers that do not wait for an answer have lost them."
       - alert: PetioleClockWrong
         expr: abs(petiole_edge_clock_offset_seconds) > 60
         for: 10m

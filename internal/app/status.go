@@ -206,21 +206,22 @@ func exportText(e *link.ExportStatus, now time.Time) string {
 	if len(e.Subjects) > 0 && e.Stream != "" {
 		text += " by stream " + e.Stream
 	}
-	text += fmt.Sprintf(", hub has %d of %d", e.Through, e.Last)
+	if e.Retired {
+		text += ", no longer exported"
+	} else {
+		text += fmt.Sprintf(", hub has %d of %d", e.Through, e.Last)
+	}
 	if e.LagMsgs > 0 {
 		text += fmt.Sprintf(", %d behind (about %s, oldest %s ago)", e.LagMsgs, Bytes(e.LagBytes), e.LagAge.Round(time.Second))
 	}
 	if e.MsgRate >= 0.05 {
 		text += fmt.Sprintf(", %s messages/s (%s/s)", rate(e.MsgRate), Bytes(uint64(e.ByteRate)))
 	}
-	if e.DroppedMsgs > e.GapMsgs { // the hub has not heard of them
-		text += fmt.Sprintf(", %s removed before the hub had them", count(e.DroppedMsgs-e.GapMsgs, "message"))
+	if lost := e.Ledger.Lost.Total(); lost.Msgs > 0 {
+		text += fmt.Sprintf(", %s lost", lost)
 	}
-	if e.Gaps > 0 {
-		text += fmt.Sprintf(", %s of %s lost before they were sent", count(e.Gaps, "gap"), count(e.GapMsgs, "message"))
-		if e.DamagedMsgs > 0 {
-			text += fmt.Sprintf(" (%d damaged on disk)", e.DamagedMsgs)
-		}
+	if details := e.Ledger.Details(); len(details) > 0 {
+		text += " (" + strings.Join(details, ", ") + ")"
 	}
 	if e.Regressions > 0 {
 		text += fmt.Sprintf(", history cut %s", count(e.Regressions, "time"))

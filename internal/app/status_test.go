@@ -7,6 +7,7 @@ import (
 	"unsafe"
 
 	"petiole/internal/admin"
+	"petiole/internal/fleet"
 	"petiole/sync/link"
 )
 
@@ -19,10 +20,11 @@ func TestExportText(t *testing.T) {
 		{link.ExportStatus{To: "PLANT", Active: true, Through: 7, Last: 7}, "to PLANT, hub has 7 of 7"},
 		{link.ExportStatus{
 			To: "PLANT", Active: true, Through: 7, Last: 17, LagMsgs: 10, LagBytes: 2048, LagAge: 90 * time.Second,
-			MsgRate: 3.2, ByteRate: 512, Gaps: 2, GapMsgs: 5, DamagedMsgs: 1, Regressions: 1,
+			MsgRate: 3.2, ByteRate: 512, Regressions: 1,
+			Ledger:    fleet.Ledger{Lost: fleet.Losses{fleet.Dropped: {Msgs: 4}, fleet.Damaged: {Msgs: 1}}, Refused: fleet.Count{Msgs: 3}},
 			LastError: "stream is full", LastErrorTime: now.Add(-time.Minute),
 		}, "to PLANT, hub has 7 of 17, 10 behind (about 2.0 KiB, oldest 1m30s ago), 3.2 messages/s (512 B/s), " +
-			"2 gaps of 5 messages lost before they were sent (1 damaged on disk), history cut 1 time, last error 1m0s ago: stream is full"},
+			"5 lost (4 dropped by a limit at the edge, 1 damaged on the edge's disk, 3 refused), history cut 1 time, last error 1m0s ago: stream is full"},
 		{link.ExportStatus{To: "PLANT", Failing: true, LastError: "stream is full"}, "to PLANT, hub has 0 of 0, stream is full"},
 		// It went on after that, and the hub is not there now.
 		{

@@ -119,7 +119,8 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	case !e.Revoked.IsZero():
 		return Verdict{State: Revoked, Since: e.Revoked, Rank: 7}
 	case !e.Online && r.Here == "" && r.awaits(e):
-		return Verdict{State: Awaited, Rank: 5}
+		advice := e.lossAdvice(r.Time) // a restart of the hub does not hide a loss
+		return Verdict{State: Awaited, Rank: 5, Advice: advice, Act: advice != ""}
 	case !e.Online && e.Refused != "":
 		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: fmt.Sprintf("Look at its link to the hub: %s.", strings.TrimSuffix(e.Refused, "."))}
 	case !e.Online && r.Here != "":
@@ -138,10 +139,8 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 			return connected(2, "Look at the export to %s: %s.", x.To, strings.TrimSuffix(x.Error, "."))
 		}
 	}
-	for i := range e.Exports {
-		if advice := e.Exports[i].lossAdvice(r.Time); advice != "" {
-			return connected(2, "%s", advice)
-		}
+	if advice := e.lossAdvice(r.Time); advice != "" {
+		return connected(2, "%s", advice)
 	}
 	if slices.ContainsFunc(behind, func(x *Export) bool { return x.Comes > 0 && x.Leaves <= x.Comes }) {
 		return connected(2, "Get a faster line or export less: more comes in than gets out.")

@@ -105,6 +105,17 @@ func (c Count) Recent(now time.Time) bool {
 	return c.Msgs > 0 && (c.Last.IsZero() || now.Sub(c.Last) < fresh)
 }
 
+// String writes the count for people: "1,200", "at least 1,200" or "unknown".
+func (c Count) String() string {
+	switch {
+	case !c.Unknown:
+		return Number(c.Msgs)
+	case c.Msgs == 0:
+		return "unknown"
+	}
+	return "at least " + Number(c.Msgs)
+}
+
 func (c *Count) merge(o Count) {
 	c.Msgs, c.Unknown = c.Msgs+o.Msgs, c.Unknown || o.Unknown
 	if o.Msgs > 0 && o.Last.After(c.Last) {

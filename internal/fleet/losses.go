@@ -15,11 +15,36 @@ var causeTexts = [NumCauses]string{
 	HubDeleted:   "gone with the hub's stream",
 	EdgeRestored: "missing since the edge was restored",
 	EdgeReplaced: "left on replaced hardware",
-	Other:        "for a cause that the edge does not report",
+	Other:        "lost for a cause that is not known",
 }
 
 // Text says for people what happened to the messages.
 func (c Cause) Text() string { return causeTexts[c] }
+
+// Details lists the losses by cause, and the refusals: "5 purged or deleted at the edge".
+func (l *Ledger) Details() (list []string) {
+	for c, n := range l.Lost {
+		if n.Msgs > 0 {
+			list = append(list, n.String()+" "+Cause(c).Text())
+		} else if n.Unknown {
+			list = append(list, "an unknown number "+Cause(c).Text())
+		}
+	}
+	if l.Refused.Msgs > 0 {
+		list = append(list, l.Refused.String()+" refused")
+	}
+	return list
+}
+
+// lossAdvice returns the first of the exports' advice.
+func (e *Edge) lossAdvice(now time.Time) string {
+	for i := range e.Exports {
+		if advice := e.Exports[i].lossAdvice(now); advice != "" {
+			return advice
+		}
+	}
+	return ""
+}
 
 // lossAdvice returns what to do about the export's latest loss or refusal of the last day, or "".
 func (x *Export) lossAdvice(now time.Time) string {

@@ -134,10 +134,24 @@ func (s *scrape) edge(r *fleet.Report, e *fleet.Edge, name string) {
 		if x.Waiting > 0 && !x.Oldest.IsZero() {
 			lag = max(r.Time.Sub(x.Oldest).Seconds(), 0)
 		}
-		s.put("export_waiting_messages", float64(x.Waiting), name, x.Stream, x.To)
+		s.ledger(x.Counts(), name, x.Stream, x.To)
 		s.put("export_waiting_bytes", float64(x.WaitingBytes), name, x.Stream, x.To)
 		s.put("export_lag_seconds", lag, name, x.Stream, x.To)
-		s.put("export_lost_messages_total", float64(x.Lost), name, x.Stream, x.To)
 		s.put("export_failing", is(x.Error != ""), name, x.Stream, x.To)
+	}
+}
+
+func (s *scrape) ledger(l fleet.Ledger, edge, stream, to string) {
+	lost := l.Lost.Total()
+	s.put("export_acknowledged_messages", float64(l.Acknowledged()), edge, stream, to)
+	s.put("export_stored_messages", float64(l.Stored), edge, stream, to)
+	s.put("export_waiting_messages", float64(l.Waiting), edge, stream, to)
+	s.put("export_lost_messages_total", float64(lost.Msgs), edge, stream, to)
+	s.put("export_losses_unknown", is(lost.Unknown), edge, stream, to)
+	s.put("export_refused_messages_total", float64(l.Refused.Msgs), edge, stream, to)
+	for cause, c := range l.Lost {
+		if c.Msgs > 0 {
+			s.put("export_losses_total", float64(c.Msgs), edge, stream, to, fleet.Cause(cause).String())
+		}
 	}
 }

@@ -64,7 +64,12 @@ var definitions = []definition{
 	{"export_waiting_messages", "edge stream to", "Messages that are not at the hub yet."},
 	{"export_waiting_bytes", "edge stream to", "Octets that are not at the hub yet."},
 	{"export_lag_seconds", "edge stream to", "Age of the oldest message that is not at the hub yet; 0 if all are."},
-	{"export_lost_messages_total", "edge stream to", "Messages that limits or damage took at the edge, or that the hub's stream rejected."},
+	{"export_lost_messages_total", "edge stream to", "Acknowledged messages that the hub lacks and will not get."},
+	{"export_losses_total", "edge stream to cause", "These by cause; a cause appears with its first loss."},
+	{"export_losses_unknown", "edge stream to", "1 if more may be lost than edge and hub can know of."},
+	{"export_acknowledged_messages", "edge stream to", "Messages that the edge has taken for the export: stored, waiting and lost ones."},
+	{"export_stored_messages", "edge stream to", "Messages that the hub has stored; it falls when the hub is restored."},
+	{"export_refused_messages_total", "edge stream to", "Publishes that the edge could not take."},
 	{"export_failing", "edge stream to", "1 if an error keeps the export from going on."},
 
 	{"omitted", "kind", "Streams, consumers and edges without series of their own: there are too many, or (edges) the scrape has no login."},
