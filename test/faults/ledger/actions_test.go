@@ -1,0 +1,336 @@
+package ledger
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing/synctest"
+	"time"
+
+	"petiole/hub/edges"
+	"petiole/internal/fleet"
+	"petiole/internal/jetstream/api"
+	"petiole/sync/export"
+	"petiole/sync/link"
+)
+
+// run is one seed.
+type run struct {
+	*site
+	rng   *rand.Rand
+	model *model
+	trace []string
+	next  int // the next message's number
+
+	removal fleet.Cause // why the current action removes messages
+
+	hubBackup, edgeBackup string
+	deletions             int
+	unconfirmed           bool // the hub may have messages that the edge thinks are waiting
+	// restored says that the edge has been restored, and replaced that it has been replaced. The hub
+	// then has messages that the model does not follow, and must keep them.
+	restored, replaced bool
+}
+
+// action does something, and reports whether it could.
+type action struct {
+	name   string
+	weight int
+	do     func(*run) bool
+	sudden bool // the edge may be killed before it has looked
+}
+
+var actions = []action{
+	{"publish", 14, (*run).publish, true},
+	{"publish a large message", 2, (*run).publishLarge, false},
+	{"cut or mend the network", 4, (*run).toggleNetwork, false},
+	{"lose acknowledgements", 1, (*run).loseAcks, false},
+	{"fill or empty the hub's disk", 2, (*run).toggleHubDisk, false},
+	{"fill or empty the edge's disk", 1, (*run).toggleEdgeDisk, false},
+	{"edit", 4, (*run).edit, true},
+	{"reload", 1, func(r *run) bool { r.stopLink(); r.startLink(); return true }, false},
+	{"purge", 2, (*run).purge, true},
+	{"delete a message", 1, (*run).deleteMessage, false},
+	{"delete a stream", 2, (*run).deleteStream, true},
+	{"delete a stream at the hub", 2, (*run).deleteAtHub, true},
+	{"restart the edge", 1, func(r *run) bool { r.stopEdge(); r.startEdge(); return true }, false},
+	{"kill the edge", 1, func(r *run) bool { r.killEdge(); return true }, false},
+	{"kill the hub", 1, func(r *run) bool { r.killHub(); return true }, false},
+	{"back up or restore the hub", 4, (*run).restoreHub, false},
+	{"back up or restore the edge", 2, (*run).restoreEdge, false},
+	{"replace the edge", 1, (*run).replace, false},
+}
+
+func (r *run) note(format string, args ...any) {
+	r.trace = append(r.trace, fmt.Sprintf(format, args...))
+	r.log.Info("==== " + r.trace[len(r.trace)-1])
+}
+
+func pick[T any](r *run, list ...T) T { return list[r.rng.IntN(len(list))] }
+
+// step takes one action and checks the ledgers.
+func (r *run) step() {
+	total := 0
+	for _, a := range actions {
+		total += a.weight
+	}
+	n := r.rng.IntN(total)
+	a := actions[slices.IndexFunc(actions, func(a action) bool { n -= a.weight; return n < 0 })]
+	r.note("%s", a.name)
+	r.removal = fleet.Dropped
+	refused := r.model.refused
+	if !a.do(r) {
+		r.note("  (not now)")
+		return
+	}
+	if a.sudden && r.rng.IntN(6) == 0 && r.model.refused == refused { // a kill takes the last second's refusals
+		r.note("  and kill the edge")
+		r.killEdge()
+	}
+	r.verify()
+}
+
+// verify lets the site settle, and compares the ledgers of both ends with the model.
+func (r *run) verify() {
+	r.settle()
+	r.unconfirmed = r.unconfirmed && !r.flowing()
+	r.model.follow(r.site, r.removal)
+	edge := r.link.Fleet()
+	r.model.verify(&edge)
+	if r.connected() {
+		agree(r.atHub(), &edge, r.restored)
+	}
+}
+
+// atHub returns the edge as the hub reports it.
+func (r *run) atHub() *fleet.Edge {
+	list := r.book.Report().Edges
+	if len(list) != 1 {
+		failf("the hub lists %d edges", len(list))
+	}
+	return &list[0]
+}
+
+// request sends a message, and returns the answer of the edge's engine.
+func (r *run) request(subject string, data []byte) (answer struct {
+	Stream string
+	Seq    uint64
+	Error  *api.Error
+},
+) {
+	m, err := r.client.Request(subject, data, time.Minute)
+	if err != nil {
+		failf("%s: %w", subject, err)
+	}
+	check(json.Unmarshal(m.Data, &answer))
+	return answer
+}
+
+// send publishes one message, if an export takes the subject.
+func (r *run) send(subject string, large bool) {
+	if _, exported := exportOf(r.exports, subject); !exported {
+		return
+	}
+	r.next++
+	if ack := r.request(subject, payload(r.next, large)); ack.Error != nil {
+		r.model.refused++
+	} else {
+		r.model.messages[r.next] = &message{subject: subject, stream: ack.Stream, seq: ack.Seq, large: large}
+	}
+}
+
+func (r *run) publish() bool {
+	subjects, n := pick(r, []string{"a", "b"}, []string{"x", "y"}, []string{"r"}, []string{"k", "l"}, []string{"a", "b", "x", "y", "r", "k"}), 1+r.rng.IntN(14)
+	r.note("  %d on %v", n, subjects)
+	for range n {
+		r.send(pick(r, subjects...), false)
+	}
+	return true
+}
+
+func (r *run) publishLarge() bool {
+	r.send(pick(r, "a", "x", "r"), true)
+	return true
+}
+
+func (r *run) toggleNetwork() bool {
+	r.cut(r.connected())
+	return true
+}
+
+// loseAcks has the hub store messages without the edge's knowledge.
+func (r *run) loseAcks() bool {
+	if !r.flowing() {
+		return false
+	}
+	r.net.fromHub.Store(true)
+	r.publish()
+	time.Sleep(time.Second)
+	r.cut(true)
+	r.unconfirmed = true
+	return true
+}
+
+func (r *run) toggleHubDisk() bool {
+	r.stopHub()
+	r.blocked.Store(!r.blocked.Load())
+	r.startHub()
+	return true
+}
+
+func (r *run) toggleEdgeDisk() bool {
+	const few = 600 // bytes
+	r.stopEdge()
+	r.maxStore = few - r.maxStore
+	r.startEdge()
+	return true
+}
+
+// configure returns the exports for subjects that are given as "ab>A".
+func (r *run) configure(routes ...string) []link.Export {
+	exports := []link.Export{{Stream: "RING", To: "R", OnFull: pick(r, export.Reject, export.DropOldest)}, {Stream: "VALUES", To: "V"}}
+	for _, route := range routes {
+		x := link.Export{To: route[len(route)-1:], Keep: pick(r, 0, 0, time.Hour), OnFull: pick(r, "", export.DropOldest)}
+		for _, subject := range route[:len(route)-2] {
+			x.Subjects = append(x.Subjects, string(subject))
+		}
+		exports = append(exports, x)
+	}
+	return exports
+}
+
+// edit splits, merges, renames, narrows, widens, removes and adds exports.
+func (r *run) edit() bool {
+	if r.restored || r.unconfirmed { // a message could arrive in two streams
+		return false
+	}
+	routes := slices.Concat(
+		pick(r, []string{"a>A", "b>B"}, []string{"ab>A"}, []string{"a>A"}, []string{"a>C", "b>B"}),
+		pick(r, []string{"xy>X"}, []string{"xy>X"}, []string{"x>X"}, nil),
+	)
+	r.stopLink()
+	r.exports = r.configure(routes...)
+	r.note("  %+v", r.exports)
+	r.startLink()
+	return true
+}
+
+// anyStream returns one of the edge's streams.
+func (r *run) anyStream() string {
+	name := pick(r, r.edge.engine.Streams()...).Name()
+	r.note("  %s", name)
+	r.removal = fleet.Deleted
+	return name
+}
+
+func (r *run) purge() bool { return r.request("$JS.API.STREAM.PURGE."+r.anyStream(), nil).Error == nil }
+
+func (r *run) deleteMessage() bool {
+	st, _ := r.edge.engine.Stream(r.anyStream())
+	if have := st.State(); st.Name() != "VALUES" && have.Msgs > 0 { // a bucket's keys are meant to go
+		return r.request("$JS.API.STREAM.MSG.DELETE."+st.Name(), fmt.Appendf(nil, `{"seq":%d,"no_erase":true}`, have.Last)).Error == nil
+	}
+	return false
+}
+
+func (r *run) deleteStream() bool {
+	if r.deletions++; r.deletions > 3 { // a ledger lists only the latest lives
+		return false
+	}
+	r.request("$JS.API.STREAM.DELETE."+r.anyStream(), nil)
+	synctest.Wait()
+	r.createStreams()
+	synctest.Wait()
+	return true
+}
+
+func (r *run) deleteAtHub() bool {
+	streams := r.hub.engine.Streams()
+	if r.restored || r.replaced || len(streams) == 0 {
+		return false
+	}
+	st := pick(r, streams...)
+	if st.Name() == edges.Stream {
+		return false
+	}
+	r.note("  %s", st.Name())
+	r.model.hubGoesBack()
+	check(st.Delete())
+	return true
+}
+
+func (r *run) restoreHub() bool {
+	r.stopHub()
+	if r.hubBackup == "" {
+		r.note("  back up")
+		r.hubBackup = r.snapshot(r.hub.dir)
+	} else {
+		r.model.hubGoesBack()
+		r.hub.dir, r.hubBackup = r.hubBackup, ""
+	}
+	r.startHub()
+	return true
+}
+
+// restoreEdge loses what the edge has taken since its backup. The model begins again, after a check
+// that the hub has forgotten no loss and that the gap shows as unknown.
+func (r *run) restoreEdge() bool {
+	if r.edgeBackup == "" {
+		r.note("  back up")
+		r.edgeBackup = r.snapshot(r.edge.dir)
+		return true
+	}
+	if !r.flowing() {
+		return false
+	}
+	before := sum(r.atHub().Exports)
+	r.stopEdge()
+	r.edge.dir, r.edgeBackup, r.hubBackup, r.restored = r.edgeBackup, "", "", true
+	r.exports = r.configure("a>A", "b>B", "xy>X")
+	r.startEdge()
+	r.settle()
+	edge := r.link.Fleet()
+	after := sum(r.atHub().Exports)
+	if after.Refused.Msgs < before.Refused.Msgs && !slices.ContainsFunc(r.trace, func(s string) bool { return s == "edit" }) {
+		failf("the hub had %s before the restore, and has %s", describe(&before), describe(&after))
+	}
+	for i, x := range r.link.Status().Exports {
+		if x.Regressions > 0 && !edge.Exports[i].Counts().Lost[fleet.EdgeRestored].Unknown {
+			failf("the history of %s was cut, and nothing is unknown", x.To)
+		}
+	}
+	r.beginModel(&edge)
+	return true
+}
+
+// replace puts new hardware in the edge's place. What the hub knew to be waiting is lost.
+func (r *run) replace() bool {
+	before := sum(r.atHub().Exports)
+	r.stopEdge()
+	r.cut(false)
+	r.edge.dir, r.edgeBackup, r.hubBackup = r.newDir(), "", ""
+	r.restored, r.replaced, r.unconfirmed, r.deletions = false, true, false, 0
+	r.startEdge()
+	r.settle()
+	time.Sleep(4 * timing.Idle) // the hub gives up the old connection
+	after := sum(r.atHub().Exports)
+	if gone := after.Lost[fleet.EdgeReplaced]; !gone.Unknown || after.Lost.Total().Msgs != before.Lost.Total().Msgs+before.Waiting {
+		failf("the hub had %s before the replacement, and has %s", describe(&before), describe(&after))
+	}
+	edge := r.link.Fleet()
+	r.beginModel(&edge)
+	return true
+}
+
+// beginModel begins a model from what the edge and the hub have now.
+func (r *run) beginModel(edge *fleet.Edge) {
+	r.model = newModel()
+	all := sum(edge.Exports)
+	r.model.base = fleet.Ledger{Lost: all.Lost, Refused: all.Refused}
+	r.hub.messages(func(stream string, _ int) { r.model.uncounted[stream]++ })
+	for _, x := range edge.Exports {
+		r.model.stored[x.To] = x.Counts().Stored
+		r.model.uncounted[x.To] -= x.Counts().Stored
+	}
+}

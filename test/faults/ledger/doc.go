@@ -1,0 +1,10 @@
+// Package ledger checks that every message is accounted for. An operator edits, reloads, purges,
+// deletes, fills, kills, restores and replaces at random, on a real edge and hub in simulated time.
+// After each action the ledgers of both must equal a model that follows every single message.
+//
+//	go test ./test/faults/ledger -seeds 2000
+//	go test ./test/faults/ledger -v -first 17 -seeds 1        # one seed, with its actions and logs
+//	go test ./test/faults/ledger -tags mutant_ledger -run Mutants
+//
+// A seed fixes the actions, but not how goroutines interleave.
+package ledger

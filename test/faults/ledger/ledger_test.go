@@ -1,0 +1,77 @@
+package ledger
+
+import (
+	"flag"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"runtime/debug"
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/internal/bubble"
+)
+
+var (
+	flagSeeds = flag.Uint64("seeds", 12, "how many seeds to simulate")
+	flagFirst = flag.Uint64("first", 0, "the first seed")
+)
+
+// steps is the number of actions of a seed.
+const steps = 20
+
+func TestLedger(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the heap is small and the garbage large
+	n := *flagSeeds
+	if testing.Short() {
+		n = min(n, 3)
+	}
+	for seed := *flagFirst; seed < *flagFirst+n; seed++ {
+		if err := simulate(t, seed); err != nil {
+			t.Errorf("seed %d: %v", seed, err)
+		}
+	}
+}
+
+// simulate runs a seed. Its error lists the actions.
+func simulate(t *testing.T, seed uint64) (err error) {
+	root, err := os.MkdirTemp("/dev/shm", "petiole-ledger-") // syncs cost nothing there
+	if err != nil {
+		root, err = t.TempDir(), nil
+	}
+	defer os.RemoveAll(root)
+	bubble.Test(t, func(t *testing.T) {
+		s := &site{root: root, log: slog.New(slog.DiscardHandler)}
+		if *flagSeeds == 1 {
+			s.log = slog.New(slog.NewTextHandler(t.Output(), nil))
+		}
+		r := &run{site: s, rng: rand.New(rand.NewPCG(seed, 1)), model: newModel()}
+		defer func() {
+			switch p := recover().(type) {
+			case nil:
+			case failure:
+				err = fmt.Errorf("%w\n%s", p.error, strings.Join(r.trace, "\n"))
+			default:
+				panic(p)
+			}
+			s.stopEdge()
+			s.stopHub()
+			time.Sleep(time.Minute) // the clock stops with the test, so sleepers have to end first
+		}()
+		s.hub.dir, s.edge.dir, s.exports = s.newDir(), s.newDir(), r.configure("a>A", "b>B", "xy>X")
+		s.startHub()
+		s.startEdge()
+		r.verify()
+		for range steps {
+			r.step()
+		}
+		r.note("let everything arrive")
+		if r.cut(false); r.blocked.Load() {
+			r.toggleHubDisk()
+		}
+		r.verify()
+	})
+	return err
+}

@@ -1,0 +1,181 @@
+package ledger
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"petiole/internal/fleet"
+	"petiole/sync/link"
+)
+
+// fate is what has become of a message, as far as the edge can know.
+type fate uint8
+
+const (
+	waiting fate = iota
+	stored
+	lost
+	superseded
+)
+
+// message is one that the edge has acknowledged.
+type message struct {
+	subject string
+	stream  string // the edge's, and its sequence there
+	seq     uint64
+	large   bool // the hub's streams reject it
+	fate    fate
+	to      string      // if stored: the hub's stream
+	cause   fleet.Cause // if lost
+}
+
+func payload(id int, large bool) []byte {
+	if large {
+		return fmt.Appendf(nil, "%-*d", 2*hubMaxMsg, id)
+	}
+	return fmt.Append(nil, id)
+}
+
+func idOf(data []byte) int { return must(strconv.Atoi(string(bytes.TrimSpace(data)))) }
+
+// model follows each message by looking into the streams of edge and hub. It shares no code with
+// the ledger.
+type model struct {
+	messages map[int]*message
+	refused  uint64
+	// stored is what each of the hub's streams had when the edge last heard from it, less uncounted.
+	stored, uncounted map[string]uint64
+	// base has the losses and refusals from before the model began.
+	base fleet.Ledger
+	// blurred says that a lost message has come back. The ledger then knows only by how much the
+	// sum has changed, and may take that from another cause.
+	blurred bool
+}
+
+func newModel() *model {
+	return &model{messages: map[int]*message{}, stored: map[string]uint64{}, uncounted: map[string]uint64{}}
+}
+
+// exportOf returns the export that takes a subject.
+func exportOf(exports []link.Export, subject string) (link.Export, bool) {
+	named := map[string]string{"r": "RING", "k": "VALUES", "l": "VALUES"}[subject]
+	i := slices.IndexFunc(exports, func(x link.Export) bool {
+		return slices.Contains(x.Subjects, subject) || named != "" && x.Stream == named
+	})
+	if i < 0 {
+		return link.Export{}, false
+	}
+	return exports[i], true
+}
+
+// follow moves each message to its new fate. removal is why the last action has removed messages.
+func (m *model) follow(s *site, removal fleet.Cause) {
+	atEdge, atHub, counts := map[int]bool{}, map[int]string{}, map[string]uint64{}
+	s.edge.messages(func(_ string, id int) { atEdge[id] = true })
+	s.hub.messages(func(stream string, id int) { atHub[id] = stream; counts[stream]++ })
+	heard, through := map[string]bool{}, map[string]uint64{}
+	for _, x := range s.link.Status().Exports {
+		if through[x.Stream] = x.Through; x.Active {
+			heard[x.To], m.stored[x.To] = true, counts[x.To]-m.uncounted[x.To]
+		}
+	}
+	for id, msg := range m.messages {
+		x, exported := exportOf(s.exports, msg.subject)
+		was := msg.fate
+		lose := func(cause fleet.Cause) { msg.fate, msg.cause = lost, cause }
+		switch {
+		case heard[atHub[id]]:
+			msg.fate, msg.to = stored, atHub[id]
+		case was == stored && heard[msg.to]:
+			lose(fleet.HubRestored)
+		case was == lost && msg.stream == "APP" && atEdge[id] && exported && msg.seq > through["APP"]:
+			msg.fate = waiting // its export takes its subject again
+		case was != waiting:
+		case !atEdge[id] && msg.large && heard[x.To] && removal != fleet.Deleted, atEdge[id] && msg.large && heard[x.To]:
+			lose(fleet.Rejected)
+		case !atEdge[id] && msg.stream == "VALUES" && removal != fleet.Deleted:
+			msg.fate = superseded
+		case !atEdge[id]:
+			lose(removal)
+		case msg.stream == "APP" && !exported:
+			lose(fleet.Unexported)
+		}
+		m.blurred = m.blurred || was == lost && msg.fate != lost
+	}
+}
+
+// hubGoesBack notes that messages which the hub has rejected may be sent again.
+func (m *model) hubGoesBack() {
+	for _, msg := range m.messages {
+		m.blurred = m.blurred || msg.large
+	}
+}
+
+// sum adds up ledgers. It counts a deleted stream at the hub as a restored one, which looks the
+// same if the backup is older than the stream.
+func sum(exports []fleet.Export) (all fleet.Ledger) {
+	for i := range exports {
+		l := exports[i].Counts()
+		all.Add(&l)
+	}
+	all.Lost[fleet.HubRestored].Msgs += all.Lost[fleet.HubDeleted].Msgs
+	all.Lost[fleet.HubDeleted].Msgs = 0
+	return all
+}
+
+// verify compares the edge's ledgers with the model. Equal parts imply the equation: each message
+// that was acknowledged is stored, waiting or lost.
+func (m *model) verify(edge *fleet.Edge) {
+	want := m.base
+	want.Refused.Msgs += m.refused
+	for _, msg := range m.messages {
+		switch msg.fate {
+		case waiting:
+			want.Waiting++
+		case lost:
+			want.Lost[msg.cause].Msgs++
+		}
+	}
+	got := sum(edge.Exports)
+	if got.Waiting != want.Waiting || got.Lost.Total().Msgs != want.Lost.Total().Msgs || got.Refused.Msgs != want.Refused.Msgs {
+		failf("the edge has %s, the model %s", describe(&got), describe(&want))
+	}
+	for c := range got.Lost {
+		if !m.blurred && got.Lost[c].Msgs != want.Lost[c].Msgs {
+			failf("causes differ: the edge has %s, the model %s", describe(&got), describe(&want))
+		}
+	}
+	for _, x := range edge.Exports {
+		if l := x.Counts(); l.Stored != m.stored[x.To] {
+			failf("%s has stored %d messages, and the edge has %s", x.To, m.stored[x.To], describe(&l))
+		}
+	}
+}
+
+func describe(l *fleet.Ledger) string {
+	return fmt.Sprintf("%d stored, %d waiting, %q", l.Stored, l.Waiting, l.Details())
+}
+
+// agree compares the hub's ledgers with the edge's. A restored edge may have forgotten some losses.
+func agree(hub, edge *fleet.Edge, restored bool) {
+	want, got := sum(edge.Exports), sum(hub.Exports)
+	for _, x := range hub.Exports {
+		if x.Carried != nil {
+			carried := sum([]fleet.Export{{Ledger: x.Carried}})
+			want.Add(&carried)
+		}
+	}
+	differs := func(got, want fleet.Count) bool { return got.Msgs < want.Msgs || got.Msgs > want.Msgs && !restored }
+	wrong := got.Stored != want.Stored || got.Waiting != want.Waiting || differs(got.Refused, want.Refused)
+	for c := range got.Lost {
+		wrong = wrong || differs(got.Lost[c], want.Lost[c])
+	}
+	if wrong {
+		failf("the hub has %s, the edge %s", describe(&got), describe(&want))
+	}
+	if got.Lost.Total().Msgs+got.Refused.Msgs > 0 && !hub.Act {
+		failf("the hub has %s, and asks for no attention", describe(&got))
+	}
+}

@@ -1,0 +1,31 @@
+//go:build mutant_ledger
+
+package ledger
+
+import (
+	"strings"
+	"testing"
+
+	"petiole/internal/fleet"
+)
+
+// The simulation has to notice each count that a ledger leaves out.
+func TestMutants(t *testing.T) {
+	const most = 300 // seeds
+	defer func() { fleet.Omitted = "" }()
+	for _, count := range []string{
+		"stored", "waiting", "refused", "dropped", "deleted", "unexported", "rejected", "hub_restored", "hub_deleted", "edge_replaced", "carried",
+	} {
+		fleet.Omitted = count
+		seed, err := uint64(0), error(nil)
+		for ; seed < most && err == nil; seed++ {
+			err = simulate(t, seed)
+		}
+		if err == nil {
+			t.Errorf("%d seeds pass without %s", most, count)
+			continue
+		}
+		found, _, _ := strings.Cut(err.Error(), "\n")
+		t.Logf("without %s, seed %d: %s", count, seed-1, found)
+	}
+}

@@ -1,0 +1,334 @@
+package ledger
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing/synctest"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/quic-go/quic-go/testutils/simnet"
+
+	"petiole/hub/devices"
+	"petiole/hub/edges"
+	"petiole/hub/ingest"
+	"petiole/internal/broker"
+	"petiole/internal/fleet"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/storage"
+	"petiole/sync/export"
+	"petiole/sync/frame"
+	"petiole/sync/link"
+)
+
+// failure ends a seed.
+type failure struct{ error }
+
+func failf(format string, args ...any) { panic(failure{fmt.Errorf(format, args...)}) }
+
+func check(err error) {
+	if err != nil {
+		panic(failure{err})
+	}
+}
+
+func must[T any](v T, err error) T {
+	check(err)
+	return v
+}
+
+const (
+	hubPort = 7423
+	// hubMaxMsg is the max_msg_size of the hub's streams.
+	hubMaxMsg = 100
+)
+
+// timing is shorter than the default, because each simulated second costs a little real time.
+var timing = link.Timing{Reconnect: 2 * time.Second, Attempt: 4 * time.Second, Ping: 2 * time.Second, Idle: 5 * time.Second, RetryMin: time.Second, RetryMax: 2 * time.Second}
+
+// network carries packets in memory.
+type network struct {
+	simnet.PerfectRouter
+	toHub, fromHub atomic.Bool // packets in that direction are dropped
+	ports          atomic.Uint32
+}
+
+// SendPacket implements [simnet.Router].
+func (n *network) SendPacket(p simnet.Packet) error {
+	toHub := p.To.(*net.UDPAddr).Port == hubPort
+	if toHub && !n.toHub.Load() || !toHub && !n.fromHub.Load() {
+		_ = n.PerfectRouter.SendPacket(p) // fails if the receiver is down
+	}
+	return nil
+}
+
+func (n *network) listen(_ string, addr *net.UDPAddr) (net.PacketConn, error) {
+	local := &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: addr.Port}
+	if local.Port == 0 {
+		local.Port = hubPort + int(n.ports.Add(1))
+	}
+	return simnet.NewBlockingSimConn(local, n), nil
+}
+
+// node is a broker with an engine.
+type node struct {
+	dir    string
+	broker *broker.Server
+	engine *jetstream.Engine
+}
+
+func (n *node) start(maxStore int64, log *slog.Logger) {
+	var engine *jetstream.Engine
+	n.broker = must(broker.New(broker.Options{NoListen: true, JetStream: true, AfterRead: func() { engine.AfterRead() }}))
+	engine = must(jetstream.Open(jetstream.Options{Account: n.broker.Account(), Dir: n.dir, MaxStore: maxStore, SegmentSize: 128 << 10, Log: log}))
+	n.engine = engine
+	check(n.broker.Start())
+}
+
+func (n *node) stop() {
+	if engine := n.engine; engine != nil {
+		n.engine = nil
+		check(errors.Join(n.broker.Shutdown(context.Background()), engine.Close()))
+	}
+}
+
+// messages calls fn for each message of the streams, by the number that it carries.
+func (n *node) messages(fn func(stream string, id int)) {
+	for _, st := range n.engine.Streams() {
+		if st.Name() == edges.Stream {
+			continue
+		}
+		check(st.Range(1, func(m storage.Message) bool {
+			fn(st.Name(), idOf(m.Data))
+			return true
+		}))
+	}
+}
+
+// site is an edge with its hub.
+type site struct {
+	root string
+	dirs int
+	log  *slog.Logger
+	net  network
+
+	hub     node
+	server  *link.Hub
+	book    *edges.Book
+	blocked atomic.Bool // the hub takes the edge, and refuses its exports
+	pinned  string
+
+	edge     node
+	maxStore int64
+	exports  []link.Export
+	link     *link.Edge
+	client   *nats.Conn
+
+	mu     sync.Mutex
+	device devices.Device
+}
+
+func (s *site) newDir() string {
+	s.dirs++
+	return filepath.Join(s.root, fmt.Sprint(s.dirs))
+}
+
+// snapshot copies a store as a kill would leave it.
+func (s *site) snapshot(dir string) string {
+	synctest.Wait()
+	to := s.newDir()
+	check(os.CopyFS(to, os.DirFS(dir)))
+	return to
+}
+
+// gate is the hub's sink.
+type gate struct {
+	link.Sink
+	closed *atomic.Bool
+}
+
+// Open implements [link.Sink].
+func (g gate) Open(ctx context.Context, id *link.Identity, o *frame.Offer) (link.Target, error) {
+	if g.closed.Load() {
+		return nil, &frame.Error{Code: frame.CodeStorage, Text: "the hub's disk is full"}
+	}
+	return g.Sink.Open(ctx, id, o)
+}
+
+func (s *site) startHub() {
+	log := s.log.With("at", "hub")
+	s.hub.start(0, log)
+	sink := ingest.New(ingest.Options{Engine: s.hub.engine, Template: api.StreamConfig{MaxMsgSize: hubMaxMsg}, Log: log})
+	s.server = must(link.NewHub(link.HubOptions{
+		Sink: gate{sink, &s.blocked}, Listen: s.net.listen, Log: log,
+		Config: link.HubConfig{
+			Listen: fmt.Sprint("127.0.0.1:", hubPort), TLS: link.ServerTLS{Dir: s.root}, Timing: timing,
+			Users: []link.User{{Name: "shop", Password: "pw", Streams: []string{"*"}}},
+		},
+	}))
+	check(s.server.Start())
+	s.pinned = s.server.Fingerprint()
+	s.book = edges.Open(edges.Options{
+		Engine: s.hub.engine, Links: s.server.Fleet, Hub: func() fleet.Hub { return fleet.Hub{} }, Log: log,
+		Devices: func() []devices.Device {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			return []devices.Device{s.device}
+		},
+	})
+}
+
+func (s *site) stopHub() {
+	if book := s.book; book != nil {
+		s.book = nil
+		book.Close()
+		check(s.server.Close())
+	}
+	s.hub.stop()
+}
+
+// startEdge starts the edge with the application's streams, and its link.
+func (s *site) startEdge() {
+	s.edge.start(s.maxStore, s.log.With("at", "edge"))
+	s.client = must(nats.Connect("", nats.InProcessServer(s.edge.broker), nats.NoReconnect()))
+	s.createStreams()
+	s.startLink()
+}
+
+// createStreams creates those of the application's streams that are missing.
+func (s *site) createStreams() {
+	for _, cfg := range []api.StreamConfig{
+		{Name: "APP", Subjects: []string{"x", "y"}, MaxMsgs: 8},
+		{Name: "RING", Subjects: []string{"r"}, MaxMsgs: 6},
+		{Name: "VALUES", Subjects: []string{"k", "l"}, MaxMsgsPer: 1},
+	} {
+		if _, exists := s.edge.engine.Stream(cfg.Name); !exists {
+			must(s.client.Request("$JS.API.STREAM.CREATE."+cfg.Name, must(json.Marshal(&cfg)), time.Minute))
+		}
+	}
+}
+
+func (s *site) stopEdge() {
+	s.stopLink()
+	if s.client != nil {
+		s.client.Close()
+	}
+	s.edge.stop()
+}
+
+// startLink does what the edge does at its start and at a reload.
+func (s *site) startLink() {
+	var choices []export.Choice
+	for _, x := range s.exports {
+		if c, bySubject := x.Choice(); bySubject {
+			choices = append(choices, c)
+		}
+	}
+	named := func(_, stream, to string) bool {
+		return slices.ContainsFunc(s.exports, func(x link.Export) bool { return x.Stream == stream && x.To == to })
+	}
+	log := s.log.With("at", "edge")
+	export.Settle(s.edge.engine, choices, named, log)
+	s.link = must(link.NewEdge(link.EdgeOptions{
+		Device: must(link.LoadDevice(s.edge.dir, nil, nil)), Listen: s.net.listen, Log: log,
+		Sources: export.Choosing(s.edge.engine, choices, named), States: export.Meta(s.edge.engine.Meta()),
+		Config: link.EdgeConfig{
+			URLs: []string{fmt.Sprint("quic://127.0.0.1:", hubPort)}, Name: "shop", Auth: link.Auth{User: "shop", Password: "pw"},
+			TLS: link.ClientTLS{Pinned: s.pinned}, Exports: s.exports, Timing: timing,
+		},
+	}))
+	s.mu.Lock()
+	if id := s.link.EdgeID(); id != s.device.Key {
+		s.device = devices.Device{Key: id, Former: append(slices.Clone(s.device.Former), s.device.Key)}
+	}
+	s.mu.Unlock()
+	s.link.Start()
+	synctest.Wait()
+}
+
+func (s *site) stopLink() {
+	if l := s.link; l != nil {
+		s.link = nil
+		check(l.Close())
+	}
+}
+
+// silently runs fn while no packet gets through, as when a process is killed.
+func (s *site) silently(fn func()) {
+	synctest.Wait()
+	to, from := s.net.toHub.Swap(true), s.net.fromHub.Swap(true)
+	fn()
+	synctest.Wait()
+	s.net.toHub.Store(to)
+	s.net.fromHub.Store(from)
+}
+
+func (s *site) killEdge() {
+	s.silently(func() {
+		dir := s.snapshot(s.edge.dir)
+		s.stopEdge()
+		s.edge.dir = dir
+	})
+	s.startEdge()
+}
+
+func (s *site) killHub() {
+	s.silently(func() {
+		dir := s.snapshot(s.hub.dir)
+		s.stopHub()
+		s.hub.dir = dir
+	})
+	s.startHub()
+}
+
+func (s *site) cut(on bool) {
+	s.net.toHub.Store(on)
+	s.net.fromHub.Store(on)
+}
+
+func (s *site) connected() bool { return !s.net.fromHub.Load() }
+
+// flowing reports whether messages reach the hub, and its positions the edge.
+func (s *site) flowing() bool { return s.connected() && !s.blocked.Load() }
+
+// settle waits until the link is in the state that the network and the hub permit, and until all
+// that can be sent and reported has been.
+func (s *site) settle() {
+	const (
+		tries = 60
+		// The edge calls a backlog one after 2 s, and reports a small change with its next ping.
+		reported = 7 * time.Second
+	)
+	settled := func() bool {
+		st := s.link.Status()
+		return st.Connected == s.connected() && (!st.Connected || len(s.server.Status().Edges) > 0) &&
+			!slices.ContainsFunc(st.Exports, func(x link.ExportStatus) bool {
+				return !x.Retired && (x.Active != s.flowing() || x.Active && x.LagMsgs > 0)
+			})
+	}
+	for range tries {
+		if synctest.Wait(); !settled() {
+			time.Sleep(time.Second)
+			continue
+		}
+		if s.connected() {
+			time.Sleep(reported)
+		} else {
+			time.Sleep(time.Second) // the ledger is saved
+		}
+		if synctest.Wait(); settled() {
+			return
+		}
+	}
+	failf("the link does not settle: %+v", s.link.Status())
+}
