@@ -171,3 +171,19 @@ func TestOutbox(t *testing.T) {
 	must(t, queue.DeleteConsumer(t.Context(), "B"))
 	until(t, "the queue to be empty", func() bool { return work.State().Msgs == 0 })
 }
+
+// A disk that is short of room costs a small backlog nothing.
+func TestShortDiskSparesSmallBacklog(t *testing.T) {
+	t.Parallel()
+	edge := startNode(t, t.TempDir(), func(o *engine.Options) { o.FS = smallDisk{vfs.OS, o.Dir, 14 << 20} })
+	export.Settle(edge.engine, []export.Choice{{Subjects: []string{"temp"}, To: "PLANT", OnFull: export.DropOldest}},
+		func(_, _, _ string) bool { return false }, slog.New(slog.DiscardHandler))
+	js := connect(t, edge)
+	for range 20 {
+		_, err := js.Publish(t.Context(), "temp", make([]byte, 50_000))
+		must(t, err)
+	}
+	if capture, _ := edge.engine.Stream("EXPORT_PLANT"); capture.State().Msgs != 20 {
+		t.Errorf("%d of 20 messages are left", capture.State().Msgs)
+	}
+}

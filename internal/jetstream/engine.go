@@ -155,7 +155,7 @@ func newEngine(o Options) *Engine {
 	e.stores.beforeInstall = e.maintenance.checkpointDraft
 	e.housekeeper = &housekeeper{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}
 	e.evictor = &evictor{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}
-	e.reclaimer = &reclaimer{maintenance: e.maintenance, admin: e.admin}
+	e.reclaimer = newReclaimer(e.maintenance, e.admin)
 	e.frontend = &frontend{resources: res, streams: e.streams, admin: e.admin, answers: requests.NewAnswers(), apiSlots: make(chan struct{}, maxInflight)}
 	return e
 }

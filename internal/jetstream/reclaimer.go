@@ -3,14 +3,17 @@ package jetstream
 import (
 	"cmp"
 	"errors"
+	"maps"
 	"math"
 	"slices"
+	"time"
 
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/service"
 	"petiole/internal/jetstream/space"
+	"petiole/storage"
 	"petiole/storage/msgstore"
 )
 
@@ -27,9 +30,15 @@ type reclaimer struct {
 	// only the stream spared may use it.
 	credit int
 	spared *replica.Replica
+	// failed says when no room was found for a stream. The next attempt waits for [space.Retry].
+	failed map[storage.GroupID]time.Time
 }
 
 var _ service.Reclaimer = (*reclaimer)(nil)
+
+func newReclaimer(m *maintenance, a *admin) *reclaimer {
+	return &reclaimer{maintenance: m, admin: a, failed: map[storage.GroupID]time.Time{}}
+}
 
 // OnPressure calls fn before a message is refused for lack of room, until cancel is called. fn
 // tells the streams what hubs have, and may wait for the log.
@@ -144,12 +153,20 @@ func (rc *reclaimer) Disk(r *replica.Replica, n int) bool {
 	if rc.credit -= n; rc.credit > 0 && passes() {
 		return true
 	}
+	if !passes() && time.Since(rc.failed[r.Group]) < space.Retry {
+		return false
+	}
 	rc.credit, rc.spared = diskStep, nil
 	rc.pressure.call()
 	if err := rc.relieve(r, n); err != nil && !space.Missing(err) && !rc.life.Closing() {
 		rc.log.Error("room for new messages cannot be made", "stream", r.ID.String(), "err", rc.fatal(err))
 	}
-	return passes()
+	if passes() {
+		return true
+	}
+	maps.DeleteFunc(rc.failed, func(_ storage.GroupID, at time.Time) bool { return time.Since(at) >= space.Retry })
+	rc.failed[r.Group] = time.Now()
+	return false
 }
 
 // relieve makes room on the disk for the next messages of a stream.
@@ -202,9 +219,8 @@ func (rc *reclaimer) recycle(v *victim, want int64) error {
 	if !saved { // an eviction would free no page
 		return err
 	}
-	if w.Free < want {
-		// A small stream keeps most of its messages, and a large one evicts ahead.
-		v.evict(min(uint64(want-w.Free)+maxAhead, v.State().Bytes/4+1))
+	if bytes := v.State().Bytes; w.Free < want && bytes > maxAhead { // a smaller stream frees too little
+		v.evict(min(uint64(want-w.Free)+maxAhead, bytes/4))
 		if _, saved, err = rc.save(v); !saved {
 			return err
 		}
