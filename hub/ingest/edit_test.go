@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/fleet"
 	engine "petiole/internal/jetstream"
 	"petiole/storage"
 	"petiole/sync/export"
@@ -44,16 +47,20 @@ func arrive(t *testing.T, h *hub, to, want string) {
 	}
 }
 
-// waitingFor counts the messages that the edge's streams hold for a stream of the hub.
-func waitingFor(edge *node, to string) (n uint64) {
-	for _, s := range edge.engine.Streams() {
-		for _, h := range s.Holds() {
-			if pending, _ := s.Pending(h.Subjects, h.Through); h.To == to {
-				n += pending
-			}
+// counted waits until the exports' ledgers have that many messages stored, and compares the rest.
+func counted(t *testing.T, l *link.Edge, stored, waiting, lost uint64) {
+	t.Helper()
+	var sum fleet.Ledger
+	until(t, fmt.Sprint(stored, " messages to count as stored"), func() bool {
+		sum = fleet.Ledger{}
+		for _, x := range l.Status().Exports {
+			sum.Add(&x.Ledger)
 		}
+		return sum.Stored >= stored
+	})
+	if sum.Stored != stored || sum.Waiting != waiting || sum.Lost.Total().Msgs != lost {
+		t.Errorf("%+v, want %d stored, %d waiting and %d lost", sum, stored, waiting, lost)
 	}
-	return n
 }
 
 // After a change of to, the new stream gets the backlog and nothing that the old one has.
@@ -89,9 +96,10 @@ func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 			must(t, l.Close())
 			send(t, js, "a.4")
 			c.export.To = "PLANT_B"
-			configured(t, edge, h, timing, c.export)
+			l = configured(t, edge, h, timing, c.export)
 			send(t, js, "a.5")
 			arrive(t, h, "PLANT_B", "a.4 a.5")
+			counted(t, l, 2, 0, 0)
 		})
 	}
 }
@@ -107,14 +115,13 @@ func TestStrandedBacklogWaits(t *testing.T) {
 	l := configured(t, edge, h, timing, by("PLANT_B", "a.b.*"))
 	send(t, js, "a.b.3")
 	arrive(t, h, "PLANT_B", "a.b.1 a.b.2 a.b.3")
+	counted(t, l, 3, 2, 0)
 	must(t, l.Close())
-	if n := waitingFor(edge, "PLANT_A"); n != 2 {
-		t.Errorf("%d messages wait, want 2", n)
-	}
 
-	configured(t, edge, h, timing, by("PLANT_A", "a.>"))
+	l = configured(t, edge, h, timing, by("PLANT_A", "a.>"))
 	send(t, js, "a.e")
 	arrive(t, h, "PLANT_A", "a.c.1 a.d a.e")
+	counted(t, l, 3, 0, 0)
 	until(t, "the old streams to go", func() bool {
 		return !slices.ContainsFunc(edge.engine.Streams(), func(s *engine.Stream) bool { return s.State().Msgs > 0 })
 	})
@@ -133,7 +140,7 @@ func TestClientTakesCapturedSubjects(t *testing.T) {
 				_, err := js.CreateStream(t.Context(), cfg)
 				must(t, err)
 			}
-			configured(t, edge, h, timing, link.Export{Subjects: []string{"pos.>"}, To: "PLANT"})
+			l := configured(t, edge, h, timing, link.Export{Subjects: []string{"pos.>"}, To: "PLANT"})
 			send(t, js, "pos.first")
 			taken := make(chan struct{})
 			var sent [3]int
@@ -178,6 +185,7 @@ func TestClientTakesCapturedSubjects(t *testing.T) {
 			if got != sent {
 				t.Errorf("the hub has %v of %v", got, sent)
 			}
+			counted(t, l, plant.State().Msgs, 0, 0)
 			until(t, "the capture stream to go", func() bool { _, ok := edge.engine.Stream("EXPORT_PLANT"); return !ok })
 		})
 	}
@@ -206,4 +214,41 @@ func TestRefusedStreamLeavesCapture(t *testing.T) {
 			t.Errorf("after %q: %+v, %v", says, ack, err)
 		}
 	}
+}
+
+// An export cannot go back in a client's stream. If it takes over subjects whose backlog it has
+// passed, those messages count as lost.
+func TestMergeBehindThePositionIsCounted(t *testing.T) {
+	t.Parallel()
+	edge, h, js, _ := pair(t, nil)
+	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a", "b"}})
+	must(t, err)
+	l := configured(t, edge, h, timing, link.Export{Subjects: []string{"a"}, To: "PLANT"}, link.Export{Subjects: []string{"b"}, To: "DENIED"})
+	send(t, js, "b b a")
+	counted(t, l, 1, 2, 0)
+	must(t, l.Close())
+	send(t, js, "b")
+	l = configured(t, edge, h, timing, link.Export{Subjects: []string{"a", "b"}, To: "PLANT"})
+	counted(t, l, 2, 0, 2)
+}
+
+// A hub that has lost its stream gets the copies of a capture stream that a client's stream has replaced.
+func TestFormerCaptureRefillsTheHub(t *testing.T) {
+	t.Parallel()
+	edge, h, js, _ := pair(t, nil)
+	l := configured(t, edge, h, timing, link.Export{Subjects: []string{"a.*"}, To: "PLANT", Keep: time.Hour})
+	send(t, js, "a.1 a.2")
+	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*"}})
+	must(t, err)
+	send(t, js, "a.3")
+	counted(t, l, 3, 0, 0)
+	addr := h.link.Addr().String()
+	outage(t, h, l)
+	empty := t.TempDir()
+	for _, name := range []string{"hub.crt", "hub.key"} {
+		must(t, os.Rename(filepath.Join(h.dir, name), filepath.Join(empty, name)))
+	}
+	h = startHub(t, empty, addr, nil)
+	arrive(t, h, "PLANT", "a.1 a.2 a.3")
+	until(t, "the loss to be made good", func() bool { x := l.Status().Exports[0].Ledger; return x.Stored == 3 && x.Lost.Total().Msgs == 0 })
 }

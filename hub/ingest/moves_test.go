@@ -132,7 +132,7 @@ func TestExportMoves(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			configured(t, edge, h, timing, c.after...)
+			l = configured(t, edge, h, timing, c.after...)
 			publish(c.publish[1])
 			if c.ends != "" {
 				if m, err := js.Conn().Request(c.ends, nil, time.Second); err == nil {
@@ -146,6 +146,7 @@ func TestExportMoves(t *testing.T) {
 					t.Errorf("%s has %q, want %q", to, got, want)
 				}
 			}
+			counted(t, l, uint64(len(strings.Fields(c.publish[0]+" "+c.publish[1]))), 0, 0)
 			until(t, "the edge to be rid of it", func() bool {
 				return !slices.ContainsFunc(edge.engine.Streams(), func(s *engine.Stream) bool { return s.State().Msgs > 0 })
 			})

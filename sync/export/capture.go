@@ -27,6 +27,9 @@ type Choice struct {
 	// OnFull is what limits do to messages that the hub does not have yet; empty: Reject where a
 	// stream is made for it, otherwise DropOldest.
 	OnFull OnFull
+	// Unchecked reports whether a former capture stream with kept copies is to be offered, because
+	// the hub may have lost some of them. It may be nil.
+	Unchecked func(uid [16]byte) bool
 }
 
 // Found is where the messages of a choice are.
@@ -160,7 +163,7 @@ func (c *Choice) account() string { return cmp.Or(c.Account, accounts.Global) }
 // Find implements Finder. c may be one of the [Parts] of a choice. It stands for the part that
 // begins with its first subject, and the first part also drains the choice's former streams.
 func (s chooser) Find(c *Choice) (found Found, err error) {
-	first := c.Subjects[0]
+	first, unchecked := c.Subjects[0], c.Unchecked
 	if i := slices.IndexFunc(s.choices, func(o Choice) bool { return o.To == c.To && o.account() == c.account() }); i >= 0 {
 		c = &s.choices[i]
 	}
@@ -171,15 +174,15 @@ func (s chooser) Find(c *Choice) (found Found, err error) {
 			found, err = s.place(p, c, parts[i], streams)
 		}
 		if err == nil && first == c.Subjects[0] {
-			err = s.former(c, parts, &found)
+			err = s.former(c, parts, unchecked, &found)
 		}
 	})
 	return found, err
 }
 
-// former replaces found by a stream that takes no more messages for a choice, if the hub lacks some
-// of that. It removes the capture streams that are done.
-func (s chooser) former(c *Choice, parts []part, found *Found) (err error) {
+// former replaces found by a stream that takes no more messages for a choice, if the hub may lack
+// some of that. It removes the capture streams that are done.
+func (s chooser) former(c *Choice, parts []part, unchecked func([16]byte) bool, found *Found) (err error) {
 	captures := slices.ContainsFunc(parts, func(p part) bool { return p.stream == "" })
 	for _, st := range s.e.StreamsOf(c.account()) {
 		if st.Name() == found.Stream {
@@ -189,7 +192,9 @@ func (s chooser) former(c *Choice, parts []part, found *Found) (err error) {
 		if of == c.To && !captures {
 			err = errors.Join(err, closeCapture(st))
 		}
-		if h, held := holdFor(st, c.To); held && !found.Leaves && s.unsent(st, &h) {
+		h, held := holdFor(st, c.To)
+		copies := closed(st) && h.Rules.Keep() > 0 && st.State().Msgs > 0 && unchecked != nil && unchecked(st.UID())
+		if held && !found.Leaves && (s.unsent(st, &h) || copies && !s.named(st.Account(), st.Name(), c.To)) {
 			*found = Found{Stream: st.Name(), Only: h.Subjects, Leaves: true, Captured: of != ""}
 		} else if closed(st) && (of != c.To || !captures) && (held || of == c.To) {
 			_, failed := tidy(st)

@@ -52,6 +52,7 @@ func (x *exporter) find() (src export.Source, ok bool, err error) {
 		if !can {
 			return nil, false, fmt.Errorf("nothing here finds the stream of %v", c.Subjects)
 		}
+		c.Unchecked = x.unchecked
 		found, err := finder.Find(&c)
 		if err != nil {
 			return nil, false, err
@@ -69,6 +70,13 @@ func (x *exporter) find() (src export.Source, ok bool, err error) {
 	}
 	src, ok = x.e.sources.Stream(x.conf.Account, name)
 	return src, ok, nil
+}
+
+// unchecked implements [export.Choice.Unchecked]: each connection offers such a stream once.
+func (x *exporter) unchecked(uid [16]byte) bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.checked != nil && !x.checked[uid]
 }
 
 // begin returns the state of an export that never ran on a stream. An export that has taken over

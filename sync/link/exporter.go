@@ -38,6 +38,8 @@ type exporter struct {
 	loaded bool // state belongs to src
 	dirty  bool // state has to be saved
 	noted  bool // it has been noted since it was saved
+	// checked has the former streams that this connection has drained; nil without a connection.
+	checked map[[16]byte]bool
 	// need counts states that have to be durable before anything is sent under
 	// them, safe how many are.
 	need, safe uint64
@@ -267,11 +269,14 @@ const settledAfter = time.Minute
 // drive offers the export to the hub and replays it, until the session ends.
 func (x *exporter) drive(s *session) error {
 	var backoff time.Duration
+	x.mu.Lock()
+	x.checked = map[[16]byte]bool{}
+	x.mu.Unlock()
 	defer func() {
 		// What the hub of this connection refused may be no trouble to the
 		// next one.
 		x.mu.Lock()
-		x.failing = false
+		x.failing, x.checked = false, nil
 		x.mu.Unlock()
 	}()
 	for s.ctx.Err() == nil {

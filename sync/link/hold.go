@@ -113,11 +113,15 @@ func (x *exporter) holdNamed() {
 
 // leave ends the export of a stream of which the hub has got what it lacked: the others are elsewhere.
 func (x *exporter) leave(src export.Source, through uint64) error {
+	if err := x.save(false); err != nil { // the stream may be offered again
+		return err
+	}
 	x.holdMu.Lock()
 	defer x.holdMu.Unlock()
 	x.mu.Lock()
 	h, last := x.held.holder, x.held.hold
 	x.held, x.src, x.loaded = holding{}, nil, false
+	x.checked[src.UID()] = true
 	x.mu.Unlock()
 	if h == nil {
 		return nil
