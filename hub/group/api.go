@@ -88,6 +88,9 @@ type Options struct {
 	KeepFree int64
 	// Full reports that the machines lack room. It is optional, and must not wait.
 	Full func() bool
+	// OnRollback says that a leader remembers entries that this node has synced and lost. The replica
+	// is lost already, and the others need [Host.Forfeit]. It is optional, and called without locks held.
+	OnRollback func(evidence string)
 }
 
 var (
@@ -115,10 +118,22 @@ type Status struct {
 	Leader  ReplicaID // 0 if unknown
 	Serving bool      // this replica leads, and its machine's Lead has returned
 	Last    uint64    // index of the last entry
-	Commit  uint64
-	Applied uint64
+	// LastTerm is the term of the last entry. It is 0 if the machine is ahead of the log.
+	LastTerm uint64
+	Commit   uint64
+	Applied  uint64
+	// CaughtUp: it has applied its leader's commit, and has kept up since. A short election does not end that.
+	CaughtUp bool
+	// Full: it stays behind because of its [Quota].
+	Full bool
+	// Essential: every majority includes this replica, so it has all committed entries.
+	Essential bool
 	// Lost: the replica has lost records. It is silent until [Host.Join] replaces it.
 	Lost bool
+	// Restored: it is lost because its node came from a backup or an older disk.
+	Restored bool
+	// Diverged: it is lost because it has committed entries that its leader lacks. They may be the only copy.
+	Diverged bool
 	// Damaged: the machine waits for a snapshot, as after Join. The replica votes but never leads.
 	Damaged bool
 	Cause   string // why it is lost or damaged
@@ -136,7 +151,8 @@ type Member struct {
 	LastHeard time.Time // zero if never
 	Current   bool      // it answers, is healthy and keeps up
 	Lost      bool
-	Damaged   bool
+	Diverged  bool
+	Damaged   bool // it waits for a snapshot, which may be an ordinary catch-up
 }
 
 // Health describes the host's disk.

@@ -31,6 +31,7 @@ type applier struct {
 	leading   uint64              // the term between Lead and Follow, or 0
 	led       uint64              // the term of the last Lead
 	working   bool                // the workers have the group
+	standby   bool                // it must not serve yet
 	released  uint64              // the commit at the last beat or tick
 	busy      bool                // the machine's last answer; it is asked until that changes
 	paused    bool                // it is not asked now
@@ -182,7 +183,7 @@ func (g *Group) due() []slot {
 	if applyEarly {
 		span = g.store.span(g.applied, g.last)
 	}
-	if g.raft == nil || g.damage != nil || g.detached() || len(span) == 0 || g.foreign(span[0].entry) {
+	if g.raft == nil || g.damage != nil || g.blocked || g.detached() || len(span) == 0 || g.foreign(span[0].entry) {
 		return nil
 	}
 	return span
@@ -229,9 +230,10 @@ func (g *Group) apply() {
 func (g *Group) takeEntries() (entries []replication.Entry, count int, size int64, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	limit := g.checkRoom()
 	span := g.due()
 	for _, s := range span {
-		if s.sum-span[0].sum > maxApply || g.foreign(s.entry) {
+		if s.sum-span[0].sum > limit || g.foreign(s.entry) {
 			break
 		}
 		e := replication.Entry{Index: s.entry.GetIndex()}
@@ -248,7 +250,7 @@ func (g *Group) takeEntries() (entries []replication.Entry, count int, size int6
 // mayLead reports that this replica leads, does not hand over, and its machine has an entry of the term.
 func (g *Group) mayLead() bool {
 	return g.role == raft.StateLeader && g.led != g.term && g.leading == 0 && g.damage == nil && g.successor == 0 &&
-		g.store.id(g.applied).term == g.term
+		!g.standby && g.store.id(g.applied).term == g.term
 }
 
 func (g *Group) beginLead() {

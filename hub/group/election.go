@@ -44,8 +44,11 @@ func reluctance(unable bool, condition uint32) int {
 
 func (g *Group) reluctance() int {
 	r := reluctance(g.unable(), g.h.peers.own.Load())
-	if g.stall.ticks() >= hangTicks {
+	switch {
+	case g.stall.ticks() >= hangTicks || g.full():
 		return max(r, hung)
+	case g.refusing > crampedTicks:
+		return max(r, strained)
 	}
 	return r
 }

@@ -25,6 +25,7 @@ type snapshots struct {
 	fetching                          bool
 	source                            *peer
 	cancelFetch                       context.CancelFunc
+	unreserve                         func() // of the running fetch, or nil
 	failures                          int
 	fetchBegan, fetchAfter, warnAfter int64    // ticks
 	arrival                           *arrival // waits for the worker, or is being installed
@@ -50,6 +51,8 @@ func (g *Group) tickSnapshots() {
 	}
 	if g.damage != nil {
 		g.fetch(0)
+	} else if g.blocked && g.role != raft.StateLeader {
+		g.fetch(g.applied + 1) // the group's state may have shrunk
 	}
 }
 
@@ -64,7 +67,7 @@ func (g *Group) fetch(need uint64) {
 		sources = append(sources, g.lead)
 	}
 	for _, m := range g.others {
-		if m.id != g.lead && !m.peer.missed() && m.flags&flagLost == 0 {
+		if m.id != g.lead && !m.peer.missed() && m.flags&(flagLost|flagFull) == 0 {
 			sources = append(sources, m.id)
 		}
 	}
@@ -88,12 +91,15 @@ func (g *Group) fetch(need uint64) {
 }
 
 func (g *Group) endFetch(err error) {
-	g.fetching, g.arrival = false, nil
+	if g.unreserve != nil {
+		g.unreserve()
+	}
+	g.fetching, g.arrival, g.unreserve = false, nil, nil
 	if err == nil {
-		g.failures, g.warnAfter = 0, 0
+		g.failures, g.warnAfter, g.refusedUntil = 0, 0, 0
 		return
 	}
-	if vfs.IsNoSpace(err) {
+	if vfs.IsNoSpace(err) || errors.Is(err, ErrQuota) {
 		g.awaitRoom(err)
 		return
 	}
@@ -108,9 +114,17 @@ func (g *Group) endFetch(err error) {
 func (g *Group) awaitRoom(err error) {
 	now := g.h.now.Load()
 	g.fetchAfter = now + min(1<<min(g.failures, 7)+4*(now-g.fetchBegan), roomTicks)
+	text := "a replica has no room for a snapshot, and stays behind. Make room on this node's disk, or purge the stream; it then continues by itself"
+	if errors.Is(err, ErrQuota) {
+		text = "a replica has reached this node's storage limit, and stays behind. Raise the limit, or purge or move streams; it then continues by itself"
+		g.fetchAfter = now + 1<<min(g.failures, 5) // nothing was copied
+		if !g.blocked {                            // the refusal counts until the next one
+			g.refusedUntil = g.fetchAfter + 2*electionTicks
+		}
+	}
 	if g.failures++; now >= g.warnAfter {
 		g.warnAfter = now + roomTicks
-		g.log.Warn("a replica has no room for a snapshot, and stays behind. Make room on this node's disk, or purge the stream; it then continues by itself", "err", err)
+		g.log.Warn(text, "err", err)
 	}
 }
 
@@ -121,6 +135,13 @@ func (g *Group) download(ctx context.Context, source ReplicaID, need uint64) (*a
 			return nil, ctx.Err()
 		}
 		defer g.h.fetches.release()
+	}
+	if g.quota != nil { // it is set before the start
+		release, err := g.quota.Reserve(ctx, source.Node())
+		if err != nil {
+			return nil, err
+		}
+		g.drive(func() { g.unreserve = release })
 	}
 	conn, err := g.h.o.Transport.Dial(ctx, source.Node())
 	if err != nil {
@@ -170,7 +191,7 @@ func (g *Group) install() {
 	var useful bool
 	g.do(func() {
 		a = g.arrival
-		behind := a.id.index > g.commit && g.role != raft.StateLeader
+		behind := (a.id.index > g.commit || g.blocked && a.id.index > g.applied) && g.role != raft.StateLeader
 		useful = g.raft != nil && g.leading == 0 && (behind || g.damage != nil && a.id.index >= g.store.base.index)
 		if useful {
 			g.generation++
@@ -204,7 +225,7 @@ func (g *Group) install() {
 // restore lets the log go on behind an installed snapshot.
 func (g *Group) restore(a *arrival, index uint64) {
 	g.log.Info("installed a snapshot", "index", a.id.index, "from_node", g.source.node)
-	g.damage, g.applied, g.installed = nil, a.id.index, index
+	g.damage, g.blocked, g.applied, g.installed = nil, false, a.id.index, index
 	if index < g.store.floor {
 		g.store.floor = index
 		g.savePlace()

@@ -55,6 +55,8 @@ type Group struct {
 	membership
 	election
 	snapshots
+	limiter
+	catchUp catchUp
 }
 
 var _ replication.Log = (*Group)(nil)
@@ -96,6 +98,10 @@ func (g *Group) Start(m replication.Machine) {
 		}
 	})
 }
+
+// Standby keeps a replica from serving, or ends that. It still votes and takes entries. As a leader
+// it counts as stalled, and so hands over in the end.
+func (g *Group) Standby(on bool) { g.do(func() { g.standby = on }) }
 
 // Stop ends the replica's part in its group until the host is opened again. Its log stays.
 func (g *Group) Stop() { g.stop() }
@@ -154,6 +160,7 @@ func (g *Group) handle(rd raft.Ready) {
 	switch leads := g.role == raft.StateLeader; {
 	case leads && !led:
 		g.confPending, g.marks, g.passAfter = g.last, [2]uint64{g.commit, g.commit}, 0
+		g.elected = g.h.now.Load()
 		g.readProgress()
 	case led && !leads:
 		g.successor, g.want = 0, nil
@@ -191,7 +198,7 @@ func (g *Group) route(m *pb.Message) {
 		m.Index, m.LogTerm = m.Snapshot.Metadata.Index, m.Snapshot.Metadata.Term
 		g.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFailure)
 	case pb.MsgHeartbeat:
-		m.Index = &g.everywhere
+		m.Index, m.RejectHint = &g.everywhere, &g.commit
 	case pb.MsgHeartbeatResp:
 		m.Index = &g.durableCommit
 	}
@@ -241,9 +248,22 @@ func (g *Group) respond(responses []*pb.Message) {
 func (g *Group) send(m *pb.Message) {
 	// Another replica on this node is one that this replica replaces.
 	if to := ReplicaID(m.GetTo()); to != 0 && to.Node() != g.self.Node() {
-		flags := bit(g.unable(), flagDamaged) | bit(g.lost != "", flagLost) | bit(g.stall.ticks() >= stallTicks, flagStalled)
-		g.h.peers.post(g.id, flags, m)
+		g.h.peers.post(g.id, g.flagsOf(m), m)
 	}
+}
+
+// flagsOf returns what a message says about this replica, and about the receiver.
+func (g *Group) flagsOf(m *pb.Message) uint64 {
+	flags := bit(g.unable(), flagDamaged) | bit(g.lost != "", flagLost) | bit(g.diverged(), flagDiverged) |
+		bit(g.stall.ticks() >= stallTicks, flagStalled) | bit(g.full(), flagFull) | bit(g.room.Tight, flagTight)
+	switch m.GetType() {
+	case pb.MsgApp:
+		flags |= bit(!g.noRoom, flagAmple)
+	case pb.MsgHeartbeat:
+		to := g.member(ReplicaID(m.GetTo()))
+		flags |= bit(to != nil && to.diverged(), flagExcluded)
+	}
+	return flags
 }
 
 // loseForGood silences a replica that may have forgotten a promise.
@@ -255,7 +275,11 @@ func (g *Group) loseForGood(cause string) {
 
 // lose silences a replica until it is replaced or the node restarts.
 func (g *Group) lose(cause string) {
-	g.log.Error("a replica is lost; its group replaces it, or needs `hub recover` if no majority is left", "cause", cause)
+	if g.diverged() {
+		g.log.Error("a replica has another history than its group, and stops; it keeps its files, and `hub status` says what to do", "cause", cause)
+	} else {
+		g.log.Error("a replica is lost; its group replaces it, or needs `hub recover` if no majority is left", "cause", cause)
+	}
 	g.lost = cause
 	g.halt()
 }
@@ -264,7 +288,7 @@ func (g *Group) lose(cause string) {
 func (g *Group) halt() {
 	g.cancel()
 	g.raft, g.role, g.lead, g.successor = nil, raft.StateFollower, 0, 0
-	g.unwritten, g.unsynced = nil, nil
+	g.unwritten, g.unsynced, g.catchUp.reached = nil, nil, false
 	g.resign()
 	g.abandon(replication.Unknown)
 }

@@ -34,6 +34,7 @@ type Host struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	loops  sync.WaitGroup
+	found  Start
 
 	// mu may be taken under a group's mutex.
 	mu      sync.RWMutex
@@ -109,7 +110,9 @@ func (h *Host) replay() error {
 		return err
 	}
 	restored := err == nil
+	h.found.Synced = h.Synced()
 	written := h.restore(p, restored)
+	h.found.Blank = restored || len(h.groups) == 0
 	if err := h.wal.Commit(); err != nil || !restored || !written {
 		return err
 	}
@@ -132,7 +135,7 @@ func (h *Host) restore(p *replay, fromBackup bool) (written bool) {
 		r := p.newest[id]
 		s, cause := r.restore()
 		if fromBackup {
-			cause = "the store was restored from a backup"
+			cause, s.flags = causeBackup, s.flags&^placeDiverged|placeRestored
 		} else if id.IsMeta() && (p.blind || p.census != h.census.sum) {
 			cause = cmp.Or(cause, "the log may have lost all records of another replica")
 		}

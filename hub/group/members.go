@@ -33,13 +33,13 @@ type confAt struct {
 
 // member is what a replica has heard from another.
 type member struct {
-	id            ReplicaID
-	peer          *peer
-	heard         int64 // the tick, or -1
-	flags         uint64
-	match         uint64 // as of readProgress
-	durableCommit uint64
-	stalled       bool
+	id             ReplicaID
+	peer           *peer
+	heard          int64 // the tick, or -1
+	flags          uint64
+	match          uint64 // as of readProgress
+	durableCommit  uint64
+	stalled, tight bool
 
 	sent            sent
 	sentAt, backoff int64 // ticks
@@ -51,7 +51,15 @@ type sent struct {
 	empty       bool
 }
 
-func (m *member) reluctance() int { return reluctance(m.flags != 0, m.peer.condition.Load()) }
+func (m *member) reluctance() int {
+	r := reluctance(m.flags != 0, m.peer.condition.Load())
+	if m.tight {
+		return max(r, strained)
+	}
+	return r
+}
+
+func (m *member) diverged() bool { return m.flags&flagDiverged != 0 }
 
 func (m *member) lastHeard(now int64) time.Time {
 	if m.heard < 0 {
@@ -132,24 +140,32 @@ func (g *Group) applyConfChange(e *pb.Entry) {
 	g.savePlace() // see changing
 }
 
-// hear notes what a message says about its sender.
-func (g *Group) hear(msg *message) {
+// hear notes what a message says about its sender, and reports whether raft may see it.
+func (g *Group) hear(msg *message) bool {
 	now := g.h.now.Load()
 	if (msg.kind == pb.MsgHeartbeat || msg.kind == pb.MsgApp) && msg.term >= g.term {
 		g.leaderHeard = now
+		g.catchUp.hear(msg, now)
 	}
 	m := g.member(ReplicaID(msg.from))
 	if m == nil {
-		return
+		return msg.flags&flagLost == 0
 	}
-	m.stalled = msg.flags&flagStalled != 0
-	if m.heard = now; msg.kind == pb.MsgHeartbeatResp {
+	if m.heard = now; !m.diverged() && msg.flags&flagLost == 0 && g.diverges(msg) {
+		g.exclude(m, msg.index)
+	}
+	if m.diverged() {
+		return false
+	}
+	m.stalled, m.tight = msg.flags&flagStalled != 0, msg.flags&flagTight != 0
+	if msg.kind == pb.MsgHeartbeatResp {
 		m.durableCommit = msg.index
 	}
-	if flags := msg.flags & (flagDamaged | flagLost); flags != m.flags {
+	if flags := msg.flags & (flagDamaged | flagLost | flagDiverged | flagFull); flags != m.flags {
 		m.flags = flags
 		g.revision++
 	}
+	return m.flags&flagLost == 0
 }
 
 func (g *Group) alive(m *member) bool {
@@ -191,10 +207,10 @@ func (g *Group) tickMembers(now int64) {
 	g.noRoom = g.lacksRoom()
 }
 
-// lacksRoom reports that full disks leave no majority.
+// lacksRoom reports that full disks and quotas leave no majority.
 func (g *Group) lacksRoom() bool {
 	voters, own := g.conf().Voters, g.h.peers.own.Load()&nodeFull != 0
-	full := func(m *member) bool { return m.peer.condition.Load()&nodeFull != 0 }
+	full := func(m *member) bool { return m.peer.condition.Load()&nodeFull != 0 || m.flags&flagFull != 0 }
 	return g.count(voters, own, full) > 0 &&
 		g.count(voters, !own, func(m *member) bool { return !full(m) && !m.peer.missed() }) <= len(voters)/2
 }
@@ -282,4 +298,19 @@ func (g *Group) changing() bool {
 	return g.durableCommit < index ||
 		g.count(voters, true, func(m *member) bool { return m.durableCommit >= index }) <= len(voters)/2 ||
 		g.count(voters, false, func(m *member) bool { return m.durableCommit < index && g.alive(m) }) > 0
+}
+
+// essential reports whether every majority includes this replica. It then has every committed
+// entry. Only the end of a joint configuration can change that, and the replica would have that entry too.
+func (g *Group) essential() bool {
+	needs := func(voters []uint64) bool { return len(voters) <= 2 && slices.Contains(voters, uint64(g.self)) }
+	leavesJoint := func(s slot) bool {
+		if s.entry.GetType() == pb.EntryNormal {
+			return false
+		}
+		cc, err := decodeConfChange(s.entry.Data)
+		return err != nil || len(cc.Changes) == 0
+	}
+	return g.raft != nil && (needs(g.conf().Voters) || needs(g.conf().VotersOutgoing)) &&
+		len(g.unwritten) == 0 && !slices.ContainsFunc(g.store.span(g.appliable, g.store.last()), leavesJoint)
 }

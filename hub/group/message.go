@@ -13,8 +13,8 @@ import (
 //	entry    term, type, data
 //
 // A frame without messages is the node's beat. Three types differ from raft's. MsgSnap only asks the
-// follower to fetch a snapshot. The index of MsgHeartbeat is the last entry that all members have.
-// The index of MsgHeartbeatResp is the sender's durable commit.
+// follower to fetch a snapshot. The index of MsgHeartbeat is the last entry that all members have,
+// and its hint is the leader's commit. The index of MsgHeartbeatResp is the sender's durable commit.
 const (
 	wireVersion = 1
 	frameHeader = 2
@@ -27,12 +27,17 @@ const (
 	nodeLeaving
 )
 
-// The flags of a message.
+// The flags of a message. Programs ignore those that they do not know.
 const (
-	flagReject  = 1 << iota
-	flagDamaged // the sender waits for a snapshot
-	flagLost    // the sender asks to be replaced; raft does not see the message
-	flagStalled // the sender's machine makes no progress
+	flagReject   = 1 << iota
+	flagDamaged  // the sender waits for a snapshot
+	flagLost     // the sender asks to be replaced; raft does not see the message
+	flagStalled  // the sender's machine makes no progress
+	flagDiverged // the sender is lost because it has committed entries that its leader lacks
+	flagExcluded // the leader has found that of the receiver
+	flagFull     // the sender stays behind because of its quota
+	flagTight    // the sender is near its quota
+	flagAmple    // the leader has a majority with room
 )
 
 // message is a decoded message together with the values that raft's fields point to.

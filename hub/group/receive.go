@@ -1,7 +1,6 @@
 package group
 
 import (
-	"fmt"
 	"slices"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -50,7 +49,10 @@ func (h *Host) dispatch(p *peer, lane Lane, frame []byte) bool {
 			return false
 		}
 		if g := h.Group(m.group); g != nil {
-			g.drive(func() { g.receive(m) })
+			var rollback string
+			if g.drive(func() { rollback = g.receive(m) }); rollback != "" && h.o.OnRollback != nil {
+				h.o.OnRollback(rollback)
+			}
 		} else {
 			h.keepEarly(m)
 		}
@@ -82,7 +84,8 @@ func (h *Host) takeEarly(id ID) *message {
 	return m
 }
 
-func (g *Group) receive(m *message) {
+// receive handles a message. It returns the evidence if that shows a rollback of this node.
+func (g *Group) receive(m *message) (rollback string) {
 	switch {
 	case ReplicaID(m.to) != g.self:
 	case g.lost != "":
@@ -91,24 +94,27 @@ func (g *Group) receive(m *message) {
 		}
 	case g.raft == nil:
 		g.h.keepEarly(m)
+	case !g.hear(m):
+	case g.contradicts(m):
+		g.diverge()
 	default:
-		if g.hear(m); m.flags&flagLost == 0 {
+		if rollback = g.forgotten(m); rollback != "" {
+			g.forfeit(rollback)
+		} else {
 			g.step(m)
 		}
 	}
+	return rollback
 }
 
 // step gives raft a message, with the precautions that its type needs.
 func (g *Group) step(m *message) {
 	switch m.kind {
 	case pb.MsgHeartbeat:
-		if m.commit > g.store.last() {
-			g.loseForGood(fmt.Sprintf("it acknowledged entry %d, but its log ends at %d", m.commit, g.store.last()))
-			return
-		}
 		g.everywhere, g.released = m.index, max(g.commit, m.commit)
 	case pb.MsgApp:
-		if g.congested() && slices.ContainsFunc(m.raft.Entries, hasCommands) {
+		// A full replica takes entries only if the leader needs it, as for a purge.
+		if (g.congested() || m.flags&flagAmple != 0 && g.full()) && slices.ContainsFunc(m.raft.Entries, hasCommands) {
 			return // the leader tries again after each beat
 		}
 	case pb.MsgAppResp:

@@ -27,6 +27,8 @@ const (
 	placeLost = 1 << iota
 	placeRemoved
 	placeRecovered
+	placeRestored // the cause of placeLost
+	placeDiverged // the same
 )
 
 // entryID names an entry. Equal ids mean equal entries with equal predecessors.

@@ -103,6 +103,10 @@ func (r *replayed) restore() (s store, cause string) {
 	case s.before.index > s.base.index || s.id(s.base.index) != s.base:
 		cause = fmt.Sprintf("the log has lost entry %d", s.before.index)
 		s = r.chain(r.reach())
+	case s.flags&placeDiverged != 0:
+		cause = causeDiverged
+	case s.flags&placeRestored != 0:
+		cause = "the store was restored from a backup or an older disk"
 	case s.flags&placeLost != 0:
 		cause = "the log lost records before the last start"
 	case r.doubt != nil:

@@ -32,12 +32,13 @@ const (
 
 // cluster is some hosts on simulated disks and wires. It checks Raft's invariants as they run.
 type cluster struct {
-	t     testing.TB
-	real  bool // for benchmarks: real files, no delays, no checks
-	nodes []*node
-	done  chan struct{}
-	wg    sync.WaitGroup
-	value atomic.Uint64
+	t      testing.TB
+	real   bool // for benchmarks: real files, no delays, no checks
+	nodes  []*node
+	done   chan struct{}
+	wg     sync.WaitGroup
+	value  atomic.Uint64
+	forked atomic.Bool // a disk was rolled back, so replicas may differ
 
 	mu      sync.Mutex
 	states  map[[2]uint64]state  // by group and index
@@ -194,7 +195,7 @@ func (c *cluster) countVotes(frame []byte) {
 
 // witness checks that all machines have the same state at an index.
 func (c *cluster) witness(id ID, index uint64, s state) {
-	if c.real {
+	if c.real || c.forked.Load() {
 		return
 	}
 	c.mu.Lock()

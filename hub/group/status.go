@@ -51,6 +51,11 @@ func (g *Group) Status() Status {
 	s := Status{
 		Self: g.self, Term: v.term, Leader: v.leader, Serving: v.serving, Last: g.last, Commit: g.commit, Applied: g.applied,
 		Lost: v.lost, Damaged: v.damaged, Cause: g.lost, Changing: v.changing,
+		CaughtUp: v.serving || g.catchUp.reached && !v.damaged, Full: g.full(), Essential: g.essential(),
+		Restored: g.store.flags&placeRestored != 0, Diverged: g.diverged(),
+	}
+	if g.applied <= g.store.last() {
+		s.LastTerm = g.store.id(g.store.last()).term
 	}
 	if v.damaged && !v.lost {
 		s.Cause = g.damage.Error()
@@ -65,7 +70,7 @@ func (g *Group) Status() Status {
 			out.Current, out.Lost, out.Damaged = leads && !v.damaged, v.lost, v.damaged
 		} else if out.LastHeard = m.lastHeard(now); leads {
 			out.Match, out.Current = m.match, g.current(m)
-			out.Lost, out.Damaged = m.flags&flagLost != 0, m.flags&flagDamaged != 0
+			out.Lost, out.Diverged, out.Damaged = m.flags&flagLost != 0, m.diverged(), m.flags&flagDamaged != 0
 		}
 		s.Members = append(s.Members, out)
 	}

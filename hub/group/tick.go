@@ -74,6 +74,8 @@ func (g *Group) rests(now int64) bool {
 	defer g.mu.Unlock()
 	g.cond.Broadcast()
 	g.tickStall()
+	g.tickCatchUp(now)
+	g.tickRoom()
 	switch {
 	case g.placeDue || g.applied < g.appliable || g.unable() || len(g.batches)+len(g.submitted)+len(g.reads) > 0:
 		return false
@@ -81,7 +83,7 @@ func (g *Group) rests(now int64) bool {
 		return g.lead != 0 && !g.leaderMissed(now)
 	case (uint64(now)+uint64(g.number))%restTicks == 0 || g.marks[0] != g.last:
 		return false
-	case g.successor != 0 || g.doubted || g.noRoom || g.reluctance() != willing || g.view.Load().changing:
+	case g.successor != 0 || g.doubted || g.noRoom || g.refusing > 0 || g.reluctance() != willing || g.view.Load().changing:
 		return false
 	}
 	present := 1

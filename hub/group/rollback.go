@@ -1,0 +1,121 @@
+package group
+
+import (
+	"fmt"
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+)
+
+// Raft assumes that a disk keeps what it has synced. This file handles disks that did not: the node
+// that has forgotten its promises, and the replica whose history the group has left as a result.
+
+const causeBackup = "the store was restored from a backup"
+
+// Synced returns the number of the log's last synced record. It falls only if the disk loses records.
+func (h *Host) Synced() uint64 { return uint64(h.wal.Durable()) }
+
+// Start describes the log as Open has found it.
+type Start struct {
+	Synced uint64 // see [Host.Synced]
+	// Blank says that no earlier promise counts: the log had no replica, or came from a backup.
+	Blank bool
+}
+
+// Found describes the log as Open has found it.
+func (h *Host) Found() Start { return h.found }
+
+// Forfeit durably marks all replicas as lost, as a restored backup does. They are silent even if
+// it fails.
+func (h *Host) Forfeit(cause string) error {
+	groups := h.all()
+	var ids []ID
+	for _, g := range groups {
+		g.drive(func() { g.forfeit(cause) })
+		ids = append(ids, g.id)
+	}
+	return h.edit(func() error {
+		for _, g := range groups {
+			if err := g.writeDurably(g.writeDuePlace); err != nil {
+				return fmt.Errorf("mark the replica of group %d as lost: %w", g.id, err)
+			}
+		}
+		return nil
+	}, ids...)
+}
+
+// forfeit loses a replica because its node has gone back in time.
+func (g *Group) forfeit(cause string) {
+	if g.store.flags&placeLost == 0 {
+		g.store.flags |= placeRestored
+		g.loseForGood(cause)
+	}
+}
+
+func (g *Group) writeDuePlace() error {
+	if g.retired || !g.placeDue {
+		return nil
+	}
+	return g.writePlace(g.store.place)
+}
+
+// forgotten returns the evidence if a leader's beat shows that this replica has lost synced entries.
+func (g *Group) forgotten(m *message) string {
+	if m.kind != pb.MsgHeartbeat || m.commit <= g.store.last() {
+		return ""
+	}
+	return fmt.Sprintf("a replica acknowledged entry %d, but its log ends at %d", m.commit, g.store.last())
+}
+
+// diverges reports whether a follower's answer proves that it has committed entries that this leader
+// lacks. An elected leader has all committed entries, unless a voter had forgotten some.
+func (g *Group) diverges(m *message) bool {
+	commits := m.kind == pb.MsgHeartbeatResp || m.kind == pb.MsgAppResp && !m.reject
+	return commits && g.role == raft.StateLeader && m.term == g.term && m.index > g.last
+}
+
+// exclude makes a leader ignore a member from now on. Its beats tell the member why.
+func (g *Group) exclude(m *member, committed uint64) {
+	g.log.Error("a follower has committed entries that this leader lacks, and no longer counts; `hub status` says what to do",
+		"node", m.id.Node(), "its_commit", committed, "last", g.last)
+	m.flags = flagLost | flagDiverged
+	g.revision++
+}
+
+// contradicts reports whether a leader's message proves that its log differs from this replica's
+// committed entries.
+func (g *Group) contradicts(m *message) bool {
+	switch {
+	case m.term < g.term:
+		return false
+	case m.kind == pb.MsgHeartbeat:
+		return m.flags&flagExcluded != 0
+	case m.kind != pb.MsgApp && m.kind != pb.MsgSnap || m.index > g.store.hard.commit:
+		return false
+	}
+	conflicts := func(e *pb.Entry) bool { return g.store.conflicts(entryID{e.GetIndex(), e.GetTerm()}) }
+	return g.store.conflicts(entryID{m.index, m.logTerm}) || slices.ContainsFunc(m.raft.Entries, conflicts)
+}
+
+// conflicts reports whether the store has committed another entry at that index.
+func (s *store) conflicts(id entryID) bool {
+	switch {
+	case id.index > s.hard.commit:
+		return false
+	case id.index < s.before.index: // terms never fall
+		return id.term > s.before.term
+	}
+	return s.id(id.index) != id
+}
+
+// diverge stops a replica that may have the only copy of acknowledged entries.
+func (g *Group) diverge() {
+	g.store.flags |= placeLost | placeDiverged
+	g.savePlace()
+	g.lose(causeDiverged)
+}
+
+const causeDiverged = "it has committed entries that the leader lacks"
+
+func (g *Group) diverged() bool { return g.store.flags&placeDiverged != 0 }
