@@ -25,6 +25,7 @@ func TestJudgeReplicas(t *testing.T) {
 		}},
 		{"no leader", 1, func(g *admin.Group, _ []cluster.Digest) { g.Leader = "" }},
 		{"2 of 3", 1, func(g *admin.Group, _ []cluster.Digest) { g.Replicas = g.Replicas[:2] }},
+		{"node b has diverged", 2, func(g *admin.Group, _ []cluster.Digest) { g.Replicas[1].State = admin.ReplicaDiverged }},
 		{"node b is lost", 1, func(g *admin.Group, _ []cluster.Digest) { g.Replicas[1].State = admin.ReplicaLost }},
 		{"does not vote", 1, func(g *admin.Group, _ []cluster.Digest) { g.Replicas[1].Learner = true }},
 		{"node c has sent no digest", 1, func(_ *admin.Group, d []cluster.Digest) { d[2].Node = "x" }},

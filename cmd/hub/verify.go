@@ -33,7 +33,7 @@ const (
 	equal     verdict = "equal"
 	unproven  verdict = "unproven"  // a replica is missing or behind
 	busy      verdict = "busy"      // all replicas are current, but were read at different log indexes
-	different verdict = "different" // replicas differ at the same log index
+	different verdict = "different" // replicas differ at the same log index, or one has diverged
 )
 
 // comparison is what `hub verify` reports about a stream, or without a name about the meta group.
@@ -108,7 +108,8 @@ func worstVerdict(list []comparison) (err error) {
 		switch c.Verdict {
 		case equal:
 		case different:
-			return app.Exit(app.ExitNotWell, errors.New("replicas differ: copy the nodes' stores for a bug report, then `hub drain` the odd node and start it with an empty store"))
+			return app.Exit(app.ExitNotWell, errors.New("replicas differ: if one has diverged, `hub status` says what to do. "+
+				"Otherwise copy the nodes' stores for a bug report, then `hub drain` the odd node and start it with an empty store"))
 		case busy:
 			err = cmp.Or(err, errors.New("busy streams were not compared, which is no sign of damage: raise --wait, or pause their publishers and consumers"))
 		default:
@@ -184,6 +185,11 @@ func judge(g *admin.Group, digests []cluster.Digest) (verdict, string) {
 			if a.Index == b.Index && a.Sum != b.Sum {
 				return different, fmt.Sprintf("nodes %s and %s differ at index %d", b.Node, a.Node, a.Index)
 			}
+		}
+	}
+	for _, r := range g.Replicas {
+		if r.State == admin.ReplicaDiverged {
+			return different, fmt.Sprintf("the replica on node %s has diverged: it has committed entries that the leader lacks", r.Node)
 		}
 	}
 	switch {

@@ -66,3 +66,7 @@ func judge(own card, c *contact, s *meta.State, voting []group.NodeID) (number g
 }
 
 const rejoin = `delete the directory "cluster" in its store and restart it to join as a new node`
+
+// divergence gives cause and remedy for a replica that has stopped with another history than its group.
+const divergence = "has diverged and stopped: it has committed entries that the leader lacks, as after a rollback of another node's disk. " +
+	"Back up its node's store, which may have the only copy of those; then " + rejoin

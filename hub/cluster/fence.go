@@ -37,20 +37,26 @@ func (r *reconciler) fence(s *situation) error {
 	return nil
 }
 
-// fenceReplica stops a replica of a removed node, or of a group before a recovery.
+// fenceReplica stops a replica of a removed node, or of a group before a recovery. It lets any
+// other serve once the node knows that the stream is not deleted.
 func (r *reconciler) fenceReplica(s *situation) {
 	h := s.holding
 	superseded := s.stream != nil && s.stream.UID == s.uid && h.id < s.stream.Group
-	if h.group != nil && !h.fenced && (superseded || r.n.member.expelled.Load()) {
+	switch {
+	case h.group == nil || h.fenced:
+	case superseded || r.n.member.expelled.Load():
 		h.group.Stop()
 		r.edit(s.key, func(h *holding) { h.fenced = true })
+	case h.standby && s.informed && (s.stream != nil && s.stream.UID == s.uid || !s.deleted):
+		h.group.Standby(false)
+		r.edit(s.key, func(h *holding) { h.standby = false })
 	}
 }
 
 // mayServe reports whether a local stream is the one that the meta state lists.
 func (r *reconciler) mayServe(s *situation) bool {
 	m, me := r.n.member, s.state.Node(r.n.o.Name)
-	if m.expelled.Load() || m.amnesic.Load() || me == nil || s.stream == nil || s.stream.UID != s.uid {
+	if m.expelled.Load() || s.amnesic || !s.informed || me == nil || s.stream == nil || s.stream.UID != s.uid {
 		return false
 	}
 	return origin(s.stream, me.Name) && (s.stream.Group == 0 || s.stream.On(me.Name).Born > me.Since)

@@ -191,3 +191,31 @@ func TestStreamIsLedUntilItIsReplicated(t *testing.T) {
 		r.converged("M", 2, 1)
 	})
 }
+
+// A node's saved state lists streams that were deleted while it was down.
+func TestStartingNodeWaitsForTheMetaLeader(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("KEPT", 1, on("n2"))
+		r.create("LOCAL", 1, on("n2"))
+		r.create("MOVED", 1, on("n1"))
+		r.must(r.update("MOVED", 1, on("n2"))) // a group of one, which elects itself
+		r.converged("MOVED", 1, 1)
+		r.healthy()
+		r.Kill(2)
+		for _, name := range []string{"LOCAL", "MOVED"} {
+			r.must(r.first().DeleteStream(r.ctx, global, name))
+		}
+		r.net.Partition([]string{"n2"}, []string{"n0", "n1"})
+		r.Restart(2)
+		time.Sleep(500 * time.Millisecond)
+		r.unacknowledged(2, "LOCAL")
+		r.unacknowledged(2, "MOVED")
+
+		time.Sleep(3 * time.Second) // now its saved state counts
+		if reply, err := r.Connect(2).Request("KEPT", nil, time.Second); err != nil || !strings.Contains(string(reply.Data), `"seq":2`) {
+			r.t.Errorf("a node that is cut off does not serve its stream: %v, %v", reply, err)
+		}
+		r.net.Heal()
+		r.healthy()
+	})
+}

@@ -50,7 +50,8 @@ func obstacle(self string, contacts []contact) string {
 	cards := map[string]contact{}
 	for _, c := range contacts {
 		if c.Cluster != "" {
-			return fmt.Sprintf("node %s belongs to a cluster, whose meta leader has to admit this node; start a majority of its nodes", c.name)
+			return fmt.Sprintf("node %s belongs to a cluster, whose meta leader has to admit this node; "+
+				"if there is none, `hub status` on %[1]s says whether to start nodes or to run `hub recover`", c.name)
 		}
 		names, cards[c.name] = append(names, c.name), c
 	}

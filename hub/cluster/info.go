@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -91,41 +90,3 @@ func memberOf(st group.Status, id group.ReplicaID) group.Member {
 }
 
 func lag(commit, index uint64) uint64 { return commit - min(commit, index) }
-
-// healthyLag is how many committed entries a healthy replica may have left to apply.
-const healthyLag = 1024
-
-// Health returns nil if the node is a ready member, and all its replicas vote and follow a leader.
-// It asks no other node.
-func (n *Node) Health() error {
-	if n.host == nil {
-		return nil
-	}
-	if problem := *n.member.problem.Load(); problem != "" {
-		return errors.New(problem)
-	}
-	if !n.dir.own().Ready {
-		return errCatchingUp
-	}
-	for s := range n.State().All() {
-		mine := s.On(n.o.Name)
-		if mine == nil || mine.Leaving {
-			continue
-		}
-		var st group.Status
-		h := n.local.get(s.Key())
-		if h.group != nil {
-			st = h.group.Status()
-		}
-		switch {
-		case h.trouble != "":
-			return errors.New(h.trouble)
-		case n.leaderOf(s) == "":
-			return fmt.Errorf("stream %s has no leader", s.Key())
-		case s.Group == 0:
-		case st.Self != mine.ID, st.Leader == 0, st.Lost, st.Damaged, !memberOf(st, st.Self).Voter, lag(st.Commit, st.Applied) > healthyLag:
-			return fmt.Errorf("the replica of stream %s is catching up", s.Key())
-		}
-	}
-	return nil
-}

@@ -25,6 +25,7 @@ type holding struct {
 	confirmed uint64    // the term in which the meta state was last refreshed
 	salvaged  time.Time
 	fenced    bool   // the local stream is suspended, or the group stopped
+	standby   bool   // the group may not serve yet
 	conflict  bool   // the cluster has refused to adopt the local stream
 	trouble   string // cause and remedy
 }
@@ -59,6 +60,19 @@ func (v *inventory) all() map[meta.Key]holding {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return maps.Clone(v.holdings)
+}
+
+// of returns the holdings of one family, or of [allFamilies].
+func (v *inventory) of(family group.ID) []holding {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if family == allFamilies {
+		return slices.Collect(maps.Values(v.holdings))
+	}
+	if k, ok := v.keys[family]; ok {
+		return []holding{v.holdings[k]}
+	}
+	return nil
 }
 
 func (v *inventory) keyOf(id group.ID) (meta.Key, bool) {

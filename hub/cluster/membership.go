@@ -36,6 +36,10 @@ type membership struct {
 	claimMu sync.Mutex             // orders announcements
 	// amnesic says that the node started without a sound seat, as from a backup, and has not caught up.
 	amnesic atomic.Bool
+	// informed says that the node has caught up in this run, or has waited for a meta leader in vain.
+	// Until then it serves no stream, because its saved state may list one that is deleted.
+	informed atomic.Bool
+	advice   atomic.Pointer[string] // how the cluster gets a meta leader; nil if unknown
 	// expelled says that the node has learned of its removal in this run, and serves no streams.
 	expelled atomic.Bool
 
@@ -43,11 +47,12 @@ type membership struct {
 	id       identity
 	admitted uint64    // the index of this seat's admission in this run, or 0
 	heard    time.Time // when the seat last had a leader, or was admitted
+	waiting  time.Time // since when a meta leader could have been found, and was not
 	since    time.Time // of the problem; zero once it is logged
 }
 
 func openMembership(n *Node, disk files, id identity) (*membership, error) {
-	m := &membership{n: n, disk: disk, id: id, busy: make(chan struct{}, 1)}
+	m := &membership{n: n, disk: disk, id: id, busy: make(chan struct{}, 1), waiting: time.Now()}
 	m.problem.Store(new(""))
 	known := n.host.Replicas()
 	slices.SortFunc(known, func(a, b group.Known) int { return cmp.Compare(b.Group, a.Group) })
@@ -139,6 +144,24 @@ func (n *Node) removedSince(id group.ID) bool {
 		slices.ContainsFunc(n.dir.contacts(), func(c contact) bool { return c.refuses && c.stores() && c.Group >= id })
 }
 
+// forget makes a running node distrust its state, as after a start from a backup.
+func (m *membership) forget() {
+	m.amnesic.Store(true)
+	if s := m.seat.Load(); s != nil {
+		s.current.Store(false)
+	}
+	m.n.local.markAll()
+}
+
+// awaitLeader lets the saved state count once the node has been without a meta leader for a while.
+func (m *membership) awaitLeader(found bool) {
+	if found || m.n.graceEnd.Load() == nil { // the mesh has not started
+		m.waiting = time.Now()
+	} else if time.Since(m.waiting) >= patience && !m.informed.Swap(true) {
+		m.n.local.markAll()
+	}
+}
+
 // expel fences all streams. A node from before a recovery cannot cause that.
 func (m *membership) expel() {
 	if n := m.n; n.removedSince(n.dir.own().Group) && !m.expelled.Swap(true) {
@@ -146,10 +169,18 @@ func (m *membership) expel() {
 	}
 }
 
+// noMetaLeader begins the problem of a node that knows no meta leader.
+const noMetaLeader = "the cluster has no meta leader"
+
+// errNoMetaLeader names the remedy, as far as it is known.
+func (m *membership) errNoMetaLeader() error {
+	return errors.New(noMetaLeader + "; " + *cmp.Or(m.advice.Load(), new("`hub status` says what to do")))
+}
+
 var (
-	errRemoved      = errors.New("this node was removed from the cluster; stop it, or " + rejoin)
-	errNoMetaLeader = errors.New("the cluster has no meta leader; start a majority of its nodes")
-	errCatchingUp   = errors.New("this node is catching up with the meta leader")
+	errDiverged   = errors.New("its copy of the metadata " + divergence)
+	errRemoved    = errors.New("this node was removed from the cluster; stop it, or " + rejoin)
+	errCatchingUp = errors.New("this node is catching up with the meta leader")
 )
 
 // advance takes the next step towards being a ready member, and says why the node is none yet.
@@ -164,6 +195,7 @@ func (m *membership) advance() error {
 	if st.Leader != 0 || n.MetaLeader() == "" {
 		m.heard = time.Now()
 	}
+	m.awaitLeader(n.MetaLeader() != "" && !removed)
 	switch {
 	case removed:
 		m.expel()
@@ -171,7 +203,9 @@ func (m *membership) advance() error {
 	case n.MetaLeader() == "" && m.id.Cluster == "":
 		return m.found()
 	case n.MetaLeader() == "":
-		return errNoMetaLeader
+		return m.errNoMetaLeader()
+	case st.Diverged && s.id >= n.dir.newest():
+		return errDiverged
 	case !usable:
 		return cmp.Or(m.admit(n.dir.newest(), group.NewReplicaID(m.id.Number)), errCatchingUp)
 	case m.admitted == 0 || time.Since(m.heard) > patience: // the group may have dropped the seat
@@ -183,6 +217,7 @@ func (m *membership) advance() error {
 		return m.admit(s.id, s.Self())
 	}
 	m.amnesic.Store(false)
+	m.informed.Store(true)
 	if !s.current.Swap(true) {
 		n.local.markAll()
 		n.changes.raise()

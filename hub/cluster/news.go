@@ -23,24 +23,52 @@ type news struct {
 	Refused string            `json:",omitempty"` // the asking node's identity, if that was removed
 }
 
+// greeting is what a node gets from another when they connect.
+type greeting struct {
+	card
+	// Seen has the runs of other nodes, by identity. It is nil if the node keeps no [history].
+	Seen map[string]run `json:",omitzero"`
+}
+
 // Hello returns what the mesh tells a node that connects.
 func (n *Node) Hello() []byte {
-	b, _ := json.Marshal(n.dir.own()) // strings and numbers
+	g := greeting{card: n.dir.own()}
+	if n.history != nil {
+		g.Seen = n.history.seen()
+	}
+	b, _ := json.Marshal(g) // strings and numbers
 	return b
 }
 
 func (n *Node) peerChanged(p mesh.Peer, up bool) {
 	n.dir.remove(p.Name)
 	if up {
-		ctx, cancel := context.WithCancel(n.ctx)
-		l := &listing{contact: contact{name: p.Name, changed: time.Now()}, leads: map[group.ID]lead{}, cancel: cancel}
-		if json.Unmarshal(p.Hello, &l.card) != nil {
-			l.card = card{} // of version 0, which is refused
-		}
-		n.dir.add(l, func() { n.wg.Go(func() { n.poll(ctx, l) }) })
+		n.greet(p)
+	} else if n.history != nil {
+		n.history.urgent.Wake() // saves its last position
 	}
 	n.review()
 	n.changes.raise()
+}
+
+// greet lists a node that has connected. Raft reaches only listed nodes, so the check of the history comes first.
+func (n *Node) greet(p mesh.Peer) {
+	var g greeting
+	if json.Unmarshal(p.Hello, &g) != nil {
+		g = greeting{} // of version 0, which is refused
+	}
+	witness := g.Seen != nil && n.history != nil
+	if seen, ok := g.Seen[n.dir.own().Identity]; ok && witness {
+		n.history.check(p.Name, seen)
+	}
+	ctx, cancel := context.WithCancel(n.ctx)
+	l := &listing{contact: contact{name: p.Name, card: g.card, changed: time.Now()}, leads: map[group.ID]lead{}, cancel: cancel}
+	n.dir.add(l, func() {
+		n.wg.Go(func() { n.poll(ctx, l) })
+		if witness {
+			n.wg.Go(func() { n.history.announce(ctx, p.Name) })
+		}
+	})
 }
 
 // review brings routes and the meta leader up to date.

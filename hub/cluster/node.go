@@ -68,10 +68,12 @@ type Node struct {
 	remote  map[string]octets // as last given to the accounts; owned by shareUsage
 
 	// Nil without an engine.
-	host   *group.Host
-	member *membership
-	local  *reconciler
+	host    *group.Host
+	member  *membership
+	local   *reconciler
+	history *history
 
+	started   time.Time
 	opened    atomic.Bool               // the fields above are set
 	graceEnd  atomic.Pointer[time.Time] // see hasty
 	ready     chan struct{}
@@ -95,7 +97,7 @@ func Open(o Options) (*Node, error) {
 	if o.protocol.version == 0 {
 		o.protocol = protocol{meta.Version, commandVersion}
 	}
-	n := &Node{o: o, log: o.Log, changes: newNotifier(), remote: map[string]octets{}, ready: make(chan struct{})}
+	n := &Node{o: o, log: o.Log, changes: newNotifier(), remote: map[string]octets{}, ready: make(chan struct{}), started: time.Now()}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.markReady = sync.OnceFunc(func() { close(n.ready) })
 	n.dir = newDirectory(o.Name, o.protocol.version, n.changes.raise)
@@ -132,13 +134,17 @@ func (n *Node) openStore(disk files) error {
 	}
 	ho := n.o.Host
 	ho.FS, ho.Dir, ho.Transport, ho.Log, ho.OnFail, ho.OnChange = disk.fs, disk.dir, &n.net, n.log, n.o.OnFail, n.groupChanged
+	ho.OnRollback = func(evidence string) { n.history.rolledBack(evidence) }
 	if ho.Full == nil {
 		ho.Full = n.o.Engine.Full
 	}
 	if n.host, err = group.Open(ho); err != nil {
 		return err
 	}
-	if n.member, err = openMembership(n, disk, id); err != nil {
+	if n.history, err = openHistory(n, disk); err == nil {
+		n.member, err = openMembership(n, disk, id)
+	}
+	if err != nil {
 		return errors.Join(err, n.host.Close())
 	}
 	n.local = newReconciler(n)
@@ -146,7 +152,7 @@ func (n *Node) openStore(disk files) error {
 }
 
 // Start registers the node with a mesh that has not started yet, and starts the replicas on disk.
-// They serve as soon as their own groups have a majority.
+// They serve once the node has caught up with a meta leader, or has waited for one in vain.
 func (n *Node) Start(m *mesh.Mesh) {
 	n.net.mesh.Store(m)
 	m.Watch(n.peerChanged)
@@ -162,12 +168,16 @@ func (n *Node) Start(m *mesh.Mesh) {
 	serve(m, stepDownService, trusting(n, n.serveStepDown))
 	serve(m, reportService, trusting(n, n.serveReport))
 	serve(m, digestService, trusting(n, n.serveDigest))
+	serve(m, historyService, trusting(n, n.history.serveSighting))
+	serve(m, sizeService, trusting(n, n.serveSize))
 	n.local.start()
 	n.member.start()
 	n.whenever((&steward{n: n}).work)
 	n.every(tick, (&advisor{n: n}).work)
 	n.every(tick, n.shareUsage)
+	n.every(2*tick, n.member.diagnose)
 	n.wg.Go(func() { n.machine.autosave(n.ctx) })
+	n.wg.Go(func() { n.history.autosave(n.ctx) })
 }
 
 // Leave hands over all leaderships before a stop. New replicas go to other nodes if possible.
@@ -192,6 +202,7 @@ func (n *Node) Close() error {
 	err := n.host.Close() // ends the waits for proposals
 	n.wg.Wait()
 	if err == nil {
+		n.history.save()
 		if err = n.machine.Save(); vfs.IsNoSpace(err) {
 			return nil // the log has the rest
 		}

@@ -36,6 +36,7 @@ type facts struct {
 	started    bool
 
 	led       bool // some node leads the listed group
+	sole      bool // the node has a copy, and the stream cannot have another replica
 	confirmed bool // the meta state was read after this node's leadership began
 }
 
@@ -44,10 +45,11 @@ type action string
 
 const (
 	// Verdicts.
-	rest  action = "rest"
-	pause action = "pause" // for another node or a repair
-	stray action = "stray" // the node has a replica that the meta state does not describe
-	gone  action = "gone"  // the node should have the only copy, and has none
+	rest     action = "rest"
+	pause    action = "pause"    // for another node or a repair
+	stray    action = "stray"    // the node has a replica that the meta state does not describe
+	gone     action = "gone"     // the node should have the only copy, and has none
+	diverged action = "diverged" // the replica may have the only copy of acknowledged messages
 
 	// Steps on the store.
 	bury          action = "bury"           // remove what the tombstone names, and report that
@@ -66,6 +68,8 @@ const (
 	disown  action = "disown"  // report a copy that is not wanted
 	replace action = "replace" // ask for a new replica id
 	salvage action = "salvage" // recover the only replica, which is damaged
+	rescue  action = "rescue"  // recover one of two replicas, if the other is lost
+	resume  action = "resume"  // recover the only replica, which is restored or has no log
 	settle  action = "settle"  // report that the local stream exists
 
 	// Steps of a stream's leader.
@@ -103,6 +107,8 @@ func plan(f *facts) action {
 		return stray
 	case mine == nil:
 		return whenLed(f, disown)
+	case f.status.Diverged && f.status.Self.Node() == f.me.Number() && (f.log == s.Group || !origin(s, f.me.Name)):
+		return diverged // unless an operator has recovered the stream from this copy
 	case f.log == s.Group && f.status.Self == mine.ID && mine.ID.Node() == f.me.Number() && !f.status.Lost:
 		return planMember(f)
 	}
@@ -152,6 +158,8 @@ func planNewReplica(f *facts, mine *meta.Replica) action {
 		return foundLog
 	case mine.Leaving:
 		return rest
+	case !unborn && f.sole && !f.led && (f.status.Restored || !f.status.Lost):
+		return resume // as a restored local stream does; a damaged log is the operator's decision
 	case !unborn:
 		return whenLed(f, replace)
 	case f.kind == absent && f.log == 0:
@@ -184,6 +192,8 @@ func planMember(f *facts) action {
 		return start
 	case st.Damaged && alone(st) && len(s.Replicas) == 1:
 		return salvage
+	case st.Essential && !alone(st) && st.Leader == 0 && !f.led:
+		return rescue
 	case !st.Serving:
 		return rest
 	case s.Pending || f.drifted:

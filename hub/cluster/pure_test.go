@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -96,6 +97,8 @@ func TestPlanIsSafe(t *testing.T) {
 			ok = false // there is no tombstone, and no deletion
 		case foundLog, recoverLog, joinLog:
 			ok = ours && mine.Node == "a" && mine.Born > f.me.Since && f.status.Self != id && (a != joinLog || f.led || f.kind == absent && f.log == 0)
+		case rescue, resume:
+			ok = false // the replica is neither essential nor the only one
 		case replace, disown:
 			ok = ours && f.led
 		case createLocal:
@@ -186,5 +189,52 @@ func TestCommandsAndRulesHaveVersions(t *testing.T) {
 	}
 	if stream.RulesInForce != 3 || stream.DefaultSlice != 1024 {
 		t.Error("replicas of version 2 apply entries by other rules; a command has to start the new ones")
+	}
+}
+
+func TestRefute(t *testing.T) {
+	var r runs
+	r.begin(100, 5, true)
+	first := r.current().Boot
+	r.begin(0, 9, false)
+	second := r.current().Boot
+	for seen, rolledBack := range map[run]bool{
+		{100, 50}:  false, // before the last restore
+		{first, 5}: false, {first, 6}: true, {second, 9}: false, {second, 10}: true, {second + 1, 0}: true,
+	} {
+		if got := r.refute(seen); (got != "") != rolledBack {
+			t.Errorf("%+v against %+v: %q", seen, r, got)
+		}
+	}
+	for range maxRuns {
+		r.begin(0, 9, false)
+	}
+	if got := r.refute(run{second, 9}); got != "" || len(r.Own) != maxRuns {
+		t.Errorf("a run that is too old to be known: %q, with %d runs", got, len(r.Own))
+	}
+}
+
+// A leader hears the same from a damaged follower as from one that fetches a snapshot.
+func TestOnlyDamagePointsToTheDisk(t *testing.T) {
+	s := &meta.Stream{Group: 1, Replicas: []meta.Replica{{Node: "a", ID: 1}, {Node: "b", ID: 2}}}
+	s.Config.Name = "S"
+	lead := group.Status{Serving: true, Members: []group.Member{{Replica: 1, Voter: true, Current: true}, {Replica: 2, Voter: true, Damaged: true}}}
+	for _, c := range []struct {
+		own  group.Status
+		want string
+	}{
+		{group.Status{}, "behind []"},
+		{group.Status{Damaged: true, Cause: "bad page"}, "copied again: bad page; check that disk"},
+		{group.Status{Lost: true, Restored: true, Cause: "restored"}, "is lost, and is copied again: restored}"},
+	} {
+		v := survey{state: new(meta.State), leaders: map[meta.Key]string{s.Key(): "a"}, reports: map[string]report{}}
+		for node, st := range map[string]group.Status{"a": lead, "b": c.own} {
+			v.contacts = append(v.contacts, contact{name: node, card: card{Identity: node}})
+			v.reports[node] = report{Groups: map[group.ID]group.Status{meta.FamilyOf(s.UID): st}}
+		}
+		state := v.describeStream(s).Replicas[1].State
+		if got := fmt.Sprintf("%s %v", state, v.mild); !strings.Contains(got, c.want) {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
 	}
 }

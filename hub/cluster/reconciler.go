@@ -30,6 +30,8 @@ type reconciler struct {
 	queue  *queue
 	audit  lifecycle.Signal
 
+	files, memory *budget
+
 	adoption struct {
 		sync.Mutex
 		pending map[meta.Key]bool // local streams that the saved state lacked
@@ -38,6 +40,8 @@ type reconciler struct {
 
 func newReconciler(n *Node) *reconciler {
 	r := &reconciler{inventory: newInventory(n.dir), n: n, engine: n.o.Engine, queue: newQueue(), audit: lifecycle.NewSignal()}
+	limits := r.engine.Tenants().Quota
+	r.files, r.memory = &budget{quota: limits}, &budget{quota: limits, memory: true}
 	for _, k := range n.host.Replicas() {
 		r.addLog(k.Group)
 	}
@@ -59,13 +63,14 @@ func (r *reconciler) hold(m *jetstream.Replicated) {
 	r.edit(spec.Key(), func(h *holding) { *h = holding{family: meta.FamilyOf(spec.UID), machine: m} })
 }
 
-// start starts every machine that has a log of this identity. That needs no meta state.
+// start starts every machine that has a log of this identity. They vote without the meta state,
+// and serve when fence lets them.
 func (r *reconciler) start() {
 	n, own := r.n, r.dir.own()
 	for k, h := range r.all() {
 		id, _ := r.logsAt(h.family)
 		if g := n.host.Group(id); g != nil && h.machine != nil && own.Cluster != "" && g.Self().Node() == own.Number {
-			r.attach(k, h.machine, id)
+			r.attach(k, h.machine, id, true)
 		}
 	}
 	for _, k := range r.engineKeys() {
@@ -88,10 +93,12 @@ func (r *reconciler) start() {
 	})
 }
 
-func (r *reconciler) attach(k meta.Key, m *jetstream.Replicated, id group.ID) {
+func (r *reconciler) attach(k meta.Key, m *jetstream.Replicated, id group.ID, standby bool) {
 	g := r.n.host.Group(id)
 	m.Attach(&gate{g, r.n})
-	r.edit(k, func(h *holding) { h.group, h.id, h.confirmed, h.fenced = g, id, 0, false })
+	g.Limit(r.quotaOf(k, m))
+	g.Standby(standby)
+	r.edit(k, func(h *holding) { h.group, h.id, h.confirmed, h.fenced, h.standby = g, id, 0, false, standby })
 	g.Start(m)
 }
 
@@ -147,15 +154,19 @@ type situation struct {
 	key     meta.Key
 	state   *meta.State
 	holding holding
-	spec    meta.Spec         // of the node's copy
-	served  *jetstream.Stream // nil unless the engine has the stream open
+	// As in [membership], read before the state.
+	informed, amnesic bool
+
+	spec   meta.Spec         // of the node's copy
+	served *jetstream.Stream // nil unless the engine has the stream open
 }
 
 // observe leaves me nil while the meta state is not current. The store must not change then.
 func (r *reconciler) observe(k meta.Key) *situation {
+	informed, amnesic := r.n.member.informed.Load(), r.n.member.amnesic.Load()
 	state, me := r.n.member.entry()
 	s := &situation{key: k, state: state, holding: r.get(k), facts: facts{me: me, stream: state.Stream(k.Account, k.Name)}}
-	s.tombstone = s.holding.burying
+	s.informed, s.amnesic, s.tombstone = informed, amnesic, s.holding.burying
 	for s.tombstone = range state.TombstonesOf(r.n.o.Name, k) {
 		break
 	}
@@ -172,10 +183,20 @@ func (r *reconciler) observe(k meta.Key) *situation {
 	}
 	_, claim := r.dir.leader(family)
 	s.led = claim.Group == s.stream.Group
+	s.sole = len(s.stream.Replicas) == 1 && s.stream.MembersRev > state.Recovered && s.hasState()
 	if s.served != nil && (s.kind == local || s.status.Serving) {
 		s.drifted = !requests.SameConfig(&s.stream.Config, new(listed(s.served.Config())))
 	}
 	return s
+}
+
+// hasState reports whether the engine has more of the stream than an empty machine.
+func (s *situation) hasState() bool {
+	if s.kind != replicated {
+		return s.kind == local
+	}
+	index, damage := s.holding.machine.Applied()
+	return index > 0 || damage != nil || s.status.Last > 0
 }
 
 func (r *reconciler) observeEngine(s *situation) {

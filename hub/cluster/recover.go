@@ -17,7 +17,7 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 	ctx, cancel := bounded(ctx)
 	defer cancel()
 	if !n.linger(ctx, patience, func() bool { return n.MetaLeader() != "" }) {
-		return refusal("the cluster has no meta leader; start a majority of its nodes, or first run `%s`", recoverCommand(meta.Key{}))
+		return refusal("%s; if its majority is gone for good, first run `%s`", noMetaLeader, recoverCommand(meta.Key{}))
 	}
 	if err := n.Sync(ctx); err != nil {
 		return err
@@ -71,14 +71,8 @@ func (n *Node) RecoverMeta(ctx context.Context) error {
 	case n.linger(ctx, patience, func() bool { return n.MetaLeader() != "" }):
 		return refusal("the meta group needs no recovery: %s leads it", n.MetaLeader())
 	}
-	v := n.survey(ctx, group.Meta)
-	for _, c := range v.contacts {
-		switch {
-		case v.silent(c.name):
-			return refusal("%s", unanswered(c.name))
-		case v.reports[c.name].Rev > v.state.Rev:
-			return refusal("%s has a newer copy of the metadata; recover there", c.name)
-		}
+	if why := n.survey(ctx, group.Meta).metaObstacle(); why != "" {
+		return refusal("%s", why)
 	}
 	if ctx.Err() != nil {
 		return api.ErrClusterNotAvail
@@ -107,27 +101,47 @@ func RecoveryObstacle(g *admin.Group, node string) (why string) {
 	if i := slices.IndexFunc(g.Replicas, func(r admin.Replica) bool { return r.Silent }); i >= 0 {
 		return unanswered(g.Replicas[i].Node)
 	}
-	if g.Name == "" {
-		return "" // RecoverMeta compares revisions
-	}
 	var own admin.Replica
 	if i := slices.IndexFunc(g.Replicas, func(r admin.Replica) bool { return r.Node == node }); i >= 0 {
 		own = g.Replicas[i]
 	}
-	best, better := own.Index, "a newer"
-	if best > 0 && own.State == admin.ReplicaDamaged {
-		best, better = best-1, "an undamaged" // it wins at the same index too
-	}
+	best, damaged := own, own.State == admin.ReplicaDamaged
 	for _, other := range g.Replicas {
-		switch {
-		case other.State == admin.ReplicaOffline:
-		case other.State != admin.ReplicaDamaged && other.Index > best:
-			best, why = other.Index, fmt.Sprintf("node %s has %s replica; run the command there", other.Node, better)
-		case other.State == admin.ReplicaDamaged && own.State == admin.ReplicaDamaged && other.Index > own.Index && why == "":
-			why = fmt.Sprintf("node %s has a newer replica, which is damaged too; run the command there", other.Node)
+		switch order := other.Compare(best); {
+		case other.State == admin.ReplicaOffline || other.Index == 0:
+		case g.Name == "" && (own.LastTerm == 0 || other.LastTerm == 0): // RecoverMeta compares revisions
+		case other.State == admin.ReplicaDamaged:
+			if damaged && order > 0 && why == "" {
+				why = fmt.Sprintf("node %s has a newer replica, which is damaged too; run the command there", other.Node)
+			}
+		case damaged && (order > 0 || order == 0 && best.Node == node):
+			best, why = other, fmt.Sprintf("node %s has an undamaged replica; run the command there", other.Node)
+		case order > 0:
+			best, why = other, fmt.Sprintf("node %s has a newer replica; run the command there", other.Node)
 		}
 	}
 	return why
+}
+
+// metaObstacle is [RecoveryObstacle] for the meta group. It covers nodes that this one does not list yet.
+func (v *survey) metaObstacle() string {
+	var replicas []meta.Replica
+	for _, c := range v.contacts {
+		replicas = append(replicas, meta.Replica{Node: c.name})
+	}
+	g := v.describe(meta.Key{}, group.Meta, replicas, 0)
+	if why := RecoveryObstacle(&g, v.self); why != "" {
+		return why
+	}
+	ranked := func(node string) bool {
+		return slices.ContainsFunc(g.Replicas, func(r admin.Replica) bool { return r.Node == node && r.LastTerm != 0 })
+	}
+	for _, c := range v.contacts {
+		if v.reports[c.name].Rev > v.state.Rev && (!ranked(c.name) || !ranked(v.self)) {
+			return c.name + " has a newer copy of the metadata; recover there"
+		}
+	}
+	return ""
 }
 
 func unanswered(node string) string {

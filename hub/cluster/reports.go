@@ -18,6 +18,7 @@ type report struct {
 	Rev      uint64    // of its meta state
 	Disk     group.Health
 	Groups   map[group.ID]group.Status // by family; a machine that is fenced or has no log counts as lost
+	Limits   []string                  `json:",omitempty"` // the configuration keys that keep replicas behind
 	Problem  string                    // why it is no ready member
 	Troubles []string                  // of its streams
 }
@@ -44,7 +45,7 @@ func (n *Node) survey(ctx context.Context, family group.ID) *survey {
 	for _, r := range n.reports(ctx, family) {
 		v.reports[r.Node] = r
 	}
-	v.state, v.contacts = n.State(), n.dir.contacts()
+	v.state, v.contacts, v.removed = n.State(), n.dir.contacts(), n.host != nil && n.removed()
 	return v
 }
 
@@ -77,14 +78,13 @@ func (n *Node) report(family group.ID) report {
 	} else if index := n.State().Index; index > 0 {
 		r.Groups[group.Meta] = group.Status{Lost: true, Applied: index}
 	}
-	for _, h := range n.local.all() {
-		if family != allFamilies && h.family != family {
-			continue
-		}
+	for _, h := range n.local.of(family) {
 		if h.group != nil {
 			st := h.group.Status()
 			st.Lost = st.Lost || h.fenced
-			r.Groups[h.family] = st
+			if r.Groups[h.family] = st; st.Full {
+				r.Limits = append(r.Limits, limitKey(new(h.machine.Spec().Config)))
+			}
 		} else if h.machine != nil {
 			r.Groups[h.family] = group.Status{Lost: true, Applied: h.machine.Saved()}
 		}
@@ -93,6 +93,7 @@ func (n *Node) report(family group.ID) report {
 		}
 	}
 	slices.Sort(r.Troubles)
+	r.Limits = slices.Compact(slices.Sorted(slices.Values(r.Limits)))
 	r.Time = time.Now()
 	return r
 }

@@ -14,6 +14,7 @@ import (
 // survey is all that the status is made of.
 type survey struct {
 	self     string
+	removed  bool // this node was removed, so its state is old and members do not answer it
 	state    *meta.State
 	contacts []contact
 	reports  map[string]report   // by node
@@ -55,6 +56,7 @@ func (v *survey) status() admin.Replication {
 	if out.Founded && out.Meta.Leader == "" {
 		v.trouble(true, "the cluster has no meta leader, so streams cannot be created or changed; %s", v.remedy(meta.Key{}, &out.Meta))
 	}
+	v.checkDivergence("the metadata", &out.Meta)
 	replicas, leads := map[string]int{}, map[string]int{}
 	for s := range v.state.All() {
 		g := v.describeStream(s)
@@ -76,7 +78,9 @@ func (v *survey) status() admin.Replication {
 		}
 		out.Members = append(out.Members, m)
 	}
-	out.Troubles = append(v.severe, v.mild...)
+	if out.Troubles = append(v.severe, v.mild...); v.removed {
+		out.Troubles = []admin.Trouble{{Severe: true, Text: fmt.Sprintf("node %s: %v", v.self, errRemoved)}}
+	}
 	return out
 }
 
@@ -87,28 +91,35 @@ func (v *survey) checkContact(c contact) {
 		v.trouble(false, "node %s takes no part in JetStream: %s", c.name, c.objection)
 	case v.silent(c.name):
 		v.trouble(false, "node %s is connected but does not answer; check its load and its log", c.name)
-	case r.Problem != "" && r.Problem != errNoMetaLeader.Error() && (c.name == v.self || len(v.state.Nodes) > 0):
+	case strings.HasSuffix(r.Problem, divergence): // see checkDivergence
+	case r.Problem != "" && !strings.HasPrefix(r.Problem, noMetaLeader) && (c.name == v.self || len(v.state.Nodes) > 0):
 		v.trouble(c.name == v.self, "node %s: %s", c.name, r.Problem)
 	}
 	if r.Disk.Full {
 		v.trouble(false, "the disk of node %s is full; free room there, or purge streams", c.name)
 	}
+	for _, limit := range r.Limits {
+		v.trouble(false, "replicas stay behind: %s", atLimit("node "+c.name, limit))
+	}
 	if r.Disk.Slow {
 		v.trouble(false, "the disk of node %s takes more than a second to sync; check the device", c.name)
 	}
 	for _, text := range r.Troubles {
-		v.trouble(true, "%s", text)
+		if !strings.HasSuffix(text, divergence) {
+			v.trouble(true, "%s", text)
+		}
 	}
 }
 
 func (v *survey) describeStream(s *meta.Stream) admin.Group {
-	k := s.Key()
-	g := v.describe(k, meta.FamilyOf(s.UID), s.Replicas, s.Config.Replicas)
+	k, family := s.Key(), meta.FamilyOf(s.UID)
+	g := v.describe(k, family, s.Replicas, s.Config.Replicas)
 	switch first := &g.Replicas[0]; {
 	case len(g.Replicas) == 1 && first.State == admin.ReplicaOffline:
 		v.trouble(true, "stream %s is offline with its only node; start %s, or delete the stream", k, first.Node)
 	case s.Group == 0 && g.Leader != "":
 		first.State = admin.ReplicaCurrent
+	case s.Group == 0 && first.State == admin.ReplicaUnknown:
 	case s.Group == 0:
 		first.State = admin.ReplicaLost // its node says why
 	case g.Leader == "":
@@ -118,10 +129,31 @@ func (v *survey) describeStream(s *meta.Stream) admin.Group {
 	}
 	for _, r := range g.Replicas {
 		if g.Leader != "" && (r.State == admin.ReplicaLost || r.State == admin.ReplicaDamaged) {
-			v.trouble(false, "the replica of stream %s on %s is %s, and is copied again; check that disk if this recurs", k, r.Node, r.State)
+			v.trouble(false, "the replica of stream %s on %s is %s, and is copied again%s", k, r.Node, r.State, causeOf(v.reports[r.Node].Groups[family]))
 		}
 	}
+	v.checkDivergence("stream "+k.String(), &g)
 	return g
+}
+
+// causeOf ends a sentence about a lost or damaged replica. Only damage points to the disk.
+func causeOf(st group.Status) string {
+	switch {
+	case st.Cause == "":
+		return ""
+	case st.Restored:
+		return ": " + st.Cause
+	}
+	return ": " + st.Cause + "; check that disk if this recurs"
+}
+
+// checkDivergence reports diverged replicas, also if only their leader knows of them.
+func (v *survey) checkDivergence(label string, g *admin.Group) {
+	for _, r := range g.Replicas {
+		if r.State == admin.ReplicaDiverged {
+			v.trouble(true, "the replica of %s on node %s %s", label, r.Node, divergence)
+		}
+	}
 }
 
 // describe joins the leader's view of a group with what each replica says of itself.
@@ -138,11 +170,14 @@ func (v *survey) describe(k meta.Key, family group.ID, replicas []meta.Replica, 
 	}
 	g.Term, g.Commit, g.Voters = lead.Term, lead.Commit, len(voting)
 	for _, r := range replicas {
-		own, m := v.reports[r.Node].Groups[family], memberOf(lead, r.ID)
+		answer, answered := v.reports[r.Node]
+		own, m := answer.Groups[family], memberOf(lead, r.ID)
 		out := admin.Replica{Node: r.Node, State: admin.ReplicaBehind, Index: max(own.Last, own.Applied), Silent: v.silent(r.Node)}
 		out.Learner = len(voting) > 0 && !slices.Contains(voting, r.ID)
 		if lead.Serving {
 			out.Index, out.Lag = m.Match, lag(lead.Commit, m.Match)
+		} else if family != group.Meta || v.inNewestMeta(r.Node) {
+			out.LastTerm = own.LastTerm
 		}
 		if !m.LastHeard.IsZero() && r.Node != g.Leader {
 			out.Active = max(leader.Time.Sub(m.LastHeard), 0)
@@ -150,17 +185,31 @@ func (v *survey) describe(k meta.Key, family group.ID, replicas []meta.Replica, 
 		switch {
 		case !v.online(r.Node):
 			out.State = admin.ReplicaOffline
+		case own.Diverged || m.Diverged:
+			out.State = admin.ReplicaDiverged
 		case own.Lost || m.Lost:
 			out.State = admin.ReplicaLost
-		case (own.Damaged || m.Damaged) && (!out.Learner || !lead.Serving): // a leader's new learner only awaits its copy
+		// The leader cannot tell damage from a catch-up by snapshot, and its new learner only awaits its copy.
+		case own.Damaged && (!out.Learner || !lead.Serving):
 			out.State = admin.ReplicaDamaged
 		case m.Current:
 			out.State = admin.ReplicaCurrent
+		case lead.Serving:
+		case own.CaughtUp && g.Leader != "":
+			out.State = admin.ReplicaCurrent
+		case !answered:
+			out.State = admin.ReplicaUnknown
 		}
 		g.Replicas = append(g.Replicas, out)
 	}
 	slices.SortFunc(g.Replicas, func(a, b admin.Replica) int { return strings.Compare(a.Node, b.Node) })
 	return g
+}
+
+// inNewestMeta reports whether no connected node has a later meta group. Terms of different ones do not compare.
+func (v *survey) inNewestMeta(node string) bool {
+	i := slices.IndexFunc(v.contacts, func(c contact) bool { return c.name == node })
+	return i >= 0 && !slices.ContainsFunc(v.contacts, func(c contact) bool { return c.stores() && c.Group > v.contacts[i].Group })
 }
 
 // lastVoters returns the voters of a group without a leader, as its most advanced replica knows them.
@@ -185,11 +234,11 @@ func (v *survey) remedy(k meta.Key, g *admin.Group) string {
 		case r.Silent:
 			silent = append(silent, r.Node)
 		}
-		if r.Index > best.Index {
+		if r.Compare(best) > 0 {
 			best = r
 		}
 	}
-	last := fmt.Sprintf("run `%s` on %s, which has the longest log", recoverCommand(k), best.Node)
+	last := fmt.Sprintf("run `%s` on %s, which has the newest log", recoverCommand(k), best.Node)
 	switch {
 	case best.Node != "":
 	case k.Name == "":
@@ -200,6 +249,8 @@ func (v *survey) remedy(k meta.Key, g *admin.Group) string {
 	switch {
 	case g.HasQuorum():
 		return "an election is under way; if it lasts, check the network between its nodes"
+	case len(g.Replicas) == 0:
+		return "this node has lost its list of nodes; start the others, and run `hub status` there. If there is none, " + last
 	case len(silent) > 0:
 		return fmt.Sprintf("first check %s, which did not answer", strings.Join(silent, " and "))
 	case len(offline) > 0:

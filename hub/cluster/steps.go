@@ -28,6 +28,8 @@ func (r *reconciler) take(a action, s *situation) error {
 			"to go on with it run `%s` there, otherwise give the node an empty store", recoverCommand(s.key))
 	case gone:
 		return errors.New("its only copy is missing; restore the node's store from a backup, or delete the stream and create it again")
+	case diverged:
+		return errors.New("the replica " + divergence)
 	case bury:
 		return r.bury(s)
 	case createLocal:
@@ -53,6 +55,10 @@ func (r *reconciler) take(a action, s *situation) error {
 		return r.replace(s)
 	case salvage:
 		return r.salvage(s)
+	case rescue:
+		return r.rescue(s)
+	case resume:
+		return r.resume(s)
 	case settle:
 		return r.report(meta.Command{Settle: &meta.Settle{Key: s.key, Rev: s.stream.MembersRev}})
 	case refresh:
@@ -157,7 +163,7 @@ func (r *reconciler) startMachine(s *situation) error {
 			return err
 		}
 	}
-	r.attach(s.key, s.holding.machine, s.log)
+	r.attach(s.key, s.holding.machine, s.log, false)
 	return nil
 }
 

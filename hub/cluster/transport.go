@@ -22,6 +22,8 @@ const (
 	stepDownService = "cluster.stepdown"
 	reportService   = "cluster.report"
 	digestService   = "cluster.digest"
+	historyService  = "cluster.history"
+	sizeService     = "cluster.size"
 )
 
 // transport carries Raft over the mesh, to and from the nodes that [judge] gives a number.

@@ -83,13 +83,31 @@ func (g *Group) HasQuorum() bool {
 
 // Replica is one node's copy of a group.
 type Replica struct {
-	Node    string        `json:"node"`
-	State   ReplicaState  `json:"state"`
-	Learner bool          `json:"learner,omitempty"`   // it does not vote
-	Silent  bool          `json:"silent,omitempty"`    // its node is connected but has not answered
-	Index   uint64        `json:"index"`               // the last log index that it is known to have
-	Lag     uint64        `json:"lag"`                 // committed entries that it lacks
-	Active  time.Duration `json:"active_ns,omitempty"` // since the leader heard from it
+	Node    string       `json:"node"`
+	State   ReplicaState `json:"state"`
+	Learner bool         `json:"learner,omitempty"` // it does not vote
+	Silent  bool         `json:"silent,omitempty"`  // its node is connected but has not answered
+	Index   uint64       `json:"index"`             // the last log index that it is known to have
+	// LastTerm is the term of the entry at Index. It is given only without a leader, and 0 if unknown.
+	LastTerm uint64        `json:"last_term,omitempty"`
+	Lag      uint64        `json:"lag"`                 // committed entries that it lacks
+	Active   time.Duration `json:"active_ns,omitempty"` // since the leader heard from it
+}
+
+// Compare ranks two replicas as an election does: by the term of the last entry, then by its index.
+// A longer log of an older term ends in entries that were never committed. If a term is unknown,
+// the index decides. A diverged replica ranks last, because it alone keeps its files in a recovery.
+func (r Replica) Compare(o Replica) int {
+	switch diverged := r.State == ReplicaDiverged; {
+	case r.Index == 0 || o.Index == 0:
+	case diverged && o.State != ReplicaDiverged:
+		return -1
+	case !diverged && o.State == ReplicaDiverged:
+		return 1
+	case r.LastTerm != 0 && o.LastTerm != 0 && r.LastTerm != o.LastTerm:
+		return cmp.Compare(r.LastTerm, o.LastTerm)
+	}
+	return cmp.Compare(r.Index, o.Index)
 }
 
 // ReplicaState says whether a replica could take over.
@@ -102,6 +120,9 @@ const (
 	ReplicaOffline ReplicaState = "offline" // its node is not connected
 	ReplicaDamaged ReplicaState = "damaged" // it votes, and fetches a snapshot
 	ReplicaLost    ReplicaState = "lost"    // it never votes again, and is replaced
+	// ReplicaDiverged has committed entries that its leader lacks. It has stopped, and keeps its files.
+	ReplicaDiverged ReplicaState = "diverged"
+	ReplicaUnknown  ReplicaState = "unknown" // neither its node nor its leader has answered
 )
 
 // Trouble is something that is wrong with a running program.

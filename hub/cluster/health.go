@@ -1,0 +1,65 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+)
+
+// Health returns nil if the node is a ready member, and all its replicas vote and have reached their
+// leaders' commit. A short election and the creation of a stream do not fail it. It asks no other node.
+func (n *Node) Health() error {
+	if n.host == nil {
+		return nil
+	}
+	problem, caughtUp := *n.member.problem.Load(), n.member.status().CaughtUp
+	if electing := caughtUp && strings.HasPrefix(problem, noMetaLeader); problem != "" && !electing {
+		return errors.New(problem)
+	}
+	if !n.dir.own().Ready || !caughtUp {
+		return errCatchingUp
+	}
+	for s := range n.State().All() {
+		if mine := s.On(n.o.Name); mine != nil && !mine.Leaving {
+			if err := n.replicaHealth(s, mine); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (n *Node) replicaHealth(s *meta.Stream, mine *meta.Replica) error {
+	var st group.Status
+	h := n.local.get(s.Key())
+	if h.group != nil {
+		st = h.group.Status()
+	}
+	switch {
+	case h.trouble != "":
+		return errors.New(h.trouble)
+	case st.Full:
+		return fmt.Errorf("the replica of stream %s stays behind: %s", s.Key(), atLimit("this node", limitKey(&s.Config)))
+	case s.Group == 0 && h.local, st.Self == mine.ID && st.CaughtUp && memberOf(st, st.Self).Voter, n.founding(s, mine):
+		return nil
+	case n.leaderOf(s) == "":
+		return fmt.Errorf("stream %s has no leader; `hub status` says what to do", s.Key())
+	}
+	return fmt.Errorf("the replica of stream %s is catching up", s.Key())
+}
+
+// founding reports whether a stream has just been created on this running node.
+func (n *Node) founding(s *meta.Stream, mine *meta.Replica) bool {
+	founder := s.Group == 0 || slices.Contains(s.Founders, mine.ID)
+	return founder && s.Created.After(n.started) && time.Since(s.Created).Abs() < patience
+}
+
+// atLimit gives cause and remedy for replicas that stay behind.
+func atLimit(node, limit string) string {
+	return fmt.Sprintf("%s has reached %s; raise that limit, or purge or move streams", node, limit)
+}

@@ -1,0 +1,82 @@
+package cluster_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/hub/node/nodetest"
+)
+
+// fill publishes messages of 64 KiB, and returns how many were acknowledged before the first refusal.
+func (r *rig) fill(stream string, n int) int {
+	nc := r.Connect(r.up()[0])
+	defer nc.Close()
+	for i := range n {
+		if reply, err := nc.Request(stream, make([]byte, 64<<10), 5*time.Second); err != nil || strings.Contains(string(reply.Data), `"error"`) {
+			return i
+		}
+	}
+	return n
+}
+
+// A rolling upgrade stops the next node at the first healthy answer.
+func TestHealthWaitsForTheCommit(t *testing.T) {
+	for name, budget := range map[string]int64{"entries": 0, "snapshot": 1 << 20} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 3, func(_ int, c *nodetest.Config) { c.Node.Cluster.Host.Budget = budget }, func(r *rig) {
+				r.create("A", 3, on("n0"))
+				r.healthy()
+				r.Stop(2)
+				messages := uint64(1 + r.fill("A", 48))
+				time.Sleep(5 * time.Second)
+				r.net.SetDelay(100 * time.Millisecond)
+				r.Restart(2)
+				r.Await("n2 is healthy", func() bool {
+					if r.node(2).Health() == nil {
+						return true
+					}
+					if p := r.node(0).Status(r.ctx).Troubles; len(p) > 0 && strings.Contains(p[len(p)-1].Text, "damaged") {
+						r.t.Fatalf("a catch-up counts as damage: %v", p)
+					}
+					return false
+				})
+				if s, _ := r.Nodes[2].Engine.Stream("A"); s.State().Msgs != messages {
+					r.t.Errorf("n2 is healthy with %d of %d messages", s.State().Msgs, messages)
+				}
+			})
+		})
+	}
+}
+
+func TestHealthOutlastsLoadAndChangesElsewhere(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 3, on("n0"))
+		r.healthy()
+		r.net.SetDelay(10 * time.Millisecond)
+		r.keepPublishing(1, "A", 10*time.Millisecond)
+		n2, quit, done := r.node(2), make(chan struct{}), make(chan struct{})
+		go func() {
+			defer close(done)
+			for {
+				if err := n2.Health(); err != nil {
+					r.t.Error(err)
+					return
+				}
+				select {
+				case <-quit:
+					return
+				case <-time.After(5 * time.Millisecond):
+				}
+			}
+		}()
+		r.create("B", 3)
+		r.create("C", 1, on("n2"))
+		r.Kill(0) // leads A and the meta group
+		time.Sleep(4 * time.Second)
+		r.Restart(0)
+		r.healthy()
+		close(quit)
+		<-done
+	})
+}

@@ -1,0 +1,109 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"sync"
+
+	"petiole/hub/group"
+	"petiole/hub/meta"
+	"petiole/internal/jetstream"
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/tenant"
+)
+
+// slack is by how much followers may exceed a limit. A leader exceeds it by the messages under way,
+// and followers with the same limit have to keep up with that.
+func slack(limit int64) int64 { return min(limit/16, 32<<20) }
+
+// margin is the room below which a node is no better leader than one that refuses messages.
+func margin(limit int64) int64 { return max(slack(limit), min(limit/4, 1<<20)) }
+
+// budget is one of the node's limits, max_file or max_mem.
+type budget struct {
+	quota  *tenant.Quota
+	memory bool
+
+	mu       sync.Mutex
+	reserved int64 // for snapshots under way
+}
+
+// limitKey returns the configuration key of the limit that a stream counts against.
+func limitKey(cfg *api.StreamConfig) string {
+	if cfg.Storage == api.MemoryStorage {
+		return "max_mem"
+	}
+	return "max_file"
+}
+
+// quota holds a replica to its node's limit. It implements [group.Quota].
+type quota struct {
+	*budget
+	n       *Node
+	machine *jetstream.Replicated
+	key     meta.Key
+	name    string // of the limit
+}
+
+func (r *reconciler) quotaOf(k meta.Key, m *jetstream.Replicated) *quota {
+	cfg := m.Spec().Config
+	q := &quota{budget: r.files, n: r.n, machine: m, key: k, name: limitKey(&cfg)}
+	if cfg.Storage == api.MemoryStorage {
+		q.budget = r.memory
+	}
+	return q
+}
+
+func (q *quota) Room() group.Room {
+	limit, used := q.quota.Bounds(q.memory)
+	if limit <= 0 {
+		return group.Room{Bytes: math.MaxInt64}
+	}
+	free, refusing := min(limit-used, math.MaxInt64/2), q.quota.Exceeded() == q.name
+	return group.Room{Bytes: free + slack(limit), Tight: refusing || free < margin(limit), Refusing: refusing}
+}
+
+// Reserve accepts a snapshot that leaves room for further entries, or that frees much. So a full
+// replica does not fetch one after the other.
+func (q *quota) Reserve(ctx context.Context, source group.NodeID) (release func(), _ error) {
+	if limit, _ := q.quota.Bounds(q.memory); limit <= 0 {
+		return func() {}, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	size, err := call[int64](ctx, q.n, q.n.dir.routes.Load().names[source], sizeService, q.key)
+	own := sizeOf(q.machine)
+	if err != nil { // an older program does not say
+		size = own
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	limit, used := q.quota.Bounds(q.memory)
+	growth := size - own
+	if limit > 0 && used+q.reserved+growth-slack(limit)/2 > limit && growth >= -own/8 {
+		return nil, fmt.Errorf("%w: stream %s needs %d bytes more, and streams use %d of %s %d", group.ErrQuota, q.key, max(growth, 0), used, q.name, limit)
+	}
+	growth = max(growth, 0)
+	q.reserved += growth
+	return func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.reserved -= growth
+	}, nil
+}
+
+// sizeOf returns what a replica counts against its node's limit.
+func sizeOf(m *jetstream.Replicated) int64 {
+	if s := m.Stream(); s != nil {
+		return int64(s.State().Bytes)
+	}
+	return 0
+}
+
+func (n *Node) serveSize(_ context.Context, _ string, k meta.Key) (int64, error) {
+	if m := n.local.get(k).machine; m != nil {
+		return sizeOf(m), nil
+	}
+	return 0, group.ErrNotFound
+}

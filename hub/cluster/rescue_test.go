@@ -1,0 +1,129 @@
+package cluster_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/hub/node/nodetest"
+	"petiole/internal/jetstream/api"
+)
+
+// The manual's remedies need no `hub recover` for a stream of two replicas.
+func TestOneOfTwoReplicasIsLost(t *testing.T) {
+	for _, c := range []struct {
+		remedy string
+		nodes  int
+	}{{"new disk", 3}, {"new disk at once", 3}, {"backup", 3}, {"no log", 3}, {"removal", 3}, {"new disk", 2}, {"backup", 2}} {
+		t.Run(fmt.Sprint(c), func(t *testing.T) {
+			if c.remedy != "new disk" {
+				long(t)
+			}
+			run(t, c.nodes, func(i int, c *nodetest.Config) { c.Node.Cluster.Tags = []string{"all", fmt.Sprint(i < 2)} }, func(r *rig) {
+				r.create("A", 2, tagged("true"))
+				r.must(r.update("A", 2, tagged("all")))
+				r.healthy()
+				restore := r.backup(1)
+				r.publish("A", 2)
+				before := r.entry("A").Group
+				r.Kill(1)
+				if c.remedy != "new disk at once" { // there the leader still proposes a learner
+					time.Sleep(10 * time.Second)
+				}
+				if r.entry("A").Group != before {
+					r.t.Fatal("a node that is only offline counts as lost")
+				}
+				switch c.remedy {
+				case "new disk", "new disk at once":
+					r.lose(1, ".")
+				case "backup":
+					restore()
+				case "no log":
+					r.lose(1, "cluster/log")
+				}
+				if c.remedy == "removal" {
+					r.must(r.first().RemoveNode(r.ctx, "n1"))
+				} else {
+					r.Restart(1)
+				}
+				r.publish("A", 3)
+				r.converged("A", 2, 3)
+				r.healthy()
+			})
+		})
+	}
+}
+
+// A stream that was moved keeps a group of one.
+func TestRestoreMovedStream(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 1, on("n1"))
+		r.must(r.update("A", 1, on("n2")))
+		r.converged("A", 1, 1)
+		r.healthy()
+		r.backup(2)()
+		r.Restart(2)
+		r.publish("A", 2)
+		r.healthy()
+	})
+}
+
+// One of three replicas may lack acknowledged messages, so the operator decides.
+func TestTwoNewDisksNeedRecovery(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 3)
+		r.healthy()
+		r.lose(1, ".")
+		r.lose(2, ".")
+		for i := range 3 {
+			r.Restart(i)
+		}
+		time.Sleep(10 * time.Second)
+		for i := range 3 {
+			if err := r.node(i).Health(); err == nil || !strings.Contains(err.Error(), "`hub recover`") || strings.Contains(err.Error(), "start a") {
+				r.t.Errorf("the health of n%d: %v", i, err)
+			}
+		}
+		r.troubled(0, "too many replicas are lost", "`hub recover` on n0")
+	})
+}
+
+// n0 has the longest log, but it ends in entries of an older term that were never committed.
+func TestRecoverRanksByTerm(t *testing.T) {
+	long(t)
+	run(t, 5, nil, func(r *rig) {
+		r.create("A", 5, on("n0"))
+		r.healthy()
+		nc := r.Connect(0)
+		for i := 1; i < 5; i++ {
+			r.Kill(i)
+		}
+		for range 8 {
+			r.must(nc.Publish("A", make([]byte, 300<<10)))
+		}
+		time.Sleep(time.Second)
+		nc.Close()
+		r.Kill(0)
+		for i := 1; i < 5; i++ {
+			r.Restart(i)
+		}
+		r.publish("A", 2)
+		time.Sleep(time.Second)
+		for i := 2; i < 5; i++ {
+			r.Kill(i)
+		}
+		time.Sleep(3 * time.Second)
+		r.Restart(0)
+		r.troubled(0, "stream A has no leader", "`hub recover A` on n1")
+		if a := r.node(0).Status(r.ctx).Streams[0].Replicas; a[0].Index <= a[1].Index {
+			r.t.Fatalf("the older log is not longer: %+v", a)
+		}
+		r.refused(r.node(0).RecoverMeta(r.ctx), api.ErrRaftGeneral, "n1 has a newer")
+		r.must(r.node(1).RecoverMeta(r.ctx))
+		r.eventually(func() error { return r.node(0).Sync(r.ctx) })
+		r.refused(r.node(0).Recover(r.ctx, global, "A"), api.ErrRaftGeneral, "n1 has a newer replica")
+		r.must(r.node(1).Recover(r.ctx, global, "A"))
+		r.publish("A", 3)
+	})
+}

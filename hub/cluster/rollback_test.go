@@ -1,0 +1,129 @@
+package cluster_test
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"petiole/internal/admin"
+)
+
+// image copies a part of a node's store. rollBack kills the node and puts the copy back, unmarked.
+func (r *rig) image(i int, part string) (rollBack func()) {
+	r.Stop(i)
+	dir, path := r.t.TempDir(), filepath.Join(r.Nodes[i].Dir, part)
+	r.must(os.CopyFS(dir, os.DirFS(path)))
+	r.Restart(i)
+	return func() {
+		r.lose(i, part)
+		r.must(os.CopyFS(path, os.DirFS(dir)))
+	}
+}
+
+// n0 and n2 acknowledge a message while n1 is down. Then n2 forgets it, and could elect n1.
+func TestRolledBackNodeDoesNotVote(t *testing.T) {
+	for name, part := range map[string]string{"whole disk": ".", "tail of the log": "cluster/log"} {
+		t.Run(name, func(t *testing.T) {
+			run(t, 3, nil, func(r *rig) {
+				r.create("A", 3)
+				r.healthy()
+				if part != "." { // only n2 itself knows of its later run
+					r.Stop(1)
+				}
+				rollBack := r.image(2, part)
+				r.Await("n2 is back", func() bool { return r.node(2).Health() == nil })
+				r.Kill(1)
+				r.publish("A", 2)
+				r.Kill(0)
+				rollBack()
+				for range 2 { // the verdict lasts
+					r.Restart(2)
+					r.Restart(1)
+					time.Sleep(6 * time.Second)
+					r.unacknowledged(1, "A")
+					r.troubled(1, "stream A has no leader", "start n0")
+				}
+				r.Restart(0)
+				r.converged("A", 3, 2)
+				r.healthy()
+
+				replica := r.entry("A").On("n2").ID
+				for i := range 3 {
+					r.Restart(i)
+					r.healthy()
+				}
+				if r.entry("A").On("n2").ID != replica {
+					r.t.Error("the node is condemned twice")
+				}
+			})
+		})
+	}
+}
+
+// No running node knows of the rollback, so the stream gets a second history.
+func TestDivergedReplicaKeepsItsFiles(t *testing.T) {
+	long(t)
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 3)
+		r.healthy()
+		r.Stop(1)
+		rollBack := r.image(2, ".")
+		for seq := range uint64(20) {
+			r.publish("A", 2+seq)
+		}
+		r.Stop(0)
+		rollBack()
+		r.Restart(1)
+		r.Restart(2)
+		r.publish("A", 2)
+		for range 3 { // the history with the higher term goes on
+			r.must(r.node(1).StepDown(r.ctx, global, "A", nil))
+		}
+		r.Restart(0)
+		diverged := func() {
+			r.t.Helper()
+			r.troubled(1, "stream A", "node n0", "has diverged", "Back up")
+			a := r.node(1).Status(r.ctx).Streams[0]
+			if s, ok := r.Nodes[0].Engine.Stream("A"); !ok || s.State().Msgs != 21 || a.Replicas[0].State != admin.ReplicaDiverged || r.node(0).Health() == nil {
+				r.t.Fatalf("n0 has lost its messages, or counts as sound: %+v", a)
+			}
+		}
+		diverged()
+		r.troubled(1, "stream A has no leader", "`hub recover A` on n1")
+		if time.Sleep(5 * time.Second); r.node(1).MetaLeader() == "" {
+			r.must(r.node(1).RecoverMeta(r.ctx))
+		}
+		r.must(r.node(1).Recover(r.ctx, global, "A"))
+		r.publish("A", 3)
+		r.Restart(0)
+		time.Sleep(5 * time.Second)
+		diverged()
+
+		r.lose(0, "cluster")
+		r.Restart(0)
+		r.eventually(func() error { return r.node(0).Sync(r.ctx) })
+		r.converged("A", 3, 3)
+		r.healthy()
+	})
+}
+
+// A removed node gets no answers, and must not take that for lag.
+func TestRemovedNodeJudgesNoReplica(t *testing.T) {
+	run(t, 3, nil, func(r *rig) {
+		r.create("A", 3)
+		r.healthy()
+		r.Kill(2)
+		r.troubled(0, "node n2 is offline")
+		r.must(r.first().RemoveNode(r.ctx, "n2"))
+		r.converged("A", 2, 1)
+		r.Restart(2)
+		r.troubled(2, "this node was removed")
+		st := r.node(2).Status(r.ctx)
+		behind := func(m admin.Replica) bool { return m.Node != "n2" && m.State != admin.ReplicaUnknown }
+		if len(st.Troubles) != 1 || slices.ContainsFunc(slices.Concat(st.Meta.Replicas, st.Streams[0].Replicas), behind) {
+			r.t.Errorf("%+v", st)
+		}
+	})
+}
