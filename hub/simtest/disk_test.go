@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -155,6 +156,48 @@ func (d *disk) files(prefix string) []string {
 	return slices.DeleteFunc(append(files, d.mem.Names("")...), func(name string) bool {
 		return !strings.HasPrefix(d.rel(name), prefix) || d.rel(name) == "ballast" || d.rel(name) == "LOCK"
 	})
+}
+
+// image is a copy of a disk. A directory has nil contents.
+type image map[string][]byte
+
+// image copies the disk of a machine that is down.
+func (d *disk) image() (im image, err error) {
+	im = image{}
+	dirs, files := d.walk()
+	for _, dir := range dirs {
+		im[dir] = nil
+	}
+	for _, name := range files {
+		if im[name], err = os.ReadFile(name); err != nil {
+			return nil, err
+		}
+	}
+	for _, name := range d.mem.Names("") {
+		im[name] = append([]byte{}, d.mem.Contents(name)...)
+	}
+	return im, nil
+}
+
+// restore returns a disk that has nothing but the image. The machine must be down.
+func (d *disk) restore(im image, seed uint64) (*disk, error) {
+	d.bolt.Close()
+	errs := []error{os.RemoveAll(d.dir), os.Mkdir(d.dir, 0o700)}
+	next := &disk{dir: d.dir, mem: simfs.New(seed), bolt: simbolt.New(d.dir, seed)}
+	next.mem.TearSectors(0.1)
+	for _, name := range slices.Sorted(maps.Keys(im)) {
+		switch b := im[name]; {
+		case b == nil:
+			errs = append(errs, next.MkdirAll(name))
+		case next.of(name) != vfs.OS:
+			next.mem.SetContents(name, b)
+		case strings.Contains(filepath.Base(name), ".db"):
+			errs = append(errs, next.bolt.Restore(name, b))
+		default:
+			errs = append(errs, os.WriteFile(name, b, 0o600))
+		}
+	}
+	return next, errors.Join(errs...)
 }
 
 // damage replaces a file's contents after a power cut. harm also gets the length without trailing

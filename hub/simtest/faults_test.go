@@ -22,9 +22,10 @@ var faults = map[string]func(*world){
 	"flip":      func(w *world) { w.damageSome(w.flip) },
 	"truncate":  func(w *world) { w.damageSome(w.truncate) },
 	"lose":      func(w *world) { w.damageSome(w.lose) },
+	"rollback":  (*world).rollback,
 }
 
-var damageFaults = []string{"flip", "truncate", "lose"}
+var damageFaults = []string{"flip", "truncate", "lose", "rollback"}
 
 // trouble applies a few faults of the given kinds. Some overlap, and some hit a recovery.
 func (w *world) trouble(kinds []string) {
@@ -165,12 +166,33 @@ func (w *world) partition() {
 	}
 }
 
-// damageSome harms files of one node. Within a life that is always the same node: a minority of every group.
-func (w *world) damageSome(harm func([]byte, int) []byte) {
+// unlucky returns the node whose disk suffers. Within a life that is always the same node: a minority of every group.
+func (w *world) unlucky() *machine {
 	if w.damaged == nil {
 		w.damaged = w.victim()
 	}
-	m := w.damaged
+	return w.damaged
+}
+
+// rollback puts an older image of a node's disk back. The node may have been needed for a majority
+// since, and the others may be down when it returns.
+func (w *world) rollback() {
+	m := w.unlucky()
+	rollBack := m.takeImage()
+	others := slices.DeleteFunc(w.shuffled(), func(o *machine) bool { return o == m })
+	for _, o := range others[:w.IntN(1+len(others)/2)] {
+		o.kill()
+	}
+	time.Sleep(w.upTo(5 * time.Second))
+	w.cutWhileWriting(append([]*machine{m}, others[len(others)-w.IntN(1+len(others)):]...)...)
+	rollBack()
+	m.heal()
+	others[0].heal()
+}
+
+// damageSome harms files of one node.
+func (w *world) damageSome(harm func([]byte, int) []byte) {
+	m := w.unlucky()
 	m.cutWhenIdle()
 	files := m.disk.files([]string{"", "", "cluster/", "cluster/log/", "streams/", "meta.db"}[w.IntN(6)])
 	w.Shuffle(len(files), func(i, j int) { files[i], files[j] = files[j], files[i] })

@@ -1,6 +1,7 @@
 package simtest
 
 import (
+	"fmt"
 	"os"
 	"syscall"
 	"time"
@@ -11,11 +12,12 @@ import (
 
 // machine is a computer that runs a node. Most faults do nothing while it is down.
 type machine struct {
-	w     *world
-	name  string
-	disk  *disk
-	proc  *process      // nil while it is down
-	clock time.Duration // by how much its wall clock is ahead
+	w      *world
+	name   string
+	disk   *disk
+	proc   *process      // nil while it is down
+	clock  time.Duration // by how much its wall clock is ahead
+	harmed bool          // its disk has lost something that it had synced
 }
 
 func (w *world) newMachine(name, dir string) *machine {
@@ -91,9 +93,36 @@ func (m *machine) cutWhenIdle() {
 }
 
 func (m *machine) damage(files []string, harm func([]byte, int) []byte) {
+	m.harmed = true
 	for _, name := range files {
 		m.w.logf("FAULT %s: damage to %s", m.name, m.disk.rel(name))
 		m.w.must("damage a file", m.disk.damage(name, harm))
+	}
+}
+
+// takeImage copies the disk, and then runs the cluster until all nodes have met the machine again.
+// rollBack puts the image back while the machine is down.
+func (m *machine) takeImage() (rollBack func()) {
+	w := m.w
+	if m.heal(); w.IntN(2) == 0 {
+		m.stop()
+	}
+	m.powerCut()
+	image, err := m.disk.image()
+	w.must("copy the disk of "+m.name, err)
+	w.heal()
+	w.await("connections", func(*client) error {
+		if n := len(m.proc.node.Mesh.Peers()); n < len(w.machines)-1 {
+			return fmt.Errorf("%s has %d", m.name, n)
+		}
+		return nil
+	})
+	time.Sleep(time.Second)
+	return func() {
+		w.logf("FAULT %s: an older image of the disk", m.name)
+		m.harmed = true
+		m.disk, err = m.disk.restore(image, w.Uint64())
+		w.must("roll back the disk of "+m.name, err)
 	}
 }
 

@@ -34,11 +34,12 @@ const (
 
 // process is a node from its start to its end.
 type process struct {
-	w     *world
-	name  string
-	host  *simnet.Host
-	disk  *disk
-	clock time.Duration
+	w      *world
+	name   string
+	host   *simnet.Host
+	disk   *disk
+	clock  time.Duration
+	harmed bool
 
 	broker   *broker.Server
 	engine   *jetstream.Engine
@@ -54,7 +55,7 @@ type process struct {
 }
 
 func (m *machine) newProcess() *process {
-	return &process{w: m.w, name: m.name, host: m.w.net.Host(m.name), disk: m.disk, clock: m.clock}
+	return &process{w: m.w, name: m.name, host: m.w.net.Host(m.name), disk: m.disk, clock: m.clock, harmed: m.harmed}
 }
 
 func (p *process) start() (err error) {
@@ -123,6 +124,12 @@ func (p *process) Write(line []byte) (int, error) {
 	}
 	if has("please report") && !p.dead.Load() {
 		p.w.violate("node %s asks for a bug report", p.name)
+	}
+	if has("gone back in time") && !p.harmed && !p.dead.Load() {
+		p.w.violate("node %s takes its sound disk for a rolled-back one", p.name)
+	}
+	if has("has another history") && !p.dead.Load() {
+		p.w.violate("a replica on node %s has diverged", p.name)
 	}
 	if has(snapshotLine) || has("switched to") || has("step=") && !has("TEMP") {
 		select {

@@ -178,6 +178,22 @@ func TestDamagedLogDoesNotVote(t *testing.T) {
 	})
 }
 
+// Two nodes acknowledge while the third is down. Then the leader fails, and the other returns from
+// an older image of its disk. Its vote would elect the node that lacks those messages.
+func TestRolledBackNodeDoesNotVote(t *testing.T) {
+	scenario(t, func(w *world, leader, rolledBack, behind *machine) {
+		rollBack := rolledBack.takeImage()
+		behind.powerCut()
+		w.progress()
+		leader.powerCut()
+		rolledBack.powerCut()
+		rollBack()
+		rolledBack.heal()
+		behind.heal()
+		time.Sleep(8 * time.Second)
+	})
+}
+
 // Full disks interrupt the removal of a replica. The stream wants that node again before there is room.
 func TestScaleUpDuringFailedRemoval(t *testing.T) {
 	simulate(t, plan{nodes: 3, fewestReplicas: 3}, func(w *world) {

@@ -52,3 +52,18 @@ func (d *Disk) Damaged(name string) error {
 	}
 	return err
 }
+
+// Restore writes a file past the seam, as from an image of a disk. The medium holds it at once.
+func (d *Disk) Restore(name string, contents []byte) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err := os.WriteFile(name, contents, 0o600); err != nil {
+		return err
+	}
+	im, err := d.capture(name, nil, false)
+	if err == nil {
+		d.names[name] = &file{durable: im, cur: im}
+		d.kept[name] = d.names[name]
+	}
+	return err
+}
