@@ -73,6 +73,12 @@ func (m *Machine) batch(c *command.Batch, r *Result) error {
 			b.ids[p.h.msgID] = struct{}{}
 		}
 	}
+	if exceeded, err := m.admitSum(list); err != nil {
+		return err
+	} else if exceeded != "" {
+		r.Refused = api.ErrStreamStoreFailed.With("err", string(exceeded))
+		return nil
+	}
 	for i := range list {
 		if err := m.put(&list[i], r); err != nil {
 			return err

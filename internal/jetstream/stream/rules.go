@@ -18,7 +18,8 @@ const (
 	// is sealed; messages of a batch may expect sequences that it gives itself.
 	RulesFirst Rules = 1
 	// RulesSecond: a stored subject such as "a.*" counts as a pattern in limits, rollups and
-	// expected sequences. A replicated stream begins with them, as its nodes may know no others.
+	// expected sequences, and limits see only single messages of a batch. A replicated stream begins
+	// with them, as its nodes may know no others.
 	RulesSecond Rules = 2
 	// RulesInForce are those of records that are applied for the first time. Replicas must change
 	// them at the same entry: see "Rules" in the engine's README.

@@ -1,0 +1,110 @@
+package stream
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"petiole/internal/jetstream/api"
+	"petiole/storage"
+)
+
+// Each message of a batch is admitted against the stream as it was before the batch. So several may
+// count on replacing the same old message, or on pushing out the same first one. admitSum closes
+// that gap.
+
+// maxPushedOut bounds the old messages that admitSum reads. A batch that pushes out more is admitted.
+const maxPushedOut = 16 << 10
+
+// growth is how far a stream grows, or shrinks.
+type growth struct{ msgs, bytes int64 }
+
+func (g *growth) add(sign int64, size uint64) {
+	g.msgs, g.bytes = g.msgs+sign, g.bytes+sign*int64(size)
+}
+
+// admitSum returns the limit that a batch exceeds as a whole, where the stream may not remove old
+// messages to make room. The second rules lack this check.
+func (m *Machine) admitSum(list []prepared) (limit, error) {
+	discardsOld := m.cfg.Discard != api.DiscardNew
+	if m.rules <= RulesSecond || len(list) < 2 || m.cfg.MaxMsgs <= 0 && m.cfg.MaxBytes <= 0 ||
+		discardsOld && !slices.ContainsFunc(m.holds.list, func(h hold) bool { return guards(&h) }) {
+		return "", nil
+	}
+	g, replaced, err := m.growthOf(list)
+	if err != nil || !discardsOld || m.outgrows(g) == "" {
+		return m.outgrows(g), err
+	}
+	blocked, read := false, 0
+	err = storage.RangeIntact(m.store, 0, func(msg storage.Message) bool {
+		if read++; replaced[msg.Seq] {
+			return true
+		}
+		if blocked = m.guarded(msg.Seq); !blocked {
+			g.add(-1, msg.Size())
+		}
+		return !blocked && m.outgrows(g) != "" && read < maxPushedOut
+	})
+	if err != nil {
+		return "", fmt.Errorf("reading the messages that a batch pushes out: %w", err)
+	}
+	// Without old messages left, the batch pushes out its own first ones, unless an export holds them.
+	if blocked || read < maxPushedOut && slices.ContainsFunc(list, func(p prepared) bool { return m.guardsNew(p.msg.Subject) }) {
+		return m.outgrows(g), nil
+	}
+	return "", nil
+}
+
+// guardsNew reports whether limits may not remove a new message on a subject.
+func (m *Machine) guardsNew(subject string) bool {
+	return slices.ContainsFunc(m.holds.list, func(h hold) bool { return guards(&h) && h.covers(subject) })
+}
+
+// outgrows returns the limit that the stream exceeds by growing so. One that is above a limit
+// already may stay as large as it is.
+func (m *Machine) outgrows(g growth) limit {
+	switch st := m.store.State(); {
+	case m.cfg.MaxMsgs > 0 && g.msgs > 0 && int64(st.Msgs)+g.msgs > m.cfg.MaxMsgs:
+		return maxMsgs
+	case m.cfg.MaxBytes > 0 && g.bytes > 0 && int64(st.Bytes)+g.bytes > m.cfg.MaxBytes:
+		return maxBytes
+	}
+	return ""
+}
+
+// growthOf returns what a batch adds under the limit per subject, and the stored messages that it
+// replaces.
+func (m *Machine) growthOf(list []prepared) (g growth, replaced map[uint64]bool, err error) {
+	sizes, last := map[string][]uint64{}, m.store.State().Last
+	for i := range list {
+		if msg := &list[i].msg; m.wanted(last+uint64(i)+1, msg.Subject) {
+			sizes[msg.Subject] = append(sizes[msg.Subject], msg.Size())
+			g.add(1, msg.Size())
+		}
+	}
+	if m.cfg.MaxMsgsPer <= 0 {
+		return g, nil, nil
+	}
+	replaced = map[uint64]bool{}
+	for subject, added := range sizes {
+		ss, _ := m.store.Subject(subject)
+		surplus := max(min(int64(ss.Msgs)+int64(len(added))-m.cfg.MaxMsgsPer, int64(len(added))), 0)
+		old := min(surplus, int64(ss.Msgs))
+		for from, n := ss.First, old; n > 0; n-- {
+			msg, err := m.store.LoadNext(storage.Named(subject), from)
+			if seq, damaged := storage.Damaged(err); damaged {
+				msg = storage.Message{Seq: seq}
+			} else if errors.Is(err, storage.ErrEOF) {
+				break
+			} else if err != nil {
+				return g, nil, fmt.Errorf("loading the first messages of %q: %w", subject, err)
+			}
+			g.add(-1, msg.Size())
+			replaced[msg.Seq], from = true, msg.Seq+1
+		}
+		for _, size := range added[:surplus-old] {
+			g.add(-1, size)
+		}
+	}
+	return g, replaced, nil
+}

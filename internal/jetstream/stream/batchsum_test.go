@@ -1,0 +1,53 @@
+package stream
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"petiole/internal/jetstream/api"
+	"petiole/internal/jetstream/command"
+)
+
+// Limits see the sum of a batch. The second rules admit each of these batches.
+func TestBatchSum(t *testing.T) {
+	const overhead = 31 // of a message on "s"
+	for _, c := range []struct {
+		name          string
+		discard       api.DiscardPolicy
+		perSubject    int64
+		exported      int // messages that the hub has; -1 without an export
+		stored, batch []int
+		refused       bool
+	}{
+		{"each replaces the large first message", api.DiscardNew, 3, -1, []int{500, 50, 50}, []int{450, 450, 450}, true},
+		{"each replaces its equal", api.DiscardNew, 3, -1, []int{300, 300, 300}, []int{300, 300, 300}, false},
+		{"it replaces its own messages", api.DiscardNew, 1, -1, []int{900}, []int{800, 800, 800}, false},
+		{"it pushes out old messages", api.DiscardOld, -1, -1, []int{400, 400}, []int{600, 600}, false},
+		{"it pushes out what the hub has", api.DiscardOld, -1, 2, []int{400, 400}, []int{400, 400}, false},
+		{"the hub has only the first", api.DiscardOld, -1, 1, []int{400, 400}, []int{400, 400}, true},
+		{"an empty exported stream", api.DiscardOld, -1, 0, nil, []int{600, 600}, true},
+	} {
+		for _, rules := range []Rules{RulesSecond, RulesInForce} {
+			m := newMachine(t, func(cfg *api.StreamConfig) { cfg.Discard, cfg.MaxMsgsPer, cfg.MaxBytes = c.discard, c.perSubject, 1000 })
+			m.Replay(rules)
+			for _, size := range c.stored {
+				apply(t, m, pub(1, "s", strings.Repeat("x", size-overhead)))
+			}
+			if c.exported >= 0 {
+				apply(t, m, (&command.Hold{To: "HUB", Through: uint64(c.exported), Rules: command.HoldLimits}).AppendTo(nil))
+			}
+			var b command.Batch
+			for _, size := range c.batch {
+				b.Msgs = append(b.Msgs, command.Publish{Time: 1, Subject: "s", Data: make([]byte, size-overhead)})
+			}
+			before, r := seqs(t, m), apply(t, m, b.AppendTo(nil))
+			if want := c.refused && rules == RulesInForce; (r.Refused != nil) != want || slices.Equal(seqs(t, m), before) != want {
+				t.Errorf("%s, rules %d: refused %v, messages %v", c.name, rules, r.Refused, seqs(t, m))
+			}
+			if st := m.store.State(); rules == RulesInForce && st.Bytes > 1000 {
+				t.Errorf("%s: the stream has %d bytes", c.name, st.Bytes)
+			}
+		}
+	}
+}
