@@ -105,6 +105,9 @@ func (r *reconciler) bury(s *situation) error {
 		s.holding.machine.Dismiss()
 	}
 	for _, id := range r.logsOf(family) {
+		if g := r.n.host.Group(id); g != nil && named && s.kind == replicated {
+			s.holding.machine.PrepareRemoval(g.Unapplied())
+		}
 		if err := r.n.host.Remove(id); err != nil {
 			return err
 		}
@@ -278,4 +281,11 @@ func (r *reconciler) handOver(s *situation) error {
 		return errLater
 	}
 	return nil
+}
+
+// EraseRemoved overwrites the log's entries of the replicas that bury has removed.
+func (n *Node) EraseRemoved(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute) // a full disk must not hold up other erasures
+	defer cancel()
+	return n.host.Erase(ctx)
 }

@@ -1,14 +1,10 @@
 package group
 
 import (
-	"context"
-	"errors"
-	"fmt"
 	"math"
 
 	"petiole/hub/internal/wait"
 	"petiole/storage"
-	"petiole/storage/wal"
 )
 
 const (
@@ -201,61 +197,4 @@ func (g *Group) save() {
 			}
 		})
 	}()
-}
-
-// Erase implements [replication.Log]. It moves all that is needed to new segments, and overwrites
-// or removes the old ones.
-func (g *Group) Erase(ctx context.Context, index uint64) error {
-	var upTo storage.LSN
-	for {
-		if g.movePlace(); upTo == 0 && g.placed(index) {
-			upTo = g.h.wal.Appended()
-		}
-		if upTo != 0 {
-			if done, err := g.erase(ctx, upTo); done {
-				return nil
-			} else if err != nil && !errors.Is(err, wal.ErrNoSpace) {
-				return fmt.Errorf("erase entries from the cluster's log: %w", err)
-			}
-		}
-		if g.ctx.Err() != nil {
-			return ErrClosed
-		}
-		if !wait.Sleep(ctx, tickInterval) {
-			return ctx.Err()
-		}
-	}
-}
-
-// placed takes the mutex and reports whether the place has reached an index.
-func (g *Group) placed(index uint64) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.store.base.index >= index
-}
-
-// erase makes one attempt, without the mutex.
-func (g *Group) erase(ctx context.Context, upTo storage.LSN) (done bool, err error) {
-	h := g.h
-	if !h.trimming.acquire(ctx) {
-		return false, ctx.Err()
-	}
-	defer h.trimming.release()
-	if g.ctx.Err() != nil {
-		return false, ErrClosed
-	}
-	pace := func(int) error { return errors.Join(ctx.Err(), g.ctx.Err()) }
-	// The new segment must not be a file that still holds old records.
-	if err := h.wal.ClearSpares(pace); err != nil {
-		return false, err
-	}
-	if err := h.wal.Seal(upTo); err != nil {
-		return false, err
-	}
-	cut := h.wal.Newest()
-	if err := h.trim(round{cut: cut, force: cut}); err != nil {
-		return false, err
-	}
-	err = h.wal.ClearSpares(pace)
-	return err == nil && !h.wal.Holds(upTo), err
 }

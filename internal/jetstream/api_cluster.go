@@ -10,6 +10,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/consumer"
+	"petiole/internal/jetstream/erasure"
 	"petiole/internal/jetstream/requests"
 	"petiole/internal/jetstream/tenant"
 	"petiole/storage"
@@ -26,6 +27,7 @@ type Cluster interface {
 	UpdateStream(ctx context.Context, account string, cfg *api.StreamConfig) error
 	DeleteStream(ctx context.Context, account, name string) error
 	PurgeAccount(ctx context.Context, account string) error
+	erasure.ReplicaLog
 }
 
 // Join makes the engine a node of a cluster. It stops listening to [Subjects]: a router takes
@@ -34,6 +36,7 @@ type Cluster interface {
 func (e *Engine) Join(c Cluster) {
 	e.admin.joined.Store(&c)
 	e.accounts.Close()
+	e.eraser.WakeForOrphans()
 }
 
 // cluster returns the engine's cluster, or nil on a single server.

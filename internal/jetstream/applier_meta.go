@@ -112,6 +112,9 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 	}
 	s := a.groups[storage.GroupID(c.Group)]
 	if s != nil {
+		if s.replica.Erasing() {
+			a.adoptErasure(r.LSN)
+		}
 		a.book.Remove(c.Group, s.replica, r.LSN, s.replica.Holds()) // before remove, so that Trim always sees its hold
 		a.remove(s, s.stopDeleted)
 		if a.live {
@@ -121,6 +124,7 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 	} else if d := a.repairs.Of(storage.GroupID(c.Group)); d != nil {
 		held, files := d.Holds(), a.repairs.Files(d)
 		d.Delete()
+		a.adoptErasure(r.LSN) // its file may have a note
 		a.book.Remove(c.Group, files, r.LSN, held)
 		a.repairs.Offline.Remove(d) // before the answer, which lets a client use the name again
 		a.chores.Wake()
@@ -131,6 +135,14 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 	a.watchers.deleted(storage.GroupID(c.Group))
 	if t, ok := a.tag(r).(*proposal.Call); ok {
 		t.Done(proposal.Result{})
+	}
+}
+
+// adoptErasure has the log erased for the stream that the record at lsn deletes.
+func (a *applier) adoptErasure(lsn storage.LSN) {
+	a.book.AdoptErasure(lsn, false)
+	if a.live { // the eraser looks for itself when it starts
+		a.factory.services.WakeEraser()
 	}
 }
 

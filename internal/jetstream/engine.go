@@ -169,7 +169,7 @@ func (e *Engine) recover() error {
 	if err := r.open(); err != nil {
 		return err
 	}
-	e.eraser = e.maintenance.newEraser(e.replicated.erasables)
+	e.eraser = e.maintenance.newEraser(e.replicated.erasables, func() erasure.ReplicaLog { return e.admin.cluster() })
 	e.factory.replicas = replica.Env{
 		Log: e.log, Dir: e.dir, Meta: e.meta, Damage: &e.repairs.Counters, Catalog: e.book, CatalogChanged: e.chores.Wake,
 		Refusals: &e.refusals, SyncLog: e.order.Sync, Rules: e.journal.Rules, Skew: e.clock.Skew,

@@ -206,3 +206,35 @@ func TestNoErase(t *testing.T) {
 		t.Error(fmt.Sprint("the message is still there: ", kv.Sequence))
 	}
 }
+
+// An erasure outlasts its stream, whenever the process ends.
+func TestEraseInDeletedStream(t *testing.T) {
+	text := []byte("what must not remain")
+	for name, end := range map[string]func(*node){
+		"killed":            func(n *node) { n.end(false) },
+		"killed once saved": func(n *node) { _ = n.e.Checkpoint(); n.end(false) },
+		"stopped":           func(n *node) { n.end(true) },
+	} {
+		runInBubble(t, name, func(t *testing.T) {
+			n := startInProcess(t, t.TempDir(), func(o *Options) { o.eraseAfter = time.Hour })
+			_, js := n.connect()
+			s := createStream(t, js, jetstream.StreamConfig{Name: "S"})
+			must(js.Publish(testContext(t), "S", text))
+			if err := errors.Join(s.SecureDeleteMsg(testContext(t), 1), js.DeleteStream(testContext(t), "S")); err != nil {
+				t.Fatal(err)
+			}
+			if end(n); filesWith(t, n.dir, text) == nil {
+				t.Fatal("there is nothing to erase")
+			}
+			n = startInProcess(t, n.dir, soon)
+			time.Sleep(time.Minute)
+			if names := filesWith(t, n.dir, text); names != nil {
+				t.Errorf("the text is in %v", names)
+			}
+			n.end(false)
+			if _, _, done := startInProcess(t, n.dir).e.book.Erasure(); done != nil {
+				t.Error("the next start erases again")
+			}
+		})
+	}
+}

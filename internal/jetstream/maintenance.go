@@ -174,7 +174,7 @@ func (m *maintenance) compact() error {
 }
 
 // newEraser needs the log to be open.
-func (m *maintenance) newEraser(replicated iter.Seq[erasure.Replica]) *erasure.Eraser {
+func (m *maintenance) newEraser(replicated iter.Seq[erasure.Replica], replicaLog func() erasure.ReplicaLog) *erasure.Eraser {
 	local := func(yield func(erasure.Stream) bool) {
 		for _, s := range m.streams.all() {
 			if !s.Replicated() && !yield(replica.Erasable{Replica: s.replica}) {
@@ -186,6 +186,8 @@ func (m *maintenance) newEraser(replicated iter.Seq[erasure.Replica]) *erasure.E
 		After:      m.o.eraseAfter,
 		Streams:    local,
 		Replicas:   replicated,
+		Orphans:    m.book,
+		ReplicaLog: replicaLog,
 		Applied:    m.journal.Applied,
 		Log:        m.journal.Segments(),
 		Trim:       m.Trim,

@@ -31,6 +31,7 @@ type Replicated struct {
 	mu sync.Mutex
 	// outdated says what this program could not understand. Only a newer one can continue.
 	outdated atomic.Pointer[error]
+	erasing  atomic.Bool // its removed log had an unapplied erasure
 
 	answers *proposal.Answers             // owned by Apply
 	digest  atomic.Pointer[digestRequest] // see DigestAt

@@ -7,6 +7,7 @@ import (
 
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/clock"
+	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/repair"
 	"petiole/internal/jetstream/replica"
@@ -99,6 +100,29 @@ func (r *Replicated) retire(g *generation) {
 	r.env.watchers.changed()
 }
 
+// PrepareRemoval precedes the removal of the replica's log, which still has the unapplied commands.
+// It keeps unfinished erasures from being lost with that log.
+func (r *Replicated) PrepareRemoval(unapplied [][]byte) {
+	for _, cmd := range unapplied {
+		var c command.DeleteMsg
+		if command.KindOf(cmd) == command.KindDeleteMsg && c.Decode(cmd) == nil && c.Erase {
+			r.erasing.Store(true)
+		}
+	}
+	if r.adoptErasure() {
+		_ = r.env.saveCatalog() // Remove tries again
+	}
+}
+
+// adoptErasure gives the replica's unfinished erasures to the catalog, and reports whether it has any.
+func (r *Replicated) adoptErasure() bool {
+	if s := r.current.Load().stream; s != nil && !r.erasing.Load() && !s.replica.Erasing() {
+		return false
+	}
+	r.env.book.AdoptErasure(r.env.journal.Applied(), true)
+	return true
+}
+
 // Remove removes the replica and its files, durably. The log no longer calls it. After an error
 // the engine finishes the removal when it can.
 func (r *Replicated) Remove() error {
@@ -107,6 +131,9 @@ func (r *Replicated) Remove() error {
 		g := r.current.Load()
 		r.Dismiss()
 		r.retire(g)
+		if r.adoptErasure() {
+			r.env.factory.services.WakeEraser()
+		}
 		r.env.book.Remove(g.record.Group, g.files(), 0, 0)
 		r.env.forget(r.id)
 		r.env.watchers.deleted(r.member.key)

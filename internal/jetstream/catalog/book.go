@@ -44,6 +44,7 @@ type Book struct {
 	changed   map[consumerKey]struct{}
 	dying     map[uint64]Files    // deleted; nil values were deleted before this start
 	dead      map[uint64]struct{} // their directories are gone, the mark may go too
+	orphans   orphans
 }
 
 // Files are those of a stream that is being deleted.
@@ -81,6 +82,7 @@ func (b *Book) Load(c *Contents) {
 		b.next = max(b.next, r.Group+1)
 	}
 	b.consumers = c.consumers
+	b.orphans.logs = c.erasure
 }
 
 // Knows reports whether there is a stream of that group, or one that is being deleted.
@@ -226,7 +228,7 @@ func (b *Book) Save(meta *metadb.DB, sync func() error) (gone map[uint64]Files, 
 	b.saveMu.Lock()
 	defer b.saveMu.Unlock()
 	b.mu.Lock()
-	if len(b.dirty) == 0 && len(b.changed) == 0 && len(b.dead) == 0 && b.from == 0 {
+	if len(b.dirty) == 0 && len(b.changed) == 0 && len(b.dead) == 0 && b.from == 0 && !b.orphans.unsaved {
 		b.mu.Unlock()
 		return nil, nil
 	}
@@ -264,6 +266,10 @@ func (b *Book) Save(meta *metadb.DB, sync func() error) (gone map[uint64]Files, 
 	for g := range dead {
 		kvs = append(kvs, metadb.KV{Key: deletedKey(g)})
 	}
+	erasure := b.orphans.unsaved
+	if b.orphans.unsaved = false; erasure {
+		kvs = append(kvs, metadb.KV{Key: keyErasure, Value: b.orphans.value()})
+	}
 	kvs = append(kvs,
 		metadb.KV{Key: keyLastGroup, Value: strconv.AppendUint(nil, b.next-1, 10)},
 		metadb.KV{Key: keyNextGroup, Value: appendGroups(b.next, slices.Sorted(maps.Keys(b.records)))},
@@ -279,6 +285,7 @@ func (b *Book) Save(meta *metadb.DB, sync func() error) (gone map[uint64]Files, 
 		maps.Copy(b.dirty, dirty)
 		maps.Copy(b.dead, dead)
 		maps.Copy(b.changed, changed)
+		b.orphans.unsaved = b.orphans.unsaved || erasure
 		b.from, b.saving = storage.Earlier(b.from, b.saving), 0
 		return nil, fmt.Errorf("saving the list of streams: %w", err)
 	}

@@ -30,6 +30,7 @@ type Contents struct {
 	used    uint64      // highest group that a stream has had, as far as known
 	Applied storage.LSN // of the meta group's records in the log
 	Deleted []uint64    // groups whose directories may still be there
+	erasure string      // see keyErasure
 	// consumers are by group and name.
 	consumers map[uint64]map[string]*Consumer
 	Missing   map[uint64]bool // groups of streams whose records are lost
@@ -64,6 +65,7 @@ func Read(meta *metadb.DB) (*Contents, error) {
 	if last, err := strconv.ParseUint(string(values[keyLastGroup]), 10, 64); err == nil {
 		c.used = last
 	}
+	c.erasure = string(values[keyErasure])
 	if b, ok := values[keyMetaApplied]; ok {
 		n, err := strconv.ParseUint(string(b), 10, 64)
 		if err != nil {

@@ -10,7 +10,8 @@
 //	             older ones, and overwrites the files of those
 //	checkpoint   removes the note
 //
-// A restart finds the note, or the record, and begins again.
+// A restart finds the note, or the record, and begins again. If the stream is removed first, the
+// catalog takes the note over (orphans.go).
 package erasure
 
 import (
@@ -65,14 +66,17 @@ type Log interface {
 	Commit() error
 }
 
-// Options configure an Eraser. All but Replicas are required.
+// Options configure an Eraser. All but Replicas, Orphans and ReplicaLog are required.
 type Options struct {
 	After    time.Duration // how long requests are gathered
 	Streams  iter.Seq[Stream]
 	Replicas iter.Seq[Replica]
-	Applied  func() storage.LSN // the last record that has been applied
-	Log      Log
-	Trim     func() error // has the log give up what nobody needs
+	Orphans  Orphans
+	// ReplicaLog returns the log that the replicas share, or nil until the node has joined a cluster.
+	ReplicaLog func() ReplicaLog
+	Applied    func() storage.LSN // the last record that has been applied
+	Log        Log
+	Trim       func() error // has the log give up what nobody needs
 	// Checkpoint checkpoints a stream. Its error concerns all of the store.
 	Checkpoint func(Stream) error
 	SaveList   func() error // of streams: the log does without it
@@ -105,6 +109,7 @@ func (e *Eraser) Wake() {
 
 // Run erases messages until ctx ends or the storage fails. It returns that failure.
 func (e *Eraser) Run(ctx context.Context) error {
+	e.WakeForOrphans()
 	for wait := e.o.After; ; {
 		select {
 		case <-ctx.Done():
@@ -161,7 +166,7 @@ func (e *Eraser) erase(ctx context.Context) error {
 			errs = append(errs, e.o.Checkpoint(s))
 		}
 	}
-	return errors.Join(append(errs, e.eraseReplicas(ctx))...)
+	return errors.Join(append(errs, e.eraseReplicas(ctx), e.eraseOrphans(ctx, upTo))...)
 }
 
 // eraseFile overwrites what the stream's file has of messages that are to be erased.

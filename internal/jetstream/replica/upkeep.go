@@ -22,6 +22,13 @@ func (r Compactable) Postponed(why error) {
 	r.postponed.Store(&text)
 }
 
+// Erasing reports whether deleted messages wait to be overwritten.
+func (r *Replica) Erasing() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.erasures.Len() > 0
+}
+
 // Erasable is the eraser's view of a replica.
 type Erasable struct{ *Replica }
 

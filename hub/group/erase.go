@@ -1,0 +1,82 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"petiole/hub/internal/wait"
+	"petiole/storage"
+	"petiole/storage/wal"
+)
+
+// Erase implements [replication.Log].
+func (g *Group) Erase(ctx context.Context, index uint64) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(g.ctx, func() { cancel(ErrClosed) })()
+	for g.movePlace(); !g.placed(index); g.movePlace() {
+		if !wait.Sleep(ctx, tickInterval) {
+			return context.Cause(ctx)
+		}
+	}
+	return g.h.Erase(ctx)
+}
+
+// placed takes the mutex and reports whether the place has reached an index.
+func (g *Group) placed(index uint64) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.store.base.index >= index
+}
+
+// Erase overwrites what no replica needs any more, such as the entries of removed ones. It moves all
+// that is needed to new segments, and overwrites or removes the old ones.
+func (h *Host) Erase(ctx context.Context) error {
+	for upTo := h.wal.Appended(); ; {
+		if done, err := h.erase(ctx, upTo); done {
+			return nil
+		} else if err != nil && !errors.Is(err, wal.ErrNoSpace) && ctx.Err() == nil {
+			return fmt.Errorf("erase entries from the cluster's log: %w", err)
+		}
+		if !wait.Sleep(ctx, tickInterval) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// erase makes one attempt.
+func (h *Host) erase(ctx context.Context, upTo storage.LSN) (done bool, err error) {
+	if !h.trimming.acquire(ctx) {
+		return false, ctx.Err()
+	}
+	defer h.trimming.release()
+	if h.ctx.Err() != nil {
+		return false, ErrClosed
+	}
+	pace := func(int) error { return errors.Join(ctx.Err(), h.ctx.Err()) }
+	// The new segment must not be a file that still holds old records.
+	if err := h.wal.ClearSpares(pace); err != nil {
+		return false, err
+	}
+	if err := h.wal.Seal(upTo); err != nil {
+		return false, err
+	}
+	cut := h.wal.Newest()
+	if err := h.trim(round{cut: cut, force: cut}); err != nil {
+		return false, err
+	}
+	err = h.wal.ClearSpares(pace)
+	return err == nil && !h.wal.Holds(upTo), err
+}
+
+// Unapplied returns the commands that this replica has stored and its machine has not applied.
+func (g *Group) Unapplied() (list [][]byte) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, s := range g.store.span(g.applied, g.store.last()) {
+		cmds, _ := commands(s.entry) // Apply reports a malformed entry
+		list = append(list, cmds...)
+	}
+	return list
+}
