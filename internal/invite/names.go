@@ -45,23 +45,55 @@ func ReadNames(file []byte) (names []Name, above int, err error) {
 	if at, col := header(rows); at >= 0 {
 		column, columns, above, rows = col, len(rows[at].cells) > 1, at, rows[at+1:]
 	}
-	for _, r := range rows {
+	if !columns {
+		if err := ambiguous(rows, separator); err != nil {
+			return nil, 0, err
+		}
+	}
+	for i, r := range rows {
 		var name string
 		if column < len(r.cells) {
-			name = r.cells[column]
+			name = strings.TrimSpace(r.cells[column])
 		}
 		switch {
 		case isHeader(name): // lists that were put together repeat it
-		case !columns && separator == ',' && len(r.cells) > 1 && strings.HasPrefix(r.cells[1], " "):
-			return nil, 0, fmt.Errorf("line %d: %q may be one name or several columns: put the name in double quotes, or add a header with the cell `name`", r.line, strings.Join(r.cells, ","))
+		case i == len(rows)-1 && r.filled() > 1 && strings.EqualFold(name, "total"):
+			return nil, 0, fmt.Errorf("line %d: %q may be a sum and no edge: remove the row", r.line, name)
 		default:
-			names = append(names, Name{r.line, strings.TrimSpace(name)})
+			names = append(names, Name{r.line, name})
 		}
 	}
 	if len(names) == 0 {
 		return nil, 0, errors.New("there are no names: write one on each line")
 	}
 	return names, above, nil
+}
+
+// filled counts the cells that are not blank.
+func (r row) filled() (n int) {
+	for _, cell := range r.cells {
+		if strings.TrimSpace(cell) != "" {
+			n++
+		}
+	}
+	return n
+}
+
+// ambiguous refuses rows that only a header with columns could explain.
+func ambiguous(rows []row, separator rune) error {
+	single := func(r row) bool { return r.filled() < 2 }
+	if first := slices.IndexFunc(rows, func(r row) bool { return !single(r) }); first > 0 && len(rows)-first > first && !slices.ContainsFunc(rows[first:len(rows)-1], single) {
+		return fmt.Errorf("line %d: %q may be a title or a name: remove the title, or add a header with the cell `name`", rows[0].line, rows[0].cells[0])
+	}
+	if separator != ',' || !slices.ContainsFunc(rows, func(r row) bool { return len(r.cells) < 3 }) {
+		return nil
+	}
+	for _, r := range rows {
+		if len(r.cells) > 1 && strings.HasPrefix(r.cells[1], " ") {
+			return fmt.Errorf("line %d: %q may be one name or several columns: put the name in double quotes, or add a header with the cell `name`", r.line, strings.Join(r.cells, ","))
+		}
+	}
+	return nil
 }
 
 // plainText returns a file's text, with LF at the ends of lines.

@@ -19,13 +19,16 @@ func TestReadNames(t *testing.T) {
 		"sep=;\nname\na,b":                               "[{3 a,b}]",
 		"name\n\"Köln, \"\"Hbf\"\"\"":                    `[{2 Köln, "Hbf"}]`,
 		"nr;name\n1;\n2":                                 "[{2 } {3 }]",
+		"a, Bonn, 1\nb, Ulm, 2":                          "[{1 a} {2 b}]",
 
-		"a\nKöln, Hbf":   `line 2: "Köln, Hbf" may be one name or several columns`,
-		"a\nK\xf6ln":     "line 2: the text is not UTF-8",
-		"a;1\n\"b;2\nc":  "line 2: a double quote",
-		"PK\x03\x04\x14": "this is a spreadsheet's own format",
-		"Name\n;\n":      "there are no names",
-		"":               "there are no names",
+		"Shops;\na;1\nb;2":        `line 1: "Shops" may be a title`,
+		"name;rent\na;1\nTotal;1": `line 3: "Total" may be a sum`,
+		"a\nKöln, Hbf":            `line 2: "Köln, Hbf" may be one name or several columns`,
+		"a\nK\xf6ln":              "line 2: the text is not UTF-8",
+		"a;1\n\"b;2\nc":           "line 2: a double quote",
+		"PK\x03\x04\x14":          "this is a spreadsheet's own format",
+		"Name\n;\n":               "there are no names",
+		"":                        "there are no names",
 	} {
 		names, above, err := ReadNames([]byte(file))
 		got := fmt.Sprint(names)
