@@ -28,12 +28,15 @@ func (e edges) Fleet() fleet.Report {
 // addRefused adds the edges that ask to be let in and have never linked, such as a shop that joined
 // after the backup which the hub was restored from. Any stranger can be one, so none is stored.
 func addRefused(r *fleet.Report, refused []fleet.Edge) {
-	listed := map[string]bool{}
+	listed, named := map[string]bool{}, map[string]bool{}
 	for i := range r.Edges {
-		listed[r.Edges[i].ID] = true
+		listed[r.Edges[i].ID], named[r.Edges[i].Name] = true, true
 	}
 	slices.SortFunc(refused, func(a, b fleet.Edge) int { return a.Seen.Compare(b.Seen) })
 	for _, e := range refused {
+		if named[e.Name] { // it must not change the health check and the metrics of that edge
+			e.Name += " (refused)"
+		}
 		if !listed[e.ID] {
 			listed[e.ID], r.Edges = true, append(r.Edges, e)
 		}
