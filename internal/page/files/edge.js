@@ -14,10 +14,13 @@ function pace(e, online) {
   return `${number(leaves)}/s, ${left > 365 * day ? 'more than a year' : span(left)} left`;
 }
 
+// recent says whether a count has risen within a day.
+const recent = count => count?.msgs && (!count.last || now - Date.parse(count.last) < day);
+
 // losses has a line for each cause of loss, and one for refusals. An older edge tells only the sum.
 function losses({ ledger, lost_msgs: lost }) {
   if (!ledger) return lost ? [html('div.act', `${plural(lost, 'message')} lost`)] : [];
-  const line = ({ msgs, last, unknown }, what) => html(!last || now - Date.parse(last) < day ? 'div.act' : 'div',
+  const line = ({ msgs, last, unknown }, what) => html(recent({ msgs, last }) ? 'div.act' : 'div',
     `${!unknown ? number(msgs) : msgs ? 'At least ' + number(msgs) : 'An unknown number'} ${what}${last ? `, last ${when(Date.parse(last))}` : ''}`);
   return [...Object.entries(ledger.lost || {}).map(([cause, count]) => line(count, `lost: ${causes[cause] || cause}`)),
     ledger.refused ? line(ledger.refused, 'refused, and never acknowledged') : ''];
@@ -89,7 +92,6 @@ export function drawPanel() {
 
 // trouble is the headline of an edge that is linked and not well.
 function trouble({ exports, disk, waiting }) {
-  const recent = count => count?.msgs && (!count.last || now - Date.parse(count.last) < day);
   const stuck = exports.reduce((sum, e) => sum + (e.error || e.retired ? e.waiting_msgs : 0), 0);
   if (disk.full || disk.limit) return 'New messages are refused';
   if (stuck) return `${plural(stuck, 'message')} cannot leave`;

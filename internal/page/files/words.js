@@ -2,7 +2,7 @@
 import { now } from './data.js';
 
 export const minute = 60e3, hour = 60 * minute, day = 24 * hour;
-export const states = { silent: 'Silent', behind: 'Behind', check: 'To check', awaited: 'Not back', revoked: 'Revoked', step: 'In step' };
+export const states = { silent: 'Silent', behind: 'Behind', check: 'To check', awaited: 'Not back', step: 'In step', revoked: 'Revoked' };
 
 export const number = new Intl.NumberFormat('en', { maximumFractionDigits: 0 }).format;
 export const plural = (n, word) => `${number(n)} ${word}${n === 1 ? '' : 's'}`;
