@@ -195,3 +195,24 @@ func TestFullEdge(t *testing.T) {
 		t.Errorf("log: %s", log)
 	}
 }
+
+// A stream in memory loses its backlog with a restart of the edge.
+func TestBacklogInMemoryIsLost(t *testing.T) {
+	t.Parallel()
+	edge, h, js, _ := pair(t, nil)
+	if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}, Storage: jetstream.MemoryStorage}); err != nil {
+		t.Fatal(err)
+	}
+	to := link.Export{Stream: "READINGS", To: "PLANT"}
+	l := startEdge(t, edge, h, to)
+	publish(t, js, 1, 5)
+	until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 5 })
+	outage(t, h, l)
+	publish(t, js, 6, 3)
+	l.Close()
+	edge.stop()
+	got := startEdge(t, startNode(t, edge.dir), h, to).Status().Exports[0].Ledger
+	if lost := got.Lost.Total(); got.Stored != 5 || got.Waiting != 0 || lost.Msgs != 3 || lost.Unknown {
+		t.Errorf("%+v", got)
+	}
+}

@@ -292,9 +292,12 @@ func TestControlRoundTrips(t *testing.T) {
 		for i := range a.Position.Past {
 			a.Position.Past[i] = Reach{Incarnation: uint64(i) << 40, Through: uint64(i)}
 		}
+		for i := range rapid.IntRange(0, MaxOthers).Draw(t, "others") {
+			a.Position.Others = append(a.Position.Others, Other{UID{byte(i)}, uint64(i) << 30})
+		}
 		ga, err := DecodeAccept(next(t, a.Append(nil), TypeAccept))
 		same(t, ga, a, err)
-		a.Position.Past = nil
+		a.Position.Past, a.Position.Others = nil, nil
 
 		id, p, err := DecodePosition(next(t, AppendPosition(nil, o.ID, &a.Position), TypePosition))
 		same(t, p, a.Position, err)

@@ -26,6 +26,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/storage"
+	"petiole/storage/vfs"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/link"
@@ -80,6 +81,26 @@ func (n *network) listen(_ string, addr *net.UDPAddr) (net.PacketConn, error) {
 	return simnet.NewBlockingSimConn(local, n), nil
 }
 
+// sparse is a file system that reserves no room, which would be most of what a start costs.
+type sparse struct{ vfs.FS }
+
+type sparseFile struct{ vfs.File }
+
+// Open implements [vfs.FS].
+func (s sparse) Open(name string, create bool) (vfs.File, error) {
+	f, err := s.FS.Open(name, create)
+	if err != nil || filepath.Base(name) != ballast {
+		return f, err
+	}
+	return sparseFile{f}, nil
+}
+
+// Preallocate implements [vfs.File].
+func (f sparseFile) Preallocate(size int64) error { return f.Truncate(size) }
+
+// ballast is the file in which a store reserves room.
+const ballast = "ballast"
+
 // node is a broker with an engine.
 type node struct {
 	dir    string
@@ -90,7 +111,9 @@ type node struct {
 func (n *node) start(maxStore int64, log *slog.Logger) {
 	var engine *jetstream.Engine
 	n.broker = must(broker.New(broker.Options{NoListen: true, JetStream: true, AfterRead: func() { engine.AfterRead() }}))
-	engine = must(jetstream.Open(jetstream.Options{Account: n.broker.Account(), Dir: n.dir, MaxStore: maxStore, SegmentSize: 128 << 10, Log: log}))
+	engine = must(jetstream.Open(jetstream.Options{
+		Account: n.broker.Account(), Dir: n.dir, FS: sparse{vfs.OS}, MaxStore: maxStore, SegmentSize: 64 << 10, Log: log,
+	}))
 	n.engine = engine
 	check(n.broker.Start())
 }
@@ -147,6 +170,7 @@ func (s *site) newDir() string {
 func (s *site) snapshot(dir string) string {
 	synctest.Wait()
 	to := s.newDir()
+	_ = os.Remove(filepath.Join(dir, ballast)) // the next start makes it again
 	check(os.CopyFS(to, os.DirFS(dir)))
 	return to
 }
