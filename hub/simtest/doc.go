@@ -16,8 +16,9 @@
 //   - No stream is gone unless a client deleted it, and none has come back.
 //
 // The faults are powercut, blackout, ambush (cuts during repairs and moves), kill, restart, partition,
-// pause, slow, full, ioerror, clock, operator (drains and moves), and on one node flip, truncate,
-// lose and rollback (an older image of the whole disk). "damage" names the last four.
+// burst (large messages over a slow route), pause, slow, full, ioerror, clock, operator (drains and
+// moves), and on one node flip, truncate, lose and rollback (an older image of the whole disk).
+// "damage" names the last four.
 //
 //	go test ./hub/simtest                                            a quick run
 //	go test ./hub/simtest -run Seeds -v -seeds 450 -faults damage    more seeds, of some faults
