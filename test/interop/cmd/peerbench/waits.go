@@ -41,6 +41,8 @@ type waitCase struct {
 	// subjects is how many there are for n messages.
 	subjects func(n int) int
 	header   func(i, n int) nats.Header // of message i; nil: none has one
+	// prepare runs before the stream is filled. It may be nil.
+	prepare func(ctx context.Context, e *env, js jetstream.JetStream, s jetstream.Stream) error
 	// begin has the work begin and returns when the request is answered.
 	begin func(ctx context.Context, js jetstream.JetStream, s jetstream.Stream) error
 	// left is how many messages there are when all is done.
@@ -77,7 +79,7 @@ func waitCases() []waitCase {
 	all := func(n int) int { return n }
 	none := func(int) int { return 0 }
 	begun := time.Time{}
-	return []waitCase{
+	return append([]waitCase{
 		{
 			name: "max-msgs-per-subject", subjects: few, left: few,
 			begin: change(func(c *jetstream.StreamConfig) { c.MaxMsgsPerSubject = 1 }),
@@ -129,7 +131,7 @@ func waitCases() []waitCase {
 			},
 			crowded: true,
 		},
-	}
+	}, searchCases()...)
 }
 
 // waitBenches makes benchCases of them.
@@ -159,6 +161,11 @@ func (c *waitCase) run(ctx context.Context, e *env) ([]metric, int, time.Duratio
 	}
 	if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "OTHER", Subjects: []string{"other"}}); err != nil {
 		return nil, 0, 0, fmt.Errorf("create stream: %w", err)
+	}
+	if c.prepare != nil {
+		if err := c.prepare(ctx, e, js, s); err != nil {
+			return nil, 0, 0, fmt.Errorf("prepare: %w", err)
+		}
 	}
 	subjects := max(c.subjects(n), 2)
 	if err := fill(ctx, js, n, func(i int) *nats.Msg {
