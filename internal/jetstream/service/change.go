@@ -11,6 +11,7 @@ import (
 	"petiole/internal/jetstream/consumer"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/space"
+	"petiole/storage"
 )
 
 // Put creates or updates a consumer.
@@ -20,6 +21,7 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 		return err
 	}
 	cmd := (&command.ConsumerCreate{Name: name, Created: created.UnixNano(), Config: b}).Append(nil)
+	d.searchAhead(cfg)
 	if consumer.Logged(cfg, d.r.Config(), d.r.Replicated) {
 		return proposal.Err(d.propose(cmd))
 	}
@@ -54,6 +56,17 @@ func (d *Delivery) draft(name string, cfg *api.ConsumerConfig, created time.Time
 		return nil
 	}
 	return (&command.ConsumerState{Name: name, State: d.r.Consumers.Draft(name, cfg, created)}).Append(nil)
+}
+
+// manySubjects is from how many subjects on a filter's search is worth doing ahead.
+const manySubjects = 4096
+
+// searchAhead searches the subjects of a new consumer's filter without the lock. Its creation then
+// finds them cached, and other streams do not wait for the disk.
+func (d *Delivery) searchAhead(cfg *api.ConsumerConfig) {
+	if cfg.DeliverPolicy != api.DeliverNew && d.r.Store.State().Subjects > manySubjects {
+		d.r.Store.NumPending(storage.Filter{Patterns: cfg.Filters()}, 0)
+	}
 }
 
 // Delete deletes a consumer. If created is not zero, only the one created at that time.
