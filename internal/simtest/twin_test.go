@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -18,6 +19,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/catalog"
+	"petiole/internal/jetstream/stream"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/simbolt"
@@ -295,6 +297,10 @@ func (w *twin) compare(want *image) {
 	keys := maps.Clone(got.kvs)
 	maps.Copy(keys, want.kvs)
 	delete(keys, "erase") // a node's own disk
+	// The index of times to live depends on when a node has started.
+	maps.DeleteFunc(keys, func(key string, _ []byte) bool {
+		return key == stream.KeyTTLs || strings.HasPrefix(key, stream.PrefixTTLs)
+	})
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		if a, b := got.kvs[key], want.kvs[key]; !bytes.Equal(a, b) {
 			differ("%s is %q, want %q", key, a, b)

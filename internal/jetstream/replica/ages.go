@@ -9,10 +9,10 @@ import (
 )
 
 // RecallAges estimates the ages of messages that predate the age clock or lost their ages to damage.
-func RecallAges(m *stream.Machine, store storage.Store, since func(then, aged int64) time.Duration, aged int64, leaps []clock.Leap) error {
+func RecallAges(m *stream.Machine, store storage.Store, since func(then, aged int64) time.Duration, aged int64, leaps []clock.Leap) {
 	next, st := m.Untold(), store.State()
 	if next <= max(st.First, 1) {
-		return nil
+		return
 	}
 	last := st.LastTime
 	if next <= st.Last {
@@ -21,7 +21,7 @@ func RecallAges(m *stream.Machine, store storage.Store, since func(then, aged in
 		}
 	}
 	stored := aged - int64(since(last, aged))
-	return m.Recall(oldMarks(last, stored, next, leaps, store.SeqAtTime), next, stored)
+	m.Recall(oldMarks(last, stored, next, leaps, store.SeqAtTime), next, stored)
 }
 
 // oldMarks derives from their times when the messages below next were stored. The newest has the

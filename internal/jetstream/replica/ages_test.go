@@ -44,9 +44,7 @@ func TestOldMarks(t *testing.T) {
 		for _, at := range times {
 			m.Apply((&command.Publish{Time: at, Subject: "s"}).AppendTo(nil))
 		}
-		if err := m.Recall(marks, 5, stored); err != nil {
-			t.Fatal(err)
-		}
+		m.Recall(marks, 5, stored)
 		for i, want := range tc.ages {
 			at, _ := m.NextExpiry()
 			if got := tc.now + 1 - at; got != want*hour {

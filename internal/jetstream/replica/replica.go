@@ -122,6 +122,9 @@ func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(repli
 	if r.mark != nil {
 		r.Steady = r.mark.Steady
 	}
+	if m.Scanned() && r.applied > 0 {
+		r.markDirty()
+	}
 	if r.Replicated {
 		m.Replay(r.markedRules())
 	}

@@ -44,7 +44,8 @@ func startAges(t *term) (*ages, error) {
 	if err != nil {
 		t.env.Log.Error("earlier leaps of the clock cannot be read; messages stored before them may expire early", "stream", t.r.ID.String(), "err", err)
 	}
-	return s, replica.RecallAges(m, t.r.Store, c.Since, aged, leaps)
+	replica.RecallAges(m, t.r.Store, c.Since, aged, leaps)
+	return s, nil
 }
 
 // steady returns the time by which message ids leave the duplicate window.

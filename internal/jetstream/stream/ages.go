@@ -61,17 +61,17 @@ func (m *Machine) Untold() uint64 {
 }
 
 // Recall says when the messages below next were stored, the last of them at last.
-func (m *Machine) Recall(old []Mark, next uint64, last int64) error {
+func (m *Machine) Recall(old []Mark, next uint64, last int64) {
 	a := &m.ages
 	if len(old) == 1 && old[0].Ahead == a.marks[0].Ahead {
-		return nil // as their times say
+		return // as their times say
 	}
 	marks := slices.Clone(old)
 	if len(a.marks) == 1 || a.marks[1].First > next {
 		marks = append(marks, Mark{First: next, Begin: last, Ahead: a.marks[0].Ahead})
 	}
 	a.marks, a.fresh = append(marks, a.marks[1:]...), true
-	return m.scanTTLs()
+	m.scheduleTTLs()
 }
 
 // reach returns the value of through for a stream whose last sequence is last.

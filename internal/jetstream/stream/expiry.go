@@ -94,19 +94,11 @@ func (m *Machine) pruneTTLs() {
 	}
 }
 
-// scanTTLs finds the messages with a time to live, which only streams that
-// allow it have.
+// scanTTLs reads all messages to find those with a time to live.
 func (m *Machine) scanTTLs() error {
 	m.ttls = ttls{whole: true}
-	if !m.cfg.AllowMsgTTL {
-		return nil
-	}
-	return storage.RangeIntact(m.store, 0, func(msg storage.Message) bool {
-		if ttl := headerTTL(msg.Header); ttl != 0 {
-			m.ttls.add(msg.Seq, m.ages.stored(msg.Seq, msg.Time), ttl)
-		}
-		return true
-	})
+	m.index.reset()
+	return m.readTTLs(0)
 }
 
 // findTTLs is scanTTLs for the next n messages. It returns how many it has looked at.
@@ -122,7 +114,7 @@ func (m *Machine) findTTLs(rm *Removal, n uint64) (looked int, err error) {
 		}
 		looked++
 		if ttl := headerTTL(msg.Header); ttl != 0 && !m.ttls.whole {
-			m.ttls.add(msg.Seq, m.ages.stored(msg.Seq, msg.Time), ttl)
+			m.addTTL(&msg, m.ages.stored(msg.Seq, msg.Time), ttl)
 		}
 		return true
 	})
@@ -332,6 +324,7 @@ func (m *Machine) expire(c *command.Expire, r *Result) error {
 		}
 	}
 	m.nextTTL()
+	m.index.review(int(min(r.Removed, maxAged)), m.store.Has)
 	m.ages.forget(m.store.State().First)
 	return nil
 }

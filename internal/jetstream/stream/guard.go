@@ -95,7 +95,7 @@ func (m *Machine) lose(first, last uint64) {
 		}
 		n := uint64(1)
 		if first < last {
-			n = m.store.NumPending(h.filter(), from) - m.store.NumPending(h.filter(), last+1)
+			n = m.store.NumIn(h.filter(), []storage.Span{{First: from, Last: last}})
 		} else if !m.lacks(first, func(o *hold) bool { return o == h }) {
 			n = 0
 		}

@@ -101,6 +101,7 @@ type Machine struct {
 	ids      dedup
 	ages     ages
 	ttls     ttls
+	index    ttlIndex
 	removals removals
 	holds    holds
 	removed  Removed
@@ -117,6 +118,7 @@ type Machine struct {
 	dirtyPos, dirtyPast      map[string]struct{}
 
 	unreadable []string
+	scanned    bool // see Scanned
 }
 
 // New returns the machine over store, with the state that the store holds
@@ -135,6 +137,7 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 	var taken, kept []byte
 	err := store.KVs("", func(key string, value []byte) error {
 		switch {
+		case m.index.restore(key, value):
 		case key == KeyConfig:
 			var c api.StreamConfig
 			if err := json.Unmarshal(value, &c); err != nil {
@@ -217,7 +220,7 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 			return nil, fmt.Errorf("setting the first sequence of stream %q: %w", cfg.Name, err)
 		}
 	}
-	if err := m.scanTTLs(); err != nil {
+	if err := m.loadTTLs(); err != nil {
 		return nil, fmt.Errorf("reading the times to live of stream %q: %w", cfg.Name, err)
 	}
 	if err := m.setTransform(); err != nil {
@@ -266,6 +269,9 @@ func (m *Machine) Apply(record []byte) (r Result) {
 	case command.KindBatch:
 		var c command.Batch
 		if err = c.Decode(record); err == nil {
+			for i := range c.Msgs {
+				m.detach(&c.Msgs[i].Header, &c.Msgs[i].Data)
+			}
 			err = m.batch(&c, &r)
 		}
 	case command.KindDeleteMsg:
@@ -327,6 +333,9 @@ func (m *Machine) Apply(record []byte) (r Result) {
 	case command.KindIngest, command.KindMarked:
 		var c command.Ingest
 		if err = c.Decode(record); err == nil {
+			for i := range c.Msgs {
+				m.detach(&c.Msgs[i].Header, &c.Msgs[i].Data)
+			}
 			err = m.ingest(&c, &r)
 		}
 	default:
@@ -337,6 +346,14 @@ func (m *Machine) Apply(record []byte) (r Result) {
 	}
 	m.pruneConsumed()
 	return r
+}
+
+// detach copies a message out of a record of many if the stream is in memory. There the last
+// message that stays would hold the whole record.
+func (m *Machine) detach(header, data *[]byte) {
+	if m.cfg.Storage == api.MemoryStorage {
+		*header, *data = append([]byte(nil), *header...), append([]byte(nil), *data...)
+	}
 }
 
 func (m *Machine) setConfig(c *command.SetConfig, r *Result) error {
@@ -353,6 +370,7 @@ func (m *Machine) setConfig(c *command.SetConfig, r *Result) error {
 	if cfg.AllowMsgTTL && !old.AllowMsgTTL && m.Filled() {
 		if st := m.store.State(); st.Msgs > m.slice() {
 			m.ttls = ttls{}
+			m.index.reset()
 			m.begin(r, Removal{kind: findTTLs, below: st.First, keep: st.Last})
 		} else if err := m.scanTTLs(); err != nil {
 			return err
@@ -427,7 +445,7 @@ func (m *Machine) Changes() []storage.KV {
 		}
 		kvs = append(kvs, kv)
 	}
-	return m.ids.changes(kvs)
+	return m.ids.changes(m.index.changes(kvs, m.ttlHead()))
 }
 
 // Touch has the next Changes return all of the keyed state.
@@ -441,6 +459,7 @@ func (m *Machine) Touch() {
 	for key := range m.past {
 		m.dirtyPast[key] = struct{}{}
 	}
+	m.index.touch()
 	m.ids.fresh = m.ids.head
 	m.ids.ticked = m.ids.at != 0
 }
@@ -456,5 +475,6 @@ func (m *Machine) Saved() {
 	m.ages.through = m.ages.reach(m.store.State().Last)
 	clear(m.dirtyPos)
 	clear(m.dirtyPast)
+	m.index.saved(m.ttlHead())
 	m.ids.saved()
 }

@@ -436,7 +436,7 @@ func (m *Machine) append(msg *storage.Message, stored int64, ttl time.Duration) 
 	}
 	m.ages.add(seq, msg.Time, stored, late(m.cfg.MaxAge))
 	if ttl != 0 {
-		m.ttls.add(seq, stored, ttl)
+		m.addTTL(msg, stored, ttl)
 		m.pruneTTLs()
 	}
 	if m.obs != nil {
