@@ -48,7 +48,7 @@ func (n *Node) replicaHealth(s *meta.Stream, mine *meta.Replica) error {
 	case s.Group == 0 && h.local, st.Self == mine.ID && st.CaughtUp && memberOf(st, st.Self).Voter, n.founding(s, mine):
 		return nil
 	case n.leaderOf(s) == "":
-		return fmt.Errorf("stream %s has no leader; `hub status` says what to do", s.Key())
+		return fmt.Errorf("stream %s has no leader; `hub status` says whether to start nodes or to run `%s`", s.Key(), recoverCommand(s.Key()))
 	}
 	return fmt.Errorf("the replica of stream %s is catching up", s.Key())
 }
