@@ -5,8 +5,8 @@
 //	   ▲        (read loop)   (fdatasync)         │
 //	   └──────────────── PubAck ◄─────────────────┘
 //
-// README.md lists the components. Locks are taken in this order: admin.mu, Stream.consumersMu,
-// applier.mu, a replica's lock. Only the first two are held while waiting for the log.
+// README.md lists the components. Locks are taken in this order: admin.placing, admin.mu,
+// Stream.consumersMu, applier.mu, a replica's lock. Only the first three are held while waiting for the log.
 package jetstream
 
 import (

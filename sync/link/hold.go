@@ -121,7 +121,9 @@ func (x *exporter) leave(src export.Source, through uint64) error {
 	x.mu.Lock()
 	h, last := x.held.holder, x.held.hold
 	x.held, x.src, x.loaded = holding{}, nil, false
-	x.checked[src.UID()] = true
+	if x.checked != nil {
+		x.checked[src.UID()] = true
+	}
 	x.mu.Unlock()
 	if h == nil {
 		return nil

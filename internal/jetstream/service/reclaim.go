@@ -48,7 +48,7 @@ func (e *Expiry) Spare(unsent bool) (stored int64, ok bool) {
 	if e.closed {
 		return 0, false
 	}
-	return e.r.Machine.Spare(unsent, e.env.Clock.Aged(e.env.Clock.Now()))
+	return e.r.Machine.Spare(unsent, e.env.Clock.Now().UnixNano())
 }
 
 // Evict removes spare messages, and returns how many. The usage is up to date when it returns.

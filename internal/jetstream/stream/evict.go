@@ -16,7 +16,7 @@ import (
 // maxCopySearch bounds how many messages of an interest stream are read to find a copy.
 const maxCopySearch = 64
 
-// Spare returns the time of the message that an Evict record would remove first. now is the age
+// Spare returns the time of the message that an Evict record would remove first. now is the wall
 // clock's.
 func (m *Machine) Spare(unsent bool, now int64) (stored int64, ok bool) {
 	if _, ok = m.nextCopy(now); !ok && unsent {
@@ -30,7 +30,7 @@ func (m *Machine) evict(c command.Evict, r *Result) error {
 	r.Released = storage.Span{First: 1} // none
 	before := m.store.State().Bytes
 	for r.Removed < m.slice() && before-m.store.State().Bytes < c.Bytes {
-		seq, ok := m.nextCopy(m.ages.now)
+		seq, ok := m.nextCopy(m.ages.wall)
 		if !ok && c.Unsent {
 			seq, ok = m.nextUnsent()
 		}
@@ -61,7 +61,7 @@ func (m *Machine) yieldCopies(p *prepared, b *staged) error {
 		if (cfg.MaxMsgs <= 0 || st.Msgs+msgs <= uint64(cfg.MaxMsgs)) && (cfg.MaxBytes <= 0 || st.Bytes+bytes <= uint64(cfg.MaxBytes)) {
 			return nil
 		}
-		seq, ok := m.nextCopy(m.ages.at(p.cmd.Time))
+		seq, ok := m.nextCopy(p.cmd.Time)
 		if !ok {
 			return nil
 		}
@@ -71,7 +71,8 @@ func (m *Machine) yieldCopies(p *prepared, b *staged) error {
 	}
 }
 
-// nextCopy returns the oldest message that would be gone without a keep.
+// nextCopy returns the oldest message that would be gone without a keep. It judges age by wall
+// times, because a replay must decide alike and a restart may revise the age clock's marks.
 func (m *Machine) nextCopy(now int64) (uint64, bool) {
 	st := m.store.State()
 	if st.Msgs == 0 || m.first() || !slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.Rules.Keep() > 0 }) {
@@ -79,7 +80,7 @@ func (m *Machine) nextCopy(now int64) (uint64, bool) {
 	}
 	seq, ok := m.firstUnused(&st)
 	if _, never := m.ttls.never[st.First]; !ok && !never && m.cfg.MaxAge > 0 {
-		seq, ok = st.First, after(m.ages.stored(st.First, st.FirstTime), m.cfg.MaxAge) <= now
+		seq, ok = st.First, after(st.FirstTime, m.cfg.MaxAge) <= now
 	}
 	return seq, ok && m.store.Has(seq) && !m.lacks(seq, anyHold)
 }

@@ -130,6 +130,20 @@ func TestCopiesGiveWay(t *testing.T) {
 	}
 }
 
+// A copy that only a keep saves from the maximum age gives way, and a younger message does not.
+func TestAgedCopiesGiveWay(t *testing.T) {
+	k := newKeeper(t, func(c *api.StreamConfig) { c.MaxAge, c.MaxMsgs, c.Discard = time.Minute, 3, api.DiscardNew })
+	k.publish(1)
+	k.do(holdOf("A", 1, command.HoldKeep(time.Hour)))
+	k.pass(2 * time.Minute)
+	k.publish(2)
+	k.do(holdOf("A", 3, command.HoldKeep(time.Hour)))
+	if refused := k.publish(2); refused != 1 {
+		t.Errorf("%d of 2 messages are refused, want 1", refused)
+	}
+	k.want("full", 2, 3, 4)
+}
+
 func TestEvict(t *testing.T) {
 	all := command.Evict{Bytes: 1 << 20, Unsent: true}
 	for name, c := range map[string]struct {
