@@ -125,7 +125,9 @@ func carry(was, x *fleet.Export) {
 func (e *entry) inherit(now time.Time, former *entry) {
 	for _, old := range former.exports {
 		l := old.Counts()
-		if !fleet.Omits(fleet.EdgeReplaced.String()) {
+		// An export that it no longer reported has passed its backlog on.
+		listed := slices.ContainsFunc(former.edge.Exports, func(x fleet.Export) bool { return sameExport(&x, &old) })
+		if listed && !fleet.Omits(fleet.EdgeReplaced.String()) {
 			l.Lost[fleet.EdgeReplaced].Add(l.Waiting, now)
 		}
 		l.Waiting, l.Lost[fleet.EdgeReplaced].Unknown = 0, true

@@ -86,6 +86,8 @@ func (r *run) step() {
 	}
 	if a.sudden && r.rng.IntN(6) == 0 && r.model.refused == refused { // a kill takes the last second's refusals
 		r.note("  and kill the edge")
+		// The next start deletes a former capture stream that drops have emptied, and with it the cause.
+		r.model.blurred = r.model.blurred || r.maxStore > 0
 		r.killEdge()
 	}
 	r.verify()
@@ -284,16 +286,24 @@ func (r *run) restoreEdge() bool {
 	if !r.flowing() {
 		return false
 	}
-	before := sum(r.atHub().Exports)
+	before := r.atHub().Exports
 	r.stopEdge()
 	r.edge.dir, r.edgeBackup, r.hubBackup, r.restored = r.edgeBackup, "", "", true
 	r.exports = r.configure("a>A", "b>B", "xy>X")
 	r.startEdge()
 	r.settle()
 	edge := r.link.Fleet()
-	after := sum(r.atHub().Exports)
-	if after.Refused.Msgs < before.Refused.Msgs && !slices.ContainsFunc(r.trace, func(s string) bool { return s == "edit" }) {
-		failf("the hub had %s before the restore, and has %s", describe(&before), describe(&after))
+	for _, x := range r.atHub().Exports {
+		i := slices.IndexFunc(before, func(was fleet.Export) bool { return was.Key == x.Key && !was.Provisional })
+		if i < 0 {
+			continue
+		}
+		was, is := before[i].Counts(), x.Counts()
+		if is.Refused.Msgs < was.Refused.Msgs || slices.ContainsFunc([]fleet.Cause{fleet.Dropped, fleet.Deleted, fleet.Rejected}, func(c fleet.Cause) bool {
+			return is.Lost[c].Msgs < was.Lost[c].Msgs
+		}) {
+			failf("the hub had %s before the restore, and has %s", describe(&was), describe(&is))
+		}
 	}
 	for i, x := range r.link.Status().Exports {
 		if x.Regressions > 0 && !edge.Exports[i].Counts().Lost[fleet.EdgeRestored].Unknown {

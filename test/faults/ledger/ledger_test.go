@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"petiole/internal/bubble"
+	"petiole/internal/fleet"
 )
 
 var (
@@ -31,6 +32,9 @@ func TestLedger(t *testing.T) {
 	for seed := *flagFirst; seed < *flagFirst+n; seed++ {
 		if err := simulate(t, seed); err != nil {
 			t.Errorf("seed %d: %v", seed, err)
+		}
+		if (seed+1)%100 == 0 {
+			t.Logf("done with seed %d", seed)
 		}
 	}
 }
@@ -68,6 +72,7 @@ func simulate(t *testing.T, seed uint64) (err error) {
 			r.step()
 		}
 		r.note("let everything arrive")
+		r.removal = fleet.Dropped
 		if r.cut(false); r.blocked.Load() {
 			r.toggleHubDisk()
 		}

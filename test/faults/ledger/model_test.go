@@ -49,8 +49,8 @@ type model struct {
 	stored, uncounted map[string]uint64
 	// base has the losses and refusals from before the model began.
 	base fleet.Ledger
-	// blurred says that a lost message has come back. The ledger then knows only by how much the
-	// sum has changed, and may take that from another cause.
+	// blurred says that only the sum of the losses has to be right. When a lost message comes back,
+	// for one, the ledger may take it from another cause.
 	blurred bool
 }
 
@@ -93,7 +93,7 @@ func (m *model) follow(s *site, removal fleet.Cause) {
 		case was == lost && msg.stream == "APP" && atEdge[id] && exported && msg.seq > through["APP"]:
 			msg.fate = waiting // its export takes its subject again
 		case was != waiting:
-		case !atEdge[id] && msg.large && heard[x.To] && removal != fleet.Deleted, atEdge[id] && msg.large && heard[x.To]:
+		case msg.large && heard[x.To] && (atEdge[id] || removal != fleet.Deleted):
 			lose(fleet.Rejected)
 		case !atEdge[id] && msg.stream == "VALUES" && removal != fleet.Deleted:
 			msg.fate = superseded
