@@ -37,7 +37,11 @@ func (s *Stream) Tally(to string, after uint64, skip bool) Tally {
 	}
 	t.State, t.Removed = s.replica.Store.State(), m.Removed()
 	t.Lost, _ = m.LostBy(to)
-	if !skip {
+	switch st := &t.State; { // an idle stream's file stays closed
+	case skip || st.Msgs == 0 || after >= st.Last:
+	case t.Hold.Subjects == nil && st.Deleted == 0:
+		t.Pending = st.Last - max(after, st.First-1)
+	default:
 		t.Pending = s.replica.Store.NumPending(storage.Filter{Patterns: t.Hold.Subjects}, after+1)
 	}
 	return t

@@ -68,6 +68,9 @@ func simulate(t *testing.T, seed uint64) (err error) {
 		s.startHub()
 		s.startEdge()
 		r.verify()
+		if seed%3 == 0 { // otherwise few seeds get to a restore
+			r.restoreEdge()
+		}
 		for range steps {
 			r.step()
 		}
