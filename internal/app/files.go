@@ -77,10 +77,8 @@ func (n *Node) writePorts(dir string) error {
 		return nil
 	}
 	doc := ports{NATS: []string{n.Broker.ClientURL()}}
-	if n.cluster != nil {
-		if routes := n.cluster.Routes(); routes != nil {
-			doc.Cluster = []string{"nats://" + reachable(routes.Addr)}
-		}
+	if routes := n.describeCluster(); routes != nil {
+		doc.Cluster = []string{"nats://" + reachable(routes.Addr)}
 	}
 	if n.web != nil {
 		doc.Monitoring = []string{n.web.URL()}
