@@ -186,7 +186,7 @@ func (ls *Ledgers) begin(r *record, src Source, stream string, through uint64, n
 	t := tally(src, r.To, 0, true)
 	l.Through = max(l.Through, through, t.Hold.Through)
 	t = tally(src, r.To, l.Through, false)
-	l.src, l.Only, l.Taken, l.seen = src, t.Hold.Subjects, t.Taken, t
+	l.src, l.Only, l.Taken, l.seen, l.looked = src, t.Hold.Subjects, t.Taken, t, l.Through
 	if l.Ended {
 		l.Ended = false
 		l.recover(t.Pending, fleet.Unexported)
@@ -214,6 +214,7 @@ func (ls *Ledgers) attach(r *record, l *life, src Source, now time.Time) {
 		t = tally(src, r.To, t.Hold.Through, false)
 		l.catchUp(&t)
 	}
+	l.looked = l.Through
 	ls.compare(r, l, true, now)
 }
 
@@ -235,9 +236,12 @@ func (ls *Ledgers) compare(r *record, l *life, first bool, now time.Time) {
 		if t.Taken > l.Taken {
 			l.take(t.Taken)
 		}
+		if !l.reading {
+			l.looked = l.after()
+		}
 		return
 	}
-	if filtered {
+	if l.recount = false; filtered {
 		// The stream goes on while the subjects are counted. New messages may then hide a loss
 		// until the next comparison, but cannot feign one.
 		t.Pending = selecting(l.Only).count(l.src.(Tallier), l.after())
@@ -249,7 +253,7 @@ func (ls *Ledgers) compare(r *record, l *life, first bool, now time.Time) {
 	}
 	var h hints
 	if l.missing(t.Pending)+int64(t.Taken-min(t.Taken, l.Taken)) > 0 {
-		h = hintsOf(l.src, l.after(), first)
+		h = hintsOf(l.src, l.looked, first)
 	}
 	l.compare(&t, h, now)
 }

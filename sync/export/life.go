@@ -27,6 +27,7 @@ type life struct {
 	sending bool   // a hub has accepted the export
 	reading bool   // a cursor is reading messages that flying does not count yet
 	read    uint64 // while sending: the cursor's position
+	looked  uint64 // the position at the last complete comparison: what is missing now came after it
 	flying  uint64 // messages after Through and up to read
 	recount bool   // the next comparison has to count, even if the stream has removed nothing
 	skipped uint64 // damaged messages that the cursor has passed since the last comparison
@@ -124,7 +125,7 @@ func (l *life) compare(t *Tally, h hints, now time.Time) {
 		left -= n
 		return n
 	}
-	after := l.after()
+	after := l.looked
 	if wentBack {
 		l.lose(fleet.Damaged, share(left), now)
 	}
@@ -145,7 +146,9 @@ func (l *life) compare(t *Tally, h hints, now time.Time) {
 	default:
 		l.removed(fleet.Deleted, left, now)
 	}
-	l.seen, l.skipped, l.DroppedAt, l.PurgedAt = *t, 0, max(l.DroppedAt, t.DroppedAt), max(l.PurgedAt, t.PurgedAt)
+	if l.skipped = 0; !l.recount { // otherwise the next comparison needs the hints again
+		l.seen, l.looked, l.DroppedAt, l.PurgedAt = *t, l.after(), max(l.DroppedAt, t.DroppedAt), max(l.PurgedAt, t.PurgedAt)
+	}
 }
 
 // catchUp moves the position to the one that the stream's hold has: a power cut took the latest
@@ -168,14 +171,15 @@ func (l *life) pause() {
 	if l.flying > 0 { // their removal has not counted so far, so its cause is still needed
 		l.DroppedAt, l.PurgedAt, l.seen.Dropped = min(l.DroppedAt, l.Through), min(l.PurgedAt, l.Through), 0
 	}
+	l.looked = min(l.looked, l.Through)
 	l.sending, l.reading, l.read, l.flying, l.recount = false, false, 0, 0, true
 }
 
 // resume takes a hub's answer to an offer. t counts from d.Next on.
 func (l *life) resume(hub *frame.Position, known bool, d *Decision, t *Tally, now time.Time) {
-	back := hub.Through < l.Through || !known
+	back := !known || hub.Through < l.Through || hub.Msgs < l.Counts.Stored && d.Next <= l.Through
 	l.take(t.Taken)
-	l.Through, l.Counts.Stored = d.Next-1, hub.Msgs
+	l.Through, l.looked, l.Counts.Stored = d.Next-1, d.Next-1, hub.Msgs
 	switch n := l.missing(t.Pending); {
 	case !l.Synced: // what happened before the ledger began is not known
 	case n > 0 && !known:
