@@ -299,6 +299,34 @@ func TestStreamsGetNoCallouts(t *testing.T) {
 	}
 }
 
+// What matches the subject of authorization requests without getting them is no service.
+func TestCalloutWithoutService(t *testing.T) {
+	d := newDoorman(t)
+	conf := strings.Replace(d.conf(""), "AUTH {", "AUTH { jetstream: enabled,", 1)
+	n, _, log := startNode(t, conf+fmt.Sprintf("jetstream { store_dir: %q }", t.TempDir()))
+	service := d.serve(n)
+	user, err := login(n, "AUTH.user")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer user.Close()
+	service.Close()
+	eventually(t, "the service has left", func() bool { return !n.Broker.Account().Named("AUTH").HasInterest("$SYS.REQ.USER.AUTH") })
+
+	_, plain := user.SubscribeSync("$SYS.REQ.>")
+	_, grouped := user.QueueSubscribeSync("$SYS.REQ.>", "q")
+	_, stream := user.Request("$JS.API.STREAM.CREATE.S", []byte(`{"name":"S","subjects":["$SYS.REQ.*.AUTH"],"no_ack":true}`), patience)
+	if err := errors.Join(plain, grouped, stream); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := login(n, "APP.al"); !errors.Is(err, nats.ErrAuthorization) {
+		t.Errorf("without a service: %v", err)
+	}
+	if !strings.Contains(log.String(), "no authorization service listens") {
+		t.Errorf("the log does not say that there is no service:\n%s", log)
+	}
+}
+
 // next receives, but not for ever.
 func next[T any](t *testing.T, from <-chan T) (v T) {
 	t.Helper()

@@ -182,13 +182,26 @@ func (a *Account) Publish(subject, reply string, hdr, data []byte) {
 
 // PublishBytes is [Account.Publish] without strings.
 func (a *Account) PublishBytes(subject, reply, hdr, data []byte) {
+	a.publish(subject, reply, hdr, data, false)
+}
+
+// Ask is [Account.Publish] for a message that awaits an answer, and reports whether a receiver
+// took it. If that is one other node, which then finds none, reply gets "no responders".
+func (a *Account) Ask(subject, reply string, hdr, data []byte) (taken bool) {
+	return a.publish(bytesOf(subject), bytesOf(reply), hdr, data, true)
+}
+
+func (a *Account) publish(subject, reply, hdr, data []byte, wantsStatus bool) (taken bool) {
 	p := a.pool.Get().(*Publisher)
-	p.PublishBytes(subject, reply, hdr, data)
+	p.sole = wantsStatus
+	taken = p.route(p.cache.Lookup(subject), subject, subject, reply, hdr, data)
+	p.sole = false
 	for _, c := range p.dirty {
 		c.flushAsync()
 	}
 	p.endBatch()
 	a.pool.Put(p)
+	return taken
 }
 
 // HasInterest reports whether any subscription or handler matches the literal

@@ -26,6 +26,9 @@ var ErrNoService = fmt.Errorf("no authorization service listens on %s; start it,
 // nothing else.
 const inbox = "$SYS._INBOX."
 
+// noResponders is the status by which another node says that no service took the request.
+const noResponders = 503
+
 // Caller asks services on behalf of a broker. The zero value is ready for use.
 type Caller struct {
 	Log *slog.Logger // nil discards
@@ -55,11 +58,13 @@ func (c *Caller) Ask(ctx context.Context, l *broker.Login, as callout.Login, acc
 		return nil, err
 	}
 	in := l.Server().Account().Named(account)
-	if !in.HasInterest(callout.Subject) {
+	if !in.HasInterest(callout.Subject) { // spares the signature
 		return nil, ErrNoService
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, l.Timeout(), wire.ErrAuthTimeout)
 	defer cancel()
+	ctx, giveUp := context.WithCancelCause(ctx)
+	defer giveUp(nil)
 	request, err := server.Ask(service, as, time.Now().Add(l.Timeout()))
 	if err != nil {
 		return nil, err
@@ -67,6 +72,10 @@ func (c *Caller) Ask(ctx context.Context, l *broker.Login, as callout.Login, acc
 	reply := inbox + rand.Text()[:8] + "." + rand.Text()
 	answer := make(chan []byte, 1)
 	sub, err := in.Handle(reply, func(m *broker.Msg) {
+		if code, _ := wire.HeaderStatus(m.Header); code == noResponders {
+			giveUp(ErrNoService)
+			return
+		}
 		// Reading the answer takes long, and whoever sent it has more to do. One that is
 		// too large is not even copied; what comes after the first does not count.
 		select {
@@ -78,7 +87,10 @@ func (c *Caller) Ask(ctx context.Context, l *broker.Login, as callout.Login, acc
 		return nil, err
 	}
 	defer sub.Close()
-	in.Publish(callout.Subject, reply, request.Header, request.Data)
+	// Streams and the service's own users may match the subject, but do not take the request.
+	if !in.Ask(callout.Subject, reply, request.Header, request.Data) {
+		return nil, ErrNoService
+	}
 	select {
 	case text := <-answer:
 		return request.Read(text)
