@@ -361,6 +361,21 @@ func TestUserInfoOfRemoteResponder(t *testing.T) {
 		is(t, a.client("office").PublishRequest("line.API.X", "$SYS.REQ.USER.INFO", nil), nil)
 		m, err := requests.NextMsgWithContext(second(t))
 		is(t, err, nil)
-		equal(t, strings.Contains(b.ask("line", m.Reply), "user"), false)
+		equal(t, b.ask("line", m.Reply), "503")
+	})
+}
+
+// The server's own question hears at once that the other node has no taker for it.
+func TestAskOfAnotherNode(t *testing.T) {
+	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
+		_, err := b.o.Broker.Account().Named("LINE").Handle("q", (*broker.Msg).Decline)
+		is(t, err, nil)
+		answers, _ := a.client("line").SubscribeSync("answer")
+		pass(time.Second)
+		line := a.o.Broker.Account().Named("LINE")
+		equal(t, line.Ask("other", "answer", nil, nil), false)
+		equal(t, line.Ask("q", "answer", nil, nil), true)
+		_, err = answers.NextMsgWithContext(second(t))
+		is(t, err, nats.ErrNoResponders)
 	})
 }

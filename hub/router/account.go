@@ -52,7 +52,7 @@ func (r *Router) attend(b *broker.Account) {
 		a.tenant, handle = r.o.Engine.Tenants().Add(b), a.handle
 	}
 	for _, subject := range jetstream.Subjects() {
-		_, _ = b.Handle(subject, handle) // the subjects are valid
+		_, _ = b.Handle(subject, broker.Requests(handle)) // the subjects are valid
 	}
 }
 
@@ -61,8 +61,6 @@ func (a *account) handle(m *broker.Msg) {
 	t := jetstream.TargetOf(m)
 	op, own := operations[t.Op]
 	switch {
-	case m.Origin == broker.FromServer:
-		a.r.o.Engine.Serve(a.tenant, m) // which ignores it
 	case op.scope == system && a.isSystem(m):
 		a.start(op, m)
 	case (m.Hops == 0 || !a.unloaded()) && !a.tenant.Enabled():
@@ -199,10 +197,6 @@ func (a *account) toCluster(name string, m *broker.Msg) bool {
 
 // relay is the handler on a node without JetStream. It always picks the same node, to keep the order.
 func (a *account) relay(m *broker.Msg) {
-	if m.Origin == broker.FromServer {
-		m.Decline()
-		return
-	}
 	t, next := jetstream.TargetOf(m), m
 	if t.Kind == jetstream.Ack && a.shared(m) || a.Asks(string(m.Subject)) {
 		next = withoutStatus(m)

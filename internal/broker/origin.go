@@ -27,6 +27,18 @@ const (
 	FromClient
 )
 
+// Requests returns a handler that gives h only requests, so m.Client is never nil there. It
+// declines all other messages. Every handler that acts for a client is registered through it.
+func Requests(h Handler) Handler {
+	return func(m *Msg) {
+		if m.Origin == FromClient {
+			h(m)
+		} else {
+			m.Decline()
+		}
+	}
+}
+
 // requester returns the client that asks for something by the message at hand, or nil if the
 // message is no request.
 func (p *Publisher) requester() *ClientInfo {

@@ -33,19 +33,19 @@ func (s *Server) AnswerSystem() { s.EachAccount((*Account).answerSystem) }
 // answerSystem answers the account's clients, about nothing but the account.
 func (a *Account) answerSystem() {
 	sys := &system{a}
-	_, _ = a.HandleLocal(subjUserInfo, func(m *Msg) {
-		if m.Client != nil && m.Client.c == nil { // only its own node knows a client
+	_, _ = a.HandleLocal(subjUserInfo, Requests(func(m *Msg) {
+		if m.Client.c == nil { // only its own node knows a client
 			m.Decline()
 			return
 		}
 		sys.respond(m, sys.userInfo)
-	})
+	}))
 	for subj, answer := range map[string]func(*Msg) (any, *systemError){
 		subjAccountConnz: sys.connz,
 		subjServerConnz:  sys.connz,
 		subjAccountStatz: sys.statz,
 	} {
-		_, _ = a.Handle(subj, func(m *Msg) { sys.respond(m, answer) }) // the subjects are valid
+		_, _ = a.Handle(subj, Requests(func(m *Msg) { sys.respond(m, answer) })) // the subjects are valid
 	}
 }
 
@@ -88,7 +88,7 @@ func (s *Server) Introduce() ServerInfo {
 
 // respond sends what answer says to whoever asks, if an answer is wanted.
 func (sys *system) respond(m *Msg, answer func(*Msg) (any, *systemError)) {
-	if len(m.Reply) == 0 || m.Origin != FromClient {
+	if len(m.Reply) == 0 {
 		return
 	}
 	if sys.acc.name == sys.acc.srv.set.Load().SystemAccount && string(m.Subject) != subjUserInfo {

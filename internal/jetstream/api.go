@@ -101,13 +101,8 @@ func unsupportedOp(what string) handler {
 
 func clusterOp(*request) (any, error) { return nil, api.ErrClusterRequired }
 
-// onAPI takes every message on $JS.API.>. Consumers may deliver there, streams
-// republish, and answers go wherever a request wants them: none of that is a
-// request, for it would pass the permissions of whoever caused it.
+// onAPI takes every request on $JS.API.>.
 func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
-	if m.Origin == broker.FromServer {
-		return
-	}
 	name := string(m.Subject)
 	if rest, ok := strings.CutPrefix(name, nextPrefix); ok {
 		if !f.pull(acc, rest, m) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/callout"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/repair"
@@ -62,7 +63,10 @@ func (a *applier) refuseSubjects(d *repair.Stream) {
 	acc := a.accounts.Get(d.ID().Account)
 	for _, subj := range d.Record.Config.Subjects {
 		sub, err := acc.Handle(subj, func(m *broker.Msg) {
-			if m.Origin != broker.FromServer {
+			switch {
+			case string(m.Subject) == callout.Subject: // no stream takes it, see [broker.Account.Rehandle]
+				m.Decline()
+			case m.Relayed:
 				a.refusals.Add(d.ID(), string(m.Subject), 1)
 				m.Respond(nil, api.AppendPubErr(nil, d.Record.Name, d.Refusal()))
 			}

@@ -29,14 +29,14 @@ type frontend struct {
 func (f *frontend) subscribe(a *tenant.Account) []*broker.Subscription {
 	var subs []*broker.Subscription
 	for _, subject := range Subjects() {
-		if sub, err := a.Handle(subject, func(m *broker.Msg) { f.serve(a, m) }); err == nil { // the subjects are valid
+		if sub, err := a.Handle(subject, broker.Requests(func(m *broker.Msg) { f.serve(a, m) })); err == nil { // the subjects are valid
 			subs = append(subs, sub)
 		}
 	}
 	return subs
 }
 
-// serve handles a message on one of the Subjects.
+// serve handles a request on one of the Subjects.
 func (f *frontend) serve(a *tenant.Account, m *broker.Msg) {
 	switch subject := view(m.Subject); {
 	case !a.Enabled():
@@ -55,7 +55,7 @@ func (f *frontend) serve(a *tenant.Account, m *broker.Msg) {
 func RefuseDisabled(a *tenant.Account, m *broker.Msg) {
 	name, isAPI := strings.CutPrefix(string(m.Subject), apiPrefix)
 	op, _, _, known := operations.Find(name)
-	if !isAPI || !known || m.Origin == broker.FromServer || a.Asks(apiPrefix+">") {
+	if !isAPI || !known || a.Asks(apiPrefix+">") {
 		m.Decline()
 		return
 	}
@@ -67,11 +67,8 @@ func RefuseDisabled(a *tenant.Account, m *broker.Msg) {
 // are too small for MaxPending to hold back, and every publish queues behind them.
 const ackBacklog = 1024
 
-// onAck takes acknowledgements. The server's own messages acknowledge nothing.
+// onAck takes acknowledgements.
 func (f *frontend) onAck(acc *tenant.Account, m *broker.Msg) {
-	if m.Origin == broker.FromServer {
-		return
-	}
 	if !f.ack(acc, m) {
 		m.Decline()
 	}
@@ -129,9 +126,6 @@ func (f *frontend) pullConsumer(acc *tenant.Account, streamName, name string, m 
 
 // onFlow takes the clients' answers to flow control.
 func (f *frontend) onFlow(acc *tenant.Account, m *broker.Msg) {
-	if m.Origin == broker.FromServer {
-		return
-	}
 	tokens := bytes.Split(m.Subject, []byte{'.'})
 	if len(tokens) < 5 {
 		return

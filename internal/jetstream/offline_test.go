@@ -14,8 +14,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/parked"
@@ -404,7 +406,8 @@ func TestRefusedOnceAfterStart(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	n = startNode(t, image, func(o *Options) {
+	users := []broker.User{{Name: "any"}, {Name: "worker", Password: "p", Permissions: &broker.Permissions{Responses: &broker.ResponsePermission{}}}}
+	n = startNodeOn(t, image, broker.Options{Host: "127.0.0.1", Port: -1, Users: users, NoAuthUser: "any"}, func(o *Options) {
 		o.salvage = func(string) (msgstore.RepairReport, error) { return msgstore.RepairReport{}, syscall.EIO }
 	})
 	nc, _ := n.connect()
@@ -414,5 +417,19 @@ func TestRefusedOnceAfterStart(t *testing.T) {
 	}
 	if got, _, err := answers.Pending(); got != 1 || err != nil {
 		t.Errorf("%d answers, %v", got, err)
+	}
+
+	// So is a response to the stream's subject, which is no request.
+	worker := must(nats.Connect(n.srv.ClientURL(), nats.UserInfo("worker", "p"), nats.Timeout(patience)))
+	defer worker.Close()
+	work := must(worker.SubscribeSync("work"))
+	if err := errors.Join(worker.Flush(), nc.PublishRequest("work", "s", nil)); err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(worker.PublishRequest(must(nextMsg(work, patience)).Reply, "answers", nil), worker.Flush(), nc.Flush()); err != nil {
+		t.Fatal(err)
+	}
+	if got, _, err := answers.Pending(); got != 2 || err != nil {
+		t.Errorf("%d answers with the response's, %v", got, err)
 	}
 }

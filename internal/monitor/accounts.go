@@ -239,7 +239,7 @@ func (m *Monitor) connsRequest(msg *broker.Msg) {
 		Account string `json:"acc"`
 	}](msg.Data)
 	a, _ := m.o.Broker.Lookup(name)
-	if err != nil || opts.Account != "" && opts.Account != name || a == nil || msg.Origin != broker.FromClient {
+	if err != nil || opts.Account != "" && opts.Account != name || a == nil {
 		return
 	}
 	if st := m.stat(a); st.TotalConns > 0 {

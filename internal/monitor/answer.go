@@ -79,7 +79,7 @@ type response struct {
 
 // answer sends the document that make returns, if this server is asked.
 func (m *Monitor) answer(msg *broker.Msg, doc func() (any, error)) {
-	if len(msg.Reply) == 0 || msg.Origin != broker.FromClient {
+	if len(msg.Reply) == 0 {
 		return
 	}
 	var res response

@@ -98,9 +98,6 @@ func (c *Claims) requests() map[string]func(*Monitor, *claimsRequest) {
 // later has a request served in its turn, beside the read loop of the client that asks.
 func (m *Monitor) later(serve func(*Monitor, *claimsRequest)) broker.Handler {
 	return func(msg *broker.Msg) {
-		if msg.Origin != broker.FromClient {
-			return
-		}
 		select {
 		case m.claims <- &claimsRequest{strings.Split(string(msg.Subject), "."), bytes.Clone(msg.Reply), bytes.Clone(msg.Data), serve}:
 		case <-m.stop:

@@ -89,7 +89,7 @@ func (m *Monitor) LameDuck() { m.announceServer("LAMEDUCK") }
 func (m *Monitor) handle() error {
 	id := m.o.Broker.ID()
 	on := func(subj string, h broker.Handler) error {
-		sub, err := m.acc.Handle(subj, h)
+		sub, err := m.acc.Handle(subj, broker.Requests(h))
 		if err == nil {
 			m.subs = append(m.subs, sub)
 		}

@@ -17,7 +17,7 @@ const purgeSubject = "$JS.API.ACCOUNT.PURGE.*"
 // purge deletes the streams of the account that the subject names, beside the client's read
 // loop.
 func (m *Monitor) purge(msg *broker.Msg) {
-	if msg.Origin != broker.FromClient || msg.Client == nil || msg.Client.Account != m.o.Account {
+	if msg.Client.Account != m.o.Account {
 		msg.Decline() // who may ask the server other things does not delete what others have
 		return
 	}

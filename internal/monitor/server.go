@@ -182,9 +182,6 @@ func (d *Documents) stats() *serverStats {
 
 // statsz answers a ping. Without a reply subject all who listen get the answer.
 func (m *Monitor) statsz(msg *broker.Msg) {
-	if msg.Origin != broker.FromClient {
-		return
-	}
 	f, err := options[filter](msg.Data)
 	switch {
 	case err != nil:
@@ -210,7 +207,7 @@ func (m *Monitor) idz(msg *broker.Msg) {
 		Host string `json:"host"`
 		ID   string `json:"id"`
 	}{s.Name, s.Host, s.ID})
-	if err == nil && msg.Origin == broker.FromClient {
+	if err == nil {
 		msg.Respond(nil, text)
 	}
 }
@@ -234,7 +231,7 @@ func (m *Monitor) sendAway(msg *broker.Msg) { m.connection(msg, m.o.Broker.SendA
 // reload reads the configuration anew, beside the client's read loop: it may end that
 // client's connection.
 func (m *Monitor) reload(msg *broker.Msg) {
-	if len(msg.Reply) == 0 || msg.Origin != broker.FromClient {
+	if len(msg.Reply) == 0 {
 		return
 	}
 	f, err := options[filter](msg.Data)
