@@ -90,19 +90,26 @@ func (o onlookers) Ways() page.Ways {
 	return w
 }
 
+// serverEvents are the subjects on which a server tells what the page shows of it.
+const serverEvents = "$SYS.SERVER.>"
+
 // may returns why a user may not look; nil: it may. No user is who knows the token.
 func (o onlookers) may(u *broker.User) error {
 	if u == nil {
 		u = &broker.User{}
 	}
 	system := o.n.Config().SystemAccount
+	all, _ := u.Permissions.MaySubscribe(">")
+	_, events := u.Permissions.MaySubscribe(serverEvents)
 	switch account := cmp.Or(u.Account, broker.GlobalAccount); {
 	case account != cmp.Or(system, broker.GlobalAccount) && system != "":
 		return page.RefusalError("This page is for users of the system account.")
 	case account != cmp.Or(system, broker.GlobalAccount):
 		return page.RefusalError("This page is for users of the system account, and there is none: name one with system_account.")
-	case !u.Permissions.MayReadAll():
+	case !all:
 		return page.RefusalError("This page is for users who may subscribe to everything.")
+	case !events:
+		return page.RefusalError("This page is for users to whom nothing in " + serverEvents + " is denied.")
 	}
 	return nil
 }

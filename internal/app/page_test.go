@@ -66,9 +66,10 @@ func TestOnlookers(t *testing.T) {
 		"denied": {`authorization { users: [
 			{ user: all, password: p, permissions: { subscribe: { deny: ["*", "*.>"] } } }
 			{ user: some, password: p, permissions: { subscribe: { allow: ">", deny: "pay.>" } } }
+			{ user: events, password: p, permissions: { subscribe: { deny: "$SYS.*.*.STATSZ" } } }
 			{ user: group, password: p, permissions: { subscribe: { deny: ["> workers", "$SYS.REQ.USER.AUTH"] } } }
 		] }`, page.Ways{Password: true}, []try{
-			{user("all", "p"), "subscribe to everything"}, {user("some", "p"), "subscribe to everything"}, {user("group", "p"), ""},
+			{user("all", "p"), "is denied"}, {user("events", "p"), "is denied"}, {user("some", "p"), ""}, {user("group", "p"), ""},
 		}},
 		"nkey": {fmt.Sprintf("authorization { users: [{ nkey: %s }] }", key), page.Ways{File: true}, []try{
 			{signedWith(t, pair, ""), ""}, {signedWith(t, other, ""), wrong}, {&page.Credentials{NKey: key, Signature: "x", Nonce: "nonce"}, wrong},

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-
-	"petiole/internal/callout"
 )
 
 // Edges come over links and people over HTTP, not as clients, and may show the same credentials.
@@ -94,14 +92,12 @@ func (p *Permissions) MayPublish(subject string) bool {
 	return newPerms(p).mayPublish([]byte(subject))
 }
 
-// MayReadAll reports whether the permissions let a user receive every message; nil does.
-// Authorization requests do not count, because only their service may ever read them.
-func (p *Permissions) MayReadAll() bool {
+// MaySubscribe reports whether the permissions let a user subscribe to the subject, and whether
+// they then deny none of its messages. nil permits everything.
+func (p *Permissions) MaySubscribe(subject string) (ok, whole bool) {
 	if p == nil {
-		return true
+		return true, true
 	}
-	may := perms{sub: p.Subscribe}
-	may.sub.Deny = slices.DeleteFunc(slices.Clone(may.sub.Deny), func(s string) bool { return s == callout.Subject })
-	ok, filtered := may.maySubscribe(">", "")
-	return ok && !filtered
+	ok, filtered := newPerms(p).maySubscribe(subject, "")
+	return ok, ok && !filtered
 }
