@@ -286,6 +286,23 @@ func TestNamesStayOneToken(t *testing.T) {
 	}
 }
 
+// An account's name is the same for all its users, so it may have several tokens.
+func TestAccountNamesKeepTheirDots(t *testing.T) {
+	op := optest.NewOperator(t)
+	signer, key := optest.Pair(t, nkeys.CreateAccount)
+	scope := jwt.NewUserScope()
+	scope.Key = key
+	scope.Template.Sub.Allow.Add("{{account-name()}}.{{name()}}")
+	made := op.Account("shop.example", func(c *jwt.AccountClaims) { c.SigningKeys.AddScopedSigner(scope) })
+	adm, err := admit(t, account(t, trusting(t, op), made), made.SignedBy(signer, "bob", optest.Scoped()), time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := adm.User.Permissions.Subscribe; !reflect.DeepEqual(got, broker.SubjectPermission{Allow: []string{"shop.example.bob"}}) {
+		t.Errorf("the user may subscribe to %+v", got)
+	}
+}
+
 func TestMalformedDenialsRefuseLogins(t *testing.T) {
 	op := optest.NewOperator(t)
 	made := op.Account("A", func(c *jwt.AccountClaims) { c.DefaultPermissions.Sub.Deny.Add("a.>.b") })

@@ -104,15 +104,15 @@ func (a *Account) values(op string, u *jwt.UserClaims) ([]string, error) {
 		return oneToken(u.Name)
 	case name == "subject":
 		return []string{u.Subject}, nil
-	case name == "account-name":
-		return oneToken(a.Name)
+	case name == "account-name": // the same for all users, and signed together with the template
+		return []string{a.Name}, nil
 	case name == "account-subject":
 		return []string{a.Key}, nil
 	}
 	return nil, fmt.Errorf("{{%s}} is not known; there are name(), subject(), account-name(), account-subject(), tag(KEY) and account-tag(KEY)", op)
 }
 
-// oneToken returns a name as the value of a field. With a dot or as a wildcard it would reach the
+// oneToken returns a user's name as the value of a field. With a dot or as a wildcard it would reach the
 // subjects of other users.
 func oneToken(name string) ([]string, error) {
 	if name == "*" || name == ">" || strings.Contains(name, ".") || field().MatchString(name) {
