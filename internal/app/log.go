@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"petiole/internal/config"
+	"petiole/internal/escape"
 	"petiole/storage/vfs"
 )
 
@@ -216,7 +217,7 @@ func newLogger(c config.Logging, stderr io.Writer) (*logger, error) {
 	}}
 	l.json.Store(c.Format == "json")
 	out = adviceWriter{out}
-	l.Logger = slog.New(&twoFormats{&l.json, slog.NewTextHandler(out, opts), slog.NewJSONHandler(out, opts)})
+	l.Logger = slog.New(&twoFormats{&l.json, slog.NewTextHandler(out, opts), slog.NewJSONHandler(escape.JSON(out), opts)})
 	return l, nil
 }
 

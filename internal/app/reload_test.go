@@ -197,8 +197,8 @@ func TestReloadApplies(t *testing.T) {
 	if err != nil || !slices.Equal(changed, want) {
 		t.Errorf("changed %q, %v; want %q", changed, err, want)
 	}
-	n.Log.With("a", "b").Debug("seen")
-	if text := log.String(); strings.Contains(text, "unseen") || !strings.Contains(text, `"msg":"seen","a":"b"}`) {
+	n.Log.With("a", "b\u009b").Debug("seen")
+	if text := log.String(); strings.Contains(text, "unseen") || !strings.Contains(text, `"msg":"seen","a":"b\u009b"}`) {
 		t.Errorf("log: %s", text)
 	}
 	if pid("a.pid") || !pid("b.pid") {

@@ -14,6 +14,7 @@ import (
 
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
+	"petiole/internal/escape"
 	"petiole/sync/link"
 )
 
@@ -67,7 +68,7 @@ there is only something else to do, such as an edge that has been silent.`,
 
 // WriteJSON prints v for programs to read.
 func WriteJSON(w io.Writer, v any) error {
-	enc := json.NewEncoder(w)
+	enc := json.NewEncoder(escape.JSON(w))
 	enc.SetIndent("", "  ")
 	return enc.Encode(v)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/internal/broker"
+	"petiole/internal/escape"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/storagetool"
 	"petiole/storage"
@@ -319,14 +320,14 @@ checkpointed.`,
 				err = s.Dump(opts, func(l storagetool.Line) error {
 					some = true
 					if l.Group == 0 {
-						_, err := fmt.Fprintf(cmd.OutOrStdout(), "%d %s %s\n", l.LSN, l.Kind, l.Fields)
+						_, err := fmt.Fprintf(cmd.OutOrStdout(), "%d %s %s\n", l.LSN, l.Kind, escape.Line(l.Fields))
 						return err
 					}
 					stream := l.Stream
 					if stream == "" {
 						stream = "(unknown)"
 					}
-					_, err := fmt.Fprintf(cmd.OutOrStdout(), "%d group %d %s %s %d %s\n", l.LSN, l.Group, stream, l.Kind, l.Size, l.Fields)
+					_, err := fmt.Fprintf(cmd.OutOrStdout(), "%d group %d %s %s %d %s\n", l.LSN, l.Group, stream, l.Kind, l.Size, escape.Line(l.Fields))
 					return err
 				})
 				if err == nil && group != 0 && !some {

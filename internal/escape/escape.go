@@ -2,6 +2,9 @@
 package escape
 
 import (
+	"bytes"
+	"fmt"
+	"io"
 	"reflect"
 	"strconv"
 	"strings"
@@ -30,6 +33,31 @@ func Line(s string) string {
 		s = s[n:]
 	}
 	return b.String()
+}
+
+// JSON returns a writer for whole JSON documents or log lines. It writes the unsafe characters that
+// JSON leaves raw as \uXXXX, so a decoder reads the same values.
+func JSON(w io.Writer) io.Writer { return jsonWriter{w} }
+
+type jsonWriter struct{ w io.Writer }
+
+func (j jsonWriter) Write(p []byte) (int, error) {
+	raw := func(r rune) bool { return r > '~' && Unsafe(r) }
+	if !bytes.ContainsFunc(p, raw) {
+		return j.w.Write(p)
+	}
+	var out []byte
+	for _, r := range string(p) {
+		if raw(r) {
+			out = fmt.Appendf(out, `\u%04x`, r)
+		} else {
+			out = utf8.AppendRune(out, r)
+		}
+	}
+	if _, err := j.w.Write(out); err != nil {
+		return 0, err
+	}
+	return len(p), nil
 }
 
 // All applies [Line] to every string in the decoded JSON document that doc points to.

@@ -20,6 +20,21 @@ func TestLine(t *testing.T) {
 	}
 }
 
+func TestJSON(t *testing.T) {
+	const text = "Süd\u009b2J\x7f\u202e\x1b\n"
+	var out strings.Builder
+	if err := json.NewEncoder(JSON(&out)).Encode(text); err != nil {
+		t.Fatal(err)
+	}
+	if want := `"Süd\u009b2J\u007f\u202e\u001b\n"` + "\n"; out.String() != want {
+		t.Errorf("%q, want %q", out.String(), want)
+	}
+	var back string
+	if err := json.Unmarshal([]byte(out.String()), &back); err != nil || back != text {
+		t.Errorf("decoded as %q, %v", back, err)
+	}
+}
+
 func TestAll(t *testing.T) {
 	type inner struct{ A string }
 	var doc struct {
