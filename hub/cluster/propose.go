@@ -134,7 +134,7 @@ func (n *Node) serveMeta(ctx context.Context, from string, req metaRequest) (ans
 
 // submit proposes a command on the meta leader.
 func (n *Node) submit(ctx context.Context, seat *seat, c *meta.Command) (metaAnswer, error) {
-	c.Version, c.View = n.State().CommonVersion(n.o.protocol.version), n.view()
+	c.Version, c.View = n.commonVersion(), n.view()
 	b, err := json.Marshal(c)
 	if err != nil {
 		return metaAnswer{}, err

@@ -42,11 +42,10 @@ func (w *steward) work() {
 			return
 		}
 	}
-	v := n.view()
-	if s == w.state && slices.Equal(v.Online, w.online) {
+	v, upgraded := n.view(), n.commonVersion() > s.Version // any command raises it
+	if !upgraded && s == w.state && slices.Equal(v.Online, w.online) {
 		return
 	}
-	upgraded := s.CommonVersion(n.o.protocol.version) > s.Version // any command raises it
 	if w.state, w.online = s, v.Online; upgraded || s.NeedsRepair(v) {
 		if _, err := n.submit(ctx, seat, &meta.Command{ID: newIdentifier(), Repair: true}); err != nil {
 			w.state = nil

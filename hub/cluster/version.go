@@ -30,6 +30,19 @@ func commandVersion(head []byte) int {
 	}
 }
 
+// commonVersion returns the version for the meta leader's next command. Connected nodes count before
+// they are members, so a new cluster begins at the version of its oldest founder.
+func (n *Node) commonVersion() int {
+	s := n.State()
+	version := s.CommonVersion(n.o.protocol.version)
+	for _, c := range n.dir.contacts() {
+		if c.stores() && c.Version >= s.Version { // an older one stays out in any case
+			version = min(version, c.Version)
+		}
+	}
+	return version
+}
+
 // gate is a stream's log that takes only commands that all members of the cluster know. Commands
 // only raise the version in force, so a stale meta state errs on the safe side.
 type gate struct {

@@ -86,6 +86,20 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 }
 
+// The first founder admits the others one by one, and must not leave an older one out.
+func TestFoundersOfMixedVersions(t *testing.T) {
+	run(t, 3, func(i int, c *nodetest.Config) {
+		if i < 2 {
+			c.Node.Cluster.Upgrade(command.KindPurge)
+		}
+	}, func(r *rig) {
+		r.healthy()
+		if version := r.first().State().Version; version != meta.Version {
+			r.t.Errorf("the cluster is founded at version %d", version)
+		}
+	})
+}
+
 // A node that goes back while offline is still listed as upgraded, so the version rises without it.
 func TestUnannouncedDowngrade(t *testing.T) {
 	long(t)

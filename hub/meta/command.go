@@ -12,7 +12,7 @@ const Version = 2
 
 // Command is one change of the state. It is logged as JSON.
 type Command struct {
-	// Version selects the rules. The leader sets it to [State.CommonVersion].
+	// Version selects the rules. The leader sets it to at most [State.CommonVersion].
 	Version int
 	// ID is random. A command that is repeated soon has no further effect, and gets the first
 	// result. ID also seeds new replica ids.
