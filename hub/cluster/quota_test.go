@@ -77,6 +77,17 @@ func TestFullLeaderHandsOver(t *testing.T) {
 	})
 }
 
+// No replica stays behind when an unreplicated stream fills its node.
+func TestStatusNamesAnotherFullNode(t *testing.T) {
+	run(t, 2, limited(1), func(r *rig) {
+		r.create("A", 1, on("n1"))
+		r.fill("A", 40)
+		r.troubled(0, "messages are refused: node n1 has reached max_file")
+		r.purge("A")
+		r.healthy()
+	})
+}
+
 func TestPurgeFreesAFullMajority(t *testing.T) {
 	run(t, 3, limited(1), func(r *rig) {
 		r.create("A", 3, on("n0"))

@@ -19,6 +19,7 @@ type report struct {
 	Disk     group.Health
 	Groups   map[group.ID]group.Status // by family; a machine that is fenced or has no log counts as lost
 	Limits   []string                  `json:",omitempty"` // the configuration keys that keep replicas behind
+	Refusing string                    `json:",omitempty"` // the configuration key that refuses messages
 	Problem  string                    // why it is no ready member
 	Troubles []string                  // of its streams
 }
@@ -94,6 +95,6 @@ func (n *Node) report(family group.ID) report {
 	}
 	slices.Sort(r.Troubles)
 	r.Limits = slices.Compact(slices.Sorted(slices.Values(r.Limits)))
-	r.Time = time.Now()
+	r.Refusing, r.Time = n.o.Engine.Tenants().Quota.Exceeded(), time.Now()
 	return r
 }

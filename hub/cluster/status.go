@@ -101,6 +101,9 @@ func (v *survey) checkContact(c contact) {
 	for _, limit := range r.Limits {
 		v.trouble(false, "replicas stay behind: %s", atLimit("node "+c.name, limit))
 	}
+	if r.Refusing != "" && c.name != v.self { // a node's own status names its limit
+		v.trouble(false, "messages are refused: %s", atLimit("node "+c.name, r.Refusing))
+	}
 	if r.Disk.Slow {
 		v.trouble(false, "the disk of node %s takes more than a second to sync; check the device", c.name)
 	}
