@@ -139,15 +139,21 @@ func (h *history) seen() map[string]run {
 	return maps.Clone(h.runs.Seen)
 }
 
-// check compares what a node that connects remembers of this one.
+// check compares what a node that connects remembers of this one. The mesh waits for it, so only a
+// verdict may wait for the disk.
 func (h *history) check(name string, seen run) {
+	refute := func() string {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.runs.current().Synced = h.n.host.Synced()
+		return h.runs.refute(seen)
+	}
+	if refute() == "" {
+		return
+	}
 	h.changing <- struct{}{}
 	defer func() { <-h.changing }()
-	h.mu.Lock()
-	h.runs.current().Synced = h.n.host.Synced()
-	evidence := h.runs.refute(seen)
-	h.mu.Unlock()
-	if evidence != "" {
+	if evidence := refute(); evidence != "" { // another verdict may have come first
 		h.condemn(fmt.Sprintf("node %s remembers %s", name, evidence), seen.Boot)
 	}
 }

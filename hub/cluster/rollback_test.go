@@ -4,10 +4,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"petiole/hub/node/nodetest"
 	"petiole/internal/admin"
+	"petiole/storage/vfs"
 )
 
 // image copies a part of a node's store. rollBack kills the node and puts the copy back, unmarked.
@@ -106,6 +109,42 @@ func TestDivergedReplicaKeepsItsFiles(t *testing.T) {
 		r.eventually(func() error { return r.node(0).Sync(r.ctx) })
 		r.converged("A", 3, 3)
 		r.healthy()
+	})
+}
+
+// hangingDisk holds up the replacement of files while hangs is set, until thaw closes.
+type hangingDisk struct {
+	vfs.FS
+	hangs *atomic.Bool
+	thaw  chan struct{}
+}
+
+func (d hangingDisk) Rename(from, to string) error {
+	if d.hangs.Load() {
+		<-d.thaw
+	}
+	return d.FS.Rename(from, to)
+}
+
+// n2 saves its history when n1 stops, and checks it when n1 returns.
+func TestHangingDiskDoesNotHoldUpRoutes(t *testing.T) {
+	var hangs atomic.Bool
+	var thaw chan struct{}
+	run(t, 3, func(i int, c *nodetest.Config) {
+		if i == 2 {
+			thaw = make(chan struct{})
+			c.Engine.FS = hangingDisk{c.Engine.FS, &hangs, thaw}
+		}
+	}, func(r *rig) {
+		defer close(thaw)
+		r.create("A", 1, on("n1"))
+		r.healthy()
+		hangs.Store(true)
+		r.Restart(1)
+		r.Await("n2 finds the stream on n1", func() bool {
+			leader, _ := r.node(2).Leader(global, "A")
+			return leader == "n1" && r.node(1).Health() == nil
+		})
 	})
 }
 
