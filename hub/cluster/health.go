@@ -12,7 +12,8 @@ import (
 )
 
 // Health returns nil if the node is a ready member, and all its replicas vote and have reached their
-// leaders' commit. A short election and the creation of a stream do not fail it. It asks no other node.
+// leaders' commit. A short election, the creation of a stream and a move onto this node do not fail it.
+// It asks no other node.
 func (n *Node) Health() error {
 	if n.host == nil {
 		return nil
@@ -45,7 +46,9 @@ func (n *Node) replicaHealth(s *meta.Stream, mine *meta.Replica) error {
 		return errors.New(h.trouble)
 	case st.Full:
 		return fmt.Errorf("the replica of stream %s stays behind: %s", s.Key(), atLimit("this node", limitKey(&s.Config)))
-	case s.Group == 0 && h.local, st.Self == mine.ID && st.CaughtUp && memberOf(st, st.Self).Voter, n.founding(s, mine):
+	case s.Group == 0 && h.local, st.Self == mine.ID && st.CaughtUp && memberOf(st, st.Self).Voter:
+		return nil
+	case n.founding(s, mine), n.movingIn(s, mine, st):
 		return nil
 	case n.leaderOf(s) == "":
 		return fmt.Errorf("stream %s has no leader; `hub status` says whether to start nodes or to run `%s`", s.Key(), recoverCommand(s.Key()))
@@ -57,6 +60,17 @@ func (n *Node) replicaHealth(s *meta.Stream, mine *meta.Replica) error {
 func (n *Node) founding(s *meta.Stream, mine *meta.Replica) bool {
 	founder := s.Group == 0 || slices.Contains(s.Founders, mine.ID)
 	return founder && s.Created.After(n.started) && time.Since(s.Created).Abs() < patience
+}
+
+// movingIn reports whether a stream is being moved or scaled onto this running node. Its group does
+// not count on the new replica yet, as it does on one that replaces a lost replica.
+func (n *Node) movingIn(s *meta.Stream, mine *meta.Replica, st group.Status) bool {
+	arrival, arrived := n.member.arrival.Load(), st.Self == mine.ID && st.EverCaughtUp && memberOf(st, st.Self).Voter
+	if arrival == nil || arrived || s.Group == 0 || slices.Contains(s.Founders, mine.ID) {
+		return false
+	}
+	before := arrival.Stream(s.Account, s.Config.Name)
+	return before == nil || before.UID != s.UID || before.On(n.o.Name) == nil
 }
 
 // atLimit gives cause and remedy for replicas that stay behind.

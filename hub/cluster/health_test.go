@@ -72,6 +72,9 @@ func TestHealthOutlastsLoadAndChangesElsewhere(t *testing.T) {
 		}()
 		r.create("B", 3)
 		r.create("C", 1, on("n2"))
+		r.create("D", 1, on("n1"))
+		r.must(r.update("D", 3))
+		r.converged("D", 3, 1)
 		r.Kill(0) // leads A and the meta group
 		time.Sleep(4 * time.Second)
 		r.Restart(0)

@@ -40,6 +40,9 @@ type membership struct {
 	// Until then it serves no stream, because its saved state may list one that is deleted.
 	informed atomic.Bool
 	advice   atomic.Pointer[string] // how the cluster gets a meta leader; nil if unknown
+	// arrival is the state with which the node last caught up. Streams that it does not list on this
+	// node were placed here since.
+	arrival atomic.Pointer[meta.State]
 	// expelled says that the node has learned of its removal in this run, and serves no streams.
 	expelled atomic.Bool
 
@@ -219,6 +222,7 @@ func (m *membership) advance() error {
 	m.amnesic.Store(false)
 	m.informed.Store(true)
 	if !s.current.Swap(true) {
+		m.arrival.Store(n.State())
 		n.local.markAll()
 		n.changes.raise()
 	}

@@ -124,6 +124,8 @@ type Status struct {
 	Applied  uint64
 	// CaughtUp: it has applied its leader's commit, and has kept up since. A short election does not end that.
 	CaughtUp bool
+	// EverCaughtUp: it has been CaughtUp in this run.
+	EverCaughtUp bool
 	// Full: it stays behind because of its [Quota].
 	Full bool
 	// Essential: every majority includes this replica, so it has all committed entries.

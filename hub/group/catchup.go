@@ -14,6 +14,7 @@ const (
 // on all the time, so the replica measures itself against an earlier one.
 type catchUp struct {
 	reached bool
+	ever    bool   // reached has been true
 	newest  uint64 // the highest commit that a leader has named
 	goal    uint64 // an earlier value of newest, or 0
 	beats   int
@@ -48,4 +49,5 @@ func (g *Group) tickCatchUp(now int64) {
 	case now-c.goalSet > lagTicks:
 		c.reached = false
 	}
+	g.catchUp.ever = g.catchUp.ever || g.catchUp.reached
 }
