@@ -138,6 +138,7 @@ func (n *Node) Start() error {
 // The node still serves its own clients.
 func (n *Node) Leave(ctx context.Context) error {
 	n.Mesh.Leave()
+	defer n.router.Drain(ctx)
 	return n.Cluster.Leave(ctx)
 }
 

@@ -63,6 +63,38 @@ func TestHandOver_RepeatsNothing(t *testing.T) {
 	}
 }
 
+// Acknowledgements that reach a stopping leader wait there for its successor.
+func TestHandOver_StopLosesNoAcknowledgement(t *testing.T) {
+	const jobs = 200
+	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
+		s := create(r.js(0), "S", 3)
+		leader := r.Leader("S")
+		js := r.js((leader + 1) % 3)
+		for range jobs {
+			must(js.PublishAsync("S", nil))
+		}
+		receive(js.PublishAsyncComplete(), timeout)
+		must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C", AckWait: time.Hour}))
+		c := must(js.Consumer(ctx, "S", "C"))
+		var delivered []jetstream.Msg
+		for m := range must(c.Fetch(jobs)).Messages() {
+			delivered = append(delivered, m)
+		}
+		var worker sync.WaitGroup
+		worker.Go(func() {
+			for _, m := range delivered {
+				check(m.Ack())
+				time.Sleep(delay / 4)
+			}
+		})
+		time.Sleep(5 * delay)
+		r.Stop(leader)
+		worker.Wait()
+		time.Sleep(timeout)
+		equal(t, "delivered and unacknowledged", []any{len(delivered), must(c.Info(ctx)).NumAckPending}, []any{jobs, 0})
+	})
+}
+
 func TestHandOver_KeepsDurableConsumerInMemory(t *testing.T) {
 	for _, replicas := range []int{3, 1} {
 		t.Run(fmt.Sprint(replicas), func(t *testing.T) {

@@ -34,6 +34,8 @@ const (
 	surveyWait = 2 * time.Second
 	// changeWait bounds a change that the cluster has begun.
 	changeWait = 30 * time.Second
+	// drainWait is how long a node that stops waits for its queues.
+	drainWait = time.Second
 	// retryPause separates attempts to reach a leader.
 	retryPause = 20 * time.Millisecond
 )
@@ -93,6 +95,34 @@ func (r *Router) Start() {
 	if r.o.Gateway != nil {
 		r.life.Go(r.meetClusters)
 	}
+}
+
+// Drain lets the messages that have come during a hand-over reach the new leaders. It returns once
+// no more arrive from other nodes, or after drainWait.
+func (r *Router) Drain(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, drainWait)
+	defer cancel()
+	// During the first quiet round trip the others may only just learn that this node no longer leads.
+	for quiet := 0; quiet < 2 && r.o.Mesh.Settle(ctx) == nil; {
+		if quiet++; r.queued() {
+			quiet = 0
+			if !pause(ctx) {
+				return
+			}
+		}
+	}
+}
+
+// queued reports whether any message waits for a leader.
+func (r *Router) queued() (found bool) {
+	r.accounts.Range(func(_, v any) bool {
+		a := v.(*account)
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		found = len(a.queues) > 0
+		return !found
+	})
+	return found
 }
 
 // Stop refuses the waiting messages and all later ones.
