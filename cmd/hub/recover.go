@@ -116,7 +116,14 @@ func (m *member) recover(ctx context.Context, req recoverRequest) (list []recove
 		})
 	}
 	wg.Wait()
-	return append(list, streams...), nil
+	for i, g := range groups {
+		// A listed stream may have gone on by itself meanwhile, as one of two replicas does.
+		leader, _ := m.node.Cluster.Leader(cmp.Or(g.Account, accounts.Global), g.Name)
+		if leader == "" || streams[i].Problem == "" || len(g.Replicas) == 0 {
+			list = append(list, streams[i])
+		}
+	}
+	return list, nil
 }
 
 // stores reports whether this node has a copy of the stream, even if the cluster does not list it.
