@@ -8,10 +8,12 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"petiole/hub/meta"
 	"petiole/hub/node/nodetest"
 	"petiole/storage/vfs"
 )
@@ -189,6 +191,59 @@ func TestStreamIsLedUntilItIsReplicated(t *testing.T) {
 		r.must(err)
 		free.Store(64 << 20)
 		r.converged("M", 2, 1)
+	})
+}
+
+// fullDisk allocates no file while full is set.
+type fullDisk struct {
+	vfs.FS
+	full *atomic.Bool
+}
+
+type fullFile struct {
+	vfs.File
+	full *atomic.Bool
+}
+
+func (d fullDisk) Open(path string, create bool) (vfs.File, error) {
+	f, err := d.FS.Open(path, create)
+	if err != nil || !strings.Contains(path, filepath.Join("cluster", "log")) {
+		return f, err
+	}
+	return fullFile{f, d.full}, nil
+}
+
+func (f fullFile) Preallocate(size int64) error {
+	if had, err := f.Size(); err == nil && had < size && f.full.Load() {
+		return syscall.ENOSPC
+	}
+	return f.File.Preallocate(size)
+}
+
+// A node whose log takes no entry cannot catch up, and only a purge may make room for that.
+func TestFullNodeServesWithoutCatchingUp(t *testing.T) {
+	var full atomic.Bool
+	run(t, 3, func(i int, c *nodetest.Config) {
+		if i == 2 {
+			c.Engine.FS, c.Node.Cluster.Host.SegmentSize = fullDisk{c.Engine.FS, &full}, 64<<10
+		}
+	}, func(r *rig) {
+		r.create("A", 1, on("n2"))
+		r.healthy()
+		full.Store(true)
+		for i := range 40 {
+			r.must(r.first().Put(r.ctx, meta.Change{Key: fmt.Sprint(i), Value: make([]byte, 8<<10)}))
+		}
+		r.Kill(2)
+		r.Restart(2)
+		r.Await("n2 serves its stream", func() bool { leader, _ := r.first().Leader(global, "A"); return leader == "n2" })
+		if r.node(2).State().Rev == r.first().State().Rev {
+			r.t.Error("n2 has caught up")
+		}
+		r.purge("A")
+		full.Store(false)
+		r.converged("A", 1, 0)
+		r.healthy()
 	})
 }
 

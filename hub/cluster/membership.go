@@ -157,8 +157,9 @@ func (m *membership) forget() {
 }
 
 // awaitLeader lets the saved state count once the node has been without a meta leader for a while.
+// A node with a full disk may be unable to follow one, and a purge of its streams is the remedy.
 func (m *membership) awaitLeader(found bool) {
-	if found || m.n.graceEnd.Load() == nil { // the mesh has not started
+	if found && !m.n.host.Health().Full || m.n.graceEnd.Load() == nil { // the mesh has not started
 		m.waiting = time.Now()
 	} else if time.Since(m.waiting) >= patience && !m.informed.Swap(true) {
 		m.n.local.markAll()
