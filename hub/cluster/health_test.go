@@ -24,6 +24,9 @@ func (r *rig) fill(stream string, n int) int {
 func TestHealthWaitsForTheCommit(t *testing.T) {
 	for name, budget := range map[string]int64{"entries": 0, "snapshot": 1 << 20} {
 		t.Run(name, func(t *testing.T) {
+			if budget != 0 {
+				long(t)
+			}
 			run(t, 3, func(_ int, c *nodetest.Config) { c.Node.Cluster.Host.Budget = budget }, func(r *rig) {
 				r.create("A", 3, on("n0"))
 				r.healthy()

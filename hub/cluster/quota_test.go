@@ -37,6 +37,9 @@ func (r *rig) purge(stream string) {
 func TestFullFollowerFallsBehind(t *testing.T) {
 	for limit, storage := range map[string]option{"max_file": func(*api.StreamConfig) {}, "max_mem": inMemory} {
 		t.Run(limit, func(t *testing.T) {
+			if limit == "max_mem" {
+				long(t)
+			}
 			run(t, 3, limited(2), func(r *rig) {
 				r.create("A", 3, on("n0"), storage)
 				if n := r.fill("A", 60); n != 60 {
@@ -105,6 +108,7 @@ func TestPurgeFreesAFullMajority(t *testing.T) {
 }
 
 func TestEqualLimitsKeepLeaderAndFollowers(t *testing.T) {
+	long(t)
 	run(t, 3, limited(0), func(r *rig) {
 		r.create("A", 3, on("n0"))
 		r.healthy()

@@ -29,6 +29,9 @@ func (r *rig) image(i int, part string) (rollBack func()) {
 func TestRolledBackNodeDoesNotVote(t *testing.T) {
 	for name, part := range map[string]string{"whole disk": ".", "tail of the log": "cluster/log"} {
 		t.Run(name, func(t *testing.T) {
+			if part != "." {
+				long(t)
+			}
 			run(t, 3, nil, func(r *rig) {
 				r.create("A", 3)
 				r.healthy()
