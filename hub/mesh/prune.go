@@ -35,8 +35,8 @@ func (m *Mesh) answerTies(context.Context, string, []byte) ([]byte, error) {
 	return json.Marshal(t)
 }
 
-// prune splits the cluster if nothing ties it to the nodes of removed routes. It changes nothing
-// unless every node answers, which older versions do not.
+// prune splits the cluster if nothing ties it to the connected nodes of removed routes. It changes
+// nothing unless every node answers, which older versions do not.
 func (m *Mesh) prune(removed []string) {
 	ctx, cancel := context.WithTimeout(m.ctx, m.o.Timing.Handshake)
 	defer cancel()
@@ -50,7 +50,7 @@ func (m *Mesh) prune(removed []string) {
 		graph[name] = t.Names
 	}
 	parts := components(graph)
-	if !slices.ContainsFunc(removed, func(name string) bool { return parts[name] != "" && parts[name] != parts[m.o.Name] }) {
+	if !slices.ContainsFunc(removed, func(name string) bool { return slices.Contains(names, name) && parts[name] != parts[m.o.Name] }) {
 		return
 	}
 	doc, _ := json.Marshal(parts) // strings

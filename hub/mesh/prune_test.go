@@ -67,6 +67,22 @@ func TestRemovedRoutes(t *testing.T) {
 	}
 }
 
+func TestRemovingADeadSeedSplitsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := simnet.New()
+		seeded := func(o *Options) { o.Routes = routesTo("a") }
+		a, b, c := boot(t, network, "a", seeded), boot(t, network, "b", seeded), boot(t, network, "c", seeded)
+		pass(time.Second)
+		a.Close()
+		pass(time.Second)
+		b.seen()
+		b.SetRoutes(nil)
+		pass(3 * time.Minute)
+		equal(t, peerCounts(b, c), "11")
+		equal(t, b.seen(), nil)
+	})
+}
+
 func TestNewLogin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := simnet.New()
