@@ -4,12 +4,15 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"petiole/hub/gateway"
+	"petiole/hub/internal/peering"
 	"petiole/internal/broker"
 )
 
@@ -102,4 +105,100 @@ func TestCutLosesMessagesOnlyAfterTheDeadline(t *testing.T) {
 			equal(t, []bool{lost > 0, dropped > 100}, []bool{cut > 10*time.Second, cut > 10*time.Second}, cut, lost, dropped)
 		})
 	}
+}
+
+// The way behind the gateway is so slow that its reader, or a stream's queue, waits for longer than the
+// write deadline at a time.
+func TestSlowSecondHopLosesNothing(t *testing.T) {
+	const count = 700
+	for _, stream := range []bool{false, true} {
+		simulate(t, nil, func(t *testing.T, w *world) {
+			w.routeBacklog = 2 << 20
+			w.start("a1", small)
+			b := w.start("b1", small)
+			pass(time.Second)
+			at := w.start("a2", small)
+			var got atomic.Int32
+			if count := func(*broker.Msg) { got.Add(1) }; stream {
+				at.acc.Claim("x", "X", 1, count)
+			} else {
+				at.acc.Handle("x", count)
+			}
+			at.acc.Handle("local", func(*broker.Msg) {})
+			pass(time.Second)
+			w.Slow("a1", "a2", 2*time.Second)
+			for range 60 {
+				w.nodes["a1"].acc.Publish("local", "", nil, make([]byte, 64<<10))
+			}
+			b.flood("x", count)
+			pass(2 * time.Minute)
+			equal(t, got.Load(), count, stream)
+		})
+	}
+}
+
+// A line is so thin that its buffers make one write last longer than the write deadline.
+func TestThinLineLosesNothing(t *testing.T) {
+	const count = 300
+	simulate(t, []string{"a1"}, func(t *testing.T, w *world) {
+		got := w.nodes["a1"].listen("line", "x", "")
+		b := w.start("b1", func(o *gateway.Options) { o.MaxPending, o.Network = 1<<20, bufferedNetwork{o.Network} })
+		rest()
+		b.flood("x", count)
+		pass(2 * time.Minute)
+		equal(t, got(), count)
+	})
+}
+
+// bufferedNetwork dials connections that carry 16 KB a second. Like a socket's, their buffer takes more
+// only when much of it is free.
+type bufferedNetwork struct{ peering.Network }
+
+func (n bufferedNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	c, err := n.Network.Dial(ctx, addr)
+	return &bufferedConn{Conn: c}, err
+}
+
+type bufferedConn struct {
+	net.Conn
+	buffer []byte
+}
+
+func (c *bufferedConn) Write(b []byte) (int, error) {
+	if c.buffer = append(c.buffer, b...); len(b) >= 4000 && len(c.buffer) < 256<<10 {
+		return len(b), nil
+	}
+	for piece := range slices.Chunk(c.buffer, 4000) {
+		time.Sleep(time.Duration(len(piece)) * time.Second / 16000)
+		if _, err := c.Conn.Write(piece); err != nil {
+			return 0, err
+		}
+	}
+	c.buffer = nil
+	return len(b), nil
+}
+
+// Each cluster republishes into a slow stream of the other, so each stream's queue is held back for the other.
+func TestCrossedRepublishingLosesNothing(t *testing.T) {
+	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
+		const count = 800
+		a, b := w.nodes["a1"], w.nodes["b1"]
+		var got atomic.Int32
+		data := make([]byte, 40_000)
+		for n, other := range map[*node]string{a: "b1", b: "a1"} {
+			n.acc.Claim(n.name, n.name, 1, func(*broker.Msg) {
+				time.Sleep(5 * time.Millisecond)
+				got.Add(1)
+			})
+			n.acc.Handle("from."+n.name, func(*broker.Msg) {
+				time.Sleep(time.Millisecond) // the gateway keeps up
+				n.acc.Publish(other, "", nil, data)
+			})
+		}
+		rest()
+		go a.flood("from.a1", count)
+		go b.flood("from.b1", count)
+		pass(9 * time.Second) // less than the write deadline
+		equal(t, got.Load(), 2*count)
+	})
 }

@@ -36,7 +36,7 @@ func (g *Gateway) admit(c *peering.Conn, h *peering.Hello) (answer peering.Hello
 		in := &inbound{link: newLink(g, c, h)}
 		o := peering.InboxOptions{
 			Account: g.account, Deliver: in.deliver, StreamOf: g.o.StreamOf, MaxPending: g.o.MaxPending,
-			Gateway: true, Caps: h.Caps, Overflow: in.overflow,
+			Deadline: g.o.Broker.WriteDeadline, Gateway: true, Caps: h.Caps, Overflow: in.overflow,
 		}
 		if h.Caps&peering.CapFlow != 0 {
 			o.Feedback = in.out
@@ -57,7 +57,7 @@ func (in *inbound) serve() {
 	in.g.enrol(in)
 	defer in.g.dismiss(in)
 	defer in.g.o.Interest.Cluster().Follow(&peering.Feed{Calls: in.calls, Window: interestWindow, Merge: true})()
-	in.run(peering.Session{Frame: in.onFrame, Idle: in.inbox.Flush, Bulk: true, Silent: in.grace})
+	in.run(peering.Session{Frame: in.onFrame, Idle: in.inbox.Flush, Took: in.inbox.Took, Bulk: true, Silent: in.grace})
 }
 
 // discard counts the messages that the connection's end has left in its queues.

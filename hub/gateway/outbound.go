@@ -77,7 +77,7 @@ func (o *outbound) onFrame(t peering.Type, content []byte) error {
 		}
 		o.initial[k] = weight
 		return nil
-	case peering.TypePause, peering.TypeSlowReader:
+	case peering.TypePause, peering.TypeSlowReader, peering.TypeProgress:
 		return o.Frame(t, content)
 	case peering.TypeEnd:
 		return o.activate()

@@ -257,3 +257,55 @@ func TestBlockedStreamsShareOneWait(t *testing.T) {
 		is(t, nc.FlushWithContext(second(t)), nil)
 	})
 }
+
+// Each node republishes into a slow stream of the other, so each stream's queue is held back for the other.
+func TestCrossedRepublishingLosesNothing(t *testing.T) {
+	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
+		const count = 800
+		var got atomic.Uint64
+		data := make([]byte, 40_000)
+		for n, other := range map[*simNode]string{a: "b", b: "a"} {
+			n.acc.Claim(n.Name(), n.Name(), 1, func(*broker.Msg) {
+				time.Sleep(5 * time.Millisecond)
+				got.Add(1)
+			})
+			n.acc.Handle("from."+n.Name(), func(*broker.Msg) {
+				time.Sleep(time.Millisecond) // the route keeps up
+				n.acc.Publish(other, "", nil, data)
+			})
+		}
+		pass(time.Second)
+		go a.flood(count, only("from.a"))
+		go b.flood(count, only("from.b"))
+		pass(9 * time.Second) // less than the write deadline
+		equal(t, got.Load(), 2*count)
+	})
+}
+
+// A stream's leader moves away and back, so that its queues on two nodes pass messages to each other.
+func TestReturningLeaderLosesNothing(t *testing.T) {
+	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
+		const count = 40
+		var got atomic.Uint64
+		lead := func(n *simNode, term uint64, delay time.Duration) {
+			n.acc.Claim("s", "S", term, func(*broker.Msg) {
+				time.Sleep(delay)
+				got.Add(1)
+			})
+			is(t, n.Settle(t.Context()), nil)
+		}
+		burst := func(n *simNode) {
+			for range count {
+				n.acc.Publish("s", "", nil, make([]byte, 70_000))
+				pass(5 * time.Millisecond)
+			}
+		}
+		lead(a, 1, 300*time.Millisecond)
+		burst(b)
+		lead(b, 2, 600*time.Millisecond)
+		burst(a)
+		lead(a, 3, 0)
+		pass(5 * time.Second) // less than the write deadline
+		equal(t, got.Load(), 2*count)
+	})
+}

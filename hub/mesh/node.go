@@ -81,7 +81,7 @@ func newNode(m *Mesh, h *peering.Hello, control *peering.Conn, target *peering.T
 	})
 	n.inbox = peering.NewInbox(n.ctx, peering.InboxOptions{
 		Account: m.o.Broker.Account().Named, Deliver: deliver, StreamOf: m.o.StreamOf, MaxPending: m.o.MaxPending,
-		Caps: h.Caps, Feedback: n.out[calls], Origins: origins{n},
+		Deadline: m.o.Broker.WriteDeadline, Caps: h.Caps, Feedback: n.out[calls], Origins: origins{n},
 	})
 	n.feed.Calls, n.feed.Window = n.calls, interestWindow
 	n.subs.Changed = m.o.Interest.addToCluster
@@ -137,7 +137,7 @@ func (n *node) serve(lane Lane, c *peering.Conn) {
 		}
 	case messages:
 		defer n.discard()
-		s.Frame, s.Idle, s.Bulk = n.onMessage, n.inbox.Flush, true
+		s.Frame, s.Idle, s.Took, s.Bulk = n.onMessage, n.inbox.Flush, n.inbox.Took, true
 	case calls:
 		finder := peering.NewFinder(n.m.o.Find)
 		defer finder.Wait()
@@ -196,7 +196,7 @@ func (n *node) onCall(finder *peering.Finder, t peering.Type, content []byte) er
 		default:
 		}
 		return err
-	case peering.TypePause, peering.TypeSlowReader:
+	case peering.TypePause, peering.TypeSlowReader, peering.TypeProgress:
 		return n.Frame(t, content)
 	case peering.TypeEnd:
 		n.m.markUp(n)

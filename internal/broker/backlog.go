@@ -11,11 +11,22 @@ import (
 
 // Backlog is a queue for which publishers are held back.
 type Backlog interface {
-	// Await waits until the queue is short, or done is closed. It waits for longer than patience only
-	// if the queue is long and its reader has taken something within the write deadline.
-	Await(patience time.Duration, done <-chan struct{})
+	// Await waits until the queue is short.
+	Await(w Wait)
 	// Full reports whether the queue must not grow further.
 	Full() bool
+}
+
+// Wait says how long [Backlog.Await] may take.
+type Wait struct {
+	// Patience is exceeded only if the queue is long and its reader has taken something within the
+	// write deadline.
+	Patience time.Duration
+	// Done ends the wait.
+	Done <-chan struct{}
+	// Yield says that the reader of a [Pause] may be waiting for the caller. The caller then goes on
+	// when that reader stands still, long before the write deadline.
+	Yield bool
 }
 
 // Pause is the backlog of a claim.
@@ -49,6 +60,7 @@ const (
 type pacing struct {
 	paced      bool            // see Publisher.Pace
 	routesOnly bool            // see Publisher.PaceByRoutes
+	yield      bool            // see Wait.Yield
 	done       <-chan struct{} // ends the waits of a paced publisher
 	crowded    []Backlog       // those met in this batch
 	debt       int             // bytes added to backlogs since the last wait
@@ -58,6 +70,12 @@ type pacing struct {
 // Pace lets p wait for backlogs as a client does, until done is closed. Its owner has to call
 // [Publisher.AwaitBacklogs] after each batch.
 func (p *Publisher) Pace(done <-chan struct{}) { p.paced, p.done = true, done }
+
+// PaceYielding is Pace for a publisher that empties the queue of a [Pause]. See [Wait.Yield].
+func (p *Publisher) PaceYielding(done <-chan struct{}) {
+	p.Pace(done)
+	p.yield = true
+}
 
 // PaceByRoutes is Pace for the backlogs of this cluster's nodes only, and only when they are full.
 func (p *Publisher) PaceByRoutes(done <-chan struct{}) {
@@ -95,14 +113,14 @@ func (p *Publisher) HeldBack() bool { return p.debt >= freeBytes && len(p.crowde
 // AwaitBacklogs waits for the backlogs of the last batch. Call it after Flush, with no lock held.
 func (p *Publisher) AwaitBacklogs() {
 	if p.HeldBack() {
-		began, done := time.Now(), p.done
+		began, w := time.Now(), Wait{Patience: p.acc.srv.stallMax, Done: p.done, Yield: p.yield}
 		if p.client != nil {
-			done = p.client.context().Done()
+			w.Done = p.client.context().Done()
 		}
 		for _, b := range p.crowded {
 			if time.Since(began) < maxHold || b.Full() {
 				p.acc.srv.stalls.Add(1)
-				b.Await(p.acc.srv.stallMax, done)
+				b.Await(w)
 			}
 		}
 		p.debt = 0
@@ -125,8 +143,9 @@ const (
 // overrun counts what an account has added to a full backlog by publishers that cannot wait, such
 // as a stream that republishes. Their cause is a message to a handler, whose publisher can wait.
 type overrun struct {
-	bytes atomic.Int64
-	of    atomic.Pointer[Backlog] // set before bytes grows
+	bytes  atomic.Int64
+	passed atomic.Int64            // the part of bytes for which a wait has yielded
+	of     atomic.Pointer[Backlog] // set before bytes grows
 }
 
 func (o *overrun) add(b Backlog, size int) {
@@ -138,21 +157,32 @@ func (o *overrun) add(b Backlog, size int) {
 		}
 		o.bytes.Add(int64(size))
 	case same:
-		o.bytes.Store(0)
+		o.reset()
 	}
 }
 
+func (o *overrun) reset() {
+	o.bytes.Store(0)
+	o.passed.Store(0)
+}
+
 // Full implements [Backlog].
-func (o *overrun) Full() bool { return o.bytes.Load() > holdOverrun }
+func (o *overrun) Full() bool { return o.bytes.Load()-o.passed.Load() > holdOverrun }
 
 // Await implements [Backlog].
-func (o *overrun) Await(patience time.Duration, done <-chan struct{}) {
-	if o.Full() {
-		(*o.of.Load()).Await(patience, done)
-		select {
-		case <-done:
-		default:
-			o.bytes.Store(0)
+func (o *overrun) Await(w Wait) {
+	if !o.Full() {
+		return
+	}
+	b := *o.of.Load()
+	b.Await(w)
+	select {
+	case <-w.Done:
+	default:
+		if _, pause := b.(Pause); pause && w.Yield && b.Full() {
+			o.passed.Store(o.bytes.Load())
+		} else {
+			o.reset()
 		}
 	}
 }

@@ -75,7 +75,7 @@ func (p *Publisher) Await(to []byte, done <-chan struct{}) bool {
 		case c != nil:
 			below(&c.out, c.out.low, done)
 		case peer != nil:
-			peer.Await(p.acc.srv.stallMax, done)
+			peer.Await(Wait{Patience: p.acc.srv.stallMax, Done: done})
 		default:
 			return true
 		}

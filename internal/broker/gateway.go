@@ -188,7 +188,7 @@ func (p *Publisher) awaitReply(to []byte, r mappedReply, done <-chan struct{}) b
 		if !g.Behind() {
 			return !p.Congested(text(r.subject)) || p.Await(r.subject, done)
 		}
-		g.Await(p.acc.srv.stallMax, done)
+		g.Await(Wait{Patience: p.acc.srv.stallMax, Done: done})
 		select {
 		case <-done:
 			return false

@@ -3,7 +3,6 @@ package broker
 import (
 	"math/rand/v2"
 	"testing"
-	"time"
 
 	"petiole/internal/subject"
 )
@@ -23,7 +22,7 @@ func (r *route) Forward(m *Forwarded) bool {
 	return false
 }
 
-func (*route) Await(time.Duration, <-chan struct{}) {}
+func (*route) Await(Wait) {}
 
 func (*route) Full() bool { return false }
 

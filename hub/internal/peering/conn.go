@@ -34,12 +34,15 @@ func newConn(raw, conn net.Conn) *Conn {
 // timedReader counts silence only while it reads, so that backpressure does not look like it.
 type timedReader struct{ *Conn }
 
-func (r timedReader) Read(b []byte) (int, error) {
+func (r timedReader) Read(b []byte) (n int, err error) {
 	s := r.session
 	if s == nil {
 		return r.conn.Read(b)
 	}
-	n, err := r.readWithin(b, s.Timing.Silence)
+	if s.Took != nil {
+		defer func() { s.Took(n) }()
+	}
+	n, err = r.readWithin(b, s.Timing.Silence)
 	if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
 		return n, err
 	}
@@ -99,6 +102,8 @@ type Session struct {
 	Frame func(t Type, content []byte) error
 	// Idle, if set, is called before the connection waits for input, and at its end.
 	Idle func()
+	// Took, if set, is told the size of each read.
+	Took func(n int)
 	// Bulk asks for a large read buffer.
 	Bulk bool
 	// Silent, if set, is called after Timing.Silence without input. It returns how much longer to wait.

@@ -1,6 +1,11 @@
 package peering
 
-import "petiole/internal/broker"
+import (
+	"slices"
+	"time"
+
+	"petiole/internal/broker"
+)
 
 // decoder decodes messages and finds the publishers of their accounts. One goroutine uses it at a
 // time. A message is valid until the next one is decoded.
@@ -73,9 +78,13 @@ func (d *decoder) relay(account []byte) *relay {
 }
 
 // flush ends a batch of messages. Paced publishers then wait for the backlogs that they have met.
-func (d *decoder) flush() {
+// Meanwhile it calls held several times within each write deadline.
+func (d *decoder) flush(deadline func() time.Duration, held func()) {
 	for _, r := range d.touched {
 		r.FlushRead()
+	}
+	if slices.ContainsFunc(d.touched, (*relay).HeldBack) {
+		defer repeat(max(deadline()/heldDivisor, time.Millisecond), held)()
 	}
 	for _, r := range d.touched {
 		r.touched = false

@@ -47,6 +47,7 @@ const (
 	TypePause                      // a stream, and the octets that wait for it at the sender
 	TypeSlowReader                 // a subject, and whether its subscribers at the sender lag; needs CapFlow
 	TypeResume                     // the sender's Hello.Opaque, after a silence; needs CapResume
+	TypeProgress                   // empty: the sender still takes messages; needs CapFlow
 )
 
 const (

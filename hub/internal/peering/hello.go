@@ -17,7 +17,7 @@ const (
 type Caps uint64
 
 const (
-	// CapFlow says that the node obeys TypeSlowReader, and TypePause on a gateway too.
+	// CapFlow says that the node obeys TypeSlowReader and TypeProgress, and TypePause on a gateway too.
 	CapFlow Caps = 1 << iota
 	// CapResume says that the node continues a route after a silence, with TypeResume.
 	CapResume

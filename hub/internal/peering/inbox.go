@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"petiole/internal/broker"
 )
@@ -37,6 +38,8 @@ type InboxOptions struct {
 	StreamOf StreamOf
 	// MaxPending is as in [SenderOptions]. The queues hold twice as much.
 	MaxPending int
+	// Deadline returns the write deadline.
+	Deadline func() time.Duration
 	// Gateway says that the sender is in another cluster. The reading goroutine then waits for
 	// routes that are full. That of a route waits for no peer, so the waits form no cycle.
 	Gateway bool
@@ -71,12 +74,17 @@ type Inbox struct {
 	queues  *queues
 	readers readers
 	claims  []string
+
+	progress progress
 }
 
 // NewInbox returns an inbox. It discards its queues when ctx ends, because they would be out of
 // order with the next connection's.
 func NewInbox(ctx context.Context, o InboxOptions) *Inbox {
 	in := &Inbox{o: o, dec: newDecoder(o.Account, nil), queues: newQueues(ctx, o), readers: readers{ctx: ctx, o: o, slow: map[streamID]bool{}}}
+	if o.Caps&CapFlow != 0 {
+		in.progress.to = o.Feedback
+	}
 	if o.Gateway {
 		in.dec.pace = func(p *broker.Publisher) { p.PaceByRoutes(ctx.Done()) }
 	}
@@ -175,8 +183,11 @@ func (in *Inbox) add(e entry, content func(dst []byte) []byte) bool {
 // Flush ends a batch of messages.
 func (in *Inbox) Flush() {
 	in.queues.start()
-	in.dec.flush()
+	in.dec.flush(in.o.Deadline, in.progress.report)
 }
+
+// Took implements [Session.Took].
+func (in *Inbox) Took(n int) { in.progress.read(n) }
 
 // Drain waits until the queued messages are delivered or discarded.
 func (in *Inbox) Drain() {

@@ -20,6 +20,7 @@ type Outbox struct {
 	offset  int       // bytes of current that are written
 	written int64     // bytes in all
 	writing time.Time // when the write under way began; zero if there is none
+	taken   time.Time // see progressed
 	moved   chan struct{}
 	closed  bool
 	prelude func(dst []byte) []byte // see postpone
@@ -139,6 +140,13 @@ func (o *Outbox) ahead(position int64) (int, <-chan struct{}) {
 	return int(max(position-o.written, 0)), o.moved
 }
 
+// progressed records that the peer takes messages, though the write under way may not show it.
+func (o *Outbox) progressed() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.taken = time.Now()
+}
+
 // stalled returns for how long the connection has taken nothing.
 func (o *Outbox) stalled() time.Duration {
 	o.mu.Lock()
@@ -146,7 +154,7 @@ func (o *Outbox) stalled() time.Duration {
 	if o.writing.IsZero() {
 		return 0
 	}
-	return time.Since(o.writing)
+	return min(time.Since(o.writing), time.Since(o.taken))
 }
 
 // Close ends the writing, and refuses further frames.

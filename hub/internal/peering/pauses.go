@@ -79,13 +79,11 @@ func (s *pauses) find(account, name string) broker.Pause {
 	return nil
 }
 
-// state reports whether the stream has got much despite its pause, and whether it has taken nothing
-// for the write deadline.
-func (p *pause) state() (full, stuck bool) {
+// state reports whether the stream has got much despite its pause, and for how long it has taken nothing.
+func (p *pause) state() (full bool, idle time.Duration) {
 	p.of.mu.Lock()
 	defer p.of.mu.Unlock()
-	o := &p.of.sender.o
-	return p.excess > o.MaxPending/16, time.Since(p.reported) >= o.Deadline()
+	return p.excess > p.of.sender.o.MaxPending/16, time.Since(p.reported)
 }
 
 // Full implements [broker.Backlog].
@@ -97,9 +95,9 @@ func (p *pause) Full() bool {
 // Admit implements [broker.Pause].
 func (p *pause) Admit(size int, expendable bool) bool {
 	s, sender := p.of, p.of.sender
-	full, stuck := p.state()
+	full, idle := p.state()
 	s.mu.Lock()
-	refused := full && (stuck || expendable && s.excess > sender.o.MaxPending)
+	refused := full && (idle >= sender.o.Deadline() || expendable && s.excess > sender.o.MaxPending)
 	if !refused && s.byID[p.id] == p {
 		size += frameHeader + len(p.id.account) + len(p.id.name)
 		p.excess += size
@@ -117,19 +115,24 @@ func (p *pause) Admit(size int, expendable bool) bool {
 
 // Await implements [broker.Backlog]. Unless the stream is full, the publisher goes on after a beat,
 // so that its pings are answered.
-func (p *pause) Await(patience time.Duration, done <-chan struct{}) {
-	if _, stuck := p.state(); !stuck {
-		patience += p.of.sender.o.Beat
+func (p *pause) Await(w broker.Wait) {
+	o := &p.of.sender.o
+	limit := o.Deadline()
+	if _, idle := p.state(); idle < limit {
+		w.Patience += o.Beat
 	}
-	for timer := time.NewTimer(patience); ; timer.Reset(hiccup / 5) {
+	if w.Yield {
+		limit /= yieldDivisor
+	}
+	for timer := time.NewTimer(w.Patience); ; timer.Reset(hiccup / 5) {
 		select {
 		case <-timer.C:
-			if full, stuck := p.state(); full && !stuck {
+			if full, idle := p.state(); full && idle < limit {
 				continue
 			}
 		case <-p.resumed:
 		case <-p.of.ctx.Done():
-		case <-done:
+		case <-w.Done:
 		}
 		return
 	}

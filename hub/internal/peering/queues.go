@@ -78,7 +78,7 @@ type queues struct {
 
 func newQueues(ctx context.Context, o InboxOptions) *queues {
 	s := &queues{ctx: ctx, o: o, shrunk: make(chan struct{}, 1), byStream: map[streamID]*queue{}}
-	s.decoders.New = func() any { return newDecoder(o.Account, func(p *broker.Publisher) { p.Pace(ctx.Done()) }) }
+	s.decoders.New = func() any { return newDecoder(o.Account, func(p *broker.Publisher) { p.PaceYielding(ctx.Done()) }) }
 	return s
 }
 
@@ -164,6 +164,16 @@ func (s *queues) reportLocked(q *queue, names ...string) {
 	}
 }
 
+// repeatPause tells the sender that a paused stream is not stuck.
+func (s *queues) repeatPause(q *queue) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if q.paused {
+		s.reportLocked(q, q.id.name)
+		s.reportLocked(q, q.aliases...)
+	}
+}
+
 // awaitRoom waits until there is room, or the connection ends.
 func (s *queues) awaitRoom() {
 	for full := true; full; {
@@ -192,6 +202,7 @@ func (s *queues) run(q *queue) {
 	defer d.forget()
 	for chunk := s.next(q, 0); chunk != nil; {
 		s.deliver(d, *chunk)
+		d.flush(s.o.Deadline, func() { s.repeatPause(q) })
 		done := len(*chunk)
 		if *chunk = (*chunk)[:0]; cap(*chunk) <= keepBuffer {
 			chunks.Put(chunk)
@@ -255,5 +266,4 @@ func (s *queues) deliver(d *decoder, chunk []byte) {
 			s.o.Deliver(t, r.Publisher, m)
 		}
 	}
-	d.flush()
 }

@@ -80,12 +80,16 @@ func (s *Sender) Direct(peer broker.Peer, account string, streamOf StreamOf, m *
 	return s.Queue(m.Header, m.Data, m.Expendable(), frame)
 }
 
-// Frame takes a frame of TypePause or TypeSlowReader.
+// Frame takes a frame of TypePause, TypeSlowReader or TypeProgress.
 func (s *Sender) Frame(t Type, content []byte) error {
-	if t == TypePause {
+	switch t {
+	case TypePause:
 		return s.streams.frame(content)
+	case TypeSlowReader:
+		return s.readers.frame(content)
 	}
-	return s.readers.frame(content)
+	s.o.Out.progressed()
+	return nil
 }
 
 // Discard counts the messages that are left after the connection's end as dropped, and returns
@@ -113,9 +117,9 @@ func (s *Sender) Full() bool { return s.o.Out.Pending() > s.o.MaxPending/2 }
 
 // Await implements [broker.Backlog]. It counts only the bytes that are queued now, so publishers
 // go on in the order in which they came.
-func (s *Sender) Await(patience time.Duration, done <-chan struct{}) {
+func (s *Sender) Await(w broker.Wait) {
 	end := s.o.Out.end()
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(w.Patience)
 	defer timer.Stop()
 	for late := false; ; {
 		ahead, moved := s.o.Out.ahead(end)
@@ -127,7 +131,7 @@ func (s *Sender) Await(patience time.Duration, done <-chan struct{}) {
 		case <-timer.C:
 			late = true
 			timer.Reset(hiccup / 5)
-		case <-done:
+		case <-w.Done:
 			return
 		}
 	}
