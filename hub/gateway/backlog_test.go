@@ -44,13 +44,17 @@ func small(o *gateway.Options) { o.MaxPending = 1 << 20 }
 // flood publishes messages of 4,000 bytes as fast as the node reads them. It does without nats.go,
 // whose locks stop the simulated time while it is held back.
 func (n *node) flood(subject string, count int) {
+	n.floodEach(count, func(int) string { return subject })
+}
+
+func (n *node) floodEach(count int, subject func(i int) string) {
 	c, err := n.srv.InProcessConn()
 	check(n.t, err)
 	n.t.Cleanup(func() { c.Close() })
 	go io.Copy(io.Discard, c)
 	io.WriteString(c, `CONNECT {"verbose":false}`+"\r\n")
-	for range count {
-		fmt.Fprintf(c, "PUB %s 4000\r\n%s\r\n", subject, make([]byte, 4000))
+	for i := range count {
+		fmt.Fprintf(c, "PUB %s 4000\r\n%s\r\n", subject(i), make([]byte, 4000))
 	}
 }
 
@@ -107,8 +111,7 @@ func TestCutLosesMessagesOnlyAfterTheDeadline(t *testing.T) {
 	}
 }
 
-// The way behind the gateway is so slow that its reader, or a stream's queue, waits for longer than the
-// write deadline at a time.
+// The way behind the gateway is so slow that one wait for it lasts longer than the write deadline.
 func TestSlowSecondHopLosesNothing(t *testing.T) {
 	const count = 700
 	for _, stream := range []bool{false, true} {
@@ -200,5 +203,35 @@ func TestCrossedRepublishingLosesNothing(t *testing.T) {
 		go b.flood("from.b1", count)
 		pass(9 * time.Second) // less than the write deadline
 		equal(t, got.Load(), 2*count)
+	})
+}
+
+// A burst fills the route to a node that hangs. Its account waits, keeps its order and loses nothing.
+func TestFullRouteDelaysNoOtherAccount(t *testing.T) {
+	const count = 2000
+	simulate(t, nil, func(t *testing.T, w *world) {
+		w.routeBacklog = 1 << 20
+		a, b := w.start("a1", small), w.start("b1", small)
+		pass(time.Second)
+		var got, sent atomic.Int32
+		hung, resume := context.WithCancel(t.Context())
+		defer resume()
+		w.start("a2", small).acc.Handle("x.*", func(m *broker.Msg) {
+			if <-hung.Done(); string(m.Subject) == fmt.Sprint("x.", got.Load()) {
+				got.Add(1)
+			}
+		})
+		a.answer("office", "core")
+		pass(time.Second)
+		go b.floodEach(count, func(i int) string {
+			sent.Add(1)
+			return fmt.Sprint("x.", i)
+		})
+		pass(3 * time.Second)
+		equal(t, b.ask("office", "core"), "a1")
+		equal(t, sent.Load() < count/2, true, "the publisher waits", sent.Load())
+		resume()
+		pass(10 * time.Second)
+		equal(t, got.Load(), count)
 	})
 }

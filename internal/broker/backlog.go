@@ -40,11 +40,14 @@ type Pause interface {
 // the others.
 type Pauser interface {
 	// Paused returns the backlog of the claim with that key. Another cluster's claim has the key
-	// [AnyClaim] followed by its subject.
+	// [AnyClaim] followed by its subject. The key may also be [WholeAccount].
 	Paused(account, key string) Pause
 	// SlowReader returns the backlog of the clients that get the subject.
 	SlowReader(account, subject string) Backlog
 }
+
+// WholeAccount is the key of a pause for all messages of an account.
+const WholeAccount = AnyClaim
 
 const (
 	// freeBytes is what a publisher may add to backlogs between two waits. A quiet client rarely
@@ -126,6 +129,19 @@ func (p *Publisher) AwaitBacklogs() {
 		p.debt = 0
 	}
 	p.crowded = nil
+}
+
+// SkipBacklogs forgets the backlogs of the last batch. The caller slows their cause in another way.
+func (p *Publisher) SkipBacklogs() { p.crowded, p.debt = nil, 0 }
+
+// admit holds p back for a pause, which may be nil. It reports false if the message at hand is dropped.
+func (p *Publisher) admit(pause Pause) bool {
+	if pause == nil {
+		return true
+	}
+	size := len(p.subj) + len(p.reply) + len(p.hdr) + len(p.data)
+	p.HoldBack(pause, size)
+	return pause.Admit(size, p.expendable())
 }
 
 // expendable is [Forwarded.Expendable] for the message at hand.

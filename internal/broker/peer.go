@@ -152,7 +152,11 @@ func (s *PeerSubscription) backlog(to []byte) Backlog {
 		return s.peer
 	case s.pauser == nil:
 		return nil
-	case IsClaim(s.group):
+	}
+	if pause := s.pauser.Paused(s.acc.name, WholeAccount); pause != nil {
+		return pause
+	}
+	if IsClaim(s.group) {
 		return s.paused()
 	}
 	return s.pauser.SlowReader(s.acc.name, text(to))
@@ -193,11 +197,8 @@ func (s *PeerSubscription) deliver(p *Publisher) bool {
 	if !s.within(p.reach) || !s.live() || p.picky && s.backlog(p.to) != nil {
 		return false
 	}
-	if pause := s.paused(); pause != nil {
-		size := len(p.subj) + len(p.reply) + len(p.hdr) + len(p.data)
-		if p.HoldBack(pause, size); !pause.Admit(size, p.expendable()) {
-			return true
-		}
+	if !p.admit(s.paused()) {
+		return true
 	}
 	if c := p.copyFor(s.peer); s.group != "" {
 		c.groups = append(c.groups, s.group)
@@ -240,7 +241,8 @@ func (p *Publisher) forward() {
 		if m.Groups, m.Node = c.groups, c.node; noted {
 			m.Note = p.noteFor(c.peer)
 		}
-		if c.peer.Forward(m) {
+		pauser, pauses := c.peer.(Pauser)
+		if (!pauses || p.admit(pauser.Paused(m.Account, WholeAccount))) && c.peer.Forward(m) {
 			p.HoldBack(c.peer, m.Size())
 		}
 		p.copies[i] = peerCopy{groups: c.groups[:0]}

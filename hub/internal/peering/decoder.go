@@ -1,11 +1,6 @@
 package peering
 
-import (
-	"slices"
-	"time"
-
-	"petiole/internal/broker"
-)
+import "petiole/internal/broker"
 
 // decoder decodes messages and finds the publishers of their accounts. One goroutine uses it at a
 // time. A message is valid until the next one is decoded.
@@ -27,6 +22,7 @@ type relay struct {
 	account string
 	probe   *broker.Publisher // see readers; nil until needed
 	touched bool
+	detour  detour
 }
 
 func newDecoder(account func(name string) *broker.Account, pace func(*broker.Publisher)) *decoder {
@@ -78,13 +74,9 @@ func (d *decoder) relay(account []byte) *relay {
 }
 
 // flush ends a batch of messages. Paced publishers then wait for the backlogs that they have met.
-// Meanwhile it calls held several times within each write deadline.
-func (d *decoder) flush(deadline func() time.Duration, held func()) {
+func (d *decoder) flush() {
 	for _, r := range d.touched {
 		r.FlushRead()
-	}
-	if slices.ContainsFunc(d.touched, (*relay).HeldBack) {
-		defer repeat(max(deadline()/heldDivisor, time.Millisecond), held)()
 	}
 	for _, r := range d.touched {
 		r.touched = false

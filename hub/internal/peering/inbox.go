@@ -40,8 +40,8 @@ type InboxOptions struct {
 	MaxPending int
 	// Deadline returns the write deadline.
 	Deadline func() time.Duration
-	// Gateway says that the sender is in another cluster. The reading goroutine then waits for
-	// routes that are full. That of a route waits for no peer, so the waits form no cycle.
+	// Gateway says that the sender is in another cluster. Its messages then wait for routes that are
+	// full, see [detour]. A route's reading goroutine waits for no peer, so the waits form no cycle.
 	Gateway bool
 	// Caps are those of the sender.
 	Caps Caps
@@ -110,31 +110,30 @@ func (in *Inbox) deliver(t Type, r *relay, m *broker.Forwarded) bool {
 	early := m.Moves > 0 && in.queues.early("", r, m.Reply)
 	switch {
 	case slices.ContainsFunc(m.Groups, broker.IsClaim):
-		return in.split(t, r.Publisher, m, early)
+		return in.split(t, r, m, early)
 	case early:
 		return in.add(entry{stream: streamID{account: m.Account}, typ: t, size: len(m.Data), early: true}, func(dst []byte) []byte {
 			return appendForwarded(dst, m)
 		})
 	}
-	in.o.Deliver(t, r.Publisher, m)
-	return true
+	return in.publish(t, r, m)
 }
 
 // split delivers a message to its subscribers, and queues a copy for each stream. A copy is routed
 // when its turn comes, so it follows a leader that has moved meanwhile.
-func (in *Inbox) split(t Type, p *broker.Publisher, m *broker.Forwarded, early bool) (carried bool) {
-	in.claims = p.AppendClaims(in.claims[:0], m)
+func (in *Inbox) split(t Type, r *relay, m *broker.Forwarded, early bool) (carried bool) {
+	in.claims = r.AppendClaims(in.claims[:0], m)
 	queued := *m
 	queued.Node, queued.Moves = nil, max(m.Moves, 1) // for its group only
 	m.Groups, m.Sole = slices.DeleteFunc(m.Groups, broker.IsClaim), m.Sole && len(in.claims) == 0
 	m.Partial = len(in.claims) > 0
-	in.o.Deliver(t, p, m)
-	queued.Note, carried = m.Note, true
+	carried = in.publish(t, r, m)
+	queued.Note = m.Note
 	for i, claim := range in.claims {
 		queued.Groups = in.claims[i : i+1]
 		e := entry{stream: streamID{m.Account, broker.ClaimKey(claim)}, typ: t, size: len(m.Data), paced: len(m.To) > 0, early: early}
 		if in.o.Gateway {
-			e.subject = p.ClaimSubject(m, claim)
+			e.subject = r.ClaimSubject(m, claim)
 		}
 		carried = in.add(e, func(dst []byte) []byte {
 			return appendForwarded(dst, &queued)
@@ -183,7 +182,8 @@ func (in *Inbox) add(e entry, content func(dst []byte) []byte) bool {
 // Flush ends a batch of messages.
 func (in *Inbox) Flush() {
 	in.queues.start()
-	in.dec.flush(in.o.Deadline, in.progress.report)
+	in.beginDetours()
+	in.dec.flush()
 }
 
 // Took implements [Session.Took].

@@ -12,7 +12,7 @@ const (
 	minProgress = 1 << 10
 )
 
-// Parts of the write deadline. A reader or queue that is held back reports at each third, so that its
+// Parts of the write deadline. A queue that is held back reports at each third, so that its
 // sender drops nothing. A queue stops waiting for another that has not reported for a tenth. That is
 // shorter, so queues that wait for each other go on.
 const (
@@ -21,25 +21,17 @@ const (
 )
 
 // progress tells a [Sender] that its messages are taken. The sender's writes do not show that: a
-// socket accepts more only when much of its buffer is free, and a gateway's reader waits for routes.
+// socket accepts more only when much of its buffer is free.
 type progress struct {
-	to *Outbox // nil: the sender takes no reports
-
-	// Of the reading goroutine.
-	bytes    int // read since the last report
+	to       *Outbox // nil: the sender takes no reports
+	bytes    int     // read since the last report
 	reported time.Time
 }
 
 // read counts input, and reports it now and then.
 func (p *progress) read(n int) {
-	if p.bytes += n; p.bytes >= minProgress && time.Since(p.reported) >= progressEvery {
+	if p.bytes += n; p.to != nil && p.bytes >= minProgress && time.Since(p.reported) >= progressEvery {
 		p.bytes, p.reported = 0, time.Now()
-		p.report()
-	}
-}
-
-func (p *progress) report() {
-	if p.to != nil {
 		p.to.Send(TypeProgress, nil)
 	}
 }

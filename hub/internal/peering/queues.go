@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"petiole/internal/broker"
 )
@@ -164,14 +165,26 @@ func (s *queues) reportLocked(q *queue, names ...string) {
 	}
 }
 
-// repeatPause tells the sender that a paused stream is not stuck.
-func (s *queues) repeatPause(q *queue) {
+// flush ends a chunk's batch. While that waits, it tells the sender that the queue is not stuck.
+func (s *queues) flush(d *decoder, q *queue) {
+	if slices.ContainsFunc(d.touched, (*relay).HeldBack) {
+		defer repeat(max(s.o.Deadline()/heldDivisor, time.Millisecond), func() {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			if q.paused {
+				s.reportLocked(q, q.id.name)
+				s.reportLocked(q, q.aliases...)
+			}
+		})()
+	}
+	d.flush()
+}
+
+// has reports whether messages are queued or being delivered.
+func (s *queues) has(id streamID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if q.paused {
-		s.reportLocked(q, q.id.name)
-		s.reportLocked(q, q.aliases...)
-	}
+	return s.byStream[id] != nil
 }
 
 // awaitRoom waits until there is room, or the connection ends.
@@ -202,7 +215,7 @@ func (s *queues) run(q *queue) {
 	defer d.forget()
 	for chunk := s.next(q, 0); chunk != nil; {
 		s.deliver(d, *chunk)
-		d.flush(s.o.Deadline, func() { s.repeatPause(q) })
+		s.flush(d, q)
 		done := len(*chunk)
 		if *chunk = (*chunk)[:0]; cap(*chunk) <= keepBuffer {
 			chunks.Put(chunk)
