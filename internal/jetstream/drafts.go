@@ -41,7 +41,7 @@ func (ds *drafts) take() []draft {
 // waits for the next call, because deletions need the catalog to be saved. The error is fatal.
 func (ds *drafts) install(first func(draft) error) error {
 	list := ds.take()
-	return syncTogether(len(list), func(i int) error {
+	return syncTogether(syncsAtOnce, len(list), func(i int) error {
 		if err := first(list[i]); err != nil {
 			return err
 		}

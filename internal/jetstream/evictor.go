@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"runtime/debug"
 	"slices"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 
 	"petiole/internal/jetstream/space"
 	"petiole/storage"
+	"petiole/storage/vfs"
 )
 
 // evictor closes the files of streams: the idle ones, and the least recently used ones beyond the
@@ -23,6 +25,9 @@ type evictor struct {
 	repairer *repairer
 
 	warned time.Time // of the last warning about descriptors
+	// spare is a descriptor that the evictor gives up when the system has no other: closing a
+	// file takes a checkpoint, and a checkpoint takes a descriptor. It may be nil.
+	spare io.Closer
 }
 
 // idleTicks is how many ticks of the evictor make Options.IdleClose.
@@ -33,6 +38,8 @@ func (ev *evictor) run() error {
 	files := ev.files
 	tick := time.NewTimer(ev.o.IdleClose / idleTicks)
 	defer tick.Stop()
+	ev.takeSpare()
+	defer ev.releaseSpare()
 	for ticking := true; ; {
 		var err error
 		select {
@@ -132,38 +139,72 @@ func (ev *evictor) closeIdle() error {
 	return nil
 }
 
-// evict closes the least recently used files beyond the budget, or half of all if the system has
-// refused a descriptor.
+// evict closes the least recently used files beyond the budget.
 func (ev *evictor) evict() error {
-	files := ev.files
-	over, urgent := files.Excess()
-	few := ev.space.FewFiles.Swap(false)
-	if over <= 0 && !few {
+	if ev.space.FewFiles.Swap(false) {
+		return ev.relieve()
+	}
+	over, urgent := ev.files.Excess()
+	if over <= 0 {
 		return nil
 	}
 	open, now := ev.candidates(), ev.stores.ticks.Load()
-	if few {
-		ev.warn(len(open))
-		over = max(over, (len(open)+1)/2)
-	} else if !urgent { // a file in constant use would reopen at once
+	if !urgent { // a file in constant use would reopen at once
 		open = slices.DeleteFunc(open, func(c candidate) bool { return c.usedAt == now })
 	}
-	before := over
-	for over > 0 && len(open) > 0 && !ev.life.Closing() {
-		n := min(over, len(open))
-		if few { // each checkpoint needs a descriptor
-			n = 1
-		}
-		closed, err := ev.closeAll(open[:n])
-		if err != nil {
-			return err
-		}
-		open, over = open[n:], over-closed
+	// The descriptors of parallel checkpoints must fit beside the budget.
+	atOnce := min(max(ev.o.MaxOpenStores/8, 1), syncsAtOnce)
+	closed, err := ev.closeSome(open, over, func(int) int { return atOnce })
+	if urgent && closed == 0 && !ev.space.FewFiles.Load() {
+		ev.files.Stuck()
 	}
-	if urgent && over == before {
-		files.Stuck()
+	return err
+}
+
+// relieve closes half of the files, because the system has refused a descriptor. It begins with its
+// spare one, and uses for checkpoints only what it has freed.
+func (ev *evictor) relieve() error {
+	defer ev.files.Pause()()
+	if ev.space.Serving.Load() {
+		ev.releaseSpare()
+		defer ev.takeSpare()
 	}
-	return nil
+	open := ev.candidates()
+	ev.warn(len(open))
+	over, _ := ev.files.Excess()
+	closed, err := ev.closeSome(open, max(over, (len(open)+1)/2), func(closed int) int { return min(closed+1, syncsAtOnce) })
+	if closed > 0 {
+		ev.space.FewFiles.Store(false) // the refusals meanwhile had the same cause
+	} else if over > 0 && !ev.space.FewFiles.Load() {
+		ev.files.Stuck()
+	}
+	return err
+}
+
+func (ev *evictor) takeSpare() {
+	if f, err := ev.o.openSpare(); err == nil {
+		ev.spare = f
+	}
+}
+
+func (ev *evictor) releaseSpare() {
+	if ev.spare != nil {
+		_ = ev.spare.Close() // nothing was written
+		ev.spare = nil
+	}
+}
+
+// closeSome closes up to want files of a list, and returns how many. From that number, atOnce tells
+// how many checkpoints may run in parallel.
+func (ev *evictor) closeSome(list []candidate, want int, atOnce func(closed int) int) (closed int, err error) {
+	for closed < want && len(list) > 0 && err == nil && !ev.life.Closing() {
+		parallel := atOnce(closed)
+		part := list[:min(want-closed, len(list), 4*parallel)]
+		var n int
+		n, err = ev.closeAll(part, parallel)
+		list, closed = list[len(part):], closed+n
+	}
+	return closed, err
 }
 
 func (ev *evictor) warn(open int) {
@@ -174,9 +215,9 @@ func (ev *evictor) warn(open int) {
 }
 
 // closeAll checkpoints streams, and returns how many of their files it could close.
-func (ev *evictor) closeAll(list []candidate) (int, error) {
+func (ev *evictor) closeAll(list []candidate, atOnce int) (int, error) {
 	var n atomic.Int64
-	err := syncTogether(len(list), func(i int) error {
+	err := syncTogether(atOnce, len(list), func(i int) error {
 		closed, err := ev.close(list[i].Stream, !ev.life.Closing())
 		if closed {
 			n.Add(1)
@@ -220,6 +261,9 @@ func (ev *evictor) report(s *Stream, cause error) {
 	if space.Missing(cause) {
 		ev.space.Lacks(cause)
 		return
+	}
+	if vfs.IsNoFiles(cause) {
+		ev.space.FewFiles.Store(true) // at once, so that no opener is let through meanwhile
 	}
 	ev.life.Run(func() error {
 		if err := ev.repairer.contain(s.replica, cause); err != nil {

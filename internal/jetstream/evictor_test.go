@@ -2,6 +2,7 @@ package jetstream
 
 import (
 	"fmt"
+	"io"
 	"io/fs"
 	"path/filepath"
 	"sync/atomic"
@@ -33,11 +34,33 @@ func (s countedStore) Close() error {
 	return s.Store.Close()
 }
 
-func (d *descriptors) openStore(dir string, o msgstore.Options) (filestore.Backing, error) {
+// Checkpoint takes another descriptor, as the floor's file does.
+func (s countedStore) Checkpoint() error {
+	if _, err := s.of.take(); err != nil {
+		return err
+	}
+	defer s.of.Close()
+	return s.Store.Checkpoint()
+}
+
+// take takes a descriptor, and Close returns one.
+func (d *descriptors) take() (io.Closer, error) {
 	if d.open.Add(1) > d.limit {
 		d.open.Add(-1)
 		d.refused.Add(1)
-		return nil, &fs.PathError{Op: "open", Path: dir, Err: syscall.EMFILE}
+		return nil, &fs.PathError{Op: "open", Path: "file", Err: syscall.EMFILE}
+	}
+	return d, nil
+}
+
+func (d *descriptors) Close() error {
+	d.open.Add(-1)
+	return nil
+}
+
+func (d *descriptors) openStore(dir string, o msgstore.Options) (filestore.Backing, error) {
+	if _, err := d.take(); err != nil {
+		return nil, err
 	}
 	s, err := msgstore.Open(dir, o)
 	if err != nil {
@@ -106,13 +129,32 @@ func TestMoreStreamsThanFiles(t *testing.T) {
 	})
 }
 
+// The system has fewer descriptors than the budget assumes, and every open file needs a checkpoint
+// before it can close. Publishers are neither refused nor held up for long.
+func TestLastDescriptor(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const streams = 30
+		system := &descriptors{limit: 8}
+		n := startInProcess(t, t.TempDir(), func(o *Options) { o.openStore, o.openSpare = system.openStore, system.take })
+		_, js := n.connect()
+		begun := time.Now()
+		createNumbered(t, js, streams)
+		for range 3 {
+			publishToAll(t, js, streams)
+		}
+		if took := time.Since(begun); took >= time.Second || system.refused.Load() == 0 {
+			t.Errorf("it took %v, and the system refused %d descriptors", took, system.refused.Load())
+		}
+	})
+}
+
 // Busy streams borrow the descriptors that clients do not use, and return them when clients come.
 func TestBorrowedFiles(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const streams, own = 20, 4
 		var spare atomic.Int64
 		spare.Store(2 * streams)
-		system := &descriptors{limit: streams}
+		system := &descriptors{limit: 2 * streams}
 		n := startInProcess(t, t.TempDir(), func(o *Options) {
 			o.MaxOpenStores, o.openStore, o.SpareFiles = own, system.openStore, func() int { return int(spare.Load()) }
 		})

@@ -136,7 +136,7 @@ func (m *maintenance) checkpointAndClose(s *Stream) (closed bool, err error) {
 // lastCheckpoints checkpoints all streams before a clean stop.
 func (m *maintenance) lastCheckpoints() error {
 	list := slices.Collect(maps.Values(m.streams.all()))
-	return syncTogether(len(list), func(i int) error {
+	return syncTogether(syncsAtOnce, len(list), func(i int) error {
 		_, err := m.checkpointAndClose(list[i])
 		if !errors.Is(err, storage.ErrFailed) {
 			list[i].replica.RecordBounds()
@@ -201,10 +201,10 @@ func (m *maintenance) newEraser(replicated iter.Seq[erasure.Replica], replicaLog
 const syncsAtOnce = 16
 
 // syncTogether calls fn, which syncs files, for each number below n. It stops when the storage fails.
-func syncTogether(n int, fn func(i int) error) error {
+func syncTogether(atOnce, n int, fn func(i int) error) error {
 	errs := make([]error, n)
 	var failed atomic.Bool
-	inParallel(syncsAtOnce, n, func(i int) {
+	inParallel(atOnce, n, func(i int) {
 		if failed.Load() {
 			return
 		}

@@ -1,7 +1,9 @@
 package jetstream
 
 import (
+	"io"
 	"log/slog"
+	"os"
 	"time"
 
 	"petiole/internal/broker"
@@ -72,6 +74,8 @@ type Options struct {
 	longRepair   int64                                           // longRepair, or a test's
 	// openStore is msgstore.Open, or a test's.
 	openStore func(dir string, o msgstore.Options) (filestore.Backing, error)
+	// openSpare takes a descriptor for the evictor.
+	openSpare func() (io.Closer, error)
 	capacity  int64 // msgstore.Capacity, or a test's
 	replica   bool  // see Replica
 	// wrapLog lets a test stand between the engine and its log.
@@ -147,6 +151,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.openStore == nil {
 		o.openStore = func(dir string, o msgstore.Options) (filestore.Backing, error) { return msgstore.Open(dir, o) }
+	}
+	if o.openSpare == nil {
+		o.openSpare = func() (io.Closer, error) { return os.Open(os.DevNull) }
 	}
 	return o
 }

@@ -22,6 +22,7 @@ type Budget struct {
 	opening int             // reservations
 	changed chan struct{}   // closed when waiters should look again; nil if there are none
 	stuck   int             // how often the evictor could close nothing
+	paused  bool            // see Pause
 }
 
 // NewBudget returns a budget whose limit may change at any time.
@@ -79,6 +80,23 @@ func (b *Budget) Stuck() {
 	b.notify()
 }
 
+// Pause holds back all openers until resume is called. The evictor's checkpoints need the
+// descriptors that it frees.
+func (b *Budget) Pause() (resume func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.paused = true
+	return func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.paused = false
+		b.notify()
+	}
+}
+
+// full reports whether an opener has to wait. Opening a file takes a second descriptor for a moment.
+func (b *Budget) full() bool { return b.Open()+2*b.opening >= b.limit()+b.margin }
+
 func (b *Budget) notify() {
 	if b.changed != nil {
 		close(b.changed)
@@ -95,7 +113,7 @@ func (b *Budget) Reserve() (release func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var late <-chan time.Time
-	for stuck, waiting := b.stuck, b.done != nil; waiting && stuck == b.stuck && b.Open()+b.opening >= b.limit()+b.margin; {
+	for stuck, waiting := b.stuck, b.done != nil; waiting && (b.paused || stuck == b.stuck && b.full()); {
 		if late == nil {
 			late = time.After(reserveWait)
 		}

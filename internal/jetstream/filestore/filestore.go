@@ -138,14 +138,20 @@ func (f *Store) wake() error {
 			return f.note(&storage.CorruptError{File: filepath.Join(f.o.Dir, msgstore.FileName), Reason: "the file is gone"})
 		}
 	}
+	// Each attempt asks the budget, so that retries leave a scarce descriptor to the evictor.
+	err := f.o.WithRoom(func() error { return f.open(o) })
+	if err != nil && f.o.Unopened != nil {
+		f.o.Unopened(err)
+	}
+	return f.note(err)
+}
+
+// open opens the file and takes a reference. The caller holds mu.
+func (f *Store) open(o msgstore.Options) error {
 	defer f.o.Budget.Reserve()()
-	var st Backing
-	err := f.o.WithRoom(func() (err error) { st, err = f.o.Open(f.o.Dir, o); return err })
+	st, err := f.o.Open(f.o.Dir, o)
 	if err != nil {
-		if f.o.Unopened != nil {
-			f.o.Unopened(err)
-		}
-		return f.note(err)
+		return err
 	}
 	f.st, f.o.Create, f.o.Accept, f.ours = st, false, false, true
 	f.refs.Add(resting + 1)
