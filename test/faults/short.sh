@@ -38,6 +38,7 @@ rig powercut 150 -cycles 6 "${programs[@]}"
 rig powercut 150 -cycles 4 -fs xfs "${programs[@]}"
 rig mutants 600 -rigs "$bin"
 rig sweep 150 -most 16 -modes kill,torn,EIO -edge "$bin/edge"
+rig sweep 150 -most 6 -modes ENOSPC -only 'sync ' -edge "$bin/edge"
 # Every class once. The same damages each time, as far as two runs write the same stores.
 rig bitflip 150 -flips 30 -turns -seed 20 -edge "$bin/edge-small" -hub "$bin/hub"
 rig diskfull 150 -size 128 -hold 300ms -rounds 1 -edge "$bin/edge"
