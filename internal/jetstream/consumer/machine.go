@@ -210,15 +210,21 @@ func sameSet(a, b []string) bool {
 // the machine from now on. Where the consumer begins is decided here, from the
 // stream's state.
 func New(name string, cfg *api.ConsumerConfig, created time.Time, env Env) *Machine {
+	return NewFrom(nil, name, cfg, created, env)
+}
+
+// NewFrom is New with a list that was found earlier, or nil. The machine takes it over. Replay would
+// find another list, so it is only for a machine that is not logged, or logged as a snapshot.
+func NewFrom(lasts *Lasts, name string, cfg *api.ConsumerConfig, created time.Time, env Env) *Machine {
 	m := newMachine(name, cfg, created, env)
-	m.sseq = m.start()
+	m.sseq = m.start(lasts)
 	m.lastS, m.floorS = m.sseq-1, m.sseq-1
 	m.dirty = true
 	return m
 }
 
 // start selects the first sequence according to the deliver policy.
-func (m *Machine) start() uint64 {
+func (m *Machine) start(lasts *Lasts) uint64 {
 	st := m.env.Messages.State()
 	// An empty stream's First is Last+1, so that nothing below needs to care.
 	seq := st.First
@@ -238,23 +244,13 @@ func (m *Machine) start() uint64 {
 			}
 		}
 	case api.DeliverLastPerSubject:
-		if m.env.Stream.MaxMsgsPer == 1 {
-			break // everything stored is the last of its subject
+		if !NeedsLasts(m.cfg, m.env.Stream) {
+			break
 		}
-		patterns := m.filter.Patterns
-		if len(patterns) == 0 {
-			patterns = []string{""}
+		if lasts == nil {
+			lasts = FindLasts(m.env.Messages, m.filter.Patterns)
 		}
-		var lasts []uint64
-		for _, p := range patterns {
-			m.env.Messages.Subjects(p, func(_ string, s storage.SubjectState) bool {
-				lasts = append(lasts, s.Last)
-				return true
-			})
-		}
-		slices.Sort(lasts)
-		m.skip = newSeqList(slices.Compact(lasts))
-		m.resume = st.Last + 1
+		m.skip, m.resume = newSeqList(lasts.seqs), lasts.through+1
 		if m.skip.len() == 0 {
 			return m.resume
 		}

@@ -40,7 +40,8 @@ type Consumers struct {
 	deleted  map[string]struct{} // logged ones, since the last checkpoint
 	acked    []uint64            // by the command being applied
 	sweep    sweep
-	observer Observer // nil unless the stream is served
+	observer Observer        // nil unless the stream is served
+	lasts    *consumer.Lasts // see WithLasts
 
 	// unseenFrom is the first sequence stored since the last consumer command, or 0. No applied
 	// state refers to messages from there on, so their removal need not visit every consumer.
@@ -141,7 +142,7 @@ func (cs *Consumers) put(name string, cfg *api.ConsumerConfig, created time.Time
 	c := cs.byName[name]
 	if c == nil {
 		c = cs.newConsumer()
-		m := consumer.New(name, cfg, created, cs.envOf(c))
+		m := consumer.NewFrom(cs.lasts, name, cfg, created, cs.envOf(c))
 		c.Machine, c.decides, c.logged = m, m, m.Durable()
 		if c.logged || !cs.replicated || cs.observer != nil { // a follower would never hear of its deletion
 			cs.add(c)
@@ -167,9 +168,17 @@ func (cs *Consumers) recreate(name string, cfg *api.ConsumerConfig, created time
 	cs.add(c)
 }
 
+// WithLasts calls apply, which applies one command that is in no log. A consumer that it creates
+// begins with lasts, unless that is nil.
+func (cs *Consumers) WithLasts(lasts *consumer.Lasts, apply func()) {
+	cs.lasts = lasts
+	defer func() { cs.lasts = nil }()
+	apply()
+}
+
 // Draft returns the snapshot of a consumer that would be created now, for a ConsumerState command.
-func (cs *Consumers) Draft(name string, cfg *api.ConsumerConfig, created time.Time) []byte {
-	return consumer.New(name, cfg, created, cs.envOf(cs.newConsumer())).Snapshot()
+func (cs *Consumers) Draft(lasts *consumer.Lasts, name string, cfg *api.ConsumerConfig, created time.Time) []byte {
+	return consumer.NewFrom(lasts, name, cfg, created, cs.envOf(cs.newConsumer())).Snapshot()
 }
 
 // applyState creates a logged consumer, or turns an unlogged one into that. If it is served, its

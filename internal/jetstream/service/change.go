@@ -21,8 +21,8 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 		return err
 	}
 	cmd := (&command.ConsumerCreate{Name: name, Created: created.UnixNano(), Config: b}).Append(nil)
-	d.searchAhead(cfg)
 	if consumer.Logged(cfg, d.r.Config(), d.r.Replicated) {
+		d.searchAhead(cfg)
 		return proposal.Err(d.propose(cmd))
 	}
 	release, err := d.r.Pin() // the consumer looks for its start
@@ -30,13 +30,17 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 		return api.ErrInsufficientResources
 	}
 	defer release()
-	if !consumer.Kept(cfg, d.r.Config(), d.r.Replicated) {
-		return d.change(name, cmd)
+	lasts := d.lastsAhead(name, cfg)
+	if lasts == nil {
+		d.searchAhead(cfg)
 	}
-	if state := d.draft(name, cfg, created); state != nil {
+	if !consumer.Kept(cfg, d.r.Config(), d.r.Replicated) {
+		return d.change(name, cmd, lasts)
+	}
+	if state := d.draft(lasts, name, cfg, created); state != nil {
 		return proposal.Err(d.propose(state))
 	}
-	if err := d.change(name, cmd); err != nil {
+	if err := d.change(name, cmd, nil); err != nil {
 		return err
 	}
 	if err := d.LogConsumers(d.r.Config()); err != nil { // the update may have made it durable
@@ -49,13 +53,13 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 }
 
 // draft returns the command that creates a logged consumer in memory, or nil if the name exists.
-func (d *Delivery) draft(name string, cfg *api.ConsumerConfig, created time.Time) []byte {
+func (d *Delivery) draft(lasts *consumer.Lasts, name string, cfg *api.ConsumerConfig, created time.Time) []byte {
 	d.r.Lock()
 	defer d.r.Unlock()
 	if d.consumers[name] != nil {
 		return nil
 	}
-	return (&command.ConsumerState{Name: name, State: d.r.Consumers.Draft(name, cfg, created)}).Append(nil)
+	return (&command.ConsumerState{Name: name, State: d.r.Consumers.Draft(lasts, name, cfg, created)}).Append(nil)
 }
 
 // manySubjects is from how many subjects on a filter's search is worth doing ahead.
@@ -69,13 +73,22 @@ func (d *Delivery) searchAhead(cfg *api.ConsumerConfig) {
 	}
 }
 
+// lastsAhead finds a new consumer's list of last messages without the lock, as a watcher of a large
+// bucket needs. It returns nil if the consumer has no list, or finds it quickly itself.
+func (d *Delivery) lastsAhead(name string, cfg *api.ConsumerConfig) *consumer.Lasts {
+	if !consumer.NeedsLasts(cfg, d.r.Config()) || d.r.Store.State().Subjects <= manySubjects || d.consumer(name) != nil {
+		return nil
+	}
+	return consumer.FindLasts(d.r.Store, cfg.Filters())
+}
+
 // Delete deletes a consumer. If created is not zero, only the one created at that time.
 func (d *Delivery) Delete(name string, created time.Time) error {
 	cmd := command.ConsumerDelete{Name: name}
 	if !created.IsZero() {
 		cmd.Created = created.UnixNano()
 	}
-	err := d.change(name, cmd.Append(nil))
+	err := d.change(name, cmd.Append(nil), nil)
 	if err == nil {
 		d.acc.ConsumerAction(api.ConsumerDeleteSubject, d.r.ID.Name, name, api.ActionDeleted)
 	}
@@ -94,7 +107,7 @@ func (d *Delivery) Reset(name string, to uint64) (uint64, error) {
 	if refused != nil {
 		return 0, refused
 	}
-	if err := d.change(name, cmd); err != nil {
+	if err := d.change(name, cmd, nil); err != nil {
 		return 0, err
 	}
 	d.withConsumer(c, func(time.Time) {})
@@ -102,8 +115,8 @@ func (d *Delivery) Reset(name string, to uint64) (uint64, error) {
 }
 
 // change runs a consumer command, through the log if the consumer is logged.
-func (d *Delivery) change(name string, cmd []byte) error {
-	if done, err := d.changeUnlogged(name, cmd); done {
+func (d *Delivery) change(name string, cmd []byte, lasts *consumer.Lasts) error {
+	if done, err := d.changeUnlogged(name, cmd, lasts); done {
 		return err
 	}
 	return proposal.Err(d.propose(cmd))
@@ -111,7 +124,7 @@ func (d *Delivery) change(name string, cmd []byte) error {
 
 // changeUnlogged runs a command at once unless the consumer is logged. It decides under the lock,
 // because a change of retention can make a consumer logged at any time.
-func (d *Delivery) changeUnlogged(name string, cmd []byte) (done bool, err error) {
+func (d *Delivery) changeUnlogged(name string, cmd []byte, lasts *consumer.Lasts) (done bool, err error) {
 	d.r.Lock()
 	defer d.r.Unlock()
 	if d.closed {
@@ -120,8 +133,9 @@ func (d *Delivery) changeUnlogged(name string, cmd []byte) (done bool, err error
 	if c := d.consumers[name]; c != nil && c.m.Durable() {
 		return false, nil
 	}
-	res, err := d.applyNow(cmd)
-	return true, proposal.Err(proposal.Result{Result: res}, err)
+	var res proposal.Result
+	d.r.Consumers.WithLasts(lasts, func() { res.Result, err = d.applyNow(cmd) })
+	return true, proposal.Err(res, err)
 }
 
 // LogConsumers starts logging the unlogged consumers whose state the stream's next configuration

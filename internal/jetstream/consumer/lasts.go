@@ -1,0 +1,40 @@
+package consumer
+
+import (
+	"slices"
+
+	"petiole/internal/jetstream/api"
+	"petiole/storage"
+)
+
+// Lasts lists the last message of each subject that a consumer selects.
+type Lasts struct {
+	seqs    []uint64 // ascending
+	through uint64   // the stream's last sequence when the search began
+}
+
+// NeedsLasts reports whether a new consumer begins with such a list. With one message per subject,
+// every stored message is a last one.
+func NeedsLasts(cfg *api.ConsumerConfig, stream *api.StreamConfig) bool {
+	return cfg.DeliverPolicy == api.DeliverLastPerSubject && stream.MaxMsgsPer != 1
+}
+
+// FindLasts visits every subject that the patterns select. The stream may change meanwhile: a
+// subject that gets a message may be left out, because that message is delivered after the list.
+func FindLasts(msgs Messages, patterns []string) *Lasts {
+	if len(patterns) == 0 {
+		patterns = []string{""}
+	}
+	l := &Lasts{through: msgs.State().Last}
+	for _, p := range patterns {
+		msgs.Subjects(p, func(_ string, s storage.SubjectState) bool {
+			if s.Last <= l.through {
+				l.seqs = append(l.seqs, s.Last)
+			}
+			return true
+		})
+	}
+	slices.Sort(l.seqs)
+	l.seqs = slices.Compact(l.seqs)
+	return l
+}
