@@ -2,7 +2,6 @@ package jetstream
 
 import (
 	"fmt"
-	"slices"
 	"sync"
 
 	"petiole/internal/jetstream/api"
@@ -39,11 +38,8 @@ type applier struct {
 func (a *applier) onCommit(records []wal.Record) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for part := range slices.Chunk(records, answerEvery) {
-		if a.life.Failed() {
-			return
-		}
-		a.applyAndAnswer(part)
+	for len(records) > 0 && !a.life.Failed() {
+		records = records[a.applyAndAnswer(records[:min(len(records), answerEvery)]):]
 	}
 }
 
@@ -51,19 +47,21 @@ func (a *applier) onCommit(records []wal.Record) {
 // full window goes on while the rest is applied.
 const answerEvery = 512
 
-func (a *applier) applyAndAnswer(records []wal.Record) {
-	for rest := records; len(rest) > 0; {
-		n := 1
+// applyAndAnswer returns how many records it has applied. It stops early once a file has been
+// opened: that takes milliseconds, and every further record may need one.
+func (a *applier) applyAndAnswer(records []wal.Record) (applied int) {
+	for opened := a.files.Opened(); applied == 0 || applied < len(records) && a.files.Opened() == opened; {
+		rest, n := records[applied:], 1
 		for n < len(rest) && rest[n].Group == rest[0].Group {
 			n++
 		}
 		if err := a.applyGroup(rest[:n]); err != nil {
 			a.life.Fail(err)
-			return
+			return applied
 		}
-		rest = rest[n:]
+		applied += n
 	}
-	last := records[len(records)-1].LSN
+	last := records[applied-1].LSN
 	a.journal.SetApplied(last)
 	for _, s := range a.touched {
 		s.touched = false
@@ -73,6 +71,7 @@ func (a *applier) applyAndAnswer(records []wal.Record) {
 	a.checkpointer.Applied(a.octets, a.largest)
 	clear(a.touched)
 	a.touched, a.octets, a.largest = a.touched[:0], 0, 0
+	return applied
 }
 
 // applyGroup applies consecutive records of one group. Its error is fatal.

@@ -148,6 +148,35 @@ func TestLastDescriptor(t *testing.T) {
 	})
 }
 
+// A burst to more streams than files is answered as it goes, not after the last file has opened.
+func TestAnswersBetweenOpenings(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		const streams, opening = 40, 10 * time.Millisecond
+		n := startInProcess(t, t.TempDir(), func(o *Options) {
+			o.MaxOpenStores = 4
+			o.openStore = func(dir string, so msgstore.Options) (filestore.Backing, error) {
+				time.Sleep(opening)
+				return msgstore.Open(dir, so)
+			}
+		})
+		nc, js := n.connect()
+		for i := range streams {
+			createStream(t, js, jetstream.StreamConfig{Name: fmt.Sprint("S", i)})
+		}
+		acks := must(nc.SubscribeSync("acks"))
+		for i := range streams {
+			if err := nc.PublishRequest(fmt.Sprint("S", i), "acks", nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for i := range streams {
+			if _, err := acks.NextMsg(streams / 4 * opening); err != nil {
+				t.Fatalf("answer %d: %v", i, err)
+			}
+		}
+	})
+}
+
 // Busy streams borrow the descriptors that clients do not use, and return them when clients come.
 func TestBorrowedFiles(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

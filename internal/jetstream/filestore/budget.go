@@ -16,6 +16,7 @@ type Budget struct {
 	margin int
 	wanted chan struct{}
 	open   atomic.Int64
+	opened atomic.Uint64
 
 	mu      sync.Mutex
 	done    <-chan struct{} // nil until an evictor runs
@@ -39,6 +40,9 @@ func (b *Budget) Enforce(done <-chan struct{}) {
 
 // Open returns the number of open files.
 func (b *Budget) Open() int { return int(b.open.Load()) }
+
+// Opened returns how often a file has been opened.
+func (b *Budget) Opened() uint64 { return b.opened.Load() }
 
 // Excess returns the number of open files beyond the limit. From half of the margin on it is
 // urgent: files in use have to close too.
@@ -67,7 +71,10 @@ func (b *Budget) count(n int64) {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.notify()
-	} else if _, urgent := b.Excess(); urgent || open == 1 { // the first file starts the evictor's clock
+		return
+	}
+	b.opened.Add(1)
+	if _, urgent := b.Excess(); urgent || open == 1 { // the first file starts the evictor's clock
 		b.Wake()
 	}
 }

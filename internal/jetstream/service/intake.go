@@ -190,6 +190,7 @@ func (in *Intake) admit() *api.Error {
 	}
 	in.env.Checkpointer.Pass(in.r.Table())
 	if f := in.r.File(); !f.IsOpen() {
+		in.env.Order.Kick() // earlier messages are applied while their files are still open
 		if _, err := f.Acquire(); err == nil {
 			f.Release()
 		} else if !in.r.Replicated && space.Transient(err) && !space.NoAddresses(err) {
