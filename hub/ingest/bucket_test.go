@@ -186,3 +186,25 @@ func TestObjectsGetThePrefix(t *testing.T) {
 		}
 	}
 }
+
+// In an object store that has another name at the hub, links lead to the hub's objects.
+func TestLinksFollowARenamedStore(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	edge, h, js, _ := pair(t, nil)
+	store, err := js.CreateObjectStore(ctx, jetstream.ObjectStoreConfig{Bucket: "files"})
+	must(t, err)
+	report, err := store.PutString(ctx, "report.txt", "text")
+	must(t, err)
+	_, err = store.AddLink(ctx, "latest", report)
+	must(t, err)
+	l := startEdge(t, edge, h, link.Export{Stream: "OBJ_files", To: "OBJ_plain"}, link.Export{Stream: "OBJ_files", To: "OBJ_all", Prefix: "north"})
+	until(t, "acknowledged", func() bool { x := l.Status().Exports; return x[0].Through == 3 && x[1].Through == 3 })
+	for bucket, name := range map[string]string{"plain": "latest", "all": "north.latest"} {
+		at, err := connect(t, h.node).ObjectStore(ctx, bucket)
+		must(t, err)
+		if got, err := at.GetString(ctx, name); got != "text" {
+			t.Errorf("%s in %s: %q, %v", name, bucket, got, err)
+		}
+	}
+}

@@ -81,10 +81,11 @@ func (o *opened) OnEnd(ctx context.Context, fn func(error)) {
 // export implements [link.Target] on the edge's node: it turns batches into commands.
 type export struct {
 	writer
-	req   *request
-	mark  command.Mark
-	log   *slog.Logger
-	ahead bool // the edge's clock was found to be ahead
+	req     *request
+	mark    command.Mark
+	objects naming
+	log     *slog.Logger
+	ahead   bool // the edge's clock was found to be ahead
 }
 
 // Ingest implements link.Target. The context of Open bounds it.

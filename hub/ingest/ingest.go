@@ -127,7 +127,7 @@ func (s *Sink) Open(ctx context.Context, id *link.Identity, o *frame.Offer) (lin
 	if err != nil {
 		return nil, failure(r.label(), err)
 	}
-	return &export{writer: w, req: r, mark: mark, log: s.log}, nil
+	return &export{writer: w, req: r, mark: mark, objects: namingOf(o), log: s.log}, nil
 }
 
 // openSingle opens an export on a hub without a cluster. from is the edge's stream.

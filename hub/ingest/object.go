@@ -1,9 +1,12 @@
 package ingest
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"strings"
+
+	"petiole/sync/frame"
 )
 
 // An object store describes each object in a message on $O.BUCKET.M.NAME, with the name in base64
@@ -19,27 +22,55 @@ func isObjectInfo(subject string) bool {
 	return strings.HasPrefix(rest, "M.")
 }
 
-// prefixObject renames an object from NAME to PREFIX.NAME, and likewise the target of a link within
-// its bucket. The subject changes even if the description is malformed, so that no edge can replace
-// another's object.
-func prefixObject(prefix, subject string, data []byte) (string, []byte) {
+// naming says how the objects of an export are named at the hub.
+type naming struct {
+	prefix string // goes before each name, with a dot; empty: none
+	bucket string // the hub's, if it has another name than the edge's
+}
+
+func namingOf(o *frame.Offer) naming {
+	n := naming{prefix: o.Prefix}
+	if bucket, ok := strings.CutPrefix(o.To, "OBJ_"); ok && o.Stream != o.To {
+		n.bucket = bucket
+	}
+	return n
+}
+
+// changes reports whether the hub changes the messages on a subject.
+func (n naming) changes(subject string) bool { return n != naming{} && isObjectInfo(subject) }
+
+func (n naming) of(object string) string {
+	if n.prefix == "" {
+		return object
+	}
+	return n.prefix + "." + object
+}
+
+// apply gives a description the hub's names, and likewise the target of a link within its bucket.
+// The subject changes even if the description is malformed, so that no edge can replace another's
+// object. The stream changes the subject's bucket.
+func (n naming) apply(subject string, data []byte) (string, []byte) {
 	tokens := strings.SplitN(subject, ".", 4) // $O, bucket, M, name
-	name := tokens[3]
+	name, home := tokens[3], cmp.Or(n.bucket, tokens[1])
 	if decoded, err := base64.RawURLEncoding.DecodeString(strings.TrimRight(name, "=")); err == nil {
 		name = string(decoded)
 	}
-	name = prefix + "." + name
-	tokens[3] = base64.URLEncoding.EncodeToString([]byte(name))
+	if n.prefix != "" {
+		tokens[3] = base64.URLEncoding.EncodeToString([]byte(n.of(name)))
+	}
 
 	var info, options, link document
 	if json.Unmarshal(data, &info) != nil || info == nil {
 		return strings.Join(tokens, "."), data
 	}
-	info.set("name", name)
+	info.set("name", n.of(name))
+	info.set("bucket", home)
 	var bucket, target string
-	if info.get("options", &options) && options.get("link", &link) && link.get("bucket", &bucket) && link.get("name", &target) &&
-		bucket == tokens[1] && target != "" {
-		link.set("name", prefix+"."+target)
+	if info.get("options", &options) && options.get("link", &link) && link.get("bucket", &bucket) && bucket == tokens[1] {
+		link.set("bucket", home)
+		if link.get("name", &target) && target != "" {
+			link.set("name", n.of(target))
+		}
 		options.set("link", link)
 		info.set("options", options)
 	}

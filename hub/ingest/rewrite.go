@@ -10,16 +10,16 @@ import (
 
 // rewrites reports whether the hub changes a message before it proposes it.
 func (x *export) rewrites(m command.IngestMsg) bool {
-	return hasReserved(m) || x.mark.Prefix != "" && isObjectInfo(m.Subject)
+	return hasReserved(m) || x.objects.changes(m.Subject)
 }
 
-// rewrite removes a message's reserved headers, and gives an object the export's prefix.
+// rewrite removes a message's reserved headers, and gives an object its name at the hub.
 func (x *export) rewrite(m *command.IngestMsg) {
 	if hasReserved(*m) {
 		m.Header = withoutReserved(m.Header)
 	}
-	if x.mark.Prefix != "" && isObjectInfo(m.Subject) {
-		m.Subject, m.Data = prefixObject(x.mark.Prefix, m.Subject, m.Data)
+	if x.objects.changes(m.Subject) {
+		m.Subject, m.Data = x.objects.apply(m.Subject, m.Data)
 	}
 }
 
