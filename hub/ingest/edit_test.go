@@ -18,6 +18,7 @@ import (
 	"petiole/internal/fleet"
 	engine "petiole/internal/jetstream"
 	"petiole/storage"
+	"petiole/storage/metadb"
 	"petiole/sync/export"
 	"petiole/sync/link"
 )
@@ -251,4 +252,56 @@ func TestFormerCaptureRefillsTheHub(t *testing.T) {
 	h = startHub(t, empty, addr, nil)
 	arrive(t, h, "PLANT", "a.1 a.2 a.3")
 	until(t, "the loss to be made good", func() bool { x := l.Status().Exports[0].Ledger; return x.Stored == 3 && x.Lost.Total().Msgs == 0 })
+}
+
+// An export that is split in two sends each message of a client's stream once, and loses none.
+func TestSplitSendsOnlyTheBacklog(t *testing.T) {
+	t.Parallel()
+	lazy := timing
+	lazy.RetryMin = time.Hour // the stream hears late of acknowledgements
+	edge, h, js, _ := pair(t, nil)
+	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*", "b.*"}})
+	must(t, err)
+	l := configured(t, edge, h, lazy, link.Export{Subjects: []string{"a.*", "b.*"}, To: "PLANT_A"})
+	send(t, js, "a.1 b.1")
+	until(t, "acknowledged", through(l, 2))
+	send(t, js, "b.2")
+	until(t, "acknowledged", through(l, 3))
+	must(t, l.Close())
+	send(t, js, "a.3 b.3")
+	l = configured(t, edge, h, timing, link.Export{Subjects: []string{"a.*"}, To: "PLANT_A"}, link.Export{Subjects: []string{"b.*"}, To: "PLANT_B"})
+	arrive(t, h, "PLANT_A", "a.1 b.1 b.2 a.3")
+	arrive(t, h, "PLANT_B", "b.3")
+	counted(t, l, 5, 0, 0)
+}
+
+// An older program keeps no ledger, and tells a capture stream late what the hub has. The messages
+// that the stream releases after the upgrade are no loss.
+func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
+	t.Parallel()
+	edge, h, js, _ := pair(t, nil)
+	x := link.Export{Subjects: []string{"a.*"}, To: "PLANT", Keep: time.Hour}
+	l := configured(t, edge, h, timing, x)
+	send(t, js, "a.1 a.2 a.3")
+	until(t, "acknowledged", through(l, 3))
+	outage(t, h, l)
+	must(t, l.Close())
+	send(t, js, "a.4")
+
+	x.Keep = 0
+	c, _ := x.Choice()
+	late := c.Hold(&export.Found{})
+	late.Through = 1
+	capture, _ := edge.engine.Stream("EXPORT_PLANT")
+	must(t, capture.Hold(&late))
+	must(t, edge.engine.Meta().Put("export", metadb.KV{Key: "ledgers"}, metadb.KV{Key: "ledger/>PLANT"}))
+	l = configured(t, edge, h, timing, x)
+	until(t, "the export's state", through(l, 3))
+	must(t, l.Close()) // tells the stream
+	if n := capture.State().Msgs; n != 1 {
+		t.Fatalf("the capture stream has %d messages, want 1", n)
+	}
+	if got := l.Status().Exports[0].Ledger; got.Waiting != 1 || got.Lost.Total() != (fleet.Count{}) {
+		t.Errorf("%+v, want one waiting message and no loss", got)
+	}
 }

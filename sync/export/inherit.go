@@ -77,11 +77,21 @@ func acknowledged(states StateStore, st *jetstream.Stream, to string) uint64 {
 	return state.Ladder[len(state.Ladder)-1].Through
 }
 
-// catchUp gives the holds of exports that are gone their last acknowledged position. An exporter
-// tells its stream late, and an heir would send those messages again.
+// yields reports whether a hold has subjects that its export no longer names.
+func (s chooser) yields(st *jetstream.Stream, h *Hold) bool {
+	i := slices.IndexFunc(s.choices, func(c Choice) bool { return c.To == h.To && c.account() == st.Account() })
+	if i < 0 || s.named(st.Account(), st.Name(), h.To) {
+		return s.gone(st, h)
+	}
+	whole := len(h.Subjects) == 0 && captureOf(st) == ""
+	return whole || slices.ContainsFunc(h.Subjects, func(subj string) bool { return !within(subj, s.choices[i].Subjects) })
+}
+
+// catchUp gives the holds that yield subjects their last acknowledged position. An exporter tells
+// its stream late, and an heir would send those messages again.
 func (s chooser) catchUp(st *jetstream.Stream, states StateStore, log *slog.Logger) {
 	for _, h := range st.Holds() {
-		if !s.gone(st, &h) {
+		if !s.yields(st, &h) {
 			continue
 		}
 		if through := min(acknowledged(states, st, h.To), st.State().Last); through > h.Through {
@@ -100,7 +110,7 @@ func (s chooser) inherited(st *jetstream.Stream, subjects []string) uint64 {
 	if len(subjects) == 0 {
 		return start
 	}
-	holds := slices.DeleteFunc(st.Holds(), func(h Hold) bool { return !s.gone(st, &h) })
+	holds := slices.DeleteFunc(st.Holds(), func(h Hold) bool { return !s.yields(st, &h) })
 	through := uint64(math.MaxUint64)
 	for _, subj := range subjects {
 		i := slices.IndexFunc(holds, func(h Hold) bool { return len(h.Subjects) == 0 || within(subj, h.Subjects) })
@@ -110,6 +120,22 @@ func (s chooser) inherited(st *jetstream.Stream, subjects []string) uint64 {
 		through = min(through, holds[i].Through)
 	}
 	return max(start, through)
+}
+
+// inherit gives new exports their holds on clients' streams. It runs before the holds of other
+// exports are narrowed, which would hide how far those have sent the subjects.
+func (s chooser) inherit(p jetstream.Placer) {
+	for i := range s.choices {
+		c := &s.choices[i]
+		streams := locals(s.e, c.account())
+		for _, of := range split(c.Subjects, streams) {
+			if st, ok := s.e.StreamOf(c.account(), of.stream); ok {
+				if _, held := holdFor(st, c.To); !held {
+					_, _ = s.place(p, c, of, streams) // settle tries again, and logs a failure
+				}
+			}
+		}
+	}
 }
 
 // Succeed gives the export of a whole work queue or interest stream the backlog of an export of

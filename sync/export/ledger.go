@@ -28,6 +28,11 @@ func (x *Ledger) Follow(src Source, stream string, through uint64) {
 	} else {
 		ls.attach(r, x.current, src, now)
 	}
+	if l := x.current; !l.Ended && !l.sending && through > l.Through { // the stream is about to release these
+		if t := tally(src, r.To, through, false); !t.Stopped && slices.Equal(t.Hold.Subjects, l.Only) {
+			l.catchUp(through, &t)
+		}
+	}
 }
 
 // with calls fn for the current life, unless that has ended.

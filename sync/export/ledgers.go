@@ -212,7 +212,7 @@ func (ls *Ledgers) attach(r *record, l *life, src Source, now time.Time) {
 	l.src, l.seen = src, Tally{}
 	if t := tally(src, r.To, 0, true); t.Held && t.Hold.Through > l.Through && slices.Equal(t.Hold.Subjects, l.Only) {
 		t = tally(src, r.To, t.Hold.Through, false)
-		l.catchUp(&t)
+		l.catchUp(t.Hold.Through, &t)
 	}
 	l.looked = l.Through
 	ls.compare(r, l, true, now)

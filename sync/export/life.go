@@ -151,11 +151,12 @@ func (l *life) compare(t *Tally, h hints, now time.Time) {
 	}
 }
 
-// catchUp moves the position to the one that the stream's hold has: a power cut took the latest
-// version of the ledger. The messages in between count as stored until a hub says otherwise.
-func (l *life) catchUp(t *Tally) {
+// catchUp moves the position to a later one that the stream's hold or the export's state has: a
+// power cut took the latest version of the ledger, or an older program kept none. The messages in
+// between count as stored until a hub says otherwise. t counts after that position.
+func (l *life) catchUp(through uint64, t *Tally) {
 	l.take(t.Taken)
-	l.Through = t.Hold.Through
+	l.Through = through
 	l.Counts.Stored += uint64(max(l.missing(t.Pending+t.Lost), 0))
 }
 
