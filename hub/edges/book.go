@@ -67,6 +67,7 @@ type Book struct {
 
 	writing sync.Mutex           // held while buckets are written
 	failed  map[string]time.Time // when trouble with an account's bucket was logged
+	refused bool                 // a bucket has refused a write since the last flush
 	beat    time.Time            // when the hub noted last that it runs
 
 	mu      sync.Mutex // guards what follows, and is held without I/O
@@ -129,11 +130,23 @@ func (b *Book) Abandon() {
 // Close notes how the edges are, and stops.
 func (b *Book) Close() {
 	b.Abandon()
-	now := time.Now()
-	b.look(now, 0)
-	b.writing.Lock()
-	defer b.writing.Unlock()
-	b.note(now)
+	b.flush(time.Now())
+}
+
+// flush writes all changes. A bucket that a client has written to takes three rounds: the first
+// deletes it, the second finds it gone, and the third fills the new one.
+func (b *Book) flush(now time.Time) {
+	for range 3 {
+		b.look(now, 0)
+		b.writing.Lock()
+		b.note(now)
+		again := b.refused
+		b.refused = false
+		b.writing.Unlock()
+		if !again {
+			return
+		}
+	}
 }
 
 // Report returns how all edges fare, the worst first.

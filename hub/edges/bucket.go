@@ -78,11 +78,11 @@ func BucketConfig() api.StreamConfig {
 // IsBucket reports whether a stream is the hub's bucket, and not a user's of the same name.
 func IsBucket(cfg *api.StreamConfig) bool { return cfg.Name == Stream && cfg.Metadata[mark] == "true" }
 
-// errForged says that a bucket has the hub's mark and a client's records. Clients can set the mark,
+// ErrForged says that a bucket has the hub's mark and a client's records. Clients can set the mark,
 // and can give the hub's bucket subjects.
-var errForged = errors.New("a client has written to it, so the hub replaces it; deny clients $JS.API.STREAM.CREATE and UPDATE for " + Stream)
+var ErrForged = errors.New("a client has written to it, so the hub ignores and replaces it; deny clients $JS.API.STREAM.CREATE and UPDATE for " + Stream)
 
-// ReadBucket returns the keys that are not deleted, or none if a client has written to the bucket.
+// ReadBucket returns the keys that are not deleted, or [ErrForged].
 func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
 	// An overwrite removes a key's message that the reading may not have reached, and appends
 	// one that it may not see. So it goes on until no more have come.
@@ -104,7 +104,7 @@ func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
 	}
 	records = slices.SortedFunc(maps.Values(values), func(a, b Record) int { return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.Key, b.Key)) })
 	if st.Own() { // after the reading, so that it covers all records
-		return nil, nil
+		records, err = nil, ErrForged
 	}
 	if err != nil {
 		err = fmt.Errorf("bucket %s: %w", accounts.Label(st.Account(), Bucket), err)
@@ -128,7 +128,7 @@ func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) er
 		return errors.New("there is another bucket of that name: give it another one")
 	}
 	if st.Own() {
-		return errors.Join(errForged, st.Delete()) // the next write creates it
+		return errors.Join(ErrForged, st.Delete()) // the next write creates it
 	}
 	if len(cfg.Subjects) > 0 || cfg.SubjectTransform != nil { // clients could write it, or move its keys
 		if err := st.Reconfigure(func(c *api.StreamConfig) { c.Subjects, c.SubjectTransform = nil, nil }); err != nil {

@@ -1,6 +1,7 @@
 package edges
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -42,5 +43,33 @@ func TestForgedBucket(t *testing.T) {
 				t.Errorf("edges in the new bucket: %q", got)
 			}
 		})
+	}
+}
+
+// A hub that stops just after a client has written to its bucket, or deleted it, keeps its list.
+func TestStopRefillsTheBucket(t *testing.T) {
+	for _, deleted := range []bool{false, true} {
+		h := startHub(t, t.TempDir(), noon, edge("a", 0))
+		h.pass(10*time.Second, lookEvery)
+		h.edges = nil
+		h.pass(10*time.Minute, time.Minute)
+		st, _ := h.engine.Stream(Stream)
+		err := st.Reconfigure(func(c *api.StreamConfig) { c.Subjects = []string{space + ">"} })
+		if err == nil {
+			_, err = h.bucket(t).Put(t.Context(), "note", nil)
+		}
+		if _, read := ReadBucket(st); err != nil || !errors.Is(read, ErrForged) {
+			t.Fatal(err, read)
+		}
+		if deleted {
+			if err := st.Delete(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		h.flush(h.now)
+		h.open()
+		if got := h.report(h.now).Edges; len(got) != 1 || got[0].Name != "a" {
+			t.Errorf("deleted %v: edges after a restart: %+v", deleted, got)
+		}
 	}
 }

@@ -62,11 +62,12 @@ func (b *Book) put(account string, now time.Time, list []change) error {
 	if err == nil {
 		return nil
 	}
+	passing := errors.Is(err, jetstream.ErrClosed) || errors.Is(err, api.ErrClusterNotAvail)
+	b.refused = b.refused || !passing
 	if errors.Is(err, api.ErrStreamNotFound) { // somebody has deleted it
 		b.anew()
 		return err
 	}
-	passing := errors.Is(err, jetstream.ErrClosed) || errors.Is(err, api.ErrClusterNotAvail)
 	if !passing && now.Sub(b.failed[home]) > retell {
 		b.failed[home] = now
 		b.log.Warn("how the edges fare is not kept; the hub tells it as long as it runs", "bucket", accounts.Label(home, Bucket), "error", err)

@@ -29,7 +29,12 @@ func (m *Member) serveBuckets() {
 		if err != nil {
 			return nil, err
 		}
-		return edges.ReadBucket(st)
+		records, err := edges.ReadBucket(st)
+		if errors.Is(err, edges.ErrForged) { // another attempt would find the same
+			m.o.Log.Warn("some of the edges are not remembered", "error", err)
+			return nil, nil
+		}
+		return records, err
 	})
 	serve(m.o.Mesh, serviceWriteBucket, func(ctx context.Context, w bucketWrite) (struct{}, error) {
 		st, err := led(ctx, w.Account)
