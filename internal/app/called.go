@@ -33,13 +33,14 @@ func Called(p config.Program) string {
 	return p.String()
 }
 
-// renamed returns a help text with its examples, lines that begin with the program's name,
-// as they are typed here.
+// renamed returns a help text with its quoted commands and its examples, lines that begin with the
+// program's name, as they are typed here.
 func renamed(text string, p config.Program) string {
 	name, called := p.String()+" ", Called(p)+" "
 	if name == called {
 		return text
 	}
+	text = strings.NewReplacer(`"hub `, `"`+packaged+"hub ", `"edge `, `"`+packaged+"edge ").Replace(text)
 	return strings.ReplaceAll(strings.ReplaceAll("\n"+text, "\n  "+name, "\n  "+called), "\n"+name, "\n"+called)[1:]
 }
 
@@ -58,9 +59,9 @@ func installedConfig(p config.Program) string {
 	return path // if this user may not read it, that is what there is to say
 }
 
-// quotedCommand finds the commands in advice, such as `hub status`. It passes over the
-// configuration block `hub { … }`.
-var quotedCommand = lazy.Regexp("`((?:hub|edge) [a-z-])")
+// quotedCommand finds the commands in advice, such as `hub status`, or in the page's code
+// elements. It passes over the configuration block `hub { … }`.
+var quotedCommand = lazy.Regexp("(`|<code[^<>]*>)((?:hub|edge) [a-z-])")
 
 // calledInAdvice returns text with its commands as they are typed here. Advice comes from all
 // packages and from other machines, so it is renamed where it is shown.
@@ -68,7 +69,7 @@ func calledInAdvice(text []byte) []byte {
 	if !isPackaged() {
 		return text
 	}
-	return quotedCommand().ReplaceAll(text, []byte("`"+packaged+"$1"))
+	return quotedCommand().ReplaceAll(text, []byte("${1}"+packaged+"$2"))
 }
 
 // adviceWriter applies calledInAdvice to text for people.

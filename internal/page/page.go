@@ -34,7 +34,7 @@ type Options struct {
 	Login Login
 	// Local says that only the machine itself can reach the page: nobody has to log in there.
 	Local bool
-	// Rename, if set, rewrites the commands that advice names, in the JSON of the page's data.
+	// Rename, if set, rewrites the commands that advice names, in the page's files and data.
 	Rename func([]byte) []byte
 	Log    *slog.Logger // nil discards
 }
@@ -67,6 +67,9 @@ func New(o Options) *Handler {
 	entries, _ := files.ReadDir("files") // what is embedded can be read
 	for _, e := range entries {
 		text, _ := files.ReadFile("files/" + e.Name())
+		if o.Rename != nil {
+			text = o.Rename(text)
+		}
 		version.Write(text)
 		name := e.Name()
 		if name == "index.html" {

@@ -182,3 +182,13 @@ func TestUnready(t *testing.T) {
 		}
 	}
 }
+
+// The commands in the page's own files are renamed like those in its data.
+func TestRenamedFiles(t *testing.T) {
+	h := page.New(page.Options{Rename: func(text []byte) []byte { return bytes.ReplaceAll(text, []byte("hub edges"), []byte("renamed")) }})
+	for _, path := range []string{"/", "/server.js"} {
+		if body := ask(h, "GET", path, "", nil).Body.String(); !strings.Contains(body, "renamed") {
+			t.Errorf("%s names its commands as before", path)
+		}
+	}
+}

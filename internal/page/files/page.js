@@ -18,7 +18,7 @@ function drawVerdict() {
   const all = [...edges.values()], count = state => all.filter(edge => edge.state === state).length;
   const [silent, behind, check, awaited, step, revoked] = Object.keys(states).map(count), members = all.length - revoked;
   const act = all.filter(edge => edge.act).length, alone = all.filter(edge => edge.state === 'behind' && !edge.act).length;
-  const inStep = `${number(step)} of ${plural(members, 'edge')} ${step === 1 ? 'is' : 'are'} in step.`;
+  const inStep = `${number(step)} of ${plural(members, 'edge')} ${step === 1 || members === 1 ? 'is' : 'are'} in step.`;
   const need = act ? `${number(act)} ${act === 1 ? 'needs' : 'need'} you, worst first.` : illNodes().length ? '' : 'Nothing to do.';
   const invited = fleet.invitations.length;
 
