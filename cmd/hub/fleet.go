@@ -25,6 +25,9 @@ func (e edges) Fleet() fleet.Report {
 	return r
 }
 
+// maxStrangers bounds the list of refused edges that have never linked. Anyone can fill it.
+const maxStrangers = 100
+
 // addRefused adds the edges that ask to be let in and have never linked, such as a shop that joined
 // after the backup which the hub was restored from. Any stranger can be one, so none is stored.
 func addRefused(r *fleet.Report, refused []fleet.Edge) {
@@ -33,13 +36,19 @@ func addRefused(r *fleet.Report, refused []fleet.Edge) {
 		listed[r.Edges[i].ID], named[r.Edges[i].Name] = true, true
 	}
 	slices.SortFunc(refused, func(a, b fleet.Edge) int { return a.Seen.Compare(b.Seen) })
+	most := len(r.Edges) + maxStrangers
 	for _, e := range refused {
 		if named[e.Name] { // it must not change the health check and the metrics of that edge
 			e.Name += " (refused)"
 		}
-		if !listed[e.ID] {
-			listed[e.ID], r.Edges = true, append(r.Edges, e)
+		switch e.Stranger = true; {
+		case listed[e.ID]:
+		case len(r.Edges) < most:
+			r.Edges = append(r.Edges, e)
+		default:
+			r.MoreStrangers++
 		}
+		listed[e.ID] = true
 	}
 }
 

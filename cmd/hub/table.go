@@ -15,6 +15,9 @@ import (
 // writeEdges prints how the edges fare, for people.
 func writeEdges(out io.Writer, r *fleet.Report, which selection) error {
 	fmt.Fprintln(out, summary(r.Edges))
+	if r.MoreStrangers > 0 {
+		fmt.Fprintf(out, "refused edges that have never linked and are not listed: %d\n", r.MoreStrangers)
+	}
 	if which == (selection{}) {
 		defer writeInvitations(out, r)
 	}

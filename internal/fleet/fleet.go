@@ -14,6 +14,8 @@ type Report struct {
 	Edges []Edge `json:"edges"` // worst first
 	// Invitations are those that no edge has used, by name. They count as no edge.
 	Invitations []Invitation `json:"invitations,omitempty"`
+	// MoreStrangers counts the refused edges that have never linked and are not among Edges.
+	MoreStrangers int `json:"more_strangers,omitempty"`
 }
 
 // Invitation is one that is open, or has expired unused.
@@ -75,6 +77,10 @@ type Edge struct {
 	Revoked time.Time `json:"revoked,omitzero"`
 	// Refused is why the hub, which answers, does not let the edge in, or the edge does not trust it.
 	Refused string `json:"refused,omitempty"`
+	// Stranger says that the edge is refused and has never linked, so that its name is only its claim.
+	Stranger bool `json:"stranger,omitempty"`
+	// BadLogin says that a stranger has shown credentials that the hub does not accept.
+	BadLogin bool `json:"bad_login,omitempty"`
 	// Orphaned says that its node has stopped since it was seen, so it needs time to find another.
 	Orphaned bool `json:"-"`
 

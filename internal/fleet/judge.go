@@ -95,6 +95,10 @@ func site(name string) string {
 	return s
 }
 
+func (e *Edge) refusedAdvice() string {
+	return fmt.Sprintf("Look at its link to the hub: %s.", strings.TrimSuffix(e.Refused, "."))
+}
+
 // judge decides about one edge; neighbours says that one of its site is connected, off how far
 // the hub's clock is behind.
 func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
@@ -118,11 +122,13 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	switch {
 	case !e.Revoked.IsZero():
 		return Verdict{State: Revoked, Since: e.Revoked, Rank: 7}
+	case e.Stranger: // after the known edges that need help
+		return Verdict{State: Silent, Since: e.Seen, Rank: 3, Act: !e.BadLogin, Advice: e.refusedAdvice()}
 	case !e.Online && r.Here == "" && r.awaits(e):
 		advice := e.lossAdvice(r.Time) // a restart of the hub does not hide a loss
 		return Verdict{State: Awaited, Rank: 5, Advice: advice, Act: advice != ""}
 	case !e.Online && e.Refused != "":
-		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: fmt.Sprintf("Look at its link to the hub: %s.", strings.TrimSuffix(e.Refused, "."))}
+		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: e.refusedAdvice()}
 	case !e.Online && r.Here != "":
 		return Verdict{State: Silent, Since: e.Seen, Rank: 1, Act: true, Advice: "Check the network cable and the router: the hub cannot be reached. Messages are kept here until then."}
 	case !e.Online && neighbours:

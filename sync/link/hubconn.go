@@ -195,7 +195,7 @@ func (h *Hub) register(c *edgeConn) (older *edgeConn, refusal *frame.Error) {
 	h.mu.Unlock()
 	if refusal != nil {
 		h.refuse("", "full "+refusal.Text, "edge refused, too many are connected", "edge", c.id.EdgeID, "addr", c.id.Addr, "reason", refusal.Text)
-		c.turnAway(c.id, refusal.Text)
+		c.turnAway(c.id, refusal.Text, false)
 	}
 	return older, refusal
 }
@@ -253,7 +253,7 @@ func (c *edgeConn) admit() (*quic.Stream, *frame.Reader, *frame.Welcome, *frame.
 		h.refuse(host, "auth "+why, "edge refused", "addr", addr, "edge", printable(hello.EdgeID), "name", printable(hello.Name), "reason", why)
 		if id != nil {
 			id.Addr = addr
-			c.turnAway(id, why)
+			c.turnAway(id, why, hello.Auth != frame.AuthDevice)
 		}
 		return ctl, nil, nil, refusal
 	}
@@ -286,6 +286,7 @@ func (id *Identity) login() login { return login{id.Account, id.EdgeID} }
 // admits returns the edge's limits, or why it may not be connected now.
 func (h *Hub) admits(ctx context.Context, c *edgeConn) (limits Limits, _ *frame.Error) {
 	err := h.pass(ctx, c.id)
+	badLogin := err != nil
 	if err == nil && h.admit != nil {
 		err = h.admit(c.id)
 	}
@@ -301,7 +302,7 @@ func (h *Hub) admits(ctx context.Context, c *edgeConn) (limits Limits, _ *frame.
 		return limits, fe
 	}
 	h.refuse(c.id.EdgeID, "admit "+fe.Text, "edge refused", "edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User, "addr", c.id.Addr, "reason", err.Error())
-	c.turnAway(c.id, err.Error())
+	c.turnAway(c.id, err.Error(), badLogin)
 	return limits, fe
 }
 

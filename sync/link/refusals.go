@@ -49,12 +49,12 @@ type turnedAway struct {
 
 func (t *turnedAway) current() bool { return time.Since(t.last) < turnedFor }
 
-// turnAway notes why such an edge is not let in.
-func (c *edgeConn) turnAway(id *Identity, why string) {
+// turnAway notes why such an edge is not let in. badLogin says that its credentials are the reason.
+func (c *edgeConn) turnAway(id *Identity, why string, badLogin bool) {
 	h, now := c.h, time.Now()
 	e := fleet.Edge{
 		Name: printable(id.Name), ID: id.EdgeID, Account: id.Account, Version: printable(c.hello.Software), Address: id.Addr,
-		Seen: now, Refused: readable(shorten(why, maxRefusedOf)), Exports: []fleet.Export{}, Disk: fleet.Disk{Free: -1},
+		Seen: now, BadLogin: badLogin, Refused: readable(shorten(why, maxRefusedOf)), Exports: []fleet.Export{}, Disk: fleet.Disk{Free: -1},
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -93,11 +93,13 @@ func (s *scrape) fleet(r *fleet.Report) {
 	}
 	for i := range r.Edges[:min(len(r.Edges), maxEdges)] { // the worst come first
 		e := &r.Edges[i]
-		if !e.Revoked.IsZero() {
-			continue // its series end
+		if !e.Revoked.IsZero() || e.BadLogin {
+			continue // its series end, or never begin
 		}
 		name := e.Name
-		if names[name] > 1 { // each keeps its series, whichever is worse today
+		if e.Stranger { // it must not choose labels, nor the text of alerts
+			name = "(refused)"
+		} else if names[name] > 1 { // each keeps its series, whichever is worse today
 			name = fmt.Sprintf("%s (%s)", name, strings.TrimSuffix(e.ID+" "+e.Account, " "))
 		}
 		if !told[name] { // no two series may have the same labels

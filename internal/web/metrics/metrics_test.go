@@ -170,6 +170,7 @@ func TestMetrics(t *testing.T) {
 func TestNamesakes(t *testing.T) {
 	src := source(t)
 	edges := []fleet.Edge{{Name: "till", ID: "A", Online: true}, {Name: "till", ID: "B"}, {Name: "till", ID: "B", Account: "NORTH"}, {Name: "shop", ID: "C"}}
+	edges = append(edges, fleet.Edge{Name: "x", ID: "D", Stranger: true}, fleet.Edge{Name: "y", ID: "E", Stranger: true}) // they choose no label
 	src.Fleet = func() (fleet.Report, bool) { return fleet.Report{Edges: edges}, true }
 	up := func() string {
 		all, err := registry(src).Gather()
@@ -186,7 +187,7 @@ func TestNamesakes(t *testing.T) {
 		}
 		return text
 	}
-	const want = "shop: 0\ntill (A): 1\ntill (B NORTH): 0\ntill (B): 0\n"
+	const want = "(refused): 0\nshop: 0\ntill (A): 1\ntill (B NORTH): 0\ntill (B): 0\n"
 	for range edges {
 		if got := up(); got != want {
 			t.Errorf("%s, want %s", got, want)
