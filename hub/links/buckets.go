@@ -41,6 +41,9 @@ func (m *Member) serveBuckets() {
 		if err == nil {
 			err = edges.WriteBucket(m.o.Engine, st, w.Records)
 		}
+		if errors.Is(err, edges.ErrForged) { // the book takes the deletion for a change of leader
+			m.o.Log.Warn("the fleet bucket is deleted", "account", w.Account, "reason", err)
+		}
 		return struct{}{}, err
 	})
 }
