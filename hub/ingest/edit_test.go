@@ -305,3 +305,17 @@ func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
 		t.Errorf("%+v, want one waiting message and no loss", got)
 	}
 }
+
+// A subject that moves between two exports of an interest stream keeps its backlog.
+func TestMovedSubjectKeepsItsBacklog(t *testing.T) {
+	t.Parallel()
+	edge, h, js, _ := pair(t, nil)
+	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a", "b", "c"}, Retention: jetstream.InterestPolicy})
+	must(t, err)
+	by := func(to string, subjects ...string) link.Export { return link.Export{Subjects: subjects, To: to} }
+	must(t, configured(t, edge, h, timing, by("PLANT_A", "a", "b"), by("PLANT_B", "c")).Close())
+	send(t, js, "a b c")
+	l := configured(t, edge, h, timing, by("PLANT_A", "a"), by("PLANT_B", "b", "c"))
+	counted(t, l, 3, 0, 0)
+	arrive(t, h, "PLANT_B", "b c")
+}

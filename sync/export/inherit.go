@@ -122,15 +122,15 @@ func (s chooser) inherited(st *jetstream.Stream, subjects []string) uint64 {
 	return max(start, through)
 }
 
-// inherit gives new exports their holds on clients' streams. It runs before the holds of other
-// exports are narrowed, which would hide how far those have sent the subjects.
+// inherit creates and widens the holds on clients' streams. It runs before other holds are
+// narrowed, which would hide how far their subjects were sent, and release their backlog.
 func (s chooser) inherit(p jetstream.Placer) {
 	for i := range s.choices {
 		c := &s.choices[i]
 		streams := locals(s.e, c.account())
 		for _, of := range split(c.Subjects, streams) {
 			if st, ok := s.e.StreamOf(c.account(), of.stream); ok {
-				if _, held := holdFor(st, c.To); !held {
+				if h, held := holdFor(st, c.To); !held || !s.yields(st, &h) {
 					_, _ = s.place(p, c, of, streams) // settle tries again, and logs a failure
 				}
 			}

@@ -27,10 +27,8 @@ func Settle(e *jetstream.Engine, choices []Choice, named Named, log *slog.Logger
 func (s chooser) settle(p jetstream.Placer, log *slog.Logger) {
 	states := Meta(s.e.Meta()).(meta)
 	defer states.Close() // it was only read
-	before := map[*jetstream.Stream][]Hold{}
 	for _, st := range s.e.Streams() {
 		s.catchUp(st, states, log)
-		before[st] = st.Holds()
 	}
 	s.part(log)
 	s.inherit(p)
@@ -40,6 +38,7 @@ func (s chooser) settle(p jetstream.Placer, log *slog.Logger) {
 			c := &s.choices[i]
 			streams := locals(s.e, c.account())
 			for _, of := range split(c.Subjects, streams) {
+				s.warnNarrowed(c, of, log)
 				found, err := s.place(p, c, of, streams)
 				if err != nil { // the exporter tries again, and tells of it
 					log.Debug("what is to be exported is not captured yet", "to", c.To, "err", err)
@@ -55,11 +54,6 @@ func (s chooser) settle(p jetstream.Placer, log *slog.Logger) {
 	again := find()
 	for _, st := range s.e.Streams() {
 		of, claimed := captureOf(st), s.claimed(st.Account())
-		for _, h := range before[st] {
-			if of == "" && chosen[[3]string{st.Account(), st.Name(), h.To}] && s.yields(st, &h) {
-				s.warnNarrowed(st, &h, log)
-			}
-		}
 		for _, h := range st.Holds() {
 			captured := h.To == of || of != "" && h.Rules&command.HoldFrees != 0
 			if !captured && !chosen[[3]string{st.Account(), st.Name(), h.To}] && !s.named(st.Account(), st.Name(), h.To) && (!claimed(h.To) || !s.unsent(st, &h)) {
@@ -98,30 +92,35 @@ func (s chooser) part(log *slog.Logger) {
 
 func label(st *jetstream.Stream) string { return accounts.Label(st.Account(), st.Name()) }
 
-// warnNarrowed logs the unsent messages that an export leaves behind in a stream that it goes on
-// using. h is its former hold.
-func (s chooser) warnNarrowed(st *jetstream.Stream, h *Hold, log *slog.Logger) {
-	if n := s.abandoned(st, h); n > 0 {
+// warnNarrowed logs the unsent messages that a choice leaves behind in a stream that it goes on using.
+func (s chooser) warnNarrowed(c *Choice, of part, log *slog.Logger) {
+	st, ok := s.e.StreamOf(c.account(), of.stream)
+	if !ok {
+		return
+	}
+	h, held := holdFor(st, c.To)
+	if !held || !s.yields(st, &h) {
+		return
+	}
+	if n := s.abandoned(st, &h, selecting(c.Subjects)); n > 0 {
 		log.Warn("an export has given up subjects before the hub had all their messages; the hub will not get them",
-			"stream", label(st), "to", h.To, "messages", n)
+			"stream", label(st), "to", c.To, "messages", n)
 	}
 }
 
-// abandoned counts the unsent messages of a former hold that no export sends.
-func (s chooser) abandoned(st *jetstream.Stream, h *Hold) uint64 {
-	var carried selection // by exports from no later position
+// abandoned counts the unsent messages of a hold that it does not keep and no other export sends.
+func (s chooser) abandoned(st *jetstream.Stream, h *Hold, kept selection) uint64 {
 	for _, o := range st.Holds() {
-		ends := o.To == h.To && slices.Equal(o.Subjects, h.Subjects)
-		if !ends && o.Through <= h.Through && !s.gone(st, &o) {
-			carried = carried.with(selecting(o.Subjects))
+		if o.To != h.To && o.Through <= h.Through && !s.gone(st, &o) {
+			kept = kept.with(selecting(o.Subjects))
 		}
 	}
-	return selecting(h.Subjects).beyond(carried, st, h.Through)
+	return selecting(h.Subjects).beyond(kept, st, h.Through)
 }
 
 // letGo ends what a client's stream keeps for an export that is gone.
 func (s chooser) letGo(st *jetstream.Stream, h Hold, log *slog.Logger) {
-	waiting := s.abandoned(st, &h)
+	waiting := s.abandoned(st, &h, selection{})
 	h.Rules = command.HoldEnds
 	log = log.With("stream", label(st), "to", h.To)
 	switch err := st.Hold(&h); {
