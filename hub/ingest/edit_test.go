@@ -319,3 +319,21 @@ func TestMovedSubjectKeepsItsBacklog(t *testing.T) {
 	counted(t, l, 3, 0, 0)
 	arrive(t, h, "PLANT_B", "b c")
 }
+
+// The position of a quiet export lags in a busy stream. A merge under a new name resends nothing.
+func TestMergeWithAQuietExport(t *testing.T) {
+	t.Parallel()
+	edge, h, js, _ := pair(t, nil)
+	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a", "b"}})
+	must(t, err)
+	l := configured(t, edge, h, timing, link.Export{Subjects: []string{"a"}, To: "PLANT_A"}, link.Export{Subjects: []string{"b"}, To: "PLANT_B"})
+	send(t, js, "a")
+	counted(t, l, 1, 0, 0)
+	send(t, js, "b b")
+	counted(t, l, 3, 0, 0)
+	must(t, l.Close())
+	send(t, js, "a b")
+	l = configured(t, edge, h, timing, link.Export{Subjects: []string{"a", "b"}, To: "PLANT_C"})
+	arrive(t, h, "PLANT_C", "a b")
+	counted(t, l, 2, 0, 0)
+}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 
@@ -104,20 +103,23 @@ func (s chooser) catchUp(st *jetstream.Stream, states StateStore, log *slog.Logg
 }
 
 // inherited returns the sequence after which a new export of some subjects starts in a stream:
-// where the exports that had all these subjects stopped, or else before the first message.
+// before the first that the former exports of all these subjects have not sent, or else before the
+// first message.
 func (s chooser) inherited(st *jetstream.Stream, subjects []string) uint64 {
 	start := max(st.State().First, 1) - 1
 	if len(subjects) == 0 {
 		return start
 	}
 	holds := slices.DeleteFunc(st.Holds(), func(h Hold) bool { return !s.yields(st, &h) })
-	through := uint64(math.MaxUint64)
+	through := st.State().Last
 	for _, subj := range subjects {
 		i := slices.IndexFunc(holds, func(h Hold) bool { return len(h.Subjects) == 0 || within(subj, h.Subjects) })
 		if i < 0 {
 			return start
 		}
-		through = min(through, holds[i].Through)
+		if n, first := st.Pending([]string{subj}, holds[i].Through); n > 0 { // a quiet export's position lags
+			through = min(through, first.Seq-1)
+		}
 	}
 	return max(start, through)
 }
