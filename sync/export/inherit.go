@@ -118,7 +118,7 @@ func (s chooser) inherited(st *jetstream.Stream, subjects []string) uint64 {
 			return start
 		}
 		if n, first := st.Pending([]string{subj}, holds[i].Through); n > 0 { // a quiet export's position lags
-			through = min(through, first.Seq-1)
+			through = min(through, max(first.Seq, holds[i].Through+1)-1) // Seq is 0 if the read has failed
 		}
 	}
 	return max(start, through)
@@ -275,4 +275,15 @@ func narrower(x, y []string) string {
 		}
 	}
 	return strings.Join(x, ".")
+}
+
+// passed returns how many messages of the selection after a sequence another export's hold names
+// and has gone past: it took their subjects over too late to send them.
+func (s selection) passed(h *Hold, src Tallier, after uint64) uint64 {
+	if h.Through <= after {
+		return 0
+	}
+	both := selection{subjects: intersection(h.Subjects, s.subjects)}
+	n := both.count(src, after)
+	return n - min(n, both.count(src, h.Through))
 }

@@ -275,16 +275,14 @@ func (ls *Ledgers) reselect(r *record, l *life, t *Tally, stays bool, now time.T
 	l.rebase(past.Pending)
 
 	others := selection{all: ls.configured(r.Account, l.Stream, "") && !stays || src.Config().Metadata[jetstream.MetaExport] != ""}
-	passed := after // an export that has taken these subjects over sends none before its position
+	var passed uint64
 	for _, h := range src.Holds() {
 		others = others.with(selecting(h.Subjects))
-		if h.To != r.To && !others.all && overlap(h.Subjects, l.Only) {
-			passed = max(passed, h.Through)
+		if h.To != r.To && !others.all {
+			passed += old.passed(&h, src, after)
 		}
 	}
-	skipped := old.count(src, after)
-	skipped -= min(skipped, old.count(src, passed))
-	l.lose(fleet.Unexported, skipped+old.beyond(others, src, passed), now)
+	l.lose(fleet.Unexported, passed+old.beyond(others, src, after), now)
 	if !stays {
 		l.pause()
 		l.rebase(0)

@@ -110,12 +110,13 @@ func (s chooser) warnNarrowed(c *Choice, of part, log *slog.Logger) {
 
 // abandoned counts the unsent messages of a hold that it does not keep and no other export sends.
 func (s chooser) abandoned(st *jetstream.Stream, h *Hold, kept selection) uint64 {
+	old, passed := selecting(h.Subjects), uint64(0)
 	for _, o := range st.Holds() {
-		if o.To != h.To && o.Through <= h.Through && !s.gone(st, &o) {
-			kept = kept.with(selecting(o.Subjects))
+		if o.To != h.To && !s.gone(st, &o) {
+			kept, passed = kept.with(selecting(o.Subjects)), passed+old.passed(&o, st, h.Through)
 		}
 	}
-	return selecting(h.Subjects).beyond(kept, st, h.Through)
+	return passed + old.beyond(kept, st, h.Through)
 }
 
 // letGo ends what a client's stream keeps for an export that is gone.
