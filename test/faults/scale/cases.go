@@ -37,6 +37,8 @@ const (
 	// meta store and connections come on top, and stores of streams just created
 	// that still have to be closed.
 	streamsFiles = 320
+	// Streams used within the last 30 s borrow up to this many descriptors more.
+	borrowedFiles = 2400
 	// What is not checkpointed yet is in memory and in the log; the collector
 	// lets garbage grow to the same size.
 	streamsAnon = 256 * mib
@@ -504,9 +506,13 @@ func (b *bench) streams(ctx context.Context) error {
 	if err := errors.Join(err, <-done); err != nil {
 		return err
 	}
-	p := m.take()
+	p, last := m.take(), m.take()
 	m.close()
-	within(b, "open files", p.fds, streamsFiles, number)
+	mostFiles := streamsFiles + min(b.o.streams, borrowedFiles)
+	within(b, "open files", p.fds, mostFiles, number)
+	if b.o.minutes >= 1 { // the idle streams have returned theirs
+		within(b, "open files at the end", last.fds, streamsFiles, number)
+	}
 	within(b, "anonymous memory", p.anon, streamsAnon, inMB)
 	within(b, "log on disk", most, streamsLog, inMB)
 	fmt.Printf("scale: at the end %s of log; at most %s resident\n", inMB(latest), inMB(p.rss))
@@ -518,7 +524,7 @@ func (b *bench) streams(ctx context.Context) error {
 	p = m.take()
 	m.close()
 	within(b, fmt.Sprintf("ready with %d streams after kill -9", b.o.streams), took, streamsReady, duration)
-	within(b, "open files then", p.fds, streamsFiles, number)
+	within(b, "open files then", p.fds, mostFiles, number)
 	for i := busy; i < b.o.streams; i++ {
 		if err := b.holds(ctx, fmt.Sprintf("IDLE%d", i), 3); err != nil {
 			return err
