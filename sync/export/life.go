@@ -55,6 +55,7 @@ type balance struct {
 type hints struct {
 	damaged  uint64 // sequences that the stream knows as lost to damage
 	replaces bool   // the stream removes messages that others supersede
+	bucket   bool   // its clients delete keys and objects by purging their subjects
 	limited  bool   // the stream has limits, and what they removed is not known
 }
 
@@ -137,6 +138,9 @@ func (l *life) compare(t *Tally, h hints, now time.Time) {
 	case t.PurgedAt > max(after, l.PurgedAt):
 		l.removed(fleet.Deleted, left, now)
 	case h.replaces:
+		if !h.bucket && t.DeletedAt > after {
+			l.removed(fleet.Deleted, share(t.Deleted-l.seen.Deleted), now)
+		}
 		l.Counts.Superseded += left
 		if !l.sending && l.Synced {
 			l.Doubt.Superseded += left
@@ -170,7 +174,7 @@ func (l *life) end(cause fleet.Cause, now time.Time) {
 // pause notes that nothing is on its way any more.
 func (l *life) pause() {
 	if l.flying > 0 { // their removal has not counted so far, so its cause is still needed
-		l.DroppedAt, l.PurgedAt, l.seen.Dropped = min(l.DroppedAt, l.Through), min(l.PurgedAt, l.Through), 0
+		l.DroppedAt, l.PurgedAt, l.seen.Dropped, l.seen.Deleted = min(l.DroppedAt, l.Through), min(l.PurgedAt, l.Through), 0, 0
 	}
 	l.looked = min(l.looked, l.Through)
 	l.sending, l.reading, l.read, l.flying, l.recount = false, false, 0, 0, true

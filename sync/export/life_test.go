@@ -17,3 +17,20 @@ func TestCauseBehindTheCursor(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+// What a client deletes is lost, also from a stream that replaces messages, unless that is a bucket.
+func TestDeletedOrSuperseded(t *testing.T) {
+	for _, c := range []struct {
+		bucket              bool
+		at                  uint64
+		deleted, superseded uint64
+	}{{false, 10, 3, 2}, {true, 10, 0, 5}, {false, 0, 0, 5}} {
+		var l life
+		tally := Tally{Taken: 10, Pending: 5}
+		tally.Deleted, tally.DeletedAt = 3, c.at
+		l.compare(&tally, hints{replaces: true, bucket: c.bucket}, time.Now())
+		if got := l.ledger(); got.Lost[fleet.Deleted].Msgs != c.deleted || got.Superseded != c.superseded {
+			t.Errorf("%+v: %+v", c, got)
+		}
+	}
+}

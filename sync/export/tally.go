@@ -80,6 +80,7 @@ func hintsOf(src Source, after uint64, first bool) (h hints) {
 	}
 	cfg := t.Config()
 	h.replaces, h.limited = t.Replaces(), first && (cfg.MaxMsgs > 0 || cfg.MaxBytes > 0 || cfg.MaxAge > 0)
+	h.bucket = cfg.Bucket() != ""
 	return h
 }
 

@@ -147,6 +147,9 @@ func (m *Machine) sweep(c *command.Sweep, r *Result) error {
 		r.Removed, ended, err = m.cutPurged(rm.subject, rm.below, rm.keep, c.Remove)
 	}
 	rm.removed += r.Removed
+	if rm.kind == removePurged {
+		m.removed.deleted(r.Removed, rm.below-1)
+	}
 	if ended && rm.removed > 0 && m.obs != nil {
 		m.obs.Purged() // once: each consumer looks at all that it waits for
 	}

@@ -229,6 +229,7 @@ func (m *Machine) deleteMsg(c *command.DeleteMsg, r *Result) error {
 		return nil
 	}
 	r.Removed = 1
+	m.removed.deleted(1, c.Seq)
 	return err
 }
 
@@ -261,8 +262,14 @@ func (m *Machine) purge(c *command.Purge, r *Result) error {
 		return fmt.Errorf("purging: %w", err)
 	}
 	r.Removed = n
+	last := m.store.State().Last
+	if c.Seq > 0 {
+		m.removed.deleted(n, min(last, c.Seq-1))
+	} else {
+		m.removed.deleted(n, last)
+	}
 	all := (c.Subject == "" || c.Subject == ">") && c.Keep == 0
-	if last := m.store.State().Last; !m.first() && all && c.Seq > last+1 && c.Seq <= MaxFirstSeq {
+	if !m.first() && all && c.Seq > last+1 && c.Seq <= MaxFirstSeq {
 		if err := m.store.Skip(c.Seq - 1); err != nil { // the stream goes on there
 			return fmt.Errorf("purging: %w", err)
 		}

@@ -18,6 +18,15 @@ type Removed struct {
 	Dropped   uint64 // sequences that limits have removed, whether or not a hub had them
 	DroppedAt uint64 // the last of them
 	PurgedAt  uint64 // the stream's last sequence at the latest purge of all subjects
+	Deleted   uint64 // messages that clients have deleted or purged
+	DeletedAt uint64 // none of them is after this sequence
+}
+
+// deleted counts n messages up to a sequence.
+func (r *Removed) deleted(n, last uint64) {
+	if n > 0 {
+		r.Deleted, r.DeletedAt = r.Deleted+n, max(r.DeletedAt, last)
+	}
 }
 
 // Removed returns the hints.

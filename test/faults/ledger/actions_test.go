@@ -230,7 +230,7 @@ func (r *run) purge() bool { return r.request("$JS.API.STREAM.PURGE."+r.anyStrea
 
 func (r *run) deleteMessage() bool {
 	st, _ := r.edge.engine.Stream(r.anyStream())
-	if have := st.State(); st.Name() != "VALUES" && have.Msgs > 0 { // a bucket's keys are meant to go
+	if have := st.State(); have.Msgs > 0 {
 		return r.request("$JS.API.STREAM.MSG.DELETE."+st.Name(), fmt.Appendf(nil, `{"seq":%d,"no_erase":true}`, have.Last)).Error == nil
 	}
 	return false
