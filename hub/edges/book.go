@@ -31,6 +31,8 @@ type Options struct {
 	Orphaned func(*fleet.Edge) bool
 	// Devices returns the edges that were invited (nil: there are none).
 	Devices func() []devices.Device
+	// Created returns when a stream of the hub was created; zero if there is none (nil: ask Engine).
+	Created func(account, stream string) time.Time
 	// Buckets store the book (nil: those of Engine).
 	Buckets Buckets
 	// Started is since when edges can connect (zero: now).
@@ -171,6 +173,9 @@ func (b *Book) report(now time.Time) fleet.Report {
 	b.mu.Lock()
 	b.hear(now, links)
 	b.succeed(now, replaced)
+	for id, e := range b.edges {
+		e.forfeit(now, func(stream string) time.Time { return b.created(id.account, stream) })
+	}
 	r.Hub.Started, r.Hub.Stopped = b.started, b.stopped
 	r.Edges = b.remembered()
 	b.mu.Unlock()

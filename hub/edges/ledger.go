@@ -31,10 +31,10 @@ func (e *entry) account(now time.Time, is *fleet.Edge) {
 			j, e.exports, told = len(e.exports), append(e.exports, fleet.Export{}), append(told, true)
 		}
 		was := &e.exports[j]
-		told[j] = true
+		told[j], x.Replaced = true, was.Replaced
 		switch {
 		case x.Ledger != nil:
-			carry(was, x)
+			carry(now, was, x)
 		case was.Key != "" && x.Inferred: // its report is on its way
 			l := was.Counts()
 			l.Waiting = x.Waiting
@@ -54,7 +54,7 @@ func (e *entry) account(now time.Time, is *fleet.Edge) {
 	kept := e.exports[:0]
 	for j, was := range e.exports {
 		if !told[j] && was.Carried != nil && was.Carried.Recent(now) {
-			x := fleet.Export{Stream: was.Stream, Subjects: was.Subjects, To: was.To, Key: was.Key, Carried: was.Carried, Retired: true}
+			x := fleet.Export{Stream: was.Stream, Subjects: was.Subjects, To: was.To, Key: was.Key, Carried: was.Carried, Replaced: was.Replaced, Retired: true}
 			x.SetLedger(*was.Carried)
 			is.Exports = append(is.Exports, x)
 		}
@@ -72,12 +72,20 @@ const maxExports = 512
 func own(x *fleet.Export) fleet.Ledger {
 	l := x.Counts()
 	if x.Carried != nil {
-		l.Refused = above(l.Refused, x.Carried.Refused)
-		for c := range l.Lost {
-			l.Lost[c] = above(l.Lost[c], x.Carried.Lost[c])
-		}
+		l = without(l, x.Carried)
 	}
 	return fleet.Ledger{Lost: l.Lost, Refused: l.Refused}
+}
+
+// without returns a ledger less a part of it.
+func without(l fleet.Ledger, part *fleet.Ledger) fleet.Ledger {
+	l.Stored -= min(l.Stored, part.Stored)
+	l.Superseded -= min(l.Superseded, part.Superseded)
+	l.Refused = above(l.Refused, part.Refused)
+	for c := range l.Lost {
+		l.Lost[c] = above(l.Lost[c], part.Lost[c])
+	}
+	return l
 }
 
 // above returns by how much a exceeds b.
@@ -85,23 +93,37 @@ func above(a, b fleet.Count) fleet.Count {
 	if a.Msgs <= b.Msgs {
 		return fleet.Count{}
 	}
-	return fleet.Count{Msgs: a.Msgs - b.Msgs, Last: a.Last}
+	return fleet.Count{Msgs: a.Msgs - b.Msgs, Last: a.Last, Heard: a.Heard}
+}
+
+// oldNews is the age from which the hub notes when it has heard of a loss or refusal.
+const oldNews = time.Hour
+
+// heard notes when the hub has learned of a count, so that an outage cannot use up the day for
+// which it asks for attention.
+func heard(now time.Time, c *fleet.Count, before fleet.Count) {
+	if c.Heard = before.Heard; c.Msgs > before.Msgs && now.Sub(c.Last) > oldNews {
+		c.Heard = now.Round(0).Truncate(time.Second).UTC()
+	}
 }
 
 // carry adds to a reported ledger what the hub knew before and the edge no longer does.
-func carry(was, x *fleet.Export) {
+func carry(now time.Time, was, x *fleet.Export) {
 	var carried fleet.Ledger
 	if was.Carried != nil {
 		carried = *was.Carried
 	}
 	l, before := *x.Ledger, own(was)
-	forgotten := fleet.Ledger{Refused: above(before.Refused, l.Refused)}
-	for c := range l.Lost {
-		forgotten.Lost[c] = above(before.Lost[c], l.Lost[c])
-	}
-	if l.Lost[fleet.HubDeleted].Msgs > before.Lost[fleet.HubDeleted].Msgs { // it had the messages of replaced hardware, too
-		carried.Lost[fleet.HubDeleted].Add(carried.Stored, l.Lost[fleet.HubDeleted].Last)
-		carried.Stored = 0
+	forgotten := without(before, &l)
+	if was.Epoch == 0 { // a summary, as older hubs keep it, has all other causes under Dropped
+		others := l.Lost.Total()
+		others.Msgs -= l.Lost[fleet.Damaged].Msgs + l.Lost[fleet.Rejected].Msgs
+		forgotten.Lost[fleet.Dropped] = above(before.Lost[fleet.Dropped], others)
+	} else {
+		heard(now, &l.Refused, before.Refused)
+		for c := range l.Lost {
+			heard(now, &l.Lost[c], before.Lost[c])
+		}
 	}
 	switch {
 	case fleet.Omits("carried"):
@@ -111,6 +133,10 @@ func carry(was, x *fleet.Export) {
 		// The edge may be about to find that it was restored, or to count these again after a
 		// power cut. It takes back only what was provisional, or what it can still deliver.
 		forgotten.Lost[fleet.Unexported], forgotten.Lost[fleet.HubRestored], forgotten.Lost[fleet.HubDeleted] = fleet.Count{}, fleet.Count{}, fleet.Count{}
+		// If its sum has not fallen, it has sent these again or found their true cause.
+		if all := was.Counts(); l.Acknowledged()+carried.Acknowledged() >= all.Acknowledged() {
+			forgotten.Lost[fleet.Rejected], forgotten.Lost[fleet.Damaged] = fleet.Count{}, fleet.Count{}
+		}
 		l.Add(&forgotten)
 	}
 	if carried != (fleet.Ledger{}) {
@@ -119,49 +145,3 @@ func carry(was, x *fleet.Export) {
 	}
 	x.SetLedger(l)
 }
-
-// inherit takes over the ledgers of the hardware that the edge has replaced. What waited there is
-// lost, and what it took after its last report is unknown.
-func (e *entry) inherit(now time.Time, former *entry) {
-	for _, old := range former.exports {
-		l := old.Counts()
-		// An export that it no longer reported has passed its backlog on.
-		listed := slices.ContainsFunc(former.edge.Exports, func(x fleet.Export) bool { return sameExport(&x, &old) })
-		if listed && !fleet.Omits(fleet.EdgeReplaced.String()) {
-			l.Lost[fleet.EdgeReplaced].Add(l.Waiting, now)
-		}
-		l.Waiting, l.Lost[fleet.EdgeReplaced].Unknown = 0, true
-		j := slices.IndexFunc(e.exports, func(x fleet.Export) bool { return sameExport(&x, &old) })
-		if j < 0 {
-			j, e.exports = len(e.exports), append(e.exports, fleet.Export{Stream: old.Stream, Subjects: old.Subjects, To: old.To, Key: old.Key})
-		}
-		x := &e.exports[j]
-		sum, carried := x.Counts(), l
-		if sum.Add(&l); x.Carried != nil {
-			carried.Add(x.Carried)
-		}
-		x.Carried = &carried
-		x.SetLedger(sum)
-
-		e.edge.Exports = slices.Clone(e.edge.Exports) // earlier reports share the list
-		if i := slices.IndexFunc(e.edge.Exports, func(y fleet.Export) bool { return sameExport(&y, x) }); i >= 0 {
-			e.edge.Exports[i] = *x
-		} else {
-			e.edge.Exports = append(e.edge.Exports, *x)
-		}
-	}
-	former.exports, e.wrote = nil, time.Time{} // the bucket gets both changes in one write
-}
-
-// succeed has each invited edge that has linked inherit from the hardware that it has replaced.
-func (b *Book) succeed(now time.Time, replaced []replacement) {
-	for _, r := range replaced {
-		if former, next := b.edges[r.former], b.edges[r.next]; former != nil && next != nil && !former.gone && !next.gone && !former.edge.Online {
-			next.inherit(now, former)
-			former.gone = true
-		}
-	}
-}
-
-// replacement is a device key that another has taken the place of.
-type replacement struct{ former, next id }

@@ -64,6 +64,84 @@ func TestReplacedBacklog(t *testing.T) {
 	}
 }
 
+// An older hub knows a newer edge's losses as a sum. They count once when that hub is upgraded.
+func TestUpgradedHub(t *testing.T) {
+	summary, is := edge("shop", 0), reporting("U1", 1, 2, 0)
+	summary.Exports[0].Lost = 7
+	is.Exports[0].Ledger.Lost[fleet.Deleted].Add(5, noon)
+	e := entry{edge: summary}
+	e.recall()
+	if e.hear(noon, &is); e.edge.Exports[0].Lost != 7 {
+		t.Errorf("%+v", e.edge.Exports[0].Counts())
+	}
+}
+
+// Rejected messages are no loss once the edge has sent them again. A restored edge cannot undo them.
+func TestRejectedAndSentAgain(t *testing.T) {
+	for stored, want := range map[uint64]uint64{103: 0, 100: 3} {
+		before, after := reporting("U1", 1, 0, 0), reporting("U1", 1, 0, 0)
+		before.Exports[0].Ledger.Lost[fleet.Rejected].Add(3, noon)
+		after.Exports[0].Ledger.Stored = stored
+		var e entry
+		e.hear(noon, &before)
+		if e.hear(noon, &after); e.edge.Exports[0].Lost != want {
+			t.Errorf("%d stored: %+v", stored, e.edge.Exports[0].Counts())
+		}
+	}
+}
+
+// A loss early in a long outage asks for attention for a day from when the hub hears of it.
+func TestLossDuringOutage(t *testing.T) {
+	const day = 24 * time.Hour
+	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 0, 0))
+	h.pass(time.Minute, lookEvery)
+	h.now, h.edges = noon.Add(3*day), []fleet.Edge{reporting("U1", 1, 5, 0)}
+	for _, want := range []bool{true, true, false} {
+		h.pass(time.Minute, lookEvery)
+		h.open()
+		if e := h.report(h.now).Edges[0]; e.Act != want {
+			t.Errorf("after %v: %+v", h.now.Sub(noon), e.Verdict)
+		}
+		h.now = h.now.Add(day * 2 / 3)
+	}
+}
+
+// replace links other hardware in the shop, restarts the hub and returns the shop's ledger.
+func (h *hub) replace(by fleet.Edge, created time.Time, former ...string) fleet.Ledger {
+	h.edges = []fleet.Edge{by}
+	for range 2 {
+		h.open()
+		h.o.Devices = func() []devices.Device { return []devices.Device{{Key: by.ID, Former: former}} }
+		h.o.Created = func(string, string) time.Time { return created }
+		h.pass(time.Minute, lookEvery)
+	}
+	return h.report(h.now).Edges[0].Exports[0].Counts()
+}
+
+// Replaced hardware that comes back delivers its backlog, and counts once.
+func TestHardwareComesBack(t *testing.T) {
+	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 2, 40))
+	h.pass(time.Minute, lookEvery)
+	h.replace(reporting("U2", 9, 1, 0), noon, "U1")
+	back := reporting("U1", 1, 2, 0)
+	back.Exports[0].Ledger.Stored = 140
+	if l := h.replace(back, noon, "U2"); l.Stored != 240 || l.Lost.Total().Msgs != 3 {
+		t.Errorf("%+v", l)
+	}
+}
+
+// A stream that is deleted at the hub takes the messages of replaced hardware with it.
+func TestStreamOfReplacedHardware(t *testing.T) {
+	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 0, 0))
+	h.pass(time.Minute, lookEvery)
+	if l := h.replace(reporting("U2", 9, 0, 0), noon, "U1"); l.Stored != 200 {
+		t.Errorf("before: %+v", l)
+	}
+	if l := h.replace(reporting("U2", 9, 0, 0), h.now, "U1"); l.Stored != 100 || l.Lost[fleet.HubDeleted].Msgs != 100 {
+		t.Errorf("after: %+v", l)
+	}
+}
+
 // A reader finds every key, although the hub overwrites them meanwhile.
 func TestReadBucketWhileWritten(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon)

@@ -148,9 +148,17 @@ func (l *Listener) closeBook(how func(*edges.Book)) {
 func (l *Listener) bookOptions(b edges.Buckets) edges.Options {
 	c := &census{l: l, nodes: map[string]connected{}}
 	return edges.Options{
-		Engine: l.m.o.Engine, Buckets: b, Started: l.since,
+		Engine: l.m.o.Engine, Buckets: b, Started: l.since, Created: l.created,
 		Links: c.take, Refused: c.refused, Orphaned: c.orphaned, Hub: l.Describe, Devices: l.m.Devices.List, Log: l.m.o.Log,
 	}
+}
+
+// created is [edges.Options.Created] for the streams of all nodes.
+func (l *Listener) created(account, stream string) time.Time {
+	if s := l.m.o.Cluster.State().Stream(account, stream); s != nil {
+		return s.Created
+	}
+	return time.Time{}
 }
 
 // Report returns how the edges of all nodes fare. Without a keeper it combines this node's replicas

@@ -108,6 +108,8 @@ type Export struct {
 	// Carried is the part of Ledger that only the hub knows: it is from replaced hardware, from
 	// an older version of the edge, or from before the edge was restored.
 	Carried *Ledger `json:"carried,omitempty"`
+	// Replaced says which parts of Carried are from which hardware, oldest first.
+	Replaced []Replaced `json:"replaced,omitempty"`
 	// Key names the export at its edge, whichever stream it reads. It is empty for older edges.
 	Key string `json:"key,omitempty"`
 	// Epoch changes when the edge's ledger begins again or goes back to a backup.

@@ -26,8 +26,17 @@ type Ledger struct {
 type Count struct {
 	Msgs uint64    `json:"msgs"`
 	Last time.Time `json:"last,omitzero"` // when Msgs last rose
+	// Heard is when the hub learned of that, if it was much later: after an outage, for one.
+	Heard time.Time `json:"heard,omitzero"`
 	// Unknown says that there may be more, which neither the edge nor the hub can know of.
 	Unknown bool `json:"unknown,omitempty"`
+}
+
+// Replaced is the ledger of an export on hardware that was replaced.
+type Replaced struct {
+	ID     string    `json:"edge_id"`
+	Seen   time.Time `json:"seen"`
+	Ledger Ledger    `json:"ledger"`
 }
 
 // Cause is why messages were lost.
@@ -100,9 +109,9 @@ func (c *Count) Add(n uint64, now time.Time) {
 	}
 }
 
-// Recent reports whether the count has risen within the last day, or at an unknown time.
+// Recent reports whether the count has risen or become known within the last day, or at an unknown time.
 func (c Count) Recent(now time.Time) bool {
-	return c.Msgs > 0 && (c.Last.IsZero() || now.Sub(c.Last) < fresh)
+	return c.Msgs > 0 && (c.Last.IsZero() || now.Sub(c.Last) < fresh || now.Sub(c.Heard) < fresh)
 }
 
 // String writes the count for people: "1,200", "at least 1,200" or "unknown".
@@ -120,6 +129,9 @@ func (c *Count) merge(o Count) {
 	c.Msgs, c.Unknown = c.Msgs+o.Msgs, c.Unknown || o.Unknown
 	if o.Msgs > 0 && o.Last.After(c.Last) {
 		c.Last = o.Last
+	}
+	if o.Msgs > 0 && o.Heard.After(c.Heard) {
+		c.Heard = o.Heard
 	}
 }
 

@@ -76,7 +76,7 @@ func (x *Export) lossAdvice(now time.Time) string {
 	case HubRestored:
 		return fmt.Sprintf("Set keep on the export to %s, longer than the time between backups: the restored hub lacks %s messages.", x.To, n)
 	case HubDeleted:
-		return fmt.Sprintf("Restore %s at the hub from a backup: it was deleted, or is older than the export, and lacks %s messages.", x.To, n)
+		return fmt.Sprintf("Find out who deleted %s at the hub, or restored a backup without it: it lacks %s messages.", x.To, n)
 	case EdgeReplaced:
 		return fmt.Sprintf("Keep the old machine's disk: it has %s messages for %s that never reached the hub.", n, x.To)
 	}

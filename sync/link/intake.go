@@ -54,7 +54,7 @@ func (in *intake) tellLost(now time.Time) {
 	through := in.pos.Through
 	in.mu.Unlock()
 	if tell {
-		in.c.h.log.Warn("an edge no longer has messages that the hub lacks: they were lost there, or delivered before the hub's stream was deleted", "edge", in.c.id.EdgeID, "name", in.c.id.Name,
+		in.c.h.log.Warn("an edge no longer has messages that the hub lacks: they were lost or superseded there, or delivered before the hub's stream was deleted", "edge", in.c.id.EdgeID, "name", in.c.id.Name,
 			"stream", source(&in.o), "to", in.c.target(&in.o), "removed_by_limits", removed, "damaged", damaged, "through", through)
 	}
 }

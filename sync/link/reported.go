@@ -55,7 +55,7 @@ func (c *edgeConn) told(rest []byte) error {
 		return nil
 	}
 	x.Stream, x.To, x.Error = printable(x.Stream), printable(x.To), readable(x.Error)
-	x.Key, x.Carried, x.Rejected = readable(x.Key), nil, 0 // the hub adds these
+	x.Key, x.Carried, x.Replaced, x.Rejected = readable(x.Key), nil, nil, 0 // the hub adds these
 	if x.Ledger != nil {
 		x.SetLedger(*x.Ledger)
 	}

@@ -14,13 +14,13 @@ function pace(e, online) {
   return `${number(leaves)}/s, ${left > 365 * day ? 'more than a year' : span(left)} left`;
 }
 
-// recent says whether a count has risen within a day.
-const recent = count => count?.msgs && (!count.last || now - Date.parse(count.last) < day);
+// recent says whether a count has risen, or the hub has heard of it, within a day.
+const recent = count => count?.msgs && (!count.last || now - Date.parse(count.last) < day || now - Date.parse(count.heard) < day);
 
 // losses has a line for each cause of loss, and one for refusals. An older edge tells only the sum.
 function losses({ ledger, lost_msgs: lost }) {
   if (!ledger) return lost ? [html('div.act', `${plural(lost, 'message')} lost`)] : [];
-  const line = ({ msgs, last, unknown }, what) => html(recent({ msgs, last }) ? 'div.act' : 'div',
+  const line = ({ msgs, last, heard, unknown }, what) => html(recent({ msgs, last, heard }) ? 'div.act' : 'div',
     `${!unknown ? number(msgs) : msgs ? 'At least ' + number(msgs) : 'An unknown number'} ${what}${last ? `, last ${when(Date.parse(last))}` : ''}`);
   return [...Object.entries(ledger.lost || {}).map(([cause, count]) => line(count, `lost: ${causes[cause] || cause}`)),
     ledger.refused ? line(ledger.refused, 'refused, and never acknowledged') : ''];
@@ -96,7 +96,7 @@ function trouble({ exports, disk, waiting }) {
   if (disk.full || disk.limit) return 'New messages are refused';
   if (stuck) return `${plural(stuck, 'message')} cannot leave`;
   if (exports.some(e => e.error)) return 'An export is blocked';
-  if (exports.some(e => recent({ msgs: e.lost_msgs, last: e.lost_last }))) return 'Messages were lost';
+  if (exports.some(e => recent({ msgs: e.lost_msgs, last: e.lost_last }) || Object.values(e.ledger?.lost || {}).some(recent))) return 'Messages were lost';
   if (exports.some(e => recent(e.ledger?.refused))) return 'Messages were refused';
   return waiting ? `${plural(waiting, 'message')} on the way` : 'Something to check';
 }

@@ -1,0 +1,107 @@
+package edges
+
+import (
+	"slices"
+	"time"
+
+	"petiole/internal/fleet"
+)
+
+// maxReplaced bounds the former machines that an export tells apart. Earlier ones stay in the sum.
+const maxReplaced = 8
+
+// inherit takes over the ledgers of the hardware that the edge has replaced. What waited there is
+// lost, and what it took after its last report is unknown.
+func (e *entry) inherit(now time.Time, former *entry) {
+	for _, old := range former.exports {
+		l := old.Counts()
+		// An export that it no longer reported has passed its backlog on.
+		listed := slices.ContainsFunc(former.edge.Exports, func(x fleet.Export) bool { return sameExport(&x, &old) })
+		if listed && !fleet.Omits(fleet.EdgeReplaced.String()) {
+			l.Lost[fleet.EdgeReplaced].Add(l.Waiting, now)
+		}
+		machine := fleet.Replaced{ID: former.edge.ID, Seen: former.edge.Seen.Round(0), Ledger: l}
+		var machines []fleet.Replaced
+		for _, m := range old.Replaced {
+			machine.Ledger = without(machine.Ledger, &m.Ledger)
+			if m.ID == e.edge.ID { // it is back, and reports these counts itself
+				l = without(l, &m.Ledger)
+			} else {
+				machines = append(machines, m)
+			}
+		}
+		l.Waiting, l.Lost[fleet.EdgeReplaced].Unknown = 0, true
+		machine.Ledger.Waiting = 0
+
+		j := slices.IndexFunc(e.exports, func(x fleet.Export) bool { return sameExport(&x, &old) })
+		if j < 0 {
+			j, e.exports = len(e.exports), append(e.exports, fleet.Export{Stream: old.Stream, Subjects: old.Subjects, To: old.To, Key: old.Key})
+		}
+		x := &e.exports[j]
+		sum, carried := x.Counts(), l
+		if sum.Add(&l); x.Carried != nil {
+			carried.Add(x.Carried)
+		}
+		machines = slices.Concat(x.Replaced, machines, []fleet.Replaced{machine})
+		x.Carried, x.Replaced = &carried, machines[max(len(machines)-maxReplaced, 0):]
+		x.SetLedger(sum)
+		e.show(x)
+	}
+	former.exports, e.wrote = nil, time.Time{} // the bucket gets both changes in one write
+}
+
+// show puts an export that the hub has changed into the edge's description.
+func (e *entry) show(x *fleet.Export) {
+	e.edge.Exports = slices.Clone(e.edge.Exports) // earlier reports share the list
+	if i := slices.IndexFunc(e.edge.Exports, func(y fleet.Export) bool { return sameExport(&y, x) }); i >= 0 {
+		e.edge.Exports[i] = *x
+	} else {
+		e.edge.Exports = append(e.edge.Exports, *x)
+	}
+}
+
+// forfeit counts the messages of replaced hardware as lost if the hub's stream is younger than the
+// hardware's last link. No edge is left to notice that the stream was deleted.
+func (e *entry) forfeit(now time.Time, created func(stream string) time.Time) {
+	for j := range e.exports {
+		x := &e.exports[j]
+		for i := range x.Replaced {
+			n := x.Replaced[i].Ledger.Stored
+			if n == 0 || x.Carried == nil || !created(x.To).After(x.Replaced[i].Seen) {
+				continue
+			}
+			sum, carried := x.Counts(), *x.Carried
+			x.Carried, x.Replaced = &carried, slices.Clone(x.Replaced) // earlier reports share them
+			for _, l := range []*fleet.Ledger{&sum, &carried, &x.Replaced[i].Ledger} {
+				l.Stored -= min(l.Stored, n)
+				l.Lost[fleet.HubDeleted].Add(n, now)
+			}
+			x.SetLedger(sum)
+			e.show(x)
+		}
+	}
+}
+
+// created is [Options.Created].
+func (b *Book) created(account, stream string) time.Time {
+	if b.o.Created != nil {
+		return b.o.Created(account, stream)
+	}
+	if st, ok := b.o.Engine.StreamOf(account, stream); ok {
+		return st.Created()
+	}
+	return time.Time{}
+}
+
+// succeed has each invited edge that has linked inherit from the hardware that it has replaced.
+func (b *Book) succeed(now time.Time, replaced []replacement) {
+	for _, r := range replaced {
+		if former, next := b.edges[r.former], b.edges[r.next]; former != nil && next != nil && !former.gone && !next.gone && !former.edge.Online {
+			next.inherit(now, former)
+			former.gone = true
+		}
+	}
+}
+
+// replacement is a device key that another has taken the place of.
+type replacement struct{ former, next id }
