@@ -38,9 +38,10 @@ type balance struct {
 	Through uint64 `json:"through"` // the hub's position
 	Taken   uint64 `json:"taken"`   // Tally.Taken at the last comparison
 	Acked   uint64 `json:"acked"`   // messages taken, including superseded ones
-	// DroppedAt and PurgedAt are those of the last comparison. The stream replays older ones.
+	// DroppedAt, PurgedAt and DeletedAt are those of the last comparison. The stream replays older ones.
 	DroppedAt uint64 `json:"dropped_at,omitempty"`
 	PurgedAt  uint64 `json:"purged_at,omitempty"`
+	DeletedAt uint64 `json:"deleted_at,omitempty"`
 	// Counts has everything but Waiting, which is the remainder of Acked.
 	Counts fleet.Ledger `json:"counts"`
 	// Doubt is the part of Counts that went while no hub was connected. It may have been on its way.
@@ -138,7 +139,8 @@ func (l *life) compare(t *Tally, h hints, now time.Time) {
 	case t.PurgedAt > max(after, l.PurgedAt):
 		l.removed(fleet.Deleted, left, now)
 	case h.replaces:
-		if !h.bucket && t.DeletedAt > after {
+		replayed := l.seen.Taken == 0 && t.DeletedAt <= l.DeletedAt
+		if !h.bucket && !replayed && t.DeletedAt > after {
 			l.removed(fleet.Deleted, share(t.Deleted-l.seen.Deleted), now)
 		}
 		l.Counts.Superseded += left
@@ -152,6 +154,7 @@ func (l *life) compare(t *Tally, h hints, now time.Time) {
 	}
 	if l.skipped = 0; !l.recount { // otherwise the next comparison needs the hints again
 		l.seen, l.looked, l.DroppedAt, l.PurgedAt = *t, l.after(), max(l.DroppedAt, t.DroppedAt), max(l.PurgedAt, t.PurgedAt)
+		l.DeletedAt = max(l.DeletedAt, t.DeletedAt)
 	}
 }
 

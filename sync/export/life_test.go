@@ -22,10 +22,10 @@ func TestCauseBehindTheCursor(t *testing.T) {
 func TestDeletedOrSuperseded(t *testing.T) {
 	for _, c := range []struct {
 		bucket              bool
-		at                  uint64
+		at, counted         uint64 // counted: DeletedAt before a crash
 		deleted, superseded uint64
-	}{{false, 10, 3, 2}, {true, 10, 0, 5}, {false, 0, 0, 5}} {
-		var l life
+	}{{false, 10, 0, 3, 2}, {true, 10, 0, 0, 5}, {false, 0, 0, 0, 5}, {false, 10, 10, 0, 5}} {
+		l := life{balance: balance{DeletedAt: c.counted}}
 		tally := Tally{Taken: 10, Pending: 5}
 		tally.Deleted, tally.DeletedAt = 3, c.at
 		l.compare(&tally, hints{replaces: true, bucket: c.bucket}, time.Now())
