@@ -230,6 +230,9 @@ func (r *run) purge() bool { return r.request("$JS.API.STREAM.PURGE."+r.anyStrea
 
 func (r *run) deleteMessage() bool {
 	st, _ := r.edge.engine.Stream(r.anyStream())
+	if st.Name() == "VALUES" && r.unconfirmed { // counts cannot tell whether the hub has it, or a superseded one
+		return false
+	}
 	if have := st.State(); have.Msgs > 0 {
 		return r.request("$JS.API.STREAM.MSG.DELETE."+st.Name(), fmt.Appendf(nil, `{"seq":%d,"no_erase":true}`, have.Last)).Error == nil
 	}
@@ -314,9 +317,12 @@ func (r *run) restoreEdge() bool {
 	return true
 }
 
-// replace puts new hardware in the edge's place. What the hub knew to be waiting is lost.
+// replace puts new hardware in the edge's place. What the hub knew to be waiting is lost, and
+// so is what it had stored in a stream that was deleted without the edge's knowledge.
 func (r *run) replace() bool {
-	before := sum(r.atHub().Exports)
+	known := slices.Clone(r.atHub().Exports)
+	before := sum(known)
+	orphaned := slices.DeleteFunc(known, func(x fleet.Export) bool { _, exists := r.hub.engine.Stream(x.To); return exists })
 	r.stopEdge()
 	r.cut(false)
 	r.edge.dir, r.edgeBackup, r.hubBackup = r.newDir(), "", ""
@@ -324,8 +330,13 @@ func (r *run) replace() bool {
 	r.startEdge()
 	r.settle()
 	time.Sleep(4 * timing.Idle) // the hub gives up the old connection
-	after := sum(r.atHub().Exports)
-	if gone := after.Lost[fleet.EdgeReplaced]; !gone.Unknown || after.Lost.Total().Msgs != before.Lost.Total().Msgs+before.Waiting {
+	after, want := sum(r.atHub().Exports), before.Lost.Total().Msgs+before.Waiting
+	for _, x := range orphaned {
+		if _, recreated := r.hub.engine.Stream(x.To); recreated {
+			want += x.Counts().Stored
+		}
+	}
+	if gone := after.Lost[fleet.EdgeReplaced]; !gone.Unknown || after.Lost.Total().Msgs != want {
 		failf("the hub had %s before the replacement, and has %s", describe(&before), describe(&after))
 	}
 	edge := r.link.Fleet()
