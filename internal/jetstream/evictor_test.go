@@ -150,31 +150,33 @@ func TestLastDescriptor(t *testing.T) {
 
 // A burst to more streams than files is answered as it goes, not after the last file has opened.
 func TestAnswersBetweenOpenings(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		const streams, opening = 40, 10 * time.Millisecond
-		n := startInProcess(t, t.TempDir(), func(o *Options) {
-			o.MaxOpenStores = 4
-			o.openStore = func(dir string, so msgstore.Options) (filestore.Backing, error) {
-				time.Sleep(opening)
-				return msgstore.Open(dir, so)
+	var slow atomic.Pointer[string] // the directory whose file opens only after an answer
+	answered := make(chan struct{})
+	n := startNode(t, t.TempDir(), func(o *Options) {
+		o.openStore = func(dir string, so msgstore.Options) (filestore.Backing, error) {
+			if name := slow.Load(); name != nil && *name == filepath.Base(dir) {
+				<-answered
 			}
-		})
-		nc, js := n.connect()
-		for i := range streams {
-			createStream(t, js, jetstream.StreamConfig{Name: fmt.Sprint("S", i)})
-		}
-		acks := must(nc.SubscribeSync("acks"))
-		for i := range streams {
-			if err := nc.PublishRequest(fmt.Sprint("S", i), "acks", nil); err != nil {
-				t.Fatal(err)
-			}
-		}
-		for i := range streams {
-			if _, err := acks.NextMsg(streams / 4 * opening); err != nil {
-				t.Fatalf("answer %d: %v", i, err)
-			}
+			return msgstore.Open(dir, so)
 		}
 	})
+	defer close(answered)
+	nc, js := n.connect()
+	createNumbered(t, js, 2)
+	last := must2(n.e.Stream("S1"))
+	eventually(t, "the last stream's file is closed", func() bool {
+		return must(n.e.maintenance.checkpointAndClose(last)) || !last.replica.File().IsOpen()
+	})
+	slow.Store(new(catalog.GroupDir(last.replica.Group)))
+	acks := must(nc.SubscribeSync("acks"))
+	for _, subject := range []string{"S0", "S1"} { // mostly in one write
+		if err := nc.PublishRequest(subject, "acks", nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if _, err := acks.NextMsg(patience); err != nil {
+		t.Fatalf("the first answer waits for the next file: %v", err)
+	}
 }
 
 // Busy streams borrow the descriptors that clients do not use, and return them when clients come.
