@@ -251,3 +251,19 @@ func (ls *Ledgers) saveRecord(r *record, now time.Time, closing bool) error {
 	}
 	return err
 }
+
+// MarkRestored notes in the ledgers of a restored store that an unknown number of messages is
+// missing. What the edge took after the backup and never sent has left no trace at the hub.
+func MarkRestored(states StateStore) error {
+	s := ledgerStore{states: states, log: slog.New(slog.DiscardHandler)} // the next start reports damage
+	for _, spec := range s.index() {
+		r := s.read(&spec)
+		r.Rest.Lost[fleet.EdgeRestored].Unknown = true
+		r.Puts++
+		b, _ := json.Marshal(r) // strings and numbers
+		if err := states.Put(recordPrefix+r.key(), b); err != nil {
+			return fmt.Errorf("mark the ledgers of exports as restored: %w", err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,28 @@
+package storagetool
+
+import (
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+
+	"petiole/storage/metadb"
+	"petiole/sync/export"
+	"petiole/sync/link"
+)
+
+// markLedgers tells the ledgers of an edge's unpacked backup that they are restored.
+func markLedgers(store string) error {
+	path := filepath.Join(store, "meta.db")
+	for _, needed := range []string{path, filepath.Join(store, link.DeviceFile)} {
+		if _, err := os.Stat(needed); errors.Is(err, os.ErrNotExist) {
+			return nil // the store has never exported
+		}
+	}
+	db, err := metadb.Open(path)
+	if err != nil {
+		return err
+	}
+	states := export.Meta(db)
+	return errors.Join(export.MarkRestored(states), states.(io.Closer).Close(), db.Close())
+}
