@@ -35,8 +35,8 @@ func TestLastDeliveryWaitsForItsRecord(t *testing.T) {
 		outcome    func(g *trio, a, b *peer)
 		sent, next string
 	}{
-		{"committed", func(g *trio, _, b *peer) { g.cut = false; g.commit(); g.elect(b) }, "one two 404", ""},
-		{"committed after the term", func(g *trio, a, b *peer) { a.r.Follow(); g.cut = false; g.commit(); g.elect(b) }, "one two 404", ""},
+		{"committed", func(g *trio, _, b *peer) { g.reconnectLeader(); g.elect(b) }, "one two 404", ""},
+		{"committed after the term", func(g *trio, a, b *peer) { a.r.Follow(); g.reconnectLeader(); g.elect(b) }, "one two 404", ""},
 		{"lost", func(g *trio, a, b *peer) {
 			for _, tag := range g.elect(b) {
 				a.r.Lose(tag, replication.NotTaken)
@@ -75,8 +75,7 @@ func TestEarlierDeliveriesDoNotWait(t *testing.T) {
 		if got := received(pull); got != "one" {
 			t.Errorf("without a majority: %q", got)
 		}
-		g.cut = false
-		if g.commit(); received(pull) != "one" {
+		if g.reconnectLeader(); received(pull) != "one" {
 			t.Error("the second delivery is missing")
 		}
 	})
@@ -229,15 +228,10 @@ func TestIdleStreamLogsFewReadings(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
 		a, _, _ := g.found()
-		commands := func(during func()) (n int) {
-			synctest.Wait()
-			before := len(g.entries)
+		commands := func(during func()) int {
+			before := g.commands()
 			during()
-			synctest.Wait()
-			for _, e := range g.entries[before:] {
-				n += len(e.Commands)
-			}
-			return n
+			return g.commands() - before
 		}
 		idle := func() { time.Sleep(time.Hour) }
 		a.addConsumer(jetstream.ConsumerConfig{Durable: "C"})

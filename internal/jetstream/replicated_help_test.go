@@ -44,8 +44,8 @@ type trio struct {
 	term    uint64
 	index   uint64
 	pending replication.Entry
-	cut     bool // the leader has no majority
-	mixed   bool // some nodes know only version 1 of the cluster protocol
+	cut     bool        // the leader has no majority
+	mixed   atomic.Bool // some nodes know only version 1 of the cluster protocol
 }
 
 // peer is one engine, and its view of the log.
@@ -133,7 +133,7 @@ func (p *peer) Propose(term uint64, class replication.Class, tag any, parts ...[
 	if g.leader != p || g.term != term {
 		return replication.ErrNotLeader
 	}
-	if g.mixed && command.KindOf(parts[0]) == command.KindRules {
+	if g.mixed.Load() && command.KindOf(parts[0]) == command.KindRules {
 		return api.ErrClusterNotAvail
 	}
 	g.pending.Commands, g.pending.Tags = append(g.pending.Commands, slices.Concat(parts...)), append(g.pending.Tags, tag)
@@ -187,6 +187,25 @@ func (g *trio) isolateLeader() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.cut = true
+}
+
+// reconnectLeader undoes isolateLeader, and commits what waits.
+func (g *trio) reconnectLeader() {
+	g.mu.Lock()
+	g.cut = false
+	g.mu.Unlock()
+	g.commit()
+}
+
+// commands returns the number of committed commands.
+func (g *trio) commands() (n int) {
+	synctest.Wait()
+	g.applying.Lock()
+	defer g.applying.Unlock()
+	for _, e := range g.entries {
+		n += len(e.Commands)
+	}
+	return n
 }
 
 // elect makes p the leader, and returns the tags that its predecessor could not commit.

@@ -15,7 +15,7 @@ import (
 func TestReplicatedRulesRise(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{AllowRollup: true})
-		g.mixed = true
+		g.mixed.Store(true)
 		a, b, c := g.found()
 		rollUp := func(leader *peer) {
 			must(leader.js.Publish(testContext(t), "s.a", nil))
@@ -25,7 +25,7 @@ func TestReplicatedRulesRise(t *testing.T) {
 		g.expectEqual(1)
 
 		g.mu.Lock()
-		g.mixed = false
+		g.mixed.Store(false)
 		g.mu.Unlock()
 		time.Sleep(time.Minute)
 		rollUp(a)
