@@ -97,7 +97,10 @@ func (d *Delivery) tryAck(name string, ref consumer.AckRef, m *broker.Msg) (c *l
 	}
 	data, reply := m.Data, string(m.Reply)
 	if next, pulls := bytes.CutPrefix(data, []byte("+NXT")); pulls {
-		d.input(c, func(now time.Time) { c.m.Ack(now, ref, nil, "") })
+		if !d.closed { // no pump yet: the request counts against max_waiting beside those that wait now
+			d.tallies.catchUp(c)
+			c.m.Ack(d.env.Clock.Moment(), ref, nil, "")
+		}
 		return c, d.request(c, reply, next)
 	}
 	d.input(c, func(now time.Time) { c.m.Ack(now, ref, data, reply) })
