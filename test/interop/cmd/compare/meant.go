@@ -215,7 +215,7 @@ var meantOfConsumers = []meantDifference{
 		},
 	},
 	{
-		name: "filter-widened", step: re(`^consumer `), part: consumerPart, life: re(`\n(pull|ack .*NXT)`), only: []string{"num_pending"},
+		name: "filter-widened", step: re(`^consumer `), part: consumerPart, life: re(`\n(pull|ack .*NXT)|"deliver_subject"`), only: []string{"num_pending"},
 		also: func(d *difference) bool {
 			return len(d.filters()) > 1 && d.lead("num_pending") > 0 && d.countsUndelivered()
 		},
