@@ -65,6 +65,7 @@ var layers = [][]string{
 	{"hub/node", "hub/simtest"},
 	{"internal"},
 	{"leaf"},
+	{"internal/cli"},
 	{"cmd", "test", "testdata/gen"},
 }
 
@@ -202,6 +203,16 @@ func TestEdgeNeverLinksHub(t *testing.T) {
 			if dep == "github.com/nats-io/nats-server/v2/server" {
 				t.Error("cmd/edge links nats-server itself; only its configuration language is wanted")
 			}
+		}
+	}
+}
+
+func TestLeafLinksNoCommandLine(t *testing.T) {
+	all := packages(t)
+	leaf := all[slices.IndexFunc(all, func(p pkg) bool { return p.ImportPath == module+"/leaf" })]
+	for _, dep := range leaf.Deps {
+		if dep == "github.com/spf13/cobra" || dep == "github.com/spf13/pflag" {
+			t.Errorf("leaf links %s: commands and flags belong in internal/cli", dep)
 		}
 	}
 }

@@ -11,17 +11,18 @@ import (
 
 	"petiole/internal/admin"
 	"petiole/internal/app"
+	"petiole/internal/cli"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 	"petiole/sync/link"
 )
 
 // exportCommand groups what concerns exports.
-func exportCommand(f *app.Flags) *cobra.Command {
+func exportCommand(f *cli.Flags) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "export",
 		Short: "Look after the streams that go to the hub",
-		RunE:  func(cmd *cobra.Command, _ []string) error { return app.NeedsCommand(cmd) },
+		RunE:  func(cmd *cobra.Command, _ []string) error { return cli.NeedsCommand(cmd) },
 	}
 	c.AddCommand(exportList(f))
 	return c
@@ -63,7 +64,7 @@ func ledgerNote(note string, l *fleet.Ledger) string {
 }
 
 // exportList shows each export of the running edge.
-func exportList(f *app.Flags) *cobra.Command {
+func exportList(f *cli.Flags) *cobra.Command {
 	var asJSON bool
 	c := &cobra.Command{
 		Use:     "ls",
@@ -82,7 +83,7 @@ func exportList(f *app.Flags) *cobra.Command {
 				exports = append(exports, st.Hub.Exports...)
 			}
 			if asJSON {
-				return app.WriteJSON(cmd.OutOrStdout(), exports)
+				return cli.WriteJSON(cmd.OutOrStdout(), exports)
 			}
 			if len(exports) == 0 {
 				fmt.Fprintln(cmd.OutOrStdout(), "no exports: add `hub` and `exports` to the configuration")

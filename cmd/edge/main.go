@@ -7,18 +7,19 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/internal/app"
+	"petiole/internal/cli"
 	"petiole/internal/config"
 )
 
 func main() {
-	app.Main(program())
+	cli.Main(program())
 }
 
 // program describes the edge.
-func program() app.Program {
-	return app.Program{
-		Program: config.Edge,
-		Short:   "NATS server that keeps working, and keeps what it acknowledged, without network and after power cuts",
+func program() cli.Program {
+	return cli.Program{
+		Server: app.Program{Program: config.Edge, Link: app.Uplink},
+		Short:  "NATS server that keeps working, and keeps what it acknowledged, without network and after power cuts",
 		Long: `edge serves NATS clients, keeps JetStream streams on disk, and sends the streams
 it exports to a hub, in order and exactly once, as soon as there is a way.
 
@@ -27,9 +28,8 @@ it exports to a hub, in order and exactly once, as soon as there is a way.
   edge join TOKEN                         join the hub that has invited it
   edge status -c edge.conf                ask the running server
   edge demo                               see it work, with a hub that is killed`,
-		Link: app.Uplink,
-		Commands: func(root *cobra.Command, f *app.Flags) {
-			root.AddCommand(app.JoinCommand(f), exportCommand(f), demoCommand())
+		Commands: func(root *cobra.Command, f *cli.Flags) {
+			root.AddCommand(cli.JoinCommand(f), exportCommand(f), demoCommand())
 		},
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
 	"petiole/internal/app"
+	"petiole/internal/cli"
 	"petiole/internal/jetstream/api"
 )
 
@@ -53,7 +54,7 @@ func decoding[Request, Answer any](do func(context.Context, Request) (Answer, er
 }
 
 // askCluster sends a command to the running hub, which must be a node with JetStream.
-func askCluster(cmd *cobra.Command, f *app.Flags, name string, request, answer any) error {
+func askCluster(cmd *cobra.Command, f *cli.Flags, name string, request, answer any) error {
 	st, err := f.Ask(cmd)
 	if err != nil {
 		return err

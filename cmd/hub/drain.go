@@ -11,7 +11,7 @@ import (
 
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
-	"petiole/internal/app"
+	"petiole/internal/cli"
 )
 
 const doDrain = "drain"
@@ -30,7 +30,7 @@ type drainReport struct {
 	Needed []string `json:"needed"` // likewise, and the stream has no majority without it
 }
 
-func drainCommand(f *app.Flags) *cobra.Command {
+func drainCommand(f *cli.Flags) *cobra.Command {
 	var req drainRequest
 	c := &cobra.Command{
 		Use:   "drain [NODE]",

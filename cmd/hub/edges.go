@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/app"
+	"petiole/internal/cli"
 	"petiole/internal/fleet"
 )
 
@@ -26,7 +26,7 @@ const redraw = 2 * time.Second
 type selection struct{ behind, offline bool }
 
 // edgesCommand shows how the edges of a running hub fare, and groups what else concerns them.
-func edgesCommand(f *app.Flags) *cobra.Command {
+func edgesCommand(f *cli.Flags) *cobra.Command {
 	var (
 		which         selection
 		asJSON, watch bool
@@ -46,7 +46,7 @@ is asked, as by "hub status".`,
 				}
 				if asJSON {
 					r.Edges = which.of(r.Edges)
-					return app.WriteJSON(out, r)
+					return cli.WriteJSON(out, r)
 				}
 				if watch {
 					clearScreen(out)
@@ -91,7 +91,7 @@ func again(ctx context.Context, show func() error) error {
 
 // clearScreen has a terminal begin anew; in a file one table follows the other.
 func clearScreen(out io.Writer) {
-	if app.IsTerminal(out) {
+	if cli.IsTerminal(out) {
 		fmt.Fprint(out, "\x1b[H\x1b[2J\x1b[3J")
 	}
 }

@@ -5,13 +5,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/app"
+	"petiole/internal/cli"
 )
 
 // doForget has the running hub forget an edge that is away.
 const doForget = "forget"
 
-func forgetCommand(f *app.Flags) *cobra.Command {
+func forgetCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "forget NAME",
 		Short: "Forget an edge that is not coming back",

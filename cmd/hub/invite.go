@@ -12,12 +12,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/internal/app"
+	"petiole/internal/cli"
 	"petiole/internal/config"
 	"petiole/internal/invite"
 )
 
 // inviteCommand has the running hub make invitations.
-func inviteCommand(f *app.Flags) *cobra.Command {
+func inviteCommand(f *cli.Flags) *cobra.Command {
 	i := &invitation{}
 	var list string
 	c := &cobra.Command{
@@ -61,7 +62,7 @@ hub is and how to know it. Keep it as secret as a password until then.`,
 }
 
 // replaceCommand invites new hardware in an edge's place.
-func replaceCommand(f *app.Flags) *cobra.Command {
+func replaceCommand(f *cli.Flags) *cobra.Command {
 	i := &invitation{Replace: true}
 	c := &cobra.Command{
 		Use:   "replace NAME",
@@ -83,7 +84,7 @@ the invitation, too.`,
 }
 
 // revokeCommand shuts an edge out.
-func revokeCommand(f *app.Flags) *cobra.Command {
+func revokeCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "revoke NAME",
 		Short: "Shut out an edge that was invited",
@@ -124,7 +125,7 @@ func (i *invitation) flags(c *cobra.Command) {
 }
 
 // send has the running hub invite, and prints what it answers.
-func (i *invitation) send(cmd *cobra.Command, f *app.Flags) error {
+func (i *invitation) send(cmd *cobra.Command, f *cli.Flags) error {
 	if len(i.Exports) == 0 && (i.prefix != "" || i.origin) {
 		return usage("--prefix and --origin are about what is exported: name that with --export")
 	}
@@ -140,7 +141,7 @@ func (i *invitation) send(cmd *cobra.Command, f *app.Flags) error {
 		return err
 	}
 	if asJSON, _ := cmd.Flags().GetBool("json"); asJSON {
-		return app.WriteJSON(cmd.OutOrStdout(), got)
+		return cli.WriteJSON(cmd.OutOrStdout(), got)
 	}
 	if got.Guess {
 		fmt.Fprintf(cmd.ErrOrStderr(), "hub: edges will look for this hub at %s; if they reach it elsewhere, say where with --url\n", strings.Join(got.URLs, ", "))

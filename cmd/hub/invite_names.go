@@ -11,6 +11,7 @@ import (
 
 	"petiole/hub/devices"
 	"petiole/internal/app"
+	"petiole/internal/cli"
 	"petiole/internal/invite"
 )
 
@@ -37,7 +38,7 @@ func readNames(cmd *cobra.Command, path string) ([]invite.Name, error) {
 		return nil, usage("--names: %w", err)
 	}
 	if len(file) > maxNamesFile {
-		return nil, usage("--names %s: the file has more than %s: keep only the column with the names", path, app.Bytes(maxNamesFile))
+		return nil, usage("--names %s: the file has more than %s: keep only the column with the names", path, cli.Bytes(maxNamesFile))
 	}
 	names, above, err := invite.ReadNames(file)
 	if err != nil {

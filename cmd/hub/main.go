@@ -6,18 +6,19 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/internal/app"
+	"petiole/internal/cli"
 	"petiole/internal/config"
 )
 
 func main() {
-	app.Main(program())
+	cli.Main(program())
 }
 
 // program describes the hub.
-func program() app.Program {
-	return app.Program{
-		Program: config.Hub,
-		Short:   "NATS server that stores what edges export",
+func program() cli.Program {
+	return cli.Program{
+		Server: server(),
+		Short:  "NATS server that stores what edges export",
 		Long: `hub serves NATS clients, and stores what edges export in JetStream streams:
 each message once, in the edge's order, across outages of either side.
 
@@ -26,11 +27,14 @@ each message once, in the edge's order, across outages of either side.
   hub edges                               show how the edges fare, the worst first
   hub status -c hub.conf                  ask the running server
   hub demo                                see a cluster work, with a leader that is killed`,
-		Link:    startLink,
-		Cluster: newMember,
-		Commands: func(root *cobra.Command, f *app.Flags) {
+		Commands: func(root *cobra.Command, f *cli.Flags) {
 			root.AddCommand(inviteCommand(f), edgesCommand(f), demoCommand())
 			root.AddCommand(verifyCommand(f), drainCommand(f), rebalanceCommand(f), removeCommand(f), recoverCommand(f))
 		},
 	}
+}
+
+// server returns the parts that make a node a hub.
+func server() app.Program {
+	return app.Program{Program: config.Hub, Link: startLink, Cluster: newMember}
 }

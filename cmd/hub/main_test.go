@@ -19,6 +19,7 @@ import (
 	book "petiole/hub/edges"
 	"petiole/internal/app"
 	"petiole/internal/apptest"
+	"petiole/internal/cli"
 	"petiole/internal/config"
 )
 
@@ -28,8 +29,8 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){
 		"hub": main,
 		"edge": func() {
-			app.Main(app.Program{Program: config.Edge, Link: app.Uplink, Commands: func(root *cobra.Command, f *app.Flags) {
-				root.AddCommand(app.JoinCommand(f))
+			cli.Main(cli.Program{Server: app.Program{Program: config.Edge, Link: app.Uplink}, Commands: func(root *cobra.Command, f *cli.Flags) {
+				root.AddCommand(cli.JoinCommand(f))
 			}})
 		},
 		"client": client,

@@ -114,7 +114,7 @@ func TestHubOfAnOperator(t *testing.T) {
 	op := optest.NewOperator(t)
 	streams := func(c *jwt.AccountClaims) { c.Limits.JetStreamLimits.DiskStorage, c.Limits.Streams = -1, -1 }
 	one, two, sys := op.Account("ONE", streams), op.Account("TWO", streams), op.Account("SYS")
-	hub := startProgram(t, program(), fmt.Sprintf(`operator: %s, system_account: %s, resolver: MEMORY
+	hub := startProgram(t, server(), fmt.Sprintf(`operator: %s, system_account: %s, resolver: MEMORY
 		resolver_preload { %s: %s, %s: %s, %s: %s }
 		edges { listen: "127.0.0.1:-1", users: [ { user: plant, password: p, account: %s, streams: "*" } ] }`,
 		op.JWT, sys.Key, sys.Key, sys.JWT, one.Key, one.JWT, two.Key, two.JWT, two.Key))

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/app"
+	"petiole/internal/cli"
 )
 
 const doRebalance = "rebalance"
@@ -20,7 +20,7 @@ type rebalanced struct {
 	Uneven   int `json:"edges_uneven"` // that would have to move as well
 }
 
-func rebalanceCommand(f *app.Flags) *cobra.Command {
+func rebalanceCommand(f *cli.Flags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "rebalance",
 		Short: "Spread replicas, leaders and edges evenly over the nodes",

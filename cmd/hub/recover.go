@@ -14,7 +14,7 @@ import (
 	"petiole/hub/cluster"
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
-	"petiole/internal/app"
+	"petiole/internal/cli"
 	"petiole/internal/jetstream"
 )
 
@@ -32,7 +32,7 @@ type recovery struct {
 	Problem string `json:"problem,omitempty"` // why it is not recovered here
 }
 
-func recoverCommand(f *app.Flags) *cobra.Command {
+func recoverCommand(f *cli.Flags) *cobra.Command {
 	var req recoverRequest
 	c := &cobra.Command{
 		Use:   "recover [STREAM]",

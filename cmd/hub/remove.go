@@ -8,11 +8,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/internal/app"
+	"petiole/internal/cli"
 )
 
 const doRemove = "remove"
 
-func removeCommand(f *app.Flags) *cobra.Command {
+func removeCommand(f *cli.Flags) *cobra.Command {
 	var node string
 	var force bool
 	c := &cobra.Command{

@@ -11,10 +11,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/internal/app"
+	"petiole/internal/cli"
 	"petiole/internal/fleet"
 )
 
-func showCommand(f *app.Flags) *cobra.Command {
+func showCommand(f *cli.Flags) *cobra.Command {
 	var asJSON bool
 	c := &cobra.Command{
 		Use:   "show NAME",
@@ -36,7 +37,7 @@ be a device key, where several edges have one name.`,
 			case len(r.Edges) == 0:
 				return app.Exit(app.ExitFailure, fmt.Errorf("no edge %q has linked: `%s` lists those that have", args[0], cmd.Parent().CommandPath()))
 			case asJSON:
-				return app.WriteJSON(cmd.OutOrStdout(), r.Edges)
+				return cli.WriteJSON(cmd.OutOrStdout(), r.Edges)
 			}
 			return writeLedgers(cmd.OutOrStdout(), &r)
 		},

@@ -8,7 +8,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"petiole/internal/app"
+	"petiole/internal/cli"
 	"petiole/internal/fleet"
 )
 
@@ -96,7 +96,7 @@ func exportCells(now time.Time, e *fleet.Edge, x *fleet.Export) string {
 	if x.Waiting > 0 {
 		behind = fleet.Number(x.Waiting)
 		if x.WaitingBytes > 0 {
-			behind += fmt.Sprintf(" (%s)", app.Bytes(x.WaitingBytes))
+			behind += fmt.Sprintf(" (%s)", cli.Bytes(x.WaitingBytes))
 		}
 		if !x.Oldest.IsZero() {
 			oldest = fleet.Span(now.Sub(x.Oldest))
@@ -170,7 +170,7 @@ func diskText(d *fleet.Disk) string {
 	case d.Free < 0:
 		return "-"
 	}
-	return app.Bytes(uint64(d.Free))
+	return cli.Bytes(uint64(d.Free))
 }
 
 func clockText(off time.Duration) string {

@@ -17,6 +17,7 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
 	"petiole/internal/app"
+	"petiole/internal/cli"
 )
 
 const doVerify = "verify"
@@ -51,7 +52,7 @@ type digest struct {
 	Sum   string `json:"digest"`
 }
 
-func verifyCommand(f *app.Flags) *cobra.Command {
+func verifyCommand(f *cli.Flags) *cobra.Command {
 	var req verifyRequest
 	var asJSON bool
 	c := &cobra.Command{
@@ -71,7 +72,7 @@ or behind, or a stream changed too fast ("busy"); 2 if replicas differ.
 			switch {
 			case err != nil:
 			case asJSON:
-				err = app.WriteJSON(cmd.OutOrStdout(), list)
+				err = cli.WriteJSON(cmd.OutOrStdout(), list)
 			default:
 				err = writeComparisons(cmd.OutOrStdout(), list)
 			}

@@ -4,12 +4,14 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"petiole/internal/admin"
 	"petiole/internal/config"
 )
 
@@ -63,13 +65,10 @@ func TestStreamsStayWithTheirAccounts(t *testing.T) {
 	}
 	rests := func(n *Node, want bool) {
 		t.Helper()
-		st := n.Status()
-		var text strings.Builder
-		if err := writeStatus(&text, &st); err != nil {
-			t.Fatal(err)
-		}
-		if strings.Contains(text.String(), "resting: account LINE has no JetStream") != want || !strings.Contains(text.String(), "stream LINE/S") {
-			t.Errorf("the account's streams rest: %t\n%s", want, text.String())
+		streams := n.Status().JetStream.Streams
+		i := slices.IndexFunc(streams, func(s admin.Stream) bool { return s.Label() == "LINE/S" })
+		if i < 0 || (streams[i].State == "resting" && strings.HasPrefix(streams[i].Reason, "account LINE has no JetStream")) != want {
+			t.Errorf("the account's streams rest: %t\n%+v", want, streams)
 		}
 	}
 	n := start(without)

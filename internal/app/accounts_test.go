@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+	"unsafe"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -238,4 +239,14 @@ func TestGuestsLeaveLoginsAlone(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// in1970 returns t as a process has it that read the time while the clock stood in 1970:
+// with the same monotonic reading. In that form a time has a bit that says so, 33 bits of
+// seconds since 1885, and 30 bits of nanoseconds.
+func in1970(t time.Time) time.Time {
+	seconds := time.Date(1970, 1, 2, 0, 0, 0, 0, time.UTC).Sub(time.Date(1885, 1, 1, 0, 0, 0, 0, time.UTC)) / time.Second
+	wall := (*uint64)(unsafe.Pointer(&t))
+	*wall = 1<<63 | uint64(seconds)<<30 | *wall&(1<<30-1)
+	return t
 }

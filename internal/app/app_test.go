@@ -157,11 +157,3 @@ func TestDefaultStoreDir(t *testing.T) {
 		t.Errorf("no home directory: %v", err)
 	}
 }
-
-func TestBytes(t *testing.T) {
-	for n, want := range map[uint64]string{0: "0 B", 1023: "1023 B", 1024: "1.0 KiB", 1536: "1.5 KiB", 1 << 30: "1.0 GiB", 1 << 63: "8.0 EiB"} {
-		if got := Bytes(n); got != want {
-			t.Errorf("%d: %s, want %s", n, got, want)
-		}
-	}
-}

@@ -6,11 +6,9 @@ import (
 	"log/slog"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 
-	"petiole/internal/admin"
 	"petiole/internal/broker"
 	"petiole/internal/config"
 )
@@ -63,41 +61,5 @@ func TestClusterLifeCycle(t *testing.T) {
 		if err != nil || !slices.Equal(c.calls, want) {
 			t.Errorf("%v: %q, %v", sig, c.calls, err)
 		}
-	}
-}
-
-func TestClusterStatus(t *testing.T) {
-	st := &admin.Status{
-		ServerName: "a",
-		Cluster:    &admin.Cluster{},
-		Gateways:   &admin.Gateways{Missing: []admin.MissingGateway{{Cluster: "west", Reason: "why"}}},
-		Replication: &admin.Replication{
-			Founded: true,
-			Members: []admin.Member{{Name: "a", Replicas: 1, Leads: 1, Tags: []string{"ssd"}}, {Name: "b", Replicas: 1, Draining: true}},
-			Meta:    admin.Group{Replicas: []admin.Replica{{Node: "b", State: admin.ReplicaOffline, Lag: 9}}},
-			Streams: []admin.Group{{Account: "SHOP", Name: "SALES", Leader: "a", Commit: 9, Wanted: 3, Replicas: []admin.Replica{
-				{Node: "a", State: admin.ReplicaCurrent}, {Node: "b", State: admin.ReplicaBehind, Index: 5, Lag: 4, Learner: true},
-			}}},
-			Troubles: []admin.Trouble{{Severe: true, Text: "no leader"}},
-		},
-	}
-	const problems = "no leader\ncluster west is not connected (why): check the network and `gateways`\n"
-	var out strings.Builder
-	if err := writeStatus(&out, st); err != nil || !strings.HasSuffix(out.String(), `
-NODE  STREAMS  LEADS  TAGS  CONNECTION
-a     1        1      ssd   this node
-b     1        0      -     not connected, draining
-
-STREAM      LEADER  INDEX  REPLICAS
-(metadata)  none    -      b offline
-SHOP/SALES  a       9      a current, b behind (lag 4) (no vote), 1 missing
-
-PROBLEMS
-`+problems) {
-		t.Errorf("%v\n%s", err, &out)
-	}
-	out.Reset()
-	if err := checkStatus(&out, st, false); ExitCode(err) != ExitNotWell || out.String() != problems {
-		t.Errorf("code %d\n%s", ExitCode(err), &out)
 	}
 }

@@ -4,14 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"path/filepath"
-
-	"github.com/spf13/cobra"
 
 	"petiole/internal/admin"
 	"petiole/internal/config"
-	"petiole/internal/escape"
 )
 
 // Commander is a Link that does what is asked for over the admin socket.
@@ -35,7 +30,7 @@ func (n *Node) command(ctx context.Context, name string, request []byte) (any, e
 }
 
 func (n *Node) do(ctx context.Context, name string, request []byte) (any, error) {
-	if name == doLink && n.program.Program == config.Edge {
+	if name == LinkCommand && n.program.Program == config.Edge {
 		return n.linkJoined(ctx)
 	}
 	if n.cluster != nil {
@@ -61,51 +56,4 @@ func (n *Node) do(ctx context.Context, name string, request []byte) (any, error)
 // UnknownCommand is the answer to a command that a program does not have.
 func UnknownCommand(name string) error {
 	return Exit(ExitUnavailable, fmt.Errorf("the running program does not know the command %q: it may be the other of edge and hub, or another version", name))
-}
-
-// Do has the running program that the flags point to do a command, and stores its answer.
-func (f *Flags) Do(cmd *cobra.Command, name string, request, answer any) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), 2*askTimeout)
-	defer cancel()
-	return f.DoContext(ctx, cmd, name, request, answer)
-}
-
-// DoContext is Do for commands that may take long: it waits until ctx ends.
-func (f *Flags) DoContext(ctx context.Context, cmd *cobra.Command, name string, request, answer any) error {
-	path, err := f.SocketPath(cmd)
-	if err != nil {
-		return err
-	}
-	err = f.unanswered(path, admin.Do(ctx, path, name, request, answer))
-	escapeAnswer(cmd, answer)
-	var refusal *admin.CommandError
-	if errors.As(err, &refusal) {
-		return Exit(refusal.Exit, refusal)
-	}
-	return Exit(ExitUnavailable, err)
-}
-
-// escapeAnswer makes a running program's answer safe to print: it holds the text of edges, clients
-// and strangers. JSON output keeps that text, in JSON's own escapes.
-func escapeAnswer(cmd *cobra.Command, answer any) {
-	if asJSON, _ := cmd.Flags().GetBool("json"); !asJSON {
-		escape.All(answer)
-	}
-}
-
-// unanswered says what to do if no program answers on the socket at path.
-func (f *Flags) unanswered(path string, err error) error {
-	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("this user may not ask the running program: give the command as the user that runs %s, or as root (%w)", Called(f.program.Program), err)
-	}
-	if !errors.Is(err, admin.ErrNotRunning) {
-		return err
-	}
-	// Why the socket does not answer says nothing more, and where it was
-	// looked for counts from the directory at hand.
-	err = fmt.Errorf("%w on %s: start %s with JetStream, or say where it runs with -c, -sd or --socket", admin.ErrNotRunning, fullPath(path), Called(f.program.Program))
-	if f.Config != "" && !filepath.IsAbs(path) {
-		err = fmt.Errorf("%w; the store directory in %s counts from where the program was started: go there, or name it in full with -sd", err, f.Config)
-	}
-	return err
 }

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 
 	"petiole/internal/admin"
 )
@@ -29,7 +30,7 @@ func removePID(path string) {
 	if path == "" || !isFile(path) {
 		return
 	}
-	if pid, err := readPID(path); err == nil && pid == os.Getpid() {
+	if text, err := os.ReadFile(path); err == nil && strings.TrimSpace(string(text)) == strconv.Itoa(os.Getpid()) {
 		_ = os.Remove(path)
 	}
 }

@@ -4,10 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"syscall"
 	"testing"
 
-	"petiole/internal/config"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 )
@@ -27,12 +25,5 @@ func TestNotJoined(t *testing.T) {
 		if err := notJoined(tt.err); ExitCode(err) != tt.code || !strings.HasPrefix(err.Error(), tt.says) {
 			t.Errorf("%v: %d, %v", tt.err, ExitCode(err), err)
 		}
-	}
-}
-
-func TestCommandOfAnotherUser(t *testing.T) {
-	f := &Flags{program: Program{Program: config.Hub}}
-	if err := f.unanswered("/store/admin.sock", fmt.Errorf("ask: %w", syscall.EACCES)); !strings.Contains(err.Error(), "as the user that runs hub, or as root") {
-		t.Error(err)
 	}
 }

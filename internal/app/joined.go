@@ -7,44 +7,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
-
-	"github.com/spf13/cobra"
 
 	"petiole/internal/config"
 )
-
-// storeDir returns the store directory that a configuration means.
-func (p *Program) storeDir(cfg *config.Config) (string, error) {
-	if cfg.JetStream.StoreDir != "" {
-		return cfg.JetStream.StoreDir, nil
-	}
-	return defaultStoreDir(p.Program)
-}
-
-// joined adds to an edge's configuration the hub that it has joined, if it names none itself.
-// Whoever has joined one wants JetStream, too.
-func (f *Flags) joined(cmd *cobra.Command, cfg *config.Config) {
-	if f.program.Program != config.Edge || cfg.Uplink != nil {
-		return
-	}
-	dir, err := f.program.storeDir(cfg)
-	if err != nil {
-		return // there is no place where it could have been kept
-	}
-	file := filepath.Join(dir, config.JoinedFile)
-	if !fileExists(file) && os.Getenv(joinVariable) == "" { // with that it joins when it has started
-		return
-	}
-	if !cfg.JetStream.Enabled && (cfg.At("jetstream").Line > 0 || cmd.Flags().Changed("jetstream")) {
-		cfg.Warnings = append(cfg.Warnings, &config.Problem{File: file, What: "the hub that this edge has joined is not connected to, for JetStream is off", Remedy: "turn it on"})
-		return
-	}
-	cfg.JetStream.Enabled, cfg.JetStream.StoreDir = true, dir
-	cfg.Warnings = slices.DeleteFunc(cfg.Warnings, func(p *config.Problem) bool { return p == idleStore })
-	Joined(cfg)
-}
 
 // Joined adds to an edge's configuration the hub that its store says it has joined, if it names
 // none itself. Where that cannot be read clients are served all the same, and a warning says so.
@@ -74,10 +40,10 @@ func Joined(cfg *config.Config) {
 }
 
 // doLink is the command by which a running edge links to the hub that it has joined.
-const doLink = "link"
+const LinkCommand = "link"
 
 // linked is its answer.
-type linked struct {
+type LinkResult struct {
 	Connected bool   `json:"connected"`
 	Hub       string `json:"hub,omitempty"`
 	Error     string `json:"error,omitempty"`
@@ -110,7 +76,7 @@ func (n *Node) linkJoined(ctx context.Context) (any, error) {
 	defer cancel()
 	u.Await(ctx)
 	st := u.Status()
-	return linked{Connected: st.Connected, Hub: st.HubName, Error: st.LastError}, nil
+	return LinkResult{Connected: st.Connected, Hub: st.HubName, Error: st.LastError}, nil
 }
 
 // restartLink restarts the link with the current configuration, unless the node is stopping.
@@ -142,14 +108,14 @@ const joinPause = 10 * time.Second
 // joinAtStart has an edge that has no hub join the one that the environment names. It tries
 // until the hub has answered, for an image may be started before there is a network.
 func (n *Node) joinAtStart(ctx context.Context) {
-	text := os.Getenv(joinVariable)
+	text := os.Getenv(JoinVariable)
 	if text == "" || n.program.Program != config.Edge || n.Engine == nil || n.Config().Uplink != nil {
 		return
 	}
-	t, err := readToken(text)
+	t, err := ReadToken(text)
 	for err == nil {
 		attempt, cancel := context.WithTimeout(ctx, time.Minute)
-		w, failure := joinHub(attempt, n.Config().JetStream.StoreDir, t, n.Broker.Name(), n.Log)
+		w, failure := JoinHub(attempt, n.Config().JetStream.StoreDir, t, n.Broker.Name(), n.Log)
 		cancel()
 		switch {
 		case ctx.Err() != nil:
@@ -170,5 +136,5 @@ func (n *Node) joinAtStart(ctx context.Context) {
 			err = failure
 		}
 	}
-	n.Log.Error("the hub is not joined; clients are served all the same", "token", joinVariable, "error", err)
+	n.Log.Error("the hub is not joined; clients are served all the same", "token", JoinVariable, "error", err)
 }

@@ -216,7 +216,7 @@ func newLogger(c config.Logging, stderr io.Writer) (*logger, error) {
 		return a
 	}}
 	l.json.Store(c.Format == "json")
-	out = adviceWriter{out}
+	out = AdviceWriter{out}
 	l.Logger = slog.New(&twoFormats{&l.json, slog.NewTextHandler(out, opts), slog.NewJSONHandler(escape.JSON(out), opts)})
 	return l, nil
 }

@@ -61,10 +61,10 @@ func (n *Node) ObserveEdge(c *link.Connection) {
 func (n *Node) reloadFile() error {
 	load := n.load.Load()
 	if load == nil {
-		return errNoFile
+		return ErrNoFile
 	}
 	if err := n.reload(*load); err != nil {
-		return errors.New(strings.Join(lines(err), "\n"))
+		return errors.New(strings.Join(ErrorLines(err), "\n"))
 	}
 	return nil
 }

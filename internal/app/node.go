@@ -26,6 +26,18 @@ import (
 	"petiole/sync/link"
 )
 
+// Program describes what makes a program edge or hub.
+type Program struct {
+	Program config.Program
+
+	// Link starts the program's end of the link, or returns nil if none is
+	// configured. Its error has an exit code.
+	Link func(*Node) (Link, error)
+	// Cluster returns the program's part in the configured cluster, or nil if there is none.
+	// It may be nil itself.
+	Cluster func(*config.Config) Cluster
+}
+
 // Link is a program's end of the connection between edges and hub.
 type Link interface {
 	// Describe adds what the link knows to a status.
@@ -48,7 +60,7 @@ type Node struct {
 	conf    atomic.Pointer[config.Config] // replaced by Reload
 	settled atomic.Pointer[config.Config] // its exports were settled before the first link
 	log     *logger                       // nil if the log is not the program's own
-	boss    *supervisor                   // nil: none, or not the program's own
+	boss    *Supervisor                   // nil: none, or not the program's own
 	start   time.Time
 	ready   atomic.Int64 // time.Duration; 0 while starting
 	linkMu  sync.Mutex
@@ -314,7 +326,7 @@ func (n *Node) Status() admin.Status {
 		Ready:      n.Ready(),
 		ClientURL:  n.Broker.ClientURL(),
 		HTTPURL:    n.httpURL(),
-		ConfigFile: fullPath(n.Config().Path),
+		ConfigFile: FullPath(n.Config().Path),
 		Refused:    n.refused.Load(),
 		Broker:     admin.FromBroker(n.Broker.Stats()),
 	}
@@ -400,7 +412,7 @@ func (n *Node) setLink(link Link) (old Link) {
 }
 
 // storeDir names the store directory in full.
-func (n *Node) storeDir() string { return fullPath(n.Config().JetStream.StoreDir) }
+func (n *Node) storeDir() string { return FullPath(n.Config().JetStream.StoreDir) }
 
 // Stop ends everything in the opposite order: no leadership, no replay, those who wait for
 // messages hear of it, clients get what is queued for them, and a last checkpoint.
@@ -593,4 +605,18 @@ func defaultStoreDir(p config.Program) (string, error) {
 		state = filepath.Join(home, ".local", "state")
 	}
 	return filepath.Join(state, "petiole", p.String()), nil
+}
+
+// StoreDir returns the configured store directory, or the default one of program p.
+func StoreDir(p config.Program, cfg *config.Config) (string, error) {
+	if cfg.JetStream.StoreDir != "" {
+		return cfg.JetStream.StoreDir, nil
+	}
+	return defaultStoreDir(p)
+}
+
+// Check returns an error if the broker would refuse cfg. It starts nothing.
+func Check(cfg *config.Config) error {
+	_, err := broker.New(brokerOptions(cfg))
+	return Exit(ExitConfig, err)
 }

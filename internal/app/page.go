@@ -23,7 +23,7 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 	local := cfg.HTTP.Login == config.LoginAuto && onLoopback(httpHost(cfg))
 	streams := rates{}
 	var rename func([]byte) []byte
-	if isPackaged() {
+	if IsPackaged() {
 		rename = calledInAdvice
 	}
 	return page.New(page.Options{

@@ -184,7 +184,7 @@ func withoutContents(t *config.TLS) *config.TLS {
 }
 
 // errNoFile says that there is nothing to reload.
-var errNoFile = errors.New("there is no configuration file to reload; name one with -c at the start")
+var ErrNoFile = errors.New("there is no configuration file to reload; name one with -c at the start")
 
 // Reload makes the node run with next, as far as that is possible without a
 // restart, and returns the keys of what has changed. If something changed that
@@ -347,7 +347,7 @@ func (n *Node) relink(next *config.Config) error {
 
 // fullPath names a file in full: whoever reads it may be in another directory
 // than the program.
-func fullPath(path string) string {
+func FullPath(path string) string {
 	if path == "" {
 		return ""
 	}
@@ -358,4 +358,4 @@ func fullPath(path string) string {
 }
 
 // lines are the lines of an error that may have several, without secrets.
-func lines(err error) []string { return strings.Split(secret.MaskKeys(err.Error()), "\n") }
+func ErrorLines(err error) []string { return strings.Split(secret.MaskKeys(err.Error()), "\n") }

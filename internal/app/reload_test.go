@@ -654,68 +654,8 @@ func TestReloadOfThePIDFile(t *testing.T) {
 		if _, err := os.Stat(path); (err == nil) != (i == 0) {
 			t.Errorf("after a change to %s: %v", name, err)
 		}
-		if _, err := readPID(name); err != nil {
-			t.Error(err)
-		}
-	}
-}
-
-// Flags count as what is in the file: what needs JetStream may have it from there.
-func TestFlagsCountForTheFile(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "hub.conf")
-	if err := os.WriteFile(path, []byte("listen: \"127.0.0.1:-1\"\nedges { listen: \"127.0.0.1:-1\" }\njetstream: off\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range []struct {
-		flags []string
-		want  int
-	}{{nil, ExitConfig}, {[]string{"-js", "-sd", t.TempDir()}, ExitOK}, {[]string{"-sd", t.TempDir()}, ExitConfig}} {
-		var out bytes.Buffer
-		if code := Run(Program{Program: config.Hub}, append([]string{"-t", "-c", path}, c.flags...), &out, &out); code != c.want {
-			t.Errorf("%q: exit code %d, want %d\n%s", c.flags, code, c.want, &out)
-		}
-	}
-}
-
-// Flags may hold a URL with a password as well, where none belongs.
-func TestErrorsShowNoSecrets(t *testing.T) {
-	for _, flags := range [][]string{
-		{"-t", "--client_advertise", "nats://u:hidden@host"}, {"-p", "nats://u:hidden@host"}, {"nats://u:hidden@host"}, {"-c", "nats://u:hidden@host"},
-	} {
-		var out bytes.Buffer
-		if code := Run(Program{Program: config.Edge}, flags, &out, &out); code == ExitOK || strings.Contains(out.String(), "hidden") {
-			t.Errorf("%q: exit code %d\n%s", flags, code, &out)
-		}
-	}
-}
-
-// A pid file that was left behind does not have another program signalled.
-func TestPIDFileOfAnother(t *testing.T) {
-	f := &Flags{program: Program{Program: config.Edge}}
-	if _, err := command("self"); err != nil {
-		t.Skip(err)
-	}
-	if err := f.wrote("edge.pid", os.Getppid()); ExitCode(err) != ExitUnavailable {
-		t.Errorf("the parent is taken for an edge: %v", err)
-	}
-	if err := f.wrote("edge.pid", os.Getpid()); err != nil {
-		t.Error(err)
-	}
-	for comm, own := range map[string]bool{"edge": true, "edge-1.2": true, "petiole-edge": true, "edge2": true, "sledge": false, "hub": false, "": false} {
-		if isNamed(comm, "edge") != own {
-			t.Errorf("%q is taken for an edge: %v", comm, !own)
-		}
-	}
-}
-
-func TestReadPID(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "p")
-	if err := os.WriteFile(file, []byte("42\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	for s, want := range map[string]int{"17": 17, file: 42, "x": 0, "-1": 0, "": 0} {
-		if got, err := readPID(s); got != want || (err == nil) != (want > 0) {
-			t.Errorf("%q: %d, %v", s, got, err)
+		if text, err := os.ReadFile(name); err != nil || string(text) != fmt.Sprintln(os.Getpid()) {
+			t.Errorf("%s holds %q: %v", name, text, err)
 		}
 	}
 }

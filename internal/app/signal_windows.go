@@ -1,7 +1,6 @@
 package app
 
 import (
-	"errors"
 	"os"
 	"syscall"
 )
@@ -11,8 +10,3 @@ var (
 	reopenSignals, lameDuckSignals, ignoredSignals []os.Signal
 	reloadSignals                                  = []os.Signal{syscall.SIGHUP}
 )
-
-// signalNumbers is empty, so that --signal is refused.
-var signalNumbers map[string]syscall.Signal
-
-var kill = func(int, syscall.Signal) error { return errors.ErrUnsupported }

@@ -11,7 +11,7 @@ import (
 // supervisor is the service manager that has started the program and wants to hear how it
 // is: systemd, for units of Type=notify, or Windows'. It is nil if there is none, and nothing
 // is told.
-type supervisor struct {
+type Supervisor struct {
 	tell  func(state string) error
 	asks  <-chan os.Signal // what it wants, if it sends no signals
 	every time.Duration    // how often it is to hear that the program is alive; 0: it does not watch
@@ -20,18 +20,24 @@ type supervisor struct {
 
 // States as systemd calls them.
 const (
-	stateReady    = "READY=1"
-	stateAlive    = "WATCHDOG=1"
-	stateStopping = "STOPPING=1"
+	StateReady    = "READY=1"
+	StateAlive    = "WATCHDOG=1"
+	StateStopping = "STOPPING=1"
 )
 
+// NewSupervisor returns a supervisor without a watchdog. The service manager sends its requests
+// on the channel, as signals, and receives the program's states through report.
+func NewSupervisor(requests <-chan os.Signal, report func(state string) error) *Supervisor {
+	return &Supervisor{asks: requests, tell: report, quit: make(chan struct{})}
+}
+
 // supervised returns the systemd that has started this process, if it says that it listens.
-func supervised() *supervisor {
+func supervised() *Supervisor {
 	socket := os.Getenv("NOTIFY_SOCKET")
 	if socket == "" {
 		return nil
 	}
-	s := &supervisor{quit: make(chan struct{}), tell: func(state string) error { return notify(socket, state) }}
+	s := NewSupervisor(nil, func(state string) error { return notify(socket, state) })
 	usec, err := strconv.ParseInt(os.Getenv("WATCHDOG_USEC"), 10, 64)
 	if pid := os.Getenv("WATCHDOG_PID"); err == nil && usec > 0 && (pid == "" || pid == strconv.Itoa(os.Getpid())) {
 		s.every = time.Duration(usec) * time.Microsecond / 3
@@ -50,7 +56,7 @@ func notify(socket, state string) error {
 }
 
 // heed adds what the service manager asks for to the signals.
-func (s *supervisor) heed(signals <-chan os.Signal) <-chan os.Signal {
+func (s *Supervisor) heed(signals <-chan os.Signal) <-chan os.Signal {
 	if s == nil || s.asks == nil {
 		return signals
 	}
@@ -66,18 +72,18 @@ func (s *supervisor) heed(signals <-chan os.Signal) <-chan os.Signal {
 }
 
 // ready says that the program serves, and as long as alive returns that it is alive.
-func (s *supervisor) ready(alive func()) error {
+func (s *Supervisor) ready(alive func()) error {
 	if s == nil {
 		return nil
 	}
-	err := s.tell(stateReady)
+	err := s.tell(StateReady)
 	if s.every > 0 {
 		go func() {
 			for tick := time.NewTicker(s.every); ; {
 				select {
 				case <-tick.C:
 					alive()
-					_ = s.tell(stateAlive) // one that is missing is noticed there
+					_ = s.tell(StateAlive) // one that is missing is noticed there
 				case <-s.quit:
 					tick.Stop()
 					return
@@ -89,9 +95,9 @@ func (s *supervisor) ready(alive func()) error {
 }
 
 // stopping says that the program ends by its own will. It is called once.
-func (s *supervisor) stopping() {
+func (s *Supervisor) stopping() {
 	if s != nil {
 		close(s.quit)
-		_ = s.tell(stateStopping) // the end is noticed without it
+		_ = s.tell(StateStopping) // the end is noticed without it
 	}
 }

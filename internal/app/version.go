@@ -1,10 +1,6 @@
 package app
 
-import (
-	"fmt"
-	"runtime"
-	"runtime/debug"
-)
+import "runtime/debug"
 
 // Version is the release; the linker may set it.
 var Version = "0.1.0-dev"
@@ -21,13 +17,4 @@ func Commit() string {
 		}
 	}
 	return ""
-}
-
-// VersionLine is what --version prints.
-func VersionLine(program string) string {
-	line := fmt.Sprintf("%s: v%s (%s %s/%s", program, Version, runtime.Version(), runtime.GOOS, runtime.GOARCH)
-	if c := Commit(); c != "" {
-		line += ", " + c
-	}
-	return line + ")"
 }

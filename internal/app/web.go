@@ -3,8 +3,6 @@ package app
 import (
 	"context"
 	"crypto/tls"
-	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"strconv"
@@ -18,23 +16,6 @@ import (
 
 // httpTimeout is how long answers that are under way may take when the program stops.
 const httpTimeout = time.Second
-
-// listenHTTP lays -m and -ms over cfg.
-func (f *Flags) listenHTTP(cfg *config.Config) error {
-	for name, port := range map[string]int{"http_port": f.HTTP, "https_port": f.HTTPS} {
-		if port < -1 || port > 65535 {
-			return fmt.Errorf("--%s %d: accepted: 1 to 65535, -1 for one the system chooses, or 0 for none", name, port)
-		}
-	}
-	switch {
-	case f.HTTP != 0 && f.HTTPS != 0:
-		return errors.New("--http_port and --https_port exclude each other: keep one of them")
-	case f.HTTPS != 0 && cfg.TLS == nil:
-		return errors.New("--https_port needs a certificate and its key: name two PEM files with --tlscert and --tlskey, or use --http_port")
-	}
-	cfg.HTTP.Port, cfg.HTTP.TLSPort = f.HTTP, f.HTTPS
-	return nil
-}
 
 // serveHTTP begins to answer over HTTP, if the configuration says so: while the store is
 // read whoever asks is told that.

@@ -156,33 +156,3 @@ func TestHTTPPortTaken(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 }
-
-func TestHTTPFlags(t *testing.T) {
-	for _, tc := range []struct {
-		http, https int
-		tls         bool
-		want        config.HTTP
-		err         string
-	}{
-		{http: 8222, want: config.HTTP{Host: "h", Port: 8222}},
-		{http: -1, want: config.HTTP{Host: "h", Port: -1}},
-		{want: config.HTTP{Host: "h"}},
-		{https: 443, tls: true, want: config.HTTP{Host: "h", TLSPort: 443}},
-		{https: 443, err: "needs a certificate"},
-		{http: 1, https: 2, tls: true, err: "exclude each other"},
-		{http: 70000, err: "--http_port 70000: accepted"},
-	} {
-		cfg := config.Default()
-		cfg.HTTP = config.HTTP{Host: "h", Port: 1}
-		if tc.tls {
-			cfg.TLS = &config.TLS{}
-		}
-		err := (&Flags{HTTP: tc.http, HTTPS: tc.https}).listenHTTP(cfg)
-		switch {
-		case tc.err != "" && (err == nil || !strings.Contains(err.Error(), tc.err)):
-			t.Errorf("%+v: %v", tc, err)
-		case tc.err == "" && (err != nil || cfg.HTTP != tc.want):
-			t.Errorf("%+v: %+v, %v", tc, cfg.HTTP, err)
-		}
-	}
-}

@@ -1,4 +1,4 @@
-package app
+package cli
 
 import (
 	"errors"
@@ -14,6 +14,8 @@ import (
 	"golang.org/x/sys/windows"
 	"golang.org/x/sys/windows/svc"
 	"golang.org/x/sys/windows/svc/mgr"
+
+	"petiole/internal/app"
 )
 
 const (
@@ -35,21 +37,18 @@ func (s *service) Execute(_ []string, requests <-chan svc.ChangeRequest, status 
 	status <- svc.Status{State: svc.StartPending}
 	states, asks, ended := make(chan string), make(chan os.Signal), make(chan int, 1)
 	p := s.program
-	p.boss = &supervisor{
-		asks: asks, quit: make(chan struct{}),
-		tell: func(state string) error {
-			states <- state
-			return nil
-		},
-	}
+	p.supervisor = app.NewSupervisor(asks, func(state string) error {
+		states <- state
+		return nil
+	})
 	go func() { ended <- Run(p, s.args, io.Discard, io.Discard) }() // it has a log file
 	for {
 		select {
 		case state := <-states:
 			switch state {
-			case stateReady:
+			case app.StateReady:
 				status <- svc.Status{State: svc.Running, Accepts: svc.AcceptStop | svc.AcceptShutdown | svc.AcceptParamChange}
-			case stateStopping:
+			case app.StateStopping:
 				status <- svc.Status{State: svc.StopPending}
 			}
 		case r := <-requests:
@@ -62,7 +61,7 @@ func (s *service) Execute(_ []string, requests <-chan svc.ChangeRequest, status 
 				go func() { asks <- syscall.SIGHUP }()
 			}
 		case code := <-ended:
-			return code != ExitOK, uint32(code)
+			return code != app.ExitOK, uint32(code)
 		}
 	}
 }
@@ -98,30 +97,30 @@ func serviceCommands(f *Flags) []*cobra.Command {
 // its own, so that every name is in full.
 func (f *Flags) serviceArgs(cmd *cobra.Command) (args []string, log string, err error) {
 	if f.Config == "" {
-		return nil, "", Exit(ExitUsage, errors.New("a service needs a configuration: name it with -c"))
+		return nil, "", app.Exit(app.ExitUsage, errors.New("a service needs a configuration: name it with -c"))
 	}
 	cfg, err := f.Load(cmd)
 	if err != nil {
 		return nil, "", err
 	}
-	file := fullPath(f.Config)
+	file := app.FullPath(f.Config)
 	args = []string{"service", runService, "-c", file}
 	if cfg.JetStream.Enabled {
-		dir, err := f.program.storeDir(cfg)
+		dir, err := app.StoreDir(f.kind(), cfg)
 		if err != nil {
-			return nil, "", Exit(ExitConfig, err)
+			return nil, "", app.Exit(app.ExitConfig, err)
 		}
-		args = append(args, "-sd", fullPath(dir))
+		args = append(args, "-sd", app.FullPath(dir))
 	}
 	if cfg.Log.File != "" {
-		log = fullPath(cfg.Log.File)
+		log = app.FullPath(cfg.Log.File)
 		return append(args, "-l", log), log, nil
 	}
 	log = filepath.Join(filepath.Dir(file), f.serviceName()+".log")
 	return append(args, "-l", log, "--log_size_limit", strconv.Itoa(serviceLogLimit)), log, nil
 }
 
-func (f *Flags) serviceName() string { return packaged + f.program.Program.String() }
+func (f *Flags) serviceName() string { return app.PackagePrefix + f.kind().String() }
 
 // manager connects to the service manager.
 func manager() (*mgr.Mgr, error) {
@@ -150,9 +149,9 @@ func (f *Flags) installService(cmd *cobra.Command) error {
 	}
 	defer m.Disconnect()
 	name := f.serviceName()
-	s, err := m.CreateService(name, exe, mgr.Config{DisplayName: "Petiole " + f.program.Program.String(), Description: f.program.Short, StartType: mgr.StartAutomatic}, args...)
+	s, err := m.CreateService(name, exe, mgr.Config{DisplayName: "Petiole " + f.kind().String(), Description: f.program.Short, StartType: mgr.StartAutomatic}, args...)
 	if errors.Is(err, windows.ERROR_SERVICE_EXISTS) {
-		return fmt.Errorf("%s is installed already: remove it first with `%s service remove`", name, Called(f.program.Program))
+		return fmt.Errorf("%s is installed already: remove it first with `%s service remove`", name, app.Called(f.kind()))
 	} else if err != nil {
 		return fmt.Errorf("install %s: %w", name, err)
 	}
@@ -178,7 +177,7 @@ func (f *Flags) removeService(cmd *cobra.Command) error {
 	name := f.serviceName()
 	s, err := m.OpenService(name)
 	if errors.Is(err, windows.ERROR_SERVICE_DOES_NOT_EXIST) {
-		return Exit(ExitUnavailable, fmt.Errorf("%s is not installed", name))
+		return app.Exit(app.ExitUnavailable, fmt.Errorf("%s is not installed", name))
 	} else if err != nil {
 		return fmt.Errorf("open %s: %w", name, err)
 	}

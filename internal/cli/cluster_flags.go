@@ -1,10 +1,11 @@
-package app
+package cli
 
 import (
 	"fmt"
 
 	"github.com/spf13/cobra"
 
+	"petiole/internal/app"
 	"petiole/internal/config"
 )
 
@@ -16,7 +17,7 @@ func (f *Flags) addClusterFlags(root *cobra.Command) {
 		} else {
 			root.Flags().String(flag.Name, "", flag.Usage)
 		}
-		root.Flags().Lookup(flag.Name).Hidden = f.program.Program != config.Hub
+		root.Flags().Lookup(flag.Name).Hidden = f.kind() != config.Hub
 	}
 }
 
@@ -26,8 +27,8 @@ func (f *Flags) applyClusterFlags(cmd *cobra.Command, cfg *config.Config) error 
 		if !cmd.Flags().Changed(flag.Name) {
 			continue
 		}
-		if f.program.Program != config.Hub {
-			return fmt.Errorf("--%s: only hubs form clusters; `%s join` links an edge to one", flag.Name, Called(config.Edge))
+		if f.kind() != config.Hub {
+			return fmt.Errorf("--%s: only hubs form clusters; `%s join` links an edge to one", flag.Name, app.Called(config.Edge))
 		}
 		if err := flag.Apply(cfg, cmd.Flags().Lookup(flag.Name).Value.String()); err != nil {
 			return err

@@ -1,9 +1,7 @@
-package app
+package cli
 
 import (
 	"cmp"
-	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
@@ -14,25 +12,8 @@ import (
 
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
-	"petiole/internal/escape"
 	"petiole/sync/link"
 )
-
-// askTimeout bounds a question to a running program.
-const askTimeout = 5 * time.Second
-
-// Ask returns the status of the running program that the flags point to.
-func (f *Flags) Ask(cmd *cobra.Command) (admin.Status, error) {
-	path, err := f.SocketPath(cmd)
-	if err != nil {
-		return admin.Status{}, err
-	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), askTimeout)
-	defer cancel()
-	st, err := admin.Ask(ctx, path)
-	escapeAnswer(cmd, &st)
-	return st, Exit(ExitUnavailable, f.unanswered(path, err))
-}
 
 // statusCommand shows what a running program does.
 func statusCommand(f *Flags) *cobra.Command {
@@ -64,13 +45,6 @@ there is only something else to do, such as an edge that has been silent.`,
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	c.Flags().BoolVar(&check, "check", false, "print troubles only, and end with a code for them")
 	return c
-}
-
-// WriteJSON prints v for programs to read.
-func WriteJSON(w io.Writer, v any) error {
-	enc := json.NewEncoder(escape.JSON(w))
-	enc.SetIndent("", "  ")
-	return enc.Encode(v)
 }
 
 // writeStatus prints a status for people.
@@ -241,33 +215,4 @@ func exportText(e *link.ExportStatus, now time.Time) string {
 		text += ", " + e.LastError
 	}
 	return text
-}
-
-// rate renders a number per second for people: slow ones are not nothing.
-func rate(perSecond float64) string {
-	if perSecond < 9.95 {
-		return fmt.Sprintf("%.1f", perSecond)
-	}
-	return fmt.Sprintf("%.0f", perSecond)
-}
-
-// count renders a number of things for people.
-func count(n uint64, thing string) string {
-	if n == 1 {
-		return "1 " + thing
-	}
-	return fmt.Sprintf("%d %ss", n, thing)
-}
-
-// Bytes renders a size for people.
-func Bytes(n uint64) string {
-	const units = "KMGTPE"
-	if n < 1024 {
-		return fmt.Sprintf("%d B", n)
-	}
-	f, i := float64(n)/1024, 0
-	for f >= 1024 && i < len(units)-1 {
-		f, i = f/1024, i+1
-	}
-	return fmt.Sprintf("%.1f %ciB", f, units[i])
 }

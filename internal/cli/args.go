@@ -1,10 +1,12 @@
-package app
+package cli
 
 import (
 	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"petiole/internal/app"
 )
 
 // flagSpec describes one flag as nats-server's users may write it. Go's flag
@@ -124,7 +126,7 @@ func Args(args []string) ([]string, error) {
 			out = append(out, arg)
 		case spec.remedy != "":
 			typed, _, _ := strings.Cut(arg, "=") // the rest may be a URL with a password
-			return nil, Exit(ExitUsage, fmt.Errorf("%s is not supported yet; %s", typed, spec.remedy))
+			return nil, app.Exit(app.ExitUsage, fmt.Errorf("%s is not supported yet; %s", typed, spec.remedy))
 		case hasValue:
 			out = append(out, "--"+spec.long+"="+value)
 		case spec.value && i+1 < len(args):

@@ -1,4 +1,4 @@
-package app
+package cli
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/internal/app"
 	"petiole/internal/storagetool"
 	"petiole/storage"
 )
@@ -64,7 +65,7 @@ not be repaired.`,
 					lost += v.Report.LostMsgs()
 				}
 				if err == nil && (lost > 0 || failed > 0) {
-					err = Exit(ExitFailure, fmt.Errorf("%s lost, %s not repaired", count(lost, "message"), count(uint64(failed), "file")))
+					err = app.Exit(app.ExitFailure, fmt.Errorf("%s lost, %s not repaired", count(lost, "message"), count(uint64(failed), "file")))
 				}
 				return err
 			})
@@ -190,7 +191,7 @@ runs.`,
 					}
 				}
 				if err == nil && failed > 0 {
-					err = Exit(ExitFailure, fmt.Errorf("%s not compacted", count(failed, "file")))
+					err = app.Exit(app.ExitFailure, fmt.Errorf("%s not compacted", count(failed, "file")))
 				}
 				return err
 			})
@@ -235,7 +236,7 @@ A backup holds the device key: keep it as you keep the store.`,
 			ctx, stop := untilInterrupted(cmd)
 			defer stop()
 			return f.withStore(cmd, func(s *storagetool.Store) error {
-				o.Program, o.Owner = Version, f.program.Program.String()
+				o.Program, o.Owner = app.Version, f.kind().String()
 				tellLeftovers(cmd, storagetool.Leftovers(args[0]))
 				m, err := s.Backup(ctx, args[0], o)
 				if errors.Is(err, storagetool.ErrDamaged) {
@@ -273,17 +274,17 @@ backup was made, and goes on from the last point that both agree on.`,
 			tellLeftovers(cmd, storagetool.Leftovers(dir))
 			ctx, stop := untilInterrupted(cmd)
 			defer stop()
-			m, err := storagetool.Restore(ctx, args[0], dir, storagetool.RestoreOptions{Program: f.program.Program.String()})
+			m, err := storagetool.Restore(ctx, args[0], dir, storagetool.RestoreOptions{Program: f.kind().String()})
 			if err != nil {
 				return storageError(err)
 			}
 			p := &printer{out: cmd.OutOrStdout()}
 			p.line("%s: restored as of %s, %s, %s", dir, m.Created.Format(time.RFC3339), count(uint64(len(m.Files)), "file"), size(m.Bytes()))
 			if storagetool.IsNodeStore(dir) {
-				p.line("note: restored replicas never vote; the cluster replaces them. If the whole cluster is lost, start this node and run `%s recover`", Called(f.program.Program))
+				p.line("note: restored replicas never vote; the cluster replaces them. If the whole cluster is lost, start this node and run `%s recover`", app.Called(f.kind()))
 			}
 			if m.Damaged {
-				p.line("note: the store was damaged when it was copied; `%s storage verify` says where", Called(f.program.Program))
+				p.line("note: the store was damaged when it was copied; `%s storage verify` says where", app.Called(f.kind()))
 			}
 			return p.err
 		},
@@ -303,7 +304,7 @@ func untilInterrupted(cmd *cobra.Command) (context.Context, context.CancelFunc) 
 func exactArgs(n int, which string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) != n {
-			return Exit(ExitUsage, fmt.Errorf("%s needs %s", cmd.CommandPath(), which))
+			return app.Exit(app.ExitUsage, fmt.Errorf("%s needs %s", cmd.CommandPath(), which))
 		}
 		return nil
 	}

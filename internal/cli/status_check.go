@@ -1,4 +1,4 @@
-package app
+package cli
 
 import (
 	"errors"
@@ -7,17 +7,18 @@ import (
 	"time"
 
 	"petiole/internal/admin"
+	"petiole/internal/app"
 )
 
 // checkStatus prints the troubles that a status has. Its error is the exit code.
 func checkStatus(out io.Writer, st *admin.Status, asJSON bool) error {
 	list := troublesOf(st)
-	code := ExitOK
+	code := app.ExitOK
 	for _, t := range list {
 		if t.Severe {
-			code = ExitNotWell
-		} else if code == ExitOK {
-			code = ExitFailure
+			code = app.ExitNotWell
+		} else if code == app.ExitOK {
+			code = app.ExitFailure
 		}
 	}
 	switch {
@@ -33,10 +34,10 @@ func checkStatus(out io.Writer, st *admin.Status, asJSON bool) error {
 			fmt.Fprintln(out, t.Text)
 		}
 	}
-	if code == ExitOK {
+	if code == app.ExitOK {
 		return nil
 	}
-	return Exit(code, errors.New("")) // it is said already
+	return app.Exit(code, errors.New("")) // it is said already
 }
 
 // troublesOf lists what is wrong, what is severe first.

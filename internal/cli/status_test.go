@@ -1,12 +1,12 @@
-package app
+package cli
 
 import (
 	"strings"
 	"testing"
 	"time"
-	"unsafe"
 
 	"petiole/internal/admin"
+	"petiole/internal/app"
 	"petiole/internal/fleet"
 	"petiole/sync/link"
 )
@@ -63,12 +63,54 @@ func TestStatusShowsADiskThatHangs(t *testing.T) {
 	}
 }
 
-// in1970 returns t as a process has it that read the time while the clock stood in 1970:
-// with the same monotonic reading. In that form a time has a bit that says so, 33 bits of
-// seconds since 1885, and 30 bits of nanoseconds.
-func in1970(t time.Time) time.Time {
-	seconds := time.Date(1970, 1, 2, 0, 0, 0, 0, time.UTC).Sub(time.Date(1885, 1, 1, 0, 0, 0, 0, time.UTC)) / time.Second
-	wall := (*uint64)(unsafe.Pointer(&t))
-	*wall = 1<<63 | uint64(seconds)<<30 | *wall&(1<<30-1)
-	return t
+func TestClusterStatus(t *testing.T) {
+	st := &admin.Status{
+		ServerName: "a",
+		Cluster:    &admin.Cluster{},
+		Gateways:   &admin.Gateways{Missing: []admin.MissingGateway{{Cluster: "west", Reason: "why"}}},
+		Replication: &admin.Replication{
+			Founded: true,
+			Members: []admin.Member{{Name: "a", Replicas: 1, Leads: 1, Tags: []string{"ssd"}}, {Name: "b", Replicas: 1, Draining: true}},
+			Meta:    admin.Group{Replicas: []admin.Replica{{Node: "b", State: admin.ReplicaOffline, Lag: 9}}},
+			Streams: []admin.Group{{Account: "SHOP", Name: "SALES", Leader: "a", Commit: 9, Wanted: 3, Replicas: []admin.Replica{
+				{Node: "a", State: admin.ReplicaCurrent}, {Node: "b", State: admin.ReplicaBehind, Index: 5, Lag: 4, Learner: true},
+			}}},
+			Troubles: []admin.Trouble{{Severe: true, Text: "no leader"}},
+		},
+	}
+	const problems = "no leader\ncluster west is not connected (why): check the network and `gateways`\n"
+	var out strings.Builder
+	if err := writeStatus(&out, st); err != nil || !strings.HasSuffix(out.String(), `
+NODE  STREAMS  LEADS  TAGS  CONNECTION
+a     1        1      ssd   this node
+b     1        0      -     not connected, draining
+
+STREAM      LEADER  INDEX  REPLICAS
+(metadata)  none    -      b offline
+SHOP/SALES  a       9      a current, b behind (lag 4) (no vote), 1 missing
+
+PROBLEMS
+`+problems) {
+		t.Errorf("%v\n%s", err, &out)
+	}
+	out.Reset()
+	if err := checkStatus(&out, st, false); app.ExitCode(err) != app.ExitNotWell || out.String() != problems {
+		t.Errorf("code %d\n%s", app.ExitCode(err), &out)
+	}
+}
+
+func TestBytes(t *testing.T) {
+	for n, want := range map[uint64]string{0: "0 B", 1023: "1023 B", 1024: "1.0 KiB", 1536: "1.5 KiB", 1 << 30: "1.0 GiB", 1 << 63: "8.0 EiB"} {
+		if got := Bytes(n); got != want {
+			t.Errorf("%d: %s, want %s", n, got, want)
+		}
+	}
+}
+
+func TestStatusShowsRestingStreams(t *testing.T) {
+	var out strings.Builder
+	st := admin.Status{JetStream: &admin.JetStream{Streams: []admin.Stream{{Account: "LINE", Name: "S", State: "resting", Reason: "why"}}}}
+	if err := writeStatus(&out, &st); err != nil || !strings.Contains(out.String(), "stream LINE/S  empty, last was 0, resting: why") {
+		t.Errorf("%v\n%s", err, &out)
+	}
 }

@@ -1,12 +1,15 @@
-package app
+package cli
 
 import (
+	"fmt"
 	"log/slog"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"petiole/internal/admin"
+	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/sync/link"
 )
@@ -29,14 +32,21 @@ func TestAnswersAreEscaped(t *testing.T) {
 		args, want string
 		code       int
 	}{
-		{"status", `\x1b[2J\nforged`, ExitOK},
-		{"status --check", "it does not listen\n" + `edge \x1b[2J\nforged`, ExitNotWell},
-		{"status --json", `"\u001b[2J\nforged"`, ExitOK},
+		{"status", `\x1b[2J\nforged`, app.ExitOK},
+		{"status --check", "it does not listen\n" + `edge \x1b[2J\nforged`, app.ExitNotWell},
+		{"status --json", `"\u001b[2J\nforged"`, app.ExitOK},
 	} {
 		var out strings.Builder
-		code := Run(Program{Program: config.Hub}, append(strings.Fields(c.args), "--socket", socket), &out, &out)
+		code := Run(Program{Server: app.Program{Program: config.Hub}}, append(strings.Fields(c.args), "--socket", socket), &out, &out)
 		if code != c.code || !strings.Contains(out.String(), c.want) || strings.Contains(out.String(), "\x1b") {
 			t.Errorf("%s: code %d, output %q", c.args, code, out.String())
 		}
+	}
+}
+
+func TestCommandOfAnotherUser(t *testing.T) {
+	f := &Flags{program: Program{Server: app.Program{Program: config.Hub}}}
+	if err := f.unanswered("/store/admin.sock", fmt.Errorf("ask: %w", syscall.EACCES)); !strings.Contains(err.Error(), "as the user that runs hub, or as root") {
+		t.Error(err)
 	}
 }

@@ -1,4 +1,4 @@
-package app
+package cli
 
 import (
 	"bytes"
@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/storagetool"
 	"petiole/storage"
@@ -82,9 +83,9 @@ func TestWritePositions(t *testing.T) {
 
 func TestNewerStore(t *testing.T) {
 	err := fmt.Errorf("store/meta.db: it has version 2: %w", storage.ErrFormat)
-	for _, err := range []error{StoreError("store", err), storageError(err)} {
-		var coded *Error
-		if !errors.As(err, &coded) || coded.Code != ExitCannotStore {
+	for _, err := range []error{app.StoreError("store", err), storageError(err)} {
+		var coded *app.Error
+		if !errors.As(err, &coded) || coded.Code != app.ExitCannotStore {
 			t.Errorf("exit code of %v", err)
 		}
 		contains(t, err.Error(), []string{"version 2", "start the version that wrote it"}, []string{"corrupt"})
@@ -114,11 +115,11 @@ func TestPrintToFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, args := range [][]string{{"dump"}, {"dump", "--positions"}, {"stat"}, {"stat", "--json"}, {"verify"}} {
-		c := Command(Program{Program: config.Edge})
+		c := Command(Program{Server: app.Program{Program: config.Edge}})
 		c.SetArgs(append([]string{"storage", "--store_dir", dir}, args...))
 		c.SetOut(noRoom{})
-		if err := c.Execute(); ExitCode(err) != ExitFailure || !errors.Is(err, syscall.ENOSPC) {
-			t.Errorf("%v: exit code %d: %v", args, ExitCode(err), err)
+		if err := c.Execute(); app.ExitCode(err) != app.ExitFailure || !errors.Is(err, syscall.ENOSPC) {
+			t.Errorf("%v: exit code %d: %v", args, app.ExitCode(err), err)
 		}
 	}
 }

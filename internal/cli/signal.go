@@ -1,4 +1,4 @@
-package app
+package cli
 
 import (
 	"cmp"
@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"petiole/internal/admin"
+	"petiole/internal/app"
 )
 
 // sendSignal does what --signal COMMAND or --signal COMMAND=PID says; PID may
@@ -28,7 +29,7 @@ func (f *Flags) sendSignal(cmd *cobra.Command) error {
 	name, which, given := strings.Cut(f.Signal, "=")
 	sig, ok := signalNumbers[name]
 	if !ok {
-		return Exit(ExitUsage, fmt.Errorf("unknown signal %q; accepted: %s, each alone or with =PID, =PIDFILE or =*", name,
+		return app.Exit(app.ExitUsage, fmt.Errorf("unknown signal %q; accepted: %s, each alone or with =PID, =PIDFILE or =*", name,
 			strings.Join(slices.Sorted(maps.Keys(signalNumbers)), ", ")))
 	}
 	var pids []int
@@ -36,7 +37,7 @@ func (f *Flags) sendSignal(cmd *cobra.Command) error {
 	begins, all := strings.CutSuffix(which, "*")
 	switch {
 	case given && all:
-		pids, err = processesLike(Called(f.program.Program), begins)
+		pids, err = processesLike(app.Called(f.kind()), begins)
 	case given:
 		if pid, err = readPID(which); err == nil && which != strconv.Itoa(pid) {
 			err = f.wrote(which, pid)
@@ -55,9 +56,9 @@ func (f *Flags) sendSignal(cmd *cobra.Command) error {
 		err := kill(pid, sig)
 		switch {
 		case errors.Is(err, syscall.ESRCH):
-			errs = append(errs, Exit(ExitUnavailable, fmt.Errorf("signal %q %d: no such process; is %s running? find it with -c or -sd instead of a number", name, pid, Called(f.program.Program))))
+			errs = append(errs, app.Exit(app.ExitUnavailable, fmt.Errorf("signal %q %d: no such process; is %s running? find it with -c or -sd instead of a number", name, pid, app.Called(f.kind()))))
 		case err != nil:
-			errs = append(errs, Exit(ExitFailure, fmt.Errorf("signal %q %d: %w", name, pid, err)))
+			errs = append(errs, app.Exit(app.ExitFailure, fmt.Errorf("signal %q %d: %w", name, pid, err)))
 		}
 	}
 	return errors.Join(errs...)
@@ -67,15 +68,15 @@ func (f *Flags) sendSignal(cmd *cobra.Command) error {
 // given.
 func processesLike(name, begins string) ([]int, error) {
 	if _, err := strconv.ParseUint(begins, 10, 32); begins != "" && err != nil {
-		return nil, Exit(ExitUsage, fmt.Errorf("%s* is no beginning of process ids; name one, a pid file, or * for all", begins))
+		return nil, app.Exit(app.ExitUsage, fmt.Errorf("%s* is no beginning of process ids; name one, a pid file, or * for all", begins))
 	}
 	pids, err := processes(name)
 	if err != nil {
-		return nil, Exit(ExitUnavailable, fmt.Errorf("running processes can not be listed: %w; name one with --signal COMMAND=PID", err))
+		return nil, app.Exit(app.ExitUnavailable, fmt.Errorf("running processes can not be listed: %w; name one with --signal COMMAND=PID", err))
 	}
 	pids = slices.DeleteFunc(pids, func(pid int) bool { return !strings.HasPrefix(strconv.Itoa(pid), begins) })
 	if len(pids) == 0 {
-		return nil, Exit(ExitUnavailable, fmt.Errorf("no %s processes running whose id begins with %q", name, begins))
+		return nil, app.Exit(app.ExitUnavailable, fmt.Errorf("no %s processes running whose id begins with %q", name, begins))
 	}
 	return pids, nil
 }
@@ -91,24 +92,24 @@ func readPID(s string) (int, error) {
 		if errors.As(err, &pathErr) {
 			err = pathErr.Err
 		}
-		return 0, Exit(ExitUsage, fmt.Errorf("%s is neither a process id nor a pid file that can be read (%w)", cmp.Or(s, `""`), err))
+		return 0, app.Exit(app.ExitUsage, fmt.Errorf("%s is neither a process id nor a pid file that can be read (%w)", cmp.Or(s, `""`), err))
 	}
 	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	if err != nil || pid <= 0 {
-		return 0, Exit(ExitUsage, fmt.Errorf("%s is not a pid file: it does not hold the number of a process", s))
+		return 0, app.Exit(app.ExitUsage, fmt.Errorf("%s is not a pid file: it does not hold the number of a process", s))
 	}
 	return pid, nil
 }
 
 // wrote returns an error if the process that a pid file names is another program.
 func (f *Flags) wrote(path string, pid int) error {
-	name := f.program.Program.String()
+	name := f.kind().String()
 	own, err := command("self")
 	if err != nil {
 		return nil // there is no /proc to ask
 	}
 	if comm, err := command(strconv.Itoa(pid)); err == nil && comm != own && !isNamed(comm, name) {
-		return Exit(ExitUnavailable, fmt.Errorf("%s is of a process that has ended: %d is %s today; is %s running? Name its process with --signal COMMAND=PID", path, pid, comm, name))
+		return app.Exit(app.ExitUnavailable, fmt.Errorf("%s is of a process that has ended: %d is %s today; is %s running? Name its process with --signal COMMAND=PID", path, pid, comm, name))
 	}
 	return nil
 }
@@ -127,7 +128,7 @@ func command(pid string) (string, error) {
 
 // findProcess finds the running program.
 func (f *Flags) findProcess(cmd *cobra.Command) (int, error) {
-	name := Called(f.program.Program)
+	name := app.Called(f.kind())
 	given := cmd.Flags().Changed
 	if given("config") || given("store_dir") || given("pid") {
 		cfg, err := f.locate(cmd)
@@ -139,7 +140,7 @@ func (f *Flags) findProcess(cmd *cobra.Command) (int, error) {
 		if path, err := f.SocketPath(cmd); err == nil {
 			pid, err := admin.Process(cmd.Context(), path)
 			if err == nil || !errors.Is(err, admin.ErrNotRunning) {
-				return pid, Exit(ExitUnavailable, err)
+				return pid, app.Exit(app.ExitUnavailable, err)
 			}
 		}
 		if cfg.PIDFile != "" {
@@ -151,20 +152,20 @@ func (f *Flags) findProcess(cmd *cobra.Command) (int, error) {
 				return pid, err
 			}
 		}
-		return 0, Exit(ExitUnavailable, fmt.Errorf("no running %s is found by its pid file or admin socket; name the process with --signal COMMAND=PID", name))
+		return 0, app.Exit(app.ExitUnavailable, fmt.Errorf("no running %s is found by its pid file or admin socket; name the process with --signal COMMAND=PID", name))
 	}
 	pids, err := processes(name)
 	switch {
 	case err != nil:
-		return 0, Exit(ExitUnavailable, fmt.Errorf("running processes can not be listed: %w; name one with --signal COMMAND=PID, or its configuration with -c", err))
+		return 0, app.Exit(app.ExitUnavailable, fmt.Errorf("running processes can not be listed: %w; name one with --signal COMMAND=PID, or its configuration with -c", err))
 	case len(pids) == 0:
-		return 0, Exit(ExitUnavailable, fmt.Errorf("no %s processes running", name))
+		return 0, app.Exit(app.ExitUnavailable, fmt.Errorf("no %s processes running", name))
 	case len(pids) > 1:
 		text := fmt.Sprintf("multiple %s processes running:", name)
 		for _, pid := range pids {
 			text += "\n" + strconv.Itoa(pid)
 		}
-		return 0, Exit(ExitUsage, errors.New(text+"\nname one with --signal COMMAND=PID, or its configuration with -c"))
+		return 0, app.Exit(app.ExitUsage, errors.New(text+"\nname one with --signal COMMAND=PID, or its configuration with -c"))
 	}
 	return pids[0], nil
 }

@@ -1,4 +1,4 @@
-package app
+package cli
 
 import (
 	"cmp"
@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"petiole/internal/broker"
+	"petiole/internal/app"
 )
 
 // checkCommand looks at a configuration without using it.
@@ -20,7 +20,7 @@ written beside reading the file and those that it names. It ends with 0 if the
 program would accept the file, with 78 if not.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if f.Config == "" {
-				return Exit(ExitUsage, fmt.Errorf("%s needs -c FILE", cmd.CommandPath()))
+				return app.Exit(app.ExitUsage, fmt.Errorf("%s needs -c FILE", cmd.CommandPath()))
 			}
 			return f.check(cmd)
 		},
@@ -34,22 +34,22 @@ func (f *Flags) check(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	if _, err := broker.New(brokerOptions(cfg)); err != nil { // nothing of it starts
-		return Exit(ExitConfig, err)
+	if err := app.Check(cfg); err != nil {
+		return err
 	}
 	for _, w := range cfg.Warnings {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.program.Program, w)
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.kind(), w)
 	}
 	for _, w := range cfg.Exposure() {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.program.Program, w)
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s: %s\n", f.kind(), w)
 	}
 	if c := cfg.Cluster; c != nil && cfg.JetStream.Enabled && len(c.Nodes) == 0 && len(c.Routes) == 1 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "%s: JetStream cannot found a cluster of more than two nodes from a single route: "+
-			"add the server names of all nodes to every node's `cluster` block, as in `nodes: [%s, NAME, NAME]`\n", f.program.Program, cmp.Or(cfg.ServerName, "NAME"))
+			"add the server names of all nodes to every node's `cluster` block, as in `nodes: [%s, NAME, NAME]`\n", f.kind(), cmp.Or(cfg.ServerName, "NAME"))
 	}
 	if cfg.Open() {
-		fmt.Fprintf(cmd.ErrOrStderr(), "%s: everybody who reaches port %d of this machine may connect without a login: add `authorization`, or listen on 127.0.0.1 only\n", f.program.Program, cfg.Port)
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s: everybody who reaches port %d of this machine may connect without a login: add `authorization`, or listen on 127.0.0.1 only\n", f.kind(), cfg.Port)
 	}
-	fmt.Fprintf(cmd.OutOrStdout(), "configuration of %s is valid\n", f.program.Program)
+	fmt.Fprintf(cmd.OutOrStdout(), "configuration of %s is valid\n", f.kind())
 	return nil
 }

@@ -1,4 +1,4 @@
-package app
+package cli
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/internal/app"
 	"petiole/internal/broker"
 	"petiole/internal/escape"
 	"petiole/internal/jetstream/catalog"
@@ -29,7 +30,7 @@ func storageCommand(f *Flags) *cobra.Command {
 as the program was told it: with -c or with -sd. stat, verify, dump and backup
 change nothing.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return Exit(ExitUsage, fmt.Errorf("%s needs a command: stat, verify, dump, salvage, compact, move, backup or restore", cmd.CommandPath()))
+			return app.Exit(app.ExitUsage, fmt.Errorf("%s needs a command: stat, verify, dump, salvage, compact, move, backup or restore", cmd.CommandPath()))
 		},
 	}
 	c.AddCommand(storageStat(f), storageVerify(f), storageDump(f),
@@ -43,13 +44,8 @@ func (f *Flags) storeDir(cmd *cobra.Command) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	dir := cfg.JetStream.StoreDir
-	if dir == "" {
-		if dir, err = defaultStoreDir(f.program.Program); err != nil {
-			return "", Exit(ExitConfig, err)
-		}
-	}
-	return dir, nil
+	dir, err := app.StoreDir(f.kind(), cfg)
+	return dir, app.Exit(app.ExitConfig, err)
 }
 
 // withStore runs fn on the store that the flags point to.
@@ -62,14 +58,14 @@ func (f *Flags) withStore(cmd *cobra.Command, fn func(*storagetool.Store) error)
 	tellLeftovers(cmd, storagetool.Leftovers(dir))
 	switch {
 	case errors.Is(err, storage.ErrLocked):
-		return Exit(ExitCannotStore, fmt.Errorf("store directory %s is %w: stop it first, or look at a copy; `%s status` asks a running one", dir, storage.ErrLocked, Called(f.program.Program)))
+		return app.Exit(app.ExitCannotStore, fmt.Errorf("store directory %s is %w: stop it first, or look at a copy; `%s status` asks a running one", dir, storage.ErrLocked, app.Called(f.kind())))
 	case errors.Is(err, storagetool.ErrNoStore):
-		return Exit(ExitCannotStore, fmt.Errorf("%w; say where the store is with -c or -sd", err))
+		return app.Exit(app.ExitCannotStore, fmt.Errorf("%w; say where the store is with -c or -sd", err))
 	case err != nil:
-		return Exit(ExitCannotStore, err)
+		return app.Exit(app.ExitCannotStore, err)
 	}
 	defer s.Close() // only a lock
-	s.Program = f.program.Program.String()
+	s.Program = f.kind().String()
 	cmd.SetOut(output{cmd.OutOrStdout()})
 	return storageError(fn(s))
 }
@@ -80,7 +76,7 @@ type output struct{ io.Writer }
 func (o output) Write(b []byte) (int, error) {
 	n, err := o.Writer.Write(b)
 	if err != nil {
-		err = Exit(ExitFailure, fmt.Errorf("print: %w", err))
+		err = app.Exit(app.ExitFailure, fmt.Errorf("print: %w", err))
 	}
 	return n, err
 }
@@ -94,20 +90,20 @@ func tellLeftovers(cmd *cobra.Command, left []storagetool.Leftover) {
 
 // storageError gives err, of storagetool, its exit code.
 func storageError(err error) error {
-	var coded *Error
+	var coded *app.Error
 	switch {
 	case err == nil || errors.As(err, &coded):
 		return err
 	case errors.Is(err, storagetool.ErrNotBackup), errors.Is(err, storagetool.ErrBadBackup), errors.Is(err, storagetool.ErrDamaged),
 		errors.Is(err, storagetool.ErrNoBackup), errors.Is(err, storagetool.ErrOtherProgram), errors.Is(err, context.Canceled),
 		errors.Is(err, storagetool.ErrUnsettled), errors.Is(err, catalog.ErrNotMoved):
-		return Exit(ExitFailure, err)
+		return app.Exit(app.ExitFailure, err)
 	case errors.Is(err, storagetool.ErrNoStream):
-		return Exit(ExitUsage, err)
+		return app.Exit(app.ExitUsage, err)
 	case errors.Is(err, storage.ErrFormat), errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS), errors.Is(err, storage.ErrLocked), errors.Is(err, storagetool.ErrExists), errors.Is(err, fs.ErrNotExist):
-		return Exit(ExitCannotStore, err)
+		return app.Exit(app.ExitCannotStore, err)
 	}
-	return Exit(ExitStorage, err)
+	return app.Exit(app.ExitStorage, err)
 }
 
 func storageStat(f *Flags) *cobra.Command {
@@ -126,10 +122,10 @@ looked at can be read, which is much less than verify reads, and 1 otherwise.`,
 				if asJSON {
 					err = WriteJSON(cmd.OutOrStdout(), st)
 				} else {
-					err = writeStat(cmd.OutOrStdout(), st, f.program.Program.String())
+					err = writeStat(cmd.OutOrStdout(), st, f.kind().String())
 				}
 				if err == nil && len(st.Damage) > 0 {
-					err = Exit(ExitFailure, fmt.Errorf("store directory %s is damaged: %s", st.StoreDir, count(uint64(len(st.Damage)), "finding")))
+					err = app.Exit(app.ExitFailure, fmt.Errorf("store directory %s is damaged: %s", st.StoreDir, count(uint64(len(st.Damage)), "finding")))
 				}
 				return err
 			})
@@ -230,7 +226,7 @@ Nothing is changed. The exit code is 0 if nothing is damaged and 1 otherwise.`,
 					err = writeReport(cmd.OutOrStdout(), r)
 				}
 				if err == nil && len(r.Damage) > 0 {
-					err = Exit(ExitFailure, fmt.Errorf("store directory %s is damaged: %s", r.StoreDir, count(uint64(len(r.Damage)), "finding")))
+					err = app.Exit(app.ExitFailure, fmt.Errorf("store directory %s is damaged: %s", r.StoreDir, count(uint64(len(r.Damage)), "finding")))
 				}
 				return err
 			})
@@ -295,10 +291,10 @@ stands where the log holds no record, as after a clean stop, before which all is
 checkpointed.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.limit < 0 {
-				return Exit(ExitUsage, fmt.Errorf("--limit %d: accepted: 0 for no limit, or the number of records", o.limit))
+				return app.Exit(app.ExitUsage, fmt.Errorf("--limit %d: accepted: 0 for no limit, or the number of records", o.limit))
 			}
 			if o.asJSON && !o.positions {
-				return Exit(ExitUsage, errors.New("--json: records are printed as text; accepted: --positions --json"))
+				return app.Exit(app.ExitUsage, errors.New("--json: records are printed as text; accepted: --positions --json"))
 			}
 			return f.withStore(cmd, func(s *storagetool.Store) error {
 				group, err := groupOf(s, o.group)
@@ -431,7 +427,7 @@ func ofAccount(c *cobra.Command, flag string, name *string) {
 			return nil
 		}
 		if *name == "" {
-			return Exit(ExitUsage, fmt.Errorf("--account says whose stream --%s names: add that", flag))
+			return app.Exit(app.ExitUsage, fmt.Errorf("--account says whose stream --%s names: add that", flag))
 		}
 		if *account == broker.GlobalAccount {
 			return nil // its streams are named without it

@@ -1,4 +1,4 @@
-package app
+package cli
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"petiole/internal/app"
 	"petiole/internal/broker"
 	"petiole/internal/config"
 	"petiole/internal/storagetool"
@@ -27,11 +28,11 @@ The program has to have been stopped cleanly.`,
 			from, to := args[0], args[1]
 			for _, name := range args {
 				if name == "" || strings.ContainsAny(name, " \t\r\n") {
-					return Exit(ExitUsage, fmt.Errorf("%q is not an account; accepted: names without blanks, such as '$G'", name))
+					return app.Exit(app.ExitUsage, fmt.Errorf("%q is not an account; accepted: names without blanks, such as '$G'", name))
 				}
 			}
 			if from == to {
-				return Exit(ExitUsage, fmt.Errorf("the streams of %s are to stay in %s", from, to))
+				return app.Exit(app.ExitUsage, fmt.Errorf("the streams of %s are to stay in %s", from, to))
 			}
 			return f.withStore(cmd, func(s *storagetool.Store) error {
 				names, err := s.Move(from, to, stream)

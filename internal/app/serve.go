@@ -1,0 +1,252 @@
+package app
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"os/signal"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"petiole/internal/admin"
+	"petiole/internal/config"
+)
+
+// ServeOptions configure [Serve].
+type ServeOptions struct {
+	Load       func() (*config.Config, error) // reads the configuration for a reload
+	Stderr     io.Writer                      // receives the log unless a log file is configured
+	Supervisor *Supervisor                    // nil: systemd, if the environment names its socket
+}
+
+// Serve runs a node as the main task of the process: it opens the log, handles signals and reports
+// to the service manager. It returns after a stop signal or a storage failure.
+func Serve(p Program, cfg *config.Config, o ServeOptions) error {
+	log, err := newLogger(cfg.Log, o.Stderr)
+	if err != nil {
+		return err
+	}
+	for _, w := range cfg.Warnings {
+		log.Warn("setting to look at", "at", w.String())
+	}
+	relaxTimers() // before a thread can wait for the disk, because all of them have to take part
+	// For good: a signal that comes while the program ends, for a reason of its
+	// own, must not take the place of the exit code.
+	signals := incoming(slices.Concat([]os.Signal{os.Interrupt, syscall.SIGTERM}, reopenSignals, reloadSignals, lameDuckSignals)...)
+	// A write that a limit on file sizes refuses is a write that failed, to be
+	// reported as such.
+	if len(ignoredSignals) > 0 { // without any, Ignore ignores all
+		signal.Ignore(ignoredSignals...)
+	}
+
+	n, err := Start(p, cfg, log.Logger)
+	if err != nil {
+		if cfg.Log.File != "" {
+			log.Error("not started", "error", err)
+		}
+		return err
+	}
+	n.log = log
+	n.announce()
+	n.boss = cmp.Or(o.Supervisor, supervised())
+	// A broker whose locks are held for good does not answer. A disk that is slow is no
+	// reason to start anew.
+	if err := n.boss.ready(func() { n.Broker.Stats() }); err != nil {
+		log.Warn("the service manager does not hear that the program serves, and may end it", "error", err)
+	}
+	n.load.Store(&o.Load)
+	joining, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go n.joinAtStart(joining)
+	return n.run(n.boss.heed(signals), o.Load)
+}
+
+// incoming delivers the signals of these kinds from now on. Each kind waits in a
+// place of its own, so that many of one kind, such as reloads while one is under
+// way, cannot take the place of another, such as the stop behind them. One that
+// comes while another of its kind waits is the same request.
+func incoming(kinds ...os.Signal) <-chan os.Signal {
+	all := make(chan os.Signal)
+	for _, kind := range kinds {
+		one := make(chan os.Signal, 1)
+		signal.Notify(one, kind)
+		go func() {
+			for sig := range one {
+				all <- sig
+			}
+		}()
+	}
+	return all
+}
+
+// run waits for what ends the program, and returns why, with an exit code. load
+// reads the configuration anew.
+func (n *Node) run(signals <-chan os.Signal, load func() (*config.Config, error)) error {
+	log := n.Log
+	n.load.Store(&load)
+	var duck chan error // the end of lame duck mode
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	for {
+		select {
+		case err := <-n.Failed():
+			return n.storageFailed(err)
+		case err := <-duck:
+			if err != nil {
+				log.Warn("lame duck: the clients that are left are cut off", "error", err)
+			}
+			return n.stop(signals, "clients are gone")
+		case sig := <-signals:
+			switch {
+			case slices.Contains(reopenSignals, sig):
+				if err := n.log.reopen(); err != nil {
+					log.Error("log file not opened anew", "error", err)
+				} else {
+					log.Info("log file opened anew")
+				}
+			case slices.Contains(reloadSignals, sig):
+				_ = n.reload(load) // it is logged
+			case slices.Contains(lameDuckSignals, sig) && duck == nil:
+				c := n.Config()
+				log.Info("lame duck: no new clients are taken", "clients", n.Broker.Stats().Connections, "grace", c.LameDuckGrace, "duration", c.LameDuck)
+				duck = make(chan error, 1)
+				if m := n.monitor.Load(); m != nil {
+					m.LameDuck()
+				}
+				go func() {
+					n.handOver(ctx)
+					duck <- n.Broker.LameDuck(ctx, c.LameDuck, c.LameDuckGrace)
+				}()
+			case slices.Contains(lameDuckSignals, sig):
+			case sig == syscall.SIGTERM && duck != nil:
+				// Whoever supervises the program sends it after the hook that
+				// began this; clients are to leave in their time.
+				log.Info("lame duck: the stop that is asked for is under way", "signal", sig.String())
+			default:
+				return n.stop(signals, sig.String())
+			}
+		}
+	}
+}
+
+// stop ends the program in order.
+func (n *Node) stop(signals <-chan os.Signal, why string) error {
+	n.Log.Info("stopping", "signal", why)
+	n.boss.stopping()
+	began := time.Now()
+	go func() {
+		// A second request does not wait for anybody. One that comes along
+		// with the first is the same request, sent twice by a shell or a
+		// supervisor.
+		for sig := range signals {
+			if (sig == os.Interrupt || sig == syscall.SIGTERM) && time.Since(began) > time.Second {
+				n.Log.Warn("stopped at once; what was acknowledged is on disk", "signal", sig.String())
+				os.Exit(ExitFailure)
+			}
+		}
+	}()
+	stopped := make(chan error, 1)
+	go func() { stopped <- n.Stop() }()
+	var err error
+	select {
+	case err = <-stopped:
+		select {
+		case failure := <-n.Failed():
+			return n.storageFailed(failure)
+		default:
+		}
+	case failure := <-n.Failed():
+		return n.storageFailed(failure)
+	}
+	if err == nil {
+		n.Log.Info("stopped", "took", time.Since(began).Round(100*time.Microsecond))
+	}
+	return err
+}
+
+// storageFailed is the end after a failure of the storage. Nothing may be
+// acknowledged any more, and nothing in memory is worth saving: what was
+// acknowledged is on disk. The program leaves at once, even out of the middle of
+// a stop, so that a service manager starts it anew.
+func (n *Node) storageFailed(err error) error {
+	err = fmt.Errorf("storage failed: %w; start again to recover from disk, and check the disk and the space on it (store directory %s)", err, n.Config().JetStream.StoreDir)
+	if n.Config().Log.File != "" {
+		n.Log.Error("stopping", "error", err)
+	}
+	return Exit(ExitStorage, err)
+}
+
+// reload reads the configuration anew and says what became of it.
+func (n *Node) reload(load func() (*config.Config, error)) error {
+	next, err := load()
+	var changed []string
+	if err == nil {
+		changed, err = n.Reload(next)
+	}
+	if err != nil {
+		n.refused.Store(&admin.Refused{Time: time.Now(), Reasons: ErrorLines(err)})
+		for _, line := range ErrorLines(err) {
+			n.Log.Error("configuration not reloaded", "error", line)
+		}
+		return err
+	}
+	n.refused.Store(nil)
+	for _, w := range next.Warnings {
+		n.Log.Warn("setting to look at", "at", w.String())
+	}
+	n.Log.Info("configuration reloaded", "changed", strings.Join(changed, " "))
+	return nil
+}
+
+// announce logs the line that says that clients can connect.
+// Test launchers and containers wait for the two lines around it, which nats-server logs too.
+func (n *Node) announce() {
+	attrs := []slog.Attr{
+		slog.String("version", Version),
+		slog.String("name", n.Broker.Name()),
+		slog.String("clients", n.Broker.ClientURL()),
+	}
+	var listen []slog.Attr
+	if a, ok := n.Broker.Addr().(*net.TCPAddr); ok {
+		addr := a.String()
+		if a.IP.IsUnspecified() { // Go reports both families as "::"
+			addr = net.JoinHostPort(cmp.Or(n.Config().Host, "0.0.0.0"), strconv.Itoa(a.Port))
+		}
+		n.Log.Info("Listening for client connections on " + addr)
+		listen = append(listen, slog.String("listen", addr))
+	}
+	if n.Engine != nil {
+		sync := "always"
+		if d := n.Config().JetStream.SyncInterval; d > 0 {
+			sync = d.String()
+		}
+		attrs = append(attrs, slog.String("store_dir", n.storeDir()), slog.String("sync_interval", sync), slog.Int("streams", len(n.Engine.Streams())))
+	} else {
+		attrs = append(attrs, slog.String("jetstream", "off"))
+	}
+	if link := n.currentLink(); link == nil {
+		attrs = append(attrs, slog.String("link", "not configured"))
+	} else {
+		var st admin.Status
+		link.Describe(&st)
+		if st.Hub != nil {
+			attrs = append(attrs, slog.String("edge_id", st.Hub.EdgeID), slog.Int("exports", len(n.Config().Exports)))
+		}
+		if st.Edges != nil {
+			attrs = append(attrs, slog.String("edges", "quic://"+st.Edges.Addr), slog.String("certificate", st.Edges.Fingerprint))
+		}
+	}
+	if n.web != nil {
+		attrs = append(attrs, slog.String("http", n.web.URL()))
+	}
+	attrs = append(attrs, slog.String("ready", n.Ready().Round(100*time.Microsecond).String()))
+	n.Log.LogAttrs(context.Background(), slog.LevelInfo, n.program.Program.String()+" is ready", append(attrs, listen...)...)
+	n.Log.Info("Server is ready")
+}

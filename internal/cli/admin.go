@@ -1,0 +1,115 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"petiole/internal/admin"
+	"petiole/internal/app"
+	"petiole/internal/config"
+	"petiole/internal/escape"
+)
+
+// askTimeout bounds a question to a running program.
+const askTimeout = 5 * time.Second
+
+// Ask returns the status of the running program that the flags point to.
+func (f *Flags) Ask(cmd *cobra.Command) (admin.Status, error) {
+	path, err := f.SocketPath(cmd)
+	if err != nil {
+		return admin.Status{}, err
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), askTimeout)
+	defer cancel()
+	st, err := admin.Ask(ctx, path)
+	escapeAnswer(cmd, &st)
+	return st, app.Exit(app.ExitUnavailable, f.unanswered(path, err))
+}
+
+// Do has the running program that the flags point to do a command, and stores its answer.
+func (f *Flags) Do(cmd *cobra.Command, name string, request, answer any) error {
+	ctx, cancel := context.WithTimeout(cmd.Context(), 2*askTimeout)
+	defer cancel()
+	return f.DoContext(ctx, cmd, name, request, answer)
+}
+
+// DoContext is Do for commands that may take long: it waits until ctx ends.
+func (f *Flags) DoContext(ctx context.Context, cmd *cobra.Command, name string, request, answer any) error {
+	path, err := f.SocketPath(cmd)
+	if err != nil {
+		return err
+	}
+	err = f.unanswered(path, admin.Do(ctx, path, name, request, answer))
+	escapeAnswer(cmd, answer)
+	var refusal *admin.CommandError
+	if errors.As(err, &refusal) {
+		return app.Exit(refusal.Exit, refusal)
+	}
+	return app.Exit(app.ExitUnavailable, err)
+}
+
+// escapeAnswer makes a running program's answer safe to print: it holds the text of edges, clients
+// and strangers. JSON output keeps that text, in JSON's own escapes.
+func escapeAnswer(cmd *cobra.Command, answer any) {
+	if asJSON, _ := cmd.Flags().GetBool("json"); !asJSON {
+		escape.All(answer)
+	}
+}
+
+// unanswered says what to do if no program answers on the socket at path.
+func (f *Flags) unanswered(path string, err error) error {
+	if errors.Is(err, fs.ErrPermission) {
+		return fmt.Errorf("this user may not ask the running program: give the command as the user that runs %s, or as root (%w)", app.Called(f.kind()), err)
+	}
+	if !errors.Is(err, admin.ErrNotRunning) {
+		return err
+	}
+	// Why the socket does not answer says nothing more, and where it was
+	// looked for counts from the directory at hand.
+	err = fmt.Errorf("%w on %s: start %s with JetStream, or say where it runs with -c, -sd or --socket", admin.ErrNotRunning, app.FullPath(path), app.Called(f.kind()))
+	if f.Config != "" && !filepath.IsAbs(path) {
+		err = fmt.Errorf("%w; the store directory in %s counts from where the program was started: go there, or name it in full with -sd", err, f.Config)
+	}
+	return err
+}
+
+// SocketPath finds the admin socket of a running program from the same flags
+// and files that the program was started with.
+func (f *Flags) SocketPath(cmd *cobra.Command) (string, error) {
+	if f.Socket != "" {
+		return f.Socket, nil
+	}
+	cfg, err := f.locate(cmd)
+	if err != nil {
+		return "", err
+	}
+	if f.Config != "" && !cfg.JetStream.Enabled && !cmd.Flags().Changed("store_dir") {
+		return "", app.Exit(app.ExitUnavailable, fmt.Errorf("%w: in %s JetStream is off, and without it a program answers only if it was started with --socket PATH", admin.ErrNotRunning, f.Config))
+	}
+	if cfg.JetStream.StoreDir, err = app.StoreDir(f.kind(), cfg); err != nil {
+		return "", app.Exit(app.ExitConfig, err)
+	}
+	return app.SocketPath(cfg), nil
+}
+
+// locate is Load for finding a running program: what else is wrong in the file,
+// which may have been changed since the program has read it, does not matter.
+func (f *Flags) locate(cmd *cobra.Command) (*config.Config, error) {
+	cfg, err := f.Load(cmd)
+	if err == nil || f.Config == "" || app.ExitCode(err) == app.ExitUsage {
+		return cfg, err
+	}
+	if cfg = config.Locate(f.Config, f.kind()); cfg == nil {
+		if !cmd.Flags().Changed("store_dir") {
+			return nil, err
+		}
+		cfg = config.Default()
+	}
+	return cfg, f.over(cmd, cfg)
+}

@@ -1,0 +1,219 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"petiole/internal/app"
+	"petiole/internal/config"
+)
+
+// Flags are the flags of the bare command, as nats-server has them.
+type Flags struct {
+	program Program
+
+	Config   string
+	Addr     string
+	Port     int
+	Name     string
+	JS       bool
+	StoreDir string
+	Debug    bool
+	Trace    bool
+	LogTime  bool
+	LogUTC   bool
+	Log      string
+	PID      string
+	User     string
+	Pass     string
+	Token    string
+	Test     bool
+	Socket   string
+	Signal   string
+	PortsDir string
+	LogLimit int64
+	Advert   string
+	HTTP     int
+	HTTPS    int
+	TLS      bool
+	TLSFiles config.TLS // cert, key and ca file, verify
+	version  bool
+}
+
+// kind returns which program the flags belong to.
+func (f *Flags) kind() config.Program { return f.program.Server.Program }
+
+// Load reads the configuration file, if one is named, and lays the flags that
+// were given over it: the command line wins, as with nats-server. What an edge was
+// told when it joined a hub is added.
+func (f *Flags) Load(cmd *cobra.Command) (*config.Config, error) {
+	cfg, err := f.read(cmd)
+	if err == nil {
+		f.joined(cmd, cfg)
+	}
+	return cfg, err
+}
+
+// read is Load without what is kept in the store.
+func (f *Flags) read(cmd *cobra.Command) (*config.Config, error) {
+	if f.Config == "" {
+		if cmd.Flags().Changed("config") { // a variable of a shell that is not set, which would drop all logins
+			return nil, app.Exit(app.ExitUsage, errors.New("-c needs a file; leave it out if there is none"))
+		}
+		cfg := config.Default()
+		if err := f.over(cmd, cfg); err != nil {
+			return nil, err
+		}
+		return cfg, cfg.CheckCluster()
+	}
+	var wrong error
+	cfg, err := config.Load(f.Config, f.kind(), func(c *config.Config) { wrong = f.over(cmd, c) })
+	if err := cmp.Or(wrong, err); err != nil {
+		return nil, err
+	}
+	return cfg, nil
+}
+
+// over lays the flags that were given over cfg.
+func (f *Flags) over(cmd *cobra.Command, cfg *config.Config) error {
+	given := cmd.Flags().Changed
+	if given("store_dir") {
+		if f.StoreDir == "" {
+			return app.Exit(app.ExitUsage, errors.New("-sd needs a directory"))
+		}
+		cfg.JetStream.StoreDir = f.StoreDir
+	}
+	if given("socket") {
+		cfg.AdminSocket = f.Socket
+	}
+	if given("addr") {
+		cfg.Host = f.Addr
+	}
+	if given("port") {
+		if f.Port < -1 || f.Port == 0 || f.Port > 65535 {
+			return app.Exit(app.ExitUsage, fmt.Errorf("-p %d: accepted: 1 to 65535, or -1 for one the system chooses", f.Port))
+		}
+		cfg.Port = f.Port
+	}
+	if given("name") {
+		if f.Name == "" || strings.ContainsAny(f.Name, " \t\r\n") {
+			return app.Exit(app.ExitUsage, fmt.Errorf("-n %q: accepted: a name without blanks", f.Name))
+		}
+		cfg.ServerName = f.Name
+	}
+	if given("jetstream") {
+		cfg.JetStream.Enabled = f.JS
+	}
+	if given("debug") {
+		cfg.Log.Debug = f.Debug
+	}
+	if given("trace") {
+		cfg.Log.Trace = f.Trace
+	}
+	if given("logtime") {
+		cfg.Log.Time = f.LogTime
+	}
+	if given("logtime_utc") {
+		cfg.Log.UTC = f.LogUTC
+	}
+	if given("log") {
+		cfg.Log.File = f.Log
+	}
+	if given("pid") {
+		cfg.PIDFile = f.PID
+	}
+	if given("ports_file_dir") {
+		cfg.PortsDir = f.PortsDir
+	}
+	if given("log_size_limit") {
+		if f.LogLimit < 0 {
+			return app.Exit(app.ExitUsage, fmt.Errorf("--log_size_limit %d: accepted: octets, or 0 for no bound", f.LogLimit))
+		}
+		cfg.Log.SizeLimit = f.LogLimit
+	}
+	if given("client_advertise") {
+		cfg.ClientAdvertise = f.Advert
+	}
+	if (f.TLS || f.TLSFiles.Verify) && (f.TLSFiles.CertFile == "" || f.TLSFiles.KeyFile == "") {
+		return app.Exit(app.ExitUsage, errors.New("--tls and --tlsverify need a certificate and its key: name two PEM files with --tlscert and --tlskey"))
+	}
+	if f.TLS || f.TLSFiles.Verify || given("tlscert") || given("tlskey") || given("tlscacert") {
+		t := f.TLSFiles
+		t.Timeout = config.DefaultTLSTimeout
+		if err := config.LoadTLS(&t); err != nil {
+			return app.Exit(app.ExitUsage, fmt.Errorf("--tls: %w", err))
+		}
+		cfg.TLS = &t
+	}
+	if given("http_port") || given("https_port") {
+		if err := f.listenHTTP(cfg); err != nil {
+			return app.Exit(app.ExitUsage, err)
+		}
+	}
+	if given("user") || given("pass") {
+		if f.User == "" || f.Pass == "" {
+			return app.Exit(app.ExitUsage, errors.New("--user and --pass are needed together"))
+		}
+		cfg.Auth = config.Authorization{User: f.User, Password: f.Pass, Timeout: cfg.Auth.Timeout}
+	}
+	if given("auth") {
+		if f.Token == "" { // a variable of a shell that is not set, which would let everybody in
+			return app.Exit(app.ExitUsage, errors.New("--auth needs a token; leave it out if nobody has to log in"))
+		}
+		cfg.Auth = config.Authorization{Token: f.Token, Timeout: cfg.Auth.Timeout}
+	}
+	if given("store_dir") && !cfg.JetStream.Enabled {
+		cfg.Warnings = append(cfg.Warnings, idleStore)
+	}
+	return app.Exit(app.ExitUsage, f.applyClusterFlags(cmd, cfg))
+}
+
+// listenHTTP lays -m and -ms over cfg.
+func (f *Flags) listenHTTP(cfg *config.Config) error {
+	for name, port := range map[string]int{"http_port": f.HTTP, "https_port": f.HTTPS} {
+		if port < -1 || port > 65535 {
+			return fmt.Errorf("--%s %d: accepted: 1 to 65535, -1 for one the system chooses, or 0 for none", name, port)
+		}
+	}
+	switch {
+	case f.HTTP != 0 && f.HTTPS != 0:
+		return errors.New("--http_port and --https_port exclude each other: keep one of them")
+	case f.HTTPS != 0 && cfg.TLS == nil:
+		return errors.New("--https_port needs a certificate and its key: name two PEM files with --tlscert and --tlskey, or use --http_port")
+	}
+	cfg.HTTP.Port, cfg.HTTP.TLSPort = f.HTTP, f.HTTPS
+	return nil
+}
+
+// joined adds to an edge's configuration the hub that it has joined, if it names none itself.
+// Whoever has joined one wants JetStream, too.
+func (f *Flags) joined(cmd *cobra.Command, cfg *config.Config) {
+	if f.kind() != config.Edge || cfg.Uplink != nil {
+		return
+	}
+	dir, err := app.StoreDir(f.kind(), cfg)
+	if err != nil {
+		return // there is no place where it could have been kept
+	}
+	file := filepath.Join(dir, config.JoinedFile)
+	if _, err := os.Lstat(file); err != nil && os.Getenv(app.JoinVariable) == "" { // with that it joins when it has started
+		return
+	}
+	if !cfg.JetStream.Enabled && (cfg.At("jetstream").Line > 0 || cmd.Flags().Changed("jetstream")) {
+		cfg.Warnings = append(cfg.Warnings, &config.Problem{File: file, What: "the hub that this edge has joined is not connected to, for JetStream is off", Remedy: "turn it on"})
+		return
+	}
+	cfg.JetStream.Enabled, cfg.JetStream.StoreDir = true, dir
+	cfg.Warnings = slices.DeleteFunc(cfg.Warnings, func(p *config.Problem) bool { return p == idleStore })
+	app.Joined(cfg)
+}
+
+// idleStore warns of a store directory that nothing uses.
+var idleStore = &config.Problem{Key: "-sd", What: "has no effect, for JetStream is off", Remedy: "turn it on with -js"}

@@ -1,0 +1,73 @@
+//go:build !windows
+
+package cli
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"petiole/internal/app"
+	"petiole/internal/config"
+)
+
+// Flags count as what is in the file: what needs JetStream may have it from there.
+func TestFlagsCountForTheFile(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "hub.conf")
+	if err := os.WriteFile(path, []byte("listen: \"127.0.0.1:-1\"\nedges { listen: \"127.0.0.1:-1\" }\njetstream: off\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		flags []string
+		want  int
+	}{{nil, app.ExitConfig}, {[]string{"-js", "-sd", t.TempDir()}, app.ExitOK}, {[]string{"-sd", t.TempDir()}, app.ExitConfig}} {
+		var out bytes.Buffer
+		if code := Run(Program{Server: app.Program{Program: config.Hub}}, append([]string{"-t", "-c", path}, c.flags...), &out, &out); code != c.want {
+			t.Errorf("%q: exit code %d, want %d\n%s", c.flags, code, c.want, &out)
+		}
+	}
+}
+
+// Flags may hold a URL with a password as well, where none belongs.
+func TestErrorsShowNoSecrets(t *testing.T) {
+	for _, flags := range [][]string{
+		{"-t", "--client_advertise", "nats://u:hidden@host"}, {"-p", "nats://u:hidden@host"}, {"nats://u:hidden@host"}, {"-c", "nats://u:hidden@host"},
+	} {
+		var out bytes.Buffer
+		if code := Run(Program{Server: app.Program{Program: config.Edge}}, flags, &out, &out); code == app.ExitOK || strings.Contains(out.String(), "hidden") {
+			t.Errorf("%q: exit code %d\n%s", flags, code, &out)
+		}
+	}
+}
+
+func TestHTTPFlags(t *testing.T) {
+	for _, tc := range []struct {
+		http, https int
+		tls         bool
+		want        config.HTTP
+		err         string
+	}{
+		{http: 8222, want: config.HTTP{Host: "h", Port: 8222}},
+		{http: -1, want: config.HTTP{Host: "h", Port: -1}},
+		{want: config.HTTP{Host: "h"}},
+		{https: 443, tls: true, want: config.HTTP{Host: "h", TLSPort: 443}},
+		{https: 443, err: "needs a certificate"},
+		{http: 1, https: 2, tls: true, err: "exclude each other"},
+		{http: 70000, err: "--http_port 70000: accepted"},
+	} {
+		cfg := config.Default()
+		cfg.HTTP = config.HTTP{Host: "h", Port: 1}
+		if tc.tls {
+			cfg.TLS = &config.TLS{}
+		}
+		err := (&Flags{HTTP: tc.http, HTTPS: tc.https}).listenHTTP(cfg)
+		switch {
+		case tc.err != "" && (err == nil || !strings.Contains(err.Error(), tc.err)):
+			t.Errorf("%+v: %v", tc, err)
+		case tc.err == "" && (err != nil || cfg.HTTP != tc.want):
+			t.Errorf("%+v: %+v, %v", tc, cfg.HTTP, err)
+		}
+	}
+}

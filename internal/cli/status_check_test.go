@@ -1,0 +1,40 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/internal/admin"
+	"petiole/internal/app"
+)
+
+func TestCheckStatus(t *testing.T) {
+	stream := func(state string) *admin.JetStream {
+		return &admin.JetStream{Streams: []admin.Stream{{Name: "OK"}, {Name: "SALES", State: state, Reason: "why"}}}
+	}
+	edges := []admin.Attention{{Edge: "store-42", Advice: "Call the shop."}}
+	for name, tc := range map[string]struct {
+		st   admin.Status
+		code int
+		want string
+	}{
+		"well":     {admin.Status{Program: "edge", JetStream: stream("")}, app.ExitOK, "edge is well\n"},
+		"resting":  {admin.Status{JetStream: stream("resting")}, app.ExitFailure, "stream SALES rests: why\n"},
+		"damaged":  {admin.Status{JetStream: stream("quarantined"), Attention: edges}, app.ExitNotWell, "stream SALES is out of service: why\nedge store-42: Call the shop.\n"},
+		"full":     {admin.Status{JetStream: &admin.JetStream{Space: admin.Space{Full: true, Reason: "why"}}}, app.ExitNotWell, "the disk is full, messages are refused until there is room: why\n"},
+		"limited":  {admin.Status{JetStream: &admin.JetStream{Limit: "max_file"}}, app.ExitNotWell, "messages are refused, as streams have all that they may take: raise max_file, or delete or purge streams\n"},
+		"stalled":  {admin.Status{JetStream: &admin.JetStream{Log: admin.WAL{Stalled: 7 * time.Second, Waiting: "fsync 1.wal"}}}, app.ExitNotWell, "the disk does not answer, for 7s so far (fsync 1.wal): nothing is acknowledged until it does\n"},
+		"reload":   {admin.Status{Refused: &admin.Refused{Reasons: []string{"a", "b"}}}, app.ExitFailure, "the configuration is an older one, as the file was refused: a\nthe configuration is an older one, as the file was refused: b\n"},
+		"attended": {admin.Status{Attention: edges}, app.ExitFailure, "edge store-42: Call the shop.\n"},
+	} {
+		var out strings.Builder
+		if err := checkStatus(&out, &tc.st, false); app.ExitCode(err) != tc.code || out.String() != tc.want {
+			t.Errorf("%s: code %d, %q", name, app.ExitCode(err), out.String())
+		}
+	}
+	var out strings.Builder
+	if err := checkStatus(&out, &admin.Status{}, true); err != nil || out.String() != "[]\n" {
+		t.Errorf("%v, %q", err, out.String())
+	}
+}
