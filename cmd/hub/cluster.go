@@ -2,15 +2,12 @@ package main
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
-	"log/slog"
 	"sync/atomic"
 
 	"github.com/nats-io/nkeys"
 
 	"petiole/hub/cluster"
-	"petiole/hub/gateway"
 	"petiole/hub/mesh"
 	"petiole/hub/node"
 	"petiole/internal/admin"
@@ -53,14 +50,14 @@ func (m *member) Prepare(o *broker.Options) { o.Interest = m.interest.Change }
 func (m *member) Open(n *app.Node) (err error) {
 	m.app = n
 	c := n.Config()
-	o := node.Options{
-		Broker: n.Broker, Engine: n.Engine, Log: n.Log, Mesh: m.meshOptions(c.Cluster), Gateway: gatewayOptions(c.Gateway, n.Log),
-		Cluster: cluster.Options{
-			FS: vfs.OS, Dir: storagetool.ClusterDir(c.JetStream.StoreDir), Tags: c.Tags, UniqueTag: c.JetStream.UniqueTag, OnFail: n.Fail,
-		},
-	}
-	if c.Cluster != nil {
-		o.Cluster.Nodes = c.Cluster.Nodes
+	o := node.OptionsFrom(c, n.Log)
+	o.Broker, o.Engine = n.Broker, n.Engine
+	o.Cluster.FS, o.Cluster.Dir, o.Cluster.OnFail = vfs.OS, storagetool.ClusterDir(c.JetStream.StoreDir), n.Fail
+	o.Mesh.Interest, o.Mesh.Software = m.interest, app.Version
+	o.Mesh.Find = func(account string) {
+		if nkeys.IsValidPublicAccountKey(account) { // others are in the configuration
+			n.FindAccount(account)
+		}
 	}
 	switch m.node, err = node.New(o); {
 	case errors.Is(err, cluster.ErrRenamed):
@@ -72,59 +69,6 @@ func (m *member) Open(n *app.Node) (err error) {
 		m.node.Edges.SetDescribe(n.Self)
 	}
 	return nil
-}
-
-func (m *member) meshOptions(c *config.Cluster) mesh.Options {
-	o := mesh.Options{Interest: m.interest, Software: app.Version, Find: func(account string) {
-		if nkeys.IsValidPublicAccountKey(account) { // others are in the configuration
-			m.app.FindAccount(account)
-		}
-	}}
-	if c != nil {
-		o.Cluster, o.Listen, o.Advertise, o.Routes = c.Name, c.Addr(), c.Advertise, routes(c.Routes)
-		o.User, o.Password, o.TLS = c.User, c.Password, renewingTLS(c.TLS, m.app.Log)
-	}
-	return o
-}
-
-func gatewayOptions(g *config.Gateway, log *slog.Logger) *gateway.Options {
-	if g == nil {
-		return nil
-	}
-	o := &gateway.Options{
-		Cluster: g.Name, Listen: g.Addr(), Advertise: g.Advertise, RejectUnknown: g.RejectUnknown,
-		User: g.User, Password: g.Password, TLS: renewingTLS(g.TLS, log),
-	}
-	for _, r := range g.Remotes {
-		o.Remotes = append(o.Remotes, gateway.Remote{Name: r.Name, Routes: routes(r.Routes), TLS: renewingTLS(r.TLS, log)})
-	}
-	return o
-}
-
-func routes(configured []config.Route) (list []mesh.Route) {
-	for _, r := range configured {
-		list = append(list, mesh.Route(r))
-	}
-	return list
-}
-
-// renewingTLS reads the certificate files for each connection, so that a renewal needs no restart.
-// It returns nil without TLS.
-func renewingTLS(t *config.TLS, log *slog.Logger) func() *tls.Config {
-	if t == nil {
-		return nil
-	}
-	var last atomic.Pointer[tls.Config]
-	last.Store(t.Config)
-	return func() *tls.Config {
-		next, err := t.Read()
-		if err != nil { // they are being replaced, maybe
-			log.Error("the certificates for nodes of the cluster were not read anew; those from before are used", "error", err)
-			return last.Load()
-		}
-		last.Store(next)
-		return next
-	}
 }
 
 func (m *member) Start() error {
@@ -152,15 +96,7 @@ func (m *member) Start() error {
 	return nil
 }
 
-func (m *member) Reload(c *config.Config) {
-	if c.Cluster != nil {
-		m.node.Mesh.SetLogin(c.Cluster.User, c.Cluster.Password)
-		m.node.Mesh.SetRoutes(routes(c.Cluster.Routes))
-	}
-	if g := gatewayOptions(c.Gateway, m.app.Log); g != nil {
-		m.node.Gateway.SetLogins(g.User, g.Password, g.Remotes)
-	}
-}
+func (m *member) Reload(c *config.Config) { m.node.Reload(c, m.app.Log) }
 
 func (m *member) Leave(ctx context.Context) error { return m.node.Leave(ctx) }
 

@@ -1,20 +1,15 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"net"
-	"strconv"
 
 	"petiole/hub/devices"
 	book "petiole/hub/edges"
-	"petiole/internal/accounts"
+	"petiole/hub/node"
 	"petiole/internal/admin"
 	"petiole/internal/app"
-	"petiole/internal/jetstream"
 	"petiole/internal/monitor"
-	"petiole/sync/frame"
 	"petiole/sync/link"
 )
 
@@ -23,7 +18,7 @@ type edges struct {
 	*link.Hub
 	node    *app.Node
 	invited *devices.Book
-	scope   scope
+	scope   node.EdgeScope
 	unwatch func()
 	untune  func()
 }
@@ -42,31 +37,11 @@ func startLink(n *app.Node) (app.Link, error) {
 	if n.Engine == nil {
 		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges: a hub keeps what edges export in JetStream, which is off: leave jetstream on"))
 	}
-	port := c.Edges.Port
-	if port < 0 {
-		port = 0 // the system chooses
-	}
-	lc := link.HubConfig{
-		Listen: net.JoinHostPort(c.Edges.Host, strconv.Itoa(port)),
-		Name:   n.Broker.Name(),
-		ID:     n.Broker.ID(),
-		TLS:    link.ServerTLS{Dir: c.JetStream.StoreDir},
-
-		Clustered: clusterNode(n) != nil,
-	}
-	if t := c.Edges.TLS; t != nil {
-		lc.TLS.CertFile, lc.TLS.KeyFile = t.CertFile, t.KeyFile
-	}
-	for _, u := range c.Edges.Users {
-		if u.Nkey != "" {
-			lc.NKeys = append(lc.NKeys, link.NKey{Public: u.Nkey, Account: u.Account, Streams: u.Streams})
-		} else {
-			lc.Users = append(lc.Users, link.User{Name: u.User, Password: u.Password, Account: u.Account, Streams: u.Streams})
-		}
-	}
+	lc := node.LinkConfig(c, n.Broker)
+	lc.Clustered = clusterNode(n) != nil
 	var credentials func(context.Context, *link.Pass) (*link.Grant, error)
 	if c.Operator != nil {
-		credentials = login(n.Broker)
+		credentials = node.EdgeLogin(n.Broker)
 	}
 	sink, invited, err := openStores(n)
 	if err != nil {
@@ -81,7 +56,7 @@ func startLink(n *app.Node) (app.Link, error) {
 		Sink:       book.Guard(sink),
 		Login:      credentials,
 		Devices:    invited.Edges(),
-		Admit:      admit(n.Engine, n.FindAccount),
+		Admit:      node.AdmitEdge(n.Engine, n.FindAccount),
 		Limits:     n.EdgeLimits,
 		CountOlder: countOlder,
 		Observe:    n.ObserveEdge,
@@ -103,24 +78,8 @@ func startLink(n *app.Node) (app.Link, error) {
 		hub.Close()
 		return nil, app.Exit(app.ExitConfig, fmt.Errorf("edges { advertise }: %w", err))
 	}
-	e.unwatch, e.untune = watchLogins(n.Broker, hub), tuneGC(hub.Links)
+	e.unwatch, e.untune = node.WatchLogins(n.Broker, hub), tuneGC(hub.Links)
 	return e, nil
-}
-
-// admit refuses edges whose account has no JetStream. An account that is not there is looked for
-// by find first: those of an operator come when they are needed.
-func admit(e *jetstream.Engine, find func(account string)) func(*link.Identity) error {
-	return func(id *link.Identity) error {
-		account := cmp.Or(id.Account, accounts.Global)
-		if !e.Serves(account) {
-			find(account)
-		}
-		if e.Serves(account) {
-			return nil
-		}
-		return &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
-			"account %q of the hub has no JetStream; it has to get that there, and this edge keeps its messages until then", account)}
-	}
 }
 
 // Describe implements app.Link.

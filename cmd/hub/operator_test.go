@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/jwt/v2"
 
 	"petiole/hub/ingest"
+	"petiole/hub/node"
 	"petiole/internal/app"
 	"petiole/internal/broker"
 	"petiole/internal/config"
@@ -164,7 +165,7 @@ func TestEdgeOfAnOperator(t *testing.T) {
 	l, err := link.NewHub(link.HubOptions{
 		Config: link.HubConfig{Listen: "127.0.0.1:0", Name: "hub", TLS: link.ServerTLS{Dir: store}},
 		Sink:   ingest.New(ingest.Options{Engine: p.js}),
-		Login:  login(p.hub), Admit: admit(p.js, func(string) {}),
+		Login:  node.EdgeLogin(p.hub), Admit: node.AdmitEdge(p.js, func(string) {}),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -173,7 +174,7 @@ func TestEdgeOfAnOperator(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	defer watchLogins(p.hub, l)()
+	defer node.WatchLogins(p.hub, l)()
 	p.push(acc.Key, acc.JWT)
 
 	b, err := broker.New(broker.Options{NoListen: true})

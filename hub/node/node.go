@@ -2,6 +2,9 @@
 // the replicated groups and the router. The hub program and all tests use it, in this order:
 //
 //	broker.New, jetstream.Open, New, Broker.Start, Start … Leave, Broker.Shutdown, Close, Engine.Close
+//
+// The package also holds the wiring that a single hub shares with a node: the settings of the
+// listener for edges ([LinkConfig]) and the checks that admit an edge ([EdgeLogin], [AdmitEdge]).
 package node
 
 import (

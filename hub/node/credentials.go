@@ -1,6 +1,7 @@
-package main
+package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	"petiole/internal/accounts"
 	"petiole/internal/broker"
+	"petiole/internal/jetstream"
 	"petiole/internal/resolver"
 	"petiole/sync/frame"
 	"petiole/sync/link"
@@ -16,7 +18,7 @@ import (
 
 // login returns what decides about edges with credentials: who decides about clients with
 // them, at the broker.
-func login(b *broker.Server) func(context.Context, *link.Pass) (*link.Grant, error) {
+func EdgeLogin(b *broker.Server) func(context.Context, *link.Pass) (*link.Grant, error) {
 	return func(ctx context.Context, p *link.Pass) (*link.Grant, error) {
 		host, _, _ := net.SplitHostPort(p.Addr)
 		adm, err := b.Admit(ctx, &broker.Login{
@@ -37,7 +39,7 @@ func login(b *broker.Server) func(context.Context, *link.Pass) (*link.Grant, err
 
 // watchLogins has the hub look again at the edges of an account whenever the broker does at its
 // clients, until stop is called.
-func watchLogins(b *broker.Server, hub *link.Hub) (stop func()) {
+func WatchLogins(b *broker.Server, hub *link.Hub) (stop func()) {
 	return b.WatchLogins(func(account string) {
 		if account == accounts.Global {
 			account = ""
@@ -80,4 +82,20 @@ func grant(adm *broker.Admission) *link.Grant {
 	}
 	g.Remedy = func(stream string) string { return "let the user publish to " + createSubject + stream }
 	return g
+}
+
+// admit refuses edges whose account has no JetStream. An account that is not there is looked for
+// by find first: those of an operator come when they are needed.
+func AdmitEdge(e *jetstream.Engine, find func(account string)) func(*link.Identity) error {
+	return func(id *link.Identity) error {
+		account := cmp.Or(id.Account, accounts.Global)
+		if !e.Serves(account) {
+			find(account)
+		}
+		if e.Serves(account) {
+			return nil
+		}
+		return &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
+			"account %q of the hub has no JetStream; it has to get that there, and this edge keeps its messages until then", account)}
+	}
 }

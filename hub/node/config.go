@@ -1,0 +1,109 @@
+package node
+
+import (
+	"crypto/tls"
+	"log/slog"
+	"net"
+	"strconv"
+	"sync/atomic"
+
+	"petiole/hub/cluster"
+	"petiole/hub/gateway"
+	"petiole/hub/mesh"
+	"petiole/internal/broker"
+	"petiole/internal/config"
+	"petiole/sync/link"
+)
+
+// OptionsFrom returns the options that the configuration determines. The caller adds the broker, the
+// engine, the mesh's interest and the cluster's storage.
+func OptionsFrom(c *config.Config, log *slog.Logger) Options {
+	o := Options{
+		Log: log, Gateway: gatewayOptions(c.Gateway, log),
+		Cluster: cluster.Options{Tags: c.Tags, UniqueTag: c.JetStream.UniqueTag},
+	}
+	if c := c.Cluster; c != nil {
+		o.Cluster.Nodes = c.Nodes
+		o.Mesh = mesh.Options{
+			Cluster: c.Name, Listen: c.Addr(), Advertise: c.Advertise, Routes: routes(c.Routes),
+			User: c.User, Password: c.Password, TLS: renewingTLS(c.TLS, log),
+		}
+	}
+	return o
+}
+
+// Reload applies the routes and logins of c. The other cluster settings need a restart.
+func (n *Node) Reload(c *config.Config, log *slog.Logger) {
+	if c.Cluster != nil {
+		n.Mesh.SetLogin(c.Cluster.User, c.Cluster.Password)
+		n.Mesh.SetRoutes(routes(c.Cluster.Routes))
+	}
+	if g := gatewayOptions(c.Gateway, log); g != nil {
+		n.Gateway.SetLogins(g.User, g.Password, g.Remotes)
+	}
+}
+
+func gatewayOptions(g *config.Gateway, log *slog.Logger) *gateway.Options {
+	if g == nil {
+		return nil
+	}
+	o := &gateway.Options{
+		Cluster: g.Name, Listen: g.Addr(), Advertise: g.Advertise, RejectUnknown: g.RejectUnknown,
+		User: g.User, Password: g.Password, TLS: renewingTLS(g.TLS, log),
+	}
+	for _, r := range g.Remotes {
+		o.Remotes = append(o.Remotes, gateway.Remote{Name: r.Name, Routes: routes(r.Routes), TLS: renewingTLS(r.TLS, log)})
+	}
+	return o
+}
+
+func routes(configured []config.Route) (list []mesh.Route) {
+	for _, r := range configured {
+		list = append(list, mesh.Route(r))
+	}
+	return list
+}
+
+// renewingTLS reads the certificate files for each connection, so that a renewal needs no restart.
+// It returns nil without TLS.
+func renewingTLS(t *config.TLS, log *slog.Logger) func() *tls.Config {
+	if t == nil {
+		return nil
+	}
+	var last atomic.Pointer[tls.Config]
+	last.Store(t.Config)
+	return func() *tls.Config {
+		next, err := t.Read()
+		if err != nil { // they are being replaced, maybe
+			log.Error("the certificates for nodes of the cluster were not read anew; those from before are used", "error", err)
+			return last.Load()
+		}
+		last.Store(next)
+		return next
+	}
+}
+
+// LinkConfig returns the settings of the listener for edges. c.Edges must not be nil.
+func LinkConfig(c *config.Config, b *broker.Server) link.HubConfig {
+	port := c.Edges.Port
+	if port < 0 {
+		port = 0 // the system chooses
+	}
+	lc := link.HubConfig{
+		Listen: net.JoinHostPort(c.Edges.Host, strconv.Itoa(port)),
+		Name:   b.Name(),
+		ID:     b.ID(),
+		TLS:    link.ServerTLS{Dir: c.JetStream.StoreDir},
+	}
+	if t := c.Edges.TLS; t != nil {
+		lc.TLS.CertFile, lc.TLS.KeyFile = t.CertFile, t.KeyFile
+	}
+	for _, u := range c.Edges.Users {
+		if u.Nkey != "" {
+			lc.NKeys = append(lc.NKeys, link.NKey{Public: u.Nkey, Account: u.Account, Streams: u.Streams})
+		} else {
+			lc.Users = append(lc.Users, link.User{Name: u.User, Password: u.Password, Account: u.Account, Streams: u.Streams})
+		}
+	}
+	return lc
+}

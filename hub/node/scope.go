@@ -1,0 +1,43 @@
+package node
+
+import (
+	"context"
+
+	"petiole/hub/edges"
+	"petiole/internal/fleet"
+	"petiole/internal/jetstream"
+	"petiole/sync/link"
+)
+
+// scope answers for all edges of the hub: a single hub's own, or those of all nodes. See
+// [links.Listener] for the methods.
+type EdgeScope interface {
+	Sync(context.Context) error
+	URLs() []string
+	Report() fleet.Report
+	RefusedEdges() []fleet.Edge
+	Measure([]fleet.Stream) []fleet.Stream
+	Forget(name string) (int, error)
+	Close()
+}
+
+// single is the scope of a hub without a cluster.
+type single struct {
+	*edges.Book
+	engine *jetstream.Engine
+	hub    *link.Hub
+}
+
+// SingleScope returns the scope of a hub that is not part of a cluster.
+func SingleScope(t *edges.Book, engine *jetstream.Engine, hub *link.Hub) EdgeScope {
+	return single{t, engine, hub}
+}
+
+func (single) Sync(context.Context) error        { return nil }
+func (s single) RefusedEdges() []fleet.Edge      { return s.hub.RefusedEdges() }
+func (single) URLs() []string                    { return nil }
+func (s single) Forget(name string) (int, error) { return s.Book.Forget(name), nil }
+
+func (s single) Measure(streams []fleet.Stream) []fleet.Stream {
+	return edges.Measure(s.engine, streams)
+}
