@@ -13,6 +13,8 @@ import (
 	"io"
 	"math/rand/v2"
 	"net"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -199,10 +201,37 @@ func (g *guest) say(t *testing.T, text string) string {
 		}
 		out.WriteString(line)
 		if line == "PONG\r\n" {
-			return out.String()
+			return sortCopies(out.String())
 		}
 	}
-	return out.String() + "closed\n"
+	return sortCopies(out.String()) + "closed\n"
+}
+
+// delivery matches one message to a subscription, with a payload of one line.
+var delivery = regexp.MustCompile(`(?m)^(HMSG .*\n(.+\r\n)*\r\n|MSG .*\n).*\n`)
+
+// sortCopies sorts each run of messages with one subject. The order in which a client's
+// subscriptions get a message depends on when other clients have left.
+func sortCopies(text string) string {
+	var out strings.Builder
+	var run []string
+	flush := func() {
+		slices.Sort(run)
+		out.WriteString(strings.Join(run, ""))
+		run = nil
+	}
+	end, subject := 0, ""
+	for _, at := range delivery.FindAllStringIndex(text, -1) {
+		msg := text[at[0]:at[1]]
+		if next := strings.Fields(msg)[1]; at[0] > end || next != subject {
+			flush()
+			out.WriteString(text[end:at[0]])
+			subject = next
+		}
+		run, end = append(run, msg), at[1]
+	}
+	flush()
+	return out.String() + text[end:]
 }
 
 // TestReloadIsARestart: after a reload clients that come see what they see of a
