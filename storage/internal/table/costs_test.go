@@ -65,6 +65,31 @@ func TestPrefixLooksAtFew(t *testing.T) {
 	}
 }
 
+// A reader whose filter selects many subjects looks at the next messages, not at all subjects. It
+// still finds a message that lies far beyond them.
+func TestBroadFilterReadsNearby(t *testing.T) {
+	tb := New(nil, "")
+	var want []uint64
+	for i := range 5 * shortSpan {
+		if i < 2*shortSpan && i%50 == 49 || i == 5*shortSpan-7 {
+			want = append(want, put(t, tb, fmt.Sprintf("k.%d.5", i)))
+		} else {
+			put(t, tb, fmt.Sprintf("k.%d.0", i))
+		}
+	}
+	f := storage.Filter{Patterns: []string{"k.*.5"}}
+	if _, through, err := tb.collect(f, 1); err != nil || through > shortSpan {
+		t.Errorf("looked as far as %d, %v", through, err)
+	}
+	from := uint64(1)
+	for _, seq := range want {
+		if m, err := tb.LoadNext(f, from); err != nil || m.Seq != seq {
+			t.Fatalf("the next from %d is %d, %v; want %d", from, m.Seq, err, seq)
+		}
+		from = seq + 1
+	}
+}
+
 // Hundreds of filters keep their sequences, and any number stays within the cache's bytes.
 func TestFiltersStayCached(t *testing.T) {
 	var c matchCache

@@ -121,9 +121,22 @@ func (t *Table) appendSelected(seqs []uint64, f storage.Filter, metas []Meta, fr
 // collect returns the next sequences from from on that f selects; beyond through it does not
 // know. Some may not exist any more.
 func (t *Table) collect(f storage.Filter, from uint64) (seqs []uint64, through uint64, err error) {
-	t.mu.RLock()
-	through = t.last
-	t.mu.RUnlock()
+	st := t.State()
+	if st.Subjects > shortSpan && st.Msgs > 0 {
+		// A filter of many subjects selects a message nearby, which spares a search of them all.
+		near := storage.Span{First: from, Last: from - 1 + min(shortSpan, 1+shortBytes/2/(st.Bytes/st.Msgs))}
+		if _, ok := t.short(f, near); ok && near.Last < st.Last {
+			if seqs, through, err = t.collectIn(f, from, near.Last); len(seqs) > 0 || err != nil {
+				return seqs, through, err
+			}
+		}
+	}
+	return t.collectIn(f, from, st.Last)
+}
+
+// collectIn is collect for the sequences up to last.
+func (t *Table) collectIn(f storage.Filter, from, last uint64) (seqs []uint64, through uint64, err error) {
+	through = last
 	cut := func() {
 		slices.Sort(seqs)
 		seqs = slices.Compact(seqs)
