@@ -29,50 +29,69 @@ func (s interruptedSearch) Subjects(pattern string, fn func(string, storage.Subj
 	})
 }
 
-// A stream takes messages while a new watcher searches its many subjects. The watcher gets the
-// latest message of each subject, and counts what it gets.
-func TestPublishingBesideNewWatcher(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		const keys = 4200
-		var meanwhile atomic.Pointer[func()]
-		n := startInProcess(t, t.TempDir(), func(o *Options) {
-			o.openStore = func(dir string, so msgstore.Options) (filestore.Backing, error) {
-				s, err := msgstore.Open(dir, so)
-				return interruptedSearch{s, &meanwhile}, err
-			}
+// A stream takes and removes messages while a new consumer searches its many subjects. The consumer
+// gets the right messages, and its pending count is exact.
+func TestPublishingBesideNewConsumer(t *testing.T) {
+	const keys = 4200
+	const all, lasts, bySeq = jetstream.DeliverAllPolicy, jetstream.DeliverLastPerSubjectPolicy, jetstream.DeliverByStartSequencePolicy
+	for name, tc := range map[string]struct {
+		cfg     jetstream.ConsumerConfig
+		purgeTo uint64
+		from    uint64
+		missing []uint64
+	}{
+		"watcher":         {cfg: jetstream.ConsumerConfig{DeliverPolicy: lasts, MemoryStorage: true}, from: 1, missing: []uint64{2, 4000}},
+		"watcher on disk": {cfg: jetstream.ConsumerConfig{DeliverPolicy: lasts}, from: 1, missing: []uint64{2, 4000}},
+		"all":             {cfg: jetstream.ConsumerConfig{DeliverPolicy: all}, from: 1, missing: []uint64{2}},
+		"from a sequence": {cfg: jetstream.ConsumerConfig{DeliverPolicy: bySeq, OptStartSeq: 100}, from: 100},
+		"beside a purge":  {cfg: jetstream.ConsumerConfig{DeliverPolicy: all, MemoryStorage: true}, purgeTo: 50, from: 50},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				var meanwhile atomic.Pointer[func()]
+				n := startInProcess(t, t.TempDir(), func(o *Options) {
+					o.openStore = func(dir string, so msgstore.Options) (filestore.Backing, error) {
+						s, err := msgstore.Open(dir, so)
+						return interruptedSearch{s, &meanwhile}, err
+					}
+				})
+				ctx := testContext(t)
+				nc, js := n.connect()
+				s := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"k.*"}, MaxMsgsPerSubject: 5})
+				for i := 1; i < keys; i++ {
+					if err := nc.Publish(fmt.Sprint("k.", i), nil); err != nil {
+						t.Fatal(err)
+					}
+				}
+				must(js.Publish(ctx, fmt.Sprint("k.", keys), nil))
+				change := func() { // the search has passed k.1 and k.2, and has not reached k.4000
+					for _, subject := range []string{"k.1", "k.4000", "k.new"} {
+						must(js.Publish(ctx, subject, nil))
+					}
+					err := s.DeleteMsg(ctx, 2)
+					if err == nil && tc.purgeTo > 0 {
+						err = s.Purge(ctx, jetstream.WithPurgeSequence(tc.purgeTo))
+					}
+					if err != nil {
+						t.Error(err)
+					}
+				}
+				meanwhile.Store(&change)
+				tc.cfg.FilterSubject, tc.cfg.AckPolicy = "k.*", jetstream.AckNonePolicy
+				c := must(s.CreateConsumer(ctx, tc.cfg))
+				var got, want []uint64
+				for seq := tc.from; seq <= keys+3; seq++ {
+					if !slices.Contains(tc.missing, seq) {
+						want = append(want, seq)
+					}
+				}
+				for m := range must(c.FetchNoWait(2 * keys)).Messages() {
+					got = append(got, must(m.Metadata()).Sequence.Stream)
+				}
+				if pending := c.CachedInfo().NumPending; !slices.Equal(got, want) || pending != uint64(len(want)) {
+					t.Errorf("%d messages were pending and %d came, want %d", pending, len(got), len(want))
+				}
+			})
 		})
-		ctx := testContext(t)
-		nc, js := n.connect()
-		s := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"k.*"}, MaxMsgsPerSubject: 5})
-		for i := 1; i < keys; i++ {
-			if err := nc.Publish(fmt.Sprint("k.", i), nil); err != nil {
-				t.Fatal(err)
-			}
-		}
-		must(js.Publish(ctx, fmt.Sprint("k.", keys), nil))
-		change := func() { // the search has passed k.1 and k.2, and has not reached k.4000
-			for _, subject := range []string{"k.1", "k.4000", "k.new"} {
-				must(js.Publish(ctx, subject, nil))
-			}
-			if err := s.DeleteMsg(ctx, 2); err != nil {
-				t.Error(err)
-			}
-		}
-		meanwhile.Store(&change)
-		c := must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{
-			FilterSubject: "k.*", DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy, AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true,
-		}))
-		var got, want []uint64
-		for seq := uint64(1); seq <= keys+3; seq++ {
-			if seq != 2 && seq != 4000 {
-				want = append(want, seq)
-			}
-		}
-		for m := range must(c.FetchNoWait(2 * keys)).Messages() {
-			got = append(got, must(m.Metadata()).Sequence.Stream)
-		}
-		if pending := c.CachedInfo().NumPending; !slices.Equal(got, want) || pending != uint64(len(want)) {
-			t.Errorf("%d messages were pending and %d came, want %d", pending, len(got), len(want))
-		}
-	})
+	}
 }

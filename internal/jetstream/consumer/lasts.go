@@ -13,6 +13,9 @@ type Lasts struct {
 	through uint64   // the stream's last sequence when the search began
 }
 
+// Len returns the number of messages in the list.
+func (l *Lasts) Len() int { return len(l.seqs) }
+
 // NeedsLasts reports whether a new consumer begins with such a list. With one message per subject,
 // every stored message is a last one.
 func NeedsLasts(cfg *api.ConsumerConfig, stream *api.StreamConfig) bool {

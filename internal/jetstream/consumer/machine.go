@@ -272,12 +272,16 @@ func (m *Machine) start(lasts *Lasts) uint64 {
 // stream's contents is put right, messages are counted, clocks are set. Call it
 // once, after replay, or right after New for a consumer created live; then
 // Pump, and Tick no later than Deadline.
-func (m *Machine) Start(now time.Time) {
+func (m *Machine) Start(now time.Time) { m.StartFrom(nil, now) }
+
+// StartFrom is Start with a backlog that was counted earlier, or nil. It ignores a backlog of
+// another filter or start position.
+func (m *Machine) StartFrom(b *Backlog, now time.Time) {
 	m.live = true
 	m.idle = now.UnixNano()
 	m.setBack(now.UnixNano())
 	m.reconcile(everySeq)
-	m.recount()
+	m.recountFrom(b)
 	m.schedule()
 	m.pause(now)
 	// The log has lost the records that a checkpoint was ahead of.
@@ -321,12 +325,18 @@ func (m *Machine) follow(t int64) {
 }
 
 // recount counts what has not been delivered yet.
-func (m *Machine) recount() {
+func (m *Machine) recount() { m.recountFrom(nil) }
+
+func (m *Machine) recountFrom(b *Backlog) {
 	st := m.env.Messages.State()
 	m.npf = st.Last
 	m.npc = int64(m.skip.len())
 	if from := m.backlogFrom(); from <= st.Last {
-		m.npc += int64(m.env.Messages.NumPending(m.filter, from))
+		n, ok := b.count(m.env.Messages, m.filter, from)
+		if !ok {
+			n = m.env.Messages.NumPending(m.filter, from)
+		}
+		m.npc += int64(n)
 	}
 }
 

@@ -40,8 +40,9 @@ type Consumers struct {
 	deleted  map[string]struct{} // logged ones, since the last checkpoint
 	acked    []uint64            // by the command being applied
 	sweep    sweep
-	observer Observer        // nil unless the stream is served
-	lasts    *consumer.Lasts // see WithLasts
+	observer Observer          // nil unless the stream is served
+	lasts    *consumer.Lasts   // see WithLasts
+	backlog  *consumer.Backlog // see Track
 
 	// unseenFrom is the first sequence stored since the last consumer command, or 0. No applied
 	// state refers to messages from there on, so their removal need not visit every consumer.
@@ -174,6 +175,22 @@ func (cs *Consumers) WithLasts(lasts *consumer.Lasts, apply func()) {
 	cs.lasts = lasts
 	defer func() { cs.lasts = nil }()
 	apply()
+}
+
+// Track reports the stream's changes to the backlog of a consumer that is about to be created,
+// until it is called with nil.
+func (cs *Consumers) Track(b *consumer.Backlog) {
+	cs.backlog = b
+	cs.observe()
+}
+
+// Backlog returns the tracked backlog, or nil. A work queue that hides consumed messages has none,
+// because the backlog includes them.
+func (cs *Consumers) Backlog() *consumer.Backlog {
+	if cs.backlog == nil || len(cs.m.ConsumedIn(0)) > 0 {
+		return nil
+	}
+	return cs.backlog
 }
 
 // Draft returns the snapshot of a consumer that would be created now, for a ConsumerState command.

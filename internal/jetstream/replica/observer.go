@@ -45,10 +45,10 @@ func (cs *Consumers) Detach() {
 	cs.observe()
 }
 
-// observe subscribes to the stream's machine while there are consumers.
+// observe subscribes to the stream's machine while there are consumers or a backlog.
 func (cs *Consumers) observe() {
 	cs.unseenFrom = 0
-	if len(cs.byName) == 0 {
+	if len(cs.byName) == 0 && cs.backlog == nil {
 		cs.m.Observe(nil)
 		return
 	}
@@ -61,6 +61,9 @@ func (cs *Consumers) drives(c *Consumer) bool { return c.logged || cs.observer =
 
 // Appended is called by the stream's machine.
 func (cs *Consumers) Appended(seq uint64, subject string) {
+	if cs.backlog != nil {
+		cs.backlog.Changed(subject)
+	}
 	if cs.unseenFrom == 0 {
 		cs.unseenFrom = seq
 	}
@@ -75,6 +78,9 @@ func (cs *Consumers) Appended(seq uint64, subject string) {
 
 // Removed is called by the stream's machine.
 func (cs *Consumers) Removed(seq uint64, subject string) {
+	if cs.backlog != nil {
+		cs.backlog.Changed(subject)
+	}
 	if cs.observer != nil {
 		cs.observer.Removed(seq, subject)
 	}
@@ -90,6 +96,9 @@ func (cs *Consumers) Removed(seq uint64, subject string) {
 
 // Purged is called by the stream's machine.
 func (cs *Consumers) Purged() {
+	if cs.backlog != nil {
+		cs.backlog.Invalidate()
+	}
 	if cs.observer != nil {
 		cs.observer.Purged()
 	}
@@ -103,6 +112,9 @@ func (cs *Consumers) Purged() {
 
 // Cutting is called by the stream's machine. Only served consumers count their backlog.
 func (cs *Consumers) Cutting(name string, span storage.Span) {
+	if cs.backlog != nil {
+		cs.backlog.Cutting(cs.store, name, span)
+	}
 	if cs.observer != nil {
 		cs.observer.Cutting(name, span)
 	}

@@ -21,18 +21,25 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 		return err
 	}
 	cmd := (&command.ConsumerCreate{Name: name, Created: created.UnixNano(), Config: b}).Append(nil)
-	if consumer.Logged(cfg, d.r.Config(), d.r.Replicated) {
-		d.searchAhead(cfg)
-		return proposal.Err(d.propose(cmd))
-	}
+	logged := consumer.Logged(cfg, d.r.Config(), d.r.Replicated)
 	release, err := d.r.Pin() // the consumer looks for its start
-	if err != nil {
+	switch {
+	case err != nil && logged: // the applier opens the file, or the record waits for it
+		return proposal.Err(d.propose(cmd))
+	case err != nil:
 		return api.ErrInsufficientResources
 	}
 	defer release()
-	lasts := d.lastsAhead(name, cfg)
-	if lasts == nil {
-		d.searchAhead(cfg)
+	lasts, done := d.searchAhead(name, cfg)
+	defer done()
+	if logged {
+		// A snapshot carries the list, so that no replica searches while it applies.
+		if lasts != nil && lasts.Len() <= maxLoggedLasts {
+			if state := d.draft(lasts, name, cfg, created); state != nil {
+				cmd = state
+			}
+		}
+		return proposal.Err(d.propose(cmd))
 	}
 	if !consumer.Kept(cfg, d.r.Config(), d.r.Replicated) {
 		return d.change(name, cmd, lasts)
@@ -52,7 +59,7 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 	return nil
 }
 
-// draft returns the command that creates a logged consumer in memory, or nil if the name exists.
+// draft returns the command that creates a logged consumer from a snapshot, or nil if the name exists.
 func (d *Delivery) draft(lasts *consumer.Lasts, name string, cfg *api.ConsumerConfig, created time.Time) []byte {
 	d.r.Lock()
 	defer d.r.Unlock()
@@ -62,24 +69,40 @@ func (d *Delivery) draft(lasts *consumer.Lasts, name string, cfg *api.ConsumerCo
 	return (&command.ConsumerState{Name: name, State: d.r.Consumers.Draft(lasts, name, cfg, created)}).Append(nil)
 }
 
-// manySubjects is from how many subjects on a filter's search is worth doing ahead.
-const manySubjects = 4096
+const (
+	// manySubjects is the number of subjects above which a filter is searched without the lock.
+	manySubjects = 4096
+	// maxLoggedLasts is the longest list of last messages that is sure to fit in one record.
+	maxLoggedLasts = 8 << 20
+)
 
-// searchAhead searches the subjects of a new consumer's filter without the lock. Its creation then
-// finds them cached, and other streams do not wait for the disk.
-func (d *Delivery) searchAhead(cfg *api.ConsumerConfig) {
-	if cfg.DeliverPolicy != api.DeliverNew && d.r.Store.State().Subjects > manySubjects {
-		d.r.Store.NumPending(storage.Filter{Patterns: cfg.Filters()}, 0)
+// searchAhead searches the subjects of a consumer's filter without the lock, so that other streams
+// do not wait for the search. It returns a new consumer's list of last messages, if it needs one.
+// The caller calls done once the consumer exists.
+func (d *Delivery) searchAhead(name string, cfg *api.ConsumerConfig) (lasts *consumer.Lasts, done func()) {
+	store, done := d.r.Store, func() {}
+	if cfg.DeliverPolicy == api.DeliverNew || store.State().Subjects <= manySubjects {
+		return nil, done
 	}
+	if d.consumer(name) == nil {
+		if consumer.NeedsLasts(cfg, d.r.Config()) {
+			return consumer.FindLasts(store, cfg.Filters()), done
+		}
+		if b := consumer.NewBacklog(store, cfg, d.r.Config()); b != nil {
+			d.locked(func() { d.r.Consumers.Track(b) })
+			b.Search(store)
+			d.locked(b.Complete)
+			return nil, func() { d.locked(func() { d.r.Consumers.Track(nil) }) }
+		}
+	}
+	store.NumPending(storage.Filter{Patterns: cfg.Filters()}, 0) // fills the store's cache of matches
+	return nil, done
 }
 
-// lastsAhead finds a new consumer's list of last messages without the lock, as a watcher of a large
-// bucket needs. It returns nil if the consumer has no list, or finds it quickly itself.
-func (d *Delivery) lastsAhead(name string, cfg *api.ConsumerConfig) *consumer.Lasts {
-	if !consumer.NeedsLasts(cfg, d.r.Config()) || d.r.Store.State().Subjects <= manySubjects || d.consumer(name) != nil {
-		return nil
-	}
-	return consumer.FindLasts(d.r.Store, cfg.Filters())
+func (d *Delivery) locked(f func()) {
+	d.r.Lock()
+	defer d.r.Unlock()
+	f()
 }
 
 // Delete deletes a consumer. If created is not zero, only the one created at that time.

@@ -67,7 +67,7 @@ func (d *Delivery) ConsumerAdded(applied *replica.Consumer) {
 	c := &liveConsumer{}
 	c.m = applied.Fork(&sink{d, c})
 	d.consumers[c.m.Name()] = c
-	c.m.Start(d.env.Clock.Moment())
+	c.m.StartFrom(d.r.Consumers.Backlog(), d.env.Clock.Moment())
 	d.joinTally(c)
 	if !d.pumping {
 		d.pumping = true

@@ -26,7 +26,32 @@ func searchCases() []waitCase {
 				return err
 			},
 		},
+		{
+			name: "broad-filter", subjects: halfAsMany, left: all,
+			begin: fetchFromNew(jetstream.ConsumerConfig{FilterSubject: "busy.*.1"}),
+		},
+		{
+			name: "last-per-subject", subjects: halfAsMany, left: all,
+			begin: fetchFromNew(jetstream.ConsumerConfig{FilterSubject: "busy.*.1", DeliverPolicy: jetstream.DeliverLastPerSubjectPolicy}),
+		},
 		expiryBesideBacklogs(),
+	}
+}
+
+// fetchFromNew creates a consumer on disk and fetches its first messages.
+func fetchFromNew(cfg jetstream.ConsumerConfig) func(context.Context, jetstream.JetStream, jetstream.Stream) error {
+	return func(ctx context.Context, _ jetstream.JetStream, s jetstream.Stream) error {
+		c, err := s.CreateConsumer(ctx, cfg)
+		if err != nil {
+			return err
+		}
+		batch, err := c.FetchNoWait(500)
+		if err != nil {
+			return err
+		}
+		for range batch.Messages() {
+		}
+		return batch.Error()
 	}
 }
 
