@@ -187,7 +187,7 @@ func TestCommandsAndRulesHaveVersions(t *testing.T) {
 			t.Errorf("kind %d: exists is %t, and it needs version %d", k, exists, v)
 		}
 	}
-	if stream.RulesInForce != 3 || stream.DefaultSlice != 1024 {
+	if stream.RulesCurrent != 3 || stream.DefaultRemovalBatch != 1024 {
 		t.Error("replicas of version 2 apply entries by other rules; a command has to start the new ones")
 	}
 }

@@ -20,7 +20,7 @@ type protocol struct {
 // A kind that is not listed here is never proposed.
 func commandVersion(head []byte) int {
 	switch k := command.KindOf(head); {
-	case k >= command.KindPublish && k <= command.KindMarked,
+	case k >= command.KindPublish && k <= command.KindAnnotated,
 		k >= command.KindConsumerCreate && k <= command.KindConsumerState:
 		return 1
 	case k == command.KindRules:

@@ -82,7 +82,7 @@ func (o *opened) OnEnd(ctx context.Context, fn func(error)) {
 type export struct {
 	writer
 	req     *request
-	mark    command.Mark
+	mark    command.Annotation
 	objects naming
 	log     *slog.Logger
 	ahead   bool // the edge's clock was found to be ahead
@@ -136,7 +136,7 @@ const maxAhead = 10 * time.Second
 func (x *export) fill(in *command.Ingest, b *frame.Batch) {
 	*in = command.Ingest{
 		Edge: x.req.Edge, UID: x.req.UID, Incarnation: b.Incarnation, Base: b.Base, First: b.First, Through: b.Through,
-		PrevChain: b.Prev, Chain: b.Chain, Gaps: in.Gaps[:0], Msgs: in.Msgs[:0], Mark: x.mark,
+		PrevChain: b.Prev, Chain: b.Chain, Gaps: in.Gaps[:0], Msgs: in.Msgs[:0], Annotation: x.mark,
 	}
 	for _, g := range b.Gaps {
 		in.Gaps = append(in.Gaps, command.Gap{First: g.First, Last: g.Last, Reason: uint8(g.Reason)})

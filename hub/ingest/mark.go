@@ -16,7 +16,7 @@ import (
 const maxPrefix = 255
 
 // markOf returns what is added to the messages of an export, as its edge wants it.
-func markOf(id *link.Identity, o *frame.Offer) (k command.Mark, err error) {
+func markOf(id *link.Identity, o *frame.Offer) (k command.Annotation, err error) {
 	if o.Prefix != "" && (len(o.Prefix) > maxPrefix || !subject.ValidLiteral(o.Prefix)) {
 		return k, &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf("prefix %q cannot begin a subject: change it in the export", o.Prefix)}
 	}

@@ -57,7 +57,7 @@ func (t *target) start() error {
 		return err
 	}
 	t.pos, t.known = position(p), known
-	for _, r := range p.Ladder {
+	for _, r := range p.History {
 		t.pos.Ladder = append(t.pos.Ladder, frame.Rung{Through: r.Through, Chain: r.Chain})
 	}
 	for _, r := range p.Past {
@@ -128,7 +128,7 @@ func (t *target) register() []*target {
 
 // renew protects the positions in use: a stream evicts an edge's least recently used ones.
 func (t *target) renew(used []*target) {
-	if t.stream.Lives(t.req.Edge) < stream.MaxLives/2 {
+	if t.stream.Lives(t.req.Edge) < stream.MaxPositions/2 {
 		return
 	}
 	for _, x := range used {

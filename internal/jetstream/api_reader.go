@@ -9,7 +9,7 @@ import (
 // reader returns a reader that hides expired messages. They stay in the store for a moment, because
 // one record removes many.
 func (s *Stream) reader() *requests.Reader {
-	r := &requests.Reader{Store: s.replica.Store, Expired: s.expired, Behind: s.behindExpired, Pin: s.replica.Pin}
+	r := &requests.Reader{Store: s.replica.Store, Expired: s.expired, SkipExpired: s.behindExpired, Pin: s.replica.Pin}
 	if s.Replicated() {
 		r.Damage = s.unreadable
 	}
@@ -26,7 +26,7 @@ func (s *Stream) unreadable() error {
 
 // expired reports whether a message has expired.
 func (s *Stream) expired(m *storage.Message) bool {
-	life := stream.Life(s.replica.Config(), m.Header)
+	life := stream.TTL(s.replica.Config(), m.Header)
 	if life == 0 {
 		return false
 	}

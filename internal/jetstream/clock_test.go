@@ -106,7 +106,7 @@ func (a *agesModel) open(replay bool) {
 	a.clock, a.begun = new(clock.Ages), a.real
 	a.clock.Start(a.saved, clock.Reading{Aged: aged, Wall: wall}, a.wall())
 	a.told, a.toldAt = a.m.Ahead(), a.aged()
-	replica.RecallAges(a.m, a.st, a.clock.Since, a.toldAt, nil)
+	replica.EstimateAges(a.m, a.st, a.clock.Since, a.toldAt, nil)
 }
 
 // tell is what Stream.tell does.

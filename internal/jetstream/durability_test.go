@@ -416,7 +416,7 @@ func TestIngestAndWatch(t *testing.T) {
 			n.crash()
 			n = startNode(t, dir, tweak)
 			s = must2(n.e.Stream("PLANT"))
-			if p, ok := s.Position("E", uid); !ok || p.Through != 10 || p.Msgs != 10 || len(p.Ladder) != 10 {
+			if p, ok := s.Position("E", uid); !ok || p.Through != 10 || p.Msgs != 10 || len(p.History) != 10 {
 				t.Errorf("position after the restart: %+v", p)
 			}
 			if st := s.DurableState(); st.Msgs != 10 {

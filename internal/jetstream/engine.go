@@ -156,7 +156,7 @@ func newEngine(o Options) *Engine {
 	e.housekeeper = &housekeeper{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}
 	e.evictor = &evictor{resources: res, streams: e.streams, stores: e.stores, repairer: e.repairer}
 	e.reclaimer = newReclaimer(e.maintenance, e.admin)
-	e.frontend = &frontend{resources: res, streams: e.streams, admin: e.admin, answers: requests.NewAnswers(), apiSlots: make(chan struct{}, maxInflight)}
+	e.frontend = &frontend{resources: res, streams: e.streams, admin: e.admin, answers: requests.NewResponseLimiter(), apiSlots: make(chan struct{}, maxInflight)}
 	return e
 }
 

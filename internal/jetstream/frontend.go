@@ -20,8 +20,8 @@ type frontend struct {
 	*resources
 	streams  *streamSet
 	admin    *admin
-	answers  *requests.Answers // bounds each client's answers of many messages
-	apiSlots chan struct{}     // one element for each request that waits for the log
+	answers  *requests.ResponseLimiter // bounds each client's answers of many messages
+	apiSlots chan struct{}             // one element for each request that waits for the log
 	ackCount atomic.Uint32
 }
 

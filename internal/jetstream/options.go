@@ -86,7 +86,7 @@ type Options struct {
 const (
 	DefaultMaxOpenStores = 128
 	DefaultIdleClose     = 30 * time.Second
-	DefaultSweepSlice    = stream.DefaultSlice
+	DefaultSweepSlice    = stream.DefaultRemovalBatch
 )
 
 // ServerSettings apply to all accounts.

@@ -100,7 +100,7 @@ func (s *Stream) State() storage.State { return s.replica.Store.State() }
 func (s *Stream) Info() *api.StreamInfo {
 	st := s.replica.Store.State()
 	cfg := s.Config()
-	cfg.Metadata = api.ShowVersions(cfg.Metadata, broker.DefaultVersion, APILevel, cfg.Level())
+	cfg.Metadata = api.WithVersions(cfg.Metadata, broker.DefaultVersion, APILevel, cfg.Level())
 	return &api.StreamInfo{Config: cfg, Domain: s.acc.Domain(), Created: s.replica.Created, TimeStamp: time.Now().UTC(), State: requests.State(&st, s.NumConsumers())}
 }
 
@@ -136,7 +136,7 @@ func (s *Stream) consumerInfoLocked(name string, now time.Time) *api.ConsumerInf
 	}
 	info := m.Info(now)
 	info.Config = info.Config.Clone()
-	info.Config.Metadata = api.ShowVersions(info.Config.Metadata, broker.DefaultVersion, APILevel, info.Config.Level())
+	info.Config.Metadata = api.WithVersions(info.Config.Metadata, broker.DefaultVersion, APILevel, info.Config.Level())
 	return info
 }
 

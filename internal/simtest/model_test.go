@@ -319,8 +319,8 @@ func (w *world) ingest(name string, in *command.Ingest) result {
 		return result{pos: pos, posErr: command.ErrOutOfOrder}
 	}
 	for _, m := range in.Msgs {
-		if in.Mark.Prefix != "" {
-			m.Subject = in.Mark.Prefix + "." + m.Subject
+		if in.Annotation.Prefix != "" {
+			m.Subject = in.Annotation.Prefix + "." + m.Subject
 		}
 		s.append(storage.Message{Time: max(m.Time, s.lastTime), Subject: m.Subject, Header: m.Header, Data: m.Data})
 		s.enforce()
@@ -482,7 +482,7 @@ func (s *mstream) differs(o *ostream, sl *slack, adopt bool) string {
 	st := &o.state
 	if n := uint64(len(o.msgs)); st.Msgs != n || st.Bytes != size || st.First != first || st.Subjects != len(subjects) ||
 		n > 0 && st.Deleted != st.Last-st.First+1-n {
-		return fmt.Sprintf("state is %+v with %d messages from %d on, %d octets, %d subjects", *st, n, first, size, len(subjects))
+		return fmt.Sprintf("state is %+v with %d messages from %d on, %d bytes, %d subjects", *st, n, first, size, len(subjects))
 	}
 	if d := s.heldAs(o.holds); d != "" {
 		return d
@@ -553,5 +553,5 @@ func show(m *storage.Message) string {
 	if len(d) > 24 {
 		d = d[:24]
 	}
-	return fmt.Sprintf("%s at %d %q %q, %d octets", m.Subject, m.Time, strings.ReplaceAll(string(m.Header), "\r\n", "|"), d, len(m.Data))
+	return fmt.Sprintf("%s at %d %q %q, %d bytes", m.Subject, m.Time, strings.ReplaceAll(string(m.Header), "\r\n", "|"), d, len(m.Data))
 }

@@ -167,13 +167,13 @@ func (s *sim) role() {
 	for range s.rng.IntN(4) {
 		s.publish()
 	}
-	s.logf("stream %s serves anew", st.Name())
+	s.logf("stream %s serves again", st.Name())
 	st.Follow()
 	if s.rng.IntN(2) == 0 {
 		s.settle()
 	}
 	if err := st.Lead(); err != nil && !s.m.off.Load() && !s.m.faulty() {
-		s.fail("serving stream %s anew: %w", st.Name(), err)
+		s.fail("serving stream %s again: %w", st.Name(), err)
 	}
 	s.settle()
 }
@@ -367,7 +367,7 @@ func (s *sim) publishTo(st *mstream) {
 		}
 		return ""
 	}
-	reply := s.issue(o, "publish %s %q, %d octets", p.subject, strings.ReplaceAll(string(p.header), "\r\n", "|"), len(p.data))
+	reply := s.issue(o, "publish %s %q, %d bytes", p.subject, strings.ReplaceAll(string(p.header), "\r\n", "|"), len(p.data))
 	s.send(p.subject, reply, p.header, p.data)
 }
 
@@ -411,7 +411,7 @@ func (s *sim) ingest() {
 		})
 	}
 	if s.rng.IntN(3) == 0 {
-		in.Mark.Prefix = "shop"
+		in.Annotation.Prefix = "shop"
 	}
 	s.count++
 	copy(in.Chain[:], fmt.Sprint("chain ", s.count))

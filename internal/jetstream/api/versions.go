@@ -13,9 +13,9 @@ const (
 	metaLevel         = "_nats.req.level" // the lowest one that knows all that the configuration asks for
 )
 
-// ShowVersions returns metadata with what the server adds; level is the lowest API
+// WithVersions returns metadata with what the server adds; level is the lowest API
 // level that will do for the configuration.
-func ShowVersions(metadata map[string]string, version string, serverLevel, level int) map[string]string {
+func WithVersions(metadata map[string]string, version string, serverLevel, level int) map[string]string {
 	shown := make(map[string]string, len(metadata)+3)
 	maps.Copy(shown, metadata)
 	shown[metaServerVersion] = version
@@ -65,8 +65,8 @@ const ServerLevel = 5
 // HeaderRequiredLevel is the header by which a request requires a level.
 const HeaderRequiredLevel = "Nats-Required-Api-Level"
 
-// KnowsLevel reports whether this server does what [HeaderRequiredLevel] requires.
-func KnowsLevel(level []byte) bool {
+// SupportsLevel reports whether this server does what [HeaderRequiredLevel] requires.
+func SupportsLevel(level []byte) bool {
 	v, err := strconv.Atoi(string(level))
 	return err == nil && v <= ServerLevel
 }

@@ -21,12 +21,12 @@ const (
 	headerBatchSeq    = "Nats-Batch-Sequence"
 	headerBatchCommit = "Nats-Batch-Commit"
 
-	MaxID            = 64               // octets of a batch's id
-	MaxMessages      = 1000             // messages of a batch
-	maxBatches       = 50               // batches under way in a stream
-	maxBatchesTotal  = 1000             // in all
-	maxBatchedOctets = 64 << 20         // of all batches under way
-	batchTimeout     = 10 * time.Second // without a further message a batch is given up
+	MaxID           = 64               // bytes of a batch's id
+	MaxMessages     = 1000             // messages of a batch
+	maxBatches      = 50               // batches under way in a stream
+	maxBatchesTotal = 1000             // in all
+	maxBatchedBytes = 64 << 20         // of all batches under way
+	batchTimeout    = 10 * time.Second // without a further message a batch is given up
 )
 
 // AppendAck appends the answer to a batch that has been stored.
@@ -44,7 +44,7 @@ func AppendAck(dst []byte, stream, id string, seq, msgs uint64, duplicate bool) 
 // clients know that before the commit nothing has happened.
 type atomicBatch struct {
 	msgs   [][]byte // see command.Batch
-	octets int64
+	bytes  int64
 	stored int // what the stream would count for them
 	last   time.Time
 	// refused is why nothing more is taken of it. The client may ask for answers
@@ -53,7 +53,7 @@ type atomicBatch struct {
 }
 
 // Totals are those of all streams.
-type Totals struct{ batches, octets atomic.Int64 }
+type Totals struct{ batches, bytes atomic.Int64 }
 
 // Atomic are those of a stream.
 type Atomic struct {
@@ -129,7 +129,7 @@ func (a *Atomic) open(id string, seq uint64, eob bool) (*atomicBatch, *api.Error
 	switch {
 	case a.closed:
 		return nil, api.ErrStreamNotFound
-	case beyond(seq, eob):
+	case tooLarge(seq, eob):
 		return nil, api.ErrAtomicPublishTooLargeBatch.With("size", MaxMessages)
 	case seq != 1:
 		return nil, api.ErrAtomicPublishIncompleteBatch
@@ -153,7 +153,7 @@ func (b *atomicBatch) check(c *command.Publish, seq uint64, eob, unknownCommit b
 		return api.ErrAtomicPublishInvalidBatchCommit, ""
 	}
 	if level, ok := wire.HeaderValue(c.Header, api.HeaderRequiredLevel); ok {
-		if !api.KnowsLevel(level) {
+		if !api.SupportsLevel(level) {
 			return api.ErrRequiredApiLevel, api.BatchUnsupported
 		}
 		c.Header = wire.WithoutHeader(nil, c.Header, api.HeaderRequiredLevel)
@@ -161,7 +161,7 @@ func (b *atomicBatch) check(c *command.Publish, seq uint64, eob, unknownCommit b
 	switch {
 	case seq != uint64(len(b.msgs))+1, seq == 1 && eob:
 		return api.ErrAtomicPublishIncompleteBatch, api.BatchIncomplete
-	case beyond(seq, eob):
+	case tooLarge(seq, eob):
 		return api.ErrAtomicPublishTooLargeBatch.With("size", MaxMessages), api.BatchLarge
 	}
 	return nil, ""
@@ -172,21 +172,21 @@ func (b *atomicBatch) check(c *command.Publish, seq uint64, eob, unknownCommit b
 func (a *Atomic) add(id string, b *atomicBatch, c *command.Publish) {
 	msg := c.Batched()
 	size := int64(len(msg))
-	if a.total.octets.Add(size) > maxBatchedOctets {
-		a.total.octets.Add(-size)
+	if a.total.bytes.Add(size) > maxBatchedBytes {
+		a.total.bytes.Add(-size)
 		a.refuse(b, api.ErrAtomicPublishTooManyInflight)
 		a.abandoned(id, api.BatchLarge)
 		return
 	}
 	b.msgs = append(b.msgs, msg)
-	b.octets += size
+	b.bytes += size
 	b.stored += int((&storage.Message{Subject: c.Subject, Header: c.Header, Data: c.Data}).Size())
 }
 
 // refuse frees a batch's messages, and gives all its further ones the same answer.
 func (a *Atomic) refuse(b *atomicBatch, no *api.Error) {
-	a.total.octets.Add(-b.octets)
-	b.msgs, b.octets, b.refused = nil, 0, no
+	a.total.bytes.Add(-b.bytes)
+	b.msgs, b.bytes, b.refused = nil, 0, no
 }
 
 // closeLast marks the last message as such.
@@ -197,9 +197,9 @@ func (b *atomicBatch) closeLast() {
 	*last = c.Batched()
 }
 
-// beyond reports whether a batch is too large with the message of that number, which
+// tooLarge reports whether a batch is too large with the message of that number, which
 // is none if it only closes the batch.
-func beyond(seq uint64, eob bool) bool {
+func tooLarge(seq uint64, eob bool) bool {
 	return seq > MaxMessages+1 || seq == MaxMessages+1 && !eob
 }
 
@@ -207,7 +207,7 @@ func beyond(seq uint64, eob bool) bool {
 func (a *Atomic) drop(id string) {
 	if b := a.byID[id]; b != nil {
 		a.total.batches.Add(-1)
-		a.total.octets.Add(-b.octets)
+		a.total.bytes.Add(-b.bytes)
 		delete(a.byID, id)
 	}
 }

@@ -34,9 +34,9 @@ func (c *batchClient) stream(total *Totals) *Atomic {
 	}}
 }
 
-func (c *batchClient) add(a *Atomic, id string, seq, octets int, more ...string) (msgs int, refused *api.Error) {
+func (c *batchClient) add(a *Atomic, id string, seq, bytes int, more ...string) (msgs int, refused *api.Error) {
 	h := fmt.Sprintf("NATS/1.0\r\nNats-Batch-Sequence: %d\r\n%s\r\n", seq, strings.Join(more, "\r\n"))
-	list, refused := a.Take(id, &command.Publish{Subject: "s", Header: []byte(h), Data: make([]byte, octets)})
+	list, refused := a.Take(id, &command.Publish{Subject: "s", Header: []byte(h), Data: make([]byte, bytes)})
 	return len(list), refused
 }
 
@@ -68,8 +68,8 @@ func TestBatchesGivenUp(t *testing.T) {
 		}
 		time.Sleep(batchTimeout)
 		synctest.Wait()
-		if n, octets := total.batches.Load(), total.octets.Load(); n != 0 || octets != 0 || reaping() || len(c.gaveUp()) != 2 {
-			t.Errorf("%d batches of %d octets are left", n, octets)
+		if n, bytes := total.batches.Load(), total.bytes.Load(); n != 0 || bytes != 0 || reaping() || len(c.gaveUp()) != 2 {
+			t.Errorf("%d batches of %d bytes are left", n, bytes)
 		}
 		add("again", 1)
 		if !reaping() {
@@ -96,8 +96,8 @@ func TestBatchesShareTheirRoom(t *testing.T) {
 				if _, no := c.add(a, fmt.Sprint(i), seq, size); no != nil && no != api.ErrAtomicPublishTooManyInflight {
 					t.Fatal(no)
 				}
-				if octets := total.octets.Load(); octets > maxBatchedOctets {
-					t.Fatalf("%d octets in memory", octets)
+				if bytes := total.bytes.Load(); bytes > maxBatchedBytes {
+					t.Fatalf("%d bytes in memory", bytes)
 				}
 			}
 		}
@@ -116,8 +116,8 @@ func TestBatchesShareTheirRoom(t *testing.T) {
 		if _, no := c.add(list[0], "0", 1, size, headerBatchCommit+": 1"); no != nil {
 			t.Errorf("when there is room again: %v", no)
 		}
-		if n, octets := total.batches.Load(), total.octets.Load(); n != 0 || octets != 0 {
-			t.Errorf("%d batches of %d octets are left", n, octets)
+		if n, bytes := total.batches.Load(), total.bytes.Load(); n != 0 || bytes != 0 {
+			t.Errorf("%d batches of %d bytes are left", n, bytes)
 		}
 		time.Sleep(batchTimeout)
 	})

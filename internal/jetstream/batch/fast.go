@@ -44,11 +44,11 @@ func IsFast(reply []byte) bool { return bytes.HasSuffix(reply, fastSuffix) }
 
 // Message is a message of a fast batch. It is the tag of its record.
 type Message struct {
-	Reply []byte    // subject for answers
-	Head  []byte    // of its record, reused
-	Parts [3][]byte // of its record
-	Quiet bool      // the stream does not acknowledge
-	Unfit bool      // it requires more than this server knows
+	Reply       []byte    // subject for answers
+	Head        []byte    // of its record, reused
+	Parts       [3][]byte // of its record
+	NoAck       bool      // the stream does not acknowledge
+	Unsupported bool      // it requires more than this server knows
 
 	ID   []byte // of the batch; part of Reply
 	flow uint64 // the client wants to hear of so many messages at a time
@@ -56,7 +56,7 @@ type Message struct {
 	seq  uint64 // in the batch
 	op   int
 
-	of     *Fast
+	owner  *Fast
 	batch  *fastBatch
 	number uint64 // of the batch, see command.Fast
 	begins bool   // it begins a batch
@@ -80,7 +80,7 @@ func NewMessage(reply []byte) *Message {
 }
 
 // Of returns the batches that the message was taken by.
-func (m *Message) Of() *Fast { return m.of }
+func (m *Message) Of() *Fast { return m.owner }
 
 // Result takes over what became of the message in the log.
 func (m *Message) Result(r *stream.Result) {
@@ -88,7 +88,7 @@ func (m *Message) Result(r *stream.Result) {
 }
 
 func (m *Message) Release() {
-	m.Parts, m.of, m.batch = [3][]byte{}, nil, nil
+	m.Parts, m.owner, m.batch = [3][]byte{}, nil, nil
 	fastPool.Put(m)
 }
 
@@ -139,7 +139,7 @@ func (m *Message) Parse() bool {
 // before them, which is what the answers depend on: hence a state for each end.
 type fastBatch struct {
 	id      string
-	place   int // among those of the stream
+	slot    int // among those of the stream
 	last    time.Time
 	waiting []*Message    // have not been answered, oldest first
 	marked  bool          // settle is going to look at it
@@ -156,7 +156,7 @@ type fastBatch struct {
 		gaps   bool
 		seq    uint64 // of the last message
 		stored uint64 // likewise, in the stream
-		told   uint64 // up to where the client has heard
+		acked  uint64 // up to where the client has heard
 		every  uint64 // after how many messages it hears again
 		most   uint64 // that may be
 	}
@@ -165,12 +165,12 @@ type fastBatch struct {
 // Fast are those of a stream.
 type Fast struct {
 	stream string
-	say    func(reply, doc []byte) // publishes an answer
+	send   func(reply, doc []byte) // publishes an answer
 	total  *atomic.Int64           // of all streams
 
 	mu      sync.Mutex
 	byID    map[string]*fastBatch
-	places  []*fastBatch // nil: free
+	slots   []*fastBatch // nil: free
 	touched []*fastBatch
 	reaper  reaper
 	closed  bool
@@ -179,7 +179,7 @@ type Fast struct {
 // NewFast returns the fast batches of a stream. total counts those of all streams, say
 // publishes an answer.
 func NewFast(stream string, total *atomic.Int64, say func(reply, doc []byte)) *Fast {
-	return &Fast{stream: stream, total: total, say: say}
+	return &Fast{stream: stream, total: total, send: say}
 }
 
 // Unsure returns a channel if it depends on messages in the log what m is: it begins another
@@ -213,8 +213,8 @@ func (f *Fast) Take(m *Message, now time.Time) (number uint64, store bool, refus
 		}
 	}
 	b.last = now
-	b.sort(m)
-	m.of, m.batch = f, b
+	b.classify(m)
+	m.owner, m.batch = f, b
 	b.waiting = append(b.waiting, m)
 	if store = m.store; !b.in.gaps {
 		number = m.number
@@ -233,12 +233,12 @@ func (f *Fast) open(m *Message) (*fastBatch, *api.Error) {
 	case len(f.byID) >= maxFastBatches || f.total.Load() >= maxFastTotal:
 		return nil, api.ErrBatchPublishTooManyInflight
 	}
-	b := &fastBatch{id: string(m.ID), place: slices.Index(f.places, nil)}
-	if b.place < 0 {
-		b.place = len(f.places)
-		f.places = append(f.places, nil)
+	b := &fastBatch{id: string(m.ID), slot: slices.Index(f.slots, nil)}
+	if b.slot < 0 {
+		b.slot = len(f.slots)
+		f.slots = append(f.slots, nil)
 	}
-	f.places[b.place] = b
+	f.slots[b.slot] = b
 	if f.byID == nil {
 		f.byID = map[string]*fastBatch{}
 	}
@@ -248,8 +248,8 @@ func (f *Fast) open(m *Message) (*fastBatch, *api.Error) {
 	return b, nil
 }
 
-// sort decides whether a message is to be stored.
-func (b *fastBatch) sort(m *Message) {
+// classify decides whether a message is to be stored.
+func (b *fastBatch) classify(m *Message) {
 	in := &b.in
 	if !in.open {
 		if m.seq != 1 || m.op == fastPing {
@@ -257,11 +257,11 @@ func (b *fastBatch) sort(m *Message) {
 		}
 		m.begins = true
 		in.open, in.gaps, in.seq = true, m.gaps, 0
-		in.number = rand.Uint64()/command.FastPlaces*command.FastPlaces + uint64(b.place) //nolint:gosec // it only has to differ
+		in.number = rand.Uint64()/command.FastSlots*command.FastSlots + uint64(b.slot) //nolint:gosec // it only has to differ
 	}
 	m.number = in.number
 	switch {
-	case m.Unfit:
+	case m.Unsupported:
 		in.open = false
 	case m.op == fastPing && m.seq <= in.seq:
 	case m.seq == in.seq+1 && m.op != fastPing, m.seq > in.seq && in.gaps:
@@ -299,10 +299,10 @@ func (f *Fast) Abandon(m *Message) {
 func Settle(list []*Message) {
 	for len(list) > 0 {
 		n := 1
-		for n < len(list) && list[n].of == list[0].of {
+		for n < len(list) && list[n].owner == list[0].owner {
 			n++
 		}
-		list[0].of.Settle(list[:n]...)
+		list[0].owner.Settle(list[:n]...)
 		list = list[n:]
 	}
 }
@@ -361,7 +361,7 @@ func (f *Fast) advance(b *fastBatch) {
 func (f *Fast) begin(b *fastBatch, m *Message) (over bool) {
 	out := &b.out
 	if m.begins {
-		out.open, out.gaps, out.seq, out.stored, out.told = true, m.gaps, 0, 0, 0
+		out.open, out.gaps, out.seq, out.stored, out.acked = true, m.gaps, 0, 0, 0
 		out.most = min(m.flow, fastPace)
 		if out.every = out.most; len(f.byID) > 1 {
 			out.every = 1 // it gets its share step by step
@@ -371,12 +371,12 @@ func (f *Fast) begin(b *fastBatch, m *Message) (over bool) {
 	case !out.open:
 		f.refuse(m, api.ErrBatchPublishUnknownBatchID)
 		return true
-	case m.Unfit:
+	case m.Unsupported:
 		b.close(m)
 		f.refuse(m, api.ErrRequiredApiLevel)
 		return true
 	case m.op == fastPing && m.seq <= out.seq:
-		f.tell(b, m)
+		f.sendAck(b, m)
 		return true
 	case m.op == fastPing:
 		f.gap(m, out.seq+1, m.seq+1)
@@ -386,7 +386,7 @@ func (f *Fast) begin(b *fastBatch, m *Message) (over bool) {
 		}
 		out.seq = m.seq
 		if !f.pace(b, m) {
-			f.tell(b, m)
+			f.sendAck(b, m)
 		}
 		return true
 	case m.seq != out.seq+1:
@@ -402,8 +402,8 @@ func (f *Fast) begin(b *fastBatch, m *Message) (over bool) {
 		f.commit(b, m)
 		return true
 	}
-	if m.op == Start && !m.Quiet {
-		f.tell(b, m)
+	if m.op == Start && !m.NoAck {
+		f.sendAck(b, m)
 	}
 	return false
 }
@@ -419,17 +419,17 @@ func (f *Fast) finish(b *fastBatch, m *Message) {
 		}
 		if !out.gaps && m.seq == 1 {
 			b.close(m)
-			f.say(m.Reply, AppendAck(nil, f.stream, b.id, m.stored, 1, true))
+			f.send(m.Reply, AppendAck(nil, f.stream, b.id, m.stored, 1, true))
 			return
 		}
 	case m.Refused == nil:
 		out.stored = m.stored
 	case !out.gaps && m.seq == 1:
 		b.close(m)
-		f.say(m.Reply, api.AppendPubErr(nil, f.stream, m.Refused))
+		f.send(m.Reply, api.AppendPubErr(nil, f.stream, m.Refused))
 		return
 	default:
-		f.sayJSON(m, fastError{"err", m.seq, m.Refused})
+		f.sendJSON(m, fastError{"err", m.seq, m.Refused})
 		if last || !out.gaps {
 			out.seq--
 			last = true
@@ -446,24 +446,24 @@ func (f *Fast) finish(b *fastBatch, m *Message) {
 // it is told less often.
 func (f *Fast) pace(b *fastBatch, m *Message) bool {
 	out := &b.out
-	if out.seq < out.told+out.every {
+	if out.seq < out.acked+out.every {
 		return false
 	}
-	out.told += (out.seq - out.told) / out.every * out.every
+	out.acked += (out.seq - out.acked) / out.every * out.every
 	share := max(1, min(out.most, uint64(fastPace/max(1, len(f.byID)))))
 	if out.every < share {
 		out.every = min(2*out.every, share)
 	} else {
 		out.every = max(out.every/2, share)
 	}
-	f.tell(b, m)
+	f.sendAck(b, m)
 	return true
 }
 
 // commit ends a batch and says what is stored of it.
 func (f *Fast) commit(b *fastBatch, m *Message) {
 	b.close(m)
-	f.say(m.Reply, AppendAck(nil, f.stream, b.id, b.out.stored, b.out.seq, false))
+	f.send(m.Reply, AppendAck(nil, f.stream, b.id, b.out.stored, b.out.seq, false))
 }
 
 // close ends the batch of m. Another one of that id may have begun to come in.
@@ -493,23 +493,23 @@ type (
 	}
 )
 
-func (f *Fast) tell(b *fastBatch, m *Message) {
-	f.sayJSON(m, fastAck{"ack", b.out.told, b.out.every})
+func (f *Fast) sendAck(b *fastBatch, m *Message) {
+	f.sendJSON(m, fastAck{"ack", b.out.acked, b.out.every})
 }
 
 func (f *Fast) gap(m *Message, expected, seq uint64) {
-	f.sayJSON(m, fastGap{"gap", expected, seq})
+	f.sendJSON(m, fastGap{"gap", expected, seq})
 }
 
-func (f *Fast) sayJSON(m *Message, doc any) {
+func (f *Fast) sendJSON(m *Message, doc any) {
 	if b, err := json.Marshal(doc); err == nil { // numbers and strings
-		f.say(m.Reply, b)
+		f.send(m.Reply, b)
 	}
 }
 
 func (f *Fast) refuse(m *Message, refused *api.Error) {
-	if !m.Quiet {
-		f.say(m.Reply, api.AppendPubErr(nil, f.stream, refused))
+	if !m.NoAck {
+		f.send(m.Reply, api.AppendPubErr(nil, f.stream, refused))
 	}
 }
 
@@ -518,7 +518,7 @@ func (f *Fast) forget(b *fastBatch) {
 	if f.closed {
 		return
 	}
-	f.places[b.place] = nil
+	f.slots[b.slot] = nil
 	delete(f.byID, b.id)
 	f.total.Add(-1)
 }

@@ -15,7 +15,7 @@ func TestFastBatchesGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var total atomic.Int64
 		said := ""
-		f := &Fast{stream: "S", total: &total, say: func(_, doc []byte) { said = string(doc) }}
+		f := &Fast{stream: "S", total: &total, send: func(_, doc []byte) { said = string(doc) }}
 		take := func(id string, seq, op int) string {
 			t.Helper()
 			m := NewMessage(fmt.Appendf(nil, "i.%s.10.ok.%d.%d.$FI", id, seq, op))

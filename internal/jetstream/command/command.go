@@ -34,7 +34,7 @@ const (
 	KindSweep     Kind = 11 // stream: go on with what takes long
 	KindFast      Kind = 12 // stream: store a message of a fast batch
 	KindHold      Kind = 13 // stream: a hub has so much, or there is no such export
-	KindMarked    Kind = 14 // stream: the same as KindIngest, with a mark on the messages
+	KindAnnotated Kind = 14 // stream: the same as KindIngest, with a mark on the messages
 	KindRules     Kind = 15 // stream: newer rules apply from here on
 	kindStreamEnd Kind = 16
 
@@ -68,7 +68,7 @@ func Messages(b []byte) int {
 	case KindBatch:
 		r := newReader(b, KindBatch)
 		return int(r.uint())
-	case KindIngest, KindMarked:
+	case KindIngest, KindAnnotated:
 		return ingested(b)
 	}
 	return 0
@@ -235,9 +235,9 @@ func (c *Publish) read(r *reader) {
 	c.Data = r.b
 }
 
-// FastPlaces is how many fast batches a stream may have under way. Each has a place of
-// its own: that is what their numbers are modulo FastPlaces.
-const FastPlaces = 1 << 10
+// FastSlots is how many fast batches a stream may have under way. Each has a place of
+// its own: that is what their numbers are modulo FastSlots.
+const FastSlots = 1 << 10
 
 // Fast stores a message of a fast batch, unless one before it in the batch was refused:
 // it may have been on its way by then.

@@ -70,7 +70,7 @@ func TestTruncated(t *testing.T) {
 	b := samples[len(samples)-1].AppendTo(nil)
 	for n := range b {
 		if err := new(Ingest).Decode(b[:n]); err == nil {
-			t.Fatalf("%d of %d octets decode", n, len(b))
+			t.Fatalf("%d of %d bytes decode", n, len(b))
 		}
 	}
 }
@@ -133,7 +133,7 @@ func FuzzDecode(f *testing.F) {
 }
 
 func FuzzPosition(f *testing.F) {
-	p := Position{Incarnation: 1, Through: 9, Chain: [16]byte{1}, Ladder: []Rung{{5, [16]byte{2}}, {9, [16]byte{1}}}, Gaps: 1, Msgs: 8, Updated: 77}
+	p := Position{Incarnation: 1, Through: 9, Chain: [16]byte{1}, History: []ChainPoint{{5, [16]byte{2}}, {9, [16]byte{1}}}, Gaps: 1, Msgs: 8, Updated: 77}
 	f.Add(p.AppendTo(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var p, q Position

@@ -70,7 +70,7 @@ func TestConsumerCommands(t *testing.T) {
 				break // likewise
 			}
 			if err := emptyConsumerCommand(KindOf(b)).Decode(b[:i]); !errors.Is(err, ErrMalformed) {
-				t.Errorf("%+v cut to %d of %d octets: %v", c, i, len(b), err)
+				t.Errorf("%+v cut to %d of %d bytes: %v", c, i, len(b), err)
 			}
 		}
 	}

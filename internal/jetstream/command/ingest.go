@@ -20,8 +20,8 @@ var (
 	ErrDiverged = errors.New("history of the exported stream differs")
 )
 
-// LadderSize is how many batch ends a [Position] remembers.
-const LadderSize = 32
+// HistorySize is how many batch ends a [Position] remembers.
+const HistorySize = 32
 
 // Reasons of a [Gap].
 const (
@@ -44,7 +44,7 @@ type Ingest struct {
 	Chain       [16]byte // chain after Through
 	Gaps        []Gap    // sequences covered that have no message, ascending
 	Msgs        []IngestMsg
-	Mark        Mark // what the hub adds to them
+	Annotation  Annotation // what the hub adds to them
 }
 
 // Gap is a run of sequences without messages.
@@ -67,26 +67,26 @@ type Position struct {
 	Incarnation uint64
 	Through     uint64
 	Chain       [16]byte
-	Ladder      []Rung // the last LadderSize batch ends, oldest first
-	Gaps        uint64 // sequences reported as gaps so far
-	Msgs        uint64 // messages appended so far
-	Updated     int64  // time of the stream's last message when this was last in use, Unix nanoseconds
+	History     []ChainPoint // the last LadderSize batch ends, oldest first
+	Gaps        uint64       // sequences reported as gaps so far
+	Msgs        uint64       // messages appended so far
+	Updated     int64        // time of the stream's last message when this was last in use, Unix nanoseconds
 	// Past is how far earlier incarnations had come, oldest first. It is not part
 	// of the position's binary form.
-	Past []Reach
+	Past []IncarnationEnd
 }
 
 // PastSize is how many earlier incarnations of an export are remembered.
 const PastSize = 1024
 
-// Reach is how far the messages go that were exported under an incarnation.
-type Reach struct {
+// IncarnationEnd is how far the messages go that were exported under an incarnation.
+type IncarnationEnd struct {
 	Incarnation uint64
 	Through     uint64
 }
 
-// AppendReaches appends the binary form of a list to dst.
-func AppendReaches(dst []byte, list []Reach) []byte {
+// AppendIncarnationEnds appends the binary form of a list to dst.
+func AppendIncarnationEnds(dst []byte, list []IncarnationEnd) []byte {
 	dst = append(dst, 1)
 	for _, r := range list {
 		dst = binary.AppendUvarint(dst, r.Incarnation)
@@ -95,14 +95,14 @@ func AppendReaches(dst []byte, list []Reach) []byte {
 	return dst
 }
 
-// DecodeReaches reads what AppendReaches wrote.
-func DecodeReaches(b []byte) (list []Reach, err error) {
+// DecodeIncarnationEnds reads what AppendReaches wrote.
+func DecodeIncarnationEnds(b []byte) (list []IncarnationEnd, err error) {
 	if len(b) == 0 || b[0] != 1 {
 		return nil, ErrMalformed
 	}
 	r := reader{b: b[1:], ok: true}
 	for r.ok && len(r.b) > 0 {
-		list = append(list, Reach{Incarnation: r.uint(), Through: r.uint()})
+		list = append(list, IncarnationEnd{Incarnation: r.uint(), Through: r.uint()})
 	}
 	if !r.ok {
 		return nil, ErrMalformed
@@ -110,8 +110,8 @@ func DecodeReaches(b []byte) (list []Reach, err error) {
 	return list, nil
 }
 
-// Rung is a batch end.
-type Rung struct {
+// ChainPoint is a batch end.
+type ChainPoint struct {
 	Through uint64
 	Chain   [16]byte
 }
@@ -149,11 +149,11 @@ func (c *Ingest) ChainAt(through uint64) [16]byte {
 
 // AppendTo appends the record to dst.
 func (c *Ingest) AppendTo(dst []byte) []byte {
-	if c.Mark == (Mark{}) {
+	if c.Annotation == (Annotation{}) {
 		dst = append(dst, byte(KindIngest))
 	} else {
-		dst = append(dst, byte(KindMarked))
-		dst = appendBytes(appendBytes(appendBytes(dst, c.Mark.Prefix), c.Mark.Edge), c.Mark.Stream)
+		dst = append(dst, byte(KindAnnotated))
+		dst = appendBytes(appendBytes(appendBytes(dst, c.Annotation.Prefix), c.Annotation.Edge), c.Annotation.Stream)
 	}
 	dst = appendBytes(dst, c.Edge)
 	dst = append(dst, c.UID[:]...)
@@ -183,11 +183,11 @@ func (c *Ingest) AppendTo(dst []byte) []byte {
 
 // open begins to read a record of either kind.
 func (c *Ingest) open(b []byte) reader {
-	if c.Mark = (Mark{}); KindOf(b) != KindMarked {
+	if c.Annotation = (Annotation{}); KindOf(b) != KindAnnotated {
 		return newReader(b, KindIngest)
 	}
-	r := newReader(b, KindMarked)
-	c.Mark.Prefix, c.Mark.Edge, c.Mark.Stream = r.string(), r.string(), r.string()
+	r := newReader(b, KindAnnotated)
+	c.Annotation.Prefix, c.Annotation.Edge, c.Annotation.Stream = r.string(), r.string(), r.string()
 	return r
 }
 
@@ -269,7 +269,7 @@ func (p *Position) AppendTo(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, p.Gaps)
 	dst = binary.AppendUvarint(dst, p.Msgs)
 	dst = binary.AppendVarint(dst, p.Updated)
-	for _, g := range p.Ladder {
+	for _, g := range p.History {
 		dst = binary.AppendUvarint(dst, g.Through)
 		dst = append(dst, g.Chain[:]...)
 	}
@@ -288,12 +288,12 @@ func (p *Position) Decode(b []byte) error {
 	p.Gaps = r.uint()
 	p.Msgs = r.uint()
 	p.Updated = r.int()
-	p.Ladder = nil
+	p.History = nil
 	for r.ok && len(r.b) > 0 {
-		var g Rung
+		var g ChainPoint
 		g.Through = r.uint()
 		r.fixed(g.Chain[:])
-		p.Ladder = append(p.Ladder, g)
+		p.History = append(p.History, g)
 	}
 	if !r.ok {
 		return ErrMalformed

@@ -55,7 +55,7 @@ func (m *Machine) Apply(cmd []byte) error {
 		switch e.Kind {
 		case command.KindConsumerAck, command.KindConsumerTerm:
 			if e.DSeq > 0 {
-				m.follow(e.Time)
+				m.followClock(e.Time)
 				m.setAcked(e.Seq, e.Time)
 			}
 		case command.KindConsumerNak:
@@ -82,7 +82,7 @@ func (m *Machine) applyDelivered(c *command.ConsumerDelivered) {
 	if c.Rev > m.rev {
 		m.rev = c.Rev
 		m.dirty = true
-		m.follow(c.Time)
+		m.followClock(c.Time)
 		d := c.DSeq
 		for _, r := range c.Ranges {
 			for i := range r.Count {

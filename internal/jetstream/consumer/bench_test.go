@@ -11,8 +11,8 @@ import (
 
 // countSink counts deliveries and drops them.
 type countSink struct {
-	n, records, octets int
-	last               AckRef
+	n, records, bytes int
+	last              AckRef
 }
 
 func (s *countSink) Withhold() {}
@@ -22,7 +22,7 @@ func (s *countSink) Deliver(_ string, reply []byte, m *storage.Message) {
 	s.last = AckRef{Seq: m.Seq, Deliveries: 1}
 }
 func (s *countSink) Status(string, string, []byte)          {}
-func (s *countSink) Record(cmd []byte, _ string)            { s.records++; s.octets += len(cmd) }
+func (s *countSink) Record(cmd []byte, _ string)            { s.records++; s.bytes += len(cmd) }
 func (s *countSink) Interest(string) bool                   { return true }
 func (s *countSink) Listens(string, string) bool            { return true }
 func (s *countSink) Congested(string) bool                  { return false }

@@ -125,9 +125,9 @@ type Env struct {
 	// Skew returns how far the wall clock, by which pauses end and which Info
 	// shows, is ahead of the clock that methods are told. nil: not at all.
 	Skew func() time.Duration
-	// Whole reports whether a record is replayed that was applied when a filter equal
+	// LegacyFilters reports whether a record is replayed that was applied when a filter equal
 	// to the stream's subjects selected everything. nil: none is.
-	Whole func() bool
+	LegacyFilters func() bool
 	// Expired returns what tells whether a message has expired and is there still; nil
 	// if none has. Delivering waits for the removal of such a message. nil: none expires.
 	Expired func() func(*storage.Message) bool

@@ -50,7 +50,7 @@ func (m *Machine) adopt(now int64, ref AckRef) {
 	m.dseq = max(m.dseq, ref.ConsumerSeq+1-uint64(len(seqs)))
 	m.run = command.ConsumerDelivered{Name: m.name, Time: now, DSeq: m.dseq, Ranges: m.run.Ranges[:0]}
 	for _, seq := range seqs {
-		m.note(seq, 1)
+		m.addToRun(seq, 1)
 		m.setDelivered(seq, m.dseq, 1, now)
 	}
 	m.npc -= int64(len(seqs))

@@ -110,19 +110,19 @@ type Machine struct {
 	pinID    string
 	pinGroup string
 	pinSince time.Time
-	// pauseLook is when to look whether the pause is over.
-	pauseLook int64
-	pinUntil  int64
-	inherited inheritance
+	// pauseCheckAt is when to look whether the pause is over.
+	pauseCheckAt int64
+	pinUntil     int64
+	inherited    inheritance
 
 	// Scratch.
-	run     command.ConsumerDelivered
-	event   command.ConsumerEvent
-	runs    uint64
-	octets  int // delivered in this run
-	asked   int // push: octets delivered when Congested was asked last
-	ahead   []storage.Message
-	aheadAt int
+	run      command.ConsumerDelivered
+	event    command.ConsumerEvent
+	runs     uint64
+	runBytes int // delivered in this run
+	asked    int // push: octets delivered when Congested was asked last
+	ahead    []storage.Message
+	aheadAt  int
 	// aheadSize is how many octets a run has read ahead.
 	aheadSize int
 	want      int
@@ -147,7 +147,7 @@ func newMachine(name string, cfg *api.ConsumerConfig, created time.Time, env Env
 		}
 		m.ahead = append(m.ahead, msg)
 		m.aheadSize += int(msg.Size())
-		return len(m.ahead) < m.want && m.octets+m.aheadSize < pumpBytes
+		return len(m.ahead) < m.want && m.runBytes+m.aheadSize < pumpBytes
 	}
 	m.ackPrefix = []byte("$JS.ACK." + env.Stream.Name + "." + name + ".")
 	m.run.Name, m.event.Name = name, name
@@ -279,7 +279,7 @@ func (m *Machine) Start(now time.Time) { m.StartFrom(nil, now) }
 func (m *Machine) StartFrom(b *Backlog, now time.Time) {
 	m.live = true
 	m.idle = now.UnixNano()
-	m.setBack(now.UnixNano())
+	m.rewindTimes(now.UnixNano())
 	m.reconcile(everySeq)
 	m.recountFrom(b)
 	m.schedule()
@@ -297,10 +297,10 @@ func (m *Machine) StartFrom(b *Backlog, now time.Time) {
 	m.paceEnd = m.env.Messages.State().Last
 }
 
-// setBack moves the consumer's times to where the clock is, if it is behind the
+// rewindTimes moves the consumer's times to where the clock is, if it is behind the
 // last event: it was set back, or was wrong before. Else what is to be
 // redelivered would wait until the clock has caught up, days perhaps.
-func (m *Machine) setBack(now int64) {
+func (m *Machine) rewindTimes(now int64) {
 	ahead := max(m.lastDlv, m.lastAck) - now
 	if ahead <= 0 {
 		return
@@ -315,12 +315,12 @@ func (m *Machine) setBack(now int64) {
 	m.dirty = true
 }
 
-// follow is setBack for a machine that learns from the log alone that the clock of those
+// followClock is setBack for a machine that learns from the log alone that the clock of those
 // which served was set back between two of them. Records are not quite in the order of
 // their times.
-func (m *Machine) follow(t int64) {
+func (m *Machine) followClock(t int64) {
 	if max(m.lastDlv, m.lastAck)-t > int64(time.Minute) {
-		m.setBack(t)
+		m.rewindTimes(t)
 	}
 }
 
@@ -437,7 +437,7 @@ func (m *Machine) pause(now time.Time) {
 	if m.paused {
 		// The wall clock may leap, and nobody tells of it.
 		end := api.UnixNano(m.cfg.PauseUntil.Add(-m.skew()))
-		m.pauseLook = min(end, now.UnixNano()+int64(time.Minute))
+		m.pauseCheckAt = min(end, now.UnixNano()+int64(time.Minute))
 	}
 }
 

@@ -178,7 +178,7 @@ func (m *Machine) Wants(subj string) bool {
 // given up after too many attempts. A stream with interest retention removes a message that no consumer
 // needs.
 func (m *Machine) NeedsAck(seq uint64, subj string) bool {
-	if !m.Wants(subj) && (m.live || !m.likely || m.env.Whole == nil || !m.env.Whole()) {
+	if !m.Wants(subj) && (m.live || !m.likely || m.env.LegacyFilters == nil || !m.env.LegacyFilters()) {
 		return false
 	}
 	if _, ok := m.redeliv[seq]; ok {

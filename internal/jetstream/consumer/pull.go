@@ -151,14 +151,14 @@ func (w *waitQueue) reset() {
 
 // status sends a header block made of line and, if n >= 0, what is left of a
 // request.
-func (m *Machine) status(reply, line string, n, octets int) {
+func (m *Machine) status(reply, line string, n, size int) {
 	m.hdr = append(append(m.hdr[:0], "NATS/1.0 "...), line...)
 	m.hdr = append(m.hdr, "\r\n"...)
 	if n != noCounts {
 		m.hdr = append(m.hdr, "Nats-Pending-Messages: "...)
 		m.hdr = strconv.AppendInt(m.hdr, int64(n), 10)
 		m.hdr = append(m.hdr, "\r\nNats-Pending-Bytes: "...)
-		m.hdr = strconv.AppendInt(m.hdr, int64(octets), 10)
+		m.hdr = strconv.AppendInt(m.hdr, int64(size), 10)
 		m.hdr = append(m.hdr, "\r\n"...)
 	}
 	m.hdr = append(m.hdr, "\r\n"...)
@@ -394,8 +394,8 @@ func (m *Machine) pick(now int64, size int) *request {
 			m.wait.drop()
 			continue
 		}
-		if r.listened != m.runs || m.octets-r.asked >= congestedEvery {
-			r.listened, r.asked = m.runs, m.octets
+		if r.listened != m.runs || m.runBytes-r.asked >= congestedEvery {
+			r.listened, r.asked = m.runs, m.runBytes
 			if m.env.Sink.Congested(r.reply) {
 				r.listened = 0
 				if pinned {

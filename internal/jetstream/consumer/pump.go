@@ -38,7 +38,7 @@ func (m *Machine) Pump(now time.Time) (more bool) {
 	}
 	if !m.cfg.Push() {
 		// Requests that do not wait have to, while acknowledgements are due.
-		eos := (stop == stopEnd || stop == stopTaker) && m.wait.noWait > 0
+		eos := (stop == stopEnd || stop == stopReceiver) && m.wait.noWait > 0
 		if eos || m.wait.next != 0 && t >= m.wait.next {
 			m.prune(t, eos, false)
 		}
@@ -60,13 +60,13 @@ const ReasonDamaged = "Message is damaged on disk"
 
 // Reasons to stop delivering.
 const (
-	stopEnd     = iota // nothing left
-	stopPending        // too many acknowledgements are due
-	stopTaker          // nobody takes more
-	stopHold           // not before hold
-	stopBudget         // later
-	stopError          // the store failed
-	stopExpired        // the next message is about to be removed
+	stopEnd      = iota // nothing left
+	stopPending         // too many acknowledgements are due
+	stopReceiver        // nobody takes more
+	stopHold            // not before hold
+	stopBudget          // later
+	stopError           // the store failed
+	stopExpired         // the next message is about to be removed
 )
 
 // deliver sends messages until it has to stop, and says why.
@@ -76,28 +76,28 @@ func (m *Machine) deliver(now int64) int {
 	m.run.DSeq = m.dseq
 	m.run.Time = now
 	m.ahead, m.aheadAt = m.ahead[:0], 0
-	m.octets, m.asked = 0, -congestedEvery
+	m.runBytes, m.asked = 0, -congestedEvery
 	var expired func(*storage.Message) bool
 	if m.env.Expired != nil {
 		expired = m.env.Expired()
 	}
 	for n := 0; ; n++ {
-		if n >= pumpMsgs || m.octets >= pumpBytes {
+		if n >= pumpMsgs || m.runBytes >= pumpBytes {
 			return stopBudget
 		}
 		if m.cfg.Push() {
 			if m.maxOut > 0 && m.out > m.maxOut {
-				return stopTaker
+				return stopReceiver
 			}
-			if m.octets-m.asked >= congestedEvery {
+			if m.runBytes-m.asked >= congestedEvery {
 				if m.env.Sink.Congested(m.cfg.DeliverSubject) {
 					m.hold = now + congestedWait
 					return stopHold
 				}
-				m.asked = m.octets
+				m.asked = m.runBytes
 			}
 		} else if m.wait.len() == 0 {
-			return stopTaker
+			return stopReceiver
 		}
 		msg, attempt, stop := m.peek(now)
 		if msg == nil {
@@ -110,7 +110,7 @@ func (m *Machine) deliver(now int64) int {
 		if size == 0 {
 			return stop
 		}
-		m.octets += size
+		m.runBytes += size
 	}
 }
 
@@ -127,7 +127,7 @@ func (m *Machine) peek(now int64) (*storage.Message, uint64, int) {
 			continue
 		}
 		msg, err := m.env.Messages.Load(seq)
-		if m.passable(err) {
+		if m.skippable(err) {
 			if p, ok := m.pend[seq]; ok {
 				m.lost(seq, p)
 			}
@@ -149,7 +149,7 @@ func (m *Machine) peek(now int64) (*storage.Message, uint64, int) {
 			m.ahead, m.aheadAt = append(m.ahead[:0], msg), 0
 			return &m.ahead[0], 1, 0
 		}
-		if !m.passable(err) {
+		if !m.skippable(err) {
 			return nil, 0, stopError
 		}
 		m.npc--
@@ -175,9 +175,9 @@ func (m *Machine) peek(now int64) (*storage.Message, uint64, int) {
 	return &m.ahead[0], 1, 0
 }
 
-// passable reports whether err says that a message is gone for good. One that
+// skippable reports whether err says that a message is gone for good. One that
 // is damaged on disk is as good as gone; that is told.
-func (m *Machine) passable(err error) bool {
+func (m *Machine) skippable(err error) bool {
 	if seq, ok := storage.Damaged(err); ok {
 		m.advise(api.AdvisoryTerminated, api.AdvisoryTerminatedSubject, api.ConsumerAdvisory{
 			StreamSeq: seq, Reason: ReasonDamaged,
@@ -198,7 +198,7 @@ func (m *Machine) fill() error {
 		case len(m.ahead) > 0:
 			return nil // those before it first
 		}
-		m.passable(err)
+		m.skippable(err)
 		m.sseq = seq + 1
 		m.npc = max(m.npc-1, 0)
 		m.dirty = true
@@ -288,7 +288,7 @@ func (m *Machine) send(now int64, msg *storage.Message, attempt uint64) (int, in
 			if m.hold != 0 {
 				return 0, stopHold
 			}
-			return 0, stopTaker
+			return 0, stopReceiver
 		}
 		subject = r.reply
 		if m.pinID != "" {
@@ -300,7 +300,7 @@ func (m *Machine) send(now int64, msg *storage.Message, attempt uint64) (int, in
 	if attempt == 1 {
 		m.paced(msg.Time, now)
 	}
-	m.note(seq, attempt)
+	m.addToRun(seq, attempt)
 	m.setDelivered(seq, m.dseq, attempt, now)
 	if m.retain && !m.durable && m.cfg.AckPolicy == api.AckNone {
 		m.acked = append(m.acked, seq)
@@ -335,8 +335,8 @@ func (m *Machine) send(now int64, msg *storage.Message, attempt uint64) (int, in
 	return max(size, 1), 0
 }
 
-// note adds a delivery to the record of the run.
-func (m *Machine) note(seq, attempt uint64) {
+// addToRun adds a delivery to the record of the run.
+func (m *Machine) addToRun(seq, attempt uint64) {
 	if !m.durable {
 		return
 	}

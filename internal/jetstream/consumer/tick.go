@@ -25,7 +25,7 @@ func (m *Machine) Deadline() time.Time {
 	soon(m.hold)
 	soon(m.pinUntil)
 	if m.paused {
-		soon(m.pauseLook)
+		soon(m.pauseCheckAt)
 	}
 	if m.cfg.Push() {
 		if m.active && m.cfg.Heartbeat > 0 {

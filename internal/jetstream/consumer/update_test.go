@@ -53,7 +53,7 @@ func TestEqualFilterInReplay(t *testing.T) {
 	cfg.FilterSubject = "s"
 	whole := true
 	env := r.env()
-	env.Whole = func() bool { return whole }
+	env.LegacyFilters = func() bool { return whole }
 	m := New("C", &cfg, r.now, env)
 	if !m.NeedsAck(1, "other") || !m.NeedsAck(2, "s") {
 		t.Error("replaying such records, the consumer does not need everything")

@@ -133,9 +133,9 @@ func validName(s string) bool {
 
 var validGroup = lazy.Regexp(`^[a-zA-Z0-9/_=-]{1,16}$`)
 
-// ValidateShare checks whether a consumer to be created or changed, with a valid
+// ValidateWorkQueue checks whether a consumer to be created or changed, with a valid
 // configuration, may take its share of the stream beside the others.
-func ValidateShare(cfg *api.ConsumerConfig, stream *api.StreamConfig, others []Other) *api.Error {
+func ValidateWorkQueue(cfg *api.ConsumerConfig, stream *api.StreamConfig, others []Other) *api.Error {
 	if stream.Retention != api.WorkQueuePolicy {
 		return nil
 	}
@@ -172,7 +172,7 @@ func invalid(format string, args ...any) *api.Error {
 }
 
 // Validate checks a configuration with defaults filled in by itself, for a consumer to be
-// created or changed; [ValidateShare] is next. What this server does not do
+// created or changed; [ValidateWorkQueue] is next. What this server does not do
 // (consumers between servers) is refused with an error that says so.
 func Validate(cfg *api.ConsumerConfig, stream *api.StreamConfig, lim Limits) *api.Error {
 	if cfg.Replicas > max(stream.Replicas, 1) {

@@ -121,7 +121,7 @@ func TestValidate(t *testing.T) {
 			}
 			err := Validate(&tt.cfg, st, Limits{})
 			if err == nil {
-				err = ValidateShare(&tt.cfg, st, tt.others)
+				err = ValidateWorkQueue(&tt.cfg, st, tt.others)
 			}
 			if tt.code == 0 {
 				if err != nil {

@@ -26,11 +26,11 @@ const noRules = ^storage.LSN(0)
 
 // ruleStarts holds the first record of each set of rules, by their number. Those of the first
 // rules have no entry.
-type ruleStarts [stream.RulesInForce + 1]storage.LSN
+type ruleStarts [stream.RulesCurrent + 1]storage.LSN
 
 // begin starts the rules that have applied no record yet.
 func (s *ruleStarts) begin(next storage.LSN) {
-	for r := stream.RulesSecond; r <= stream.RulesInForce; r++ {
+	for r := stream.RulesSecond; r <= stream.RulesCurrent; r++ {
 		s[r] = min(s[r], next)
 	}
 }
@@ -40,7 +40,7 @@ func rulesKey(r stream.Rules) string { return strconv.Itoa(int(r)) }
 // loadRules reads where the rules begin. A new or older store lacks entries.
 func (j *Journal) loadRules() error {
 	j.rulesSaved = true
-	for r := stream.RulesSecond; r <= stream.RulesInForce; r++ {
+	for r := stream.RulesSecond; r <= stream.RulesCurrent; r++ {
 		b, err := j.meta.Get(bucketRules, rulesKey(r))
 		if err != nil && !errors.Is(err, storage.ErrNotFound) && !errors.Is(err, storage.ErrCorrupt) {
 			return fmt.Errorf("reading by which rules the log is to be replayed: %w", err)
@@ -61,7 +61,7 @@ func (j *Journal) SaveRules() error {
 		return nil
 	}
 	var entries []metadb.KV
-	for r := stream.RulesSecond; r <= stream.RulesInForce; r++ {
+	for r := stream.RulesSecond; r <= stream.RulesCurrent; r++ {
 		entries = append(entries, metadb.KV{Key: rulesKey(r), Value: strconv.AppendUint(nil, uint64(j.rulesFrom[r]), 10)})
 	}
 	err := j.space.With(func() error { return j.meta.Put(bucketRules, entries...) })
@@ -75,7 +75,7 @@ func (j *Journal) SaveRules() error {
 // forgetRules removes the entries.
 func (j *Journal) forgetRules() error {
 	var entries []metadb.KV
-	for r := stream.RulesSecond; r <= stream.RulesInForce; r++ {
+	for r := stream.RulesSecond; r <= stream.RulesCurrent; r++ {
 		entries = append(entries, metadb.KV{Key: rulesKey(r)})
 	}
 	return j.meta.Put(bucketRules, entries...)
@@ -83,7 +83,7 @@ func (j *Journal) forgetRules() error {
 
 // Rules returns the rules by which a record was first applied.
 func (j *Journal) Rules(lsn storage.LSN) stream.Rules {
-	r := stream.RulesInForce
+	r := stream.RulesCurrent
 	for r > stream.RulesFirst && lsn < j.rulesFrom[r] {
 		r--
 	}

@@ -58,7 +58,7 @@ const (
 
 // StoresMessages reports whether a record may store messages.
 func StoresMessages(k command.Kind) bool {
-	return k == command.KindPublish || k == command.KindFast || k == command.KindBatch || k == command.KindIngest || k == command.KindMarked
+	return k == command.KindPublish || k == command.KindFast || k == command.KindBatch || k == command.KindIngest || k == command.KindAnnotated
 }
 
 // MostMessages returns how many sequences lost records can have had of a stream with that
@@ -84,7 +84,7 @@ func MostMessages(l *wal.Lost, cfg *api.StreamConfig) uint64 {
 		return n
 	case kind == command.KindBatch:
 		return n * batch.MaxMessages
-	case kind == command.KindIngest, kind == command.KindMarked:
+	case kind == command.KindIngest, kind == command.KindAnnotated:
 		return n * maxIngest
 	case kind != command.KindInvalid:
 		return 0

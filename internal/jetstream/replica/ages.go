@@ -8,8 +8,8 @@ import (
 	"petiole/storage"
 )
 
-// RecallAges estimates the ages of messages that predate the age clock or lost their ages to damage.
-func RecallAges(m *stream.Machine, store storage.Store, since func(then, aged int64) time.Duration, aged int64, leaps []clock.Leap) {
+// EstimateAges estimates the ages of messages that predate the age clock or lost their ages to damage.
+func EstimateAges(m *stream.Machine, store storage.Store, since func(then, aged int64) time.Duration, aged int64, leaps []clock.Leap) {
 	next, st := m.Untold(), store.State()
 	if next <= max(st.First, 1) {
 		return
@@ -21,14 +21,14 @@ func RecallAges(m *stream.Machine, store storage.Store, since func(then, aged in
 		}
 	}
 	stored := aged - int64(since(last, aged))
-	m.Recall(oldMarks(last, stored, next, leaps, store.SeqAtTime), next, stored)
+	m.Recall(estimateTimeIndex(last, stored, next, leaps, store.SeqAtTime), next, stored)
 }
 
-// oldMarks derives from their times when the messages below next were stored. The newest has the
+// estimateTimeIndex derives from their times when the messages below next were stored. The newest has the
 // time last and was stored at stored. Known leaps of the wall clock are subtracted.
-func oldMarks(last, stored int64, next uint64, leaps []clock.Leap, seqAtTime func(int64) uint64) []stream.Mark {
+func estimateTimeIndex(last, stored int64, next uint64, leaps []clock.Leap, seqAtTime func(int64) uint64) []stream.TimeIndexEntry {
 	ahead := stored - last
-	marks := []stream.Mark{{Begin: stored, Ahead: ahead}}
+	marks := []stream.TimeIndexEntry{{Begin: stored, Ahead: ahead}}
 	for i := len(leaps) - 1; i >= 0; i-- {
 		l := leaps[i]
 		if l.Was >= l.Wall || l.Wall > last {
@@ -41,7 +41,7 @@ func oldMarks(last, stored int64, next uint64, leaps []clock.Leap, seqAtTime fun
 		next = first
 		marks[0].First, marks[0].Begin = first, l.Wall+ahead
 		ahead += l.Wall - l.Was
-		marks = append([]stream.Mark{{Ahead: ahead}}, marks...)
+		marks = append([]stream.TimeIndexEntry{{Ahead: ahead}}, marks...)
 	}
 	return marks
 }

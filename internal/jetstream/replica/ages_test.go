@@ -14,7 +14,7 @@ import (
 
 // Messages from before the age clock age by their times, less the known leaps. If the time since
 // the last one is implausible, it does not count.
-func TestOldMarks(t *testing.T) {
+func TestEstimateTimeIndex(t *testing.T) {
 	const hour = int64(time.Hour)
 	times := []int64{hour, 2 * hour, 1000 * hour, 1001 * hour}
 	seqAt := func(at int64) uint64 {
@@ -34,7 +34,7 @@ func TestOldMarks(t *testing.T) {
 		{"set back", 500 * hour, nil, []int64{1000, 999, 1, 0}},
 	} {
 		stored := tc.now - clock.Believed(times[3], tc.now)
-		marks := oldMarks(times[3], stored, 5, tc.leaps, seqAt)
+		marks := estimateTimeIndex(times[3], stored, 5, tc.leaps, seqAt)
 		st := memstore.New()
 		cfg := api.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxMsgs: -1, MaxBytes: -1, MaxMsgsPer: -1, MaxMsgSize: -1, MaxAge: 1}
 		m, err := stream.New(cfg, [16]byte{1}, st)

@@ -75,7 +75,7 @@ func (r *Replica) propagate(cmd []byte, res *stream.Result) error {
 		if res.Seq != 0 && !res.Duplicate && r.Consumers.dropsAfterStore() {
 			return r.Consumers.dropUnwanted(res.Seq-res.Before, res.Seq)
 		}
-	case command.KindIngest, command.KindMarked:
+	case command.KindIngest, command.KindAnnotated:
 		if res.Seq != 0 && r.Consumers.dropsAfterStore() {
 			return r.Consumers.dropUnwanted(res.Seq, r.Store.State().Last)
 		}
@@ -104,7 +104,7 @@ func (r *Replica) propagate(cmd []byte, res *stream.Result) error {
 			return r.Consumers.sweepSlice(c.Max)
 		}
 	case command.KindRules:
-		r.markRules()
+		r.saveRules()
 	case command.KindHold:
 		return r.Consumers.release(res.Released)
 	case command.KindExpire:

@@ -115,19 +115,19 @@ func (r *Replica) changes() (_ []storage.KV, undo func()) {
 	if r.accountDirty {
 		kvs = append(kvs, storage.KV{Key: catalog.KeyAccount, Value: []byte(r.ID.Account)})
 	}
-	if r.mark != nil {
-		kvs = marked(kvs, r.mark)
+	if r.identity != nil {
+		kvs = withIdentity(kvs, r.identity)
 	}
 	return r.Consumers.changes(kvs)
 }
 
 // endCheckpoint forgets the frozen set. It returns the parked records that it covered, or nil.
-func (r *Replica) endCheckpoint() (covered *parkedFile) {
+func (r *Replica) endCheckpoint() (covered *spillFile) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.frozen = frozenSet{}
 	r.measure()
-	covered, r.parked = r.parked, nil
+	covered, r.spilled = r.spilled, nil
 	return covered
 }
 

@@ -75,8 +75,8 @@ func (cs *Consumers) newConsumer() *Consumer { return &Consumer{sink: sink{disca
 func (cs *Consumers) envOf(c *Consumer) consumer.Env {
 	return consumer.Env{
 		Sink: &c.sink, Messages: cs.messages(), Stream: cs.m.Config(), MaxPayload: cs.env.MaxPayload, Skew: cs.env.Skew, Replicated: cs.replicated,
-		Whole:   func() bool { return !cs.m.Sifts() },
-		Expired: func() func(*storage.Message) bool { return cs.observer.Expired() }, // only forks deliver
+		LegacyFilters: func() bool { return !cs.m.Sifts() },
+		Expired:       func() func(*storage.Message) bool { return cs.observer.Expired() }, // only forks deliver
 	}
 }
 

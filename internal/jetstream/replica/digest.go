@@ -83,7 +83,7 @@ func newDigest(r *Replica) *digest {
 	var positions [][]byte
 	r.Machine.Positions(func(edge string, uid [16]byte, p *command.Position) {
 		b := p.AppendTo(append([]byte(edge), uid[:]...))
-		positions = append(positions, command.AppendReaches(b, r.Machine.Past(edge, uid)))
+		positions = append(positions, command.AppendIncarnationEnds(b, r.Machine.Past(edge, uid)))
 	})
 	slices.SortFunc(positions, bytes.Compare)
 	d.fields(positions...)

@@ -11,18 +11,18 @@ func (cs *Consumers) messages() storage.Store {
 	if cs.m.Config().Retention != api.WorkQueuePolicy {
 		return cs.store
 	}
-	return queue{cs.store, cs.m}
+	return workQueueView{cs.store, cs.m}
 }
 
-// queue hides the messages of a work queue that are consumed and only wait for a hub.
-type queue struct {
+// workQueueView hides the messages of a work workQueueView that are consumed and only wait for a hub.
+type workQueueView struct {
 	storage.Store
 	m *stream.Machine
 }
 
-func (q queue) Has(seq uint64) bool { return !q.m.Consumed(seq) && q.Store.Has(seq) }
+func (q workQueueView) Has(seq uint64) bool { return !q.m.Consumed(seq) && q.Store.Has(seq) }
 
-func (q queue) LoadNext(f storage.Filter, seq uint64) (storage.Message, error) {
+func (q workQueueView) LoadNext(f storage.Filter, seq uint64) (storage.Message, error) {
 	for {
 		msg, err := q.Store.LoadNext(f, seq)
 		if err != nil || !q.m.Consumed(msg.Seq) {
@@ -32,7 +32,7 @@ func (q queue) LoadNext(f storage.Filter, seq uint64) (storage.Message, error) {
 	}
 }
 
-func (q queue) Range(seq uint64, fn func(storage.Message) bool) error {
+func (q workQueueView) Range(seq uint64, fn func(storage.Message) bool) error {
 	for more := true; more; {
 		more = false
 		err := q.Store.Range(seq, func(m storage.Message) bool {
@@ -49,7 +49,7 @@ func (q queue) Range(seq uint64, fn func(storage.Message) bool) error {
 	return nil
 }
 
-func (q queue) NumPending(f storage.Filter, seq uint64) uint64 {
+func (q workQueueView) NumPending(f storage.Filter, seq uint64) uint64 {
 	consumed := q.m.ConsumedIn(seq) // there may be one for every other message
 	n := q.Store.NumPending(f, seq)
 	if len(consumed) > 0 && consumed[0].First < seq {

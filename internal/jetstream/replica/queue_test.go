@@ -47,7 +47,7 @@ func TestPendingBetweenConsumed(t *testing.T) {
 		from, want uint64
 	}{{"q.a", 1, 0}, {"q.b", 1, 49}, {"", 1, 49}, {"q.b", 50, 25}, {"", 50, 25}, {"q.b", 51, 25}, {"q.*", 100, 1}} {
 		counts := 0
-		q := queue{countingStore{r.Store, &counts}, r.Machine}
+		q := workQueueView{countingStore{r.Store, &counts}, r.Machine}
 		if got := q.NumPending(storage.Filter{Patterns: []string{tc.pattern}}, tc.from); got != tc.want || counts > 3 {
 			t.Errorf("%q from %d: %d, want %d; counted %d times", tc.pattern, tc.from, got, tc.want, counts)
 		}

@@ -29,7 +29,7 @@ func (r *Replica) Recover() error {
 	if err := r.restorePositions(); err != nil {
 		return err
 	}
-	return r.readParked()
+	return r.readSpilled()
 }
 
 // Rebuild brings a repaired store up to the moment at which the stream went offline.
@@ -54,7 +54,7 @@ func (r *Replica) Rebuild(d *repair.Stream, log repair.Log) error {
 	if err := r.restorePositions(); err != nil {
 		return err
 	}
-	if err := r.readParked(); err != nil {
+	if err := r.readSpilled(); err != nil {
 		return err
 	}
 	_, upTo, _ := d.Backlog.All()
@@ -181,9 +181,9 @@ func (r *Replica) TouchPositions() {
 	}
 }
 
-// readParked applies the records parked during a quarantine and notes the gaps. The caller holds
+// readSpilled applies the records parked during a quarantine and notes the gaps. The caller holds
 // the lock.
-func (r *Replica) readParked() error {
+func (r *Replica) readSpilled() error {
 	path := filepath.Join(r.env.Dir.Stream(r.Group), parked.FileName)
 	n, damaged := 0, false
 	size, err := parked.Scan(path, func(rec *wal.Record, _ uint32) error {
@@ -213,7 +213,7 @@ func (r *Replica) readParked() error {
 		return fmt.Errorf("applying %s: %w", path, err)
 	}
 	if size > 0 {
-		r.parked = &parkedFile{path, damaged}
+		r.spilled = &spillFile{path, damaged}
 	}
 	if n > 0 {
 		r.env.Log.Info("a stream's parked records have been applied", "stream", r.ID.String(), "records", n)
@@ -221,14 +221,14 @@ func (r *Replica) readParked() error {
 	return nil
 }
 
-// parkedFile is a file of parked records that have been applied.
-type parkedFile struct {
+// spillFile is a file of parked records that have been applied.
+type spillFile struct {
 	path    string
 	damaged bool // part of it was unreadable
 }
 
 // remove removes the file after a checkpoint. A damaged file is renamed instead.
-func (p *parkedFile) remove(disk vfs.FS) error {
+func (p *spillFile) remove(disk vfs.FS) error {
 	var err error
 	if !p.damaged {
 		err = disk.Remove(p.path)

@@ -48,7 +48,7 @@ type Env struct {
 	MaxPayload int
 
 	SweepSlice int   // messages that one record examines or removes
-	Capacity   int64 // octets of files that can be mapped; 0: no limit
+	Capacity   int64 // bytes of files that can be mapped; 0: no limit
 	// Strict stops Apply at damage, which could make this copy differ from the others.
 	Strict bool
 }
@@ -88,16 +88,16 @@ type Replica struct {
 	applied      storage.LSN
 	dirtyFrom    storage.LSN // the first record that is in no frozen set; 0: none
 	frozen       frozenSet
-	mark         *catalog.Mark // nil for a local stream
+	identity     *catalog.Mark // nil for a local stream
 	accountDirty bool          // no checkpoint names the account yet
 	torn         bool          // a record failed halfway, so this state must never be saved
 	destroyed    bool
 	unreadable   []storage.KV // keyed state that passes its checksum but does not decode
-	parked       *parkedFile  // nil: none
+	spilled      *spillFile   // nil: none
 }
 
 // Open restores a replica from its store's last checkpoint. resized is called under the lock
-// with each change of the stream's size in octets.
+// with each change of the stream's size in bytes.
 func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(replicas int, delta int64)) (*Replica, error) {
 	m, err := stream.New(rec.Config, [16]byte(rec.UID), store)
 	if err != nil {
@@ -116,17 +116,17 @@ func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(repli
 	if err := r.restore(); err != nil {
 		return nil, err
 	}
-	if err := restoreMark(r, rec); err != nil {
+	if err := restoreIdentity(r, rec); err != nil {
 		return nil, err
 	}
-	if r.mark != nil {
-		r.Steady = r.mark.Steady
+	if r.identity != nil {
+		r.Steady = r.identity.Steady
 	}
 	if m.Scanned() && r.applied > 0 {
 		r.markDirty()
 	}
 	if r.Replicated {
-		m.Replay(r.markedRules())
+		m.Replay(r.savedRules())
 	}
 	return r, nil
 }
@@ -202,7 +202,7 @@ func (r *Replica) publishConfig() {
 	r.usage.scale(cfg.Replicas)
 }
 
-// Growth returns how much n more octets can enlarge the stream. At max_bytes they replace others.
+// Growth returns how much n more bytes can enlarge the stream. At max_bytes they replace others.
 func (r *Replica) Growth(n int) int {
 	most := r.cfg.Load().MaxBytes
 	if most <= 0 {
@@ -221,21 +221,21 @@ func (r *Replica) Retire() {
 
 // usage reports changes of a stream's size.
 type usage struct {
-	octets   uint64
+	bytes    uint64
 	replicas int
 	report   func(replicas int, delta int64)
 }
 
-// scale moves the octets to the tier of a new number of replicas.
+// scale moves the bytes to the tier of a new number of replicas.
 func (u *usage) scale(replicas int) {
-	if octets := u.octets; replicas != u.replicas {
+	if bytes := u.bytes; replicas != u.replicas {
 		u.set(0)
 		u.replicas = replicas
-		u.set(octets)
+		u.set(bytes)
 	}
 }
 
-func (u *usage) set(octets uint64) {
-	u.report(u.replicas, int64(octets)-int64(u.octets))
-	u.octets = octets
+func (u *usage) set(bytes uint64) {
+	u.report(u.replicas, int64(bytes)-int64(u.bytes))
+	u.bytes = bytes
 }

@@ -20,19 +20,19 @@ import (
 // its conversion, or the meta database is an older copy.
 var ErrReplicated = errors.New("the stream's files belong to a replicated stream; restart the server")
 
-// restoreMark checks that store and catalog agree on replication. A store without keyed state
+// restoreIdentity checks that store and catalog agree on replication. A store without keyed state
 // gets its mark with the first checkpoint.
-func restoreMark(r *Replica, rec *catalog.Record) (err error) {
-	switch r.mark, err = catalog.ReadMark(r.Store); {
+func restoreIdentity(r *Replica, rec *catalog.Record) (err error) {
+	switch r.identity, err = catalog.ReadMark(r.Store); {
 	case err != nil:
 		return err
-	case r.mark != nil && !r.Replicated:
+	case r.identity != nil && !r.Replicated:
 		return ErrReplicated
-	case r.mark != nil && stream.Rules(r.mark.Rules) > stream.RulesInForce:
-		return fmt.Errorf("stream %q follows rules of version %d, and is %w", r.ID.Name, r.mark.Rules, storage.ErrFormat)
+	case r.identity != nil && stream.Rules(r.identity.Rules) > stream.RulesCurrent:
+		return fmt.Errorf("stream %q follows rules of version %d, and is %w", r.ID.Name, r.identity.Rules, storage.ErrFormat)
 	case !r.Replicated || !r.env.Strict:
 		return nil
-	case r.mark == nil && r.applied > 0, r.mark != nil && !bytes.Equal(r.mark.UID, rec.UID):
+	case r.identity == nil && r.applied > 0, r.identity != nil && !bytes.Equal(r.identity.UID, rec.UID):
 		return fmt.Errorf("%w: the files of stream %q belong to another stream or are an older copy", storage.ErrCorrupt, r.ID.Name)
 	case len(r.unreadable) > 0 || len(r.Machine.Unreadable()) > 0:
 		return fmt.Errorf("%w: parts of the state of stream %q are unreadable", storage.ErrCorrupt, r.ID.Name)
@@ -45,29 +45,29 @@ func (r *Replica) Mark(m *catalog.Mark) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	m.Rules = uint8(stream.RulesSecond) // its first leader raises them
-	r.mark = cmp.Or(r.mark, m)
+	r.identity = cmp.Or(r.identity, m)
 	r.markAllDirty()
 }
 
-// markedRules returns the rules by which a replicated stream applies the entry after its checkpoint.
-func (r *Replica) markedRules() stream.Rules {
-	if r.mark == nil {
+// savedRules returns the rules by which a replicated stream applies the entry after its checkpoint.
+func (r *Replica) savedRules() stream.Rules {
+	if r.identity == nil {
 		return stream.RulesSecond
 	}
-	return max(stream.Rules(r.mark.Rules), stream.RulesSecond)
+	return max(stream.Rules(r.identity.Rules), stream.RulesSecond)
 }
 
-// markRules copies the machine's rules to the mark.
-func (r *Replica) markRules() {
-	if r.mark != nil {
-		mark := *r.mark
+// saveRules copies the machine's rules to the mark.
+func (r *Replica) saveRules() {
+	if r.identity != nil {
+		mark := *r.identity
 		mark.Rules = uint8(r.Machine.Rules())
-		r.mark = &mark
+		r.identity = &mark
 	}
 }
 
-// marked replaces the UID among changed keys with the mark.
-func marked(kvs []storage.KV, m *catalog.Mark) []storage.KV {
+// withIdentity replaces the UID among changed keys with the mark.
+func withIdentity(kvs []storage.KV, m *catalog.Mark) []storage.KV {
 	i := slices.IndexFunc(kvs, func(kv storage.KV) bool { return kv.Key == stream.KeyUID })
 	if i < 0 {
 		return kvs

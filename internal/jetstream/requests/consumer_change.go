@@ -50,7 +50,7 @@ func (c *ConsumerChange) Resolve() (same bool, err error) {
 			return false, refused
 		}
 	}
-	if refused := consumer.ValidateShare(cfg, c.Stream, c.Others); refused != nil {
+	if refused := consumer.ValidateWorkQueue(cfg, c.Stream, c.Others); refused != nil {
 		return false, refused
 	}
 	return false, nil

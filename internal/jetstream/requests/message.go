@@ -58,7 +58,7 @@ var (
 // DirectGet reads a request for messages, DIRECT.GET.<stream>[.<subject>]. A subject, if
 // bySubject, asks for its last message, and the body may say nothing else.
 func DirectGet(last string, bySubject bool, header, body []byte) (*api.MsgGetRequest, *Status) {
-	if !KnowsLevel(header) {
+	if !SupportsLevel(header) {
 		return nil, statusLevel
 	}
 	var req api.MsgGetRequest

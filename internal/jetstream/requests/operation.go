@@ -45,15 +45,15 @@ func (op *Operation[S]) Check(args []string, header []byte) error {
 	if op.Args == AnyArgs && len(args) == 0 || op.Args != AnyArgs && len(args) != op.Args {
 		return api.ErrBadRequest
 	}
-	if !KnowsLevel(header) {
+	if !SupportsLevel(header) {
 		return api.ErrRequiredApiLevel
 	}
 	return nil
 }
 
-// KnowsLevel reports whether this server has the version of the API that a header asks for,
+// SupportsLevel reports whether this server has the version of the API that a header asks for,
 // if it does.
-func KnowsLevel(header []byte) bool {
+func SupportsLevel(header []byte) bool {
 	level, ok := wire.HeaderValue(header, api.HeaderRequiredLevel)
-	return !ok || api.KnowsLevel(level)
+	return !ok || api.SupportsLevel(level)
 }

@@ -26,8 +26,8 @@ type Store interface {
 // to be removed.
 type Reader struct {
 	Store
-	Expired func(*storage.Message) bool
-	Behind  func(seq uint64) uint64 // where reading goes on behind an expired message
+	Expired     func(*storage.Message) bool
+	SkipExpired func(seq uint64) uint64 // where reading goes on behind an expired message
 	// Pin keeps the store readable until release, for the reads that return no error.
 	Pin func() (release func(), err error)
 	// Damage returns the damage met so far, if that must end an answer: another replica has the
@@ -43,8 +43,8 @@ func (r *Reader) strict(err error) error {
 	return cmp.Or(r.Damage(), err)
 }
 
-// Answer takes the messages of an answer of many.
-type Answer interface {
+// ResponseWriter takes the messages of an answer of many.
+type ResponseWriter interface {
 	// Await waits until who asked can take one more. An error ends the answer.
 	Await() error
 	// Send sends a message with more headers, as pairs of key and value.
@@ -95,7 +95,7 @@ func (r *Reader) Find(req *api.MsgGetRequest) (storage.Message, error) {
 		if upTo = m.Seq - 1; one || req.LastFor != "" && upTo == 0 {
 			break
 		}
-		seq = r.Behind(m.Seq)
+		seq = r.SkipExpired(m.Seq)
 	}
 	return storage.Message{}, storage.ErrNotFound
 }
@@ -112,7 +112,7 @@ func sizeOf(m *storage.Message) int { return len(m.Subject) + len(m.Header) + le
 
 // Batch answers with messages from a position on. It passes over damaged ones, as consumers do,
 // and returns the headers of the answer's end.
-func (r *Reader) Batch(req *api.MsgGetRequest, to Answer) (end []string, err error) {
+func (r *Reader) Batch(req *api.MsgGetRequest, to ResponseWriter) (end []string, err error) {
 	release, err := r.Pin()
 	if err != nil {
 		return nil, err
@@ -147,7 +147,7 @@ func (r *Reader) Batch(req *api.MsgGetRequest, to Answer) (end []string, err err
 			pending--
 		}
 		if r.Expired(&m) {
-			if seq = r.Behind(m.Seq); seq > m.Seq+1 {
+			if seq = r.SkipExpired(m.Seq); seq > m.Seq+1 {
 				pending = r.NumPending(f, seq)
 			}
 			continue
@@ -165,7 +165,7 @@ func (r *Reader) Batch(req *api.MsgGetRequest, to Answer) (end []string, err err
 
 // LastOfEach answers with the last message of each subject that matches. It returns the headers
 // of the answer's end, or a status if there is nothing to answer.
-func (r *Reader) LastOfEach(req *api.MsgGetRequest, to Answer) (end []string, _ *Status, _ error) {
+func (r *Reader) LastOfEach(req *api.MsgGetRequest, to ResponseWriter) (end []string, _ *Status, _ error) {
 	release, err := r.Pin()
 	if err != nil {
 		return nil, nil, err

@@ -48,7 +48,7 @@ func testReader(t *testing.T) *Reader {
 		t.Fatal(err)
 	}
 	return &Reader{
-		Store: s, Expired: func(m *storage.Message) bool { return m.Seq == 5 }, Behind: func(seq uint64) uint64 { return seq + 1 },
+		Store: s, Expired: func(m *storage.Message) bool { return m.Seq == 5 }, SkipExpired: func(seq uint64) uint64 { return seq + 1 },
 		Pin: func() (func(), error) { return func() {}, nil },
 	}
 }

@@ -14,7 +14,7 @@ type ages struct {
 	*term
 	steadyBase int64 // the steady time at the engine's start
 	// The last mark: how far the age clock led the wall clock, and its reading.
-	ahead, markedAt atomic.Int64
+	ahead, loggedAt atomic.Int64
 }
 
 // startAges continues the clocks from the replica's state. The caller holds the lock.
@@ -36,7 +36,7 @@ func startAges(t *term) (*ages, error) {
 	aged := c.Aged(c.Now())
 	last, _ := m.Told()
 	s.ahead.Store(m.Ahead())
-	s.markedAt.Store(last)
+	s.loggedAt.Store(last)
 	if t.r.Memory {
 		return s, nil
 	}
@@ -44,17 +44,17 @@ func startAges(t *term) (*ages, error) {
 	if err != nil {
 		t.env.Log.Error("earlier leaps of the clock cannot be read; messages stored before them may expire early", "stream", t.r.ID.String(), "err", err)
 	}
-	replica.RecallAges(m, t.r.Store, c.Since, aged, leaps)
+	replica.EstimateAges(m, t.r.Store, c.Since, aged, leaps)
 	return s, nil
 }
 
 // steady returns the time by which message ids leave the duplicate window.
 func (a *ages) steady(now time.Time) int64 { return a.steadyBase + int64(a.env.Clock.Running(now)) }
 
-// mark logs both clocks ahead of the next record, if they have drifted or always is set.
-func (a *ages) mark(now time.Time, always bool) {
+// logClocks logs both clocks ahead of the next record, if they have drifted or always is set.
+func (a *ages) logClocks(now time.Time, always bool) {
 	wall, aged := now.UnixNano(), a.env.Clock.Aged(now)
-	if !always && a.ahead.Load() == aged-wall && aged-a.markedAt.Load() < int64(clock.ToldEvery) {
+	if !always && a.ahead.Load() == aged-wall && aged-a.loggedAt.Load() < int64(clock.ToldEvery) {
 		return
 	}
 	rec := (&command.Expire{Time: wall, Aged: aged}).AppendTo(nil)
@@ -71,5 +71,5 @@ func (a *ages) mark(now time.Time, always bool) {
 		return // the next record fails the same way
 	}
 	a.ahead.Store(aged - wall)
-	a.markedAt.Store(aged)
+	a.loggedAt.Store(aged)
 }

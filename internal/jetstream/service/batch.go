@@ -57,7 +57,7 @@ func (in *Intake) commitBatch(req *proposal.Batch, msgs [][]byte) {
 		in.refuse(req.Reply, no)
 		return
 	}
-	in.ages.mark(in.env.Clock.Now(), false)
+	in.ages.logClocks(in.env.Clock.Now(), false)
 	parts := slices.Insert(msgs, 0, command.AppendBatchHead(nil, len(msgs)))
 	if in.r.Memory {
 		if r, ok := in.storeInMemory(nil, parts...); ok && len(req.Reply) > 0 {
@@ -81,14 +81,14 @@ func (in *Intake) batchAbandoned(id, reason string) {
 // publishFast takes a message of a fast batch. The slices are not retained.
 func (in *Intake) publishFast(cfg *api.StreamConfig, subj, reply, header, data []byte) {
 	m := batch.NewMessage(reply)
-	m.Quiet = cfg.NoAck
+	m.NoAck = cfg.NoAck
 	if no := in.checkFast(cfg, m, subj, header, data); no != nil {
 		in.r.Refused(string(subj), no)
 		in.refuseFast(m, no)
 		return
 	}
 	if level, ok := wire.HeaderValue(header, api.HeaderRequiredLevel); ok {
-		m.Unfit = !api.KnowsLevel(level)
+		m.Unsupported = !api.SupportsLevel(level)
 		header = wire.WithoutHeader(nil, header, api.HeaderRequiredLevel)
 	}
 	if no := in.admit(); no != nil {
@@ -107,7 +107,7 @@ func (in *Intake) publishFast(cfg *api.StreamConfig, subj, reply, header, data [
 		}
 	}
 	now := in.env.Clock.Now()
-	in.ages.mark(now, false)
+	in.ages.logClocks(now, false)
 	number, store, no := fast.Take(m, now)
 	if no != nil {
 		in.refuseFast(m, no)
@@ -140,7 +140,7 @@ func (in *Intake) checkFast(cfg *api.StreamConfig, m *batch.Message, subj, heade
 		return api.ErrStreamSealed
 	}
 	size := len(header) + len(data)
-	if no := in.room(len(subj) + size); no != nil {
+	if no := in.checkSpace(len(subj) + size); no != nil {
 		return no
 	}
 	switch {
@@ -157,7 +157,7 @@ func (in *Intake) checkFast(cfg *api.StreamConfig, m *batch.Message, subj, heade
 }
 
 func (in *Intake) refuseFast(m *batch.Message, no *api.Error) {
-	if !m.Quiet {
+	if !m.NoAck {
 		in.refuse(m.Reply, no)
 	}
 	m.Release()

@@ -33,20 +33,20 @@ type Delivery struct {
 
 // liveConsumer is a consumer that serves clients.
 type liveConsumer struct {
-	m       *consumer.Machine
-	watched listener
-	cancel  func() // stops watching; nil if not watching
-	deleted bool
-	ready   bool            // queued for the pump
-	waiting []waitingRecord // for room in the log
-	octets  int             // of waiting
-	active  bool            // in Delivery.active
-	outbox  *outbox         // nil until a delivery has to wait for its record
-	parcel  *parcel         // waits for the consumer's next record
+	m            *consumer.Machine
+	watched      listener
+	cancel       func() // stops watching; nil if not watching
+	deleted      bool
+	ready        bool            // queued for the pump
+	waiting      []waitingRecord // for room in the log
+	waitingBytes int             // of waiting
+	active       bool            // in Delivery.active
+	outbox       *outbox         // nil until a delivery has to wait for its record
+	withheld     *outboxBatch    // waits for the consumer's next record
 
-	tally    *tally
-	heardSeq uint64 // the last message that m has heard of
-	heardN   int64  // tally.n at that time
+	tally      *tally
+	countedSeq uint64 // the last message that m has heard of
+	countedN   int64  // tally.n at that time
 }
 
 // listener is the destination of a push consumer.

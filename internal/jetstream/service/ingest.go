@@ -37,7 +37,7 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 		r.Replica.Durable.After(func() { done(pos, err) })
 	}
 	in.awaitRepublished()
-	if refused := in.room(0); refused != nil {
+	if refused := in.checkSpace(0); refused != nil {
 		done(command.Position{}, refused)
 		return
 	}
@@ -48,7 +48,7 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 	if splitPosition(in, b, finish) {
 		return
 	}
-	in.ages.mark(in.env.Clock.Now(), true) // the messages age from now on
+	in.ages.logClocks(in.env.Clock.Now(), true) // the messages age from now on
 	buf := ingestPool.Get().(*[]byte)
 	defer ingestPool.Put(buf)
 	*buf = b.AppendTo((*buf)[:0])

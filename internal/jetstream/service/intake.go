@@ -38,7 +38,7 @@ type Intake struct {
 func newIntake(t *term, ages *ages) *Intake {
 	s := &Intake{term: t, ages: ages}
 	s.fast = batch.NewFast(t.r.ID.Name, &t.env.Batches.fast, func(reply, doc []byte) { t.acc.PublishBytes(reply, nil, nil, doc) })
-	s.atomic = batch.NewAtomic(&t.env.Batches.atomic, s.room, s.batchAbandoned)
+	s.atomic = batch.NewAtomic(&t.env.Batches.atomic, s.checkSpace, s.batchAbandoned)
 	return s
 }
 
@@ -132,7 +132,7 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 	if cfg.AllowAtomicPublish && !cfg.Sealed && len(header) > 0 && in.publishBatched(subj, reply, header, data) {
 		return
 	}
-	refused := in.room(len(subj) + len(header) + len(data))
+	refused := in.checkSpace(len(subj) + len(header) + len(data))
 	if refused == nil {
 		refused = in.admit()
 	}
@@ -149,7 +149,7 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 	}
 	p, rec := proposal.NewPublish(in.acc, reply), recordPool.Get().(*record)
 	now := in.env.Clock.Now()
-	in.ages.mark(now, false)
+	in.ages.logClocks(now, false)
 	*rec = record{command.AppendPublishHead(rec[0][:0], now.UnixNano(), in.ages.steady(now), subj, len(header)), header, data}
 	err := in.env.Order.Propose(in.r.Group, p, rec[:]...)
 	rec[1], rec[2] = nil, nil
@@ -200,8 +200,8 @@ func (in *Intake) admit() *api.Error {
 	return nil
 }
 
-// room refuses n more octets if the server, the account or the disk has no room for them.
-func (in *Intake) room(n int) *api.Error {
+// checkSpace refuses n more octets if the server, the account or the disk has no checkSpace for them.
+func (in *Intake) checkSpace(n int) *api.Error {
 	memory := in.r.CountsAsMemory
 	limit, used := in.env.Quota.Bounds(memory)
 	if limit > 0 && used+int64(n) > limit && used+int64(in.r.Growth(n)) > limit && !in.reclaimServer(n) {
@@ -240,7 +240,7 @@ func logRefusal(err error) *api.Error {
 
 func (in *Intake) publishMemory(subject, reply, header, data []byte) {
 	now := in.env.Clock.Now()
-	in.ages.mark(now, false)
+	in.ages.logClocks(now, false)
 	var room [128]byte
 	head := command.AppendPublishHead(room[:0], now.UnixNano(), in.ages.steady(now), subject, len(header))
 	in.storeInMemory(reply, head, header, data)

@@ -40,7 +40,7 @@ func (d *Delivery) Purged() {
 	last := d.r.Store.State().Last
 	for _, c := range d.consumers {
 		c.m.MsgsPurged() // counts again
-		c.heard(last)
+		c.markCounted(last)
 	}
 }
 
@@ -90,7 +90,7 @@ func (d *Delivery) ConsumerUpdated(name string, cfg *api.ConsumerConfig) {
 // joinTally gives a consumer the tally of its filter. Its pending count must be current.
 func (d *Delivery) joinTally(c *liveConsumer) {
 	c.tally = d.tallies.acquire(c.m.Filter())
-	c.heard(d.r.Store.State().Last)
+	c.markCounted(d.r.Store.State().Last)
 }
 
 func (d *Delivery) resume(c *liveConsumer) {
@@ -132,7 +132,7 @@ func (d *Delivery) crossNotifyEach() {
 	last := d.r.Store.State().Last
 	for _, c := range d.consumers {
 		d.tallies.catchUp(c)
-		c.heard(last)
+		c.markCounted(last)
 	}
 }
 

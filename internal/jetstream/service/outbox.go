@@ -20,53 +20,53 @@ type outbox struct {
 
 	mu      sync.Mutex
 	pub     *broker.Publisher
-	parcels []*parcel // oldest first
+	batches []*outboxBatch // oldest first
 	bytes   int
 }
 
-// parcel is what waits for one record.
-type parcel struct {
-	letters          []letter
+// outboxBatch is what waits for one record.
+type outboxBatch struct {
+	msgs             []outboxMsg
 	settled, applied bool
 }
 
-// letter is a delivery, or a status if its message has no subject.
-type letter struct {
+// outboxMsg is a delivery, or a status if its message has no subject.
+type outboxMsg struct {
 	to    string
 	reply []byte
 	msg   storage.Message
 }
 
-func (l *letter) size() int { return len(l.to) + len(l.reply) + int(l.msg.Size()) }
+func (l *outboxMsg) size() int { return len(l.to) + len(l.reply) + int(l.msg.Size()) }
 
 // open begins a parcel.
-func (o *outbox) open() *parcel {
+func (o *outbox) open() *outboxBatch {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	p := new(parcel)
-	o.parcels = append(o.parcels, p)
+	p := new(outboxBatch)
+	o.batches = append(o.batches, p)
 	return p
 }
 
 // addDelivery queues a delivery if anything waits, and reports whether it did.
 func (o *outbox) addDelivery(to string, reply []byte, m *storage.Message) bool {
-	return o.add(letter{to, reply, *m})
+	return o.add(outboxMsg{to, reply, *m})
 }
 
 // addStatus is addDelivery for a status.
 func (o *outbox) addStatus(to, reply string, header []byte) bool {
-	return o.add(letter{to, []byte(reply), storage.Message{Header: header}})
+	return o.add(outboxMsg{to, []byte(reply), storage.Message{Header: header}})
 }
 
-func (o *outbox) add(l letter) bool {
+func (o *outbox) add(l outboxMsg) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if len(o.parcels) == 0 {
+	if len(o.batches) == 0 {
 		return false
 	}
 	l.reply, l.msg.Header = bytes.Clone(l.reply), bytes.Clone(l.msg.Header) // the consumer reuses them
-	p := o.parcels[len(o.parcels)-1]
-	p.letters = append(p.letters, l)
+	p := o.batches[len(o.batches)-1]
+	p.msgs = append(p.msgs, l)
 	o.bytes += l.size()
 	return true
 }
@@ -82,31 +82,31 @@ func (o *outbox) full() bool {
 }
 
 // settle takes the outcome of a parcel's record, and sends or drops the parcels that are due.
-func (o *outbox) settle(p *parcel, applied bool) {
+func (o *outbox) settle(p *outboxBatch, applied bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	p.settled, p.applied = true, applied
 	n := 0
-	for ; n < len(o.parcels) && o.parcels[n].settled; n++ {
-		o.release(o.parcels[n])
+	for ; n < len(o.batches) && o.batches[n].settled; n++ {
+		o.release(o.batches[n])
 	}
-	o.parcels = slices.Delete(o.parcels, 0, n)
+	o.batches = slices.Delete(o.batches, 0, n)
 	o.pub.Flush()
 }
 
 // release sends a settled parcel. If its record is lost, each pull request is told to ask again.
-func (o *outbox) release(p *parcel) {
-	told := map[string]bool{}
-	for i := range p.letters {
-		l := &p.letters[i]
+func (o *outbox) release(p *outboxBatch) {
+	notified := map[string]bool{}
+	for i := range p.msgs {
+		l := &p.msgs[i]
 		o.bytes -= l.size()
 		switch {
 		case p.applied && l.msg.Subject != "":
 			o.pub.Deliver(l.to, l.msg.Subject, l.reply, l.msg.Header, l.msg.Data)
 		case p.applied:
 			o.pub.Publish(l.to, string(l.reply), l.msg.Header, nil)
-		case o.pull && !told[l.to]:
-			told[l.to] = true
+		case o.pull && !notified[l.to]:
+			notified[l.to] = true
 			o.pub.Publish(l.to, "", leadershipChange, nil)
 		}
 	}

@@ -22,14 +22,14 @@ type ackReading struct {
 // nextWithReadings returns the earlier of a replicated stream's next expiry and its next reading.
 func (e *Expiry) nextWithReadings(expiry int64, expires bool) (int64, bool) {
 	m, at := e.r.Machine, int64(math.MaxInt64)
-	told, _ := m.Told()
+	logged, _ := m.Told()
 	if expires {
-		at = min(expiry, clock.NextReading(told, expiry))
+		at = min(expiry, clock.NextReading(logged, expiry))
 	}
 	if steady, _ := m.Window(); steady != 0 {
 		// The state also keeps the time of the newest id.
 		newest, window := steady-int64(e.r.Steady), int64(min(m.Config().Duplicates, century))
-		if since := max(told, newest); since-newest < window {
+		if since := max(logged, newest); since-newest < window {
 			at = min(at, clock.NextReading(since, since+window))
 		}
 	}
@@ -65,9 +65,9 @@ func (d *Delivery) planReading() {
 	if !d.r.Replicated {
 		return
 	}
-	told, _ := d.r.Machine.Told()
+	logged, _ := d.r.Machine.Told()
 	for _, c := range d.consumers {
-		d.expiry.awaitAcks(c.m, max(told, 1))
+		d.expiry.awaitAcks(c.m, max(logged, 1))
 	}
 }
 

@@ -39,7 +39,7 @@ func (in *Intake) reclaimDisk(n int) bool {
 }
 
 // Mark logs the age clock ahead of the next record.
-func (e *Expiry) Mark() { e.ages.mark(e.env.Clock.Now(), true) }
+func (e *Expiry) Mark() { e.ages.logClocks(e.env.Clock.Now(), true) }
 
 // Spare returns the time of the oldest message that the stream can spare. See [command.Evict].
 func (e *Expiry) Spare(unsent bool) (stored int64, ok bool) {

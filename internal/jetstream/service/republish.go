@@ -34,12 +34,12 @@ func (p *republisher) enabled() bool { return p.transform != nil }
 
 // send republishes the messages that a record stored.
 func (p *republisher) send(pub *broker.Publisher, r *stream.Result) {
-	for i := range r.Taken {
-		p.sendOne(pub, &r.Taken[i])
+	for i := range r.Stored {
+		p.sendOne(pub, &r.Stored[i])
 	}
 }
 
-func (p *republisher) sendOne(pub *broker.Publisher, m *stream.Taken) {
+func (p *republisher) sendOne(pub *broker.Publisher, m *stream.StoredMsg) {
 	to, ok := p.transform.Apply(m.Subject)
 	if !ok {
 		return

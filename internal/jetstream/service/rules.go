@@ -14,13 +14,13 @@ const rulesRetry = 10 * time.Second
 // which the cluster refuses until all nodes are upgraded. The caller holds the lock.
 func (t *term) raiseRules() {
 	if !t.r.Replicated {
-		t.r.Machine.Replay(stream.RulesInForce)
+		t.r.Machine.Replay(stream.RulesCurrent)
 		return
 	}
-	if t.r.Machine.Rules() == stream.RulesInForce || t.rulesProposed {
+	if t.r.Machine.Rules() == stream.RulesCurrent || t.rulesProposed {
 		return
 	}
-	cmd := command.Rules{Number: uint8(stream.RulesInForce)}
+	cmd := command.Rules{Number: uint8(stream.RulesCurrent)}
 	t.rulesProposed = t.env.Order.ProposeLazy(t.r.Group, nil, cmd.AppendTo(nil)) == nil
 	if !t.rulesProposed {
 		t.arm(t.env.Clock.Moment().Add(rulesRetry))

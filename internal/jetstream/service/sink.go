@@ -34,13 +34,13 @@ func (k *sink) Deliver(subject string, reply []byte, m *storage.Message) {
 // Withhold delays only a replicated stream's deliveries. A local stream does not wait for its disk.
 func (k *sink) Withhold() {
 	c := k.entry
-	if !k.d.r.Replicated || c.parcel != nil {
+	if !k.d.r.Replicated || c.withheld != nil {
 		return
 	}
 	if c.outbox == nil {
 		c.outbox = &outbox{pub: k.d.acc.NewPublisher(), pull: !c.m.Config().Push()}
 	}
-	c.parcel = c.outbox.open()
+	c.withheld = c.outbox.open()
 }
 
 func (k *sink) Status(subject, reply string, header []byte) {
@@ -52,16 +52,16 @@ func (k *sink) Status(subject, reply string, header []byte) {
 // Record queues the record while the log has no room. Later records and their replies wait behind it.
 func (k *sink) Record(cmd []byte, ackReply string) {
 	c := k.entry
-	if p := c.parcel; p != nil { // a replicated log always has room for it
-		c.parcel = nil
-		k.d.recordParcel(cmd, c.outbox, p)
+	if p := c.withheld; p != nil { // a replicated log always has room for it
+		c.withheld = nil
+		k.d.recordWithheld(cmd, c.outbox, p)
 		return
 	}
 	if len(c.waiting) == 0 && !space.Missing(k.d.record(cmd, ackReply)) {
 		return // done, or the log has failed or is closed, which others report
 	}
 	c.waiting = append(c.waiting, waitingRecord{bytes.Clone(cmd), ackReply})
-	c.octets += len(cmd) + len(ackReply)
+	c.waitingBytes += len(cmd) + len(ackReply)
 	k.d.arm(k.d.env.Clock.Moment().Add(space.Retry))
 }
 
@@ -97,7 +97,7 @@ type waitingRecord struct {
 // delivers nor takes acknowledgements.
 const MaxWaiting = 1 << 20
 
-func (c *liveConsumer) backlogged() bool { return c.octets >= MaxWaiting }
+func (c *liveConsumer) backlogged() bool { return c.waitingBytes >= MaxWaiting }
 
 // record proposes a consumer's record.
 func (d *Delivery) record(cmd []byte, ackReply string) error {
@@ -112,8 +112,8 @@ func (d *Delivery) record(cmd []byte, ackReply string) error {
 	return err
 }
 
-// recordParcel proposes the record of the deliveries in p, whose outcome settles p.
-func (d *Delivery) recordParcel(cmd []byte, o *outbox, p *parcel) {
+// recordWithheld proposes the record of the deliveries in p, whose outcome settles p.
+func (d *Delivery) recordWithheld(cmd []byte, o *outbox, p *outboxBatch) {
 	tag := &proposal.Call{Done: func(res proposal.Result) { o.settle(p, res.Rejected == nil && res.Unknown == nil) }}
 	if d.env.Order.ProposeLazy(d.r.Group, tag, cmd) != nil {
 		o.settle(p, false)
@@ -127,7 +127,7 @@ func (d *Delivery) retryRecords() {
 	for _, c := range d.consumers {
 		n := 0
 		for n < len(c.waiting) && !space.Missing(d.record(c.waiting[n].cmd, c.waiting[n].reply)) {
-			c.octets -= len(c.waiting[n].cmd) + len(c.waiting[n].reply)
+			c.waitingBytes -= len(c.waiting[n].cmd) + len(c.waiting[n].reply)
 			n++
 		}
 		c.waiting = slices.Delete(c.waiting, 0, n)
@@ -168,11 +168,11 @@ func (d *Delivery) settleUnlogged() {
 
 // Backlog returns what waits for room in the log: octets of consumers' records, and removals of
 // acknowledged messages.
-func (d *Delivery) Backlog() (octets, removals int) {
+func (d *Delivery) Backlog() (size, removals int) {
 	d.r.Lock()
 	defer d.r.Unlock()
 	for _, c := range d.consumers {
-		octets += c.octets
+		size += c.waitingBytes
 	}
-	return octets, len(d.unlogged)
+	return size, len(d.unlogged)
 }

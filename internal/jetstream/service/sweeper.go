@@ -18,8 +18,8 @@ const (
 	pieceTime = 5 * time.Millisecond
 	// maxSteps bounds a piece, as a multiple of Env.SweepSlice.
 	maxSteps = 64
-	// maxNamed roughly bounds the subjects of one piece, in octets.
-	maxNamed = 256 << 10
+	// maxSubjectBytes roughly bounds the subjects of one piece, in octets.
+	maxSubjectBytes = 256 << 10
 	// SweepWait bounds how long a request waits for its sweep. Clients wait five seconds.
 	SweepWait = 2 * time.Second
 )
@@ -157,7 +157,7 @@ func (s *Sweeper) remove(removal *stream.Removal) error {
 	var err error
 	var subjects []string
 	var pace pacer
-	msgs, octets, step := uint64(0), 0, s.removalStep()
+	msgs, size, step := uint64(0), 0, s.removalStep()
 	flush := func(last bool) bool {
 		for len(subjects) > 0 || last {
 			if !s.current(removal) {
@@ -174,7 +174,7 @@ func (s *Sweeper) remove(removal *stream.Removal) error {
 			}
 			last = last && len(subjects) > 0
 		}
-		subjects, msgs, octets, step = nil, 0, 0, s.removalStep()
+		subjects, msgs, size, step = nil, 0, 0, s.removalStep()
 		return true
 	}
 	cfg := s.r.Config()
@@ -188,8 +188,8 @@ func (s *Sweeper) remove(removal *stream.Removal) error {
 		}
 		subjects = append(subjects, subject)
 		msgs += n
-		octets += len(subject)
-		return msgs < step && octets < maxNamed || flush(false)
+		size += len(subject)
+		return msgs < step && size < maxSubjectBytes || flush(false)
 	})
 	if err := cmp.Or(err, scanErr); err != nil {
 		return err

@@ -100,11 +100,11 @@ func (ts *tallies) flush() {
 // catchUp tells a consumer of the messages counted since it last heard. It precedes every use of
 // the consumer's pending count.
 func (ts *tallies) catchUp(c *liveConsumer) {
-	if ts.last > c.heardSeq {
-		c.m.MsgsAppended(c.heardSeq+1, ts.last, c.tally.n-c.heardN)
-		c.heard(ts.last)
+	if ts.last > c.countedSeq {
+		c.m.MsgsAppended(c.countedSeq+1, ts.last, c.tally.n-c.countedN)
+		c.markCounted(ts.last)
 	}
 }
 
-// heard notes that the consumer's pending count includes the messages up to seq.
-func (c *liveConsumer) heard(seq uint64) { c.heardSeq, c.heardN = seq, c.tally.n }
+// markCounted notes that the consumer's pending count includes the messages up to seq.
+func (c *liveConsumer) markCounted(seq uint64) { c.countedSeq, c.countedN = seq, c.tally.n }

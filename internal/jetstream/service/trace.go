@@ -41,7 +41,7 @@ func (in *Intake) publishTraced(m *broker.Msg, t *broker.Trace) {
 			return
 		}
 	case res.Refused == nil && !res.Duplicate:
-		res.Refused = in.room(len(m.Subject) + len(m.Header) + len(m.Data))
+		res.Refused = in.checkSpace(len(m.Subject) + len(m.Header) + len(m.Data))
 	}
 	switch {
 	case res.Refused != nil:
@@ -62,7 +62,7 @@ func (in *Intake) publishTraced(m *broker.Msg, t *broker.Trace) {
 // publishAndWait stores a message without its trace headers and returns the result.
 func (in *Intake) publishAndWait(m *broker.Msg) stream.Result {
 	header := broker.WithoutTrace(broker.WithoutRequester(m.Header))
-	refused := in.room(len(m.Subject) + len(header) + len(m.Data))
+	refused := in.checkSpace(len(m.Subject) + len(header) + len(m.Data))
 	if refused == nil {
 		refused = in.admit()
 	}
@@ -71,7 +71,7 @@ func (in *Intake) publishAndWait(m *broker.Msg) stream.Result {
 		return stream.Result{Refused: refused}
 	}
 	now := in.env.Clock.Now()
-	in.ages.mark(now, false)
+	in.ages.logClocks(now, false)
 	rec := command.AppendPublishHead(nil, now.UnixNano(), in.ages.steady(now), m.Subject, len(header))
 	r, err := in.propose(append(append(rec, header...), m.Data...))
 	switch {

@@ -11,9 +11,9 @@ import (
 	"petiole/storage"
 )
 
-// Mark says when messages were stored, by the age clock, which goes on evenly
+// TimeIndexEntry says when messages were stored, by the age clock, which goes on evenly
 // wherever the wall clock leaps. It is for those from First on, up to the next mark.
-type Mark struct {
+type TimeIndexEntry struct {
 	First uint64 `json:"first"`
 	// Begin is when the first of them was stored; those of the mark before were by
 	// then.
@@ -30,12 +30,12 @@ type Mark struct {
 // once it has leapt. It only tells what to propose to expire, which the record then
 // names: so it may be inexact, but never to the disadvantage of a message.
 type ages struct {
-	now   int64  // the latest that a record has said; 0: none has
-	wall  int64  // what the wall clock said then
-	marks []Mark // by First, which is 0 in the first one
-	fresh bool   // no checkpoint has it
-	kept  bool   // a checkpoint had it when the machine was made
-	from  uint64 // the first message after a record has told for the first time
+	now     int64            // the latest that a record has said; 0: none has
+	wall    int64            // what the wall clock said then
+	entries []TimeIndexEntry // by First, which is 0 in the first one
+	dirty   bool             // no checkpoint has it
+	kept    bool             // a checkpoint had it when the machine was made
+	from    uint64           // the first message after a record has told for the first time
 	// through is the last sequence that the last mark's Until covered at the last checkpoint;
 	// 0 if it had no Until.
 	through uint64
@@ -46,7 +46,7 @@ type ages struct {
 func (m *Machine) Told() (aged, wall int64) { return m.ages.now, m.ages.wall }
 
 // Ahead returns by how much the age clock is taken to be ahead of the wall clock.
-func (m *Machine) Ahead() int64 { return m.ages.marks[len(m.ages.marks)-1].Ahead }
+func (m *Machine) Ahead() int64 { return m.ages.entries[len(m.ages.entries)-1].Ahead }
 
 // Untold returns the first message behind those of which only their times tell when
 // they were stored; 1 or less if there are none.
@@ -61,22 +61,22 @@ func (m *Machine) Untold() uint64 {
 }
 
 // Recall says when the messages below next were stored, the last of them at last.
-func (m *Machine) Recall(old []Mark, next uint64, last int64) {
+func (m *Machine) Recall(old []TimeIndexEntry, next uint64, last int64) {
 	a := &m.ages
-	if len(old) == 1 && old[0].Ahead == a.marks[0].Ahead {
+	if len(old) == 1 && old[0].Ahead == a.entries[0].Ahead {
 		return // as their times say
 	}
 	marks := slices.Clone(old)
-	if len(a.marks) == 1 || a.marks[1].First > next {
-		marks = append(marks, Mark{First: next, Begin: last, Ahead: a.marks[0].Ahead})
+	if len(a.entries) == 1 || a.entries[1].First > next {
+		marks = append(marks, TimeIndexEntry{First: next, Begin: last, Ahead: a.entries[0].Ahead})
 	}
-	a.marks, a.fresh = append(marks, a.marks[1:]...), true
+	a.entries, a.dirty = append(marks, a.entries[1:]...), true
 	m.scheduleTTLs()
 }
 
 // reach returns the value of through for a stream whose last sequence is last.
 func (a *ages) reach(last uint64) uint64 {
-	if a.marks[len(a.marks)-1].Until == 0 {
+	if a.entries[len(a.entries)-1].Until == 0 {
 		return 0
 	}
 	return last
@@ -85,15 +85,15 @@ func (a *ages) reach(last uint64) uint64 {
 // adopt ends the last mark if the store has messages beyond its reach. An older version of
 // the program has stored those and noted no ages, so their own times count.
 func (a *ages) adopt(last uint64) {
-	if m := a.marks[len(a.marks)-1]; a.through >= max(m.First, 1) && last > a.through {
-		a.push(Mark{First: a.through + 1, Begin: m.Until, Ahead: m.Ahead})
+	if m := a.entries[len(a.entries)-1]; a.through >= max(m.First, 1) && last > a.through {
+		a.push(TimeIndexEntry{First: a.through + 1, Begin: m.Until, Ahead: m.Ahead})
 	}
 }
 
 const (
-	// maxMarks is how many marks a stream has at most. Of more, those are joined that
+	// maxTimeEntries is how many marks a stream has at most. Of more, those are joined that
 	// span the least time.
-	maxMarks = 128
+	maxTimeEntries = 128
 	// maxLate is by how much a message may be taken for younger than it is, so that
 	// not each has a mark of its own; it is less where messages are kept for a short
 	// time only.
@@ -102,7 +102,7 @@ const (
 
 func late(maxAge time.Duration) int64 {
 	if maxAge > 0 {
-		return int64(min(maxAge/maxMarks, maxLate))
+		return int64(min(maxAge/maxTimeEntries, maxLate))
 	}
 	return int64(maxLate)
 }
@@ -113,96 +113,96 @@ func (a *ages) tick(wall, now int64, next uint64, time int64) {
 	if a.now == 0 {
 		a.from = next
 	}
-	a.now, a.wall, a.fresh = now, wall, true
-	turned := a.marks[len(a.marks)-1].Ahead != now-wall
+	a.now, a.wall, a.dirty = now, wall, true
+	turned := a.entries[len(a.entries)-1].Ahead != now-wall
 	if turned || a.stored(next-1, time) > now+int64(maxLate) { // a power cut took the clock back
-		a.push(Mark{First: next, Begin: now, Ahead: now - wall})
+		a.push(TimeIndexEntry{First: next, Begin: now, Ahead: now - wall})
 	}
 }
 
 // add takes note of a message with the given time, which was stored at stored.
 func (a *ages) add(seq uint64, time, stored, late int64) {
-	last := &a.marks[len(a.marks)-1]
+	last := &a.entries[len(a.entries)-1]
 	by := time + last.Ahead - stored // how much younger its time makes it
 	even := by >= 0 && by <= late
 	switch {
 	case even && last.Until == 0:
 	case last.Until != 0 && stored-last.Begin <= late:
 		if stored > last.Until {
-			last.Until, a.fresh = stored, true
+			last.Until, a.dirty = stored, true
 		}
 	case even:
-		a.push(Mark{First: seq, Begin: stored, Ahead: last.Ahead})
+		a.push(TimeIndexEntry{First: seq, Begin: stored, Ahead: last.Ahead})
 	default:
-		a.push(Mark{First: seq, Begin: stored, Ahead: last.Ahead, Until: max(stored, 1)})
+		a.push(TimeIndexEntry{First: seq, Begin: stored, Ahead: last.Ahead, Until: max(stored, 1)})
 	}
 }
 
-func (a *ages) push(m Mark) {
-	a.fresh = true
-	n := len(a.marks)
+func (a *ages) push(m TimeIndexEntry) {
+	a.dirty = true
+	n := len(a.entries)
 	// What is there was stored by now, also if the clock was taken back.
-	for i := n - 1; i > 0 && a.marks[i].Begin > m.Begin; i-- {
-		a.marks[i].Begin = m.Begin
+	for i := n - 1; i > 0 && a.entries[i].Begin > m.Begin; i-- {
+		a.entries[i].Begin = m.Begin
 	}
-	if a.marks[n-1].First == m.First { // there has been no message since
-		a.marks[n-1] = m
+	if a.entries[n-1].First == m.First { // there has been no message since
+		a.entries[n-1] = m
 		return
 	}
-	if a.marks = append(a.marks, m); n < maxMarks {
+	if a.entries = append(a.entries, m); n < maxTimeEntries {
 		return
 	}
 	// The last two stay: those of the last one have no end yet.
 	best := 0
 	for i := range n - 2 {
-		if a.marks[i+2].Begin-a.marks[i].Begin < a.marks[best+2].Begin-a.marks[best].Begin {
+		if a.entries[i+2].Begin-a.entries[i].Begin < a.entries[best+2].Begin-a.entries[best].Begin {
 			best = i
 		}
 	}
-	a.marks[best].Ahead, a.marks[best].Until = a.marks[best+1].Ahead, max(a.marks[best+2].Begin, 1)
-	a.marks = append(a.marks[:best+1], a.marks[best+2:]...)
+	a.entries[best].Ahead, a.entries[best].Until = a.entries[best+1].Ahead, max(a.entries[best+2].Begin, 1)
+	a.entries = append(a.entries[:best+1], a.entries[best+2:]...)
 }
 
 // at returns what the age clock says when the wall clock says t.
-func (a *ages) at(t int64) int64 { return t + a.marks[len(a.marks)-1].Ahead }
+func (a *ages) at(t int64) int64 { return t + a.entries[len(a.entries)-1].Ahead }
 
 // forget drops the marks of messages below first, which are gone.
 func (a *ages) forget(first uint64) {
 	n := a.of(first)
 	if n > 0 {
-		a.marks = append(a.marks[:0], a.marks[n:]...)
-		a.marks[0].First = 0
-		a.fresh = true
+		a.entries = append(a.entries[:0], a.entries[n:]...)
+		a.entries[0].First = 0
+		a.dirty = true
 	}
 }
 
 // of returns the index of a message's mark.
 func (a *ages) of(seq uint64) int {
-	return max(sort.Search(len(a.marks), func(i int) bool { return a.marks[i].First > seq })-1, 0)
+	return max(sort.Search(len(a.entries), func(i int) bool { return a.entries[i].First > seq })-1, 0)
 }
 
 // stored returns by when a message was stored.
 func (a *ages) stored(seq uint64, time int64) int64 {
 	i := a.of(seq)
-	at := a.marks[i].Until
+	at := a.entries[i].Until
 	if at == 0 {
-		at = time + a.marks[i].Ahead
+		at = time + a.entries[i].Ahead
 	}
-	if i+1 < len(a.marks) {
-		at = min(at, a.marks[i+1].Begin)
+	if i+1 < len(a.entries) {
+		at = min(at, a.entries[i+1].Begin)
 	}
 	return at
 }
 
 // below returns the first sequence whose message was not stored by t.
 func (a *ages) below(t int64, st storage.State, seqAtTime func(int64) uint64) uint64 {
-	for i := a.of(st.First); i < len(a.marks); i++ {
-		m, end := &a.marks[i], st.Last+1
-		if i+1 < len(a.marks) {
-			if a.marks[i+1].Begin <= t {
+	for i := a.of(st.First); i < len(a.entries); i++ {
+		m, end := &a.entries[i], st.Last+1
+		if i+1 < len(a.entries) {
+			if a.entries[i+1].Begin <= t {
 				continue
 			}
-			end = a.marks[i+1].First
+			end = a.entries[i+1].First
 		}
 		first := max(m.First, st.First)
 		switch {
@@ -217,7 +217,7 @@ func (a *ages) below(t int64, st storage.State, seqAtTime func(int64) uint64) ui
 }
 
 // even reports whether the messages' times tell their ages.
-func (a *ages) even() bool { return len(a.marks) == 1 && a.marks[0].Until == 0 }
+func (a *ages) even() bool { return len(a.entries) == 1 && a.entries[0].Until == 0 }
 
 // agesVersion begins the keyed state of ages. Version 1 lacks through.
 const agesVersion = 2
@@ -226,7 +226,7 @@ func (a *ages) appendTo(dst []byte, through uint64) []byte {
 	dst = binary.AppendVarint(append(dst, agesVersion), a.now)
 	dst = binary.AppendVarint(dst, a.wall)
 	dst = binary.AppendVarint(dst, int64(through))
-	for _, m := range a.marks {
+	for _, m := range a.entries {
 		dst = binary.AppendUvarint(dst, m.First)
 		dst = binary.AppendVarint(dst, m.Begin)
 		dst = binary.AppendVarint(dst, m.Ahead)
@@ -257,15 +257,15 @@ func (a *ages) decode(b []byte) error {
 	}
 	for len(b) > 0 {
 		first, n := binary.Uvarint(b)
-		if b = b[max(n, 0):]; n <= 0 || len(b) < 3 || len(read.marks) > 0 && first <= read.marks[len(read.marks)-1].First {
+		if b = b[max(n, 0):]; n <= 0 || len(b) < 3 || len(read.entries) > 0 && first <= read.entries[len(read.entries)-1].First {
 			return bad
 		}
-		read.marks = append(read.marks, Mark{First: first, Begin: next(), Ahead: next(), Until: next()})
+		read.entries = append(read.entries, TimeIndexEntry{First: first, Begin: next(), Ahead: next(), Until: next()})
 		if b == nil {
 			return bad
 		}
 	}
-	if len(read.marks) == 0 || read.marks[0].First != 0 {
+	if len(read.entries) == 0 || read.entries[0].First != 0 {
 		return bad
 	}
 	read.kept = true

@@ -28,7 +28,7 @@ func TestBatchSum(t *testing.T) {
 		{"the hub has only the first", api.DiscardOld, -1, 1, []int{400, 400}, []int{400, 400}, true},
 		{"an empty exported stream", api.DiscardOld, -1, 0, nil, []int{600, 600}, true},
 	} {
-		for _, rules := range []Rules{RulesSecond, RulesInForce} {
+		for _, rules := range []Rules{RulesSecond, RulesCurrent} {
 			m := newMachine(t, func(cfg *api.StreamConfig) { cfg.Discard, cfg.MaxMsgsPer, cfg.MaxBytes = c.discard, c.perSubject, 1000 })
 			m.Replay(rules)
 			for _, size := range c.stored {
@@ -42,10 +42,10 @@ func TestBatchSum(t *testing.T) {
 				b.Msgs = append(b.Msgs, command.Publish{Time: 1, Subject: "s", Data: make([]byte, size-overhead)})
 			}
 			before, r := seqs(t, m), apply(t, m, b.AppendTo(nil))
-			if want := c.refused && rules == RulesInForce; (r.Refused != nil) != want || slices.Equal(seqs(t, m), before) != want {
+			if want := c.refused && rules == RulesCurrent; (r.Refused != nil) != want || slices.Equal(seqs(t, m), before) != want {
 				t.Errorf("%s, rules %d: refused %v, messages %v", c.name, rules, r.Refused, seqs(t, m))
 			}
-			if st := m.store.State(); rules == RulesInForce && st.Bytes > 1000 {
+			if st := m.store.State(); rules == RulesCurrent && st.Bytes > 1000 {
 				t.Errorf("%s: the stream has %d bytes", c.name, st.Bytes)
 			}
 		}

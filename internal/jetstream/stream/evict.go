@@ -29,7 +29,7 @@ func (m *Machine) Spare(unsent bool, now int64) (stored int64, ok bool) {
 func (m *Machine) evict(c command.Evict, r *Result) error {
 	r.Released = storage.Span{First: 1} // none
 	before := m.store.State().Bytes
-	for r.Removed < m.slice() && before-m.store.State().Bytes < c.Bytes {
+	for r.Removed < m.removalBatch() && before-m.store.State().Bytes < c.Bytes {
 		seq, ok := m.nextCopy(m.ages.wall)
 		if !ok && c.Unsent {
 			seq, ok = m.nextUnsent()
@@ -37,7 +37,7 @@ func (m *Machine) evict(c command.Evict, r *Result) error {
 		if !ok {
 			break
 		}
-		m.lose(seq, seq)
+		m.countDropped(seq, seq)
 		if err := m.remove(seq); err != nil {
 			return err
 		}
@@ -75,7 +75,7 @@ func (m *Machine) yieldCopies(p *prepared, b *staged) error {
 // times, because a replay must decide alike and a restart may revise the age clock's marks.
 func (m *Machine) nextCopy(now int64) (uint64, bool) {
 	st := m.store.State()
-	if st.Msgs == 0 || m.first() || !slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.Rules.Keep() > 0 }) {
+	if st.Msgs == 0 || m.firstRules() || !slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.Rules.Keep() > 0 }) {
 		return 0, false
 	}
 	seq, ok := m.firstUnused(&st)

@@ -16,10 +16,10 @@ import (
 type ttls struct {
 	heap  ttlHeap
 	never map[uint64]struct{} // messages that maximum age does not remove
-	// young is below the first message that maximum age applies to.
-	young uint64
-	look  int  // where in the heap pruning goes on
-	whole bool // all messages of the store have been looked at
+	// agingFrom is below the first message that maximum age applies to.
+	agingFrom uint64
+	look      int  // where in the heap pruning goes on
+	complete  bool // all messages of the store have been looked at
 }
 
 type ttlEntry struct {
@@ -96,7 +96,7 @@ func (m *Machine) pruneTTLs() {
 
 // scanTTLs reads all messages to find those with a time to live.
 func (m *Machine) scanTTLs() error {
-	m.ttls = ttls{whole: true}
+	m.ttls = ttls{complete: true}
 	m.index.reset()
 	return m.readTTLs(0)
 }
@@ -113,7 +113,7 @@ func (m *Machine) findTTLs(rm *Removal, n uint64) (looked int, err error) {
 			return false
 		}
 		looked++
-		if ttl := headerTTL(msg.Header); ttl != 0 && !m.ttls.whole {
+		if ttl := headerTTL(msg.Header); ttl != 0 && !m.ttls.complete {
 			m.addTTL(&msg, m.ages.stored(msg.Seq, msg.Time), ttl)
 		}
 		return true
@@ -122,9 +122,9 @@ func (m *Machine) findTTLs(rm *Removal, n uint64) (looked int, err error) {
 	return looked, err
 }
 
-// unseen returns the first message that may have a time to live nobody knows of yet, or that
+// ageExemptFrom returns the first message that may have a time to live nobody knows of yet, or that
 // an export wants kept. Maximum age removes none from there on.
-func (m *Machine) unseen() uint64 {
+func (m *Machine) ageExemptFrom() uint64 {
 	for i := range m.removals.list {
 		if rm := &m.removals.list[i]; rm.kind == findTTLs {
 			return min(rm.below, m.guardedFrom())
@@ -138,7 +138,7 @@ func (m *Machine) unseen() uint64 {
 func (m *Machine) NextExpiry() (int64, bool) {
 	next, ok := int64(0), false
 	if m.cfg.MaxAge > 0 {
-		if first, found := m.firstAging(); found && first.Seq < m.unseen() {
+		if first, found := m.firstAging(); found && first.Seq < m.ageExemptFrom() {
 			next, ok = after(m.ages.stored(first.Seq, first.Time), m.cfg.MaxAge), true
 		}
 	}
@@ -163,8 +163,8 @@ func (m *Machine) nextTTL() {
 	}
 }
 
-// Life returns for how long the stream keeps a message with that header; 0: for ever.
-func Life(cfg *api.StreamConfig, header []byte) time.Duration {
+// TTL returns for how long the stream keeps a message with that header; 0: for ever.
+func TTL(cfg *api.StreamConfig, header []byte) time.Duration {
 	life := max(cfg.MaxAge, 0)
 	if !cfg.AllowMsgTTL {
 		return life
@@ -181,7 +181,7 @@ func Life(cfg *api.StreamConfig, header []byte) time.Duration {
 // Expired reports whether a message has expired by the age clock, though it may be there
 // until the next record removes it.
 func (m *Machine) Expired(msg *storage.Message, now int64) bool {
-	life := Life(&m.cfg, msg.Header)
+	life := TTL(&m.cfg, msg.Header)
 	return life > 0 && after(m.ages.stored(msg.Seq, msg.Time), life) <= now
 }
 
@@ -217,7 +217,7 @@ func (m *Machine) Due(wall, now int64) *command.Expire {
 func (m *Machine) due(now int64, most int) *command.Expire {
 	c := new(command.Expire)
 	if age := int64(m.cfg.MaxAge); age > 0 && now > age {
-		if first, ok := m.firstAging(); ok && first.Seq < m.unseen() && m.ages.stored(first.Seq, first.Time) <= now-age {
+		if first, ok := m.firstAging(); ok && first.Seq < m.ageExemptFrom() && m.ages.stored(first.Seq, first.Time) <= now-age {
 			// The first one goes, whatever the times of the others look like.
 			c.Below = max(m.ages.below(now-age, m.store.State(), m.store.SeqAtTime), first.Seq+1)
 			if most != math.MaxInt {
@@ -240,10 +240,10 @@ func (m *Machine) due(now int64, most int) *command.Expire {
 // cutAged returns below, or less if too many messages from first on lie below it.
 func (m *Machine) cutAged(first, below uint64) uint64 {
 	st, most := m.store.State(), uint64(maxAged)
-	if m.plain() && below > st.Last {
+	if m.agesUniformly() && below > st.Last {
 		return below
 	}
-	if !m.plain() {
+	if !m.agesUniformly() {
 		most = maxExpire
 	}
 	for below-first > most && m.below("", below)-m.below("", first) > most {
@@ -252,15 +252,15 @@ func (m *Machine) cutAged(first, below uint64) uint64 {
 	return below
 }
 
-// plain reports whether maximum age treats all messages alike. A restart must not change
+// agesUniformly reports whether maximum age treats all messages alike. A restart must not change
 // the answer: it drops removed messages from ttls.never and finds those that findTTLs has
 // not reached.
-func (m *Machine) plain() bool {
+func (m *Machine) agesUniformly() bool {
 	if m.cfg.SubjectDeleteMarkerTTL > 0 || m.removing(findTTLs) {
 		return false
 	}
 	for seq := range m.ttls.never {
-		if m.first() || m.store.Has(seq) { // the first rules count removed ones, too
+		if m.firstRules() || m.store.Has(seq) { // the first rules count removed ones, too
 			return false
 		}
 		delete(m.ttls.never, seq)
@@ -278,7 +278,7 @@ func (m *Machine) firstAging() (storage.Message, bool) {
 	if len(m.ttls.never) == 0 {
 		return storage.Message{Seq: st.First, Time: st.FirstTime}, true
 	}
-	for seq := max(st.First, m.ttls.young); ; seq++ {
+	for seq := max(st.First, m.ttls.agingFrom); ; seq++ {
 		if _, never := m.ttls.never[seq]; never { // it need not be read, nor be there
 			continue
 		}
@@ -288,11 +288,11 @@ func (m *Machine) firstAging() (storage.Message, bool) {
 			continue
 		}
 		if err != nil {
-			m.ttls.young = max(m.ttls.young, seq)
+			m.ttls.agingFrom = max(m.ttls.agingFrom, seq)
 			return storage.Message{}, false
 		}
 		if _, never := m.ttls.never[msg.Seq]; !never {
-			m.ttls.young = msg.Seq
+			m.ttls.agingFrom = msg.Seq
 			return msg, true
 		}
 		seq = msg.Seq
@@ -302,7 +302,7 @@ func (m *Machine) firstAging() (storage.Message, bool) {
 // expire removes what the record names, whatever the configuration denies to
 // clients: what stayed would be due for ever.
 func (m *Machine) expire(c *command.Expire, r *Result) error {
-	if m.cfg.Sealed && m.first() {
+	if m.cfg.Sealed && m.firstRules() {
 		return nil
 	}
 	if c.Aged == 0 {
@@ -314,7 +314,7 @@ func (m *Machine) expire(c *command.Expire, r *Result) error {
 	if err := m.releaseCopies(r); err != nil {
 		return err
 	}
-	c.Below = min(c.Below, m.unseen())
+	c.Below = min(c.Below, m.ageExemptFrom())
 	if err := m.expireAged(c, r); err != nil {
 		return err
 	}
@@ -370,8 +370,8 @@ func (m *Machine) expireAged(c *command.Expire, r *Result) error {
 	if st.Msgs == 0 || c.Below <= st.First {
 		return nil
 	}
-	if m.plain() {
-		m.lose(st.First, c.Below-1)
+	if m.agesUniformly() {
+		m.countDropped(st.First, c.Below-1)
 		n, err := m.doPurge("", c.Below, 0)
 		r.Removed += n
 		if err != nil {
@@ -380,7 +380,7 @@ func (m *Machine) expireAged(c *command.Expire, r *Result) error {
 		return nil
 	}
 	// Maximum age does not apply to what is below young.
-	for seq := max(st.First, m.ttls.young); ; {
+	for seq := max(st.First, m.ttls.agingFrom); ; {
 		if _, never := m.ttls.never[seq]; never && seq < c.Below {
 			seq++
 			continue
@@ -397,7 +397,7 @@ func (m *Machine) expireAged(c *command.Expire, r *Result) error {
 			return fmt.Errorf("expiring messages below %d: %w", c.Below, err)
 		}
 		if _, never := m.ttls.never[msg.Seq]; !never {
-			m.lose(msg.Seq, msg.Seq)
+			m.countDropped(msg.Seq, msg.Seq)
 			if err := m.removeExpired(msg.Seq, c.Time, r); err != nil {
 				return err
 			}

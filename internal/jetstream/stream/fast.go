@@ -13,17 +13,17 @@ import (
 // has a place of its own for as long as any is, so that one for each place is enough.
 type ended struct {
 	batches map[uint64]uint64 // by place
-	fresh   bool              // no checkpoint has them
+	dirty   bool              // no checkpoint has them
 }
 
-func (e *ended) has(batch uint64) bool { return e.batches[batch%command.FastPlaces] == batch }
+func (e *ended) has(batch uint64) bool { return e.batches[batch%command.FastSlots] == batch }
 
 func (e *ended) add(batch uint64) {
 	if e.batches == nil {
 		e.batches = map[uint64]uint64{}
 	}
-	e.batches[batch%command.FastPlaces] = batch
-	e.fresh = true
+	e.batches[batch%command.FastSlots] = batch
+	e.dirty = true
 }
 
 func (e *ended) appendTo(dst []byte) []byte {
@@ -47,7 +47,7 @@ func (e *ended) decode(b []byte) bool {
 		e.add(batch)
 		b = b[n:]
 	}
-	e.fresh = false
+	e.dirty = false
 	return true
 }
 

@@ -20,7 +20,7 @@ func (m *Machine) guarded(seq uint64) bool { return len(m.holds.list) > 0 && m.h
 func (m *Machine) guardedFrom() uint64 {
 	from := uint64(math.MaxUint64)
 	for i := range m.holds.list {
-		if h := &m.holds.list[i]; (guards(h) || h.Rules.Keep() > 0) && !m.first() {
+		if h := &m.holds.list[i]; (guards(h) || h.Rules.Keep() > 0) && !m.firstRules() {
 			from = min(from, m.firstHeld(h))
 		}
 	}
@@ -54,7 +54,7 @@ func (m *Machine) firstHeld(h *hold) uint64 {
 // full returns which limit a message exceeds that could only be kept by removing what an export
 // wants kept. A stream may exceed its limit by one message.
 func (m *Machine) full(subj string, size uint64, b *staged) (limit, error) {
-	if len(m.holds.list) == 0 || m.first() {
+	if len(m.holds.list) == 0 || m.firstRules() {
 		return "", nil
 	}
 	st := m.store.State()
@@ -83,8 +83,8 @@ func (m *Machine) full(subj string, size uint64, b *staged) (limit, error) {
 	return exceeds, nil
 }
 
-// lose notes what limits are about to remove, from one sequence to another.
-func (m *Machine) lose(first, last uint64) {
+// countDropped notes what limits are about to remove, from one sequence to another.
+func (m *Machine) countDropped(first, last uint64) {
 	m.removed.Dropped += last + 1 - first
 	m.removed.DroppedAt = last
 	for i := range m.holds.list {
@@ -100,7 +100,7 @@ func (m *Machine) lose(first, last uint64) {
 			n = 0
 		}
 		if n > 0 {
-			h.lost, h.lostAt, m.holds.fresh = h.lost+n, last, true
+			h.lost, h.lostAt, m.holds.dirty = h.lost+n, last, true
 		}
 	}
 }

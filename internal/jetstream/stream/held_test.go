@@ -79,7 +79,7 @@ func TestOlderRecordsIgnoreHolds(t *testing.T) {
 		if got := seqs(t, m); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
-		if m.Replay(RulesInForce); len(m.Holds()) != 1 {
+		if m.Replay(RulesCurrent); len(m.Holds()) != 1 {
 			t.Errorf("%s: the export is forgotten", name)
 		}
 	}
@@ -186,12 +186,12 @@ func TestFreeingEndsWithRetention(t *testing.T) {
 }
 
 // What a hub adds to a message does not make it too large: the edge lets it go.
-func TestMarkIsNotTheEdges(t *testing.T) {
+func TestAnnotationIsExemptFromMaxMsgSize(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.MaxMsgSize = 10 })
 	c := command.Ingest{
 		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 2, PrevChain: command.Seed([16]byte{}, 1, 1),
-		Mark: command.Mark{Edge: "till", Stream: "S"},
-		Msgs: []command.IngestMsg{{Seq: 1, Subject: "s", Data: make([]byte, 10)}, {Seq: 2, Subject: "s", Data: make([]byte, 11)}},
+		Annotation: command.Annotation{Edge: "till", Stream: "S"},
+		Msgs:       []command.IngestMsg{{Seq: 1, Subject: "s", Data: make([]byte, 10)}, {Seq: 2, Subject: "s", Data: make([]byte, 11)}},
 	}
 	if r := apply(t, m, c.AppendTo(nil)); r.Err != nil || r.LeftOut != 1 || m.store.State().Msgs != 1 {
 		t.Errorf("%d messages are left out, %v; want the one that is too large itself", r.LeftOut, r.Err)

@@ -28,7 +28,7 @@ const KeyHolds = "holds"
 type holds struct {
 	list     []hold
 	consumed spans // of a work queue: held, and of no use to consumers
-	fresh    bool  // no checkpoint has them
+	dirty    bool  // no checkpoint has them
 	counted  bool  // no checkpoint has their counts
 }
 
@@ -56,7 +56,7 @@ func (h *hold) filter() storage.Filter { return storage.Filter{Patterns: h.Subje
 // Holds returns the exports that hold messages, by their names at the hub. The list is not to
 // be changed. By the first rules none does.
 func (m *Machine) Holds() []command.Hold {
-	if m.first() {
+	if m.firstRules() {
 		return nil
 	}
 	var list []command.Hold
@@ -102,7 +102,9 @@ func (m *Machine) holdsNew(subj string) bool {
 
 // held reports whether an export that f selects holds a message. The first rules know of none:
 // what an older version of the program has removed is gone, and what it took has been acknowledged.
-func (m *Machine) held(seq uint64, f func(*hold) bool) bool { return !m.first() && m.lacks(seq, f) }
+func (m *Machine) held(seq uint64, f func(*hold) bool) bool {
+	return !m.firstRules() && m.lacks(seq, f)
+}
 
 // lacks reports whether the hub of an export that f selects lacks a message. One that is damaged
 // it lacks: what it was cannot be told.
@@ -183,7 +185,7 @@ func (m *Machine) hold(c *command.Hold, r *Result) error {
 			h.lost, h.lostAt = 0, 0
 		}
 	}
-	hs.fresh = true
+	hs.dirty = true
 	low := uint64(math.MaxUint64)
 	for i := range hs.list {
 		low = min(low, hs.list[i].released())
@@ -212,7 +214,7 @@ func (m *Machine) free(r *Result) error {
 			if !frees || !limits {
 				below = 0
 			}
-			rm.below, m.removals.fresh = below, true
+			rm.below, m.removals.dirty = below, true
 			return nil
 		}
 	}
@@ -220,7 +222,7 @@ func (m *Machine) free(r *Result) error {
 	if !frees || !limits || st.Msgs == 0 || below <= st.First {
 		return nil
 	}
-	if below <= st.Last && m.below("", below) > m.slice() {
+	if below <= st.Last && m.below("", below) > m.removalBatch() {
 		m.begin(r, Removal{kind: removeFreed, below: below})
 		return nil
 	}
@@ -234,11 +236,11 @@ func (m *Machine) free(r *Result) error {
 // keeps reports whether an export holds a message that consumers are done with, and then takes
 // note of that.
 func (m *Machine) keeps(seq uint64) bool {
-	if len(m.holds.list) == 0 || m.first() || !m.store.Has(seq) || !m.exports(seq, func(h *hold) bool { return seq > h.released() }) {
+	if len(m.holds.list) == 0 || m.firstRules() || !m.store.Has(seq) || !m.exports(seq, func(h *hold) bool { return seq > h.released() }) {
 		return false
 	}
 	if m.cfg.Retention == api.WorkQueuePolicy && m.holds.consumed.add(seq) {
-		m.holds.fresh = true
+		m.holds.dirty = true
 		if m.obs != nil {
 			if msg, err := m.store.Load(seq); err == nil {
 				m.obs.Removed(seq, msg.Subject) // to them it is
@@ -253,7 +255,7 @@ func (m *Machine) drop(seq uint64) bool {
 	if len(m.holds.consumed) == 0 || !m.holds.consumed.remove(seq) {
 		return false
 	}
-	m.holds.fresh = true
+	m.holds.dirty = true
 	return true
 }
 
@@ -261,7 +263,7 @@ func (m *Machine) drop(seq uint64) bool {
 // It is part of Apply, because replicas make their checkpoints at different records.
 func (m *Machine) pruneConsumed() {
 	if hs := &m.holds; len(hs.consumed) > 0 && hs.consumed.forget(m.store.State().First) {
-		hs.fresh = true
+		hs.dirty = true
 	}
 }
 

@@ -33,7 +33,9 @@ func (m *Machine) Filled() bool { return len(m.positions) > 0 }
 
 // Past returns how far earlier incarnations of an export had come when others
 // took their place, oldest first. The slice is immutable.
-func (m *Machine) Past(edge string, uid [16]byte) []command.Reach { return m.past[posKey(edge, uid)] }
+func (m *Machine) Past(edge string, uid [16]byte) []command.IncarnationEnd {
+	return m.past[posKey(edge, uid)]
+}
 
 // Positions calls fn for every edge's position, in no particular order.
 func (m *Machine) Positions(fn func(edge string, uid [16]byte, p *command.Position)) {
@@ -71,8 +73,8 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 		switch {
 		case c.Through <= pos.Through:
 			r.Duplicate = true
-			if !m.first() {
-				m.keep(key)
+			if !m.firstRules() {
+				m.touchPosition(key)
 			}
 			return nil
 		case c.First != pos.Through+1:
@@ -100,7 +102,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 		r.Err = ErrFull
 		return nil
 	}
-	if m.first() && m.overfull(c) {
+	if m.firstRules() && m.overfull(c) {
 		r.Err = ErrFull
 		return nil
 	}
@@ -108,12 +110,12 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 	if pos != nil {
 		next.Gaps, next.Msgs, next.Updated = pos.Gaps, pos.Msgs, pos.Updated
 		if pos.Incarnation == c.Incarnation {
-			next.Ladder = append(next.Ladder, pos.Ladder[max(0, len(pos.Ladder)-command.LadderSize+1):]...)
+			next.History = append(next.History, pos.History[max(0, len(pos.History)-command.HistorySize+1):]...)
 		}
 	}
 	for i := range c.Msgs {
-		msg := c.Mark.On(&c.Msgs[i])
-		stored, err := m.takeIn(&msg, len(c.Msgs[i].Header)+len(c.Msgs[i].Data), r)
+		msg := c.Annotation.On(&c.Msgs[i])
+		stored, err := m.ingestMsg(&msg, len(c.Msgs[i].Header)+len(c.Msgs[i].Data), r)
 		if err != nil {
 			return err
 		}
@@ -135,7 +137,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 	if next.Through < c.Through {
 		next.Chain = c.ChainAt(next.Through)
 	}
-	next.Ladder = append(next.Ladder, command.Rung{Through: next.Through, Chain: next.Chain})
+	next.History = append(next.History, command.ChainPoint{Through: next.Through, Chain: next.Chain})
 	for _, g := range c.Gaps {
 		if g.Last <= next.Through && g.Reason != command.GapOther {
 			next.Gaps += g.Last - g.First + 1
@@ -143,11 +145,11 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 	}
 	switch {
 	case pos == nil:
-		m.forgetLives(c.Edge)
+		m.prunePositions(c.Edge)
 	case pos.Incarnation != c.Incarnation:
 		past := m.past[key]
 		past = past[max(0, len(past)-command.PastSize+1):]
-		m.past[key] = append(slices.Clone(past), command.Reach{Incarnation: pos.Incarnation, Through: pos.Through})
+		m.past[key] = append(slices.Clone(past), command.IncarnationEnd{Incarnation: pos.Incarnation, Through: pos.Through})
 		m.dirtyPast[key] = struct{}{}
 	}
 	m.positions[key] = next
@@ -156,12 +158,12 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 	return nil
 }
 
-// takeIn stores one message that an edge has sent, as the stream's settings want
+// ingestMsg stores one message that an edge has sent, as the stream's settings want
 // it. It reports false if they leave it out; if there is no room, r.Err says so. sent is its size without
 // what the hub has added: nobody loses a message by that.
-func (m *Machine) takeIn(in *command.IngestMsg, sent int, r *Result) (stored bool, err error) {
+func (m *Machine) ingestMsg(in *command.IngestMsg, sent int, r *Result) (stored bool, err error) {
 	p := prepared{msg: storage.Message{Time: max(in.Time, m.lastTime), Subject: in.Subject, Header: in.Header, Data: in.Data}}
-	if !m.first() {
+	if !m.firstRules() {
 		if m.cfg.MaxMsgSize >= 0 && sent > int(m.cfg.MaxMsgSize) {
 			return false, nil
 		}
@@ -206,7 +208,7 @@ type Need struct {
 
 // NeedOf returns what the message of a batch needs.
 func NeedOf(c *command.Ingest, i int) Need {
-	in := c.Mark.On(&c.Msgs[i])
+	in := c.Annotation.On(&c.Msgs[i])
 	msg := storage.Message{Subject: in.Subject, Header: in.Header, Data: in.Data}
 	return Need{Subject: in.Subject, Size: msg.Size(), RollsUp: rollsUp(in.Header)}
 }
@@ -256,14 +258,14 @@ func covers(c *command.Ingest) bool {
 	return i == len(c.Msgs) && g == len(c.Gaps) && c.First <= c.Through
 }
 
-// MaxLives bounds the positions kept of one edge: a stream that it creates anew
+// MaxPositions bounds the positions kept of one edge: a stream that it creates anew
 // over and over, or keeps in memory only, takes a new one each time.
-const MaxLives = 256
+const MaxPositions = 256
 
 // Lives returns how many positions there are of an edge.
 func (m *Machine) Lives(edge string) (n int) {
 	for key := range m.positions {
-		if isLife(key, edge) {
+		if isPositionOf(key, edge) {
 			n++
 		}
 	}
@@ -274,7 +276,7 @@ func (m *Machine) Lives(edge string) (n int) {
 func (m *Machine) StoredOf(edge string) map[[16]byte]uint64 {
 	stored := map[[16]byte]uint64{}
 	for key, p := range m.positions {
-		if !isLife(key, edge) {
+		if !isPositionOf(key, edge) {
 			continue
 		}
 		if uid, err := hex.DecodeString(key[len(edge)+1:]); err == nil {
@@ -284,13 +286,13 @@ func (m *Machine) StoredOf(edge string) map[[16]byte]uint64 {
 	return stored
 }
 
-func isLife(key, edge string) bool {
+func isPositionOf(key, edge string) bool {
 	return strings.HasPrefix(key, edge) && len(key) == len(edge)+1+2*16
 }
 
-// keep makes a position one of those that are forgotten last: its export is in use,
+// touchPosition makes a position one of those that are forgotten last: its export is in use,
 // though nothing new may have come for long.
-func (m *Machine) keep(key string) {
+func (m *Machine) touchPosition(key string) {
 	if p := m.positions[key]; p.Updated < m.lastTime {
 		again := *p
 		again.Updated = m.lastTime
@@ -299,16 +301,16 @@ func (m *Machine) keep(key string) {
 	}
 }
 
-// forgetLives makes room for one more position of an edge: it drops those that
+// prunePositions makes room for one more position of an edge: it drops those that
 // have not moved for the longest time.
-func (m *Machine) forgetLives(edge string) {
+func (m *Machine) prunePositions(edge string) {
 	var lives []string
 	for key := range m.positions {
-		if isLife(key, edge) {
+		if isPositionOf(key, edge) {
 			lives = append(lives, key)
 		}
 	}
-	if len(lives) < MaxLives {
+	if len(lives) < MaxPositions {
 		return
 	}
 	slices.SortFunc(lives, func(a, b string) int {
@@ -317,7 +319,7 @@ func (m *Machine) forgetLives(edge string) {
 		}
 		return strings.Compare(a, b)
 	})
-	for _, key := range lives[:len(lives)-MaxLives+1] {
+	for _, key := range lives[:len(lives)-MaxPositions+1] {
 		delete(m.positions, key)
 		delete(m.past, key)
 		m.dirtyPos[key], m.dirtyPast[key] = struct{}{}, struct{}{}

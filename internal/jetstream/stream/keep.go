@@ -98,7 +98,7 @@ func (m *Machine) releaseCopies(r *Result) error {
 	if span.First == 0 {
 		return nil
 	}
-	m.holds.fresh = true
+	m.holds.dirty = true
 	st := m.store.State()
 	r.Released = storage.Span{First: max(span.First, st.First), Last: min(span.Last, st.Last)}
 	return m.free(r)

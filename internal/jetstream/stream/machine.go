@@ -49,8 +49,8 @@ type Result struct {
 	// owner's business. None if Last is below First.
 	Released storage.Span
 
-	// Taken is what a stream that republishes has stored.
-	Taken []Taken
+	// Stored is what a stream that republishes has stored.
+	Stored []StoredMsg
 
 	// Position and Err are the outcome of an Ingest: the position now held
 	// (nil if none), and command.ErrStaleIncarnation, ErrOutOfOrder,
@@ -64,8 +64,8 @@ type Result struct {
 	Fatal error
 }
 
-// Taken is a message that has been stored, though a limit may have removed it since.
-type Taken struct {
+// StoredMsg is a message that has been stored, though a limit may have removed it since.
+type StoredMsg struct {
 	storage.Message
 	Prev uint64 // sequence of the subject's message before
 }
@@ -96,7 +96,7 @@ type Machine struct {
 	lastID    string // message id of the last message stored
 	subject   string // of the last publish, for Decode to reuse; no state
 	positions map[string]*command.Position
-	past      map[string][]command.Reach // of the same exports; never changed in place
+	past      map[string][]command.IncarnationEnd // of the same exports; never changed in place
 
 	ids      dedup
 	ages     ages
@@ -128,9 +128,9 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 	m := &Machine{
 		cfg: cfg, uid: uid, store: store,
 		positions: map[string]*command.Position{}, dirtyPos: map[string]struct{}{},
-		past: map[string][]command.Reach{}, dirtyPast: map[string]struct{}{},
-		dirtyConfig: true, rules: RulesInForce,
-		ages: ages{marks: make([]Mark, 1)}, removals: removals{slice: DefaultSlice},
+		past: map[string][]command.IncarnationEnd{}, dirtyPast: map[string]struct{}{},
+		dirtyConfig: true, rules: RulesCurrent,
+		ages: ages{entries: make([]TimeIndexEntry, 1)}, removals: removals{batchSize: DefaultRemovalBatch},
 	}
 	m.ids.init()
 	var saved []ddEntry
@@ -193,7 +193,7 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 			}
 			m.positions[strings.Clone(key[len(PrefixPos):])] = p
 		case strings.HasPrefix(key, PrefixPast):
-			past, err := command.DecodeReaches(value)
+			past, err := command.DecodeIncarnationEnds(value)
 			if err != nil {
 				m.unreadable = append(m.unreadable, key)
 				break
@@ -330,7 +330,7 @@ func (m *Machine) Apply(record []byte) (r Result) {
 		if err = c.Decode(record); err == nil {
 			err = m.raise(&c)
 		}
-	case command.KindIngest, command.KindMarked:
+	case command.KindIngest, command.KindAnnotated:
 		var c command.Ingest
 		if err = c.Decode(record); err == nil {
 			for i := range c.Msgs {
@@ -368,7 +368,7 @@ func (m *Machine) setConfig(c *command.SetConfig, r *Result) error {
 	}
 	// Before that a stream has refused messages with a time to live, but from edges.
 	if cfg.AllowMsgTTL && !old.AllowMsgTTL && m.Filled() {
-		if st := m.store.State(); st.Msgs > m.slice() {
+		if st := m.store.State(); st.Msgs > m.removalBatch() {
 			m.ttls = ttls{}
 			m.index.reset()
 			m.begin(r, Removal{kind: findTTLs, below: st.First, keep: st.Last})
@@ -421,27 +421,27 @@ func (m *Machine) Changes() []storage.KV {
 		}
 		kvs = append(kvs, kv)
 	}
-	if m.removals.fresh { // also of none: records name them by numbers that go on
+	if m.removals.dirty { // also of none: records name them by numbers that go on
 		kvs = append(kvs, storage.KV{Key: KeyRemovals, Value: m.removals.appendTo(nil)})
 	}
-	if m.holds.fresh {
+	if m.holds.dirty {
 		kvs = append(kvs, storage.KV{Key: KeyHolds, Value: m.holds.appendTo(nil)}, storage.KV{Key: KeyCopies, Value: m.holds.appendCopies(nil)})
 	}
-	if m.holds.fresh || m.holds.counted {
+	if m.holds.dirty || m.holds.counted {
 		if b := m.holds.encodeTaken(); b != nil {
 			kvs = append(kvs, storage.KV{Key: KeyTaken, Value: b})
 		}
 	}
-	if through := m.ages.reach(m.store.State().Last); m.ages.fresh || through != m.ages.through {
+	if through := m.ages.reach(m.store.State().Last); m.ages.dirty || through != m.ages.through {
 		kvs = append(kvs, storage.KV{Key: KeyAges, Value: m.ages.appendTo(nil, through)})
 	}
-	if m.ended.fresh {
+	if m.ended.dirty {
 		kvs = append(kvs, storage.KV{Key: KeyEnded, Value: m.ended.appendTo(nil)})
 	}
 	for key := range m.dirtyPast {
 		kv := storage.KV{Key: PrefixPast + key}
 		if past := m.past[key]; past != nil {
-			kv.Value = command.AppendReaches(nil, past)
+			kv.Value = command.AppendIncarnationEnds(nil, past)
 		}
 		kvs = append(kvs, kv)
 	}
@@ -450,9 +450,9 @@ func (m *Machine) Changes() []storage.KV {
 
 // Touch has the next Changes return all of the keyed state.
 func (m *Machine) Touch() {
-	m.dirtyConfig, m.dirtyLastID, m.ages.fresh, m.ended.fresh = true, true, true, len(m.ended.batches) > 0
-	m.removals.fresh = m.removals.last > 0
-	m.holds.fresh = m.holds.fresh || len(m.holds.list) > 0 || len(m.holds.consumed) > 0
+	m.dirtyConfig, m.dirtyLastID, m.ages.dirty, m.ended.dirty = true, true, true, len(m.ended.batches) > 0
+	m.removals.dirty = m.removals.last > 0
+	m.holds.dirty = m.holds.dirty || len(m.holds.list) > 0 || len(m.holds.consumed) > 0
 	for key := range m.positions {
 		m.dirtyPos[key] = struct{}{}
 	}
@@ -470,8 +470,8 @@ func (m *Machine) Unreadable() []string { return m.unreadable }
 
 // Saved says that what Changes returned is part of a frozen set of the store.
 func (m *Machine) Saved() {
-	m.dirtyConfig, m.dirtyLastID, m.ages.fresh, m.ended.fresh = false, false, false, false
-	m.removals.fresh, m.holds.fresh, m.holds.counted = false, false, false
+	m.dirtyConfig, m.dirtyLastID, m.ages.dirty, m.ended.dirty = false, false, false, false
+	m.removals.dirty, m.holds.dirty, m.holds.counted = false, false, false
 	m.ages.through = m.ages.reach(m.store.State().Last)
 	clear(m.dirtyPos)
 	clear(m.dirtyPast)

@@ -196,10 +196,10 @@ func TestPublish(t *testing.T) {
 			{rec: pub(1, "b", ""), seq: 2},
 			{rec: pub(1, "c", ""), code: 10077, text: "maximum messages exceeded"},
 		}, []uint64{1, 2}},
-		{"maximum octets, discard old", func(c *api.StreamConfig) { c.MaxBytes = 100 }, []step{
+		{"maximum bytes, discard old", func(c *api.StreamConfig) { c.MaxBytes = 100 }, []step{
 			{rec: pub(1, "a", "0123456789"), seq: 1}, {rec: pub(1, "b", "0123456789"), seq: 2}, {rec: pub(1, "c", "0123456789"), seq: 3},
 		}, []uint64{2, 3}},
-		{"maximum octets, discard new", func(c *api.StreamConfig) { c.MaxBytes, c.Discard = 100, api.DiscardNew }, []step{
+		{"maximum bytes, discard new", func(c *api.StreamConfig) { c.MaxBytes, c.Discard = 100, api.DiscardNew }, []step{
 			{rec: pub(1, "a", "0123456789"), seq: 1},
 			{rec: pub(1, "b", "0123456789"), seq: 2},
 			{rec: pub(1, "c", "0123456789"), code: 10077, text: "maximum bytes exceeded"},
@@ -348,7 +348,7 @@ func TestFastBatchEnds(t *testing.T) {
 		}
 		return apply(t, m, c.AppendTo(nil)).Refused
 	}
-	const other, next = 8, 7 + command.FastPlaces // which has the place of batch 7
+	const other, next = 8, 7 + command.FastSlots // which has the place of batch 7
 	for i, c := range []struct {
 		batch  uint64
 		hdr    []string
@@ -550,7 +550,7 @@ func TestIngest(t *testing.T) {
 				var through uint64
 				if p, ok := m.Position("E", [16]byte{9}); ok {
 					through = p.Through
-					if n := len(p.Ladder); p.Ladder[n-1] != (command.Rung{Through: p.Through, Chain: p.Chain}) {
+					if n := len(p.History); p.History[n-1] != (command.ChainPoint{Through: p.Through, Chain: p.Chain}) {
 						t.Errorf("step %d: the ladder does not end at the position", i)
 					}
 				}
@@ -562,7 +562,7 @@ func TestIngest(t *testing.T) {
 	}
 }
 
-func TestIngestLadderAndCounts(t *testing.T) {
+func TestIngestHistoryAndCounts(t *testing.T) {
 	m := newMachine(t, nil)
 	prev := byte(0)
 	for i := range uint64(100) {
@@ -571,7 +571,7 @@ func TestIngestLadderAndCounts(t *testing.T) {
 		prev = byte(i + 1)
 	}
 	p, _ := m.Position("E", [16]byte{9})
-	if len(p.Ladder) != command.LadderSize || p.Ladder[0].Through != 100-command.LadderSize+1 || p.Msgs != 100 || p.Updated != 100 {
+	if len(p.History) != command.HistorySize || p.History[0].Through != 100-command.HistorySize+1 || p.Msgs != 100 || p.Updated != 100 {
 		t.Errorf("position %+v", p)
 	}
 }
@@ -627,7 +627,7 @@ func TestRestoredMachineGoesOnAlike(t *testing.T) {
 				}
 				rec = pub(now, subject.Draw(t, "subject"), fmt.Sprint(lsn), kv...)
 				if rapid.Bool().Draw(t, "fast") {
-					c := command.Fast{Batch: rapid.SampledFrom([]uint64{0, 1, 2, 1 + command.FastPlaces}).Draw(t, "batch")}
+					c := command.Fast{Batch: rapid.SampledFrom([]uint64{0, 1, 2, 1 + command.FastSlots}).Draw(t, "batch")}
 					if err := c.Publish.Decode(rec); err != nil {
 						t.Fatal(err)
 					}
@@ -766,7 +766,7 @@ func TestTTLsOfMessagesGone(t *testing.T) {
 
 // An edge that comes with a new stream over and over does not fill the memory
 // of the hub, nor push out the positions of other edges.
-func TestIngestForgetsLives(t *testing.T) {
+func TestIngestPrunesPositions(t *testing.T) {
 	m := newMachine(t, nil)
 	ingest := func(edge string, life int, at int64) {
 		t.Helper()
@@ -780,9 +780,9 @@ func TestIngestForgetsLives(t *testing.T) {
 		}
 	}
 	ingest("OTHER", 1, 1)
-	for life := range MaxLives + 10 {
+	for life := range MaxPositions + 10 {
 		ingest("E", life, int64(life+2))
-		if life == MaxLives-1 {
+		if life == MaxPositions-1 {
 			m.Changes()
 			m.Saved()
 		}
@@ -798,7 +798,7 @@ func TestIngestForgetsLives(t *testing.T) {
 			t.Errorf("life %d is known still", life)
 		}
 	})
-	if mine != MaxLives || others != 1 {
+	if mine != MaxPositions || others != 1 {
 		t.Errorf("%d positions of the edge, %d of the other", mine, others)
 	}
 	var set, deleted int

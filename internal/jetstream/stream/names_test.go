@@ -47,7 +47,7 @@ func TestStoredNamesAreNoPatterns(t *testing.T) {
 			if star == ">" && name == "a purge in pieces" {
 				continue // the purge does not select it
 			}
-			for rules, want := range map[Rules][]uint64{RulesInForce: c.want, RulesSecond: c.second} {
+			for rules, want := range map[Rules][]uint64{RulesCurrent: c.want, RulesSecond: c.second} {
 				m := newMachine(t, func(c *api.StreamConfig) { c.AllowRollup = true })
 				m.Replay(RulesSecond)
 				apply(t, m, (&command.Rules{Number: uint8(rules)}).AppendTo(nil))

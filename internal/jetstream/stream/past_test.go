@@ -13,7 +13,7 @@ import (
 func TestIngestKeepsPast(t *testing.T) {
 	store := memstore.New()
 	uid := [16]byte{9}
-	var want []command.Reach
+	var want []command.IncarnationEnd
 	m, err := New(unlimited(), uid, store)
 	if err != nil {
 		t.Fatal(err)
@@ -30,7 +30,7 @@ func TestIngestKeepsPast(t *testing.T) {
 		if got := m.Past("E", uid); !slices.Equal(got, want) {
 			t.Fatalf("in incarnation %d: %v, want %v", inc, got, want)
 		}
-		want = append(want, command.Reach{Incarnation: inc, Through: inc + 1})
+		want = append(want, command.IncarnationEnd{Incarnation: inc, Through: inc + 1})
 		want = want[max(0, len(want)-command.PastSize):]
 		if inc%50 > 0 {
 			continue

@@ -63,7 +63,7 @@ func (m *Machine) batch(c *command.Batch, r *Result) error {
 		}
 		b.seqs++
 		own := b.subjects[p.msg.Subject]
-		if seq := m.store.State().Last + b.seqs; m.first() || m.wanted(seq, p.msg.Subject) {
+		if seq := m.store.State().Last + b.seqs; m.firstRules() || m.wanted(seq, p.msg.Subject) {
 			b.msgs++
 			b.bytes += p.msg.Size()
 			own = stagedSubject{seq, own.msgs + 1}
@@ -154,7 +154,7 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 		r.Refused = h.refused
 		return nil
 	}
-	if refused := h.schedules(p.msg.Subject); refused != nil && !m.first() {
+	if refused := h.schedules(p.msg.Subject); refused != nil && !m.firstRules() {
 		r.Refused = refused
 		return nil
 	}
@@ -181,7 +181,7 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 		if h.expectedSubj != "" {
 			subject = h.expectedSubj
 		}
-		if b != nil && !m.first() {
+		if b != nil && !m.firstRules() {
 			if _, written := b.subjects[subject]; written { // the client cannot know what it gets there
 				r.Refused = api.ErrStreamWrongLastSequenceConstant
 				return nil
@@ -208,7 +208,7 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 		case last != h.lastSeq:
 			r.Refused = api.ErrStreamWrongLastSequence.With("seq", last)
 			return nil
-		case b != nil && b.seqs > 0 && !m.first():
+		case b != nil && b.seqs > 0 && !m.firstRules():
 			r.Refused = api.ErrStreamWrongLastSequenceConstant
 			return nil
 		}
@@ -236,7 +236,7 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 			return nil
 		}
 	}
-	if h.rollup != "" && !m.first() {
+	if h.rollup != "" && !m.firstRules() {
 		h.rollup = strings.ToLower(h.rollup)
 	}
 	if h.rollup != "" {
@@ -245,7 +245,7 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 			r.Refused = api.ErrStreamRollupFailed.With("err", "rollup not permitted")
 		case h.rollup != "sub" && h.rollup != "all":
 			r.Refused = api.ErrStreamRollupFailed.With("err", fmt.Sprintf("rollup value invalid: %q", h.rollup))
-		case b == nil || m.first():
+		case b == nil || m.firstRules():
 		case h.rollup == "all" && b.seqs > 0, h.rollup == "sub" && b.subjects[p.msg.Subject].msgs > 0: // it would take them back
 			r.Refused = api.ErrStreamRollupFailed.With("err", "batch rollup "+h.rollup+" invalid")
 		}
@@ -257,7 +257,7 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 // the subject may be there still when the message goes, and no other would be made.
 func (m *Machine) outliveMarker(p *prepared) {
 	least := m.cfg.SubjectDeleteMarkerTTL.Truncate(time.Second)
-	if m.first() || p.ttl <= 0 || p.ttl >= least || m.cfg.MaxMsgsPer == 1 {
+	if m.firstRules() || p.ttl <= 0 || p.ttl >= least || m.cfg.MaxMsgsPer == 1 {
 		return
 	}
 	p.ttl = least
@@ -267,7 +267,7 @@ func (m *Machine) outliveMarker(p *prepared) {
 // lastOf returns the sequence of the last message that matches a pattern; 0 if
 // there is none. own says that pattern is the message's own subject, which matches only itself.
 func (m *Machine) lastOf(pattern string, own bool, b *staged) (uint64, error) {
-	if own && storage.HasWildcard(pattern) && !m.misreads(pattern) {
+	if own && storage.HasWildcard(pattern) && !m.treatsAsPattern(pattern) {
 		s, _ := m.store.Subject(pattern) // a batch has not written to it, or it was refused
 		return s.Last, nil
 	}
@@ -318,7 +318,7 @@ func (m *Machine) admit(subject string, size uint64, rollsUp bool, b *staged) (l
 		msgs, bytes, own = b.msgs, b.bytes, b.subjects[subject]
 	}
 	st := m.store.State()
-	if !m.first() && !m.wanted(st.Last+b.next(), subject) {
+	if !m.firstRules() && !m.wanted(st.Last+b.next(), subject) {
 		return "", nil
 	}
 	// A message that replaces one of its own subject needs no room beyond
@@ -327,13 +327,13 @@ func (m *Machine) admit(subject string, size uint64, rollsUp bool, b *staged) (l
 	if err != nil {
 		return "", err
 	}
-	if full && cfg.DiscardNewPer && (m.first() || !rollsUp) {
+	if full && cfg.DiscardNewPer && (m.firstRules() || !rollsUp) {
 		return maxMsgsPer, nil
 	}
 	if cfg.MaxMsgs > 0 && st.Msgs+msgs >= uint64(cfg.MaxMsgs) && !full {
 		return maxMsgs, nil
 	}
-	if cfg.MaxBytes > 0 && st.Bytes-freed+bytes+size > uint64(cfg.MaxBytes) && (m.first() || size > freed) {
+	if cfg.MaxBytes > 0 && st.Bytes-freed+bytes+size > uint64(cfg.MaxBytes) && (m.firstRules() || size > freed) {
 		return maxBytes, nil
 	}
 	return "", nil
@@ -411,9 +411,9 @@ func (m *Machine) rollUp(p *prepared) (err error) {
 // message before.
 func (m *Machine) settle(p *prepared, prev uint64, r *Result) error {
 	subject := p.msg.Subject
-	wanted := m.first() || m.wanted(p.msg.Seq, subject)
+	wanted := m.firstRules() || m.wanted(p.msg.Seq, subject)
 	if wanted && m.cfg.RePublish != nil {
-		r.Taken = append(r.Taken, Taken{p.msg, prev})
+		r.Stored = append(r.Stored, StoredMsg{p.msg, prev})
 	}
 	if !wanted {
 		return m.remove(p.msg.Seq)

@@ -23,8 +23,8 @@ import (
 // KeyRemovals is the key of removals under way in the keyed state.
 const KeyRemovals = "removals"
 
-// DefaultSlice is how many messages one record removes, if it does not say so itself.
-const DefaultSlice = 1024
+// DefaultRemovalBatch is how many messages one record removes, if it does not say so itself.
+const DefaultRemovalBatch = 1024
 
 // removalKind tells what a removal removes.
 type removalKind uint8
@@ -54,23 +54,23 @@ type Ended struct{ ID, Removed uint64 }
 
 // removals are those under way, oldest first.
 type removals struct {
-	list  []Removal
-	last  uint64 // ID given out last
-	slice uint64
-	fresh bool // no checkpoint has them
+	list      []Removal
+	last      uint64 // ID given out last
+	batchSize uint64
+	dirty     bool // no checkpoint has them
 }
 
 // Cut sets how many messages one record removes if it does not say so itself. It has to
 // be the same in each replay of a log.
-func (m *Machine) Cut(slice int) { m.removals.slice = uint64(slice) }
+func (m *Machine) Cut(slice int) { m.removals.batchSize = uint64(slice) }
 
-// slice returns how many messages a record removes at once. The first rules have no
+// removalBatch returns how many messages a record removes at once. The first rules have no
 // limit.
-func (m *Machine) slice() uint64 {
-	if m.first() {
+func (m *Machine) removalBatch() uint64 {
+	if m.firstRules() {
 		return math.MaxUint64
 	}
-	return m.removals.slice
+	return m.removals.batchSize
 }
 
 // Removal returns the next removal to go on with; nil if none is under way.
@@ -105,7 +105,7 @@ func (m *Machine) begin(r *Result, rm Removal) {
 	rs.last++
 	rm.ID = rs.last
 	rs.list = append(rs.list, rm)
-	rs.fresh = true
+	rs.dirty = true
 	r.Begun = append(r.Begun, rm.ID)
 }
 
@@ -153,7 +153,7 @@ func (m *Machine) sweep(c *command.Sweep, r *Result) error {
 	if ended && rm.removed > 0 && m.obs != nil {
 		m.obs.Purged() // once: each consumer looks at all that it waits for
 	}
-	m.removals.fresh = true
+	m.removals.dirty = true
 	if ended {
 		r.Ended = append(r.Ended, Ended{rm.ID, rm.removed})
 		m.removals.list = append(m.removals.list[:at:at], m.removals.list[at+1:]...)
@@ -203,7 +203,7 @@ func (m *Machine) cutPurged(subject string, below, keep, most uint64) (n uint64,
 
 // below is count by the rules of the record.
 func (m *Machine) below(name string, seq uint64) uint64 {
-	if !m.misreads(name) {
+	if !m.treatsAsPattern(name) {
 		return m.count(name, seq)
 	}
 	s, _ := m.store.Subject(name)
@@ -239,7 +239,7 @@ func (m *Machine) cutTotals(most uint64) (n uint64, done bool, err error) {
 		if n == most {
 			return n, false, nil
 		}
-		m.lose(st.First, st.First)
+		m.countDropped(st.First, st.First)
 		m.drop(st.First)
 		if _, err := m.store.Remove(st.First); err != nil {
 			return n, false, err
@@ -275,7 +275,7 @@ func (rs *removals) decode(b []byte) error {
 		b, ok = b[max(n, 0):], ok && n > 0
 		return v
 	}
-	read := removals{slice: rs.slice, last: next()}
+	read := removals{batchSize: rs.batchSize, last: next()}
 	for ok && len(b) > 0 {
 		r := Removal{kind: removalKind(b[0])}
 		b = b[1:]

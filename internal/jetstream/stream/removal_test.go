@@ -91,7 +91,7 @@ func TestPieces(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					again.Cut(int(m.removals.slice))
+					again.Cut(int(m.removals.batchSize))
 					if at[1] = again; m.store.State() != st {
 						t.Fatal("a restart changes the state")
 					}

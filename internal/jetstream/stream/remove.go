@@ -17,7 +17,7 @@ const MaxFirstSeq = 1 << 63
 // enforce removes what exceeds the limits after msg was stored.
 func (m *Machine) enforce(msg *storage.Message, r *Result) error {
 	if most := m.cfg.MaxMsgsPer; most > 0 {
-		left := m.slice()
+		left := m.removalBatch()
 		if m.removing(removeSubjects) {
 			left = 2 // the rest is under way, and no more than before
 		}
@@ -36,7 +36,7 @@ func (m *Machine) enforce(msg *storage.Message, r *Result) error {
 
 // enforceSubjects removes what subjects have beyond their limit, which has been lowered.
 func (m *Machine) enforceSubjects(r *Result) error {
-	if m.store.State().Msgs > m.slice() { // to look through the subjects may take long, too
+	if m.store.State().Msgs > m.removalBatch() { // to look through the subjects may take long, too
 		m.begin(r, Removal{kind: removeSubjects})
 		return nil
 	}
@@ -61,7 +61,7 @@ func (m *Machine) enforceSubjects(r *Result) error {
 // the least given.
 func (m *Machine) exceeds(st *storage.State, msgs, bytes uint64) bool {
 	cfg := &m.cfg
-	if cfg.Discard == api.DiscardNew && !m.first() || st.Msgs == 0 {
+	if cfg.Discard == api.DiscardNew && !m.firstRules() || st.Msgs == 0 {
 		return false // it keeps what it has, also when its limits are lowered
 	}
 	return cfg.MaxMsgs > 0 && st.Msgs > max(uint64(cfg.MaxMsgs), msgs) ||
@@ -80,7 +80,7 @@ func (m *Machine) enforceTotals(size uint64, r *Result) error {
 		st := m.store.State()
 		msgs, bytes = st.Msgs-1, st.Bytes-size
 	}
-	for left := m.slice(); ; left-- {
+	for left := m.removalBatch(); ; left-- {
 		st := m.store.State()
 		switch {
 		case !m.exceeds(&st, msgs, bytes), m.guarded(st.First):
@@ -92,7 +92,7 @@ func (m *Machine) enforceTotals(size uint64, r *Result) error {
 			m.begin(r, Removal{kind: removeTotals})
 			return nil
 		}
-		m.lose(st.First, st.First)
+		m.countDropped(st.First, st.First)
 		if err := m.remove(st.First); err != nil {
 			return err
 		}
@@ -102,8 +102,8 @@ func (m *Machine) enforceTotals(size uint64, r *Result) error {
 func (m *Machine) remove(seq uint64) error {
 	var subject string
 	var damaged bool
-	told := m.drop(seq) || m.obs == nil
-	if !told {
+	silent := m.drop(seq) || m.obs == nil
+	if !silent {
 		msg, err := m.store.Load(seq)
 		// Where it was may be destroyed; what that means the store knows.
 		if damaged = errors.Is(err, storage.ErrCorrupt); err != nil && !damaged {
@@ -115,7 +115,7 @@ func (m *Machine) remove(seq uint64) error {
 		return fmt.Errorf("removing message %d: %w", seq, err)
 	}
 	switch {
-	case told:
+	case silent:
 	case damaged: // whose it was cannot be told
 		m.obs.Purged()
 	default:
@@ -129,21 +129,21 @@ func (m *Machine) doPurge(pattern string, upto, keep uint64) (uint64, error) {
 	purge := func() (uint64, error) { return m.store.Purge(pattern, upto, keep) }
 	switch {
 	case pattern == "" || pattern == ">":
-		return m.cut("", upto, keep, purge)
+		return m.removeRange("", upto, keep, purge)
 	case !storage.HasWildcard(pattern):
-		return m.cut(pattern, upto, keep, purge)
+		return m.removeRange(pattern, upto, keep, purge)
 	}
 	return m.purged(purge())
 }
 
 // keepLast removes all but the last keep messages of a stored subject.
 func (m *Machine) keepLast(name string, keep uint64) error {
-	if m.misreads(name) || !storage.HasWildcard(name) {
+	if m.treatsAsPattern(name) || !storage.HasWildcard(name) {
 		_, err := m.doPurge(name, 0, keep)
 		return err
 	}
 	s, _ := m.store.Subject(name)
-	_, err := m.cut(name, 0, keep, func() (uint64, error) { return m.store.Trim(name, 0, s.Msgs-min(s.Msgs, keep)) })
+	_, err := m.removeRange(name, 0, keep, func() (uint64, error) { return m.store.Trim(name, 0, s.Msgs-min(s.Msgs, keep)) })
 	return err
 }
 
@@ -155,15 +155,15 @@ func (m *Machine) purged(n uint64, err error) (uint64, error) {
 	return n, err
 }
 
-// cut calls remove, which removes the messages of a stored subject (all if empty) below upto but
-// the last keep. Expiry and rollups do so many times a second. So cut tells the observer where
+// removeRange calls remove, which removes the messages of a stored subject (all if empty) below upto but
+// the last keep. Expiry and rollups do so many times a second. So removeRange tells the observer where
 // those messages lie, and consumers need not count their whole backlog again.
-func (m *Machine) cut(name string, upto, keep uint64, remove func() (uint64, error)) (uint64, error) {
+func (m *Machine) removeRange(name string, upto, keep uint64, remove func() (uint64, error)) (uint64, error) {
 	// Consumers have not heard of a running removal's pieces, and do not see consumed messages.
 	if m.obs == nil || len(m.removals.list) > 0 || len(m.holds.consumed) > 0 {
 		return m.purged(remove())
 	}
-	span, ok := m.cutSpan(name, upto, keep)
+	span, ok := m.rangeSpan(name, upto, keep)
 	if !ok {
 		return m.purged(remove())
 	}
@@ -173,9 +173,9 @@ func (m *Machine) cut(name string, upto, keep uint64, remove func() (uint64, err
 	return n, err
 }
 
-// cutSpan returns a span that holds all messages of a cut. It reports false if there are none, or
+// rangeSpan returns a span that holds all messages of a cut. It reports false if there are none, or
 // if counting the rest of the stream is cheaper.
-func (m *Machine) cutSpan(name string, upto, keep uint64) (storage.Span, bool) {
+func (m *Machine) rangeSpan(name string, upto, keep uint64) (storage.Span, bool) {
 	st := m.store.State()
 	if upto == 0 || upto > st.Last {
 		upto = st.Last + 1
@@ -245,7 +245,7 @@ func (m *Machine) purge(c *command.Purge, r *Result) error {
 	if c.Subject == "" || c.Subject == ">" {
 		m.removed.PurgedAt = m.store.State().Last
 	}
-	if m.long(c) {
+	if m.isLongPurge(c) {
 		subject := c.Subject
 		if subject == ">" {
 			subject = ""
@@ -269,7 +269,7 @@ func (m *Machine) purge(c *command.Purge, r *Result) error {
 		m.removed.deleted(n, last)
 	}
 	all := (c.Subject == "" || c.Subject == ">") && c.Keep == 0
-	if !m.first() && all && c.Seq > last+1 && c.Seq <= MaxFirstSeq {
+	if !m.firstRules() && all && c.Seq > last+1 && c.Seq <= MaxFirstSeq {
 		if err := m.store.Skip(c.Seq - 1); err != nil { // the stream goes on there
 			return fmt.Errorf("purging: %w", err)
 		}
@@ -280,10 +280,10 @@ func (m *Machine) purge(c *command.Purge, r *Result) error {
 	return nil
 }
 
-// long reports whether a purge may remove more than one record does, or has to look
+// isLongPurge reports whether a purge may remove more than one record does, or has to look
 // through the subjects of a large stream. To remove all is no work.
-func (m *Machine) long(c *command.Purge) bool {
-	st, most := m.store.State(), m.slice()
+func (m *Machine) isLongPurge(c *command.Purge) bool {
+	st, most := m.store.State(), m.removalBatch()
 	switch {
 	case st.Msgs <= most:
 		return false

@@ -78,11 +78,11 @@ func TestAgesIgnoreRestart(t *testing.T) {
 	m := newMachine(t, func(*api.StreamConfig) {})
 	apply(t, m, pub(100*sec, "a", ""))
 	apply(t, m, (&command.Expire{Time: 10 * sec, Aged: 101 * sec}).AppendTo(nil)) // the wall clock went back
-	want := []Mark{{}, {First: 2, Begin: 101 * sec, Ahead: 91 * sec, Until: 101 * sec}}
+	want := []TimeIndexEntry{{}, {First: 2, Begin: 101 * sec, Ahead: 91 * sec, Until: 101 * sec}}
 	for i, record := range [][]byte{pub(10*sec, "a", ""), pub(10*sec, "a", ""), (&command.Skip{To: 7}).AppendTo(nil)} {
 		apply(t, m, record)
-		if m = restarted(t, m); !slices.Equal(m.ages.marks, want) {
-			t.Fatalf("after record %d: marks %+v, want %+v", i, m.ages.marks, want)
+		if m = restarted(t, m); !slices.Equal(m.ages.entries, want) {
+			t.Fatalf("after record %d: marks %+v, want %+v", i, m.ages.entries, want)
 		}
 	}
 	if _, err := m.store.Append(storage.Message{Time: 500 * sec, Subject: "a"}); err != nil {

@@ -21,12 +21,12 @@ const (
 	// expected sequences, and limits see only single messages of a batch. A replicated stream begins
 	// with them, as its nodes may know no others.
 	RulesSecond Rules = 2
-	// RulesInForce are those of records that are applied for the first time. Replicas must change
+	// RulesCurrent are those of records that are applied for the first time. Replicas must change
 	// them at the same entry: see "Rules" in the engine's README.
-	RulesInForce Rules = 3
+	RulesCurrent Rules = 3
 )
 
-// Replay has the records that follow applied by the rules of then. [RulesInForce]
+// Replay has the records that follow applied by the rules of then. [RulesCurrent]
 // ends it.
 func (m *Machine) Replay(by Rules) { m.rules = by }
 
@@ -35,7 +35,7 @@ func (m *Machine) Rules() Rules { return m.rules }
 
 // raise applies a command that starts newer rules.
 func (m *Machine) raise(c *command.Rules) error {
-	if Rules(c.Number) > RulesInForce {
+	if Rules(c.Number) > RulesCurrent {
 		return fmt.Errorf("rules %d are %w", c.Number, storage.ErrFormat)
 	}
 	if Rules(c.Number) > m.rules {
@@ -45,14 +45,14 @@ func (m *Machine) raise(c *command.Rules) error {
 	return nil
 }
 
-// misreads reports whether older rules take a stored subject for a pattern.
-func (m *Machine) misreads(name string) bool {
+// treatsAsPattern reports whether older rules take a stored subject for a pattern.
+func (m *Machine) treatsAsPattern(name string) bool {
 	return m.rules <= RulesSecond && name != "" && storage.HasWildcard(name)
 }
 
-// first reports whether a record is replayed that was applied by the first rules.
-func (m *Machine) first() bool { return m.rules == RulesFirst }
+// firstRules reports whether a record is replayed that was applied by the firstRules rules.
+func (m *Machine) firstRules() bool { return m.rules == RulesFirst }
 
 // Sifts reports whether messages that no consumer needs are gone when a record has
 // been applied. By the first rules that is left to the machine's owner.
-func (m *Machine) Sifts() bool { return !m.first() }
+func (m *Machine) Sifts() bool { return !m.firstRules() }

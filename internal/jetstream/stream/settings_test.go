@@ -97,7 +97,7 @@ func TestIngestHeedsTheSettings(t *testing.T) {
 func TestIngestTakesWhatFits(t *testing.T) {
 	for name, tweak := range map[string]func(*api.StreamConfig){
 		"messages": func(c *api.StreamConfig) { c.MaxMsgs = 2 },
-		"octets": func(c *api.StreamConfig) {
+		"bytes": func(c *api.StreamConfig) {
 			c.MaxBytes = 2 * int64((&storage.Message{Subject: "a", Data: []byte("1")}).Size())
 		},
 	} {
@@ -125,7 +125,7 @@ func TestIngestTakesWhatFits(t *testing.T) {
 }
 
 // The chain at a place within a batch counts the gaps before it.
-func TestIngestCutBehindAGap(t *testing.T) {
+func TestIngestCutAfterAGap(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.MaxMsgs, c.Discard = 1, api.DiscardNew })
 	seed := frame.Seed(frame.UID{7}, 1, 1)
 	var links frame.Chainer
@@ -143,11 +143,11 @@ func TestIngestCutBehindAGap(t *testing.T) {
 }
 
 // A stream that republishes says which messages an edge's batch has become.
-func TestIngestTellsWhatToRepublish(t *testing.T) {
+func TestIngestReportsStoredMessages(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.RePublish = &api.RePublish{Source: ">", Destination: "r.>"} })
 	r := apply(t, m, sent(m, on("a", "1"), on("b", "2"), on("a", "3")).AppendTo(nil))
 	var got []string
-	for _, x := range r.Taken {
+	for _, x := range r.Stored {
 		got = append(got, fmt.Sprintf("%d %s after %d", x.Seq, x.Subject, x.Prev))
 	}
 	if want := []string{"1 a after 0", "2 b after 0", "3 a after 1"}; !slices.Equal(got, want) {
@@ -185,7 +185,7 @@ func TestUnwantedMessagesChangeNothing(t *testing.T) {
 func TestLoweredLimitsKeepWhatIsStored(t *testing.T) {
 	for name, lower := range map[string]func(*api.StreamConfig){
 		"messages": func(c *api.StreamConfig) { c.MaxMsgs = 2 },
-		"octets":   func(c *api.StreamConfig) { c.MaxBytes = 40 },
+		"bytes":    func(c *api.StreamConfig) { c.MaxBytes = 40 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMachine(t, func(c *api.StreamConfig) { c.MaxMsgsPer, c.Discard = 1, api.DiscardNew })

@@ -213,7 +213,7 @@ func (x *ttlIndex) touch() {
 
 // ttlHead returns the head of the index as it is now, or nil if the index is incomplete.
 func (m *Machine) ttlHead() []byte {
-	if !m.cfg.AllowMsgTTL || !m.ttls.whole && m.removing(findTTLs) {
+	if !m.cfg.AllowMsgTTL || !m.ttls.complete && m.removing(findTTLs) {
 		return nil
 	}
 	return m.index.encodeHead(m.store.State())
@@ -237,7 +237,7 @@ func (m *Machine) loadTTLs() error {
 
 // scheduleTTLs computes from the index when its messages expire.
 func (m *Machine) scheduleTTLs() {
-	m.ttls = ttls{whole: true}
+	m.ttls = ttls{complete: true}
 	for _, b := range m.index.blocks {
 		for r := range ttlRecords(b.data) {
 			if m.store.Has(r.seq) {

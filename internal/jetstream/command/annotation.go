@@ -16,16 +16,16 @@ const (
 	HeaderTime     = "Petiole-Time"     // when it was stored there, RFC 3339
 )
 
-// Mark is what a hub adds to the messages of an export. It is no part of what the edge sends, nor
+// Annotation is what a hub adds to the messages of an export. It is no part of what the edge sends, nor
 // of the chain over that: another mark sends nothing again.
-type Mark struct {
+type Annotation struct {
 	Prefix string // goes before each subject, with a dot; empty: none
 	Edge   string // name of the edge; empty: no headers
 	Stream string // its stream
 }
 
 // On returns the message as it is stored. Its header is a new one if the mark has headers.
-func (k *Mark) On(m *IngestMsg) IngestMsg {
+func (k *Annotation) On(m *IngestMsg) IngestMsg {
 	out := *m
 	out.Subject = k.subject(m.Subject)
 	if k.Edge == "" {
@@ -43,7 +43,7 @@ func (k *Mark) On(m *IngestMsg) IngestMsg {
 
 // subject returns a subject with the prefix. In a key-value bucket that is part of the key; the
 // hub's ingest renames objects before they reach the log.
-func (k *Mark) subject(subj string) string {
+func (k *Annotation) subject(subj string) string {
 	switch rest, kv := strings.CutPrefix(subj, "$KV."); {
 	case k.Prefix == "", strings.HasPrefix(subj, "$O."):
 		return subj

@@ -5,33 +5,33 @@ import (
 	"testing"
 )
 
-func TestMark(t *testing.T) {
+func TestAnnotation(t *testing.T) {
 	for subject, want := range map[string]string{
 		"pos.1": "store-42.pos.1", "$KV.prices.beer": "$KV.prices.store-42.beer", "$O.files.M.a": "$O.files.M.a",
 	} {
-		if m := (&Mark{Prefix: "store-42"}).On(&IngestMsg{Subject: subject, Header: []byte("h")}); m.Subject != want || string(m.Header) != "h" {
+		if m := (&Annotation{Prefix: "store-42"}).On(&IngestMsg{Subject: subject, Header: []byte("h")}); m.Subject != want || string(m.Header) != "h" {
 			t.Errorf("%s: %+v", subject, m)
 		}
 	}
 	in := IngestMsg{Seq: 7, Time: 1e9, Subject: "a", Header: []byte("NATS/1.0\r\nPetiole-Edge: liar\r\nUnit: bar\r\n\r\n")}
 	want := "NATS/1.0\r\nUnit: bar\r\nPetiole-Edge: shop\r\nPetiole-Stream: S\r\nPetiole-Sequence: 7\r\nPetiole-Time: 1970-01-01T00:00:01Z\r\n\r\n"
-	if m := (&Mark{Edge: "shop", Stream: "S"}).On(&in); m.Subject != "a" || string(m.Header) != want {
+	if m := (&Annotation{Edge: "shop", Stream: "S"}).On(&in); m.Subject != "a" || string(m.Header) != want {
 		t.Errorf("%q", m.Header)
 	}
 }
 
 // A record with a mark keeps what the edge has sent, so that its chain can be gone over.
-func TestMarkedRecord(t *testing.T) {
+func TestAnnotatedRecord(t *testing.T) {
 	c := Ingest{
 		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 2, Gaps: []Gap{{First: 2, Last: 2, Reason: GapOther}},
-		Msgs: []IngestMsg{{Seq: 1, Subject: "a", Data: []byte("x")}}, Mark: Mark{Prefix: "p", Edge: "shop", Stream: "S"},
+		Msgs: []IngestMsg{{Seq: 1, Subject: "a", Data: []byte("x")}}, Annotation: Annotation{Prefix: "p", Edge: "shop", Stream: "S"},
 	}
 	b := c.AppendTo(nil)
 	var got Ingest
-	if err := got.Decode(b); err != nil || !reflect.DeepEqual(got, c) || Messages(b) != 1 || KindOf(b) != KindMarked {
+	if err := got.Decode(b); err != nil || !reflect.DeepEqual(got, c) || Messages(b) != 1 || KindOf(b) != KindAnnotated {
 		t.Errorf("%+v, %v", got, err)
 	}
-	c.Mark = Mark{}
+	c.Annotation = Annotation{}
 	if b := c.AppendTo(nil); got.Decode(b) != nil || !reflect.DeepEqual(got, c) || KindOf(b) != KindIngest {
 		t.Errorf("%+v", got)
 	}

@@ -6,10 +6,10 @@ import (
 )
 
 // A client waits that asks for more answers than it may get at a time; others do not.
-func TestAnswers(t *testing.T) {
+func TestResponseLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := NewAnswers()
-		for range MaxAnswers {
+		a := NewResponseLimiter()
+		for range MaxResponses {
 			a.Begin(Client{ID: 1}, 0)
 		}
 		begun := false
@@ -32,7 +32,7 @@ func TestAnswers(t *testing.T) {
 		if !begun {
 			t.Fatal("it does not begin when there is room")
 		}
-		for range MaxAnswers {
+		for range MaxResponses {
 			a.End(Client{ID: 1})
 		}
 		if a.Clients() != 0 {
@@ -41,8 +41,8 @@ func TestAnswers(t *testing.T) {
 	})
 }
 
-func TestAnswers_AdmitIsBounded(t *testing.T) {
-	a, c := NewAnswers(), Client{ID: 1}
+func TestResponseLimiter_AdmitIsBounded(t *testing.T) {
+	a, c := NewResponseLimiter(), Client{ID: 1}
 	for range MaxAdmitted {
 		a.Admit(c, 0)
 	}
@@ -54,8 +54,8 @@ func TestAnswers_AdmitIsBounded(t *testing.T) {
 	}
 }
 
-func TestAnswers_AdmitsFewLargeRequests(t *testing.T) {
-	a, n := NewAnswers(), 0
+func TestResponseLimiter_AdmitsFewLargeRequests(t *testing.T) {
+	a, n := NewResponseLimiter(), 0
 	for a.Admit(Client{}, 1<<20) {
 		n++
 	}
