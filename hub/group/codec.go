@@ -5,56 +5,30 @@ import (
 	"errors"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"petiole/internal/varint"
 )
 
 var errMalformed = errors.New("malformed data")
 
-// decoder reads fields from a buffer. After the first error all fields are zero.
-type decoder struct {
-	b   []byte
-	err error
-}
-
-func (d *decoder) fail() { d.b, d.err = nil, errMalformed }
-
-func (d *decoder) uint() uint64 {
-	v, n := binary.Uvarint(d.b)
-	if n <= 0 {
-		d.fail()
-		return 0
+// readErr returns errMalformed if d has failed, and nil otherwise.
+func readErr(d *varint.Reader) error {
+	if d.Failed() {
+		return errMalformed
 	}
-	d.b = d.b[n:]
-	return v
+	return nil
 }
 
-// count reads the length of a list whose items take at least size bytes each.
-func (d *decoder) count(size int) int {
-	n := d.uint()
-	if n > uint64(len(d.b)/size) {
-		d.fail()
-		return 0
-	}
-	return int(n)
-}
-
-// bytes returns a part of the buffer.
-func (d *decoder) bytes() []byte {
-	n := d.count(1)
-	b := d.b[:n:n]
-	d.b = d.b[n:]
-	return b
-}
-
-func (d *decoder) list() (vs []uint64) {
-	for range d.count(1) {
-		vs = append(vs, d.uint())
+func readUints(d *varint.Reader) (vs []uint64) {
+	for range d.Count(1) {
+		vs = append(vs, d.Uint())
 	}
 	return vs
 }
 
-func (d *decoder) conf() *pb.ConfState {
+func readConf(d *varint.Reader) *pb.ConfState {
 	return &pb.ConfState{
-		Voters: d.list(), Learners: d.list(), VotersOutgoing: d.list(), LearnersNext: d.list(), AutoLeave: new(false),
+		Voters: readUints(d), Learners: readUints(d), VotersOutgoing: readUints(d), LearnersNext: readUints(d), AutoLeave: new(false),
 	}
 }
 
@@ -103,43 +77,43 @@ func commands(e *pb.Entry) ([][]byte, error) {
 		return nil, nil
 	}
 	n := 0
-	for d := (decoder{b: e.Data}); len(d.b) > 0; n++ {
-		d.bytes()
+	for d := varint.NewReader(e.Data); d.Len() > 0; n++ {
+		d.Bytes()
 	}
-	d, all := decoder{b: e.Data}, make([][]byte, n)
+	d, all := varint.NewReader(e.Data), make([][]byte, n)
 	for i := range all {
-		all[i] = d.bytes()
+		all[i] = d.Bytes()
 	}
-	return all, d.err
+	return all, readErr(&d)
 }
 
 // decodeConfChange reads the protocol buffer that raft makes of a change of members.
 func decodeConfChange(data []byte) (*pb.ConfChangeV2, error) {
 	const transition, change, changeType, changeNode = 1 << 3, 2<<3 | 2, 1 << 3, 2 << 3
-	cc, d := &pb.ConfChangeV2{}, decoder{b: data}
-	for len(d.b) > 0 {
-		switch d.uint() {
+	cc, d := &pb.ConfChangeV2{}, varint.NewReader(data)
+	for d.Len() > 0 {
+		switch d.Uint() {
 		case transition:
-			cc.Transition = new(pb.ConfChangeTransition(d.uint()))
+			cc.Transition = new(pb.ConfChangeTransition(d.Uint()))
 		case change:
-			c, fields := &pb.ConfChangeSingle{}, decoder{b: d.bytes()}
-			for len(fields.b) > 0 {
-				switch fields.uint() {
+			c, fields := &pb.ConfChangeSingle{}, varint.NewReader(d.Bytes())
+			for fields.Len() > 0 {
+				switch fields.Uint() {
 				case changeType:
-					c.Type = new(pb.ConfChangeType(fields.uint()))
+					c.Type = new(pb.ConfChangeType(fields.Uint()))
 				case changeNode:
-					c.NodeId = new(fields.uint())
+					c.NodeId = new(fields.Uint())
 				default:
-					fields.fail()
+					fields.Fail()
 				}
 			}
-			if fields.err != nil {
-				d.fail()
+			if fields.Failed() {
+				d.Fail()
 			}
 			cc.Changes = append(cc.Changes, c)
 		default:
-			d.fail()
+			d.Fail()
 		}
 	}
-	return cc, d.err
+	return cc, readErr(&d)
 }

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"petiole/internal/varint"
 	"petiole/storage/replication"
 	"petiole/storage/vfs"
 )
@@ -176,12 +177,12 @@ func (a *arrival) readTrailer(c *chunks, self ReplicaID) error {
 	if err != nil {
 		return err
 	}
-	d := decoder{b: trailer}
-	a.id, a.term, a.conf = entryID{d.uint(), d.uint()}, d.uint(), d.conf()
-	if d.err == nil && !slices.Contains(members(a.conf), uint64(self)) {
+	d := varint.NewReader(trailer)
+	a.id, a.term, a.conf = entryID{d.Uint(), d.Uint()}, d.Uint(), readConf(&d)
+	if !d.Failed() && !slices.Contains(members(a.conf), uint64(self)) {
 		return errors.New("this replica is no longer a member")
 	}
-	return d.err
+	return readErr(&d)
 }
 
 // install is the worker's job for a received snapshot. The machine takes it before raft hears of

@@ -4,6 +4,8 @@ import (
 	"bytes"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"petiole/internal/varint"
 )
 
 // A frame carries messages of any groups. Numbers are varints. The transport has the checksum.
@@ -62,22 +64,22 @@ func appendMessage(b []byte, id ID, flags uint64, m *pb.Message) []byte {
 }
 
 // message reads a message, which shares no memory with the frame.
-func (d *decoder) message() *message {
+func readMessage(d *varint.Reader) *message {
 	m := &message{
-		group: ID(d.uint()), kind: pb.MessageType(d.uint()), flags: d.uint(),
-		from: d.uint(), to: d.uint(), term: d.uint(), logTerm: d.uint(), index: d.uint(), commit: d.uint(), hint: d.uint(),
+		group: ID(d.Uint()), kind: pb.MessageType(d.Uint()), flags: d.Uint(),
+		from: d.Uint(), to: d.Uint(), term: d.Uint(), logTerm: d.Uint(), index: d.Uint(), commit: d.Uint(), hint: d.Uint(),
 	}
 	m.reject = m.flags&flagReject != 0
 	r := &m.raft
 	r.Type, r.From, r.To, r.Term, r.LogTerm = &m.kind, &m.from, &m.to, &m.term, &m.logTerm
 	r.Index, r.Commit, r.Reject, r.RejectHint = &m.index, &m.commit, &m.reject, &m.hint
-	r.Context = bytes.Clone(d.bytes())
-	for i := range d.count(3) {
-		id := entryID{m.index + 1 + uint64(i), d.uint()}
-		r.Entries = append(r.Entries, newEntry(id, pb.EntryType(d.uint()), bytes.Clone(d.bytes())))
+	r.Context = bytes.Clone(d.Bytes())
+	for i := range d.Count(3) {
+		id := entryID{m.index + 1 + uint64(i), d.Uint()}
+		r.Entries = append(r.Entries, newEntry(id, pb.EntryType(d.Uint()), bytes.Clone(d.Bytes())))
 	}
 	if !m.valid() {
-		d.fail()
+		d.Fail()
 	}
 	return m
 }

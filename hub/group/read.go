@@ -5,6 +5,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 
+	"petiole/internal/varint"
 	"petiole/storage/replication"
 )
 
@@ -47,7 +48,7 @@ func (g *Group) confirmReads() bool {
 
 // confirmed ends a round, unless it was given up.
 func (g *Group) confirmed(s raft.ReadState) {
-	if d := (decoder{b: s.RequestCtx}); d.uint() != g.round {
+	if d := varint.NewReader(s.RequestCtx); d.Uint() != g.round {
 		return
 	}
 	for ; g.asked > 0; g.asked-- {

@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"petiole/internal/varint"
 )
 
 // smallFrame is the size up to which entries are synced by [Host.Idle].
@@ -43,9 +45,9 @@ func (h *Host) dispatch(p *peer, lane Lane, frame []byte) bool {
 		p.condition.Store(uint32(frame[1]))
 	}
 	p.silence.Store(0)
-	for d := (decoder{b: frame[frameHeader:]}); len(d.b) > 0; {
-		m := d.message()
-		if d.err != nil || ReplicaID(m.from).Node() != p.node {
+	for d := varint.NewReader(frame[frameHeader:]); d.Len() > 0; {
+		m := readMessage(&d)
+		if d.Failed() || ReplicaID(m.from).Node() != p.node {
 			return false
 		}
 		if g := h.Group(m.group); g != nil {

@@ -5,6 +5,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"petiole/internal/varint"
 	"petiole/storage"
 )
 
@@ -68,20 +69,20 @@ func (r *record) appendHead(b []byte) []byte {
 }
 
 func decodeRecord(b []byte) (record, error) {
-	d := decoder{b: b}
+	d := varint.NewReader(b)
 	r := record{
-		kind: d.uint(), census: uint32(d.uint()), group: ID(d.uint()), self: ReplicaID(d.uint()),
-		hard: hardState{d.uint(), d.uint(), d.uint()}, id: entryID{d.uint(), d.uint()},
+		kind: d.Uint(), census: uint32(d.Uint()), group: ID(d.Uint()), self: ReplicaID(d.Uint()),
+		hard: hardState{d.Uint(), d.Uint(), d.Uint()}, id: entryID{d.Uint(), d.Uint()},
 	}
 	switch r.kind {
 	case kindEntry, kindCopy:
-		r.prevTerm = d.uint()
-		kind := pb.EntryType(d.uint())
-		r.entry = newEntry(r.id, kind, d.b)
+		r.prevTerm = d.Uint()
+		kind := pb.EntryType(d.Uint())
+		r.entry = newEntry(r.id, kind, d.Rest())
 	case kindPlace:
-		r.place = place{base: entryID{d.uint(), d.uint()}, floor: d.uint(), flags: d.uint(), conf: d.conf()}
+		r.place = place{base: entryID{d.Uint(), d.Uint()}, floor: d.Uint(), flags: d.Uint(), conf: readConf(&d)}
 	default:
 		return r, fmt.Errorf("a newer version wrote a record of kind %d; run that version: %w", r.kind, storage.ErrFormat)
 	}
-	return r, d.err
+	return r, readErr(&d)
 }

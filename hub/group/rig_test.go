@@ -16,6 +16,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"petiole/internal/varint"
 	"petiole/storage/replication"
 	"petiole/storage/vfs"
 	"petiole/storage/vfs/simfs"
@@ -179,9 +180,9 @@ func (n *node) Dial(_ context.Context, to NodeID) (net.Conn, error) {
 func (c *cluster) countVotes(frame []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for d := (decoder{b: frame[frameHeader:]}); len(d.b) > 0; {
-		m := d.message()
-		if d.err != nil {
+	for d := varint.NewReader(frame[frameHeader:]); d.Len() > 0; {
+		m := readMessage(&d)
+		if d.Failed() {
 			c.t.Errorf("a host sent the malformed message %v", &m.raft)
 		}
 		if key := [2]uint64{m.from, m.term}; m.kind == pb.MsgVoteResp && !m.reject {

@@ -7,6 +7,8 @@ import (
 	"net"
 	"slices"
 	"time"
+
+	"petiole/internal/varint"
 )
 
 // A snapshot's connection carries these chunks:
@@ -30,11 +32,11 @@ func (h *Host) serveSnapshot(from NodeID, c *chunks) error {
 	if err != nil {
 		return err
 	}
-	d := decoder{b: request}
-	version, id, source, to, need := d.uint(), ID(d.uint()), ReplicaID(d.uint()), ReplicaID(d.uint()), d.uint()
+	d := varint.NewReader(request)
+	version, id, source, to, need := d.Uint(), ID(d.Uint()), ReplicaID(d.Uint()), ReplicaID(d.Uint()), d.Uint()
 	g := h.Group(id)
 	switch {
-	case d.err != nil || version != wireVersion || to.Node() != from:
+	case d.Failed() || version != wireVersion || to.Node() != from:
 		return c.send([]byte("the request cannot be read"))
 	case g == nil || g.self != source:
 		return c.send([]byte("it has no such replica"))

@@ -3,6 +3,8 @@ package frame
 import (
 	"encoding/binary"
 	"fmt"
+
+	"petiole/internal/varint"
 )
 
 // Beside exports, either end may ask the other something on the control stream, if both
@@ -24,10 +26,10 @@ func (a *Ask) Append(dst []byte) []byte {
 
 // DecodeAsk decodes a request. Its data alias content.
 func DecodeAsk(content []byte) (Ask, error) {
-	in := input{b: content}
-	id := in.uvarint()
-	a := Ask{ID: uint32(id), About: in.string(), Data: in.b}
-	if in.bad || id > 1<<32-1 {
+	in := varint.NewReader(content)
+	id := in.Uint()
+	a := Ask{ID: uint32(id), About: in.Text(), Data: in.Rest()}
+	if in.Failed() || id > 1<<32-1 {
 		return Ask{}, fmt.Errorf("request: %w", ErrMalformed)
 	}
 	return a, nil
@@ -49,10 +51,10 @@ func (a *Answer) Append(dst []byte) []byte {
 
 // DecodeAnswer decodes an answer. Its data alias content.
 func DecodeAnswer(content []byte) (Answer, error) {
-	in := input{b: content}
-	id := in.uvarint()
-	a := Answer{ID: uint32(id), Error: in.error(), Data: in.b}
-	if in.bad || id == 0 || id > 1<<32-1 {
+	in := varint.NewReader(content)
+	id := in.Uint()
+	a := Answer{ID: uint32(id), Error: readError(&in), Data: in.Rest()}
+	if in.Failed() || id == 0 || id > 1<<32-1 {
 		return Answer{}, fmt.Errorf("answer: %w", ErrMalformed)
 	}
 	return a, nil

@@ -3,6 +3,8 @@ package frame
 import (
 	"encoding/binary"
 	"fmt"
+
+	"petiole/internal/varint"
 )
 
 // GapReason says why messages are missing.
@@ -230,17 +232,17 @@ func (d *Decoder) subject(b []byte) string {
 // that its records cover First to Through and that its chain follows from
 // Prev. Headers and data alias content.
 func (d *Decoder) Batch(content []byte, b *Batch) error {
-	in := input{b: content}
-	offer := in.uvarint()
+	in := varint.NewReader(content)
+	offer := in.Uint()
 	b.Offer = uint32(offer)
-	b.Incarnation, b.Base = in.uvarint(), in.uvarint()
-	b.First, b.Through = in.uvarint(), in.uvarint()
-	copy(b.Prev[:], in.take(16))
-	copy(b.Chain[:], in.take(16))
-	count := in.uvarint()
+	b.Incarnation, b.Base = in.Uint(), in.Uint()
+	b.First, b.Through = in.Uint(), in.Uint()
+	in.Fill(b.Prev[:])
+	in.Fill(b.Chain[:])
+	count := in.Uint()
 	through, last := b.Through, b.Chain
 	switch {
-	case in.bad, offer > 1<<32-1, b.Incarnation == 0, b.Base == 0, b.First < b.Base,
+	case in.Failed(), offer > 1<<32-1, b.Incarnation == 0, b.Base == 0, b.First < b.Base,
 		through < b.First, through == 1<<64-1, count > MaxRecords:
 		return fmt.Errorf("batch head: %w", ErrMalformed)
 	}
@@ -248,9 +250,9 @@ func (d *Decoder) Batch(content []byte, b *Batch) error {
 	if err != nil {
 		return err
 	}
-	if left != 0 || len(in.b) != 0 || b.Through != through {
+	if left != 0 || in.Len() != 0 || b.Through != through {
 		return fmt.Errorf("batch of %d to %d ends at %d with %d bytes left: %w",
-			b.First, through, b.Through, len(in.b), ErrMalformed)
+			b.First, through, b.Through, in.Len(), ErrMalformed)
 	}
 	if b.Chain != last {
 		return fmt.Errorf("batch of %d to %d: %w", b.First, through, ErrChain)
@@ -262,17 +264,17 @@ func (d *Decoder) Batch(content []byte, b *Batch) error {
 // records decodes count records, or fewer if nothing is left, and returns how many are
 // missing. It sets what follows from them: Through, which may not exceed through, and the
 // chain.
-func (d *Decoder) records(in *input, b *Batch, through, count uint64) (missing uint64, err error) {
+func (d *Decoder) records(in *varint.Reader, b *Batch, through, count uint64) (missing uint64, err error) {
 	b.Gaps, b.Msgs = b.Gaps[:0], b.Msgs[:0]
 	seq, chain := b.First-1, b.Prev
 	var time int64
 	var subject string
-	for ; count > 0 && len(in.b) > 0; count-- {
-		switch kind := in.byte(); {
+	for ; count > 0 && in.Len() > 0; count-- {
+		switch kind := in.Byte(); {
 		case kind == recordGap:
-			g := Gap{First: seq + 1, Reason: GapReason(in.byte())}
-			n := in.uvarint()
-			if in.bad || n == 0 || n > through-seq {
+			g := Gap{First: seq + 1, Reason: GapReason(in.Byte())}
+			n := in.Uint()
+			if in.Failed() || n == 0 || n > through-seq {
 				return 0, fmt.Errorf("gap in batch: %w", ErrMalformed)
 			}
 			g.Last = seq + n
@@ -281,14 +283,14 @@ func (d *Decoder) records(in *input, b *Batch, through, count uint64) (missing u
 			b.Gaps = append(b.Gaps, g)
 		case kind == recordMsg:
 			m := Msg{Seq: seq + 1}
-			time += in.varint()
+			time += in.Int()
 			m.Time = time
-			if s := in.bytes(); len(s) > 0 {
+			if s := readBytes(in); len(s) > 0 {
 				subject = d.subject(s)
 			}
 			m.Subject = subject
-			m.Header, m.Data = in.bytes(), in.bytes()
-			if in.bad || subject == "" || seq == through {
+			m.Header, m.Data = readBytes(in), readBytes(in)
+			if in.Failed() || subject == "" || seq == through {
 				return 0, fmt.Errorf("message in batch: %w", ErrMalformed)
 			}
 			seq++
@@ -302,65 +304,10 @@ func (d *Decoder) records(in *input, b *Batch, through, count uint64) (missing u
 	return count, nil
 }
 
-// input is what is left to decode; bad latches the first failure.
-type input struct {
-	b   []byte
-	bad bool
-}
-
-func (in *input) fail() { in.bad, in.b = true, nil }
-
-func (in *input) uvarint() uint64 {
-	v, n := binary.Uvarint(in.b)
-	if n <= 0 {
-		in.fail()
-		return 0
+// readBytes reads a length-prefixed byte string. It returns nil for an empty one.
+func readBytes(in *varint.Reader) []byte {
+	if b := in.Bytes(); len(b) > 0 {
+		return b
 	}
-	in.b = in.b[n:]
-	return v
+	return nil
 }
-
-func (in *input) varint() int64 {
-	v, n := binary.Varint(in.b)
-	if n <= 0 {
-		in.fail()
-		return 0
-	}
-	in.b = in.b[n:]
-	return v
-}
-
-func (in *input) byte() byte {
-	if len(in.b) == 0 {
-		in.fail()
-		return 0
-	}
-	v := in.b[0]
-	in.b = in.b[1:]
-	return v
-}
-
-func (in *input) take(n int) []byte {
-	if n > len(in.b) {
-		in.fail()
-		return nil
-	}
-	v := in.b[:n:n]
-	in.b = in.b[n:]
-	return v
-}
-
-// bytes returns a length-prefixed run, nil if it is empty.
-func (in *input) bytes() []byte {
-	n := in.uvarint()
-	if n > uint64(len(in.b)) {
-		in.fail()
-		return nil
-	}
-	if n == 0 {
-		return nil
-	}
-	return in.take(int(n))
-}
-
-func (in *input) string() string { return string(in.bytes()) }

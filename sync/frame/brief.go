@@ -3,6 +3,8 @@ package frame
 import (
 	"encoding/binary"
 	"fmt"
+
+	"petiole/internal/varint"
 )
 
 // tagSize is how many octets brief frames have to notice that the two ends do not mean the
@@ -59,11 +61,11 @@ func (d *Decoder) Brief(rest, buf []byte, b *Batch) ([]byte, error) {
 	}
 	b.Offer, b.Incarnation, b.Base = d.before.Offer, d.before.Incarnation, d.before.Base
 	b.First, b.Prev = d.before.Through+1, d.before.Chain
-	in := input{b: buf}
+	in := varint.NewReader(buf)
 	if _, err := d.records(&in, b, 1<<64-2, maxDelta); err != nil {
 		return buf, err
 	}
-	if len(in.b) != 0 || b.Through < b.First {
+	if in.Len() != 0 || b.Through < b.First {
 		return buf, fmt.Errorf("brief batch from %d on: %w", b.First, ErrMalformed)
 	}
 	d.before = b.link()
@@ -87,12 +89,12 @@ func AppendAck(dst []byte, offer uint32, p *Position) []byte {
 
 // DecodeAck decodes the rest of a [TypeAck] frame.
 func DecodeAck(rest []byte) (Ack, error) {
-	in := input{b: rest}
+	in := varint.NewReader(rest)
 	var a Ack
-	copy(a.Tag[:], in.take(tagSize))
-	id := in.uvarint()
-	a.Offer, a.Through = uint32(id), in.uvarint()
-	if in.bad || id == 0 || id > 1<<32-1 {
+	in.Fill(a.Tag[:])
+	id := in.Uint()
+	a.Offer, a.Through = uint32(id), in.Uint()
+	if in.Failed() || id == 0 || id > 1<<32-1 {
 		return Ack{}, fmt.Errorf("acknowledgement: %w", ErrMalformed)
 	}
 	return a, nil

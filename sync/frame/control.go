@@ -4,6 +4,8 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+
+	"petiole/internal/varint"
 )
 
 // AuthKind says how an edge proves that it may use the hub, beside the proof
@@ -79,18 +81,18 @@ func (h *Hello) Append(dst []byte) []byte {
 // DecodeHello decodes a hello's content. Fields of later versions at the end
 // of the signed part are ignored, as they are in every control frame.
 func DecodeHello(content []byte) (Hello, error) {
-	out := input{b: content}
-	h := Hello{Signed: out.bytes()}
-	h.DeviceSig, h.NKeySig = out.bytes(), out.bytes()
-	in := input{b: h.Signed}
-	h.MinVersion, h.MaxVersion, h.Features = in.uvarint(), in.uvarint(), in.uvarint()
-	h.EdgeID, h.Name, h.Software = in.string(), in.string(), in.string()
-	h.Auth = AuthKind(in.byte())
-	h.User, h.Password, h.NKey = in.string(), in.string(), in.string()
-	if len(in.b) > 0 {
-		h.JWT = in.string()
+	out := varint.NewReader(content)
+	h := Hello{Signed: readBytes(&out)}
+	h.DeviceSig, h.NKeySig = readBytes(&out), readBytes(&out)
+	in := varint.NewReader(h.Signed)
+	h.MinVersion, h.MaxVersion, h.Features = in.Uint(), in.Uint(), in.Uint()
+	h.EdgeID, h.Name, h.Software = in.Text(), in.Text(), in.Text()
+	h.Auth = AuthKind(in.Byte())
+	h.User, h.Password, h.NKey = in.Text(), in.Text(), in.Text()
+	if in.Len() > 0 {
+		h.JWT = in.Text()
 	}
-	if in.bad || out.bad {
+	if in.Failed() || out.Failed() {
 		return Hello{}, fmt.Errorf("hello: %w", ErrMalformed)
 	}
 	return h, nil
@@ -127,16 +129,16 @@ func (w *Welcome) Append(dst []byte) []byte {
 
 // DecodeWelcome decodes a welcome's content.
 func DecodeWelcome(content []byte) (Welcome, error) {
-	in := input{b: content}
+	in := varint.NewReader(content)
 	w := Welcome{
-		Version: in.uvarint(), Features: in.uvarint(),
-		HubID: in.string(), Name: in.string(), Software: in.string(),
-		MaxMessage: in.uvarint(), Window: in.uvarint(),
+		Version: in.Uint(), Features: in.Uint(),
+		HubID: in.Text(), Name: in.Text(), Software: in.Text(),
+		MaxMessage: in.Uint(), Window: in.Uint(),
 	}
-	if len(in.b) > 0 {
-		w.Account = in.string()
+	if in.Len() > 0 {
+		w.Account = in.Text()
 	}
-	if in.bad {
+	if in.Failed() {
 		return Welcome{}, fmt.Errorf("welcome: %w", ErrMalformed)
 	}
 	return w, nil
@@ -194,18 +196,18 @@ func (o *Offer) Append(dst []byte) []byte {
 
 // DecodeOffer decodes an offer's content.
 func DecodeOffer(content []byte) (Offer, error) {
-	in := input{b: content}
-	id := in.uvarint()
-	o := Offer{ID: uint32(id), Stream: in.string(), To: in.string()}
-	copy(o.UID[:], in.take(16))
-	o.Incarnation, o.Base, o.First, o.Last = in.uvarint(), in.uvarint(), in.uvarint(), in.uvarint()
-	if len(in.b) > 0 {
-		o.Account = in.string()
+	in := varint.NewReader(content)
+	id := in.Uint()
+	o := Offer{ID: uint32(id), Stream: in.Text(), To: in.Text()}
+	in.Fill(o.UID[:])
+	o.Incarnation, o.Base, o.First, o.Last = in.Uint(), in.Uint(), in.Uint(), in.Uint()
+	if in.Len() > 0 {
+		o.Account = in.Text()
 	}
-	if len(in.b) > 0 {
-		o.Prefix, o.Origin = in.string(), in.byte()&1 != 0
+	if in.Len() > 0 {
+		o.Prefix, o.Origin = in.Text(), in.Byte()&1 != 0
 	}
-	if in.bad || id == 0 || id > 1<<32-1 || o.To == "" || len(o.To) > MaxName || len(o.Stream) > MaxName || len(o.Account) > MaxName {
+	if in.Failed() || id == 0 || id > 1<<32-1 || o.To == "" || len(o.To) > MaxName || len(o.Stream) > MaxName || len(o.Account) > MaxName {
 		return Offer{}, fmt.Errorf("offer: %w", ErrMalformed)
 	}
 	return o, nil
@@ -258,46 +260,46 @@ func appendPosition(c []byte, p *Position) []byte {
 	return c
 }
 
-func (in *input) position() Position {
-	p := Position{Incarnation: in.uvarint(), Through: in.uvarint()}
-	copy(p.Chain[:], in.take(16))
-	p.Gaps, p.Msgs = in.uvarint(), in.uvarint()
-	n := in.uvarint()
+func readPosition(in *varint.Reader) Position {
+	p := Position{Incarnation: in.Uint(), Through: in.Uint()}
+	in.Fill(p.Chain[:])
+	p.Gaps, p.Msgs = in.Uint(), in.Uint()
+	n := in.Uint()
 	if n > MaxLadder {
-		in.fail()
+		in.Fail()
 		return p
 	}
-	for ; n > 0 && !in.bad; n-- {
-		r := Rung{Through: in.uvarint()}
-		copy(r.Chain[:], in.take(16))
+	for ; n > 0 && !in.Failed(); n-- {
+		r := Rung{Through: in.Uint()}
+		in.Fill(r.Chain[:])
 		p.Ladder = append(p.Ladder, r)
 	}
 	return p
 }
 
-func (in *input) past() []Reach {
-	n := in.uvarint()
+func readPast(in *varint.Reader) []Reach {
+	n := in.Uint()
 	if n > MaxPast {
-		in.fail()
+		in.Fail()
 		return nil
 	}
 	list := make([]Reach, 0, n)
-	for ; n > 0 && !in.bad; n-- {
-		list = append(list, Reach{Incarnation: in.uvarint(), Through: in.uvarint()})
+	for ; n > 0 && !in.Failed(); n-- {
+		list = append(list, Reach{Incarnation: in.Uint(), Through: in.Uint()})
 	}
 	return list
 }
 
-func (in *input) others() []Other {
-	n := in.uvarint()
+func readOthers(in *varint.Reader) []Other {
+	n := in.Uint()
 	if n > MaxOthers {
-		in.fail()
+		in.Fail()
 		return nil
 	}
 	list := make([]Other, n)
 	for i := range list {
-		copy(list[i].UID[:], in.take(len(UID{})))
-		list[i].Msgs = in.uvarint()
+		in.Fill(list[i].UID[:])
+		list[i].Msgs = in.Uint()
 	}
 	return list
 }
@@ -335,16 +337,16 @@ func (a *Accept) Append(dst []byte) []byte {
 
 // DecodeAccept decodes an accept's content.
 func DecodeAccept(content []byte) (Accept, error) {
-	in := input{b: content}
-	id := in.uvarint()
-	a := Accept{Offer: uint32(id), Known: in.byte() != 0, Position: in.position(), Error: in.error()}
-	if len(in.b) > 0 { // hubs of the first version end here
-		a.Position.Past = in.past()
+	in := varint.NewReader(content)
+	id := in.Uint()
+	a := Accept{Offer: uint32(id), Known: in.Byte() != 0, Position: readPosition(&in), Error: readError(&in)}
+	if in.Len() > 0 { // hubs of the first version end here
+		a.Position.Past = readPast(&in)
 	}
-	if len(in.b) > 0 {
-		a.Position.Others = in.others()
+	if in.Len() > 0 {
+		a.Position.Others = readOthers(&in)
 	}
-	if in.bad || id == 0 || id > 1<<32-1 {
+	if in.Failed() || id == 0 || id > 1<<32-1 {
 		return Accept{}, fmt.Errorf("accept: %w", ErrMalformed)
 	}
 	return a, nil
@@ -357,9 +359,9 @@ func AppendOpen(dst []byte, offer uint32) []byte {
 
 // DecodeOpen returns the offer that an export stream belongs to.
 func DecodeOpen(content []byte) (uint32, error) {
-	in := input{b: content}
-	id := in.uvarint()
-	if in.bad || id == 0 || id > 1<<32-1 {
+	in := varint.NewReader(content)
+	id := in.Uint()
+	if in.Failed() || id == 0 || id > 1<<32-1 {
 		return 0, fmt.Errorf("open: %w", ErrMalformed)
 	}
 	return uint32(id), nil
@@ -373,10 +375,10 @@ func AppendPosition(dst []byte, offer uint32, p *Position) []byte {
 
 // DecodePosition decodes an acknowledgement.
 func DecodePosition(content []byte) (uint32, Position, error) {
-	in := input{b: content}
-	id := in.uvarint()
-	p := in.position()
-	if in.bad || id == 0 || id > 1<<32-1 {
+	in := varint.NewReader(content)
+	id := in.Uint()
+	p := readPosition(&in)
+	if in.Failed() || id == 0 || id > 1<<32-1 {
 		return 0, Position{}, fmt.Errorf("position: %w", ErrMalformed)
 	}
 	return uint32(id), p, nil
@@ -446,11 +448,11 @@ func appendError(c []byte, e *Error) []byte {
 	return appendString(c, e.Text[:min(len(e.Text), maxText)])
 }
 
-func (in *input) error() Error {
-	code, offer, retry := in.uvarint(), in.uvarint(), in.uvarint()
-	text := in.bytes()
+func readError(in *varint.Reader) Error {
+	code, offer, retry := in.Uint(), in.Uint(), in.Uint()
+	text := readBytes(in)
 	if offer > 1<<32-1 || retry > 1<<32-1 || len(text) > maxText {
-		in.fail()
+		in.Fail()
 	}
 	return Error{Code: Code(code), Offer: uint32(offer), RetryAfter: uint32(retry), Text: string(text)}
 }
@@ -462,9 +464,9 @@ func (e *Error) Append(dst []byte) []byte {
 
 // DecodeError decodes an error's content.
 func DecodeError(content []byte) (*Error, error) {
-	in := input{b: content}
-	e := in.error()
-	if in.bad {
+	in := varint.NewReader(content)
+	e := readError(&in)
+	if in.Failed() {
 		return nil, fmt.Errorf("error frame: %w", ErrMalformed)
 	}
 	return &e, nil

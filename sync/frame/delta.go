@@ -3,6 +3,8 @@ package frame
 import (
 	"encoding/binary"
 	"fmt"
+
+	"petiole/internal/varint"
 )
 
 // Small contents are coded against earlier ones of their stream: readings of a machine
@@ -137,31 +139,31 @@ type deltaDecoder struct{ text }
 func (d *deltaDecoder) append(dst, coded []byte) ([]byte, error) {
 	start, _ := d.begin()
 	from := d.last
-	in := input{b: coded}
-	for len(in.b) > 0 {
-		token := in.byte()
+	in := varint.NewReader(coded)
+	for in.Len() > 0 {
+		token := in.Byte()
 		if token == 0 {
-			if move := in.varint(); move < -maxMove || move > maxMove {
-				in.fail()
+			if move := in.Int(); move < -maxMove || move > maxMove {
+				in.Fail()
 			} else {
 				from += int(move)
 			}
-			if in.bad || from < 0 || from >= len(d.b) {
+			if in.Failed() || from < 0 || from >= len(d.b) {
 				return dst, fmt.Errorf("place in coded content: %w", ErrMalformed)
 			}
 			continue
 		}
 		copies, literals := uint64(token>>3), uint64(token&7)
 		if copies == 31 {
-			copies += min(in.uvarint(), maxDelta)
+			copies += min(in.Uint(), maxDelta)
 		}
 		if literals == 7 {
-			literals += min(in.uvarint(), maxDelta)
+			literals += min(in.Uint(), maxDelta)
 		}
-		if in.bad || uint64(len(d.b)-start)+copies+literals > maxDelta || literals > uint64(len(in.b)) {
+		if in.Failed() || uint64(len(d.b)-start)+copies+literals > maxDelta || literals > uint64(in.Len()) {
 			return dst, fmt.Errorf("coded content: %w", ErrMalformed)
 		}
-		d.b = append(d.b, in.take(int(literals))...)
+		d.b = append(d.b, in.Take(literals)...)
 		from += int(literals)
 		if copies > 0 && from >= len(d.b) {
 			return dst, fmt.Errorf("place in coded content: %w", ErrMalformed)

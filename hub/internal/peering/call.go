@@ -9,6 +9,8 @@ import (
 	"math"
 	"sync"
 	"time"
+
+	"petiole/internal/varint"
 )
 
 var (
@@ -170,21 +172,21 @@ func (c *Calls) BarrierWhile(ctx, up context.Context) error {
 
 // Frame takes a frame of a call and skips all others. It never blocks.
 func (c *Calls) Frame(t Type, content []byte) error {
-	in := input{b: content}
+	in := varint.NewReader(content)
 	switch t {
 	case typeCall:
-		if id, timeout, service := in.uvarint(), in.uvarint(), in.text(); !in.bad {
-			c.serve(id, time.Duration(min(timeout, math.MaxInt64)), string(service), bytes.Clone(in.b))
+		if id, timeout, service := in.Uint(), in.Uint(), in.Bytes(); !in.Failed() {
+			c.serve(id, time.Duration(min(timeout, math.MaxInt64)), string(service), bytes.Clone(in.Rest()))
 		}
 	case typeAnswer:
-		id, status := in.uvarint(), in.uvarint()
-		if done := c.takeWaiter(id); done != nil && !in.bad {
-			done <- answer{status, bytes.Clone(in.b)}
+		id, status := in.Uint(), in.Uint()
+		if done := c.takeWaiter(id); done != nil && !in.Failed() {
+			done <- answer{status, bytes.Clone(in.Rest())}
 		}
 	case typeCancel:
-		c.cancel(in.uvarint())
+		c.cancel(in.Uint())
 	}
-	return in.err("call")
+	return readErr(&in, "call")
 }
 
 // Wait waits for the services under way. No Frame may follow.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/varint"
 )
 
 // Flags of a client.
@@ -32,11 +33,11 @@ func AppendDirected(dst []byte, server, account string, m *broker.Msg) []byte {
 // decodeDirected decodes a message into m, whose fields alias content. clients interns them by
 // their encoding.
 func decodeDirected(content []byte, m *broker.Msg, clients map[string]*broker.ClientInfo) (account []byte, err error) {
-	in := input{b: content}
-	hops, account, client := in.uvarint(), in.text(), in.text()
-	*m = broker.Msg{Subject: in.text(), Reply: in.text(), Header: in.text(), Hops: uint8(min(hops, MaxHops))}
-	if m.Data = in.b; in.bad || len(client) == 0 {
-		return account, in.err("directed message")
+	in := varint.NewReader(content)
+	hops, account, client := in.Uint(), in.Bytes(), in.Bytes()
+	*m = broker.Msg{Subject: in.Bytes(), Reply: in.Bytes(), Header: in.Bytes(), Hops: uint8(min(hops, MaxHops))}
+	if m.Data = in.Rest(); in.Failed() || len(client) == 0 {
+		return account, readErr(&in, "directed message")
 	}
 	if m.Client, m.Origin = clients[string(client)], broker.FromClient; m.Client == nil {
 		if m.Client, err = decodeClient(client); err != nil {
@@ -72,11 +73,11 @@ func appendClient(dst []byte, server string, c *broker.ClientInfo) []byte {
 }
 
 func decodeClient(b []byte) (*broker.ClientInfo, error) {
-	in := input{b: b}
-	flags, start, rtt := in.uvarint(), time.UnixMicro(int64(in.uvarint())), time.Duration(in.uvarint())
-	c := broker.ClientInfo{ID: in.uvarint(), Port: int(in.uvarint()), Headers: flags&clientHeaders != 0, NoResponders: flags&clientNoResponders != 0}
+	in := varint.NewReader(b)
+	flags, start, rtt := in.Uint(), time.UnixMicro(int64(in.Uint())), time.Duration(in.Uint())
+	c := broker.ClientInfo{ID: in.Uint(), Port: int(in.Uint()), Headers: flags&clientHeaders != 0, NoResponders: flags&clientNoResponders != 0}
 	for _, s := range [...]*string{&c.Server, &c.Account, &c.User, &c.Name, &c.Lang, &c.Version, &c.IP} {
-		*s = string(in.text())
+		*s = in.Text()
 	}
-	return broker.RemoteClient(c, start, rtt), in.err("client")
+	return broker.RemoteClient(c, start, rtt), readErr(&in, "client")
 }

@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+
+	"petiole/internal/varint"
 )
 
 // Type is the kind of a frame. Integers of fixed width are big-endian, others
@@ -98,9 +100,9 @@ func AppendNumber(dst []byte, t Type, n uint64) []byte {
 
 // DecodeNumber is the inverse of AppendNumber.
 func DecodeNumber(content []byte) (uint64, error) {
-	in := input{b: content}
-	n := in.uvarint()
-	return n, in.err("number")
+	in := varint.NewReader(content)
+	n := in.Uint()
+	return n, readErr(&in, "number")
 }
 
 // DecodeJSON is the inverse of AppendJSON.
@@ -183,36 +185,10 @@ func appendText[T string | []byte](dst []byte, s T) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
 }
 
-// input takes content apart. After anything malformed all it returns is empty.
-type input struct {
-	b   []byte
-	bad bool
-}
-
-func (in *input) err(what string) error {
-	if in.bad {
+// readErr returns ErrMalformed, with the name of the frame's content, if in has failed.
+func readErr(in *varint.Reader, what string) error {
+	if in.Failed() {
 		return fmt.Errorf("%s: %w", what, ErrMalformed)
 	}
 	return nil
-}
-
-func (in *input) uvarint() uint64 {
-	v, n := binary.Uvarint(in.b)
-	if n <= 0 {
-		in.bad, in.b = true, nil
-		return 0
-	}
-	in.b = in.b[n:]
-	return v
-}
-
-func (in *input) text() []byte {
-	n := in.uvarint()
-	if n > uint64(len(in.b)) {
-		in.bad, in.b = true, nil
-		return nil
-	}
-	s := in.b[:n:n]
-	in.b = in.b[n:]
-	return s
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"petiole/internal/broker"
+	"petiole/internal/varint"
 )
 
 // Key names what somebody subscribes to.
@@ -94,10 +95,10 @@ func appendInterest(dst []byte, k Key, weight int) []byte {
 
 // DecodeInterest decodes a frame of TypeInterest. Weight 0 ends the interest.
 func DecodeInterest(content []byte) (k Key, weight int, err error) {
-	in := input{b: content}
-	n := in.uvarint()
-	k = Key{string(in.text()), string(in.text()), string(in.text()), in.uvarint()}
-	if in.bad || n > MaxWeight || n > 1 && k.Queue == "" {
+	in := varint.NewReader(content)
+	n := in.Uint()
+	k = Key{in.Text(), in.Text(), in.Text(), in.Uint()}
+	if in.Failed() || n > MaxWeight || n > 1 && k.Queue == "" {
 		return k, 0, fmt.Errorf("interest: %w", ErrMalformed)
 	}
 	return k, int(n), nil

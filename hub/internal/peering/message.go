@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"petiole/internal/broker"
+	"petiole/internal/varint"
 )
 
 // Flags of a message.
@@ -67,26 +68,26 @@ func decodeMessage(content []byte, m *broker.Forwarded, groups map[string]string
 	if len(content) == 0 {
 		return nil, fmt.Errorf("message: %w", ErrMalformed)
 	}
-	in := input{b: content[1:]}
+	in := varint.NewReader(content[1:])
 	flags := content[0]
 	m.Asked, m.Moves, m.To = flags&fromClient != 0, flags>>movesShift, nil
-	account, m.Subject = in.text(), in.text()
+	account, m.Subject = in.Bytes(), in.Bytes()
 	if m.Note, m.Partial = nil, false; flags&redirected != 0 {
-		if m.To = in.text(); len(m.To) == 0 {
-			m.Note, m.To = in.text(), in.text()
+		if m.To = in.Bytes(); len(m.To) == 0 {
+			m.Note, m.To = in.Bytes(), in.Bytes()
 		}
 	}
 	m.Sole, m.Node = flags&sole != 0, nil
 	if flags&mapped != 0 {
-		m.Node = in.text()
+		m.Node = in.Bytes()
 	}
-	m.Reply = in.text()
+	m.Reply = in.Bytes()
 	m.Groups = m.Groups[:0]
-	for range in.uvarint() {
-		if in.bad {
+	for range in.Uint() {
+		if in.Failed() {
 			break
 		}
-		name := in.text()
+		name := in.Bytes()
 		g, ok := groups[string(name)]
 		if !ok {
 			if len(groups) >= maxInterned {
@@ -97,8 +98,8 @@ func decodeMessage(content []byte, m *broker.Forwarded, groups map[string]string
 		}
 		m.Groups = append(m.Groups, g)
 	}
-	m.Header = in.text()
-	if m.Data = in.b; in.bad {
+	m.Header = in.Bytes()
+	if m.Data = in.Rest(); in.Failed() {
 		return nil, fmt.Errorf("message: %w", ErrMalformed)
 	}
 	return account, nil

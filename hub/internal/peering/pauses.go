@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"petiole/internal/broker"
+	"petiole/internal/varint"
 )
 
 // sendPause queues a frame of TypePause or TypeSlowReader. A backlog of 0 ends the pause.
@@ -44,10 +45,10 @@ func newPauses(ctx context.Context, s *Sender) *pauses {
 
 // frame is the inverse of sendPause.
 func (s *pauses) frame(content []byte) error {
-	in := input{b: content}
-	id, backlog := streamID{string(in.text()), string(in.text())}, in.uvarint()
-	if in.bad {
-		return in.err("pause")
+	in := varint.NewReader(content)
+	id, backlog := streamID{in.Text(), in.Text()}, in.Uint()
+	if in.Failed() {
+		return readErr(&in, "pause")
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

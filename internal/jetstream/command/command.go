@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 
+	"petiole/internal/varint"
 	"petiole/storage"
 )
 
@@ -67,7 +68,7 @@ func Messages(b []byte) int {
 		return 1
 	case KindBatch:
 		r := newReader(b, KindBatch)
-		return int(r.uint())
+		return int(r.Uint())
 	case KindIngest, KindAnnotated:
 		return ingested(b)
 	}
@@ -83,15 +84,15 @@ func Time(b []byte) (int64, bool) {
 	switch KindOf(b) {
 	case KindPublish:
 	case KindFast, KindExpire:
-		r.uint()
+		r.Uint()
 	case KindBatch:
-		r.uint()
-		r = newReader(r.bytes(), KindPublish)
+		r.Uint()
+		r = newReader(r.Bytes(), KindPublish)
 	default:
 		return 0, false
 	}
-	t := r.int()
-	return t, r.ok
+	t := r.Int()
+	return t, !r.Failed()
 }
 
 // Unknown is the error for a command of a kind that is not the group's that it
@@ -106,66 +107,14 @@ func Unknown(k Kind, group string) error {
 
 func malformed(k Kind) error { return fmt.Errorf("%w of kind %d", ErrMalformed, k) }
 
-// reader takes fields off an encoded command. After a failure every further
-// field is empty and ok is false.
-type reader struct {
-	b  []byte
-	ok bool
-}
-
-func newReader(b []byte, k Kind) reader {
-	if KindOf(b) != k {
-		return reader{}
+// newReader returns a reader of the fields of command b. It has failed already if b is not of kind k.
+func newReader(b []byte, k Kind) varint.Reader {
+	r := varint.NewReader(b)
+	if Kind(r.Byte()) != k {
+		r.Fail()
 	}
-	return reader{b: b[1:], ok: true}
+	return r
 }
-
-func (r *reader) uint() uint64 {
-	v, n := binary.Uvarint(r.b)
-	if n <= 0 {
-		r.fail()
-		return 0
-	}
-	r.b = r.b[n:]
-	return v
-}
-
-// int reads a signed value that is rarely negative.
-func (r *reader) int() int64 {
-	v, n := binary.Varint(r.b)
-	if n <= 0 {
-		r.fail()
-		return 0
-	}
-	r.b = r.b[n:]
-	return v
-}
-
-func (r *reader) bytes() []byte { return r.take(r.uint()) }
-
-// take reads n octets.
-func (r *reader) take(n uint64) []byte {
-	if !r.ok || n > uint64(len(r.b)) {
-		r.fail()
-		return nil
-	}
-	v := r.b[:n:n]
-	r.b = r.b[n:]
-	return v
-}
-
-func (r *reader) fixed(dst []byte) {
-	if len(r.b) < len(dst) {
-		r.fail()
-		return
-	}
-	copy(dst, r.b)
-	r.b = r.b[len(dst):]
-}
-
-func (r *reader) string() string { return string(r.bytes()) }
-
-func (r *reader) fail() { r.b, r.ok = nil, false }
 
 func appendBytes[T string | []byte](dst []byte, v T) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(v)))
@@ -216,23 +165,23 @@ func (c *Publish) AppendTo(dst []byte) []byte {
 func (c *Publish) Decode(b []byte) error {
 	r := newReader(b, KindPublish)
 	c.read(&r)
-	if !r.ok {
+	if r.Failed() {
 		return malformed(KindPublish)
 	}
 	return nil
 }
 
-func (c *Publish) read(r *reader) {
-	c.Time = r.int()
-	if subject := r.bytes(); string(subject) != c.Subject { // a repeated subject is not allocated
+func (c *Publish) read(r *varint.Reader) {
+	c.Time = r.Int()
+	if subject := r.Bytes(); string(subject) != c.Subject { // a repeated subject is not allocated
 		c.Subject = string(subject)
 	}
 	c.Steady, c.Header = 0, nil
-	if n := r.uint(); n > 0 {
-		c.Steady = c.Time + r.int()
-		c.Header = r.take(n)
+	if n := r.Uint(); n > 0 {
+		c.Steady = c.Time + r.Int()
+		c.Header = r.Take(n)
 	}
-	c.Data = r.b
+	c.Data = r.Rest()
 }
 
 // FastSlots is how many fast batches a stream may have under way. Each has a place of
@@ -255,9 +204,9 @@ func (c *Fast) AppendTo(dst []byte) []byte {
 // Decode reads a record; Header and Data alias b.
 func (c *Fast) Decode(b []byte) error {
 	r := newReader(b, KindFast)
-	c.Batch = r.uint()
+	c.Batch = r.Uint()
 	c.read(&r)
-	if !r.ok {
+	if r.Failed() {
 		return malformed(KindFast)
 	}
 	return nil
@@ -296,29 +245,29 @@ func (c *Publish) Batched() []byte {
 
 // Unbatched returns the message of which b is what Batched has returned. It aliases b.
 func Unbatched(b []byte) (c Publish) {
-	r := reader{b: b, ok: true}
-	_ = c.Decode(r.bytes()) // which Batched has made
+	r := varint.NewReader(b)
+	_ = c.Decode(r.Bytes()) // which Batched has made
 	return c
 }
 
 // Decode reads a record; headers and data alias b.
 func (c *Batch) Decode(b []byte) error {
 	r := newReader(b, KindBatch)
-	n := r.uint()
-	if !r.ok || n > uint64(len(r.b))/4 {
+	n := r.Uint()
+	if r.Failed() || n > uint64(r.Len())/4 {
 		return malformed(KindBatch)
 	}
 	c.Msgs = make([]Publish, n)
 	for i := range c.Msgs {
-		rec := r.bytes()
-		if !r.ok {
+		rec := r.Bytes()
+		if r.Failed() {
 			return malformed(KindBatch)
 		}
 		if err := c.Msgs[i].Decode(rec); err != nil {
 			return err
 		}
 	}
-	if len(r.b) != 0 {
+	if r.Len() != 0 {
 		return malformed(KindBatch)
 	}
 	return nil
@@ -344,9 +293,9 @@ func (c *DeleteMsg) AppendTo(dst []byte) []byte {
 // Decode reads a record.
 func (c *DeleteMsg) Decode(b []byte) error {
 	r := newReader(b, KindDeleteMsg)
-	c.Seq = r.uint()
-	c.Erase = len(r.b) > 0 && r.b[0] == 1
-	if !r.ok {
+	c.Seq = r.Uint()
+	c.Erase = r.Len() > 0 && r.Rest()[0] == 1
+	if r.Failed() {
 		return malformed(KindDeleteMsg)
 	}
 	return nil
@@ -370,10 +319,10 @@ func (c *Purge) AppendTo(dst []byte) []byte {
 // Decode reads a record.
 func (c *Purge) Decode(b []byte) error {
 	r := newReader(b, KindPurge)
-	c.Seq = r.uint()
-	c.Keep = r.uint()
-	c.Subject = string(r.b)
-	if !r.ok {
+	c.Seq = r.Uint()
+	c.Keep = r.Uint()
+	c.Subject = string(r.Rest())
+	if r.Failed() {
 		return malformed(KindPurge)
 	}
 	return nil
@@ -392,8 +341,8 @@ func (c *SetConfig) AppendTo(dst []byte) []byte {
 // Decode reads a record.
 func (c *SetConfig) Decode(b []byte) error {
 	r := newReader(b, KindSetConfig)
-	c.JSON = r.b
-	if !r.ok {
+	c.JSON = r.Rest()
+	if r.Failed() {
 		return malformed(KindSetConfig)
 	}
 	return nil
@@ -413,9 +362,9 @@ func (c *Lost) AppendTo(dst []byte) []byte {
 // Decode parses a record.
 func (c *Lost) Decode(b []byte) error {
 	r := newReader(b, KindLost)
-	c.Seq = r.uint()
-	c.Time = r.int()
-	if !r.ok {
+	c.Seq = r.Uint()
+	c.Time = r.Int()
+	if r.Failed() {
 		return malformed(KindLost)
 	}
 	return nil
@@ -439,10 +388,10 @@ func (c *Skip) AppendTo(dst []byte) []byte {
 // Decode reads a record.
 func (c *Skip) Decode(b []byte) error {
 	r := newReader(b, KindSkip)
-	c.To = r.uint()
-	c.More = r.uint()
-	c.Time = r.int()
-	if !r.ok {
+	c.To = r.Uint()
+	c.More = r.Uint()
+	c.Time = r.Int()
+	if r.Failed() {
 		return malformed(KindSkip)
 	}
 	return nil
@@ -480,17 +429,19 @@ func (c *Expire) AppendTo(dst []byte) []byte {
 // Decode reads a record.
 func (c *Expire) Decode(b []byte) error {
 	r := newReader(b, KindExpire)
-	*c = Expire{Now: r.int()}
-	if len(r.b) > 0 {
-		c.Time = r.int()
-		c.Aged = c.Time + r.int()
-		c.Below = r.uint()
-		for len(r.b) > 0 {
-			c.Seqs = append(c.Seqs, r.uint())
+	*c = Expire{Now: r.Int()}
+	if r.Len() > 0 {
+		c.Time = r.Int()
+		c.Aged = c.Time + r.Int()
+		c.Below = r.Uint()
+		for r.Len() > 0 {
+			c.Seqs = append(c.Seqs, r.Uint())
 		}
-		r.ok = r.ok && c.Aged != 0
+		if c.Aged == 0 {
+			r.Fail()
+		}
 	}
-	if !r.ok {
+	if r.Failed() {
 		return malformed(KindExpire)
 	}
 	return nil
@@ -510,8 +461,8 @@ func (c *Acked) AppendTo(dst []byte) []byte {
 // Decode reads a record.
 func (c *Acked) Decode(b []byte) error {
 	r := newReader(b, KindAcked)
-	c.Seq = r.uint()
-	if !r.ok {
+	c.Seq = r.Uint()
+	if r.Failed() {
 		return malformed(KindAcked)
 	}
 	return nil
@@ -553,17 +504,19 @@ func (c *Sweep) AppendTo(dst []byte) []byte {
 // Decode reads a record.
 func (c *Sweep) Decode(b []byte) error {
 	r := newReader(b, KindSweep)
-	*c = Sweep{Max: r.uint()}
-	if len(r.b) > 0 {
-		c.Removal = r.uint()
-		c.Remove = r.uint()
-		c.Last = r.uint() != 0
-		for len(r.b) > 0 {
-			c.Subjects = append(c.Subjects, r.string())
+	*c = Sweep{Max: r.Uint()}
+	if r.Len() > 0 {
+		c.Removal = r.Uint()
+		c.Remove = r.Uint()
+		c.Last = r.Uint() != 0
+		for r.Len() > 0 {
+			c.Subjects = append(c.Subjects, r.Text())
 		}
-		r.ok = r.ok && c.Removal != 0
+		if c.Removal == 0 {
+			r.Fail()
+		}
 	}
-	if !r.ok {
+	if r.Failed() {
 		return malformed(KindSweep)
 	}
 	return nil
@@ -607,14 +560,14 @@ func (c *StreamCreate) Decode(b []byte) error {
 	}
 	r := newReader(b, kind)
 	if c.Account = ""; kind == KindStreamOf {
-		c.Account = r.string()
+		c.Account = r.Text()
 	}
-	c.Group = r.uint()
-	r.fixed(c.UID[:])
-	c.Created = r.int()
-	c.Name = r.string()
-	c.Config = r.b
-	if !r.ok {
+	c.Group = r.Uint()
+	r.Fill(c.UID[:])
+	c.Created = r.Int()
+	c.Name = r.Text()
+	c.Config = r.Rest()
+	if r.Failed() {
 		return malformed(kind)
 	}
 	return nil
@@ -633,8 +586,8 @@ func (c *StreamDelete) AppendTo(dst []byte) []byte {
 // Decode reads a record.
 func (c *StreamDelete) Decode(b []byte) error {
 	r := newReader(b, KindStreamDelete)
-	c.Group = r.uint()
-	if !r.ok {
+	c.Group = r.Uint()
+	if r.Failed() {
 		return malformed(KindStreamDelete)
 	}
 	return nil

@@ -3,6 +3,8 @@ package command
 import (
 	"encoding/binary"
 	"math"
+
+	"petiole/internal/varint"
 )
 
 // Kinds of consumer commands. Each begins with the kind octet and the
@@ -131,17 +133,17 @@ func ConsumerName(b []byte) ([]byte, error) {
 	if !IsConsumer(KindOf(b)) {
 		return nil, malformed(KindOf(b))
 	}
-	r := reader{b: b[1:], ok: true}
-	name := r.bytes()
-	if !r.ok {
+	r := varint.NewReader(b[1:])
+	name := r.Bytes()
+	if r.Failed() {
 		return nil, malformed(KindOf(b))
 	}
 	return name, nil
 }
 
-// done returns an error unless everything was read, and nothing more was there.
-func (r *reader) done(k Kind) error {
-	if !r.ok || len(r.b) != 0 {
+// checkEnd returns an error if r has failed or has unread bytes.
+func checkEnd(r *varint.Reader, k Kind) error {
+	if r.Failed() || r.Len() != 0 {
 		return malformed(k)
 	}
 	return nil
@@ -150,8 +152,8 @@ func (r *reader) done(k Kind) error {
 // Decode sets c to the command in b. Config aliases b.
 func (c *ConsumerCreate) Decode(b []byte) error {
 	r := newReader(b, KindConsumerCreate)
-	*c = ConsumerCreate{Name: r.string(), Created: r.int(), Config: r.b}
-	if !r.ok {
+	*c = ConsumerCreate{Name: r.Text(), Created: r.Int(), Config: r.Rest()}
+	if r.Failed() {
 		return malformed(KindConsumerCreate)
 	}
 	return nil
@@ -160,15 +162,15 @@ func (c *ConsumerCreate) Decode(b []byte) error {
 // Decode sets c to the command in b.
 func (c *ConsumerDelete) Decode(b []byte) error {
 	r := newReader(b, KindConsumerDelete)
-	*c = ConsumerDelete{Name: r.string(), Created: r.int()}
-	return r.done(KindConsumerDelete)
+	*c = ConsumerDelete{Name: r.Text(), Created: r.Int()}
+	return checkEnd(&r, KindConsumerDelete)
 }
 
 // Decode sets c to the command in b. State aliases b.
 func (c *ConsumerState) Decode(b []byte) error {
 	r := newReader(b, KindConsumerState)
-	*c = ConsumerState{Name: r.string(), State: r.b}
-	if !r.ok {
+	*c = ConsumerState{Name: r.Text(), State: r.Rest()}
+	if r.Failed() {
 		return malformed(KindConsumerState)
 	}
 	return nil
@@ -177,33 +179,33 @@ func (c *ConsumerState) Decode(b []byte) error {
 // Decode sets c to the command in b, reusing Ranges, and Name if it is the same.
 func (c *ConsumerDelivered) Decode(b []byte) error {
 	r := newReader(b, KindConsumerDelivered)
-	c.Name, c.Rev, c.Time, c.DSeq = r.same(c.Name), r.uint(), r.int(), r.uint()
-	n := r.uint()
-	if n > uint64(len(r.b)/3) { // a range takes three octets at least
-		r.fail()
+	c.Name, c.Rev, c.Time, c.DSeq = readName(&r, c.Name), r.Uint(), r.Int(), r.Uint()
+	n := r.Uint()
+	if n > uint64(r.Len()/3) { // a range takes three octets at least
+		r.Fail()
 		n = 0
 	}
 	c.Ranges = c.Ranges[:0]
 	prev, total := uint64(0), uint64(0)
 	for range n {
-		g := Range{First: prev + uint64(r.int()), Count: r.uint(), Attempt: r.uint()}
+		g := Range{First: prev + uint64(r.Int()), Count: r.Uint(), Attempt: r.Uint()}
 		total += g.Count
-		if r.ok && (g.Count == 0 || g.Attempt == 0 || g.First == 0 ||
+		if !r.Failed() && (g.Count == 0 || g.Attempt == 0 || g.First == 0 ||
 			g.Count > math.MaxUint64-g.First || total < g.Count || total > math.MaxUint64-c.DSeq) {
-			r.fail()
+			r.Fail()
 		}
-		if !r.ok {
+		if r.Failed() {
 			break
 		}
 		c.Ranges = append(c.Ranges, g)
 		prev = g.First + g.Count
 	}
-	return r.done(KindConsumerDelivered)
+	return checkEnd(&r, KindConsumerDelivered)
 }
 
-// same reads a string, and returns was if it is that.
-func (r *reader) same(was string) string {
-	b := r.bytes()
+// readName reads a string. If the string equals was, it returns was and allocates nothing.
+func readName(r *varint.Reader, was string) string {
+	b := r.Bytes()
 	if string(b) == was {
 		return was
 	}
@@ -219,8 +221,8 @@ func (c *ConsumerEvent) Decode(b []byte) error {
 	}
 	r := newReader(b, k)
 	*c = ConsumerEvent{
-		Kind: k, Name: r.same(c.Name), Rev: r.uint(),
-		Seq: r.uint(), DSeq: r.uint(), Time: r.int(),
+		Kind: k, Name: readName(&r, c.Name), Rev: r.Uint(),
+		Seq: r.Uint(), DSeq: r.Uint(), Time: r.Int(),
 	}
-	return r.done(k)
+	return checkEnd(&r, k)
 }

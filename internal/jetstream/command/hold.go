@@ -3,6 +3,8 @@ package command
 import (
 	"encoding/binary"
 	"time"
+
+	"petiole/internal/varint"
 )
 
 // Hold says how far a hub has the stream, by which messages may go, or ends that.
@@ -89,8 +91,8 @@ func (c *Hold) AppendBody(dst []byte) []byte {
 // Decode reads a record.
 func (c *Hold) Decode(b []byte) error {
 	r := newReader(b, KindHold)
-	rest, ok := c.DecodeBody(r.b)
-	if !r.ok || !ok || len(rest) > 0 {
+	rest, ok := c.DecodeBody(r.Rest())
+	if r.Failed() || !ok || len(rest) > 0 {
 		return malformed(KindHold)
 	}
 	return nil
@@ -98,10 +100,10 @@ func (c *Hold) Decode(b []byte) error {
 
 // DecodeBody reads what AppendBody wrote, and returns what follows it.
 func (c *Hold) DecodeBody(b []byte) (rest []byte, ok bool) {
-	r := reader{b: b, ok: true}
-	*c = Hold{To: r.string(), Through: r.uint(), Rules: HoldRules(r.uint())}
-	for n := r.uint(); n > 0 && r.ok; n-- {
-		c.Subjects = append(c.Subjects, r.string())
+	r := varint.NewReader(b)
+	*c = Hold{To: r.Text(), Through: r.Uint(), Rules: HoldRules(r.Uint())}
+	for n := r.Uint(); n > 0 && !r.Failed(); n-- {
+		c.Subjects = append(c.Subjects, r.Text())
 	}
-	return r.b, r.ok
+	return r.Rest(), !r.Failed()
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 
+	"petiole/internal/varint"
 	"petiole/sync/frame"
 )
 
@@ -100,11 +101,11 @@ func DecodeIncarnationEnds(b []byte) (list []IncarnationEnd, err error) {
 	if len(b) == 0 || b[0] != 1 {
 		return nil, ErrMalformed
 	}
-	r := reader{b: b[1:], ok: true}
-	for r.ok && len(r.b) > 0 {
-		list = append(list, IncarnationEnd{Incarnation: r.uint(), Through: r.uint()})
+	r := varint.NewReader(b[1:])
+	for !r.Failed() && r.Len() > 0 {
+		list = append(list, IncarnationEnd{Incarnation: r.Uint(), Through: r.Uint()})
 	}
-	if !r.ok {
+	if r.Failed() {
 		return nil, ErrMalformed
 	}
 	return list, nil
@@ -182,26 +183,26 @@ func (c *Ingest) AppendTo(dst []byte) []byte {
 }
 
 // open begins to read a record of either kind.
-func (c *Ingest) open(b []byte) reader {
+func (c *Ingest) open(b []byte) varint.Reader {
 	if c.Annotation = (Annotation{}); KindOf(b) != KindAnnotated {
 		return newReader(b, KindIngest)
 	}
 	r := newReader(b, KindAnnotated)
-	c.Annotation.Prefix, c.Annotation.Edge, c.Annotation.Stream = r.string(), r.string(), r.string()
+	c.Annotation.Prefix, c.Annotation.Edge, c.Annotation.Stream = r.Text(), r.Text(), r.Text()
 	return r
 }
 
 // head reads what is before the gaps, and returns how many of them there are.
-func (c *Ingest) head(r *reader) uint64 {
-	c.Edge = r.string()
-	r.fixed(c.UID[:])
-	c.Incarnation = r.uint()
-	c.Base = r.uint()
-	c.First = r.uint()
-	c.Through = r.uint()
-	r.fixed(c.PrevChain[:])
-	r.fixed(c.Chain[:])
-	return r.uint()
+func (c *Ingest) head(r *varint.Reader) uint64 {
+	c.Edge = r.Text()
+	r.Fill(c.UID[:])
+	c.Incarnation = r.Uint()
+	c.Base = r.Uint()
+	c.First = r.Uint()
+	c.Through = r.Uint()
+	r.Fill(c.PrevChain[:])
+	r.Fill(c.Chain[:])
+	return r.Uint()
 }
 
 // ingested returns how many messages a record has.
@@ -209,19 +210,19 @@ func ingested(b []byte) int {
 	var c Ingest
 	var reason [1]byte
 	r := c.open(b)
-	for n := c.head(&r); n > 0 && r.ok; n-- {
-		r.uint()
-		r.uint()
-		r.fixed(reason[:])
+	for n := c.head(&r); n > 0 && !r.Failed(); n-- {
+		r.Uint()
+		r.Uint()
+		r.Fill(reason[:])
 	}
-	return int(r.uint())
+	return int(r.Uint())
 }
 
 // Decode reads a record; headers and data alias b.
 func (c *Ingest) Decode(b []byte) error {
 	r := c.open(b)
 	n := c.head(&r)
-	if !r.ok || n > uint64(len(r.b))/3 {
+	if r.Failed() || n > uint64(r.Len())/3 {
 		return malformed(KindIngest)
 	}
 	c.Gaps = nil
@@ -230,13 +231,13 @@ func (c *Ingest) Decode(b []byte) error {
 	}
 	for i := range c.Gaps {
 		var reason [1]byte
-		c.Gaps[i].First = r.uint()
-		c.Gaps[i].Last = r.uint()
-		r.fixed(reason[:])
+		c.Gaps[i].First = r.Uint()
+		c.Gaps[i].Last = r.Uint()
+		r.Fill(reason[:])
 		c.Gaps[i].Reason = reason[0]
 	}
-	n = r.uint()
-	if !r.ok || n > uint64(len(r.b))/5 {
+	n = r.Uint()
+	if r.Failed() || n > uint64(r.Len())/5 {
 		return malformed(KindIngest)
 	}
 	c.Msgs = nil
@@ -245,15 +246,15 @@ func (c *Ingest) Decode(b []byte) error {
 	}
 	for i := range c.Msgs {
 		m := &c.Msgs[i]
-		m.Seq = r.uint()
-		m.Time = r.int()
-		m.Subject = r.string()
-		if m.Header = r.bytes(); len(m.Header) == 0 {
+		m.Seq = r.Uint()
+		m.Time = r.Int()
+		m.Subject = r.Text()
+		if m.Header = r.Bytes(); len(m.Header) == 0 {
 			m.Header = nil
 		}
-		m.Data = r.bytes()
+		m.Data = r.Bytes()
 	}
-	if !r.ok || len(r.b) != 0 {
+	if r.Failed() || r.Len() != 0 {
 		return malformed(KindIngest)
 	}
 	return nil
@@ -281,21 +282,21 @@ func (p *Position) Decode(b []byte) error {
 	if len(b) == 0 || b[0] != 1 {
 		return ErrMalformed
 	}
-	r := reader{b: b[1:], ok: true}
-	p.Incarnation = r.uint()
-	p.Through = r.uint()
-	r.fixed(p.Chain[:])
-	p.Gaps = r.uint()
-	p.Msgs = r.uint()
-	p.Updated = r.int()
+	r := varint.NewReader(b[1:])
+	p.Incarnation = r.Uint()
+	p.Through = r.Uint()
+	r.Fill(p.Chain[:])
+	p.Gaps = r.Uint()
+	p.Msgs = r.Uint()
+	p.Updated = r.Int()
 	p.History = nil
-	for r.ok && len(r.b) > 0 {
+	for !r.Failed() && r.Len() > 0 {
 		var g ChainPoint
-		g.Through = r.uint()
-		r.fixed(g.Chain[:])
+		g.Through = r.Uint()
+		r.Fill(g.Chain[:])
 		p.History = append(p.History, g)
 	}
-	if !r.ok {
+	if r.Failed() {
 		return ErrMalformed
 	}
 	return nil

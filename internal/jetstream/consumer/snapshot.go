@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"petiole/internal/jetstream/api"
+	"petiole/internal/varint"
 	"petiole/storage"
 )
 
@@ -80,56 +81,55 @@ func (m *Machine) Snapshot() []byte {
 // carries name, configuration and time of creation with it. It fails with
 // [storage.ErrCorrupt].
 func Restore(snapshot []byte, env Env) (*Machine, error) {
-	r := snapReader{b: snapshot}
-	if len(r.b) == 0 || r.b[0] != snapshotVersion {
+	r := varint.NewReader(snapshot)
+	if r.Byte() != snapshotVersion {
 		return nil, fmt.Errorf("consumer snapshot: unknown version: %w", storage.ErrCorrupt)
 	}
-	r.b = r.b[1:]
-	name := string(r.bytes())
-	created := time.Unix(0, r.int()).UTC()
+	name := r.Text()
+	created := time.Unix(0, r.Int()).UTC()
 	var cfg api.ConsumerConfig
-	if err := json.Unmarshal(r.bytes(), &cfg); err != nil {
+	if err := json.Unmarshal(r.Bytes(), &cfg); err != nil {
 		return nil, fmt.Errorf("configuration in snapshot of consumer %q: %v: %w", name, err, storage.ErrCorrupt)
 	}
 	m := newMachine(name, &cfg, created, env)
 	m.durable = true
 	for _, v := range []*uint64{&m.rev, &m.sseq, &m.dseq, &m.lastS, &m.floorD, &m.floorS, &m.resume} {
-		*v = r.uint()
+		*v = r.Uint()
 	}
-	m.lastDlv, m.lastAck = r.int(), r.int()
+	m.lastDlv, m.lastAck = r.Int(), r.Int()
 	prev, prevT := uint64(0), int64(0)
-	for range r.count() {
-		prev += r.uint()
-		p := pending{dseq: r.uint()}
-		prevT += r.int()
+	for range r.Count(1) {
+		prev += r.Uint()
+		p := pending{dseq: r.Uint()}
+		prevT += r.Int()
 		p.ts = prevT
 		m.pend[prev] = p
 	}
 	prev = 0
-	for range r.count() {
-		prev += r.uint()
-		m.redeliv[prev] = r.uint()
+	for range r.Count(1) {
+		prev += r.Uint()
+		m.redeliv[prev] = r.Uint()
 	}
-	for range r.count() {
-		if s := r.uint(); m.pend[s].dseq != 0 {
+	for range r.Count(1) {
+		if s := r.Uint(); m.pend[s].dseq != 0 {
 			m.rdq.push(s)
 		}
 	}
 	prev = 0
 	var skip []uint64
-	for range r.count() {
-		prev += r.uint()
+	for range r.Count(1) {
+		prev += r.Uint()
 		skip = append(skip, prev)
 	}
 	m.skip = newSeqList(skip)
-	if len(r.b) > 0 { // the first snapshots end here
+	if r.Len() > 0 { // the first snapshots end here
 		prev = 0
-		for range r.count() {
-			prev += r.uint()
+		for range r.Count(1) {
+			prev += r.Uint()
 			m.unsettled[prev] = struct{}{}
 		}
 	}
-	if r.bad || len(r.b) != 0 || m.dseq == 0 {
+	if r.Failed() || r.Len() != 0 || m.dseq == 0 {
 		return nil, fmt.Errorf("snapshot of consumer %q: %w", name, storage.ErrCorrupt)
 	}
 	m.schedule()
@@ -152,50 +152,4 @@ func (m *Machine) Clone() *Machine {
 	c.dirty = true
 	c.schedule()
 	return c
-}
-
-type snapReader struct {
-	b   []byte
-	bad bool
-}
-
-func (r *snapReader) uint() uint64 {
-	v, n := binary.Uvarint(r.b)
-	if n <= 0 {
-		r.b, r.bad = nil, true
-		return 0
-	}
-	r.b = r.b[n:]
-	return v
-}
-
-func (r *snapReader) int() int64 {
-	v, n := binary.Varint(r.b)
-	if n <= 0 {
-		r.b, r.bad = nil, true
-		return 0
-	}
-	r.b = r.b[n:]
-	return v
-}
-
-func (r *snapReader) bytes() []byte {
-	n := r.uint()
-	if n > uint64(len(r.b)) {
-		r.b, r.bad = nil, true
-		return nil
-	}
-	v := r.b[:n]
-	r.b = r.b[n:]
-	return v
-}
-
-// count reads how many items follow, each of an octet at least.
-func (r *snapReader) count() uint64 {
-	n := r.uint()
-	if n > uint64(len(r.b)) {
-		r.b, r.bad = nil, true
-		return 0
-	}
-	return n
 }
