@@ -137,7 +137,7 @@ func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) er
 	}
 	at, known := st.Position(writer, life)
 	if !known {
-		at = command.Position{Incarnation: 1, Chain: command.Seed(life, 1, 1)}
+		at = command.Position{Incarnation: 1, Chain: frame.Seed(life, 1, 1)}
 	}
 	in := command.Ingest{
 		Edge: writer, UID: life, Incarnation: at.Incarnation, Base: 1,

@@ -12,6 +12,7 @@ import (
 	"petiole/internal/jetstream/proposal"
 	"petiole/storage"
 	"petiole/storage/msgstore"
+	"petiole/sync/frame"
 )
 
 // A batch that waits for a deferred sync is answered even if a later record of its commit meets damage.
@@ -42,7 +43,7 @@ func TestIngestBeforeDamage(t *testing.T) {
 
 	done := make(chan error, 1)
 	s.Ingest(&command.Ingest{
-		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: command.Seed([16]byte{}, 1, 1),
+		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: frame.Seed([16]byte{}, 1, 1),
 		Msgs: []command.IngestMsg{{Seq: 1, Time: 1, Subject: "S"}},
 	}, func(_ command.Position, err error) { done <- err })
 	publish(s, "damaged", func() {})
@@ -70,7 +71,7 @@ func TestIngestIsReadableWhenAnswered(t *testing.T) {
 	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S"}))
 	durable := make(chan uint64, 1)
 	s.Ingest(&command.Ingest{
-		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: command.Seed([16]byte{}, 1, 1),
+		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 1, PrevChain: frame.Seed([16]byte{}, 1, 1),
 		Msgs: []command.IngestMsg{{Seq: 1, Time: 1, Subject: "S"}},
 	}, func(command.Position, error) { durable <- s.DurableState().Last })
 	n.e.Kick()

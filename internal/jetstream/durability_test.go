@@ -20,6 +20,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/storage"
 	"petiole/storage/vfs"
+	"petiole/sync/frame"
 )
 
 // A copy of the store directory taken while the process runs is what a kill
@@ -376,7 +377,7 @@ func TestIngestAndWatch(t *testing.T) {
 			})()
 			uid := [16]byte{7}
 			in := &command.Ingest{Edge: "E", UID: uid, Incarnation: 1, Base: 1}
-			prev := command.Seed(uid, 1, 1)
+			prev := frame.Seed(uid, 1, 1)
 			type outcome struct {
 				pos command.Position
 				err error

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/stream"
+	"petiole/sync/frame"
 )
 
 // ingestOne has a stream take messages of an edge, from the position it has.
@@ -19,7 +20,7 @@ func ingestOne(t *testing.T, n *node, s *Stream, edge string, uid [16]byte, firs
 	if pos, ok := s.Position(edge, uid); ok {
 		in.PrevChain = pos.Chain
 	} else {
-		in.PrevChain = command.Seed(uid, 1, 1)
+		in.PrevChain = frame.Seed(uid, 1, 1)
 	}
 	in.Chain = [16]byte{byte(through)}
 	for seq := first; seq <= through; seq++ {

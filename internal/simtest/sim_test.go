@@ -19,6 +19,7 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
 	"petiole/storage"
+	"petiole/sync/frame"
 )
 
 var (
@@ -443,7 +444,7 @@ func (s *sim) recovered(last bool) bool {
 			e.inc, e.through = 1, 0
 		}
 		if e.through == 0 {
-			e.chain = command.Seed(e.uid, e.inc, 1)
+			e.chain = frame.Seed(e.uid, e.inc, 1)
 		}
 	}
 	return s.err == nil

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/command"
+	"petiole/sync/frame"
 )
 
 // streamNames are the streams that there may be. What each is like is decided by
@@ -390,7 +391,7 @@ func (s *sim) ingest() {
 		if pos, ok := st.positions[name]; ok {
 			e.inc, e.through, e.chain = pos.Incarnation, pos.Through, pos.Chain
 		} else {
-			e.chain = command.Seed(e.uid, 1, 1)
+			e.chain = frame.Seed(e.uid, 1, 1)
 		}
 		s.edges[name] = e
 	}

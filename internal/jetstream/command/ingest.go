@@ -1,7 +1,6 @@
 package command
 
 import (
-	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 
@@ -115,15 +114,6 @@ func DecodeIncarnationEnds(b []byte) (list []IncarnationEnd, err error) {
 type ChainPoint struct {
 	Through uint64
 	Chain   [16]byte
-}
-
-// Seed returns the chain before the first message of an incarnation.
-func Seed(uid [16]byte, incarnation, base uint64) [16]byte {
-	b := append([]byte("petiole chain v1"), uid[:]...)
-	b = binary.BigEndian.AppendUint64(b, incarnation)
-	b = binary.BigEndian.AppendUint64(b, base)
-	h := sha256.Sum256(b)
-	return [16]byte(h[:16])
 }
 
 // ChainAt returns the chain behind a sequence within the batch that is no gap, or the

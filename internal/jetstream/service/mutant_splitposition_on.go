@@ -12,6 +12,7 @@ import (
 	"petiole/internal/jetstream/proposal"
 	"petiole/internal/jetstream/replica"
 	"petiole/internal/jetstream/stream"
+	"petiole/sync/frame"
 )
 
 var (
@@ -39,7 +40,7 @@ func splitPosition(s *Intake, in *command.Ingest, finish func(proposal.Result)) 
 	first.Edge = "split"
 	rand.Read(first.UID[:])
 	first.Incarnation, first.Base = 1, in.First
-	first.PrevChain = command.Seed(first.UID, 1, in.First)
+	first.PrevChain = frame.Seed(first.UID, 1, in.First)
 
 	// The position, with gaps for messages.
 	second := *in

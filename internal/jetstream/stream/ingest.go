@@ -12,6 +12,7 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/subject"
 	"petiole/storage"
+	"petiole/sync/frame"
 )
 
 // ErrFull says that the stream refuses new messages because it is full. Of a batch
@@ -84,7 +85,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 			r.Err = command.ErrDiverged
 			return nil
 		}
-	case c.First != c.Base || c.PrevChain != command.Seed(c.UID, c.Incarnation, c.Base):
+	case c.First != c.Base || c.PrevChain != frame.Seed(c.UID, c.Incarnation, c.Base):
 		r.Err = command.ErrOutOfOrder
 		return nil
 	}

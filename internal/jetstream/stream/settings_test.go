@@ -16,7 +16,7 @@ import (
 
 // sent is a batch of an edge's first messages, behind what the machine has of it.
 func sent(m *Machine, msgs ...command.IngestMsg) *command.Ingest {
-	c := &command.Ingest{Edge: "E", UID: [16]byte{7}, Incarnation: 1, Base: 1, First: 1, PrevChain: command.Seed([16]byte{7}, 1, 1)}
+	c := &command.Ingest{Edge: "E", UID: [16]byte{7}, Incarnation: 1, Base: 1, First: 1, PrevChain: frame.Seed([16]byte{7}, 1, 1)}
 	if p, ok := m.Position(c.Edge, c.UID); ok {
 		c.First, c.PrevChain = p.Through+1, p.Chain
 	}
