@@ -254,11 +254,11 @@ func (im *image) freeSum(txid uint64) (uint32, error) {
 		}
 		size := int64(p.PageSize())
 		at := int64(m.Freelist) * size
-		head := make([]byte, 16)
+		head := make([]byte, boltpages.HeaderSize)
 		if _, err := f.ReadAt(head, at); err != nil {
 			return 0, im.corruptIndex("list of free pages", err)
 		}
-		size *= 1 + int64(binary.NativeEndian.Uint32(head[12:]))
+		size *= 1 + int64(boltpages.DecodeHeader(head).Overflow)
 		if at+size > fi.Size() {
 			return 0, im.corruptIndex("list of free pages", errLayout)
 		}

@@ -26,8 +26,6 @@ package simbolt
 
 import (
 	"bytes"
-	"encoding/binary"
-	"hash/fnv"
 	"io/fs"
 	"math/rand/v2"
 	"os"
@@ -39,6 +37,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"petiole/storage/internal/boltfile"
+	"petiole/storage/internal/boltpages"
 )
 
 // Page is the unit in which bbolt writes and in which a power cut decides, in
@@ -515,19 +514,15 @@ func share(p, old []byte) []byte {
 // pages knows of, 0 if neither is intact, and the size of bbolt's pages.
 func used(in *os.File) (end, pageSize int64) {
 	var best uint64
-	var b [80]byte
+	var b [boltpages.MetaPageSize]byte
 	for at, i := int64(0), 0; i < 2; i++ {
 		if _, err := in.ReadAt(b[:], at); err != nil {
 			return 0, 0
 		}
-		// A page header of 16 octets; magic, version, page size, flags, root
-		// (page, sequence), freelist, end, transaction, checksum.
-		h := fnv.New64a()
-		h.Write(b[16:72])
-		if h.Sum64() == binary.NativeEndian.Uint64(b[72:]) {
-			pageSize = int64(binary.NativeEndian.Uint32(b[24:]))
-			if txid := binary.NativeEndian.Uint64(b[64:]); txid >= best {
-				best, end = txid, int64(binary.NativeEndian.Uint64(b[56:]))*pageSize
+		if m, intact := boltpages.DecodeMeta(b[:]); intact {
+			pageSize = m.PageSize
+			if m.Txid >= best {
+				best, end = m.Txid, int64(m.HighWater)*pageSize
 			}
 		}
 		if at = pageSize; at == 0 {

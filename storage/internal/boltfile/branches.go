@@ -1,7 +1,6 @@
 package boltfile
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -10,18 +9,13 @@ import (
 	"go.etcd.io/bbolt"
 
 	"petiole/storage"
+	"petiole/storage/internal/boltpages"
 )
 
 // branchesMax is how many branch pages CheckBranches reads at most. The upper
 // ones come first. They lie all over the file: more would take a cold disk longer
 // than a start may.
 const branchesMax = 1024
-
-const (
-	flagBranch = 1
-	flagLeaf   = 2
-	element    = 16 // octets of an entry in a page's table
-)
 
 // CheckBranches looks for pages that lead back to a page above them, by way of
 // a flipped bit for instance: bbolt would follow them for ever, which nothing
@@ -58,13 +52,13 @@ func checkBranches(db *bbolt.DB, f *os.File) (int, error) {
 		return 0, err
 	}
 	// The root of all is a leaf with the buckets' roots, if it is no branch.
-	flags, page, err := c.page(root)
+	h, table, err := c.page(root)
 	if err != nil {
 		return c.reads, err
 	}
 	roots := []uint64{root}
-	if flags == flagLeaf {
-		roots = c.buckets(page)
+	if h.Flags == boltpages.FlagLeaf {
+		roots = bucketRoots(h, table)
 	}
 	err = c.walk(roots)
 	return c.reads, err
@@ -83,34 +77,33 @@ func (c *branches) corrupt(no uint64, reason string) error {
 	return &storage.CorruptError{File: c.path, Reason: fmt.Sprintf("page %d: %s", no, reason)}
 }
 
-// page reads a page; without those that it goes on over.
-func (c *branches) page(no uint64) (flags uint16, b []byte, err error) {
+// page reads a page without its overflow pages. It returns the header and all bytes after it.
+// h.Count is capped at the number of elements that fit into those bytes.
+func (c *branches) page(no uint64) (h boltpages.Header, table []byte, err error) {
 	if no < 2 || no >= c.pages {
-		return 0, nil, c.corrupt(no, "there is no such page")
+		return h, nil, c.corrupt(no, "there is no such page")
 	}
-	b = make([]byte, c.size)
+	b := make([]byte, c.size)
 	c.reads++
 	if _, err := c.f.ReadAt(b, int64(no)*c.size); err != nil {
-		return 0, nil, c.corrupt(no, err.Error())
+		return h, nil, c.corrupt(no, err.Error())
 	}
-	if binary.NativeEndian.Uint64(b) != no {
-		return 0, nil, c.corrupt(no, "it says that it is another")
+	h, table = boltpages.DecodeHeader(b), b[boltpages.HeaderSize:]
+	if h.ID != no {
+		return h, nil, c.corrupt(no, "it says that it is another")
 	}
-	return binary.NativeEndian.Uint16(b[8:]), b, nil
+	h.Count = min(h.Count, len(table)/boltpages.ElementSize)
+	return h, table, nil
 }
 
-// buckets returns the roots of the buckets in a leaf page.
-func (c *branches) buckets(b []byte) (roots []uint64) {
-	n := int(binary.NativeEndian.Uint16(b[10:]))
-	for i := 0; i < n && pageHeader+element*(i+1) <= len(b); i++ {
-		at := pageHeader + element*i
-		e := b[at:]
-		flags, pos, ksize := binary.NativeEndian.Uint32(e), binary.NativeEndian.Uint32(e[4:]), binary.NativeEndian.Uint32(e[8:])
-		value := int64(at) + int64(pos) + int64(ksize)
-		if flags != 1 || value+8 > int64(len(b)) {
+// bucketRoots returns the root pages of the buckets in a leaf page.
+func bucketRoots(h boltpages.Header, table []byte) (roots []uint64) {
+	for i := range h.Count {
+		e := h.Element(table, i)
+		if e.Flags != boltpages.FlagBucket || e.Value+boltpages.PageIDSize > int64(len(table)) {
 			continue
 		}
-		if root := binary.NativeEndian.Uint64(b[value:]); root != 0 {
+		if root := boltpages.BucketRoot(table[e.Value:]); root != 0 {
 			roots = append(roots, root)
 		}
 	}
@@ -167,18 +160,17 @@ func (c *branches) children(level []uint64) (list [][]uint64, err error) {
 		if len(c.seen) >= branchesMax {
 			return nil, errEnough
 		}
-		flags, b, err := c.page(no)
+		h, table, err := c.page(no)
 		if err != nil {
 			return nil, err
 		}
-		if flags != flagBranch {
+		if h.Flags != boltpages.FlagBranch {
 			continue
 		}
 		c.seen[no] = true
-		n := int(binary.NativeEndian.Uint16(b[10:]))
-		of := make([]uint64, 0, n)
-		for i := 0; i < n && pageHeader+element*(i+1) <= len(b); i++ {
-			of = append(of, binary.NativeEndian.Uint64(b[pageHeader+element*i+8:]))
+		of := make([]uint64, h.Count)
+		for i := range of {
+			of[i] = h.Element(table, i).Child
 		}
 		if len(of) > 0 {
 			list = append(list, of)
@@ -196,8 +188,8 @@ const aheadPages = 64
 func (c *branches) leaves(children [][]uint64) (yes bool) {
 	for i := range min(len(children), samples) {
 		of := children[i*(len(children)-1)/max(min(len(children), samples)-1, 1)]
-		flags, _, err := c.page(of[0])
-		if err == nil && flags != flagLeaf {
+		h, _, err := c.page(of[0])
+		if err == nil && h.Flags != boltpages.FlagLeaf {
 			return false
 		}
 		yes = yes || err == nil

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"petiole/storage"
+	"petiole/storage/internal/boltpages"
 )
 
 // tall makes a file with a tree of three levels beside two small ones, and
@@ -87,9 +88,9 @@ func TestCheckBranchesReadsBranches(t *testing.T) {
 	for at := 2 * size; at < int64(len(b)); at += size {
 		switch page := b[at:]; {
 		case binary.NativeEndian.Uint64(page) != uint64(at/size):
-		case binary.NativeEndian.Uint16(page[8:]) == flagBranch:
+		case binary.NativeEndian.Uint16(page[8:]) == boltpages.FlagBranch:
 			branches++
-		case binary.NativeEndian.Uint16(page[8:]) == flagLeaf:
+		case binary.NativeEndian.Uint16(page[8:]) == boltpages.FlagLeaf:
 			leaves++
 		}
 	}
@@ -115,13 +116,13 @@ func TestCheckBranchesFindsLoops(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			at := int64(root)*size + pageHeader + int64(where.at)*element + 8
+			at := int64(root)*size + boltpages.HeaderSize + int64(where.at)*boltpages.ElementSize + 8
 			b := make([]byte, 8)
 			if _, err := f.ReadAt(b, at); err != nil {
 				t.Fatal(err)
 			}
 			if where.down >= 0 {
-				at = int64(binary.NativeEndian.Uint64(b))*size + pageHeader + int64(where.down)*element + 8
+				at = int64(binary.NativeEndian.Uint64(b))*size + boltpages.HeaderSize + int64(where.down)*boltpages.ElementSize + 8
 			}
 			binary.NativeEndian.PutUint64(b, root)
 			if _, err := f.WriteAt(b, at); err != nil {

@@ -1,9 +1,7 @@
 package boltfile
 
 import (
-	"encoding/binary"
 	"fmt"
-	"hash/fnv"
 	"os"
 
 	"go.etcd.io/bbolt"
@@ -126,13 +124,6 @@ func checkFreelist(f *boltpages.File, w *boltpages.Walker, whole bool, corrupt f
 	}
 }
 
-// metaSize is the length of what the checksum of a meta page covers; it stands
-// behind a page header and is followed by the checksum.
-const (
-	pageHeader = 16
-	metaSize   = 56
-)
-
 func checkMetas(db *bbolt.DB, corrupt func(string, ...any)) (err error) {
 	f, err := os.Open(db.Path())
 	if err != nil {
@@ -141,14 +132,12 @@ func checkMetas(db *bbolt.DB, corrupt func(string, ...any)) (err error) {
 	defer f.Close() // was only read
 	for i := range 2 {
 		off := int64(i * db.Info().PageSize)
-		b := make([]byte, pageHeader+metaSize+8)
+		b := make([]byte, boltpages.MetaPageSize)
 		if _, err := f.ReadAt(b, off); err != nil {
 			corrupt("meta page %d, at offset %d, cannot be read: %v", i, off, err)
 			continue
 		}
-		h := fnv.New64a()
-		_, _ = h.Write(b[pageHeader : pageHeader+metaSize]) // never fails
-		if h.Sum64() != binary.NativeEndian.Uint64(b[pageHeader+metaSize:]) {
+		if _, intact := boltpages.DecodeMeta(b); !intact {
 			corrupt("meta page %d, at offset %d, fails its checksum", i, off)
 		}
 	}

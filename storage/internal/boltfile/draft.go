@@ -1,16 +1,15 @@
 package boltfile
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"os"
 	"path/filepath"
 
 	"go.etcd.io/bbolt"
 
 	"petiole/storage"
+	"petiole/storage/internal/boltpages"
 	"petiole/storage/vfs"
 )
 
@@ -34,7 +33,8 @@ func OpenDraft(path string, o bbolt.Options, init func(*bbolt.Tx) error) (*bbolt
 		if err != nil {
 			return nil, err
 		}
-		if _, err = f.WriteAt(emptyDatabase(o.PageSize), 0); err == nil {
+		// bbolt would write the same pages into an empty file, but it always syncs them.
+		if _, err = f.WriteAt(boltpages.EmptyDatabase(o.PageSize), 0); err == nil {
 			err = errors.Join(f.Truncate(int64(draftPages*o.PageSize)), vfs.Inherit(f))
 		}
 		if err != nil {
@@ -50,38 +50,6 @@ func OpenDraft(path string, o bbolt.Options, init func(*bbolt.Tx) error) (*bbolt
 		return nil, errors.Join(fmt.Errorf("create %s: %w", path, err), db.Close())
 	}
 	return db, nil
-}
-
-// emptyDatabase returns two meta pages, a free list and a root without entries. bbolt would write
-// the same into an empty file, but it always syncs them.
-func emptyDatabase(pageSize int) []byte {
-	const (
-		leafFlag, metaFlag, freelistFlag = 0x02, 0x04, 0x10
-		magic, version                   = 0xed0cdaed, 2
-		freelist, root, pages            = 2, 3, 4
-		header                           = 16
-	)
-	b, order := make([]byte, pages*pageSize), binary.NativeEndian
-	for id, flag := range [pages]uint16{metaFlag, metaFlag, freelist: freelistFlag, root: leafFlag} {
-		page := b[id*pageSize:]
-		order.PutUint64(page, uint64(id))
-		order.PutUint16(page[8:], flag)
-		if flag != metaFlag {
-			continue
-		}
-		meta := page[header:]
-		order.PutUint32(meta, magic)
-		order.PutUint32(meta[4:], version)
-		order.PutUint32(meta[8:], uint32(pageSize))
-		order.PutUint64(meta[16:], root)
-		order.PutUint64(meta[32:], freelist)
-		order.PutUint64(meta[40:], pages)
-		order.PutUint64(meta[48:], uint64(id)) // the transaction
-		sum := fnv.New64a()
-		sum.Write(meta[:56])
-		order.PutUint64(meta[56:], sum.Sum64())
-	}
-	return b
 }
 
 // Install makes a draft and its directory durable, and renames the draft to path. Its later

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"go.etcd.io/bbolt"
+
+	"petiole/storage/internal/boltpages"
 )
 
 func TestEmptyDatabaseMatchesBolt(t *testing.T) {
@@ -19,7 +21,7 @@ func TestEmptyDatabaseMatchesBolt(t *testing.T) {
 	if err := db.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if want, err := os.ReadFile(path); err != nil || !bytes.Equal(emptyDatabase(pageSize), want) {
+	if want, err := os.ReadFile(path); err != nil || !bytes.Equal(boltpages.EmptyDatabase(pageSize), want) {
 		t.Errorf("bbolt writes another empty database (%v)", err)
 	}
 }

@@ -2,7 +2,6 @@ package boltfile
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 	"reflect"
 	"unsafe"
@@ -10,6 +9,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"petiole/storage"
+	"petiole/storage/internal/boltpages"
 )
 
 // bbolt gives free the pages of whatever a transaction rewrites: as many as the
@@ -68,17 +68,15 @@ func CheckBucket(tx *bbolt.Tx, name []byte) error { return newLengths(tx).bucket
 // buckets checks the committed pages of the named bucket, or of all if name is nil.
 func (c *lengths) buckets(tx *bbolt.Tx, name []byte) error {
 	return c.walk(uint64(tx.Cursor().Bucket().Root()), func(no uint64, p lengthPage) error {
-		for i := 0; i < p.count && !p.branch; i++ {
-			e := p.b[pageHeader+element*i:]
-			u32 := func(at int) uint64 { return uint64(binary.NativeEndian.Uint32(e[at:])) }
-			key, value, end := u32(4), u32(4)+u32(8), u32(4)+u32(8)+u32(12)
-			if end > uint64(len(e)) {
+		for i := 0; i < p.Count && p.Flags == boltpages.FlagLeaf; i++ {
+			e := p.Element(p.table, i)
+			if e.End > int64(len(p.table)) {
 				return c.corrupt(no, "element %d lies outside", i)
 			}
-			if name != nil && !bytes.Equal(name, e[key:value]) {
+			if name != nil && !bytes.Equal(name, p.table[e.Key:e.Value]) {
 				continue
 			}
-			if err := c.bucketValue(no, e[value:end]); err != nil {
+			if err := c.bucketValue(no, p.table[e.Value:e.End]); err != nil {
 				return err
 			}
 		}
@@ -86,17 +84,15 @@ func (c *lengths) buckets(tx *bbolt.Tx, name []byte) error {
 	})
 }
 
-// bucketHeader is the length of a bucket's root and sequence. A leaf follows if the root is 0.
-const bucketHeader = 16
-
 // bucketValue checks the bucket that a value on page no describes.
 func (c *lengths) bucketValue(no uint64, v []byte) error {
-	if len(v) == bucketHeader {
-		return c.tree(binary.NativeEndian.Uint64(v))
+	if len(v) == boltpages.BucketSize {
+		return c.tree(boltpages.BucketRoot(v))
 	}
-	if len(v) >= bucketHeader+pageHeader && binary.NativeEndian.Uint64(v) == 0 {
-		leaf := v[bucketHeader:]
-		if end, ok := contentEnd(leaf, false, int(binary.NativeEndian.Uint16(leaf[10:]))); ok && end == uint64(len(leaf)) {
+	if len(v) >= boltpages.BucketSize+boltpages.HeaderSize && boltpages.BucketRoot(v) == 0 {
+		leaf := v[boltpages.BucketSize:]
+		h := boltpages.Header{Flags: boltpages.FlagLeaf, Count: boltpages.DecodeHeader(leaf).Count}
+		if end, ok := contentEnd(h, leaf); ok && end == uint64(len(leaf)) {
 			return nil
 		}
 	}
@@ -137,10 +133,8 @@ func (c *lengths) corrupt(no uint64, format string, args ...any) error {
 
 // lengthPage is a branch or leaf page whose length is right.
 type lengthPage struct {
-	b      []byte // with the pages that it goes on over
-	end    int    // of its content
-	branch bool
-	count  int
+	boltpages.Header
+	table []byte // from the end of the header to the end of the content
 }
 
 // page returns a page whose length is right.
@@ -149,51 +143,45 @@ func (c *lengths) page(no uint64) (p lengthPage, err error) {
 		return p, c.corrupt(no, "there is no such page")
 	}
 	rest := c.data[no*c.size:]
-	id, flags, count := binary.NativeEndian.Uint64(rest), binary.NativeEndian.Uint16(rest[8:]), binary.NativeEndian.Uint16(rest[10:])
-	overflow := uint64(binary.NativeEndian.Uint32(rest[12:]))
-	if id != no || flags != flagBranch && flags != flagLeaf {
+	p.Header = boltpages.DecodeHeader(rest)
+	if p.ID != no || p.Flags != boltpages.FlagBranch && p.Flags != boltpages.FlagLeaf {
 		return p, c.corrupt(no, "it is not what it should be")
 	}
-	p = lengthPage{branch: flags == flagBranch, count: int(count)}
-	end, ok := contentEnd(rest, p.branch, p.count)
+	end, ok := contentEnd(p.Header, rest)
 	if !ok {
 		return p, c.corrupt(no, "it has another number of elements than it says")
 	}
-	if n := (end + c.size - 1) / c.size; n != overflow+1 || n > c.pages-no {
-		return p, c.corrupt(no, "it says that it goes on over %d pages, and its content over %d", overflow, n-1)
+	if n := (end + c.size - 1) / c.size; n != uint64(p.Overflow)+1 || n > c.pages-no {
+		return p, c.corrupt(no, "it says that it goes on over %d pages, and its content over %d", p.Overflow, n-1)
 	}
-	p.b, p.end = rest[:end], int(end)
+	p.table = rest[boltpages.HeaderSize:end]
 	if c.checked != nil {
 		c.checked[no] = true
 	}
 	return p, nil
 }
 
-// contentEnd returns where what is in a page ends: contents are in the order of
-// the elements, one behind the other.
-func contentEnd(b []byte, branch bool, count int) (end uint64, ok bool) {
-	if count == 0 { // an empty page has zeros in place of its first element
-		return pageHeader, !branch && (len(b) < pageHeader+element || binary.NativeEndian.Uint32(b[pageHeader+4:]) == 0)
+// contentEnd returns the offset in page at which its last key or value ends. bbolt writes keys and
+// values in the order of the elements. ok is false if h.Count is wrong.
+func contentEnd(h boltpages.Header, page []byte) (end uint64, ok bool) {
+	table := page[boltpages.HeaderSize:]
+	if h.Count == 0 { // an empty page has zeros in place of its first element
+		return boltpages.HeaderSize, h.Flags == boltpages.FlagLeaf && (len(table) < boltpages.ElementSize || h.CountMatches(table))
 	}
-	at := pageHeader + element*(count-1)
-	if at+element > len(b) {
+	if h.TableSize() > int64(len(table)) {
 		return 0, false
 	}
-	u32 := func(at int) uint64 { return uint64(binary.NativeEndian.Uint32(b[at:])) }
-	if branch {
-		return uint64(at) + u32(at) + u32(at+4), u32(pageHeader) == uint64(element*count)
-	}
-	return uint64(at) + u32(at+4) + u32(at+8) + u32(at+12), u32(pageHeader+4) == uint64(element*count)
+	return boltpages.HeaderSize + uint64(h.Element(table, h.Count-1).End), h.CountMatches(table)
 }
 
 // children returns the pages that a branch leads to.
 func (p *lengthPage) children() []uint64 {
-	if !p.branch {
+	if p.Flags != boltpages.FlagBranch {
 		return nil
 	}
-	list := make([]uint64, p.count)
+	list := make([]uint64, p.Count)
 	for i := range list {
-		list[i] = binary.NativeEndian.Uint64(p.b[pageHeader+element*i+8:])
+		list[i] = p.Element(p.table, i).Child
 	}
 	return list
 }
@@ -201,15 +189,15 @@ func (p *lengthPage) children() []uint64 {
 // small reports whether a branch that loses the one or other child for being the
 // neighbour of one that has changed may become so small that it is merged in turn.
 func (p *lengthPage) small(size uint64) bool {
-	if !p.branch {
+	if p.Flags != boltpages.FlagBranch {
 		return false // only what is deleted there makes it so
 	}
 	const lost = 3
 	longest := 0
-	for i := range p.count {
-		longest = max(longest, int(binary.NativeEndian.Uint32(p.b[pageHeader+element*i+4:])))
+	for i := range p.Count {
+		longest = max(longest, int(p.Element(p.table, i).KeySize()))
 	}
-	return p.count <= lost+2 || p.end-lost*(element+longest) <= int(size)/2
+	return p.Count <= lost+2 || boltpages.HeaderSize+len(p.table)-lost*(boltpages.ElementSize+longest) <= int(size)/2
 }
 
 // tree checks all pages of a tree.
@@ -290,7 +278,7 @@ func (c *lengths) bucket(b reflect.Value) error {
 func (c *lengths) siblings(root uint64, hot map[uint64]bool) error {
 	level := []uint64{root}
 	for depth := 0; len(level) > 0; depth++ {
-		if depth > depthMax {
+		if depth > boltpages.MaxDepth {
 			return c.corrupt(root, "the tree below it is too deep")
 		}
 		visit := make([]*lengthPage, len(level))
@@ -334,36 +322,28 @@ func (c *lengths) siblings(root uint64, hot map[uint64]bool) error {
 	return nil
 }
 
-// depthMax is more than the levels that any tree has.
-const depthMax = 64
-
-// noFreelist stands for the page of the list of free pages if there is none.
-const noFreelist = 1<<64 - 1
-
-const flagFreelist = 16
-
 // freelist checks the page that the list of free pages begins on. bbolt reckons
 // with the list as it is before it takes the pages for the list itself from it: so
 // the last page may be empty.
 func (c *lengths) freelist(tx *bbolt.Tx, no uint64) error {
-	if no == noFreelist {
+	if no == boltpages.NoFreelist {
 		return nil
 	}
 	if no < 2 || no >= c.pages {
 		return c.corrupt(no, "there is no such page")
 	}
 	b := c.data[no*c.size:]
-	overflow := uint64(binary.NativeEndian.Uint32(b[12:]))
-	if binary.NativeEndian.Uint64(b) != no || binary.NativeEndian.Uint16(b[8:]) != flagFreelist {
+	h := boltpages.DecodeHeader(b)
+	if h.ID != no || h.Flags != boltpages.FlagFreelist {
 		return c.corrupt(no, "it is no list of free pages")
 	}
-	n := uint64(binary.NativeEndian.Uint16(b[10:]))
-	if n == 0xFFFF {
-		if n = binary.NativeEndian.Uint64(b[pageHeader:]) + 1; n > c.pages+1 {
+	n, overflow := uint64(h.Count), uint64(h.Overflow)
+	if n == boltpages.LongFreelist {
+		if n = boltpages.FreelistEntry(b[boltpages.HeaderSize:], 0) + 1; n > c.pages+1 {
 			return c.corrupt(no, "it says that it names more pages than there are")
 		}
 	}
-	end := pageHeader + 8*n
+	end := boltpages.HeaderSize + 8*n
 	bad := func() error {
 		return c.corrupt(no, "it says that it goes on over %d pages, and it names %d", overflow, n)
 	}

@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"petiole/storage"
+	"petiole/storage/internal/boltpages"
 )
 
 // reachable returns the pages that all trees of a state begin on.
@@ -218,7 +219,7 @@ func TestWrongLength(t *testing.T) {
 	hit := 0
 	for at := 2 * size; at < int64(len(raw)); at += size {
 		flags := binary.NativeEndian.Uint16(raw[at+8:])
-		if binary.NativeEndian.Uint64(raw[at:]) != uint64(at/size) || flags != flagBranch && flags != flagLeaf && flags != flagFreelist {
+		if binary.NativeEndian.Uint64(raw[at:]) != uint64(at/size) || flags != boltpages.FlagBranch && flags != boltpages.FlagLeaf && flags != boltpages.FlagFreelist {
 			continue
 		}
 		for _, add := range []uint32{1, 1 << 30} {

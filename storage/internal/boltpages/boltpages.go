@@ -56,30 +56,15 @@ package boltpages
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"io"
 	"math/bits"
 	"slices"
 )
 
 const (
-	headerSize  = 16
-	elementSize = 16
-	bucketSize  = 16
-	metaSize    = 64 // behind the header, with the checksum
-	magic       = 0xED0CDAED
-	version     = 2
-	maxKey      = 32768
-	maxDepth    = 64
-	noFreelist  = 1<<64 - 1
-
-	flagBranch   = 1
-	flagLeaf     = 2
-	flagMeta     = 4
-	flagFreelist = 16
+	maxKey = 32768
 
 	// windowSize is how much is read at once.
 	windowSize = 128 << 10
@@ -121,6 +106,7 @@ func (d *Damage) Error() string { return fmt.Sprintf("%s %d: %s", d.Kind, d.Page
 // Meta is an intact meta page.
 type Meta struct {
 	Page      uint64 // 0 or 1
+	PageSize  int64  // in bytes
 	Txid      uint64
 	Root      uint64 // page
 	Freelist  uint64 // page
@@ -128,7 +114,7 @@ type Meta struct {
 }
 
 // Persisted reports whether the free list is kept in the file.
-func (m Meta) Persisted() bool { return m.Freelist != noFreelist }
+func (m Meta) Persisted() bool { return m.Freelist != NoFreelist }
 
 // File is a bbolt file. It is not for concurrent use.
 type File struct {
@@ -151,11 +137,11 @@ func Open(r io.ReaderAt, size int64) *File {
 	sizes := []int64{4096, 8192, 16384, 32768, 65536, 1024, 2048}
 	switch {
 	case err0 == nil:
-		f.pageSize = m0.pageSize
+		f.pageSize = m0.PageSize
 	default:
 		found := false
 		for _, ps := range sizes {
-			if m, err := f.meta(1, ps); err == nil && m.pageSize == ps {
+			if m, err := f.meta(1, ps); err == nil && m.PageSize == ps {
 				f.pageSize, found = ps, true
 				break
 			}
@@ -165,7 +151,7 @@ func Open(r io.ReaderAt, size int64) *File {
 		}
 	}
 	m1, err1 := f.meta(1, f.pageSize)
-	if err1 == nil && m1.pageSize != f.pageSize {
+	if err1 == nil && m1.PageSize != f.pageSize {
 		err1 = errors.New("its page size is not that of the other")
 	}
 	for i, err := range []error{err0, err1} {
@@ -174,10 +160,10 @@ func Open(r io.ReaderAt, size int64) *File {
 		}
 	}
 	if err0 == nil {
-		f.metas = append(f.metas, m0.Meta)
+		f.metas = append(f.metas, m0)
 	}
 	if err1 == nil {
-		f.metas = append(f.metas, m1.Meta)
+		f.metas = append(f.metas, m1)
 	}
 	slices.SortFunc(f.metas, func(a, b Meta) int {
 		if a.Txid > b.Txid {
@@ -194,7 +180,7 @@ func (f *File) guess(sizes []int64) int64 {
 	for _, ps := range sizes {
 		n := 0
 		for p := int64(2); p < 512 && (p+1)*ps <= f.size; p++ {
-			if h, err := f.header(p * ps); err == nil && h.id == uint64(p) && (h.flags == flagBranch || h.flags == flagLeaf) {
+			if h, err := f.header(p * ps); err == nil && h.ID == uint64(p) && (h.Flags == FlagBranch || h.Flags == FlagLeaf) {
 				n++
 			}
 		}
@@ -205,36 +191,25 @@ func (f *File) guess(sizes []int64) int64 {
 	return best
 }
 
-type sizedMeta struct {
-	Meta
-	pageSize int64
-}
-
-func (f *File) meta(no uint64, pageSize int64) (m sizedMeta, err error) {
-	var b [headerSize + metaSize]byte
+func (f *File) meta(no uint64, pageSize int64) (Meta, error) {
+	var b [MetaPageSize]byte
 	if err := f.read(b[:], int64(no)*pageSize); err != nil {
-		return m, err
+		return Meta{}, err
 	}
-	h := decodeHeader(b[:])
-	c := b[headerSize:]
-	u32, u64 := binary.NativeEndian.Uint32, binary.NativeEndian.Uint64
-	sum := fnv.New64a()
-	_, _ = sum.Write(c[:metaSize-8]) // never fails
-	switch {
-	case u32(c) != magic:
+	m, intact := DecodeMeta(b[:])
+	switch gotMagic, gotVersion := metaFormat(b[:]); {
+	case gotMagic != magic:
 		return m, errors.New("it is no meta page")
-	case sum.Sum64() != u64(c[metaSize-8:]):
+	case !intact:
 		return m, errors.New("it fails its checksum")
-	case u32(c[4:]) != version:
-		return m, fmt.Errorf("it is of version %d, known is %d", u32(c[4:]), version)
-	case h.flags != flagMeta || h.id != no:
+	case gotVersion != version:
+		return m, fmt.Errorf("it is of version %d, known is %d", gotVersion, version)
+	case DecodeHeader(b[:]).Flags != FlagMeta || m.Page != no:
 		return m, errors.New("its header is not that of a meta page")
 	}
-	m.pageSize = int64(u32(c[8:]))
-	if m.pageSize < 512 || m.pageSize > 1<<20 || bits.OnesCount64(uint64(m.pageSize)) != 1 {
-		return m, fmt.Errorf("it says that pages have %d octets", m.pageSize)
+	if m.PageSize < 512 || m.PageSize > 1<<20 || bits.OnesCount64(uint64(m.PageSize)) != 1 {
+		return m, fmt.Errorf("it says that pages have %d octets", m.PageSize)
 	}
-	m.Meta = Meta{Page: no, Root: u64(c[16:]), Freelist: u64(c[32:]), HighWater: u64(c[40:]), Txid: u64(c[48:])}
 	return m, nil
 }
 
@@ -289,28 +264,12 @@ func (f *File) readAt(b []byte, off int64) error {
 	return nil
 }
 
-type header struct {
-	id       uint64
-	flags    uint16
-	count    int
-	overflow uint32
-}
-
-func decodeHeader(b []byte) header {
-	return header{
-		id:       binary.NativeEndian.Uint64(b),
-		flags:    binary.NativeEndian.Uint16(b[8:]),
-		count:    int(binary.NativeEndian.Uint16(b[10:])),
-		overflow: binary.NativeEndian.Uint32(b[12:]),
-	}
-}
-
-func (f *File) header(off int64) (header, error) {
-	var b [headerSize]byte
+func (f *File) header(off int64) (Header, error) {
+	var b [HeaderSize]byte
 	if err := f.read(b[:], off); err != nil {
-		return header{}, err
+		return Header{}, err
 	}
-	return decodeHeader(b[:]), nil
+	return DecodeHeader(b[:]), nil
 }
 
 // Entry is a key with its value, or with a bucket, as a leaf has it.
@@ -357,21 +316,21 @@ func (f *File) Root(m Meta) Bucket { return Bucket{root: m.Root} }
 
 // Bucket returns the bucket that is the value of e.
 func (f *File) Bucket(e Entry) (Bucket, error) {
-	var b [bucketSize]byte
-	if !e.IsBucket || e.size < bucketSize {
+	var b [BucketSize]byte
+	if !e.IsBucket || e.size < BucketSize {
 		return Bucket{}, errors.New("it is no bucket")
 	}
 	if err := f.read(b[:], e.off); err != nil {
 		return Bucket{}, err
 	}
-	root := binary.NativeEndian.Uint64(b[:])
+	root := BucketRoot(b[:])
 	if root != 0 {
 		return Bucket{root: root}, nil
 	}
-	if e.size < bucketSize+headerSize {
+	if e.size < BucketSize+HeaderSize {
 		return Bucket{}, errors.New("it is cut")
 	}
-	return Bucket{off: e.off + bucketSize, size: int64(e.size - bucketSize)}, nil
+	return Bucket{off: e.off + BucketSize, size: int64(e.size - BucketSize)}, nil
 }
 
 // Walker walks trees that have no page in common: those of one state.
@@ -425,7 +384,7 @@ func (w *Walker) Walk(b Bucket, entry func(Entry) error) error {
 		return w.page(b.root, nil, nil, 0)
 	}
 	h, err := w.f.header(b.off)
-	if err == nil && h.flags != flagLeaf {
+	if err == nil && h.Flags != FlagLeaf {
 		err = errors.New("a bucket within a leaf is no leaf itself")
 	}
 	page := uint64(b.off / w.f.pageSize)
@@ -433,14 +392,14 @@ func (w *Walker) Walk(b Bucket, entry func(Entry) error) error {
 		w.damage(Damage{Kind: KindLeaf, Page: page, Reason: err.Error()})
 		return nil
 	}
-	if b.size > headerSize {
+	if b.size > HeaderSize {
 		w.recount(KindLeaf, page, b.off, &h)
 	}
-	if h.count == 0 && b.size > headerSize {
+	if h.Count == 0 && b.size > HeaderSize {
 		w.damage(Damage{Kind: KindLeaf, Page: page, Reason: "a bucket within a leaf holds something, and says that it has no elements"})
 		return nil
 	}
-	if h.id != 0 {
+	if h.ID != 0 {
 		w.damage(Damage{Kind: KindLeaf, Page: page, Whole: true, Reason: "a bucket within a leaf has a page number"})
 	}
 	return w.leaf(page, b.off, b.off+b.size, h, nil, nil)
@@ -459,7 +418,7 @@ func (w *Walker) page(no uint64, low, high []byte, depth int) error {
 		bad(KindPage, "there is no such page, the file has %d", f.Pages())
 		return nil
 	}
-	if depth > maxDepth {
+	if depth > MaxDepth {
 		bad(KindPage, "the tree is too deep")
 		return nil
 	}
@@ -470,23 +429,23 @@ func (w *Walker) page(no uint64, low, high []byte, depth int) error {
 		return nil
 	}
 	kind := KindLeaf
-	switch h.flags {
-	case flagLeaf:
-	case flagBranch:
+	switch h.Flags {
+	case FlagLeaf:
+	case FlagBranch:
 		kind = KindBranch
 	default:
 		bad(KindPage, "it is neither a branch nor a leaf")
 		return nil
 	}
-	if h.id != no {
-		bad(kind, "it takes itself for page %d", h.id)
+	if h.ID != no {
+		bad(kind, "it takes itself for page %d", h.ID)
 		return nil
 	}
 	w.recount(kind, no, off, &h)
-	run := uint64(h.overflow) + 1
+	run := uint64(h.Overflow) + 1
 	if n, ok := f.run(off, h); ok && n != run {
 		w.damage(Damage{Kind: kind, Page: no, Whole: true, Reason: fmt.Sprintf(
-			"it says that it goes on over %d pages, and its content over %d", h.overflow, n-1)})
+			"it says that it goes on over %d pages, and its content over %d", h.Overflow, n-1)})
 		run = n
 	}
 	if run > f.Pages()-no {
@@ -514,96 +473,78 @@ func (w *Walker) page(no uint64, low, high []byte, depth int) error {
 
 // recount corrects a damaged count. The first element's content begins where the elements end, so
 // its position tells their number. All elements have to agree with that.
-func (w *Walker) recount(kind Kind, no uint64, off int64, h *header) {
-	var pos [4]byte
-	at := off + headerSize
-	if kind == KindLeaf {
-		at += 4 // behind the flags
-	}
-	if w.f.read(pos[:], at) != nil {
+func (w *Walker) recount(kind Kind, no uint64, off int64, h *Header) {
+	var first [ElementSize]byte
+	if w.f.read(first[:], off+HeaderSize) != nil {
 		return
 	}
 	fixed := *h
-	fixed.count = int(uint16(binary.NativeEndian.Uint32(pos[:]) / elementSize))
-	if fixed.count == 0 || fixed.count == h.count {
+	fixed.Count = int(uint16(h.Element(first[:], 0).Key / ElementSize))
+	if fixed.Count == 0 || fixed.Count == h.Count {
 		return
 	}
 	if _, ok := w.f.run(off, fixed); ok {
-		w.damage(Damage{Kind: kind, Page: no, Whole: true, Reason: fmt.Sprintf("it says that it has %d elements, and has %d", h.count, fixed.count)})
+		w.damage(Damage{Kind: kind, Page: no, Whole: true, Reason: fmt.Sprintf("it says that it has %d elements, and has %d", h.Count, fixed.Count)})
 		*h = fixed
 	}
 }
 
 // run returns how many pages a branch or leaf takes by its content, which is in
 // the order of its elements, one behind the other; not ok if that is not so.
-func (f *File) run(off int64, h header) (pages uint64, ok bool) {
-	if h.count == 0 {
-		return 1, h.flags == flagLeaf
+func (f *File) run(off int64, h Header) (pages uint64, ok bool) {
+	if h.Count == 0 {
+		return 1, h.Flags == FlagLeaf
 	}
 	elements, err := f.table(off, f.size, h, nil)
 	if err != nil {
 		return 0, false
 	}
 	end := int64(len(elements))
-	for i := range h.count {
-		e := elements[i*elementSize:]
-		u32 := func(at int) int64 { return int64(binary.NativeEndian.Uint32(e[at:])) }
-		pos, size := u32(0), u32(4)
-		if h.flags == flagLeaf {
-			pos, size = u32(4), u32(8)+u32(12)
-		}
-		if int64(i)*elementSize+pos != end {
+	for i := range h.Count {
+		e := h.Element(elements, i)
+		if e.Key != end {
 			return 0, false
 		}
-		end += size
+		end = e.End
 	}
-	return uint64((headerSize + end + f.pageSize - 1) / f.pageSize), true
+	return uint64((HeaderSize + end + f.pageSize - 1) / f.pageSize), true
 }
 
 // firstKey returns the first key of a branch or leaf, nil if it has none.
-func (w *Walker) firstKey(off, end int64, h header) ([]byte, error) {
-	if h.count == 0 {
+func (w *Walker) firstKey(off, end int64, h Header) ([]byte, error) {
+	if h.Count == 0 {
 		return nil, nil
 	}
-	var b [elementSize]byte
-	at := off + headerSize
-	if at+elementSize > end {
+	var b [ElementSize]byte
+	at := off + HeaderSize
+	if at+ElementSize > end {
 		return nil, io.ErrUnexpectedEOF
 	}
 	if err := w.f.read(b[:], at); err != nil {
 		return nil, err
 	}
-	pos, ksize := int64(binary.NativeEndian.Uint32(b[:])), int64(binary.NativeEndian.Uint32(b[4:]))
-	if h.flags == flagLeaf {
-		pos, ksize = int64(binary.NativeEndian.Uint32(b[4:])), int64(binary.NativeEndian.Uint32(b[8:]))
-	}
-	if ksize == 0 || ksize > maxKey || at+pos+ksize > end {
+	e := h.Element(b[:], 0)
+	if e.KeySize() == 0 || e.KeySize() > maxKey || at+e.Value > end {
 		return nil, errors.New("its first key lies outside")
 	}
-	return w.f.ReadAt(nil, at+pos, int(ksize))
+	return w.f.ReadAt(nil, at+e.Key, int(e.KeySize()))
 }
 
 // table reads the elements of a page that goes from off to end.
-func (f *File) table(off, end int64, h header, buf []byte) ([]byte, error) {
-	n := int64(h.count) * elementSize
-	if off+headerSize+n > end {
-		return buf, fmt.Errorf("it says that it has %d elements, and ends before", h.count)
+func (f *File) table(off, end int64, h Header, buf []byte) ([]byte, error) {
+	n := h.TableSize()
+	if off+HeaderSize+n > end {
+		return buf, fmt.Errorf("it says that it has %d elements, and ends before", h.Count)
 	}
-	return f.ReadAt(buf, off+headerSize, int(n))
+	return f.ReadAt(buf, off+HeaderSize, int(n))
 }
 
-// fits reports whether the number of elements is right: the content of the first,
-// whose place stands at in it, begins where the elements end.
-func (h *header) fits(elements []byte, at int) bool {
-	return int64(binary.NativeEndian.Uint32(elements[at:])) == int64(h.count)*elementSize
-}
-
-func (w *Walker) branch(no uint64, off, end int64, h header, low, high []byte, depth int) error {
+func (w *Walker) branch(no uint64, off, end int64, h Header, low, high []byte, depth int) error {
 	report := func(reason string) {
 		w.damage(Damage{Kind: KindBranch, Page: no, Reason: reason, Low: bytes.Clone(low), High: bytes.Clone(high)})
 	}
 	elements, err := w.f.table(off, end, h, nil)
-	if err == nil && h.count == 0 {
+	if err == nil && h.Count == 0 {
 		err = errors.New("it has no elements")
 	}
 	if err != nil {
@@ -614,15 +555,13 @@ func (w *Walker) branch(no uint64, off, end int64, h header, low, high []byte, d
 		key  []byte
 		page uint64
 	}
-	children := make([]child, 0, h.count)
-	used, sound := int64(0), h.fits(elements, 0)
-	for i := range h.count {
-		e := elements[i*elementSize:]
-		pos, ksize := int64(binary.NativeEndian.Uint32(e)), int64(binary.NativeEndian.Uint32(e[4:]))
-		c := child{page: binary.NativeEndian.Uint64(e[8:])}
-		at := off + headerSize + int64(i)*elementSize + pos
+	children := make([]child, 0, h.Count)
+	used, sound := int64(0), h.CountMatches(elements)
+	for i := range h.Count {
+		e := h.Element(elements, i)
+		c, at, ksize := child{page: e.Child}, off+HeaderSize+e.Key, e.KeySize()
 		used += ksize
-		if pos < int64(h.count-i)*elementSize || ksize == 0 || ksize > maxKey || at+ksize > end || used > end-off {
+		if e.Key < h.TableSize() || ksize == 0 || ksize > maxKey || at+ksize > end || used > end-off {
 			sound = false
 		} else if c.key, err = w.f.ReadAt(nil, at, int(ksize)); err != nil {
 			c.key, sound = nil, false
@@ -658,7 +597,7 @@ func (w *Walker) branch(no uint64, off, end int64, h header, low, high []byte, d
 	return nil
 }
 
-func (w *Walker) leaf(no uint64, off, end int64, h header, low, high []byte) error {
+func (w *Walker) leaf(no uint64, off, end int64, h Header, low, high []byte) error {
 	outside, misfiled := "", false
 	bad, err := w.f.leaf(no, off, end, h, func(e Entry) error {
 		misfiled = w.misfiled(e.Key) || misfiled
@@ -689,22 +628,20 @@ func (w *Walker) misfiled(key []byte) bool {
 }
 
 // leaf calls entry for what a leaf holds. It says what makes no sense.
-func (f *File) leaf(no uint64, off, end int64, h header, entry func(Entry) error) (bad string, err error) {
+func (f *File) leaf(no uint64, off, end int64, h Header, entry func(Entry) error) (bad string, err error) {
 	elements, err := f.table(off, end, h, nil)
 	if err != nil {
 		return err.Error(), nil
 	}
-	if h.count > 0 && !h.fits(elements, 4) {
+	if h.Count > 0 && !h.CountMatches(elements) {
 		bad = "it has another number of elements than it says"
 	}
 	used := int64(0)
 	var last, key []byte
-	for i := range h.count {
-		e := elements[i*elementSize:]
-		u32 := func(at int) int64 { return int64(binary.NativeEndian.Uint32(e[at:])) }
-		flags, pos, ksize, vsize := u32(0), u32(4), u32(8), u32(12)
-		at := off + headerSize + int64(i)*elementSize + pos
-		if flags > 1 || pos < int64(h.count-i)*elementSize || ksize == 0 || ksize > maxKey || at+ksize+vsize > end || used+ksize+vsize > end-off {
+	for i := range h.Count {
+		e := h.Element(elements, i)
+		at, ksize, vsize := off+HeaderSize+e.Key, e.KeySize(), e.End-e.Value
+		if e.Flags > FlagBucket || e.Key < h.TableSize() || ksize == 0 || ksize > maxKey || at+ksize+vsize > end || used+ksize+vsize > end-off {
 			bad = fmt.Sprintf("element %d makes no sense", i)
 			continue
 		}
@@ -717,7 +654,7 @@ func (f *File) leaf(no uint64, off, end int64, h header, entry func(Entry) error
 			bad = fmt.Sprintf("the key of element %d is out of order", i)
 		}
 		last = append(last[:0], key...)
-		if err := entry(Entry{Page: no, Key: key, IsBucket: flags == 1, f: f, off: at + ksize, size: int(vsize)}); err != nil {
+		if err := entry(Entry{Page: no, Key: key, IsBucket: e.Flags == FlagBucket, f: f, off: at + ksize, size: int(vsize)}); err != nil {
 			return bad, err
 		}
 	}
@@ -746,17 +683,17 @@ func (f *File) Scan(ctx context.Context, progress func(int), entry func(Entry) e
 		}
 		off := int64(no) * f.pageSize
 		h, err := f.header(off)
-		if err != nil || h.flags != flagLeaf || h.count == 0 {
+		if err != nil || h.Flags != FlagLeaf || h.Count == 0 {
 			continue
 		}
-		run := uint64(h.overflow) + 1
+		run := uint64(h.Overflow) + 1
 		if n, ok := f.run(off, h); ok {
 			run = n
 		}
 		run = min(run, pages-no)
 		end := min(off+int64(run)*f.pageSize, f.size)
 		_, err = f.leaf(no, off, end, h, func(e Entry) error {
-			if f.scanned += int64(len(e.Key) + elementSize); f.scanned > scanFactor*f.size+1<<20 {
+			if f.scanned += int64(len(e.Key) + ElementSize); f.scanned > scanFactor*f.size+1<<20 {
 				return errSpent
 			}
 			if e.IsBucket {
@@ -781,11 +718,11 @@ func (f *File) inline(e Entry, entry func(Entry) error) error {
 		return nil
 	}
 	h, err := f.header(b.off)
-	if err != nil || h.flags != flagLeaf || h.count == 0 {
+	if err != nil || h.Flags != FlagLeaf || h.Count == 0 {
 		return nil
 	}
 	_, err = f.leaf(e.Page, b.off, b.off+b.size, h, func(e Entry) error {
-		if f.scanned += int64(len(e.Key) + elementSize); f.scanned > scanFactor*f.size+1<<20 || e.IsBucket {
+		if f.scanned += int64(len(e.Key) + ElementSize); f.scanned > scanFactor*f.size+1<<20 || e.IsBucket {
 			return nil
 		}
 		return entry(e)
@@ -813,19 +750,19 @@ func (f *File) freeCount(m Meta) (n uint64, at int64, err error) {
 	if err != nil {
 		return 0, 0, bad("%v", err)
 	}
-	if h.flags != flagFreelist || h.id != m.Freelist {
+	if h.Flags != FlagFreelist || h.ID != m.Freelist {
 		return 0, 0, bad("it is none")
 	}
-	end := min(off+(int64(h.overflow)+1)*f.pageSize, f.size)
-	at, n = off+headerSize, uint64(h.count)
-	if h.count == 0xFFFF {
-		var b [8]byte
+	end := min(off+(int64(h.Overflow)+1)*f.pageSize, f.size)
+	at, n = off+HeaderSize, uint64(h.Count)
+	if h.Count == LongFreelist {
+		var b [PageIDSize]byte
 		if err := f.read(b[:], at); err != nil {
 			return 0, 0, bad("%v", err)
 		}
-		at, n = at+8, binary.NativeEndian.Uint64(b[:])
+		at, n = at+PageIDSize, FreelistEntry(b[:], 0)
 	}
-	if n > uint64(max(end-at, 0))/8 {
+	if n > uint64(max(end-at, 0))/PageIDSize {
 		return 0, 0, bad("it says that it names %d pages, and ends before", n)
 	}
 	return n, at, nil
@@ -841,13 +778,13 @@ func (f *File) Freelist(m Meta) ([]uint64, error) {
 	if err != nil {
 		return nil, err
 	}
-	b, err := f.ReadAt(nil, at, int(n)*8)
+	b, err := f.ReadAt(nil, at, int(n)*PageIDSize)
 	if err != nil {
 		return nil, bad("%v", err)
 	}
 	ids := make([]uint64, n)
 	for i := range ids {
-		ids[i] = binary.NativeEndian.Uint64(b[8*i:])
+		ids[i] = FreelistEntry(b, i)
 		if ids[i] < 2 || ids[i] >= m.HighWater || i > 0 && ids[i] <= ids[i-1] {
 			return nil, bad("it names page %d, out of order or out of range", ids[i])
 		}
@@ -869,21 +806,21 @@ func (f *File) Info(no uint64) PageInfo {
 		return i
 	}
 	h, err := f.header(int64(no) * f.pageSize)
-	if err != nil || h.id != no {
+	if err != nil || h.ID != no {
 		return i
 	}
-	switch h.flags {
-	case flagBranch:
+	switch h.Flags {
+	case FlagBranch:
 		i.Kind = KindBranch
-	case flagLeaf:
+	case FlagLeaf:
 		i.Kind = KindLeaf
-	case flagMeta:
+	case FlagMeta:
 		i.Kind = KindMeta
-	case flagFreelist:
+	case FlagFreelist:
 		i.Kind = KindFreelist
 	default:
 		return i
 	}
-	i.Overflow = h.overflow
+	i.Overflow = h.Overflow
 	return i
 }
