@@ -13,7 +13,7 @@ import (
 // upstream is the name of the export that holds messages.
 const upstream = "UP"
 
-// hold lets an export begin, go on or end, as if a hub had so much.
+// hold starts, advances or ends an export's hold, as a hub's acknowledgements would.
 func (s *sim) hold() {
 	st := s.pick(func(st *mstream) bool { return slices.Contains([]string{"KEEP", "WORK", "WANT"}, st.cfg.Name) })
 	if st == nil {
@@ -77,12 +77,12 @@ func (w *world) hold(name string, h *command.Hold) result {
 // lacks reports whether the hub lacks a message that the stream keeps for it.
 func (s *mstream) lacks(seq uint64) bool { return s.hold != nil && seq > s.hold.Through }
 
-// release removes from a work queue what is consumed and at the hub.
+// release removes the work-queue messages that are consumed and stored at the hub.
 func (s *mstream) release() {
 	s.remove(func(m *storage.Message) bool { return s.consumed[m.Seq] && !s.lacks(m.Seq) })
 }
 
-// heldAs tells how a stream's hold differs from what was observed.
+// heldAs describes how the observed holds differ from the model's.
 func (s *mstream) heldAs(got []command.Hold) string {
 	var want []command.Hold
 	if s.hold != nil {

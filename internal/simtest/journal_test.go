@@ -18,14 +18,15 @@ import (
 	"petiole/storage/wal"
 )
 
-// journal is what a node has committed, and what its streams were at some records.
+// journal holds the records that a node has committed, and images of its streams at some of these
+// records.
 type journal struct {
 	t       *testing.T
 	rng     *rand.Rand
 	records []wal.Record
 	images  []*image
-	slice   int                    // Options.SweepSlice, which has to be the same everywhere
-	newest  map[string]storage.LSN // by directory, of images
+	slice   int                    // Options.SweepSlice, which must be the same on node and twin
+	newest  map[string]storage.LSN // LSN of the newest image, by stream directory
 	mixer   mixer
 }
 
@@ -33,16 +34,16 @@ func newJournal(t *testing.T, seed uint64) *journal {
 	return &journal{t: t, rng: rand.New(rand.NewPCG(seed, 9)), newest: map[string]storage.LSN{}}
 }
 
-// image is what a stream's checkpoint has.
+// image is the content of a stream's checkpoint.
 type image struct {
-	group   string // name of its directory
+	group   string // name of the stream's directory
 	applied storage.LSN
 	state   storage.State
 	msgs    []storage.Message
 	kvs     map[string][]byte
 }
 
-// segmentSuffix ends the names of the log's live segments.
+// segmentSuffix is the file name suffix of the log's live segments.
 const segmentSuffix = ".wal"
 
 // archiver is a file system that copies each segment before the log recycles or removes it.
@@ -84,7 +85,7 @@ func (j *journal) read(m *machine) error {
 	return err
 }
 
-// capture makes a checkpoint now and then and keeps what it says.
+// capture occasionally runs a checkpoint and saves the resulting images.
 func (s *sim) capture() {
 	if s.journal == nil || s.journal.rng.IntN(5) > 0 || s.m.full.Load() {
 		return
@@ -97,7 +98,7 @@ func (s *sim) capture() {
 	}
 }
 
-// look returns the images of a machine's streams that have changed since the last time.
+// look returns the images of the streams that have changed since the last call.
 func (j *journal) look(m *machine) []*image {
 	var list []*image
 	dirs, err := os.ReadDir(filepath.Join(m.dir, "streams"))
@@ -125,8 +126,8 @@ func (j *journal) look(m *machine) []*image {
 
 func (m *machine) streamDir(group string) string { return filepath.Join(m.dir, "streams", group) }
 
-// image reads a copy of a stream's files, which may be open but not written to. It leaves
-// out damaged messages.
+// image reads a copy of a stream's files. The files may be open, but must not be written to during
+// the copy. It omits damaged messages.
 func (m *machine) image(group string) (*image, error) {
 	dir := m.outside("copy")
 	for _, name := range []string{msgstore.FileName, msgstore.FloorName} {

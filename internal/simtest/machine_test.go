@@ -19,33 +19,33 @@ import (
 	"petiole/storage/vfs/simfs"
 )
 
-// machine is a computer with one disk: what the log has is in wal, what bbolt
-// has in bolt; both are on the same power.
+// machine is a simulated computer with one disk. wal holds the log's files and bolt holds bbolt's
+// files. A power cut affects both.
 type machine struct {
 	dir      string
 	rng      *rand.Rand
-	spaceRNG *rand.Rand // of its own: a disk that fills up changes nothing else
+	spaceRNG *rand.Rand // separate, so that a full disk does not change other random choices
 	wal      *simfs.FS
 	bolt     *simbolt.Disk
 
 	broken string // see router
 
-	off atomic.Bool // power cut, or process killed
+	off atomic.Bool // the power is cut or the process is killed
 
 	mu     sync.Mutex
-	ops    int // of the log's disk, in this life
-	cutAt  int // operation to cut at; 0: none
-	failAt int // operation to fail
+	ops    int // operations on the log's disk in this life
+	cutAt  int // operation at which the power is cut; 0: none
+	failAt int // operation that fails
 	failOp func(simfs.Op) bool
-	err    error // what it fails with
-	fault  bool  // has failed, or is going to
-	lazy   int   // how many times an operation yields
-	callAt int   // operation to call call at
+	err    error // error of that operation
+	fault  bool  // an operation has failed or is going to fail
+	lazy   int   // number of times that an operation yields the processor
+	callAt int   // operation at which call runs
 	call   func()
-	what   string // the last thing that was made to happen
+	what   string // description of the last injected fault
 
-	// The disk is full from operation fullAt of the workload until roomAt (0: it
-	// is not in this life). wasFull stays until the next life.
+	// The disk is full from workload operation fullAt until roomAt; 0 means not in this life.
+	// wasFull stays set until the next life.
 	fullAt, roomAt int
 	full, wasFull  atomic.Bool
 	roomSince      time.Time
@@ -64,7 +64,7 @@ func (m *machine) fillUp() {
 	}
 }
 
-// space fills the disk, or makes room, when operation n of the workload begins.
+// space fills the disk or frees it, if that is planned for workload operation n.
 func (m *machine) space(n int) {
 	switch n {
 	case m.fullAt:
@@ -74,7 +74,7 @@ func (m *machine) space(n int) {
 	}
 }
 
-// fill leaves so many octets of the disk free.
+// fill fills the disk until only free bytes remain.
 func (m *machine) fill(free int64) {
 	m.full.Store(true)
 	m.wasFull.Store(true)
@@ -89,8 +89,7 @@ func (m *machine) makeRoom() {
 	m.roomSince = time.Now()
 }
 
-// newMachine returns the machine of a seed; of several that a seed has each has a
-// number.
+// newMachine returns a machine for a seed. number distinguishes several machines of one seed.
 func newMachine(t *testing.T, seed, number uint64) *machine {
 	base := "/dev/shm" // bbolt's syncs cost nothing there
 	if _, err := os.Stat(base); err != nil {
@@ -110,8 +109,8 @@ func newMachine(t *testing.T, seed, number uint64) *machine {
 	return m
 }
 
-// close removes what the machine has on the real disk, which is memory: that of
-// thousands of seeds would not fit.
+// close removes the machine's real files. They are in tmpfs, and the files of thousands of seeds
+// would not fit in memory.
 func (m *machine) close() {
 	m.bolt.Close()
 	_ = os.RemoveAll(filepath.Dir(m.dir))
@@ -135,13 +134,13 @@ func (m *machine) boot() {
 	m.fillUp()
 }
 
-// hook sees every change of the log's disk.
+// hook is called for every change to the log's disk.
 func (m *machine) hook(op simfs.Op, name string) error {
 	if m.off.Load() {
 		return simfs.ErrPowerOff
 	}
 	for range m.lazy {
-		runtime.Gosched() // a slow disk: others come in between
+		runtime.Gosched() // simulate a slow disk, so that other goroutines run
 	}
 	m.mu.Lock()
 	m.ops++
@@ -163,8 +162,8 @@ func (m *machine) hook(op simfs.Op, name string) error {
 	if slow && call != nil {
 		call()
 	}
-	if slow && op == simfs.OpWrite { // with others the log holds locks that are waited for
-		time.Sleep(time.Millisecond) // what was called comes as far as it can without this disk
+	if slow && op == simfs.OpWrite { // during other operations the log holds contended locks
+		time.Sleep(time.Millisecond) // let the called function run until it needs this disk
 	}
 	if cut {
 		m.powerOff()
@@ -181,7 +180,7 @@ func opName(op simfs.Op) string {
 	return fmt.Sprint("operation ", int(op))
 }
 
-// powerOff ends everything at once. It may be called from within an operation.
+// powerOff cuts the power. It may be called from within a disk operation.
 func (m *machine) powerOff() {
 	if m.off.Swap(true) {
 		return
@@ -189,7 +188,7 @@ func (m *machine) powerOff() {
 	m.bolt.Off()
 }
 
-// plan decides how this life ends, if not by its own end.
+// plan schedules the fault that ends this life.
 func (m *machine) plan(kind string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -215,16 +214,16 @@ func (m *machine) plan(kind string) {
 	}
 }
 
-// cutWithin has the power fail at one of the next n operations.
+// cutWithin cuts the power at one of the next n operations.
 func (m *machine) cutWithin(n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.cutAt = m.ops + 1 + m.rng.IntN(n)
 }
 
-// callWithin has f called at one of the next n operations; from then on others
-// come as far as they can before each write, until stop is called. It is not for a
-// log that is synced later: that one holds a lock when it does.
+// callWithin calls f at one of the next n operations. From then until stop is called, each write
+// first lets the other goroutines run until they block. Do not use it with a sync interval, because
+// the log then holds a lock while it writes.
 func (m *machine) callWithin(n int, f func()) (stop func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -236,8 +235,7 @@ func (m *machine) callWithin(n int, f func()) (stop func()) {
 	}
 }
 
-// next makes the disk what is found after the end of a life; nothing may use it
-// any more.
+// next puts the disk into the state that the next life finds. The old life must no longer use it.
 func (m *machine) next(power bool) error {
 	m.powerOff()
 	m.wal.SetHook(nil)
@@ -249,8 +247,8 @@ func (m *machine) next(power bool) error {
 	return m.bolt.Kill()
 }
 
-// watchdog ends the test if a seed takes longer than anything but a deadlock of
-// locks does, which synctest does not see. It runs outside of the bubble.
+// watchdog ends the test if a seed runs so long that it must be a mutex deadlock, which synctest
+// does not detect. It runs outside the bubble.
 func watchdog(seed uint64, limit time.Duration) (stop func() bool) {
 	return time.AfterFunc(limit, func() {
 		debug.SetTraceback("all")

@@ -11,23 +11,23 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// What the model does not know, and a twin has to follow all the same: a stream whose
-// retention changes, and consumers of all kinds that change while they deliver. Nobody
-// looks at the answers.
+// This file adds a workload that the model does not cover, but that a twin must still reproduce: a
+// stream whose retention policy changes, and consumers of all kinds that are updated while they
+// deliver. The responses are not checked.
 
 // mixed is the name of that stream.
 const mixed = "MIX"
 
 var mixedConsumers = []string{"M1", "M2", "M3", "M4"}
 
-// mixer is who uses the stream.
+// mixer is the client of that stream.
 type mixer struct {
 	inbox   *broker.Subscription
 	pushed  map[string]*broker.Subscription // by deliver subject
-	replies []string                        // to acknowledge to
+	replies []string                        // reply subjects of unacknowledged deliveries
 }
 
-// mix does a few things to the stream.
+// mix runs a few random operations on the stream.
 func (s *sim) mix() {
 	x, rng := &s.journal.mixer, s.journal.rng
 	if x.inbox == nil || x.inbox != s.inboxes[mixed] {
@@ -109,7 +109,7 @@ func (s *sim) mixRequest(subject string, body any) {
 	}
 }
 
-// mixAck says something about a message that was delivered.
+// mixAck sends a random kind of acknowledgement for a delivered message.
 func (s *sim) mixAck() {
 	to := s.journal.mixer.reply(s)
 	if to == "" {
@@ -120,7 +120,7 @@ func (s *sim) mixAck() {
 	s.send(to, "", nil, []byte(say))
 }
 
-// reply returns where to acknowledge one of the messages delivered; "" if there is none.
+// reply returns the reply subject of a delivered message, or "" if there is none.
 func (x *mixer) reply(s *sim) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -129,7 +129,7 @@ func (x *mixer) reply(s *sim) string {
 	}
 	i := s.journal.rng.IntN(len(x.replies))
 	to := x.replies[i]
-	if s.journal.rng.IntN(4) > 0 { // or it may be done again
+	if s.journal.rng.IntN(4) > 0 { // otherwise keep it, so that it may be acknowledged again
 		x.replies = slices.Delete(x.replies, i, i+1)
 	}
 	return to
@@ -157,7 +157,7 @@ func (s *sim) mixedConsumer(name string) api.ConsumerConfig {
 		MaxDeliver:    []int{-1, 1, 3}[rng.IntN(3)],
 		MemoryStorage: name == "M4",
 	}
-	if name == "M1" || name == "M2" { // what cannot change later
+	if name == "M1" || name == "M2" { // settings that an update cannot change
 		cfg.AckPolicy = api.AckExplicit
 	}
 	if rng.IntN(2) == 0 {

@@ -13,26 +13,26 @@ import (
 	"petiole/storage"
 )
 
-// world is what the engine should hold after a number of operations: written
-// down as plainly as possible, and without knowing how the engine works.
+// world is the model: the state that the engine should have after some operations. It is written as
+// simply as possible and independently of the engine.
 type world struct {
 	streams map[string]*mstream
 }
 
 type mstream struct {
 	cfg       api.StreamConfig
-	life      int // which of the streams that had the name
+	life      int // distinguishes streams that had the same name
 	msgs      []storage.Message
 	last      uint64
 	lastTime  int64
-	stored    map[uint64]int64 // when messages published were stored, by the age clock
+	stored    map[uint64]int64 // store time of each published message, on the age clock
 	ids       map[string]idEntry
-	window    clocks                      // when ids were looked at last
-	began     clocks                      // of this life of the node
+	window    clocks                      // time of the last message ID lookup
+	began     clocks                      // clocks at the start of this life
 	positions map[string]command.Position // by edge
-	consumers map[string]map[uint64]bool  // by name; what was acknowledged
+	consumers map[string]map[uint64]bool  // acknowledged sequences, by consumer name
 	hold      *command.Hold               // nil: none
-	consumed  map[uint64]bool             // of a work queue, also what waits for a hub
+	consumed  map[uint64]bool             // work queue: consumed sequences, including those held for a hub
 }
 
 type idEntry struct {
@@ -40,12 +40,11 @@ type idEntry struct {
 	time int64 // by the steady clock
 }
 
-// clocks is a moment: what the clock that ids age by says, and what the wall
-// clock does.
+// clocks is one instant on the steady clock and on the wall clock.
 type clocks struct{ steady, wall int64 }
 
-// begin sets the clocks that ids age by at a start of the node: they go on from
-// where they were, by what has passed since by the wall clock.
+// begin sets the steady clocks at a start of the node. Each advances by the wall clock time that
+// has passed since its last use.
 func (w *world) begin(wall int64) {
 	for _, s := range w.streams {
 		s.began = clocks{wall, wall}
@@ -55,12 +54,12 @@ func (w *world) begin(wall int64) {
 	}
 }
 
-// result is what an operation answers.
+// result is an operation's expected response.
 type result struct {
 	seq     uint64
 	dup     bool
-	code    uint16 // of the error, 0 if none
-	removed uint64 // by a purge
+	code    uint16 // error code; 0 if none
+	removed uint64 // messages removed by a purge
 	pos     command.Position
 	posErr  error
 }
@@ -85,7 +84,7 @@ func (w *world) clone() *world {
 	return c
 }
 
-// create makes a stream. life tells it from earlier ones of the name.
+// create creates a stream. life distinguishes it from earlier streams of the same name.
 func (w *world) create(cfg api.StreamConfig, life int) result {
 	if w.streams[cfg.Name] == nil {
 		w.streams[cfg.Name] = &mstream{
@@ -107,7 +106,7 @@ type pub struct {
 	header, data    []byte
 }
 
-// block makes the header block.
+// block builds the header block.
 func (p *pub) block() []byte {
 	var b []byte
 	add := func(key, format string, v any) {
@@ -186,7 +185,7 @@ func (s *mstream) lastOf(subject string) uint64 {
 	return 0
 }
 
-// remove deletes what f selects and returns how much that was.
+// remove deletes the messages that f selects and returns their number.
 func (s *mstream) remove(f func(*storage.Message) bool) uint64 {
 	n := len(s.msgs)
 	s.msgs = slices.DeleteFunc(s.msgs, func(m storage.Message) bool { return f(&m) })
@@ -210,7 +209,7 @@ func (s *mstream) bytes() (n uint64) {
 	return n
 }
 
-// enforce removes what is beyond the limits.
+// enforce removes the messages that exceed the limits.
 func (s *mstream) enforce() {
 	if limit := s.cfg.MaxMsgsPer; limit > 0 {
 		per := map[string]int64{}
@@ -226,7 +225,7 @@ func (s *mstream) enforce() {
 		})
 	}
 	if s.cfg.Discard == api.DiscardNew {
-		return // it refuses what is beyond its limits, and keeps what it has when they are lowered
+		return // with discard new, even lowered limits remove nothing
 	}
 	drop := 0
 	if limit := int(s.cfg.MaxMsgs); limit > 0 && len(s.msgs) > limit {
@@ -315,7 +314,7 @@ func (w *world) ingest(name string, in *command.Ingest) result {
 		return result{pos: pos, posErr: command.ErrOutOfOrder}
 	case ok && in.Incarnation == pos.Incarnation && in.PrevChain != pos.Chain:
 		return result{pos: pos, posErr: command.ErrDiverged}
-	case !ok && in.First != in.Base: // what came before has been refused
+	case !ok && in.First != in.Base: // the previous batch was refused
 		return result{pos: pos, posErr: command.ErrOutOfOrder}
 	}
 	for _, m := range in.Msgs {
@@ -369,7 +368,7 @@ func (w *world) ack(name, consumer string, seq uint64) result {
 	return result{}
 }
 
-// unwanted removes what no consumer of a stream by interest waits for.
+// unwanted removes the messages of an interest stream that no consumer needs.
 func (s *mstream) unwanted() {
 	if s.cfg.Retention == api.InterestPolicy {
 		s.remove(func(m *storage.Message) bool {
@@ -386,13 +385,13 @@ func (s *mstream) unwanted() {
 	}
 }
 
-// wants reports whether a consumer has messages of a subject. All have, but for
-// C2 of WANT: there is much that only C1 keeps.
+// wants reports whether a consumer's filter selects a subject. Only C2 of WANT has a filter, so
+// many messages there are needed by C1 alone.
 func (s *mstream) wants(consumer, subject string) bool {
 	return s.cfg.Name != "WANT" || consumer != "C2" || subject == "want.a" || subject == "want.b"
 }
 
-// observed is what the engine holds.
+// observed is the state read from the engine.
 type observed struct {
 	streams map[string]*ostream
 }
@@ -402,23 +401,23 @@ type ostream struct {
 	state     storage.State
 	msgs      []storage.Message
 	positions map[string]command.Position // by edge
-	consumers map[string]uint64           // by name; what is still to be acknowledged
+	consumers map[string]uint64           // number of messages still to acknowledge, by consumer name
 	holds     []command.Hold
 }
 
 // anybody stands for all consumers that a stream has ever had.
 const anybody = ""
 
-// slack is what may differ from the model.
+// slack describes the permitted differences from the model.
 type slack struct {
-	// maybe tells of acknowledgements that were sent and not confirmed: a
-	// checkpoint may know them though the log has lost them.
+	// maybe reports whether an acknowledgement was sent but not confirmed. A checkpoint may contain
+	// it even though the log has lost it.
 	maybe func(stream string, life int, consumer string, seq uint64) bool
-	now   int64 // the age clock is not later: what may have expired
+	now   int64 // upper bound of the age clock, which decides what may have expired
 }
 
-// differs says what of o is not as in w; "" if nothing. What it is entitled to
-// differ in is taken over by w if adopt is set.
+// differs describes how o differs from w, or returns "". If adopt is set, it copies the permitted
+// differences into w.
 func (w *world) differs(o *observed, sl *slack, adopt bool) string {
 	for name := range o.streams {
 		if w.streams[name] == nil {
@@ -459,7 +458,7 @@ func (s *mstream) differs(o *ostream, sl *slack, adopt bool) string {
 			continue
 		}
 		if i < len(o.msgs) && o.msgs[i].Seq < want.Seq {
-			break // that one is reported, not those after it
+			break // report only the first mismatch
 		}
 		if !s.mayBeGone(want, i == 0, sl) {
 			return fmt.Sprintf("message %d (%s) is missing", want.Seq, show(want))
@@ -523,9 +522,8 @@ func (s *mstream) differs(o *ostream, sl *slack, adopt bool) string {
 	return ""
 }
 
-// mayBeGone reports whether a message may be missing: it is the oldest and has
-// expired, or was acknowledged in a work queue, or by all consumers where they
-// decide.
+// mayBeGone reports whether a message may be missing. That is permitted if it is the oldest and has
+// expired, or if it was acknowledged in a work queue, or by all consumers of an interest stream.
 func (s *mstream) mayBeGone(m *storage.Message, oldest bool, sl *slack) bool {
 	if s.cfg.MaxAge > 0 && oldest && s.stored[m.Seq]+int64(s.cfg.MaxAge) <= sl.now {
 		return true
@@ -534,7 +532,7 @@ func (s *mstream) mayBeGone(m *storage.Message, oldest bool, sl *slack) bool {
 		return false
 	}
 	if s.cfg.Retention == api.WorkQueuePolicy {
-		return sl.maybe(s.cfg.Name, s.life, anybody, m.Seq) // whoever it was may be deleted
+		return sl.maybe(s.cfg.Name, s.life, anybody, m.Seq) // the consumer that acknowledged it may be deleted
 	}
 	if s.cfg.Retention == api.InterestPolicy {
 		for name, acked := range s.consumers {

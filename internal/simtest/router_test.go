@@ -10,16 +10,15 @@ import (
 	"petiole/storage/vfs/simfs"
 )
 
-// router is the file system that the engine is given. The log and the lock are
-// on the disk in memory; the rest, which bbolt maps into memory, are real files
-// of the same machine.
+// router is the file system that the engine uses. It puts the log and the lock on the in-memory
+// disk. All other files are real, because bbolt maps them into memory.
 type router struct {
 	dir  string
 	mem  *simfs.FS
 	real vfs.FS
 	bolt *simbolt.Disk
-	// broken names what the file system does not do as it should: what the
-	// engine would be with a call missing. See TestBroken.
+	// broken names a call that the file system deliberately gets wrong, to imitate a bug in the
+	// engine. See TestBroken.
 	broken string
 }
 
@@ -53,8 +52,8 @@ func (r *router) SyncDir(dir string) error {
 
 func (r *router) Lock(name string) (io.Closer, error) { return r.of(name).Lock(name) }
 
-// Free does not tell of all there is: the engine would make its ballast, which is
-// a real file, so large that most of the time went into that.
+// Free reports less than the true free space. Otherwise the engine would spend most of the test's
+// time creating a large ballast file on the real disk.
 func (r *router) Free(string) (int64, error) {
 	n, err := r.mem.Free(r.dir)
 	return min(n, 64<<20), err
@@ -82,7 +81,7 @@ type sparseFile struct{ vfs.File }
 
 func (f sparseFile) Preallocate(size int64) error { return f.Truncate(size) }
 
-// brokenFile is a file whose syncs are not what they should be.
+// brokenFile is a file whose syncs misbehave.
 type brokenFile struct {
 	vfs.File
 	broken string

@@ -14,7 +14,7 @@ var (
 	flagTries = flag.Int("tries", 1, "how often to simulate each seed")
 )
 
-// enoughSeeds is how many seeds make the averages of counts reliable.
+// enoughSeeds is the number of seeds from which the average counts are reliable.
 const enoughSeeds = 25
 
 // runSeeds simulates the seeds that the flags select, few by default, and stops at the
@@ -48,7 +48,7 @@ func runSeeds(t *testing.T, few uint64, simulate func(seed uint64) (counts, []st
 		}
 	}
 	t.Logf("%d seeds in %v: %+v", n, time.Since(start).Round(time.Millisecond), total)
-	// A simulation that does nothing finds nothing.
+	// Make sure that the simulation did enough work to find anything.
 	if n := int(n); n >= enoughSeeds && (total.Acked < 50*n || total.Cuts < n/2 || total.Lost < n/4 || total.Read < 15*n || total.InSweep < n/10) {
 		t.Error("the simulation does too little")
 	}

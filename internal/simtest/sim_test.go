@@ -31,8 +31,8 @@ func TestSimulation(t *testing.T) {
 	runSeeds(t, 50, func(seed uint64) (counts, []string, error) { return simulate(t, seed, *flagBroken) })
 }
 
-// TestBroken checks the simulation: what a missing or wrong call does to the
-// store it has to find, and soon.
+// TestBroken tests the simulation itself. It must detect a missing or wrong disk call within a few
+// seeds.
 func TestBroken(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes a while")
@@ -50,16 +50,16 @@ func TestBroken(t *testing.T) {
 	}
 }
 
-// counts says what a simulation did.
+// counts holds a simulation's statistics.
 type counts struct {
 	Lives, Cuts, Kills, Clean, Errors int
 	Ops, Acked, Refused               int
-	Lost                              int // operations not acknowledged that were lost
+	Lost                              int // unacknowledged operations that were lost
 	Read                              int // messages compared after a start
 	Delivered, Acks                   int
 	Full                              int // lives in which the disk was full for a while
-	Sweeps                            int // deletions of consumers that left much to remove
-	InSweep                           int // lives that ended before it was
+	Sweeps                            int // consumer deletions that left many messages to remove
+	InSweep                           int // lives that ended during a sweep
 	Compared                          int // states of streams compared with a twin
 }
 
@@ -93,44 +93,44 @@ type sim struct {
 	relaxed time.Duration // SyncInterval
 	err     error
 
-	// base is what no power cut can take, tail what has been acknowledged: the
-	// same thing unless the log is synced later. ops are the operations since
-	// base, of which the first done are in tail.
+	// base is the model of the durable state, and tail of the acknowledged state. They differ only
+	// with a sync interval. ops lists the operations since base; the first done of them are in
+	// tail.
 	base, tail *world
 	ops        []*op
 	done       int
-	sure       int // of ops, so many are known to be there: the process was killed, or ended well
+	sure       int // number of ops known to be on disk, after a kill or a clean stop
 
-	count   int // for what has to be unique
-	life    int // of streams
+	count   int // source of unique numbers
+	life    int // counter of stream creations
 	now     int64
-	spans   []span          // lives from which the node may know what time it is
-	lead    int64           // of the wall clock the age clock is, at most
-	oldIDs  int             // how long ids up to this one are known is not certain
-	started int64           // when the node was, of this life, Unix ns
+	spans   []span          // lives from which the node's saved clock may date
+	lead    int64           // upper bound of the age clock's lead over the wall clock
+	oldIDs  int             // message IDs up to this one may or may not be in the duplicate window
+	started int64           // start of this life, Unix ns
 	sent    map[string]bool // acknowledgements sent, by stream, life, consumer, sequence
 	durable map[string]durable
 	edges   map[string]*edge
 
-	// Of one life of the node.
+	// State of the current life.
 	slice    int  // Options.SweepSlice
-	midSweep bool // the power is to fail in the midst of a sweep
+	midSweep bool // cut the power during a sweep
 	srv      *broker.Server
 	e        *jetstream.Engine
-	pub      *broker.Publisher // one client, so that nothing overtakes what was sent before
+	pub      *broker.Publisher // a single client, so that operations stay in order
 	failed   chan error
-	broken   bool // the storage has said that it failed
+	broken   bool // the engine has reported a storage failure
 	mu       sync.Mutex
 	waiting  map[int]*op // by id
 	replies  []reply
 	arrived  []delivery
-	deliver  []delivery // seen and not yet acknowledged
+	deliver  []delivery // deliveries that are not acknowledged yet
 	inboxes  map[string]*broker.Subscription
-	checkErr error // of a checkpoint asked for
+	checkErr error // error of a requested checkpoint
 	running  sync.WaitGroup
 }
 
-// durable is the last sequence that a stream showed to exporters.
+// durable is the last sequence that a stream reported as durable to exporters.
 type durable struct {
 	life int
 	last uint64
@@ -141,11 +141,11 @@ type op struct {
 	id      int
 	text    string
 	apply   func(*world) result
-	check   func(op *op, got *answer) string // what is wrong with the answer
-	refused func()                           // called if it is; may be nil
-	void    bool                             // known not to have come to the log
+	check   func(op *op, got *answer) string // returns a description of a wrong response
+	refused func()                           // called if the operation is refused; may be nil
+	void    bool                             // known not to have reached the log
 	meta    bool                             // creates or deletes a stream
-	ran     bool                             // is in tail
+	ran     bool                             // applied to tail
 	replied bool
 	want    result
 }
@@ -162,7 +162,7 @@ type ingested struct {
 	err error
 }
 
-// answer is what any request answers.
+// answer is the union of all response types.
 type answer struct {
 	Error     *api.Error `json:"error"`
 	Seq       uint64     `json:"seq"`
@@ -188,8 +188,7 @@ func simulate(t *testing.T, seed uint64, broken string) (c counts, trace []strin
 	return simulateFor(t, seed, broken, nil)
 }
 
-// simulateFor is simulate for a twin, which is told what there is to compare with, if
-// j is not nil.
+// simulateFor is like simulate. If j is not nil, it also fills j for a twin.
 func simulateFor(t *testing.T, seed uint64, broken string, j *journal) (c counts, trace []string, err error) {
 	s := &sim{
 		t: t, rng: rand.New(rand.NewPCG(seed, 1)), m: newMachine(t, seed, 0), journal: j,
@@ -201,12 +200,12 @@ func simulateFor(t *testing.T, seed uint64, broken string, j *journal) (c counts
 	s.base = newWorld()
 	s.tail = s.base
 	if s.rng.IntN(4) == 0 {
-		// From a second on records share pages of the log.
+		// With an interval of a second or more, records share pages of the log.
 		s.relaxed = []time.Duration{20 * time.Millisecond, 2 * time.Second}[seed%2]
 	}
 	defer watchdog(seed, time.Minute)()
 	defer func() {
-		if r := recover(); r != nil { // by synctest, for a deadlock
+		if r := recover(); r != nil { // synctest panics on a deadlock
 			if err = s.err; err == nil {
 				err = fmt.Errorf("panic: %v", r)
 			}
@@ -240,14 +239,13 @@ func (s *sim) fail(format string, args ...any) {
 // over reports whether this life has to end.
 func (s *sim) over() bool { return s.err != nil || s.broken || s.m.off.Load() }
 
-// runLife runs the node from its start to its end, in a bubble of its own: the
-// clock of each is set anew.
+// runLife runs the node from start to end. Each life has its own bubble, which resets the clock.
 func (s *sim) runLife(last bool) {
 	s.counts.Lives++
 	end := []string{"", "", "cut", "cut", "cut", "cut", "bolt", "bolt", "bolt", "eio", "sync", "bolteio", "sweep", "sweep", "sweep"}[s.rng.IntN(15)]
-	power := s.rng.IntN(4) > 0 // or the process is killed
-	// A sync that fails is rare, and the next checkpoint has what it lost: one seed
-	// in some hundreds would show it.
+	power := s.rng.IntN(4) > 0 // otherwise the process is killed
+	// A failed sync is rare, and the next checkpoint usually covers the loss. Without forcing this
+	// end, only one seed in several hundred would detect the bug.
 	if s.m.broken == "retryfsync" {
 		end, power = "sync", true
 	}
@@ -259,7 +257,7 @@ func (s *sim) runLife(last bool) {
 	synctest.Test(s.t, func(*testing.T) {
 		s.m.boot()
 		if s.rng.IntN(4) == 0 {
-			time.Sleep(time.Duration(s.rng.Int64N(int64(200 * time.Hour)))) // the clock may be behind
+			time.Sleep(time.Duration(s.rng.Int64N(int64(200 * time.Hour)))) // the clock may be earlier than in the last life
 		} else {
 			time.Sleep(time.Until(time.Unix(0, s.now)) + time.Duration(s.rng.Int64N(int64(time.Hour))))
 		}
@@ -290,7 +288,7 @@ func (s *sim) runLife(last bool) {
 		s.now = max(s.now, ended)
 		current := &s.spans[len(s.spans)-1]
 		current.end = ended
-		if clean { // the node knows how it ended
+		if clean { // the node has saved its clock
 			s.spans = []span{{ended, ended, current.aged + ended - current.begin}}
 		}
 	})
@@ -305,7 +303,7 @@ func (s *sim) runLife(last bool) {
 		s.sure = 0
 	case !power:
 		s.counts.Kills++
-		if opened { // or it is as sure as it was
+		if opened { // otherwise sure stays unchanged
 			s.sure = s.done
 		}
 	default:
@@ -320,7 +318,7 @@ func (s *sim) runLife(last bool) {
 	}
 }
 
-// takeAcked makes base what was acknowledged.
+// takeAcked advances base to the acknowledged state.
 func (s *sim) takeAcked() {
 	if s.base != s.tail {
 		s.base = s.tail.clone()
@@ -328,8 +326,7 @@ func (s *sim) takeAcked() {
 	s.ops, s.done = slices.Clone(s.ops[s.done:]), 0
 }
 
-// takeAll makes base everything that was issued, all of which is known to be
-// safe.
+// takeAll advances base past all issued operations, which must be known to be durable.
 func (s *sim) takeAll() {
 	for _, o := range s.ops {
 		if !o.void {
@@ -357,7 +354,7 @@ func (s *sim) open() bool {
 	s.failed = make(chan error, 1)
 	failed := s.failed
 	s.broken = false
-	if s.slice == 0 { // it is the same in each replay of the log
+	if s.slice == 0 { // it must be the same in every replay of the log
 		s.slice = 1 + s.rng.IntN(3)
 	}
 	o := jetstream.Options{
@@ -390,8 +387,8 @@ func (s *sim) open() bool {
 	return true
 }
 
-// onReply runs on the engine's goroutines. What comes when the power is off was
-// never sent.
+// onReply runs on the engine's goroutines. It ignores replies after a power cut, because a real
+// node could not have sent them.
 func (s *sim) onReply(m *broker.Msg) {
 	id, _ := strconv.Atoi(string(m.Subject[len("_SIM.R."):]))
 	if s.m.off.Load() {
@@ -450,8 +447,8 @@ func (s *sim) recovered(last bool) bool {
 	return s.err == nil
 }
 
-// match finds the prefix of the operations since base that leaves what was
-// observed, and makes that base and tail.
+// match finds the prefix of ops that produces the observed state, and makes the result the new base
+// and tail.
 func (s *sim) match(o *observed) bool {
 	w, first, previous := s.base, "", ""
 	for i := 0; ; i++ {
@@ -493,9 +490,9 @@ func (s *sim) match(o *observed) bool {
 	}
 }
 
-// ahead returns w with as many of the creations and deletions of streams in ops
-// as o needs, nil if that does not help. With a sync interval, what streams
-// there are may be known to the disk before the log is, which knows the rest.
+// ahead returns w with as many of the stream creations and deletions in ops as are needed to match
+// o, or nil if none match. With a sync interval, the catalog can reach the disk before the log
+// does.
 func (s *sim) ahead(w *world, o *observed, ops []*op) *world {
 	w = w.clone()
 	for _, m := range ops {
@@ -509,12 +506,12 @@ func (s *sim) ahead(w *world, o *observed, ops []*op) *world {
 	return nil
 }
 
-// span is a life by the wall clock, and what the age clock said at most as it began.
+// span is a life's wall clock interval, with an upper bound of the age clock at its start.
 type span struct{ begin, end, aged int64 }
 
-// turn follows the age clock over a restart. The node goes on from any moment of the
-// lives since it was stopped cleanly: a cut may have taken what it knew of later ones.
-// Time off counts if that is no more than a day.
+// turn updates the bound of the age clock after a restart. The node may continue from any moment
+// since its last clean stop, because a power cut can lose later clock values. Downtime counts only
+// if it is at most a day.
 func (s *sim) turn(wall int64) {
 	const day = int64(24 * time.Hour)
 	aged := int64(0)
@@ -552,7 +549,7 @@ func (s *sim) observe() *observed {
 	o := &observed{streams: map[string]*ostream{}}
 	for _, st := range s.e.Streams() {
 		if st.Name() == mixed {
-			continue // anything goes
+			continue // any state is acceptable
 		}
 		os := &ostream{cfg: st.Config(), state: st.State(), positions: map[string]command.Position{}, consumers: map[string]uint64{}}
 		err := st.Range(0, func(m storage.Message) bool {
@@ -576,7 +573,7 @@ func (s *sim) observe() *observed {
 	return o
 }
 
-// settle takes in what has been answered.
+// settle waits for the engine and processes the responses received so far.
 func (s *sim) settle() {
 	synctest.Wait()
 	select {
@@ -593,7 +590,7 @@ func (s *sim) settle() {
 	s.checkErr = nil
 	s.mu.Unlock()
 	if err != nil && !s.broken {
-		s.broken = true // as the engine does when it makes one by itself
+		s.broken = true // the engine also fails if its own checkpoint does
 		s.logf("checkpoint: %v", err)
 		if !s.m.off.Load() && !s.m.faulty() {
 			s.fail("checkpoint: %w", err)
@@ -629,7 +626,7 @@ func (s *sim) settle() {
 	}
 }
 
-// delivered takes in a message that a consumer got.
+// delivered processes a message that a consumer delivered.
 func (s *sim) delivered(d *delivery) {
 	st := s.tail.streams[d.stream]
 	if st == nil {
@@ -648,7 +645,7 @@ func (s *sim) delivered(d *delivery) {
 	s.deliver = append(s.deliver, *d)
 }
 
-// answered takes in one answer.
+// answered processes one response.
 func (s *sim) answered(r *reply) {
 	o := r.op
 	o.replied = true
@@ -680,7 +677,7 @@ func (s *sim) answered(r *reply) {
 		return
 	}
 	if i >= 0 {
-		// It is in the log, and so is everything before it.
+		// The operation is in the log, and so are all earlier ones.
 		for _, before := range s.ops[s.done:max(i+1, s.done)] {
 			if !before.void {
 				s.run(before)
@@ -696,10 +693,10 @@ func (s *sim) answered(r *reply) {
 	}
 }
 
-// What an answer says about whether the operation came to the log.
+// Whether an operation reached the log, according to its response.
 const (
-	applied = iota // it did, whatever became of it
-	refused        // it did not
+	applied = iota // it reached the log, regardless of the result
+	refused        // it did not reach the log
 	unknown        // the storage has failed
 )
 
@@ -723,7 +720,7 @@ func (s *sim) refusal(a *answer) int {
 		return refused
 	case api.ErrStreamCreate.ErrCode:
 		if s.m.faulty() || s.m.wasFull.Load() {
-			return refused // its file could not be made
+			return refused // the stream's file could not be created
 		}
 	case api.ErrStreamStoreFailed.ErrCode:
 		if strings.HasPrefix(a.Error.Description, "maximum ") {
@@ -733,19 +730,18 @@ func (s *sim) refusal(a *answer) int {
 	return unknown
 }
 
-// faulty reports whether this life has been given an error of the disk.
+// faulty reports whether a disk error was injected in this life.
 func (m *machine) faulty() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.fault
 }
 
-// resumeWithin is how soon everything has to work again once a disk that was
-// full has room.
+// resumeWithin is the time within which the engine must recover once a full disk has space.
 const resumeWithin = 5 * time.Second
 
-// resumes makes room on a disk that was full and waits until messages have to be
-// taken again; what is refused after that is a failure.
+// resumes frees a full disk and waits until the engine must accept messages again. Any later
+// refusal is a failure.
 func (s *sim) resumes() {
 	if s.m.full.Load() {
 		s.settle()
@@ -762,8 +758,8 @@ func (s *sim) resumes() {
 	s.settle()
 }
 
-// stop ends the life; clean says whether the node is to stop by itself. It
-// reports whether it did.
+// stop ends the life, with a clean shutdown if clean is set. It reports whether the shutdown was
+// clean.
 func (s *sim) stop(clean bool) bool {
 	if clean {
 		s.quiesce()
@@ -786,8 +782,7 @@ func (s *sim) stop(clean bool) bool {
 	return clean
 }
 
-// sweeping reports whether the engine holds messages that no consumer is left
-// for.
+// sweeping reports whether the engine still stores messages that no consumer needs.
 func (s *sim) sweeping() (yes bool) {
 	es, ok := s.e.Stream("WANT")
 	if !ok {
@@ -795,14 +790,14 @@ func (s *sim) sweeping() (yes bool) {
 	}
 	m := &mstream{cfg: es.Config()}
 	infos := es.ConsumerInfos()
-	_ = es.Range(0, func(msg storage.Message) bool { // what can still be read after the end
+	_ = es.Range(0, func(msg storage.Message) bool { // best effort, because the life may have ended
 		yes = !slices.ContainsFunc(infos, func(c *api.ConsumerInfo) bool { return m.wants(c.Name, msg.Subject) })
 		return !yes
 	})
 	return yes
 }
 
-// quiesce waits until everything issued has been answered.
+// quiesce waits until all issued operations have their responses.
 func (s *sim) quiesce() {
 	for range 600 {
 		s.settle()
@@ -818,7 +813,7 @@ func (s *sim) quiesce() {
 	}
 }
 
-// inbox takes what is delivered to a consumer's pull requests.
+// inbox subscribes to the deliveries for a consumer's pull requests, and returns the subject.
 func (s *sim) inbox(stream, consumer string) string {
 	subject := "_SIM.D." + stream + "." + consumer
 	if s.inboxes[subject] == nil {

@@ -26,11 +26,10 @@ import (
 	"petiole/storage/wal"
 )
 
-// What Apply does has to depend on the records alone, or the replicas of a stream
-// would come to differ. So a node is simulated, and a twin gets the records that it
-// has committed, and nothing else: it has a disk, a clock and room of its own. Where
-// the node's checkpoints say what a stream is at some record, the twin has to have
-// the same there: messages, sequences, consumers, and whatever else a replica keeps.
+// Apply must depend only on the records, or the replicas of a stream would diverge. TestTwin
+// simulates a node and then gives only its committed records to a twin, which has its own disk,
+// clock and free space. At each record where the node checkpointed a stream, the twin must have the
+// same messages, sequences, consumers and other keyed state.
 
 func TestTwin(t *testing.T) {
 	n, total := runSeeds(t, 10, func(seed uint64) (counts, []string, error) {
@@ -42,10 +41,10 @@ func TestTwin(t *testing.T) {
 	}
 }
 
-// errDiffers says that a twin's state is not the node's.
+// errDiffers reports that the twin's state differs from the node's.
 var errDiffers = errors.New("the twin differs")
 
-// TestMissedRecord checks the test: a twin that misses a record has to be found.
+// TestMissedRecord tests TestTwin itself: it must detect a twin that misses a record.
 func TestMissedRecord(t *testing.T) {
 	for seed := range uint64(20) {
 		if w := simulateTwin(t, seed, true); errors.Is(w.err, errDiffers) {
@@ -103,7 +102,7 @@ func (w *twin) run(seed uint64) {
 	slices.SortStableFunc(w.j.images, func(a, b *image) int { return cmp.Compare(a.applied, b.applied) })
 	synctest.Test(w.t, func(*testing.T) {
 		w.m.boot()
-		time.Sleep(time.Duration(w.rng.Int64N(int64(1000 * time.Hour)))) // its clock is another
+		time.Sleep(time.Duration(w.rng.Int64N(int64(1000 * time.Hour)))) // give the twin a different clock
 		w.open()
 		for images := w.j.images; len(images) > 0 && w.err == nil; {
 			n := w.together(images)
@@ -137,8 +136,8 @@ func (w *twin) open() {
 	}
 }
 
-// together returns how many of the next images one checkpoint can show: up to the last
-// of them, no record changes the stream of an earlier one.
+// together returns how many of the next images can be compared after one checkpoint. Up to the last
+// of them, no record may change the stream of an earlier image.
 func (w *twin) together(images []*image) int {
 	n := 0
 	for _, r := range w.left {
@@ -158,7 +157,7 @@ func (w *twin) advance(last storage.LSN) {
 	for w.err == nil && len(w.left) > 0 && w.left[0].LSN <= last {
 		w.apply(last)
 	}
-	for i := 0; i < 2 && w.err == nil; i++ { // the first may only finish one that a full disk refused
+	for i := 0; i < 2 && w.err == nil; i++ { // the first call may only finish a checkpoint that failed on a full disk
 		if err := w.r.Checkpoint(); err != nil && !errors.Is(err, storage.ErrCorrupt) {
 			w.fail("checkpoint: %w", err)
 		}
@@ -166,7 +165,7 @@ func (w *twin) advance(last storage.LSN) {
 	synctest.Wait()
 }
 
-// apply hands in some of the records up to last.
+// apply submits some of the records up to last.
 func (w *twin) apply(last storage.LSN) {
 	many := 1 + w.rng.IntN(2<<w.rng.IntN(6))
 	for many > len(w.left) || w.left[many-1].LSN > last {
@@ -190,7 +189,7 @@ func (w *twin) apply(last storage.LSN) {
 			err = nil
 		}
 	}
-	// The log takes what fits into its reserve, and makes room for more meanwhile.
+	// The log accepts what fits into its reserve, and frees more space in the meantime.
 	for tries, more := 0, 0; errors.Is(err, wal.ErrNoSpace) && tries < 50; tries++ {
 		time.Sleep(resumeWithin)
 		more, err = w.r.Apply(list[n:])
@@ -210,12 +209,12 @@ func (w *twin) apply(last storage.LSN) {
 	}
 }
 
-// restart ends the twin in some way and starts it again, if asked for with damage to the
-// files of a stream.
+// restart stops the twin in a random way and starts it again. If damage is set, it damages a
+// stream's files in between.
 func (w *twin) restart(damage bool) {
 	power := w.rng.IntN(2) == 0
 	w.m.powerOff()
-	_ = w.r.Close() // it has no disk any more
+	_ = w.r.Close() // fails, because the disk is powered off
 	if err := w.m.next(power); err != nil {
 		w.fail("%w", err)
 	}
@@ -228,7 +227,7 @@ func (w *twin) restart(damage bool) {
 	w.open()
 }
 
-// damage flips a bit of a stream's file, or one in each of some messages.
+// damage flips one bit in a stream's file, or one bit in each of several messages.
 func (w *twin) damage(f simbolt.File) {
 	group := filepath.Base(filepath.Dir(f.Name))
 	w.damaged[group] = true
@@ -258,7 +257,7 @@ func (w *twin) stopped(group string) bool {
 	return slices.ContainsFunc(w.r.OfflineStreams(), func(d jetstream.OfflineStream) bool { return catalog.GroupDir(d.Group) == group })
 }
 
-// compare looks for what a stream of the twin has otherwise than the node's.
+// compare checks one of the twin's streams against the node's image.
 func (w *twin) compare(want *image) {
 	damaged := w.damaged[want.group]
 	if w.stopped(want.group) {
@@ -269,7 +268,7 @@ func (w *twin) compare(want *image) {
 	}
 	got, err := w.m.image(want.group)
 	if err != nil && damaged {
-		return // nobody has met it yet
+		return // the twin has not detected the damage yet
 	}
 	if err != nil {
 		w.fail("%w", err)
@@ -283,7 +282,7 @@ func (w *twin) compare(want *image) {
 		differ("%+v, want %+v", got.state, want.state)
 		return
 	}
-	if damaged { // what cannot be read is there all the same
+	if damaged { // unreadable messages still count as stored
 		want.msgs = slices.DeleteFunc(want.msgs, func(m storage.Message) bool {
 			return !slices.ContainsFunc(got.msgs, func(g storage.Message) bool { return g.Seq == m.Seq })
 		})
@@ -296,8 +295,8 @@ func (w *twin) compare(want *image) {
 	}
 	keys := maps.Clone(got.kvs)
 	maps.Copy(keys, want.kvs)
-	delete(keys, "erase") // a node's own disk
-	// The index of times to live depends on when a node has started.
+	delete(keys, "erase") // erasure progress is local to a node
+	// The TTL index depends on when a node started.
 	maps.DeleteFunc(keys, func(key string, _ []byte) bool {
 		return key == stream.KeyTTLs || strings.HasPrefix(key, stream.PrefixTTLs)
 	})

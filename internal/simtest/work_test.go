@@ -17,8 +17,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// streamNames are the streams that there may be. What each is like is decided by
-// its name, and in its details by the seed.
+// streamNames lists the possible streams. The name determines a stream's kind, and the seed
+// determines its details.
 var streamNames = []string{"KEEP", "RING", "KV", "BYTES", "NEW", "WORK", "AGED", "HUB", "WANT"}
 
 func (s *sim) config(name string) api.StreamConfig {
@@ -53,7 +53,7 @@ func (s *sim) config(name string) api.StreamConfig {
 	return c
 }
 
-// pick returns one of the streams there are that f selects; nil if none.
+// pick returns a random stream that f selects, or nil.
 func (s *sim) pick(f func(*mstream) bool) *mstream {
 	var list []*mstream
 	for _, name := range slices.Sorted(maps.Keys(s.tail.streams)) {
@@ -157,8 +157,8 @@ func (s *sim) work(n int) {
 	s.settle()
 }
 
-// role has a stream cease to serve and begin again, as when a node loses the lead and gets it
-// back. Records may be under way.
+// role stops and restarts a stream's service, as when a node loses and regains leadership. Records
+// may be in flight.
 func (s *sim) role() {
 	list := s.e.Streams()
 	if len(list) == 0 {
@@ -179,7 +179,7 @@ func (s *sim) role() {
 	s.settle()
 }
 
-// issue notes an operation, in the order in which they come to the log.
+// issue registers an operation. Operations must be registered in log order.
 func (s *sim) issue(o *op, format string, args ...any) string {
 	s.count++
 	o.id, o.text = s.count, fmt.Sprintf(format, args...)
@@ -195,10 +195,10 @@ func (s *sim) issue(o *op, format string, args ...any) string {
 func (s *sim) send(subject, reply string, header, data []byte) {
 	s.pub.Publish(subject, reply, header, data)
 	s.pub.Flush()
-	s.e.Kick() // the last of what was read together
+	s.e.Kick() // as the broker does after the last message of a read
 }
 
-// request issues a request of the API and waits for the answer.
+// request sends an API request and waits for the response.
 func (s *sim) request(o *op, subject string, body any, format string, args ...any) {
 	b := []byte{}
 	if body != nil {
@@ -216,7 +216,7 @@ func (s *sim) request(o *op, subject string, body any, format string, args ...an
 			return ""
 		}
 	}
-	synctest.Wait() // what was issued before goes first
+	synctest.Wait() // let earlier operations go first
 	reply := s.issue(o, format, args...)
 	s.send("$JS.API."+subject, reply, nil, b)
 	for range 600 {
@@ -275,7 +275,7 @@ func (s *sim) purge() {
 		}
 	}
 	o := &op{apply: func(w *world) result { return w.purge(name, req) }}
-	if name != "AGED" && name != "WORK" && name != "WANT" { // there some may have gone by themselves
+	if name != "AGED" && name != "WORK" && name != "WANT" { // these streams also remove messages on their own
 		o.check = func(o *op, a *answer) string {
 			if a.Error != nil || a.Purged != o.want.removed {
 				return fmt.Sprintf("want %d purged", o.want.removed)
@@ -312,7 +312,7 @@ func (s *sim) subject(st *mstream) string {
 	return strings.ToLower(st.cfg.Name) + "." + string(rune('a'+s.rng.IntN(6)))
 }
 
-// data makes contents that nothing else has.
+// data returns a unique payload.
 func (s *sim) data() []byte {
 	s.count++
 	n := s.rng.IntN(200)
@@ -350,7 +350,7 @@ func (s *sim) publishTo(st *mstream) {
 	case 5:
 		p.expLast = int64(st.last) + int64(s.rng.IntN(3))
 	case 6:
-		if st.cfg.MaxAge == 0 && st.cfg.MaxBytes <= 0 { // or it may have expired, or is being pushed out in pieces
+		if st.cfg.MaxAge == 0 && st.cfg.MaxBytes <= 0 { // otherwise the message may have expired, or a removal may be in progress
 			p.expSubj = int64(st.lastOf(p.subject))
 		}
 	case 7:
@@ -372,7 +372,7 @@ func (s *sim) publishTo(st *mstream) {
 	s.send(p.subject, reply, p.header, p.data)
 }
 
-// ingest hands in a batch of an edge.
+// ingest submits a batch from an edge.
 func (s *sim) ingest() {
 	st := s.tail.streams["HUB"]
 	if st == nil {
@@ -395,10 +395,10 @@ func (s *sim) ingest() {
 		}
 		s.edges[name] = e
 	}
-	synctest.Wait() // what was published before goes first
+	synctest.Wait() // let earlier publishes go first
 	in := &command.Ingest{Edge: name, UID: e.uid, Incarnation: e.inc, Base: 1, First: e.through + 1, PrevChain: e.chain}
 	if s.rng.IntN(8) == 0 && e.through > 0 {
-		in.First = e.through // comes again, or out of order
+		in.First = e.through // a repeated or out-of-order batch
 	}
 	in.Through = in.First - 1
 	for range 1 + s.rng.IntN(6) {
@@ -426,7 +426,7 @@ func (s *sim) ingest() {
 		}
 		return ""
 	}
-	o.refused = func() { delete(s.edges, name) } // goes on from the position
+	o.refused = func() { delete(s.edges, name) } // the next batch continues from the stored position
 	s.issue(o, "ingest %s %d to %d, %d messages", name, in.First, in.Through, len(in.Msgs))
 	es.Ingest(in, func(pos command.Position, err error) {
 		if s.m.off.Load() {
@@ -440,7 +440,7 @@ func (s *sim) ingest() {
 	s.e.Kick()
 }
 
-// consumer creates or deletes one.
+// consumer creates or deletes a consumer.
 func (s *sim) consumer() {
 	st := s.pick(func(st *mstream) bool {
 		return slices.Contains([]string{"KEEP", "RING", "KV", "WORK", "WANT"}, st.cfg.Name)
@@ -450,7 +450,7 @@ func (s *sim) consumer() {
 	}
 	stream, name := st.cfg.Name, []string{"C1", "C2"}[s.rng.IntN(2)]
 	if stream == "WORK" {
-		name = "C1" // a work queue has one only
+		name = "C1" // a work queue has only one consumer
 	}
 	if st.consumers[name] == nil {
 		s.createConsumer(st, name)
@@ -462,7 +462,7 @@ func (s *sim) consumer() {
 func (s *sim) createConsumer(st *mstream, name string) {
 	stream := st.cfg.Name
 	if stream == "WANT" && s.m.wasFull.Load() {
-		return // what one that was deleted has left may not be gone yet, and would be its
+		return // a new consumer could inherit messages that a sweep has not removed yet
 	}
 	cfg := api.ConsumerConfig{Durable: name, AckPolicy: api.AckExplicit}
 	if !st.wants(name, "want.f") {
@@ -485,8 +485,8 @@ func (s *sim) deleteConsumer(st *mstream, name string) {
 		"CONSUMER.DELETE."+stream+"."+name, nil, "delete consumer %s of %s", name, stream)
 }
 
-// sweep deletes a consumer that keeps many messages, all of which have to go. A
-// checkpoint may come in between, and the end of this life.
+// sweep deletes a consumer that retains many messages, which must then all be removed. A checkpoint
+// or the end of the life may interrupt the sweep.
 func (s *sim) sweep() {
 	want := func() *mstream { return s.tail.streams["WANT"] }
 	if want() == nil {
@@ -507,7 +507,7 @@ func (s *sim) sweep() {
 		return
 	}
 	s.counts.Sweeps++
-	n := 4 + 2*len(want().msgs)/s.slice // operations of the disk that it takes: a write and a sync for each slice
+	n := 4 + 2*len(want().msgs)/s.slice // disk operations in the sweep: a write and a sync per slice
 	if s.midSweep {
 		s.m.cutWithin(n)
 	}
@@ -535,7 +535,7 @@ func (s *sim) fetchFrom(stream, consumer string, n int) {
 	s.settle()
 }
 
-// acks acknowledges and rejects some of what was delivered.
+// acks acknowledges or rejects some of the delivered messages.
 func (s *sim) acks() {
 	for range 1 + s.rng.IntN(6) {
 		if len(s.deliver) == 0 || s.over() {
@@ -562,7 +562,7 @@ func (s *sim) acks() {
 	}
 }
 
-// checkpoint makes one, waiting for it or not.
+// checkpoint starts a checkpoint, and waits for it if wait is set.
 func (s *sim) checkpoint(wait bool) {
 	e := s.e
 	s.logf("checkpoint")
@@ -593,7 +593,7 @@ func (s *sim) sleep() {
 
 // pass sleeps for d, but briefly while the disk is full.
 func (s *sim) pass(d time.Duration) {
-	if s.m.full.Load() { // everything is tried again each second
+	if s.m.full.Load() { // a full disk causes retries every second
 		d = min(d, 3*time.Second)
 	}
 	s.logf("%v pass", d)
@@ -607,7 +607,7 @@ func (s *sim) verify() {
 		return
 	}
 	s.running.Wait()
-	time.Sleep(2 * s.relaxed) // what is read is what is safe
+	time.Sleep(2 * s.relaxed) // reads return only durable data
 	o := s.observe()
 	if o == nil {
 		return
@@ -625,7 +625,7 @@ func (s *sim) verify() {
 	}
 }
 
-// sync makes everything that is acknowledged safe, where that takes time.
+// sync makes all acknowledged operations durable. It matters only with a sync interval.
 func (s *sim) sync() {
 	if s.relaxed == 0 {
 		return
@@ -639,10 +639,10 @@ func (s *sim) sync() {
 	s.takeAcked()
 }
 
-// drain has every consumer deliver everything that it has not acknowledged.
+// drain makes every consumer deliver all its unacknowledged messages.
 func (s *sim) drain() {
 	s.verify()
-	time.Sleep(time.Hour) // what is under way is due again
+	time.Sleep(time.Hour) // let the ack waits of pending messages expire
 	s.deliver = nil
 	for _, name := range slices.Sorted(maps.Keys(s.tail.streams)) {
 		st := s.tail.streams[name]

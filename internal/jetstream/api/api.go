@@ -35,27 +35,26 @@ const (
 	TypeStreamPeerRemove = TypePrefix + "stream_remove_peer_response"
 )
 
-// Limits of names, texts and pages.
+// Limits on names, descriptions and page sizes.
 const (
 	MaxNameLen        = 255        // stream and consumer names
-	MaxDescriptionLen = 4 * 1024   // descriptions, in octets
-	MaxMetadataLen    = 128 * 1024 // sum of metadata keys and values, in octets
+	MaxDescriptionLen = 4 * 1024   // descriptions, in bytes
+	MaxMetadataLen    = 128 * 1024 // sum of metadata keys and values, in bytes
 	NamesLimit        = 1024       // names per page
 	ListLimit         = 256        // infos per page
 	SubjectsLimit     = 100_000    // subjects per page of STREAM.INFO
 )
 
-// Response begins every answer of the API.
+// Response holds the fields that all API responses share.
 type Response struct {
 	Type  string `json:"type"`
 	Error *Error `json:"error,omitempty"`
 }
 
-// Head returns r, through which the type of any document that begins with a
-// Response is set.
+// Head returns r. It lets callers set the type of any response that embeds a Response.
 func (r *Response) Head() *Response { return r }
 
-// Paged describes the page answered.
+// Paged describes one page of a paged response.
 type Paged struct {
 	Total  int `json:"total"`
 	Offset int `json:"offset"`
@@ -67,8 +66,8 @@ type PagedRequest struct {
 	Offset int `json:"offset"`
 }
 
-// Error is an error of the API. Its values are shared: use [Error.With] to fill
-// in a text's placeholders, and errors.Is to compare (by ErrCode).
+// Error is an API error. The predefined values are shared and must not be modified. Use
+// [Error.With] to fill in placeholders, and errors.Is to compare by ErrCode.
 type Error struct {
 	Code        int    `json:"code"`
 	ErrCode     uint16 `json:"err_code,omitempty"`
@@ -84,8 +83,8 @@ func (e *Error) Is(target error) bool {
 	return ok && t.ErrCode == e.ErrCode
 }
 
-// With returns a copy of e in which the text's placeholder "{name}" of each
-// (name, value) pair is replaced by the value.
+// With returns a copy of e. For each (name, value) pair, it replaces the placeholder "{name}" in
+// the description with the value.
 func (e *Error) With(pairs ...any) *Error {
 	c := *e
 	for i := 0; i+1 < len(pairs); i += 2 {
@@ -94,13 +93,12 @@ func (e *Error) With(pairs ...any) *Error {
 	return &c
 }
 
-// Unsupported returns an error for what this server does not do: code 10003
-// (bad request), with the feature named.
+// Unsupported returns a bad request error (code 10003) that names a feature this server lacks.
 func Unsupported(what string) *Error {
 	return &Error{Code: 400, ErrCode: ErrBadRequest.ErrCode, Description: "bad request: " + what + " is not supported by this server"}
 }
 
-// AccountInfo answers INFO.
+// AccountInfo is the response to INFO.
 type AccountInfo struct {
 	Response
 	AccountTier
@@ -110,7 +108,7 @@ type AccountInfo struct {
 	Tiers map[string]AccountTier `json:"tiers,omitempty"`
 }
 
-// TierName names the tier of streams with so many replicas.
+// TierName returns the name of the account tier for a replica count, such as "R3".
 func TierName(replicas int) string { return "R" + strconv.Itoa(max(replicas, 1)) }
 
 // Count adds usage to the total, and to its tier if the account has tiers.
@@ -122,7 +120,7 @@ func (i *AccountInfo) Count(replicas int, u AccountTier) {
 	}
 }
 
-// CountStream counts a stream and the octets that it reserves.
+// CountStream adds a stream, its consumers and its reserved bytes to the usage.
 func (i *AccountInfo) CountStream(cfg *StreamConfig, consumers int) {
 	u := AccountTier{Streams: 1, Consumers: consumers}
 	if reserved := uint64(max(cfg.MaxBytes, 0)); cfg.Storage == MemoryStorage {
@@ -175,8 +173,7 @@ type APIStats struct {
 	Inflight uint64 `json:"inflight,omitempty"`
 }
 
-// PubAck is the answer to a message stored. [AppendPubAck] writes it without
-// reflection.
+// PubAck is the response to a publish. [AppendPubAck] encodes it without reflection.
 type PubAck struct {
 	Error     *Error `json:"error,omitempty"`
 	Stream    string `json:"stream"`
@@ -205,15 +202,15 @@ func AppendPubErr(dst []byte, stream string, e *Error) []byte {
 	dst = append(dst, `,"err_code":`...)
 	dst = strconv.AppendUint(dst, uint64(e.ErrCode), 10)
 	dst = append(dst, `,"description":`...)
-	text, _ := json.Marshal(e.Description) // a string always has a JSON form
+	text, _ := json.Marshal(e.Description) // marshaling a string cannot fail
 	dst = append(dst, text...)
 	dst = append(dst, `},"stream":"`...)
 	dst = append(dst, stream...)
 	return append(dst, `","seq":0}`...)
 }
 
-// UnixNano returns t in Unix nanoseconds, or the nearest time that has such a
-// form (the years 1678 to 2261). Clients send times of any year.
+// UnixNano returns t in Unix nanoseconds, clamped to the range that int64 can hold (the years 1678
+// to 2261). Clients can send times outside that range.
 func UnixNano(t time.Time) int64 {
 	const limit = math.MaxInt64/int64(time.Second) - 3600
 	switch s := t.Unix(); {

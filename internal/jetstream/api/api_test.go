@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// What nats-server 2.15 sends for a stream with every field set comes back as
-// it was.
+// fullConfig is a stream configuration with every field set, as nats-server 2.15 sends it. It must
+// survive a round trip unchanged.
 const fullConfig = `{"name":"S","description":"d","subjects":["a","b.*"],"retention":"workqueue","max_consumers":1,` +
 	`"max_msgs":2,"max_bytes":3,"max_age":4000000000,"max_msgs_per_subject":5,"max_msg_size":6,"discard":"new",` +
 	`"storage":"memory","num_replicas":1,"no_ack":true,"duplicate_window":7000000000,"placement":{"cluster":"c","tags":["t"]},` +

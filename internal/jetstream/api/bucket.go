@@ -9,12 +9,12 @@ const (
 	prefixObjects = "OBJ_"
 	spaceKV       = "$KV."
 	spaceObjects  = "$O."
-	// MaxHistory is how many revisions of a key a bucket keeps at most.
+	// MaxHistory is the maximum number of revisions that a bucket keeps per key.
 	MaxHistory = 64
 )
 
-// Bucket returns what the subjects begin with of the bucket or object store that the
-// stream is, "$KV.NAME." say; empty if it is none.
+// Bucket returns the subject prefix of a key-value bucket or object store, such as "$KV.NAME.". It
+// returns "" for any other stream.
 func (c *StreamConfig) Bucket() string {
 	if name, ok := strings.CutPrefix(c.Name, prefixKV); ok && name != "" && c.MaxMsgsPer > 0 {
 		return spaceKV + name + "."
@@ -25,8 +25,7 @@ func (c *StreamConfig) Bucket() string {
 	return ""
 }
 
-// Rehome returns the subject that a message of another bucket has in this one:
-// "$KV.A.k" becomes "$KV.B.k".
+// Rehome maps a subject of another bucket into this bucket: "$KV.A.k" becomes "$KV.B.k".
 func (c *StreamConfig) Rehome(subject string) string {
 	if !strings.HasPrefix(subject, "$") {
 		return subject
@@ -44,8 +43,8 @@ func (c *StreamConfig) Rehome(subject string) string {
 	return subject
 }
 
-// BucketFrom makes the stream the kind of bucket that clients can read, if its name
-// and that of the stream that fills it say that both are one.
+// BucketFrom adds the settings that clients require of a bucket. It does so only if the names of
+// this stream and of its source both denote key-value buckets, or both denote object stores.
 func (c *StreamConfig) BucketFrom(source string) {
 	switch {
 	case strings.HasPrefix(c.Name, prefixKV) && strings.HasPrefix(source, prefixKV):
@@ -62,6 +61,6 @@ func (c *StreamConfig) BucketFrom(source string) {
 // MetaExport is the metadata key of a capture stream. Its value names the hub's stream.
 const MetaExport = "petiole.export"
 
-// MetaIngest is the metadata key that marks, with the value "true", a stream that edges alone
-// fill, and that therefore needs no subjects.
+// MetaIngest is a metadata key. The value "true" marks a stream that only edges write to, and that
+// therefore needs no subjects.
 const MetaIngest = "petiole.ingest"

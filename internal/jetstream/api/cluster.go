@@ -2,7 +2,7 @@ package api
 
 import "time"
 
-// Types of the responses that only a cluster gives.
+// Response types that only a cluster sends.
 const (
 	TypeStreamStepDown   = TypePrefix + "stream_leader_stepdown_response"
 	TypeConsumerStepDown = TypePrefix + "consumer_leader_stepdown_response"
@@ -15,13 +15,13 @@ const (
 // Placement selects the nodes of a stream, or its next leader. A single server only records it.
 type Placement struct {
 	Cluster   string   `json:"cluster,omitempty"`
-	Tags      []string `json:"tags,omitempty"`      // a node needs all of them
+	Tags      []string `json:"tags,omitempty"`      // a node must have all of these tags
 	Preferred string   `json:"preferred,omitempty"` // the name of the node that should lead
 }
 
 // ClusterInfo describes the replicas of a stream, a consumer or the meta group.
 type ClusterInfo struct {
-	Name        string      `json:"name,omitempty"` // of the cluster
+	Name        string      `json:"name,omitempty"` // cluster name
 	RaftGroup   string      `json:"raft_group,omitempty"`
 	Leader      string      `json:"leader,omitempty"`
 	LeaderSince *time.Time  `json:"leader_since,omitempty"`
@@ -31,12 +31,12 @@ type ClusterInfo struct {
 // PeerInfo describes a follower as its leader sees it.
 type PeerInfo struct {
 	Name    string        `json:"name"`
-	Current bool          `json:"current"` // it responds and has caught up
+	Current bool          `json:"current"` // the follower responds and has caught up
 	Offline bool          `json:"offline,omitempty"`
-	Active  time.Duration `json:"active"`            // since it last responded
+	Active  time.Duration `json:"active"`            // time since the follower last responded
 	Lag     uint64        `json:"lag,omitempty"`     // in log entries
 	Peer    string        `json:"peer"`              // the node's identity
-	Pending bool          `json:"pending,omitempty"` // it does not vote yet
+	Pending bool          `json:"pending,omitempty"` // the follower does not vote yet
 }
 
 // MetaClusterInfo describes the meta group.
@@ -83,7 +83,7 @@ const (
 	ServerRemovedSubject         = "$JS.EVENT.ADVISORY.SERVER.REMOVED"
 )
 
-// LeaderEvent says that a stream, a consumer or the meta group has elected a leader or lost its
+// LeaderEvent reports that a stream, a consumer or the meta group elected a leader or lost its
 // quorum.
 type LeaderEvent struct {
 	Event
@@ -95,7 +95,7 @@ type LeaderEvent struct {
 	Cluster  string      `json:"cluster,omitempty"` // only for the meta group
 }
 
-// ServerRemovedEvent says that a node was removed from its cluster.
+// ServerRemovedEvent reports that a node was removed from its cluster.
 type ServerRemovedEvent struct {
 	Event
 	Server   string `json:"server"`

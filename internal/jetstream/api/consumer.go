@@ -9,28 +9,28 @@ import (
 	"time"
 )
 
-// DeliverPolicy says with which message a consumer begins.
+// DeliverPolicy selects the message at which a consumer starts.
 type DeliverPolicy uint8
 
 // Deliver policies; the zero value is DeliverAll.
 const (
-	DeliverAll             DeliverPolicy = iota // the first one stored
-	DeliverLast                                 // the last one stored
-	DeliverNew                                  // the first one stored after the consumer's creation
+	DeliverAll             DeliverPolicy = iota // the first stored message
+	DeliverLast                                 // the last stored message
+	DeliverNew                                  // the first message stored after the consumer's creation
 	DeliverByStartSequence                      // ConsumerConfig.OptStartSeq
-	DeliverByStartTime                          // the first one stored at or after ConsumerConfig.OptStartTime
-	DeliverLastPerSubject                       // the last one of each matching subject
+	DeliverByStartTime                          // the first message stored at or after ConsumerConfig.OptStartTime
+	DeliverLastPerSubject                       // the last message of each matching subject
 )
 
-// AckPolicy says what acknowledging a message means.
+// AckPolicy defines how a consumer's messages are acknowledged.
 type AckPolicy uint8
 
 // Acknowledgement policies; the zero value is AckNone.
 const (
-	AckNone        AckPolicy = iota // a message is done when it is sent
-	AckAll                          // an acknowledgement covers all messages before
-	AckExplicit                     // every message is acknowledged by itself
-	AckFlowControl                  // like AckAll, by answers to flow control
+	AckNone        AckPolicy = iota // no acknowledgement is needed
+	AckAll                          // an acknowledgement also covers all earlier messages
+	AckExplicit                     // each message needs its own acknowledgement
+	AckFlowControl                  // like AckAll, but flow control responses act as acknowledgements
 )
 
 // ReplayPolicy says how fast stored messages are sent.
@@ -48,7 +48,7 @@ type PriorityPolicy uint8
 
 // Priority policies; the zero value is PriorityNone.
 const (
-	PriorityNone         PriorityPolicy = iota // in turn
+	PriorityNone         PriorityPolicy = iota // round-robin
 	PriorityOverflow                           // only if thresholds are exceeded
 	PriorityPinnedClient                       // one client, until it goes away
 	PriorityPrioritized                        // lowest number first
@@ -72,7 +72,7 @@ var (
 	actionNames   = []string{"", "update", "create"}
 )
 
-// enumJSON returns the number of the quoted name b.
+// enumJSON returns the index in names of the JSON string b.
 func enumJSON(names []string, b []byte) (uint8, error) {
 	for i, n := range names {
 		if len(b) == len(n)+2 && b[0] == '"' && string(b[1:len(b)-1]) == n {
@@ -87,7 +87,7 @@ func (p DeliverPolicy) MarshalText() ([]byte, error) {
 	return enumText(deliverNames, uint8(p), "deliver policy")
 }
 
-// UnmarshalJSON sets p by its name. Errors read as clients know them.
+// UnmarshalJSON parses a policy name. Its error text matches nats-server's.
 func (p *DeliverPolicy) UnmarshalJSON(b []byte) error {
 	v, err := enumJSON(deliverNames, b)
 	*p = DeliverPolicy(v)
@@ -99,7 +99,7 @@ func (p AckPolicy) MarshalText() ([]byte, error) {
 	return enumText(ackNames, uint8(p), "ack policy")
 }
 
-// UnmarshalJSON sets p by its name. Errors read as clients know them.
+// UnmarshalJSON parses a policy name. Its error text matches nats-server's.
 func (p *AckPolicy) UnmarshalJSON(b []byte) error {
 	v, err := enumJSON(ackNames, b)
 	*p = AckPolicy(v)
@@ -111,7 +111,7 @@ func (p ReplayPolicy) MarshalText() ([]byte, error) {
 	return enumText(replayNames, uint8(p), "replay policy")
 }
 
-// UnmarshalJSON sets p by its name. Errors read as clients know them.
+// UnmarshalJSON parses a policy name. Its error text matches nats-server's.
 func (p *ReplayPolicy) UnmarshalJSON(b []byte) error {
 	v, err := enumJSON(replayNames, b)
 	*p = ReplayPolicy(v)
@@ -123,7 +123,7 @@ func (p PriorityPolicy) MarshalText() ([]byte, error) {
 	return enumText(priorityNames, uint8(p), "priority policy")
 }
 
-// UnmarshalText sets p by the name used in JSON.
+// UnmarshalText parses the name used in JSON.
 func (p *PriorityPolicy) UnmarshalText(b []byte) error {
 	v, err := enumValue(priorityNames, b, "priority policy:")
 	*p = PriorityPolicy(v)
@@ -135,7 +135,7 @@ func (a ConsumerAction) MarshalText() ([]byte, error) {
 	return enumText(actionNames, uint8(a), "consumer action")
 }
 
-// UnmarshalText sets a by the name used in JSON.
+// UnmarshalText parses the name used in JSON.
 func (a *ConsumerAction) UnmarshalText(b []byte) error {
 	for i, n := range actionNames {
 		if n == string(b) {
@@ -146,10 +146,9 @@ func (a *ConsumerAction) UnmarshalText(b []byte) error {
 	return fmt.Errorf("unknown consumer action: %q", b)
 }
 
-// ConsumerConfig is what a client asks a consumer to be. A consumer with a
-// DeliverSubject is a push consumer, one without a pull consumer; one with a
-// Durable name outlives its clients. Durations are nanoseconds in JSON. Limits
-// of 0 mean "default", -1 "none".
+// ConsumerConfig is the configuration of a consumer. A consumer with a DeliverSubject is a push
+// consumer; any other is a pull consumer. A consumer with a Durable name outlives its clients.
+// Durations are nanoseconds in JSON. A limit of 0 means "default", and -1 means "unlimited".
 type ConsumerConfig struct {
 	Durable         string          `json:"durable_name,omitempty"`
 	Name            string          `json:"name,omitempty"`
@@ -158,16 +157,16 @@ type ConsumerConfig struct {
 	OptStartSeq     uint64          `json:"opt_start_seq,omitempty"`
 	OptStartTime    *time.Time      `json:"opt_start_time,omitempty"`
 	AckPolicy       AckPolicy       `json:"ack_policy"`
-	AckWait         time.Duration   `json:"ack_wait,omitempty"`    // redelivery if not acknowledged within; 30 s
-	MaxDeliver      int             `json:"max_deliver,omitempty"` // attempts per message; -1
-	BackOff         []time.Duration `json:"backoff,omitempty"`     // waits by attempt; overrides AckWait
+	AckWait         time.Duration   `json:"ack_wait,omitempty"`    // time until redelivery; default 30 s
+	MaxDeliver      int             `json:"max_deliver,omitempty"` // delivery attempts per message; default -1
+	BackOff         []time.Duration `json:"backoff,omitempty"`     // ack wait for each attempt; overrides AckWait
 	FilterSubject   string          `json:"filter_subject,omitempty"`
 	FilterSubjects  []string        `json:"filter_subjects,omitempty"`
 	ReplayPolicy    ReplayPolicy    `json:"replay_policy"`
 	RateLimit       uint64          `json:"rate_limit_bps,omitempty"`  // bits per second
-	SampleFrequency string          `json:"sample_freq,omitempty"`     // of acknowledgements that metrics tell of, in percent
-	MaxWaiting      int             `json:"max_waiting,omitempty"`     // pull requests held; 512
-	MaxAckPending   int             `json:"max_ack_pending,omitempty"` // messages awaiting acknowledgement; 1000
+	SampleFrequency string          `json:"sample_freq,omitempty"`     // percentage of acknowledgements that emit a metric
+	MaxWaiting      int             `json:"max_waiting,omitempty"`     // limit on waiting pull requests; default 512
+	MaxAckPending   int             `json:"max_ack_pending,omitempty"` // limit on unacknowledged messages; default 1000
 	FlowControl     bool            `json:"flow_control,omitempty"`
 	HeadersOnly     bool            `json:"headers_only,omitempty"`
 
@@ -179,12 +178,12 @@ type ConsumerConfig struct {
 	DeliverGroup   string        `json:"deliver_group,omitempty"`
 	Heartbeat      time.Duration `json:"idle_heartbeat,omitempty"`
 
-	InactiveThreshold time.Duration `json:"inactive_threshold,omitempty"` // removal if unused for; 5 s unless durable
+	InactiveThreshold time.Duration `json:"inactive_threshold,omitempty"` // idle time until deletion; default 5 s unless durable
 
 	Replicas      int  `json:"num_replicas"`
 	MemoryStorage bool `json:"mem_storage,omitempty"` // state does not survive a restart
-	Direct        bool `json:"direct,omitempty"`      // used by servers among themselves
-	Sourcing      bool `json:"sourcing,omitempty"`    // used by servers among themselves
+	Direct        bool `json:"direct,omitempty"`      // for server-to-server use
+	Sourcing      bool `json:"sourcing,omitempty"`    // for server-to-server use
 
 	Metadata   map[string]string `json:"metadata,omitempty"`
 	PauseUntil *time.Time        `json:"pause_until,omitempty"`
@@ -194,7 +193,7 @@ type ConsumerConfig struct {
 	PinnedTTL      time.Duration  `json:"priority_timeout,omitempty"`
 }
 
-// Filters returns the subjects that the consumer selects; none means all.
+// Filters returns the consumer's filter subjects. An empty list selects all subjects.
 func (c *ConsumerConfig) Filters() []string {
 	if c.FilterSubject != "" {
 		return []string{c.FilterSubject}
@@ -223,9 +222,8 @@ func (c *ConsumerConfig) Clone() *ConsumerConfig {
 	return &d
 }
 
-// Equal reports whether two configurations mean the same: empty and absent
-// lists are equal, times are compared as instants, and metadata that servers
-// add ("_nats." keys) does not count.
+// Equal reports whether two configurations are equivalent. Empty and absent lists are equal, times
+// are compared as instants, and server metadata ("_nats." keys) is ignored.
 func (c *ConsumerConfig) Equal(o *ConsumerConfig) bool {
 	norm := func(c *ConsumerConfig) *ConsumerConfig {
 		d := c.Clone()
@@ -299,7 +297,7 @@ type CreateConsumerRequest struct {
 	Pedantic bool           `json:"pedantic,omitempty"`
 }
 
-// ConsumerInfoResponse answers CONSUMER.CREATE and CONSUMER.INFO.
+// ConsumerInfoResponse is the response to CONSUMER.CREATE and CONSUMER.INFO.
 type ConsumerInfoResponse struct {
 	Response
 	*ConsumerInfo
@@ -310,14 +308,14 @@ type ConsumersRequest struct {
 	PagedRequest
 }
 
-// ConsumerNamesResponse answers CONSUMER.NAMES.
+// ConsumerNamesResponse is the response to CONSUMER.NAMES.
 type ConsumerNamesResponse struct {
 	Response
 	Paged
 	Consumers []string `json:"consumers"`
 }
 
-// ConsumerListResponse answers CONSUMER.LIST.
+// ConsumerListResponse is the response to CONSUMER.LIST.
 type ConsumerListResponse struct {
 	Response
 	Paged
@@ -330,7 +328,7 @@ type ConsumerPauseRequest struct {
 	PauseUntil time.Time `json:"pause_until,omitzero"`
 }
 
-// ConsumerPauseResponse answers CONSUMER.PAUSE.
+// ConsumerPauseResponse is the response to CONSUMER.PAUSE.
 type ConsumerPauseResponse struct {
 	Response
 	Paused         bool          `json:"paused"`
@@ -347,7 +345,7 @@ type ConsumerResetRequest struct {
 // TypeConsumerReset is the type of [ConsumerResetResponse].
 const TypeConsumerReset = TypePrefix + "consumer_reset_response"
 
-// ConsumerResetResponse answers CONSUMER.RESET.
+// ConsumerResetResponse is the response to CONSUMER.RESET.
 type ConsumerResetResponse struct {
 	Response
 	*ConsumerInfo
@@ -359,7 +357,7 @@ type ConsumerUnpinRequest struct {
 	Group string `json:"group"`
 }
 
-// PriorityGroup is the part of a pull request that priority groups look at.
+// PriorityGroup holds the priority group fields of a pull request.
 type PriorityGroup struct {
 	Group         string `json:"group,omitempty"`
 	MinPending    int64  `json:"min_pending,omitempty"`
@@ -368,8 +366,8 @@ type PriorityGroup struct {
 	Priority      int    `json:"priority,omitempty"`
 }
 
-// NextRequest is the body of CONSUMER.MSG.NEXT. An empty body asks for one
-// message, a bare number for so many.
+// NextRequest is the body of CONSUMER.MSG.NEXT. An empty body requests one message, and a bare
+// number n requests n messages.
 type NextRequest struct {
 	Expires   time.Duration `json:"expires,omitempty"`
 	Batch     int           `json:"batch,omitempty"`
@@ -401,15 +399,15 @@ const (
 	AdvisoryPauseSubject      = "$JS.EVENT.ADVISORY.CONSUMER.PAUSE"
 )
 
-// ConsumerAdvisory is an event of a consumer for whoever watches advisories.
-// Whoever publishes it adds ID and Time.
+// ConsumerAdvisory is an advisory event about a consumer. The code that publishes it fills in ID
+// and Time.
 type ConsumerAdvisory struct {
 	Event
 	Stream      string        `json:"stream"`
 	Consumer    string        `json:"consumer"`
 	ConsumerSeq uint64        `json:"consumer_seq,omitempty"`
 	StreamSeq   uint64        `json:"stream_seq,omitempty"`
-	AckTime     time.Duration `json:"ack_time,omitempty"` // from delivery to acknowledgement
+	AckTime     time.Duration `json:"ack_time,omitempty"` // time from delivery to acknowledgement
 	Deliveries  uint64        `json:"deliveries,omitempty"`
 	Reason      string        `json:"reason,omitempty"`
 	Group       string        `json:"group,omitempty"`
@@ -418,7 +416,7 @@ type ConsumerAdvisory struct {
 	PauseUntil  *time.Time    `json:"pause_until,omitempty"`
 }
 
-// Paused is the event that a consumer is paused until then, or goes on.
+// Paused returns the advisory for a consumer that is paused until the given time, or has resumed.
 func Paused(until *time.Time, now time.Time) ConsumerAdvisory {
 	if until == nil {
 		until = &time.Time{}

@@ -2,8 +2,8 @@ package api
 
 import "time"
 
-// Types of events that clients may listen to, and their subjects: those of
-// streams are followed by ".<stream>", those of consumers by ".<stream>.<consumer>".
+// Types and subjects of advisory events. Stream subjects are followed by ".<stream>", and consumer
+// subjects by ".<stream>.<consumer>".
 const (
 	AuditType             = "io.nats.jetstream.advisory.v1.api_audit"
 	AuditSubject          = "$JS.EVENT.ADVISORY.API"
@@ -20,22 +20,23 @@ const (
 	AckMetricSubject      = "$JS.EVENT.METRIC.CONSUMER.ACK"
 )
 
-// Actions that events tell of.
+// Values of an event's Action field.
 const (
 	ActionCreated  = "create"
 	ActionModified = "modify"
 	ActionDeleted  = "delete"
 )
 
-// Why an atomic batch was given up.
+// Reasons for abandoning an atomic batch.
 const (
-	BatchTimeout     = "timeout"     // nothing more came
+	BatchTimeout     = "timeout"     // the next message did not arrive in time
 	BatchIncomplete  = "incomplete"  // a message is missing
-	BatchLarge       = "large"       // it has too many messages, or there is no room for them
-	BatchUnsupported = "unsupported" // it asks for more than the server knows
+	BatchLarge       = "large"       // the batch has too many messages or needs too much memory
+	BatchUnsupported = "unsupported" // the batch requires a higher API level
 )
 
-// Event is how every event begins. Whoever publishes it adds what is not set.
+// Event holds the fields that all events share. The code that publishes an event fills in the unset
+// ones.
 type Event struct {
 	Type string    `json:"type"`
 	ID   string    `json:"id"`
@@ -45,14 +46,14 @@ type Event struct {
 // EventHead returns e, for documents that embed it.
 func (e *Event) EventHead() *Event { return e }
 
-// StreamEvent says that a stream was created, changed or deleted.
+// StreamEvent reports that a stream was created, updated or deleted.
 type StreamEvent struct {
 	Event
 	Stream string `json:"stream"`
 	Action string `json:"action"`
 }
 
-// ConsumerEvent says that a consumer was created or deleted.
+// ConsumerEvent reports that a consumer was created or deleted.
 type ConsumerEvent struct {
 	Event
 	Stream   string `json:"stream"`
@@ -60,7 +61,7 @@ type ConsumerEvent struct {
 	Action   string `json:"action"`
 }
 
-// BatchEvent says that a batch was given up before its commit.
+// BatchEvent reports that a batch was abandoned before its commit.
 type BatchEvent struct {
 	Event
 	Stream string `json:"stream"`
@@ -68,7 +69,7 @@ type BatchEvent struct {
 	Reason string `json:"reason"`
 }
 
-// Audit is a request of the API, and how it was answered.
+// Audit records an API request and its response.
 type Audit struct {
 	Event
 	Server   string       `json:"server"`
@@ -78,7 +79,7 @@ type Audit struct {
 	Response string       `json:"response"`
 }
 
-// AuditClient is who has asked.
+// AuditClient describes the client that sent an audited request.
 type AuditClient struct {
 	Start    time.Time     `json:"start"`
 	Host     string        `json:"host,omitempty"`

@@ -13,7 +13,7 @@ type RetentionPolicy uint8
 const (
 	LimitsPolicy    RetentionPolicy = iota // until a limit is reached
 	InterestPolicy                         // until every consumer has acknowledged
-	WorkQueuePolicy                        // until the one consumer has acknowledged
+	WorkQueuePolicy                        // until the message's only consumer has acknowledged
 )
 
 // DiscardPolicy says what happens when a stream is full.
@@ -47,7 +47,7 @@ const (
 // PersistMode says whether a publish acknowledgement waits for the disk.
 type PersistMode uint8
 
-// Persist modes. Petiole acknowledges after the disk in both.
+// Persist modes. Petiole treats both alike and waits for the disk.
 const (
 	PersistDefault PersistMode = iota
 	PersistAsync
@@ -85,7 +85,7 @@ func (p RetentionPolicy) MarshalText() ([]byte, error) {
 	return enumText(retentionNames, uint8(p), "retention policy")
 }
 
-// UnmarshalText sets p by the name used in JSON.
+// UnmarshalText parses the name used in JSON.
 func (p *RetentionPolicy) UnmarshalText(b []byte) error {
 	v, err := enumValue(retentionNames, b, "retention policy")
 	*p = RetentionPolicy(v)
@@ -97,7 +97,7 @@ func (p DiscardPolicy) MarshalText() ([]byte, error) {
 	return enumText(discardNames, uint8(p), "discard policy")
 }
 
-// UnmarshalText sets p by the name used in JSON.
+// UnmarshalText parses the name used in JSON.
 func (p *DiscardPolicy) UnmarshalText(b []byte) error {
 	v, err := enumValue(discardNames, b, "discard policy")
 	*p = DiscardPolicy(v)
@@ -109,7 +109,7 @@ func (p StorageType) MarshalText() ([]byte, error) {
 	return enumText(storageNames, uint8(p), "storage type")
 }
 
-// UnmarshalText sets p by the name used in JSON.
+// UnmarshalText parses the name used in JSON.
 func (p *StorageType) UnmarshalText(b []byte) error {
 	v, err := enumValue(storageNames, b, "storage type")
 	*p = StorageType(v)
@@ -121,7 +121,7 @@ func (p Compression) MarshalText() ([]byte, error) {
 	return enumText(compressionNames, uint8(p), "compression")
 }
 
-// UnmarshalText sets p by the name used in JSON.
+// UnmarshalText parses the name used in JSON.
 func (p *Compression) UnmarshalText(b []byte) error {
 	v, err := enumValue(compressionNames, b, "compression")
 	*p = Compression(v)
@@ -133,15 +133,15 @@ func (p PersistMode) MarshalText() ([]byte, error) {
 	return enumText(persistNames, uint8(p), "persist mode")
 }
 
-// UnmarshalText sets p by the name used in JSON.
+// UnmarshalText parses the name used in JSON.
 func (p *PersistMode) UnmarshalText(b []byte) error {
 	v, err := enumValue(persistNames, b, "persist mode")
 	*p = PersistMode(v)
 	return err
 }
 
-// StreamConfig is what a client asks a stream to be. Limits of -1 (0 in a
-// request) mean "none"; durations are nanoseconds in JSON.
+// StreamConfig is the configuration of a stream. A limit of -1 (or 0 in a request) means
+// "unlimited". Durations are nanoseconds in JSON.
 type StreamConfig struct {
 	Name         string          `json:"name"`
 	Description  string          `json:"description,omitempty"`
@@ -204,7 +204,7 @@ type SubjectTransform struct {
 	Destination string `json:"dest"`
 }
 
-// RePublish publishes stored messages again.
+// RePublish configures the republishing of stored messages.
 type RePublish struct {
 	Source      string `json:"src,omitempty"`
 	Destination string `json:"dest"`
@@ -254,7 +254,7 @@ type StreamInfo struct {
 	TimeStamp time.Time    `json:"ts"`
 }
 
-// StreamCreateResponse answers STREAM.CREATE and STREAM.UPDATE.
+// StreamCreateResponse is the response to STREAM.CREATE and STREAM.UPDATE.
 type StreamCreateResponse struct {
 	Response
 	*StreamInfo
@@ -268,7 +268,7 @@ type StreamInfoRequest struct {
 	SubjectsFilter string `json:"subjects_filter,omitempty"`
 }
 
-// StreamInfoResponse answers STREAM.INFO.
+// StreamInfoResponse is the response to STREAM.INFO.
 type StreamInfoResponse struct {
 	Response
 	*Paged
@@ -281,25 +281,25 @@ type StreamNamesRequest struct {
 	Subject string `json:"subject,omitempty"`
 }
 
-// StreamNamesResponse answers STREAM.NAMES.
+// StreamNamesResponse is the response to STREAM.NAMES.
 type StreamNamesResponse struct {
 	Response
 	Paged
 	Streams []string `json:"streams"`
 }
 
-// StreamListResponse answers STREAM.LIST.
+// StreamListResponse is the response to STREAM.LIST.
 type StreamListResponse struct {
 	Response
 	Paged
 	Streams []*StreamInfo `json:"streams"`
-	// Missing are the streams whose leader did not answer.
+	// Missing lists the streams whose leader did not respond.
 	Missing []string `json:"missing,omitempty"`
-	// Offline are the streams that do not serve, and why.
+	// Offline maps the name of each offline stream to the reason.
 	Offline map[string]string `json:"offline,omitempty"`
 }
 
-// SuccessResponse answers requests that have nothing else to say.
+// SuccessResponse is the response to requests that return no data.
 type SuccessResponse struct {
 	Response
 	Success bool `json:"success,omitempty"`
@@ -308,11 +308,11 @@ type SuccessResponse struct {
 // StreamPurgeRequest is the optional body of STREAM.PURGE.
 type StreamPurgeRequest struct {
 	Sequence uint64 `json:"seq,omitempty"`    // delete below this sequence
-	Subject  string `json:"filter,omitempty"` // only what matches
-	Keep     uint64 `json:"keep,omitempty"`   // but the last so many
+	Subject  string `json:"filter,omitempty"` // delete only messages that match this filter
+	Keep     uint64 `json:"keep,omitempty"`   // number of newest messages to keep
 }
 
-// StreamPurgeResponse answers STREAM.PURGE.
+// StreamPurgeResponse is the response to STREAM.PURGE.
 type StreamPurgeResponse struct {
 	Response
 	Success bool   `json:"success,omitempty"`
@@ -339,7 +339,7 @@ type MsgGetRequest struct {
 	NoHeaders    bool       `json:"no_hdr,omitempty"`
 }
 
-// StoredMsg is a message in the answer to STREAM.MSG.GET.
+// StoredMsg is the message in a response to STREAM.MSG.GET.
 type StoredMsg struct {
 	Subject  string    `json:"subject"`
 	Sequence uint64    `json:"seq"`
@@ -348,13 +348,13 @@ type StoredMsg struct {
 	Time     time.Time `json:"time"`
 }
 
-// MsgGetResponse answers STREAM.MSG.GET.
+// MsgGetResponse is the response to STREAM.MSG.GET.
 type MsgGetResponse struct {
 	Response
 	Message *StoredMsg `json:"message,omitempty"`
 }
 
-// Advisories of damage are the project's own: nats-server has none.
+// Damage advisories are specific to Petiole. nats-server has none.
 const (
 	AdvisoryStreamDamaged = "io.petiole.jetstream.advisory.v1.stream_damaged"
 	// AdvisoryStreamDamagedSubject is followed by "." and the stream's name.
@@ -367,15 +367,15 @@ type SeqSpan struct {
 	Last  uint64 `json:"last"`
 }
 
-// StreamDamagedAdvisory says that a stream's files were found damaged, and what
-// it has lost by that. Sequences do not change: those lost are gaps.
+// StreamDamagedAdvisory reports damage to a stream's files and lists the lost data. Sequences do
+// not change: lost messages become gaps.
 type StreamDamagedAdvisory struct {
 	Event
 	Stream      string    `json:"stream"`
-	Reason      string    `json:"reason"`                // what was found
-	Quarantined bool      `json:"quarantined,omitempty"` // it could not be repaired and does not serve
+	Reason      string    `json:"reason"`                // description of the damage
+	Quarantined bool      `json:"quarantined,omitempty"` // the repair failed and the stream is offline
 	LostMsgs    uint64    `json:"lost_msgs"`
 	Lost        []SeqSpan `json:"lost,omitempty"`
-	LostKeys    []string  `json:"lost_keys,omitempty"` // of the stream's state beside messages
-	Parked      []string  `json:"parked,omitempty"`    // the damaged files, at the server
+	LostKeys    []string  `json:"lost_keys,omitempty"` // lost keys of the stream's keyed state
+	Parked      []string  `json:"parked,omitempty"`    // paths of the quarantined files on the server
 }

@@ -5,16 +5,16 @@ import (
 	"strconv"
 )
 
-// Keys of the metadata that a server adds to what it shows of a stream or consumer.
-// They are no part of its configuration: clients send back what they were shown.
+// Metadata keys that the server adds to stream and consumer info. They are not part of the
+// configuration, although clients send them back in updates.
 const (
-	metaServerVersion = "_nats.ver"       // the server's
+	metaServerVersion = "_nats.ver"       // server version
 	metaServerLevel   = "_nats.level"     // the API level of the server
-	metaLevel         = "_nats.req.level" // the lowest one that knows all that the configuration asks for
+	metaLevel         = "_nats.req.level" // lowest API level that supports the configuration
 )
 
-// WithVersions returns metadata with what the server adds; level is the lowest API
-// level that will do for the configuration.
+// WithVersions returns a copy of metadata with the server's keys added. level is the lowest API
+// level that supports the configuration.
 func WithVersions(metadata map[string]string, version string, serverLevel, level int) map[string]string {
 	shown := make(map[string]string, len(metadata)+3)
 	maps.Copy(shown, metadata)
@@ -24,8 +24,8 @@ func WithVersions(metadata map[string]string, version string, serverLevel, level
 	return shown
 }
 
-// WithoutVersions returns metadata without what ShowVersions adds; nil if nothing
-// is left. It does not change its argument.
+// WithoutVersions returns a copy of metadata without the keys that WithVersions adds, or nil if no
+// key is left.
 func WithoutVersions(metadata map[string]string) map[string]string {
 	own := maps.Clone(metadata)
 	for _, key := range []string{metaServerVersion, metaServerLevel, metaLevel} {
@@ -37,7 +37,7 @@ func WithoutVersions(metadata map[string]string) map[string]string {
 	return own
 }
 
-// Level returns the lowest API level that knows all that the configuration asks for.
+// Level returns the lowest API level that supports the configuration.
 func (c *StreamConfig) Level() int {
 	switch {
 	case c.AllowBatchPublish:
@@ -50,7 +50,7 @@ func (c *StreamConfig) Level() int {
 	return 0
 }
 
-// Level returns the lowest API level that knows all that the configuration asks for.
+// Level returns the lowest API level that supports the configuration.
 func (c *ConsumerConfig) Level() int {
 	if c.PauseUntil != nil && !c.PauseUntil.IsZero() || len(c.PriorityGroups) > 0 {
 		return 1
@@ -58,14 +58,14 @@ func (c *ConsumerConfig) Level() int {
 	return 0
 }
 
-// ServerLevel is the JetStream API level that requests may require: that of the
-// nats-server version whose fields are all known here, if only to be refused.
+// ServerLevel is the highest JetStream API level that a request may require. This server recognizes
+// all fields of that level, although it rejects some features.
 const ServerLevel = 5
 
-// HeaderRequiredLevel is the header by which a request requires a level.
+// HeaderRequiredLevel is the header in which a request states its minimum API level.
 const HeaderRequiredLevel = "Nats-Required-Api-Level"
 
-// SupportsLevel reports whether this server does what [HeaderRequiredLevel] requires.
+// SupportsLevel reports whether this server supports the level given in [HeaderRequiredLevel].
 func SupportsLevel(level []byte) bool {
 	v, err := strconv.Atoi(string(level))
 	return err == nil && v <= ServerLevel

@@ -1,6 +1,6 @@
-// Package batch keeps what clients publish as one: atomic batches, of which all messages
-// are stored or none, and fast ones, whose client hears of them now and then only. It
-// knows neither streams nor the log: it says what is to be stored and what to answer.
+// Package batch implements batch publishing (ADR-50). An atomic batch stores all of its messages or
+// none. A fast batch stores messages as they arrive and acknowledges them only periodically. The
+// package decides what to store and how to respond. It does not access streams or the log.
 package batch
 
 import (
@@ -21,45 +21,45 @@ const (
 	headerBatchSeq    = "Nats-Batch-Sequence"
 	headerBatchCommit = "Nats-Batch-Commit"
 
-	MaxID           = 64               // bytes of a batch's id
-	MaxMessages     = 1000             // messages of a batch
-	maxBatches      = 50               // batches under way in a stream
-	maxBatchesTotal = 1000             // in all
-	maxBatchedBytes = 64 << 20         // of all batches under way
-	batchTimeout    = 10 * time.Second // without a further message a batch is given up
+	MaxID           = 64               // bytes in a batch ID
+	MaxMessages     = 1000             // messages per batch
+	maxBatches      = 50               // open batches per stream
+	maxBatchesTotal = 1000             // open batches across all streams
+	maxBatchedBytes = 64 << 20         // total size of all open batches
+	batchTimeout    = 10 * time.Second // idle time after which a batch is abandoned
 )
 
-// AppendAck appends the answer to a batch that has been stored.
+// AppendAck appends the acknowledgement of a stored batch to dst.
 func AppendAck(dst []byte, stream, id string, seq, msgs uint64, duplicate bool) []byte {
 	dst = api.AppendPubAck(dst, stream, seq, duplicate)
 	dst = append(dst[:len(dst)-1], `,"batch":`...)
-	quoted, _ := json.Marshal(id) // a string always has a JSON form
+	quoted, _ := json.Marshal(id) // marshaling a string cannot fail
 	dst = append(dst, quoted...)
 	dst = append(dst, `,"count":`...)
 	dst = strconv.AppendUint(dst, msgs, 10)
 	return append(dst, '}')
 }
 
-// atomicBatch is a batch whose commit has not come yet. It is in memory only:
-// clients know that before the commit nothing has happened.
+// atomicBatch is a batch that is not committed yet. It lives only in memory, because clients know
+// that nothing is stored before the commit.
 type atomicBatch struct {
-	msgs   [][]byte // see command.Batch
+	msgs   [][]byte // encoded as in command.Batch
 	bytes  int64
-	stored int // what the stream would count for them
+	stored int // size that the messages would have in the stream
 	last   time.Time
-	// refused is why nothing more is taken of it. The client may ask for answers
-	// with the commit only, and is to hear of it then.
+	// refused is the error that ended the batch. It is kept because the client may set a reply
+	// subject only on the commit message.
 	refused *api.Error
 }
 
-// Totals are those of all streams.
+// Totals counts the open atomic batches of all streams and their bytes.
 type Totals struct{ batches, bytes atomic.Int64 }
 
-// Atomic are those of a stream.
+// Atomic holds the open atomic batches of one stream.
 type Atomic struct {
 	total     *Totals
 	room      func(bytes int) *api.Error
-	abandoned func(id, reason string) // is told of batches that are given up
+	abandoned func(id, reason string) // called for each abandoned batch
 
 	mu     sync.Mutex
 	byID   map[string]*atomicBatch
@@ -67,14 +67,15 @@ type Atomic struct {
 	closed bool
 }
 
-// NewAtomic returns the atomic batches of a stream. abandoned is told of those that are
-// given up. room refuses a batch whose messages so far exceed a limit. Neither may block.
+// NewAtomic returns an empty set of atomic batches for a stream. room returns an error if a batch
+// of the given size exceeds a limit. abandoned is called for each abandoned batch. Neither callback
+// may block.
 func NewAtomic(total *Totals, room func(bytes int) *api.Error, abandoned func(id, reason string)) *Atomic {
 	return &Atomic{total: total, room: room, abandoned: abandoned}
 }
 
-// Take adds a message to its batch. If it is the last one, the batch's messages are
-// returned.
+// Take adds a message to its batch. If the message commits the batch, Take returns all messages of
+// the batch.
 func (a *Atomic) Take(id string, c *command.Publish) (msgs [][]byte, no *api.Error) {
 	if len(id) > MaxID {
 		return nil, api.ErrAtomicPublishInvalidBatchID
@@ -87,7 +88,7 @@ func (a *Atomic) Take(id string, c *command.Publish) (msgs [][]byte, no *api.Err
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	b := a.byID[id]
-	if b != nil && b.refused != nil && seq == 1 { // the client begins again
+	if b != nil && b.refused != nil && seq == 1 { // the client restarts the batch
 		a.drop(id)
 		b = nil
 	}
@@ -106,7 +107,7 @@ func (a *Atomic) Take(id string, c *command.Publish) (msgs [][]byte, no *api.Err
 			}
 			return nil, no
 		}
-		if eob { // which closes the batch, and is no message
+		if eob { // an end-of-batch marker is not stored
 			b.closeLast()
 		} else {
 			a.add(id, b, c)
@@ -146,8 +147,8 @@ func (a *Atomic) open(id string, seq uint64, eob bool) (*atomicBatch, *api.Error
 	return b, nil
 }
 
-// check decides whether a batch can go on with a message. The reason is that of the
-// event, if there is one.
+// check validates the next message of a batch. reason is the reason for the abandonment advisory,
+// or "" if no advisory is due.
 func (b *atomicBatch) check(c *command.Publish, seq uint64, eob, unknownCommit bool) (no *api.Error, reason string) {
 	if unknownCommit {
 		return api.ErrAtomicPublishInvalidBatchCommit, ""
@@ -167,8 +168,8 @@ func (b *atomicBatch) check(c *command.Publish, seq uint64, eob, unknownCommit b
 	return nil, ""
 }
 
-// add adds a message, if there is room. All batches share it: the one that needs more is
-// given up, and the others can go on.
+// add adds a message to a batch. All batches share one memory budget. The batch that exceeds it is
+// abandoned, and the others continue.
 func (a *Atomic) add(id string, b *atomicBatch, c *command.Publish) {
 	msg := c.Batched()
 	size := int64(len(msg))
@@ -183,13 +184,13 @@ func (a *Atomic) add(id string, b *atomicBatch, c *command.Publish) {
 	b.stored += int((&storage.Message{Subject: c.Subject, Header: c.Header, Data: c.Data}).Size())
 }
 
-// refuse frees a batch's messages, and gives all its further ones the same answer.
+// refuse frees a batch's messages. All its further messages get the same error.
 func (a *Atomic) refuse(b *atomicBatch, no *api.Error) {
 	a.total.bytes.Add(-b.bytes)
 	b.msgs, b.bytes, b.refused = nil, 0, no
 }
 
-// closeLast marks the last message as such.
+// closeLast adds the commit header to the last message.
 func (b *atomicBatch) closeLast() {
 	last := &b.msgs[len(b.msgs)-1]
 	c := command.Unbatched(*last)
@@ -197,8 +198,8 @@ func (b *atomicBatch) closeLast() {
 	*last = c.Batched()
 }
 
-// tooLarge reports whether a batch is too large with the message of that number, which
-// is none if it only closes the batch.
+// tooLarge reports whether message number seq makes a batch too large. An end-of-batch marker does
+// not count as a message.
 func tooLarge(seq uint64, eob bool) bool {
 	return seq > MaxMessages+1 || seq == MaxMessages+1 && !eob
 }
@@ -212,7 +213,7 @@ func (a *Atomic) drop(id string) {
 	}
 }
 
-// reap gives up batches that were not continued.
+// reap abandons batches that have timed out.
 func (a *Atomic) reap() {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -19,7 +19,7 @@ type batchClient struct {
 	abandoned []string
 }
 
-// gaveUp returns the batches that were given up.
+// gaveUp returns the abandoned batches.
 func (c *batchClient) gaveUp() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -40,7 +40,7 @@ func (c *batchClient) add(a *Atomic, id string, seq, bytes int, more ...string) 
 	return len(list), refused
 }
 
-// A batch that a client does not end does not stay in memory.
+// A batch that is never committed is eventually freed.
 func TestBatchesGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := new(batchClient)
@@ -79,8 +79,8 @@ func TestBatchesGivenUp(t *testing.T) {
 	})
 }
 
-// The batches of all streams together take no more memory than one may. Who needs more
-// hears of that, with the commit at the latest, and the others go on.
+// The batches of all streams share one memory budget. The batch that exceeds it gets an error, at
+// the latest with its commit, and the other batches continue.
 func TestBatchesShareTheirRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const streams, size = 8, 1 << 20

@@ -15,24 +15,24 @@ import (
 	"petiole/internal/jetstream/stream"
 )
 
-// Fast batches (ADR-50): a client publishes many messages in a row, which are stored as they
-// come, and hears of them now and then only. What it wants is the end of each message's
-// reply subject: "ID.FLOW.GAPS.SEQUENCE.OPERATION.$FI".
+// In a fast batch (ADR-50), the server stores messages as they arrive and acknowledges them only
+// periodically. The client puts the batch parameters at the end of each reply subject:
+// "ID.FLOW.GAPS.SEQUENCE.OPERATION.$FI".
 
 // Operations of a message.
 const (
-	Start    = iota // the first
-	Append          // another one
-	Commit          // the last one
-	End             // none: the one before was the last
-	fastPing        // none: the client asks how far it is
+	Start    = iota // first message
+	Append          // further message
+	Commit          // last message
+	End             // commits the batch without storing a message
+	fastPing        // requests the batch's progress without storing a message
 )
 
 const (
-	maxFastBatches = 1000   // under way in a stream
-	maxFastTotal   = 50_000 // in all
-	// fastPace is how many messages all batches of a stream together send before one
-	// of them is to hear how far it is.
+	maxFastBatches = 1000   // open batches per stream
+	maxFastTotal   = 50_000 // open batches across all streams
+	// fastPace is the number of messages between acknowledgements. It is divided among the open
+	// batches of a stream.
 	fastPace    = 500
 	defaultFlow = 10
 )
@@ -42,29 +42,29 @@ var fastSuffix = []byte(".$FI")
 // IsFast reports whether a message with that reply subject belongs to a fast batch.
 func IsFast(reply []byte) bool { return bytes.HasSuffix(reply, fastSuffix) }
 
-// Message is a message of a fast batch. It is the tag of its record.
+// Message is a message of a fast batch. It also serves as the tag of its log proposal.
 type Message struct {
-	Reply       []byte    // subject for answers
-	Head        []byte    // of its record, reused
-	Parts       [3][]byte // of its record
-	NoAck       bool      // the stream does not acknowledge
-	Unsupported bool      // it requires more than this server knows
+	Reply       []byte    // reply subject
+	Head        []byte    // head of the log record; the buffer is reused
+	Parts       [3][]byte // head, header and data of the log record
+	NoAck       bool      // the stream has no_ack set
+	Unsupported bool      // the message requires a higher API level
 
-	ID   []byte // of the batch; part of Reply
-	flow uint64 // the client wants to hear of so many messages at a time
-	gaps bool   // it does not mind gaps
-	seq  uint64 // in the batch
+	ID   []byte // batch ID; aliases Reply
+	flow uint64 // acknowledgement interval that the client requests, in messages
+	gaps bool   // the client accepts gaps
+	seq  uint64 // sequence within the batch
 	op   int
 
 	owner  *Fast
 	batch  *fastBatch
-	number uint64 // of the batch, see command.Fast
-	begins bool   // it begins a batch
-	store  bool   // it goes through the log
-	begun  bool   // what can be said before it is stored has been said
-	over   bool   // and there is nothing else to say
+	number uint64 // batch number; see command.Fast
+	begins bool   // the message starts a batch
+	store  bool   // the message is proposed to the log
+	begun  bool   // Fast.begin has run for the message
+	over   bool   // no further response is due
 
-	// What became of it in the log.
+	// The result of applying the message's record.
 	done      bool
 	stored    uint64 // sequence in the stream
 	duplicate bool
@@ -79,10 +79,10 @@ func NewMessage(reply []byte) *Message {
 	return m
 }
 
-// Of returns the batches that the message was taken by.
+// Of returns the set of batches that took the message.
 func (m *Message) Of() *Fast { return m.owner }
 
-// Result takes over what became of the message in the log.
+// Result stores the result of applying the message's record.
 func (m *Message) Result(r *stream.Result) {
 	m.stored, m.duplicate, m.Refused = r.Seq, r.Duplicate, r.Refused
 }
@@ -92,7 +92,7 @@ func (m *Message) Release() {
 	fastPool.Put(m)
 }
 
-// Parse reads the reply subject; it reports whether that makes sense.
+// Parse parses the reply subject and reports whether it is valid.
 func (m *Message) Parse() bool {
 	rest := bytes.TrimSuffix(m.Reply, fastSuffix)
 	ok := true
@@ -135,55 +135,57 @@ func (m *Message) Parse() bool {
 	return ok && start >= 0
 }
 
-// fastBatch is the batch of an id. Messages come before it is known what became of those
-// before them, which is what the answers depend on: hence a state for each end.
+// fastBatch is the state of one batch ID. New messages arrive before the results of earlier ones
+// are known, and the responses depend on those results. So the input side and the output side have
+// separate states.
 type fastBatch struct {
 	id      string
-	slot    int // among those of the stream
+	slot    int // index in Fast.slots
 	last    time.Time
-	waiting []*Message    // have not been answered, oldest first
-	marked  bool          // settle is going to look at it
-	idle    chan struct{} // closed when nothing is waiting; nil if nobody wants to know
+	waiting []*Message    // messages that await their response, oldest first
+	marked  bool          // the batch is in Fast.touched
+	idle    chan struct{} // closed when waiting becomes empty; nil if no caller waits
 
-	in struct { // for what comes in
+	in struct { // state of the incoming messages
 		open   bool
 		gaps   bool
-		seq    uint64 // of the last message
+		seq    uint64 // batch sequence of the last message
 		number uint64 // see command.Fast
 	}
-	out struct { // for what is answered
+	out struct { // state of the responses
 		open   bool
 		gaps   bool
-		seq    uint64 // of the last message
-		stored uint64 // likewise, in the stream
-		acked  uint64 // up to where the client has heard
-		every  uint64 // after how many messages it hears again
-		most   uint64 // that may be
+		seq    uint64 // batch sequence of the last message
+		stored uint64 // stream sequence of the last stored message
+		acked  uint64 // batch sequence of the last acknowledgement
+		every  uint64 // current acknowledgement interval, in messages
+		most   uint64 // upper bound of every
 	}
 }
 
-// Fast are those of a stream.
+// Fast holds the open fast batches of one stream.
 type Fast struct {
 	stream string
-	send   func(reply, doc []byte) // publishes an answer
-	total  *atomic.Int64           // of all streams
+	send   func(reply, doc []byte) // publishes a response
+	total  *atomic.Int64           // open batches across all streams
 
 	mu      sync.Mutex
 	byID    map[string]*fastBatch
-	slots   []*fastBatch // nil: free
+	slots   []*fastBatch // a nil entry is a free slot
 	touched []*fastBatch
 	reaper  reaper
 	closed  bool
 }
 
-// NewFast returns the fast batches of a stream. total counts those of all streams, say
-// publishes an answer.
+// NewFast returns an empty set of fast batches for a stream. total counts the batches of all
+// streams. send publishes a response.
 func NewFast(stream string, total *atomic.Int64, say func(reply, doc []byte)) *Fast {
 	return &Fast{stream: stream, total: total, send: say}
 }
 
-// Unsure returns a channel if it depends on messages in the log what m is: it begins another
-// batch if one of them is refused, and is a mistake otherwise. It is closed when that is known.
+// Unsure returns a channel if m reuses the ID of an open batch whose records are still in flight.
+// If one of those records is refused, m starts a new batch; otherwise m is a client error. The
+// channel closes when the outcome is known. In all other cases Unsure returns nil.
 func (f *Fast) Unsure(m *Message) <-chan struct{} {
 	if m.seq != 1 || m.op == fastPing {
 		return nil
@@ -200,9 +202,9 @@ func (f *Fast) Unsure(m *Message) <-chan struct{} {
 	return b.idle
 }
 
-// Take takes in a message and answers what can be answered yet. If store is true, the
-// message is to be proposed with that number (see [command.Fast]), and settled when it
-// was applied.
+// Take accepts a message and sends any responses that are already determined. If store is true, the
+// caller must propose the message with the returned batch number (see [command.Fast]), and call
+// Settle after the record is applied.
 func (f *Fast) Take(m *Message, now time.Time) (number uint64, store bool, refused *api.Error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -219,11 +221,11 @@ func (f *Fast) Take(m *Message, now time.Time) (number uint64, store bool, refus
 	if store = m.store; !b.in.gaps {
 		number = m.number
 	}
-	f.advance(b) // which may release m
+	f.advance(b) // may release m
 	return number, store, nil
 }
 
-// open makes room for another batch.
+// open allocates a new batch.
 func (f *Fast) open(m *Message) (*fastBatch, *api.Error) {
 	switch {
 	case f.closed:
@@ -248,7 +250,7 @@ func (f *Fast) open(m *Message) (*fastBatch, *api.Error) {
 	return b, nil
 }
 
-// classify decides whether a message is to be stored.
+// classify decides whether a message is stored, and advances the input state.
 func (b *fastBatch) classify(m *Message) {
 	in := &b.in
 	if !in.open {
@@ -273,8 +275,8 @@ func (b *fastBatch) classify(m *Message) {
 	}
 }
 
-// Fail settles a message that has not come into the log. Those behind it must not, either,
-// if the client minds gaps.
+// Fail settles a message that the log did not accept. Unless the client accepts gaps, the later
+// messages of the batch are not stored either.
 func (f *Fast) Fail(m *Message, refused *api.Error) {
 	f.mu.Lock()
 	if in := &m.batch.in; in.number == m.number && !in.gaps {
@@ -285,8 +287,8 @@ func (f *Fast) Fail(m *Message, refused *api.Error) {
 	f.Settle(m)
 }
 
-// Abandon gives up the batch of a message of which nobody knows whether it will be stored.
-// The client hears nothing of it; what it sends next belongs to no batch.
+// Abandon ends the batch of a message whose outcome is unknown. The client gets no response, and
+// its later messages fail with an unknown batch ID.
 func (f *Fast) Abandon(m *Message) {
 	f.mu.Lock()
 	m.begun, m.over = true, true
@@ -295,7 +297,8 @@ func (f *Fast) Abandon(m *Message) {
 	f.Settle(m)
 }
 
-// Settle answers messages of any streams whose records have been applied.
+// Settle responds to messages whose records have been applied. They may belong to different
+// streams.
 func Settle(list []*Message) {
 	for len(list) > 0 {
 		n := 1
@@ -307,7 +310,8 @@ func Settle(list []*Message) {
 	}
 }
 
-// Settle answers messages whose records have been applied, and what has waited for that.
+// Settle responds to messages whose records have been applied, and to the messages queued after
+// them.
 func (f *Fast) Settle(msgs ...*Message) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -326,8 +330,8 @@ func (f *Fast) Settle(msgs ...*Message) {
 	f.touched = f.touched[:0]
 }
 
-// advance answers the messages of a batch in their order, as far as it is known what
-// became of them.
+// advance responds to a batch's messages in order. It stops at the first message whose result is
+// not known yet.
 func (f *Fast) advance(b *fastBatch) {
 	n := 0
 	for _, m := range b.waiting {
@@ -356,15 +360,15 @@ func (f *Fast) advance(b *fastBatch) {
 	}
 }
 
-// begin says what does not depend on whether a message is stored; it reports whether
-// that is all.
+// begin sends the responses that do not depend on the message's result. It reports whether no
+// further response is due.
 func (f *Fast) begin(b *fastBatch, m *Message) (over bool) {
 	out := &b.out
 	if m.begins {
 		out.open, out.gaps, out.seq, out.stored, out.acked = true, m.gaps, 0, 0, 0
 		out.most = min(m.flow, fastPace)
 		if out.every = out.most; len(f.byID) > 1 {
-			out.every = 1 // it gets its share step by step
+			out.every = 1 // pace raises the interval gradually to the batch's share
 		}
 	}
 	switch {
@@ -408,7 +412,7 @@ func (f *Fast) begin(b *fastBatch, m *Message) (over bool) {
 	return false
 }
 
-// finish says what became of a message that has been through the log.
+// finish sends the response for a message whose record has been applied.
 func (f *Fast) finish(b *fastBatch, m *Message) {
 	out := &b.out
 	last := m.op == Commit
@@ -442,8 +446,8 @@ func (f *Fast) finish(b *fastBatch, m *Message) {
 	f.pace(b, m)
 }
 
-// pace tells the client how far it is, if it is time. With fewer batches in the stream
-// it is told less often.
+// pace sends an acknowledgement if one is due, and reports whether it did. The fewer batches the
+// stream has, the longer the interval becomes.
 func (f *Fast) pace(b *fastBatch, m *Message) bool {
 	out := &b.out
 	if out.seq < out.acked+out.every {
@@ -460,13 +464,13 @@ func (f *Fast) pace(b *fastBatch, m *Message) bool {
 	return true
 }
 
-// commit ends a batch and says what is stored of it.
+// commit ends a batch and sends its final acknowledgement.
 func (f *Fast) commit(b *fastBatch, m *Message) {
 	b.close(m)
 	f.send(m.Reply, AppendAck(nil, f.stream, b.id, b.out.stored, b.out.seq, false))
 }
 
-// close ends the batch of m. Another one of that id may have begun to come in.
+// close ends the batch of m. The input side may already belong to a new batch with the same ID.
 func (b *fastBatch) close(m *Message) {
 	b.out.open = false
 	if b.in.number == m.number {
@@ -474,12 +478,12 @@ func (b *fastBatch) close(m *Message) {
 	}
 }
 
-// Documents that tell a client of its batch.
+// Progress responses of a fast batch.
 type (
 	fastAck struct {
 		Type     string `json:"type"`
-		Seq      uint64 `json:"seq"`  // up to which messages have been stored
-		Messages uint64 `json:"msgs"` // after how many more it hears again
+		Seq      uint64 `json:"seq"`  // messages up to this batch sequence are stored
+		Messages uint64 `json:"msgs"` // number of messages until the next acknowledgement
 	}
 	fastGap struct {
 		Type     string `json:"type"`
@@ -502,7 +506,7 @@ func (f *Fast) gap(m *Message, expected, seq uint64) {
 }
 
 func (f *Fast) sendJSON(m *Message, doc any) {
-	if b, err := json.Marshal(doc); err == nil { // numbers and strings
+	if b, err := json.Marshal(doc); err == nil { // cannot fail for numbers and strings
 		f.send(m.Reply, b)
 	}
 }
@@ -513,7 +517,7 @@ func (f *Fast) refuse(m *Message, refused *api.Error) {
 	}
 }
 
-// forget drops a batch that has been answered.
+// forget drops a batch that has no pending responses.
 func (f *Fast) forget(b *fastBatch) {
 	if f.closed {
 		return
@@ -523,7 +527,7 @@ func (f *Fast) forget(b *fastBatch) {
 	f.total.Add(-1)
 }
 
-// reap forgets batches that were not continued.
+// reap drops batches that have timed out.
 func (f *Fast) reap() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -538,7 +542,7 @@ func (f *Fast) reap() {
 	f.reaper.again(next, len(f.byID), f.reap)
 }
 
-// Close forgets all batches. Messages on their way through the log are answered still.
+// Close drops all batches. Messages whose records are in flight still get their responses.
 func (f *Fast) Close() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Batches that are not continued are forgotten, and make room for others.
+// Idle batches are dropped, which frees their slots.
 func TestFastBatchesGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var total atomic.Int64

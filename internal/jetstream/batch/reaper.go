@@ -2,10 +2,10 @@ package batch
 
 import "time"
 
-// reaper has batches looked at for as long as there are any. The lock of those guards it.
+// reaper runs a timeout check periodically while batches exist. The lock of the batches guards it.
 type reaper struct{ running bool }
 
-// begin has reap called when a batch that begins now may have been given up.
+// begin schedules reap after batchTimeout, unless a call is already scheduled.
 func (r *reaper) begin(reap func()) {
 	if !r.running {
 		r.running = true
@@ -13,7 +13,7 @@ func (r *reaper) begin(reap func()) {
 	}
 }
 
-// again has reap called again if batches are left.
+// again schedules the next call of reap if batches are left.
 func (r *reaper) again(in time.Duration, left int, reap func()) {
 	if r.running = left > 0; r.running {
 		time.AfterFunc(in, reap)

@@ -8,23 +8,23 @@ import (
 	"petiole/internal/wire"
 )
 
-// Headers that tell where a message came from, for exports that want them.
+// Headers that record a message's origin. An export can request them.
 const (
 	HeaderEdge     = "Petiole-Edge"     // name of the edge
-	HeaderStream   = "Petiole-Stream"   // its stream
-	HeaderSequence = "Petiole-Sequence" // sequence there
-	HeaderTime     = "Petiole-Time"     // when it was stored there, RFC 3339
+	HeaderStream   = "Petiole-Stream"   // name of the edge's stream
+	HeaderSequence = "Petiole-Sequence" // sequence in the edge's stream
+	HeaderTime     = "Petiole-Time"     // when the edge stored the message, RFC 3339
 )
 
-// Annotation is what a hub adds to the messages of an export. It is no part of what the edge sends, nor
-// of the chain over that: another mark sends nothing again.
+// Annotation is the subject prefix and origin headers that a hub adds to an export's messages. The
+// chain hash does not cover it, so changing it does not make the edge resend anything.
 type Annotation struct {
-	Prefix string // goes before each subject, with a dot; empty: none
+	Prefix string // prepended to each subject with a dot; empty: none
 	Edge   string // name of the edge; empty: no headers
-	Stream string // its stream
+	Stream string // name of the edge's stream
 }
 
-// On returns the message as it is stored. Its header is a new one if the mark has headers.
+// On returns the annotated message. If it adds headers, it allocates a new header block.
 func (k *Annotation) On(m *IngestMsg) IngestMsg {
 	out := *m
 	out.Subject = k.subject(m.Subject)
@@ -33,7 +33,7 @@ func (k *Annotation) On(m *IngestMsg) IngestMsg {
 	}
 	header := m.Header
 	for _, key := range []string{HeaderEdge, HeaderStream, HeaderSequence, HeaderTime} {
-		header = wire.WithoutHeader(nil, header, key) // nobody else says that
+		header = wire.WithoutHeader(nil, header, key) // publishers must not forge these headers
 	}
 	out.Header = wire.WithHeader(nil, header,
 		HeaderEdge, k.Edge, HeaderStream, k.Stream, HeaderSequence, strconv.FormatUint(m.Seq, 10),
@@ -41,8 +41,9 @@ func (k *Annotation) On(m *IngestMsg) IngestMsg {
 	return out
 }
 
-// subject returns a subject with the prefix. In a key-value bucket that is part of the key; the
-// hub's ingest renames objects before they reach the log.
+// subject adds the prefix to a subject. In a key-value bucket, the prefix becomes part of the key.
+// Object store subjects are unchanged, because the hub's ingest renames objects before they are
+// logged.
 func (k *Annotation) subject(subj string) string {
 	switch rest, kv := strings.CutPrefix(subj, "$KV."); {
 	case k.Prefix == "", strings.HasPrefix(subj, "$O."):

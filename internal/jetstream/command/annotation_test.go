@@ -20,7 +20,7 @@ func TestAnnotation(t *testing.T) {
 	}
 }
 
-// A record with a mark keeps what the edge has sent, so that its chain can be gone over.
+// An annotated record keeps the edge's original messages, so that the chain hash can be recomputed.
 func TestAnnotatedRecord(t *testing.T) {
 	c := Ingest{
 		Edge: "E", Incarnation: 1, Base: 1, First: 1, Through: 2, Gaps: []Gap{{First: 2, Last: 2, Reason: GapOther}},

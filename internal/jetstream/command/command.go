@@ -1,10 +1,9 @@
-// Package command is the binary form of what state machines apply: the records
-// of the write-ahead log. A record is a kind octet followed by the kind's
-// fields: unsigned varints, and octet strings with their length as a varint
-// before them. The last field of a record has no length; it goes to the end.
+// Package command defines the binary encoding of the commands that state machines apply. Each
+// command is one record of the write-ahead log. A record is a kind byte followed by the fields of
+// that kind: varints, and byte strings with a varint length prefix. The last field has no length
+// prefix and extends to the end of the record.
 //
-// Records are written for the life of a store: fields are never reordered or
-// removed; new ones get a new kind.
+// The format is permanent. Fields are never reordered or removed, and new fields get a new kind.
 package command
 
 import (
@@ -16,39 +15,39 @@ import (
 	"petiole/storage"
 )
 
-// Kind tells what a record is.
+// Kind identifies the type of a record.
 type Kind uint8
 
-// Kinds. Consumer kinds (64 and up) are in consumer.go.
+// Record kinds. Consumer kinds (64 and up) are in consumer.go.
 const (
 	KindInvalid   Kind = 0
 	KindPublish   Kind = 1  // stream: store a message
 	KindDeleteMsg Kind = 2  // stream: remove one message
 	KindPurge     Kind = 3  // stream: remove many messages
 	KindSetConfig Kind = 4  // stream: new configuration
-	KindExpire    Kind = 5  // stream: remove what has aged
-	KindIngest    Kind = 6  // stream: append what an edge exported
+	KindExpire    Kind = 5  // stream: remove expired messages
+	KindIngest    Kind = 6  // stream: append a batch from an edge
 	KindAcked     Kind = 7  // stream: no consumer needs this message
 	KindBatch     Kind = 8  // stream: store several messages, or none
-	KindLost      Kind = 9  // stream: a message is damaged and given up
-	KindSkip      Kind = 10 // stream: leave out sequences that lost records may have had
-	KindSweep     Kind = 11 // stream: go on with what takes long
+	KindLost      Kind = 9  // stream: drop a damaged message
+	KindSkip      Kind = 10 // stream: skip sequences that lost records may have used
+	KindSweep     Kind = 11 // stream: continue a long removal or sweep
 	KindFast      Kind = 12 // stream: store a message of a fast batch
-	KindHold      Kind = 13 // stream: a hub has so much, or there is no such export
-	KindAnnotated Kind = 14 // stream: the same as KindIngest, with a mark on the messages
+	KindHold      Kind = 13 // stream: update or end an export's hold
+	KindAnnotated Kind = 14 // stream: like KindIngest, with an Annotation
 	KindRules     Kind = 15 // stream: newer rules apply from here on
 	kindStreamEnd Kind = 16
 
-	KindStreamCreate Kind = 32 // meta: a stream exists
-	KindStreamDelete Kind = 33 // meta: a stream is gone
-	KindStreamOf     Kind = 34 // meta: a stream of an account exists
+	KindStreamCreate Kind = 32 // meta: create a stream
+	KindStreamDelete Kind = 33 // meta: delete a stream
+	KindStreamOf     Kind = 34 // meta: create a stream in a named account
 	kindMetaEnd      Kind = 35
 
 	// ConsumerKinds is the first kind of the consumers' commands.
 	ConsumerKinds Kind = 64
 )
 
-// ErrMalformed says that a record cannot be decoded.
+// ErrMalformed reports that a record cannot be decoded.
 var ErrMalformed = errors.New("malformed command")
 
 // KindOf returns the kind of an encoded command, KindInvalid for an empty one.
@@ -59,9 +58,8 @@ func KindOf(b []byte) Kind {
 	return Kind(b[0])
 }
 
-// Messages returns how many sequences of its stream a record takes if nothing of
-// it is refused. It looks at the beginning of b only: what AppendPublishHead
-// appends is enough.
+// Messages returns the number of stream sequences that a record uses if no message is refused. It
+// reads only the start of b, so the output of AppendPublishHead is enough.
 func Messages(b []byte) int {
 	switch KindOf(b) {
 	case KindPublish, KindFast:
@@ -95,9 +93,9 @@ func Time(b []byte) (int64, bool) {
 	return t, !r.Failed()
 }
 
-// Unknown is the error for a command of a kind that is not the group's that it
-// is of. Checksums have proved it intact: a kind that this version does not have
-// at all comes from one that knows more (storage.ErrFormat).
+// Unknown returns the error for a command that the given state machine cannot apply. The record has
+// passed its checksum. So a kind that this version does not define must come from a newer version,
+// and the error then wraps storage.ErrFormat.
 func Unknown(k Kind, group string) error {
 	if k >= kindStreamEnd && k < KindStreamCreate || k >= kindMetaEnd && k < ConsumerKinds || k >= kindConsumerEnd {
 		return fmt.Errorf("a command in the log is of kind %d, which is none of %s: %w", k, group, storage.ErrFormat)
@@ -123,17 +121,17 @@ func appendBytes[T string | []byte](dst []byte, v T) []byte {
 
 // Publish stores a message.
 type Publish struct {
-	Time    int64  // when the server received it, Unix nanoseconds
-	Subject string // a copy
-	// Steady is the same by a clock of the stream's that does not leap, which
-	// tells how long a message id has been known. It is kept with a header only.
+	Time    int64  // when the server received the message, Unix nanoseconds
+	Subject string // copied from the record
+	// Steady is the receive time on the stream's steady clock, which never jumps. The duplicate
+	// window uses it. It is encoded only if the message has a header.
 	Steady int64
 	Header []byte // raw header block; nil if none; aliases the record
 	Data   []byte // aliases the record
 }
 
-// AppendPublishHead appends everything of a Publish record but the header
-// block and the data, which follow it as they are.
+// AppendPublishHead appends a Publish record up to the header block. The caller appends the raw
+// header block and the data.
 func AppendPublishHead[S string | []byte](dst []byte, time, steady int64, subject S, headerLen int) []byte {
 	return appendHead(append(dst, byte(KindPublish)), time, steady, subject, headerLen)
 }
@@ -173,7 +171,7 @@ func (c *Publish) Decode(b []byte) error {
 
 func (c *Publish) read(r *varint.Reader) {
 	c.Time = r.Int()
-	if subject := r.Bytes(); string(subject) != c.Subject { // a repeated subject is not allocated
+	if subject := r.Bytes(); string(subject) != c.Subject { // reuse the string if the subject repeats
 		c.Subject = string(subject)
 	}
 	c.Steady, c.Header = 0, nil
@@ -184,14 +182,14 @@ func (c *Publish) read(r *varint.Reader) {
 	c.Data = r.Rest()
 }
 
-// FastSlots is how many fast batches a stream may have under way. Each has a place of
-// its own: that is what their numbers are modulo FastSlots.
+// FastSlots is the maximum number of open fast batches per stream. Each open batch has its own
+// slot, which is its batch number modulo FastSlots.
 const FastSlots = 1 << 10
 
-// Fast stores a message of a fast batch, unless one before it in the batch was refused:
-// it may have been on its way by then.
+// Fast stores a message of a fast batch, unless an earlier message of the batch was refused. Apply
+// must check this, because the record may have been proposed before the refusal.
 type Fast struct {
-	Batch uint64 // the batch's number; 0: messages before it do not matter
+	Batch uint64 // batch number; 0: store the message regardless of earlier ones
 	Publish
 }
 
@@ -226,13 +224,13 @@ func (c *Batch) AppendTo(dst []byte) []byte {
 	return dst
 }
 
-// AppendBatchHead appends everything of a Batch record but its messages, which follow it
-// as [Publish.Batched] has them.
+// AppendBatchHead appends the head of a Batch record. The caller appends the messages, each encoded
+// by [Publish.Batched].
 func AppendBatchHead(dst []byte, msgs int) []byte {
 	return binary.AppendUvarint(append(dst, byte(KindBatch)), uint64(msgs))
 }
 
-// Batched returns a copy of the message as a Batch record has it.
+// Batched returns the message encoded for a Batch record, in a new buffer.
 func (c *Publish) Batched() []byte {
 	var room [storage.MaxSubject + 4*binary.MaxVarintLen64]byte
 	head := AppendPublishHead(room[:0], c.Time, c.Steady, c.Subject, len(c.Header))
@@ -243,10 +241,10 @@ func (c *Publish) Batched() []byte {
 	return append(append(dst, c.Header...), c.Data...)
 }
 
-// Unbatched returns the message of which b is what Batched has returned. It aliases b.
+// Unbatched decodes the output of Batched. The result aliases b.
 func Unbatched(b []byte) (c Publish) {
 	r := varint.NewReader(b)
-	_ = c.Decode(r.Bytes()) // which Batched has made
+	_ = c.Decode(r.Bytes()) // the output of Batched is always valid
 	return c
 }
 
@@ -276,8 +274,8 @@ func (c *Batch) Decode(b []byte) error {
 // DeleteMsg removes one message.
 type DeleteMsg struct {
 	Seq uint64
-	// Erase: its text is to be overwritten. An octet behind the sequence says so, which
-	// versions of the program pass over that do not know it.
+	// Erase requests that the message be overwritten on disk. It is encoded as a byte after the
+	// sequence, which older versions ignore.
 	Erase bool
 }
 
@@ -301,8 +299,8 @@ func (c *DeleteMsg) Decode(b []byte) error {
 	return nil
 }
 
-// Purge removes the messages that match Subject (all if empty) with sequences
-// below Seq (all if 0), but the last Keep.
+// Purge removes the messages that match Subject (all if empty) and have sequences below Seq (all if
+// 0). It keeps the newest Keep of them.
 type Purge struct {
 	Subject   string
 	Seq, Keep uint64
@@ -348,10 +346,10 @@ func (c *SetConfig) Decode(b []byte) error {
 	return nil
 }
 
-// Lost gives up a message that is damaged on disk: its sequence becomes a gap.
+// Lost drops a message that is damaged on disk. Its sequence becomes a gap.
 type Lost struct {
 	Seq  uint64
-	Time int64 // when it was found, Unix nanoseconds
+	Time int64 // when the damage was found, Unix nanoseconds
 }
 
 // AppendTo appends the encoded command.
@@ -370,13 +368,12 @@ func (c *Lost) Decode(b []byte) error {
 	return nil
 }
 
-// Skip leaves out sequences that records lost out of the log may have had. It
-// settles what is lost before it: whoever replays the log decides about that no
-// more, but does as this says.
+// Skip skips the sequences that lost log records may have used. It makes that decision permanent:
+// later replays follow this record and do not estimate the loss again.
 type Skip struct {
-	To   uint64 // the last sequence, given out or left out
-	More uint64 // beside To: how many are left out behind the last
-	Time int64  // when that was decided, Unix nanoseconds
+	To   uint64 // last sequence that is used or skipped
+	More uint64 // number of further sequences to skip after To or the stream's last sequence
+	Time int64  // when the loss was settled, Unix nanoseconds
 }
 
 // AppendTo appends the record to dst.
@@ -397,18 +394,18 @@ func (c *Skip) Decode(b []byte) error {
 	return nil
 }
 
-// Expire removes messages that have expired, and says what time it is: also where
-// nothing has expired, but the clocks have to be known for what follows.
+// Expire removes expired messages and logs the current time. An Expire that removes nothing is also
+// used to log the clocks for the records that follow.
 type Expire struct {
-	// Now is for versions that write and read nothing else: they remove messages
-	// whose own times say that they have expired by then. It is 0 where those times
-	// do not tell.
+	// Now is the only field that older versions read and write. They remove the messages whose
+	// timestamps have expired by then. It is 0 if the timestamps do not reflect the messages' ages.
 	Now  int64
-	Time int64 // by the wall clock, Unix nanoseconds
-	Aged int64 // by the clock by which messages age; 0: all but Now is missing
-	// Below is the first message that has not reached the maximum age yet; 0: none has.
+	Time int64 // wall clock, Unix nanoseconds
+	Aged int64 // age clock; 0: the record has only Now
+	// Below is the first sequence that has not reached the maximum age. It is 0 if no message has
+	// reached it.
 	Below uint64
-	Seqs  []uint64 // messages whose own time to live has passed
+	Seqs  []uint64 // messages whose per-message TTL has passed
 }
 
 // AppendTo appends the record to dst.
@@ -447,8 +444,8 @@ func (c *Expire) Decode(b []byte) error {
 	return nil
 }
 
-// Acked removes a message that no consumer of a stream with interest or
-// work-queue retention needs, where no logged acknowledgement says so.
+// Acked removes a message that no consumer needs from an interest or work-queue stream. It is used
+// when the acknowledgement itself is not logged.
 type Acked struct {
 	Seq uint64
 }
@@ -468,16 +465,16 @@ func (c *Acked) Decode(b []byte) error {
 	return nil
 }
 
-// Sweep is a piece of work that a record before it has begun and left to others. One
-// kind of it looks at the next messages of a stream, from where the sweep before has
-// ended, and removes those that no consumer needs; the other goes on with a removal.
+// Sweep is one piece of a long operation that an earlier record started. With Max, it examines the
+// next messages of a stream and removes the ones that no consumer needs. With Removal, it continues
+// a removal.
 type Sweep struct {
-	Max uint64 // how many messages are looked at
+	Max uint64 // number of messages to examine
 
-	Removal uint64 // which removal goes on; 0: none
-	Remove  uint64 // how many messages that removes at most
-	// Subjects are those that it is about, unless the stream's state tells where to
-	// go on. Last says that no others are left.
+	Removal uint64 // ID of the removal to continue; 0: none
+	Remove  uint64 // maximum number of messages to remove
+	// Subjects lists the subjects to process, for removals that work by subject. Last is set if no
+	// further subjects follow.
 	Subjects []string
 	Last     bool
 }
@@ -522,12 +519,12 @@ func (c *Sweep) Decode(b []byte) error {
 	return nil
 }
 
-// StreamCreate brings a stream into being.
+// StreamCreate creates a stream.
 type StreamCreate struct {
-	Group   uint64 // its group, never used before
+	Group   uint64 // the stream's group ID, never used before
 	UID     [16]byte
 	Created int64  // Unix nanoseconds
-	Account string // whose it is; empty: of the account that all versions have
+	Account string // owning account; empty for the global account
 	Name    string
 	Config  []byte // JSON of api.StreamConfig; aliases the record after Decode
 }
@@ -573,7 +570,7 @@ func (c *StreamCreate) Decode(b []byte) error {
 	return nil
 }
 
-// StreamDelete ends a stream.
+// StreamDelete deletes a stream.
 type StreamDelete struct {
 	Group uint64
 }

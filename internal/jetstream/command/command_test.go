@@ -38,7 +38,7 @@ var samples = []decoder{
 	},
 }
 
-// empty returns a command of the kind of b; nil if there is none.
+// empty returns a zero command of the same kind as b, or nil for an unknown kind.
 func empty(b []byte) decoder {
 	for _, s := range samples {
 		if KindOf(s.AppendTo(nil)) == KindOf(b) {
@@ -121,7 +121,7 @@ func FuzzDecode(f *testing.F) {
 		if c == nil || c.Decode(b) != nil {
 			return
 		}
-		// What decodes has one encoding that means the same.
+		// A decoded command must survive another round trip unchanged.
 		again := empty(b)
 		if err := again.Decode(c.AppendTo(nil)); err != nil {
 			t.Fatalf("%#v does not decode after encoding: %v", c, err)

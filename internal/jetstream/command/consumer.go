@@ -7,19 +7,19 @@ import (
 	"petiole/internal/varint"
 )
 
-// Kinds of consumer commands. Each begins with the kind octet and the
-// consumer's name; see [ConsumerName].
+// Kinds of consumer commands. Each record starts with the kind byte and the consumer's name; see
+// [ConsumerName].
 const (
 	KindConsumerCreate    = ConsumerKinds + iota // ConsumerCreate: create, or change the configuration
 	KindConsumerDelete                           // ConsumerDelete
 	KindConsumerDelivered                        // ConsumerDelivered
-	KindConsumerAck                              // ConsumerEvent: Seq is done
+	KindConsumerAck                              // ConsumerEvent: Seq is acknowledged
 	KindConsumerNak                              // ConsumerEvent: Seq is to be redelivered at Time (0: at once)
-	KindConsumerProgress                         // ConsumerEvent: Seq is being worked on, wait from Time
+	KindConsumerProgress                         // ConsumerEvent: Seq is in progress; its ack wait restarts at Time
 	KindConsumerTerm                             // ConsumerEvent: Seq must not be redelivered
-	KindConsumerExhausted                        // ConsumerEvent: Seq had its last attempt
+	KindConsumerExhausted                        // ConsumerEvent: Seq has reached max_deliver
 	KindConsumerReset                            // ConsumerEvent: start over at Seq
-	KindConsumerState                            // ConsumerState: the log keeps it from now on
+	KindConsumerState                            // ConsumerState: start logging a consumer from a snapshot
 	kindConsumerEnd
 )
 
@@ -34,38 +34,37 @@ type ConsumerCreate struct {
 	Config  []byte // JSON of api.ConsumerConfig with defaults filled in
 }
 
-// ConsumerDelete removes a consumer, if it is the one created at Created (0:
-// whichever).
+// ConsumerDelete deletes a consumer. If Created is not 0, the consumer's creation time must match.
 type ConsumerDelete struct {
 	Name    string
 	Created int64
 }
 
-// ConsumerState says what a consumer is whose state has not been kept in the log.
+// ConsumerState carries the full state of a consumer that was not logged before.
 type ConsumerState struct {
 	Name  string
 	State []byte // a snapshot, see package consumer
 }
 
-// Range is a run of messages delivered one after the other: Count consecutive
-// stream sequences from First, each for the Attempt-th time (1: first time).
+// Range is a run of deliveries: Count consecutive stream sequences starting at First. Attempt is
+// the delivery attempt of each, starting at 1.
 type Range struct {
 	First   uint64
 	Count   uint64
 	Attempt uint64
 }
 
-// ConsumerDelivered says which messages were sent, in order. The first of them
-// got consumer sequence DSeq, the next one DSeq+1 and so on.
+// ConsumerDelivered records deliveries in order. The first message got consumer sequence DSeq, the
+// next DSeq+1, and so on.
 type ConsumerDelivered struct {
 	Name   string
-	Rev    uint64 // the consumer's own count of records; see package consumer
+	Rev    uint64 // the consumer's record counter; see package consumer
 	Time   int64  // Unix ns
 	DSeq   uint64
 	Ranges []Range
 }
 
-// ConsumerEvent is what happened to one message, or (reset) to the consumer.
+// ConsumerEvent records an event for one message, or a reset of the consumer.
 type ConsumerEvent struct {
 	Kind Kind
 	Name string
@@ -107,7 +106,7 @@ func (c *ConsumerDelivered) Append(b []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(c.Ranges)))
 	prev := uint64(0)
 	for _, r := range c.Ranges {
-		// The next range mostly lies a little ahead; unsigned wrap-around keeps
+		// The next range usually starts shortly after the previous one. Unsigned wrap-around keeps
 		// the difference exact for any pair.
 		b = binary.AppendVarint(b, int64(r.First-prev))
 		b = binary.AppendUvarint(b, r.Count)
@@ -181,7 +180,7 @@ func (c *ConsumerDelivered) Decode(b []byte) error {
 	r := newReader(b, KindConsumerDelivered)
 	c.Name, c.Rev, c.Time, c.DSeq = readName(&r, c.Name), r.Uint(), r.Int(), r.Uint()
 	n := r.Uint()
-	if n > uint64(r.Len()/3) { // a range takes three octets at least
+	if n > uint64(r.Len()/3) { // a range takes at least three bytes
 		r.Fail()
 		n = 0
 	}
@@ -212,8 +211,8 @@ func readName(r *varint.Reader, was string) string {
 	return string(b)
 }
 
-// Decode sets c to the command in b, which may be of any event's kind, reusing Name
-// if it is the same.
+// Decode sets c to the command in b, which may have any event kind. It reuses Name if the name is
+// unchanged.
 func (c *ConsumerEvent) Decode(b []byte) error {
 	k := KindOf(b)
 	if k < KindConsumerAck || k > KindConsumerReset {

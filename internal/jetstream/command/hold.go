@@ -7,36 +7,40 @@ import (
 	"petiole/internal/varint"
 )
 
-// Hold says how far a hub has the stream, by which messages may go, or ends that.
+// Hold updates or ends an export's hold on a stream. It records how far the hub has stored the
+// stream, which decides the messages that may be removed.
 type Hold struct {
-	To       string // the export: its stream at the hub
-	Through  uint64 // the hub has everything up to here, and no power cut takes it from it
+	To       string // identifies the export: the name of its stream at the hub
+	Through  uint64 // the hub has durably stored all messages up to this sequence
 	Rules    HoldRules
-	Subjects []string // exported; none: all that the stream has
+	Subjects []string // exported subjects; empty: all subjects of the stream
 }
 
-// HoldRules tell what an export asks of its stream.
+// HoldRules are the flags that define how an export affects its stream's retention.
 type HoldRules uint64
 
 const (
-	// HoldLimits: limits and age remove nothing that the hub does not have; messages
-	// for which there is no room are refused.
+	// HoldLimits keeps limits and max_age from removing messages that the hub lacks. A full stream
+	// then refuses new messages.
 	HoldLimits HoldRules = 1 << 0
-	// HoldFrees: what all holds of the stream let go is removed.
+	// HoldFrees removes a message once all holds of the stream have released it.
 	HoldFrees HoldRules = 1 << 1
-	// HoldEnds: there is no such export any more.
+	// HoldEnds ends the hold, because the export no longer exists.
 	HoldEnds HoldRules = 1 << 2
-	// HoldOutbox: a work queue treats a delivered message as consumed, unless a consumer waits for it.
+	// HoldOutbox makes a work queue treat a message as consumed once the hub has it, unless a
+	// consumer still needs it.
 	HoldOutbox HoldRules = 1 << 3
 
 	holdEvicts       HoldRules = 1 << 4 // see Evict
 	holdEvictsUnsent HoldRules = 1 << 5
 
-	// keepShift is where the seconds of HoldKeep begin. Older versions ignore these bits.
+	// keepShift is the bit offset of the keep duration, in seconds. Older versions ignore these
+	// bits.
 	keepShift = 16
 )
 
-// HoldKeep returns the rule that keeps a message for d after its delivery, rounded up to seconds.
+// HoldKeep returns the rule that keeps a message for d after the hub has stored it. d is rounded up
+// to whole seconds.
 func HoldKeep(d time.Duration) HoldRules {
 	if d <= 0 {
 		return 0
@@ -44,22 +48,22 @@ func HoldKeep(d time.Duration) HoldRules {
 	return HoldRules((min(d, maxKeep)-1)/time.Second+1) << keepShift
 }
 
-// maxKeep leaves room to add a keep to a time.
+// maxKeep limits the keep duration, so that adding it to a time cannot overflow.
 const maxKeep = 100 * 365 * 24 * time.Hour
 
-// Keep returns how long a message stays after its delivery.
+// Keep returns how long a message is kept after the hub has stored it.
 func (r HoldRules) Keep() time.Duration {
 	return time.Duration(min(r>>keepShift, HoldRules(maxKeep/time.Second))) * time.Second
 }
 
-// Evict makes room by removing the oldest messages that exports can spare.
+// Evict frees space by removing the oldest messages that exports allow to be dropped.
 type Evict struct {
-	Bytes  uint64 // how much to remove
-	Unsent bool   // messages of a drop_oldest export may go, too; otherwise only kept copies
+	Bytes  uint64 // number of bytes to free
+	Unsent bool   // also drop unsent messages of a drop_oldest export, not only kept copies
 }
 
-// AppendTo appends the record to dst. The record ends a hold without a name, so an older version
-// replays it as a no-op.
+// AppendTo appends the record to dst. It is encoded as the end of an unnamed hold, so an older
+// version replays it as a no-op.
 func (c Evict) AppendTo(dst []byte) []byte {
 	h := Hold{Through: c.Bytes, Rules: HoldEnds | holdEvicts}
 	if c.Unsent {
@@ -68,7 +72,7 @@ func (c Evict) AppendTo(dst []byte) []byte {
 	return h.AppendTo(dst)
 }
 
-// Evict returns the eviction that the record stands for, if it is one.
+// Evict returns the eviction that the record encodes, and reports whether it encodes one.
 func (c *Hold) Evict() (Evict, bool) {
 	return Evict{Bytes: c.Through, Unsent: c.Rules&holdEvictsUnsent != 0}, c.Rules&holdEvicts != 0
 }

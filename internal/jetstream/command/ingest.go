@@ -8,19 +8,18 @@ import (
 	"petiole/sync/frame"
 )
 
-// Errors of [Ingest], as the hub's stream answers them. None changes anything.
+// Errors that the hub's stream returns for an [Ingest]. The stream is unchanged after each of them.
 var (
-	// ErrStaleIncarnation says that the batch belongs to an incarnation of the
-	// edge's stream that a later one has replaced.
+	// ErrStaleIncarnation reports that the batch belongs to a superseded incarnation of the edge's
+	// stream.
 	ErrStaleIncarnation = errors.New("stale incarnation of the exported stream")
-	// ErrOutOfOrder says that the batch does not follow the position.
+	// ErrOutOfOrder reports that the batch does not start right after the hub's position.
 	ErrOutOfOrder = errors.New("batch does not follow the position")
-	// ErrDiverged says that the history before the batch is not what the hub
-	// holds.
+	// ErrDiverged reports that the chain hash before the batch differs from the hub's.
 	ErrDiverged = errors.New("history of the exported stream differs")
 )
 
-// HistorySize is how many batch ends a [Position] remembers.
+// HistorySize is the number of chain points that a [Position] keeps.
 const HistorySize = 32
 
 // Reasons of a [Gap].
@@ -28,23 +27,23 @@ const (
 	// GapDeleted: the messages were removed (limits, expiry, purge, delete)
 	// before they were exported.
 	GapDeleted uint8 = 1
-	// GapOther: the messages are not for the hub. They do not count as missing.
+	// GapOther: the messages are not part of the export. They do not count as missing.
 	GapOther = uint8(frame.GapOther)
 )
 
-// Ingest appends what an edge exported, in one step with the new position.
+// Ingest appends a batch from an edge and updates the export's position atomically.
 type Ingest struct {
 	Edge        string   // the edge's identity
-	UID         [16]byte // of the edge's stream
-	Incarnation uint64   // rises when the edge's history was cut
+	UID         [16]byte // UID of the edge's stream
+	Incarnation uint64   // increases when the edge's history may have been truncated
 	Base        uint64   // first sequence of the incarnation
 	First       uint64   // first sequence covered by the batch
 	Through     uint64   // last sequence covered
-	PrevChain   [16]byte // chain before First
-	Chain       [16]byte // chain after Through
-	Gaps        []Gap    // sequences covered that have no message, ascending
+	PrevChain   [16]byte // chain hash before First
+	Chain       [16]byte // chain hash after Through
+	Gaps        []Gap    // covered sequences that have no message, ascending
 	Msgs        []IngestMsg
-	Annotation  Annotation // what the hub adds to them
+	Annotation  Annotation // subject prefix and headers that the hub adds to the messages
 }
 
 // Gap is a run of sequences without messages.
@@ -55,37 +54,36 @@ type Gap struct {
 
 // IngestMsg is one exported message.
 type IngestMsg struct {
-	Seq     uint64 // in the edge's stream
-	Time    int64  // of storing at the edge, Unix nanoseconds
+	Seq     uint64 // sequence in the edge's stream
+	Time    int64  // when the edge stored the message, Unix nanoseconds
 	Subject string
 	Header  []byte // aliases the record after Decode
 	Data    []byte // aliases the record after Decode
 }
 
-// Position is how far the hub has an edge's stream.
+// Position records how far the hub has stored an edge's stream.
 type Position struct {
 	Incarnation uint64
 	Through     uint64
 	Chain       [16]byte
-	History     []ChainPoint // the last LadderSize batch ends, oldest first
+	History     []ChainPoint // the ends of the last HistorySize batches, oldest first
 	Gaps        uint64       // sequences reported as gaps so far
 	Msgs        uint64       // messages appended so far
-	Updated     int64        // time of the stream's last message when this was last in use, Unix nanoseconds
-	// Past is how far earlier incarnations had come, oldest first. It is not part
-	// of the position's binary form.
+	Updated     int64        // the stream's last message time when the export was last active, Unix nanoseconds
+	// Past lists the ends of earlier incarnations, oldest first. AppendTo does not encode it.
 	Past []IncarnationEnd
 }
 
-// PastSize is how many earlier incarnations of an export are remembered.
+// PastSize is the number of earlier incarnations that are kept per export.
 const PastSize = 1024
 
-// IncarnationEnd is how far the messages go that were exported under an incarnation.
+// IncarnationEnd is the last sequence that the hub received under an incarnation.
 type IncarnationEnd struct {
 	Incarnation uint64
 	Through     uint64
 }
 
-// AppendIncarnationEnds appends the binary form of a list to dst.
+// AppendIncarnationEnds appends the encoded list to dst.
 func AppendIncarnationEnds(dst []byte, list []IncarnationEnd) []byte {
 	dst = append(dst, 1)
 	for _, r := range list {
@@ -95,7 +93,7 @@ func AppendIncarnationEnds(dst []byte, list []IncarnationEnd) []byte {
 	return dst
 }
 
-// DecodeIncarnationEnds reads what AppendReaches wrote.
+// DecodeIncarnationEnds decodes the output of AppendIncarnationEnds.
 func DecodeIncarnationEnds(b []byte) (list []IncarnationEnd, err error) {
 	if len(b) == 0 || b[0] != 1 {
 		return nil, ErrMalformed
@@ -110,14 +108,14 @@ func DecodeIncarnationEnds(b []byte) (list []IncarnationEnd, err error) {
 	return list, nil
 }
 
-// ChainPoint is a batch end.
+// ChainPoint is the last sequence of a batch and the chain hash after it.
 type ChainPoint struct {
 	Through uint64
 	Chain   [16]byte
 }
 
-// ChainAt returns the chain behind a sequence within the batch that is no gap, or the
-// end of one.
+// ChainAt returns the chain hash after a sequence of the batch. The sequence must be a message or
+// the end of a gap.
 func (c *Ingest) ChainAt(through uint64) [16]byte {
 	var links frame.Chainer
 	chain, gaps := frame.Chain(c.PrevChain), c.Gaps
@@ -172,7 +170,7 @@ func (c *Ingest) AppendTo(dst []byte) []byte {
 	return dst
 }
 
-// open begins to read a record of either kind.
+// open starts decoding a KindIngest or KindAnnotated record.
 func (c *Ingest) open(b []byte) varint.Reader {
 	if c.Annotation = (Annotation{}); KindOf(b) != KindAnnotated {
 		return newReader(b, KindIngest)
@@ -182,7 +180,7 @@ func (c *Ingest) open(b []byte) varint.Reader {
 	return r
 }
 
-// head reads what is before the gaps, and returns how many of them there are.
+// head decodes the fields before the gaps and returns the number of gaps.
 func (c *Ingest) head(r *varint.Reader) uint64 {
 	c.Edge = r.Text()
 	r.Fill(c.UID[:])
@@ -195,7 +193,7 @@ func (c *Ingest) head(r *varint.Reader) uint64 {
 	return r.Uint()
 }
 
-// ingested returns how many messages a record has.
+// ingested returns the number of messages in a record.
 func ingested(b []byte) int {
 	var c Ingest
 	var reason [1]byte

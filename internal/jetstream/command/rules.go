@@ -1,7 +1,7 @@
 package command
 
-// Rules starts newer rules of replay in a replicated stream. All replicas apply the entries after
-// it by those rules.
+// Rules switches a replicated stream to a newer version of the apply rules. All replicas apply the
+// following entries by that version.
 type Rules struct {
 	Number uint8
 }

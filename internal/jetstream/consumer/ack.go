@@ -19,9 +19,9 @@ var (
 	ackTerm     = []byte("+TERM")
 )
 
-// Ack takes in an acknowledgement: payload is that of a message to the subject
-// that ref was parsed from (see [ParseAck]), replyTo its reply subject, if any,
-// which is answered when the acknowledgement is durable. Call Pump afterwards.
+// Ack processes an acknowledgement. ref is its parsed subject (see [ParseAck]) and payload is its
+// body. If replyTo is set, it gets a response once the acknowledgement is durable. Call Pump
+// afterwards.
 func (m *Machine) Ack(now time.Time, ref AckRef, payload []byte, replyTo string) {
 	if !m.live || m.cfg.AckPolicy == api.AckNone || ref.Seq == 0 {
 		return
@@ -57,14 +57,14 @@ func (m *Machine) Ack(now time.Time, ref AckRef, payload []byte, replyTo string)
 	}
 }
 
-// confirm answers once everything recorded so far is durable.
+// confirm responds to replyTo once all earlier records are durable.
 func (m *Machine) confirm(seq uint64, t int64, replyTo string) {
 	if replyTo != "" {
 		m.record(command.KindConsumerAck, seq, 0, t, replyTo)
 	}
 }
 
-// ack notes that the message is done.
+// ack acknowledges a message, and with AckAll also all earlier ones.
 func (m *Machine) ack(kind command.Kind, t int64, seq uint64, replyTo string) {
 	if seq >= m.sseq && !m.delivered(seq) {
 		return // never delivered
@@ -75,8 +75,8 @@ func (m *Machine) ack(kind command.Kind, t int64, seq uint64, replyTo string) {
 			return
 		}
 		if m.retain {
-			// The stream has to hear of every message; each gets a record. All
-			// but the last are acknowledged for themselves and those before.
+			// Retention needs to see every acknowledged message, so each earlier pending message
+			// gets its own record.
 			m.expired = m.expired[:0]
 			for _, s := range m.order.q[m.order.head:] {
 				if _, ok := m.pend[s]; ok && s < seq {
@@ -99,21 +99,21 @@ func (m *Machine) ack(kind command.Kind, t int64, seq uint64, replyTo string) {
 	m.ackOne(kind, t, seq, replyTo)
 }
 
-// delivered reports whether the message was delivered though it lies ahead of
-// the position, which a list of last messages per subject makes possible.
+// delivered reports whether a message at or after sseq was delivered. That is possible for a
+// last-per-subject consumer.
 func (m *Machine) delivered(seq uint64) bool { _, ok := m.pend[seq]; return ok }
 
 func (m *Machine) ackOne(kind command.Kind, t int64, seq uint64, replyTo string) {
 	dseq := m.pend[seq].dseq
 	m.setAcked(seq, t)
-	// A record without consumer sequence has no effect.
+	// Apply ignores a record whose consumer sequence is 0.
 	m.record(kind, seq, max(dseq, 1), t, replyTo)
 	if m.retain && !m.durable {
 		m.env.Sink.Acked(seq, false)
 	}
 }
 
-// nak takes in a negative acknowledgement with the delay in arg, if any.
+// nak processes a negative acknowledgement. arg holds the optional delay.
 func (m *Machine) nak(now time.Time, ref AckRef, arg []byte, replyTo string) {
 	t := now.UnixNano()
 	if _, ok := m.pend[ref.Seq]; !ok || ref.ConsumerSeq <= m.floorD || ref.ConsumerSeq > m.dseq && !m.inherited.covers(t, ref) {
@@ -123,7 +123,7 @@ func (m *Machine) nak(now time.Time, ref AckRef, arg []byte, replyTo string) {
 	m.advise(api.AdvisoryNak, api.AdvisoryNakSubject, api.ConsumerAdvisory{
 		ConsumerSeq: ref.ConsumerSeq, StreamSeq: ref.Seq, Deliveries: ref.Deliveries,
 	})
-	ts := int64(0) // now
+	ts := int64(0) // redeliver immediately
 	if arg = bytes.TrimSpace(arg); len(arg) > 0 {
 		var d time.Duration
 		var err error
@@ -135,7 +135,7 @@ func (m *Machine) nak(now time.Time, ref AckRef, arg []byte, replyTo string) {
 			d, err = time.ParseDuration(string(arg))
 		}
 		if err == nil {
-			// The wait began so long ago that it ends after the delay.
+			// Shift the start of the ack wait so that it ends after the delay.
 			ts = t - m.ackWait(ref.Seq) + span(d)
 		}
 	}
@@ -143,9 +143,12 @@ func (m *Machine) nak(now time.Time, ref AckRef, arg []byte, replyTo string) {
 	m.record(command.KindConsumerNak, ref.Seq, ref.ConsumerSeq, ts, replyTo)
 }
 
-// ParseAck takes a subject $JS.ACK.<stream>.<consumer>.<deliveries>.<stream
-// seq>.<consumer seq>.<ns>.<pending> apart, or the longer form with domain and
-// account hash before the stream. The names alias subject.
+// ParseAck parses an acknowledgement subject:
+//
+//	$JS.ACK.<stream>.<consumer>.<deliveries>.<stream seq>.<consumer seq>.<ns>.<pending>
+//
+// It also accepts the longer form with domain and account hash before the stream. The returned
+// names alias subj.
 func ParseAck(subj string) (stream, consumer string, ref AckRef, ok bool) {
 	rest, ok := strings.CutPrefix(subj, "$JS.ACK.")
 	if !ok {

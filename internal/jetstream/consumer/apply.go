@@ -7,10 +7,10 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// The logged state, and how records change it. What happens live changes the state
-// of the machine that serves at once, in the same way, and is recorded here, too.
+// This file holds the transitions of the logged state. The live machine calls the same functions
+// immediately and emits a record. The logged machine calls them when it applies that record.
 
-// record hands an event to the log, or answers at once if there is none.
+// record sends an event to the log. An unlogged consumer responds to ackReply immediately instead.
 func (m *Machine) record(kind command.Kind, seq, dseq uint64, t int64, ackReply string) {
 	m.dirty = true
 	if !m.durable {
@@ -25,12 +25,10 @@ func (m *Machine) record(kind command.Kind, seq, dseq uint64, t int64, ackReply 
 	m.env.Sink.Record(m.cmd, ackReply)
 }
 
-// Apply carries out a logged command of the kinds Delivered, Ack, Nak,
-// Progress, Term, Exhausted and Reset, when it becomes durable and when it is
-// replayed. (Create and Delete are the owner's business: [New],
-// [Machine.Update], [Machine.Deleted].) A machine that serves is told of Reset
-// only, it knows the others. cmd is not retained. The error says that cmd is
-// malformed.
+// Apply applies a Delivered, Ack, Nak, Progress, Term, Exhausted or Reset command, both on commit
+// and in replay. For Create and Delete, the owner calls [New], [Machine.Update] or
+// [Machine.Deleted] instead. A live machine gets only Reset commands, because it has emitted the
+// others itself. Apply does not retain cmd, and fails only if cmd is malformed.
 func (m *Machine) Apply(cmd []byte) error {
 	if command.KindOf(cmd) == command.KindConsumerDelivered {
 		c := &m.run
@@ -38,7 +36,7 @@ func (m *Machine) Apply(cmd []byte) error {
 			return fmt.Errorf("consumer %q: %w", m.name, err)
 		}
 		m.applyDelivered(c)
-		c.Ranges = c.Ranges[:0] // m.run has what was delivered and not recorded
+		c.Ranges = c.Ranges[:0] // m.run must hold only unrecorded deliveries
 		return nil
 	}
 	e := &m.event
@@ -102,8 +100,8 @@ func (m *Machine) applyDelivered(c *command.ConsumerDelivered) {
 	}
 }
 
-// dropGone forgets a message that was removed before the record about it was applied:
-// nobody tells of that again.
+// dropGone forgets a message that the stream removed before its delivery record was applied. The
+// stream will not report that removal again.
 func (m *Machine) dropGone(seq uint64) {
 	if m.cfg.AckPolicy == api.AckNone {
 		return
@@ -122,12 +120,12 @@ func (m *Machine) settled(seq uint64) {
 	}
 }
 
-// setDelivered notes a delivery, the attempt-th of the message.
+// setDelivered updates the state for one delivery attempt.
 func (m *Machine) setDelivered(seq, dseq, attempt uint64, t int64) {
 	m.dseq = dseq + 1
 	m.lastDlv = t
 	if m.skip.len() > 0 && attempt == 1 {
-		// Messages of the list that are gone were passed over.
+		// Also drop earlier list entries: their messages were removed and skipped.
 		if m.skip.removeThrough(seq); m.skip.len() == 0 {
 			m.sseq = max(m.resume, seq+1)
 		} else {
@@ -144,7 +142,7 @@ func (m *Machine) setDelivered(seq, dseq, attempt uint64, t int64) {
 	}
 	var p pending
 	known := false
-	if !ahead { // or it cannot be
+	if !ahead { // a sequence above lastS cannot be pending
 		p, known = m.pend[seq]
 	}
 	if attempt > 1 {
@@ -162,7 +160,7 @@ func (m *Machine) setDelivered(seq, dseq, attempt uint64, t int64) {
 	m.rearm(seq, p)
 }
 
-// forget takes a message out of pend and moves the floor if it was the lowest.
+// forget removes a message from pend, and advances the ack floor if it was the lowest.
 func (m *Machine) forget(seq uint64) bool {
 	m.rdq.remove(seq)
 	if _, ok := m.pend[seq]; !ok {
@@ -183,7 +181,7 @@ func (m *Machine) forget(seq uint64) bool {
 	return true
 }
 
-// settle puts the floor where nothing is pending.
+// settle moves the ack floor to the last delivery. Nothing may be pending.
 func (m *Machine) settle() {
 	m.order.reset()
 	m.dues = m.dues[:0]
@@ -202,7 +200,7 @@ func (m *Machine) lowest() (uint64, pending) {
 	return 0, pending{}
 }
 
-// setAcked notes an acknowledgement according to the policy.
+// setAcked updates the state for an acknowledgement, according to the ack policy.
 func (m *Machine) setAcked(seq uint64, t int64) {
 	m.lastAck = t
 	if m.cfg.AckPolicy != api.AckAll {
@@ -258,9 +256,8 @@ func (m *Machine) setProgress(seq uint64, ts int64) {
 	}
 }
 
-// setExhausted ends the attempts to deliver a message, but remembers it: the
-// stream keeps it (see NeedsAck). The floor stays until the next
-// acknowledgement, since this was none.
+// setExhausted stops redelivering a message. The message stays in redeliv, so the stream keeps it
+// (see NeedsAck). The ack floor does not move until the next acknowledgement.
 func (m *Machine) setExhausted(seq uint64) {
 	m.redeliv[seq]++
 	delete(m.pend, seq)
@@ -285,9 +282,8 @@ func (m *Machine) applyReset(seq uint64) {
 	}
 }
 
-// Reset makes the command that moves the consumer to the sequence, or (0) back
-// to its acknowledgement floor, for the owner to propose and wait for; Pump
-// after it was applied. The error is the API's.
+// Reset returns the command that moves the consumer to seq, or back to its ack floor if seq is 0.
+// The owner proposes the command, waits until it is applied, and then calls Pump.
 func (m *Machine) Reset(seq uint64) (cmd []byte, resetSeq uint64, err *api.Error) {
 	refuse := func(why string) ([]byte, uint64, *api.Error) {
 		return nil, 0, api.ErrConsumerInvalidReset.With("err", why)

@@ -13,7 +13,8 @@ import (
 
 var explicit = api.ConsumerConfig{Durable: "C", AckPolicy: api.AckExplicit}
 
-// TestFarAway has spans that clients use to say "never": none is over at once.
+// TestFarAway uses the huge durations by which clients mean "never". None may overflow and expire
+// immediately.
 func TestFarAway(t *testing.T) {
 	const never = math.MaxInt64
 	cfg := explicit
@@ -58,7 +59,7 @@ func TestPullExplicit(t *testing.T) {
 		t.Fatalf("replies %q", r.sink.replies)
 	}
 	r.wantSaid("")
-	// Nothing left: a request without expiry waits, and gets what comes.
+	// No messages are left. A request without expiry waits and gets the next ones.
 	r.next("in", `{"batch":5}`)
 	r.want("in:3 in:4")
 	r.wantInfo("delivered 4/4 floor 2/2 ack 2 redelivered 0 waiting 1 pending 0")
@@ -66,7 +67,7 @@ func TestPullExplicit(t *testing.T) {
 	r.want("in:5 in:6")
 }
 
-// A clock that was days ahead before a restart does not put redelivery off.
+// A clock that was days ahead before a restart does not delay redelivery.
 func TestClockSetBack(t *testing.T) {
 	cfg := explicit
 	cfg.AckWait = 30 * time.Second
@@ -94,7 +95,7 @@ func TestClockSetBack(t *testing.T) {
 	}
 }
 
-// Nor does it after another restart, when later deliveries have told the right time.
+// The same holds after a second restart, when later deliveries were logged with the correct time.
 func TestClockSetBackLongAgo(t *testing.T) {
 	cfg := explicit
 	cfg.AckWait = 30 * time.Second
@@ -127,7 +128,7 @@ func TestRedelivery(t *testing.T) {
 		t.Fatalf("second delivery: %+v", d)
 	}
 	r.wantInfo("delivered 4/2 floor 0/0 ack 2 redelivered 2 waiting 1 pending 0")
-	r.ack(1, "", "") // by the subject of the first delivery
+	r.ack(1, "", "") // using the reply subject of the first delivery
 	r.wantInfo("delivered 4/2 floor 0/0 ack 1 redelivered 1 waiting 1 pending 0")
 	r.pass(time.Second)
 	r.want("in:1x3")
@@ -161,7 +162,7 @@ func TestBackoff(t *testing.T) {
 	r.want("in:1x4")
 }
 
-// A delay that a client asks for counts, whatever the wait would be.
+// The delay of a NAK overrides the backoff.
 func TestNakDelayWithBackoff(t *testing.T) {
 	cfg := explicit
 	cfg.BackOff = []time.Duration{200 * time.Millisecond, 3 * time.Second}
@@ -231,7 +232,7 @@ func TestAckAll(t *testing.T) {
 	r.wantInfo("delivered 3/3 floor 2/2 ack 1 redelivered 0 waiting 0 pending 1")
 	r.ack(2, "", "")
 	r.wantInfo("delivered 3/3 floor 3/3 ack 0 redelivered 0 waiting 0 pending 1")
-	// What was never delivered cannot be acknowledged.
+	// An undelivered message cannot be acknowledged.
 	r.m.Ack(r.now, AckRef{Seq: 4, ConsumerSeq: 4, Deliveries: 1}, nil, "")
 	r.next("in", "1")
 	r.want("in:1 in:2 in:3 in:4")
@@ -287,7 +288,7 @@ func TestStatus(t *testing.T) {
 		{"server stops", nil, func(r *rig) {
 			r.next("in", `{"batch":2,"max_bytes":77,"expires":1000000000}`)
 			r.m.Leave()
-			r.publish("a") // nobody asks for it any more
+			r.publish("a") // no request is waiting any more
 		}, "in: NATS/1.0 409 Server Shutdown|Nats-Pending-Messages: 2|Nats-Pending-Bytes: 77||"},
 		{"no wait, some", nil, func(r *rig) {
 			r.publish("a")
@@ -325,7 +326,7 @@ func TestRoundRobin(t *testing.T) {
 	r.wantInfo("delivered 4/4 floor 0/0 ack 4 redelivered 0 waiting 0 pending 1")
 }
 
-// TestCongested delivers around clients that do not keep up, and to them later.
+// TestCongested checks that congested clients are skipped, and served later.
 func TestCongested(t *testing.T) {
 	r := newRig(t).start(explicit)
 	r.next("x", `{"batch":3,"no_wait":false}`)
@@ -356,7 +357,7 @@ func TestMaxAckPending(t *testing.T) {
 	r := newRig(t, "a", "b", "c", "d").start(cfg)
 	r.next("in", `{"batch":10,"no_wait":true}`)
 	r.want("in:1 in:2")
-	r.wantSaid("") // does not wait for messages, but for acknowledgements
+	r.wantSaid("") // no_wait does not wait for messages, but it does wait at max_ack_pending
 	r.ack(0, "", "")
 	r.want("in:3")
 	r.ack(1, "-NAK", "")
@@ -371,7 +372,7 @@ func TestDeliverPolicies(t *testing.T) {
 		name string
 		cfg  api.ConsumerConfig
 		want string
-		last string // with what is published next
+		last string // deliveries after one more publish
 	}{
 		{"all", api.ConsumerConfig{}, "in:1 in:2 in:3 in:4 in:5", "in:6 in:7"},
 		{"filter", api.ConsumerConfig{FilterSubject: "a.*"}, "in:1 in:2 in:4", "in:7"},
@@ -501,7 +502,7 @@ func TestReplayOriginal(t *testing.T) {
 	r.want("d:4 d:5")
 }
 
-// A timer that is late does not delay the next message, unless it is late by far.
+// A late timer does not delay the next message, unless it is very late.
 func TestReplayOriginalMakesUpForLateTimers(t *testing.T) {
 	for late, gap := range map[time.Duration]time.Duration{3 * time.Millisecond: 997 * time.Millisecond, 300 * time.Millisecond: time.Second} {
 		r := newRig(t, "a", "b", "c") // a second apart
@@ -517,11 +518,11 @@ func TestReplayOriginalMakesUpForLateTimers(t *testing.T) {
 	}
 }
 
-// At the original pace only first deliveries wait for their time.
+// The original pace applies only to first deliveries.
 func TestReplayOriginalRedelivers(t *testing.T) {
 	cfg := explicit
 	cfg.ReplayPolicy, cfg.AckWait = api.ReplayOriginal, 400*time.Millisecond
-	r := newRig(t, "a", "b", "c").start(cfg) // a second between them
+	r := newRig(t, "a", "b", "c").start(cfg) // a second apart
 	r.next("in", "10")
 	r.want("in:1")
 	r.pass(950 * time.Millisecond)
@@ -550,7 +551,7 @@ func TestPause(t *testing.T) {
 	r.want("in:1")
 }
 
-// A pause ends by the wall clock, also if that leaps: up to a minute later.
+// A pause ends by the wall clock. If that clock jumps, the pause ends at most a minute late.
 func TestPauseAndLeap(t *testing.T) {
 	until := epoch.Add(1000 * time.Hour)
 	cfg := explicit
@@ -608,7 +609,7 @@ func TestRemovedMessages(t *testing.T) {
 	r.wantInfo("delivered 3/5 floor 3/5 ack 0 redelivered 0 waiting 1 pending 0")
 }
 
-// applyAll applies records to a machine that does not serve.
+// applyAll applies records to a logged machine.
 func applyAll(t *testing.T, m *Machine, records [][]byte) {
 	t.Helper()
 	for _, rec := range records {
@@ -669,9 +670,8 @@ func TestMemoryConsumer(t *testing.T) {
 	}
 }
 
-// What the stream holds follows the log: until the record of an acknowledgement
-// has come back, the stream is told that the message is needed, whatever the machine
-// that serves knows. Snapshots of earlier versions may be ahead of the log.
+// Retention follows the log. A message is needed until its ack record is applied, even if the live
+// machine has seen the acknowledgement. Snapshots from older versions may be ahead of the log.
 func TestNeededUntilLogged(t *testing.T) {
 	for _, tc := range []struct {
 		policy api.AckPolicy
@@ -698,7 +698,7 @@ func TestNeededUntilLogged(t *testing.T) {
 			applyAll(t, logged, records)
 			needed(logged, "records are back", false)
 
-			// The log holds what the checkpoint was ahead of.
+			// The checkpoint is ahead of the log, and the log still has the records.
 			r.m.unsettled = map[uint64]struct{}{1: {}, 2: {}}
 			snap := r.m.Snapshot()
 			m, err := Restore(snap, r.env())
@@ -709,7 +709,7 @@ func TestNeededUntilLogged(t *testing.T) {
 			applyAll(t, m, records)
 			needed(m, "replayed", false)
 
-			// The log has lost it.
+			// The log has lost the records.
 			if m, err = Restore(snap, r.env()); err != nil {
 				t.Fatal(err)
 			}
@@ -782,8 +782,8 @@ func TestUpdate(t *testing.T) {
 	r.want("in:1x2 in:2x2 in:4x2")
 }
 
-// What an old filter has passed over comes with the new one, whether or not the
-// machine has looked that far.
+// A new filter delivers the messages that the old filter skipped, whether or not the machine had
+// scanned them.
 func TestUpdateOfFilter(t *testing.T) {
 	for _, looked := range []bool{false, true} {
 		cfg := explicit
@@ -791,7 +791,7 @@ func TestUpdateOfFilter(t *testing.T) {
 		r := newRig(t, "a.1", "b.1", "b.2").start(cfg)
 		r.next("in", "1")
 		if looked {
-			r.next("in", "1") // waits for one
+			r.next("in", "1") // the request waits for a match
 		}
 		n := *r.m.Config().Clone()
 		n.FilterSubject = "b.*"
@@ -823,7 +823,7 @@ func TestReset(t *testing.T) {
 	r.got()
 	r.next("in", "1")
 	r.want("in:2")
-	// In the log the reset may come before the record made earlier.
+	// In the log, the reset may come before a record that was emitted earlier.
 	rec := r.sink.records
 	rec[before-1], rec[before] = rec[before], rec[before-1]
 	r.restart(nil, orig)
@@ -899,8 +899,8 @@ func TestParseAck(t *testing.T) {
 	}
 }
 
-// Of large messages no more is read ahead than is delivered: the rest would be read
-// again, and all of it be in memory.
+// Read-ahead of large messages stays within one Pump's budget. Anything more would waste memory and
+// be read again.
 func TestLargeMessagesReadAhead(t *testing.T) {
 	r := newRig(t)
 	large := string(make([]byte, pumpBytes/4))

@@ -16,7 +16,7 @@ import (
 type fakeStore struct {
 	msgs []storage.Message
 	last uint64
-	// ranged counts the messages that Range has handed out.
+	// ranged counts the messages that Range has returned.
 	ranged int
 }
 
@@ -142,7 +142,7 @@ type delivery struct {
 	msg storage.Message
 }
 
-// fakeSink remembers the effects.
+// fakeSink records a machine's effects.
 type fakeSink struct {
 	out        []delivery
 	status     []string // "subject: header" with line ends as |
@@ -233,7 +233,7 @@ func (r *rig) env() Env {
 	return Env{Sink: r.sink, Messages: r.st, Stream: &r.cfg, Skew: r.skew}
 }
 
-// start makes the consumer, with the defaults of the API.
+// start creates the consumer with the API's defaults.
 func (r *rig) start(cfg api.ConsumerConfig) *rig {
 	r.t.Helper()
 	if err := Defaults(&cfg, &r.cfg, Limits{}, false); err != nil {
@@ -276,13 +276,13 @@ func (r *rig) remove(seq uint64) bool {
 	return ok
 }
 
-// ack answers the i-th delivery ever made.
+// ack responds to delivery number i.
 func (r *rig) ack(i int, payload, reply string) {
 	r.m.Ack(r.now, r.sink.out[i].ref, []byte(payload), reply)
 	r.pump()
 }
 
-// pass lets time go by, ticking whenever the machine asks for it.
+// pass advances the clock, calling Tick at each deadline.
 func (r *rig) pass(d time.Duration) (dead bool) {
 	end := r.now.Add(d)
 	for i := 0; ; i++ {
@@ -306,8 +306,7 @@ func (r *rig) pass(d time.Duration) (dead bool) {
 	return false
 }
 
-// got returns what was delivered since the last call, as "to:seq" with "x2"
-// for a second attempt, and what was said.
+// got returns the deliveries since the last call, each as "to:seq", with "x2" for a second attempt.
 func (r *rig) got() string {
 	var out []string
 	for _, d := range r.sink.out[r.seenD:] {
@@ -356,8 +355,8 @@ func (r *rig) wantInfo(want string) {
 	}
 }
 
-// restart replays the log into a machine made from the snapshot, or from
-// nothing (nil), and goes on with it.
+// restart restores a machine from snap, or creates a new one if snap is nil. It replays the log
+// into that machine and makes it live.
 func (r *rig) restart(snap []byte, cfg api.ConsumerConfig) {
 	r.t.Helper()
 	var m *Machine

@@ -2,21 +2,21 @@ package consumer
 
 import "petiole/internal/jetstream/command"
 
-// The acknowledgement floor depends on the order of events, as in nats-server: it passes
-// removed and filtered messages only when the lowest pending message leaves. A removal
-// can overtake records that are on their way to the log:
+// The ack floor depends on the order of events, as in nats-server. It moves past removed and
+// filtered messages only when the lowest pending message leaves. A removal can overtake records
+// that are not in the log yet:
 //
-//	serves:  deliver 1, deliver 3, remove 1   floor 2
-//	applies: deliver 1, remove 1, deliver 3   floor 1
+//	live:   deliver 1, deliver 3, remove 1   floor 2
+//	logged: deliver 1, remove 1, deliver 3   floor 1
 //
-// Clients have seen the floor of the machine that serves, so that machine records it.
+// Clients have seen the live machine's floor, so the live machine records it.
 
 // floorTime marks a Progress record whose Seq and DSeq are the floor. Older versions
 // ignore the record, because the message at the floor is not pending.
 const floorTime = 0
 
-// SyncFloor records the floor if logged, the machine that applies, has caught up and
-// has another. Call it after logged has applied a record or a purge.
+// SyncFloor records the live machine's floor if the logged machine has caught up but has a
+// different floor. Call it after logged has applied a record or a purge.
 func (m *Machine) SyncFloor(logged *Machine) {
 	// During a long removal m may drop a pending message before logged does.
 	caughtUp := m.rev == logged.rev && len(m.pend) == len(logged.pend)

@@ -7,14 +7,14 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// follower is the machine that applies a rig's records, some time after they were made.
+// follower is a logged machine that applies a rig's records with a delay.
 type follower struct {
 	r       *rig
 	m       *Machine
-	applied int // records
+	applied int // number of records applied
 }
 
-// follow gives a rig's consumer, which has made no record yet, a follower.
+// follow returns a follower for a rig's consumer, which must not have emitted a record yet.
 func (r *rig) follow() *follower { return &follower{r: r, m: r.m.Clone()} }
 
 // step applies the next record and reports whether there was one.
@@ -52,7 +52,7 @@ func (f *follower) purge() {
 	f.r.m.SyncFloor(f.m)
 }
 
-// reload replaces the machine by its snapshot.
+// reload replaces the machine with one restored from its snapshot.
 func (f *follower) reload() {
 	var err error
 	if f.m, err = Restore(f.m.Snapshot(), f.r.env()); err != nil {
@@ -68,7 +68,7 @@ func (f *follower) takeOver() {
 	f.r.pump()
 }
 
-// A restart keeps the floor that clients saw, though a removal overtook records.
+// A restart keeps the ack floor that clients saw, even if a removal overtook records.
 func TestFloorAfterOvertakingRemoval(t *testing.T) {
 	for _, tc := range []struct {
 		name   string

@@ -7,34 +7,37 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// A leader delivers before its record commits. If it fails in between, clients acknowledge
-// deliveries that the next leader does not know. That one then records them itself.
+// A leader delivers messages before their record commits. If it fails in between, clients
+// acknowledge deliveries that the next leader does not know. The next leader then records these
+// deliveries itself.
 
-// maxInherited bounds the unknown deliveries that a machine accepts from its predecessor.
+// maxInherited limits the number of unrecorded deliveries that a machine accepts from the previous
+// leader.
 const maxInherited = 16 * pumpMsgs
 
-// inheritance describes the deliveries that a predecessor may have made without a record. The zero
-// value covers none.
+// inheritance describes the deliveries that the previous leader may have made without a record. The
+// zero value covers none.
 type inheritance struct {
 	dseq  uint64 // the first consumer sequence that the log did not have
-	last  uint64 // the stream's last sequence at that time
-	until int64  // their acknowledgements are overdue by then
+	last  uint64 // the stream's last sequence at the leader change
+	until int64  // deadline for acknowledgements of these deliveries
 }
 
 func (h *inheritance) covers(now int64, ref AckRef) bool {
 	return now <= h.until && ref.Seq <= h.last && ref.ConsumerSeq >= h.dseq && ref.ConsumerSeq-h.dseq < maxInherited
 }
 
-// Inherit says that another leader may have served the consumer until now. Call it after Start. A
-// consumer with max_deliver 1 inherits nothing, because each of its deliveries follows its record.
+// Inherit tells the machine that another leader may have served the consumer before. Call it after
+// Start. A consumer with max_deliver 1 inherits nothing, because it delivers only after the record
+// commits.
 func (m *Machine) Inherit(now time.Time) {
 	if m.durable && m.cfg.MaxDeliver != 1 {
 		m.inherited = inheritance{m.dseq, m.env.Messages.State().Last, now.UnixNano() + max(m.ackWait(0), int64(time.Minute))}
 	}
 }
 
-// adopt records an unknown delivery that ref proves, and those that must have preceded it. They
-// then await their acknowledgements like any others.
+// adopt records the unrecorded delivery that ref refers to, and the deliveries that must have
+// preceded it. They then become ordinary pending messages.
 func (m *Machine) adopt(now int64, ref AckRef) {
 	if ref.Seq < m.sseq || !m.inherited.covers(now, ref) {
 		return
@@ -42,7 +45,7 @@ func (m *Machine) adopt(now int64, ref AckRef) {
 	if msg, err := m.env.Messages.Load(ref.Seq); err != nil || msg.Time != ref.Time {
 		return
 	}
-	// Each first delivery takes a consumer sequence. So ref bounds their number.
+	// Each first delivery uses one consumer sequence, so ref limits their number.
 	seqs := m.undelivered(ref.Seq, int(ref.ConsumerSeq-m.inherited.dseq)+1)
 	if !slices.Contains(seqs, ref.Seq) {
 		return
@@ -58,7 +61,7 @@ func (m *Machine) adopt(now int64, ref AckRef) {
 	m.flush(now)
 }
 
-// undelivered returns the next messages for a first delivery: at most n, and none after through.
+// undelivered returns up to n sequences that await their first delivery, none above through.
 func (m *Machine) undelivered(through uint64, n int) (seqs []uint64) {
 	for seq := range m.skip.all() {
 		if seq > through || len(seqs) == n {

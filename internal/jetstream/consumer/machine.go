@@ -12,27 +12,27 @@ import (
 )
 
 const (
-	// fcLimit and fcStart bound the octets that a flow-controlled client may
-	// have outstanding: the window starts small and doubles with each answer.
+	// fcLimit and fcStart bound the flow control window, in bytes. The window starts at fcStart and
+	// doubles with each response.
 	fcLimit = 32 << 20
 	fcStart = fcLimit / 16
 
-	// A Pump delivers no more than this before it gives the lock back.
+	// Limits for one Pump call, after which the caller releases the lock.
 	pumpMsgs  = 1024
 	pumpBytes = 4 << 20
-	// readAhead is how many messages are read from the store at once, unless they
-	// are more octets than the Pump still delivers.
+	// readAhead is the maximum number of messages read from the store at once. The remaining byte
+	// budget of the Pump also limits a read.
 	readAhead = 128
-	// congestedEvery is after how many octets a client is asked again whether
-	// it keeps up, and congestedWait how long one is left alone that does not.
+	// congestedEvery is the number of delivered bytes between congestion checks. congestedWait is
+	// the pause for a congested client.
 	congestedEvery = 128 << 10
 	congestedWait  = int64(5 * time.Millisecond)
-	// errorWait is how long a store that cannot be read is left alone.
+	// errorWait is the retry delay after a store read error.
 	errorWait = int64(time.Second)
 
-	// resetRevs is how far a reset advances the count of records, so that
-	// records made before it was applied are recognised as void in replay. No
-	// consumer makes as many records between proposing and applying.
+	// resetRevs is the amount by which a reset advances the record counter. Apply then ignores
+	// records that were emitted before the reset but logged after it. No consumer emits this many
+	// records while a reset is in flight.
 	resetRevs = 1 << 32
 
 	defaultInactive = 5 * time.Second
@@ -41,16 +41,16 @@ const (
 // pending is a message that awaits its acknowledgement.
 type pending struct {
 	dseq uint64 // consumer sequence of its first delivery
-	ts   int64  // when the wait began, Unix ns
-	due  int64  // when it is to be redelivered; 0: never
+	ts   int64  // start of the ack wait, Unix ns
+	due  int64  // redelivery time; 0: never
 }
 
-// Machine is one consumer. All its methods are called under the stream's lock.
-// A Machine is made by [New] when the command that creates the consumer is
-// applied, or by [Restore] from a checkpoint; the log is applied to it with
-// [Machine.Apply], [Machine.Update] and the Msg* methods. One that serves is a
-// [Machine.Clone] of it that [Machine.Start] makes live. Before Start no effect
-// but Sink.Acked is produced.
+// Machine is the state of one consumer. All its methods are called under the stream's lock.
+//
+// [New] creates a machine when the create command is applied, and [Restore] loads one from a
+// checkpoint. [Machine.Apply], [Machine.Update] and the Msg* methods then apply the log to it. The
+// live machine is a [Machine.Clone] on which [Machine.Start] was called. Before Start, a machine's
+// only effect is Sink.Acked.
 type Machine struct {
 	name    string
 	cfg     *api.ConsumerConfig
@@ -59,71 +59,71 @@ type Machine struct {
 
 	// Derived from the configuration.
 	filter    storage.Filter // zero if everything is selected
-	likely    bool           // the filter selects what the stream's subjects take
-	durable   bool           // records are made
-	retain    bool           // the stream wants to know what is done (Sink.Acked)
+	likely    bool           // the filter equals the stream's subjects, so most messages match
+	durable   bool           // the machine emits log records
+	retain    bool           // the stream's retention needs Sink.Acked calls
 	ackPrefix []byte         // "$JS.ACK.<stream>.<consumer>."
-	inactive  int64          // threshold with jitter, ns; 0: none
+	inactive  int64          // inactive threshold with jitter, ns; 0: none
 
 	// Logged state.
-	rev     uint64             // records made or applied
-	sseq    uint64             // where to look for the next message
+	rev     uint64             // number of records emitted or applied
+	sseq    uint64             // stream sequence at which the search for the next message starts
 	dseq    uint64             // consumer sequence of the next delivery
 	lastS   uint64             // highest stream sequence delivered (or start-1)
 	floorD  uint64             // acknowledgement floor, consumer sequence
 	floorS  uint64             // acknowledgement floor, stream sequence
 	pend    map[uint64]pending // by stream sequence
 	redeliv map[uint64]uint64  // redeliveries by stream sequence; kept when exhausted
-	rdq     rdqueue            // to be redelivered now, a subset of pend
-	skip    seqList            // last-per-subject: what is delivered first, ascending
-	resume  uint64             // after skip, look from here
-	// What a snapshot of an earlier version says is done with, though the record that
-	// says so is still to come; only where the stream wants to know. For the stream,
-	// it is not done before.
+	rdq     rdqueue            // queue of messages due for redelivery, a subset of pend
+	skip    seqList            // last-per-subject: the sequences to deliver first, ascending
+	resume  uint64             // stream sequence at which delivery continues once skip is empty
+	// unsettled holds messages that a snapshot from an older version shows as acknowledged,
+	// although their ack record is not applied yet. The stream must keep them until it is. It is
+	// used only if retain is set.
 	unsettled map[uint64]struct{}
 	lastDlv   int64   // time of the last delivery, Unix ns; 0: never
 	lastAck   int64   // time of the last acknowledgement
 	dirty     bool    // changed since the last Snapshot
-	order     fifo    // sequences in pend, ascending, and some that left
-	dues      dueHeap // pend by due time, and entries out of date
+	order     fifo    // the sequences in pend, ascending; may include stale ones
+	dues      dueHeap // pend ordered by due time; may include stale entries
 
 	// Live state.
 	live     bool
-	npc      int64  // messages not yet delivered for the first time
-	npf      uint64 // counted up to here
-	active   bool   // push: someone listens
-	idle     int64  // push: since when nobody listens; pull: last activity
+	npc      int64  // number of messages that await their first delivery
+	npf      uint64 // last sequence included in npc
+	active   bool   // push: the deliver subject has a subscriber
+	idle     int64  // push: when the last subscriber left; pull: last activity
 	paused   bool
 	wait     waitQueue
 	hbAt     int64 // push: next heartbeat
-	hold     int64 // rate limit or original pace: nothing before this time
+	hold     int64 // no delivery before this time, for example because of a rate limit
 	maxOut   int   // flow control window; 0: none
-	out      int   // octets outstanding
-	fcSize   int   // octets that the answer to fcID covers
+	out      int   // bytes sent that flow control has not confirmed
+	fcSize   int   // bytes that the response to fcID confirms
 	fcID     string
 	fcCount  uint64
 	rate     limiter
 	pace     bool // replaying at the original pace
 	paceEnd  uint64
-	paceLast int64 // time at which the last message delivered for the first time was stored
-	paceAt   int64 // when it was delivered, or due shortly before
+	paceLast int64 // store time of the last message delivered for the first time
+	paceAt   int64 // when that message was due or delivered; see paced
 	pinID    string
 	pinGroup string
 	pinSince time.Time
-	// pauseCheckAt is when to look whether the pause is over.
+	// pauseCheckAt is the next time to check whether the pause has ended.
 	pauseCheckAt int64
 	pinUntil     int64
 	inherited    inheritance
 
-	// Scratch.
+	// Scratch space. A run is one call of deliver.
 	run      command.ConsumerDelivered
 	event    command.ConsumerEvent
 	runs     uint64
-	runBytes int // delivered in this run
-	asked    int // push: octets delivered when Congested was asked last
+	runBytes int // bytes delivered in this run
+	asked    int // push: runBytes at the last congestion check
 	ahead    []storage.Message
 	aheadAt  int
-	// aheadSize is how many octets a run has read ahead.
+	// aheadSize is the size in bytes of the last read-ahead.
 	aheadSize int
 	want      int
 	collect   func(storage.Message) bool
@@ -155,13 +155,13 @@ func newMachine(name string, cfg *api.ConsumerConfig, created time.Time, env Env
 	return m
 }
 
-// configure derives what depends on the configurations of consumer and stream.
+// configure recomputes the fields derived from the consumer and stream configurations.
 func (m *Machine) configure() {
-	// The stream may hold what other subjects took, or store under others what it takes:
-	// a filter equal to its subjects does not select everything.
+	// A filter equal to the stream's subjects does not select everything. The stream may hold
+	// messages from earlier subjects, or store messages under transformed subjects.
 	m.filter = storage.Filter{Patterns: m.cfg.Filters()}
 	m.likely = sameSet(m.filter.Patterns, m.env.Stream.Subjects)
-	// Once logged, always logged: the log's later records build on it.
+	// A logged consumer stays logged, because later records depend on its state.
 	m.durable = m.durable || Logged(m.cfg, m.env.Stream, m.env.Replicated)
 	if m.retain = m.env.Stream.Retention != api.LimitsPolicy; !m.retain {
 		clear(m.unsettled)
@@ -172,7 +172,7 @@ func (m *Machine) configure() {
 		m.cfg.InactiveThreshold = t
 	}
 	if m.inactive = span(t); t > 0 && !m.cfg.Push() {
-		// Spread the removal of many consumers that were left at once.
+		// Add jitter, so that consumers abandoned together are not all deleted at once.
 		h := fnv.New32a()
 		h.Write([]byte(m.name))
 		m.inactive += int64(100*time.Millisecond) + int64(h.Sum32()%900)*int64(time.Millisecond)
@@ -205,16 +205,15 @@ func sameSet(a, b []string) bool {
 	return true
 }
 
-// New makes the machine of a consumer that is being created. cfg is a valid
-// configuration with defaults filled in (see [Defaults], [Validate]), owned by
-// the machine from now on. Where the consumer begins is decided here, from the
-// stream's state.
+// New returns the machine of a new consumer. cfg must be valid and have its defaults filled in (see
+// [Defaults], [Validate]). The machine takes ownership of cfg. New computes the start position from
+// the stream's current state.
 func New(name string, cfg *api.ConsumerConfig, created time.Time, env Env) *Machine {
 	return NewFrom(nil, name, cfg, created, env)
 }
 
-// NewFrom is New with a list that was found earlier, or nil. The machine takes it over. Replay would
-// find another list, so it is only for a machine that is not logged, or logged as a snapshot.
+// NewFrom is New with a precomputed list, or nil. The machine takes ownership of the list. A replay
+// would compute a different list, so the machine must be unlogged or be logged as a snapshot.
 func NewFrom(lasts *Lasts, name string, cfg *api.ConsumerConfig, created time.Time, env Env) *Machine {
 	m := newMachine(name, cfg, created, env)
 	m.sseq = m.start(lasts)
@@ -226,7 +225,7 @@ func NewFrom(lasts *Lasts, name string, cfg *api.ConsumerConfig, created time.Ti
 // start selects the first sequence according to the deliver policy.
 func (m *Machine) start(lasts *Lasts) uint64 {
 	st := m.env.Messages.State()
-	// An empty stream's First is Last+1, so that nothing below needs to care.
+	// An empty stream's First is Last+1, so the code below needs no special case.
 	seq := st.First
 	if seq == 0 {
 		seq = st.Last + 1
@@ -262,16 +261,15 @@ func (m *Machine) start(lasts *Lasts) uint64 {
 			seq = m.env.Messages.SeqAtTime(api.UnixNano(*m.cfg.OptStartTime))
 		}
 	case api.DeliverByStartSequence:
-		// A start beyond the end is kept: what comes before is not wanted.
+		// Keep a start beyond the stream's end: the client does not want earlier messages.
 		return max(m.cfg.OptStartSeq, first)
 	}
 	return max(min(seq, st.Last+1), first)
 }
 
-// Start makes the machine live: what replay may have left untrue about the
-// stream's contents is put right, messages are counted, clocks are set. Call it
-// once, after replay, or right after New for a consumer created live; then
-// Pump, and Tick no later than Deadline.
+// Start makes the machine live. It drops references to removed messages, counts the backlog and
+// sets the timers. Call it once, after replay or right after New. Then call Pump, and call Tick no
+// later than Deadline.
 func (m *Machine) Start(now time.Time) { m.StartFrom(nil, now) }
 
 // StartFrom is Start with a backlog that was counted earlier, or nil. It ignores a backlog of
@@ -284,7 +282,7 @@ func (m *Machine) StartFrom(b *Backlog, now time.Time) {
 	m.recountFrom(b)
 	m.schedule()
 	m.pause(now)
-	// The log has lost the records that a checkpoint was ahead of.
+	// The checkpoint was ahead of the log, and the log lost these records. Emit them again.
 	for _, seq := range slices.Sorted(maps.Keys(m.unsettled)) {
 		m.record(command.KindConsumerAck, seq, 1, now.UnixNano(), "")
 	}
@@ -297,9 +295,9 @@ func (m *Machine) StartFrom(b *Backlog, now time.Time) {
 	m.paceEnd = m.env.Messages.State().Last
 }
 
-// rewindTimes moves the consumer's times to where the clock is, if it is behind the
-// last event: it was set back, or was wrong before. Else what is to be
-// redelivered would wait until the clock has caught up, days perhaps.
+// rewindTimes shifts the consumer's timestamps back if the clock is earlier than the last event.
+// That happens when the clock was set back. Otherwise redeliveries would wait until the clock
+// catches up, possibly for days.
 func (m *Machine) rewindTimes(now int64) {
 	ahead := max(m.lastDlv, m.lastAck) - now
 	if ahead <= 0 {
@@ -315,16 +313,15 @@ func (m *Machine) rewindTimes(now int64) {
 	m.dirty = true
 }
 
-// followClock is setBack for a machine that learns from the log alone that the clock of those
-// which served was set back between two of them. Records are not quite in the order of
-// their times.
+// followClock is rewindTimes for a logged machine, which sees a clock change only in the times of
+// records. It tolerates one minute, because records are not strictly ordered by time.
 func (m *Machine) followClock(t int64) {
 	if max(m.lastDlv, m.lastAck)-t > int64(time.Minute) {
 		m.rewindTimes(t)
 	}
 }
 
-// recount counts what has not been delivered yet.
+// recount counts the undelivered messages.
 func (m *Machine) recount() { m.recountFrom(nil) }
 
 func (m *Machine) recountFrom(b *Backlog) {
@@ -357,15 +354,16 @@ func (m *Machine) Created() time.Time { return m.created }
 // Config returns the current configuration, which must not be changed.
 func (m *Machine) Config() *api.ConsumerConfig { return m.cfg }
 
-// Kept reports whether the log is to keep a consumer's state. That includes the durable consumers in
-// memory of a replicated stream, which outlast their leader. Because [Logged] is a rule of replay,
-// these enter the log as a snapshot.
+// Kept reports whether a consumer's state belongs in the log. In addition to [Logged], that
+// includes a replicated stream's durable consumers with memory storage, which must survive a leader
+// change. Replay depends on Logged, so it cannot change; these consumers enter the log as a
+// snapshot instead.
 func Kept(cfg *api.ConsumerConfig, stream *api.StreamConfig, replicated bool) bool {
 	return Logged(cfg, stream, replicated) || replicated && cfg.Durable != ""
 }
 
-// Logged reports whether the command that creates a consumer makes the log keep its state. A local
-// stream in memory has no log. A consumer in memory is logged only under interest retention, where
+// Logged reports whether the create command starts logging a consumer's state. A local memory
+// stream has no log. A consumer with memory storage is logged only under interest retention, where
 // it decides which messages stay.
 func Logged(cfg *api.ConsumerConfig, stream *api.StreamConfig, replicated bool) bool {
 	return (stream.Storage == api.FileStorage || replicated) && (!cfg.MemoryStorage || stream.Retention == api.InterestPolicy)
@@ -376,12 +374,11 @@ func Logged(cfg *api.ConsumerConfig, stream *api.StreamConfig, replicated bool) 
 // after a restart; its creation need not be logged.
 func (m *Machine) Durable() bool { return m.durable }
 
-// Keep has records made of what follows. The owner has put a Snapshot into the log.
+// Keep makes the machine emit records from now on. The owner must have logged a Snapshot first.
 func (m *Machine) Keep() { m.durable = true }
 
-// Update gives the consumer a new configuration, which [ValidateUpdate] let
-// pass; owned by the machine from now on. Called when the command is applied,
-// live or in replay. Pump afterwards.
+// Update replaces the configuration with one that [ValidateUpdate] has accepted. The machine takes
+// ownership of cfg. Call Update when the command is applied, live or in replay, and then call Pump.
 func (m *Machine) Update(now time.Time, cfg *api.ConsumerConfig) {
 	old := m.cfg
 	m.cfg = cfg
@@ -396,13 +393,13 @@ func (m *Machine) Update(now time.Time, cfg *api.ConsumerConfig) {
 		})
 	}
 	if refiltered && m.skip.len() == 0 {
-		// What the old filter has passed over is no part of the logged state: the
-		// new one begins behind the last delivery, now and after a restart, and behind
-		// what a list of last messages was made from.
+		// The logged state does not include the sequences that the old filter skipped. So the new
+		// filter starts after the last delivery, both now and after a restart. It also starts after
+		// the range that a last-per-subject list covered.
 		m.sseq = max(m.lastS+1, m.resume)
 	}
 	if cfg.DeliverSubject != old.DeliverSubject {
-		// The old subscriber will not answer for what it got.
+		// The old subscriber will not acknowledge its messages, so redeliver them.
 		m.expired = m.expired[:0]
 		for seq := range m.pend {
 			m.expired = append(m.expired, seq)
@@ -424,8 +421,7 @@ func (m *Machine) Update(now time.Time, cfg *api.ConsumerConfig) {
 	}
 }
 
-// StreamUpdated says that the configuration that Env.Stream points to has
-// changed.
+// StreamUpdated tells the machine that the configuration in Env.Stream has changed.
 func (m *Machine) StreamUpdated() {
 	was := m.durable
 	m.configure()
@@ -435,13 +431,13 @@ func (m *Machine) StreamUpdated() {
 func (m *Machine) pause(now time.Time) {
 	m.paused = m.cfg.PauseUntil != nil && m.wall(now).Before(*m.cfg.PauseUntil)
 	if m.paused {
-		// The wall clock may leap, and nobody tells of it.
+		// The wall clock can jump without notice, so check at least once a minute.
 		end := api.UnixNano(m.cfg.PauseUntil.Add(-m.skew()))
 		m.pauseCheckAt = min(end, now.UnixNano()+int64(time.Minute))
 	}
 }
 
-// wall returns what the wall clock says.
+// wall converts a machine time to wall clock time.
 func (m *Machine) wall(now time.Time) time.Time { return now.Add(m.skew()) }
 
 func (m *Machine) skew() time.Duration {
@@ -469,8 +465,7 @@ func (m *Machine) Deleted() {
 	m.live = false
 }
 
-// Leave tells waiting clients that the server is about to stop: nothing comes
-// of their requests.
+// Leave ends the waiting pull requests because the server is shutting down.
 func (m *Machine) Leave() { m.dismiss("409 Server Shutdown") }
 
 // HandOver tells waiting clients to ask the next leader. The machine must not be used afterwards.
@@ -479,8 +474,9 @@ func (m *Machine) HandOver() {
 		m.dismiss("409 Leadership Change")
 		return
 	}
-	m.dismiss("409 Consumer Deleted") // it ends here, and ordered clients create another
-	// A gap makes an ordered push client do so at once, instead of after two missed heartbeats.
+	m.dismiss("409 Consumer Deleted") // the consumer ends with this leader; ordered clients recreate it
+	// A sequence gap makes an ordered push client recreate its consumer immediately, instead of
+	// after two missed heartbeats.
 	if c := m.cfg; m.active && c.FlowControl && c.AckPolicy == api.AckNone {
 		m.dseq++
 		m.heartbeat(c.DeliverSubject)
@@ -494,8 +490,7 @@ func (m *Machine) dismiss(status string) {
 	m.wait.reset()
 }
 
-// MarkDirty takes the clearing of Dirty by Snapshot back, if the checkpoint did
-// not take place.
+// MarkDirty sets the Dirty flag again. Call it if a Snapshot was not checkpointed.
 func (m *Machine) MarkDirty() { m.dirty = true }
 
 // Dirty reports whether the state differs from the last Snapshot (or Restore).

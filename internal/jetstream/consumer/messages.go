@@ -9,12 +9,12 @@ import (
 	"petiole/storage"
 )
 
-// What the stream tells of its messages, and asks about them.
+// This file holds the stream's notifications to a consumer, and its retention queries.
 
 // everySeq is the span of all sequences.
 var everySeq = storage.Span{Last: math.MaxUint64}
 
-// MsgAppended says that a message was stored. Pump delivers it.
+// MsgAppended tells the machine that a message was stored. Pump delivers it.
 func (m *Machine) MsgAppended(seq uint64, subject string) {
 	if m.live && seq > m.npf && m.Wants(subject) {
 		if seq >= m.sseq {
@@ -29,7 +29,7 @@ func (m *Machine) MsgsAppended(first, last uint64, n int64) {
 	switch {
 	case !m.live:
 		return
-	case m.npf >= first || m.sseq > first: // some are counted, or are not to be delivered
+	case m.npf >= first || m.sseq > first: // some are already counted, or lie before the start
 		m.recount()
 		return
 	}
@@ -37,9 +37,8 @@ func (m *Machine) MsgsAppended(first, last uint64, n int64) {
 	m.npf = last
 }
 
-// MsgRemoved says that a message was removed from the stream, by a limit, by
-// age, by a client, or because everybody acknowledged it. What awaited an
-// acknowledgement of it counts as acknowledged.
+// MsgRemoved tells the machine that the stream removed a message, for any reason. If the message
+// was pending, it counts as acknowledged.
 func (m *Machine) MsgRemoved(seq uint64, subject string) {
 	if m.skip.len() > 0 && m.skip.remove(storage.Span{First: seq, Last: seq}, nil) > 0 {
 		m.npc--
@@ -71,18 +70,19 @@ func (m *Machine) lost(seq uint64, p pending) {
 	}
 }
 
-// MsgsPurged says that any number of messages were removed at once; it
-// inspects the stream instead of being told which.
+// MsgsPurged tells the machine that an unspecified set of messages was removed. The machine checks
+// the store to find out which.
 func (m *Machine) MsgsPurged() {
 	m.purged(everySeq)
 	m.Recount()
 }
 
-// MsgsCutting says that messages in span are about to be removed, all of the stored subject name
-// unless that is empty. MsgsCut follows. Together they are MsgsPurged, but count only the span.
+// MsgsCutting tells the machine that messages in span are about to be removed. If name is not
+// empty, they all have that subject. MsgsCut must follow. Together the two calls act like
+// MsgsPurged, but recount only the span.
 func (m *Machine) MsgsCutting(name string, span storage.Span) { m.npc -= m.backlogIn(name, span) }
 
-// MsgsCut ends what MsgsCutting began.
+// MsgsCut completes the removal that MsgsCutting announced.
 func (m *Machine) MsgsCut(name string, span storage.Span) {
 	m.npc += m.backlogIn(name, span)
 	m.purged(span)
@@ -111,16 +111,16 @@ func (m *Machine) purged(span storage.Span) {
 	}
 }
 
-// Recount counts anew what is to come, while messages are being removed of which it is
-// told at the end.
+// Recount recounts a live consumer's backlog. It is used during a long removal, which is reported
+// only when it ends.
 func (m *Machine) Recount() {
 	if m.live {
 		m.recount()
 	}
 }
 
-// reconcile drops what refers to messages that the stream no longer has. All removals outside
-// span have been reported.
+// reconcile drops all references to messages that the stream no longer has. Removals outside span
+// must already have been reported.
 func (m *Machine) reconcile(span storage.Span) {
 	st := m.env.Messages.State()
 	gone := func(seq uint64) bool { return seq < st.First || !m.env.Messages.Has(seq) }
@@ -173,10 +173,9 @@ func (m *Machine) Wants(subj string) bool {
 	return false
 }
 
-// NeedsAck reports whether the message is still wanted by this consumer: not
-// yet delivered, or delivered and not acknowledged as far as the log goes, or
-// given up after too many attempts. A stream with interest retention removes a message that no consumer
-// needs.
+// NeedsAck reports whether this consumer still needs a message. That is the case if the message is
+// undelivered, has no logged acknowledgement, or has exhausted max_deliver. An interest stream
+// removes a message that no consumer needs.
 func (m *Machine) NeedsAck(seq uint64, subj string) bool {
 	if !m.Wants(subj) && (m.live || !m.likely || m.env.LegacyFilters == nil || !m.env.LegacyFilters()) {
 		return false

@@ -13,23 +13,22 @@ import (
 	_ "petiole/internal/seeded"
 )
 
-// model is what a consumer with acknowledgements has to do, without the means
-// to do it fast.
+// model is a simple, slow reference implementation of a consumer with acknowledgements.
 type model struct {
 	*rig
 	rt       *rapid.T
 	cfg      api.ConsumerConfig
 	exists   map[uint64]string
 	attempts map[uint64]uint64 // deliveries by sequence
-	first    map[uint64]uint64 // consumer sequence of the first
+	first    map[uint64]uint64 // consumer sequence of each first delivery
 	pend     map[uint64]bool
-	given    map[uint64]bool // given up after too many attempts
+	given    map[uint64]bool // messages that have reached max_deliver
 	done     map[uint64]bool
 	lastS    uint64
 	floorD   uint64
 	floorS   uint64
 	dseq     uint64
-	asked    int // messages that requests still allow for
+	asked    int // number of messages that open requests still want
 	seen     int
 	advised  int
 }
@@ -47,7 +46,7 @@ func (m *model) low() (seq uint64, ok bool) {
 	return seq, ok
 }
 
-// drop takes a message out of pend and moves the floor as it has to.
+// drop removes a message from pend and advances the floor.
 func (m *model) drop(seq uint64) {
 	if !m.pend[seq] {
 		return
@@ -122,7 +121,7 @@ func (m *model) observe() {
 	}
 }
 
-// check compares the machine's description of itself with the model.
+// check compares the machine's Info with the model.
 func (m *model) check() {
 	in := m.m.Info(m.now)
 	pending, redelivered := 0, 0
@@ -258,7 +257,7 @@ func TestModel(t *testing.T) {
 			},
 			"": func(*rapid.T) { m.check() },
 		})
-		// In the end everything is delivered, unless it was given up.
+		// Finally every message is delivered, unless it has reached max_deliver.
 		m.asked += 100000
 		for range 50 {
 			m.m.Next(m.now, "in", []byte("1000"))

@@ -18,15 +18,15 @@ type request struct {
 	reply    string
 	n        int   // messages still wanted
 	sent     int   // messages sent
-	bytes    int   // octets still wanted; 0: no limit
-	noWait   bool  // do not wait for more than there is
+	bytes    int   // bytes still wanted; 0: no limit
+	noWait   bool  // end the request when no messages are left
 	expires  int64 // Unix ns; 0: never
 	hb       int64 // heartbeat interval, ns; 0: none
 	hbAt     int64 // next heartbeat
 	group    api.PriorityGroup
-	grouped  bool   // came as JSON, so that group means something
-	listened uint64 // run in which someone was seen to listen
-	asked    int    // octets delivered in that run when Congested was asked last
+	grouped  bool   // the request was JSON, so group is valid
+	listened uint64 // last run that found interest in reply
+	asked    int    // runBytes at the last congestion check in that run
 }
 
 func (r *request) priority() int {
@@ -42,7 +42,7 @@ type waitQueue struct {
 	head   int
 	total  int   // sum of request.n
 	noWait int   // requests with noWait
-	next   int64 // no request expires or wants a heartbeat before; 0: never
+	next   int64 // earliest expiry or heartbeat of any request; 0: none
 	free   []*request
 }
 
@@ -82,7 +82,7 @@ func (w *waitQueue) append(r *request) {
 	w.q = append(w.q, r)
 }
 
-// add queues a request, behind all others or behind those of its priority.
+// add queues a request at the end, or after the requests of the same priority if sorted is set.
 func (w *waitQueue) add(r *request, sorted bool) {
 	w.account(r, 1)
 	w.wake(r.expires)
@@ -125,7 +125,7 @@ func (w *waitQueue) drop() {
 // cycle moves the first request to the end.
 func (w *waitQueue) cycle() { w.append(w.pop()) }
 
-// sort puts the requests behind the first one back into the order of their priority.
+// sort restores the priority order of all requests except the first.
 func (w *waitQueue) sort() {
 	for i := w.head + 2; i < len(w.q); i++ {
 		for j := i; j > w.head+1 && w.q[j-1].priority() > w.q[j].priority(); j-- {
@@ -134,7 +134,7 @@ func (w *waitQueue) sort() {
 	}
 }
 
-// requeue moves the first request to the end of its priority.
+// requeue moves the first request to the end of the queue, or of its priority if sorted is set.
 func (w *waitQueue) requeue(sorted bool) {
 	if w.len() == 1 {
 		return
@@ -149,8 +149,8 @@ func (w *waitQueue) reset() {
 	*w = waitQueue{}
 }
 
-// status sends a header block made of line and, if n >= 0, what is left of a
-// request.
+// status sends a status line. Unless n is noCounts, it adds the request's remaining messages and
+// bytes.
 func (m *Machine) status(reply, line string, n, size int) {
 	m.hdr = append(append(m.hdr[:0], "NATS/1.0 "...), line...)
 	m.hdr = append(m.hdr, "\r\n"...)
@@ -165,7 +165,7 @@ func (m *Machine) status(reply, line string, n, size int) {
 	m.env.Sink.Status(reply, "", m.hdr)
 }
 
-// noCounts makes status leave out what is pending.
+// noCounts makes status omit the Nats-Pending headers.
 const noCounts = math.MinInt
 
 // parseNext reads the payload of a pull request.
@@ -189,9 +189,9 @@ func parseNext(req []byte) (r api.NextRequest, formal bool, err error) {
 	return api.NextRequest{Batch: 1}, false, nil
 }
 
-// Next takes in a pull request: req is the payload of a message to
-// $JS.API.CONSUMER.MSG.NEXT.<stream>.<consumer>, whose reply subject is reply.
-// Refusals go to reply as a status. Call Pump afterwards.
+// Next processes a pull request sent to $JS.API.CONSUMER.MSG.NEXT.<stream>.<consumer>. req is its
+// payload and reply is its reply subject. A rejected request gets a status message. Call Pump
+// afterwards.
 func (m *Machine) Next(now time.Time, reply string, req []byte) {
 	if reply == "" || !m.live {
 		return
@@ -246,8 +246,8 @@ func (m *Machine) Next(now time.Time, reply string, req []byte) {
 		}
 	}
 	if full() {
-		// A client that expects heartbeats notices their absence; telling it
-		// would make it ask again at once, in a loop.
+		// A client that expects heartbeats notices their absence. An error status would make it
+		// retry immediately, in a loop.
 		if r.Heartbeat == 0 {
 			refuse("409 Exceeded MaxWaiting")
 		}
@@ -268,7 +268,7 @@ func (m *Machine) Next(now time.Time, reply string, req []byte) {
 	m.wait.add(w, m.cfg.PriorityPolicy == api.PriorityPrioritized)
 }
 
-// checkGroup returns the refusal of a request's priority group, or "".
+// checkGroup validates a request's priority group. It returns the error status, or "".
 func (m *Machine) checkGroup(now int64, g *api.PriorityGroup) string {
 	p := m.cfg.PriorityPolicy
 	switch {
@@ -293,9 +293,9 @@ func (m *Machine) checkGroup(now int64, g *api.PriorityGroup) string {
 	return ""
 }
 
-// prune removes the requests that have expired, those that do not wait (if the
-// end of what there is was reached, eos), and (if listen) those that nobody
-// listens for any more; it sends due heartbeats.
+// prune removes expired requests and sends due heartbeats. If eos is set, no messages are left, and
+// it also ends no_wait requests. If listen is set, it also drops requests whose reply subject has
+// no interest.
 func (m *Machine) prune(now int64, eos, listen bool) {
 	if m.wait.len() == 0 {
 		m.wait.next = 0
@@ -334,8 +334,8 @@ func (m *Machine) prune(now int64, eos, listen bool) {
 	}
 }
 
-// pick returns the request that the next message of size octets goes to, at
-// the head of the queue, or nil.
+// pick moves the request that gets the next message to the head of the queue and returns it. size
+// is the message's size in bytes. pick returns nil if no request can take the message.
 func (m *Machine) pick(now int64, size int) *request {
 	cycled := 0
 	defer func() {
@@ -355,7 +355,7 @@ func (m *Machine) pick(now int64, size int) *request {
 		if m.cfg.PriorityPolicy == api.PriorityPinnedClient {
 			switch {
 			case m.pinID != "" && r.group.ID == "":
-				// Others stand by.
+				// Clients without the pin are on standby.
 				m.wait.cycle()
 				if cycled++; cycled >= m.wait.len() {
 					return nil
@@ -415,13 +415,13 @@ func (m *Machine) pick(now int64, size int) *request {
 	return nil
 }
 
-// serve notes that the request at the head of the queue got a message. It
-// reports whether that was its last.
+// serve accounts for a message sent to the request at the head of the queue. It reports whether the
+// request is complete.
 func (m *Machine) serve(now int64, r *request, size int) (done bool) {
 	m.wait.account(r, -1)
 	if r.bytes > 0 {
 		if r.bytes -= size; r.bytes == 0 {
-			r.n = 1 // this one, and no more
+			r.n = 1 // max_bytes is reached, so this message is the last
 		}
 	}
 	r.sent++
@@ -438,7 +438,7 @@ func (m *Machine) serve(now int64, r *request, size int) (done bool) {
 	return false
 }
 
-// pin makes the client of r the one that is served.
+// pin makes the client of r the pinned client.
 func (m *Machine) pin(now int64, r *request) {
 	m.pinID = NewName() + NewName()
 	m.pinID = m.pinID[:pinIDLen]
@@ -449,15 +449,14 @@ func (m *Machine) pin(now int64, r *request) {
 	m.advise(api.AdvisoryPinned, api.AdvisoryPinnedSubject, api.ConsumerAdvisory{Group: m.pinGroup, PinnedID: m.pinID})
 }
 
-// pinIDLen is the length of the identifiers that clients know.
+// pinIDLen is the length of a pin ID, as in nats-server.
 const pinIDLen = 22
 
 func (m *Machine) unpin() {
 	m.pinID, m.pinGroup, m.pinSince, m.pinUntil = "", "", time.Time{}, 0
 }
 
-// Unpin takes the pin of a priority group away from its client. Pump
-// afterwards.
+// Unpin releases the pinned client of a priority group. Call Pump afterwards.
 func (m *Machine) Unpin(now time.Time, group string) *api.Error {
 	if !slices.Contains(m.cfg.PriorityGroups, group) {
 		return api.ErrConsumerInvalidPriorityGroup

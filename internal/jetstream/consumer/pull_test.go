@@ -29,8 +29,7 @@ func TestPriorityAfterCongestion(t *testing.T) {
 	r.want("high:5 high:6")
 }
 
-// A request that does not wait is answered at once by a paused consumer, but for one
-// that says for how long it would.
+// A paused consumer ends a no_wait request immediately, unless the request has an expiry.
 func TestNoWaitWhilePaused(t *testing.T) {
 	cfg := explicit
 	until := epoch.Add(time.Hour)
@@ -43,14 +42,13 @@ func TestNoWaitWhilePaused(t *testing.T) {
 	r.pass(1001 * time.Millisecond)
 	r.wantSaid("in: NATS/1.0 408 Request Timeout|Nats-Pending-Messages: 1|Nats-Pending-Bytes: 0||")
 	r.want("")
-	// Others who wait for more than there is come first.
+	// Earlier requests that want more messages than are available take precedence.
 	r.next("other", `{"batch":2,"expires":60000000000}`)
 	r.next("in", `{"batch":1,"no_wait":true}`)
 	r.wantSaid("in: NATS/1.0 408 Requests Pending||")
 }
 
-// A request that does not wait, has got something and is held up by acknowledgements
-// that are due ends when its first heartbeat would come.
+// A partly served no_wait request that max_ack_pending blocks ends when its first heartbeat is due.
 func TestNoWaitHeldUp(t *testing.T) {
 	cfg := explicit
 	cfg.MaxAckPending = 2
@@ -66,7 +64,7 @@ func TestNoWaitHeldUp(t *testing.T) {
 	r.wantSaid("in: NATS/1.0 100 Idle Heartbeat|Nats-Last-Consumer: 2|Nats-Last-Stream: 2||")
 }
 
-// Pins can be taken away from the groups that a consumer has, whatever its policy.
+// Unpin works for any of a consumer's groups, regardless of its priority policy.
 func TestUnpinOthers(t *testing.T) {
 	for policy, want := range map[api.PriorityPolicy]*api.Error{
 		api.PriorityNone: api.ErrConsumerInvalidPriorityGroup, api.PriorityOverflow: nil, api.PriorityPinnedClient: nil,

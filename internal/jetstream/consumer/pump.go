@@ -10,10 +10,9 @@ import (
 	"petiole/storage"
 )
 
-// Pump delivers what can be delivered now, up to a bound (about 1000 messages
-// or 4 MiB), and reports whether there is more to do at once: call it again
-// after letting others have the lock. It is cheap when there is nothing to do.
-// Call it after messages were appended and after the inputs that say so.
+// Pump delivers the available messages, up to about 1000 messages or 4 MiB. If it reports more,
+// release the lock briefly and call it again. Pump is cheap when there is nothing to deliver. Call
+// it after messages are appended, and after the methods that ask for it.
 func (m *Machine) Pump(now time.Time) (more bool) {
 	m.hold = 0
 	if !m.live || m.paused {
@@ -32,12 +31,12 @@ func (m *Machine) Pump(now time.Time) (more bool) {
 	switch stop {
 	case stopBudget:
 		return true
-	case stopError: // nobody tells when the store can be read again
+	case stopError: // retry on a timer: no event signals that the store is readable again
 		m.hold = t + errorWait
 		return false
 	}
 	if !m.cfg.Push() {
-		// Requests that do not wait have to, while acknowledgements are due.
+		// While max_ack_pending blocks delivery, even no_wait requests keep waiting.
 		eos := (stop == stopEnd || stop == stopReceiver) && m.wait.noWait > 0
 		if eos || m.wait.next != 0 && t >= m.wait.next {
 			m.prune(t, eos, false)
@@ -46,7 +45,7 @@ func (m *Machine) Pump(now time.Time) (more bool) {
 	return false
 }
 
-// Idle reports whether no client waits for messages. Only an input changes that.
+// Idle reports whether no client waits for messages. Only a client input changes the result.
 func (m *Machine) Idle() bool {
 	if m.cfg.Push() {
 		return !m.active
@@ -60,16 +59,16 @@ const ReasonDamaged = "Message is damaged on disk"
 
 // Reasons to stop delivering.
 const (
-	stopEnd      = iota // nothing left
-	stopPending         // too many acknowledgements are due
-	stopReceiver        // nobody takes more
-	stopHold            // not before hold
-	stopBudget          // later
+	stopEnd      = iota // no messages are left
+	stopPending         // max_ack_pending is reached
+	stopReceiver        // no client can take another message
+	stopHold            // delivery pauses until Machine.hold
+	stopBudget          // this Pump has reached its limit
 	stopError           // the store failed
 	stopExpired         // the next message is about to be removed
 )
 
-// deliver sends messages until it has to stop, and says why.
+// deliver sends messages until it has to stop, and returns the reason.
 func (m *Machine) deliver(now int64) int {
 	m.runs++
 	m.run.Ranges = m.run.Ranges[:0]
@@ -114,7 +113,7 @@ func (m *Machine) deliver(now int64) int {
 	}
 }
 
-// peek returns the next message and which attempt at it this would be.
+// peek returns the next message and its attempt number, or nil and the reason to stop.
 func (m *Machine) peek(now int64) (*storage.Message, uint64, int) {
 	for {
 		seq := m.rdq.peek()
@@ -166,7 +165,7 @@ func (m *Machine) peek(now int64) (*storage.Message, uint64, int) {
 		return nil, 0, stopError
 	}
 	if len(m.ahead) == 0 {
-		// What was filtered out is not looked at again.
+		// Do not scan the filtered-out messages again.
 		m.sseq = max(m.sseq, m.env.Messages.State().Last+1)
 		m.npc = 0
 		m.pace = m.pace && m.sseq <= m.paceEnd
@@ -175,8 +174,8 @@ func (m *Machine) peek(now int64) (*storage.Message, uint64, int) {
 	return &m.ahead[0], 1, 0
 }
 
-// skippable reports whether err says that a message is gone for good. One that
-// is damaged on disk is as good as gone; that is told.
+// skippable reports whether err means that a message is permanently unavailable. That includes a
+// message damaged on disk, for which it publishes an advisory.
 func (m *Machine) skippable(err error) bool {
 	if seq, ok := storage.Damaged(err); ok {
 		m.advise(api.AdvisoryTerminated, api.AdvisoryTerminatedSubject, api.ConsumerAdvisory{
@@ -187,7 +186,7 @@ func (m *Machine) skippable(err error) bool {
 	return errors.Is(err, storage.ErrNotFound)
 }
 
-// fill reads the next messages from the store and passes over damaged ones.
+// fill reads the next messages from the store and skips damaged ones.
 func (m *Machine) fill() error {
 	for {
 		err := m.read()
@@ -196,7 +195,7 @@ func (m *Machine) fill() error {
 		case !damaged || seq < m.sseq:
 			return err
 		case len(m.ahead) > 0:
-			return nil // those before it first
+			return nil // deliver the messages before the damaged one first
 		}
 		m.skippable(err)
 		m.sseq = seq + 1
@@ -236,7 +235,7 @@ func (m *Machine) read() error {
 	return nil
 }
 
-// send delivers msg and returns its size, or 0 and the reason not to.
+// send delivers msg and returns its size. If it cannot, it returns 0 and the reason to stop.
 func (m *Machine) send(now int64, msg *storage.Message, attempt uint64) (int, int) {
 	seq := msg.Seq
 	if attempt == 1 {
@@ -265,8 +264,8 @@ func (m *Machine) send(now int64, msg *storage.Message, attempt uint64) (int, in
 	}
 	size := len(msg.Subject) + len(b) + len(msg.Header) + len(msg.Data)
 
-	// The original pace and the rate limit are looked at before a taker is
-	// chosen: nothing has to be undone then.
+	// Check the replay pace and the rate limit before picking a request, so that a pick never has
+	// to be undone.
 	if m.pace && m.paceLast != 0 && attempt == 1 {
 		if gap := msg.Time - m.paceLast; gap > int64(time.Millisecond) && now < m.paceAt+gap {
 			m.hold = m.paceAt + gap
@@ -335,7 +334,7 @@ func (m *Machine) send(now int64, msg *storage.Message, attempt uint64) (int, in
 	return max(size, 1), 0
 }
 
-// addToRun adds a delivery to the record of the run.
+// addToRun adds a delivery to the current run's record.
 func (m *Machine) addToRun(seq, attempt uint64) {
 	if !m.durable {
 		return
@@ -372,7 +371,7 @@ func (m *Machine) flush(now int64) {
 // exhaust ends the attempts to deliver a message.
 func (m *Machine) exhaust(now int64, seq uint64) {
 	if len(m.run.Ranges) > 0 {
-		m.flush(now) // records keep the order of events
+		m.flush(now) // keep the records in the order of events
 	}
 	n := m.redeliv[seq] + 1
 	m.setExhausted(seq)
@@ -394,8 +393,7 @@ func appendHeader(dst, hdr []byte, key, value string) []byte {
 	return append(dst, "\r\n\r\n"...)
 }
 
-// heartbeat tells subject where the consumer is, and whether it waits for an
-// answer to flow control.
+// heartbeat sends the consumer's position to subject, and any unanswered flow control ID.
 func (m *Machine) heartbeat(subject string) {
 	h := append(m.hdr[:0], "NATS/1.0 100 Idle Heartbeat\r\nNats-Last-Consumer: "...)
 	h = strconv.AppendUint(h, m.dseq-1, 10)
@@ -411,17 +409,17 @@ func (m *Machine) heartbeat(subject string) {
 	m.env.Sink.Status(subject, "", m.hdr)
 }
 
-// askFlow asks the client to say when it has got this far.
+// askFlow sends a flow control request.
 func (m *Machine) askFlow() {
 	m.fcCount++
-	// The last token only has to differ from those before.
+	// The last token only has to differ from earlier ones.
 	m.fcID = "$JS.FC." + m.env.Stream.Name + "." + m.name + "." + strconv.FormatUint(m.fcCount, 36)
 	m.fcSize = m.out
 	m.env.Sink.Status(m.cfg.DeliverSubject, m.fcID, []byte("NATS/1.0 100 FlowControl Request\r\n\r\n"))
 }
 
-// FlowReply takes in a message to a subject $JS.FC.<stream>.<consumer>.*: the
-// client has processed what was sent before. Call Pump afterwards.
+// FlowReply processes a flow control response sent to $JS.FC.<stream>.<consumer>.*. It means that
+// the client has processed all earlier deliveries. Call Pump afterwards.
 func (m *Machine) FlowReply(_ time.Time, subject string) {
 	if subject == "" || subject != m.fcID {
 		return
@@ -431,8 +429,8 @@ func (m *Machine) FlowReply(_ time.Time, subject string) {
 	m.fcID, m.fcSize = "", 0
 }
 
-// InterestChanged says whether anyone listens to the deliver subject of a push
-// consumer. Call Pump afterwards.
+// InterestChanged tells a push consumer whether its deliver subject has a subscriber. Call Pump
+// afterwards.
 func (m *Machine) InterestChanged(now time.Time, interest bool) {
 	if !m.live || !m.cfg.Push() || m.active == interest {
 		return
@@ -442,11 +440,11 @@ func (m *Machine) InterestChanged(now time.Time, interest bool) {
 	m.hbAt = now.UnixNano() + span(m.cfg.Heartbeat)
 }
 
-// maxLate is how much lateness a replay at the original pace makes up for.
+// maxLate is the largest timer delay that replay at the original pace compensates for.
 const maxLate = int64(20 * time.Millisecond)
 
-// paced notes a first delivery. The next gap counts from when the message was due, so that late
-// timers do not add up. After a longer delay the pace begins anew.
+// paced updates the replay pace after a first delivery. The next gap counts from the message's due
+// time, so that timer delays do not accumulate. After a delay above maxLate it counts from now.
 func (m *Machine) paced(stored, now int64) {
 	due := m.paceAt + stored - m.paceLast
 	if m.paceLast == 0 || due > now || now-due > maxLate {

@@ -52,7 +52,7 @@ func (f *fifo) filter(keep func(uint64) bool) {
 type rdqueue struct {
 	q    []rdentry
 	head int
-	in   map[uint64]uint64 // sequence: number of its entry
+	in   map[uint64]uint64 // maps a sequence to the number of its valid entry
 	n    uint64
 }
 
@@ -110,7 +110,7 @@ func (r *rdqueue) all() []uint64 {
 	return out
 }
 
-// due says when a message's wait is over.
+// due is the end of a message's ack wait.
 type due struct {
 	at  int64
 	seq uint64
@@ -172,9 +172,9 @@ func (h *dueHeap) filter(keep func(due) bool) {
 	}
 }
 
-// limiter is a token bucket in octets. A message may overdraw it.
+// limiter is a token bucket that counts bytes. One message may overdraw it.
 type limiter struct {
-	rate   float64 // octets per nanosecond; 0: no limit
+	rate   float64 // bytes per nanosecond; 0: no limit
 	burst  float64
 	tokens float64
 	last   int64
@@ -186,7 +186,7 @@ func (l *limiter) configure(bps uint64, burst int) {
 	}
 }
 
-// allow returns 0 if n octets may go now, else the time at which they may.
+// allow returns 0 if n bytes may be sent now. Otherwise it returns the earliest time to send them.
 func (l *limiter) allow(n int, now int64) int64 {
 	if l.rate == 0 {
 		return 0

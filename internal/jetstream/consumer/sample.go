@@ -9,11 +9,11 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// sampling returns how many of a hundred acknowledgements are to be told of.
+// sampling parses sample_freq, the percentage of acknowledgements that emit a metric.
 func sampling(freq string) (int, error) { return strconv.Atoi(strings.TrimSuffix(freq, "%")) }
 
-// sample tells of an acknowledgement at time t how long it took, as often as the
-// configuration asks for.
+// sample publishes the latency metric for an acknowledgement at time t, with the configured
+// probability.
 func (m *Machine) sample(t int64, ref AckRef) {
 	p, ok := m.pend[ref.Seq]
 	if !ok || m.cfg.SampleFrequency == "" {

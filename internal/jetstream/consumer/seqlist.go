@@ -11,14 +11,14 @@ import (
 // seqBlock is the largest number of sequences in one block of a seqList.
 const seqBlock = 512
 
-// seqList is an ascending list of sequences that only shrinks. It may have one for every subject
-// of a stream, so it is kept in blocks: a removal moves the rest of one block only.
+// seqList is an ascending list of sequences that only shrinks. It can hold one sequence per subject
+// of a stream, so it is split into blocks. A removal then shifts only the rest of one block.
 type seqList struct {
-	blocks [][]uint64 // none is empty
+	blocks [][]uint64 // no block is empty
 	n      int
 }
 
-// newSeqList takes over seqs, which ascend.
+// newSeqList takes ownership of seqs, which must be ascending.
 func newSeqList(seqs []uint64) seqList {
 	return seqList{blocks: slices.Collect(slices.Chunk(seqs, seqBlock)), n: len(seqs)}
 }

@@ -13,11 +13,11 @@ import (
 	"petiole/storage"
 )
 
-// snapshotVersion is the first octet of a snapshot.
+// snapshotVersion is the first byte of a snapshot.
 const snapshotVersion = 1
 
-// Snapshot encodes the machine for a checkpoint and clears Dirty. What is only
-// live (pull requests, windows of flow control, pins) is not part of it.
+// Snapshot encodes the logged state for a checkpoint and clears Dirty. It omits the live state:
+// pull requests, flow control windows and pins.
 func (m *Machine) Snapshot() []byte {
 	cfg, err := json.Marshal(m.cfg)
 	if err != nil {
@@ -77,9 +77,8 @@ func (m *Machine) Snapshot() []byte {
 	return b
 }
 
-// Restore makes a machine from what [Machine.Snapshot] returned. The snapshot
-// carries name, configuration and time of creation with it. It fails with
-// [storage.ErrCorrupt].
+// Restore decodes the output of [Machine.Snapshot], which includes the consumer's name,
+// configuration and creation time. Its errors wrap [storage.ErrCorrupt].
 func Restore(snapshot []byte, env Env) (*Machine, error) {
 	r := varint.NewReader(snapshot)
 	if r.Byte() != snapshotVersion {
@@ -122,7 +121,7 @@ func Restore(snapshot []byte, env Env) (*Machine, error) {
 		skip = append(skip, prev)
 	}
 	m.skip = newSeqList(skip)
-	if r.Len() > 0 { // the first snapshots end here
+	if r.Len() > 0 { // older snapshots end here
 		prev = 0
 		for range r.Count(1) {
 			prev += r.Uint()
@@ -136,7 +135,7 @@ func Restore(snapshot []byte, env Env) (*Machine, error) {
 	return m, nil
 }
 
-// Clone returns a machine with the same logged state, which does not serve.
+// Clone returns a machine with the same logged state. The clone is not live until Start.
 func (m *Machine) Clone() *Machine {
 	c := newMachine(m.name, m.cfg, m.created, m.env)
 	c.durable = m.durable

@@ -7,8 +7,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Deadline returns when Tick is to be called next; it may change with every
-// call of another method, mostly to an earlier time. The zero time means never.
+// Deadline returns the time of the next Tick, or the zero time if none is needed. Any other method
+// can change the deadline, usually to an earlier time.
 func (m *Machine) Deadline() time.Time {
 	if !m.live {
 		return time.Time{}
@@ -36,7 +36,7 @@ func (m *Machine) Deadline() time.Time {
 		}
 	} else {
 		if m.wait.next != 0 {
-			// One more nanosecond: a request expires when its time is over.
+			// Add a nanosecond, because a request expires only after its deadline.
 			soon(m.wait.next + 1)
 		}
 		if m.inactive > 0 && (m.wait.len() == 0 || m.wait.next == 0) {
@@ -61,10 +61,9 @@ func (m *Machine) NextRedelivery() int64 {
 // AwaitsAcks reports whether any delivered message is unacknowledged.
 func (m *Machine) AwaitsAcks() bool { return len(m.pend) > 0 }
 
-// Tick does what has become due: redelivery, expiry of pull requests,
-// heartbeats, end of a pause. It returns the new Deadline, and dead if the
-// consumer was not used for its inactive threshold and is to be deleted (it
-// says so again a little later, as long as it is not). Call Pump afterwards.
+// Tick handles due timers: redeliveries, pull request expiry, heartbeats and the end of a pause. It
+// returns the new Deadline. dead is true if the consumer has exceeded its inactive threshold and
+// must be deleted; Tick repeats that every second until the deletion. Call Pump afterwards.
 func (m *Machine) Tick(now time.Time) (next time.Time, dead bool) {
 	if !m.live {
 		return time.Time{}, false
@@ -97,8 +96,8 @@ func (m *Machine) Tick(now time.Time) (next time.Time, dead bool) {
 	return m.Deadline(), dead
 }
 
-// abandoned reports whether the consumer is to be deleted. If not, or not yet,
-// it arranges for being asked again.
+// abandoned reports whether the consumer must be deleted for inactivity. It also schedules the next
+// check.
 func (m *Machine) abandoned(now int64) bool {
 	if m.cfg.Push() {
 		if m.active {
@@ -115,8 +114,8 @@ func (m *Machine) abandoned(now int64) bool {
 	if now < m.idle+m.inactive {
 		return false // a request expired just now
 	}
-	// A client may be at work on what it got; the threshold counts from when
-	// the last acknowledgement is due.
+	// A client may still be processing messages, so the threshold counts from the end of the last
+	// ack wait.
 	last := int64(0)
 	for seq, p := range m.pend {
 		last = max(last, p.ts+m.ackWait(seq))
@@ -129,7 +128,7 @@ func (m *Machine) abandoned(now int64) bool {
 	return true
 }
 
-// expire queues what has waited long enough for its acknowledgement.
+// expire queues the messages whose ack wait has ended for redelivery.
 func (m *Machine) expire(now int64) {
 	m.expired = m.expired[:0]
 	for len(m.dues) > 0 && m.dues[0].at <= now {
@@ -140,7 +139,7 @@ func (m *Machine) expire(now int64) {
 			continue
 		}
 		if m.rdq.has(d.seq) {
-			// Nobody took it yet.
+			// The message is already queued for redelivery.
 			p.due = 0
 			m.pend[d.seq] = p
 			continue
@@ -150,7 +149,7 @@ func (m *Machine) expire(now int64) {
 	m.requeue(now)
 }
 
-// requeue queues the messages in m.expired for redelivery, or gives them up.
+// requeue queues the messages in m.expired for redelivery, unless they have reached max_deliver.
 func (m *Machine) requeue(now int64) {
 	slices.Sort(m.expired)
 	for _, seq := range m.expired {
@@ -162,7 +161,7 @@ func (m *Machine) requeue(now int64) {
 			m.exhaust(now, seq)
 			continue
 		}
-		// The wait begins anew with the delivery.
+		// The ack wait restarts with the next delivery.
 		if p.due = 0; m.live {
 			p.ts = now
 		}
@@ -171,7 +170,7 @@ func (m *Machine) requeue(now int64) {
 	}
 }
 
-// schedule computes anew when each pending message is to be redelivered.
+// schedule recomputes the redelivery time of every pending message.
 func (m *Machine) schedule() {
 	m.dues = m.dues[:0]
 	m.order.reset()
@@ -189,14 +188,14 @@ func (m *Machine) schedule() {
 	}
 }
 
-// span returns d in nanoseconds; a span so long that a time plus it might not
-// be representable, as a client asks for that means "never", is shortened.
+// span returns d in nanoseconds, capped at a century so that adding it to a time cannot overflow.
+// Clients use huge durations to mean "never".
 func span(d time.Duration) int64 {
 	const century = 100 * 365 * 24 * time.Hour
 	return int64(min(d, century))
 }
 
-// ackWait returns how long the message's acknowledgement is waited for.
+// ackWait returns the current ack wait of a message, in nanoseconds.
 func (m *Machine) ackWait(seq uint64) int64 {
 	if l := len(m.cfg.BackOff); l > 0 {
 		return span(m.cfg.BackOff[min(m.redeliv[seq], uint64(l-1))])
@@ -204,8 +203,8 @@ func (m *Machine) ackWait(seq uint64) int64 {
 	return span(m.cfg.AckWait)
 }
 
-// rearm stores p with the due time that its ts asks for. Nothing is due in a machine
-// that does not serve.
+// rearm stores p and schedules its redelivery from p.ts. Only a live machine schedules
+// redeliveries.
 func (m *Machine) rearm(seq uint64, p pending) {
 	p.due = 0
 	if !m.live {

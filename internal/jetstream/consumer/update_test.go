@@ -6,12 +6,12 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// A consumer that begins with the last message of each subject gets neither older ones
-// when its filter is widened, nor those that a narrower one excludes.
+// A last-per-subject consumer gets no older messages when its filter is widened, and no excluded
+// messages when it is narrowed.
 func TestUpdateOfFilterLastPerSubject(t *testing.T) {
 	for _, tc := range []struct {
 		name, from, to string
-		before         string // what a first request for one gets
+		before         string // delivery for one request before the update
 		after          string
 	}{
 		{"widened, the list delivered", "a", "*", "in:4", "in:7 in:8"},
@@ -44,8 +44,8 @@ func TestUpdateOfFilterLastPerSubject(t *testing.T) {
 	}
 }
 
-// In the replay of records that were applied when a filter equal to the stream's subjects
-// selected everything, the stream holds on to what it held on to then.
+// Under older rules, a filter equal to the stream's subjects selected every message. Replaying such
+// records must retain the same messages as before.
 func TestEqualFilterInReplay(t *testing.T) {
 	r := newRig(t, "other", "s")
 	r.cfg.Subjects, r.cfg.Retention = []string{"s"}, api.InterestPolicy

@@ -21,22 +21,21 @@ const (
 	DefaultPinnedTTL     = 2 * time.Minute
 )
 
-// Limits are bounds that the server sets beside those of the stream; 0 means
-// none.
+// Limits are the server's consumer limits, which apply in addition to the stream's. 0 means
+// unlimited.
 type Limits struct {
 	MaxAckPending   int
 	MaxRequestBatch int
 }
 
-// Other is another consumer of the stream, as far as work-queue retention is
-// concerned.
+// Other describes another consumer of the same work-queue stream.
 type Other struct {
 	Name    string
 	Filters []string
 }
 
-// Defaults fills in what cfg leaves open. In pedantic mode a value that would
-// have to be corrected is an error instead.
+// Defaults fills in the unset fields of cfg. In pedantic mode it returns an error instead of
+// correcting a value.
 func Defaults(cfg *api.ConsumerConfig, stream *api.StreamConfig, lim Limits, pedantic bool) *api.Error {
 	pedant := func(why string) *api.Error { return api.ErrPedantic.With("err", why) }
 	for _, f := range []struct {
@@ -120,7 +119,7 @@ func Defaults(cfg *api.ConsumerConfig, stream *api.StreamConfig, lim Limits, ped
 		cfg.PinnedTTL = DefaultPinnedTTL
 	}
 	if cfg.PauseUntil != nil {
-		if t := cfg.PauseUntil.UTC(); t.Year() >= 0 && t.Year() <= 9999 { // else it has no form in JSON
+		if t := cfg.PauseUntil.UTC(); t.Year() >= 0 && t.Year() <= 9999 { // JSON cannot encode other years
 			cfg.PauseUntil = &t
 		}
 	}
@@ -133,8 +132,8 @@ func validName(s string) bool {
 
 var validGroup = lazy.Regexp(`^[a-zA-Z0-9/_=-]{1,16}$`)
 
-// ValidateWorkQueue checks whether a consumer to be created or changed, with a valid
-// configuration, may take its share of the stream beside the others.
+// ValidateWorkQueue checks a new or updated consumer against the rules of work-queue retention and
+// the stream's other consumers. cfg must have passed [Validate].
 func ValidateWorkQueue(cfg *api.ConsumerConfig, stream *api.StreamConfig, others []Other) *api.Error {
 	if stream.Retention != api.WorkQueuePolicy {
 		return nil
@@ -150,7 +149,7 @@ func ValidateWorkQueue(cfg *api.ConsumerConfig, stream *api.StreamConfig, others
 	return unique(cfg, others)
 }
 
-// unique checks that no other consumer of a work queue wants the same.
+// unique checks that the filters of cfg overlap with no other consumer's.
 func unique(cfg *api.ConsumerConfig, others []Other) *api.Error {
 	for _, o := range others {
 		if len(o.Filters) == 0 && len(cfg.Filters()) > 0 {
@@ -171,9 +170,9 @@ func invalid(format string, args ...any) *api.Error {
 	return api.ErrStreamInvalidConfig.With("err", fmt.Sprintf(format, args...))
 }
 
-// Validate checks a configuration with defaults filled in by itself, for a consumer to be
-// created or changed; [ValidateWorkQueue] is next. What this server does not do
-// (consumers between servers) is refused with an error that says so.
+// Validate checks the configuration of a new or updated consumer, with defaults filled in. Call
+// [ValidateWorkQueue] next. Unsupported features, such as server-to-server consumers, get an error
+// that names them.
 func Validate(cfg *api.ConsumerConfig, stream *api.StreamConfig, lim Limits) *api.Error {
 	if cfg.Replicas > max(stream.Replicas, 1) {
 		return api.ErrStreamReplicasNotSupported
@@ -292,7 +291,7 @@ func validatePush(cfg *api.ConsumerConfig, stream *api.StreamConfig) *api.Error 
 	return nil
 }
 
-// Cycles reports whether the stream takes what the consumer delivers.
+// Cycles reports whether the stream would capture the consumer's own deliveries.
 func Cycles(cfg *api.ConsumerConfig, stream *api.StreamConfig) bool {
 	return cfg.Push() && slices.ContainsFunc(stream.Subjects, func(s string) bool { return subject.Matches(s, cfg.DeliverSubject) })
 }
@@ -413,10 +412,9 @@ func validatePriority(cfg *api.ConsumerConfig) *api.Error {
 	return nil
 }
 
-// ValidateUpdate checks whether a consumer's configuration may change from old
-// to cfg, both with defaults filled in; cfg has to be valid by itself
-// ([Validate]). interest says whether anyone listens to old's deliver
-// subject.
+// ValidateUpdate checks whether a consumer's configuration may change from old to cfg. Both must
+// have defaults filled in, and cfg must have passed [Validate]. interest is true if the old deliver
+// subject has a subscriber.
 func ValidateUpdate(old, cfg *api.ConsumerConfig, interest bool) *api.Error {
 	if old.Equal(cfg) {
 		return nil
@@ -470,14 +468,13 @@ func ValidateUpdate(old, cfg *api.ConsumerConfig, interest bool) *api.Error {
 
 const nameDigits = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 
-// NewName returns a name for a consumer whose creator left it open: 12 random
-// letters and digits.
+// NewName returns a generated consumer name of 12 random letters and digits.
 func NewName() string {
 	var b [12]byte
 	for i := range b {
 		n, err := rand.Int(rand.Reader, big.NewInt(int64(len(nameDigits))))
 		if err != nil {
-			panic(fmt.Sprintf("reading random numbers: %v", err)) // never returned by crypto/rand
+			panic(fmt.Sprintf("reading random numbers: %v", err)) // crypto/rand never fails
 		}
 		b[i] = nameDigits[n.Int64()]
 	}

@@ -8,7 +8,8 @@ import (
 	"petiole/storage"
 )
 
-// EstimateAges estimates the ages of messages that predate the age clock or lost their ages to damage.
+// EstimateAges estimates the ages of messages that have no time index entry. They were stored by an
+// older version, or damage destroyed the index.
 func EstimateAges(m *stream.Machine, store storage.Store, since func(then, aged int64) time.Duration, aged int64, leaps []clock.Leap) {
 	next, st := m.Untold(), store.State()
 	if next <= max(st.First, 1) {
@@ -24,8 +25,9 @@ func EstimateAges(m *stream.Machine, store storage.Store, since func(then, aged 
 	m.Recall(estimateTimeIndex(last, stored, next, leaps, store.SeqAtTime), next, stored)
 }
 
-// estimateTimeIndex derives from their times when the messages below next were stored. The newest has the
-// time last and was stored at stored. Known leaps of the wall clock are subtracted.
+// estimateTimeIndex builds time index entries from the timestamps of the messages below next. The
+// newest of them has the timestamp last, and was stored at the age clock time stored. Known jumps
+// of the wall clock are subtracted.
 func estimateTimeIndex(last, stored int64, next uint64, leaps []clock.Leap, seqAtTime func(int64) uint64) []stream.TimeIndexEntry {
 	ahead := stored - last
 	marks := []stream.TimeIndexEntry{{Begin: stored, Ahead: ahead}}

@@ -12,8 +12,8 @@ import (
 	"petiole/storage/memstore"
 )
 
-// Messages from before the age clock age by their times, less the known leaps. If the time since
-// the last one is implausible, it does not count.
+// Messages stored before the age clock existed age by their timestamps, minus known clock jumps. An
+// implausible time since the last message is ignored.
 func TestEstimateTimeIndex(t *testing.T) {
 	const hour = int64(time.Hour)
 	times := []int64{hour, 2 * hour, 1000 * hour, 1001 * hour}

@@ -16,7 +16,8 @@ func (r *Replica) Applied() storage.LSN {
 	return r.applied
 }
 
-// Begin notes the record that created the stream. The log keeps it until the first checkpoint.
+// Begin sets the LSN of the record that created the stream. The log keeps that record until the
+// first checkpoint.
 func (r *Replica) Begin(lsn storage.LSN) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -29,8 +30,8 @@ func (r *Replica) Begin(lsn storage.LSN) {
 	}
 }
 
-// ApplyLocked applies a committed record and sets res, which is too large to return for every
-// message. Call MeasureLocked after the last of a run.
+// ApplyLocked applies a committed record. It writes to res because a Result is too large to return
+// for every message. Call MeasureLocked after the last record of a run.
 func (r *Replica) ApplyLocked(rec *wal.Record, res *stream.Result) error {
 	r.applied = rec.LSN
 	if r.dirtyFrom == 0 {
@@ -136,7 +137,7 @@ func (r *Replica) reconfigure() error {
 	return nil
 }
 
-// MeasureLocked updates the totals of usage and tables, and returns the store's state.
+// MeasureLocked updates the usage and memtable size totals, and returns the store's state.
 func (r *Replica) MeasureLocked() storage.State {
 	st := r.Store.State()
 	r.usage.set(st.Bytes)

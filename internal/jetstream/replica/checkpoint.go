@@ -19,8 +19,8 @@ import (
 
 // frozenSet describes the changes that a checkpoint is writing.
 type frozenSet struct {
-	from, through storage.LSN  // the records that it covers; from is 0 if there is no set
-	positions     []storage.KV // of exports
+	from, through storage.LSN  // range of records covered; from is 0 if no set is frozen
+	positions     []storage.KV // export positions in the set
 }
 
 // markDirty requests a checkpoint for a change that no record made. The caller holds the lock.
@@ -41,7 +41,8 @@ func (r *Replica) markAllDirty() {
 	r.Consumers.touch()
 }
 
-// Checkpoint writes all applied changes to the store. Records are applied meanwhile.
+// Checkpoint writes all applied changes to the store. It does not block the applying of new
+// records.
 func (r *Replica) Checkpoint() error {
 	if r.Memory {
 		return nil
@@ -78,8 +79,8 @@ func (r *Replica) Checkpoint() error {
 	return nil
 }
 
-// freeze returns the set to write: that of a failed checkpoint, or a new one. The caller
-// releases pinned unless it is nil.
+// freeze returns the set of changes to write. It reuses the set of a failed checkpoint, or freezes
+// a new one. If pinned is not nil, the caller must release it.
 func (r *Replica) freeze() (set frozenSet, pinned *filestore.Store, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -109,7 +110,7 @@ func (r *Replica) freeze() (set frozenSet, pinned *filestore.Store, err error) {
 }
 
 // changes returns the keyed state for the next checkpoint. The caller holds the lock, and calls
-// undo if there is none.
+// undo if the checkpoint does not start.
 func (r *Replica) changes() (_ []storage.KV, undo func()) {
 	kvs := r.erasures.Changes(r.Consumers.sweep.changes(append(r.Machine.Changes(), r.lost.Changes(r.Store.State().First)...)))
 	if r.accountDirty {
@@ -121,7 +122,8 @@ func (r *Replica) changes() (_ []storage.KV, undo func()) {
 	return r.Consumers.changes(kvs)
 }
 
-// endCheckpoint forgets the frozen set. It returns the parked records that it covered, or nil.
+// endCheckpoint clears the frozen set. It returns the spill file that the checkpoint made obsolete,
+// or nil.
 func (r *Replica) endCheckpoint() (covered *spillFile) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -164,8 +166,8 @@ func (r *Replica) Unsaved() bool {
 // Table returns the size of the changes that await a checkpoint.
 func (r *Replica) Table() *checkpointer.Table { return &r.table }
 
-// Fits returns an error if the next checkpoint would find no room. Trying it would take the
-// remaining room from a checkpoint that frees some.
+// Fits returns an error if the next checkpoint would run out of space. A failing attempt would use
+// up the space that another checkpoint needs in order to free some.
 func (r *Replica) Fits() error {
 	f, ok := r.Store.(*filestore.Store)
 	table := r.Store.TableBytes()

@@ -16,19 +16,19 @@ import (
 	"petiole/storage"
 )
 
-// prefixConsumer begins the keys of consumers in a store's keyed state.
+// prefixConsumer is the key prefix of consumers in a store's keyed state.
 const prefixConsumer = "c/"
 
 // Consumer is the applied state of one consumer.
 type Consumer struct {
 	Machine *consumer.Machine
-	decides *consumer.Machine // decides which messages stay: Machine, except in a mutant
-	logged  bool              // log and checkpoints keep its state
+	decides *consumer.Machine // the machine that decides retention; equals Machine except in a mutant build
+	logged  bool              // the consumer's state is logged and checkpointed
 	sink    sink
 }
 
-// Consumers holds a stream's consumers and removes the messages that they no longer need. The
-// caller of every method holds the replica's lock.
+// Consumers holds a stream's consumers and removes the messages that they no longer need. All
+// methods require the replica's lock.
 type Consumers struct {
 	env        *Env
 	group      storage.GroupID
@@ -37,15 +37,16 @@ type Consumers struct {
 	replicated bool
 
 	byName   map[string]*Consumer
-	deleted  map[string]struct{} // logged ones, since the last checkpoint
-	acked    []uint64            // by the command being applied
+	deleted  map[string]struct{} // logged consumers deleted since the last checkpoint
+	acked    []uint64            // sequences acknowledged by the command being applied
 	sweep    sweep
 	observer Observer          // nil unless the stream is served
 	lasts    *consumer.Lasts   // see WithLasts
 	backlog  *consumer.Backlog // see Track
 
-	// unseenFrom is the first sequence stored since the last consumer command, or 0. No applied
-	// state refers to messages from there on, so their removal need not visit every consumer.
+	// unseenFrom is the first sequence stored since the last consumer command, or 0. No consumer's
+	// applied state refers to messages from that sequence on, so removing one of them need not
+	// visit the consumers.
 	unseenFrom uint64
 }
 
@@ -76,7 +77,7 @@ func (cs *Consumers) envOf(c *Consumer) consumer.Env {
 	return consumer.Env{
 		Sink: &c.sink, Messages: cs.messages(), Stream: cs.m.Config(), MaxPayload: cs.env.MaxPayload, Skew: cs.env.Skew, Replicated: cs.replicated,
 		LegacyFilters: func() bool { return !cs.m.Sifts() },
-		Expired:       func() func(*storage.Message) bool { return cs.observer.Expired() }, // only forks deliver
+		Expired:       func() func(*storage.Message) bool { return cs.observer.Expired() }, // only live machines call this
 	}
 }
 
@@ -145,7 +146,7 @@ func (cs *Consumers) put(name string, cfg *api.ConsumerConfig, created time.Time
 		c = cs.newConsumer()
 		m := consumer.NewFrom(cs.lasts, name, cfg, created, cs.envOf(c))
 		c.Machine, c.decides, c.logged = m, m, m.Durable()
-		if c.logged || !cs.replicated || cs.observer != nil { // a follower would never hear of its deletion
+		if c.logged || !cs.replicated || cs.observer != nil { // a follower would never see an unlogged consumer's deletion
 			cs.add(c)
 		}
 		return false
@@ -169,8 +170,8 @@ func (cs *Consumers) recreate(name string, cfg *api.ConsumerConfig, created time
 	cs.add(c)
 }
 
-// WithLasts calls apply, which applies one command that is in no log. A consumer that it creates
-// begins with lasts, unless that is nil.
+// WithLasts calls apply, which must apply one unlogged command. If that command creates a consumer
+// and lasts is not nil, the consumer starts with lasts.
 func (cs *Consumers) WithLasts(lasts *consumer.Lasts, apply func()) {
 	cs.lasts = lasts
 	defer func() { cs.lasts = nil }()
@@ -193,20 +194,20 @@ func (cs *Consumers) Backlog() *consumer.Backlog {
 	return cs.backlog
 }
 
-// Draft returns the snapshot of a consumer that would be created now, for a ConsumerState command.
+// Draft returns the initial snapshot of a new consumer, for use in a ConsumerState command.
 func (cs *Consumers) Draft(lasts *consumer.Lasts, name string, cfg *api.ConsumerConfig, created time.Time) []byte {
 	return consumer.NewFrom(lasts, name, cfg, created, cs.envOf(cs.newConsumer())).Snapshot()
 }
 
-// applyState creates a logged consumer, or turns an unlogged one into that. If it is served, its
-// old machine continues as the fork.
+// applyState creates a logged consumer, or converts an unlogged one. If the consumer is served, its
+// old machine continues as the live machine.
 func (cs *Consumers) applyState(cmd []byte) error {
 	var state command.ConsumerState
 	if err := state.Decode(cmd); err != nil {
 		return err
 	}
 	c, known := cs.byName[state.Name]
-	if !known { // it is new, or another node or an earlier term has served it
+	if !known { // it is new, or was unlogged on another node or in an earlier term
 		c = cs.newConsumer()
 	}
 	if c.logged {
@@ -244,7 +245,8 @@ func (cs *Consumers) applyDelete(cmd []byte) (refused *api.Error, err error) {
 	return nil, cs.beginSweep()
 }
 
-// applyEvent applies a delivery, an acknowledgement or a reset. Only a reset is news to the fork.
+// applyEvent applies a delivery, an acknowledgement or a reset. It passes only resets to the live
+// machine, which emitted the other records itself.
 func (cs *Consumers) applyEvent(cmd []byte) error {
 	name, err := command.ConsumerName(cmd)
 	if err != nil {
@@ -256,7 +258,7 @@ func (cs *Consumers) applyEvent(cmd []byte) error {
 	}
 	reset := command.KindOf(cmd) == command.KindConsumerReset
 	if !reset && !c.Machine.Durable() {
-		return nil // c logs nothing: the record is of a deleted consumer with the same name
+		return nil // c is unlogged, so the record belongs to a deleted consumer of the same name
 	}
 	if !reset || cs.drives(c) {
 		err = c.decides.Apply(cmd)
@@ -274,13 +276,13 @@ func (cs *Consumers) applyEvent(cmd []byte) error {
 	}
 	cs.acked = cs.acked[:0]
 	cs.advanced(c)
-	if reset { // it may have skipped messages
+	if reset { // the reset may have skipped messages
 		return cs.loseInterest()
 	}
 	return nil
 }
 
-// List adds the logged consumers that the catalog lacks.
+// List adds any missing logged consumers to the catalog.
 func (cs *Consumers) List() {
 	known := cs.env.Catalog.ConsumersOf(uint64(cs.group))
 	for name := range cs.byName {
@@ -324,7 +326,7 @@ func (cs *Consumers) changes(kvs []storage.KV) (_ []storage.KV, undo func()) {
 	}
 }
 
-// saved notes that a checkpoint has taken the changes.
+// saved clears the change flags after a checkpoint has frozen the changes.
 func (cs *Consumers) saved() {
 	clear(cs.deleted)
 	cs.sweep.dirty = false

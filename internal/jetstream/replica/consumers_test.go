@@ -25,8 +25,8 @@ var (
 	deleteConsumer = (&command.ConsumerDelete{Name: "C"}).Append(nil)
 )
 
-// Only the deletion of a logged consumer waits for a checkpoint. A stream that is in memory or only
-// read has none, so it would keep the name of every watcher.
+// Only a logged consumer's deletion is remembered until the next checkpoint. A memory stream or a
+// read-only stream never checkpoints, so it would otherwise keep the name of every watcher.
 func TestUnloggedConsumerLeavesNothing(t *testing.T) {
 	r := open(t, api.LimitsPolicy, memstore.New())
 	for want := range 2 {
@@ -40,8 +40,8 @@ func TestUnloggedConsumerLeavesNothing(t *testing.T) {
 	}
 }
 
-// A consumer delivers until its deletion is applied, so its last records follow the deletion. An
-// unlogged successor of the same name can overtake them.
+// A consumer delivers until its deletion is applied, so its last records follow the deletion in the
+// log. An unlogged consumer of the same name can be created before they are applied.
 func TestLateRecordsOfDeletedConsumer(t *testing.T) {
 	r := open(t, api.WorkQueuePolicy, memstore.New())
 	apply(t, r, publish("q.a"))

@@ -14,8 +14,9 @@ import (
 	"petiole/storage"
 )
 
-// Digest hashes the messages, configuration, logged consumers and positions as of one record.
-// Records are applied meanwhile. If they remove unread messages, a second pass makes them wait.
+// Digest hashes the messages, configuration, logged consumers and export positions as of one
+// record. The first pass does not block new records. If they remove messages that it has not read
+// yet, a second pass runs under the lock.
 func Digest(r *Replica) (at storage.LSN, sum [32]byte, err error) {
 	r.mu.Lock()
 	d := newDigest(r)
@@ -30,19 +31,19 @@ func Digest(r *Replica) (at storage.LSN, sum [32]byte, err error) {
 	return d.at, [32]byte(d.hash.Sum(nil)), err
 }
 
-// ErrOvertaken says that records have removed messages before a digest has read them.
+// ErrOvertaken reports that new records removed messages before the digest read them.
 var ErrOvertaken = errors.New("messages were removed before the digest had read them")
 
 const (
-	// headStart is the weight of the messages that BeginDigest reads. Limits and work queues
-	// remove the oldest first.
+	// headStart is the total weight of the messages that BeginDigest reads immediately. It reads
+	// the oldest ones, because limits and work queues remove these first.
 	headStart = 2 << 20
-	// messageWeight is what a message weighs beside its octets.
+	// messageWeight is the fixed overhead added to a message's size to get its weight.
 	messageWeight = 64
 )
 
-// BeginDigest starts a [Digest] of the present state. Call it between two records. finish reads the
-// remaining messages while records are applied, and never makes them wait.
+// BeginDigest starts a [Digest] of the current state. Call it between two records. finish reads the
+// remaining messages and never blocks new records.
 func BeginDigest(r *Replica) (finish func() (storage.LSN, [32]byte, error)) {
 	r.mu.Lock()
 	d := newDigest(r)
@@ -64,8 +65,8 @@ type digest struct {
 	buf   []byte
 	at    storage.LSN
 	state storage.State
-	left  uint64 // messages of state that are not hashed
-	next  uint64 // the sequence to go on from
+	left  uint64 // number of messages not hashed yet
+	next  uint64 // next sequence to hash
 }
 
 // newDigest hashes everything but the messages. The caller holds the lock.
@@ -73,11 +74,11 @@ func newDigest(r *Replica) *digest {
 	st := r.Store.State()
 	d := &digest{hash: sha256.New(), at: r.applied, state: st, left: st.Msgs, next: st.First}
 	d.numbers(st.Msgs, st.Bytes, st.First, st.Last)
-	cfg, _ := json.Marshal(r.Machine.Config()) // strings and numbers
+	cfg, _ := json.Marshal(r.Machine.Config()) // cannot fail for strings and numbers
 	d.fields(cfg)
 	for _, name := range r.Consumers.Names() {
 		if c := r.Consumers.Get(name); c.logged {
-			d.fields(c.Machine.Clone().Snapshot()) // the original stays dirty
+			d.fields(c.Machine.Clone().Snapshot()) // clone, because Snapshot clears the dirty flag
 		}
 	}
 	var positions [][]byte
@@ -90,7 +91,7 @@ func newDigest(r *Replica) *digest {
 	return d
 }
 
-// addMessages hashes the next messages, until they have the weight.
+// addMessages hashes the next messages until their total weight reaches weight.
 func (d *digest) addMessages(store storage.Store, weight int64) error {
 	if d.left == 0 {
 		return nil

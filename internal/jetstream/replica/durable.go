@@ -47,7 +47,7 @@ func (d *Durable) Set(st storage.State) {
 	d.notify(true)
 }
 
-// After calls done once the commits that have ended are durable, which may be at once.
+// After calls done once all commits applied so far are durable. It may call done immediately.
 func (d *Durable) After(done func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -121,7 +121,7 @@ type SyncTracker struct {
 	waiting map[*Durable]struct{}
 }
 
-// Applied notes that st becomes d's durable state once lsn is synced.
+// Applied registers st, which becomes d's durable state once lsn is synced.
 func (t *SyncTracker) Applied(d *Durable, lsn storage.LSN, st storage.State) {
 	d.mu.Lock()
 	d.pending = append(d.pending, pendingState{lsn, st})
@@ -139,7 +139,7 @@ func (t *SyncTracker) add(d *Durable) {
 	t.waiting[d] = struct{}{}
 }
 
-// Synced notes that the log is durable through lsn.
+// Synced advances all durable states through lsn.
 func (t *SyncTracker) Synced(lsn storage.LSN) {
 	for _, d := range t.take() {
 		if d.advance(lsn) {

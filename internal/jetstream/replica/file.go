@@ -16,8 +16,9 @@ func (r *Replica) File() *filestore.Store {
 	return f
 }
 
-// Pin keeps the file open until release, because some reads cannot report that it did not open. It
-// fails only for a [space.Transient] cause: the reads meet any other error themselves.
+// Pin keeps the file open until release is called. Some reads need this, because they cannot return
+// an open error. Pin fails only with a [space.Transient] error. Any other error is left for the
+// reads to report.
 func (r *Replica) Pin() (release func(), err error) {
 	if f := r.File(); f != nil {
 		if _, err := f.Acquire(); err == nil {

@@ -46,8 +46,9 @@ func (r Erasable) Erased(n int) {
 	r.erasures.Erased(n)
 }
 
-// Repeat durably asks for the logs to be erased, if the stream has ever erased a message. A
-// snapshot may have skipped that command, while this node's logs have the message.
+// Repeat durably requests another erasure of the logs, if the stream has ever erased a message. An
+// installed snapshot may have skipped the delete command while this node's logs still contain the
+// message.
 func (r Erasable) Repeat() error {
 	r.mu.Lock()
 	changed := r.erasures.Repeat(r.applied)

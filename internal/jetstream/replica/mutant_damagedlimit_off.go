@@ -2,6 +2,6 @@
 
 package replica
 
-// heedsDamage is false in the mutant whose replicas go on over damaged messages, so that these
-// decide what limits remove.
+// heedsDamage is false in the mutant build. Its replicas keep applying records despite damaged
+// messages, so that damage changes what limits remove.
 const heedsDamage = true

@@ -2,6 +2,6 @@
 
 package replica
 
-// byTheLog is false in the mutant in which the consumer that serves, and not what the log has
-// of it, decides which messages a stream keeps.
+// byTheLog is false in the mutant build, in which the live machine decides retention instead of the
+// logged machine.
 const byTheLog = true

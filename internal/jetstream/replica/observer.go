@@ -7,21 +7,22 @@ import (
 	"petiole/storage"
 )
 
-// Observer follows a replica's changes to keep live consumers current. It has no say in what a
-// record does. All methods are called under the replica's lock.
+// Observer receives a replica's changes and keeps the live consumers current. It cannot influence
+// the effect of a record. All methods are called under the replica's lock.
 type Observer interface {
-	// The machine reports on messages while the stream has consumers.
+	// These methods are called only while the stream has consumers.
 	stream.Observer
 
-	// ConsumerAdded must call [Consumer.Fork]. The next three repeat a command on the fork.
+	// ConsumerAdded must call [Consumer.Fork]. The next three methods repeat a command on the live
+	// machine.
 	ConsumerAdded(c *Consumer)
 	ConsumerUpdated(name string, cfg *api.ConsumerConfig)
 	ConsumerReset(name string, cmd []byte) error
 	ConsumerDeleted(name string)
-	// ConsumerAdvanced follows each record or purge that a logged machine has applied.
+	// ConsumerAdvanced is called after a logged machine has applied a record or a purge.
 	ConsumerAdvanced(logged *consumer.Machine)
 
-	// Expired is [consumer.Env.Expired] for forks.
+	// Expired implements [consumer.Env.Expired] for live machines.
 	Expired() func(*storage.Message) bool
 }
 
@@ -55,8 +56,8 @@ func (cs *Consumers) observe() {
 	cs.m.Observe(cs)
 }
 
-// drives reports whether the replica feeds c's machine. A served, unlogged consumer has only one
-// machine, which the observer feeds.
+// drives reports whether the replica updates c's machine itself. A served, unlogged consumer has
+// only one machine, which the observer updates.
 func (cs *Consumers) drives(c *Consumer) bool { return c.logged || cs.observer == nil }
 
 // Appended is called by the stream's machine.
@@ -110,7 +111,7 @@ func (cs *Consumers) Purged() {
 	}
 }
 
-// Cutting is called by the stream's machine. Only served consumers count their backlog.
+// Cutting is called by the stream's machine. Only live consumers count their backlog.
 func (cs *Consumers) Cutting(name string, span storage.Span) {
 	if cs.backlog != nil {
 		cs.backlog.Cutting(cs.store, name, span)
@@ -139,8 +140,8 @@ func (cs *Consumers) advanced(c *Consumer) {
 	}
 }
 
-// Fork returns the machine that serves the consumer until Detach, with its effects going to out.
-// For a logged consumer that is a clone, which runs ahead of the log.
+// Fork returns the consumer's live machine, which sends its effects to out until Detach. For a
+// logged consumer it is a clone, which runs ahead of the log.
 func (c *Consumer) Fork(out consumer.Sink) *consumer.Machine {
 	c.sink.Sink = out
 	if !c.logged {
@@ -153,8 +154,8 @@ func (c *Consumer) Fork(out consumer.Sink) *consumer.Machine {
 	return fork
 }
 
-// sink is shared by a machine and its fork. It collects logged acknowledgements and forwards all
-// other effects.
+// sink is shared by a consumer's logged and live machines. It collects logged acknowledgements and
+// forwards all other effects.
 type sink struct {
 	consumer.Sink
 	acked *[]uint64

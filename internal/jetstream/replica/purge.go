@@ -7,9 +7,10 @@ import (
 	"petiole/storage"
 )
 
-// PlanPurge returns the command to propose for a purge. Apply would do a purge by pattern that keeps
-// messages in one step. So in a large stream PlanPurge finds the first message that stays, and
-// purges below it, which goes in pieces. Messages stored meanwhile stay too.
+// PlanPurge returns the command to propose for a purge. Apply runs a purge with both a wildcard and
+// Keep in a single step, which is too slow for a large stream. So PlanPurge finds the first message
+// to keep and purges below that sequence, which Apply does in pieces. Messages stored in the
+// meantime also stay.
 func (r *Replica) PlanPurge(c command.Purge) *command.Purge {
 	patterned := c.Subject != "" && c.Subject != ">" && storage.HasWildcard(c.Subject)
 	if !patterned || c.Keep == 0 || c.Seq != 0 || r.Store.State().Msgs <= uint64(r.env.SweepSlice) {
@@ -18,8 +19,8 @@ func (r *Replica) PlanPurge(c command.Purge) *command.Purge {
 	switch seq, err := r.Store.NthLast(c.Subject, c.Keep); {
 	case err == nil:
 		c.Seq, c.Keep = seq, 0
-	case errors.Is(err, storage.ErrNotFound): // all stay, but the stream may still refuse the purge
+	case errors.Is(err, storage.ErrNotFound): // nothing to remove, but the stream must still check deny_purge
 		c = command.Purge{Seq: 1}
 	}
-	return &c // Apply meets any other error again
+	return &c // Apply will hit any other error again
 }

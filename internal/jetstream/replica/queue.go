@@ -14,7 +14,7 @@ func (cs *Consumers) messages() storage.Store {
 	return workQueueView{cs.store, cs.m}
 }
 
-// workQueueView hides the messages of a work workQueueView that are consumed and only wait for a hub.
+// workQueueView hides the consumed messages that a work queue keeps only for an export.
 type workQueueView struct {
 	storage.Store
 	m *stream.Machine
@@ -36,7 +36,7 @@ func (q workQueueView) Range(seq uint64, fn func(storage.Message) bool) error {
 	for more := true; more; {
 		more = false
 		err := q.Store.Range(seq, func(m storage.Message) bool {
-			if q.m.Consumed(m.Seq) { // there may be many in a row
+			if q.m.Consumed(m.Seq) { // skip the whole span, which may be long
 				seq, more = q.m.ConsumedIn(m.Seq)[0].Last+1, true
 				return false
 			}
@@ -50,7 +50,7 @@ func (q workQueueView) Range(seq uint64, fn func(storage.Message) bool) error {
 }
 
 func (q workQueueView) NumPending(f storage.Filter, seq uint64) uint64 {
-	consumed := q.m.ConsumedIn(seq) // there may be one for every other message
+	consumed := q.m.ConsumedIn(seq) // up to one span for every second message
 	n := q.Store.NumPending(f, seq)
 	if len(consumed) > 0 && consumed[0].First < seq {
 		n += q.Store.NumIn(f, []storage.Span{{First: consumed[0].First, Last: seq - 1}})

@@ -9,7 +9,7 @@ import (
 	"petiole/storage/memstore"
 )
 
-// countingStore counts how often it has to count.
+// countingStore counts the store's counting calls.
 type countingStore struct {
 	storage.Store
 	counts *int
@@ -25,8 +25,8 @@ func (s countingStore) NumIn(f storage.Filter, spans []storage.Span) uint64 {
 	return s.Store.NumIn(f, spans)
 }
 
-// How much a work queue has for a consumer takes no longer to tell if others have consumed every
-// other message and a hub lacks them: records of all streams wait for that.
+// Computing a work queue's pending count stays cheap even if every second message is consumed and
+// held for a hub. The records of all streams wait for that count.
 func TestPendingBetweenConsumed(t *testing.T) {
 	r := open(t, api.WorkQueuePolicy, memstore.New())
 	const msgs = 100
@@ -39,7 +39,7 @@ func TestPendingBetweenConsumed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := r.Machine.Acked(50); err != nil { // between two others
+	if err := r.Machine.Acked(50); err != nil { // joins two consumed spans
 		t.Fatal(err)
 	}
 	for _, tc := range []struct {

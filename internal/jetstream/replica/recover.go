@@ -21,8 +21,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// Recover adds the state kept outside the store: copies of export positions and parked records.
-// Call it before replaying the log.
+// Recover restores the state kept outside the store: copies of export positions and spilled
+// records. Call it before replaying the log.
 func (r *Replica) Recover() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -32,13 +32,13 @@ func (r *Replica) Recover() error {
 	return r.readSpilled()
 }
 
-// Rebuild brings a repaired store up to the moment at which the stream went offline.
+// Rebuild replays records into a repaired store, up to the point at which the stream went offline.
 func (r *Replica) Rebuild(d *repair.Stream, log repair.Log) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := r.File().With(func(st filestore.Backing) error {
 		if m, ok := st.(*msgstore.Store); ok && m.Stale() != nil {
-			r.applied = max(r.applied, m.Stale().Floor.Applied) // the floor accounts for earlier records
+			r.applied = max(r.applied, m.Stale().Floor.Applied) // the high-water mark covers earlier records
 		}
 		return nil
 	}); err != nil {
@@ -64,8 +64,9 @@ func (r *Replica) Rebuild(d *repair.Stream, log repair.Log) error {
 	return log.Scan(r.Group, r.applied+1, upTo, r.LoseRecordsLocked, r.replay, r.ApplyNoteLocked)
 }
 
-// CatchUp applies the records committed while the stream was offline, and records its losses. It
-// adds the results of d.Unanswered to results, except those of parked records.
+// CatchUp applies the records committed while the stream was offline, and registers the lost
+// messages. For each record in d.Unanswered it adds the result to results, unless the record was
+// spilled.
 func (r *Replica) CatchUp(d *repair.Stream, results map[storage.LSN]stream.Result) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -90,7 +91,7 @@ func (r *Replica) CatchUp(d *repair.Stream, results map[storage.LSN]stream.Resul
 		r.recreateConsumers()
 	}
 	if len(d.Reports) > 0 {
-		r.Consumers.Purged() // consumers do not wait for what is lost
+		r.Consumers.Purged() // drop the consumers' references to lost messages
 	}
 	for _, rep := range d.Reports {
 		for _, span := range rep.Lost {
@@ -162,7 +163,7 @@ func (r *Replica) restorePositions() error {
 	}, func(key string, err error) {
 		r.env.Log.Error("the copy of a position of an export is damaged; the one in the stream's files counts", "stream", r.ID.String(), "key", key, "err", err)
 	})
-	if errors.Is(err, storage.ErrCorrupt) { // of the meta database, not of this stream
+	if errors.Is(err, storage.ErrCorrupt) { // the meta database is damaged, not this stream
 		r.env.Log.Error("the copies of positions of exports cannot be read", "stream", r.ID.String(), "err", err)
 		return nil
 	}
@@ -181,8 +182,8 @@ func (r *Replica) TouchPositions() {
 	}
 }
 
-// readSpilled applies the records parked during a quarantine and notes the gaps. The caller holds
-// the lock.
+// readSpilled applies the records that were spilled while the stream was offline, and registers any
+// gaps as lost. The caller holds the lock.
 func (r *Replica) readSpilled() error {
 	path := filepath.Join(r.env.Dir.Stream(r.Group), parked.FileName)
 	n, damaged := 0, false
@@ -221,10 +222,10 @@ func (r *Replica) readSpilled() error {
 	return nil
 }
 
-// spillFile is a file of parked records that have been applied.
+// spillFile is a file of spilled records that have been applied.
 type spillFile struct {
 	path    string
-	damaged bool // part of it was unreadable
+	damaged bool // part of the file was unreadable
 }
 
 // remove removes the file after a checkpoint. A damaged file is renamed instead.

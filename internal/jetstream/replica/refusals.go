@@ -9,13 +9,13 @@ import (
 	"petiole/internal/jetstream/stream"
 )
 
-// Refusal names publishes that a stream could not take.
+// Refusal identifies the stream and subject of refused publishes.
 type Refusal struct {
 	Stream  catalog.ID
-	Subject string // empty: not known
+	Subject string // empty if unknown
 }
 
-// maxRefusals bounds the subjects that Refusals tells apart.
+// maxRefusals limits the number of distinct subjects that Refusals counts.
 const maxRefusals = 1024
 
 // Refusals counts refused publishes until the exports' ledgers collect them. The zero value is ready.
@@ -47,15 +47,15 @@ func (rs *Refusals) Take() map[Refusal]uint64 {
 	return counts
 }
 
-// Refused counts a publish that the stream did not take for the reason.
+// Refused counts a refused publish, if the reason is one that the ledger tracks.
 func (r *Replica) Refused(subject string, reason *api.Error) {
 	if r.counts(reason) {
 		r.env.Refusals.Add(r.ID, subject, 1)
 	}
 }
 
-// counts reports whether the stream could not take a message. A publisher's failed condition, such
-// as an expected sequence, is an ordinary answer.
+// counts reports whether a refusal belongs in the ledger. A failed publish condition, such as a
+// wrong expected sequence, does not.
 func (r *Replica) counts(reason *api.Error) bool {
 	if r.env.Refusals == nil || r.Replicated {
 		return false

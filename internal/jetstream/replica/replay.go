@@ -11,9 +11,9 @@ import (
 	"petiole/storage/wal"
 )
 
-// Every start finds the same damage in the log, but may judge its extent differently. So the
-// first start settles it: each affected stream logs a [command.Skip] that says where it
-// continues, and takes no messages until then. Later replays follow that record.
+// Every start finds the same damage in the log, but may estimate its extent differently. So the
+// first start settles the loss: each affected stream logs a [command.Skip] with its next sequence,
+// and refuses messages until then. Later replays follow that record.
 
 // Replay applies a record read back from the log, unless the replica has it already.
 func (r *Replica) Replay(rec *wal.Record) error {
@@ -43,7 +43,7 @@ func (r *Replica) replayInto(rec *wal.Record, res *stream.Result) error {
 	return r.ApplyLocked(rec, res)
 }
 
-// LoseRecordsLocked notes lost records of the log that may have been this stream's.
+// LoseRecordsLocked registers lost log records that may have belonged to this stream.
 func (r *Replica) LoseRecordsLocked(l *wal.Lost) {
 	if r.Memory || l.Last <= r.applied || l.Group != 0 && l.Group != r.Group {
 		return
@@ -59,10 +59,11 @@ func (r *Replica) LoseRecordsLocked(l *wal.Lost) {
 	}
 }
 
-// ApplyNoteLocked learns from a note of the log which sequences the lost records had.
+// ApplyNoteLocked uses a segment summary to determine the sequences of the lost records.
 func (r *Replica) ApplyNoteLocked(n *wal.Note) { r.missing.Note(n, r.Group, r.Store.State().Last) }
 
-// Unsettled reports whether the stream waits for its Settlement. It takes no lock.
+// Unsettled reports whether the stream has lost records that no Skip command covers yet. It takes
+// no lock.
 func (r *Replica) Unsettled() bool { return r.unsettled.Load() }
 
 // Settlement returns the Skip command that settles lost records, or nil.

@@ -1,9 +1,9 @@
 // Package replica is a node's copy of one stream: its store, its machine, the logged state of its
-// consumers, and its checkpoints. A replica applies records. It proposes none, starts no
-// goroutine or timer, and knows no clients.
+// consumers, and its checkpoints. A replica only applies records. It proposes nothing, starts no
+// goroutine or timer, and does not talk to clients.
 //
-// On the node that leads, a service attaches as the replica's [Observer] and shares its lock, so
-// that a delivery takes one lock. Exported methods lock for themselves unless their name ends in
+// On the leader, a service attaches as the replica's [Observer] and shares its lock, so that a
+// delivery takes only one lock. Exported methods take the lock themselves unless their name ends in
 // Locked.
 package replica
 
@@ -34,9 +34,9 @@ type Env struct {
 	Dir    layout.Dir
 	Meta   *metadb.DB
 	Damage *repair.Counters
-	// Refusals counts the publishes that local streams could not take. It may be nil.
+	// Refusals counts the publishes that local streams refused. It may be nil.
 	Refusals *Refusals
-	// Catalog gets copies of configurations. CatalogChanged asks for it to be saved.
+	// Catalog receives copies of configurations. CatalogChanged requests that it be saved.
 	Catalog        *catalog.Book
 	CatalogChanged func()
 	// SyncLog returns when all applied records are durable.
@@ -47,9 +47,9 @@ type Env struct {
 	Skew       func() time.Duration
 	MaxPayload int
 
-	SweepSlice int   // messages that one record examines or removes
-	Capacity   int64 // bytes of files that can be mapped; 0: no limit
-	// Strict stops Apply at damage, which could make this copy differ from the others.
+	SweepSlice int   // maximum number of messages that one record examines or removes
+	Capacity   int64 // total file size that can be memory-mapped, in bytes; 0: no limit
+	// Strict stops Apply when it finds damage, because continuing could make this replica diverge.
 	Strict bool
 }
 
@@ -61,17 +61,18 @@ type Replica struct {
 	UID     [16]byte
 	Created time.Time
 	Store   storage.Store
-	Memory  bool // its records bypass the log
-	// Replicated says that its LSNs are indexes of a replicated log. It needs nothing of the local one.
+	Memory  bool // the stream's records bypass the log
+	// Replicated is set if the LSNs are indexes of a replicated log. The stream then does not use
+	// the local log.
 	Replicated     bool
-	Steady         time.Duration // see [catalog.Mark]
-	CountsAsMemory bool          // towards limits; a replicated stream still has a file
+	Steady         time.Duration // offset of the steady clock, from the replica's identity
+	CountsAsMemory bool          // counts against memory limits, although a replicated stream has a file
 	env            *Env
 
 	// Safe for concurrent use.
 	Durable   Durable
 	Repair    repair.Online
-	cfg       atomic.Pointer[api.StreamConfig] // a copy of the machine's
+	cfg       atomic.Pointer[api.StreamConfig] // copy of the machine's configuration
 	unsettled atomic.Bool                      // the log lost records, and no Skip record covers them yet
 	postponed atomic.Pointer[string]           // why compaction has to wait
 
@@ -89,15 +90,15 @@ type Replica struct {
 	dirtyFrom    storage.LSN // the first record that is in no frozen set; 0: none
 	frozen       frozenSet
 	identity     *catalog.Mark // nil for a local stream
-	accountDirty bool          // no checkpoint names the account yet
+	accountDirty bool          // the account name is not checkpointed yet
 	torn         bool          // a record failed halfway, so this state must never be saved
 	destroyed    bool
 	unreadable   []storage.KV // keyed state that passes its checksum but does not decode
-	spilled      *spillFile   // nil: none
+	spilled      *spillFile   // applied spill file that awaits a checkpoint; nil: none
 }
 
 // Open restores a replica from its store's last checkpoint. resized is called under the lock
-// with each change of the stream's size in bytes.
+// whenever the stream's size in bytes changes.
 func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(replicas int, delta int64)) (*Replica, error) {
 	m, err := stream.New(rec.Config, [16]byte(rec.UID), store)
 	if err != nil {
@@ -131,7 +132,7 @@ func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(repli
 	return r, nil
 }
 
-// restore reads the keyed state that is not the machine's.
+// restore reads the keyed state that does not belong to the stream's machine.
 func (r *Replica) restore() error {
 	for _, part := range []struct {
 		prefix string
@@ -175,9 +176,9 @@ func (r *Replica) restoreAccount() error {
 		if name != accounts.Global {
 			return fmt.Errorf("%w: stream %q is of account %q, and its record of %q", storage.ErrCorrupt, r.ID.Name, name, r.ID.Account)
 		}
-		r.accountDirty = true // no checkpoint has it yet
+		r.accountDirty = true // not checkpointed yet
 		if r.dirtyFrom == 0 && r.applied > 0 {
-			r.dirtyFrom = r.applied + 1 // it changed accounts while stopped: force a checkpoint
+			r.dirtyFrom = r.applied + 1 // the stream changed accounts while stopped: force a checkpoint
 		}
 	}
 	return nil
@@ -202,7 +203,8 @@ func (r *Replica) publishConfig() {
 	r.usage.scale(cfg.Replicas)
 }
 
-// Growth returns how much n more bytes can enlarge the stream. At max_bytes they replace others.
+// Growth returns how much the stream grows if it stores n more bytes. At max_bytes, new messages
+// replace old ones.
 func (r *Replica) Growth(n int) int {
 	most := r.cfg.Load().MaxBytes
 	if most <= 0 {
@@ -211,7 +213,7 @@ func (r *Replica) Growth(n int) int {
 	return int(min(int64(n), max(most-int64(r.Store.State().Bytes), 0)))
 }
 
-// Retire removes a deleted or offline replica from the totals of usage and tables.
+// Retire removes a deleted or offline replica from the usage and memtable size totals.
 func (r *Replica) Retire() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -226,7 +228,7 @@ type usage struct {
 	report   func(replicas int, delta int64)
 }
 
-// scale moves the bytes to the tier of a new number of replicas.
+// scale moves the usage to the tier of a new replica count.
 func (u *usage) scale(replicas int) {
 	if bytes := u.bytes; replicas != u.replicas {
 		u.set(0)

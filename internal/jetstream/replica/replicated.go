@@ -16,12 +16,12 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// ErrReplicated says that a stream listed as local has a replica's store. A stop has interrupted
-// its conversion, or the meta database is an older copy.
+// ErrReplicated reports that the catalog lists a stream as local, but its store belongs to a
+// replica. Either a stop interrupted its conversion, or the meta database is an older copy.
 var ErrReplicated = errors.New("the stream's files belong to a replicated stream; restart the server")
 
 // restoreIdentity checks that store and catalog agree on replication. A store without keyed state
-// gets its mark with the first checkpoint.
+// gets its identity with the first checkpoint.
 func restoreIdentity(r *Replica, rec *catalog.Record) (err error) {
 	switch r.identity, err = catalog.ReadMark(r.Store); {
 	case err != nil:
@@ -40,16 +40,16 @@ func restoreIdentity(r *Replica, rec *catalog.Record) (err error) {
 	return r.Damage()
 }
 
-// Mark makes the next checkpoint mark the store as a replica's. An existing mark stays.
+// Mark makes the next checkpoint write the replica identity. It keeps an existing identity.
 func (r *Replica) Mark(m *catalog.Mark) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	m.Rules = uint8(stream.RulesSecond) // its first leader raises them
+	m.Rules = uint8(stream.RulesSecond) // the first leader upgrades the rules
 	r.identity = cmp.Or(r.identity, m)
 	r.markAllDirty()
 }
 
-// savedRules returns the rules by which a replicated stream applies the entry after its checkpoint.
+// savedRules returns the rules version that applies after a replicated stream's checkpoint.
 func (r *Replica) savedRules() stream.Rules {
 	if r.identity == nil {
 		return stream.RulesSecond
@@ -57,7 +57,7 @@ func (r *Replica) savedRules() stream.Rules {
 	return max(stream.Rules(r.identity.Rules), stream.RulesSecond)
 }
 
-// saveRules copies the machine's rules to the mark.
+// saveRules copies the machine's rules version to the replica identity.
 func (r *Replica) saveRules() {
 	if r.identity != nil {
 		mark := *r.identity
@@ -66,7 +66,7 @@ func (r *Replica) saveRules() {
 	}
 }
 
-// withIdentity replaces the UID among changed keys with the mark.
+// withIdentity replaces the UID key in kvs with the replica identity.
 func withIdentity(kvs []storage.KV, m *catalog.Mark) []storage.KV {
 	i := slices.IndexFunc(kvs, func(kv storage.KV) bool { return kv.Key == stream.KeyUID })
 	if i < 0 {
@@ -84,7 +84,7 @@ func (r *Replica) Damage() error {
 	return r.File().Damage()
 }
 
-// ShipMemory writes a snapshot of a stopped stream in memory. Call Mark first.
+// ShipMemory writes a snapshot of a stopped memory stream. Call Mark first.
 func ShipMemory(ctx context.Context, w io.Writer, r *Replica, index storage.LSN) error {
 	r.mu.Lock()
 	kvs, _ := r.changes()
@@ -92,8 +92,8 @@ func ShipMemory(ctx context.Context, w io.Writer, r *Replica, index storage.LSN)
 	return msgstore.ShipFrom(ctx, w, r.Store, index, kvs)
 }
 
-// Keep makes the consumers of a stream in memory outlive its service, if a replicated stream
-// would log them.
+// Keep marks a memory stream's consumers as logged if a replicated stream would log them. They then
+// outlive the service.
 func (cs *Consumers) Keep() error {
 	for _, c := range cs.byName {
 		if !c.logged && consumer.Kept(c.Machine.Config(), cs.m.Config(), true) {

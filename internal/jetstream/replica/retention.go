@@ -11,8 +11,8 @@ import (
 
 // An interest stream removes messages that no consumer needs. Deleting a consumer can leave
 // millions of them, and each has to be read. So the deletion only starts a sweep, and each
-// following Sweep record examines one slice. The progress is checkpointed. A consumer created
-// meanwhile keeps the messages that it finds.
+// following Sweep record examines one slice of the stream. The progress is checkpointed. A consumer
+// created during the sweep keeps the messages that still exist.
 
 // keySweep is the key of an unfinished sweep. Its value is two uvarints: next and last.
 const keySweep = "sweep"
@@ -20,7 +20,7 @@ const keySweep = "sweep"
 // sweep is the range of sequences left to examine. last is 0 if there is none.
 type sweep struct {
 	next, last uint64
-	dirty      bool // no checkpoint has it
+	dirty      bool // changed since the last checkpoint
 }
 
 func (w *sweep) set(next, last uint64) {
@@ -67,7 +67,7 @@ func (cs *Consumers) beginSweep() error {
 	switch {
 	case cs.m.Config().Retention != api.InterestPolicy && !cs.m.Outbox():
 		return nil
-	case len(cs.byName) == 0 && len(cs.m.Holds()) == 0: // nobody needs any message
+	case len(cs.byName) == 0 && len(cs.m.Holds()) == 0: // no consumer or export needs any message
 		cs.sweep.set(0, 0)
 		return cs.m.Unwanted()
 	case st.Msgs == 0:
@@ -96,7 +96,7 @@ func (cs *Consumers) sweepSlice(n uint64) error {
 	if w.last == 0 || n == 0 {
 		return nil
 	}
-	if cs.m.Config().Retention == api.LimitsPolicy { // changed meanwhile
+	if cs.m.Config().Retention == api.LimitsPolicy { // the retention policy changed during the sweep
 		w.set(0, 0)
 		return nil
 	}
@@ -142,7 +142,7 @@ func (cs *Consumers) needed(seq uint64, subject string) bool {
 	return false
 }
 
-// awaited is needed for an outbox. It ignores consumers that a replay would not see.
+// awaited is like needed, for an outbox stream. It ignores consumers that a replay would not see.
 func (cs *Consumers) awaited(seq uint64, subject string) bool {
 	replayed := cs.m.Config().Storage == api.FileStorage
 	for _, c := range cs.byName {
@@ -173,8 +173,8 @@ func (cs *Consumers) Unwanted(seq uint64) bool {
 	return cs.m.Config().Retention != api.InterestPolicy || !cs.needed(seq, msg.Subject)
 }
 
-// dropsAfterStore reports whether older rules apply, by which an interest stream stored every
-// message and then removed the unwanted ones.
+// dropsAfterStore reports whether the first rules apply. Under them, an interest stream stored
+// every message and then removed the unneeded ones.
 func (cs *Consumers) dropsAfterStore() bool {
 	return !cs.m.Sifts() && cs.m.Config().Retention == api.InterestPolicy
 }

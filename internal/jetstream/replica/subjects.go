@@ -8,8 +8,9 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// Subjects is [storage.Store.Subjects] for background work. It leaves a file's subjects on disk,
-// may report one twice, and returns damage as an error. fn may use the replica in any way.
+// Subjects is [storage.Store.Subjects] for background work. It does not load the subjects into the
+// store's memory, may report a subject twice, and returns damage as an error. fn may call any
+// method of the replica.
 func (r *Replica) Subjects(pattern string, fn func(string, storage.SubjectState) bool) error {
 	if r.File() == nil {
 		r.Store.Subjects(pattern, fn)

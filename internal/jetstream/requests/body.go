@@ -9,8 +9,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Decode reads a request's body into v. An empty body leaves v as it is. An unknown field is
-// refused: without it the request would mean something else.
+// Decode parses a request body into v. An empty body leaves v unchanged. An unknown field is an
+// error, because ignoring it would change the request's meaning.
 func Decode(body []byte, v any) error {
 	if len(body) == 0 {
 		return nil
@@ -29,7 +29,7 @@ func Decode(body []byte, v any) error {
 	return nil
 }
 
-// DecodeRequired is [Decode] for requests that say nothing without a body.
+// DecodeRequired is [Decode] for requests that require a body.
 func DecodeRequired(body []byte, v any) error {
 	if len(body) == 0 {
 		return api.ErrInvalidJSON.With("err", "unexpected end of JSON input")
@@ -37,8 +37,8 @@ func DecodeRequired(body []byte, v any) error {
 	return Decode(body, v)
 }
 
-// DecodeOptions is [Decode] for requests that only read: a body that is no document counts
-// as none.
+// DecodeOptions is [Decode] for read-only requests. It ignores a body that is not a JSON object or
+// array.
 func DecodeOptions(body []byte, v any) error {
 	if b := bytes.TrimLeft(body, " \t\r\n"); len(b) == 0 || b[0] != '{' && b[0] != '[' {
 		return nil
@@ -46,8 +46,7 @@ func DecodeOptions(body []byte, v any) error {
 	return Decode(body, v)
 }
 
-// CheckEmpty refuses a request that says more than its subject. Its body has to be empty,
-// or an object without keys.
+// CheckEmpty returns an error unless the body is empty or an empty JSON object.
 func CheckEmpty(body []byte) error {
 	if len(body) == 0 {
 		return nil

@@ -28,12 +28,12 @@ func ValidName(s string) bool {
 	})
 }
 
-// Invalid refuses a stream's configuration.
+// Invalid returns an error for an invalid stream configuration.
 func Invalid(format string, args ...any) *api.Error {
 	return api.ErrStreamInvalidConfig.With("err", fmt.Sprintf(format, args...))
 }
 
-// CheckStreamName refuses what cannot name a stream.
+// CheckStreamName returns an error if name is not a valid stream name.
 func CheckStreamName(name string) *api.Error {
 	if !ValidName(name) {
 		return Invalid("stream name is required and can not contain '.', '*', '>', '\\', '/'")
@@ -44,8 +44,8 @@ func CheckStreamName(name string) *api.Error {
 	return nil
 }
 
-// Normalize returns a client's configuration with all defaults filled in, or refuses it.
-// It looks at nothing but the configuration. Texts are nats-server's.
+// Normalize validates a client's configuration and returns a copy with all defaults filled in. It
+// does not look at other streams. The error texts match nats-server's.
 func Normalize(in *api.StreamConfig) (*api.StreamConfig, *api.Error) { return normalize(in, 1) }
 
 // NormalizeClustered is [Normalize] for a cluster: it accepts up to [MaxReplicas] replicas.
@@ -124,7 +124,8 @@ func normalize(in *api.StreamConfig, replicas int) (*api.StreamConfig, *api.Erro
 	return &cfg, nil
 }
 
-// CheckPedantic refuses what Normalize corrects in silence. Clients have to ask for that.
+// CheckPedantic rejects values that Normalize would silently correct. It applies only to requests
+// in pedantic mode.
 func CheckPedantic(cfg *api.StreamConfig) *api.Error {
 	for _, limit := range []struct {
 		value int64
@@ -156,8 +157,8 @@ func CheckPedantic(cfg *api.StreamConfig) *api.Error {
 	return nil
 }
 
-// republishesMapped reports whether r, from ">" to ">", means: as the transform has it.
-// That is so if the transform is for all that the stream takes.
+// republishesMapped reports whether r implicitly follows the subject transform. That is the case if
+// r maps ">" to ">" and the transform's source is the stream's only subject.
 func republishesMapped(cfg *api.StreamConfig, r *api.RePublish) bool {
 	t := cfg.SubjectTransform
 	return r.Source == ">" && r.Destination == ">" && t != nil && len(cfg.Subjects) == 1 && t.Source == cfg.Subjects[0]
@@ -208,7 +209,7 @@ func normalizeTimes(cfg *api.StreamConfig) *api.Error {
 	return nil
 }
 
-// unsupported refuses what this server does not do, rather than pretend.
+// unsupported rejects features that this server does not implement.
 func unsupported(cfg *api.StreamConfig) *api.Error {
 	for _, f := range []struct {
 		asked bool
@@ -287,8 +288,8 @@ func checkTransforms(cfg *api.StreamConfig) *api.Error {
 	return nil
 }
 
-// CheckUpdate refuses a change that a stream cannot make. A sealed one takes no limits
-// that would remove messages, so it adapts cfg.
+// CheckUpdate rejects a configuration change that is not allowed. If the stream is sealed, it also
+// adjusts cfg so that no message can be removed.
 func CheckUpdate(old, cfg *api.StreamConfig) *api.Error {
 	switch {
 	case cfg.Name != old.Name:
@@ -317,8 +318,8 @@ func CheckUpdate(old, cfg *api.StreamConfig) *api.Error {
 	return nil
 }
 
-// SameConfig reports whether two normalized configurations mean the same. a is a stored
-// one: older programs keep the versions that clients send in its metadata.
+// SameConfig reports whether two normalized configurations are equivalent. a is the stored one. Its
+// version metadata is ignored, because older versions stored the keys that clients sent back.
 func SameConfig(a, b *api.StreamConfig) bool {
 	stored := *a
 	stored.Metadata = api.WithoutVersions(a.Metadata)

@@ -6,8 +6,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// CreateConsumer reads the body of CONSUMER.CREATE.<stream>[.<consumer>[.<filter>]], whose
-// tokens behind the name are args.
+// CreateConsumer parses the body of CONSUMER.CREATE.<stream>[.<consumer>[.<filter>]]. args are the
+// subject tokens after the operation name.
 func CreateConsumer(args []string, body []byte) (*api.CreateConsumerRequest, error) {
 	req, err := consumerBody(args[0], body)
 	if err != nil {
@@ -69,8 +69,8 @@ func consumerBody(stream string, body []byte) (*api.CreateConsumerRequest, error
 	return &req, nil
 }
 
-// ConsumerName returns the name that a configuration gives its consumer; "" if the server is
-// to choose one.
+// ConsumerName returns the consumer name in a configuration, or "" if the server has to generate
+// one.
 func ConsumerName(cfg *api.ConsumerConfig) (string, error) {
 	if cfg.Durable != "" && cfg.Name != "" && cfg.Durable != cfg.Name {
 		return "", api.ErrConsumerCreateDurableAndNameMismatch

@@ -5,27 +5,27 @@ import (
 	"petiole/internal/jetstream/consumer"
 )
 
-// ConsumerChange is a request to create or change a consumer, with what decides about it.
+// ConsumerChange is a request to create or update a consumer, with the state needed to validate it.
 type ConsumerChange struct {
 	*api.CreateConsumerRequest
 	Stream *api.StreamConfig
-	Old    *api.ConsumerConfig // of the consumer of that name; nil: there is none
-	Others []consumer.Other    // of a work queue
-	Count  int                 // of the stream's consumers
-	Full   bool                // the account permits no more
+	Old    *api.ConsumerConfig // configuration of the existing consumer; nil if there is none
+	Others []consumer.Other    // the other consumers, if the stream is a work queue
+	Count  int                 // number of consumers of the stream
+	Full   bool                // the account has reached its consumer limit
 	Limits consumer.Limits
-	// Listens reports whether anyone listens where the old one delivers.
+	// Listens reports whether the existing consumer's deliver subject has a subscriber.
 	Listens func() bool
 }
 
-// Resolve completes the configuration asked for, or refuses it. same: the consumer has it
-// already.
+// Resolve fills in the defaults of the requested configuration and validates it. same is true if
+// the consumer already has this configuration.
 func (c *ConsumerChange) Resolve() (same bool, err error) {
 	cfg, old := &c.Config, c.Old
 	if old != nil {
-		cfg.PauseUntil = old.PauseUntil // CONSUMER.PAUSE alone changes it
+		cfg.PauseUntil = old.PauseUntil // only CONSUMER.PAUSE changes it
 		if cfg.Durable == "" {
-			cfg.Durable = old.Durable // or it would be gone soon after its clients
+			cfg.Durable = old.Durable // an update must not make the consumer ephemeral
 		}
 	}
 	if refused := consumer.Defaults(cfg, c.Stream, c.Limits, c.Pedantic); refused != nil {

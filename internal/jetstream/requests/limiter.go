@@ -2,38 +2,39 @@ package requests
 
 import "sync"
 
-// MaxResponses is how many answers of many messages a client gets at a time.
+// MaxResponses limits the concurrent multi-message responses per client.
 const MaxResponses = 16
 
-// MaxAdmitted is how many more of them may wait for their turn. Large requests count for more.
+// MaxAdmitted limits the requests per client that wait for a response slot. Large requests count
+// more; see weight.
 const MaxAdmitted = 1024
 
-// weight is how much a request of that size counts against MaxAdmitted.
+// weight returns how much a request of the given size counts against MaxAdmitted.
 func weight(size int) int { return 1 + size/(8<<10) }
 
 // Client identifies a client in a cluster.
 type Client struct {
-	Server string // "" for this one
+	Server string // "" for the local server
 	ID     uint64
 }
 
-// ResponseLimiter counts the answers of many messages that are under way to each client.
+// ResponseLimiter limits the number of multi-message responses in progress for each client.
 type ResponseLimiter struct {
 	mu       sync.Mutex
 	ended    sync.Cond // L is mu
 	active   map[Client]int
-	admitted map[Client]int // not begun yet
+	admitted map[Client]int // weight of the requests that have not begun
 }
 
-// NewResponseLimiter returns a count of none.
+// NewResponseLimiter returns an empty limiter.
 func NewResponseLimiter() *ResponseLimiter {
 	a := &ResponseLimiter{active: map[Client]int{}, admitted: map[Client]int{}}
 	a.ended.L = &a.mu
 	return a
 }
 
-// Admit reports whether one more answer to a client may wait in Begin. octets is the size of its
-// request.
+// Admit reports whether one more request of a client may wait in Begin. size is the request's size
+// in bytes.
 func (a *ResponseLimiter) Admit(client Client, size int) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -44,7 +45,7 @@ func (a *ResponseLimiter) Admit(client Client, size int) bool {
 	return true
 }
 
-// Begin counts one more answer to a client. It waits while there are MaxAnswers.
+// Begin starts a response to a client. It blocks while the client has MaxResponses in progress.
 func (a *ResponseLimiter) Begin(client Client, size int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -57,7 +58,7 @@ func (a *ResponseLimiter) Begin(client Client, size int) {
 	}
 }
 
-// End says that an answer to a client has ended.
+// End marks a response to a client as finished.
 func (a *ResponseLimiter) End(client Client) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -67,7 +68,7 @@ func (a *ResponseLimiter) End(client Client) {
 	a.ended.Broadcast()
 }
 
-// Clients returns how many clients get answers now.
+// Clients returns the number of clients with a response in progress.
 func (a *ResponseLimiter) Clients() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 )
 
-// A client waits that asks for more answers than it may get at a time; others do not.
+// A client blocks when it reaches MaxResponses. Other clients do not.
 func TestResponseLimiter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := NewResponseLimiter()

@@ -8,37 +8,37 @@ import (
 	"petiole/storage"
 )
 
-// Page cuts a page out of a list.
+// Page returns one page of a list.
 func Page[T any](list []T, offset, limit int) ([]T, api.Paged) {
 	offset = min(max(offset, 0), len(list))
 	p := api.Paged{Total: len(list), Offset: offset, Limit: limit}
 	return list[offset:min(offset+limit, len(list))], p
 }
 
-// Overlap reports whether a message may be on subjects of both lists.
+// Overlap reports whether any subject can match both lists of patterns.
 func Overlap(a, b []string) bool {
 	return slices.ContainsFunc(a, func(x string) bool {
 		return slices.ContainsFunc(b, func(y string) bool { return subject.Overlaps(x, y) })
 	})
 }
 
-// Selects reports whether a filter of subjects selects a stream; an empty one selects all.
+// Selects reports whether a subject filter selects a stream. An empty filter selects all streams.
 func Selects(filter string, cfg *api.StreamConfig) bool {
 	if filter == "" {
 		return true
 	}
 	subjects := cfg.Subjects
-	if home := cfg.Bucket(); len(subjects) == 0 && home != "" { // an edge fills the bucket, clients look for it
+	if home := cfg.Bucket(); len(subjects) == 0 && home != "" { // a bucket fed by edges has no subjects, but clients find it by subject
 		subjects = []string{home + ">"}
 	}
 	return subject.Valid(filter) && Overlap(subjects, []string{filter})
 }
 
-// maxDeleted is how many deleted sequences are listed at most. An edge may leave out any
-// number.
+// maxDeleted limits the number of deleted sequences in a response. Gaps from an edge can be
+// arbitrarily large.
 const maxDeleted = 4 << 20
 
-// Deleted lists the sequences of a stream's gaps, as far as a document has room for them.
+// Deleted lists the sequences in a stream's gaps, up to maxDeleted.
 func Deleted(gaps []storage.Span) []uint64 { return sequences(gaps, maxDeleted) }
 
 // sequences returns the sequences in spans, up to max of them. It may change spans.
@@ -60,8 +60,8 @@ func sequences(spans []storage.Span, max uint64) []uint64 {
 	return seqs
 }
 
-// State returns the summary of a stream as documents have it. Of a stream that never had a
-// message clients expect that it begins with 0.
+// State converts a store's state to its API form. Clients expect first sequence 0 for a stream that
+// never had a message.
 func State(st *storage.State, consumers int) api.StreamState {
 	doc := api.StreamState{
 		Msgs: st.Msgs, Bytes: st.Bytes, FirstSeq: st.First, LastSeq: st.Last,

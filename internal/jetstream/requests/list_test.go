@@ -28,7 +28,7 @@ func TestPage(t *testing.T) {
 	for _, tc := range []struct {
 		offset, limit int
 		want          []int
-		from          int // as the answer says
+		from          int // offset in the response
 	}{
 		{0, 3, []int{1, 2, 3}, 0},
 		{3, 3, []int{4, 5}, 3},

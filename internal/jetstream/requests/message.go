@@ -11,7 +11,7 @@ import (
 	"petiole/storage"
 )
 
-// Headers that say which message of a stream one is (ADR-31).
+// Headers that identify a stored message (ADR-31).
 const (
 	HeaderStream     = "Nats-Stream"
 	HeaderSubject    = "Nats-Subject"
@@ -22,7 +22,7 @@ const (
 	HeaderUpToSeq    = "Nats-UpTo-Sequence"
 )
 
-// CheckMsgGet refuses a STREAM.MSG.GET that asks for none, or for several messages.
+// CheckMsgGet rejects a STREAM.MSG.GET that does not select exactly one message.
 func CheckMsgGet(req *api.MsgGetRequest) error {
 	if req.Batch > 0 || req.MaxBytes > 0 || len(req.MultiLastFor) > 0 ||
 		req.Seq > 0 && (req.LastFor != "" || req.StartTime != nil) ||
@@ -33,7 +33,7 @@ func CheckMsgGet(req *api.MsgGetRequest) error {
 	return nil
 }
 
-// CheckPurge refuses a STREAM.PURGE that contradicts itself.
+// CheckPurge rejects a STREAM.PURGE with conflicting options or an invalid filter.
 func CheckPurge(req *api.StreamPurgeRequest) error {
 	if req.Sequence > 0 && req.Keep > 0 || req.Subject != "" && !subject.Valid(req.Subject) {
 		return api.ErrBadRequest
@@ -41,13 +41,13 @@ func CheckPurge(req *api.StreamPurgeRequest) error {
 	return nil
 }
 
-// Status is an answer that is but a status line.
+// Status is a response that consists of only a status line.
 type Status struct {
 	Code int
 	Text string
 }
 
-// What DIRECT.GET refuses a request with.
+// Error statuses of DIRECT.GET.
 var (
 	statusLevel     = &Status{412, "Required Api Level"}
 	statusMalformed = &Status{408, "Malformed Request"}
@@ -55,8 +55,8 @@ var (
 	statusBad       = &Status{408, "Bad Request"}
 )
 
-// DirectGet reads a request for messages, DIRECT.GET.<stream>[.<subject>]. A subject, if
-// bySubject, asks for its last message, and the body may say nothing else.
+// DirectGet parses a DIRECT.GET.<stream>[.<subject>] request. If bySubject is set, the request is
+// for the last message on the subject last, and the body must not select anything else.
 func DirectGet(last string, bySubject bool, header, body []byte) (*api.MsgGetRequest, *Status) {
 	if !SupportsLevel(header) {
 		return nil, statusLevel
@@ -87,7 +87,7 @@ func DirectGet(last string, bySubject bool, header, body []byte) (*api.MsgGetReq
 	return &req, nil
 }
 
-// Describe returns the headers, as pairs of key and value, that say which message m is.
+// Describe returns the headers that identify m, as alternating keys and values.
 func Describe(stream string, m *storage.Message) []string {
 	return []string{
 		HeaderStream, stream,
@@ -97,13 +97,13 @@ func Describe(stream string, m *storage.Message) []string {
 	}
 }
 
-// Progress returns the headers that say how many messages follow in an answer of several, and
-// which came before.
+// Progress returns the headers of a multi-message response that give the number of remaining
+// messages and the previous sequence.
 func Progress(pending, last uint64) []string {
 	return []string{HeaderNumPending, strconv.FormatUint(pending, 10), HeaderLastSeq, strconv.FormatUint(last, 10)}
 }
 
-// Time returns a time in Unix nanoseconds as documents have it; 0 is the zero time.
+// Time converts Unix nanoseconds to a UTC time for the API. 0 becomes the zero time.
 func Time(ns int64) time.Time {
 	if ns == 0 {
 		return time.Time{}

@@ -11,8 +11,8 @@ import (
 
 func TestDirectGet(t *testing.T) {
 	for _, tc := range []struct {
-		subject, body string // the subject whose last message the request's own subject asks for
-		code          int    // 0: it is taken
+		subject, body string // subject is the suffix of the DIRECT.GET subject
+		code          int    // 0: the request is accepted
 	}{
 		{"", `{"seq":1}`, 0},
 		{"", ``, 408},

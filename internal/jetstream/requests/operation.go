@@ -1,5 +1,5 @@
-// Package requests reads what clients ask on $JS.API, checks it, and builds the documents that
-// they are answered with. It has no engine: what a request does to streams is none of its business.
+// Package requests parses and validates $JS.API requests and builds their responses. It does not
+// depend on the engine and does not change streams.
 package requests
 
 import (
@@ -9,25 +9,25 @@ import (
 	"petiole/internal/wire"
 )
 
-// Operation is a request that the API knows. S serves it.
+// Operation describes one kind of API request. S is the type of its handler.
 type Operation[S any] struct {
-	Type   string // of its answer
-	Args   int    // tokens after its name, or AnyArgs
-	Inline bool   // it is short and does not wait for the log: the client's read loop serves it
+	Type   string // response type
+	Args   int    // number of subject tokens after the name, or AnyArgs
+	Inline bool   // runs in the client's read loop, so it must be short and not wait for the log
 	Serve  S
 }
 
 // AnyArgs is the Args of an operation that takes one token or more.
 const AnyArgs = -1
 
-// Operations are those of the API, by name ("STREAM.CREATE").
+// Operations maps operation names, such as "STREAM.CREATE", to operations.
 type Operations[S any] map[string]Operation[S]
 
-// longestName is how many tokens the name of an operation has at most.
+// longestName is the maximum number of tokens in an operation name.
 const longestName = 3
 
-// Find returns the operation that a subject behind $JS.API. names, its name, and the tokens
-// that follow it. Of two names of which one begins the other, the longer one counts.
+// Find looks up the part of a subject after "$JS.API.". It returns the operation, its name and the
+// remaining tokens. The longest matching name wins.
 func (o Operations[S]) Find(subject string) (op Operation[S], name string, args []string, ok bool) {
 	tokens := strings.Split(subject, ".")
 	for n := min(longestName, len(tokens)); n > 0; n-- {
@@ -39,8 +39,7 @@ func (o Operations[S]) Find(subject string) (op Operation[S], name string, args 
 	return op, "", nil, false
 }
 
-// Check refuses a request with another number of tokens than the operation takes, or whose
-// header asks for a later version of the API than this server's.
+// Check rejects a request that has the wrong number of tokens or requires a higher API level.
 func (op *Operation[S]) Check(args []string, header []byte) error {
 	if op.Args == AnyArgs && len(args) == 0 || op.Args != AnyArgs && len(args) != op.Args {
 		return api.ErrBadRequest
@@ -51,8 +50,8 @@ func (op *Operation[S]) Check(args []string, header []byte) error {
 	return nil
 }
 
-// SupportsLevel reports whether this server has the version of the API that a header asks for,
-// if it does.
+// SupportsLevel reports whether this server supports the API level that a header requires. It
+// returns true if the header requires none.
 func SupportsLevel(header []byte) bool {
 	level, ok := wire.HeaderValue(header, api.HeaderRequiredLevel)
 	return !ok || api.SupportsLevel(level)

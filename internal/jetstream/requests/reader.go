@@ -11,7 +11,7 @@ import (
 	"petiole/storage"
 )
 
-// Store is what requests read of a stream's messages; see [storage.Store].
+// Store is the part of [storage.Store] that requests read.
 type Store interface {
 	State() storage.State
 	Load(seq uint64) (storage.Message, error)
@@ -22,20 +22,21 @@ type Store interface {
 	Subjects(pattern string, fn func(subject string, s storage.SubjectState) bool)
 }
 
-// Reader finds the messages that requests ask for. Nobody is to see expired ones, which are about
-// to be removed.
+// Reader finds the messages for get requests. It hides messages that have expired but are not
+// removed yet.
 type Reader struct {
 	Store
 	Expired     func(*storage.Message) bool
-	SkipExpired func(seq uint64) uint64 // where reading goes on behind an expired message
-	// Pin keeps the store readable until release, for the reads that return no error.
+	SkipExpired func(seq uint64) uint64 // returns the sequence at which to continue after an expired message
+	// Pin keeps the store readable until release is called. Reads that cannot return an error need
+	// it.
 	Pin func() (release func(), err error)
-	// Damage returns the damage met so far, if that must end an answer: another replica has the
-	// messages. It may be nil.
+	// Damage returns any damage found so far in a replicated stream. The response then fails,
+	// because another replica has the messages. The field may be nil.
 	Damage func() error
 }
 
-// strict returns the damage that ends an answer, or else err.
+// strict returns the error from Damage if there is one, and otherwise err.
 func (r *Reader) strict(err error) error {
 	if r.Damage == nil {
 		return err
@@ -43,22 +44,22 @@ func (r *Reader) strict(err error) error {
 	return cmp.Or(r.Damage(), err)
 }
 
-// ResponseWriter takes the messages of an answer of many.
+// ResponseWriter receives the messages of a multi-message response.
 type ResponseWriter interface {
-	// Await waits until who asked can take one more. An error ends the answer.
+	// Await blocks until the client can take another message. An error ends the response.
 	Await() error
-	// Send sends a message with more headers, as pairs of key and value.
+	// Send sends a message with additional headers, given as alternating keys and values.
 	Send(m *storage.Message, headers ...string)
 }
 
 const (
-	// MaxExpired is how many expired messages one request passes over.
+	// MaxExpired limits the expired messages that one request skips.
 	MaxExpired = 1024
-	// maxSubjects is how many subjects' last messages one request gets.
+	// maxSubjects limits the subjects that one multi_last request may match.
 	maxSubjects = 1024
 )
 
-// What a request for last messages is answered that finds none, or too many.
+// Statuses for a multi_last request that matches no subject or too many.
 var (
 	statusNone    = &Status{404, "No Results"}
 	statusTooMany = &Status{413, "Too Many Results"}
@@ -100,7 +101,7 @@ func (r *Reader) Find(req *api.MsgGetRequest) (storage.Message, error) {
 	return storage.Message{}, storage.ErrNotFound
 }
 
-// budget is how many octets an answer may have left.
+// budget returns the byte limit of a response.
 func budget(req *api.MsgGetRequest) int {
 	if req.MaxBytes <= 0 {
 		return math.MaxInt
@@ -110,8 +111,8 @@ func budget(req *api.MsgGetRequest) int {
 
 func sizeOf(m *storage.Message) int { return len(m.Subject) + len(m.Header) + len(m.Data) }
 
-// Batch answers with messages from a position on. It passes over damaged ones, as consumers do,
-// and returns the headers of the answer's end.
+// Batch sends consecutive messages from a start position. It skips damaged messages, as consumers
+// do. It returns the headers for the end-of-batch status.
 func (r *Reader) Batch(req *api.MsgGetRequest, to ResponseWriter) (end []string, err error) {
 	release, err := r.Pin()
 	if err != nil {
@@ -157,14 +158,14 @@ func (r *Reader) Batch(req *api.MsgGetRequest, to ResponseWriter) (end []string,
 		to.Send(&m, Progress(pending, last)...)
 		last, seq = m.Seq, m.Seq+1
 	}
-	if r.State().Last > known { // more has come meanwhile
+	if r.State().Last > known { // new messages arrived during the response
 		pending = r.NumPending(f, seq)
 	}
 	return Progress(pending, last), nil
 }
 
-// LastOfEach answers with the last message of each subject that matches. It returns the headers
-// of the answer's end, or a status if there is nothing to answer.
+// LastOfEach sends the last message of each matching subject. It returns the headers for the
+// end-of-batch status, or an error status if there are no results or too many.
 func (r *Reader) LastOfEach(req *api.MsgGetRequest, to ResponseWriter) (end []string, _ *Status, _ error) {
 	release, err := r.Pin()
 	if err != nil {
@@ -219,8 +220,9 @@ func (r *Reader) LastOfEach(req *api.MsgGetRequest, to ResponseWriter) (end []st
 	return append(Progress(pending, last), HeaderUpToSeq, strconv.FormatUint(upTo, 10)), nil, nil
 }
 
-// lastSeqs returns the sequences of those messages from req.Seq on, ascending, and how many there
-// are in all, or more than maxSubjects. The messages together may take any amount of memory.
+// lastSeqs returns the ascending sequences of the matching subjects' last messages, from req.Seq
+// on. total also counts the ones below req.Seq; the search stops once it exceeds maxSubjects. It
+// returns only sequences because the messages could need unbounded memory.
 func (r *Reader) lastSeqs(req *api.MsgGetRequest, upTo uint64) (seqs []uint64, total int, _ error) {
 	found := map[string]uint64{} // by subject
 	for _, p := range req.MultiLastFor {
@@ -237,7 +239,7 @@ func (r *Reader) lastSeqs(req *api.MsgGetRequest, upTo uint64) (seqs []uint64, t
 	for name, seq := range found {
 		if seq > upTo {
 			m, err := r.LoadLast(name, upTo)
-			for err == nil && m.Subject != name && m.Seq > 1 { // a name may look like a pattern
+			for err == nil && m.Subject != name && m.Seq > 1 { // a stored subject may contain wildcard tokens
 				m, err = r.LoadLast(name, m.Seq-1)
 			}
 			if isMissing(err) || err == nil && m.Subject != name {

@@ -13,11 +13,11 @@ import (
 	"petiole/storage/memstore"
 )
 
-// answer notes what is sent: the sequences, and how many messages were said to follow.
+// answer records a response: the sequences and their pending counts.
 type answer struct {
 	seqs []uint64
 	left []string
-	most int // that are read; 0: all
+	most int // number of messages that the client reads; 0: all
 }
 
 var errGone = errors.New("nobody reads")
@@ -34,8 +34,8 @@ func (a *answer) Send(m *storage.Message, headers ...string) {
 	a.left = append(a.left, headers[1])
 }
 
-// testReader has messages 1 to 9 on subjects a, b and c in turn, without 4, which is deleted; 5
-// has expired.
+// testReader returns a Reader with messages 1 to 9 on subjects a, b and c in turn. Message 4 is
+// deleted and message 5 has expired.
 func testReader(t *testing.T) *Reader {
 	t.Helper()
 	s := memstore.New()
@@ -86,7 +86,7 @@ func TestBatch(t *testing.T) {
 	for _, tc := range []struct {
 		body string
 		most int
-		want string // sequences, what is said to follow, and the end
+		want string // sequences, pending counts and the final headers
 		err  error
 	}{
 		{`{"seq":1,"batch":3}`, 0, "[1 2 3] [7 6 5] 5 3", nil},

@@ -23,7 +23,7 @@ func CreateStream(name string, body []byte) (*api.StreamConfig, error) {
 	return cfg, nil
 }
 
-// CheckCreate refuses a configuration that only an existing stream may have.
+// CheckCreate rejects a configuration that is valid only in an update.
 func CheckCreate(cfg *api.StreamConfig) error {
 	if cfg.Sealed {
 		return Invalid("stream configuration for create can not be sealed")

@@ -9,11 +9,11 @@ import (
 	"petiole/internal/jetstream/replica"
 )
 
-// ages puts the node's clocks into the stream's records, so that Apply needs none.
+// ages writes the node's clock values into the stream's records, so that Apply never reads a clock.
 type ages struct {
 	*term
-	steadyBase int64 // the steady time at the engine's start
-	// The last mark: how far the age clock led the wall clock, and its reading.
+	steadyBase int64 // steady clock value at the engine's start
+	// The last logged clock values: the age clock's lead over the wall clock, and the age clock.
 	ahead, loggedAt atomic.Int64
 }
 
@@ -21,7 +21,7 @@ type ages struct {
 func startAges(t *term) (*ages, error) {
 	c, m := t.env.Clock, t.r.Machine
 	now := c.Now()
-	if t.r.Replicated { // one clock serves both purposes, and the first record marks it
+	if t.r.Replicated { // one clock serves for ages and message IDs; the first record logs it
 		s := &ages{term: t, steadyBase: c.Aged(now) + int64(t.r.Steady-c.Running(now))}
 		s.ahead.Store(m.Ahead())
 		return s, nil
@@ -48,10 +48,11 @@ func startAges(t *term) (*ages, error) {
 	return s, nil
 }
 
-// steady returns the time by which message ids leave the duplicate window.
+// steady returns the steady clock's value. The duplicate window uses that clock.
 func (a *ages) steady(now time.Time) int64 { return a.steadyBase + int64(a.env.Clock.Running(now)) }
 
-// logClocks logs both clocks ahead of the next record, if they have drifted or always is set.
+// logClocks logs the wall clock and the age clock before the next record. Unless always is set, it
+// does so only if their offset has changed or the last logged values are old.
 func (a *ages) logClocks(now time.Time, always bool) {
 	wall, aged := now.UnixNano(), a.env.Clock.Aged(now)
 	if !always && a.ahead.Load() == aged-wall && aged-a.loggedAt.Load() < int64(clock.ToldEvery) {

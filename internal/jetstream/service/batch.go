@@ -14,7 +14,7 @@ import (
 
 var batchPrefix = []byte(stream.HeaderBatchID)
 
-// batchID returns the id of a message's atomic batch, or nothing.
+// batchID returns the ID of a message's atomic batch, or nil.
 func batchID(header []byte) []byte {
 	if !bytes.Contains(header, batchPrefix) {
 		return nil
@@ -23,7 +23,7 @@ func batchID(header []byte) []byte {
 	return id
 }
 
-// publishBatched takes a message of an atomic batch. It reports false for any other message.
+// publishBatched handles a message of an atomic batch. It returns false for any other message.
 func (in *Intake) publishBatched(subj, reply, header, data []byte) bool {
 	id := batchID(header)
 	if len(id) == 0 {
@@ -41,7 +41,7 @@ func (in *Intake) publishBatched(subj, reply, header, data []byte) bool {
 	switch {
 	case no != nil:
 		in.refuse(reply, no)
-	case msgs == nil: // taken
+	case msgs == nil: // added to the batch, which is not committed yet
 		if len(reply) > 0 {
 			in.acc.PublishBytes(reply, nil, nil, nil)
 		}
@@ -73,12 +73,12 @@ func (in *Intake) commitBatch(req *proposal.Batch, msgs [][]byte) {
 	}
 }
 
-// batchAbandoned announces an abandoned atomic batch.
+// batchAbandoned publishes the advisory for an abandoned atomic batch.
 func (in *Intake) batchAbandoned(id, reason string) {
 	in.acc.Announce(api.BatchAbandonedType, api.BatchAbandonedSubject+"."+in.r.ID.Name, &api.BatchEvent{Stream: in.r.ID.Name, Batch: id, Reason: reason})
 }
 
-// publishFast takes a message of a fast batch. The slices are not retained.
+// publishFast handles a message of a fast batch. It does not retain the slices.
 func (in *Intake) publishFast(cfg *api.StreamConfig, subj, reply, header, data []byte) {
 	m := batch.NewMessage(reply)
 	m.NoAck = cfg.NoAck
@@ -113,7 +113,7 @@ func (in *Intake) publishFast(cfg *api.StreamConfig, subj, reply, header, data [
 		in.refuseFast(m, no)
 		return
 	}
-	if !store { // m may be another message by now
+	if !store { // Take may have released m to the pool
 		return
 	}
 	m.Head = command.AppendFastHead(m.Head[:0], number, now.UnixNano(), in.ages.steady(now), subj, len(header))
@@ -134,7 +134,7 @@ func (in *Intake) publishFast(cfg *api.StreamConfig, subj, reply, header, data [
 	}
 }
 
-// checkFast makes the checks that need no state of the batch.
+// checkFast runs the checks that do not depend on the batch's state.
 func (in *Intake) checkFast(cfg *api.StreamConfig, m *batch.Message, subj, header, data []byte) *api.Error {
 	if cfg.Sealed {
 		return api.ErrStreamSealed

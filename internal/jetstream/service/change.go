@@ -22,7 +22,7 @@ func (d *Delivery) Put(name string, cfg *api.ConsumerConfig, created time.Time) 
 	}
 	cmd := (&command.ConsumerCreate{Name: name, Created: created.UnixNano(), Config: b}).Append(nil)
 	logged := consumer.Logged(cfg, d.r.Config(), d.r.Replicated)
-	release, err := d.r.Pin() // the consumer looks for its start
+	release, err := d.r.Pin() // creating the consumer reads the store to find its start
 	switch {
 	case err != nil && logged: // the applier opens the file, or the record waits for it
 		return proposal.Err(d.propose(cmd))
@@ -105,7 +105,7 @@ func (d *Delivery) locked(f func()) {
 	f()
 }
 
-// Delete deletes a consumer. If created is not zero, only the one created at that time.
+// Delete deletes a consumer. If created is not zero, the consumer's creation time must match.
 func (d *Delivery) Delete(name string, created time.Time) error {
 	cmd := command.ConsumerDelete{Name: name}
 	if !created.IsZero() {
@@ -145,8 +145,8 @@ func (d *Delivery) change(name string, cmd []byte, lasts *consumer.Lasts) error 
 	return proposal.Err(d.propose(cmd))
 }
 
-// changeUnlogged runs a command at once unless the consumer is logged. It decides under the lock,
-// because a change of retention can make a consumer logged at any time.
+// changeUnlogged runs a command immediately unless the consumer is logged. It checks under the
+// lock, because a retention change can make a consumer logged at any time.
 func (d *Delivery) changeUnlogged(name string, cmd []byte, lasts *consumer.Lasts) (done bool, err error) {
 	d.r.Lock()
 	defer d.r.Unlock()
@@ -161,8 +161,8 @@ func (d *Delivery) changeUnlogged(name string, cmd []byte, lasts *consumer.Lasts
 	return true, proposal.Err(res, err)
 }
 
-// LogConsumers starts logging the unlogged consumers whose state the stream's next configuration
-// needs. The caller keeps consumers from changing until that configuration is applied.
+// LogConsumers starts logging the unlogged consumers that must be logged under the stream's next
+// configuration. The caller must block consumer changes until that configuration is applied.
 func (d *Delivery) LogConsumers(cfg *api.StreamConfig) error {
 	d.r.Lock()
 	defer d.r.Unlock()

@@ -25,8 +25,8 @@ func (s *recounting) NumPending(f storage.Filter, seq uint64) uint64 {
 	return s.Store.NumPending(f, seq)
 }
 
-// Expiry, rollups and short purges keep every pending count right and count no backlog again.
-// Each consumer ends in the state that a report of any purge gives it.
+// Expiry, rollups and short purges keep every pending count correct without recounting a backlog.
+// Each consumer ends in the same state as after MsgsPurged.
 func TestCutsCountNoBacklog(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 1))

@@ -15,20 +15,20 @@ type Delivery struct {
 	*term
 	expiry    *Expiry
 	consumers map[string]*liveConsumer
-	held      map[string]struct{} // consumers whose creation is not answered yet
-	unlogged  []uint64            // messages that unlogged consumers are done with
+	held      map[string]struct{} // new consumers whose create response is not sent yet
+	unlogged  []uint64            // messages that unlogged consumers have acknowledged
 	tallies   tallies
 	acks      atomic.Uint32
-	paused    bool // for a hand-over
+	paused    bool // set during a leadership transfer
 
 	wake    lifecycle.Signal
 	pumping bool
-	active  map[string]*liveConsumer // those for which a client may be waiting
+	active  map[string]*liveConsumer // consumers that may have a waiting client
 	ready   readyConsumers
-	pumped  storage.State // the state for which the pump was last woken
+	pumped  storage.State // stream state when the pump was last woken
 
-	countedAt time.Time     // the last recount
-	countTime time.Duration // its duration
+	countedAt time.Time     // end of the last recount
+	countTime time.Duration // duration of the last recount
 }
 
 // liveConsumer is a consumer that serves clients.
@@ -38,15 +38,15 @@ type liveConsumer struct {
 	cancel       func() // stops watching; nil if not watching
 	deleted      bool
 	ready        bool            // queued for the pump
-	waiting      []waitingRecord // for room in the log
-	waitingBytes int             // of waiting
+	waiting      []waitingRecord // records that wait for space in the log
+	waitingBytes int             // total size of waiting
 	active       bool            // in Delivery.active
 	outbox       *outbox         // nil until a delivery has to wait for its record
-	withheld     *outboxBatch    // waits for the consumer's next record
+	withheld     *outboxBatch    // deliveries that wait for the consumer's next record
 
 	tally      *tally
-	countedSeq uint64 // the last message that m has heard of
-	countedN   int64  // tally.n at that time
+	countedSeq uint64 // last sequence included in m's pending count
+	countedN   int64  // tally.n at countedSeq
 }
 
 // listener is the destination of a push consumer.
@@ -69,8 +69,8 @@ func (d *Delivery) close() {
 	close(d.wake)
 }
 
-// inherit tells a replicated stream's consumers that they have had another leader. The caller holds
-// the lock.
+// inherit tells a replicated stream's consumers that another leader may have served them. The
+// caller holds the lock.
 func (d *Delivery) inherit() {
 	if d.r.Replicated {
 		for _, c := range d.consumers {
@@ -79,8 +79,8 @@ func (d *Delivery) inherit() {
 	}
 }
 
-// PauseLocked stops or resumes deliveries, deadlines and acknowledgements. Their records would not
-// reach the log during a hand-over.
+// PauseLocked stops or resumes deliveries, timers and acknowledgements. Their records would not
+// reach the log during a leadership transfer.
 func (d *Delivery) PauseLocked(paused bool) {
 	if d.paused = paused; !paused {
 		d.wakePump(nil)
@@ -88,7 +88,7 @@ func (d *Delivery) PauseLocked(paused bool) {
 	}
 }
 
-// MachineLocked returns a consumer's live machine, or nil. The caller only reads it.
+// MachineLocked returns a consumer's live machine, or nil. The caller must not modify it.
 func (d *Delivery) MachineLocked(name string) *consumer.Machine {
 	if c := d.consumers[name]; c != nil {
 		d.tallies.catchUp(c)
@@ -139,8 +139,8 @@ func (d *Delivery) input(c *liveConsumer, input func(now time.Time)) {
 	d.pub.Flush()
 }
 
-// watchInterest tells a push consumer when its deliver subject gains or loses
-// listeners. The caller holds the lock.
+// watchInterest tells a push consumer when its deliver subject gains or loses subscribers. The
+// caller holds the lock.
 func (d *Delivery) watchInterest(c *liveConsumer) {
 	to := listener{c.m.Config().DeliverSubject, c.m.Config().DeliverGroup}
 	if c.cancel != nil {
@@ -168,7 +168,7 @@ func (d *Delivery) watchInterest(c *liveConsumer) {
 	c.m.InterestChanged(d.env.Clock.Moment(), listens())
 }
 
-// tick serves the consumers' deadlines. The caller holds the lock.
+// tick runs the consumers' due timers. The caller holds the lock.
 func (d *Delivery) tick() {
 	if d.paused {
 		return

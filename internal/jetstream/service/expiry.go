@@ -7,8 +7,8 @@ import (
 	"petiole/storage"
 )
 
-// expiryGap separates the records of a long expiry. Without it, timer and log hand the processor
-// to each other, and clients' read loops wait for several records.
+// expiryGap is the minimum pause between the records of a long expiry. Without it, the timer and
+// the log monopolize the processor, and clients' read loops stall for several records.
 const expiryGap = time.Millisecond
 
 // Expiry proposes the removal of expired messages. Its commands also log the time (readings.go).
@@ -17,13 +17,13 @@ type Expiry struct {
 	ages *ages
 
 	// Guarded by the lock.
-	proposed bool // an Expire command is in flight, or the checkpoint that follows it
+	proposed bool // an Expire command, or the checkpoint after it, is in flight
 	pace     pacer
 	acks     ackReading
 }
 
-// applied allows the next Expire command. Many delete markers are checkpointed first. The caller
-// holds the lock.
+// applied allows the next Expire command. After many delete markers it runs a checkpoint first. The
+// caller holds the lock.
 func (e *Expiry) applied(removed uint64) {
 	e.proposed = false
 	if e.r.Machine.Config().SubjectDeleteMarkerTTL <= 0 || !e.checkpointDue(&e.pace, int(removed)) {
@@ -53,7 +53,7 @@ func (e *Expiry) schedule() {
 		return
 	}
 	if at, ok := e.next(); ok {
-		// One record for all that expire within a slack, not one for each.
+		// Wait a little longer, so that one record removes many messages.
 		slack := 100 * time.Millisecond
 		if age := e.r.Machine.Config().MaxAge; age > 0 {
 			slack = min(max(age/20, 5*time.Millisecond), slack)
@@ -86,7 +86,7 @@ func (e *Expiry) expire(now time.Time) {
 		return
 	}
 	if err := e.env.Order.ProposeLazy(e.r.Group, nil, rec); err != nil {
-		// The log has no room, and no publish may come to arm the timer again.
+		// The log is full. Retry on the timer, because no publish may follow to arm it.
 		e.proposed = false
 		e.arm(e.env.Clock.Moment().Add(space.Retry))
 		return
@@ -95,13 +95,14 @@ func (e *Expiry) expire(now time.Time) {
 	e.env.Order.Kick()
 }
 
-// Fresh reports, without the lock, whether m is certainly younger than life at the age clock's now.
+// Fresh reports whether m is certainly younger than life. now is an age clock time. Fresh takes no
+// lock.
 func (e *Expiry) Fresh(m *storage.Message, life time.Duration, now int64) bool {
 	return m.Time+e.ages.ahead.Load() > now-int64(life)
 }
 
-// overdue returns a test for expired messages, or nil if there are none. A hit triggers their
-// removal. The caller holds the lock.
+// overdue returns a predicate for expired messages, or nil if there are none. A match arms the
+// timer that removes them. The caller holds the lock.
 func (e *Expiry) overdue() func(*storage.Message) bool {
 	at, ok := e.r.Machine.NextExpiry()
 	if !ok {

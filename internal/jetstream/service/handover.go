@@ -9,17 +9,17 @@ import (
 	"petiole/internal/subject"
 )
 
-// handover lets a capture stream pass subjects to another stream while clients publish. The
-// capture stream detaches its subscriptions, the heir replaces them in one step, and the capture
-// stream forwards the messages that the broker had already matched.
+// handover lets a capture stream pass subjects to another stream, the heir, while clients publish.
+// The capture stream detaches its subscriptions, and the heir replaces them atomically. The capture
+// stream then forwards any messages that the broker had already routed to it.
 type handover struct {
-	possible atomic.Bool  // only capture streams pay for the lock
-	mu       sync.RWMutex // publishers share it until their message is proposed
+	possible atomic.Bool  // set only for capture streams, so that other streams skip mu
+	mu       sync.RWMutex // publishers hold the read lock until their message is proposed
 	heir     *Intake
 }
 
-// Detach returns the subscriptions whose subjects are not kept. They go on feeding this stream,
-// whatever its configuration, until [Intake.Inherit] replaces them.
+// Detach returns the subscriptions whose subjects are not in kept. They keep feeding this stream,
+// regardless of its configuration, until [Intake.Inherit] replaces them.
 func (in *Intake) Detach(kept []string) (detached []*broker.Subscription) {
 	in.r.Lock()
 	defer in.r.Unlock()
@@ -33,8 +33,8 @@ func (in *Intake) Detach(kept []string) (detached []*broker.Subscription) {
 	return detached
 }
 
-// Inherit subscribes to the configured subjects in place of detached subscriptions. After an
-// error the caller closes those.
+// Inherit replaces the detached subscriptions with subscriptions to the configured subjects. If it
+// fails, the caller must close the detached ones.
 func (in *Intake) Inherit(detached []*broker.Subscription) error {
 	in.r.Lock()
 	defer in.r.Unlock()
@@ -48,15 +48,15 @@ func (in *Intake) Inherit(detached []*broker.Subscription) error {
 	return err
 }
 
-// Forward sends late messages on subjects that the stream has given up to their heir. It returns
-// when all earlier messages are proposed.
+// Forward sends late messages on transferred subjects to heir from now on. It returns once all
+// earlier messages are proposed.
 func (in *Intake) Forward(heir *Intake) {
 	in.handover.mu.Lock()
 	defer in.handover.mu.Unlock()
 	in.handover.heir = heir
 }
 
-// publishOrForward proposes a message, or returns the heir that has to.
+// publishOrForward proposes a message and returns nil, or returns the heir that must propose it.
 func (in *Intake) publishOrForward(subj, reply, header, data []byte) *Intake {
 	in.handover.mu.RLock()
 	defer in.handover.mu.RUnlock()
@@ -67,7 +67,7 @@ func (in *Intake) publishOrForward(subj, reply, header, data []byte) *Intake {
 	return nil
 }
 
-// takes reports whether the stream is configured with the subject.
+// takes reports whether the subject matches the stream's configured subjects.
 func (in *Intake) takes(subj []byte) bool {
 	return slices.ContainsFunc(in.r.Config().Subjects, func(pattern string) bool { return subject.Matches(pattern, string(subj)) })
 }

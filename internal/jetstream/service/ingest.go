@@ -14,8 +14,8 @@ import (
 
 var ingestPool = sync.Pool{New: func() any { return new([]byte) }}
 
-// Ingest proposes a batch from an edge. done is called when the batch is durable or refused. It
-// still works once closed: the log then answers for the offline or rebuilt stream.
+// Ingest proposes a batch from an edge. done is called when the batch is durable or refused. Ingest
+// also works after the service has closed: the record then goes to the offline or rebuilt stream.
 func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) {
 	edge := b.Edge
 	finish := func(r proposal.Result) {
@@ -48,7 +48,7 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 	if splitPosition(in, b, finish) {
 		return
 	}
-	in.ages.logClocks(in.env.Clock.Now(), true) // the messages age from now on
+	in.ages.logClocks(in.env.Clock.Now(), true) // the messages' age counts from their arrival
 	buf := ingestPool.Get().(*[]byte)
 	defer ingestPool.Put(buf)
 	*buf = b.AppendTo((*buf)[:0])
@@ -68,10 +68,10 @@ func (in *Intake) Ingest(b *command.Ingest, done func(command.Position, error)) 
 	}
 }
 
-// leftOutEvery is the least time between two log lines of logLeftOut for one stream.
+// leftOutEvery is the minimum interval between logLeftOut's warnings for one stream.
 const leftOutEvery = time.Minute
 
-// logLeftOut counts and logs messages of an edge that the stream's settings reject.
+// logLeftOut counts and logs the messages from an edge that the stream's settings reject.
 func (in *Intake) logLeftOut(edge string, n uint64) {
 	if n == 0 {
 		return

@@ -10,7 +10,7 @@ import (
 	"petiole/internal/jetstream/consumer"
 )
 
-// Pull takes a pull request. It reports whether the consumer is served here.
+// Pull handles a pull request. It reports whether this node serves the consumer.
 func (d *Delivery) Pull(name string, m *broker.Msg) bool {
 	d.r.Lock()
 	c := d.served(name)
@@ -25,14 +25,15 @@ func (d *Delivery) Pull(name string, m *broker.Msg) bool {
 	return c != nil
 }
 
-// request takes a pull request. The caller holds the lock, and passes serve to [broker.Msg.Later]:
-// the client may be about to unsubscribe, or to send a request of a higher priority.
+// request accepts a pull request. The caller holds the lock and must pass serve to
+// [broker.Msg.Later]. Delivery is deferred because the client's next command may be an unsubscribe
+// or a request with a higher priority.
 func (d *Delivery) request(c *liveConsumer, reply string, data []byte) (serve func()) {
 	if c.m.Config().PriorityPolicy == api.PriorityPrioritized && !d.closed {
 		d.tallies.catchUp(c)
 		c.m.Next(d.env.Clock.Moment(), reply, data)
 		d.pub.Flush()
-		return func() { // the pump, because requests from other nodes are not put off
+		return func() { // use the pump, because Later does not defer requests from other nodes
 			d.r.Lock()
 			defer d.r.Unlock()
 			d.wakePump(c)
@@ -47,7 +48,8 @@ func (d *Delivery) request(c *liveConsumer, reply string, data []byte) (serve fu
 	}
 }
 
-// served returns a consumer, or nil while the next leader has to serve it. The caller holds the lock.
+// served returns a consumer, or nil during and after a leadership transfer. The caller holds the
+// lock.
 func (d *Delivery) served(name string) *liveConsumer {
 	if d.paused || d.resigned() {
 		return nil
@@ -58,8 +60,8 @@ func (d *Delivery) served(name string) *liveConsumer {
 // leadershipChange is the status that makes a client repeat its pull request.
 var leadershipChange = []byte("NATS/1.0 409 Leadership Change\r\n\r\n")
 
-// redirect sends a pull request to the next leader if the service has resigned since it came, and
-// reports that. The caller holds the lock.
+// redirect reports whether the service has resigned. If so, it tells the client to repeat its pull
+// request at the next leader. The caller holds the lock.
 func (d *Delivery) redirect(reply string) bool {
 	if d.resigned() && reply != "" {
 		d.pub.Publish(reply, "", leadershipChange, nil)
@@ -68,23 +70,24 @@ func (d *Delivery) redirect(reply string) bool {
 	return d.resigned()
 }
 
-// Ack takes an acknowledgement. It reports whether it is meant for this consumer.
+// Ack handles an acknowledgement. It reports whether the acknowledgement belongs to this consumer.
 func (d *Delivery) Ack(name string, ref consumer.AckRef, m *broker.Msg) bool {
 	c, serve := d.tryAck(name, ref, m)
 	if serve != nil {
 		m.Later(serve)
 	}
 	if d.r.Replicated && d.acks.Add(1)%64 == 0 && d.env.Order.Backlog() > ackBacklog {
-		_ = d.env.Order.Commit() // it fails when the term ends
+		_ = d.env.Order.Commit() // fails only when the term ends
 	}
 	return c != nil
 }
 
-// ackBacklog is the number of a replicated stream's unapplied commands at which acknowledging
-// clients wait. Their proposals are lazy, so nothing else holds them back.
+// ackBacklog is the number of unapplied commands of a replicated stream above which acknowledging
+// clients must wait. Acknowledgements are proposed lazily, so they have no other backpressure.
 const ackBacklog = 16 << 10
 
-// tryAck finds the consumer and acknowledges. If m is also a pull request, serve is as for request.
+// tryAck finds the consumer and applies the acknowledgement. If m is also a pull request (+NXT),
+// the caller must pass serve to [broker.Msg.Later].
 func (d *Delivery) tryAck(name string, ref consumer.AckRef, m *broker.Msg) (c *liveConsumer, serve func()) {
 	d.r.Lock()
 	defer d.r.Unlock()
@@ -97,7 +100,7 @@ func (d *Delivery) tryAck(name string, ref consumer.AckRef, m *broker.Msg) (c *l
 	}
 	data, reply := m.Data, string(m.Reply)
 	if next, pulls := bytes.CutPrefix(data, []byte("+NXT")); pulls {
-		if !d.closed { // no pump yet: the request counts against max_waiting beside those that wait now
+		if !d.closed { // do not pump yet: the request must count against max_waiting with the waiting ones
 			d.tallies.catchUp(c)
 			c.m.Ack(d.env.Clock.Moment(), ref, nil, "")
 		}
@@ -123,7 +126,7 @@ func (d *Delivery) matches(c *liveConsumer, ref consumer.AckRef) bool {
 	return m.Time == ref.Time
 }
 
-// FlowReply takes a client's answer to flow control.
+// FlowReply handles a client's flow control response.
 func (d *Delivery) FlowReply(name, subject string) {
 	if c := d.consumer(name); c != nil {
 		d.withConsumer(c, func(now time.Time) { c.m.FlowReply(now, subject) })

@@ -17,16 +17,16 @@ import (
 	"petiole/internal/jetstream/stream"
 )
 
-// Intake takes messages from clients and edges, checks them and proposes them. For a stream in
-// files it takes no lock.
+// Intake receives messages from clients and edges, checks them and proposes them. For a file stream
+// it takes no lock.
 type Intake struct {
 	*term
 	ages   *ages
 	fast   *batch.Fast
 	atomic *batch.Atomic
 
-	leftOut   atomic.Uint64 // messages of edges dropped since leftOutAt
-	leftOutAt atomic.Int64  // when that was last logged, in Unix nanoseconds
+	leftOut   atomic.Uint64 // messages from edges that were rejected since leftOutAt
+	leftOutAt atomic.Int64  // time of the last warning about them, Unix nanoseconds
 
 	handover handover
 
@@ -42,11 +42,11 @@ func newIntake(t *term, ages *ages) *Intake {
 	return s
 }
 
-// subscribe replaces the subscriptions with the configured subjects in one step, so that no
-// publisher finds neither. The caller holds the lock.
+// subscribe atomically replaces the subscriptions with the configured subjects, so that no publish
+// falls in between. The caller holds the lock.
 func (in *Intake) subscribe() (err error) {
 	in.handover.possible.Store(in.r.Machine.Config().Metadata[api.MetaExport] != "")
-	if in.env.Inherits != nil && in.env.Inherits(in.r.ID) { // Inherit subscribes
+	if in.env.Inherits != nil && in.env.Inherits(in.r.ID) { // Inherit will subscribe
 		return nil
 	}
 	if in.subs, err = in.acc.Reclaim(in.subs, in.r.Machine.Config().Subjects, in.r.ID.Name, rank(in.r.Created, in.env.Term), in.onPublish); err != nil {
@@ -55,8 +55,9 @@ func (in *Intake) subscribe() (err error) {
 	return nil
 }
 
-// rank orders the claims of one name in a cluster: the later stream wins, then the later term. So
-// a node that has not heard of a deletion yet takes no messages from the stream's successor.
+// rank orders the leader subscriptions for one stream name in a cluster: the newer stream wins,
+// then the higher term. So a node that has not yet seen a deletion receives no messages meant for
+// the recreated stream.
 func rank(created time.Time, term uint64) uint64 { return uint64(created.Unix())<<32 + term }
 
 func (in *Intake) close() {
@@ -68,7 +69,7 @@ func (in *Intake) close() {
 	in.subs = nil
 }
 
-// onPublish takes a message on one of the stream's subjects.
+// onPublish handles a message on one of the stream's subjects.
 func (in *Intake) onPublish(m *broker.Msg) {
 	if !in.acc.Enabled() {
 		m.Decline()
@@ -90,8 +91,8 @@ func (in *Intake) onPublish(m *broker.Msg) {
 	in.Publish(m.Subject, m.Reply, broker.WithoutRequester(m.Header), m.Data)
 }
 
-// awaitRepublished holds a publisher back while republished messages pile up. Republishing itself
-// cannot wait.
+// awaitRepublished blocks a publisher while the queue of republished messages is full. The
+// republishing code itself cannot block.
 func (in *Intake) awaitRepublished() {
 	if in.r.Config().RePublish != nil && in.env.Async.Full() {
 		in.env.Order.Kick()
@@ -99,7 +100,7 @@ func (in *Intake) awaitRepublished() {
 	}
 }
 
-// msgSize returns the octets that a message takes while it is queued.
+// msgSize estimates the memory that a queued message uses, in bytes.
 func msgSize(m *broker.Msg) int {
 	return len(m.Subject) + len(m.Reply) + len(m.Header) + len(m.Data) + 256
 }
@@ -137,7 +138,7 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 		refused = in.admit()
 	}
 	if refused != nil {
-		if !in.answerDuplicate(reply, header) { // that needs no room
+		if !in.answerDuplicate(reply, header) { // acknowledging a duplicate needs no space
 			in.r.Refused(string(subj), refused)
 			in.refuse(reply, refused)
 		}
@@ -160,14 +161,14 @@ func (in *Intake) publish(subj, reply, header, data []byte) {
 	}
 }
 
-// record holds head, header and data of a message until the log has copied them. It is no part of
-// the tag, so that it stays in the publishing processor's cache.
+// record holds the head, header and data of a message until the log has copied them. It is separate
+// from the proposal's tag, so that it stays in the publishing CPU's cache.
 type record [3][]byte
 
 var recordPool = sync.Pool{New: func() any { return new(record) }}
 
 // answerDuplicate acknowledges a message that the stream already has, and reports whether it did.
-// The answer to a message of a batch would stand for the others too.
+// It skips messages of an atomic batch, because the acknowledgement would cover the whole batch.
 func (in *Intake) answerDuplicate(reply, header []byte) bool {
 	if len(header) == 0 || len(batchID(header)) > 0 {
 		return false
@@ -181,16 +182,17 @@ func (in *Intake) answerDuplicate(reply, header []byte) bool {
 	return ok
 }
 
-// admit waits until tables and log are within their budgets. It also opens the stream's file, so
-// that the applying goroutine need not. It refuses a local stream's message if the file does not open
-// for now. Damage and a lack of addresses are left to that goroutine, which takes the stream offline.
+// admit blocks until the memtables and the log are within their budgets. It also opens the stream's
+// file, so that the apply goroutine does not have to. For a local stream, a transient open error
+// refuses the message. Damage and exhausted address space are left to the apply goroutine, which
+// takes the stream offline.
 func (in *Intake) admit() *api.Error {
 	if in.r.Memory {
 		return nil
 	}
 	in.env.Checkpointer.Pass(in.r.Table())
 	if f := in.r.File(); !f.IsOpen() {
-		in.env.Order.Kick() // earlier messages are applied while their files are still open
+		in.env.Order.Kick() // apply earlier messages while their files are still open
 		if _, err := f.Acquire(); err == nil {
 			f.Release()
 		} else if !in.r.Replicated && space.Transient(err) && !space.NoAddresses(err) {
@@ -200,7 +202,8 @@ func (in *Intake) admit() *api.Error {
 	return nil
 }
 
-// checkSpace refuses n more octets if the server, the account or the disk has no checkSpace for them.
+// checkSpace returns an error if n more bytes exceed the server's limit, the account's limit or the
+// disk space.
 func (in *Intake) checkSpace(n int) *api.Error {
 	memory := in.r.CountsAsMemory
 	limit, used := in.env.Quota.Bounds(memory)
@@ -214,20 +217,20 @@ func (in *Intake) checkSpace(n int) *api.Error {
 	if in.r.Unsettled() {
 		return api.ErrInsufficientResources
 	}
-	if !in.r.Memory && (in.env.Space.Short.Load() || in.env.Space.Full.Load()) && !in.reclaimDisk(n) { // no checkpoint could move it out of the log
+	if !in.r.Memory && (in.env.Space.Short.Load() || in.env.Space.Full.Load()) && !in.reclaimDisk(n) { // no checkpoint could move the message out of the log
 		return api.ErrInsufficientResources
 	}
 	return nil
 }
 
-// refuse answers a publish with an error.
+// refuse responds to a publish with an error.
 func (in *Intake) refuse(reply []byte, refused *api.Error) {
 	if len(reply) > 0 {
 		in.acc.PublishBytes(reply, nil, nil, api.AppendPubErr(nil, in.r.ID.Name, refused))
 	}
 }
 
-// logRefusal returns the answer to a publish that the log did not take.
+// logRefusal converts a failed proposal's error to the API error for the publisher.
 func logRefusal(err error) *api.Error {
 	if space.Missing(err) || errors.Is(err, api.ErrInsufficientResources) {
 		return api.ErrInsufficientResources
@@ -246,14 +249,14 @@ func (in *Intake) publishMemory(subject, reply, header, data []byte) {
 	in.storeInMemory(reply, head, header, data)
 }
 
-// storeInMemory applies and acknowledges a record of a stream in memory. It reports false if the
-// service is closed.
+// storeInMemory applies and acknowledges a record of a memory stream. It returns false if the
+// service is closed or the record fails.
 func (in *Intake) storeInMemory(reply []byte, parts ...[]byte) (stream.Result, bool) {
-	rec := slices.Concat(parts...) // which the store keeps
+	rec := slices.Concat(parts...) // copy, because the store retains the record
 	in.r.Lock()
 	defer in.r.Unlock()
 	if in.closed {
-		if in.resigned() { // it continues as a replica
+		if in.resigned() { // the stream continues as a replicated stream
 			in.refuse(reply, in.refusal)
 		}
 		return stream.Result{}, false

@@ -7,6 +7,6 @@ import (
 	"petiole/internal/jetstream/proposal"
 )
 
-// splitPosition does nothing but in the mutant that writes what an edge sent
-// and the position after it as two records, the second when the first is safe.
+// splitPosition is a no-op except in the mutant build. The mutant writes an edge's messages and the
+// new position as two records, the second after the first is durable.
 func splitPosition(*Intake, *command.Ingest, func(proposal.Result)) bool { return false }

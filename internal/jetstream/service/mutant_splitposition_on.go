@@ -35,20 +35,20 @@ func splitPosition(s *Intake, in *command.Ingest, finish func(proposal.Result)) 
 	splitMu.Unlock()
 	fail := func(err error) { finish(proposal.Result{Result: stream.Result{Err: err}}) }
 
-	// The messages, under a position that nobody will ask for.
+	// First record: the messages, under a dummy position.
 	first := *in
 	first.Edge = "split"
 	rand.Read(first.UID[:])
 	first.Incarnation, first.Base = 1, in.First
 	first.PrevChain = frame.Seed(first.UID, 1, in.First)
 
-	// The position, with gaps for messages.
+	// Second record: the real position, with a gap in place of the messages.
 	second := *in
 	second.Msgs, second.Gaps = nil, []command.Gap{{First: in.First, Last: in.Through}}
 	record := second.AppendTo(nil)
 
 	stored := &proposal.Call{Done: func(proposal.Result) {
-		due := time.Now().Add(50 * time.Millisecond) // a kill falls in between on a fast disk, too
+		due := time.Now().Add(50 * time.Millisecond) // leave time for a kill in between, even on a fast disk
 		queue <- func() {
 			time.Sleep(time.Until(due))
 			if err := s.env.Order.Propose(s.r.Group, &proposal.Call{Done: finish}, record); err != nil {

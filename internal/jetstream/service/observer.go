@@ -9,8 +9,8 @@ import (
 	"petiole/storage"
 )
 
-// NotifyEach is the number of consumers up to which each hears of every stored message. More
-// consumers share tallies, or they would delay all streams.
+// NotifyEach is the largest number of consumers that are each notified of every stored message.
+// Above it, consumers share tallies, because the notifications would delay all streams.
 const NotifyEach = 32
 
 // Appended implements [replica.Observer].
@@ -39,7 +39,7 @@ func (d *Delivery) Purged() {
 	d.tallies.flush()
 	last := d.r.Store.State().Last
 	for _, c := range d.consumers {
-		c.m.MsgsPurged() // counts again
+		c.m.MsgsPurged() // recounts the backlog
 		c.markCounted(last)
 	}
 }
@@ -62,7 +62,7 @@ func (d *Delivery) Cut(name string, span storage.Span) {
 
 // ConsumerAdded implements [replica.Observer].
 func (d *Delivery) ConsumerAdded(applied *replica.Consumer) {
-	d.tallies.flush() // the new consumer sees these messages, and must hear of their removal
+	d.tallies.flush() // the new consumer counts these messages, so it must be told of their removal
 	d.crossNotifyEach()
 	c := &liveConsumer{}
 	c.m = applied.Fork(&sink{d, c})
@@ -122,8 +122,8 @@ func (d *Delivery) ConsumerDeleted(name string) {
 	d.crossNotifyEach()
 }
 
-// crossNotifyEach brings all consumers up to date if they are about to start or stop using the
-// tallies. Each would count its whole backlog otherwise.
+// crossNotifyEach updates all consumers' counts when they are about to start or stop using the
+// tallies. Otherwise each would have to recount its whole backlog.
 func (d *Delivery) crossNotifyEach() {
 	if len(d.consumers) != NotifyEach {
 		return
@@ -146,7 +146,8 @@ func (d *Delivery) ConsumerAdvanced(logged *consumer.Machine) {
 // Expired implements [replica.Observer].
 func (d *Delivery) Expired() func(*storage.Message) bool { return d.expiry.overdue() }
 
-// reconfigure follows a change of the stream's configuration. The caller holds the lock.
+// reconfigure passes a change of the stream's configuration to the consumers. The caller holds the
+// lock.
 func (d *Delivery) reconfigure() {
 	for _, c := range d.consumers {
 		c.m.StreamUpdated()
@@ -157,14 +158,14 @@ func (d *Delivery) reconfigure() {
 // settle ends a run of records that left the stream in state st. The caller holds the lock.
 func (d *Delivery) settle(st storage.State) {
 	d.tallies.flush()
-	if st != d.pumped { // one consumer's records do not concern the others
+	if st != d.pumped { // consumer records alone do not require waking the other consumers
 		d.pumped = st
 		d.wakePump(nil)
 	}
 }
 
-// recount refreshes the pending counts during a removal, in at most 2 % of the time and only for
-// few consumers. The caller holds the lock.
+// recount refreshes the pending counts during a long removal. It uses at most 2 % of the time, and
+// does nothing above NotifyEach consumers. The caller holds the lock.
 func (d *Delivery) recount() {
 	if len(d.consumers) > NotifyEach || time.Since(d.countedAt) < 50*d.countTime {
 		return

@@ -19,8 +19,9 @@ import (
 	"petiole/storage/memstore"
 )
 
-// One run stores messages, creates a last-per-subject consumer and deletes one of its messages.
-// Leader and follower agree on the consumer, however many others there are.
+// One run of records stores messages, creates a last-per-subject consumer and deletes one of its
+// messages. Leader and follower agree on that consumer's state, regardless of the number of other
+// consumers.
 func TestRemovalReachesConsumerOfSameRun(t *testing.T) {
 	create := func(name string) []byte {
 		cfg := fmt.Appendf(nil, `{"durable_name":%q,"ack_policy":"explicit","deliver_policy":"last_per_subject"}`, name)

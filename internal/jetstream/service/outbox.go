@@ -12,11 +12,12 @@ import (
 // maxOutbox is the number of withheld bytes at which a consumer stops delivering.
 const maxOutbox = 8 << 20
 
-// outbox holds a consumer's deliveries until their record is applied. All that the consumer sends
-// later waits behind them, so clients see the usual order. The outbox outlives the service, because
-// a former leader may still learn that the record has committed. Its lock comes after the replica's.
+// outbox holds back a consumer's deliveries until their record is applied. Everything that the
+// consumer sends later queues after them, so clients see the usual order. The outbox outlives the
+// service, because a former leader may still learn that the record has committed. Its lock is taken
+// after the replica's.
 type outbox struct {
-	pull bool // of a pull consumer
+	pull bool // the consumer is a pull consumer
 
 	mu      sync.Mutex
 	pub     *broker.Publisher
@@ -24,13 +25,13 @@ type outbox struct {
 	bytes   int
 }
 
-// outboxBatch is what waits for one record.
+// outboxBatch holds the messages that wait for one record.
 type outboxBatch struct {
 	msgs             []outboxMsg
 	settled, applied bool
 }
 
-// outboxMsg is a delivery, or a status if its message has no subject.
+// outboxMsg is a delivery, or a status if msg has no subject.
 type outboxMsg struct {
 	to    string
 	reply []byte
@@ -39,7 +40,7 @@ type outboxMsg struct {
 
 func (l *outboxMsg) size() int { return len(l.to) + len(l.reply) + int(l.msg.Size()) }
 
-// open begins a parcel.
+// open starts a new batch.
 func (o *outbox) open() *outboxBatch {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -48,7 +49,7 @@ func (o *outbox) open() *outboxBatch {
 	return p
 }
 
-// addDelivery queues a delivery if anything waits, and reports whether it did.
+// addDelivery queues a delivery if the outbox is not empty, and reports whether it did.
 func (o *outbox) addDelivery(to string, reply []byte, m *storage.Message) bool {
 	return o.add(outboxMsg{to, reply, *m})
 }
@@ -64,7 +65,7 @@ func (o *outbox) add(l outboxMsg) bool {
 	if len(o.batches) == 0 {
 		return false
 	}
-	l.reply, l.msg.Header = bytes.Clone(l.reply), bytes.Clone(l.msg.Header) // the consumer reuses them
+	l.reply, l.msg.Header = bytes.Clone(l.reply), bytes.Clone(l.msg.Header) // the consumer reuses these buffers
 	p := o.batches[len(o.batches)-1]
 	p.msgs = append(p.msgs, l)
 	o.bytes += l.size()
@@ -81,7 +82,8 @@ func (o *outbox) full() bool {
 	return o.bytes >= maxOutbox
 }
 
-// settle takes the outcome of a parcel's record, and sends or drops the parcels that are due.
+// settle stores the outcome of a batch's record. It then releases all settled batches at the front
+// of the queue.
 func (o *outbox) settle(p *outboxBatch, applied bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -94,7 +96,8 @@ func (o *outbox) settle(p *outboxBatch, applied bool) {
 	o.pub.Flush()
 }
 
-// release sends a settled parcel. If its record is lost, each pull request is told to ask again.
+// release sends a settled batch. If its record was lost, it drops the messages and tells each pull
+// request to retry.
 func (o *outbox) release(p *outboxBatch) {
 	notified := map[string]bool{}
 	for i := range p.msgs {

@@ -6,14 +6,14 @@ import (
 	"petiole/storage"
 )
 
-// checkpointSlices is how many subjects long work changes between checkpoints, as a multiple of
-// Env.SweepSlice.
+// checkpointSlices is the number of subjects that a long removal may change between checkpoints, as
+// a multiple of Env.SweepSlice.
 const checkpointSlices = 32
 
-// pacer makes long work alternate with checkpoints. A changed subject stays in memory until the
-// next one, and delete markers would fill the table until publishers have to wait.
+// pacer inserts checkpoints into a long removal or expiry. A changed subject stays in memory until
+// the next checkpoint, and delete markers would fill the memtable until publishers block.
 type pacer struct {
-	since   storage.LSN // the checkpoint from which changed counts
+	since   storage.LSN // checkpoint at which changed was last reset
 	changed int
 }
 
@@ -29,14 +29,14 @@ func (p *pacer) due(checkpoint storage.LSN, n, limit int) bool {
 	return true
 }
 
-// checkpointDue counts a piece that changed up to n subjects.
+// checkpointDue counts up to n changed subjects, and reports whether a checkpoint is due.
 func (t *term) checkpointDue(p *pacer, n int) bool {
 	limit := checkpointSlices * t.env.SweepSlice
 	return !t.r.Memory && t.r.Store.State().Subjects > limit && p.due(t.r.Store.Applied(), n, limit)
 }
 
-// checkpoint checkpoints the stream, except on a full disk, where removals must go first. The
-// caller does not hold the lock.
+// checkpoint checkpoints the stream, except on a full disk, where removals have priority. The
+// caller must not hold the lock.
 func (t *term) checkpoint() {
 	if t.r.Repairing() || t.env.Space.Full.Load() || t.env.Life.Stopping() {
 		return

@@ -18,8 +18,8 @@ func (d *Delivery) wakePump(c *liveConsumer) {
 	d.wake.Wake()
 }
 
-// setActive decides whether new messages wake a consumer. Every input activates it, and the pump
-// deactivates it once it is idle. The caller holds the lock.
+// setActive sets whether new messages wake a consumer. Every input activates the consumer, and the
+// pump deactivates it once it is idle. The caller holds the lock.
 func (d *Delivery) setActive(c *liveConsumer, active bool) {
 	if c.active == active || c.deleted {
 		return
@@ -31,8 +31,8 @@ func (d *Delivery) setActive(c *liveConsumer, active bool) {
 	}
 }
 
-// Hold keeps a new consumer from delivering until release is called, so that its creator gets the
-// answer before the first message.
+// Hold keeps a new consumer from delivering until release is called, so that the client gets the
+// create response before the first message.
 func (d *Delivery) Hold(name string) (release func()) {
 	d.r.Lock()
 	defer d.r.Unlock()
@@ -62,10 +62,11 @@ func (d *Delivery) pump() {
 // pumpRound is one pass over the ready consumers.
 type pumpRound struct {
 	list, left []*liveConsumer
-	more       bool // some have more to deliver
+	more       bool // some consumers have more to deliver
 }
 
-// readyConsumers may have messages to deliver. The pump skips the others, which can be thousands.
+// readyConsumers lists the consumers that may have messages to deliver. The pump skips all others,
+// of which there can be thousands.
 type readyConsumers struct {
 	all  bool
 	list []*liveConsumer
@@ -82,7 +83,7 @@ func (r *readyConsumers) add(c *liveConsumer) {
 	}
 }
 
-// take appends them to list and forgets them.
+// take appends the ready consumers to list and empties the set.
 func (r *readyConsumers) take(list []*liveConsumer, consumers map[string]*liveConsumer) []*liveConsumer {
 	if r.all {
 		list = slices.AppendSeq(list, maps.Values(consumers))
@@ -97,8 +98,8 @@ func (r *readyConsumers) take(list []*liveConsumer, consumers map[string]*liveCo
 	return list
 }
 
-// pumpTime bounds how long the pump holds the lock. A commit may wait that long for each run of
-// the stream's records.
+// pumpTime limits how long the pump holds the lock. A commit may wait that long for each run of the
+// stream's records.
 const pumpTime = time.Millisecond
 
 // deliver continues or begins a round. It reports false once the service is closed.

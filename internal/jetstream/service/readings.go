@@ -8,15 +8,16 @@ import (
 	"petiole/internal/jetstream/consumer"
 )
 
-// A replica that has restarted or got a snapshot continues the stream's clock from the last time in
-// its state. So the leader logs a reading now and then while anything waits on that clock: a
-// message's expiry, a message id or an acknowledgement. A last reading follows the end of the wait.
-// Pauses end by the wall clock, and need none.
+// After a restart or a snapshot, a replica continues the stream's clock from the last time in its
+// state. So the leader periodically logs a clock reading while anything depends on that clock: a
+// message expiry, the duplicate window or an ack wait. It logs a final reading after the wait ends.
+// Consumer pauses use the wall clock and need no readings.
 
-// ackReading is the reading that the consumers need. Zero means none.
+// ackReading describes the clock reading that pending acknowledgements need. The zero value means
+// that none is needed.
 type ackReading struct {
-	since int64 // when the first of them began to wait after the last reading
-	due   int64 // their earliest deadline
+	since int64 // start of the first ack wait since the last reading
+	due   int64 // earliest end of an ack wait
 }
 
 // nextWithReadings returns the earlier of a replicated stream's next expiry and its next reading.
@@ -27,7 +28,7 @@ func (e *Expiry) nextWithReadings(expiry int64, expires bool) (int64, bool) {
 		at = min(expiry, clock.NextReading(logged, expiry))
 	}
 	if steady, _ := m.Window(); steady != 0 {
-		// The state also keeps the time of the newest id.
+		// The state also stores the time of the newest message ID.
 		newest, window := steady-int64(e.r.Steady), int64(min(m.Config().Duplicates, century))
 		if since := max(logged, newest); since-newest < window {
 			at = min(at, clock.NextReading(since, since+window))
@@ -39,7 +40,7 @@ func (e *Expiry) nextWithReadings(expiry int64, expires bool) (int64, bool) {
 	return at, at != math.MaxInt64
 }
 
-// century stands for any longer wait, whose end could overflow.
+// century caps a duration, so that adding it to a time cannot overflow.
 const century = 100 * 365 * 24 * time.Hour
 
 // awaitAcks plans a reading if a live consumer waits for an acknowledgement. The wait counts from

@@ -9,10 +9,10 @@ import (
 // Reclaimer removes messages that exports can spare, so that a new message fits. Its methods wait
 // for the log, and report whether the message may be stored.
 type Reclaimer interface {
-	// Quota reclaims for n bytes from the streams of one account, or of all if account is empty.
-	// fits reports whether the message fits once that many more bytes are freed.
+	// Quota frees space for n bytes in the streams of one account, or of all accounts if account is
+	// empty. fits reports whether the message fits after freed more bytes are removed.
 	Quota(account string, memory bool, n int, fits func(freed int64) bool) bool
-	// Disk reclaims for n more bytes in a stream's file.
+	// Disk frees disk space for n more bytes in a stream's file.
 	Disk(r *replica.Replica, n int) bool
 }
 
@@ -38,10 +38,10 @@ func (in *Intake) reclaimDisk(n int) bool {
 	return in.env.Reclaimer.Disk(in.r, n)
 }
 
-// Mark logs the age clock ahead of the next record.
+// Mark logs the wall clock and the age clock before the next record.
 func (e *Expiry) Mark() { e.ages.logClocks(e.env.Clock.Now(), true) }
 
-// Spare returns the time of the oldest message that the stream can spare. See [command.Evict].
+// Spare returns the timestamp of the oldest message that can be evicted. See [command.Evict].
 func (e *Expiry) Spare(unsent bool) (stored int64, ok bool) {
 	e.r.Lock()
 	defer e.r.Unlock()
@@ -51,7 +51,8 @@ func (e *Expiry) Spare(unsent bool) (stored int64, ok bool) {
 	return e.r.Machine.Spare(unsent, e.env.Clock.Now().UnixNano())
 }
 
-// Evict removes spare messages, and returns how many. The usage is up to date when it returns.
+// Evict removes evictable messages and returns their number. The usage totals are current when it
+// returns.
 func (e *Expiry) Evict(c command.Evict) (uint64, error) {
 	e.Mark()
 	res, err := e.propose(c.AppendTo(nil))

@@ -24,7 +24,7 @@ func newRepublisher(r *replica.Replica, log *slog.Logger) republisher {
 		return republisher{}
 	}
 	t, err := stream.NewTransform(cfg.Source, cfg.Destination)
-	if err != nil { // validated with the request
+	if err != nil { // unexpected: the API request validated the transform
 		log.Error("messages are not republished", "stream", r.ID.String(), "err", err)
 	}
 	return republisher{r.ID.Name, t, cfg.HeadersOnly}

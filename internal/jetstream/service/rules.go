@@ -7,7 +7,7 @@ import (
 	"petiole/internal/jetstream/stream"
 )
 
-// rulesRetry is how often a leader asks whether all nodes know the newest rules.
+// rulesRetry is the interval at which a leader retries the upgrade to the current rules.
 const rulesRetry = 10 * time.Second
 
 // raiseRules moves the stream to the newest rules. A replicated stream needs an entry for that,

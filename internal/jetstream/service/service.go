@@ -1,14 +1,14 @@
-// Package service serves one stream for one term of leadership. [Start] builds a service from a
-// replica, and closing discards it with everything that the log does not have.
+// Package service serves one stream for one term of leadership. [Start] builds a service on top of
+// a replica. Closing the service discards all state that is not in the log.
 //
-//	Intake     subjects, batches and edges: checks messages and proposes them
-//	Delivery   live consumers, acknowledgements and the pump
+//	Intake     checks and proposes messages from clients and edges
+//	Delivery   runs live consumers, acknowledgements and the pump
 //	Sweeper    proposes long removals in pieces
 //	Expiry     proposes the removal of expired messages
 //
-// The parts share a term and the replica's lock. Exported methods lock for themselves unless their
-// name ends in Locked. Nothing waits for the log under the lock: records made there are proposed
-// lazily.
+// The parts share a term and the replica's lock. Exported methods take the lock themselves unless
+// their name ends in Locked. No code waits for the log while it holds the lock: records created
+// under the lock are proposed lazily.
 package service
 
 import (
@@ -45,18 +45,19 @@ type Env struct {
 	Meta  *metadb.DB
 	Space *space.Space
 	Quota *tenant.Quota
-	// Checkpointer holds publishers back while tables or log exceed their budgets.
+	// Checkpointer blocks publishers while the memtables or the log exceed their budgets.
 	Checkpointer *checkpointer.Checkpointer
 	// Async runs work that may wait for the log. Interest runs work that only takes streams' locks.
 	Async, Interest *lifecycle.Queue
 	WakeEraser      func()
-	// StreamsChanged runs on Async after a change that concerns exports.
+	// StreamsChanged runs on Async after a configuration change that affects exports.
 	StreamsChanged func()
 	SweepSlice     int
 	Batches        *Batches
-	// Reclaimer makes room before a message is refused. It may be nil.
+	// Reclaimer frees space before a message is refused. It may be nil.
 	Reclaimer Reclaimer
-	// Inherits reports whether a stream is about to take subjects over; see [Intake.Inherit]. It may be nil.
+	// Inherits reports whether a stream is about to take over subjects; see [Intake.Inherit]. It
+	// may be nil.
 	Inherits func(catalog.ID) bool
 }
 
@@ -74,7 +75,7 @@ type Service struct {
 	Sweeper  *Sweeper
 	Expiry   *Expiry
 
-	cfg *api.StreamConfig // the configuration that the parts follow; guarded by the lock
+	cfg *api.StreamConfig // configuration that the parts currently use; guarded by the lock
 }
 
 // Start begins to serve a replica. The caller holds the replica's lock.
@@ -107,8 +108,8 @@ func Start(env *Env, r *replica.Replica, acc *tenant.Account) (*Service, error) 
 	return s, nil
 }
 
-// ResignLocked closes the service because another node takes over. Waiting clients are told to
-// ask again.
+// ResignLocked closes the service because another node takes over. It tells waiting clients to
+// retry.
 func (s *Service) ResignLocked() {
 	for _, c := range s.Delivery.consumers {
 		c.m.HandOver()
@@ -178,7 +179,8 @@ func (s *Service) applyUnlogged(cmd []byte) (stream.Result, error) {
 	return res, nil
 }
 
-// pieceStart returns the time if cmd is a piece of a removal. Other commands skip the clock.
+// pieceStart returns the current time if cmd is a Sweep. It avoids reading the clock for other
+// commands.
 func pieceStart(cmd []byte) time.Time {
 	if command.KindOf(cmd) == command.KindSweep {
 		return time.Now()

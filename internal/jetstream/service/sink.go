@@ -18,8 +18,8 @@ type sink struct {
 	entry *liveConsumer
 }
 
-// stopped reports whether the consumer may have passed over damage. Another replica has that
-// message, so clients must not see what follows it.
+// stopped reports whether a replicated stream has found damage. The consumer may then have skipped
+// a message that another replica has, so clients must not see later messages.
 func (k *sink) stopped() bool { return k.d.r.Replicated && k.d.r.Damage() != nil }
 
 func (k *sink) Deliver(subject string, reply []byte, m *storage.Message) {
@@ -49,7 +49,8 @@ func (k *sink) Status(subject, reply string, header []byte) {
 	}
 }
 
-// Record queues the record while the log has no room. Later records and their replies wait behind it.
+// Record proposes a record, or queues it while the log is full. Later records and their replies
+// queue after it.
 func (k *sink) Record(cmd []byte, ackReply string) {
 	c := k.entry
 	if p := c.withheld; p != nil { // a replicated log always has room for it
@@ -58,7 +59,7 @@ func (k *sink) Record(cmd []byte, ackReply string) {
 		return
 	}
 	if len(c.waiting) == 0 && !space.Missing(k.d.record(cmd, ackReply)) {
-		return // done, or the log has failed or is closed, which others report
+		return // proposed, or the log has failed or closed, which is reported elsewhere
 	}
 	c.waiting = append(c.waiting, waitingRecord{bytes.Clone(cmd), ackReply})
 	c.waitingBytes += len(cmd) + len(ackReply)
@@ -90,11 +91,11 @@ func (k *sink) Acked(seq uint64, _ bool) { k.d.unlogged = append(k.d.unlogged, s
 // waitingRecord is a record of a consumer that waits for room in the log.
 type waitingRecord struct {
 	cmd   []byte
-	reply string // answered when the record is durable; may be empty
+	reply string // gets a response when the record is durable; may be empty
 }
 
-// MaxWaiting bounds a consumer's waiting records, in octets. Above it the consumer neither
-// delivers nor takes acknowledgements.
+// MaxWaiting limits a consumer's waiting records, in bytes. At the limit, the consumer stops
+// delivering and ignores acknowledgements.
 const MaxWaiting = 1 << 20
 
 func (c *liveConsumer) backlogged() bool { return c.waitingBytes >= MaxWaiting }
@@ -112,7 +113,7 @@ func (d *Delivery) record(cmd []byte, ackReply string) error {
 	return err
 }
 
-// recordWithheld proposes the record of the deliveries in p, whose outcome settles p.
+// recordWithheld proposes the record of the deliveries in p, and settles p with its outcome.
 func (d *Delivery) recordWithheld(cmd []byte, o *outbox, p *outboxBatch) {
 	tag := &proposal.Call{Done: func(res proposal.Result) { o.settle(p, res.Rejected == nil && res.Unknown == nil) }}
 	if d.env.Order.ProposeLazy(d.r.Group, tag, cmd) != nil {
@@ -139,8 +140,8 @@ func (d *Delivery) retryRecords() {
 	}
 }
 
-// settleUnlogged proposes the removal of messages that unlogged consumers are done with. The
-// caller holds the lock and is outside any machine.
+// settleUnlogged proposes the removal of messages that unlogged consumers have acknowledged. The
+// caller holds the lock and must not be inside a call from a machine.
 func (d *Delivery) settleUnlogged() {
 	for len(d.unlogged) > 0 {
 		seqs := d.unlogged
@@ -161,13 +162,13 @@ func (d *Delivery) settleUnlogged() {
 				d.unlogged = seqs[i:] // retried by the timer
 				d.arm(d.env.Clock.Moment().Add(space.Retry))
 				return
-			} // else it fails with the log, which others report
+			} // any other error is a failure of the log, which is reported elsewhere
 		}
 	}
 }
 
-// Backlog returns what waits for room in the log: octets of consumers' records, and removals of
-// acknowledged messages.
+// Backlog returns the work that waits for space in the log: the size of the consumers' records in
+// bytes, and the number of acknowledged messages to remove.
 func (d *Delivery) Backlog() (size, removals int) {
 	d.r.Lock()
 	defer d.r.Unlock()

@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// pieceTime is how long applying one piece should take.
+	// pieceTime is the target duration for applying one piece.
 	pieceTime = 5 * time.Millisecond
-	// maxSteps bounds a piece, as a multiple of Env.SweepSlice.
+	// maxSteps limits the size of a piece, as a multiple of Env.SweepSlice.
 	maxSteps = 64
-	// maxSubjectBytes roughly bounds the subjects of one piece, in octets.
+	// maxSubjectBytes is the approximate limit on the total length of the subjects in one piece.
 	maxSubjectBytes = 256 << 10
-	// SweepWait bounds how long a request waits for its sweep. Clients wait five seconds.
+	// SweepWait limits how long a request waits for its sweep. Clients time out after five seconds.
 	SweepWait = 2 * time.Second
 )
 
@@ -29,7 +29,7 @@ const (
 type Sweeper struct {
 	*term
 	done chan struct{} // closed when the goroutine ends; nil if none runs
-	step uint64        // messages that the next piece removes
+	step uint64        // number of messages that the next piece removes
 }
 
 func newSweeper(t *term) *Sweeper { return &Sweeper{term: t, step: uint64(t.env.SweepSlice)} }
@@ -96,7 +96,7 @@ func (s *Sweeper) next(quit bool) (work, bool) {
 		s.removals.abandon()
 		return work{}, false
 	}
-	// Every consumer is asked about every message, so many consumers get smaller slices.
+	// Every consumer is checked for every message, so the slice shrinks as consumers are added.
 	return work{removal, from, uint64(max(s.env.SweepSlice/(1+s.r.Consumers.Len()/16), 1))}, true
 }
 
@@ -131,7 +131,7 @@ func (s *Sweeper) do(w work) error {
 	if w.removal != nil {
 		return s.remove(w.removal)
 	}
-	// Reading ahead keeps the disk out of Apply, which meets any error again.
+	// Read ahead, so that Apply does not wait for the disk. Apply will hit any error again.
 	left := w.n
 	_ = storage.RangeIntact(s.r.Store, w.from, func(storage.Message) bool { left--; return left > 0 })
 	_, err = s.proposePiece(&command.Sweep{Max: w.n})
@@ -198,8 +198,8 @@ func (s *Sweeper) remove(removal *stream.Removal) error {
 	return err
 }
 
-// readAhead loads a subject for Apply. It returns damage that hides the subject, because Apply
-// would take it for empty.
+// readAhead loads a subject's state before Apply needs it. It returns an error if damage hides the
+// subject, because Apply would treat the subject as empty.
 func (s *Sweeper) readAhead(subject string) error {
 	if _, ok := s.r.Store.Subject(subject); ok {
 		return nil
@@ -225,8 +225,8 @@ func (s *Sweeper) removalStep() uint64 {
 	return s.step
 }
 
-// applied answers the removals that a piece ended, and sizes the next piece by the time that it
-// took. The caller holds the lock.
+// applied notifies the waiters of the removals that a piece ended, and sizes the next piece by how
+// long this one took. The caller holds the lock.
 func (s *Sweeper) applied(r *stream.Result, took time.Duration) {
 	for _, e := range r.Ended {
 		s.removals.finish(e.ID, e.Removed)

@@ -11,7 +11,7 @@ type tally struct {
 	patterns []string
 	users    int
 	n        int64
-	lookup   uint64 // the last one that found it; patterns may overlap
+	lookup   uint64 // last lookup that matched this tally, so overlapping patterns count once
 }
 
 // tallies counts stored messages by filter, so that a commit visits no consumer. A consumer
@@ -22,7 +22,7 @@ type tallies struct {
 	last     uint64 // the last sequence counted
 
 	// The current run of records, which is not counted yet.
-	runFirst, runLast uint64           // 0: it stored nothing
+	runFirst, runLast uint64           // 0: the run has stored no message
 	run               map[string]int64 // messages by subject
 
 	found   subject.Result[*tally]
@@ -97,8 +97,8 @@ func (ts *tallies) flush() {
 	clear(ts.run)
 }
 
-// catchUp tells a consumer of the messages counted since it last heard. It precedes every use of
-// the consumer's pending count.
+// catchUp adds the newly tallied messages to a consumer's pending count. Call it before every use
+// of that count.
 func (ts *tallies) catchUp(c *liveConsumer) {
 	if ts.last > c.countedSeq {
 		c.m.MsgsAppended(c.countedSeq+1, ts.last, c.tally.n-c.countedN)
@@ -106,5 +106,5 @@ func (ts *tallies) catchUp(c *liveConsumer) {
 	}
 }
 
-// markCounted notes that the consumer's pending count includes the messages up to seq.
+// markCounted records that the consumer's pending count includes the messages up to seq.
 func (c *liveConsumer) markCounted(seq uint64) { c.countedSeq, c.countedN = seq, c.tally.n }

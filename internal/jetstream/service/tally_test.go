@@ -81,7 +81,8 @@ func (s *countingStore) NumPending(f storage.Filter, seq uint64) uint64 {
 	return s.Store.NumPending(f, seq)
 }
 
-// A consumer that comes and goes at NotifyEach does not make the others count their backlogs.
+// Creating and deleting a consumer at the NotifyEach threshold does not make the others recount
+// their backlogs.
 func TestCrossingNotifyEachCountsNothing(t *testing.T) {
 	store := &countingStore{Store: memstore.New()}
 	r := replicaOn(t, store)

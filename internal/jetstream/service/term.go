@@ -11,8 +11,8 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// term is what the parts of a service share: the replica, one publisher, one timer and the way
-// into the log.
+// term holds what the parts of a service share: the replica, one publisher, one timer and access to
+// the log.
 type term struct {
 	env *Env
 	r   *replica.Replica
@@ -23,7 +23,7 @@ type term struct {
 
 	// Guarded by the replica's lock.
 	closed      bool
-	refusal     *api.Error        // the answer to requests once closed
+	refusal     *api.Error        // error returned to requests after closing
 	pub         *broker.Publisher // flushed before the lock is released
 	republisher republisher
 	removals    removalWaiters
@@ -33,7 +33,8 @@ type term struct {
 	rulesProposed bool // see raiseRules
 }
 
-// resigned reports whether the service was closed for a successor. The caller holds the lock.
+// resigned reports whether the service was closed because another node took over. The caller holds
+// the lock.
 func (t *term) resigned() bool { return t.refusal == api.ErrClusterNotAvail }
 
 // arm makes the timer fire no later than at, a [clock.Clock.Moment]. The caller holds the lock.
@@ -53,7 +54,7 @@ func (t *term) arm(at time.Time) {
 // propose proposes a command and waits until it is applied.
 func (t *term) propose(cmd []byte) (proposal.Result, error) {
 	if !t.r.Memory {
-		if !t.r.Replicated { // a replica's Apply can wait for the file
+		if !t.r.Replicated { // a replicated stream's Apply can wait for the file itself
 			release, err := t.r.Pin()
 			if err != nil {
 				return proposal.Result{}, api.ErrInsufficientResources
@@ -75,7 +76,7 @@ func (t *term) propose(cmd []byte) (proposal.Result, error) {
 	return proposal.Result{Result: res, Replica: t.r, Removals: t.removals.add(res.Begun)}, err
 }
 
-// removalWaiters holds the requests that wait for a removal to end, by removal.
+// removalWaiters maps a removal's ID to the channel of the request that waits for it.
 type removalWaiters map[uint64]chan uint64
 
 // add returns [proposal.Result.Removals] for the removals that a record began.

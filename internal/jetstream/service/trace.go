@@ -36,7 +36,7 @@ func (in *Intake) publishTraced(m *broker.Msg, t *broker.Trace) {
 	case err != nil:
 		res.Refused = api.ErrStreamStoreFailed.With("err", err)
 	case !t.Only:
-		if res = in.publishAndWait(m); res.Err != nil { // any answer could be wrong
+		if res = in.publishAndWait(m); res.Err != nil { // the outcome is unknown, so send no response
 			t.Stream(in.r.ID.Name, "", false, res.Err.Error())
 			return
 		}
@@ -86,7 +86,7 @@ func (in *Intake) publishAndWait(m *broker.Msg) stream.Result {
 	return r.Result
 }
 
-// traceReason words a refusal as nats-server's traces do.
+// traceReason returns the text that nats-server's traces use for a refusal.
 func traceReason(refused *api.Error, header []byte) string {
 	expected := func(key string) string {
 		v, _ := wire.HeaderValue(header, key)

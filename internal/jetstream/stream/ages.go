@@ -11,45 +11,46 @@ import (
 	"petiole/storage"
 )
 
-// TimeIndexEntry says when messages were stored, by the age clock, which goes on evenly
-// wherever the wall clock leaps. It is for those from First on, up to the next mark.
+// TimeIndexEntry records when a range of messages was stored, on the age clock. That clock advances
+// steadily even when the wall clock jumps. An entry covers the sequences from First up to the next
+// entry.
 type TimeIndexEntry struct {
 	First uint64 `json:"first"`
-	// Begin is when the first of them was stored; those of the mark before were by
-	// then.
+	// Begin is when the entry's first message was stored. All messages of the previous entry were
+	// stored by then.
 	Begin int64 `json:"begin"`
-	// Ahead is by how much the age clock was ahead of the wall clock.
+	// Ahead is the age clock's lead over the wall clock.
 	Ahead int64 `json:"ahead"`
-	// Until is by when all of them were stored; 0: each was at its own time, plus
-	// Ahead.
+	// Until is a time by which all of the entry's messages were stored. If it is 0, each message
+	// was stored at its timestamp plus Ahead.
 	Until int64 `json:"until,omitempty"`
 }
 
-// ages tells how long messages have been stored. Their times do not: those of an
-// edge's messages are the edge's, and those that the wall clock gave are of little use
-// once it has leapt. It only tells what to propose to expire, which the record then
-// names: so it may be inexact, but never to the disadvantage of a message.
+// ages is the time index, which tracks how long messages have been stored. Timestamps cannot do
+// that: messages from an edge carry the edge's time, and the wall clock can jump. The index only
+// selects the messages to propose for expiry, and the record then names them. So the index may be
+// inexact, but it must never make a message expire early.
 type ages struct {
-	now     int64            // the latest that a record has said; 0: none has
-	wall    int64            // what the wall clock said then
-	entries []TimeIndexEntry // by First, which is 0 in the first one
-	dirty   bool             // no checkpoint has it
-	kept    bool             // a checkpoint had it when the machine was made
-	from    uint64           // the first message after a record has told for the first time
-	// through is the last sequence that the last mark's Until covered at the last checkpoint;
+	now     int64            // age clock in the latest record that logged it; 0: none has
+	wall    int64            // wall clock in that record
+	entries []TimeIndexEntry // sorted by First; the first entry's First is 0
+	dirty   bool             // changed since the last checkpoint
+	kept    bool             // the index was loaded from a checkpoint
+	from    uint64           // first sequence stored after the clocks were first logged
+	// through is the last sequence that the last entry's Until covered at the last checkpoint;
 	// 0 if it had no Until.
 	through uint64
 }
 
-// Told returns what the age clock and the wall clock said when a record told last;
-// zeros if none has.
+// Told returns the age clock and the wall clock from the latest record that logged them, or zeros
+// if no record has.
 func (m *Machine) Told() (aged, wall int64) { return m.ages.now, m.ages.wall }
 
-// Ahead returns by how much the age clock is taken to be ahead of the wall clock.
+// Ahead returns the age clock's current lead over the wall clock, according to the time index.
 func (m *Machine) Ahead() int64 { return m.ages.entries[len(m.ages.entries)-1].Ahead }
 
-// Untold returns the first message behind those of which only their times tell when
-// they were stored; 1 or less if there are none.
+// Untold returns the first sequence that the time index covers. Earlier messages have only their
+// timestamps. A result of 1 or less means that there are no such messages.
 func (m *Machine) Untold() uint64 {
 	switch a := &m.ages; {
 	case a.kept:
@@ -60,11 +61,12 @@ func (m *Machine) Untold() uint64 {
 	return m.store.State().Last + 1
 }
 
-// Recall says when the messages below next were stored, the last of them at last.
+// Recall adds the entries in old for the messages below next. The newest of these messages was
+// stored at last.
 func (m *Machine) Recall(old []TimeIndexEntry, next uint64, last int64) {
 	a := &m.ages
 	if len(old) == 1 && old[0].Ahead == a.entries[0].Ahead {
-		return // as their times say
+		return // the timestamps already give the right ages
 	}
 	marks := slices.Clone(old)
 	if len(a.entries) == 1 || a.entries[1].First > next {
@@ -82,8 +84,8 @@ func (a *ages) reach(last uint64) uint64 {
 	return last
 }
 
-// adopt ends the last mark if the store has messages beyond its reach. An older version of
-// the program has stored those and noted no ages, so their own times count.
+// adopt starts a new entry if the store has messages after through. An older version stored these
+// without indexing them, so their timestamps give their ages.
 func (a *ages) adopt(last uint64) {
 	if m := a.entries[len(a.entries)-1]; a.through >= max(m.First, 1) && last > a.through {
 		a.push(TimeIndexEntry{First: a.through + 1, Begin: m.Until, Ahead: m.Ahead})
@@ -91,12 +93,11 @@ func (a *ages) adopt(last uint64) {
 }
 
 const (
-	// maxTimeEntries is how many marks a stream has at most. Of more, those are joined that
-	// span the least time.
+	// maxTimeEntries limits the size of the time index. Above it, the two adjacent entries that
+	// span the least time are merged.
 	maxTimeEntries = 128
-	// maxLate is by how much a message may be taken for younger than it is, so that
-	// not each has a mark of its own; it is less where messages are kept for a short
-	// time only.
+	// maxLate is how much younger than its true age a message may appear. The tolerance avoids an
+	// entry per message. It is smaller for streams with a short maximum age.
 	maxLate = time.Second
 )
 
@@ -107,23 +108,23 @@ func late(maxAge time.Duration) int64 {
 	return int64(maxLate)
 }
 
-// tick takes in what both clocks say; next is the sequence of the next message, and
-// time that of the last one.
+// tick stores new values of both clocks. next is the sequence of the next message, and time is the
+// timestamp of the last one.
 func (a *ages) tick(wall, now int64, next uint64, time int64) {
 	if a.now == 0 {
 		a.from = next
 	}
 	a.now, a.wall, a.dirty = now, wall, true
 	turned := a.entries[len(a.entries)-1].Ahead != now-wall
-	if turned || a.stored(next-1, time) > now+int64(maxLate) { // a power cut took the clock back
+	if turned || a.stored(next-1, time) > now+int64(maxLate) { // a power cut set the age clock back
 		a.push(TimeIndexEntry{First: next, Begin: now, Ahead: now - wall})
 	}
 }
 
-// add takes note of a message with the given time, which was stored at stored.
+// add indexes a message. time is its timestamp, and stored is its store time on the age clock.
 func (a *ages) add(seq uint64, time, stored, late int64) {
 	last := &a.entries[len(a.entries)-1]
-	by := time + last.Ahead - stored // how much younger its time makes it
+	by := time + last.Ahead - stored // how much younger the timestamp makes the message appear
 	even := by >= 0 && by <= late
 	switch {
 	case even && last.Until == 0:
@@ -141,18 +142,18 @@ func (a *ages) add(seq uint64, time, stored, late int64) {
 func (a *ages) push(m TimeIndexEntry) {
 	a.dirty = true
 	n := len(a.entries)
-	// What is there was stored by now, also if the clock was taken back.
+	// All existing messages were stored by now, even if the clock was set back.
 	for i := n - 1; i > 0 && a.entries[i].Begin > m.Begin; i-- {
 		a.entries[i].Begin = m.Begin
 	}
-	if a.entries[n-1].First == m.First { // there has been no message since
+	if a.entries[n-1].First == m.First { // the last entry covers no message
 		a.entries[n-1] = m
 		return
 	}
 	if a.entries = append(a.entries, m); n < maxTimeEntries {
 		return
 	}
-	// The last two stay: those of the last one have no end yet.
+	// Never merge the last entry, which has no end yet.
 	best := 0
 	for i := range n - 2 {
 		if a.entries[i+2].Begin-a.entries[i].Begin < a.entries[best+2].Begin-a.entries[best].Begin {
@@ -163,10 +164,10 @@ func (a *ages) push(m TimeIndexEntry) {
 	a.entries = append(a.entries[:best+1], a.entries[best+2:]...)
 }
 
-// at returns what the age clock says when the wall clock says t.
+// at converts the wall clock time t to the age clock.
 func (a *ages) at(t int64) int64 { return t + a.entries[len(a.entries)-1].Ahead }
 
-// forget drops the marks of messages below first, which are gone.
+// forget drops the entries for removed messages below first.
 func (a *ages) forget(first uint64) {
 	n := a.of(first)
 	if n > 0 {
@@ -176,12 +177,12 @@ func (a *ages) forget(first uint64) {
 	}
 }
 
-// of returns the index of a message's mark.
+// of returns the index of the entry that covers seq.
 func (a *ages) of(seq uint64) int {
 	return max(sort.Search(len(a.entries), func(i int) bool { return a.entries[i].First > seq })-1, 0)
 }
 
-// stored returns by when a message was stored.
+// stored returns the latest age clock time at which a message can have been stored.
 func (a *ages) stored(seq uint64, time int64) int64 {
 	i := a.of(seq)
 	at := a.entries[i].Until
@@ -216,10 +217,10 @@ func (a *ages) below(t int64, st storage.State, seqAtTime func(int64) uint64) ui
 	return st.Last + 1
 }
 
-// even reports whether the messages' times tell their ages.
+// even reports whether the timestamps alone give the messages' ages.
 func (a *ages) even() bool { return len(a.entries) == 1 && a.entries[0].Until == 0 }
 
-// agesVersion begins the keyed state of ages. Version 1 lacks through.
+// agesVersion is the first byte of the encoded time index. Version 1 lacks through.
 const agesVersion = 2
 
 func (a *ages) appendTo(dst []byte, through uint64) []byte {

@@ -9,22 +9,22 @@ import (
 	"petiole/storage"
 )
 
-// Each message of a batch is admitted against the stream as it was before the batch. So several may
-// count on replacing the same old message, or on pushing out the same first one. admitSum closes
-// that gap.
+// Each message of a batch is checked against the stream as it was before the batch. So several
+// messages may count on replacing or pushing out the same old message. admitSum checks the batch as
+// a whole to catch that.
 
 // maxPushedOut bounds the old messages that admitSum reads. A batch that pushes out more is admitted.
 const maxPushedOut = 16 << 10
 
-// growth is how far a stream grows, or shrinks.
+// growth is a change in a stream's size. It may be negative.
 type growth struct{ msgs, bytes int64 }
 
 func (g *growth) add(sign int64, size uint64) {
 	g.msgs, g.bytes = g.msgs+sign, g.bytes+sign*int64(size)
 }
 
-// admitSum returns the limit that a batch exceeds as a whole, where the stream may not remove old
-// messages to make room. The second rules lack this check.
+// admitSum returns the limit that a batch exceeds as a whole. It applies only if the stream may not
+// remove old messages to make space. RulesSecond and earlier lack this check.
 func (m *Machine) admitSum(list []prepared) (limit, error) {
 	discardsOld := m.cfg.Discard != api.DiscardNew
 	if m.rules <= RulesSecond || len(list) < 2 || m.cfg.MaxMsgs <= 0 && m.cfg.MaxBytes <= 0 ||
@@ -48,7 +48,8 @@ func (m *Machine) admitSum(list []prepared) (limit, error) {
 	if err != nil {
 		return "", fmt.Errorf("reading the messages that a batch pushes out: %w", err)
 	}
-	// Without old messages left, the batch pushes out its own first ones, unless an export holds them.
+	// With no old messages left, the batch pushes out its own first messages, unless an export
+	// holds them.
 	if blocked || read < maxPushedOut && slices.ContainsFunc(list, func(p prepared) bool { return m.guardsNew(p.msg.Subject) }) {
 		return m.outgrows(g), nil
 	}
@@ -60,8 +61,8 @@ func (m *Machine) guardsNew(subject string) bool {
 	return slices.ContainsFunc(m.holds.list, func(h hold) bool { return guards(&h) && h.covers(subject) })
 }
 
-// outgrows returns the limit that the stream exceeds by growing so. One that is above a limit
-// already may stay as large as it is.
+// outgrows returns the limit that the stream would exceed after growing by g. A stream that already
+// exceeds a limit may keep its size.
 func (m *Machine) outgrows(g growth) limit {
 	switch st := m.store.State(); {
 	case m.cfg.MaxMsgs > 0 && g.msgs > 0 && int64(st.Msgs)+g.msgs > m.cfg.MaxMsgs:
@@ -72,8 +73,8 @@ func (m *Machine) outgrows(g growth) limit {
 	return ""
 }
 
-// growthOf returns what a batch adds under the limit per subject, and the stored messages that it
-// replaces.
+// growthOf returns a batch's net growth after the per-subject limit, and the stored messages that
+// it replaces.
 func (m *Machine) growthOf(list []prepared) (g growth, replaced map[uint64]bool, err error) {
 	sizes, last := map[string][]uint64{}, m.store.State().Last
 	for i := range list {

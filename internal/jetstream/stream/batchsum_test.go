@@ -9,9 +9,9 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// Limits see the sum of a batch. The second rules admit each of these batches.
+// Limits apply to a batch as a whole. RulesSecond accepts each of these batches.
 func TestBatchSum(t *testing.T) {
-	const overhead = 31 // of a message on "s"
+	const overhead = 31 // bytes of overhead for a message on "s"
 	for _, c := range []struct {
 		name          string
 		discard       api.DiscardPolicy

@@ -10,11 +10,11 @@ import (
 	"petiole/storage"
 )
 
-// maxID is the length in octets of the longest message id that is kept as it is.
+// maxID is the length in bytes of the longest message ID that is stored unhashed.
 const maxID = 256
 
-// dedupID returns what stands for a message id in the window and in keys,
-// which have to be short: of a long one, its hash.
+// dedupID returns the form of a message ID used in the window and in keys. Keys must be short, so a
+// long ID is hashed.
 func dedupID(id string) string {
 	if len(id) <= maxID {
 		return id
@@ -23,27 +23,27 @@ func dedupID(id string) string {
 	return "\x00" + string(h[:])
 }
 
-// ddEntry is one message id in the window.
+// ddEntry is one message ID in the duplicate window.
 type ddEntry struct {
 	id   string
 	seq  uint64
 	time int64 // by the steady clock
 }
 
-// dedup is the window of message ids: a map to find them, a queue by time to
-// forget them, and what the next checkpoint has to write. Its time is that of the
-// steady clock, see [command.Publish].
+// dedup is the duplicate window. It holds a map to look up message IDs, a time-ordered queue to
+// expire them, and the changes for the next checkpoint. It uses the steady clock; see
+// [command.Publish].
 type dedup struct {
-	// at is the latest time that there has been, wall what the wall clock said
-	// then: from them the steady clock goes on after a restart.
+	// at is the latest steady clock time seen, and wall is the wall clock at that moment. After a
+	// restart, the steady clock continues from them.
 	at, wall int64
-	ticked   bool // no checkpoint has them
+	ticked   bool // at and wall changed since the last checkpoint
 
 	byID  map[string]uint64 // id → sequence
-	queue []ddEntry         // by time, from head
+	queue []ddEntry         // ordered by time; starts at head
 	head  int
-	// fresh is the index in queue of the first entry that no checkpoint has;
-	// entries before it are forgotten with a deletion.
+	// fresh is the index in queue of the first entry that is not checkpointed. When an earlier
+	// entry expires, its key must be deleted.
 	fresh   int
 	deleted []string
 }
@@ -58,13 +58,13 @@ func (d *dedup) load(saved []ddEntry) {
 	for _, e := range saved {
 		d.byID[e.id] = e.seq
 	}
-	if n := len(saved); n > 0 && saved[n-1].time > d.at { // what was kept beside them is lost
+	if n := len(saved); n > 0 && saved[n-1].time > d.at { // KeyWindow was lost
 		d.at, d.wall = saved[n-1].time, saved[n-1].time
 	}
 }
 
-// tick says what time it is by both clocks. Messages may come in another order
-// than their times.
+// tick advances the window's clocks. It ignores earlier times, because messages may arrive out of
+// time order.
 func (d *dedup) tick(steady, wall int64) {
 	if steady > d.at {
 		d.at, d.wall, d.ticked = steady, wall, true
@@ -77,7 +77,7 @@ func (d *dedup) lookup(id string) (uint64, bool) {
 }
 
 func (d *dedup) add(id string, seq uint64, time int64) {
-	if _, ok := d.byID[id]; ok { // only without a window
+	if _, ok := d.byID[id]; ok { // possible only if deduplication is off
 		return
 	}
 	d.byID[id] = seq
@@ -128,8 +128,8 @@ func (d *dedup) saved() {
 	d.ticked = false
 }
 
-// Known returns the sequence of the message with the same id as in the header block, if
-// that is within the window at that time by the steady clock.
+// Known returns the sequence of the stored message with the same ID as the header block. It reports
+// false if no such message is in the duplicate window at the given steady clock time.
 func (m *Machine) Known(header []byte, steady int64) (uint64, bool) {
 	id, ok := wire.HeaderValue(header, HeaderMsgID)
 	if !ok || len(id) == 0 || m.cfg.Duplicates <= 0 {

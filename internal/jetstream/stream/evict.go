@@ -8,16 +8,16 @@ import (
 	"petiole/storage"
 )
 
-// Exports can spare two kinds of messages when room is short: copies that only a keep holds, and
-// the unsent messages of a capture stream with drop_oldest. The stream's own limits evict copies
-// while a message is applied. For the limits of account, server and disk, the engine proposes an
-// Evict record.
+// When space is short, two kinds of messages can be evicted: copies that only an export's keep
+// duration retains, and the unsent messages of a capture stream with drop_oldest. The stream's own
+// limits evict copies while a publish is applied. For account, server and disk limits, the engine
+// proposes an Evict record.
 
 // maxCopySearch bounds how many messages of an interest stream are read to find a copy.
 const maxCopySearch = 64
 
-// Spare returns the time of the message that an Evict record would remove first. now is the wall
-// clock's.
+// Spare reports whether an Evict record would remove anything, and returns the timestamp of the
+// stream's first message. now is a wall clock time.
 func (m *Machine) Spare(unsent bool, now int64) (stored int64, ok bool) {
 	if _, ok = m.nextCopy(now); !ok && unsent {
 		_, ok = m.nextUnsent()
@@ -25,7 +25,7 @@ func (m *Machine) Spare(unsent bool, now int64) (stored int64, ok bool) {
 	return m.store.State().FirstTime, ok
 }
 
-// evict removes spare messages, at most one slice.
+// evict removes evictable messages, at most one removal batch.
 func (m *Machine) evict(c command.Evict, r *Result) error {
 	r.Released = storage.Span{First: 1} // none
 	before := m.store.State().Bytes
@@ -71,8 +71,8 @@ func (m *Machine) yieldCopies(p *prepared, b *staged) error {
 	}
 }
 
-// nextCopy returns the oldest message that would be gone without a keep. It judges age by wall
-// times, because a replay must decide alike and a restart may revise the age clock's marks.
+// nextCopy returns the oldest message that only a keep duration retains. It uses wall clock times
+// for ages, because a replay must decide the same way and a restart may revise the time index.
 func (m *Machine) nextCopy(now int64) (uint64, bool) {
 	st := m.store.State()
 	if st.Msgs == 0 || m.firstRules() || !slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.Rules.Keep() > 0 }) {
@@ -85,7 +85,7 @@ func (m *Machine) nextCopy(now int64) (uint64, bool) {
 	return seq, ok && m.store.Has(seq) && !m.lacks(seq, anyHold)
 }
 
-// firstUnused returns the oldest message that the stream has for exports alone.
+// firstUnused returns the oldest message that the stream keeps only for exports.
 func (m *Machine) firstUnused(st *storage.State) (seq uint64, ok bool) {
 	switch {
 	case m.cfg.Retention == api.LimitsPolicy:
@@ -103,13 +103,14 @@ func (m *Machine) firstUnused(st *storage.State) (seq uint64, ok bool) {
 	return seq, ok
 }
 
-// nextUnsent returns the oldest message of a capture stream, unless an export rejects instead.
+// nextUnsent returns the oldest message of a capture stream, unless an export guards it against
+// limits.
 func (m *Machine) nextUnsent() (uint64, bool) {
 	st := m.store.State()
 	return st.First, st.Msgs > 0 && m.captures() && !m.guarded(st.First)
 }
 
-// captures reports whether the stream exists for its exports alone.
+// captures reports whether the stream is a capture stream, which exists only for its exports.
 func (m *Machine) captures() bool {
 	return m.cfg.Retention == api.LimitsPolicy && slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.Rules&command.HoldFrees != 0 })
 }

@@ -12,18 +12,18 @@ import (
 	"petiole/storage"
 )
 
-// ttls are the messages with a time to live of their own.
+// ttls tracks the messages that have a per-message TTL.
 type ttls struct {
 	heap  ttlHeap
 	never map[uint64]struct{} // messages that maximum age does not remove
-	// agingFrom is below the first message that maximum age applies to.
+	// agingFrom is a lower bound for the first sequence that maximum age applies to.
 	agingFrom uint64
-	look      int  // where in the heap pruning goes on
-	complete  bool // all messages of the store have been looked at
+	look      int  // heap index at which pruning continues
+	complete  bool // all stored messages have been checked for a TTL
 }
 
 type ttlEntry struct {
-	at  int64 // when it expires, by the age clock
+	at  int64 // expiry time on the age clock
 	seq uint64
 }
 
@@ -34,8 +34,8 @@ func (h ttlHeap) Less(i, j int) bool {
 	if h[i].at != h[j].at {
 		return h[i].at < h[j].at
 	}
-	// Markers are stored in the order in which messages expire, which must not
-	// depend on how the heap came about.
+	// Delete markers are stored in expiry order, so that order must not depend on the heap's
+	// history.
 	return h[i].seq < h[j].seq
 }
 func (h ttlHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
@@ -58,7 +58,7 @@ func (t *ttls) add(seq uint64, stored int64, ttl time.Duration) {
 	heap.Push(&t.heap, ttlEntry{at: after(stored, ttl), seq: seq})
 }
 
-// after returns t plus d, or the end of time if that lies before.
+// after returns t plus d, or math.MaxInt64 on overflow.
 func after(t int64, d time.Duration) int64 {
 	if t > math.MaxInt64-int64(d) {
 		return math.MaxInt64
@@ -66,9 +66,9 @@ func after(t int64, d time.Duration) int64 {
 	return t + int64(d)
 }
 
-// pruneTTLs forgets messages that are gone, if they are most of those remembered: what
-// has an hour or a year to live is often replaced long before. It looks at a few of them
-// each time, so that nobody waits for a look at all.
+// pruneTTLs drops the entries of removed messages once they are the majority. Messages with a long
+// TTL are often replaced well before they expire. Each call checks only a few entries, so that no
+// record pays for a full scan.
 func (m *Machine) pruneTTLs() {
 	const few = 4
 	limit := 2*m.store.State().Msgs + 1024
@@ -101,7 +101,7 @@ func (m *Machine) scanTTLs() error {
 	return m.readTTLs(0)
 }
 
-// findTTLs is scanTTLs for the next n messages. It returns how many it has looked at.
+// findTTLs is scanTTLs for the next n messages. It returns the number of messages read.
 func (m *Machine) findTTLs(rm *Removal, n uint64) (looked int, err error) {
 	next := rm.keep + 1
 	err = storage.RangeIntact(m.store, rm.below, func(msg storage.Message) bool {
@@ -122,8 +122,8 @@ func (m *Machine) findTTLs(rm *Removal, n uint64) (looked int, err error) {
 	return looked, err
 }
 
-// ageExemptFrom returns the first message that may have a time to live nobody knows of yet, or that
-// an export wants kept. Maximum age removes none from there on.
+// ageExemptFrom returns the sequence from which maximum age removes nothing. It is the first
+// message that an export retains, or that has not been checked for a TTL yet.
 func (m *Machine) ageExemptFrom() uint64 {
 	for i := range m.removals.list {
 		if rm := &m.removals.list[i]; rm.kind == findTTLs {
@@ -133,8 +133,8 @@ func (m *Machine) ageExemptFrom() uint64 {
 	return m.guardedFrom()
 }
 
-// NextExpiry returns when the next message expires, by the age clock; false if
-// none will as things stand.
+// NextExpiry returns the age clock time of the next expiry. It returns false if nothing is going to
+// expire in the current state.
 func (m *Machine) NextExpiry() (int64, bool) {
 	next, ok := int64(0), false
 	if m.cfg.MaxAge > 0 {
@@ -163,7 +163,7 @@ func (m *Machine) nextTTL() {
 	}
 }
 
-// TTL returns for how long the stream keeps a message with that header; 0: for ever.
+// TTL returns how long the stream keeps a message with the given header. 0 means forever.
 func TTL(cfg *api.StreamConfig, header []byte) time.Duration {
 	life := max(cfg.MaxAge, 0)
 	if !cfg.AllowMsgTTL {
@@ -178,15 +178,15 @@ func TTL(cfg *api.StreamConfig, header []byte) time.Duration {
 	return life
 }
 
-// Expired reports whether a message has expired by the age clock, though it may be there
-// until the next record removes it.
+// Expired reports whether a message has expired at the age clock time now. The message stays in the
+// store until an Expire record removes it.
 func (m *Machine) Expired(msg *storage.Message, now int64) bool {
 	life := TTL(&m.cfg, msg.Header)
 	return life > 0 && after(m.ages.stored(msg.Seq, msg.Time), life) <= now
 }
 
-// Behind returns where to go on behind a message that has expired: behind all others that
-// are known to have, as maximum age alone decides.
+// Behind returns the sequence at which to continue reading after the expired message seq. If only
+// maximum age applies, it skips all expired messages.
 func (m *Machine) Behind(seq uint64, now int64) uint64 {
 	if m.cfg.MaxAge <= 0 || m.cfg.AllowMsgTTL {
 		return seq + 1
@@ -195,16 +195,16 @@ func (m *Machine) Behind(seq uint64, now int64) uint64 {
 }
 
 const (
-	// maxExpire is how many messages one record names at most, or looks at. Each may
-	// cost several lookups in the file, and other streams wait meanwhile.
+	// maxExpire limits the messages that one record names or examines. Each may cost several file
+	// lookups, during which other streams wait.
 	maxExpire = 512
-	// maxAged is how many messages one record removes at most that only have to be
-	// counted. To remove all is no work.
+	// maxAged limits the messages that one record removes as a range, which only need to be
+	// counted. Removing all messages is cheap and has no limit.
 	maxAged = 8 * maxExpire
 )
 
-// Due makes the record that removes what has expired, when the wall clock and the
-// age clock say so.
+// Due returns the record that removes the expired messages. wall and now are the current values of
+// the wall clock and the age clock.
 func (m *Machine) Due(wall, now int64) *command.Expire {
 	c := m.due(now, maxExpire)
 	c.Time, c.Aged = wall, now
@@ -218,7 +218,7 @@ func (m *Machine) due(now int64, most int) *command.Expire {
 	c := new(command.Expire)
 	if age := int64(m.cfg.MaxAge); age > 0 && now > age {
 		if first, ok := m.firstAging(); ok && first.Seq < m.ageExemptFrom() && m.ages.stored(first.Seq, first.Time) <= now-age {
-			// The first one goes, whatever the times of the others look like.
+			// Always remove the first message, regardless of the others' timestamps.
 			c.Below = max(m.ages.below(now-age, m.store.State(), m.store.SeqAtTime), first.Seq+1)
 			if most != math.MaxInt {
 				c.Below = m.cutAged(first.Seq, c.Below)
@@ -230,14 +230,14 @@ func (m *Machine) due(now int64, most int) *command.Expire {
 	for len(*h) > 0 && (*h)[0].at <= now && len(due) < most {
 		due = append(due, heap.Pop(h).(ttlEntry))
 	}
-	for _, e := range due { // they stay until the record is applied
+	for _, e := range due { // the entries stay in the heap until the record is applied
 		heap.Push(h, e)
 		c.Seqs = append(c.Seqs, e.seq)
 	}
 	return c
 }
 
-// cutAged returns below, or less if too many messages from first on lie below it.
+// cutAged lowers below until one record can remove all messages between first and below.
 func (m *Machine) cutAged(first, below uint64) uint64 {
 	st, most := m.store.State(), uint64(maxAged)
 	if m.agesUniformly() && below > st.Last {
@@ -252,15 +252,15 @@ func (m *Machine) cutAged(first, below uint64) uint64 {
 	return below
 }
 
-// agesUniformly reports whether maximum age treats all messages alike. A restart must not change
-// the answer: it drops removed messages from ttls.never and finds those that findTTLs has
-// not reached.
+// agesUniformly reports whether maximum age treats all messages alike. The result must be the same
+// after a restart, which drops removed messages from ttls.never and finds the TTLs that findTTLs
+// has not reached.
 func (m *Machine) agesUniformly() bool {
 	if m.cfg.SubjectDeleteMarkerTTL > 0 || m.removing(findTTLs) {
 		return false
 	}
 	for seq := range m.ttls.never {
-		if m.firstRules() || m.store.Has(seq) { // the first rules count removed ones, too
+		if m.firstRules() || m.store.Has(seq) { // the first rules also count removed messages
 			return false
 		}
 		delete(m.ttls.never, seq)
@@ -279,7 +279,7 @@ func (m *Machine) firstAging() (storage.Message, bool) {
 		return storage.Message{Seq: st.First, Time: st.FirstTime}, true
 	}
 	for seq := max(st.First, m.ttls.agingFrom); ; seq++ {
-		if _, never := m.ttls.never[seq]; never { // it need not be read, nor be there
+		if _, never := m.ttls.never[seq]; never { // skip without reading; it may already be removed
 			continue
 		}
 		msg, err := m.store.LoadNext(storage.Filter{}, seq)
@@ -299,8 +299,8 @@ func (m *Machine) firstAging() (storage.Message, bool) {
 	}
 }
 
-// expire removes what the record names, whatever the configuration denies to
-// clients: what stayed would be due for ever.
+// expire removes the messages that the record names. It ignores deny_delete and deny_purge, because
+// a message that stayed would remain due forever.
 func (m *Machine) expire(c *command.Expire, r *Result) error {
 	if m.cfg.Sealed && m.firstRules() {
 		return nil
@@ -329,9 +329,8 @@ func (m *Machine) expire(c *command.Expire, r *Result) error {
 	return nil
 }
 
-// removeExpired removes one message. If it was the last one of its subject and
-// the stream is configured so, a marker takes its place for a while. A sealed
-// stream takes no marker.
+// removeExpired removes one message. If it was the last of its subject and delete markers are
+// enabled, a marker replaces it. A sealed stream gets no markers.
 func (m *Machine) removeExpired(seq uint64, now int64, r *Result) error {
 	last := ""
 	if m.cfg.SubjectDeleteMarkerTTL > 0 && !m.cfg.Sealed {
@@ -379,7 +378,7 @@ func (m *Machine) expireAged(c *command.Expire, r *Result) error {
 		}
 		return nil
 	}
-	// Maximum age does not apply to what is below young.
+	// Maximum age applies to no message below agingFrom.
 	for seq := max(st.First, m.ttls.agingFrom); ; {
 		if _, never := m.ttls.never[seq]; never && seq < c.Below {
 			seq++
@@ -387,7 +386,7 @@ func (m *Machine) expireAged(c *command.Expire, r *Result) error {
 		}
 		msg, err := m.store.LoadNext(storage.Filter{}, seq)
 		if bad, damaged := storage.Damaged(err); damaged {
-			// Its time cannot be told but by those around it.
+			// Its timestamp is unreadable, so it expires with its neighbours.
 			msg, err = storage.Message{Seq: bad}, nil
 		}
 		if errors.Is(err, storage.ErrEOF) || err == nil && msg.Seq >= c.Below {

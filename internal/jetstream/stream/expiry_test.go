@@ -11,8 +11,8 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// Whatever is announced as due goes when it is due, under every configuration:
-// what stayed would have the log written for it for ever.
+// Under every configuration, an Expire record removes everything that is due. A message that stayed
+// due would cause Expire records forever.
 func TestNothingStaysDue(t *testing.T) {
 	ttls := []string{"", "", "1s", "5s", "never", "1m"}
 	for seed := range uint64(300) {
@@ -26,7 +26,7 @@ func TestNothingStaysDue(t *testing.T) {
 		})
 		now, ahead, told := int64(0), int64(0), rnd.IntN(2) == 0
 		for step := range 100 {
-			if told && rnd.IntN(10) == 0 { // the wall clock is set
+			if told && rnd.IntN(10) == 0 { // the wall clock jumps
 				by := rnd.Int64N(1000*sec) - 500*sec
 				now, ahead = now+by, ahead-by
 				apply(t, m, (&command.Expire{Time: now, Aged: now + ahead}).AppendTo(nil))
@@ -69,8 +69,7 @@ func TestNothingStaysDue(t *testing.T) {
 	}
 }
 
-// The messages of a sealed stream end with their time to live, and leave nothing
-// behind.
+// In a sealed stream, messages still expire by their TTL and leave no marker.
 func TestSealedStreamExpires(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) {
 		c.AllowMsgTTL, c.AllowRollup, c.SubjectDeleteMarkerTTL, c.MaxMsgsPer = true, true, time.Minute, 1

@@ -8,12 +8,12 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// ended are fast batches that a refused message has ended. Others of them may have been on
-// their way through the log by then, and are not to be stored behind the gap. A batch
-// has a place of its own for as long as any is, so that one for each place is enough.
+// ended holds the fast batches that a refused message has ended. Later messages of such a batch may
+// already be in the log, and must not be stored after the gap. A batch keeps its slot while any of
+// its messages is in flight, so one entry per slot is enough.
 type ended struct {
-	batches map[uint64]uint64 // by place
-	dirty   bool              // no checkpoint has them
+	batches map[uint64]uint64 // batch number by slot
+	dirty   bool              // changed since the last checkpoint
 }
 
 func (e *ended) has(batch uint64) bool { return e.batches[batch%command.FastSlots] == batch }
@@ -51,8 +51,8 @@ func (e *ended) decode(b []byte) bool {
 	return true
 }
 
-// fast stores a message of a fast batch. The first that is refused ends its batch, if
-// messages before it matter.
+// fast stores a message of a fast batch. A refused message ends its batch, unless the batch accepts
+// gaps.
 func (m *Machine) fast(c *command.Fast, r *Result) error {
 	if c.Batch == 0 {
 		return m.publish(&c.Publish, true, r)

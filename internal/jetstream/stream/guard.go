@@ -8,15 +8,16 @@ import (
 	"petiole/storage"
 )
 
-// What limits and age may remove of what hubs lack: nothing, where an export wants that. What they
-// do remove is counted.
+// guards reports whether an export forbids limits and maximum age to remove messages that its hub
+// lacks. For other exports, countDropped counts such removals.
 
 func guards(h *hold) bool { return h.Rules&command.HoldLimits != 0 }
 
 // guarded reports whether limits may not remove a message.
 func (m *Machine) guarded(seq uint64) bool { return len(m.holds.list) > 0 && m.held(seq, guards) }
 
-// guardedFrom returns from where on maximum age removes nothing, as an export may want it.
+// guardedFrom returns the first sequence that an export protects from maximum age, or
+// math.MaxUint64.
 func (m *Machine) guardedFrom() uint64 {
 	from := uint64(math.MaxUint64)
 	for i := range m.holds.list {
@@ -51,8 +52,8 @@ func (m *Machine) firstHeld(h *hold) uint64 {
 	return msg.Seq
 }
 
-// full returns which limit a message exceeds that could only be kept by removing what an export
-// wants kept. A stream may exceed its limit by one message.
+// full returns the limit that a new message exceeds, if making space for it would remove a guarded
+// message. A stream may exceed its limit by one message.
 func (m *Machine) full(subj string, size uint64, b *staged) (limit, error) {
 	if len(m.holds.list) == 0 || m.firstRules() {
 		return "", nil
@@ -83,7 +84,8 @@ func (m *Machine) full(subj string, size uint64, b *staged) (limit, error) {
 	return exceeds, nil
 }
 
-// countDropped notes what limits are about to remove, from one sequence to another.
+// countDropped counts the messages from first through last, which limits are about to remove. For
+// each export, it counts the ones that the hub lacks as lost.
 func (m *Machine) countDropped(first, last uint64) {
 	m.removed.Dropped += last + 1 - first
 	m.removed.DroppedAt = last

@@ -33,7 +33,7 @@ const (
 	headerKVOp   = "KV-Operation"
 )
 
-// headers is what a publish's header block asks of the stream.
+// headers holds the parsed JetStream headers of a publish.
 type headers struct {
 	msgID          string
 	expectedStream string
@@ -47,8 +47,8 @@ type headers struct {
 	ttl            string
 	scheduler      string     // subject of a schedule that the message ends
 	scheduleNext   string     // "purge" with scheduler
-	batch          bool       // says that it belongs to a batch
-	refused        *api.Error // asks for what the server does not do
+	batch          bool       // the message has an atomic batch ID
+	refused        *api.Error // error for a header that requests an unsupported feature
 }
 
 var (
@@ -56,9 +56,8 @@ var (
 	natsPrefix = []byte("Nats-")
 )
 
-// parseHeaders reads the block. Lines that do not begin with "Nats-" cost one
-// comparison. Names are compared as they are written, as NATS servers do, and of a
-// header that is there twice the first counts.
+// parseHeaders parses a header block. Lines that do not start with "Nats-" cost one comparison.
+// Names are case-sensitive, as in nats-server. If a header appears twice, the first one counts.
 func parseHeaders(block []byte) (h headers) {
 	var seen uint16
 	// once reports whether a header counts: it is the first of its name, and has a value.
@@ -147,7 +146,7 @@ func parseHeaders(block []byte) (h headers) {
 	return h
 }
 
-// parseSeq reads a sequence; what is not a number never equals one.
+// parseSeq parses an expected sequence. An invalid number yields a value that matches no sequence.
 func parseSeq(s string) (uint64, bool) {
 	v, err := strconv.ParseUint(s, 10, 64)
 	if err != nil {
@@ -160,8 +159,8 @@ func parseSeq(s string) (uint64, bool) {
 // the stream's maximum age.
 const neverTTL = time.Duration(-1)
 
-// parseTTL reads a Nats-TTL value: "never", a duration, or whole seconds. The
-// least is one second; zero means "none".
+// parseTTL parses a Nats-TTL value: "never", a duration, or whole seconds. The minimum is one
+// second, and zero means no TTL.
 func parseTTL(s string) (time.Duration, bool) {
 	if strings.EqualFold(s, "never") {
 		return neverTTL, true
@@ -192,8 +191,8 @@ func headerTTL(block []byte) time.Duration {
 	return 0
 }
 
-// isMarker reports whether a message stands for the absence of others, so that
-// no marker is due when it expires.
+// isMarker reports whether a message is a delete or purge marker. Its expiry must not create
+// another marker.
 func isMarker(block []byte) bool {
 	if _, ok := wire.HeaderValue(block, headerMarker); ok {
 		return true
@@ -202,7 +201,7 @@ func isMarker(block []byte) bool {
 	return ok && string(op) == "PURGE"
 }
 
-// rollsUp reports whether a message replaces those of its subject.
+// rollsUp reports whether a header block requests a subject rollup.
 func rollsUp(block []byte) bool {
 	if !bytes.Contains(block, []byte(HeaderRollup)) {
 		return false
@@ -211,7 +210,8 @@ func rollsUp(block []byte) bool {
 	return string(v) == "sub"
 }
 
-// schedules returns why a message that would end a schedule is refused: there are none.
+// schedules returns the error for a message with scheduler headers. This server does not support
+// schedules.
 func (h *headers) schedules(on string) *api.Error {
 	switch {
 	case h.scheduler == "" && h.scheduleNext == "":

@@ -14,7 +14,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// reopen returns the machine as a restart finds it.
+// reopen returns the machine as a restart would restore it.
 func reopen(t *testing.T, m *Machine) *Machine {
 	t.Helper()
 	m.store.Freeze(storage.LSN(1), m.Changes())
@@ -32,8 +32,8 @@ func reopen(t *testing.T, m *Machine) *Machine {
 	return again
 }
 
-// What hubs have goes in pieces, and a restart between them goes on with that, and with whatever
-// else was being removed.
+// Released messages are removed in pieces. A restart between pieces resumes that removal and any
+// other.
 func TestFreeingOutlastsRestart(t *testing.T) {
 	m := newMachine(t, nil)
 	m.Cut(2)
@@ -53,8 +53,8 @@ func TestFreeingOutlastsRestart(t *testing.T) {
 	}
 }
 
-// An older version of the program knows no exports that hold messages: what it took and removed
-// stays so when its records are replayed.
+// An older version ignores holds. Replaying its records must accept and remove the same messages as
+// it did.
 func TestOlderRecordsIgnoreHolds(t *testing.T) {
 	for name, c := range map[string]struct {
 		retention api.RetentionPolicy
@@ -86,7 +86,7 @@ func TestOlderRecordsIgnoreHolds(t *testing.T) {
 	}
 }
 
-// Messages that are not for the hub get no older than others of their stream.
+// Messages outside an export still expire at the stream's maximum age.
 func TestHoldAgesOthers(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.MaxAge = time.Minute })
 	apply(t, m, holdOf("A", 0, command.HoldLimits, "pos.>"))
@@ -111,7 +111,7 @@ func TestHoldAgesOthers(t *testing.T) {
 	expire(5)
 }
 
-// A message that takes the place of a smaller one of its subject needs room like others.
+// A message that replaces a smaller one on its subject still needs space.
 func TestReplacingNeedsRoom(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.MaxMsgsPer, c.MaxBytes = 1, 2000 })
 	apply(t, m, holdOf("A", 0, command.HoldLimits))
@@ -129,7 +129,7 @@ func TestReplacingNeedsRoom(t *testing.T) {
 	}
 }
 
-// What is consumed is known to a file that is made anew, also when the last export has just ended.
+// A rebuilt file keeps the consumed marks, even if the last export has just ended.
 func TestConsumedOutlastsRepair(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.Retention = api.WorkQueuePolicy })
 	apply(t, m, holdOf("A", 0, 0))
@@ -145,8 +145,8 @@ func TestConsumedOutlastsRepair(t *testing.T) {
 	}
 }
 
-// Where one hub is far behind, what another one gets does not have the stream looked through from
-// the beginning each time: that would never come to an end.
+// While one hub lags far behind, progress at another hub must not restart the sweep from the
+// beginning. Otherwise the sweep would never finish.
 func TestReleaseGoesOn(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.Retention = api.WorkQueuePolicy })
 	apply(t, m, holdOf("A", 0, 0))
@@ -161,7 +161,8 @@ func TestReleaseGoesOn(t *testing.T) {
 	}
 }
 
-// Where consumers get a say while what hubs have is being removed, the rest is theirs.
+// If the retention policy changes to one that consumers control, the removal of released messages
+// stops.
 func TestFreeingEndsWithRetention(t *testing.T) {
 	m := newMachine(t, nil)
 	m.Cut(2)
@@ -186,7 +187,8 @@ func TestFreeingEndsWithRetention(t *testing.T) {
 	}
 }
 
-// What a hub adds to a message does not make it too large: the edge lets it go.
+// The hub's annotation does not count against max_msg_size. Otherwise the hub would drop a message
+// that the edge then removes.
 func TestAnnotationIsExemptFromMaxMsgSize(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.MaxMsgSize = 10 })
 	c := command.Ingest{

@@ -14,38 +14,41 @@ import (
 	"petiole/storage"
 )
 
-// An export holds messages until its hub has them. Where consumers decide what a stream
-// keeps, it is one more that has to be done with a message; a work queue remembers which
-// messages are consumed and held, so that nobody gets them again. A stream that was made for
-// the export alone is emptied by it. What the limits of other streams may remove the export says.
+// An export holds messages until its hub has stored them. The effect of a hold depends on the
+// stream:
 //
-//	hub has it ── Hold, one record for many ──► may go, if consumers say so, too
+//   - With interest or work-queue retention, the export acts like one more consumer. A work queue
+//     remembers which held messages are consumed, so that they are not delivered again.
+//   - A capture stream exists only for its exports, and removes each message that they release.
+//   - In other streams, the export's rules decide whether limits may remove held messages.
+//
+//	hub has stored it ── Hold, one record for many ──► removable, once consumers agree
 
 // KeyHolds is the key of the holds in the keyed state.
 const KeyHolds = "holds"
 
-// holds are those of a stream.
+// holds is the state of all of a stream's holds.
 type holds struct {
 	list     []hold
-	consumed spans // of a work queue: held, and of no use to consumers
-	dirty    bool  // no checkpoint has them
-	counted  bool  // no checkpoint has their counts
+	consumed spans // work queue: consumed messages that an export still holds
+	dirty    bool  // changed since the last checkpoint
+	counted  bool  // a taken count changed since the last checkpoint
 }
 
 type hold struct {
 	command.Hold
-	// lost is how many messages limits have removed that the hub lacked, the last of them at
-	// lostAt.
+	// lost counts the messages that limits removed before the hub had them. lostAt is the sequence
+	// of the last one.
 	lost, lostAt uint64
 	taken        uint64 // see tally.go
-	// begins is up to where no message is lacked, and found says that the one there is. Both
-	// follow from what is stored.
+	// begins and found cache the result of firstHeld. No message below begins is held, and found is
+	// set if the message at begins is. Neither is saved.
 	begins uint64
 	found  bool
-	copies copies // if the export has a keep
+	copies copies // used if the export has a keep duration
 }
 
-// covers reports whether the export has messages on a subject.
+// covers reports whether the export includes a subject.
 func (h *hold) covers(subj string) bool {
 	return len(h.Subjects) == 0 || slices.ContainsFunc(h.Subjects, func(p string) bool { return subject.Matches(p, subj) })
 }
@@ -53,8 +56,8 @@ func (h *hold) covers(subj string) bool {
 // filter selects the messages of the export.
 func (h *hold) filter() storage.Filter { return storage.Filter{Patterns: h.Subjects} }
 
-// Holds returns the exports that hold messages, by their names at the hub. The list is not to
-// be changed. By the first rules none does.
+// Holds returns the stream's holds, sorted by the name of their stream at the hub. The caller must
+// not modify them. Under the first rules there are no holds.
 func (m *Machine) Holds() []command.Hold {
 	if m.firstRules() {
 		return nil
@@ -66,8 +69,8 @@ func (m *Machine) Holds() []command.Hold {
 	return list
 }
 
-// LostBy returns how many messages of an export limits have removed that its hub lacks, and
-// the sequence of the last one.
+// LostBy returns how many of an export's messages limits removed before the hub had them, and the
+// sequence of the last one.
 func (m *Machine) LostBy(to string) (n, last uint64) {
 	for i := range m.holds.list {
 		if h := &m.holds.list[i]; h.To == to {
@@ -77,10 +80,10 @@ func (m *Machine) LostBy(to string) (n, last uint64) {
 	return 0, 0
 }
 
-// Consumed reports whether a message waits for a hub only.
+// Consumed reports whether a work-queue message is consumed and kept only for an export.
 func (m *Machine) Consumed(seq uint64) bool { return m.holds.consumed.has(seq) }
 
-// ConsumedIn returns the sequences from seq on of which some wait for a hub only, ascending.
+// ConsumedIn returns the ascending spans of consumed messages that end at or after seq.
 func (m *Machine) ConsumedIn(seq uint64) []storage.Span { return m.holds.consumed.from(seq) }
 
 // Outbox reports whether the stream is a work queue that an export empties.
@@ -95,19 +98,20 @@ func (m *Machine) Sent(seq uint64, subj string) bool {
 	})
 }
 
-// holdsNew reports whether an export wants a message that is being stored.
+// holdsNew reports whether any export includes a new message's subject.
 func (m *Machine) holdsNew(subj string) bool {
 	return slices.ContainsFunc(m.holds.list, func(h hold) bool { return h.covers(subj) })
 }
 
-// held reports whether an export that f selects holds a message. The first rules know of none:
-// what an older version of the program has removed is gone, and what it took has been acknowledged.
+// held reports whether an export that f selects holds a message. It returns false under the first
+// rules, which had no holds: replay must remove and accept the same messages as the older version
+// did.
 func (m *Machine) held(seq uint64, f func(*hold) bool) bool {
 	return !m.firstRules() && m.lacks(seq, f)
 }
 
-// lacks reports whether the hub of an export that f selects lacks a message. One that is damaged
-// it lacks: what it was cannot be told.
+// lacks reports whether the hub of an export that f selects lacks a message. An unreadable message
+// counts as part of every export, because its subject is unknown.
 func (m *Machine) lacks(seq uint64, f func(*hold) bool) bool {
 	return m.exports(seq, func(h *hold) bool { return seq > h.Through && f(h) })
 }
@@ -142,7 +146,7 @@ func (m *Machine) exports(seq uint64, f func(*hold) bool) bool {
 
 func anyHold(*hold) bool { return true }
 
-// hold takes what an export says.
+// hold applies a Hold command.
 func (m *Machine) hold(c *command.Hold, r *Result) error {
 	if evict, ok := c.Evict(); ok {
 		return m.evict(evict, r)
@@ -150,7 +154,7 @@ func (m *Machine) hold(c *command.Hold, r *Result) error {
 	hs := &m.holds
 	i, found := slices.BinarySearchFunc(hs.list, c.To, func(h hold, to string) int { return strings.Compare(h.To, to) })
 	st := m.store.State()
-	from, to := c.Through, min(c.Through, st.Last) // what may go now
+	from, to := c.Through, min(c.Through, st.Last) // the range that this record releases
 	switch {
 	case c.Rules&command.HoldEnds != 0:
 		if !found {
@@ -190,7 +194,7 @@ func (m *Machine) hold(c *command.Hold, r *Result) error {
 	for i := range hs.list {
 		low = min(low, hs.list[i].released())
 	}
-	if s := hs.consumed.from(0); len(s) > 0 && s[0].First <= low { // an older version of the program may have left some
+	if s := hs.consumed.from(0); len(s) > 0 && s[0].First <= low { // an older version may have left released messages behind
 		from = min(from, s[0].First-1)
 	}
 	r.Released = storage.Span{First: max(from+1, st.First), Last: to}
@@ -200,16 +204,16 @@ func (m *Machine) hold(c *command.Hold, r *Result) error {
 	return m.enforceTotals(0, r)
 }
 
-// free removes what all exports have, if the stream is there for them.
+// free removes the messages that all exports have released, if the stream is a capture stream.
 func (m *Machine) free(r *Result) error {
 	frees, below := false, uint64(math.MaxUint64)
-	limits := m.cfg.Retention == api.LimitsPolicy // otherwise consumers have a say
+	limits := m.cfg.Retention == api.LimitsPolicy // otherwise consumers also decide
 	for i := range m.holds.list {
 		h := &m.holds.list[i]
 		frees = frees || h.Rules&command.HoldFrees != 0
 		below = min(below, h.released()+1)
 	}
-	for i := range m.removals.list { // a hub may have gone back
+	for i := range m.removals.list { // update a running removal: a hub's position may have moved back
 		if rm := &m.removals.list[i]; rm.kind == removeFreed {
 			if !frees || !limits {
 				below = 0
@@ -233,8 +237,8 @@ func (m *Machine) free(r *Result) error {
 	return nil
 }
 
-// keeps reports whether an export holds a message that consumers are done with, and then takes
-// note of that.
+// keeps reports whether an export holds a message that consumers no longer need. In a work queue it
+// then marks the message as consumed.
 func (m *Machine) keeps(seq uint64) bool {
 	if len(m.holds.list) == 0 || m.firstRules() || !m.store.Has(seq) || !m.exports(seq, func(h *hold) bool { return seq > h.released() }) {
 		return false
@@ -243,14 +247,15 @@ func (m *Machine) keeps(seq uint64) bool {
 		m.holds.dirty = true
 		if m.obs != nil {
 			if msg, err := m.store.Load(seq); err == nil {
-				m.obs.Removed(seq, msg.Subject) // to them it is
+				m.obs.Removed(seq, msg.Subject) // consumers treat the message as removed
 			}
 		}
 	}
 	return true
 }
 
-// drop forgets that a message is consumed, as it is being removed. It reports whether it was.
+// drop clears the consumed mark of a message that is being removed. It reports whether the mark was
+// set.
 func (m *Machine) drop(seq uint64) bool {
 	if len(m.holds.consumed) == 0 || !m.holds.consumed.remove(seq) {
 		return false
@@ -259,15 +264,15 @@ func (m *Machine) drop(seq uint64) bool {
 	return true
 }
 
-// pruneConsumed forgets consumed messages below the first one, which a purge leaves behind.
-// It is part of Apply, because replicas make their checkpoints at different records.
+// pruneConsumed drops the consumed marks below the stream's first sequence, which a purge leaves
+// behind. It runs in Apply, because replicas checkpoint at different records.
 func (m *Machine) pruneConsumed() {
 	if hs := &m.holds; len(hs.consumed) > 0 && hs.consumed.forget(m.store.State().First) {
 		hs.dirty = true
 	}
 }
 
-// holdsVersion begins the keyed state of holds.
+// holdsVersion is the first byte of the encoded holds.
 const holdsVersion = 1
 
 func (hs *holds) appendTo(dst []byte) []byte {

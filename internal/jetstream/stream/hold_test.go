@@ -16,7 +16,7 @@ func holdOf(to string, through uint64, rules command.HoldRules, subjects ...stri
 	return (&command.Hold{To: to, Through: through, Rules: rules, Subjects: subjects}).AppendTo(nil)
 }
 
-// What a stream keeps for hubs, and when it goes.
+// TestHolds checks which messages a stream keeps for exports, and when it removes them.
 func TestHolds(t *testing.T) {
 	publish := func(m *Machine, n int) (refused int) {
 		for i := range n {
@@ -58,7 +58,7 @@ func TestHolds(t *testing.T) {
 
 	m = newMachine(t, func(c *api.StreamConfig) { c.MaxMsgs = 3 })
 	apply(t, m, holdOf("A", 1, 0, "s.1"))
-	publish(m, 7) // 2, 4 and 6 are for the hub
+	publish(m, 7) // 2, 4 and 6 are exported
 	if n, last := m.LostBy("A"); n != 2 || last != 4 {
 		t.Errorf("%d messages lost, the last is %d; want 2 and 4", n, last)
 	}
@@ -82,8 +82,8 @@ func TestHolds(t *testing.T) {
 	}
 }
 
-// A message of a work queue goes when it is consumed and all hubs have it, whatever comes first,
-// and across restarts.
+// A work queue removes a message once it is consumed and all hubs have it, in either order and
+// across restarts.
 func TestHeldQueue(t *testing.T) {
 	for seed := range uint64(200) {
 		rnd := rand.New(rand.NewPCG(seed, 3))
@@ -109,7 +109,7 @@ func TestHeldQueue(t *testing.T) {
 				to := []string{"A", "B"}[rnd.IntN(2)]
 				through[to] += rnd.Uint64N(last - through[to] + 1)
 				r := apply(t, m, holdOf(to, through[to], 0, subjects[to]...))
-				for seq := r.Released.First; seq <= r.Released.Last; seq++ { // its owner does that
+				for seq := r.Released.First; seq <= r.Released.Last; seq++ { // in production the replica does this
 					if m.Consumed(seq) {
 						if err := m.Acked(seq); err != nil {
 							t.Fatal(err)

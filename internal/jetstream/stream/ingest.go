@@ -15,25 +15,23 @@ import (
 	"petiole/sync/frame"
 )
 
-// ErrFull says that the stream refuses new messages because it is full. Of a batch
-// it has taken what the position tells.
+// ErrFull reports that the stream is full and refuses new messages. The returned position shows how
+// much of the batch was stored.
 var ErrFull = errors.New("stream is full")
 
 // posKey is the key of an edge's stream, without PrefixPos.
 func posKey(edge string, uid [16]byte) string { return edge + "/" + hex.EncodeToString(uid[:]) }
 
-// Position returns how far the stream has what an edge's stream holds. The
-// position is immutable.
+// Position returns how far this stream has stored an edge's stream. The position is immutable.
 func (m *Machine) Position(edge string, uid [16]byte) (*command.Position, bool) {
 	p, ok := m.positions[posKey(edge, uid)]
 	return p, ok
 }
 
-// Filled reports whether an edge has sent the stream anything.
+// Filled reports whether the stream has received a batch from any edge.
 func (m *Machine) Filled() bool { return len(m.positions) > 0 }
 
-// Past returns how far earlier incarnations of an export had come when others
-// took their place, oldest first. The slice is immutable.
+// Past returns the ends of an export's earlier incarnations, oldest first. The slice is immutable.
 func (m *Machine) Past(edge string, uid [16]byte) []command.IncarnationEnd {
 	return m.past[posKey(edge, uid)]
 }
@@ -49,9 +47,8 @@ func (m *Machine) Positions(fn func(edge string, uid [16]byte, p *command.Positi
 	}
 }
 
-// RestorePosition puts a copy of a position in the place of one that is missing,
-// or is older; it reports whether it has. The key is without PrefixPos. It is
-// for the time between New and the first record.
+// RestorePosition installs a backup copy of a position if the current one is missing or older, and
+// reports whether it did. key excludes PrefixPos. Call it only between New and the first record.
 func (m *Machine) RestorePosition(key string, p *command.Position) bool {
 	had := m.positions[key]
 	if had != nil && (had.Incarnation > p.Incarnation || had.Incarnation == p.Incarnation && had.Through >= p.Through) {
@@ -120,7 +117,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 		if err != nil {
 			return err
 		}
-		if r.Err != nil { // the stream has no room for it: what was before is taken
+		if r.Err != nil { // the stream is full: keep the messages before this one
 			next.Through = c.Msgs[i].Seq - 1
 			break
 		}
@@ -159,9 +156,9 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 	return nil
 }
 
-// ingestMsg stores one message that an edge has sent, as the stream's settings want
-// it. It reports false if they leave it out; if there is no room, r.Err says so. sent is its size without
-// what the hub has added: nobody loses a message by that.
+// ingestMsg stores one message from an edge, subject to the stream's settings. It returns false if
+// the settings reject the message, and also sets r.Err if the stream is full. sent is the message's
+// size without the hub's annotation, so that the annotation never makes a message too large.
 func (m *Machine) ingestMsg(in *command.IngestMsg, sent int, r *Result) (stored bool, err error) {
 	p := prepared{msg: storage.Message{Time: max(in.Time, m.lastTime), Subject: in.Subject, Header: in.Header, Data: in.Data}}
 	if !m.firstRules() {
@@ -190,7 +187,8 @@ func (m *Machine) ingestMsg(in *command.IngestMsg, sent int, r *Result) (stored 
 	if err := m.rollUp(&p); err != nil {
 		return false, err
 	}
-	// It is stored now, whatever the edge's time; the record before has told when that is.
+	// The message's age counts from now, not from the edge's timestamp. The previous record logged
+	// the time.
 	if err := m.append(&p.msg, m.ages.now, p.ttl); err != nil {
 		return false, err
 	}
@@ -200,33 +198,34 @@ func (m *Machine) ingestMsg(in *command.IngestMsg, sent int, r *Result) (stored 
 	return true, m.settle(&p, prev, r)
 }
 
-// Need is what a message that an edge sends wants room for.
+// Need describes the space that a message from an edge requires.
 type Need struct {
-	Subject string // as the edge has it
+	Subject string // subject before the stream's transform
 	Size    uint64
 	RollsUp bool
 }
 
-// NeedOf returns what the message of a batch needs.
+// NeedOf returns the Need of message i of a batch.
 func NeedOf(c *command.Ingest, i int) Need {
 	in := c.Annotation.On(&c.Msgs[i])
 	msg := storage.Message{Subject: in.Subject, Header: in.Header, Data: in.Data}
 	return Need{Subject: in.Subject, Size: msg.Size(), RollsUp: rollsUp(in.Header)}
 }
 
-// Fits reports whether the stream would take the message now, or leave it out.
+// Fits reports whether the stream would store or skip the message now, rather than return ErrFull.
 func (m *Machine) Fits(n Need) bool {
 	if m.cfg.Sealed {
 		return false
 	}
 	exceeded, err := m.admit(m.cfg.Rehome(m.mapped(n.Subject, 0, 1)), n.Size, n.RollsUp && m.rollsUp(), nil)
-	return err != nil || exceeded == "" || exceeded == maxMsgsPer // what is wrong the record is to meet
+	return err != nil || exceeded == "" || exceeded == maxMsgsPer // leave any error for Apply to handle
 }
 
-// rollsUp reports whether messages of edges may replace those of their subject.
+// rollsUp reports whether the stream honours rollup headers in messages from edges.
 func (m *Machine) rollsUp() bool { return m.cfg.AllowRollup && !m.cfg.DenyPurge }
 
-// overfull is how the first rules judge a batch: as a whole, by its size.
+// overfull reports whether a batch exceeds the limits under the first rules, which check it as a
+// whole.
 func (m *Machine) overfull(c *command.Ingest) bool {
 	if m.cfg.Discard != api.DiscardNew {
 		return false
@@ -240,8 +239,8 @@ func (m *Machine) overfull(c *command.Ingest) bool {
 		m.cfg.MaxBytes > 0 && st.Bytes+size > uint64(m.cfg.MaxBytes)
 }
 
-// covers reports whether gaps and messages together are every sequence from
-// First through Through, once and in order.
+// covers reports whether the gaps and messages together cover every sequence from First through
+// Through, once and in order.
 func covers(c *command.Ingest) bool {
 	next, g, i := c.First, 0, 0
 	for next <= c.Through && next != 0 {
@@ -259,11 +258,11 @@ func covers(c *command.Ingest) bool {
 	return i == len(c.Msgs) && g == len(c.Gaps) && c.First <= c.Through
 }
 
-// MaxPositions bounds the positions kept of one edge: a stream that it creates anew
-// over and over, or keeps in memory only, takes a new one each time.
+// MaxPositions limits the positions kept per edge. An edge's stream needs a new position each time
+// it is recreated, which for a memory stream is every restart.
 const MaxPositions = 256
 
-// Lives returns how many positions there are of an edge.
+// Lives returns the number of positions kept for an edge.
 func (m *Machine) Lives(edge string) (n int) {
 	for key := range m.positions {
 		if isPositionOf(key, edge) {
@@ -273,7 +272,7 @@ func (m *Machine) Lives(edge string) (n int) {
 	return n
 }
 
-// StoredOf returns how many messages the stream has stored of each of an edge's streams.
+// StoredOf returns the number of messages stored from each of an edge's streams, by UID.
 func (m *Machine) StoredOf(edge string) map[[16]byte]uint64 {
 	stored := map[[16]byte]uint64{}
 	for key, p := range m.positions {
@@ -291,8 +290,8 @@ func isPositionOf(key, edge string) bool {
 	return strings.HasPrefix(key, edge) && len(key) == len(edge)+1+2*16
 }
 
-// touchPosition makes a position one of those that are forgotten last: its export is in use,
-// though nothing new may have come for long.
+// touchPosition marks a position as recently used, so that it is pruned last. Its export is active,
+// even if it has sent nothing new for a long time.
 func (m *Machine) touchPosition(key string) {
 	if p := m.positions[key]; p.Updated < m.lastTime {
 		again := *p
@@ -302,8 +301,8 @@ func (m *Machine) touchPosition(key string) {
 	}
 }
 
-// prunePositions makes room for one more position of an edge: it drops those that
-// have not moved for the longest time.
+// prunePositions makes room for one more position of an edge by dropping the least recently used
+// ones.
 func (m *Machine) prunePositions(edge string) {
 	var lives []string
 	for key := range m.positions {

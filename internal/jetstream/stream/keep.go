@@ -8,36 +8,36 @@ import (
 	"petiole/storage"
 )
 
-// An export with a keep holds each message for that long after its delivery, so that a hub that
-// is restored from a backup can fetch it again.
+// An export with a keep duration holds each message for that long after the hub has stored it. A
+// hub that is restored from a backup can then fetch the message again.
 //
 //	       released             Through
 //	 ─────────┤────────────────────┤──────────────►  sequences
-//	 may go      kept copies          unsent
+//	 removable   kept copies          unsent
 //
-// A Hold record moves Through, and an Expire record moves released. Copies give way to new
-// messages: see evict.go.
+// A Hold record moves Through, and an Expire record moves released. Copies are evicted when new
+// messages need the space; see evict.go.
 
 // KeyCopies is the key of the delivery times in the keyed state.
 const KeyCopies = "copies"
 
-// keepSteps is how many delivery times an export remembers for one keep. A copy stays for up to
-// one step longer than asked.
+// keepSteps is the number of delivery times that an export stores per keep duration. A copy stays
+// for up to one step longer than configured.
 const keepSteps = 64
 
-// copies says since when the hub has the messages that an export keeps.
+// copies tracks when the hub received the messages that an export keeps.
 type copies struct {
 	released   uint64
 	deliveries []delivery // after released, ascending
 }
 
-// delivery says that the hub had the messages through a sequence by a time of the age clock.
+// delivery records that the hub had all messages up to through by the age clock time at.
 type delivery struct {
 	through uint64
 	at      int64
 }
 
-// released returns the sequence through which the export needs no message any more.
+// released returns the highest sequence that the export no longer holds.
 func (h *hold) released() uint64 {
 	if h.Rules.Keep() > 0 {
 		return h.copies.released
@@ -45,8 +45,8 @@ func (h *hold) released() uint64 {
 	return h.Through
 }
 
-// deliver notes the hub's position. After a hub has gone back, the keep of the messages that it
-// lacks begins again with their next delivery.
+// deliver records the hub's new position. If the position has moved back, the keep duration of the
+// missing messages restarts with their next delivery.
 func (k *copies) deliver(c *command.Hold, now int64) {
 	keep := c.Rules.Keep()
 	if keep == 0 {
@@ -68,7 +68,7 @@ func (k *copies) deliver(c *command.Hold, now int64) {
 	}
 }
 
-// nextRelease returns when the keep of the next copies ends, by the age clock.
+// nextRelease returns the age clock time at which the next copies are released.
 func (m *Machine) nextRelease() (next int64, ok bool) {
 	for i := range m.holds.list {
 		h := &m.holds.list[i]
@@ -82,7 +82,7 @@ func (m *Machine) nextRelease() (next int64, ok bool) {
 	return next, ok
 }
 
-// releaseCopies releases the copies whose keep has ended.
+// releaseCopies releases the copies whose keep duration has passed.
 func (m *Machine) releaseCopies(r *Result) error {
 	var span storage.Span
 	for i := range m.holds.list {
@@ -104,10 +104,11 @@ func (m *Machine) releaseCopies(r *Result) error {
 	return m.free(r)
 }
 
-// copiesVersion begins the keyed state of copies.
+// copiesVersion is the first byte of the encoded copies.
 const copiesVersion = 1
 
-// appendCopies appends nothing if no export has a keep. For each one that has:
+// appendCopies encodes the copies of each export that has a keep duration, as below. It appends
+// nothing if there is no such export.
 //
 //	name released count {through at}…
 func (hs *holds) appendCopies(dst []byte) []byte {
@@ -129,7 +130,8 @@ func (hs *holds) appendCopies(dst []byte) []byte {
 	return dst
 }
 
-// decodeCopies completes the decoded holds. It skips those that an older version has changed.
+// decodeCopies adds the copies to the decoded holds. It skips holds that an older version has
+// changed.
 func (hs *holds) decodeCopies(b []byte) bool {
 	b, ok := b[1:], b[0] == copiesVersion
 	next := func() uint64 {

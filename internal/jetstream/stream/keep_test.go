@@ -23,7 +23,7 @@ func newKeeper(t *testing.T, tweak func(*api.StreamConfig)) *keeper {
 	return k
 }
 
-// pass lets time go by, and applies the expiries that are due.
+// pass advances the clock and applies the expiries that are due.
 func (k *keeper) pass(d time.Duration) {
 	k.now += int64(d)
 	k.do((&command.Expire{Time: k.now, Aged: k.now}).AppendTo(nil))
@@ -61,7 +61,8 @@ func (k *keeper) restart() {
 	}
 }
 
-// A keep counts from the delivery, in a capture stream and in one that ages its messages.
+// The keep duration counts from the delivery to the hub, both in a capture stream and in a stream
+// with a maximum age.
 func TestKeepCountsFromDelivery(t *testing.T) {
 	for name, frees := range map[string]command.HoldRules{"capture": command.HoldFrees, "maximum age": 0} {
 		t.Run(name, func(t *testing.T) {
@@ -83,7 +84,7 @@ func TestKeepCountsFromDelivery(t *testing.T) {
 			k.want("within the keep", 1, 2, 3, 4)
 			k.pass(3 * time.Minute)
 			k.want("after the first keep", 2, 3, 4)
-			k.do(holdOf("A", 2, rules)) // the hub is restored
+			k.do(holdOf("A", 2, rules)) // the hub is restored from a backup
 			k.pass(2 * time.Hour)
 			k.want("the hub lacks one again", 3, 4)
 			k.do(holdOf("A", 4, rules))
@@ -106,7 +107,8 @@ func TestKeepRemembersFewDeliveries(t *testing.T) {
 	}
 }
 
-// Copies give way at the stream's own limits, and messages that a consumer or the hub lacks do not.
+// The stream's own limits evict kept copies, but not messages that a consumer or the hub still
+// needs.
 func TestCopiesGiveWay(t *testing.T) {
 	for name, discard := range map[string]api.DiscardPolicy{"new": api.DiscardNew, "old": api.DiscardOld} {
 		t.Run(name, func(t *testing.T) {
@@ -130,7 +132,8 @@ func TestCopiesGiveWay(t *testing.T) {
 	}
 }
 
-// A copy that only a keep saves from the maximum age gives way, and a younger message does not.
+// A copy past the maximum age that only the keep duration retains is evicted. A younger message is
+// not.
 func TestAgedCopiesGiveWay(t *testing.T) {
 	k := newKeeper(t, func(c *api.StreamConfig) { c.MaxAge, c.MaxMsgs, c.Discard = time.Minute, 3, api.DiscardNew })
 	k.publish(1)

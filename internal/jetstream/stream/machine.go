@@ -1,7 +1,6 @@
-// Package stream is the state machine of one stream: what a record of the log
-// does to the messages, the window of message ids and the positions of edges.
-// It is pure: the same records applied to the same store give the same state
-// and the same results. It knows neither clocks nor connections.
+// Package stream is the state machine of one stream. It applies log records to the messages, the
+// duplicate window and the positions of edges. It is deterministic: the same records applied to the
+// same store give the same state and the same results. It reads no clock and uses no connection.
 package stream
 
 import (
@@ -20,36 +19,36 @@ import (
 // Keys of the machine's keyed state in its store.
 const (
 	KeyConfig   = "config"    // JSON of api.StreamConfig
-	KeyUID      = "uid"       // 16 octets
+	KeyUID      = "uid"       // 16 bytes
 	KeyLastID   = "lastid"    // message id of the last message
-	KeyWindow   = "window"    // latest time in the window of message ids: varint by the steady clock, varint by the wall clock
-	KeyAges     = "ages"      // when messages were stored, see ages
+	KeyWindow   = "window"    // latest time of the duplicate window: varint steady clock, varint wall clock
+	KeyAges     = "ages"      // the time index; see ages
 	KeyEnded    = "ended"     // uvarints: fast batches that a refused message has ended
 	PrefixDedup = "d/"        // + message id: uvarint sequence, varint time by the steady clock
 	PrefixPos   = "i/"        // + edge "/" uid in hex: command.Position
-	PrefixPast  = "p/"        // likewise: command.Reach of each earlier incarnation
-	maxHeader   = 64*1024 - 1 // octets of a header block
+	PrefixPast  = "p/"        // + edge "/" uid in hex: list of command.IncarnationEnd
+	maxHeader   = 64*1024 - 1 // size limit of a header block, in bytes
 )
 
 // Result is the outcome of one record.
 type Result struct {
 	Kind      command.Kind
-	Seq       uint64     // Publish: sequence stored (or that of the original)
-	Duplicate bool       // Publish: already stored within the window
+	Seq       uint64     // Publish: sequence of the stored message, or of a duplicate's original
+	Duplicate bool       // Publish: the message ID is in the duplicate window
 	Refused   *api.Error // the command was refused; nothing changed
-	Before    uint64     // Batch: messages stored beside the one at Seq, right before it
+	Before    uint64     // Batch: number of messages stored directly before Seq
 	Removed   uint64     // DeleteMsg, Purge, Expire, Sweep: messages removed
-	Begun     []uint64   // removals that further records go on with
-	Ended     []Ended    // Sweep: removals that are done
-	Through   int        // Sweep: how many of its subjects it has come to the end of, or messages it has looked at
-	// Skipped is which sequences a Skip left out: none if Last is below First.
+	Begun     []uint64   // IDs of the removals that this record started
+	Ended     []Ended    // Sweep: removals that finished
+	Through   int        // Sweep: number of subjects completed, or of messages checked for a TTL
+	// Skipped is the range that a Skip skipped. It is empty if Last is below First.
 	Skipped storage.Span
 
-	// Released are the sequences of which a Hold lets some go: what no consumer needs is its
-	// owner's business. None if Last is below First.
+	// Released is the range in which exports released messages. The caller must remove the ones
+	// that no consumer needs. It is empty if Last is below First.
 	Released storage.Span
 
-	// Stored is what a stream that republishes has stored.
+	// Stored lists the stored messages if the stream republishes.
 	Stored []StoredMsg
 
 	// Position and Err are the outcome of an Ingest: the position now held
@@ -57,36 +56,36 @@ type Result struct {
 	// ErrDiverged or ErrFull.
 	Position *command.Position
 	Err      error
-	LeftOut  uint64 // Ingest: messages that the stream's settings want left out
+	LeftOut  uint64 // Ingest: number of messages that the stream's settings rejected
 
-	// Fatal says that the store failed. The machine's state is unknown; the
-	// process has to recover from disk.
+	// Fatal is set if the store failed. The machine's state is then undefined, and must be
+	// recovered from disk.
 	Fatal error
 }
 
-// StoredMsg is a message that has been stored, though a limit may have removed it since.
+// StoredMsg is a message that a record stored. A limit may have removed it since.
 type StoredMsg struct {
 	storage.Message
-	Prev uint64 // sequence of the subject's message before
+	Prev uint64 // sequence of the previous message on the same subject
 }
 
-// Observer is told what happens to messages, while it happens. It must not call
-// the machine back.
+// Observer is notified synchronously when messages are stored or removed. It must not call back
+// into the machine.
 type Observer interface {
-	// Appended says that a message was stored.
+	// Appended reports that a message was stored.
 	Appended(seq uint64, subject string)
-	// Removed says that one message was removed.
+	// Removed reports that one message was removed.
 	Removed(seq uint64, subject string)
-	// Purged says that any number of messages were removed.
+	// Purged reports that an unspecified set of messages was removed.
 	Purged()
-	// Cutting says that at least one message in span is about to be removed, and none outside it.
-	// All have the stored subject name, unless that is empty. Cut follows in place of Purged.
+	// Cutting reports that at least one message in span, and none outside it, is about to be
+	// removed. If name is not empty, they all have that subject. Cut follows instead of Purged.
 	Cutting(name string, span storage.Span)
 	Cut(name string, span storage.Span)
 }
 
-// Machine is the state of one stream. It is not safe for concurrent use; its
-// store's readers are.
+// Machine is the state of one stream. It is not safe for concurrent use, but its store may be read
+// concurrently.
 type Machine struct {
 	cfg   api.StreamConfig
 	uid   [16]byte
@@ -94,9 +93,9 @@ type Machine struct {
 
 	lastTime  int64  // time of the last message ever stored
 	lastID    string // message id of the last message stored
-	subject   string // of the last publish, for Decode to reuse; no state
+	subject   string // subject of the last publish, reused by Decode; not part of the state
 	positions map[string]*command.Position
-	past      map[string][]command.IncarnationEnd // of the same exports; never changed in place
+	past      map[string][]command.IncarnationEnd // same keys as positions; the slices are immutable
 
 	ids      dedup
 	ages     ages
@@ -106,14 +105,14 @@ type Machine struct {
 	holds    holds
 	removed  Removed
 	ended    ended
-	obs      Observer // nil if nobody wants to know
-	// needed tells whether a consumer needs a message; nil: nobody knows.
+	obs      Observer // may be nil
+	// needed reports whether any consumer needs a message. It is nil until Consult.
 	needed func(seq uint64, subject string) bool
 
-	transform *Transform // of the subjects of messages published; nil if none
+	transform *Transform // subject transform for incoming messages; nil if none
 	rules     Rules
 
-	// What the next checkpoint has to write.
+	// Changes for the next checkpoint.
 	dirtyConfig, dirtyLastID bool
 	dirtyPos, dirtyPast      map[string]struct{}
 
@@ -121,8 +120,8 @@ type Machine struct {
 	scanned    bool // see Scanned
 }
 
-// New returns the machine over store, with the state that the store holds
-// durably; what of it makes no sense is left out, see [Machine.Unreadable]. cfg and uid are used if the store holds none, that is before its
+// New restores a machine from the state in store. It skips keys that it cannot decode; see
+// [Machine.Unreadable]. cfg and uid are used if the store has none, which is the case before its
 // first checkpoint.
 func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, error) {
 	m := &Machine{
@@ -229,12 +228,12 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 	return m, nil
 }
 
-// Observe sets who is told about messages from now on; nil for nobody, which
-// saves looking up the subjects of messages that are removed.
+// Observe sets the observer. With nil, the machine need not look up the subjects of removed
+// messages.
 func (m *Machine) Observe(o Observer) { m.obs = o }
 
-// Consult sets who tells whether a consumer needs a message, for streams whose
-// retention is by interest. The answer may depend on nothing but the log.
+// Consult sets the callback that reports whether any consumer needs a message. Interest retention
+// uses it. Its result must depend only on the log.
 func (m *Machine) Consult(needed func(seq uint64, subject string) bool) { m.needed = needed }
 
 // wanted reports whether a new message is to be kept.
@@ -242,15 +241,14 @@ func (m *Machine) wanted(seq uint64, subject string) bool {
 	return m.cfg.Retention != api.InterestPolicy || m.needed == nil || m.needed(seq, subject) || m.holdsNew(subject)
 }
 
-// Config returns the configuration in force. Its slices and maps are shared and
-// not to be changed.
+// Config returns the current configuration. Its slices and maps are shared and must not be
+// modified.
 func (m *Machine) Config() *api.StreamConfig { return &m.cfg }
 
 // UID returns the stream's identity.
 func (m *Machine) UID() [16]byte { return m.uid }
 
-// Apply does what a record says. The record may be retained: message contents
-// alias it.
+// Apply applies a record. It may retain the record, because stored messages alias it.
 func (m *Machine) Apply(record []byte) (r Result) {
 	r.Kind = command.KindOf(record)
 	var err error
@@ -315,7 +313,7 @@ func (m *Machine) Apply(record []byte) (r Result) {
 		if err = c.Decode(record); err == nil {
 			err = m.Acked(c.Seq)
 		}
-	case command.KindSweep: // what no consumer needs is its owner's business, who knows them
+	case command.KindSweep: // the caller sweeps unneeded messages, because it knows the consumers
 		var c command.Sweep
 		if err = c.Decode(record); err == nil {
 			err = m.sweep(&c, &r)
@@ -348,8 +346,8 @@ func (m *Machine) Apply(record []byte) (r Result) {
 	return r
 }
 
-// detach copies a message out of a record of many if the stream is in memory. There the last
-// message that stays would hold the whole record.
+// detach copies a message out of a multi-message record if the stream is in memory. Otherwise one
+// remaining message would keep the whole record allocated.
 func (m *Machine) detach(header, data *[]byte) {
 	if m.cfg.Storage == api.MemoryStorage {
 		*header, *data = append([]byte(nil), *header...), append([]byte(nil), *data...)
@@ -366,7 +364,7 @@ func (m *Machine) setConfig(c *command.SetConfig, r *Result) error {
 	if err := m.setTransform(); err != nil {
 		return err
 	}
-	// Before that a stream has refused messages with a time to live, but from edges.
+	// Until now the stream refused messages with a TTL, except from edges.
 	if cfg.AllowMsgTTL && !old.AllowMsgTTL && m.Filled() {
 		if st := m.store.State(); st.Msgs > m.removalBatch() {
 			m.ttls = ttls{}
@@ -389,8 +387,7 @@ func (m *Machine) setConfig(c *command.SetConfig, r *Result) error {
 	return m.enforceTotals(0, r)
 }
 
-// setTransform makes the configured subject transform, which was checked
-// before the configuration was accepted.
+// setTransform builds the subject transform, which was validated with the configuration.
 func (m *Machine) setTransform() (err error) {
 	m.transform = nil
 	if t := m.cfg.SubjectTransform; t != nil {
@@ -399,15 +396,15 @@ func (m *Machine) setTransform() (err error) {
 	return err
 }
 
-// Window returns the latest time in the window of message ids, by the steady
-// clock and by the wall clock; zeros if there has been none.
+// Window returns the latest time of the duplicate window on the steady clock and the wall clock, or
+// zeros if it has none yet.
 func (m *Machine) Window() (steady, wall int64) { return m.ids.at, m.ids.wall }
 
 // Changes returns the keyed state that changed since the last [Machine.Saved].
 func (m *Machine) Changes() []storage.KV {
 	var kvs []storage.KV
 	if m.dirtyConfig {
-		// A configuration is made of strings and numbers: it always has a JSON form.
+		// A configuration has only strings and numbers, so marshaling cannot fail.
 		b, _ := json.Marshal(&m.cfg)
 		kvs = append(kvs, storage.KV{Key: KeyConfig, Value: b}, storage.KV{Key: KeyUID, Value: slices.Clone(m.uid[:])})
 	}
@@ -421,7 +418,7 @@ func (m *Machine) Changes() []storage.KV {
 		}
 		kvs = append(kvs, kv)
 	}
-	if m.removals.dirty { // also of none: records name them by numbers that go on
+	if m.removals.dirty { // even if the list is empty: the ID counter must persist
 		kvs = append(kvs, storage.KV{Key: KeyRemovals, Value: m.removals.appendTo(nil)})
 	}
 	if m.holds.dirty {
@@ -448,7 +445,7 @@ func (m *Machine) Changes() []storage.KV {
 	return m.ids.changes(m.index.changes(kvs, m.ttlHead()))
 }
 
-// Touch has the next Changes return all of the keyed state.
+// Touch makes the next Changes return all keyed state.
 func (m *Machine) Touch() {
 	m.dirtyConfig, m.dirtyLastID, m.ages.dirty, m.ended.dirty = true, true, true, len(m.ended.batches) > 0
 	m.removals.dirty = m.removals.last > 0
@@ -464,11 +461,11 @@ func (m *Machine) Touch() {
 	m.ids.ticked = m.ids.at != 0
 }
 
-// Unreadable returns the keys of the keyed state that made no sense and were
-// left out, though their checksums were right.
+// Unreadable returns the keys that New skipped because they did not decode, although their
+// checksums were valid.
 func (m *Machine) Unreadable() []string { return m.unreadable }
 
-// Saved says that what Changes returned is part of a frozen set of the store.
+// Saved clears the change flags. Call it once the store has frozen the result of Changes.
 func (m *Machine) Saved() {
 	m.dirtyConfig, m.dirtyLastID, m.ages.dirty, m.ended.dirty = false, false, false, false
 	m.removals.dirty, m.holds.dirty, m.holds.counted = false, false, false

@@ -68,7 +68,7 @@ func apply(t testing.TB, m *Machine, rec []byte) Result {
 	return r
 }
 
-// seqs lists the sequences held.
+// seqs lists the stored sequences.
 func seqs(t testing.TB, m *Machine) []uint64 {
 	t.Helper()
 	list := []uint64{}
@@ -83,8 +83,8 @@ func seqs(t testing.TB, m *Machine) []uint64 {
 
 const sec = int64(time.Second)
 
-// Where the wall clock leaps, message ids are known for as long as they would be
-// without, and a restart keeps that.
+// A jump of the wall clock does not change how long message IDs stay in the duplicate window, even
+// across a restart.
 func TestWindowAndLeaps(t *testing.T) {
 	const year = 365 * 24 * 3600 * sec
 	publish := func(wall, steady int64, id string) []byte {
@@ -337,8 +337,8 @@ func TestBatch(t *testing.T) {
 	}
 }
 
-// What was on its way when a message of a fast batch was refused is not stored behind the
-// gap, unless the client does not mind.
+// After a message of a fast batch is refused, the messages already in flight are not stored, unless
+// the client accepts gaps.
 func TestFastBatchEnds(t *testing.T) {
 	m := newMachine(t, nil)
 	fast := func(batch uint64, hdr ...string) *api.Error {
@@ -349,7 +349,7 @@ func TestFastBatchEnds(t *testing.T) {
 		}
 		return apply(t, m, c.AppendTo(nil)).Refused
 	}
-	const other, next = 8, 7 + command.FastSlots // which has the place of batch 7
+	const other, next = 8, 7 + command.FastSlots // next uses the same slot as batch 7
 	for i, c := range []struct {
 		batch  uint64
 		hdr    []string
@@ -433,8 +433,7 @@ func TestDeleteAndPurge(t *testing.T) {
 	}
 }
 
-// Spans that reach beyond the end of time last until then, instead of being
-// over at once.
+// Durations that would overflow a time last forever instead of expiring immediately.
 func TestExpiryFarAway(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.MaxAge, c.AllowMsgTTL = math.MaxInt64, true })
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).UnixNano()
@@ -458,10 +457,10 @@ func TestExpiry(t *testing.T) {
 		}
 	}
 	next(0)
-	apply(t, m, pub(1*sec, "a", ""))                      // 1, at 11 s
-	apply(t, m, pub(2*sec, "a", "", "Nats-TTL", "3s"))    // 2, at 5 s
+	apply(t, m, pub(1*sec, "a", ""))                      // 1, expires at 11 s
+	apply(t, m, pub(2*sec, "a", "", "Nats-TTL", "3s"))    // 2, expires at 5 s
 	apply(t, m, pub(3*sec, "a", "", "Nats-TTL", "never")) // 3
-	apply(t, m, pub(4*sec, "a", ""))                      // 4, at 14 s
+	apply(t, m, pub(4*sec, "a", ""))                      // 4, expires at 14 s
 	next(5 * sec)
 	if r := expire(5*sec - 1); r.Removed != 0 {
 		t.Errorf("removed %d too early", r.Removed)
@@ -485,7 +484,7 @@ type batch struct {
 	inc, base, first uint64
 	msgs             []uint64
 	gaps             []command.Gap
-	prev, chain      byte // 0: the seed of inc and base
+	prev, chain      byte // 0: the chain seed for inc and base
 }
 
 func (b batch) command() *command.Ingest {
@@ -512,8 +511,8 @@ func TestIngest(t *testing.T) {
 		batch
 		err     error
 		dup     bool
-		through uint64 // of the position afterwards; 0: none
-		held    uint64 // messages afterwards
+		through uint64 // position afterwards; 0: none
+		held    uint64 // number of stored messages afterwards
 	}
 	first := step{batch{inc: 1, base: 1, first: 1, msgs: []uint64{1, 2, 3}, chain: 3}, nil, false, 3, 3}
 	for _, tc := range []struct {
@@ -577,8 +576,8 @@ func TestIngestHistoryAndCounts(t *testing.T) {
 	}
 }
 
-// Random records give the same results and the same state in a machine that
-// runs through and in one that is checkpointed and restored in between.
+// Random records give the same results and state in a machine that runs without interruption and in
+// one that is checkpointed and restored.
 func TestRestoredMachineGoesOnAlike(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		cfg := unlimited()
@@ -713,14 +712,14 @@ func check(t *rapid.T, a, b *Machine) {
 	}
 }
 
-// TestExpiryAtTheSameTime has messages of several subjects expire at the same
-// time, in a machine that took them in and in one that found them in its store:
-// the markers have to come in the same order.
+// TestExpiryAtTheSameTime expires messages of several subjects at the same time. A machine that
+// stored the messages and one that loaded them from its store must create the markers in the same
+// order.
 func TestExpiryAtTheSameTime(t *testing.T) {
 	a := newMachine(t, func(c *api.StreamConfig) {
 		c.AllowMsgTTL, c.AllowRollup, c.SubjectDeleteMarkerTTL = true, true, time.Minute
 	})
-	// The clock went back: they are all stored at the time of the first.
+	// The clock went back, so all these messages get the first one's timestamp.
 	const n = 12
 	apply(t, a, pub(9*sec, "early", "", "Nats-TTL", "1s"))
 	for i := range n {
@@ -744,8 +743,8 @@ func TestExpiryAtTheSameTime(t *testing.T) {
 	}
 }
 
-// TestTTLsOfMessagesGone replaces the messages of one subject again and again:
-// what is remembered of them must not pile up until their time has come.
+// TestTTLsOfMessagesGone repeatedly replaces the message of one subject. The TTL entries of the
+// removed messages must not accumulate until they expire.
 func TestTTLsOfMessagesGone(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgTTL, c.MaxMsgsPer = true, 1 })
 	for i := range 20_000 {
@@ -765,8 +764,8 @@ func TestTTLsOfMessagesGone(t *testing.T) {
 	}
 }
 
-// An edge that comes with a new stream over and over does not fill the memory
-// of the hub, nor push out the positions of other edges.
+// An edge that keeps recreating its stream neither fills the hub's memory nor evicts the positions
+// of other edges.
 func TestIngestPrunesPositions(t *testing.T) {
 	m := newMachine(t, nil)
 	ingest := func(edge string, life int, at int64) {

@@ -2,6 +2,6 @@
 
 package stream
 
-// agedBy returns what the age clock says as a record is applied: what the record says. In the
-// mutant it is the clock of whoever applies it.
+// agedBy returns the age clock time to use when applying a record, which is the time in the record.
+// The mutant build returns the local clock instead.
 func agedBy(record int64) int64 { return record }

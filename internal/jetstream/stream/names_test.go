@@ -18,8 +18,8 @@ func heldSeqs(t *testing.T, m *Machine) (seqs []uint64) {
 	return seqs
 }
 
-// A stored subject that looks like a pattern stands for itself alone. The second rules keep
-// their mistake.
+// A stored subject with wildcard tokens matches only itself. RulesSecond keeps the old, wrong
+// behaviour.
 func TestStoredNamesAreNoPatterns(t *testing.T) {
 	for name, c := range map[string]struct {
 		do           func(m *Machine, star string)

@@ -8,8 +8,7 @@ import (
 	"petiole/storage/memstore"
 )
 
-// How far each incarnation of an export had come outlasts those that follow it,
-// and restarts.
+// The end of each incarnation of an export survives later incarnations and restarts.
 func TestIngestKeepsPast(t *testing.T) {
 	store := memstore.New()
 	uid := [16]byte{9}

@@ -13,28 +13,28 @@ import (
 	"petiole/storage"
 )
 
-// prepared is a message that may be stored.
+// prepared is a message that is being checked before it is stored.
 type prepared struct {
 	msg storage.Message
 	h   headers
 	ttl time.Duration
 	cmd command.Publish // a copy: a pointer would move every command to the heap
-	// trial: nothing may change, see [Machine.Try].
+	// trial forbids any change of state; see [Machine.Try].
 	trial bool
-	// fast: it belongs to a fast batch. What it says of an atomic one does not count.
+	// fast marks a message of a fast batch. Its atomic batch headers are ignored.
 	fast bool
 }
 
-// staged is what the messages of a batch before the one at hand would change.
+// staged accumulates the effect of a batch's earlier messages, which are not stored yet.
 type staged struct {
 	subjects map[string]stagedSubject
 	ids      map[string]struct{}
-	seqs     uint64 // how many messages there are, also those that nobody wants
+	seqs     uint64 // number of messages, including those that no consumer needs
 	msgs     uint64
 	bytes    uint64
 }
 
-// next returns how far behind the stream's last sequence the next message is.
+// next returns the next message's offset from the stream's last sequence.
 func (b *staged) next() uint64 {
 	if b == nil {
 		return 1
@@ -52,7 +52,7 @@ func (m *Machine) publish(c *command.Publish, fast bool, r *Result) error {
 	return m.put(&p, r)
 }
 
-// batch stores several messages, if each may be stored after those before it.
+// batch stores all messages of a batch, or none if any is refused.
 func (m *Machine) batch(c *command.Batch, r *Result) error {
 	b := &staged{subjects: map[string]stagedSubject{}, ids: map[string]struct{}{}}
 	list := make([]prepared, len(c.Msgs))
@@ -68,7 +68,7 @@ func (m *Machine) batch(c *command.Batch, r *Result) error {
 			b.bytes += p.msg.Size()
 			own = stagedSubject{seq, own.msgs + 1}
 		}
-		b.subjects[p.msg.Subject] = own // it is written to, also if nobody wants the message
+		b.subjects[p.msg.Subject] = own // the subject counts as written even if no consumer needs the message
 		if p.h.msgID != "" {
 			b.ids[p.h.msgID] = struct{}{}
 		}
@@ -90,8 +90,8 @@ func (m *Machine) batch(c *command.Batch, r *Result) error {
 	return nil
 }
 
-// prepare decides whether a message may be stored; if not, it says so in r. b
-// is nil unless the message belongs to a batch.
+// prepare checks whether a message may be stored, and puts any refusal into r. b is nil unless the
+// message belongs to an atomic batch.
 func (m *Machine) prepare(p *prepared, c *command.Publish, b *staged, r *Result) error {
 	cfg := &m.cfg
 	if cfg.Sealed {
@@ -131,8 +131,8 @@ func (m *Machine) prepare(p *prepared, c *command.Publish, b *staged, r *Result)
 	return err
 }
 
-// mapped returns the subject that a message is stored under, which has so many places
-// behind the stream's last one. Random numbers in it are the same in each replay.
+// mapped applies the subject transform. places is the message's offset from the stream's last
+// sequence. It seeds any random tokens, so that every replay produces the same subject.
 func (m *Machine) mapped(subject string, at int64, places uint64) string {
 	if m.transform != nil {
 		if to, ok := m.transform.ApplySeeded(subject, uint64(at)^(m.store.State().Last+places)<<40); ok {
@@ -142,8 +142,8 @@ func (m *Machine) mapped(subject string, at int64, places uint64) string {
 	return subject
 }
 
-// checkHeaders decides by the headers whether a message may be stored. The
-// order of the checks is what clients see when several would fail.
+// checkHeaders checks the conditions in a message's headers. The order of the checks decides which
+// error clients see if several fail.
 func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 	h := &p.h
 	if h.batch && b == nil && !p.fast {
@@ -182,7 +182,7 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 			subject = h.expectedSubj
 		}
 		if b != nil && !m.firstRules() {
-			if _, written := b.subjects[subject]; written { // the client cannot know what it gets there
+			if _, written := b.subjects[subject]; written { // the client cannot know that message's sequence
 				r.Refused = api.ErrStreamWrongLastSequenceConstant
 				return nil
 			}
@@ -246,15 +246,15 @@ func (m *Machine) checkHeaders(p *prepared, b *staged, r *Result) error {
 		case h.rollup != "sub" && h.rollup != "all":
 			r.Refused = api.ErrStreamRollupFailed.With("err", fmt.Sprintf("rollup value invalid: %q", h.rollup))
 		case b == nil || m.firstRules():
-		case h.rollup == "all" && b.seqs > 0, h.rollup == "sub" && b.subjects[p.msg.Subject].msgs > 0: // it would take them back
+		case h.rollup == "all" && b.seqs > 0, h.rollup == "sub" && b.subjects[p.msg.Subject].msgs > 0: // it would remove earlier messages of the batch
 			r.Refused = api.ErrStreamRollupFailed.With("err", "batch rollup "+h.rollup+" invalid")
 		}
 	}
 	return nil
 }
 
-// outliveMarker has a message live for as long as the marker that follows it: one of
-// the subject may be there still when the message goes, and no other would be made.
+// outliveMarker raises a message's TTL to the delete marker TTL. Otherwise an older marker of the
+// subject could outlive the message, and no new marker would be created.
 func (m *Machine) outliveMarker(p *prepared) {
 	least := m.cfg.SubjectDeleteMarkerTTL.Truncate(time.Second)
 	if m.firstRules() || p.ttl <= 0 || p.ttl >= least || m.cfg.MaxMsgsPer == 1 {
@@ -264,11 +264,11 @@ func (m *Machine) outliveMarker(p *prepared) {
 	p.msg.Header = wire.WithHeader(nil, wire.WithoutHeader(nil, p.msg.Header, HeaderTTL), HeaderTTL, strconv.Itoa(int(least/time.Second)))
 }
 
-// lastOf returns the sequence of the last message that matches a pattern; 0 if
-// there is none. own says that pattern is the message's own subject, which matches only itself.
+// lastOf returns the sequence of the last message that matches a pattern, or 0. If own is set,
+// pattern is the message's own subject and is matched literally.
 func (m *Machine) lastOf(pattern string, own bool, b *staged) (uint64, error) {
 	if own && storage.HasWildcard(pattern) && !m.treatsAsPattern(pattern) {
-		s, _ := m.store.Subject(pattern) // a batch has not written to it, or it was refused
+		s, _ := m.store.Subject(pattern) // a batch that wrote to the subject was already refused
 		return s.Last, nil
 	}
 	var last uint64
@@ -292,8 +292,7 @@ func (m *Machine) lastOf(pattern string, own bool, b *staged) (uint64, error) {
 	return msg.Seq, nil
 }
 
-// limit is what a message would exceed, in the words that clients are told; empty
-// if that is nothing.
+// limit is the error text for an exceeded limit. It is empty if no limit is exceeded.
 type limit string
 
 const (
@@ -302,17 +301,17 @@ const (
 	maxBytes   limit = "maximum bytes exceeded"
 )
 
-// SubjectFull reports whether a message was refused because its subject has all that it may have.
+// SubjectFull reports whether a message was refused because of the per-subject limit.
 func SubjectFull(refused *api.Error) bool { return refused.Description == string(maxMsgsPer) }
 
-// admit decides by the stream's limits whether a message may be stored. One that rolls
-// up its subject restores the limit of that itself.
+// admit returns the limit that keeps a message from being stored, or "". A rollup is exempt from
+// the per-subject limit, because it removes the subject's other messages.
 func (m *Machine) admit(subject string, size uint64, rollsUp bool, b *staged) (limit, error) {
 	cfg := &m.cfg
 	if cfg.Discard != api.DiscardNew {
 		return m.full(subject, size, b)
 	}
-	var msgs, bytes uint64 // staged before this one
+	var msgs, bytes uint64 // totals of the batch's earlier messages
 	var own stagedSubject
 	if b != nil {
 		msgs, bytes, own = b.msgs, b.bytes, b.subjects[subject]
@@ -321,8 +320,7 @@ func (m *Machine) admit(subject string, size uint64, rollsUp bool, b *staged) (l
 	if !m.firstRules() && !m.wanted(st.Last+b.next(), subject) {
 		return "", nil
 	}
-	// A message that replaces one of its own subject needs no room beyond
-	// what that one leaves.
+	// A message that replaces another on its subject needs only the difference in size.
 	freed, full, err := m.replaced(subject, own)
 	if err != nil {
 		return "", err
@@ -339,8 +337,8 @@ func (m *Machine) admit(subject string, size uint64, rollsUp bool, b *staged) (l
 	return "", nil
 }
 
-// replaced reports whether a message takes the place of the first one of its subject, and the size
-// of that; own is what a batch has for the subject before it.
+// replaced reports whether a new message replaces the oldest message of its subject, and returns
+// that message's size. own covers the batch's earlier messages on the subject.
 func (m *Machine) replaced(subject string, own stagedSubject) (size uint64, full bool, err error) {
 	if m.cfg.MaxMsgsPer <= 0 {
 		return 0, false, nil
@@ -362,7 +360,7 @@ func (m *Machine) replaced(subject string, own stagedSubject) (size uint64, full
 	return first.Size(), true, nil
 }
 
-// put stores a message that prepare let pass, and what follows from it.
+// put stores a message that prepare accepted, and applies rollups and limits.
 func (m *Machine) put(p *prepared, r *Result) error {
 	prev := m.lastSeq(p.msg.Subject)
 	if err := m.rollUp(p); err != nil {
@@ -381,8 +379,8 @@ func (m *Machine) put(p *prepared, r *Result) error {
 	return m.settle(p, prev, r)
 }
 
-// lastSeq returns the sequence of the last message on a subject, 0 if there is none
-// or nobody is going to be told.
+// lastSeq returns the sequence of the last message on a subject. It returns 0 if there is none, or
+// if the stream does not republish and so does not need it.
 func (m *Machine) lastSeq(subject string) uint64 {
 	if m.cfg.RePublish == nil {
 		return 0
@@ -391,8 +389,8 @@ func (m *Machine) lastSeq(subject string) uint64 {
 	return ss.Last
 }
 
-// rollUp removes what a message replaces. It does so before the message is stored: to
-// remove all, of a subject or at all, is no work, and to remove all but one is.
+// rollUp removes the messages that a rollup replaces. It runs before the new message is stored,
+// because removing all messages is much cheaper than removing all but one.
 func (m *Machine) rollUp(p *prepared) (err error) {
 	switch p.h.rollup {
 	case "sub":
@@ -406,9 +404,8 @@ func (m *Machine) rollUp(p *prepared) (err error) {
 	return nil
 }
 
-// settle removes what a message that has just been stored pushes out. One that nobody
-// wants pushes nothing out: it goes itself. prev is the sequence of the subject's
-// message before.
+// settle enforces the limits after a message is stored. If no consumer or export needs the message,
+// settle removes only that message. prev is the sequence of the subject's previous message.
 func (m *Machine) settle(p *prepared, prev uint64, r *Result) error {
 	subject := p.msg.Subject
 	wanted := m.firstRules() || m.wanted(p.msg.Seq, subject)
@@ -421,8 +418,8 @@ func (m *Machine) settle(p *prepared, prev uint64, r *Result) error {
 	return m.enforce(&p.msg, r)
 }
 
-// append stores msg, at stored by the age clock, and sets its sequence. As long as no
-// record has told the age clock, times are all there is.
+// append stores msg and sets its sequence. stored is the store time on the age clock. Until a
+// record has logged the age clock, the message's timestamp is used instead.
 func (m *Machine) append(msg *storage.Message, stored int64, ttl time.Duration) error {
 	seq, err := m.store.Append(*msg)
 	if err != nil {

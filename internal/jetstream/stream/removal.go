@@ -10,61 +10,62 @@ import (
 	"petiole/storage"
 )
 
-// A purge or a lower limit may remove millions of messages. Nobody is to wait for that
-// where the records of all streams are applied: so one record removes up to a slice of
-// them, and leaves what is more to further ones, each of which says how many it removes.
+// A purge or a lowered limit may remove millions of messages. One goroutine applies the records of
+// all streams, and must not block for that long. So a record removes at most one removal batch. For
+// more, it starts a removal, which Sweep records continue. Each of them states how many messages it
+// removes.
 //
-//	Purge, SetConfig, Publish ── begins ──► removal ◄── goes on ── Sweep, Sweep, …
+//	Purge, SetConfig, Publish ── starts ──► removal ◄── continues ── Sweep, Sweep, …
 //
-// What is left to be removed is part of the stream's state: each replay cuts alike, and
-// a restart goes on. Until a removal ends, the stream may exceed the limit by what is left
-// of it, and never by more than before.
+// Unfinished removals are part of the stream's state, so every replay splits the work in the same
+// way, and a restart resumes it. Until a removal ends, the stream may exceed its limit by the
+// remaining messages, but never by more than before.
 
-// KeyRemovals is the key of removals under way in the keyed state.
+// KeyRemovals is the key of the unfinished removals in the keyed state.
 const KeyRemovals = "removals"
 
-// DefaultRemovalBatch is how many messages one record removes, if it does not say so itself.
+// DefaultRemovalBatch is the default limit on the messages that one record removes.
 const DefaultRemovalBatch = 1024
 
-// removalKind tells what a removal removes.
+// removalKind identifies the messages that a removal removes.
 type removalKind uint8
 
 const (
-	removePurged   removalKind = 1 // what a purge selects
-	removeSubjects removalKind = 2 // what exceeds the limit of messages per subject
-	removeTotals   removalKind = 3 // what exceeds the limits of the stream
-	// findTTLs removes nothing: it looks for messages with a time to live.
+	removePurged   removalKind = 1 // messages that a purge selects
+	removeSubjects removalKind = 2 // messages above the per-subject limit
+	removeTotals   removalKind = 3 // messages above max_msgs or max_bytes
+	// findTTLs removes nothing. It scans for messages with a TTL.
 	findTTLs removalKind = 4
-	// removeFreed removes what hubs have, below a sequence.
+	// removeFreed removes the messages that all exports have released.
 	removeFreed removalKind = 5
 )
 
-// Removal is one that is under way.
+// Removal is an unfinished removal.
 type Removal struct {
 	ID      uint64
 	kind    removalKind
-	subject string // of a purge: a pattern, or empty
-	below   uint64 // of a purge: the first sequence that stays; findTTLs: the next to look at
-	keep    uint64 // of a purge: how many below that stay, too; findTTLs: the last to look at
+	subject string // purge: subject filter, or empty
+	below   uint64 // purge: first sequence to keep; findTTLs: next sequence to scan
+	keep    uint64 // purge: number of messages to keep below that; findTTLs: last sequence to scan
 	removed uint64
 }
 
-// Ended is a removal that has come to its end.
+// Ended is the result of a finished removal.
 type Ended struct{ ID, Removed uint64 }
 
-// removals are those under way, oldest first.
+// removals holds the unfinished removals, oldest first.
 type removals struct {
 	list      []Removal
-	last      uint64 // ID given out last
+	last      uint64 // last assigned ID
 	batchSize uint64
-	dirty     bool // no checkpoint has them
+	dirty     bool // changed since the last checkpoint
 }
 
-// Cut sets how many messages one record removes if it does not say so itself. It has to
-// be the same in each replay of a log.
+// Cut sets the limit on the messages that one record removes, for records that state no limit. It
+// must be the same in every replay of a log.
 func (m *Machine) Cut(slice int) { m.removals.batchSize = uint64(slice) }
 
-// removalBatch returns how many messages a record removes at once. The first rules have no
+// removalBatch returns the limit on the messages that one record removes. The first rules have no
 // limit.
 func (m *Machine) removalBatch() uint64 {
 	if m.firstRules() {
@@ -73,7 +74,7 @@ func (m *Machine) removalBatch() uint64 {
 	return m.removals.batchSize
 }
 
-// Removal returns the next removal to go on with; nil if none is under way.
+// Removal returns a copy of the oldest unfinished removal, or nil.
 func (m *Machine) Removal() *Removal {
 	if len(m.removals.list) == 0 {
 		return nil
@@ -82,8 +83,8 @@ func (m *Machine) Removal() *Removal {
 	return &r
 }
 
-// Scan returns the pattern of the subjects that have to be looked through for the
-// removal, and named; false if the machine finds its messages itself.
+// Scan reports whether the proposer must list the affected subjects in its Sweep records, and
+// returns the pattern to search. Otherwise the machine finds the messages itself.
 func (r *Removal) Scan() (pattern string, ok bool) {
 	return r.subject, r.kind == removeSubjects || r.kind == removePurged && r.subject != "" && storage.HasWildcard(r.subject)
 }
@@ -99,7 +100,7 @@ func (r *Removal) Takes(cfg *api.StreamConfig, s storage.SubjectState) uint64 {
 	return 0
 }
 
-// begin leaves a removal to further records.
+// begin starts a removal, which later Sweep records carry out.
 func (m *Machine) begin(r *Result, rm Removal) {
 	rs := &m.removals
 	rs.last++
@@ -109,7 +110,7 @@ func (m *Machine) begin(r *Result, rm Removal) {
 	r.Begun = append(r.Begun, rm.ID)
 }
 
-// removing reports whether a removal of that kind is under way.
+// removing reports whether a removal of the given kind is unfinished.
 func (m *Machine) removing(kind removalKind) bool {
 	for i := range m.removals.list {
 		if m.removals.list[i].kind == kind {
@@ -119,7 +120,7 @@ func (m *Machine) removing(kind removalKind) bool {
 	return false
 }
 
-// sweep goes on with a removal.
+// sweep continues a removal.
 func (m *Machine) sweep(c *command.Sweep, r *Result) error {
 	at := -1
 	for i := range m.removals.list {
@@ -151,7 +152,7 @@ func (m *Machine) sweep(c *command.Sweep, r *Result) error {
 		m.removed.deleted(r.Removed, rm.below-1)
 	}
 	if ended && rm.removed > 0 && m.obs != nil {
-		m.obs.Purged() // once: each consumer looks at all that it waits for
+		m.obs.Purged() // only at the end, because each consumer then checks all its pending messages
 	}
 	m.removals.dirty = true
 	if ended {
@@ -164,8 +165,8 @@ func (m *Machine) sweep(c *command.Sweep, r *Result) error {
 	return nil
 }
 
-// cutSubjects goes on with a removal of the subjects that a record names. r says how
-// many of them it has come to the end of.
+// cutSubjects continues a removal for the subjects that a record lists. It sets r.Through to the
+// number of completed subjects.
 func (m *Machine) cutSubjects(rm *Removal, c *command.Sweep, r *Result) error {
 	for _, subject := range c.Subjects {
 		left := c.Remove - min(r.Removed, c.Remove)
@@ -191,8 +192,8 @@ func (m *Machine) cutSubjects(rm *Removal, c *command.Sweep, r *Result) error {
 	return nil
 }
 
-// cutPurged removes the messages of a subject (all if empty) below a sequence, but the last
-// keep of them, and most at the most. It reports whether that was all.
+// cutPurged removes a subject's messages below a sequence, except the newest keep. An empty subject
+// means all. It removes no more than most messages, and reports whether it is done.
 func (m *Machine) cutPurged(subject string, below, keep, most uint64) (n uint64, done bool, err error) {
 	have := m.below(subject, below)
 	if have <= keep {
@@ -201,7 +202,7 @@ func (m *Machine) cutPurged(subject string, below, keep, most uint64) (n uint64,
 	return m.trim(subject, below, have-keep, most)
 }
 
-// below is count by the rules of the record.
+// below is like count, but reproduces how older rules treat wildcard tokens in stored subjects.
 func (m *Machine) below(name string, seq uint64) uint64 {
 	if !m.treatsAsPattern(name) {
 		return m.count(name, seq)
@@ -222,14 +223,14 @@ func (m *Machine) count(name string, below uint64) uint64 {
 	return m.store.NumIn(f, []storage.Span{{Last: max(below, 1) - 1}})
 }
 
-// trim removes the first n messages of a subject, but most at the most.
+// trim removes the first n messages of a subject, but no more than most.
 func (m *Machine) trim(subject string, below, n, most uint64) (removed uint64, done bool, err error) {
 	removed, err = m.store.Trim(subject, below, min(n, most))
-	return removed, removed >= n || removed < min(n, most), err // fewer than counted: there are no others
+	return removed, removed >= n || removed < min(n, most), err // removing fewer than requested means that none are left
 }
 
-// cutTotals removes the oldest messages beyond the stream's limits, but most at the
-// most. It reports whether the stream is within them.
+// cutTotals removes the oldest messages above the stream's limits, but no more than most. It
+// reports whether it is done.
 func (m *Machine) cutTotals(most uint64) (n uint64, done bool, err error) {
 	for ; ; n++ {
 		st := m.store.State()
@@ -247,7 +248,7 @@ func (m *Machine) cutTotals(most uint64) (n uint64, done bool, err error) {
 	}
 }
 
-// removalsVersion begins the keyed state of removals.
+// removalsVersion is the first byte of the encoded removals.
 const removalsVersion = 1
 
 func (rs *removals) appendTo(dst []byte) []byte {

@@ -13,7 +13,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// goOn has what is under way go on by so much, and reports whether anything is left.
+// goOn continues the current removal by the given number of messages, and reports whether work is
+// left.
 func goOn(t *testing.T, m *Machine, by uint64) bool {
 	t.Helper()
 	rm := m.Removal()
@@ -34,8 +35,8 @@ func goOn(t *testing.T, m *Machine, by uint64) bool {
 	return m.Removal() != nil
 }
 
-// Removing in pieces leaves what removing at once does, whatever else is stored and
-// removed meanwhile, and across restarts.
+// Removing in pieces has the same result as removing at once, despite concurrent publishes,
+// removals and restarts.
 func TestPieces(t *testing.T) {
 	for seed := range uint64(400) {
 		rnd := rand.New(rand.NewPCG(seed, 2))
@@ -115,8 +116,8 @@ func configured(t *testing.T, cfg *api.StreamConfig) []byte {
 	return (&command.SetConfig{JSON: b}).AppendTo(nil)
 }
 
-// Messages that came from an edge with a time to live are found when the stream begins
-// to heed it, also in pieces, and maximum age removes none that never expires meanwhile.
+// When a stream enables TTLs, it finds the TTLs of messages that edges sent earlier, in pieces if
+// needed. During that scan, maximum age removes no message with TTL "never".
 func TestFindTTLs(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		m := newMachine(t, func(c *api.StreamConfig) { c.MaxAge = 10 * time.Second })
@@ -130,7 +131,7 @@ func TestFindTTLs(t *testing.T) {
 			}
 			in.Msgs = append(in.Msgs, msg)
 		}
-		apply(t, m, (&command.Expire{Time: 100, Aged: 100}).AppendTo(nil)) // it tells the time of their arrival
+		apply(t, m, (&command.Expire{Time: 100, Aged: 100}).AppendTo(nil)) // logs their arrival time
 		if r := apply(t, m, in.AppendTo(nil)); r.Err != nil {
 			t.Fatal(r.Err)
 		}
@@ -139,7 +140,7 @@ func TestFindTTLs(t *testing.T) {
 		apply(t, m, configured(t, &cfg))
 		for left := true; left; {
 			due := m.Due(20*sec, 20*sec)
-			due.Below = 101 // as if all were known
+			due.Below = 101 // as if the scan were complete
 			apply(t, m, due.AppendTo(nil))
 			left = goOn(t, m, 7)
 			if restart && m.store.Freeze(1, m.Changes()) {
@@ -161,7 +162,7 @@ func TestFindTTLs(t *testing.T) {
 	}
 }
 
-// One record does not remove more than a slice of what has expired, unless that is all.
+// One record removes a limited number of expired messages, unless all have expired.
 func TestExpireInPieces(t *testing.T) {
 	for _, never := range []bool{false, true} {
 		m := newMachine(t, func(c *api.StreamConfig) { c.MaxAge, c.AllowMsgTTL = time.Second, true })
@@ -175,7 +176,7 @@ func TestExpireInPieces(t *testing.T) {
 				apply(t, m, pub(1, "s", ""))
 			}
 		}
-		apply(t, m, pub(2*sec, "s", "")) // it stays
+		apply(t, m, pub(2*sec, "s", "")) // this message stays
 		most := uint64(maxAged)
 		if never {
 			most = maxExpire
@@ -194,8 +195,7 @@ func TestExpireInPieces(t *testing.T) {
 	}
 }
 
-// Records name removals by their numbers: one that has ended gives its number to no other,
-// also after a restart.
+// Records refer to removals by ID, so an ID is never reused, even after a restart.
 func TestRemovalsAfterRestart(t *testing.T) {
 	m := newMachine(t, nil)
 	m.Cut(1)

@@ -10,16 +10,16 @@ import (
 	"petiole/storage"
 )
 
-// MaxFirstSeq bounds where a stream may begin, or be moved to: it leaves more sequences
-// than will ever be needed.
+// MaxFirstSeq is the highest sequence at which a stream may start, or to which a purge may move it.
+// It leaves enough sequences that they never overflow.
 const MaxFirstSeq = 1 << 63
 
-// enforce removes what exceeds the limits after msg was stored.
+// enforce removes the messages that exceed the limits after msg was stored.
 func (m *Machine) enforce(msg *storage.Message, r *Result) error {
 	if most := m.cfg.MaxMsgsPer; most > 0 {
 		left := m.removalBatch()
 		if m.removing(removeSubjects) {
-			left = 2 // the rest is under way, and no more than before
+			left = 2 // a running removal handles the rest; just keep the subject from growing
 		}
 		for ; left > 0; left-- {
 			ss, ok := m.store.Subject(msg.Subject)
@@ -34,9 +34,9 @@ func (m *Machine) enforce(msg *storage.Message, r *Result) error {
 	return m.enforceTotals(msg.Size(), r)
 }
 
-// enforceSubjects removes what subjects have beyond their limit, which has been lowered.
+// enforceSubjects removes the excess messages after the per-subject limit was lowered.
 func (m *Machine) enforceSubjects(r *Result) error {
-	if m.store.State().Msgs > m.removalBatch() { // to look through the subjects may take long, too
+	if m.store.State().Msgs > m.removalBatch() { // even scanning the subjects may take long
 		m.begin(r, Removal{kind: removeSubjects})
 		return nil
 	}
@@ -57,26 +57,26 @@ func (m *Machine) enforceSubjects(r *Result) error {
 	return nil
 }
 
-// exceeds reports whether a stream of that state has more than its limits allow, or than
-// the least given.
+// exceeds reports whether state st exceeds the stream's limits. msgs and bytes raise the limits if
+// they are larger.
 func (m *Machine) exceeds(st *storage.State, msgs, bytes uint64) bool {
 	cfg := &m.cfg
 	if cfg.Discard == api.DiscardNew && !m.firstRules() || st.Msgs == 0 {
-		return false // it keeps what it has, also when its limits are lowered
+		return false // with discard new, even lowered limits remove nothing
 	}
 	return cfg.MaxMsgs > 0 && st.Msgs > max(uint64(cfg.MaxMsgs), msgs) ||
 		cfg.MaxBytes > 0 && st.Bytes > max(uint64(cfg.MaxBytes), bytes)
 }
 
-// enforceTotals removes the oldest messages beyond the stream's limits after a message
-// of that size was stored; 0: after the limits have changed.
+// enforceTotals removes the oldest messages above the stream's limits. size is the size of the
+// message just stored, or 0 if there is none.
 func (m *Machine) enforceTotals(size uint64, r *Result) error {
 	if m.cfg.MaxMsgs <= 0 && m.cfg.MaxBytes <= 0 {
 		return nil
 	}
 	var msgs, bytes uint64
 	under := m.removing(removeTotals)
-	if under && size > 0 { // what there was too much before is being removed
+	if under && size > 0 { // a running removal handles the earlier excess
 		st := m.store.State()
 		msgs, bytes = st.Msgs-1, st.Bytes-size
 	}
@@ -105,7 +105,7 @@ func (m *Machine) remove(seq uint64) error {
 	silent := m.drop(seq) || m.obs == nil
 	if !silent {
 		msg, err := m.store.Load(seq)
-		// Where it was may be destroyed; what that means the store knows.
+		// The message may be damaged. Store.Remove handles that case.
 		if damaged = errors.Is(err, storage.ErrCorrupt); err != nil && !damaged {
 			return fmt.Errorf("removing message %d: %w", seq, err)
 		}
@@ -116,7 +116,7 @@ func (m *Machine) remove(seq uint64) error {
 	}
 	switch {
 	case silent:
-	case damaged: // whose it was cannot be told
+	case damaged: // the message's subject is unknown
 		m.obs.Purged()
 	default:
 		m.obs.Removed(seq, subject)
@@ -124,7 +124,7 @@ func (m *Machine) remove(seq uint64) error {
 	return nil
 }
 
-// doPurge is [storage.Store.Purge], and tells the observer.
+// doPurge calls [storage.Store.Purge] and notifies the observer.
 func (m *Machine) doPurge(pattern string, upto, keep uint64) (uint64, error) {
 	purge := func() (uint64, error) { return m.store.Purge(pattern, upto, keep) }
 	switch {
@@ -155,11 +155,13 @@ func (m *Machine) purged(n uint64, err error) (uint64, error) {
 	return n, err
 }
 
-// removeRange calls remove, which removes the messages of a stored subject (all if empty) below upto but
-// the last keep. Expiry and rollups do so many times a second. So removeRange tells the observer where
-// those messages lie, and consumers need not count their whole backlog again.
+// removeRange calls remove, which must remove a subject's messages below upto, except the newest
+// keep. An empty name means all subjects. Expiry and rollups do this many times a second. So
+// removeRange reports the affected range to the observer, and consumers need not recount their
+// whole backlog.
 func (m *Machine) removeRange(name string, upto, keep uint64, remove func() (uint64, error)) (uint64, error) {
-	// Consumers have not heard of a running removal's pieces, and do not see consumed messages.
+	// The consumers' counts do not yet reflect a running removal, and they exclude consumed
+	// messages.
 	if m.obs == nil || len(m.removals.list) > 0 || len(m.holds.consumed) > 0 {
 		return m.purged(remove())
 	}
@@ -173,8 +175,8 @@ func (m *Machine) removeRange(name string, upto, keep uint64, remove func() (uin
 	return n, err
 }
 
-// rangeSpan returns a span that holds all messages of a cut. It reports false if there are none, or
-// if counting the rest of the stream is cheaper.
+// rangeSpan returns a span that contains all messages that removeRange will remove. It returns
+// false if there are none, or if recounting the rest of the stream is cheaper.
 func (m *Machine) rangeSpan(name string, upto, keep uint64) (storage.Span, bool) {
 	st := m.store.State()
 	if upto == 0 || upto > st.Last {
@@ -192,9 +194,8 @@ func (m *Machine) rangeSpan(name string, upto, keep uint64) (storage.Span, bool)
 	return storage.Span{First: st.First, Last: upto - 1 - keep}, have-keep <= maxAged && have-keep < st.Msgs
 }
 
-// Acked removes a message that no consumer needs any more, for streams whose
-// retention is by interest or as a work queue. A message that is gone already
-// is no error. It is part of applying a consumer's logged command.
+// Acked removes a message that no consumer needs any more from an interest or work-queue stream. A
+// missing message is not an error. Call it only while applying a logged command.
 func (m *Machine) Acked(seq uint64) error {
 	if m.cfg.Retention == api.LimitsPolicy || m.keeps(seq) {
 		return nil
@@ -205,8 +206,8 @@ func (m *Machine) Acked(seq uint64) error {
 	return nil
 }
 
-// Unwanted removes all messages, as nobody needs any of them; it is for streams
-// whose retention is by interest. Like Acked it is part of applying a command.
+// Unwanted removes all messages of an interest stream that has no consumers or exports left. Like
+// Acked, it must be called while applying a command.
 func (m *Machine) Unwanted() error {
 	if _, err := m.doPurge("", 0, 0); err != nil {
 		return fmt.Errorf("stream %q: %w", m.cfg.Name, err)
@@ -270,7 +271,7 @@ func (m *Machine) purge(c *command.Purge, r *Result) error {
 	}
 	all := (c.Subject == "" || c.Subject == ">") && c.Keep == 0
 	if !m.firstRules() && all && c.Seq > last+1 && c.Seq <= MaxFirstSeq {
-		if err := m.store.Skip(c.Seq - 1); err != nil { // the stream goes on there
+		if err := m.store.Skip(c.Seq - 1); err != nil { // the stream continues at c.Seq
 			return fmt.Errorf("purging: %w", err)
 		}
 		if m.obs != nil {
@@ -280,8 +281,8 @@ func (m *Machine) purge(c *command.Purge, r *Result) error {
 	return nil
 }
 
-// isLongPurge reports whether a purge may remove more than one record does, or has to look
-// through the subjects of a large stream. To remove all is no work.
+// isLongPurge reports whether a purge must run as a removal. That is the case if it may exceed the
+// removal batch, or must scan the subjects of a large stream. Removing all messages is cheap.
 func (m *Machine) isLongPurge(c *command.Purge) bool {
 	st, most := m.store.State(), m.removalBatch()
 	switch {

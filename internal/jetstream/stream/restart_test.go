@@ -11,7 +11,7 @@ import (
 	"petiole/storage"
 )
 
-// notices lists what an Observer is told about removals.
+// notices records an Observer's removal notifications.
 type notices []string
 
 func (*notices) Appended(uint64, string)        {}
@@ -34,8 +34,8 @@ func restarted(t *testing.T, m *Machine) *Machine {
 	return again
 }
 
-// Consumers move their floor further after a purge than after single removals, so every
-// replica must tell them the same.
+// Consumers move their ack floor further after a purge than after single removals, so every replica
+// must send the same notifications.
 func TestExpiryIgnoresRestart(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgTTL, c.MaxAge = true, time.Second })
@@ -73,7 +73,8 @@ func TestReleaseIgnoresRestart(t *testing.T) {
 	}
 }
 
-// A restart adds a mark only for messages that a program without ages has stored.
+// A restart adds a time index entry only for messages that an older version stored without indexing
+// them.
 func TestAgesIgnoreRestart(t *testing.T) {
 	m := newMachine(t, func(*api.StreamConfig) {})
 	apply(t, m, pub(100*sec, "a", ""))
@@ -97,7 +98,8 @@ func TestAgesIgnoreRestart(t *testing.T) {
 	}
 }
 
-// By the first rules a removed message without a time limit still makes expiry go one by one.
+// Under the first rules, a removed message with TTL "never" still makes expiry remove messages one
+// by one.
 func TestExpiryByFirstRules(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgTTL, c.MaxAge = true, time.Second })
 	m.Replay(RulesFirst)

@@ -7,27 +7,29 @@ import (
 	"petiole/storage"
 )
 
-// Rules number the ways in which records have been applied. A record of the log is
-// always applied by the same: see [Machine.Replay].
+// Rules is a version of the semantics by which records are applied. A record is always replayed
+// under the version that first applied it; see [Machine.Replay].
 type Rules uint8
 
 const (
-	// RulesFirst: limits remove what is stored from streams that refuse new
-	// messages, too; messages that no consumer wants count for limits; what edges
-	// send is stored whatever the stream's settings are; nothing expires once a stream
-	// is sealed; messages of a batch may expect sequences that it gives itself.
+	// RulesFirst differs from RulesSecond as follows:
+	//
+	//   - Limits remove stored messages even with discard new.
+	//   - Messages that no consumer needs count against limits.
+	//   - Messages from edges are stored regardless of the stream's settings.
+	//   - Nothing expires in a sealed stream.
+	//   - A message of a batch may expect a sequence that the same batch assigns.
 	RulesFirst Rules = 1
-	// RulesSecond: a stored subject such as "a.*" counts as a pattern in limits, rollups and
-	// expected sequences, and limits see only single messages of a batch. A replicated stream begins
-	// with them, as its nodes may know no others.
+	// RulesSecond treats a stored subject such as "a.*" as a pattern in limits, rollups and
+	// expected sequences. It checks limits only per message of a batch. A replicated stream starts
+	// with this version, because some nodes may not know a newer one.
 	RulesSecond Rules = 2
-	// RulesCurrent are those of records that are applied for the first time. Replicas must change
-	// them at the same entry: see "Rules" in the engine's README.
+	// RulesCurrent is the version for new records. All replicas must switch to it at the same
+	// entry; see "Rules" in the engine's README.
 	RulesCurrent Rules = 3
 )
 
-// Replay has the records that follow applied by the rules of then. [RulesCurrent]
-// ends it.
+// Replay selects the rules for the following records. After a replay, set [RulesCurrent].
 func (m *Machine) Replay(by Rules) { m.rules = by }
 
 // Rules returns the rules by which the next record is applied.
@@ -39,20 +41,20 @@ func (m *Machine) raise(c *command.Rules) error {
 		return fmt.Errorf("rules %d are %w", c.Number, storage.ErrFormat)
 	}
 	if Rules(c.Number) > m.rules {
-		// A replica's mark holds the rules, and is saved with the configuration.
+		// The replica identity stores the rules, and is saved together with the configuration.
 		m.rules, m.dirtyConfig = Rules(c.Number), true
 	}
 	return nil
 }
 
-// treatsAsPattern reports whether older rules take a stored subject for a pattern.
+// treatsAsPattern reports whether older rules apply that treat this stored subject as a pattern.
 func (m *Machine) treatsAsPattern(name string) bool {
 	return m.rules <= RulesSecond && name != "" && storage.HasWildcard(name)
 }
 
-// firstRules reports whether a record is replayed that was applied by the firstRules rules.
+// firstRules reports whether the current record is replayed under RulesFirst.
 func (m *Machine) firstRules() bool { return m.rules == RulesFirst }
 
-// Sifts reports whether messages that no consumer needs are gone when a record has
-// been applied. By the first rules that is left to the machine's owner.
+// Sifts reports whether Apply itself removes new messages that no consumer needs. Under the first
+// rules, the caller must do that.
 func (m *Machine) Sifts() bool { return !m.firstRules() }

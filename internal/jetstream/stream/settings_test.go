@@ -14,7 +14,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// sent is a batch of an edge's first messages, behind what the machine has of it.
+// sent returns the edge's next batch, which starts after the machine's position.
 func sent(m *Machine, msgs ...command.IngestMsg) *command.Ingest {
 	c := &command.Ingest{Edge: "E", UID: [16]byte{7}, Incarnation: 1, Base: 1, First: 1, PrevChain: frame.Seed([16]byte{7}, 1, 1)}
 	if p, ok := m.Position(c.Edge, c.UID); ok {
@@ -34,7 +34,7 @@ func on(subject, data string, hdr ...string) command.IngestMsg {
 	return command.IngestMsg{Subject: subject, Data: []byte(data), Header: header(hdr...)}
 }
 
-// held lists what the machine holds: "subject=data".
+// held lists the stored messages as "subject=data".
 func held(t testing.TB, m *Machine) string {
 	t.Helper()
 	var list []string
@@ -47,14 +47,14 @@ func held(t testing.TB, m *Machine) string {
 	return strings.Join(list, " ")
 }
 
-// What edges send is subject to the stream's settings, as what clients publish.
+// The stream's settings apply to messages from edges as they do to publishes.
 func TestIngestHeedsTheSettings(t *testing.T) {
 	abc := []command.IngestMsg{on("s.a", "1"), on("s.a", "22222"), on("s.b", "3")}
 	for name, c := range map[string]struct {
 		tweak func(*api.StreamConfig)
 		send  []command.IngestMsg
 		want  string
-		left  uint64 // out
+		left  uint64 // number of messages left out
 	}{
 		"the first of a subject": {func(c *api.StreamConfig) {
 			c.MaxMsgsPer, c.Discard, c.DiscardNewPer = 1, api.DiscardNew, true
@@ -93,7 +93,7 @@ func TestIngestHeedsTheSettings(t *testing.T) {
 	}
 }
 
-// A stream that refuses new messages takes what fits, and the rest when there is room.
+// A stream with discard new stores the part of a batch that fits, and the rest once it has space.
 func TestIngestTakesWhatFits(t *testing.T) {
 	for name, tweak := range map[string]func(*api.StreamConfig){
 		"messages": func(c *api.StreamConfig) { c.MaxMsgs = 2 },
@@ -124,7 +124,7 @@ func TestIngestTakesWhatFits(t *testing.T) {
 	}
 }
 
-// The chain at a place within a batch counts the gaps before it.
+// The chain hash in the middle of a batch includes the gaps before that point.
 func TestIngestCutAfterAGap(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.MaxMsgs, c.Discard = 1, api.DiscardNew })
 	seed := frame.Seed(frame.UID{7}, 1, 1)
@@ -142,7 +142,7 @@ func TestIngestCutAfterAGap(t *testing.T) {
 	}
 }
 
-// A stream that republishes says which messages an edge's batch has become.
+// A republishing stream reports the messages that it stored from an edge's batch.
 func TestIngestReportsStoredMessages(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.RePublish = &api.RePublish{Source: ">", Destination: "r.>"} })
 	r := apply(t, m, sent(m, on("a", "1"), on("b", "2"), on("a", "3")).AppendTo(nil))
@@ -155,7 +155,7 @@ func TestIngestReportsStoredMessages(t *testing.T) {
 	}
 }
 
-// What no consumer wants pushes nothing out, and needs no room.
+// A message that no consumer needs evicts nothing and needs no space.
 func TestUnwantedMessagesChangeNothing(t *testing.T) {
 	for _, discard := range []api.DiscardPolicy{api.DiscardOld, api.DiscardNew} {
 		for name, send := range map[string]func(m *Machine) Result{
@@ -180,8 +180,8 @@ func TestUnwantedMessagesChangeNothing(t *testing.T) {
 	}
 }
 
-// Lower limits remove nothing from a stream that refuses new messages; what replaces
-// a message without growing is taken all the same.
+// With discard new, lowered limits remove nothing. A message that replaces another without growing
+// the stream is still accepted.
 func TestLoweredLimitsKeepWhatIsStored(t *testing.T) {
 	for name, lower := range map[string]func(*api.StreamConfig){
 		"messages": func(c *api.StreamConfig) { c.MaxMsgs = 2 },
@@ -212,8 +212,8 @@ func TestLoweredLimitsKeepWhatIsStored(t *testing.T) {
 	}
 }
 
-// What has been acknowledged under the first rules is there after a replay, which
-// the rules in force would refuse.
+// Messages acknowledged under the first rules survive a replay, although the current rules would
+// refuse them.
 func TestReplayByTheFirstRules(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.Discard = api.DiscardNew })
 	m.Replay(RulesFirst)

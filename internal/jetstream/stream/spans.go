@@ -6,10 +6,10 @@ import (
 	"petiole/storage"
 )
 
-// spans is a set of sequences, ascending and as few as can be.
+// spans is a set of sequences, stored as ascending, non-adjacent spans.
 type spans []storage.Span
 
-// at returns the place of the first span that does not end before seq.
+// at returns the index of the first span that does not end before seq.
 func (s spans) at(seq uint64) int {
 	i, _ := slices.BinarySearchFunc(s, seq, func(x storage.Span, seq uint64) int {
 		if x.Last < seq {
@@ -25,10 +25,10 @@ func (s spans) has(seq uint64) bool {
 	return i < len(s) && s[i].First <= seq
 }
 
-// from returns the spans that have sequences from seq on. They are not to be changed.
+// from returns the spans that end at or after seq. The caller must not modify them.
 func (s spans) from(seq uint64) []storage.Span { return s[s.at(seq):] }
 
-// add reports whether seq is new.
+// add adds seq and reports whether it was absent.
 func (s *spans) add(seq uint64) bool {
 	i, list := s.at(seq), *s
 	if i < len(list) && list[i].First <= seq {
@@ -49,7 +49,7 @@ func (s *spans) add(seq uint64) bool {
 	return true
 }
 
-// remove reports whether seq was there.
+// remove removes seq and reports whether it was present.
 func (s *spans) remove(seq uint64) bool {
 	i, list := s.at(seq), *s
 	if i == len(list) || list[i].First > seq {
@@ -69,7 +69,7 @@ func (s *spans) remove(seq uint64) bool {
 	return true
 }
 
-// forget drops what is below seq.
+// forget removes all sequences below seq.
 func (s *spans) forget(seq uint64) (changed bool) {
 	i, list := s.at(seq), *s
 	if i > 0 {

@@ -5,21 +5,22 @@ import (
 	"slices"
 )
 
-// An export's ledger finds losses by comparing how many messages the stream has taken for it with
-// how many are left. Sequences count what a whole stream has taken. The machine counts for the
-// exports of some subjects.
+// An export's ledger detects losses by comparing the number of messages that the stream accepted
+// for the export with the number that remain. For an export of a whole stream, the last sequence is
+// that count. For an export of some subjects, the machine keeps a counter.
 
-// KeyTaken is the key of those counts in the keyed state: a length, the export's name and its
-// count for each, as uvarints.
+// KeyTaken is the key of these counters in the keyed state. Each entry is a uvarint length, the
+// export's name and a uvarint count.
 const KeyTaken = "taken"
 
-// Removed hints at why messages are gone. It is not saved, and starts from zero with the machine.
+// Removed holds hints about why messages were removed. It is not saved, so it starts at zero with
+// each new machine.
 type Removed struct {
 	Dropped   uint64 // sequences that limits have removed, whether or not a hub had them
-	DroppedAt uint64 // the last of them
+	DroppedAt uint64 // last sequence that limits removed
 	PurgedAt  uint64 // the stream's last sequence at the latest purge of all subjects
 	Deleted   uint64 // messages that clients have deleted or purged
-	DeletedAt uint64 // none of them is after this sequence
+	DeletedAt uint64 // upper bound of their sequences
 }
 
 // deleted counts n messages up to a sequence.
@@ -29,11 +30,11 @@ func (r *Removed) deleted(n, last uint64) {
 	}
 }
 
-// Removed returns the hints.
+// Removed returns the hints about removed messages.
 func (m *Machine) Removed() Removed { return m.removed }
 
-// Taken returns a count that rises with each message that the stream takes for an export. It is
-// comparable as long as the export's subjects stay the same.
+// Taken returns a counter of the messages that the stream has accepted for an export. Its values
+// are comparable only while the export's subjects stay the same.
 func (m *Machine) Taken(to string) uint64 {
 	for i := range m.holds.list {
 		if h := &m.holds.list[i]; h.To == to && len(h.Subjects) > 0 {

@@ -7,16 +7,15 @@ import (
 	"petiole/internal/subject/transform"
 )
 
-// Transform maps the subjects of a stream's messages, when they are stored or when
-// they are published again.
+// Transform maps the subjects of a stream's messages when they are stored or republished.
 type Transform struct{ *transform.Transform }
 
-// NewTransform checks a mapping. An empty source is ">". Beside what package transform
-// takes, "*" in the destination stands for the wildcard of the source in the same
-// place, and functions may be written in any case: streams have been made so.
+// NewTransform validates and builds a mapping. An empty source means ">". Existing streams need two
+// extensions to package transform: "*" in the destination stands for the corresponding wildcard of
+// the source, and function names are case-insensitive.
 func NewTransform(source, destination string) (*Transform, error) {
 	if source == "" && destination == "" {
-		destination = ">" // clients write no transform so
+		destination = ">" // clients send this to mean no transform
 	}
 	tokens := strings.Split(transform.Tokenize(destination), ".")
 	for i, tok := range tokens {
@@ -37,7 +36,7 @@ func (t *Transform) Overlaps(pattern string) bool {
 	tokens := strings.Split(t.Destination(), ".")
 	for i, tok := range tokens {
 		switch {
-		case strings.HasPrefix(tok, "{{s"): // a split or slices: any number of tokens
+		case strings.HasPrefix(tok, "{{s"): // split and slice functions yield any number of tokens
 			return subject.Overlaps(strings.Join(append(tokens[:i], ">"), "."), pattern)
 		case strings.HasPrefix(tok, "{{"), len(tok) > 1 && tok[0] == '$' && strings.Trim(tok[1:], "0123456789") == "":
 			tokens[i] = "*"

@@ -22,7 +22,7 @@ func TestTransform(t *testing.T) {
 		{"a.*", "b.{{ Wildcard( 1 ) }}", "a.x", "b.x"},
 		{"a.*.>", "b.*.>", "a.x.y.z", "b.x.y.z"},
 		{"a", "b", "a", "b"},
-		// Numbers of partitions are those of NATS: FNV-1a over the tokens.
+		// Partition numbers match nats-server's: FNV-1a over the tokens.
 		{"a.*", "a.{{partition(10,1)}}", "a.foo", "a.3"},
 		{"t1.*.*.*", "x.{{partition(3)}}", "t1.aa.bb.cc", "x.2"},
 		{"a.*.*", "x.{{left(1,2)}}.{{Split(2,-)}}", "a.bcd.e-f", "x.bc.e.f"},
@@ -68,8 +68,7 @@ func TestTransformBeforeStoring(t *testing.T) {
 	}
 }
 
-// A random number in a subject is the same whenever the record is applied, and another
-// for each message.
+// A random token in a subject is the same in every replay, and differs between messages.
 func TestRandomSubjectsAreReplayed(t *testing.T) {
 	var first string
 	for range 3 {
@@ -117,11 +116,11 @@ func TestMarkers(t *testing.T) {
 	})
 	apply(t, m, pub(1*sec, "a", ""))                   // 1
 	apply(t, m, pub(2*sec, "a", ""))                   // 2: the last of its subject
-	apply(t, m, pub(2*sec, "b", "", "Nats-TTL", "1s")) // it lives for as long as markers do
+	apply(t, m, pub(2*sec, "b", "", "Nats-TTL", "1s")) // its TTL is raised to the marker TTL
 	if r := apply(t, m, (&command.Expire{Now: 6 * sec}).AppendTo(nil)); r.Removed != 0 {
 		t.Errorf("removed %d before a marker would be", r.Removed)
 	}
-	apply(t, m, (&command.Expire{Now: 7 * sec}).AppendTo(nil)) // b goes: marker 4
+	apply(t, m, (&command.Expire{Now: 7 * sec}).AppendTo(nil)) // b expires and gets marker 4
 	apply(t, m, (&command.Expire{Now: 12 * sec}).AppendTo(nil))
 	var subjects []string
 	for _, seq := range seqs(t, m) {
@@ -134,7 +133,7 @@ func TestMarkers(t *testing.T) {
 			t.Errorf("marker %d: %q", seq, msg.Header)
 		}
 	}
-	if !slices.Equal(subjects, []string{"a"}) { // the marker of b has gone, without one of its own
+	if !slices.Equal(subjects, []string{"a"}) { // the marker of b has expired without creating another
 		t.Errorf("left: %v", subjects)
 	}
 	apply(t, m, (&command.Expire{Now: 17 * sec}).AppendTo(nil))

@@ -2,14 +2,14 @@ package stream
 
 import "petiole/internal/jetstream/command"
 
-// Trial is what publishing a message would come to.
+// Trial is the predicted result of a publish.
 type Trial struct {
 	Result          // Refused, or Duplicate with Seq
-	Subject  string // under which the message would be stored
-	Unwanted bool   // no consumer needs it, so that it would not stay
+	Subject  string // subject under which the message would be stored
+	Unwanted bool   // no consumer needs the message, so it would be removed immediately
 }
 
-// Try judges a message as Apply would, and changes nothing.
+// Try runs Apply's checks on a message without changing any state.
 func (m *Machine) Try(c command.Publish) (t Trial, err error) {
 	p := prepared{trial: true}
 	if err = m.prepare(&p, &c, nil, &t.Result); err == nil && t.Refused == nil && !t.Duplicate {
@@ -19,8 +19,8 @@ func (m *Machine) Try(c command.Publish) (t Trial, err error) {
 	return t, err
 }
 
-// original looks for the message that has the id of p already. Looking moves the window
-// of ids on, which only a record may do: a trial looks without.
+// original looks up the stored message with the same ID as p. The lookup advances the duplicate
+// window, except in a trial: only a record may change state.
 func (m *Machine) original(p *prepared) (seq uint64, known bool) {
 	if p.trial {
 		return m.Known(p.cmd.Header, p.cmd.Steady)

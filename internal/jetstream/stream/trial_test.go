@@ -11,8 +11,7 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// A trial comes to what the record comes to that follows it, and leaves the machine as
-// it was.
+// Try predicts the result of applying the same record, and does not change the machine.
 func TestTryJudgesLikeApply(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	m := newMachine(t, func(c *api.StreamConfig) {

@@ -11,20 +11,20 @@ import (
 	"petiole/storage"
 )
 
-// The index of times to live spares a start from reading all messages. It says nothing that the
-// messages do not, so replicas need not agree on it. An older program passes over it: the head says
-// how far it goes, and a start reads the messages after that. If head and blocks disagree, or
-// messages have come back in a repair, the start reads all and rebuilds the index.
+// The TTL index saves a start from reading all messages. It is derived from the messages, so
+// replicas need not agree on it. An older version ignores it. So the index's head records the last
+// sequence covered, and a start reads the messages after that. If head and blocks disagree, or a
+// repair has restored messages, the start reads all messages and rebuilds the index.
 const (
 	// KeyTTLs is the key of the index's head: a version, then uvarints of the store's last
 	// sequence, its number of messages and the sum of the blocks' checksums.
 	KeyTTLs = "ttls"
-	// PrefixTTLs, followed by a number of 8 bytes, is the key of a block. Each message has three
-	// varints there: how its sequence, time and time to live differ from those of the one before.
+	// PrefixTTLs, followed by an 8-byte number, is the key of a block. A block has three varints
+	// per message: the deltas of its sequence, time and TTL from the previous message.
 	PrefixTTLs = "t/"
 
 	ttlsVersion = 1
-	// ttlBlockLen is how many messages a block takes.
+	// ttlBlockLen is the number of messages in a full block.
 	ttlBlockLen = 512
 )
 
@@ -40,9 +40,9 @@ type ttlBlock struct {
 	data  []byte
 	n     int
 	last  ttlRecord
-	sum   uint32 // of key and data, unless dirty
+	sum   uint32 // checksum of key and data; stale while dirty
 	dirty bool
-	saved bool // a checkpoint has the key
+	saved bool // the key exists in a checkpoint
 }
 
 func (b *ttlBlock) add(r ttlRecord) {
@@ -76,16 +76,16 @@ func ttlRecords(data []byte) iter.Seq[ttlRecord] {
 	}
 }
 
-// ttlIndex holds every message with a time to live, and some that are gone.
+// ttlIndex lists every message with a TTL. It may also list removed messages.
 type ttlIndex struct {
 	blocks  []*ttlBlock
 	next    uint64   // number of the next block
 	look    int      // the block that is reviewed next
 	dropped []string // keys that the next checkpoint deletes
-	head    []byte   // as the last checkpoint has it
+	head    []byte   // the head as of the last checkpoint
 }
 
-// restore takes in a key of the keyed state, and reports whether it is the index's.
+// restore loads one key of the keyed state, and reports whether the key belongs to the index.
 func (x *ttlIndex) restore(key string, value []byte) bool {
 	if key == KeyTTLs {
 		x.head = slices.Clone(value)
@@ -104,7 +104,8 @@ func (x *ttlIndex) restore(key string, value []byte) bool {
 	return true
 }
 
-// through returns up to which sequence a restored index holds all messages of a store.
+// through returns the last sequence that a restored index covers. ok is false if the index does not
+// match the store.
 func (x *ttlIndex) through(st storage.State) (seq uint64, ok bool) {
 	if len(x.head) == 0 || x.head[0] != ttlsVersion {
 		return 0, false
@@ -126,7 +127,7 @@ func (x *ttlIndex) encodeHead(st storage.State) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint([]byte{ttlsVersion}, st.Last), st.Msgs), sum)
 }
 
-// add adds a message. Each new block pays for the review of twice as many old entries.
+// add adds a message. Each new block triggers the review of twice as many old entries.
 func (x *ttlIndex) add(r ttlRecord, exists func(seq uint64) bool) {
 	if n := len(x.blocks); n == 0 || x.blocks[n-1].n >= ttlBlockLen {
 		x.review(2*ttlBlockLen, exists)
@@ -136,7 +137,7 @@ func (x *ttlIndex) add(r ttlRecord, exists func(seq uint64) bool) {
 	x.blocks[len(x.blocks)-1].add(r)
 }
 
-// review looks at the next blocks, with about n entries.
+// review compacts the next blocks, covering about n entries.
 func (x *ttlIndex) review(n int, exists func(seq uint64) bool) {
 	for left := len(x.blocks); left > 0 && n > 0; left-- {
 		x.look %= len(x.blocks)
@@ -175,7 +176,8 @@ func (x *ttlIndex) drop(from, to int) {
 
 func (x *ttlIndex) reset() { x.drop(0, len(x.blocks)) }
 
-// changes appends what the next checkpoint has to write. head is nil while the index is incomplete.
+// changes appends the keys that the next checkpoint must write. head is nil while the index is
+// incomplete.
 func (x *ttlIndex) changes(kvs []storage.KV, head []byte) []storage.KV {
 	for _, key := range x.dropped {
 		kvs = append(kvs, storage.KV{Key: key})
@@ -191,7 +193,7 @@ func (x *ttlIndex) changes(kvs []storage.KV, head []byte) []storage.KV {
 	return kvs
 }
 
-// saved notes that a checkpoint has taken the changes.
+// saved clears the change flags after a checkpoint has frozen the changes.
 func (x *ttlIndex) saved(head []byte) {
 	for _, b := range x.blocks {
 		if b.dirty {
@@ -207,7 +209,7 @@ func (x *ttlIndex) touch() {
 		b.dirty = true
 	}
 	if x.head != nil {
-		x.head = []byte{0} // differs from any head, and from none
+		x.head = []byte{0} // differs from every valid head and from nil
 	}
 }
 
@@ -257,11 +259,12 @@ func (m *Machine) readTTLs(from uint64) error {
 	})
 }
 
-// addTTL notes a message's time to live. It was stored at stored, by the age clock.
+// addTTL registers a message's TTL. stored is its store time on the age clock.
 func (m *Machine) addTTL(msg *storage.Message, stored int64, ttl time.Duration) {
 	m.ttls.add(msg.Seq, stored, ttl)
 	m.index.add(ttlRecord{msg.Seq, msg.Time, ttl}, m.store.Has)
 }
 
-// Scanned reports whether New had to read messages. A checkpoint spares the next start that.
+// Scanned reports whether New had to read messages to find TTLs. A checkpoint saves the next start
+// from repeating that.
 func (m *Machine) Scanned() bool { return m.scanned }

@@ -22,8 +22,8 @@ func (s *reading) Range(seq uint64, fn func(storage.Message) bool) error {
 	return s.Store.Range(seq, func(m storage.Message) bool { s.read++; return fn(m) })
 }
 
-// startCounting returns a machine over m's store, and how many messages its start has read. It checks the
-// machine's times to live against those of the messages.
+// startCounting returns a new machine over m's store and the number of messages that New read. It
+// also checks the machine's TTLs against the stored messages.
 func startCounting(t *testing.T, m *Machine) (*Machine, int) {
 	t.Helper()
 	store := &reading{Store: m.store}
@@ -51,7 +51,8 @@ func save(m *Machine) {
 	m.Saved()
 }
 
-// A start reads no message, whatever was stored and removed, and the index follows what is left.
+// A start reads no messages, regardless of what was stored and removed, and the index shrinks with
+// the stream.
 func TestStartReadsNoMessages(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 1))
 	m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgTTL, c.MaxMsgsPer = true, 40 })
