@@ -23,8 +23,8 @@ import (
 )
 
 var (
-	flagBroken = flag.String("broken", "", "what the disk's calls do not do: nofsync, nodirsync, retryfsync, boltnosync")
-	flagFull   = flag.Bool("full", false, "have the disk full for a while in a third of the lives")
+	flagBroken = flag.String("broken", "", "disk fault to inject: nofsync, nodirsync, retryfsync, boltnosync")
+	flagFull   = flag.Bool("full", false, "fill the disk for a while in a third of the node's runs")
 )
 
 func TestSimulation(t *testing.T) {

@@ -98,7 +98,7 @@ func (r *Replica) freeze() (set frozenSet, pinned *filestore.Store, err error) {
 	kvs, undo := r.changes()
 	if !r.Store.Freeze(r.applied, kvs) {
 		undo()
-		return set, pinned, errors.New("a set is frozen already")
+		return set, pinned, errors.New("the previous set of changes is still frozen")
 	}
 	r.Machine.Saved()
 	r.Consumers.saved()
@@ -179,7 +179,7 @@ func (r *Replica) Fits() error {
 		if err := f.With(func(st filestore.Backing) error {
 			if m, ok := st.(*msgstore.Store); ok {
 				if room, err := m.Room(); err == nil && room < need {
-					return fmt.Errorf("checkpoint of stream %q: %w: its file has room for %d octets more", r.ID.Name, storage.ErrNoAddresses, max(room, 0))
+					return fmt.Errorf("checkpoint of stream %q: %w: its file can grow by only %d bytes", r.ID.Name, storage.ErrNoAddresses, max(room, 0))
 				}
 			}
 			return nil
@@ -202,7 +202,7 @@ func (r *Replica) Fits() error {
 	if free >= need {
 		return nil
 	}
-	return fmt.Errorf("checkpoint of stream %q: %w: about %d octets are needed, there are %d", r.ID.Name, syscall.ENOSPC, need, free)
+	return fmt.Errorf("checkpoint of stream %q: %w: it needs about %d bytes, and %d are free", r.ID.Name, syscall.ENOSPC, need, free)
 }
 
 // RecordBounds copies the first and last sequence to the catalog, in case the files get lost.

@@ -111,7 +111,7 @@ func (r *Replica) recreateConsumers() {
 		r.Consumers.recreate(name, &c.Config, time.Unix(0, c.Created).UTC())
 		r.markDirty()
 		r.env.Damage.Consumers.Add(1)
-		r.env.Log.Error("the state of a consumer was damaged. The consumer is created anew with its configuration, and delivers all messages again",
+		r.env.Log.Error("a consumer's state was damaged; the consumer is recreated from its configuration and delivers all messages again",
 			"stream", r.ID.String(), "consumer", name)
 	}
 }
@@ -139,7 +139,7 @@ func (r *Replica) PutAsideUnreadable() error {
 		r.recreateConsumers()
 	}
 	if keys := r.Machine.Unreadable(); len(keys) > 0 {
-		r.env.Log.Error("parts of a stream's state cannot be read: the stream goes on without them", "stream", r.ID.String(), "keys", keys)
+		r.env.Log.Error("parts of a stream's state cannot be read; the stream continues without them", "stream", r.ID.String(), "keys", keys)
 	}
 	r.Consumers.List()
 	return nil
@@ -161,10 +161,10 @@ func (r *Replica) restorePositions() error {
 		r.env.Log.Error("the position of an export was damaged in the stream's files and has been restored from its copy",
 			"stream", r.ID.String(), "export", name, "through", p.Through, "incarnation", p.Incarnation)
 	}, func(key string, err error) {
-		r.env.Log.Error("the copy of a position of an export is damaged; the one in the stream's files counts", "stream", r.ID.String(), "key", key, "err", err)
+		r.env.Log.Error("the copy of an export's position is damaged; the position in the stream's files is used", "stream", r.ID.String(), "key", key, "err", err)
 	})
 	if errors.Is(err, storage.ErrCorrupt) { // the meta database is damaged, not this stream
-		r.env.Log.Error("the copies of positions of exports cannot be read", "stream", r.ID.String(), "err", err)
+		r.env.Log.Error("the copies of export positions cannot be read", "stream", r.ID.String(), "err", err)
 		return nil
 	}
 	return err
@@ -195,7 +195,7 @@ func (r *Replica) readSpilled() error {
 		return r.replay(&wal.Record{LSN: rec.LSN, Group: r.Group, Last: rec.Last, Data: rec.Data})
 	}, func(g parked.Gap) {
 		if g.Room == 0 {
-			r.env.Log.Warn("the head of a stream's parked records is damaged: nothing is lost with it", "stream", r.ID.String(), "file", path)
+			r.env.Log.Warn("the header of a stream's spill file is damaged; no records are lost", "stream", r.ID.String(), "file", path)
 			return
 		}
 		l := wal.Lost{First: max(g.After, r.applied) + 1}
@@ -207,7 +207,7 @@ func (r *Replica) readSpilled() error {
 			return // the checkpoint covers the gap
 		}
 		damaged = true
-		r.env.Log.Error("some of a stream's parked records cannot be read", "stream", r.ID.String(), "file", path, "offset", g.Offset, "records_at_most", l.Last-l.First+1)
+		r.env.Log.Error("some of a stream's spilled records cannot be read", "stream", r.ID.String(), "file", path, "offset", g.Offset, "records_at_most", l.Last-l.First+1)
 		r.LoseRecordsLocked(&l)
 	})
 	if err != nil {
@@ -217,7 +217,7 @@ func (r *Replica) readSpilled() error {
 		r.spilled = &spillFile{path, damaged}
 	}
 	if n > 0 {
-		r.env.Log.Info("a stream's parked records have been applied", "stream", r.ID.String(), "records", n)
+		r.env.Log.Info("a stream's spilled records have been applied", "stream", r.ID.String(), "records", n)
 	}
 	return nil
 }

@@ -93,6 +93,6 @@ func (r *Replica) addLost(span storage.Span, found time.Time) {
 func (r *Replica) noteSkipped(span storage.Span, found time.Time) {
 	r.addLost(span, found)
 	r.env.Damage.LostMsgs.Add(span.Len())
-	r.env.Log.Error("the log has lost records that may have had messages of a stream: their sequences are left out",
+	r.env.Log.Error("the log lost records that may have held messages of a stream; their sequences are skipped",
 		"stream", r.ID.String(), "first", span.First, "last", span.Last)
 }

@@ -146,7 +146,7 @@ func (r *Replica) restore() error {
 			if err := part.decode(value); err != nil { // the stream can serve without it
 				r.unreadable = append(r.unreadable, storage.KV{Key: key, Value: value})
 				if name, ok := strings.CutPrefix(key, prefixConsumer); ok {
-					r.env.Log.Error("the state of a consumer cannot be read and is put aside", "stream", r.ID.String(), "consumer", name, "err", err)
+					r.env.Log.Error("a consumer's state cannot be read and is quarantined", "stream", r.ID.String(), "consumer", name, "err", err)
 				}
 			}
 			return nil
@@ -174,7 +174,7 @@ func (r *Replica) restoreAccount() error {
 	}
 	if name != r.ID.Account {
 		if name != accounts.Global {
-			return fmt.Errorf("%w: stream %q is of account %q, and its record of %q", storage.ErrCorrupt, r.ID.Name, name, r.ID.Account)
+			return fmt.Errorf("%w: the files of stream %q belong to account %q, but the catalog lists account %q", storage.ErrCorrupt, r.ID.Name, name, r.ID.Account)
 		}
 		r.accountDirty = true // not checkpointed yet
 		if r.dirtyFrom == 0 && r.applied > 0 {

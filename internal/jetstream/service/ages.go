@@ -42,7 +42,7 @@ func startAges(t *term) (*ages, error) {
 	}
 	leaps, err := clock.ReadLeaps(t.env.Meta)
 	if err != nil {
-		t.env.Log.Error("earlier leaps of the clock cannot be read; messages stored before them may expire early", "stream", t.r.ID.String(), "err", err)
+		t.env.Log.Error("the history of clock jumps cannot be read; messages stored before a jump may expire early", "stream", t.r.ID.String(), "err", err)
 	}
 	replica.EstimateAges(m, t.r.Store, c.Since, aged, leaps)
 	return s, nil

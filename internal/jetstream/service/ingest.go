@@ -82,7 +82,7 @@ func (in *Intake) logLeftOut(edge string, n uint64) {
 		return
 	}
 	in.env.Life.Go(func() { // a slow logger must not delay Apply
-		in.env.Log.Warn("messages of an edge are left out, as the stream's settings want it: see max_msg_size and discard_new_per_subject",
+		in.env.Log.Warn("the stream's settings reject messages from an edge; see max_msg_size and discard_new_per_subject",
 			"stream", in.r.ID.String(), "edge", edge, "messages", in.leftOut.Swap(0))
 	})
 }

@@ -79,7 +79,7 @@ func (k *sink) Advisory(subject string, a *api.ConsumerAdvisory) {
 		return
 	}
 	if a.Reason == consumer.ReasonDamaged {
-		k.d.env.Log.Error("a consumer passes over a message that is damaged on disk; delete the message to be rid of it",
+		k.d.env.Log.Error("a consumer skips a message that is damaged on disk; delete the message to clear this error",
 			"stream", k.d.r.ID.String(), "consumer", a.Consumer, "seq", a.StreamSeq)
 	}
 	k.d.acc.AnnounceBy(k.d.pub, a.Type, subject, a)

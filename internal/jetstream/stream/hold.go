@@ -232,7 +232,7 @@ func (m *Machine) free(r *Result) error {
 	}
 	n, err := m.doPurge("", below, 0)
 	if r.Removed += n; err != nil {
-		return fmt.Errorf("removing what hubs have: %w", err)
+		return fmt.Errorf("removing exported messages: %w", err)
 	}
 	return nil
 }

@@ -265,7 +265,7 @@ func (rs *removals) appendTo(dst []byte) []byte {
 }
 
 func (rs *removals) decode(b []byte) error {
-	bad := fmt.Errorf("%w: removals under way", command.ErrMalformed)
+	bad := fmt.Errorf("%w: unfinished removals", command.ErrMalformed)
 	if len(b) == 0 || b[0] != removalsVersion {
 		return bad
 	}
