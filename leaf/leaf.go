@@ -139,7 +139,7 @@ func New(cfg Config) (*Leaf, error) {
 		}
 		c.Exports = append(c.Exports, config.Export{Stream: e.Stream, To: e.To})
 	}
-	app.Joined(c)
+	app.AddJoinedHub(c)
 	switch {
 	case cfg.SyncInterval < 0:
 		return nil, fmt.Errorf("leaf: SyncInterval %v is negative", cfg.SyncInterval)

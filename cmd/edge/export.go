@@ -49,7 +49,7 @@ func exportNote(st *admin.Status, e *link.ExportStatus) string {
 	case !hasStream(st.JetStream, e):
 		return "no such stream here yet"
 	case !st.Hub.Connected:
-		return "the hub is not connected, see " + app.Called(config.Edge) + " status"
+		return "the hub is not connected, see " + app.CommandName(config.Edge) + " status"
 	}
 	return "-"
 }

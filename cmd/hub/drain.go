@@ -50,11 +50,11 @@ The exit code is 0 if the node can stop without interrupting a stream.`,
 			case req.Undo:
 				fmt.Fprintf(out, "node %s takes streams again; `hub rebalance` gives it its share\n", r.Node)
 			case len(r.Needed) > 0:
-				return fmt.Errorf("node %s is draining, but these have no majority without it: %s; start the other nodes, or add one that fits their placement", r.Node, some(r.Needed))
+				return fmt.Errorf("node %s is draining, but these have no majority without it: %s; start the other nodes, or add one that fits their placement", r.Node, shortList(r.Needed))
 			case len(r.Moving) > 0:
-				return fmt.Errorf("node %s is still handing over %s; repeat the command to wait longer", r.Node, some(r.Moving))
+				return fmt.Errorf("node %s is still handing over %s; repeat the command to wait longer", r.Node, shortList(r.Moving))
 			case len(r.Kept) > 0:
-				fmt.Fprintf(out, "node %s leads no stream and can stop; no other node can take its replicas of %s\n", r.Node, some(r.Kept))
+				fmt.Fprintf(out, "node %s leads no stream and can stop; no other node can take its replicas of %s\n", r.Node, shortList(r.Kept))
 			default:
 				fmt.Fprintf(out, "node %s is empty and can stop\n", r.Node)
 			}
@@ -66,8 +66,8 @@ The exit code is 0 if the node can stop without interrupting a stream.`,
 	return c
 }
 
-// some lists the first few names.
-func some(names []string) string {
+// shortList lists the first few names.
+func shortList(names []string) string {
 	const most = 5
 	if len(names) > most {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)

@@ -56,7 +56,7 @@ is asked, as by "hub status".`,
 			if !watch {
 				return show()
 			}
-			return again(cmd.Context(), show)
+			return watchLoop(cmd.Context(), show)
 		},
 	}
 	c.Flags().BoolVar(&which.behind, "behind", false, "only those where messages have been waiting for more than a minute")
@@ -67,9 +67,9 @@ is asked, as by "hub status".`,
 	return c
 }
 
-// again calls show until the user has seen enough. A hub that restarts is waited for, once it
+// watchLoop calls show until the user has seen enough. A hub that restarts is waited for, once it
 // has answered.
-func again(ctx context.Context, show func() error) error {
+func watchLoop(ctx context.Context, show func() error) error {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt)
 	defer stop()
 	if err := show(); err != nil {

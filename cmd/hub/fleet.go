@@ -6,18 +6,18 @@ import (
 	"slices"
 	"text/tabwriter"
 
-	book "petiole/hub/edges"
+	hubedges "petiole/hub/edges"
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
 )
 
-var _ app.Fleeter = edges{}
+var _ app.FleetReporter = edges{}
 
-// Fleet implements [app.Fleeter].
+// Fleet implements [app.FleetReporter].
 func (e edges) Fleet() fleet.Report {
 	r := e.scope.Report()
-	r.Hub.Streams = book.Streams(r.Edges, e.scope.Measure)
+	r.Hub.Streams = hubedges.Streams(r.Edges, e.scope.Measure)
 	addRefused(&r, e.scope.RefusedEdges())
 	for _, i := range e.invited.Unused() {
 		r.Invitations = append(r.Invitations, fleet.Invitation{Name: i.Name, Account: i.Account, Made: i.Made, Expires: i.Expires})
@@ -61,9 +61,9 @@ func writeInvitations(out io.Writer, r *fleet.Report) {
 	fmt.Fprintln(w, "\nINVITED\tINVITATION\tTO DO")
 	for _, i := range r.Invitations {
 		if left := i.Expires.Sub(r.Time); left > 0 {
-			fmt.Fprintf(w, "%s\tunused, ends in %s\tRun its `%s join` command in the shop.\n", i.Name, fleet.Span(left), app.Called(config.Edge))
+			fmt.Fprintf(w, "%s\tunused, ends in %s\tRun its `%s join` command in the shop.\n", i.Name, fleet.Span(left), app.CommandName(config.Edge))
 		} else {
-			fmt.Fprintf(w, "%s\tunused, ended %s ago\tInvite it again, or withdraw it with `%s edges revoke`.\n", i.Name, fleet.Span(-left), app.Called(config.Hub))
+			fmt.Fprintf(w, "%s\tunused, ended %s ago\tInvite it again, or withdraw it with `%s edges revoke`.\n", i.Name, fleet.Span(-left), app.CommandName(config.Hub))
 		}
 	}
 	_ = w.Flush() // the lines before it report a broken output

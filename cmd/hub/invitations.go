@@ -117,11 +117,11 @@ func beginWith(urls []string, first string) []string {
 // rights returns those of a new edge. One that was shut out comes back with what it had, unless
 // the invitation says otherwise.
 func (e edges) rights(i *invitation, name string) devices.Rights {
-	r := i.filledIn(name)
+	r := i.expandRights(name)
 	if d, err := e.invited.Device(name); err == nil && len(r.Streams)+len(r.Exports) == 0 {
 		r.Account, r.Streams, r.Exports = cmp.Or(r.Account, d.Account), d.Streams, d.Exports
 	}
-	complete(&r)
+	completeRights(&r)
 	return r
 }
 
@@ -160,14 +160,14 @@ func (e edges) replace(i *invitation) ([]devices.Invited, error) {
 		return nil, err
 	}
 	r := devices.Rights{Account: cmp.Or(i.Account, d.Account), Streams: d.Streams, Exports: d.Exports}
-	given := i.filledIn(i.Name)
+	given := i.expandRights(i.Name)
 	if len(given.Streams) > 0 {
 		r.Streams = given.Streams
 	}
 	if len(given.Exports) > 0 {
 		r.Exports = given.Exports
 	}
-	complete(&r)
+	completeRights(&r)
 	if err := e.check(i.Name, &r); err != nil {
 		return nil, err
 	}
@@ -175,8 +175,8 @@ func (e edges) replace(i *invitation) ([]devices.Invited, error) {
 	return []devices.Invited{made}, err
 }
 
-// filledIn returns the rights of one edge: {name} in them is its name, and {n} its number.
-func (i *invitation) filledIn(name string) devices.Rights {
+// expandRights returns the rights of one edge: {name} in them is its name, and {n} its number.
+func (i *invitation) expandRights(name string) devices.Rights {
 	put := strings.NewReplacer("{name}", name, "{n}", strings.TrimPrefix(name, i.Name+"-"))
 	r := devices.Rights{Account: i.Account}
 	for _, s := range i.Streams {
@@ -192,8 +192,8 @@ func (i *invitation) filledIn(name string) devices.Rights {
 	return r
 }
 
-// complete lets an edge fill the streams that it is to export to.
-func complete(r *devices.Rights) {
+// completeRights lets an edge fill the streams that it is to export to.
+func completeRights(r *devices.Rights) {
 	r.Streams = slices.Clone(r.Streams)
 	for _, x := range r.Exports {
 		if !(&link.Identity{Streams: r.Streams}).MayWrite(x.To) {

@@ -152,7 +152,7 @@ func (i *invitation) send(cmd *cobra.Command, f *cli.Flags) error {
 // write prints a command for each edge, with its name if that is not clear.
 func (g *issued) write(out io.Writer, named bool) error {
 	for _, t := range g.Tokens {
-		line := app.Called(config.Edge) + " join " + t.Token
+		line := app.CommandName(config.Edge) + " join " + t.Token
 		if named {
 			line += "  # " + t.Name
 		}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"petiole/hub/devices"
-	book "petiole/hub/edges"
+	hubedges "petiole/hub/edges"
 	"petiole/hub/node"
 	"petiole/internal/admin"
 	"petiole/internal/app"
@@ -53,7 +53,7 @@ func startLink(n *app.Node) (app.Link, error) {
 	}
 	hub, err := link.NewHub(link.HubOptions{
 		Config:     lc,
-		Sink:       book.Guard(sink),
+		Sink:       hubedges.Guard(sink),
 		Login:      credentials,
 		Devices:    invited.Edges(),
 		Admit:      node.AdmitEdge(n.Engine, n.FindAccount),

@@ -2,7 +2,7 @@ package main
 
 import (
 	"petiole/hub/devices"
-	book "petiole/hub/edges"
+	hubedges "petiole/hub/edges"
 	"petiole/hub/ingest"
 	"petiole/hub/links"
 	"petiole/hub/node"
@@ -26,7 +26,7 @@ func (e edges) openScope() (node.EdgeScope, error) {
 	n := e.node
 	member := clusterNode(n)
 	if member == nil {
-		return node.SingleScope(book.Open(book.Options{
+		return node.SingleScope(hubedges.Open(hubedges.Options{
 			Engine: n.Engine, Links: e.Hub.Fleet, Refused: e.Refused, Hub: n.Hub, Devices: e.invited.List, Log: n.Log,
 		}), n.Engine, e.Hub), nil
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/spf13/cobra"
 
-	book "petiole/hub/edges"
+	hubedges "petiole/hub/edges"
 	"petiole/internal/app"
 	"petiole/internal/apptest"
 	"petiole/internal/cli"
@@ -116,7 +116,7 @@ func clientDo(url, verb, name string, args []string) error {
 	case "key":
 		var kv jetstream.KeyValue
 		err := insist(ctx, func(ctx context.Context) (err error) { // the bucket comes with the first edge
-			kv, err = js.KeyValue(ctx, book.Bucket)
+			kv, err = js.KeyValue(ctx, hubedges.Bucket)
 			return err
 		})
 		if err != nil {

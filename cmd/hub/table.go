@@ -60,13 +60,13 @@ func writeEdge(w io.Writer, now time.Time, e *fleet.Edge) {
 	for _, x := range exports[1:] {
 		fmt.Fprintf(w, "\t\t%s\t\t\t\t\t\t\n", x)
 	}
-	for _, text := range troubles(now, e) {
+	for _, text := range extraProblems(now, e) {
 		fmt.Fprintf(w, "%s%s\n", strings.Repeat("\t", 13), text)
 	}
 }
 
-// troubles returns what goes wrong at an edge beside what its advice tells, or went wrong last.
-func troubles(now time.Time, e *fleet.Edge) (list []string) {
+// extraProblems returns what goes wrong at an edge beside what its advice tells, or went wrong last.
+func extraProblems(now time.Time, e *fleet.Edge) (list []string) {
 	told := e.Advice
 	for i := range e.Exports {
 		if x := &e.Exports[i]; x.Error != "" && !strings.Contains(told, strings.TrimSuffix(x.Error, ".")) {

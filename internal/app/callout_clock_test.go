@@ -40,7 +40,7 @@ func (r localRequest) Respond(data []byte, _ ...micro.RespondOpt) error {
 }
 
 // startInProcess starts a node without a listener, with d as its service.
-func (d *doorman) startInProcess(conf string) (*Node, *lockedBuffer) {
+func (d *authService) startInProcess(conf string) (*Node, *lockedBuffer) {
 	t := d.t
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "edge.conf")
@@ -97,7 +97,7 @@ func loginInProcess(t *testing.T, n *Node, user string) (expect func(line string
 // is a second one.
 func TestCalloutSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDoorman(t)
+		d := newAuthService(t)
 		late := make(chan func(), 1)
 		d.answer = func(r micro.Request, said *jwt.AuthorizationRequestClaims, text []byte) {
 			if said.ConnectOptions.Username == "APP.slow" {
@@ -128,7 +128,7 @@ func TestCalloutSlow(t *testing.T) {
 // A connection ends when its user's JWT expires.
 func TestCalloutExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDoorman(t)
+		d := newAuthService(t)
 		d.decide = func(_ *jwt.AuthorizationRequestClaims, user *jwt.UserClaims) string {
 			user.Expires = time.Now().Add(2 * time.Second).Unix()
 			return ""

@@ -21,7 +21,7 @@ import (
 func TestCalloutOfOperator(t *testing.T) {
 	op := optest.NewOperator(t)
 	sys, app, closed := op.Account("SYS"), op.Account("APP"), op.Account("CLOSED")
-	d := newDoorman(t)
+	d := newAuthService(t)
 	var err error
 	if d.box, err = nkeys.CreateCurveKeys(); err != nil {
 		t.Fatal(err)

@@ -16,9 +16,9 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
-// doorman is an authorization service. It lets a client into the account that its user name
+// authService is an authorization service. It lets a client into the account that its user name
 // begins with, as in "APP.al".
-type doorman struct {
+type authService struct {
 	t      *testing.T
 	key    nkeys.KeyPair // that signs
 	issuer string
@@ -33,7 +33,7 @@ type doorman struct {
 	answer func(r micro.Request, said *jwt.AuthorizationRequestClaims, text []byte)
 }
 
-func newDoorman(t *testing.T) *doorman {
+func newAuthService(t *testing.T) *authService {
 	t.Helper()
 	key, err := nkeys.CreateAccount()
 	if err != nil {
@@ -43,11 +43,11 @@ func newDoorman(t *testing.T) *doorman {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &doorman{t: t, key: key, issuer: issuer}
+	return &authService{t: t, key: key, issuer: issuer}
 }
 
 // serve begins to answer at the server.
-func (d *doorman) serve(n *Node, opts ...nats.Option) *nats.Conn {
+func (d *authService) serve(n *Node, opts ...nats.Option) *nats.Conn {
 	d.t.Helper()
 	nc, err := nats.Connect(n.Broker.ClientURL(), append([]nats.Option{nats.UserInfo("doorman", "p"), nats.Timeout(patience)}, opts...)...)
 	if err != nil {
@@ -67,7 +67,7 @@ func (d *doorman) serve(n *Node, opts ...nats.Option) *nats.Conn {
 	return nc
 }
 
-func (d *doorman) handle(r micro.Request) {
+func (d *authService) handle(r micro.Request) {
 	d.asked.Add(1)
 	text := r.Data()
 	var server string
@@ -120,7 +120,7 @@ func (d *doorman) handle(r micro.Request) {
 
 // conf is a configuration that leaves clients to the service. Its timeout is so long that
 // whoever waits for it fails the test.
-func (d *doorman) conf(rest string) string {
+func (d *authService) conf(rest string) string {
 	return `
 listen: "127.0.0.1:-1"
 accounts {
@@ -137,7 +137,7 @@ func login(n *Node, user string, opts ...nats.Option) (*nats.Conn, error) {
 }
 
 func TestCallout(t *testing.T) {
-	d := newDoorman(t)
+	d := newAuthService(t)
 	d.decide = func(said *jwt.AuthorizationRequestClaims, user *jwt.UserClaims) string {
 		switch _, name, _ := strings.Cut(said.ConnectOptions.Username, "."); name {
 		case "bad":
@@ -219,7 +219,7 @@ func TestCallout(t *testing.T) {
 
 // Nobody but the service hears what others log in with, or asks it.
 func TestCalloutIsPrivate(t *testing.T) {
-	d := newDoorman(t)
+	d := newAuthService(t)
 	n, _, _ := startNode(t, d.conf(""))
 	d.serve(n)
 	denied := make(chan error, 10)
@@ -266,7 +266,7 @@ func TestCalloutIsPrivate(t *testing.T) {
 
 // A user of the service's account cannot collect the passwords of others in a stream.
 func TestStreamsGetNoCallouts(t *testing.T) {
-	d := newDoorman(t)
+	d := newAuthService(t)
 	conf := strings.Replace(d.conf(""), "AUTH {", "AUTH { jetstream: enabled,", 1)
 	n, _, _ := startNode(t, conf+fmt.Sprintf("jetstream { store_dir: %q }", t.TempDir()))
 	d.serve(n)
@@ -301,7 +301,7 @@ func TestStreamsGetNoCallouts(t *testing.T) {
 
 // What matches the subject of authorization requests without getting them is no service.
 func TestCalloutWithoutService(t *testing.T) {
-	d := newDoorman(t)
+	d := newAuthService(t)
 	conf := strings.Replace(d.conf(""), "AUTH {", "AUTH { jetstream: enabled,", 1)
 	n, _, log := startNode(t, conf+fmt.Sprintf("jetstream { store_dir: %q }", t.TempDir()))
 	service := d.serve(n)
@@ -348,7 +348,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 }
 
 func TestCalloutEncrypted(t *testing.T) {
-	d := newDoorman(t)
+	d := newAuthService(t)
 	var err error
 	if d.box, err = nkeys.CreateCurveKeys(); err != nil {
 		t.Fatal(err)
@@ -368,7 +368,7 @@ func TestCalloutEncrypted(t *testing.T) {
 
 // A user with permissions of 1 MB is let in.
 func TestCalloutSize(t *testing.T) {
-	d := newDoorman(t)
+	d := newAuthService(t)
 	d.decide = func(said *jwt.AuthorizationRequestClaims, user *jwt.UserClaims) string {
 		switch said.ConnectOptions.Username {
 		case "APP.large":
@@ -394,7 +394,7 @@ func TestCalloutSize(t *testing.T) {
 
 // A reload asks about those only whom what has been said does not cover.
 func TestCalloutReload(t *testing.T) {
-	d, other := newDoorman(t), newDoorman(t)
+	d, other := newAuthService(t), newAuthService(t)
 	n, load, _ := startNode(t, d.conf(""))
 	reload := func(text string) {
 		t.Helper()

@@ -68,7 +68,7 @@ func (n *Node) refuseNodeStore() error {
 		return nil
 	}
 	return Exit(ExitConfig, fmt.Errorf("store directory %s belongs to a node of a cluster, but there is no `cluster` block: start `%[2]s` with that block again; if the other nodes are gone for good, then run `%[2]s recover`",
-		dir, Called(config.Hub)))
+		dir, CommandName(config.Hub)))
 }
 
 // handOver moves this node's leaderships to the other nodes.

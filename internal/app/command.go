@@ -18,10 +18,10 @@ type Commander interface {
 
 // command does what is asked for over the admin socket.
 func (n *Node) command(ctx context.Context, name string, request []byte) (any, error) {
-	if _, err := n.answer(); err != nil {
+	if _, err := n.adminStatus(); err != nil {
 		return nil, fmt.Errorf("%w: %w", admin.ErrBusy, err)
 	}
-	answer, err := n.do(ctx, name, request)
+	answer, err := n.runCommand(ctx, name, request)
 	if err != nil {
 		n.Log.Info("a command was refused", "command", name, "error", err)
 		return nil, &admin.CommandError{Text: err.Error(), Exit: ExitCode(err)}
@@ -29,7 +29,7 @@ func (n *Node) command(ctx context.Context, name string, request []byte) (any, e
 	return answer, nil
 }
 
-func (n *Node) do(ctx context.Context, name string, request []byte) (any, error) {
+func (n *Node) runCommand(ctx context.Context, name string, request []byte) (any, error) {
 	if name == LinkCommand && n.program.Program == config.Edge {
 		return n.linkJoined(ctx)
 	}

@@ -8,12 +8,12 @@ import (
 	"petiole/sync/link"
 )
 
-// Fleeter is a Link that knows how edges fare: a hub all of its own, an edge itself.
-type Fleeter interface{ Fleet() fleet.Report }
+// FleetReporter is a Link that knows how edges fare: a hub all of its own, an edge itself.
+type FleetReporter interface{ Fleet() fleet.Report }
 
 // Fleet returns how the edges fare; false: there is no link that knows.
 func (n *Node) Fleet() (fleet.Report, bool) {
-	f, ok := n.currentLink().(Fleeter)
+	f, ok := n.currentLink().(FleetReporter)
 	if !ok {
 		return fleet.Report{}, false
 	}
@@ -76,22 +76,22 @@ func (n *Node) Disk() fleet.Disk {
 	return fleet.Disk{Free: s.Free, Size: diskSize(n.storeDir()), Full: s.Full, Limit: n.Engine.Crowded()}
 }
 
-// Fleet implements [Fleeter].
+// Fleet implements [FleetReporter].
 func (u uplink) Fleet() fleet.Report {
 	st := u.Status()
-	return u.node.self(&st, u.Edge.Fleet())
+	return u.node.edgeReport(&st, u.Edge.Fleet())
 }
 
-// Fleet implements [Fleeter].
+// Fleet implements [FleetReporter].
 func (u noUplink) Fleet() fleet.Report {
 	st := u.status()
 	e := st.Fleet(time.Now())
 	e.Disk = u.node.Disk()
-	return u.node.self(st, e)
+	return u.node.edgeReport(st, e)
 }
 
 // self is what an edge tells about itself.
-func (n *Node) self(st *link.EdgeStatus, e fleet.Edge) fleet.Report {
+func (n *Node) edgeReport(st *link.EdgeStatus, e fleet.Edge) fleet.Report {
 	e.Name, e.Version = n.nameAtHub(st.EdgeID), Version
 	return fleet.Report{
 		Time: time.Now(), Here: e.Name, Edges: []fleet.Edge{e},

@@ -17,26 +17,26 @@ import (
 // AnswerEdge answers what an edge asks the hub beside exports.
 func (n *Node) AnswerEdge(ctx context.Context, _ *link.Identity, about string, question []byte) ([]byte, error) {
 	if n.operator == nil {
-		return nil, unheardOf(about)
+		return nil, unknownTopic(about)
 	}
 	return answerEdge(ctx, n.operator.resolver, about, question, n.Log)
 }
 
 func answerEdge(ctx context.Context, from resolver.Resolver, about string, question []byte, log *slog.Logger) ([]byte, error) {
 	if about != resolver.About {
-		return nil, unheardOf(about)
+		return nil, unknownTopic(about)
 	}
 	return resolver.Answer(ctx, from, question, log), nil
 }
 
-// telling is an operator whose changes the edges hear of.
-type telling struct {
+// notifyingOperator is an operator whose changes the edges hear of.
+type notifyingOperator struct {
 	monitor.Operator
 	n *Node
 }
 
 // Update implements [monitor.Operator].
-func (t telling) Update(account string) error {
+func (t notifyingOperator) Update(account string) error {
 	if hub, ok := t.n.currentLink().(interface {
 		Tell(about string, data []byte)
 	}); ok {
@@ -45,15 +45,15 @@ func (t telling) Update(account string) error {
 	return t.Operator.Update(account)
 }
 
-// heed returns what an edge does when its hub tells it which accounts have changed; c may be
+// handleAccountUpdates returns what an edge does when its hub tells it which accounts have changed; c may be
 // nil.
-func heed(c *resolver.Cache) func(context.Context, string, []byte) ([]byte, error) {
+func handleAccountUpdates(c *resolver.Cache) func(context.Context, string, []byte) ([]byte, error) {
 	if c == nil {
 		return nil
 	}
 	return func(ctx context.Context, about string, accounts []byte) ([]byte, error) {
 		if about != resolver.About {
-			return nil, unheardOf(about)
+			return nil, unknownTopic(about)
 		}
 		if list := strings.Fields(string(accounts)); len(list) > 0 {
 			return nil, c.Refresh(ctx, list...)
@@ -62,8 +62,8 @@ func heed(c *resolver.Cache) func(context.Context, string, []byte) ([]byte, erro
 	}
 }
 
-// follow has c, which may be nil, keep to what the edge's hub says, until stop is called.
-func follow(c *resolver.Cache, e *link.Edge) (stop func()) {
+// followHub has c, which may be nil, keep to what the edge's hub says, until stop is called.
+func followHub(c *resolver.Cache, e *link.Edge) (stop func()) {
 	if c == nil {
 		return func() {}
 	}
@@ -81,6 +81,6 @@ func follow(c *resolver.Cache, e *link.Edge) (stop func()) {
 	}
 }
 
-func unheardOf(about string) error {
+func unknownTopic(about string) error {
 	return &frame.Error{Code: frame.CodeDenied, Text: "nothing is known here about " + about}
 }

@@ -57,14 +57,14 @@ func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 		Config: link.EdgeConfig{
 			URLs: []string{"quic://" + hub.Addr().String()}, Auth: link.Auth{User: "till", Password: "p"}, TLS: link.ClientTLS{Pinned: hub.Fingerprint()},
 		},
-		Device: device, Sources: export.Engine(n.Engine), States: export.Meta(n.Engine.Meta()), Answer: heed(cache),
+		Device: device, Sources: export.Engine(n.Engine), States: export.Meta(n.Engine.Meta()), Answer: handleAccountUpdates(cache),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	edge.Start()
 	defer edge.Close()
-	stop := follow(cache, edge)
+	stop := followHub(cache, edge)
 
 	operator, err := nkeys.CreateOperator()
 	if err != nil {

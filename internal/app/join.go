@@ -50,7 +50,7 @@ func JoinHub(ctx context.Context, dir string, t *invite.Token, name string, log 
 		Name: name, Software: Version,
 	})
 	if err != nil {
-		return nil, notJoined(err)
+		return nil, joinError(err)
 	}
 	w := &invite.Welcome{}
 	file := filepath.Join(dir, config.JoinedFile)
@@ -68,8 +68,8 @@ func JoinHub(ctx context.Context, dir string, t *invite.Token, name string, log 
 	return w, nil
 }
 
-// notJoined says why a hub was not joined, with the exit code.
-func notJoined(err error) error {
+// joinError says why a hub was not joined, with the exit code.
+func joinError(err error) error {
 	var (
 		refused *frame.Error
 		cert    *link.CertError

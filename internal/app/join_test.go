@@ -22,7 +22,7 @@ func TestNotJoined(t *testing.T) {
 		{fmt.Errorf("x: %w", &link.CertError{URL: "quic://h", Actual: "sha256:ab"}), ExitUnavailable, "another hub answers at quic://h"},
 		{errors.New("no answer"), ExitUnavailable, "the hub was not reached, and the invitation is still good: no answer"},
 	} {
-		if err := notJoined(tt.err); ExitCode(err) != tt.code || !strings.HasPrefix(err.Error(), tt.says) {
+		if err := joinError(tt.err); ExitCode(err) != tt.code || !strings.HasPrefix(err.Error(), tt.says) {
 			t.Errorf("%v: %d, %v", tt.err, ExitCode(err), err)
 		}
 	}

@@ -12,9 +12,9 @@ import (
 	"petiole/internal/config"
 )
 
-// Joined adds to an edge's configuration the hub that its store says it has joined, if it names
+// AddJoinedHub adds to an edge's configuration the hub that its store says it has joined, if it names
 // none itself. Where that cannot be read clients are served all the same, and a warning says so.
-func Joined(cfg *config.Config) {
+func AddJoinedHub(cfg *config.Config) {
 	if cfg.Uplink != nil || !cfg.JetStream.Enabled || cfg.JetStream.StoreDir == "" {
 		return
 	}

@@ -24,9 +24,9 @@ var lineModes = []struct{ name, connect string }{
 	{"bounded", `CONNECT {"verbose":false,"pedantic":false,"headers":true,"user":"ada","pass":"a"}`}, // a user with permissions
 }
 
-// mistypes are what clients may send by mistake: each malformed argument of each
+// malformedLines are what clients may send by mistake: each malformed argument of each
 // verb, and what is next to it and permitted.
-var mistypes = []string{
+var malformedLines = []string{
 	"CONNECT\r\n", "CONNECT \r\n", "CONNECT{}\r\n", "CONNECT {}\r\n", "CONNECT\t {} \t\r\n", "CONNECT {}\n", "CONNECT {} x\r\n", "CONNECT {}{}\r\n",
 	"CONNECT []\r\n", "CONNECT null\r\n", "CONNECT 1\r\n", "CONNECT \"x\"\r\n", "CONNECT true\r\n", "CONNECT {\r\n", "CONNECT {\"verbose\":\r\n", "CONNECT {'verbose':false}\r\n",
 	"CONNECT {\"verbose\":1}\r\n", "CONNECT {\"verbose\":\"true\"}\r\n", "CONNECT {\"verbose\":null}\r\n", "CONNECT {\"VERBOSE\":false}\r\n", "CONNECT {\"verbose\":true,\"verbose\":false}\r\n",
@@ -75,7 +75,7 @@ func TestLines(t *testing.T) {
 	if *oracle != "" {
 		open, closed := startOracle(t, dialogue{}.expand()), startOracle(t, dialogue{conf: login}.expand())
 		var all strings.Builder
-		for _, line := range mistypes {
+		for _, line := range malformedLines {
 			fmt.Fprintf(&all, "%q\n%s", line, sayLine(t, open, closed, line))
 		}
 		if err := os.WriteFile(file, []byte(all.String()), 0o644); err != nil {
@@ -98,7 +98,7 @@ func TestLines(t *testing.T) {
 		}
 	}
 	open, closed := startBroker(t, dialogue{}.expand()), startBroker(t, dialogue{conf: login}.expand())
-	for _, line := range mistypes {
+	for _, line := range malformedLines {
 		got := strings.Split(strings.TrimSuffix(sayLine(t, open, closed, line), "\n"), "\n")
 		if len(want[line]) != len(got) {
 			t.Fatalf("%q is not recorded", line)

@@ -217,18 +217,18 @@ func newLogger(c config.Logging, stderr io.Writer) (*logger, error) {
 	}}
 	l.json.Store(c.Format == "json")
 	out = AdviceWriter{out}
-	l.Logger = slog.New(&twoFormats{&l.json, slog.NewTextHandler(out, opts), slog.NewJSONHandler(escape.JSON(out), opts)})
+	l.Logger = slog.New(&switchableHandler{&l.json, slog.NewTextHandler(out, opts), slog.NewJSONHandler(escape.JSON(out), opts)})
 	return l, nil
 }
 
-// twoFormats writes records as text or as JSON, whichever is asked for at the
+// switchableHandler writes records as text or as JSON, whichever is asked for at the
 // time.
-type twoFormats struct {
+type switchableHandler struct {
 	asJSON     *atomic.Bool
 	text, json slog.Handler
 }
 
-func (f *twoFormats) now() slog.Handler {
+func (f *switchableHandler) now() slog.Handler {
 	if f.asJSON.Load() {
 		return f.json
 	}
@@ -236,21 +236,23 @@ func (f *twoFormats) now() slog.Handler {
 }
 
 // Enabled implements [slog.Handler].
-func (f *twoFormats) Enabled(ctx context.Context, level slog.Level) bool {
+func (f *switchableHandler) Enabled(ctx context.Context, level slog.Level) bool {
 	return f.now().Enabled(ctx, level)
 }
 
 // Handle implements [slog.Handler].
-func (f *twoFormats) Handle(ctx context.Context, r slog.Record) error { return f.now().Handle(ctx, r) }
+func (f *switchableHandler) Handle(ctx context.Context, r slog.Record) error {
+	return f.now().Handle(ctx, r)
+}
 
 // WithAttrs implements [slog.Handler].
-func (f *twoFormats) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return &twoFormats{f.asJSON, f.text.WithAttrs(attrs), f.json.WithAttrs(attrs)}
+func (f *switchableHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return &switchableHandler{f.asJSON, f.text.WithAttrs(attrs), f.json.WithAttrs(attrs)}
 }
 
 // WithGroup implements [slog.Handler].
-func (f *twoFormats) WithGroup(name string) slog.Handler {
-	return &twoFormats{f.asJSON, f.text.WithGroup(name), f.json.WithGroup(name)}
+func (f *switchableHandler) WithGroup(name string) slog.Handler {
+	return &switchableHandler{f.asJSON, f.text.WithGroup(name), f.json.WithGroup(name)}
 }
 
 // reopen starts the log file anew; it does nothing when the log goes to

@@ -10,7 +10,7 @@ import (
 )
 
 // watch has the system account of cfg served, if there is one, and no other.
-func (n *Node) watch(cfg *config.Config) {
+func (n *Node) startMonitor(cfg *config.Config) {
 	if old := n.monitor.Swap(nil); old != nil {
 		old.Close()
 	}

@@ -56,30 +56,30 @@ type Node struct {
 	Broker *broker.Server
 	Engine *jetstream.Engine // nil if JetStream is off
 
-	program Program
-	conf    atomic.Pointer[config.Config] // replaced by Reload
-	settled atomic.Pointer[config.Config] // its exports were settled before the first link
-	log     *logger                       // nil if the log is not the program's own
-	boss    *Supervisor                   // nil: none, or not the program's own
-	start   time.Time
-	ready   atomic.Int64 // time.Duration; 0 while starting
-	linkMu  sync.Mutex
-	link    Link // nil: none is configured; guarded by linkMu, for Reload replaces it
-	admin   *admin.Server
-	web     *web.Server                                    // nil: HTTP is off
-	docs    atomic.Pointer[monitor.Documents]              // for it; nil while the store is read
-	cluster Cluster                                        // nil: the program is alone
-	monitor atomic.Pointer[monitor.Monitor]                // nil: there is no system account
-	load    atomic.Pointer[func() (*config.Config, error)] // reads the configuration anew; nil: nothing does
-	leaving atomic.Pointer[time.Time]                      // when Stop began
-	failed  chan error                                     // the storage's failure
+	program    Program
+	conf       atomic.Pointer[config.Config] // replaced by Reload
+	settled    atomic.Pointer[config.Config] // its exports were settled before the first link
+	log        *logger                       // nil if the log is not the program's own
+	supervisor *Supervisor                   // nil: none, or not the program's own
+	start      time.Time
+	ready      atomic.Int64 // time.Duration; 0 while starting
+	linkMu     sync.Mutex
+	link       Link // nil: none is configured; guarded by linkMu, for Reload replaces it
+	admin      *admin.Server
+	web        *web.Server                                    // nil: HTTP is off
+	docs       atomic.Pointer[monitor.Documents]              // for it; nil while the store is read
+	cluster    Cluster                                        // nil: the program is alone
+	monitor    atomic.Pointer[monitor.Monitor]                // nil: there is no system account
+	load       atomic.Pointer[func() (*config.Config, error)] // reads the configuration anew; nil: nothing does
+	leaving    atomic.Pointer[time.Time]                      // when Stop began
+	failed     chan error                                     // the storage's failure
 
 	tls       atomic.Pointer[tls.Config] // for clients; nil: none
 	reloading sync.Mutex
 	refused   atomic.Pointer[admin.Refused] // the last reload, if it failed
 
 	callouts caller.Caller // asks authorization services
-	operator *operated     // nil: accounts are those of the configuration
+	operator *operatorMode // nil: accounts are those of the configuration
 }
 
 // Shutdown steps take at most this long each.
@@ -98,19 +98,19 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 	n.conf.Store(cfg)
 	defer func() {
 		if err != nil {
-			n.abandon()
+			n.cleanUpStart()
 			n = nil
 		}
 	}()
 	opts := brokerOptions(cfg)
-	opts.TLS = renewing(cfg.TLS, log)
+	opts.TLS = renewingTLS(cfg.TLS, log)
 	n.tls.Store(opts.TLS)
 	if up := cfg.Uplink; opts.ServerName == "" && up != nil {
 		opts.ServerName = strings.Join(strings.Fields(up.Name), "_") // the hub's name for it, as one word
 	}
 	opts.Log = log
 	n.callouts.Log = log
-	if err := n.operate(cfg); err != nil {
+	if err := n.setUpOperator(cfg); err != nil {
 		return n, err
 	}
 	opts.Admit = n.admit(cfg)
@@ -143,7 +143,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		}
 		// Recovery may take a while, and whoever asks is to hear so. What is in the
 		// way of the socket is told better by what is in the way of the store.
-		n.admin, _ = admin.Serve(SocketPath(cfg), n.answer, log)
+		n.admin, _ = admin.Serve(SocketPath(cfg), n.adminStatus, log)
 		if n.admin != nil {
 			n.admin.Handle(n.command)
 		}
@@ -162,7 +162,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 			return n, Exit(ExitConfig, err)
 		}
 	}
-	n.watch(cfg)
+	n.startMonitor(cfg)
 	if len(cfg.Exports) > 0 { // clients publish as soon as they can connect
 		n.settleExports(cfg)
 		n.settled.Store(cfg)
@@ -225,7 +225,7 @@ func (n *Node) serveAdmin() (err error) {
 		return nil
 	}
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		n.admin, err = admin.Serve(SocketPath(cfg), n.answer, n.Log)
+		n.admin, err = admin.Serve(SocketPath(cfg), n.adminStatus, n.Log)
 		if err == nil {
 			n.admin.Handle(n.command)
 		}
@@ -303,7 +303,7 @@ func (n *Node) Ready() time.Duration { return time.Duration(n.ready.Load()) }
 
 // answer is what the admin socket tells: the status, or what the program does
 // while it has none.
-func (n *Node) answer() (admin.Status, error) {
+func (n *Node) adminStatus() (admin.Status, error) {
 	since := func(t time.Time) time.Duration { return time.Since(t).Round(time.Second) }
 	if began := n.leaving.Load(); began != nil {
 		return admin.Status{}, fmt.Errorf("%s has been stopping for %s: clients get what is queued for them, and the store is closed", n.program.Program, since(*began))
@@ -339,11 +339,11 @@ func (n *Node) Status() admin.Status {
 		for _, s := range n.Engine.Streams() {
 			state := s.DurableState()
 			st := admin.Stream{
-				Account: accountShown(s.Account()), Name: s.Name(), Msgs: state.Msgs, Bytes: state.Bytes, First: state.First, Last: state.Last,
+				Account: displayAccount(s.Account()), Name: s.Name(), Msgs: state.Msgs, Bytes: state.Bytes, First: state.First, Last: state.Last,
 				CompactionPostponed: s.CompactionPostponed(),
 			}
 			if !serve[s.Account()] {
-				st.State, st.Reason = "resting", fmt.Sprintf("account %s has no JetStream; give it back, or hand the stream over with `%s storage move`", s.Account(), Called(n.program.Program))
+				st.State, st.Reason = "resting", fmt.Sprintf("account %s has no JetStream; give it back, or hand the stream over with `%s storage move`", s.Account(), CommandName(n.program.Program))
 			}
 			for _, l := range s.Lost(0) {
 				st.LostMsgs += l.Len()
@@ -351,7 +351,7 @@ func (n *Node) Status() admin.Status {
 			js.Streams = append(js.Streams, st)
 		}
 		for _, d := range n.Engine.OfflineStreams() {
-			st := admin.Stream{Account: accountShown(d.Account), Name: d.Name, State: "repairing", Reason: d.Reason}
+			st := admin.Stream{Account: displayAccount(d.Account), Name: d.Name, State: "repairing", Reason: d.Reason}
 			switch {
 			case d.Quarantined:
 				st.State = "quarantined"
@@ -389,8 +389,8 @@ func (n *Node) Status() admin.Status {
 	return st
 }
 
-// accountShown is empty for the account that every program has.
-func accountShown(name string) string {
+// displayAccount is empty for the account that every program has.
+func displayAccount(name string) string {
 	if name == broker.GlobalAccount {
 		return ""
 	}
@@ -468,7 +468,7 @@ func (n *Node) Stop() error {
 }
 
 // abandon releases what a failed Start has opened.
-func (n *Node) abandon() {
+func (n *Node) cleanUpStart() {
 	if n.operator != nil {
 		n.operator.Close()
 	}

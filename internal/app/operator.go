@@ -15,8 +15,8 @@ import (
 	"petiole/sync/link"
 )
 
-// operated is what a node has in operator mode.
-type operated struct {
+// operatorMode is what a node has in operator mode.
+type operatorMode struct {
 	*registry.Registry
 	trust    *operator.Trust
 	claims   monitor.Claims
@@ -29,12 +29,12 @@ type operated struct {
 
 // operate prepares operator mode, if the configuration has an operator: accounts are found by
 // their JWTs then.
-func (n *Node) operate(cfg *config.Config) error {
+func (n *Node) setUpOperator(cfg *config.Config) error {
 	o := cfg.Operator
 	if o == nil {
 		return nil
 	}
-	op := &operated{trust: operator.NewTrust(o.Claims, o.TrustedKeys), preload: func(map[string]string) error { return nil }}
+	op := &operatorMode{trust: operator.NewTrust(o.Claims, o.TrustedKeys), preload: func(map[string]string) error { return nil }}
 	var from resolver.Resolver
 	r := o.Resolver
 	// keep has what is preloaded replace older JWTs only: newer ones have been pushed since.
@@ -51,7 +51,7 @@ func (n *Node) operate(cfg *config.Config) error {
 	}
 	switch r.Kind {
 	case config.ResolverMemory:
-		m := &memory{}
+		m := &memoryResolver{}
 		from, op.claims.Save = m, m.save
 		op.preload = func(jwts map[string]string) error {
 			m.Store(resolver.NewMemory(jwts))
@@ -99,7 +99,7 @@ func (n *Node) operate(cfg *config.Config) error {
 	op.Registry = registry.New(registry.Options{
 		Trust: op.trust, Resolver: from, Sentinel: o.Sentinel, Pinned: o.Pinned, Callout: service.Admit, Log: n.Log,
 	})
-	op.resolver, op.claims.Operator = from, telling{op.Registry, n}
+	op.resolver, op.claims.Operator = from, notifyingOperator{op.Registry, n}
 	op.claims.Holds = op.holds(cfg)
 	n.operator = op
 	return nil
@@ -156,14 +156,14 @@ func (n *Node) preload(cur, next *config.Config) error {
 	return nil
 }
 
-// memory is a resolver that a reload fills anew.
-type memory struct {
+// memoryResolver is a resolver that a reload fills anew.
+type memoryResolver struct {
 	atomic.Pointer[resolver.Memory]
 }
 
 // Fetch implements [resolver.Resolver].
-func (m *memory) Fetch(ctx context.Context, key string) (string, error) {
+func (m *memoryResolver) Fetch(ctx context.Context, key string) (string, error) {
 	return m.Load().Fetch(ctx, key)
 }
 
-func (m *memory) save(jwt string) (bool, error) { return m.Load().Save(jwt) }
+func (m *memoryResolver) save(jwt string) (bool, error) { return m.Load().Save(jwt) }

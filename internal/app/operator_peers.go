@@ -119,7 +119,7 @@ func lookUpAt(peers func() map[string]Peer) resolver.Hub {
 
 // holds returns [monitor.Claims.Holds]. A single server skips pushes of unused accounts, as
 // nats-server does. In a cluster the nodes that skip one would still admit its revoked users.
-func (op *operated) holds(cfg *config.Config) func(string) bool {
+func (op *operatorMode) holds(cfg *config.Config) func(string) bool {
 	if cfg.ClusterName() == "" || op.claims.Save == nil {
 		return nil
 	}

@@ -18,20 +18,20 @@ import (
 func (n *Node) page(cfg *config.Config) *page.Handler {
 	var login page.Login
 	if cfg.HTTP.Login != config.LoginNever {
-		login = onlookers{n}
+		login = pageAuthorizer{n}
 	}
 	local := cfg.HTTP.Login == config.LoginAuto && onLoopback(httpHost(cfg))
 	streams := rates{}
 	var rename func([]byte) []byte
 	if IsPackaged() {
-		rename = calledInAdvice
+		rename = prefixCommands
 	}
 	return page.New(page.Options{
-		Unready: n.quiet, Login: login, Local: local, Rename: rename, Log: n.Log,
+		Unready: n.unready, Login: login, Local: local, Rename: rename, Log: n.Log,
 		Report: func() (fleet.Report, bool) {
 			r, linked := n.Fleet()
 			if !linked {
-				r = fleet.Report{Time: time.Now(), Hub: n.alone(&streams)}
+				r = fleet.Report{Time: time.Now(), Hub: n.describeStandalone(&streams)}
 			}
 			return r, linked
 		},
@@ -39,7 +39,7 @@ func (n *Node) page(cfg *config.Config) *page.Handler {
 }
 
 // quiet returns why the node says nothing about itself; nil: it does.
-func (n *Node) quiet() error {
+func (n *Node) unready() error {
 	switch {
 	case n.leaving.Load() != nil:
 		return fmt.Errorf("%s is stopping", n.program.Program)
@@ -50,26 +50,26 @@ func (n *Node) quiet() error {
 }
 
 // alone describes a server that has no link, with all its streams.
-func (n *Node) alone(r *rates) fleet.Hub {
+func (n *Node) describeStandalone(r *rates) fleet.Hub {
 	h := n.Hub()
 	if n.Engine != nil {
 		for _, s := range n.Engine.Streams() {
 			st := s.DurableState()
 			h.Streams = append(h.Streams, fleet.Stream{
-				Account: accountShown(s.Account()), Name: s.Name(), Msgs: st.Msgs, Bytes: st.Bytes, Rate: r.of(s.Account()+" "+s.Name(), st.Last, time.Now()),
+				Account: displayAccount(s.Account()), Name: s.Name(), Msgs: st.Msgs, Bytes: st.Bytes, Rate: r.of(s.Account()+" "+s.Name(), st.Last, time.Now()),
 			})
 		}
 	}
 	return h
 }
 
-// onlookers are those who may see how the edges fare: users of the system account, or, where
+// pageAuthorizer are those who may see how the edges fare: users of the system account, or, where
 // there is none, of the global one, if they may read everything there. Their credentials are those
 // of NATS clients.
-type onlookers struct{ n *Node }
+type pageAuthorizer struct{ n *Node }
 
 // Ways implements [page.Login].
-func (o onlookers) Ways() page.Ways {
+func (o pageAuthorizer) Ways() page.Ways {
 	cfg := o.n.Config()
 	switch {
 	case cfg.Operator != nil: // passwords are for the authorization service that a sentinel leads to
@@ -78,10 +78,10 @@ func (o onlookers) Ways() page.Ways {
 		return page.Ways{Password: true, Token: true, File: true}
 	}
 	opts := brokerOptions(cfg)
-	w := page.Ways{Token: cfg.Auth.Token != "" && o.may(nil) == nil}
+	w := page.Ways{Token: cfg.Auth.Token != "" && o.checkUser(nil) == nil}
 	for i := range opts.Users {
 		u := &opts.Users[i]
-		if opts.NoAuthUser != "" && opts.NoAuthUser == u.Name+u.NKey || o.may(u) != nil {
+		if opts.NoAuthUser != "" && opts.NoAuthUser == u.Name+u.NKey || o.checkUser(u) != nil {
 			continue
 		}
 		w.File = w.File || u.NKey != ""
@@ -94,7 +94,7 @@ func (o onlookers) Ways() page.Ways {
 const serverEvents = "$SYS.SERVER.>"
 
 // may returns why a user may not look; nil: it may. No user is who knows the token.
-func (o onlookers) may(u *broker.User) error {
+func (o pageAuthorizer) checkUser(u *broker.User) error {
 	if u == nil {
 		u = &broker.User{}
 	}
@@ -115,7 +115,7 @@ func (o onlookers) may(u *broker.User) error {
 }
 
 // Admit implements [page.Login].
-func (o onlookers) Admit(ctx context.Context, c *page.Credentials) (*page.Visitor, error) {
+func (o pageAuthorizer) Admit(ctx context.Context, c *page.Credentials) (*page.Visitor, error) {
 	l := &broker.Login{
 		User: c.User, Password: c.Password, Token: c.Token, NKey: c.NKey, JWT: c.JWT, Signature: c.Signature, Nonce: c.Nonce,
 		Name: "web page", ConnType: broker.ConnStandard, IP: c.IP,
@@ -128,7 +128,7 @@ func (o onlookers) Admit(ctx context.Context, c *page.Credentials) (*page.Visito
 	if adm.User != nil {
 		v.Name = cmp.Or(adm.Label, adm.User.Name, adm.User.NKey)
 	}
-	v.Again = func(ctx context.Context) bool {
+	v.Recheck = func(ctx context.Context) bool {
 		l.Admitted = adm
 		next, err := o.identify(ctx, l)
 		if err == nil {
@@ -142,7 +142,7 @@ func (o onlookers) Admit(ctx context.Context, c *page.Credentials) (*page.Visito
 // errSentinel is about a user that everybody is who has no credentials.
 var errSentinel = errors.New("user and password were not looked at: the account of default_sentinel has no authorization service")
 
-func (o onlookers) identify(ctx context.Context, l *broker.Login) (*broker.Admission, error) {
+func (o pageAuthorizer) identify(ctx context.Context, l *broker.Login) (*broker.Admission, error) {
 	adm, err := o.n.Broker.Identify(ctx, l)
 	if err != nil {
 		return nil, err
@@ -150,7 +150,7 @@ func (o onlookers) identify(ctx context.Context, l *broker.Login) (*broker.Admis
 	if op := o.n.Config().Operator; op != nil && adm.JWT != "" && adm.JWT == op.Sentinel {
 		return nil, errSentinel
 	}
-	return adm, o.may(adm.User)
+	return adm, o.checkUser(adm.User)
 }
 
 // onLoopback reports whether only this machine can reach what listens at host.

@@ -84,7 +84,7 @@ func TestOnlookers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n, load, _ := startNode(t, head+tc.conf)
-			o := onlookers{n}
+			o := pageAuthorizer{n}
 			if got := o.Ways(); got != tc.ways {
 				t.Errorf("ways %+v, want %+v", got, tc.ways)
 			}
@@ -96,7 +96,7 @@ func TestOnlookers(t *testing.T) {
 				}
 				if err == nil {
 					visitors = append(visitors, v)
-					if !v.Again(t.Context()) {
+					if !v.Recheck(t.Context()) {
 						t.Errorf("%s is not let in again", v.Name)
 					}
 				}
@@ -109,7 +109,7 @@ func TestOnlookers(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, v := range visitors {
-				if v.Again(t.Context()) {
+				if v.Recheck(t.Context()) {
 					t.Errorf("%s is let in after the configuration has lost it", v.Name)
 				}
 			}
@@ -124,8 +124,8 @@ func TestOnlookersOfOperator(t *testing.T) {
 	admin, clerk := sys.User("admin"), app.User("clerk")
 	n, _, _ := startNode(t, fmt.Sprintf(`listen: "127.0.0.1:-1", operator: %s, system_account: %s, resolver: MEMORY, resolver_preload { %s: %s, %s: %s }`,
 		op.JWT, sys.Key, sys.Key, sys.JWT, app.Key, app.JWT))
-	o := onlookers{n}
-	if v, err := o.Admit(t.Context(), signedWith(t, admin.Pair, admin.JWT)); err != nil || v.Name != "admin" || !v.Again(t.Context()) {
+	o := pageAuthorizer{n}
+	if v, err := o.Admit(t.Context(), signedWith(t, admin.Pair, admin.JWT)); err != nil || v.Name != "admin" || !v.Recheck(t.Context()) {
 		t.Errorf("%+v, %v", v, err)
 	}
 	var refusal page.RefusalError
@@ -139,11 +139,11 @@ func TestOnlookersOfOperator(t *testing.T) {
 
 // An authorization service is asked about those who want to look, too.
 func TestOnlookersByCallout(t *testing.T) {
-	d := newDoorman(t)
+	d := newAuthService(t)
 	n, _, _ := startNode(t, d.conf(""))
 	d.serve(n)
 	asked := d.asked.Load()
-	_, err := onlookers{n}.Admit(t.Context(), &page.Credentials{User: "APP.al", Password: "secret", IP: "127.0.0.1"})
+	_, err := pageAuthorizer{n}.Admit(t.Context(), &page.Credentials{User: "APP.al", Password: "secret", IP: "127.0.0.1"})
 	var refusal page.RefusalError
 	if !errors.As(err, &refusal) || d.asked.Load() != asked+1 {
 		t.Errorf("a user whom the service places into another account: %v", err)

@@ -260,7 +260,7 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 		}
 	}
 	opts := brokerOptions(next)
-	opts.TLS = renewing(next.TLS, n.Log)
+	opts.TLS = renewingTLS(next.TLS, n.Log)
 	opts.Host, opts.Port = "", 0 // as they are
 	opts.Admit = n.admit(next)
 	if n.log != nil {
@@ -277,7 +277,7 @@ func (n *Node) Reload(next *config.Config) (changed []string, err error) {
 		return nil, Exit(ExitConfig, err)
 	}
 	if next.SystemAccount != cur.SystemAccount {
-		n.watch(next)
+		n.startMonitor(next)
 	}
 	if n.Engine != nil {
 		n.Engine.SetLimits(next.JetStream.MaxMemory, next.JetStream.MaxStore)

@@ -10,10 +10,10 @@ import (
 )
 
 // currentTLS returns the TLS configuration for clients with the certificates of this moment.
-func (n *Node) currentTLS() *tls.Config { return current(n.tls.Load()) }
+func (n *Node) currentTLS() *tls.Config { return resolveTLS(n.tls.Load()) }
 
-// current returns what a configuration of renewing has for a connection that begins now.
-func current(conf *tls.Config) *tls.Config {
+// resolveTLS returns what a configuration of renewing has for a connection that begins now.
+func resolveTLS(conf *tls.Config) *tls.Config {
 	if conf.GetConfigForClient != nil {
 		if now, _ := conf.GetConfigForClient(nil); now != nil { // renewing's never fails
 			return now
@@ -22,9 +22,9 @@ func current(conf *tls.Config) *tls.Config {
 	return conf
 }
 
-// renewing returns the TLS configuration of a listener. Certificates are read again when their
+// renewingTLS returns the TLS configuration of a listener. Certificates are read again when their
 // files have changed; connections that are there keep theirs.
-func renewing(t *config.TLS, log *slog.Logger) *tls.Config {
+func renewingTLS(t *config.TLS, log *slog.Logger) *tls.Config {
 	if t == nil || t.Config == nil {
 		return nil
 	}

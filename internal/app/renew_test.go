@@ -23,10 +23,10 @@ func TestCertificateRenewed(t *testing.T) {
 		if err := config.LoadTLS(c); err != nil {
 			t.Fatal(err)
 		}
-		conf := renewing(c, slog.New(slog.DiscardHandler))
+		conf := renewingTLS(c, slog.New(slog.DiscardHandler))
 		shown := func() []byte {
 			time.Sleep(time.Minute)
-			return current(conf).Certificates[0].Certificate[0]
+			return resolveTLS(conf).Certificates[0].Certificate[0]
 		}
 		replace := func(file, by string) {
 			b, err := os.ReadFile(by)

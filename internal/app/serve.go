@@ -39,7 +39,7 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 	relaxTimers() // before a thread can wait for the disk, because all of them have to take part
 	// For good: a signal that comes while the program ends, for a reason of its
 	// own, must not take the place of the exit code.
-	signals := incoming(slices.Concat([]os.Signal{os.Interrupt, syscall.SIGTERM}, reopenSignals, reloadSignals, lameDuckSignals)...)
+	signals := notifySignals(slices.Concat([]os.Signal{os.Interrupt, syscall.SIGTERM}, reopenSignals, reloadSignals, lameDuckSignals)...)
 	// A write that a limit on file sizes refuses is a write that failed, to be
 	// reported as such.
 	if len(ignoredSignals) > 0 { // without any, Ignore ignores all
@@ -55,24 +55,24 @@ func Serve(p Program, cfg *config.Config, o ServeOptions) error {
 	}
 	n.log = log
 	n.announce()
-	n.boss = cmp.Or(o.Supervisor, supervised())
+	n.supervisor = cmp.Or(o.Supervisor, systemdSupervisor())
 	// A broker whose locks are held for good does not answer. A disk that is slow is no
 	// reason to start anew.
-	if err := n.boss.ready(func() { n.Broker.Stats() }); err != nil {
+	if err := n.supervisor.ready(func() { n.Broker.Stats() }); err != nil {
 		log.Warn("the service manager does not hear that the program serves, and may end it", "error", err)
 	}
 	n.load.Store(&o.Load)
 	joining, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	go n.joinAtStart(joining)
-	return n.run(n.boss.heed(signals), o.Load)
+	return n.run(n.supervisor.mergeRequests(signals), o.Load)
 }
 
-// incoming delivers the signals of these kinds from now on. Each kind waits in a
+// notifySignals delivers the signals of these kinds from now on. Each kind waits in a
 // place of its own, so that many of one kind, such as reloads while one is under
 // way, cannot take the place of another, such as the stop behind them. One that
 // comes while another of its kind waits is the same request.
-func incoming(kinds ...os.Signal) <-chan os.Signal {
+func notifySignals(kinds ...os.Signal) <-chan os.Signal {
 	all := make(chan os.Signal)
 	for _, kind := range kinds {
 		one := make(chan os.Signal, 1)
@@ -139,7 +139,7 @@ func (n *Node) run(signals <-chan os.Signal, load func() (*config.Config, error)
 // stop ends the program in order.
 func (n *Node) stop(signals <-chan os.Signal, why string) error {
 	n.Log.Info("stopping", "signal", why)
-	n.boss.stopping()
+	n.supervisor.stopping()
 	began := time.Now()
 	go func() {
 		// A second request does not wait for anybody. One that comes along

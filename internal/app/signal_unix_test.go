@@ -12,7 +12,7 @@ import (
 // TestManyReloadsDoNotHideAStop: while the program does not look, a crowd of one
 // signal does not take the place of another.
 func TestManyReloadsDoNotHideAStop(t *testing.T) {
-	signals := incoming(syscall.SIGUSR1, syscall.SIGUSR2)
+	signals := notifySignals(syscall.SIGUSR1, syscall.SIGUSR2)
 	for range 20 {
 		if err := syscall.Kill(os.Getpid(), syscall.SIGUSR1); err != nil {
 			t.Fatal(err)

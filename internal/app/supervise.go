@@ -12,10 +12,10 @@ import (
 // is: systemd, for units of Type=notify, or Windows'. It is nil if there is none, and nothing
 // is told.
 type Supervisor struct {
-	tell  func(state string) error
-	asks  <-chan os.Signal // what it wants, if it sends no signals
-	every time.Duration    // how often it is to hear that the program is alive; 0: it does not watch
-	quit  chan struct{}
+	report           func(state string) error
+	requests         <-chan os.Signal // what it wants, if it sends no signals
+	watchdogInterval time.Duration    // how often it is to hear that the program is alive; 0: it does not watch
+	quit             chan struct{}
 }
 
 // States as systemd calls them.
@@ -28,11 +28,11 @@ const (
 // NewSupervisor returns a supervisor without a watchdog. The service manager sends its requests
 // on the channel, as signals, and receives the program's states through report.
 func NewSupervisor(requests <-chan os.Signal, report func(state string) error) *Supervisor {
-	return &Supervisor{asks: requests, tell: report, quit: make(chan struct{})}
+	return &Supervisor{requests: requests, report: report, quit: make(chan struct{})}
 }
 
-// supervised returns the systemd that has started this process, if it says that it listens.
-func supervised() *Supervisor {
+// systemdSupervisor returns the systemd that has started this process, if it says that it listens.
+func systemdSupervisor() *Supervisor {
 	socket := os.Getenv("NOTIFY_SOCKET")
 	if socket == "" {
 		return nil
@@ -40,7 +40,7 @@ func supervised() *Supervisor {
 	s := NewSupervisor(nil, func(state string) error { return notify(socket, state) })
 	usec, err := strconv.ParseInt(os.Getenv("WATCHDOG_USEC"), 10, 64)
 	if pid := os.Getenv("WATCHDOG_PID"); err == nil && usec > 0 && (pid == "" || pid == strconv.Itoa(os.Getpid())) {
-		s.every = time.Duration(usec) * time.Microsecond / 3
+		s.watchdogInterval = time.Duration(usec) * time.Microsecond / 3
 	}
 	return s
 }
@@ -56,12 +56,12 @@ func notify(socket, state string) error {
 }
 
 // heed adds what the service manager asks for to the signals.
-func (s *Supervisor) heed(signals <-chan os.Signal) <-chan os.Signal {
-	if s == nil || s.asks == nil {
+func (s *Supervisor) mergeRequests(signals <-chan os.Signal) <-chan os.Signal {
+	if s == nil || s.requests == nil {
 		return signals
 	}
 	all := make(chan os.Signal)
-	for _, from := range []<-chan os.Signal{signals, s.asks} {
+	for _, from := range []<-chan os.Signal{signals, s.requests} {
 		go func() {
 			for sig := range from {
 				all <- sig
@@ -76,14 +76,14 @@ func (s *Supervisor) ready(alive func()) error {
 	if s == nil {
 		return nil
 	}
-	err := s.tell(StateReady)
-	if s.every > 0 {
+	err := s.report(StateReady)
+	if s.watchdogInterval > 0 {
 		go func() {
-			for tick := time.NewTicker(s.every); ; {
+			for tick := time.NewTicker(s.watchdogInterval); ; {
 				select {
 				case <-tick.C:
 					alive()
-					_ = s.tell(StateAlive) // one that is missing is noticed there
+					_ = s.report(StateAlive) // one that is missing is noticed there
 				case <-s.quit:
 					tick.Stop()
 					return
@@ -98,6 +98,6 @@ func (s *Supervisor) ready(alive func()) error {
 func (s *Supervisor) stopping() {
 	if s != nil {
 		close(s.quit)
-		_ = s.tell(StateStopping) // the end is noticed without it
+		_ = s.report(StateStopping) // the end is noticed without it
 	}
 }

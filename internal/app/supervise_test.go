@@ -13,7 +13,7 @@ import (
 // What the service manager hears: that the program serves, then that it is alive, and
 // nothing of that any more once it hangs.
 func TestSupervisor(t *testing.T) {
-	if supervised() != nil {
+	if systemdSupervisor() != nil {
 		t.Fatal("there is a service manager though nothing says so")
 	}
 	socket := filepath.Join(t.TempDir(), "notify")
@@ -36,7 +36,7 @@ func TestSupervisor(t *testing.T) {
 	}
 	t.Setenv("NOTIFY_SOCKET", socket)
 	t.Setenv("WATCHDOG_USEC", "30000")
-	s := supervised()
+	s := systemdSupervisor()
 	var calls atomic.Int32
 	hangs := make(chan struct{})
 	if err := s.ready(func() {
@@ -68,7 +68,7 @@ func TestSupervisorOfAnotherProcess(t *testing.T) {
 	t.Setenv("NOTIFY_SOCKET", "/run/systemd/notify")
 	t.Setenv("WATCHDOG_USEC", "30000000")
 	t.Setenv("WATCHDOG_PID", "1")
-	if s := supervised(); s == nil || s.every != 0 {
+	if s := systemdSupervisor(); s == nil || s.watchdogInterval != 0 {
 		t.Errorf("%+v, want one that does not watch", s)
 	}
 }

@@ -106,7 +106,7 @@ func Uplink(n *Node) (Link, error) {
 		Sources:  export.Choosing(n.Engine, choices, named),
 		States:   states,
 		Software: Version,
-		Answer:   heed(cache),
+		Answer:   handleAccountUpdates(cache),
 		Disk:     n.Disk,
 		Log:      n.Log,
 	})
@@ -114,7 +114,7 @@ func Uplink(n *Node) (Link, error) {
 		return nil, Exit(ExitConfig, fmt.Errorf("hub: %w", err))
 	}
 	edge.Start()
-	return uplink{edge, n, follow(cache, edge), n.watchParts(exports, lc.Exports)}, nil
+	return uplink{edge, n, followHub(cache, edge), n.watchParts(exports, lc.Exports)}, nil
 }
 
 // partsOf returns one export for each stream that the exports take messages from.

@@ -29,7 +29,7 @@ func (n *Node) serveHTTP(cfg *config.Config) error {
 		BasePath: cfg.HTTP.BasePath, Log: n.Log, Program: n.program.Program.String(), Version: Version,
 		Page: page, Guard: page.Guard, Metrics: page.Guard(n.metrics(false), n.metrics(true)), Fleet: n.Fleet,
 		Documents: func() (*monitor.Documents, error) {
-			if err := n.quiet(); err != nil {
+			if err := n.unready(); err != nil {
 				return nil, err
 			}
 			return n.docs.Load(), nil
@@ -61,12 +61,12 @@ func httpHost(cfg *config.Config) string {
 
 // metrics answers scrapes. Public ones name no edge.
 func (n *Node) metrics(public bool) http.Handler {
-	return metrics.Handler(func() (*metrics.Source, error) { return n.measured(public) }, n.Log)
+	return metrics.Handler(func() (*metrics.Source, error) { return n.metricsSource(public) }, n.Log)
 }
 
 // measured returns what metrics are about, or why there are none.
-func (n *Node) measured(public bool) (*metrics.Source, error) {
-	if err := n.quiet(); err != nil {
+func (n *Node) metricsSource(public bool) (*metrics.Source, error) {
+	if err := n.unready(); err != nil {
 		return nil, err
 	}
 	return &metrics.Source{

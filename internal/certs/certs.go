@@ -11,24 +11,24 @@ import (
 	"time"
 )
 
-// lookEvery is how often files are looked at, at most; nobody asks while nobody connects.
-const lookEvery = 5 * time.Second
+// checkInterval is how often files are looked at, at most; nobody asks while nobody connects.
+const checkInterval = 5 * time.Second
 
 // File is a certificate with its key. All methods may be called from any goroutine.
 type File struct {
 	cert, key string
 	changed   func(error)
 
-	mu     sync.Mutex
-	pair   tls.Certificate
-	stamps [2]fs.FileInfo // of the files, when they were read last
-	looked time.Time
+	mu      sync.Mutex
+	pair    tls.Certificate
+	stamps  [2]fs.FileInfo // of the files, when they were read last
+	checked time.Time
 }
 
 // Load reads two PEM files. Whenever they have changed later, changed hears of it, if it is not
 // nil: with an error if they cannot be used, and what was there before still is.
 func Load(cert, key string, changed func(error)) (*File, error) {
-	f := &File{cert: cert, key: key, changed: changed, looked: time.Now()}
+	f := &File{cert: cert, key: key, changed: changed, checked: time.Now()}
 	f.stamps = f.stat()
 	var err error
 	if f.pair, err = tls.LoadX509KeyPair(cert, key); err != nil {
@@ -39,21 +39,21 @@ func Load(cert, key string, changed func(error)) (*File, error) {
 
 // Get returns the certificate.
 func (f *File) Get() *tls.Certificate {
-	pair, news, err := f.look()
+	pair, news, err := f.refresh()
 	if news && f.changed != nil {
 		f.changed(err)
 	}
 	return &pair
 }
 
-// look reads the files if they have changed; news says that they have.
-func (f *File) look() (pair tls.Certificate, news bool, err error) {
+// refresh reads the files if they have changed; news says that they have.
+func (f *File) refresh() (pair tls.Certificate, news bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if time.Since(f.looked).Abs() < lookEvery {
+	if time.Since(f.checked).Abs() < checkInterval {
 		return f.pair, false, nil
 	}
-	f.looked = time.Now()
+	f.checked = time.Now()
 	now := f.stat()
 	if same(now[0], f.stamps[0]) && same(now[1], f.stamps[1]) {
 		return f.pair, false, nil
@@ -84,5 +84,5 @@ func same(a, b fs.FileInfo) bool {
 func (f *File) Forget() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.looked = time.Time{}
+	f.checked = time.Time{}
 }

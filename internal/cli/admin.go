@@ -29,7 +29,7 @@ func (f *Flags) Ask(cmd *cobra.Command) (admin.Status, error) {
 	defer cancel()
 	st, err := admin.Ask(ctx, path)
 	escapeAnswer(cmd, &st)
-	return st, app.Exit(app.ExitUnavailable, f.unanswered(path, err))
+	return st, app.Exit(app.ExitUnavailable, f.explainNoAnswer(path, err))
 }
 
 // Do has the running program that the flags point to do a command, and stores its answer.
@@ -45,7 +45,7 @@ func (f *Flags) DoContext(ctx context.Context, cmd *cobra.Command, name string, 
 	if err != nil {
 		return err
 	}
-	err = f.unanswered(path, admin.Do(ctx, path, name, request, answer))
+	err = f.explainNoAnswer(path, admin.Do(ctx, path, name, request, answer))
 	escapeAnswer(cmd, answer)
 	var refusal *admin.CommandError
 	if errors.As(err, &refusal) {
@@ -62,17 +62,17 @@ func escapeAnswer(cmd *cobra.Command, answer any) {
 	}
 }
 
-// unanswered says what to do if no program answers on the socket at path.
-func (f *Flags) unanswered(path string, err error) error {
+// explainNoAnswer says what to do if no program answers on the socket at path.
+func (f *Flags) explainNoAnswer(path string, err error) error {
 	if errors.Is(err, fs.ErrPermission) {
-		return fmt.Errorf("this user may not ask the running program: give the command as the user that runs %s, or as root (%w)", app.Called(f.kind()), err)
+		return fmt.Errorf("this user may not ask the running program: give the command as the user that runs %s, or as root (%w)", app.CommandName(f.kind()), err)
 	}
 	if !errors.Is(err, admin.ErrNotRunning) {
 		return err
 	}
 	// Why the socket does not answer says nothing more, and where it was
 	// looked for counts from the directory at hand.
-	err = fmt.Errorf("%w on %s: start %s with JetStream, or say where it runs with -c, -sd or --socket", admin.ErrNotRunning, app.FullPath(path), app.Called(f.kind()))
+	err = fmt.Errorf("%w on %s: start %s with JetStream, or say where it runs with -c, -sd or --socket", admin.ErrNotRunning, app.FullPath(path), app.CommandName(f.kind()))
 	if f.Config != "" && !filepath.IsAbs(path) {
 		err = fmt.Errorf("%w; the store directory in %s counts from where the program was started: go there, or name it in full with -sd", err, f.Config)
 	}
@@ -111,5 +111,5 @@ func (f *Flags) locate(cmd *cobra.Command) (*config.Config, error) {
 		}
 		cfg = config.Default()
 	}
-	return cfg, f.over(cmd, cfg)
+	return cfg, f.applyFlags(cmd, cfg)
 }

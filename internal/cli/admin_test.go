@@ -46,7 +46,7 @@ func TestAnswersAreEscaped(t *testing.T) {
 
 func TestCommandOfAnotherUser(t *testing.T) {
 	f := &Flags{program: Program{Server: app.Program{Program: config.Hub}}}
-	if err := f.unanswered("/store/admin.sock", fmt.Errorf("ask: %w", syscall.EACCES)); !strings.Contains(err.Error(), "as the user that runs hub, or as root") {
+	if err := f.explainNoAnswer("/store/admin.sock", fmt.Errorf("ask: %w", syscall.EACCES)); !strings.Contains(err.Error(), "as the user that runs hub, or as root") {
 		t.Error(err)
 	}
 }

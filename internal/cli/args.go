@@ -116,7 +116,7 @@ func Args(args []string) ([]string, error) {
 		spec := lookupFlag(name)
 		if spec == nil && dashes == 1 && !hasValue && len(name) > 1 {
 			// -DV: letters of flags without values, put together.
-			if together := split(name); together != nil {
+			if together := splitShortFlags(name); together != nil {
 				out = append(out, together...)
 				continue
 			}
@@ -139,9 +139,9 @@ func Args(args []string) ([]string, error) {
 	return out, nil
 }
 
-// split takes apart letters put together; nil if any is not a flag without
+// splitShortFlags takes apart letters put together; nil if any is not a flag without
 // value.
-func split(letters string) []string {
+func splitShortFlags(letters string) []string {
 	var out []string
 	for _, r := range letters {
 		s := lookupFlag(string(r))

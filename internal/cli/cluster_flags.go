@@ -28,7 +28,7 @@ func (f *Flags) applyClusterFlags(cmd *cobra.Command, cfg *config.Config) error 
 			continue
 		}
 		if f.kind() != config.Hub {
-			return fmt.Errorf("--%s: only hubs form clusters; `%s join` links an edge to one", flag.Name, app.Called(config.Edge))
+			return fmt.Errorf("--%s: only hubs form clusters; `%s join` links an edge to one", flag.Name, app.CommandName(config.Edge))
 		}
 		if err := flag.Apply(cfg, cmd.Flags().Lookup(flag.Name).Value.String()); err != nil {
 			return err

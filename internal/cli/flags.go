@@ -56,7 +56,7 @@ func (f *Flags) kind() config.Program { return f.program.Server.Program }
 func (f *Flags) Load(cmd *cobra.Command) (*config.Config, error) {
 	cfg, err := f.read(cmd)
 	if err == nil {
-		f.joined(cmd, cfg)
+		f.addJoinedHub(cmd, cfg)
 	}
 	return cfg, err
 }
@@ -68,21 +68,21 @@ func (f *Flags) read(cmd *cobra.Command) (*config.Config, error) {
 			return nil, app.Exit(app.ExitUsage, errors.New("-c needs a file; leave it out if there is none"))
 		}
 		cfg := config.Default()
-		if err := f.over(cmd, cfg); err != nil {
+		if err := f.applyFlags(cmd, cfg); err != nil {
 			return nil, err
 		}
 		return cfg, cfg.CheckCluster()
 	}
 	var wrong error
-	cfg, err := config.Load(f.Config, f.kind(), func(c *config.Config) { wrong = f.over(cmd, c) })
+	cfg, err := config.Load(f.Config, f.kind(), func(c *config.Config) { wrong = f.applyFlags(cmd, c) })
 	if err := cmp.Or(wrong, err); err != nil {
 		return nil, err
 	}
 	return cfg, nil
 }
 
-// over lays the flags that were given over cfg.
-func (f *Flags) over(cmd *cobra.Command, cfg *config.Config) error {
+// applyFlags lays the flags that were given applyFlags cfg.
+func (f *Flags) applyFlags(cmd *cobra.Command, cfg *config.Config) error {
 	given := cmd.Flags().Changed
 	if given("store_dir") {
 		if f.StoreDir == "" {
@@ -170,7 +170,7 @@ func (f *Flags) over(cmd *cobra.Command, cfg *config.Config) error {
 		cfg.Auth = config.Authorization{Token: f.Token, Timeout: cfg.Auth.Timeout}
 	}
 	if given("store_dir") && !cfg.JetStream.Enabled {
-		cfg.Warnings = append(cfg.Warnings, idleStore)
+		cfg.Warnings = append(cfg.Warnings, unusedStoreDir)
 	}
 	return app.Exit(app.ExitUsage, f.applyClusterFlags(cmd, cfg))
 }
@@ -192,9 +192,9 @@ func (f *Flags) listenHTTP(cfg *config.Config) error {
 	return nil
 }
 
-// joined adds to an edge's configuration the hub that it has joined, if it names none itself.
-// Whoever has joined one wants JetStream, too.
-func (f *Flags) joined(cmd *cobra.Command, cfg *config.Config) {
+// addJoinedHub adds to an edge's configuration the hub that it has addJoinedHub, if it names none itself.
+// Whoever has addJoinedHub one wants JetStream, too.
+func (f *Flags) addJoinedHub(cmd *cobra.Command, cfg *config.Config) {
 	if f.kind() != config.Edge || cfg.Uplink != nil {
 		return
 	}
@@ -211,9 +211,9 @@ func (f *Flags) joined(cmd *cobra.Command, cfg *config.Config) {
 		return
 	}
 	cfg.JetStream.Enabled, cfg.JetStream.StoreDir = true, dir
-	cfg.Warnings = slices.DeleteFunc(cfg.Warnings, func(p *config.Problem) bool { return p == idleStore })
-	app.Joined(cfg)
+	cfg.Warnings = slices.DeleteFunc(cfg.Warnings, func(p *config.Problem) bool { return p == unusedStoreDir })
+	app.AddJoinedHub(cfg)
 }
 
-// idleStore warns of a store directory that nothing uses.
-var idleStore = &config.Problem{Key: "-sd", What: "has no effect, for JetStream is off", Remedy: "turn it on with -js"}
+// unusedStoreDir warns of a store directory that nothing uses.
+var unusedStoreDir = &config.Problem{Key: "-sd", What: "has no effect, for JetStream is off", Remedy: "turn it on with -js"}

@@ -12,10 +12,10 @@ import (
 	"petiole/internal/config"
 )
 
-// renamed returns a help text with its quoted commands and its examples, lines that begin with the
+// prefixHelp returns a help text with its quoted commands and its examples, lines that begin with the
 // program's name, as they are typed here.
-func renamed(text string, p config.Program) string {
-	name, called := p.String()+" ", app.Called(p)+" "
+func prefixHelp(text string, p config.Program) string {
+	name, called := p.String()+" ", app.CommandName(p)+" "
 	if name == called {
 		return text
 	}

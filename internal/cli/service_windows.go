@@ -151,7 +151,7 @@ func (f *Flags) installService(cmd *cobra.Command) error {
 	name := f.serviceName()
 	s, err := m.CreateService(name, exe, mgr.Config{DisplayName: "Petiole " + f.kind().String(), Description: f.program.Short, StartType: mgr.StartAutomatic}, args...)
 	if errors.Is(err, windows.ERROR_SERVICE_EXISTS) {
-		return fmt.Errorf("%s is installed already: remove it first with `%s service remove`", name, app.Called(f.kind()))
+		return fmt.Errorf("%s is installed already: remove it first with `%s service remove`", name, app.CommandName(f.kind()))
 	} else if err != nil {
 		return fmt.Errorf("install %s: %w", name, err)
 	}

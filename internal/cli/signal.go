@@ -37,10 +37,10 @@ func (f *Flags) sendSignal(cmd *cobra.Command) error {
 	begins, all := strings.CutSuffix(which, "*")
 	switch {
 	case given && all:
-		pids, err = processesLike(app.Called(f.kind()), begins)
+		pids, err = processesLike(app.CommandName(f.kind()), begins)
 	case given:
 		if pid, err = readPID(which); err == nil && which != strconv.Itoa(pid) {
-			err = f.wrote(which, pid)
+			err = f.checkPIDFile(which, pid)
 		}
 	default:
 		pid, err = f.findProcess(cmd)
@@ -56,7 +56,7 @@ func (f *Flags) sendSignal(cmd *cobra.Command) error {
 		err := kill(pid, sig)
 		switch {
 		case errors.Is(err, syscall.ESRCH):
-			errs = append(errs, app.Exit(app.ExitUnavailable, fmt.Errorf("signal %q %d: no such process; is %s running? find it with -c or -sd instead of a number", name, pid, app.Called(f.kind()))))
+			errs = append(errs, app.Exit(app.ExitUnavailable, fmt.Errorf("signal %q %d: no such process; is %s running? find it with -c or -sd instead of a number", name, pid, app.CommandName(f.kind()))))
 		case err != nil:
 			errs = append(errs, app.Exit(app.ExitFailure, fmt.Errorf("signal %q %d: %w", name, pid, err)))
 		}
@@ -101,14 +101,14 @@ func readPID(s string) (int, error) {
 	return pid, nil
 }
 
-// wrote returns an error if the process that a pid file names is another program.
-func (f *Flags) wrote(path string, pid int) error {
+// checkPIDFile returns an error if the process that a pid file names is another program.
+func (f *Flags) checkPIDFile(path string, pid int) error {
 	name := f.kind().String()
-	own, err := command("self")
+	own, err := processName("self")
 	if err != nil {
 		return nil // there is no /proc to ask
 	}
-	if comm, err := command(strconv.Itoa(pid)); err == nil && comm != own && !isNamed(comm, name) {
+	if comm, err := processName(strconv.Itoa(pid)); err == nil && comm != own && !isNamed(comm, name) {
 		return app.Exit(app.ExitUnavailable, fmt.Errorf("%s is of a process that has ended: %d is %s today; is %s running? Name its process with --signal COMMAND=PID", path, pid, comm, name))
 	}
 	return nil
@@ -120,15 +120,15 @@ func isNamed(comm, name string) bool {
 	return slices.Contains(strings.FieldsFunc(comm, func(r rune) bool { return !unicode.IsLetter(r) }), name)
 }
 
-// command returns the name of a process's program.
-func command(pid string) (string, error) {
+// processName returns the name of a process's program.
+func processName(pid string) (string, error) {
 	comm, err := os.ReadFile(filepath.Join("/proc", pid, "comm"))
 	return strings.TrimSpace(string(comm)), err
 }
 
 // findProcess finds the running program.
 func (f *Flags) findProcess(cmd *cobra.Command) (int, error) {
-	name := app.Called(f.kind())
+	name := app.CommandName(f.kind())
 	given := cmd.Flags().Changed
 	if given("config") || given("store_dir") || given("pid") {
 		cfg, err := f.locate(cmd)
@@ -147,7 +147,7 @@ func (f *Flags) findProcess(cmd *cobra.Command) (int, error) {
 			if _, err := os.Stat(cfg.PIDFile); err == nil {
 				pid, err := readPID(cfg.PIDFile)
 				if err == nil {
-					err = f.wrote(cfg.PIDFile, pid)
+					err = f.checkPIDFile(cfg.PIDFile, pid)
 				}
 				return pid, err
 			}
@@ -182,7 +182,7 @@ func processes(name string) ([]int, error) {
 		if err != nil || pid == os.Getpid() {
 			continue
 		}
-		if comm, err := command(strconv.Itoa(pid)); err == nil && comm == name {
+		if comm, err := processName(strconv.Itoa(pid)); err == nil && comm == name {
 			pids = append(pids, pid)
 		}
 	}

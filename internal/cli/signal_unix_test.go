@@ -38,13 +38,13 @@ func TestProcessesLike(t *testing.T) {
 // A pid file that was left behind does not have another program signalled.
 func TestPIDFileOfAnother(t *testing.T) {
 	f := &Flags{program: Program{Server: app.Program{Program: config.Edge}}}
-	if _, err := command("self"); err != nil {
+	if _, err := processName("self"); err != nil {
 		t.Skip(err)
 	}
-	if err := f.wrote("edge.pid", os.Getppid()); app.ExitCode(err) != app.ExitUnavailable {
+	if err := f.checkPIDFile("edge.pid", os.Getppid()); app.ExitCode(err) != app.ExitUnavailable {
 		t.Errorf("the parent is taken for an edge: %v", err)
 	}
-	if err := f.wrote("edge.pid", os.Getpid()); err != nil {
+	if err := f.checkPIDFile("edge.pid", os.Getpid()); err != nil {
 		t.Error(err)
 	}
 	for comm, own := range map[string]bool{"edge": true, "edge-1.2": true, "petiole-edge": true, "edge2": true, "sledge": false, "hub": false, "": false} {

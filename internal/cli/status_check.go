@@ -12,7 +12,7 @@ import (
 
 // checkStatus prints the troubles that a status has. Its error is the exit code.
 func checkStatus(out io.Writer, st *admin.Status, asJSON bool) error {
-	list := troublesOf(st)
+	list := listTroubles(st)
 	code := app.ExitOK
 	for _, t := range list {
 		if t.Severe {
@@ -40,8 +40,8 @@ func checkStatus(out io.Writer, st *admin.Status, asJSON bool) error {
 	return app.Exit(code, errors.New("")) // it is said already
 }
 
-// troublesOf lists what is wrong, what is severe first.
-func troublesOf(st *admin.Status) []admin.Trouble {
+// listTroubles lists what is wrong, what is severe first.
+func listTroubles(st *admin.Status) []admin.Trouble {
 	list, others := []admin.Trouble{}, []admin.Trouble{}
 	severe := func(format string, args ...any) {
 		list = append(list, admin.Trouble{Severe: true, Text: fmt.Sprintf(format, args...)})

@@ -55,10 +55,10 @@ func (f *Flags) withStore(cmd *cobra.Command, fn func(*storagetool.Store) error)
 		return err
 	}
 	s, err := storagetool.Open(dir)
-	tellLeftovers(cmd, storagetool.Leftovers(dir))
+	printLeftovers(cmd, storagetool.Leftovers(dir))
 	switch {
 	case errors.Is(err, storage.ErrLocked):
-		return app.Exit(app.ExitCannotStore, fmt.Errorf("store directory %s is %w: stop it first, or look at a copy; `%s status` asks a running one", dir, storage.ErrLocked, app.Called(f.kind())))
+		return app.Exit(app.ExitCannotStore, fmt.Errorf("store directory %s is %w: stop it first, or look at a copy; `%s status` asks a running one", dir, storage.ErrLocked, app.CommandName(f.kind())))
 	case errors.Is(err, storagetool.ErrNoStore):
 		return app.Exit(app.ExitCannotStore, fmt.Errorf("%w; say where the store is with -c or -sd", err))
 	case err != nil:
@@ -81,8 +81,8 @@ func (o output) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// tellLeftovers says what commands that were killed have left.
-func tellLeftovers(cmd *cobra.Command, left []storagetool.Leftover) {
+// printLeftovers says what commands that were killed have left.
+func printLeftovers(cmd *cobra.Command, left []storagetool.Leftover) {
 	for _, l := range left {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note:", l)
 	}
@@ -336,7 +336,7 @@ checkpointed.`,
 	c.Flags().Uint64Var(&o.from, "from", 0, "first `LSN`")
 	c.Flags().IntVar(&o.limit, "limit", 0, "print `n` records at most")
 	c.Flags().StringVar(&o.group, "group", "", "only the records of a `group`: a stream's name, or a number as stat shows it; 1 is that of the streams' creation and deletion")
-	ofAccount(c, "group", &o.group)
+	addAccountFlag(c, "group", &o.group)
 	c.Flags().BoolVar(&o.positions, "positions", false, "print how far everything has come instead")
 	c.Flags().BoolVar(&o.asJSON, "json", false, "print JSON, with --positions")
 	return c
@@ -418,9 +418,9 @@ func writePositions(out io.Writer, p *storagetool.Positions, group storage.Group
 	return nil
 }
 
-// ofAccount adds the flag --account, which says whose stream the other flag names. Without
+// addAccountFlag adds the flag --account, which says whose stream the other flag names. Without
 // it that is one of clients in no account.
-func ofAccount(c *cobra.Command, flag string, name *string) {
+func addAccountFlag(c *cobra.Command, flag string, name *string) {
 	account := c.Flags().String("account", "", "the `account` that the stream is of, if it is of one")
 	c.PreRunE = func(*cobra.Command, []string) error {
 		if *account == "" {

@@ -72,7 +72,7 @@ not be repaired.`,
 		},
 	}
 	c.Flags().StringVar(&o.Stream, "stream", "", "only the `stream` of that name")
-	ofAccount(c, "stream", &o.Stream)
+	addAccountFlag(c, "stream", &o.Stream)
 	c.Flags().BoolVar(&o.All, "all", false, "make the files of undamaged streams anew as well")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
@@ -198,7 +198,7 @@ runs.`,
 		},
 	}
 	c.Flags().StringVar(&o.Stream, "stream", "", "only the `stream` of that name")
-	ofAccount(c, "stream", &o.Stream)
+	addAccountFlag(c, "stream", &o.Stream)
 	c.Flags().BoolVar(&o.All, "all", false, "also where it is not worth it")
 	c.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	return c
@@ -237,7 +237,7 @@ A backup holds the device key: keep it as you keep the store.`,
 			defer stop()
 			return f.withStore(cmd, func(s *storagetool.Store) error {
 				o.Program, o.Owner = app.Version, f.kind().String()
-				tellLeftovers(cmd, storagetool.Leftovers(args[0]))
+				printLeftovers(cmd, storagetool.Leftovers(args[0]))
 				m, err := s.Backup(ctx, args[0], o)
 				if errors.Is(err, storagetool.ErrDamaged) {
 					err = fmt.Errorf("%w; or copy it as it is with --damaged", err)
@@ -271,7 +271,7 @@ backup was made, and goes on from the last point that both agree on.`,
 			if err != nil {
 				return err
 			}
-			tellLeftovers(cmd, storagetool.Leftovers(dir))
+			printLeftovers(cmd, storagetool.Leftovers(dir))
 			ctx, stop := untilInterrupted(cmd)
 			defer stop()
 			m, err := storagetool.Restore(ctx, args[0], dir, storagetool.RestoreOptions{Program: f.kind().String()})
@@ -281,10 +281,10 @@ backup was made, and goes on from the last point that both agree on.`,
 			p := &printer{out: cmd.OutOrStdout()}
 			p.line("%s: restored as of %s, %s, %s", dir, m.Created.Format(time.RFC3339), count(uint64(len(m.Files)), "file"), size(m.Bytes()))
 			if storagetool.IsNodeStore(dir) {
-				p.line("note: restored replicas never vote; the cluster replaces them. If the whole cluster is lost, start this node and run `%s recover`", app.Called(f.kind()))
+				p.line("note: restored replicas never vote; the cluster replaces them. If the whole cluster is lost, start this node and run `%s recover`", app.CommandName(f.kind()))
 			}
 			if m.Damaged {
-				p.line("note: the store was damaged when it was copied; `%s storage verify` says where", app.Called(f.kind()))
+				p.line("note: the store was damaged when it was copied; `%s storage verify` says where", app.CommandName(f.kind()))
 			}
 			return p.err
 		},

@@ -43,7 +43,7 @@ The program has to have been stopped cleanly.`,
 				for _, name := range names {
 					p.line("stream %s is of account %s", name, to)
 				}
-				if cfg, err := f.Load(cmd); err == nil && p.err == nil && rests(cfg, to) {
+				if cfg, err := f.Load(cmd); err == nil && p.err == nil && lacksJetStream(cfg, to) {
 					fmt.Fprintf(cmd.ErrOrStderr(), "note: account %s has no JetStream in the configuration: its streams rest until it has\n", to)
 				}
 				return p.err
@@ -54,8 +54,8 @@ The program has to have been stopped cleanly.`,
 	return c
 }
 
-// rests reports whether the streams of an account do not serve with the configuration.
-func rests(cfg *config.Config, account string) bool {
+// lacksJetStream reports whether the streams of an account do not serve with the configuration.
+func lacksJetStream(cfg *config.Config, account string) bool {
 	return account != broker.GlobalAccount && len(cfg.Accounts) > 0 &&
 		!slices.ContainsFunc(cfg.Accounts, func(a config.Account) bool { return a.Name == account && a.JetStream != nil })
 }

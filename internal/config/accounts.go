@@ -232,15 +232,15 @@ func (a *Account) jetstream(d *decoder, v value, accepts string) {
 	on, isBool := v.raw.(bool)
 	switch _, isBlock := v.raw.(map[string]any); {
 	case isBlock:
-		const octets = "octets, such as 10GB, or -1 for no bound"
+		const size = "octets, such as 10GB, or -1 for no bound"
 		d.block(v, append([]key{
-			{names: []string{"max_memory", "max_mem", "mem", "memory"}, accepts: octets, set: quotaKey(&js.MaxMemory, math.MaxInt64, "permits no new streams or messages in memory")},
-			{names: []string{"max_store", "max_file", "max_disk", "store", "disk"}, accepts: octets, set: quotaKey(&js.MaxStore, math.MaxInt64, "permits no new streams or messages on disk (stored ones stay)")},
+			{names: []string{"max_memory", "max_mem", "mem", "memory"}, accepts: size, set: quotaKey(&js.MaxMemory, math.MaxInt64, "permits no new streams or messages in memory")},
+			{names: []string{"max_store", "max_file", "max_disk", "store", "disk"}, accepts: size, set: quotaKey(&js.MaxStore, math.MaxInt64, "permits no new streams or messages on disk (stored ones stay)")},
 			{names: []string{"max_streams", "streams"}, accepts: "a number, or -1 for no bound", set: limitKey(&js.MaxStreams)},
 			{names: []string{"max_consumers", "consumers"}, accepts: "a number for each stream, or -1 for no bound", set: limitKey(&js.MaxConsumers)},
 			{names: []string{"max_ack_pending"}, accepts: "a number for each consumer, or -1 for no bound", set: limitKey(&js.MaxAckPending)},
-			{names: []string{"memory_max_stream_bytes", "mem_max_stream_bytes"}, accepts: octets, set: octetsKey(&js.MaxMemoryStream)},
-			{names: []string{"store_max_stream_bytes", "disk_max_stream_bytes"}, accepts: octets, set: octetsKey(&js.MaxStoreStream)},
+			{names: []string{"memory_max_stream_bytes", "mem_max_stream_bytes"}, accepts: size, set: bytesKey(&js.MaxMemoryStream)},
+			{names: []string{"store_max_stream_bytes", "disk_max_stream_bytes"}, accepts: size, set: bytesKey(&js.MaxStoreStream)},
 			{names: []string{"max_bytes_required", "max_stream_bytes", "max_bytes"}, accepts: "true or false", set: boolKey(&js.NeedMaxBytes)},
 		}, ignored(map[string]string{
 			"cluster_traffic": "there are no replicas",
@@ -277,8 +277,8 @@ func serverQuotaKey(to *int64) func(*decoder, value, string) {
 	}
 }
 
-// octetsKey stores octets; -1 is no bound.
-func octetsKey(to *int64) func(*decoder, value, string) {
+// bytesKey stores octets; -1 is no bound.
+func bytesKey(to *int64) func(*decoder, value, string) {
 	return func(d *decoder, v value, accepts string) {
 		intKey(to, -1, math.MaxInt64)(d, v, accepts)
 		*to = max(*to, 0)

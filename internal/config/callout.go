@@ -108,9 +108,9 @@ func (c *Config) checkCallout(d *decoder, at func(key string) value) {
 	}
 }
 
-// asked reports whether a service decides about the user, so that a password here counts for
+// delegated reports whether a service decides about the user, so that a password here counts for
 // nothing.
-func (c *Config) asked(u User) bool {
+func (c *Config) delegated(u User) bool {
 	o := c.Auth.Callout
 	return o != nil && !slices.Contains(o.Users, u.Name) && (u.Account == "" || len(o.Accounts) == 0 || slices.Contains(o.Accounts, u.Account))
 }

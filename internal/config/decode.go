@@ -187,7 +187,7 @@ func (d *decoder) block(v value, keys []key) bool {
 		}
 		seen[k.names[0]] = name
 		c.hidden = k.hidden
-		if d.misplaced(c) {
+		if d.leaksKey(c) {
 			continue
 		}
 		d.checkQuotes(c)
@@ -230,8 +230,8 @@ func (d *decoder) primary(keys []key) []string {
 	return names
 }
 
-// misplaced reports a private key that stands where it would be shown to others.
-func (d *decoder) misplaced(v value) bool {
+// leaksKey reports a private key that stands where it would be shown to others.
+func (d *decoder) leaksKey(v value) bool {
 	text, ok := v.raw.(string)
 	if !ok || v.hidden || !secret.HasKey(text) {
 		return false
@@ -252,7 +252,7 @@ func (d *decoder) list(v value, fn func(value)) {
 		if _, isMap := c.raw.(map[string]any); isMap {
 			c.key = fmt.Sprintf("%s[%d]", v.key, i)
 		}
-		if !d.misplaced(c) {
+		if !d.leaksKey(c) {
 			d.checkQuotes(c)
 			fn(c)
 		}

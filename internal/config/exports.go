@@ -45,7 +45,7 @@ func (c *Config) exports(d *decoder, v value, _ string) {
 			return
 		}
 		for i := range c.Exports {
-			if !d.beside(item, &e, &c.Exports[i], own && named[i]) {
+			if !d.compatibleExport(item, &e, &c.Exports[i], own && named[i]) {
 				return
 			}
 		}
@@ -128,9 +128,9 @@ func (d *decoder) capturable(item value, subjects []string) bool {
 	return true
 }
 
-// beside checks an export against one before it; named says that both have a name at
+// compatibleExport checks an export against one before it; named says that both have a name at
 // the hub that somebody has chosen.
-func (d *decoder) beside(item value, e, other *Export, named bool) bool {
+func (d *decoder) compatibleExport(item value, e, other *Export, named bool) bool {
 	switch {
 	case other.Account != e.Account:
 		if other.To == e.To && !named {

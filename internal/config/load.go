@@ -634,7 +634,7 @@ func (d *decoder) check(c *Config) {
 		return at("authorization.users")
 	}
 	for _, u := range c.Auth.Users {
-		if u.Name != "" && u.Password == "" && u.Name != c.Auth.NoAuthUser && (c.TLS == nil || !c.TLS.Map) && !c.asked(u) {
+		if u.Name != "" && u.Password == "" && u.Name != c.Auth.NoAuthUser && (c.TLS == nil || !c.TLS.Map) && !c.delegated(u) {
 			d.fail(users(u), fmt.Sprintf("user %s has no password, so nobody can log in as that user", show(u.Name)), "", "give the user one, use nkey, or let certificates name users with `tls { verify_and_map }`")
 		}
 	}

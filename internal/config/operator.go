@@ -56,8 +56,8 @@ const (
 	ResolverCache  ResolverKind = "CACHE"  // a directory that has those in use, and others are asked
 )
 
-// asServer is the version of nats-server that an operator may assert.
-var asServer = [3]int{2, 15, 2}
+// compatibleVersion is the version of nats-server that an operator may assert.
+var compatibleVersion = [3]int{2, 15, 2}
 
 // operator returns the part of the configuration that its keys fill.
 func (c *Config) operator() *Operator {
@@ -305,7 +305,7 @@ func (d *decoder) checkOperator(c *Config, at func(string) value) {
 	}
 	for _, claims := range o.Claims {
 		if v, ok := assertedVersion(claims); !ok {
-			d.fail(where, fmt.Sprintf("the operator asserts version %s of nats-server, and what is here is like %d.%d.%d", v, asServer[0], asServer[1], asServer[2]), "", "sign the operator without asserting so new a version")
+			d.fail(where, fmt.Sprintf("the operator asserts version %s of nats-server, and what is here is like %d.%d.%d", v, compatibleVersion[0], compatibleVersion[1], compatibleVersion[2]), "", "sign the operator without asserting so new a version")
 		}
 	}
 	d.operatorSystemAccount(c, at)
@@ -315,7 +315,7 @@ func (d *decoder) checkOperator(c *Config, at func(string) value) {
 // whether this one is as good.
 func assertedVersion(o *jwt.OperatorClaims) (string, bool) {
 	major, minor, update, err := jwt.ParseServerVersion(o.AssertServerVersion)
-	return o.AssertServerVersion, err == nil && slices.Compare([]int{major, minor, update}, asServer[:]) <= 0
+	return o.AssertServerVersion, err == nil && slices.Compare([]int{major, minor, update}, compatibleVersion[:]) <= 0
 }
 
 // operatorSystemAccount finds out which account is that of the system: operators may name it,

@@ -20,14 +20,14 @@ func parse(path string) (map[string]any, *Problem) {
 	if err != nil {
 		return nil, syntax(path, err)
 	}
-	if p := sound(path, text, nil); p != nil {
+	if p := checkSource(path, text, nil); p != nil {
 		return nil, p
 	}
 	var tree map[string]any
 	if rest, marked := bytes.CutPrefix(text, []byte(byteOrderMark)); marked {
 		if in := includes(rest); len(in) > 0 {
 			// The parser finds them from a file's name, not from a text.
-			return nil, marks(path)
+			return nil, bomProblem(path)
 		}
 		tree, err = conf.ParseWithChecks(string(rest))
 	} else {
@@ -39,20 +39,20 @@ func parse(path string) (map[string]any, *Problem) {
 	return tree, nil
 }
 
-func marks(path string) *Problem {
+func bomProblem(path string) *Problem {
 	return &Problem{File: path, Line: 1, What: "the file begins with a byte-order mark", Remedy: `save it as UTF-8 without one ("without BOM")`}
 }
 
-// sound looks at a file and those that it includes: whether they are text, hold
+// checkSource looks at a file and those that it includes: whether they are text, hold
 // anything, and come to an end. from lists the files that led here.
-func sound(path string, text []byte, from []string) *Problem {
+func checkSource(path string, text []byte, from []string) *Problem {
 	switch {
 	case bytes.HasPrefix(text, []byte("\xff\xfe")), bytes.HasPrefix(text, []byte("\xfe\xff")), len(text) > 1 && (text[0] == 0) != (text[1] == 0):
 		return &Problem{File: path, What: "the file is in UTF-16", Remedy: "save it as UTF-8: iconv -f UTF-16 -t UTF-8"}
 	case len(bytes.Trim(text, "\x00 \t\r\n")) == 0 && regular(path):
 		return &Problem{File: path, What: "the file is empty, as a power cut or a full disk may leave it", Remedy: "put its contents back; if it is meant to configure nothing, write a comment into it"}
 	case len(from) > 0 && bytes.HasPrefix(text, []byte(byteOrderMark)):
-		return marks(path)
+		return bomProblem(path)
 	}
 	from = append(from, filepath.Clean(path))
 	for _, in := range includes(text) {
@@ -68,7 +68,7 @@ func sound(path string, text []byte, from []string) *Problem {
 		if err != nil {
 			continue // the parser says so, if it is an include
 		}
-		if p := sound(next, text, from); p != nil {
+		if p := checkSource(next, text, from); p != nil {
 			return p
 		}
 	}

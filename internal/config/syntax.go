@@ -48,7 +48,7 @@ func syntax(path string, err error) *Problem {
 		path, err = includedPath(path, m[1]), errors.New(m[2])
 	}
 	p.File = path
-	if unread(p, err.Error()) {
+	if describeUnparsed(p, err.Error()) {
 		return p
 	}
 	p.What = strings.ReplaceAll(err.Error(), "\n", " ")
@@ -86,9 +86,9 @@ var (
 	badScalar   = lazy.Regexp(`(?s)^(?:integer|float|expected .* but got) '(.*)'(?: is out of the range)?$`)
 )
 
-// unread describes a value that the parser could not read, without showing it: it
+// describeUnparsed describes a value that the parser could not read, without showing it: it
 // may be a password that is not in quotes. It reports whether text is about one.
-func unread(p *Problem, text string) bool {
+func describeUnparsed(p *Problem, text string) bool {
 	if m := noVariable().FindStringSubmatch(text); m != nil {
 		p.Line, _ = strconv.Atoi(m[2])
 		if secret.Check("$"+m[1]) == nil && secret.MaskKeys(m[1]) == m[1] && !atSecret(p.File, m[1]) {

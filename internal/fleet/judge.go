@@ -35,10 +35,10 @@ type Verdict struct {
 }
 
 const (
-	late       = time.Minute     // who waits for longer is behind
-	wrongClock = time.Minute     // a clock that is further off is to be set
-	comeback   = 2 * time.Minute // how long edges are awaited when the hub has started or lost a node
-	fresh      = 24 * time.Hour  // how long a loss calls for somebody
+	maxLag         = time.Minute     // who waits for longer is behind
+	maxClockSkew   = time.Minute     // a clock that is further off is to be set
+	reconnectGrace = 2 * time.Minute // how long edges are awaited when the hub has started or lost a node
+	recentLoss     = 24 * time.Hour  // how long a loss calls for somebody
 )
 
 // Judge gives each edge of the report its verdict, and puts the worst first.
@@ -49,27 +49,27 @@ func (r *Report) Judge() {
 			online[site(e.Name)] = e.Name
 		}
 	}
-	off := r.clock()
+	off := r.hubClockLag()
 	for i := range r.Edges {
 		e := &r.Edges[i]
 		e.Verdict = r.judge(e, site(e.Name) != "" && online[site(e.Name)] != "", off)
 	}
 	slices.SortStableFunc(r.Edges, func(a, b Edge) int {
-		return cmp.Or(cmp.Compare(a.Rank, b.Rank), cmp.Compare(brief(a.Since), brief(b.Since)), a.Since.Compare(b.Since), strings.Compare(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(a.Rank, b.Rank), cmp.Compare(zeroLast(a.Since), zeroLast(b.Since)), a.Since.Compare(b.Since), strings.Compare(a.Name, b.Name))
 	})
 }
 
-// brief puts what nobody waits for behind the rest.
-func brief(since time.Time) int {
+// zeroLast puts what nobody waits for behind the rest.
+func zeroLast(since time.Time) int {
 	if since.IsZero() {
 		return 1
 	}
 	return 0
 }
 
-// clock returns how far the hub's own clock is behind, if it is that which is wrong: most edges
+// hubClockLag returns how far the hub's own hubClockLag is behind, if it is that which is wrong: most edges
 // are ahead of it, or behind it, alike.
-func (r *Report) clock() time.Duration {
+func (r *Report) hubClockLag() time.Duration {
 	var all []time.Duration
 	for i := range r.Edges {
 		if e := &r.Edges[i]; e.Online {
@@ -80,7 +80,7 @@ func (r *Report) clock() time.Duration {
 		return 0
 	}
 	slices.Sort(all)
-	if most := all[len(all)/2]; most.Abs() > wrongClock && all[len(all)*3/4]-all[len(all)/4] < wrongClock {
+	if most := all[len(all)/2]; most.Abs() > maxClockSkew && all[len(all)*3/4]-all[len(all)/4] < maxClockSkew {
 		return most
 	}
 	return 0
@@ -105,7 +105,7 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	var since time.Time // the oldest message that is late
 	var behind []*Export
 	for i := range e.Exports {
-		if x := &e.Exports[i]; x.Waiting > 0 && r.Time.Sub(x.Oldest) > late {
+		if x := &e.Exports[i]; x.Waiting > 0 && r.Time.Sub(x.Oldest) > maxLag {
 			behind = append(behind, x)
 			if since.IsZero() || x.Oldest.Before(since) {
 				since = x.Oldest
@@ -151,7 +151,7 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 	if slices.ContainsFunc(behind, func(x *Export) bool { return x.Comes > 0 && x.Leaves <= x.Comes }) {
 		return connected(2, "Get a faster line or export less: more comes in than gets out.")
 	}
-	if (e.Clock - off).Abs() > wrongClock {
+	if (e.Clock - off).Abs() > maxClockSkew {
 		return connected(3, "Switch on time synchronisation there: its clock is %s.", offset(e.Clock-off))
 	}
 	if off != 0 {
@@ -173,11 +173,11 @@ func (r *Report) judge(e *Edge, neighbours bool, off time.Duration) Verdict {
 
 // awaits reports whether the edge was connected when the hub or its node stopped, and has not been since.
 func (r *Report) awaits(e *Edge) bool {
-	if e.Orphaned && e.Refused == "" && r.Time.Sub(e.Seen) < comeback {
+	if e.Orphaned && e.Refused == "" && r.Time.Sub(e.Seen) < reconnectGrace {
 		return true
 	}
 	h := &r.Hub
-	return !h.Stopped.IsZero() && !e.Seen.Before(h.Stopped.Add(-late)) && !e.Seen.After(h.Started) && r.Time.Sub(h.Started) < comeback
+	return !h.Stopped.IsZero() && !e.Seen.Before(h.Stopped.Add(-maxLag)) && !e.Seen.After(h.Started) && r.Time.Sub(h.Started) < reconnectGrace
 }
 
 // Left returns how long it takes at this pace until nothing waits; false: longer and longer.

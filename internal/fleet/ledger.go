@@ -111,7 +111,7 @@ func (c *Count) Add(n uint64, now time.Time) {
 
 // Recent reports whether the count has risen or become known within the last day, or at an unknown time.
 func (c Count) Recent(now time.Time) bool {
-	return c.Msgs > 0 && (c.Last.IsZero() || now.Sub(c.Last) < fresh || now.Sub(c.Heard) < fresh)
+	return c.Msgs > 0 && (c.Last.IsZero() || now.Sub(c.Last) < recentLoss || now.Sub(c.Heard) < recentLoss)
 }
 
 // String writes the count for people: "1,200", "at least 1,200" or "unknown".

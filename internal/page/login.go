@@ -51,8 +51,8 @@ func headerCredentials(r *http.Request) *Credentials {
 // Visitor is somebody who may look.
 type Visitor struct {
 	Name string
-	// Again reports whether that still holds. It is asked about once a minute.
-	Again func(context.Context) bool
+	// Recheck reports whether that still holds. It is asked about once a minute.
+	Recheck func(context.Context) bool
 }
 
 // RefusalError says to somebody with valid credentials why they do not suffice.

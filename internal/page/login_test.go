@@ -27,7 +27,7 @@ func (g *gate) Admit(_ context.Context, c *page.Credentials) (*page.Visitor, err
 		time.Sleep(100 * time.Millisecond) // a hash
 		return &page.Visitor{}, nil
 	case "right":
-		return &page.Visitor{Name: c.User, Again: func(context.Context) bool { return !g.closed }}, nil
+		return &page.Visitor{Name: c.User, Recheck: func(context.Context) bool { return !g.closed }}, nil
 	case "lesser":
 		return nil, page.RefusalError("That does not suffice.")
 	}

@@ -43,7 +43,7 @@ type Options struct {
 type Handler struct {
 	http.Handler
 	Options
-	journal  *journal
+	changes  *changeTracker
 	sessions *sessions
 }
 
@@ -61,7 +61,7 @@ func New(o Options) *Handler {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	h := &Handler{Options: o, journal: newJournal(o.Report), sessions: newSessions(o.Login, o.Log)}
+	h := &Handler{Options: o, changes: newChangeTracker(o.Report), sessions: newSessions(o.Login, o.Log)}
 	mux := http.NewServeMux()
 	version := sha256.New()
 	entries, _ := files.ReadDir("files") // what is embedded can be read
@@ -77,7 +77,7 @@ func New(o Options) *Handler {
 		}
 		mux.Handle("GET /"+name, file(e.Name(), text))
 	}
-	h.journal.page = hex.EncodeToString(version.Sum(nil)[:8])
+	h.changes.page = hex.EncodeToString(version.Sum(nil)[:8])
 	mux.HandleFunc("GET /fleet.json", h.ready(h.data))
 	mux.HandleFunc("GET /login", h.ready(h.sessions.ways))
 	mux.HandleFunc("POST /login", h.ready(h.sessions.login))
@@ -145,7 +145,7 @@ func (h *Handler) ready(next http.HandlerFunc) http.HandlerFunc {
 	}
 	return func(w http.ResponseWriter, r *http.Request) {
 		if err := h.Unready(); err != nil {
-			say(w, http.StatusServiceUnavailable, map[string]string{"error": err.Error()})
+			writeJSON(w, http.StatusServiceUnavailable, map[string]string{"error": err.Error()})
 			return
 		}
 		next(w, r)
@@ -156,22 +156,22 @@ func (h *Handler) ready(next http.HandlerFunc) http.HandlerFunc {
 func (h *Handler) data(w http.ResponseWriter, r *http.Request) {
 	user, ok := h.visitor(r)
 	if !ok {
-		say(w, http.StatusUnauthorized, map[string]string{"error": "log in to see this"})
+		writeJSON(w, http.StatusUnauthorized, map[string]string{"error": "log in to see this"})
 		return
 	}
-	d := h.journal.since(r.URL.Query().Get("since"))
+	d := h.changes.since(r.URL.Query().Get("since"))
 	d.User = user
 	if h.Rename != nil {
 		if text, err := json.Marshal(d); err == nil {
-			say(w, http.StatusOK, json.RawMessage(h.Rename(text)))
+			writeJSON(w, http.StatusOK, json.RawMessage(h.Rename(text)))
 			return
 		}
 	}
-	say(w, http.StatusOK, d)
+	writeJSON(w, http.StatusOK, d)
 }
 
-// say answers with a document that nobody keeps.
-func say(w http.ResponseWriter, status int, doc any) {
+// writeJSON answers with a document that nobody keeps.
+func writeJSON(w http.ResponseWriter, status int, doc any) {
 	text, err := json.Marshal(doc)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)

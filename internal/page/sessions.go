@@ -31,11 +31,11 @@ const (
 
 // sessions are those who have logged in.
 type sessions struct {
-	rule    Login
-	log     *slog.Logger
-	key     [32]byte // signs nonces
-	guesses guesses
-	checks  chan struct{} // holds one for each login that is looked at: hashes cost time
+	authorizer Login
+	log        *slog.Logger
+	key        [32]byte // signs nonces
+	limiter    loginLimiter
+	checks     chan struct{} // holds one for each login that is looked at: hashes cost time
 
 	mu   sync.Mutex
 	open map[[32]byte]*session // by hash of what the cookie holds
@@ -52,38 +52,38 @@ type session struct {
 }
 
 func newSessions(rule Login, log *slog.Logger) *sessions {
-	s := &sessions{rule: rule, log: log, checks: make(chan struct{}, 2), open: make(map[[32]byte]*session)}
+	s := &sessions{authorizer: rule, log: log, checks: make(chan struct{}, 2), open: make(map[[32]byte]*session)}
 	_, _ = rand.Read(s.key[:]) // never fails
 	return s
 }
 
 // ways tells what to log in with, and what to sign.
 func (s *sessions) ways(w http.ResponseWriter, _ *http.Request) {
-	if s.rule == nil {
-		say(w, http.StatusNotFound, map[string]string{"error": "nobody has to log in here"})
+	if s.authorizer == nil {
+		writeJSON(w, http.StatusNotFound, map[string]string{"error": "nobody has to log in here"})
 		return
 	}
-	say(w, http.StatusOK, struct {
+	writeJSON(w, http.StatusOK, struct {
 		Ways
 		Nonce string `json:"nonce"`
-	}{s.rule.Ways(), s.nonce(time.Now())})
+	}{s.authorizer.Ways(), s.nonce(time.Now())})
 }
 
 // login lets somebody in whose credentials are good.
 func (s *sessions) login(w http.ResponseWriter, r *http.Request) {
-	if s.rule == nil {
-		say(w, http.StatusNotFound, map[string]string{"error": "nobody has to log in here"})
+	if s.authorizer == nil {
+		writeJSON(w, http.StatusNotFound, map[string]string{"error": "nobody has to log in here"})
 		return
 	}
 	var c Credentials
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxLogin)).Decode(&c); err != nil {
-		say(w, http.StatusBadRequest, map[string]string{"error": "a login is a JSON document with user and password, or token: " + err.Error()})
+		writeJSON(w, http.StatusBadRequest, map[string]string{"error": "a login is a JSON document with user and password, or token: " + err.Error()})
 		return
 	}
 	if v := s.authenticate(w, r, &c); v != nil {
-		s.guesses.forgive(c.IP)
+		s.limiter.reset(c.IP)
 		http.SetCookie(w, cookie(r, s.begin(v, time.Now()), 0))
-		say(w, http.StatusOK, map[string]string{"user": v.Name})
+		writeJSON(w, http.StatusOK, map[string]string{"user": v.Name})
 	}
 }
 
@@ -96,7 +96,7 @@ func (s *sessions) authenticate(w http.ResponseWriter, r *http.Request, c *Crede
 	if wait > 0 {
 		seconds := int(wait/time.Second) + 1
 		w.Header().Set("Retry-After", strconv.Itoa(seconds))
-		say(w, http.StatusTooManyRequests, map[string]string{"error": "Too many attempts. Try again in " + strconv.Itoa(seconds) + " s."})
+		writeJSON(w, http.StatusTooManyRequests, map[string]string{"error": "Too many attempts. Try again in " + strconv.Itoa(seconds) + " s."})
 		return nil
 	}
 	if errors.Is(err, context.Canceled) && r.Context().Err() != nil {
@@ -108,7 +108,7 @@ func (s *sessions) authenticate(w http.ResponseWriter, r *http.Request, c *Crede
 		case <-time.After(time.Until(began.Add(refusalTime))):
 		case <-r.Context().Done():
 		}
-		say(w, http.StatusForbidden, map[string]string{"error": refusal(err)})
+		writeJSON(w, http.StatusForbidden, map[string]string{"error": refusal(err)})
 		return nil
 	}
 	return v
@@ -126,15 +126,15 @@ func (s *sessions) admit(ctx context.Context, c *Credentials) (*Visitor, time.Du
 	case <-ctx.Done():
 		return nil, 0, ctx.Err()
 	}
-	if wait := s.guesses.take(c.IP, time.Now()); wait > 0 {
+	if wait := s.limiter.take(c.IP, time.Now()); wait > 0 {
 		return nil, wait, nil
 	}
 	if c.Signature != "" && !s.issued(c.Nonce, time.Now()) {
 		return nil, 0, errNonce
 	}
-	v, err := s.rule.Admit(ctx, c)
+	v, err := s.authorizer.Admit(ctx, c)
 	if err == nil {
-		s.guesses.refund(c.IP, time.Now())
+		s.limiter.refund(c.IP, time.Now())
 	}
 	return v, 0, err
 }
@@ -165,7 +165,7 @@ func (s *sessions) visitor(r *http.Request) (name string, ok bool) {
 		id := sha256.Sum256([]byte(c.Value))
 		if o := s.find(id, time.Now()); o == nil {
 			continue
-		} else if o.holds(r.Context(), time.Now()) {
+		} else if o.stillValid(r.Context(), time.Now()) {
 			return o.visitor.Name, true
 		}
 		s.end(id)
@@ -192,12 +192,12 @@ func (s *sessions) end(id [32]byte) {
 	delete(s.open, id)
 }
 
-// holds reports whether the login still counts: its user may have been removed.
-func (o *session) holds(ctx context.Context, now time.Time) bool {
+// stillValid reports whether the login still counts: its user may have been removed.
+func (o *session) stillValid(ctx context.Context, now time.Time) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if !o.ended && now.Sub(o.reviewed) > reviewTime {
-		o.ended = !o.visitor.Again(context.WithoutCancel(ctx)) // who leaves meanwhile is still let in
+		o.ended = !o.visitor.Recheck(context.WithoutCancel(ctx)) // who leaves meanwhile is still let in
 		o.reviewed = now
 	}
 	return !o.ended
@@ -209,7 +209,7 @@ func (s *sessions) logout(w http.ResponseWriter, r *http.Request) {
 		s.end(sha256.Sum256([]byte(c.Value)))
 	}
 	http.SetCookie(w, cookie(r, "", -1))
-	say(w, http.StatusOK, map[string]string{})
+	writeJSON(w, http.StatusOK, map[string]string{})
 }
 
 // cookieOf names the cookie. Browsers give those of a host to all of its ports, so that the

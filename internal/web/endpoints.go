@@ -75,21 +75,21 @@ func text(_, value string) (any, error) { return value, nil }
 
 func boolean(name, value string) (any, error) {
 	b, err := strconv.ParseBool(value)
-	return b, wrong("boolean", name, err)
+	return b, decodeError("boolean", name, err)
 }
 
 func integer(name, value string) (any, error) {
 	n, err := strconv.Atoi(value)
-	return n, wrong("int", name, err)
+	return n, decodeError("int", name, err)
 }
 
 func unsigned(name, value string) (any, error) {
 	n, err := strconv.ParseUint(value, 10, 64)
-	return n, wrong("uint64", name, err)
+	return n, decodeError("uint64", name, err)
 }
 
-// wrong says what nats-server says of a value that cannot be read.
-func wrong(kind, name string, err error) error {
+// decodeError says what nats-server says of a value that cannot be read.
+func decodeError(kind, name string, err error) error {
 	if err != nil {
 		return errors.New("Error decoding " + kind + " for '" + name + "': " + err.Error())
 	}
@@ -149,7 +149,7 @@ func (s *Server) answer(w http.ResponseWriter, r *http.Request, e *endpoint) {
 		refuse(w, err)
 		return
 	}
-	send(w, http.StatusOK, body)
+	writePublicJSON(w, http.StatusOK, body)
 }
 
 // health says whether the server can be used, also by its status.
@@ -157,7 +157,7 @@ func (s *Server) health(w http.ResponseWriter, r *http.Request) {
 	docs, err := s.o.Documents()
 	if err != nil {
 		body, _ := json.Marshal(map[string]string{"status": "unavailable", "error": err.Error()}) // text
-		send(w, http.StatusServiceUnavailable, body)
+		writePublicJSON(w, http.StatusServiceUnavailable, body)
 		return
 	}
 	opts, err := options(r.URL.Query(), healthParams)
@@ -174,21 +174,21 @@ func (s *Server) health(w http.ResponseWriter, r *http.Request) {
 		refuse(w, err)
 		return
 	}
-	send(w, code, body)
+	writePublicJSON(w, code, body)
 }
 
 func refuse(w http.ResponseWriter, err error) {
 	http.Error(w, err.Error(), http.StatusBadRequest)
 }
 
-// send sends JSON, which pages from elsewhere may read, as with nats-server.
-func send(w http.ResponseWriter, code int, body []byte) {
+// writePublicJSON sends JSON, which pages from elsewhere may read, as with nats-server.
+func writePublicJSON(w http.ResponseWriter, code int, body []byte) {
 	w.Header().Set("Access-Control-Allow-Origin", "*")
-	tell(w, code, body)
+	writeJSON(w, code, body)
 }
 
-// tell sends JSON for whoever asks, and not for other pages in a browser.
-func tell(w http.ResponseWriter, code int, body []byte) {
+// writeJSON sends JSON for whoever asks, and not for other pages in a browser.
+func writeJSON(w http.ResponseWriter, code int, body []byte) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
 	_, _ = w.Write(body) // who does not take it has gone

@@ -68,5 +68,5 @@ func (s *Server) checkExports(w http.ResponseWriter, r *http.Request, names bool
 		refuse(w, err)
 		return
 	}
-	tell(w, code, body)
+	writeJSON(w, code, body)
 }

@@ -11,36 +11,36 @@ import (
 // silentGrace is how long a new connection may take for its request while the server is full.
 const silentGrace = 100 * time.Millisecond
 
-// idlers are the connections that wait for a request. Browsers and exporters keep theirs open, and
+// idleConns are the connections that wait for a request. Browsers and exporters keep theirs open, and
 // others never send one. On a full server the one that has waited longest makes room, so that a
 // probe is always answered.
-type idlers struct {
-	most int // connections that there may be
+type idleConns struct {
+	limit int // connections that there may be
 
 	mu    sync.Mutex
 	open  map[net.Conn]bool
-	idle  []idler // the one that has waited longest first
+	idle  []idleConn // the one that has waited longest first
 	retry *time.Timer
 }
 
-type idler struct {
+type idleConn struct {
 	conn net.Conn
 	keep time.Time // it does not make room before
 }
 
-func newIdlers(most int) *idlers { return &idlers{most: most, open: make(map[net.Conn]bool)} }
+func newIdleConns(most int) *idleConns { return &idleConns{limit: most, open: make(map[net.Conn]bool)} }
 
-// note takes in what a connection does now, as [http.Server.ConnState] tells it.
-func (i *idlers) note(c net.Conn, state http.ConnState) {
+// track takes in what a connection does now, as [http.Server.ConnState] tells it.
+func (i *idleConns) track(c net.Conn, state http.ConnState) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.idle = slices.DeleteFunc(i.idle, func(other idler) bool { return other.conn == c })
+	i.idle = slices.DeleteFunc(i.idle, func(other idleConn) bool { return other.conn == c })
 	switch state {
 	case http.StateNew:
 		i.open[c] = true
-		i.idle = append(i.idle, idler{c, time.Now().Add(silentGrace)})
+		i.idle = append(i.idle, idleConn{c, time.Now().Add(silentGrace)})
 	case http.StateIdle:
-		i.idle = append(i.idle, idler{conn: c})
+		i.idle = append(i.idle, idleConn{conn: c})
 	case http.StateClosed, http.StateHijacked:
 		delete(i.open, c)
 	case http.StateActive:
@@ -49,12 +49,12 @@ func (i *idlers) note(c net.Conn, state http.ConnState) {
 }
 
 // makeRoom closes a waiting connection if the server is full. The caller holds the lock.
-func (i *idlers) makeRoom() {
-	if len(i.open) < i.most || len(i.idle) == 0 {
+func (i *idleConns) makeRoom() {
+	if len(i.open) < i.limit || len(i.idle) == 0 {
 		return
 	}
 	now := time.Now()
-	if n := slices.IndexFunc(i.idle, func(c idler) bool { return !now.Before(c.keep) }); n >= 0 {
+	if n := slices.IndexFunc(i.idle, func(c idleConn) bool { return !now.Before(c.keep) }); n >= 0 {
 		conn := i.idle[n].conn
 		i.idle = slices.Delete(i.idle, n, n+1)
 		delete(i.open, conn)

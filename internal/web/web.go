@@ -74,7 +74,7 @@ func Start(o Options) (*Server, error) {
 	s.http = &http.Server{
 		Handler: s.handler(), ErrorLog: slog.NewLogLogger(o.Log.Handler(), slog.LevelDebug),
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
-		ConnState: newIdlers(maxConns).note,
+		ConnState: newIdleConns(maxConns).track,
 	}
 	served := netutil.LimitListener(ln, maxConns)
 	if o.TLS != nil {

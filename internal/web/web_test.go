@@ -120,14 +120,14 @@ func TestExports(t *testing.T) {
 // Connections that never send a request do not keep a probe waiting for their timeout.
 func TestSilentGiveWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		idlers := newIdlers(3)
+		idlers := newIdleConns(3)
 		var clients []net.Conn
 		for _, state := range []http.ConnState{http.StateActive, http.StateNew, http.StateNew} {
 			client, server := net.Pipe()
 			clients = append(clients, client)
-			idlers.note(server, http.StateNew)
+			idlers.track(server, http.StateNew)
 			if state != http.StateNew {
-				idlers.note(server, state)
+				idlers.track(server, state)
 			}
 		}
 		begun := time.Now()

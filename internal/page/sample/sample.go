@@ -55,7 +55,7 @@ func New(name string) *Fleet {
 		restored(&r)
 	case "nodes":
 		r.Edges = edges(8, nil)
-		sicken(&r.Hub)
+		breakNodes(&r.Hub)
 	case "edge-blocked", "edge-lost", "edge-refused":
 		r.Here = "Shop Bath"
 		r.Edges = []fleet.Edge{rare(r.Here, strings.NewReplacer("edge-", "", "refused", "shut out").Replace(name))}

@@ -47,8 +47,8 @@ func restored(r *fleet.Report) {
 	r.Invitations = []fleet.Invitation{{Name: "Shop Lincoln", Expires: Start.Add(20 * time.Hour)}, {Name: "Shop Oxford", Expires: Start.Add(-3 * day)}}
 }
 
-// sicken makes one node of a hub full, and another dead.
-func sicken(h *fleet.Hub) {
+// breakNodes makes one node of a hub full, and another dead.
+func breakNodes(h *fleet.Hub) {
 	h.Nodes[1].Well, h.Nodes[1].Trouble = false, "its streams have reached max_file: messages are refused until it is raised"
 	h.Nodes[2] = fleet.Node{Name: h.Nodes[2].Name, Free: -1, Trouble: "it is not connected: start it, or check the network to it"}
 }

@@ -34,11 +34,11 @@ func (s *scrape) cluster() {
 }
 
 func (s *scrape) replication(r *admin.Replication) {
-	s.put("cluster_has_leader", is(r.Meta.Leader != ""))
+	s.put("cluster_has_leader", boolValue(r.Meta.Leader != ""))
 	s.put("cluster_log_bytes", float64(r.Log.Bytes))
 	s.put("cluster_log_syncs_total", float64(r.Log.Syncs))
 	for _, m := range r.Members {
-		s.put("cluster_node_up", is(m.Online), m.Name)
+		s.put("cluster_node_up", boolValue(m.Online), m.Name)
 	}
 	leads, leaderless, short := 0, 0, 0
 	for _, g := range r.Streams {

@@ -11,8 +11,8 @@ import (
 func (s *scrape) server() {
 	st := s.Broker.Stats()
 	s.put("build_info", 1, s.Program, s.Version)
-	s.put("healthy", is(s.Healthy()))
-	s.put("config_reload_failed", is(!s.Reloaded()))
+	s.put("healthy", boolValue(s.Healthy()))
+	s.put("config_reload_failed", boolValue(!s.Reloaded()))
 	s.put("client_connections", float64(st.Connections))
 	s.put("client_connections_total", float64(st.TotalConns))
 	s.put("subscriptions", float64(max(st.Subscriptions-st.Internal, 0)))
@@ -33,7 +33,7 @@ func (s *scrape) jetstream() {
 	if space.Free >= 0 {
 		s.put("store_free_bytes", float64(space.Free))
 	}
-	s.put("store_full", is(space.Full || s.Engine.Crowded() != ""))
+	s.put("store_full", boolValue(space.Full || s.Engine.Crowded() != ""))
 	s.put("log_bytes", float64(st.WALBytes))
 	s.put("log_records_total", float64(st.WAL.Records))
 	s.put("log_written_bytes_total", float64(st.WAL.Bytes))
@@ -111,8 +111,8 @@ func (s *scrape) fleet(r *fleet.Report) {
 }
 
 func (s *scrape) edge(r *fleet.Report, e *fleet.Edge, name string) {
-	s.put("edge_up", is(e.Online), name)
-	s.put("edge_needs_attention", is(e.Act), name)
+	s.put("edge_up", boolValue(e.Online), name)
+	s.put("edge_needs_attention", boolValue(e.Act), name)
 	if !e.Seen.IsZero() {
 		s.put("edge_last_seen_timestamp_seconds", float64(e.Seen.UnixMilli())/1000, name)
 	}
@@ -123,7 +123,7 @@ func (s *scrape) edge(r *fleet.Report, e *fleet.Edge, name string) {
 	if e.Disk.Free >= 0 {
 		s.put("edge_store_free_bytes", float64(e.Disk.Free), name)
 	}
-	s.put("edge_store_full", is(e.Disk.Full || e.Disk.Limit != ""), name)
+	s.put("edge_store_full", boolValue(e.Disk.Full || e.Disk.Limit != ""), name)
 	type route struct{ stream, to string }
 	told := make(map[route]bool)
 	for i := range e.Exports {
@@ -139,7 +139,7 @@ func (s *scrape) edge(r *fleet.Report, e *fleet.Edge, name string) {
 		s.ledger(x.Counts(), name, x.Stream, x.To)
 		s.put("export_waiting_bytes", float64(x.WaitingBytes), name, x.Stream, x.To)
 		s.put("export_lag_seconds", lag, name, x.Stream, x.To)
-		s.put("export_failing", is(x.Error != ""), name, x.Stream, x.To)
+		s.put("export_failing", boolValue(x.Error != ""), name, x.Stream, x.To)
 	}
 }
 
@@ -149,7 +149,7 @@ func (s *scrape) ledger(l fleet.Ledger, edge, stream, to string) {
 	s.put("export_stored_messages", float64(l.Stored), edge, stream, to)
 	s.put("export_waiting_messages", float64(l.Waiting), edge, stream, to)
 	s.put("export_lost_messages_total", float64(lost.Msgs), edge, stream, to)
-	s.put("export_losses_unknown", is(lost.Unknown), edge, stream, to)
+	s.put("export_losses_unknown", boolValue(lost.Unknown), edge, stream, to)
 	s.put("export_refused_messages_total", float64(l.Refused.Msgs), edge, stream, to)
 	for cause, c := range l.Lost {
 		if c.Msgs > 0 {

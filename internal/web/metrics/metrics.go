@@ -122,8 +122,8 @@ func (s *scrape) put(name string, value float64, labels ...string) {
 	s.ch <- prometheus.MustNewConstMetric(m.desc, m.kind, value, labels...)
 }
 
-// is is 1 for what is so.
-func is(so bool) float64 {
+// boolValue boolValue 1 for what boolValue so.
+func boolValue(so bool) float64 {
 	if so {
 		return 1
 	}

@@ -82,5 +82,5 @@ func (keeper) Admit(_ context.Context, c *page.Credentials) (*page.Visitor, erro
 	if !ok {
 		return nil, page.RefusalError("That is not right.")
 	}
-	return &page.Visitor{Name: c.User + c.NKey, Again: func(context.Context) bool { return true }}, nil
+	return &page.Visitor{Name: c.User + c.NKey, Recheck: func(context.Context) bool { return true }}, nil
 }

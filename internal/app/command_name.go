@@ -19,9 +19,9 @@ func IsPackaged() bool {
 	return called == PackagePrefix+config.Edge.String() || called == PackagePrefix+config.Hub.String()
 }
 
-// Called returns the command by which people start p here: edge, or petiole-edge if that is
+// CommandName returns the command by which people start p here: edge, or petiole-edge if that is
 // how this program, or its sibling, was started.
-func Called(p config.Program) string {
+func CommandName(p config.Program) string {
 	if IsPackaged() {
 		return PackagePrefix + p.String()
 	}
@@ -32,9 +32,9 @@ func Called(p config.Program) string {
 // elements. It passes over the configuration block `hub { … }`.
 var quotedCommand = lazy.Regexp("(`|<code[^<>]*>)((?:hub|edge) [a-z-])")
 
-// calledInAdvice returns text with its commands as they are typed here. Advice comes from all
+// prefixCommands returns text with its commands as they are typed here. Advice comes from all
 // packages and from other machines, so it is renamed where it is shown.
-func calledInAdvice(text []byte) []byte {
+func prefixCommands(text []byte) []byte {
 	if !IsPackaged() {
 		return text
 	}
@@ -45,7 +45,7 @@ func calledInAdvice(text []byte) []byte {
 type AdviceWriter struct{ io.Writer }
 
 func (w AdviceWriter) Write(p []byte) (int, error) {
-	if _, err := w.Writer.Write(calledInAdvice(p)); err != nil {
+	if _, err := w.Writer.Write(prefixCommands(p)); err != nil {
 		return 0, err
 	}
 	return len(p), nil

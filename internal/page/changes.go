@@ -31,8 +31,8 @@ type document struct {
 // freshness is how old a report may be that is shown: all who look share one.
 const freshness = time.Second
 
-// journal knows when which edge has changed, so that a page hears of an edge only if there is news.
-type journal struct {
+// changeTracker knows when which edge has changed, so that a page hears of an edge only if there is news.
+type changeTracker struct {
 	page string // for documents
 	read func() (fleet.Report, bool)
 	run  string // names this journal: its numbers mean nothing to others
@@ -52,8 +52,8 @@ type entry struct {
 	changed uint64
 }
 
-func newJournal(read func() (fleet.Report, bool)) *journal {
-	return &journal{read: read, run: rand.Text()[:8], entries: make(map[string]entry), gone: make(map[string]uint64)}
+func newChangeTracker(read func() (fleet.Report, bool)) *changeTracker {
+	return &changeTracker{read: read, run: rand.Text()[:8], entries: make(map[string]entry), gone: make(map[string]uint64)}
 }
 
 // key names an edge among all, as readEdge in data.js does. Somebody may have the same device key in
@@ -67,7 +67,7 @@ func key(e *fleet.Edge) string {
 }
 
 // since returns what has changed since the answer that said next; everything if that is not known.
-func (j *journal) since(next string) *document {
+func (j *changeTracker) since(next string) *document {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if time.Since(j.taken) >= freshness {
@@ -98,7 +98,7 @@ func (j *journal) since(next string) *document {
 }
 
 // take asks for a new report and notes what is new in it.
-func (j *journal) take() {
+func (j *changeTracker) take() {
 	j.report, j.linked = j.read()
 	if j.report.Edges == nil {
 		j.report.Edges = []fleet.Edge{}

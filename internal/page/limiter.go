@@ -10,19 +10,19 @@ import (
 )
 
 const (
-	guessesAtOnce = 8
-	guessTime     = 10 * time.Second // after which there is one more
-	maxGuessers   = 10_000
+	loginBurst      = 8
+	loginInterval   = 10 * time.Second // after which there is one more
+	maxLoginSources = 10_000
 )
 
-// guesses bounds how often a login may be tried from one place. The zero value is ready.
-type guesses struct {
+// loginLimiter bounds how often a login may be tried from one place. The zero value is ready.
+type loginLimiter struct {
 	mu sync.Mutex
 	by map[netip.Prefix]*rate.Limiter
 }
 
-// place is what counts as one: an IPv6 network belongs to one customer.
-func place(ip string) netip.Prefix {
+// sourcePrefix is what counts as one: an IPv6 network belongs to one customer.
+func sourcePrefix(ip string) netip.Prefix {
 	a, err := netip.ParseAddr(ip)
 	if err != nil {
 		return netip.Prefix{}
@@ -37,24 +37,24 @@ func place(ip string) netip.Prefix {
 }
 
 // take counts an attempt; if there were too many, it returns how long to wait.
-func (g *guesses) take(ip string, now time.Time) time.Duration {
+func (g *loginLimiter) take(ip string, now time.Time) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	p := place(ip)
+	p := sourcePrefix(ip)
 	l := g.by[p]
 	if l == nil {
-		if len(g.by) >= maxGuessers {
+		if len(g.by) >= maxLoginSources {
 			for p, l := range g.by {
-				if l.TokensAt(now) >= guessesAtOnce {
+				if l.TokensAt(now) >= loginBurst {
 					delete(g.by, p)
 				}
 			}
 		}
-		if len(g.by) >= maxGuessers {
+		if len(g.by) >= maxLoginSources {
 			p = netip.Prefix{} // the rest have one bound in common
 		}
 		if l = g.by[p]; l == nil {
-			l = rate.NewLimiter(rate.Every(guessTime), guessesAtOnce)
+			l = rate.NewLimiter(rate.Every(loginInterval), loginBurst)
 			if g.by == nil {
 				g.by = make(map[netip.Prefix]*rate.Limiter)
 			}
@@ -70,17 +70,17 @@ func (g *guesses) take(ip string, now time.Time) time.Duration {
 }
 
 // refund takes back one attempt.
-func (g *guesses) refund(ip string, now time.Time) {
+func (g *loginLimiter) refund(ip string, now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if l := cmp.Or(g.by[place(ip)], g.by[netip.Prefix{}]); l != nil {
+	if l := cmp.Or(g.by[sourcePrefix(ip)], g.by[netip.Prefix{}]); l != nil {
 		l.ReserveN(now, -1)
 	}
 }
 
-// forgive forgets the attempts of somebody who has logged in.
-func (g *guesses) forgive(ip string) {
+// reset forgets the attempts of somebody who has logged in.
+func (g *loginLimiter) reset(ip string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	delete(g.by, place(ip))
+	delete(g.by, sourcePrefix(ip))
 }
