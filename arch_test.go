@@ -48,7 +48,7 @@ var layers = [][]string{
 		"internal/jetstream/lifecycle",
 		"internal/jetstream/loss",
 		"internal/jetstream/ordering",
-		"internal/jetstream/parked",
+		"internal/jetstream/spill",
 		"internal/jetstream/repair",
 		"internal/jetstream/requests",
 		"internal/jetstream/space",

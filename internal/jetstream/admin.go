@@ -38,8 +38,8 @@ type admin struct {
 
 	placing commitLock // see Engine.Place; taken before mu
 
-	mu     sync.Mutex // serializes changes and guards what follows; held while waiting for the log
-	claims claims
+	mu       sync.Mutex // serializes changes and guards what follows; held while waiting for the log
+	subjects subjectIndex
 }
 
 // create creates a stream, or returns the existing one if its configuration is the same.
@@ -109,7 +109,7 @@ func (a *admin) proposeCreate(acc *tenant.Account, cfg *api.StreamConfig, uid [1
 	if err != nil {
 		return err
 	}
-	group := a.book.Allocate()
+	group := a.catalog.Allocate()
 	if err := a.stores.prepare(catalog.ID{Account: acc.Name(), Name: cfg.Name}, group, cfg.Storage); err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func (a *admin) proposeCreate(acc *tenant.Account, cfg *api.StreamConfig, uid [1
 
 // checkOverlap refuses subjects that another stream of the account has.
 func (a *admin) checkOverlap(acc *tenant.Account, cfg *api.StreamConfig) error {
-	if !a.claims.claim(a.streams, catalog.ID{Account: acc.Name(), Name: cfg.Name}, cfg.Subjects) {
+	if !a.subjects.claim(a.streams, catalog.ID{Account: acc.Name(), Name: cfg.Name}, cfg.Subjects) {
 		return api.ErrStreamSubjectOverlap
 	}
 	return nil

@@ -31,8 +31,8 @@ type request struct {
 	reply   []byte
 	header  []byte
 	data    []byte
-	msg     *broker.Msg // nil if the request is served later than it came
-	to      *paced      // of an answer of many messages; otherwise nil
+	msg     *broker.Msg    // nil if the request is served later than it came
+	to      *pacedResponse // of an answer of many messages; otherwise nil
 	client  *broker.ClientInfo
 	subject string // as the client sent it
 	hops    uint8

@@ -11,14 +11,14 @@ import (
 // How a request for many messages is answered: beside the client's read loop, and as
 // fast as it reads.
 
-// errUnheard ends an answer that nobody listens to any more.
-var errUnheard = errors.New("nobody listens to the answer")
+// errNoListener ends an answer that nobody listens to any more.
+var errNoListener = errors.New("nobody listens to the answer")
 
-// flushMany is how many octets of an answer leave at a time.
-const flushMany = 64 << 10
+// flushBytes is how many octets of an answer leave at a time.
+const flushBytes = 64 << 10
 
-// paced is where an answer of many messages goes.
-type paced struct {
+// pacedResponse is where an answer of many messages goes.
+type pacedResponse struct {
 	pub    *broker.Publisher
 	queued int // octets since it was last looked whether the client keeps up
 }
@@ -29,7 +29,7 @@ type paced struct {
 func (r *request) many(serve func(*request)) {
 	c := *r
 	c.reply, c.header, c.data, c.msg = slices.Clone(r.reply), nil, nil, nil
-	c.to = &paced{pub: r.acc.NewPublisher(), queued: flushMany}
+	c.to = &pacedResponse{pub: r.acc.NewPublisher(), queued: flushBytes}
 	var client requests.Client
 	if r.client != nil {
 		client = requests.Client{Server: r.client.Server, ID: r.client.ID}
@@ -57,13 +57,13 @@ func (r *request) many(serve func(*request)) {
 // await waits until who asked has read enough to get the next message, and reports
 // errUnheard if there is nobody.
 func (r *request) await() error {
-	if r.to.queued < flushMany {
+	if r.to.queued < flushBytes {
 		return nil
 	}
 	r.to.queued = 0
 	r.to.pub.Flush()
 	if !r.to.pub.Await(r.reply, r.front.life.Context().Done()) {
-		return errUnheard
+		return errNoListener
 	}
 	return nil
 }

@@ -88,7 +88,7 @@ func (a *applier) applyGroup(run []wal.Record) error {
 	s := a.groups[g]
 	if s == nil {
 		d, refused := a.repairs.Of(g), api.ErrStreamNotFound
-		if a.book.Replicated(uint64(g)) { // proposed just before its conversion
+		if a.catalog.Replicated(uint64(g)) { // proposed just before its conversion
 			refused = api.ErrClusterNotAvail
 		}
 		for i := range run {

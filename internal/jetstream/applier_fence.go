@@ -34,7 +34,7 @@ func (a *applier) releaseFence(s *Stream, fate proposal.Fate) {
 // stream is deleted or offline.
 func (a *applier) handOver(s *Stream, rec *catalog.Record) bool {
 	return a.whileOnline(s.replica, func(s *Stream) {
-		a.book.Put(rec, 0)
+		a.catalog.Put(rec, 0)
 		a.streams.reserve(rec.ID(), true)
 		a.remove(s, s.stop)
 	})

@@ -35,8 +35,8 @@ func (a *applier) applyMeta(r *wal.Record) error {
 
 func (a *applier) applyCreate(c *command.StreamCreate, r *wal.Record) error {
 	group := storage.GroupID(c.Group)
-	a.book.Used(c.Group)
-	if a.book.Replicated(c.Group) { // converted since
+	a.catalog.Used(c.Group)
+	if a.catalog.Replicated(c.Group) { // converted since
 		return nil
 	}
 	if a.groups[group] != nil || a.repairs.Of(group) != nil { // its directory was found without the list of streams
@@ -58,7 +58,7 @@ func (a *applier) applyCreate(c *command.StreamCreate, r *wal.Record) error {
 		_ = store.Close() // the first error counts
 		d := &repair.Stream{Record: rec, Cause: err, Since: time.Now(), Create: true}
 		d.Hold(r.LSN)
-		a.book.Put(rec, r.LSN)
+		a.catalog.Put(rec, r.LSN)
 		a.repairs.Offline.Add(d)
 		a.refuseSubjects(d)
 		if t, ok := a.tag(r).(*proposal.Call); ok {
@@ -73,11 +73,11 @@ func (a *applier) applyCreate(c *command.StreamCreate, r *wal.Record) error {
 		return fmt.Errorf("creating stream %q: %w", c.Name, err)
 	}
 	s.replica.Begin(r.LSN)
-	a.book.Put(rec, r.LSN)
+	a.catalog.Put(rec, r.LSN)
 	if err := a.add(s, nil); err != nil || !a.live {
 		return err
 	}
-	a.chores.Wake()
+	a.housekeeping.Wake()
 	if t, ok := a.tag(r).(*proposal.Call); ok {
 		t.Done(proposal.Result{Replica: s.replica})
 	}
@@ -105,8 +105,8 @@ func (a *applier) superseded(id catalog.ID, group storage.GroupID, r *wal.Record
 }
 
 func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
-	a.book.Used(c.Group)
-	if a.book.Replicated(c.Group) { // only the cluster removes a replica
+	a.catalog.Used(c.Group)
+	if a.catalog.Replicated(c.Group) { // only the cluster removes a replica
 		a.answers.Reject(a.tag(r), api.ErrClusterNotAvail)
 		return
 	}
@@ -115,22 +115,22 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 		if s.replica.Erasing() {
 			a.adoptErasure(r.LSN)
 		}
-		a.book.Remove(c.Group, s.replica, r.LSN, s.replica.Holds()) // before remove, so that Trim always sees its hold
+		a.catalog.Remove(c.Group, s.replica, r.LSN, s.replica.Holds()) // before remove, so that Trim always sees its hold
 		a.remove(s, s.stopDeleted)
 		if a.live {
-			a.chores.Wake()
+			a.housekeeping.Wake()
 			a.watchers.changed()
 		}
 	} else if d := a.repairs.Of(storage.GroupID(c.Group)); d != nil {
 		held, files := d.Holds(), a.repairs.Files(d)
 		d.Delete()
 		a.adoptErasure(r.LSN) // its file may have a note
-		a.book.Remove(c.Group, files, r.LSN, held)
+		a.catalog.Remove(c.Group, files, r.LSN, held)
 		a.repairs.Offline.Remove(d) // before the answer, which lets a client use the name again
-		a.chores.Wake()
+		a.housekeeping.Wake()
 	} else {
-		a.book.Remove(c.Group, nil, r.LSN, 0)
-		a.chores.Wake()
+		a.catalog.Remove(c.Group, nil, r.LSN, 0)
+		a.housekeeping.Wake()
 	}
 	a.watchers.deleted(storage.GroupID(c.Group))
 	if t, ok := a.tag(r).(*proposal.Call); ok {
@@ -140,7 +140,7 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 
 // adoptErasure has the log erased for the stream that the record at lsn deletes.
 func (a *applier) adoptErasure(lsn storage.LSN) {
-	a.book.AdoptErasure(lsn, false)
+	a.catalog.AdoptErasure(lsn, false)
 	if a.live { // the eraser looks for itself when it starts
 		a.factory.services.WakeEraser()
 	}

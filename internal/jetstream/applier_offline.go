@@ -21,7 +21,7 @@ import (
 // takeOffline takes a damaged stream out of service. rest are its committed records that were not
 // applied. The caller holds mu and no replica's lock.
 func (a *applier) takeOffline(s *Stream, cause error, rest []wal.Record) {
-	rec, ok := a.book.Record(uint64(s.replica.Group))
+	rec, ok := a.catalog.Record(uint64(s.replica.Group))
 	if !ok {
 		return // deleted
 	}

@@ -68,7 +68,7 @@ func testLateCatalogKeepsLogBudget(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "S"})
 	synctest.Wait()
 	group := must2(n.e.Stream("S")).replica.Group
-	n.e.book.Put(must2(n.e.book.Record(uint64(group))), 1) // does not wake the housekeeper
+	n.e.catalog.Put(must2(n.e.catalog.Record(uint64(group))), 1) // does not wake the housekeeper
 	for range 64 {
 		must(js.Publish(testContext(t), "S", make([]byte, 16<<10)))
 		synctest.Wait()

@@ -80,10 +80,10 @@ func (a *agesModel) apply(rec []byte) stream.Result {
 
 func (a *agesModel) aged() int64 {
 	aged, _ := a.clock.Now(a.wall(), a.real-a.begun)
-	if a.clock.Fresh || a.real-a.savedAt > clock.SeenEvery {
-		a.clock.Saved.Seen, a.clock.Fresh = clock.Reading{Aged: aged, Wall: a.wall()}, false
+	if a.clock.Dirty || a.real-a.savedAt > clock.SaveEvery {
+		a.clock.Saved.Seen, a.clock.Dirty = clock.Reading{Aged: aged, Wall: a.wall()}, false
 		a.saved, a.savedAt = a.clock.Saved, a.real
-		a.saved.Turns = slices.Clone(a.saved.Turns)
+		a.saved.Offsets = slices.Clone(a.saved.Offsets)
 	}
 	return aged
 }
@@ -113,7 +113,7 @@ func (a *agesModel) open(replay bool) {
 // tell is what Stream.tell does.
 func (a *agesModel) tell(always bool) {
 	aged := a.aged()
-	if always || aged-a.wall() != a.told || aged-a.toldAt >= int64(clock.ToldEvery) {
+	if always || aged-a.wall() != a.told || aged-a.toldAt >= int64(clock.LogEvery) {
 		a.apply((&command.Expire{Time: a.wall(), Aged: aged}).AppendTo(nil))
 		a.told, a.toldAt = aged-a.wall(), aged
 	}
@@ -161,7 +161,7 @@ func (a *agesModel) expire() {
 		_, err := a.st.Load(seq)
 		lived := a.real - m.at
 		switch gone := err != nil; {
-		case gone && lived < m.age-2*clock.LeapMin:
+		case gone && lived < m.age-2*clock.MinJump:
 			a.fatal("message %d was to live for %v and went after %v", seq, m.age, lived)
 		// Messages of edges, and those stored while the clock is behind, share marks.
 		case !gone && lived-(a.doubted-m.doubted) > m.age+m.age/16+2*time.Second:
@@ -198,10 +198,10 @@ func (a *agesModel) restart() {
 		a.set = -int64(a.real) + 1 // 1970
 	}
 	passed := time.Duration(aged-last.Aged) + off
-	if time.Duration(clock.Believed(last.Wall, a.wall())) > passed { // set ahead by less than a day: nothing can tell
-		a.set -= int64(clock.MaxOff)
+	if time.Duration(clock.TrustedElapsed(last.Wall, a.wall())) > passed { // set ahead by less than a day: nothing can tell
+		a.set -= int64(clock.MaxDowntime)
 	}
-	a.doubted += passed - time.Duration(clock.Believed(last.Wall, a.wall()))
+	a.doubted += passed - time.Duration(clock.TrustedElapsed(last.Wall, a.wall()))
 	a.note("stopped %v, off for %v, then %v", stop, off, requests.Time(a.wall()))
 	a.open(!stop)
 }

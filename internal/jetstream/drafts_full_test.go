@@ -62,8 +62,8 @@ func testDraftAtStartOnFullDisk(t *testing.T, others, messages int) {
 	}
 	synctest.Wait()
 	dir := func() string {
-		n.e.book.Pause()
-		defer n.e.book.Resume()
+		n.e.catalog.Pause()
+		defer n.e.catalog.Resume()
 		createStream(t, js, jetstream.StreamConfig{Name: "S"})
 		for range messages {
 			must(js.Publish(testContext(t), "S", nil))

@@ -20,8 +20,8 @@ func TestDrafts(t *testing.T) {
 		t.Run(fmt.Sprint("max open ", maxOpen), func(t *testing.T) {
 			n := startNode(t, t.TempDir(), func(o *Options) { o.MaxOpenStores = maxOpen })
 			_, js := n.connect()
-			n.e.book.Pause()
-			resume := sync.OnceFunc(n.e.book.Resume)
+			n.e.catalog.Pause()
+			resume := sync.OnceFunc(n.e.catalog.Resume)
 			defer resume()
 			for i := range streams {
 				name := fmt.Sprint("S", i)
@@ -52,7 +52,7 @@ func TestDrafts(t *testing.T) {
 				for _, s := range e.Streams() {
 					messages += s.State().Msgs
 				}
-				if parked := e.repairs.Parked.Load(); messages != streams || parked != 0 {
+				if parked := e.repairs.QuarantinedFiles.Load(); messages != streams || parked != 0 {
 					t.Errorf("recovered %d messages and parked %d files, want %d and none", messages, parked, streams)
 				}
 			}

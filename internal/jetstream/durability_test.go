@@ -50,14 +50,14 @@ func TestKilled(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	n.e.book.Pause() // its files go only when the list of streams is saved
+	n.e.catalog.Pause() // its files go only when the list of streams is saved
 	if err := js.DeleteStream(ctx, "GONE"); err != nil {
 		t.Fatal(err)
 	}
 	created := must2(n.e.Stream("S")).Created()
 
 	copied := copyLive(t, dir)
-	n.e.book.Resume()
+	n.e.catalog.Resume()
 	n.crash()
 
 	n = startNode(t, copied)
@@ -278,13 +278,13 @@ func TestDeletionFails(t *testing.T) {
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 3)
-	n.e.book.Pause() // the failure must not overtake the answer
+	n.e.catalog.Pause() // the failure must not overtake the answer
 	m, err := nc.Request("$JS.API.STREAM.DELETE.S", nil, patience)
-	n.e.book.Resume()
+	n.e.catalog.Resume()
 	if err != nil || !strings.Contains(string(m.Data), `"success":true`) {
 		t.Fatalf("delete: %v, %v", m, err)
 	}
-	n.e.chores.Wake()
+	n.e.housekeeping.Wake()
 	select {
 	case err := <-n.fail:
 		if !errors.Is(err, storage.ErrFailed) || !errors.Is(err, syscall.EIO) {
@@ -331,7 +331,7 @@ func TestFailureWhileClosing(t *testing.T) {
 	if m, err := nc.Request("$JS.API.STREAM.DELETE.S", nil, patience); err != nil || !strings.Contains(string(m.Data), `"success":true`) {
 		t.Fatalf("delete: %v, %v", m, err)
 	}
-	n.e.chores.Wake()
+	n.e.housekeeping.Wake()
 	<-late.under // the housekeeper removes the stream's files
 	if err := n.srv.Shutdown(testContext(t)); err != nil {
 		t.Error(err)

@@ -115,13 +115,13 @@ func newEngine(o Options) *Engine {
 	o = o.withDefaults()
 	res := &resources{
 		o: o, log: o.Log, dir: layout.Dir{FS: o.FS, Root: o.Dir},
-		life: lifecycle.New(o.OnFail), chores: lifecycle.NewSignal(),
-		accounts: tenant.NewRegistry(o.Account, o.Log), book: catalog.NewBook(), watchers: newWatchers(),
+		life: lifecycle.New(o.OnFail), housekeeping: lifecycle.NewSignal(),
+		accounts: tenant.NewRegistry(o.Account, o.Log), catalog: catalog.New(), watchers: newWatchers(),
 	}
 	res.accounts.Quota.Settings = o.Server
 	res.accounts.Quota.Set(o.MaxMemory, o.MaxStore)
 	res.accounts.SetAll(o.Accounts)
-	res.clock = clock.New(o.Now, o.Log, res.chores.Wake)
+	res.clock = clock.New(o.Now, o.Log, res.housekeeping.Wake)
 	res.files = filestore.NewBudget(o.openFileLimit, max(o.MaxOpenStores/2, 2))
 	writes := &writeCounter{resources: res}
 	res.space = space.New(space.Options{
@@ -130,9 +130,9 @@ func newEngine(o Options) *Engine {
 			_, used := res.accounts.Quota.Bounds(false)
 			return used >= space.FirstBallast || writes.messages.Load() >= space.FirstBallast
 		},
-		Chores:  func() { res.chores.Wake(); res.files.Wake() },
-		Retry:   func() { res.checkpointer.Wake(); res.chores.Wake() },
-		Closing: res.life.Closing, Fail: res.life.Fail,
+		WakeHousekeeper: func() { res.housekeeping.Wake(); res.files.Wake() },
+		Retry:           func() { res.checkpointer.Wake(); res.housekeeping.Wake() },
+		Closing:         res.life.Closing, Fail: res.life.Fail,
 	})
 	res.journal = journal.New(o.Log, res.space, o.WALBudget, res.life.Closing)
 
@@ -140,7 +140,7 @@ func newEngine(o Options) *Engine {
 	res.repairs = repair.New(repair.Options{
 		Dir: res.dir, Log: o.Log, Space: res.space, Streams: e.repairer, Records: res.journal, Long: o.longRepair, Salvage: o.salvage,
 		Ending: res.life.Context(), Stopping: res.life.Stopping, Spawn: res.life.Go, Fail: res.life.Fail,
-		Chores: res.chores.Wake, Checkpoint: func() { res.checkpointer.Wake() },
+		WakeHousekeeper: res.housekeeping.Wake, Checkpoint: func() { res.checkpointer.Wake() },
 	})
 	e.stores = newStores(res, writes)
 	e.streams = newStreamSet(&res.repairs.Offline)
@@ -171,7 +171,7 @@ func (e *Engine) recover() error {
 	}
 	e.eraser = e.maintenance.newEraser(e.replicated.erasables, func() erasure.ReplicaLog { return e.admin.cluster() })
 	e.factory.replicas = replica.Env{
-		Log: e.log, Dir: e.dir, Meta: e.meta, Damage: &e.repairs.Counters, Catalog: e.book, CatalogChanged: e.chores.Wake,
+		Log: e.log, Dir: e.dir, Meta: e.meta, Damage: &e.repairs.Counters, Catalog: e.catalog, CatalogChanged: e.housekeeping.Wake,
 		Refusals: &e.refusals, SyncLog: e.order.Sync, Rules: e.journal.Rules, Skew: e.clock.Skew,
 		MaxPayload: e.o.MaxPayload, SweepSlice: e.o.SweepSlice, Capacity: e.o.capacity, Strict: e.o.replica,
 	}
@@ -195,7 +195,7 @@ func (e *Engine) openRuns() error {
 	err := e.runs.Open(opened, func(g storage.GroupID) bool { return e.repairs.Of(g) != nil }, func(bucket string, kvs ...metadb.KV) error {
 		return e.space.With(func() error { return e.meta.Put(bucket, kvs...) })
 	})
-	if errors.Is(err, storage.ErrCorrupt) || space.Missing(err) {
+	if errors.Is(err, storage.ErrCorrupt) || space.IsFull(err) {
 		// It is written with the next run. Publishing waits for room, too.
 		e.log.Error("how far streams were exported cannot be noted", "err", err)
 		return nil
@@ -289,7 +289,7 @@ func (e *Engine) close(checkpoint bool) error {
 		if errors.Is(err, storage.ErrFailed) {
 			return errors.Join(append(errs, e.release())...)
 		}
-		if err := e.stores.removeDeleted(); !space.Missing(err) { // the log has it
+		if err := e.stores.removeDeleted(); !space.IsFull(err) { // the log has it
 			errs = append(errs, err)
 		}
 		errs = append(errs, e.repairs.ParkBacklogs())
@@ -298,7 +298,7 @@ func (e *Engine) close(checkpoint bool) error {
 		}
 	}
 	if checkpoint && !e.life.Failed() {
-		if err := e.clock.Save(e.meta, true); !space.Missing(err) { // the streams have recent marks
+		if err := e.clock.Save(e.meta, true); !space.IsFull(err) { // the streams have recent marks
 			errs = append(errs, err)
 		}
 		anyOffline := func() bool { return len(e.repairs.Offline.All()) > 0 }
@@ -345,7 +345,7 @@ func (e *Engine) release() error {
 	for _, d := range e.repairs.Offline.All() {
 		errs = append(errs, d.Close())
 	}
-	errs = append(errs, e.stores.closePrepared(), e.book.Close())
+	errs = append(errs, e.stores.closePrepared(), e.catalog.Close())
 	if e.meta != nil {
 		errs = append(errs, e.meta.Close())
 	}

@@ -232,7 +232,7 @@ func TestEraseInDeletedStream(t *testing.T) {
 				t.Errorf("the text is in %v", names)
 			}
 			n.end(false)
-			if _, _, done := startInProcess(t, n.dir).e.book.Erasure(); done != nil {
+			if _, _, done := startInProcess(t, n.dir).e.catalog.Erasure(); done != nil {
 				t.Error("the next start erases again")
 			}
 		})

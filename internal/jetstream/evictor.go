@@ -49,7 +49,7 @@ func (ev *evictor) run() error {
 		case <-tick.C:
 			ticking = false
 			ev.stores.ticks.Add(1)
-			ev.chores.Wake()
+			ev.housekeeping.Wake()
 			err = ev.closeIdle()
 		}
 		if err = cmp.Or(err, ev.evict()); err != nil {
@@ -258,7 +258,7 @@ func (ev *evictor) report(s *Stream, cause error) {
 	if !ev.space.Serving.Load() {
 		return
 	}
-	if space.Missing(cause) {
+	if space.IsFull(cause) {
 		ev.space.Lacks(cause)
 		return
 	}

@@ -13,7 +13,7 @@ import (
 
 	"petiole/internal/bubble"
 	"petiole/internal/jetstream/filestore"
-	"petiole/internal/jetstream/parked"
+	"petiole/internal/jetstream/spill"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
 )
@@ -117,7 +117,7 @@ type unopenedParking struct {
 }
 
 func (f unopenedParking) Open(name string, create bool) (vfs.File, error) {
-	if f.scarce.Load() && strings.Contains(name, parked.FileName) {
+	if f.scarce.Load() && strings.Contains(name, spill.FileName) {
 		return nil, f.lack
 	}
 	return f.FS.Open(name, create)

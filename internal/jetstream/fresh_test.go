@@ -24,7 +24,7 @@ func testFreshStoreIsSmall(t *testing.T) {
 	if err := n.e.stores.saveCatalog(); err != nil { // renames the stream's file
 		t.Fatal(err)
 	}
-	n.e.chores.Wake()
+	n.e.housekeeping.Wake()
 	for begun := time.Now(); n.e.space.Ballast() == 0 || n.e.journal.Stats().Spares < 2; time.Sleep(time.Millisecond) {
 		if time.Since(begun) > patience {
 			t.Fatal("there is no ballast, or no reserve")

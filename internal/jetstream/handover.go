@@ -118,8 +118,8 @@ func (h *handover) hold(s *Stream) {
 	}
 }
 
-// gift is what one donor has given up.
-type gift struct {
+// donation is what one donor has given up.
+type donation struct {
 	from   *Stream
 	intake *service.Intake
 	had    []string // its subjects before
@@ -167,7 +167,7 @@ func (h *handover) run(configure func() error) error {
 }
 
 // collect takes the overlapping subjects from the donors' configurations.
-func (h *handover) collect() (gifts []gift, _ error) {
+func (h *handover) collect() (gifts []donation, _ error) {
 	for _, s := range h.Donors {
 		svc := s.serving()
 		if svc == nil {
@@ -178,7 +178,7 @@ func (h *handover) collect() (gifts []gift, _ error) {
 		if len(kept) == 0 {
 			kept = NoSubjects(s.Name())
 		}
-		gifts = append(gifts, gift{s, svc.Intake, had, svc.Intake.Detach(kept)})
+		gifts = append(gifts, donation{s, svc.Intake, had, svc.Intake.Detach(kept)})
 		if err := h.a.reconfigureLocked(s, func(cfg *api.StreamConfig) { cfg.Subjects = kept }, nil); err != nil {
 			return gifts, err
 		}
@@ -187,7 +187,7 @@ func (h *handover) collect() (gifts []gift, _ error) {
 }
 
 // giveBack undoes collect.
-func (h *handover) giveBack(gifts []gift) (err error) {
+func (h *handover) giveBack(gifts []donation) (err error) {
 	for _, g := range gifts {
 		id := g.from.replica.ID
 		h.a.heir.Store(&id)

@@ -19,15 +19,15 @@ type housekeeper struct {
 
 // run works until the engine ends. Its error is fatal.
 func (h *housekeeper) run() error {
-	seen := time.NewTicker(clock.SeenEvery)
+	seen := time.NewTicker(clock.SaveEvery)
 	defer seen.Stop()
 	for {
 		select {
 		case <-h.life.Done():
 			return nil
-		case <-h.chores:
+		case <-h.housekeeping:
 		case <-seen.C:
-			if err := h.clock.Save(h.meta, true); err != nil && !space.Missing(err) {
+			if err := h.clock.Save(h.meta, true); err != nil && !space.IsFull(err) {
 				return err
 			}
 		}
@@ -56,12 +56,12 @@ func (h *housekeeper) pause() {
 			return
 		case <-over:
 			waiting = false
-		case <-h.chores:
+		case <-h.housekeeping:
 			woken = true
 		}
 	}
 	if woken {
-		h.chores.Wake()
+		h.housekeeping.Wake()
 	}
 }
 
@@ -77,12 +77,12 @@ func (h *housekeeper) round() error {
 	if err := errors.Join(h.stores.writes.save(writtenEvery), h.journal.SaveRules()); err != nil {
 		return err
 	}
-	if err := h.clock.Save(h.meta, false); space.Missing(err) {
+	if err := h.clock.Save(h.meta, false); space.IsFull(err) {
 		h.space.Lacks(err)
 	} else if err != nil {
 		return err
 	}
-	if err := h.stores.removeDeleted(); space.Missing(err) {
+	if err := h.stores.removeDeleted(); space.IsFull(err) {
 		h.space.Lacks(err)
 	} else if err != nil {
 		return err

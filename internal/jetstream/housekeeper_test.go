@@ -17,14 +17,14 @@ func TestPauseGathersChores(t *testing.T) {
 		online[catalog.ID{Name: strconv.Itoa(i)}] = nil
 	}
 	bubble.Test(t, func(t *testing.T) {
-		res := &resources{life: lifecycle.New(nil), chores: lifecycle.NewSignal()}
+		res := &resources{life: lifecycle.New(nil), housekeeping: lifecycle.NewSignal()}
 		h := &housekeeper{resources: res, streams: new(streamSet)}
 		h.streams.online = online
-		time.AfterFunc(wakeAt, h.chores.Wake)
+		time.AfterFunc(wakeAt, h.housekeeping.Wake)
 		begun := time.Now()
 		h.pause()
-		if got, want := time.Since(begun), streams*pausePerStream; got != want || len(h.chores) != 1 {
-			t.Errorf("paused for %v and left %d chores, want %v and 1", got, len(h.chores), want)
+		if got, want := time.Since(begun), streams*pausePerStream; got != want || len(h.housekeeping) != 1 {
+			t.Errorf("paused for %v and left %d chores, want %v and 1", got, len(h.housekeeping), want)
 		}
 	})
 }

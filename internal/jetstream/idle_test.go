@@ -14,7 +14,7 @@ import (
 	"petiole/internal/bubble"
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
-	"petiole/internal/jetstream/parked"
+	"petiole/internal/jetstream/spill"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 )
@@ -239,7 +239,7 @@ func TestDeleteInTheBackground(t *testing.T) {
 		_ = a.replica.BetweenCheckpoints(func(storage.Store) error { close(begun); <-finish; return nil })
 	}()
 	<-begun
-	n.e.book.Pause()
+	n.e.catalog.Pause()
 	if err := js.DeleteStream(ctx, "A"); err != nil {
 		t.Fatal(err)
 	}
@@ -255,21 +255,21 @@ func TestDeleteInTheBackground(t *testing.T) {
 		t.Fatal("the files have gone before the meta database knew")
 	}
 	// The log keeps what the meta database does not know.
-	if h := n.e.book.Holds(); h == 0 {
+	if h := n.e.catalog.Holds(); h == 0 {
 		t.Fatal("the log may drop the deletion")
 	}
-	n.e.book.Resume()
+	n.e.catalog.Resume()
 	close(finish)
 	eventually(t, "files of a deleted stream go", func() bool { return !files(group) })
 
 	// The power goes before the meta database knows of the next deletion.
 	b, _ := n.e.Stream("A")
-	n.e.book.Pause()
+	n.e.catalog.Pause()
 	if err := js.DeleteStream(ctx, "A"); err != nil {
 		t.Fatal(err)
 	}
 	image := copyLive(t, dir)
-	n.e.book.Resume()
+	n.e.catalog.Resume()
 	n.stop()
 	dir = image
 	if !files(b.replica.Group) {
@@ -315,7 +315,7 @@ func TestUnknownDirectories(t *testing.T) {
 	if err := must(msgstore.Open(beside, msgstore.Options{})).Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(beside, parked.FileName), parked.Head(parked.Version), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(beside, spill.FileName), spill.Header(spill.Version), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{catalog.GroupDir(79), "notes"} {

@@ -14,7 +14,7 @@ import (
 
 	"petiole/internal/jetstream/batch"
 	"petiole/internal/jetstream/filestore"
-	"petiole/internal/jetstream/parked"
+	"petiole/internal/jetstream/spill"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/wal"
@@ -122,7 +122,7 @@ func TestUnsettledTakesNothing(t *testing.T) {
 		t.Fatalf("publish: %v", err)
 	}
 	n.e.space.Unsettled.Store(true)
-	n.e.chores.Wake()
+	n.e.housekeeping.Wake()
 	eventually(t, "it is settled", func() bool { return !s.replica.Unsettled() })
 	if ack := must(js.Publish(testContext(t), "s", nil)); ack.Sequence != 6 {
 		t.Fatalf("sequence %d", ack.Sequence)
@@ -228,12 +228,12 @@ func TestOrphansAreParkedOnce(t *testing.T) {
 	size := int64(0)
 	for start := range 3 {
 		n = startNode(t, dir)
-		list := must(filepath.Glob(filepath.Join(dir, "parked", "*", parked.FileName)))
+		list := must(filepath.Glob(filepath.Join(dir, "parked", "*", spill.FileName)))
 		if len(list) != 1 {
 			t.Fatalf("start %d: parked are %v", start, list)
 		}
 		records := 0 // the messages, and what time it was before the first
-		if _, err := parked.Scan(list[0], func(*wal.Record, uint32) error { records++; return nil }, func(parked.Gap) { t.Error("damaged") }); err != nil || records != 11 {
+		if _, err := spill.Scan(list[0], func(*wal.Record, uint32) error { records++; return nil }, func(spill.Gap) { t.Error("damaged") }); err != nil || records != 11 {
 			t.Fatalf("start %d: %d records are parked: %v", start, records, err)
 		}
 		if now := must(os.Stat(list[0])).Size(); start > 0 && now != size {

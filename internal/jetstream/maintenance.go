@@ -48,8 +48,8 @@ func (m *maintenance) Oldest() storage.LSN { return m.journal.Oldest() }
 // Trim recycles the records that neither a stream nor the catalog needs. It saves the catalog if
 // that keeps the log above its budget, because the housekeeper may be late.
 func (m *maintenance) Trim() error {
-	if held := m.book.Holds(); held != 0 && m.Size() > m.o.WALBudget && held == m.neededFrom() {
-		if err := m.saveCatalog(); err != nil && !space.Missing(err) {
+	if held := m.catalog.Holds(); held != 0 && m.Size() > m.o.WALBudget && held == m.neededFrom() {
+		if err := m.saveCatalog(); err != nil && !space.IsFull(err) {
 			return err
 		}
 	}
@@ -60,7 +60,7 @@ func (m *maintenance) Trim() error {
 func (m *maintenance) saveCatalog() error {
 	err := m.stores.saveCatalog()
 	if err == nil {
-		m.chores.Wake()
+		m.housekeeping.Wake()
 	}
 	return err
 }
@@ -76,7 +76,7 @@ func (m *maintenance) neededFrom() storage.LSN {
 		below = storage.Earlier(below, d.Holds())
 	}
 	// The catalog comes last, because it takes over the hold of a deleted stream.
-	return storage.Earlier(below, m.book.Holds())
+	return storage.Earlier(below, m.catalog.Holds())
 }
 
 func (m *maintenance) newCheckpointer() *checkpointer.Checkpointer {
@@ -93,9 +93,9 @@ func (m *maintenance) newCheckpointer() *checkpointer.Checkpointer {
 			}
 			return nil
 		},
-		Kick:   m.kick,
-		Chores: m.chores.Wake,
-		Done:   m.life.Done(), Broken: m.life.Broken(),
+		Kick:            m.kick,
+		WakeHousekeeper: m.housekeeping.Wake,
+		Done:            m.life.Done(), Broken: m.life.Broken(),
 	})
 }
 
@@ -186,7 +186,7 @@ func (m *maintenance) newEraser(replicated iter.Seq[erasure.Replica], replicaLog
 		After:      m.o.eraseAfter,
 		Streams:    local,
 		Replicas:   replicated,
-		Orphans:    m.book,
+		Orphans:    m.catalog,
 		ReplicaLog: replicaLog,
 		Applied:    m.journal.Applied,
 		Log:        m.journal.Segments(),

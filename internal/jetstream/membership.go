@@ -60,7 +60,7 @@ func (s *Spec) record() *catalog.Record {
 // the restart of a stream in memory.
 func (s *Stream) Spec() Spec {
 	spec := Spec{Account: s.Account(), Config: s.Config(), UID: s.UID(), Created: s.Created()}
-	if rec, ok := s.env.book.Record(uint64(s.replica.Group)); ok {
+	if rec, ok := s.env.catalog.Record(uint64(s.replica.Group)); ok {
 		spec.UID = [16]byte(rec.UID)
 	}
 	return spec

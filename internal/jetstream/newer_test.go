@@ -16,7 +16,7 @@ import (
 
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/catalog"
-	"petiole/internal/jetstream/parked"
+	"petiole/internal/jetstream/spill"
 	"petiole/storage"
 	"petiole/storage/vfs"
 	"petiole/storage/wal"
@@ -119,7 +119,7 @@ func TestNewerFormats(t *testing.T) {
 		"command of a stream":       func(dir string) error { return record(dir, 2) },
 		"command of the meta group": func(dir string) error { return record(dir, storage.MetaGroup) },
 		"parked.log": func(dir string) error {
-			return os.WriteFile(streamFile(dir, "parked.log"), append(parked.Head(parked.Version+1), "and more"...), 0o600)
+			return os.WriteFile(streamFile(dir, "parked.log"), append(spill.Header(spill.Version+1), "and more"...), 0o600)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream/api"
 	"petiole/internal/jetstream/filestore"
-	"petiole/internal/jetstream/parked"
+	"petiole/internal/jetstream/spill"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/wal"
@@ -99,7 +99,7 @@ func TestQuarantine(t *testing.T) {
 		// The log does without, and goes on being trimmed.
 		eventually(t, "its records are parked", func() bool {
 			records, whole := 0, true // not while it is being written
-			_, err := parked.Scan(filepath.Join(filepath.Dir(path), parked.FileName), func(*wal.Record, uint32) error { records++; return nil }, func(parked.Gap) { whole = false })
+			_, err := spill.Scan(filepath.Join(filepath.Dir(path), spill.FileName), func(*wal.Record, uint32) error { records++; return nil }, func(spill.Gap) { whole = false })
 			return err == nil && whole && records >= 5 && n.e.repairs.Of(a.replica.Group).Holds() == 0
 		})
 		if now := must(os.ReadFile(path)); string(now) != string(bad) {
@@ -124,7 +124,7 @@ func TestQuarantine(t *testing.T) {
 		t.Fatalf("%+v", info)
 	}
 	n.stop()
-	if _, err := os.Stat(filepath.Join(filepath.Dir(path), parked.FileName)); !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(filepath.Join(filepath.Dir(path), spill.FileName)); !errors.Is(err, os.ErrNotExist) {
 		t.Fatal("what was parked is there though it has been checkpointed")
 	}
 }
@@ -396,10 +396,10 @@ func TestDamageAtClose(t *testing.T) {
 func TestRefusedOnceAfterStart(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
-	n.e.book.Pause() // the log alone has the creation
+	n.e.catalog.Pause() // the log alone has the creation
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	image := copyLive(t, n.dir)
-	n.e.book.Resume()
+	n.e.catalog.Resume()
 	n.stop()
 	for _, dir := range must(filepath.Glob(filepath.Join(image, "streams", "*"))) {
 		if err := os.WriteFile(filepath.Join(dir, msgstore.FileName), bytes.Repeat([]byte("ruin"), 1<<14), 0o600); err != nil {

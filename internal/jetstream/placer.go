@@ -72,21 +72,21 @@ func (p *placer) createReplica(spec *Spec) (*Replicated, error) {
 	if s, offline := p.streams.lookup(rec.ID()); s != nil || offline != nil {
 		return nil, fmt.Errorf("stream %q: %w", rec.ID(), ErrNameTaken)
 	}
-	rec.Group, rec.Replicated = uint64(p.book.Allocate()), true
+	rec.Group, rec.Replicated = uint64(p.catalog.Allocate()), true
 	r := p.newReplicated(rec)
 	g := r.open(rec, true)
 	err := g.err()
 	if err == nil { // a replay must start from this configuration, and the catalog gets later ones
-		g.stream.replica.Mark(&catalog.Mark{UID: rec.UID, Created: rec.Created})
+		g.stream.replica.Mark(&catalog.ReplicaIdentity{UID: rec.UID, Created: rec.Created})
 		err = p.fatal(g.stream.replica.Checkpoint())
 	}
-	if space.Missing(err) || errors.Is(err, msgstore.ErrDraftLost) {
+	if space.IsFull(err) || errors.Is(err, msgstore.ErrDraftLost) {
 		err = api.ErrInsufficientResources
 	}
 	if err != nil {
 		return nil, errors.Join(err, p.discard(g))
 	}
-	p.book.Put(rec, 0)
+	p.catalog.Put(rec, 0)
 	p.add(r, g)
 	return p.listed(r)
 }

@@ -106,7 +106,7 @@ func (p *placer) mark(s *Stream) (*catalog.Record, error) {
 	r, spec := s.replica, s.Spec()
 	rec := spec.record()
 	rec.Group, rec.Replicated = uint64(r.Group), true
-	m := &catalog.Mark{UID: rec.UID, Created: rec.Created}
+	m := &catalog.ReplicaIdentity{UID: rec.UID, Created: rec.Created}
 	if steady, then := r.Machine.Window(); steady != 0 { // nothing changes the machine now
 		aged := p.clock.Aged(p.clock.Now())
 		m.Steady = time.Duration(steady-aged) + p.clock.Since(then, aged)

@@ -158,7 +158,7 @@ func (rc *reclaimer) Disk(r *replica.Replica, n int) bool {
 	}
 	rc.credit, rc.spared = diskStep, nil
 	rc.pressure.call()
-	if err := rc.relieve(r, n); err != nil && !space.Missing(err) && !rc.life.Closing() {
+	if err := rc.relieve(r, n); err != nil && !space.IsFull(err) && !rc.life.Closing() {
 		rc.log.Error("room for new messages cannot be made", "stream", r.ID.String(), "err", rc.fatal(err))
 	}
 	if passes() {

@@ -82,7 +82,7 @@ func (rc *recovery) run() error {
 
 // loadStreams restores the local streams from their checkpoints.
 func (rc *recovery) loadStreams() error {
-	rc.book.Load(rc.known)
+	rc.catalog.Load(rc.known)
 	local := slices.DeleteFunc(slices.Clone(rc.known.Records), func(r catalog.Record) bool { return r.Replicated })
 	for i := range local {
 		if local[i].InMemory() {
@@ -151,7 +151,7 @@ func (rc *recovery) load(records []catalog.Record, created map[uint64]bool) (new
 		r := &records[i]
 		if errors.Is(errs[i], replica.ErrReplicated) {
 			r.Replicated = true
-			rc.book.Put(r, 0)
+			rc.catalog.Put(r, 0)
 			continue
 		}
 		isNew := created[r.Group] && r.Last == 0
@@ -190,7 +190,7 @@ func (rc *recovery) loadStream(r *catalog.Record, created bool) (*Stream, error)
 	}
 	err = s.replica.Recover()
 	if err == nil && s.replica.Holds() != 0 {
-		if err = s.replica.Checkpoint(); space.Missing(err) {
+		if err = s.replica.Checkpoint(); space.IsFull(err) {
 			err = nil // they are read again next time
 		}
 	}
@@ -232,7 +232,7 @@ func (rc *recovery) replayLog() error {
 	if err != nil {
 		return fmt.Errorf("replaying the log: %w", err)
 	}
-	rc.book.Used(used)
+	rc.catalog.Used(used)
 	return nil
 }
 
@@ -254,7 +254,7 @@ func (rc *recovery) boundReplay(r *wal.Record) error {
 		s := rc.applier.groups[k.(*replica.Replica).Group]
 		switch {
 		case err == nil:
-		case space.Missing(err):
+		case space.IsFull(err):
 			return nil // tried again once the streams serve
 		case repair.IsDamage(err):
 			rc.applier.takeOffline(s, err, nil)
@@ -278,7 +278,7 @@ func (rc *recovery) replay(r *wal.Record, metaApplied storage.LSN) error {
 		d.Hold(r.LSN) // it is read again when the stream's files are repaired
 		return nil
 	}
-	if s == nil && rc.metaLost && !rc.book.Replicated(uint64(r.Group)) {
+	if s == nil && rc.metaLost && !rc.catalog.Replicated(uint64(r.Group)) {
 		rc.orphans[r.Group] = storage.Earlier(rc.orphans[r.Group], r.LSN)
 	}
 	if s == nil {
@@ -317,7 +317,7 @@ func (rc *recovery) putAsideRest() error {
 // removeLeftovers removes the directories of deleted streams and parks unknown ones.
 func (rc *recovery) removeLeftovers(known *catalog.Contents) error {
 	for _, g := range rc.dir.GroupsAside() {
-		rc.book.Used(uint64(g))
+		rc.catalog.Used(uint64(g))
 	}
 	root := rc.dir.Streams()
 	for _, g := range known.Deleted {
@@ -327,19 +327,19 @@ func (rc *recovery) removeLeftovers(known *catalog.Contents) error {
 		if err := rc.stores.dropPositions(storage.GroupID(g)); err != nil {
 			return err
 		}
-		rc.book.Removed(g)
+		rc.catalog.Removed(g)
 	}
 	dirs, err := os.ReadDir(root)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	for _, d := range dirs {
-		if d.Name() == layout.Parked || d.Name() == vfs.LostFound {
+		if d.Name() == layout.QuarantineDir || d.Name() == vfs.LostFound {
 			continue
 		}
 		group := catalog.ParseGroupDir(d.Name())
-		rc.book.Used(uint64(group))
-		if rc.book.Knows(uint64(group)) {
+		rc.catalog.Used(uint64(group))
+		if rc.catalog.Knows(uint64(group)) {
 			continue
 		}
 		dir := filepath.Join(root, d.Name())
@@ -353,7 +353,7 @@ func (rc *recovery) removeLeftovers(known *catalog.Contents) error {
 		if err != nil {
 			return err
 		}
-		rc.repairs.Parked.Add(1)
+		rc.repairs.QuarantinedFiles.Add(1)
 		rc.log.Error("a directory of messages has been put aside: the list of streams does not know it. If messages are missing, "+
 			"meta.db is an older copy: restore the one that belongs to the directory, and move the directory back",
 			"directory", dir, "parked", to)

@@ -32,7 +32,7 @@ func (rc *recovery) openMeta() (*catalog.Contents, error) {
 				err = meta.Walk() // checks the other buckets
 			}
 			if err == nil {
-				rc.meta, rc.runs = meta, exports.NewBook(meta, rc.log)
+				rc.meta, rc.runs = meta, exports.NewHistory(meta, rc.log)
 				meta.OnFail(rc.life.Fail) // also for the link's writes
 				c.Adopt = adopt || c.Next == 0
 				for _, d := range c.Damage {
@@ -53,7 +53,7 @@ func (rc *recovery) openMeta() (*catalog.Contents, error) {
 		if serr != nil {
 			return nil, errors.Join(err, serr)
 		}
-		rc.repairs.Parked.Add(1)
+		rc.repairs.QuarantinedFiles.Add(1)
 		rc.log.Error("the meta database is damaged and has been put aside. A new one has what was intact. The list of streams is made anew from their directories",
 			"file", path, "parked", r.Parked, "kept", r.Kept, "err", err)
 	}
@@ -87,7 +87,7 @@ func (rc *recovery) adoptStreams(c *catalog.Contents) error {
 		}
 		var r *catalog.Record
 		err := rc.space.With(func() (err error) { r, err = rc.recordOf(group, dir); return err })
-		if space.Missing(err) { // parking it would lose its records in the log
+		if space.IsFull(err) { // parking it would lose its records in the log
 			return fmt.Errorf("there is no room to find out which stream %s is of, make room: %w", dir, err)
 		}
 		if err != nil {
@@ -99,7 +99,7 @@ func (rc *recovery) adoptStreams(c *catalog.Contents) error {
 		}
 		rc.log.Error("a stream that was missing in the list of streams has been found by its directory", "stream", r.ID().String(), "directory", dir)
 		c.Records = append(c.Records, *r)
-		rc.book.Touch(group)
+		rc.catalog.Touch(group)
 	}
 	c.Newest()
 	return nil
@@ -134,7 +134,7 @@ func (rc *recovery) recordOf(group uint64, dir string) (*catalog.Record, error) 
 		return nil
 	})
 	applied, msgs := s.Applied(), s.State().Msgs
-	mark, markErr := catalog.ReadMark(s)
+	mark, markErr := catalog.ReadReplicaIdentity(s)
 	if err = errors.Join(err, markErr, s.Close()); err != nil {
 		return nil, err
 	}

@@ -1,7 +1,7 @@
 package jetstream
 
 import (
-	"petiole/internal/jetstream/parked"
+	"petiole/internal/jetstream/spill"
 	"petiole/storage"
 	"petiole/storage/wal"
 )
@@ -9,7 +9,7 @@ import (
 // applyNotes passes a note of the log to all streams.
 func (rc *recovery) applyNotes(n *wal.Note) error {
 	for _, g := range n.Groups {
-		rc.book.Used(uint64(g.Group))
+		rc.catalog.Used(uint64(g.Group))
 	}
 	if !rc.journal.AnyLost() {
 		return nil
@@ -98,7 +98,7 @@ func (rc *recovery) parkOrphans(upTo storage.LSN) error {
 			continue
 		}
 		dir := rc.dir.Orphans(g)
-		p := parked.NewWriter(rc.o.FS, dir)
+		p := spill.NewWriter(rc.o.FS, dir)
 		if err := rc.journal.Scan(g, from, upTo, func(*wal.Lost) {}, p.Add, func(*wal.Note) {}); err != nil {
 			return err
 		}
@@ -108,7 +108,7 @@ func (rc *recovery) parkOrphans(upTo storage.LSN) error {
 		if p.Added == 0 {
 			continue // an earlier start has put them aside
 		}
-		rc.repairs.Parked.Add(1)
+		rc.repairs.QuarantinedFiles.Add(1)
 		rc.log.Error("records of the log have been put aside: their stream is unknown", "directory", dir, "records", p.Added)
 	}
 	return nil

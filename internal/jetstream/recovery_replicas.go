@@ -16,11 +16,11 @@ import (
 func (rc *recovery) loadReplicas() error {
 	var records []*catalog.Record
 	for i := range rc.known.Records {
-		rec, ok := rc.book.Record(rc.known.Records[i].Group)
+		rec, ok := rc.catalog.Record(rc.known.Records[i].Group)
 		switch {
 		case !ok || !rec.Replicated:
 		case rc.applier.superseded(rec.ID(), storage.GroupID(rec.Group), &wal.Record{LSN: rc.end}):
-			rc.book.Remove(rec.Group, nil, 0, 0) // its removal was not saved
+			rc.catalog.Remove(rec.Group, nil, 0, 0) // its removal was not saved
 		default:
 			records = append(records, rec)
 		}

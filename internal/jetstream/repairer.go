@@ -29,7 +29,7 @@ func (rp *repairer) contain(r *replica.Replica, err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case space.Missing(err):
+	case space.IsFull(err):
 		rp.space.Lacks(err)
 		return nil
 	case vfs.IsNoFiles(err) && !errors.Is(err, storage.ErrFailed):

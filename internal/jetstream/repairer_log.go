@@ -23,7 +23,7 @@ func (rp *repairer) settleLost() error {
 			continue
 		}
 		err := rp.order.ProposeUrgent(s.replica.Group, nil, rec)
-		if space.Missing(err) {
+		if space.IsFull(err) {
 			rp.log.Error("a stream takes no messages until the log has room to record its loss; free disk space", "stream", s.replica.ID.String(), "err", err)
 			rp.space.Unsettled.Store(true)
 			rp.space.Try()

@@ -13,8 +13,8 @@ import (
 	"petiole/storage"
 )
 
-// giveUpAtOnce is how many damaged messages one commit gives up.
-const giveUpAtOnce = 64
+// dropBatch is how many damaged messages one commit gives up.
+const dropBatch = 64
 
 // giveUpLost removes damaged messages by command, so that their streams count only what they can
 // deliver. If the log has no room, the next call retries.
@@ -32,7 +32,7 @@ func (rp *repairer) giveUpLost() {
 			streams[f] = s
 		}
 	}
-	for part := range slices.Chunk(list, giveUpAtOnce) {
+	for part := range slices.Chunk(list, dropBatch) {
 		if !rp.giveUp(part, streams) {
 			return
 		}
@@ -63,7 +63,7 @@ func (rp *repairer) giveUp(list []repair.Message, streams map[*filestore.Store]*
 		o := outcome{s, x, err, make(chan proposal.Result, 1)}
 		rec := (&command.Lost{Seq: x.Seq, Time: now.UnixNano()}).AppendTo(nil)
 		if err := rp.order.ProposeUrgent(s.replica.Group, &proposal.Call{Done: func(r proposal.Result) { o.res <- r }}, rec); err != nil {
-			if space.Missing(err) {
+			if space.IsFull(err) {
 				rp.space.Try()
 			}
 			goOn = false

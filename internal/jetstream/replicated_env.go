@@ -66,7 +66,7 @@ func (env *replicatedEnv) all() []*Replicated {
 
 // saveCatalog makes the list of replicas durable. No log has it.
 func (env *replicatedEnv) saveCatalog() error {
-	defer env.chores.Wake() // removes replaced files, or tries again
+	defer env.housekeeping.Wake() // removes replaced files, or tries again
 	return env.space.With(env.stores.saveCatalog)
 }
 

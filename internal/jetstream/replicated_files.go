@@ -119,7 +119,7 @@ func (r *Replicated) adoptErasure() bool {
 	if s := r.current.Load().stream; s != nil && !r.erasing.Load() && !s.replica.Erasing() {
 		return false
 	}
-	r.env.book.AdoptErasure(r.env.journal.Applied(), true)
+	r.env.catalog.AdoptErasure(r.env.journal.Applied(), true)
 	return true
 }
 
@@ -134,7 +134,7 @@ func (r *Replicated) Remove() error {
 		if r.adoptErasure() {
 			r.env.factory.services.WakeEraser()
 		}
-		r.env.book.Remove(g.record.Group, g.files(), 0, 0)
+		r.env.catalog.Remove(g.record.Group, g.files(), 0, 0)
 		r.env.forget(r.id)
 		r.env.watchers.deleted(r.member.key)
 	}
@@ -152,7 +152,7 @@ func (r *Replicated) Salvage() error {
 	if old.err() == nil {
 		return nil
 	}
-	known, ok := r.env.book.Record(old.record.Group)
+	known, ok := r.env.catalog.Record(old.record.Group)
 	if !ok {
 		return errRetired
 	}
@@ -160,7 +160,7 @@ func (r *Replicated) Salvage() error {
 	// A crash must not bring a half-repaired replica back into its group.
 	marked, rec := *known, *known
 	marked.Salvaged, rec.Salvaged = true, false
-	r.env.book.Put(&marked, 0)
+	r.env.catalog.Put(&marked, 0)
 	if err := r.env.saveCatalog(); err != nil {
 		return err
 	}
@@ -169,7 +169,7 @@ func (r *Replicated) Salvage() error {
 	if err := r.env.repairs.SalvageReplica(d, func(d *repair.Stream) error { return r.env.rebuild(d, floor.Applied) }); err != nil {
 		return fmt.Errorf("salvaging stream %q: %w", r.id, err)
 	}
-	r.env.book.Put(&rec, 0)
+	r.env.catalog.Put(&rec, 0)
 	g := r.open(&rec, false)
 	r.activate(g)
 	return errors.Join(g.err(), r.env.saveCatalog())
@@ -193,6 +193,6 @@ func (env *replicatedEnv) rebuild(d *repair.Stream, floor storage.LSN) (err erro
 		return err
 	}
 	r.Begin(floor)
-	r.Mark(&catalog.Mark{UID: d.Record.UID, Created: d.Record.Created})
+	r.Mark(&catalog.ReplicaIdentity{UID: d.Record.UID, Created: d.Record.Created})
 	return r.Checkpoint()
 }

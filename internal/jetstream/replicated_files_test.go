@@ -316,7 +316,7 @@ func TestReplicateWithoutRoom(t *testing.T) {
 			s := must(a.e.CreateLocal(g.spec))
 			a.put("one")
 			cancel := s.WatchRole(func() { disk.full.Store(true) })
-			if _, err := a.e.Replicate(s); !space.Missing(err) {
+			if _, err := a.e.Replicate(s); !space.IsFull(err) {
 				t.Errorf("the conversion returned %v", err)
 			}
 			cancel()
@@ -394,7 +394,7 @@ func TestReplicatedFollowerRoom(t *testing.T) {
 		disk.full.Store(true)
 		flood()
 		time.Sleep(time.Minute)
-		if err := b.r.Save(); !space.Missing(err) || !b.e.Full() || b.r.Busy() {
+		if err := b.r.Save(); !space.IsFull(err) || !b.e.Full() || b.r.Busy() {
 			t.Fatalf("on a full disk: Save %v, full %v, busy %v", err, b.e.Full(), b.r.Busy())
 		}
 		must(nextMsg(a.send(apiPrefix+"STREAM.PURGE.S", ""), patience))

@@ -56,7 +56,7 @@ func (r *Replicated) Receive(ctx context.Context, conn io.ReadWriter) (replicati
 	if err := claim.Renew(0, 0); err != nil {
 		return nil, fmt.Errorf("receiving stream %q: %w", r.id, err)
 	}
-	group, err := r.env.book.Scratch(r.env.meta)
+	group, err := r.env.catalog.Scratch(r.env.meta)
 	if err != nil {
 		return nil, err
 	}
@@ -98,7 +98,7 @@ func (s *snapshot) Install() error {
 	old := r.current.Load()
 	damage := old.err()
 	r.retire(old)
-	r.env.book.Replace(old.record.Group, old.files(), s.g.record)
+	r.env.catalog.Replace(old.record.Group, old.files(), s.g.record)
 	if err := r.env.saveCatalog(); err != nil { // a restart may find either generation
 		r.fail(s.g, fmt.Errorf("installing a copy of stream %q: %w", r.id, err))
 	}
@@ -125,8 +125,8 @@ func (env *replicatedEnv) discard(g *generation) error {
 	}
 	err := filestore.RemoveDir(env.o.FS, env.dir.Stream(storage.GroupID(g.record.Group)))
 	if err == nil {
-		env.book.Removed(g.record.Group)
-		env.chores.Wake() // saves that, or each failed attempt would leave a mark
+		env.catalog.Removed(g.record.Group)
+		env.housekeeping.Wake() // saves that, or each failed attempt would leave a mark
 	}
 	return env.fatal(expendable(err))
 }

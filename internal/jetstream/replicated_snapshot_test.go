@@ -59,7 +59,7 @@ func TestReplicatedSnapshotMeetsFullDisk(t *testing.T) {
 		for _, how := range []simbolt.Fault{simbolt.FailWrite, simbolt.FailSync} {
 			for n := 1; n <= 2; n++ {
 				disk.FailUpdate(n, how, syscall.ENOSPC)
-				if _, err := g.transfer(a.r, b.r); !space.Missing(err) || b.e.life.Failed() {
+				if _, err := g.transfer(a.r, b.r); !space.IsFull(err) || b.e.life.Failed() {
 					t.Fatalf("fault %d in update %d: %v; the engine: %v", how, n, err, b.e.life.Err())
 				}
 				b.expectDirs(1)
@@ -68,7 +68,7 @@ func TestReplicatedSnapshotMeetsFullDisk(t *testing.T) {
 		b.join()
 		g.expectEqual(1)
 	})
-	if err := expendable(errors.Join(storage.ErrFailed, syscall.ENOSPC)); errors.Is(err, storage.ErrFailed) || !space.Missing(err) {
+	if err := expendable(errors.Join(storage.ErrFailed, syscall.ENOSPC)); errors.Is(err, storage.ErrFailed) || !space.IsFull(err) {
 		t.Errorf("a directory's sync without room is %v", err)
 	}
 	if err := expendable(errors.Join(storage.ErrFailed, syscall.EIO)); !errors.Is(err, storage.ErrFailed) {

@@ -28,12 +28,12 @@ type resources struct {
 	log          *slog.Logger
 	dir          layout.Dir
 	life         *lifecycle.Group
-	chores       lifecycle.Signal // wakes the housekeeper
+	housekeeping lifecycle.Signal // wakes the housekeeper
 	clock        *clock.Clock
 	space        *space.Space
 	files        *filestore.Budget // of open files of streams
 	accounts     *tenant.Registry
-	book         *catalog.Book
+	catalog      *catalog.Catalog
 	journal      *journal.Journal
 	repairs      *repair.Repairs
 	checkpointer *checkpointer.Checkpointer
@@ -43,8 +43,8 @@ type resources struct {
 
 	// Opened by recovery.
 	meta  *metadb.DB
-	runs  *exports.Book // how far streams have been exported
-	order ordering.Log  // the only way into the local log
+	runs  *exports.History // how far streams have been exported
+	order ordering.Log     // the only way into the local log
 }
 
 // kick starts committing the pending proposals of all logs.

@@ -107,14 +107,14 @@ func (st *stores) foundDamage(f *filestore.Store, seq uint64, err error) {
 	if seq != 0 {
 		added, full := st.repairs.Found.AddMessage(repair.Message{Store: f, Seq: seq})
 		if added {
-			st.chores.Wake()
+			st.housekeeping.Wake()
 		}
 		if !full {
 			return
 		}
 	}
 	st.repairs.Found.AddFile(f, err)
-	st.chores.Wake()
+	st.housekeeping.Wake()
 }
 
 // prepare creates the store of a new stream, so that the applier need not touch the disk. It syncs
@@ -126,7 +126,7 @@ func (st *stores) prepare(id catalog.ID, g storage.GroupID, t api.StorageType) e
 	o := st.fileOptions(g, true)
 	o.Draft = true
 	f := filestore.New(o)
-	if _, err := f.Acquire(); space.Missing(err) {
+	if _, err := f.Acquire(); space.IsFull(err) {
 		st.discard(g, f)
 		return api.ErrInsufficientResources
 	} else if err != nil {
@@ -174,7 +174,7 @@ func (st *stores) discard(g storage.GroupID, store storage.Store) {
 
 // saveCatalog saves the catalog. That allows the removal of deleted streams' files.
 func (st *stores) saveCatalog() error {
-	gone, err := st.book.Save(st.meta, func() error {
+	gone, err := st.catalog.Save(st.meta, func() error {
 		if err := st.drafts.install(st.beforeInstall); err != nil {
 			st.life.Fail(err)
 			return err
@@ -224,7 +224,7 @@ func (st *stores) removeDeleted() error {
 		if err != nil {
 			st.log.Warn("files of a deleted stream remain until the next start", "group", g, "err", err)
 		} else {
-			st.book.Removed(g)
+			st.catalog.Removed(g)
 		}
 	}
 	return nil

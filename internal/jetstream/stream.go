@@ -211,7 +211,7 @@ func (s *Stream) OnDelete(fn func()) (cancel func()) {
 	}
 	g := s.replica.Group
 	cancel = s.env.watchers.watchDelete(g, fn)
-	if _, ok := s.env.book.Record(uint64(g)); !ok { // already deleted
+	if _, ok := s.env.catalog.Record(uint64(g)); !ok { // already deleted
 		s.env.watchers.deleted(g)
 	}
 	return cancel

@@ -112,7 +112,7 @@ func (c *writeCounter) save(every uint64) error {
 	if err == nil {
 		err = c.meta.Put(bucketWritten, metadb.KV{Key: keyWritten, Value: b})
 	}
-	if space.Missing(err) {
+	if space.IsFull(err) {
 		return nil
 	}
 	if err != nil {

@@ -21,7 +21,7 @@ type orphans struct {
 
 // AdoptErasure takes over the unfinished erasures of a stream. Call it before Remove, so that no
 // save has the removal alone. lsn is a record of the local log after all of the stream's messages.
-func (b *Book) AdoptErasure(lsn storage.LSN, replicated bool) {
+func (b *Catalog) AdoptErasure(lsn storage.LSN, replicated bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	o := &b.orphans
@@ -35,7 +35,7 @@ func (b *Book) AdoptErasure(lsn storage.LSN, replicated bool) {
 
 // Erasure returns the adopted erasure, or a nil done if there is none. done drops it, unless another
 // has been adopted since.
-func (b *Book) Erasure() (through storage.LSN, replicated bool, done func()) {
+func (b *Catalog) Erasure() (through storage.LSN, replicated bool, done func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	o := b.orphans

@@ -61,7 +61,7 @@ func PlanMove(meta *metadb.DB, dir, from, to, stream string) (names []string, st
 	var unsay, say []func() error
 	for _, r := range moving {
 		for i := range there {
-			if why := r.excludes(&there[i]); why != "" {
+			if why := r.conflict(&there[i]); why != "" {
 				refused = append(refused, fmt.Errorf("%w: stream %s: account %s has %s", ErrNotMoved, r.Name, to, why))
 			}
 		}
@@ -79,10 +79,10 @@ func PlanMove(meta *metadb.DB, dir, from, to, stream string) (names []string, st
 		}
 		files := filepath.Join(dir, "streams", GroupDir(storage.GroupID(r.Group)))
 		if from != accounts.Global {
-			unsay = append(unsay, func() error { return sayOwner(files, "") })
+			unsay = append(unsay, func() error { return writeOwner(files, "") })
 		}
 		if to != accounts.Global {
-			say = append(say, func() error { return sayOwner(files, to) })
+			say = append(say, func() error { return writeOwner(files, to) })
 		}
 	}
 	if len(refused) > 0 || len(moving) == 0 {
@@ -92,8 +92,8 @@ func PlanMove(meta *metadb.DB, dir, from, to, stream string) (names []string, st
 	return names, append(steps, say...), nil
 }
 
-// excludes says what keeps the streams from being in one account; empty if nothing does.
-func (r *Record) excludes(o *Record) string {
+// conflict says what keeps the streams from being in one account; empty if nothing does.
+func (r *Record) conflict(o *Record) string {
 	if r.Name == o.Name {
 		return "one of that name"
 	}
@@ -107,8 +107,8 @@ func (r *Record) excludes(o *Record) string {
 	return ""
 }
 
-// sayOwner has a stream's files say whose it is; with an empty account they say nothing.
-func sayOwner(dir, account string) (err error) {
+// writeOwner has a stream's files say whose it is; with an empty account they say nothing.
+func writeOwner(dir, account string) (err error) {
 	if _, err := os.Stat(filepath.Join(dir, msgstore.FileName)); errors.Is(err, fs.ErrNotExist) {
 		return nil // it would be made
 	}

@@ -10,12 +10,12 @@ import (
 	"petiole/storage/metadb"
 )
 
-// KeyReplica is the key of a [Mark] in a store's keyed state. It replaces the key of the stream's
+// KeyReplica is the key of a [ReplicaIdentity] in a store's keyed state. It replaces the key of the stream's
 // UID, so no damage and no older version can take a replica for a local stream.
 const KeyReplica = "replica"
 
-// Mark identifies a replicated stream's store. It is the same on all nodes.
-type Mark struct {
+// ReplicaIdentity identifies a replicated stream's store. It is the same on all nodes.
+type ReplicaIdentity struct {
 	UID     []byte `json:"uid"`
 	Created int64  `json:"created"` // Unix nanoseconds
 	// Steady is how far the clock of message ids is ahead of the age clock.
@@ -25,15 +25,15 @@ type Mark struct {
 }
 
 // Encode returns the value of KeyReplica.
-func (m *Mark) Encode() []byte {
+func (m *ReplicaIdentity) Encode() []byte {
 	b, _ := json.Marshal(m) // octets and numbers
 	return b
 }
 
-// ReadMark returns a store's mark, or nil if it has none.
-func ReadMark(store storage.Store) (m *Mark, err error) {
+// ReadReplicaIdentity returns a store's mark, or nil if it has none.
+func ReadReplicaIdentity(store storage.Store) (m *ReplicaIdentity, err error) {
 	err = store.KVs(KeyReplica, func(_ string, value []byte) error {
-		if m = new(Mark); json.Unmarshal(value, m) != nil || len(m.UID) != 16 {
+		if m = new(ReplicaIdentity); json.Unmarshal(value, m) != nil || len(m.UID) != 16 {
 			return fmt.Errorf("%w: the replica's identity is unreadable", storage.ErrCorrupt)
 		}
 		return nil
@@ -45,13 +45,13 @@ func ReadMark(store storage.Store) (m *Mark, err error) {
 func (r *Record) InMemory() bool { return r.Config.Storage == api.MemoryStorage && !r.Replicated }
 
 // Replicated reports whether a group is that of a replicated stream.
-func (b *Book) Replicated(group uint64) bool {
+func (b *Catalog) Replicated(group uint64) bool {
 	r, ok := b.Record(group)
 	return ok && r.Replicated
 }
 
 // Allocate returns an unused group.
-func (b *Book) Allocate() storage.GroupID {
+func (b *Catalog) Allocate() storage.GroupID {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.next++
@@ -59,17 +59,17 @@ func (b *Book) Allocate() storage.GroupID {
 }
 
 // Scratch allocates a group whose directory the next start removes, unless Replace has been saved.
-func (b *Book) Scratch(meta *metadb.DB) (storage.GroupID, error) {
+func (b *Catalog) Scratch(meta *metadb.DB) (storage.GroupID, error) {
 	g := b.Allocate()
 	return g, meta.Put(Bucket, metadb.KV{Key: deletedKey(uint64(g)), Value: []byte{}})
 }
 
 // Replace moves a stream from its old group to r's, which came from Scratch. One transaction saves
 // the change, and the old files go after it.
-func (b *Book) Replace(old uint64, files Files, r *Record) {
+func (b *Catalog) Replace(old uint64, files Files, r *Record) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.remove(old, files)
 	b.records[r.Group] = r
-	b.dirty[r.Group], b.dead[r.Group] = struct{}{}, struct{}{}
+	b.dirty[r.Group], b.removed[r.Group] = struct{}{}, struct{}{}
 }

@@ -19,7 +19,7 @@ func TestAccountsShutOutOlderPrograms(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		book := NewBook()
+		book := New()
 		book.Put(rec, 1)
 		_, err = book.Save(meta, func() error { return nil })
 		if err := errors.Join(err, meta.Close()); err != nil {

@@ -54,14 +54,14 @@ func (b Budget) CheckEvery() int64 { return min(1<<20, b.Log/64, b.Tables/16) }
 // long reports whether a log of that size is to be shortened.
 func (b Budget) long(log int64) bool { return log > b.Log/2 }
 
-// crowded reports whether long repairs have to make way: they hold back log and tables.
-func (b Budget) crowded(log, tables, limit int64) bool {
+// overloaded reports whether long repairs have to make way: they hold back log and tables.
+func (b Budget) overloaded(log, tables, limit int64) bool {
 	return b.long(log) || tables > Burst*limit/2
 }
 
-// fair is how much a small table may grow while the table gate is shut. Its publishers do not
+// fairShare is how much a small table may grow while the table gate is shut. Its publishers do not
 // wait until then: one busy stream does not hold up the others.
-func fair(limit int64, streams int) int64 { return limit / 4 / int64(streams+1) }
+func fairShare(limit int64, streams int) int64 { return limit / 4 / int64(streams+1) }
 
 // load is what a stream has piled up.
 type load struct {

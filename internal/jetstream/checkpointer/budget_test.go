@@ -40,7 +40,7 @@ func TestCrowded(t *testing.T) {
 		{0, 31, 10, true},
 		{0, 30, 5, true}, // little room on the disk
 	} {
-		if got := b.crowded(test.log, test.tables, test.limit); got != test.want {
+		if got := b.overloaded(test.log, test.tables, test.limit); got != test.want {
 			t.Errorf("log %d, tables %d of %d: %t", test.log, test.tables, test.limit, got)
 		}
 	}

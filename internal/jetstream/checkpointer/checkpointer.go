@@ -57,11 +57,11 @@ type Options struct {
 	Space   *space.Space
 	// Settle deals with the error of a stream's checkpoint, nil included. It returns one
 	// that concerns all of the store.
-	Settle func(Stream, error) error
-	Kick   func()          // has the log commit what publishers have handed in
-	Chores func()          // has the housekeeper look
-	Done   <-chan struct{} // closed when the engine ends
-	Broken <-chan struct{} // closed when the storage has failed
+	Settle          func(Stream, error) error
+	Kick            func()          // has the log commit what publishers have handed in
+	WakeHousekeeper func()          // has the housekeeper look
+	Done            <-chan struct{} // closed when the engine ends
+	Broken          <-chan struct{} // closed when the storage has failed
 }
 
 // Checkpointer keeps tables and log within a budget.
@@ -117,7 +117,7 @@ const atOnce = 2
 func (c *Checkpointer) keepBudget() error {
 	kept, size := false, c.o.Log.Size()
 	defer func() {
-		c.makeWay(size)
+		c.cancelLongRepairs(size)
 		if !kept { // Nothing helps for now. The next commit, or space, sees to it.
 			c.logGate.set(false)
 			c.tableGate.set(false)
@@ -170,7 +170,7 @@ func (c *Checkpointer) shorten(list []load, size int64) (gained bool, err error)
 	if c.o.Log.Oldest() != before {
 		return true, nil
 	}
-	c.makeWay(size) // with others in use all the time this may go on for long
+	c.cancelLongRepairs(size) // with others in use all the time this may go on for long
 	return slices.ContainsFunc(list, func(l load) bool {
 		h := l.stream.Holds()
 		return h == 0 || h > l.holds
@@ -198,7 +198,7 @@ func (c *Checkpointer) checkpoint(list []load) error {
 // It returns an error that concerns all of the store.
 func (c *Checkpointer) Checkpoint(s Stream) error {
 	err := attempt(s)
-	if space.Missing(err) {
+	if space.IsFull(err) {
 		c.o.Space.Lacks(err)
 		err = attempt(s)
 	}
@@ -241,11 +241,11 @@ func (c *Checkpointer) holders(n int) []load {
 	return oldest(all, n)
 }
 
-// makeWay ends the repairs that take long if log and tables take too much when everything
+// cancelLongRepairs ends the repairs that take long if log and tables take too much when everything
 // else has been checkpointed, or that does not help. The log had that size when the checkpoints
 // were chosen. Later growth does not count: no checkpoint has been tried against it.
-func (c *Checkpointer) makeWay(size int64) {
-	if !c.o.Budget.crowded(min(size, c.o.Log.Size()), c.tables.Load(), c.limit.Load()) && !c.tableGate.shut.Load() {
+func (c *Checkpointer) cancelLongRepairs(size int64) {
+	if !c.o.Budget.overloaded(min(size, c.o.Log.Size()), c.tables.Load(), c.limit.Load()) && !c.tableGate.shut.Load() {
 		return
 	}
 	for s := range c.o.Streams {
@@ -278,7 +278,7 @@ func (c *Checkpointer) whileFull() error {
 			c.o.Space.Found() // publishers need not wait for all of it
 		}
 		err := attempt(l.stream)
-		if space.Missing(err) {
+		if space.IsFull(err) {
 			failed = err
 			continue
 		}
@@ -286,7 +286,7 @@ func (c *Checkpointer) whileFull() error {
 			return err
 		}
 	}
-	if err := c.o.Log.Trim(); err != nil && !space.Missing(err) {
+	if err := c.o.Log.Trim(); err != nil && !space.IsFull(err) {
 		return err
 	}
 	if failed != nil {
@@ -301,7 +301,7 @@ func (c *Checkpointer) whileFull() error {
 	} else {
 		c.o.Space.Found()
 	}
-	c.o.Chores() // the list of streams
+	c.o.WakeHousekeeper() // the list of streams
 	return nil
 }
 

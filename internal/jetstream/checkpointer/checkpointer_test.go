@@ -107,10 +107,10 @@ func newRig(t *testing.T, newest storage.LSN) *rig {
 		Log:   r,
 		Space: space.New(space.Options{
 			FS: vfs.OS, Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler), Stored: func() bool { return false },
-			Chores: nothing, Retry: nothing, Closing: func() bool { return true }, Fail: func(err error) { t.Error(err) },
+			WakeHousekeeper: nothing, Retry: nothing, Closing: func() bool { return true }, Fail: func(err error) { t.Error(err) },
 		}),
 		Settle: func(_ Stream, err error) error { return err },
-		Kick:   nothing, Chores: nothing, Done: r.done, Broken: make(chan struct{}),
+		Kick:   nothing, WakeHousekeeper: nothing, Done: r.done, Broken: make(chan struct{}),
 	})
 	return r
 }
@@ -177,7 +177,7 @@ func TestNoRoom(t *testing.T) {
 	a, b := r.add("a", 0, 1), r.add("b", 20, 2)
 	a.err = syscall.ENOSPC
 	r.o.Settle = func(_ Stream, err error) error {
-		if space.Missing(err) {
+		if space.IsFull(err) {
 			return nil
 		}
 		return err

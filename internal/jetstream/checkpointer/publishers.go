@@ -62,7 +62,7 @@ func (c *Checkpointer) Crowded(t *Table) bool { return c.tableGate.shut.Load() &
 // judged by its growth: checkpoints pass it over, so even a slow stream fills it in time.
 func (c *Checkpointer) overShare(t *Table) bool {
 	limit := c.limit.Load()
-	return t.Octets() > limit || t.growth(c.tableGate.shuttings.Load()) > fair(limit, c.o.Count())
+	return t.Octets() > limit || t.growth(c.tableGate.shuttings.Load()) > fairShare(limit, c.o.Count())
 }
 
 // await waits until a gate is open, or the engine does not serve any more.

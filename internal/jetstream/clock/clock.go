@@ -39,18 +39,18 @@ import (
 //     wherever the wall clock goes. A pause ends when the wall clock says so,
 //     within a minute after a leap.
 const (
-	// LeapMin is how far the wall clock has to get away from the monotonic one to have
+	// MinJump is how far the wall clock has to get away from the monotonic one to have
 	// leapt rather than been slewed; beyond leapTold the log says so.
-	LeapMin  = 100 * time.Millisecond
-	leapTold = 10 * time.Second
-	// MaxOff is the longest time between two runs that is Believed.
-	MaxOff = 24 * time.Hour
-	// SeenEvery is how often it is saved what time it is, for the next start.
-	SeenEvery = 6 * time.Hour
-	// ToldEvery is how often a stream in use is told, for a start after a power cut.
-	ToldEvery = 10 * time.Minute
-	// maxTurns is how many turns are remembered.
-	maxTurns = 16
+	MinJump  = 100 * time.Millisecond
+	warnJump = 10 * time.Second
+	// MaxDowntime is the longest time between two runs that is Believed.
+	MaxDowntime = 24 * time.Hour
+	// SaveEvery is how often it is saved what time it is, for the next start.
+	SaveEvery = 6 * time.Hour
+	// LogEvery is how often a stream in use is told, for a start after a power cut.
+	LogEvery = 10 * time.Minute
+	// maxOffsets is how many turns are remembered.
+	maxOffsets = 16
 )
 
 // Ages is the clock by which messages age.
@@ -60,7 +60,7 @@ type Ages struct {
 
 	mu    sync.Mutex
 	Saved Saved
-	Fresh bool // saved is not in the meta database
+	Dirty bool // saved is not in the meta database
 }
 
 // Reading is what both clocks said at a moment, Unix nanoseconds.
@@ -71,10 +71,10 @@ type Reading struct {
 
 // Saved is the age clock in the meta database, JSON under keyAges.
 type Saved struct {
-	// Turns are the moments from which on the clocks have stood as they did, oldest
+	// Offsets are the moments from which on the clocks have stood as they did, oldest
 	// first; Seen is the last one known.
-	Turns []Reading `json:"turns"`
-	Seen  Reading   `json:"seen"`
+	Offsets []Reading `json:"turns"`
+	Seen    Reading   `json:"seen"`
 }
 
 const (
@@ -83,16 +83,16 @@ const (
 	keyLeaps    = "leaps" // of versions without the age clock: Leap
 )
 
-// Leap is a leap of the wall clock.
-type Leap struct {
+// Jump is a leap of the wall clock.
+type Jump struct {
 	Was  int64 `json:"was"`  // what the clock would have said, Unix ns
 	Wall int64 `json:"wall"` // what it did say
 }
 
-// Believed returns how much time has passed between two moments by the wall clock,
-// as far as that can be Believed.
-func Believed(from, to int64) int64 {
-	if d := to - from; d >= 0 && d <= int64(MaxOff) {
+// TrustedElapsed returns how much time has passed between two moments by the wall clock,
+// as far as that can be TrustedElapsed.
+func TrustedElapsed(from, to int64) int64 {
+	if d := to - from; d >= 0 && d <= int64(MaxDowntime) {
 		return d
 	}
 	return 0
@@ -108,41 +108,41 @@ func (c *Ages) Start(saved Saved, told Reading, wall int64) bool {
 	last := saved.Seen
 	if told.Aged > last.Aged {
 		last = told
-		c.turn(told) // unless it has been saved
+		c.setOffset(told) // unless it has been saved
 	}
 	if last.Aged == 0 { // the first start
 		last = Reading{wall, wall}
 	}
-	c.base = last.Aged + Believed(last.Wall, wall)
-	c.turn(Reading{c.base, wall})
-	return Believed(last.Wall, wall) == wall-last.Wall
+	c.base = last.Aged + TrustedElapsed(last.Wall, wall)
+	c.setOffset(Reading{c.base, wall})
+	return TrustedElapsed(last.Wall, wall) == wall-last.Wall
 }
 
-// turn notes how the clocks stand. The caller holds the lock.
-func (c *Ages) turn(r Reading) {
+// setOffset notes how the clocks stand. The caller holds the lock.
+func (c *Ages) setOffset(r Reading) {
 	c.ahead.Store(r.Aged - r.Wall)
 	c.Saved.Seen = r
-	t := &c.Saved.Turns
+	t := &c.Saved.Offsets
 	if n := len(*t); n > 0 && (*t)[n-1].Aged-(*t)[n-1].Wall == r.Aged-r.Wall {
 		return
 	}
-	if *t = append(*t, r); len(*t) > maxTurns {
+	if *t = append(*t, r); len(*t) > maxOffsets {
 		*t = slices.Delete(*t, 1, 2) // the first one is when it began
 	}
-	c.Fresh = true
+	c.Dirty = true
 }
 
 // Now returns what the clock says, and by how much the wall clock has leapt if that
 // was not known yet.
 func (c *Ages) Now(wall int64, mono time.Duration) (aged int64, leapt time.Duration) {
 	off := func() time.Duration { return time.Duration(wall + c.ahead.Load() - c.base - int64(mono)) }
-	if off().Abs() < LeapMin {
+	if off().Abs() < MinJump {
 		return wall + c.ahead.Load(), 0
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if leapt = off(); leapt.Abs() >= LeapMin {
-		c.turn(Reading{c.base + int64(mono), wall})
+	if leapt = off(); leapt.Abs() >= MinJump {
+		c.setOffset(Reading{c.base + int64(mono), wall})
 	}
 	return wall + c.ahead.Load(), leapt
 }
@@ -154,22 +154,22 @@ func (c *Ages) Since(then, aged int64) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	end := aged
-	for i := len(c.Saved.Turns) - 1; i >= 0; i-- {
-		t := c.Saved.Turns[i]
-		if at := t.Aged + then - t.Wall; then >= t.Wall && at <= end+int64(ToldEvery) {
+	for i := len(c.Saved.Offsets) - 1; i >= 0; i-- {
+		t := c.Saved.Offsets[i]
+		if at := t.Aged + then - t.Wall; then >= t.Wall && at <= end+int64(LogEvery) {
 			return time.Duration(aged - min(at, end))
 		}
 		end = t.Aged
 	}
-	first := c.Saved.Turns[0]
-	return time.Duration(Believed(then, first.Wall) + aged - first.Aged)
+	first := c.Saved.Offsets[0]
+	return time.Duration(TrustedElapsed(then, first.Wall) + aged - first.Aged)
 }
 
 // Clock tells the time by which messages age and timers run.
 type Clock struct {
 	read   func() time.Time // the wall clock, with the monotonic one
 	log    *slog.Logger
-	turned func()        // is told that there is something to save; must not block
+	onJump func()        // is told that there is something to save; must not block
 	begun  time.Time     // when it was started
 	shift  time.Duration // of Moment, for the clock of a replicated stream
 	ages   Ages
@@ -177,7 +177,7 @@ type Clock struct {
 
 // New returns a clock that says what read does until it is started.
 func New(read func() time.Time, log *slog.Logger, turned func()) *Clock {
-	return &Clock{read: read, log: log, turned: turned}
+	return &Clock{read: read, log: log, onJump: turned}
 }
 
 // Start has the clock go on from what earlier runs have left in the meta database; told is
@@ -206,8 +206,8 @@ func readClock(meta *metadb.DB, key string, v any) error {
 	return err
 }
 
-// ReadLeaps returns the leaps that versions without an age clock have noted.
-func ReadLeaps(meta *metadb.DB) (leaps []Leap, err error) {
+// ReadJumps returns the leaps that versions without an age clock have noted.
+func ReadJumps(meta *metadb.DB) (leaps []Jump, err error) {
 	err = readClock(meta, keyLeaps, &leaps)
 	return leaps, err
 }
@@ -219,7 +219,7 @@ func (c *Clock) Save(meta *metadb.DB, always bool) error {
 	a := &c.ages
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if !a.Fresh && !always {
+	if !a.Dirty && !always {
 		return nil
 	}
 	a.Saved.Seen = Reading{aged, now.UnixNano()}
@@ -230,7 +230,7 @@ func (c *Clock) Save(meta *metadb.DB, always bool) error {
 	if err != nil {
 		return fmt.Errorf("saving what time it is: %w", err)
 	}
-	a.Fresh = false
+	a.Dirty = false
 	return nil
 }
 
@@ -244,9 +244,9 @@ func (c *Clock) Aged(now time.Time) int64 {
 	}
 	aged, leapt := c.ages.Now(now.UnixNano(), now.Sub(c.begun))
 	if leapt != 0 {
-		c.turned()
+		c.onJump()
 	}
-	if leapt.Abs() >= leapTold {
+	if leapt.Abs() >= warnJump {
 		c.log.Warn("the clock has been set; messages do not age by that", "by", leapt, "clock", now.UTC())
 	}
 	return aged

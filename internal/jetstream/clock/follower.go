@@ -27,7 +27,7 @@ func (f *Follower) Lead(last Reading) *Clock {
 	if f.newest != 0 {
 		aged = max(last.Aged, f.newest+int64(now.Sub(f.arrived)))
 	}
-	if same := wall + last.Aged - last.Wall; time.Duration(same-aged).Abs() < LeapMin {
+	if same := wall + last.Aged - last.Wall; time.Duration(same-aged).Abs() < MinJump {
 		aged = same // the wall clocks agree, so the entry's delay need not count
 	}
 	c := New(f.Node.read, slog.New(slog.DiscardHandler), func() {}) // the node's clock reports leaps
@@ -42,5 +42,5 @@ const MinReadingGap = 5 * time.Second
 // NextReading returns when a leader logs the time during a wait that lasts from since until due.
 // The gap bounds how much of the wait a restarted successor can miss.
 func NextReading(since, due int64) int64 {
-	return since + min(max((due-since)/8, int64(MinReadingGap)), int64(SeenEvery))
+	return since + min(max((due-since)/8, int64(MinReadingGap)), int64(SaveEvery))
 }

@@ -91,7 +91,7 @@ func (c *Compactor) compactAll(ctx context.Context) error {
 		if !c.s.due(s, st, time.Now()) {
 			continue
 		}
-		worth, err := look(s, f)
+		worth, err := worthCompacting(s, f)
 		if err == nil && !worth {
 			s.Postponed(nil)
 			c.s.small(s, st)
@@ -107,8 +107,8 @@ func (c *Compactor) compactAll(ctx context.Context) error {
 	return nil
 }
 
-// look reports whether a file is worth compacting.
-func look(s Stream, f *filestore.Store) (worth bool, err error) {
+// worthCompacting reports whether a file is worth compacting.
+func worthCompacting(s Stream, f *filestore.Store) (worth bool, err error) {
 	waste := func(t filestore.Maintainable) error {
 		w, err := t.Waste()
 		worth = w.Worth

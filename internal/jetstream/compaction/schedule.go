@@ -9,8 +9,8 @@ import (
 	"petiole/storage/vfs"
 )
 
-// again is how long a file waits that could not be compacted.
-const again = time.Minute
+// retryDelay is how long a file waits that could not be compacted.
+const retryDelay = time.Minute
 
 // schedule knows which files need not be looked at now.
 type schedule struct {
@@ -37,7 +37,7 @@ func (s *schedule) done(x Stream) { delete(s.later, x) }
 // postpone has a file wait; first reports that it has not before.
 func (s *schedule) postpone(x Stream, now time.Time) (first bool) {
 	_, waits := s.later[x]
-	s.later[x] = now.Add(again)
+	s.later[x] = now.Add(retryDelay)
 	return !waits
 }
 

@@ -41,13 +41,13 @@ func TestSchedule(t *testing.T) {
 	if !s.postpone(b, begun) {
 		t.Error("the first time it is postponed nobody is told")
 	}
-	check("postponed", b, one, at(again-1), false)
-	check("after its wait", b, one, at(again), true)
-	if s.postpone(b, at(again)) {
+	check("postponed", b, one, at(retryDelay-1), false)
+	check("after its wait", b, one, at(retryDelay), true)
+	if s.postpone(b, at(retryDelay)) {
 		t.Error("it is told again and again that a file waits")
 	}
 	s.done(b)
-	check("done", b, one, at(again), true)
+	check("done", b, one, at(retryDelay), true)
 
 	s.postpone(b, begun)
 	s.forget(func(x Stream) bool { return x == Stream(a) })

@@ -14,8 +14,8 @@ const (
 	scrubEvery = 7 * 24 * time.Hour
 	// scrubRate is how many octets it reads in a second.
 	scrubRate = 2 << 20
-	// scrubTells is how much damage to one file is logged.
-	scrubTells = 10
+	// maxScrubErrors is how much damage to one file is logged.
+	maxScrubErrors = 10
 )
 
 // scrub reads all files through now and then, until ctx ends.
@@ -48,7 +48,7 @@ func (c *Compactor) scrubFile(ctx context.Context, s Stream, f *filestore.Store)
 			return nil
 		}
 		_, err := t.Scrub(ctx, scrubRate, func(err error) {
-			if n++; n <= scrubTells {
+			if n++; n <= maxScrubErrors {
 				c.o.Log.Error("Damage has been found in a stream's files.", "stream", s.String(), "err", err)
 			}
 			found = err

@@ -31,9 +31,9 @@ import (
 const (
 	// After is the default of Options.After.
 	After = time.Second
-	// again is how many times as long it waits after an error: of a full disk, say, or
+	// retryFactor is how many times as long it waits after an error: of a full disk, say, or
 	// while a stream is offline.
-	again = 10
+	retryFactor = 10
 	// eraseRate is how many octets of files are looked through in a second.
 	eraseRate = 32 << 20
 	// tries is how often the log is gone through at once, if it meanwhile goes on in files
@@ -90,8 +90,8 @@ type Eraser struct {
 	limit *rate.Limiter
 	// upTo is the record up to which the log is being erased; 0 if it is not. It stays
 	// for as long as somebody needs those records: each later one would take a segment.
-	upTo storage.LSN
-	told bool // that something has to wait
+	upTo   storage.LSN
+	warned bool // that something has to wait
 }
 
 // New returns an Eraser that does nothing until it runs.
@@ -125,15 +125,15 @@ func (e *Eraser) Run(ctx context.Context) error {
 		switch err := e.erase(ctx); {
 		case err == nil:
 			// Who deletes one message after the other leaves half of the time to others.
-			wait, e.told = max(time.Since(begun), e.o.After), false
+			wait, e.warned = max(time.Since(begun), e.o.After), false
 		case errors.Is(err, storage.ErrFailed):
 			return err
 		default:
-			if !e.told && ctx.Err() == nil {
-				e.told = true
+			if !e.warned && ctx.Err() == nil {
+				e.warned = true
 				e.o.Logger.Warn("Deleted messages cannot be overwritten yet. It is tried again until they are.", "err", err)
 			}
-			wait = again * e.o.After
+			wait = retryFactor * e.o.After
 			e.Wake()
 		}
 	}
@@ -219,8 +219,8 @@ func (e *Eraser) checkpointed(s Stream, upTo storage.LSN) error {
 	return nil
 }
 
-// errTaken says that the log has gone on in files that were to be overwritten.
-var errTaken = errors.New("the log takes its files into use again too fast")
+// errReused says that the log has gone on in files that were to be overwritten.
+var errReused = errors.New("the log takes its files into use again too fast")
 
 // EraseLog overwrites what the log has up to a record.
 func (e *Eraser) EraseLog(ctx context.Context, upTo storage.LSN) error {
@@ -229,7 +229,7 @@ func (e *Eraser) EraseLog(ctx context.Context, upTo storage.LSN) error {
 			return err
 		}
 	}
-	return errTaken
+	return errReused
 }
 
 func (e *Eraser) eraseSegments(upTo storage.LSN, pace func(octets int) error) error {

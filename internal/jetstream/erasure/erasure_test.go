@@ -94,7 +94,7 @@ func TestEraseLog(t *testing.T) {
 		"in a spare file":                            {fakeLog{first: 21, newest: 21, spare: 5}, fake{}, nil},
 		"a stream needs it until it is checkpointed": {fakeLog{first: 1, newest: 11}, fake{holds: 3}, nil},
 		"a stream needs it":                          {fakeLog{first: 1, newest: 11}, fake{holds: 3, pinned: 1}, errHeld},
-		"the log goes on in its files":               {fakeLog{first: 1, newest: 11, busy: true}, fake{}, errTaken},
+		"the log goes on in its files":               {fakeLog{first: 1, newest: 11, busy: true}, fake{}, errReused},
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := newEraser(&test.log, &test.stream, slog.New(slog.DiscardHandler))
@@ -119,13 +119,13 @@ func TestTriedAgain(t *testing.T) {
 		ended := make(chan error, 1)
 		go func() { ended <- e.Run(ctx) }()
 		e.Wake()
-		time.Sleep(5 * again * After)
+		time.Sleep(5 * retryFactor * After)
 		synctest.Wait()
 		if got := strings.Count(told.String(), "\n"); got != 1 || l.newest != 21 || s.list.Len() != 1 {
 			t.Errorf("told %d times, segment %d, %d on the list", got, l.newest, s.list.Len())
 		}
 		atomic.StoreInt32(&s.pinned, 0)
-		time.Sleep(again * After)
+		time.Sleep(retryFactor * After)
 		synctest.Wait()
 		if s.list.Len() != 0 || l.Holds(15) {
 			t.Errorf("%d on the list, log %+v", s.list.Len(), l)

@@ -22,7 +22,7 @@ type List struct {
 	used  bool // it has had a message
 	msgs  []message
 	wiped int  // 1 if the stream's file has no more of the first, which stands for those before
-	fresh bool // no checkpoint has them as they are
+	dirty bool // no checkpoint has them as they are
 }
 
 type message struct {
@@ -32,7 +32,7 @@ type message struct {
 
 // Add adds a message that the record at an LSN has deleted.
 func (l *List) Add(seq uint64, at storage.LSN) {
-	l.msgs, l.fresh, l.used = append(l.msgs, message{seq, at}), true, true
+	l.msgs, l.dirty, l.used = append(l.msgs, message{seq, at}), true, true
 }
 
 // Repeat has the log erased through at, if a lasting list has ever had a message. It reports
@@ -70,7 +70,7 @@ func (l *List) seqs() []uint64 {
 // up to the last of them. That one is enough to know: it may take long until others can do
 // without the log.
 func (l *List) Erased(n int) {
-	l.msgs, l.wiped, l.fresh = slices.Clone(l.msgs[n-1:]), 1, true
+	l.msgs, l.wiped, l.dirty = slices.Clone(l.msgs[n-1:]), 1, true
 }
 
 // Logged takes out what neither the file nor the log up to a record has. It reports whether
@@ -83,7 +83,7 @@ func (l *List) Logged(upTo storage.LSN) bool {
 	if n == 0 {
 		return false
 	}
-	l.msgs, l.wiped, l.fresh = slices.Clone(l.msgs[n:]), l.wiped-n, true
+	l.msgs, l.wiped, l.dirty = slices.Clone(l.msgs[n:]), l.wiped-n, true
 	return true
 }
 
@@ -103,7 +103,7 @@ func (l *List) Restore(value []byte, at storage.LSN) error {
 
 // Changes adds the list to what is to be checkpointed, if no checkpoint has it as it is.
 func (l *List) Changes(kvs []storage.KV) []storage.KV {
-	if !l.fresh {
+	if !l.dirty {
 		return kvs
 	}
 	kv := storage.KV{Key: Key}
@@ -119,10 +119,10 @@ func (l *List) Changes(kvs []storage.KV) []storage.KV {
 }
 
 // Saved notes that the next checkpoint has the list as it is, Touch that none has.
-func (l *List) Saved() { l.fresh = false }
+func (l *List) Saved() { l.dirty = false }
 
 // Touch undoes Saved.
-func (l *List) Touch() { l.fresh = true }
+func (l *List) Touch() { l.dirty = true }
 
 // Settled reports whether nothing is left to erase, and a checkpoint knows.
-func (l *List) Settled() bool { return len(l.msgs) == 0 && !l.fresh }
+func (l *List) Settled() bool { return len(l.msgs) == 0 && !l.dirty }

@@ -44,8 +44,8 @@ const Running = math.MaxUint64
 // MaxRuns bounds what is remembered of one stream.
 const MaxRuns = 1024
 
-// Book is what is known of all streams.
-type Book struct {
+// History is what is known of all streams.
+type History struct {
 	meta *metadb.DB
 	log  *slog.Logger
 
@@ -104,13 +104,13 @@ func (r *runs) settle(opened uint64) (changed bool) {
 	return changed
 }
 
-// NewBook returns what a store's meta database knows, after open.
-func NewBook(meta *metadb.DB, log *slog.Logger) *Book { return &Book{meta: meta, log: log} }
+// NewHistory returns what a store's meta database knows, after open.
+func NewHistory(meta *metadb.DB, log *slog.Logger) *History { return &History{meta: meta, log: log} }
 
 // Open settles the runs before this one, before any stream takes a message. opened has
 // where the streams that serve end, waiting are those that may serve later. put writes to
 // the meta database when there is room.
-func (b *Book) Open(opened map[storage.GroupID]uint64, waiting func(storage.GroupID) bool, put func(bucket string, kvs ...metadb.KV) error) error {
+func (b *History) Open(opened map[storage.GroupID]uint64, waiting func(storage.GroupID) bool, put func(bucket string, kvs ...metadb.KV) error) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.opened, b.groups = opened, map[storage.GroupID]*runs{}
@@ -146,7 +146,7 @@ func (b *Book) Open(opened map[storage.GroupID]uint64, waiting func(storage.Grou
 }
 
 // Reopen is open for a stream that could not serve at the start, and now ends at last.
-func (b *Book) Reopen(g storage.GroupID, uid [16]byte, last uint64) {
+func (b *History) Reopen(g storage.GroupID, uid [16]byte, last uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.groups == nil {
@@ -161,7 +161,7 @@ func (b *Book) Reopen(g storage.GroupID, uid [16]byte, last uint64) {
 }
 
 // of returns a stream's runs. The caller holds mu.
-func (b *Book) of(g storage.GroupID, uid [16]byte) *runs {
+func (b *History) of(g storage.GroupID, uid [16]byte) *runs {
 	r := b.groups[g]
 	if r == nil || r.uid != uid {
 		r = &runs{uid: uid}
@@ -171,14 +171,14 @@ func (b *Book) of(g storage.GroupID, uid [16]byte) *runs {
 }
 
 // OpenedAt returns where a stream ended when the present run began.
-func (b *Book) OpenedAt(g storage.GroupID) uint64 {
+func (b *History) OpenedAt(g storage.GroupID) uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.opened[g]
 }
 
 // List returns what is known of a stream's exports. The slice is the caller's.
-func (b *Book) List(g storage.GroupID, uid [16]byte) []Run {
+func (b *History) List(g storage.GroupID, uid [16]byte) []Run {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.Clone(b.of(g, uid).list)
@@ -187,7 +187,7 @@ func (b *Book) List(g storage.GroupID, uid [16]byte) []Run {
 // Note adds runs of a stream, in the place of those with their incarnations, and returns
 // when that is durable, if it is to be. Those noted last are remembered longest: it is what a
 // hub has that counts, and there may have been any number of runs since that sent nothing.
-func (b *Book) Note(g storage.GroupID, uid [16]byte, durable bool, list ...Run) error {
+func (b *History) Note(g storage.GroupID, uid [16]byte, durable bool, list ...Run) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	r := b.of(g, uid)
@@ -208,7 +208,7 @@ func (b *Book) Note(g storage.GroupID, uid [16]byte, durable bool, list ...Run) 
 }
 
 // Drop forgets a deleted stream.
-func (b *Book) Drop(g storage.GroupID) error {
+func (b *History) Drop(g storage.GroupID) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	delete(b.opened, g)

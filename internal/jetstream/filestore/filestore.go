@@ -33,10 +33,10 @@ type Backing interface{ storage.Store }
 // It may rest only when its durable image is all there is: what the table holds
 // is lost with it. That is for the stream to know, see [Stream.rest].
 type Store struct {
-	o     Options
-	ours  bool                  // this process has opened the files before
-	met   atomic.Pointer[error] // what damage has been found first
-	bytes atomic.Int64          // what the file has in use, of fileOptions.Total
+	o            Options
+	openedBefore bool                  // this process has opened the files before
+	firstDamage  atomic.Pointer[error] // what damage has been found first
+	bytes        atomic.Int64          // what the file has in use, of fileOptions.Total
 
 	repairs atomic.Uint64
 
@@ -47,7 +47,7 @@ type Store struct {
 
 	mu      sync.Mutex // opening and closing
 	st      Backing    // valid while refs is held; nil if closed
-	shut    bool       // for good
+	closed  bool       // for good
 	state   atomic.Pointer[storage.State]
 	applied atomic.Uint64
 }
@@ -77,7 +77,7 @@ type Options struct {
 func New(o Options) *Store {
 	f := &Store{o: o}
 	f.state.Store(&storage.State{First: 1})
-	f.refs.Store(-resting)
+	f.refs.Store(-closedBias)
 	return f
 }
 
@@ -86,7 +86,7 @@ func (f *Store) UsedAt() int64 { return f.used.Load() }
 
 // Damage returns what damage has been found first, nil if none has.
 func (f *Store) Damage() error {
-	if err := f.met.Load(); err != nil {
+	if err := f.firstDamage.Load(); err != nil {
 		return *err
 	}
 	return nil
@@ -96,18 +96,18 @@ func (f *Store) Damage() error {
 func (f *Store) Report(err error) { f.damaged(0, err) }
 
 func (f *Store) damaged(seq uint64, err error) {
-	f.met.CompareAndSwap(nil, &err)
+	f.firstDamage.CompareAndSwap(nil, &err)
 	f.o.Damaged(f, seq, err)
 }
 
-// resting is what refs is less by while no file is open.
-const resting = int64(1) << 40
+// closedBias is what refs is less by while no file is open.
+const closedBias = int64(1) << 40
 
 // Acquire returns the open file, which stays open until release.
 func (f *Store) Acquire() (Backing, error) {
 	if f.refs.Add(1) <= 0 {
 		f.refs.Add(-1)
-		if err := f.wake(); err != nil {
+		if err := f.ensureOpen(); err != nil {
 			return nil, err
 		}
 	}
@@ -117,25 +117,25 @@ func (f *Store) Acquire() (Backing, error) {
 	return f.st, nil
 }
 
-// wake opens the file, if need be, and takes a reference.
-func (f *Store) wake() error {
+// ensureOpen opens the file, if need be, and takes a reference.
+func (f *Store) ensureOpen() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.shut {
+	if f.closed {
 		return storage.ErrClosed
 	}
 	if f.st != nil {
 		f.refs.Add(1)
 		return nil
 	}
-	o := msgstore.Options{AcceptStale: f.o.Accept, Inherited: !f.ours, Damaged: func(err error) { f.damaged(0, err) }}
+	o := msgstore.Options{AcceptStale: f.o.Accept, Inherited: !f.openedBefore, Damaged: func(err error) { f.damaged(0, err) }}
 	if f.o.Create {
 		o.WALOldest = 1 // the log has all of it
 		o.Draft = f.o.Draft
 	} else if _, err := os.Stat(filepath.Join(f.o.Dir, msgstore.FileName)); errors.Is(err, fs.ErrNotExist) {
 		if _, err := msgstore.ReadFloor(f.o.Dir); errors.Is(err, fs.ErrNotExist) {
 			// Opening would begin an empty store, and what is gone be missed by nobody.
-			return f.note(&storage.CorruptError{File: filepath.Join(f.o.Dir, msgstore.FileName), Reason: "the file is gone"})
+			return f.checkDamage(&storage.CorruptError{File: filepath.Join(f.o.Dir, msgstore.FileName), Reason: "the file is gone"})
 		}
 	}
 	// Each attempt asks the budget, so that retries leave a scarce descriptor to the evictor.
@@ -143,7 +143,7 @@ func (f *Store) wake() error {
 	if err != nil && f.o.Unopened != nil {
 		f.o.Unopened(err)
 	}
-	return f.note(err)
+	return f.checkDamage(err)
 }
 
 // open opens the file and takes a reference. The caller holds mu.
@@ -153,8 +153,8 @@ func (f *Store) open(o msgstore.Options) error {
 	if err != nil {
 		return err
 	}
-	f.st, f.o.Create, f.o.Accept, f.ours = st, false, false, true
-	f.refs.Add(resting + 1)
+	f.st, f.o.Create, f.o.Accept, f.openedBefore = st, false, false, true
+	f.refs.Add(closedBias + 1)
 	f.o.Budget.count(1)
 	f.measure(st)
 	return nil
@@ -183,7 +183,7 @@ func (f *Store) Rest() (bool, error) {
 		return false, nil
 	}
 	f.remember() // for those who ask as soon as it rests
-	if !f.refs.CompareAndSwap(0, -resting) {
+	if !f.refs.CompareAndSwap(0, -closedBias) {
 		return false, nil
 	}
 	f.remember()
@@ -200,31 +200,31 @@ func (f *Store) remember() {
 	f.applied.Store(uint64(f.st.Applied()))
 }
 
-// note passes an error on, and tells of damage that is not one message's.
-func (f *Store) note(err error) error {
+// checkDamage passes an error on, and tells of damage that is not one message's.
+func (f *Store) checkDamage(err error) error {
 	if err == nil || !errors.Is(err, storage.ErrCorrupt) {
 		return err
 	}
-	err = &finding{err, f.repairs.Load()}
+	err = &damageError{err, f.repairs.Load()}
 	seq, _ := storage.Damaged(err)
 	f.damaged(seq, err)
 	return err
 }
 
-// finding is damage that was met after so many repairs.
-type finding struct {
+// damageError is damage that was met after so many repairs.
+type damageError struct {
 	error
 	repairs uint64
 }
 
-func (e *finding) Unwrap() error { return e.error }
+func (e *damageError) Unwrap() error { return e.error }
 
 // Repaired outdates all damage that has been met so far.
 func (f *Store) Repaired() { f.repairs.Add(1) }
 
 // Outdated reports whether the file has been repaired since one of its methods returned err.
 func (f *Store) Outdated(err error) bool {
-	e, ok := errors.AsType[*finding](err)
+	e, ok := errors.AsType[*damageError](err)
 	return ok && e.repairs != f.repairs.Load()
 }
 
@@ -235,7 +235,7 @@ func (f *Store) With(fn func(Backing) error) error {
 		return err
 	}
 	defer f.Release()
-	return f.note(fn(st))
+	return f.checkDamage(fn(st))
 }
 
 // State implements storage.Store; it does not open the file.
@@ -292,7 +292,7 @@ func (f *Store) Load(seq uint64) (m storage.Message, err error) {
 	}
 	defer f.Release()
 	m, err = st.Load(seq)
-	return m, f.note(err)
+	return m, f.checkDamage(err)
 }
 
 // LoadNext implements storage.Store.
@@ -303,7 +303,7 @@ func (f *Store) LoadNext(filter storage.Filter, seq uint64) (m storage.Message, 
 	}
 	defer f.Release()
 	m, err = st.LoadNext(filter, seq)
-	return m, f.note(err)
+	return m, f.checkDamage(err)
 }
 
 // LoadLast implements storage.Store.
@@ -314,7 +314,7 @@ func (f *Store) LoadLast(pattern string, max uint64) (m storage.Message, err err
 	}
 	defer f.Release()
 	m, err = st.LoadLast(pattern, max)
-	return m, f.note(err)
+	return m, f.checkDamage(err)
 }
 
 // Range implements storage.Store.
@@ -415,7 +415,7 @@ func (f *Store) Remove(seq uint64) (n uint64, err error) {
 	}
 	defer f.Release()
 	n, err = st.Remove(seq)
-	return n, f.note(err)
+	return n, f.checkDamage(err)
 }
 
 // Purge implements storage.Store.
@@ -426,7 +426,7 @@ func (f *Store) Purge(pattern string, upto, keep uint64) (n uint64, err error) {
 	}
 	defer f.Release()
 	n, err = st.Purge(pattern, upto, keep)
-	return n, f.note(err)
+	return n, f.checkDamage(err)
 }
 
 // Trim implements storage.Store.
@@ -437,7 +437,7 @@ func (f *Store) Trim(subject string, upto, n uint64) (removed uint64, err error)
 	}
 	defer f.Release()
 	removed, err = st.Trim(subject, upto, n)
-	return removed, f.note(err)
+	return removed, f.checkDamage(err)
 }
 
 // Freeze implements storage.Store.
@@ -467,10 +467,10 @@ func (f *Store) KVs(prefix string, fn func(key string, value []byte) error) erro
 func (f *Store) Close() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.shut {
+	if f.closed {
 		return nil
 	}
-	f.shut = true
+	f.closed = true
 	if n := f.bytes.Swap(0); f.o.Total != nil {
 		f.o.Total.Add(-n)
 	}
@@ -478,7 +478,7 @@ func (f *Store) Close() error {
 		return nil
 	}
 	f.remember()
-	f.refs.Add(-resting) // those who use it come to storage.ErrClosed
+	f.refs.Add(-closedBias) // those who use it come to storage.ErrClosed
 	defer f.o.Budget.count(-1)
 	return f.st.Close()
 }
@@ -521,7 +521,7 @@ func (f *Store) Peek(fn func(Maintainable) error) error {
 }
 
 // Install installs the file if it is an open draft. It reports a lost draft to Options.Damaged.
-func (f *Store) Install() error { return f.note(f.Peek(Maintainable.Install)) }
+func (f *Store) Install() error { return f.checkDamage(f.Peek(Maintainable.Install)) }
 
 // RemoveDir removes a directory with the files in it, durably; one that is not
 // there is no error.

@@ -60,7 +60,7 @@ func (j *Journal) Recovered() error {
 	}
 	// An existing entry stays, so that the next start finds the same files missing.
 	if j.start.From == 0 || j.start.Replaced(j.wal.ID()) {
-		if err := j.saveStart(j.wal.Oldest()); err != nil && !space.Missing(err) {
+		if err := j.saveStart(j.wal.Oldest()); err != nil && !space.IsFull(err) {
 			return err
 		}
 	}

@@ -65,7 +65,7 @@ func (j *Journal) SaveRules() error {
 		entries = append(entries, metadb.KV{Key: rulesKey(r), Value: strconv.AppendUint(nil, uint64(j.rulesFrom[r]), 10)})
 	}
 	err := j.space.With(func() error { return j.meta.Put(bucketRules, entries...) })
-	if err != nil && !space.Missing(err) {
+	if err != nil && !space.IsFull(err) {
 		return fmt.Errorf("saving by which rules the log is to be replayed: %w", err)
 	}
 	j.rulesSaved = err == nil

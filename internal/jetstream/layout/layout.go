@@ -19,9 +19,9 @@ import (
 	"petiole/storage/vfs"
 )
 
-// Parked is the directory for what is put aside. It is in the store directory, or among the
+// QuarantineDir is the directory for what is put aside. It is in the store directory, or among the
 // streams if those lie on another file system.
-const Parked = "parked"
+const QuarantineDir = "parked"
 
 // Dir is a store directory.
 type Dir struct {
@@ -48,15 +48,15 @@ func (d Dir) StoreFile(g storage.GroupID) string {
 
 // Orphans is where records of the log go that are of a group nobody knows.
 func (d Dir) Orphans(g storage.GroupID) string {
-	return filepath.Join(d.Root, Parked, catalog.GroupDir(g))
+	return filepath.Join(d.Root, QuarantineDir, catalog.GroupDir(g))
 }
 
 // PutAside moves a file or directory of the store to where nothing looks for it, and returns
 // where that is.
 func (d Dir) PutAside(path string) (string, error) {
-	to, err := d.putInto(filepath.Join(d.Root, Parked), path)
+	to, err := d.putInto(filepath.Join(d.Root, QuarantineDir), path)
 	if errors.Is(err, syscall.EXDEV) { // a link leads to the streams on another disk
-		return d.putInto(filepath.Join(d.Streams(), Parked), path)
+		return d.putInto(filepath.Join(d.Streams(), QuarantineDir), path)
 	}
 	return to, err
 }
@@ -82,7 +82,7 @@ func (d Dir) putInto(parked, path string) (string, error) {
 // not given again. If a directory cannot be read, others still know.
 func (d Dir) GroupsAside() []storage.GroupID {
 	var groups []storage.GroupID
-	for _, dir := range []string{filepath.Join(d.Root, Parked), filepath.Join(d.Streams(), Parked)} {
+	for _, dir := range []string{filepath.Join(d.Root, QuarantineDir), filepath.Join(d.Streams(), QuarantineDir)} {
 		entries, _ := os.ReadDir(dir)
 		for _, e := range entries {
 			name, _, _ := strings.Cut(e.Name(), ".")

@@ -28,9 +28,9 @@ func (f apartFS) Rename(from, to string) error {
 func TestPutAside(t *testing.T) {
 	for _, apart := range []bool{false, true} {
 		d := Dir{FS: vfs.OS, Root: t.TempDir()}
-		in := filepath.Join(d.Root, Parked)
+		in := filepath.Join(d.Root, QuarantineDir)
 		if apart {
-			d.FS, in = apartFS{vfs.OS, d.Root}, filepath.Join(d.Streams(), Parked)
+			d.FS, in = apartFS{vfs.OS, d.Root}, filepath.Join(d.Streams(), QuarantineDir)
 		}
 		for range 2 { // in the same second
 			if err := os.MkdirAll(d.Stream(7), 0o700); err != nil {

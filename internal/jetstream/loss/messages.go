@@ -31,7 +31,7 @@ type span struct {
 // Messages are those that a stream has lost. The zero value has none.
 type Messages struct {
 	spans []span   // ascending
-	fresh bool     // some are in no checkpoint
+	dirty bool     // some are in no checkpoint
 	gone  []string // keys that a checkpoint may have and that are to go
 }
 
@@ -40,7 +40,7 @@ func (m *Messages) Add(s storage.Span, found time.Time) {
 	m.spans = append(m.spans, span{First: s.First, Last: s.Last, Time: found.UnixNano()})
 	slices.SortStableFunc(m.spans, func(a, b span) int { return cmp.Compare(a.First, b.First) })
 	m.drop(len(m.spans) - MaxSpans)
-	m.fresh = true
+	m.dirty = true
 }
 
 // Restore takes in a value that a store has kept. They come in order.
@@ -81,7 +81,7 @@ func (m *Messages) Changes(first uint64) (kvs []storage.KV) {
 	for _, k := range m.gone {
 		kvs = append(kvs, storage.KV{Key: k})
 	}
-	if !m.fresh {
+	if !m.dirty {
 		return kvs
 	}
 	for _, s := range m.spans {
@@ -93,10 +93,10 @@ func (m *Messages) Changes(first uint64) (kvs []storage.KV) {
 }
 
 // Saved says that a checkpoint has what Changes returned last.
-func (m *Messages) Saved() { m.fresh, m.gone = false, nil }
+func (m *Messages) Saved() { m.dirty, m.gone = false, nil }
 
 // Touch says that no checkpoint may have the lost messages.
-func (m *Messages) Touch() { m.fresh = len(m.spans) > 0 }
+func (m *Messages) Touch() { m.dirty = len(m.spans) > 0 }
 
 // From returns the lost sequences at or after from, ascending.
 func (m *Messages) From(from uint64) []storage.Span {

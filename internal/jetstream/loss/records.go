@@ -50,10 +50,10 @@ func (r *Reader) Through(upTo storage.LSN, lost func(*wal.Lost)) {
 const (
 	// maxIngest is how many messages one Ingest has at most: edges send 64 KiB at once.
 	maxIngest = 1 << 16
-	// leastMessage is how many octets a message takes in the log at least: two times and
+	// minMessage is how many octets a message takes in the log at least: two times and
 	// some lengths. leastRecord is one that comes alone, with the record's header.
-	leastMessage = 12
-	leastRecord  = leastMessage + 17
+	minMessage = 12
+	minRecord  = minMessage + 17
 )
 
 // StoresMessages reports whether a record may store messages.
@@ -61,9 +61,9 @@ func StoresMessages(k command.Kind) bool {
 	return k == command.KindPublish || k == command.KindFast || k == command.KindBatch || k == command.KindIngest || k == command.KindAnnotated
 }
 
-// MostMessages returns how many sequences lost records can have had of a stream with that
+// MaxMessages returns how many sequences lost records can have had of a stream with that
 // configuration.
-func MostMessages(l *wal.Lost, cfg *api.StreamConfig) uint64 {
+func MaxMessages(l *wal.Lost, cfg *api.StreamConfig) uint64 {
 	each := uint64(1)
 	switch {
 	case cfg.Metadata[api.MetaIngest] == "true":
@@ -71,9 +71,9 @@ func MostMessages(l *wal.Lost, cfg *api.StreamConfig) uint64 {
 	case cfg.AllowAtomicPublish:
 		each = batch.MaxMessages
 	}
-	room := uint64(l.Room / leastMessage)
+	room := uint64(l.Room / minMessage)
 	if each == 1 {
-		room = uint64(l.Room / leastRecord)
+		room = uint64(l.Room / minRecord)
 	}
 	if l.Uncertain {
 		return room

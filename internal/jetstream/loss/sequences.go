@@ -43,7 +43,7 @@ func (q *Sequences) Lose(l *wal.Lost, from storage.LSN, last uint64, configs ...
 	}
 	most := uint64(0)
 	for _, cfg := range configs {
-		most = max(most, MostMessages(l, cfg))
+		most = max(most, MaxMessages(l, cfg))
 	}
 	q.skip += most
 }

@@ -87,7 +87,7 @@ func TestMostMessages(t *testing.T) {
 		{wal.Lost{First: 1, Last: 1, Group: group, Kind: byte(command.KindPurge)}, edges, 0},
 		{wal.Lost{First: 1, Last: 1, Group: group, Kind: byte(command.KindIngest)}, edges, 1 << 16},
 	} {
-		if got := MostMessages(&tc.lost, tc.cfg); got != tc.want {
+		if got := MaxMessages(&tc.lost, tc.cfg); got != tc.want {
 			t.Errorf("%+v of %+v: %d, want %d", tc.lost, tc.cfg.Metadata, got, tc.want)
 		}
 	}

@@ -86,6 +86,6 @@ func (s Start) End(log uint32, written, newest storage.LSN, budget int64) (l wal
 		l.First = s.From
 	}
 	// Nothing tells how much there was behind the checkpoints.
-	l.Room, l.Last = wal.RoomLog, max(written, newest, s.From)+storage.LSN(budget/leastRecord)
+	l.Room, l.Last = wal.RoomLog, max(written, newest, s.From)+storage.LSN(budget/minRecord)
 	return l, true
 }

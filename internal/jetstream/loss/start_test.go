@@ -61,7 +61,7 @@ func TestMissing(t *testing.T) {
 		{begin, 8, 300, 150, true, 100, 300 + 10},
 		{Start{}, 8, 120, 150, true, 121, 150},
 	} {
-		l, short := tc.start.End(tc.id, tc.written, tc.newest, 10*leastRecord)
+		l, short := tc.start.End(tc.id, tc.written, tc.newest, 10*minRecord)
 		if short != tc.short || l.First != tc.first || l.Last != tc.last {
 			t.Errorf("a log that ends at %d, checkpointed up to %d: %+v, %t", tc.written, tc.newest, l, short)
 		}

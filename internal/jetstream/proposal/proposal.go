@@ -111,7 +111,7 @@ func Wait(log ordering.Proposer, life *lifecycle.Group, g storage.GroupID, rec [
 		propose = log.Propose
 	}
 	if err := propose(g, &Call{Done: func(r Result) { ch <- r }}, rec); err != nil {
-		if space.Missing(err) {
+		if space.IsFull(err) {
 			return Result{}, api.ErrInsufficientResources
 		}
 		return Result{}, err

@@ -15,12 +15,12 @@ type Stats struct {
 
 // Counters are what Stats is made of.
 type Counters struct {
-	Repairs, LostMsgs, Consumers, Quarantines, LostRecords, Parked, Positions atomic.Uint64
+	Repairs, LostMsgs, Consumers, Quarantines, LostRecords, QuarantinedFiles, Positions atomic.Uint64
 }
 
 // Stats returns what has been counted.
 func (c *Counters) Stats() Stats {
 	return Stats{
-		c.Repairs.Load(), c.LostMsgs.Load(), c.Consumers.Load(), c.Quarantines.Load(), c.LostRecords.Load(), c.Parked.Load(), c.Positions.Load(),
+		c.Repairs.Load(), c.LostMsgs.Load(), c.Consumers.Load(), c.Quarantines.Load(), c.LostRecords.Load(), c.QuarantinedFiles.Load(), c.Positions.Load(),
 	}
 }

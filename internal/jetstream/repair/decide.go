@@ -29,7 +29,7 @@ func decide(err error, stopping bool) outcome {
 		return failed
 	case stopping:
 		return done
-	case space.Missing(err), space.Transient(err):
+	case space.IsFull(err), space.Transient(err):
 		return lacksRoom
 	}
 	return impossible

@@ -67,7 +67,7 @@ type Stream struct {
 	end       atomic.Pointer[context.CancelFunc] // ends its repair
 	last      error                              // what is to be repaired
 	whole     bool                               // what is intact of its files is a store again
-	told      bool                               // that there is no room
+	logged    bool                               // that there is no room
 
 	deleted     atomic.Bool
 	quarantined atomic.Pointer[error] // why it cannot be repaired

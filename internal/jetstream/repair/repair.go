@@ -25,8 +25,8 @@ import (
 	"petiole/internal/jetstream/catalog"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/layout"
-	"petiole/internal/jetstream/parked"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/jetstream/spill"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/wal"
@@ -67,12 +67,12 @@ type Options struct {
 	Long    int64
 	Salvage func(dir string) (msgstore.RepairReport, error) // instead of repairing; a test's
 
-	Ending     context.Context // done when the engine is being closed
-	Stopping   func() bool     // it is being closed, or has failed
-	Spawn      func(func()) bool
-	Fail       func(error)
-	Chores     func() // has the housekeeper look
-	Checkpoint func() // has the checkpointer look
+	Ending          context.Context // done when the engine is being closed
+	Stopping        func() bool     // it is being closed, or has failed
+	Spawn           func(func()) bool
+	Fail            func(error)
+	WakeHousekeeper func() // has the housekeeper look
+	Checkpoint      func() // has the checkpointer look
 }
 
 // Repairs are those of an engine.
@@ -123,7 +123,7 @@ func (r *Repairs) Repair(d *Stream) {
 	defer func() {
 		d.repairing.Unlock()
 		if d.Deleted() {
-			r.o.Chores() // its files may go now
+			r.o.WakeHousekeeper() // its files may go now
 		}
 	}()
 	ctx, end := context.WithCancel(r.o.Ending)
@@ -154,7 +154,7 @@ func (r *Repairs) try(ctx context.Context, d *Stream) error {
 	}
 	if long, err := r.TakesLong(d.Group()); err == nil && long {
 		// The log, which all streams share, does without its records meanwhile.
-		err := r.parkBacklog(d)
+		err := r.spillBacklog(d)
 		r.o.Checkpoint()
 		if err != nil {
 			return fmt.Errorf("%w: parking the log's records: %w", storage.ErrFailed, err)
@@ -209,7 +209,7 @@ func (r *Repairs) repairOpen(ctx context.Context, d *Stream) error {
 			switch {
 			case err == nil && rep.File != "":
 				d.Reports, d.whole = append(d.Reports, rep), true
-			case errors.Is(err, storage.ErrFailed) || space.Missing(err):
+			case errors.Is(err, storage.ErrFailed) || space.IsFull(err):
 			case ctx.Err() != nil:
 			case err != nil:
 				r.o.Log.Warn("an open file could not be repaired", "stream", d.ID().String(), "err", err)
@@ -274,7 +274,7 @@ func (r *Repairs) salvage(ctx context.Context, d *Stream) error {
 	// Nothing is left to begin with. The stream goes on, empty, behind the last sequence known.
 	fresh := msgstore.RepairReport{File: path, KeysDoubtful: true, Damage: []string{err.Error()}}
 	if _, serr := os.Stat(path); serr == nil {
-		if fresh.Parked, err = r.putAside(path); err != nil {
+		if fresh.Parked, err = r.quarantineFile(path); err != nil {
 			return err
 		}
 	}
@@ -298,7 +298,7 @@ func (r *Repairs) accept(d *Stream, stale *msgstore.StaleError) (err error) {
 		rep.Lost = []storage.Span{stale.Lost}
 	}
 	if stale.Foreign {
-		if rep.Parked, err = r.putAside(stale.File); err != nil {
+		if rep.Parked, err = r.quarantineFile(stale.File); err != nil {
 			return err
 		}
 	}
@@ -306,10 +306,10 @@ func (r *Repairs) accept(d *Stream, stale *msgstore.StaleError) (err error) {
 	return nil
 }
 
-func (r *Repairs) putAside(path string) (string, error) {
+func (r *Repairs) quarantineFile(path string) (string, error) {
 	to, err := r.o.Dir.PutAside(path)
 	if err == nil {
-		r.Parked.Add(1)
+		r.QuarantinedFiles.Add(1)
 	}
 	return to, err
 }
@@ -321,11 +321,11 @@ func (r *Repairs) wait(d *Stream, err error, freed uint64) {
 		free = 0
 	}
 	d.waiting.Store(waitFor(err, time.Now(), free, freed))
-	if !d.told {
-		d.told = true
+	if !d.logged {
+		d.logged = true
 		r.o.Log.Error("a stream does not serve until there is room to repair or open its files: make room", "stream", d.ID().String(), "err", err)
 	}
-	r.o.Chores() // its records are parked meanwhile, if there is room for them
+	r.o.WakeHousekeeper() // its records are parked meanwhile, if there is room for them
 	r.o.Space.Try()
 }
 
@@ -352,11 +352,11 @@ func (r *Repairs) Retry() {
 func (r *Repairs) quarantine(d *Stream, err error) {
 	d.quarantined.Store(&err)
 	r.Quarantines.Add(1)
-	r.o.Log.Error("a stream is quarantined: its files cannot be repaired. They stay as they are, with the log's records beside them in "+parked.FileName+
+	r.o.Log.Error("a stream is quarantined: its files cannot be repaired. They stay as they are, with the log's records beside them in "+spill.FileName+
 		". Stop the server and try `storage salvage`, restore the directory from a backup, or delete the stream. Other streams go on",
 		"stream", d.ID().String(), "directory", r.o.Dir.Stream(d.Group()), "err", err)
 	r.o.Streams.Announce(d.ID(), &api.StreamDamagedAdvisory{Stream: d.Record.Name, Reason: err.Error(), Quarantined: true})
-	r.o.Chores() // its records are parked
+	r.o.WakeHousekeeper() // its records are parked
 }
 
 // Report tells of a repair that has ended well.

@@ -16,8 +16,8 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/filestore"
 	"petiole/internal/jetstream/layout"
-	"petiole/internal/jetstream/parked"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/jetstream/spill"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
@@ -84,7 +84,7 @@ func newTestEngine(t *testing.T) *engine {
 	e.r = New(Options{
 		Dir: dir, Log: log, Streams: e, Records: e, Long: 1 << 30, Ending: t.Context(),
 		Space: space.New(space.Options{
-			FS: vfs.OS, Dir: dir.Root, Log: log, Chores: nothing, Retry: nothing, Stored: func() bool { return false },
+			FS: vfs.OS, Dir: dir.Root, Log: log, WakeHousekeeper: nothing, Retry: nothing, Stored: func() bool { return false },
 			Closing: func() bool { return false }, Fail: func(error) {},
 		}),
 		Salvage: func(string) (msgstore.RepairReport, error) {
@@ -92,7 +92,7 @@ func newTestEngine(t *testing.T) *engine {
 			return msgstore.RepairReport{File: "f", Lost: []storage.Span{{First: 3, Last: 4}}}, next(&e.salvages)
 		},
 		Stopping: func() bool { return false }, Spawn: func(fn func()) bool { fn(); return true },
-		Fail: func(err error) { e.failure = err }, Chores: nothing, Checkpoint: nothing,
+		Fail: func(err error) { e.failure = err }, WakeHousekeeper: nothing, Checkpoint: nothing,
 	})
 	return e
 }
@@ -198,14 +198,14 @@ func TestParkBacklogs(t *testing.T) {
 		}
 	}
 	var got []string
-	if _, err := parked.Scan(filepath.Join(e.r.o.Dir.Stream(5), parked.FileName), func(r *wal.Record, _ uint32) error {
+	if _, err := spill.Scan(filepath.Join(e.r.o.Dir.Stream(5), spill.FileName), func(r *wal.Record, _ uint32) error {
 		kind := "record"
 		if command.KindOf(r.Data) == command.KindSkip {
 			kind = "skip"
 		}
 		got = append(got, kind)
 		return nil
-	}, func(parked.Gap) { t.Error("damaged") }); err != nil {
+	}, func(spill.Gap) { t.Error("damaged") }); err != nil {
 		t.Fatal(err)
 	}
 	if s := strings.Join(got, " "); s != "record skip record record skip" {

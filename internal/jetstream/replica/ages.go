@@ -10,7 +10,7 @@ import (
 
 // EstimateAges estimates the ages of messages that have no time index entry. They were stored by an
 // older version, or damage destroyed the index.
-func EstimateAges(m *stream.Machine, store storage.Store, since func(then, aged int64) time.Duration, aged int64, leaps []clock.Leap) {
+func EstimateAges(m *stream.Machine, store storage.Store, since func(then, aged int64) time.Duration, aged int64, leaps []clock.Jump) {
 	next, st := m.Untold(), store.State()
 	if next <= max(st.First, 1) {
 		return
@@ -28,7 +28,7 @@ func EstimateAges(m *stream.Machine, store storage.Store, since func(then, aged 
 // estimateTimeIndex builds time index entries from the timestamps of the messages below next. The
 // newest of them has the timestamp last, and was stored at the age clock time stored. Known jumps
 // of the wall clock are subtracted.
-func estimateTimeIndex(last, stored int64, next uint64, leaps []clock.Leap, seqAtTime func(int64) uint64) []stream.TimeIndexEntry {
+func estimateTimeIndex(last, stored int64, next uint64, leaps []clock.Jump, seqAtTime func(int64) uint64) []stream.TimeIndexEntry {
 	ahead := stored - last
 	marks := []stream.TimeIndexEntry{{Begin: stored, Ahead: ahead}}
 	for i := len(leaps) - 1; i >= 0; i-- {

@@ -21,11 +21,11 @@ func TestEstimateTimeIndex(t *testing.T) {
 		i, _ := slices.BinarySearch(times, at)
 		return uint64(i) + 1
 	}
-	leaps := []clock.Leap{{Was: 3 * hour, Wall: 999 * hour}}
+	leaps := []clock.Jump{{Was: 3 * hour, Wall: 999 * hour}}
 	for _, tc := range []struct {
 		name  string
 		now   int64
-		leaps []clock.Leap
+		leaps []clock.Jump
 		ages  []int64 // hours
 	}{
 		{"as the times say", 1002 * hour, nil, []int64{1001, 1000, 2, 1}},
@@ -33,7 +33,7 @@ func TestEstimateTimeIndex(t *testing.T) {
 		{"quiet for two days", 1049 * hour, leaps, []int64{4, 3, 1, 0}},
 		{"set back", 500 * hour, nil, []int64{1000, 999, 1, 0}},
 	} {
-		stored := tc.now - clock.Believed(times[3], tc.now)
+		stored := tc.now - clock.TrustedElapsed(times[3], tc.now)
 		marks := estimateTimeIndex(times[3], stored, 5, tc.leaps, seqAt)
 		st := memstore.New()
 		cfg := api.StreamConfig{Name: "S", Subjects: []string{"s"}, MaxMsgs: -1, MaxBytes: -1, MaxMsgsPer: -1, MaxMsgSize: -1, MaxAge: 1}

@@ -12,8 +12,8 @@ import (
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/exports"
 	"petiole/internal/jetstream/filestore"
-	"petiole/internal/jetstream/parked"
 	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/spill"
 	"petiole/internal/jetstream/stream"
 	"petiole/storage"
 	"petiole/storage/msgstore"
@@ -132,7 +132,7 @@ func (r *Replica) PutAsideUnreadable() error {
 		if err := r.env.Dir.Write(path, append(append([]byte(kv.Key), '\n'), kv.Value...)); err != nil {
 			return err
 		}
-		r.env.Damage.Parked.Add(1)
+		r.env.Damage.QuarantinedFiles.Add(1)
 	}
 	if len(r.unreadable) > 0 {
 		r.unreadable = nil
@@ -185,15 +185,15 @@ func (r *Replica) TouchPositions() {
 // readSpilled applies the records that were spilled while the stream was offline, and registers any
 // gaps as lost. The caller holds the lock.
 func (r *Replica) readSpilled() error {
-	path := filepath.Join(r.env.Dir.Stream(r.Group), parked.FileName)
+	path := filepath.Join(r.env.Dir.Stream(r.Group), spill.FileName)
 	n, damaged := 0, false
-	size, err := parked.Scan(path, func(rec *wal.Record, _ uint32) error {
+	size, err := spill.Scan(path, func(rec *wal.Record, _ uint32) error {
 		if rec.LSN <= r.applied {
 			return nil
 		}
 		n++
 		return r.replay(&wal.Record{LSN: rec.LSN, Group: r.Group, Last: rec.Last, Data: rec.Data})
-	}, func(g parked.Gap) {
+	}, func(g spill.Gap) {
 		if g.Room == 0 {
 			r.env.Log.Warn("the header of a stream's spill file is damaged; no records are lost", "stream", r.ID.String(), "file", path)
 			return

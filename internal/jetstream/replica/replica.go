@@ -37,7 +37,7 @@ type Env struct {
 	// Refusals counts the publishes that local streams refused. It may be nil.
 	Refusals *Refusals
 	// Catalog receives copies of configurations. CatalogChanged requests that it be saved.
-	Catalog        *catalog.Book
+	Catalog        *catalog.Catalog
 	CatalogChanged func()
 	// SyncLog returns when all applied records are durable.
 	SyncLog func() error
@@ -89,9 +89,9 @@ type Replica struct {
 	applied      storage.LSN
 	dirtyFrom    storage.LSN // the first record that is in no frozen set; 0: none
 	frozen       frozenSet
-	identity     *catalog.Mark // nil for a local stream
-	accountDirty bool          // the account name is not checkpointed yet
-	torn         bool          // a record failed halfway, so this state must never be saved
+	identity     *catalog.ReplicaIdentity // nil for a local stream
+	accountDirty bool                     // the account name is not checkpointed yet
+	torn         bool                     // a record failed halfway, so this state must never be saved
 	destroyed    bool
 	unreadable   []storage.KV // keyed state that passes its checksum but does not decode
 	spilled      *spillFile   // applied spill file that awaits a checkpoint; nil: none

@@ -23,7 +23,7 @@ func open(t *testing.T, retention api.RetentionPolicy, store storage.Store) *Rep
 	if refused != nil {
 		t.Fatal(refused)
 	}
-	env := &Env{Catalog: catalog.NewBook(), CatalogChanged: func() {}, SyncLog: func() error { return nil }, SweepSlice: 1024}
+	env := &Env{Catalog: catalog.New(), CatalogChanged: func() {}, SyncLog: func() error { return nil }, SweepSlice: 1024}
 	r, err := Open(env, &catalog.Record{Account: "A", Name: "Q", Group: 2, UID: make([]byte, 16), Config: *cfg}, store, func(int, int64) {})
 	if err != nil {
 		t.Fatal(err)

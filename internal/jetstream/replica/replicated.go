@@ -23,7 +23,7 @@ var ErrReplicated = errors.New("the stream's files belong to a replicated stream
 // restoreIdentity checks that store and catalog agree on replication. A store without keyed state
 // gets its identity with the first checkpoint.
 func restoreIdentity(r *Replica, rec *catalog.Record) (err error) {
-	switch r.identity, err = catalog.ReadMark(r.Store); {
+	switch r.identity, err = catalog.ReadReplicaIdentity(r.Store); {
 	case err != nil:
 		return err
 	case r.identity != nil && !r.Replicated:
@@ -41,7 +41,7 @@ func restoreIdentity(r *Replica, rec *catalog.Record) (err error) {
 }
 
 // Mark makes the next checkpoint write the replica identity. It keeps an existing identity.
-func (r *Replica) Mark(m *catalog.Mark) {
+func (r *Replica) Mark(m *catalog.ReplicaIdentity) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	m.Rules = uint8(stream.RulesSecond) // the first leader upgrades the rules
@@ -67,7 +67,7 @@ func (r *Replica) saveRules() {
 }
 
 // withIdentity replaces the UID key in kvs with the replica identity.
-func withIdentity(kvs []storage.KV, m *catalog.Mark) []storage.KV {
+func withIdentity(kvs []storage.KV, m *catalog.ReplicaIdentity) []storage.KV {
 	i := slices.IndexFunc(kvs, func(kv storage.KV) bool { return kv.Key == stream.KeyUID })
 	if i < 0 {
 		return kvs

@@ -40,7 +40,7 @@ func startAges(t *term) (*ages, error) {
 	if t.r.Memory {
 		return s, nil
 	}
-	leaps, err := clock.ReadLeaps(t.env.Meta)
+	leaps, err := clock.ReadJumps(t.env.Meta)
 	if err != nil {
 		t.env.Log.Error("the history of clock jumps cannot be read; messages stored before a jump may expire early", "stream", t.r.ID.String(), "err", err)
 	}
@@ -55,7 +55,7 @@ func (a *ages) steady(now time.Time) int64 { return a.steadyBase + int64(a.env.C
 // does so only if their offset has changed or the last logged values are old.
 func (a *ages) logClocks(now time.Time, always bool) {
 	wall, aged := now.UnixNano(), a.env.Clock.Aged(now)
-	if !always && a.ahead.Load() == aged-wall && aged-a.loggedAt.Load() < int64(clock.ToldEvery) {
+	if !always && a.ahead.Load() == aged-wall && aged-a.loggedAt.Load() < int64(clock.LogEvery) {
 		return
 	}
 	rec := (&command.Expire{Time: wall, Aged: aged}).AppendTo(nil)

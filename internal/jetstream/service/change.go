@@ -172,7 +172,7 @@ func (d *Delivery) LogConsumers(cfg *api.StreamConfig) error {
 			continue
 		}
 		rec := (&command.ConsumerState{Name: name, State: c.m.Snapshot()}).Append(nil)
-		if err := d.env.Order.ProposeLazy(d.r.Group, nil, rec); space.Missing(err) {
+		if err := d.env.Order.ProposeLazy(d.r.Group, nil, rec); space.IsFull(err) {
 			return api.ErrInsufficientResources
 		} else if err != nil {
 			return err

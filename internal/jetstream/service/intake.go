@@ -232,7 +232,7 @@ func (in *Intake) refuse(reply []byte, refused *api.Error) {
 
 // logRefusal converts a failed proposal's error to the API error for the publisher.
 func logRefusal(err error) *api.Error {
-	if space.Missing(err) || errors.Is(err, api.ErrInsufficientResources) {
+	if space.IsFull(err) || errors.Is(err, api.ErrInsufficientResources) {
 		return api.ErrInsufficientResources
 	}
 	if errors.Is(err, api.ErrClusterNotAvail) {

@@ -78,7 +78,7 @@ func loggedReplica(t *testing.T) *replica.Replica {
 func replicaOn(t *testing.T, store storage.Store) *replica.Replica {
 	t.Helper()
 	cfg := api.StreamConfig{Name: "S", Subjects: []string{"s.*"}, Storage: api.FileStorage, MaxMsgSize: -1}
-	env := &replica.Env{Catalog: catalog.NewBook(), CatalogChanged: func() {}, SweepSlice: 1}
+	env := &replica.Env{Catalog: catalog.New(), CatalogChanged: func() {}, SweepSlice: 1}
 	r, err := replica.Open(env, &catalog.Record{Name: "S", UID: make([]byte, 16), Config: cfg}, store, func(int, int64) {})
 	if err != nil {
 		t.Fatal(err)

@@ -58,7 +58,7 @@ func (k *sink) Record(cmd []byte, ackReply string) {
 		k.d.recordWithheld(cmd, c.outbox, p)
 		return
 	}
-	if len(c.waiting) == 0 && !space.Missing(k.d.record(cmd, ackReply)) {
+	if len(c.waiting) == 0 && !space.IsFull(k.d.record(cmd, ackReply)) {
 		return // proposed, or the log has failed or closed, which is reported elsewhere
 	}
 	c.waiting = append(c.waiting, waitingRecord{bytes.Clone(cmd), ackReply})
@@ -127,7 +127,7 @@ func (d *Delivery) recordWithheld(cmd []byte, o *outbox, p *outboxBatch) {
 func (d *Delivery) retryRecords() {
 	for _, c := range d.consumers {
 		n := 0
-		for n < len(c.waiting) && !space.Missing(d.record(c.waiting[n].cmd, c.waiting[n].reply)) {
+		for n < len(c.waiting) && !space.IsFull(d.record(c.waiting[n].cmd, c.waiting[n].reply)) {
 			c.waitingBytes -= len(c.waiting[n].cmd) + len(c.waiting[n].reply)
 			n++
 		}
@@ -158,7 +158,7 @@ func (d *Delivery) settleUnlogged() {
 				}
 				continue
 			}
-			if err := d.env.Order.ProposeLazy(d.r.Group, nil, rec); space.Missing(err) {
+			if err := d.env.Order.ProposeLazy(d.r.Group, nil, rec); space.IsFull(err) {
 				d.unlogged = seqs[i:] // retried by the timer
 				d.arm(d.env.Clock.Moment().Add(space.Retry))
 				return

@@ -47,15 +47,15 @@ const (
 
 // Options configure a Space. All but Capacity are required. Functions must not block.
 type Options struct {
-	FS       vfs.FS
-	Dir      string
-	Log      *slog.Logger
-	Capacity int64       // octets that files of streams may have in use; 0: any number
-	Stored   func() bool // reports whether the store has had messages worth a large ballast
-	Chores   func()      // has the housekeeper look
-	Retry    func()      // has everything that needs room tried again
-	Closing  func() bool
-	Fail     func(error)
+	FS              vfs.FS
+	Dir             string
+	Log             *slog.Logger
+	Capacity        int64       // octets that files of streams may have in use; 0: any number
+	Stored          func() bool // reports whether the store has had messages worth a large ballast
+	WakeHousekeeper func()      // has the housekeeper look
+	Retry           func()      // has everything that needs room tried again
+	Closing         func() bool
+	Fail            func(error)
 }
 
 // Space is the state of the room.
@@ -72,12 +72,12 @@ type Space struct {
 	FewFiles  atomic.Bool   // somebody could not open a file: others are to be closed
 	Serving   atomic.Bool   // others can close files
 
-	ballast atomic.Int64
-	mu      sync.Mutex
-	since   time.Time // when it became full; zero: it is not
-	err     error
-	retry   *time.Timer
-	claimed int64 // the sum of all claims
+	ballast  atomic.Int64
+	mu       sync.Mutex
+	since    time.Time // when it became full; zero: it is not
+	err      error
+	retry    *time.Timer
+	reserved int64 // the sum of all claims
 }
 
 // New returns the state of a store's room: there is some.
@@ -87,9 +87,9 @@ func New(o Options) *Space { return &Space{o: o} }
 // memory: it is intact, and it may be possible when others are closed or smaller.
 func NoAddresses(err error) bool { return errors.Is(err, storage.ErrNoAddresses) }
 
-// Missing reports whether err is for want of room on the file system, or of
+// IsFull reports whether err is for want of room on the file system, or of
 // addresses for what is on it. A failed sync is not: it must not be tried again.
-func Missing(err error) bool {
+func IsFull(err error) bool {
 	return err != nil && !errors.Is(err, storage.ErrFailed) &&
 		(vfs.IsNoSpace(err) || errors.Is(err, wal.ErrNoSpace) || errors.Is(err, berrors.ErrMaxSizeReached) || NoAddresses(err))
 }
@@ -170,7 +170,7 @@ func (s *Space) Found() {
 // Again has the housekeeper try again what waits for room.
 func (s *Space) Again() {
 	s.Freed.Add(1)
-	s.o.Chores()
+	s.o.WakeHousekeeper()
 }
 
 // changed brings the state up to date, and tells of it in the log.
@@ -261,12 +261,12 @@ func (s *Space) dropBallast() {
 		}
 		return
 	}
-	if err := s.o.FS.SyncDir(s.o.Dir); err != nil && !Missing(err) { // which makes the room available
+	if err := s.o.FS.SyncDir(s.o.Dir); err != nil && !IsFull(err) { // which makes the room available
 		s.o.Fail(fmt.Errorf("giving up the ballast: %w", err)) // the directory's other entries may be lost
 		return
 	}
 	s.o.Log.Warn("the ballast was given up, so that the store can go on without room", "file", s.ballastPath(), "octets", size)
-	time.AfterFunc(ballastRetry, s.o.Chores)
+	time.AfterFunc(ballastRetry, s.o.WakeHousekeeper)
 }
 
 const (
@@ -286,10 +286,10 @@ func (s *Space) With(fn func() error) error {
 	}
 	for begun := time.Now(); (vfs.IsNoFiles(err) || NoAddresses(err)) && s.Serving.Load() && !s.o.Closing() && time.Since(begun) < wait; err = fn() {
 		s.FewFiles.Store(true)
-		s.o.Chores()
+		s.o.WakeHousekeeper()
 		time.Sleep(FilesRetry)
 	}
-	if Missing(err) && !NoAddresses(err) {
+	if IsFull(err) && !NoAddresses(err) {
 		if _, serr := s.o.FS.Stat(s.ballastPath()); serr == nil {
 			s.dropBallast()
 			err = fn()

@@ -1,4 +1,4 @@
-package parked
+package spill
 
 import (
 	"errors"
@@ -13,7 +13,7 @@ import (
 // A file of another version is not passed over, and not removed.
 func TestParkedLogOfAnotherVersion(t *testing.T) {
 	path := filepath.Join(t.TempDir(), FileName)
-	if err := os.WriteFile(path, append(Head(Version+1), "........................................"...), 0o600); err != nil {
+	if err := os.WriteFile(path, append(Header(Version+1), "........................................"...), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	_, err := Scan(path, func(*wal.Record, uint32) error { return nil }, func(Gap) {})

@@ -13,8 +13,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/jetstream/layout"
-	"petiole/internal/jetstream/parked"
 	"petiole/internal/jetstream/repair"
+	"petiole/internal/jetstream/spill"
 	"petiole/storage"
 	"petiole/storage/msgstore"
 	"petiole/storage/vfs"
@@ -57,15 +57,15 @@ func TestDamagedParkedLog(t *testing.T) {
 					return msgstore.RepairReport{}, &os.PathError{Op: "read", Path: path, Err: syscall.EIO}
 				}
 			})
-			file := filepath.Join(filepath.Dir(path), parked.FileName)
+			file := filepath.Join(filepath.Dir(path), spill.FileName)
 			eventually(t, "its records are parked", func() bool { return n.e.repairs.Of(a.replica.Group).Holds() == 0 })
 			var at []int64
-			end := int64(parked.HeadSize)
-			if _, err := parked.Scan(file, func(r *wal.Record, _ uint32) error {
+			end := int64(spill.HeaderSize)
+			if _, err := spill.Scan(file, func(r *wal.Record, _ uint32) error {
 				at = append(at, end)
-				end += int64(parked.HeadSize + len(r.Data))
+				end += int64(spill.HeaderSize + len(r.Data))
 				return nil
-			}, func(parked.Gap) { t.Error("damaged") }); err != nil || len(at) < 5 {
+			}, func(spill.Gap) { t.Error("damaged") }); err != nil || len(at) < 5 {
 				t.Fatalf("%d records are parked: %v", len(at), err)
 			}
 			if err := n.e.Checkpoint(); err != nil { // the log has them no more
@@ -81,11 +81,11 @@ func TestDamagedParkedLog(t *testing.T) {
 			case test.hit == -1:
 				b[3] ^= 1
 			case test.hit == -2:
-				b[len(parked.Magic)] ^= 3 // 1 becomes 2
+				b[len(spill.Magic)] ^= 3 // 1 becomes 2
 			case test.cut:
-				b = b[:at[test.hit]+parked.HeadSize/2]
+				b = b[:at[test.hit]+spill.HeaderSize/2]
 			default:
-				b[at[test.hit]+parked.HeadSize+2] ^= 1
+				b[at[test.hit]+spill.HeaderSize+2] ^= 1
 			}
 			if err := os.WriteFile(file, b, 0o600); err != nil {
 				t.Fatal(err)
@@ -138,7 +138,7 @@ func TestEveryoneSeesTheMoved(t *testing.T) {
 	_, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "A", Subjects: []string{"a"}})
 	s, _ := n.e.Stream("A")
-	rec, _ := n.e.book.Record(uint64(s.replica.Group))
+	rec, _ := n.e.catalog.Record(uint64(s.replica.Group))
 	var wg sync.WaitGroup
 	end := make(chan struct{})
 	wg.Go(func() {
@@ -171,7 +171,7 @@ func TestEveryoneSeesTheMoved(t *testing.T) {
 type apartFS struct{ vfs.FS }
 
 func (f apartFS) Rename(from, to string) error {
-	if dir := filepath.Dir(to); filepath.Base(dir) == layout.Parked && filepath.Dir(dir) != filepath.Dir(from) {
+	if dir := filepath.Dir(to); filepath.Base(dir) == layout.QuarantineDir && filepath.Dir(dir) != filepath.Dir(from) {
 		return &fs.PathError{Op: "rename", Path: to, Err: syscall.EXDEV}
 	}
 	return f.FS.Rename(from, to)
@@ -192,7 +192,7 @@ func TestParkOnAnotherFileSystem(t *testing.T) {
 		n := startNode(t, dir, func(o *Options) { o.FS = apartFS{vfs.OS} })
 		n.stop()
 		left := must(filepath.Glob(filepath.Join(dir, "streams", "*")))
-		file := must(filepath.Glob(filepath.Join(dir, "streams", layout.Parked, "notes.*", "f")))
+		file := must(filepath.Glob(filepath.Join(dir, "streams", layout.QuarantineDir, "notes.*", "f")))
 		if len(left) != 1 || len(file) != 1 {
 			t.Fatalf("there are %v, and parked %v", left, file)
 		}

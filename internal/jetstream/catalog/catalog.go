@@ -26,10 +26,10 @@ const (
 	prefixConsumerRecord = "consumer/"
 )
 
-// Book is the meta machine's state: which streams exist. What applying a
+// Catalog is the meta machine's state: which streams exist. What applying a
 // record changes in it is written to the meta database later, on a goroutine of
 // its own, and held by the log until then; nobody who commits waits for it.
-type Book struct {
+type Catalog struct {
 	saveMu sync.Mutex // one save at a time
 
 	mu      sync.Mutex
@@ -42,8 +42,8 @@ type Book struct {
 	// consumers are those with a state in their stream's store, by group and name.
 	consumers map[uint64]map[string]*Consumer
 	changed   map[consumerKey]struct{}
-	dying     map[uint64]Files    // deleted; nil values were deleted before this start
-	dead      map[uint64]struct{} // their directories are gone, the mark may go too
+	deleting  map[uint64]Files    // deleted; nil values were deleted before this start
+	removed   map[uint64]struct{} // their directories are gone, the mark may go too
 	orphans   orphans
 }
 
@@ -63,17 +63,17 @@ func (k consumerKey) String() string {
 	return prefixConsumerRecord + strconv.FormatUint(k.group, 10) + "/" + k.name
 }
 
-func NewBook() *Book {
-	return &Book{
+func New() *Catalog {
+	return &Catalog{
 		consumers: map[uint64]map[string]*Consumer{}, changed: map[consumerKey]struct{}{},
 		records: map[uint64]*Record{}, dirty: map[uint64]struct{}{},
-		dying: map[uint64]Files{}, dead: map[uint64]struct{}{},
+		deleting: map[uint64]Files{}, removed: map[uint64]struct{}{},
 		next: uint64(storage.MetaGroup) + 1,
 	}
 }
 
 // Load takes over what the meta database has. Nobody else uses the book yet.
-func (b *Book) Load(c *Contents) {
+func (b *Catalog) Load(c *Contents) {
 	b.next = max(b.next, c.Next, c.used+1)
 	b.applied = c.Applied
 	for i := range c.Records {
@@ -86,84 +86,84 @@ func (b *Book) Load(c *Contents) {
 }
 
 // Knows reports whether there is a stream of that group, or one that is being deleted.
-func (b *Book) Knows(group uint64) bool {
+func (b *Catalog) Knows(group uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	_, there := b.records[group]
-	_, dying := b.dying[group]
+	_, dying := b.deleting[group]
 	return there || dying
 }
 
 // Touch has a stream's record saved again.
-func (b *Book) Touch(group uint64) {
+func (b *Catalog) Touch(group uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.dirty[group] = struct{}{}
 }
 
 // Removed says that the files of a deleted stream are gone, so that its mark may go.
-func (b *Book) Removed(group uint64) {
+func (b *Catalog) Removed(group uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.dead[group] = struct{}{}
+	b.removed[group] = struct{}{}
 	b.next = max(b.next, group+1) // a group from Scratch may be unknown otherwise
 }
 
 // Pause keeps the book from being saved until Resume; for tests.
-func (b *Book) Pause() { b.saveMu.Lock() }
+func (b *Catalog) Pause() { b.saveMu.Lock() }
 
 // Resume ends Pause.
-func (b *Book) Resume() { b.saveMu.Unlock() }
+func (b *Catalog) Resume() { b.saveMu.Unlock() }
 
 // Used says that a group's number has been given to a stream.
-func (b *Book) Used(group uint64) {
+func (b *Catalog) Used(group uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.next = max(b.next, group+1)
 }
 
-// noted says that the record at lsn has been applied, and that the log has to
+// advance says that the record at lsn has been applied, and that the log has to
 // keep what follows from on until that is saved. The caller holds mu.
-func (b *Book) noted(lsn, from storage.LSN) {
+func (b *Catalog) advance(lsn, from storage.LSN) {
 	b.from = storage.Earlier(b.from, from)
 	b.applied = max(b.applied, lsn)
 }
 
 // Put takes a stream's record in, because of the record at lsn (0: none).
-func (b *Book) Put(r *Record, lsn storage.LSN) {
+func (b *Catalog) Put(r *Record, lsn storage.LSN) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.records[r.Group] = r
 	b.next = max(b.next, r.Group+1)
 	b.dirty[r.Group] = struct{}{}
-	b.noted(lsn, lsn)
+	b.advance(lsn, lsn)
 }
 
 // Remove takes a stream out, because of the record at lsn. Its files go once
 // the database no longer has it; up to then the log keeps its records from
 // the position held on (0: none), or the next start would miss some of them.
-func (b *Book) Remove(group uint64, s Files, lsn, held storage.LSN) {
+func (b *Catalog) Remove(group uint64, s Files, lsn, held storage.LSN) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.remove(group, s)
-	b.noted(lsn, storage.Earlier(lsn, held))
+	b.advance(lsn, storage.Earlier(lsn, held))
 }
 
-func (b *Book) remove(group uint64, s Files) {
+func (b *Catalog) remove(group uint64, s Files) {
 	if _, ok := b.records[group]; ok {
-		delete(b.dead, group) // of an unsaved Replace
+		delete(b.removed, group) // of an unsaved Replace
 		delete(b.records, group)
 		for name := range b.consumers[group] {
 			b.changed[consumerKey{group, name}] = struct{}{}
 		}
 		delete(b.consumers, group)
 		b.dirty[group] = struct{}{}
-		b.dying[group] = s
+		b.deleting[group] = s
 	}
 }
 
 // PutConsumer takes a consumer's record in, or out if r is nil.
-func (b *Book) PutConsumer(group uint64, name string, r *Consumer) {
+func (b *Catalog) PutConsumer(group uint64, name string, r *Consumer) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if _, ok := b.records[group]; !ok {
@@ -181,14 +181,14 @@ func (b *Book) PutConsumer(group uint64, name string, r *Consumer) {
 }
 
 // ConsumersOf returns the records of a stream's consumers.
-func (b *Book) ConsumersOf(group uint64) map[string]*Consumer {
+func (b *Catalog) ConsumersOf(group uint64) map[string]*Consumer {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return maps.Clone(b.consumers[group])
 }
 
 // Record returns a stream's record.
-func (b *Book) Record(group uint64) (*Record, bool) {
+func (b *Catalog) Record(group uint64) (*Record, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	r, ok := b.records[group]
@@ -198,7 +198,7 @@ func (b *Book) Record(group uint64) (*Record, bool) {
 // Holds returns the first record that the log has to keep for the meta machine
 // and for streams that the database does not know to be deleted; 0 if it needs
 // none.
-func (b *Book) Holds() storage.LSN {
+func (b *Catalog) Holds() storage.LSN {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return storage.Earlier(b.from, b.saving)
@@ -207,13 +207,13 @@ func (b *Book) Holds() storage.LSN {
 func deletedKey(g uint64) string { return prefixDeleted + strconv.FormatUint(g, 10) }
 
 // Close closes the files of streams that were deleted and are still there.
-func (b *Book) Close() error {
+func (b *Catalog) Close() error {
 	b.saveMu.Lock()
 	defer b.saveMu.Unlock()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	var errs []error
-	for _, s := range b.dying {
+	for _, s := range b.deleting {
 		if s != nil {
 			errs = append(errs, s.Close())
 		}
@@ -224,24 +224,24 @@ func (b *Book) Close() error {
 // Save writes what changed to the meta database, after which the log need not hold it
 // any more, and returns the deleted streams by group: their files may go now. sync is
 // called before, so that the database is not ahead of the log.
-func (b *Book) Save(meta *metadb.DB, sync func() error) (gone map[uint64]Files, err error) {
+func (b *Catalog) Save(meta *metadb.DB, sync func() error) (gone map[uint64]Files, err error) {
 	b.saveMu.Lock()
 	defer b.saveMu.Unlock()
 	b.mu.Lock()
-	if len(b.dirty) == 0 && len(b.changed) == 0 && len(b.dead) == 0 && b.from == 0 && !b.orphans.unsaved {
+	if len(b.dirty) == 0 && len(b.changed) == 0 && len(b.removed) == 0 && b.from == 0 && !b.orphans.unsaved {
 		b.mu.Unlock()
 		return nil, nil
 	}
-	dirty, dead, changed := b.dirty, b.dead, b.changed
+	dirty, dead, changed := b.dirty, b.removed, b.changed
 	b.changed = map[consumerKey]struct{}{}
 	b.saving, b.from = b.from, 0
-	b.dirty, b.dead = map[uint64]struct{}{}, map[uint64]struct{}{}
+	b.dirty, b.removed = map[uint64]struct{}{}, map[uint64]struct{}{}
 	gone = map[uint64]Files{}
 	var kvs []metadb.KV
 	for g := range dirty {
 		r, ok := b.records[g]
 		if !ok {
-			gone[g] = b.dying[g]
+			gone[g] = b.deleting[g]
 			kvs = append(kvs, metadb.KV{Key: Key(g)}, metadb.KV{Key: deletedKey(g), Value: []byte{}})
 			continue
 		}
@@ -283,7 +283,7 @@ func (b *Book) Save(meta *metadb.DB, sync func() error) (gone map[uint64]Files, 
 	defer b.mu.Unlock()
 	if err != nil { // all of it is still to be saved
 		maps.Copy(b.dirty, dirty)
-		maps.Copy(b.dead, dead)
+		maps.Copy(b.removed, dead)
 		maps.Copy(b.changed, changed)
 		b.orphans.unsaved = b.orphans.unsaved || erasure
 		b.from, b.saving = storage.Earlier(b.from, b.saving), 0
@@ -291,7 +291,7 @@ func (b *Book) Save(meta *metadb.DB, sync func() error) (gone map[uint64]Files, 
 	}
 	b.saving = 0
 	for g := range gone {
-		delete(b.dying, g)
+		delete(b.deleting, g)
 	}
 	return gone, nil
 }

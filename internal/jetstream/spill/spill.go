@@ -1,6 +1,6 @@
 // Package parked keeps records of the log beside the files of a stream that cannot apply
 // them for now, so that the log, which all streams share, does without them.
-package parked
+package spill
 
 import (
 	"bytes"
@@ -43,16 +43,16 @@ import (
 // damage tells which sequences it took. What cannot be read may also be what a
 // stop left of a record that was being added: the log still has it then.
 const (
-	FileName = "parked.log"
-	Magic    = "petiole parked\n"
-	Version  = 1
-	HeadSize = 20 // octets of the head, and of a record before its data
+	FileName   = "parked.log"
+	Magic      = "petiole parked\n"
+	Version    = 1
+	HeaderSize = 20 // octets of the head, and of a record before its data
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Head makes the head of a file of some version.
-func Head(version byte) []byte {
+// Header makes the head of a file of some version.
+func Header(version byte) []byte {
 	b := append([]byte(Magic), version)
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
@@ -60,9 +60,9 @@ func Head(version byte) []byte {
 // versionOf returns the version of a file that begins with b, of HeadSize octets
 // at least; false if they are damaged.
 func versionOf(b []byte) (version byte, ok bool) {
-	sum := HeadSize - 4
+	sum := HeaderSize - 4
 	version = b[sum-1]
-	return version, bytes.Equal(b[:HeadSize], Head(version))
+	return version, bytes.Equal(b[:HeaderSize], Header(version))
 }
 
 // Writer appends records to the file in a stream's directory, those that it
@@ -102,7 +102,7 @@ func (p *Writer) begin() error {
 		return nil
 	}, func(Gap) {})
 	if p.end = p.had; p.end == 0 {
-		p.buf = append(p.buf, Head(Version)...)
+		p.buf = append(p.buf, Header(Version)...)
 	}
 	return err
 }
@@ -191,7 +191,7 @@ func Scan(path string, fn func(r *wal.Record, sum uint32) error, lost func(Gap))
 	if err != nil {
 		return 0, err
 	}
-	at := HeadSize
+	at := HeaderSize
 	if len(b) < at {
 		return 0, nil // it was being made
 	}
@@ -204,7 +204,7 @@ func Scan(path string, fn func(r *wal.Record, sum uint32) error, lost func(Gap))
 	last, bad := storage.LSN(0), at // of the record before; where what cannot be read begins
 	miss := func(end int, next storage.LSN) {
 		if bad < end {
-			lost(Gap{int64(bad), last, next, uint64(max(1, (end-bad)/HeadSize))})
+			lost(Gap{int64(bad), last, next, uint64(max(1, (end-bad)/HeaderSize))})
 		}
 	}
 	for at < len(b) {
@@ -215,7 +215,7 @@ func Scan(path string, fn func(r *wal.Record, sum uint32) error, lost func(Gap))
 		}
 		r := wal.Record{
 			LSN: storage.LSN(binary.LittleEndian.Uint64(b[at+8:])), Last: binary.LittleEndian.Uint32(b[at+16:]),
-			Data: b[at+HeadSize : at+n : at+n],
+			Data: b[at+HeaderSize : at+n : at+n],
 		}
 		miss(at, r.LSN)
 		if err := fn(&r, binary.LittleEndian.Uint32(b[at+4:])); err != nil {
@@ -231,11 +231,11 @@ func Scan(path string, fn func(r *wal.Record, sum uint32) error, lost func(Gap))
 // record returns the length of the record that b begins with, and whether
 // there is one; last is the LSN of the one before, 0 if that is not known.
 func record(b []byte, last storage.LSN) (n int, ok bool) {
-	if len(b) < HeadSize {
+	if len(b) < HeaderSize {
 		return 0, false
 	}
 	data := int64(binary.LittleEndian.Uint32(b))
-	if data > int64(len(b)-HeadSize) || data > wal.MaxRecord {
+	if data > int64(len(b)-HeaderSize) || data > wal.MaxRecord {
 		return 0, false
 	}
 	// Most of what does not begin here need not be summed up.
@@ -243,6 +243,6 @@ func record(b []byte, last storage.LSN) (n int, ok bool) {
 	if lsn == 0 || last != 0 && (lsn > last+1<<32 || last > lsn+1<<32) {
 		return 0, false
 	}
-	n = HeadSize + int(data)
+	n = HeaderSize + int(data)
 	return n, crc32.Checksum(b[8:n], castagnoli) == binary.LittleEndian.Uint32(b[4:])
 }

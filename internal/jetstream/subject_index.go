@@ -9,20 +9,20 @@ import (
 	"petiole/internal/subject"
 )
 
-// claims keeps two streams of an account from taking the same subject. Its index holds all
+// subjectIndex keeps two streams of an account from taking the same subject. Its index holds all
 // subjects in use, and some that were given up. So a miss proves that a subject is free, and
 // only a hit needs a comparison with every stream. The admin's lock guards it.
-type claims struct {
+type subjectIndex struct {
 	index    *subject.Index[struct{}] // nil before the first claim
 	limit    int                      // the size at which the index is rebuilt
 	restores uint64                   // of the stream set when the index was built
 }
 
-// claimed is the form of a subject in the index. The account is encoded to make one token.
-func claimed(account, subj string) string { return hex.EncodeToString([]byte(account)) + "." + subj }
+// indexKey is the form of a subject in the index. The account is encoded to make one token.
+func indexKey(account, subj string) string { return hex.EncodeToString([]byte(account)) + "." + subj }
 
 // claim reports whether the stream may take the subjects, and notes them if so.
-func (c *claims) claim(set *streamSet, id catalog.ID, subjects []string) bool {
+func (c *subjectIndex) claim(set *streamSet, id catalog.ID, subjects []string) bool {
 	// A repair may bring an earlier configuration back.
 	if restores := set.restores.Load(); c.index == nil || c.index.Len() > c.limit || restores != c.restores {
 		c.index, c.restores = new(subject.Index[struct{}]), restores
@@ -31,7 +31,7 @@ func (c *claims) claim(set *streamSet, id catalog.ID, subjects []string) bool {
 		}
 		c.limit = 2 * c.index.Len()
 	}
-	if slices.ContainsFunc(subjects, func(s string) bool { return c.index.Overlaps(claimed(id.Account, s)) }) {
+	if slices.ContainsFunc(subjects, func(s string) bool { return c.index.Overlaps(indexKey(id.Account, s)) }) {
 		for other, taken := range set.subjects {
 			if other.Account == id.Account && other != id && requests.Overlap(taken, subjects) {
 				return false
@@ -42,8 +42,8 @@ func (c *claims) claim(set *streamSet, id catalog.ID, subjects []string) bool {
 	return true
 }
 
-func (c *claims) add(account string, subjects []string) {
+func (c *subjectIndex) add(account string, subjects []string) {
 	for _, s := range subjects {
-		_ = c.index.Insert(claimed(account, s), "", struct{}{}) // the subjects of streams are valid
+		_ = c.index.Insert(indexKey(account, s), "", struct{}{}) // the subjects of streams are valid
 	}
 }

@@ -5,8 +5,8 @@ import (
 
 	"petiole/internal/jetstream/command"
 	"petiole/internal/jetstream/loss"
-	"petiole/internal/jetstream/parked"
 	"petiole/internal/jetstream/space"
+	"petiole/internal/jetstream/spill"
 	"petiole/storage"
 	"petiole/storage/vfs"
 	"petiole/storage/wal"
@@ -19,25 +19,25 @@ func (r *Repairs) ParkBacklogs() error {
 		if !d.Quarantined() && !d.Waiting() || d.Holds() == 0 || !d.repairing.TryLock() {
 			continue
 		}
-		if err := r.parkIdle(d); err != nil {
+		if err := r.spillIdle(d); err != nil {
 			return fmt.Errorf("parking the log's records of stream %q: %w", d.Record.Name, err)
 		}
 	}
 	return nil
 }
 
-// parkIdle parks the backlog of a stream, if it is not repaired meanwhile, and ends its
+// spillIdle parks the backlog of a stream, if it is not repaired meanwhile, and ends its
 // repairing.
-func (r *Repairs) parkIdle(d *Stream) error {
+func (r *Repairs) spillIdle(d *Stream) error {
 	defer d.repairing.Unlock()
 	if !d.Quarantined() && !d.Waiting() {
 		return nil
 	}
-	return r.parkBacklog(d)
+	return r.spillBacklog(d)
 }
 
-// parkBacklog parks the records of a stream, if there is room. The caller holds d.repairing.
-func (r *Repairs) parkBacklog(d *Stream) error {
+// spillBacklog parks the records of a stream, if there is room. The caller holds d.repairing.
+func (r *Repairs) spillBacklog(d *Stream) error {
 	if NoRoomForFile(d.Cause) && !d.Quarantined() {
 		return nil // without its creation in the log, a start would report the file as lost
 	}
@@ -57,10 +57,10 @@ func (r *Repairs) parkBacklog(d *Stream) error {
 // those that follow. Where the log may have lost some, a Skip says how many sequences are to be
 // left out.
 func (r *Repairs) write(d *Stream, from, upTo storage.LSN, after []wal.Record) error {
-	w := &backlogWriter{Writer: parked.NewWriter(r.o.Dir.FS, r.o.Dir.Stream(d.Group())), group: d.Group()}
+	w := &backlogWriter{Writer: spill.NewWriter(r.o.Dir.FS, r.o.Dir.Stream(d.Group())), group: d.Group()}
 	if from <= upTo {
 		err := r.o.Records.Scan(d.Group(), from, upTo, func(l *wal.Lost) {
-			w.skip, w.at = w.skip+loss.MostMessages(l, &d.Record.Config), l.Last
+			w.skip, w.at = w.skip+loss.MaxMessages(l, &d.Record.Config), l.Last
 		}, w.add, func(*wal.Note) {})
 		if err != nil {
 			return w.Close(err)
@@ -79,7 +79,7 @@ func (r *Repairs) write(d *Stream, from, upTo storage.LSN, after []wal.Record) e
 
 // backlogWriter parks records, and what the log has lost between them.
 type backlogWriter struct {
-	*parked.Writer
+	*spill.Writer
 	group storage.GroupID
 	skip  uint64      // sequences that lost records may have had
 	at    storage.LSN // the last of those

@@ -16,9 +16,9 @@ func (d *disk) Free(string) (int64, error) { return d.free, nil }
 func TestClaims(t *testing.T) {
 	d := &disk{free: 1000 << 20}
 	s := New(Options{FS: d})
-	expect := func(what string, c *Claim, writtenMiB, moreMiB int64, fits bool) {
+	expect := func(what string, c *Reservation, writtenMiB, moreMiB int64, fits bool) {
 		t.Helper()
-		if err := c.Renew(writtenMiB<<20, moreMiB<<20); Missing(err) == fits {
+		if err := c.Renew(writtenMiB<<20, moreMiB<<20); IsFull(err) == fits {
 			t.Fatalf("%s: %v", what, err)
 		}
 	}
