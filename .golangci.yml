@@ -45,10 +45,9 @@ linters:
         - os.Remove
         - os.RemoveAll
         # Deadlines and goodbyes on a connection that may be gone already.
-        - (*github.com/quic-go/quic-go.Stream).SetReadDeadline
-        - (*github.com/quic-go/quic-go.Stream).SetWriteDeadline
-        - (*github.com/quic-go/quic-go.ReceiveStream).SetReadDeadline
-        - (*github.com/quic-go/quic-go.SendStream).SetWriteDeadline
+        - (petiole/sync/carrier.Lane).SetReadDeadline
+        - (petiole/sync/carrier.Lane).SetWriteDeadline
+        - (petiole/sync/carrier.ReceiveLane).SetReadDeadline
         - (*github.com/quic-go/quic-go.Conn).CloseWithError
     depguard:
       rules:

@@ -30,7 +30,7 @@ const module = "petiole"
 // package or one of its parents counts, so a new sub-package inherits its
 // parent's place.
 var layers = [][]string{
-	{"storage/vfs", "internal/simnet", "internal/bubble", "internal/lazy", "internal/pending", "internal/subject", "internal/secret", "internal/certs", "internal/escape", "internal/varint", "internal/fleet"},
+	{"storage/vfs", "internal/simnet", "internal/bubble", "internal/testwait", "internal/lazy", "internal/pending", "internal/subject", "internal/secret", "internal/certs", "internal/escape", "internal/varint", "internal/fleet"},
 	{"storage", "internal/wire", "internal/accounts", "internal/callout", "internal/invite"},
 	{"storage/wal", "storage/msgstore", "storage/memstore", "storage/metadb", "internal/resolver"},
 	{"internal/broker", "internal/config", "sync/frame", "testdata"},
@@ -57,7 +57,11 @@ var layers = [][]string{
 	{"internal/jetstream/tenant", "internal/jetstream/proposal"},
 	{"internal/jetstream/service"},
 	{"internal/jetstream"},
-	{"sync"},
+	{"sync/export", "sync/replay", "sync/carrier", "sync/internal", "internal/simnet/simcarrier"},
+	{"sync/auth", "sync/session"},
+	{"sync/transfer"},
+	{"sync/report"},
+	{"sync/link"},
 	{"hub", "internal/admin", "internal/monitor", "internal/operator", "internal/callout/caller"},
 	{"hub/meta", "hub/gateway"},
 	{"hub/cluster"},
@@ -79,6 +83,8 @@ var never = []struct{ from, to, why string }{
 	{"internal/jetstream/replica", "internal/jetstream/ordering", "a replica applies records and proposes none"},
 	{"internal/jetstream/replica", "internal/jetstream/lifecycle", "a replica starts no goroutines"},
 	{"internal/jetstream/service", "internal/jetstream/journal", "a service reaches the log only through ordering.Log"},
+	{"sync/session", "sync/auth", "a session runs the same for every login"},
+	{"sync/session", "sync/export", "services register with a session, which knows none of them"},
 	{"sync", "hub", "the edge links sync and must not carry the hub along"},
 	{"leaf", "hub", "what embeds an edge must not carry the hub along"},
 	{"internal", "hub", "shared wiring must not carry the hub into the edge"},
@@ -186,6 +192,17 @@ func TestImportsPointDown(t *testing.T) {
 				if under(from, n.from) && under(to, n.to) {
 					t.Errorf("%s imports %s: %s", p.ImportPath, imp, n.why)
 				}
+			}
+		}
+	}
+}
+
+// The rest of the link has to work on any carrier.
+func TestOnlyItsCarrierImportsQUIC(t *testing.T) {
+	for _, p := range packages(t) {
+		for _, imp := range p.Imports {
+			if under(imp, "github.com/quic-go/quic-go") && p.ImportPath != module+"/sync/carrier/quic" {
+				t.Errorf("%s imports %s: use sync/carrier", p.ImportPath, imp)
 			}
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"petiole/internal/cli"
 	"petiole/internal/config"
 	"petiole/internal/fleet"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // exportCommand groups what concerns exports.
@@ -29,12 +29,12 @@ func exportCommand(f *cli.Flags) *cobra.Command {
 }
 
 // hasStream reports whether the running edge has the stream of an export.
-func hasStream(js *admin.JetStream, e *link.ExportStatus) bool {
+func hasStream(js *admin.JetStream, e *transfer.ExportStatus) bool {
 	return js != nil && slices.ContainsFunc(js.Streams, func(s admin.Stream) bool { return s.Account == e.Account && s.Name == e.Stream })
 }
 
 // exportNote says why an export does not proceed now, if it does not.
-func exportNote(st *admin.Status, e *link.ExportStatus) string {
+func exportNote(st *admin.Status, e *transfer.ExportStatus) string {
 	switch {
 	case e.Retired && !e.Failing:
 		return "no longer exported"
@@ -78,7 +78,7 @@ func exportList(f *cli.Flags) *cobra.Command {
 			if st.Program != config.Edge.String() {
 				return app.Exit(app.ExitUnavailable, fmt.Errorf("no edge answers there but a %s, which has no exports: say where the edge runs with -c or -sd; `%s status` shows what the edges bring", st.Program, st.Program))
 			}
-			exports := []link.ExportStatus{}
+			exports := []transfer.ExportStatus{}
 			if st.Hub != nil {
 				exports = append(exports, st.Hub.Exports...)
 			}

@@ -5,6 +5,7 @@ import (
 
 	"petiole/internal/admin"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // TestExportNote: an export tells what holds it up now, not what did before.
@@ -13,17 +14,17 @@ func TestExportNote(t *testing.T) {
 	for name, c := range map[string]struct {
 		js        *admin.JetStream
 		connected bool
-		e         link.ExportStatus
+		e         transfer.ExportStatus
 		want      string
 	}{
-		"at work":       {js, true, link.ExportStatus{Active: true, LastError: "gone"}, "-"},
-		"failing":       {js, true, link.ExportStatus{Failing: true, LastError: "gone"}, "gone"},
-		"key is lost":   {js, false, link.ExportStatus{Failing: true, LastError: "key"}, "key"},
-		"hub stopped":   {js, false, link.ExportStatus{LastError: "gone"}, "the hub is not connected, see edge status"},
-		"no stream":     {nil, true, link.ExportStatus{}, "no such stream here yet"},
-		"another's":     {js, true, link.ExportStatus{Account: "LINE"}, "no such stream here yet"},
-		"about to ask":  {js, true, link.ExportStatus{LastError: "gone"}, "-"},
-		"never reached": {js, false, link.ExportStatus{}, "the hub is not connected, see edge status"},
+		"at work":       {js, true, transfer.ExportStatus{Active: true, LastError: "gone"}, "-"},
+		"failing":       {js, true, transfer.ExportStatus{Failing: true, LastError: "gone"}, "gone"},
+		"key is lost":   {js, false, transfer.ExportStatus{Failing: true, LastError: "key"}, "key"},
+		"hub stopped":   {js, false, transfer.ExportStatus{LastError: "gone"}, "the hub is not connected, see edge status"},
+		"no stream":     {nil, true, transfer.ExportStatus{}, "no such stream here yet"},
+		"another's":     {js, true, transfer.ExportStatus{Account: "LINE"}, "no such stream here yet"},
+		"about to ask":  {js, true, transfer.ExportStatus{LastError: "gone"}, "-"},
+		"never reached": {js, false, transfer.ExportStatus{}, "the hub is not connected, see edge status"},
 	} {
 		c.e.Stream = "READINGS"
 		st := &admin.Status{JetStream: c.js, Hub: &link.EdgeStatus{Connected: c.connected}}

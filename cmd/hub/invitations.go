@@ -20,7 +20,7 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/config"
 	"petiole/internal/invite"
-	"petiole/sync/link"
+	"petiole/sync/auth"
 )
 
 // invitation is what `hub invite` and `hub edges replace` ask of the running hub.
@@ -196,7 +196,7 @@ func (i *invitation) expandRights(name string) devices.Rights {
 func completeRights(r *devices.Rights) {
 	r.Streams = slices.Clone(r.Streams)
 	for _, x := range r.Exports {
-		if !(&link.Identity{Streams: r.Streams}).MayWrite(x.To) {
+		if !(&auth.Identity{Streams: r.Streams}).MayWrite(x.To) {
 			r.Streams = append(r.Streams, x.To)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"petiole/internal/admin"
 	"petiole/internal/app"
 	"petiole/internal/monitor"
+	"petiole/sync/auth"
 	"petiole/sync/link"
 )
 
@@ -39,7 +40,7 @@ func startLink(n *app.Node) (app.Link, error) {
 	}
 	lc := node.LinkConfig(c, n.Broker)
 	lc.Clustered = clusterNode(n) != nil
-	var credentials func(context.Context, *link.Pass) (*link.Grant, error)
+	var credentials func(context.Context, *auth.Pass) (*auth.Grant, error)
 	if c.Operator != nil {
 		credentials = node.EdgeLogin(n.Broker)
 	}
@@ -60,7 +61,7 @@ func startLink(n *app.Node) (app.Link, error) {
 		Limits:     n.EdgeLimits,
 		CountOlder: countOlder,
 		Observe:    n.ObserveEdge,
-		Answer:     n.AnswerEdge,
+		Respond:    n.AnswerEdge,
 		Software:   app.Version,
 		Log:        n.Log,
 	})

@@ -23,8 +23,10 @@ import (
 	"petiole/internal/operator"
 	"petiole/internal/operator/optest"
 	"petiole/internal/resolver"
+	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // patience is how long tests wait for what is to happen anyway.
@@ -163,7 +165,7 @@ func TestEdgeOfAnOperator(t *testing.T) {
 	}
 	defer p.js.Close()
 	l, err := link.NewHub(link.HubOptions{
-		Config: link.HubConfig{Listen: "127.0.0.1:0", Name: "hub", TLS: link.ServerTLS{Dir: store}},
+		Config: link.HubConfig{Listen: "127.0.0.1:0", Name: "hub", TLS: auth.ServerTLS{Dir: store}},
 		Sink:   ingest.New(ingest.Options{Engine: p.js}),
 		Login:  node.EdgeLogin(p.hub), Admit: node.AdmitEdge(p.js, func(string) {}),
 	})
@@ -188,15 +190,15 @@ func TestEdgeOfAnOperator(t *testing.T) {
 	}
 	defer js.Close()
 	states := export.Meta(js.Meta())
-	device, err := link.LoadDevice(store, states, nil)
+	device, err := auth.LoadDevice(store, states, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	edge, err := link.NewEdge(link.EdgeOptions{
 		Device: device, Sources: export.Engine(js), States: states,
 		Config: link.EdgeConfig{
-			URLs: []string{"quic://" + l.Addr().String()}, Auth: link.Auth{Credentials: user.Creds()}, TLS: link.ClientTLS{Pinned: l.Fingerprint()},
-			Exports: []link.Export{{Stream: "READINGS", To: "PLANT"}, {Stream: "SALES"}},
+			URLs: []string{"quic://" + l.Addr().String()}, Auth: auth.Login{Credentials: user.Creds()}, TLS: auth.ClientTLS{Pinned: l.Fingerprint()},
+			Exports: []transfer.Export{{Stream: "READINGS", To: "PLANT"}, {Stream: "SALES"}},
 			Timing:  link.Timing{RetryMin: 100 * time.Millisecond, RetryMax: time.Second},
 		},
 	})

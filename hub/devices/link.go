@@ -3,24 +3,24 @@ package devices
 import (
 	"encoding/json"
 
+	"petiole/sync/auth"
 	"petiole/sync/frame"
-	"petiole/sync/link"
 )
 
 // Edges returns the book as the hub's end of the links asks it.
-func (b *Book) Edges() link.Devices { return edges{b} }
+func (b *Book) Edges() auth.Devices { return edges{b} }
 
 type edges struct{ b *Book }
 
-// Find implements [link.Devices].
-func (e edges) Find(key string) (*link.Invited, error) {
+// Find implements [auth.Devices].
+func (e edges) Find(key string) (*auth.Invited, error) {
 	d, err := e.b.Find(key)
 	if d == nil { // it may have joined at another node just now
 		current := e.b.catchUp()
 		switch d, err = e.b.Find(key); {
 		case d != nil || current:
 		case err == nil:
-			return nil, link.ErrIsolated
+			return nil, frame.ErrIsolated
 		default: // not final: the edge has to ask the other nodes
 			return nil, &frame.Error{Code: frame.CodeBusy, Text: "this node reaches no majority of its cluster; as far as it knows, " + err.Error()}
 		}
@@ -28,10 +28,10 @@ func (e edges) Find(key string) (*link.Invited, error) {
 	if d == nil || err != nil {
 		return nil, err
 	}
-	return &link.Invited{Name: d.Name, Account: d.Account, Streams: d.Streams, Exports: d.Exports}, nil
+	return &auth.Invited{Name: d.Name, Account: d.Account, Streams: d.Streams, Exports: d.Exports}, nil
 }
 
-// Join implements [link.Devices].
+// Join implements [auth.Devices].
 func (e edges) Join(key, secret string) ([]byte, error) {
 	w, err := e.b.Join(key, secret)
 	if err != nil {

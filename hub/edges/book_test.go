@@ -19,8 +19,9 @@ import (
 	"petiole/internal/fleet"
 	engine "petiole/internal/jetstream"
 	"petiole/storage"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // patience bounds waits that are expected to succeed.
@@ -363,7 +364,7 @@ func TestKey(t *testing.T) {
 
 type anySink struct{}
 
-func (anySink) Open(context.Context, *link.Identity, *frame.Offer) (link.Target, error) {
+func (anySink) Open(context.Context, *auth.Identity, *frame.Offer) (transfer.Target, error) {
 	return nil, nil
 }
 

@@ -12,8 +12,9 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // Bucket is the name of the key-value bucket, in each account whose streams edges fill. Where
@@ -160,12 +161,12 @@ func later(a, b time.Time) time.Time {
 }
 
 // Guard returns a sink that lets edges export to all streams but the bucket.
-func Guard(s link.Sink) link.Sink { return guard{s} }
+func Guard(s transfer.Sink) transfer.Sink { return guard{s} }
 
-type guard struct{ link.Sink }
+type guard struct{ transfer.Sink }
 
-// Open implements [link.Sink].
-func (g guard) Open(ctx context.Context, id *link.Identity, o *frame.Offer) (link.Target, error) {
+// Open implements [transfer.Sink].
+func (g guard) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
 	if o.To == Stream {
 		return nil, &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf("stream %q is written by the hub alone: export to another one", Stream)}
 	}

@@ -10,9 +10,11 @@ import (
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/storage"
+	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // tenants has a node's accounts A and B have JetStream.
@@ -21,13 +23,13 @@ func tenants(o *engine.Options) { o.Accounts = map[string]engine.AccountLimits{"
 // startTenantsHub starts a hub at which the user named fills the streams of the account.
 func startTenantsHub(t *testing.T, n *node, users map[string]string) *hub {
 	t.Helper()
-	c := link.HubConfig{Listen: "127.0.0.1:0", Name: "hub", TLS: link.ServerTLS{Dir: n.dir}, Timing: timing}
+	c := link.HubConfig{Listen: "127.0.0.1:0", Name: "hub", TLS: auth.ServerTLS{Dir: n.dir}, Timing: timing}
 	for name, account := range users {
-		c.Users = append(c.Users, link.User{Name: name, Password: "pw", Account: account, Streams: []string{"*"}})
+		c.Users = append(c.Users, auth.User{Name: name, Password: "pw", Account: account, Streams: []string{"*"}})
 	}
 	l, err := link.NewHub(link.HubOptions{
 		Config: c, Sink: ingest.New(ingest.Options{Engine: n.engine}),
-		Admit: func(id *link.Identity) error {
+		Admit: func(id *auth.Identity) error {
 			if id.Account == "" || n.engine.Serves(id.Account) {
 				return nil
 			}
@@ -45,17 +47,17 @@ func startTenantsHub(t *testing.T, n *node, users map[string]string) *hub {
 }
 
 // startUser starts an edge that logs in as user.
-func startUser(t testing.TB, n *node, h *hub, user string, exports ...link.Export) *link.Edge {
+func startUser(t testing.TB, n *node, h *hub, user string, exports ...transfer.Export) *link.Edge {
 	t.Helper()
-	device, err := link.LoadDevice(n.dir, nil, nil)
+	device, err := auth.LoadDevice(n.dir, nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	e, err := link.NewEdge(link.EdgeOptions{
 		Device: device, Sources: export.Engine(n.engine), States: export.Meta(n.engine.Meta()),
 		Config: link.EdgeConfig{
-			URLs: []string{"quic://" + h.link.Addr().String()}, Auth: link.Auth{User: user, Password: "pw"},
-			TLS: link.ClientTLS{Pinned: h.link.Fingerprint()}, Exports: exports, Timing: timing,
+			URLs: []string{"quic://" + h.link.Addr().String()}, Auth: auth.Login{User: user, Password: "pw"},
+			TLS: auth.ClientTLS{Pinned: h.link.Fingerprint()}, Exports: exports, Timing: timing,
 		},
 	})
 	if err != nil {
@@ -112,8 +114,8 @@ func TestStreamsOfOneName(t *testing.T) {
 		fill(t, one, account, 100*(i+1))
 	}
 	fill(t, two, "A", 50)
-	startUser(t, one, h, "a", link.Export{Stream: "READINGS"}, link.Export{Account: "A", Stream: "READINGS", To: "OF_A"}, link.Export{Account: "B", Stream: "READINGS", To: "OF_B"})
-	startUser(t, two, h, "b", link.Export{Account: "A", Stream: "READINGS"})
+	startUser(t, one, h, "a", transfer.Export{Stream: "READINGS"}, transfer.Export{Account: "A", Stream: "READINGS", To: "OF_A"}, transfer.Export{Account: "B", Stream: "READINGS", To: "OF_B"})
+	startUser(t, two, h, "b", transfer.Export{Account: "A", Stream: "READINGS"})
 	checkFilled(t, h, "A", "READINGS", "$G", 100)
 	checkFilled(t, h, "A", "OF_A", "A", 200)
 	checkFilled(t, h, "A", "OF_B", "B", 300)
@@ -131,7 +133,7 @@ func TestLoginMovesToAnotherAccount(t *testing.T) {
 	total := 0
 	for _, account := range []string{"A", "B", "A", "", "B"} {
 		h := startTenantsHub(t, n, map[string]string{"plant": account})
-		e := startUser(t, edge, h, "plant", link.Export{Stream: "READINGS"})
+		e := startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS"})
 		fill(t, edge, "$G", 100)
 		total += 100
 		if account == "" {
@@ -154,7 +156,7 @@ func TestAccountRemovedMeanwhile(t *testing.T) {
 	h := startTenantsHub(t, n, map[string]string{"plant": "A"})
 	const all = 30_000
 	fill(t, edge, "$G", all)
-	e := startUser(t, edge, h, "plant", link.Export{Stream: "READINGS"})
+	e := startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS"})
 	for range 3 {
 		had := e.Status().Exports[0].Through
 		until(t, "replaying", func() bool { return e.Status().Exports[0].Through > had || had == all })
@@ -181,7 +183,7 @@ func TestAccountIsFull(t *testing.T) {
 	h := startTenantsHub(t, n, map[string]string{"plant": "A", "office": "B"})
 	const all = 5000
 	fill(t, edge, "$G", all)
-	e := startUser(t, edge, h, "plant", link.Export{Stream: "READINGS"})
+	e := startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS"})
 	until(t, "the cause in the status", func() bool {
 		return strings.Contains(e.Status().Exports[0].LastError, `"A/READINGS" of the hub takes no more, its account has as much as it may`)
 	})
@@ -193,7 +195,7 @@ func TestAccountIsFull(t *testing.T) {
 	if err := e.Close(); err != nil {
 		t.Error(err)
 	}
-	e = startUser(t, edge, h, "plant", link.Export{Stream: "READINGS", To: "SECOND"})
+	e = startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS", To: "SECOND"})
 	until(t, "the cause in the status", func() bool {
 		return strings.Contains(e.Status().Exports[0].LastError, "raise the account's max_streams")
 	})
@@ -211,7 +213,7 @@ func TestStreamAsLargeAsItsAccount(t *testing.T) {
 	}
 	h := startTenantsHub(t, n, map[string]string{"plant": "A"})
 	fill(t, edge, "$G", 5000)
-	e := startUser(t, edge, h, "plant", link.Export{Stream: "READINGS"})
+	e := startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS"})
 	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 5000 })
 	if st := readable(t, s).DurableState(); st.Last != 5000 || st.Bytes > limit {
 		t.Errorf("%+v", st)

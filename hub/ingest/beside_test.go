@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/ingest"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // An export that waits for room in a full stream of the hub holds up no other, however
@@ -36,7 +36,7 @@ func TestFullStreamHoldsUpNoOther(t *testing.T) {
 	if _, err := hjs.CreateStream(ctx, jetstream.StreamConfig{Name: "PLANT", Subjects: []string{"unused"}, MaxMsgs: 1, Discard: jetstream.DiscardNew}); err != nil {
 		t.Fatal(err)
 	}
-	l := startEdge(t, edge, h, link.Export{Stream: "JOBS", To: "PLANT"}, link.Export{Stream: "READINGS", To: "PLANT2"})
+	l := startEdge(t, edge, h, transfer.Export{Stream: "JOBS", To: "PLANT"}, transfer.Export{Stream: "READINGS", To: "PLANT2"})
 	until(t, "the stream is full", through(l, 1))
 	until(t, "the line is full of jobs", func() bool { return l.Status().Exports[0].InFlight >= 256<<10 })
 	for i := range 100 {
@@ -62,7 +62,7 @@ func TestFullAfterRepair(t *testing.T) {
 		t.Fatal(err)
 	}
 	publish(t, js, 1, 200)
-	l := startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"})
+	l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
 	until(t, "the stream is full", func() bool { return through(l, 200)() && last(h, "PLANT") == 200 })
 	if err := h.engine.Checkpoint(); err != nil {
 		t.Fatal(err)

@@ -13,8 +13,9 @@ import (
 	"petiole/hub/ingest"
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // A bucket arrives as a bucket, under its own name or another, and is read with what
@@ -37,7 +38,7 @@ func TestBucketArrivesAsBucket(t *testing.T) {
 			if _, err := kv.PutString(ctx, "gone", "x"); err != nil {
 				t.Fatal(err)
 			}
-			l := startEdge(t, edge, h, link.Export{Stream: "KV_cfg", To: "KV_" + name})
+			l := startEdge(t, edge, h, transfer.Export{Stream: "KV_cfg", To: "KV_" + name})
 			until(t, "acknowledged", through(l, 3))
 			at, err := hjs.KeyValue(ctx, name)
 			if err != nil {
@@ -89,7 +90,7 @@ func TestObjectStoreArrivesAsObjectStore(t *testing.T) {
 			if _, err := store.PutBytes(ctx, "bread", content); err != nil {
 				t.Fatal(err)
 			}
-			l := startEdge(t, edge, h, link.Export{Stream: "OBJ_files", To: "OBJ_" + name})
+			l := startEdge(t, edge, h, transfer.Export{Stream: "OBJ_files", To: "OBJ_" + name})
 			until(t, "acknowledged", func() bool { x := l.Status().Exports[0]; return x.Last > 0 && x.Through == x.Last })
 			at, err := hjs.ObjectStore(ctx, name)
 			if err != nil {
@@ -116,7 +117,7 @@ func TestBucketOfBeforeIsAdopted(t *testing.T) {
 			t.Fatal(err)
 		}
 		uid := frame.UID{9}
-		id := &link.Identity{EdgeID: "E", Streams: []string{"*"}}
+		id := &auth.Identity{EdgeID: "E", Streams: []string{"*"}}
 		target, err := ingest.New(ingest.Options{Engine: n.engine}).Open(t.Context(), id, &frame.Offer{ID: 1, Stream: "KV_cfg", To: name, UID: uid})
 		if err != nil {
 			t.Fatal(err)
@@ -165,7 +166,7 @@ func TestObjectsGetThePrefix(t *testing.T) {
 		must(t, err)
 		_, err = store.PutString(ctx, "draft", shop)
 		must(t, err)
-		l := startEdge(t, edge, h, link.Export{Stream: "OBJ_files", Prefix: shop})
+		l := startEdge(t, edge, h, transfer.Export{Stream: "OBJ_files", Prefix: shop})
 		delivered := func() bool { x := l.Status().Exports[0]; return x.Last > 0 && x.Through == x.Last }
 		until(t, "acknowledged", delivered)
 		if shop == "south" {
@@ -198,7 +199,7 @@ func TestLinksFollowARenamedStore(t *testing.T) {
 	must(t, err)
 	_, err = store.AddLink(ctx, "latest", report)
 	must(t, err)
-	l := startEdge(t, edge, h, link.Export{Stream: "OBJ_files", To: "OBJ_plain"}, link.Export{Stream: "OBJ_files", To: "OBJ_all", Prefix: "north"})
+	l := startEdge(t, edge, h, transfer.Export{Stream: "OBJ_files", To: "OBJ_plain"}, transfer.Export{Stream: "OBJ_files", To: "OBJ_all", Prefix: "north"})
 	until(t, "acknowledged", func() bool { x := l.Status().Exports; return x[0].Through == 3 && x[1].Through == 3 })
 	for bucket, name := range map[string]string{"plain": "latest", "all": "north.latest"} {
 		at, err := connect(t, h.node).ObjectStore(ctx, bucket)

@@ -10,7 +10,6 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/sync/frame"
-	"petiole/sync/link"
 )
 
 // Cluster is what a Sink needs of a hub with several nodes.
@@ -80,7 +79,7 @@ func (s *Sink) route(ctx context.Context, r *request, from string) (writer, erro
 	case ctx.Err() != nil:
 		return nil, context.Cause(ctx)
 	case s.o.Cluster.Isolated():
-		return nil, link.ErrIsolated
+		return nil, frame.ErrIsolated
 	}
 	return nil, &frame.Error{Code: frame.CodeStorage, RetryAfter: 1, Text: fmt.Sprintf(
 		"stream %q of the hub has no leader: start the nodes that hold it; `hub status` names them", r.label())}

@@ -21,6 +21,7 @@ import (
 	"petiole/storage/metadb"
 	"petiole/sync/export"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 func must(t *testing.T, err error) {
@@ -70,14 +71,14 @@ func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 	lazy := timing
 	lazy.RetryMin = time.Hour // the streams hear late of acknowledgements
 	for name, c := range map[string]struct {
-		export link.Export
+		export transfer.Export
 		own    *jetstream.StreamConfig
 	}{
-		"capture stream":  {export: link.Export{Subjects: []string{"a.*"}}},
-		"with a keep":     {export: link.Export{Subjects: []string{"a.*"}, Keep: time.Hour}},
-		"client's stream": {link.Export{Subjects: []string{"a.*"}}, &jetstream.StreamConfig{}},
-		"interest":        {link.Export{Stream: "OWN"}, &jetstream.StreamConfig{Retention: jetstream.InterestPolicy}},
-		"work queue":      {link.Export{Stream: "OWN"}, &jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy}},
+		"capture stream":  {export: transfer.Export{Subjects: []string{"a.*"}}},
+		"with a keep":     {export: transfer.Export{Subjects: []string{"a.*"}, Keep: time.Hour}},
+		"client's stream": {transfer.Export{Subjects: []string{"a.*"}}, &jetstream.StreamConfig{}},
+		"interest":        {transfer.Export{Stream: "OWN"}, &jetstream.StreamConfig{Retention: jetstream.InterestPolicy}},
+		"work queue":      {transfer.Export{Stream: "OWN"}, &jetstream.StreamConfig{Retention: jetstream.WorkQueuePolicy}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -109,7 +110,9 @@ func TestRenameSendsOnlyTheBacklog(t *testing.T) {
 func TestStrandedBacklogWaits(t *testing.T) {
 	t.Parallel()
 	edge, h, js, _ := pair(t, nil)
-	by := func(to string, subjects ...string) link.Export { return link.Export{Subjects: subjects, To: to} }
+	by := func(to string, subjects ...string) transfer.Export {
+		return transfer.Export{Subjects: subjects, To: to}
+	}
 	must(t, configured(t, edge, h, timing, by("PLANT_A", "a.>")).Close())
 	send(t, js, "a.b.1 a.c.1 a.b.2 a.d")
 
@@ -141,7 +144,7 @@ func TestClientTakesCapturedSubjects(t *testing.T) {
 				_, err := js.CreateStream(t.Context(), cfg)
 				must(t, err)
 			}
-			l := configured(t, edge, h, timing, link.Export{Subjects: []string{"pos.>"}, To: "PLANT"})
+			l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"pos.>"}, To: "PLANT"})
 			send(t, js, "pos.first")
 			taken := make(chan struct{})
 			var sent [3]int
@@ -224,12 +227,12 @@ func TestMergeBehindThePositionIsCounted(t *testing.T) {
 	edge, h, js, _ := pair(t, nil)
 	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a", "b"}})
 	must(t, err)
-	l := configured(t, edge, h, timing, link.Export{Subjects: []string{"a"}, To: "PLANT"}, link.Export{Subjects: []string{"b"}, To: "DENIED"})
+	l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a"}, To: "PLANT"}, transfer.Export{Subjects: []string{"b"}, To: "DENIED"})
 	send(t, js, "b b a")
 	counted(t, l, 1, 2, 0)
 	must(t, l.Close())
 	send(t, js, "b")
-	l = configured(t, edge, h, timing, link.Export{Subjects: []string{"a", "b"}, To: "PLANT"})
+	l = configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a", "b"}, To: "PLANT"})
 	counted(t, l, 2, 0, 2)
 }
 
@@ -237,7 +240,7 @@ func TestMergeBehindThePositionIsCounted(t *testing.T) {
 func TestFormerCaptureRefillsTheHub(t *testing.T) {
 	t.Parallel()
 	edge, h, js, _ := pair(t, nil)
-	l := configured(t, edge, h, timing, link.Export{Subjects: []string{"a.*"}, To: "PLANT", Keep: time.Hour})
+	l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a.*"}, To: "PLANT", Keep: time.Hour})
 	send(t, js, "a.1 a.2")
 	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*"}})
 	must(t, err)
@@ -262,14 +265,14 @@ func TestSplitSendsOnlyTheBacklog(t *testing.T) {
 	edge, h, js, _ := pair(t, nil)
 	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a.*", "b.*"}})
 	must(t, err)
-	l := configured(t, edge, h, lazy, link.Export{Subjects: []string{"a.*", "b.*"}, To: "PLANT_A"})
+	l := configured(t, edge, h, lazy, transfer.Export{Subjects: []string{"a.*", "b.*"}, To: "PLANT_A"})
 	send(t, js, "a.1 b.1")
 	until(t, "acknowledged", through(l, 2))
 	send(t, js, "b.2")
 	until(t, "acknowledged", through(l, 3))
 	must(t, l.Close())
 	send(t, js, "a.3 b.3")
-	l = configured(t, edge, h, timing, link.Export{Subjects: []string{"a.*"}, To: "PLANT_A"}, link.Export{Subjects: []string{"b.*"}, To: "PLANT_B"})
+	l = configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a.*"}, To: "PLANT_A"}, transfer.Export{Subjects: []string{"b.*"}, To: "PLANT_B"})
 	arrive(t, h, "PLANT_A", "a.1 b.1 b.2 a.3")
 	arrive(t, h, "PLANT_B", "b.3")
 	counted(t, l, 5, 0, 0)
@@ -280,7 +283,7 @@ func TestSplitSendsOnlyTheBacklog(t *testing.T) {
 func TestReleaseAfterUpgradeIsNoLoss(t *testing.T) {
 	t.Parallel()
 	edge, h, js, _ := pair(t, nil)
-	x := link.Export{Subjects: []string{"a.*"}, To: "PLANT", Keep: time.Hour}
+	x := transfer.Export{Subjects: []string{"a.*"}, To: "PLANT", Keep: time.Hour}
 	l := configured(t, edge, h, timing, x)
 	send(t, js, "a.1 a.2 a.3")
 	until(t, "acknowledged", through(l, 3))
@@ -312,7 +315,9 @@ func TestMovedSubjectKeepsItsBacklog(t *testing.T) {
 	edge, h, js, _ := pair(t, nil)
 	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a", "b", "c"}, Retention: jetstream.InterestPolicy})
 	must(t, err)
-	by := func(to string, subjects ...string) link.Export { return link.Export{Subjects: subjects, To: to} }
+	by := func(to string, subjects ...string) transfer.Export {
+		return transfer.Export{Subjects: subjects, To: to}
+	}
 	must(t, configured(t, edge, h, timing, by("PLANT_A", "a", "b"), by("PLANT_B", "c")).Close())
 	send(t, js, "a b c")
 	l := configured(t, edge, h, timing, by("PLANT_A", "a"), by("PLANT_B", "b", "c"))
@@ -326,14 +331,14 @@ func TestMergeWithAQuietExport(t *testing.T) {
 	edge, h, js, _ := pair(t, nil)
 	_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OWN", Subjects: []string{"a", "b"}})
 	must(t, err)
-	l := configured(t, edge, h, timing, link.Export{Subjects: []string{"a"}, To: "PLANT_A"}, link.Export{Subjects: []string{"b"}, To: "PLANT_B"})
+	l := configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a"}, To: "PLANT_A"}, transfer.Export{Subjects: []string{"b"}, To: "PLANT_B"})
 	send(t, js, "a")
 	counted(t, l, 1, 0, 0)
 	send(t, js, "b b")
 	counted(t, l, 3, 0, 0)
 	must(t, l.Close())
 	send(t, js, "a b")
-	l = configured(t, edge, h, timing, link.Export{Subjects: []string{"a", "b"}, To: "PLANT_C"})
+	l = configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a", "b"}, To: "PLANT_C"})
 	arrive(t, h, "PLANT_C", "a b")
 	counted(t, l, 2, 0, 0)
 }

@@ -11,8 +11,9 @@ import (
 
 	"petiole/internal/accounts"
 	"petiole/internal/jetstream/command"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // exportKey names an export.
@@ -32,7 +33,7 @@ type request struct {
 	IfOwn string `json:"if_own,omitempty"`
 }
 
-func newRequest(id *link.Identity, o *frame.Offer) *request {
+func newRequest(id *auth.Identity, o *frame.Offer) *request {
 	r := &request{exportKey: exportKey{cmp.Or(id.Account, accounts.Global), id.EdgeID, o.To, o.UID}, Name: id.Name, Invited: id.Invited()}
 	if !id.Names(o.To) {
 		r.IfOwn = fmt.Sprintf("stream %q holds messages of the hub's own, which user %q does not reach by a wildcard: %s, or export to another one",
@@ -46,9 +47,9 @@ func (r *request) label() string { return accounts.Label(r.Account, r.To) }
 
 // writer stores an export's commands: a target on this node, or a relayed one.
 type writer interface {
-	link.Ender
+	transfer.Ender
 	Position() (frame.Position, bool)
-	// write is like [link.Target.Ingest]. It may change in, and keeps nothing of it.
+	// write is like [transfer.Target.Ingest]. It may change in, and keeps nothing of it.
 	write(in *command.Ingest, done func(frame.Position, error)) error
 }
 
@@ -66,10 +67,10 @@ func newOpened(ctx context.Context, req *request) opened {
 	return opened{req: req, ctx: ctx, end: end}
 }
 
-// Position implements link.Target.
+// Position implements transfer.Target.
 func (o *opened) Position() (frame.Position, bool) { return o.pos, o.known }
 
-// OnEnd implements link.Ender.
+// OnEnd implements transfer.Ender.
 func (o *opened) OnEnd(ctx context.Context, fn func(error)) {
 	context.AfterFunc(o.ctx, func() {
 		if ctx.Err() == nil {
@@ -78,7 +79,7 @@ func (o *opened) OnEnd(ctx context.Context, fn func(error)) {
 	})
 }
 
-// export implements [link.Target] on the edge's node: it turns batches into commands.
+// export implements [transfer.Target] on the edge's node: it turns batches into commands.
 type export struct {
 	writer
 	req     *request
@@ -88,7 +89,7 @@ type export struct {
 	ahead   bool // the edge's clock was found to be ahead
 }
 
-// Ingest implements link.Target. The context of Open bounds it.
+// Ingest implements transfer.Target. The context of Open bounds it.
 func (x *export) Ingest(_ context.Context, b *frame.Batch, done func(frame.Position, error)) error {
 	in := commands.Get().(*command.Ingest)
 	defer release(in)
@@ -99,7 +100,7 @@ func (x *export) Ingest(_ context.Context, b *frame.Batch, done func(frame.Posit
 	return x.write(in, done)
 }
 
-// Close implements link.Target.
+// Close implements transfer.Target.
 func (x *export) Close() {}
 
 // sizeOf returns what a command takes of a budget.

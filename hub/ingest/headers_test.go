@@ -9,8 +9,8 @@ import (
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/storage"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
-	"petiole/sync/link"
 )
 
 // The hub drops the Petiole-* headers of an edge's clients. Its position keeps the edge's chain,
@@ -34,7 +34,7 @@ func TestReservedHeaders(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		target, err := sink.Open(t.Context(), &link.Identity{EdgeID: "E", Streams: []string{name}}, &frame.Offer{ID: 1, To: name, UID: uid})
+		target, err := sink.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{name}}, &frame.Offer{ID: 1, To: name, UID: uid})
 		if err != nil {
 			t.Fatal(err)
 		}

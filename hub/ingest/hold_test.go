@@ -14,7 +14,7 @@ import (
 
 	engine "petiole/internal/jetstream"
 	"petiole/sync/export"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // Where consumers decide what a stream keeps, a message goes when they and the hub have it:
@@ -26,7 +26,7 @@ func TestHubIsOneMoreConsumer(t *testing.T) {
 			ctx, dir := context.Background(), t.TempDir()
 			edge, h := startNode(t, filepath.Join(dir, "edge")), startHub(t, filepath.Join(dir, "hub"), "127.0.0.1:0", nil)
 			addr := h.link.Addr().String()
-			to := link.Export{Stream: "READINGS", To: "PLANT"}
+			to := transfer.Export{Stream: "READINGS", To: "PLANT"}
 			js := connect(t, edge)
 			if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}, Retention: retention}); err != nil {
 				t.Fatal(err)
@@ -116,7 +116,7 @@ func TestReplacedIsNotDropped(t *testing.T) {
 	if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "RING", Subjects: []string{"ring"}, MaxMsgs: 1}); err != nil {
 		t.Fatal(err)
 	}
-	l := startEdge(t, edge, h, link.Export{Stream: "KV_a", To: "KV_a"}, link.Export{Stream: "RING", To: "PLANT"})
+	l := startEdge(t, edge, h, transfer.Export{Stream: "KV_a", To: "KV_a"}, transfer.Export{Stream: "RING", To: "PLANT"})
 	until(t, "both are exported", func() bool { st := l.Status().Exports; return st[0].Active && st[1].Active })
 	outage(t, h, l)
 	for range 3 {
@@ -140,14 +140,14 @@ func TestFullEdge(t *testing.T) {
 	t.Parallel()
 	edge, h, js, _ := pair(t, nil)
 	ctx := context.Background()
-	var exports []link.Export
+	var exports []transfer.Export
 	for name, full := range map[string]export.OnFull{"A": export.Reject, "B": export.DropOldest} {
 		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: []string{name}, MaxMsgs: 10}); err != nil {
 			t.Fatal(err)
 		}
-		exports = append(exports, link.Export{Stream: name, To: "PLANT_" + name, OnFull: full})
+		exports = append(exports, transfer.Export{Stream: name, To: "PLANT_" + name, OnFull: full})
 	}
-	slices.SortFunc(exports, func(a, b link.Export) int { return int(a.Stream[0]) - int(b.Stream[0]) })
+	slices.SortFunc(exports, func(a, b transfer.Export) int { return int(a.Stream[0]) - int(b.Stream[0]) })
 	addr := h.link.Addr().String()
 	l := startEdge(t, edge, h, exports...)
 	a, _ := edge.engine.Stream("A")
@@ -203,7 +203,7 @@ func TestBacklogInMemoryIsLost(t *testing.T) {
 	if _, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}, Storage: jetstream.MemoryStorage}); err != nil {
 		t.Fatal(err)
 	}
-	to := link.Export{Stream: "READINGS", To: "PLANT"}
+	to := transfer.Export{Stream: "READINGS", To: "PLANT"}
 	l := startEdge(t, edge, h, to)
 	publish(t, js, 1, 5)
 	until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 5 })

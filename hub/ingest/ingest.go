@@ -24,8 +24,9 @@ import (
 
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // Defaults of Options, in bytes.
@@ -57,7 +58,7 @@ type Options struct {
 	Log      *slog.Logger
 }
 
-// Sink implements link.Sink.
+// Sink implements transfer.Sink.
 type Sink struct {
 	o     Options
 	log   *slog.Logger
@@ -78,7 +79,7 @@ type Sink struct {
 	open   map[string]map[*target]struct{} // exports in use, by edge
 }
 
-var _ link.Sink = (*Sink)(nil)
+var _ transfer.Sink = (*Sink)(nil)
 
 // New returns a sink on the engine.
 func New(o Options) *Sink {
@@ -100,9 +101,9 @@ func New(o Options) *Sink {
 	return s
 }
 
-// Open implements link.Sink. Which streams an edge may write is in its
+// Open implements transfer.Sink. Which streams an edge may write is in its
 // identity.
-func (s *Sink) Open(ctx context.Context, id *link.Identity, o *frame.Offer) (link.Target, error) {
+func (s *Sink) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
 	if !id.MayWrite(o.To) {
 		return nil, &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
 			"user %q may not write stream %q of the hub: %s", id.User, o.To, id.Remedy(o.To))}
@@ -121,7 +122,7 @@ func (s *Sink) Open(ctx context.Context, id *link.Identity, o *frame.Offer) (lin
 	default:
 		err = api.ErrNotEnabledForAccount
 	}
-	if errors.Is(err, link.ErrIsolated) {
+	if errors.Is(err, frame.ErrIsolated) {
 		return nil, err
 	}
 	if err != nil {

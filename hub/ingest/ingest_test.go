@@ -22,8 +22,10 @@ import (
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/storage"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // patience is how long tests wait for what is to happen anyway: however busy the
@@ -90,8 +92,8 @@ func startHub(t testing.TB, dir, listen string, mod func(*ingest.Options), mods 
 	conf := link.HubOptions{
 		Sink: ingest.New(o), Log: o.Log,
 		Config: link.HubConfig{
-			Listen: listen, Name: "hub", TLS: link.ServerTLS{Dir: dir}, Timing: timing,
-			Users: []link.User{{Name: "edge", Password: "pw", Streams: []string{"PLANT*", "KV_*", "OBJ_*"}}},
+			Listen: listen, Name: "hub", TLS: auth.ServerTLS{Dir: dir}, Timing: timing,
+			Users: []auth.User{{Name: "edge", Password: "pw", Streams: []string{"PLANT*", "KV_*", "OBJ_*"}}},
 		},
 	}
 	for end := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
@@ -115,7 +117,7 @@ func (h *hub) stop() {
 	h.node.stop()
 }
 
-func startEdge(t testing.TB, n *node, h *hub, exports ...link.Export) *link.Edge {
+func startEdge(t testing.TB, n *node, h *hub, exports ...transfer.Export) *link.Edge {
 	t.Helper()
 	return startUser(t, n, h, "edge", exports...)
 }
@@ -213,7 +215,7 @@ func TestEdgeToHub(t *testing.T) {
 	js := connect(t, edge)
 	ctx := context.Background()
 	// The link comes up before the stream exists.
-	l := startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"})
+	l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
 	until(t, "connected", func() bool { return l.Status().Connected })
 	if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}}); err != nil {
 		t.Fatal(err)
@@ -246,7 +248,7 @@ func TestEdgeToHub(t *testing.T) {
 	edge.stop()
 	edge = startNode(t, edge.dir)
 	js = connect(t, edge)
-	l = startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"})
+	l = startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
 	publish(t, js, 5001, 500)
 	until(t, "acknowledged", func() bool {
 		x := l.Status().Exports[0]
@@ -269,14 +271,14 @@ func TestGapsReachTheHub(t *testing.T) {
 		t.Fatal(err)
 	}
 	publish(t, js, 1, 50)
-	l := startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"})
+	l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
 	until(t, "replayed", through(l, 50))
 	l.Close()
 	publish(t, js, 51, 150) // 200 in all, the last hundred are held
 	if err := s.DeleteMsg(ctx, 150); err != nil {
 		t.Fatal(err)
 	}
-	l = startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"})
+	l = startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
 	until(t, "acknowledged", func() bool { return l.Status().Exports[0].Through == 200 })
 	st, _ := h.engine.Stream("PLANT")
 	es, _ := edge.engine.Stream("READINGS")
@@ -295,7 +297,7 @@ func TestOpenRefuses(t *testing.T) {
 	if _, err := n.engine.EnsureStream(api.StreamConfig{Name: "MIRROR", Replicas: 1, Metadata: map[string]string{engine.MetaIngest: "true"}}); err != nil {
 		t.Fatal(err)
 	}
-	id := &link.Identity{EdgeID: "E", User: "u", Streams: []string{"A*", "MIRROR", "bad name"}}
+	id := &auth.Identity{EdgeID: "E", User: "u", Streams: []string{"A*", "MIRROR", "bad name"}}
 	for _, c := range []struct {
 		to   string
 		o    ingest.Options
@@ -340,7 +342,7 @@ func TestFullStreamIsToldAndDrainsLater(t *testing.T) {
 		t.Fatal(err)
 	}
 	publish(t, js, 1, 150)
-	l := startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"})
+	l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
 	until(t, "the cause in the status", func() bool {
 		return strings.Contains(l.Status().Exports[0].LastError, "is full: raise its limits")
 	})
@@ -368,7 +370,7 @@ func TestStreamDeletedAtTheHub(t *testing.T) {
 	if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}}); err != nil {
 		t.Fatal(err)
 	}
-	l := startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"})
+	l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
 	publish(t, js, 1, 100)
 	until(t, "replayed", func() bool { return l.Status().Exports[0].Through == 100 })
 	if err := connect(t, h.node).DeleteStream(ctx, "PLANT"); err != nil {
@@ -394,7 +396,7 @@ func TestBudget(t *testing.T) {
 		t.Fatal(err)
 	}
 	publish(t, js, 1, 5000)
-	startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT1"}, link.Export{Stream: "READINGS", To: "PLANT2"})
+	startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT1"}, transfer.Export{Stream: "READINGS", To: "PLANT2"})
 	until(t, "replayed", func() bool { return last(h, "PLANT1") == 5000 && last(h, "PLANT2") == 5000 })
 	check(t, h, "PLANT1", 5000)
 	check(t, h, "PLANT2", 5000)
@@ -415,7 +417,7 @@ func TestExportToInterestStream(t *testing.T) {
 	if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"readings.>"}}); err != nil {
 		t.Fatal(err)
 	}
-	startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"})
+	startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
 	publish(t, js, 1, 30)
 	until(t, "replayed", func() bool { return last(h, "PLANT") == 30 })
 	st, _ := h.engine.Stream("PLANT")
@@ -433,7 +435,7 @@ func TestExportToInterestStream(t *testing.T) {
 }
 
 // take has a target take a batch, and returns what the batch aliased.
-func take(t *testing.T, target link.Target, b *frame.Builder) weak.Pointer[byte] {
+func take(t *testing.T, target transfer.Target, b *frame.Builder) weak.Pointer[byte] {
 	t.Helper()
 	var batch frame.Batch
 	typ, content, err := frame.NewReader(bytes.NewReader(b.AppendFrames(nil, false)), 4<<20).Next(nil)
@@ -456,7 +458,7 @@ func TestIdleExportKeepsNothing(t *testing.T) {
 	h := startHub(t, t.TempDir(), "127.0.0.1:0", nil)
 	sink := ingest.New(ingest.Options{Engine: h.engine})
 	uid := frame.UID{9}
-	target, err := sink.Open(t.Context(), &link.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{ID: 1, Stream: "S", To: "PLANT", UID: uid})
+	target, err := sink.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{ID: 1, Stream: "S", To: "PLANT", UID: uid})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -475,7 +477,7 @@ func TestIdleExportKeepsNothing(t *testing.T) {
 func TestClockAhead(t *testing.T) {
 	h := startHub(t, t.TempDir(), "127.0.0.1:0", nil)
 	sink := ingest.New(ingest.Options{Engine: h.engine})
-	id := &link.Identity{EdgeID: "E", Streams: []string{"*"}}
+	id := &auth.Identity{EdgeID: "E", Streams: []string{"*"}}
 	uid := frame.UID{9}
 	target, err := sink.Open(t.Context(), id, &frame.Offer{ID: 1, Stream: "S", To: "PLANT", UID: uid})
 	if err != nil {
@@ -514,7 +516,7 @@ func TestPositionIsDurable(t *testing.T) {
 	}
 	t.Cleanup(func() { e.Close() })
 	sink := ingest.New(ingest.Options{Engine: e})
-	id := &link.Identity{EdgeID: "E", Streams: []string{"*"}}
+	id := &auth.Identity{EdgeID: "E", Streams: []string{"*"}}
 	uid := frame.UID{9}
 	offer := &frame.Offer{ID: 1, Stream: "S", To: "PLANT", UID: uid}
 	target, err := sink.Open(t.Context(), id, offer)

@@ -8,15 +8,15 @@ import (
 
 	"petiole/internal/jetstream/command"
 	"petiole/internal/subject"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
-	"petiole/sync/link"
 )
 
 // maxPrefix bounds what goes before subjects, in octets.
 const maxPrefix = 255
 
 // markOf returns what is added to the messages of an export, as its edge wants it.
-func markOf(id *link.Identity, o *frame.Offer) (k command.Annotation, err error) {
+func markOf(id *auth.Identity, o *frame.Offer) (k command.Annotation, err error) {
 	if o.Prefix != "" && (len(o.Prefix) > maxPrefix || !subject.ValidLiteral(o.Prefix)) {
 		return k, &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf("prefix %q cannot begin a subject: change it in the export", o.Prefix)}
 	}

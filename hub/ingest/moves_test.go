@@ -13,12 +13,14 @@ import (
 
 	engine "petiole/internal/jetstream"
 	"petiole/storage"
+	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // configured starts an edge's link as a configuration file with these exports does.
-func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...link.Export) *link.Edge {
+func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...transfer.Export) *link.Edge {
 	t.Helper()
 	var choices []export.Choice
 	for i := range exports {
@@ -27,7 +29,7 @@ func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...li
 		}
 	}
 	named := func(_, stream, to string) bool {
-		return slices.ContainsFunc(exports, func(x link.Export) bool { return x.Stream == stream && x.To == to })
+		return slices.ContainsFunc(exports, func(x transfer.Export) bool { return x.Stream == stream && x.To == to })
 	}
 	log := slog.New(slog.DiscardHandler)
 	for _, x := range exports {
@@ -36,7 +38,7 @@ func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...li
 		}
 	}
 	export.Settle(n.engine, choices, named, log)
-	var parts []link.Export
+	var parts []transfer.Export
 	for _, x := range exports {
 		c, bySubject := x.Choice()
 		if !bySubject {
@@ -47,15 +49,15 @@ func configured(t *testing.T, n *node, h *hub, timing link.Timing, exports ...li
 			parts = append(parts, x)
 		}
 	}
-	device, err := link.LoadDevice(n.dir, nil, nil)
+	device, err := auth.LoadDevice(n.dir, nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	e, err := link.NewEdge(link.EdgeOptions{
 		Device: device, Sources: export.Choosing(n.engine, choices, named), States: export.Meta(n.engine.Meta()),
 		Config: link.EdgeConfig{
-			URLs: []string{"quic://" + h.link.Addr().String()}, Auth: link.Auth{User: "edge", Password: "pw"},
-			TLS: link.ClientTLS{Pinned: h.link.Fingerprint()}, Exports: parts, Timing: timing,
+			URLs: []string{"quic://" + h.link.Addr().String()}, Auth: auth.Login{User: "edge", Password: "pw"},
+			TLS: auth.ClientTLS{Pinned: h.link.Fingerprint()}, Exports: parts, Timing: timing,
 		},
 	})
 	if err != nil {
@@ -79,36 +81,38 @@ func subjectsOf(n *node, name string) string {
 // wherever these are now, and nothing is captured that no export wants any more.
 func TestExportMoves(t *testing.T) {
 	t.Parallel()
-	by := func(to string, subjects ...string) link.Export { return link.Export{Subjects: subjects, To: to} }
+	by := func(to string, subjects ...string) transfer.Export {
+		return transfer.Export{Subjects: subjects, To: to}
+	}
 	for name, c := range map[string]struct {
-		before, after []link.Export
+		before, after []transfer.Export
 		own           []string // subjects of a stream of the user's own, made between
 		publish       [2]string
 		want          map[string]string // by the hub's stream
 		ends          string            // no stream takes that any more
 	}{
 		"to a stream of one's own": {
-			before: []link.Export{by("PLANT_A", "a.>")}, after: []link.Export{by("PLANT_A", "b.>")}, own: []string{"b.>"},
+			before: []transfer.Export{by("PLANT_A", "a.>")}, after: []transfer.Export{by("PLANT_A", "b.>")}, own: []string{"b.>"},
 			publish: [2]string{"a.1 a.2", "b.1 b.2"}, want: map[string]string{"PLANT_A": "a.1 a.2 b.1 b.2"}, ends: "a.1",
 		},
 		"crosswise": {
-			before: []link.Export{by("PLANT_A", "a.>"), by("PLANT_B", "b.>")}, after: []link.Export{by("PLANT_A", "b.>"), by("PLANT_B", "a.>")},
+			before: []transfer.Export{by("PLANT_A", "a.>"), by("PLANT_B", "b.>")}, after: []transfer.Export{by("PLANT_A", "b.>"), by("PLANT_B", "a.>")},
 			publish: [2]string{"a.1 b.1", "a.2 b.2"}, want: map[string]string{"PLANT_A": "a.1 b.2", "PLANT_B": "b.1 a.2"},
 		},
 		"in two": {
-			before: []link.Export{by("PLANT_A", "a.>")}, after: []link.Export{by("PLANT_B", "a.b"), by("PLANT_A", "a.c")},
+			before: []transfer.Export{by("PLANT_A", "a.>")}, after: []transfer.Export{by("PLANT_B", "a.b"), by("PLANT_A", "a.c")},
 			publish: [2]string{"a.b a.c", "a.b a.c"}, want: map[string]string{"PLANT_A": "a.b a.c a.c", "PLANT_B": "a.b"}, ends: "a.d",
 		},
 		"into one": {
-			before: []link.Export{by("PLANT_A", "a"), by("PLANT_B", "b")}, after: []link.Export{by("PLANT_A", "a", "b")},
+			before: []transfer.Export{by("PLANT_A", "a"), by("PLANT_B", "b")}, after: []transfer.Export{by("PLANT_A", "a", "b")},
 			publish: [2]string{"b b a", "a b"}, want: map[string]string{"PLANT_A": "b b a a b"},
 		},
 		"renamed": {
-			before: []link.Export{by("PLANT_A", "a.>")}, after: []link.Export{by("PLANT_B", "a.>")},
+			before: []transfer.Export{by("PLANT_A", "a.>")}, after: []transfer.Export{by("PLANT_B", "a.>")},
 			publish: [2]string{"a.1", "a.2"}, want: map[string]string{"PLANT_B": "a.1 a.2"},
 		},
 		"to two heirs": {
-			before: []link.Export{by("PLANT_A", "a.>")}, after: []link.Export{by("PLANT_B", "a.b"), by("PLANT_C", "a.c")},
+			before: []transfer.Export{by("PLANT_A", "a.>")}, after: []transfer.Export{by("PLANT_B", "a.b"), by("PLANT_C", "a.c")},
 			publish: [2]string{"a.b a.c a.b", "a.c"}, want: map[string]string{"PLANT_B": "a.b a.b", "PLANT_C": "a.c a.c"}, ends: "a.d",
 		},
 	} {
@@ -173,7 +177,7 @@ func TestSettleHolds(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			x := link.Export{To: "PLANT"}
+			x := transfer.Export{To: "PLANT"}
 			for _, s := range c.starts {
 				x.Subjects = strings.Fields(s.subjects)
 				choice, _ := x.Choice()
@@ -205,7 +209,7 @@ func TestStreamLosesSubjects(t *testing.T) {
 	if _, err := js.CreateStream(ctx, cfg); err != nil {
 		t.Fatal(err)
 	}
-	configured(t, edge, h, timing, link.Export{Subjects: []string{"a"}, To: "PLANT"})
+	configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a"}, To: "PLANT"})
 	h.stop()
 	publish := func() {
 		t.Helper()
@@ -229,7 +233,7 @@ func TestHeldFromTheStart(t *testing.T) {
 	t.Parallel()
 	edge, h, js, _ := pair(t, nil)
 	ctx, addr := context.Background(), h.link.Addr().String()
-	l := startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"}, link.Export{Stream: "LATER", To: "PLANT_LATER"})
+	l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"}, transfer.Export{Stream: "LATER", To: "PLANT_LATER"})
 	const rounds = 20
 	for range rounds {
 		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "READINGS", Subjects: []string{"r"}, Retention: jetstream.InterestPolicy}); err != nil {
@@ -284,7 +288,7 @@ func TestQueueHasRoomAtOnce(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	configured(t, edge, h, slow, link.Export{Stream: "WORK", To: "PLANT"})
+	configured(t, edge, h, slow, transfer.Export{Stream: "WORK", To: "PLANT"})
 	s, _ := edge.engine.Stream("WORK")
 	until(t, "the stream to keep messages for the hub", func() bool { return len(s.Holds()) == 1 })
 	for range 7 {
@@ -300,12 +304,12 @@ func TestNamedHoldFollowsExport(t *testing.T) {
 		t.Fatal(err)
 	}
 	own, _ := edge.engine.Stream("OWN")
-	l := configured(t, edge, h, timing, link.Export{Stream: "OWN", To: "PLANT", OnFull: export.Reject})
+	l := configured(t, edge, h, timing, transfer.Export{Stream: "OWN", To: "PLANT", OnFull: export.Reject})
 	if len(own.Holds()) != 1 {
 		t.Error("the link has started, and the stream holds nothing for it")
 	}
 	l.Close()
-	configured(t, edge, h, timing, link.Export{Stream: "OWN", To: "PLANT", OnFull: export.DropOldest})
+	configured(t, edge, h, timing, transfer.Export{Stream: "OWN", To: "PLANT", OnFull: export.DropOldest})
 	for i := range uint64(3) {
 		if _, err := js.Publish(t.Context(), "a", nil); err != nil {
 			t.Fatalf("the former on_full still counts: %v", err)

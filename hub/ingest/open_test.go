@@ -10,8 +10,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/hub/ingest"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // A wildcard lets an edge into streams that edges fill, and into new ones. What the
@@ -31,8 +32,8 @@ func TestWildcardSparesTheHubsOwn(t *testing.T) {
 		}
 	}
 	sink := ingest.New(ingest.Options{Engine: n.engine})
-	open := func(stream string, may ...string) (link.Target, error) {
-		return sink.Open(ctx, &link.Identity{EdgeID: "E", User: "u", Streams: may}, &frame.Offer{ID: 1, To: stream, UID: frame.UID{9}})
+	open := func(stream string, may ...string) (transfer.Target, error) {
+		return sink.Open(ctx, &auth.Identity{EdgeID: "E", User: "u", Streams: may}, &frame.Offer{ID: 1, To: stream, UID: frame.UID{9}})
 	}
 	target, err := open("FILLED", "*")
 	if err != nil {
@@ -80,7 +81,7 @@ func TestWildcardSparesTheHubsOwn(t *testing.T) {
 		take(t, target, &b)
 	}
 	for stream, denied := range map[string]bool{"KV_own": true, "FILLED": true, "FRESH": false} {
-		_, err := sink.Open(ctx, &link.Identity{EdgeID: "OTHER", Streams: []string{"*"}}, &frame.Offer{ID: 1, To: stream})
+		_, err := sink.Open(ctx, &auth.Identity{EdgeID: "OTHER", Streams: []string{"*"}}, &frame.Offer{ID: 1, To: stream})
 		if (err != nil) != denied {
 			t.Errorf("%s by another edge: %v, want denied %v", stream, err, denied)
 		}
@@ -100,7 +101,7 @@ func TestWildcardRefusalIsSaid(t *testing.T) {
 		}
 		publish(t, js, 1, 3)
 	}
-	l := startEdge(t, edge, h, link.Export{Stream: "PLANT"})
+	l := startEdge(t, edge, h, transfer.Export{Stream: "PLANT"})
 	until(t, "the cause in the edge's status", func() bool {
 		return strings.Contains(l.Status().Exports[0].LastError, "name it in the streams of this user")
 	})

@@ -8,7 +8,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/internal/storagetool"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // backup copies the store of a stopped node into a file.
@@ -36,7 +36,7 @@ func restore(t *testing.T, from, dir string) {
 func TestRestoredEdge(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "backup.tar.zst")
-	to := link.Export{Stream: "READINGS", To: "PLANT"}
+	to := transfer.Export{Stream: "READINGS", To: "PLANT"}
 	edge := startNode(t, filepath.Join(dir, "edge"))
 	h := startHub(t, filepath.Join(dir, "hub"), "127.0.0.1:0", nil)
 	js := connect(t, edge)
@@ -76,7 +76,7 @@ func TestRestoredEdge(t *testing.T) {
 func TestRestoredHub(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "backup.tar.zst")
-	to := link.Export{Stream: "READINGS", To: "PLANT"}
+	to := transfer.Export{Stream: "READINGS", To: "PLANT"}
 	edge := startNode(t, filepath.Join(dir, "edge"))
 	h := startHub(t, filepath.Join(dir, "hub"), "127.0.0.1:0", nil)
 	js := connect(t, edge)

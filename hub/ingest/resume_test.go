@@ -15,6 +15,7 @@ import (
 	"petiole/hub/ingest"
 	"petiole/storage"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // put publishes messages of which every fourth replaces the one before.
@@ -74,7 +75,7 @@ func inStep(t *testing.T, l *link.Edge, n *node) {
 	})
 }
 
-var kvToPlant = link.Export{Stream: "KV", To: "PLANT"}
+var kvToPlant = transfer.Export{Stream: "KV", To: "PLANT"}
 
 // An edge is restored, and has taken more messages than the hub had got since the
 // copy was made before it meets the hub again. Whatever removes messages from its

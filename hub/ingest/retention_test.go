@@ -14,7 +14,7 @@ import (
 	engine "petiole/internal/jetstream"
 	"petiole/storage/vfs"
 	"petiole/sync/export"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // smallDisk reports the room of a disk that holds only a store.
@@ -67,7 +67,7 @@ func TestKeptCopiesGiveWay(t *testing.T) {
 			js := connect(t, edge)
 			_, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OTHER", Subjects: []string{"other"}})
 			must(t, err)
-			l := configured(t, edge, h, lazy, link.Export{Subjects: []string{"pos"}, To: "PLANT", Keep: time.Hour})
+			l := configured(t, edge, h, lazy, transfer.Export{Subjects: []string{"pos"}, To: "PLANT", Keep: time.Hour})
 			data := make([]byte, c.size)
 			for i := range uint64(c.msgs) {
 				_, err := js.Publish(t.Context(), "pos", data)
@@ -130,7 +130,7 @@ func TestKeepOnClientsStream(t *testing.T) {
 			cfg.Name, cfg.Subjects = "OWN", []string{"a"}
 			_, err := js.CreateStream(t.Context(), cfg)
 			must(t, err)
-			configured(t, edge, h, timing, link.Export{Subjects: []string{"a"}, To: "PLANT", Keep: time.Second, Outbox: true})
+			configured(t, edge, h, timing, transfer.Export{Subjects: []string{"a"}, To: "PLANT", Keep: time.Second, Outbox: true})
 			began := time.Now()
 			send(t, js, "a a")
 			arrive(t, h, "PLANT", "a a")
@@ -150,7 +150,7 @@ func TestOutbox(t *testing.T) {
 	edge, h, js, _ := pair(t, nil)
 	queue, err := js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "WORK", Subjects: []string{"w.*"}, Retention: jetstream.WorkQueuePolicy})
 	must(t, err)
-	x := link.Export{Stream: "WORK", To: "PLANT"}
+	x := transfer.Export{Stream: "WORK", To: "PLANT"}
 	l := configured(t, edge, h, timing, x)
 	send(t, js, strings.Repeat("w.a ", 29)+"w.b")
 	work, _ := edge.engine.Stream("WORK")

@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // How fast an outage of half a million messages drains, from one engine to
@@ -40,7 +40,7 @@ func TestRigDrain(t *testing.T) {
 	s, _ := edge.engine.Stream("READINGS")
 	until(t, "published", func() bool { return s.DurableState().Last == n })
 	start := time.Now()
-	l := startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"})
+	l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
 	until(t, "drained", func() bool { return l.Status().Exports[0].Through == n })
 	took := time.Since(start)
 	t.Logf("%d messages of 128 B in %v: %.0f/s", n, took, n/took.Seconds())

@@ -14,8 +14,10 @@ import (
 	engine "petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
 	"petiole/storage"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // pair is an edge and a hub with a client of each.
@@ -59,7 +61,7 @@ func TestSmallQueue(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			l := startEdge(t, edge, h, link.Export{Stream: "JOBS", To: "PLANT"})
+			l := startEdge(t, edge, h, transfer.Export{Stream: "JOBS", To: "PLANT"})
 			for i := range 100 {
 				m, err := cons.Next(jetstream.FetchMaxWait(patience))
 				if err != nil {
@@ -90,13 +92,13 @@ func TestFullStreamsBesideEachOther(t *testing.T) {
 		t.Fatal(err)
 	}
 	publish(t, js, 1, 30)
-	var exports []link.Export
+	var exports []transfer.Export
 	for i := range 3 {
 		name := fmt.Sprint("PLANT", i)
 		if _, err := hjs.CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: []string{"unused" + name}, MaxMsgs: 10, Discard: jetstream.DiscardNew}); err != nil {
 			t.Fatal(err)
 		}
-		exports = append(exports, link.Export{Stream: "READINGS", To: name})
+		exports = append(exports, transfer.Export{Stream: "READINGS", To: name})
 	}
 	l := startEdge(t, edge, h, exports...)
 	until(t, "all are told", func() bool {
@@ -149,7 +151,7 @@ func TestRejectedAreLost(t *testing.T) {
 	if err := s.DeleteMsg(ctx, 3); err != nil {
 		t.Fatal(err)
 	}
-	until(t, "acknowledged", through(startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"}), 5))
+	until(t, "acknowledged", through(startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"}), 5))
 	if x := h.link.Fleet(time.Now())[0].Exports[0]; x.Lost != 2 || x.Rejected != 2 {
 		t.Errorf("%+v, want 2 lost and rejected", x)
 	}
@@ -174,7 +176,7 @@ func TestRepublished(t *testing.T) {
 	if err := hjs.Conn().Flush(); err != nil {
 		t.Fatal(err)
 	}
-	startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"})
+	startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
 	publish(t, js, 1, 9)
 	for i := range 9 {
 		m, err := sub.NextMsg(patience)
@@ -196,7 +198,7 @@ func TestDeletedAtTheHubWhileIdle(t *testing.T) {
 		t.Fatal(err)
 	}
 	publish(t, js, 1, 50)
-	l := startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"})
+	l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
 	until(t, "replayed", through(l, 50))
 	if err := hjs.DeleteStream(ctx, "PLANT"); err != nil {
 		t.Fatal(err)
@@ -220,7 +222,7 @@ func TestQuietExportBesideManyLives(t *testing.T) {
 		t.Fatal(err)
 	}
 	publish(t, js, 1, 10)
-	l := startEdge(t, edge, h, link.Export{Stream: "QUIET", To: "PLANT"}, link.Export{Stream: "DAY", To: "PLANT"})
+	l := startEdge(t, edge, h, transfer.Export{Stream: "QUIET", To: "PLANT"}, transfer.Export{Stream: "DAY", To: "PLANT"})
 	until(t, "quiet one", through(l, 10))
 	for i := range 257 {
 		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "DAY", Subjects: []string{"day"}, Storage: jetstream.MemoryStorage}); err != nil {
@@ -235,7 +237,7 @@ func TestQuietExportBesideManyLives(t *testing.T) {
 		}
 	}
 	l.Close()
-	l = startEdge(t, edge, h, link.Export{Stream: "QUIET", To: "PLANT"})
+	l = startEdge(t, edge, h, transfer.Export{Stream: "QUIET", To: "PLANT"})
 	publish(t, js, 11, 1)
 	until(t, "acknowledged", through(l, 11))
 	st, _ := h.engine.Stream("PLANT")
@@ -262,7 +264,7 @@ func TestSealedWhileFull(t *testing.T) {
 	}
 	sink := ingest.New(ingest.Options{Engine: n.engine, Patience: time.Millisecond})
 	uid := frame.UID{9}
-	target, err := sink.Open(t.Context(), &link.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{ID: 1, Stream: "S", To: "S", UID: uid})
+	target, err := sink.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{ID: 1, Stream: "S", To: "S", UID: uid})
 	if err != nil {
 		t.Fatal(err)
 	}

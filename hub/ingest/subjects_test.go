@@ -9,7 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"petiole/storage"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // Messages whose subjects look like patterns are stored and reach the hub like others,
@@ -25,7 +25,7 @@ func TestSubjectsWithWildcards(t *testing.T) {
 			t.Fatalf("message %d: %+v, %v", i+1, m, err)
 		}
 	}
-	l := startEdge(t, edge, h, link.Export{Stream: "READINGS", To: "PLANT"})
+	l := startEdge(t, edge, h, transfer.Export{Stream: "READINGS", To: "PLANT"})
 	until(t, "acknowledged", through(l, uint64(len(subjects))))
 	s, _ := h.engine.Stream("PLANT")
 	var got []string

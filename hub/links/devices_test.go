@@ -19,6 +19,7 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/jetstream/api"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 )
@@ -33,7 +34,7 @@ func invitation(name string) devices.Request {
 func join(b *devices.Book, i devices.Invited) func(*link.EdgeOptions) {
 	device := must(nkeys.CreateUser())
 	must(b.Join(must(device.PublicKey()), i.Secret.String()))
-	return func(o *link.EdgeOptions) { o.Device, o.Config.Auth = device, link.Auth{} }
+	return func(o *link.EdgeOptions) { o.Device, o.Config.Auth = device, auth.Login{} }
 }
 
 func (r *rig) awaitRefusal(e *edge, reason string) {
@@ -89,12 +90,12 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		device func(*link.EdgeOptions)
 		open   devices.Invited
 	)
-	id, offer := &link.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{To: "EARLIER"}
+	id, offer := &auth.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{To: "EARLIER"}
 	single := func(i int, c *nodetest.Config) {
 		if i != 2 || pinned != "" {
 			return
 		}
-		pinned = must(link.NewHub(link.HubOptions{Config: link.HubConfig{TLS: link.ServerTLS{Dir: c.Engine.Dir}}})).Fingerprint()
+		pinned = must(link.NewHub(link.HubOptions{Config: link.HubConfig{TLS: auth.ServerTLS{Dir: c.Engine.Dir}}})).Fingerprint()
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
 		b, o := must(broker.New(broker.Options{NoListen: true, JetStream: true})), *c.Engine
@@ -153,7 +154,7 @@ func TestStaleRefusal(t *testing.T) {
 			must(r.book(0).Join(must(device.PublicKey()), must(r.book(0).Invite(invitation("shop")))[0].Secret.String()))
 		}
 		stored := states{new(sync.Map)}
-		shop := func(o *link.EdgeOptions) { o.Device, o.Config.Auth, o.States = device, link.Auth{}, stored }
+		shop := func(o *link.EdgeOptions) { o.Device, o.Config.Auth, o.States = device, auth.Login{}, stored }
 		enter()
 		e := r.edge("shop", 2, shop)
 		r.Await("the edge knows all nodes", func() bool { return len(e.Status().LearnedURLs) == 2 })

@@ -18,9 +18,11 @@ import (
 	"petiole/internal/accounts"
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream/api"
+	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 var fleetSize = flag.Int("edges", 0, "run TestFleetLosesNode with so many edges, on the real clock and loopback")
@@ -147,8 +149,8 @@ func firstBatch() *frame.Batch {
 // A batch that is delayed at the edge's former node must not move a position that was answered.
 func TestFormerConnectionIsFenced(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
-		open := func(node int) link.Target {
-			return must(r.Nodes[node%3].Node.Edges.Sink.Open(t.Context(), &link.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{To: "SALES"}))
+		open := func(node int) transfer.Target {
+			return must(r.Nodes[node%3].Node.Edges.Sink.Open(t.Context(), &auth.Identity{EdgeID: "E", Streams: []string{"*"}}, &frame.Offer{To: "SALES"}))
 		}
 		open(0)
 		i := r.Leader("SALES")

@@ -9,7 +9,7 @@ import (
 
 	"petiole/hub/edges"
 	"petiole/internal/fleet"
-	"petiole/sync/link"
+	"petiole/sync/frame"
 )
 
 // The node that has listened longest keeps the book of edges, and the others ask it. That needs
@@ -180,7 +180,7 @@ func (l *Listener) Report() fleet.Report {
 // blameIsolation names this node as the cause for all edges. It sends them away, so that they would
 // seem silent or about to catch up in turns.
 func blameIsolation(r *fleet.Report) {
-	cause := link.ErrIsolated.Error()
+	cause := frame.ErrIsolated.Error()
 	for i := range r.Edges {
 		e := &r.Edges[i]
 		if !e.Online {

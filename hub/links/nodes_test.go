@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/sync/auth"
 	"petiole/sync/link"
 )
 
@@ -61,7 +62,7 @@ func TestNodesKnowEachOther(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		r.unlisten(1)
 		r.Nodes[1].Node.Edges.SetDescribe(func() fleet.Node { return fleet.Node{Trouble: "its disk is full"} })
-		r.edge("stranger", 2, func(o *link.EdgeOptions) { o.Config.Auth = link.Auth{} })
+		r.edge("stranger", 2, func(o *link.EdgeOptions) { o.Config.Auth = auth.Login{} })
 		r.edge("shop", 2)
 		troubles := func() map[string]string {
 			all := map[string]string{}

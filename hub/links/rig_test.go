@@ -22,8 +22,11 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/simnet"
 	"petiole/storage"
+	"petiole/sync/auth"
+	"petiole/sync/carrier/quic"
 	"petiole/sync/export"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // rig is a cluster whose nodes listen for edges.
@@ -83,7 +86,7 @@ func (r *rig) check(err error) {
 	}
 }
 
-// socket is a [link.ListenFunc].
+// socket is a [quic.Carrier.Socket].
 func (r *rig) socket(network string, addr *net.UDPAddr) (net.PacketConn, error) {
 	local := &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)}
 	if r.net == nil {
@@ -99,15 +102,15 @@ func (r *rig) listen(i int) {
 	m, h := r.Nodes[i], &hub{}
 	l := must(link.NewHub(link.HubOptions{
 		Config: link.HubConfig{
-			Listen: fmt.Sprint("127.0.0.1:", 7000+i), Name: m.Name, TLS: link.ServerTLS{Dir: m.Dir}, Clustered: true,
-			Users: []link.User{{Name: "edge", Password: "pw", Streams: []string{"*"}}},
+			Listen: fmt.Sprint("127.0.0.1:", 7000+i), Name: m.Name, TLS: auth.ServerTLS{Dir: m.Dir}, Clustered: true,
+			Users: []auth.User{{Name: "edge", Password: "pw", Streams: []string{"*"}}},
 		},
 		Sink: edges.Guard(m.Node.Edges.Sink), Devices: m.Node.Edges.Devices.Edges(),
 		Log: slog.New(slog.NewTextHandler(r.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("at", m.Name),
-		Listen: func(network string, addr *net.UDPAddr) (_ net.PacketConn, err error) {
+		Carrier: &quic.Carrier{Socket: func(network string, addr *net.UDPAddr) (_ net.PacketConn, err error) {
 			h.sock, err = r.socket(network, addr)
 			return h.sock, err
-		},
+		}},
 	}))
 	r.check(l.Start())
 	h.Listener = m.Node.Edges.Listen(links.ListenerOptions{
@@ -155,10 +158,10 @@ func (r *rig) edge(name string, node int, mods ...func(*link.EdgeOptions)) *edge
 	e := &edge{name: name}
 	o := link.EdgeOptions{
 		Config: link.EdgeConfig{
-			URLs: r.hubs[node].Advertise, Name: name, Auth: link.Auth{User: "edge", Password: "pw"},
-			TLS: link.ClientTLS{Pinned: r.hubs[node].Hub.Fingerprint()}, Exports: []link.Export{{Stream: "POS", To: "SALES"}},
+			URLs: r.hubs[node].Advertise, Name: name, Auth: auth.Login{User: "edge", Password: "pw"},
+			TLS: auth.ClientTLS{Pinned: r.hubs[node].Hub.Fingerprint()}, Exports: []transfer.Export{{Stream: "POS", To: "SALES"}},
 		},
-		Device: must(nkeys.CreateUser()), Sources: e, States: states{&e.states}, Listen: r.socket,
+		Device: must(nkeys.CreateUser()), Sources: e, States: states{&e.states}, Carrier: &quic.Carrier{Socket: r.socket},
 	}
 	for _, mod := range mods {
 		mod(&o)

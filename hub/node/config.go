@@ -12,6 +12,7 @@ import (
 	"petiole/hub/mesh"
 	"petiole/internal/broker"
 	"petiole/internal/config"
+	"petiole/sync/auth"
 	"petiole/sync/link"
 )
 
@@ -93,16 +94,16 @@ func LinkConfig(c *config.Config, b *broker.Server) link.HubConfig {
 		Listen: net.JoinHostPort(c.Edges.Host, strconv.Itoa(port)),
 		Name:   b.Name(),
 		ID:     b.ID(),
-		TLS:    link.ServerTLS{Dir: c.JetStream.StoreDir},
+		TLS:    auth.ServerTLS{Dir: c.JetStream.StoreDir},
 	}
 	if t := c.Edges.TLS; t != nil {
 		lc.TLS.CertFile, lc.TLS.KeyFile = t.CertFile, t.KeyFile
 	}
 	for _, u := range c.Edges.Users {
 		if u.Nkey != "" {
-			lc.NKeys = append(lc.NKeys, link.NKey{Public: u.Nkey, Account: u.Account, Streams: u.Streams})
+			lc.NKeys = append(lc.NKeys, auth.NKey{Public: u.Nkey, Account: u.Account, Streams: u.Streams})
 		} else {
-			lc.Users = append(lc.Users, link.User{Name: u.User, Password: u.Password, Account: u.Account, Streams: u.Streams})
+			lc.Users = append(lc.Users, auth.User{Name: u.User, Password: u.Password, Account: u.Account, Streams: u.Streams})
 		}
 	}
 	return lc

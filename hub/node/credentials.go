@@ -12,20 +12,21 @@ import (
 	"petiole/internal/broker"
 	"petiole/internal/jetstream"
 	"petiole/internal/resolver"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 )
 
 // login returns what decides about edges with credentials: who decides about clients with
 // them, at the broker.
-func EdgeLogin(b *broker.Server) func(context.Context, *link.Pass) (*link.Grant, error) {
-	return func(ctx context.Context, p *link.Pass) (*link.Grant, error) {
+func EdgeLogin(b *broker.Server) func(context.Context, *auth.Pass) (*auth.Grant, error) {
+	return func(ctx context.Context, p *auth.Pass) (*auth.Grant, error) {
 		host, _, _ := net.SplitHostPort(p.Addr)
 		adm, err := b.Admit(ctx, &broker.Login{
 			JWT: p.JWT, Nonce: p.Nonce, Signature: p.Signature, ConnType: broker.ConnEdge, IP: host,
 		})
 		if errors.Is(err, broker.ErrNoAdmit) {
-			return nil, link.ErrNoOperator
+			return nil, auth.ErrNoOperator
 		}
 		if err == nil && adm.User == nil {
 			err = broker.ErrNotAuthorized
@@ -70,9 +71,9 @@ func refusal(err error) error {
 const createSubject = "$JS.API.STREAM.CREATE."
 
 // grant says what an edge may do that is let in as a client's user would be.
-func grant(adm *broker.Admission) *link.Grant {
+func grant(adm *broker.Admission) *auth.Grant {
 	u := adm.User
-	g := &link.Grant{User: u.NKey + u.Name, Account: u.Account, Expires: adm.Expires, Payload: adm.MaxPayload}
+	g := &auth.Grant{User: u.NKey + u.Name, Account: u.Account, Expires: adm.Expires, Payload: adm.MaxPayload}
 	if g.Account == accounts.Global {
 		g.Account = ""
 	}
@@ -86,8 +87,8 @@ func grant(adm *broker.Admission) *link.Grant {
 
 // admit refuses edges whose account has no JetStream. An account that is not there is looked for
 // by find first: those of an operator come when they are needed.
-func AdmitEdge(e *jetstream.Engine, find func(account string)) func(*link.Identity) error {
-	return func(id *link.Identity) error {
+func AdmitEdge(e *jetstream.Engine, find func(account string)) func(*auth.Identity) error {
+	return func(id *auth.Identity) error {
 		account := cmp.Or(id.Account, accounts.Global)
 		if !e.Serves(account) {
 			find(account)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 func TestAsk(t *testing.T) {
@@ -33,7 +34,7 @@ func TestAsk(t *testing.T) {
 			want := Status{
 				Program: "edge", PID: 7, Ready: time.Millisecond,
 				JetStream: &JetStream{StoreDir: dir, Streams: []Stream{{Name: "S", Msgs: 3, First: 1, Last: 3}}},
-				Hub:       &link.EdgeStatus{Connected: true, Exports: []link.ExportStatus{{Stream: "S", To: "T", LagMsgs: 2}}},
+				Hub:       &link.EdgeStatus{Connected: true, Exports: []transfer.ExportStatus{{Stream: "S", To: "T", LagMsgs: 2}}},
 			}
 			s, err := Serve(path, func() (Status, error) { return want, nil }, slog.New(slog.DiscardHandler))
 			if err != nil {

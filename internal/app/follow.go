@@ -8,6 +8,7 @@ import (
 
 	"petiole/internal/monitor"
 	"petiole/internal/resolver"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 )
@@ -15,7 +16,7 @@ import (
 // Accounts that the hub has and edges keep. Both ends refuse to speak of anything else.
 
 // AnswerEdge answers what an edge asks the hub beside exports.
-func (n *Node) AnswerEdge(ctx context.Context, _ *link.Identity, about string, question []byte) ([]byte, error) {
+func (n *Node) AnswerEdge(ctx context.Context, _ *auth.Identity, about string, question []byte) ([]byte, error) {
 	if n.operator == nil {
 		return nil, unknownTopic(about)
 	}
@@ -38,9 +39,9 @@ type notifyingOperator struct {
 // Update implements [monitor.Operator].
 func (t notifyingOperator) Update(account string) error {
 	if hub, ok := t.n.currentLink().(interface {
-		Tell(about string, data []byte)
+		Notify(topic string, data []byte)
 	}); ok {
-		defer hub.Tell(resolver.About, []byte(account))
+		defer hub.Notify(resolver.About, []byte(account))
 	}
 	return t.Operator.Update(account)
 }
@@ -72,7 +73,7 @@ func followHub(c *resolver.Cache, e *link.Edge) (stop func()) {
 	go func() {
 		defer close(done)
 		c.Follow(ctx, func(ctx context.Context, question []byte) ([]byte, error) {
-			return e.Ask(ctx, resolver.About, question)
+			return e.Request(ctx, resolver.About, question)
 		}, e.Welcomed)
 	}()
 	return func() {

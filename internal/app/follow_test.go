@@ -11,15 +11,17 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/resolver"
+	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // nowhere is a hub's sink that no edge sends to.
 type nowhere struct{}
 
-func (nowhere) Open(context.Context, *link.Identity, *frame.Offer) (link.Target, error) {
+func (nowhere) Open(context.Context, *auth.Identity, *frame.Offer) (transfer.Target, error) {
 	return nil, &frame.Error{Code: frame.CodeDenied}
 }
 
@@ -31,8 +33,8 @@ func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 		t.Fatal(err)
 	}
 	hub, err := link.NewHub(link.HubOptions{
-		Config: link.HubConfig{Listen: "127.0.0.1:0", Name: "hub", TLS: link.ServerTLS{Dir: t.TempDir()}, Users: []link.User{{Name: "till", Password: "p"}}},
-		Sink:   nowhere{}, Answer: func(ctx context.Context, _ *link.Identity, about string, question []byte) ([]byte, error) {
+		Config: link.HubConfig{Listen: "127.0.0.1:0", Name: "hub", TLS: auth.ServerTLS{Dir: t.TempDir()}, Users: []auth.User{{Name: "till", Password: "p"}}},
+		Sink:   nowhere{}, Respond: func(ctx context.Context, _ *auth.Identity, about string, question []byte) ([]byte, error) {
 			return answerEdge(ctx, dir, about, question, n.Log)
 		},
 	})
@@ -49,15 +51,15 @@ func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	device, err := link.LoadDevice(t.TempDir(), nil, nil)
+	device, err := auth.LoadDevice(t.TempDir(), nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	edge, err := link.NewEdge(link.EdgeOptions{
 		Config: link.EdgeConfig{
-			URLs: []string{"quic://" + hub.Addr().String()}, Auth: link.Auth{User: "till", Password: "p"}, TLS: link.ClientTLS{Pinned: hub.Fingerprint()},
+			URLs: []string{"quic://" + hub.Addr().String()}, Auth: auth.Login{User: "till", Password: "p"}, TLS: auth.ClientTLS{Pinned: hub.Fingerprint()},
 		},
-		Device: device, Sources: export.Engine(n.Engine), States: export.Meta(n.Engine.Meta()), Answer: handleAccountUpdates(cache),
+		Device: device, Sources: export.Engine(n.Engine), States: export.Meta(n.Engine.Meta()), Respond: handleAccountUpdates(cache),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -87,7 +89,7 @@ func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 		if _, err := dir.Save(pushed); err != nil {
 			t.Fatal(err)
 		}
-		hub.Tell(resolver.About, []byte(key))
+		hub.Notify(resolver.About, []byte(key))
 	}
 	has := func() {
 		t.Helper()

@@ -14,6 +14,7 @@ import (
 	"petiole/internal/escape"
 	"petiole/internal/invite"
 	"petiole/storage/vfs"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
 	"petiole/sync/link"
 )
@@ -38,7 +39,7 @@ func JoinHub(ctx context.Context, dir string, t *invite.Token, name string, log 
 	if err := vfs.OS.MkdirAll(dir); err != nil {
 		return nil, StoreError(dir, err)
 	}
-	device, err := link.LoadDevice(dir, nil, log)
+	device, err := auth.LoadDevice(dir, nil, log)
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, Exit(ExitCannotStore, fmt.Errorf("this user may not use the store: give the command as the user that runs the edge, or as root (%w)", err))
 	}
@@ -46,7 +47,7 @@ func JoinHub(ctx context.Context, dir string, t *invite.Token, name string, log 
 		return nil, Exit(ExitCannotStore, fmt.Errorf("device key: %w", err))
 	}
 	answer, err := link.Join(ctx, link.JoinOptions{
-		URLs: t.URLs, TLS: link.ClientTLS{Pinned: strings.Join(t.Pins, " ")}, Device: device, Secret: t.Secret.String(),
+		URLs: t.URLs, TLS: auth.ClientTLS{Pinned: strings.Join(t.Pins, " ")}, Device: device, Secret: t.Secret.String(),
 		Name: name, Software: Version,
 	})
 	if err != nil {
@@ -62,7 +63,7 @@ func JoinHub(ctx context.Context, dir string, t *invite.Token, name string, log 
 	if err != nil {
 		return nil, fmt.Errorf("this edge does not understand what the hub has for it: update it, and join again with the same token (%w)", err)
 	}
-	if err := link.WriteFile(file, text); err != nil {
+	if err := auth.WriteFile(file, text); err != nil {
 		return nil, Exit(ExitCannotStore, fmt.Errorf("the hub has let this edge in, but that cannot be kept: %w; make room, or let this user write there, and join again with the same token", err))
 	}
 	return w, nil
@@ -72,7 +73,7 @@ func JoinHub(ctx context.Context, dir string, t *invite.Token, name string, log 
 func joinError(err error) error {
 	var (
 		refused *frame.Error
-		cert    *link.CertError
+		cert    *auth.CertError
 	)
 	switch {
 	case errors.As(err, &cert):

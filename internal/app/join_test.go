@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"petiole/sync/auth"
 	"petiole/sync/frame"
-	"petiole/sync/link"
 )
 
 // Whoever could not join hears whether the invitation still counts, and who has to do something.
@@ -19,7 +19,7 @@ func TestNotJoined(t *testing.T) {
 	}{
 		{&frame.Error{Code: frame.CodeAuth, Text: "it was used"}, ExitRefused, "it was used"},
 		{&frame.Error{Code: frame.CodeInternal, Text: "no space"}, ExitUnavailable, "the hub cannot let this edge in now, and the invitation is still good: no space"},
-		{fmt.Errorf("x: %w", &link.CertError{URL: "quic://h", Actual: "sha256:ab"}), ExitUnavailable, "another hub answers at quic://h"},
+		{fmt.Errorf("x: %w", &auth.CertError{URL: "quic://h", Actual: "sha256:ab"}), ExitUnavailable, "another hub answers at quic://h"},
 		{errors.New("no answer"), ExitUnavailable, "the hub was not reached, and the invitation is still good: no answer"},
 	} {
 		if err := joinError(tt.err); ExitCode(err) != tt.code || !strings.HasPrefix(err.Error(), tt.says) {

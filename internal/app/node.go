@@ -23,7 +23,7 @@ import (
 	"petiole/internal/monitor"
 	"petiole/internal/storagetool"
 	"petiole/internal/web"
-	"petiole/sync/link"
+	"petiole/sync/auth"
 )
 
 // Program describes what makes a program edge or hub.
@@ -241,7 +241,7 @@ func (n *Node) serveAdmin() (err error) {
 func (n *Node) openStore() error {
 	cfg := n.Config()
 	if n.program.Program == config.Hub {
-		if key := filepath.Join(cfg.JetStream.StoreDir, link.DeviceFile); fileExists(key) {
+		if key := filepath.Join(cfg.JetStream.StoreDir, auth.DeviceFile); fileExists(key) {
 			n.Log.Warn("the store directory is that of an edge: what it holds is served as the hub's own, and no edge has exported it; if that is not meant, stop the hub and name its own store directory with -c or -sd", "store_dir", cfg.JetStream.StoreDir, "device_key", key)
 		}
 	}

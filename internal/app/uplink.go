@@ -17,8 +17,10 @@ import (
 	"petiole/internal/jetstream"
 	"petiole/internal/resolver"
 	"petiole/storage"
+	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // uplink is the edge's link to its hub.
@@ -30,9 +32,9 @@ type uplink struct {
 }
 
 // byName reports which streams are exported by their names.
-func byName(exports []link.Export) export.Named {
+func byName(exports []transfer.Export) export.Named {
 	return func(account, stream, to string) bool {
-		return slices.ContainsFunc(exports, func(x link.Export) bool {
+		return slices.ContainsFunc(exports, func(x transfer.Export) bool {
 			return cmp.Or(x.Account, accounts.Global) == account && x.Stream == stream && x.To == to
 		})
 	}
@@ -72,8 +74,8 @@ func Uplink(n *Node) (Link, error) {
 		return nil, nil
 	}
 	states := export.Meta(n.Engine.Meta())
-	device, err := link.LoadDevice(c.JetStream.StoreDir, states, n.Log)
-	if errors.Is(err, link.ErrDeviceKey) {
+	device, err := auth.LoadDevice(c.JetStream.StoreDir, states, n.Log)
+	if errors.Is(err, auth.ErrDeviceKey) {
 		n.Log.Error("the hub is not connected to; clients of this edge are served all the same", "err", err)
 		return noUplink{n, err, time.Now(), c.Exports}, nil
 	}
@@ -90,8 +92,8 @@ func Uplink(n *Node) (Link, error) {
 	lc := link.EdgeConfig{
 		URLs: c.Uplink.URLs,
 		Name: n.nameAtHub(id),
-		Auth: link.Auth{User: c.Uplink.User, Password: c.Uplink.Password, NKeyFile: c.Uplink.NkeySeedFile, Credentials: c.Uplink.Credentials},
-		TLS:  link.ClientTLS{CAFile: c.Uplink.CAFile, Pinned: c.Uplink.Pinned, ServerName: c.Uplink.ServerName},
+		Auth: auth.Login{User: c.Uplink.User, Password: c.Uplink.Password, NKeyFile: c.Uplink.NkeySeedFile, Credentials: c.Uplink.Credentials},
+		TLS:  auth.ClientTLS{CAFile: c.Uplink.CAFile, Pinned: c.Uplink.Pinned, ServerName: c.Uplink.ServerName},
 
 		Linger:  c.Uplink.Linger,
 		Exports: partsOf(n.Engine, exports),
@@ -106,7 +108,7 @@ func Uplink(n *Node) (Link, error) {
 		Sources:  export.Choosing(n.Engine, choices, named),
 		States:   states,
 		Software: Version,
-		Answer:   handleAccountUpdates(cache),
+		Respond:  handleAccountUpdates(cache),
 		Disk:     n.Disk,
 		Log:      n.Log,
 	})
@@ -118,7 +120,7 @@ func Uplink(n *Node) (Link, error) {
 }
 
 // partsOf returns one export for each stream that the exports take messages from.
-func partsOf(e *jetstream.Engine, exports []link.Export) (parts []link.Export) {
+func partsOf(e *jetstream.Engine, exports []transfer.Export) (parts []transfer.Export) {
 	for _, x := range exports {
 		choice, bySubject := x.Choice()
 		if !bySubject {
@@ -134,8 +136,8 @@ func partsOf(e *jetstream.Engine, exports []link.Export) (parts []link.Export) {
 }
 
 // watchParts restarts the link when streams have come or gone so that the exports have other parts.
-func (n *Node) watchParts(exports, parts []link.Export) (stop func()) {
-	if !slices.ContainsFunc(exports, func(x link.Export) bool { return len(x.Subjects) > 1 }) {
+func (n *Node) watchParts(exports, parts []transfer.Export) (stop func()) {
+	if !slices.ContainsFunc(exports, func(x transfer.Export) bool { return len(x.Subjects) > 1 }) {
 		return func() {}
 	}
 	changed, stopped := make(chan struct{}, 1), make(chan struct{})
@@ -170,9 +172,9 @@ func (n *Node) watchParts(exports, parts []link.Export) (stop func()) {
 }
 
 // exportsOf returns the configured exports, and those of them that are chosen by subject.
-func exportsOf(c *config.Config) (list []link.Export, choices []export.Choice) {
+func exportsOf(c *config.Config) (list []transfer.Export, choices []export.Choice) {
 	for _, e := range c.Exports {
-		x := link.Export{
+		x := transfer.Export{
 			Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, To: e.To, Keep: e.Keep, Outbox: e.Outbox, OnFull: export.OnFull(e.OnFull),
 			Prefix: e.Prefix, Origin: e.Origin,
 		}
@@ -197,9 +199,9 @@ type noUplink struct {
 func (u noUplink) Describe(st *admin.Status) { st.Hub = u.status() }
 
 func (u noUplink) status() *link.EdgeStatus {
-	s := link.EdgeStatus{LastError: u.err.Error(), LastErrorTime: u.since, Exports: []link.ExportStatus{}}
+	s := link.EdgeStatus{LastError: u.err.Error(), LastErrorTime: u.since, Exports: []transfer.ExportStatus{}}
 	for _, e := range u.exports {
-		s.Exports = append(s.Exports, link.ExportStatus{Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, To: cmp.Or(e.To, e.Stream), Failing: true, LastError: s.LastError, LastErrorTime: u.since})
+		s.Exports = append(s.Exports, transfer.ExportStatus{Account: e.Account, Stream: e.Stream, Subjects: e.Subjects, To: cmp.Or(e.To, e.Stream), Failing: true, LastError: s.LastError, LastErrorTime: u.since})
 	}
 	return &s
 }

@@ -11,7 +11,7 @@ import (
 	"petiole/internal/admin"
 	"petiole/internal/config"
 	"petiole/storage/metadb"
-	"petiole/sync/link"
+	"petiole/sync/auth"
 )
 
 // An edge whose device key is damaged has it back from the copy; without a copy
@@ -48,7 +48,7 @@ func TestDamagedDeviceKey(t *testing.T) {
 		}
 		return &st, log.String()
 	}
-	key := filepath.Join(store, link.DeviceFile)
+	key := filepath.Join(store, auth.DeviceFile)
 	damage := func() {
 		t.Helper()
 		b, err := os.ReadFile(key)

@@ -12,7 +12,7 @@ import (
 
 	"petiole/internal/accounts"
 	"petiole/internal/admin"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // statusCommand shows what a running program does.
@@ -176,7 +176,7 @@ func toAccount(name string) string {
 }
 
 // exportText says in a line how an export stands.
-func exportText(e *link.ExportStatus, now time.Time) string {
+func exportText(e *transfer.ExportStatus, now time.Time) string {
 	text := "to " + e.To
 	if len(e.Subjects) > 0 && e.Stream != "" {
 		text += " by stream " + e.Stream

@@ -9,26 +9,27 @@ import (
 	"petiole/internal/app"
 	"petiole/internal/fleet"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 func TestExportText(t *testing.T) {
 	now := time.Unix(1000, 0)
 	for _, c := range []struct {
-		e    link.ExportStatus
+		e    transfer.ExportStatus
 		want string
 	}{
-		{link.ExportStatus{To: "PLANT", Active: true, Through: 7, Last: 7}, "to PLANT, hub has 7 of 7"},
-		{link.ExportStatus{
+		{transfer.ExportStatus{To: "PLANT", Active: true, Through: 7, Last: 7}, "to PLANT, hub has 7 of 7"},
+		{transfer.ExportStatus{
 			To: "PLANT", Active: true, Through: 7, Last: 17, LagMsgs: 10, LagBytes: 2048, LagAge: 90 * time.Second,
 			MsgRate: 3.2, ByteRate: 512, Regressions: 1,
 			Ledger:    fleet.Ledger{Lost: fleet.Losses{fleet.Dropped: {Msgs: 4}, fleet.Damaged: {Msgs: 1}}, Refused: fleet.Count{Msgs: 3}},
 			LastError: "stream is full", LastErrorTime: now.Add(-time.Minute),
 		}, "to PLANT, hub has 7 of 17, 10 behind (about 2.0 KiB, oldest 1m30s ago), 3.2 messages/s (512 B/s), " +
 			"5 lost (4 dropped by a limit at the edge, 1 damaged on the edge's disk, 3 refused), history cut 1 time, last error 1m0s ago: stream is full"},
-		{link.ExportStatus{To: "PLANT", Failing: true, LastError: "stream is full"}, "to PLANT, hub has 0 of 0, stream is full"},
+		{transfer.ExportStatus{To: "PLANT", Failing: true, LastError: "stream is full"}, "to PLANT, hub has 0 of 0, stream is full"},
 		// It went on after that, and the hub is not there now.
 		{
-			link.ExportStatus{To: "PLANT", LastError: "stream is full", LastErrorTime: now.Add(-time.Hour)},
+			transfer.ExportStatus{To: "PLANT", LastError: "stream is full", LastErrorTime: now.Add(-time.Hour)},
 			"to PLANT, hub has 0 of 0, last error 1h0m0s ago: stream is full",
 		},
 	} {

@@ -25,7 +25,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"petiole/storage/vfs"
-	"petiole/sync/link"
+	"petiole/sync/auth"
 )
 
 // A backup is all files of a store directory, with a manifest of their lengths
@@ -186,7 +186,7 @@ func (s *Store) Backup(ctx context.Context, to string, o BackupOptions) (*Manife
 }
 
 // deviceKey is the name of the file with an edge's key.
-const deviceKey = link.DeviceFile
+const deviceKey = auth.DeviceFile
 
 // noDirError says that the directory a backup is to go to does not exist;
 // errors.Is(err, fs.ErrNotExist) holds.

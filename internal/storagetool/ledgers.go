@@ -7,14 +7,14 @@ import (
 	"path/filepath"
 
 	"petiole/storage/metadb"
+	"petiole/sync/auth"
 	"petiole/sync/export"
-	"petiole/sync/link"
 )
 
 // markLedgers tells the ledgers of an edge's unpacked backup that they are restored.
 func markLedgers(store string) error {
 	path := filepath.Join(store, "meta.db")
-	for _, needed := range []string{path, filepath.Join(store, link.DeviceFile)} {
+	for _, needed := range []string{path, filepath.Join(store, auth.DeviceFile)} {
 		if _, err := os.Stat(needed); errors.Is(err, os.ErrNotExist) {
 			return nil // the store has never exported
 		}

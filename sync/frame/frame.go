@@ -169,6 +169,9 @@ func (t Type) known() bool {
 	return t >= TypeHello && t <= TypeError || t == TypeAsk || t == TypeAnswer
 }
 
+// Brief reports whether t exists only as a brief frame.
+func (t Type) Brief() bool { return t == TypeBrief || t == TypeAck || t == TypeReport }
+
 var typeNames = [...]string{
 	"", "hello", "welcome", "offer", "accept", "open", "batch", "continue",
 	"position", "ping", "pong", "error", "brief batch", "acknowledgement",
@@ -275,6 +278,8 @@ type Reader struct {
 	More func() error
 	// Brief allows brief frames. It is set when the peer has agreed to them.
 	Brief bool
+	// Handles, if set, reports whether the caller takes a type that this package does not define.
+	Handles func(Type) bool
 
 	r     io.Reader
 	limit int
@@ -327,7 +332,7 @@ func (r *Reader) rest(buf []byte) (Type, []byte, error) {
 	h := binary.BigEndian.Uint16(r.head[:])
 	r.begun = false
 	t, n := TypeBrief+Type(h>>12&7), int(h&maxBrief)
-	if t > TypeAck && t != TypeReport {
+	if !t.Brief() {
 		return 0, buf, fmt.Errorf("brief frame of kind %d: %w", t-TypeBrief, ErrUnknownType)
 	}
 	buf = grow(buf[:0], n)
@@ -354,7 +359,7 @@ func (r *Reader) Next(buf []byte) (Type, []byte, error) {
 		if t == TypeContinue {
 			return 0, buf, fmt.Errorf("continuation of nothing: %w", ErrMalformed)
 		}
-		skip := !t.known()
+		skip := !t.known() && (r.Handles == nil || !r.Handles(t))
 		if skip && t < skippable {
 			return 0, buf, fmt.Errorf("%v: %w", t, ErrUnknownType)
 		}

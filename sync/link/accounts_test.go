@@ -5,71 +5,77 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"petiole/internal/linktest"
+	"petiole/internal/testwait"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
 )
 
 // Whoever has the same device key in two accounts is two edges: neither ends the link of
 // the other.
 func TestOneDeviceInTwoAccounts(t *testing.T) {
-	r := newRig(t, func(c *HubConfig) {
-		c.Users = []User{
-			{Name: "a", Password: password, Account: "A", Streams: []string{"*"}},
-			{Name: "b", Password: password, Account: "B", Streams: []string{"*"}},
+	simulate(t, func(t *testing.T, r *rig) {
+		r.hub.Close()
+		r.startHub(t, anyPort, func(c *HubConfig) {
+			c.Users = []auth.User{
+				{Name: "a", Password: password, Account: "A", Streams: []string{"*"}},
+				{Name: "b", Password: password, Account: "B", Streams: []string{"*"}},
+			}
+		})
+		other := linktest.NewStream(2)
+		r.sources.Set("OWN/READINGS", other)
+		r.stream.AddN(10, 10)
+		other.AddN(20, 10)
+		a := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth.User = "a" })
+		b := r.edge(t, r.url(), func(o *EdgeOptions) {
+			o.Config.Auth.User = "b"
+			o.Config.Exports[0].Account = "OWN"
+			o.States = linktest.NewStates()
+		})
+		r.sink.WaitCount(t, "A/PLANT", 10)
+		r.sink.WaitCount(t, "B/PLANT", 20)
+		r.stream.AddN(10, 10)
+		r.sink.WaitCount(t, "A/PLANT", 20)
+		if a, b := a.Status(), b.Status(); a.Connects != 1 || b.Connects != 1 || a.HubAccount != "A" || b.HubAccount != "B" || b.Exports[0].Label() != "OWN/READINGS" {
+			t.Errorf("%+v\n%+v", a, b)
+		}
+		edges := r.hub.Status().Edges
+		if len(edges) != 2 || edges[0].Account != "A" || edges[1].Account != "B" || edges[1].Exports[0].Label() != "OWN/READINGS" {
+			t.Errorf("%+v", edges)
 		}
 	})
-	other := newMemStream(2)
-	r.sources.set("OWN/READINGS", other)
-	r.stream.addN(10, 10)
-	other.addN(20, 10)
-	a := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth.User = "a" })
-	b := r.edge(t, r.url(), func(o *EdgeOptions) {
-		o.Config.Auth.User = "b"
-		o.Config.Exports[0].Account = "OWN"
-		o.States = noStates()
-	})
-	r.sink.waitCount(t, "A/PLANT", 10)
-	r.sink.waitCount(t, "B/PLANT", 20)
-	r.stream.addN(10, 10)
-	r.sink.waitCount(t, "A/PLANT", 20)
-	if a, b := a.Status(), b.Status(); a.Connects != 1 || b.Connects != 1 || a.HubAccount != "A" || b.HubAccount != "B" || b.Exports[0].Label() != "OWN/READINGS" {
-		t.Errorf("%+v\n%+v", a, b)
-	}
-	edges := r.hub.Status().Edges
-	if len(edges) != 2 || edges[0].Account != "A" || edges[1].Account != "B" || edges[1].Exports[0].Label() != "OWN/READINGS" {
-		t.Errorf("%+v", edges)
-	}
 }
 
 // An edge that may not be there any more is told why, and comes back when it may again.
 func TestReview(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		var closed atomic.Bool
-		admit := func(id *Identity) error {
+		admit := func(id *auth.Identity) error {
 			if closed.Load() {
 				return &frame.Error{Code: frame.CodeDenied, Text: "account closed to " + id.User}
 			}
 			return nil
 		}
-		r.prepareHub(t, func(h *Hub) { h.admit = admit })
-		r.stream.addN(10, 10)
+		r.prepareHub(t, func(o *HubOptions) { o.Admit = admit })
+		r.stream.AddN(10, 10)
 		e := r.edge(t, r.url(), nil)
-		r.sink.waitCount(t, "PLANT", 10)
+		r.sink.WaitCount(t, "PLANT", 10)
 		r.hub.Review()
 		closed.Store(true)
 		r.hub.Review()
-		until(t, "the reason", func() bool {
+		testwait.Until(t, "the reason", func() bool {
 			st := e.Status()
 			return !st.Connected && strings.Contains(st.LastError, "account closed to edge")
 		})
-		r.stream.addN(10, 10)
+		r.stream.AddN(10, 10)
 		refused := r.hub.Status().Refused
-		until(t, "refused again", func() bool { return r.hub.Status().Refused > refused })
+		testwait.Until(t, "refused again", func() bool { return r.hub.Status().Refused > refused })
 		if st := e.Status(); st.Connects != 1 {
 			t.Errorf("connected %d times", st.Connects)
 		}
 		closed.Store(false)
-		r.sink.waitCount(t, "PLANT", 20)
-		inOrder(t, r.sink.seqs("PLANT"), 1, 20)
+		r.sink.WaitCount(t, "PLANT", 20)
+		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 20)
 	})
 }
 
@@ -78,28 +84,28 @@ func TestReview(t *testing.T) {
 func TestReviewDuringOutage(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		var closed atomic.Bool
-		admit := func(*Identity) error {
+		admit := func(*auth.Identity) error {
 			if closed.Load() {
 				return &frame.Error{Code: frame.CodeDenied, Text: "account closed"}
 			}
 			return nil
 		}
-		r.prepareHub(t, func(h *Hub) { h.admit = admit })
-		r.stream.addN(10, 10)
+		r.prepareHub(t, func(o *HubOptions) { o.Admit = admit })
+		r.stream.AddN(10, 10)
 		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Timing = brisk() })
-		r.sink.waitCount(t, "PLANT", 10)
-		r.net.blackhole.Store(true)
-		r.stream.addN(10, 10)
+		r.sink.WaitCount(t, "PLANT", 10)
+		r.net.SetBlackhole(true)
+		r.stream.AddN(10, 10)
 		closed.Store(true)
 		r.hub.Review()
-		until(t, "the hub to end the link", func() bool { return len(r.hub.Status().Edges) == 0 })
-		r.net.blackhole.Store(false)
-		until(t, "the reason", func() bool { return strings.Contains(e.Status().LastError, "account closed") })
-		if n := r.sink.count("PLANT"); n != 10 {
+		testwait.Until(t, "the hub to end the link", func() bool { return len(r.hub.Status().Edges) == 0 })
+		r.net.SetBlackhole(false)
+		testwait.Until(t, "the reason", func() bool { return strings.Contains(e.Status().LastError, "account closed") })
+		if n := r.sink.Count("PLANT"); n != 10 {
 			t.Errorf("%d messages arrived", n)
 		}
 		closed.Store(false)
-		r.sink.waitCount(t, "PLANT", 20)
-		inOrder(t, r.sink.seqs("PLANT"), 1, 20)
+		r.sink.WaitCount(t, "PLANT", 20)
+		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 20)
 	})
 }

@@ -1,6 +1,14 @@
+// Package link connects edges with a hub, by one connection for each edge. An [Edge] dials, logs in,
+// and fails over between the hub's nodes. A [Hub] admits edges and lets invited ones join. Both run a
+// [session.Session] on the connection, with exports, reports and the services of their options.
 package link
 
-import "time"
+import (
+	"time"
+
+	"petiole/sync/auth"
+	"petiole/sync/transfer"
+)
 
 // Default timing of a link.
 const (
@@ -22,9 +30,9 @@ type EdgeConfig struct {
 	URLs []string
 	// Name is the edge's server name, for display at the hub.
 	Name    string
-	Auth    Auth
-	TLS     ClientTLS
-	Exports []Export
+	Auth    auth.Login
+	TLS     auth.ClientTLS
+	Exports []transfer.Export
 	// Window is the number of bytes under way per export (0:
 	// replay.DefaultWindow).
 	Window int64
@@ -41,34 +49,24 @@ type Timing struct {
 	Reconnect, Attempt, Ping, Idle, RetryMin, RetryMax, Part time.Duration
 }
 
-// Auth is how an edge proves that it may use a hub, beside its device key. At
-// most one of the three is set; with none, the device key alone has to do.
-type Auth struct {
-	invitation string // the secret of one, see Join
-
-	User, Password string
-	// NKeyFile names a file with a user nkey seed ("SU…") or with decorated
-	// credentials that hold one.
-	NKeyFile string
-	// Credentials names a file with a user's JWT and seed. It is read for each connection,
-	// so that it may be replaced by a new one.
-	Credentials string
+func (t *Timing) defaults() {
+	set := func(d *time.Duration, v time.Duration) {
+		if *d <= 0 {
+			*d = v
+		}
+	}
+	set(&t.Reconnect, DefaultReconnect)
+	set(&t.Attempt, DefaultAttempt)
+	set(&t.Ping, DefaultPing)
+	set(&t.Idle, DefaultIdle)
+	set(&t.RetryMin, DefaultRetryMin)
+	set(&t.RetryMax, DefaultRetryMax)
+	set(&t.Part, DefaultPart)
 }
 
-// ClientTLS is whom an edge trusts. At most one of CAFile and Pinned is set;
-// with neither, the system's roots decide.
-type ClientTLS struct {
-	// CAFile names a PEM file of certificate authorities (or of the hub's
-	// own self-signed certificate).
-	CAFile string
-	// Pinned is the SHA-256 fingerprint of the hub's certificate:
-	// "sha256:" and 64 hex digits, colons between them allowed. Several have
-	// blanks between them.
-	Pinned string
-	// ServerName is the name expected in the certificate (default: the URL's
-	// host). Not used with Pinned.
-	ServerName string
-}
+// silence is after how long without a packet QUIC gives a connection up, if the peer
+// does not ask for less. The edge notices earlier, see watch; for the hub this is all.
+func (t *Timing) silence() time.Duration { return 2*t.Ping + t.Idle }
 
 // HubConfig is the hub's side.
 type HubConfig struct {
@@ -76,10 +74,10 @@ type HubConfig struct {
 	Listen string
 	// Name is the hub's server name, ID its identity, for display.
 	Name, ID string
-	TLS      ServerTLS
+	TLS      auth.ServerTLS
 	// Users and NKeys may connect. With both empty no edge may.
-	Users []User
-	NKeys []NKey
+	Users []auth.User
+	NKeys []auth.NKey
 	// MaxMessage is the largest message taken, header and data in bytes (0:
 	// DefaultMaxMsg).
 	MaxMessage int
@@ -88,32 +86,4 @@ type HubConfig struct {
 	// Clustered says that the hub is one node of several; see [Hub.SetNodes] and [Hub.MergeKeyring].
 	Clustered bool
 	Timing    Timing
-}
-
-// ServerTLS is the hub's certificate. Without files the hub shows one of its own,
-// which it generates in Dir as hub.crt and hub.key; edges that pin get that in any
-// case, once they have heard of it.
-type ServerTLS struct {
-	CertFile, KeyFile string
-	Dir               string
-}
-
-// User may connect with a password.
-type User struct {
-	Name string
-	// Password in the clear, or its bcrypt hash ("$2a$…").
-	Password string
-	// Account is whose streams edges of this user write at the hub; empty: of the account
-	// that every hub has.
-	Account string
-	// Streams that they may write there; "*" matches any run of characters. Empty: none.
-	Streams []string
-}
-
-// NKey may connect by proving that it owns a key: the device key of an edge,
-// or the key in its credentials.
-type NKey struct {
-	Public  string // "U…"
-	Account string // as in User
-	Streams []string
 }

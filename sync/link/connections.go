@@ -25,10 +25,10 @@ const firstConnectionID = 1 << 40
 var connections atomic.Uint64
 
 func (c *edgeConn) connection() Connection {
-	stats := c.conn.ConnectionStats()
+	stats := c.Conn().Stats()
 	return Connection{
 		ID: c.number, Name: c.id.Name, User: c.id.User, Account: c.id.Account, Version: c.hello.Software, Addr: c.id.Addr,
-		Start: c.since, RTT: stats.SmoothedRTT, Msgs: c.msgs.Load(), InBytes: stats.BytesReceived, OutBytes: stats.BytesSent,
+		Start: c.since, RTT: stats.RTT, Msgs: c.receiver.Msgs(), InBytes: stats.BytesReceived, OutBytes: stats.BytesSent,
 	}
 }
 
@@ -59,12 +59,12 @@ func (h *Hub) LinksOf(account string) int {
 
 // announce reports that the connection has begun or, with a reason, ended.
 func (c *edgeConn) announce(reason string) {
-	if c.h.observe == nil {
+	if c.h.opts.Observe == nil {
 		return
 	}
 	conn := c.connection()
 	if reason != "" {
 		conn.Stop, conn.Reason = time.Now(), reason
 	}
-	c.h.observe(&conn)
+	c.h.opts.Observe(&conn)
 }

@@ -12,7 +12,11 @@ import (
 	"github.com/nats-io/jwt/v2"
 	"github.com/nats-io/nkeys"
 
+	"petiole/internal/linktest"
+	"petiole/internal/testwait"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
+	"petiole/sync/transfer"
 )
 
 // writeCredentials puts the credentials of a new user into a file, and returns its key.
@@ -22,7 +26,7 @@ func writeCredentials(t *testing.T, file string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	user := device(t)
+	user := linktest.Device(t)
 	id, _ := user.PublicKey()
 	seed, _ := user.Seed()
 	token, err := jwt.NewUserClaims(id).Encode(account)
@@ -42,17 +46,17 @@ func writeCredentials(t *testing.T, file string) string {
 // directory decides about users by name.
 type directory struct {
 	mu    sync.Mutex
-	users map[string]*Grant
+	users map[string]*auth.Grant
 	why   string // what those are told who are not there
 }
 
-func (d *directory) set(user string, g *Grant, why string) {
+func (d *directory) set(user string, g *auth.Grant, why string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.users, d.why = map[string]*Grant{user: g}, why
+	d.users, d.why = map[string]*auth.Grant{user: g}, why
 }
 
-func (d *directory) login(_ context.Context, p *Pass) (*Grant, error) {
+func (d *directory) login(_ context.Context, p *auth.Pass) (*auth.Grant, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	g := d.users[p.Key]
@@ -63,8 +67,8 @@ func (d *directory) login(_ context.Context, p *Pass) (*Grant, error) {
 }
 
 // grantOf lets a user write one stream of account A.
-func grantOf(user, stream string) *Grant {
-	return &Grant{
+func grantOf(user, stream string) *auth.Grant {
+	return &auth.Grant{
 		User: user, Account: "A",
 		MayWrite: func(s string) (bool, bool) { return s == stream, true },
 		Remedy:   func(s string) string { return "permit " + s },
@@ -79,16 +83,16 @@ func TestCredentialsFile(t *testing.T) {
 		user := writeCredentials(t, file)
 		d := &directory{}
 		d.set(user, grantOf("press", "PLANT"), "")
-		r.prepareHub(t, func(h *Hub) { h.login = d.login })
-		r.stream.addN(10, 10)
-		var log lines
+		r.prepareHub(t, func(o *HubOptions) { o.Login = d.login })
+		r.stream.AddN(10, 10)
+		var log linktest.Log
 		e := r.edge(t, r.url(), func(o *EdgeOptions) {
-			o.Config.Auth = Auth{Credentials: file}
-			o.Config.Exports = append(o.Config.Exports, Export{Stream: "READINGS", To: "SECRET"})
-			o.Log = log.logger()
+			o.Config.Auth = auth.Login{Credentials: file}
+			o.Config.Exports = append(o.Config.Exports, transfer.Export{Stream: "READINGS", To: "SECRET"})
+			o.Log = log.Logger()
 		})
-		r.sink.waitCount(t, "A/PLANT", 10)
-		until(t, "what is not permitted to be told", func() bool {
+		r.sink.WaitCount(t, "A/PLANT", 10)
+		testwait.Until(t, "what is not permitted to be told", func() bool {
 			return strings.Contains(e.Status().Exports[1].LastError, "may not write stream SECRET")
 		})
 
@@ -98,7 +102,7 @@ func TestCredentialsFile(t *testing.T) {
 			t.Error("the export has ended")
 		}
 		r.hub.Review("A")
-		until(t, "the export to end", func() bool {
+		testwait.Until(t, "the export to end", func() bool {
 			x := e.Status().Exports[0]
 			return !x.Active && strings.Contains(x.LastError, "PLANT")
 		})
@@ -107,25 +111,25 @@ func TestCredentialsFile(t *testing.T) {
 		}
 		d.set(user, grantOf("press", "PLANT"), "")
 		r.hub.Review()
-		r.stream.addN(10, 10)
-		r.sink.waitCount(t, "A/PLANT", 20)
+		r.stream.AddN(10, 10)
+		r.sink.WaitCount(t, "A/PLANT", 20)
 
 		d.set("", nil, "these credentials have been revoked")
 		began := time.Now()
 		r.hub.Review("A")
-		until(t, "the link to end", func() bool {
+		testwait.Until(t, "the link to end", func() bool {
 			st := e.Status()
 			return !st.Connected && strings.Contains(st.LastError, "have been revoked")
 		})
 		if took := time.Since(began); took > 5*time.Second {
 			t.Errorf("the link has ended after %v", took)
 		}
-		r.stream.addN(10, 10)
+		r.stream.AddN(10, 10)
 		d.set(writeCredentials(t, file), grantOf("press2", "PLANT"), "these credentials have been revoked")
-		r.sink.waitCount(t, "A/PLANT", 30)
-		inOrder(t, r.sink.seqs("A/PLANT"), 1, 30)
-		if log.count("have been revoked") == 0 {
-			t.Errorf("the log does not say why: %v", log.all())
+		r.sink.WaitCount(t, "A/PLANT", 30)
+		linktest.InOrder(t, r.sink.Seqs("A/PLANT"), 1, 30)
+		if log.Count("have been revoked") == 0 {
+			t.Errorf("the log does not say why: %v", log.All())
 		}
 
 		// What cannot be used any more does not end the link, nor keep it from coming back.
@@ -135,10 +139,10 @@ func TestCredentialsFile(t *testing.T) {
 		connects := e.Status().Connects
 		r.hub.mu.Lock()
 		for _, c := range r.hub.edges {
-			c.cancel(&frame.Error{Code: frame.CodeShutdown, Text: "again"})
+			c.Cancel(&frame.Error{Code: frame.CodeShutdown, Text: "again"})
 		}
 		r.hub.mu.Unlock()
-		until(t, "connected again", func() bool { st := e.Status(); return st.Connected && st.Connects > connects })
+		testwait.Until(t, "connected again", func() bool { st := e.Status(); return st.Connected && st.Connects > connects })
 	})
 }
 
@@ -147,34 +151,35 @@ func TestCredentialsExpire(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		file := filepath.Join(t.TempDir(), "edge.creds")
 		user := writeCredentials(t, file)
-		expiring := func(d time.Duration) *Grant {
+		expiring := func(d time.Duration) *auth.Grant {
 			g := grantOf("press", "PLANT")
 			g.Expires = time.Now().Add(d)
 			return g
 		}
 		d := &directory{}
 		d.set(user, expiring(time.Hour), "")
-		r.prepareHub(t, func(h *Hub) { h.login = d.login })
-		r.stream.addN(10, 10)
-		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth = Auth{Credentials: file} })
-		r.sink.waitCount(t, "A/PLANT", 10)
+		r.prepareHub(t, func(o *HubOptions) { o.Login = d.login })
+		r.stream.AddN(10, 10)
+		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth = auth.Login{Credentials: file} })
+		r.sink.WaitCount(t, "A/PLANT", 10)
 		d.set(user, expiring(300*time.Millisecond), "these credentials have expired")
 		r.hub.Review()
-		until(t, "the link to end", func() bool {
+		testwait.Until(t, "the link to end", func() bool {
 			st := e.Status()
 			return !st.Connected && strings.Contains(st.LastError, "have expired")
 		})
-		r.stream.addN(10, 10)
+		r.stream.AddN(10, 10)
 		d.set(user, expiring(time.Hour), "")
-		r.sink.waitCount(t, "A/PLANT", 20)
+		r.sink.WaitCount(t, "A/PLANT", 20)
 	})
 }
 
 // A hub without an operator says what to use instead.
 func TestCredentialsWithoutOperator(t *testing.T) {
-	r := newRig(t)
-	file := filepath.Join(t.TempDir(), "edge.creds")
-	writeCredentials(t, file)
-	e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth = Auth{Credentials: file} })
-	until(t, "the remedy", func() bool { return strings.Contains(e.Status().LastError, "set `user` and `password`") })
+	simulate(t, func(t *testing.T, r *rig) {
+		file := filepath.Join(t.TempDir(), "edge.creds")
+		writeCredentials(t, file)
+		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth = auth.Login{Credentials: file} })
+		testwait.Until(t, "the remedy", func() bool { return strings.Contains(e.Status().LastError, "set `user` and `password`") })
+	})
 }

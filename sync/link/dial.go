@@ -5,16 +5,16 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
 	"net"
+	"net/netip"
 	"net/url"
 	"strconv"
 	"time"
 
-	"github.com/quic-go/quic-go"
-
 	secrets "petiole/internal/secret"
+	"petiole/sync/auth"
+	"petiole/sync/carrier"
 	"petiole/sync/frame"
 )
 
@@ -25,15 +25,15 @@ type target struct {
 	next      time.Time     // earliest next attempt
 	backoff   time.Duration // after refusals; 0: none
 	refusedAt time.Time     // the last refusal
-	rivals    rivals
+	race      dialRace
 	learned   bool // the hub has named it
 
 	// Tests replace these.
-	resolve func(context.Context, string) (*net.UDPAddr, error)
+	resolve func(context.Context, string) (netip.AddrPort, error)
 	starved time.Duration
 }
 
-func newTarget(raw string, conf *ClientTLS) (*target, error) {
+func newTarget(raw string, conf *auth.ClientTLS) (*target, error) {
 	u, err := url.Parse(raw)
 	if err != nil { // which quotes the URL, and there may be a password in it
 		return nil, fmt.Errorf("hub URL %q is not of the form quic://host:port", secrets.Mask(raw))
@@ -46,7 +46,7 @@ func newTarget(raw string, conf *ClientTLS) (*target, error) {
 		port = strconv.Itoa(DefaultPort)
 	}
 	t := &target{url: raw, addr: net.JoinHostPort(u.Hostname(), port), resolve: resolve, starved: starved}
-	t.tls, err = clientTLS(conf, raw, u.Hostname())
+	t.tls, err = auth.ClientConfig(conf, raw, u.Hostname())
 	return t, err
 }
 
@@ -64,16 +64,8 @@ func (t *target) refused(now time.Time, c *Timing, after uint32) {
 
 // dialed is a connection whose handshake is complete.
 type dialed struct {
-	t    *target
-	conn *quic.Conn
-	tr   *quic.Transport
-	sock net.PacketConn
-}
-
-func (d *dialed) close(e *frame.Error) {
-	closeWith(d.conn, e)
-	d.tr.Close()
-	d.sock.Close()
+	carrier.Conn
+	t *target
 }
 
 // port is the hub's, UDP.
@@ -98,8 +90,6 @@ const patientAttempts = 4
 const starved = 250 * time.Millisecond
 
 // connect starts attempts until one succeeds; it fails only when ctx ends.
-// Each lives on its own socket: a dead NAT binding must not take the next one
-// down with it.
 func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 	actx, cancel := context.WithCancel(ctx)
 	results := make(chan attempt)
@@ -111,7 +101,7 @@ func (e *Edge) connect(ctx context.Context) (*dialed, error) {
 		go func(n int) {
 			for ; n > 0; n-- {
 				if a := <-results; a.d != nil {
-					a.d.close(&frame.Error{Text: errOvertaken.Error()})
+					a.d.Close(&frame.Error{Text: errOvertaken.Error()})
 				}
 			}
 		}(running)
@@ -173,25 +163,21 @@ func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 			t.refused(time.Now(), &e.conf.Timing, 0)
 		}
 	}
-	var (
-		cert *CertError
-		tr   *quic.TransportError
-		ht   *quic.HandshakeTimeoutError
-	)
-	kind, what := troubleAway, "hub cannot be reached"
-	switch {
+	var cert *auth.CertError
+	kind, what := failureAway, "hub cannot be reached"
+	switch failure := carrier.KindOf(err); {
 	case errors.As(err, &cert):
-		kind, what, err = troubleCert, "hub answers, but is not trusted", cert
+		kind, what, err = failureCert, "hub answers, but is not trusted", cert
 		refused()
-	case unsent(err) != "":
-		err = noWay(t.url, err)
-	case errors.As(err, &tr) && tr.ErrorCode == quic.ConnectionRefused:
+	case failure == carrier.Unsent:
+		err = carrier.Explain(err, t.url, 0)
+	case failure == carrier.Busy:
 		kind, err = frame.CodeBusy.String(), fmt.Errorf("%s has more connections to answer than it can now; this edge tries again", t.url)
 		refused()
-	case errors.As(err, &tr):
-		kind, err = troubleQUIC, fmt.Errorf("%s refused the connection: %w; check that a petiole hub of a matching version listens there", t.url, err)
+	case failure == carrier.Refused:
+		kind, err = failureProtocol, fmt.Errorf("%s refused the connection: %w; check that a petiole hub of a matching version listens there", t.url, err)
 		refused()
-	case errors.As(err, &ht), errors.Is(err, context.DeadlineExceeded):
+	case failure == carrier.HandshakeTimeout, errors.Is(err, context.DeadlineExceeded):
 		if t.backoff > 0 { // it is down now: be there when it comes back
 			t.backoff, t.next = 0, time.Now()
 		}
@@ -199,48 +185,23 @@ func (e *Edge) attemptFailed(t *target, began time.Time, err error) {
 	default:
 		err = fmt.Errorf("connect to %s: %w", t.url, err)
 	}
-	if t.learned && kind == troubleAway { // the status keeps the reason of a configured URL
+	if t.learned && kind == failureAway { // the status keeps the reason of a configured URL
 		e.log.Debug(what, "url", t.url, "error", err)
 		return
 	}
 	e.fail(kind, what, t.url, err)
 }
 
-// unsent returns what the system said when it did not send a packet, and nothing if
-// err is another failure. Of such an error quic-go leaves the text.
-func unsent(err error) string {
-	var tr *quic.TransportError
-	if errors.As(err, &tr) {
-		if tr.Remote || tr.ErrorCode != quic.InternalError {
-			return ""
-		}
-		return tr.ErrorMessage
-	}
-	var op *net.OpError
-	if errors.As(err, &op) && op.Op == "write" {
-		return op.Error()
-	}
-	return ""
-}
-
-// noWay is what a user is told of packets that the system did not send.
-func noWay(url string, err error) error {
-	return fmt.Errorf("the local network takes no packets to %s (%s); check this machine's interface, address and routes", url, unsent(err))
-}
-
-// Receive windows at the edge, which receives control frames only.
-const edgeWindow = 512 << 10
-
-// dial connects to a target. It returns errOvertaken if it yields to a rival.
+// dial connects to a target. It returns errOvertaken if it yields to another attempt.
 func (e *Edge) dial(ctx context.Context, t *target) (*dialed, error) {
 	// An attempt that the hub has begun to answer is finished, however busy both are: begun
 	// anew it would only add to what they have to do.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	patience := time.AfterFunc(e.conf.Timing.Attempt, func() { cancel(context.DeadlineExceeded) })
-	defer patience.Stop()
+	timeout := time.AfterFunc(e.conf.Timing.Attempt, func() { cancel(context.DeadlineExceeded) })
+	defer timeout.Stop()
 	addr, err := t.resolve(ctx, t.addr)
-	if err == nil && !t.rivals.enter(ctx, cancel, addr.AddrPort(), e.conf.Timing.Attempt) {
+	if err == nil && !t.race.enter(ctx, cancel, addr, e.conf.Timing.Attempt) {
 		return nil, errOvertaken
 	}
 	e.mu.Lock()
@@ -249,34 +210,10 @@ func (e *Edge) dial(ctx context.Context, t *target) (*dialed, error) {
 	if err != nil {
 		return nil, err
 	}
-	network, local := "udp4", &net.UDPAddr{}
-	if addr.IP.To4() == nil {
-		network = "udp6"
-	}
-	sock, err := e.listen.open(network, local)
-	if err != nil {
-		return nil, err
-	}
-	quietQUIC()
-	tr := &quic.Transport{Conn: onFirstPacket(sock, func() bool {
-		if t.rivals.win(ctx) != nil {
-			return false
-		}
-		patience.Stop()
-		return true
-	})}
-	conf := quicConfig(&e.conf.Timing)
-	conf.HandshakeIdleTimeout *= 3 // without an answer patience ends before
-	conf.InitialStreamReceiveWindow = edgeWindow
-	conf.MaxStreamReceiveWindow = edgeWindow
-	conf.InitialConnectionReceiveWindow = edgeWindow
-	conf.MaxConnectionReceiveWindow = edgeWindow
-	conf.MaxIncomingStreams = -1
-	conf.MaxIncomingUniStreams = -1
 	var refused error // what our own check of the certificate said
 	tc := t.tls.Clone()
 	if e.trust != nil {
-		tc = e.trust.client(t.tls, t.url)
+		tc = e.trust.Client(t.tls, t.url)
 	}
 	verify := tc.VerifyConnection
 	tc.VerifyConnection = func(cs tls.ConnectionState) error {
@@ -286,10 +223,19 @@ func (e *Edge) dial(ctx context.Context, t *target) (*dialed, error) {
 		}
 		return err
 	}
-	conn, err := tr.Dial(ctx, addr, tc, conf)
+	timing := &e.conf.Timing
+	conn, err := e.carrier.Dial(ctx, addr, carrier.Options{
+		TLS: tc, Idle: timing.silence(), KeepAlive: timing.Ping,
+		Handshake: 3 * timing.Attempt, // without an answer the timer ends the attempt earlier
+		Answered: func() bool {
+			if t.race.win(ctx) != nil {
+				return false
+			}
+			timeout.Stop()
+			return true
+		},
+	})
 	if err != nil {
-		tr.Close()
-		sock.Close()
 		if refused != nil {
 			err = refused
 		} else if ctx.Err() != nil {
@@ -297,27 +243,26 @@ func (e *Edge) dial(ctx context.Context, t *target) (*dialed, error) {
 		}
 		return nil, err
 	}
-	e.buffers.Do(func() { tellBuffers(e.log, slog.LevelInfo, sock) })
-	return &dialed{t: t, conn: conn, tr: tr, sock: sock}, nil
+	return &dialed{conn, t}, nil
 }
 
-func resolve(ctx context.Context, addr string) (*net.UDPAddr, error) {
+func resolve(ctx context.Context, addr string) (netip.AddrPort, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		return nil, err
+		return netip.AddrPort{}, err
 	}
 	p, err := net.DefaultResolver.LookupPort(ctx, "udp", port)
 	if err != nil {
-		return nil, err
+		return netip.AddrPort{}, err
 	}
 	ips, err := net.DefaultResolver.LookupIPAddr(ctx, host)
 	if err != nil {
-		return nil, err
+		return netip.AddrPort{}, err
 	}
 	if len(ips) == 0 {
-		return nil, fmt.Errorf("%s has no address", host)
+		return netip.AddrPort{}, fmt.Errorf("%s has no address", host)
 	}
 	// A name may have several addresses: attempts go through them at random.
 	ip := ips[rand.IntN(len(ips))]
-	return &net.UDPAddr{IP: ip.IP, Port: p, Zone: ip.Zone}, nil
+	return (&net.UDPAddr{IP: ip.IP, Port: p, Zone: ip.Zone}).AddrPort(), nil
 }

@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,76 +10,73 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nkeys"
 
 	"petiole/internal/fleet"
+	"petiole/sync/auth"
+	"petiole/sync/carrier"
+	"petiole/sync/carrier/quic"
 	"petiole/sync/export"
 	"petiole/sync/frame"
+	"petiole/sync/internal/loglimit"
 	"petiole/sync/replay"
+	"petiole/sync/report"
+	"petiole/sync/session"
+	"petiole/sync/transfer"
 )
 
 // EdgeOptions are what an Edge is made of.
 type EdgeOptions struct {
 	Config   EdgeConfig
-	Device   nkeys.KeyPair // see LoadDevice
+	Device   nkeys.KeyPair // see auth.LoadDevice
 	Sources  export.Sources
 	States   export.StateStore
 	Software string // version for display
 	// Limiter sizes the window of each export run (nil: Fixed of
 	// Config.Window).
 	Limiter func() replay.Limiter
-	// Answer answers what the hub asks or tells, beside exports (nil: nothing does).
-	Answer func(ctx context.Context, about string, data []byte) ([]byte, error)
+	// Respond handles the hub's requests and notices that no service has registered. It may be nil.
+	Respond session.Responder
+	// Services register further services with each session.
+	Services []func(*session.Session)
 	// Disk describes the room where the streams are, for the hub to know (nil: it is not told).
-	Disk   func() fleet.Disk
-	Listen ListenFunc
-	Log    *slog.Logger
+	Disk    func() fleet.Disk
+	Carrier carrier.Carrier // nil: QUIC
+	Log     *slog.Logger
 }
 
 // Edge is an edge's side of the link: it keeps one connection to a hub, comes
 // back when it breaks, and replays the exports.
 type Edge struct {
 	conf     EdgeConfig
-	cred     *credentials
-	trust    *trust // nil: authorities decide about the hub
-	sources  export.Sources
+	cred     *auth.Credentials
+	trust    *auth.Trust // nil: authorities decide about the hub
 	states   export.StateStore
 	software string
-	limiter  func() replay.Limiter
-	answer   func(context.Context, string, []byte) ([]byte, error)
-	listen   ListenFunc
+	respond  session.Responder
+	services []func(*session.Session)
+	carrier  carrier.Carrier
 	log      *slog.Logger
 	targets  []*target // configured
-	exports  []*exporter
-	ledgers  *export.Ledgers
-	unsaved  atomic.Bool // the last attempt to save them has failed
-	observer *observer
+	sender   *transfer.Sender
+	observer *report.Observer
 
-	failed    func(failure) // hears of each failed attempt, if set before Start
-	buffers   sync.Once     // to look at those of the first connection
-	latest    *credentials  // as read for the last connection; of run
+	failed    func(failure)     // hears of each failed attempt, if set before Start
+	latest    *auth.Credentials // as read for the last connection; of run
 	alarms    falseAlarms
 	clustered bool // the last session was with a node of a cluster; run writes it between sessions
 
 	cancel context.CancelFunc
 	done   chan struct{}
-	saver  chan struct{} // wakes the saver
-	saved  chan struct{} // closed when the saver has ended
 
-	closing atomic.Bool   // no further batch is sent
-	acked   chan struct{} // wakes Close
-	advised sync.Map      // the exporters that have logged their advice
-
-	mu       sync.Mutex
-	streams  chan struct{} // closed, and replaced, when streams come or go
-	up       chan struct{} // closed, and replaced, when a hub has welcomed the edge
-	session  *session
-	learned  []*target // see nodes.go
-	status   EdgeStatus
-	troubles troubles // since the link was up
+	mu         sync.Mutex
+	up         chan struct{} // closed, and replaced, when a hub has welcomed the edge
+	session    *uplink
+	learned    []*target // see nodes.go
+	status     EdgeStatus
+	logLimiter loglimit.Limiter // since the link was up
 }
 
 // NewEdge checks the configuration and returns an edge that is not started.
@@ -89,29 +87,24 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		return nil, errors.New("link: no hub URL is set")
 	}
 	e := &Edge{
-		conf: c, sources: o.Sources, states: o.States, software: o.Software,
-		limiter: o.Limiter, answer: o.Answer, listen: o.Listen, log: o.Log,
-		done: make(chan struct{}), saver: make(chan struct{}, 1), saved: make(chan struct{}), acked: make(chan struct{}, 1),
-		streams: make(chan struct{}), up: make(chan struct{}), troubles: troubles{}, alarms: newFalseAlarms(),
+		conf: c, states: o.States, software: o.Software, respond: o.Respond, services: o.Services, carrier: o.Carrier,
+		log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), done: make(chan struct{}), up: make(chan struct{}),
+		logLimiter: loglimit.Limiter{}, alarms: newFalseAlarms(),
 	}
-	if e.log == nil {
-		e.log = slog.New(slog.DiscardHandler)
+	if e.carrier == nil {
+		e.carrier = &quic.Carrier{Log: e.log}
 	}
-	if e.limiter == nil {
-		window := c.Window
-		if window <= 0 {
-			window = replay.DefaultWindow
-		}
-		e.limiter = func() replay.Limiter { return replay.Fixed(window) }
+	if o.Limiter == nil {
+		o.Limiter = func() replay.Limiter { return replay.Fixed(cmp.Or(max(c.Window, 0), replay.DefaultWindow)) }
 	}
 	var err error
-	if e.cred, err = loadCredentials(o.Device, c.Auth); err != nil {
+	if e.cred, err = auth.LoadCredentials(o.Device, c.Auth); err != nil {
 		return nil, fmt.Errorf("link: %w", err)
 	}
 	e.latest = e.cred
-	e.status.EdgeID = e.cred.deviceID
+	e.status.EdgeID = e.cred.DeviceID
 	if c.TLS.Pinned != "" {
-		if e.trust, err = newTrust(c.TLS.Pinned, e.states, e.log); err != nil {
+		if e.trust, err = auth.NewTrust(c.TLS.Pinned, e.states, e.log); err != nil {
 			return nil, fmt.Errorf("link: %w", err)
 		}
 	}
@@ -123,18 +116,16 @@ func NewEdge(o EdgeOptions) (*Edge, error) {
 		e.targets = append(e.targets, t)
 	}
 	e.loadNodes()
-	for _, x := range c.Exports {
-		if x.To == "" {
-			x.To = x.Stream
-		}
-		twice := slices.ContainsFunc(e.exports, func(o *exporter) bool { return o.conf.same(&x) })
-		if x.Stream == "" && (len(x.Subjects) == 0 || x.To == "") || twice {
-			return nil, fmt.Errorf("link: export of stream %q to %q is empty or listed twice", x.String(), x.To)
-		}
-		e.exports = append(e.exports, &exporter{e: e, conf: x, busy: make(chan struct{}, 1), troubles: troubles{}})
+	if e.sender, err = transfer.NewSender(transfer.SenderOptions{
+		Exports: c.Exports, Sources: o.Sources, States: o.States, Limiter: o.Limiter, Linger: c.Linger,
+		NoCompression: c.NoCompression, RetryMin: c.Timing.RetryMin, RetryMax: c.Timing.RetryMax, Log: e.log,
+	}); err != nil {
+		return nil, fmt.Errorf("link: %w", err)
 	}
-	e.openLedgers()
-	e.observer = &observer{e: e, disk: o.Disk, gauges: make([]gauge, len(e.ledgers.Rows()))}
+	e.observer = report.NewObserver(report.Options{
+		Sender: e.sender, Exports: len(c.Exports), Disk: o.Disk, LinkError: e.lastError,
+		Step: c.Timing.Idle / session.WatchTicks, Ping: c.Timing.Ping, Linger: c.Linger,
+	})
 	return e, nil
 }
 
@@ -143,30 +134,12 @@ func (e *Edge) Start() {
 	ctx, cancel := context.WithCancel(context.Background())
 	e.cancel = cancel
 	e.status.Since = time.Now()
-	unwatch := e.sources.WatchStreams(func() {
-		e.ledgers.Changed()
-		e.mu.Lock()
-		close(e.streams)
-		e.streams = make(chan struct{})
-		e.mu.Unlock()
-	})
-	unkeep, unpress := func() {}, func() {}
-	if k, ok := e.sources.(export.Keeper); ok {
-		unkeep, unpress = k.OnKeep(e.holds), k.OnPressure(e.relieve)
-	}
-	go e.save(ctx)
-	var followers sync.WaitGroup
-	followers.Go(func() { e.observer.run(ctx) })
-	for _, x := range e.exports {
-		x.holdNamed()
-		followers.Go(func() { x.follow(ctx) })
-	}
+	e.sender.Start(ctx)
+	var observing sync.WaitGroup
+	observing.Go(func() { e.observer.Run(ctx) })
 	go func() {
 		defer close(e.done)
-		defer followers.Wait()
-		defer unwatch()
-		defer unkeep()
-		defer unpress()
+		defer observing.Wait()
 		e.run(ctx)
 	}()
 }
@@ -176,57 +149,14 @@ func (e *Edge) Close() error {
 	if e.cancel == nil {
 		return nil
 	}
-	e.finishSending()
+	e.sender.Drain()
 	e.cancel()
 	<-e.done
-	<-e.saved
-	e.relieve()
-	errs := []error{e.ledgers.Close()}
-	for _, x := range e.exports {
-		errs = append(errs, x.save(false))
-	}
+	err := e.sender.Close()
 	if c, ok := e.states.(io.Closer); ok {
-		errs = append(errs, c.Close())
+		err = errors.Join(err, c.Close())
 	}
-	return errors.Join(errs...)
-}
-
-// closeWait bounds how long Close waits for acknowledgements.
-const closeWait = time.Second
-
-// finishSending waits for the acknowledgements of the batches under way. If the next configuration
-// sends their stream elsewhere, an unacknowledged batch arrives in both places.
-func (e *Edge) finishSending() {
-	if e.closing.Swap(true) {
-		return
-	}
-	timer := time.NewTimer(closeWait)
-	defer timer.Stop()
-	for slices.ContainsFunc(e.exports, (*exporter).sending) {
-		select {
-		case <-e.acked:
-		case <-timer.C:
-			return
-		}
-	}
-}
-
-// sending reports whether batches wait for their acknowledgement.
-func (x *exporter) sending() bool {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.win == nil {
-		return false
-	}
-	_, batches := x.win.InFlight()
-	return batches > 0
-}
-
-// streamsChanged returns a channel that is closed when streams come or go.
-func (e *Edge) streamsChanged() <-chan struct{} {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.streams
+	return err
 }
 
 // run connects, over and over.
@@ -243,7 +173,7 @@ func (e *Edge) run(ctx context.Context) {
 				return // ctx ended
 			}
 		}
-		s := newSession(e, d)
+		s := newUplink(ctx, e, d)
 		e.mu.Lock()
 		e.session = s
 		e.mu.Unlock()
@@ -258,7 +188,7 @@ func (e *Edge) run(ctx context.Context) {
 			break
 		}
 		if !errors.Is(err, errMoving) {
-			e.after(s.d.t, s, err)
+			e.after(s.d.t, s.IsReady(), s.began, err)
 		}
 		if e.clustered = s.clustered(); e.clustered {
 			targets = e.rotation(s.d.t)
@@ -270,7 +200,7 @@ func (e *Edge) run(ctx context.Context) {
 		jitter = time.Duration(rand.Int64N(int64(e.conf.Timing.Reconnect / 5)))
 	}
 	if d != nil {
-		d.close(&frame.Error{Code: frame.CodeShutdown, Text: "the edge is shutting down"})
+		d.Close(&frame.Error{Code: frame.CodeShutdown, Text: "the edge is shutting down"})
 	}
 }
 
@@ -284,19 +214,19 @@ func (e *Edge) schedule(targets []*target, start time.Time) {
 }
 
 // after decides when the target of a session that ended is tried again.
-func (e *Edge) after(t *target, s *session, err error) {
+func (e *Edge) after(t *target, welcomed bool, began time.Time, err error) {
 	now := time.Now()
 	var fe *frame.Error
 	code := frame.CodeNone
 	if errors.As(err, &fe) {
 		code = fe.Code
 	}
-	kind := troubleAway
+	kind := failureAway
 	switch code {
 	case frame.CodeAuth, frame.CodeDenied, frame.CodeVersion, frame.CodeProtocol,
 		frame.CodeTooLarge, frame.CodeSuperseded, frame.CodeBusy, frame.CodeInternal:
 		kind = code.String()
-		if s.welcomed && now.Sub(s.began) > e.conf.Timing.RetryMax {
+		if welcomed && now.Sub(began) > e.conf.Timing.RetryMax {
 			t.backoff = 0
 		}
 		t.refused(now, &e.conf.Timing, fe.RetryAfter)
@@ -308,7 +238,7 @@ func (e *Edge) after(t *target, s *session, err error) {
 			}
 		}
 	default:
-		if s.welcomed { // what was before counts no more
+		if welcomed { // what was before counts no more
 			t.backoff, t.next = 0, now
 		} else {
 			t.next = now.Add(e.conf.Timing.Reconnect)
@@ -316,94 +246,72 @@ func (e *Edge) after(t *target, s *session, err error) {
 	}
 	if code == frame.CodeMoved { // the next node may take the edge, and be isolated as well
 		kind = code.String()
-		for _, x := range e.exports {
-			x.sentAway(fe)
-		}
+		e.sender.SentAway(fe)
 	}
 	if code == frame.CodeSuperseded {
-		err = fmt.Errorf("%w; if this edge has been cloned, give each clone a device key of its own (move %s away)", err, DeviceFile)
+		err = fmt.Errorf("%w; if this edge has been cloned, give each clone a device key of its own (move %s away)", err, auth.DeviceFile)
 	}
-	if code == frame.CodeAuth && fe.Text == oldHub {
-		err = fmt.Errorf("%w%s", err, oldRemedy)
+	if code == frame.CodeAuth && fe.Text == auth.OldHub {
+		err = fmt.Errorf("%w%s", err, auth.OldHubRemedy)
 	}
 	what := "link to hub ended"
-	if !s.welcomed {
+	if !welcomed {
 		what = "hub answers, but there is no link"
 	}
 	e.fail(kind, what, t.url, err)
 }
 
-// Acknowledged positions are noted when none has come for saveQuiet, and after
-// saveEvery if they keep coming. After a power cut, losing some costs comparing a
-// few more batches. For a copy of the store that is restored later it decides
-// how much is sent twice: what the hub acknowledged beyond the saved positions,
-// if the hub has gone on by more batches than its ladder holds. So a copy made
-// when everything had arrived is to have it all, and saving must not compete
-// with publishers for the disk while they are busy.
-const (
-	saveQuiet = 50 * time.Millisecond
-	saveEvery = time.Second
-)
-
-// save stores states that changed, coalesced.
-func (e *Edge) save(ctx context.Context) {
-	defer close(e.saved)
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-e.saver:
-		}
-		latest := time.After(saveEvery)
-		for quiet := false; !quiet; {
-			select {
-			case <-ctx.Done():
-				return
-			case <-e.saver:
-				continue
-			case <-time.After(saveQuiet):
-			case <-latest:
-			}
-			quiet = true
-		}
-		e.saveLedgers(time.Now()) // before the streams release what the hub has
-		for _, x := range e.exports {
-			if err := errors.Join(x.confirm(), x.note()); err != nil {
-				x.fail(err)
-				// What the hub has may be all that makes room, and it has nothing more to tell.
-				time.AfterFunc(e.conf.Timing.RetryMin, e.saveSoon)
-			}
-		}
-	}
-}
-
-// saveSoon wakes the saver.
-func (e *Edge) saveSoon() {
-	select {
-	case e.saver <- struct{}{}:
-	default:
-	}
-}
-
 // Status returns a snapshot.
 func (e *Edge) Status() EdgeStatus {
 	now := time.Now()
-	st := e.snapshot(now)
-	st.Exports = slices.DeleteFunc(st.Exports, func(x ExportStatus) bool { return x.settled(now) })
-	return st
-}
-
-// snapshot is Status with an entry for each of the ledgers' rows.
-func (e *Edge) snapshot(now time.Time) EdgeStatus {
 	e.mu.Lock()
 	st, s := e.status, e.session
 	e.mu.Unlock()
 	if s != nil && st.Connected {
-		st.RTT = s.d.conn.ConnectionStats().SmoothedRTT
+		st.RTT = s.Conn().Stats().RTT
 	}
-	st.Exports = e.exportStatuses(now)
+	st.Exports = slices.DeleteFunc(e.sender.Status(now), func(x transfer.ExportStatus) bool { return x.Settled(now) })
 	return st
 }
 
 // EdgeID returns the public device key.
-func (e *Edge) EdgeID() string { return e.cred.deviceID }
+func (e *Edge) EdgeID() string { return e.cred.DeviceID }
+
+// Kinds of trouble with the hub, beside the codes with which it refuses an edge.
+const (
+	failureAway     = "away" // there is no hub, or no way to it
+	failureCert     = "certificate"
+	failureProtocol = "no petiole hub"
+)
+
+// fail notes a failure in the status, and in the log if it is to be told.
+func (e *Edge) fail(kind, what, url string, err error) {
+	text := err.Error()
+	now := time.Now()
+	e.mu.Lock()
+	e.status.LastError, e.status.LastErrorTime, e.status.Refused = text, now, kind != failureAway
+	level := slog.LevelDebug
+	if e.logLimiter.Allow(kind, now) {
+		level = slog.LevelWarn
+	}
+	e.mu.Unlock()
+	e.log.Log(context.Background(), level, what, "url", url, "error", text)
+	if e.failed != nil {
+		e.failed(failure{kind, url, err})
+	}
+}
+
+// expect tells in the status what is waited for, as long as there is no failure to tell.
+func (e *Edge) expect(text string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.status.LastError == "" {
+		e.status.LastError, e.status.LastErrorTime = text, time.Now()
+	}
+}
+
+func (e *Edge) lastError() fleet.Error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return fleet.Error{Time: e.status.LastErrorTime, Text: e.status.LastError}
+}

@@ -2,34 +2,15 @@ package link
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
 
-	"petiole/internal/udprelay"
+	"petiole/internal/fleet"
+	"petiole/internal/testwait"
 	"petiole/sync/frame"
+	"petiole/sync/transfer"
 )
-
-// exports makes streams S0, S1 and so on with msgs messages of that size each, and
-// returns exports of them to PLANTS0, PLANTS1 and so on.
-func (r *rig) exports(n, msgs, size int) []Export {
-	var out []Export
-	rnd := rand.NewChaCha8([32]byte{1})
-	for i := range n {
-		name := fmt.Sprint("S", i)
-		s := newMemStream(byte(i))
-		s.uid[1], s.uid[2] = byte(i>>8), 1
-		for range msgs {
-			d := make([]byte, size)
-			rnd.Read(d) // never fails
-			s.add(d)
-		}
-		r.sources.set(name, s)
-		out = append(out, Export{Stream: name, To: "PLANT" + name})
-	}
-	return out
-}
 
 // arrived reports whether every export runs, and the hub has it up to last.
 func arrived(e *Edge, last uint64) func() bool {
@@ -43,63 +24,32 @@ func arrived(e *Edge, last uint64) func() bool {
 	}
 }
 
-// Large messages of several exports at once, over a way with a delay: whichever has to
-// wait must not take the connection's receive window from the others.
-func TestLargeMessagesTogether(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.hub.Close()
-	r.startHub(t, anyPort, func(c *HubConfig) { c.Timing = Timing{} })
-	relay, err := udprelay.New(r.hub.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer relay.Close()
-	relay.SetDelay(5 * time.Millisecond)
-	exports := r.exports(8, 2, 1_000_000)
-	e := r.edge(t, "quic://"+relay.Addr(), func(o *EdgeOptions) { o.Config.Exports, o.Config.Timing = exports, Timing{} })
-	until(t, "all large messages at the hub", arrived(e, 2))
-	if st := e.Status(); st.Connects != 1 {
-		t.Errorf("the edge had to connect %d times: %s", st.Connects, st.LastError)
-	}
-}
-
 // A hub without memory for more of a large message has an export give way, which is
 // offered again; all arrive.
 func TestLargeMessagesGiveWay(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.hub.Close()
-	hub, err := NewHub(HubOptions{Sink: r.sink, Config: HubConfig{
-		Listen: "127.0.0.1:0", TLS: ServerTLS{Dir: r.hubDir}, Timing: quick,
-		Users: []User{{Name: "edge", Password: password, Streams: []string{"*"}}},
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	hub.large.max = 1_500_000
-	if err := hub.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer hub.Close()
-	r.hub = hub
-	exports := r.exports(3, 1, 1_000_000)
-	e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Exports = exports })
-	until(t, "all large messages at the hub", arrived(e, 1))
-	if st := e.Status(); st.Connects != 1 {
-		t.Errorf("the edge had to connect %d times: %s", st.Connects, st.LastError)
-	}
-	until(t, "no memory is in use", func() bool { return r.hub.large.used.Load() == 0 })
+	simulate(t, func(t *testing.T, r *rig) {
+		r.hub.Close()
+		hub := r.newHub(t, nil)
+		hub.large.Max = 1_500_000
+		r.start(t, hub)
+		exports := r.sources.Exports(3, 1, 1_000_000)
+		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Exports = exports })
+		testwait.Until(t, "all large messages at the hub", arrived(e, 1))
+		if st := e.Status(); st.Connects != 1 {
+			t.Errorf("the edge had to connect %d times: %s", st.Connects, st.LastError)
+		}
+		testwait.Until(t, "no memory is in use", func() bool { return r.hub.large.Used() == 0 })
+	})
 }
 
 // Offers reach the hub in the order of their numbers, however many exports begin at
 // the same moment.
 func TestOffersInOrder(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		exports := r.exports(20, 1, 10)
+		exports := r.sources.Exports(20, 1, 10)
 		for range 30 {
 			e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Exports = exports })
-			until(t, "all exports in step", arrived(e, 1))
+			testwait.Until(t, "all exports in step", arrived(e, 1))
 			if st := e.Status(); st.Connects != 1 || st.LastError != "" {
 				t.Fatalf("%d connections, %s", st.Connects, st.LastError)
 			}
@@ -110,57 +60,152 @@ func TestOffersInOrder(t *testing.T) {
 
 // Of more exports than a hub takes, those beyond are refused, and nothing else.
 func TestTooManyExports(t *testing.T) {
-	r := newRig(t)
-	exports := r.exports(frame.MaxOffers+2, 1, 10)
-	e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Exports = exports })
-	var refused []ExportStatus
-	until(t, "all but two exports in step", func() bool {
-		refused = refused[:0]
-		in := 0
-		for _, x := range e.Status().Exports {
-			switch {
-			case x.Active && x.Through == 1:
-				in++
-			case x.Failing:
-				refused = append(refused, x)
+	simulate(t, func(t *testing.T, r *rig) {
+		exports := r.sources.Exports(frame.MaxOffers+2, 1, 10)
+		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Exports = exports })
+		var refused []transfer.ExportStatus
+		testwait.Until(t, "all but two exports in step", func() bool {
+			refused = refused[:0]
+			in := 0
+			for _, x := range e.Status().Exports {
+				switch {
+				case x.Active && x.Through == 1:
+					in++
+				case x.Failing:
+					refused = append(refused, x)
+				}
 			}
+			return in == frame.MaxOffers && len(refused) == 2
+		})
+		if text := refused[0].LastError; !strings.Contains(text, "export fewer streams") {
+			t.Errorf("the refused export says %q", text)
 		}
-		return in == frame.MaxOffers && len(refused) == 2
+		if st := e.Status(); st.Connects != 1 {
+			t.Errorf("the edge had to connect %d times: %s", st.Connects, st.LastError)
+		}
 	})
-	if text := refused[0].LastError; !strings.Contains(text, "export fewer streams") {
-		t.Errorf("the refused export says %q", text)
-	}
-	if st := e.Status(); st.Connects != 1 {
-		t.Errorf("the edge had to connect %d times: %s", st.Connects, st.LastError)
-	}
 }
 
 // An edge that offers more all the same is refused these, and keeps its connection.
 func TestTooManyOffers(t *testing.T) {
-	r := newRig(t)
-	h := r.dialRaw(t)
-	h.hello(r)
-	for id := uint32(2); id <= frame.MaxOffers+1; id++ {
-		o := frame.Offer{ID: id, Stream: "S", To: fmt.Sprint("PLANT", id), UID: frame.UID{3}, Incarnation: 1, Base: 1}
-		h.ctl.Write(o.Append(nil))
-		for {
-			typ, content, err := h.r.Next(nil)
-			if err != nil {
-				t.Fatal(err)
+	simulate(t, func(t *testing.T, r *rig) {
+		h := r.dialRaw(t)
+		h.hello(r)
+		for id := uint32(2); id <= frame.MaxOffers+1; id++ {
+			o := frame.Offer{ID: id, Stream: "S", To: fmt.Sprint("PLANT", id), UID: frame.UID{3}, Incarnation: 1, Base: 1}
+			h.ctl.Write(o.Append(nil))
+			for {
+				typ, content, err := h.r.Next(nil)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if typ != frame.TypeAccept {
+					continue
+				}
+				a, err := frame.DecodeAccept(content)
+				if err != nil || a.Offer != id {
+					t.Fatalf("%+v, %v", a, err)
+				}
+				if full := id > frame.MaxOffers; full != (a.Error.Code == frame.CodeBusy) {
+					t.Fatalf("offer %d is answered with %v", id, &a.Error)
+				}
+				break
 			}
-			if typ != frame.TypeAccept {
-				continue
-			}
-			a, err := frame.DecodeAccept(content)
-			if err != nil || a.Offer != id {
-				t.Fatalf("%+v, %v", a, err)
-			}
-			if full := id > frame.MaxOffers; full != (a.Error.Code == frame.CodeBusy) {
-				t.Fatalf("offer %d is answered with %v", id, &a.Error)
-			}
-			break
 		}
-	}
-	h.export(goodBatch(1)) // the first one still works
-	r.sink.waitCount(t, "PLANT", 1)
+		h.export(goodBatch(1)) // the first one still works
+		r.sink.WaitCount(t, "PLANT", 1)
+	})
+}
+
+// The ledger outlasts a restart, finds what went while the edge was stopped, and reaches the hub.
+func TestLedgerOverRestart(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream.AddN(100, 50)
+		r.stream.Damaged = map[uint64]bool{40: true}
+		e := r.edge(t, r.url(), nil)
+		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 100 })
+		e.Close()
+		r.stream.AddN(10, 50)
+		for seq := range uint64(103) {
+			r.stream.Remove(seq + 1)
+		}
+		r.stream.Damaged = nil
+		e = r.edge(t, r.url(), nil)
+		right := func(l fleet.Ledger) bool {
+			return l.Stored == 106 && l.Lost[fleet.Dropped].Msgs == 3 && l.Lost[fleet.Damaged].Msgs == 1 && l.Acknowledged() == 110
+		}
+		testwait.Until(t, "the edge's ledger", func() bool { return right(e.Status().Exports[0].Ledger) })
+		testwait.Until(t, "the hub's", func() bool {
+			all := r.hub.Fleet(time.Now())
+			return len(all) == 1 && len(all[0].Exports) == 1 && right(all[0].Exports[0].Counts())
+		})
+	})
+}
+
+// The hub knows within seconds what waits at an edge, and why.
+func TestReportArrives(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		r.sink.Lock()
+		r.sink.Fail = &frame.Error{Code: frame.CodeStorage, Text: "stream PLANT is full: raise its limits"}
+		r.sink.Unlock()
+		r.edge(t, r.url(), func(o *EdgeOptions) {
+			o.Disk = func() fleet.Disk { return fleet.Disk{Free: 5 << 30, Size: 8 << 30} }
+		})
+		var e fleet.Edge
+		find := func(ok func() bool) func() bool {
+			return func() bool {
+				if all := r.hub.Fleet(time.Now()); len(all) == 1 {
+					e = all[0]
+					return len(e.Exports) == 1 && ok()
+				}
+				return false
+			}
+		}
+		testwait.Until(t, "the edge to tell of itself", find(func() bool { return e.Disk.Size == 8<<30 }))
+		if e.Disk.Free != 5<<30 || e.Exports[0].Waiting != 0 || e.Clock.Abs() > 10*time.Second || e.Name != "edge1" {
+			t.Errorf("%+v", e)
+		}
+		r.stream.AddN(500, 10)
+		began := time.Now()
+		testwait.Until(t, "the backlog at the hub", find(func() bool { return e.Exports[0].Waiting == 500 && e.Exports[0].Error != "" }))
+		t.Logf("after %v", time.Since(began).Round(time.Millisecond))
+		if x := e.Exports[0]; x.To != "PLANT" || x.Stream != "READINGS" || began.Sub(x.Oldest).Abs() > 10*time.Second || x.WaitingBytes == 0 ||
+			!strings.Contains(x.Error, "raise its limits") || len(e.Errors) == 0 {
+			t.Errorf("%+v, %+v", x, e.Errors)
+		}
+		r.sink.Lock()
+		r.sink.Fail = nil
+		r.sink.Unlock()
+		testwait.Until(t, "all to have arrived", find(func() bool { return e.Exports[0].Waiting == 0 && e.Exports[0].Error == "" }))
+	})
+}
+
+// Messages that may wait for others go together, and a backlog waits for nothing.
+func TestLinger(t *testing.T) {
+	const many = 256 // a backlog that does not linger
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream.AddN(many, 10)
+		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Linger = testwait.Patience })
+		testwait.Until(t, "the backlog is acknowledged", func() bool { return e.Status().Exports[0].Through == many })
+		r.stream.AddN(1, 10)
+		time.Sleep(time.Second)
+		e.Close() // does not wait for it
+		if x := e.Status().Exports[0]; x.Through != many {
+			t.Errorf("a message did not wait for others: %+v", x)
+		}
+		e = r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Linger = 500 * time.Millisecond })
+		testwait.Until(t, "the export runs", func() bool { return e.Status().Exports[0].Active })
+		for range 9 {
+			time.Sleep(10 * time.Millisecond)
+			r.stream.AddN(1, 10)
+		}
+		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == many+10 })
+		r.sink.Lock()
+		defer r.sink.Unlock()
+		for _, p := range r.sink.Streams["PLANT"].Positions {
+			if n := len(p.Ladder); p.Ladder[n-1].Through-p.Ladder[n-2].Through < 5 {
+				t.Errorf("messages went one by one: %+v", p.Ladder)
+			}
+		}
+	})
 }

@@ -51,65 +51,65 @@ func (f *falseAlarms) patience() int {
 
 // failover watches the node while messages wait. It returns an error, and sets s.successor, when
 // another node has to take over.
-func (s *session) failover() error {
-	for ready := s.ready; ready != nil || s.clustered(); {
-		for s.ctx.Err() == nil && s.clustered() && s.waits() {
+func (s *uplink) failover() error {
+	for ready := s.Ready(); ready != nil || s.clustered(); {
+		for s.Context().Err() == nil && s.clustered() && s.Waiting() {
 			if d := s.outwait(); d != nil {
 				s.handOver(d)
 				return fmt.Errorf("%s does not answer; going on at %s", s.d.t.url, d.t.url)
 			}
 		}
 		select {
-		case <-s.ctx.Done():
+		case <-s.Context().Done():
 			return nil
 		case <-ready:
 			ready = nil
-		case <-s.written:
+		case <-s.Written():
 		}
 	}
 	return nil
 }
 
 // outwait returns nil when the node sends a packet, or else a connection to another node.
-func (s *session) outwait() *dialed {
+func (s *uplink) outwait() *dialed {
 	step := s.e.conf.Timing.Idle / failoverTicks
 	tick := time.NewTicker(step)
 	defer tick.Stop()
-	stats, ticks := s.d.conn.ConnectionStats(), 0
-	roundTrip, jitter := int(stats.SmoothedRTT/step), int(4*stats.MeanDeviation/step)
+	stats, ticks := s.Conn().Stats(), 0
+	roundTrip, jitter := int(stats.RTT/step), int(4*stats.RTTDeviation/step)
 	// silent waits n ticks, or until done. It reports whether the node has sent nothing.
 	silent := func(n int, done func() bool) bool {
 		for ; n > 0 && (done == nil || !done()); n-- {
 			select {
-			case <-s.ctx.Done():
+			case <-s.Context().Done():
 				return false
 			case <-tick.C:
 			}
-			if ticks++; s.received() != stats.PacketsReceived {
+			if ticks++; s.Arrivals() != stats.Arrivals {
 				return false
 			}
 		}
 		return true
 	}
-	due := func() bool { return s.asked.Load() > stats.PacketsReceived }
-	if !silent(pingTicks, due) || !due() && !s.waits() {
+	due := func() bool { return s.Unanswered(stats.Arrivals) }
+	if !silent(pingTicks, due) || !due() && !s.Waiting() {
 		return nil
 	}
 	if !due() {
-		s.ping()
+		s.Ping()
 	}
 	if !silent(s.e.alarms.patience()+roundTrip+jitter, nil) {
 		return nil
 	}
-	found, stop := s.e.dialOthers(s.ctx, s.d.t, spreadTicks*step)
+	found, stop := s.e.dialOthers(s.Context(), s.d.t, spreadTicks*step)
 	defer stop()
 	if silent(failoverTicks, func() bool { return len(found) > 0 }) && len(found) > 0 {
-		s.ping() // the line may have come back just now
+		s.Ping() // the line may have come back just now
 		if silent(2+roundTrip, nil) {
 			return <-found
 		}
 	}
-	if s.ctx.Err() == nil {
+	if s.Context().Err() == nil {
 		s.e.alarms.add(ticks)
 	}
 	return nil
@@ -144,7 +144,7 @@ func (e *Edge) dialAny(ctx context.Context, targets []*target, spread time.Durat
 		cancel()
 		wg.Wait()
 		for len(conns) > 0 {
-			(<-conns).close(&frame.Error{Text: errOvertaken.Error()})
+			(<-conns).Close(&frame.Error{Text: errOvertaken.Error()})
 		}
 	}
 }

@@ -1,13 +1,15 @@
 package link
 
 import (
-	"context"
 	"path/filepath"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"petiole/internal/linktest"
+	"petiole/internal/testwait"
+	"petiole/sync/auth"
 	"petiole/sync/frame"
 )
 
@@ -22,7 +24,6 @@ func simulateNodes(t *testing.T, test func(*testing.T, *nodes)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c := &nodes{rig: newRigWithoutHub(t)}
-		c.net = newNetwork(t)
 		for i, name := range []string{"a", "b", "c"} {
 			c.startHub(t, []string{anyPort, "127.0.0.2:0", "127.0.0.3:0"}[i], func(h *HubConfig) { h.Name, h.Clustered, h.Timing = name, true, Timing{} })
 			c.hubs, c.urls = append(c.hubs, c.hub), append(c.urls, c.url())
@@ -51,27 +52,27 @@ func (c *nodes) connect(t *testing.T, mods ...func(*EdgeOptions)) *Edge {
 func (c *nodes) send(t *testing.T, e *Edge) time.Duration {
 	t.Helper()
 	start := time.Now()
-	c.stream.addN(1, 10)
-	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == c.stream.DurableState().Last })
+	c.stream.AddN(1, 10)
+	testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == c.stream.DurableState().Last })
 	return time.Since(start)
 }
 
 // kill stops a node without telling its edges.
 func (c *nodes) kill(url string) {
 	h := c.hubs[slices.Index(c.urls, url)]
-	h.sock.Close()
+	h.listener.Close()
 	h.Close()
 }
 
 // elsewhere counts the packets that the second and third node have sent.
 func (c *nodes) elsewhere() int {
-	return c.net.from(c.hubs[1].Addr()).packets + c.net.from(c.hubs[2].Addr()).packets
+	return c.net.Packets(c.hubs[1].Addr(), c.hubs[2].Addr())
 }
 
 func TestFailover(t *testing.T) {
 	for _, rtt := range []time.Duration{2 * time.Millisecond, 100 * time.Millisecond} {
 		simulateNodes(t, func(t *testing.T, c *nodes) {
-			c.net.setDelay(rtt / 2)
+			c.net.SetDelay(rtt / 2)
 			e := c.connect(t)
 			for range 2 {
 				time.Sleep(7 * time.Second)
@@ -81,7 +82,7 @@ func TestFailover(t *testing.T) {
 					t.Error("that is more than 3 s")
 				}
 			}
-			inOrder(t, c.sink.seqs("PLANT"), 1, 3)
+			linktest.InOrder(t, c.sink.Seqs("PLANT"), 1, 3)
 		})
 	}
 }
@@ -89,10 +90,10 @@ func TestFailover(t *testing.T) {
 func TestLearnedNodesAreStored(t *testing.T) {
 	simulateNodes(t, func(t *testing.T, c *nodes) {
 		// The certificate names the configured host, and not the learned ones.
-		authority := func(o *EdgeOptions) { o.Config.TLS = ClientTLS{CAFile: filepath.Join(c.hubDir, HubCertFile)} }
+		authority := func(o *EdgeOptions) { o.Config.TLS = auth.ClientTLS{CAFile: filepath.Join(c.hubDir, auth.HubCertFile)} }
 		e := c.connect(t, authority)
 		c.hubs[0].SetNodes([]string{c.urls[0], "http://invalid", c.urls[2]})
-		until(t, "the change to arrive", func() bool { return slices.Equal(e.Status().LearnedURLs, c.urls[2:]) })
+		testwait.Until(t, "the change to arrive", func() bool { return slices.Equal(e.Status().LearnedURLs, c.urls[2:]) })
 		e.Close()
 		c.kill(c.urls[0])
 		if e = c.connect(t, authority); e.Status().HubName != "c" {
@@ -109,10 +110,10 @@ func TestIdleLinkToCluster(t *testing.T) {
 	simulateNodes(t, func(t *testing.T, c *nodes) {
 		c.connect(t)
 		time.Sleep(time.Minute)
-		before, _ := c.net.total()
+		before := c.net.Packets()
 		const pings = 10
 		time.Sleep(pings * DefaultPing)
-		if after, _ := c.net.total(); after-before > 2*pings {
+		if after := c.net.Packets(); after-before > 2*pings {
 			t.Errorf("%d packets in the time of %d pings", after-before, pings)
 		}
 	})
@@ -120,7 +121,7 @@ func TestIdleLinkToCluster(t *testing.T) {
 
 func TestSlowLineKeepsItsNode(t *testing.T) {
 	simulateNodes(t, func(t *testing.T, c *nodes) {
-		c.net.setDelay(time.Second)
+		c.net.SetDelay(time.Second)
 		e := c.connect(t)
 		for range 10 {
 			c.send(t, e)
@@ -140,8 +141,8 @@ func TestPausingLineKeepsItsNode(t *testing.T) {
 			if time.Sleep(10 * time.Second); i == 4 {
 				attempts = e.Status().Attempts
 			}
-			c.net.blackhole.Store(true)
-			time.AfterFunc(2*time.Second, func() { c.net.blackhole.Store(false) })
+			c.net.SetBlackhole(true)
+			time.AfterFunc(2*time.Second, func() { c.net.SetBlackhole(false) })
 			c.send(t, e)
 		}
 		if st := e.Status(); attempts == 0 || st.Attempts != attempts || st.Connects != 1 {
@@ -150,33 +151,41 @@ func TestPausingLineKeepsItsNode(t *testing.T) {
 	})
 }
 
-// An older edge offers anew within a second however often the leader changes. It computes its
-// delay as exporter.wait does.
-func TestMovedForOlderEdges(t *testing.T) {
-	x, older := &exporter{e: &Edge{}}, &edgeConn{}
-	x.e.conf.Timing.defaults()
-	var delay time.Duration
-	for range 20 {
-		fe := older.compatible(frame.Error{Code: frame.CodeMoved}, false)
-		if delay = x.wait(&fe, delay); delay > time.Second {
-			t.Fatalf("an idle export waits %v", delay)
-		}
-	}
-	fe := older.compatible(frame.Error{Code: frame.CodeMoved}, true)
-	if delay = x.wait(&fe, 0); delay > 100*time.Millisecond {
-		t.Errorf("a busy export waits %v", delay)
-	}
-}
-
-// The hub may end an offer between its answer and the first batch. Its reason decides on the delay.
-func TestOfferEndsBeforeItsStream(t *testing.T) {
+func TestMove(t *testing.T) {
 	simulateNodes(t, func(t *testing.T, c *nodes) {
 		e := c.connect(t)
-		r := &run{x: e.exports[0], s: e.session}
-		r.ctx, r.cancel = context.WithCancelCause(t.Context())
-		r.cancel(&frame.Error{Code: frame.CodeMoved})
-		if _, err := r.replay(c.stream, nil); codeOf(err) != frame.CodeMoved {
-			t.Errorf("the run ends with %v", err)
+		move := func(from, to int, insist bool, asked int, at string) {
+			t.Helper()
+			if n := c.hubs[from].Move(c.urls[to:to+1], 5, insist); n != asked {
+				t.Errorf("%d edges were asked, want %d", n, asked)
+			}
+			for range 30 { // messages flow meanwhile
+				c.send(t, e)
+				time.Sleep(DefaultAttempt / 20)
+			}
+			if st := e.Status(); at != "" && (st.HubName != at || st.LastError != "") {
+				t.Errorf("want the edge at %s without an error: %+v", at, st)
+			}
 		}
+		move(0, 2, false, 1, "c")
+
+		// An edge that does not reach the node stays, and is asked again only on request.
+		c.kill(c.urls[1])
+		move(2, 1, false, 1, "c")
+		move(2, 0, false, 0, "c")
+		move(2, 0, true, 1, "a")
+
+		// An older edge is disconnected, and only on request.
+		c.hubs[0].mu.Lock()
+		for _, conn := range c.hubs[0].edges {
+			conn.hello.Features &^= frame.FeatureMove
+		}
+		c.hubs[0].mu.Unlock()
+		move(0, 2, false, 0, "a")
+		move(0, 2, true, 1, "")
+		if st := e.Status(); st.HubName != "c" || st.Connects != 4 {
+			t.Errorf("%+v", st)
+		}
+		linktest.InOrder(t, c.sink.Seqs("PLANT"), 1, c.stream.DurableState().Last)
 	})
 }

@@ -5,59 +5,52 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/quic-go/quic-go"
-
 	"petiole/internal/pending"
+	"petiole/sync/auth"
+	"petiole/sync/carrier"
+	"petiole/sync/carrier/quic"
 	"petiole/sync/frame"
+	"petiole/sync/session"
+	"petiole/sync/transfer"
 )
 
 // HubOptions are what a Hub is made of.
 type HubOptions struct {
 	Config   HubConfig
-	Sink     Sink
+	Sink     transfer.Sink
 	Software string // version for display
 	// Login decides about edges with credentials (nil: none is let in). It is asked again by
 	// [Hub.Review], and when the Grant expires. Its error is what the edge is told.
-	Login func(context.Context, *Pass) (*Grant, error)
+	Login func(context.Context, *auth.Pass) (*auth.Grant, error)
 	// Devices knows the edges that were invited (nil: there are none).
-	Devices Devices
+	Devices auth.Devices
 	// Admit returns why an edge that has proven who it is may not be connected now, and nil
 	// if it may (nil: all may). See [Hub.Review].
-	Admit func(*Identity) error
-	// Answer answers what an edge asks beside exports (nil: nothing does).
-	Answer func(ctx context.Context, id *Identity, about string, data []byte) ([]byte, error)
+	Admit func(*auth.Identity) error
+	// Respond handles an edge's requests that no service has registered. It may be nil.
+	Respond func(ctx context.Context, id *auth.Identity, topic string, data []byte) ([]byte, error)
+	// Services register further services with the session of each edge that has logged in. The hub
+	// may still refuse the edge, so their work begins in [session.Service.Start].
+	Services []func(*session.Session, *auth.Identity)
 	// Limits returns those of an account (nil: there are none). [Hub.Review] asks again.
 	Limits func(ctx context.Context, account string) Limits
 	// CountOlder adds up [Hub.CountOlder] of all nodes (nil: this hub is alone).
 	CountOlder func(Seniority) int
 	// Observe is called when a connection has begun, and when it has ended. It may be nil.
 	Observe func(*Connection)
-	Listen  ListenFunc
+	Carrier carrier.Carrier // nil: QUIC
 	Log     *slog.Logger
 }
 
-// Limits of a hub.
-const (
-	defaultMaxEdges = 10000
-	largePerEdge    = 2 // memory for messages beyond a frame, in the largest ones: of an edge
-	largeInAll      = 8 // the same, of all edges
-	drainTimeout    = 5 * time.Second
-
-	// Receive windows. What a stranger can make the hub hold is bounded by
-	// the initial ones: they grow only as data is read. That of a connection is
-	// larger than that of a stream at any time, or an export that waits for room
-	// at the hub would hold up all others, and the control stream.
-	hubInitialStream = 256 << 10
-	hubInitialWindow = 512 << 10
-	hubStreamWindow  = 8 << 20
-	hubConnWindow    = 16 << 20
-)
+// defaultMaxEdges is the default of HubConfig.MaxEdges.
+const defaultMaxEdges = 10000
 
 // login is what a connection of an edge is found by. What happens in one account concerns
 // no other, not even if somebody has the same device key in both.
@@ -66,28 +59,19 @@ type login struct{ account, edge string }
 // Hub is the listening side of links.
 type Hub struct {
 	conf     HubConfig
-	sink     Sink
-	software string
-	login    func(context.Context, *Pass) (*Grant, error)
-	admit    func(*Identity) error
-	answer   func(context.Context, *Identity, string, []byte) ([]byte, error)
+	opts     HubOptions // with defaults; conf replaces its Config
 	log      *slog.Logger
-	verifier *verifier
-	certs    *identity
+	verifier *auth.Verifier
+	certs    *auth.Certificates
 
-	limits     func(context.Context, string) Limits
-	countOlder func(Seniority) int
-	observe    func(*Connection)
-
-	listen   ListenFunc
 	addr     net.Addr
-	listener                       // after Start, only the goroutine that accepts uses it
+	listener carrier.Listener      // after Start, only the goroutine that accepts uses it
 	down     atomic.Pointer[error] // see Err
 
 	ctx    context.Context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
-	large  parts
+	large  *transfer.Budget
 
 	strangers *pending.Set // connections that have not logged in
 	refused   atomic.Uint64
@@ -95,7 +79,7 @@ type Hub struct {
 	mu         sync.Mutex
 	edges      map[login]*edgeConn
 	perAccount map[string]int // counts edges
-	nodes      *frame.Ask     // see SetNodes; nil: not known yet
+	nodes      []byte         // see SetNodes; nil: not known yet
 	err        string
 	errTime    time.Time
 	logged     map[string]*refusals  // by whose they were
@@ -114,22 +98,20 @@ func NewHub(o HubOptions) (*Hub, error) {
 		c.MaxEdges = defaultMaxEdges
 	}
 	h := &Hub{
-		conf: c, sink: o.Sink, software: o.Software, login: o.Login, admit: o.Admit, answer: o.Answer, listen: o.Listen, log: o.Log,
-		edges: map[login]*edgeConn{}, logged: map[string]*refusals{}, strangers: pending.NewSet(maxStrangers, strangerGrace),
-		limits: o.Limits, countOlder: o.CountOlder, observe: o.Observe, perAccount: map[string]int{},
+		conf: c, opts: o, log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)), large: transfer.NewBudget(c.MaxMessage),
+		edges: map[login]*edgeConn{}, perAccount: map[string]int{}, logged: map[string]*refusals{}, strangers: pending.NewSet(maxStrangers, strangerGrace),
 	}
-	if h.countOlder == nil {
-		h.countOlder = h.CountOlder
+	if o.CountOlder == nil {
+		h.opts.CountOlder = h.CountOlder
 	}
-	h.large.max = largeInAll * h.largest()
-	if h.log == nil {
-		h.log = slog.New(slog.DiscardHandler)
+	if o.Carrier == nil {
+		h.opts.Carrier = &quic.Carrier{Log: h.log}
 	}
 	var err error
-	if h.verifier, err = newVerifier(&c, o.Devices); err != nil {
+	if h.verifier, err = auth.NewVerifier(c.Users, c.NKeys, o.Devices, o.Login); err != nil {
 		return nil, err
 	}
-	if h.certs, err = loadIdentity(&c.TLS, c.Clustered, h.log); err != nil {
+	if h.certs, err = auth.LoadCertificates(&c.TLS, c.Clustered, h.log); err != nil {
 		return nil, fmt.Errorf("link: %w", err)
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
@@ -140,18 +122,14 @@ func NewHub(o HubOptions) (*Hub, error) {
 // minute, and the edge has given up earlier.
 func (h *Hub) silence() time.Duration { return h.conf.Timing.silence() - h.conf.Timing.Ping/5 }
 
-// largest returns the most octets that a batch with one message has: what it adds to
-// the message is less than two frames.
-func (h *Hub) largest() int64 { return int64(h.conf.MaxMessage) + 2*frame.MaxFrame }
-
 // Fingerprint returns the certificate's fingerprint, for an edge to pin.
 func (h *Hub) Fingerprint() string { return h.certs.Fingerprint() }
 
 // greet serves a connection if there is room for another stranger.
-func (h *Hub) greet(conn *quic.Conn) {
+func (h *Hub) greet(conn carrier.Conn) {
 	away := func() {
 		h.refused.Add(1)
-		closeWith(conn, &frame.Error{Code: frame.CodeBusy, Text: "too many connections at once, try again later"})
+		conn.Close(&frame.Error{Code: frame.CodeBusy, Text: "too many connections at once, try again later"})
 	}
 	if known, ok := h.strangers.Add(conn.RemoteAddr(), func() { go away() }); ok {
 		h.serve(conn, known)
@@ -160,48 +138,44 @@ func (h *Hub) greet(conn *quic.Conn) {
 	away()
 }
 
-// Status returns a snapshot.
-func (h *Hub) Status() HubStatus {
-	now, print := time.Now(), h.Fingerprint()
-	h.mu.Lock()
-	st := HubStatus{Fingerprint: print, Refused: h.refused.Load(), LastError: h.err, ErrorTime: h.errTime}
-	conns := make([]*edgeConn, 0, len(h.edges))
-	for _, c := range h.edges {
-		conns = append(conns, c)
-	}
-	h.mu.Unlock()
-	if h.addr != nil {
-		st.Addr = h.addr.String()
-	}
-	if err := h.Err(); err != nil {
-		st.Down = err.Error()
-	}
-	slices.SortFunc(conns, func(a, b *edgeConn) int {
-		return cmp.Or(cmp.Compare(a.id.EdgeID, b.id.EdgeID), cmp.Compare(a.id.Account, b.id.Account))
-	})
-	st.Edges = make([]EdgeConn, 0, len(conns))
-	for _, c := range conns {
-		e := EdgeConn{
-			EdgeID: c.id.EdgeID, Name: c.id.Name, User: c.id.User, Account: c.id.Account, Version: c.hello.Software,
-			Addr: c.id.Addr, Since: c.since, RTT: c.conn.ConnectionStats().SmoothedRTT, Exports: []EdgeExport{},
-		}
-		c.mu.Lock()
-		for _, in := range c.offers {
-			e.Exports = append(e.Exports, in.status(now))
-		}
-		c.mu.Unlock()
-		slices.SortFunc(e.Exports, func(a, b EdgeExport) int {
-			return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Label(), b.Label()))
-		})
-		st.Edges = append(st.Edges, e)
-	}
-	st.findNamesakes()
-	return st
-}
-
 const (
 	// maxStrangers bounds the connections that have not logged in.
 	maxStrangers = 256
 	// strangerGrace is how long one of them keeps its place against others of its address.
 	strangerGrace = 2 * time.Second
 )
+
+// Pins returns the fingerprints of the certificates that the hub shows to edges that trust
+// them, now and later.
+func (h *Hub) Pins() []string { return h.certs.Pins() }
+
+// MergeKeyring takes the cluster's keyring, nil if it has none yet. If this node has something to
+// add, the result has to replace the cluster's. Otherwise the result is nil, and the hub presents the
+// cluster's certificates from now on. Calls must not overlap. Keyrings contain private keys.
+func (h *Hub) MergeKeyring(shared []byte) (update []byte, err error) {
+	update, changed, err := h.certs.Merge(shared)
+	if changed {
+		h.log.Info("this node presents the cluster's certificate to edges", "certificate", h.Fingerprint())
+		h.Notify(auth.TopicCertificates, h.certs.Announcement())
+	}
+	return update, err
+}
+
+// Notify sends a notice to all connected edges, and does not wait for them. Other edges have to
+// ask when they connect.
+func (h *Hub) Notify(topic string, data []byte) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, c := range h.edges {
+		if c.welcomed {
+			c.Notify(topic, data)
+		}
+	}
+}
+
+// conns returns the connected edges, in no order.
+func (h *Hub) conns() []*edgeConn {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Collect(maps.Values(h.edges))
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"petiole/sync/auth"
 	"petiole/sync/frame"
 )
 
@@ -36,11 +37,11 @@ func (h *Hub) CountOlder(s Seniority) (n int) {
 }
 
 // limitsOf returns the limits of the edge's account, with its user's payload if that is lower.
-func (h *Hub) limitsOf(ctx context.Context, id *Identity) (l Limits) {
-	if h.limits != nil {
-		l = h.limits(ctx, id.Account)
+func (h *Hub) limitsOf(ctx context.Context, account string, g *auth.Grant) (l Limits) {
+	if h.opts.Limits != nil {
+		l = h.opts.Limits(ctx, account)
 	}
-	if g := id.grant.Load(); g != nil && g.Payload != 0 && (l.Payload == 0 || g.Payload < l.Payload) {
+	if g != nil && g.Payload != 0 && (l.Payload == 0 || g.Payload < l.Payload) {
 		l.Payload = g.Payload
 	}
 	return l
@@ -48,7 +49,7 @@ func (h *Hub) limitsOf(ctx context.Context, id *Identity) (l Limits) {
 
 // checkEdges refuses an edge if its account has as many older connections as it may.
 func (h *Hub) checkEdges(c *edgeConn, limit int) error {
-	if limit == 0 || limit > 0 && h.countOlder(Seniority{c.id.Account, c.id.EdgeID, time.Since(c.since)}) < limit {
+	if limit == 0 || limit > 0 && h.opts.CountOlder(Seniority{c.id.Account, c.id.EdgeID, time.Since(c.since)}) < limit {
 		return nil
 	}
 	return tooManyEdges(limit)
@@ -66,20 +67,6 @@ func (c *edgeConn) maxMessage() int {
 		return c.h.conf.MaxMessage
 	}
 	return min(max(c.limits.Payload, 1), c.h.conf.MaxMessage)
-}
-
-// take counts a batch that has arrived, or refuses it if the edge has ignored its payload limit.
-func (c *edgeConn) take(b *frame.Batch) error {
-	if limit := c.limits.Payload; limit != 0 {
-		for i := range b.Msgs {
-			if size := len(b.Msgs[i].Header) + len(b.Msgs[i].Data); size > max(limit, 0) {
-				return &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
-					"message %d has %d bytes, and the JWTs allow %d: raise `payload` of the account and the user, or delete the message at the edge", b.Msgs[i].Seq, size, max(limit, 0))}
-			}
-		}
-	}
-	c.msgs.Add(uint64(len(b.Msgs)))
-	return nil
 }
 
 // errPayloadChanged makes the edge connect again at once: only a welcome can carry the new limit.

@@ -7,14 +7,16 @@ import (
 	"testing"
 	"time"
 
-	"petiole/sync/frame"
+	"petiole/internal/linktest"
+	"petiole/internal/testwait"
+	"petiole/sync/auth"
 )
 
 // limit restarts the hub with limits, and returns how to change them.
 func (r *rig) limit(t *testing.T, first Limits) (set func(Limits)) {
 	var now atomic.Pointer[Limits]
 	now.Store(&first)
-	r.prepareHub(t, func(h *Hub) { h.limits = func(context.Context, string) Limits { return *now.Load() } })
+	r.prepareHub(t, func(o *HubOptions) { o.Limits = func(context.Context, string) Limits { return *now.Load() } })
 	return func(l Limits) {
 		now.Store(&l)
 		r.hub.Review()
@@ -26,7 +28,7 @@ func TestEdgesLimit(t *testing.T) {
 		set := r.limit(t, Limits{Edges: 2})
 		var all []*Edge
 		for range 3 {
-			all = append(all, r.edge(t, r.url(), func(o *EdgeOptions) { o.Device, o.Config.Exports = device(t), nil }))
+			all = append(all, r.edge(t, r.url(), func(o *EdgeOptions) { o.Device, o.Config.Exports = linktest.Device(t), nil }))
 			time.Sleep(time.Second)
 		}
 		// The first n are connected, and the others say why not.
@@ -59,29 +61,24 @@ func TestEdgesLimit(t *testing.T) {
 func TestPayloadLimit(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		set := r.limit(t, Limits{Payload: 100})
-		r.stream.addN(1, 100)
-		r.stream.addN(1, 101)
-		r.stream.addN(1, 8)
+		r.stream.AddN(1, 100)
+		r.stream.AddN(1, 101)
+		r.stream.AddN(1, 8)
 		e := r.edge(t, r.url(), nil)
-		until(t, "the cause", func() bool { return strings.Contains(e.Status().Exports[0].LastError, "`payload`") })
-		inOrder(t, r.sink.seqs("PLANT"), 1, 1)
+		testwait.Until(t, "the cause", func() bool { return strings.Contains(e.Status().Exports[0].LastError, "`payload`") })
+		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 1)
 		set(Limits{Payload: 101})
-		r.sink.waitCount(t, "PLANT", 3)
-		inOrder(t, r.sink.seqs("PLANT"), 1, 3)
+		r.sink.WaitCount(t, "PLANT", 3)
+		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 3)
 	})
 }
 
-// The hub does not rely on the edge, and applies the lower of the account's and the user's limit.
-func TestPayloadLimitAtTheHub(t *testing.T) {
-	for _, c := range []struct{ account, user, largest int }{{10, 0, 10}, {0, 10, 10}, {10, 20, 10}, {20, 10, 10}, {-1, 10, 0}, {10, -1, 0}} {
-		h, id := &Hub{limits: func(context.Context, string) Limits { return Limits{Payload: c.account} }}, &Identity{}
-		id.grant.Store(&Grant{Payload: c.user})
-		conn := &edgeConn{limits: h.limitsOf(t.Context(), id)}
-		for size := c.largest; size <= c.largest+1; size++ {
-			m := frame.Msg{Header: make([]byte, size/2), Data: make([]byte, size-size/2)}
-			if err := conn.take(&frame.Batch{Msgs: []frame.Msg{m}}); (err != nil) != (size > c.largest) {
-				t.Errorf("%+v, %d bytes: %v", c, size, err)
-			}
+// The lower of the account's and the user's limit applies.
+func TestLowerPayloadLimit(t *testing.T) {
+	for _, c := range []struct{ account, user, want int }{{10, 0, 10}, {0, 10, 10}, {10, 20, 10}, {20, 10, 10}, {-1, 10, -1}, {10, -1, -1}} {
+		h := &Hub{opts: HubOptions{Limits: func(context.Context, string) Limits { return Limits{Payload: c.account} }}}
+		if got := h.limitsOf(t.Context(), "", &auth.Grant{Payload: c.user}).Payload; got != c.want {
+			t.Errorf("%+v: %d", c, got)
 		}
 	}
 }

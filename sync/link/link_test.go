@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,99 +14,103 @@ import (
 
 	"golang.org/x/crypto/bcrypt"
 
-	"petiole/internal/udprelay"
+	"petiole/internal/linktest"
+	"petiole/internal/testwait"
 	"petiole/storage"
+	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 )
 
 func TestReplay(t *testing.T) {
-	r := newRig(t)
-	r.stream.addN(5000, 128)
-	e := r.edge(t, r.url(), nil)
-	r.sink.waitCount(t, "PLANT", 5000)
-	r.stream.addN(1, 128) // now live
-	r.sink.waitCount(t, "PLANT", 5001)
-	inOrder(t, r.sink.seqs("PLANT"), 1, 5001)
-	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 5001 })
-	st := e.Status()
-	x := st.Exports[0]
-	if !st.Connected || st.HubName != "hub" || st.HubID != "HUB1" || st.URL != r.url() || st.RTT <= 0 {
-		t.Errorf("status %+v", st)
-	}
-	if !x.Active || x.Last != 5001 || x.LagMsgs != 0 || x.LagAge != 0 || x.Sent != 5001 || x.Incarnation != 1 || x.MsgRate == 0 {
-		t.Errorf("export status %+v", x)
-	}
-	hs := r.hub.Status()
-	if len(hs.Edges) != 1 || hs.Edges[0].EdgeID != st.EdgeID || hs.Edges[0].User != "edge" || len(hs.Edges[0].Exports) != 1 {
-		t.Fatalf("hub status %+v", hs)
-	}
-	if hx := hs.Edges[0].Exports[0]; hx.Through != 5001 || hx.To != "PLANT" || hx.Msgs != 5001 {
-		t.Errorf("hub's export status %+v", hx)
-	}
-	want := r.stream.msgs[17]
-	got := r.sink.streams["PLANT"].msgs[16]
-	if got.Subject != want.Subject || !bytes.Equal(got.Data, want.Data) || got.Time != want.Time {
-		t.Errorf("message 17 arrived as %+v", got)
-	}
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream.AddN(5000, 128)
+		e := r.edge(t, r.url(), nil)
+		r.sink.WaitCount(t, "PLANT", 5000)
+		r.stream.AddN(1, 128) // now live
+		r.sink.WaitCount(t, "PLANT", 5001)
+		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 5001)
+		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 5001 })
+		st := e.Status()
+		x := st.Exports[0]
+		if !st.Connected || st.HubName != "hub" || st.HubID != "HUB1" || st.URL != r.url() || st.RTT <= 0 {
+			t.Errorf("status %+v", st)
+		}
+		if !x.Active || x.Last != 5001 || x.LagMsgs != 0 || x.LagAge != 0 || x.Sent != 5001 || x.Incarnation != 1 || x.MsgRate == 0 {
+			t.Errorf("export status %+v", x)
+		}
+		hs := r.hub.Status()
+		if len(hs.Edges) != 1 || hs.Edges[0].EdgeID != st.EdgeID || hs.Edges[0].User != "edge" || len(hs.Edges[0].Exports) != 1 {
+			t.Fatalf("hub status %+v", hs)
+		}
+		if hx := hs.Edges[0].Exports[0]; hx.Through != 5001 || hx.To != "PLANT" || hx.Msgs != 5001 {
+			t.Errorf("hub's export status %+v", hx)
+		}
+		want := r.stream.Msgs[17]
+		got := r.sink.Streams["PLANT"].Msgs[16]
+		if got.Subject != want.Subject || !bytes.Equal(got.Data, want.Data) || got.Time != want.Time {
+			t.Errorf("message 17 arrived as %+v", got)
+		}
+	})
 }
 
 func TestGapsAreTold(t *testing.T) {
-	r := newRig(t)
-	r.stream.addN(100, 50)
-	e := r.edge(t, r.url(), nil)
-	r.sink.waitCount(t, "PLANT", 100)
-	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 100 })
-	e.Close()
-	r.stream.addN(100, 50) // the outage
-	var lost []uint64
-	for q := uint64(1); q <= 120; q++ {
-		lost = append(lost, q) // limits
-	}
-	r.stream.remove(append(lost, 150, 151, 200)...)
-	e = r.edge(t, r.url(), nil)
-	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 200 })
-	r.sink.mu.Lock()
-	got := fmt.Sprint(r.sink.streams["PLANT"].gaps)
-	r.sink.mu.Unlock()
-	if want := "[{101 120 removed} {150 151 deleted} {200 200 deleted}]"; got != want {
-		t.Errorf("gaps %v, want %v", got, want)
-	}
-	if x := e.Status().Exports[0]; x.Gaps != 3 || x.GapMsgs != 23 {
-		t.Errorf("edge counts %d gaps of %d", x.Gaps, x.GapMsgs)
-	}
-	if n := r.sink.count("PLANT"); n != 177 {
-		t.Errorf("hub holds %d, want 177", n)
-	}
+	simulate(t, func(t *testing.T, r *rig) {
+		r.stream.AddN(100, 50)
+		e := r.edge(t, r.url(), nil)
+		r.sink.WaitCount(t, "PLANT", 100)
+		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 100 })
+		e.Close()
+		r.stream.AddN(100, 50) // the outage
+		var lost []uint64
+		for q := uint64(1); q <= 120; q++ {
+			lost = append(lost, q) // limits
+		}
+		r.stream.Remove(append(lost, 150, 151, 200)...)
+		e = r.edge(t, r.url(), nil)
+		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 200 })
+		r.sink.Lock()
+		got := fmt.Sprint(r.sink.Streams["PLANT"].Gaps)
+		r.sink.Unlock()
+		if want := "[{101 120 removed} {150 151 deleted} {200 200 deleted}]"; got != want {
+			t.Errorf("gaps %v, want %v", got, want)
+		}
+		if x := e.Status().Exports[0]; x.Gaps != 3 || x.GapMsgs != 23 {
+			t.Errorf("edge counts %d gaps of %d", x.Gaps, x.GapMsgs)
+		}
+		if n := r.sink.Count("PLANT"); n != 177 {
+			t.Errorf("hub holds %d, want 177", n)
+		}
+	})
 }
 
 // A message that the disk gives back damaged becomes a gap, which both ends
 // tell, and stops nothing.
 func TestDamagedIsTold(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		r.stream.addN(100, 50)
-		r.stream.bad = map[uint64]bool{40: true, 41: true, 100: true}
-		var log lines
-		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Log = log.logger() })
-		until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 100 })
+		r.stream.AddN(100, 50)
+		r.stream.Damaged = map[uint64]bool{40: true, 41: true, 100: true}
+		var log linktest.Log
+		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Log = log.Logger() })
+		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 100 })
 		if x := e.Status().Exports[0]; x.DamagedMsgs != 3 || x.GapMsgs != 3 || x.LastError != "" {
 			t.Errorf("status %+v", x)
 		}
 		synctest.Wait()
-		if log.count("damaged on disk") == 0 || !strings.Contains(log.all(), "first_seq=40") {
-			t.Errorf("log says %s", log.all())
+		if log.Count("damaged on disk") == 0 || !strings.Contains(log.All(), "first_seq=40") {
+			t.Errorf("log says %s", log.All())
 		}
-		r.sink.mu.Lock()
-		got := fmt.Sprint(r.sink.streams["PLANT"].gaps)
-		r.sink.mu.Unlock()
+		r.sink.Lock()
+		got := fmt.Sprint(r.sink.Streams["PLANT"].Gaps)
+		r.sink.Unlock()
 		if want := "[{40 40 damaged} {41 41 damaged} {100 100 damaged}]"; got != want {
 			t.Errorf("gaps %v, want %v", got, want)
 		}
 		// What comes later goes out, on a new connection too.
 		e.Close()
-		r.stream.addN(10, 50)
+		r.stream.AddN(10, 50)
 		e = r.edge(t, r.url(), nil)
-		until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 110 })
+		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 110 })
 		if x := e.Status().Exports[0]; x.Incarnation != 1 {
 			t.Errorf("status %+v", x)
 		}
@@ -118,45 +121,45 @@ func TestDamagedIsTold(t *testing.T) {
 // tried.
 func TestUnsavedStateSendsNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		r.stream.addN(10, 10)
-		r.states.fail = errors.New("disk full")
+		r.stream.AddN(10, 10)
+		r.states.PutError = errors.New("disk full")
 		e := r.edge(t, r.url(), nil)
 		failed := func(n int) func() bool {
 			return func() bool {
-				r.states.mu.Lock()
-				defer r.states.mu.Unlock()
-				return r.states.puts >= n
+				r.states.Lock()
+				defer r.states.Unlock()
+				return r.states.FailedPuts >= n
 			}
 		}
-		until(t, "several failures to store the state", failed(3))
+		testwait.Until(t, "several failures to store the state", failed(3))
 		synctest.Wait()
-		if n := r.sink.count("PLANT"); n != 0 {
+		if n := r.sink.Count("PLANT"); n != 0 {
 			t.Fatalf("%d messages were sent under a state that is not stored", n)
 		}
 		if text := e.Status().Exports[0].LastError; !strings.Contains(text, "disk full") {
 			t.Errorf("last error %q", text)
 		}
-		r.states.mu.Lock()
-		r.states.fail = nil
-		r.states.mu.Unlock()
-		r.sink.waitCount(t, "PLANT", 10)
+		r.states.Lock()
+		r.states.PutError = nil
+		r.states.Unlock()
+		r.sink.WaitCount(t, "PLANT", 10)
 		// The same for a new incarnation.
-		until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 10 })
+		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 10 })
 		e.Close()
-		r.stream.truncate(5)
-		r.stream.addN(3, 20)
-		r.states.mu.Lock()
-		r.states.fail, r.states.puts = errors.New("disk full"), 0
-		r.states.mu.Unlock()
+		r.stream.Truncate(5)
+		r.stream.AddN(3, 20)
+		r.states.Lock()
+		r.states.PutError, r.states.FailedPuts = errors.New("disk full"), 0
+		r.states.Unlock()
 		e = r.edge(t, r.url(), nil)
-		until(t, "several failures to store the state", failed(3))
-		if n := r.sink.count("PLANT"); n != 10 {
+		testwait.Until(t, "several failures to store the state", failed(3))
+		if n := r.sink.Count("PLANT"); n != 10 {
 			t.Fatalf("hub has %d messages, want 10", n)
 		}
-		r.states.mu.Lock()
-		r.states.fail = nil
-		r.states.mu.Unlock()
-		until(t, "acknowledged", func() bool { x := e.Status().Exports[0]; return x.Through == 8 && x.Incarnation == 2 })
+		r.states.Lock()
+		r.states.PutError = nil
+		r.states.Unlock()
+		testwait.Until(t, "acknowledged", func() bool { x := e.Status().Exports[0]; return x.Through == 8 && x.Incarnation == 2 })
 	})
 }
 
@@ -166,17 +169,17 @@ func TestExportBeginsWithoutHub(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		addr := r.hub.Addr().String()
 		r.hub.Close()
-		r.sources.set("READINGS", nil)
+		r.sources.Set("READINGS", nil)
 		e := r.edge(t, "quic://"+addr, nil)
-		r.stream.addN(10, 50)
-		r.sources.set("READINGS", r.stream)
-		until(t, "a lag without a hub", func() bool {
+		r.stream.AddN(10, 50)
+		r.sources.Set("READINGS", r.stream)
+		testwait.Until(t, "a lag without a hub", func() bool {
 			x := e.Status().Exports[0]
 			return x.Last == 10 && x.LagMsgs == 10 && x.LagBytes > 0 && x.LagAge > 0 && x.Incarnation == 1
 		})
-		r.stream.remove(1, 2, 3)
+		r.stream.Remove(1, 2, 3)
 		r.startHub(t, addr, nil)
-		until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 10 })
+		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 10 })
 		if x := e.Status().Exports[0]; x.LagMsgs != 0 || x.GapMsgs != 3 {
 			t.Errorf("status %+v", x)
 		}
@@ -189,17 +192,17 @@ func TestDeletedDuringOutage(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		url := r.url()
 		r.hub.Close()
-		var log lines
-		e := r.edge(t, url, func(o *EdgeOptions) { o.Log = log.logger() })
-		r.stream.addN(10, 50)
-		until(t, "the stream is known", func() bool { return e.Status().Exports[0].Last == 10 })
-		r.sources.set("READINGS", newMemStream(9))
+		var log linktest.Log
+		e := r.edge(t, url, func(o *EdgeOptions) { o.Log = log.Logger() })
+		r.stream.AddN(10, 50)
+		testwait.Until(t, "the stream is known", func() bool { return e.Status().Exports[0].Last == 10 })
+		r.sources.Set("READINGS", linktest.NewStream(9))
 		const text = "lost to the hub: purged or deleted at the edge"
-		until(t, "the loss is told", func() bool { return log.count(text) > 0 })
-		r.sources.set("READINGS", nil)
-		until(t, "the stream is gone", func() bool { return e.Status().Exports[0].Last == 0 })
-		if n := log.count(text); n != 1 || log.count("messages=10") != 1 {
-			t.Errorf("told %d times:\n%s", n, log.all())
+		testwait.Until(t, "the loss is told", func() bool { return log.Count(text) > 0 })
+		r.sources.Set("READINGS", nil)
+		testwait.Until(t, "the stream is gone", func() bool { return e.Status().Exports[0].Last == 0 })
+		if n := log.Count(text); n != 1 || log.Count("messages=10") != 1 {
+			t.Errorf("told %d times:\n%s", n, log.All())
 		}
 	})
 }
@@ -210,17 +213,17 @@ func TestRepairedDuringOutage(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		url := r.url()
 		r.hub.Close()
-		var log lines
-		e := r.edge(t, url, func(o *EdgeOptions) { o.Log = log.logger() })
-		r.stream.addN(10, 50)
-		until(t, "the stream is known", func() bool { return e.Status().Exports[0].Last == 10 })
-		r.sources.repair("READINGS")
-		r.sources.set("READINGS", nil)
-		until(t, "the stream does not serve", func() bool { return e.Status().Exports[0].Last == 0 })
-		r.sources.set("READINGS", r.stream)
-		r.sources.repair("")
-		until(t, "the stream serves again", func() bool { return e.Status().Exports[0].Last == 10 })
-		if text := log.all(); strings.Contains(text, "deleted") {
+		var log linktest.Log
+		e := r.edge(t, url, func(o *EdgeOptions) { o.Log = log.Logger() })
+		r.stream.AddN(10, 50)
+		testwait.Until(t, "the stream is known", func() bool { return e.Status().Exports[0].Last == 10 })
+		r.sources.Repair("READINGS")
+		r.sources.Set("READINGS", nil)
+		testwait.Until(t, "the stream does not serve", func() bool { return e.Status().Exports[0].Last == 0 })
+		r.sources.Set("READINGS", r.stream)
+		r.sources.Repair("")
+		testwait.Until(t, "the stream serves again", func() bool { return e.Status().Exports[0].Last == 10 })
+		if text := log.All(); strings.Contains(text, "deleted") {
 			t.Error(text)
 		}
 	})
@@ -229,51 +232,52 @@ func TestRepairedDuringOutage(t *testing.T) {
 // A stream that serves again after a repair, before its exporter has missed it, is read
 // from then on in its new place.
 func TestRepairedMeanwhile(t *testing.T) {
-	r := newRig(t)
-	e := r.edge(t, r.url(), nil)
-	r.stream.addN(10, 50)
-	until(t, "in step", func() bool { return e.Status().Exports[0].Through == 10 })
-	again := newMemStream(0)
-	again.uid, again.msgs, again.last, again.runs = r.stream.uid, maps.Clone(r.stream.msgs), r.stream.last, r.stream.Runs()
-	r.sources.set("READINGS", again)
-	again.addN(10, 50)
-	r.sink.waitCount(t, "PLANT", 20)
-	inOrder(t, r.sink.seqs("PLANT"), 1, 20)
+	simulate(t, func(t *testing.T, r *rig) {
+		e := r.edge(t, r.url(), nil)
+		r.stream.AddN(10, 50)
+		testwait.Until(t, "in step", func() bool { return e.Status().Exports[0].Through == 10 })
+		again := r.stream.Clone()
+		r.sources.Set("READINGS", again)
+		again.AddN(10, 50)
+		r.sink.WaitCount(t, "PLANT", 20)
+		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 20)
+	})
 }
 
 func TestLargeMessages(t *testing.T) {
-	r := newRig(t)
-	var sums [][32]byte
-	for i := range 2 {
-		d := bytes.Repeat([]byte{byte(i), 1, 2, 3, 5, 7, 11}, 8<<20/7)
-		for j := 0; j < len(d); j += 97 {
-			d[j] = byte(j * (i + 3)) // not too easy to compress
+	simulate(t, func(t *testing.T, r *rig) {
+		var sums [][32]byte
+		for i := range 2 {
+			d := bytes.Repeat([]byte{byte(i), 1, 2, 3, 5, 7, 11}, 8<<20/7)
+			for j := 0; j < len(d); j += 97 {
+				d[j] = byte(j * (i + 3)) // not too easy to compress
+			}
+			sums = append(sums, sha256.Sum256(d))
+			r.stream.Add([]byte("small"), d)
 		}
-		sums = append(sums, sha256.Sum256(d))
-		r.stream.add([]byte("small"), d)
-	}
-	r.edge(t, r.url(), nil)
-	r.sink.waitCount(t, "PLANT", 4)
-	inOrder(t, r.sink.seqs("PLANT"), 1, 4)
-	for i, s := range sums {
-		if sha256.Sum256(r.sink.streams["PLANT"].msgs[2*i+1].Data) != s {
-			t.Errorf("large message %d has changed", i)
+		r.edge(t, r.url(), nil)
+		r.sink.WaitCount(t, "PLANT", 4)
+		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 4)
+		for i, s := range sums {
+			if sha256.Sum256(r.sink.Streams["PLANT"].Msgs[2*i+1].Data) != s {
+				t.Errorf("large message %d has changed", i)
+			}
 		}
-	}
+	})
 }
 
 func TestTooLargeForHubIsTold(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		r.hub.Close()
 		r.startHub(t, anyPort, func(c *HubConfig) { c.MaxMessage = 1000 })
-		r.stream.add(make([]byte, 1000), make([]byte, 1001), []byte("after")) // with subjects
+		r.stream.Add(make([]byte, 1000), make([]byte, 1001), []byte("after")) // with subjects
 		e := r.edge(t, r.url(), nil)
-		r.sink.waitCount(t, "PLANT", 1)
-		until(t, "the cause in the status", func() bool {
+		r.sink.WaitCount(t, "PLANT", 1)
+		testwait.Until(t, "the cause in the status", func() bool {
 			return strings.Contains(e.Status().Exports[0].LastError, "have the hub take larger ones")
 		})
-		r.stream.remove(2)
-		r.sink.waitCount(t, "PLANT", 2)
+		r.stream.Remove(2)
+		r.sink.WaitCount(t, "PLANT", 2)
 	})
 }
 
@@ -283,24 +287,24 @@ func TestHubRestart(t *testing.T) {
 		r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Timing = brisk() })
 		total := 0
 		for round := range 5 {
-			r.stream.addN(300, 100)
+			r.stream.AddN(300, 100)
 			total += 300
-			r.sink.waitCount(t, "PLANT", total)
+			r.sink.WaitCount(t, "PLANT", total)
 			if round%2 == 0 {
 				r.hub.Close()
 			} else { // killed: nobody is told
-				r.hub.sock.Close()
+				r.hub.listener.Close()
 				r.hub.Close()
 			}
-			r.stream.addN(50, 100)
+			r.stream.AddN(50, 100)
 			total += 50
 			time.Sleep(time.Duration(round) * 150 * time.Millisecond)
 			r.startHub(t, addr, nil)
 			start := time.Now()
-			r.sink.waitCount(t, "PLANT", total)
+			r.sink.WaitCount(t, "PLANT", total)
 			t.Logf("back %v after the hub listened again", time.Since(start))
 		}
-		inOrder(t, r.sink.seqs("PLANT"), 1, uint64(total))
+		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, uint64(total))
 	})
 }
 
@@ -308,179 +312,141 @@ func TestHubRestart(t *testing.T) {
 // soon after packets flow again.
 func TestBlackHole(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		r.net.setDelay(5 * time.Millisecond)
+		r.net.SetDelay(5 * time.Millisecond)
 		const total = 20_000
-		r.sink.mu.Lock()
-		r.sink.after = func(n int) {
+		r.sink.Lock()
+		r.sink.After = func(n int) {
 			if n >= total/4 {
-				r.sink.after = nil
-				r.net.blackhole.Store(true)
+				r.sink.After = nil
+				r.net.SetBlackhole(true)
 			}
 		}
-		r.sink.mu.Unlock()
-		r.stream.addN(total, 100)
+		r.sink.Unlock()
+		r.stream.AddN(total, 100)
 		timing := brisk()
 		e := r.edge(t, r.url(), func(o *EdgeOptions) {
 			o.Config.Timing = timing
 			o.Config.Window = 10_000 // octets as they are sent, compressed: a small part of all
 		})
-		r.sink.waitCount(t, "PLANT", total/4)
+		r.sink.WaitCount(t, "PLANT", total/4)
 		start := time.Now()
-		until(t, "outage seen", func() bool { return !e.Status().Connected })
+		testwait.Until(t, "outage seen", func() bool { return !e.Status().Connected })
 		if seen := time.Since(start); seen > timing.Idle+2*timing.Ping {
 			t.Errorf("outage seen after %v", seen)
 		}
-		before := r.sink.count("PLANT")
+		before := r.sink.Count("PLANT")
 		time.Sleep(time.Second)
-		if n := r.sink.count("PLANT"); n != before || n == total {
+		if n := r.sink.Count("PLANT"); n != before || n == total {
 			t.Fatalf("%d messages before the outage was seen, %d a second later", before, n)
 		}
-		r.net.blackhole.Store(false)
+		r.net.SetBlackhole(false)
 		start = time.Now()
-		r.sink.waitCount(t, "PLANT", before+1)
+		r.sink.WaitCount(t, "PLANT", before+1)
 		if back := time.Since(start); back > 2*timing.Reconnect {
 			t.Errorf("resumed after %v", back)
 		}
-		r.sink.waitCount(t, "PLANT", total)
-		inOrder(t, r.sink.seqs("PLANT"), 1, total)
-	})
-}
-
-// A way that carries no more than IPv6 promises, an MTU of 1,280, is one, also if it
-// becomes so in the middle of a replay.
-func TestSmallMTU(t *testing.T) {
-	r := newRig(t)
-	relay, err := udprelay.New(r.hub.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer relay.Close()
-	const least = 1280 - 40 - 8 // without the headers of IPv6 and UDP
-	relay.SetMTU(least)
-	r.stream.addN(2000, 100)
-	e := r.edge(t, "quic://"+relay.Addr(), nil)
-	r.sink.waitCount(t, "PLANT", 2000)
-	relay.SetMTU(0)
-	r.stream.addN(20_000, 100)
-	r.sink.waitCount(t, "PLANT", 3000)
-	relay.SetMTU(least)
-	r.sink.waitCount(t, "PLANT", 22_000)
-	if _, _, dropped := relay.Counts(); dropped > 0 || e.Status().Connects != 1 {
-		t.Errorf("%d packets were too large, %d connections", dropped, e.Status().Connects)
-	}
-}
-
-// From the hub's first answer to the first message stored: two round trips
-// are the handshake and the hello, the batch is in the third.
-func TestResumeRoundTrips(t *testing.T) {
-	simulate(t, func(t *testing.T, r *rig) {
-		const rtt = 150 * time.Millisecond
-		r.hub.Close()
-		r.startHub(t, anyPort, func(c *HubConfig) { c.Timing = Timing{} })
-		r.net.setDelay(rtt / 2)
-		r.stream.addN(1000, 100)
-		r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Timing = Timing{} })
-		r.sink.waitCount(t, "PLANT", 1)
-		if d := time.Since(r.net.from(r.hub.Addr()).first); d > rtt*5/2 {
-			t.Errorf("took %.2f RTT, want 2.5 at most", float64(d)/float64(rtt))
-		}
+		r.sink.WaitCount(t, "PLANT", total)
+		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, total)
 	})
 }
 
 func TestSeveralURLs(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		r.stream.addN(10, 10)
+		r.stream.AddN(10, 10)
 		// The first two lead nowhere; the third answers.
 		e := r.edge(t, "quic://127.0.0.1:9", func(o *EdgeOptions) {
 			o.Config.URLs = []string{"quic://127.0.0.1:9", "quic://127.0.0.1:10", r.url()}
 		})
-		r.sink.waitCount(t, "PLANT", 10)
-		until(t, "connected", func() bool { return e.Status().URL == r.url() })
+		r.sink.WaitCount(t, "PLANT", 10)
+		testwait.Until(t, "connected", func() bool { return e.Status().URL == r.url() })
 	})
 }
 
 func TestLostTail(t *testing.T) {
-	r := newRig(t)
-	e := r.edge(t, r.url(), nil)
-	for i := range 10 { // batches of ten
-		r.stream.addN(10, 20)
-		until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == uint64(10*i+10) })
-	}
-	e.Close()
-	r.stream.truncate(95) // 96 to 100 are lost at the edge, the hub has them
-	e = r.edge(t, r.url(), nil)
-	until(t, "connected", func() bool { return e.Status().Exports[0].Active })
-	r.stream.addN(20, 20) // 96 to 115, new ones
-	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 115 })
-	x := e.Status().Exports[0]
-	if x.Incarnation != 2 || x.Base != 96 || x.Regressions != 1 {
-		t.Errorf("after the lost tail: %+v", x)
-	}
-	seqs := r.sink.seqs("PLANT")
-	inOrder(t, seqs[:100], 1, 100)
-	inOrder(t, seqs[100:], 96, 115)
+	simulate(t, func(t *testing.T, r *rig) {
+		e := r.edge(t, r.url(), nil)
+		for i := range 10 { // batches of ten
+			r.stream.AddN(10, 20)
+			testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == uint64(10*i+10) })
+		}
+		e.Close()
+		r.stream.Truncate(95) // 96 to 100 are lost at the edge, the hub has them
+		e = r.edge(t, r.url(), nil)
+		testwait.Until(t, "connected", func() bool { return e.Status().Exports[0].Active })
+		r.stream.AddN(20, 20) // 96 to 115, new ones
+		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 115 })
+		x := e.Status().Exports[0]
+		if x.Incarnation != 2 || x.Base != 96 || x.Regressions != 1 {
+			t.Errorf("after the lost tail: %+v", x)
+		}
+		seqs := r.sink.Seqs("PLANT")
+		linktest.InOrder(t, seqs[:100], 1, 100)
+		linktest.InOrder(t, seqs[100:], 96, 115)
+	})
 }
 
 func TestRestoredBackup(t *testing.T) {
-	r := newRig(t)
-	e := r.edge(t, r.url(), nil)
-	r.stream.addN(50, 20)
-	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 50 })
-	e.Close()
-	backup := r.states.copy()
-	e = r.edge(t, r.url(), nil)
-	r.stream.addN(50, 20)
-	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 100 })
-	e.Close()
-	// The backup holds 1 to 50; the plant went on before the link came back.
-	r.states.m = backup
-	r.stream.truncate(50)
-	for i := range 60 {
-		r.stream.add([]byte(fmt.Sprint("after the restore ", i)))
-	}
-	e = r.edge(t, r.url(), nil)
-	until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 110 })
-	x := e.Status().Exports[0]
-	if x.Incarnation != 2 || x.Base != 51 {
-		t.Errorf("after the restore: %+v", x)
-	}
-	seqs := r.sink.seqs("PLANT")
-	inOrder(t, seqs[:100], 1, 100)
-	inOrder(t, seqs[100:], 51, 110)
+	simulate(t, func(t *testing.T, r *rig) {
+		e := r.edge(t, r.url(), nil)
+		r.stream.AddN(50, 20)
+		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 50 })
+		e.Close()
+		backup := r.states.Copy()
+		e = r.edge(t, r.url(), nil)
+		r.stream.AddN(50, 20)
+		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 100 })
+		e.Close()
+		// The backup holds 1 to 50; the plant went on before the link came back.
+		r.states.Values = backup
+		r.stream.Truncate(50)
+		for i := range 60 {
+			r.stream.Add([]byte(fmt.Sprint("after the restore ", i)))
+		}
+		e = r.edge(t, r.url(), nil)
+		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 110 })
+		x := e.Status().Exports[0]
+		if x.Incarnation != 2 || x.Base != 51 {
+			t.Errorf("after the restore: %+v", x)
+		}
+		seqs := r.sink.Seqs("PLANT")
+		linktest.InOrder(t, seqs[:100], 1, 100)
+		linktest.InOrder(t, seqs[100:], 51, 110)
+	})
 }
 
 // What the edge remembers of an export is damaged: the hub's position and the
 // stream itself are enough to go on.
 func TestDamagedState(t *testing.T) {
-	r := newRig(t)
-	last := uint64(0)
-	for i, damage := range []func(key string){
-		func(key string) { r.states.m[key] = r.states.m[key][:5] },
-		func(key string) { r.states.m[key][3] ^= 4 }, // the identity
-		func(string) { r.states.broken = fmt.Errorf("%w: a checksum", storage.ErrCorrupt) },
-	} {
-		e := r.edge(t, r.url(), nil)
-		r.stream.addN(50, 20)
-		last += 50
-		until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == last })
-		e.Close()
-		damage(export.Key(r.stream.UID(), "PLANT"))
-		e = r.edge(t, r.url(), nil)
-		r.stream.addN(50, 20)
-		last += 50
-		until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == last })
-		if x := e.Status().Exports[0]; x.Incarnation != 1 || x.Regressions != 0 {
-			t.Errorf("damage %d: %+v", i, x)
+	simulate(t, func(t *testing.T, r *rig) {
+		last := uint64(0)
+		for i, damage := range []func(key string){
+			func(key string) { r.states.Values[key] = r.states.Values[key][:5] },
+			func(key string) { r.states.Values[key][3] ^= 4 }, // the identity
+			func(string) { r.states.GetError = fmt.Errorf("%w: a checksum", storage.ErrCorrupt) },
+		} {
+			e := r.edge(t, r.url(), nil)
+			r.stream.AddN(50, 20)
+			last += 50
+			testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == last })
+			e.Close()
+			damage(export.Key(r.stream.UID(), "PLANT"))
+			e = r.edge(t, r.url(), nil)
+			r.stream.AddN(50, 20)
+			last += 50
+			testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == last })
+			if x := e.Status().Exports[0]; x.Incarnation != 1 || x.Regressions != 0 {
+				t.Errorf("damage %d: %+v", i, x)
+			}
+			e.Close()
+			r.states.GetError = nil
+			if b, err := r.states.Get(export.Key(r.stream.UID(), "PLANT")); err != nil {
+				t.Error(err)
+			} else if _, err := export.DecodeState(b); err != nil {
+				t.Errorf("damage %d: the state is not made anew: %v", i, err)
+			}
 		}
-		e.Close()
-		r.states.broken = nil
-		if b, err := r.states.Get(export.Key(r.stream.UID(), "PLANT")); err != nil {
-			t.Error(err)
-		} else if _, err := export.DecodeState(b); err != nil {
-			t.Errorf("damage %d: the state is not made anew: %v", i, err)
-		}
-	}
-	inOrder(t, r.sink.seqs("PLANT"), 1, last)
+		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, last)
+	})
 }
 
 // A copy of the store made soon after all had arrived knows that it had: what
@@ -498,49 +464,50 @@ func TestSavedWhenQuiet(t *testing.T) {
 		}
 		last := uint64(0)
 		for range 3 { // more than one acknowledgement
-			r.stream.addN(5, 20)
+			r.stream.AddN(5, 20)
 			last += 5
-			until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == last })
+			testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == last })
 		}
 		begin := time.Now()
-		until(t, "saved", func() bool { return saved() == last })
-		if took := time.Since(begin); took > 2*saveQuiet {
+		testwait.Until(t, "saved", func() bool { return saved() == last })
+		if took := time.Since(begin); took > 100*time.Millisecond {
 			t.Errorf("saved after %v", took)
 		}
 	})
 }
 
 func TestRecreatedStream(t *testing.T) {
-	r := newRig(t)
-	e := r.edge(t, r.url(), nil)
-	r.stream.addN(50, 20)
-	r.sink.waitCount(t, "PLANT", 50)
-	r.sources.set("READINGS", nil)
-	until(t, "export idle", func() bool { return !e.Status().Exports[0].Active })
-	again := newMemStream(2)
-	again.addN(30, 20)
-	r.sources.set("READINGS", again)
-	r.sink.waitCount(t, "PLANT", 80)
-	seqs := r.sink.seqs("PLANT")
-	inOrder(t, seqs[:50], 1, 50)
-	inOrder(t, seqs[50:], 1, 30)
-	if n := len(r.sink.streams["PLANT"].pos); n != 2 {
-		t.Errorf("hub keeps %d positions, want one per life of the stream", n)
-	}
+	simulate(t, func(t *testing.T, r *rig) {
+		e := r.edge(t, r.url(), nil)
+		r.stream.AddN(50, 20)
+		r.sink.WaitCount(t, "PLANT", 50)
+		r.sources.Set("READINGS", nil)
+		testwait.Until(t, "export idle", func() bool { return !e.Status().Exports[0].Active })
+		again := linktest.NewStream(2)
+		again.AddN(30, 20)
+		r.sources.Set("READINGS", again)
+		r.sink.WaitCount(t, "PLANT", 80)
+		seqs := r.sink.Seqs("PLANT")
+		linktest.InOrder(t, seqs[:50], 1, 50)
+		linktest.InOrder(t, seqs[50:], 1, 30)
+		if n := len(r.sink.Streams["PLANT"].Positions); n != 2 {
+			t.Errorf("hub keeps %d positions, want one per life of the stream", n)
+		}
+	})
 }
 
 func TestHubForgetsAndStartsOver(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
 		addr := r.hub.Addr().String()
 		e := r.edge(t, r.url(), nil)
-		r.stream.addN(50, 20)
-		until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 50 })
+		r.stream.AddN(50, 20)
+		testwait.Until(t, "acknowledged", func() bool { return e.Status().Exports[0].Through == 50 })
 		r.hub.Close()
-		r.sink = newMemSink()
+		r.sink = linktest.NewSink()
 		r.startHub(t, addr, nil)
-		r.stream.addN(50, 20)
-		r.sink.waitCount(t, "PLANT", 100)
-		inOrder(t, r.sink.seqs("PLANT"), 1, 100)
+		r.stream.AddN(50, 20)
+		r.sink.WaitCount(t, "PLANT", 100)
+		linktest.InOrder(t, r.sink.Seqs("PLANT"), 1, 100)
 	})
 }
 
@@ -552,33 +519,33 @@ func TestRefusals(t *testing.T) {
 	}{
 		{"wrong password", func(o *EdgeOptions) { o.Config.Auth.Password = "wrong" }, "check user and password"},
 		{"unknown user", func(o *EdgeOptions) { o.Config.Auth.User = "nobody" }, "check user and password"},
-		{"no credentials", func(o *EdgeOptions) { o.Config.Auth = Auth{} }, "add the edge's device key"},
+		{"no credentials", func(o *EdgeOptions) { o.Config.Auth = auth.Login{} }, "add the edge's device key"},
 		{"foreign stream", func(o *EdgeOptions) { o.Config.Exports[0].To = "SECRET" }, "may not write stream SECRET"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, r *rig) {
-				r.stream.addN(1, 1)
-				var log lines
+				r.stream.AddN(1, 1)
+				var log linktest.Log
 				start := time.Now()
-				e := r.edge(t, r.url(), func(o *EdgeOptions) { c.mod(o); o.Log = log.logger() })
+				e := r.edge(t, r.url(), func(o *EdgeOptions) { c.mod(o); o.Log = log.Logger() })
 				last := func() string {
 					st := e.Status()
 					return st.LastError + st.Exports[0].LastError
 				}
-				until(t, "the cause in the status", func() bool { return strings.Contains(last(), c.want) })
+				testwait.Until(t, "the cause in the status", func() bool { return strings.Contains(last(), c.want) })
 				// Both ends know an edge that is not let in from one that is away.
 				if st := e.Status(); st.Refused == st.Connected || st.Refused != (r.hub.Refused(st.EdgeID) != "") {
 					t.Errorf("connected %v, refused %v, at the hub for %q", st.Connected, st.Refused, r.hub.Refused(st.EdgeID))
 				}
 				// Tries again, slowly, and without filling the log.
-				until(t, "three refusals", func() bool { return r.hub.Status().Refused >= 3 })
+				testwait.Until(t, "three refusals", func() bool { return r.hub.Status().Refused >= 3 })
 				if d := time.Since(start); d < 3*quick.RetryMin {
 					t.Errorf("refused three times within %v", d)
 				}
-				if n := log.count(c.want); n != 1 {
-					t.Errorf("cause logged %d times: %v", n, log.all())
+				if n := log.Count(c.want); n != 1 {
+					t.Errorf("cause logged %d times: %v", n, log.All())
 				}
-				if n := r.sink.count("PLANT") + r.sink.count("SECRET"); n != 0 {
+				if n := r.sink.Count("PLANT") + r.sink.Count("SECRET"); n != 0 {
 					t.Errorf("%d messages arrived", n)
 				}
 			})
@@ -587,87 +554,54 @@ func TestRefusals(t *testing.T) {
 }
 
 func TestCredentials(t *testing.T) {
-	r := newRig(t)
-	kp := device(t)
-	pub, _ := kp.PublicKey()
-	seed, _ := kp.Seed()
-	dev, _ := r.device.PublicKey()
-	file := filepath.Join(t.TempDir(), "user.nk")
-	if err := os.WriteFile(file, seed, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	hash, err := bcrypt.GenerateFromPassword([]byte("s3cret"), bcrypt.MinCost)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.hub.Close()
-	r.startHub(t, anyPort, func(c *HubConfig) {
-		c.Users = []User{{Name: "hashed", Password: string(hash), Streams: []string{"*"}}}
-		c.NKeys = []NKey{{Public: pub, Streams: []string{"PLANT"}}, {Public: dev, Streams: []string{"PLANT"}}}
-	})
-	r.stream.addN(1, 1)
-	for name, a := range map[string]Auth{
-		"bcrypt": {User: "hashed", Password: "s3cret"},
-		"nkey":   {NKeyFile: file},
-		"device": {},
-	} {
-		t.Run(name, func(t *testing.T) {
-			e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth = a })
-			until(t, "connected", func() bool { x := e.Status().Exports[0]; return x.Active && x.Through == 1 })
-			e.Close()
+	simulate(t, func(t *testing.T, r *rig) {
+		kp := linktest.Device(t)
+		pub, _ := kp.PublicKey()
+		seed, _ := kp.Seed()
+		dev, _ := r.device.PublicKey()
+		file := filepath.Join(t.TempDir(), "user.nk")
+		if err := os.WriteFile(file, seed, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		hash, err := bcrypt.GenerateFromPassword([]byte("s3cret"), bcrypt.MinCost)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.hub.Close()
+		r.startHub(t, anyPort, func(c *HubConfig) {
+			c.Users = []auth.User{{Name: "hashed", Password: string(hash), Streams: []string{"*"}}}
+			c.NKeys = []auth.NKey{{Public: pub, Streams: []string{"PLANT"}}, {Public: dev, Streams: []string{"PLANT"}}}
 		})
-	}
-}
-
-// A proof recorded on one connection is worth nothing on another.
-func TestProofIsBoundToConnection(t *testing.T) {
-	v, err := newVerifier(&HubConfig{Users: []User{{Name: "edge", Password: password}}}, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cred, err := loadCredentials(device(t), Auth{User: "edge", Password: password})
-	if err != nil {
-		t.Fatal(err)
-	}
-	one, two := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
-	h, err := cred.hello(frame.Hello{MaxVersion: 1}, one)
-	if err != nil {
-		t.Fatal(err)
-	}
-	h.Signed = h.AppendSigned(nil)
-	if _, refused, why := v.verify(&h, one); refused != nil {
-		t.Errorf("refused on its own connection: %v", why)
-	}
-	if _, refused, _ := v.verify(&h, two); refused == nil {
-		t.Error("accepted on another connection")
-	}
-	h.Name = "other"
-	h.Signed = h.AppendSigned(nil)
-	if _, refused, _ := v.verify(&h, one); refused == nil {
-		t.Error("accepted with a changed field")
-	}
+		r.stream.AddN(1, 1)
+		for name, a := range map[string]auth.Login{
+			"bcrypt": {User: "hashed", Password: "s3cret"},
+			"nkey":   {NKeyFile: file},
+			"device": {},
+		} {
+			e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth = a })
+			testwait.Until(t, "connected by "+name, func() bool { x := e.Status().Exports[0]; return x.Active && x.Through == 1 })
+			e.Close()
+		}
+	})
 }
 
 func TestWrongCertificate(t *testing.T) {
-	other := t.TempDir()
-	if err := generate(filepath.Join(other, HubCertFile), filepath.Join(other, HubKeyFile)); err != nil {
-		t.Fatal(err)
-	}
+	other := otherCertificate(t)
 	wrong := "sha256:" + strings.Repeat("ab", 32)
 	for _, c := range []struct {
 		name string
-		tls  ClientTLS
+		tls  auth.ClientTLS
 		want []string
 	}{
-		{"pinned", ClientTLS{Pinned: wrong}, []string{wrong, "put its fingerprint"}},
-		{"ca", ClientTLS{CAFile: filepath.Join(other, HubCertFile)}, []string{"expected one issued by sha256:", "ca_file"}},
-		{"system", ClientTLS{}, []string{"system's roots", "pinned"}},
+		{"pinned", auth.ClientTLS{Pinned: wrong}, []string{wrong, "put its fingerprint"}},
+		{"ca", auth.ClientTLS{CAFile: filepath.Join(other, auth.HubCertFile)}, []string{"expected one issued by sha256:", "ca_file"}},
+		{"system", auth.ClientTLS{}, []string{"system's roots", "pinned"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, r *rig) {
-				var log lines
-				e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.TLS = c.tls; o.Log = log.logger() })
-				until(t, "failed", func() bool { return strings.Contains(e.Status().LastError, "certificate") })
+				var log linktest.Log
+				e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.TLS = c.tls; o.Log = log.Logger() })
+				testwait.Until(t, "failed", func() bool { return strings.Contains(e.Status().LastError, "certificate") })
 				for _, w := range append(c.want, r.hub.Fingerprint()) {
 					if got := e.Status().LastError; !strings.Contains(got, w) {
 						t.Errorf("error %q does not tell %q", got, w)
@@ -678,60 +612,61 @@ func TestWrongCertificate(t *testing.T) {
 				if n = e.Status().Attempts - n; n > 2+uint64(time.Since(start)/quick.RetryMin) {
 					t.Errorf("%d attempts in %v", n, time.Since(start))
 				}
-				if n := log.count("not trusted"); n != 1 {
+				if n := log.Count("not trusted"); n != 1 {
 					t.Errorf("logged %d times", n)
 				}
 			})
 		})
 	}
 	t.Run("right ca", func(t *testing.T) {
-		r := newRig(t)
-		r.stream.addN(1, 1)
-		r.edge(t, r.url(), func(o *EdgeOptions) {
-			o.Config.TLS = ClientTLS{CAFile: filepath.Join(r.hubDir, HubCertFile)}
+		simulate(t, func(t *testing.T, r *rig) {
+			r.stream.AddN(1, 1)
+			r.edge(t, r.url(), func(o *EdgeOptions) {
+				o.Config.TLS = auth.ClientTLS{CAFile: filepath.Join(r.hubDir, auth.HubCertFile)}
+			})
+			r.sink.WaitCount(t, "PLANT", 1)
 		})
-		r.sink.waitCount(t, "PLANT", 1)
 	})
 }
 
 func TestNewestConnectionWins(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		r.stream.addN(10, 10)
+		r.stream.AddN(10, 10)
 		one := r.edge(t, r.url(), nil)
-		r.sink.waitCount(t, "PLANT", 10)
+		r.sink.WaitCount(t, "PLANT", 10)
 		// A clone: same device key, a stream of its own.
-		clone := newMemStream(9)
-		clone.addN(5, 10)
+		clone := linktest.NewStream(9)
+		clone.AddN(5, 10)
 		r.edge(t, r.url(), func(o *EdgeOptions) {
-			o.Sources = &memSources{streams: map[string]*memStream{"READINGS": clone}}
-			o.States = &memStates{m: map[string][]byte{}}
+			o.Sources = linktest.NewSources("READINGS", clone)
+			o.States = linktest.NewStates()
 		})
-		r.sink.waitCount(t, "PLANT", 15)
-		until(t, "the older is told", func() bool { return strings.Contains(one.Status().LastError, "same device key") })
+		r.sink.WaitCount(t, "PLANT", 15)
+		testwait.Until(t, "the older is told", func() bool { return strings.Contains(one.Status().LastError, "same device key") })
 		if n := len(r.hub.Status().Edges); n > 1 {
 			t.Errorf("%d connections of one edge", n)
 		}
-		seqs := r.sink.seqs("PLANT")
-		inOrder(t, seqs[:10], 1, 10)
-		inOrder(t, seqs[10:15], 1, 5)
+		seqs := r.sink.Seqs("PLANT")
+		linktest.InOrder(t, seqs[:10], 1, 10)
+		linktest.InOrder(t, seqs[10:15], 1, 5)
 	})
 }
 
 func TestStorageFullIsTold(t *testing.T) {
 	simulate(t, func(t *testing.T, r *rig) {
-		r.sink.mu.Lock()
-		r.sink.fail = &frame.Error{Code: frame.CodeStorage, Text: "stream PLANT is full: raise its limits"}
-		r.sink.mu.Unlock()
-		r.stream.addN(10, 10)
+		r.sink.Lock()
+		r.sink.Fail = &frame.Error{Code: frame.CodeStorage, Text: "stream PLANT is full: raise its limits"}
+		r.sink.Unlock()
+		r.stream.AddN(10, 10)
 		e := r.edge(t, r.url(), nil)
-		until(t, "the cause in the status", func() bool {
+		testwait.Until(t, "the cause in the status", func() bool {
 			x := e.Status().Exports[0]
 			return x.Failing && strings.Contains(x.LastError, "raise its limits")
 		})
-		r.sink.mu.Lock()
-		r.sink.fail = nil
-		r.sink.mu.Unlock()
-		r.sink.waitCount(t, "PLANT", 10)
+		r.sink.Lock()
+		r.sink.Fail = nil
+		r.sink.Unlock()
+		r.sink.WaitCount(t, "PLANT", 10)
 		if e.Status().Connects != 1 {
 			t.Error("a full stream took the connection down")
 		}
@@ -739,25 +674,4 @@ func TestStorageFullIsTold(t *testing.T) {
 			t.Errorf("the export has resumed, and what failed is past: %+v", x)
 		}
 	})
-}
-
-func TestMatch(t *testing.T) {
-	for _, c := range []struct {
-		p, s string
-		want bool
-	}{
-		{"*", "X", true},
-		{"PLANT", "PLANT", true},
-		{"PLANT", "PLANTX", false},
-		{"PLANT*", "PLANTX", true},
-		{"*_RAW", "A_RAW", true},
-		{"A*B*C", "AxxBC", true},
-		{"A*B*C", "AxxC", false},
-		{"", "X", false},
-		{"**", "", true},
-	} {
-		if got := match(c.p, c.s); got != c.want {
-			t.Errorf("match(%q, %q) = %v", c.p, c.s, got)
-		}
-	}
 }

@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"petiole/sync/frame"
+	"petiole/sync/internal/display"
 )
 
 // A node with more than its share of edges asks some to move. The edge keeps its connection until
 // the other node answers, so an edge that cannot reach that node loses nothing.
 
-// aboutMove is the notice with the URLs of the node to move to, separated by blanks.
-const aboutMove = "move"
+// topicMove is the notice with the URLs of the node to move to, separated by blanks.
+const topicMove = "move"
 
 // errMoving ends a session whose edge has a connection to another node.
 var errMoving = &frame.Error{Text: "the edge moves to another node, as it was asked"}
@@ -23,12 +24,12 @@ var errMoving = &frame.Error{Text: "the edge moves to another node, as it was as
 // It asks once per connection, unless insist is set. Then it also disconnects older edges, which
 // choose one of the other nodes at random.
 func (h *Hub) Move(urls []string, n int, insist bool) int {
-	notice := &frame.Ask{About: aboutMove, Data: []byte(strings.Join(urls, " "))}
+	notice := []byte(strings.Join(urls, " "))
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var conns []*edgeConn
 	for _, c := range h.edges {
-		if c.out != nil && c.knowsNodes() && (insist || c.canMove() && c.askedToMove.IsZero()) {
+		if c.welcomed && c.knowsNodes() && (insist || c.canMove() && c.askedToMove.IsZero()) {
 			conns = append(conns, c)
 		}
 	}
@@ -36,9 +37,9 @@ func (h *Hub) Move(urls []string, n int, insist bool) int {
 	conns = conns[:min(n, len(conns))]
 	for _, c := range conns {
 		if c.askedToMove = time.Now(); c.canMove() {
-			c.out.add(notice.Append)
+			c.Notify(topicMove, notice)
 		} else {
-			c.cancel(&frame.Error{Code: frame.CodeShutdown, Text: "the hub spreads its edges; this one goes on at another node"})
+			c.Cancel(&frame.Error{Code: frame.CodeShutdown, Text: "the hub spreads its edges; this one goes on at another node"})
 		}
 	}
 	return len(conns)
@@ -46,35 +47,31 @@ func (h *Hub) Move(urls []string, n int, insist bool) int {
 
 func (c *edgeConn) canMove() bool { return c.hello.Features&frame.FeatureMove != 0 }
 
-// moveNotice reports whether q asks the edge to move. It starts the move unless one is under way.
-func (s *session) moveNotice(q *frame.Ask) bool {
-	if q.ID != 0 || q.About != aboutMove {
-		return false
-	}
-	if urls := strings.Fields(string(q.Data)); s.moving.CompareAndSwap(false, true) {
-		s.goDo(func() error {
+// onMove starts the move that the hub asks for, unless one is under way.
+func (s *uplink) onMove(notice []byte) {
+	if urls := strings.Fields(string(notice)); s.moving.CompareAndSwap(false, true) {
+		s.Go(func() error {
 			defer s.moving.Store(false)
 			return s.move(urls)
 		})
 	}
-	return true
 }
 
 // move dials those of the URLs that the edge knows, until one answers. Then it sets s.successor
 // and returns errMoving.
-func (s *session) move(urls []string) error {
+func (s *uplink) move(urls []string) error {
 	targets := slices.DeleteFunc(s.e.allTargets(), func(t *target) bool { return t == s.d.t || !slices.Contains(urls, t.url) })
 	select {
-	case <-s.ctx.Done():
+	case <-s.Context().Done():
 		return nil
 	case <-time.After(rand.N(s.e.conf.Timing.Reconnect/2 + 1)): // many edges are asked at once
 	}
-	found, stop := s.e.dialAny(s.ctx, targets, s.e.conf.Timing.Reconnect)
+	found, stop := s.e.dialAny(s.Context(), targets, s.e.conf.Timing.Reconnect)
 	defer stop()
 	select {
-	case <-s.ctx.Done():
+	case <-s.Context().Done():
 	case <-time.After(s.e.conf.Timing.Attempt):
-		s.e.log.Info("the hub asked this edge to move to a node that it does not reach; it stays", "urls", printable(strings.Join(urls, " ")))
+		s.e.log.Info("the hub asked this edge to move to a node that it does not reach; it stays", "urls", display.Printable(strings.Join(urls, " ")))
 	case d := <-found:
 		s.e.log.Info("moving to another node, as the hub asked", "url", d.t.url)
 		s.handOver(d)

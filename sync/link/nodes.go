@@ -12,8 +12,8 @@ import (
 // A node of a cluster tells its edges the URLs of all nodes, on connecting and when they change.
 // The edge stores them, so that it finds the hub after a restart while its configured node is down.
 
-// aboutNodes is the notice with the URLs, separated by blanks.
-const aboutNodes = "nodes"
+// topicNodes is the notice with the URLs, separated by blanks.
+const topicNodes = "nodes"
 
 // nodesKey is the place of the learned URLs among the states of exports.
 const nodesKey = "/hub nodes"
@@ -23,45 +23,22 @@ const maxLearned = 32
 
 // SetNodes tells all edges, now and when they connect, the URLs of the cluster's nodes.
 func (h *Hub) SetNodes(urls []string) {
-	notice := &frame.Ask{About: aboutNodes, Data: []byte(strings.Join(urls, " "))}
+	notice := []byte(strings.Join(urls, " "))
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.nodes != nil && slices.Equal(h.nodes.Data, notice.Data) {
+	if h.nodes != nil && slices.Equal(h.nodes, notice) {
 		return
 	}
 	h.nodes = notice
 	for _, c := range h.edges {
-		if c.out != nil && c.knowsNodes() {
-			c.out.add(notice.Append)
+		if c.welcomed && c.knowsNodes() {
+			c.Notify(topicNodes, notice)
 		}
 	}
 }
 
 // knowsNodes reports whether the edge knows that a hub may have several nodes.
 func (c *edgeConn) knowsNodes() bool { return c.hello.Features&frame.FeatureNodes != 0 }
-
-// compatible replaces CodeMoved for older edges. They offer anew at once after CodeOrder, but double
-// their delay each time that the offer made no progress. CodeStorage has a fixed delay.
-func (c *edgeConn) compatible(fe frame.Error, progress bool) frame.Error {
-	switch {
-	case fe.Code != frame.CodeMoved || c.knowsNodes():
-	case progress:
-		fe.Code = frame.CodeOrder
-	default:
-		fe.Code, fe.RetryAfter = frame.CodeStorage, 1
-	}
-	return fe
-}
-
-// sendAway ends the connection so that the edge tries another node. An older edge returns to its
-// first URL unless it was refused there.
-func (c *edgeConn) sendAway() {
-	fe := &frame.Error{Code: frame.CodeMoved, Text: ErrIsolated.Error()}
-	if !c.knowsNodes() {
-		fe.Code = frame.CodeBusy
-	}
-	c.cancel(fe)
-}
 
 // storedNodes are learned URLs. They are void when the configured ones change.
 type storedNodes struct {

@@ -9,6 +9,9 @@ import (
 	"time"
 
 	"petiole/internal/fleet"
+	"petiole/sync/auth"
+	"petiole/sync/internal/display"
+	"petiole/sync/internal/loglimit"
 )
 
 // refusals are those of one peer that have been logged in the last hour.
@@ -31,7 +34,7 @@ func (h *Hub) refuse(peer, kind, what string, args ...any) {
 	h.refused.Add(1)
 	for i, a := range args {
 		if text, ok := a.(string); ok && len(text) > maxRefusedOf {
-			args[i] = shorten(text, maxRefusedOf)
+			args[i] = display.Shorten(text, maxRefusedOf)
 		}
 	}
 	level := slog.LevelDebug
@@ -50,11 +53,11 @@ type turnedAway struct {
 func (t *turnedAway) current() bool { return time.Since(t.last) < turnedFor }
 
 // turnAway notes why such an edge is not let in. badLogin says that its credentials are the reason.
-func (c *edgeConn) turnAway(id *Identity, why string, badLogin bool) {
+func (c *edgeConn) turnAway(id *auth.Identity, why string, badLogin bool) {
 	h, now := c.h, time.Now()
 	e := fleet.Edge{
-		Name: printable(id.Name), ID: id.EdgeID, Account: id.Account, Version: printable(c.hello.Software), Address: id.Addr,
-		Seen: now, BadLogin: badLogin, Refused: readable(shorten(why, maxRefusedOf)), Exports: []fleet.Export{}, Disk: fleet.Disk{Free: -1},
+		Name: display.Printable(id.Name), ID: id.EdgeID, Account: id.Account, Version: display.Printable(c.hello.Software), Address: id.Addr,
+		Seen: now, BadLogin: badLogin, Refused: display.Readable(display.Shorten(why, maxRefusedOf)), Exports: []fleet.Export{}, Disk: fleet.Disk{Free: -1},
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -110,9 +113,9 @@ func (h *Hub) mayLog(peer, kind, text string, now time.Time) bool {
 	_, _ = io.WriteString(sum, kind) // never fails
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.err, h.errTime = readable(text), now
+	h.err, h.errTime = display.Readable(text), now
 	r := h.logged[peer]
-	if r == nil || now.Sub(r.since) >= repeatLog {
+	if r == nil || now.Sub(r.since) >= loglimit.Repeat {
 		if r == nil && len(h.logged) >= maxRefusers {
 			clear(h.logged)
 		}

@@ -12,7 +12,7 @@ import (
 	"petiole/internal/fleet"
 	"petiole/internal/jetstream/api"
 	"petiole/sync/export"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // run is one seed.
@@ -190,10 +190,10 @@ func (r *run) toggleEdgeDisk() bool {
 }
 
 // configure returns the exports for subjects that are given as "ab>A".
-func (r *run) configure(routes ...string) []link.Export {
-	exports := []link.Export{{Stream: "RING", To: "R", OnFull: pick(r, export.Reject, export.DropOldest)}, {Stream: "VALUES", To: "V"}}
+func (r *run) configure(routes ...string) []transfer.Export {
+	exports := []transfer.Export{{Stream: "RING", To: "R", OnFull: pick(r, export.Reject, export.DropOldest)}, {Stream: "VALUES", To: "V"}}
 	for _, route := range routes {
-		x := link.Export{To: route[len(route)-1:], Keep: pick(r, 0, 0, time.Hour), OnFull: pick(r, "", export.DropOldest)}
+		x := transfer.Export{To: route[len(route)-1:], Keep: pick(r, 0, 0, time.Hour), OnFull: pick(r, "", export.DropOldest)}
 		for _, subject := range route[:len(route)-2] {
 			x.Subjects = append(x.Subjects, string(subject))
 		}

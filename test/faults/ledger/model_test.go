@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"petiole/internal/fleet"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // fate is what has become of a message, as far as the edge can know.
@@ -59,13 +59,13 @@ func newModel() *model {
 }
 
 // exportOf returns the export that takes a subject.
-func exportOf(exports []link.Export, subject string) (link.Export, bool) {
+func exportOf(exports []transfer.Export, subject string) (transfer.Export, bool) {
 	named := map[string]string{"r": "RING", "k": "VALUES", "l": "VALUES"}[subject]
-	i := slices.IndexFunc(exports, func(x link.Export) bool {
+	i := slices.IndexFunc(exports, func(x transfer.Export) bool {
 		return slices.Contains(x.Subjects, subject) || named != "" && x.Stream == named
 	})
 	if i < 0 {
-		return link.Export{}, false
+		return transfer.Export{}, false
 	}
 	return exports[i], true
 }

@@ -27,9 +27,12 @@ import (
 	"petiole/internal/jetstream/api"
 	"petiole/storage"
 	"petiole/storage/vfs"
+	"petiole/sync/auth"
+	"petiole/sync/carrier/quic"
 	"petiole/sync/export"
 	"petiole/sync/frame"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 // failure ends a seed.
@@ -153,7 +156,7 @@ type site struct {
 
 	edge     node
 	maxStore int64
-	exports  []link.Export
+	exports  []transfer.Export
 	link     *link.Edge
 	client   *nats.Conn
 
@@ -177,12 +180,12 @@ func (s *site) snapshot(dir string) string {
 
 // gate is the hub's sink.
 type gate struct {
-	link.Sink
+	transfer.Sink
 	closed *atomic.Bool
 }
 
-// Open implements [link.Sink].
-func (g gate) Open(ctx context.Context, id *link.Identity, o *frame.Offer) (link.Target, error) {
+// Open implements [transfer.Sink].
+func (g gate) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
 	if g.closed.Load() {
 		return nil, &frame.Error{Code: frame.CodeStorage, Text: "the hub's disk is full"}
 	}
@@ -194,10 +197,10 @@ func (s *site) startHub() {
 	s.hub.start(0, log)
 	sink := ingest.New(ingest.Options{Engine: s.hub.engine, Template: api.StreamConfig{MaxMsgSize: hubMaxMsg}, Log: log})
 	s.server = must(link.NewHub(link.HubOptions{
-		Sink: gate{sink, &s.blocked}, Listen: s.net.listen, Log: log,
+		Sink: gate{sink, &s.blocked}, Carrier: &quic.Carrier{Socket: s.net.listen}, Log: log,
 		Config: link.HubConfig{
-			Listen: fmt.Sprint("127.0.0.1:", hubPort), TLS: link.ServerTLS{Dir: s.root}, Timing: timing,
-			Users: []link.User{{Name: "shop", Password: "pw", Streams: []string{"*"}}},
+			Listen: fmt.Sprint("127.0.0.1:", hubPort), TLS: auth.ServerTLS{Dir: s.root}, Timing: timing,
+			Users: []auth.User{{Name: "shop", Password: "pw", Streams: []string{"*"}}},
 		},
 	}))
 	check(s.server.Start())
@@ -259,16 +262,16 @@ func (s *site) startLink() {
 		}
 	}
 	named := func(_, stream, to string) bool {
-		return slices.ContainsFunc(s.exports, func(x link.Export) bool { return x.Stream == stream && x.To == to })
+		return slices.ContainsFunc(s.exports, func(x transfer.Export) bool { return x.Stream == stream && x.To == to })
 	}
 	log := s.log.With("at", "edge")
 	export.Settle(s.edge.engine, choices, named, log)
 	s.link = must(link.NewEdge(link.EdgeOptions{
-		Device: must(link.LoadDevice(s.edge.dir, nil, nil)), Listen: s.net.listen, Log: log,
+		Device: must(auth.LoadDevice(s.edge.dir, nil, nil)), Carrier: &quic.Carrier{Socket: s.net.listen}, Log: log,
 		Sources: export.Choosing(s.edge.engine, choices, named), States: export.Meta(s.edge.engine.Meta()),
 		Config: link.EdgeConfig{
-			URLs: []string{fmt.Sprint("quic://127.0.0.1:", hubPort)}, Name: "shop", Auth: link.Auth{User: "shop", Password: "pw"},
-			TLS: link.ClientTLS{Pinned: s.pinned}, Exports: s.exports, Timing: timing,
+			URLs: []string{fmt.Sprint("quic://127.0.0.1:", hubPort)}, Name: "shop", Auth: auth.Login{User: "shop", Password: "pw"},
+			TLS: auth.ClientTLS{Pinned: s.pinned}, Exports: s.exports, Timing: timing,
 		},
 	}))
 	s.mu.Lock()
@@ -336,7 +339,7 @@ func (s *site) settle() {
 	settled := func() bool {
 		st := s.link.Status()
 		return st.Connected == s.connected() && (!st.Connected || len(s.server.Status().Edges) > 0) &&
-			!slices.ContainsFunc(st.Exports, func(x link.ExportStatus) bool {
+			!slices.ContainsFunc(st.Exports, func(x transfer.ExportStatus) bool {
 				return !x.Retired && (x.Active != s.flowing() || x.Active && x.LagMsgs > 0)
 			})
 	}

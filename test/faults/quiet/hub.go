@@ -12,8 +12,10 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"petiole/storage"
+	"petiole/sync/auth"
 	"petiole/sync/export"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 	"petiole/test/faults/rig"
 )
 
@@ -77,16 +79,16 @@ func (c *crowd) grow(ctx context.Context, n int) error {
 			return err
 		}
 		var sources export.Sources = &empty{uid: [16]byte{byte(i), byte(i >> 8), 1}}
-		login := link.Auth{User: rig.EdgeUser, Password: rig.EdgePassword}
+		login := auth.Login{User: rig.EdgeUser, Password: rig.EdgePassword}
 		if c.held != nil {
-			sources, login = c.held(i), link.Auth{User: rig.LimitedUser, Password: rig.LimitedPassword}
+			sources, login = c.held(i), auth.Login{User: rig.LimitedUser, Password: rig.LimitedPassword}
 		}
 		e, err := link.NewEdge(link.EdgeOptions{
 			Config: link.EdgeConfig{
 				URLs: []string{"quic://" + c.site.LinkAddr}, Name: fmt.Sprint("edge", i),
 				Auth:    login,
-				TLS:     link.ClientTLS{Pinned: c.site.Pin},
-				Exports: []link.Export{{Stream: stream, To: hubStream}},
+				TLS:     auth.ClientTLS{Pinned: c.site.Pin},
+				Exports: []transfer.Export{{Stream: stream, To: hubStream}},
 			},
 			Device: device, Sources: sources, States: &states{},
 		})

@@ -17,8 +17,11 @@ import (
 	"petiole/hub/ingest"
 	"petiole/internal/broker"
 	engine "petiole/internal/jetstream"
+	"petiole/sync/auth"
+	"petiole/sync/carrier/quic"
 	"petiole/sync/export"
 	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 func check(t *testing.T, err error) {
@@ -85,25 +88,25 @@ func (n *network) listen(string, *net.UDPAddr) (net.PacketConn, error) {
 }
 
 // connect links the shop to the hub, with one export.
-func (n *network) connect(t *testing.T, shop, hub *node, x link.Export) *link.Edge {
+func (n *network) connect(t *testing.T, shop, hub *node, x transfer.Export) *link.Edge {
 	t.Helper()
 	h, err := link.NewHub(link.HubOptions{
-		Sink: ingest.New(ingest.Options{Engine: hub.engine}), Listen: n.listen,
+		Sink: ingest.New(ingest.Options{Engine: hub.engine}), Carrier: &quic.Carrier{Socket: n.listen},
 		Config: link.HubConfig{
-			Listen: "127.0.0.1:0", TLS: link.ServerTLS{Dir: hub.dir},
-			Users: []link.User{{Name: "shop", Password: "pw", Streams: []string{x.To}}},
+			Listen: "127.0.0.1:0", TLS: auth.ServerTLS{Dir: hub.dir},
+			Users: []auth.User{{Name: "shop", Password: "pw", Streams: []string{x.To}}},
 		},
 	})
 	check(t, err)
 	check(t, h.Start())
 	t.Cleanup(func() { check(t, h.Close()) })
-	device, err := link.LoadDevice(shop.dir, nil, nil)
+	device, err := auth.LoadDevice(shop.dir, nil, nil)
 	check(t, err)
 	e, err := link.NewEdge(link.EdgeOptions{
-		Device: device, Sources: export.Engine(shop.engine), States: export.Meta(shop.engine.Meta()), Listen: n.listen,
+		Device: device, Sources: export.Engine(shop.engine), States: export.Meta(shop.engine.Meta()), Carrier: &quic.Carrier{Socket: n.listen},
 		Config: link.EdgeConfig{
-			URLs: []string{"quic://" + h.Addr().String()}, Auth: link.Auth{User: "shop", Password: "pw"},
-			TLS: link.ClientTLS{Pinned: h.Fingerprint()}, Exports: []link.Export{x},
+			URLs: []string{"quic://" + h.Addr().String()}, Auth: auth.Login{User: "shop", Password: "pw"},
+			TLS: auth.ClientTLS{Pinned: h.Fingerprint()}, Exports: []transfer.Export{x},
 			// Handshakes cost real time: one a second for a day would be most of the run.
 			Timing: link.Timing{Reconnect: 20 * time.Second},
 		},

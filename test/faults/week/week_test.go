@@ -13,7 +13,7 @@ import (
 
 	engine "petiole/internal/jetstream"
 	"petiole/storage"
-	"petiole/sync/link"
+	"petiole/sync/transfer"
 )
 
 var full = flag.Bool("full", false, "run days of 24 hours with the engine's default sizes")
@@ -35,7 +35,7 @@ func TestWeek(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, hub := openShop(t, sizes), startNode(t, sizes)
 		var line network
-		edge := line.connect(t, s.node, hub, link.Export{Stream: "POS", To: "SALES"})
+		edge := line.connect(t, s.node, hub, transfer.Export{Stream: "POS", To: "SALES"})
 		synctest.Wait()
 
 		daily := int64(minutes * perMinute * saleSize)

@@ -1,0 +1,231 @@
+package auth
+
+import (
+	"bytes"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+)
+
+// The nodes of a cluster share their generated certificates in a keyring. Each node starts with
+// the copy in its directory, so that it needs no majority, and merges that with the cluster's.
+
+// HubKeyringFile is a node's copy of the keyring. [HubCertFile], [HubKeyFile] and [HubNextFile]
+// are written from it. Removing the first two rotates the certificate, as on a single hub.
+const HubKeyringFile = "hub-keyring.json"
+
+// maxOthers bounds keyring.Others.
+const maxOthers = 32
+
+// keyPair is a certificate with its key. Its text form is PEM.
+type keyPair struct {
+	cert *tls.Certificate
+	text []byte
+}
+
+func newKeyPair() (p keyPair, err error) {
+	cert, key, err := selfSigned()
+	if err == nil {
+		err = p.UnmarshalText(append(cert, key...))
+	}
+	return p, err
+}
+
+// readKeyPair reads a pair from files.
+func readKeyPair(dir string, names ...string) (p keyPair, err error) {
+	var text []byte
+	for _, name := range names {
+		b, err := os.ReadFile(filepath.Join(dir, name))
+		if err != nil {
+			return p, err
+		}
+		text = append(append(text, bytes.TrimSpace(b)...), '\n')
+	}
+	err = p.UnmarshalText(text)
+	return p, err
+}
+
+// MarshalText implements [encoding.TextMarshaler].
+func (p keyPair) MarshalText() ([]byte, error) { return p.text, nil }
+
+// UnmarshalText implements [encoding.TextUnmarshaler].
+func (p *keyPair) UnmarshalText(text []byte) error {
+	c, err := tls.X509KeyPair(text, text)
+	if err != nil {
+		return err
+	}
+	p.cert, p.text = &c, bytes.Clone(text)
+	return whole(&c)
+}
+
+// keyring holds a hub's generated certificates. It is immutable.
+type keyring struct {
+	Own  keyPair `json:"own"`
+	Next keyPair `json:"next"`
+	// Others are what nodes presented before they joined. An edge gets one only by asking for it.
+	Others []keyPair `json:"others,omitempty"`
+	// Retired are the certificates that rotation has ended. A node that was away cannot bring them back.
+	Retired []pin `json:"retired,omitempty"`
+	// Inherited says that Own, or a predecessor, was a single hub's. Since is when that was issued.
+	Inherited bool      `json:"inherited,omitempty"`
+	Since     time.Time `json:"since"`
+}
+
+func decodeKeyring(b []byte) (k keyring, err error) {
+	if err := json.Unmarshal(b, &k); err != nil {
+		return k, err
+	}
+	if k.Next.cert == nil || slices.ContainsFunc(k.presented(), func(p keyPair) bool { return p.cert == nil }) {
+		return k, errors.New("a certificate is missing")
+	}
+	return k, nil
+}
+
+// presented returns Own and Others.
+func (k keyring) presented() []keyPair { return append([]keyPair{k.Own}, k.Others...) }
+
+func (k keyring) retired(p keyPair) bool { return slices.Contains(k.Retired, pinOf(p.cert)) }
+
+func (k keyring) knows(p keyPair) bool {
+	return k.retired(p) || slices.ContainsFunc(k.presented(), func(o keyPair) bool { return pinOf(o.cert) == pinOf(p.cert) })
+}
+
+// rotated returns the keyring with Next in the place of all presented certificates.
+func (k keyring) rotated(next keyPair) keyring {
+	k.Retired = slices.Clone(k.Retired)
+	for _, p := range k.presented() {
+		k.Retired = append(k.Retired, pinOf(p.cert))
+	}
+	k.Own, k.Next, k.Others = k.Next, next, nil
+	return k
+}
+
+// outranks reports whether a node's certificate replaces the cluster's. A former single hub's does,
+// unless the cluster's is older: edges may have pinned that. A day's allowance covers wrong clocks.
+func (k keyring) outranks(shared keyring) bool {
+	if shared.Inherited {
+		return k.Inherited && k.Since.Before(shared.Since)
+	}
+	return k.Inherited && k.Since.Before(shared.Since.Add(24*time.Hour))
+}
+
+// mergedInto returns the cluster's keyring with what a node's adds, and whether it adds anything.
+func (k keyring) mergedInto(shared keyring) (keyring, bool) {
+	if shared.knows(k.Own) {
+		return shared, false
+	}
+	winner, loser := shared, k
+	if k.retired(shared.Own) || k.outranks(shared) {
+		winner, loser = k, shared
+	}
+	for _, p := range loser.presented() {
+		if !winner.knows(p) {
+			winner.Others = append([]keyPair{p}, winner.Others[:min(len(winner.Others), maxOthers-1)]...)
+		}
+	}
+	for _, p := range loser.Retired {
+		if !slices.Contains(winner.Retired, p) {
+			winner.Retired = append(slices.Clip(winner.Retired), p)
+		}
+	}
+	return winner, true
+}
+
+// loadKeyring reads a node's keyring, or makes its first one.
+func loadKeyring(dir string, log *slog.Logger) (k keyring, err error) {
+	b, err := os.ReadFile(filepath.Join(dir, HubKeyringFile))
+	if err == nil {
+		k, err = decodeKeyring(b)
+	}
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		return k, fmt.Errorf("%w; let the user that runs the hub read it", err)
+	case err != nil:
+		if !errors.Is(err, fs.ErrNotExist) {
+			log.Error("this node's copy of the cluster's certificates is damaged and will be fetched again; check the disk", "error", err)
+		}
+		if k, err = firstKeyring(dir, log); err != nil {
+			return k, err
+		}
+	case missing(dir, HubCertFile):
+		next, err := newKeyPair()
+		if err != nil {
+			return k, err
+		}
+		k = k.rotated(next)
+		log.Info("the hub's next certificate replaces the one that was removed, on all nodes", "certificate", pinOf(k.Own.cert).String())
+	}
+	k.save(dir, log)
+	return k, nil
+}
+
+func missing(dir, name string) bool {
+	_, err := os.Stat(filepath.Join(dir, name))
+	return errors.Is(err, fs.ErrNotExist)
+}
+
+// firstKeyring takes the certificates of the single hub that has used dir, or generates some.
+func firstKeyring(dir string, log *slog.Logger) (k keyring, err error) {
+	k.Inherited = !missing(dir, HubCertFile) || !missing(dir, HubNextFile)
+	if _, _, err := ownCertificates(dir, log); err != nil {
+		return k, err
+	}
+	if k.Own, err = readKeyPair(dir, HubCertFile, HubKeyFile); err != nil {
+		return k, err
+	}
+	k.Since = k.Own.cert.Leaf.NotBefore
+	if k.Next, err = readKeyPair(dir, HubNextFile); err != nil { // a full disk
+		k.Next, err = newKeyPair()
+	}
+	return k, err
+}
+
+// save writes the files that differ. The keyring comes last: written before the certificate, a
+// crash in between would look like another request to rotate.
+func (k keyring) save(dir string, log *slog.Logger) {
+	ring, err := json.Marshal(k)
+	write := func(name string, content []byte) {
+		path := filepath.Join(dir, name)
+		if has, _ := os.ReadFile(path); err == nil && !bytes.Equal(has, content) {
+			err = WriteFile(path, content)
+		}
+	}
+	cert, key := splitPEM(k.Own.text)
+	write(HubKeyFile, key)
+	write(HubCertFile, cert)
+	write(HubNextFile, k.Next.text)
+	write(HubKeyringFile, ring)
+	if err != nil {
+		log.Warn("the cluster's certificates are in use but not stored on this node; the next start tries again", "error", err)
+	}
+}
+
+// Merge merges this node's keyring with the cluster's, which is nil at first. If the node adds
+// something, update must replace the cluster's keyring. Otherwise the node adopts that keyring, and
+// changed reports whether its pins differ. Calls must not overlap.
+func (id *Certificates) Merge(shared []byte) (update []byte, changed bool, err error) {
+	next := *id.ring.Load()
+	adds := shared == nil
+	if !adds {
+		k, err := decodeKeyring(shared)
+		if err != nil {
+			return nil, false, fmt.Errorf("the cluster's certificates: %w", err)
+		}
+		next, adds = next.mergedInto(k)
+	}
+	if adds {
+		update, err = json.Marshal(next)
+		return update, false, err
+	}
+	next.save(id.dir, id.log)
+	before := id.Pins()
+	id.ring.Store(&next)
+	return nil, !slices.Equal(before, id.Pins()), nil
+}

@@ -1,0 +1,157 @@
+// Package carrier defines what the link needs of a transport: a TLS connection with independent lanes.
+package carrier
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"time"
+
+	"petiole/sync/frame"
+)
+
+// Carrier makes connections over one kind of transport.
+type Carrier interface {
+	// Dial returns when the TLS handshake is complete. ctx bounds only the handshake.
+	Dial(ctx context.Context, addr netip.AddrPort, o Options) (Conn, error)
+	// Listen listens at "host:port". With port 0 the system chooses one.
+	Listen(addr string, o Options) (Listener, error)
+}
+
+// Options configure the connections of one Dial or Listen.
+type Options struct {
+	TLS       *tls.Config
+	Handshake time.Duration // silence that ends a handshake
+	Idle      time.Duration // silence that ends a connection; the shorter of both ends' values counts
+	KeepAlive time.Duration // silence after which the carrier sends a ping of its own; 0: never
+
+	// Answered is for Dial, which calls it when the peer first answers. A false result ends the attempt.
+	Answered func() bool
+	// Key is for Listen. It returns a secret that is the same after a restart and on all nodes of a hub.
+	Key func(purpose string) ([32]byte, error)
+	// Node is for Listen. It names this node of a cluster, and is empty for a single hub.
+	Node string
+}
+
+// Listener accepts connections.
+type Listener interface {
+	// Accept returns the next connection. After an error the listener refuses new ones for good.
+	Accept(ctx context.Context) (Conn, error)
+	Addr() net.Addr
+	// Close stops listening. It drops the connections that are still open without telling their peers.
+	Close() error
+}
+
+// Conn is an encrypted connection. It has one control lane, which the dialing end opens and whose
+// bytes leave first, and any number of one-way lanes. The peer accepts a lane after its first write.
+type Conn interface {
+	OpenControl() (Lane, error)
+	AcceptControl(ctx context.Context) (Lane, error)
+	// OpenLane waits while the peer allows no more lanes.
+	OpenLane(ctx context.Context) (SendLane, error)
+	AcceptLane(ctx context.Context) (ReceiveLane, error)
+
+	// Secret returns the TLS secret that binds credentials to this connection; see [Secret].
+	Secret() ([]byte, error)
+	Stats() Stats
+	RemoteAddr() net.Addr
+	// Context ends with the connection. Err then returns the cause, and nil before.
+	Context() context.Context
+	Err() error
+	// Close ends the connection, and sends the reason's code and text to the peer. Unsent bytes are lost.
+	Close(reason *frame.Error)
+}
+
+// Lane is an ordered byte stream in both directions. Lanes do not wait for each other.
+type Lane interface {
+	io.ReadWriter
+	SetReadDeadline(time.Time) error
+	SetWriteDeadline(time.Time) error
+}
+
+// SendLane is the writing end of a one-way lane.
+type SendLane interface {
+	io.Writer
+	Cancel() // ends the lane at both ends, and discards its unread bytes
+}
+
+// ReceiveLane is the reading end of a one-way lane.
+type ReceiveLane interface {
+	io.Reader
+	SetReadDeadline(time.Time) error
+	Cancel() // as in SendLane
+}
+
+// Stats are the measurements of a connection.
+type Stats struct {
+	RTT, RTTDeviation        time.Duration // smoothed
+	Arrivals                 uint64        // rises whenever anything arrives, also a transport acknowledgement
+	BytesReceived, BytesSent uint64        // on the wire
+}
+
+// Secret derives [Conn.Secret] from the state of a TLS connection.
+func Secret(st tls.ConnectionState) ([]byte, error) {
+	b, err := st.ExportKeyingMaterial(frame.ExporterLabel, nil, 32)
+	if err != nil {
+		return nil, fmt.Errorf("export secret of the TLS connection: %w", err)
+	}
+	return b, nil
+}
+
+// Kind classifies an [Error].
+type Kind uint8
+
+// Kinds of failure.
+const (
+	Other              Kind = iota
+	ClosedByPeer            // the peer called Close
+	IdleTimeout             // nothing arrived for Options.Idle
+	PeerRestarted           // the peer answers, but no longer knows the connection
+	Unsent                  // the local system did not send a packet
+	HandshakeTimeout        // the handshake did not complete in time
+	Busy                    // the peer takes no more connections at the moment
+	Refused                 // the peer does not speak this protocol
+	LaneCanceled            // this end canceled the lane
+	LaneCanceledByPeer      // the peer canceled the lane
+)
+
+// Error is a failure of a carrier, in terms that all carriers share.
+type Error struct {
+	Kind Kind
+	Code frame.Code // for ClosedByPeer
+	Text string     // the peer's reason for ClosedByPeer, the system's for Unsent
+	Err  error      // the transport's own error
+}
+
+func (e *Error) Error() string { return e.Err.Error() }
+func (e *Error) Unwrap() error { return e.Err }
+
+// KindOf returns the kind of an [*Error], and Other for other errors.
+func KindOf(err error) Kind {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Kind
+	}
+	return Other
+}
+
+// Explain rewords a failure of the connection to peer for the user. It returns the reason of a
+// peer that closed the connection as a [*frame.Error].
+func Explain(err error, peer string, idle time.Duration) error {
+	e, ok := errors.AsType[*Error](err)
+	switch {
+	case !ok:
+	case e.Kind == ClosedByPeer:
+		return &frame.Error{Code: e.Code, Text: e.Text}
+	case e.Kind == IdleTimeout:
+		return fmt.Errorf("nothing heard from %s for %v: the network or the hub is down", peer, idle)
+	case e.Kind == PeerRestarted:
+		return fmt.Errorf("the hub at %s was restarted", peer)
+	case e.Kind == Unsent:
+		return fmt.Errorf("the local network takes no packets to %s (%s); check this machine's interface, address and routes", peer, e.Text)
+	}
+	return err
+}

@@ -1,0 +1,164 @@
+// Package quic carries the link over QUIC (RFC 9000). A lane is a QUIC stream.
+package quic
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+
+	quicgo "github.com/quic-go/quic-go"
+	"golang.org/x/time/rate"
+
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+)
+
+// Carrier implements [carrier.Carrier]. The zero value uses the system's UDP sockets.
+type Carrier struct {
+	// Socket opens a UDP socket in place of [net.ListenUDP], for simulations.
+	Socket func(network string, addr *net.UDPAddr) (net.PacketConn, error)
+	// Log gets one line if the first socket has small buffers. It may be nil.
+	Log *slog.Logger
+
+	buffers sync.Once
+}
+
+// packetSize is that of the packets sent, in octets of UDP payload: the least that a way
+// for QUIC carries (RFC 9000, section 14). It fits through tunnels and over IPv6 with
+// its smallest MTU of 1,280. Larger ones are not tried: when the way changes, those
+// under way would be lost one round after the other.
+const packetSize = 1200
+
+// Receive windows, in bytes.
+const (
+	edgeWindow = 512 << 10 // the edge receives control frames only
+
+	// Receive windows. What a stranger can make the hub hold is bounded by
+	// the initial ones: they grow only as data is read. That of a connection is
+	// larger than that of a stream at any time, or an export that waits for room
+	// at the hub would hold up all others, and the control stream.
+	hubInitialStream = 256 << 10
+	hubInitialWindow = 512 << 10
+	hubStreamWindow  = 8 << 20
+	hubConnWindow    = 16 << 20
+)
+
+// transport opens a socket. The caller must pass the result to closeTransport.
+func (c *Carrier) transport(network string, addr *net.UDPAddr) (t *quicgo.Transport, err error) {
+	quietQUIC()
+	t = &quicgo.Transport{}
+	if c.Socket != nil {
+		t.Conn, err = c.Socket(network, addr)
+	} else {
+		t.Conn, err = net.ListenUDP(network, addr)
+	}
+	return t, err
+}
+
+func closeTransport(t *quicgo.Transport) error {
+	err := t.Close()
+	if cerr := t.Conn.Close(); err == nil && !errors.Is(cerr, net.ErrClosed) {
+		err = cerr
+	}
+	return err
+}
+
+// config returns the settings that both ends share.
+func config(o *carrier.Options) *quicgo.Config {
+	return &quicgo.Config{
+		InitialPacketSize: packetSize, DisablePathMTUDiscovery: true,
+		HandshakeIdleTimeout: o.Handshake, MaxIdleTimeout: o.Idle, KeepAlivePeriod: o.KeepAlive,
+	}
+}
+
+// Dial implements [carrier.Carrier]. Each connection has its own socket, so that a dead NAT
+// binding does not affect the next one.
+func (c *Carrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Options) (carrier.Conn, error) {
+	network := "udp6"
+	if addr.Addr().Unmap().Is4() {
+		network = "udp4"
+	}
+	t, err := c.transport(network, &net.UDPAddr{})
+	if err != nil {
+		return nil, err
+	}
+	sock := t.Conn
+	t.Conn = onFirstPacket(sock, o.Answered)
+	conf := config(&o)
+	conf.InitialStreamReceiveWindow, conf.MaxStreamReceiveWindow = edgeWindow, edgeWindow
+	conf.InitialConnectionReceiveWindow, conf.MaxConnectionReceiveWindow = edgeWindow, edgeWindow
+	conf.MaxIncomingStreams, conf.MaxIncomingUniStreams = -1, -1
+	qc, err := t.Dial(ctx, net.UDPAddrFromAddrPort(addr), o.TLS, conf)
+	if err != nil {
+		_ = closeTransport(t) // the cause of the failed dial matters more
+		return nil, translate(err)
+	}
+	c.buffers.Do(func() { logBuffers(c.Log, slog.LevelInfo, sock) })
+	return &conn{qc, t}, nil
+}
+
+// Listen implements [carrier.Carrier].
+func (c *Carrier) Listen(addr string, o carrier.Options) (carrier.Listener, error) {
+	udp, err := net.ResolveUDPAddr("udp", addr)
+	if err != nil {
+		return nil, fmt.Errorf("listen on %s: %w", addr, err)
+	}
+	purpose := "stateless reset"
+	if o.Node != "" { // or one node would hand out resets for another's connections (RFC 9000, section 21.11)
+		purpose += " " + o.Node
+	}
+	reset, err := o.Key(purpose)
+	if err != nil {
+		return nil, err
+	}
+	token, err := o.Key("address token")
+	if err != nil {
+		return nil, err
+	}
+	t, err := c.transport("udp", udp)
+	if err != nil {
+		return nil, err
+	}
+	t.ConnectionIDLength, t.StatelessResetKey, t.TokenGeneratorKey = 8, (*quicgo.StatelessResetKey)(&reset), (*quicgo.TokenGeneratorKey)(&token)
+	// When many edges connect at once they get a Retry, at the price of a round trip. That keeps
+	// forged addresses out, and lets each edge cancel its other attempts (see Options.Answered).
+	limit := rate.NewLimiter(10, 50)
+	t.VerifySourceAddress = func(net.Addr) bool { return !limit.Allow() }
+	conf := config(&o)
+	conf.InitialStreamReceiveWindow, conf.MaxStreamReceiveWindow = hubInitialStream, hubStreamWindow
+	conf.InitialConnectionReceiveWindow, conf.MaxConnectionReceiveWindow = hubInitialWindow, hubConnWindow
+	conf.MaxIncomingStreams, conf.MaxIncomingUniStreams = 1, frame.MaxOffers
+	l := &listener{transport: t, addr: t.Conn.LocalAddr()}
+	if l.ln, err = t.Listen(o.TLS, conf); err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	// A socket for all addresses is an IPv6 socket that takes IPv4 too. Show what was configured.
+	if a, ok := l.addr.(*net.UDPAddr); ok && a.IP.IsUnspecified() && strings.HasPrefix(addr, "0.0.0.0:") {
+		l.addr = &net.UDPAddr{IP: net.IPv4zero, Port: a.Port}
+	}
+	c.buffers.Do(func() { logBuffers(c.Log, slog.LevelWarn, t.Conn) })
+	return l, nil
+}
+
+type listener struct {
+	transport *quicgo.Transport
+	ln        *quicgo.Listener
+	addr      net.Addr
+}
+
+func (l *listener) Addr() net.Addr { return l.addr }
+func (l *listener) Close() error   { return closeTransport(l.transport) }
+
+func (l *listener) Accept(ctx context.Context) (carrier.Conn, error) {
+	qc, err := l.ln.Accept(ctx)
+	if err != nil {
+		l.ln.Close()
+		return nil, err
+	}
+	return &conn{Conn: qc}, nil
+}

@@ -1,0 +1,96 @@
+package quic
+
+import (
+	"bytes"
+	"crypto/tls"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	quicgo "github.com/quic-go/quic-go"
+
+	"petiole/internal/testwait"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+)
+
+// Small buffers are a line of the log, with the setting, and none on standard error.
+func TestSmallBuffersAreLogged(t *testing.T) {
+	sock, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer sock.Close()
+	if _, _, ok := buffers(sock); !ok {
+		return // this system does not tell
+	}
+	if err := errors.Join(sock.SetReadBuffer(10_000), sock.SetWriteBuffer(10_000)); err != nil {
+		t.Fatal(err)
+	}
+	var log bytes.Buffer
+	logBuffers(slog.New(slog.NewTextHandler(&log, nil)), slog.LevelWarn, sock)
+	if strings.Count(log.String(), "sysctl -w net.core.rmem_max=7340032 net.core.wmem_max=7340032") != 1 {
+		t.Errorf("log says %q", log.String())
+	}
+	quietQUIC()
+	if os.Getenv("QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING") == "" {
+		t.Error("quic-go writes to standard error")
+	}
+}
+
+func TestTranslate(t *testing.T) {
+	for _, c := range []struct {
+		err  error
+		kind carrier.Kind
+		text string // in the explanation
+	}{
+		{&quicgo.ApplicationError{Remote: true, ErrorCode: 4, ErrorMessage: "who"}, carrier.ClosedByPeer, "who (auth)"},
+		{&quicgo.ApplicationError{ErrorCode: 4}, carrier.Other, ""},
+		{&quicgo.TransportError{ErrorCode: quicgo.InternalError, ErrorMessage: "sendmsg: network is unreachable"}, carrier.Unsent, "network is unreachable"},
+		{&net.OpError{Op: "write", Err: errors.New("no route")}, carrier.Unsent, "no route"},
+		{&quicgo.TransportError{Remote: true, ErrorCode: quicgo.InternalError, ErrorMessage: "x"}, carrier.Refused, ""},
+		{&quicgo.TransportError{Remote: true, ErrorCode: quicgo.ConnectionRefused}, carrier.Busy, ""},
+		{&quicgo.HandshakeTimeoutError{}, carrier.HandshakeTimeout, ""},
+		{&quicgo.IdleTimeoutError{}, carrier.IdleTimeout, "nothing heard"},
+		{&quicgo.StatelessResetError{}, carrier.PeerRestarted, "was restarted"},
+		{&quicgo.StreamError{}, carrier.LaneCanceled, ""},
+		{&quicgo.StreamError{Remote: true}, carrier.LaneCanceledByPeer, ""},
+	} {
+		got := translate(c.err)
+		if text := carrier.Explain(got, "hub", time.Second).Error(); carrier.KindOf(got) != c.kind || !errors.Is(got, c.err) || !strings.Contains(text, c.text) {
+			t.Errorf("%v has kind %d and reads %q", c.err, carrier.KindOf(got), text)
+		}
+	}
+	if got := translate(io.EOF); got != io.EOF { // readers compare it directly
+		t.Errorf("io.EOF becomes %v", got)
+	}
+}
+
+// Any first packet counts as an answer, long before the handshake ends. A false result ends the attempt.
+func TestAnswered(t *testing.T) {
+	hub, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer hub.Close()
+	go func() {
+		if _, from, err := hub.ReadFrom(make([]byte, 2*packetSize)); err == nil {
+			_, _ = hub.WriteTo([]byte{0}, from) // a failure shows as a timeout
+		}
+	}()
+	var calls atomic.Int32
+	_, err = new(Carrier).Dial(t.Context(), netip.MustParseAddrPort(hub.LocalAddr().String()), carrier.Options{
+		TLS: &tls.Config{ServerName: "hub", NextProtos: []string{frame.ALPN}}, Handshake: testwait.Patience,
+		Answered: func() bool { calls.Add(1); return false },
+	})
+	if err == nil || carrier.KindOf(err) == carrier.HandshakeTimeout || calls.Load() != 1 {
+		t.Errorf("%d calls, %v", calls.Load(), err)
+	}
+}

@@ -1,0 +1,74 @@
+package quic
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"sync"
+
+	"golang.org/x/net/ipv4"
+)
+
+// wantBuffer is how many octets the system should keep of what has arrived on a socket
+// and has not been read yet, or is to be sent. It is what quic-go asks for.
+const wantBuffer = 7 << 20
+
+// quietQUIC keeps quic-go from writing to standard error what logBuffers logs.
+var quietQUIC = sync.OnceFunc(func() {
+	const name = "QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING"
+	if _, set := os.LookupEnv(name); !set {
+		_ = os.Setenv(name, "true") // it fails for malformed names only
+	}
+})
+
+// logBuffers logs that the system gives a socket smaller buffers than wanted.
+func logBuffers(log *slog.Logger, level slog.Level, conn net.PacketConn) {
+	sock, ok := conn.(*net.UDPConn)
+	if !ok || log == nil {
+		return
+	}
+	receive, send, ok := buffers(sock)
+	if !ok || receive >= wantBuffer && send >= wantBuffer {
+		return
+	}
+	log.Log(context.Background(), level, "the system's buffers for UDP are small: what arrives all at once is lost in part, and sent again; raise their limits",
+		"receive", receive, "send", send, "want", wantBuffer,
+		"remedy", fmt.Sprintf("sysctl -w net.core.rmem_max=%d net.core.wmem_max=%[1]d", wantBuffer))
+}
+
+// onFirstPacket returns a socket that calls fn before it hands over its first packet. If fn
+// returns false, reading fails. Simulated sockets are returned as they are.
+func onFirstPacket(sock net.PacketConn, fn func() bool) net.PacketConn {
+	udp, ok := sock.(*net.UDPConn)
+	if !ok || fn == nil {
+		return sock
+	}
+	return &watchedSocket{UDPConn: udp, batch: ipv4.NewPacketConn(udp), first: sync.OnceValue(fn)}
+}
+
+// watchedSocket has both methods by which quic-go reads, depending on the system.
+type watchedSocket struct {
+	*net.UDPConn
+	batch *ipv4.PacketConn // serves IPv6, too
+	first func() bool
+}
+
+// ReadBatch reads several packets.
+func (s *watchedSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
+	n, err := s.batch.ReadBatch(ms, flags)
+	if err == nil && !s.first() {
+		return 0, net.ErrClosed
+	}
+	return n, err
+}
+
+// ReadFrom implements [net.PacketConn].
+func (s *watchedSocket) ReadFrom(p []byte) (int, net.Addr, error) {
+	n, addr, err := s.UDPConn.ReadFrom(p)
+	if err == nil && !s.first() {
+		return 0, nil, net.ErrClosed
+	}
+	return n, addr, err
+}

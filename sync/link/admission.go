@@ -1,0 +1,362 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"petiole/internal/accounts"
+	"petiole/sync/auth"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+	"petiole/sync/internal/display"
+	"petiole/sync/report"
+	"petiole/sync/session"
+	"petiole/sync/transfer"
+)
+
+// edgeConn is a hub's use of one connection.
+type edgeConn struct {
+	*session.Session
+	h        *Hub
+	id       *auth.Identity
+	hello    frame.Hello
+	since    time.Time
+	receiver *transfer.Receiver
+	reports  report.Collector
+
+	number      uint64    // see Connection.ID
+	limits      Limits    // at the welcome
+	welcomed    bool      // the welcome is queued, so notices may follow; under the hub's lock
+	askedToMove time.Time // under the hub's lock
+
+	done chan struct{} // closed when nothing of it is under way any more
+
+	mu     sync.Mutex
+	expiry *time.Timer // see expire
+
+	reviewing sync.Mutex
+}
+
+// serve admits or refuses a connection. It calls leave when that is decided.
+//
+// An admitted connection runs on new goroutines: checking signatures has grown the stack
+// of this one, and an idle edge would keep that memory.
+func (h *Hub) serve(conn carrier.Conn, leave func()) {
+	defer leave()
+	c := &edgeConn{
+		Session: session.New(h.ctx, conn, session.Hub),
+		h:       h, since: time.Now(), done: make(chan struct{}), number: firstConnectionID + connections.Add(1),
+	}
+	ctl, welcome, refusal := c.admit()
+	if refusal == nil && c.id.Joined() != nil {
+		c.letIn(ctl, welcome)
+		return
+	}
+	var older *edgeConn
+	if refusal == nil {
+		older, refusal = h.register(c)
+	}
+	if refusal != nil {
+		c.reject(ctl, refusal)
+		return
+	}
+	leave()
+	c.SendWelcome(welcome)
+	h.mu.Lock() // no change falls between these notices and c.welcomed
+	c.Notify(auth.TopicCertificates, h.certs.Announcement())
+	if h.nodes != nil && c.knowsNodes() {
+		c.Notify(topicNodes, h.nodes)
+	}
+	c.welcomed = true
+	h.mu.Unlock()
+
+	if older != nil {
+		older.Cancel(&frame.Error{Code: frame.CodeSuperseded, Text: "another connection with the same device key has taken over"})
+		select {
+		case <-older.done:
+		case <-time.After(transfer.DrainTimeout):
+		}
+	}
+	h.log.Info("edge connected", "edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User, "account", cmp.Or(c.id.Account, accounts.Global), "addr", c.id.Addr, "version", c.hello.Software)
+	c.announce("")
+	c.Start(ctl)
+	h.wg.Go(func() {
+		c.Cancel(c.AcceptLanes())
+		c.close()
+	})
+	h.review(c) // a Review may have run between admit and register
+}
+
+// attachServices registers the hub's services for an edge that has logged in.
+func (c *edgeConn) attachServices() {
+	h := c.h
+	own := session.Service{Options: frame.FeatureQuiet | frame.FeatureAccounts}
+	if h.conf.Clustered {
+		own.Options |= frame.FeatureNodes | frame.FeatureMove
+	}
+	if h.opts.Respond != nil {
+		own.Requests = map[string]session.Responder{session.AnyTopic: func(ctx context.Context, topic string, data []byte) ([]byte, error) {
+			return h.opts.Respond(ctx, c.id, topic, data)
+		}}
+	}
+	c.Register(own)
+	c.receiver = transfer.NewReceiver(c.Session, c.id, transfer.ReceiverOptions{
+		Sink: h.opts.Sink, MaxMessage: h.conf.MaxMessage, Payload: c.limits.Payload, Large: h.large,
+		PartTimeout: h.conf.Timing.Part, KnowsNodes: c.knowsNodes(), Log: h.log, Refuse: h.refuse,
+	})
+	c.reports.Attach(c.Session)
+	for _, attach := range h.opts.Services {
+		attach(c.Session, c.id)
+	}
+}
+
+// reject sends the refusal and closes the connection. ctl may be nil.
+func (c *edgeConn) reject(ctl carrier.Lane, refusal *frame.Error) {
+	if ctl != nil {
+		ctl.SetWriteDeadline(time.Now().Add(time.Second))
+		_, err := ctl.Write(refusal.Append(nil))
+		if err == nil && refusal.RetryAfter > 0 { // the close would overtake it, and has only the text
+			select {
+			case <-c.Context().Done():
+			case <-time.After(time.Second):
+			}
+		}
+	}
+	c.Conn().Close(refusal)
+}
+
+// close tears down a registered connection whose context has ended.
+func (c *edgeConn) close() {
+	h := c.h
+	c.expire() // stops the timer
+
+	cause := context.Cause(c.Context())
+	bye := frame.ErrorOf(cause, frame.CodeInternal)
+	byEdge := carrier.KindOf(cause) == carrier.ClosedByPeer
+	switch {
+	case h.ctx.Err() != nil:
+		bye = &frame.Error{Code: frame.CodeShutdown, Text: "the hub is shutting down"}
+	case byEdge || c.Conn().Err() != nil:
+		bye = &frame.Error{}
+	}
+	c.Close(bye)
+	c.receiver.Close()
+	close(c.done)
+	explained := carrier.Explain(cause, c.id.Addr, h.silence())
+	reason := explained.Error()
+	if bye.Code == frame.CodeShutdown {
+		reason = bye.Text // not that of the context
+	}
+	if bye.Code == frame.CodeProtocol || bye.Code == frame.CodeTooLarge {
+		h.refuse(c.id.EdgeID, "protocol", "edge broke the protocol", "edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr, "error", bye.Text)
+	}
+	if byEdge && frame.CodeOf(explained) == frame.CodeSuperseded {
+		h.log.Warn("an edge runs twice, from copies of one store, and one of them has stopped exporting: stop it, or give it a device key and a stream of its own",
+			"edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr)
+	}
+	h.log.Info("edge disconnected", "edge", c.id.EdgeID, "name", c.id.Name, "addr", c.id.Addr, "reason", reason)
+	h.unregister(c)
+	c.announce(display.Readable(reason))
+}
+
+// register makes c the connection of its edge, unless there are as many edges as
+// may be. It returns the one before.
+func (h *Hub) register(c *edgeConn) (older *edgeConn, refusal *frame.Error) {
+	h.mu.Lock()
+	switch older = h.edges[c.login()]; {
+	case older != nil:
+	case len(h.edges) >= h.conf.MaxEdges:
+		refusal = &frame.Error{Code: frame.CodeBusy, Text: fmt.Sprintf("the hub has its %d edges: raise max_edges", h.conf.MaxEdges)}
+	case c.limits.Edges != 0 && h.perAccount[c.id.Account] >= c.limits.Edges: // others were admitted at the same time
+		refusal = tooManyEdges(c.limits.Edges)
+	default:
+		h.perAccount[c.id.Account]++
+	}
+	if refusal == nil {
+		h.edges[c.login()] = c
+		delete(h.turned, c.id.EdgeID)
+	}
+	h.mu.Unlock()
+	if refusal != nil {
+		h.refuse("", "full "+refusal.Text, "edge refused, too many are connected", "edge", c.id.EdgeID, "addr", c.id.Addr, "reason", refusal.Text)
+		c.turnAway(c.id, refusal.Text, false)
+	}
+	return older, refusal
+}
+
+func (h *Hub) unregister(c *edgeConn) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.edges[c.login()] != c {
+		return
+	}
+	delete(h.edges, c.login())
+	if h.perAccount[c.id.Account]--; h.perAccount[c.id.Account] == 0 {
+		delete(h.perAccount, c.id.Account)
+	}
+}
+
+// admit reads and checks the hello.
+func (c *edgeConn) admit() (carrier.Lane, *frame.Welcome, *frame.Error) {
+	h := c.h
+	addr := c.Conn().RemoteAddr().String()
+	host, _, _ := net.SplitHostPort(addr)
+	ctx, cancel := context.WithTimeout(c.Context(), session.HelloTimeout)
+	defer cancel()
+	ctl, err := c.Conn().AcceptControl(ctx)
+	if err != nil {
+		return nil, nil, &frame.Error{Code: frame.CodeTimeout, Text: "no hello came"}
+	}
+	ctl.SetReadDeadline(time.Now().Add(session.HelloTimeout))
+	t, content, err := frame.NewReader(ctl, session.ControlLimit).Next(nil)
+	if err == nil && t != frame.TypeHello {
+		err = fmt.Errorf("%v instead of a hello: %w", t, frame.ErrMalformed)
+	}
+	if err == nil {
+		c.hello, err = frame.DecodeHello(content)
+	}
+	if err != nil {
+		h.refuse(host, "hello", "connection without a valid hello refused", "addr", addr, "error", err.Error())
+		return ctl, nil, frame.ErrorOf(err, frame.CodeProtocol)
+	}
+	ctl.SetReadDeadline(time.Time{})
+	hello := &c.hello
+	if hello.MaxVersion < frame.MinVersion || hello.MinVersion > frame.Version {
+		text := fmt.Sprintf("the edge speaks protocol versions %d to %d, this hub %d to %d: update the older of the two",
+			hello.MinVersion, hello.MaxVersion, frame.MinVersion, frame.Version)
+		h.refuse(host, "version", "edge refused", "addr", addr, "name", display.Printable(hello.Name), "reason", text)
+		return ctl, nil, &frame.Error{Code: frame.CodeVersion, Text: text}
+	}
+	secret, err := c.Conn().Secret()
+	if err != nil {
+		return ctl, nil, &frame.Error{Code: frame.CodeInternal, Text: err.Error()}
+	}
+	id, refusal, why := h.verifier.Verify(hello, secret, addr)
+	if refusal != nil {
+		h.refuse(host, "auth "+why, "edge refused", "addr", addr, "edge", display.Printable(hello.EdgeID), "name", display.Printable(hello.Name), "reason", why)
+		if id != nil {
+			c.turnAway(id, why, hello.Auth != frame.AuthDevice)
+		}
+		return ctl, nil, refusal
+	}
+	hello.Password, hello.JWT, hello.Signed, hello.DeviceSig, hello.NKeySig = "", "", nil, nil, nil
+	id.Name = display.Printable(id.Name)
+	hello.Software = display.Printable(hello.Software)
+	c.id = id
+	if c.limits, refusal = h.admits(ctx, c); refusal != nil {
+		return ctl, nil, refusal
+	}
+	c.attachServices()
+	w := &frame.Welcome{
+		Version: min(hello.MaxVersion, frame.Version), Features: hello.Features & c.Features(),
+		HubID: h.conf.ID, Name: h.conf.Name, Software: h.opts.Software, MaxMessage: uint64(c.maxMessage()),
+	}
+	if w.Features&frame.FeatureAccounts != 0 {
+		w.Account = id.Account
+	}
+	return ctl, w, nil
+}
+
+func (c *edgeConn) login() login { return login{c.id.Account, c.id.EdgeID} }
+
+// admits returns the edge's limits, or why it may not be connected now.
+func (h *Hub) admits(ctx context.Context, c *edgeConn) (limits Limits, _ *frame.Error) {
+	err := h.verifier.Authorize(ctx, c.id)
+	badLogin := err != nil
+	if err == nil && h.opts.Admit != nil {
+		err = h.opts.Admit(c.id)
+	}
+	if err == nil && c.id.Joined() == nil { // an edge that joins leaves again
+		limits = h.limitsOf(ctx, c.id.Account, c.id.Grant())
+		err = h.checkEdges(c, limits.Edges)
+	}
+	if err == nil {
+		return limits, nil
+	}
+	fe := frame.ErrorOf(err, frame.CodeDenied)
+	if c.Context().Err() != nil { // it has left, and nobody could decide
+		return limits, fe
+	}
+	h.refuse(c.id.EdgeID, "admit "+fe.Text, "edge refused", "edge", c.id.EdgeID, "name", c.id.Name, "user", c.id.User, "addr", c.id.Addr, "reason", err.Error())
+	c.turnAway(c.id, err.Error(), badLogin)
+	return limits, fe
+}
+
+// reviewers is how many edges are looked at again at a time: it may be slow for one.
+const reviewers = 16
+
+// Review ends the connections of edges that may not be here any more: all, or those that fill
+// streams of the accounts named. It is called when something has changed that decides on it,
+// and returns when they have been looked at.
+func (h *Hub) Review(of ...string) {
+	h.mu.Lock()
+	todo := make(chan *edgeConn, len(h.edges))
+	for l, c := range h.edges {
+		if len(of) == 0 || slices.Contains(of, l.account) {
+			todo <- c
+		}
+	}
+	h.mu.Unlock()
+	close(todo)
+	var wg sync.WaitGroup
+	for range min(len(todo), reviewers) {
+		wg.Go(func() {
+			for c := range todo {
+				h.review(c)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// review ends the connection if the edge may not be here any more, and exports to streams
+// that it may not write any more.
+func (h *Hub) review(c *edgeConn) {
+	c.reviewing.Lock() // what was found out last counts
+	defer c.reviewing.Unlock()
+	if c.Context().Err() != nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.Context(), session.HelloTimeout)
+	defer cancel()
+	limits, fe := h.admits(ctx, c)
+	if fe == nil && limits.Payload != c.limits.Payload {
+		fe = errPayloadChanged
+	}
+	if fe != nil {
+		c.Cancel(fe)
+		return
+	}
+	c.expire()
+	c.receiver.Review()
+}
+
+// expiryLook is how often the clock is looked at while an edge with credentials that expire
+// is connected: it may have been set.
+const expiryLook = time.Minute
+
+// expire has the edge's login looked at again when it expires.
+func (c *edgeConn) expire() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.expiry != nil {
+		c.expiry.Stop()
+		c.expiry = nil
+	}
+	g := c.id.Grant()
+	if g == nil || g.Expires.IsZero() || c.Context().Err() != nil {
+		return
+	}
+	c.expiry = time.AfterFunc(min(max(time.Until(g.Expires), time.Millisecond), expiryLook), func() {
+		if time.Now().Before(g.Expires) {
+			c.expire()
+			return
+		}
+		c.h.review(c)
+	})
+}

@@ -1,0 +1,240 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"petiole/internal/invite"
+	"petiole/internal/linktest"
+	"petiole/internal/testwait"
+	"petiole/sync/auth"
+	"petiole/sync/frame"
+	"petiole/sync/transfer"
+)
+
+// book is a hub's book of one edge.
+type book struct {
+	mu     sync.Mutex
+	secret string
+	edge   string // who has joined
+	who    auth.Invited
+	why    error // why it is not let in any more
+	joins  int
+}
+
+func (b *book) Find(edge string) (*auth.Invited, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if edge != b.edge {
+		return nil, nil
+	}
+	if b.why != nil {
+		return nil, b.why
+	}
+	who := b.who
+	return &who, nil
+}
+
+func (b *book) Join(edge, secret string) ([]byte, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if secret != b.secret || b.edge != "" && b.edge != edge {
+		return nil, &frame.Error{Code: frame.CodeAuth, Text: "no such invitation"}
+	}
+	b.edge = edge
+	b.joins++
+	return []byte("welcome"), nil
+}
+
+func (b *book) set(fn func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	fn()
+}
+
+// invite restarts the hub with one open invitation.
+func (r *rig) invite(t *testing.T) *book {
+	b := &book{secret: "s3cret", who: auth.Invited{Name: "store-1", Streams: []string{"PLANT"}}}
+	r.prepareHub(t, func(o *HubOptions) { o.Devices = b })
+	return b
+}
+
+func (r *rig) join(t *testing.T, secret string, mod func(*JoinOptions)) ([]byte, error) {
+	o := JoinOptions{
+		URLs: []string{r.url()}, TLS: auth.ClientTLS{Pinned: r.hub.Fingerprint()}, Device: r.device, Secret: secret, Timing: quick, Carrier: r.net,
+	}
+	if mod != nil {
+		mod(&o)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), testwait.Patience)
+	defer cancel()
+	return Join(ctx, o)
+}
+
+func TestJoin(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		b := r.invite(t)
+		_, err := r.join(t, "guess", nil)
+		var fe *frame.Error
+		if !errors.As(err, &fe) || fe.Code != frame.CodeAuth || fe.Text != "no such invitation" {
+			t.Fatalf("a wrong secret: %v", err)
+		}
+		for range 2 { // the second time as if the answer had been lost
+			if w, err := r.join(t, "s3cret", nil); err != nil || string(w) != "welcome" {
+				t.Fatalf("%q, %v", w, err)
+			}
+		}
+		if n := len(r.hub.Status().Edges); n != 0 {
+			t.Errorf("%d edges are connected that have only joined", n)
+		}
+
+		// From now on the device key is enough, and the book says who it is.
+		var log linktest.Log
+		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth, o.Config.Name, o.Log = auth.Login{}, "NCXY", log.Logger() })
+		r.stream.AddN(10, 8)
+		r.sink.WaitCount(t, "PLANT", 10)
+		if st := r.hub.Status().Edges; len(st) != 1 || st[0].Name != "store-1" || st[0].User != "store-1" {
+			t.Errorf("%+v", st)
+		}
+
+		// The edge stays while its rights change, and hears why it may not go on.
+		b.set(func() { b.who.Streams = []string{"OTHER"} })
+		r.hub.Review()
+		testwait.Until(t, "export refused", func() bool {
+			// The next refusal soon replaces this reason in the status.
+			return e.Status().Exports[0].Failing && log.Count("hub edges replace 'store-1' --streams 'OTHER,PLANT'") > 0
+		})
+		b.set(func() { b.why = errors.New("shut out") })
+		r.hub.Review()
+		testwait.Until(t, "link ended", func() bool { st := e.Status(); return !st.Connected && strings.Contains(st.LastError, "shut out") })
+		b.set(func() { b.who.Streams, b.why = []string{"PLANT"}, nil })
+		r.stream.AddN(10, 8)
+		r.sink.WaitCount(t, "PLANT", 20)
+	})
+}
+
+// An edge that was shut out is not let in by its key in the configuration, from the time before
+// it was invited.
+func TestRevokedAndListed(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		b := r.invite(t)
+		key, err := r.device.PublicKey()
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.prepareHub(t, func(o *HubOptions) {
+			o.Devices = b
+			o.Config.NKeys = []auth.NKey{{Public: key, Account: "OLD", Streams: []string{"PLANT"}}}
+		})
+		if _, err := r.join(t, "s3cret", nil); err != nil {
+			t.Fatal(err)
+		}
+		e := r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth = auth.Login{} })
+		testwait.Until(t, "linked", func() bool { return e.Status().Connected })
+		if st := r.hub.Status().Edges; len(st) != 1 || st[0].Name != "store-1" || st[0].Account != "" {
+			t.Errorf("%+v", st)
+		}
+		b.set(func() { b.why = errors.New("shut out") })
+		r.hub.Review()
+		testwait.Until(t, "link ended", func() bool { st := e.Status(); return !st.Connected && strings.Contains(st.LastError, "shut out") })
+	})
+}
+
+// An edge that was shut out asks again when the hub says, not every minute.
+func TestShutOutWaits(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		key, err := r.device.PublicKey()
+		if err != nil {
+			t.Fatal(err)
+		}
+		b := &book{edge: key, why: &frame.Error{Code: frame.CodeAuth, Text: "shut out", RetryAfter: 3600}}
+		r.prepareHub(t, func(o *HubOptions) { o.Devices = b })
+		failed := make(chan struct{}, 100)
+		e, err := NewEdge(EdgeOptions{
+			Config: EdgeConfig{URLs: []string{r.url()}, TLS: auth.ClientTLS{Pinned: r.hub.Fingerprint()}, Timing: quick},
+			Device: r.device, Sources: nothing{}, States: nothing{}, Carrier: r.net,
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		e.failed = func(failure) { failed <- struct{}{} }
+		e.Start()
+		<-failed
+		e.Close()
+		if wait := time.Until(e.targets[0].next); wait < 50*time.Minute {
+			t.Errorf("it asks again after %v", wait)
+		}
+	})
+}
+
+func TestJoinElsewhere(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		b := r.invite(t)
+		_, err := r.join(t, "s3cret", func(o *JoinOptions) { o.TLS.Pinned = "sha256:" + strings.Repeat("0", 64) })
+		var ce *auth.CertError
+		if !errors.As(err, &ce) || b.joins != 0 {
+			t.Errorf("another hub answers, and hears the secret %d times: %v", b.joins, err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		defer cancel()
+		r.hub.Close()
+		if _, err = Join(ctx, JoinOptions{URLs: []string{r.url()}, Device: r.device, Secret: "s3cret", Timing: quick, Carrier: r.net}); err == nil || !strings.Contains(err.Error(), "UDP port") {
+			t.Errorf("no hub is there: %v", err)
+		}
+		r.startHub(t, anyPort, nil)
+		if _, err := r.join(t, "s3cret", nil); err == nil || !strings.Contains(err.Error(), "takes no invitations") {
+			t.Errorf("a hub without a book: %v", err)
+		}
+	})
+}
+
+// markSink notes the prefix and origin of the latest offer for each stream.
+type markSink struct {
+	transfer.Sink
+	marks sync.Map
+}
+
+type marks struct {
+	prefix string
+	origin bool
+}
+
+func (s *markSink) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
+	s.marks.Store(o.To, marks{o.Prefix, o.Origin})
+	return s.Sink.Open(ctx, id, o)
+}
+
+func TestInvitationSetsPrefixAndOrigin(t *testing.T) {
+	simulate(t, func(t *testing.T, r *rig) {
+		key, _ := r.device.PublicKey()
+		b, sink := &book{edge: key, who: auth.Invited{Name: "store-1", Streams: []string{"*"}}}, &markSink{Sink: r.sink}
+		cases := map[string]struct{ invited, configured, want marks }{
+			"OTHER":    {marks{"store-1", true}, marks{"store-2", false}, marks{"store-1", true}},
+			"NONE":     {marks{"store-1", false}, marks{}, marks{"store-1", false}},
+			"LONGER":   {marks{"store-1", false}, marks{"store-10", true}, marks{"store-1", true}},
+			"EXTENDED": {marks{"store-1", false}, marks{"store-1.till", false}, marks{"store-1.till", false}},
+			"FREE":     {marks{}, marks{"any", false}, marks{"any", false}},
+		}
+		var exports []transfer.Export
+		for to, c := range cases {
+			b.who.Exports = append(b.who.Exports, invite.Export{To: to, Prefix: c.invited.prefix, Origin: c.invited.origin})
+			exports = append(exports, transfer.Export{Stream: "READINGS", To: to, Prefix: c.configured.prefix, Origin: c.configured.origin})
+		}
+		r.prepareHub(t, func(o *HubOptions) { o.Devices, o.Sink = b, sink })
+		r.stream.AddN(1, 8)
+		r.edge(t, r.url(), func(o *EdgeOptions) { o.Config.Auth, o.Config.Exports = auth.Login{}, exports })
+		for to, c := range cases {
+			r.sink.WaitCount(t, to, 1)
+			if got, _ := sink.marks.Load(to); got != c.want {
+				t.Errorf("%s: %v, want %v", to, got, c.want)
+			}
+		}
+		b.set(func() { b.who.Exports = []invite.Export{{To: "FREE", Prefix: "now"}} })
+		r.hub.Review()
+		testwait.Until(t, "the new prefix", func() bool { got, _ := sink.marks.Load("FREE"); return got == marks{prefix: "now"} })
+	})
+}

@@ -1,0 +1,70 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"sync"
+	"time"
+)
+
+// After an outage each edge has about ten attempts under way. A hub that shook hands with all
+// would fall behind, and the edges would start more. So a busy hub answers with QUIC's Retry,
+// which is cheap, and the first attempt that hears anything cancels the others.
+
+// errOvertaken ends an attempt because the hub answered another one first.
+var errOvertaken = errors.New("another attempt was faster")
+
+// dialRace are the attempts to one target. Only those to the same address compete: a name may
+// stand for several hubs or routes, of which one answers and then stalls. The zero value is ready.
+type dialRace struct {
+	mu      sync.Mutex
+	running map[context.Context]*racer
+}
+
+// racer is one attempt.
+type racer struct {
+	addr     netip.AddrPort
+	cancel   context.CancelCauseFunc
+	answered time.Time // zero: not yet
+}
+
+// enter adds an attempt until its context ends. It refuses while a handshake with that
+// address is under way and younger than patience.
+func (r *dialRace) enter(ctx context.Context, cancel context.CancelCauseFunc, addr netip.AddrPort, patience time.Duration) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for c, other := range r.running {
+		if other.addr == addr && c.Err() == nil && time.Since(other.answered) < patience {
+			return false
+		}
+	}
+	if r.running == nil {
+		r.running = map[context.Context]*racer{}
+	}
+	r.running[ctx] = &racer{addr: addr, cancel: cancel}
+	context.AfterFunc(ctx, func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.running, ctx)
+	})
+	return true
+}
+
+// win cancels the unanswered attempts to the same address, or returns why this one has ended.
+// Later attempts cannot cancel a winner.
+func (r *dialRace) win(ctx context.Context) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := context.Cause(ctx); err != nil {
+		return err
+	}
+	winner := r.running[ctx]
+	winner.answered = time.Now()
+	for _, other := range r.running {
+		if other.addr == winner.addr && other.answered.IsZero() {
+			other.cancel(errOvertaken)
+		}
+	}
+	return nil
+}

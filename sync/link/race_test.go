@@ -1,0 +1,136 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"petiole/internal/linktest"
+	"petiole/internal/testwait"
+	"petiole/sync/carrier"
+)
+
+// muteCarrier never completes a handshake. It hands each attempt to the test.
+type muteCarrier struct {
+	carrier.Carrier
+	attempts chan muteAttempt
+}
+
+type muteAttempt struct {
+	port   uint16
+	answer func() bool
+}
+
+func (c muteCarrier) Dial(ctx context.Context, addr netip.AddrPort, o carrier.Options) (carrier.Conn, error) {
+	select {
+	case c.attempts <- muteAttempt{addr.Port(), o.Answered}:
+	case <-ctx.Done():
+	}
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+// await returns the next attempt to a port, and leaves those to other ports unanswered.
+func (c muteCarrier) await(t *testing.T, port uint16) muteAttempt {
+	t.Helper()
+	for timeout := time.After(testwait.Patience); ; {
+		select {
+		case a := <-c.attempts:
+			if a.port == port {
+				return a
+			}
+		case <-timeout:
+			t.Fatalf("no attempt to port %d", port)
+		}
+	}
+}
+
+// muteEdge returns an edge that is not started, whose attempts to the ports never time out.
+func muteEdge(t *testing.T, ports ...int) (*Edge, muteCarrier) {
+	t.Helper()
+	mute, conf := muteCarrier{attempts: make(chan muteAttempt)}, EdgeConfig{Timing: Timing{Attempt: time.Hour, Reconnect: 20 * time.Millisecond}}
+	for _, port := range ports {
+		conf.URLs = append(conf.URLs, fmt.Sprint("quic://127.0.0.1:", port))
+	}
+	e, err := NewEdge(EdgeOptions{Config: conf, Device: linktest.Device(t), Sources: nothing{}, States: nothing{}, Carrier: mute})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return e, mute
+}
+
+// An address that answers and then stalls does not hold up the name's other addresses.
+func TestStalledAddressDelaysNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e, mute := muteEdge(t, 1)
+		var answered atomic.Bool
+		e.targets[0].resolve = func(ctx context.Context, addr string) (netip.AddrPort, error) {
+			if answered.Load() {
+				addr = "127.0.0.1:2"
+			}
+			return resolve(ctx, addr)
+		}
+		e.Start()
+		defer e.Close()
+		answered.Store(mute.await(t, 1).answer())
+		for range 5 {
+			mute.await(t, 2)
+		}
+	})
+}
+
+// An edge that lacks processor time does not wait for a dead URL before it tries the next.
+func TestStarvedEdgeTriesEachURL(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e, mute := muteEdge(t, 1, 2)
+		e.targets[0].starved, e.targets[1].starved = -time.Hour, -time.Hour // every timer is late
+		e.Start()
+		defer e.Close()
+		mute.await(t, 1)
+		mute.await(t, 2)
+	})
+}
+
+// The first packet from the hub ends the edge's other attempts, long before a handshake does.
+func TestFirstAnswerEndsOtherAttempts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e, mute := muteEdge(t, 1)
+		to := e.targets[0]
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		const attempts = 3
+		ended := make(chan error, attempts)
+		for range attempts {
+			go func() {
+				_, err := e.dial(ctx, to)
+				ended <- err
+			}()
+		}
+		var under []muteAttempt
+		for range attempts {
+			under = append(under, mute.await(t, 1))
+		}
+		for i, a := range under {
+			if a.answer() != (i == 0) {
+				t.Errorf("attempt %d: only the first to be answered may go on", i)
+			}
+		}
+		for range attempts - 1 {
+			if err := <-ended; !errors.Is(err, errOvertaken) {
+				t.Fatalf("an attempt ended with %v", err)
+			}
+		}
+		if _, err := e.dial(ctx, to); !errors.Is(err, errOvertaken) {
+			t.Errorf("an attempt beside the handshake ended with %v", err)
+		}
+		cancel()
+		if err := <-ended; !errors.Is(err, context.Canceled) {
+			t.Errorf("the winner ended with %v", err)
+		}
+	})
+}

@@ -1,0 +1,177 @@
+package link
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"petiole/sync/auth"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+	"petiole/sync/session"
+)
+
+// uplink is an edge's use of one connection.
+type uplink struct {
+	*session.Session
+	e         *Edge
+	d         *dialed
+	began     time.Time
+	moving    atomic.Bool            // see move
+	successor atomic.Pointer[dialed] // the connection to go on with
+}
+
+// newUplink returns a session with all services of the edge.
+func newUplink(ctx context.Context, e *Edge, d *dialed) *uplink {
+	s := &uplink{Session: session.New(ctx, d.Conn, session.Edge), e: e, d: d, began: time.Now()}
+	s.Register(session.Service{
+		Options: frame.FeatureQuiet | frame.FeatureAccounts | frame.FeatureNodes | frame.FeatureMove,
+		Notices: map[string]func([]byte){
+			topicNodes:             func(data []byte) { e.learnNodes(strings.Fields(string(data))) },
+			topicMove:              s.onMove,
+			auth.TopicCertificates: e.learnCertificates,
+		},
+		Requests: map[string]session.Responder{session.AnyTopic: e.respond},
+		Welcomed: s.onWelcome,
+	})
+	e.sender.Attach(s.Session)
+	e.observer.Attach(s.Session)
+	for _, attach := range e.services {
+		attach(s.Session)
+	}
+	return s
+}
+
+// run uses the connection until it ends and returns why it did.
+func (s *uplink) run(ctx context.Context) error {
+	t := &s.e.conf.Timing
+	if err := s.start(); err != nil {
+		s.Cancel(err)
+	} else {
+		s.Watch(s.d.t.url, t.Idle, t.Ping)
+	}
+	cause := context.Cause(s.Context())
+	bye := frame.ErrorOf(cause, frame.CodeInternal)
+	switch {
+	case ctx.Err() != nil:
+		bye = &frame.Error{Code: frame.CodeShutdown, Text: "the edge is shutting down"}
+	case carrier.KindOf(cause) == carrier.ClosedByPeer:
+		bye = &frame.Error{Text: "link closed"}
+	}
+	s.Close(bye)
+	return carrier.Explain(cause, s.d.t.url, t.Idle)
+}
+
+// start says hello and starts the goroutines.
+func (s *uplink) start() error {
+	control, err := s.Conn().OpenControl()
+	if err != nil {
+		return fmt.Errorf("open control stream: %w", err)
+	}
+	secret, err := s.Conn().Secret()
+	if err != nil {
+		return err
+	}
+	s.e.latest = s.e.latest.Renewed(s.e.log)
+	h, err := s.e.latest.SignHello(frame.Hello{
+		MinVersion: frame.MinVersion, MaxVersion: frame.Version, Features: s.Features(), Name: s.e.conf.Name, Software: s.e.software,
+	}, secret)
+	if err != nil {
+		return err
+	}
+	s.Send(h.Append)
+	s.Start(control)
+	s.Go(s.failover)
+	return nil
+}
+
+func (s *uplink) onWelcome() {
+	e, w := s.e, s.Welcome()
+	e.mu.Lock()
+	st := &e.status
+	st.Connected, st.Since, st.URL = true, time.Now(), s.d.t.url
+	st.HubName, st.HubID, st.HubVersion, st.HubAccount = w.Name, w.HubID, w.Software, w.Account
+	st.Attempts, st.Connects = 0, st.Connects+1
+	clear(e.logLimiter)
+	up := e.up
+	e.up = make(chan struct{})
+	e.mu.Unlock()
+	e.log.Info("link to hub is up", "url", s.d.t.url, "hub", w.Name, "hub_id", w.HubID)
+	close(up)
+	if !s.clustered() && !s.d.t.learned {
+		e.learnNodes(nil)
+	}
+}
+
+// learnCertificates stores the pins that the hub announces, if the edge pins certificates.
+func (e *Edge) learnCertificates(pins []byte) {
+	if e.trust == nil {
+		return
+	}
+	if err := e.trust.Learn(pins); err != nil {
+		e.log.Debug("the hub's certificates are not stored", "error", err)
+	}
+}
+
+// clustered reports whether the hub has other nodes. Before the welcome, earlier sessions tell.
+func (s *uplink) clustered() bool {
+	if s.IsReady() {
+		return s.Has(frame.FeatureNodes)
+	}
+	return s.e.clustered
+}
+
+// handOver makes d the connection to go on with, unless there is one already.
+func (s *uplink) handOver(d *dialed) {
+	if !s.successor.CompareAndSwap(nil, d) {
+		d.Close(&frame.Error{Text: errOvertaken.Error()})
+	}
+}
+
+// Request sends a request to the hub and returns the response. It waits for a connection as long as ctx
+// permits. The hub's refusal is a [*frame.Error].
+func (e *Edge) Request(ctx context.Context, topic string, data []byte) ([]byte, error) {
+	for {
+		e.mu.Lock()
+		s, up := e.session, e.up
+		e.mu.Unlock()
+		if s != nil && s.IsReady() {
+			return s.Request(ctx, topic, data)
+		}
+		select {
+		case <-up:
+		case <-e.done:
+			return nil, session.ErrNoLink
+		case <-ctx.Done():
+			return nil, fmt.Errorf("%w (%w)", session.ErrNoLink, context.Cause(ctx))
+		}
+	}
+}
+
+// Await waits until a hub has welcomed the edge, or ctx ends.
+func (e *Edge) Await(ctx context.Context) {
+	for {
+		e.mu.Lock()
+		connected, up := e.status.Connected, e.up
+		e.mu.Unlock()
+		if connected {
+			return
+		}
+		select {
+		case <-up:
+		case <-e.done:
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// Welcomed returns a channel that is closed when a hub has welcomed the edge the next time.
+func (e *Edge) Welcomed() <-chan struct{} {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.up
+}

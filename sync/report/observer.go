@@ -1,0 +1,227 @@
+package report
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/accounts"
+	"petiole/internal/fleet"
+	secrets "petiole/internal/secret"
+	"petiole/sync/frame"
+	"petiole/sync/internal/display"
+	"petiole/sync/replay"
+	"petiole/sync/session"
+	"petiole/sync/transfer"
+)
+
+// gauge watches whether an export keeps up.
+type gauge struct {
+	lasts   []uint64 // where the stream ended at the last steps, the latest last
+	through uint64
+	comes   replay.Meter
+	behind  bool
+	moved   bool      // something was acknowledged in the last step
+	at      time.Time // when that was last so
+}
+
+// step notes how far stream and hub are. So many steps are how long a message may take.
+func (g *gauge) step(now time.Time, last, through uint64, steps int) {
+	if n := len(g.lasts); n > 0 && last > g.lasts[n-1] {
+		g.comes.Add(now, last-g.lasts[n-1], 0)
+	} else if n == 0 {
+		g.comes.Add(now, 0, 0)
+	}
+	g.behind = len(g.lasts) >= steps && through < g.lasts[len(g.lasts)-steps]
+	if g.moved = through != g.through; g.moved {
+		g.through, g.at = through, now
+	}
+	if over := len(g.lasts) + 1 - steps; over > 0 {
+		g.lasts = append(g.lasts[:0], g.lasts[over:]...)
+	}
+	g.lasts = append(g.lasts, last)
+}
+
+// Options configure an [Observer].
+type Options struct {
+	Sender    *transfer.Sender
+	Exports   int                // number of configured exports
+	Disk      func() fleet.Disk  // nil: the disk is not reported
+	LinkError func() fleet.Error // the link's latest error; its text is empty if there was none
+	Step      time.Duration      // between observations
+	Ping      time.Duration      // between pings of an idle link
+	Linger    time.Duration      // see [transfer.SenderOptions]
+}
+
+// Observer watches the edge's exports, and keeps its hub informed.
+type Observer struct {
+	opts    Options
+	session atomic.Pointer[session.Session] // the latest
+
+	mu     sync.Mutex // guards what follows
+	gauges []gauge
+	curve  fleet.Curve
+}
+
+// NewObserver returns an observer with a gauge for each ledger of the sender.
+func NewObserver(o Options) *Observer {
+	return &Observer{opts: o, gauges: make([]gauge, o.Sender.Ledgers())}
+}
+
+// Attach registers the observer with a session, and sends the next reports there.
+func (o *Observer) Attach(s *session.Session) {
+	s.Register(session.Service{Feature: frame.FeatureReport})
+	o.session.Store(s)
+}
+
+// Run observes until ctx ends.
+func (o *Observer) Run(ctx context.Context) {
+	step := o.opts.Step
+	tick := time.NewTicker(step)
+	defer tick.Stop()
+	var (
+		of    *session.Session // whom reports go to
+		rep   reporter
+		wire  frame.Reporter
+		heard uint64    // packets
+		since time.Time // when the last of them came
+		busy  int       // steps in a row with some
+	)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		now := time.Now()
+		moved := o.look(now, step)
+		o.opts.Sender.UpdateLedgers(now)
+		s := o.session.Load()
+		if s == nil || s.Context().Err() != nil || !s.Has(frame.FeatureReport) {
+			continue
+		}
+		if s != of {
+			of, rep, wire, heard = s, reporter{}, frame.Reporter{}, 0
+		}
+		if n := s.Arrivals(); n != heard {
+			heard, since = n, now
+			busy++
+		} else {
+			busy = 0
+		}
+		// A report just before a ping is due takes its place. Where packets go to and fro for
+		// other reasons, one more now and then is nothing.
+		ping := o.opts.Ping
+		along := moved || now.Sub(since) >= ping-2*step || busy > busySteps && now.Sub(rep.last) >= ping
+		for _, r := range rep.next(now, o.state(now), along) {
+			if doc := r.encode(); doc != nil {
+				s.Send(func(b []byte) []byte { return wire.Append(b, doc) })
+			}
+		}
+	}
+}
+
+// look brings the gauges up to date. It reports whether messages flow.
+func (o *Observer) look(now time.Time, step time.Duration) (moved bool) {
+	steps := int((keepsUp + o.opts.Linger + step - 1) / step)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	var waiting int64
+	for i := range o.opts.Exports {
+		last, through := o.opts.Sender.Position(i)
+		g := &o.gauges[i]
+		g.step(now, last, through, min(steps, 60))
+		moved = moved || g.moved
+		if last > through && g.behind {
+			waiting += int64(last - through)
+		}
+	}
+	o.curve.Note(now, waiting)
+	return moved
+}
+
+// state returns all that the hub is to know.
+func (o *Observer) state(now time.Time) []*document {
+	exports, disk := o.opts.Sender.Status(now), o.disk()
+	list := []*document{{Disk: &disk, Clock: now, Errors: Errors(o.opts.LinkError(), exports)}}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for i := range exports[:min(len(exports), frame.MaxOffers)] {
+		x, v := describe(&exports[i], now, &o.gauges[i]), exports[i].View()
+		if !o.gauges[i].behind && v.Queued == 0 { // the hub knows how fast it comes
+			x.Ledger.Waiting, x.Waiting, x.WaitingBytes, x.Oldest, x.Comes = 0, 0, 0, time.Time{}, 0
+		}
+		// An older hub reads the summary, and adds the messages that it has rejected.
+		x.Lost, x.Rejected, x.LostLast = x.Lost-x.Rejected, 0, time.Time{}
+		x.Leaves = 0
+		x.Stream, x.Error = accounts.Label(exports[i].Account, exports[i].Stream), bounded(x.Error)
+		list = append(list, &document{Export: i + 1, Is: &x, Sending: v.Sending})
+	}
+	return list
+}
+
+func (o *Observer) disk() fleet.Disk {
+	if o.opts.Disk == nil {
+		return fleet.Disk{Free: -1}
+	}
+	return o.opts.Disk()
+}
+
+// Describe adds the disk, the backlog's history and the rates of the configured exports to e.
+func (o *Observer) Describe(e *fleet.Edge, exports []transfer.ExportStatus, now time.Time) {
+	e.Disk = o.disk()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for i := range o.opts.Exports {
+		e.Exports[i] = describe(&exports[i], now, &o.gauges[i])
+	}
+	e.History = o.curve.Values()
+}
+
+// Export describes an export from its status alone.
+func Export(s *transfer.ExportStatus, now time.Time) fleet.Export { return describe(s, now, nil) }
+
+// describe describes the export as its edge knows it, with a gauge if there is one.
+func describe(s *transfer.ExportStatus, now time.Time, g *gauge) fleet.Export {
+	x := fleet.Export{Stream: s.Stream, Subjects: s.Subjects, To: s.To, WaitingBytes: s.LagBytes, Leaves: s.MsgRate, Retired: s.Retired}
+	x.SetLedger(s.Ledger)
+	if v := s.View(); v != nil {
+		x.Key, x.Epoch, x.Provisional = v.Key, v.Epoch, v.Provisional
+	}
+	if s.LagMsgs > 0 && s.LagAge > 0 {
+		x.Oldest = now.Add(-s.LagAge).Round(time.Millisecond)
+	}
+	if g != nil {
+		x.Comes, _ = g.comes.Rate(now)
+	}
+	// Between attempts that fail nothing is wrong, and nothing arrives.
+	if s.Failing || g != nil && g.behind && s.LastErrorTime.After(g.at) {
+		x.Error = s.LastError
+	}
+	return x
+}
+
+// bounded returns the text of an error without secrets, and not too long.
+func bounded(text string) string {
+	return display.Shorten(secrets.MaskKeys(text), maxErrorText)
+}
+
+// Errors returns what went wrong last, the newest first.
+func Errors(ofLink fleet.Error, exports []transfer.ExportStatus) []fleet.Error {
+	var list []fleet.Error
+	add := func(at time.Time, text string) {
+		if text != "" {
+			list = append(list, fleet.Error{Time: at.Round(0), Text: bounded(text)})
+		}
+	}
+	add(ofLink.Time, ofLink.Text)
+	for i := range exports {
+		if x := &exports[i]; !x.Retired { // that error is a state, without a time
+			add(x.LastErrorTime, x.LastError)
+		}
+	}
+	slices.SortStableFunc(list, func(a, b fleet.Error) int { return b.Time.Compare(a.Time) })
+	return list[:min(len(list), maxErrors)]
+}

@@ -1,0 +1,178 @@
+// Package report carries an edge's state to its hub, for the fleet view. An [Observer] sends
+// reports when something has changed, and a [Collector] keeps the latest ones at the hub.
+package report
+
+import (
+	"encoding/json"
+	"slices"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/sync/frame"
+	"petiole/sync/internal/display"
+)
+
+// What only the edge knows of itself it tells its hub: what waits for an export, its disk, its
+// clock, what went wrong. An export that keeps up has nothing to tell, so that an idle link, or
+// a quiet one, costs no more for it.
+
+// document is one of the documents that the hub has of an edge: about the edge itself, or about
+// one of its exports. A later one takes its place.
+type document struct {
+	// Export counts exports from 1, as the edge's configuration does; 0: the edge itself.
+	Export int           `json:"n"`
+	Is     *fleet.Export `json:"export,omitempty"`
+	// Sending is the part of the ledger's stored messages that is from the stream being sent. The
+	// hub puts its own count in its place, so that progress needs no report.
+	Sending *uint64 `json:"sending,omitempty"`
+
+	Disk   *fleet.Disk   `json:"disk,omitempty"`
+	Clock  time.Time     `json:"clock,omitzero"` // what the edge's says
+	Errors []fleet.Error `json:"errors,omitempty"`
+}
+
+// Limits of what is told.
+const (
+	maxErrors    = 3
+	maxErrorText = 400 // bytes
+)
+
+// How grave it is that the hub does not know something.
+const (
+	same   = iota
+	slight // it goes along with something else
+	grave  // it goes soon
+)
+
+const (
+	// gravePause and slightPause are between reports. With the time that it takes to see that
+	// an export does not keep up, the hub knows within 5 s.
+	gravePause  = time.Second
+	slightPause = 4 * time.Second
+	// keepsUp is how long a message may be on its way before its export is behind.
+	keepsUp = 2 * time.Second
+	// busySteps is for how many steps in a row packets come if it is not but a ping's answer.
+	busySteps = 3
+	// clockAgain is after how long the clock is told again: it may run fast or slow.
+	clockAgain = time.Hour
+)
+
+// than says how much changes for somebody who knows r0.
+func (r *document) than(r0 *document) int {
+	if r0 == nil {
+		return grave
+	}
+	if r.Is != nil {
+		return max(exportChange(r0.Is, r.Is), ledgerChange(r0, r))
+	}
+	was := r0.Clock.Add(r.Clock.Sub(r0.Clock)) // by the steady clock; Round(0) is the one that people set
+	set := r.Clock.Round(0).Sub(was.Round(0)).Abs()
+	switch {
+	case r.Disk.Full != r0.Disk.Full, r.Disk.Limit != r0.Disk.Limit, !slices.EqualFunc(r.Errors, r0.Errors, func(a, b fleet.Error) bool { return a.Text == b.Text }):
+		return grave
+	case differs(float64(r0.Disk.Free), float64(r.Disk.Free), 20), r.Disk.Size != r0.Disk.Size,
+		len(r.Errors) > 0 && !r.Errors[0].Time.Equal(r0.Errors[0].Time), set > time.Second, r.Clock.Sub(r0.Clock) > clockAgain:
+		return slight
+	}
+	return same
+}
+
+func exportChange(a, b *fleet.Export) int {
+	switch {
+	case a.Stream != b.Stream, a.To != b.To, a.Error != b.Error, !slices.Equal(a.Subjects, b.Subjects),
+		(a.Waiting == 0) != (b.Waiting == 0), (a.Lost == 0) != (b.Lost == 0), differs(float64(a.Waiting), float64(b.Waiting), 8):
+		return grave
+	case a.Waiting != b.Waiting, a.Lost != b.Lost, !a.Oldest.Equal(b.Oldest), differs(a.Comes, b.Comes, 8):
+		return slight
+	}
+	return same
+}
+
+// ledgerChange is exportChange for the ledger. New losses and refusals go soon, unless they add
+// little to others of the last minute.
+func ledgerChange(r0, r *document) int {
+	a, b := r0.Is.Counts(), r.Is.Counts()
+	if r0.Sending != nil && r.Sending != nil {
+		a.Stored, b.Stored = a.Stored-*r0.Sending, b.Stored-*r.Sending
+	}
+	a.Waiting, b.Waiting = 0, 0
+	switch {
+	case (r0.Sending == nil) != (r.Sending == nil), r0.Is.Epoch != r.Is.Epoch, r0.Is.Provisional != r.Is.Provisional, a.Stored != b.Stored:
+		return grave
+	case a == b:
+		return same
+	}
+	news := func(a, b fleet.Count) bool {
+		return differs(float64(a.Msgs), float64(b.Msgs), 8) || a.Unknown != b.Unknown || b.Last.Sub(a.Last) > time.Minute
+	}
+	for c := range a.Lost {
+		if news(a.Lost[c], b.Lost[c]) {
+			return grave
+		}
+	}
+	if news(a.Refused, b.Refused) {
+		return grave
+	}
+	return slight
+}
+
+// differs reports whether b is off a by more than one part in n.
+func differs(a, b, n float64) bool { return max(a-b, b-a)*n > max(a, 0) && a != b }
+
+// reporter decides what a hub is told, and when. It has no clock and does no I/O.
+type reporter struct {
+	sent map[int]*document // what the hub has
+	last time.Time         // when it was told anything
+}
+
+// next returns what to tell of the state that there is now. With along, packets leave anyway.
+func (t *reporter) next(now time.Time, state []*document, along bool) (send []*document) {
+	worst := same
+	for _, r := range state {
+		if how := r.than(t.sent[r.Export]); how > same {
+			send = append(send, r)
+			worst = max(worst, how)
+		}
+	}
+	pause := now.Sub(t.last)
+	if worst == same || worst == slight && (!along || pause < slightPause) || pause < gravePause {
+		return nil
+	}
+	if t.sent == nil {
+		t.sent = map[int]*document{}
+	}
+	for _, r := range send {
+		t.sent[r.Export] = r
+	}
+	t.last = now
+	return send
+}
+
+// encode returns the document, without what makes it too long.
+func (r *document) encode() []byte {
+	brief := *r
+	brief.Clock = r.Clock.Truncate(time.Millisecond).UTC()
+	r = &brief
+	for {
+		b, err := json.Marshal(r)
+		if err == nil && len(b) <= frame.MaxReport {
+			return b
+		}
+		short := *r
+		switch {
+		case r.Is != nil && len(r.Is.Subjects) > 0:
+			x := *r.Is
+			x.Subjects = x.Subjects[:len(x.Subjects)/2]
+			short.Is = &x
+		case r.Is != nil && r.Is.Error != "":
+			x := *r.Is
+			x.Error = display.Shorten(x.Error, len(x.Error)/2)
+			short.Is = &x
+		case len(r.Errors) > 0:
+			short.Errors = r.Errors[:len(r.Errors)-1]
+		default:
+			return nil // names as long as no stream has
+		}
+		r = &short
+	}
+}

@@ -1,0 +1,172 @@
+package session
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+)
+
+// lookup returns the handler for key in a table of the services that are on, or the zero value.
+func lookup[K comparable, H any](s *Session, key K, table func(*Service) map[K]H) (handler H) {
+	for i := range s.services {
+		if h, ok := table(&s.services[i])[key]; ok && s.Has(s.services[i].Feature) {
+			return h
+		}
+	}
+	return handler
+}
+
+func (s *Session) frameHandler(t frame.Type) func([]byte) error {
+	return lookup(s, t, func(v *Service) map[frame.Type]func([]byte) error { return v.Frames })
+}
+
+// read is the control loop.
+func (s *Session) read(control io.Reader) error {
+	r := frame.NewReader(control, ControlLimit)
+	r.Handles = func(t frame.Type) bool { return s.frameHandler(t) != nil }
+	s.applyFeatures(r)
+	var buf []byte
+	for {
+		t, content, err := r.Next(buf)
+		if errors.Is(err, io.EOF) {
+			// A close with its reason follows; give it the time to arrive.
+			select {
+			case <-s.ctx.Done():
+			case <-time.After(time.Second):
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("read control stream: %w", err)
+		}
+		buf = content
+		if err := s.handle(t, content); err != nil {
+			return err
+		}
+		if t == frame.TypeWelcome {
+			s.applyFeatures(r)
+		}
+	}
+}
+
+// applyFeatures lets r read what the agreed features allow.
+func (s *Session) applyFeatures(r *frame.Reader) {
+	if s.side == Edge && s.Has(frame.FeatureAsk) {
+		r.SetLimit(MaxResponse)
+	}
+	for i := range s.services {
+		for t := range s.services[i].Frames {
+			r.Brief = r.Brief || t.Brief() && s.Has(s.services[i].Feature)
+		}
+	}
+}
+
+func (s *Session) handle(t frame.Type, content []byte) error {
+	switch {
+	case t == frame.TypeError:
+		fe, err := frame.DecodeError(content)
+		if err != nil {
+			return err
+		}
+		if fe.Offer == 0 {
+			return fe
+		}
+		for i := range s.services {
+			if failed := s.services[i].Failed; failed != nil {
+				failed(fe)
+			}
+		}
+	case t == frame.TypeWelcome && s.side == Edge:
+		return s.onWelcome(content)
+	case !s.IsReady():
+		return frame.Errorf(frame.CodeProtocol, "the hub sent %v before its welcome", t)
+	case t == frame.TypePing:
+		s.Send(func(b []byte) []byte { return frame.AppendPong(b, content) })
+	case t == frame.TypePong: // Watch needs only its arrival
+	case t == frame.TypeAsk:
+		return s.rpc.onRequest(content)
+	case t == frame.TypeAnswer:
+		return s.rpc.onResponse(content)
+	default:
+		if handler := s.frameHandler(t); handler != nil {
+			return handler(content)
+		}
+		if s.side == Edge {
+			return frame.Errorf(frame.CodeProtocol, "the hub sent %v on the control stream", t)
+		}
+		return frame.Errorf(frame.CodeProtocol, "%v on the control stream", t)
+	}
+	return nil
+}
+
+func (s *Session) onWelcome(content []byte) error {
+	w, err := frame.DecodeWelcome(content)
+	switch {
+	case err != nil:
+		return err
+	case w.Version < frame.MinVersion || w.Version > frame.Version:
+		return frame.Errorf(frame.CodeVersion, "the hub chose protocol version %d, this edge speaks %d to %d", w.Version, frame.MinVersion, frame.Version)
+	case s.IsReady():
+		return frame.Errorf(frame.CodeProtocol, "the hub sent a second welcome")
+	}
+	s.welcome = w
+	close(s.ready)
+	for i := range s.services {
+		if welcomed := s.services[i].Welcomed; welcomed != nil {
+			welcomed()
+		}
+	}
+	return nil
+}
+
+// AcceptLanes passes the lanes that the peer opens to the services, until the session ends.
+func (s *Session) AcceptLanes() error {
+	for {
+		l, err := s.conn.AcceptLane(s.ctx)
+		if err != nil {
+			return fmt.Errorf("accept export stream: %w", err)
+		}
+		s.Go(func() error { return s.serveLane(l) })
+	}
+}
+
+func (s *Session) serveLane(l carrier.ReceiveLane) error {
+	defer l.Cancel()
+	handler := func(t frame.Type) LaneHandler {
+		return lookup(s, t, func(v *Service) map[frame.Type]LaneHandler { return v.Lanes })
+	}
+	r := frame.NewReader(l, frame.MaxPayload)
+	r.Handles = func(t frame.Type) bool { return handler(t) != nil }
+	l.SetReadDeadline(time.Now().Add(HelloTimeout))
+	t, first, err := r.Next(nil)
+	if err != nil {
+		return s.LaneError(err)
+	}
+	serve := handler(t)
+	if serve == nil {
+		return frame.Errorf(frame.CodeProtocol, "%v at the start of an export stream", t)
+	}
+	l.SetReadDeadline(time.Time{})
+	r.Handles = nil
+	return serve(l, r, first)
+}
+
+// LaneError sorts out what a failed read of an export stream means: nil if
+// only the stream has ended.
+func (s *Session) LaneError(err error) error {
+	switch kind := carrier.KindOf(err); {
+	case errors.Is(err, io.EOF), kind == carrier.LaneCanceled, kind == carrier.LaneCanceledByPeer, s.ctx.Err() != nil:
+		return nil
+	case errors.Is(err, io.ErrUnexpectedEOF):
+		return &frame.Error{Code: frame.CodeProtocol, Text: "an export stream ended inside a frame"}
+	}
+	var ne net.Error
+	if errors.As(err, &ne) && ne.Timeout() {
+		return &frame.Error{Code: frame.CodeTimeout, Text: "a large message has begun, and the next part of it did not arrive in time"}
+	}
+	return fmt.Errorf("read export stream: %w", err)
+}

@@ -1,0 +1,169 @@
+package session
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"petiole/sync/frame"
+)
+
+// Errors of [Session.Request].
+var (
+	// ErrNoLink says that there is no connection to a hub, or that it has ended.
+	ErrNoLink = errors.New("the hub is not connected")
+	// ErrNoRequests says that the hub is too old to answer.
+	ErrNoRequests = errors.New("this hub answers no requests: update it")
+)
+
+// Responder returns the response to a request. ctx ends with the session.
+type Responder func(ctx context.Context, topic string, data []byte) ([]byte, error)
+
+// AnyTopic is the key in [Service.Requests] for the topics that no service has registered.
+const AnyTopic = "*"
+
+// maxRequests is how many requests of a peer are answered at a time.
+const maxRequests = 32
+
+// rpcOverhead is more than a request or an answer has beside its text and data, in octets.
+const rpcOverhead = 64
+
+// rpc holds the open requests of a session, in both directions.
+type rpc struct {
+	s     *Session
+	limit int // bytes in a frame that the peer takes; more would end the connection
+
+	mu      sync.Mutex
+	last    uint32
+	waiting map[uint32]chan frame.Answer
+	serving int // requests of the peer that have no response yet
+}
+
+// fits returns an error if the peer does not take so many octets at a time.
+func (r *rpc) fits(n int) error {
+	if n+rpcOverhead <= r.limit {
+		return nil
+	}
+	return &frame.Error{Code: frame.CodeTooLarge, Text: fmt.Sprintf("%d octets are more than the other end takes at a time, %d", n, r.limit-rpcOverhead)}
+}
+
+// Notify sends a request that wants no response, unless the peer is too old for requests.
+func (s *Session) Notify(topic string, data []byte) {
+	if s.Has(frame.FeatureAsk) {
+		s.Send((&frame.Ask{About: topic, Data: data}).Append)
+	}
+}
+
+// Request sends a request and returns the response. The session must be ready. The peer's refusal
+// is a [*frame.Error].
+func (s *Session) Request(ctx context.Context, topic string, data []byte) ([]byte, error) {
+	if !s.Has(frame.FeatureAsk) {
+		return nil, ErrNoRequests
+	}
+	r := &s.rpc
+	if err := r.fits(len(topic) + len(data)); err != nil {
+		return nil, err
+	}
+	got := make(chan frame.Answer, 1)
+	r.mu.Lock()
+	r.last++
+	id := r.last
+	if r.waiting == nil {
+		r.waiting = map[uint32]chan frame.Answer{}
+	}
+	r.waiting[id] = got
+	r.mu.Unlock()
+	defer func() {
+		r.mu.Lock()
+		delete(r.waiting, id)
+		r.mu.Unlock()
+	}()
+	s.Send((&frame.Ask{ID: id, About: topic, Data: data}).Append)
+	select {
+	case a := <-got:
+		if a.Error.Code != frame.CodeNone {
+			return nil, &a.Error
+		}
+		return a.Data, nil
+	case <-s.ctx.Done():
+		return nil, ErrNoLink
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+}
+
+// onResponse hands an answer to who waits for it.
+func (r *rpc) onResponse(content []byte) error {
+	a, err := frame.DecodeAnswer(content)
+	if err != nil {
+		return err
+	}
+	a.Data = bytes.Clone(a.Data)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if got := r.waiting[a.ID]; got != nil {
+		delete(r.waiting, a.ID)
+		got <- a
+	}
+	return nil
+}
+
+// onRequest passes a notice to its handler, or starts a goroutine that responds to the request.
+func (r *rpc) onRequest(content []byte) error {
+	q, err := frame.DecodeAsk(content)
+	if err != nil {
+		return err
+	}
+	if notice := lookup(r.s, q.About, func(v *Service) map[string]func([]byte) { return v.Notices }); notice != nil && q.ID == 0 {
+		notice(q.Data)
+		return nil
+	}
+	r.mu.Lock()
+	busy := r.serving >= maxRequests
+	if !busy {
+		r.serving++
+	}
+	r.mu.Unlock()
+	reply := func(data []byte, err error) {
+		if q.ID == 0 {
+			return
+		}
+		if err == nil {
+			err = r.fits(len(data))
+		}
+		if err == nil && r.s.out.addResponse((&frame.Answer{ID: q.ID, Data: data}).Append) {
+			return
+		}
+		if err == nil {
+			err = &frame.Error{Code: frame.CodeBusy, Text: "earlier answers are still on their way: ask again later"}
+		}
+		r.s.Send((&frame.Answer{ID: q.ID, Error: *frame.ErrorOf(err, frame.CodeInternal)}).Append)
+	}
+	if busy {
+		reply(nil, &frame.Error{Code: frame.CodeBusy, Text: fmt.Sprintf("%d requests are being answered: ask fewer at a time", maxRequests)})
+		return nil
+	}
+	q.Data = bytes.Clone(q.Data)
+	r.s.Go(func() error {
+		reply(r.responder(q.About)(r.s.ctx, q.About, q.Data))
+		r.mu.Lock()
+		r.serving--
+		r.mu.Unlock()
+		return nil
+	})
+	return nil
+}
+
+// responder returns the handler for a topic, or one that refuses.
+func (r *rpc) responder(topic string) Responder {
+	for _, key := range []string{topic, AnyTopic} {
+		if respond := lookup(r.s, key, func(v *Service) map[string]Responder { return v.Requests }); respond != nil {
+			return respond
+		}
+	}
+	return func(context.Context, string, []byte) ([]byte, error) {
+		return nil, &frame.Error{Code: frame.CodeDenied, Text: "nothing is answered here"}
+	}
+}

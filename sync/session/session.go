@@ -1,0 +1,178 @@
+// Package session runs the control lane of one connection, with the same loop at edge and hub. It
+// handles the welcome, pings, errors and requests, and passes all other frames to a [Service].
+package session
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+)
+
+// HelloTimeout is how long an end waits for the first frame on a lane.
+const HelloTimeout = 10 * time.Second
+
+// Limits of the content of one frame on the control lane, in bytes.
+const (
+	// ControlLimit applies to a hello and to every other frame, except as MaxResponse says.
+	ControlLimit = 64 << 10
+	// MaxResponse applies to frames from a hub that has [frame.FeatureAsk].
+	MaxResponse = 2 << 20
+)
+
+// Side is an end of a connection.
+type Side bool
+
+// The edge sends the hello, and the hub answers with the welcome.
+const (
+	Edge Side = false
+	Hub  Side = true
+)
+
+// Service is one end of a use of the connection, such as exports or reports. All fields are optional.
+// An error of a handler ends the session, and is sent to the peer.
+type Service struct {
+	// Feature is the service's bit in hello and welcome. Unless both ends set it, Frames, Lanes,
+	// Notices and Requests get nothing. A service without a bit is always on.
+	Feature uint64
+	// Options are further feature bits that this end sets; see [Session.Has].
+	Options uint64
+
+	// Frames handles frames on the control lane, by type. Notices handles requests that want no
+	// response, by topic. The control loop calls both, in order, so they must not wait for the peer.
+	// It reuses the bytes afterwards.
+	Frames  map[frame.Type]func(content []byte) error
+	Notices map[string]func(data []byte)
+	// Requests handles other requests by topic, or under [AnyTopic], each on its own goroutine.
+	Requests map[string]Responder
+	// Lanes reads the one-way lanes that the peer opens, by the type of their first frame. Each has
+	// its own goroutine, and is canceled when the handler returns.
+	Lanes map[frame.Type]LaneHandler
+	// Failed gets the peer's errors that concern one offer and not the connection.
+	Failed func(*frame.Error)
+
+	// Start is called when the session starts, at an edge before the welcome. It may call [Session.Go].
+	Start func()
+	// Welcomed is called at an edge after the welcome, before the next frame is handled.
+	Welcomed func()
+	// Pending appends frames just before each write, so that only the latest state is sent; see
+	// [Session.Flush]. It must not send or flush.
+	Pending func(dst []byte) []byte
+	// Waiting reports whether the service waits for a frame from the peer; see [Session.Watch].
+	Waiting func() bool
+}
+
+// LaneHandler reads a lane through r. first is the content of the frame that has been read.
+type LaneHandler func(l carrier.ReceiveLane, r *frame.Reader, first []byte) error
+
+// Session is one end's use of one connection.
+type Session struct {
+	conn     carrier.Conn
+	side     Side
+	services []Service // constant after Start
+	out      outbox
+	rpc      rpc
+
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	wg     sync.WaitGroup
+
+	welcome frame.Welcome // set before ready is closed
+	ready   chan struct{}
+
+	asked   atomic.Uint64 // one more than the connection's arrivals at the latest write
+	written chan struct{}
+	pings   atomic.Uint64
+}
+
+// New returns a session that ends with ctx or with the connection. The caller must close conn.
+func New(ctx context.Context, conn carrier.Conn, side Side) *Session {
+	s := &Session{conn: conn, side: side, ready: make(chan struct{})}
+	s.ctx, s.cancel = context.WithCancelCause(ctx)
+	context.AfterFunc(conn.Context(), func() { s.cancel(conn.Err()) })
+	s.out.s, s.rpc.s, s.rpc.limit = s, s, MaxResponse
+	if side == Edge {
+		s.written, s.rpc.limit = make(chan struct{}, 1), ControlLimit
+	}
+	return s
+}
+
+// Register adds a service. Call it before Features and Start.
+func (s *Session) Register(service Service) { s.services = append(s.services, service) }
+
+// Features returns the feature bits that this end sets.
+func (s *Session) Features() uint64 {
+	bits := frame.FeatureAsk
+	for i := range s.services {
+		bits |= s.services[i].Feature | s.services[i].Options
+	}
+	return bits
+}
+
+// SendWelcome queues a hub's welcome, and makes the session ready.
+func (s *Session) SendWelcome(w *frame.Welcome) {
+	s.welcome = *w
+	s.Send(w.Append)
+	close(s.ready)
+}
+
+// Start starts the services and the control loop. An edge has queued its hello before. A hub has
+// read the hello from control, and called SendWelcome.
+func (s *Session) Start(control carrier.Lane) {
+	for i := range s.services {
+		if start := s.services[i].Start; start != nil {
+			start()
+		}
+	}
+	s.out.w = control
+	go s.out.flush()
+	s.Go(func() error { return s.read(control) })
+}
+
+// Conn returns the session's connection.
+func (s *Session) Conn() carrier.Conn { return s.conn }
+
+// Context ends with the session. Its cause is the first error that ended the session.
+func (s *Session) Context() context.Context { return s.ctx }
+
+// Cancel ends the session.
+func (s *Session) Cancel(cause error) { s.cancel(cause) }
+
+// Go runs fn on a goroutine. An error ends the session.
+func (s *Session) Go(fn func() error) {
+	s.wg.Go(func() {
+		if err := fn(); err != nil {
+			s.cancel(err)
+		}
+	})
+}
+
+// Close closes the connection of a session that has ended, and waits for the goroutines of Go.
+func (s *Session) Close(reason *frame.Error) {
+	s.conn.Close(reason)
+	s.wg.Wait()
+}
+
+// Ready returns a channel that is closed at the welcome.
+func (s *Session) Ready() <-chan struct{} { return s.ready }
+
+// IsReady reports whether the hub has welcomed the edge.
+func (s *Session) IsReady() bool {
+	select {
+	case <-s.ready:
+		return true
+	default:
+		return false
+	}
+}
+
+// Welcome returns the hub's welcome. The session must be ready.
+func (s *Session) Welcome() *frame.Welcome { return &s.welcome }
+
+// Has reports whether both ends have set the feature bits. Before the welcome none is set.
+func (s *Session) Has(bits uint64) bool {
+	return bits == 0 || s.IsReady() && s.welcome.Features&bits == bits
+}

@@ -1,0 +1,429 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"sync"
+	"time"
+
+	"petiole/storage"
+	"petiole/sync/export"
+	"petiole/sync/frame"
+	"petiole/sync/internal/loglimit"
+	"petiole/sync/replay"
+)
+
+// exporter is one configured export, over all connections.
+type exporter struct {
+	sender *Sender
+	conf   Export
+	ledger *export.Ledger
+
+	saveMu sync.Mutex // orders writes of the state
+	holdMu sync.Mutex // orders what the stream is told of the hub
+	// busy is a lock, held by a run and to load the state. A run lasts for days, and a
+	// simulated clock would stand still for as long as a goroutine waited for a mutex.
+	busy chan struct{}
+
+	mu     sync.Mutex
+	src    export.Source
+	found  export.Found // if it is chosen by subject
+	held   holding
+	state  export.State
+	loaded bool // state belongs to src
+	dirty  bool // state has to be saved
+	noted  bool // it has been noted since it was saved
+	// checked has the former streams that this connection has drained; nil without a connection.
+	checked map[[16]byte]bool
+	// need counts states that have to be durable before anything is sent under
+	// them, safe how many are.
+	need, safe uint64
+	win        *replay.Window
+	active     bool
+	meter      replay.Meter
+	sent       uint64
+	gaps       uint64
+	gapped     uint64
+	// damaged counts the sequences in gaps whose messages are damaged.
+	damaged    uint64
+	through    uint64 // how far the hub is known to be
+	err        string // the last failure
+	errTime    time.Time
+	failing    bool // err still stands: neither has the export resumed since, nor has the connection ended
+	copied     bool // err says that a copy of this store exports, which a new connection does not change
+	logLimiter loglimit.Limiter
+	told       bool // err has been logged, and nothing was acknowledged since
+}
+
+// errGone says that the stream was deleted, created anew, or taken out of service.
+var errGone = errors.New("the stream was deleted or created anew")
+
+// fail notes a failure in the status, and in the log if it is to be told.
+func (x *exporter) fail(err error) {
+	text := err.Error()
+	kind := "here"
+	if fe, ok := errors.AsType[*frame.Error](err); ok {
+		kind = fe.Code.String()
+	}
+	now := time.Now()
+	x.mu.Lock()
+	x.err, x.errTime, x.failing = text, now, true
+	level := slog.LevelDebug
+	if x.logLimiter.Allow(kind, now) {
+		x.told, level = true, slog.LevelWarn
+	}
+	x.mu.Unlock()
+	x.sender.log.Log(context.Background(), level, "export does not proceed", "stream", x.conf.String(), "to", x.conf.To, "error", text)
+}
+
+// load, with busy held, finds the stream and what is remembered of its export. It returns nil
+// if there is no such stream.
+func (x *exporter) load() (export.Source, error) {
+	src, ok, err := x.find()
+	if err != nil {
+		return nil, err
+	}
+	if !ok {
+		x.mu.Lock()
+		x.src, x.loaded, x.failing = nil, false, false // no acceptance would end the error
+		x.mu.Unlock()
+		return nil, nil
+	}
+	uid := frame.UID(src.UID())
+	x.mu.Lock()
+	same := x.loaded && x.state.UID == uid
+	x.src = src
+	x.mu.Unlock()
+	if same {
+		if err := x.hold(src); err != nil { // the stream may have been changed
+			return nil, err
+		}
+		x.followLedger(src)
+		return src, x.secure()
+	}
+	st, fresh, err := x.remembered(uid)
+	if err != nil {
+		return nil, err
+	}
+	if fresh {
+		st = x.begin(src)
+	}
+	if st.Only = x.only(); st.Only != nil {
+		st.Moved = true // the stream may have other exports: what one hub has of it says nothing about another
+	}
+	adopted := !st.Noted
+	if err := export.Adopt(&st, src); err != nil {
+		return nil, err
+	}
+	x.mu.Lock()
+	x.state, x.loaded, x.held = st, true, holding{}
+	x.through = max(st.Base, 1) - 1
+	if n := len(st.Ladder); n > 0 {
+		x.through = st.Ladder[n-1].Through
+	}
+	x.dirty = fresh || adopted
+	if x.dirty {
+		x.need++
+	} else {
+		x.safe = x.need
+	}
+	x.mu.Unlock()
+	if err := x.hold(src); err != nil {
+		return nil, err
+	}
+	x.followLedger(src)
+	return src, x.secure()
+}
+
+// remembered returns what is remembered of the export of a stream; fresh if that
+// is nothing. What is damaged counts as nothing: what the hub has is compared with
+// the stream itself, and where that proves nothing it is sent twice rather than
+// never.
+func (x *exporter) remembered(uid frame.UID) (st export.State, fresh bool, err error) {
+	b, err := x.sender.opts.States.Get(export.Key(uid, x.conf.To))
+	switch {
+	case err != nil && !errors.Is(err, storage.ErrCorrupt):
+		return st, false, fmt.Errorf("read export state: %w", err)
+	case err == nil && b == nil:
+		return st, true, nil
+	case err == nil:
+		if st, err = export.DecodeState(b); err == nil && st.UID != uid {
+			err = fmt.Errorf("it belongs to stream %s", st.UID)
+		}
+	}
+	if err != nil {
+		x.sender.log.Error("what is remembered of an export is damaged; it goes on from what the hub has, compared with the stream",
+			"stream", x.conf.String(), "to", x.conf.To, "err", err)
+		return export.State{}, true, nil
+	}
+	return st, false, nil
+}
+
+// secure saves the state if what is sent under it might otherwise be
+// forgotten, also when an earlier attempt has failed.
+func (x *exporter) secure() error {
+	x.mu.Lock()
+	safe := x.safe >= x.need
+	x.mu.Unlock()
+	if safe {
+		return nil
+	}
+	return x.save(true)
+}
+
+// note is save at next to no cost, for what acknowledgements have changed: a power
+// cut may take it.
+func (x *exporter) note() error {
+	n, ok := x.sender.opts.States.(export.Noter)
+	if !ok {
+		return x.save(false)
+	}
+	x.saveMu.Lock()
+	x.mu.Lock()
+	if !x.loaded || !x.dirty {
+		x.mu.Unlock()
+		x.saveMu.Unlock()
+		return nil
+	}
+	x.dirty, x.noted = false, true
+	key, b := export.Key(x.state.UID, x.conf.To), x.state.Encode()
+	x.mu.Unlock()
+	err := n.Note(key, b)
+	x.saveMu.Unlock()
+	if err != nil {
+		return x.save(false)
+	}
+	return nil
+}
+
+// save stores the state if it changed, or in any case.
+func (x *exporter) save(always bool) error {
+	x.saveMu.Lock()
+	defer x.saveMu.Unlock()
+	x.mu.Lock()
+	if !x.loaded || !x.dirty && !x.noted && !always {
+		x.mu.Unlock()
+		return nil
+	}
+	x.dirty, x.noted = false, false
+	need := x.need
+	key, b := export.Key(x.state.UID, x.conf.To), x.state.Encode()
+	x.mu.Unlock()
+	if err := x.sender.opts.States.Put(key, b); err != nil {
+		x.mu.Lock()
+		x.dirty = true
+		x.mu.Unlock()
+		return fmt.Errorf("store export state: %w", err)
+	}
+	x.mu.Lock()
+	x.safe = max(x.safe, need)
+	x.mu.Unlock()
+	return nil
+}
+
+// copiedRetry is after how long a hub is tried again at which there is a copy of
+// this edge.
+const copiedRetry = time.Hour
+
+// copied ends the connection of an edge of which a copy exports, too: both have
+// the same device key, so that they would go on throwing each other out.
+func copied() *frame.Error {
+	return &frame.Error{
+		Code: frame.CodeSuperseded, RetryAfter: uint32(copiedRetry / time.Second),
+		Text: "a copy of this edge's store exports to the hub as well: this edge keeps its messages and has stopped exporting; stop the copy and restart this edge",
+	}
+}
+
+// settledAfter is how long an export has to run before what ends it is new trouble: a
+// hub that is full may take some of each attempt.
+const settledAfter = time.Minute
+
+// drive offers the export to the hub and replays it, until the session ends.
+func (x *exporter) drive(s *outbound) error {
+	var backoff time.Duration
+	x.mu.Lock()
+	x.checked = map[[16]byte]bool{}
+	x.mu.Unlock()
+	defer func() {
+		// What the hub of this connection refused may be no trouble to the
+		// next one.
+		x.mu.Lock()
+		x.failing, x.checked = false, nil
+		x.mu.Unlock()
+	}()
+	for s.Context().Err() == nil {
+		changed := x.sender.streamsChanged()
+		progress, settled := false, false
+		x.busy <- struct{}{}
+		src, err := x.load()
+		if err == nil && src != nil {
+			began := time.Now()
+			progress, err = x.once(s, src)
+			settled = progress && time.Since(began) >= settledAfter
+		}
+		<-x.busy
+		if err == nil && src == nil {
+			select {
+			case <-s.Context().Done():
+			case <-changed:
+			}
+			continue
+		}
+		if s.Context().Err() != nil {
+			return nil
+		}
+		if errors.Is(err, errGone) {
+			continue
+		}
+		if frame.CodeOf(err) == frame.CodeSuperseded {
+			x.mu.Lock()
+			x.copied = true
+			x.mu.Unlock()
+			x.fail(err)
+			return err
+		}
+		if progress {
+			backoff = 0
+		}
+		if settled {
+			x.mu.Lock()
+			clear(x.logLimiter)
+			x.mu.Unlock()
+		}
+		if frame.CodeOf(err) == frame.CodeMoved { // routine in a cluster
+			backoff = x.sender.opts.RetryMin / 100
+		} else {
+			x.fail(err)
+			backoff = x.wait(err, backoff)
+		}
+		timer := time.NewTimer(backoff)
+		select {
+		case <-s.Context().Done():
+		case <-changed:
+		case <-timer.C:
+		}
+		timer.Stop()
+	}
+	return nil
+}
+
+// wait returns how long to wait after a failure, given how long it was before.
+func (x *exporter) wait(err error, last time.Duration) time.Duration {
+	t := &x.sender.opts
+	least := t.RetryMin
+	var fe *frame.Error
+	if errors.Is(err, replay.ErrAck) {
+		least = t.RetryMin / 100
+	}
+	if errors.As(err, &fe) {
+		switch fe.Code {
+		case frame.CodeOrder, frame.CodeDiverged, frame.CodeStale, frame.CodeNone:
+			// Asking the hub anew where it stands is all that it takes.
+			least = t.RetryMin / 100
+		}
+		least = max(least, time.Duration(fe.RetryAfter)*time.Second)
+		if fe.Code == frame.CodeStorage && fe.RetryAfter > 0 {
+			// The hub is as it should be but for room, and says when to look again.
+			return time.Duration(fe.RetryAfter) * time.Second
+		}
+	}
+	return max(least, min(2*last, t.RetryMax))
+}
+
+// checkMarks refuses a prefix or origin that the hub would ignore. Other offers leave with
+// the hello; these wait for the welcome, which lists the hub's features.
+func (x *exporter) checkMarks(s *outbound) error {
+	if x.conf.Prefix == "" && !x.conf.Origin {
+		return nil
+	}
+	select {
+	case <-s.Context().Done():
+		return context.Cause(s.Context())
+	case <-s.Ready():
+	}
+	if s.Welcome().Features&frame.FeatureMark == 0 {
+		return errors.New("this version of the hub adds neither prefix nor origin to messages: update the hub, or take them out of the export")
+	}
+	return nil
+}
+
+// once makes one offer and replays until something ends it. It reports whether
+// the hub acknowledged anything.
+func (x *exporter) once(s *outbound, src export.Source) (progress bool, err error) {
+	if err := x.checkMarks(s); err != nil {
+		return false, err
+	}
+	x.mu.Lock()
+	st := x.state
+	x.mu.Unlock()
+	have := src.DurableState()
+	r := &run{x: x, s: s, accept: make(chan frame.Accept, 1), room: make(chan struct{}, 1), acked: make(chan struct{}, 1)}
+	r.large.of = s.large
+	defer r.large.acked(math.MaxUint64)
+	r.ctx, r.cancel = context.WithCancelCause(s.Context())
+	defer r.cancel(nil)
+	if err := s.offer(r, frame.Offer{
+		Account: x.conf.Account, Stream: x.stream(), To: x.conf.To, UID: st.UID,
+		Incarnation: st.Incarnation, Base: st.Base, First: have.First, Last: have.Last,
+		Prefix: x.conf.Prefix, Origin: x.conf.Origin,
+	}); err != nil {
+		return false, err
+	}
+	defer func() {
+		s.mu.Lock()
+		delete(s.runs, r.id)
+		s.mu.Unlock()
+		x.mu.Lock()
+		x.win, x.active = nil, false
+		x.mu.Unlock()
+		x.ledger.Pause()
+	}()
+	var a frame.Accept
+	select {
+	case <-r.ctx.Done():
+		return false, context.Cause(r.ctx)
+	case a = <-r.accept:
+	}
+	if a.Error.Code != frame.CodeNone {
+		return false, &a.Error
+	}
+	d, err := export.Resume(st, src, a.Position, a.Known)
+	if errors.Is(err, export.ErrCopied) {
+		return false, copied()
+	}
+	if err == nil && len(d.Runs) > 0 {
+		err = src.NoteRuns(d.Runs...)
+	}
+	if err != nil {
+		return false, fmt.Errorf("decide where to resume: %w", err)
+	}
+	x.mu.Lock()
+	x.state, x.dirty = d.State, true
+	if len(d.Runs) > 0 {
+		x.need++
+	}
+	x.through = d.Next - 1
+	told := x.told
+	x.mu.Unlock()
+	x.ledger.Resume(&a.Position, a.Known, &d)
+	x.sender.saveLedgers(time.Now())
+	if err := x.confirm(); err != nil {
+		return false, err
+	}
+	if err := x.secure(); err != nil {
+		return false, err
+	}
+	level := slog.LevelInfo
+	switch {
+	case d.Action == export.Renew:
+		level = slog.LevelWarn
+	case told: // it may fail again at once
+		level = slog.LevelDebug
+	}
+	x.sender.log.Log(context.Background(), level, "export resumes", "stream", x.conf.String(), "to", x.conf.To, "how", d.Action.String(),
+		"from", d.Next, "last", have.Last, "incarnation", frame.Generation(d.State.Incarnation), "verified", d.Verified, "reason", d.Reason)
+	return r.replay(src, &d)
+}

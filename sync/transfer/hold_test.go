@@ -1,0 +1,85 @@
+package transfer
+
+import (
+	"bytes"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"petiole/storage"
+	"petiole/sync/export"
+)
+
+// toldHolder notes what it is told of a hub; meanwhile happens while it hears the first word.
+type toldHolder struct {
+	export.Holder
+	meanwhile func()
+	told      []uint64
+}
+
+func (h *toldHolder) Refuses(bool) bool { return true }
+
+func (h *toldHolder) Confirm(x *export.Hold) error {
+	h.meanwhile()
+	return h.Hold(x)
+}
+
+func (h *toldHolder) Hold(x *export.Hold) error {
+	h.told = append(h.told, x.Through)
+	return nil
+}
+
+// Where a hub is found to lack what the last one had, that is the last that the stream hears: it
+// would let go what nobody has.
+func TestHubThatLacksHasTheLastWord(t *testing.T) {
+	h, second := new(toldHolder), make(chan error, 1)
+	x := &exporter{sender: &Sender{}, through: 100, held: holding{holder: h}}
+	h.meanwhile = func() {
+		x.mu.Lock()
+		x.through = 7
+		x.mu.Unlock()
+		ended := make(chan struct{})
+		go func() {
+			second <- x.confirm()
+			close(ended)
+		}()
+		select {
+		case <-ended: // it has overtaken the first
+		case <-time.After(20 * time.Millisecond):
+		}
+	}
+	if err := x.confirm(); err != nil {
+		t.Error(err)
+	}
+	if err := <-second; err != nil {
+		t.Error(err)
+	}
+	if !slices.Equal(h.told, []uint64{100, 7}) {
+		t.Errorf("the stream has heard %v", h.told)
+	}
+}
+
+// A hub that has lost what is gone here is pointed out, whatever the export takes of its stream.
+func TestHubLacksWhatIsGone(t *testing.T) {
+	log, src := new(bytes.Buffer), fixedSource{state: storage.State{Msgs: 5, First: 6, Last: 10}}
+	x := &exporter{sender: &Sender{log: slog.New(slog.NewTextHandler(log, nil))}, src: src, through: 5}
+	for _, through := range []uint64{5, 2} {
+		x.through, x.held = through, holding{holder: new(toldHolder), hold: export.Hold{Through: 8}}
+		if err := x.confirm(); err != nil {
+			t.Fatal(err)
+		}
+		if told := strings.Contains(log.String(), "hub_has=2 had=8 first_here=6"); told != (through == 2) || through == 5 && log.Len() > 0 {
+			t.Errorf("the hub has %d: %s", through, log)
+		}
+	}
+}
+
+// fixedSource is a stream of which only the state is known.
+type fixedSource struct {
+	export.Source
+	state storage.State
+}
+
+func (s fixedSource) DurableState() storage.State { return s.state }

@@ -1,0 +1,287 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+	"petiole/sync/replay"
+)
+
+// intake is one offer at the hub: from the offer to the end of its stream.
+type intake struct {
+	c      *Receiver
+	o      frame.Offer
+	ready  chan struct{} // closed when the sink has answered
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+
+	mu      sync.Mutex
+	target  Target // nil before ready, if refused, or after end
+	open    bool   // its stream has come
+	pending int    // batches under way
+	idle    chan struct{}
+	pos     frame.Position
+	failed  *frame.Error
+	meter   replay.Meter
+	lost    [frame.GapDamaged + 1]uint64 // sequences in gaps not logged yet, by reason
+	lostLog time.Time
+
+	rejected uint64 // messages that the target's settings left out
+	progress bool   // a batch was acknowledged
+}
+
+// lostEvery bounds how often messages lost at an edge are logged, per export.
+const lostEvery = 10 * time.Second
+
+// tellLost logs messages that the edge lost before it could send them. What was
+// deleted one by one was meant to be.
+func (in *intake) tellLost(now time.Time) {
+	in.mu.Lock()
+	removed, damaged := in.lost[frame.GapRemoved], in.lost[frame.GapDamaged]
+	tell := removed+damaged > 0 && now.Sub(in.lostLog) >= lostEvery
+	if tell {
+		clear(in.lost[:])
+		in.lostLog = now
+	}
+	through := in.pos.Through
+	in.mu.Unlock()
+	if tell {
+		in.c.opts.Log.Warn("an edge no longer has messages that the hub lacks: they were lost or superseded there, or delivered before the hub's stream was deleted", "edge", in.c.id.EdgeID, "name", in.c.id.Name,
+			"stream", source(&in.o), "to", in.c.target(&in.o), "removed_by_limits", removed, "damaged", damaged, "through", through)
+	}
+}
+
+// fail ends the intake, and tells the edge why unless the edge wanted it.
+func (in *intake) fail(fe *frame.Error) {
+	in.mu.Lock()
+	first := in.failed == nil
+	if first {
+		in.failed = fe
+	}
+	in.mu.Unlock()
+	if !first {
+		return
+	}
+	fe.Offer = in.o.ID
+	if fe.Code != frame.CodeNone {
+		in.c.s.Send(fe.Append)
+	}
+	in.cancel(fe)
+}
+
+// end waits for batches under way and lets go of the target.
+func (in *intake) end() {
+	in.cancel(nil)
+	in.mu.Lock()
+	target := in.target
+	in.target = nil
+	var idle chan struct{}
+	if in.pending > 0 {
+		if in.idle == nil {
+			in.idle = make(chan struct{})
+		}
+		idle = in.idle
+	}
+	in.mu.Unlock()
+	if idle != nil {
+		select {
+		case <-idle:
+		case <-time.After(DrainTimeout):
+		}
+	}
+	if target != nil {
+		target.Close()
+		in.mu.Lock()
+		in.lostLog = time.Time{}
+		in.mu.Unlock()
+		in.tellLost(time.Now())
+	}
+}
+
+// parcel is a batch with the buffer that it aliases.
+type parcel struct {
+	buf   []byte // what was read; of a brief batch what it expands to
+	batch frame.Batch
+}
+
+var parcels = sync.Pool{New: func() any { return new(parcel) }}
+
+// maxParcel bounds the buffers that are kept for reuse.
+const maxParcel = 128 << 10
+
+func (p *parcel) release() {
+	if cap(p.buf) > maxParcel {
+		p.buf = nil
+	}
+	clear(p.batch.Msgs)
+	parcels.Put(p)
+}
+
+// receive reads an export stream and hands its batches to the target. Only a
+// breach of the protocol is returned: it ends the connection.
+func (c *Receiver) receive(rs carrier.ReceiveLane, r *frame.Reader, content []byte) error {
+	id, err := frame.DecodeOpen(content)
+	if err != nil {
+		return err
+	}
+	in := c.find(id)
+	if in == nil {
+		return nil // ended in the meantime; the edge knows, or will
+	}
+	<-in.ready
+	in.mu.Lock()
+	target, opened := in.target, in.open
+	in.open = true
+	in.mu.Unlock()
+	if target == nil {
+		return nil
+	}
+	if opened {
+		return &frame.Error{Code: frame.CodeProtocol, Text: fmt.Sprintf("offer %d was opened twice", id)}
+	}
+	defer c.forget(in)
+	defer in.end()
+	stop := context.AfterFunc(in.ctx, rs.Cancel)
+	defer stop()
+
+	// A message beyond a frame needs memory out of proportion to what is read at a
+	// time, and each has to get on. How long the whole may take is the line's
+	// business.
+	var large int64
+	release := func() {
+		c.large.give(large)
+		large = 0
+	}
+	defer release()
+	r.More = func() error {
+		if !c.large.take(frame.MaxFrame) {
+			return errCrowded
+		}
+		large += frame.MaxFrame
+		return rs.SetReadDeadline(time.Now().Add(c.opts.PartTimeout))
+	}
+	r.SetLimit(int(largest(c.opts.MaxMessage)))
+	r.Brief = c.s.Has(frame.FeatureBrief)
+	var dec frame.Decoder
+	var brief []byte
+	for {
+		if err := r.Wait(); err != nil {
+			return c.s.LaneError(err)
+		}
+		p := parcels.Get().(*parcel)
+		var t frame.Type
+		t, p.buf, err = r.Next(p.buf)
+		if err != nil {
+			p.release()
+			if errors.Is(err, errCrowded) {
+				fe := crowded
+				in.fail(&fe)
+				return nil
+			}
+			return c.s.LaneError(err)
+		}
+		switch t {
+		case frame.TypeBatch:
+			err = dec.Batch(p.buf, &p.batch)
+		case frame.TypeBrief:
+			brief = append(brief[:0], p.buf...)
+			p.buf, err = dec.Brief(brief, p.buf, &p.batch)
+		default:
+			err = &frame.Error{Code: frame.CodeProtocol, Text: fmt.Sprintf("%v on an export stream", t)}
+		}
+		if err != nil {
+			return err
+		}
+		if p.batch.Offer != id {
+			return &frame.Error{Code: frame.CodeProtocol, Text: fmt.Sprintf("a batch of offer %d on the stream of %d", p.batch.Offer, id)}
+		}
+		in.mu.Lock()
+		in.pending++
+		in.mu.Unlock()
+		if err = c.take(&p.batch); err == nil {
+			err = target.Ingest(in.ctx, &p.batch, func(pos frame.Position, err error) { in.settled(p, pos, err) })
+		}
+		if err != nil {
+			in.settled(p, frame.Position{}, err)
+			return nil
+		}
+		if large > 0 {
+			release()
+			rs.SetReadDeadline(time.Time{})
+		}
+	}
+}
+
+// settled takes the outcome of a batch.
+func (in *intake) settled(p *parcel, pos frame.Position, err error) {
+	in.mu.Lock()
+	failed, leftOut := in.failed != nil, uint64(0)
+	if err == nil && !failed {
+		var bytes int
+		for i := range p.batch.Msgs {
+			m := &p.batch.Msgs[i]
+			bytes += len(m.Subject) + len(m.Header) + len(m.Data)
+		}
+		leftOut = rejected(&p.batch, &in.pos, &pos)
+		in.rejected += leftOut
+		in.pos, in.progress = pos, true
+		for _, g := range p.batch.Gaps {
+			if int(g.Reason) < len(in.lost) {
+				in.lost[g.Reason] += g.Last - g.First + 1
+			}
+		}
+		in.meter.Add(time.Now(), uint64(len(p.batch.Msgs)), uint64(bytes))
+	}
+	in.mu.Unlock()
+	p.release()
+	switch {
+	case failed:
+	case err != nil:
+		in.stop(err)
+	default:
+		in.c.acknowledge(in.o.ID, pos, leftOut > 0)
+		in.tellLost(time.Now())
+	}
+	in.mu.Lock()
+	in.pending--
+	if in.pending == 0 && in.idle != nil {
+		close(in.idle)
+		in.idle = nil
+	}
+	in.mu.Unlock()
+}
+
+// rejected returns how many messages of a batch the target left out. Its position counts
+// them as gaps, beside those that the edge sent.
+func rejected(b *frame.Batch, before, after *frame.Position) uint64 {
+	expected := before.Gaps
+	for _, g := range b.Gaps {
+		if g.Reason != frame.GapOther {
+			expected += g.Last - g.First + 1
+		}
+	}
+	return after.Gaps - min(after.Gaps, expected)
+}
+
+// stop ends the intake because its target takes no more, and says so at both ends.
+func (in *intake) stop(err error) {
+	if in.ctx.Err() != nil {
+		return
+	}
+	fe := *frame.ErrorOf(err, frame.CodeInternal)
+	if fe.Code == frame.CodeMoved { // routine in a cluster
+		in.mu.Lock()
+		fe = in.c.compatible(fe, in.progress)
+		in.mu.Unlock()
+		in.fail(&fe)
+		return
+	}
+	in.c.opts.Refuse(in.c.id.EdgeID, "ingest "+in.o.To+fe.Text, "export stopped", "edge", in.c.id.EdgeID, "name", in.c.id.Name,
+		"stream", source(&in.o), "to", in.c.target(&in.o), "error", fe.Text)
+	in.fail(&fe)
+}

@@ -1,0 +1,89 @@
+package transfer
+
+import (
+	"cmp"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/sync/export"
+)
+
+// openLedgers gives each exporter its ledger.
+func (s *Sender) openLedgers() {
+	specs := make([]export.Spec, len(s.exports))
+	for i, x := range s.exports {
+		specs[i] = export.Spec{Account: x.conf.Account, Stream: x.conf.Stream, Subjects: x.conf.Subjects, To: x.conf.To}
+	}
+	s.ledgers = export.OpenLedgers(s.opts.Sources, s.opts.States, specs, s.log)
+	for i, x := range s.exports {
+		x.ledger = s.ledgers.Rows()[i]
+	}
+}
+
+// followLedger tells the ledger which stream the exporter has loaded.
+func (x *exporter) followLedger(src export.Source) {
+	x.mu.Lock()
+	through := x.through
+	x.mu.Unlock()
+	x.ledger.Follow(src, x.stream(), through)
+}
+
+// Ledgers returns the number of exports, with the retired ones.
+func (s *Sender) Ledgers() int { return len(s.ledgers.Rows()) }
+
+// UpdateLedgers compares the ledgers with the streams, and stores those that have changed.
+func (s *Sender) UpdateLedgers(now time.Time) {
+	s.ledgers.Update(now)
+	s.saveLedgers(now)
+}
+
+// saveLedgers stores the ledgers that have changed. Exports go on if that fails, because the next
+// attempt catches up.
+func (s *Sender) saveLedgers(now time.Time) {
+	err := s.ledgers.Save(now)
+	if failedBefore := s.unsaved.Swap(err != nil); err != nil && !failedBefore {
+		s.log.Warn("the counts of the exports are not saved; a restart would forget recent refusals", "err", err)
+	}
+}
+
+// Status describes the configured exports, and then the retired ones.
+func (s *Sender) Status(now time.Time) []ExportStatus {
+	s.ledgers.Update(now)
+	rows := s.ledgers.Rows()
+	list := make([]ExportStatus, len(rows))
+	for i, row := range rows {
+		v := row.View()
+		if i < len(s.exports) {
+			list[i] = s.exports[i].status(now)
+		} else {
+			list[i] = retired(&v, now)
+		}
+		list[i].setLedger(&v, now)
+	}
+	return list
+}
+
+// retired describes an export that is no longer configured.
+func retired(v *export.View, now time.Time) ExportStatus {
+	st := ExportStatus{Account: v.Account, Stream: cmp.Or(v.Stream, v.LastStream), Subjects: v.Subjects, To: v.To, Retired: true}
+	if v.Counts.Waiting > 0 {
+		st.Failing, st.LastErrorTime = true, now
+		st.LastError = "no export takes the messages in stream " + st.Stream + ": export their subjects again, or delete the stream"
+	}
+	return st
+}
+
+// setLedger sets the ledger, and the older fields that summarize it.
+func (s *ExportStatus) setLedger(v *export.View, now time.Time) {
+	s.Ledger, s.view = v.Counts, v
+	s.LagMsgs, s.DroppedMsgs = v.Counts.Waiting, v.Counts.Lost[fleet.Dropped].Msgs+v.Counts.Lost[fleet.Deleted].Msgs
+	var oldest time.Time
+	if s.LagBytes, oldest = v.Backlog(); !oldest.IsZero() {
+		s.LagAge = max(0, now.Sub(oldest))
+	}
+}
+
+// Settled reports whether a retired export has nothing left to show.
+func (s *ExportStatus) Settled(now time.Time) bool {
+	return s.Retired && s.Ledger.Waiting == 0 && !s.Ledger.Recent(now)
+}

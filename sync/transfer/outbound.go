@@ -1,0 +1,116 @@
+package transfer
+
+import (
+	"fmt"
+	"sync"
+
+	"petiole/sync/frame"
+	"petiole/sync/session"
+)
+
+// outbound is a sender's state on one session.
+type outbound struct {
+	*session.Session
+	large *turns
+
+	mu     sync.Mutex
+	nextID uint32
+	runs   map[uint32]*run
+}
+
+// Attach registers the sender with a session, on which it then offers its exports.
+func (s *Sender) Attach(to *session.Session) {
+	out := &outbound{Session: to, large: newTurns(), runs: map[uint32]*run{}}
+	options := frame.FeatureTokens | frame.FeatureMark
+	if !s.opts.NoCompression {
+		options |= frame.FeatureS2
+	}
+	to.Register(session.Service{
+		Options: options, Waiting: out.waits,
+		Frames: map[frame.Type]func([]byte) error{frame.TypeAccept: out.onAccept, frame.TypePosition: out.onPosition},
+		Failed: func(fe *frame.Error) {
+			if r := out.find(fe.Offer); r != nil {
+				r.cancel(fe)
+			}
+		},
+		Start: func() {
+			for _, x := range s.exports {
+				to.Go(func() error { return x.drive(out) })
+			}
+		},
+	})
+	to.Register(session.Service{Feature: frame.FeatureBrief, Frames: map[frame.Type]func([]byte) error{frame.TypeAck: out.onAck}})
+}
+
+func (s *outbound) onAccept(content []byte) error {
+	a, err := frame.DecodeAccept(content)
+	if r := s.find(a.Offer); err == nil && r != nil {
+		select {
+		case r.accept <- a:
+		default:
+			return &frame.Error{Code: frame.CodeProtocol, Text: "the hub accepted an offer twice"}
+		}
+	}
+	return err
+}
+
+func (s *outbound) onPosition(content []byte) error {
+	id, p, err := frame.DecodePosition(content)
+	if r := s.find(id); err == nil && r != nil {
+		r.ack(p, &p.Msgs)
+	}
+	return err
+}
+
+func (s *outbound) onAck(content []byte) error {
+	a, err := frame.DecodeAck(content)
+	if r := s.find(a.Offer); err == nil && r != nil {
+		r.brief(a)
+	}
+	return err
+}
+
+// offer numbers a run and queues its offer in one step: the hub takes offers in the
+// order of their numbers only.
+func (s *outbound) offer(r *run, o frame.Offer) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.runs) >= frame.MaxOffers {
+		return fmt.Errorf("a hub takes %d exports of an edge at a time, and as many are there: export fewer streams, or run a second edge", frame.MaxOffers)
+	}
+	s.nextID++
+	r.id, o.ID = s.nextID, s.nextID
+	s.runs[r.id] = r
+	s.Send(o.Append)
+	return nil
+}
+
+func (s *outbound) find(id uint32) *run {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.runs[id]
+}
+
+// waits reports whether the hub owes an export more than a packet: the answer to its
+// offer, or the acknowledgement of what was sent.
+func (s *outbound) waits() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, r := range s.runs {
+		if r.waits() {
+			return true
+		}
+	}
+	return false
+}
+
+func (r *run) waits() bool {
+	x := r.x
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.win == nil {
+		return true
+	}
+	_, batches := x.win.InFlight()
+	return batches > 0
+}

@@ -1,0 +1,312 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/internal/accounts"
+	"petiole/sync/auth"
+	"petiole/sync/frame"
+	"petiole/sync/internal/display"
+	"petiole/sync/session"
+)
+
+// Sink is where a hub puts what edges export.
+type Sink interface {
+	// Open finds (or creates) the stream that an offer asks for and checks
+	// that the edge may write it. A failure the edge should see is a
+	// *frame.Error; any other reaches it as CodeInternal. The target is in use
+	// until ctx ends.
+	Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (Target, error)
+}
+
+// Target is one export's end at the hub. The link calls Ingest from one
+// goroutine at a time.
+type Target interface {
+	// Position returns where the export stands; false if it never started.
+	Position() (frame.Position, bool)
+	// Ingest hands in a batch. It may block while too much is under way, but
+	// returns once ctx, which is that of Open, ends. The batch and what it aliases belong to the
+	// target until done is called, which happens exactly once per accepted
+	// batch (nil error of Ingest), in order, after the batch is durably
+	// applied or has failed; done does not block.
+	Ingest(ctx context.Context, b *frame.Batch, done func(frame.Position, error)) error
+	// Close ends the export's use of the target; batches under way are still
+	// reported.
+	Close()
+}
+
+// Ender is a Target that may end while nothing is on its way to it.
+type Ender interface {
+	// OnEnd has fn called with the reason, on a goroutine of its own, if the
+	// target ends by itself before ctx does.
+	OnEnd(ctx context.Context, fn func(error))
+}
+
+// DrainTimeout bounds the wait for the batches of an export that has ended.
+const DrainTimeout = 5 * time.Second
+
+// ReceiverOptions configure a [Receiver].
+type ReceiverOptions struct {
+	Sink        Sink
+	MaxMessage  int           // the hub's limit for one message, in bytes
+	Payload     int           // this edge's limit for header and data; 0: none; negative: nothing is allowed
+	Large       *Budget       // shared by all receivers of the hub
+	PartTimeout time.Duration // for the next frame of a large message
+	KnowsNodes  bool          // the edge has [frame.FeatureNodes]
+	Log         *slog.Logger
+	// Refuse counts a refusal, and logs it unless the peer had one of that kind recently.
+	Refuse func(peer, kind, msg string, args ...any)
+}
+
+// Receiver takes the exports of one connected edge.
+type Receiver struct {
+	s     *session.Session
+	id    *auth.Identity
+	opts  ReceiverOptions
+	large Budget
+	msgs  atomic.Uint64 // received
+
+	mu     sync.Mutex
+	offers map[uint32]*intake
+	lastID uint32
+
+	ackMu sync.Mutex       // the session takes it while it holds a lock of its own
+	acks  []queuedPosition // at most one for each offer
+}
+
+// NewReceiver registers a receiver with the session of the edge id.
+func NewReceiver(s *session.Session, id *auth.Identity, o ReceiverOptions) *Receiver {
+	c := &Receiver{s: s, id: id, opts: o, offers: map[uint32]*intake{}, large: Budget{of: o.Large, Max: largePerEdge * largest(o.MaxMessage)}}
+	s.Register(session.Service{
+		Options: frame.FeatureS2 | frame.FeatureBrief | frame.FeatureTokens | frame.FeatureMark,
+		Frames:  map[frame.Type]func([]byte) error{frame.TypeOffer: c.offer},
+		Lanes:   map[frame.Type]session.LaneHandler{frame.TypeOpen: c.receive},
+		Pending: c.appendAcks,
+		Failed: func(fe *frame.Error) {
+			if in := c.find(fe.Offer); in != nil {
+				in.fail(fe)
+			}
+		},
+	})
+	return c
+}
+
+// Msgs returns the number of messages received.
+func (c *Receiver) Msgs() uint64 { return c.msgs.Load() }
+
+// Close waits for the batches under way and closes the targets. The session must be closed.
+func (c *Receiver) Close() {
+	for _, in := range c.intakes() {
+		c.forget(in)
+		in.end()
+	}
+}
+
+// Review ends the exports that the edge's current rights no longer allow.
+func (c *Receiver) Review() {
+	for _, in := range c.intakes() {
+		if !c.id.MayWrite(in.o.To) {
+			in.stop(frame.Errorf(frame.CodeDenied, "user %q may not write stream %q of the hub any more: %s", c.id.User, in.o.To, c.id.Remedy(in.o.To)))
+		} else if o := in.o; c.id.Enforce(&o) {
+			in.stop(&frame.Error{Code: frame.CodeOrder, Text: "the edge's invitation has another prefix or origin now; the export goes on with these"})
+		}
+	}
+}
+
+func (c *Receiver) intakes() []*intake {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Collect(maps.Values(c.offers))
+}
+
+func (c *Receiver) find(id uint32) *intake {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.offers[id]
+}
+
+func (c *Receiver) forget(in *intake) {
+	c.mu.Lock()
+	delete(c.offers, in.o.ID)
+	c.mu.Unlock()
+}
+
+// offer takes up an export.
+func (c *Receiver) offer(content []byte) error {
+	decoded, err := frame.DecodeOffer(content)
+	if err != nil {
+		return err
+	}
+	o := &decoded
+	in := &intake{c: c, o: *o, ready: make(chan struct{})}
+	in.ctx, in.cancel = context.WithCancelCause(c.s.Context())
+	if c.id.Enforce(&in.o) {
+		c.opts.Log.Info("an export gets the prefix and origin of the edge's invitation, not those of its configuration; `hub edges replace` changes them",
+			"name", c.id.Name, "to", c.target(o), "prefix", in.o.Prefix, "configured", display.Printable(o.Prefix))
+	}
+	c.mu.Lock()
+	var older []*intake
+	others := 0 // exports beside this one; of its own an earlier run may still be ending
+	for _, x := range c.offers {
+		if x.o.To == o.To && x.o.UID == o.UID {
+			older = append(older, x)
+		}
+		if x.o.To != o.To || x.o.Stream != o.Stream || x.o.Account != o.Account {
+			others++
+		}
+	}
+	last := c.lastID
+	full := others >= frame.MaxOffers || len(c.offers) >= 2*frame.MaxOffers
+	if o.ID > last {
+		c.lastID = o.ID
+		if !full {
+			c.offers[o.ID] = in
+		}
+	}
+	c.mu.Unlock()
+	if o.ID <= last {
+		return &frame.Error{Code: frame.CodeProtocol, Text: fmt.Sprintf("offer %d comes after offer %d", o.ID, last)}
+	}
+	if full {
+		in.cancel(nil)
+		a := frame.Accept{Offer: o.ID, Error: c.refuse(o, &frame.Error{
+			Code: frame.CodeBusy, Text: fmt.Sprintf("an edge may export at most %d streams at a time", frame.MaxOffers),
+		})}
+		c.s.Send(a.Append)
+		return nil
+	}
+	c.s.Go(func() error {
+		// The position answered must not be overtaken by what an earlier
+		// run of the same export has under way.
+		for _, x := range older {
+			x.fail(&frame.Error{Code: frame.CodeNone, Offer: x.o.ID, Text: "offered anew"})
+			x.end()
+			c.forget(x)
+		}
+		a := frame.Accept{Offer: o.ID}
+		target, err := c.opts.Sink.Open(in.ctx, c.id, &in.o)
+		if err != nil {
+			if errors.Is(err, frame.ErrIsolated) {
+				c.sendAway()
+			}
+			if in.ctx.Err() != nil { // nobody waits for the answer
+				c.forget(in)
+				close(in.ready)
+				return nil
+			}
+			a.Error = c.refuse(o, err)
+			in.cancel(nil)
+			c.forget(in)
+		} else {
+			a.Position, a.Known = target.Position()
+			in.mu.Lock()
+			in.target, in.pos = target, a.Position
+			in.mu.Unlock()
+			if e, ok := target.(Ender); ok {
+				e.OnEnd(in.ctx, in.stop)
+			}
+		}
+		close(in.ready)
+		c.s.Send(a.Append)
+		return nil
+	})
+	return nil
+}
+
+// refuse logs why an offer is not taken, and returns what the edge is told.
+func (c *Receiver) refuse(o *frame.Offer, err error) frame.Error {
+	fe := *frame.ErrorOf(err, frame.CodeInternal)
+	fe.Offer = o.ID
+	c.opts.Refuse(c.id.EdgeID, "open "+o.To+fe.Text, "export refused", "edge", c.id.EdgeID, "name", c.id.Name,
+		"stream", source(o), "to", c.target(o), "error", fe.Text)
+	return fe
+}
+
+// source names an edge's stream for logs.
+func source(o *frame.Offer) string { return display.Printable(accounts.Label(o.Account, o.Stream)) }
+
+// target names the hub's stream that an offer asks for.
+func (c *Receiver) target(o *frame.Offer) string {
+	return display.Printable(accounts.Label(c.id.Account, o.To))
+}
+
+// take counts a batch that has arrived, or refuses it if the edge has ignored its payload limit.
+func (c *Receiver) take(b *frame.Batch) error {
+	if limit := c.opts.Payload; limit != 0 {
+		for i := range b.Msgs {
+			if size := len(b.Msgs[i].Header) + len(b.Msgs[i].Data); size > max(limit, 0) {
+				return &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
+					"message %d has %d bytes, and the JWTs allow %d: raise `payload` of the account and the user, or delete the message at the edge", b.Msgs[i].Seq, size, max(limit, 0))}
+			}
+		}
+	}
+	c.msgs.Add(uint64(len(b.Msgs)))
+	return nil
+}
+
+// compatible replaces CodeMoved for older edges. They offer anew at once after CodeOrder, but double
+// their delay each time that the offer made no progress. CodeStorage has a fixed delay.
+func (c *Receiver) compatible(fe frame.Error, progress bool) frame.Error {
+	switch {
+	case fe.Code != frame.CodeMoved || c.opts.KnowsNodes:
+	case progress:
+		fe.Code = frame.CodeOrder
+	default:
+		fe.Code, fe.RetryAfter = frame.CodeStorage, 1
+	}
+	return fe
+}
+
+// sendAway ends the connection so that the edge tries another node. An older edge returns to its
+// first URL unless it was refused there.
+func (c *Receiver) sendAway() {
+	fe := &frame.Error{Code: frame.CodeMoved, Text: frame.ErrIsolated.Error()}
+	if !c.opts.KnowsNodes {
+		fe.Code = frame.CodeBusy
+	}
+	c.s.Cancel(fe)
+}
+
+// queuedPosition is an acknowledgement that waits to be written.
+type queuedPosition struct {
+	frame.Position
+	offer    uint32
+	complete bool // it must not go in its brief form
+}
+
+// acknowledge queues an acknowledgement, replacing an earlier one of the offer. complete says that
+// the edge needs its counts, because the hub has not stored all that it was sent.
+func (c *Receiver) acknowledge(offer uint32, p frame.Position, complete bool) {
+	p.Ladder = nil
+	c.ackMu.Lock()
+	if i := slices.IndexFunc(c.acks, func(q queuedPosition) bool { return q.offer == offer }); i >= 0 {
+		c.acks[i] = queuedPosition{p, offer, complete || c.acks[i].complete}
+	} else {
+		c.acks = append(c.acks, queuedPosition{p, offer, complete})
+	}
+	c.ackMu.Unlock()
+	c.s.Flush()
+}
+
+// appendAcks is the receiver's [session.Service.Pending].
+func (c *Receiver) appendAcks(dst []byte) []byte {
+	c.ackMu.Lock()
+	defer c.ackMu.Unlock()
+	for i := range c.acks {
+		if p := &c.acks[i]; c.s.Has(frame.FeatureBrief) && !p.complete {
+			dst = frame.AppendAck(dst, p.offer, &p.Position)
+		} else {
+			dst = frame.AppendPosition(dst, p.offer, &p.Position)
+		}
+	}
+	c.acks = c.acks[:0]
+	return dst
+}

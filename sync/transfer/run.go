@@ -1,0 +1,295 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"petiole/sync/carrier"
+	"petiole/sync/export"
+	"petiole/sync/frame"
+	"petiole/sync/replay"
+)
+
+// run is one offer of an export on a connection.
+type run struct {
+	x      *exporter
+	s      *outbound
+	id     uint32
+	accept chan frame.Accept
+	room   chan struct{} // an acknowledgement came: for the sender
+	acked  chan struct{} // the same, for the encoder
+	large  turn          // to send messages beyond a frame
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+}
+
+// chunk is about how many bytes the encoder reads ahead in one go.
+const chunk = 512 << 10
+
+func (r *run) replay(src export.Source, d *export.Decision) (progress bool, err error) {
+	x := r.x
+	stream, err := r.s.Conn().OpenLane(r.ctx)
+	if err != nil {
+		r.cancel(fmt.Errorf("open export stream: %w", err))
+		return false, context.Cause(r.ctx) // the hub's reason, if it has ended the offer
+	}
+	x.mu.Lock()
+	limit := x.sender.opts.Limiter()
+	if w := r.s.Welcome().Window; w > 0 {
+		limit = replay.Capped{Limiter: limit, Bound: int64(min(w, 1<<40))}
+	}
+	win := replay.NewWindow(d.Next-1, limit)
+	x.win, x.active, x.failing, x.copied = win, true, false, false
+	sentBefore := x.sent + x.gapped
+	x.mu.Unlock()
+
+	if _, err := stream.Write(frame.AppendOpen(nil, r.id)); err != nil {
+		return false, fmt.Errorf("write export stream: %w", err)
+	}
+	batches := make(chan []*export.Batch, 1)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		if err := r.encode(src, d, batches); err != nil {
+			r.cancel(err)
+		}
+	})
+	err = r.send(stream, win, batches)
+	if err != nil {
+		if carrier.KindOf(err) == carrier.LaneCanceledByPeer {
+			// The hub's reason is on its way on the control stream.
+			select {
+			case <-r.ctx.Done():
+			case <-time.After(time.Second):
+			}
+		}
+		r.cancel(err)
+	}
+	stream.Cancel()
+	wg.Wait()
+	x.mu.Lock()
+	progress = x.sent+x.gapped != sentBefore
+	x.mu.Unlock()
+	return progress, context.Cause(r.ctx)
+}
+
+// encode builds batches ahead of the sender, until the run ends.
+func (r *run) encode(src export.Source, d *export.Decision, out chan<- []*export.Batch) error {
+	grew := make(chan struct{}, 1)
+	unwatch := src.Watch(func() {
+		select {
+		case grew <- struct{}{}:
+		default:
+		}
+	})
+	defer unwatch()
+	w := r.s.Welcome()
+	c := export.NewCursor(src, r.id, d, w.Features&frame.FeatureS2 != 0 && !r.x.sender.opts.NoCompression, int(min(w.MaxMessage, 1<<40)))
+	c.SetBrief(w.Features&frame.FeatureBrief != 0)
+	c.SetLiteral(w.Features&frame.FeatureTokens == 0)
+	if h, ok := src.(export.Holder); ok {
+		c.SetLost(func() uint64 { n, _ := h.LostBy(r.x.conf.To); return n })
+	}
+	var looked <-chan struct{}
+	for {
+		changed := r.x.sender.streamsChanged()
+		if changed != looked {
+			now, ok, err := r.x.find()
+			if err != nil {
+				return err
+			}
+			if !ok || now != src {
+				return errGone
+			}
+			if looked != nil { // consumers may decide now what the stream keeps
+				if err := errors.Join(r.x.hold(src), r.x.confirm()); err != nil {
+					return err
+				}
+			}
+			looked = changed
+		}
+		if !r.linger(src, c.Ahead()) {
+			return nil
+		}
+		r.x.ledger.Reading()
+		bs, err := c.Read(nil, chunk)
+		r.x.ledger.Read(bs, c.Ahead()-1)
+		if len(bs) > 0 {
+			select {
+			case out <- bs:
+			case <-r.ctx.Done():
+				return nil
+			}
+		}
+		if err != nil {
+			// What was read before the failure goes out all the same.
+			return r.drain(c.Next()-1, err)
+		}
+		if len(bs) > 0 {
+			continue
+		}
+		if r.x.leaves() {
+			err := r.drain(c.Next()-1, errGone)
+			if err != nil {
+				err = errors.Join(err, r.x.leave(src, c.Ahead()-1))
+			}
+			return err
+		}
+		select {
+		case <-grew:
+		case <-changed:
+		case <-r.ctx.Done():
+			return nil
+		}
+	}
+}
+
+// manyWaiting is from how many messages on none waits for others.
+const manyWaiting = 256
+
+// linger lets messages gather if only a few wait from next on. It returns false if the run
+// ends first.
+func (r *run) linger(src export.Source, next uint64) bool {
+	d := r.x.sender.opts.Linger
+	last := src.DurableState().Last
+	if d <= 0 || last < next || last-next+1 >= manyWaiting {
+		return true
+	}
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return true
+	case <-r.ctx.Done():
+		return false
+	}
+}
+
+// drain waits until the hub has acknowledged what was sent, then returns err.
+func (r *run) drain(through uint64, err error) error {
+	for {
+		r.x.mu.Lock()
+		done := r.x.through >= through
+		r.x.mu.Unlock()
+		if done {
+			return err
+		}
+		select {
+		case <-r.ctx.Done():
+			return nil
+		case <-r.acked:
+		}
+	}
+}
+
+// send writes batches as the window allows, until the run ends.
+func (r *run) send(stream carrier.SendLane, win *replay.Window, in <-chan []*export.Batch) error {
+	stop := context.AfterFunc(r.ctx, stream.Cancel)
+	defer stop()
+	for {
+		var bs []*export.Batch
+		select {
+		case <-r.ctx.Done():
+			return nil
+		case bs = <-in:
+		}
+		for _, b := range bs {
+			if frame.Continued(b.Frames) && !r.large.take(b.Rung.Through, r.room, r.ctx.Done()) {
+				return nil
+			}
+			it := replay.Item{
+				Rung: b.Rung, Wire: int64(len(b.Frames)), Bytes: b.Bytes, Msgs: b.Msgs,
+				Gaps: b.Gaps, Missing: b.Missing, Damaged: b.Damaged,
+			}
+			for {
+				r.x.mu.Lock()
+				room := win.Room() > 0 && !r.x.sender.closing.Load()
+				if room {
+					it.Sent = time.Now()
+					win.Sent(it)
+				}
+				r.x.mu.Unlock()
+				if room {
+					break
+				}
+				select {
+				case <-r.ctx.Done():
+					return nil
+				case <-r.room:
+				}
+			}
+			r.s.Wrote()
+			if _, err := stream.Write(b.Frames); err != nil {
+				return fmt.Errorf("write export stream: %w", err)
+			}
+			b.Release()
+		}
+	}
+}
+
+// brief takes the hub's position in its brief form.
+func (r *run) brief(a frame.Ack) {
+	x := r.x
+	x.mu.Lock()
+	var rung frame.Rung
+	known := true
+	if x.win != nil && a.Through > x.win.Through() {
+		rung, known = x.win.Rung(a.Through)
+		known = known && [len(a.Tag)]byte(rung.Chain[:]) == a.Tag
+	}
+	x.mu.Unlock()
+	if !known {
+		r.cancel(fmt.Errorf("position %d: %w", a.Through, replay.ErrAck))
+		return
+	}
+	r.ack(frame.Position{Through: rung.Through, Chain: rung.Chain}, nil)
+}
+
+// ack takes the hub's position. stored is its count of messages, which a brief one lacks.
+func (r *run) ack(p frame.Position, stored *uint64) {
+	x := r.x
+	now := time.Now()
+	x.mu.Lock()
+	var err error
+	var damaged []uint64
+	again := false
+	if x.win != nil && r.ctx.Err() == nil {
+		again, x.told = x.told && p.Through > x.through, x.told && p.Through <= x.through
+		sent, through := x.sent, x.through
+		err = x.win.Ack(p.Through, p.Chain, now, func(it replay.Item) {
+			x.state.Acknowledge(it.Rung)
+			x.sent += it.Msgs
+			x.gaps += it.Gaps
+			x.gapped += it.Missing
+			x.damaged += uint64(len(it.Damaged))
+			damaged = append(damaged, it.Damaged...)
+			x.meter.Add(now, it.Msgs, uint64(it.Bytes))
+			x.through = it.Rung.Through
+			x.dirty = true
+		})
+		if x.through > through {
+			x.ledger.Acknowledged(x.through, x.sent-sent, stored)
+		}
+	}
+	x.mu.Unlock()
+	if again {
+		x.sender.log.Info("export proceeds again", "stream", x.conf.String(), "to", x.conf.To, "hub_has", p.Through)
+	}
+	if n := len(damaged); n > 0 {
+		x.sender.log.Error("messages are damaged on disk and were not exported, the hub has been told of a gap; check the disk, and delete them to be rid of them",
+			"stream", x.conf.String(), "to", x.conf.To, "messages", n, "first_seq", damaged[0], "last_seq", damaged[n-1])
+	}
+	if err != nil {
+		r.cancel(err)
+		return
+	}
+	r.large.acked(p.Through)
+	for _, ch := range []chan struct{}{r.room, r.acked, x.sender.saver, x.sender.acked} {
+		select {
+		case ch <- struct{}{}:
+		default:
+		}
+	}
+}

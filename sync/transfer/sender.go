@@ -1,0 +1,241 @@
+// Package transfer moves exports over a session. At the edge a [Sender] offers each export and
+// replays what the hub lacks. At the hub a [Receiver] hands the batches to a [Sink], and
+// acknowledges what the sink has made durable.
+package transfer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"petiole/sync/export"
+	"petiole/sync/internal/loglimit"
+	"petiole/sync/replay"
+)
+
+// SenderOptions configure a [Sender]. All but Exports, Linger and NoCompression are required.
+type SenderOptions struct {
+	Exports            []Export
+	Sources            export.Sources
+	States             export.StateStore
+	Limiter            func() replay.Limiter // sizes the window of each run of an export
+	Linger             time.Duration         // how long a message waits for others to share its batch
+	NoCompression      bool
+	RetryMin, RetryMax time.Duration // bounds of the back-off after a refusal
+	Log                *slog.Logger
+}
+
+// Sender runs an edge's exports. It outlives connections: see [Sender.Attach].
+type Sender struct {
+	opts    SenderOptions
+	log     *slog.Logger
+	exports []*exporter
+	ledgers *export.Ledgers
+	unsaved atomic.Bool // the last attempt to save them has failed
+
+	stop    func()        // undoes Start
+	saver   chan struct{} // wakes the saver
+	closing atomic.Bool   // no further batch is sent
+	acked   chan struct{} // wakes Drain
+	advised sync.Map      // the exporters that have logged their advice
+
+	mu      sync.Mutex
+	streams chan struct{} // closed, and replaced, when streams come or go
+}
+
+// NewSender checks the exports and opens their ledgers.
+func NewSender(o SenderOptions) (*Sender, error) {
+	s := &Sender{opts: o, log: o.Log, saver: make(chan struct{}, 1), acked: make(chan struct{}, 1), streams: make(chan struct{})}
+	for _, x := range o.Exports {
+		x.To = cmp.Or(x.To, x.Stream)
+		twice := slices.ContainsFunc(s.exports, func(o *exporter) bool { return o.conf.same(&x) })
+		if x.Stream == "" && (len(x.Subjects) == 0 || x.To == "") || twice {
+			return nil, fmt.Errorf("export of stream %q to %q is empty or listed twice", x.String(), x.To)
+		}
+		s.exports = append(s.exports, &exporter{sender: s, conf: x, busy: make(chan struct{}, 1), logLimiter: loglimit.Limiter{}})
+	}
+	s.openLedgers()
+	return s, nil
+}
+
+// Start follows the exported streams, with or without a hub, until ctx ends.
+func (s *Sender) Start(ctx context.Context) {
+	unwatch := s.opts.Sources.WatchStreams(func() {
+		s.ledgers.Changed()
+		s.mu.Lock()
+		close(s.streams)
+		s.streams = make(chan struct{})
+		s.mu.Unlock()
+	})
+	unkeep, unpress := func() {}, func() {}
+	if k, ok := s.opts.Sources.(export.Keeper); ok {
+		unkeep, unpress = k.OnKeep(s.holds), k.OnPressure(s.relieve)
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { s.save(ctx) })
+	for _, x := range s.exports {
+		x.holdNamed()
+		wg.Go(func() { x.follow(ctx) })
+	}
+	s.stop = sync.OnceFunc(func() {
+		unpress()
+		unkeep()
+		unwatch()
+		wg.Wait()
+	})
+}
+
+// Close stores the exports' states. The context of Start and the last session must have ended.
+func (s *Sender) Close() error {
+	s.stop()
+	s.relieve()
+	errs := []error{s.ledgers.Close()}
+	for _, x := range s.exports {
+		errs = append(errs, x.save(false))
+	}
+	return errors.Join(errs...)
+}
+
+// SentAway records at each export why an isolated node ended the connection. The error stands
+// until a node accepts the export or its stream is gone.
+func (s *Sender) SentAway(reason error) {
+	for _, x := range s.exports {
+		x.mu.Lock()
+		if x.src != nil { // without a stream it offers nothing
+			x.err, x.errTime, x.failing = reason.Error(), time.Now(), true
+		}
+		x.mu.Unlock()
+	}
+}
+
+// Position returns the last sequence of the stream of export i, and the last that the hub has.
+func (s *Sender) Position(i int) (last, through uint64) {
+	x := s.exports[i]
+	x.mu.Lock()
+	src, through := x.src, x.through
+	x.mu.Unlock()
+	if src == nil {
+		return through, through
+	}
+	return src.DurableState().Last, through
+}
+
+// closeWait bounds how long Close waits for acknowledgements.
+const closeWait = time.Second
+
+// Drain waits for the acknowledgements of the batches under way. If the next configuration
+// sends their stream elsewhere, an unacknowledged batch arrives in both places.
+func (s *Sender) Drain() {
+	if s.closing.Swap(true) {
+		return
+	}
+	timer := time.NewTimer(closeWait)
+	defer timer.Stop()
+	for slices.ContainsFunc(s.exports, (*exporter).sending) {
+		select {
+		case <-s.acked:
+		case <-timer.C:
+			return
+		}
+	}
+}
+
+// sending reports whether batches wait for their acknowledgement.
+func (x *exporter) sending() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.win == nil {
+		return false
+	}
+	_, batches := x.win.InFlight()
+	return batches > 0
+}
+
+// streamsChanged returns a channel that is closed when streams come or go.
+func (s *Sender) streamsChanged() <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.streams
+}
+
+// Acknowledged positions are noted when none has come for saveQuiet, and after
+// saveEvery if they keep coming. After a power cut, losing some costs comparing a
+// few more batches. For a copy of the store that is restored later it decides
+// how much is sent twice: what the hub acknowledged beyond the saved positions,
+// if the hub has gone on by more batches than its ladder holds. So a copy made
+// when everything had arrived is to have it all, and saving must not compete
+// with publishers for the disk while they are busy.
+const (
+	saveQuiet = 50 * time.Millisecond
+	saveEvery = time.Second
+)
+
+// save stores states that changed, coalesced.
+func (s *Sender) save(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.saver:
+		}
+		latest := time.After(saveEvery)
+		for quiet := false; !quiet; {
+			select {
+			case <-ctx.Done():
+				return
+			case <-s.saver:
+				continue
+			case <-time.After(saveQuiet):
+			case <-latest:
+			}
+			quiet = true
+		}
+		s.saveLedgers(time.Now()) // before the streams release what the hub has
+		for _, x := range s.exports {
+			if err := errors.Join(x.confirm(), x.note()); err != nil {
+				x.fail(err)
+				// What the hub has may be all that makes room, and it has nothing more to tell.
+				time.AfterFunc(s.opts.RetryMin, s.saveSoon)
+			}
+		}
+	}
+}
+
+// saveSoon wakes the saver.
+func (s *Sender) saveSoon() {
+	select {
+	case s.saver <- struct{}{}:
+	default:
+	}
+}
+
+// follow loads the state when the stream comes, with or without a hub: what the
+// stream loses from then on is a gap, and the status tells how far behind the
+// hub is. It works until ctx ends.
+func (x *exporter) follow(ctx context.Context) {
+	for ctx.Err() == nil {
+		changed := x.sender.streamsChanged()
+		x.busy <- struct{}{}
+		var err error
+		if ctx.Err() == nil {
+			_, err = x.load()
+		}
+		<-x.busy
+		var again <-chan time.Time
+		if err != nil {
+			x.fail(err)
+			again = time.After(x.sender.opts.RetryMax) // what keeps a stream from being made may pass in silence
+		}
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		case <-again:
+		}
+	}
+}

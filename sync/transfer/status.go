@@ -1,0 +1,195 @@
+package transfer
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"petiole/internal/accounts"
+	"petiole/internal/fleet"
+	"petiole/sync/export"
+	"petiole/sync/frame"
+	"petiole/sync/internal/display"
+)
+
+// ExportStatus is a snapshot of one export at the edge.
+type ExportStatus struct {
+	Account string `json:"account,omitempty"` // whose the stream is
+	Stream  string `json:"stream"`
+	// Subjects are what it is chosen by, if by subject; Stream has them.
+	Subjects []string `json:"subjects,omitempty"`
+	// Overlaps are streams that have some of the subjects and not all, which holds it up.
+	Overlaps    []string `json:"overlaps,omitempty"`
+	To          string   `json:"to"`
+	Active      bool     `json:"active"`      // accepted by the hub, batches flow
+	First       uint64   `json:"first"`       // first sequence held here
+	Last        uint64   `json:"last"`        // last durable sequence here
+	Through     uint64   `json:"through"`     // hub holds everything up to here
+	Incarnation uint64   `json:"incarnation"` // 0: not started
+	Base        uint64   `json:"base"`
+	Regressions uint64   `json:"regressions"` // new incarnations after a lost tail
+	LagMsgs     uint64   `json:"lag_msgs"`    // messages that wait for the hub
+	// LagBytes estimates their bytes from the stream's average message.
+	LagBytes uint64 `json:"lag_bytes"`
+	// LagAge is the age of the oldest message that the hub does not have.
+	LagAge      time.Duration `json:"lag_age_ns"`
+	InFlight    int64         `json:"in_flight_bytes"`
+	MsgRate     float64       `json:"msgs_per_second"`
+	ByteRate    float64       `json:"bytes_per_second"`
+	Sent        uint64        `json:"msgs_acknowledged"` // by this process
+	Gaps        uint64        `json:"gaps"`              // runs of messages lost before replay
+	GapMsgs     uint64        `json:"gap_msgs"`          // sequences in them
+	DamagedMsgs uint64        `json:"damaged_msgs"`      // of these, damaged on disk
+	// DroppedMsgs counts the messages that limits, purges and deletions removed before the hub had them.
+	DroppedMsgs   uint64    `json:"dropped_msgs"`
+	Failing       bool      `json:"failing"` // it does not proceed, because of LastError; otherwise that is past
+	LastError     string    `json:"last_error,omitempty"`
+	LastErrorTime time.Time `json:"last_error_time,omitzero"`
+	// Advice names something that works as configured, but may not be what the operator wants.
+	Advice string `json:"advice,omitempty"`
+	// Ledger has the counts since the export began. LagMsgs and DroppedMsgs summarize it.
+	Ledger fleet.Ledger `json:"ledger"`
+	// Retired is that of [fleet.Export].
+	Retired bool `json:"retired,omitempty"`
+
+	view *export.View // nil in a status that was decoded
+}
+
+// View returns the ledger's details. It is nil in a status that was decoded.
+func (s *ExportStatus) View() *export.View { return s.view }
+
+// Lost returns how many messages the hub does not have and will not get.
+func (s *ExportStatus) Lost() uint64 { return s.Ledger.Lost.Total().Msgs }
+
+// Label names what is exported as its owner has chosen it.
+func (s *ExportStatus) Label() string { return chosen(s.Account, s.Stream, s.Subjects) }
+
+// status returns a snapshot without the ledger.
+func (x *exporter) status(now time.Time) ExportStatus {
+	x.mu.Lock()
+	src := x.src
+	st := ExportStatus{
+		Account: x.conf.Account, Stream: cmp.Or(x.conf.Stream, x.found.Stream), Subjects: x.conf.Subjects, Overlaps: x.found.Overlaps,
+		To: x.conf.To, Active: x.active, Through: x.through,
+		Incarnation: frame.Generation(x.state.Incarnation), Base: x.state.Base, Regressions: x.state.Regressions,
+		Sent: x.sent, Gaps: x.gaps, GapMsgs: x.gapped, DamagedMsgs: x.damaged, Failing: x.failing || x.copied, LastError: x.err, LastErrorTime: x.errTime,
+	}
+	if x.win != nil {
+		st.InFlight, _ = x.win.InFlight()
+	}
+	st.MsgRate, st.ByteRate = x.meter.Rate(now)
+	x.mu.Unlock()
+	if src == nil {
+		if len(st.Overlaps) > 0 {
+			st.Failing, st.LastError = true, overlap(st.Overlaps, "")
+		}
+		return st
+	}
+	have := src.DurableState()
+	st.First, st.Last, st.Advice = have.First, have.Last, x.advice(src, st.Through)
+	return st
+}
+
+// IntakeStatus is one export of a connected edge, as the hub sees it.
+type IntakeStatus struct {
+	Account     string  `json:"account,omitempty"` // whose the edge's stream is there
+	Stream      string  `json:"stream"`            // the edge's stream
+	To          string  `json:"to"`                // the hub's
+	UID         string  `json:"uid"`
+	Incarnation uint64  `json:"incarnation"`
+	Through     uint64  `json:"through"`
+	Msgs        uint64  `json:"msgs"`     // received in all
+	GapMsgs     uint64  `json:"gap_msgs"` // sequences received as gaps
+	MsgRate     float64 `json:"msgs_per_second"`
+	ByteRate    float64 `json:"bytes_per_second"`
+	Error       string  `json:"error,omitempty"`
+	// Namesake is another connected edge with the same name that fills the same stream.
+	Namesake string `json:"namesake,omitempty"`
+}
+
+// Label names the edge's stream, with whose it is there.
+func (x *IntakeStatus) Label() string { return accounts.Label(x.Account, x.Stream) }
+
+// Status describes the edge's exports, sorted by their stream at the hub.
+func (c *Receiver) Status(now time.Time) []IntakeStatus {
+	list := []IntakeStatus{}
+	for _, in := range c.intakes() {
+		list = append(list, in.status(now))
+	}
+	slices.SortFunc(list, func(a, b IntakeStatus) int {
+		return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Label(), b.Label()))
+	})
+	return list
+}
+
+func (in *intake) status(now time.Time) IntakeStatus {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	x := IntakeStatus{
+		Account: display.Printable(in.o.Account), Stream: display.Printable(in.o.Stream), To: display.Printable(in.o.To), UID: in.o.UID.String(),
+		Incarnation: frame.Generation(in.pos.Incarnation), Through: in.pos.Through, Msgs: in.pos.Msgs, GapMsgs: in.pos.Gaps,
+	}
+	x.MsgRate, x.ByteRate = in.meter.Rate(now)
+	if in.failed != nil && in.failed.Code != frame.CodeNone {
+		x.Error = in.failed.Error()
+	}
+	return x
+}
+
+// Stored returns how many messages the hub has of the stream that an export is sending.
+func (c *Receiver) Stored(x *fleet.Export) (msgs uint64, ok bool) {
+	var latest uint32
+	for _, in := range c.intakes() {
+		in.mu.Lock()
+		if stream, to := in.names(); in.o.ID > latest && in.target != nil && stream == x.Stream && to == x.To {
+			latest, msgs = in.o.ID, in.pos.Msgs
+		}
+		in.mu.Unlock()
+	}
+	return msgs, latest > 0
+}
+
+// names returns the offer's streams as a report has them.
+func (in *intake) names() (stream, to string) {
+	return display.Printable(accounts.Label(in.o.Account, in.o.Stream)), display.Printable(in.o.To)
+}
+
+// Describe adds what the hub knows of the edge's exports to e.
+func (c *Receiver) Describe(now time.Time, e *fleet.Edge) {
+	for _, in := range c.intakes() {
+		in.describe(now, e)
+	}
+}
+
+// describe adds to an edge what the hub knows of one of its exports.
+func (in *intake) describe(now time.Time, e *fleet.Edge) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.failed != nil && (in.failed.Code == frame.CodeNone || in.failed.Code == frame.CodeMoved) { // it is offered anew
+		return
+	}
+	stream, to := in.names()
+	var x *fleet.Export
+	for i := range e.Exports {
+		if e.Exports[i].Stream == stream && e.Exports[i].To == to && !e.Exports[i].Retired {
+			x = &e.Exports[i]
+		}
+	}
+	if x == nil { // the edge is older than reports, or has just come: what it had then is known
+		e.Exports = append(e.Exports, fleet.Export{Stream: stream, To: to, Inferred: true})
+		x = &e.Exports[len(e.Exports)-1]
+		if in.pos.Through < in.o.Last {
+			x.Waiting = in.o.Last - max(in.pos.Through, in.o.First-min(in.o.First, 1))
+		}
+	}
+	if x.Ledger == nil { // an older edge does not count these
+		x.Lost, x.Rejected = x.Lost+in.rejected, x.Rejected+in.rejected
+	}
+	x.Leaves, _ = in.meter.Rate(now)
+	if x.Waiting == 0 {
+		x.Comes = x.Leaves
+	}
+	if in.failed != nil {
+		x.Error = in.failed.Error()
+	}
+}

@@ -1,0 +1,100 @@
+package transfer
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"petiole/internal/fleet"
+	"petiole/sync/carrier"
+	"petiole/sync/frame"
+	"petiole/sync/session"
+)
+
+// fullConn is a connection whose peer allows no further lane.
+type fullConn struct{ carrier.Conn }
+
+func (fullConn) Context() context.Context { return context.Background() }
+
+func (fullConn) OpenLane(ctx context.Context) (carrier.SendLane, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+// idleSession returns a session that has not been started.
+func idleSession(t *testing.T) *outbound {
+	return &outbound{Session: session.New(t.Context(), fullConn{}, session.Edge)}
+}
+
+// An older edge offers anew within a second however often the leader changes. It computes its
+// delay as exporter.wait does.
+func TestMovedForOlderEdges(t *testing.T) {
+	x, older := &exporter{sender: &Sender{opts: SenderOptions{RetryMin: 5 * time.Second, RetryMax: time.Minute}}}, &Receiver{}
+	var delay time.Duration
+	for range 20 {
+		fe := older.compatible(frame.Error{Code: frame.CodeMoved}, false)
+		if delay = x.wait(&fe, delay); delay > time.Second {
+			t.Fatalf("an idle export waits %v", delay)
+		}
+	}
+	fe := older.compatible(frame.Error{Code: frame.CodeMoved}, true)
+	if delay = x.wait(&fe, 0); delay > 100*time.Millisecond {
+		t.Errorf("a busy export waits %v", delay)
+	}
+}
+
+// The hub may end an offer between its answer and the first batch. Its reason decides on the delay.
+func TestOfferEndsBeforeItsStream(t *testing.T) {
+	r := &run{x: &exporter{}, s: idleSession(t)}
+	r.ctx, r.cancel = context.WithCancelCause(t.Context())
+	r.cancel(&frame.Error{Code: frame.CodeMoved})
+	if _, err := r.replay(nil, nil); frame.CodeOf(err) != frame.CodeMoved {
+		t.Errorf("the run ends with %v", err)
+	}
+}
+
+// An export with a prefix judges the hub by its welcome, and not before.
+func TestMarksWaitForTheWelcome(t *testing.T) {
+	for _, welcome := range []frame.Welcome{{Features: frame.FeatureMark}, {}} {
+		synctest.Test(t, func(t *testing.T) {
+			s := idleSession(t)
+			x := &exporter{conf: Export{Prefix: "shop"}}
+			verdict := make(chan error, 1)
+			go func() { verdict <- x.checkMarks(s) }()
+			synctest.Wait()
+			s.SendWelcome(&welcome)
+			if err := <-verdict; (err == nil) != (welcome.Features != 0) {
+				t.Errorf("features %v: %v", welcome.Features, err)
+			}
+		})
+	}
+}
+
+// Of an edge that tells nothing, the hub knows what it had when it came.
+func TestOlderEdge(t *testing.T) {
+	in := &intake{o: frame.Offer{Stream: "A", To: "B", First: 11, Last: 100}}
+	var e fleet.Edge
+	in.describe(time.Now(), &e)
+	if len(e.Exports) != 1 || e.Exports[0].Waiting != 90 {
+		t.Errorf("%+v", e)
+	}
+	in.pos.Through = 100
+	e = fleet.Edge{}
+	if in.describe(time.Now(), &e); e.Exports[0].Waiting != 0 {
+		t.Errorf("%+v", e)
+	}
+}
+
+// The hub does not rely on the edge to keep to its payload limit.
+func TestPayloadLimit(t *testing.T) {
+	for limit, largest := range map[int]int{10: 10, -1: 0} {
+		c := &Receiver{opts: ReceiverOptions{Payload: limit}}
+		for size := largest; size <= largest+1; size++ {
+			m := frame.Msg{Header: make([]byte, size/2), Data: make([]byte, size-size/2)}
+			if err := c.take(&frame.Batch{Msgs: []frame.Msg{m}}); (err != nil) != (size > largest) {
+				t.Errorf("limit %d, %d bytes: %v", limit, size, err)
+			}
+		}
+	}
+}
