@@ -193,9 +193,7 @@ func (a *Account) Ask(subject, reply string, hdr, data []byte) (taken bool) {
 
 func (a *Account) publish(subject, reply, hdr, data []byte, wantsStatus bool) (taken bool) {
 	p := a.pool.Get().(*Publisher)
-	p.sole = wantsStatus
-	taken = p.route(p.cache.Lookup(subject), subject, subject, reply, hdr, data)
-	p.sole = false
+	taken = p.route(&source{sole: wantsStatus}, p.cache.Lookup(subject), subject, subject, reply, hdr, data)
 	for _, c := range p.dirty {
 		c.flushAsync()
 	}
@@ -216,7 +214,7 @@ func (a *Account) HasInterest(subject string) bool {
 	if a.outlets.Load() == nil {
 		return a.index.Any(subject)
 	}
-	return a.hears(subject, published, 0)
+	return a.hears(subject, viaPublish, 0)
 }
 
 // Clustered reports whether the account's clients may be at other servers as well.

@@ -247,11 +247,11 @@ func (x *answers) deliver(p *Publisher) bool {
 	to.meter.answered(p.asker())
 	q := p.inside(to.acc)
 	defer q.back()
-	q.came, q.as, q.aloof = answered, p.asker(), true
-	q.request = p.request && p.acc.srv.serverReply(bytesOf(to.reply)) // the caller chose any other subject
+	src := source{via: viaResponse, sender: p.asker(), noBackpressure: true}
+	src.request = p.src.request && p.acc.srv.serverReply(bytesOf(to.reply)) // the requester chose any other subject
 	reply := p.reply
 	if len(reply) > 0 && !bytes.HasPrefix(reply, ackPrefix) { // the answer is a request itself
 		_, reply = to.acc.expect(answer{acc: p.acc, reply: string(p.reply), threshold: to.threshold, by: to.by}, nil)
 	}
-	return q.pass([]byte(to.reply), p.shown(), reply, p.hdr, p.data)
+	return q.pass(&src, []byte(to.reply), p.shown(), reply, p.hdr, p.data)
 }

@@ -10,8 +10,8 @@ import (
 // over a route or through a gateway. It ignores the peers that those do not reach.
 func (a *Account) NewProbe(gateway bool) *Publisher {
 	p := newPublisher(a, nil)
-	if p.reach = thisNode; gateway {
-		p.reach = thisCluster
+	if p.base.via = viaRoute; gateway {
+		p.base.via = viaGateway
 	}
 	return p
 }
@@ -38,7 +38,7 @@ func (p *Publisher) Congested(to string) bool {
 		defer q.back()
 		return q.Congested(reply)
 	}
-	return p.lags(bytesOf(to)) || p.reach == everywhere && slices.ContainsFunc(p.acc.streamsOf(to), func(x *passage) bool {
+	return p.lags(bytesOf(to)) || !p.base.via.fromPeer() && slices.ContainsFunc(p.acc.streamsOf(to), func(x *passage) bool {
 		return x.congested(p, to)
 	})
 }
@@ -103,7 +103,7 @@ func (p *Publisher) laggard(e *subject.Entry[destination], to []byte) (*client, 
 				return s.c, nil
 			}
 		case *PeerSubscription:
-			if b := s.backlog(to); b != nil && s.within(p.reach) {
+			if b := s.backlog(to); b != nil && p.base.via.reachesPeer(s) {
 				return nil, b
 			}
 		}
@@ -124,7 +124,7 @@ next:
 				}
 				c = s.c
 			case *PeerSubscription:
-				if !s.within(p.reach) {
+				if !p.base.via.reachesPeer(s) {
 					continue
 				}
 				if peer = s.backlog(to); peer == nil {

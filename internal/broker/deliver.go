@@ -8,7 +8,7 @@ import (
 // deliver queues the message for the client.
 func (s *clientSub) deliver(p *Publisher) bool {
 	c := s.c
-	if c == p.client && !c.echo && !p.status {
+	if c == p.client && !c.echo && !p.src.status {
 		return false
 	}
 	if s.filter.Load() && c.perms.Load().denied(p.subj, s.queue) {
@@ -125,5 +125,5 @@ func (p *Publisher) touch(c *client) {
 		c.out.by, c.out.batch, c.out.aloof = r, r.batch, true
 		r.dirty = append(r.dirty, c)
 	}
-	c.out.aloof = c.out.aloof && p.aloof
+	c.out.aloof = c.out.aloof && p.src.noBackpressure
 }

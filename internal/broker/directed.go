@@ -28,8 +28,7 @@ func (m *Msg) Clone() *Msg {
 // decline, the client gets "no responders". Answers leave with the next Flush.
 func (p *Publisher) Direct(m *Msg) {
 	e := p.cache.Lookup(m.Subject)
-	p.begin(m.Subject, m.Reply, m.Header, m.Data)
-	p.as, p.request, p.hops = m.Client, m.Client != nil, m.Hops
+	p.begin(&source{sender: m.Client, request: m.Client != nil, hops: m.Hops}, m.Subject, m.Reply, m.Header, m.Data)
 	local := slices.ContainsFunc(e.Plain, func(d destination) bool {
 		s, ok := d.(*Subscription)
 		return ok && s.local
@@ -46,7 +45,6 @@ func (p *Publisher) Direct(m *Msg) {
 		taken = slices.ContainsFunc(e.Queues[i].Members, offer) || taken
 	}
 	p.end()
-	p.as, p.request, p.hops = nil, false, 0
 	if !taken && m.wantsStatus() {
 		p.PublishBytes(m.Reply, nil, appendNoResponders(nil, m.Subject), nil)
 	}

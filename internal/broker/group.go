@@ -21,7 +21,7 @@ func (p *Publisher) deliverMember(g *subject.Group[destination]) bool {
 	switch {
 	case IsClaim(g.Name):
 		return p.deliverClaim(g.Members)
-	case p.traced != nil:
+	case p.src.trace != nil:
 		return p.deliverOneTraced(g.Members)
 	}
 	return p.deliverOne(g.Members)
@@ -29,7 +29,7 @@ func (p *Publisher) deliverMember(g *subject.Group[destination]) bool {
 
 // give delivers the message, which may be traced, to d.
 func (p *Publisher) give(d destination) bool {
-	if p.traced != nil {
+	if p.src.trace != nil {
 		return p.deliverTraced(d, true)
 	}
 	return d.deliver(p)

@@ -22,6 +22,7 @@ type Msg struct {
 	Relayed bool
 
 	pub      *Publisher
+	trace    *Trace
 	declined bool
 }
 
@@ -123,7 +124,7 @@ func (a *Account) rehandle(subs []*Subscription, subjects []string, queue string
 
 // deliver runs the handler.
 func (s *Subscription) deliver(p *Publisher) bool {
-	if s.closed.Load() || s.local && p.reach != everywhere {
+	if s.closed.Load() || s.local && p.src.via.fromPeer() {
 		return false
 	}
 	if s.judges && string(p.subj) == callout.Subject {
@@ -136,10 +137,13 @@ func (s *Subscription) deliver(p *Publisher) bool {
 	p.root.handled = true
 	p.holdForOverrun()
 	m := &p.msg
-	relayed := p.client != nil || p.as != nil || p.reach != everywhere
-	*m = Msg{Subject: p.subj, Reply: p.reply, Header: p.hdr, Data: p.data, Hops: p.hops, Relayed: relayed, pub: p.nested()}
+	relayed := p.client != nil || p.src.sender != nil || p.src.via.fromPeer()
+	*m = Msg{Subject: p.subj, Reply: p.reply, Header: p.hdr, Data: p.data, Hops: p.src.hops, Relayed: relayed, pub: p.nested()}
 	if m.Client = p.requester(); m.Client != nil {
 		m.Origin = FromClient
+	}
+	if !p.src.hideInTrace {
+		m.trace = p.src.trace
 	}
 	s.handler(m)
 	declined := m.declined

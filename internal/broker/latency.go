@@ -45,8 +45,8 @@ type meter struct {
 }
 
 // measure begins to measure the request that p has at hand, if it is one to measure.
-func (x *passage) measure(p, q *Publisher) *meter {
-	if x.latency.Subject == "" || q.as == nil {
+func (x *passage) measure(p *Publisher, sender *ClientInfo) *meter {
+	if x.latency.Subject == "" || sender == nil {
 		return nil
 	}
 	m := &meter{by: x, start: time.Now()}
@@ -55,7 +55,7 @@ func (x *passage) measure(p, q *Publisher) *meter {
 			return nil
 		}
 	}
-	m.asker = x.acc.srv.describeClient(q.as)
+	m.asker = x.acc.srv.describeClient(sender)
 	threshold := x.threshold
 	if threshold <= 0 {
 		threshold = accounts.DefaultThreshold

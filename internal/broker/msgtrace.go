@@ -161,6 +161,9 @@ func event(kind string) traceEvent { return traceEvent{kind, time.Now().UTC()} }
 
 func (t *Trace) add(e any) { t.doc.Events = append(t.doc.Events, e) }
 
+// refuse records why the server did not accept the message.
+func (t *Trace) refuse(why string) { t.doc.Events[0].(*traceArrival).Error = why }
+
 // Stream notes that a stream has stored the message under subj; with unwanted, that
 // it needed not, as no consumer wants it. If it refuses the message, refused says why.
 func (t *Trace) Stream(name, subj string, unwanted bool, refused string) {
@@ -169,56 +172,28 @@ func (t *Trace) Stream(name, subj string, unwanted bool, refused string) {
 
 // Trace returns what the message's client wants to know of it; nil, mostly, is
 // nothing. Valid during the handler call only.
-func (m *Msg) Trace() *Trace { return m.pub.trace }
-
-// traced publishes the message of ev if it is to be traced, and reports whether
-// it has been dealt with.
-func (c *client) traced(ev *wire.Event) (done bool) {
-	t, done := c.newTrace(ev, len(ev.Header)+len(ev.Data))
-	if t == nil {
-		return done
-	}
-	defer c.srv.sendTrace(t)
-	if c.maps != nil {
-		mapped, lost := c.mapped(ev)
-		if lost {
-			t.add(&traceMapping{event("sm"), ""})
-			return true
-		}
-		if mapped {
-			t.add(&traceMapping{event("sm"), string(ev.Subject)})
-		}
-	}
-	e := c.pub.cache.Lookup(ev.Subject)
-	if refused := c.authorize(e.Note, ev); refused != "" {
-		t.doc.Events[0].(*traceArrival).Error = refused
-		c.violation(refused)
-		return true
-	}
-	c.ok()
-	c.pub.traced = t
-	delivered := e.Note&noteValid != 0 && c.pub.routeTraced(e, ev.Subject, ev.Subject, ev.Reply, ev.Header, ev.Data)
-	c.pub.traced = nil
-	if !delivered && c.noResp && len(ev.Reply) > 0 {
-		c.noResponders(ev.Subject, ev.Reply)
-	}
-	return true
-}
+func (m *Msg) Trace() *Trace { return m.trace }
 
 // tracedTooLarge tells of a message beyond the limit, as far as its headers have come.
 func (c *client) tracedTooLarge(ev *wire.Event) {
 	if !c.wantsTrace(ev.Header) {
 		return
 	}
-	if t, _ := c.newTrace(ev, ev.Max); t != nil {
-		t.doc.Events[0].(*traceArrival).Error = "maximum payload exceeded"
-		c.srv.sendTrace(t)
+	var v verdict
+	switch v.trace, v.outcome = c.newTrace(ev, ev.Max); {
+	case v.denied():
+		c.violation(v.violation(ev))
+	case v.outcome == droppedTraceOnly:
+		c.ok()
+	case v.trace != nil:
+		v.trace.refuse("maximum payload exceeded")
+		c.srv.sendTrace(v.trace)
 	}
 }
 
-// newTrace begins the trace that the headers of ev ask for. Without one, done says that
-// the message must not go on either.
-func (c *client) newTrace(ev *wire.Event, size int) (t *Trace, done bool) {
+// newTrace starts the trace that the headers of ev ask for, if any. The outcome is accepted unless
+// those headers stop the message.
+func (c *client) newTrace(ev *wire.Event, size int) (*Trace, outcome) {
 	hdr := headerMap(ev.Header)
 	first := func(key string) string {
 		if v := hdr[key]; len(v) > 0 {
@@ -228,30 +203,32 @@ func (c *client) newTrace(ev *wire.Event, size int) (t *Trace, done bool) {
 	}
 	// What is traced elsewhere goes where the account says, whoever publishes it.
 	own := c.acc.set.Load()
-	t = &Trace{dest: first(headerTraceDest), account: c.acc.name}
+	t := &Trace{dest: first(headerTraceDest), account: c.acc.name}
 	elsewhere := t.dest == "" && followed(ev.Header) && rand.IntN(100) < cmp.Or(own.TraceSampling, 100)
 	if elsewhere {
 		t.dest = own.TraceDest
 	}
 	if t.dest == "" || t.dest == traceDisabled {
-		return nil, false
+		return nil, accepted
 	}
 	switch strings.ToLower(first(headerTraceOnly)) {
 	case "1", "true", "on":
 		t.Only = !elsewhere
 	}
-	info := c.info.Load()
+	info, untraced := c.info.Load(), accepted
+	if t.Only {
+		untraced = droppedTraceOnly
+	}
 	switch {
 	case hdr[headerTraceOrigin] != nil:
 		ev.Header = WithoutTrace(ev.Header)
 		c.log.Warn("message not traced: its header "+headerTraceOrigin+" is for servers that trace otherwise", "cid", info.ID)
-		return nil, t.Only && c.drop()
+		return nil, untraced
 	case !subject.ValidLiteral(t.dest):
 		c.log.Warn("message not traced: "+headerTraceDest+" has to be a subject without wildcards", "cid", info.ID, "dest", t.dest)
-		return nil, t.Only && c.drop()
+		return nil, untraced
 	case !elsewhere && (serversOnly([]byte(t.dest)) || !c.perms.Load().mayPublish([]byte(t.dest))):
-		c.violation("Permissions Violation for Publish to " + strconv.Quote(t.dest))
-		return nil, true
+		return t, deniedTraceDest
 	}
 	if accept := strings.ToLower(first("Accept-Encoding")); accept != "" {
 		encoding := "identity"
@@ -262,7 +239,7 @@ func (c *client) newTrace(ev *wire.Event, size int) (t *Trace, done bool) {
 	}
 	t.doc.Request = traceRequest{hdr, size}
 	t.add(&traceArrival{traceEvent: event("in"), CID: info.ID, Name: info.Name, Account: c.acc.name, Subject: string(ev.Subject)})
-	return t, false
+	return t, accepted
 }
 
 // headerMap returns the headers of a block that have a value.
@@ -274,12 +251,6 @@ func headerMap(block []byte) map[string][]string {
 		}
 	}
 	return hdr
-}
-
-// drop acknowledges a message that goes nowhere.
-func (c *client) drop() bool {
-	c.ok()
-	return true
 }
 
 // WithoutTrace returns a copy of the header block in which tracing is switched off:
@@ -307,16 +278,13 @@ func (s *Server) sendTrace(t *Trace) {
 }
 
 // routeTraced is route for a message that is traced.
-func (p *Publisher) routeTraced(e *subject.Entry[destination], to, subj, reply, hdr, data []byte) (delivered bool) {
+func (p *Publisher) routeTraced(src *source, e *subject.Entry[destination], to, subj, reply, hdr, data []byte) (delivered bool) {
 	if e.Note&noteReply != 0 {
-		return p.routeReply(to, subj, reply, hdr, data)
+		return p.routeReply(src, to, subj, reply, hdr, data)
 	}
-	p.begin(subj, reply, hdr, data)
+	p.begin(src, subj, reply, hdr, data)
 	p.to = to
 	p.several = len(e.Plain)+len(e.Queues) > 1
-	if p.nested(); !p.veiled {
-		p.child.trace = p.traced
-	}
 	for _, d := range e.Plain {
 		if p.deliverTraced(d, true) {
 			delivered = true
@@ -327,7 +295,6 @@ func (p *Publisher) routeTraced(e *subject.Entry[destination], to, subj, reply, 
 			delivered = true
 		}
 	}
-	p.child.trace = nil
 	p.end()
 	if p.own > p.acc.srv.stallFrom {
 		p.client.catchUp()
@@ -344,14 +311,14 @@ func (p *Publisher) deliverOneTraced(members []destination) bool {
 // deliverTraced gives the message to one destination, if it is not only traced, and notes
 // which client got it. With say it also notes that one does not take it.
 func (p *Publisher) deliverTraced(d destination, say bool) bool {
-	t := p.traced
+	t := p.src.trace
 	if _, leaves := d.(*passage); leaves {
 		return d.deliver(p) // it goes on with the trace, or ends it
 	}
-	if p.came == imported && say {
+	if p.src.via == viaStreamImport && say {
 		t.add(&traceImport{event("se"), p.acc.name, string(p.to)})
 	}
-	if p.veiled {
+	if p.src.hideInTrace {
 		return t.Only || d.deliver(p)
 	}
 	if s, ok := d.(*PeerSubscription); ok { // a peer that reads no notes would deliver it in earnest

@@ -49,14 +49,14 @@ const (
 )
 
 // wantsNote reports whether the message at hand may need a note.
-func (p *Publisher) wantsNote() bool { return p.traced != nil || isMeasured(p.to) }
+func (p *Publisher) wantsNote() bool { return p.src.trace != nil || isMeasured(p.to) }
 
 // noteFor returns the note for a peer's copy of the message at hand, or nil. It also records the
 // copy in the trace.
 func (p *Publisher) noteFor(peer Peer) []byte {
 	var n note
 	name, reads := readsNotes(peer)
-	if t := p.traced; t != nil && !p.veiled {
+	if t := p.src.trace; t != nil && !p.src.hideInTrace {
 		out := &traceDelivery{traceEvent: event("eg"), Kind: kindRoute, Name: name}
 		if _, ok := peer.(Gateway); ok {
 			out.Kind = kindGateway
@@ -80,12 +80,13 @@ func (p *Publisher) noteFor(peer Peer) []byte {
 	return doc
 }
 
-// openNote prepares p for a relayed message with a note. The caller calls done after delivering.
-func (p *Publisher) openNote(m *Forwarded) (done func()) {
+// openNote adds to src what the note of the relayed message m says. The caller calls done after
+// delivering m.
+func (p *Publisher) openNote(src *source, m *Forwarded) (done func()) {
 	var n note
 	_ = json.Unmarshal(m.Note, &n) // a server wrote it
 	if n.Responder != nil {
-		p.as = &ClientInfo{Account: p.acc.name, responder: n.Responder}
+		src.sender = &ClientInfo{Account: p.acc.name, responder: n.Responder}
 	}
 	in := n.Trace
 	if in == nil {
@@ -100,10 +101,8 @@ func (p *Publisher) openNote(m *Forwarded) (done func()) {
 	if len(in.Events) == 0 {
 		t.add(&traceArrival{traceEvent: event("in"), Kind: in.Kind, Name: in.From, Account: p.acc.name, Subject: string(m.Subject)})
 	}
-	p.nested()
-	p.traced, p.child.trace = t, t
+	src.trace = t
 	return func() {
-		p.traced, p.child.trace = nil, nil
 		if !m.Partial {
 			p.acc.srv.sendTrace(t)
 			return

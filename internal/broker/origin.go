@@ -7,14 +7,14 @@ import "bytes"
 // other messages go to a subject that another party chose: answers, deliveries, republished
 // messages and traces.
 //
-// Publisher.request holds that fact, and is false unless one of these sets it:
-//   - client.authorize, from the client's permissions;
+// source.request holds that fact. It is false unless one of these sets it for the message:
+//   - client.checkPublish, from the client's permissions;
 //   - a service import, which passes a request on as a request;
-//   - an answer from another account, if the server chose its subject;
-//   - a peer, which repeats what its own broker found;
+//   - a response from another account, if the server chose its subject;
+//   - a peer or a handler that relays the message, which repeats what the first broker decided;
 //   - NewPublisherFor, for code of this process.
 //
-// Knowing the sender, see Publisher.asker, never makes a message a request.
+// A known sender (see Publisher.asker) never makes a message a request.
 
 // Origin says whether a message may ask for something.
 type Origin uint8
@@ -42,7 +42,7 @@ func Requests(h Handler) Handler {
 // requester returns the client that asks for something by the message at hand, or nil if the
 // message is no request.
 func (p *Publisher) requester() *ClientInfo {
-	if !p.request {
+	if !p.src.request {
 		return nil
 	}
 	return p.asker()
@@ -53,7 +53,7 @@ func (p *Publisher) asker() *ClientInfo {
 	if p.client != nil {
 		return p.client.info.Load()
 	}
-	return p.as
+	return p.src.sender
 }
 
 var (

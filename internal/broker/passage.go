@@ -48,21 +48,6 @@ func (s *Server) newPassage(spec passageSpec) *passage {
 	}
 }
 
-// arrival is how a message has come into the account that it is in.
-type arrival uint8
-
-const (
-	published arrival = iota // by a client, a handler or the server
-	imported                 // as that of a stream
-	asked                    // as a request to a service
-	answered                 // as a service's answer
-)
-
-// passes reports whether a message that came in that way may take the import.
-func (came arrival) passes(x *passage) bool {
-	return !x.closed.Load() && (came == published || came != imported && x.Service)
-}
-
 // deliver publishes the message in the other account. What has been imported as a stream
 // goes no further, and what came as a request is not heard by others: only requests pass
 // several accounts.
@@ -70,16 +55,15 @@ func (came arrival) passes(x *passage) bool {
 // Where there are other servers, the one that a client publishes to does this for all of
 // them: the members of a queue group may be at any of them, and get one copy.
 func (x *passage) deliver(p *Publisher) bool {
-	if p.reach != everywhere || !p.came.passes(x) || p.depth >= maxDepth {
+	if !p.src.via.passes(x) || p.depth >= maxDepth {
 		return false
 	}
 	q := p.inside(x.into)
 	defer q.back()
 	q.mapped = x.route.AppendTo(q.mapped[:0], text(p.to))
 	if !x.Service {
-		q.came, q.as, q.aloof = imported, nil, true
-		q.traced, q.veiled = p.traced, !x.traces
-		return q.pass(q.mapped, p.shown(), p.reply, p.hdr, p.data)
+		src := source{via: viaStreamImport, noBackpressure: true, trace: p.src.trace, hideInTrace: !x.traces}
+		return q.pass(&src, q.mapped, p.shown(), p.reply, p.hdr, p.data)
 	}
 	if maps := x.into.set.Load().maps; maps != nil {
 		if to, ok := maps.Apply(q.scratch[:0], text(q.mapped)); ok {
@@ -89,25 +73,25 @@ func (x *passage) deliver(p *Publisher) bool {
 			q.mapped, q.scratch = q.scratch, q.mapped
 		}
 	}
-	q.came, q.as, q.request, q.aloof = asked, x.sender(p), p.request, p.aloof
+	src := source{via: viaServiceImport, sender: x.sender(p), request: p.src.request, noBackpressure: p.src.noBackpressure}
 	only := false
-	if t := p.traced; t != nil {
+	if t := p.src.trace; t != nil {
 		t.add(&traceService{event("si"), x.into.name, string(p.to), string(q.mapped)})
 		if only = t.Only; x.traces {
-			q.traced = t
+			src.trace = t
 		} else if only {
 			return false
 		}
 	}
-	m := x.measure(p, q)
-	hdr := x.introduce(p, q)
+	m := x.measure(p, src.sender)
+	hdr := x.introduce(p, src.sender)
 	if len(p.reply) == 0 || bytes.HasPrefix(p.reply, ackPrefix) {
 		m.end(&latencyMetric{Status: 400, Error: "Bad Request"})
-		return q.pass(q.mapped, p.shown(), p.reply, hdr, p.data)
+		return q.pass(&src, q.mapped, p.shown(), p.reply, hdr, p.data)
 	}
 	to := answer{acc: p.acc, reply: string(p.reply), many: x.answers != accounts.Single, threshold: x.threshold, by: x, meter: m}
 	key, reply := x.into.expect(to, p.pullInbox(q.mapped))
-	delivered := q.pass(q.mapped, p.shown(), reply, hdr, p.data)
+	delivered := q.pass(&src, q.mapped, p.shown(), reply, hdr, p.data)
 	if !delivered || only {
 		x.into.forget(key)
 	}
@@ -137,19 +121,19 @@ func (a *Account) streamsOf(subj string) (list []*passage) {
 
 // hears reports whether anybody gets a message on subj that came in that way, also behind
 // imports.
-func (a *Account) hears(subj string, came arrival, depth int) bool {
+func (a *Account) hears(subj string, came via, depth int) bool {
 	var r subject.Result[destination]
 	a.index.Match(subj, &r)
 	return len(r.Queues) > 0 || slices.ContainsFunc(r.Plain, func(d destination) bool {
 		x, ok := d.(*passage)
-		next := imported
+		next := viaStreamImport
 		switch {
 		case !ok:
 			return true
 		case !came.passes(x) || depth >= maxDepth:
 			return false
 		case x.Service:
-			next = asked
+			next = viaServiceImport
 		}
 		return x.into.hears(x.lead(subj), next, depth+1)
 	})
@@ -166,7 +150,7 @@ func (p *Publisher) shown() []byte {
 
 // pass publishes a message that came from another account; shown may be nil. Who wants it
 // traced there has no say here, also if somebody sends it on: the import decides.
-func (p *Publisher) pass(subj, shown, reply, hdr, data []byte) bool {
+func (p *Publisher) pass(src *source, subj, shown, reply, hdr, data []byte) bool {
 	if wantsTrace(hdr) {
 		hdr = WithoutTrace(hdr)
 	}
@@ -177,10 +161,10 @@ func (p *Publisher) pass(subj, shown, reply, hdr, data []byte) bool {
 	if e.Note&noteValid == 0 {
 		return false
 	}
-	if p.traced != nil {
-		return p.routeTraced(e, subj, shown, reply, hdr, data)
+	if src.trace != nil {
+		return p.routeTraced(src, e, subj, shown, reply, hdr, data)
 	}
-	return p.route(e, subj, shown, reply, hdr, data)
+	return p.route(src, e, subj, shown, reply, hdr, data)
 }
 
 // inside returns a publisher for what p brings into another account, until it is given
@@ -196,8 +180,7 @@ func (q *Publisher) back() {
 	for n := q; n != nil; n = n.child {
 		n.root = q
 	}
-	q.depth, q.came, q.as, q.request, q.aloof = 0, published, nil, false, false
-	q.traced, q.veiled = nil, false
+	q.depth = 0
 	q.acc.pool.Put(q)
 }
 
@@ -205,7 +188,7 @@ func (q *Publisher) back() {
 // first import decides, because it belongs to the client's own account.
 func (x *passage) sender(p *Publisher) *ClientInfo {
 	c := p.asker()
-	if c == nil || p.came == asked || p.came == published && x.Share {
+	if c == nil || p.src.via == viaServiceImport || p.src.via == viaPublish && x.Share {
 		return c
 	}
 	return &ClientInfo{ID: c.ID, Account: c.Account, Headers: c.Headers, NoResponders: c.NoResponders, Server: c.Server, c: c.c, unshared: true}
@@ -241,14 +224,13 @@ type requester struct {
 
 // introduce returns the headers of p's message with who asks: the account, and more if its
 // import shares that. What the client itself says there does not count.
-func (x *passage) introduce(p, q *Publisher) []byte {
+func (x *passage) introduce(p *Publisher, c *ClientInfo) []byte {
 	hdr := WithoutRequester(p.hdr)
-	c := q.as
 	if c == nil {
 		return hdr
 	}
 	doc := x.acc.srv.describeClient(c)
-	if p.came != published {
+	if p.src.via != viaPublish {
 		doc.Service = p.acc.name
 	}
 	who, err := json.Marshal(doc)

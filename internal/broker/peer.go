@@ -162,11 +162,6 @@ func (s *PeerSubscription) backlog(to []byte) Backlog {
 	return s.pauser.SlowReader(s.acc.name, text(to))
 }
 
-// within reports whether the peer gets messages of that reach.
-func (s *PeerSubscription) within(r reach) bool {
-	return r == everywhere || r == thisCluster && s.gateway == nil
-}
-
 // Reaches reports whether a message on subj would go to the peer. With a nil peer it reports
 // whether the subject has any interest.
 func (p *Publisher) Reaches(peer Peer, subj []byte) bool {
@@ -182,19 +177,10 @@ func (p *Publisher) Reaches(peer Peer, subj []byte) bool {
 		slices.ContainsFunc(e.Queues, func(g subject.Group[destination]) bool { return slices.ContainsFunc(g.Members, at) })
 }
 
-// reach is how far a message may still travel. It only shrinks, so there are no loops.
-type reach uint8
-
-const (
-	everywhere  reach = iota // published on this node
-	thisCluster              // came through a gateway
-	thisNode                 // came over a route
-)
-
 // deliver notes that the peer gets the message. The copy leaves after routing, because more of
 // the peer's subscriptions may match.
 func (s *PeerSubscription) deliver(p *Publisher) bool {
-	if !s.within(p.reach) || !s.live() || p.picky && s.backlog(p.to) != nil {
+	if !p.src.via.reachesPeer(s) || !s.live() || p.picky && s.backlog(p.to) != nil {
 		return false
 	}
 	if !p.admit(s.paused()) {
@@ -232,8 +218,8 @@ func (p *Publisher) forward() {
 	m := p.forwarded
 	*m = Forwarded{
 		Account: p.acc.name, Subject: p.subj, To: p.shownTo(), Reply: p.reply, Header: p.hdr, Data: p.data,
-		Asked: p.request, Moves: p.moves,
-		Sole: len(p.reply) > 0 && !p.several && len(p.copies) == 1 && (p.sole || p.client != nil && p.client.noResp),
+		Asked: p.src.request, Moves: p.src.moves,
+		Sole: len(p.reply) > 0 && !p.several && len(p.copies) == 1 && (p.src.sole || p.client != nil && p.client.noResp),
 	}
 	m.Expendable = p.expendable()
 	noted := p.wantsNote()
@@ -252,23 +238,24 @@ func (p *Publisher) forward() {
 
 // Relay delivers a message that came over a route to this node's subscribers. It goes to another
 // node only for a queue group or claim that has moved there meanwhile. It leaves with the next Flush.
-func (p *Publisher) Relay(m *Forwarded) { p.relay(m, thisNode) }
+func (p *Publisher) Relay(m *Forwarded) { p.relay(m, viaRoute) }
 
 // RelayGateway delivers a message that came through a gateway to the subscribers of the whole
 // cluster. It leaves with the next Flush.
-func (p *Publisher) RelayGateway(m *Forwarded) { p.relay(m, thisCluster) }
+func (p *Publisher) RelayGateway(m *Forwarded) { p.relay(m, viaGateway) }
 
-func (p *Publisher) relay(m *Forwarded, within reach) {
-	to := m.Target()
-	e := p.cache.Lookup(to)
-	p.begin(m.Subject, m.Reply, m.Header, m.Data)
-	p.to, p.reach, p.sole, p.moves = to, within, m.Sole, m.Moves
+func (p *Publisher) relay(m *Forwarded, came via) {
+	src := source{via: came, sole: m.Sole, moves: m.Moves}
 	if m.Asked {
-		p.as, p.request = p.acc.elsewhere, true
+		src.sender, src.request = p.acc.elsewhere, true
 	}
 	if len(m.Note) > 0 {
-		defer p.openNote(m)()
+		defer p.openNote(&src, m)()
 	}
+	to := m.Target()
+	e := p.cache.Lookup(to)
+	p.begin(&src, m.Subject, m.Reply, m.Header, m.Data)
+	p.to = to
 	p.several = len(e.Plain)+len(m.Groups) > 1
 	taken := false
 	if m.Moves == 0 {
@@ -282,17 +269,16 @@ func (p *Publisher) relay(m *Forwarded, within reach) {
 			continue
 		}
 		ok := p.deliverMember(g) || p.deliverAgain(e, to, g.Name)
-		if !ok && within == thisNode && m.Moves < MaxMoves {
-			p.reach, p.moves = thisCluster, m.Moves+1
+		if !ok && came == viaRoute && m.Moves < MaxMoves {
+			p.src.via, p.src.moves = viaRouteMoved, m.Moves+1
 			ok = p.deliverMember(g) || p.deliverAgain(e, to, g.Name)
-			p.reach = thisNode
+			p.src.via = viaRoute
 		}
 		taken = taken || ok
 	}
 	p.end()
-	p.as, p.request, p.moves, p.reach, p.sole = nil, false, 0, everywhere, false
 	if !taken && m.Sole {
-		p.PublishBytes(m.Reply, nil, appendNoResponders(nil, m.Subject), nil)
+		p.route(&source{trace: src.trace}, p.cache.Lookup(m.Reply), m.Reply, m.Reply, nil, appendNoResponders(nil, m.Subject), nil)
 	}
 }
 

@@ -7,29 +7,19 @@ import "petiole/internal/subject"
 // owner. It is the fastest way to deliver many messages. A Publisher must not
 // be used by two goroutines at the same time.
 type Publisher struct {
-	acc     *Account
-	client  *client // whose read loop this belongs to; nil for internal ones
-	cache   *subject.Cache[destination]
-	root    *Publisher // outermost of those nested in handlers
-	child   *Publisher // for publishing from within a handler that this one calls
-	depth   int
-	several bool     // the message may get more than one copy
-	handled bool     // (root) a handler ran in this batch
-	order   []int    // a permutation, for offerAll
-	later   []func() // (root) what handlers have put off to the end of the batch
-	picky   bool     // clients with much to read already do not take the message
-	status  bool     // the message is the server's to the client, not the client's
-	reach   reach    // of the message
-	sole    bool     // see Forwarded
-	hops    uint8    // see Msg
-	moves   uint8    // see Forwarded
-	aloof   bool     // the message left its account unasked: nobody waits for who reads it slowly
-	// as is whom the messages are of that no connection publishes; nil: the server.
-	as *ClientInfo
-	// request says that the sender may ask for something by the message; see origin.go.
-	request bool
+	acc    *Account
+	client *client // whose read loop this belongs to; nil for internal ones
+	cache  *subject.Cache[destination]
+	root   *Publisher // outermost of those nested in handlers
+	child  *Publisher // for publishing from within a handler that this one calls
+	depth  int
+	// base is the source of the messages that the exported methods publish.
+	base source
 
-	pacing // of root only
+	handled bool     // (root only) a handler ran in this batch
+	later   []func() // (root only) work that handlers deferred to the end of the batch
+	order   []int    // a permutation, for offerAll
+	pacing           // of root only
 
 	// Destinations of the batch (of root only).
 	dirty   []*client
@@ -39,6 +29,9 @@ type Publisher struct {
 	own     int64 // pending for client itself, when it was last sent something in this batch
 
 	// The message being routed.
+	src                    source
+	several                bool // the message may have more than one receiver
+	picky                  bool // receivers with a long queue refuse the message
 	subj, reply, hdr, data []byte
 	to                     []byte     // whose subscribers get it, see Deliver; else as subj
 	head                   []byte     // "HMSG subject "; less the first octet it serves MSG
@@ -51,10 +44,6 @@ type Publisher struct {
 	msg                    Msg
 	scratch                []byte
 	mapped                 []byte // the subject that a mapping gives the client's message
-	came                   arrival
-	trace                  *Trace // what handlers are to note about the message at hand; nil: nothing
-	traced                 *Trace // who gets the message; nil: nobody wants to know
-	veiled                 bool   // the trace does not tell who gets it in this account
 }
 
 // Subjects are classified once per cache entry.
@@ -123,7 +112,7 @@ func (a *Account) NewPublisher() *Publisher { return newPublisher(a, nil) }
 // may publish anything: handlers serve its requests.
 func (a *Account) NewPublisherFor(c *ClientInfo) *Publisher {
 	p := newPublisher(a, nil)
-	p.as, p.request = c, true
+	p.base = source{sender: c, request: true}
 	return p
 }
 
@@ -136,7 +125,7 @@ func (p *Publisher) Publish(subj, reply string, hdr, data []byte) {
 // Flush.
 func (p *Publisher) PublishBytes(subj, reply, hdr, data []byte) {
 	e := p.cache.Lookup(subj) // empty if the subject is malformed, as the reply subjects of clients may be
-	p.route(e, subj, subj, reply, hdr, data)
+	p.route(&p.base, e, subj, subj, reply, hdr, data)
 }
 
 // Deliver sends to the subscribers of to a message that shows them another
@@ -145,7 +134,7 @@ func (p *Publisher) PublishBytes(subj, reply, hdr, data []byte) {
 // subj. The message leaves with the next Flush.
 func (p *Publisher) Deliver(to, subj string, reply, hdr, data []byte) {
 	e := p.cache.Lookup(bytesOf(to))
-	p.route(e, bytesOf(to), bytesOf(subj), reply, hdr, data)
+	p.route(&p.base, e, bytesOf(to), bytesOf(subj), reply, hdr, data)
 }
 
 // Flush sends what was published since the last Flush. It does not block on
@@ -154,14 +143,14 @@ func (p *Publisher) Flush() { p.flush(false) }
 
 // route delivers a message to what e says matches the subject to, and reports
 // whether anyone got it. Receivers see the subject subj.
-func (p *Publisher) route(e *subject.Entry[destination], to, subj, reply, hdr, data []byte) (delivered bool) {
+func (p *Publisher) route(src *source, e *subject.Entry[destination], to, subj, reply, hdr, data []byte) (delivered bool) {
 	if e.Note&noteReply != 0 {
-		return p.routeReply(to, subj, reply, hdr, data)
+		return p.routeReply(src, to, subj, reply, hdr, data)
 	}
 	if e.Empty() {
 		return false
 	}
-	p.begin(subj, reply, hdr, data)
+	p.begin(src, subj, reply, hdr, data)
 	p.to = to
 	p.several = len(e.Plain)+len(e.Queues) > 1
 	for _, d := range e.Plain {
@@ -185,7 +174,8 @@ func (p *Publisher) route(e *subject.Entry[destination], to, subj, reply, hdr, d
 }
 
 // begin sets the message that deliver delivers.
-func (p *Publisher) begin(subj, reply, hdr, data []byte) {
+func (p *Publisher) begin(src *source, subj, reply, hdr, data []byte) {
+	p.src = *src
 	p.subj, p.reply, p.hdr, p.data, p.to = subj, reply, hdr, data, subj
 	p.head = append(p.head[:0], "HMSG "...)
 	p.head = append(p.head, subj...)
@@ -206,6 +196,7 @@ func (p *Publisher) end() {
 		p.bare.release()
 		p.bare = nil
 	}
+	p.src = source{}
 	p.subj, p.reply, p.hdr, p.data, p.to = nil, nil, nil, nil, nil
 }
 
@@ -216,7 +207,7 @@ func (p *Publisher) nested() *Publisher {
 	if p.child == nil {
 		p.child = newPublisher(p.acc, nil)
 	}
-	p.child.root, p.child.depth, p.child.aloof = p.root, p.depth+1, p.aloof
+	p.child.root, p.child.depth, p.child.base.noBackpressure = p.root, p.depth+1, p.src.noBackpressure
 	return p.child
 }
 

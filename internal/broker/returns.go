@@ -66,7 +66,7 @@ func (p *Publisher) shownReply() []byte {
 // routeReturning routes a message of a client that has got requests from other clusters. It may be
 // an answer, or a request that the client passes on. Requests to the server keep their reply,
 // because a mapped one would stop them from crossing a gateway.
-func (c *client) routeReturning(ev *wire.Event) bool {
+func (c *client) routeReturning(src *source, ev *wire.Event) bool {
 	r, reply := &c.out.returns, ev.Reply
 	c.out.mu.Lock()
 	r.age()
@@ -76,7 +76,7 @@ func (c *client) routeReturning(ev *wire.Event) bool {
 	}
 	c.out.mu.Unlock()
 	if len(subj) != len(ev.Subject) {
-		return c.pub.routeReply(subj, subj, reply, ev.Header, ev.Data)
+		return c.pub.routeReply(src, subj, subj, reply, ev.Header, ev.Data)
 	}
-	return c.pub.route(c.pub.cache.Lookup(subj), subj, subj, reply, ev.Header, ev.Data)
+	return c.pub.route(src, c.pub.cache.Lookup(subj), subj, subj, reply, ev.Header, ev.Data)
 }

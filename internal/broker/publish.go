@@ -1,0 +1,165 @@
+package broker
+
+import (
+	"bytes"
+	"strconv"
+
+	"petiole/internal/subject"
+	"petiole/internal/wire"
+)
+
+// Every message of a client takes one path. checkPublish applies trace headers, mappings and
+// permissions, and returns a verdict. finishPublish carries the verdict out. Neither writes +OK or
+// -ERR. The caller reports the verdict between the two, because the NATS protocol acknowledges a
+// message before the client gets its own copy.
+
+// outcome is what happens to a client's message.
+type outcome uint8
+
+const (
+	deniedSubject   outcome = iota // the client may not publish to the subject
+	deniedReply                    // the client may not use the reply subject
+	deniedTraceDest                // the client may not publish to the destination of the trace
+	droppedByMapping
+	droppedTraceOnly // the message was only to be traced, and it cannot be traced
+	accepted
+)
+
+// verdict is the decision about a client's message. The zero value denies it.
+type verdict struct {
+	entry   *subject.Entry[destination] // the receivers; nil if the message was dropped before the lookup
+	trace   *Trace                      // nil unless the message is traced
+	outcome outcome
+	request bool // see origin.go
+}
+
+func (v verdict) denied() bool { return v.outcome <= deniedTraceDest }
+
+// violation returns nats-server's text for the denial of the message m.
+func (v verdict) violation(m *wire.Event) string {
+	switch v.outcome {
+	case deniedReply:
+		return "Permissions Violation for Publish with Reply of " + strconv.Quote(string(m.Reply))
+	case deniedTraceDest:
+		return "Permissions Violation for Publish to " + strconv.Quote(v.trace.dest)
+	default:
+		return "Permissions Violation for Publish to " + strconv.Quote(string(m.Subject))
+	}
+}
+
+// checkPublish decides what happens to the client's message m. A mapping replaces m.Subject.
+func (c *client) checkPublish(m *wire.Event) (v verdict) {
+	if m.HasHdr && c.wantsTrace(m.Header) {
+		if v.trace, v.outcome = c.newTrace(m, len(m.Header)+len(m.Data)); v.outcome != accepted {
+			return v
+		}
+	}
+	if c.maps != nil && !c.applyMappings(m, v.trace) {
+		v.outcome = droppedByMapping
+		return v
+	}
+	v.entry = c.pub.cache.Lookup(m.Subject)
+	permitted := v.entry.Note&notePermitted != 0
+	switch {
+	case !permitted && !c.mayRespond(m.Subject):
+		v.outcome = deniedSubject
+	case len(m.Reply) > 0 && !c.mayAwait(m.Reply):
+		v.outcome = deniedReply
+	default:
+		v.outcome, v.request = accepted, permitted || c.srv.serverReply(m.Subject)
+	}
+	return v
+}
+
+// finishPublish routes m if v accepts it. Then it sends the "no responders" status and the trace
+// document, if they are due.
+func (c *client) finishPublish(m *wire.Event, v verdict) {
+	switch v.outcome {
+	case accepted:
+		src, delivered := source{request: v.request, trace: v.trace}, false
+		switch {
+		case v.entry.Note&noteValid == 0:
+		case v.trace != nil:
+			delivered = c.pub.routeTraced(&src, v.entry, m.Subject, m.Subject, m.Reply, m.Header, m.Data)
+		case c.out.returns.some.Load():
+			delivered = c.routeReturning(&src, m)
+		default:
+			delivered = c.pub.route(&src, v.entry, m.Subject, m.Subject, m.Reply, m.Header, m.Data)
+		}
+		if !delivered && c.noResp && len(m.Reply) > 0 {
+			c.noResponders(m.Subject, m.Reply)
+		}
+	case droppedByMapping:
+		if c.noResp && len(m.Reply) > 0 {
+			c.noResponders(nil, m.Reply)
+		}
+	case deniedSubject, deniedReply:
+		if v.trace != nil {
+			v.trace.refuse(v.violation(m))
+		}
+	case deniedTraceDest, droppedTraceOnly:
+		return
+	}
+	if v.trace != nil {
+		c.srv.sendTrace(v.trace)
+	}
+}
+
+// applyMappings replaces the subject of m if a mapping matches it, and records that in t, which may
+// be nil. It reports false if the mapping drops the message. Mappings see a reply from another
+// cluster without its [ReplyPrefix].
+func (c *client) applyMappings(m *wire.Event, t *Trace) (keep bool) {
+	if !subject.ValidPublished(m.Subject) {
+		return true // it matches no subscription either
+	}
+	p, subj := c.pub, m.Subject
+	r, crossed := c.srv.parseReply(subj)
+	if crossed {
+		subj = r.subject
+	}
+	to, ok := c.maps.Apply(p.mapped[:0], text(subj))
+	p.mapped = to
+	if !ok || crossed && bytes.Equal(to, subj) {
+		return true
+	}
+	if t != nil {
+		t.add(&traceMapping{event("sm"), string(to)})
+	}
+	if len(to) == 0 {
+		return false
+	}
+	m.Subject = to
+	return true
+}
+
+// serversOnly reports whether clients may never publish to subj: servers talk to each
+// other there.
+func serversOnly(subj []byte) bool {
+	return len(subj) > 0 && (subj[0] == '$' || subj[0] == '_') && (gatewayReply(subj) || bytes.HasPrefix(subj, []byte("$NRG.")))
+}
+
+// gatewayReply reports whether subj is one that gateways route answers by.
+func gatewayReply(subj []byte) bool {
+	return CrossedGateway(subj) || bytes.HasPrefix(subj, []byte("$GR."))
+}
+
+// noResponders tells the client that nobody got its request, if it subscribes to
+// the reply itself; members of queue groups are not told, as with nats-server. The
+// subscription that names the reply most precisely hears it: it was made for it.
+func (c *client) noResponders(subj, reply []byte) {
+	var sub *clientSub
+	e := c.pub.cache.Lookup(reply)
+	for _, d := range e.Plain {
+		if s, ok := d.(*clientSub); ok && s.c == c && (sub == nil || s.precision > sub.precision) {
+			sub = s
+		}
+	}
+	if sub == nil || e.Note&noteValid == 0 {
+		return
+	}
+	hdr := appendNoResponders(c.pub.scratch[:0], subj)
+	c.pub.scratch = hdr
+	c.pub.begin(&source{status: true}, reply, nil, hdr, nil)
+	sub.deliver(c.pub)
+	c.pub.end()
+}

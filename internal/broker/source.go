@@ -1,0 +1,50 @@
+package broker
+
+// source says where a message came from, and so what it may do. Every function that starts to route
+// a message takes its source as an argument. The publisher keeps it from begin to end, so nothing
+// carries over to the next message. The zero value is a message that this server created.
+type source struct {
+	// sender is the client that sent the message, unless the publisher is that client's own. It is
+	// nil for the server.
+	sender *ClientInfo
+	trace  *Trace // nil unless the message is traced
+
+	via     via
+	request bool  // handlers may act on the message; see origin.go
+	status  bool  // the message is the server's status reply to the publisher's own client
+	sole    bool  // see Forwarded.Sole
+	hops    uint8 // see Msg.Hops
+	moves   uint8 // see Forwarded.Moves
+	// noBackpressure is set when a stream import or a response brought the message into this account.
+	// Its publisher then does not wait for slow subscribers here.
+	noBackpressure bool
+	hideInTrace    bool // the trace must not list the receivers in this account
+}
+
+// via is the way by which a message entered its current account on this node. It limits where the
+// message may go next, which prevents loops.
+type via uint8
+
+const (
+	viaPublish       via = iota // a client, a handler or the server published it here
+	viaStreamImport             // from an account that exports a stream
+	viaServiceImport            // from an account that imports a service
+	viaResponse                 // from an account that exports a service
+	viaGateway                  // from another cluster
+	viaRoute                    // from another node of this cluster
+	viaRouteMoved               // as viaRoute, but the queue group that it is for has left this node
+)
+
+// fromPeer reports whether another server sent the message.
+func (v via) fromPeer() bool { return v >= viaGateway }
+
+// reachesPeer reports whether the message may be forwarded to the peer of s.
+func (v via) reachesPeer(s *PeerSubscription) bool {
+	return !v.fromPeer() || v != viaRoute && s.gateway == nil
+}
+
+// passes reports whether the message may cross the import x. Only the node where a message was
+// published applies imports. Only service imports can be chained.
+func (v via) passes(x *passage) bool {
+	return !x.closed.Load() && (v == viaPublish || x.Service && (v == viaServiceImport || v == viaResponse))
+}
