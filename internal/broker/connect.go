@@ -55,7 +55,7 @@ type subjectLists struct {
 // begin with it.
 // rest is what it has sent.
 func (c *client) due(rest []byte) bool {
-	if a := c.srv.set.Load().auth; a.noAuth != nil || !a.on() { // the latter since a moment ago
+	if a := c.listener(c.srv.set.Load()).auth; a.noAuth != nil || !a.on() { // the latter since a moment ago
 		if !c.authenticate(&connectArg{}, rest) {
 			return true
 		}
@@ -128,7 +128,7 @@ func (c *client) authenticate(arg *connectArg, rest []byte) bool {
 		set, revision := c.srv.set.Load(), c.srv.revisions.Load()
 		id, before, began := c.identity(arg), c.acc.name, time.Now()
 		adm, err := c.await(set, id, rest)
-		if err != nil && set.Admit != nil && time.Since(began) >= set.AuthTimeout && !c.closing.Load() {
+		if err != nil && set.Admit != nil && time.Since(began) >= c.listener(set).authTimeout && !c.closing.Load() {
 			// Whoever decides has waited for as long as the client may take.
 			c.srv.authErrors.Add(1)
 			c.fail(wire.ErrAuthTimeout)

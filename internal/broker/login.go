@@ -33,7 +33,7 @@ type Login struct {
 
 	srv *Server
 	c   *client // nil: it is no client
-	set *settings
+	ln  *listener
 	id  *identity
 }
 
@@ -41,7 +41,7 @@ type Login struct {
 func (l *Login) Server() *Server { return l.srv }
 
 // Timeout returns how long a login may take.
-func (l *Login) Timeout() time.Duration { return l.set.AuthTimeout }
+func (l *Login) Timeout() time.Duration { return l.ln.authTimeout }
 
 // Signed reports whether the client has signed the nonce with the nkey of that public key.
 func (l *Login) Signed(key string) bool { return signedBy(key, l.Signature, l.Nonce) }
@@ -49,7 +49,7 @@ func (l *Login) Signed(key string) bool { return signedBy(key, l.Signature, l.No
 // Listed returns what [Options.Users], AuthToken and NoAuthUser say about the client. Where
 // they say who it claims to be, and it has not proven that, there is an admission beside the
 // error.
-func (l *Login) Listed() (*Admission, error) { return l.set.auth.listed(l.id) }
+func (l *Login) Listed() (*Admission, error) { return l.ln.auth.listed(l.id) }
 
 // TLS returns the state of the connection's TLS; nil if it has none.
 func (l *Login) TLS() *tls.ConnectionState {
@@ -103,14 +103,14 @@ var (
 // so that no lock of the broker may be held.
 func (c *client) decide(set *settings, id *identity, before *Admission) (*Admission, error) {
 	if set.Admit == nil {
-		return set.auth.listed(id)
+		return c.listener(set).auth.listed(id)
 	}
 	info := c.info.Load()
 	arg := id.arg
 	l := &Login{
 		User: arg.User, Password: arg.Pass, Token: arg.Token, NKey: arg.NKey, JWT: arg.JWT, Signature: arg.Sig, Nonce: id.nonce,
 		Name: arg.Name, Lang: arg.Lang, Version: arg.Version, Protocol: arg.Protocol,
-		Cert: id.cert, ConnType: id.kind, ID: info.ID, IP: info.IP, Port: info.Port, Admitted: before, srv: c.srv, c: c, set: set, id: id,
+		Cert: id.cert, ConnType: id.kind, ID: info.ID, IP: info.IP, Port: info.Port, Admitted: before, srv: c.srv, c: c, ln: c.listener(set), id: id,
 	}
 	adm, err := set.Admit(c.context(), l)
 	if err == nil && adm == nil {

@@ -32,15 +32,15 @@ const recordHandshake = 0x16
 // (full) is not brought up: its handshake would cost more than refusing it. It
 // gets INFO in clear, or nothing where TLS comes first, as with nats-server.
 func (c *client) open(set *settings, full bool) (pre []byte, err error) {
-	to := set.TLSOptions
-	offered := set.TLS != nil && c.kind == ConnStandard
+	ln := c.listener(set)
+	to, offered := ln.tlsOptions, ln.tls != nil
 	if full && offered && to.First {
 		c.raw = newDirectWriter(c.conn)
 		return nil, nil
 	}
 	first := offered && to.First
 	start := offered && !to.Optional && !full // whether TLS is to be started
-	proxy := set.ProxyProtocol && c.kind == ConnStandard && !full
+	proxy := ln.proxyProtocol && !full
 	switch {
 	case first && to.Fallback > 0:
 		if pre, err = c.peek(to.Fallback); err != nil {
@@ -91,7 +91,7 @@ func (c *client) open(set *settings, full bool) (pre []byte, err error) {
 		c.fail(wire.ErrThrottled)
 		return nil, nil
 	}
-	if err := c.handshake(set, pre); err != nil {
+	if err := c.handshake(ln, pre); err != nil {
 		return nil, err
 	}
 	if first {
@@ -126,13 +126,13 @@ func (c *client) peek(d time.Duration) ([]byte, error) {
 
 // handshake turns the connection, on which pre has arrived, into a TLS
 // connection.
-func (c *client) handshake(set *settings, pre []byte) error {
+func (c *client) handshake(ln *listener, pre []byte) error {
 	sock := c.sock
 	if len(pre) > 0 {
 		sock = &peeked{Conn: sock, pre: pre}
 	}
-	tc := tls.Server(sock, set.TLS)
-	ctx, cancel := context.WithTimeout(context.Background(), set.TLSOptions.Timeout)
+	tc := tls.Server(sock, ln.tls)
+	ctx, cancel := context.WithTimeout(context.Background(), ln.tlsOptions.Timeout)
 	defer cancel()
 	if err := tc.HandshakeContext(ctx); err != nil {
 		return fmt.Errorf("%w: %w", errHandshake, err)
@@ -155,7 +155,7 @@ func (c *client) handshake(set *settings, pre []byte) error {
 // checkPin compares the certificate of a finished handshake with the current pins. A concurrent
 // reload either sees that handshake, or has stored its pins before.
 func (c *client) checkPin() error {
-	pins := c.srv.set.Load().TLSOptions.Pinned
+	pins := c.listener(c.srv.set.Load()).tlsOptions.Pinned
 	if len(pins) == 0 || c.tlsState.Load() == nil {
 		return nil
 	}

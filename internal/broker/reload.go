@@ -110,7 +110,7 @@ func (c *client) reauthenticate(set *settings) {
 	c.authMu.Lock() // it may be about to become another user
 	arg := c.cred.Load()
 	if arg == nil && (c.awaiting.Load() || !c.ready.Load()) {
-		c.awaiting.Store(set.auth.on()) // still to come
+		c.awaiting.Store(c.listener(set).auth.on()) // still to come
 		c.authMu.Unlock()
 		return
 	}
@@ -136,7 +136,7 @@ func (c *client) reauthenticate(set *settings) {
 		c.finish(errMoved, "")
 		return
 	case err == nil:
-	case set.Admit == nil && !set.auth.has(info.User):
+	case set.Admit == nil && !c.listener(set).auth.has(info.User):
 		c.finish(errUserGone, "")
 		return
 	default:

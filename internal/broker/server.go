@@ -207,8 +207,9 @@ func (s *Server) accept(conn net.Conn, kind string) bool {
 	// Under the lock, as a reload replaces them: it looks at the clients that
 	// the settings before it have admitted.
 	set := s.set.Load()
-	c.awaiting.Store(set.auth.on())
-	if set.auth.signs() {
+	logins := c.listener(set).auth
+	c.awaiting.Store(logins.on())
+	if logins.signs() {
 		var b [11]byte
 		_, _ = rand.Read(b[:]) // never fails
 		c.nonce = base64.RawURLEncoding.EncodeToString(b[:])
@@ -249,7 +250,7 @@ func (s *Server) serve(c *client, set *settings, full bool) {
 		c.mu.Lock()
 		c.pinger = time.AfterFunc(s.set.Load().PingInterval, c.pingTick)
 		if c.awaiting.Load() {
-			c.authDue = time.AfterFunc(set.AuthTimeout, func() {
+			c.authDue = time.AfterFunc(c.listener(set).authTimeout, func() {
 				if c.awaiting.Load() {
 					s.authErrors.Add(1)
 					c.fail(wire.ErrAuthTimeout)
@@ -357,7 +358,7 @@ const (
 // infoLine returns the INFO for a client. It says that TLS is required if first,
 // for which TLS has to be configured, or if the client has no choice.
 func (s *Server) infoLine(c *client, set *settings, first bool, why occasion) []byte {
-	ci := c.info.Load()
+	ci, ln := c.info.Load(), c.listener(set)
 	port := set.Port
 	if a, ok := s.Addr().(*net.TCPAddr); ok {
 		port = a.Port
@@ -368,9 +369,9 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why occasion) []
 		// certificate fails for the address it was given would go on to that one.
 		host, port = set.advertHost, set.advertPort
 	}
-	account, nonce, auth := "", c.nonce, set.auth.required()
+	account, nonce, auth := "", c.nonce, ln.auth.required()
 	if why != arrives { // as nats-server, which says then what its configuration says
-		nonce, auth = "", set.auth.on()
+		nonce, auth = "", ln.auth.on()
 	}
 	switch why {
 	case lameDuck: // not to come back
@@ -386,15 +387,15 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why occasion) []
 		payload = least(payload, ci.Admission.MaxPayload)
 	}
 	ip := ci.IP
-	if set.ProxyProtocol && !c.ready.Load() && !first {
+	if ln.proxyProtocol && !c.ready.Load() && !first {
 		ip = "" // the proxy's, as nothing has been read yet
 	}
-	offered := set.TLS != nil && c.kind == ConnStandard
+	offered := ln.tls != nil
 	doc, _ := json.Marshal(info{ // can not fail: plain fields
 		ID: s.id(), Name: s.Name(), Version: set.Version, Proto: 1, GitCommit: set.GitCommit,
 		Go: runtime.Version(), Host: host, Port: port, Headers: !set.NoHeaders, Auth: auth,
-		TLS: offered && (first || !set.TLSOptions.Optional), TLSOptional: offered && set.TLSOptions.Optional,
-		TLSVerify:  offered && set.TLS.ClientAuth >= tls.RequireAnyClientCert,
+		TLS: offered && (first || !ln.tlsOptions.Optional), TLSOptional: offered && ln.tlsOptions.Optional,
+		TLSVerify:  offered && ln.tls.ClientAuth >= tls.RequireAnyClientCert,
 		MaxPayload: max(payload, 0), JetStream: set.JetStream, ClientID: ci.ID, ClientIP: ip,
 		Nonce: nonce, Cluster: set.Cluster, Domain: set.Domain, ConnectURLs: urls, APILevel: set.APILevel, LameDuck: why == lameDuck, Connected: why == connects, Account: account,
 		System: account != "" && account == set.SystemAccount,

@@ -13,9 +13,10 @@ import (
 // ready for use. It does not change; a reload replaces it.
 type settings struct {
 	Options
-	auth     *auth
-	made     time.Time
-	accounts map[string]*accountSettings // by name
+	auth      *auth                // the top-level logins
+	listeners map[string]*listener // by connection type
+	made      time.Time
+	accounts  map[string]*accountSettings // by name
 
 	advertHost string // Advertise, taken apart
 	advertPort int
@@ -66,6 +67,7 @@ func newSettings(opts Options) (*settings, error) {
 	if set.auth, err = newAuth(o); err != nil {
 		return nil, err
 	}
+	set.listeners = newListeners(o, set.auth)
 	if set.accounts, err = newAccounts(o); err != nil {
 		return nil, err
 	}

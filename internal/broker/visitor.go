@@ -55,7 +55,7 @@ func (l *Login) visit(s *Server, set *settings) {
 	if l.id != nil {
 		before = l.id.proved
 	}
-	l.srv, l.set = s, set
+	l.srv, l.ln = s, set.listeners[ConnStandard]
 	l.id = &identity{
 		arg:   &connectArg{User: l.User, Pass: l.Password, Token: l.Token, NKey: l.NKey, JWT: l.JWT, Sig: l.Signature, Name: l.Name},
 		nonce: l.Nonce, cert: l.Cert, kind: l.ConnType, proved: before,

@@ -1,0 +1,28 @@
+package broker
+
+import (
+	"crypto/tls"
+	"time"
+)
+
+// listener holds the TLS and login options of one way to connect. It is part of settings, so it never
+// changes, and a reload replaces it.
+type listener struct {
+	tls           *tls.Config // nil if the listener does not offer TLS
+	tlsOptions    TLSOptions
+	proxyProtocol bool // see Options.ProxyProtocol
+	auth          *auth
+	authTimeout   time.Duration
+}
+
+// newListeners returns the listeners by connection type. In-process clients log in like TCP clients,
+// but have neither TLS nor a proxy.
+func newListeners(o *Options, a *auth) map[string]*listener {
+	return map[string]*listener{
+		ConnStandard:  {tls: o.TLS, tlsOptions: o.TLSOptions, proxyProtocol: o.ProxyProtocol, auth: a, authTimeout: o.AuthTimeout},
+		ConnInProcess: {auth: a, authTimeout: o.AuthTimeout},
+	}
+}
+
+// listener returns the options that set has for the listener that accepted the client.
+func (c *client) listener(set *settings) *listener { return set.listeners[c.kind] }
