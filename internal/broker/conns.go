@@ -46,25 +46,32 @@ func (a *Account) connsChanged() {
 	}
 }
 
-// SurplusConns returns by how many clients the account exceeds its limit, given the number of
-// places that are taken elsewhere.
+// connAllowance returns how many clients the account may have on this server while other servers
+// have elsewhere clients. limited is false if the account has no limit.
+func (a *Account) connAllowance(elsewhere int) (n int, limited bool) {
+	most := a.set.Load().MaxConn
+	return max(most-elsewhere, 0), most != 0
+}
+
+// SurplusConns returns by how many clients the account exceeds its limit, given the number of its
+// clients on other servers.
 func (a *Account) SurplusConns(elsewhere int) int {
-	if most := a.set.Load().MaxConn; most != 0 {
-		return a.conns() - max(most-elsewhere, 0)
+	if allowed, limited := a.connAllowance(elsewhere); limited {
+		return a.conns() - allowed
 	}
 	return 0
 }
 
-// ExpelSurplus disconnects the newest clients beyond the account's limit, given the number of
-// places that are taken elsewhere.
+// ExpelSurplus disconnects the newest clients beyond the account's limit, given the number of its
+// clients on other servers.
 func (a *Account) ExpelSurplus(elsewhere int) {
-	most := a.set.Load().MaxConn
-	if most == 0 {
+	allowed, limited := a.connAllowance(elsewhere)
+	if !limited {
 		return
 	}
 	clients := slices.DeleteFunc(a.clients(), func(c *client) bool { return c.closing.Load() })
 	slices.SortFunc(clients, func(x, y *client) int { return x.start.Compare(y.start) })
-	for _, c := range clients[min(max(most-elsewhere, 0), len(clients)):] {
+	for _, c := range clients[min(allowed, len(clients)):] {
 		c.expel(wire.ErrMaxAccountConn)
 	}
 }
