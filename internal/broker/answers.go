@@ -253,5 +253,5 @@ func (x *answers) deliver(p *Publisher) bool {
 	if len(reply) > 0 && !bytes.HasPrefix(reply, ackPrefix) { // the answer is a request itself
 		_, reply = to.acc.expect(answer{acc: p.acc, reply: string(p.reply), threshold: to.threshold, by: to.by}, nil)
 	}
-	return q.pass(&src, []byte(to.reply), p.shown(), reply, p.hdr, p.data)
+	return q.pass(src, []byte(to.reply), p.shown(), reply, p.hdr, p.data)
 }

@@ -18,20 +18,15 @@ func (s *clientSub) deliver(p *Publisher) bool {
 	shared := &p.bare
 	if len(hdr) > 0 && c.headers.Load() {
 		if len(p.hTail) == 0 {
-			p.hTail = p.replyPart(p.hTail)
-			p.hTail = strconv.AppendInt(p.hTail, int64(len(hdr)), 10)
-			p.hTail = append(p.hTail, ' ')
-			p.hTail = strconv.AppendInt(p.hTail, int64(len(hdr)+len(p.data)), 10)
-			p.hTail = append(p.hTail, lineEnd...)
+			b := append(strconv.AppendInt(p.replyPart(p.hTail), int64(len(hdr)), 10), ' ')
+			p.hTail = append(strconv.AppendInt(b, int64(len(hdr)+len(p.data)), 10), "\r\n"...)
 		}
 		head, tail, shared = p.head, p.hTail, &p.blob
 	} else {
 		hdr = nil
 		if len(p.tail) == 0 {
-			p.tail = p.replyPart(p.tail)
-			p.tail = strconv.AppendInt(p.tail, int64(len(p.data)), 10)
-			p.tail = append(p.tail, lineEnd...)
-			tail = p.tail
+			tail = append(strconv.AppendInt(p.replyPart(tail), int64(len(p.data)), 10), "\r\n"...)
+			p.tail = tail
 		}
 	}
 	size := len(hdr) + len(p.data)
@@ -112,11 +107,12 @@ func (s *clientSub) deliver(p *Publisher) bool {
 
 func (p *Publisher) replyPart(b []byte) []byte {
 	if len(p.reply) > 0 {
-		b = append(b, p.shownReply()...)
-		b = append(b, ' ')
+		return p.appendReply(b) // a separate function, so that this one is inlined
 	}
 	return b
 }
+
+func (p *Publisher) appendReply(b []byte) []byte { return append(append(b, p.shownReply()...), ' ') }
 
 // touch notes that c has to be flushed at the end of the batch. c.out.mu is held.
 func (p *Publisher) touch(c *client) {

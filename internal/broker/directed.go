@@ -28,7 +28,8 @@ func (m *Msg) Clone() *Msg {
 // decline, the client gets "no responders". Answers leave with the next Flush.
 func (p *Publisher) Direct(m *Msg) {
 	e := p.cache.Lookup(m.Subject)
-	p.begin(&source{sender: m.Client, request: m.Client != nil, hops: m.Hops}, m.Subject, m.Reply, m.Header, m.Data)
+	src := source{sender: m.Client, request: m.Client != nil, hops: m.Hops}
+	p.begin(&message{src, m.Subject, m.Subject, m.Reply, m.Header, m.Data})
 	local := slices.ContainsFunc(e.Plain, func(d destination) bool {
 		s, ok := d.(*Subscription)
 		return ok && s.local

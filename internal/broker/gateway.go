@@ -85,25 +85,26 @@ func (s *Server) parseReply(subj []byte) (r mappedReply, ok bool) {
 func (s *Server) gatewayOf(r mappedReply) Gateway { return (*s.gateways.Load())(r.cluster) }
 
 // routeReply is route for a mapped reply subject.
-func (p *Publisher) routeReply(src *source, to, subj, reply, hdr, data []byte) bool {
-	r, _ := p.acc.srv.parseReply(to)
-	if bytes.Equal(to, subj) {
-		subj = r.subject
+func (p *Publisher) routeReply(m message) bool {
+	r, _ := p.acc.srv.parseReply(m.to)
+	if bytes.Equal(m.to, m.subj) {
+		m.subj = r.subject
 	}
+	m.to = r.subject
 	g := p.acc.srv.gatewayOf(r)
-	if g != nil && (src.trace == nil || !src.trace.Only) {
+	if g != nil && (m.src.trace == nil || !m.src.trace.Only) {
 		p.copyFor(g).node = r.node
 	}
 	switch e := p.cache.Lookup(r.subject); {
 	case e.Empty():
-		p.begin(src, subj, reply, hdr, data)
-		p.to, p.several = r.subject, false
+		p.begin(&m)
+		p.several = false
 		p.end()
 		return g != nil
-	case src.trace != nil:
-		return p.routeTraced(src, e, r.subject, subj, reply, hdr, data) || g != nil
+	case m.src.trace != nil:
+		return p.routeTraced(e, &m) || g != nil
 	default:
-		return p.route(src, e, r.subject, subj, reply, hdr, data) || g != nil
+		return p.route(e, &m) || g != nil
 	}
 }
 

@@ -278,12 +278,11 @@ func (s *Server) sendTrace(t *Trace) {
 }
 
 // routeTraced is route for a message that is traced.
-func (p *Publisher) routeTraced(src *source, e *subject.Entry[destination], to, subj, reply, hdr, data []byte) (delivered bool) {
+func (p *Publisher) routeTraced(e *subject.Entry[destination], m *message) (delivered bool) {
 	if e.Note&noteReply != 0 {
-		return p.routeReply(src, to, subj, reply, hdr, data)
+		return p.routeReply(*m)
 	}
-	p.begin(src, subj, reply, hdr, data)
-	p.to = to
+	p.begin(m)
 	p.several = len(e.Plain)+len(e.Queues) > 1
 	for _, d := range e.Plain {
 		if p.deliverTraced(d, true) {
@@ -291,7 +290,7 @@ func (p *Publisher) routeTraced(src *source, e *subject.Entry[destination], to, 
 		}
 	}
 	for i := range e.Queues {
-		if p.deliverGroup(e, to, &e.Queues[i]) {
+		if p.deliverGroup(e, m.to, &e.Queues[i]) {
 			delivered = true
 		}
 	}

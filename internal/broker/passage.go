@@ -63,7 +63,7 @@ func (x *passage) deliver(p *Publisher) bool {
 	q.mapped = x.route.AppendTo(q.mapped[:0], text(p.to))
 	if !x.Service {
 		src := source{via: viaStreamImport, noBackpressure: true, trace: p.src.trace, hideInTrace: !x.traces}
-		return q.pass(&src, q.mapped, p.shown(), p.reply, p.hdr, p.data)
+		return q.pass(src, q.mapped, p.shown(), p.reply, p.hdr, p.data)
 	}
 	if maps := x.into.set.Load().maps; maps != nil {
 		if to, ok := maps.Apply(q.scratch[:0], text(q.mapped)); ok {
@@ -87,11 +87,11 @@ func (x *passage) deliver(p *Publisher) bool {
 	hdr := x.introduce(p, src.sender)
 	if len(p.reply) == 0 || bytes.HasPrefix(p.reply, ackPrefix) {
 		m.end(&latencyMetric{Status: 400, Error: "Bad Request"})
-		return q.pass(&src, q.mapped, p.shown(), p.reply, hdr, p.data)
+		return q.pass(src, q.mapped, p.shown(), p.reply, hdr, p.data)
 	}
 	to := answer{acc: p.acc, reply: string(p.reply), many: x.answers != accounts.Single, threshold: x.threshold, by: x, meter: m}
 	key, reply := x.into.expect(to, p.pullInbox(q.mapped))
-	delivered := q.pass(&src, q.mapped, p.shown(), reply, hdr, p.data)
+	delivered := q.pass(src, q.mapped, p.shown(), reply, hdr, p.data)
 	if !delivered || only {
 		x.into.forget(key)
 	}
@@ -150,7 +150,7 @@ func (p *Publisher) shown() []byte {
 
 // pass publishes a message that came from another account; shown may be nil. Who wants it
 // traced there has no say here, also if somebody sends it on: the import decides.
-func (p *Publisher) pass(src *source, subj, shown, reply, hdr, data []byte) bool {
+func (p *Publisher) pass(src source, subj, shown, reply, hdr, data []byte) bool {
 	if wantsTrace(hdr) {
 		hdr = WithoutTrace(hdr)
 	}
@@ -161,10 +161,11 @@ func (p *Publisher) pass(src *source, subj, shown, reply, hdr, data []byte) bool
 	if e.Note&noteValid == 0 {
 		return false
 	}
+	m := message{src, subj, shown, reply, hdr, data}
 	if src.trace != nil {
-		return p.routeTraced(src, e, subj, shown, reply, hdr, data)
+		return p.routeTraced(e, &m)
 	}
-	return p.route(src, e, subj, shown, reply, hdr, data)
+	return p.route(e, &m)
 }
 
 // inside returns a publisher for what p brings into another account, until it is given

@@ -254,8 +254,7 @@ func (p *Publisher) relay(m *Forwarded, came via) {
 	}
 	to := m.Target()
 	e := p.cache.Lookup(to)
-	p.begin(&src, m.Subject, m.Reply, m.Header, m.Data)
-	p.to = to
+	p.begin(&message{src, to, m.Subject, m.Reply, m.Header, m.Data})
 	p.several = len(e.Plain)+len(m.Groups) > 1
 	taken := false
 	if m.Moves == 0 {
@@ -278,7 +277,8 @@ func (p *Publisher) relay(m *Forwarded, came via) {
 	}
 	p.end()
 	if !taken && m.Sole {
-		p.route(&source{trace: src.trace}, p.cache.Lookup(m.Reply), m.Reply, m.Reply, nil, appendNoResponders(nil, m.Subject), nil)
+		status := message{src: source{trace: src.trace}, to: m.Reply, subj: m.Reply, hdr: appendNoResponders(nil, m.Subject)}
+		p.route(p.cache.Lookup(m.Reply), &status)
 	}
 }
 

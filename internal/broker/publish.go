@@ -76,15 +76,18 @@ func (c *client) checkPublish(m *wire.Event) (v verdict) {
 func (c *client) finishPublish(m *wire.Event, v verdict) {
 	switch v.outcome {
 	case accepted:
-		src, delivered := source{request: v.request, trace: v.trace}, false
-		switch {
-		case v.entry.Note&noteValid == 0:
-		case v.trace != nil:
-			delivered = c.pub.routeTraced(&src, v.entry, m.Subject, m.Subject, m.Reply, m.Header, m.Data)
-		case c.out.returns.some.Load():
-			delivered = c.routeReturning(&src, m)
-		default:
-			delivered = c.pub.route(&src, v.entry, m.Subject, m.Subject, m.Reply, m.Header, m.Data)
+		e, returning, delivered := v.entry, c.out.returns.some.Load(), false
+		// A mapped reply can reach another cluster even if the index has no receiver for it.
+		if e.Note&noteValid != 0 && (!e.Empty() || e.Note&noteReply != 0 || returning) {
+			msg := &message{source{request: v.request, trace: v.trace}, m.Subject, m.Subject, m.Reply, m.Header, m.Data}
+			switch {
+			case v.trace != nil:
+				delivered = c.pub.routeTraced(e, msg)
+			case returning:
+				delivered = c.routeReturning(*msg)
+			default:
+				delivered = c.pub.route(e, msg)
+			}
 		}
 		if !delivered && c.noResp && len(m.Reply) > 0 {
 			c.noResponders(m.Subject, m.Reply)
@@ -159,7 +162,7 @@ func (c *client) noResponders(subj, reply []byte) {
 	}
 	hdr := appendNoResponders(c.pub.scratch[:0], subj)
 	c.pub.scratch = hdr
-	c.pub.begin(&source{status: true}, reply, nil, hdr, nil)
+	c.pub.begin(&message{src: source{status: true}, to: reply, subj: reply, hdr: hdr})
 	sub.deliver(c.pub)
 	c.pub.end()
 }

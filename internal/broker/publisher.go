@@ -29,21 +29,19 @@ type Publisher struct {
 	own     int64 // pending for client itself, when it was last sent something in this batch
 
 	// The message being routed.
-	src                    source
-	several                bool // the message may have more than one receiver
-	picky                  bool // receivers with a long queue refuse the message
-	subj, reply, hdr, data []byte
-	to                     []byte     // whose subscribers get it, see Deliver; else as subj
-	head                   []byte     // "HMSG subject "; less the first octet it serves MSG
-	tail                   []byte     // "[reply ]size\r\n" for MSG; made when needed
-	hTail                  []byte     // "[reply ]header total\r\n" for HMSG; made when needed
-	blob                   *slab      // header, data and line end, shared by the receivers
-	bare                   *slab      // data and line end likewise, for receivers without headers
-	copies                 []peerCopy // for those who have subscriptions that match
-	forwarded              *Forwarded // reused by forward
-	msg                    Msg
-	scratch                []byte
-	mapped                 []byte // the subject that a mapping gives the client's message
+	message
+	several   bool       // the message may have more than one receiver
+	picky     bool       // receivers with a long queue refuse the message
+	head      []byte     // "HMSG subject "; less the first octet it serves MSG
+	tail      []byte     // "[reply ]size\r\n" for MSG; made when needed
+	hTail     []byte     // "[reply ]header total\r\n" for HMSG; made when needed
+	blob      *slab      // header, data and line end, shared by the receivers
+	bare      *slab      // data and line end likewise, for receivers without headers
+	copies    []peerCopy // for those who have subscriptions that match
+	forwarded *Forwarded // reused by forward
+	msg       Msg
+	scratch   []byte
+	mapped    []byte // the subject that a mapping gives the client's message
 }
 
 // Subjects are classified once per cache entry.
@@ -125,7 +123,7 @@ func (p *Publisher) Publish(subj, reply string, hdr, data []byte) {
 // Flush.
 func (p *Publisher) PublishBytes(subj, reply, hdr, data []byte) {
 	e := p.cache.Lookup(subj) // empty if the subject is malformed, as the reply subjects of clients may be
-	p.route(&p.base, e, subj, subj, reply, hdr, data)
+	p.route(e, &message{p.base, subj, subj, reply, hdr, data})
 }
 
 // Deliver sends to the subscribers of to a message that shows them another
@@ -134,7 +132,7 @@ func (p *Publisher) PublishBytes(subj, reply, hdr, data []byte) {
 // subj. The message leaves with the next Flush.
 func (p *Publisher) Deliver(to, subj string, reply, hdr, data []byte) {
 	e := p.cache.Lookup(bytesOf(to))
-	p.route(&p.base, e, bytesOf(to), bytesOf(subj), reply, hdr, data)
+	p.route(e, &message{p.base, bytesOf(to), bytesOf(subj), reply, hdr, data})
 }
 
 // Flush sends what was published since the last Flush. It does not block on
@@ -143,15 +141,14 @@ func (p *Publisher) Flush() { p.flush(false) }
 
 // route delivers a message to what e says matches the subject to, and reports
 // whether anyone got it. Receivers see the subject subj.
-func (p *Publisher) route(src *source, e *subject.Entry[destination], to, subj, reply, hdr, data []byte) (delivered bool) {
+func (p *Publisher) route(e *subject.Entry[destination], m *message) (delivered bool) {
 	if e.Note&noteReply != 0 {
-		return p.routeReply(src, to, subj, reply, hdr, data)
+		return p.routeReply(*m)
 	}
 	if e.Empty() {
 		return false
 	}
-	p.begin(src, subj, reply, hdr, data)
-	p.to = to
+	p.begin(m)
 	p.several = len(e.Plain)+len(e.Queues) > 1
 	for _, d := range e.Plain {
 		if d.deliver(p) {
@@ -162,7 +159,7 @@ func (p *Publisher) route(src *source, e *subject.Entry[destination], to, subj, 
 		}
 	}
 	for i := range e.Queues {
-		if p.deliverGroup(e, to, &e.Queues[i]) {
+		if p.deliverGroup(e, m.to, &e.Queues[i]) {
 			delivered = true
 		}
 		if p.own > p.acc.srv.stallFrom {
@@ -174,12 +171,9 @@ func (p *Publisher) route(src *source, e *subject.Entry[destination], to, subj, 
 }
 
 // begin sets the message that deliver delivers.
-func (p *Publisher) begin(src *source, subj, reply, hdr, data []byte) {
-	p.src = *src
-	p.subj, p.reply, p.hdr, p.data, p.to = subj, reply, hdr, data, subj
-	p.head = append(p.head[:0], "HMSG "...)
-	p.head = append(p.head, subj...)
-	p.head = append(p.head, ' ')
+func (p *Publisher) begin(m *message) {
+	p.message = *m
+	p.head = append(append(append(p.head[:0], "HMSG "...), m.subj...), ' ')
 	p.tail, p.hTail = p.tail[:0], p.hTail[:0]
 }
 
@@ -196,8 +190,7 @@ func (p *Publisher) end() {
 		p.bare.release()
 		p.bare = nil
 	}
-	p.src = source{}
-	p.subj, p.reply, p.hdr, p.data, p.to = nil, nil, nil, nil, nil
+	p.message = message{}
 }
 
 var lineEnd = []byte("\r\n")

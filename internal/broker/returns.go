@@ -3,8 +3,6 @@ package broker
 import (
 	"sync/atomic"
 	"time"
-
-	"petiole/internal/wire"
 )
 
 // A client sees a request from another cluster with its original reply subject. The interest in that
@@ -66,17 +64,18 @@ func (p *Publisher) shownReply() []byte {
 // routeReturning routes a message of a client that has got requests from other clusters. It may be
 // an answer, or a request that the client passes on. Requests to the server keep their reply,
 // because a mapped one would stop them from crossing a gateway.
-func (c *client) routeReturning(src *source, ev *wire.Event) bool {
-	r, reply := &c.out.returns, ev.Reply
+func (c *client) routeReturning(m message) bool {
+	r := &c.out.returns
 	c.out.mu.Lock()
 	r.age()
-	subj := r.restore(ev.Subject)
-	if len(reply) > 0 && subj[0] != '$' {
-		reply = r.restore(reply)
+	subj := r.restore(m.subj)
+	if len(m.reply) > 0 && subj[0] != '$' {
+		m.reply = r.restore(m.reply)
 	}
 	c.out.mu.Unlock()
-	if len(subj) != len(ev.Subject) {
-		return c.pub.routeReply(src, subj, subj, reply, ev.Header, ev.Data)
+	if len(subj) != len(m.subj) {
+		m.to, m.subj = subj, subj
+		return c.pub.routeReply(m)
 	}
-	return c.pub.route(src, c.pub.cache.Lookup(subj), subj, subj, reply, ev.Header, ev.Data)
+	return c.pub.route(c.pub.cache.Lookup(subj), &m)
 }

@@ -1,8 +1,16 @@
 package broker
 
-// source says where a message came from, and so what it may do. Every function that starts to route
-// a message takes its source as an argument. The publisher keeps it from begin to end, so nothing
-// carries over to the next message. The zero value is a message that this server created.
+// message is a message being routed. A publisher holds it from begin to end, and replaces it as a
+// whole, so nothing carries over to the next message.
+type message struct {
+	src              source
+	to               []byte // the subject that routes the message
+	subj             []byte // the subject that receivers see; differs from to for Publisher.Deliver
+	reply, hdr, data []byte
+}
+
+// source says where a message came from, and so what it may do. The zero value describes a message
+// that this server created.
 type source struct {
 	// sender is the client that sent the message, unless the publisher is that client's own. It is
 	// nil for the server.
