@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-// CorruptError says which stored message cannot be trusted, so that a reader
-// can report it and go on with the next one. errors.Is(err, ErrCorrupt) holds.
+// CorruptError identifies damaged stored data, so that a reader can report it and continue with the
+// next message. It wraps ErrCorrupt.
 type CorruptError struct {
 	File   string // path of the damaged file
-	Seq    uint64 // sequence of the message; 0 if the damage is not a message's
-	Reason string // what was found
+	Seq    uint64 // sequence of the damaged message; 0 if the damage is not in a message
+	Reason string // description of the damage
 }
 
-// Error names file, sequence and finding.
+// Error returns the file, the sequence and the reason.
 func (e *CorruptError) Error() string {
 	if e.Seq == 0 {
 		return fmt.Sprintf("%s: %s: %v", e.File, e.Reason, ErrCorrupt)
@@ -22,11 +22,11 @@ func (e *CorruptError) Error() string {
 	return fmt.Sprintf("%s: message %d: %s: %v", e.File, e.Seq, e.Reason, ErrCorrupt)
 }
 
-// Unwrap makes errors.Is(err, ErrCorrupt) hold.
+// Unwrap returns ErrCorrupt.
 func (e *CorruptError) Unwrap() error { return ErrCorrupt }
 
-// Damaged returns the sequence of the message that err says is damaged; false
-// if err says something else.
+// Damaged returns the sequence of the damaged message that err reports. It returns false for any
+// other error.
 func Damaged(err error) (seq uint64, ok bool) {
 	if ce, ok := errors.AsType[*CorruptError](err); ok && ce.Seq != 0 {
 		return ce.Seq, true
@@ -34,15 +34,14 @@ func Damaged(err error) (seq uint64, ok bool) {
 	return 0, false
 }
 
-// StructurePrefix is what the Reason of a CorruptError begins with that is about
-// how the pages of a file hang together, not about one value.
+// StructurePrefix begins the Reason of a CorruptError about a file's page structure, as opposed to
+// a single value.
 const StructurePrefix = "the file's structure is damaged: "
 
-// StructureDamage reports whether the Reason of a CorruptError is about how the
-// pages of a file hang together.
+// StructureDamage reports whether the Reason of a CorruptError is about a file's page structure.
 func StructureDamage(reason string) bool { return strings.HasPrefix(reason, StructurePrefix) }
 
-// RangeIntact is [Store.Range] that passes over damaged messages.
+// RangeIntact is like [Store.Range], but skips damaged messages.
 func RangeIntact(s interface {
 	Range(seq uint64, fn func(Message) bool) error
 }, seq uint64, fn func(Message) bool,

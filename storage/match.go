@@ -9,7 +9,7 @@ func MatchSubject(pattern, subject string) bool {
 	}
 	p, s := 0, 0
 	for {
-		// p and s are at the beginning of a token each.
+		// p and s are each at the start of a token.
 		if p < len(pattern) && pattern[p] == '>' && p+1 == len(pattern) {
 			return s < len(subject)
 		}
@@ -19,7 +19,7 @@ func MatchSubject(pattern, subject string) bool {
 				s++
 			}
 			if q == s {
-				return false // an empty token is no token
+				return false // "*" does not match an empty token
 			}
 			p++
 		} else {

@@ -1,24 +1,21 @@
 package storage
 
-// Proposer hands commands to the log that orders them. Locally it is a thin
-// layer over the write-ahead log; in a cluster it is the consensus protocol.
-// Every record handed in without an error either comes back, in order and
-// durable, at the group's Apply, or the storage fails for good and nothing is
-// acknowledged after it.
+// Proposer submits commands to the log that orders them. Locally it is a thin layer over the
+// write-ahead log; in a cluster it is the consensus protocol. Every accepted record reaches the
+// group's Apply, durable and in order, unless the storage fails permanently. Nothing is
+// acknowledged after such a failure.
 type Proposer interface {
-	// Propose hands in one record, the concatenation of parts, which are copied
-	// before it returns. The tag comes back with the record at Apply on this
-	// node (and only there: a replayed record has no tag). It does not by
-	// itself start a commit; see Kick.
+	// Propose submits one record, the concatenation of parts, which it copies before it returns.
+	// Apply receives the tag with the record, but only on this node and not during replay. Propose
+	// does not start a commit; see Kick.
 	Propose(g GroupID, tag any, parts ...[]byte) error
-	// ProposeUrgent is Propose for records that must get through when the log
-	// has no room for others, such as those that make room.
+	// ProposeUrgent is like Propose, but may use the log's reserve when the disk is full. It is for
+	// records that must get through, such as those that free space.
 	ProposeUrgent(g GroupID, tag any, parts ...[]byte) error
-	// ProposeLazy hands in a record that is in no hurry: it travels with the
-	// next commit, or within a bounded time. It never blocks, so that it may
-	// be called under locks that Apply takes. The tag may be nil.
+	// ProposeLazy submits a record that is committed with the next commit, or after a bounded
+	// delay. It never blocks, so it may be called under locks that Apply takes. The tag may be nil.
 	ProposeLazy(g GroupID, tag any, parts ...[]byte) error
-	// Kick starts committing what was handed in. It is called after everything
-	// at hand has been handed in, and is cheap if a commit is under way.
+	// Kick starts committing the submitted records. Call it once after submitting all available
+	// records. It is cheap if a commit is in progress.
 	Kick()
 }

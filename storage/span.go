@@ -6,5 +6,5 @@ type Span struct {
 	Last  uint64 `json:"last"`
 }
 
-// Len returns how many sequences the span has.
+// Len returns the number of sequences in the span.
 func (s Span) Len() uint64 { return s.Last - s.First + 1 }

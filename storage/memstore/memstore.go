@@ -1,5 +1,5 @@
-// Package memstore is a message store without a disk: the contract of
-// storage.Store for streams whose messages may end with the process.
+// Package memstore implements storage.Store in memory, for streams whose messages need not survive
+// the process.
 package memstore
 
 import (
@@ -12,9 +12,9 @@ import (
 	"petiole/storage/internal/table"
 )
 
-// Store is a storage.Store wholly in memory. Freeze takes effect at once and
-// Checkpoint has nothing to do: as nothing outlives the process, no log record
-// has to be kept for it either, and Applied says so.
+// Store is an in-memory storage.Store. Freeze takes effect at once, and Checkpoint has nothing to
+// do. Nothing survives the process, so the log need not keep any record for the store, and Applied
+// advances with Freeze.
 type Store struct {
 	*table.Table
 
@@ -37,7 +37,7 @@ func (s *Store) Applied() storage.LSN {
 	return s.applied
 }
 
-// Freeze takes over the keyed state; it always succeeds while the store is open.
+// Freeze stores the keyed state. It always succeeds while the store is open.
 func (s *Store) Freeze(lsn storage.LSN, kvs []storage.KV) bool {
 	if s.Closed() {
 		return false
@@ -88,11 +88,11 @@ func (s *Store) KVs(prefix string, fn func(key string, value []byte) error) erro
 	return nil
 }
 
-// Close ends the store; its messages are gone.
+// Close closes the store and discards its messages.
 func (s *Store) Close() error {
 	s.Table.Close()
 	return nil
 }
 
-// Destroy is Close: there are no files.
+// Destroy is the same as Close, because there are no files.
 func (s *Store) Destroy() error { return s.Close() }

@@ -14,7 +14,8 @@ import (
 
 var everyBit = flag.Bool("everybit", false, "TestWalkedFileTakesWrites flips bits of all pages, not only of free lists and branches")
 
-// A start salvages only a file that fails Walk. So one that passes must take writes, and keep them.
+// A start salvages only a file that fails Walk. So a file that passes must accept writes and keep
+// them.
 func TestWalkedFileTakesWrites(t *testing.T) {
 	const flagBranch, flagFreelist = 1, 16
 	path := filepath.Join(t.TempDir(), "meta.db")

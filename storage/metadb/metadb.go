@@ -1,18 +1,17 @@
-// Package metadb keeps small facts about a server in one bbolt file: the meta
-// machine's checkpoint, the node's identity, the state of exports.
+// Package metadb keeps a server's metadata in one bbolt file: the meta group's checkpoint, the
+// node's identity and the state of exports.
 //
-// Every Put is one transaction that is on disk when Put returns. A Put for which
-// there is no room fails with an error that vfs.IsNoSpace knows, and may be tried
-// again; any other failed write wraps storage.ErrFailed, and so does one that damage
-// has broken off in a way that cannot be taken back. Values carry a
-// CRC32C over bucket, key and content, so that a flipped bit is an error and
-// never a wrong fact:
+// Every Put is one transaction, which is durable when Put returns. On a full disk Put fails with an
+// error that satisfies vfs.IsNoSpace, and may be retried. Any other failed write wraps
+// storage.ErrFailed, as does a transaction that damage aborted and that cannot be rolled back.
+// Values carry a CRC32C over bucket, key and content, so a flipped bit causes an error and never a
+// wrong value:
 //
 //	bucket / key ──► ┌─────────┬──────────────┬─────────┐
 //	                 │ version │ crc32c (LE)  │ content │
-//	                 │ 1 octet │ 4 octets     │ n       │
+//	                 │ 1 byte  │ 4 bytes      │ n       │
 //	                 └─────────┴──────────────┴─────────┘
-//	                   begins at version - 1
+//	                   the checksum's seed is version - 1
 package metadb
 
 import (
@@ -35,7 +34,7 @@ import (
 
 const (
 	version  = 1
-	newest   = 2 // of values that versions of the program would misread that do not know it
+	newest   = 2 // version of values that older programs would misread
 	overhead = 5
 )
 
@@ -45,8 +44,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type KV struct {
 	Key   string
 	Value []byte
-	// Newer keeps programs that know no such values from opening the database: those of
-	// commit 7a37432.
+	// Newer writes the value with the newest version. The program of commit 7a37432, which would
+	// misread it, then refuses to open the database.
 	Newer bool
 }
 
@@ -56,16 +55,16 @@ type DB struct {
 	db     *bbolt.DB
 	damage structure
 	failed atomic.Pointer[func(error)]
-	// stuck says that a transaction could not be taken back; writing is held by who
-	// writes, so that nobody waits for the lock that it keeps.
+	// stuck is set if a transaction could not be rolled back and still holds bbolt's lock. writing
+	// serialises writers, so that none blocks on that lock.
 	writing sync.Mutex
 	stuck   atomic.Bool
 }
 
 var errStuck = errors.New("a change before broke off and could not be taken back")
 
-// OnFail sets what is called with an error of Put's that wraps
-// storage.ErrFailed, in the goroutine that called Put.
+// OnFail sets a callback for errors of Put that wrap storage.ErrFailed. It runs on the goroutine
+// that called Put.
 func (d *DB) OnFail(fn func(error)) { d.failed.Store(&fn) }
 
 // Open opens or creates the file at path (mode 0600) and its directory. It
@@ -76,8 +75,8 @@ func Open(path string) (*DB, error) {
 	if err := vfs.OS.MkdirAll(filepath.Dir(path)); err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
-	// What the log need not have because this file does is what a power cut
-	// leaves of it, not what a process that died has put into the page cache.
+	// The log is trimmed based on this file, so read what is on the disk, not what a dead process
+	// left in the page cache.
 	if err := boltfile.Refresh(path); err != nil {
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
@@ -104,7 +103,7 @@ func (d *DB) Get(bucket, key string) ([]byte, error) {
 			return storage.ErrNotFound
 		}
 		c, err := d.open(bucket, key, v)
-		out = append([]byte{}, c...) // empty, not nil, if it is empty
+		out = append([]byte{}, c...) // an empty value is not nil
 		return err
 	})
 	if err != nil {
@@ -113,8 +112,7 @@ func (d *DB) Get(bucket, key string) ([]byte, error) {
 	return out, nil
 }
 
-// Put writes all entries in one transaction, which is on disk when Put
-// returns; either all of them are or, after an error, none.
+// Put writes all entries atomically in one transaction, which is durable when Put returns.
 func (d *DB) Put(bucket string, kvs ...KV) error {
 	err := d.update(func(tx *bbolt.Tx) error {
 		b, err := tx.CreateBucketIfNotExists([]byte(bucket))
@@ -137,8 +135,8 @@ func (d *DB) Put(bucket string, kvs ...KV) error {
 		return nil
 	}
 	err = d.wrap("put", bucket, "", err)
-	// What the kernel could not write or sync may be lost although another try
-	// succeeds. A write that found no room is another matter: room may come back.
+	// After a failed write or sync, data may be lost even if a retry succeeds. Only a write that
+	// found the disk full can be retried.
 	var errno syscall.Errno
 	if !errors.Is(err, storage.ErrFailed) && (!errors.As(err, &errno) || vfs.IsNoSpace(err)) {
 		return err
@@ -152,9 +150,9 @@ func (d *DB) Put(bucket string, kvs ...KV) error {
 	return err
 }
 
-// ForEach calls fn for the entries of bucket whose key begins with prefix, in
-// key order, until fn returns an error, which it returns. value is fn's to
-// keep, and fn may call any method: it sees what was there when ForEach began.
+// ForEach calls fn for the entries of bucket whose key begins with prefix, in key order. It stops
+// at fn's first error and returns it. fn may keep value and may call any method. It sees the
+// entries that existed when ForEach began.
 func (d *DB) ForEach(bucket, prefix string, fn func(key string, value []byte) error) error {
 	var kvs []KV
 	err := d.view(bucket, func(tx *bbolt.Tx) error {
@@ -186,7 +184,7 @@ func (d *DB) ForEach(bucket, prefix string, fn func(key string, value []byte) er
 // Close releases the file. Later calls fail with storage.ErrClosed.
 func (d *DB) Close() error {
 	if d.stuck.Load() {
-		return nil // the end of the process closes it
+		return nil // the file is closed when the process exits
 	}
 	if err := d.db.Close(); err != nil {
 		return fmt.Errorf("close %s: %w", d.path, err)
@@ -226,8 +224,8 @@ func (d *DB) wrap(op, bucket, key string, err error) error {
 	return fmt.Errorf("%s %s in %s: %w", op, bucket, d.path, err)
 }
 
-// sum depends on the version, so that a flipped bit there is damage, and another
-// version than ours one that wrote the value.
+// sum returns a value's checksum. It covers the version, which distinguishes a flipped bit in the
+// version from a value written by another version of the program.
 func sum(version byte, bucket, key string, content []byte) uint32 {
 	c := crc32.Update(uint32(version-1), castagnoli, []byte(bucket))
 	c = crc32.Update(c, castagnoli, []byte{0})
@@ -262,8 +260,8 @@ func (d *DB) open(bucket, key string, v []byte) ([]byte, error) {
 	return v[overhead:], nil
 }
 
-// OpenReadOnly opens the file at path, which must exist, for reading only; Put
-// fails. Errors are those of Open.
+// OpenReadOnly opens the existing file at path read-only, so Put fails. It returns the same errors
+// as Open.
 func OpenReadOnly(path string) (*DB, error) {
 	db, err := boltfile.OpenReadOnly(path, false)
 	if err != nil {

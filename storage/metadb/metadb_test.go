@@ -106,7 +106,7 @@ func TestOpenFailures(t *testing.T) {
 	}
 }
 
-// A crash while the file was being made must not be in the way of making it.
+// A crash while the file was being created must not prevent creating it again.
 func TestHalfMadeFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "meta.db")
 	if err := os.WriteFile(path+".new", make([]byte, 5000), 0o600); err != nil {
@@ -156,7 +156,7 @@ func TestFlippedBit(t *testing.T) {
 	if err := d.ForEach("b", "", func(string, []byte) error { return nil }); !errors.Is(err, storage.ErrCorrupt) {
 		t.Errorf("ForEach over a damaged value: %v", err)
 	}
-	// Writing it anew heals it.
+	// Overwriting the value repairs it.
 	if err := d.Put("b", KV{Key: "bad", Value: []byte("new")}); err != nil {
 		t.Fatal(err)
 	}
@@ -165,13 +165,13 @@ func TestFlippedBit(t *testing.T) {
 	}
 }
 
-// What is intact of a damaged file is kept, the file itself too.
+// Salvage keeps the intact entries, and also the damaged file.
 func TestSalvage(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		damage func(b []byte) []byte
-		want   []string // keys left, at least
-		bad    bool     // some are lost
+		want   []string // keys that must survive
+		bad    bool     // some keys are lost
 	}{
 		{"a value", func(b []byte) []byte {
 			i := bytes.Index(b, []byte("value of k3"))
@@ -216,7 +216,8 @@ func TestSalvage(t *testing.T) {
 			if (len(r.Damage) > 0) != c.bad || r.Kept != len(c.want) {
 				t.Fatalf("%+v", r)
 			}
-			// Another in the same second does not replace what this one has kept.
+			// A second salvage in the same second does not replace the first one's quarantined
+			// file.
 			again, err := Salvage(path)
 			if err != nil {
 				t.Fatal(err)
@@ -237,9 +238,8 @@ func TestSalvage(t *testing.T) {
 	}
 }
 
-// Damage to an open file that bbolt meets as it begins a transaction, or takes one
-// back, hangs nobody: it is told, and a change that cannot be taken back is a
-// storage failure, as is every later one.
+// Damage that bbolt finds while it begins or rolls back a transaction is reported and blocks no
+// caller. A write that cannot be rolled back is a storage failure, as is every later write.
 func TestDamageHangsNobody(t *testing.T) {
 	page := int64(os.Getpagesize())
 	for _, c := range []struct {

@@ -18,8 +18,8 @@ import (
 	"petiole/storage/vfs"
 )
 
-// ForEachIntact is ForEach that passes over damaged values, of which it tells
-// bad. It fails with storage.ErrCorrupt if the bucket's pages are damaged.
+// ForEachIntact is like ForEach, but skips damaged values and reports them to bad. It fails with
+// storage.ErrCorrupt if the bucket's pages are damaged.
 func (d *DB) ForEachIntact(bucket, prefix string, fn func(key string, value []byte) error, bad func(key string, err error)) error {
 	type entry struct {
 		KV
@@ -62,7 +62,7 @@ func (d *DB) Walk() error {
 		if err != nil {
 			return err
 		}
-		if fi.Size() < tx.Size() { // even if only free pages are missing: the next change uses them
+		if fi.Size() < tx.Size() { // even if only free pages are missing: the next write uses them
 			return &storage.CorruptError{File: d.path, Reason: fmt.Sprintf("the file has been cut to %d of %d bytes", fi.Size(), tx.Size())}
 		}
 		return boltfile.CheckLengths(tx)
@@ -73,17 +73,16 @@ func (d *DB) Walk() error {
 	return nil
 }
 
-// SalvageReport says what a Salvage found.
+// SalvageReport describes the result of Salvage.
 type SalvageReport struct {
-	Parked string // where the damaged file is now
+	Parked string // new path of the damaged file
 	Kept   int    // entries in the new file
 	Damage []string
 }
 
-// Salvage puts what is intact of the file at path, which is not open, into a new
-// file under the same name; the damaged one is kept beside it under another.
-// Entries behind damage in the file's structure are lost, and so is everything
-// if its beginning is.
+// Salvage copies the intact entries of the file at path into a new file with the same name. The
+// file must not be open. The damaged file is kept in the same directory under another name. Entries
+// below a damaged page are lost, and all entries are lost if the meta pages are damaged.
 func Salvage(path string) (r SalvageReport, err error) {
 	tmp := path + ".salvaged"
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -94,7 +93,7 @@ func Salvage(path string) (r SalvageReport, err error) {
 		return r, err
 	}
 	if err := r.copy(path, fresh); err != nil {
-		_ = fresh.Close() // the first error counts
+		_ = fresh.Close() // return the first error
 		return r, err
 	}
 	if err := fresh.Close(); err != nil {
@@ -103,7 +102,7 @@ func Salvage(path string) (r SalvageReport, err error) {
 	if r.Parked, err = vfs.FreeName(vfs.OS, path+".damaged-"); err != nil {
 		return r, fmt.Errorf("salvage: %w", err)
 	}
-	// A hard link first: there is a file under the name at any time.
+	// Try a hard link first, so that path always names a file.
 	if err := os.Link(path, r.Parked); err != nil {
 		if _, err := os.Stat(path); err == nil {
 			if err := os.Rename(path, r.Parked); err != nil {
@@ -117,7 +116,8 @@ func Salvage(path string) (r SalvageReport, err error) {
 	return r, boltfile.SyncDir(filepath.Dir(path))
 }
 
-// copy copies the intact entries. A value of a newer version ends it, because that is no damage.
+// copy copies the intact entries. It fails on a value of a newer version, because that is not
+// damage.
 func (r *SalvageReport) copy(path string, fresh *DB) error {
 	var newer error
 	buckets := map[string][]KV{}

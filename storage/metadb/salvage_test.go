@@ -13,8 +13,7 @@ import (
 	"petiole/storage"
 )
 
-// Damage to the pages of one bucket is nothing to those who read another, and
-// found by a walk.
+// Damage to one bucket's pages does not affect readers of another bucket, and Walk finds it.
 func TestWalk(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "meta.db")
 	db := openTest(t, path)
@@ -35,7 +34,7 @@ func TestWalk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for at := 2 * 4096; at < len(raw); at += 4096 { // every page with its entries
+	for at := 2 * 4096; at < len(raw); at += 4096 { // every page that holds the bucket's entries
 		if page := raw[at : at+4096]; bytes.Contains(page, []byte("b0100")) {
 			page[8] = 0xff // flags
 		}
@@ -53,8 +52,7 @@ func TestWalk(t *testing.T) {
 	}
 }
 
-// A page that says it goes on over others is no matter to readers, but would be to
-// the next change.
+// A wrong overflow count does not affect readers, but would corrupt the next write.
 func TestWalkOverflow(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "meta.db")
 	db := openTest(t, path)
@@ -63,7 +61,7 @@ func TestWalkOverflow(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := db.Walk(); err != nil { // some really do
+	if err := db.Walk(); err != nil { // some pages legitimately overflow
 		t.Fatal(err)
 	}
 	if err := db.Close(); err != nil {
@@ -113,7 +111,7 @@ func TestWalkTruncated(t *testing.T) {
 	}
 }
 
-// A small bucket lies within another page. A lower count there hides its last entries.
+// A small bucket is stored inline in another page. A lower count there hides its last entries.
 func TestWalkFlippedCount(t *testing.T) {
 	const element, countBeforeElements = 16, 6
 	path := filepath.Join(t.TempDir(), "meta.db")

@@ -9,9 +9,9 @@ import (
 	"petiole/storage/internal/boltfile"
 )
 
-// structure is the damage that a file's pages had when it was opened. bbolt trusts its pages: it
-// follows a cycle until memory runs out, and overwrites whatever a free list names. So it gets to
-// read only sound trees, and to write only a sound file.
+// structure records the damage found in a file's pages when it was opened. bbolt trusts its pages:
+// it follows a cycle until memory runs out, and overwrites any page in the free list. So bbolt may
+// read only intact trees, and write only to an intact file.
 type structure struct {
 	first error
 	trees map[string]error // by bucket; "" is the tree of buckets
@@ -19,7 +19,8 @@ type structure struct {
 
 func (s *structure) readable(bucket string) error { return cmp.Or(s.trees[""], s.trees[bucket]) }
 
-// scan reads the file without bbolt. It passes intact entries to entry, and tells bad of the others.
+// scan reads the file without bbolt. It passes intact entries to entry, and reports the others to
+// bad.
 func (d *DB) scan(entry func(bucket string, kv KV), bad func(error)) (structure, error) {
 	s := structure{trees: map[string]error{}}
 	err := boltfile.Scan(d.path, boltfile.Visitor{
@@ -41,8 +42,8 @@ func (d *DB) scan(entry func(bucket string, kv KV), bad func(error)) (structure,
 	return s, nil
 }
 
-// checked notes the damage of a database that has just been opened. It closes one that has a value
-// of another version, with storage.ErrFormat.
+// checked records the damage of a newly opened database. If the database has a value of an unknown
+// version, checked closes it and returns storage.ErrFormat.
 func checked(d *DB) (*DB, error) {
 	var newer, err error
 	d.damage, err = d.scan(func(string, KV) {}, func(err error) {

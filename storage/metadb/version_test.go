@@ -12,8 +12,8 @@ import (
 	"petiole/storage"
 )
 
-// TestOtherVersion: a value of another version is one that another version of the
-// program has written, if its checksum says so, and damage if not.
+// TestOtherVersion checks that a value with an unknown version counts as a newer format if its
+// checksum is valid, and as damage otherwise.
 func TestOtherVersion(t *testing.T) {
 	for _, c := range []struct {
 		name   string

@@ -2,5 +2,5 @@
 
 package msgstore
 
-// mappable has no call to ask with: what most systems have must do.
+// mappable cannot probe the address space on this system, so it assumes a typical size.
 func mappable(n int) bool { return n <= maxMap32 }

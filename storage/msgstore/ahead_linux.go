@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// readAhead asks for a part of f to be brought into memory, and does not wait.
+// readAhead asks the kernel to read n bytes of f at from into the page cache. It does not wait.
 func readAhead(f *os.File, from, n int64) {
-	// Advice: what comes of it is of no consequence.
+	// This is only a hint, so errors do not matter.
 	_ = unix.Fadvise(int(f.Fd()), from, n, unix.FADV_WILLNEED)
 }

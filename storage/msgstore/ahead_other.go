@@ -4,5 +4,5 @@ package msgstore
 
 import "os"
 
-// readAhead would ask for a part of f to be brought into memory.
+// readAhead does nothing on this system.
 func readAhead(*os.File, int64, int64) {}

@@ -8,14 +8,15 @@ import (
 	"petiole/storage"
 )
 
-// Base holds messages that [Receive] need not fetch. Every storage.Store is one. It may change
-// meanwhile, be damaged, or belong to another stream.
+// Base holds messages that [Receive] need not fetch from the sender. Every storage.Store is a Base.
+// A base may change during the transfer, be damaged, or belong to another stream.
 type Base interface {
 	State() storage.State
 	Range(seq uint64, fn func(storage.Message) bool) error
 }
 
-// FileBase is a closed store as a [Base]. It reads no index, so most damaged stores serve.
+// FileBase is a [Base] that reads a closed store. It reads no index, so most damaged stores can be
+// used.
 type FileBase struct {
 	im *image
 	st storage.State

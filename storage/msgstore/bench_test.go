@@ -13,7 +13,7 @@ import (
 )
 
 func BenchmarkAppend(b *testing.B) {
-	// As in service: checkpoints are beside, whenever there is enough.
+	// As in production, checkpoints run in the background whenever enough data is unsaved.
 	s := mustOpen(b, b.TempDir())
 	work := make(chan struct{}, 1)
 	done := make(chan struct{})
@@ -62,8 +62,8 @@ func fill(b *testing.B, n int) *Store {
 
 const benchMsgs = 300_000
 
-// peak samples how much heap is in use, garbage included, until stopped; it
-// returns by how much that has grown at most.
+// peak samples the heap in use, including garbage, until stop is called. stop returns the largest
+// growth.
 func peak() (stop func() uint64) {
 	sample := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
 	read := func() uint64 {
@@ -122,8 +122,8 @@ func BenchmarkCheckpoint(b *testing.B) {
 	b.ReportMetric(float64(used(b, s))/float64(n), "disk-B/msg")
 }
 
-// BenchmarkCheckpointSubjects checkpoints messages of a subject each, in no
-// order, as a bucket of keys has them.
+// BenchmarkCheckpointSubjects checkpoints one message per subject, in random order, as in a
+// key-value bucket.
 func BenchmarkCheckpointSubjects(b *testing.B) {
 	s := mustOpen(b, b.TempDir())
 	data := make([]byte, storetest.PayloadSize)

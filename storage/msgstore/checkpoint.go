@@ -19,25 +19,25 @@ import (
 )
 
 const (
-	// blockPosts is how many postings a block holds at most.
+	// blockPosts is the maximum number of postings in a block.
 	blockPosts = 256
 	// arenaSize is the unit in which a checkpoint allocates encoded values;
 	// bbolt keeps them until the transaction ends.
 	arenaSize = 256 << 10
-	// sliceBytes is how much one transaction of a checkpoint adds at most: it is
-	// in memory, twice, until it is committed.
+	// sliceBytes is the most data that one transaction of a checkpoint adds. Two copies of it stay
+	// in memory until the commit.
 	sliceBytes = 2 << 20
 )
 
 // arena hands out byte slices that live as long as a transaction.
 type arena struct {
 	free  []byte
-	used  [][]byte // what free was taken from
-	next  int      // of used, which is free from here on
-	small int      // octets allocated singly: a small checkpoint needs no block
+	used  [][]byte // all allocated blocks; free is the rest of one of them
+	next  int      // index of the first unused block
+	small int      // bytes allocated individually: a small checkpoint needs no block
 }
 
-// take returns an empty slice with room for n octets.
+// take returns an empty slice with capacity n.
 func (a *arena) take(n int) []byte {
 	if n > arenaSize/4 {
 		return make([]byte, 0, n)
@@ -58,20 +58,20 @@ func (a *arena) take(n int) []byte {
 	return b
 }
 
-// reset takes everything back: the transaction has ended.
+// reset makes all blocks reusable. The transaction must have ended.
 func (a *arena) reset() { a.free, a.next = nil, 0 }
 
-// writer is a checkpoint under way.
+// writer holds the state of a running checkpoint.
 type writer struct {
 	im    *image
 	f     table.Frozen
-	st    storage.State // what the file will say
-	apart bool          // the file is one that nobody looks at yet
+	st    storage.State // the store's summary after the checkpoint
+	apart bool          // writing a new file that has no readers yet
 	mem   arena
-	bytes int // that the transaction adds, about
+	bytes int // approximate bytes added by the current transaction
 	subs  subjectWriter
 	cur   table.Cursor
-	// m is the message that cur has returned last and no chunk holds yet.
+	// m is the message last returned by cur. It is not in a chunk yet.
 	m    storage.Message
 	more bool
 	b    chunkBuilder
@@ -85,18 +85,17 @@ func (im *image) newWriter(f table.Frozen) *writer {
 	return w
 }
 
-// chunkBytes returns how large a chunk of several messages may be: two of them,
-// which bbolt has in a leaf at least, fill a page.
+// chunkBytes returns the maximum size of a chunk with several messages. bbolt keeps at least two
+// entries in a leaf, and two such chunks fill a page.
 func (o *open) chunkBytes() int {
-	const header, element = 16, 16 + 8 // of a page; of an entry, with the key
+	const header, element = 16, 16 + 8 // sizes of a page header, and of an element with its key
 	return (o.db.Info().PageSize-header)/2 - element
 }
 
-// write brings what the next transaction takes into it, and reports whether it
-// was the last: that one moves the state, and with it everything that is derived
-// from the messages. What the ones before have added lies above the state's
-// last sequence, where nobody looks, and is dropped by the next checkpoint if
-// this one does not get that far; or it is staged, see subjects.go.
+// write fills one transaction of the checkpoint, and reports whether it was the last. The last
+// transaction updates the state and everything derived from the messages. Earlier ones add messages
+// above the state's last sequence, where readers do not look, or stage subjects (see subjects.go).
+// If the checkpoint does not finish, the next one drops that data.
 func (w *writer) write(tx *bbolt.Tx) (done bool, err error) {
 	w.bytes = 0
 	if err := w.addMessages(tx); err != nil || w.more {
@@ -139,8 +138,7 @@ func empty(tx *bbolt.Tx, name []byte) error {
 	return err
 }
 
-// addMessages adds messages until there are no more, or enough for one
-// transaction.
+// addMessages adds messages until none is left or the transaction is full.
 func (w *writer) addMessages(tx *bbolt.Tx) error {
 	b := tx.Bucket(bucketMsgs)
 	// Sequences only rise: full leaves never have to be split again.
@@ -182,9 +180,8 @@ func (w *writer) addMessages(tx *bbolt.Tx) error {
 	return nil
 }
 
-// begin makes the bucket of messages end where the state does, or a little
-// above: a chunk at the end that is half empty is filled up first. It is part
-// of the first transaction.
+// begin runs in the checkpoint's first transaction. It drops messages above the state's last
+// sequence, and then fills up the last chunk if that is at most half full.
 func (w *writer) begin(tx *bbolt.Tx) error {
 	_, st, nextID, _, err := w.im.readState(tx)
 	if err != nil {
@@ -203,7 +200,7 @@ func (w *writer) begin(tx *bbolt.Tx) error {
 	}
 	ck, err := parseChunk(w.im.msgs, k, v)
 	if err != nil || ck.last() < w.st.First {
-		return nil // damaged, or of no use any more: leave it
+		return nil // the chunk is damaged or obsolete, so leave it
 	}
 	return w.fillUp(tx, ck)
 }
@@ -225,8 +222,8 @@ func (w *writer) fillUp(tx *bbolt.Tx, ck chunk) error {
 	return tx.Bucket(bucketMsgs).Put(seqKey(ck.base), w.b.appendTo(w.mem.take(w.b.size())))
 }
 
-// cutMessages drops messages above last, the last one of the state: a
-// checkpoint has not come to its end.
+// cutMessages drops the messages above last, the state's last sequence. An unfinished checkpoint
+// leaves such messages.
 func (im *image) cutMessages(tx *bbolt.Tx, last uint64) error {
 	b := tx.Bucket(bucketMsgs)
 	c := b.Cursor()
@@ -246,7 +243,7 @@ func (im *image) cutMessages(tx *bbolt.Tx, last uint64) error {
 		drop = append(drop, bytes.Clone(k))
 	}
 	if k != nil {
-		// One that has been filled up.
+		// The unfinished checkpoint may have filled up this chunk.
 		if ck, err := parseChunk(im.msgs, k, v); err == nil && ck.last() > last {
 			w := chunkBuilder{seal: im.msgs, max: chunkMax}
 			w.reset(ck.base)
@@ -262,8 +259,8 @@ func (im *image) cutMessages(tx *bbolt.Tx, last uint64) error {
 		}
 	}
 	if k == nil && len(drop) > 0 {
-		// Nothing remains. With all of its pages emptied one by one, bbolt's
-		// cursor would look for the last entry without end.
+		// Nothing remains, so recreate the bucket. If its pages were emptied one by one, bbolt's
+		// Cursor.Last would loop for ever.
 		return empty(tx, bucketMsgs)
 	}
 	for _, k := range drop {
@@ -276,8 +273,8 @@ func (im *image) cutMessages(tx *bbolt.Tx, last uint64) error {
 
 func (im *image) writeKVs(tx *bbolt.Tx, lsn storage.LSN, kvs []storage.KV) error {
 	b := tx.Bucket(bucketKV)
-	// In the order of the keys for the reason given in writeSubjects; of two
-	// for the same key the later counts.
+	// Insert in key order, for the reason given in prepareSubjects. Of two entries with the same
+	// key, the later wins.
 	kvs = slices.Clone(kvs)
 	slices.SortStableFunc(kvs, func(a, b storage.KV) int { return strings.Compare(a.Key, b.Key) })
 	var change uint64
@@ -331,14 +328,14 @@ func (im *image) writePages(tx *bbolt.Tx, pages map[uint64]*table.Page, mem *are
 
 func (im *image) putPosts(b *bbolt.Bucket, id, base uint64, seqs []uint64, mem *arena) error {
 	key := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(mem.take(16), id), base)
-	// Most distances are small; append copes with the rest.
+	// Most deltas are small. If not, append grows the buffer.
 	v := appendPosts(mem.take(overhead + 3*len(seqs) + 8)[:overhead], base, seqs)
 	return b.Put(key, im.post.finish(key, v))
 }
 
-// encodeState encodes what is known of the store as a whole: LSN, messages,
-// octets, first, its time, last, its time, the next subject's id, subjects,
-// spans, and of each span first and last-first.
+// encodeState encodes the store's summary: LSN, messages, bytes, first sequence, its time, last
+// sequence, its time, next subject ID, subjects, number of spans, and for each span first and
+// last-first.
 func encodeState(lsn storage.LSN, st storage.State, nextID uint64, spans []table.Span) []byte {
 	v := appendNumbers(make([]byte, overhead, 128), uint64(lsn), st.Msgs, st.Bytes, st.First, uint64(st.FirstTime),
 		st.Last, uint64(st.LastTime), nextID, uint64(st.Subjects), uint64(len(spans)))
@@ -382,8 +379,8 @@ func (s *Store) Checkpoint() error {
 	im := s.image
 	fail := func(err error) error {
 		if err = failure(err); errors.Is(err, storage.ErrFailed) {
-			// After a failed fsync the kernel may take for clean what is not
-			// on disk; trying again would succeed without being true.
+			// After a failed fsync the kernel may mark unwritten pages clean, so a retry would
+			// falsely succeed.
 			im.failed.Store(true)
 		}
 		return fmt.Errorf("checkpoint %s: %w", im.path, err)
@@ -404,11 +401,11 @@ func (s *Store) Checkpoint() error {
 		if err != nil {
 			return fail(err)
 		}
-		// Whatever fails from here on, the file has it.
+		// The file has the frozen set, even if a later step fails.
 		s.written = f
 	}
-	// One transaction more, so that either of the two meta pages of the file
-	// leads to this state, or one that is as good: it gives space back.
+	// Commit one more transaction, so that both meta pages lead to this state or an equivalent one.
+	// Use it to reclaim space.
 	r := s.reclaimer()
 	err := r.slice()
 	if !passable(err) {
@@ -435,7 +432,7 @@ func (s *Store) Checkpoint() error {
 			break
 		}
 	}
-	s.after = nil // what is left of it, the next checkpoint finds
+	s.after = nil // the next checkpoint finishes any remaining cleanup
 	for err == nil && r.more && !s.Closed() {
 		again = true
 		err = r.slice()
@@ -443,24 +440,24 @@ func (s *Store) Checkpoint() error {
 	if again && passable(err) {
 		err = errors.Join(err, s.writeFloor())
 	}
-	if err != nil && !full(err) { // that can wait
+	if err != nil && !full(err) { // on a full disk, reclaiming can wait
 		return fail(err)
 	}
 	return nil
 }
 
-// passable reports whether the file can still be written to after err.
+// stillWritable reports whether the file can be written after err.
 func passable(err error) bool {
 	return err == nil || errors.Is(err, storage.ErrCorrupt) || full(err)
 }
 
-// writeRepairing is writeFrozen that makes damaged indexes anew.
+// writeRepairing is like writeFrozen, but rebuilds damaged postings.
 func (s *Store) writeRepairing(f table.Frozen) error {
 	im := s.image
 	bad := im.badPosts.Load()
 	err := s.writeFrozen(f)
 	if err != nil && !bad && im.badPosts.Load() {
-		// Found out on the way: once more, and make them anew.
+		// The write found damaged postings. Retry, which rebuilds them.
 		bad = true
 		err = s.writeFrozen(f)
 	}
@@ -471,7 +468,7 @@ func (s *Store) writeRepairing(f table.Frozen) error {
 	return err
 }
 
-// writeFrozen brings the frozen set into the file, or a new one.
+// writeFrozen writes the frozen set to the store's file, or to a new file that replaces it.
 func (s *Store) writeFrozen(f table.Frozen) error {
 	if err := s.image.strict.damage(); err != nil {
 		return err
@@ -484,14 +481,14 @@ func (s *Store) writeFrozen(f table.Frozen) error {
 		err = s.writeInto(f)
 	}
 	if f.Purged() && errors.Is(err, storage.ErrCorrupt) && !errors.Is(err, storage.ErrFailed) {
-		// Nothing of what is damaged is needed any more, but the keyed state.
+		// After a purge, only the keyed state is needed from the damaged file.
 		s.log.Warn("A damaged message store that has been purged is replaced by a new one.", "file", s.image.path, "error", err)
 		return s.writeFresh(f)
 	}
 	return err
 }
 
-// writeInto brings the frozen set into the file, a slice at a time.
+// writeInto writes the frozen set to the existing file, in one or more transactions.
 func (s *Store) writeInto(f table.Frozen) error {
 	im := s.image
 	if err := im.sweep(); err != nil {
@@ -519,8 +516,8 @@ func (s *Store) writeInto(f table.Frozen) error {
 	return nil
 }
 
-// failure makes an error of something that writes storage.ErrFailed unless it is
-// one of those that leave the store as good as it was.
+// asFailed wraps the error of a write in storage.ErrFailed, unless the error leaves the store
+// unharmed.
 func failure(err error) error {
 	for _, harmless := range []error{storage.ErrFailed, storage.ErrClosed, storage.ErrCorrupt, storage.ErrLocked, fs.ErrPermission, syscall.EMFILE, syscall.ENFILE} {
 		if errors.Is(err, harmless) {
@@ -533,7 +530,8 @@ func failure(err error) error {
 	return fmt.Errorf("%w: %w", storage.ErrFailed, err)
 }
 
-// full reports whether err is for want of space, which may come back. A failed sync is final.
+// isNoSpace reports whether err is a lack of disk or address space, which may be temporary. A
+// failed sync is always final.
 func full(err error) bool {
 	if errors.Is(err, storage.ErrFailed) {
 		return false

@@ -10,23 +10,23 @@ import (
 	"petiole/storage/internal/crcspan"
 )
 
-// Messages are kept in chunks: a value of the bucket of messages holds several
-// that follow one another, so that a page of the file is not a message or two.
-// The key is the chunk's base (u64 BE), which is at or below its first sequence;
-// chunks do not overlap. A large message has a chunk for itself.
+// Messages are stored in chunks. Each value of the message bucket holds several consecutive
+// messages, so that a page of the file holds more than one or two. The key is the chunk's base (u64
+// BE), which is at or below its first sequence. Chunks do not overlap. A large message has a chunk
+// of its own.
 //
 //	0         1           5           13         15
 //	┌─────────┬───────────┬───────────┬──────────┬───────────────┬─────────┐
-//	│ version │ crc32c LE │ base      │ messages │ table, an     │ records │
-//	│         │           │ u64 LE    │ u16 LE   │ entry a mess. │         │
+//	│ version │ crc32c LE │ base      │ messages │ table: entry  │ records │
+//	│         │           │ u64 LE    │ u16 LE   │ per message   │         │
 //	└─────────┴───────────┴───────────┴──────────┴───────────────┴─────────┘
 //	            covers the store's identity, the bucket, the length of the
 //	            whole chunk as u64 BE, base to table
 //
 //	entry       0                     2
 //	            ┌─────────────────────┬─────────────────────────────────┐
-//	            │ seq - base, u16 LE  │ where in the records its record │
-//	            │                     │ begins, u16 LE (ends: the next) │
+//	            │ seq - base, u16 LE  │ record offset, u16 LE; a record │
+//	            │                     │ ends where the next one begins  │
 //	            └─────────────────────┴─────────────────────────────────┘
 //
 //	record      0           4            6         14
@@ -37,26 +37,25 @@ import (
 //	            └───────────┴────────────┴─────────┴─────────┴──────────┴─────────┴─────────┴────────┴──────┘
 //	            covers the store's identity, the bucket, seq as u64 BE, time to data
 //
-// Sequences and lengths are there twice, in the table to find one message
-// without reading the others, and in the records to find them if the table is
-// damaged. A record proves by its checksum that it is what was stored under
-// that sequence in that store; nothing is returned that does not. It does not
-// depend on the base, so that records can move to other chunks as they are.
+// Sequences and lengths are stored twice. The table finds one message without reading the others,
+// and the copies in the records find messages when the table is damaged. A record's checksum proves
+// that it was stored under that sequence in that store, and no message is returned without this
+// proof. The checksum does not depend on the base, so records can move to other chunks.
 //
-// A message that is deleted stays in its chunk until that is written anew: what
-// exists the notes of deletions say (bucket gone), and the state's first and last.
+// A deleted message stays in its chunk until the chunk is rewritten. The deletion bitmaps (bucket
+// gone) and the state's first and last sequence decide which messages exist.
 //
-// What follows packs and unpacks, and knows nothing of bbolt.
+// This file only encodes and decodes chunks. It does not use bbolt.
 
 const (
-	chunkHeader = 15 // octets before the table
-	chunkEntry  = 4  // octets of an entry of the table
-	recordFixed = 14 // octets of a record before the lengths
-	// chunkSpan is by how much the sequences in one chunk may differ from its
-	// base, which an entry has 16 bits for.
+	chunkHeader = 15 // bytes before the table
+	chunkEntry  = 4  // size of a table entry
+	recordFixed = 14 // bytes of a record before the lengths
+	// chunkSpan is the largest distance of a sequence from its chunk's base. An entry stores it in
+	// 16 bits.
 	chunkSpan = math.MaxUint16
-	// chunkMax is the size of the largest chunk of more than one message: where
-	// a record begins has 16 bits as well.
+	// chunkMax is the maximum size of a chunk with more than one message, because record offsets
+	// also have 16 bits.
 	chunkMax = math.MaxUint16
 )
 
@@ -99,13 +98,12 @@ func appendRecord(v []byte, s sealer, base uint64, m *storage.Message) []byte {
 	return v
 }
 
-// record returns the checksum of a record whose content from the time on is c.
+// record returns a record's checksum. c is the record from its time field on.
 func (s sealer) record(seq uint64, c []byte) uint32 {
 	return crc32.Update(crcUint64(uint32(s), seq), castagnoli, c)
 }
 
-// crcUint64 is crc32.Update with v as eight octets, big endian, which need not
-// be in memory for it.
+// crcUint64 is like crc32.Update with v as eight big-endian bytes, but needs no buffer.
 func crcUint64(crc uint32, v uint64) uint32 {
 	crc = ^crc
 	for shift := 56; shift >= 0; shift -= 8 {
@@ -114,10 +112,9 @@ func crcUint64(crc uint32, v uint64) uint32 {
 	return ^crc
 }
 
-// decodeRecord checks and parses a record that begins v, of a message of the
-// chunk with that base, and returns its length. Header, data and subject of
-// the message alias v, which must not change any more. Of a damaged record the
-// message is what it seems to be (Seq included), and nothing to be relied on.
+// decodeRecord parses and verifies the record at the start of v, in a chunk with the given base,
+// and returns its length. The message's header, data and subject alias v, which must not change
+// afterwards. For a damaged record, all fields of the message are unreliable, including Seq.
 func decodeRecord(s sealer, base uint64, v []byte) (m storage.Message, size int, err error) {
 	size, err = parseRecord(&m, base, v)
 	if err == nil && !noCRC && binary.LittleEndian.Uint32(v) != s.record(m.Seq, v[6:size]) {
@@ -126,7 +123,7 @@ func decodeRecord(s sealer, base uint64, v []byte) (m storage.Message, size int,
 	return m, size, err
 }
 
-// parseRecord is decodeRecord without the checksum.
+// parseRecord is like decodeRecord, but does not verify the checksum.
 func parseRecord(m *storage.Message, base uint64, v []byte) (size int, err error) {
 	if len(v) < recordFixed {
 		return 0, errLayout
@@ -162,10 +159,10 @@ func parseRecord(m *storage.Message, base uint64, v []byte) (size int, err error
 	return size, nil
 }
 
-// chunkBuilder puts a chunk together. Reset it before use.
+// chunkBuilder builds a chunk. Call reset before use.
 type chunkBuilder struct {
 	seal  sealer
-	max   int // size of the chunk that must not be exceeded by a second message
+	max   int // size limit of a chunk with more than one message
 	base  uint64
 	last  uint64 // sequence of the last message
 	n     int
@@ -203,8 +200,8 @@ func (b *chunkBuilder) add(m *storage.Message) {
 	b.recs = appendRecord(b.recs, b.seal, b.base, m)
 }
 
-// move is add for a record out of another chunk of the same store. It is taken
-// over as it is, with its checksum: damage stays damage.
+// move is like add, for a record from another chunk of the same store. It copies the record with
+// its checksum, so damage stays detectable.
 func (b *chunkBuilder) move(seq uint64, rec []byte) {
 	b.entry(seq)
 	at := len(b.recs)
@@ -227,22 +224,22 @@ func (b *chunkBuilder) appendTo(v []byte) []byte {
 	return v
 }
 
-// appendLone appends the chunk of a single message, which is copied but once.
+// appendLone appends a chunk with a single message, and copies the message only once.
 func appendLone(v []byte, s sealer, base uint64, m *storage.Message) []byte {
 	at := len(v)
 	v = append(v, version, 0, 0, 0, 0)
 	v = binary.LittleEndian.AppendUint64(v, base)
 	v = binary.LittleEndian.AppendUint16(v, 1)
 	v = binary.LittleEndian.AppendUint16(v, uint16(m.Seq-base))
-	v = binary.LittleEndian.AppendUint16(v, 0) // the first record
+	v = binary.LittleEndian.AppendUint16(v, 0) // offset of the first record
 	head := len(v)
 	v = appendRecord(v, s, base, m)
 	binary.LittleEndian.PutUint32(v[at+1:], s.chunk(v[at+overhead:head], len(v)-at))
 	return v
 }
 
-// chunk returns the checksum of a chunk's header and table, which are h but for
-// version and checksum, in a chunk of that size.
+// chunk returns the checksum of a chunk of the given size. h is its header and table, without
+// version and checksum.
 func (s sealer) chunk(h []byte, size int) uint32 {
 	return crc32.Update(crcUint64(uint32(s), uint64(size)), castagnoli, h)
 }
@@ -255,7 +252,7 @@ type chunk struct {
 	recs  []byte
 }
 
-// parseChunk checks a chunk's header and table. The records are not looked at.
+// parseChunk verifies a chunk's header and table. It does not verify the records.
 func parseChunk(s sealer, key, v []byte) (c chunk, err error) {
 	if len(v) < chunkHeader {
 		return c, errLayout
@@ -301,7 +298,7 @@ func (c *chunk) seq(i int) uint64 { return c.base + uint64(c.delta(i)) }
 // last returns the highest sequence.
 func (c *chunk) last() uint64 { return c.seq(c.n - 1) }
 
-// record returns the octets of entry i.
+// record returns the bytes of entry i.
 func (c *chunk) record(i int) []byte {
 	end := len(c.recs)
 	if i+1 < c.n {
@@ -310,8 +307,8 @@ func (c *chunk) record(i int) []byte {
 	return c.recs[c.start(i):end:end]
 }
 
-// find returns the index of the first entry at or after seq (n if there is
-// none), and whether it is seq's.
+// find returns the index of the first entry at or after seq, or n if there is none, and whether
+// that entry is seq.
 func (c *chunk) find(seq uint64) (int, bool) {
 	if seq <= c.base {
 		return 0, seq == c.seq(0)
@@ -320,7 +317,7 @@ func (c *chunk) find(seq uint64) (int, bool) {
 		return c.n, false
 	}
 	d := int(seq - c.base)
-	// Without gaps, which is usual, it is where it would be.
+	// Fast path: a chunk without gaps has the entry at its offset.
 	if at := d - c.delta(0); at >= 0 && at < c.n && c.delta(at) == d {
 		return at, true
 	}
@@ -336,8 +333,8 @@ func (c *chunk) find(seq uint64) (int, bool) {
 	return lo, lo < c.n && c.delta(lo) == d
 }
 
-// message decodes entry i; the message aliases the chunk. The error says why
-// the message of that sequence cannot be trusted.
+// message decodes entry i. The message aliases the chunk. An error means that the message is
+// damaged.
 func (c *chunk) message(s sealer, i int) (storage.Message, error) {
 	rec := c.record(i)
 	m, size, err := decodeRecord(s, c.base, rec)
@@ -348,11 +345,10 @@ func (c *chunk) message(s sealer, i int) (storage.Message, error) {
 	return m, err
 }
 
-// rescueChunk finds the records in a chunk whose header or table is damaged,
-// or whose key: it goes through the octets and calls fn for whatever proves by
-// its checksum to be a message of this store, ascending, with the record. A
-// base that is right is needed for that; key, if it is not nil, and what the
-// header says are tried. The message aliases v.
+// rescueChunk finds the records in a chunk whose key, header or table is damaged. It tries every
+// offset, and calls fn in ascending order for each record whose checksum proves it a message of
+// this store. That needs the correct base, so it tries both the key, if not nil, and the base in
+// the header. The message aliases v.
 func rescueChunk(s sealer, key, v []byte, fn func(m storage.Message, rec []byte)) {
 	if len(v) < chunkHeader {
 		return
@@ -366,15 +362,14 @@ func rescueChunk(s sealer, key, v []byte, fn func(m storage.Message, rec []byte)
 	}
 	sums := crcspan.New(v)
 	for _, base := range bases {
-		// The first record stands behind as many entries as there are: with a
-		// damaged count, anywhere. After a damaged record the next one is
-		// anywhere as well.
+		// The first record follows the table, so with a damaged count it may start anywhere. The
+		// same holds for the record after a damaged one.
 		found := false
 		last := uint64(0)
 		end := len(v)
 		if end > chunkHeader+chunkEntry+chunkMax {
-			// A single message, so large that trying every octet is out of the
-			// question: it stands where it has to.
+			// This is a single message, too large to try every offset. Its record has a fixed
+			// position.
 			end = chunkHeader + chunkEntry + 1
 		}
 		for at := chunkHeader + chunkEntry; at < end; {

@@ -20,7 +20,7 @@ func sameMessage(a, b storage.Message) bool {
 		(a.Header == nil) == (b.Header == nil) && bytes.Equal(a.Data, b.Data)
 }
 
-// buildChunk packs as many of msgs as fit behind one another from base on.
+// buildChunk packs as many of msgs as fit into a chunk with the given base.
 func buildChunk(base uint64, max int, msgs []storage.Message) (v []byte, n int) {
 	b := chunkBuilder{seal: chunkSeal, max: max}
 	b.reset(base)
@@ -69,7 +69,7 @@ func TestChunkRoundTrip(t *testing.T) {
 				t.Fatalf("a record of %d octets, expected are %d", len(c.record(i)), recordSize(&want))
 			}
 		}
-		// Look-up agrees with a walk.
+		// Lookups agree with a linear scan.
 		for range 20 {
 			seq := base - 1 + rapid.Uint64Range(0, c.last()-base+3).Draw(t, "seq")
 			at, ok := 0, false
@@ -81,7 +81,7 @@ func TestChunkRoundTrip(t *testing.T) {
 				t.Fatalf("find(%d) = %d, %v, want %d, %v", seq, i, found, at, ok)
 			}
 		}
-		// Records move to another chunk as they are.
+		// Records move to another chunk unchanged.
 		b := chunkBuilder{seal: chunkSeal, max: 1 << 20}
 		b.reset(msgs[0].Seq)
 		for i := range n {
@@ -97,7 +97,7 @@ func TestChunkRoundTrip(t *testing.T) {
 				t.Fatalf("moved: %+v became %+v, %v", want, m, err)
 			}
 		}
-		// Another key, bucket or store is found out.
+		// A wrong key, bucket or store is detected.
 		if _, err := parseChunk(chunkSeal, seqKey(base+1), v); err == nil {
 			t.Fatal("a chunk under another key is accepted")
 		}
@@ -119,8 +119,8 @@ func TestCRCUint64(t *testing.T) {
 	})
 }
 
-// Whatever single bit flips, no message reads wrong, at most one is lost, and
-// none if the bit is outside the records.
+// No single flipped bit yields a wrong message. At most one message is lost, and none if the bit is
+// outside the records.
 func TestChunkFlippedBit(t *testing.T) {
 	const base = 1000
 	msgs := make([]storage.Message, 12)
@@ -172,7 +172,7 @@ func TestChunkFlippedBit(t *testing.T) {
 			t.Fatalf("bit %d: %d messages are lost, want %d", bit, lost, want)
 		}
 	}
-	// The key that the file has it under may be what is damaged.
+	// The damage may also be in the chunk's key.
 	found := 0
 	rescueChunk(chunkSeal, seqKey(base^64), v, func(m storage.Message, _ []byte) {
 		if !sameMessage(m, msgs[found]) {
@@ -185,7 +185,7 @@ func TestChunkFlippedBit(t *testing.T) {
 	}
 }
 
-// Octets that nobody made are never a message, and never make a panic.
+// Arbitrary bytes never decode as a message and never cause a panic.
 func FuzzChunk(f *testing.F) {
 	msgs := []storage.Message{
 		{Seq: 7, Time: 5, Subject: "a.b", Header: []byte("NATS/1.0\r\n\r\n"), Data: []byte("data")},
@@ -222,7 +222,7 @@ func FuzzChunk(f *testing.F) {
 			}
 		}
 		walk(v)
-		// With checksums that are right, content is trusted in no other way.
+		// Content with valid checksums must still be validated.
 		if len(v) >= chunkHeader {
 			w := bytes.Clone(v)
 			binary.LittleEndian.PutUint64(w[overhead:], base)

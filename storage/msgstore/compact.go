@@ -20,84 +20,77 @@ import (
 	"petiole/storage/vfs"
 )
 
-// How a file becomes smaller: what exists is copied into a new one in the order
-// of sequences, in slices, each of which is brought to disk before the next.
+// Compaction shrinks a file by copying the existing messages into a new one, in sequence order. It
+// works in slices, and syncs each slice before the next.
 //
-//	old  [ 1 ···· 900 | 901 ·········· 5000 ]··· checkpoints go on behind
-//	new  [ 870 891 ·· 900 ]                      what is deleted is not copied
+//	old  [ 1 ···· 900 | 901 ·········· 5000 ]··· checkpoints keep appending
+//	new  [ 870 891 ·· 900 ]                      deleted messages are not copied
 //	                   ▲ copied so far
 //
-// When little is left, checkpoints have to wait while the rest is copied, then
-// the indexes and the state, as they are; the new file takes the place of the
-// old one. A message that is deleted after it has been copied stays in the new
-// file and is deleted there by the same notes.
+// When little is left, checkpoints block while the remaining messages, the indexes and the state
+// are copied. The new file then replaces the old one. A message that is deleted after it was copied
+// stays in the new file, where the copied deletion bitmaps mark it as deleted.
 
-// ErrPostponed says that a compaction has not been done, for the reason that it
-// is wrapped with: too little room on the file system, mostly. It is worth
-// trying again later.
+// ErrPostponed means that a compaction did not run, usually because the disk has too little free
+// space. The wrapping error gives the reason. Retry later.
 var ErrPostponed = errors.New("compaction postponed")
 
 const (
-	// worthMin is how many octets a compaction has to give back at least, and
-	// worthPart which part of the file.
+	// A compaction must free at least worthMin bytes, and at least 1/worthPart of the file.
 	worthMin  = 8 << 20
 	worthPart = 4
-	// spareRoom is how much a compaction leaves free on the file system.
+	// spareRoom is the disk space that a compaction leaves free.
 	spareRoom = 64 << 20
-	// indexSlice is how many octets of an index are copied and synced at once. A longer
-	// sync would delay the log's.
+	// indexSlice is the number of index bytes copied and synced at once. A longer sync would delay
+	// the log's syncs.
 	indexSlice = 512 << 10
 )
 
 // CompactOptions tune Compact. The zero value is ready for use.
 type CompactOptions struct {
-	// SliceBytes is how many octets are copied, and brought to disk, at once
-	// (default 1 MiB).
+	// SliceBytes is the number of bytes copied and synced at once (default 1 MiB).
 	SliceBytes int64
-	// BytesPerSecond limits how fast is copied (default 16 MiB; negative: as
-	// fast as possible).
+	// BytesPerSecond limits the copy rate (default 16 MiB; negative: no limit).
 	BytesPerSecond int64
-	// Free returns how much room the file system of a directory has, in octets
-	// (default: what the system says).
+	// Free returns the free bytes on a directory's file system (default: vfs.OS.Free).
 	Free func(dir string) (int64, error)
 
 	step func() // tests only: called between slices
 }
 
-// CompactReport says what a compaction did.
+// CompactReport describes the result of a compaction.
 type CompactReport struct {
-	Before   int64  `json:"before"` // length of the file in octets
+	Before   int64  `json:"before"` // file size in bytes
 	After    int64  `json:"after"`
-	Copied   int64  `json:"copied"` // octets of keys and values
+	Copied   int64  `json:"copied"` // bytes of keys and values
 	Slices   int    `json:"slices"`
-	Messages uint64 `json:"messages"` // copied
-	// Duration is that of the whole, Blocked how long a checkpoint could not
-	// have run, at the end.
+	Messages uint64 `json:"messages"` // messages copied
+	// Duration is the total time. Blocked is the time at the end during which checkpoints were
+	// blocked.
 	Duration time.Duration `json:"duration_ns"`
 	Blocked  time.Duration `json:"blocked_ns"`
 }
 
-// Waste is how much of a store's file holds nothing. Sizes are in octets.
+// Waste describes the unused space in a store's file. Sizes are in bytes.
 type Waste struct {
 	File int64 `json:"file"` // length of the file
 	Used int64 `json:"used"` // pages in use
-	Live int64 `json:"live"` // of the messages, as limits count them
-	Free int64 `json:"free"` // pages free for reuse, and what lies behind the last page used
+	Live int64 `json:"live"` // size of the messages, as limits count it
+	Free int64 `json:"free"` // free pages, and the space after the last used page
 	// After estimates the length of the file after compacting.
 	After int64 `json:"after"`
-	// Worth says that compacting gives back a quarter of the file at least, and
-	// 8 MiB.
+	// Worth is set if compacting would free at least 8 MiB and a quarter of the file.
 	Worth bool `json:"worth"`
 }
 
-// compacted remembers what the last compaction came to: the estimate may be
-// wrong for what a store holds, and must not be for ever.
+// compacted records the result of the last compaction. It corrects the estimate, which could
+// otherwise stay wrong for this store's data for ever.
 type compacted struct {
 	size int64
 	live int64
 }
 
-// Waste says, without reading messages, whether Compact is worth it.
+// Waste estimates whether Compact is worthwhile. It reads no messages.
 func (s *Store) Waste() (Waste, error) {
 	im := s.image
 	if s.Closed() {
@@ -109,7 +102,7 @@ func (s *Store) Waste() (Waste, error) {
 	if err != nil {
 		return w, fmt.Errorf("look at message store: %w", err)
 	}
-	defer f.Close() // was only read
+	defer f.Close() // read-only
 	fi, err := f.Stat()
 	if err != nil {
 		return w, fmt.Errorf("look at message store: %w", err)
@@ -122,7 +115,7 @@ func (s *Store) Waste() (Waste, error) {
 	m := p.Metas()[0]
 	free, err := p.FreeCount(m)
 	if err != nil {
-		free = 0 // it may just be being written: the next time
+		free = 0 // the list may be in the middle of a write; the next call will see it
 	}
 	size := int64(p.PageSize())
 	w.Used = max(min(int64(m.HighWater)*size, w.File)-int64(free)*size, 0)
@@ -137,19 +130,18 @@ func (i Info) Waste() Waste {
 	return w
 }
 
-// Need is how much room Compact wants on the file system, beside the file.
+// Need returns the free disk space that Compact requires.
 func (w Waste) Need() int64 { return w.After + w.After/4 + spareRoom }
 
-// estimate fills in what follows from the lengths and the state.
+// estimate computes Free, After and Worth from the sizes and the state.
 func (w *Waste) estimate(st storage.State, last *compacted) {
 	w.Free = w.File - w.Used
-	// A message costs about what limits count for it, a subject its summary
-	// and a block of postings.
+	// A message takes about the size that limits count for it. A subject takes its summary and a
+	// block of postings.
 	w.After = min(w.Used, w.Live+w.Live/8+int64(st.Msgs)*8+int64(st.Subjects)*128+1<<20)
 	if st.Msgs > 0 {
-		// A page has up to two messages, whatever their size, and is written anew for
-		// the second, where it finds room in one piece: behind large ones the pages of
-		// one or two are free.
+		// A leaf holds two messages whatever their size, and is rewritten to contiguous free pages
+		// when the second arrives. So large messages leave free pages of one or two messages' size.
 		w.After += 3 * w.Live / int64(st.Msgs)
 	}
 	if last != nil && last.live > 0 {
@@ -160,12 +152,14 @@ func (w *Waste) estimate(st storage.State, last *compacted) {
 	w.Worth = gain >= worthMin && gain >= w.File/worthPart
 }
 
-// Compact makes the file smaller: it copies what lives into a new one, beside
-// readers, the writer and checkpoints, which wait for the last part only. It
-// returns ErrPostponed if there is too little room for both, or another one is
-// running, storage.ErrCorrupt if it meets damage (see Repair), storage.ErrFailed
-// if a write or sync failed, be it of the new file, and ctx's error if that
-// ends; the file is as it was then, except perhaps after storage.ErrFailed.
+// Compact shrinks the file by copying the live data into a new one. It runs concurrently with
+// readers, the writer and checkpoints, and blocks checkpoints only at the end. It returns:
+//   - ErrPostponed if there is no space for both files, or another compaction is running
+//   - storage.ErrCorrupt if it finds damage (see Repair)
+//   - storage.ErrFailed if a write or sync failed, even one of the new file
+//   - ctx's error if ctx ends
+//
+// After an error the file is unchanged, except possibly after storage.ErrFailed.
 func (s *Store) Compact(ctx context.Context, o CompactOptions) (CompactReport, error) {
 	im := s.image
 	fail := func(err error) (CompactReport, error) {
@@ -202,7 +196,7 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) (CompactReport, e
 	path := im.path + compactSuffix
 	fail = func(err error) (CompactReport, error) {
 		switch {
-		case s.Closed(): // and perhaps deleted, under the new file
+		case s.Closed(): // the store's directory may have been deleted, with the new file
 			err = fmt.Errorf("%w: %w", storage.ErrClosed, err)
 		case errors.Is(err, storage.ErrFailed):
 			im.failed.Store(true)
@@ -238,7 +232,7 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) (CompactReport, e
 	return r, nil
 }
 
-// compaction is one under way.
+// compaction holds the state of a running compaction.
 type compaction struct {
 	s      *Store
 	o      CompactOptions
@@ -247,25 +241,25 @@ type compaction struct {
 	limit  *rate.Limiter
 	erased []uint64 // see erasures
 	report CompactReport
-	next   uint64 // first sequence not looked at
-	bytes  uint64 // of the messages copied, as limits count them
+	next   uint64 // first sequence not examined yet
+	bytes  uint64 // size of the copied messages, as limits count it
 	closed bool   // the new file has been closed
-	// had says, by page of the bucket gone, how many of its sequences were gone
-	// when the first message about it was copied.
+	// had holds, for each deletion bitmap, the number of bits set when the first message in its
+	// range was copied.
 	had  map[uint64]int
-	page uint64 // the one noted last, and 1
+	page uint64 // 1 + the number of the bitmap last recorded in had
 
-	buf  []byte // records
+	buf  []byte // the current slice's records
 	recs []located
 }
 
 type located struct {
 	seq      uint64
-	from, to int // in buf
+	from, to int // offsets in buf
 }
 
 func (c *compaction) run() error {
-	// Beside a writer that is faster than the limit there would be no end.
+	// A writer faster than the rate limit would keep the copy from ever finishing.
 	patience := 2*c.report.After + 64<<20
 	for copied := int64(0); ; {
 		n, end, err := c.slice()
@@ -293,7 +287,7 @@ func (c *compaction) run() error {
 	}
 }
 
-// wait lets others have the disk.
+// wait applies the rate limit to n bytes, to leave disk bandwidth for other work.
 func (c *compaction) wait(n int) error {
 	for n > 0 && c.limit.Limit() != rate.Inf {
 		k := min(n, c.limit.Burst())
@@ -305,8 +299,8 @@ func (c *compaction) wait(n int) error {
 	return c.ctx.Err()
 }
 
-// slice copies some messages, and brings them to disk. It returns how many
-// octets it has read, and whether that was all there are.
+// slice copies and syncs one slice of messages. It returns the number of bytes read, and whether it
+// reached the end.
 func (c *compaction) slice() (n int, end bool, err error) {
 	im := c.s.image
 	err = im.view(func(tx *bbolt.Tx) error {
@@ -346,7 +340,7 @@ func (c *compaction) collect(tx *bbolt.Tx) (n int, end bool, err error) {
 	c.next = max(c.next, live.st.First)
 	cur := tx.Bucket(bucketMsgs).Cursor()
 	for k, v := seekChunk(cur, c.next); k != nil; k, v = cur.Next() {
-		// Chunks of which nothing lives cost reading, too.
+		// Chunks without live messages also take time to read.
 		if int64(len(c.buf)) >= c.o.SliceBytes || int64(n) >= 8*c.o.SliceBytes {
 			return n, false, nil
 		}
@@ -362,7 +356,7 @@ func (c *compaction) collect(tx *bbolt.Tx) (n int, end bool, err error) {
 			return n, false, im.corruptIndex(fmt.Sprintf("messages from %d on", base), err)
 		}
 		if ck.last() < c.next {
-			continue // it was the last one of the slice before
+			continue // the previous slice ended with this chunk
 		}
 		n += len(v)
 		for i, _ := ck.find(c.next); i < ck.n && ck.seq(i) <= live.st.Last; i++ {
@@ -388,7 +382,7 @@ func (c *compaction) collect(tx *bbolt.Tx) (n int, end bool, err error) {
 	return n, true, nil
 }
 
-// finish copies what is left while no checkpoint runs, and replaces the file.
+// finish blocks checkpoints, copies the remaining data, and replaces the file.
 func (c *compaction) finish() error {
 	s := c.s
 	s.checkpoint.Lock()
@@ -463,7 +457,7 @@ func (c *compaction) finish() error {
 	return nil
 }
 
-// remember notes what live has said of the page at hand.
+// remember records in c.had the number of bits set in live's current bitmap.
 func (c *compaction) remember(live *liveness) {
 	if c.page == live.no+1 {
 		return
@@ -482,9 +476,8 @@ func ones(b []byte) (n int) {
 	return n
 }
 
-// noteSparse notes the chunks of the new file with messages that have been
-// deleted since they were copied. The old file's list knows nothing of them: what
-// it has named may have been written anew there.
+// noteSparse lists the new file's chunks with messages that were deleted after being copied. The
+// old file's list cannot be used, because its chunks may already have been rewritten there.
 func (c *compaction) noteSparse() error {
 	b, err := c.w.bucket(bucketStore)
 	if err != nil {
@@ -496,7 +489,7 @@ func (c *compaction) noteSparse() error {
 		return err
 	}
 	var keys []uint64
-	through := uint64(0) // of the chunk before
+	through := uint64(0) // last sequence of the previous chunk
 	gone, msgs := tx.Bucket(bucketGone).Cursor(), tx.Bucket(bucketMsgs).Cursor()
 	for k, v := gone.First(); k != nil; k, v = gone.Next() {
 		no := binary.BigEndian.Uint64(k)
@@ -533,7 +526,7 @@ func (c *compaction) noteSparse() error {
 	return im.putSparse(tx, keys)
 }
 
-// bucket copies a bucket as it is, in slices.
+// bucket copies a bucket unchanged, in slices.
 func (c *compaction) bucket(name []byte, seal sealer) error {
 	im := c.s.image
 	var kvs []storage.KV

@@ -17,7 +17,7 @@ import (
 	"petiole/storage/internal/boltfile"
 )
 
-// chunkBytes returns how many octets the chunks of messages have.
+// chunkBytes returns the total size of the message chunks.
 func chunkBytes(t *testing.T, s *Store) (n int64) {
 	t.Helper()
 	if err := s.image.view(func(tx *bbolt.Tx) error {
@@ -31,8 +31,8 @@ func chunkBytes(t *testing.T, s *Store) (n int64) {
 	return n
 }
 
-// What is deleted after it has been copied is given back by the checkpoints after
-// the compaction, though those during it have dealt with it in the old file.
+// Checkpoints after a compaction reclaim the messages deleted after being copied, even though
+// earlier checkpoints already reclaimed them in the old file.
 func TestCompactNotesSparse(t *testing.T) {
 	s := openFast(t, t.TempDir())
 	const n = 5000
@@ -85,9 +85,8 @@ func TestCompactBeforeRemovalIsSaved(t *testing.T) {
 	}
 }
 
-// Large messages leave free pages behind that a new file has too, once the last of
-// them has come: to compact for those would be for nothing, but not for what is
-// removed.
+// Large messages leave free pages that a compacted file would have too. These do not make a
+// compaction worthwhile, but removed messages do.
 func TestLargeMessagesAreNotWaste(t *testing.T) {
 	s := openFast(t, t.TempDir())
 	const size = 8 << 20
@@ -110,8 +109,7 @@ func TestLargeMessagesAreNotWaste(t *testing.T) {
 	}
 }
 
-// A new file that cannot be written is a failed write, which ends the program;
-// one that there is no room for can wait.
+// A failed write of the new file is fatal. A full disk only postpones the work.
 func TestNewFileFails(t *testing.T) {
 	compact := func(t *testing.T, s *Store) error {
 		_, err := s.Compact(t.Context(), CompactOptions{BytesPerSecond: -1})
@@ -167,7 +165,7 @@ func TestNewFileFails(t *testing.T) {
 						return
 					}
 					switch {
-					case op == boltfile.OpRemove: // of what is in the way
+					case op == boltfile.OpRemove: // removal of a leftover file
 					case fault == syscall.EIO, (op == boltfile.OpSyncDir || op == boltfile.OpSync) && errors.Is(err, storage.ErrFailed):
 						if !errors.Is(err, storage.ErrFailed) || !errors.Is(err, fault) {
 							t.Errorf("change %d, %v: %v", at, op, err)
@@ -189,7 +187,7 @@ func TestNewFileFails(t *testing.T) {
 	}
 }
 
-// Of damaged files that repairs have put aside the newest are kept.
+// Only the newest quarantined files are kept.
 func TestParkedFiles(t *testing.T) {
 	s := openFast(t, t.TempDir())
 	fillMessages(t, s, 300, 100, "old")
@@ -222,7 +220,7 @@ func TestParkedFiles(t *testing.T) {
 	if got, want := parked(), []string{"20310101T000000Z-10", "20310101T000000Z-11", "20310101T000000Z-12"}; !slices.Equal(got, want) {
 		t.Errorf("kept are %v, want %v", got, want)
 	}
-	// Large ones.
+	// Large files also count against the size limit.
 	for i, size := range []int64{ParkedBytes / 2, ParkedBytes, ParkedBytes * 2} {
 		name := filepath.Join(dir, FileName+damagedInfix+at.Add(time.Duration(i+1)*time.Hour).Format(parkedTime))
 		if err := os.WriteFile(name, nil, 0o600); err != nil {

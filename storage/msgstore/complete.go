@@ -12,15 +12,16 @@ import (
 	"petiole/storage/internal/table"
 )
 
-// Checksums prove the values that are found. A flipped bit in a page's count or in a page number
-// hides values, or shows old ones. The summary exposes that for messages, subjects and deletions.
-// Every store checks the counts in the pages of its keyed state.
-// A strict store also checks that its keyed state and its postings are complete.
+// Checksums only verify the values that are found. A flipped bit in a page's count or in a page
+// number can hide values or expose old ones. The summary reveals that for messages, subjects and
+// deletions. Every store checks the counts in the pages of its keyed state. A strict store also
+// checks that its keyed state and its postings are complete.
 
 // eagerPosts is the number of messages up to which Open waits for the check of the postings.
 const eagerPosts = 1 << 16
 
-// share returns what a keyed value adds to the total: one for the count, and its checksum.
+// share returns a keyed value's contribution to the total: a count of one in the low half, and its
+// checksum in the high half.
 func share(v []byte) uint64 {
 	if len(v) < overhead {
 		return 0
@@ -56,7 +57,8 @@ func (im *image) addKeys(tx *bbolt.Tx) (total uint64, err error) {
 	return total, err
 }
 
-// updateTotal records a change that the transaction has made. A store that is not strict drops the total.
+// updateTotal adds the transaction's change to the recorded total. A store that is not strict
+// deletes the total.
 func (im *image) updateTotal(tx *bbolt.Tx, change uint64) error {
 	b := tx.Bucket(bucketStore)
 	if im.strict == nil {
@@ -72,7 +74,7 @@ func (im *image) updateTotal(tx *bbolt.Tx, change uint64) error {
 	return b.Put(keyTotal, im.store.finish(keyTotal, appendNumbers(make([]byte, overhead), total)))
 }
 
-// copyTotal passes the recorded total, if there is one, to a file that gets the keyed state.
+// copyTotal passes the recorded total, if any, to put, for a file that receives the keyed state.
 func (im *image) copyTotal(put func(v []byte) error) error {
 	var v []byte
 	if err := im.view(func(tx *bbolt.Tx) error {
@@ -124,7 +126,7 @@ func (im *image) checkPosts(tx *bbolt.Tx, stop func() bool) error {
 	return nil
 }
 
-// checkComplete is the check at a process's first opening.
+// checkComplete checks for hidden values when a process first opens the store.
 func (s *Store) checkComplete(strict bool) error {
 	im, eager := s.image, s.State().Msgs <= eagerPosts
 	return im.view(func(tx *bbolt.Tx) error {

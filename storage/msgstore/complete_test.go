@@ -14,7 +14,7 @@ import (
 // A page's count has no checksum, and a lower one hides the page's last values.
 func TestFlippedCountHidesNoKeyedState(t *testing.T) {
 	const element, countBeforeElements = 16, 6
-	for _, size := range []int{10, 1500} { // within the page of buckets, and on a page of their own
+	for _, size := range []int{10, 1500} { // inline in the root page, and on a separate page
 		for keys := 2; keys <= 3; keys++ {
 			t.Run(fmt.Sprint(keys, "x", size), func(t *testing.T) {
 				dir, o := t.TempDir(), Options{Log: quiet(), Inherited: true, noSync: true}

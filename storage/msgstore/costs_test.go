@@ -8,7 +8,7 @@ import (
 	"petiole/storage/internal/table"
 )
 
-// A reader that stops early does not pay for many messages behind its last.
+// A reader that stops early causes little read-ahead past its last message.
 func TestRangeReadsLittleAhead(t *testing.T) {
 	const size, wanted, rounds = 200, 128, 20
 	s := openFast(t, t.TempDir())
@@ -27,11 +27,11 @@ func TestRangeReadsLittleAhead(t *testing.T) {
 	}
 }
 
-// Subjects that change during a checkpoint count as memory, stay when the others are
-// dropped, and count no more once their messages are removed.
+// Subjects that change during a checkpoint are charged as memory and survive eviction. The charge
+// ends when their messages are removed.
 func TestSubjectsDuringCheckpoint(t *testing.T) {
 	t.Parallel()
-	const n = 2500 // several slices and a rest
+	const n = 2500 // several full batches and a partial one
 	s := openFast(t, t.TempDir())
 	table.Keep(s.Table, 10)
 	for i := range n {

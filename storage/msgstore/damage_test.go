@@ -62,7 +62,7 @@ func written(t *testing.T, n int) string {
 	return dir
 }
 
-// damage flips a bit shift octets after every place where the file holds what.
+// damage flips a bit shift bytes after every occurrence of what in the file.
 func damage(t *testing.T, dir, what string, shift int) {
 	t.Helper()
 	path := filepath.Join(dir, FileName)
@@ -91,7 +91,7 @@ func TestFlippedBit(t *testing.T) {
 	const n, bad = 100, 50
 	header := fmt.Sprintf("NATS/1.0\r\nHeader: head-of-%d.", bad)
 	data := fmt.Sprintf("data-of-%d.", bad)
-	// The subject of message 50, told from the others' by what follows it.
+	// The subject of message 50, identified by the header that follows it.
 	subject := "subject-of-2.x" + header
 	for _, c := range []struct {
 		where string
@@ -142,7 +142,7 @@ func TestFlippedBit(t *testing.T) {
 			if err := s.Range(bad+1, func(m storage.Message) bool { seen = m.Seq; return true }); err != nil || seen != n {
 				t.Fatalf("Range behind the damage reaches %d, %v", seen, err)
 			}
-			// It can be removed, and counts where it belonged.
+			// The message can be removed, and the right subject's counters change.
 			if _, err := s.Remove(bad); err != nil {
 				t.Fatal(err)
 			}
@@ -197,7 +197,8 @@ func TestMissingMessage(t *testing.T) {
 	rangeErr := s.Range(1, func(storage.Message) bool { return true })
 	for what, err := range map[string]error{"Load": loadErr, "LoadNext": nextErr, "Range": rangeErr} {
 		var ce *storage.CorruptError
-		// Not the message's: nobody may give it up before a repair has looked for it.
+		// The error has no sequence: readers must not skip the message before a repair has searched
+		// for it.
 		if !errors.As(err, &ce) || ce.Seq != 0 || !strings.Contains(ce.Reason, "message 7 ") {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -213,7 +214,7 @@ func TestMissingMessage(t *testing.T) {
 	}
 }
 
-// What is derived from the messages is made anew if it is damaged.
+// Damaged indexes are rebuilt from the messages.
 func TestDamagedIndex(t *testing.T) {
 	for _, bucket := range [][]byte{bucketSubj, bucketPost, bucketGone} {
 		t.Run(string(bucket), func(t *testing.T) {
@@ -244,15 +245,15 @@ func TestDamagedIndex(t *testing.T) {
 			}
 			s = mustOpen(t, dir)
 			if bytes.Equal(bucket, bucketPost) {
-				// Found out when used, and healed by the next checkpoint.
+				// Damaged postings are detected on use, and rebuilt by the next checkpoint.
 				if _, _, err := s.image.Posts(1, 1, 1, nil); !errors.Is(err, storage.ErrCorrupt) {
 					t.Fatalf("damaged postings: %v", err)
 				}
 				checkpoint(t, s, 3)
 			}
 			if bytes.Equal(bucket, bucketGone) {
-				// With the notes of deletions of a page, of 2048 sequences, lost,
-				// messages of it that have not been cleared away are back.
+				// The lost deletion bitmap covers 2048 sequences. Its deleted messages reappear
+				// unless they were reclaimed.
 				for seq := uint64(8); seq < 2048; seq += 7 {
 					m, err := s.Load(seq)
 					if err != nil {
@@ -381,8 +382,7 @@ func TestDestroy(t *testing.T) {
 	}
 }
 
-// A checkpoint that fails for want of space changes nothing, and succeeds once
-// there is space.
+// A checkpoint that fails on a full disk changes nothing, and succeeds once there is space.
 func TestNoSpace(t *testing.T) {
 	dir := t.TempDir()
 	s := mustOpen(t, dir)
@@ -431,8 +431,8 @@ func TestNoSpace(t *testing.T) {
 	readable(510)
 }
 
-// A process that dies in the middle of a checkpoint leaves the state before
-// it: what the file holds at any moment is a whole one.
+// A process that dies during a checkpoint leaves the previous state. The file holds a complete
+// state at every moment.
 func TestCrashInCheckpoint(t *testing.T) {
 	dir := t.TempDir()
 	s := mustOpen(t, dir)
@@ -501,8 +501,7 @@ func TestCrashInCheckpoint(t *testing.T) {
 	}
 }
 
-// Pages that lead back to one above them do not make the program run for ever,
-// nor out of memory.
+// A cycle of pages causes neither an endless loop nor unbounded memory use.
 func TestCyclicPages(t *testing.T) {
 	dir := written(t, 20_000)
 	path := filepath.Join(dir, FileName)
@@ -540,7 +539,7 @@ func TestCyclicPages(t *testing.T) {
 // A damaged key of the index must not hide a subject's messages: a limit would remove the
 // newest message in place of the oldest.
 func TestDamagedIndexKey(t *testing.T) {
-	const subject = "subject-of-2.x" // number 2, with messages 2, 5 and 8
+	const subject = "subject-of-2.x" // subject ID 2, with messages 2, 5 and 8
 	dir := written(t, 9)
 	damage(t, dir, string(postKey(2, 2)), 0)
 	s := mustOpen(t, dir)

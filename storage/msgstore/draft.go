@@ -15,20 +15,21 @@ import (
 )
 
 // A draft is a new store that has not been synced. Its file has a temporary name, so a later
-// process finds either no store or a whole one. Its owner's log must hold all of its contents,
-// as it does for any store without a checkpoint.
+// process finds either no store or a complete one. The log must hold all of a draft's contents, as
+// it does for any store without a checkpoint.
 
-// ErrDraftLost says that a draft's sync found no room; it wraps storage.ErrCorrupt. The owner must
-// close the store, open it again and replay its log.
+// ErrDraftLost means that syncing a draft failed on a full disk. It wraps storage.ErrCorrupt. The
+// owner must close the store, reopen it and replay the log.
 var ErrDraftLost = boltfile.ErrDraftLost
 
-// canDraft reports whether a store in dir can start as a draft. Windows renames no open file.
+// canDraft reports whether a store in dir can start as a draft. Windows cannot rename an open file.
 func canDraft(dir string) bool {
 	_, err := os.Stat(dir)
 	return errors.Is(err, fs.ErrNotExist) && runtime.GOOS != "windows"
 }
 
-// openDraft creates dir with an empty store. It writes all files, so that a full disk shows now.
+// openDraft creates dir with an empty store. It writes all files, so that a full disk is detected
+// now.
 func openDraft(dir string, o Options) (*Store, error) {
 	fail := func(err error) (*Store, error) { return nil, fmt.Errorf("create message store: %w", failure(err)) }
 	if err := vfs.OS.MkdirAll(filepath.Dir(dir)); err != nil {
@@ -57,8 +58,9 @@ func openDraft(dir string, o Options) (*Store, error) {
 	return s, nil
 }
 
-// Install makes a draft durable under its final name, without a checkpoint. It does nothing to
-// other stores. It can be retried if room or descriptors were short, except after ErrDraftLost.
+// Install makes a draft durable under its final name, without a checkpoint. It does nothing if the
+// store is not a draft. It can be retried after a lack of space or descriptors, except after
+// ErrDraftLost.
 func (s *Store) Install() error {
 	if !s.draft.Load() {
 		return nil
@@ -90,7 +92,7 @@ func (s *Store) install() error {
 	return nil
 }
 
-// openRaw opens the store's file for reading, under its present name.
+// openRaw opens the store's file for reading, under its current name.
 func (s *Store) openRaw() (*os.File, error) {
 	if s.draft.Load() {
 		if f, err := os.Open(s.image.path + boltfile.DraftSuffix); !errors.Is(err, fs.ErrNotExist) {

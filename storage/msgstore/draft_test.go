@@ -99,7 +99,8 @@ func TestDraftLeftBehind(t *testing.T) {
 	}
 }
 
-// A rename that found no room is retried. A sync never is, but the store can be opened again.
+// A rename that failed on a full disk is retried. A failed sync never is, but the store can be
+// reopened.
 func TestDraftOnFullDisk(t *testing.T) {
 	for step, want := range map[string]error{
 		"rename msgs.db.new": nil, "sync parent": ErrDraftLost, "sync msgs.db.new": ErrDraftLost, "sync dir": ErrDraftLost,

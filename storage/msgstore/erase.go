@@ -15,25 +15,24 @@ import (
 	"petiole/storage/vfs"
 )
 
-// Erasing a deleted message takes its text out of the file:
+// Erasing a deleted message removes its contents from the file in three steps:
 //
-//	chunks      are written anew without it, in a transaction
-//	            one transaction more, so that no meta page leads to the old ones
-//	free pages  are overwritten: those of the old chunks, and what earlier
-//	            checkpoints have left of them
+//	1  its chunk is rewritten without it, in a transaction
+//	2  one more transaction ensures that no meta page leads to the old chunk
+//	3  free pages are overwritten: those of the old chunk, and any copies
+//	   that earlier checkpoints left
 //
-// Which free pages have had the text nobody knows, so that all are read, and those
-// overwritten that hold anything. A compaction that is under way has perhaps copied
-// the message: it does the same to its file.
+// It is unknown which free pages held the message, so all are read, and those that are not zero are
+// overwritten. A running compaction may have copied the message, so it does the same in its new
+// file.
 
-// eraseStep is how many octets of free pages are read while a checkpoint waits.
+// eraseStep is the number of bytes of free pages read in one step, which blocks checkpoints.
 const eraseStep = 4 << 20
 
-// Erase overwrites what the file still has of deleted messages, whose sequences are
-// ascending. The checkpoint with their deletion has been made: what the file says to
-// exist is passed over. Checkpoints wait for steps of it only, and pace is called
-// between those with the octets of the last one; Erase returns its error. After any
-// error it has to be done again.
+// Erase overwrites all remains of the deleted messages seqs, which must be in ascending order.
+// Their deletion must have been checkpointed: messages that exist in the file's state are skipped.
+// Erase blocks checkpoints for one step at a time. Between steps it calls pace with the bytes read
+// in the last step, and stops if pace returns an error. After any error, Erase must be repeated.
 func (s *Store) Erase(seqs []uint64, pace func(octets int) error) error {
 	fail := func(err error) error { return fmt.Errorf("erase messages in %s: %w", s.image.path, err) }
 	if err := s.Install(); err != nil {
@@ -57,7 +56,7 @@ func (s *Store) Erase(seqs []uint64, pace func(octets int) error) error {
 	}
 }
 
-// dropRecords writes the chunks of deleted messages anew.
+// dropRecords rewrites the chunks of deleted messages without them.
 func (s *Store) dropRecords(seqs []uint64) error {
 	im := s.image
 	s.checkpoint.Lock()
@@ -85,7 +84,8 @@ func (s *Store) dropRecords(seqs []uint64) error {
 	return s.ended(err)
 }
 
-// erasures tells running compactions and shipments of erased messages, which their copies may have.
+// erasures reports erased messages to running compactions and snapshot transfers, which may have
+// copied them.
 type erasures struct {
 	mu    sync.Mutex // also guards the contents of the lists
 	lists []*[]uint64
@@ -121,7 +121,7 @@ func (e *erasures) take(list *[]uint64) []uint64 {
 	return slices.Compact(seqs)
 }
 
-// erase takes messages that have been erased meanwhile out of the new file.
+// erase removes from the new file the messages that were erased during the compaction.
 func (c *compaction) erase() error {
 	seqs := c.s.erased.take(&c.erased)
 	if len(seqs) == 0 {
@@ -130,7 +130,7 @@ func (c *compaction) erase() error {
 	if err := c.w.flush(); err != nil {
 		return err
 	}
-	for again := true; again; { // with a transaction more, as in the store's file
+	for again := true; again; { // with one extra transaction, as in the store's file
 		again = len(seqs) > 0
 		b, err := c.w.bucket(bucketMsgs)
 		if err == nil {
@@ -158,7 +158,8 @@ func (c *compaction) erase() error {
 	}
 }
 
-// writable reports why nothing can be written. The answer lasts while s.checkpoint is held.
+// writable returns an error if the store cannot be written. The result stays valid while
+// s.checkpoint is held.
 func (s *Store) writable() error {
 	switch {
 	case s.Closed():
@@ -169,7 +170,8 @@ func (s *Store) writable() error {
 	return nil
 }
 
-// ended returns what ended a write to the store's file: one that failed ends the store.
+// checkWrite classifies the error of a write to the store's file, and marks the store as failed if
+// the error is storage.ErrFailed.
 func (s *Store) ended(err error) error {
 	if err == nil {
 		return nil
@@ -180,8 +182,8 @@ func (s *Store) ended(err error) error {
 	return err
 }
 
-// dropSome takes the first of the messages out of their chunks in b, all that are in
-// those, and returns the others. Messages that exist stay.
+// dropSome removes one batch of seqs from their chunks in b, and returns the remaining sequences.
+// It keeps messages that still exist.
 func (im *image) dropSome(b *bbolt.Bucket, seqs []uint64, exists func(seq uint64) (bool, error)) (left []uint64, err error) {
 	type change struct{ key, value []byte }
 	var changes []change
@@ -197,7 +199,7 @@ func (im *image) dropSome(b *bbolt.Bucket, seqs []uint64, exists func(seq uint64
 			return nil, err
 		}
 		ck, err := parseChunk(im.msgs, k, v)
-		if err != nil { // a repair writes anew what lives
+		if err != nil { // a repair rewrites the live messages
 			return nil, im.corruptIndex(fmt.Sprintf("messages around %d", left[0]), err)
 		}
 		w := chunkBuilder{seal: im.msgs, max: len(v)}
@@ -241,8 +243,8 @@ func (im *image) dropSome(b *bbolt.Bucket, seqs []uint64, exists func(seq uint64
 	return left, nil
 }
 
-// clearStep overwrites free pages from a page on. It returns how many octets it has
-// read, and where to go on; 0 at the end.
+// clearStep overwrites free pages, starting at page from. It returns the number of bytes read, and
+// the page to continue from, or 0 at the end.
 func (s *Store) clearStep(from uint64) (octets int, next uint64, err error) {
 	s.checkpoint.Lock()
 	defer s.checkpoint.Unlock()
@@ -255,16 +257,15 @@ func (s *Store) clearStep(from uint64) (octets int, next uint64, err error) {
 	return octets, next, s.ended(err)
 }
 
-// awaitReaders returns when nobody reads an older state of the file than that of the
-// last transaction.
+// awaitReaders waits for the running read transactions, which may see an older state of the file.
 func (im *image) awaitReaders() {
 	im.mu.Lock()
 	defer im.mu.Unlock()
 }
 
-// clearFree overwrites free pages of the file at path from a page on, up to so many
-// octets, and what lies behind the last page. Nobody writes to the file meanwhile. A
-// page is free if it is for both meta pages: either may be what a restart finds.
+// clearFree overwrites up to most bytes of free pages in the file at path, starting at page from.
+// At the end it also overwrites the space after the last page. The file must not be written
+// meanwhile. A page counts as free only if both meta pages agree, because a restart may use either.
 func clearFree(path string, from uint64, most int) (octets int, next uint64, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 	"petiole/storage/internal/boltpages"
 )
 
-// Whenever a process ends while messages are erased beside other work, and also if the last
-// meta page is lost, the file has what its last checkpoint, or one before, says.
+// A process may die at any point while it erases messages alongside other work, and may lose the
+// newest meta page too. The file must then match its last checkpoint or the one before.
 func TestEraseKilled(t *testing.T) {
 	n := 2
 	if s, err := strconv.Atoi(os.Getenv("ERASE_SEEDS")); err == nil {
@@ -99,7 +99,7 @@ func eraseKilled(t *testing.T, seed uint64) {
 			erasable, gone = append(erasable, gone...), nil
 		}
 	}
-	for range 2 { // the file has been made a moment ago
+	for range 2 { // the file was just created
 		lsn++
 		checkpoint(t, s, lsn)
 	}
@@ -131,8 +131,8 @@ func eraseKilled(t *testing.T, seed uint64) {
 	checkedOnDisk(t, s)
 }
 
-// loseMeta damages the last meta page of the store in dir, and removes what says that
-// there was one.
+// loseMeta damages the newest meta page of the store in dir, and removes the high-water mark that
+// would reveal the loss.
 func loseMeta(t *testing.T, dir string) {
 	t.Helper()
 	f, err := os.OpenFile(filepath.Join(dir, FileName), os.O_RDWR, 0)

@@ -31,8 +31,8 @@ func filesWith(t *testing.T, dir, text string) (names []string) {
 	return names
 }
 
-// secrets appends messages of all sizes, each amid others, over several checkpoints,
-// and deletes those that are secret.
+// secrets appends secret messages of all sizes between other messages, over several checkpoints,
+// and then deletes the secret ones.
 func secrets(t *testing.T, s *Store, lsn *storage.LSN) (deleted []uint64, rest map[uint64]string) {
 	t.Helper()
 	next := func() { *lsn++; checkpoint(t, s, *lsn) }
@@ -44,7 +44,7 @@ func secrets(t *testing.T, s *Store, lsn *storage.LSN) (deleted []uint64, rest m
 			t.Fatal(err)
 		}
 		deleted = append(deleted, seq)
-		for range 3 { // the pages at the end are written anew each time
+		for range 3 { // each checkpoint rewrites the last pages
 			next()
 			fillMessages(t, s, 1, 50, "live")
 		}
@@ -66,8 +66,7 @@ func secrets(t *testing.T, s *Store, lsn *storage.LSN) (deleted []uint64, rest m
 
 func atOnce(int) error { return nil }
 
-// Of an erased message no page has anything, free ones included; the others are as
-// they were.
+// No page holds any part of an erased message, not even a free page. Other messages are unchanged.
 func TestErase(t *testing.T) {
 	s := openFast(t, t.TempDir())
 	var lsn storage.LSN
@@ -76,7 +75,7 @@ func TestErase(t *testing.T) {
 		if filesWith(t, s.dir(), secret) == nil {
 			t.Fatal("there is nothing to erase")
 		}
-		if err := s.Erase(append(deleted, s.State().Last), atOnce); err != nil { // one that exists stays
+		if err := s.Erase(append(deleted, s.State().Last), atOnce); err != nil { // an existing message must survive
 			t.Fatal(err)
 		}
 		if names := filesWith(t, s.dir(), secret); names != nil {
@@ -92,8 +91,8 @@ func TestErase(t *testing.T) {
 	checkedOnDisk(t, s)
 }
 
-// A message erased after a compaction has copied it is in neither file, then and
-// afterwards.
+// A message erased after a compaction has copied it is in neither file, during the compaction or
+// after it.
 func TestEraseWhileCompacting(t *testing.T) {
 	for at := 1; at < 6; at++ {
 		t.Run(fmt.Sprint(at), func(t *testing.T) {

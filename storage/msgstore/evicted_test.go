@@ -13,8 +13,8 @@ import (
 	"petiole/storage/internal/table"
 )
 
-// evicted makes a store most of whose subjects, keyName(0) to keyName(n-1) with a
-// message each, are in the file only. It returns the LSN of its last checkpoint.
+// evicted creates a store with one message for each of keyName(0) to keyName(n-1), most of whose
+// subjects are only on disk. It returns the LSN of the last checkpoint.
 func evicted(t *testing.T, n int) (*Store, storage.LSN) {
 	t.Helper()
 	s := openFast(t, t.TempDir())
@@ -49,9 +49,8 @@ func wantLast(t *testing.T, s *Store, subject, data string, msgs uint64) {
 	}
 }
 
-// TestRepairNumbersSubjects repairs a file with a damaged summary of a subject that is
-// not in memory, while a new one comes: they do not get the same number, by which the
-// messages of both would be purged with one.
+// TestRepairNumbersSubjects repairs the damaged summary of an evicted subject while a new subject
+// is added. The two must get different IDs, or purging one would remove the messages of both.
 func TestRepairNumbersSubjects(t *testing.T) {
 	t.Parallel()
 	s, lsn := evicted(t, 40)
@@ -81,8 +80,8 @@ func TestRepairNumbersSubjects(t *testing.T) {
 	checkedOnDisk(t, s)
 }
 
-// TestRepairKnowsSubjects repairs a file that has a checkpoint which had not come to its
-// end: the subjects that it has brought are found when they have left memory.
+// TestRepairKnowsSubjects repairs a file with an unfinished checkpoint. That checkpoint's subjects
+// must still be found after they are evicted.
 func TestRepairKnowsSubjects(t *testing.T) {
 	t.Parallel()
 	s, lsn := evicted(t, 40)
@@ -91,7 +90,7 @@ func TestRepairKnowsSubjects(t *testing.T) {
 		t.Fatal("not frozen")
 	}
 	f, _ := table.FrozenOf(s.Table)
-	if err := s.writeRepairing(f); err != nil { // and then the floor cannot be written
+	if err := s.writeRepairing(f); err != nil { // as if writing the high-water mark then failed
 		t.Fatal(err)
 	}
 	s.written = f
@@ -111,8 +110,7 @@ func TestRepairKnowsSubjects(t *testing.T) {
 	checkedOnDisk(t, s)
 }
 
-// TestSubjectsOfSlowReader goes over subjects that leave memory meanwhile: all are
-// reported.
+// TestSubjectsOfSlowReader lists subjects that are evicted meanwhile. All must be reported.
 func TestSubjectsOfSlowReader(t *testing.T) {
 	t.Parallel()
 	const n = 200
@@ -138,14 +136,13 @@ func TestSubjectsOfSlowReader(t *testing.T) {
 	}
 }
 
-// TestReadersBesideEviction reads keys that are overwritten all the time, and leave
-// memory with each checkpoint: there is always a value, and never an older one than
-// before.
+// TestReadersBesideEviction reads keys that are constantly overwritten, and evicted by each
+// checkpoint. Every read must find a value, and never an older one than before.
 func TestReadersBesideEviction(t *testing.T) {
 	t.Parallel()
 	const keys, writes = 64, 4000
 	s, lsn := evicted(t, keys)
-	var values [keys]atomic.Int64 // the lowest that may be read
+	var values [keys]atomic.Int64 // the lowest value that a read may return
 	for i := range values {
 		values[i].Store(int64(i))
 	}
@@ -196,7 +193,7 @@ func TestReadersBesideEviction(t *testing.T) {
 		}
 		if n%20 == 0 {
 			lsn++
-			s.Freeze(lsn, nil) // refused while the one before is written
+			s.Freeze(lsn, nil) // refused while the previous set is being written
 		}
 	}
 	done.Store(true)

@@ -19,15 +19,14 @@ import (
 	"petiole/storage/vfs"
 )
 
-// FloorName is the name of the file that says how far a store has come at
-// least. It lies beside the store's own, and outlives it: whoever finds the
-// store older than that knows that something is lost (a disk that lied, a file
-// from a backup, a meta page that a flipped bit has made invalid) instead of
-// giving its sequences away again.
+// HighWaterFile is the name of the file with a store's high-water mark: the position that the store
+// is known to have reached. The file lies next to msgs.db and survives its loss. A store that is
+// behind its mark has lost data, for example through a disk that ignored a sync, a file from a
+// backup, or a damaged meta page. The mark reveals that loss, so that sequences are not assigned
+// twice.
 //
-// It has two slots of 512 octets, written in turn, in place. A checkpoint
-// writes one, and the log's records are given up only after that. Numbers are
-// little endian:
+// The file has two slots of 512 bytes, written alternately and in place. A checkpoint writes one
+// slot, and only then may the log be trimmed. Numbers are little-endian:
 //
 //	0        4         8            16       32      40        48     56      64     72          76      84     508
 //	┌────────┬─────────┬────────────┬────────┬───────┬─────────┬──────┬───────┬──────┬───────────┬───────┬──────┬────────┐
@@ -36,11 +35,10 @@ import (
 //	│        │         │            │ [16]   │ u64   │         │      │       │      │ u32       │ last  │      │ before │
 //	└────────┴─────────┴────────────┴────────┴───────┴─────────┴──────┴───────┴──────┴───────────┴───────┴──────┴────────┘
 //
-// The slot with the higher generation counts; the generation's lowest bit says
-// which slot it is. txid is the transaction of msgs.db that the slot was written
-// after. bbolt does not protect its list of free pages, and a page that is taken
-// for free would be overwritten: while msgs.db is that very file, and at that
-// transaction, the checksum is that of the pages that the list is in.
+// The slot with the higher generation is current, and the generation's lowest bit selects the slot.
+// txid is the last transaction of msgs.db before the slot was written. bbolt has no checksum for
+// its free list, and would overwrite a page that is wrongly listed. So the slot has a checksum of
+// the free list's pages, which is valid while msgs.db has the same file ID and txid.
 const FloorName = "floor"
 
 const (
@@ -51,12 +49,12 @@ const (
 
 var floorMagic = []byte("PTFL")
 
-// Floor is what a floor file says.
+// HighWaterMark is the content of one slot of the [HighWaterFile].
 type Floor struct {
 	Store       [16]byte    // identity of the store
-	File        uint64      // which file of the store it was; see keyFile
-	Applied     storage.LSN // up to where the file reflects the log
-	Txid        uint64      // bbolt's number of the transaction that was the last
+	File        uint64      // ID of the store's file; see keyFile
+	Applied     storage.LSN // last log record that the file reflects
+	Txid        uint64      // bbolt's ID of the last transaction
 	First, Last uint64      // as in the store's State
 	FreeSum     uint32      // CRC32C of the pages with the list of free pages
 	LastTime    int64       // as in the store's State
@@ -101,11 +99,9 @@ func decodeFloor(b []byte) (f Floor, err error) {
 	return f, nil
 }
 
-// ReadFloor reads the floor file in dir. It fails with fs.ErrNotExist if there
-// is none, or one that has not been written to yet, and with
-// storage.ErrCorrupt if neither slot can be trusted; one damaged slot is passed
-// over, as a power cut during a checkpoint leaves it (of the first checkpoint:
-// nothing but that).
+// ReadHighWaterMark reads the [HighWaterFile] in dir. It fails with fs.ErrNotExist if the file is
+// missing or was never written completely, and with storage.ErrCorrupt if both slots are damaged.
+// It ignores one damaged slot, because a power cut during a checkpoint can leave that.
 func ReadFloor(dir string) (Floor, error) {
 	path := filepath.Join(dir, FloorName)
 	b, err := os.ReadFile(path)
@@ -131,7 +127,7 @@ func ReadFloor(dir string) (Floor, error) {
 		}
 		switch {
 		case errors.Is(err, ErrFormat):
-			// Whatever the other says: this one is as intact.
+			// This slot is intact and of a newer version, so the other slot does not matter.
 			return Floor{}, fmt.Errorf("%s: %w", path, err)
 		case err != nil:
 			bad = err
@@ -143,14 +139,13 @@ func ReadFloor(dir string) (Floor, error) {
 	case newest.Generation > 0:
 		return newest, nil
 	case fresh:
-		// The first checkpoint writes both, one after the other.
+		// The first checkpoint writes both slots, one after the other.
 		return Floor{}, fmt.Errorf("read floor: %s: the first write was cut short: %w", path, fs.ErrNotExist)
 	}
 	return Floor{}, &storage.CorruptError{File: path, Reason: "neither slot: " + bad.Error()}
 }
 
-// createFloor makes the file, with nothing in it, so that writing to it does
-// not need space later.
+// createHighWater creates the file filled with zeros, so that later writes need no new space.
 func createFloor(dir string) error {
 	path := filepath.Join(dir, FloorName)
 	f, err := vfs.Create(path)
@@ -172,8 +167,8 @@ func createFloor(dir string) error {
 	return boltfile.SyncDir(dir)
 }
 
-// writeFloor writes what the file says now into the next slot; the first time,
-// into both.
+// writeHighWater writes the store's current position to the next slot. The first call writes both
+// slots.
 func (s *Store) writeFloor() error {
 	first := s.floor.Generation == 0
 	err := s.writeSlot()
@@ -226,8 +221,8 @@ func putFloor(dir string, f Floor) error {
 	return errors.Join(err, w.Close())
 }
 
-// fileID returns what tells the file from others of the same store, earlier and
-// later ones; 0 if that is not known.
+// fileID returns the ID that distinguishes this file from earlier and later files of the same
+// store, or 0 if it is unknown.
 func (im *image) fileID(tx *bbolt.Tx) uint64 {
 	if c, err := im.store.open(keyFile, tx.Bucket(bucketStore).Get(keyFile)); err == nil && len(c) == 8 {
 		return binary.LittleEndian.Uint64(c)
@@ -235,14 +230,14 @@ func (im *image) fileID(tx *bbolt.Tx) uint64 {
 	return 0
 }
 
-// freeSum returns the checksum of the pages that the list of free pages is in,
-// as of transaction txid, which is a committed one; 0 if it is not known.
+// freeSum returns the checksum of the free list's pages as of the committed transaction txid, or 0
+// if it is unknown.
 func (im *image) freeSum(txid uint64) (uint32, error) {
 	f, err := os.Open(im.path)
 	if err != nil {
 		return 0, err
 	}
-	defer f.Close() // was only read
+	defer f.Close() // read-only
 	fi, err := f.Stat()
 	if err != nil {
 		return 0, err
@@ -271,25 +266,24 @@ func (im *image) freeSum(txid uint64) (uint32, error) {
 	return 0, nil
 }
 
-// ErrStale says that a store's file is older than it has been; see StaleError.
+// ErrStale means that a store's file is behind its high-water mark; see StaleError.
 var ErrStale = errors.New("the store is older than it has been")
 
-// StaleError says that a store has been further than its file is, by its
-// floor, and that the log does not reach back to where the file ends.
-// errors.Is of ErrStale and storage.ErrCorrupt hold.
+// StaleError reports that a store's file is behind its high-water mark, and that the log no longer
+// has the records in between. It wraps ErrStale and storage.ErrCorrupt.
 type StaleError struct {
-	File    string      // the store's
-	Missing bool        // there is no such file
-	Foreign bool        // it is another store's
-	Applied storage.LSN // where the file is
-	Floor   Floor       // where it has been
-	// Lost are the sequences that may have held messages which are gone; more
-	// may have been assigned after the floor was written, and are in the log
-	// if its end is there. Empty (Last < First) if there are none.
+	File    string      // path of the store's file
+	Missing bool        // the file does not exist
+	Foreign bool        // the file belongs to another store
+	Applied storage.LSN // last log record that the file reflects
+	Floor   Floor       // position that the store had reached
+	// Lost holds the sequences whose messages may be lost. It is empty (Last < First) if there are
+	// none. Sequences assigned after the high-water mark was written are not included; they are in
+	// the log if its end is intact.
 	Lost storage.Span
 }
 
-// Error says what is wrong.
+// Error describes the loss and the remedy.
 func (e *StaleError) Error() string {
 	what := fmt.Sprintf("it reflects the log up to record %d, and has been at %d", e.Applied, e.Floor.Applied)
 	switch {
@@ -302,11 +296,11 @@ func (e *StaleError) Error() string {
 		e.File, ErrStale, what, e.Lost.First, e.Lost.Last)
 }
 
-// Unwrap makes errors.Is hold for both.
+// Unwrap returns ErrStale and storage.ErrCorrupt.
 func (e *StaleError) Unwrap() []error { return []error{ErrStale, storage.ErrCorrupt} }
 
-// checkFloor compares what the file says with the floor; st is the state at
-// applied, txid the transaction that the file is at.
+// checkHighWater compares the file's state with the high-water mark. missing is set if Open had to
+// create the file.
 func (s *Store) checkFloor(o Options, missing bool) error {
 	im := s.image
 	var lsn storage.LSN
@@ -347,7 +341,7 @@ func (s *Store) checkFloor(o Options, missing bool) error {
 		return e
 	}
 	s.stale = e
-	// Never give a sequence away again.
+	// Never assign a sequence twice.
 	if err := s.Skip(s.floor.Last); err != nil {
 		return err
 	}
@@ -357,6 +351,5 @@ func (s *Store) checkFloor(o Options, missing bool) error {
 	return s.Checkpoint()
 }
 
-// Stale returns what was found, and accepted, when the store was opened; nil if
-// it was up to date.
+// Stale returns the loss that Open accepted, or nil if the store was up to date.
 func (s *Store) Stale() *StaleError { return s.stale }

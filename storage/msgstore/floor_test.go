@@ -33,8 +33,8 @@ func TestFloorRoundTrip(t *testing.T) {
 	})
 }
 
-// aged makes a store of 200 messages, checkpointed at 1 and 2, whose file is
-// the one of 1 again, with 100.
+// aged creates a store of 200 messages with checkpoints at LSN 1 and 2. It then restores the file
+// from LSN 1, which has 100 messages.
 func aged(t *testing.T) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "stream")
@@ -56,8 +56,8 @@ func aged(t *testing.T) string {
 	return dir
 }
 
-// A store that is older than it has been is not opened, unless the log makes up
-// for that, or its owner says so; and then no sequence is given away twice.
+// A store behind its high-water mark opens only if the log covers the difference or the owner
+// accepts the loss. No sequence is then assigned twice.
 func TestStale(t *testing.T) {
 	open := func(dir string, o Options) (*Store, *StaleError) {
 		t.Helper()
@@ -171,15 +171,15 @@ func TestStale(t *testing.T) {
 		if err := os.WriteFile(path, b, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s, e := open(dir, Options{}) // as far as is known, nothing is lost
+		s, e := open(dir, Options{}) // no loss can be detected
 		if e != nil || s.Applied() != 1 {
 			t.Fatal(e)
 		}
 	})
 }
 
-// Whatever the power leaves of the first slot written, it is not damage; once
-// there has been a checkpoint, there are two.
+// A torn first write of the high-water mark is not damage. After one checkpoint, both slots are
+// valid.
 func TestFirstFloor(t *testing.T) {
 	dir := t.TempDir()
 	s := openFast(t, dir)
@@ -210,8 +210,7 @@ func TestFirstFloor(t *testing.T) {
 	}
 }
 
-// Of the two meta pages bbolt takes the one that is intact, whichever it is:
-// either leads to all that was checkpointed.
+// bbolt uses whichever meta page is intact. Either must lead to all checkpointed data.
 func TestDamagedMetaPage(t *testing.T) {
 	dir := written(t, 500)
 	path := filepath.Join(dir, FileName)
@@ -237,7 +236,7 @@ func TestDamagedMetaPage(t *testing.T) {
 	}
 }
 
-// A page that a flipped bit makes look free is not written to.
+// A page that a flipped bit adds to the free list is not overwritten.
 func TestDamagedFreeList(t *testing.T) {
 	dir := t.TempDir()
 	s := openFast(t, dir)

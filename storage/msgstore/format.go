@@ -8,12 +8,11 @@ import (
 	"petiole/storage"
 )
 
-// The file is a bbolt database with these buckets. Every value begins with a
-// version octet and a CRC32C that covers the store's identity, the bucket, the
-// key and the content, so that a value is neither damaged nor another's. But for
-// chunks it covers the version, too: of another one that is intact the file has
-// been written by a program that knows more. The identity's says so of the file,
-// and has to be the highest of those in it:
+// The file is a bbolt database with the buckets below. Every value begins with a version byte and a
+// CRC32C. The checksum covers the store's identity, the bucket, the key and the content, so it
+// detects both damaged and misplaced values. Except in chunks it also covers the version, so an
+// intact value of an unknown version was written by a newer program. The identity's version stands
+// for the whole file, and must be the highest in it:
 //
 //	            0         1           5
 //	            ┌─────────┬───────────┬──────────────┐
@@ -22,42 +21,42 @@ import (
 //
 //	bucket  key                    content
 //	store   "identity"             uid [16], cipher u8, key id u32 LE   (once)
-//	        "file"                 random u64, made with the file, not with the store
+//	        "file"                 random u64, identifies this file of the store
 //	        "state"                numbers, see encodeState
 //	        "kvtotal"              uvarint, in strict stores: see complete.go
-//	        "sparse"               uvarint distances of the bases of chunks of
-//	                               which little lives, if there are any
+//	        "sparse"               uvarint deltas: bases of the chunks that may be
+//	                               mostly deleted, if any; see reclaim.go
 //	        "staged"               three uvarints: numbers of the stagings begun, done
-//	                               and cleared up after, see subjects.go
-//	msgs    base u64 BE            several messages: a chunk, see chunk.go; behind a
-//	                               large message three without any, see tail.go
+//	                               and cleaned up, see subjects.go
+//	msgs    base u64 BE            several messages: a chunk, see chunk.go; after a
+//	                               large message three empty chunks, see tail.go
 //	subj    subject                uvarint number of the staging (0: none), id, msgs,
-//	                               bytes, first, last-first; of one of a staging the
-//	                               latter five once more, as they were before
-//	post    id u64 BE, base u64 BE uvarint distances: of the first sequence from
-//	                               base, of each further one from the one before
+//	                               bytes, first, last-first; if staged, the same five
+//	                               fields again with their previous values
+//	post    id u64 BE, base u64 BE uvarint deltas of the sequences, the first one
+//	                               relative to base
 //	gone    page u64 BE            32 × u64 LE, a bit per sequence without message
 //	kv      key                    uvarint LSN, value
 //
-// uid is random, made with the store, and never changes. The cipher says how
-// contents are encrypted: 0, not at all, is the only one there is; key id then
-// is 0, too. What the identity says is sealed with no identity.
+// uid is random, is created with the store, and never changes. cipher selects the encryption of the
+// contents. The only one defined is 0, no encryption, with key id 0. The identity's own checksum
+// uses an all-zero identity.
 //
-// The state decides what exists: messages below its first or above its last
-// sequence, and those with a bit in gone or within one of the state's spans, do
-// not, whatever msgs holds.
+// The state decides which messages exist, whatever msgs holds. A message does not exist if it lies
+// below the first or above the last sequence, has its bit set in gone, or lies in one of the
+// state's spans.
 //
-// subj, post and gone say nothing that msgs does not: they are there to open
-// and look up without reading messages, and are made anew if damaged. post may
-// hold sequences that are gone.
+// subj (subject summaries), post (postings: each subject's sequences) and gone (deletion bitmaps)
+// are indexes. They allow opening and lookups without reading messages, and are rebuilt from msgs
+// if damaged. post may hold deleted sequences.
 //
-// The LSN beside a keyed value is that of the checkpoint that wrote it: of two
-// copies that are found of a key, it tells the newer one.
+// The LSN stored with a keyed value is that of the checkpoint that wrote it. A repair uses it to
+// pick the newer of two copies.
 //
-// Beside the file is another, see floor.go.
+// A second file holds the store's high-water mark; see highwater.go.
 const (
 	version = 2
-	// firstVersion is what the versions in checksums are relative to.
+	// firstVersion is the version that leaves a checksum's seed unchanged.
 	firstVersion = 2
 	overhead     = 5
 	// identitySize is the length of the content under "identity".
@@ -85,14 +84,14 @@ var buckets = [][]byte{bucketStore, bucketMsgs, bucketSubj, bucketPost, bucketGo
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// sealer makes and checks the checksums of one bucket's values.
+// sealer computes and verifies the checksums of one bucket's values.
 type sealer uint32
 
 func newSealer(uid [16]byte, bucket []byte) sealer {
 	return sealer(crc32.Update(crc32.Update(0, castagnoli, uid[:]), castagnoli, bucket))
 }
 
-// finish fills in the first octets of v, whose content is in place.
+// finish writes the version and checksum at the start of v, whose content is already in place.
 func (s sealer) finish(key, v []byte) []byte {
 	return s.finishAs(version, key, v)
 }
@@ -103,8 +102,8 @@ func (s sealer) finishAs(version byte, key, v []byte) []byte {
 	return v
 }
 
-// sum returns a value's checksum. It depends on the version, so that a flipped
-// bit there is damage, and another version than ours one that wrote the value.
+// sum returns a value's checksum. It covers the version, which distinguishes a flipped bit in the
+// version from a value written by another version of the program.
 func (s sealer) sum(version byte, key, content []byte) uint32 {
 	return crc32.Update(crc32.Update(uint32(s)^uint32(version^firstVersion), castagnoli, key), castagnoli, content)
 }
@@ -115,7 +114,7 @@ var (
 	errLayout   = errors.New("its content makes no sense")
 )
 
-// open returns the content of v.
+// open verifies v and returns its content.
 func (s sealer) open(key, v []byte) ([]byte, error) {
 	if len(v) < overhead {
 		return nil, errLayout
@@ -165,7 +164,7 @@ func appendPosts(v []byte, base uint64, seqs []uint64) []byte {
 	return v
 }
 
-// decodePosts appends to dst what a block of postings holds.
+// decodePosts appends the sequences in a block of postings to dst.
 func decodePosts(c []byte, base uint64, dst []uint64) ([]uint64, error) {
 	for len(c) > 0 {
 		d, rest, ok := uvarint(c)
@@ -178,7 +177,7 @@ func decodePosts(c []byte, base uint64, dst []uint64) ([]uint64, error) {
 	return dst, nil
 }
 
-// numbers encodes and decodes runs of uvarints.
+// appendNumbers appends ns as uvarints.
 func appendNumbers(v []byte, ns ...uint64) []byte {
 	for _, n := range ns {
 		v = binary.AppendUvarint(v, n)

@@ -41,7 +41,7 @@ func TestStateRoundTrip(t *testing.T) {
 	})
 }
 
-// Content that passes its checksum is trusted in no other way.
+// Content with a valid checksum must still be validated.
 func FuzzDecode(f *testing.F) {
 	f.Add(appendPosts(nil, 1, []uint64{1, 5, 500}))
 	f.Add(encodeState(1, storage.State{First: 1, Last: 9}, 3, []table.Span{{First: 2, Last: 8}})[overhead:])

@@ -16,25 +16,24 @@ import (
 	"petiole/storage/vfs"
 )
 
-// freshBytes is from what size on a file none of whose messages lives is
-// replaced rather than emptied.
+// freshBytes is the size from which a file without live messages is replaced rather than emptied.
 const freshBytes = 8 << 20
 
 // freeTime bounds how long a checkpoint frees the replaced file in steps.
 const freeTime = 2 * time.Second
 
-// minSubject is about how many octets writing a subject takes at least.
+// minSubject is the approximate minimum number of bytes written for a subject.
 const minSubject = 64
 
 func (im *image) freshPath() string { return im.path + ".fresh" }
 
-// worthFresh reports whether nothing of the file will live once f is in it, so
-// that a new one takes less time, and no space.
+// shouldReplace reports whether f leaves nothing alive in the file, so that writing a new file is
+// faster and frees the space.
 func (s *Store) worthFresh(f table.Frozen) (ok bool, err error) {
 	im := s.image
 	err = im.view(func(tx *bbolt.Tx) error {
 		if ok = f.Purged() && (tx.Size() >= im.fresh || f.Dirty()*minSubject > im.slice); ok {
-			return nil // subjects are staged in what was, not in what is emptied
+			return nil // many subjects need staging, which does not work in buckets that are being emptied
 		}
 		if tx.Size() < im.fresh {
 			return nil
@@ -51,9 +50,8 @@ func (s *Store) worthFresh(f table.Frozen) (ok bool, err error) {
 	return ok, err
 }
 
-// writeFresh makes a file of the frozen set and the keyed state, and puts it in
-// the place of the store's. If the space for that is wanting, the set goes into
-// the old one.
+// writeFresh writes the frozen set and the keyed state to a new file, which replaces the store's
+// file. If there is no space for that, it writes the set to the old file.
 func (s *Store) writeFresh(f table.Frozen) error {
 	im := s.image
 	path := im.freshPath()
@@ -120,7 +118,7 @@ func (im *image) copyKVs(to *image) error {
 					from, more = bytes.Clone(k), true
 					return nil
 				}
-				// As it is: damage stays damage.
+				// Copy the value unverified, so that damage stays detectable.
 				kvs = append(kvs, storage.KV{Key: string(k), Value: bytes.Clone(v)})
 			}
 			return nil

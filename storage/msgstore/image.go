@@ -19,13 +19,13 @@ import (
 	"petiole/storage/internal/table"
 )
 
-// image is the durable half: what the file holds. It reads, and copies what it
-// reads before the transaction ends; nothing of it points into the memory map.
+// diskStore is the durable half of a store: its bbolt file. Reads copy their results before the
+// transaction ends, so no result points into the memory map.
 type image struct {
 	path    string
 	mapping mapping
-	// mu guards the open file against being swapped: whoever uses it holds mu for
-	// reading, not for long, and does not come back for it.
+	// mu guards the open file against being swapped. Users hold the read lock briefly, and must not
+	// take it recursively.
 	mu sync.RWMutex
 	*open
 	uid    [16]byte
@@ -36,28 +36,27 @@ type image struct {
 	gone   sealer
 	kv     sealer
 	failed atomic.Bool
-	slice  int   // sliceBytes, but in tests
-	fresh  int64 // freshBytes, but in tests
-	// cut is from which sequence on postings are passed over, as they are of a
-	// staging that has not been done; 0 if there is none.
+	slice  int   // sliceBytes, except in tests
+	fresh  int64 // freshBytes, except in tests
+	// cut is the sequence from which postings are ignored, because they belong to an unfinished
+	// staging. It is 0 if there is none.
 	cut atomic.Uint64
-	// badPosts says that postings are damaged; the next checkpoint makes them
-	// anew.
+	// badPosts is set if postings are damaged. The next checkpoint rebuilds them.
 	badPosts atomic.Bool
 	wrote    func(octets int64) // Options.Wrote; may be nil
 	strict   *strictness
 }
 
-// open is an open file.
+// openDB is an open database file.
 type open struct {
 	db *bbolt.DB
-	// file is the database once more, for reading ahead; nil if it is not
-	// open. Only in read transactions, which closing waits for.
+	// file is a second descriptor of the database, for read-ahead; it may be nil. It is used only
+	// within read transactions, which closing waits for.
 	file     *os.File
 	fileOnce sync.Once
-	aheadEnd atomic.Int64 // up to where the file has been asked for last
-	// stuck says that a transaction could not be ended, so that no other can
-	// begin and the database cannot be closed.
+	aheadEnd atomic.Int64 // end offset of the last read-ahead
+	// stuck is set if a transaction could not be rolled back. No other can begin, and the database
+	// cannot be closed.
 	stuck atomic.Bool
 }
 
@@ -69,7 +68,7 @@ func newImage(path string, db *bbolt.DB) *image {
 
 func (im *image) seals(uid [16]byte) {
 	if im.uid == uid && im.store != 0 {
-		return // others read them
+		return // avoid a write: other goroutines read these fields
 	}
 	im.uid = uid
 	im.store = newSealer(uid, bucketStore)
@@ -80,10 +79,10 @@ func (im *image) seals(uid [16]byte) {
 	im.kv = newSealer(uid, bucketKV)
 }
 
-// close closes the database first: once it is, no one reads ahead any more.
+// close closes the database first, which ends all read-ahead.
 func (o *open) close() error {
 	if o.stuck.Load() {
-		return nil // the end of the process closes it
+		return nil // the file is closed when the process exits
 	}
 	err := o.db.Close()
 	if o.file != nil {
@@ -108,7 +107,7 @@ func (im *image) corrupt(seq uint64, err error) error {
 	return im.strict.note(&storage.CorruptError{File: im.path, Seq: seq, Reason: err.Error()})
 }
 
-// corruptIndex is corrupt for what is not a message.
+// corruptIndex is like corrupt, for damage outside a message.
 func (im *image) corruptIndex(what string, err error) error {
 	ce := im.strict.note(&storage.CorruptError{File: im.path, Reason: what + ": " + err.Error()})
 	if errors.Is(err, errDamagedIndex) {
@@ -117,13 +116,12 @@ func (im *image) corruptIndex(what string, err error) error {
 	return ce
 }
 
-// noteChunk tells a strict store of a damaged chunk whose messages are rescued.
+// noteChunk reports to a strict store a damaged chunk whose messages are being rescued.
 func (im *image) noteChunk(err error) { _ = im.corruptIndex("chunk of messages", err) }
 
-// update runs a transaction that writes. What went wrong is told apart:
-// storage.ErrCorrupt is a structure of the file that makes no sense (nothing
-// has changed then), storage.ErrClosed, want of space (see full), and all else
-// a write or sync that failed.
+// update runs a write transaction. storage.ErrCorrupt means that the file's structure is damaged
+// and nothing has changed. Any other error, apart from storage.ErrClosed and a lack of space (see
+// isNoSpace), is a failed write or sync.
 func (im *image) update(fn func(tx *bbolt.Tx) error) error {
 	im.mu.RLock()
 	defer im.mu.RUnlock()
@@ -144,8 +142,8 @@ func (im *image) update(fn func(tx *bbolt.Tx) error) error {
 	return im.strict.note(err)
 }
 
-// count tells what a transaction that has been committed has written: the pages it
-// allocated, and the meta page.
+// count reports the bytes that a committed transaction wrote: its allocated pages and the meta
+// page.
 func (im *image) count(tx *bbolt.Tx) {
 	if im.wrote != nil {
 		stats := tx.Stats()
@@ -155,26 +153,25 @@ func (im *image) count(tx *bbolt.Tx) {
 
 var errStuck = errors.New("it was found damaged before")
 
-// raw is the record of a message.
+// rawRecord is the undecoded record of a message.
 type raw struct {
-	base uint64 // of its chunk
+	base uint64 // base of the record's chunk
 	seq  uint64
 	rec  []byte
 }
 
-// whole reports whether the lengths that the record says are those that its place
-// in the chunk, which has a checksum of its own, has room for: then they are right,
-// whatever else is damaged.
+// whole reports whether the record's length fields match its size in the chunk's table. The table
+// has its own checksum, so the lengths are then correct even if the record is damaged.
 func (r raw) whole() bool {
 	var m storage.Message
 	size, err := parseRecord(&m, r.base, r.rec)
 	return err == nil && size == len(r.rec)
 }
 
-// raws are records that point into the map until copyOut.
+// rawRecords holds records that point into the memory map until copyOut.
 type raws struct {
 	rs    []raw
-	total int // octets
+	total int // total size in bytes
 }
 
 func (r *raws) add(base, seq uint64, rec []byte) {
@@ -182,12 +179,12 @@ func (r *raws) add(base, seq uint64, rec []byte) {
 	r.total += len(rec)
 }
 
-// full reports whether another record of that size would be too much.
+// full reports whether another record of that size would exceed the limits.
 func (r *raws) full(max, maxBytes, size int) bool {
 	return len(r.rs) > 0 && (len(r.rs) >= max || r.total+size > maxBytes)
 }
 
-// copyOut copies the records, all into one piece of memory.
+// copyOut copies the records out of the memory map into one buffer.
 func (r *raws) copyOut() {
 	buf := make([]byte, 0, r.total)
 	for i := range r.rs {
@@ -205,9 +202,8 @@ func (r *raws) release() {
 	rawsPool.Put(r)
 }
 
-// seekChunk moves c, a cursor over messages, to the chunk that holds seq if any
-// does, else to one before or behind it: the last one with a base at or below
-// seq or, without such a one, the first.
+// seekChunk moves the message cursor c to the last chunk whose base is at or below seq, or to the
+// first chunk if there is no such chunk. If any chunk holds seq, it is this one.
 func seekChunk(c *bbolt.Cursor, seq uint64) (k, v []byte) {
 	var key [8]byte
 	binary.BigEndian.PutUint64(key[:], seq)
@@ -223,7 +219,7 @@ func seekChunk(c *bbolt.Cursor, seq uint64) (k, v []byte) {
 	return c.First()
 }
 
-// chunkKey returns the base that a key stands for.
+// chunkKey decodes a chunk's key into its base.
 func (im *image) chunkKey(k []byte) (uint64, error) {
 	if len(k) != 8 {
 		return 0, im.corruptIndex("bucket of messages", errLayout)
@@ -232,25 +228,23 @@ func (im *image) chunkKey(k []byte) (uint64, error) {
 }
 
 const (
-	// aheadMin is how many messages a reader must want for it to be reading
-	// through.
+	// aheadMin is the number of requested messages from which a read counts as sequential.
 	aheadMin = 64
-	// aheadBytes is how much of the file is asked for at once.
+	// aheadBytes is the size of one read-ahead.
 	aheadBytes = 2 << 20
 )
 
-// prefetch asks the system for what follows v, a value in the map, in the
-// file. bbolt tells it not to read ahead at all, and messages that were stored
-// one after another lie one after another.
+// prefetch starts read-ahead of the part of the file after v, a value in the memory map. bbolt
+// disables the kernel's read-ahead, but consecutive messages are usually adjacent in the file.
 func (im *image) prefetch(v []byte) {
-	im.fileOnce.Do(func() { im.file, _ = os.Open(im.path) }) // a slow read is no error
+	im.fileOnce.Do(func() { im.file, _ = os.Open(im.path) }) // read-ahead is optional
 	if im.file == nil {
 		return
 	}
 	at := int64(uintptr(unsafe.Pointer(&v[0])) - im.db.Info().Data)
 	end := im.aheadEnd.Load()
 	if at >= end-aheadBytes-aheadBytes/2 && at < end-aheadBytes/2 {
-		return // asked for already
+		return // already requested
 	}
 	from := at
 	if at < end && at >= end-aheadBytes/2 {
@@ -260,8 +254,8 @@ func (im *image) prefetch(v []byte) {
 	readAhead(im.file, from, aheadBytes)
 }
 
-// read copies the records in [from, to] out of the file, at least one and then
-// no more than max or maxBytes allow.
+// read copies the records in [from, to] out of the file: at least one, and otherwise within max and
+// maxBytes.
 func (im *image) read(from, to uint64, max, maxBytes int, out *raws) (through uint64, err error) {
 	err = im.view(func(tx *bbolt.Tx) error {
 		out.rs, out.total = out.rs[:0], 0
@@ -273,7 +267,7 @@ func (im *image) read(from, to uint64, max, maxBytes int, out *raws) (through ui
 	return through, err
 }
 
-// collect is read within a transaction, whose map the records point into.
+// collect does the work of read within a transaction. The records point into the memory map.
 func (im *image) collect(tx *bbolt.Tx, from, to uint64, max, maxBytes int, out *raws) (through uint64, err error) {
 	c := tx.Bucket(bucketMsgs).Cursor()
 	for k, v := seekChunk(c, from); k != nil; k, v = c.Next() {
@@ -290,8 +284,8 @@ func (im *image) collect(tx *bbolt.Tx, from, to uint64, max, maxBytes int, out *
 		ck, err := parseChunk(im.msgs, k, v)
 		if err != nil {
 			im.noteChunk(err)
-			// What proves to be a message is one all the same; what does not is
-			// missing, and whoever knows that it should be there will say so.
+			// Return the records whose checksums are valid. The memtable knows which messages
+			// should exist, and reports the missing ones.
 			rescueChunk(im.msgs, k, v, func(m storage.Message, rec []byte) {
 				switch {
 				case m.Seq < from || m.Seq > to || through != 0:
@@ -366,7 +360,7 @@ func (im *image) Fetch(seqs []uint64, maxBytes int) ([]storage.Message, error) {
 	err := im.view(func(tx *bbolt.Tx) error {
 		out.rs, out.total = out.rs[:0], 0
 		c := tx.Bucket(bucketMsgs).Cursor()
-		var ck chunk // of the message before
+		var ck chunk // chunk of the previous message
 		for _, seq := range seqs {
 			if ck.n == 0 || seq > ck.last() {
 				k, v := seekChunk(c, seq)
@@ -429,7 +423,7 @@ func (im *image) Metas(from, to uint64, max int, dst []table.Meta) ([]table.Meta
 	had := len(dst)
 	subjects := 0
 	for _, r := range out.rs {
-		m, err := im.decode(r) // as good as it gets if it is damaged
+		m, err := im.decode(r) // best effort if the record is damaged
 		size := m.Size()
 		if err != nil && !r.whole() {
 			size = 0
@@ -437,7 +431,7 @@ func (im *image) Metas(from, to uint64, max int, dst []table.Meta) ([]table.Meta
 		dst = append(dst, table.Meta{Seq: r.seq, Time: m.Time, Subject: m.Subject, Size: size, Err: err})
 		subjects += len(m.Subject)
 	}
-	// Metas are kept for a while: they must not hold on to the contents.
+	// Metas are cached, so copy the subjects, which would otherwise keep the contents alive.
 	var names strings.Builder
 	names.Grow(subjects)
 	for i := range dst[had:] {
@@ -513,7 +507,7 @@ func (im *image) posts(b *block, dst []uint64) ([]uint64, error) {
 	return dst, err
 }
 
-// allPosts is posts with those that a staging has left.
+// allPosts is like posts, but includes the postings of an unfinished staging.
 func (im *image) allPosts(b *block, dst []uint64) ([]uint64, error) {
 	c, err := im.post.open(b.k, b.v)
 	if err == nil {
@@ -526,8 +520,8 @@ func (im *image) allPosts(b *block, dst []uint64) ([]uint64, error) {
 	return dst, nil
 }
 
-// checkSeek verifies the blocks on both sides of where a search for seq ends. A damaged key
-// that misleads the search is one of them.
+// checkSeek verifies the blocks on both sides of where a search for seq ends. If a damaged key
+// misled the search, it is one of these two.
 func (im *image) checkSeek(b *block, seq uint64) error {
 	if b.k, b.v = b.c.Seek(postKey(b.id, seq)); b.k == nil {
 		b.k, b.v = b.c.Last()

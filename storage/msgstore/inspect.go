@@ -18,16 +18,16 @@ import (
 	"petiole/storage/internal/table"
 )
 
-// Info is what a store's file says of itself: what has been checkpointed. What
-// the log holds beyond Applied is not part of it.
+// Info describes a store's file as of its last checkpoint. It does not include log records after
+// Applied.
 type Info struct {
 	File    string
 	State   storage.State
 	Applied storage.LSN
-	// The file's length in octets: Size = used pages + Free + Ahead.
+	// Size is the file's length in bytes: used pages + Free + Ahead.
 	Size  int64
-	Free  int64 // pages inside that are free for reuse
-	Ahead int64 // behind the last page that was ever used
+	Free  int64 // bytes in free pages
+	Ahead int64 // bytes after the last page ever used
 }
 
 // Inspect reads the summary of the store in dir, without changing anything.
@@ -75,15 +75,15 @@ func (im *image) inspect() (Info, error) {
 	return info, nil
 }
 
-// Rebuilt reports whether err, from Verify, is about what the store makes anew
-// from its messages by itself.
+// Rebuilt reports whether err, from Verify, is damage to an index that the store rebuilds
+// automatically.
 func Rebuilt(err error) bool { return errors.Is(err, errDamagedIndex) }
 
-// Verify reads everything in the store in dir, without changing anything: every
-// value against its checksum, the summaries and indexes against the messages,
-// the structure of the file. It calls found for each damage, which is a
-// *storage.CorruptError or wraps one; [Rebuilt] tells those that the next start
-// mends. An error is returned if nothing can be read at all.
+// Verify reads the whole store in dir without changing it. It checks every value against its
+// checksum, the summaries and indexes against the messages, and the file's structure. It calls
+// found for each damage, with an error that is or wraps a *storage.CorruptError. [Rebuilt]
+// identifies the damage that the next start repairs. Verify returns an error if nothing can be read
+// at all.
 func Verify(dir string, found func(error)) (Info, error) {
 	im, err := openReadOnly(dir, false)
 	if err != nil {
@@ -98,8 +98,7 @@ func Verify(dir string, found func(error)) (Info, error) {
 	return info, errors.Join(err, im.close())
 }
 
-// verifyFloor compares the file with the floor file beside it. With neither,
-// there is nothing to say.
+// verifyHighWater compares the file with its high-water mark, if there is one.
 func (im *image) verifyFloor(info Info, found func(error)) {
 	f, err := ReadFloor(filepath.Dir(im.path))
 	switch {
@@ -128,20 +127,20 @@ func (im *image) verifyFloor(info Info, found func(error)) {
 	}
 }
 
-// verification collects what is to agree.
+// verification collects the data that Verify cross-checks.
 type verification struct {
 	im    *image
 	found func(error)
 	st    storage.State
 	notes deletions
-	subs  map[string]*table.Subject // as the summaries have them
-	seqs  []uint64                  // of intact messages, ascending
-	ids   []uint64                  // of their subjects; 0 if unknown
-	lost  uint64                    // messages that are damaged
-	// lostNotes says that notes of deletions are lost, so that nobody knows
-	// which messages should be there.
+	subs  map[string]*table.Subject // the stored subject summaries
+	seqs  []uint64                  // sequences of intact messages, ascending
+	ids   []uint64                  // subject ID for each of seqs; 0 if unknown
+	lost  uint64                    // number of damaged or missing messages
+	// lostNotes is set if deletion bitmaps are damaged, so that it is unknown which messages should
+	// exist.
 	lostNotes bool
-	whole     bool // all values could be read: sums can be compared
+	whole     bool // all values were readable, so totals can be compared
 }
 
 func (im *image) verify(found func(error)) {
@@ -149,7 +148,7 @@ func (im *image) verify(found func(error)) {
 		im: im, found: found, whole: true,
 		subs: map[string]*table.Subject{},
 	}
-	// Each in a transaction of its own: a page that makes no sense ends one.
+	// Run each step in its own transaction, because an invalid page aborts the transaction.
 	for _, step := range []func(*bbolt.Tx) error{v.state, v.goneAndSubjects, v.messages, v.postings, v.kvs} {
 		if err := im.view(step); err != nil {
 			v.whole = false
@@ -158,7 +157,7 @@ func (im *image) verify(found func(error)) {
 	}
 }
 
-// index reports damage to what is derived from messages.
+// index reports damage to an index.
 func (v *verification) index(format string, args ...any) {
 	v.whole = false
 	v.found(v.im.corruptIndex(fmt.Sprintf(format, args...), errDamagedIndex))
@@ -195,7 +194,7 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 	im, st := v.im, v.st
 	sums := map[string]*table.Subject{}
 	var msgs, bytes uint64
-	expect := st.First // the next sequence that is there, or deleted
+	expect := st.First // the next sequence that must be present or deleted
 	missing := func(to uint64) {
 		if st.Msgs == 0 || v.lostNotes {
 			return
@@ -213,7 +212,7 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 	}
 	message := func(m storage.Message, err error) {
 		if m.Seq < st.First || m.Seq > st.Last || v.notes.has(m.Seq) {
-			return // deleted, or of a checkpoint that has not come to its end
+			return // deleted, or left by an unfinished checkpoint
 		}
 		if m.Seq < expect {
 			v.found(im.corrupt(m.Seq, errors.New("it is out of order")))
@@ -245,7 +244,7 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 		v.seqs, v.ids = append(v.seqs, m.Seq), append(v.ids, id)
 	}
 	c := tx.Bucket(bucketMsgs).Cursor()
-	last := uint64(0) // of the chunk before
+	last := uint64(0) // last sequence of the previous chunk
 	for k, val := c.First(); k != nil; k, val = c.Next() {
 		base, err := im.chunkKey(k)
 		if err != nil {
@@ -269,7 +268,7 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 	}
 	missing(st.Last + 1)
 	if !v.whole || v.lost > 0 {
-		return nil // what cannot be read cannot be counted
+		return nil // the totals cannot be compared
 	}
 	if msgs != st.Msgs || bytes != st.Bytes {
 		v.found(im.corruptIndex("summary of the store", fmt.Errorf("it says %d messages of %d bytes, there are %d of %d", st.Msgs, st.Bytes, msgs, bytes)))
@@ -316,7 +315,7 @@ func (v *verification) postings(tx *bbolt.Tx) error {
 		}
 		for _, seq := range seqs {
 			if seq <= last[b.id] && last[b.id] != 0 {
-				continue // twice: counted once
+				continue // count a duplicate once
 			}
 			last[b.id] = seq
 			if i, ok := slices.BinarySearch(v.seqs, seq); ok && v.ids[i] == b.id {

@@ -14,9 +14,9 @@ import (
 	"petiole/storage/internal/boltpages"
 )
 
-// TestWrongLengths has each page in use say that it goes on over other pages than it
-// does. bbolt would give those free, and write over what is on them: instead the
-// checkpoint says what is wrong, and a repair finds all messages.
+// TestWrongLengths gives each used page a wrong overflow count. bbolt would free the extra pages
+// and overwrite their data. Instead, the checkpoint must report the damage, and a repair must find
+// all messages.
 func TestWrongLengths(t *testing.T) {
 	if testing.Short() {
 		t.Skip("a long search, in which nothing runs at the same time as something else")
@@ -32,7 +32,7 @@ func TestWrongLengths(t *testing.T) {
 		}
 		at := q*pageSize + 12
 		over := binary.NativeEndian.Uint32(p.file[at:])
-		says := []uint32{over + 1, over ^ 1<<18} // with more, to no end
+		says := []uint32{over + 1, over ^ 1<<18} // slightly too high, and far too high
 		if over > 0 {
 			says = append(says, over-1)
 		}
@@ -41,7 +41,7 @@ func TestWrongLengths(t *testing.T) {
 			binary.NativeEndian.PutUint32(file[at:], n)
 			dir := p.damaged(t, file)
 			if q == list {
-				// It has the checksum of the list, if it is that old.
+				// The high-water mark would detect a damaged free list by its checksum.
 				if err := os.Remove(filepath.Join(dir, FloorName)); err != nil {
 					t.Fatal(err)
 				}
@@ -52,7 +52,7 @@ func TestWrongLengths(t *testing.T) {
 			put := func(round uint64) {
 				lsn := c.grow(t, s, 60, false)
 				for seq := range maps.Clone(c.msgs) {
-					// Chunks are given up when little of them is left.
+					// Sparse chunks are rewritten, which frees their pages.
 					if seq%50 != round && (round != 1 || !slices.Contains(c.places[seq], q) || seq%8 == 0) {
 						continue
 					}
@@ -84,7 +84,7 @@ func TestWrongLengths(t *testing.T) {
 			if repaired == had {
 				untold[kind] = append(untold[kind], q)
 			}
-			// All is there. What has been deleted stays that.
+			// No message is lost, and deleted messages stay deleted.
 			c.compare(t, s, report, func([]uint64) bool { return false }, false)
 			if err := s.Close(); err != nil {
 				t.Error(err)
@@ -92,7 +92,7 @@ func TestWrongLengths(t *testing.T) {
 			if report.Parked != "" {
 				verified(t, dir)
 			}
-			// A repair at once finds all, too.
+			// An immediate repair also finds all messages.
 			dir2 := p.damaged(t, file)
 			r, err := Salvage(dir2, SalvageOptions{Log: quiet()})
 			if err != nil {

@@ -11,62 +11,60 @@ import (
 	"petiole/storage"
 )
 
-// mapping is how much of a file bbolt maps into memory, in octets. That is address
-// space, not memory.
+// mapping sets how many bytes of a file bbolt maps. A map uses address space, not memory.
 type mapping struct {
-	// first is how much at least. Whenever the map has to grow, bbolt copies all
-	// that a transaction has in hand and waits for readers: better not often.
+	// first is the minimum size. The map should rarely grow, because bbolt then copies all of the
+	// transaction's data and waits for readers.
 	first int
-	// limit is how much a file should come to, a power of two, where addresses are
-	// scarce; 0 where they are not. bbolt gives up the map that it has before it asks
-	// for a larger one, and is left without any if there is none. So no transaction has
-	// the map grow there: it fails for want of room, and widen opens the file anew.
+	// limit is the intended maximum file size where address space is scarce, and 0 elsewhere. It is
+	// a power of two. bbolt unmaps the file before it asks for a larger map, and has no map at all
+	// if that fails. So with a limit, no transaction grows the map: it fails with a size error, and
+	// growMap reopens the file.
 	limit int
-	// most is what there may be addresses for beyond that, so that a file at its limit
-	// can still be purged, and one written by a program with more of them opened.
+	// most is the hard maximum, above limit. It allows purging a file at its limit, and opening a
+	// file written by a program with more address space.
 	most int
 }
 
 const (
-	// maxMap32 and maxInt32 are limit and most in a program of 32 bits.
+	// maxMap32 and maxInt32 are mapping.limit and mapping.most in a 32-bit program.
 	maxMap32 = 1 << 30
 	maxInt32 = math.MaxInt32
 )
 
-// Capacity returns how many octets the files of all stores of this process may have
-// together, so that all can be mapped at the same time; 0 if there is no limit to
-// speak of. It is asked before any is open.
+// Capacity returns the total size in bytes that this process's store files may have while all are
+// mapped, or 0 if there is no practical limit. Call it before opening any store.
 func Capacity() int64 {
 	if bits.UintSize > 32 {
 		return 0
 	}
 	const (
 		step = 64 << 20
-		heap = 256 << 20 // for all else that the process comes to need
+		heap = 256 << 20 // reserved for the rest of the process
 	)
 	n := maxInt32 &^ (step - 1)
 	for n > heap+2*step && !mappable(n) {
 		n -= step
 	}
-	// A map may be twice as long as the file, and a quarter of that lie idle between
-	// large messages.
+	// A map may be twice as long as its file, and a quarter of the file may be unused between large
+	// messages.
 	return min(int64(n-heap)/2, maxMap32/4*3)
 }
 
-// mapping returns what the options, or the platform, want.
+// mapping returns the map sizes for the options and the platform.
 func (o *Options) mapping() mapping {
 	switch {
 	case o.MaxMap > 0:
 		return mapping{first: min(mmapSize32, o.MaxMap), limit: o.MaxMap, most: 2 * o.MaxMap}
 	case bits.UintSize == 32:
 		return mapping{first: mmapSize32, limit: maxMap32, most: maxInt32}
-	case runtime.GOOS == "windows": // where a file is as long as its map
+	case runtime.GOOS == "windows": // Windows extends a file to the size of its map
 		return mapping{first: mmapSizeWindows}
 	}
 	return mapping{first: mmapSize}
 }
 
-// of returns the length of the map for a file of some length.
+// of returns the map size for a file of the given length.
 func (m mapping) of(length int64) int {
 	if m.limit == 0 {
 		return m.first
@@ -81,7 +79,7 @@ func (m mapping) of(length int64) int {
 	return n
 }
 
-// atLeast returns the mapping for a file that is going to have some length.
+// atLeast returns the mapping for a file that will grow to the given length.
 func (m mapping) atLeast(length int64) mapping {
 	if m.limit > 0 {
 		m.first = max(m.first, min(m.of(length), m.limit))
@@ -89,8 +87,7 @@ func (m mapping) atLeast(length int64) mapping {
 	return m
 }
 
-// Room returns how many octets of its file a store may still come to use, if no more
-// than a part of it can be mapped.
+// Room returns how many more bytes the store can use before its file reaches the map limit.
 func (s *Store) Room() (int64, error) {
 	most := int64(s.image.mapping.limit)
 	if most == 0 {
@@ -100,9 +97,9 @@ func (s *Store) Room() (int64, error) {
 	return most - allocSize - w.Used, err
 }
 
-// widen opens the store's file anew with a map of twice the size. It fails with
-// storage.ErrNoAddresses if there is no room for one, and the store goes on with
-// the map that it had. Readers wait. The caller holds s.checkpoint.
+// growMap reopens the store's file with a map of twice the size. If there is no address space for
+// that, it fails with storage.ErrNoAddressSpace and the store continues with a map that fits the
+// file. Readers block meanwhile. The caller holds s.checkpoint.
 func (s *Store) widen() error {
 	if err := s.install(); err != nil {
 		return err

@@ -7,8 +7,8 @@ import (
 	"petiole/storage"
 )
 
-// Where addresses are scarce a file is opened anew with a larger map when it needs
-// one. What goes far beyond the limit fails as on a full disk, and the store goes on.
+// With scarce address space, a file is reopened with a larger map when needed. Growth far beyond
+// the limit fails like a full disk, and the store keeps working.
 func TestMapHasLimit(t *testing.T) {
 	const limit, batch, size = 32 << 20, 32, 64 << 10
 	dir := t.TempDir()
@@ -75,7 +75,7 @@ func TestMapHasLimit(t *testing.T) {
 	}
 }
 
-// A file from a machine with more room is opened, whatever may be mapped of others.
+// A file from a machine with more address space can be opened even if it exceeds the map limit.
 func TestMapOfLongFile(t *testing.T) {
 	m := mapping{first: 8 << 20, limit: 64 << 20, most: maxInt32}
 	for length, want := range map[int64]int{

@@ -1,19 +1,18 @@
-// Package msgstore is the durable message store: an in-memory table of what is
-// not checkpointed yet in front of one bbolt file per stream.
+// Package msgstore is the durable message store: a memtable of unsaved changes in front of one
+// bbolt file per stream.
 //
 //	Append ─► active set ─Freeze─► frozen set ─Checkpoint─► msgs.db
 //	            ▲                     ▲                        ▲
 //	reads ──────┴─────────────────────┴────────────────────────┘
 //
-// A checkpoint adds messages a slice at a time, where nobody looks yet. The last
-// of its transactions makes them, removals, summaries, keyed state and the LSN
-// that all of it reflects visible and durable together, so that after a power
-// cut the file is exactly the state at some LSN, from which the log is replayed.
-// Then the floor file is told how far the store has come, and the space of
-// deleted messages is given back. The file's layout is drawn in format.go.
+// A checkpoint adds messages in several transactions, above the last sequence, where readers do not
+// look. Its last transaction atomically commits those messages, the removals, the summaries, the
+// keyed state and the LSN that they reflect. After a power cut the file is therefore exactly the
+// state at some LSN, and the log is replayed from there. The checkpoint then writes the high-water
+// mark and reclaims the space of deleted messages. format.go describes the file's layout.
 //
-// Space freed is used again; the file shrinks when it is compacted, or when a
-// checkpoint finds nothing in it that lives and replaces it.
+// Freed space is reused. The file shrinks when it is compacted, or when a checkpoint finds no live
+// message in it and replaces it.
 package msgstore
 
 import (
@@ -41,70 +40,64 @@ import (
 const FileName = "msgs.db"
 
 const (
-	// mmapSize is the address space (not memory) mapped at least. Whenever the
-	// map has to grow, bbolt copies all that a transaction has in hand and
-	// waits for readers: better not often.
+	// mmapSize is the minimum address space (not memory) mapped. The map should rarely grow,
+	// because bbolt then copies all of the transaction's data and waits for readers.
 	mmapSize = 256 << 20
-	// mmapSize32 is the same where addresses are scarce.
+	// mmapSize32 is the minimum in 32-bit programs.
 	mmapSize32      = 8 << 20
 	mmapSizeWindows = 256 << 10
-	// pageSize is that of new files, in octets. Two chunks fill a page. With
-	// more, a checkpoint takes less time, and a small one writes more.
+	// pageSize is the page size of new files, in bytes. Two chunks fill a page. Larger pages make
+	// checkpoints faster, but make small checkpoints write more.
 	pageSize = 8192
 	// allocSize is the step in which the file grows.
 	allocSize = 2 << 20
 )
 
-// ErrFormat says that a file has been written by a program that knows more.
+// ErrFormat means that a file was written by a newer version of the program.
 var ErrFormat = storage.ErrFormat
 
 // Options tune a Store. The zero value is ready for use.
 type Options struct {
-	// Log receives what an operator should know (default: slog.Default()).
+	// Log receives messages for the operator (default: slog.Default()).
 	Log *slog.Logger
-	// WALOldest is the LSN of the oldest record that the log still has (0: not
-	// known, or none): a store that is older than it has been is up to date
-	// after replay if the log goes on where the store ends.
+	// WALOldest is the LSN of the oldest record in the log, or 0 if unknown or none. A store behind
+	// its high-water mark can catch up by replay if the log has all records after the store's LSN.
 	WALOldest storage.LSN
-	// AcceptStale opens a store that is older than it has been, and for which
-	// the log does not make up, as it is: what is lost becomes a gap, so that
-	// no sequence is assigned again. The store's Stale method tells.
+	// AcceptStale opens a store that is behind its high-water mark and cannot catch up from the
+	// log. The lost sequences become a gap, so that none is assigned twice. [Store.Stale] returns
+	// the loss.
 	AcceptStale bool
-	// Inherited says that another process may have left the files: they are
-	// synced, and read from the disk rather than from the page cache, which
-	// shows writes whose sync has failed. What a power cut could take back
-	// must not have the log trimmed. It is for the first opening of a process.
+	// Inherited is for a process's first Open, when another process may have left the files. They
+	// are synced and read from the disk, because the page cache may show writes whose sync failed.
+	// The log must not be trimmed for data that a power cut could undo.
 	Inherited bool
-	// Draft creates the store without a sync, if its directory does not exist. Install or
-	// the first checkpoint makes it durable. If it is closed before, Open finds no store.
+	// Draft creates the store without a sync, if its directory does not exist. Install or the first
+	// checkpoint makes it durable. If it is closed before that, the next Open finds no store.
 	Draft bool
-	// Damaged is called when a removal has gone round damage, once until the
-	// store is repaired: the store goes on, but Repair is due. It is called
-	// from within the store, must not use it, and not block. Nil is nobody.
+	// Damaged, if set, is called when a removal has worked around damage, once until the next
+	// repair. The store keeps working, but needs Repair. The callback runs inside the store, so it
+	// must not use the store or block.
 	Damaged func(error)
-	// Strict is for a replica, which damage must not make different from others. Open rebuilds no
-	// index. Damaged is called for all damage that the open store meets, on any goroutine, also by
-	// methods that return no error. Checkpoint and Ship fail with storage.ErrCorrupt from then on.
+	// Strict is for replicas, which must not diverge because of damage. Open rebuilds no index.
+	// Damaged is called for all damage that the open store finds, on any goroutine, even from
+	// methods that return no error. From then on, Checkpoint and Ship fail with storage.ErrCorrupt.
 	// With Inherited, the keyed state and the postings are checked for completeness.
 	Strict bool
-	// Wrote is told how many octets of pages each transaction has written, those of
-	// compactions included, for whoever wants to know how much is written for a
-	// message. It must not block. Nil is nobody.
+	// Wrote, if set, is called with the bytes that each transaction wrote, including those of
+	// compactions. It measures write amplification. It must not block.
 	Wrote func(octets int64)
 
-	// MaxMap is how many octets of the file should be mapped into memory at most, a
-	// power of two, and so how long it should become. The default is 1 GiB in
-	// programs of 32 bits, and no limit in others.
+	// MaxMap limits the size of the memory map, and so of the file, in bytes. It must be a power of
+	// two. The default is 1 GiB in 32-bit programs, and no limit in others.
 	MaxMap int
 
 	noSync bool // tests only
-	lazy   bool // tests only: no subject is read when opening, nor stays in memory
+	lazy   bool // tests only: load no subjects on opening, and keep none in memory
 	slice  int  // tests only: instead of sliceBytes
 }
 
-// eagerSubjects is up to how many subjects a store takes in when it is opened.
-// With more, each is looked up when it is used, and the whole is looked through
-// beside everything else.
+// eagerSubjects is the number of subjects up to which Open loads them all. With more, each is
+// loaded on demand, and all summaries are verified in the background.
 const eagerSubjects = 4096
 
 // Store implements storage.Store on the file msgs.db of a directory.
@@ -115,18 +108,18 @@ type Store struct {
 	log        *slog.Logger
 	noSync     bool // tests only
 	applied    atomic.Uint64
-	draft      atomic.Bool // not installed yet; changes under checkpoint
+	draft      atomic.Bool // not installed yet; changes only while checkpoint is held
 	draftLost  bool        // see ErrDraftLost; guarded by checkpoint
-	checkpoint sync.Mutex  // one at a time
-	// written is the frozen set if the file has it already, though a checkpoint
-	// failed after that. Guarded by checkpoint.
+	checkpoint sync.Mutex  // serialises checkpoints and other writes to the file
+	// written is the frozen set if the file already has it, but a later step of its checkpoint
+	// failed. Guarded by checkpoint.
 	written table.Frozen
-	after   *writer // what is to be cleared up after a staging; nil if nothing is
+	after   *writer // checkpoint whose staging still needs cleanup, or nil
 
 	audits   sync.WaitGroup
-	auditing atomic.Bool // to go on
+	auditing atomic.Bool // cleared to stop the background audits
 
-	compacting sync.Mutex // one at a time
+	compacting sync.Mutex // allows one compaction at a time
 	compacted  atomic.Pointer[compacted]
 	erased     erasures
 	floor      Floor // last written; guarded by checkpoint
@@ -135,13 +128,13 @@ type Store struct {
 
 var _ storage.Store = (*Store)(nil)
 
-// Open opens or creates the store in dir, which it creates too. It fails with
-// storage.ErrLocked if another process has it open and with
-// storage.ErrCorrupt if msgs.db is not a message store or damaged beyond use,
-// or a *StaleError, which is that too, if it is older than it has been. Making
-// a new one fails with storage.ErrFailed unless space is wanting.
-// It reads no messages, and of the subjects' summaries no more than a few
-// thousand, however many there are.
+// Open opens the store in dir, and creates the store and dir if needed. It fails with:
+//   - storage.ErrLocked if another process has the store open
+//   - storage.ErrCorrupt if msgs.db is not a message store or too damaged to use
+//   - a *StaleError, which wraps storage.ErrCorrupt, if the file is behind its high-water mark
+//   - storage.ErrFailed if creating the store fails, unless the disk is full
+//
+// Open reads no messages, and at most a few thousand subject summaries.
 func Open(dir string, o Options) (*Store, error) {
 	if o.Log == nil {
 		o.Log = slog.Default()
@@ -177,7 +170,7 @@ func Open(dir string, o Options) (*Store, error) {
 		return nil, fmt.Errorf("open message store: %w", floorErr)
 	}
 	if missing && floorErr == nil && o.WALOldest != 1 && !o.AcceptStale {
-		// Do not make a new one: it would look as if nothing had been.
+		// Do not create a new file: that would hide the loss.
 		return nil, fmt.Errorf("open message store: %w", &StaleError{
 			File: path, Missing: true, Floor: floor, Lost: storage.Span{First: floor.First, Last: floor.Last},
 		})
@@ -261,8 +254,8 @@ func (s *Store) configureTable(o Options) {
 	}
 }
 
-// openFile opens the file at path; if there is none, init (nil: an empty
-// database) lays it out.
+// openFile opens the file at path. If it does not exist, init creates its contents; a nil init
+// leaves it empty.
 func openFile(path string, noSync bool, m mapping, init func(*bbolt.Tx) error) (*bbolt.DB, error) {
 	o := boltOptions(lengthOf(path), m)
 	o.NoSync = noSync
@@ -281,8 +274,8 @@ func boltOptions(length int64, m mapping) bbolt.Options {
 		limit = mmap
 	}
 	return bbolt.Options{
-		// The list of free pages is part of every commit (8 octets a free
-		// page), or opening would have to walk the whole file.
+		// Write the free list with every commit (8 bytes per free page). Otherwise opening would
+		// have to walk the whole file.
 		NoFreelistSync:  false,
 		FreelistType:    bbolt.FreelistMapType,
 		InitialMmapSize: mmap,
@@ -292,7 +285,7 @@ func boltOptions(length int64, m mapping) bbolt.Options {
 	}
 }
 
-// layout returns what lays out the file of a new store with that identity.
+// layout returns a function that initialises the file of a new store with that identity.
 func layout(uid [16]byte) func(tx *bbolt.Tx) error {
 	return func(tx *bbolt.Tx) error {
 		for _, b := range buckets {
@@ -303,7 +296,7 @@ func layout(uid [16]byte) func(tx *bbolt.Tx) error {
 		v := append(make([]byte, overhead, overhead+identitySize), uid[:]...)
 		v = append(v, cipherNone, 0, 0, 0, 0)
 		b := tx.Bucket(bucketStore)
-		// The identity is sealed with no identity: it is what says which.
+		// The identity's checksum cannot depend on the identity, which is unknown until it is read.
 		if err := b.Put(keyIdentity, newSealer([16]byte{}, bucketStore).finish(keyIdentity, v)); err != nil {
 			return err
 		}
@@ -317,8 +310,7 @@ func layout(uid [16]byte) func(tx *bbolt.Tx) error {
 	}
 }
 
-// load fills the table with what the file says it holds; lazy leaves out all
-// subjects, whatever their number.
+// load fills the memtable from the file. With lazy it loads no subjects, however few there are.
 func (s *Store) load(lazy bool) error {
 	im := s.image
 	var subjects int
@@ -359,7 +351,7 @@ func (s *Store) load(lazy bool) error {
 	return nil
 }
 
-// identify checks that the file is a message store and reads whose.
+// identify checks that the file is a message store, and reads its identity.
 func (im *image) identify(tx *bbolt.Tx) error {
 	for _, b := range buckets {
 		if tx.Bucket(b) == nil {
@@ -379,7 +371,7 @@ func (im *image) identify(tx *bbolt.Tx) error {
 	return nil
 }
 
-// newer is the error of a file whose identity is of a version not ours.
+// newer returns the error for a file whose identity has an unknown version.
 func (im *image) newer(identity []byte) error {
 	return fmt.Errorf("%s: its layout is of version %d, this program knows version %d: %w", im.path, identity[0], version, ErrFormat)
 }
@@ -421,7 +413,7 @@ func (s *Store) KVs(prefix string, fn func(key string, value []byte) error) erro
 	if err != nil {
 		return fmt.Errorf("read %s: %w", im.path, err)
 	}
-	// fn is free to do what it likes: no transaction is open.
+	// No transaction is open, so fn may call any method.
 	for _, kv := range kvs {
 		if err := fn(kv.Key, kv.Value); err != nil {
 			return err
@@ -430,7 +422,7 @@ func (s *Store) KVs(prefix string, fn func(key string, value []byte) error) erro
 	return nil
 }
 
-// Close releases the file without a checkpoint; it waits for one that runs.
+// Close releases the file without a checkpoint. It waits for a running checkpoint.
 func (s *Store) Close() error {
 	s.Table.Close()
 	s.auditing.Store(false)

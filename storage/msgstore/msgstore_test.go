@@ -21,7 +21,7 @@ func TestStore(t *testing.T) {
 	var n, opened atomic.Int64
 	storetest.Run(t, storetest.Harness{
 		Open: func(dir string) (storage.Store, error) {
-			// Every other time subjects are looked up when they are used.
+			// Every other store loads its subjects on demand.
 			return Open(dir, Options{
 				noSync: true, lazy: opened.Add(1)%2 == 0, slice: []int{0, 100}[opened.Load()/2%2],
 				Inherited: true, Strict: opened.Load()%3 > 0, Damaged: func(err error) { t.Errorf("an intact store reports %v", err) },
@@ -34,7 +34,7 @@ func TestStore(t *testing.T) {
 
 func (s *Store) dir() string { return filepath.Dir(s.image.path) }
 
-// used returns the octets of the file up to the last page ever used.
+// used returns the file's size up to the last page ever used.
 func used(tb testing.TB, s *Store) int64 {
 	tb.Helper()
 	st, err := os.Stat(s.image.path)

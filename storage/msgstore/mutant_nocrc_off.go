@@ -2,5 +2,5 @@
 
 package msgstore
 
-// noCRC is true in the mutant that does not look at the checksums of messages.
+// noCRC is true in the mutant that does not verify message checksums.
 const noCRC = false

@@ -7,16 +7,17 @@ import (
 	"petiole/storage"
 )
 
-// An offer stands for messages that the receiver may have. It lists their sequences, and has the
-// length and SHA-256 of their encoding. The receiver encodes its own messages of those sequences,
-// and uses them only if the hash matches. So nothing in a base is trusted.
+// An offer describes messages that the receiver may already have. It lists their sequences, and has
+// the length and SHA-256 of their encoding. The receiver encodes its own messages with those
+// sequences, and uses them only if the hash matches. So nothing in a base is trusted.
 type offer struct {
 	length uint64
 	sum    []byte
 	seqs   []uint64 // ascending, at most shipMessages
 }
 
-// seekGap is the number of unwanted sequences above which a seek is cheaper than reading on.
+// seekGap is the number of unwanted sequences above which a seek is cheaper than reading through
+// them.
 const seekGap = 64
 
 // offer writes an offer of msgs.
@@ -59,12 +60,12 @@ func decodeOffer(c []byte) (o offer, err error) {
 	return o, err
 }
 
-// find returns the offered messages as the content of a frame, or nil unless base has them all.
+// find returns the offered messages as the content of a frame, or nil if base lacks any of them.
 func (o *offer) find(base Base) []byte {
 	content := make([]byte, 0, min(o.length, 2*sliceBytes))
 	for want := o.seqs; len(want) > 0; {
 		before := len(want)
-		// An error only ends the reading. The hash decides.
+		// An error only stops the read. The hash check below decides.
 		_ = base.Range(want[0], func(m storage.Message) bool {
 			if m.Seq == want[0] {
 				content, want = appendMessage(content, &m), want[1:]

@@ -49,7 +49,7 @@ func transfer(t *testing.T, s *Store, dir string, o ReceiveOptions, tap io.Write
 	return <-done
 }
 
-// copyOver transfers s, checks the copy, and returns the octets sent.
+// copyOver transfers s, checks the copy, and returns the bytes sent.
 func copyOver(t *testing.T, s *Store, base Base) int {
 	t.Helper()
 	var sent bytes.Buffer

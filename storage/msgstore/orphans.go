@@ -6,25 +6,24 @@ import (
 	"petiole/storage"
 )
 
-// A chunk's key stands right before its head, so that both may be destroyed at
-// once, with none of the messages behind them. These do not say which sequences
-// they have, only by how much those differ from the chunk's base; but their
-// checksums cover the sequences. So all sequences that are missing are tried.
+// A chunk's key is stored directly before its header, so damage can destroy both and leave the
+// records intact. A record holds only its offset from the chunk's base, but its checksum covers the
+// full sequence. So the base is found by trying every missing sequence.
 
 const (
 	maxOrphans = 1024
-	// adoptTries bounds the octets that are summed up to find the chunks' bases.
+	// adoptTries bounds the bytes checksummed while searching for the bases.
 	adoptTries = 1 << 30
 )
 
-// orphan remembers a chunk of which nobody knows whose messages it has.
+// orphan records a chunk whose base is unknown.
 func (s *salvage) orphan(off int64, size int) {
 	if len(s.orphans) < maxOrphans {
 		s.orphans = append(s.orphans, extent{off: off, size: uint32(size)})
 	}
 }
 
-// adopt takes the messages of orphaned chunks that are among those lost.
+// adopt recovers lost messages from the orphaned chunks.
 func (s *salvage) adopt(lost []storage.Span) {
 	left := adoptTries
 	var buf []byte
@@ -40,17 +39,17 @@ func (s *salvage) adopt(lost []storage.Span) {
 	}
 }
 
-// baseOf finds the base of a chunk by a record of it whose sequence is in one of
-// the spans. left is how many octets it may sum up.
+// baseOf finds a chunk's base from one of its records whose sequence lies in spans. left is the
+// remaining budget of bytes to checksum.
 func baseOf(seal sealer, v []byte, spans []storage.Span, left *int) (base uint64, ok bool) {
 	end := len(v)
 	if end > chunkHeader+chunkEntry+chunkMax {
-		end = chunkHeader + chunkEntry + 1 // a single message: it stands where it has to
+		end = chunkHeader + chunkEntry + 1 // a single message, whose record has a fixed position
 	}
 	for at := chunkHeader + chunkEntry; at < end; at++ {
 		m, size, err := decodeRecord(seal, 0, v[at:])
 		if !errors.Is(err, errChecksum) {
-			continue // not the form of a record
+			continue // not shaped like a record
 		}
 		delta := m.Seq
 		for _, r := range spans {

@@ -11,17 +11,17 @@ import (
 	"petiole/storage"
 )
 
-// TestOrphanedChunk: of a chunk whose key and head are destroyed together all is
-// found whose own octets are intact.
+// TestOrphanedChunk destroys a chunk's key and header together. All its intact records must be
+// found.
 func TestOrphanedChunk(t *testing.T) {
-	for _, with := range []byte{0, 0xA5} { // a key of noise is beyond the last sequence
+	for _, with := range []byte{0, 0xA5} { // a garbage key lies beyond the last sequence
 		dir := written(t, 1000)
 		path := filepath.Join(dir, FileName)
 		db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true})
 		if err != nil {
 			t.Fatal(err)
 		}
-		var head []byte // of the second chunk, with its key
+		var head []byte // key and header of the second chunk
 		var first, table int
 		if err := db.View(func(tx *bbolt.Tx) error {
 			cur := tx.Bucket(bucketMsgs).Cursor()
@@ -49,7 +49,7 @@ func TestOrphanedChunk(t *testing.T) {
 		if at < 0 || bytes.Count(b, head) != 1 {
 			t.Fatalf("%d times in the file", bytes.Count(b, head))
 		}
-		// Key, head, table, and some of the first record.
+		// Overwrite the key, header, table and part of the first record.
 		n := copy(b[at:], bytes.Repeat([]byte{with}, len(head)+table+20))
 		if err := os.WriteFile(path, b, 0o600); err != nil {
 			t.Fatal(err)

@@ -13,14 +13,13 @@ import (
 	"petiole/storage/internal/table"
 )
 
-// errDamagedIndex says that what is derived from the messages is damaged or
-// disagrees with the summary, and can be made anew.
+// errDamagedIndex means that an index is damaged or disagrees with the summary. It can be rebuilt
+// from the messages.
 var errDamagedIndex = errors.New("index damaged")
 
-// scan calls fn for the messages in the transaction between the first and the
-// last of st that msgs holds, deleted ones among them; of those that are damaged
-// m is the zero Message, unless not even their sequence is known. m is fn's for
-// the duration of the call.
+// scan calls fn for the stored messages from st.First to st.Last, including deleted ones. For a
+// damaged message, m is the zero Message. A message whose sequence is unreadable too is skipped. m
+// is valid only during the call.
 func (im *image) scan(tx *bbolt.Tx, st storage.State, fn func(seq uint64, m storage.Message) error) error {
 	c := tx.Bucket(bucketMsgs).Cursor()
 	for k, v := seekChunk(c, st.First); k != nil; k, v = c.Next() {
@@ -57,7 +56,7 @@ func (im *image) scan(tx *bbolt.Tx, st storage.State, fn func(seq uint64, m stor
 	return nil
 }
 
-// poster writes postings subject by subject, as they come.
+// postingsWriter collects postings by subject, and writes each block when it is full.
 type poster struct {
 	im   *image
 	b    *bbolt.Bucket
@@ -95,7 +94,7 @@ func (p *poster) flush() error {
 	return nil
 }
 
-// rebuildPosts makes the postings anew; the summaries are right.
+// rebuildPosts rebuilds the postings. The subject summaries must be intact.
 func (im *image) rebuildPosts(tx *bbolt.Tx, st storage.State) error {
 	ids := make(map[string]uint64)
 	c := tx.Bucket(bucketSubj).Cursor()
@@ -123,8 +122,8 @@ func (im *image) rebuildPosts(tx *bbolt.Tx, st storage.State) error {
 	return p.flush()
 }
 
-// rebuild makes everything anew that is derived from the messages. Damaged
-// messages cannot be attributed to a subject any more and are given up.
+// rebuild rebuilds all indexes from the messages. It drops damaged messages, because their subjects
+// are unknown.
 func (s *Store) rebuild(cause error) error {
 	im := s.image
 	s.log.Warn("The indexes of a message store are damaged and are made anew from its messages.", "file", im.path, "cause", cause)
@@ -145,7 +144,7 @@ func (s *Store) rebuild(cause error) error {
 		}
 		from := st.First
 		st.Msgs, st.Bytes, st.First, st.FirstTime = 0, 0, st.Last+1, 0
-		// Messages whose note of deletion is lost are back.
+		// Deleted messages reappear if their deletion bitmap is damaged.
 		notes := deletions{spans: oldSpans}
 		notes.pages, doubtful = im.readPages(tx, nil)
 		if err := im.scan(tx, storage.State{First: from, Last: st.Last}, func(seq uint64, m storage.Message) error {
@@ -196,7 +195,7 @@ func (s *Store) rebuild(cause error) error {
 			}
 		}
 		st.Subjects = len(subs)
-		if err := tx.Bucket(bucketStore).Delete(keyStaged); err != nil { // none is of one any more
+		if err := tx.Bucket(bucketStore).Delete(keyStaged); err != nil { // no summary is staged any more
 			return err
 		}
 		return im.putState(tx, lsn, st, nextID, spans)
@@ -214,16 +213,16 @@ func (s *Store) rebuild(cause error) error {
 	return nil
 }
 
-// pageSeqs is how many sequences a page of the bucket gone is about.
+// pageSeqs is the number of sequences that one deletion bitmap covers.
 const pageSeqs = len(table.Page{}.Bits) * 64
 
-// deletions is what gone and the state's spans say.
+// deletions holds the deletion bitmaps and the state's spans.
 type deletions struct {
 	pages map[uint64]*table.Page
 	spans []table.Span
 }
 
-// has reports whether seq is noted as deleted, or never used.
+// has reports whether seq is marked as deleted or skipped.
 func (d *deletions) has(seq uint64) bool {
 	if p := d.pages[seq/uint64(pageSeqs)]; p != nil && p.Bits[seq%uint64(pageSeqs)/64]&(1<<(seq%64)) != 0 {
 		return true
@@ -240,8 +239,8 @@ func (d *deletions) has(seq uint64) bool {
 	return ok
 }
 
-// readPages returns the pages of the bucket gone, calls damaged (unless it is
-// nil) for those that cannot be trusted, and counts these.
+// readPages returns the intact deletion bitmaps and the number of damaged ones. It calls damaged,
+// if not nil, for each of those.
 func (im *image) readPages(tx *bbolt.Tx, damaged func(key []byte, err error)) (pages map[uint64]*table.Page, bad int) {
 	pages = make(map[uint64]*table.Page)
 	c := tx.Bucket(bucketGone).Cursor()
@@ -266,7 +265,7 @@ func (im *image) readPages(tx *bbolt.Tx, damaged func(key []byte, err error)) (p
 	return pages, bad
 }
 
-// readState returns what is known of the store as a whole.
+// readState returns the store's summary.
 func (im *image) readState(tx *bbolt.Tx) (lsn storage.LSN, st storage.State, nextID uint64, spans []table.Span, err error) {
 	c, err := im.store.open(keyState, tx.Bucket(bucketStore).Get(keyState))
 	if err == nil {

@@ -18,24 +18,24 @@ import (
 // ReceiveOptions configure [Receive]. All are optional.
 type ReceiveOptions struct {
 	Options
-	// Answers leads back to the sender. [Store.Ship] needs it.
+	// Responses carries the receiver's responses to the sender. [Store.Ship] needs it.
 	Answers io.Writer
-	// Base supplies the messages that prove equal to the sender's. It is only read.
+	// Base supplies the messages whose hash matches the sender's. It is only read.
 	Base Base
-	// Room is called before the first message and before each write, with the octets written and an
-	// estimate of those to come. Its error ends Receive.
+	// Room is called before the first message and before each write, with the bytes written so far
+	// and an estimate of the bytes to come. An error from it ends Receive.
 	Room func(written, more int64) error
 }
 
-// Receive makes a closed, synced store of a snapshot in dir, which must be empty or missing, and
-// returns its LSN. It reads nothing behind the snapshot's end. The caller unblocks r when ctx ends.
+// Receive builds a closed, synced store from a snapshot, and returns its LSN. dir must be empty or
+// missing. Receive reads nothing after the snapshot's end. The caller must unblock r when ctx ends.
 //
-// A damaged snapshot is storage.ErrCorrupt, a short one io.ErrUnexpectedEOF, one of a newer version
-// ErrFormat. After an error dir is gone. After a crash it holds an incomplete store, which the
-// caller must remove.
+// It fails with storage.ErrCorrupt for a damaged snapshot, io.ErrUnexpectedEOF for a truncated one,
+// and ErrFormat for a newer version. After an error dir is removed. After a crash it holds an
+// incomplete store, which the caller must remove.
 func Receive(ctx context.Context, r io.Reader, dir string, o ReceiveOptions) (storage.LSN, error) {
 	fail := func(err error) (storage.LSN, error) { return 0, fmt.Errorf("receive snapshot in %s: %w", dir, err) }
-	if entries, _ := os.ReadDir(dir); len(entries) > 0 { // Open reports other trouble
+	if entries, _ := os.ReadDir(dir); len(entries) > 0 { // Open reports other errors
 		return fail(fs.ErrExist)
 	}
 	o.Strict, o.Draft, o.Damaged = true, false, nil
@@ -56,13 +56,14 @@ func Receive(ctx context.Context, r io.Reader, dir string, o ReceiveOptions) (st
 	return s.Applied(), nil
 }
 
-// receipt is a Receive under way. It writes by the store's ordinary path, at LSN 0 until the end.
+// receiver holds the state of a running Receive. It uses the store's normal write path, with LSN 0
+// until the end.
 type receipt struct {
 	s       *Store
 	o       ReceiveOptions
 	in      snapshotReader
 	out     snapshotWriter
-	size    int64        // the sender's estimate of the file
+	size    int64        // the sender's estimate of the file size
 	kvs     []storage.KV // for the next checkpoint
 	kvBytes int64
 	erased  []uint64
@@ -107,7 +108,8 @@ func (rc *receipt) run(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// accept checks the room for the announced size, and tells the sender where the base ends.
+// accept checks that there is space for the announced size, and responds with the base's last
+// sequence.
 func (rc *receipt) accept(c []byte) error {
 	size, _, ok := uvarint(c)
 	if !ok || size > math.MaxInt64/2 {
@@ -123,7 +125,7 @@ func (rc *receipt) accept(c []byte) error {
 	return rc.out.answer(rc.o.Base.State().Last)
 }
 
-// room asks for the rest of the estimated size, and at least for the next write.
+// room asks Options.Room for the rest of the estimated size, or for the next write if that is more.
 func (rc *receipt) room(next int64) error {
 	if rc.o.Room == nil {
 		return nil
@@ -135,7 +137,7 @@ func (rc *receipt) room(next int64) error {
 	return rc.o.Room(w.Used, max(rc.size-w.Used, next))
 }
 
-// reuse answers an offer. It writes afterwards, while the sender reads its next slice.
+// reuse responds to an offer. It then writes the messages, while the sender reads its next slice.
 func (rc *receipt) reuse(c []byte) error {
 	o, err := decodeOffer(c)
 	if err != nil || rc.o.Base == nil {
@@ -151,7 +153,7 @@ func (rc *receipt) reuse(c []byte) error {
 	return rc.each(content, rc.message)
 }
 
-// each takes the items of a frame.
+// each calls take for every item of a frame.
 func (rc *receipt) each(c []byte, take func([]byte) (rest []byte, err error)) (err error) {
 	for len(c) > 0 {
 		if c, err = take(c); err != nil {
@@ -215,7 +217,7 @@ func (rc *receipt) erasure(c []byte) ([]byte, error) {
 	return c, nil
 }
 
-// relieve bounds memory by a checkpoint.
+// maybeCheckpoint writes a checkpoint when the unsaved data has grown large, to bound memory.
 func (rc *receipt) relieve() error {
 	if rc.s.TableBytes()+rc.kvBytes < 4*int64(rc.s.image.slice) {
 		return nil
@@ -227,7 +229,7 @@ func (rc *receipt) checkpoint(lsn storage.LSN) error {
 	if err := rc.room(rc.s.TableBytes() + rc.kvBytes); err != nil {
 		return err
 	}
-	rc.s.Freeze(lsn, rc.kvs) // no set is pending: a failed checkpoint ends the receipt
+	rc.s.Freeze(lsn, rc.kvs) // no set is pending, because a failed checkpoint ends Receive
 	rc.kvs, rc.kvBytes = nil, 0
 	return rc.s.Checkpoint()
 }

@@ -11,28 +11,27 @@ import (
 	"petiole/storage/internal/table"
 )
 
-// Space of deleted messages is given back after the checkpoint that deletes
-// them, in transactions of their own, which change nothing of what the file
-// says: chunks below the first message are dropped, those of which less than
-// half lives are written anew, together with their neighbours if those are as
-// empty. Which have to be looked at is noted in the checkpoint ("sparse"), so
-// that a crash does not make it forgotten.
+// The space of deleted messages is reclaimed after the checkpoint that deletes them, in separate
+// transactions that do not change the file's logical content. Chunks below the first message are
+// dropped. Chunks that are less than half live are rewritten, and merged with equally sparse
+// neighbours. The checkpoint stores the list of chunks to examine under the key "sparse", so that
+// it survives a crash.
 
 const (
-	// reclaimChunks is how many chunks one transaction looks at, at most.
+	// reclaimChunks is the maximum number of chunks that one transaction examines.
 	reclaimChunks = 2048
-	// reclaimBytes is how much it writes, at most (and a chunk).
+	// reclaimBytes is the most that one transaction writes, plus one chunk.
 	reclaimBytes = 1 << 20
 )
 
-// liveness tells what the file says to exist.
+// liveness reports which messages exist according to the file.
 type liveness struct {
 	im    *image
 	b     *bbolt.Bucket
 	st    storage.State
 	spans []table.Span
-	no    uint64 // of the page at hand
-	page  []byte // nil: no bits set
+	no    uint64 // number of the cached deletion bitmap
+	page  []byte // the cached bitmap; nil if no bits are set
 	have  bool
 }
 
@@ -74,7 +73,7 @@ func (l *liveness) exists(seq uint64) (bool, error) {
 	return i == len(l.spans) || l.spans[i].First > seq, nil
 }
 
-// readSparse returns the keys of chunks to be looked at.
+// readSparse returns the keys of the chunks to examine.
 func (im *image) readSparse(tx *bbolt.Tx) (keys []uint64, err error) {
 	v := tx.Bucket(bucketStore).Get(keySparse)
 	if v == nil {
@@ -98,7 +97,7 @@ func (im *image) putSparse(tx *bbolt.Tx, keys []uint64) error {
 	return b.Put(keySparse, im.store.finish(keySparse, appendPosts(make([]byte, overhead, overhead+4*len(keys)), 0, keys)))
 }
 
-// noteSparse notes the chunks that the frozen set removes messages from.
+// noteSparse adds to the sparse list the chunks that the frozen set removes messages from.
 func (im *image) noteSparse(tx *bbolt.Tx, f table.Frozen) error {
 	removed := slices.Clone(f.Removed())
 	if len(removed) == 0 {
@@ -107,12 +106,12 @@ func (im *image) noteSparse(tx *bbolt.Tx, f table.Frozen) error {
 	slices.Sort(removed)
 	keys, err := im.readSparse(tx)
 	if err != nil {
-		keys = nil // only space is lost
+		keys = nil // losing the list only wastes space
 	}
 	had := len(keys)
 	c := tx.Bucket(bucketMsgs).Cursor()
 	first := f.State().First
-	through := uint64(0) // of the chunk before
+	through := uint64(0) // last sequence of the previous chunk
 	for _, seq := range removed {
 		if seq < first || seq <= through {
 			continue
@@ -127,7 +126,7 @@ func (im *image) noteSparse(tx *bbolt.Tx, f table.Frozen) error {
 		}
 		ck, err := parseChunk(im.msgs, k, v)
 		if err != nil {
-			through = seq // leave it alone
+			through = seq // skip the damaged chunk
 			continue
 		}
 		if through = max(seq, ck.last()); ck.last() >= seq {
@@ -141,7 +140,7 @@ func (im *image) noteSparse(tx *bbolt.Tx, f table.Frozen) error {
 	return im.putSparse(tx, slices.Compact(keys))
 }
 
-// reclaimer gives space back, a slice at a time.
+// reclaimer reclaims space, one transaction at a time.
 type reclaimer struct {
 	im   *image
 	mem  arena
@@ -159,7 +158,7 @@ type entry struct {
 
 func (s *Store) reclaimer() *reclaimer { return &reclaimer{im: s.image} }
 
-// slice runs one transaction, also if it has nothing to do.
+// slice commits one transaction, even if there is nothing to reclaim.
 func (r *reclaimer) slice() error {
 	r.more = false
 	err := r.im.update(r.run)
@@ -181,13 +180,13 @@ func (r *reclaimer) run(tx *bbolt.Tx) error {
 	}
 	keys, err := im.readSparse(tx)
 	if err != nil {
-		return tx.Bucket(bucketStore).Delete(keySparse) // only space is lost
+		return tx.Bucket(bucketStore).Delete(keySparse) // losing the list only wastes space
 	}
 	left, err := r.sparse(b, live, keys)
 	if err != nil {
 		return err
 	}
-	// The cursors are done with: now for the changes.
+	// The cursors are no longer in use, so the bucket can be changed.
 	for _, k := range r.drops {
 		if err := b.Delete(k); err != nil {
 			return err
@@ -236,8 +235,7 @@ func (r *reclaimer) front(b *bbolt.Bucket, live *liveness) error {
 	return nil
 }
 
-// sparse collects what is to become of chunks that are noted, and returns those
-// that it has not come to.
+// sparse plans the rewrites of the chunks in keys, and returns the keys that it did not reach.
 func (r *reclaimer) sparse(b *bbolt.Bucket, live *liveness, keys []uint64) (left []uint64, err error) {
 	c := b.Cursor()
 	w := chunkBuilder{seal: r.im.msgs, max: r.im.chunkBytes()}
@@ -249,7 +247,7 @@ func (r *reclaimer) sparse(b *bbolt.Bucket, live *liveness, keys []uint64) (left
 			w.n = 0
 		}
 	}
-	adjacent := false // what is in w may go on with the chunk at c
+	adjacent := false // the chunk at c directly follows the records in w
 	seen := 0
 	var k, v []byte
 	for i, key := range keys {
@@ -261,7 +259,7 @@ func (r *reclaimer) sparse(b *bbolt.Bucket, live *liveness, keys []uint64) (left
 		if !adjacent || len(k) != 8 || binary.BigEndian.Uint64(k) != key {
 			flush()
 			if key < live.st.First {
-				continue // if it is below; if it is only in part, it soon will be
+				continue // front drops the chunk, now or once the first sequence passes it
 			}
 			k, v = c.Seek(seqKey(key))
 			if len(k) != 8 || binary.BigEndian.Uint64(k) != key {
@@ -273,7 +271,7 @@ func (r *reclaimer) sparse(b *bbolt.Bucket, live *liveness, keys []uint64) (left
 		if err != nil {
 			flush()
 			adjacent = false
-			continue // damaged: nothing is lost by leaving it
+			continue // leave a damaged chunk unchanged
 		}
 		var idx []int
 		size := 0

@@ -27,7 +27,7 @@ func destroy(t testing.TB, dir string, pages ...uint64) {
 	}
 }
 
-// exact checks the store's sums against those of what p has.
+// exact compares the store's counters with the sample's messages.
 func (p *sample) exact(t testing.TB, s *Store) {
 	t.Helper()
 	st := s.State()
@@ -51,7 +51,7 @@ func (p *sample) exact(t testing.TB, s *Store) {
 	})
 }
 
-// drop notes that messages are removed.
+// drop removes the selected messages from the sample.
 func (p *sample) drop(which func(m storage.Message) bool) (n uint64) {
 	for seq, m := range p.msgs {
 		if which(m) {
@@ -75,9 +75,9 @@ func (p *sample) pagesOf(from, to uint64) (pages []uint64) {
 	return pages
 }
 
-// TestRemovalOverDamage removes messages that destroyed pages hold, or whose
-// indexes they hold: the store goes on, says once that it is damaged, and its
-// sums are right before and after the repair.
+// TestRemovalOverDamage removes messages whose pages or index pages are destroyed. The store must
+// keep working and report the damage once. Its counters must be correct before and after the
+// repair.
 func TestRemovalOverDamage(t *testing.T) {
 	for _, what := range []string{"messages", "postings"} {
 		t.Run(what, func(t *testing.T) {
@@ -161,8 +161,8 @@ func TestRemovalOverDamage(t *testing.T) {
 	}
 }
 
-// TestHiddenSizes removes the messages of destroyed pages: of each subject those
-// that are left count what they have, as soon as none of the others is left.
+// TestHiddenSizes removes the messages of destroyed pages. A subject's byte count must be exact
+// once all its damaged messages are removed.
 func TestHiddenSizes(t *testing.T) {
 	p := newSample(t, 2000)
 	s := p.open(t, p.dir)
@@ -194,8 +194,8 @@ func TestHiddenSizes(t *testing.T) {
 	p.exact(t, s)
 }
 
-// TestPurgeOverDamage purges a store of which nothing can be read any more but the
-// keyed state: none of that is needed.
+// TestPurgeOverDamage purges a store in which only the keyed state is readable. The purge must not
+// need the rest.
 func TestPurgeOverDamage(t *testing.T) {
 	for _, pattern := range []string{"", ">"} {
 		p := newSample(t, 1000)
@@ -227,9 +227,9 @@ func TestPurgeOverDamage(t *testing.T) {
 	}
 }
 
-// A damaged message counts with the size that its record has room for, when it is
-// removed: limits go by the sums. If its record does not tell its size, a repair is
-// told of it, and it counts with what its subject has beyond the others.
+// Limits depend on the counters, so removing a damaged message must subtract its true size. That
+// comes from its record. If the record's lengths are damaged too, the damage is reported, and the
+// size is the subject's total minus its other messages.
 func TestSumsOverDamage(t *testing.T) {
 	large := bytes.Repeat([]byte{0x5A}, 100_000)
 	sizes := func(msgs ...storage.Message) (n uint64) {
@@ -240,8 +240,8 @@ func TestSumsOverDamage(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name   string
-		at     int  // from the beginning of the message's data
-		hidden bool // its size
+		at     int  // offset of the damage from the start of the message's data
+		hidden bool // the damage hides the message's size
 		remove []uint64
 		left   []int // indexes
 	}{

@@ -23,33 +23,32 @@ import (
 	"petiole/storage/internal/table"
 )
 
-// RepairReport says what a repair found and did.
+// RepairReport describes what a repair found and did.
 type RepairReport struct {
-	File   string `json:"file"`             // msgs.db, which is intact now
-	Parked string `json:"parked,omitempty"` // where the damaged file is now; empty if there was none
-	// Applied is the LSN that the repaired file reflects: the log has to be
-	// replayed from the record behind it, as after any other opening. After
-	// Repair of an open store, the store as such reflects what it did before.
+	File   string `json:"file"`             // path of the repaired msgs.db
+	Parked string `json:"parked,omitempty"` // new path of the damaged file; empty if the file was missing
+	// Applied is the LSN that the repaired file reflects. The log must be replayed from the next
+	// record, as after any Open. An open store keeps its unsaved changes through Repair, and needs
+	// no replay.
 	Applied storage.LSN `json:"applied"`
-	// State is that of the repaired file.
+	// State is the summary of the repaired file.
 	State storage.State `json:"state"`
 	// Kept counts the messages in the repaired file; it is State.Msgs.
 	Kept uint64 `json:"kept"`
-	// Lost are the sequences whose messages existed and are no more, ascending
-	// and disjoint. They are gaps now: reading passes over them.
+	// Lost holds the sequences of the lost messages, ascending and disjoint. They are gaps now,
+	// which readers skip.
 	Lost []storage.Span `json:"lost,omitempty"`
-	// Doubtful are sequences for which the notes of deletions are lost: of
-	// those that had been deleted, some may be back, the others are in Lost.
+	// Doubtful holds the sequences whose deletion bitmaps were lost. Deleted messages among them
+	// have either reappeared or are listed in Lost.
 	Doubtful []storage.Span `json:"doubtful,omitempty"`
-	// LostKeys are the keys of the machine's state that are lost, as far as
-	// they are known, StaleKeys those of which only an older value was left,
-	// which is in place. KeysDoubtful says that there may be more of both. In
-	// either case the machine, if it has its state in memory, has to bring all
-	// of it with the next Freeze.
+	// LostKeys holds the keys of the keyed state that are known to be lost. StaleKeys holds the
+	// keys for which only an older value was found and restored. KeysDoubtful means that both lists
+	// may be incomplete. In all three cases, a state machine that has its state in memory must pass
+	// all of it to the next Freeze.
 	LostKeys     []string `json:"lost_keys,omitempty"`
 	StaleKeys    []string `json:"stale_keys,omitempty"`
 	KeysDoubtful bool     `json:"keys_doubtful,omitempty"`
-	// Damage says, for the operator, what was found where.
+	// Damage describes each finding and its location, for the operator.
 	Damage []string `json:"damage,omitempty"`
 }
 
@@ -63,13 +62,13 @@ func (r *RepairReport) LostMsgs() (n uint64) {
 
 // SalvageOptions tune Salvage. The zero value is ready for use.
 type SalvageOptions struct {
-	// Context ends it before its time, if it is not nil. Then nothing has been changed.
+	// Context, if set, cancels the salvage. The store is then unchanged.
 	Context context.Context
-	// LogFrom is the LSN of the first record that the log still has, 0 if that
-	// is not known. If an older state of the store is intact and the log goes
-	// on from there, that state is better than any put together.
+	// LogFrom is the LSN of the first record in the log, or 0 if unknown. If an older state of the
+	// store is intact and the log continues from it, Salvage prefers that state to a reconstructed
+	// one.
 	LogFrom storage.LSN
-	// Log receives what an operator should know (default: slog.Default()).
+	// Log receives messages for the operator (default: slog.Default()).
 	Log *slog.Logger
 
 	extents int // tests only: instead of maxExtents
@@ -79,18 +78,15 @@ type SalvageOptions struct {
 	step func(step string) (goOn error)  // tests only: called between steps
 }
 
-// Salvage repairs the store in dir, which is not open: it reads whatever is
-// intact in msgs.db, however damaged the file is, and puts it into a new one
-// under the same name. The damaged one is parked beside it as
-// msgs.db.damaged-TIME; of those that earlier repairs have parked, it removes the
-// oldest (see [ParkedMax]). If power fails on the way, either file is in place,
-// and Salvage may be called again. The file may be missing altogether.
+// Salvage repairs the store in dir, which must not be open. It copies all intact data from msgs.db,
+// however damaged, into a new file with the same name. msgs.db may also be missing. The damaged
+// file is quarantined as msgs.db.damaged-TIME, and the oldest quarantined files are removed (see
+// [MaxQuarantined]). After a power cut, either the old or the new file is in place, and Salvage may
+// be called again.
 //
-// It fails with storage.ErrCorrupt if there is nothing to begin with: neither
-// the identity of the store nor a state at any LSN can be found, in msgs.db or
-// the floor file; and with an error for which errors.Is(err, syscall.ENOSPC)
-// holds if there is too little room. Then nothing has been changed. A write or
-// sync that failed is storage.ErrFailed.
+// It fails with storage.ErrCorrupt if the store's identity or state is in neither msgs.db nor the
+// high-water mark, and with an error that wraps syscall.ENOSPC if there is too little space. In
+// both cases nothing has changed. A failed write or sync is storage.ErrFailed.
 func Salvage(dir string, o SalvageOptions) (RepairReport, error) {
 	if o.Log == nil {
 		o.Log = slog.Default()
@@ -132,8 +128,7 @@ func (o *SalvageOptions) at(step string) error {
 	return o.step(step)
 }
 
-// repair reads the file at path and makes a new one, which replace puts in its
-// place.
+// repair reads the file at path, writes a new one, and calls replace to install it.
 func repair(ctx context.Context, path string, r *RepairReport, o SalvageOptions, h *hints, replace func(tmp string) error) error {
 	if err := removeLeftovers(path); err != nil {
 		return err
@@ -144,7 +139,7 @@ func repair(ctx context.Context, path string, r *RepairReport, o SalvageOptions,
 	}
 	var in io.ReaderAt = bytes.NewReader(nil)
 	if f != nil {
-		defer f.Close() // was only read
+		defer f.Close() // read-only
 		in = f
 	} else {
 		r.Damage = append(r.Damage, "the file is gone")
@@ -193,7 +188,7 @@ func repair(ctx context.Context, path string, r *RepairReport, o SalvageOptions,
 	return err
 }
 
-// needs estimates how much room the new file takes.
+// needs estimates the size of the new file.
 func (s *salvage) needs() int64 {
 	n := int64(1 << 20)
 	if s.walk {
@@ -210,8 +205,8 @@ func (s *salvage) needs() int64 {
 	return n + n/8
 }
 
-// parkedName returns under which name the damaged file is to be kept: the one
-// that it has already if a repair before has not come to its end.
+// quarantineName returns the name under which to keep the damaged file. If an unfinished repair has
+// already linked the file, it returns that name.
 func parkedName(path string, now func() time.Time) (string, error) {
 	fi, err := os.Stat(path)
 	if err != nil {
@@ -239,7 +234,7 @@ func parkedName(path string, now func() time.Time) (string, error) {
 			n, err = strconv.Atoi(strings.TrimPrefix(rest, "-"))
 		}
 		if err == nil && n > highest {
-			// Not one that has become free: names are in order of time.
+			// Do not reuse a freed number: names must sort by time.
 			highest = n
 			name = fmt.Sprintf("%s-%d", base, n+1)
 		}
@@ -248,23 +243,22 @@ func parkedName(path string, now func() time.Time) (string, error) {
 }
 
 const (
-	// ParkedMax is how many damaged files of a store are kept, and
-	// ParkedBytes how many octets all but the newest may have together. The
-	// newest is always kept.
+	// MaxQuarantined is the number of damaged files kept for a store. MaxQuarantinedBytes limits
+	// their total size, excluding the newest, which is always kept.
 	ParkedMax   = 3
 	ParkedBytes = 1 << 30
 )
 
-// forgetParked removes damaged files of the store at path that repairs have
-// parked, beyond ParkedMax and ParkedBytes, the oldest first, and newest never.
-// It is called when the file at path is intact again.
+// pruneQuarantined removes the oldest quarantined files of the store at path that exceed
+// MaxQuarantined or MaxQuarantinedBytes. It never removes newest. It is called once the file at
+// path is intact again.
 func forgetParked(path, newest string, log *slog.Logger) {
 	names, err := filepath.Glob(globQuote(path) + damagedInfix + "*")
 	if err != nil {
-		return // a pattern that has been quoted
+		return // cannot happen with a quoted pattern
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { return name == newest })
-	// By time, and by number within a second, whatever the clock was.
+	// Sort newest first: by the time in the name, then by the number within a second.
 	slices.SortFunc(names, func(a, b string) int {
 		n := min(len(a), len(b), len(path)+len(damagedInfix)+len(parkedTime))
 		return cmp.Or(strings.Compare(b[:n], a[:n]), len(b)-len(a), strings.Compare(b, a))
@@ -290,17 +284,16 @@ func forgetParked(path, newest string, log *slog.Logger) {
 	}
 }
 
-// parkedTime is the form of the time in the names of parked files.
+// quarantineTime is the time format in the names of quarantined files.
 const parkedTime = "20060102T150405Z"
 
-// damagedInfix stands between the name of a file that has been parked and the
-// time.
+// damagedInfix separates a quarantined file's original name from the time.
 const damagedInfix = ".damaged-"
 
-// globQuote makes a path a pattern that matches it alone.
+// globQuote returns a glob pattern that matches only path.
 func globQuote(path string) string {
 	if runtime.GOOS == "windows" {
-		return path // there is no quoting there, nor can names have stars
+		return path // Windows has no glob quoting, and its names cannot contain stars
 	}
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(path)
 }
@@ -314,17 +307,16 @@ func (r *RepairReport) log(l *slog.Logger) {
 		"kept", r.Kept, "lost", r.LostMsgs(), "lost_keys", len(r.LostKeys), "damage", r.Damage)
 }
 
-// Repair is [Salvage] of an open store, beside readers and the writer, whose
-// messages in memory are kept. Checkpoints wait for it. When it is done, the
-// owner should checkpoint (Freeze and Checkpoint) at once, with all of the
-// keyed state if the report names lost or stale keys, or says that there may
-// be some. Until then a restart does not find everything as it is now.
+// Repair is [Salvage] for an open store. It runs concurrently with readers and the writer, keeps
+// the messages in memory, and blocks checkpoints. Afterwards the owner should call Freeze and
+// Checkpoint at once, with the whole keyed state if the report has lost, stale or doubtful keys.
+// Until then a restart does not find the current state.
 //
-// The last step, by which lost messages cease to exist, is run by alone, which
-// returns what it returns: the owner can keep its own from being surprised. Nil
-// runs it as it is.
+// The last step removes the lost messages from the table. If alone is not nil, Repair passes that
+// step to alone, which must run it and return its error. The owner can thus hold its own locks
+// during the step.
 //
-// After an error the store is as damaged as before, and still open.
+// After an error the store is still open, and as damaged as before.
 func (s *Store) Repair(ctx context.Context, alone func(step func() error) error) (RepairReport, error) {
 	if alone == nil {
 		alone = func(step func() error) error { return step() }

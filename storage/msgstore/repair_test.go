@@ -65,7 +65,7 @@ func TestRepair(t *testing.T) {
 				p.applied = lsn
 				lsn = p.grow(t, s, 120, false)
 			}
-			// What the file holds is deleted, too, and so is the first.
+			// Also delete messages that are in the file, including the first.
 			first := s.State().First
 			for i := range uint64(40) {
 				q := first + 3*i*i
@@ -92,14 +92,14 @@ func TestRepair(t *testing.T) {
 			if got := s.State().Last; got != last {
 				t.Errorf("last is %d, was %d", got, last)
 			}
-			for seq := range p.msgs { // from here on they are gone
+			for seq := range p.msgs { // the lost messages no longer exist
 				if inSpans(r.Lost, seq) {
 					delete(p.msgs, seq)
 					p.deleted[seq] = true
 				}
 			}
 			r.Lost = nil
-			// It goes on as if nothing had been.
+			// The store works normally after the repair.
 			if frozen {
 				if err := s.Checkpoint(); err != nil {
 					t.Fatal(err)
@@ -212,15 +212,14 @@ func TestRepairBesideOthers(t *testing.T) {
 	}
 }
 
-// TestCompact makes a store that has been drained smaller, beside a writer and
-// checkpoints.
+// TestCompact compacts a drained store, concurrently with a writer and checkpoints.
 func TestCompact(t *testing.T) {
 	t.Parallel()
 	p := newSample(t, 3000)
 	s := p.open(t, p.dir)
 	defer func() { s.Close() }()
 	all := func([]uint64) bool { return false }
-	// All but every twentieth.
+	// Remove all but every twentieth message.
 	lsn := p.applied + 1
 	for seq := range p.msgs {
 		if seq%20 != 0 {
@@ -237,7 +236,7 @@ func TestCompact(t *testing.T) {
 	if err != nil || before.File < before.Used || before.Used+before.Free != before.File || before.Live != int64(s.State().Bytes) || before.After > before.File/2 {
 		t.Fatalf("%+v, %v", before, err)
 	}
-	// Beside a writer the file may have grown since.
+	// With a concurrent writer, the file may have grown since.
 	alone, err := s.Compact(t.Context(), CompactOptions{BytesPerSecond: -1})
 	if err != nil || alone.Before != before.File || alone.After > before.File/2 || alone.After != fileSize(t, s) {
 		t.Fatalf("%+v, %v", alone, err)
@@ -293,7 +292,7 @@ func TestCompact(t *testing.T) {
 	}
 }
 
-// TestCompactRefusals leaves the file as it was.
+// TestCompactRefusals checks that a refused compaction leaves the file unchanged.
 func TestCompactRefusals(t *testing.T) {
 	p := newSample(t, 800)
 	s := p.open(t, p.dir)
@@ -338,7 +337,7 @@ func TestScrub(t *testing.T) {
 	if err != nil || r.Messages != p.state.Msgs || r.Damaged != 0 || r.Bytes < int64(p.state.Bytes)/2 {
 		t.Errorf("%+v, %v", r, err)
 	}
-	// At a limit, beside a writer.
+	// Scrub with a rate limit, concurrently with a writer.
 	done := make(chan error, 1)
 	go func() {
 		_, err := s.Scrub(t.Context(), 8<<20, func(err error) { t.Error(err) })
@@ -354,7 +353,7 @@ func TestScrub(t *testing.T) {
 	}
 	p.state = s.State()
 	p.load(t)
-	// One octet of each of some messages.
+	// Damage one byte in each of several messages.
 	f, err := os.OpenFile(filepath.Join(p.dir, FileName), os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -375,7 +374,7 @@ func TestScrub(t *testing.T) {
 			}
 		}
 		if at < 0 {
-			continue // it goes over the end of a page
+			continue // the message crosses a page boundary
 		}
 		if _, err := f.WriteAt([]byte{p.file[at] ^ 0x40}, int64(at)); err != nil {
 			t.Fatal(err)
@@ -400,7 +399,7 @@ func TestScrub(t *testing.T) {
 			t.Errorf("message %d is damaged, and not found to be", seq)
 		}
 	}
-	// A leaf, a meta page.
+	// Damage a leaf and a meta page.
 	spoil(t, p, p.dir, 1)
 	meta := boltpages.Open(f, int64(len(p.file))).Metas()[1].Page
 	if _, err := f.WriteAt(make([]byte, 100), int64(meta)*pageSize); err != nil {

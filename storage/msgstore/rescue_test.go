@@ -9,9 +9,9 @@ import (
 	"petiole/storage"
 )
 
-// TestRescueTakesNoLonger: octets that make most places of a damaged chunk look
-// like a record of 48 KiB do not make each of them a sum over so many, which
-// would be some hundred times what it takes if they look like one of 20 octets.
+// TestRescueTakesNoLonger fills a damaged chunk with bytes that make most offsets look like a 48
+// KiB record. The rescue must not checksum each candidate in full, which would take hundreds of
+// times longer than for 20-byte records.
 func TestRescueTakesNoLonger(t *testing.T) {
 	seal := newSealer([16]byte{1, 2, 3}, bucketMsgs)
 	const base = 100
@@ -42,7 +42,7 @@ func TestRescueTakesNoLonger(t *testing.T) {
 		return best
 	}
 	short := rescue([]byte{1})
-	long := rescue([]byte{1, 1, 0xff, 0xff, 2}) // lengths in three octets as often as can be
+	long := rescue([]byte{1, 1, 0xff, 0xff, 2}) // as many three-byte lengths as possible
 	t.Logf("%v, %v", short, long)
 	if long > 60*short {
 		t.Errorf("with long records %v, with short ones %v", long, short)

@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	// rewriteSlice is how many octets go into one transaction of a file that is
-	// being made: what bbolt holds in memory is several times that.
+	// rewriteSlice is the number of bytes written to a new file in one transaction. bbolt holds
+	// several times as much in memory.
 	rewriteSlice = 4 << 20
-	// repairSuffix and compactSuffix name files that are being made. What a
-	// power cut leaves of them is removed by the next opening.
+	// repairSuffix and compactSuffix mark files that are still being written. Open removes any that
+	// a crash left.
 	repairSuffix  = ".repair"
 	compactSuffix = ".compact"
 )
 
-// removeLeftovers removes what a power cut has left of files being made in the
-// place of the one at path. All of them can be made again.
+// removeLeftovers removes the unfinished replacement files that a crash left for the file at path.
+// They can all be recreated.
 func removeLeftovers(path string) error {
 	for _, suffix := range []string{repairSuffix, compactSuffix} {
 		for _, name := range []string{path + suffix, path + suffix + ".new"} {
@@ -38,14 +38,14 @@ func removeLeftovers(path string) error {
 	return nil
 }
 
-// rewriter is a store's file being made, under another name, in transactions of
-// some size. It is worth nothing until close. A write or sync of it that fails
-// is storage.ErrFailed like any other, unless space is wanting.
+// rewriter builds a new store file under a temporary name, in transactions of bounded size. The
+// file is unusable until close. A failed write or sync is storage.ErrFailed, as for any file,
+// unless the disk is full.
 type rewriter struct {
 	im    *image
 	tx    *bbolt.Tx
 	mem   arena
-	size  int // octets put into the transaction
+	size  int // bytes added to the current transaction
 	total int64
 	cb    chunkBuilder
 	open  bool // cb has messages
@@ -53,28 +53,28 @@ type rewriter struct {
 	key   [8]byte
 }
 
-// newRewriter makes the file at path for the store with that identity.
+// newRewriter creates the file at path for the store with that identity.
 func newRewriter(path string, uid [16]byte, m mapping) (*rewriter, error) {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
-	// It is brought to disk where that matters, by sync.
+	// Commits do not sync. The rewriter calls sync where needed.
 	db, err := openFile(path, true, m, layout(uid))
 	if err != nil {
 		return nil, failure(err)
 	}
-	db.NoGrowSync = true // nor does its length
+	db.NoGrowSync = true // growing the file does not sync either
 	w := &rewriter{im: newImage(path, db)}
 	w.im.seals(uid)
 	w.cb = chunkBuilder{seal: w.im.msgs, max: w.im.chunkBytes()}
 	return w, nil
 }
 
-// guard runs fn, which works on the file.
+// guard runs fn under boltfile.Guard.
 func (w *rewriter) guard(fn func() error) error {
 	err := boltfile.Guard(w.im.path, fn)
 	if ce := (*storage.CorruptError)(nil); errors.As(err, &ce) && ce.File == w.im.path {
-		// What has just been written cannot be read back.
+		// Data that was just written cannot be read back, so the disk is failing.
 		return fmt.Errorf("%w: %s", storage.ErrFailed, ce.Error())
 	}
 	return err
@@ -89,17 +89,17 @@ func (w *rewriter) bucket(name []byte) (*bbolt.Bucket, error) {
 		w.tx = tx
 	}
 	b := w.tx.Bucket(name)
-	b.FillPercent = 1 // keys come in order, and stay
+	b.FillPercent = 1 // keys arrive in order, so pages need no spare room
 	return b, nil
 }
 
-// put puts a value whose checksum is right; both are copied.
+// put copies and stores a key and a value that already has its checksum.
 func (w *rewriter) put(bucket, key, value []byte) error {
 	v := append(w.mem.take(len(value)), value...)
 	return w.putOwned(bucket, key, v)
 }
 
-// putOwned is put for a value that does not change any more.
+// putOwned is like put, but does not copy v, which must not change afterwards.
 func (w *rewriter) putOwned(bucket, key, v []byte) error {
 	b, err := w.bucket(bucket)
 	if err != nil {
@@ -113,8 +113,7 @@ func (w *rewriter) putOwned(bucket, key, v []byte) error {
 	return nil
 }
 
-// record adds a message, above those added before, as the record that it was
-// in a chunk.
+// record adds a message as its encoded record. Sequences must ascend.
 func (w *rewriter) record(seq uint64, rec []byte) error {
 	if w.open && !w.cb.fits(seq, len(rec)) {
 		if err := w.flush(); err != nil {
@@ -137,7 +136,7 @@ func (w *rewriter) record(seq uint64, rec []byte) error {
 	return nil
 }
 
-// flush puts the chunk that is being packed.
+// flush stores the chunk that is being built.
 func (w *rewriter) flush() error {
 	if !w.open {
 		return nil
@@ -168,14 +167,14 @@ func (w *rewriter) commit() error {
 	tx := w.tx
 	w.tx = nil
 	if err := boltfile.Commit(tx); err != nil {
-		_ = tx.Rollback() // why it did not commit says more
+		_ = tx.Rollback() // the commit's error is more useful
 		return failure(err)
 	}
 	w.im.count(tx)
 	return nil
 }
 
-// sync brings to disk what has been committed.
+// sync makes the committed transactions durable.
 func (w *rewriter) sync() error {
 	if err := boltfile.SyncDB(w.im.db); err != nil {
 		return failure(err)
@@ -183,7 +182,7 @@ func (w *rewriter) sync() error {
 	return nil
 }
 
-// close finishes the file: it is complete and on disk. The state has been put.
+// close commits, syncs and closes the file. The state must have been stored.
 func (w *rewriter) close() error {
 	err := errors.Join(w.flush(), w.commit())
 	if err == nil {
@@ -195,13 +194,13 @@ func (w *rewriter) close() error {
 // abort closes and removes the file.
 func (w *rewriter) abort() error {
 	if w.tx != nil {
-		_ = w.tx.Rollback() // nothing of it is wanted
+		_ = w.tx.Rollback() // the file is discarded anyway
 		w.tx = nil
 	}
 	return errors.Join(w.im.close(), os.Remove(w.im.path))
 }
 
-// putState puts the summary, which makes the file a store.
+// putState stores the summary, which makes the file a valid store.
 func (w *rewriter) putState(lsn storage.LSN, st storage.State, nextID uint64, spans []table.Span) error {
 	return w.putOwned(bucketStore, bytes.Clone(keyState), w.im.store.finish(keyState, encodeState(lsn, st, nextID, spans)))
 }

@@ -14,74 +14,74 @@ import (
 	"petiole/storage/vfs"
 )
 
-// How a damaged file is read:
+// Salvage reads a damaged file in five steps:
 //
-//	1  identity   from the tree, the floor file, or any page that proves to hold it
-//	2  state      from the tree of the last commit; failing that, what the floor
-//	              file says was durable; failing that, any that can be found
-//	3  deletions  from the tree; where it is damaged, all notes of deletions found
-//	              anywhere in the file, together: what is deleted stays deleted
-//	4  messages   from the tree, record by record; those that are missing then, from
-//	              chunks found anywhere: a message never changes, so that an older
-//	              copy of it is as good, and whether it still exists 2 and 3 say
-//	5  keys       from the tree; where it is damaged, the newest that is found
+//	1  identity   from the tree, the high-water mark, or any page with a valid copy
+//	2  state      from the tree of the last commit; failing that, any copy found in the
+//	              file that is new enough; failing that, from the high-water mark
+//	3  deletions  from the tree; where it is damaged, the union of all deletion bitmaps
+//	              found in the file, because a deleted message stays deleted
+//	4  messages   from the tree, record by record; missing ones from chunks found
+//	              anywhere in the file. A message never changes, so an older copy is
+//	              as good, and steps 2 and 3 decide whether it still exists
+//	5  keys       from the tree; where it is damaged, the newest copy found
 //
-// Whatever is used has proved by its checksum to belong where it is used.
+// A value is used only if its checksum proves that it belongs to that store, bucket and key.
 
-// salvage is the reading of one damaged file.
+// salvage holds the state of reading one damaged file.
 type salvage struct {
 	ctx  context.Context
 	path string
-	f    *boltpages.File // nil: there is none
+	f    *boltpages.File // the damaged file
 	size int64
 
-	floor   *Floor // nil: there is none
+	floor   *Floor // nil if missing or damaged
 	logFrom storage.LSN
 	hint    *hints
 
-	im   image // for its seals only
-	meta int   // whose tree is used: index of f.Metas(), -1 for none
+	im   image // used only for its sealers
+	meta int   // index in f.Metas() of the tree in use; -1 for none
 
 	lsn    storage.LSN
 	st     storage.State
 	nextID uint64
 	spans  []table.Span
-	whole  bool // the state is that of the tree
+	whole  bool // the state comes from the tree of the last commit
 	pages  map[uint64]*table.Page
 	gone   *table.Gone
 
 	buckets map[string]boltpages.Bucket
-	hidden  map[string][]boltpages.Damage // by bucket: what damage hides of it
-	ids     map[string]uint64             // of subjects
+	hidden  map[string][]boltpages.Damage // unreadable key ranges, by bucket
+	ids     map[string]uint64             // subject IDs by name
 	kvs     map[string]keyed
 	have    present
 	extents []extent
-	most    int // maxExtents, but in tests
+	most    int // maxExtents, except in tests
 	orphans []extent
-	// Of a large file it takes much to remember where everything is, and the
-	// tree says it again as long as it is in order: then extents has only what
-	// has been found elsewhere.
+	// walk is set if the tree is read a second time for writing. That saves the memory for a large
+	// file's extents, and works while the tree is in order. extents then holds only the chunks
+	// found outside the tree.
 	walk    bool
-	ordered bool   // the tree, as far as it has been read
-	highest uint64 // sequence in it
+	ordered bool   // the tree is in sequence order so far
+	highest uint64 // highest sequence read from the tree
 
 	report  *RepairReport
 	damages int
 }
 
-// hints is what an open store knows, for where the file does not.
+// hints is an open store's in-memory state, which fills in for damaged parts of the file.
 type hints struct {
 	uid     [16]byte
 	applied storage.LSN
 	first   uint64 // no message below it exists
-	last    uint64 // in the file
+	last    uint64 // highest sequence that the file can hold
 	pages   map[uint64]*table.Page
 	spans   []table.Span
 	nextID  uint64
-	ids     map[string]uint64 // as far as memory has them
+	ids     map[string]uint64 // IDs of the subjects in memory
 }
 
-// maxDamages bounds how much of what was found the report says.
+// maxDamages bounds the number of findings in the report.
 const maxDamages = 100
 
 func (s *salvage) damaged(format string, args ...any) {
@@ -90,7 +90,7 @@ func (s *salvage) damaged(format string, args ...any) {
 	}
 }
 
-// read finds out all that can be found out. Nothing is changed.
+// read recovers as much as possible from the file. It changes nothing.
 func (s *salvage) read() error {
 	s.hidden = map[string][]boltpages.Damage{}
 	s.buckets = map[string]boltpages.Bucket{}
@@ -122,7 +122,7 @@ func (s *salvage) read() error {
 	return nil
 }
 
-// openDamaged opens the file at path for salvage, which may be missing.
+// openDamaged opens the file at path for salvage. It returns nil if the file is missing.
 func openDamaged(path string) (io *os.File, size int64, err error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -141,7 +141,7 @@ func openDamaged(path string) (io *os.File, size int64, err error) {
 	return f, fi.Size(), nil
 }
 
-// roomFor fails if the file system of dir has not so many octets.
+// roomFor fails if the file system of dir has fewer than n free bytes.
 func roomFor(dir string, n int64, free func(string) (int64, error)) error {
 	if free == nil {
 		free = vfs.OS.Free

@@ -15,11 +15,11 @@ import (
 
 // Steps 4 and 5: the messages, their subjects and the keyed state.
 
-// maxExtents is how many extents are remembered of a tree in order.
+// maxExtents is the most extents kept in memory for a tree that is in order.
 const maxExtents = 1 << 17
 
-// extent is where messages are: all that exist in [first, last] are in the
-// chunk at that place. Extents have no sequence in common.
+// extent locates a chunk in the file that holds all existing messages in [first, last]. Extents do
+// not overlap.
 type extent struct {
 	first, last uint64
 	off         int64
@@ -27,7 +27,7 @@ type extent struct {
 	key         [8]byte
 }
 
-// present notes which sequences have been found.
+// seqSet is a bitmap of the sequences that have been found.
 type present map[uint64]*[table.PageLen / 64]uint64
 
 func (p present) has(seq uint64) bool {
@@ -44,7 +44,7 @@ func (p present) add(seq uint64) {
 	w[seq%table.PageLen/64] |= 1 << (seq % 64)
 }
 
-// subjects reads the numbers of subjects, which are kept.
+// subjects reads the subjects' IDs, which the new file keeps.
 func (s *salvage) subjects() error {
 	used := map[uint64]bool{}
 	if s.hint != nil {
@@ -55,13 +55,13 @@ func (s *salvage) subjects() error {
 	}
 	s.each(bucketSubj, func(k, v []byte, e boltpages.Entry) bool {
 		x, err := s.im.parseSubject(k, v)
-		// Whether it is staged does not matter: messages are counted anew.
+		// Staging does not matter here, because the messages are recounted.
 		sub := x.now
 		if sub.Msgs == 0 {
 			sub = x.old
 		}
 		switch _, known := s.ids[sub.Name]; {
-		case err == nil && (known || sub.Msgs == 0): // memory knows, or there is none
+		case err == nil && (known || sub.Msgs == 0): // the ID is known from memory, or the subject has no messages
 		case err != nil || used[sub.ID]:
 			s.damaged("summary of subject %q, page %d: it fails its checksum", k, e.Page)
 		default:
@@ -101,7 +101,7 @@ func (s *salvage) exists(seq uint64) bool {
 	return seq >= s.st.First && seq <= s.st.Last && !s.gone.Contains(seq)
 }
 
-// take notes the messages in a chunk that exist and have not been found yet.
+// take records the location of a chunk's existing messages that have not been found yet.
 func (s *salvage) take(key, v []byte, off int64) (whole bool) {
 	x := extent{off: off, size: uint32(len(v))}
 	copy(x.key[:], key)
@@ -111,7 +111,7 @@ func (s *salvage) take(key, v []byte, off int64) (whole bool) {
 		}
 		s.have.add(m.Seq)
 		if x.first != 0 {
-			// All between that exist have to be of this chunk too.
+			// Extend the extent only if no other existing message lies in between.
 			if next, ok := s.gone.Next(x.last+1, m.Seq); ok && next == m.Seq {
 				x.last = m.Seq
 				return
@@ -158,7 +158,7 @@ func (s *salvage) messages() error {
 			if _, err := parseChunk(s.im.msgs, k, v); err != nil {
 				s.orphan(e.Offset(), len(v))
 			}
-			return true // of a checkpoint that was not finished
+			return true // left by an unfinished checkpoint
 		}
 		n := len(s.extents)
 		if !s.take(k, v, e.Offset()) && !again {
@@ -179,7 +179,7 @@ func (s *salvage) messages() error {
 	s.ordered = true
 	s.each(bucketMsgs, chunk)
 	if s.walk && !s.ordered {
-		// Then there is no other way.
+		// The tree is out of order, so read it again and keep all extents.
 		s.walk, s.extents, s.have, again = false, nil, present{}, true
 		hidden := s.hidden[string(bucketMsgs)]
 		s.each(bucketMsgs, chunk)
@@ -228,9 +228,9 @@ func (s *salvage) messages() error {
 	return nil
 }
 
-// keyed is a value of the machine's state; lsn says how new it is.
+// keyedValue is a value of the keyed state, with the LSN of the checkpoint that wrote it.
 type keyed struct {
-	value []byte // as it is in the file
+	value []byte // encoded as in the file
 	lsn   storage.LSN
 	stale bool
 }
@@ -251,8 +251,8 @@ func (s *salvage) keys() error {
 	if len(hidden) == 0 && s.whole {
 		return s.ctx.Err()
 	}
-	// More than the one value: who knows what else there was. Nor whether the
-	// key is what is damaged.
+	// More keys may be lost than are known: a page may be unreadable, or the damage may be in a
+	// key.
 	s.report.KeysDoubtful = true
 	if err := s.scan(func(e boltpages.Entry) error {
 		if s.whole && !hides(hidden, e.Key) {
@@ -264,7 +264,7 @@ func (s *salvage) keys() error {
 		}
 		_, lsn, err := s.im.openKV(e.Key, v)
 		if err != nil || lsn > s.lsn {
-			return nil // it is something else, or of a checkpoint that was not finished
+			return nil // not a keyed value, or left by an unfinished checkpoint
 		}
 		old, ok := s.kvs[string(e.Key)]
 		if ok && (s.whole && !old.stale || old.lsn >= lsn) {

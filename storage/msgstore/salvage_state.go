@@ -13,9 +13,9 @@ import (
 	"petiole/storage/internal/table"
 )
 
-// Steps 1 to 3: whose file it is, the state of the store, and what was deleted.
+// Steps 1 to 3: the store's identity, its state and its deletions.
 
-// identity finds out whose file it is.
+// identity determines which store the file belongs to.
 func (s *salvage) identity() error {
 	if s.hint != nil {
 		s.im.seals(s.hint.uid)
@@ -51,7 +51,7 @@ func (s *salvage) identity() error {
 			return nil
 		})
 		if newer != nil {
-			return newer // what it says cannot be known, let alone repaired
+			return newer // a newer format cannot be read or repaired
 		}
 		if found && (s.floor == nil || s.floor.Store == uid) {
 			s.im.seals(uid)
@@ -121,7 +121,7 @@ func (s *salvage) parseState(v []byte) (sum summary, ok bool) {
 	return sum, err == nil
 }
 
-// state decides which state of the store is put together again.
+// state chooses the state of the store to reconstruct.
 func (s *salvage) state() error {
 	s.meta = -1
 	var sum summary
@@ -133,7 +133,7 @@ func (s *salvage) state() error {
 			for _, d := range damage {
 				s.damaged("bucket of buckets: %v", &d)
 			}
-			// Even without a state its messages count.
+			// Use this tree's messages even if its state is lost.
 			s.meta, s.buckets = i, buckets
 		}
 		if ok && (!found || got.lsn > sum.lsn) {
@@ -147,15 +147,14 @@ func (s *salvage) state() error {
 			break
 		}
 	}
-	want := storage.LSN(0) // what is known to have been durable
+	want := storage.LSN(0) // the LSN known to have been durable
 	if s.floor != nil {
 		want = s.floor.Applied
 	}
 	if s.hint != nil {
 		want = s.hint.applied
 	}
-	// The tree's own state is exact. An older one is too, if the log goes on
-	// from there.
+	// The tree's own state is exact. So is an older one, if the log continues from it.
 	if s.whole && (sum.lsn >= want || s.hint == nil && s.logFrom > 0 && sum.lsn+1 >= s.logFrom) {
 		s.lsn, s.st, s.nextID, s.spans = sum.lsn, sum.st, sum.nextID, sum.spans
 		return nil
@@ -172,7 +171,7 @@ func (s *salvage) state() error {
 		return nil
 	}
 	if !found || sum.lsn < want {
-		// A newer one may stand somewhere, if only the way to it is destroyed.
+		// A newer state may survive in a page that the tree no longer reaches.
 		if err := s.scan(func(e boltpages.Entry) error {
 			if bytes.Equal(e.Key, keyState) {
 				if v, err := e.Value(nil); err == nil {
@@ -195,7 +194,7 @@ func (s *salvage) state() error {
 		s.lsn = s.floor.Applied
 		s.st = storage.State{First: max(s.floor.First, 1), Last: s.floor.Last, LastTime: s.floor.LastTime}
 		if found {
-			// Long jumps in the numbering are nowhere else.
+			// Only the state records long jumps in the numbering.
 			s.spans, s.nextID = sum.spans, sum.nextID
 		}
 	default:

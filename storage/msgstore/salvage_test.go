@@ -21,7 +21,7 @@ import (
 	"petiole/storage/internal/table"
 )
 
-// sample is a closed store of some size, and what it holds.
+// sample is a closed store of moderate size, with its expected contents.
 type sample struct {
 	dir     string
 	file    []byte
@@ -30,16 +30,16 @@ type sample struct {
 	msgs    map[uint64]storage.Message
 	deleted map[uint64]bool
 	kvs     map[string]string
-	places  map[uint64][]uint64 // pages that a message is on, or is found by
-	gone    map[uint64]bool     // pages that notes of deletions are on, or are found by
+	places  map[uint64][]uint64 // pages that hold each message or lead to it
+	gone    map[uint64]bool     // pages that hold deletion bitmaps or lead to them
 	kinds   map[uint64]boltpages.Kind
-	// postings are the leaves that postings are on.
+	// postings lists the leaves that hold postings.
 	postings []uint64
 }
 
 const sampleSubjects = 40
 
-// sampleMessage makes the message of a sequence, always the same.
+// sampleMessage returns the deterministic message for a sequence.
 func sampleMessage(seq uint64) storage.Message {
 	r := rand.New(rand.NewPCG(seq, 7))
 	m := storage.Message{Seq: seq, Time: int64(seq) * 1e6, Subject: fmt.Sprintf("s.%d", r.IntN(sampleSubjects))}
@@ -67,7 +67,7 @@ func freezeAt(t fataler, s *Store, lsn storage.LSN, kvs ...storage.KV) {
 	}
 }
 
-// fataler is what checks need of a test.
+// fataler is the part of testing.TB that the checks need.
 type fataler interface {
 	Helper()
 	Errorf(string, ...any)
@@ -83,7 +83,7 @@ func (p *sample) grow(t fataler, s *Store, n uint64, checkpoints bool) (lsn stor
 		}
 		_, err := s.Remove(q)
 		if errors.Is(err, storage.ErrCorrupt) {
-			// Damage that has not been repaired yet; it may be gone even so.
+			// The removal hit unrepaired damage, but may still have removed the message.
 			if next, ok := table.NextSeq(s.Table, q); ok && next == q {
 				return
 			}
@@ -142,8 +142,8 @@ func newSample(t testing.TB, total uint64) *sample {
 	return p
 }
 
-// fastDir is TempDir in memory where there is a file system for that: hundreds
-// of stores are made, and all that is to be durable is brought to disk.
+// fastDir is like TempDir, but uses a memory file system if there is one. The tests create and sync
+// hundreds of stores.
 func fastDir(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "msgstore-test-")
@@ -163,14 +163,14 @@ func (p *sample) open(t fataler, dir string) *Store {
 	return s
 }
 
-// load finds out what is on which page.
+// load records what each page holds.
 func (p *sample) load(t testing.TB) {
 	t.Helper()
 	var err error
 	if p.file, err = os.ReadFile(filepath.Join(p.dir, FileName)); err != nil {
 		t.Fatal(err)
 	}
-	// Without what has never been used: smaller is faster.
+	// Drop the unused end of the file, for speed.
 	f := boltpages.Open(bytes.NewReader(p.file), int64(len(p.file)))
 	p.file = p.file[:f.Metas()[0].HighWater*uint64(f.PageSize())]
 	f = boltpages.Open(bytes.NewReader(p.file), int64(len(p.file)))
@@ -229,7 +229,8 @@ func (p *sample) load(t testing.TB) {
 	}
 }
 
-// copyTo makes a store directory of the sample, with another file (nil: none).
+// damaged creates a store directory for the sample with the given file contents, or without the
+// file if they are nil.
 func (p *sample) damaged(t fataler, file []byte) string {
 	t.Helper()
 	dir, err := os.MkdirTemp(filepath.Dir(p.dir), "d")
@@ -268,9 +269,8 @@ func (p *sample) check(t fataler, dir string, r RepairReport, hit func(pages []u
 	p.compare(t, s, r, hit, goneHit)
 }
 
-// compare compares a repaired store with the sample: nothing may be other than
-// it was, nothing missing that has not been reported, and nothing reported that
-// has not been hit.
+// compare checks a repaired store against the sample. No message may differ, every missing message
+// must be reported, and every reported one must have been damaged.
 func (p *sample) compare(t fataler, s *Store, r RepairReport, hit func(pages []uint64) bool, goneHit bool) {
 	t.Helper()
 	seen := map[uint64]bool{}
@@ -337,7 +337,7 @@ func (p *sample) compare(t fataler, s *Store, r RepairReport, hit func(pages []u
 		subject := fmt.Sprintf("s.%d", i)
 		n := perSubject[subject]
 		got, _ := s.Subject(subject)
-		// From a sequence on, so that postings are read.
+		// Start after the first sequence, so that the postings are read.
 		pending := s.NumPending(storage.Filter{Patterns: []string{subject}}, got.First+1)
 		if got.Msgs != n || n > 0 && pending != n-1 {
 			t.Errorf("subject %q: %+v, %d pending behind the first, there are %d", subject, got, pending, n)
@@ -345,7 +345,7 @@ func (p *sample) compare(t fataler, s *Store, r RepairReport, hit func(pages []u
 	}
 }
 
-// verified fails unless Verify finds nothing.
+// verified fails the test if Verify finds damage.
 func verified(t fataler, dir string) {
 	t.Helper()
 	if _, err := Verify(dir, func(err error) { t.Errorf("verify: %v", err) }); err != nil {
@@ -407,9 +407,8 @@ func TestSalvageEveryPage(t *testing.T) {
 	}
 }
 
-// TestSalvageFlippedKeys flips bits where keys of notes of deletions stand, and the
-// names of buckets, and the numbers of entries: what is not found under its key is
-// not taken for never having been.
+// TestSalvageFlippedKeys flips bits in the keys of deletion bitmaps, in bucket names and in entry
+// counts. A value that is not found under its key must not be treated as one that never existed.
 func TestSalvageFlippedKeys(t *testing.T) {
 	if testing.Short() {
 		t.Skip("a long search, in which nothing runs at the same time as something else")
@@ -479,7 +478,7 @@ func TestSalvageRandomPages(t *testing.T) {
 		}
 		dir := p.damaged(t, file)
 		defer os.RemoveAll(dir)
-		// By way of remembering everything, and by reading the tree twice.
+		// Test both strategies: keeping all extents, and reading the tree twice.
 		most := rapid.SampledFrom([]int{1, 20, maxExtents}).Draw(t, "extents")
 		report, err := Salvage(dir, SalvageOptions{Log: quiet(), extents: most})
 		if err != nil {
@@ -549,7 +548,7 @@ func TestSalvageFileLevel(t *testing.T) {
 			if (r.Parked == "") != (c.file == nil) {
 				t.Errorf("parked as %q", r.Parked)
 			}
-			// Once more: there is nothing to do, and nothing is lost by it.
+			// A second salvage finds nothing to repair and loses nothing.
 			again, err := Salvage(dir, SalvageOptions{Log: quiet()})
 			if err != nil || again.State != r.State || len(again.Lost) > 0 || len(again.Damage) > 0 {
 				t.Errorf("again: %+v, %v", again, err)
@@ -558,8 +557,8 @@ func TestSalvageFileLevel(t *testing.T) {
 	}
 }
 
-// TestSalvageStates is about which state is put together: the floor file may be
-// there or not, newer than the file or older.
+// TestSalvageStates checks which state is reconstructed when the high-water mark is missing, newer
+// than the file, or older.
 func TestSalvageStates(t *testing.T) {
 	p := newSample(t, 1500)
 	older := p.file
@@ -575,7 +574,7 @@ func TestSalvageStates(t *testing.T) {
 	p.load(t)
 	all := func([]uint64) bool { return true }
 
-	// An old file, and a log that does not reach back: what the floor knows.
+	// An old file and a log that does not reach back to it: the high-water mark gives the state.
 	dir := p.damaged(t, older)
 	r, err := Salvage(dir, SalvageOptions{Log: quiet(), LogFrom: wasApplied + 2})
 	if err != nil {
@@ -585,13 +584,13 @@ func TestSalvageStates(t *testing.T) {
 	if !inSpans(r.Lost, wasLast+1) || !inSpans(r.Lost, p.state.Last) || r.Kept == 0 {
 		t.Errorf("kept %d, lost %v", r.Kept, r.Lost)
 	}
-	// One that does: the old state, of which nothing is lost.
+	// A log that does reach back: the old state is used, and nothing is lost.
 	dir = p.damaged(t, older)
 	r, err = Salvage(dir, SalvageOptions{Log: quiet(), LogFrom: wasApplied + 1})
 	if err != nil || r.Applied != wasApplied || r.State.Last != wasLast || len(r.Lost) > 0 {
 		t.Errorf("%+v, %v", r, err)
 	}
-	// No floor, no tree: what can be found.
+	// No high-water mark and no tree: any state found in the pages is used.
 	dir = p.damaged(t, append(make([]byte, 2*pageSize), p.file[2*pageSize:]...))
 	if err := os.Remove(filepath.Join(dir, FloorName)); err != nil {
 		t.Fatal(err)
@@ -600,7 +599,7 @@ func TestSalvageStates(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.check(t, dir, r, func([]uint64) bool { return false }, true)
-	// Nothing at all to begin with: nothing is changed.
+	// No usable data at all: nothing is changed.
 	dir = p.damaged(t, []byte("nothing"))
 	if err := os.Remove(filepath.Join(dir, FloorName)); err != nil {
 		t.Fatal(err)
@@ -638,8 +637,7 @@ func TestSalvageInterrupted(t *testing.T) {
 		dir := p.damaged(t, file)
 		_, err := Salvage(dir, SalvageOptions{Log: quiet(), step: func(s string) error {
 			if s == step {
-				// What stands in the file system then, with what a crash
-				// leaves: it is as if nothing ran after it.
+				// Capture the files that a crash at this step would leave, before any cleanup runs.
 				b, err := os.ReadFile(filepath.Join(dir, FileName+repairSuffix))
 				if err == nil {
 					err = os.WriteFile(filepath.Join(dir, "left"), b, 0o600)
@@ -678,8 +676,8 @@ func TestSalvageInterrupted(t *testing.T) {
 	}
 }
 
-// TestLastTimeOutlivesState: the time of the last message, which those that come
-// must not be before, outlives that message and the state in the file.
+// TestLastTimeOutlivesState checks that the last message's time survives the loss of that message
+// and of the file's state. Later messages must not get an earlier time.
 func TestLastTimeOutlivesState(t *testing.T) {
 	for _, open := range []bool{false, true} {
 		t.Run(fmt.Sprintf("open %v", open), func(t *testing.T) {

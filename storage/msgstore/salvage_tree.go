@@ -7,9 +7,9 @@ import (
 	"petiole/storage/internal/boltpages"
 )
 
-// What the tree says, step by step beneath its damage.
+// These functions read the tree and work around its damaged pages.
 
-// root reads the names of the buckets of the state of a meta page.
+// root returns the top-level buckets of a meta page's tree.
 func (s *salvage) root(m boltpages.Meta) (buckets map[string]boltpages.Bucket, damage []boltpages.Damage) {
 	buckets = map[string]boltpages.Bucket{}
 	w := s.f.NewWalker(func(d boltpages.Damage) { damage = append(damage, d) })
@@ -28,9 +28,9 @@ func (s *salvage) root(m boltpages.Meta) (buckets map[string]boltpages.Bucket, d
 	return buckets, damage
 }
 
-// each calls fn for the entries of a bucket of the tree, and notes what damage
-// hides of it. fn reports whether it believes the entry; if not, the key may be
-// another's, and all between its neighbours is hidden.
+// each calls fn for the entries of a bucket, and records the key ranges that damage hides. fn
+// reports whether the entry is intact. If it is not, its key may be damaged too, so the whole range
+// between its neighbours counts as hidden.
 func (s *salvage) each(bucket []byte, fn func(key, value []byte, e boltpages.Entry) bool) {
 	b, ok := s.buckets[string(bucket)]
 	if !ok {
@@ -46,7 +46,7 @@ func (s *salvage) each(bucket []byte, fn func(key, value []byte, e boltpages.Ent
 			s.hidden[string(bucket)] = append(s.hidden[string(bucket)], d)
 		}
 	})
-	var buf, low []byte // low is what may be the next key
+	var buf, low []byte // low is the lowest possible next key
 	doubt := false
 	hide := func(high []byte) {
 		if doubt {

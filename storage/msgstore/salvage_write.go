@@ -12,7 +12,7 @@ import (
 	"petiole/storage/internal/table"
 )
 
-// write puts what has been found into the file at path, complete and on disk.
+// write writes the recovered data to a complete, synced file at path.
 func (s *salvage) write(path string) (err error) {
 	w, err := newRewriter(path, s.im.uid, s.im.mapping.atLeast(s.needs()))
 	if err != nil {
@@ -31,13 +31,13 @@ func (s *salvage) fill(w *rewriter) error {
 	subs := map[string]*table.Subject{}
 	pages := map[uint64]*table.Page{}
 	var spans []table.Span
-	open := map[uint64][]uint64{} // postings not put yet
+	open := map[uint64][]uint64{} // postings not written yet, by subject ID
 	posts := func(id uint64, seqs []uint64) error {
 		key := postKey(id, seqs[0])
 		v := appendPosts(make([]byte, overhead, overhead+3*len(seqs)+8), seqs[0], seqs)
 		return w.putOwned(bucketPost, key, w.im.post.finish(key, v))
 	}
-	last := uint64(0) // written so far
+	last := uint64(0) // last sequence written
 	add := func(m storage.Message, rec []byte) error {
 		if st.Msgs == 0 {
 			st.First, st.FirstTime = m.Seq, m.Time
@@ -80,7 +80,7 @@ func (s *salvage) fill(w *rewriter) error {
 	}
 	var buf []byte
 	found := s.extents
-	// elsewhere puts what has been found outside of the tree below a sequence.
+	// elsewhere writes the messages in s.extents that start below the given sequence.
 	elsewhere := func(below uint64) {
 		for ; len(found) > 0 && found[0].first < below; found = found[1:] {
 			if failed = errors.Join(failed, s.ctx.Err()); failed != nil {
@@ -89,7 +89,7 @@ func (s *salvage) fill(w *rewriter) error {
 			x := found[0]
 			v, err := s.f.ReadAt(buf, x.off, int(x.size))
 			if err != nil {
-				continue // could be read a moment ago; what is not written is lost
+				continue // it was readable earlier; its messages are reported as lost
 			}
 			buf = v
 			s.records(x.key[:], v, func(m storage.Message, rec []byte) {
@@ -107,7 +107,7 @@ func (s *salvage) fill(w *rewriter) error {
 		var v []byte
 		if err := s.f.NewWalker(func(boltpages.Damage) {}).Walk(b, func(e boltpages.Entry) (err error) {
 			if v, err = e.Value(v); err != nil {
-				return nil // said before
+				return nil // already reported
 			}
 			s.records(e.Key, v, func(m storage.Message, rec []byte) {
 				if s.exists(m.Seq) {
@@ -131,7 +131,7 @@ func (s *salvage) fill(w *rewriter) error {
 		spans = table.AddGap(pages, spans, last+1, st.Last)
 	}
 	s.report.Lost = s.lost(st, table.NewGone(pages, spans))
-	// What the state says of the last message is right also if that is lost.
+	// The state's time of the last message stays valid even if that message is lost.
 	st.LastTime = max(st.LastTime, s.st.LastTime)
 	for _, id := range slices.Sorted(maps.Keys(open)) {
 		if seqs := open[id]; len(seqs) > 0 {
@@ -175,8 +175,8 @@ func (s *salvage) fill(w *rewriter) error {
 	return w.close()
 }
 
-// lost returns the sequences that exist and are not in a file with that state
-// and those gaps.
+// lost returns the sequences that should exist but are missing from a file with the given state and
+// gaps.
 func (s *salvage) lost(st storage.State, gaps *table.Gone) (lost []storage.Span) {
 	if s.st.First > s.st.Last {
 		return nil

@@ -7,8 +7,8 @@ import (
 	"petiole/storage/internal/table"
 )
 
-// ScanSubjects is [table.Table.ScanSubjects]. If the scan needs the file, its first step checks
-// that no summary is missing there, and waits for a running checkpoint to do so.
+// ScanSubjects wraps [memtable.Table.ScanSubjects]. If the scan needs the file, its first step
+// waits for a running checkpoint and checks that no summary is missing.
 func (s *Store) ScanSubjects(pattern, cursor string, fn func(string, storage.SubjectState)) (next string, err error) {
 	if cursor == "" && !table.IsComplete(s.Table) {
 		if err := s.checkSummaries(); err != nil {
@@ -45,6 +45,6 @@ func (s *Store) checkSummaries() error {
 		}
 		return im.addUp(tx, s.Closed)
 	})
-	table.Break(s.Table, err) // only damage breaks it
+	table.Break(s.Table, err) // Break ignores errors other than damage
 	return err
 }

@@ -15,29 +15,28 @@ import (
 )
 
 const (
-	// scrubBytes is how much a scrub reads in one transaction.
+	// scrubBytes is the number of bytes that a scrub reads in one transaction.
 	scrubBytes = 256 << 10
-	// scrubTries is how often a page that may just be being written is read
-	// before it counts as damaged.
+	// scrubTries is the number of reads before a page counts as damaged. A read may overlap a
+	// write.
 	scrubTries = 3
 )
 
-// ScrubReport says what a scrub has read.
+// ScrubReport describes what a scrub has read.
 type ScrubReport struct {
-	Bytes    int64  // of keys and values
-	Messages uint64 // that exist, intact
-	Damaged  uint64 // calls of report
+	Bytes    int64  // bytes of keys and values
+	Messages uint64 // intact existing messages
+	Damaged  uint64 // number of calls of report
 }
 
-// Scrub reads everything in the file, pages and values, and compares it with
-// its checksums, at no more than bytesPerSecond (0: no limit). It calls report
-// for each damage, which is a *storage.CorruptError or wraps one; those of
-// messages have their sequence. Where a page that leads to others is damaged,
-// what it leads to is not read: [Store.Repair] finds out what is left of it.
+// Scrub reads all pages and values of the file and verifies their checksums, at up to
+// bytesPerSecond (0: no limit). It calls report for each damage, with an error that is or wraps a
+// *storage.CorruptError. The error of a damaged message has its sequence. Pages below a damaged
+// branch page are not read; [Store.Repair] recovers what is left of them.
 //
-// It runs beside everything else and changes nothing; ctx ends it early, with
-// ctx's error. What the system has in memory it takes from there: damage to the
-// medium is found once that has been evicted.
+// Scrub runs concurrently with all other operations and changes nothing. If ctx ends, it returns
+// ctx's error. It reads through the page cache, so it finds damage on the disk only after the page
+// has been evicted.
 func (s *Store) Scrub(ctx context.Context, bytesPerSecond int, report func(error)) (ScrubReport, error) {
 	sc := &scrub{s: s, ctx: ctx, limit: rate.NewLimiter(rate.Inf, 0)}
 	if bytesPerSecond > 0 {
@@ -74,8 +73,8 @@ type scrub struct {
 	report ScrubReport
 }
 
-// slice runs fn, which reads some octets, in a transaction. Damage to the
-// structure is reported, and ends a bucket.
+// slice runs fn in a read transaction, and rate-limits the bytes that fn read. Structural damage is
+// reported and ends the bucket's scan.
 func (sc *scrub) slice(fn func(tx *bbolt.Tx) (n int, err error)) (goOn bool, err error) {
 	if sc.s.Closed() {
 		return false, storage.ErrClosed
@@ -101,8 +100,7 @@ func (sc *scrub) slice(fn func(tx *bbolt.Tx) (n int, err error)) (goOn bool, err
 	return err == nil, err
 }
 
-// finding is damage that a scrub has found: a message, or one that is missing,
-// or with seq 0 something else.
+// finding is a damaged or missing message or, if seq is 0, other damage.
 type finding struct {
 	seq uint64
 	err error
@@ -112,7 +110,7 @@ func (sc *scrub) messages() error {
 	im := sc.s.image
 	next := uint64(0)
 	for end := false; !end; {
-		// Told outside of the transaction: whoever is told may want to read.
+		// Report outside the transaction, because the callback may read from the store.
 		var damage []finding
 		goOn, err := sc.slice(func(tx *bbolt.Tx) (n int, err error) {
 			n, next, end, damage, err = sc.chunks(tx, next)
@@ -137,7 +135,7 @@ func (sc *scrub) messages() error {
 	return nil
 }
 
-// chunks checks chunks from the one of sequence next on.
+// chunks verifies chunks, starting with the one that holds sequence next.
 func (sc *scrub) chunks(tx *bbolt.Tx, next uint64) (n int, after uint64, end bool, damage []finding, err error) {
 	im := sc.s.image
 	live, err := im.liveness(tx)
@@ -147,8 +145,7 @@ func (sc *scrub) chunks(tx *bbolt.Tx, next uint64) (n int, after uint64, end boo
 	next = max(next, live.st.First)
 	missing := func(upto uint64) error {
 		for seq := next; seq < upto; {
-			// The table knows of more deletions than the file, and how to pass
-			// over long gaps.
+			// The memtable has newer deletions than the file, and skips long gaps quickly.
 			q, ok := table.NextSeq(sc.s.Table, seq)
 			if !ok || q >= upto {
 				break
@@ -156,7 +153,7 @@ func (sc *scrub) chunks(tx *bbolt.Tx, next uint64) (n int, after uint64, end boo
 			if ok, err := live.exists(q); err != nil {
 				return err
 			} else if ok {
-				// As of a reader's: what leads to it may be what is damaged.
+				// No Seq, as in a reader's error: only the path to the message may be damaged.
 				damage = append(damage, finding{q, &storage.CorruptError{File: im.path, Reason: fmt.Sprintf("message %d should be there and is not", q)}})
 			}
 			seq = q + 1
@@ -181,7 +178,7 @@ func (sc *scrub) chunks(tx *bbolt.Tx, next uint64) (n int, after uint64, end boo
 			damage = append(damage, finding{err: im.corruptIndex(fmt.Sprintf("messages from %d on", base), err)})
 			rescueChunk(im.msgs, k, v, func(m storage.Message, _ []byte) {
 				if m.Seq >= next && m.Seq <= live.st.Last {
-					_ = missing(m.Seq) // an error comes again
+					_ = missing(m.Seq) // a later call returns the same error
 					next = m.Seq + 1
 					sc.report.Messages++
 				}
@@ -239,8 +236,7 @@ func (sc *scrub) bucket(name []byte, seal sealer) error {
 	return nil
 }
 
-// metas checks what no transaction looks at: both meta pages, and the list of
-// free pages.
+// metas checks both meta pages and the free list, which read transactions do not check.
 func (sc *scrub) metas() error {
 	var damage []boltpages.Damage
 	for range scrubTries {

@@ -33,7 +33,7 @@ func (im *image) selectIn(tx *bbolt.Tx, pattern, from string, n int, dst []table
 	}
 	c := tx.Bucket(bucketSubj).Cursor()
 	k, v, err := im.seekSubject(c, []byte(from))
-	var bound []byte // no name below it is selected
+	var bound []byte // lower bound of the remaining matching names
 	for skipped := 0; k != nil && err == nil; n-- {
 		name := unsafe.String(unsafe.SliceData(k), len(k)) // valid within the transaction
 		if n <= 0 {
@@ -73,7 +73,8 @@ func (im *image) selectIn(tx *bbolt.Tx, pattern, from string, n int, dst []table
 	return dst, "", err
 }
 
-// seekSubject moves c to the first summary at or after name, and checks that no damage has misled it.
+// seekSubject moves c to the first summary at or after name, and checks that damage has not misled
+// the search.
 func (im *image) seekSubject(c *bbolt.Cursor, name []byte) (k, v []byte, err error) {
 	if k, v = c.Seek(name); len(name) == 0 || bytes.Equal(k, name) {
 		return k, v, nil

@@ -10,7 +10,7 @@ import (
 	"petiole/storage/internal/table"
 )
 
-// A pattern reads only the part of the file's subjects that may fit it.
+// A pattern reads only the range of stored subjects that can match it.
 func TestSelectSkips(t *testing.T) {
 	t.Parallel()
 	s := openFast(t, t.TempDir())
@@ -25,7 +25,7 @@ func TestSelectSkips(t *testing.T) {
 	}
 }
 
-// A pattern reports a damaged name in its range, which it would no longer select.
+// A search reports a damaged name in its range, even if the damaged name no longer matches.
 func TestSelectReportsDamage(t *testing.T) {
 	t.Parallel()
 	dir := manyKeys(t, 4400)

@@ -19,15 +19,17 @@ import (
 // shipMessages bounds the messages of one slice.
 const shipMessages = 8192
 
-// Ship writes a snapshot of a checkpoint for [Receive], and returns its LSN. That is at least what
-// Applied returned before the call. It sends only the messages that the receiver lacks: see [offer].
+// Ship writes a snapshot of a checkpoint for [Receive], and returns its LSN, which is at least what
+// Applied returned before the call. It sends only the messages that the receiver lacks; see
+// [offer].
 //
-// Appends, checkpoints and compactions go on meanwhile. Ship reads messages in slices, and holds no
-// transaction or lock while it writes. The transaction that finds the last message also reads the
-// deletions and the keyed state, and so decides the checkpoint. A receiver that stays slower than
-// the store's writer therefore keeps Ship busy until ctx ends. The caller unblocks conn then.
+// Appends, checkpoints and compactions continue meanwhile. Ship reads messages in slices, and holds
+// no transaction or lock while it writes. The transaction that finds the last message also reads
+// the deletions and the keyed state, and so determines the checkpoint. If the receiver stays slower
+// than the store's writer, Ship runs until ctx ends. The caller must then unblock conn.
 //
-// Damage is never shipped: Ship fails with storage.ErrCorrupt, and the snapshot has no end.
+// Damaged data is never sent: Ship fails with storage.ErrCorrupt and leaves the snapshot
+// incomplete.
 func (s *Store) Ship(ctx context.Context, conn io.ReadWriter) (storage.LSN, error) {
 	sh := shipment{im: s.image, lsn: s.Applied(), out: newSnapshotWriter(ctx, conn), in: snapshotReader{r: conn}}
 	if err := sh.run(s); err != nil {
@@ -36,15 +38,15 @@ func (s *Store) Ship(ctx context.Context, conn io.ReadWriter) (storage.LSN, erro
 	return sh.lsn, nil
 }
 
-// shipment is a Ship under way.
+// sender holds the state of a running Ship.
 type shipment struct {
 	im      *image
 	out     *snapshotWriter
 	in      snapshotReader
 	base    uint64 // the last sequence that the receiver may have
-	shipped uint64 // how many messages it has got or reused
+	shipped uint64 // number of messages sent or reused
 	next    uint64 // the first sequence not read yet
-	records raws   // of the slice at hand
+	records raws   // the current slice
 
 	// The checkpoint that the latest slice saw. Only the last slice sets gone and kvs.
 	lsn  storage.LSN
@@ -87,7 +89,7 @@ func (sh *shipment) run(s *Store) error {
 	return sh.out.end(sh.lsn, sh.st, sh.kvs)
 }
 
-// ask sends the open frame, and returns the receiver's answer.
+// request sends the open frame and returns the receiver's response.
 func (sh *shipment) ask() (uint64, error) {
 	if sh.out.flush(); sh.out.err != nil {
 		return 0, sh.out.err
@@ -97,7 +99,7 @@ func (sh *shipment) ask() (uint64, error) {
 	if err == nil && (kind != frameAnswer || !ok) {
 		err = errLayout
 	}
-	if err != nil { // not wrapped: a damaged answer must not pass for damage to this store
+	if err != nil { // not wrapped: a damaged response must not look like damage to this store
 		return 0, fmt.Errorf("the receiver has not answered; see its log: %v", err)
 	}
 	return n, nil
@@ -161,7 +163,7 @@ func (l *liveness) next(seq uint64) (uint64, error) {
 	return seq, nil
 }
 
-// readEnd copies the deletions and the keyed state. An open stream has as much in memory anyway.
+// readEnd copies the deletions and the keyed state. An open stream holds both in memory anyway.
 func (sh *shipment) readEnd(tx *bbolt.Tx, spans []table.Span) error {
 	im := sh.im
 	pages, bad := im.readPages(tx, nil)
@@ -182,7 +184,8 @@ func (sh *shipment) readEnd(tx *bbolt.Tx, spans []table.Span) error {
 	})
 }
 
-// sendSlice first lets the receiver drop what limits have removed, so that its copy stays within them.
+// sendSlice sends the current slice. It first sends the removals below the first sequence, so that
+// the receiver's copy stays within the stream's limits.
 func (sh *shipment) sendSlice() error {
 	sh.out.item(frameGaps, 0, sh.st.First-1)
 	msgs := make([]storage.Message, 0, len(sh.records.rs))
@@ -229,9 +232,9 @@ func (sh *shipment) sendGaps() error {
 	return nil
 }
 
-// ShipFrom is [Store.Ship] for any store that does not change meanwhile. It ships the present
-// messages as the state at lsn. The keyed state is the store's, changed by kvs as by Freeze. It
-// sends everything, and needs no answers.
+// ShipFrom is like [Store.Ship], for any store that does not change meanwhile. It sends the current
+// messages as the state at lsn, and the store's keyed state with kvs applied as in Freeze. It sends
+// every message and needs no responses.
 func ShipFrom(ctx context.Context, w io.Writer, s storage.Store, lsn storage.LSN, kvs []storage.KV) error {
 	out, st := newSnapshotWriter(ctx, w), s.State()
 	kvs, err := mergeKVs(s, kvs)

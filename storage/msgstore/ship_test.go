@@ -19,7 +19,7 @@ import (
 	"petiole/storage/simbolt"
 )
 
-// sliced makes small stores take many slices and checkpoints.
+// sliced returns options that make small stores use many slices and checkpoints.
 func sliced() Options { return Options{Log: quiet(), Strict: true, noSync: true, slice: 2048} }
 
 func noError(t *testing.T, err error) {
@@ -37,7 +37,7 @@ func openSliced(t *testing.T, dir string) *Store {
 	return s
 }
 
-// dump describes all that a snapshot has to carry.
+// dump returns a description of everything that a snapshot must carry.
 func dump(t *testing.T, s storage.Store) string {
 	t.Helper()
 	var b strings.Builder
@@ -82,7 +82,7 @@ func stir(t *testing.T, s storage.Store, rng *rand.Rand, n int) {
 	noError(t, s.Checkpoint())
 }
 
-// meddler is a receiver that lets something happen before each write.
+// meddler is a receiver that runs a callback before each write.
 type meddler struct {
 	bytes.Buffer
 	writes int

@@ -16,7 +16,7 @@ func TestCrashes(t *testing.T) {
 		n++
 		o := Options{WALOldest: oldest, Inherited: true, Log: slog.New(slog.DiscardHandler)}
 		if n%3 > 0 {
-			// Everything that can be is in transactions of its own.
+			// Use as many separate transactions as possible.
 			o.slice, o.lazy = 300, true
 		}
 		return Open(dir, o)

@@ -89,7 +89,7 @@ func openFast(tb testing.TB, dir string) *Store {
 	return s
 }
 
-// fillMessages appends n messages that say whose they are.
+// fillMessages appends n messages whose contents include who.
 func fillMessages(tb testing.TB, s *Store, n, size int, who string) {
 	tb.Helper()
 	for range n {
@@ -149,8 +149,8 @@ func checkedOnDisk(t *testing.T, s *Store) {
 	}
 }
 
-// twoStates makes a store with one checkpoint behind it and one frozen, of
-// several slices, and returns what it holds at either.
+// twoStates creates a store with one finished checkpoint and a frozen set of several slices. It
+// returns the contents before and after that set.
 func twoStates(t *testing.T, purge bool) (s *Store, before, after map[uint64]string) {
 	t.Helper()
 	s = openFast(t, t.TempDir())
@@ -182,8 +182,8 @@ func twoStates(t *testing.T, purge bool) (s *Store, before, after map[uint64]str
 	return s, before, after
 }
 
-// Whenever the power fails during a checkpoint, a restart finds the state before
-// or after it, whole, and goes on from there.
+// After a power cut at any point in a checkpoint, a restart finds the complete state before or
+// after it, and can continue.
 func TestCrashBetweenSlices(t *testing.T) {
 	for _, purge := range []bool{false, true} {
 		t.Run(fmt.Sprintf("purge=%v", purge), func(t *testing.T) {
@@ -208,8 +208,8 @@ func TestCrashBetweenSlices(t *testing.T) {
 					want = after
 				}
 				holds(t, c, want)
-				// What the log brings may be cut into other slices, or be other
-				// messages if its end is lost.
+				// The replayed records may be sliced differently, or be other messages if the log's
+				// end was lost.
 				if c.Applied() == 1 {
 					fillMessages(t, c, 100+i*150, 300, "other")
 					again := map[uint64]string{}
@@ -238,8 +238,8 @@ func TestCrashBetweenSlices(t *testing.T) {
 	}
 }
 
-// Whichever transaction or change of a file fails, the store says why: want of
-// space is nothing lost, anything else the end. So is a failed sync of a file that stays in use.
+// Whichever transaction or file operation fails, the store reports the cause. A full disk loses
+// nothing. Any other error is fatal, as is a failed sync of a file that stays in use.
 func TestFailedSlices(t *testing.T) {
 	for _, purge := range []bool{false, true} {
 		for _, fault := range []error{syscall.ENOSPC, syscall.EIO} {
@@ -306,8 +306,8 @@ func TestFailedSlices(t *testing.T) {
 	}
 }
 
-// A checkpoint that meets a page that makes no sense says so, and that is all:
-// nothing has failed, nothing has changed, and a repaired file may take its place.
+// A checkpoint that finds an invalid page only reports it. The store has not failed, nothing has
+// changed, and a repaired file can replace the damaged one.
 func TestCheckpointMeetsDamage(t *testing.T) {
 	for _, bucket := range [][]byte{bucketSubj, bucketPost, bucketGone, bucketKV, bucketStore} {
 		t.Run(string(bucket), func(t *testing.T) {
@@ -331,11 +331,11 @@ func TestCheckpointMeetsDamage(t *testing.T) {
 			whole := filepath.Join(s.dir(), "whole")
 			copyFile(t, s, whole)
 			state := s.State()
-			// Put something else into the bucket's root page.
+			// Corrupt the bucket's root page.
 			var at int64
 			if err := s.image.view(func(tx *bbolt.Tx) error {
 				at = int64(tx.Bucket(bucket).Root()) * pageSize
-				if at == 0 { // within its parent's page
+				if at == 0 { // the bucket is inline in its parent's page
 					at = int64(tx.Cursor().Bucket().Root()) * pageSize
 				}
 				return nil
@@ -419,8 +419,8 @@ func fileSize(tb testing.TB, s *Store) int64 {
 	return fi.Size()
 }
 
-// A file of which nothing lives any more is replaced, whether it was purged or
-// consumed, and keeps what else it holds.
+// A file without live messages is replaced, whether they were purged or consumed. Its keyed state
+// is kept.
 func TestFreshFile(t *testing.T) {
 	t.Parallel()
 	for _, how := range []string{"purge", "consume"} {
@@ -473,7 +473,7 @@ func TestFreshFile(t *testing.T) {
 	}
 }
 
-// A bucket of keys, overwritten again and again, takes the space of what lives.
+// A key-value bucket that is overwritten repeatedly takes only the space of its live values.
 func TestKeysReclaimed(t *testing.T) {
 	t.Parallel()
 	const keys, rounds = 10_000, 6

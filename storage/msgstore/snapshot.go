@@ -12,14 +12,14 @@ import (
 	"petiole/storage"
 )
 
-// A snapshot is a store's contents as a sequence of frames. It holds nothing of the file's layout
-// or indexes: the receiver builds its own.
+// A snapshot is a store's contents as a sequence of frames. It is independent of the file's layout,
+// and has no indexes: the receiver builds its own.
 //
 //	┌─────────┬───────────────┬─────────┬──────────────────────────────────────┐
 //	│ kind u8 │ length u32 LE │ content │ crc32c LE of all frames through this │
 //	└─────────┴───────────────┴─────────┴──────────────────────────────────────┘
 //
-//	kind      content (uvarints; a string is a length and its octets)
+//	kind      content (uvarints; a string is a length and its bytes)
 //	begin     version
 //	size      the estimated length of the receiver's file
 //	offer     length, SHA-256 as a string, repeated: sequences skipped, sequences offered
@@ -29,7 +29,7 @@ import (
 //	erased    repeated, ascending: a sequence that was erased meanwhile, and must leave no trace
 //	end       the summary, see encodeState
 //
-// The sender waits for an answer to two kinds. An answer is a frame with one number.
+// The sender waits for a response to two kinds of frame. A response is a frame with one number.
 //
 //	size      the last sequence of the receiver's base, or 0; only messages up to it are offered
 //	offer     1 if the receiver has the messages; after 0 they follow
@@ -47,15 +47,15 @@ const (
 	frameAnswer   = 'A'
 
 	frameHeader = 5
-	// frameBytes is the size at which a frame takes no further item.
+	// frameBytes is the size at which a frame is full.
 	frameBytes = 1 << 20
 )
 
-// snapshotWriter packs items into frames. Its first error sticks.
+// snapshotWriter packs items into frames. After its first error it writes nothing more.
 type snapshotWriter struct {
 	ctx   context.Context
 	w     io.Writer
-	frame []byte // the open one, with its header
+	frame []byte // the open frame, including its header
 	sum   uint32
 	err   error
 }
@@ -66,7 +66,7 @@ func newSnapshotWriter(ctx context.Context, w io.Writer) *snapshotWriter {
 	return out
 }
 
-// item starts an item with its numbers.
+// item starts an item and appends its numbers.
 func (w *snapshotWriter) item(kind byte, numbers ...uint64) {
 	if len(w.frame) >= frameBytes || len(w.frame) > 0 && w.frame[0] != kind {
 		w.flush()
@@ -87,7 +87,7 @@ func appendMessage(v []byte, m *storage.Message) []byte {
 	return appendString(appendString(appendString(v, m.Subject), m.Header), m.Data)
 }
 
-// answer sends an answer at once.
+// respond sends a response frame at once.
 func (w *snapshotWriter) answer(n uint64) error {
 	w.item(frameAnswer, n)
 	w.flush()
@@ -123,7 +123,7 @@ func appendString[S string | []byte](v []byte, s S) []byte {
 	return append(binary.AppendUvarint(v, uint64(len(s))), s...)
 }
 
-// decodeStrings is decodeNumbers for strings. They alias c.
+// decodeStrings decodes length-prefixed strings, which alias c.
 func decodeStrings(c []byte, strings ...*[]byte) ([]byte, error) {
 	for _, s := range strings {
 		n, rest, ok := uvarint(c)
@@ -135,7 +135,7 @@ func decodeStrings(c []byte, strings ...*[]byte) ([]byte, error) {
 	return c, nil
 }
 
-// snapshotReader reads frames, and nothing behind them.
+// snapshotReader reads frames, and never reads past the end of one.
 type snapshotReader struct {
 	r   io.Reader
 	sum uint32
@@ -147,7 +147,7 @@ func (r *snapshotReader) next() (kind byte, content []byte, err error) {
 	if _, err := io.ReadFull(r.r, header[:]); err != nil {
 		return 0, nil, unexpected(err)
 	}
-	// The length is not verified yet, so memory grows only with what arrives.
+	// The length is not verified yet, so let the buffer grow only as data arrives.
 	length := int64(binary.LittleEndian.Uint32(header[1:]))
 	buf := bytes.NewBuffer(make([]byte, 0, min(length, 2*frameBytes)+crc32.Size+bytes.MinRead))
 	if _, err := io.CopyN(buf, r.r, length+crc32.Size); err != nil {

@@ -7,9 +7,10 @@ import (
 	"petiole/storage"
 )
 
-// strictness remembers that a strict store has met damage; see [Options.Strict]. It is nil for other stores.
+// strictness records the first damage that a strict store has found; see [Options.Strict]. It is
+// nil for other stores.
 type strictness struct {
-	tell  func(error) // may be nil
+	tell  func(error) // Options.Damaged; may be nil
 	first atomic.Pointer[error]
 }
 
@@ -25,7 +26,7 @@ func (s *strictness) note(err error) error {
 	return err
 }
 
-// damage returns the first damage met, or nil.
+// damage returns the first damage found, or nil.
 func (s *strictness) damage() error {
 	if s == nil || s.first.Load() == nil {
 		return nil

@@ -52,7 +52,7 @@ func TestStrictRebuildsNoIndex(t *testing.T) {
 	noError(t, mustOpen(t, dir).Close())
 }
 
-// The filler behind a large message lies in the gap, and is no damage.
+// The tail chunks after a large message can lie in a gap, and are not damage.
 func TestStrictReadsOverLargeMessages(t *testing.T) {
 	s := openSliced(t, t.TempDir())
 	s.Append(storage.Message{Time: 1, Subject: "s", Data: make([]byte, tailBytes)})
@@ -63,7 +63,7 @@ func TestStrictReadsOverLargeMessages(t *testing.T) {
 	checkpoint(t, s, 2)
 }
 
-// rawUpdate changes a closed store behind its back, as a flipped count or page number does.
+// rawUpdate changes a closed store directly, to simulate a flipped count or page number.
 func rawUpdate(t *testing.T, dir string, fn func(*bbolt.Tx) error) {
 	db, err := bbolt.Open(filepath.Join(dir, FileName), 0o600, &bbolt.Options{NoSync: true})
 	noError(t, err)

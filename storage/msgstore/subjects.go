@@ -16,27 +16,26 @@ import (
 	"petiole/storage/internal/table"
 )
 
-// Summaries and postings of few subjects go into the last transaction of a
-// checkpoint. Those of many, as a bucket of keys has them, are staged: they go
-// into transactions of their own before that, and count when it has moved the
-// state.
+// If a checkpoint changes few subjects, their summaries and postings go into its last transaction.
+// If it changes many, as in a key-value bucket, they are staged: they are written in earlier
+// transactions, and take effect when the last one commits the state.
 //
-//	key "staged"      subject "a"                          what "a" is
+//	key "staged"      subject "a"                          valid summary of "a"
 //	begun 7, done 7   as of 3: …                           as of 3
 //	begun 8, done 7   as of 8: msgs 5 …, before: msgs 4 …  before
 //	begun 8, done 8   as of 8: msgs 5 …, before: msgs 4 …  as of 8
 //
-// Staging number 8 is begun with its first transaction and done with the
-// checkpoint's last. What is done or not is told by the number beside a summary.
-// Postings are only added to meanwhile: those above the state's last sequence are
-// passed over when a store is opened and finds a staging that is not done.
+// Staging 8 begins with its first transaction and is done with the checkpoint's last. Each summary
+// carries the number of its staging, which shows whether it is in effect. A staging only adds
+// postings. If Open finds an unfinished staging, postings above the state's last sequence are
+// ignored.
 //
-// What is to go then (subjects without messages, postings of deleted ones) goes
-// afterwards, in slices as well. If that, or the staging, has not come to its
-// end, the next checkpoint goes through all subjects first and clears up.
+// Afterwards, further transactions delete the subjects without messages and the postings of deleted
+// messages. If the staging or this cleanup is interrupted, the next checkpoint first sweeps all
+// subjects.
 
-// staging is what key "staged" says: numbers of the stagings that have been
-// begun, done, and cleared up after.
+// staging is the value of the key "staged": the numbers of the last staging begun, done and cleaned
+// up.
 type staging struct{ begun, done, swept uint64 }
 
 func (im *image) readStaging(tx *bbolt.Tx) (s staging, err error) {
@@ -62,14 +61,14 @@ func (im *image) putStaging(tx *bbolt.Tx, s staging) error {
 	return tx.Bucket(bucketStore).Put(keyStaged, im.store.finish(keyStaged, v))
 }
 
-// subjEntry is what stands under a subject's name. Without messages there is none.
+// subjEntry is the value stored under a subject's name. A subject without messages has none.
 type subjEntry struct {
-	tag uint64        // of the staging; 0: it is not of one
-	now table.Subject // what it is when that is done
-	old table.Subject // before
+	tag uint64        // number of the staging; 0 if not staged
+	now table.Subject // the summary once the staging is done
+	old table.Subject // the summary before the staging
 }
 
-// at returns the summary after the staging with that number.
+// at returns the summary that is valid when staging number done has finished.
 func (e *subjEntry) at(done uint64) table.Subject {
 	if e.tag > done {
 		return e.old
@@ -104,7 +103,7 @@ func decodeEntry(name string, c []byte) (e subjEntry, err error) {
 	return e, err
 }
 
-// parseSubject reads what stands under a subject's name.
+// parseSubject verifies and decodes a subject's entry.
 func (im *image) parseSubject(k, v []byte) (subjEntry, error) {
 	c, err := im.subj.open(k, v)
 	var e subjEntry
@@ -121,8 +120,8 @@ func (im *image) damagedSummary(name []byte, err error) error {
 	return im.corruptIndex(fmt.Sprintf("summary of subject %q", name), fmt.Errorf("%w: %w", errDamagedIndex, err))
 }
 
-// decodeSubject returns the summary that stands under a subject's name; ok is
-// false if there are no messages of it.
+// decodeSubject returns the valid summary of a subject's entry. ok is false if the subject has no
+// messages.
 func (im *image) decodeSubject(tx *bbolt.Tx, k, v []byte) (s table.Subject, ok bool, err error) {
 	e, err := im.parseSubject(k, v)
 	if err != nil {
@@ -138,7 +137,7 @@ func (im *image) decodeSubject(tx *bbolt.Tx, k, v []byte) (s table.Subject, ok b
 	return s, s.Msgs > 0, nil
 }
 
-// putEntry puts what is to stand under a subject's name; now has it.
+// putEntry stores e under the name e.now.Name.
 func (im *image) putEntry(b *bbolt.Bucket, e *subjEntry, mem *arena) error {
 	key := []byte(e.now.Name)
 	return b.Put(key, im.subj.finish(key, e.encode(mem.take(overhead + 11*binary.MaxVarintLen64)[:overhead])))
@@ -151,30 +150,31 @@ func (im *image) putSubject(b *bbolt.Bucket, s table.Subject, mem *arena) error 
 // changed is a subject that a checkpoint changes.
 type changed struct {
 	table.Subject
-	seqs []uint64 // added
+	seqs []uint64 // the added sequences
 }
 
-// cost returns about how many octets writing it takes.
+// cost estimates the bytes needed to write the subject.
 func (c *changed) cost() int { return len(c.Name) + 64 + 3*len(c.seqs) }
 
-// subjectWriter is how far a checkpoint is with subjects.
+// subjectWriter tracks a checkpoint's progress through the changed subjects.
 type subjectWriter struct {
 	ready  bool
-	sliced bool       // they are too many for one transaction
+	sliced bool       // the subjects do not fit one transaction
 	tag    uint64     // number of the staging; 0: there is none
-	order  []*changed // those to put next
-	posts  []*changed // of which postings are to be added next; nil as long as there is order
-	drops  []*changed // whose postings are trimmed afterwards
-	empty  []*changed // whose summaries are deleted last, in the order of names
+	order  []*changed // subjects whose summaries remain to be written
+	posts  []*changed // subjects whose postings remain to be added; nil before the first slice
+	drops  []*changed // subjects whose postings are trimmed afterwards
+	empty  []*changed // subjects whose summaries are deleted last, sorted by name
 	seqs   []uint64   // scratch
-	// firstNew is the lowest id of the subjects that the file did not know before.
+	// firstNew is the lowest ID of the subjects that are new to the file.
 	firstNew uint64
 	steps    int // calls of pace
 }
 
-// pace precedes the work on each subject. It reports whether tx has changed enough pages:
-// scattered subjects change a page each, and a long sync of the file delays the log's. It also
-// yields, or commits would wait for whole time slices while the collector has the other cores.
+// pace is called before the work on each subject. It reports whether tx has changed enough pages:
+// scattered subjects change a page each, and a long sync of the file delays the log's syncs. It
+// also yields the processor. Otherwise log commits would wait for whole time slices while the
+// garbage collector uses the other cores.
 func (u *subjectWriter) pace(tx *bbolt.Tx) (full bool) {
 	const every = 64
 	if u.steps++; u.steps%every != 0 {
@@ -185,7 +185,7 @@ func (u *subjectWriter) pace(tx *bbolt.Tx) (full bool) {
 	return stats.GetNodeCount()*int64(tx.DB().Info().PageSize) >= 2*sliceBytes
 }
 
-// prepareSubjects finds out what subjects there are to write.
+// prepareSubjects collects and sorts the subjects to write.
 func (w *writer) prepareSubjects() error {
 	u := &w.subs
 	if u.ready {
@@ -204,9 +204,9 @@ func (w *writer) prepareSubjects() error {
 	}); err != nil {
 		return err
 	}
-	// In the order of the keys: bbolt keeps what a transaction adds to a leaf in
-	// one slice, and inserting all over a long one is quadratic. Of two of the
-	// same name the later, whose id is higher, comes last.
+	// Sort by key: bbolt keeps a transaction's additions to a leaf in one slice, and random inserts
+	// into a long slice are quadratic. Of two subjects with the same name, the newer one has the
+	// higher ID and comes last.
 	u.order = make([]*changed, len(subs))
 	for i := range subs {
 		u.order[i] = &subs[i]
@@ -217,20 +217,20 @@ func (w *writer) prepareSubjects() error {
 		}
 		return cmp.Compare(a.ID, b.ID)
 	})
-	// Where all is replaced, or made anew from damaged indexes, it is at once.
+	// After a purge, or when damaged postings are rebuilt, the old file needs a single transaction.
 	u.sliced = size > w.im.slice && (w.apart || !w.f.Purged() && !w.im.badPosts.Load())
 	return nil
 }
 
-// byID orders subjects as their postings are.
+// byID returns subs sorted by ID, which is the order of their postings.
 func byID(subs []*changed) []*changed {
 	subs = slices.Clone(subs)
 	slices.SortFunc(subs, func(a, b *changed) int { return cmp.Compare(a.ID, b.ID) })
 	return subs
 }
 
-// sliceSubjects writes, of subjects that are too many for one transaction, as
-// many as there is still room for in this one. It reports whether all are done.
+// sliceSubjects writes as many subjects as still fit this transaction, if they need several. It
+// reports whether all are written.
 func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
 	u, im := &w.subs, w.im
 	if !u.sliced {
@@ -282,7 +282,7 @@ func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
 	return true, nil
 }
 
-// stage puts a summary that is to count when the staging is done.
+// stage stores a summary that takes effect when the staging is done.
 func (w *writer) stage(c *bbolt.Cursor, s table.Subject, done uint64) error {
 	im, b, key := w.im, c.Bucket(), []byte(s.Name)
 	if w.apart {
@@ -347,16 +347,16 @@ func (w *writer) writeSubjects(tx *bbolt.Tx) error {
 	return nil
 }
 
-// dropSubjects clears up after a staging that is done: it drops subjects that
-// have no messages any more, and postings of deleted ones, as many as one
-// transaction takes. It reports whether that was all.
+// dropSubjects does one transaction of the cleanup after a finished staging. It drops the subjects
+// without messages and the postings of deleted messages, and reports whether the cleanup is
+// complete.
 func (w *writer) dropSubjects(tx *bbolt.Tx) (done bool, err error) {
 	u, im := &w.subs, w.im
 	subj, posts := tx.Bucket(bucketSubj), tx.Bucket(bucketPost).Cursor()
 	n := 0
 	for ; len(u.drops) > 0; u.drops = u.drops[1:] {
 		if s := u.drops[0]; s.Msgs > 0 && s.ID >= u.firstNew {
-			continue // all its postings are this checkpoint's
+			continue // this checkpoint wrote all of its postings
 		}
 		if n++; n > reclaimChunks*4 || u.pace(tx) {
 			return false, nil
@@ -396,7 +396,7 @@ func (im *image) dropSummary(subj *bbolt.Bucket, s table.Subject) error {
 	return subj.Delete(key)
 }
 
-// sweep clears up after a staging that has not come to its end.
+// sweep cleans up after an interrupted staging.
 func (im *image) sweep() error {
 	var st staging
 	var last uint64
@@ -427,7 +427,7 @@ func (im *image) sweep() error {
 		if err := slice(func(tx *bbolt.Tx) (err error) {
 			from, err = im.sweepPosts(tx, from, last, mem)
 			return err
-		}); err != nil && !im.badPosts.Load() { // those are made anew
+		}); err != nil && !im.badPosts.Load() { // damaged postings are rebuilt anyway
 			return err
 		}
 	}
@@ -439,8 +439,8 @@ func (im *image) sweep() error {
 	return nil
 }
 
-// sweepSubjects goes through summaries from a key on, as many as one transaction
-// takes, and returns the key to go on with, nil at the end.
+// sweepSubjects cleans up one transaction's worth of summaries, starting at the key from. It
+// returns the key to continue from, or nil at the end.
 func (im *image) sweepSubjects(tx *bbolt.Tx, from []byte, done uint64, mem *arena) (next []byte, err error) {
 	subj, posts := tx.Bucket(bucketSubj), tx.Bucket(bucketPost).Cursor()
 	var todo []subjEntry
@@ -475,7 +475,7 @@ func (im *image) sweepSubjects(tx *bbolt.Tx, from []byte, done uint64, mem *aren
 	return next, nil
 }
 
-// sweepPosts is sweepSubjects for postings above last.
+// sweepPosts is like sweepSubjects, but removes the postings above last.
 func (im *image) sweepPosts(tx *bbolt.Tx, from []byte, last uint64, mem *arena) (next []byte, err error) {
 	posts := tx.Bucket(bucketPost)
 	type cut struct {
@@ -512,8 +512,8 @@ func (im *image) sweepPosts(tx *bbolt.Tx, from []byte, last uint64, mem *arena) 
 	return next, nil
 }
 
-// writePosts drops the blocks of a subject that lie below its first message,
-// unless it is to keep them, and appends seqs.
+// writePosts appends seqs to a subject's postings. Unless keep is set, it drops the blocks below
+// the subject's first message.
 func (im *image) writePosts(c *bbolt.Cursor, s table.Subject, seqs []uint64, keep bool, mem *arena, scratch *[]uint64) error {
 	first := s.First
 	switch {
@@ -538,8 +538,8 @@ func (im *image) writePosts(c *bbolt.Cursor, s table.Subject, seqs []uint64, kee
 		if err != nil {
 			return err
 		}
-		// What is below the first is gone: a subject that never has but a few
-		// messages has but a few postings.
+		// Drop the postings below the first message, so that a subject with few messages keeps few
+		// postings.
 		n, _ := slices.BinarySearch(old, first)
 		if kept := old[n:]; len(kept) < blockPosts {
 			n := min(len(seqs), blockPosts-len(kept))
@@ -600,8 +600,8 @@ func (im *image) checkGap(c *bbolt.Cursor, k, v []byte, name string) error {
 	return im.neighbour(k, v, name, -1)
 }
 
-// neighbour checks a summary that stands before (order -1) or behind (1) the
-// place where that of name would be, if there is one.
+// neighbour verifies the summary, if any, that lies before (order -1) or after (order 1) the
+// position of name.
 func (im *image) neighbour(k, v []byte, name string, order int) error {
 	if k == nil {
 		return nil
@@ -645,8 +645,8 @@ func (im *image) SubjectsAfter(name string, n int, dst []table.Subject) ([]table
 	return dst, nil
 }
 
-// audit looks through the summaries of the subjects, which have not been taken
-// in: one that is missing would not be missed otherwise.
+// audit verifies the subject summaries of a store that has not loaded them. Otherwise a missing
+// summary would go unnoticed.
 func (s *Store) audit() {
 	err := s.image.view(func(tx *bbolt.Tx) error {
 		return s.image.addUp(tx, func() bool { return !s.auditing.Load() })

@@ -18,7 +18,7 @@ import (
 
 func keyName(i int) string { return fmt.Sprintf("$KV.bucket.key-%05d", i) }
 
-// manyKeys makes a store, and closes it, of more subjects than are read at once.
+// manyKeys creates a closed store with more subjects than Open loads.
 func manyKeys(tb testing.TB, n int) (dir string) {
 	tb.Helper()
 	s := openFast(tb, filepath.Join(fastDir(tb), "store"))
@@ -39,7 +39,7 @@ func manyKeys(tb testing.TB, n int) (dir string) {
 	return s.dir()
 }
 
-// Subjects are looked up when they are needed: opening takes in none of many.
+// Subjects are loaded on demand: opening a store with many loads none.
 func TestSubjectsOnDemand(t *testing.T) {
 	t.Parallel()
 	const n = 3 * eagerSubjects
@@ -64,7 +64,7 @@ func TestSubjectsOnDemand(t *testing.T) {
 			t.Errorf("there is %q", name)
 		}
 	}
-	// The last message of a pattern that is among the newest needs no others.
+	// Finding a pattern's last message among the newest ones loads no subjects.
 	for pattern, want := range map[string]uint64{"$KV.*.*": n, "*.bucket." + keyName(n - 100)[len("$KV.bucket."):]: n - 99} {
 		if m, err := s.LoadLast(pattern, 0); err != nil || m.Seq != want {
 			t.Errorf("last of %s: %d, %v, want %d", pattern, m.Seq, err, want)
@@ -74,7 +74,7 @@ func TestSubjectsOnDemand(t *testing.T) {
 	if used != 0 {
 		t.Errorf("%d subjects in memory", used)
 	}
-	// Writing takes in what it changes.
+	// A write loads the subjects that it changes.
 	for i := range 10 {
 		if _, err := s.Append(storage.Message{Subject: keyName(i), Time: n + 1, Data: []byte("again")}); err != nil {
 			t.Fatal(err)
@@ -83,7 +83,7 @@ func TestSubjectsOnDemand(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := s.Remove(5000); err != nil { // a subject less
+	if _, err := s.Remove(5000); err != nil { // removes a subject's only message
 		t.Fatal(err)
 	}
 	if st := s.State(); st.Subjects != n-1 || table.InMemory(s.Table) > used+11 {
@@ -93,7 +93,7 @@ func TestSubjectsOnDemand(t *testing.T) {
 	if st, ok := s.Subject(keyName(4999)); ok {
 		t.Errorf("there is %+v of a key that is gone", st)
 	}
-	// A pattern takes in none.
+	// A pattern search loads no subjects.
 	seen := 0
 	s.Subjects("$KV.bucket.>", func(string, storage.SubjectState) bool { seen++; return true })
 	if seen != n-1 || table.InMemory(s.Table) > 11 {
@@ -105,8 +105,8 @@ func TestSubjectsOnDemand(t *testing.T) {
 	checkedOnDisk(t, s)
 }
 
-// A summary that is damaged or missing is no answer; nothing is stored that might
-// follow from one; repairing the open store brings it back.
+// A damaged or missing summary gives no result and blocks writes that might depend on it. Repairing
+// the open store restores it.
 func TestSubjectsDamaged(t *testing.T) {
 	t.Parallel()
 	const n, victim = 2 * eagerSubjects, 4321
@@ -114,7 +114,7 @@ func TestSubjectsDamaged(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		damage func(t *testing.T, path string)
-		looks  bool // at the victim, and finds it damaged
+		looks  bool // the action reads the victim's summary and finds the damage
 	}{
 		{"a flipped bit in a key", flipInSummary(0x02), true},
 		{"a flipped bit in a key, out of order", flipInSummary(0x08), true},
@@ -179,7 +179,7 @@ func TestSubjectsDamaged(t *testing.T) {
 	}
 }
 
-// flipInSummary returns what flips a bit in the key of the victim's summary.
+// flipInSummary returns a function that flips a bit in the key of the victim's summary.
 func flipInSummary(bit byte) func(t *testing.T, path string) {
 	return func(t *testing.T, path string) {
 		b, err := os.ReadFile(path)
@@ -194,7 +194,7 @@ func flipInSummary(bit byte) func(t *testing.T, path string) {
 				break
 			}
 			at += i
-			// Not those in messages: they are followed by what was stored.
+			// Skip occurrences in messages, where the payload follows the name.
 			if !bytes.HasPrefix(b[at+len(name):], []byte("value ")) {
 				b[at+len(name)-2] ^= bit
 				n++
@@ -230,8 +230,7 @@ func BenchmarkOpenKeys(b *testing.B) {
 	}
 }
 
-// Subjects leave memory with the checkpoint after the one that brings them, unless they
-// are in use.
+// A subject is evicted by the checkpoint after the one that wrote it, unless it is in use.
 func TestSubjectsLeaveMemory(t *testing.T) {
 	t.Parallel()
 	s := openFast(t, t.TempDir())
@@ -259,12 +258,12 @@ func TestSubjectsLeaveMemory(t *testing.T) {
 	if st, ok := s.Subject(keyName(0)); !ok || st.Msgs != uint64(next+1) || s.State().Subjects != next {
 		t.Errorf("key 0: %+v, %v; %d subjects of %d", st, ok, s.State().Subjects, next)
 	}
-	for i := 1; i < next; i += 150 { // of those that have left, too
+	for i := 1; i < next; i += 150 { // includes evicted subjects
 		if m, err := s.LoadLast(keyName(i), 0); err != nil || string(m.Data) != strconv.Itoa(i) {
 			t.Errorf("last of key %d: %q, %v", i, m.Data, err)
 		}
 	}
-	// How many a pattern for all selects is known without them.
+	// A pattern that matches everything is counted without loading subjects.
 	all := storage.Filter{Patterns: []string{"$KV.bucket.>"}}
 	if n := s.NumPending(all, 0); n != s.State().Msgs || table.InMemory(s.Table) > 3*each {
 		t.Errorf("%d messages of %d, with %d subjects in memory", n, s.State().Msgs, table.InMemory(s.Table))

@@ -13,22 +13,18 @@ import (
 	"petiole/storage/internal/boltfile"
 )
 
-// swapFile puts the file at newPath, in the store's directory, in the place of
-// the store's file, under its readers. The new one has to be a complete store
-// of the same identity, closed and on disk, with all messages that the table
-// believes to be in the image: a checkpoint must not run meanwhile, so that the
-// caller holds s.checkpoint. Unless park is empty, the old file stays, under
-// that path in the same directory; else it is gone.
+// swapFile replaces the store's file with the one at newPath, in the same directory, while readers
+// continue. The new file must be a complete, closed and synced store with the same identity. It
+// must hold every message that the memtable expects on disk, so the caller holds s.checkpoint. If
+// park is not empty, the old file is kept under that path in the same directory.
 //
-// If the power fails on the way, one of the two is in place, whole. After an
-// error the old file is in use as before; if it wraps storage.ErrFailed, which
-// of the two a restart finds is open.
+// After a power cut, one of the two files is in place and complete. After an error the old file
+// stays in use. If the error wraps storage.ErrFailed, a restart may find either file.
 //
-// Readers wait for no more than an exchange of pointers, and the exchange for
-// no more than the reads that are under way.
+// Readers wait only for a pointer swap, and the swap waits only for running reads.
 func (s *Store) swapFile(newPath, park string) error {
 	im := s.image
-	s.auditing.Store(false) // what is made anew adds up, and nobody is to wait
+	s.auditing.Store(false) // stop the audits: they would delay the swap, and the new file is consistent
 	fail := func(err error) error { return fmt.Errorf("replace %s by %s: %w", im.path, newPath, err) }
 	if im.failed.Load() {
 		return fail(storage.ErrFailed)
@@ -37,7 +33,7 @@ func (s *Store) swapFile(newPath, park string) error {
 		return fail(err)
 	}
 	if _, err := os.Stat(newPath); err != nil {
-		return fail(err) // opening would make it
+		return fail(err) // openFile would create it
 	}
 	db, err := openFile(newPath, s.noSync, im.mapping, nil)
 	if err != nil {
@@ -58,7 +54,7 @@ func (s *Store) swapFile(newPath, park string) error {
 		return fail(errors.Join(err, next.close()))
 	}
 	if runtime.GOOS == "windows" {
-		// An open file cannot be renamed there, nor replaced.
+		// Windows cannot rename or replace an open file.
 		return s.swapClosed(next, newPath)
 	}
 	if err := boltfile.Rename(newPath, im.path); err != nil {
@@ -74,13 +70,13 @@ func (s *Store) swapFile(newPath, park string) error {
 		return fail(errors.Join(storage.ErrFailed, syncErr, old.close()))
 	}
 	if err := old.close(); err != nil {
-		// The file is gone, and nothing in it is of use any more.
+		// The old file is no longer needed, so only log the error.
 		s.log.Warn("Closing a message store's file that has been replaced failed.", "file", im.path, "error", err)
 	}
 	return nil
 }
 
-// swapClosed is the end of swapFile with both files closed: readers wait.
+// swapClosed finishes swapFile with both files closed. Readers block meanwhile.
 func (s *Store) swapClosed(next *open, newPath string) error {
 	im := s.image
 	im.mu.Lock()
@@ -103,11 +99,11 @@ func (s *Store) swapClosed(next *open, newPath string) error {
 	return nil
 }
 
-// parkFile gives the file at path, which stays where it is, another name.
+// quarantineFile gives the file at path a second name, and leaves it in place.
 func parkFile(path, name string) error {
 	if err := os.Link(path, name); err != nil {
-		// A file system without links: for a moment there is no file under the
-		// old name, and after a power cut then an operator has to look.
+		// The file system has no hard links. For a moment there is no file under the old name, and
+		// a power cut at that moment needs an operator.
 		if err := boltfile.Rename(path, name); err != nil {
 			return err
 		}

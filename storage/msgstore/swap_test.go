@@ -20,7 +20,7 @@ func copyFile(t *testing.T, s *Store, path string) {
 	}
 }
 
-// The file is replaced under readers, which notice nothing of it.
+// Concurrent readers do not notice that the file is replaced.
 func TestSwapFile(t *testing.T) {
 	const n = 5000
 	dir := written(t, n)
@@ -76,7 +76,7 @@ func TestSwapFile(t *testing.T) {
 	if p := mustOpen(t, old); p.Applied() != 3 || p.State().Msgs != n+2 {
 		t.Fatalf("the parked file is at %d: %+v", p.Applied(), p.State())
 	}
-	// Not what is another's, nor nothing.
+	// Another store's file and a missing file are refused.
 	other := filepath.Join(written(t, 10), FileName)
 	if err := s.swapFile(other, ""); !errors.Is(err, storage.ErrCorrupt) {
 		t.Fatalf("another store's file: %v", err)

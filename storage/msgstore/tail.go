@@ -7,44 +7,44 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// bbolt writes a leaf as a whole, and divides it from five entries on, behind the
-// second: a large message would be written once more with each of the next three. So
-// behind a large message, if it is the last one, stand three chunks without any, the
-// first of them in the place of the next message:
+// bbolt rewrites a whole leaf on every change, and splits a leaf only once it has five entries,
+// after the second. A large message would therefore be rewritten with each of the next three
+// messages. To force the split, three empty chunks (the tail) follow a large last message. The
+// first of them has the key of the next message:
 //
 //	[ 1 t  t t ]   2 comes:  [ 1 2 ][ t t t ]   3 comes:  [ 1 2 ][ 3 t  t t ]
 //	    2                             3                              4
 //
-// They are above the last sequence, where a checkpoint that was cut short leaves
-// chunks, too: nobody reads them, and a program that does not know them drops them.
+// The tail lies above the last sequence, where an interrupted checkpoint also leaves chunks.
+// Readers ignore it, and a program that does not know tails drops it.
 
 const (
-	// tailBytes is from what size of a message on they are worth it.
+	// tailBytes is the message size from which a tail is written.
 	tailBytes = 64 << 10
-	// tailSize is the length of such a chunk, which none with a message has: its one
-	// record is an octet.
+	// tailSize is the size of a tail chunk, whose only record is one byte. No chunk with a message
+	// is that small.
 	tailSize = chunkHeader + chunkEntry + 1
-	// tailEnd is the key of the second, which stays as the third does.
+	// tailEnd is the key of the second tail chunk. The second and third stay in place.
 	tailEnd = math.MaxUint64 - chunkSpan - 2
-	// pairBytes is up to what size two messages share a transaction, see tail.single.
+	// pairBytes is the message size up to which two messages share a transaction; see tail.single.
 	pairBytes = 16 << 20
 )
 
 func isTail(v []byte) bool { return len(v) == tailSize }
 
-// lastChunk moves c, a cursor over messages, to the last chunk that has any.
+// lastChunk moves the message cursor c to the last chunk that holds messages.
 func lastChunk(c *bbolt.Cursor) (k, v []byte) {
 	for k, v = c.Last(); isTail(v); k, v = c.Prev() {
 	}
 	return k, v
 }
 
-// tail is what stands behind a large message.
+// tail describes the empty chunks after a large message.
 type tail struct {
-	next uint64 // the key in the place of the next message; 0: there is no tail
-	// single says that the message before it has nothing beside it in its leaf: the
-	// next one has it written once more, but in the same transaction. The octet of the
-	// first of the chunks keeps that.
+	next uint64 // key of the first tail chunk, which the next message takes; 0 if there is no tail
+	// single is set if the large message is alone in its leaf. The next message then rewrites it,
+	// so both should go into one transaction. The first tail chunk stores this flag in its one
+	// byte.
 	single bool
 }
 
@@ -59,8 +59,8 @@ func tailOf(b *bbolt.Bucket) (t tail) {
 	return t
 }
 
-// base returns the key of the chunk that is to begin with a message: it takes the
-// place of the tail's, if there is one.
+// base returns the key for a chunk that begins with seq. That chunk replaces the first tail chunk,
+// if there is one.
 func (t *tail) base(b *bbolt.Bucket, seq uint64) (uint64, error) {
 	key := t.next
 	t.next = 0
@@ -73,7 +73,7 @@ func (t *tail) base(b *bbolt.Bucket, seq uint64) (uint64, error) {
 	return key, nil
 }
 
-// put makes a tail behind a large message; next is the sequence that follows it.
+// put writes a tail after a large message. next is the sequence that follows the message.
 func (t *tail) put(b *bbolt.Bucket, s sealer, next uint64) error {
 	t.next, t.single = next, !t.single
 	for _, base := range []uint64{next, tailEnd, tailEnd + 1} {
@@ -94,13 +94,12 @@ func (t *tail) put(b *bbolt.Bucket, s sealer, next uint64) error {
 	return nil
 }
 
-// pairs reports whether the message at hand belongs into the same transaction as the one
-// before.
+// pairs reports whether the current message belongs in the same transaction as the previous one.
 func (w *writer) pairs() bool {
 	return w.tail.single && w.bytes+len(w.m.Data) <= 2*pairBytes && len(w.m.Data) >= tailBytes
 }
 
-// addLarge adds the message at hand, whose record has that size, as a chunk of its own.
+// addLarge adds the current message, whose record has the given size, as a chunk of its own.
 func (w *writer) addLarge(b *bbolt.Bucket, size int) error {
 	base, err := w.tail.base(b, w.m.Seq)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"petiole/storage"
 )
 
-// TestLargeMessageWrittenOnce checkpoints large messages one by one: none is written
-// again and again with those that follow.
+// TestLargeMessageWrittenOnce checkpoints large messages one by one. None may be rewritten
+// repeatedly with the following ones.
 func TestLargeMessageWrittenOnce(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -56,7 +56,7 @@ func TestLargeMessageWrittenOnce(t *testing.T) {
 		}
 	}
 	check(1, n)
-	// Their space is given back, that of the last one, too.
+	// Their space is reclaimed, including the last one's.
 	if _, err := s.Purge("", 0, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -80,8 +80,7 @@ func TestLargeMessageWrittenOnce(t *testing.T) {
 	}
 }
 
-// TestTailProvesNothing checks that what stands behind large messages can be taken for
-// no message, by no one who searches the file.
+// TestTailProvesNothing checks that no search of the file mistakes a tail chunk for a message.
 func TestTailProvesNothing(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, t.TempDir())

@@ -15,12 +15,13 @@ import (
 )
 
 var (
-	// ErrNotLeader says that this replica does not lead. The proposal was not taken.
+	// ErrNotLeader means that this replica is not the leader. The proposal was not accepted.
 	ErrNotLeader = errors.New("this node does not lead the group")
-	// ErrNoRoom says that no majority has room on its disks. The proposal was not taken.
+	// ErrNoRoom means that no majority has free disk space. The proposal was not accepted.
 	ErrNoRoom = errors.New("too many of the group's nodes have full disks")
-	// ErrUnavailable says that a machine is intact, but cannot work for now. It needs no snapshot.
-	// The log ends its leadership, and continues with the same entries when it is not Busy.
+	// ErrUnavailable means that a machine is intact, but temporarily cannot work. It needs no
+	// snapshot. The log steps down as leader, and retries the same entries once the machine is not
+	// Busy.
 	ErrUnavailable = errors.New("the replica is unavailable for now")
 )
 
@@ -33,7 +34,7 @@ type Entry struct {
 	Tags []any
 }
 
-// Class says how a proposal treats a busy or full log.
+// Class selects how a proposal behaves when the log is busy or full.
 type Class uint8
 
 // The classes of proposals.
@@ -43,7 +44,7 @@ const (
 	Lazy                // never waits, may use the reserve, and commits without a Kick
 )
 
-// Fate is the outcome of a proposal whose tag does not come back in an [Entry].
+// Fate is the outcome of a proposal whose tag is not returned in an [Entry].
 type Fate uint8
 
 // The fates of a lost proposal.
@@ -55,9 +56,9 @@ const (
 // Log is one group's replicated log. Its methods are safe for concurrent use and never call the
 // machine. The machine's own methods may call those that do not wait.
 type Log interface {
-	// Propose copies parts into one command. It fails unless this replica leads in term. Without
-	// an error, a tag comes back exactly once, by Apply or by Lose. The commands of a term that
-	// are applied are a prefix of those proposed.
+	// Propose copies parts into one command. It fails unless this replica is the leader in term.
+	// After success, the machine receives the tag exactly once, through Apply or Lose. The applied
+	// commands of a term are a prefix of the proposed ones.
 	Propose(term uint64, class Class, tag any, parts ...[]byte) error
 	// Kick starts replicating the proposals. It does not wait.
 	Kick()
@@ -65,32 +66,32 @@ type Log interface {
 	Commit() error
 	// Backlog counts the proposals that are not applied yet.
 	Backlog() uint64
-	// Read calls done when a majority has confirmed this leader and the machine has every entry
-	// committed before the call, or with ErrNotLeader. Read does not wait, and neither may done.
-	// Calls of done keep the order of Read.
+	// Read calls done once a majority has confirmed this leader and the machine has applied every
+	// entry committed before the call. Otherwise it calls done with ErrNotLeader. Read does not
+	// block, and done must not block. The callbacks run in the order of the calls of Read.
 	Read(done func(error))
-	// Damaged says that the machine needs a snapshot. It does not wait.
+	// Damaged reports that the machine needs a snapshot. It does not wait.
 	Damaged(cause error)
-	// Unavailable is ErrUnavailable for a machine that learns it outside Apply. It does not wait.
+	// Unavailable reports ErrUnavailable from outside Apply. It does not wait.
 	Unavailable()
-	// Erase waits until this node's disk holds nothing of the entries through index, which the
-	// machine has saved.
+	// Erase waits until no trace of the entries through index remains on this node's disk. The
+	// machine must have saved them.
 	Erase(ctx context.Context, index uint64) error
 }
 
 // Machine is the state of one replica. Apply, Lose, Lead, Follow and [Snapshot.Install] are called
 // one at a time, and must not wait for the log. The other methods may be called at any time.
 type Machine interface {
-	// Applied returns the index of the state: 0 for a new machine, Saved after a restart. An
-	// error says that the state is damaged or gone, and needs a snapshot.
+	// Applied returns the index of the state: 0 for a new machine, Saved after a restart. An error
+	// means that the state is damaged or missing, and needs a snapshot.
 	Applied() (uint64, error)
-	// Apply applies consecutive entries above Applied. It disposes of all their tags, even if it
-	// fails. After an error the machine gets no entries until a snapshot is installed. The
-	// exception is ErrUnavailable, with which it has applied none of them.
+	// Apply applies consecutive entries above Applied. It takes responsibility for all their tags,
+	// even if it fails. After an error the machine gets no entries until a snapshot is installed.
+	// The exception is ErrUnavailable, which means that none of the entries was applied.
 	Apply([]Entry) error
 	// Busy reports that the machine has too much unsaved state, or is unavailable. Entries wait meanwhile.
 	Busy() bool
-	// Lose returns the tag of a proposal that Apply will not see.
+	// Lose hands back the tag of a proposal that Apply will not receive.
 	Lose(tag any, fate Fate)
 
 	// Lead starts serving. The machine has applied all entries of earlier terms.
@@ -98,28 +99,30 @@ type Machine interface {
 	// Follow ends serving. It is called between any two calls of Lead, and before Install.
 	Follow()
 
-	// Saved returns the index through which the state survives a power cut. It may stay behind
+	// Saved returns the index through which the state survives a power cut. It need not advance for
 	// entries without commands, so that an election costs no checkpoint.
 	Saved() uint64
 	// Save makes the applied state durable, so that the log can be trimmed. It may take long.
 	Save() error
 
-	// Ship writes a snapshot while entries are applied, and returns its index. That is at least
-	// the index of the last entry with commands that was applied before the call. The snapshot
-	// marks its own end. Ship and Receive may take turns on conn, to leave out what the receiver has.
+	// Ship writes a snapshot while entries continue to be applied, and returns its index. That is
+	// at least the index of the last entry with commands that was applied before the call. The
+	// snapshot marks its own end. Ship and Receive may exchange messages on conn, to omit data that
+	// the receiver has.
 	Ship(ctx context.Context, conn io.ReadWriter) (index uint64, err error)
-	// Receive verifies a snapshot and syncs it beside the state. A restart discards it. The error
-	// is ENOSPC if the disk cannot spare the room.
+	// Receive verifies a snapshot and syncs it next to the current state. A restart discards it.
+	// The error is ENOSPC if the disk cannot spare the space.
 	Receive(ctx context.Context, conn io.ReadWriter) (Snapshot, error)
 }
 
-// Pauser is a [Machine] whose service acts before its proposals commit. A hand-over pauses it first,
-// so that the successor learns of all that it has done. The log calls these methods between Lead and
-// Follow, one at a time with Apply. They must not wait for the log.
+// Pauser is a [Machine] whose service acts before its proposals commit. A leadership transfer
+// pauses it first, so that the new leader learns of all its actions. The log calls these methods
+// between Lead and Follow, never concurrently with Apply. They must not wait for the log.
 type Pauser interface {
-	// Pause stops acting ahead of the log. The hand-over carries all earlier proposals.
+	// Pause stops the machine from acting ahead of the log. The transfer includes all earlier
+	// proposals.
 	Pause()
-	// Resume ends the pause after a failed hand-over. Follow ends it too.
+	// Resume ends the pause after a failed transfer. Follow ends it too.
 	Resume()
 }
 

@@ -11,8 +11,8 @@ import (
 	"petiole/storage/internal/boltfile"
 )
 
-// Synced says that a directory was synced past the seam. Subdirectories that were removed from it
-// stay removed. It must not run between a rename and its call of Moved.
+// Synced records that a directory was synced without going through boltfile. Subdirectories that
+// were removed from it stay removed. It must not run between a rename and its call of Moved.
 func (d *Disk) Synced(dir string) {
 	tap{}.Done(boltfile.OpSyncDir, dir, "")
 	d.mu.Lock()
@@ -33,7 +33,7 @@ func (d *Disk) Synced(dir string) {
 	}
 }
 
-// Damaged says that a test has changed or removed a file after PowerCut. The medium holds that from now on.
+// Damaged records that a test has changed or removed a file after PowerCut. The change is durable.
 func (d *Disk) Damaged(name string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -53,7 +53,8 @@ func (d *Disk) Damaged(name string) error {
 	return err
 }
 
-// Restore writes a file past the seam, as from an image of a disk. The medium holds it at once.
+// Restore writes a file without going through boltfile, as if restored from a disk image. The file
+// is durable at once.
 func (d *Disk) Restore(name string, contents []byte) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -1,27 +1,23 @@
-// Package simbolt cuts the power under real files, for tests: the databases
-// that bbolt maps into memory, and what stands beside them. (The log, which
-// needs no real files, is tested on simfs.)
+// Package simbolt simulates power cuts for real files in tests: the databases that bbolt maps into
+// memory, and the files next to them. The log needs no real files, and is tested on simfs.
 //
-// A Disk watches the files below one directory through the seam in
-// storage/internal/boltfile. It keeps two images of each: what the medium is
-// sure to have, and what the operating system shows. bbolt commits in four
-// steps (pages, fdatasync, meta page, fdatasync), so a power cut within a commit
-// leaves the image before it with any subset of the pages that it wrote, in any
-// order, but with the meta page only if all others are there:
+// A Disk watches the files below one directory through boltfile.Tap. It keeps two images of each
+// file: the durable contents, and the contents that the operating system shows. bbolt commits in
+// four steps: pages, fdatasync, meta page, fdatasync. So a power cut during a commit leaves the
+// earlier image plus any subset of the written pages. The new meta page survives only if all other
+// pages do:
 //
 //	before ── pages ── fdatasync ── meta ── fdatasync ── after
 //	       any subset            all of them,
 //	                             with or without meta
 //
-// A process that is killed leaves two different images: its successor is shown
-// what was written, and what of that was synced is all that the medium has for
-// sure. What could not be synced no later sync writes, but the successor is
-// shown it, until it drops its cache (boltfile.Refresh).
+// After a kill the two images differ: the next process sees everything that was written, but only
+// the synced part is durable. Data whose sync failed is never written by a later sync, but the next
+// process sees it until it drops the cache (boltfile.Refresh).
 //
-// A commit that does not sync (bbolt's NoSync) has no such order: any subset of
-// everything written since the last sync is left, meta pages included. Likewise
-// of the renames, removals and creations since a directory was last synced.
-// Files that are changed past the seam are taken for durable at once.
+// A commit without syncs (bbolt's NoSync) has no such order. Any subset of the pages written since
+// the last sync may survive, including meta pages. The same holds for the renames, removals and
+// creations since a directory's last sync. Changes that bypass boltfile count as durable at once.
 package simbolt
 
 import (
@@ -40,49 +36,48 @@ import (
 	"petiole/storage/internal/boltpages"
 )
 
-// Page is the unit in which bbolt writes and in which a power cut decides, in
-// octets.
+// Page is the unit of data that a power cut keeps or loses, in bytes.
 const Page = 4096
 
 // Fault is how an update fails.
 type Fault int
 
-// The faults that FailUpdate knows.
+// The faults that FailUpdate can inject.
 const (
-	// FailWrite lets the first write fail: the file is as before.
+	// FailWrite fails the first write. The file is unchanged.
 	FailWrite Fault = iota
-	// FailSync lets the last fdatasync fail: whoever reads the file sees the
-	// new contents, and the medium may never get them.
+	// FailSync fails the last fdatasync. Readers see the new contents, but they may never become
+	// durable.
 	FailSync
 )
 
-// Disk is the simulated medium of the files below a directory.
+// Disk simulates the disk that holds the files below a directory.
 type Disk struct {
 	dir string
 
 	mu      sync.Mutex
 	rng     *rand.Rand
 	off     bool
-	names   map[string]*file // as the operating system sees them
-	kept    map[string]*file // as the medium holds them
+	names   map[string]*file // directory entries as the operating system shows them
+	kept    map[string]*file // durable directory entries
 	ops     map[string][]dirOp
-	renamed map[string]*file    // by the name that they had
-	open    map[*bbolt.DB]*file // which bbolt knows by the name that they had when opened
-	dirs    map[string]bool     // that have had files
-	removed map[string]bool     // directories, while their parent is not synced
-	past    map[string]*image   // files changed past the seam, when the power failed
+	renamed map[string]*file    // renamed files, by their old name
+	open    map[*bbolt.DB]*file // files of open databases; bbolt keeps the name that a file had when opened
+	dirs    map[string]bool     // directories that have held files
+	removed map[string]bool     // removed directories whose parent is not synced yet
+	past    map[string]*image   // files that bypassed boltfile, as they were when the power failed
 	scratch [16 * Page]byte
-	updates int // since New
-	cutAt   int // updates at which to cut
+	updates int // transactions since New
+	cutAt   int // value of updates at which the power fails
 	onCut   func()
 	failAt  int
 	failHow Fault
 	failErr error
-	full    error // every update fails with it
+	full    error // if set, every update fails with this error
 	noSync  bool
 }
 
-// dirOp sets names (nil: removed) in one step.
+// dirOp is an atomic change of directory entries. A nil file removes the name.
 type dirOp []entry
 
 type entry struct {
@@ -90,21 +85,21 @@ type entry struct {
 	f    *file
 }
 
-// file is one file, under whatever names. Images are never changed.
+// file is one file, independent of its names. Images are immutable.
 type file struct {
-	durable *image // as far as the medium has it for sure
-	cur     *image // as the operating system shows it
-	busy    bool   // an update is under way
-	dirty   bool   // written to, and not synced
-	failed  bool   // the sync of what cur has beyond durable has failed
-	cut     bool   // and the power failed meanwhile
+	durable *image // the contents that certainly survive a power cut
+	cur     *image // the contents that the operating system shows
+	busy    bool   // an update is in progress
+	dirty   bool   // written but not synced
+	failed  bool   // syncing the difference between cur and durable has failed
+	cut     bool   // the power failed during the update
 	stale   bool   // changed after the power failed
 }
 
 type image struct {
 	size  int64
-	meta  int      // pages, at the beginning, that are bbolt's two meta pages
-	pages [][]byte // up to the last one in use
+	meta  int      // number of leading pages that hold bbolt's two meta pages
+	pages [][]byte // contents up to the last page in use
 }
 
 // zeroPage stands for every page of zeros. Such pages become holes when a file is written.
@@ -133,7 +128,7 @@ func New(dir string, seed uint64) *Disk {
 	return d
 }
 
-// Close ends watching. The files stay.
+// Close stops watching. The files remain.
 func (d *Disk) Close() {
 	registry.Lock()
 	defer registry.Unlock()
@@ -161,9 +156,9 @@ func (d *Disk) Updates() int {
 	return d.updates
 }
 
-// CutAtUpdate makes the power fail in the middle of the nth update from now
-// (from 1). onCut is called when that update begins; it must make everything
-// else fail that is on the same power. n 0 takes the order back.
+// CutAtUpdate makes the power fail in the middle of the nth update from now, counting from 1. onCut
+// is called when that update begins, and must cut the power of the test's other simulated disks. n
+// = 0 cancels the cut.
 func (d *Disk) CutAtUpdate(n int, onCut func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -173,8 +168,8 @@ func (d *Disk) CutAtUpdate(n int, onCut func()) {
 	}
 }
 
-// FailUpdate makes the nth update from now (from 1) fail with err. n 0 takes the
-// order back.
+// FailUpdate makes the nth update from now, counting from 1, fail with err. n = 0 cancels the
+// failure.
 func (d *Disk) FailUpdate(n int, how Fault, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -184,23 +179,23 @@ func (d *Disk) FailUpdate(n int, how Fault, err error) {
 	}
 }
 
-// SetFull makes every update fail with err, having changed nothing, until it is
-// called with nil.
+// SetFull makes every update fail with err and change nothing, until it is called with nil.
 func (d *Disk) SetFull(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.full = err
 }
 
-// SetNoSync makes commits as if bbolt did not sync: for tests of tests.
+// SetNoSync makes commits behave as if bbolt did not sync. It is for checking that tests detect
+// this.
 func (d *Disk) SetNoSync(v bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.noSync = v
 }
 
-// Off cuts the power, or ends the process: nothing that happens from now on
-// counts, until PowerCut or Kill. It may be called from within any operation.
+// Off cuts the power or kills the process: all later changes are discarded, until PowerCut or Kill.
+// It may be called from within any operation.
 func (d *Disk) Off() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -216,11 +211,11 @@ func (d *Disk) Off() {
 			}
 		}
 	}
-	// What nobody told us of stays as it is now.
+	// Files that bypassed boltfile keep their current contents.
 	d.past = map[string]*image{}
 	d.walk(func(path string) {
 		if d.names[path] == nil {
-			if im, err := d.capture(path, nil, false); err == nil { // or it has just gone
+			if im, err := d.capture(path, nil, false); err == nil { // an error means that the file was just removed
 				d.past[path] = im
 			}
 		}
@@ -236,8 +231,8 @@ func (d *Disk) walk(fn func(path string)) {
 	})
 }
 
-// PowerCut leaves in the directory what is found when the power is back. Nothing
-// in it may be open any more. The Disk goes on watching.
+// PowerCut rewrites the directory to what a restart would find after a power cut. No file in it may
+// be open. The Disk keeps watching.
 func (d *Disk) PowerCut() error {
 	d.Off()
 	d.mu.Lock()
@@ -275,8 +270,8 @@ func (d *Disk) PowerCut() error {
 	return d.rebuild()
 }
 
-// Kill leaves in the directory what the next process finds after the one that
-// used it was killed: what it had written, whether or not it is on the medium.
+// Kill rewrites the directory to what the next process would find after a kill: everything that was
+// written, durable or not.
 func (d *Disk) Kill() error {
 	d.Off()
 	d.mu.Lock()
@@ -284,7 +279,7 @@ func (d *Disk) Kill() error {
 	return d.rebuild()
 }
 
-// settle decides what of the changes since the last sync the medium has.
+// settle decides which of the changes since the last sync survive.
 func (d *Disk) settle(f *file, odds float64) *image {
 	if f.cur == f.durable {
 		return f.durable
@@ -292,8 +287,8 @@ func (d *Disk) settle(f *file, odds float64) *image {
 	return d.mix(f.durable, f.cur, func(int) bool { return d.rng.Float64() < odds })
 }
 
-// mix returns a with those pages of b that pick chooses among the different
-// ones. The length is that of b, which bbolt syncs before it writes.
+// mix returns a, with each differing page taken from b if pick returns true. The size is b's,
+// because bbolt syncs the size before it writes.
 func (d *Disk) mix(a, b *image, pick func(page int) bool) *image {
 	m := &image{size: b.size, meta: b.meta}
 	for i := range max(len(a.pages), len(b.pages)) {
@@ -329,7 +324,7 @@ func sorted(m map[string]*file) []string {
 	return names
 }
 
-// rebuild makes the directory show d.names, and what was past the seam.
+// rebuild rewrites the directory to match d.names and the files that bypassed boltfile.
 func (d *Disk) rebuild() error {
 	want := map[string]bool{}
 	for _, name := range sorted(d.names) {
@@ -349,13 +344,12 @@ func (d *Disk) rebuild() error {
 	}
 	d.walk(func(path string) {
 		if !want[path] {
-			_ = os.Remove(path) // a test's directory: a failure shows soon
+			_ = os.Remove(path) // if this fails, the test will notice
 		}
 	})
 	for _, f := range d.names {
 		f.busy, f.cut, f.stale, f.dirty = false, false, false, false
-		// After a kill f.failed stays: what could not be synced is shown, and no
-		// later sync will write it.
+		// f.failed survives a kill: the unsynced data stays visible, and no later sync writes it.
 	}
 	clear(d.renamed)
 	clear(d.open)
@@ -394,13 +388,13 @@ func (im *image) write(name string) error {
 	return out.Truncate(im.size)
 }
 
-// File is a file that the medium holds.
+// File describes a watched file.
 type File struct {
 	Name string
-	Size int64 // octets up to the last page in use
+	Size int64 // bytes up to the last page in use
 }
 
-// Files lists the files watched, by name.
+// Files lists the watched files, sorted by name.
 func (d *Disk) Files() []File {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -423,7 +417,7 @@ func (d *Disk) Copy(name, to string) error {
 	return f.cur.write(to)
 }
 
-// Flip inverts one bit of a file on the medium; nobody may have it open.
+// Flip inverts one bit of a file on the disk. The file must not be open.
 func (d *Disk) Flip(name string, bit int64) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -467,7 +461,7 @@ func (d *Disk) dirOp(dir string, op dirOp) {
 	d.ops[dir] = append(d.ops[dir], op)
 }
 
-// capture reads a file, sharing with prev the pages that are as before.
+// capture reads a file, and shares the unchanged pages with prev.
 func (d *Disk) capture(path string, prev *image, bolt bool) (*image, error) {
 	in, err := os.Open(path)
 	if err != nil {
@@ -510,8 +504,8 @@ func share(p, old []byte) []byte {
 	return bytes.Clone(p)
 }
 
-// used returns how long the part of a bbolt file is that the newer of its meta
-// pages knows of, 0 if neither is intact, and the size of bbolt's pages.
+// used returns the used length of a bbolt file according to its newer meta page, and the page size.
+// It returns 0 if neither meta page is intact.
 func used(in *os.File) (end, pageSize int64) {
 	var best uint64
 	var b [boltpages.MetaPageSize]byte
@@ -532,8 +526,8 @@ func used(in *os.File) (end, pageSize int64) {
 	return end, pageSize
 }
 
-// Moved says that a directory was renamed, past the seam: it is taken for
-// durable at once.
+// Moved records that a directory was renamed without going through boltfile. The rename is durable
+// at once.
 func (d *Disk) Moved(oldname, newname string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -573,7 +567,7 @@ func (d *Disk) Moved(oldname, newname string) {
 	}
 }
 
-// tap connects the seam with the registry.
+// tap is the boltfile.Tap that forwards each operation to its Disk.
 type tap struct{}
 
 func (tap) Update(db *bbolt.DB, fn func(*bbolt.Tx) error) error {
@@ -648,7 +642,7 @@ func (d *Disk) update(db *bbolt.DB, fn func(*bbolt.Tx) error) error {
 		f.cur, f.durable = d.within(f.durable, f.cur, after, noSync)
 		return err
 	case fail != nil && how == FailSync:
-		// The sync before that of the meta page did not fail.
+		// The first sync, of the data pages, succeeded.
 		f.durable = d.mix(f.cur, after, func(page int) bool { return page >= after.meta })
 		f.cur, f.failed = after, true
 		if err == nil {
@@ -663,8 +657,8 @@ func (d *Disk) update(db *bbolt.DB, fn func(*bbolt.Tx) error) error {
 	return err
 }
 
-// within returns what the operating system would show, and what the medium has
-// for sure, when a commit that leads from before to after was cut short.
+// within returns the visible and the durable image after an interrupted commit from before to
+// after.
 func (d *Disk) within(durable, before, after *image, noSync bool) (cur, sure *image) {
 	meta := func(page int) bool { return page < after.meta }
 	odds := d.rng.Float64()
@@ -675,15 +669,15 @@ func (d *Disk) within(durable, before, after *image, noSync bool) (cur, sure *im
 	switch d.rng.IntN(4) {
 	case 0: // some pages are written
 		return d.mix(before, after, func(i int) bool { return !meta(i) && d.rng.Float64() < odds }), durable
-	case 1: // all pages, which are synced
+	case 1: // all data pages are written and synced
 		return synced, synced
-	case 2: // the meta page as well, which is not synced
+	case 2: // the meta page is written too, but not synced
 		return after, synced
 	}
-	return before, durable // nothing yet
+	return before, durable // nothing is written yet
 }
 
-// try runs fn in a transaction that is taken back.
+// try runs fn in a transaction and rolls it back.
 func try(db *bbolt.DB, fn func(*bbolt.Tx) error) error {
 	tx, err := db.Begin(true)
 	if err != nil {
@@ -702,7 +696,7 @@ func (d *Disk) of(db *bbolt.DB) *file {
 	if f == nil {
 		if f = d.names[db.Path()]; f == nil {
 			if _, err := os.Stat(db.Path()); err != nil {
-				f = d.renamed[db.Path()] // since it was opened
+				f = d.renamed[db.Path()] // renamed since it was opened
 			}
 		}
 		if f == nil {
@@ -723,8 +717,7 @@ func (d *Disk) nameOf(f *file) string {
 	return ""
 }
 
-// file returns the file at path, which the operating system has just created if
-// it is not known yet.
+// file returns the file at path. An unknown file is recorded as newly created.
 func (d *Disk) file(path string) *file {
 	f := d.names[path]
 	if f == nil {
@@ -756,7 +749,7 @@ func (tap) Done(op boltfile.Op, name, newname string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.off {
-		// The names have to be put back.
+		// rebuild must restore both names.
 		for _, name := range []string{name, newname} {
 			if f := d.names[name]; f != nil {
 				f.stale = true
@@ -771,7 +764,7 @@ func (tap) Done(op boltfile.Op, name, newname string) {
 	case boltfile.OpRename:
 		f := d.names[name]
 		if f == nil {
-			// Nothing has been written to it through the seam.
+			// The file was written without going through boltfile.
 			im, err := d.capture(newname, nil, false)
 			if err != nil {
 				return
@@ -794,7 +787,7 @@ func (tap) Done(op boltfile.Op, name, newname string) {
 		for gone := range d.removed {
 			if filepath.Dir(gone) == name {
 				delete(d.removed, gone)
-				// With the directory its entries are gone for good.
+				// Removing the directory durably also makes the removals in it durable.
 				for _, op := range d.ops[gone] {
 					apply(d.kept, op)
 				}
@@ -806,13 +799,13 @@ func (tap) Done(op boltfile.Op, name, newname string) {
 		if f == nil {
 			return
 		}
-		if !f.failed { // what was not synced before is now
+		if !f.failed { // Refresh syncs the earlier writes
 			f.durable = f.cur
 			return
 		}
 		f.cur, f.failed = f.durable, false
 		if err := f.cur.write(name); err != nil {
-			panic(err) // a test's directory
+			panic(err) // not expected in a test's directory
 		}
 	case boltfile.OpSync:
 		f := d.file(name)

@@ -13,11 +13,10 @@ import (
 	"petiole/storage/simbolt"
 )
 
-// Crashes lets a durable store live through power cuts, kills and failing
-// commits, for as many seeds as the environment's STORE_SEEDS says, else n. After
-// each end the store has to be exactly as at one of its checkpoints, the last one
-// that succeeded or a later one that did not come to its end, and as before when
-// the log is replayed behind that. oldest is the first record that the log has.
+// Crashes runs a durable store through power cuts, kills and failing commits. It uses n seeds, or
+// STORE_SEEDS if that is set. After each crash the store must match one of its checkpoints exactly:
+// the last successful one, or a later one that was interrupted. Replaying the log must then restore
+// the full state. open receives the LSN of the log's oldest record.
 func Crashes(t *testing.T, n int, open func(dir string, oldest storage.LSN) (storage.Store, error)) {
 	if s, err := strconv.Atoi(os.Getenv("STORE_SEEDS")); err == nil {
 		n = s
@@ -25,7 +24,7 @@ func Crashes(t *testing.T, n int, open func(dir string, oldest storage.LSN) (sto
 	if testing.Short() {
 		n /= 10
 	}
-	base := "/dev/shm" // a disk whose syncs cost nothing
+	base := "/dev/shm" // a file system whose syncs cost nothing
 	if _, err := os.Stat(base); err != nil {
 		base = ""
 	}
@@ -60,7 +59,7 @@ type crashing struct {
 
 	cur    *naive
 	log    []op
-	images map[storage.LSN]*naive // what was frozen
+	images map[storage.LSN]*naive // the model at each Freeze
 	safe   storage.LSN            // last checkpoint that succeeded
 	now    int64
 	cut    bool
@@ -77,7 +76,7 @@ func (c *crashing) run(t *testing.T) {
 	}
 }
 
-// life opens the store, checks it, uses it, and ends in one way or another.
+// life simulates one process: it opens the store, checks it, uses it, and crashes in a random way.
 func (c *crashing) life() {
 	rng := c.rng
 	c.cut = false
@@ -106,7 +105,7 @@ func (c *crashing) life() {
 	case at > c.safe:
 		c.ends["ahead"]++
 	}
-	c.safe = at // the log is not needed for what is before that
+	c.safe = at // the log could be trimmed up to here
 	image.checkAll(c.t, s)
 	image.checkKVs(c.t, s, "")
 	c.cur = image.clone()
@@ -126,7 +125,7 @@ func (c *crashing) life() {
 		}
 		lsn := storage.LSN(len(c.log))
 		if c.images[lsn] != nil {
-			continue // one position, one image
+			continue // at most one checkpoint per LSN
 		}
 		kv := storage.KV{Key: "k" + strconv.Itoa(rng.IntN(3)), Value: fmt.Append(nil, "at ", lsn)}
 		c.cur.kvs[kv.Key] = kv.Value
@@ -160,7 +159,7 @@ func (c *crashing) end(s storage.Store, power bool) {
 		c.ends["cut"]++
 	}
 	if s != nil {
-		_ = s.Close() // after the power has failed: of no consequence
+		_ = s.Close() // the power is already off, so errors do not matter
 	}
 	end := c.disk.Kill
 	if power {

@@ -8,7 +8,8 @@ import (
 	"petiole/storage"
 )
 
-// pair is a store and its model, for histories that are too long to draw step by step.
+// pair is a store and its model, for histories that are too long for rapid to generate step by
+// step.
 type pair struct {
 	*testing.T
 	h   Harness
@@ -43,7 +44,7 @@ func (p *pair) put(subject string) {
 	p.do(op{kind: "append", msg: storage.Message{Subject: subject, Time: 1}})
 }
 
-// checkpoint saves the store, and may open it again.
+// checkpoint saves the store, and reopens it if reopen is set.
 func (p *pair) checkpoint(reopen bool) {
 	p.lsn++
 	p.s.Freeze(p.lsn, nil)
@@ -90,7 +91,7 @@ func manySubjects(t *testing.T, h Harness) {
 	p.n.checkAll(t, p.s)
 }
 
-// sparse replaces one key thousands of times between others that stay.
+// sparse overwrites one key thousands of times, between other keys that remain.
 func sparse(t *testing.T, h Harness) {
 	p, rnd := newPair(t, h), rand.New(rand.NewPCG(3, 4))
 	for range 40 {

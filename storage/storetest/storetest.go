@@ -1,5 +1,5 @@
-// Package storetest holds the tests that every storage.Store has to pass: one
-// model, one set of properties, whatever the implementation.
+// Package storetest holds the conformance tests that every storage.Store must pass. They compare
+// the store with a simple model.
 package storetest
 
 import (
@@ -17,11 +17,11 @@ import (
 	"petiole/storage"
 )
 
-// Harness says how to make the store under test.
+// Harness describes how to create the store under test.
 type Harness struct {
 	// Open opens the store in dir, which is an empty directory the first time.
 	Open func(dir string) (storage.Store, error)
-	// Durable says that what was checkpointed is there after reopening.
+	// Durable is set if checkpointed data survives reopening.
 	Durable bool
 	// Dir returns a new empty directory.
 	Dir func() string
@@ -45,10 +45,10 @@ type op struct {
 	seq     uint64
 	pattern string
 	upto    uint64
-	keep    uint64 // trim: how many go
+	keep    uint64 // for trim: the number of messages to remove
 }
 
-// naive is a store as simple as can be.
+// naive is the reference model: the simplest possible store.
 type naive struct {
 	msgs     []storage.Message
 	last     uint64
@@ -142,7 +142,7 @@ func perform(s storage.Store, o op) (uint64, error) {
 	panic(o.kind)
 }
 
-// tb is what checks need of a test.
+// tb is the part of testing.TB that the checks need.
 type tb interface {
 	Helper()
 	Fatalf(format string, args ...any)
@@ -157,7 +157,7 @@ func show(m storage.Message) string {
 	return fmt.Sprintf("{%d t=%d %s %q %.20q}", m.Seq, m.Time, m.Subject, m.Header, m.Data)
 }
 
-// checkState compares what is cheap to compare.
+// checkState compares only the summary, which is cheap.
 func (n *naive) checkState(t tb, s storage.Store) {
 	t.Helper()
 	if got, want := s.State(), n.state(); got != want {
@@ -165,7 +165,7 @@ func (n *naive) checkState(t tb, s storage.Store) {
 	}
 }
 
-// checkAll compares everything there is.
+// checkAll compares the summary, all messages and all subjects.
 func (n *naive) checkAll(t tb, s storage.Store) {
 	t.Helper()
 	n.checkState(t, s)
@@ -213,7 +213,7 @@ func (n *naive) checkAll(t tb, s storage.Store) {
 // checkReads compares look-ups from seq on.
 func (n *naive) checkReads(t tb, s storage.Store, f storage.Filter, seq uint64, at int64) {
 	t.Helper()
-	var matching []storage.Message // at or after seq
+	var matching []storage.Message // matches at or after seq
 	for _, m := range n.msgs {
 		if m.Seq >= seq && f.Match(m.Subject) {
 			matching = append(matching, m)
@@ -333,8 +333,8 @@ var (
 	patternGen = rapid.SampledFrom([]string{"", ">", "a", "b", "*", "p.>", "p.*.t", "p.l1.*", "x.>", "rare.*", "rare.one", "none", "none.>"})
 )
 
-// model drives a store and the naive one through the same random history of
-// changes, checkpoints and crashes, and compares them all along.
+// model drives a store and the naive model through the same random history of changes, checkpoints
+// and crashes, and compares them after each step.
 func model(t *rapid.T, h Harness) {
 	dir := h.Dir()
 	s, err := h.Open(dir)
@@ -497,7 +497,7 @@ func model(t *rapid.T, h Harness) {
 			image.checkKVs(t, s, "")
 			cur, frozen = image.clone(), nil
 			clear(pending)
-			// Sometimes the end of the log is gone as well.
+			// Sometimes the end of the log is lost as well.
 			log = log[:max(int(s.Applied()), len(log)-rapid.IntRange(0, 2).Draw(t, "lost"))]
 			for _, o := range log[s.Applied():] {
 				want, wantErr := cur.apply(o)

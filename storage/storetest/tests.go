@@ -159,8 +159,8 @@ func closed(t *testing.T, h Harness) {
 	}
 }
 
-// concurrent checks that readers see only whole messages that were stored,
-// in order, while the writer and checkpoints go on.
+// concurrent checks that readers see only complete, stored messages, in order, while the writer and
+// checkpoints run.
 func concurrent(t *testing.T, h Harness) {
 	s := open(t, h, h.Dir())
 	const total = 6000

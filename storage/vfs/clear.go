@@ -6,8 +6,8 @@ import (
 	"io"
 )
 
-// Clear writes zeros over what is not zero in [from, to) of f, and reports whether
-// there was any. What lies behind the end of the file it leaves alone.
+// Clear overwrites the non-zero parts of [from, to) in f with zeros, and reports whether it wrote
+// anything. It does not extend the file.
 func Clear(f interface {
 	io.ReaderAt
 	io.WriterAt

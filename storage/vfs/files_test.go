@@ -12,8 +12,7 @@ import (
 	"petiole/storage/vfs"
 )
 
-// Too many open files are no failure of the disk: an opening waits for others to be
-// closed.
+// Too many open files is not a disk failure: Open waits for other files to be closed.
 func TestOpenWaitsForFiles(t *testing.T) {
 	var was syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &was); err != nil {

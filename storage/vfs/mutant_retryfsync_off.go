@@ -2,5 +2,5 @@
 
 package vfs
 
-// retryFsync is true in the mutant that tries a failed sync again, and believes it.
+// retryFsync is true in the mutant that retries a failed sync and trusts the result.
 const retryFsync = false

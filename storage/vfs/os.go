@@ -10,8 +10,7 @@ import (
 	"time"
 )
 
-// LostFound is a directory that some file systems have at their root, and nobody but
-// root may read.
+// LostFound is a directory at the root of some file systems. Only root may read it.
 const LostFound = "lost+found"
 
 // ErrLocked is wrapped by Lock's error if another process holds the lock.
@@ -34,8 +33,8 @@ func (osFS) Open(name string, create bool) (File, error) {
 	return &osFile{f: f}, nil
 }
 
-// Create makes a file that is not there yet, for reading and writing. It inherits its
-// owner, see Inherit.
+// Create creates a new file for reading and writing, and fails if it exists. The file inherits its
+// owner; see Inherit.
 func Create(name string) (*os.File, error) {
 	f, err := openFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -48,13 +47,13 @@ func Create(name string) (*os.File, error) {
 }
 
 const (
-	// filesWait is how long an opening waits for others to close files if no more
-	// may be open: whoever cannot open a file has to give up acknowledging.
+	// filesWait is how long an open waits for a free descriptor. It is long, because failing to
+	// open a file stops all acknowledgements.
 	filesWait  = 10 * time.Second
 	filesRetry = 5 * time.Millisecond
 )
 
-// openFile is os.OpenFile that waits for a while if too many files are open.
+// openFile is like os.OpenFile, but retries for a while if too many files are open.
 func openFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
 	for begun := time.Now(); ; time.Sleep(filesRetry) {
 		f, err := os.OpenFile(name, flag, perm)
@@ -66,7 +65,7 @@ func openFile(name string, flag int, perm fs.FileMode) (*os.File, error) {
 
 func (osFS) Remove(name string) error { return os.Remove(name) }
 
-// Rename reports a *fs.PathError about newname (os.Rename has a *LinkError).
+// Rename returns a *fs.PathError for newname, where os.Rename returns a *LinkError.
 func (osFS) Rename(oldname, newname string) error {
 	err := os.Rename(oldname, newname)
 	var le *os.LinkError
@@ -135,12 +134,11 @@ func (osFS) Lock(name string) (io.Closer, error) {
 		if err := f.Close(); err != nil {
 			return nil, err
 		}
-	} // else it is there, or the next line says why not
+	} // otherwise the file exists, or lock reports the error
 	return lock(name, os.O_RDWR|os.O_CREATE)
 }
 
-// LockRead takes the lock of an existing file that only has to be read, as on a file
-// system that cannot be written to.
+// LockRead locks an existing file without write access, as on a read-only file system.
 func LockRead(name string) (io.Closer, error) { return lock(name, os.O_RDONLY) }
 
 func lock(name string, flag int) (io.Closer, error) {
@@ -155,7 +153,7 @@ func lock(name string, flag int) (io.Closer, error) {
 	return f, nil
 }
 
-// osFile is an *os.File; its own methods report *fs.PathError throughout.
+// osFile wraps an *os.File. All its methods return *fs.PathError values.
 type osFile struct {
 	f     *os.File
 	pages pages
@@ -216,8 +214,7 @@ func pathError(op string, f *os.File, err error) error {
 	return &fs.PathError{Op: op, Path: f.Name(), Err: err}
 }
 
-// zeroFill makes the length at least size by writing zeros, where space cannot
-// be reserved in another way.
+// zeroFill extends f to at least size by writing zeros. It is for systems that cannot preallocate.
 func zeroFill(f *os.File, size int64) error {
 	fi, err := f.Stat()
 	if err != nil {

@@ -7,9 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// datasync is fdatasync(2), restarted when a signal interrupts it before it
-// has begun. No other error is ever retried: after a failed sync the kernel may
-// have dropped the dirty pages, and a second call would report success.
+// datasync calls fdatasync(2), and retries only on EINTR. No other error may be retried: after a
+// failed sync the kernel may have dropped the dirty pages, and a second call would report success.
 func datasync(f *os.File) error {
 	err := control(f, func(fd int) error { return unix.Fdatasync(fd) })
 	if retryFsync && err != nil {
@@ -18,8 +17,8 @@ func datasync(f *os.File) error {
 	return err
 }
 
-// preallocate is fallocate(2) mode 0. Zeros are written on file systems that do
-// not have it: running out of room must show now, not when a batch is written.
+// preallocate calls fallocate(2) with mode 0, or writes zeros where that is unsupported. A full
+// disk must be detected now, not when a batch is written.
 func preallocate(f *os.File, size int64) error {
 	writeInPlace(f)
 	err := control(f, func(fd int) error { return unix.Fallocate(fd, 0, 0, size) })
@@ -29,8 +28,7 @@ func preallocate(f *os.File, size int64) error {
 	return err
 }
 
-// Of linux/magic.h and others: file systems that write what is overwritten to
-// another place.
+// Magic numbers of copy-on-write file systems, from linux/magic.h and ZFS.
 const (
 	magicBcachefs = 0xca451a4e
 	magicZFS      = 0x2fc12fc1
@@ -39,7 +37,8 @@ const (
 // attrInPlace is the attribute "No_COW" of linux/fs.h (chattr +C).
 const attrInPlace = 0x00800000
 
-// inPlace looks at the file system and, on btrfs, at the file's attribute.
+// inPlace reports whether overwrites happen in place. It checks the file system type and, on btrfs,
+// the file's attribute.
 func inPlace(f *os.File) bool {
 	var st unix.Statfs_t
 	if control(f, func(fd int) error { return unix.Fstatfs(fd, &st) }) != nil {
@@ -55,8 +54,8 @@ func inPlace(f *os.File) bool {
 	return true
 }
 
-// treeRoom returns how many of the free bytes a file system wants for itself: with
-// fewer, btrfs refuses to create and to rename files, however much there is in them.
+// reservedSpace returns the free bytes that a file system needs for its own metadata. With less,
+// btrfs refuses to create or rename files of any size.
 func treeRoom(dir string) int64 {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil || uint32(st.Type) != unix.BTRFS_SUPER_MAGIC {
@@ -65,8 +64,8 @@ func treeRoom(dir string) int64 {
 	return 16 << 20
 }
 
-// writeInPlace has btrfs overwrite a file, which is empty, where it is. A file that
-// it does not do that for is as good as before.
+// writeInPlace disables copy-on-write for an empty file on btrfs. If that fails, the file is still
+// usable.
 func writeInPlace(f *os.File) {
 	if fi, err := f.Stat(); err != nil || fi.Size() > 0 || inPlace(f) {
 		return
@@ -100,7 +99,7 @@ func control(f *os.File, fn func(fd int) error) error {
 		}
 	})
 	if err != nil {
-		return os.ErrClosed // the only reason; the error itself is internal to package os
+		return os.ErrClosed // the only possible cause; package os does not export the error itself
 	}
 	return ferr
 }

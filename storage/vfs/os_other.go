@@ -4,16 +4,15 @@ package vfs
 
 import "os"
 
-// datasync is a full fsync where there is no fdatasync (on darwin os.File.Sync
-// is F_FULLFSYNC, the only call there that reaches the medium).
+// datasync does a full fsync, because this system has no fdatasync. On darwin os.File.Sync uses
+// F_FULLFSYNC, the only call there that reaches the disk.
 func datasync(f *os.File) error { return f.Sync() }
 
-// preallocate writes zeros: running out of room must show now, not when a batch
-// is written.
+// preallocate writes zeros. A full disk must be detected now, not when a batch is written.
 func preallocate(f *os.File, size int64) error { return zeroFill(f, size) }
 
-// treeRoom knows of no such file system.
+// reservedSpace returns 0: no file system here is known to need a reserve.
 func treeRoom(string) int64 { return 0 }
 
-// inPlace has nothing to ask.
+// inPlace assumes in-place writes, because this system has no way to ask.
 func inPlace(*os.File) bool { return true }

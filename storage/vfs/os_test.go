@@ -14,8 +14,7 @@ import (
 	"petiole/storage/vfs/simfs"
 )
 
-// TestFS holds the operating system's files and the simulated ones to the same
-// contract.
+// TestFS checks the real and the simulated file system against the same contract.
 func TestFS(t *testing.T) {
 	t.Run("os", func(t *testing.T) { testFS(t, vfs.OS, t.TempDir()) })
 	t.Run("sim", func(t *testing.T) { testFS(t, simfs.New(1), "/tmp") })
@@ -28,7 +27,7 @@ func testFS(t *testing.T, fsys vfs.FS, root string) {
 			t.Fatal(err)
 		}
 	}
-	// pathError checks that err names the path and is target.
+	// pathError checks that err names the path and wraps target.
 	pathError := func(err error, path string, target error) {
 		t.Helper()
 		var pe *fs.PathError

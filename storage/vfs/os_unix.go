@@ -23,8 +23,8 @@ func syncDir(dir string) error {
 	return err
 }
 
-// lockFile takes flock(2): it ends with the last descriptor, so a process that
-// dies in any way gives it up.
+// lockFile locks f with flock(2). The lock ends when the last descriptor closes, so a process
+// releases it however it dies.
 func lockFile(f *os.File) error {
 	for {
 		err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB)
@@ -46,13 +46,13 @@ func freeSpace(dir string) (int64, error) {
 		if errors.Is(err, unix.EINTR) {
 			continue
 		}
-		// Below zero on systems where root may use more than there is.
+		// Bavail can be negative on systems where root may use reserved blocks.
 		return max(int64(st.Bavail), 0) * int64(st.Bsize), err //nolint:unconvert // of 32 bits elsewhere
 	}
 }
 
-// isNoSpace has nothing to add on unix.
+// isNoSpace returns false: Unix has no further error codes for a full disk.
 func isNoSpace(error) bool { return false }
 
-// isMedium has nothing to add on unix.
+// isMediaError returns false: Unix has no further error codes for unreadable sectors.
 func isMedium(error) bool { return false }

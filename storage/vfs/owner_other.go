@@ -4,7 +4,7 @@ package vfs
 
 import "os"
 
-// Inherit does nothing: here files belong to whom their directory says.
+// Inherit does nothing: on this system, files inherit their access rights from their directory.
 func Inherit(*os.File) error { return nil }
 
 // InheritFrom does nothing.

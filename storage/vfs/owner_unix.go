@@ -9,12 +9,12 @@ import (
 	"syscall"
 )
 
-// Inherit gives a file or directory to the owner of the directory that it is in. It is
-// for what this process has just made, and does nothing unless that is root's: what an
-// administrator does to the store of a service must not keep the service from it.
+// Inherit gives a newly created file or directory the owner of its parent directory. It does
+// nothing unless the process runs as root. This keeps an administrator's commands from locking a
+// service out of its own store.
 func Inherit(f *os.File) error { return InheritFrom(f, filepath.Dir(f.Name())) }
 
-// InheritFrom is Inherit with the owner of another file or directory.
+// InheritFrom is like Inherit, but takes the owner from the file or directory from.
 func InheritFrom(f *os.File, from string) error {
 	if os.Geteuid() != 0 {
 		return nil

@@ -8,12 +8,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// freeStep is how many octets of a removed file are freed at once.
+// freeStep is the number of bytes of a removed file that are freed at once.
 const freeStep = 2 << 20
 
-// Pin keeps a file's blocks while remove durably removes or replaces it, and returns remove's
-// error. It then frees them in steps, or at once when ctx ends: freeing a large file in one piece
-// stalls the syncs of all others. A file stays whole if it has a name or somebody else has it open.
+// Pin holds a file open while remove durably removes or replaces it, and returns remove's error. It
+// then frees the file's blocks in steps, because freeing a large file at once stalls the syncs of
+// all other files. When ctx ends, it frees the rest at once. It does not truncate a file that still
+// has a name or is open elsewhere.
 func Pin(ctx context.Context, path string, remove func() error) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -28,7 +29,7 @@ func Pin(ctx context.Context, path string, remove func() error) error {
 		if f.Truncate(size) != nil {
 			break
 		}
-		time.Sleep(time.Since(began)) // others get half of the disk's time
+		time.Sleep(time.Since(began)) // leave half of the disk's time for other work
 	}
 	return nil
 }
@@ -39,7 +40,7 @@ func orphanSize(f *os.File) int64 {
 	if err := unix.Fstat(int(f.Fd()), &st); err != nil || st.Nlink != 0 {
 		return 0
 	}
-	// The kernel grants a write lease only if nobody else has the file open or mapped.
+	// The kernel grants a write lease only if the file is not open or mapped elsewhere.
 	for _, lease := range []int{unix.F_WRLCK, unix.F_UNLCK} {
 		if _, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, lease); err != nil {
 			return 0

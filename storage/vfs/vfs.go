@@ -1,6 +1,6 @@
-// Package vfs is the file system as Petiole's log sees it: the few calls whose
-// failure modes matter for durability, behind an interface so that tests can
-// put a simulated disk with power cuts and byte-level faults under the same code.
+// Package vfs is the file system interface of Petiole's log. It has the few calls whose failure
+// modes matter for durability, so that tests can run the same code on a simulated disk with power
+// cuts and byte-level faults.
 package vfs
 
 import (
@@ -34,8 +34,8 @@ type FS interface {
 	// Free returns how many bytes this process may still write to the file
 	// system that holds dir.
 	Free(dir string) (int64, error)
-	// Lock takes an exclusive advisory lock on name (created if need be) that
-	// ends with the process; it fails at once if another process holds it.
+	// Lock takes an exclusive advisory lock on name, and creates the file if needed. The lock ends
+	// with the process. Lock fails at once if another process holds it.
 	Lock(name string) (io.Closer, error)
 }
 
@@ -44,11 +44,10 @@ type File interface {
 	io.ReaderAt
 	io.WriterAt
 	io.Closer
-	// WritePage is WriteAt for bytes within one page of 4 KiB: of a process that is killed
-	// meanwhile the file has all of them or none. It is meant for a page that is written
-	// over and over before it is synced, at the end of what has been preallocated. Where
-	// the system allows, the file's times stay as they are, which the file system would
-	// have to write down every few seconds.
+	// WritePage is like WriteAt, for bytes within one 4 KiB page. If the process is killed
+	// meanwhile, the file has all of them or none. It is for a preallocated page that is rewritten
+	// many times between syncs. Where the system allows, it does not update the file's times, which
+	// the file system would have to journal every few seconds.
 	WritePage(p []byte, off int64) error
 	// Size returns the length in bytes.
 	Size() (int64, error)
@@ -58,21 +57,19 @@ type File interface {
 	Sync() error
 	// Datasync is fdatasync: contents and the length.
 	Datasync() error
-	// Preallocate reserves space for [0, size) so that later writes there
-	// neither fail for want of space nor change metadata; the length becomes
-	// at least size. Where the file system cannot reserve space, zeros are
-	// written instead. If there is no room (IsNoSpace) the length may have
-	// changed. Where the file system writes what is overwritten to another place, an
-	// empty file is exempted from that, if it can be; see InPlace.
+	// Preallocate reserves space for [0, size), so that later writes there neither fail on a full
+	// disk nor change metadata. The length becomes at least size. Where the file system cannot
+	// reserve space, zeros are written instead. After an IsNoSpace error the length may have
+	// changed. On a copy-on-write file system, Preallocate disables copying for an empty file if it
+	// can; see InPlace.
 	Preallocate(size int64) error
-	// InPlace reports whether overwriting what has been written takes no further
-	// space. It does on btrfs and its like, and always after a snapshot there.
+	// InPlace reports whether overwriting existing data needs no new space. Overwriting does need
+	// space on copy-on-write file systems such as btrfs, and there always after a snapshot.
 	InPlace() bool
 }
 
-// FreeName returns base followed by the time in Unix seconds, or a later one, so
-// that it is the name of no file yet: what has been set aside before is not
-// replaced.
+// FreeName returns base followed by the current Unix time in seconds. It increases the time until
+// the name is unused, so that no quarantined file is replaced.
 func FreeName(f FS, base string) (string, error) {
 	for at := time.Now().Unix(); ; at++ {
 		name := base + strconv.FormatInt(at, 10)
@@ -84,20 +81,18 @@ func FreeName(f FS, base string) (string, error) {
 	}
 }
 
-// IsNoSpace reports whether err says that the file system, or the user's quota
-// on it, has no room left.
+// IsNoSpace reports whether err means that the file system, or the user's quota on it, is full.
 func IsNoSpace(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) || isNoSpace(err)
 }
 
-// IsNoFiles reports whether err says that this process, or the system, has as many
-// files open as it may.
+// IsNoFiles reports whether err means that the process or the system has too many open files.
 func IsNoFiles(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// IsMedium reports whether a read failed because the medium does not give back
-// what was written there; other places may still be readable.
+// IsMediaError reports whether a read failed because that part of the disk is unreadable. Other
+// parts may still be readable.
 func IsMedium(err error) bool {
 	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG) || isMedium(err)
 }

@@ -10,7 +10,7 @@ import (
 func TestFreeName(t *testing.T) {
 	disk := simfs.New(1)
 	seen := map[string]bool{}
-	for range 5 { // within a second, or few
+	for range 5 { // all within one or a few seconds
 		name, err := vfs.FreeName(disk, "/file.damaged-")
 		if err != nil {
 			t.Fatal(err)

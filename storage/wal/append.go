@@ -7,40 +7,40 @@ import (
 	"petiole/storage"
 )
 
-// How records join the open batch: copied once, into the buffer that is written.
+// Appending copies a record once, into the buffer of the open batch, which is then written as it
+// is.
 
-// Append adds one record, the concatenated parts, to the open batch and
-// returns its LSN. The parts are copied. It starts no commit, unless it has to
-// wait because MaxPending is exceeded. The tag comes back in OnCommit.
+// Append adds one record, the concatenation of parts, to the open batch and returns its LSN. It
+// copies the parts. It starts no commit, unless it must wait because MaxPending is exceeded.
+// OnCommit receives the tag with the record.
 //
-// The record is not safe before OnCommit has seen it.
+// The record is not safe until OnCommit has received it.
 func (l *Log) Append(g storage.GroupID, tag any, parts ...[]byte) (storage.LSN, error) {
 	return l.append(g, tag, plain, parts)
 }
 
-// AppendLazy is AppendUrgent for records that no one waits for: they ride with
-// the next commit, or are committed after LazyDelay. It never blocks.
+// AppendLazy is like AppendUrgent, for records that no caller waits for. They are committed with
+// the next commit, or after LazyDelay. It never blocks.
 func (l *Log) AppendLazy(g storage.GroupID, parts ...[]byte) (storage.LSN, error) {
 	return l.append(g, nil, lazy, parts)
 }
 
-// AppendUrgent is Append for records that must get through when the disk is
-// full, such as those that lead to room being freed: it may use the reserve,
-// and fails with ErrNoSpace only when that is used up as well.
+// AppendUrgent is like Append, for records that must get through when the disk is full, such as
+// those that free space. It may use the reserve, and fails with ErrNoSpace only when that is used
+// up as well.
 func (l *Log) AppendUrgent(g storage.GroupID, tag any, parts ...[]byte) (storage.LSN, error) {
 	return l.append(g, tag, urgent, parts)
 }
 
-// AppendEntry is AppendUrgent for records that another node has sent. It never waits for
-// what is under way to be applied, nor for room: what holds up one node is not to hold up
-// its cluster.
+// AppendEntry is like AppendUrgent, for records from another node. It never waits for earlier
+// records to be applied or for disk space, so that one slow node does not block its cluster.
 func (l *Log) AppendEntry(g storage.GroupID, tag any, parts ...[]byte) (storage.LSN, error) {
 	return l.append(g, tag, entry, parts)
 }
 
-// TryAppend is AppendEntry that never touches the disk, so that it may be called under locks and
-// from OnCommit. It fails with ErrNoSpace unless the files at hand have room for the record and
-// for keep bytes more. [Log.Grow] adds a file.
+// TryAppend is like AppendEntry, but never touches the disk, so it may be called under locks and
+// from OnCommit. It fails with ErrNoSpace unless the allocated files have room for the record plus
+// keep bytes. [Log.Grow] adds a file.
 func (l *Log) TryAppend(g storage.GroupID, tag any, keep int64, parts ...[]byte) (storage.LSN, error) {
 	need, err := recordSize(g, parts)
 	if err != nil {
@@ -135,10 +135,9 @@ type batch struct {
 	payload int // bytes of records in buf
 }
 
-// reserve returns the batch that takes a record of need bytes and the room for
-// it there, after makeRoom. Batches are cut one after the other from a slab, so
-// that a batch of any size wastes no memory beyond padding; a large record gets
-// its own.
+// reserve returns the batch for a record of need bytes, and the record's buffer in it. makeRoom
+// must have succeeded. Batches are cut consecutively from a slab, so they waste no memory except
+// padding. A large record gets its own buffer.
 func (l *Log) reserve(need int) (*batch, []byte) {
 	p := l.pend
 	if l.open {
@@ -162,14 +161,13 @@ func (l *Log) reserve(need int) (*batch, []byte) {
 	p.batches = append(p.batches, batch{buf: buf[:batchHeaderSize+need], first: l.next})
 	b := &p.batches[len(p.batches)-1]
 	if !l.open {
-		b.buf = buf // closed: padded
+		b.buf = buf // the batch is closed, so include its padding
 		return b, buf[batchHeaderSize : batchHeaderSize+need]
 	}
 	return b, b.buf[batchHeaderSize:]
 }
 
-// slabLen is the length of slabs: no batch cut from one may be too large for
-// a segment.
+// slabLen returns the slab size. Any batch cut from a slab must fit a segment.
 func (l *Log) slabLen() int {
 	return int(min(slabSize, l.o.SegmentSize-minSegmentFor(0)))
 }

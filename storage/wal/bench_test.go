@@ -14,10 +14,9 @@ import (
 	"petiole/storage/wal"
 )
 
-// BenchmarkCommit is publishers that each append a record of 128 bytes and wait
-// until it is durable. Beside the time per record it reports how many records
-// shared one fdatasync, and how many calls of fdatasync per second a bare loop
-// managed on the same disk just before.
+// BenchmarkCommit runs publishers that each append a 128-byte record and wait until it is durable.
+// Besides the time per record, it reports the records per fdatasync, and the fdatasync rate of a
+// bare loop on the same disk just before.
 func BenchmarkCommit(b *testing.B) {
 	for _, publishers := range []int{1, 4, 16, 64, 256} {
 		b.Run(fmt.Sprintf("publishers=%d", publishers), func(b *testing.B) {
@@ -57,8 +56,8 @@ func BenchmarkCommit(b *testing.B) {
 	}
 }
 
-// bareSyncs writes sectors of a preallocated file and syncs each, for as long as
-// it is told to, and returns how many a second it managed.
+// bareSyncs writes and syncs single sectors of a preallocated file for the duration d, and returns
+// the rate per second.
 func bareSyncs(b *testing.B, d time.Duration) float64 {
 	f, err := vfs.OS.Open(filepath.Join(b.TempDir(), "bare"), true)
 	if err != nil {
@@ -82,9 +81,8 @@ func bareSyncs(b *testing.B, d time.Duration) float64 {
 	return float64(n) / time.Since(start).Seconds()
 }
 
-// BenchmarkFdatasync is what the disk can do: one write of 512 bytes and one
-// fdatasync at a time, into a file that was preallocated ("fresh") or written
-// before ("recycled").
+// BenchmarkFdatasync measures the disk alone: one write of 512 bytes and one fdatasync at a time,
+// in a file that was preallocated ("fresh") or written before ("recycled").
 func BenchmarkFdatasync(b *testing.B) {
 	for _, mode := range []string{"fresh", "recycled"} {
 		b.Run(mode, func(b *testing.B) {
@@ -149,8 +147,8 @@ func BenchmarkAppend(b *testing.B) {
 	}
 }
 
-// BenchmarkKick is publishers that do not wait: records are appended in bursts
-// of 100, as from one network read, and committed by the log's own goroutines.
+// BenchmarkKick runs publishers that do not wait. Records are appended in bursts of 100, as from
+// one network read, and the log's own goroutines commit them.
 func BenchmarkKick(b *testing.B) {
 	done := make(chan struct{})
 	var last storage.LSN
@@ -185,9 +183,8 @@ func BenchmarkKick(b *testing.B) {
 	b.ReportMetric(float64(s.Records)/float64(max(s.Syncs, 1)), "records/sync")
 }
 
-// BenchmarkLone is one publisher that waits for each record, which is committed
-// by another goroutine ("kick") or its own ("commit"), on a disk that takes no
-// time.
+// BenchmarkLone runs one publisher that waits for each record, on a disk without latency. Either
+// another goroutine ("kick") or the publisher ("commit") commits the record.
 func BenchmarkLone(b *testing.B) {
 	for _, how := range []string{"kick", "commit"} {
 		b.Run(how, func(b *testing.B) {

@@ -9,33 +9,32 @@ import (
 	"petiole/storage"
 )
 
-// liveFile is a file under a segment's name, and what readSegment found.
+// liveFile is a file with a segment's name, and the result of readSegment.
 type liveFile struct {
 	path   string
 	num    uint64
-	s      *segment // nil: nothing of it can be used
-	damage error    // what is wrong, if anything
+	s      *segment // nil if the file is unusable
+	damage error    // the damage found, if any
 	size   int64
 }
 
-// chain is what live files are to each other.
+// chain is the result of linking the live files into a log.
 type chain struct {
-	segs   []*segment // of the log, oldest first
-	out    []liveFile // not usable, or of another log
-	damage []error    // what is wrong with the files, in the order of the log
+	segs   []*segment // the log's segments, oldest first
+	out    []liveFile // files that are unusable or belong to another log
+	damage []error    // damage to the files, in log order
 	logID  [16]byte
-	num    uint64 // highest number
-	// after is what is missing behind the last segment; its Last is not set, as
-	// nothing tells it.
+	num    uint64 // highest segment number
+	// after describes records missing after the last segment. Its Last is unknown and not set.
 	after *Lost
 }
 
-// link puts live files, ordered by number, together. It changes fields of the
-// segments: gap, and where one that should be sealed ends.
+// link joins live files, sorted by number, into a chain. It sets each segment's gap, and the end of
+// a segment that should have been sealed.
 func link(files []liveFile) chain {
 	c := chain{}
 	c.logID = majority(files)
-	var missing *liveFile // out since the last segment
+	var missing *liveFile // the latest rejected file after the last good segment
 	for i := range files {
 		f := &files[i]
 		c.num = max(c.num, f.num)
@@ -58,7 +57,7 @@ func link(files []liveFile) chain {
 	next := storage.LSN(1)
 	if n := len(c.segs); n > 0 {
 		last = c.segs[n-1]
-		next = last.next // if it is not sealed, Open will know better
+		next = last.next // if the segment is not sealed, Open finds its real end
 	}
 	switch {
 	case missing != nil:
@@ -71,8 +70,8 @@ func link(files []liveFile) chain {
 	return c
 }
 
-// join adds a segment to the end of the chain, or says why it does not belong
-// there. missing is what lies between.
+// join appends a segment to the chain, or returns why it does not belong there. missing is a
+// rejected file just before it, or nil.
 func (c *chain) join(f, missing *liveFile) error {
 	s := f.s
 	if s.pieced && logWord(s.hdr.logID) == logWord(c.logID) {
@@ -84,7 +83,7 @@ func (c *chain) join(f, missing *liveFile) error {
 	if len(c.segs) == 0 {
 		switch {
 		case missing != nil && s.hdr.first > 1:
-			// Where it began it does not say any more.
+			// The first LSN of the missing file is unknown.
 			s.gap = &Lost{First: 1, Last: s.hdr.first - 1, Uncertain: true, Before: true, Room: RoomLog, File: missing.path, Reason: reason(missing.damage)}
 		case s.hdr.first > s.hdr.prev:
 			s.gap = &Lost{First: s.hdr.prev, Last: s.hdr.first - 1, Uncertain: true, Before: true, Room: RoomSegment, File: s.path, Offset: 72, Reason: earlierLoss}
@@ -93,7 +92,7 @@ func (c *chain) join(f, missing *liveFile) error {
 		return nil
 	}
 	last := c.segs[len(c.segs)-1]
-	next := last.next // what the segment before says
+	next := last.next // the next LSN according to the previous segment
 	if !last.sealed {
 		next = max(next, s.hdr.prev)
 	}
@@ -101,12 +100,12 @@ func (c *chain) join(f, missing *liveFile) error {
 		return &CorruptError{s.path, 32, fmt.Sprintf("the segment starts with LSN %d where LSN %d has to follow", s.hdr.first, next)}
 	}
 	if !last.sealed {
-		// Either the power failed between the creation of s and the footer, or
-		// the footer is damaged. Its successor tells where it ends.
+		// Either the power failed between creating s and writing the previous segment's footer, or
+		// that footer is damaged. The header of s gives the previous segment's end.
 		last.unended, last.next, last.end = true, next, batchLimit(last.size, &last.hdr)
 	}
 	if s.hdr.first > next {
-		// Numbers are skipped only where nothing tells how many were lost.
+		// The log skips LSNs on purpose only after a loss of unknown size.
 		s.gap = &Lost{First: next, Last: s.hdr.first - 1, Uncertain: s.hdr.prev == next, File: s.path, Offset: 72, Reason: earlierLoss}
 		if s.gap.Uncertain {
 			s.gap.Room = RoomSegment
@@ -124,20 +123,18 @@ func (c *chain) join(f, missing *liveFile) error {
 	return nil
 }
 
-// told reports whether the owner was told of what was trimmed while the segments
-// were written.
+// trimsReported reports whether all segments were written with Options.OnTrim set.
 func (c *chain) told() bool {
 	return !slices.ContainsFunc(c.segs, func(s *segment) bool { return s.hdr.flags&headerTold == 0 && !s.pieced })
 }
 
-// ID returns what tells the log from others, as far as every batch has it.
+// ID returns the first 32 bits of the log's ID, which every batch header carries.
 func (l *Log) ID() uint32 { return logWord(l.logID) }
 
-// Expect says from which LSN on the log has to have records: what Options.OnTrim was
-// told last. If it begins later, its oldest files are missing, which nothing in the
-// log itself can tell; the replay then reports what they had as lost. Segments of
-// programs that told nobody what they trimmed say nothing about that. Expect is called
-// between Open and the replay.
+// Expect sets the LSN from which the log must have records: the last value passed to
+// Options.OnTrim. If the log begins later, its oldest files are missing, which the log cannot
+// detect by itself. The replay then reports their records as lost. Expect does nothing if some
+// segments were written without OnTrim. Call it between Open and the replay.
 func (l *Log) Expect(from storage.LSN) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -148,18 +145,18 @@ func (l *Log) Expect(from storage.LSN) {
 	gap := Lost{Last: s.hdr.first - 1, Room: RoomLog, File: s.path, Offset: 32, Reason: "the oldest files of the log are missing"}
 	if s.gap != nil {
 		gap = *s.gap
-		// That nothing told where it began was all that was uncertain.
+		// If only the start of the gap was unknown, its size is now certain.
 		gap.Uncertain = s.hdr.prev < s.hdr.first
 	}
 	gap.Before, gap.First = true, from
 	if s.gap = &gap; gap.Last < from {
-		s.gap = nil // what is missing was trimmed, or about to be
+		s.gap = nil // the missing records were trimmed, or about to be
 	}
 }
 
 const earlierLoss = "lost at an earlier start"
 
-// reason returns what a CorruptError found.
+// reason returns the Reason of a CorruptError, or the text of any other error.
 func reason(err error) string {
 	var ce *CorruptError
 	if errors.As(err, &ce) {
@@ -168,8 +165,7 @@ func reason(err error) string {
 	return err.Error()
 }
 
-// majority returns the log id of most segments, of the newest if there are as
-// many of another.
+// majority returns the log ID that most segments have. The newest segment wins a tie.
 func majority(files []liveFile) (id [16]byte) {
 	votes := map[[16]byte]int{}
 	for _, whole := range []bool{true, false} {

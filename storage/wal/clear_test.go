@@ -9,9 +9,9 @@ import (
 	"petiole/storage/wal"
 )
 
-// TestClearAhead counts the writes of small commits: to a file that was only
-// preallocated zeros go ahead of them, a few times; to one that is used again
-// they do not. In a bubble no note of an idle log comes in between.
+// TestClearAhead counts the writes of small commits. A fresh file gets a few writes of zeros ahead
+// of them, and a recycled file gets none. The synctest bubble keeps the idle timer from writing a
+// summary in between.
 func TestClearAhead(t *testing.T) { synctest.Test(t, testClearAhead) }
 
 func testClearAhead(t *testing.T) {
@@ -28,9 +28,9 @@ func testClearAhead(t *testing.T) {
 	})
 	const segment = 256 << 10
 	l := open(t, disk, func(o *wal.Options) { o.SegmentSize = segment })
-	// fill fills the segment in use with small commits and returns how many
-	// writes to it were neither of them nor its footer. Its header is written
-	// while it still has another name.
+	// fill fills the active segment with small commits, and returns the number of writes other than
+	// the commits and the footer. The header is not counted, because it is written under another
+	// name.
 	fill := func(name string) int {
 		t.Helper()
 		commits := 0
@@ -45,7 +45,7 @@ func testClearAhead(t *testing.T) {
 	if got := fill(dir + "/0000000000000001.wal"); got != segment/(64<<10) {
 		t.Errorf("a file that was only preallocated got %d writes beside the commits, want one for each 64 KiB", got)
 	}
-	if err := l.Trim(l.Applied()); err != nil { // the file is to be used again
+	if err := l.Trim(l.Applied()); err != nil { // recycle the file
 		t.Fatal(err)
 	}
 	fill(dir + "/0000000000000002.wal")

@@ -43,7 +43,7 @@ func (l *Log) Close() error {
 	defer l.fileMu.Unlock()
 	l.watch.stop()
 	if failed == nil {
-		failed = l.syncErr // by the syncer, meanwhile
+		failed = l.syncErr // the syncer may have failed meanwhile
 	}
 	if failed != nil || err != nil {
 		return errors.Join(failed, l.active.closeFile())
@@ -54,8 +54,8 @@ func (l *Log) Close() error {
 	return l.active.closeFile()
 }
 
-// empty begins a new segment if no record of the active one is needed, and trims
-// that. Without a file for it it does nothing.
+// trimAll starts a new segment and trims the active one, if none of its records is needed. It does
+// nothing without a spare file.
 func (l *Log) empty() error {
 	l.trimMu.Lock()
 	defer l.trimMu.Unlock()
@@ -87,21 +87,21 @@ func (l *Log) empty() error {
 	l.mu.Unlock()
 	switch {
 	case !room:
-		return nil // the next start reads what is not needed
+		return nil // harmless: the next start reads some unneeded records
 	case err != nil:
 		return err
 	}
 	return l.trim(l.needless)
 }
 
-// closeActive ends the active segment with a closing mark. Without room for it
-// the next start does without.
+// closeActive ends the active segment with a closing mark, if there is room. Without the mark, the
+// next start recovers as after a crash.
 func (l *Log) closeActive() error {
 	s := l.active
 	if s.sealed {
-		return nil // there was no room for another
+		return nil // there was no space for another segment
 	}
-	// The mark says that all before it is durable, so this has to be first.
+	// The mark states that everything before it is durable, so sync first.
 	if l.durable.Load() < uint64(l.activeNext-1) {
 		if err := l.datasync(watchWrite, s); err != nil {
 			return err

@@ -6,28 +6,28 @@ import (
 	"petiole/storage"
 )
 
-// How those who wait for records commit them together, see Log: whoever comes
-// first leads, the others follow.
+// groupState is the progress of a commitGroup. In a group commit, the first waiting goroutine
+// writes for all the others; see Log.
 
 type groupState uint8
 
 const (
 	pending groupState = iota // being appended to
 	writing
-	written // waits for OnCommit, or is in it
+	written // waiting for OnCommit, or in it
 	done
 )
 
-// group is what one commit writes: the batches appended since the last one.
+// commitGroup holds the batches that one commit writes: all appended since the last commit.
 type group struct {
 	batches []batch
 	recs    []Record
 	bytes   int64
 	last    storage.LSN
 	state   groupState
-	kicked  bool      // the log's goroutines are to commit it
-	waiters int       // goroutines in cond
-	cond    sync.Cond // on Log.mu: state is done, or a waiter has to take over a role
+	kicked  bool      // the log's workers must commit the group
+	waiters int       // goroutines waiting on cond
+	cond    sync.Cond // uses Log.mu; signalled when state is done or a waiter must take over a role
 }
 
 func (l *Log) newGroup() *group {
@@ -46,11 +46,10 @@ func (l *Log) Kick() {
 	l.mu.Unlock()
 }
 
-// KickOrCommit is Kick for a goroutine that has just appended and has nothing
-// else to do: if that was one record, and nothing is on its way to the disk, it
-// commits the record itself. To hand that to another goroutine and back takes
-// about as long as everything else but the disk. It may wait for the disk, and
-// the rules for Commit apply.
+// KickOrCommit is like Kick, for a goroutine that has just appended and has nothing else to do. If
+// exactly one record is pending and no commit is running, it commits the record itself. Handing
+// over to another goroutine and back would take about as long as all other work except the disk
+// I/O. It may wait for the disk, and the rules for Commit apply.
 func (l *Log) KickOrCommit() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -58,7 +57,7 @@ func (l *Log) KickOrCommit() {
 		l.kick()
 		return
 	}
-	_ = l.commit() // OnFail tells
+	_ = l.commit() // OnFail reports the error
 }
 
 func (l *Log) kick() {
@@ -70,7 +69,7 @@ func (l *Log) kick() {
 	}
 }
 
-// lazyDue is the timer of AppendLazy.
+// lazyDue is the callback of AppendLazy's timer.
 func (l *Log) lazyDue() {
 	l.mu.Lock()
 	l.lazyArmed = false
@@ -78,9 +77,9 @@ func (l *Log) lazyDue() {
 	l.mu.Unlock()
 }
 
-// Commit returns when all that was appended before the call is durable (if
-// SyncInterval is set: written) and OnCommit has run for it. The error wraps
-// storage.ErrFailed if that will never be.
+// Commit waits until all records appended before the call are durable (only written, if
+// SyncInterval is set) and OnCommit has run for them. If the log has failed, the error wraps
+// storage.ErrFailed.
 func (l *Log) Commit() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -110,7 +109,7 @@ func (l *Log) commit() error {
 	return nil
 }
 
-// worker commits what was kicked, and applies what no one waits for.
+// worker commits kicked groups, and applies the groups that no goroutine waits for.
 func (l *Log) worker() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -155,7 +154,7 @@ func (l *Log) lead() {
 	l.closeWait()
 	if err != nil {
 		l.fail(err)
-		g.cond.Broadcast() // no list holds it any more
+		g.cond.Broadcast() // fail did not wake its waiters, because no list holds g any more
 		return
 	}
 	if !ackEarly {
@@ -167,8 +166,8 @@ func (l *Log) lead() {
 	l.passOnWriter()
 }
 
-// passOnWriter wakes someone to write the pending group if anyone wants it
-// written.
+// passOnWriter wakes a goroutine to write the pending group, if the group has waiters or was
+// kicked.
 func (l *Log) passOnWriter() {
 	switch p := l.pend; {
 	case len(p.recs) == 0 || l.writing:
@@ -185,7 +184,7 @@ func (l *Log) queue(g *group) {
 	l.applyQ = append(l.applyQ, g)
 }
 
-// passOnApplier wakes someone to apply the next group.
+// passOnApplier wakes a goroutine to apply the next group.
 func (l *Log) passOnApplier() {
 	switch {
 	case len(l.applyQ) == 0 || l.applying:
@@ -232,7 +231,7 @@ func (l *Log) apply() {
 	}
 }
 
-// closeWait lets Close and Seal see that a role has been given up.
+// closeWait wakes Close and Seal after a role has been released.
 func (l *Log) closeWait() {
 	l.free.Broadcast()
 	if l.closing {

@@ -51,14 +51,14 @@ func makeDamagedLog(t *testing.T, closed bool) (files map[string][]byte, names [
 	return files, names
 }
 
-// outcome is what a lossy replay gave.
+// outcome is the result of a lossy replay.
 type outcome struct {
 	recs map[storage.LSN]string
 	lost []wal.Lost
 	next storage.LSN
 }
 
-// survey replays l and checks that every number comes once, in order.
+// survey replays l and checks that every LSN appears once, in order.
 func survey(t *testing.T, l *wal.Log) outcome {
 	t.Helper()
 	o := outcome{recs: map[storage.LSN]string{}, next: l.Oldest()}
@@ -89,10 +89,10 @@ func survey(t *testing.T, l *wal.Log) outcome {
 	return o
 }
 
-// TestFlippedBits flips bits all over a log. Every start succeeds, no record has
-// other contents than it was given, no more is lost than the record hit, or the
-// batch if it was its header, and what is lost is said; the log goes on, and
-// sets the damaged segment aside when it is not needed any more.
+// TestFlippedBits flips bits all over a log. Every start must succeed, and no record may have wrong
+// contents. At most the damaged record is lost, or its batch if the batch header was hit, and the
+// loss is reported. The log keeps working, and quarantines the damaged segment once it is not
+// needed.
 func TestFlippedBits(t *testing.T) {
 	for _, closed := range []bool{true, false} {
 		t.Run(fmt.Sprintf("closed=%v", closed), func(t *testing.T) {
@@ -140,7 +140,7 @@ func TestFlippedBits(t *testing.T) {
 					if l.Stats().Lost != uint64(lost) && len(got.lost) > 0 {
 						t.Fatalf("%s: %+v", where, l.Stats())
 					}
-					if bit%64 == 3 { // some of them, for it takes time
+					if bit%64 == 3 { // only a sample, because this is slow
 						goesOn(t, disk, l, &got, where)
 					}
 					l.Close()
@@ -153,8 +153,8 @@ func TestFlippedBits(t *testing.T) {
 	}
 }
 
-// goesOn writes to a log that has lost something, cuts the power, and sees the
-// same again, until the log is trimmed.
+// goesOn writes to a log that has lost records, and cuts the power. The same loss must be reported
+// again until the log is trimmed.
 func goesOn(t *testing.T, disk *simfs.FS, l *wal.Log, got *outcome, where string) {
 	t.Helper()
 	if lsn := put(t, l, "goes on"); lsn != got.next {
@@ -189,13 +189,13 @@ func goesOn(t *testing.T, disk *simfs.FS, l *wal.Log, got *outcome, where string
 	}
 }
 
-// TestDamagedFiles takes whole files away, exchanges, and cuts them.
+// TestDamagedFiles removes, swaps and truncates whole files.
 func TestDamagedFiles(t *testing.T) {
-	const unknown = 1 << 20 // more were possible
+	const unknown = 1 << 20 // the loss has an unknown size
 	for _, c := range []struct {
 		name   string
 		change func(d *simfs.FS, n []string)
-		lost   [2]storage.LSN // the range; 0, 0: nothing
+		lost   [2]storage.LSN // range of lost LSNs; 0, 0 for none
 		parked bool
 	}{
 		{"middle segment missing", func(d *simfs.FS, n []string) { d.Lose(n[1]) }, [2]storage.LSN{13, 24}, false},
@@ -223,7 +223,7 @@ func TestDamagedFiles(t *testing.T) {
 		{"middle file emptied", func(d *simfs.FS, n []string) { d.SetContents(n[1], nil) }, [2]storage.LSN{13, 24}, true},
 		{"bad block", func(d *simfs.FS, n []string) {
 			d.Inject(simfs.Fault{Op: simfs.OpRead, Suffix: n[1], Off: 7168, Len: 512, Times: -1, Err: syscall.EIO})
-		}, [2]storage.LSN{13, 18}, false}, // given up by blocks of 4 KiB
+		}, [2]storage.LSN{13, 18}, false}, // unreadable data is skipped in blocks of 4 KiB
 		{"bad block in the last segment", func(d *simfs.FS, n []string) {
 			d.Inject(simfs.Fault{Op: simfs.OpRead, Suffix: n[2], Off: 7168, Len: 512, Times: -1, Err: syscall.EIO})
 		}, [2]storage.LSN{25, 30}, false},
@@ -272,7 +272,8 @@ func TestDamagedFiles(t *testing.T) {
 				t.Errorf("set aside: %v; files %v", parked, disk.Names(""))
 			}
 			if c.lost[0] != 0 {
-				// A missing file cannot be parked; a bad block does not outlive the cut.
+				// A missing file cannot be quarantined, and a bad block does not survive the power
+				// cut.
 				if lsn := put(t, l, "goes on"); lsn != got.next {
 					t.Fatalf("LSN %d after a replay up to %d", lsn, got.next-1)
 				}
@@ -287,8 +288,8 @@ func TestDamagedFiles(t *testing.T) {
 	}
 }
 
-// TestDeadDisk: if a whole segment cannot be read, the disk does not work. That
-// is no damage to go on with.
+// TestDeadDisk checks that a wholly unreadable segment counts as a failed disk, not as damage to
+// skip.
 func TestDeadDisk(t *testing.T) {
 	disk := simfs.New(1)
 	l := open(t, disk, func(o *wal.Options) { o.SegmentSize = 1 << 20 })
@@ -309,7 +310,7 @@ func TestDeadDisk(t *testing.T) {
 	}
 }
 
-// TestSkipTo: numbers that a checkpoint has seen are not given out again.
+// TestSkipTo checks that LSNs seen by a checkpoint are not reused.
 func TestSkipTo(t *testing.T) {
 	for _, lose := range []bool{true, false} {
 		disk := simfs.New(1)
@@ -359,8 +360,8 @@ func TestSkipTo(t *testing.T) {
 
 func lsnAfter(t *testing.T, l *wal.Log) storage.LSN { return put(t, l, "next") }
 
-// TestFlippedBitsReopened damages a segment that several runs have written to,
-// each behind the closing mark of the one before.
+// TestFlippedBitsReopened damages a segment that several runs have written to, each after the
+// previous run's closing mark.
 func TestFlippedBitsReopened(t *testing.T) { synctest.Test(t, testFlippedBitsReopened) }
 
 func testFlippedBitsReopened(t *testing.T) {
@@ -413,8 +414,8 @@ func testFlippedBitsReopened(t *testing.T) {
 	}
 }
 
-// TestCleanStartReadsLittle: a log that was closed with nothing in it that is
-// needed takes no reading, even if its segment holds old batches.
+// TestCleanStartReadsLittle checks that opening a cleanly closed log without needed records reads
+// little, even if its segment holds old batches.
 func TestCleanStartReadsLittle(t *testing.T) {
 	disk := simfs.New(1)
 	l := open(t, disk, func(o *wal.Options) { o.SegmentSize = 4 << 20 })
@@ -442,8 +443,8 @@ func TestCleanStartReadsLittle(t *testing.T) {
 	}
 }
 
-// TestLargeBatchHeaderDamaged: behind the damaged header of a batch larger than
-// what is searched for the end of a log, its end is still found.
+// TestLargeBatchHeaderDamaged damages the header of a batch that is larger than the search window.
+// The end of the log must still be found.
 func TestLargeBatchHeaderDamaged(t *testing.T) { synctest.Test(t, testLargeBatchHeaderDamaged) }
 
 func testLargeBatchHeaderDamaged(t *testing.T) {

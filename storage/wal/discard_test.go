@@ -8,8 +8,7 @@ import (
 	"petiole/storage/vfs"
 )
 
-// discard is a disk that takes no time and keeps nothing, for measurements of
-// what the log itself costs.
+// discard is a disk without latency that stores nothing. It is for measuring the log's own cost.
 type discard struct{}
 
 func (discard) Open(string, bool) (vfs.File, error)  { return &discardFile{}, nil }

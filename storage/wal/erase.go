@@ -9,22 +9,21 @@ import (
 	"petiole/storage/vfs"
 )
 
-// A record whose text has to go is overwritten in three steps, while others are
-// appended: Seal ends the segment that it is in, Trim takes that out of the log
-// when nobody needs it any more, and ClearSpares writes over the files that Trim
-// has kept for later segments. One that was used again before has the text behind
-// its end: Holds tells, and it takes the steps once more.
+// Erasing a record takes three steps, while appends continue. Seal ends the segment that holds the
+// record. Trim removes that segment from the log once it is not needed. ClearSpares overwrites the
+// files that Trim kept for reuse. A file that was reused before that may still hold the record
+// after its new end. Holds detects this, and the caller then repeats the steps.
 
-// holds reports whether the segment's file may have something of records up to an LSN.
+// holds reports whether the segment's file may hold data of records up to upTo.
 func (s *segment) holds(upTo storage.LSN) bool {
 	return s.hdr.first <= upTo || s.held != 0 && s.held <= upTo
 }
 
-// Holds reports whether a file of the log may have something of records up to an LSN.
+// Holds reports whether any file of the log may hold data of records up to upTo.
 func (l *Log) Holds(upTo storage.LSN) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for l.writing && l.usable() == nil { // a file on its way from spares to segments is among neither
+	for l.writing && l.usable() == nil { // during a rollover, a file is in neither the spares nor the segments
 		l.free.Wait()
 	}
 	spare := func(f spareFile) bool { return f.holds != 0 && f.holds <= upTo }
@@ -32,8 +31,8 @@ func (l *Log) Holds(upTo storage.LSN) bool {
 		slices.ContainsFunc(l.segs, func(s *segment) bool { return s.holds(upTo) })
 }
 
-// Seal begins a new segment if the file of the one in use may have something of records
-// up to the given LSN. Want of room is no failure, see ErrNoSpace.
+// Seal starts a new segment if the active one's file may hold data of records up to upTo. A full
+// disk does not fail the log; see ErrNoSpace.
 func (l *Log) Seal(upTo storage.LSN) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -50,7 +49,8 @@ func (l *Log) Seal(upTo storage.LSN) error {
 			l.free.Wait()
 			continue
 		case len(l.pend.recs) > 0 && (l.pend.recs[0].LSN <= upTo || len(l.plan.files) > 0):
-			// They are to come before the end, or some are planned for the segment in use.
+			// Commit first: pending records must be sealed in, or are planned for the active
+			// segment.
 			if err := l.commit(); err != nil {
 				return err
 			}
@@ -64,7 +64,7 @@ func (l *Log) Seal(upTo storage.LSN) error {
 		}
 		l.writing = true
 		l.mu.Unlock()
-		l.active.begun = l.active.begun.Add(-shortLife) // it was not full: the next need not be longer
+		l.active.begun = l.active.begun.Add(-shortLife) // the segment was not full, so do not grow the next one
 		err := l.rollover()
 		l.mu.Lock()
 		l.writing = false
@@ -77,9 +77,8 @@ func (l *Log) Seal(upTo storage.LSN) error {
 	}
 }
 
-// planNext plans that all that waits to be written comes into a new segment. Without
-// a file for that, beside the reserve, it allocates one, with mu released: then
-// nothing is planned yet.
+// planNext plans all pending batches into a new segment. If there is no spare file outside the
+// reserve, it releases mu, allocates one and returns false.
 func (l *Log) planNext() (planned bool, err error) {
 	l.closeBatch()
 	end := int64(segmentHeaderSize)
@@ -96,8 +95,8 @@ func (l *Log) planNext() (planned bool, err error) {
 	return false, l.addSpare(size)
 }
 
-// addSpare allocates a file of the usual length, or of size if that is more. With
-// mu held, which it releases meanwhile.
+// addSpare allocates a spare file of the usual length, or of size if that is larger. The caller
+// holds mu, which is released meanwhile.
 func (l *Log) addSpare(size int64) error {
 	l.mu.Unlock()
 	spare, err := l.allocate(max(size, l.segmentSize()), l.o.KeepFree)
@@ -117,9 +116,9 @@ func (l *Log) addSpare(size int64) error {
 // clearStep is how many bytes ClearSpares writes between syncs.
 const clearStep = 1 << 20
 
-// ClearSpares overwrites what files that have been in the log still hold of it. It
-// calls pace after so many bytes, without locks held, and returns its error. While
-// the file system is full it leaves the files to the log (ErrNoSpace).
+// ClearSpares overwrites the old records in recycled spare files. After each step it calls pace,
+// without locks held, and stops if pace returns an error. While the disk is full it fails with
+// ErrNoSpace, because the log needs the files.
 func (l *Log) ClearSpares(pace func(bytes int) error) error {
 	for {
 		l.mu.Lock()
@@ -150,8 +149,8 @@ func (l *Log) ClearSpares(pace func(bytes int) error) error {
 	}
 }
 
-// clearFile overwrites a file that nobody else uses. What cannot be written there
-// could not be when it is a segment either: that ends the log.
+// clearFile overwrites a spare that the caller has taken. A write error fails the log, because the
+// file would also fail as a segment.
 func (l *Log) clearFile(spare spareFile, pace func(bytes int) error) error {
 	f, err := l.o.FS.Open(spare.path, false)
 	if err != nil {
@@ -172,7 +171,7 @@ func (l *Log) clearFile(spare spareFile, pace func(bytes int) error) error {
 	return errors.Join(err, f.Close())
 }
 
-// broken ends the log with an error of one of its files, unless room is wanting.
+// failUnlessFull fails the log with a file error, unless the error is a full disk.
 func (l *Log) broken(err error) error {
 	if vfs.IsNoSpace(err) {
 		return fmt.Errorf("%w: %w", ErrNoSpace, err)

@@ -30,8 +30,8 @@ func holders(t *testing.T, disk *simfs.FS, text []byte) (n int) {
 
 func atOnce(int) error { return nil }
 
-// A record of the segment in use can be overwritten while the log goes on, and what
-// has been lies in no file of it.
+// A record in the active segment can be erased while the log runs. Afterwards no file of the log
+// holds it.
 func TestErase(t *testing.T) {
 	disk := simfs.New(1)
 	l := open(t, disk, func(o *wal.Options) { o.Reserve = 2 })
@@ -61,8 +61,8 @@ func TestErase(t *testing.T) {
 	}
 }
 
-// A file that has gone back into use still has the text of a record behind its end, or
-// between shorter records. The log knows, after a restart too, and what it takes is done again.
+// A reused file may still hold an old record after its new end, or between shorter records. Holds
+// reports that, even after a restart, and repeating the steps erases the record.
 func TestEraseFilesInUse(t *testing.T) {
 	text := []byte("what nobody is to read")
 	for _, restart := range []bool{false, true} {
@@ -89,7 +89,7 @@ func TestEraseFilesInUse(t *testing.T) {
 			t.Fatalf("the log begins at %d, record %d is gone from its files", l.Oldest(), lsn)
 		}
 		if restart {
-			if err := errors.Join(l.Trim(l.Appended()+1), l.Close()); err != nil { // what begins then is empty
+			if err := errors.Join(l.Trim(l.Appended()+1), l.Close()); err != nil { // the next start has an empty segment
 				t.Fatal(err)
 			}
 			l = open(t, disk, nil)
@@ -112,7 +112,7 @@ func TestEraseFilesInUse(t *testing.T) {
 	}
 }
 
-// What is written again with each record of a page is that page alone.
+// Rewriting a shared page does not bring back an erased record.
 func TestEraseSharedPage(t *testing.T) {
 	disk := simfs.New(1)
 	l := open(t, disk, relaxed)
@@ -127,7 +127,7 @@ func TestEraseSharedPage(t *testing.T) {
 	}
 }
 
-// Records that have not been written yet are, before their segment ends.
+// Seal writes the pending records before it ends their segment.
 func TestSealAppended(t *testing.T) {
 	l := open(t, simfs.New(1), nil)
 	_, err := l.Append(1, nil, []byte("one"))
@@ -139,7 +139,7 @@ func TestSealAppended(t *testing.T) {
 	}
 }
 
-// Ending segments at any time loses and reorders nothing.
+// Sealing segments at any time loses and reorders no records.
 func TestSealUnderLoad(t *testing.T) {
 	disk := simfs.New(1)
 	h := newHistory()

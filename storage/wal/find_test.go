@@ -7,9 +7,9 @@ import (
 	"petiole/storage"
 )
 
-// TestFindTakesNoLonger: where a batch is damaged, octets that make every fourth
-// place look like a record of 2 MiB do not make each of them a sum over so many.
-// (Added up it would be 2 TB, which takes longer than a test may.)
+// TestFindTakesNoLonger fills a damaged batch with bytes that make every fourth offset look like a
+// 2 MiB record. The search must not checksum each candidate in full. That would total 2 TB and time
+// the test out.
 func TestFindTakesNoLonger(t *testing.T) {
 	const first, seed = 1000, 0xabcdef
 	record := func(data []byte) []byte {

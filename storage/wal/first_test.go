@@ -8,7 +8,7 @@ import (
 	"petiole/storage/vfs"
 )
 
-// listingFS notes the directory's names at each of its syncs.
+// listingFS records the directory's names at each of its syncs.
 type listingFS struct {
 	vfs.FS
 	synced [][]string

@@ -13,17 +13,17 @@ import (
 
 // The on-disk format, version 2. Numbers are little-endian.
 //
-// A log is a directory of segments, "<number, 16 hex digits>.wal". Numbers only
-// rise. A segment under its ".wal" name always has a valid header, because the
-// header is synced before the file gets that name. Every segment but the newest
-// is sealed: a footer ends it, which is written once the next segment is on the
-// medium under its name. A log that ends in a sealed segment therefore lacks one.
+// A log is a directory of segments, "<number, 16 hex digits>.wal". Numbers only increase. A segment
+// with a ".wal" name always has a valid header, because the header is synced before the file gets
+// that name. Every segment except the newest is sealed with a footer, which is written once the
+// next segment is durable under its name. So if a log ends in a sealed segment, a later segment is
+// missing.
 //
 //	segment file                                offset
 //	┌──────────────────────────────────────────┐ 0
 //	│ segment header                           │
 //	├──────────────────────────────────────────┤ 512
-//	│ note: what all groups have come to       │
+//	│ summary: the groups' last sequences      │
 //	├──────────────────────────────────────────┤ 2048
 //	│ the segment header again                 │
 //	├──────────────────────────────────────────┤ 4096
@@ -48,29 +48,29 @@ import (
 //	 40 16  log id: random, the same in all segments of a log
 //	 56  8  length the file was preallocated with
 //	 64  8  time of creation, Unix ns
-//	 72  8  LSN that followed the segment before; lower than that of the first
+//	 72  8  LSN that followed the previous segment; lower than that of the first
 //	        record if the numbers between were lost, or skipped for safety
-//	 80  4  flags: 1 if the owner is told of what is trimmed, see Options.OnTrim
+//	 80  4  flags: 1 if trims are reported, see Options.OnTrim
 //	508  4  CRC32C of bytes 0 to 507
 //
-//	note, up to three sectors
+//	summary, up to three sectors
 //	  0  4  magic "PWN\x02"
 //	  4  4  CRC32C of bytes 8 to the end of the last entry
 //	  8  8  epoch of the segment
 //	 16  8  segment number
-//	 24  8  LSN that follows the records it knows of: all below are durable
-//	 32  8  LSN from which on none of them is of a group that is not listed,
-//	        but for group 1
+//	 24  8  LSN after the records that it covers: all below are durable
+//	 32  8  LSN from which every record belongs to a listed group
+//	        or to group 1
 //	 40  4  number of entries, up to 186: the groups with the newest records
 //	 44  4  zero
-//	 48  …  entries, by group: group (4), lower half of its last sequence (4)
+//	 48  …  entries, by group: group (4), low 32 bits of its last sequence (4)
 //
-// The note is written with the header of a new segment, as far as groups are known
-// then, and over again in its place when the log has been idle for a while, and
-// when it is closed: so it is away from the end of the log, which it says how far
-// it had come. Without it nothing would tell damage to the last batch from a batch
-// torn by a power cut, nor which groups had lost something there. It is not synced
-// for itself. A torn one is none, and nothing is lost with it.
+// The summary is written with the header of a new segment, for the groups known at that time. It is
+// rewritten in place when the log has been idle for a while, and when the log is closed. It records
+// how far the log had come, and lies far from the log's end, so damage there rarely hits both.
+// Without it, damage to the last batch would look like a batch torn by a power cut, and the
+// affected groups would be unknown. The summary has no sync of its own. A torn summary is ignored,
+// and no record is lost with it.
 //
 //	batch header                     footer, where it differs
 //	 0  4  magic "PWB\x02"
@@ -86,33 +86,32 @@ import (
 //	44  4  CRC32C of all record      zero
 //	       headers of the payload
 //	48  8  segment number
-//	56  4  first octets of the log id
+//	56  4  first bytes of the log id
 //	60  4  CRC32C of bytes 0 to 59
 //
-// A batch that no sync has covered yet may be written again with further records, within
-// its page of 4 KiB; marks fill the rest of that, so that what follows begins another page.
+// A batch that no sync has covered yet may be rewritten with further records, within its 4 KiB
+// page. Marks fill the rest of that page, so that the next batch starts a new one.
 //
-// A mark is a batch without records, one sector. A closing mark
-// is synced, and the last thing that a log writes: the next start goes on
-// behind it in the same segment, after a mark that is synced before anything
-// else follows. After any other end it goes on in a new segment. A mark before
-// every batch above 4 MiB says that whoever looks for what follows a damaged
-// header has to look further than 8 MiB.
+// A mark is a batch of one sector without records. A closing mark is synced, and is the last thing
+// that a closing log writes. The next start continues after it in the same segment, and first
+// writes and syncs another mark. After any other stop, the log continues in a new segment. A mark
+// also precedes every batch above 4 MiB. It tells recovery to search further than 8 MiB for the
+// data after a damaged header.
 //
 //	record, in the payload
-//	 0  4  CRC32C, started from that of the epoch, of bytes 4 and on, data
-//	       included; XOR the lower half of LSN × lsnMix
+//	 0  4  CRC32C of bytes 4 to the end of the data, seeded with the
+//	       epoch's checksum; XOR the low 32 bits of LSN × lsnMix
 //	 4  4  length of the data
 //	 8  4  group
-//	12  4  lower half of the group's last sequence behind the record, as far as
-//	       it was known when the record was appended; see Log.SetLast
-//	16  1  first octet of the data again: it tells what a record was whose data
+//	12  4  low 32 bits of the group's last sequence after the record, as
+//	       expected when the record was appended; see Log.SetLast
+//	16  1  copy of the first data byte: it gives the kind of a record whose data
 //	       is damaged, because the checksum in the batch header covers it
 //	17  …  data
 //
-// So a flipped bit costs the record that it hits, even if that is a length
-// (the next record is found by its checksum), and one in a batch header the
-// records of that batch. A record is valid in its place only, under its number.
+// So a flipped bit loses only the record that it hits, even if it hits a length, because the next
+// record is found by its checksum. A flipped bit in a batch header loses the records of that batch.
+// A record is valid only in its own segment and under its own LSN.
 const (
 	sectorSize        = 512
 	segmentHeaderSize = 4096
@@ -123,7 +122,7 @@ const (
 	noteOffset     = sectorSize
 	noteSize       = secondHeader - noteOffset
 	noteHeaderSize = 48
-	noteGroups     = (noteSize - noteHeaderSize) / 8 // how many a note has room for
+	noteGroups     = (noteSize - noteHeaderSize) / 8 // maximum number of groups in a summary
 
 	segmentMagic  = "PETIOLEW"
 	noteMagic     = "PWN\x02"
@@ -134,14 +133,14 @@ const (
 	kindFooter  = 2
 	kindMark    = 3
 
-	headerTold = 1 // flag of a segment header: the owner is told of what is trimmed
+	headerTold = 1 // segment header flag: the log was written with Options.OnTrim set
 
 	markClosing = 1 // the log was closed here
 	markLarge   = 2 // a batch above largeBatch follows
 
 	largeBatch = 4 << 20
-	// scanWindow is how far behind the last header the end of a log is looked
-	// for; more than a batch that is not large, and what a cut may leave out.
+	// scanWindow is how far past the last valid header recovery searches for further batches. It
+	// exceeds a normal batch plus the hole that a power cut may leave.
 	scanWindow = 8 << 20
 
 	segmentHeaderCRC = sectorSize - 4
@@ -153,11 +152,10 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// ErrFormat says that a segment is intact, but written in a way that this
-// program does not know: a newer format version, or encrypted.
+// ErrFormat means that a segment is intact, but has a newer format version or is encrypted.
 var ErrFormat = storage.ErrFormat
 
-// CorruptError says where a log is damaged. It wraps storage.ErrCorrupt.
+// CorruptError locates damage in a log. It wraps storage.ErrCorrupt.
 type CorruptError struct {
 	File   string
 	Offset int64
@@ -183,7 +181,7 @@ type segmentHeader struct {
 	logID   [16]byte
 	length  int64
 	created int64
-	prev    storage.LSN // that followed the segment before
+	prev    storage.LSN // the LSN that followed the previous segment
 	flags   uint32
 }
 
@@ -208,8 +206,8 @@ func (h *segmentHeader) encode() []byte {
 	return b
 }
 
-// decodeSegmentHeader reads the header of file name. The magic, the version
-// and the checksum keep their places in all versions to come.
+// decodeSegmentHeader decodes the header of the file name. The magic, the version and the checksum
+// keep their offsets in all future versions.
 func decodeSegmentHeader(name string, b []byte) (h segmentHeader, err error) {
 	le := binary.LittleEndian
 	switch {
@@ -241,20 +239,20 @@ func decodeSegmentHeader(name string, b []byte) (h segmentHeader, err error) {
 // batchHeader is the header of a batch, or a footer.
 type batchHeader struct {
 	kind    uint8
-	flags   uint8 // of a mark
+	flags   uint8 // flags of a mark
 	epoch   uint64
 	first   storage.LSN // footer: the LSN that follows
 	durable storage.LSN
-	length  int64  // of the payload; footer: where the batches end
+	length  int64  // payload length; footer: the offset where the batches end
 	count   uint32 // records; footer: batches
-	crc     uint32 // of the records' headers
+	crc     uint32 // checksum of the record headers
 	num     uint64
-	log     uint32 // the first octets of the log id
+	log     uint32 // the first four bytes of the log ID
 }
 
 func (h *batchHeader) last() storage.LSN { return h.first + storage.LSN(h.count) - 1 }
 
-// batchRoom is what a batch of that size takes in a segment, with its mark.
+// batchRoom returns the space that a batch of that size takes in a segment, including its mark.
 func batchRoom(size int64) int64 {
 	if size > largeBatch {
 		return size + sectorSize
@@ -262,7 +260,7 @@ func batchRoom(size int64) int64 {
 	return size
 }
 
-// size is what a batch takes in the file.
+// size returns the batch's size in the file.
 func (h *batchHeader) size() int64 { return roundUp(batchHeaderSize + h.length) }
 
 // encode writes the header to the first batchHeaderSize bytes of b.
@@ -284,9 +282,8 @@ func (h *batchHeader) encode(b []byte) {
 	le.PutUint32(b[batchHeaderCRC:], crc32.Checksum(b[:batchHeaderCRC], castagnoli))
 }
 
-// decodeBatchHeader reads a header that belongs to the given segment and
-// whose fields make sense; ok is false for anything else, such as a batch that
-// a recycled file held before.
+// decodeBatchHeader decodes a valid header that belongs to the given segment. ok is false for
+// anything else, such as an old batch in a recycled file.
 func decodeBatchHeader(b []byte, epoch, num uint64) (h batchHeader, ok bool) {
 	if len(b) < batchHeaderSize || binary.LittleEndian.Uint64(b[8:]) != epoch {
 		return h, false
@@ -294,8 +291,8 @@ func decodeBatchHeader(b []byte, epoch, num uint64) (h batchHeader, ok bool) {
 	return decodeAnyBatchHeader(b, num)
 }
 
-// decodeAnyBatchHeader is decodeBatchHeader for a segment whose epoch is not
-// known. No number is used twice, so that it is enough to tell a segment's own.
+// decodeAnyBatchHeader is like decodeBatchHeader, for a segment whose epoch is unknown. Segment
+// numbers are never reused, so the number alone identifies the segment's batches.
 func decodeAnyBatchHeader(b []byte, num uint64) (h batchHeader, ok bool) {
 	le := binary.LittleEndian
 	if len(b) < batchHeaderSize || !bytes.Equal(b[:4], []byte(batchMagic)) || le.Uint64(b[48:]) != num ||
@@ -321,18 +318,18 @@ func decodeAnyBatchHeader(b []byte, num uint64) (h batchHeader, ok bool) {
 	return h, false
 }
 
-// logWord is what batch headers have of a log id.
+// logWord returns the part of a log ID that batch headers carry.
 func logWord(id [16]byte) uint32 { return binary.LittleEndian.Uint32(id[:]) }
 
-// epochSeed is what the checksums of a segment's records start from.
+// epochSeed returns the initial value for the checksums of a segment's records.
 func epochSeed(epoch uint64) uint32 {
 	var b [8]byte
 	binary.LittleEndian.PutUint64(b[:], epoch)
 	return crc32.Checksum(b[:], castagnoli)
 }
 
-// putRecordHeader writes all of a record's header but the checksum, and the
-// octet of the data, to b, which the data follow.
+// putRecordHeader writes a record's header to b, except for the checksum and the copy of the first
+// data byte.
 func putRecordHeader(b []byte, n int, g storage.GroupID, last uint32) {
 	binary.LittleEndian.PutUint32(b[4:], uint32(n))
 	binary.LittleEndian.PutUint32(b[8:], uint32(g))
@@ -351,14 +348,14 @@ func recordSum(b []byte, lsn storage.LSN, seed uint32) uint32 {
 	return crc32.Update(seed, castagnoli, b[4:]) ^ uint32(lsn)*lsnMix
 }
 
-// recordIntact says whether b holds the record with that LSN.
+// recordIntact reports whether b holds an intact record with that LSN.
 func recordIntact(b []byte, lsn storage.LSN, seed uint32) bool {
 	return binary.LittleEndian.Uint32(b) == recordSum(b, lsn, seed)
 }
 
-// finishRecords completes the headers of the records in payload, of which the
-// first has the given LSN, and returns the checksum of the headers; headers is that of
-// those before them in the batch.
+// finishRecords completes the headers of the records in payload, whose first record has the LSN
+// first. headers is the checksum of the batch's earlier record headers. It returns the updated
+// checksum.
 func finishRecords(payload []byte, first storage.LSN, seed, headers uint32) uint32 {
 	for lsn := first; len(payload) > 0; lsn++ {
 		n := recordHeaderSize + int(binary.LittleEndian.Uint32(payload[4:]))
@@ -372,8 +369,8 @@ func finishRecords(payload []byte, first storage.LSN, seed, headers uint32) uint
 	return headers
 }
 
-// recordLen returns how many octets the record takes that b begins with, going
-// by its length; false if b is shorter than that.
+// recordLen returns the size of the record at the start of b, according to its length field. It
+// returns false if b is shorter than that.
 func recordLen(b []byte) (int, bool) {
 	if len(b) < recordHeaderSize {
 		return 0, false
@@ -382,13 +379,12 @@ func recordLen(b []byte) (int, bool) {
 	return int(n), n <= int64(len(b))
 }
 
-// decodeRecords appends the intact records of a batch's payload, whose Data alias
-// it, to recs, and those that are not to lost; both in order. Only numbers and
-// what is known of the record are set in lost.
+// decodeRecords appends a payload's intact records to recs and its damaged ones to lost, both in
+// order. The records' Data aliases payload. The entries in lost have no file or offset.
 func decodeRecords(recs []Record, lost []Lost, payload []byte, h *batchHeader, seed uint32) ([]Record, []Lost) {
 	whole := payload
-	var sums *crcspan.Sums         // of whole
-	trusted, asked := false, false // the headers' lengths
+	var sums *crcspan.Sums         // prefix checksums of whole
+	trusted, asked := false, false // whether the record headers are intact, and whether that was checked
 	end := h.first + storage.LSN(h.count)
 	for lsn := h.first; lsn < end; lsn++ {
 		n, ok := recordLen(payload)
@@ -420,7 +416,7 @@ func decodeRecords(recs []Record, lost []Lost, payload []byte, h *batchHeader, s
 	return recs, lost
 }
 
-// headersIntact says whether the headers of all records in a payload are.
+// headersIntact reports whether the headers of all records in a payload are intact.
 func headersIntact(payload []byte, h *batchHeader) bool {
 	headers := uint32(0)
 	for range h.count {
@@ -434,13 +430,12 @@ func headersIntact(payload []byte, h *batchHeader) bool {
 	return len(payload) == 0 && headers == h.crc
 }
 
-// findRecord looks for the first intact record with an LSN from lo to before
-// end that begins behind the octet of payload at from. It returns its LSN and
-// place, or end and the length of payload. What somebody may have put into a
-// message to look like a record does not, for want of the epoch; nor can it make
-// the search long, which is the same for every octet, whatever length stands there.
+// findRecord searches payload, after the offset from, for the first intact record with an LSN in
+// [lo, end). It returns the record's LSN and offset, or end and len(payload). A publisher cannot
+// forge a record inside a message, because the epoch is unknown to it. Nor can it slow down the
+// search, which takes constant time per offset, whatever length is stored there.
 func findRecord(payload []byte, sums *crcspan.Sums, from int, lo, end storage.LSN, seed uint32) (storage.LSN, int) {
-	sum := func(at, n int) uint32 { // as recordSum, but for the LSN
+	sum := func(at, n int) uint32 { // like recordSum, but extracts the LSN term
 		return binary.LittleEndian.Uint32(payload[at:]) ^ sums.Update(seed, at+4, at+n)
 	}
 	for at := from + 1; lo < end && at+recordHeaderSize <= len(payload); at++ {
@@ -453,8 +448,8 @@ func findRecord(payload []byte, sums *crcspan.Sums, from int, lo, end storage.LS
 		if lsn >= end {
 			continue
 		}
-		// Among so many places and numbers a checksum may match by chance; what
-		// follows has to match as well.
+		// With so many offsets and LSNs a checksum may match by chance, so the next record must
+		// match too.
 		rest := b[n:]
 		if m, ok := recordLen(rest); lsn+1 == end && len(rest) == 0 || ok && sum(at+n, m) == uint32(lsn+1)*lsnMix {
 			return lsn, at

@@ -17,7 +17,7 @@ func TestSegmentHeader(t *testing.T) {
 	if err != nil || h != good {
 		t.Fatalf("got %+v, %v, want %+v", h, err, good)
 	}
-	// fix makes the checksum match what was changed.
+	// fix recomputes the checksum after a change.
 	fix := func(b []byte) {
 		binary.LittleEndian.PutUint32(b[segmentHeaderCRC:], crc32.Checksum(b[:segmentHeaderCRC], castagnoli))
 	}
@@ -133,9 +133,8 @@ func TestDecodeRecords(t *testing.T) {
 	}
 }
 
-// TestDamageCostsOneRecord flips every bit of a payload: the record that it hits
-// is lost, under its number and, if its header is intact, with group and kind;
-// all others are read.
+// TestDamageCostsOneRecord flips every bit of a payload. Only the damaged record is lost. It is
+// reported with its LSN and, if its header is intact, with its group and kind.
 func TestDamageCostsOneRecord(t *testing.T) {
 	const seed = 99
 	data := []string{"first", "", strings.Repeat("long ", 50), "x", "", strings.Repeat("\x00", 40), "last"}
@@ -171,8 +170,8 @@ func TestDamageCostsOneRecord(t *testing.T) {
 	}
 }
 
-// TestDecodeRecordsHostile: a message that contains what looks like records, but
-// for the epoch, does not become any when the record around it is damaged.
+// TestDecodeRecordsHostile stores a message that contains valid records of another epoch. They must
+// not be decoded when the enclosing record is damaged.
 func TestDecodeRecordsHostile(t *testing.T) {
 	fake, _ := payloadOf(6, 1, "evil", "evil")
 	p, h := payloadOf(5, 2, string(fake), "good")

@@ -17,7 +17,7 @@ import (
 
 const firstSegment = dir + "/0000000000000001.wal"
 
-// sampleSegments returns segments as stops of several kinds leave them.
+// sampleSegments returns the segments left by several kinds of stop.
 func sampleSegments(t testing.TB) map[string][]byte {
 	samples := map[string][]byte{}
 	disk := simfs.New(1)
@@ -40,8 +40,8 @@ func sampleSegments(t testing.TB) map[string][]byte {
 	return samples
 }
 
-// repair makes the checksums of headers match, so that fuzzing gets behind
-// them: of the segment header, the note, and of every sector that looks like a batch.
+// repair recomputes the checksums of the segment header, the summary and every sector that looks
+// like a batch, so that fuzzing gets past them.
 func repair(b []byte) {
 	sum := func(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
 	le := binary.LittleEndian
@@ -60,9 +60,9 @@ func repair(b []byte) {
 	}
 }
 
-// FuzzSegment opens and replays anything, with zeros up to size, as a segment.
-// Whatever it holds, the log opens, unless it has another format; what it replays
-// is in order, and the same again after the next stop.
+// FuzzSegment opens and replays arbitrary data, padded with zeros to size, as a segment. The log
+// must open unless the format is unknown. The replay must be in order, and the same after the next
+// stop.
 func FuzzSegment(f *testing.F) {
 	for _, b := range sampleSegments(f) {
 		size := uint16(len(b))

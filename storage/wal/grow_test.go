@@ -9,8 +9,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// A log begins small, and stays so while little comes in. At full speed its segments
-// soon have their full length, and the first ones are not used again.
+// A log starts with small segments, and keeps them under light load. Under full load its segments
+// soon reach their maximum size, and the small ones are not recycled.
 func TestSegmentsGrow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const full = 8 << 20

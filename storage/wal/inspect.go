@@ -16,21 +16,21 @@ import (
 // SegmentInfo describes a live segment, as Scan found it.
 type SegmentInfo struct {
 	File    string      // path
-	First   storage.LSN // of the first record it holds, or would hold
-	Next    storage.LSN // that follows the last record
-	Durable storage.LSN // the highest that a batch or mark says to have been synced
-	Size    int64       // of the file, octets
-	Used    int64       // header and batches; what lies behind is reserved
-	Batches int         // without marks
+	First   storage.LSN // LSN of the first record that it holds or would hold
+	Next    storage.LSN // LSN after the last record
+	Durable storage.LSN // highest LSN that a batch or mark records as synced
+	Size    int64       // file size in bytes
+	Used    int64       // bytes of header and batches; the rest is preallocated
+	Batches int         // number of batches, excluding marks
 	Records int
 	Created time.Time
 	Sealed  bool
-	Note    *Note // nil if it has none that is intact
-	Closed  bool  // the newest, left by Close or not yet used: the next start goes on in it
-	Torn    bool  // ends in a batch that no one was told to be safe; the next start cuts it off
+	Note    *Note // nil if missing or damaged
+	Closed  bool  // the newest segment, closed cleanly or still unused; the next start continues in it
+	Torn    bool  // ends in an incomplete, unacknowledged batch, which the next start cuts off
 }
 
-// SpareInfo describes a file that is kept for reuse and holds nothing.
+// SpareInfo describes a file that is not part of the log.
 type SpareInfo struct {
 	File string
 	Size int64
@@ -38,33 +38,31 @@ type SpareInfo struct {
 
 // Info is what Scan found in a log directory.
 type Info struct {
-	Segments []SegmentInfo // oldest first; also those of which nothing can be read
+	Segments []SegmentInfo // oldest first, including unreadable ones
 	Spares   []SpareInfo
-	Parked   []SpareInfo // damaged files that were set aside
-	// Damage holds what a power cut does not explain: *CorruptError values, and
-	// errors that wrap ErrFormat; first that of whole files, then that of what
-	// is in them, in the order of the log.
+	Parked   []SpareInfo // damaged files that were renamed out of the log
+	// Damage holds the findings that a power cut does not explain: *CorruptError values, and errors
+	// that wrap ErrFormat. Damage to whole files comes first, then damage within files, in log
+	// order.
 	Damage []error
-	// ID is that of Log.ID. Told says that whoever wrote the log was told of what was
-	// trimmed, see Log.Expect.
+	// ID is the value of Log.ID. TrimsReported is set if the log was written with Options.OnTrim;
+	// see Log.Expect.
 	ID   uint32
 	Told bool
 }
 
-// Scan reads the log in dir from end to end and verifies every record, without
-// opening the log: it changes nothing, recovers nothing, and opens files for
-// reading only. fn, if not nil, is called for every intact record in order,
-// whose Data it may keep, until it returns an error, which Scan returns as it
-// is. Damage does not end the scan; it is reported and passed over.
+// Scan reads the whole log in dir and verifies every record, without opening the log. It opens
+// files read-only and recovers nothing. fn, if not nil, is called for every intact record in order,
+// and may keep its Data. If fn returns an error, Scan stops and returns it unwrapped. Damage is
+// reported in the result and does not end the scan. Other errors come from the file system.
 //
-// The caller keeps other processes from writing to dir. Other errors are those
-// of the file system.
+// The caller must keep other processes from writing to dir.
 func Scan(dir string, fn func(Record) error) (*Info, error) {
 	return ScanNotes(dir, fn, nil)
 }
 
-// ScanNotes is Scan that also hands out the segments' notes, each between what is
-// below its Next and what is not.
+// ScanSummaries is like Scan, but also passes each segment summary to a callback, just before the
+// record with the summary's Next.
 func ScanNotes(dir string, fn func(Record) error, note func(*Note) error) (*Info, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -96,7 +94,7 @@ func ScanNotes(dir string, fn func(Record) error, note func(*Note) error) (*Info
 		fi, err := e.Info()
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
-			// The log is in use, and has begun to write to it under another name.
+			// The log is in use, and has renamed the spare to a segment.
 		case err != nil:
 			return nil, fmt.Errorf("scan log: %w", err)
 		case spare:
@@ -130,7 +128,7 @@ func ScanNotes(dir string, fn func(Record) error, note func(*Note) error) (*Info
 	return in.info, nil
 }
 
-// inspection is a Scan under way.
+// inspection holds the state of a running Scan.
 type inspection struct {
 	info *Info
 	r    replayer
@@ -146,7 +144,7 @@ func (in *inspection) load(path string, num uint64) (f liveFile, err error) {
 	if err != nil {
 		return f, fmt.Errorf("scan log: %w", err)
 	}
-	defer file.Close() // was only read
+	defer file.Close() // read-only
 	fi, err := file.Stat()
 	if err != nil {
 		return f, fmt.Errorf("scan log: %w", err)
@@ -162,24 +160,24 @@ func (in *inspection) load(path string, num uint64) (f liveFile, err error) {
 	return f, err
 }
 
-// isEmpty says whether a segment holds no batch.
+// isEmpty reports whether a segment holds no batch.
 func (in *inspection) isEmpty(s *segment) bool {
 	f, err := os.Open(s.path)
 	if err != nil {
 		return false
 	}
-	defer f.Close() // was only read
+	defer f.Close() // read-only
 	t, err := scanTail(f, s.size, &s.hdr)
 	return err == nil && t.empty
 }
 
-// segment reads one segment of the log. fresh: the next one has just been begun.
+// segment scans one segment of the log. fresh is set if the next segment has just been created.
 func (in *inspection) segment(s *segment, si *SegmentInfo, fresh bool) error {
 	f, err := os.Open(s.path)
 	if err != nil {
 		return fmt.Errorf("scan log: %w", err)
 	}
-	defer f.Close() // was only read
+	defer f.Close() // read-only
 	if !s.sealed && !s.unended {
 		t, err := scanTail(f, s.size, &s.hdr)
 		if err != nil {
@@ -196,7 +194,7 @@ func (in *inspection) segment(s *segment, si *SegmentInfo, fresh bool) error {
 		return fmt.Errorf("scan log: %w", err)
 	}
 	note := si.Note
-	pass := func(next storage.LSN) error { // the note, if it belongs there
+	pass := func(next storage.LSN) error { // delivers the summary once the scan reaches it
 		n := note
 		if n == nil || next < n.Next {
 			return nil

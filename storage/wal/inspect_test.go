@@ -11,10 +11,10 @@ import (
 	"petiole/storage/vfs"
 )
 
-// TestScan reads a log that is still open, as a crash would leave it: what has
-// been committed is there, a torn batch at the end is no damage, a flipped octet
-// before it is, and the records behind are still read. In a bubble the log is not
-// idle, and so notes nothing, however long that takes.
+// TestScan reads a log that is still open, as a crash would leave it. All committed records are
+// found. A torn last batch is not damage, a flipped byte before it is, and later records are still
+// read. The synctest bubble keeps the idle timer from writing a summary, however long the test
+// takes.
 func TestScan(t *testing.T) { synctest.Test(t, testScan) }
 
 func testScan(t *testing.T) {
@@ -71,7 +71,7 @@ func testScan(t *testing.T) {
 		}
 	}
 
-	// The payload of the last batch, which nothing tells from a torn write.
+	// Damage to the last batch's payload is indistinguishable from a torn write.
 	flip(last.File, last.Used-sectorSize)
 	info, lsns = scan()
 	if len(info.Damage) > 0 || len(lsns) != records-1 || !info.Segments[n-1].Torn {
@@ -79,7 +79,7 @@ func testScan(t *testing.T) {
 	}
 	flip(last.File, last.Used-sectorSize)
 
-	// The second batch of the first segment and of the last, which are followed.
+	// Damage the second batch of the first and the last segment. Other batches follow both.
 	off := int64(segmentHeaderSize) + roundUp(batchHeaderSize+recordHeaderSize+5000)
 	for _, s := range []SegmentInfo{info.Segments[0], last} {
 		flip(s.File, off+100)
@@ -100,7 +100,7 @@ func testScan(t *testing.T) {
 	}
 	flip(info.Segments[0].File, 64<<10-sectorSize+20)
 
-	// Recycled segments are kept apart.
+	// Recycled segments are listed separately.
 	if err := l.Trim(last.First); err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +115,7 @@ func testScan(t *testing.T) {
 	}
 }
 
-// A log in use is scanned while its spares come, get other names and go.
+// Scan reads a running log while its spares are created, renamed and removed.
 func TestScanBesideSpares(t *testing.T) {
 	dir := t.TempDir()
 	l, err := Open(Options{FS: vfs.OS, Dir: dir, SegmentSize: 64 << 10})

@@ -2,26 +2,26 @@ package wal
 
 import "petiole/storage"
 
-// lasts is what a log knows of the groups' last sequences, for what lies behind
-// damage to tell how many of them it took: only then it matters, and that there
-// is no other trace of a record whose header is gone is why every one carries it.
+// lastSeqs tracks each group's last sequence. Every record carries that value, so that the records
+// after damage reveal how many sequences were lost. A record with a destroyed header leaves no
+// other trace.
 type lasts struct {
 	groups map[storage.GroupID]*lastSeq
-	recent *lastSeq // of group
+	recent *lastSeq // cached entry of group
 	group  storage.GroupID
-	// strange is the last record of a group of which nothing is known, or that
-	// there was before the log was opened.
+	// lastUnknown is the LSN of the last record whose group is not tracked, or that was written
+	// before Open.
 	strange storage.LSN
 }
 
-// lastSeq is a group's last sequence behind all that was appended.
+// lastSeq is a group's last sequence after all appended records.
 type lastSeq struct {
 	seq   uint32
-	since storage.LSN // records below were appended before it was set right
-	used  storage.LSN // its last record, or a later one if it was before the log was opened
+	since storage.LSN // records below this LSN were appended before seq was last corrected
+	used  storage.LSN // LSN of the group's last record, or an upper bound if that preceded SetLast
 }
 
-// of returns a group's; nil if nothing is known of it.
+// of returns a group's entry, or nil if the group is not tracked.
 func (l *lasts) of(g storage.GroupID) *lastSeq {
 	if l.group != g {
 		l.group, l.recent = g, l.groups[g]
@@ -29,7 +29,8 @@ func (l *lasts) of(g storage.GroupID) *lastSeq {
 	return l.recent
 }
 
-// next returns what a record to be appended under an LSN carries.
+// next advances the group's last sequence for the record with that LSN, and returns the value for
+// Record.Last.
 func (l *lasts) next(lsn storage.LSN, g storage.GroupID, messages func(head []byte) int, parts [][]byte) uint32 {
 	s := l.of(g)
 	if s == nil {
@@ -45,11 +46,10 @@ func (l *lasts) next(lsn storage.LSN, g storage.GroupID, messages func(head []by
 	return s.seq
 }
 
-// SetLast says what the last sequence of a group is while none of its records is
-// under way. From then on each record carries in Record.Last, and in the log,
-// what it is behind it, going by Options.Messages: after a replay with losses
-// that tells how many sequences were lost of which group, and so does a [Note].
-// Groups of which nothing is known carry 0.
+// SetLast sets a group's last sequence. None of the group's records may be in flight. From then on,
+// each record carries the last sequence after it in Record.Last, as computed with Options.Messages.
+// After a replay with losses, these values and the [SegmentSummary] show how many sequences each
+// group lost. Records of untracked groups carry 0.
 func (l *Log) SetLast(g storage.GroupID, last uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -60,9 +60,8 @@ func (l *Log) SetLast(g storage.GroupID, last uint64) {
 	l.lasts.group = 0
 }
 
-// CorrectLast says what the last sequence of a record's group is when the record
-// has been applied: another than was expected if, say, a message was refused.
-// What is appended from now on heeds it.
+// CorrectLast reports a group's actual last sequence after r was applied. It can differ from the
+// expected one, for example if a message was refused. Later appends use the corrected value.
 func (l *Log) CorrectLast(r *Record, last uint64) {
 	if r.Last == uint32(last) {
 		return
@@ -75,7 +74,7 @@ func (l *Log) CorrectLast(r *Record, last uint64) {
 	}
 }
 
-// ForgetLast says that there will be no more records of a group.
+// ForgetLast stops tracking a group that will have no more records.
 func (l *Log) ForgetLast(g storage.GroupID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -21,7 +21,7 @@ func lastOf(t *testing.T, l *wal.Log) (list []uint32) {
 	return list
 }
 
-// Each record says which sequence its group has come to, as it was known.
+// Each record carries its group's last sequence, as expected when it was appended.
 func TestLastSequences(t *testing.T) {
 	disk := simfs.New(1)
 	var committed []wal.Record
@@ -42,17 +42,17 @@ func TestLastSequences(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	put("1") // nothing is known yet
+	put("1") // the group is not tracked yet
 	commit()
 	l.SetLast(1, 1<<32+10)
 	put("1")
 	put("0") // no message
 	put("3")
-	put("2") // refused, say
-	put("1") // under way by then
+	put("2") // assume that this one is refused
+	put("1") // appended before the refusal is known
 	commit()
 	l.CorrectLast(&committed[4], 1<<32+14)
-	l.CorrectLast(&committed[5], 1<<32+15) // appended before that was known
+	l.CorrectLast(&committed[5], 1<<32+15) // appended before the correction
 	put("1")
 	commit()
 	l.CorrectLast(&committed[6], 1<<32+16)

@@ -12,26 +12,26 @@ import (
 	"petiole/storage/vfs"
 )
 
-// Note is what a segment's note says of the records below Next: all of them were
-// durable, and which sequence their groups had come to. It tells what a loss
-// before Next took of a group of which no record follows.
+// SegmentSummary describes the records below Next: all of them were durable, and it lists their
+// groups' last sequences. It shows what a group lost before Next when no later record of that group
+// exists.
 type Note struct {
 	Next storage.LSN
-	// Quiet: no record from Quiet to before Next is of a group that is not listed,
-	// but for the meta group's.
+	// CompleteFrom is the LSN from which Groups is complete: every record in [CompleteFrom, Next)
+	// belongs to a listed group or to the meta group.
 	Quiet storage.LSN
-	// Groups are those with the newest records, ascending; what there is no room
-	// for is left out, and so are groups of which the log knows nothing.
+	// Groups lists the groups with the newest records, in ascending order. It omits groups that do
+	// not fit, and groups that the log does not track.
 	Groups []GroupLast
 }
 
-// GroupLast is a group, and the lower half of its last sequence.
+// GroupLast holds a group and the low 32 bits of its last sequence.
 type GroupLast struct {
 	Group storage.GroupID
 	Last  uint32
 }
 
-// Last returns the lower half of a group's last sequence, if the note has it.
+// Last returns the low 32 bits of a group's last sequence, if the summary lists the group.
 func (n *Note) Last(g storage.GroupID) (uint32, bool) {
 	i, ok := slices.BinarySearchFunc(n.Groups, g, func(e GroupLast, g storage.GroupID) int { return cmp.Compare(e.Group, g) })
 	if !ok {
@@ -40,7 +40,7 @@ func (n *Note) Last(g storage.GroupID) (uint32, bool) {
 	return n.Groups[i].Last, true
 }
 
-// String lists the note for people.
+// String describes the summary for an operator.
 func (n *Note) String() string {
 	s := fmt.Sprintf("every record below LSN %d is safe on disk; ", n.Next)
 	if len(n.Groups) == 0 {
@@ -56,7 +56,7 @@ func (n *Note) String() string {
 	return s + " (sequences modulo 2^32)"
 }
 
-// encode returns what a segment with that header has of the note, in whole sectors.
+// encode encodes the summary for the segment with header h, padded to whole sectors.
 func (n *Note) encode(h *segmentHeader) []byte {
 	groups := n.Groups[:min(len(n.Groups), noteGroups)]
 	end := noteHeaderSize + 8*len(groups)
@@ -76,8 +76,8 @@ func (n *Note) encode(h *segmentHeader) []byte {
 	return b
 }
 
-// decodeNote reads the note of the segment with that header; nil if b holds none
-// that is intact: it is written in place, so that a power cut may have torn it.
+// decodeSummary decodes the summary of the segment with header h. It returns nil if b holds no
+// intact one. A summary is written in place, so a power cut may have torn it.
 func decodeNote(b []byte, h *segmentHeader) *Note {
 	le := binary.LittleEndian
 	if len(b) < noteHeaderSize || string(b[:4]) != noteMagic || le.Uint64(b[8:]) != h.epoch || le.Uint64(b[16:]) != h.num {
@@ -105,7 +105,7 @@ func decodeNote(b []byte, h *segmentHeader) *Note {
 	return n
 }
 
-// readNote reads the note of a segment; nil if there is none that is intact.
+// readSummary reads a segment's summary. It returns nil if there is no intact one.
 func readNote(r io.ReaderAt, h *segmentHeader) (*Note, error) {
 	b := make([]byte, noteSize)
 	n, err := readAt(r, b, noteOffset)
@@ -113,13 +113,13 @@ func readNote(r io.ReaderAt, h *segmentHeader) (*Note, error) {
 		return nil, err
 	}
 	if err != nil {
-		return nil, nil // nothing is lost with it
+		return nil, nil // an unreadable summary loses no records
 	}
 	return decodeNote(b[:n], h), nil
 }
 
-// note returns what there is to be noted behind the last batch written, of which
-// all is durable. Writer's role, without mu.
+// summary returns the summary as of the last written batch. All written batches must be durable.
+// The caller has the writer's role and does not hold mu.
 func (l *Log) note() *Note {
 	type known struct {
 		GroupLast
@@ -132,14 +132,14 @@ func (l *Log) note() *Note {
 		list = append(list, known{GroupLast{g, s.seq}, s.used})
 	}
 	quiet := l.lasts.strange + 1
-	// None of these is changed while the writer's role is taken.
+	// These records do not change while the writer's role is held.
 	unwritten := [][]Record{l.pend.recs[:len(l.pend.recs):len(l.pend.recs)]}
 	if l.inflight != nil {
 		unwritten = append(unwritten, l.inflight.recs)
 	}
 	l.mu.Unlock()
 
-	later := map[storage.GroupID]uint32{} // sequences of records behind the note
+	later := map[storage.GroupID]uint32{} // sequences taken by records after the summary
 	for _, recs := range unwritten {
 		for i := range recs {
 			if r := &recs[i]; r.LSN >= next && l.o.Messages != nil && len(r.Data) > 0 {
@@ -160,8 +160,8 @@ func (l *Log) note() *Note {
 	return n
 }
 
-// writeNote puts the note of the active segment in the place of the one it has. It
-// needs no sync: if it gets lost, nothing else does. Writer's role, without mu.
+// writeSummary overwrites the active segment's summary. It needs no sync, because losing it loses
+// no records. The caller has the writer's role and does not hold mu.
 func (l *Log) writeNote() error {
 	s := l.active
 	defer l.watch.end(l.watch.begin(watchWrite, "write", s.path))
@@ -172,14 +172,14 @@ func (l *Log) writeNote() error {
 	return nil
 }
 
-// armIdle sets the timer for the next note. Where syncs are seldom so are notes, each of
-// which would cost as much as a sync.
+// armIdle sets the timer for the next summary. With a long SyncInterval, summaries are as rare as
+// syncs, because each costs as much as a sync.
 func (l *Log) armIdle() {
 	l.idleArmed, l.idleSeen = true, l.durable.Load()
 	l.idle.Reset(max(NoteDelay, l.o.SyncInterval))
 }
 
-// noteDue writes a note if the log has been idle since the timer was set.
+// summaryDue writes a summary if the log has been idle since the timer was set.
 func (l *Log) noteDue() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -193,7 +193,7 @@ func (l *Log) noteDue() {
 		return
 	}
 	if l.recorded >= d || l.active.sealed {
-		return // the next segment will tell
+		return // already recorded, or the next segment will record it
 	}
 	l.writing = true
 	l.mu.Unlock()

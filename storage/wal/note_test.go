@@ -15,8 +15,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// noted is a replay with notes, rendered: numbers of records, "-N" for what is
-// lost up to N, "~N" if uncertain, and notes in brackets.
+// noted replays l with summaries and renders the result: the LSNs of records, "-N" for a loss up to
+// N, "~N" for an uncertain loss, and summaries in brackets.
 func noted(t *testing.T, l *wal.Log) (s string) {
 	t.Helper()
 	err := l.ReplayNotes(func(r wal.Record) error {
@@ -45,8 +45,8 @@ func noted(t *testing.T, l *wal.Log) (s string) {
 
 func oneMessage([]byte) int { return 1 }
 
-// TestNote waits until a log is idle: whatever becomes of its end then, even if
-// nothing is left of it, what is lost is found, and the note says of whom it was.
+// TestSummary waits until a log is idle, and then damages or destroys its end. The loss must be
+// detected, and the summary must identify the affected groups.
 func TestNote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := simfs.New(1)
@@ -74,7 +74,7 @@ func TestNote(t *testing.T) {
 		} {
 			killed := disk.Kill()
 			c.damage(killed)
-			for start := range 3 { // the same, whatever the starts before have written
+			for start := range 3 { // the result must not depend on what earlier starts wrote
 				n := open(t, killed, nil)
 				if got := noted(t, n); got != c.want {
 					t.Errorf("%s, start %d: %s, want %s", what, start, got, c.want)
@@ -87,8 +87,7 @@ func TestNote(t *testing.T) {
 	})
 }
 
-// TestIdleWritesNothing: a log that has noted its end writes nothing more, however
-// long it is idle.
+// TestIdleWritesNothing checks that an idle log writes nothing more after its summary.
 func TestIdleWritesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := simfs.New(1)
@@ -108,9 +107,8 @@ func TestIdleWritesNothing(t *testing.T) {
 	})
 }
 
-// TestNoteOfNewSegment: each segment begins with what the groups had come to when
-// it did, going by what was written by then, and goes without groups for which
-// there is no room.
+// TestSummaryOfNewSegment checks that each segment starts with the groups' last sequences as of the
+// records written so far, and omits groups that do not fit.
 func TestNoteOfNewSegment(t *testing.T) {
 	disk := simfs.New(1)
 	l := open(t, disk, func(o *wal.Options) { o.Messages, o.SegmentSize = oneMessage, 64<<10 })
@@ -121,7 +119,7 @@ func TestNoteOfNewSegment(t *testing.T) {
 		want[g] = uint32(g) * 100
 	}
 	type state map[storage.GroupID]uint32
-	by := map[storage.LSN]state{1: {}} // what the groups have come to below an LSN
+	by := map[storage.LSN]state{1: {}} // the groups' last sequences below each LSN
 	for g, last := range want {
 		by[1][g] = last
 	}
@@ -139,7 +137,7 @@ func TestNoteOfNewSegment(t *testing.T) {
 		}
 		by[lsn+1] = s
 	}
-	for i := range 300 { // more under way than a segment has room for
+	for i := range 300 { // more pending records than a segment holds
 		add(storage.GroupID(2+i*7%groups), 1500)
 		if i%60 == 59 {
 			if err := l.Commit(); err != nil {
@@ -186,8 +184,8 @@ func TestNoteOfNewSegment(t *testing.T) {
 	}
 }
 
-// TestLossBeforeOnlySegment: what is missing before the only segment there is, or
-// before an empty one, is told at each start.
+// TestLossBeforeOnlySegment checks that every start reports a loss before the only segment, or
+// before an empty one.
 func TestLossBeforeOnlySegment(t *testing.T) { synctest.Test(t, testLossBeforeOnlySegment) }
 
 func testLossBeforeOnlySegment(t *testing.T) {
@@ -212,8 +210,7 @@ func testLossBeforeOnlySegment(t *testing.T) {
 	}
 }
 
-// TestLossBeforeEmptySegment: starts that write nothing do not make more of a
-// loss, nor forget it.
+// TestLossBeforeEmptySegment checks that starts without writes neither enlarge nor forget a loss.
 func TestLossBeforeEmptySegment(t *testing.T) { synctest.Test(t, testLossBeforeEmptySegment) }
 
 func testLossBeforeEmptySegment(t *testing.T) {
@@ -237,7 +234,7 @@ func testLossBeforeEmptySegment(t *testing.T) {
 	}
 }
 
-// TestDamagedNotes: whatever a note holds, the log opens and has its records.
+// TestDamagedSummaries checks that the log opens with all its records, whatever a summary holds.
 func TestDamagedNotes(t *testing.T) {
 	disk := simfs.New(1)
 	l := open(t, disk, func(o *wal.Options) { o.Messages = oneMessage })

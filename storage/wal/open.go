@@ -15,23 +15,20 @@ import (
 
 // Open recovers the log in o.Dir, or starts an empty one.
 //
-// After a stop without Close it finds the end of the log, makes sure that all
-// complete batches are on stable storage, cuts off what a power cut left of an
-// incomplete one, and goes on in a new segment. Nothing that a torn write left
-// behind can come back there, under another epoch. If there is no room for a new
-// segment it goes on in the old one, once all of its rest has been overwritten
-// with zeros and that is synced. After Close it goes on where it ended.
+// After Close, the log continues where it ended. After any other stop, Open finds the end of the
+// log, makes all complete batches durable, cuts off a torn batch, and continues in a new segment.
+// That segment has a new epoch, so remains of a torn write cannot reappear. If there is no space
+// for a new segment, the log continues in the old one, after its unused part has been zeroed and
+// synced.
 //
-// Damage does not keep a log from opening. What is damaged or missing is logged
-// as an error, and [Log.ReplayLossy] tells which records it cost. If nothing
-// tells how many records there were at the end of the log, the log goes on with
-// an LSN that is high enough not to be used twice. Files of which nothing can
-// be used are set aside under another name, never deleted. A segment of another
-// format wraps ErrFormat; nothing is changed then. Other errors are those of
-// the file system, among them one that wraps ErrNoSpace for a log that has no
-// file yet.
+// Damage does not prevent opening. Damaged or missing data is logged as an error, and
+// [Log.ReplayLossy] reports the lost records. If the number of records lost at the end is unknown,
+// the log continues with an LSN high enough that none is used twice. Unusable files are quarantined
+// under another name, never deleted. A segment of another format causes ErrFormat, and nothing is
+// changed. Other errors come from the file system. One of them wraps ErrNoSpace, if there is no
+// space for a new log's first file.
 //
-// The caller keeps other processes away from o.Dir.
+// The caller must keep other processes away from o.Dir.
 func Open(o Options) (*Log, error) {
 	if o.FS == nil || o.Dir == "" {
 		return nil, errors.New("wal: FS and Dir are required")
@@ -75,9 +72,9 @@ func (l *Log) recover() error {
 		return err
 	}
 	l.length.Store(min(firstSegment, l.o.SegmentSize))
-	// A process that died may have left renames and removals that are not on
-	// the medium yet. To build on them (to write to a spare that the medium
-	// still holds under its live name, say) could ruin the log.
+	// A dead process may have left renames and removals that are not durable yet. Relying on them
+	// could corrupt the log, for example by writing to a spare that still has its live name on
+	// disk.
 	if err := l.syncDir(); err != nil {
 		return err
 	}
@@ -93,7 +90,7 @@ func (l *Log) recover() error {
 		case live:
 			f, err := l.loadSegment(path, num)
 			if f.s != nil {
-				l.segs = append(l.segs, f.s) // for Open to close its file
+				l.segs = append(l.segs, f.s) // so that Open closes its file after an error
 			}
 			if err != nil {
 				return err
@@ -148,7 +145,7 @@ func (l *Log) loadSegment(path string, num uint64) (f liveFile, err error) {
 	}
 	f = liveFile{path: path, num: num}
 	if f.size, err = file.Size(); err == nil {
-		l.length.Store(min(max(l.length.Load(), f.size), l.o.SegmentSize)) // as long as they were before
+		l.length.Store(min(max(l.length.Load(), f.size), l.o.SegmentSize)) // continue with the previous segment size
 		f.s, f.damage, err = readSegment(file, path, f.size, num)
 	}
 	if err != nil || f.s == nil {
@@ -158,8 +155,8 @@ func (l *Log) loadSegment(path string, num uint64) (f liveFile, err error) {
 	return f, nil
 }
 
-// endSegment writes the footer of a segment that has none though it is not the
-// last, if all its records are there: it was synced before the next was begun.
+// endSegment writes the missing footer of a segment that is not the last, if all its records are
+// intact. They were synced before the next segment was created.
 func (l *Log) endSegment(s *segment) error {
 	sc := newScanner(s.file, s.size, &s.hdr)
 	batches := uint32(0)
@@ -180,7 +177,7 @@ func (l *Log) endSegment(s *segment) error {
 		l.o.Log.Error("the log is damaged, it goes on with what can be read", "err",
 			&CorruptError{s.path, sc.pos, fmt.Sprintf("the records from LSN %d to %d cannot be read, and the footer is missing", sc.next, s.next-1)})
 		s.damaged = true
-		return nil // left as it is
+		return nil // leave the damaged file unchanged
 	}
 	s.pos, s.batches = sc.pos, batches
 	return l.seal(s, s.next, false)
@@ -197,7 +194,7 @@ func (l *Log) begin(c *chain) error {
 		next = last.next
 	}
 	if last != nil && last.sealed {
-		// Nothing is written to it any more, and Replay opens what it reads.
+		// A sealed segment gets no more writes, and Replay opens its own descriptor.
 		if err := last.closeFile(); err != nil {
 			return err
 		}
@@ -215,7 +212,7 @@ func (l *Log) begin(c *chain) error {
 			last.damaged = true
 			c.after = &Lost{Uncertain: true, File: last.path, Offset: last.size, Reason: fmt.Sprintf("the file has been cut, %d bytes are missing", missing)}
 			if t.torn || t.end+sectorSize > last.size {
-				c.after.Room = last.hdr.length - t.end // else batches ended before the cut
+				c.after.Room = last.hdr.length - t.end // otherwise the batches ended before the truncation
 			}
 			l.o.Log.Error("the log is damaged, it goes on with what can be read", "err", &CorruptError{last.path, last.size, c.after.Reason})
 		}
@@ -227,7 +224,7 @@ func (l *Log) begin(c *chain) error {
 	}
 	prev := next
 	if c.after != nil {
-		// More than any segment that this log can have written holds.
+		// Skip more LSNs than any segment of this log can hold.
 		next += storage.LSN(max(l.o.SegmentSize, 64<<20) / recordHeaderSize)
 		c.after.First, c.after.Last = prev, next-1
 		l.o.Log.Error("records at the end of the log are lost, nothing tells how many", "file", c.after.File,
@@ -245,8 +242,7 @@ func (l *Log) begin(c *chain) error {
 	gap := c.after
 	empty := last != nil && !last.sealed && last.next == last.hdr.first && !last.damaged
 	if empty {
-		// Its place, number and LSN become the active one's, with what is missing
-		// before it.
+		// The new active segment replaces the empty one, and inherits the gap before it.
 		prev = last.hdr.prev
 		if last.gap != nil {
 			before := *last.gap
@@ -262,7 +258,7 @@ func (l *Log) begin(c *chain) error {
 	case last == nil:
 		return fmt.Errorf("%w: %w", ErrNoSpace, err)
 	case last.sealed:
-		// Not to be written to, but to be read. The gap comes with the next one.
+		// The sealed segment can only be read. The next segment will record the gap.
 		l.nextGap = c.after
 		return nil
 	default:
@@ -288,20 +284,20 @@ func (l *Log) begin(c *chain) error {
 	return l.seal(last, last.next, !last.damaged)
 }
 
-// resume goes on in a segment that ends in a closing mark. Another mark follows the closing mark before anything else does.
+// resume continues in a segment that ends in a closing mark. It writes another mark before anything
+// else.
 func (l *Log) resume(s *segment, t *tail) error {
 	l.active, l.activeNext = s, t.next
 	if err := l.writeMark(uint64(t.next-1), 0); err != nil {
 		return err
 	}
-	// The closing mark may be in the page cache only, and the kernel hold it to
-	// be clean after a sync that failed.
+	// The closing mark may be only in the page cache, marked clean after a failed sync.
 	return l.rewrite(s, t.end-sectorSize, t.end)
 }
 
-// secureTail writes again and syncs what is not known to have been synced.
-// Whether a complete batch is on the medium or in the page cache only cannot be
-// known: after a failed sync the kernel may even hold its pages to be clean.
+// secureTail rewrites and syncs the batches that are not known to be durable. A complete batch may
+// be only in the page cache, and after a failed sync the kernel may even have marked its pages
+// clean.
 func (l *Log) secureTail(s *segment, t *tail) error {
 	if t.torn && t.damage == "" {
 		l.o.Log.Warn("log ends in a batch that was not written completely and not acknowledged; it is cut off",
@@ -313,7 +309,7 @@ func (l *Log) secureTail(s *segment, t *tail) error {
 // rewrite reads bytes pos to end-1 of a segment, writes them again and syncs.
 func (l *Log) rewrite(s *segment, pos, end int64) error {
 	buf := make([]byte, min(readChunk, max(end-pos, 0)))
-	sc := newScanner(s.file, s.size, &s.hdr) // reads around what cannot be read
+	sc := newScanner(s.file, s.size, &s.hdr) // skips unreadable blocks
 	for pos < end {
 		n := min(int64(len(buf)), end-pos)
 		b, err := sc.window(pos, n)
@@ -328,10 +324,10 @@ func (l *Log) rewrite(s *segment, pos, end int64) error {
 	return s.file.Datasync()
 }
 
-// firstSegment makes the segment that the log begins to write to.
+// firstSegment creates the first segment that this process writes to.
 func (l *Log) firstSegment(num uint64, prev, next storage.LSN) (*segment, error) {
 	if spare, ok := l.takeSpare(0); ok {
-		return l.createSegment(spare, num, prev, next, nil) // nothing is known of the groups yet
+		return l.createSegment(spare, num, prev, next, nil) // no summary: the groups are not known yet
 	}
 	defer l.watch.end(l.watch.begin(watchAlloc, "allocate", l.o.Dir))
 	// The file need not become a durable spare first: createSegment syncs it and its name.
@@ -344,9 +340,8 @@ func (l *Log) firstSegment(num uint64, prev, next storage.LSN) (*segment, error)
 	return s, l.removeIfFull(file.path, err)
 }
 
-// goOnIn makes a segment that was not closed the active one again: there is no
-// room for another. All behind the end is overwritten, so that nothing of it can
-// come back, whatever the medium holds there.
+// reuseSegment makes a segment that was not closed the active one again, because there is no space
+// for another. It zeroes everything after the end, so that no old data can reappear.
 func (l *Log) goOnIn(s *segment, next storage.LSN) error {
 	zeros := make([]byte, readChunk)
 	for pos := s.pos; pos < s.size; pos += readChunk {
@@ -360,7 +355,7 @@ func (l *Log) goOnIn(s *segment, next storage.LSN) error {
 	s.end, s.next = s.pos, next
 	l.active, l.activeNext = s, next
 	if !s.fitsMark(true) {
-		s.full = true // to be read only
+		s.full = true // the segment can only be read
 		return nil
 	}
 	if err := l.writeMark(uint64(next-1), 0); err != nil {
@@ -370,12 +365,12 @@ func (l *Log) goOnIn(s *segment, next storage.LSN) error {
 	return s.file.Datasync()
 }
 
-// setAside renames files of which nothing can be used.
+// quarantineAll renames unusable files out of the log.
 func (l *Log) setAside(files []liveFile) error {
 	for _, f := range files {
 		switch err := l.park(f.path); {
 		case vfs.IsNoSpace(err):
-			// It is found as it is by the next start, which tries again.
+			// The next start finds the file and tries again.
 			l.o.Log.Warn("no room to set a damaged file of the log aside", "file", f.path, "err", err)
 		case err != nil:
 			return err
@@ -387,7 +382,7 @@ func (l *Log) setAside(files []liveFile) error {
 	return l.syncDir()
 }
 
-// park renames a damaged file.
+// quarantine renames a damaged file out of the log.
 func (l *Log) park(path string) error {
 	name, err := vfs.FreeName(l.o.FS, path+damagedSuffix)
 	if err != nil {
@@ -418,7 +413,7 @@ func (l *Log) adoptSpare(path string) error {
 		if err = errors.Join(err, f.Close()); err == nil && fit {
 			spare := spareFile{path: path, size: size, fresh: fresh}
 			if !fresh {
-				spare.holds = 1 // which it is nothing tells
+				spare.holds = 1 // its old records are unknown, so assume any
 			}
 			l.spares = append(l.spares, spare)
 			l.length.Store(min(max(l.length.Load(), size), l.o.SegmentSize))

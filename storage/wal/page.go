@@ -7,50 +7,48 @@ import (
 	"petiole/storage/vfs"
 )
 
-// Between two syncs that are seconds apart a quiet log has few records, each of which
-// would take a sector. So they share a batch: a record joins the last one for as long as
-// no sync has begun that covers it, and its page is written again in place. What was
-// written before the record is in the page as it was, so that a process which is killed
-// loses nothing; a power cut may take the batch, of which nothing is known to be durable.
-// A page that has been synced is not written to again: marks fill it up.
+// With syncs that are seconds apart, a quiet log writes few records per sync, and each would take a
+// whole sector. So they share a batch: a record joins the last batch until a sync covers it, and
+// the batch's page is rewritten in place. The rewrite leaves earlier records unchanged, so a killed
+// process loses nothing. A power cut may lose the batch, but none of it was reported durable. A
+// synced page is never rewritten, and marks fill its unused part.
 
 const (
-	// pageSize is what a process that is killed has written whole or not at all.
+	// pageSize is the unit that a killed process has written entirely or not at all.
 	pageSize = 4096
-	// pageBatch bounds what a batch has in records to be written to a page that others
-	// may join: with larger ones little would fit in behind it.
+	// pageBatch is the largest payload written to a shared page. After a larger one, little else
+	// would fit.
 	pageBatch = 1 << 10
-	// rareSync is from which Options.SyncInterval on records share pages, and it is not
-	// worth writing all twice for syncs to take less time.
+	// rareSync is the Options.SyncInterval from which records share pages. From there on the log
+	// also stops writing zeros ahead, because faster syncs are not worth writing everything twice.
 	rareSync = time.Second
-	// Where so many batches come within busyTime each has a place of its own: to share
-	// pages takes longer than to write.
+	// If busyBatches batches arrive within busyTime, they do not share pages, because a shared
+	// write is slower than a plain one.
 	busyBatches = 64
 	busyTime    = time.Second / 2
 )
 
-// page is the last page of a log whose batch may be joined. Writer's role, with fileMu
-// held.
+// page is the log's last page, while further records may join its batch. It is used in the writer's
+// role, with fileMu held.
 type page struct {
-	seg     *segment // nil: there is none
-	pos     int64    // of the batch
+	seg     *segment // nil if there is no shared page
+	pos     int64    // file offset of the batch
 	buf     [pageSize]byte
-	size    int    // from pos to the end of the page
-	used    int    // of buf, by the batch
-	batches uint32 // of the segment, in the page: the batch, and the marks behind it
+	size    int    // bytes from pos to the end of the page
+	used    int    // bytes of buf that the batch uses
+	batches uint32 // headers in the page: the batch and the marks after it
 	first   storage.LSN
 	count   uint32
-	crc     uint32 // of the records' headers
+	crc     uint32 // checksum of the record headers
 
 	busy  bool
-	since time.Time // that so many groups have come, for busy
+	since time.Time // start of the period in which seen groups arrived; decides busy
 	seen  int
 }
 
-// sharesPage says whether the records of a group are to be written by writePage, and has
-// planned for it: they join the last batch, or begin one at the end of the log. Then
-// fileMu is held, so that no sync begins before writePage is over, nor is one under way.
-// With mu held, by whoever takes the writer's role.
+// sharesPage reports whether writePage must write g, and if so updates the plan. The records join
+// the last batch or start a new shared one. On true it returns with fileMu held, so that no sync
+// overlaps writePage. The caller holds mu and is taking the writer's role.
 func (l *Log) sharesPage(g *group) bool {
 	s, p, plan := l.active, &l.page, &l.plan
 	if p.seen++; p.seen == busyBatches {
@@ -74,11 +72,12 @@ func (l *Log) sharesPage(g *group) bool {
 	plan.pos = end
 	p.seg, p.pos, p.size, p.used = s, s.pos, int(end-s.pos), batchHeaderSize
 	p.batches, p.first, p.count, p.crc = 0, b.first, 0, 0
-	clear(p.buf[:]) // a record that has been erased is not to come back behind a shorter one
+	clear(p.buf[:]) // an erased record must not reappear after a shorter one
 	return true
 }
 
-// writePage writes a batch after sharesPage, as writeGroup writes others. Writer's role.
+// writePage writes a batch to the shared page, after sharesPage returned true. The caller has the
+// writer's role.
 func (l *Log) writePage(b *batch) error {
 	defer l.fileMu.Unlock()
 	s, p := l.active, &l.page
@@ -114,9 +113,8 @@ func (l *Log) writePage(b *batch) error {
 	return nil
 }
 
-// writeShared writes a page, or the end of one, so that a kill does not tear it. While it
-// waits for room it lets go of fileMu: a checkpoint, which may make room, syncs the log
-// before.
+// writeShared writes a page, or the end of one, so that a kill cannot tear it. It releases fileMu
+// while it waits for disk space, because a checkpoint that may free space syncs the log first.
 func (l *Log) writeShared(s *segment, b []byte, pos int64) error {
 	defer l.watch.end(l.watch.begin(watchWrite, "write", s.path))
 	waits := false

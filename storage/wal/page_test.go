@@ -27,8 +27,8 @@ func putAll(t *testing.T, l *wal.Log, list []string, n int) []string {
 	return list
 }
 
-// Records of a log that syncs seldom share a page, until that is full or synced; after a
-// kill all of them are there.
+// With a long SyncInterval, records share a page until it is full or synced. All of them survive a
+// kill.
 func TestPageShared(t *testing.T) {
 	disk := simfs.New(1)
 	l := open(t, disk, relaxed)
@@ -45,7 +45,7 @@ func TestPageShared(t *testing.T) {
 		t.Fatal(err)
 	}
 	list = putAll(t, l, list, 1)
-	grown(2) // what is synced is not written to again
+	grown(2) // a synced page is not rewritten
 	list = putAll(t, l, list, 35)
 	grown(3)
 	killed := disk.Kill()
@@ -59,8 +59,8 @@ func TestPageShared(t *testing.T) {
 	}
 }
 
-// What is appended while a sync is under way is written elsewhere: the sync may write a
-// page that changes in part, and its records are durable when it is over.
+// Records appended during a sync go to another page. Otherwise the sync could write a partly
+// changed page and still report its records as durable.
 func TestPageNotSharedWhileSynced(t *testing.T) {
 	for seed := range seeds(50) {
 		disk := simfs.New(seed)
@@ -95,8 +95,8 @@ func TestPageNotSharedWhileSynced(t *testing.T) {
 	}
 }
 
-// A record that waits for room in its page, as where a snapshot has the file system write
-// what is overwritten elsewhere, holds up no sync: whoever makes room syncs before.
+// A record that waits for space to rewrite its page, as after a copy-on-write snapshot, must not
+// block syncs. A checkpoint that would free space syncs first.
 func TestPageWaitsForRoom(t *testing.T) {
 	disk := simfs.New(1)
 	l := open(t, disk, relaxed)

@@ -7,65 +7,60 @@ import (
 	"petiole/storage"
 )
 
-// Lost is a run of records that the log cannot give back, because what the
-// disk holds in their place is damaged or missing. They may have been
-// acknowledged.
+// Lost is a range of records that the log cannot replay, because their data on disk is damaged or
+// missing. They may have been acknowledged.
 type Lost struct {
 	First, Last storage.LSN
-	// Uncertain: nothing tells how many records there were; Last is the highest
-	// LSN that can have been given out.
+	// Uncertain is set if the number of records is unknown. Last is then the highest LSN that can
+	// have been assigned.
 	Uncertain bool
-	// Before: it lies before the oldest record that the log has, so that it is of
-	// no matter to whoever has been checkpointed since.
+	// Before is set if the range precedes the log's oldest record. It does not affect groups that
+	// were checkpointed after it.
 	Before bool
-	// Room is how many octets the records can have taken, RoomSegment or RoomLog if
-	// whole files are missing; 0 if that is not known.
+	// Room is the most bytes that the records can have taken, or 0 if unknown. It is RoomSegment or
+	// RoomLog if whole files are missing.
 	Room int64
-	// Group, Kind and LastSeq are known if only the data of a single record is
-	// damaged: its group, the first byte of its data (0 if it has none), and what
-	// Record.Last would be. Group is 0 if they are not known.
+	// Group, Kind and LastSeq are known if only the data of a single record is damaged. They are
+	// its group, its first data byte (0 if it has none) and its Record.Last. Otherwise Group is 0.
 	Group   storage.GroupID
 	Kind    byte
 	LastSeq uint32
-	// File and Offset say where, and Reason what was found there.
+	// File and Offset locate the damage, and Reason describes it.
 	File   string
 	Offset int64
 	Reason string
 }
 
-// Values of Lost.Room for missing files, whose size nothing tells.
+// Values of Lost.Room for missing files, whose size is unknown.
 const (
-	RoomSegment = -1 // of one segment
-	RoomLog     = -2 // of several, all that a log may have
+	RoomSegment = -1 // up to one segment
+	RoomLog     = -2 // up to a whole log
 )
 
-// Replay calls fn for every record from Oldest on, in order, until fn returns
-// an error, which is returned as it is. It is called after Open and before the
-// first Append. Record.Data is immutable and stays valid for as long as it is
-// referenced; it shares memory with its neighbours, about 1 MiB. A record that
-// cannot be read back is a *CorruptError; see ReplayLossy.
+// Replay calls fn for every record from Oldest on, in order. If fn returns an error, Replay stops
+// and returns it unwrapped. Call it after Open and before the first Append. Record.Data is
+// immutable and stays valid while it is referenced; it shares a buffer of about 1 MiB with
+// neighbouring records. An unreadable record causes a *CorruptError; see ReplayLossy.
 func (l *Log) Replay(fn func(Record) error) error {
 	return l.replay(&replayer{fn: fn, lost: func(lost Lost) error {
 		return &CorruptError{lost.File, lost.Offset, fmt.Sprintf("%s: records %d to %d are lost", lost.Reason, lost.First, lost.Last)}
 	}})
 }
 
-// ReplayLossy is Replay that goes on behind damage: lost is called, in the order
-// of the log, for every run of records that cannot be given back. Every LSN from
-// Oldest to Durable is in exactly one call of either, after at most one of lost
-// for what is missing before Oldest. An error of lost ends the replay like one of fn. What is lost is logged as an error, and counted in
-// Stats.
+// ReplayLossy is like Replay, but continues after damage. It calls lost, in log order, for every
+// range of unreadable records. Every LSN from Oldest to Durable appears in exactly one call of fn
+// or lost. At most one call of lost comes first, for records missing before Oldest. An error from
+// lost ends the replay like one from fn. Losses are logged as errors and counted in Stats.
 //
-// Damaged files from which records can still be read stay in the log until Trim
-// has passed them, so that a start that is cut short repeats with the same
-// result. They are then renamed to "<name>.damaged-<Unix seconds>" rather than
-// reused, and never deleted.
+// Damaged files with readable records stay in the log until Trim passes them, so that an
+// interrupted start repeats with the same result. They are then renamed to "<name>.damaged-<Unix
+// seconds>", and are never reused or deleted.
 func (l *Log) ReplayLossy(fn func(Record) error, lost func(Lost) error) error {
 	return l.ReplayNotes(fn, lost, nil)
 }
 
-// ReplayNotes is ReplayLossy that also hands out the segments' notes, each between
-// what is below its Next and what is not.
+// ReplaySummaries is like ReplayLossy, but also passes each segment summary to a callback, just
+// before the record with the summary's Next.
 func (l *Log) ReplayNotes(fn func(Record) error, lost func(Lost) error, note func(*Note) error) error {
 	l.lost.Store(0)
 	return l.replay(&replayer{fn: fn, note: note, lost: func(x Lost) error {
@@ -100,17 +95,16 @@ func (l *Log) replay(r *replayer) error {
 	return nil
 }
 
-// replayer hands out records, and has room for them.
+// replayer holds a replay's callbacks and scratch buffers.
 type replayer struct {
 	fn   func(Record) error
 	lost func(Lost) error
-	note func(*Note) error // nil: not wanted
+	note func(*Note) error // nil if summaries are not wanted
 	recs []Record
 	gone []Lost
 }
 
-// readNote returns a segment's note, if it is wanted and makes sense where the
-// segment ends.
+// readSummary returns a segment's summary, if it is wanted and does not go past the segment's end.
 func (r *replayer) readNote(f io.ReaderAt, s *segment) (*Note, error) {
 	if r.note == nil {
 		return nil, nil
@@ -134,7 +128,7 @@ func (l *Log) replaySegment(s *segment, r *replayer) (err error) {
 	if err != nil {
 		return fmt.Errorf("replay log: %w", err)
 	}
-	defer f.Close() // was only read
+	defer f.Close() // read-only
 	sc := newScanner(f, s.size, &s.hdr)
 	sc.limit, sc.fresh = s.end, true
 	lost := func(x Lost, pos int64) error {
@@ -194,7 +188,7 @@ func (l *Log) replaySegment(s *segment, r *replayer) (err error) {
 	}
 }
 
-// batch hands out the records of a batch.
+// batch passes a batch's records and losses to the callbacks.
 func (r *replayer) batch(h *batchHeader, payload []byte, seed uint32, lost func(Lost) error) error {
 	if h.kind != kindRecords {
 		return nil
@@ -220,10 +214,9 @@ func (r *replayer) batch(h *batchHeader, payload []byte, seed uint32, lost func(
 	return nil
 }
 
-// SkipTo makes next, if it is higher than the LSN that would follow, the LSN of
-// the next record. It is called after Replay and before the first append, if a
-// checkpoint shows that the log had records which are lost, so that their LSNs
-// are not given out again.
+// SkipTo raises the next record's LSN to next, if that is higher. Call it after Replay and before
+// the first append if a checkpoint shows that the log lost records, so that their LSNs are not
+// reused.
 func (l *Log) SkipTo(next storage.LSN) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -13,31 +13,30 @@ import (
 const (
 	// readChunk is how much a scan reads at once.
 	readChunk = 1 << 20
-	// badBlock is what is given up for each place that cannot be read.
+	// badBlock is the number of bytes skipped for each read error.
 	badBlock = 4096
-	// maxBadBlocks is how many such places are taken for damage. With more the
-	// disk does not work, which is no reason to give up what it holds.
+	// maxBadBlocks is the number of unreadable blocks that count as damage. More mean that the disk
+	// is not working, which is no reason to discard its data.
 	maxBadBlocks = 64
 )
 
 // scanner reads the batches of one segment in order.
 type scanner struct {
 	r     io.ReaderAt
-	size  int64 // of the file
-	limit int64 // where batches end at the latest
+	size  int64 // file size
+	limit int64 // offset that batches cannot go past
 	num   uint64
 	epoch uint64
 	seed  uint32
-	pos   int64       // of the next batch
-	next  storage.LSN // its first LSN
-	// fresh: payloads handed out stay valid, as every chunk is read into a
-	// buffer of its own.
+	pos   int64       // offset of the next batch
+	next  storage.LSN // first LSN of the next batch
+	// fresh makes each read use a new buffer, so that returned payloads stay valid.
 	fresh bool
 
-	buf []byte // holds the file from off on
+	buf []byte // file contents starting at off
 	off int64
-	bad []int64 // blocks that could not be read, and are zeros in buf
-	why error   // why
+	bad []int64 // offsets of unreadable blocks, which are zeros in buf
+	why error   // the last read error
 }
 
 func newScanner(r io.ReaderAt, size int64, h *segmentHeader) *scanner {
@@ -100,7 +99,7 @@ func (s *scanner) readAround(err error) error {
 	return nil
 }
 
-// unreadable says whether a place from pos to before end could not be read.
+// unreadable reports whether any block in [pos, end) could not be read.
 func (s *scanner) unreadable(pos, end int64) bool {
 	for _, b := range s.bad {
 		if b < end && b+badBlock-b%badBlock > pos {
@@ -110,10 +109,9 @@ func (s *scanner) unreadable(pos, end int64) bool {
 	return false
 }
 
-// step reads the batch at pos and moves behind it. bad says why there is no
-// valid batch or footer with the next LSN; the position stays then. err is a
-// read error. With a footer the payload is nil and the position stays. The
-// records have not been verified.
+// step reads the batch at pos and advances past it. It does not verify the records. If there is no
+// valid batch or footer with the expected LSN, bad gives the reason and the position stays. For a
+// footer, the payload is nil and the position stays. err is a read error.
 func (s *scanner) step() (h batchHeader, payload []byte, bad string, err error) {
 	b, err := s.window(s.pos, batchHeaderSize)
 	if err != nil {
@@ -144,9 +142,8 @@ func (s *scanner) step() (h batchHeader, payload []byte, bad string, err error) 
 	return h, b[batchHeaderSize:], "", nil
 }
 
-// resync moves the scanner from the damage at pos to the next header that
-// belongs to the segment and continues it; false if there is none, and then it
-// stays.
+// resync advances from the damage at pos to the next header that belongs to the segment and
+// continues it. If there is none, it returns false and the position stays.
 func (s *scanner) resync(pos int64) (bool, error) {
 	for ; pos+batchHeaderSize <= s.limit; pos += sectorSize {
 		b, err := s.window(pos, batchHeaderSize)
@@ -161,8 +158,8 @@ func (s *scanner) resync(pos int64) (bool, error) {
 	return false, nil
 }
 
-// remains looks at all headers of the segment from pos on, until none comes for
-// so many bytes: whether there are any, and the highest durable LSN in them.
+// remains scans for the segment's headers from pos on, until it finds none within window bytes. It
+// returns whether there are any, and the highest durable LSN in them.
 func (s *scanner) remains(pos, window int64) (any bool, durable storage.LSN, err error) {
 	for end := pos + window; pos+batchHeaderSize <= min(end, s.size); pos += sectorSize {
 		b, err := s.window(pos, batchHeaderSize)
@@ -174,7 +171,7 @@ func (s *scanner) remains(pos, window int64) (any bool, durable storage.LSN, err
 		}
 		h, ok := decodeBatchHeader(b, s.epoch, s.num)
 		if !ok || h.kind == kindFooter && pos+sectorSize != s.size {
-			continue // another's, or not where footers are
+			continue // another segment's header, or a misplaced footer
 		}
 		any, durable = true, max(durable, h.durable)
 		end = pos + min(h.length, s.size) + window
@@ -185,35 +182,32 @@ func (s *scanner) remains(pos, window int64) (any bool, durable storage.LSN, err
 	return any, durable, nil
 }
 
-// tail is what scanTail found out about a segment that was not sealed.
+// tail is the result of scanTail.
 type tail struct {
-	end     int64       // where the batches end that belong to the log
-	next    storage.LSN // the LSN that follows them
+	end     int64       // offset where the log's batches end
+	next    storage.LSN // the LSN after those batches
 	batches uint32
-	// durable is the highest LSN known to have been synced: what lies above
-	// it may be in the page cache only, and has to be written again.
+	// durable is the highest LSN known to have been synced. Later records may be only in the page
+	// cache, and must be rewritten.
 	durable storage.LSN
 	redo    int64  // offset of the first batch with records above durable
 	torn    bool   // there are remains of an incomplete batch at end
 	closed  bool   // the last batch is a closing mark, nothing is torn
 	empty   bool   // there is no batch, and nothing is torn
-	damage  string // what was found that a power cut does not explain
-	at      int64  // and where the first of it is
-	// more is how many records may have followed, in a part of the segment that
-	// cannot be read.
+	damage  string // description of damage that a power cut does not explain
+	at      int64  // offset of the first such damage
+	// more is the number of records that may follow in an unreadable part of the segment.
 	more int64
 }
 
-// scanTail finds the end of a segment that was not sealed, which is the last
-// of its log and was written to when the program or the machine stopped.
+// scanTail finds the end of the log's last segment, which was being written when the program or the
+// machine stopped.
 //
-// Batches after the first incomplete one were either lost to a power cut, and
-// no one was told that they are safe, or the file has been damaged. The
-// durable LSN that every batch header carries tells the two apart: a batch
-// whose LSN any intact header behind it knows to have been synced cannot have
-// been torn by a power cut. That is damage, which Replay reports, and the log
-// goes on behind it; the other is cut off. The segment's note tells of it as well,
-// also where nothing is left behind.
+// An incomplete batch was either torn by a power cut, and so never reported durable, or damaged
+// later. The durable LSN in every batch header distinguishes the two cases. If a later intact
+// header records the batch as synced, a power cut cannot have torn it. That is damage: Replay
+// reports it, and the log continues after it. Otherwise the batch is cut off with everything after
+// it. The segment's summary gives the same evidence, even when no later header survives.
 func scanTail(r io.ReaderAt, size int64, h *segmentHeader) (tail, error) {
 	s := newScanner(r, size, h)
 	t := tail{durable: h.first - 1}
@@ -242,8 +236,8 @@ func scanTail(r io.ReaderAt, size int64, h *segmentHeader) (tail, error) {
 	}
 	var recs []Record
 	var lost []Lost
-	large := false                     // such a batch follows
-	looked, behind := false, t.durable // the highest durable LSN behind the first trouble
+	large := false                     // a large batch follows
+	looked, behind := false, t.durable // behind is the highest durable LSN recorded after the first bad batch
 	for {
 		pos, next := s.pos, s.next
 		b, payload, bad, err := s.step()
@@ -273,9 +267,8 @@ func scanTail(r io.ReaderAt, size int64, h *segmentHeader) (tail, error) {
 		}
 		if !looked {
 			looked = true
-			// Nothing follows a closing mark but what begins with another mark,
-			// which is synced before that. So there is no need to read the whole
-			// rest, only as much as shows that this mark is not just damaged.
+			// After a closing mark, the log syncs another mark before it writes anything else. So a
+			// short search is enough to tell a clean end from damage to that mark.
 			window := int64(scanWindow)
 			switch {
 			case t.closed:
@@ -289,7 +282,7 @@ func scanTail(r io.ReaderAt, size int64, h *segmentHeader) (tail, error) {
 			}
 			t.torn, behind = torn, max(behind, durable)
 		}
-		// A batch that cannot be read is not one that was torn.
+		// An unreadable batch is damage, not a torn write.
 		gone := s.unreadable(pos, max(s.pos, pos+batchHeaderSize))
 		if !truncateBad && (behind >= next || gone) {
 			if bad == "" {
@@ -307,8 +300,7 @@ func scanTail(r io.ReaderAt, size int64, h *segmentHeader) (tail, error) {
 			if found && (s.next <= behind+1 || gone) {
 				continue
 			}
-			// What else follows is not known to be safe, and has no place behind
-			// a gap.
+			// Later batches are not known to be durable, and must not follow a gap.
 			if next = max(next, behind+1); gone && !found {
 				t.more = (size - pos) / recordHeaderSize
 			}

@@ -19,39 +19,38 @@ const (
 	liveSuffix    = ".wal"
 	spareSuffix   = ".spare"    // preallocated or recycled
 	newSuffix     = ".new"      // being created
-	damagedSuffix = ".damaged-" // parked; Unix seconds follow
+	damagedSuffix = ".damaged-" // quarantined; followed by Unix seconds
 )
 
-// segment is one live file of the log. All fields but pos, batches, damaged and
-// file are fixed once a segment is sealed.
+// segment is one live file of the log. Once it is sealed, only pos, batches, damaged and file
+// change.
 type segment struct {
 	hdr    segmentHeader
 	path   string
-	size   int64 // of the file
+	size   int64 // file size
 	sealed bool
-	end    int64       // where the batches end; of the active segment: ended when it was opened
-	next   storage.LSN // the LSN that follows them
-	gap    *Lost       // what is missing between the segment before and this one
-	pieced bool        // the header has been put together from those of batches
-	// unended: not sealed, though it is not the last; end is as far as it can
-	// go then, and next is known from the segment behind.
+	end    int64       // offset where the batches end; for the active segment, as of opening
+	next   storage.LSN // the LSN after those batches
+	gap    *Lost       // records missing between the previous segment and this one
+	pieced bool        // the header was reconstructed from batch headers
+	// missingFooter is set if the segment is not sealed although it is not the last. end is then an
+	// upper bound, and next comes from the following segment.
 	unended bool
 
-	// damaged: it is parked when it has left the log. Set before the log is in
-	// use, by Open and Replay.
+	// damaged makes Trim quarantine the file. Open and Replay set it before the log is in use.
 	damaged bool
-	// copies: overwriting the file takes space anew, so that it is not recycled.
+	// copyOnWrite is set if overwriting the file needs new space. Such a file is not recycled.
 	copies bool
-	// held is what the file held when the segment was begun, as spareFile.holds: where
-	// nothing has been written since, it still does.
+	// held is spareFile.holds of the file when the segment was created. Parts that were not
+	// overwritten since may still hold those records.
 	held storage.LSN
 
-	// Of the active segment, used by whoever has the writer's role.
+	// These fields belong to the active segment, and are used only in the writer's role.
 	file    vfs.File
 	pos     int64 // where the next batch goes
 	batches uint32
-	blank   int64 // where what was preallocated and never written begins; size or beyond if nothing is
-	full    bool  // takes no more: the next record is to begin a new segment
+	blank   int64 // offset of the preallocated part that was never written; at least size if there is none
+	full    bool  // the next record must start a new segment
 	begun   time.Time
 }
 
@@ -67,11 +66,11 @@ func parseSegmentName(name, suffix string) (uint64, bool) {
 	return n, err == nil && n > 0
 }
 
-// tailRoom is what batches leave free at the end of a segment: for the mark that
-// a start begins with, the closing mark, and the footer.
+// tailRoom is the space kept free at the end of a segment, for the mark written at a start, the
+// closing mark and the footer.
 const tailRoom = 3 * sectorSize
 
-// room returns where batches have to end.
+// room returns the offset that batches must not go past.
 func (s *segment) room() int64 {
 	if s.sealed || s.full {
 		return 0
@@ -79,10 +78,10 @@ func (s *segment) room() int64 {
 	return s.size - tailRoom
 }
 
-// fits says whether a batch of the given size can be written.
+// fits reports whether a batch of the given size can be written.
 func (s *segment) fits(size int64) bool { return s.pos+size <= s.room() }
 
-// fitsMark is fits for a mark.
+// fitsMark reports whether a mark can be written.
 func (s *segment) fitsMark(closing bool) bool {
 	end := s.room() + sectorSize
 	if closing {
@@ -91,11 +90,11 @@ func (s *segment) fitsMark(closing bool) bool {
 	return s.room() > 0 && s.pos+sectorSize <= end
 }
 
-// minSegmentFor returns the length of a segment that takes a batch that big.
+// minSegmentFor returns the smallest segment size that holds a batch of the given size.
 func minSegmentFor(batch int64) int64 { return segmentHeaderSize + batch + tailRoom }
 
-// batchLimit returns where batches end at the latest in a file of the given
-// size: before the place of the footer, unless the file has been cut.
+// batchLimit returns the offset that batches cannot go past in a file of the given size. That is
+// the footer's offset, unless the file was truncated.
 func batchLimit(size int64, h *segmentHeader) int64 {
 	if size < h.length {
 		return size
@@ -103,15 +102,14 @@ func batchLimit(size int64, h *segmentHeader) int64 {
 	return size - sectorSize
 }
 
-// errNoName says that a directory has no room for another name. Nothing has
-// changed then that is not done again.
+// errDirFull means that there is no space for another directory entry. The operation can be
+// retried.
 var errNoName = errors.New("no room in the log's directory")
 
-// createSegment makes a segment of a spare. The header is synced before the
-// file gets its live name, so that no live segment is ever without one; and
-// because of the new epoch in it, nothing that a spare held before can be taken
-// for part of the log. prev is the LSN that follows the segment before. note, if
-// not nil, is written along with the header.
+// createSegment turns a spare into a segment. It syncs the header before the file gets its live
+// name, so every live segment has one. The header has a new epoch, so the spare's old contents
+// cannot be mistaken for records. prev is the LSN that follows the previous segment. A summary that
+// is not nil is written with the header.
 func (l *Log) createSegment(spare spareFile, num uint64, prev, first storage.LSN, note *Note) (*segment, error) {
 	s := &segment{
 		hdr: segmentHeader{
@@ -168,8 +166,7 @@ func (l *Log) createSegment(spare spareFile, num uint64, prev, first storage.LSN
 	return s, nil
 }
 
-// syncDir makes what was created, renamed and removed in the log's directory
-// durable.
+// syncDir makes the creations, renames and removals in the log's directory durable.
 func (l *Log) syncDir() error {
 	if noDirSync {
 		return nil
@@ -177,9 +174,8 @@ func (l *Log) syncDir() error {
 	return l.o.FS.SyncDir(l.o.Dir)
 }
 
-// seal writes and syncs the footer and closes the file; next is the LSN that
-// follows. All batches have been synced, and the next segment is on the medium.
-// With shorten, the unused rest is given back.
+// seal writes and syncs the footer, and closes the file. next is the LSN that follows the segment.
+// All batches and the next segment must be durable. With shorten, it truncates the unused space.
 func (l *Log) seal(s *segment, next storage.LSN, shorten bool) error {
 	if shorten && s.pos+sectorSize < s.size {
 		if err := s.file.Truncate(s.pos + sectorSize); err != nil {
@@ -187,7 +183,7 @@ func (l *Log) seal(s *segment, next storage.LSN, shorten bool) error {
 		}
 		s.size = s.pos + sectorSize
 	}
-	s.size = max(s.size, s.pos+sectorSize) // it may have been cut behind the last batch
+	s.size = max(s.size, s.pos+sectorSize) // the file may have been truncated after the last batch
 	s.end, s.next = s.pos, next
 	b := make([]byte, sectorSize)
 	footer := batchHeader{
@@ -215,9 +211,9 @@ func (s *segment) closeFile() error {
 	return f.Close()
 }
 
-// readSegment reads header and footer of the file path of the given size, whose
-// name says num. damage says what is wrong; the segment is nil if nothing of it
-// can be used. err wraps ErrFormat, or is a read error.
+// readSegment reads the header and footer of the file at path. num is the number in its name.
+// damage describes any damage, and the segment is nil if it is unusable. err wraps ErrFormat, or is
+// a read error.
 func readSegment(r io.ReaderAt, path string, size int64, num uint64) (s *segment, damage, err error) {
 	s = &segment{path: path, size: size &^ (sectorSize - 1)}
 	s.hdr, damage, err = readHeader(r, path, s.size, num)
@@ -251,8 +247,8 @@ func readSegment(r io.ReaderAt, path string, size int64, num uint64) (s *segment
 	return s, damage, nil
 }
 
-// readHeader reads the segment header: the first copy, else the second, else it
-// puts together what batch headers tell. The epoch is 0 if nothing does.
+// readHeader reads the segment header. It tries the first copy, then the second, and then
+// reconstructs the header from a batch header. The epoch is 0 if all three fail.
 func readHeader(r io.ReaderAt, path string, size int64, num uint64) (h segmentHeader, damage, err error) {
 	b := make([]byte, sectorSize)
 	for _, off := range []int64{0, secondHeader} {
@@ -292,7 +288,7 @@ func readHeader(r io.ReaderAt, path string, size int64, num uint64) (h segmentHe
 	return segmentHeader{}, damage, nil
 }
 
-// readAt is ReadAt that takes a short read at the end for success.
+// readAt is like ReadAt, but a short read at the end of the file is not an error.
 func readAt(r io.ReaderAt, b []byte, off int64) (int, error) {
 	n, err := r.ReadAt(b, off)
 	if err == io.EOF {

@@ -26,14 +26,14 @@ const (
 	smallSeg = 16 << 10
 )
 
-// history is what a test did to a log, to compare with what it replays.
+// history records what a test did to a log, for comparison with the replay.
 type history struct {
 	mu      sync.Mutex
 	recs    map[storage.LSN]entry
-	last    storage.LSN // appended
-	acked   storage.LSN // OnCommit saw it
-	trimmed storage.LSN // Trim was asked for this
-	count   uint64      // makes every record unlike any other
+	last    storage.LSN // last LSN appended
+	acked   storage.LSN // last LSN passed to OnCommit
+	trimmed storage.LSN // last LSN passed to Trim
+	count   uint64      // makes every record unique
 }
 
 type entry struct {
@@ -67,7 +67,7 @@ func (h *history) add(t testing.TB, lsn storage.LSN, g storage.GroupID, data []b
 	h.recs[lsn] = entry{g, data}
 }
 
-// onCommit checks the order and notes what was acknowledged.
+// onCommit checks the order and records the last acknowledged LSN.
 func (h *history) onCommit(t testing.TB) func([]wal.Record) {
 	return func(recs []wal.Record) {
 		h.mu.Lock()
@@ -81,9 +81,8 @@ func (h *history) onCommit(t testing.TB) func([]wal.Record) {
 	}
 }
 
-// check replays l: everything up to safe has to be there, the rest may end at
-// any record. It forgets what has been lost. It returns false if the power went
-// off meanwhile.
+// check replays l. All records up to safe must be present, and the rest may end at any record. It
+// drops the lost records from the history. It returns false if the power failed meanwhile.
 func (h *history) check(t testing.TB, l *wal.Log, safe storage.LSN) bool {
 	t.Helper()
 	h.mu.Lock()
@@ -137,8 +136,8 @@ func seeds(n int) uint64 {
 	return uint64(n)
 }
 
-// TestPowerCuts lives through power cuts and kills at every kind of moment, in
-// the middle of rollover, recycling, recovery and close as well.
+// TestPowerCuts runs a log through power cuts and kills at all kinds of moments, including during
+// rollover, recycling, recovery and close.
 func TestPowerCuts(t *testing.T) {
 	for _, mode := range []struct {
 		name     string
@@ -168,11 +167,11 @@ func powerCuts(t *testing.T, seed uint64, interval time.Duration) {
 	if seed%2 == 1 {
 		disk.TearSectors(0.3)
 	}
-	if seed%3 == 2 { // becomes full at times
+	if seed%3 == 2 { // the disk sometimes fills up
 		disk.SetCapacity(int64(4+rng.IntN(8)) * 2 * smallSeg)
 	}
 	h := newHistory()
-	var safe, killed storage.LSN // killed: safe unless the power fails before the log is open again
+	var safe, killed storage.LSN // killed: the LSN that is safe unless the power fails before the log is reopened
 	for range 12 {
 		if rng.IntN(4) > 0 {
 			disk.CutAtNth(1 + rng.IntN(1<<rng.IntN(9)))
@@ -182,18 +181,18 @@ func powerCuts(t *testing.T, seed uint64, interval time.Duration) {
 		killed = 0
 		kill := rng.IntN(4) == 0
 		if kill {
-			// What was written is not lost; relaxed or not.
+			// A kill loses no written record, whatever SyncInterval is.
 			disk = disk.Kill()
 		} else {
 			disk = disk.PowerCut()
 		}
 		if l == nil {
-			continue // not even opened
+			continue // the log did not open
 		}
 		if kill {
 			killed = h.acked
 		}
-		// The log's goroutines find the disk dead; none is left afterwards.
+		// The log's goroutines see the dead disk, and Close waits for them to exit.
 		dead.SetHook(nil)
 		l.Close()
 		allClosed(t, dead)
@@ -210,9 +209,9 @@ func powerCuts(t *testing.T, seed uint64, interval time.Duration) {
 	}
 }
 
-// session checks that records up to safe are there and uses the log until the
-// disk fails or it has had enough. It returns the log, nil if it could not be
-// opened, and whether it was closed without an error.
+// session checks that the records up to safe are present, and then uses the log until the disk
+// fails or the run ends. It returns the log, or nil if opening failed, and whether it closed
+// without an error.
 func session(t *testing.T, rng *rand.Rand, disk *simfs.FS, h *history, safe storage.LSN, interval time.Duration) (*wal.Log, bool) {
 	o := wal.Options{FS: disk, Dir: dir, SegmentSize: smallSeg, SyncInterval: interval, OnCommit: h.onCommit(t)}
 	if rng.IntN(8) == 0 {
@@ -286,8 +285,7 @@ func session(t *testing.T, rng *rand.Rand, disk *simfs.FS, h *history, safe stor
 	return l, rng.IntN(3) == 0 && !failed(l.Close())
 }
 
-// allClosed checks that a log which is closed, or could not be opened, has left no
-// file open.
+// allClosed checks that no file is open after the log was closed or failed to open.
 func allClosed(t testing.TB, disk *simfs.FS) {
 	t.Helper()
 	if left := disk.OpenFiles(""); len(left) > 0 {
@@ -380,9 +378,8 @@ func publish(t *testing.T, rng *rand.Rand, l *wal.Log, h *history, g storage.Gro
 	}
 }
 
-// TestSyncNotTriedAgain has several goroutines ask for the same data to be
-// synced. When it fails for one, it must not succeed for the next: the disk has
-// dropped what it could not write.
+// TestSyncNotTriedAgain makes several goroutines sync the same data. If the sync fails for one, it
+// must not succeed for the next, because the disk has dropped the data.
 func TestSyncNotTriedAgain(t *testing.T) {
 	for seed := range seeds(200) {
 		disk := simfs.New(seed)
@@ -396,7 +393,7 @@ func TestSyncNotTriedAgain(t *testing.T) {
 		if err := l.Commit(); err != nil {
 			t.Fatal(err)
 		}
-		// A spare that is made meanwhile is synced, too: that is not the one.
+		// Do not fail the sync of a spare that is allocated meanwhile.
 		fail := simfs.FailNth(simfs.OpSync, 1, syscall.EIO)
 		disk.SetHook(func(op simfs.Op, name string) error {
 			if !strings.HasSuffix(name, ".wal") {

@@ -15,59 +15,58 @@ import (
 	"petiole/storage/vfs"
 )
 
-// Room for records is set aside before they are accepted: Append plans where in
-// which segment a record will go, and takes a preallocated file for it if need
-// be. So a disk that is full refuses records, but never fails a write that was
-// promised. Files are allocated by a goroutine, ahead of need.
+// Space for a record is reserved before the record is accepted. Append plans the record's segment
+// and offset, and takes a preallocated file if needed. So a full disk refuses records, but never
+// fails the write of an accepted one. A goroutine allocates files ahead of need.
 
 const (
-	// allocRetry is how long the log waits to try again when there was no room.
+	// allocRetry is the delay before allocation is retried on a full disk.
 	allocRetry = time.Second
-	// nameRetry is the same for the name of a file that has its blocks.
+	// nameRetry is the delay before a rename or write of an allocated file is retried on a full
+	// disk.
 	nameRetry = 100 * time.Millisecond
-	// firstSegment is what a log begins with: few need more. Segments that last less
-	// than shortLife are followed by longer ones, up to Options.SegmentSize.
+	// firstSegment is the initial segment size, which is enough for most logs. If a segment fills
+	// within shortLife, the next ones are larger, up to Options.SegmentSize.
 	firstSegment = 2 << 20
 	shortLife    = 10 * time.Second
-	// minAutoSegment and freeShare bound segments on small disks: no less than
-	// this many bytes, unless Options.SegmentSize is, and no more than this
-	// part of what is free.
+	// On small disks a segment takes at most 1/freeShare of the free space, but at least
+	// minAutoSegment bytes, unless Options.SegmentSize is smaller.
 	minAutoSegment = 1 << 20
 	freeShare      = 32
-	// freshNumber is the lowest number of a spare that no segment had before.
+	// freshNumber is the lowest file number of a spare that has never been a segment.
 	freshNumber = 1 << 63
 )
 
-// spareFile is a preallocated file that holds nothing of the log.
+// spareFile is a preallocated file that is not part of the log.
 type spareFile struct {
 	path string
 	size int64
-	// fresh: never written to. Syncing writes to such a file takes the file
-	// system longer, so that recycled ones go first.
+	// fresh is set if the file was never written. Syncs of such a file take longer, so recycled
+	// files are used first.
 	fresh bool
-	// holds is the oldest record that there may be something of in a file that has been in
-	// the log; 0 if nothing has been written to it, or all has been overwritten.
+	// holds is the LSN of the oldest record whose data may remain in a recycled file. It is 0 if
+	// the file was never written or has been cleared.
 	holds storage.LSN
 }
 
-// class is who asks for room.
+// class is the priority of an append.
 type class uint8
 
 const (
 	plain class = iota
 	urgent
-	lazy  // urgent, and does not wait
-	entry // likewise, and somebody commits it at once
+	lazy  // like urgent, but does not wait
+	entry // like lazy, but the caller commits it at once
 )
 
-// waits reports whether the record may wait for others, or for room.
+// waits reports whether the append may wait for earlier records or for disk space.
 func (c class) waits() bool { return c == plain || c == urgent }
 
-// plan is where what has been appended will go. Under mu.
+// plan records where the appended records will be written. It is guarded by mu.
 type plan struct {
-	files    []spareFile // for batches that do not fit into the active segment; the writer takes them in order
-	pos, end int64       // in the last of files, else in the active segment: where the next batch goes, and where there is room to
-	reserve  bool        // that segment is of the reserve
+	files    []spareFile // files for batches that do not fit the active segment; the writer takes them in order
+	pos, end int64       // offset of the next batch, and its limit, in the last of files or else the active segment
+	reserve  bool        // that file was taken from the reserve
 }
 
 // restart begins the plan at the end of the active segment.
@@ -75,8 +74,8 @@ func (p *plan) restart(s *segment) {
 	*p = plan{pos: s.pos, end: max(s.room(), s.pos)}
 }
 
-// makeRoom plans for a record of need bytes, header included, and says whether
-// there is room. Then the record extends the batch that is open, if one still is.
+// makeRoom plans space for a record of need bytes, including its header, and reports whether there
+// is any. If a batch is still open afterwards, the record extends it.
 func (l *Log) makeRoom(need int, c class) bool {
 	if c == plain && l.unwritten != nil {
 		return false
@@ -111,14 +110,14 @@ func (l *Log) makeRoom(need int, c class) bool {
 	return true
 }
 
-// waitRoom waits for room for a record of need bytes after makeRoom found none,
-// or says why there will not be any. With mu held.
+// waitRoom waits for space for a record of need bytes after makeRoom failed, or returns an error if
+// there will be none. The caller holds mu.
 func (l *Log) waitRoom(need int, c class) error {
 	size := minSegmentFor(batchRoom(roundUp(int64(batchHeaderSize + need))))
 	large := func() bool { return slices.ContainsFunc(l.spares, func(f spareFile) bool { return f.size >= size }) }
 	switch {
 	case size > min(minAutoSegment, l.o.SegmentSize) && size > l.segmentSize() && !large():
-		// No segment of the usual length takes it.
+		// The record does not fit a segment of the usual size.
 		l.mu.Unlock()
 		spare, err := l.allocate(size, l.o.KeepFree)
 		l.mu.Lock()
@@ -142,9 +141,8 @@ func (l *Log) waitRoom(need int, c class) error {
 	return nil
 }
 
-// takeSpare takes the smallest spare of at least the given size, of those one
-// that is recycled if there is, of those one that has been overwritten. At Open, or
-// with mu held.
+// takeSpare takes the smallest spare of at least the given size. Among equals it prefers recycled
+// files, and among those cleared ones. It is called from Open, or with mu held.
 func (l *Log) takeSpare(size int64) (spareFile, bool) {
 	best := -1
 	for i, f := range l.spares {
@@ -167,19 +165,18 @@ func (f spareFile) less(g spareFile) bool {
 	return f.holds == 0 && g.holds != 0
 }
 
-// keepsSpare says whether a file of that length is worth keeping.
+// keepsSpare reports whether a file of that size is worth keeping as another spare.
 func (l *Log) keepsSpare(size int64) bool {
 	return len(l.spares) <= l.o.Reserve && l.fitsSpare(size)
 }
 
-// fitsSpare says whether a file of that length can be of use.
+// fitsSpare reports whether a file of that size is usable as a spare.
 func (l *Log) fitsSpare(size int64) bool {
 	return size <= l.o.SegmentSize && size%sectorSize == 0 &&
 		size >= min(minAutoSegment, l.o.SegmentSize) && size >= l.usual/2
 }
 
-// takeFresh takes a fresh spare of at most the given size, for a recycled one to
-// take its place.
+// takeFresh takes a fresh spare of at most the given size, so that a recycled one can replace it.
 func (l *Log) takeFresh(size int64) (spareFile, bool) {
 	for i, f := range l.spares {
 		if f.fresh && f.size <= size {
@@ -190,8 +187,8 @@ func (l *Log) takeFresh(size int64) (spareFile, bool) {
 	return spareFile{}, false
 }
 
-// grow has longer segments allocated if one was full after so short a time that the
-// change to the next is a burden.
+// grow increases the size of future segments if the last one filled so quickly that rollovers
+// become costly.
 func (l *Log) grow(lasted time.Duration) {
 	size := l.length.Load()
 	if lasted >= shortLife || size >= l.o.SegmentSize {
@@ -217,7 +214,7 @@ func (l *Log) segmentSize() int64 {
 	return size
 }
 
-// allocate makes a spare file, if it leaves so many bytes free.
+// allocate creates a spare file, if that leaves at least keep bytes free.
 func (l *Log) allocate(size, keep int64) (spareFile, error) {
 	defer l.watch.end(l.watch.begin(watchAlloc, "allocate", l.o.Dir))
 	if keep > 0 {
@@ -242,7 +239,7 @@ func (l *Log) allocate(size, keep int64) (spareFile, error) {
 	return spare, l.removeIfFull(path, err)
 }
 
-// removeIfFull removes an unfinished file if err says that the disk is full. It returns err.
+// removeIfFull removes an unfinished file if err means that the disk is full. It returns err.
 func (l *Log) removeIfFull(path string, err error) error {
 	if vfs.IsNoSpace(err) {
 		if rerr := l.o.FS.Remove(path); !errors.Is(rerr, fs.ErrNotExist) {
@@ -252,8 +249,8 @@ func (l *Log) removeIfFull(path string, err error) error {
 	return err
 }
 
-// fill makes a file of the given length. A durable one keeps its blocks through a power cut,
-// after which the disk may be full.
+// fill creates a preallocated file of the given size. With durable it syncs the file, so that the
+// blocks survive a power cut, after which the disk may be full.
 func (l *Log) fill(path string, size int64, durable bool) error {
 	f, err := l.o.FS.Open(path, true)
 	if err != nil {
@@ -267,9 +264,8 @@ func (l *Log) fill(path string, size int64, durable bool) error {
 	return errors.Join(err, f.Close())
 }
 
-// wantsSpares says whether the allocator has something to do: there is to be
-// one file beyond the reserve by the time that the segment in use is half full,
-// and always while the disk is known to be full.
+// wantsSpares reports whether the allocator has work. One file beyond the reserve is needed once
+// the active segment is half full, and whenever the disk is known to be full.
 func (l *Log) wantsSpares() bool {
 	want := l.o.Reserve
 	if l.full != nil || l.plan.pos > l.plan.end/2 || l.starved > 0 {
@@ -278,14 +274,14 @@ func (l *Log) wantsSpares() bool {
 	return len(l.spares) < want
 }
 
-// wakeAllocator lets the allocator look again. With mu held.
+// wakeAllocator wakes the allocator if it has work. The caller holds mu.
 func (l *Log) wakeAllocator() {
 	if l.wantsSpares() {
 		l.alloc.Signal()
 	}
 }
 
-// allocator keeps spares at hand.
+// allocator is the goroutine that creates spare files ahead of need.
 func (l *Log) allocator() {
 	retry := time.AfterFunc(time.Hour, func() { l.tryAgain() })
 	defer retry.Stop()
@@ -329,7 +325,7 @@ func (l *Log) allocator() {
 	}
 }
 
-// tryAgain lets the allocator try again, though there was no room.
+// tryAgain lets the allocator retry after a full disk.
 func (l *Log) tryAgain() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -337,8 +333,8 @@ func (l *Log) tryAgain() {
 	l.alloc.Signal()
 }
 
-// setUnwritten notes why what has been appended cannot be written for now, nil if it
-// can; the allocator tells of it.
+// setUnwritten records why appended records cannot be written yet, or nil once they can. The
+// allocator reports the change.
 func (l *Log) setUnwritten(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -347,9 +343,8 @@ func (l *Log) setUnwritten(err error) {
 	l.alloc.Signal()
 }
 
-// setFull notes whether the disk is full, and why, and tells OnSpace if that
-// has changed. It is called by the allocator with mu held, which it releases
-// for the call.
+// setFull records whether the disk is full and why, and calls OnSpace if that has changed. The
+// allocator calls it with mu held, which is released during the callback.
 func (l *Log) setFull(err error) {
 	changed := (l.full == nil) != (err == nil)
 	l.full = err
@@ -381,7 +376,7 @@ func (l *Log) roomPlanned() int64 {
 	return free
 }
 
-// roomAtHand returns the free bytes of all files, the reserve included.
+// roomAllocated returns the free bytes of all files, including the reserve.
 func (l *Log) roomAtHand() int64 {
 	free := l.roomPlanned()
 	for _, f := range l.spares {
@@ -400,7 +395,7 @@ func (l *Log) Grow(n int) error {
 	return l.addSpare(minSegmentFor(batchRoom(roundUp(int64(batchHeaderSize + recordHeaderSize + n)))))
 }
 
-// Space returns the log's state as to room on the file system.
+// Space returns the log's disk space status.
 func (l *Log) Space() Space {
 	size := l.segmentSize()
 	l.mu.Lock()
@@ -416,7 +411,7 @@ func (l *Log) Space() Space {
 		s.Room += free
 	}
 	spares := slices.Clone(l.spares)
-	slices.SortFunc(spares, func(a, b spareFile) int { return int(a.size - b.size) }) // as takeSpare does
+	slices.SortFunc(spares, func(a, b spareFile) int { return int(a.size - b.size) }) // the order in which takeSpare uses them
 	for i, f := range spares {
 		if n := f.size - minSegmentFor(0); i < len(spares)-l.o.Reserve {
 			s.Room += n
@@ -427,12 +422,12 @@ func (l *Log) Space() Space {
 	return s
 }
 
-// Space is what the log knows about its room on the file system.
+// Space is the log's disk space status.
 type Space struct {
-	Full        bool          // the last try to allocate a segment failed for want of space
-	Since       time.Duration // how long it has been so
-	Err         error         // of that try; nil unless Full
-	SegmentSize int64         // bytes that the next segment is allocated with
+	Full        bool          // the last segment allocation failed on a full disk
+	Since       time.Duration // how long Full has been set
+	Err         error         // error of that allocation; nil unless Full
+	SegmentSize int64         // size of the next segment to allocate, in bytes
 	Room        int64         // bytes that Append may still use without a further segment
-	Reserve     int64         // bytes kept for urgent records beyond that
+	Reserve     int64         // further bytes reserved for urgent records
 }

@@ -23,7 +23,7 @@ import (
 	"petiole/storage/wal"
 )
 
-// told is what OnSpace was told.
+// spaceReports records the calls of OnSpace.
 type told struct {
 	mu    sync.Mutex
 	calls []bool
@@ -41,9 +41,8 @@ func (o *told) get() []bool {
 	return slices.Clone(o.calls)
 }
 
-// TestFullDisk fills a disk: plain records are refused before the reserve is
-// touched, urgent ones go on in it, nothing that was accepted is lost, and the
-// log goes on by itself when there is room.
+// TestFullDisk fills a disk. Plain records are refused before the reserve is used, and urgent ones
+// use the reserve. No accepted record is lost, and the log resumes by itself once there is space.
 func TestFullDisk(t *testing.T) {
 	for _, how := range []string{"trim", "room"} {
 		t.Run(how, func(t *testing.T) {
@@ -65,7 +64,7 @@ func TestFullDisk(t *testing.T) {
 					}
 					h.add(t, lsn, 1, data)
 					if err := l.Commit(); err != nil {
-						t.Fatal(err) // it was accepted
+						t.Fatal(err) // an accepted record must be written
 					}
 					return nil
 				}
@@ -76,7 +75,7 @@ func TestFullDisk(t *testing.T) {
 				if !errors.Is(err, wal.ErrNoSpace) || errors.Is(err, storage.ErrFailed) {
 					t.Fatalf("the disk is full, but Append says %v", err)
 				}
-				synctest.Wait() // Append is told before OnSpace is
+				synctest.Wait() // Append fails before OnSpace is called
 				s := l.Space()
 				if !s.Full || !vfs.IsNoSpace(s.Err) || s.Reserve < 2*(smallSeg-8192) || s.Room > 2000 {
 					t.Fatalf("state: %+v", s)
@@ -87,7 +86,7 @@ func TestFullDisk(t *testing.T) {
 				if n := l.Stats().Segments; n != 10 {
 					t.Fatalf("%d segments of a disk that has room for 12, of which 2 are kept", n)
 				}
-				// A smaller one may still fit, and then takes its room from nobody.
+				// A smaller record may still fit without using the reserve.
 				for write(l.Append, 10) == nil {
 				}
 				urgent := 0
@@ -139,8 +138,8 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// TestFullDiskRestart stops in several ways on a disk without any room: the log
-// opens, has all its records, and takes urgent ones.
+// TestFullDiskRestart stops the log in several ways on a completely full disk. The log must reopen
+// with all its records, and accept urgent ones.
 func TestFullDiskRestart(t *testing.T) {
 	for _, reserve := range []int{-1, 1} {
 		for _, stop := range []string{"close", "kill", "power cut"} {
@@ -208,8 +207,8 @@ func TestFullDiskRestart(t *testing.T) {
 	}
 }
 
-// TestLargeRecordFullDisk: a record for which no segment of the usual length is
-// long enough is refused alone.
+// TestLargeRecordFullDisk checks that a full disk refuses a record too large for a normal segment,
+// without affecting other records.
 func TestLargeRecordFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := simfs.New(1)
@@ -233,7 +232,7 @@ func TestLargeRecordFullDisk(t *testing.T) {
 	})
 }
 
-// TestSmallDisk: segments take no more than a share of what is free.
+// TestSmallDisk checks that segments take only a fraction of the free space.
 func TestSmallDisk(t *testing.T) {
 	for _, c := range []struct{ free, want int64 }{
 		{10 << 30, 8 << 20}, {200 << 20, 4 << 20}, {100 << 20, 2 << 20}, {20 << 20, 1 << 20},
@@ -249,13 +248,13 @@ func TestSmallDisk(t *testing.T) {
 	}
 }
 
-// inUseBefore leaves a file of a log that had segments of some length, for the next
-// to begin with.
+// inUseBefore leaves a spare file of the given size, so that the next log starts with that segment
+// size.
 func inUseBefore(disk *simfs.FS, size int) {
 	disk.SetContents(filepath.Join(dir, "ffffffffffffffff.spare"), make([]byte, size))
 }
 
-// TestAllocationFails: the file system refuses for want of space at any step.
+// TestAllocationFails makes each step of an allocation fail on a full disk.
 func TestAllocationFails(t *testing.T) {
 	for _, op := range []simfs.Op{simfs.OpCreate, simfs.OpPreallocate, simfs.OpSync} {
 		synctest.Test(t, func(t *testing.T) {
@@ -269,7 +268,7 @@ func TestAllocationFails(t *testing.T) {
 				}
 				l.Commit()
 			}
-			synctest.Wait() // Append is told before OnSpace is
+			synctest.Wait() // Append fails before OnSpace is called
 			if got := space.get(); len(got) != 1 || !got[0] {
 				t.Fatalf("operation %d: OnSpace was told %v", op, got)
 			}
@@ -288,8 +287,8 @@ func TestAllocationFails(t *testing.T) {
 	}
 }
 
-// TestRealFullDisk does the same on a small ext4 file system. It needs root, and
-// a kernel that mounts loop devices.
+// TestRealFullDisk fills a small ext4 file system. It needs root, and a kernel that mounts loop
+// devices.
 func TestRealFullDisk(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("needs root to mount a file system")
@@ -351,7 +350,7 @@ func TestRealFullDisk(t *testing.T) {
 	if err := l.Commit(); err != nil {
 		t.Fatal(err)
 	}
-	// A restart in this state.
+	// Restart on the full disk.
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -395,9 +394,8 @@ func TestRealFullDisk(t *testing.T) {
 	}
 }
 
-// TestNoRoomForNames: a directory without room for another name keeps nothing
-// from going on: what has been appended waits, what would be recycled is
-// removed, and Close does without an empty segment.
+// TestNoRoomForNames checks that the log survives a lack of space for directory entries. Appended
+// records wait, Trim removes files instead of recycling them, and Close skips the empty segment.
 func TestNoRoomForNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := simfs.New(1)
@@ -433,7 +431,7 @@ func TestNoRoomForNames(t *testing.T) {
 			t.Fatalf("%d segments after Trim", n)
 		}
 		remove()
-		time.Sleep(2 * time.Second) // what had no room is tried again within one
+		time.Sleep(2 * time.Second) // a failed allocation is retried within a second
 		write()
 		disk.Inject(simfs.Fault{Op: simfs.OpRename, Suffix: ".wal", Times: -1, Err: syscall.ENOSPC})
 		if err := l.Trim(h.last + 1); err != nil {
@@ -463,8 +461,8 @@ func (s *signal) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// TestSyncWithoutRoomForNames: while the next segment waits for its name, a
-// checkpoint, which may make the room, does not wait for the log.
+// TestSyncWithoutRoomForNames checks that SyncWritten does not block while the next segment waits
+// for its name. The checkpoint that calls it may free the space.
 func TestSyncWithoutRoomForNames(t *testing.T) {
 	disk := simfs.New(1)
 	waits := &signal{text: "no room for the name", ch: make(chan struct{})}
@@ -502,7 +500,7 @@ func TestSyncWithoutRoomForNames(t *testing.T) {
 	}
 }
 
-// TestKeepFree: segments beyond the reserve leave room for others.
+// TestKeepFree checks that segments beyond the reserve leave KeepFree bytes free.
 func TestKeepFree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := simfs.New(1)
@@ -532,11 +530,10 @@ func TestKeepFree(t *testing.T) {
 	})
 }
 
-// On a disk that writes what is overwritten to another place, a batch for which there
-// was room finds none: it waits, others are refused, and all goes on when there is
-// some.
+// On a copy-on-write disk, writing an accepted batch can find the disk full. The batch waits, other
+// appends are refused, and the log resumes once there is space.
 func TestFullDiskThatCopies(t *testing.T) {
-	for _, always := range []bool{true, false} { // or since a snapshot, say
+	for _, always := range []bool{true, false} { // false: copying starts later, as after a snapshot
 		d := simfs.New(1)
 		d.CopyOnWrite(always)
 		var full atomic.Bool
@@ -606,7 +603,7 @@ func TestFullDiskThatCopies(t *testing.T) {
 	}
 }
 
-// Whichever write it is that finds no room, it is tried again, and the log goes on.
+// Any write that finds the disk full is retried, and the log continues.
 func TestWriteWithoutRoom(t *testing.T) {
 	var hit atomic.Bool
 	hit.Store(true)
@@ -653,8 +650,8 @@ func TestWriteWithoutRoom(t *testing.T) {
 	}
 }
 
-// Records that another node has sent wait neither for those before them to be applied nor for
-// room, and are refused only when the reserve is used up.
+// Records from another node wait neither for earlier records to be applied nor for space. They are
+// refused only when the reserve is used up.
 func TestEntriesDoNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := simfs.New(1)
@@ -678,7 +675,7 @@ func TestEntriesDoNotWait(t *testing.T) {
 			}
 			return err
 		}
-		for range 20 { // a test that waits here waits for ever
+		for range 20 { // if an append blocks here, the test hangs
 			if err := add(l.AppendEntry, 1000); err != nil {
 				t.Fatal(err)
 			}

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// watched is who writes or syncs; each does one thing at a time.
+// watchRole identifies a role that writes or syncs. Each role makes one call at a time.
 type watched uint8
 
 const (
@@ -17,10 +17,10 @@ const (
 	watchers
 )
 
-// watchdog reports writes and syncs that do not return for long. It goes by the
-// monotonic clock. Its timer runs while something is under way only.
+// watchdog reports writes and syncs that take too long. It uses the monotonic clock. Its timer runs
+// only while a call is in progress.
 type watchdog struct {
-	after time.Duration // below zero: never
+	after time.Duration // stall threshold; negative disables the watchdog
 	log   *slog.Logger
 
 	mu      sync.Mutex
@@ -31,12 +31,12 @@ type watchdog struct {
 	count   uint64
 }
 
-// call is a call that is under way, if start is set.
+// call is a file operation, which is in progress if start is set.
 type call struct {
 	op, file string
 	start    time.Time
-	stalled  bool // has been reported
-	depth    int  // of calls within the call
+	stalled  bool // the stall has been reported
+	depth    int  // nesting depth of begin calls
 }
 
 func (w *watchdog) init(after time.Duration, log *slog.Logger) {
@@ -47,7 +47,7 @@ func (w *watchdog) init(after time.Duration, log *slog.Logger) {
 
 func (w *watchdog) stop() { w.timer.Stop() }
 
-// begin notes the beginning of a call; end takes what it returns.
+// begin records the start of a call. Pass its result to end.
 func (w *watchdog) begin(who watched, op, file string) watched {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -78,7 +78,7 @@ func (w *watchdog) end(who watched) {
 	*c = call{}
 }
 
-// look reports calls that have been under way for too long, each once.
+// check reports each call that has exceeded the threshold, once.
 func (w *watchdog) look() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -104,7 +104,7 @@ func (w *watchdog) look() {
 	}
 }
 
-// stall returns the counts.
+// stall returns the stall statistics.
 func (w *watchdog) stall() Stall {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -121,8 +121,8 @@ func (w *watchdog) stall() Stall {
 
 // Stall counts writes and syncs that took longer than Options.StallAfter.
 type Stall struct {
-	Op      string        // the call that does not return now, with the file; "" if none
-	Current time.Duration // for how long it has not; 0 if none
-	Longest time.Duration // of those since Open, the current one included
-	Count   uint64        // since Open
+	Op      string        // the currently stalled call and its file; "" if none
+	Current time.Duration // duration of the current stall; 0 if none
+	Longest time.Duration // longest stall since Open, including the current one
+	Count   uint64        // number of stalls since Open
 }

@@ -16,8 +16,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// TestFailedWriteWakesAll fails a write while callers wait for that very batch
-// and others for the next one, which has been appended: all of them must hear.
+// TestFailedWriteWakesAll fails a write while some callers wait for that batch and others for the
+// next one. All of them must get the error.
 func TestFailedWriteWakesAll(t *testing.T) {
 	for _, op := range []simfs.Op{simfs.OpWrite, simfs.OpSync} {
 		synctest.Test(t, func(t *testing.T) {
@@ -40,7 +40,7 @@ func TestFailedWriteWakesAll(t *testing.T) {
 				synctest.Wait()
 			}
 			l.Append(1, nil, []byte("in the batch that fails"))
-			commit() // leads
+			commit() // becomes the writer
 			commit() // waits for the batch being written
 			l.Append(1, nil, []byte("in the next one"))
 			commit()
@@ -63,7 +63,7 @@ func TestFailedWriteWakesAll(t *testing.T) {
 	}
 }
 
-// lockedBuffer is what a logger may write to beside a reader.
+// lockedBuffer is a buffer that a logger can write while a test reads it.
 type lockedBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -81,8 +81,8 @@ func (l *lockedBuffer) String() string {
 	return l.b.String()
 }
 
-// TestStall holds a sync for 12 seconds: it is reported once while it lasts, and
-// once when it is over, and shows in Stats.
+// TestStall blocks a sync for 12 seconds. The stall is logged once while it lasts and once when it
+// ends, and appears in Stats.
 func TestStall(t *testing.T) {
 	for _, op := range []simfs.Op{simfs.OpSync, simfs.OpWrite} {
 		synctest.Test(t, func(t *testing.T) {
@@ -123,7 +123,7 @@ func TestStall(t *testing.T) {
 			if n := strings.Count(log.String(), "answers again"); n != 1 || !strings.Contains(log.String(), "took=12s") {
 				t.Fatalf("log: %s", log.String())
 			}
-			// Many quick ones are no stall.
+			// Many quick calls do not add up to a stall.
 			for range 20 {
 				put(t, l, "quick")
 				time.Sleep(time.Second)

@@ -6,7 +6,7 @@ import (
 	"petiole/storage"
 )
 
-// What makes the written durable, and tells of it.
+// These functions sync written records and report them as durable.
 
 // datasync makes what has been written to the active segment durable.
 func (l *Log) datasync(w watched, s *segment) error {
@@ -27,8 +27,8 @@ func (l *Log) datasync(w watched, s *segment) error {
 	return nil
 }
 
-// Sync returns when all that was appended before the call is durable and
-// OnCommit has run for it, whatever SyncInterval is.
+// Sync waits until all records appended before the call are durable and OnCommit has run for them,
+// whatever SyncInterval is.
 func (l *Log) Sync() error {
 	if err := l.Commit(); err != nil {
 		return err
@@ -36,10 +36,10 @@ func (l *Log) Sync() error {
 	return l.SyncWritten()
 }
 
-// SyncWritten returns when everything that OnCommit has been given is durable.
-// A checkpoint that goes beyond Durable would outlive the log; call SyncWritten
-// before it. Unlike Sync it waits for no call of OnCommit, so that it may be
-// called with locks held that OnCommit takes, but not those of OnDurable.
+// SyncWritten waits until every record passed to OnCommit is durable. Call it before a checkpoint,
+// which could otherwise contain records that a power cut removes from the log. Unlike Sync it does
+// not wait for OnCommit, so the caller may hold locks that OnCommit takes, but not locks that
+// OnDurable takes.
 func (l *Log) SyncWritten() error {
 	if l.o.SyncInterval == 0 {
 		return nil
@@ -53,7 +53,7 @@ func (l *Log) SyncWritten() error {
 	return l.syncWritten()
 }
 
-// syncer syncs what was written within SyncInterval.
+// syncer is the goroutine that syncs written records within SyncInterval.
 func (l *Log) syncer() {
 	timer := time.NewTimer(l.o.SyncInterval)
 	timer.Stop()
@@ -75,11 +75,11 @@ func (l *Log) syncer() {
 	}
 }
 
-// syncWritten makes all that is written durable.
+// syncWritten makes all written records durable.
 func (l *Log) syncWritten() error {
 	if l.written.Load() <= l.durable.Load() {
-		// Nor is fileMu waited for, which the writer holds for as long as there is no
-		// room for the name of the next segment: a checkpoint may make it.
+		// Do not wait for fileMu. The writer holds it while there is no space to name the next
+		// segment, and the caller's checkpoint may free that space.
 		l.tellDurable()
 		return nil
 	}
@@ -106,7 +106,7 @@ func (l *Log) syncWritten() error {
 	return nil
 }
 
-// tellDurable calls OnDurable if there is something new.
+// reportDurable calls OnDurable if Durable has advanced.
 func (l *Log) tellDurable() {
 	if l.o.OnDurable == nil {
 		return

@@ -8,16 +8,15 @@ import (
 	"petiole/storage/vfs"
 )
 
-// Trim recycles or removes the segments that hold only records below the given
-// LSN, and sets aside those that are damaged. The active segment stays, and so
-// does what OnCommit has not returned for. If no record is needed any more when
-// the log is closed, Close leaves an empty segment, so that the next start has
-// nothing to read.
+// Trim recycles or removes the segments that hold only records below the given LSN, and quarantines
+// damaged ones. It keeps the active segment and all records for which OnCommit has not returned. If
+// no record is needed when the log is closed, Close leaves an empty segment, so that the next start
+// has nothing to read.
 func (l *Log) Trim(below storage.LSN) error {
 	l.trimMu.Lock()
 	defer l.trimMu.Unlock()
 	l.mu.Lock()
-	l.needless = max(l.needless, min(below, l.next)) // of what there is now
+	l.needless = max(l.needless, min(below, l.next)) // future records are still needed
 	err := l.usable()
 	l.mu.Unlock()
 	if err != nil {
@@ -39,10 +38,10 @@ func (l *Log) Horizon(keep int64) storage.LSN {
 }
 
 func (l *Log) trim(below storage.LSN) error {
-	// The cut is chosen once. A segment sealed after that stays, because the owner expects it.
+	// Choose the trim point once. A segment sealed later must stay, because the owner expects it.
 	below = l.trimPoint(min(below, l.Applied()+1))
 	if err := l.tellTrim(below); vfs.IsNoSpace(err) && !errors.Is(err, storage.ErrFailed) {
-		return nil // up to the next call
+		return nil // retried in the next call
 	} else if err != nil {
 		return fmt.Errorf("trim log: %w", err)
 	}
@@ -70,7 +69,7 @@ func (l *Log) trim(below storage.LSN) error {
 			err = errors.Join(err, l.o.FS.Remove(fresh.path))
 		}
 		if vfs.IsNoSpace(err) && !errors.Is(err, storage.ErrFailed) {
-			return nil // for setting it aside: it stays, up to the next call
+			return nil // no space to quarantine the file; retried in the next call
 		}
 		if err != nil {
 			return fmt.Errorf("trim log: %w", err)
@@ -93,7 +92,7 @@ func (l *Log) trimPoint(below storage.LSN) (next storage.LSN) {
 	return next
 }
 
-// tellTrim tells the owner that the log is going to begin at next, unless that is 0.
+// reportTrim calls OnTrim with the log's new first LSN, unless next is 0.
 func (l *Log) tellTrim(next storage.LSN) error {
 	if l.o.OnTrim == nil || next == 0 {
 		return nil
@@ -101,8 +100,8 @@ func (l *Log) tellTrim(next storage.LSN) error {
 	return l.o.OnTrim(next)
 }
 
-// trimOne takes the oldest segment out of the log. The directory is synced
-// after each, so that no power cut leaves a hole between segments.
+// trimOne removes the oldest segment from the log. It syncs the directory each time, so that a
+// power cut cannot leave a hole between segments.
 func (l *Log) trimOne(s *segment, recycle bool) error {
 	defer l.watch.end(l.watch.begin(watchTrim, "trim", s.path))
 	spare := spareFile{path: s.path[:len(s.path)-len(liveSuffix)] + spareSuffix, size: s.size, holds: s.hdr.first}
@@ -114,7 +113,7 @@ func (l *Log) trimOne(s *segment, recycle bool) error {
 	case s.damaged:
 		err = l.park(s.path)
 	case recycle:
-		if err = l.o.FS.Rename(s.path, spare.path); vfs.IsNoSpace(err) { // for the name
+		if err = l.o.FS.Rename(s.path, spare.path); vfs.IsNoSpace(err) { // no space for the new name
 			recycle, err = false, l.o.FS.Remove(s.path)
 		}
 	default:

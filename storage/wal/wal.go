@@ -1,62 +1,54 @@
-// Package wal is the write-ahead log that all groups of a store directory
-// share.
+// Package wal is the write-ahead log that all groups of a store directory share.
 //
-// Records are appended to an open batch in memory. A commit writes all that
-// has been appended since the last one with one write (one more for every
-// 256 KiB) and one fdatasync, whatever the number of those who wait for it,
-// and hands the records to OnCommit. Who waits commits: [Log.Commit] writes
-// the open batch itself if no one else is writing, and waits for its turn if
-// someone is. [Log.Kick] leaves that to the log's own goroutines. While
-// OnCommit runs for one batch the next may be on its way to the disk; the
-// calls of OnCommit stay in order, one at a time.
+// Records are appended to an open batch in memory. A commit writes everything appended since the
+// last commit, with one write per 256 KiB and one fdatasync, however many goroutines wait for it.
+// It then passes the records to OnCommit. [Log.Commit] writes the open batch itself if no other
+// goroutine is writing, and otherwise waits for its turn. [Log.Kick] leaves the commit to the log's
+// own goroutines. The next batch may be written while OnCommit runs. The calls of OnCommit stay in
+// order, one at a time.
 //
 //	Append ─► open batch ─► write ─► fdatasync ─► OnCommit ─► Commit returns
 //
-// Record contents are copied once, by Append, into large buffers that are
-// written as they are, handed to OnCommit, and never used again for anything
-// else; the garbage collector frees them when the last record is dropped.
+// Append copies a record's contents once, into a large buffer. That buffer is written as it is,
+// passed to OnCommit, and never reused. The garbage collector frees it when its last record is
+// dropped.
 //
 // # The four states of a record
 //
-// They come in this order, and each LSN that they are known by only rises:
+// A record passes through these states in order. The LSN reported for each state only increases:
 //
 //	appended  [Log.Appended]  has its LSN, in memory only
-//	written   [Log.Written]   handed to the operating system: outlives the process
-//	durable   [Log.Durable]   synced: outlives a power cut
+//	written   [Log.Written]   passed to the operating system: survives the process
+//	durable   [Log.Durable]   synced: survives a power cut
 //	applied   [Log.Applied]   OnCommit has returned for it
 //
-// With a SyncInterval of a second or more few records come between two syncs of a quiet
-// log. They share a batch then, which is written again in place with each, see page.go.
+// With a SyncInterval of a second or more, a quiet log has few records between two syncs. They
+// share a batch, which is rewritten in place for each record; see page.go.
 //
-// Without SyncInterval written and durable come together, and before applied.
-// With it a record is applied when it is written, and durable up to SyncInterval
-// later. A checkpoint that goes beyond Durable would outlive the log, see
-// [Log.SyncWritten]. Nothing above Applied is ever trimmed.
+// Without SyncInterval a record becomes written and durable at the same time, before it is applied.
+// With SyncInterval it is applied once written, and becomes durable up to SyncInterval later. A
+// checkpoint must not go beyond Durable; see [Log.SyncWritten]. Nothing above Applied is ever
+// trimmed.
 //
 // # Format and damage
 //
-// The on-disk format is drawn in format.go. What is known to be on stable
-// storage is recorded in every batch, which is how [Open] tells the end of a
-// log that a power cut tore (cut off, no one was told that it is safe) from
-// damage (reported record by record, see [Log.ReplayLossy]). What it cannot
-// tell: damage to the very last batch of a log that was not closed, if it was
-// written less than NoteDelay (or SyncInterval, if that is longer) before the stop,
-// looks like a torn write.
+// format.go describes the on-disk format. Every batch records the highest LSN known to be durable.
+// [Open] uses that to distinguish a torn end of the log from damage. A torn end was never reported
+// durable, and is cut off. Damage is reported record by record; see [Log.ReplayLossy]. One case is
+// ambiguous: damage to the last batch of a log that was not closed looks like a torn write, if the
+// batch was written less than SummaryDelay (or SyncInterval, if longer) before the stop.
 //
 // # Errors
 //
-// The first write or sync that fails ends the log: nothing is acknowledged
-// after it, and only a restart, which recovers from disk, helps. A sync is
-// never tried again, because the kernel may have dropped what it could not write,
-// and shows it all the same for as long as it is cached. Open therefore believes
-// in what headers record as durable (they were written after the sync had
-// succeeded), and writes all that lies behind it again before it syncs that.
+// The first failed write or sync fails the log. Nothing is acknowledged after it, and only a
+// restart recovers. A sync is never retried, because the kernel may have dropped the unwritten
+// pages and still serve them from its cache. Open therefore trusts only the durable LSNs in
+// headers, which were written after their sync succeeded. It rewrites and syncs all later batches.
 //
-// A file system without room is not an error but a state: room is set aside
-// before a record is accepted, so that none is accepted that could not be
-// written, see [ErrNoSpace] and [Options].OnSpace.
+// A full disk is a state, not a failure. Space is reserved before a record is accepted, so every
+// accepted record can be written; see [ErrNoSpace] and [Options].OnSpace.
 //
-// Two build tags break durability on purpose, for tests of test rigs:
+// Two build tags break durability on purpose, to check that the test rigs notice:
 //
 //	mutant_nofsync   no fdatasync for batches
 //	mutant_ackearly  OnCommit runs before the batch is written
@@ -78,12 +70,11 @@ const (
 	// MaxRecord is the largest record, in bytes: a message of 64 MiB with
 	// subject, header and the command around it.
 	MaxRecord = 80 << 20
-	// LazyDelay is how long AppendLazy's records wait at most for a commit to
-	// ride with.
+	// LazyDelay is the longest time that AppendLazy's records wait for another commit.
 	LazyDelay = 200 * time.Millisecond
 
-	// NoteDelay is how long a log is idle at least before it notes that the last batch is
-	// safe, and what the groups have come to.
+	// SummaryDelay is how long the log must be idle before it writes a [SegmentSummary], which
+	// records that the last batch is durable.
 	NoteDelay = time.Second
 
 	slabSize       = 256 << 10
@@ -93,72 +84,68 @@ const (
 // ErrTooLarge is wrapped by Append's error for a record above MaxRecord.
 var ErrTooLarge = errors.New("record too large for the log")
 
-// ErrNoSpace is wrapped by the error of an append for which there is no room:
-// the file system has none for a further segment, and what is left of those at
-// hand is kept for urgent records (or, if the append was urgent, used up). The
-// record has not become part of the log, and the log has not failed: it takes
-// records again once there is room, see Options.OnSpace.
+// ErrNoSpace is wrapped by the error of an append that finds no space. The file system has none for
+// another segment, and the allocated space is reserved for urgent records or used up. The record is
+// not in the log, and the log has not failed. It accepts records again once there is space; see
+// Options.OnSpace.
 var ErrNoSpace = errors.New("no space for the log on the file system: make room, the log goes on by itself within a second")
 
 // Record is one entry of the log.
 type Record struct {
 	LSN   storage.LSN
 	Group storage.GroupID
-	// Last is the lower half of the group's last sequence behind the record, as
-	// far as it was known when the record was appended; see Log.SetLast.
+	// Last is the low 32 bits of the group's last sequence after this record, as expected when the
+	// record was appended; see Log.SetLast.
 	Last uint32
 	// Data is immutable and stays valid for as long as it is referenced.
 	Data []byte
-	// Tag is what Append was given; nil in Replay.
+	// Tag is the value passed to Append. It is nil in Replay.
 	Tag any
 }
 
 // Options configures a log. FS and Dir are required.
 type Options struct {
 	FS  vfs.FS
-	Dir string // of the log alone; created if need be
-	// SegmentSize is the length in bytes that segments are preallocated with at full
-	// speed; default 64 MiB, at least 16 KiB. They begin with 2 MiB, and are smaller,
-	// down to 1 MiB, where this is more than 1/32 of what the file system has free.
+	Dir string // used only by the log; created if needed
+	// SegmentSize is the maximum size of a preallocated segment in bytes; default 64 MiB, at least
+	// 16 KiB. Segments start at 2 MiB and grow under load. They shrink, down to 1 MiB, to stay
+	// within 1/32 of the free disk space.
 	SegmentSize int64
-	// Reserve is how many preallocated segments are kept for urgent records
-	// (AppendUrgent, AppendLazy) when the file system has no room for more.
-	// Default 2; below zero none.
+	// Reserve is the number of preallocated segments kept for urgent records (AppendUrgent,
+	// AppendLazy) on a full disk. The default is 2; a negative value means none.
 	Reserve int
-	// KeepFree is how many bytes of the file system segments leave free, those of
-	// the reserve excepted: room that others need, who are to make room.
+	// KeepFree is the number of bytes that segments outside the reserve leave free on the file
+	// system. Checkpoints and other work that frees space need it.
 	KeepFree int64
-	// OnSpace, if set, is told that the file system has no room for another
-	// segment (true), and that it has again (false). Between the two Append
-	// fails with ErrNoSpace once the segments outside of the reserve are used
-	// up. Calls come in order, one at a time, without locks held.
+	// OnSpace, if set, is called with true when there is no space for another segment, and with
+	// false when there is again. In between, Append fails with ErrNoSpace once the segments outside
+	// the reserve are used up. Calls come in order, one at a time, without locks held.
 	OnSpace func(full bool)
-	// StallAfter is how long a write or sync may take before it is reported as
-	// a stall, see Stats. Default 5 s; below zero never.
+	// StallAfter is how long a write or sync may take before it is reported as a stall; see Stats.
+	// The default is 5 s; a negative value disables the reports.
 	StallAfter time.Duration
-	// SyncInterval 0 syncs before OnCommit; above 0 OnCommit runs after the
-	// write, and the sync follows at most this much later. A power cut then
-	// loses what was acknowledged since.
+	// SyncInterval 0 syncs before OnCommit. Above 0, OnCommit runs after the write, and the sync
+	// follows within this interval. A power cut then loses the records acknowledged since the last
+	// sync.
 	SyncInterval time.Duration
 	// MaxPending bounds the bytes appended for which OnCommit has not
 	// returned yet; Append blocks beyond it. Default 64 MiB.
 	MaxPending int64
-	// Messages, if set, says how many sequences of its group the record takes
-	// that begins with these octets (the first part given to Append). It is
-	// called with locks held. See Log.SetLast.
+	// Messages, if set, returns how many sequences of its group a record takes. head is the first
+	// part passed to Append. It is called with locks held. See Log.SetLast.
 	Messages func(head []byte) int
 	// OnCommit, if set, receives committed records in LSN order, one call at
 	// a time. The slice is valid during the call only; Record.Data may be
 	// kept. It must not call Append, Commit, Sync or Close, which may wait
 	// for it to return; AppendLazy and Kick do not.
 	OnCommit func([]Record)
-	// OnDurable, if set, is told that Durable has grown, one call at a time;
-	// if SyncInterval is 0, after OnCommit. The same calls are forbidden.
+	// OnDurable, if set, is called when Durable advances, one call at a time. If SyncInterval is 0,
+	// it runs after OnCommit. It must not call the methods that OnCommit must not call.
 	OnDurable func(storage.LSN)
-	// OnTrim, if set, is told from which LSN on the log is going to have records,
-	// before Trim gives up those below. With an error they stay; one of want of
-	// room is no failure. Whoever keeps that on stable storage knows at the next
-	// start whether the log still begins there, see [Log.Expect].
+	// OnTrim, if set, is called with the log's new first LSN before Trim removes the earlier
+	// records. If it returns an error, the records stay; Trim does not report a full disk as an
+	// error. An owner that stores the LSN durably can detect missing segments at the next start;
+	// see [Log.Expect].
 	OnTrim func(next storage.LSN) error
 	// OnFail, if set, is called once, on a goroutine of its own, with the
 	// first write or sync error; it wraps storage.ErrFailed.
@@ -181,10 +168,9 @@ type Stats struct {
 
 // Log is an open write-ahead log. Its methods may be called from any goroutine.
 //
-// Two roles go round among the goroutines in Commit and the log's own two
-// workers: the writer writes and syncs a group, the applier runs OnCommit. At
-// most one goroutine has each. Whoever gives up a role while there is more to
-// do wakes one that can take it.
+// The goroutines in Commit and the log's two workers share two roles. The writer writes and syncs a
+// commit group, and the applier runs OnCommit. At most one goroutine has each role. A goroutine
+// that releases a role while work remains wakes another to take it.
 type Log struct {
 	o     Options
 	logID [16]byte
@@ -192,63 +178,63 @@ type Log struct {
 	mu        sync.Mutex
 	err       error // set once: failed or closed
 	closing   bool
-	running   bool        // Open is over
-	next      storage.LSN // of the next record
-	pend      *group      // state pending
-	newest    *group      // the last one that was not empty
-	inflight  *group      // state writing
-	applyQ    []*group    // state written, oldest first; the first may be in OnCommit
+	running   bool        // Open has finished
+	next      storage.LSN // LSN of the next record
+	pend      *group      // the group in state pending
+	newest    *group      // the newest group that has records
+	inflight  *group      // the group in state writing
+	applyQ    []*group    // groups in state written, oldest first; the first may be in OnCommit
 	writing   bool
 	applying  bool
 	unapplied int64     // bytes appended for which OnCommit has not returned
-	blocked   int       // goroutines in space
-	space     sync.Cond // unapplied has fallen, or there is room in files
-	work      sync.Cond // a worker has something to do
-	free      sync.Cond // a role has been given up; Seal waits for it
-	slab      []byte    // batches are cut from it, its free part starts at slabOff
+	blocked   int       // appends waiting on space because of MaxPending
+	space     sync.Cond // signalled when unapplied falls or files have room
+	work      sync.Cond // signalled when a worker has work
+	free      sync.Cond // signalled when a role is released; Seal waits on it
+	slab      []byte    // buffer that batches are cut from; free from slabOff on
 	slabOff   int
-	open      bool // the last batch of pend is at the end of the used part of slab
+	open      bool // the last batch of pend can still grow in slab
 	freeRecs  [][]Record
 	lazy      *time.Timer
 	lazyArmed bool
 	idle      *time.Timer
 	idleArmed bool
-	idleSeen  uint64     // durable when idle was armed
+	idleSeen  uint64     // value of durable when idle was armed
 	segs      []*segment // oldest first; the last is the active one
 	lasts     lasts
 
-	// Room, see space.go.
+	// Disk space; see space.go.
 	plan      plan
 	spares    []spareFile
-	alloc     sync.Cond // the allocator has something to do
+	alloc     sync.Cond // signalled when the allocator has work
 	starved   int       // appends that wait for a file
-	full      error     // why the last file could not be allocated; nil if it could
-	usual     int64     // the length of files allocated in advance; much shorter ones are not recycled
-	unwritten error     // why a batch waits for room to be written; see writeAt
+	full      error     // error of the last allocation; nil if it succeeded
+	usual     int64     // size of files allocated in advance; much smaller ones are not recycled
+	unwritten error     // error of a write that waits for disk space; see writeAt
 	fullSince time.Time
-	noRetry   bool // until tryAgain
+	noRetry   bool // the allocator pauses until tryAgain
 
-	// Writer's role only.
+	// Used only in the writer's role.
 	active     *segment
 	activeNext storage.LSN // LSN that follows the last batch written
 	recorded   uint64      // highest durable LSN in a header of the active segment
-	nextGap    *Lost       // what is missing before the next segment
+	nextGap    *Lost       // records missing before the next segment
 	pristine   bool        // nothing has been written since Open
 	page       page
 
-	fileMu  sync.Mutex // held to sync the active file outside of the writer's role, and to change it
-	syncErr error      // under fileMu: a sync has failed, and the next one would succeed without being true
+	fileMu  sync.Mutex // held to sync the active file outside the writer's role, and to replace it
+	syncErr error      // under fileMu: a sync has failed, and a retry would falsely succeed
 	trimMu  sync.Mutex
-	// needless is what Trim was asked for, under trimMu.
+	// trimBelow is the highest LSN passed to Trim. It is guarded by trimMu.
 	needless storage.LSN
 	durMu    sync.Mutex
-	told     storage.LSN // what OnDurable was told, under durMu
+	told     storage.LSN // last LSN passed to OnDurable, under durMu
 	durable  atomic.Uint64
 	written  atomic.Uint64
 	applied  atomic.Uint64
 	lost     atomic.Uint64
 	used     atomic.Int64 // bytes used in the active segment
-	length   atomic.Int64 // of the segments to be allocated, where there is room; see grow
+	length   atomic.Int64 // size of future segments, if the disk has space; see grow
 	watch    watchdog
 
 	syncs, batches, records, bytes atomic.Uint64
@@ -267,7 +253,7 @@ func newLog(o Options) *Log {
 	return l
 }
 
-// setRecovered says that everything below next has been recovered and synced.
+// setRecovered records that everything below next has been recovered and synced.
 func (l *Log) setRecovered(next storage.LSN) {
 	l.next, l.activeNext, l.told, l.recorded = next, next, next-1, uint64(next-1)
 	l.durable.Store(uint64(next - 1))
@@ -276,7 +262,7 @@ func (l *Log) setRecovered(next storage.LSN) {
 	l.lasts.strange = next - 1
 }
 
-// start begins service with the last of segs active.
+// start makes the last segment active and starts the log's goroutines.
 func (l *Log) start() {
 	l.active, l.running = l.segs[len(l.segs)-1], true
 	l.active.begun = time.Now()
@@ -296,7 +282,7 @@ func (l *Log) start() {
 	}
 }
 
-// usable says why nothing can be appended.
+// usable returns an error if the log has failed or is closing.
 func (l *Log) usable() error {
 	if l.err != nil {
 		return l.err
@@ -307,7 +293,7 @@ func (l *Log) usable() error {
 	return nil
 }
 
-// fail ends the log with its first error.
+// fail stops the log permanently with its first error.
 func (l *Log) fail(err error) {
 	if l.err != nil {
 		return
@@ -319,7 +305,7 @@ func (l *Log) fail(err error) {
 	}
 }
 
-// wakeAll lets every waiting goroutine see err.
+// wakeAll wakes every waiting goroutine, so that it sees err.
 func (l *Log) wakeAll() {
 	l.pend.cond.Broadcast()
 	if l.inflight != nil {
@@ -381,7 +367,7 @@ func (l *Log) Oldest() storage.LSN {
 	return l.segs[0].hdr.first
 }
 
-// Newest returns the LSN that the segment in use begins with.
+// Newest returns the first LSN of the active segment.
 func (l *Log) Newest() storage.LSN {
 	l.mu.Lock()
 	defer l.mu.Unlock()

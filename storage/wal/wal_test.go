@@ -65,14 +65,14 @@ func contents(t testing.TB, l *wal.Log) []string {
 	return got
 }
 
-// record is a string of the given length that is unlike any other i's.
+// record returns a string of the given length that is unique for each i.
 func record(i, size int) string {
 	s := fmt.Sprintf("record %d ", i)
 	return s + strings.Repeat("x", max(size-len(s), 0))
 }
 
-// TestAppendCommitReplay counts what is written. It runs in a bubble, where no second
-// passes by itself: after one without a commit the log would note its end.
+// TestAppendCommitReplay counts the writes. It runs in a synctest bubble, where time stands still.
+// After a second without a commit the log would write a summary.
 func TestAppendCommitReplay(t *testing.T) { synctest.Test(t, testAppendCommitReplay) }
 
 func testAppendCommitReplay(t *testing.T) {
@@ -187,14 +187,14 @@ func TestTrim(t *testing.T) {
 		if l.Oldest() > 31 || l.Oldest() < 20 {
 			t.Errorf("oldest is %d after a trim below 31", l.Oldest())
 		}
-		// One more if it was being allocated while a segment became one.
+		// There is one more spare if an allocation overlapped the recycling of a segment.
 		if s.Spares < 2 || s.Spares > 3 || len(disk.Names(".spare")) != s.Spares {
 			t.Errorf("%d spares, files %v, want 2 or 3", s.Spares, disk.Names(".spare"))
 		}
 		if l.Size() >= size || len(disk.Names(".wal")) != s.Segments {
 			t.Errorf("size was %d, is %d; files %v", size, l.Size(), disk.Names(".wal"))
 		}
-		// All of it: the active segment stays.
+		// Trimming everything keeps the active segment.
 		if err := l.Trim(1000); err != nil {
 			t.Fatal(err)
 		}
@@ -218,8 +218,8 @@ func TestTrim(t *testing.T) {
 	})
 }
 
-// TestTrimKeepsUnapplied holds up OnCommit: what it has not seen is not trimmed,
-// whatever is asked for.
+// TestTrimKeepsUnapplied blocks OnCommit. Trim must keep the records that are not applied, whatever
+// LSN it is given.
 func TestTrimKeepsUnapplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
@@ -313,7 +313,7 @@ func TestCutAtEveryOperation(t *testing.T) {
 			}
 		}
 	}
-	var counted atomic.Int64 // what prepares the next file counts, too
+	var counted atomic.Int64 // the allocator's operations count too
 	disk := simfs.New(1)
 	disk.SetHook(func(simfs.Op, string) error { counted.Add(1); return nil })
 	script(disk, newHistory())
@@ -333,7 +333,7 @@ func TestCutAtEveryOperation(t *testing.T) {
 			} else {
 				disk = disk.PowerCut()
 			}
-			// The recovery is cut short, too.
+			// Interrupt the recovery too.
 			disk.CutAtNth(1 + int(seed)*2)
 			if l, err := wal.Open(wal.Options{FS: disk, Dir: dir, SegmentSize: smallSeg}); err == nil {
 				l.Close()
@@ -407,7 +407,7 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// fault fails the nth operation of a kind, and says whether there was one.
+// fault fails the nth operation of a kind, and reports whether there was one.
 func fault(t *testing.T, op simfs.Op, fault error, n int) bool {
 	disk := simfs.New(uint64(n))
 	h := newHistory()
@@ -415,16 +415,15 @@ func fault(t *testing.T, op simfs.Op, fault error, n int) bool {
 	l := open(t, disk, func(o *wal.Options) {
 		o.OnCommit, o.OnFail = h.onCommit(t), func(err error) { fails <- err }
 	})
-	synctest.Wait() // until the reserve is there
+	synctest.Wait() // wait until the reserve is allocated
 	fail := simfs.FailNth(op, n, fault)
 	var mu sync.Mutex
 	var failed, beside, told, again bool
 	disk.SetHook(func(op simfs.Op, name string) error {
 		mu.Lock()
 		defer mu.Unlock()
-		// Once it has failed the log must leave the disk alone. Where a file made in
-		// advance fails, a batch may be under way beside that, and ends; and beside a
-		// batch that fails a file may be made ready: nobody needs it.
+		// A failed log must not touch the disk again, with two exceptions. A running batch may
+		// finish when an allocation fails, and a running allocation may finish when a batch fails.
 		again = again || failed && (told || !beside) && strings.HasSuffix(name, ".wal")
 		err := fail(op, name)
 		if err != nil {
@@ -441,7 +440,7 @@ func fault(t *testing.T, op simfs.Op, fault error, n int) bool {
 		if lsn, err = l.Append(1, nil, data); err == nil {
 			h.add(t, lsn, 1, data)
 			err = l.Commit()
-			synctest.Wait() // a segment may be made ahead of need
+			synctest.Wait() // a segment may be allocated in advance
 		}
 	}
 	mu.Lock()
@@ -468,7 +467,7 @@ func fault(t *testing.T, op simfs.Op, fault error, n int) bool {
 	if _, err := l.Append(1, nil, []byte("x")); !errors.Is(err, storage.ErrFailed) {
 		t.Fatalf("append after the fault: %v", err)
 	}
-	// If it was a segment made ahead of need that failed, all is safe.
+	// If only an advance allocation failed, all records are safe.
 	if err := l.Commit(); !errors.Is(err, storage.ErrFailed) && (err != nil || h.acked != h.last) {
 		t.Fatalf("commit after the fault: %v", err)
 	}
@@ -485,8 +484,8 @@ func fault(t *testing.T, op simfs.Op, fault error, n int) bool {
 	if err := <-fails; !errors.Is(err, storage.ErrFailed) || len(fails) > 0 {
 		t.Fatalf("OnFail got %v and %d more", err, len(fails))
 	}
-	// The kernel still shows what a failed sync did not write. It has to survive
-	// the next power cut once it has been replayed.
+	// The kernel still shows the data that a failed sync did not write. Once replayed, that data
+	// must survive the next power cut.
 	disk = disk.Kill()
 	l = open(t, disk, nil)
 	h.check(t, l, acked)
@@ -585,7 +584,7 @@ func TestBackPressure(t *testing.T) {
 			t.Fatalf("%d appends of 1 KiB passed with MaxPending of 10 KiB", n)
 		}
 		if _, err := l.AppendLazy(1, []byte("lazy")); err != nil {
-			t.Fatal(err) // and it did not block
+			t.Fatal(err) // AppendLazy did not block
 		}
 		close(gate)
 		synctest.Wait()
@@ -620,8 +619,8 @@ func TestCloseFreesBlocked(t *testing.T) {
 	})
 }
 
-// TestPipeline holds up OnCommit: the next batch becomes durable meanwhile,
-// but is not handed out.
+// TestPipeline blocks OnCommit. The next batch becomes durable meanwhile, but is not passed to
+// OnCommit.
 func TestPipeline(t *testing.T) {
 	for _, how := range []string{"kick", "commit"} {
 		t.Run(how, func(t *testing.T) {
@@ -667,7 +666,8 @@ func TestPipeline(t *testing.T) {
 	}
 }
 
-// TestGroupCommit lets many wait for one slow sync: the next takes them all.
+// TestGroupCommit makes many goroutines wait for one slow sync. The next sync covers all their
+// records.
 func TestGroupCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := simfs.New(1)
@@ -695,7 +695,7 @@ func TestGroupCommit(t *testing.T) {
 	})
 }
 
-// TestConcurrent has every kind of caller at once on a real disk.
+// TestConcurrent runs every kind of caller at once on a real disk.
 func TestConcurrent(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a", "wal")
 	h := newHistory()
@@ -777,7 +777,7 @@ func TestConcurrent(t *testing.T) {
 	}
 }
 
-// TestLargeRecords has records larger than a segment on a real disk.
+// TestLargeRecords writes records larger than a segment on a real disk.
 func TestLargeRecords(t *testing.T) {
 	o := wal.Options{FS: vfs.OS, Dir: filepath.Join(t.TempDir(), "wal"), SegmentSize: 1 << 20}
 	l, err := wal.Open(o)
@@ -834,8 +834,8 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// TestKickOrCommit: one record on an idle log is committed by the goroutine that
-// appended it; otherwise nobody waits.
+// TestKickOrCommit checks that the appending goroutine commits a single record on an idle log. In
+// all other cases it does not wait.
 func TestKickOrCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := simfs.New(1)
@@ -857,7 +857,7 @@ func TestKickOrCommit(t *testing.T) {
 		disk.SetHook(func(op simfs.Op, _ string) error { <-gate; return nil })
 		one("two")
 		lsn = one("at a time")
-		l.KickOrCommit() // the disk hangs: it would not return
+		l.KickOrCommit() // the disk is blocked, so a commit would not return
 		synctest.Wait()
 		lsn = max(lsn, one("while one is on its way"))
 		l.KickOrCommit()

@@ -9,10 +9,10 @@ import (
 	"petiole/storage/vfs"
 )
 
-// What the writer's role does: batches into the active segment, and the next one.
+// The writer's role writes batches to the active segment, and rolls over to the next one.
 
-// writeGroup writes batches up to the given LSN and, unless SyncInterval is
-// set, syncs them. Writer's role.
+// writeGroup writes batches up to the given LSN and, unless SyncInterval is set, syncs them. The
+// caller has the writer's role.
 func (l *Log) writeGroup(batches []batch, last storage.LSN) error {
 	for i := range batches {
 		b := &batches[i]
@@ -55,7 +55,7 @@ func (l *Log) writeGroup(batches []batch, last storage.LSN) error {
 	return nil
 }
 
-// setWritten says that everything up to last is written, and has the syncer sync it.
+// setWritten records that everything up to last is written, and wakes the syncer.
 func (l *Log) setWritten(last storage.LSN) {
 	l.written.Store(uint64(last))
 	select {
@@ -64,8 +64,8 @@ func (l *Log) setWritten(last storage.LSN) {
 	}
 }
 
-// writeMark records that everything up to durable, the last record written, is
-// safe. There is room for it. Writer's role.
+// writeMark writes a mark that records the given durable LSN. The segment must have room for it.
+// The caller has the writer's role.
 func (l *Log) writeMark(durable uint64, flags uint8) error {
 	s := l.active
 	b := make([]byte, sectorSize)
@@ -81,7 +81,7 @@ func (l *Log) writeMark(durable uint64, flags uint8) error {
 	return nil
 }
 
-// write writes a batch to the end of the active segment. Writer's role.
+// write appends a batch to the active segment. The caller has the writer's role.
 func (l *Log) write(s *segment, b []byte) error {
 	defer l.watch.end(l.watch.begin(watchWrite, "write", s.path))
 	if err := l.writeAt(s.file, b, s.pos); err != nil {
@@ -93,9 +93,9 @@ func (l *Log) write(s *segment, b []byte) error {
 	return s.clearAhead(len(b))
 }
 
-// writeAt writes to a segment. There is room for it, but where the file system
-// writes what is overwritten to another place: there what has been appended waits for
-// room, and nothing more is taken meanwhile but what leads to some.
+// writeAt writes to preallocated space in a segment. On a copy-on-write file system the write can
+// still find the disk full. It then waits for space, and the log accepts only urgent records
+// meanwhile.
 func (l *Log) writeAt(f vfs.File, b []byte, pos int64) error {
 	return l.withRoom(func() error {
 		_, err := f.WriteAt(b, pos)
@@ -103,7 +103,7 @@ func (l *Log) writeAt(f vfs.File, b []byte, pos int64) error {
 	})
 }
 
-// withRoom calls write until there is room for it, see writeAt.
+// withRoom retries write while the disk is full; see writeAt.
 func (l *Log) withRoom(write func() error) error {
 	err := write()
 	if !vfs.IsNoSpace(err) {
@@ -116,11 +116,9 @@ func (l *Log) withRoom(write func() error) error {
 	return err
 }
 
-// clearAhead writes zeros behind the end of a file that was only preallocated,
-// for the next batches to overwrite, after a batch of n bytes. Where a block is
-// written for the first time, syncing it means that the file system has to note
-// and sync that too: with small batches that would be every eighth of them, and
-// it takes longer than the sync of the data.
+// clearAhead writes zeros ahead of the end of the log in a fresh file, after a batch of n bytes.
+// The first sync of a preallocated block must also sync file system metadata, which takes longer
+// than the data. Without the zeros, every eighth small batch would pay that cost.
 func (s *segment) clearAhead(n int) error {
 	if s.pos <= s.blank || s.blank >= s.size {
 		return nil
@@ -140,14 +138,14 @@ func (s *segment) clearAhead(n int) error {
 	return nil
 }
 
-// clearAhead is how far; zeros are those bytes.
+// clearAhead is the number of zero bytes written ahead.
 const clearAhead = 64 << 10
 
 var zeros [clearAhead]byte
 
-// rollover starts the next segment, in the file planned for it, and seals the
-// active one, which makes all of it durable. The footer comes last: it says that
-// there is a next segment. Writer's role.
+// rollover starts the next segment in its planned file and seals the active one, which makes all
+// its records durable. The footer is written last, because it states that a next segment exists.
+// The caller has the writer's role.
 func (l *Log) rollover() error {
 	defer l.watch.end(l.watch.begin(watchWrite, "next segment after", l.active.path))
 	l.fileMu.Lock()
@@ -204,7 +202,7 @@ func (l *Log) rollover() error {
 	return nil
 }
 
-// mayWait says whether what has been appended may wait for room.
+// mayWait reports whether a write may keep waiting for disk space.
 func (l *Log) mayWait() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -11,13 +11,12 @@ import (
 	"petiole/storage"
 )
 
-// bbolt panics when neither meta page makes sense, and faults when they cannot be
-// read, as it begins a transaction: with locks held that it lets go of only at the
-// end of one. Nobody would ever begin another, or close the database. So those locks,
-// which are variables of bbolt's own, are let go of here; pin.go checks that
-// it has them.
+// When bbolt begins a transaction, it panics if both meta pages are invalid, and faults if they
+// cannot be read. It then still holds locks that it releases only when a transaction ends, so no
+// other transaction could begin and the database could not be closed. The functions below release
+// those locks, which are private fields of bbolt. pin.go checks that the fields exist.
 
-// View is db.View of the file at path, guarded (see Guard).
+// View runs db.View under [Guard]. path names the database in errors.
 func View(path string, db *bbolt.DB, fn func(*bbolt.Tx) error) error {
 	began := false
 	err := Guard(path, func() error {
@@ -33,9 +32,9 @@ func View(path string, db *bbolt.DB, fn func(*bbolt.Tx) error) error {
 	return err
 }
 
-// Change is Update of the file at path, guarded (see Guard). stuck says that the
-// transaction could not be taken back: what bbolt has in memory is not to be relied
-// on, and no other can begin, nor the database be closed.
+// Change runs [Update] under [Guard]. stuck reports that the transaction could not be rolled back.
+// bbolt's in-memory state is then unreliable: no other transaction can begin, and the database
+// cannot be closed.
 func Change(path string, db *bbolt.DB, fn func(*bbolt.Tx) error) (stuck bool, err error) {
 	var tx *bbolt.Tx
 	err = Guard(path, func() error {
@@ -54,13 +53,13 @@ func Change(path string, db *bbolt.DB, fn func(*bbolt.Tx) error) (stuck bool, er
 	return stuck, err
 }
 
-// panicked reports whether err may be that of a panic.
+// panicked reports whether err may come from a panic that Guard recovered.
 func panicked(err error) bool {
 	var ce *storage.CorruptError
 	return errors.As(err, &ce)
 }
 
-// variable returns the address of one of bbolt's variables.
+// privateAddr returns the address of a private field of db.
 func variable(db *bbolt.DB, name string) unsafe.Pointer {
 	return unsafe.Pointer(reflect.ValueOf(db).Elem().FieldByName(name).UnsafeAddr())
 }

@@ -12,8 +12,8 @@ import (
 	"petiole/storage"
 )
 
-// TestBeginOverDamage: when no transaction can begin, as both meta pages are
-// damaged, each access says so, none hangs, and all is well when they are whole.
+// TestBeginOverDamage damages both meta pages, so that no transaction can begin. Every access must
+// fail without hanging, and must work again once the pages are restored.
 func TestBeginOverDamage(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "f.db")
 	db, err := Open(path, bbolt.Options{}, func(tx *bbolt.Tx) error {

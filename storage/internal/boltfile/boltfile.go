@@ -1,7 +1,6 @@
-// Package boltfile opens bbolt files the way all of Petiole's storage needs it:
-// never hanging on a lock, never leaving a half-made file behind, and turning
-// what bbolt reports by panicking, and what a failing disk does to a memory
-// map, into errors.
+// Package boltfile opens bbolt files for all of Petiole's storage. It never hangs on a file lock
+// and never leaves a half-created file. It turns bbolt's panics, and faults in the memory map of a
+// failing disk, into errors.
 package boltfile
 
 import (
@@ -22,29 +21,28 @@ import (
 	"petiole/storage/vfs"
 )
 
-// LockTimeout is how long Open waits for another process to let go of a file.
+// LockTimeout is how long Open waits for another process to unlock a file.
 const LockTimeout = time.Second
 
-// createAlloc is how much a new file is larger than what is in it: bbolt's own
-// 16 MiB would be most of the length of many.
+// createAlloc is the spare space allocated in a new file. bbolt's default of 16 MiB would be most
+// of the size of many files.
 const createAlloc = 16 << 10
 
-// minSize is what every database exceeds: two pages of the smallest size.
+// minSize is a lower bound on the size of a database: two pages of the smallest size.
 const minSize = 2 * 4096
 
-// maxSize is the longest file that can be mapped: one of a program of 64 bits may
-// be beyond what this one has addresses for.
+// maxSize is the size of the largest file that can be mapped. A 64-bit program may have written a
+// file that a 32-bit one cannot map.
 const maxSize = math.MaxInt
 
 func tooLong(path string, size int64) error {
 	return fmt.Errorf("open %s, of %d MiB: %w", path, size>>20, storage.ErrNoAddresses)
 }
 
-// Open opens the file at path. If there is none it is created (mode 0600), and
-// appears under its name only once init has succeeded and everything is on
-// disk. Errors are storage.ErrLocked if another process has it open, and
-// storage.ErrCorrupt if it is not a database or a damaged one, and
-// storage.ErrNoAddresses if it cannot be mapped.
+// Open opens the file at path, or creates it with mode 0600. A new file appears under its name only
+// after init has succeeded and the contents are synced. Open fails with storage.ErrLocked if
+// another process has the file open, with storage.ErrCorrupt if it is damaged or not a database,
+// and with storage.ErrNoAddressSpace if it cannot be mapped.
 func Open(path string, o bbolt.Options, init func(*bbolt.Tx) error) (*bbolt.DB, error) {
 	if o.Timeout == 0 {
 		o.Timeout = LockTimeout
@@ -55,7 +53,7 @@ func Open(path string, o bbolt.Options, init func(*bbolt.Tx) error) (*bbolt.DB, 
 		err = create(path, o, init)
 	case err == nil && fi.Size() > maxSize:
 		return nil, tooLong(path, fi.Size())
-	case err == nil && fi.Size() < minSize: // an empty one bbolt would take for new
+	case err == nil && fi.Size() < minSize: // bbolt would treat an empty file as new
 		return nil, &storage.CorruptError{File: path, Reason: fmt.Sprintf("the file has been cut to %d bytes", fi.Size())}
 	}
 	if err != nil {
@@ -79,8 +77,8 @@ func open(path string, o bbolt.Options) (db *bbolt.DB, err error) {
 	}
 	defer func() {
 		if err != nil && file != nil {
-			// A panic of bbolt's leaves it open and mapped, which keeps the lock.
-			// Without one it is closed already.
+			// A panic in bbolt leaves the file open and mapped, and the mapping keeps the lock.
+			// After an ordinary error the file is already closed.
 			unlock(file)
 			_ = file.Close()
 		}
@@ -103,11 +101,11 @@ func open(path string, o bbolt.Options) (db *bbolt.DB, err error) {
 	case fromSystem(err):
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
-	// What is left is what bbolt does not like in the file: it has been cut, say.
+	// Any other error means that bbolt rejects the file's contents, for example a truncated file.
 	return nil, &storage.CorruptError{File: path, Reason: err.Error()}
 }
 
-// fromSystem reports whether an error is the operating system's.
+// fromSystem reports whether err comes from the operating system.
 func fromSystem(err error) bool {
 	var errno syscall.Errno
 	var path *fs.PathError
@@ -127,7 +125,7 @@ func create(path string, o bbolt.Options, init func(*bbolt.Tx) error) error {
 	o.OpenFile = func(name string, flag int, perm os.FileMode) (*os.File, error) {
 		f, err := openFile(name, flag, perm)
 		if err == nil {
-			err = vfs.Inherit(f) // tmp was not there
+			err = vfs.Inherit(f) // tmp is a new file
 		}
 		return f, err
 	}
@@ -149,10 +147,9 @@ func create(path string, o bbolt.Options, init func(*bbolt.Tx) error) error {
 	return SyncDir(filepath.Dir(path))
 }
 
-// Guard runs fn, which works on the file at path, and returns its error; a
-// panic or a fault in it (a page that cannot be read, a structure that makes
-// no sense) becomes a storage.CorruptError, and a closed database
-// storage.ErrClosed.
+// Guard runs fn, which works on the file at path, and returns its error. A panic or memory fault in
+// fn, caused by an unreadable or invalid page, becomes a storage.CorruptError. The error of a
+// closed database becomes storage.ErrClosed.
 func Guard(path string, fn func() error) (err error) {
 	old := debug.SetPanicOnFault(true)
 	defer func() {
@@ -167,9 +164,8 @@ func Guard(path string, fn func() error) (err error) {
 	return err
 }
 
-// OpenReadOnly opens the file at path for reading only: it changes nothing, and
-// shares the file with other readers. With free, the list of free pages is
-// loaded, so that Stats has their number.
+// OpenReadOnly opens the file at path read-only, and shares it with other readers. If free is set,
+// it loads the free list, so that Stats reports the number of free pages.
 func OpenReadOnly(path string, free bool) (*bbolt.DB, error) {
 	fi, err := os.Stat(path)
 	if err != nil {

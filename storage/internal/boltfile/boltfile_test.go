@@ -12,7 +12,7 @@ import (
 	"petiole/storage"
 )
 
-// A file cut anywhere is a damaged one, to those who open it or those who read it.
+// A file truncated at any point is reported as damaged, when it is opened or read.
 func TestOpenCut(t *testing.T) {
 	for _, pageSize := range []int{4096, 16384} {
 		t.Run(fmt.Sprint(pageSize), func(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"petiole/storage"
 )
 
-// A page that the disk does not give is a finding. As a disk that fails, a file that
-// has been cut faults in its memory map.
+// An unreadable page is reported as damage. A truncated file simulates a failing disk, because both
+// fault in the memory map.
 func TestCheckOfUnreadablePages(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "db")
 	db, err := Open(path, bbolt.Options{}, nil)

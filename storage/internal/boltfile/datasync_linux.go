@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// datasync is fdatasync(2): what was written in place needs no more.
+// datasync calls fdatasync(2), which is enough for data written in place.
 func datasync(f *os.File) error {
 	rc, err := f.SyscallConn()
 	if err != nil {

@@ -20,22 +20,22 @@ type Op int
 
 // The changes that a Tap sees.
 const (
-	OpRename  Op = iota // in one directory, replacing what is there
-	OpRemove            // of a file, or an empty directory
-	OpSyncDir           // entries of a directory are on disk from now on
-	OpSync              // so are the contents of a file
-	OpRefresh           // and they are read from disk from now on
-	OpCreate            // of a file, without a sync
+	OpRename  Op = iota // within one directory, replacing an existing file
+	OpRemove            // removal of a file or an empty directory
+	OpSyncDir           // makes a directory's entries durable
+	OpSync              // makes a file's contents durable
+	OpRefresh           // syncs a file and drops it from the page cache
+	OpCreate            // creation of a file, without a sync
 )
 
-// Tap sees what the functions below do to files, and may make them fail. It is
-// how tests simulate power cuts (see package simbolt); the product never sets one.
+// Tap intercepts the file operations of this package and may make them fail. Tests use it to
+// simulate power cuts (see package simbolt). Production code never sets one.
 type Tap interface {
-	// Update stands in for db.Update(fn).
+	// Update is called instead of db.Update(fn).
 	Update(db *bbolt.DB, fn func(*bbolt.Tx) error) error
-	// Before is called before a change; an error stands in for it.
+	// Before is called before a change. If it returns an error, the change fails with that error.
 	Before(op Op, name string) error
-	// Done is called after a change was made; newname is that of a rename.
+	// Done is called after a change. newname is set for a rename.
 	Done(op Op, name, newname string)
 }
 
@@ -50,14 +50,13 @@ func SetTap(t Tap) {
 	tap.Store(&t)
 }
 
-// Update runs a transaction that changes db and returns when it is on disk. All
-// of Petiole's transactions that write go through here. With storage.ErrCorrupt
-// nothing has changed: pages that would have been given free are not as long as they
-// say; see lengths.go.
+// Update runs a write transaction on db and returns when it is durable. All of Petiole's write
+// transactions go through here. storage.ErrCorrupt means that a page to be freed has a wrong length
+// (see lengths.go), and that nothing has changed.
 //
-// An error of the operating system's is to be had with errors.As, also where
-// bbolt has but its words. A failed sync is storage.ErrFailed, also if it found no room: the new
-// meta page may be visible although bbolt has rolled back, so a retry would overwrite pages in use.
+// Operating system errors can be extracted with errors.As, even where bbolt keeps only their text.
+// A failed sync is storage.ErrFailed, even on a full disk: the new meta page may be visible
+// although bbolt has rolled back, so a retry would overwrite pages in use.
 func Update(db *bbolt.DB, change func(*bbolt.Tx) error) (err error) {
 	committing := false
 	fn := func(tx *bbolt.Tx) error {
@@ -79,8 +78,8 @@ func Update(db *bbolt.DB, change func(*bbolt.Tx) error) (err error) {
 	return withErrno(err)
 }
 
-// fromSync reports whether the error of a commit is that of a sync. bbolt returns fdatasync's errno
-// bare, and the errors of all other calls wrapped.
+// fromSync reports whether a commit failed in a sync. bbolt returns fdatasync's errno unwrapped,
+// and wraps the errors of all other calls.
 func fromSync(err error) bool {
 	switch err := err.(type) { //nolint:errorlint // wrapping is what tells the calls apart
 	case nil:
@@ -94,7 +93,8 @@ func fromSync(err error) bool {
 }
 
 // SyncFailed marks the error of a sync as storage.ErrFailed, because the kernel may have dropped
-// the pages. It is for files that stay in use. It passes on nil and a lack of descriptors.
+// the pages. It is for files that stay in use. It returns nil and "too many open files" errors
+// unchanged.
 func SyncFailed(path string, err error) error {
 	if err == nil || vfs.IsNoFiles(err) {
 		return err
@@ -102,10 +102,8 @@ func SyncFailed(path string, err error) error {
 	return fmt.Errorf("%w: sync %s: %w", storage.ErrFailed, path, err)
 }
 
-// withErrno returns err, which a transaction has ended with, so that it wraps
-// the number of the operating system's error: bbolt passes on only the text of
-// one that keeps a file from growing. What is not one of those for want of room
-// is taken for an I/O error.
+// withErrno makes a transaction's error wrap the errno of its cause. When a file cannot grow, bbolt
+// keeps only the error's text. Any such error other than a full disk or quota is treated as EIO.
 func withErrno(err error) error {
 	if err == nil {
 		return nil
@@ -123,7 +121,7 @@ func withErrno(err error) error {
 	return &growError{err, errno}
 }
 
-// growError is an error of bbolt's with the number of its cause.
+// growError is a bbolt error together with the errno of its cause.
 type growError struct {
 	error
 	errno syscall.Errno
@@ -131,7 +129,7 @@ type growError struct {
 
 func (e *growError) Unwrap() []error { return []error{e.error, e.errno} }
 
-// do carries out a change that a Tap may see.
+// do performs a file operation and lets the Tap, if any, intercept it.
 func do(op Op, name, newname string, change func() error) error {
 	t := tap.Load()
 	if t == nil {
@@ -174,8 +172,7 @@ func SyncDir(dir string) error {
 	return do(OpSyncDir, dir, "", func() error { return vfs.OS.SyncDir(dir) })
 }
 
-// SyncDB brings to disk what has been committed to a database whose
-// transactions do not (bbolt's NoSync and NoGrowSync).
+// SyncDB makes the commits of a database durable that runs with bbolt's NoSync and NoGrowSync.
 func SyncDB(db *bbolt.DB) error {
 	return do(OpSync, db.Path(), "", db.Sync)
 }

@@ -21,14 +21,14 @@ func TestWithErrno(t *testing.T) {
 	}
 	for _, c := range []struct {
 		err  error
-		want syscall.Errno // 0: the error as it is
+		want syscall.Errno // 0: the error is returned unchanged
 	}{
 		{pathError(syscall.ENOSPC), syscall.ENOSPC},
 		{pathError(syscall.EDQUOT), syscall.EDQUOT},
 		{pathError(syscall.EIO), syscall.EIO},
 		{errors.New("file sync error: fsync /x/meta.db: input/output error"), syscall.EIO},
 		{errors.New("file resize error: something else"), syscall.EIO},
-		{errors.New("no space left on device"), 0}, // not bbolt's growing
+		{errors.New("no space left on device"), 0}, // not an error from growing the file
 		{&os.PathError{Op: "pwrite64", Path: "/x", Err: syscall.ENOSPC}, 0},
 	} {
 		err := withErrno(c.err)
@@ -50,8 +50,8 @@ func TestWithErrno(t *testing.T) {
 	}
 }
 
-// What bbolt really says of a file that cannot grow is one of those texts: this
-// one cannot because its descriptor is for reading only.
+// bbolt's real error for a file that cannot grow has one of the expected texts. Here the file
+// cannot grow because its descriptor is read-only.
 func TestUpdateThatCannotGrow(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "meta.db")
 	db, err := Open(path, bbolt.Options{OpenFile: func(name string, flag int, perm os.FileMode) (*os.File, error) {
@@ -86,7 +86,7 @@ func (c commitFails) Update(db *bbolt.DB, fn func(*bbolt.Tx) error) error {
 	return db.Update(func(tx *bbolt.Tx) error { return cmp.Or(fn(tx), c.err) })
 }
 
-// A commit may be repeated after a write that found no room, and never after a sync.
+// A commit may be retried after a write found the disk full, but never after a failed sync.
 func TestFailedSync(t *testing.T) {
 	db, err := Open(filepath.Join(t.TempDir(), "db"), bbolt.Options{}, nil)
 	if err != nil {

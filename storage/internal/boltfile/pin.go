@@ -12,7 +12,8 @@ import (
 // pinnedVersion is the version of bbolt whose private fields begin.go and lengths.go use.
 const pinnedVersion = "v1.5.0"
 
-// privateField is a field of bbolt's. Its path leads from a type through pointers and maps.
+// privateField describes a private field of bbolt. Its path starts at a type and follows pointers
+// and maps.
 type privateField struct {
 	of   reflect.Type
 	path string

@@ -8,12 +8,12 @@ import (
 	"petiole/storage"
 )
 
-// pageText finds the page that bbolt does not like: its assertions name it by
-// the number in its header, or by where it should be.
+// pageText extracts the page number from a failed bbolt assertion. The assertion has either the
+// number in the page's header or the expected number.
 var pageText = lazy.Regexp(`^(?:Page expected to be: |page )(\d+)(?:,|: has) `)
 
-// plain says what a panic of bbolt's, the runtime's on behalf of it, or an error
-// of its check is about, in words for who has the file and not the program.
+// describePanic rewords a panic of bbolt, a runtime panic inside bbolt, or an error of bbolt's
+// check, for an operator who does not know the code.
 func plain(v any) string {
 	text := strings.TrimPrefix(fmt.Sprint(v), "panic: ")
 	text, assertion := strings.CutPrefix(text, "assertion failed: ")

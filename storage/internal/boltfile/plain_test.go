@@ -9,7 +9,7 @@ import (
 	"petiole/storage"
 )
 
-// What a user reads of a damaged file is no panic of a library.
+// The errors that an operator sees for a damaged file do not look like a library's panic.
 func TestPlain(t *testing.T) {
 	for _, c := range [][2]string{
 		{"assertion failed: page 1: has unexpected type/flags: ffff", "page 1 is not what it should be"},

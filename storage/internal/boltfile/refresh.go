@@ -6,13 +6,11 @@ import (
 	"os"
 )
 
-// Refresh makes sure that what is read of the file at path from now on is what
-// the medium holds, for a file that another process may have left: one that was
-// killed has not synced what it wrote last, and where a sync has failed, the
-// kernel shows what was written for as long as it is in the page cache, and
-// holds it to be clean. So the file is synced, and its pages are dropped from
-// the cache where the system has a call for that. Nobody may have it mapped. A
-// file that does not exist is left alone.
+// Refresh ensures that later reads of the file at path return what is on the disk. It is for files
+// that another process left. A killed process has not synced its last writes. After a failed sync,
+// the kernel marks the written pages clean and serves them for as long as they are cached. So
+// Refresh syncs the file, and drops its pages from the page cache where the system supports that.
+// The file must not be mapped. A missing file is ignored.
 func Refresh(path string) error {
 	return do(OpRefresh, path, "", func() error {
 		f, err := os.OpenFile(path, os.O_RDWR, 0)

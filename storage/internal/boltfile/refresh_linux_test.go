@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestRefresh looks at the page cache: nothing of the file is in it afterwards.
+// TestRefresh checks that no page of the file is in the page cache afterwards.
 func TestRefresh(t *testing.T) {
 	if err := Refresh(filepath.Join(t.TempDir(), "none")); err != nil {
 		t.Fatal(err)
@@ -29,7 +29,7 @@ func TestRefresh(t *testing.T) {
 	if err := unix.Fstatfs(int(f.Fd()), &fs); err != nil {
 		t.Fatal(err)
 	}
-	const overlay = 0x794c7630 // its pages are in the cache of another file system
+	const overlay = 0x794c7630 // overlayfs caches its pages in the underlying file system
 	if fs.Type == unix.TMPFS_MAGIC || fs.Type == overlay {
 		t.Skip("the temporary directory has no page cache of its own to look at")
 	}

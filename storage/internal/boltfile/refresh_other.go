@@ -4,5 +4,5 @@ package boltfile
 
 import "os"
 
-// dropCache has no call to make: the sync has to do.
+// dropCache does nothing: this system has no such call, so the sync must be enough.
 func dropCache(*os.File) error { return nil }

@@ -4,5 +4,5 @@ package boltfile
 
 import "os"
 
-// unlock lets go of bbolt's lock on a file; closing it does.
+// unlock does nothing: here, closing the file releases bbolt's lock.
 func unlock(*os.File) {}

@@ -1,9 +1,8 @@
-// Package crcspan gives checksums (CRC-32C) of any parts of a buffer, each in the
-// same short time, however long the part.
+// Package crcspan computes the CRC-32C of any range of a buffer in nearly constant time.
 //
-// Who looks for records in damaged data has to try every octet for a beginning,
-// with whatever length seems to stand there. Reading each to that length makes it
-// quadratic, and lengths can be chosen so that it is hours.
+// A search for records in damaged data must try every byte as a start, with whatever length is
+// stored there. Checksumming each candidate in full would be quadratic, and crafted lengths could
+// make it take hours.
 package crcspan
 
 import (
@@ -11,19 +10,18 @@ import (
 	"sync"
 )
 
-// step is how far apart the places are up to which checksums are remembered.
+// step is the distance between the stored prefix checksums, in bytes.
 const step = 64
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Sums is a buffer with the checksums of its beginnings. The buffer must not
-// change.
+// Sums holds a buffer and the checksums of its prefixes. The buffer must not change.
 type Sums struct {
 	b  []byte
-	at []uint32 // of the first i*step octets
+	at []uint32 // at[i] is the checksum of the first i*step bytes
 }
 
-// New reads b once.
+// New computes the prefix checksums of b in one pass.
 func New(b []byte) *Sums {
 	s := &Sums{b: b, at: make([]uint32, len(b)/step+1)}
 	for i := 1; i < len(s.at); i++ {
@@ -32,24 +30,23 @@ func New(b []byte) *Sums {
 	return s
 }
 
-// Update is crc32.Update of seed with the octets from from up to to.
+// Update returns crc32.Update of seed with b[from:to].
 func (s *Sums) Update(seed uint32, from, to int) uint32 {
 	if to-from <= 2*step {
 		return crc32.Update(seed, castagnoli, s.b[from:to])
 	}
-	// A checksum goes on as if all before had been other octets of the same
-	// checksum: that of the beginning up to to is the one up to from, carried
-	// over so many octets, and that of the part alone, added up without carry.
+	// A CRC is linear: the checksum of b[:to] is the XOR of the checksum of b[from:to] and the
+	// checksum of b[:from], shifted by to-from bytes.
 	return s.beginning(to) ^ carry(s.beginning(from)^seed, to-from)
 }
 
-// beginning returns the checksum of the first n octets.
+// beginning returns the checksum of the first n bytes.
 func (s *Sums) beginning(n int) uint32 {
 	return crc32.Update(s.at[n/step], castagnoli, s.b[n/step*step:n])
 }
 
-// powers has x to the 8 n modulo the polynomial, for n = v << 8k at [k][v].
-// Polynomials are as crc32 has them: the highest bit is x to the 0.
+// powers[k][v] is x^(8n) modulo the CRC polynomial, for n = v << 8k. Polynomials use crc32's bit
+// order: the highest bit is x^0.
 var powers = sync.OnceValue(func() *[8][256]uint32 {
 	const one, octet = 1 << 31, 1 << (31 - 8)
 	var p [8][256]uint32
@@ -64,7 +61,7 @@ var powers = sync.OnceValue(func() *[8][256]uint32 {
 	return &p
 })
 
-// multiply returns the product of two polynomials modulo that of the checksum.
+// multiply returns the product of two polynomials modulo the CRC polynomial.
 func multiply(a, b uint32) (r uint32) {
 	for ; a != 0; a <<= 1 {
 		r ^= b & uint32(int32(a)>>31)
@@ -73,8 +70,7 @@ func multiply(a, b uint32) (r uint32) {
 	return r
 }
 
-// carry returns what becomes of a checksum by n octets of zero bits, but for
-// what they add themselves.
+// carry shifts a checksum by n bytes: it multiplies sum by x^(8n).
 func carry(sum uint32, n int) uint32 {
 	p := powers()
 	for k := 0; n > 0; n, k = n>>8, k+1 {

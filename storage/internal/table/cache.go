@@ -1,6 +1,6 @@
 package table
 
-// entryCost is the memory of a cache's entry beside its key and contents, in bytes.
+// entryCost is the memory overhead of a cache entry, in bytes, excluding key and contents.
 const entryCost = 128
 
 // cache is a map with a limit in bytes. It evicts at random, so its hit rate falls gradually when
@@ -20,7 +20,7 @@ func (c *cache[V]) get(key string) (V, bool) {
 	return e.value, ok
 }
 
-// put stores a value whose contents take size bytes, and evicts others down to limit.
+// put stores a value whose contents take size bytes, and evicts other entries to stay within limit.
 func (c *cache[V]) put(key string, value V, size, limit int) {
 	c.remove(key)
 	size += len(key) + entryCost

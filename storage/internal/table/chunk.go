@@ -12,12 +12,14 @@ const (
 	chunkLen   = 1 << chunkShift
 )
 
-// chunk holds the messages of chunkLen sequences. It begins with a slot for each. Once most of them
-// are empty it is packed, or one key that stays would hold the slots of 255 that were replaced.
+// chunk holds the messages of chunkLen sequences. It starts with one slot per sequence. It is
+// packed once most slots are empty; otherwise one surviving key would keep the slots of 255
+// replaced messages in memory.
 type chunk struct {
 	live  int
 	slots []slot
-	// places holds, ascending, the place in the chunk of each slot. It is nil until the chunk is packed.
+	// places holds each slot's offset in the chunk, in ascending order. It is nil until the chunk
+	// is packed.
 	places []uint8
 }
 
@@ -33,7 +35,8 @@ func (c *chunk) release() {
 	}
 }
 
-// slot returns the slot of seq, which may be empty; nil if a packed chunk has none.
+// slot returns the slot of seq, which may be empty. It returns nil if a packed chunk has no such
+// slot.
 func (c *chunk) slot(seq uint64) *slot {
 	if c.places == nil {
 		return &c.slots[seq%chunkLen]
@@ -44,7 +47,7 @@ func (c *chunk) slot(seq uint64) *slot {
 	return nil
 }
 
-// place returns the place in the chunk of the i-th slot.
+// place returns the offset of the i-th slot in the chunk.
 func (c *chunk) place(i int) uint64 {
 	if c.places == nil {
 		return uint64(i)
@@ -52,8 +55,8 @@ func (c *chunk) place(i int) uint64 {
 	return uint64(c.places[i])
 }
 
-// packed returns a smaller chunk in the place of c if at most a quarter of its slots is in use,
-// else c. No message may be added to it afterwards.
+// packed returns a smaller replacement for c if at most a quarter of its slots are in use, and c
+// otherwise. No message may be added to a packed chunk.
 func (c *chunk) packed() *chunk {
 	if c == nil || c.live > len(c.slots)/4 {
 		return c

@@ -19,7 +19,7 @@ func put(t *testing.T, tb *Table, subject string) uint64 {
 	return seq
 }
 
-// What a table in memory keeps follows its messages, not the sequences between them.
+// A memory table's size depends on its messages, not on the gaps between them.
 func TestSparseMemory(t *testing.T) {
 	for _, distance := range []int{256, 50_000} {
 		const total = 400_000
@@ -47,7 +47,7 @@ func TestSparseMemory(t *testing.T) {
 	}
 }
 
-// A pattern with a prefix looks at few of the subjects in memory, once they are sorted.
+// A pattern with a prefix examines few of the resident subjects, once they are sorted.
 func TestPrefixLooksAtFew(t *testing.T) {
 	const n = 3*maxRun + 1000
 	tb := New(nil, "")
@@ -90,7 +90,8 @@ func TestBroadFilterReadsNearby(t *testing.T) {
 	}
 }
 
-// Hundreds of filters keep their sequences, and any number stays within the cache's bytes.
+// The cache keeps the sequences of hundreds of filters, and stays within its size limit for any
+// number.
 func TestFiltersStayCached(t *testing.T) {
 	var c matchCache
 	seqs := make([]uint64, collectMax)
@@ -108,7 +109,7 @@ func TestFiltersStayCached(t *testing.T) {
 	}
 }
 
-// NextCandidate moves on, and skips no name that the pattern selects.
+// NextCandidate always advances, and skips no name that the pattern selects.
 func TestNextCandidate(t *testing.T) {
 	tokens := func(of ...string) *rapid.Generator[string] {
 		return rapid.Map(rapid.SliceOfN(rapid.SampledFrom(of), 1, 4), func(s []string) string { return strings.Join(s, ".") })

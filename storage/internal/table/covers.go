@@ -6,8 +6,8 @@ import (
 	"petiole/storage"
 )
 
-// wholePrefix returns what a name has to begin with for a pattern "a.b.>" to select it;
-// false for any other pattern.
+// wholePrefix returns the prefix "a.b." of a filter with the single pattern "a.b.>". It returns
+// false for any other filter.
 func wholePrefix(f storage.Filter) (prefix string, ok bool) {
 	if _, named := f.Name(); named || len(f.Patterns) != 1 {
 		return "", false
@@ -16,9 +16,9 @@ func wholePrefix(f storage.Filter) (prefix string, ok bool) {
 	return prefix + ".", ok && !storage.HasWildcard(prefix)
 }
 
-// covers reports whether f is known to select all messages, as the filter of whoever reads
-// a bucket of keys does. It is for many subjects, and looks at few: those of the image are
-// in the order of their names, so that the first and the last one tell.
+// covers reports whether f is known to select all messages, as the filter of a key-value bucket's
+// reader does. It is for streams with many subjects, and reads few of them: the disk store sorts
+// subjects by name, so checking the first and the last is enough.
 func (t *Table) covers(f storage.Filter) bool {
 	if f.All() {
 		return true
@@ -38,8 +38,8 @@ func (t *Table) covers(f storage.Filter) bool {
 	return err == nil && len(beyond) == 0
 }
 
-// changedHave reports whether the names of all subjects begin with prefix that the image
-// need not have; false if there are few, and others are faster to look through.
+// changedHavePrefix reports whether all subjects changed since the last checkpoint begin with
+// prefix. It returns false for a stream with few subjects, where matching each one is faster.
 func (t *Table) changedHave(prefix string) bool {
 	t.mu.RLock()
 	defer t.mu.RUnlock()

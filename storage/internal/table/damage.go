@@ -6,17 +6,17 @@ import (
 	"petiole/storage"
 )
 
-// Removals work over damage of the image. Otherwise nobody could make room in a stream that is
-// full, or old. What the damaged part would have said is found another way, exactly or not at
-// all, so that sums stay right. The postings know whose a message is that cannot be read. The
-// messages know which are a subject's whose postings cannot be read.
+// Removals work around damage in the disk store. Otherwise limits could not free space in a damaged
+// stream. The lost information is recovered from another source, exactly or not at all, so that the
+// counters stay correct. The postings give the subject of an unreadable message. The messages give
+// the sequences of a subject with unreadable postings.
 
-// OnDamage has fn called when a removal meets damage of the image, once until it is repaired. It
-// is called with the table locked: it must not use the table, nor block.
+// OnDamage sets the callback for damage that a removal finds in the disk store. fn is called once,
+// until the next repair. It runs with the table locked, so it must not use the table or block.
 func OnDamage(t *Table, fn func(error)) { t.onDamage = fn }
 
-// OnAnyDamage has fn called whenever the table finds the image inconsistent, by readers too. The
-// table may be locked: fn must not use it, nor block.
+// OnAnyDamage sets the callback for every inconsistency that the table finds in the disk store,
+// including those found by readers. The table may be locked, so fn must not use it or block.
 func OnAnyDamage(t *Table, fn func(error)) { t.onAny = fn }
 
 func (t *Table) found(damage error) {
@@ -25,8 +25,8 @@ func (t *Table) found(damage error) {
 	}
 }
 
-// noteDamage notes damage of the image, and reports whether err is any. The caller has another
-// way, and holds the lock for writing.
+// noteDamage reports whether err is damage in the disk store that the caller may work around, and
+// records it. The caller holds the write lock.
 func (t *Table) noteDamage(err error) bool {
 	if t.image == nil || t.broken != nil || !errors.Is(err, storage.ErrCorrupt) {
 		return false
@@ -42,14 +42,14 @@ func (t *Table) noteDamage(err error) bool {
 }
 
 const (
-	// metasRead is how many messages are looked at in one call of Metas, and
-	// backRead how many sequences at once on the way down.
+	// metasRead is the number of messages read in one call of Metas. backRead is the number of
+	// sequences in one step of a backward scan.
 	metasRead = 256
 	backRead  = 4096
 )
 
-// posts is Image.Posts for the writer. If they are damaged, the messages in
-// [from, to] tell.
+// posts calls DiskStore.Posts for the writer. If the postings are damaged, it scans the messages in
+// [from, to] instead.
 func (t *Table) posts(s *subj, from, to uint64, n int, dst []uint64) (seqs []uint64, through uint64, err error) {
 	had := len(dst)
 	if dst, through, err = t.image.Posts(s.id, from, n, dst); err == nil || !t.noteDamage(err) {
@@ -58,8 +58,8 @@ func (t *Table) posts(s *subj, from, to uint64, n int, dst []uint64) (seqs []uin
 	return t.scanFor(s, from, to, n, dst[:had])
 }
 
-// postsBefore is Image.PostsBefore for the writer. If they are damaged, the
-// messages tell.
+// postsBefore calls DiskStore.PostsBefore for the writer. If the postings are damaged, it scans the
+// messages instead.
 func (t *Table) postsBefore(s *subj, upto uint64) (seqs []uint64, down uint64, err error) {
 	if seqs, down, err = t.image.PostsBefore(s.id, upto, nil); err == nil || !t.noteDamage(err) {
 		return seqs, down, err
@@ -78,8 +78,8 @@ func (t *Table) postsBefore(s *subj, upto uint64) (seqs []uint64, down uint64, e
 	return nil, 0, nil
 }
 
-// scanFor appends to dst the sequences in [from, to] that exist and are of s, n at
-// least if there are as many; through says up to where the answer is complete.
+// scanFor appends to dst the existing sequences of s in [from, to], at least n if there are that
+// many. The result is complete up to through.
 func (t *Table) scanFor(s *subj, from, to uint64, n int, dst []uint64) (seqs []uint64, through uint64, err error) {
 	had := len(dst)
 	var buf []Meta
@@ -94,7 +94,7 @@ func (t *Table) scanFor(s *subj, from, to uint64, n int, dst []uint64) (seqs []u
 			}
 			switch {
 			case len(seen) == 0 || seen[0].Seq != seq:
-				return dst[:had], 0, t.errMissing(seq) // nobody can tell whose it was
+				return dst[:had], 0, t.errMissing(seq) // its subject is unknown
 			case seen[0].Err != nil:
 				return dst[:had], 0, seen[0].Err
 			case seen[0].Subject == s.name:
@@ -106,24 +106,22 @@ func (t *Table) scanFor(s *subj, from, to uint64, n int, dst []uint64) (seqs []u
 	return dst, through, nil
 }
 
-// hidden is what damage hides of a subject's messages: so many of them do not tell
-// their size, and have that many octets together.
+// hidden holds the number and the total size of a subject's messages whose sizes are unreadable.
 type hidden struct{ msgs, bytes uint64 }
 
-// hiddenRead is how many messages of a subject are looked at to find out what
-// others, which damage hides, have.
+// hiddenRead is the largest number of messages that findHidden reads for one subject.
 const hiddenRead = 4096
 
-// hiddenSize returns the size of a message of s that is about to be removed, and does
-// not tell its size: what the subject has beyond those that do, which is right if
-// it is the only one, and right in the end, when all of them are removed.
+// hiddenSize estimates the size of a message of s that is about to be removed and whose size is
+// unreadable. It returns an equal share of the subject's bytes that its readable messages do not
+// account for. That is exact for a single damaged message, and exact in total once all are removed.
 func (t *Table) hiddenSize(s *subj) uint64 {
 	h := t.hidden[s.name]
 	if h.msgs == 0 {
 		if s.msgs <= hiddenRead {
 			h = t.findHidden(s)
 		}
-		if h.msgs == 0 { // a repair will tell
+		if h.msgs == 0 { // use the average; a repair corrects it
 			return s.bytes / s.msgs
 		}
 	}
@@ -135,8 +133,8 @@ func (t *Table) hiddenSize(s *subj) uint64 {
 	return size
 }
 
-// findHidden finds out what damage hides of a subject's messages; nothing if it hides
-// which there are.
+// findHidden counts the messages of s with unreadable sizes, and their total size. It returns zero
+// if the subject's sequences are unreadable too.
 func (t *Table) findHidden(s *subj) (h hidden) {
 	seqs, err := t.seqsOf(s, s.last+1, nil)
 	if err != nil || uint64(len(seqs)) != s.msgs {
@@ -154,7 +152,7 @@ func (t *Table) findHidden(s *subj) (h hidden) {
 		if size == 0 {
 			h.msgs++
 		} else if h.bytes -= size; h.bytes > s.bytes {
-			return hidden{} // the sums are damaged
+			return hidden{} // the counters are damaged
 		}
 	}
 	return h

@@ -1,10 +1,11 @@
 package table
 
-// foundMax is how many subjects each half of a foundCache holds.
+// lookupCacheMax is the number of subjects in each half of a lookupCache.
 const foundMax = 4096
 
-// foundCache holds the subjects that readers have last looked up in the image by name. They never
-// change: the writer takes a copy into memory, and removes the entry. The table's lock guards it.
+// lookupCache holds the subjects that readers recently looked up by name in the disk store. Entries
+// never change: the writer copies a subject into memory and removes its entry. The table's lock
+// guards the cache.
 type foundCache struct{ young, old map[string]*subj }
 
 func (c *foundCache) get(name string) *subj {

@@ -20,8 +20,8 @@ func (t *Table) Freeze(lsn storage.LSN, kvs []storage.KV) bool {
 	return true
 }
 
-// Frozen is what a checkpoint has to bring into the image. Nothing of it
-// changes until Thaw.
+// Frozen is the frozen set: the changes that a checkpoint must write to the disk store. It does not
+// change until Release.
 type Frozen struct {
 	t *Table
 	s *set
@@ -34,7 +34,7 @@ func FrozenOf(t *Table) (Frozen, bool) {
 	return Frozen{t, t.frozen}, t.frozen != nil
 }
 
-// LSN returns the last log record reflected.
+// LSN returns the last log record that the set reflects.
 func (f Frozen) LSN() storage.LSN { return f.s.lsn }
 
 // KVs returns the keyed state that has changed.
@@ -43,7 +43,7 @@ func (f Frozen) KVs() []storage.KV { return f.s.kvs }
 // State returns the summary.
 func (f Frozen) State() storage.State { return f.s.state }
 
-// NextID returns the lowest subject id not given out.
+// NextID returns the lowest unassigned subject ID.
 func (f Frozen) NextID() uint64 { return f.s.nextID }
 
 // Spans returns all spans of sequences without messages.
@@ -52,11 +52,10 @@ func (f Frozen) Spans() []Span { return f.s.spans }
 // Pages returns the changed pages; a nil page has been dropped.
 func (f Frozen) Pages() map[uint64]*Page { return f.s.pages }
 
-// Purged reports whether all that the image holds has been deleted before
-// what this set brings.
+// Purged reports whether everything in the disk store was deleted before this set's changes.
 func (f Frozen) Purged() bool { return f.s.purged }
 
-// Removed returns the sequences to delete from the image, beside all below
+// Removed returns the sequences to delete from the disk store, in addition to all below
 // State().First.
 func (f Frozen) Removed() []uint64 { return f.s.removed }
 
@@ -71,13 +70,13 @@ func (f Frozen) Count() int {
 	return n
 }
 
-// Cursor goes over the messages to add, in order.
+// Cursor iterates over the messages to add, in order.
 type Cursor struct {
 	s    *set
-	i, j int // the next to look at: chunk and slot
+	i, j int // indexes of the next chunk and slot to examine
 }
 
-// Cursor returns one that stands before the first message to add.
+// Cursor returns a cursor positioned before the first message to add.
 func (f Frozen) Cursor() Cursor { return Cursor{s: f.s} }
 
 // Next returns the next message; false if there is none.
@@ -98,12 +97,11 @@ func (c *Cursor) Next() (m storage.Message, ok bool) {
 	return m, false
 }
 
-// Added returns the sequences to add by subject: those of the i-th subject
-// that Subjects reports are seqs[ends[i-1]:ends[i]], ascending. Not to be called
-// concurrently.
+// Added returns the sequences to add, grouped by subject. The i-th subject that Subjects reports
+// has seqs[ends[i-1]:ends[i]], in ascending order. Added must not be called concurrently.
 func (f Frozen) Added() (seqs []uint64, ends []int) {
 	dirty := f.s.dirty
-	// Every subject of a message added is among them. Nobody else looks at mark.
+	// dirty contains the subject of every added message. Only this method uses mark.
 	for i, s := range dirty {
 		s.mark = int32(i)
 	}
@@ -114,7 +112,7 @@ func (f Frozen) Added() (seqs []uint64, ends []int) {
 		n++
 	}
 	at := 0
-	for i := range ends { // where those of each begin
+	for i := range ends { // turn the counts into start offsets
 		at, ends[i] = at+ends[i], at
 	}
 	seqs = make([]uint64, n)
@@ -129,15 +127,14 @@ func (f Frozen) Added() (seqs []uint64, ends []int) {
 // Dirty returns how many subjects have changed.
 func (f Frozen) Dirty() int { return len(f.s.dirty) }
 
-// Subject is the summary of one subject as the image keeps it.
+// Subject is the summary of one subject, as the disk store keeps it.
 type Subject struct {
 	Name                         string
 	ID, Msgs, Bytes, First, Last uint64
 }
 
-// Subjects calls fn for the subjects that have changed, in the order of their
-// first change; those without messages are to be deleted. The same name may
-// come twice, with different ids: the later one counts.
+// Subjects calls fn for the changed subjects, in the order of their first change. Subjects without
+// messages must be deleted. A name may appear twice with different IDs; the later one wins.
 func (f Frozen) Subjects(fn func(Subject) error) error {
 	var buf [256]Subject
 	var turn turn
@@ -163,7 +160,7 @@ func (f Frozen) Subjects(fn func(Subject) error) error {
 	return nil
 }
 
-// Thaw drops the frozen set: the image holds it now.
+// Release drops the frozen set after the disk store has saved it.
 func (f Frozen) Thaw() {
 	t := f.t
 	t.mu.Lock()
@@ -196,9 +193,8 @@ func (f Frozen) Thaw() {
 	t.prune()
 }
 
-// Restore fills an empty table with what the image says it holds. Pages are
-// added by AddPage before any other use; subjects are looked up when they are
-// used.
+// Restore initialises an empty table from the disk store's summary. The caller must add the gap
+// pages with AddPage before any other use. Subjects are loaded on demand.
 func Restore(t *Table, st storage.State, nextID uint64, spans []Span) {
 	t.msgs, t.bytes, t.first, t.firstTime = st.Msgs, st.Bytes, st.First, st.FirstTime
 	t.last, t.lastTime = st.Last, st.LastTime
@@ -220,8 +216,8 @@ func AddPage(t *Table, no uint64, p *Page) {
 	t.gone.pages[no] = p
 }
 
-// AddGap notes in pages and spans, as they are passed to AddPage and Restore,
-// that there are no messages in [from, to], which lies above all noted before.
+// AddGap records in pages and spans, as passed to AddPage and Restore, that [from, to] holds no
+// messages. The range must lie above all ranges recorded before.
 func AddGap(pages map[uint64]*Page, spans []Span, from, to uint64) []Span {
 	if from > to {
 		return spans
@@ -231,8 +227,8 @@ func AddGap(pages map[uint64]*Page, spans []Span, from, to uint64) []Span {
 	return g.spans
 }
 
-// Consistent reports whether what has been added to a restored table adds up:
-// as many messages as sequences that are not gone.
+// Consistent reports whether a restored table's message count equals the number of its sequences
+// that are not gaps.
 func Consistent(t *Table) bool {
 	return t.msgs == 0 || t.last+1-t.first-t.gone.count(t.first, t.last) == t.msgs
 }

@@ -19,8 +19,8 @@ func (t *Table) Gaps(from, to uint64) []storage.Span {
 	return t.gone.runs(from, to)
 }
 
-// runs returns the sequences in [from, to] that are gone, ascending. It takes time for
-// pages, not for sequences.
+// runs returns the gaps in [from, to], in ascending order. Its cost depends on the number of pages,
+// not of sequences.
 func (g *gone) runs(from, to uint64) (runs []storage.Span) {
 	add := func(first, last uint64) {
 		if first, last = max(first, from), min(last, to); first > last {
@@ -35,7 +35,8 @@ func (g *gone) runs(from, to uint64) (runs []storage.Span) {
 	i, _ := g.span(from)
 	for _, no := range slices.Sorted(maps.Keys(g.pages)) {
 		base := no << pageShift
-		// A span is at least as long as a page: it lies behind all of one, or before.
+		// A span is at least as long as a page, so it lies entirely before or after the page's
+		// bits.
 		for ; i < len(g.spans) && g.spans[i].First < base; i++ {
 			add(g.spans[i].First, g.spans[i].Last)
 		}
@@ -45,7 +46,7 @@ func (g *gone) runs(from, to uint64) (runs []storage.Span) {
 				n := bits.TrailingZeros64(^(word >> skip))
 				add(at+uint64(skip), at+uint64(skip+n)-1)
 				at += uint64(skip + n)
-				word >>= skip + n // 0 for 64
+				word >>= skip + n // a shift by 64 gives 0
 			}
 		}
 	}

@@ -7,26 +7,25 @@ import (
 	"sort"
 )
 
-// gone knows which sequences between a stream's first and last hold no
-// message. It is what makes "is there a message at n" and "which is the next"
-// answerable without reading a disk.
+// gapSet records which sequences between a stream's first and last hold no message. It answers "is
+// there a message at n" and "which is the next message" without reading the disk.
 //
-// Single sequences are bits of pages, present only where something is gone;
-// long jumps in the numbering (which happen at the end only) are spans:
+// Single sequences are bits in pages, and a page exists only where there is a gap. Long jumps in
+// the numbering, which happen only at the end of the stream, are spans:
 //
 //	first                                                       last
 //	  │ ·····│··x·x··x│········│xxxxxxxxxxxx span xxxxxxxxxx│··x··│
 //	         └ page 1 ┘ no page └──────────────────────────┘ page
 //
-// Pages are copied before they change if a frozen set may still have to write
-// them: the generation says so.
+// A page is copied before it changes if a frozen set may still have to write it. The page's
+// generation shows when that is the case.
 type gone struct {
 	pages map[uint64]*Page
-	spans []Span // ascending, disjoint; but for fold, only appended to and cut at the head
+	spans []Span // ascending and disjoint; except in fold, only appended to and cut at the head
 	low   uint64 // no page has a smaller number
 }
 
-// Bits of a sequence that select the bit within a page.
+// The low pageShift bits of a sequence select its bit within a page.
 const (
 	pageShift = 11
 	pageBits  = 1 << pageShift
@@ -44,7 +43,7 @@ type Page struct {
 // Span is a closed interval of sequences without messages.
 type Span struct{ First, Last uint64 }
 
-// Contains reports whether seq is gone.
+// contains reports whether seq is a gap.
 func (g *gone) contains(seq uint64) bool {
 	if len(g.pages) > 0 {
 		if p := g.pages[seq>>pageShift]; p != nil && p.Bits[seq%pageBits/64]&(1<<(seq%64)) != 0 {
@@ -66,7 +65,7 @@ func (g *gone) span(seq uint64) (int, bool) {
 	return i, g.spans[i].First <= seq
 }
 
-// next returns the lowest sequence from seq up to last that is not gone.
+// next returns the lowest sequence in [seq, last] that is not a gap.
 func (g *gone) next(seq, last uint64) (uint64, bool) {
 	for seq <= last {
 		if i, in := g.span(seq); in {
@@ -103,7 +102,7 @@ func (g *gone) next(seq, last uint64) (uint64, bool) {
 	return 0, false
 }
 
-// prev returns the highest sequence from seq down to first that is not gone.
+// prev returns the highest sequence in [first, seq] that is not a gap.
 func (g *gone) prev(seq, first uint64) (uint64, bool) {
 	for seq >= first && seq > 0 {
 		if i, in := g.span(seq); in {
@@ -142,7 +141,7 @@ func (g *gone) prev(seq, first uint64) (uint64, bool) {
 	return 0, false
 }
 
-// count returns how many sequences in [from, to] are gone.
+// count returns the number of sequences in [from, to] that hold no message.
 func (g *gone) count(from, to uint64) uint64 {
 	if from > to {
 		return 0
@@ -191,8 +190,8 @@ func (g *gone) count(from, to uint64) uint64 {
 	return n
 }
 
-// mark notes that seq holds no message; dirty, unless nil, collects
-// the changed page. It returns that page.
+// mark records that seq holds no message, and returns the changed page. It adds the page to dirty,
+// unless dirty is nil.
 func (g *gone) mark(seq, gen uint64, dirty map[uint64]*Page) *Page {
 	no := seq >> pageShift
 	p := g.pages[no]
@@ -221,9 +220,9 @@ func (p *Page) full(seq uint64) bool {
 	return p.Bits[seq%pageBits/64] == math.MaxUint64 && slices.Min(p.Bits[:]) == math.MaxUint64
 }
 
-// fold replaces a full page by a span, and joins that with its neighbours. A stream in memory
-// would otherwise keep a bit for each message since its oldest. A table with an image must not
-// fold: its frozen set shares the spans.
+// fold replaces a full page with a span, and merges that with adjacent spans. Otherwise a memory
+// stream would keep a bit for every sequence since its oldest message. A table with a disk store
+// must not fold, because its frozen set shares the spans.
 func (g *gone) fold(no uint64) {
 	delete(g.pages, no)
 	s := Span{no << pageShift, no<<pageShift + pageBits - 1}
@@ -240,8 +239,7 @@ func (g *gone) fold(no uint64) {
 	g.spans = slices.Replace(g.spans, from, to, s)
 }
 
-// skip notes that none of [from, to], which follow the last sequence, holds
-// a message.
+// skip records that [from, to], which follows the last sequence, holds no messages.
 func (g *gone) skip(from, to, gen uint64, dirty map[uint64]*Page) {
 	if to-from+1 >= minSpan {
 		g.spans = append(g.spans, Span{from, to})
@@ -252,7 +250,7 @@ func (g *gone) skip(from, to, gen uint64, dirty map[uint64]*Page) {
 	}
 }
 
-// forget drops what lies below first, the new first sequence.
+// forget drops the gaps below first, the new first sequence.
 func (g *gone) forget(first uint64, dirty map[uint64]*Page) {
 	i := 0
 	for i < len(g.spans) && g.spans[i].Last < first {

@@ -1,10 +1,10 @@
 package table
 
-// Gone tells which sequences hold no message, for those who read an image
-// without a table.
+// GapSet records which sequences hold no message. It is for code that reads a disk store without a
+// table.
 type Gone struct{ g gone }
 
-// NewGone returns what pages and spans, as an image keeps them, say.
+// NewGapSet returns the set of the pages and spans read from a disk store.
 func NewGone(pages map[uint64]*Page, spans []Span) *Gone {
 	return &Gone{gone{pages: pages, spans: spans}}
 }
@@ -15,7 +15,7 @@ func (g *Gone) Contains(seq uint64) bool { return g.g.contains(seq) }
 // Next returns the lowest sequence from seq up to last that holds a message.
 func (g *Gone) Next(seq, last uint64) (uint64, bool) { return g.g.next(seq, last) }
 
-// PageLen is how many sequences a Page is about.
+// PageLen is the number of sequences that a Page covers.
 const PageLen = pageBits
 
 // NextSeq returns the lowest sequence of t from seq on that holds a message.
@@ -28,7 +28,7 @@ func NextSeq(t *Table, seq uint64) (uint64, bool) {
 	return t.gone.next(max(seq, t.first), t.last)
 }
 
-// EndAt skips to last, and sets the time of the last message appended, which may be gone.
+// EndAt skips to last and sets the time of the last appended message, which may have been removed.
 func EndAt(t *Table, last uint64, lastTime int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -14,19 +14,19 @@ const (
 	wordBytes = 8
 )
 
-// matchCache remembers which subjects a pattern selects, and which sequences come next for a
-// filter. Subjects in memory and sequences only go stale towards too much, which their users sort
-// out: they skip a subject without messages and a sequence that does not exist.
+// matchCache caches the subjects that a pattern selects, and the next sequences of a filter. A
+// stale list of resident subjects or of sequences has extra items but lacks none. Callers skip
+// subjects without messages and sequences that no longer exist.
 type matchCache struct {
 	mu sync.Mutex
 
-	// About the subjects in memory.
+	// Caches for the subjects in memory.
 	listGen  uint64
 	patterns cache[matched]
 	sorted   sorted
 	names    names
 
-	// About the image. Its answers hold until a subject leaves memory.
+	// Caches for the disk store. Results stay valid until a subject is evicted from memory.
 	thaws  uint64
 	stored cache[[]Subject]
 
@@ -34,24 +34,24 @@ type matchCache struct {
 }
 
 type matched struct {
-	upto int // how much of the list has been searched
+	upto int // length of the searched prefix of the list
 	subs []*subj
 }
 
 type upcoming struct {
 	from, through uint64 // seqs is complete for [from, through]
 	seqs          []uint64
-	loaded        *softRun // messages of some of them, read ahead
+	loaded        *softRun // prefetched messages for some of seqs
 }
 
-// selected returns the subjects of list, which is of generation gen, that pattern selects.
+// selected returns the subjects in list that pattern selects. gen is the list's generation.
 func (c *matchCache) selected(pattern string, list []*subj, gen uint64) []*subj {
 	if pattern == "" || pattern == ">" {
 		return list
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if gen < c.listGen { // the caller is late
+	if gen < c.listGen { // the caller's list is outdated
 		return appendMatching(nil, pattern, list)
 	}
 	c.follow(gen)
@@ -64,7 +64,7 @@ func (c *matchCache) selected(pattern string, list []*subj, gen uint64) []*subj 
 	if e.upto < len(list) {
 		e = matched{len(list), appendMatching(e.subs, pattern, list[e.upto:])}
 	}
-	// A stream in memory has any number of subjects, and may have each in a few entries.
+	// A memory stream has any number of subjects, and each may appear in a few cache entries.
 	c.patterns.put(pattern, e, wordBytes*cap(e.subs), matchBytes/8+4*wordBytes*len(list))
 	return slices.Clip(e.subs)
 }
@@ -78,7 +78,7 @@ func appendMatching(dst []*subj, pattern string, subs []*subj) []*subj {
 	return dst
 }
 
-// byPrefix advances e by the sorted names, if few begin as the pattern does.
+// byPrefix advances e using the sorted index, if few names share the pattern's prefix.
 func (c *matchCache) byPrefix(e *matched, pattern string, list []*subj) {
 	prefix := Prefix(pattern)
 	if prefix == "" || len(list)-e.upto < minRun {
@@ -95,7 +95,7 @@ func (c *matchCache) byPrefix(e *matched, pattern string, list []*subj) {
 	}
 }
 
-// byEnding advances e by the ends of the names, if the pattern's last token is literal.
+// byEnding advances e by comparing name suffixes, if the pattern's last token is literal.
 func (c *matchCache) byEnding(e *matched, pattern string, list []*subj) {
 	token, literal := lastToken(pattern)
 	if !literal || len(list)-e.upto < worthNames || len(c.names.ends) < len(list) && !c.names.extend(list) {
@@ -105,14 +105,14 @@ func (c *matchCache) byEnding(e *matched, pattern string, list []*subj) {
 	e.upto = len(list)
 }
 
-// follow drops what refers to older generations of the list. The caller holds c.mu.
+// follow drops the caches for older generations of the list. The caller holds c.mu.
 func (c *matchCache) follow(gen uint64) {
 	if gen > c.listGen {
 		c.listGen, c.patterns, c.sorted, c.names = gen, cache[matched]{}, sorted{}, names{}
 	}
 }
 
-// forget lets go of subjects that have left memory. The table's list is of generation gen now.
+// forget drops references to evicted subjects. gen is the new generation of the table's list.
 func (c *matchCache) forget(gen uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -120,8 +120,8 @@ func (c *matchCache) forget(gen uint64) {
 	c.stored = cache[[]Subject]{}
 }
 
-// selectsFew reports whether it is known which subjects a pattern selects, and that they
-// are fewer than the messages that lastNear looks at.
+// selectsFew reports whether pattern is known to select fewer subjects than the number of messages
+// that lastNear examines.
 func (t *Table) selectsFew(pattern string) bool {
 	t.mu.RLock()
 	n, gen, complete := len(t.list), t.listGen, t.complete
@@ -136,7 +136,8 @@ func (t *Table) selectsFew(pattern string) bool {
 	return ok && c.listGen == gen && n-e.upto < nearMax && len(e.subs) < nearMax
 }
 
-// inImage returns what a search of the image for pattern found at the table's count of thaws.
+// diskResult returns the cached result of searching the disk store for pattern, if it is valid at
+// the given eviction count.
 func (c *matchCache) inImage(pattern string, thaws uint64) ([]Subject, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -155,8 +156,8 @@ func (c *matchCache) setInImage(pattern string, thaws uint64, subs []Subject, si
 	}
 }
 
-// ahead returns the sequences known to come from seq on, the messages of them
-// that have been loaded, and up to where that is all.
+// ahead returns the filter's cached sequences from seq on, and any prefetched messages. The
+// sequences are complete up to through.
 func (c *matchCache) ahead(key string, seq uint64) (seqs []uint64, loaded *run, through uint64, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -168,7 +169,7 @@ func (c *matchCache) ahead(key string, seq uint64) (seqs []uint64, loaded *run, 
 	return u.seqs[i:], u.loaded.value(), u.through, true
 }
 
-// setLoaded keeps loaded messages of what ahead has returned.
+// setLoaded caches prefetched messages for the sequences that ahead returned.
 func (c *matchCache) setLoaded(key string, loaded *run) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -193,8 +194,8 @@ func (c *matchCache) setAhead(key string, from, through uint64, seqs []uint64) {
 	c.filters.put(key, &upcoming{from: from, through: through, seqs: slices.Clone(seqs)}, wordBytes*len(seqs), matchBytes)
 }
 
-// matchLocked returns the subjects that a pattern selects, for the writer who holds the lock. It
-// takes them into memory, and all others with them if the pattern has a wildcard.
+// matchLocked returns the subjects that pattern selects, and loads them into memory. A wildcard
+// loads all subjects. The caller is the writer and holds the lock.
 func (t *Table) matchLocked(pattern string) ([]*subj, error) {
 	if storage.HasWildcard(pattern) {
 		if err := t.allLocked(); err != nil {

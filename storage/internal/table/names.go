@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// names are those of a list of subjects, one behind the other. Looking at the end of
-// each there takes a tenth of the time that reading it where it lies does. They are
-// collected when a pattern needs them.
+// nameBuffer holds the names of a list of subjects in one contiguous buffer. Comparing suffixes
+// there takes a tenth of the time of following each subject's pointer. The buffer is filled when a
+// pattern needs it.
 //
 //	text  ........a.k1.a.k2.b.k1.
 //	ends              ↑    ↑    ↑
@@ -18,14 +18,13 @@ type names struct {
 }
 
 const (
-	// worthNames is how many subjects have to be looked through for it to be worth it.
+	// minNameScan is the smallest number of subjects for which a nameBuffer pays off.
 	worthNames = 4096
-	// nameEnd is how many octets of the end of a name are compared.
+	// nameEnd is the length of the compared suffix, in bytes.
 	nameEnd = 8
 )
 
-// extend brings in the subjects that the list has got. It reports whether that was
-// possible.
+// extend appends the names of the subjects added to list. It returns false if the buffer is full.
 func (n *names) extend(list []*subj) bool {
 	if len(n.text) == 0 {
 		size := 0
@@ -42,13 +41,13 @@ func (n *names) extend(list []*subj) bool {
 		}
 		n.text = append(n.text, s.name...)
 		n.ends = append(n.ends, uint32(len(n.text)))
-		n.text = append(n.text, '.') // so that a token of a short name ends before it
+		n.text = append(n.text, '.') // separator: the next name's first token also follows a dot
 	}
 	return true
 }
 
-// ending calls fn for the indexes in [from, to) of all names that end in the token, and
-// perhaps of others.
+// ending calls fn with the index of every name in [from, to) that ends in token. It may report
+// false positives.
 func (n *names) ending(token string, from, to int, fn func(i int)) {
 	end := "." + token
 	if len(end) > nameEnd {

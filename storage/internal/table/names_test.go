@@ -12,7 +12,8 @@ import (
 	"petiole/storage"
 )
 
-// A search of the names finds what looking at each does, also when some come later.
+// The cached search gives the same result as matching each name, even when subjects are added
+// later.
 func TestSelected(t *testing.T) {
 	token := rapid.SampledFrom([]string{"a", "b", "ab", "k7", "k77", "a-long-token"})
 	name := rapid.Custom(func(t *rapid.T) string {
@@ -47,7 +48,7 @@ func TestSelected(t *testing.T) {
 	})
 }
 
-// BenchmarkSelected looks for a pattern that is new each time in a million subjects.
+// BenchmarkSelected matches a new pattern against a million subjects in each iteration.
 func BenchmarkSelected(b *testing.B) {
 	var c matchCache
 	list := make([]*subj, 1_000_000)

@@ -6,15 +6,14 @@ import (
 	"petiole/storage"
 )
 
-// The last message that a pattern selects is often one of the newest. To look at those
-// first saves looking through the names of all subjects, which may be millions and
-// not even in memory.
+// The last message that a pattern selects is often one of the newest. Checking those first avoids
+// matching all subject names, which may be millions and not even in memory.
 
 const (
-	// nearMax is how many messages are looked at; a pattern that is known to select
-	// fewer subjects is answered from those.
+	// nearMax is the number of newest messages to check. A pattern that is known to select fewer
+	// subjects is answered from its subjects instead.
 	nearMax = 512
-	// nearStep is how many of them are read from the image at once.
+	// nearStep is the number of messages read from the disk store at once.
 	nearStep = 64
 )
 
@@ -33,8 +32,8 @@ func (t *Table) lastNear(pattern string, upto uint64) (seq uint64, ok bool) {
 	return seq, seq != 0
 }
 
-// lastInMemory is lastNear for messages that the image need not have; stored are the
-// next ones below them, descending.
+// lastInMemory does lastNear's search in the messages held in memory. stored lists the next lower
+// sequences, which are on disk, in descending order.
 func (t *Table) lastInMemory(pattern string, upto uint64) (seq uint64, stored []uint64) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -57,14 +56,14 @@ func (t *Table) lastInMemory(pattern string, upto uint64) (seq uint64, stored []
 	return 0, stored
 }
 
-// lastStored returns the last of the messages, which are descending, that the pattern
-// selects, 0 if it is none; whole is false if not all of them could be read.
+// lastStored returns the highest of seqs that pattern selects, or 0. seqs is in descending order.
+// whole is false if some messages could not be read.
 func (t *Table) lastStored(pattern string, seqs []uint64) (seq uint64, whole bool) {
 	if t.image == nil {
 		return 0, false
 	}
 	first, last := seqs[len(seqs)-1], seqs[0]
-	// The image may have some that do not exist.
+	// The disk store may still hold removed messages.
 	metas, through, err := t.image.Metas(first, last, 2*nearStep, nil)
 	if err != nil || through < last {
 		return 0, false

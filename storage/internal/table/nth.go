@@ -7,7 +7,7 @@ import (
 	"petiole/storage"
 )
 
-// NthLast finds a message by its place from the end; see storage.Store.
+// NthLast returns the sequence of the n-th last matching message; see storage.Store.
 func (t *Table) NthLast(pattern string, n uint64) (uint64, error) {
 	if t.Closed() {
 		return 0, storage.ErrClosed

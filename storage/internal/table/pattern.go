@@ -20,8 +20,9 @@ func cutLiteral(pattern string) (literal, rest string) {
 	return pattern[:len(pattern)-len(rest)], rest
 }
 
-// NextCandidate lets a reader of sorted names skip ahead from one that the pattern does not select.
-// It appends to dst a lower bound of the later names that it selects, or reports that there are none.
+// NextCandidate lets a reader of sorted names skip ahead from a name that pattern does not select.
+// It appends to dst a lower bound for the later matching names. more is false if no later name can
+// match.
 func NextCandidate(dst []byte, pattern, name string) (bound []byte, more bool) {
 	const afterDot = '.' + 1
 	for n := 0; ; { // name[:n] fits the tokens of the pattern so far, and ends in a dot

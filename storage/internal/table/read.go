@@ -11,14 +11,14 @@ import (
 	"petiole/storage"
 )
 
-// Sizes of what is read from the image at once.
+// Sizes of reads from the disk store.
 const (
 	runMin     = 16
 	runMax     = 256
 	runBytes   = 128 << 10
 	runsCached = 8
-	scanBudget = 16   // messages tried before the index is asked
-	fetchMax   = 32   // messages loaded at once that the index names
+	scanBudget = 16   // messages scanned before the index is used
+	fetchMax   = 32   // messages loaded at once from index results
 	lookAhead  = 1024 // sequences taken from the index at once
 	rangeChunk = 128  // messages that Range copies under one lock, or loads first
 	rangeMax   = 1024 // messages that Range loads at most
@@ -54,7 +54,7 @@ func (t *Table) Load(seq uint64) (storage.Message, error) {
 	if err == nil && len(msgs) == 1 {
 		return msgs[0], nil
 	}
-	// It may have been removed since, and a checkpoint have dropped it.
+	// The message may have been removed and dropped by a checkpoint in the meantime.
 	t.mu.RLock()
 	still := t.exists(seq)
 	t.mu.RUnlock()
@@ -67,8 +67,7 @@ func (t *Table) Load(seq uint64) (storage.Message, error) {
 	return storage.Message{}, t.errMissing(seq)
 }
 
-// run is a stretch of messages read from the image: all it held in
-// [from, through] at that time.
+// run holds all messages that the disk store had in [from, through] when they were read.
 type run struct {
 	from, through uint64
 	msgs          []storage.Message
@@ -88,8 +87,8 @@ func (r *run) find(seq uint64) (int, bool) {
 	})
 }
 
-// runCache keeps the runs read last: consumers read message by message, each at its own
-// place. A run may hold messages that were removed since.
+// runCache keeps the most recently read runs, because consumers read one message at a time, each at
+// its own position. A run may hold messages that were removed since.
 type runCache struct {
 	mu   sync.Mutex
 	runs [runsCached]cachedRun
@@ -97,7 +96,7 @@ type runCache struct {
 }
 
 type cachedRun struct {
-	from, through uint64 // through is 0 if there is none
+	from, through uint64 // through is 0 in an empty entry
 	msgs          int
 	run           *softRun
 }
@@ -115,8 +114,7 @@ func (c *runCache) get(seq uint64) *run {
 	return nil
 }
 
-// load returns a run from seq on, read ahead the further the longer reading
-// has been sequential.
+// load reads a run starting at seq. The read-ahead grows while reads stay sequential.
 func (t *Table) load(seq, to uint64) (*run, error) {
 	c := &t.runs
 	c.mu.Lock()
@@ -144,8 +142,8 @@ func (t *Table) load(seq, to uint64) (*run, error) {
 	return r, nil
 }
 
-// scan tries up to budget messages from seq on and returns the first that f
-// selects. Without one it returns where to go on, End if nothing is left.
+// scan checks up to budget messages from seq on, and returns the first that f selects. If none
+// matches, it returns the sequence to continue from, or End if no message is left.
 func (t *Table) scan(f storage.Filter, all bool, seq uint64, budget int) (m storage.Message, next uint64, err error) {
 	t.mu.RLock()
 	for {
@@ -195,7 +193,7 @@ func (t *Table) scan(f storage.Filter, all bool, seq uint64, budget int) (m stor
 		i, _ := r.find(e)
 		seq = e
 		for ; budget > 0 && seq <= r.through; i++ {
-			// The run must hold all that exists.
+			// The run must contain every existing message.
 			e, ok := t.gone.next(max(seq, t.first), min(t.last, r.through))
 			for i < len(r.msgs) && (!ok || r.msgs[i].Seq < e) {
 				i++
@@ -234,7 +232,7 @@ func (t *Table) LoadNext(f storage.Filter, seq uint64) (storage.Message, error) 
 	for from := seq; ; {
 		budget := math.MaxInt
 		if !all {
-			// What the index has already said for this filter goes first.
+			// Try the cached index results for this filter first.
 			seqs, loaded, through, ok := t.matches.ahead(key, seq)
 			m, err := t.firstOf(key, seqs, loaded)
 			if err != nil || m.Seq != 0 {
@@ -258,14 +256,14 @@ func (t *Table) LoadNext(f storage.Filter, seq uint64) (storage.Message, error) 
 		if err != nil {
 			return m, err
 		}
-		// Nothing between from and next, so that all from from on is known.
+		// Nothing matches between from and next, so the result is valid starting at from.
 		t.matches.setAhead(key, from, through, seqs)
 		seq = from
 	}
 }
 
-// firstOf returns the first of seqs that exists, or no message; loaded are
-// some of them. It reads ahead what comes after one it has to load.
+// firstOf returns the first of seqs that exists, or a zero Message. loaded holds prefetched
+// messages. When firstOf has to read the disk store, it prefetches the following messages.
 func (t *Table) firstOf(key string, seqs []uint64, loaded *run) (storage.Message, error) {
 	for i, q := range seqs {
 		t.mu.RLock()
@@ -293,14 +291,14 @@ func (t *Table) firstOf(key string, seqs []uint64, loaded *run) (storage.Message
 		if q >= end {
 			return storage.Message{}, t.errMissing(q)
 		}
-		// Not what the table holds, which is there already.
+		// Fetch only sequences below end: the others are in memory.
 		n, _ := slices.BinarySearch(seqs[i:], end)
 		msgs, err := t.image.Fetch(seqs[i:i+min(n, fetchMax)], runBytes)
 		if err == nil && len(msgs) > 0 && msgs[0].Seq == q {
 			t.matches.setLoaded(key, &run{msgs: msgs})
 			return msgs[0], nil
 		}
-		// Removed since, or damaged: Load knows.
+		// The message was removed or is damaged. Load distinguishes the two.
 		m, err := t.Load(q)
 		if err == nil || !isNotFound(err) {
 			return m, err
@@ -329,7 +327,7 @@ func (t *Table) LoadLast(pattern string, upto uint64) (storage.Message, error) {
 		if err == nil || !isNotFound(err) {
 			return m, err
 		}
-		// Removed in between: look again.
+		// The message was removed in between, so search again.
 	}
 }
 
@@ -368,7 +366,8 @@ func (t *Table) lastSeq(pattern string, upto uint64) (uint64, error) {
 	return best, err
 }
 
-// lastAmong returns the last sequence up to upto of any of subs, or best if that is higher.
+// lastAmong returns the highest sequence up to upto of any subject in subs, or best if that is
+// higher.
 func (t *Table) lastAmong(subs []*subj, upto, best uint64) (uint64, error) {
 	var rest []*subj
 	t.mu.RLock()
@@ -439,7 +438,7 @@ func (t *Table) Range(seq uint64, fn func(storage.Message) bool) error {
 		rangeBuffers.Put(first)
 	}()
 	buf := first[:0]
-	// Most callers stop early, so reads from the image start small and double.
+	// Most callers stop early, so reads from the disk store start small and double.
 	for n := rangeChunk; ; n = min(2*n, rangeMax) {
 		t.mu.RLock()
 		if t.closed {
@@ -493,10 +492,10 @@ func (t *Table) Range(seq uint64, fn func(storage.Message) bool) error {
 	}
 }
 
-// keepExisting leaves of msgs, all that the image holds in [from, through], those
-// that exist, in place, and returns where to go on. The image has to hold all
-// that exists: what it lacks ends the answer before it or, if nothing comes
-// before it, is the error.
+// keepExisting filters msgs in place, keeping the messages that still exist, and returns the
+// sequence to continue from. msgs is everything that the disk store holds in [from, through]. If an
+// existing message is missing from msgs, the result ends before it. If the result would then be
+// empty, keepExisting returns an error.
 func (t *Table) keepExisting(msgs []storage.Message, from, through uint64) (kept []storage.Message, next uint64, err error) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -513,7 +512,7 @@ func (t *Table) keepExisting(msgs []storage.Message, from, through uint64) (kept
 		case n == 0:
 			return nil, 0, t.errMissing(e)
 		default:
-			return msgs[:n], e, nil // found missing the next time
+			return msgs[:n], e, nil // the next call reports the missing message
 		}
 		if n != i {
 			msgs[n] = msgs[i]
@@ -527,7 +526,7 @@ func (t *Table) keepExisting(msgs []storage.Message, from, through uint64) (kept
 func (t *Table) Subject(subject string) (storage.SubjectState, bool) {
 	s, err := t.find(subject)
 	if err != nil {
-		return storage.SubjectState{}, false // whatever follows from that will not be stored
+		return storage.SubjectState{}, false // damage blocks writes, so nothing is stored based on this result
 	}
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -578,7 +577,8 @@ func (t *Table) SeqAtTime(at int64) uint64 {
 	if empty {
 		return none
 	}
-	// Invariant: existing messages below lo are older, those from hi on are not known to be.
+	// Invariant: existing messages below lo are older than at; those from hi on are not known to be
+	// older.
 	for lo < hi {
 		mid := lo + (hi-lo)/2
 		switch e, tm, ok := t.probeTime(mid, hi); {
@@ -598,8 +598,8 @@ func (t *Table) SeqAtTime(at int64) uint64 {
 	return t.last + 1
 }
 
-// probeTime returns the first message in [from, end) and its time. If that one is damaged or
-// just removed, it tries later ones in growing steps.
+// probeTime returns the first message in [from, end) and its time. If that message is damaged or
+// was just removed, it tries later ones in growing steps.
 func (t *Table) probeTime(from, end uint64) (seq uint64, tm int64, ok bool) {
 	for step := uint64(1); from < end; step *= 2 {
 		var sl *slot
@@ -616,7 +616,7 @@ func (t *Table) probeTime(from, end uint64) (seq uint64, tm int64, ok bool) {
 		if ms, _, err := t.image.Metas(seq, seq, 1, nil); err == nil && len(ms) > 0 && ms[0].Err == nil {
 			return seq, ms[0].Time, true
 		} else if err == nil && len(ms) == 0 && t.Has(seq) {
-			_ = t.errMissing(seq) // reports it
+			_ = t.errMissing(seq) // reports the damage
 		}
 		step = min(step, (end-seq+1)/2)
 		from = seq + step

@@ -6,22 +6,22 @@ import (
 	"petiole/storage"
 )
 
-// Knowledge is what a table knows of its image, for whoever has to put a
-// damaged one together again.
+// RepairHints is what a table knows about its disk store. A repair uses it where the file is
+// damaged.
 type Knowledge struct {
 	First  uint64 // no message below it exists
-	Last   uint64 // the highest sequence that the image can have
+	Last   uint64 // the highest sequence that the disk store can hold
 	Pages  map[uint64]*Page
 	Spans  []Span
-	NextID uint64            // above all that t gives out meanwhile
-	IDs    map[string]uint64 // of subjects, as far as they are in memory
+	NextID uint64            // above all subject IDs that the table assigns during the repair
+	IDs    map[string]uint64 // IDs of the subjects in memory
 }
 
-// idsAhead is how many new subjects may come while an image is made anew, in which those
-// that neither memory nor the old one can tell get new numbers, too.
+// idsAhead is the number of subject IDs reserved for the table during a repair. The repair assigns
+// IDs above them to subjects whose IDs are neither in memory nor in the old file.
 const idsAhead = 1 << 32
 
-// Know returns what t knows.
+// Hints returns t's RepairHints.
 func Know(t *Table) Knowledge {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -31,7 +31,7 @@ func Know(t *Table) Knowledge {
 	}
 	k.First = min(k.First, k.Last+1)
 	for no, p := range t.gone.pages {
-		q := *p // it goes on changing
+		q := *p // copy: the table keeps changing the page
 		k.Pages[no] = &q
 	}
 	for name, s := range t.subjects {
@@ -40,22 +40,20 @@ func Know(t *Table) Knowledge {
 	return k
 }
 
-// Rebase gives t an image that has been made anew, and may have lost messages.
-// fresh is a table that has been restored from that image and not used, lsn the
-// last log record that it reflects; subjects have the same numbers in both. What
-// t holds beyond the image is brought into fresh, which then takes t's place,
-// sums and all. Of lost, the sequences that the image has lost, it returns those
-// that had still existed.
+// Rebase switches t to a rebuilt disk store, which may have lost messages. fresh is an unused table
+// restored from that store, and lsn is the last log record that it reflects. Subjects have the same
+// IDs in both tables. Rebase replays t's unsaved changes onto fresh, and then replaces t's contents
+// and counters with fresh's. lost holds the sequences that the repair lost; Rebase returns those
+// that still existed in t.
 //
-// Nothing may be checkpointed meanwhile. The writer and readers wait for as long
-// as it takes to go through what is not frozen.
+// No checkpoint may run meanwhile. The writer and readers block while the active set is replayed.
 func Rebase(t, fresh *Table, lsn storage.LSN, lost []storage.Span) ([]storage.Span, error) {
 	t.mu.RLock()
 	frozen := t.frozen
 	t.mu.RUnlock()
 	overlay := func(f *set) error {
 		if f == nil || f.lsn <= lsn {
-			return nil // the image has it
+			return nil // already in the disk store
 		}
 		if err := fresh.overlay(f, f.state.First, f.state.Last, f.state.LastTime); err != nil {
 			return err
@@ -80,14 +78,13 @@ func Rebase(t, fresh *Table, lsn storage.LSN, lost []storage.Span) ([]storage.Sp
 		return nil, err
 	}
 	had := t.existing(lost)
-	// What fresh has not taken over, the garbage collector takes: readers may
-	// still look at it.
+	// The old sets are left to the garbage collector, because readers may still use them.
 	t.msgs, t.bytes, t.first, t.last = fresh.msgs, fresh.bytes, fresh.first, fresh.last
 	t.firstTime, t.lastTime = fresh.firstTime, fresh.lastTime
 	t.gone, t.live, t.subjects, t.list = fresh.gone, fresh.live, fresh.subjects, fresh.list
 	t.complete, t.broken, t.damage, t.hidden = fresh.complete, nil, nil, nil
 	t.absent, t.looked = fresh.absent, foundCache{}
-	t.names = nil // it lacks those of a frozen set that fresh has from the image
+	t.names = nil // the filter lacks the subjects of a frozen set that is already on disk
 	t.thaws++
 	t.listGen++
 	t.nextID = max(t.nextID, fresh.nextID)
@@ -114,8 +111,8 @@ func (t *Table) existing(spans []storage.Span) (out []storage.Span) {
 	return out
 }
 
-// overlay does to t, once more, what has been done to a table since its last
-// freeze or within a frozen set; first, last and lastTime are that table's.
+// overlay replays the changes of another table's set s onto t. first, last and lastTime are that
+// table's values.
 func (t *Table) overlay(s *set, first, last uint64, lastTime int64) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

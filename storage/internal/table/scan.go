@@ -2,9 +2,9 @@ package table
 
 import "petiole/storage"
 
-// ScanSubjects is Subjects in steps, and reports damage. The first step has the
-// cursor "", and the last one returns it. A subject that exists throughout is reported once or
-// twice: the first step covers those in memory, and all steps together cover the image.
+// ScanSubjects is a resumable Subjects that reports damage. The first call passes the cursor "",
+// and the last call returns it. A subject that exists throughout is reported once or twice: the
+// first call covers the subjects in memory, and all calls together cover the disk store.
 func (t *Table) ScanSubjects(pattern, cursor string, fn func(string, storage.SubjectState)) (next string, err error) {
 	t.mu.RLock()
 	list, gen, complete, err := t.list, t.listGen, t.complete, t.writable()
@@ -46,7 +46,8 @@ func IsComplete(t *Table) bool {
 	return t.complete
 }
 
-// current returns a subject's sums, or known if only the image has it. The caller holds the lock.
+// current returns a subject's counters, or known if the subject is only on disk. The caller holds
+// the lock.
 func (t *Table) current(name string, known sums) sums {
 	if s := t.subjects[name]; s != nil {
 		return s.sums

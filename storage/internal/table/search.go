@@ -7,22 +7,22 @@ import (
 	"petiole/storage"
 )
 
-// There are two ways to the messages that a filter selects in a span: through its subjects and
-// their postings, or through the span's messages. A consumer near the end of a stream of many
-// subjects, and an expiry at its beginning, need the second.
+// There are two ways to find the messages that a filter selects in a span: through the filter's
+// subjects and their postings, or by reading the span's messages. The second is needed for a
+// consumer near the end of a stream with many subjects, and for expiry at its beginning.
 
 const (
-	// tinySpan is up to how many messages the subjects are not even tried.
+	// tinySpan is the number of messages up to which a span is read without trying the subjects.
 	tinySpan = 64
-	// shortSpan and shortBytes bound the messages that are read in place of subjects.
+	// shortSpan and shortBytes bound a span that is read instead of searching the subjects.
 	shortSpan  = 8192
 	shortBytes = 4 << 20
-	// collectMax is how many sequences one search for the next messages returns at most.
+	// collectMax is the maximum number of sequences that collect returns.
 	collectMax = 1 << 14
 )
 
-// search calls bySubjects as each does. If reading the span is cheaper, it returns the sequences
-// that f selects there instead.
+// search passes f's subjects to bySubjects, like each. If reading the span is cheaper, it instead
+// returns the sequences that f selects there, with read set.
 func (t *Table) search(f storage.Filter, span storage.Span, bySubjects func([]*subj) bool) (seqs []uint64, read bool, err error) {
 	if n, ok := t.short(f, span); ok {
 		if n > tinySpan {
@@ -42,7 +42,8 @@ func (t *Table) search(f storage.Filter, span storage.Span, bySubjects func([]*s
 	return nil, false, t.each(f, span.First, unlimited, bySubjects)
 }
 
-// short returns the number of messages in a span, if reading them may beat f's subjects.
+// short returns the number of messages in a span, if reading them may be faster than searching f's
+// subjects.
 func (t *Table) short(f storage.Filter, span storage.Span) (n int, ok bool) {
 	if _, named := f.Name(); named {
 		return 0, false
@@ -71,7 +72,8 @@ func (t *Table) existingIn(span storage.Span) uint64 {
 	return to - from + 1 - t.gone.count(from, to)
 }
 
-// readSpan returns the sequences in span that f selects; false if damage hides a subject.
+// readSpan returns the sequences in span that f selects. It returns false if a message's subject is
+// unreadable.
 func (t *Table) readSpan(f storage.Filter, span storage.Span) (seqs []uint64, ok bool) {
 	var metas []Meta
 	for from := span.First; ; {
@@ -100,7 +102,7 @@ func (t *Table) readSpan(f storage.Filter, span storage.Span) (seqs []uint64, ok
 }
 
 // appendSelected appends the existing sequences in [from, through] that f selects. It reports
-// whether metas has all that exist, intact.
+// whether metas has an intact entry for every existing message.
 func (t *Table) appendSelected(seqs []uint64, f storage.Filter, metas []Meta, from, through uint64) ([]uint64, bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -118,8 +120,8 @@ func (t *Table) appendSelected(seqs []uint64, f storage.Filter, metas []Meta, fr
 	return seqs, true
 }
 
-// collect returns the next sequences from from on that f selects; beyond through it does not
-// know. Some may not exist any more.
+// collect returns the next sequences that f selects, starting at from. The result is complete up to
+// through, and may include removed messages.
 func (t *Table) collect(f storage.Filter, from uint64) (seqs []uint64, through uint64, err error) {
 	st := t.State()
 	if st.Subjects > shortSpan && st.Msgs > 0 {
@@ -173,8 +175,8 @@ func (t *Table) collectIn(f storage.Filter, from, last uint64) (seqs []uint64, t
 	return seqs, through, nil
 }
 
-// postings appends sequences of s from span.First on, complete up to through. Beyond the span it
-// may leave out any. It takes the lock itself.
+// postings appends the sequences of s from span.First on. The result is complete up to through,
+// except that sequences after the span may be omitted. It takes the lock itself.
 func (t *Table) postings(s *subj, span storage.Span, n int, dst []uint64) (seqs []uint64, through uint64, err error) {
 	had, from := len(dst), span.First
 	t.mu.RLock()
@@ -182,7 +184,7 @@ func (t *Table) postings(s *subj, span storage.Span, n int, dst []uint64) (seqs 
 		t.mu.RUnlock()
 		return dst, End, nil
 	}
-	if s.msgs <= 2 { // the summary has them all
+	if s.msgs <= 2 { // first and last are the only sequences
 		if s.first >= from && s.first < s.last {
 			dst = append(dst, s.first)
 		}
@@ -193,7 +195,7 @@ func (t *Table) postings(s *subj, span storage.Span, n int, dst []uint64) (seqs 
 	from = max(from, s.first, t.first)
 	through = End
 	recent := s.recent[s.searchRecent(from):]
-	whole := len(s.recent) > 0 && s.recent[0] <= from // recent is a complete tail
+	whole := len(s.recent) > 0 && s.recent[0] <= from // recent holds all sequences from here on
 	if len(recent) > n {
 		recent, through = recent[:n], recent[n-1]
 	}
@@ -249,7 +251,7 @@ func (t *Table) NumIn(f storage.Filter, spans []storage.Span) (n uint64) {
 	})
 	switch {
 	case err != nil:
-		return 0 // reading will say why
+		return 0 // a later read reports the error
 	case read:
 		n, _ = t.countExisting(seqs, spans)
 	}
@@ -277,7 +279,7 @@ func (t *Table) countSubjects(subs []*subj, spans []storage.Span, bounds storage
 	var buf []uint64
 	for _, p := range parts {
 		if len(spans) == 1 && p.last <= bounds.Last && bounds.First-p.first < p.last-bounds.First {
-			// Fewer lie before the span than in it.
+			// It is cheaper to count the messages before the span and subtract.
 			n += p.msgs - min(t.countPostings(p.s, []storage.Span{{First: p.first, Last: bounds.First - 1}}, &buf), p.msgs)
 		} else {
 			n += t.countPostings(p.s, spans, &buf)
@@ -291,7 +293,7 @@ func (t *Table) countPostings(s *subj, spans []storage.Span, buf *[]uint64) (n u
 	for left := (storage.Span{First: spans[0].First, Last: spans[len(spans)-1].Last}); ; {
 		seqs, through, err := t.postings(s, left, int(min(left.Len(), lookAhead)), (*buf)[:0])
 		if err != nil {
-			return n // the messages themselves will say so when read
+			return n // a later read reports the error
 		}
 		var k uint64
 		k, spans = t.countExisting(seqs, spans)
@@ -302,8 +304,8 @@ func (t *Table) countPostings(s *subj, spans []storage.Span, buf *[]uint64) (n u
 	}
 }
 
-// countExisting counts those of the ascending seqs that exist and lie in spans. It returns the
-// spans that later sequences may lie in.
+// countExisting counts the sequences in seqs that exist and lie in spans. seqs is in ascending
+// order. It also returns the spans that higher sequences may lie in.
 func (t *Table) countExisting(seqs []uint64, spans []storage.Span) (n uint64, rest []storage.Span) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()

@@ -8,16 +8,17 @@ import (
 	"petiole/storage"
 )
 
-// Readers take no subject into memory. A filter selects those that are in memory when the reader
-// begins, and all others from the image, which is in the order of names: a pattern reads only the
-// names that may fit it. Each subject is reported once, as it was at some moment of the search.
+// Readers never load subjects into memory. A search takes the subjects that are in memory when it
+// begins, and all others from the disk store. That store is sorted by name, so a pattern reads only
+// the names that can match. Each subject is reported once, as it was at some moment during the
+// search.
 
 const (
-	// unlimited is the budget of a search that goes to its end.
+	// unlimited is the budget of a search without a limit.
 	unlimited = math.MaxInt
-	// selectBatch is how many subjects in memory are reported at once.
+	// selectBatch is the number of resident subjects reported at once.
 	selectBatch = 4096
-	// summaryBytes is the memory of a Subject beside its name.
+	// summaryBytes is the memory size of a Subject, excluding its name.
 	summaryBytes = 64
 )
 
@@ -29,11 +30,11 @@ var (
 // selection is a search for the subjects of a filter.
 type selection struct {
 	t      *Table
-	budget int // subjects that it may still look at
+	budget int // number of subjects that the search may still examine
 	report func([]*subj) bool
 
 	thaws uint64
-	// seen holds names that the image must not report. It is filled from resident when needed.
+	// seen holds the names to skip in the disk store. It is filled from resident when needed.
 	seen     map[string]struct{}
 	resident []*subj
 	overlap  bool // patterns may select the same subject
@@ -42,10 +43,10 @@ type selection struct {
 	batch  []*subj
 }
 
-// each calls report with batches of the subjects that f selects, until it returns false. Some
-// may have no messages, and those without any from sequence from on may be left out. report locks
-// the table to read them, and with an unlimited budget must not keep them. each fails with
-// errBudget if it would look at more subjects than that.
+// each calls report with batches of the subjects that f selects, until report returns false. Some
+// subjects may have no messages, and subjects without messages at or after from may be omitted.
+// report must lock the table to read the subjects. With an unlimited budget it must not keep them.
+// each fails with errBudget if it would examine more than budget subjects.
 func (t *Table) each(f storage.Filter, from uint64, budget int, report func([]*subj) bool) error {
 	if name, ok := f.Name(); ok {
 		s, err := t.find(name)
@@ -76,7 +77,7 @@ func (sel *selection) run(f storage.Filter, from uint64) error {
 	}
 	t.mu.RLock()
 	list, gen := t.list, t.listGen
-	inMemory := t.complete || from >= t.diskEnd() // a subject stays until the image has its messages
+	inMemory := t.complete || from >= t.diskEnd() // a subject stays in memory until its messages are on disk
 	sel.thaws, sel.overlap = t.thaws, len(patterns) > 1
 	t.mu.RUnlock()
 	sel.resident = t.resident(patterns, list, gen)
@@ -98,7 +99,8 @@ func (sel *selection) run(f storage.Filter, from uint64) error {
 	return nil
 }
 
-// split returns a filter's patterns with wildcards, and the distinct names that none of them selects.
+// split returns a filter's wildcard patterns, and its distinct literal names that no such pattern
+// matches.
 func split(f storage.Filter) (names, patterns []string) {
 	if f.All() {
 		return nil, []string{">"}
@@ -144,8 +146,8 @@ func (sel *selection) spend(n int) error {
 	return nil
 }
 
-// searchImage reports what the image has for a pattern. It caches the result of a long search
-// unless that is large.
+// searchDisk reports the disk store's subjects that match pattern. It caches the result of a long
+// search, unless the result is large.
 func (sel *selection) searchImage(pattern string) error {
 	t := sel.t
 	if subs, ok := t.matches.inImage(pattern, sel.thaws); ok {
@@ -188,7 +190,7 @@ func (sel *selection) searchImage(pattern string) error {
 	}
 }
 
-// reportStored reports those of the image's subjects that have not been reported yet.
+// reportStored reports the subjects from the disk store that have not been reported yet.
 func (sel *selection) reportStored(subs []Subject) error {
 	if sel.seen == nil && len(subs) > 0 {
 		sel.seen = make(map[string]struct{}, len(sel.resident))

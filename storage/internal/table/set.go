@@ -8,19 +8,20 @@ import (
 )
 
 const (
-	// slotCost is what a message costs in memory beside its contents.
+	// slotCost is the memory overhead of a message, excluding its contents.
 	slotCost = 64
-	// subjectCost is the memory of a changed subject: summary, map entry and the checkpoint's
-	// copies. It counts for new subjects and in streams of many, only while a checkpoint runs.
-	// So it bounds bursts, and causes no extra checkpoints, which wear the flash, at a steady pace.
+	// subjectCost is the memory of a changed subject: its summary, its map entry and the
+	// checkpoint's copies. It is charged only while a checkpoint runs, and only for new subjects or
+	// in streams with many subjects. So it bounds bursts, but at a steady rate causes no extra
+	// checkpoints, which would wear the flash.
 	subjectCost = 832
-	// copiesFrom is from what size on messages count twice.
+	// copiesFrom is the message size above which further bytes count twice.
 	copiesFrom = 256 << 10
-	// removedCost is what remembering one removal costs.
+	// removedCost is the memory needed to record one removal.
 	removedCost = 16
 )
 
-// slot is one message held in memory; subj is nil where there is none.
+// slot holds one message in memory. subj is nil in an empty slot.
 type slot struct {
 	subj   *subj
 	time   int64
@@ -37,14 +38,14 @@ func (s *slot) size() uint64 {
 	return m.Size()
 }
 
-// cost returns what the message takes of the budget for messages in memory. The larger
-// it is, the more there are at a time of the copies that a checkpoint makes of it.
+// cost returns the message's charge against the memory budget. Large messages cost extra, because a
+// checkpoint holds more copies of them at a time.
 func (s *slot) cost() int64 {
 	n := int64(len(s.header) + len(s.data))
 	return slotCost + n + max(n-copiesFrom, 0)
 }
 
-// sums is what is kept about one subject.
+// sums holds the counters of one subject.
 type sums struct {
 	msgs, bytes, first, last uint64
 }
@@ -57,20 +58,20 @@ func (s sums) state() storage.SubjectState {
 // its removal has been checkpointed.
 type subj struct {
 	name string
-	id   uint64 // names its postings in the image; never reused
+	id   uint64 // key of the subject's postings in the disk store; never reused
 	sums
-	// recent holds, ascending, at least the sequences that the image does not
-	// hold; sequences that are gone or in the image too may be among them.
+	// recent holds at least the subject's sequences that are not on disk yet, in ascending order.
+	// It may also hold removed or saved sequences.
 	recent []uint64
 	ahead  *ahead
 	gen    uint64 // generation of the last change
 	// snap holds the values at the last freeze, if they changed since.
 	snap *snapshot
-	mark int32 // of the checkpoint that runs
-	// charged says that the set of generation gen counts subjectCost for it.
+	mark int32 // index in the dirty list of the running checkpoint
+	// charged is set if the set of generation gen has been charged subjectCost for this subject.
 	charged bool
-	// dropped says that the subject lost its last message and left Table.subjects. Over an
-	// image only checkpoints set it, so they read it without the lock.
+	// dropped is set once the subject has lost its last message and left Table.subjects. With a
+	// disk store only checkpoints set it, so they read it without the lock.
 	dropped bool
 }
 
@@ -79,14 +80,14 @@ type snapshot struct {
 	sums
 }
 
-// ahead is a piece of a subject's postings, kept so that removing from the
-// front does not look up one at a time.
+// postingsWindow caches part of a subject's postings, so that removing from the front does not need
+// a lookup for each message.
 type ahead struct {
 	seqs          []uint64
-	from, through uint64 // seqs holds all there are in [from, through]
+	from, through uint64 // seqs is complete for [from, through]
 }
 
-// cutRecent cuts recent to what lies at or after seq.
+// cutRecent drops the recent sequences below seq.
 func (s *subj) cutRecent(seq uint64) {
 	i := 0
 	for i < len(s.recent) && s.recent[i] < seq {
@@ -112,18 +113,18 @@ func (s *subj) searchRecent(seq uint64) int {
 	return sort.Search(len(s.recent), func(i int) bool { return s.recent[i] >= seq })
 }
 
-// set is what has changed since a freeze: the messages, removals and
-// everything derived that the next checkpoint has to write.
+// set holds the changes since a freeze: the messages, removals and derived data that the next
+// checkpoint must write.
 type set struct {
 	gen     uint64
-	base    uint64 // sequences from here on are this set's (or a later one's)
+	base    uint64 // sequences from base on belong to this set or a later one
 	chunks  []chunkRef
-	emptied int // how many of them have no chunk
+	emptied int // number of entries in chunks that are nil
 	bytes   int64
-	removed []uint64 // sequences an earlier set or the image holds, removed in this
+	removed []uint64 // removed sequences that an earlier set or the disk store holds
 	dirty   []*subj
-	pages   map[uint64]*Page // changed pages, nil if dropped; no map without an image
-	purged  bool             // nothing of earlier sets and the image remains
+	pages   map[uint64]*Page // changed gap pages, nil if dropped; the map is nil without a disk store
+	purged  bool             // everything in earlier sets and the disk store was deleted
 
 	// Filled in by Freeze.
 	lsn    storage.LSN
@@ -133,7 +134,7 @@ type set struct {
 	spans  []Span
 }
 
-// find returns the index of the chunk that holds seq or would hold it.
+// find returns the index of chunk number no, or its insertion point.
 func (s *set) find(no uint64) (int, bool) {
 	n := len(s.chunks)
 	if n == 0 || no > s.chunks[n-1].no {
@@ -195,7 +196,8 @@ func (s *set) remove(seq uint64) {
 	}
 	*sl = slot{}
 	if c.live--; c.live > 0 {
-		// The last chunk takes more messages, and a queue is about to empty the first.
+		// Do not pack the last chunk, which gets more messages, or the first, which a queue is
+		// about to empty.
 		if i > 0 && i < len(s.chunks)-1 {
 			s.chunks[i].c = c.packed()
 		}
@@ -208,7 +210,8 @@ func (s *set) remove(seq uint64) {
 		s.chunks, s.emptied = s.chunks[1:], s.emptied-1
 	}
 	if s.emptied > 64 && s.emptied > len(s.chunks)/2 {
-		// The last entry stays, or a packed chunk would take its place.
+		// Keep the last entry. Otherwise a packed chunk could become the last, and it cannot take
+		// messages.
 		last := s.chunks[len(s.chunks)-1].no
 		s.chunks = slices.Clone(slices.DeleteFunc(s.chunks, func(r chunkRef) bool { return r.c == nil && r.no != last }))
 		if s.emptied = 0; s.chunks[len(s.chunks)-1].c == nil {
@@ -217,7 +220,7 @@ func (s *set) remove(seq uint64) {
 	}
 }
 
-// release gives the chunks back; no one may read the set any more.
+// release returns the chunks to the pool. The set must not be read afterwards.
 func (s *set) release() {
 	for _, r := range s.chunks {
 		r.c.release()

@@ -5,24 +5,24 @@ import (
 	"math/bits"
 )
 
-// Of very many subjects not all stay in memory. After a checkpoint the image has them
-// as they are, but for those that have changed since; of the others only those that the
-// checkpoint has brought are kept, as what is in use is among them.
+// A stream with very many subjects does not keep them all in memory. After a checkpoint the disk
+// store is up to date for every subject that has not changed since. Of those, only the ones that
+// this checkpoint wrote stay in memory, because they are likely to be in use.
 //
-// Most subjects that are looked up and not in memory are new. So that the image need
-// not be asked for each of them, a filter knows which names it may have.
+// Most lookups that miss in memory are for new subjects. A Bloom filter of the stored names avoids
+// a disk lookup for most of them.
 
-// keepSubjects is up to how many subjects all of them stay.
+// keepSubjects is the number of subjects up to which all stay in memory.
 const keepSubjects = 1 << 15
 
 // survivors collects the subjects that stay in memory.
 type survivors struct {
 	subjects map[string]*subj
 	list     []*subj
-	listGen  uint64  // of the table when collecting began
-	from     *set    // the set that was active then
-	done     int     // how many of its changed subjects are collected
-	names    *filter // replaces the table's, unless nil
+	listGen  uint64  // the table's list generation when collecting began
+	from     *set    // the active set when collecting began
+	done     int     // number of from's changed subjects already collected
+	names    *filter // replaces the table's Bloom filter, unless nil
 }
 
 func (v *survivors) add(subs []*subj) {
@@ -34,11 +34,11 @@ func (v *survivors) add(subs []*subj) {
 	}
 }
 
-// shrink drops subjects from memory after the checkpoint of written. It collects the
-// survivors without the lock: lists of subjects are append-only, and names never change.
+// shrink evicts subjects from memory after the set written has been checkpointed. It collects the
+// survivors without the lock: subject lists are append-only, and names never change.
 func (t *Table) shrink(written *set) {
 	if !t.loading.TryLock() {
-		return // a purge takes them all in
+		return // a purge is loading all subjects
 	}
 	defer t.loading.Unlock()
 	t.mu.RLock()
@@ -49,7 +49,7 @@ func (t *Table) shrink(written *set) {
 	if !ok {
 		return
 	}
-	if needsFilter { // later subjects join it with their checkpoint
+	if needsFilter { // later subjects are added by their checkpoint
 		v.names = new(filter)
 		for _, s := range list {
 			v.names.add(s.name)
@@ -64,8 +64,8 @@ func (t *Table) shrink(written *set) {
 	t.keepOnly(&v)
 }
 
-// mayShrink reports whether there are too many subjects, and the image has the
-// unchanged ones as they are. The caller holds the lock.
+// mayShrink reports whether there are too many subjects in memory and the disk store is up to date
+// for the unchanged ones. The caller holds the lock.
 func (t *Table) mayShrink() bool {
 	purged := t.active.purged || t.frozen != nil && t.frozen.purged
 	return len(t.subjects) > t.keep && t.broken == nil && t.damage == nil && !purged
@@ -83,8 +83,8 @@ func (t *Table) collectChanged(v *survivors) bool {
 	return len(rest) >= many
 }
 
-// keepOnly collects the remaining survivors and drops all other subjects. It does nothing
-// if a purge or a repair came in between.
+// keepOnly collects the remaining survivors and evicts all other subjects. It does nothing if a
+// purge or a repair has run in the meantime.
 func (t *Table) keepOnly(v *survivors) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -143,7 +143,7 @@ func (t *Table) prune() {
 	}
 }
 
-// replaceList puts kept in the place of list, which was the table's list in generation gen.
+// replaceList replaces list with kept, if the table's list is still of generation gen.
 func (t *Table) replaceList(list, kept []*subj, gen uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -154,30 +154,30 @@ func (t *Table) replaceList(list, kept []*subj, gen uint64) {
 	}
 }
 
-// mayHave reports whether the image may have a subject that is not in memory.
+// mayHave reports whether the disk store may hold a subject that is not in memory.
 func (t *Table) mayHave(name string) bool { return t.names == nil || t.names.has(name) }
 
-// filter knows names that have been added, and says of one in a hundred others that it
-// does, too. It has parts, each twice as large as the one before. Beyond two million names
-// it stops growing and errs more often, which costs lookups in the image instead of memory.
+// bloomFilter is a scalable Bloom filter of names, with about 1 % false positives. Each part is
+// twice as large as the one before. Beyond two million names it stops growing and its error rate
+// rises, which costs disk lookups instead of memory.
 type filter struct {
 	parts []filterPart
-	left  int // names that the last part still takes
+	left  int // remaining capacity of the last part, in names
 }
 
-// filterPart is a Bloom filter that looks at a single line of the processor's cache.
+// bloomPart is a blocked Bloom filter: each lookup touches a single CPU cache line.
 type filterPart [][8]uint64
 
 const (
 	filterFirst   = 1 << 17 // names in the first part
-	filterParts   = 4       // at most: 3 MiB
+	filterParts   = 4       // maximum number of parts, 3 MiB in total
 	filterPerLine = 40      // names in a line of 512 bits
-	filterBits    = 6       // that a name sets
+	filterBits    = 6       // bits set per name
 )
 
 var filterSeed = maphash.MakeSeed()
 
-// line returns the line of a name, and where its bits begin to be told.
+// line returns the cache line for a name's hash, and the seed that selects its bits.
 func (p filterPart) line(hash uint64) (*[8]uint64, uint64) {
 	hi, lo := bits.Mul64(hash, uint64(len(p)))
 	return &p[hi], lo

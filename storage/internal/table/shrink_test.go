@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// A filter knows all names that it has been told, and few others.
+// The Bloom filter contains all added names, and has few false positives.
 func TestFilter(t *testing.T) {
 	var f filter
 	const n = 400_000 // three parts
@@ -31,7 +31,7 @@ func TestFilter(t *testing.T) {
 	}
 }
 
-// A full filter takes no more memory, and still knows every name.
+// A full Bloom filter stops growing, and still contains every name.
 func TestFullFilter(t *testing.T) {
 	f := filter{parts: make([]filterPart, filterParts)}
 	for i := range f.parts {

@@ -7,14 +7,14 @@ import (
 )
 
 const (
-	// minRun is how many subjects are worth sorting.
+	// minRun is the smallest number of subjects worth sorting.
 	minRun = 256
 	// maxRun is the longest run. Sorting one takes a few milliseconds.
 	maxRun = 1 << 14
 )
 
-// sorted finds the subjects in memory by a prefix. It holds the beginning of the table's list as
-// runs, each in the order of names. Patterns extend it by one run at a time, so publishing pays
+// sortedIndex finds resident subjects by prefix. It holds the beginning of the table's list as
+// runs, each sorted by name. Pattern lookups extend it by one run at a time, so publishing pays
 // nothing for it and no lookup sorts a whole stream.
 type sorted struct {
 	runs [][]*subj

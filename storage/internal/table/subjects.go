@@ -7,21 +7,21 @@ import (
 	"petiole/storage"
 )
 
-// A table over an image of many subjects does not begin with all of them in
-// memory. One that is not is in the image exactly as it is now: whatever changes
-// one takes it into memory first, and lets go of it only when an image that has
-// the change is in place, which counts in thaws. Readers leave subjects in the
-// image (select.go, found.go). Only a purge by pattern and damage need all.
+// A table whose disk store has many subjects does not load them all at the start. A subject that is
+// not in memory is up to date on disk: every change first loads the subject, and it is evicted only
+// after a checkpoint has saved the change. Table.evictions counts the evictions. Readers leave
+// subjects on disk (select.go, lookupcache.go). Only a wildcard purge and the handling of damage
+// need all subjects in memory.
 
-// subjectsRead is how many summaries are read from the image at once.
+// subjectsRead is the number of summaries read from the disk store at once.
 const subjectsRead = 512
 
-// subj returns the subject as memory would hold it.
+// subj returns the in-memory form of the subject.
 func (v Subject) subj() subj {
 	return subj{name: v.Name, id: v.ID, sums: sums{v.Msgs, v.Bytes, v.First, v.Last}}
 }
 
-// adopt takes in a subject that the image has, and memory has not.
+// adopt adds to memory a subject that was only on disk.
 func (t *Table) adopt(s subj) *subj {
 	t.looked.remove(s.name)
 	t.absent.msgs -= s.msgs
@@ -31,8 +31,8 @@ func (t *Table) adopt(s subj) *subj {
 	return &s
 }
 
-// lookup returns the subject of that name, nil if there is none. The caller
-// holds the lock for writing.
+// lookup returns the named subject, or nil, and loads it into memory. The caller holds the write
+// lock.
 func (t *Table) lookup(name string) (*subj, error) {
 	if s := t.subjects[name]; s != nil || t.complete || !t.mayHave(name) {
 		return s, nil
@@ -51,7 +51,8 @@ func (t *Table) lookup(name string) (*subj, error) {
 	return t.adopt(v.subj()), nil
 }
 
-// find is lookup for readers. It takes the lock itself, and no subject into memory.
+// find is the readers' version of lookup. It takes the lock itself and does not add the subject to
+// the table.
 func (t *Table) find(name string) (*subj, error) {
 	t.mu.RLock()
 	s, known, thaws := t.subjects[name], t.complete || !t.mayHave(name), t.thaws
@@ -74,13 +75,13 @@ func (t *Table) find(name string) (*subj, error) {
 	if s = t.subjects[name]; s != nil || t.complete {
 		return s, nil
 	}
-	if s = new(v.subj()); t.thaws == thaws { // else it may have changed and left memory since
+	if s = new(v.subj()); t.thaws == thaws { // otherwise it may have changed and been evicted since
 		t.looked.put(s)
 	}
 	return s, nil
 }
 
-// all takes in all subjects. It takes the lock itself.
+// loadAll loads all subjects into memory. It takes the lock itself.
 func (t *Table) all() error {
 	t.mu.RLock()
 	done := t.complete
@@ -88,7 +89,7 @@ func (t *Table) all() error {
 	if done {
 		return nil
 	}
-	t.loading.Lock() // none is dropped meanwhile
+	t.loading.Lock() // prevents eviction meanwhile
 	defer t.loading.Unlock()
 	t.reserve()
 	var subs []Subject // grows as needed: most streams have few
@@ -114,11 +115,11 @@ func (t *Table) all() error {
 			}
 		}
 		t.mu.Unlock()
-		runtime.Gosched() // the writer may have waited for the lock
+		runtime.Gosched() // let a waiting writer take the lock
 	}
 }
 
-// reserve makes room in the list for all subjects. Growing it under the lock would take long
+// reserve grows the list's capacity to hold all subjects. Growing it under the lock would be slow
 // while the garbage collector runs.
 func (t *Table) reserve() {
 	t.mu.RLock()
@@ -129,7 +130,7 @@ func (t *Table) reserve() {
 	}
 }
 
-// allLocked is all for the writer, who holds the lock.
+// loadAllLocked is like loadAll, for the writer, which holds the lock.
 func (t *Table) allLocked() error {
 	buf := make([]Subject, 0, subjectsRead)
 	for after := ""; !t.complete; {
@@ -148,8 +149,8 @@ func (t *Table) allLocked() error {
 	return nil
 }
 
-// take takes in those of subs, a part of all subjects of the image, that are not
-// in memory; none are left if there are fewer than were asked for.
+// adoptBatch adds to memory those of subs that are not there yet. A batch shorter than subjectsRead
+// is the last one, and completes the table.
 func (t *Table) take(subs []Subject) error {
 	for _, v := range subs {
 		if t.subjects[v.Name] == nil {
@@ -168,9 +169,9 @@ func (t *Table) take(subs []Subject) error {
 	return nil
 }
 
-// broke notes damage to the image's summaries, which not every method can
-// report: nothing is changed any more until the image has been repaired. The
-// caller holds the lock.
+// markBrokenLocked records damage to the stored subject summaries, because not every method can
+// return an error. The table then refuses changes until the disk store is repaired. The caller
+// holds the lock.
 func (t *Table) broke(err error) {
 	if t.broken == nil && errors.Is(err, storage.ErrCorrupt) {
 		t.broken = err
@@ -178,7 +179,7 @@ func (t *Table) broke(err error) {
 	}
 }
 
-// breaks is broke that takes the lock itself, and returns err.
+// markBroken is like markBrokenLocked, but takes the lock itself and returns err.
 func (t *Table) breaks(err error) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -186,19 +187,18 @@ func (t *Table) breaks(err error) error {
 	return err
 }
 
-// Break makes a table that has been restored refuse changes, as the image has
-// been found damaged; Broken returns why it does.
+// Break makes a restored table refuse changes, because its disk store is damaged. Broken returns
+// the cause.
 func Break(t *Table, err error) { _ = t.breaks(err) }
 
-// Broken returns the damage that keeps the table from being changed; nil if there
-// is none.
+// Broken returns the damage that makes the table refuse changes, or nil.
 func Broken(t *Table) error {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.broken
 }
 
-// Keep sets up to how many subjects all of them stay in memory. It is for tests.
+// SetSubjectLimit sets the number of subjects up to which all stay in memory. It is for tests.
 func Keep(t *Table, n int) { t.keep = n }
 
 // InMemory returns how many subjects are in memory. It is for tests.
@@ -208,7 +208,7 @@ func InMemory(t *Table) int {
 	return len(t.subjects)
 }
 
-// writable returns why nothing may be changed. The caller holds the lock.
+// writable returns an error if the table refuses changes. The caller holds the lock.
 func (t *Table) writable() error {
 	if t.closed {
 		return storage.ErrClosed
@@ -216,6 +216,6 @@ func (t *Table) writable() error {
 	return t.broken
 }
 
-// Complete takes in all subjects of a table that has been restored: their sums
-// agree with what the image says.
+// LoadSubjects loads all subjects of a restored table, and verifies that their counters add up to
+// the store's totals.
 func Complete(t *Table) error { return t.all() }

@@ -1,20 +1,20 @@
-// Package table is the in-memory half of a message store: which sequences hold
-// a message, the summary of every subject, and the messages that the durable
-// half (the [Image]) does not hold yet. Without an image it is a whole store.
+// Package memtable is the in-memory half of a message store. It tracks which sequences hold a
+// message and the summary of every subject. It also holds the messages that the durable half, the
+// [DiskStore], does not have yet. Without a disk store it is a complete store.
 //
-//	            ┌ State, Subjects: sums kept up to date
-//	reads ──────┤ gone: which sequences hold nothing (authoritative)
-//	            └ message n: active set ─► frozen set ─► image
+//	            ┌ State, Subjects: counters kept up to date
+//	reads ──────┤ gaps: sequences without a message (authoritative)
+//	            └ message n: active set ─► frozen set ─► disk store
 //
-//	Append, Remove ──► active set ──Freeze──► frozen set ──Checkpoint──► image
+//	Append, Remove ──► active set ──Freeze──► frozen set ──Checkpoint──► disk store
 //
-// What decides whether message n exists is the table alone, never the image:
-// the image's messages and postings may be more than what exists (removals
-// reach it late), and never less.
+// Only the table decides whether message n exists. The disk store's messages and postings may
+// include removed messages, because removals reach it late, but they never lack an existing one. A
+// subject's postings are the list of its sequences.
 //
-// Locking: one writer calls the methods that change; the lock is held for
-// memory only, except that removing may have to look up postings under it.
-// An Image must not call back into the table.
+// Locking: a single writer calls the methods that modify the table. No I/O happens under the lock,
+// except that a removal may have to look up postings. A DiskStore must not call back into the
+// table.
 package table
 
 import (
@@ -27,49 +27,43 @@ import (
 	"petiole/storage"
 )
 
-// Meta is what is known of a message without its contents.
+// Meta describes a message without its contents.
 type Meta struct {
 	Seq     uint64
 	Time    int64
 	Subject string
-	Size    uint64 // as storage.Message.Size; 0 if Err hides it
-	Err     error  // a *storage.CorruptError: time and subject are best guesses
+	Size    uint64 // as storage.Message.Size; 0 if damage makes it unknown
+	Err     error  // a *storage.CorruptError; Time and Subject are then best guesses
 }
 
-// End, as the end of what a look-up covers, says that nothing lies beyond.
+// End, as the upper bound of a lookup's result, means that nothing follows.
 const End = math.MaxUint64
 
-// Image is the durable half. Its methods may be called from any goroutine.
+// DiskStore is the durable half of a message store. Its methods may be called from any goroutine.
 type Image interface {
-	// Run appends to dst the messages held in [from, to], ascending, but at
-	// least one and not many more than max messages or maxBytes octets; through
-	// says up to where the answer is complete. A damaged message ends the run
-	// before it or, if it is the first, is the error.
+	// Run appends to dst the stored messages in [from, to], in ascending order. It returns at least
+	// one, and stops at about max messages or maxBytes bytes. The result is complete up to through.
+	// A damaged message ends the run, or is returned as the error if it is the first.
 	Run(from, to uint64, max, maxBytes int, dst []storage.Message) (msgs []storage.Message, through uint64, err error)
-	// Fetch returns those of the messages with the sequences (ascending) that
-	// are held, from the first on, as many as maxBytes allow but at least one.
-	// A damaged message ends the answer before it or, if it is the first, is
-	// the error.
+	// Fetch returns the stored messages among the ascending seqs, as many as fit maxBytes but at
+	// least one. A damaged message ends the result, or is returned as the error if it is the first.
 	Fetch(seqs []uint64, maxBytes int) ([]storage.Message, error)
-	// Metas is Run for metas, appended to dst; damaged messages are among them.
+	// Metas is like Run, but appends only metadata, and includes damaged messages.
 	Metas(from, to uint64, max int, dst []Meta) (metas []Meta, through uint64, err error)
-	// Posts appends to dst the sequences from from on of the subject with that
-	// id, ascending and at least n if there are as many; through says up to
-	// where the answer is complete (End: there are no more).
+	// Posts appends to dst the sequences of subject id, starting at from, in ascending order. It
+	// returns at least n if there are that many. The result is complete up to through, which is End
+	// if no more follow.
 	Posts(id, from uint64, n int, dst []uint64) (seqs []uint64, through uint64, err error)
-	// Subject returns the summary of the subject of that name, false if it holds
-	// none. An error that is storage.ErrCorrupt says that nobody knows.
+	// Subject returns the summary of the named subject, or false if the store has none. After
+	// storage.ErrCorrupt it is unknown whether the subject exists.
 	Subject(name string) (s Subject, ok bool, err error)
-	// SubjectsAfter appends to dst, in the order of names, the n subjects whose
-	// names come after the given one, or as many as there are.
+	// SubjectsAfter appends to dst up to n subjects whose names sort after name, in order.
 	SubjectsAfter(name string, n int, dst []Subject) ([]Subject, error)
-	// Select appends to dst, in the order of names, the subjects from the name from
-	// on that pattern selects. It looks at n names or so, and returns the one to go
-	// on from; "" if none is left.
+	// Select appends to dst the subjects that pattern selects, in order, starting at the name from.
+	// It examines about n names, and returns the name to continue from, or "" at the end.
 	Select(pattern, from string, n int, dst []Subject) (subs []Subject, next string, err error)
-	// PostsBefore appends, ascending, some of the subject's highest sequences
-	// up to upto; down says down to where the answer is complete (0: there
-	// are none below).
+	// PostsBefore appends to dst some of the subject's highest sequences up to upto, in ascending
+	// order. The result is complete down to down, which is 0 if there are no lower ones.
 	PostsBefore(id, upto uint64, dst []uint64) (seqs []uint64, down uint64, err error)
 }
 
@@ -87,28 +81,27 @@ type Table struct {
 	firstTime int64
 	lastTime  int64
 	gone      gone
-	live      int // subjects with messages
+	live      int // number of subjects with messages
 	subjects  map[string]*subj
-	// complete says that subjects has all that there are; thaws counts how often
-	// some have been dropped, broken is why nothing may be changed. loading is
-	// held while the rest is taken in.
+	// complete is set if all subjects are in memory. evictions counts how often subjects have left
+	// memory. broken is the damage that makes the table refuse changes. loading is held while all
+	// subjects are loaded.
 	complete bool
 	thaws    uint64
 	broken   error
 	loading  sync.Mutex
-	absent   sums       // messages and octets of the subjects that are not in memory, unless complete
-	keep     int        // up to how many stay, see shrink.go
-	looked   foundCache // some that are not in memory
-	names    *filter    // of those in the image; nil: nobody knows
-	// damage is what a removal has met in the image and worked around; onDamage is told.
-	// hidden is what sizes it hides, by subject, as far as anybody has asked.
+	absent   sums       // messages and bytes of the subjects not in memory; valid unless complete
+	keep     int        // number of subjects up to which all stay in memory; see shrink.go
+	looked   foundCache // recently read subjects that are not in the table
+	names    *filter    // names in the disk store; nil if unknown
+	// damage is the first damage that a removal worked around, and onDamage is its callback. hidden
+	// caches the unreadable message sizes, by subject.
 	damage   error
 	onDamage func(error)
 	hidden   map[string]hidden
 	onAny    func(error) // see OnAnyDamage
-	// list holds all of subjects and some that are no longer, in the order in
-	// which they came; it is only appended to within a list generation, so that
-	// matching can go over a snapshot of it without the lock.
+	// list holds all entries of subjects, plus some dropped ones, in insertion order. It is
+	// append-only within a list generation, so matching can read a snapshot of it without the lock.
 	list    []*subj
 	listGen uint64
 	nextID  uint64
@@ -116,15 +109,15 @@ type Table struct {
 	active  *set
 	frozen  *set
 
-	front        []Meta // of the image, from the front on (writer only)
+	front        []Meta // cached metadata of the oldest messages on disk (writer only)
 	frontThrough uint64
 
 	runs    runCache
 	matches matchCache
 }
 
-// New returns an empty table over an image, which is empty too or nil; path
-// names the image's file in errors.
+// New returns an empty table over a disk store, which must be empty or nil. path names the store's
+// file in errors.
 func New(image Image, path string) *Table {
 	t := &Table{
 		path:     path,
@@ -152,7 +145,7 @@ func (t *Table) exists(seq uint64) bool {
 	return seq >= t.first && seq <= t.last && !t.gone.contains(seq)
 }
 
-// diskEnd returns the lowest sequence that need not be in the image.
+// diskEnd returns the lowest sequence that may not be in the disk store yet.
 func (t *Table) diskEnd() uint64 {
 	switch {
 	case t.image == nil:
@@ -304,9 +297,9 @@ func (t *Table) remove(seq uint64) (uint64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("remove message %d: %w", seq, err)
 	}
-	// A damaged message's size may be a guess, and it may be nobody's. By what guesses
-	// were wrong goes with the last message of the subject, so that the sums of
-	// subjects and of all stay the same.
+	// A damaged message's size may be a guess, and its subject may be unknown. The subject's last
+	// message absorbs the error of earlier guesses, so that the subjects' counters still add up to
+	// the totals.
 	if s != nil {
 		t.touch(s)
 		if size = min(size, s.bytes); s.msgs == 1 {
@@ -324,12 +317,12 @@ func (t *Table) remove(seq uint64) (uint64, error) {
 	return size, t.settle(s, seq)
 }
 
-// unlink makes seq, which exists, not exist, wherever it is held.
+// unlink removes the existing sequence seq, whether it is in memory or on disk.
 func (t *Table) unlink(seq uint64) {
 	if seq >= t.active.base {
 		t.active.remove(seq)
 	} else if seq != t.first {
-		// What lies below first needs no remembering.
+		// Removals below first need not be recorded.
 		t.active.removed = append(t.active.removed, seq)
 		t.active.bytes += removedCost
 	}
@@ -355,22 +348,22 @@ func (t *Table) settleFirst() error {
 	}
 	tm, err := t.timeOf(t.first)
 	if err != nil && t.noteDamage(err) {
-		// It cannot be told now. Nothing may expire before its time.
+		// The time is unreadable. Use the newest time, so that nothing expires early.
 		tm, err = t.lastTime, nil
 	}
 	t.firstTime = tm
 	return err
 }
 
-// errFewer says that a subject has fewer messages than counted: more than one
-// damage has come together, and its remaining messages cannot be told.
+// errTooFewMessages means that a subject has fewer messages than its counter shows. Damage in
+// several places has made its remaining messages impossible to identify.
 var errFewer = fmt.Errorf("messages of a subject: %w", storage.ErrCorrupt)
 
 // settle brings a subject's first and last up to date after seq was removed.
 func (t *Table) settle(s *subj, seq uint64) error {
 	err := t.settleEnds(s, seq)
 	if err == errFewer {
-		// Nothing can be found by this subject any more, until a repair.
+		// Until a repair, no message can be found by this subject.
 		t.noteDamage(err)
 		s.msgs, err = 0, nil
 	}
@@ -398,7 +391,7 @@ func (t *Table) settle(s *subj, seq uint64) error {
 	return nil
 }
 
-// settleEnds finds a subject's first and last if seq was one of them.
+// settleEnds updates a subject's first or last sequence if that was seq.
 func (t *Table) settleEnds(s *subj, seq uint64) error {
 	if s.msgs == 0 {
 		return nil
@@ -435,7 +428,7 @@ func (t *Table) nextOf(s *subj, from uint64) (uint64, error) {
 				s.ahead = nil
 				return 0, err
 			}
-			// The image may be further than the table knows.
+			// A running checkpoint may have written more than the table knows of.
 			*a = ahead{seqs: seqs, from: from, through: min(through, end-1)}
 		}
 		for i, q := range a.seqs {
@@ -480,7 +473,7 @@ func (t *Table) prevOf(s *subj, upto uint64) (uint64, error) {
 	return 0, errFewer
 }
 
-// meta returns the meta of a message that the image holds.
+// meta returns the metadata of a message in the disk store.
 func (t *Table) meta(seq uint64) (Meta, error) {
 	if len(t.front) > 0 && t.front[0].Seq <= seq && seq <= t.frontThrough {
 		if i, ok := slices.BinarySearchFunc(t.front, seq, func(m Meta, q uint64) int {
@@ -507,7 +500,7 @@ func (t *Table) meta(seq uint64) (Meta, error) {
 	}
 	var err error
 	t.front, t.frontThrough, err = t.image.Metas(seq, t.diskEnd()-1, 256, t.front[:0])
-	if err != nil && t.noteDamage(err) { // what is destroyed may lie behind it
+	if err != nil && t.noteDamage(err) { // the damage may be in a later message
 		t.front, t.frontThrough, err = t.image.Metas(seq, seq, 1, t.front[:0])
 	}
 	if err != nil {
@@ -520,9 +513,8 @@ func (t *Table) meta(seq uint64) (Meta, error) {
 	return t.front[0], nil
 }
 
-// errMissing says that a message is not where it should be. That is no damage of
-// the message: what leads to it may be destroyed, so that a repair finds it, and
-// nobody may pass over it before that.
+// errMissing reports that an existing message was not found. The error has no sequence, so readers
+// do not skip the message: only the path to it may be damaged, and a repair may still find it.
 func (t *Table) errMissing(seq uint64) error {
 	err := &storage.CorruptError{File: t.path, Reason: fmt.Sprintf("message %d should be there and is not", seq)}
 	t.found(err)
@@ -538,13 +530,13 @@ func (t *Table) timeOf(seq uint64) (int64, error) {
 	}
 	m, err := t.meta(seq)
 	if err == nil && m.Time == 0 {
-		err = m.Err // not rescued
+		err = m.Err // the time is unreadable
 	}
 	return m.Time, err
 }
 
-// owner returns the subject and the size of the message at seq; no subject if
-// damage has gone so far that it cannot be told.
+// owner returns the subject and the size of the message at seq. The subject is nil if damage makes
+// it impossible to determine.
 func (t *Table) owner(seq uint64) (*subj, uint64, error) {
 	if sl := t.slot(seq); sl != nil {
 		return sl.subj, sl.size(), nil
@@ -569,8 +561,7 @@ func (t *Table) owner(seq uint64) (*subj, uint64, error) {
 		return nil, 0, err
 	}
 	s := t.subjects[m.Subject]
-	// The message is damaged, and must be removable all the same. Whose it
-	// is, the postings know.
+	// The message is damaged but must still be removable. Find its subject through the postings.
 	size := func(s *subj) uint64 {
 		if m.Size > 0 {
 			return m.Size
@@ -603,7 +594,7 @@ func (t *Table) owner(seq uint64) (*subj, uint64, error) {
 			return s, size(s), nil
 		}
 	}
-	// Nobody's, as the index is damaged too.
+	// The subject is unknown, because the index is damaged too.
 	t.noteDamage(m.Err)
 	return nil, m.Size, nil
 }
@@ -622,7 +613,7 @@ func (t *Table) Purge(pattern string, upto, keep uint64) (uint64, error) {
 	}
 	everything := pattern == "" || pattern == ">"
 	if err := t.writable(); err != nil && (t.closed || !everything || keep > 0 || upto <= t.last) {
-		return 0, err // of a purge nothing remains that could be damaged
+		return 0, err // a full purge is allowed despite damage, because it keeps nothing
 	}
 	if t.msgs == 0 {
 		return 0, nil
@@ -634,7 +625,7 @@ func (t *Table) Purge(pattern string, upto, keep uint64) (uint64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("purge: %w", err)
 	}
-	var whole []*subj // purged altogether
+	var whole []*subj // subjects that are purged entirely
 	var part []*subj
 	for _, s := range subs {
 		switch {
@@ -678,7 +669,7 @@ func (t *Table) Purge(pattern string, upto, keep uint64) (uint64, error) {
 	return n, nil
 }
 
-// purgeFront deletes the messages below upto but the last keep of them.
+// purgeFront deletes the messages below upto, except for the last keep of them.
 func (t *Table) purgeFront(upto, keep uint64) (uint64, error) {
 	if upto <= t.first {
 		return 0, nil
@@ -691,7 +682,7 @@ func (t *Table) purgeFront(upto, keep uint64) (uint64, error) {
 		return t.purgeAll(), nil
 	}
 	for n := range below {
-		// Let readers in between.
+		// Let readers take the lock.
 		if n%256 == 255 {
 			t.mu.Unlock()
 			t.mu.Lock()
@@ -710,7 +701,7 @@ func (t *Table) purgeAll() uint64 {
 	t.gone = gone{}
 	t.subjects = make(map[string]*subj)
 	t.looked = foundCache{}
-	t.complete, t.names = true, nil // whatever the image has
+	t.complete, t.names = true, nil // subjects on disk no longer count
 	t.broken, t.damage, t.hidden = nil, nil, nil
 	t.thaws++
 	t.list = nil
@@ -778,7 +769,7 @@ func (t *Table) seqsOf(s *subj, upto uint64, dst []uint64) ([]uint64, error) {
 	return dst, nil
 }
 
-// TableBytes returns the memory held for what is not checkpointed.
+// TableBytes returns the memory held by changes that are not checkpointed.
 func (t *Table) TableBytes() int64 {
 	t.mu.RLock()
 	defer t.mu.RUnlock()

@@ -44,9 +44,9 @@ func (t *Table) trimFront(upto, n uint64) (uint64, error) {
 	return n, nil
 }
 
-// trimSubject is trimFront for a subject that keeps some of its messages. Where
-// fewer stay than go, it weighs those that stay: to find out the size of a message
-// takes far longer than to remove it.
+// trimSubject is like trimFront, for a subject that keeps some of its messages. If fewer messages
+// remain than are removed, it sums the sizes of the remaining ones, because reading a message's
+// size takes far longer than removing it.
 func (t *Table) trimSubject(s *subj, upto, n uint64) (uint64, error) {
 	seqs := make([]uint64, 0, min(n, s.msgs))
 	next := s.first
@@ -54,7 +54,7 @@ func (t *Table) trimSubject(s *subj, upto, n uint64) (uint64, error) {
 		seqs = append(seqs, next)
 		var err error
 		if next, err = t.nextOf(s, next+1); err != nil {
-			return t.trimEach(s, upto, n) // it goes round damage
+			return t.trimEach(s, upto, n) // trimEach works around damage
 		}
 	}
 	rest := s.msgs - uint64(len(seqs))
@@ -78,7 +78,7 @@ func (t *Table) trimSubject(s *subj, upto, n uint64) (uint64, error) {
 	return uint64(len(seqs)), t.settleFirst()
 }
 
-// trimEach removes one message after the other.
+// trimEach removes the messages one by one.
 func (t *Table) trimEach(s *subj, upto, n uint64) (uint64, error) {
 	for k := range n {
 		if s.msgs == 0 || s.first >= upto {
@@ -91,8 +91,8 @@ func (t *Table) trimEach(s *subj, upto, n uint64) (uint64, error) {
 	return n, nil
 }
 
-// weigh returns the octets of a subject's last n messages, the first of which is at
-// seq; false if damage hides some of them.
+// sizeOfLast returns the total size of a subject's last n messages, which start at seq. It returns
+// false if some are unreadable.
 func (t *Table) weigh(s *subj, seq, n uint64) (bytes uint64, ok bool) {
 	for ; n > 0; n-- {
 		if sl := t.slot(seq); sl != nil {

@@ -2,24 +2,25 @@ package table
 
 import "time"
 
-// turnTime is how long a checkpoint competes for the table's lock, and then pauses.
+// paceInterval is how long a checkpoint competes for the table's lock, and how long it then pauses.
 const turnTime = time.Millisecond
 
-// turn shares the lock with the writer. Releasing it between slices is not enough: one record
-// takes it thousands of times, and would wait for a slice each time.
+// lockPacer makes a checkpoint share the table's lock with the writer. Releasing the lock between
+// batches is not enough: applying one record may take it thousands of times, and would wait for a
+// batch each time.
 type turn struct {
 	began  time.Time
 	length time.Duration
 }
 
-// next precedes each slice.
+// next is called before each batch, and pauses when the checkpoint's time is up.
 func (t *turn) next() {
 	switch {
 	case t.began.IsZero():
 		t.length = turnTime
 	case time.Since(t.began) < t.length:
 		return
-	default: // timers are late, and the checkpoint still gets half of the time
+	default: // timers fire late, so match the real pause: the checkpoint gets half of the time
 		paused := time.Now()
 		time.Sleep(turnTime)
 		t.length = min(time.Since(paused), 4*turnTime)

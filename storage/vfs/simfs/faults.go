@@ -7,25 +7,25 @@ import (
 	"time"
 )
 
-// Fault is a rule by which operations fail, fall short, or take time. The
-// fields up to Len select operations; those that are zero select all.
+// Fault is a rule that makes operations fail, complete partly, or take time. The fields up to Len
+// select the operations; a zero field selects all.
 type Fault struct {
-	Op     Op     // OpAny: every one but OpRead
-	Suffix string // of the name
+	Op     Op     // OpAny: every operation except OpRead
+	Suffix string // suffix of the file name
 	Off    int64  // with Len: reads and writes that touch bytes Off to Off+Len-1
 	Len    int64
 
-	After int // so many selected operations pass first
-	Times int // so many are hit then; 0: one, below zero: all
+	After int // number of selected operations that succeed first
+	Times int // number of operations affected after that; 0: one, negative: all
 
-	Delay time.Duration // how long an operation that is hit takes
-	// Err is what an operation that is hit fails with; nil: it does not fail. A
-	// write may have written some of its bytes then, a sync some of what it had to.
+	Delay time.Duration // duration of an affected operation
+	// Err is the error of an affected operation; if nil, the operation succeeds. A failed write or
+	// sync may have written part of its data.
 	Err error
 }
 
-// Inject adds a fault, whose fields must not change any more. It stays until
-// remove is called, and does not outlive a PowerCut or Kill.
+// Inject adds a fault, whose fields must not change afterwards. The fault stays until remove is
+// called, or until a PowerCut or Kill.
 func (d *FS) Inject(f Fault) (remove func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -46,8 +46,7 @@ func (d *FS) Inject(f Fault) (remove func()) {
 	}
 }
 
-// runFaults returns the error of the first fault that fails the operation,
-// after the delays of all that are hit.
+// runFaults sleeps for the delays of all matching faults, and returns the first one's error.
 func (d *FS) runFaults(op Op, name string, off, length int64) (err error) {
 	var delay time.Duration
 	d.mu.Lock()
@@ -76,17 +75,17 @@ func (d *FS) runFaults(op Op, name string, off, length int64) (err error) {
 	return err
 }
 
-// SetCapacity limits the disk to so many bytes of file lengths; what would take
-// more fails with ENOSPC, a write after as much as fits. 0 lifts the limit. It
-// may be less than what is in use.
+// SetCapacity limits the total length of all files; 0 removes the limit. An operation that would
+// exceed it fails with ENOSPC, and a write first stores as much as fits. The limit may be below the
+// current usage.
 func (d *FS) SetCapacity(bytes int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.size = bytes
 }
 
-// CopyOnWrite says whether the disk writes what is overwritten to another place, as
-// btrfs does after a snapshot: it needs room for that, but takes none for good.
+// CopyOnWrite makes the disk behave like btrfs after a snapshot: an overwrite needs free space, but
+// does not use it up.
 func (d *FS) CopyOnWrite(on bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -129,17 +128,17 @@ func (d *FS) Free(dir string) (int64, error) {
 	return d.free(), nil
 }
 
-// TearSectors makes power cuts write a random part of a sector that would
-// otherwise not be written, with the given odds: disks do not all write whole
-// sectors when the power fails. It holds for the disks that follow, too.
+// TearSectors sets the probability that a power cut writes a random part of a sector that would
+// otherwise be lost. Not all disks write sectors atomically. The setting carries over to the disks
+// that PowerCut and Kill return.
 func (d *FS) TearSectors(odds float64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.tear = odds
 }
 
-// FlipAny inverts one random bit of a random file whose name has the suffix,
-// on the medium, and says which; name is "" if all such files are empty.
+// FlipAny inverts one random bit on the disk, in a random file whose name has the suffix, and
+// returns the file and the bit. name is "" if all such files are empty.
 func (d *FS) FlipAny(suffix string) (name string, bit int64) {
 	names := d.Names(suffix)
 	d.mu.Lock()
@@ -164,8 +163,8 @@ func (d *FS) FlipAny(suffix string) (name string, bit int64) {
 	return name, bit
 }
 
-// Scramble overwrites bytes off to off+n-1 of name, on the medium, with random
-// ones, as a flash block that lost its charge.
+// Scramble overwrites n bytes of name at off with random bytes on the disk, like a flash block that
+// lost its charge.
 func (d *FS) Scramble(name string, off, n int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -183,8 +182,7 @@ func (d *FS) Scramble(name string, off, n int64) {
 	}
 }
 
-// Lose takes the directory entry of name away, from the medium as well, as a
-// repair of the file system may.
+// Lose durably removes the directory entry of name, as a file system check may.
 func (d *FS) Lose(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -1,17 +1,15 @@
-// Package simfs is a disk for tests: it keeps files in memory, forgets what was
-// not synced when the power is cut, fails when told to, and flips bits. All
-// choices come from a seed, so that a failure can be repeated.
+// Package simfs is a simulated disk for tests. It keeps files in memory, loses unsynced data in a
+// power cut, fails on request, and flips bits. All choices come from a seed, so that a failure can
+// be reproduced.
 //
-// What a power cut leaves is as bad as a real disk could make it. Of the bytes
-// written since a file's last sync any subset of 512-byte sectors may be kept,
-// in no order; changes of the length likewise; of the directory operations
-// since the last SyncDir any subset or a prefix. A sync that fails leaves the
-// file's contents readable, but what it did not write will never be written by
-// a later sync, as on Linux.
+// A power cut is as bad as on a real disk. Any subset of the 512-byte sectors written since a
+// file's last sync may survive, in any order, and so may any changes of its length. Of the
+// directory operations since the last SyncDir, any subset or a prefix survives. After a failed sync
+// the file's contents stay readable, but no later sync writes the unwritten data, as on Linux.
 //
-// Beyond that a test may fill the disk (SetCapacity), let operations fail, fall
-// short or take time (Inject, SetHook), let power cuts tear sectors (TearSectors),
-// and do damage to what the medium holds (Flip, FlipAny, Scramble, Lose).
+// A test can also fill the disk (SetCapacity), make operations fail or take time (Inject, SetHook),
+// make power cuts tear sectors (TearSectors), and damage stored data (Flip, FlipAny, Scramble,
+// Lose).
 package simfs
 
 import (
@@ -33,7 +31,7 @@ import (
 // ErrPowerOff is what every operation reports after the power was cut.
 var ErrPowerOff = errors.New("power is off")
 
-// Sector is what the disk writes at once, in bytes.
+// Sector is the unit of atomic writes, in bytes.
 const Sector = 512
 
 // Op is a kind of operation that changes the disk.
@@ -50,13 +48,12 @@ const (
 	OpRemove
 	OpSyncDir
 	OpRead // seen by faults only, not by a Hook
-	OpAny  // in a Fault: all of the above but OpRead
+	OpAny  // in a Fault: all of the above except OpRead
 )
 
-// Hook is called before each operation, without locks held, by whoever uses the
-// disk, hence also by several goroutines at once; it may block. An error fails
-// the operation: a write may have written some of its sectors then, a sync some
-// of what it had to.
+// Hook is called before each operation, on the caller's goroutine and without locks held. It may
+// run concurrently and may block. An error fails the operation, and a failed write or sync may have
+// written part of its data.
 type Hook func(op Op, name string) error
 
 // FS is a simulated disk. It implements vfs.FS.
@@ -66,18 +63,18 @@ type FS struct {
 	off   bool
 	hook  Hook
 	size  int64   // capacity; 0: no limit
-	copy  bool    // overwriting takes space anew; see CopyOnWrite
-	tear  float64 // odds that a sector not synced is half written after a cut
+	copy  bool    // overwriting needs free space; see CopyOnWrite
+	tear  float64 // probability that a power cut partly writes an unsynced sector
 	rules []*Fault
 	dirs  map[string]bool
-	names map[string]*inode // as the operating system sees them
-	kept  map[string]*inode // as the medium holds them
+	names map[string]*inode // directory entries as the operating system shows them
+	kept  map[string]*inode // durable directory entries
 	ops   map[string][]dirOp
 	locks map[string]bool
-	files map[*file]bool // open
+	files map[*file]bool // open files
 }
 
-// dirOp sets names (nil: removed) in one step.
+// dirOp is an atomic change of directory entries. A nil inode removes the name.
 type dirOp []entry
 
 type entry struct {
@@ -85,8 +82,8 @@ type entry struct {
 	node *inode
 }
 
-// inode is a file. stable is the medium's contents; pending has the changes
-// since the last sync in order.
+// inode is a file. stable holds the durable contents, and pending the changes since the last sync,
+// in order.
 type inode struct {
 	cur     []byte
 	stable  []byte
@@ -134,8 +131,8 @@ func FailNth(op Op, n int, err error) Hook {
 	}
 }
 
-// CutAtNth makes the power fail at the nth operation from now on (from 1):
-// that one and all later ones fail, until PowerCut says what is left.
+// CutAtNth makes the power fail at the nth operation from now, counting from 1. That operation and
+// all later ones fail. PowerCut returns the surviving state.
 func (d *FS) CutAtNth(n int) {
 	d.SetHook(func(Op, string) error {
 		d.mu.Lock()
@@ -148,8 +145,7 @@ func (d *FS) CutAtNth(n int) {
 	})
 }
 
-// PowerCut turns d off for good and returns the disk as found when the power
-// is back.
+// PowerCut turns d off permanently, and returns the disk that a restart would find.
 func (d *FS) PowerCut() *FS {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -165,7 +161,7 @@ func (d *FS) PowerCut() *FS {
 	for dir := range d.ops {
 		dirs = append(dirs, dir)
 	}
-	sort.Strings(dirs) // map order would make a seed worthless
+	sort.Strings(dirs) // map order would make a seed irreproducible
 	for _, dir := range dirs {
 		ops := d.ops[dir]
 		p, prefix := odds(), d.rng.IntN(2) == 0
@@ -196,15 +192,14 @@ func (d *FS) PowerCut() *FS {
 	return n
 }
 
-// Kill returns the disk as the next process finds it after the one that uses d
-// was killed: nothing is lost, and nothing more is durable. d is off for good.
+// Kill turns d off permanently, and returns the disk that the next process would find after a kill:
+// nothing is lost, and unsynced data is still unsynced.
 func (d *FS) Kill() *FS {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.off = true
 	n := d.successor()
-	// Copies, because goroutines of the dead process may still be at the
-	// originals.
+	// Copy the inodes, because goroutines of the killed process may still use the originals.
 	copies := map[*inode]*inode{nil: nil}
 	twin := func(i *inode) *inode {
 		c, ok := copies[i]
@@ -245,7 +240,7 @@ func (d *FS) successor() *FS {
 	return n
 }
 
-// Contents returns a copy of what a read of name yields, nil if there is none.
+// Contents returns a copy of the visible contents of name, or nil if there is no such file.
 func (d *FS) Contents(name string) []byte {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -255,8 +250,8 @@ func (d *FS) Contents(name string) []byte {
 	return nil
 }
 
-// SetContents replaces what the medium holds of name, as damage does. Missing
-// directories are made.
+// SetContents durably replaces the contents of name, to simulate damage. It creates missing
+// directories.
 func (d *FS) SetContents(name string, b []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -268,7 +263,7 @@ func (d *FS) SetContents(name string, b []byte) {
 	}
 }
 
-// Flip inverts one bit of name on the medium.
+// Flip inverts one bit of name on the disk.
 func (d *FS) Flip(name string, bit int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -293,8 +288,8 @@ func apply(m map[string]*inode, op dirOp) {
 	}
 }
 
-// settle moves a random part of the pending changes to the medium, each sector
-// with the given likelihood, and drops the rest.
+// settle makes a random part of the pending changes durable, each sector with the given
+// probability, and drops the rest.
 func (n *inode) settle(rng *rand.Rand, odds, tear float64) {
 	for _, c := range n.pending {
 		if c.data == nil {
@@ -316,7 +311,7 @@ func (n *inode) settle(rng *rand.Rand, odds, tear float64) {
 	n.pending = nil
 }
 
-// sync moves the first changes, so many, to the medium.
+// sync makes the first covered pending changes durable.
 func (n *inode) sync(covered int) {
 	for _, c := range n.pending[:covered] {
 		if c.data == nil {
@@ -352,12 +347,13 @@ func write(b, data []byte, off int64) []byte {
 	return b
 }
 
-// before runs the hook and the faults and then takes the lock if the disk is on.
+// before runs the hook and the faults, and returns an error if the operation must fail. It always
+// returns with the lock held.
 func (d *FS) before(op Op, verb, name string) error {
 	return d.beforeAt(op, verb, name, 0, 0)
 }
 
-// beforeAt is before for an operation on length bytes at off.
+// beforeAt is like before, for an operation on length bytes at off.
 func (d *FS) beforeAt(op Op, verb, name string, off, length int64) error {
 	d.mu.Lock()
 	h := d.hook
@@ -379,7 +375,7 @@ func (d *FS) beforeAt(op Op, verb, name string, off, length int64) error {
 	return nil
 }
 
-// on takes the lock if the disk is on.
+// on returns an error if the power is off. It always returns with the lock held.
 func (d *FS) on(verb, name string) error {
 	d.mu.Lock()
 	if d.off {
@@ -703,7 +699,7 @@ func (f *file) InPlace() bool {
 func (f *file) Sync() error     { return f.sync("fsync") }
 func (f *file) Datasync() error { return f.sync("fdatasync") }
 
-// sync covers what was written before it began.
+// sync makes the writes durable that preceded the call.
 func (f *file) sync(verb string) error {
 	f.d.mu.Lock()
 	covered := len(f.n.pending)
@@ -719,8 +715,8 @@ func (f *file) sync(verb string) error {
 	return err
 }
 
-// OpenFiles returns the names, with the given suffix, that files were opened
-// under which are open, sorted.
+// OpenFiles returns the sorted names of the open files that were opened under a name with the given
+// suffix.
 func (d *FS) OpenFiles(suffix string) []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()

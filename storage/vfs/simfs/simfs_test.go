@@ -37,8 +37,8 @@ func scenario(t *testing.T, seed uint64) *FS {
 	return d
 }
 
-// TestPowerCut looks at many cuts: what was synced always stays, and of the
-// rest every outcome comes up.
+// TestPowerCut checks many power cuts. Synced data always survives, and every outcome occurs for
+// unsynced data.
 func TestPowerCut(t *testing.T) {
 	outcomes := map[string]int{}
 	names := map[string]int{}
@@ -88,7 +88,7 @@ func TestKillLosesNothing(t *testing.T) {
 	if !bytes.Equal(n.Contents("/d/f"), want) || !slices.Equal(n.Names(""), []string{"/d/f", "/d/g", "/d/i"}) {
 		t.Fatalf("files %v", n.Names(""))
 	}
-	// Nor does it make anything durable.
+	// A kill does not make anything durable either.
 	lost := false
 	for seed := range uint64(20) {
 		lost = lost || !bytes.Equal(scenario(t, seed).Kill().PowerCut().Contents("/d/f"), want)
@@ -98,8 +98,8 @@ func TestKillLosesNothing(t *testing.T) {
 	}
 }
 
-// TestFailedSyncIsFinal: what a failed sync did not write is not written by
-// the next one either, unless it is written again.
+// TestFailedSyncIsFinal checks that the next sync does not write the data of a failed sync, unless
+// that data is written again.
 func TestFailedSyncIsFinal(t *testing.T) {
 	lost := 0
 	for seed := range uint64(50) {
