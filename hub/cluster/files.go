@@ -41,7 +41,7 @@ func unseal(r io.Reader) ([]byte, error) {
 		_, err = io.CopyN(&content, r, int64(binary.BigEndian.Uint32(header[len(magic):])))
 	}
 	switch {
-	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), vfs.IsMedium(err):
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), vfs.IsMediaError(err):
 		return nil, errors.Join(errDamaged, err)
 	case err != nil:
 		return nil, err

@@ -101,7 +101,7 @@ func Open(o Options) (*Host, error) {
 
 func (h *Host) replay() error {
 	p := newReplay()
-	if err := h.wal.ReplayNotes(p.record, p.lost, p.note); err != nil {
+	if err := h.wal.ReplaySummaries(p.record, p.lost, p.note); err != nil {
 		return err
 	}
 	marker := filepath.Join(h.o.Dir, RestoredFile)

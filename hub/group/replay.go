@@ -81,12 +81,12 @@ func (p *replay) lost(l wal.Lost) error {
 }
 
 // note clears the replicas that, by the log's own count, had no record in the damaged part.
-func (p *replay) note(n *wal.Note) error {
+func (p *replay) note(n *wal.SegmentSummary) error {
 	for number, r := range p.replicas {
 		if r.doubt == nil || r.doubt.Last >= n.Next {
 			continue
 		}
-		if count, listed := n.Last(number); listed && count == r.count || !listed && n.Quiet <= r.doubt.First {
+		if count, listed := n.Last(number); listed && count == r.count || !listed && n.CompleteFrom <= r.doubt.First {
 			r.doubt = nil
 		}
 	}

@@ -139,8 +139,8 @@ func writeSalvaged(out io.Writer, done []storagetool.Salvaged) error {
 		for _, d := range r.Damage {
 			p.line("  found: %s", d)
 		}
-		if r.Parked != "" {
-			p.line("  the %s file is %s; remove it when you do not need it any more", former, r.Parked)
+		if r.Quarantined != "" {
+			p.line("  the %s file is %s; remove it when you do not need it any more", former, r.Quarantined)
 		}
 	}
 	if len(done) == 0 {

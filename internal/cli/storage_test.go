@@ -55,8 +55,8 @@ func TestWriteSalvaged(t *testing.T) {
 	var b bytes.Buffer
 	span := []storage.Span{{First: 1, Last: 5}}
 	err := writeSalvaged(&b, []storagetool.Salvaged{
-		{Stream: "WELL", Report: &msgstore.RepairReport{Kept: 53, Parked: "a"}},
-		{Stream: "GONE", Found: 1, Report: &msgstore.RepairReport{Lost: span, Doubtful: span, Parked: "b"}},
+		{Stream: "WELL", Report: &msgstore.RepairReport{Kept: 53, Quarantined: "a"}},
+		{Stream: "GONE", Found: 1, Report: &msgstore.RepairReport{Lost: span, Doubtful: span, Quarantined: "b"}},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -100,7 +100,7 @@ func TestStreamWithoutAddresses(t *testing.T) {
 			case <-room:
 			default:
 				if dir == long {
-					return nil, fmt.Errorf("open %s: %w", dir, storage.ErrNoAddresses)
+					return nil, fmt.Errorf("open %s: %w", dir, storage.ErrNoAddressSpace)
 				}
 			}
 			return msgstore.Open(dir, o)

@@ -176,7 +176,7 @@ func TestDamageAtRunTime(t *testing.T) {
 		o.salvage = func(dir string) (msgstore.RepairReport, error) {
 			<-answered.Done() // after the repair the update would get another error
 			path := filepath.Join(dir, msgstore.FileName)
-			return msgstore.RepairReport{File: path, Lost: []storage.Span{{First: 1990, Last: 1991}}, Parked: "there"},
+			return msgstore.RepairReport{File: path, Lost: []storage.Span{{First: 1990, Last: 1991}}, Quarantined: "there"},
 				os.WriteFile(path, *saved.Load(), 0o600)
 		}
 	})

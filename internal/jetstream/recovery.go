@@ -164,7 +164,7 @@ func (rc *recovery) load(records []catalog.Record, created map[uint64]bool) (new
 			rc.repairs.Offline.Add(&repair.Stream{Record: r, Cause: errs[i], Since: time.Now(), Create: created[r.Group]})
 			// The repaired stream continues there, so the log must not reuse earlier numbers.
 			newest = max(newest, storage.LSN(r.LastAt))
-			if floor, err := msgstore.ReadFloor(rc.dir.Stream(storage.GroupID(r.Group))); err == nil {
+			if floor, err := msgstore.ReadHighWaterMark(rc.dir.Stream(storage.GroupID(r.Group))); err == nil {
 				newest = max(newest, floor.Applied)
 			}
 			continue

@@ -55,7 +55,7 @@ func (rc *recovery) openMeta() (*catalog.Contents, error) {
 		}
 		rc.repairs.QuarantinedFiles.Add(1)
 		rc.log.Error("the meta database is damaged and has been put aside. A new one has what was intact. The list of streams is made anew from their directories",
-			"file", path, "parked", r.Parked, "kept", r.Kept, "err", err)
+			"file", path, "parked", r.Quarantined, "kept", r.Kept, "err", err)
 	}
 }
 

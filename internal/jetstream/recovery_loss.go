@@ -7,7 +7,7 @@ import (
 )
 
 // applyNotes passes a note of the log to all streams.
-func (rc *recovery) applyNotes(n *wal.Note) error {
+func (rc *recovery) applyNotes(n *wal.SegmentSummary) error {
 	for _, g := range n.Groups {
 		rc.catalog.Used(uint64(g.Group))
 	}
@@ -99,7 +99,7 @@ func (rc *recovery) parkOrphans(upTo storage.LSN) error {
 		}
 		dir := rc.dir.Orphans(g)
 		p := spill.NewWriter(rc.o.FS, dir)
-		if err := rc.journal.Scan(g, from, upTo, func(*wal.Lost) {}, p.Add, func(*wal.Note) {}); err != nil {
+		if err := rc.journal.Scan(g, from, upTo, func(*wal.Lost) {}, p.Add, func(*wal.SegmentSummary) {}); err != nil {
 			return err
 		}
 		if err := p.Finish(); err != nil {

@@ -83,6 +83,6 @@ func (rp *repairer) creationOf(g storage.GroupID) (rec *catalog.Record, at stora
 			return err
 		}
 		return nil
-	}, func(*wal.Note) {})
+	}, func(*wal.SegmentSummary) {})
 	return rec, at, err
 }

@@ -164,7 +164,7 @@ func (r *Replicated) Salvage() error {
 	if err := r.env.saveCatalog(); err != nil {
 		return err
 	}
-	floor, _ := msgstore.ReadFloor(r.env.dir.Stream(storage.GroupID(rec.Group))) // zero if unreadable
+	floor, _ := msgstore.ReadHighWaterMark(r.env.dir.Stream(storage.GroupID(rec.Group))) // zero if unreadable
 	d := &repair.Stream{Record: &rec, Cause: old.err(), Since: time.Now()}
 	if err := r.env.repairs.SalvageReplica(d, func(d *repair.Stream) error { return r.env.rebuild(d, floor.Applied) }); err != nil {
 		return fmt.Errorf("salvaging stream %q: %w", r.id, err)

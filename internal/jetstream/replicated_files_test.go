@@ -453,7 +453,7 @@ func TestReplicatedSavesWholeEntries(t *testing.T) {
 		}()
 		for a.Saved() < entries && !t.Failed() {
 			g.peers[0].check(a.Save())
-			if f := must(msgstore.ReadFloor(g.peers[0].e.dir.Stream(a.Stream().replica.Group))); f.Last != each*uint64(f.Applied) {
+			if f := must(msgstore.ReadHighWaterMark(g.peers[0].e.dir.Stream(a.Stream().replica.Group))); f.Last != each*uint64(f.Applied) {
 				t.Errorf("the checkpoint of entry %d ends at message %d", f.Applied, f.Last)
 			}
 			if at, sum, err := a.Digest(); err != nil || sum != sums[at] {

@@ -64,7 +64,7 @@ func (r *Replicated) Receive(ctx context.Context, conn io.ReadWriter) (replicati
 	rec := spec.record()
 	rec.Group, rec.Replicated = uint64(group), true
 	snap := &snapshot{r: r, g: &generation{record: rec}}
-	if err = r.env.stores.receive(ctx, conn, group, msgstore.ReceiveOptions{Answers: conn, Base: base, Room: claim.Renew}); err == nil {
+	if err = r.env.stores.receive(ctx, conn, group, msgstore.ReceiveOptions{Responses: conn, Base: base, Room: claim.Renew}); err == nil {
 		snap.g = r.open(rec, false)
 		err = snap.g.err()
 	}

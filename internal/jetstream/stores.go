@@ -69,7 +69,7 @@ func (st *stores) openFile(dir string, o msgstore.Options) (filestore.Backing, e
 	o.Log, o.Wrote = st.log, st.writes.file
 	if o.WALOldest == 0 && !o.AcceptStale { // otherwise the log is known to be insufficient
 		o.WALOldest = st.journal.Oldest()
-		if floor, err := msgstore.ReadFloor(dir); err == nil && floor.Applied > st.journal.Written() {
+		if floor, err := msgstore.ReadHighWaterMark(dir); err == nil && floor.Applied > st.journal.Written() {
 			o.WALOldest = 0 // the log is new or an older copy
 		}
 	}

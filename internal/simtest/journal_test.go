@@ -109,7 +109,7 @@ func (j *journal) look(m *machine) []*image {
 		if len(d.Name()) != 16 {
 			continue
 		}
-		if f, err := msgstore.ReadFloor(m.streamDir(d.Name())); err == nil && f.Applied == j.newest[d.Name()] {
+		if f, err := msgstore.ReadHighWaterMark(m.streamDir(d.Name())); err == nil && f.Applied == j.newest[d.Name()] {
 			continue
 		}
 		im, err := m.image(d.Name())
@@ -130,7 +130,7 @@ func (m *machine) streamDir(group string) string { return filepath.Join(m.dir, "
 // the copy. It omits damaged messages.
 func (m *machine) image(group string) (*image, error) {
 	dir := m.outside("copy")
-	for _, name := range []string{msgstore.FileName, msgstore.FloorName} {
+	for _, name := range []string{msgstore.FileName, msgstore.HighWaterFile} {
 		if err := m.bolt.Copy(filepath.Join(m.streamDir(group), name), filepath.Join(dir, name)); err != nil {
 			return nil, err
 		}

@@ -256,7 +256,7 @@ func (p *patchedReader) Read(b []byte) (int, error) {
 		return 0, io.EOF
 	}
 	n, err := p.r.ReadAt(b, p.off)
-	if n == 0 && vfs.IsMedium(err) {
+	if n == 0 && vfs.IsMediaError(err) {
 		// The smallest part of which another may be intact.
 		const block = 4096
 		b = b[:min(int64(len(b)), block-p.off%block)]

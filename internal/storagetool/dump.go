@@ -40,7 +40,7 @@ func (s *Store) Dump(o DumpOptions, fn func(Line) error) error {
 		known = names(records) // else groups have to do: Verify tells why
 	}
 	n := 0
-	info, err := wal.ScanNotes(s.path("wal"), func(r wal.Record) error {
+	info, err := wal.ScanSummaries(s.path("wal"), func(r wal.Record) error {
 		var c command.StreamCreate
 		if r.Group == storage.MetaGroup && c.Decode(r.Data) == nil {
 			if known[storage.GroupID(c.Group)] = c.Name; c.Account != "" { // of streams deleted since, too
@@ -57,7 +57,7 @@ func (s *Store) Dump(o DumpOptions, fn func(Line) error) error {
 		l := Line{LSN: r.LSN, Group: r.Group, Stream: known[r.Group], Size: len(r.Data)}
 		l.Kind, l.Fields = describe(r.Data)
 		return fn(l)
-	}, func(note *wal.Note) error {
+	}, func(note *wal.SegmentSummary) error {
 		if note.Next < o.From || o.Group != 0 || o.Limit > 0 && n == o.Limit {
 			return nil
 		}

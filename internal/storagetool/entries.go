@@ -43,7 +43,7 @@ func CheckEntries(dir string) error {
 			continue
 		}
 		if err := checkFiles(filepath.Join(streams, g.Name()), func(name string) bool {
-			return slices.Contains([]string{msgstore.FileName, msgstore.FloorName, "parked.log"}, name)
+			return slices.Contains([]string{msgstore.FileName, msgstore.HighWaterFile, "parked.log"}, name)
 		}); err != nil {
 			return err
 		}

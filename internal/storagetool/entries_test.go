@@ -20,7 +20,7 @@ func TestNoFile(t *testing.T) {
 	dir := fill(t, nil)
 	stream := filepath.Join("streams", "0000000000000002")
 	segments := must(filepath.Glob(filepath.Join(dir, "wal", "*.wal")))
-	for _, name := range []string{"meta.db", "LOCK", filepath.Join("wal", filepath.Base(segments[0])), filepath.Join(stream, msgstore.FileName), filepath.Join(stream, msgstore.FloorName)} {
+	for _, name := range []string{"meta.db", "LOCK", filepath.Join("wal", filepath.Base(segments[0])), filepath.Join(stream, msgstore.FileName), filepath.Join(stream, msgstore.HighWaterFile)} {
 		for kind, put := range map[string]func(path string) error{
 			"a FIFO":      func(path string) error { return syscall.Mkfifo(path, 0o600) },
 			"a directory": func(path string) error { return os.Mkdir(path, 0o700) },

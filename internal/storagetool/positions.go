@@ -84,7 +84,7 @@ func (s *Store) Positions() (*Positions, error) {
 			return nil, err
 		}
 		g.Applied = info.Applied
-		floor, err := msgstore.ReadFloor(s.path(r.Dir))
+		floor, err := msgstore.ReadHighWaterMark(s.path(r.Dir))
 		if errors.Is(err, fs.ErrNotExist) && g.Applied == 0 {
 			err = nil // the first checkpoint writes it
 		}

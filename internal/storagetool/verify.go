@@ -155,7 +155,7 @@ func (r *Report) add(stream, file string, err error) {
 		switch filepath.Base(ce.File) {
 		case "meta.db":
 			d.Remedy = remedyMeta
-		case msgstore.FloorName:
+		case msgstore.HighWaterFile:
 			d.Remedy = remedyFloor
 		case msgstore.FileName:
 			if d.Remedy == remedyRestore {

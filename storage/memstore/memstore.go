@@ -9,14 +9,14 @@ import (
 	"sync"
 
 	"petiole/storage"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // Store is an in-memory storage.Store. Freeze takes effect at once, and Checkpoint has nothing to
 // do. Nothing survives the process, so the log need not keep any record for the store, and Applied
 // advances with Freeze.
 type Store struct {
-	*table.Table
+	*memtable.Table
 
 	mu      sync.Mutex
 	applied storage.LSN
@@ -27,7 +27,7 @@ var _ storage.Store = (*Store)(nil)
 
 // New returns an empty store.
 func New() *Store {
-	return &Store{Table: table.New(nil, "memory"), kvs: make(map[string][]byte)}
+	return &Store{Table: memtable.New(nil, "memory"), kvs: make(map[string][]byte)}
 }
 
 // Applied returns the LSN given to the last Freeze.

@@ -210,7 +210,7 @@ func TestSalvage(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if parked, err := os.ReadFile(r.Parked); err != nil || !bytes.Equal(parked, b) {
+			if parked, err := os.ReadFile(r.Quarantined); err != nil || !bytes.Equal(parked, b) {
 				t.Fatalf("the damaged file is not kept: %v", err)
 			}
 			if (len(r.Damage) > 0) != c.bad || r.Kept != len(c.want) {
@@ -222,8 +222,8 @@ func TestSalvage(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if parked, err := os.ReadFile(r.Parked); err != nil || again.Parked == r.Parked || !bytes.Equal(parked, b) {
-				t.Fatalf("%s is not kept beside %s: %v", r.Parked, again.Parked, err)
+			if parked, err := os.ReadFile(r.Quarantined); err != nil || again.Quarantined == r.Quarantined || !bytes.Equal(parked, b) {
+				t.Fatalf("%s is not kept beside %s: %v", r.Quarantined, again.Quarantined, err)
 			}
 			if db, err = Open(path); err != nil {
 				t.Fatal(err)

@@ -75,9 +75,9 @@ func (d *DB) Walk() error {
 
 // SalvageReport describes the result of Salvage.
 type SalvageReport struct {
-	Parked string // new path of the damaged file
-	Kept   int    // entries in the new file
-	Damage []string
+	Quarantined string // new path of the damaged file
+	Kept        int    // entries in the new file
+	Damage      []string
 }
 
 // Salvage copies the intact entries of the file at path into a new file with the same name. The
@@ -99,13 +99,13 @@ func Salvage(path string) (r SalvageReport, err error) {
 	if err := fresh.Close(); err != nil {
 		return r, err
 	}
-	if r.Parked, err = vfs.FreeName(vfs.OS, path+".damaged-"); err != nil {
+	if r.Quarantined, err = vfs.FreeName(vfs.OS, path+".damaged-"); err != nil {
 		return r, fmt.Errorf("salvage: %w", err)
 	}
 	// Try a hard link first, so that path always names a file.
-	if err := os.Link(path, r.Parked); err != nil {
+	if err := os.Link(path, r.Quarantined); err != nil {
 		if _, err := os.Stat(path); err == nil {
-			if err := os.Rename(path, r.Parked); err != nil {
+			if err := os.Rename(path, r.Quarantined); err != nil {
 				return r, fmt.Errorf("salvage: %w", err)
 			}
 		}

@@ -18,25 +18,25 @@ type Base interface {
 // FileBase is a [Base] that reads a closed store. It reads no index, so most damaged stores can be
 // used.
 type FileBase struct {
-	im *image
+	ds *diskStore
 	st storage.State
 }
 
 // OpenBase opens the store in dir for reading only.
 func OpenBase(dir string) (*FileBase, error) {
-	im, err := openReadOnly(dir, false)
+	ds, err := openReadOnly(dir, false)
 	if err != nil {
 		return nil, err
 	}
-	b := &FileBase{im: im}
-	err = im.view(func(tx *bbolt.Tx) (err error) {
-		if err = im.identify(tx); err == nil {
-			_, b.st, _, _, err = im.readState(tx)
+	b := &FileBase{ds: ds}
+	err = ds.view(func(tx *bbolt.Tx) (err error) {
+		if err = ds.identify(tx); err == nil {
+			_, b.st, _, _, err = ds.readState(tx)
 		}
 		return err
 	})
 	if err != nil {
-		return nil, errors.Join(err, im.close())
+		return nil, errors.Join(err, ds.close())
 	}
 	return b, nil
 }
@@ -47,7 +47,7 @@ func (b *FileBase) State() storage.State { return b.st }
 // Range calls fn for the messages from seq on. It may include deleted ones and omit damaged ones.
 func (b *FileBase) Range(seq uint64, fn func(storage.Message) bool) error {
 	for n := 4; seq <= b.st.Last; n = min(2*n, shipMessages) {
-		msgs, through, err := b.im.Run(seq, b.st.Last, n, frameBytes, nil)
+		msgs, through, err := b.ds.Run(seq, b.st.Last, n, frameBytes, nil)
 		if err != nil || through < seq {
 			return err
 		}
@@ -62,4 +62,4 @@ func (b *FileBase) Range(seq uint64, fn func(storage.Message) bool) error {
 }
 
 // Close releases the file.
-func (b *FileBase) Close() error { return b.im.close() }
+func (b *FileBase) Close() error { return b.ds.close() }

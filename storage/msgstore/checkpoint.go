@@ -15,7 +15,7 @@ import (
 
 	"petiole/storage"
 	"petiole/storage/internal/boltfile"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 const (
@@ -63,14 +63,14 @@ func (a *arena) reset() { a.free, a.next = nil, 0 }
 
 // writer holds the state of a running checkpoint.
 type writer struct {
-	im    *image
-	f     table.Frozen
-	st    storage.State // the store's summary after the checkpoint
-	apart bool          // writing a new file that has no readers yet
-	mem   arena
-	bytes int // approximate bytes added by the current transaction
-	subs  subjectWriter
-	cur   table.Cursor
+	ds      *diskStore
+	f       memtable.Frozen
+	st      storage.State // the store's summary after the checkpoint
+	newFile bool          // writing a new file that has no readers yet
+	mem     arena
+	bytes   int // approximate bytes added by the current transaction
+	subs    subjectWriter
+	cur     memtable.Cursor
 	// m is the message last returned by cur. It is not in a chunk yet.
 	m    storage.Message
 	more bool
@@ -78,16 +78,16 @@ type writer struct {
 	tail tail
 }
 
-func (im *image) newWriter(f table.Frozen) *writer {
-	w := &writer{im: im, f: f, st: f.State(), cur: f.Cursor()}
-	w.b = chunkBuilder{seal: im.msgs, max: im.chunkBytes()}
+func (ds *diskStore) newWriter(f memtable.Frozen) *writer {
+	w := &writer{ds: ds, f: f, st: f.State(), cur: f.Cursor()}
+	w.b = chunkBuilder{seal: ds.msgs, max: ds.chunkBytes()}
 	w.m, w.more = w.cur.Next()
 	return w
 }
 
 // chunkBytes returns the maximum size of a chunk with several messages. bbolt keeps at least two
 // entries in a leaf, and two such chunks fill a page.
-func (o *open) chunkBytes() int {
+func (o *openDB) chunkBytes() int {
 	const header, element = 16, 16 + 8 // sizes of a page header, and of an element with its key
 	return (o.db.Info().PageSize-header)/2 - element
 }
@@ -107,30 +107,30 @@ func (w *writer) write(tx *bbolt.Tx) (done bool, err error) {
 	if ok, err := w.sliceSubjects(tx); err != nil || !ok {
 		return false, err
 	}
-	im, f := w.im, w.f
-	if f.Purged() && !w.apart {
+	ds, f := w.ds, w.f
+	if f.Purged() && !w.newFile {
 		for _, b := range [][]byte{bucketSubj, bucketPost, bucketGone} {
-			if err := empty(tx, b); err != nil {
+			if err := emptyBucket(tx, b); err != nil {
 				return false, err
 			}
 		}
 	}
-	if err := im.writeKVs(tx, f.LSN(), f.KVs()); err != nil {
+	if err := ds.writeKVs(tx, f.LSN(), f.KVs()); err != nil {
 		return false, err
 	}
-	if err := im.writePages(tx, f.Pages(), &w.mem); err != nil {
+	if err := ds.writePages(tx, f.Pages(), &w.mem); err != nil {
 		return false, err
 	}
 	if err := w.writeSubjects(tx); err != nil {
 		return false, err
 	}
-	if err := im.noteSparse(tx, f); err != nil {
+	if err := ds.noteSparse(tx, f); err != nil {
 		return false, err
 	}
-	return true, im.putState(tx, f.LSN(), w.st, f.NextID(), f.Spans())
+	return true, ds.putState(tx, f.LSN(), w.st, f.NextID(), f.Spans())
 }
 
-func empty(tx *bbolt.Tx, name []byte) error {
+func emptyBucket(tx *bbolt.Tx, name []byte) error {
 	if err := boltfile.DeleteBucket(tx, name); err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (w *writer) addMessages(tx *bbolt.Tx) error {
 		return b.Put(seqKey(w.b.base), v)
 	}
 	w.b.n = 0
-	for w.more && (w.bytes < w.im.slice || w.pairs()) {
+	for w.more && (w.bytes < w.ds.slice || w.pairs()) {
 		size := recordSize(&w.m)
 		if w.b.n > 0 && !w.b.fits(w.m.Seq, size) {
 			if err := put(); err != nil {
@@ -183,12 +183,12 @@ func (w *writer) addMessages(tx *bbolt.Tx) error {
 // begin runs in the checkpoint's first transaction. It drops messages above the state's last
 // sequence, and then fills up the last chunk if that is at most half full.
 func (w *writer) begin(tx *bbolt.Tx) error {
-	_, st, nextID, _, err := w.im.readState(tx)
+	_, st, nextID, _, err := w.ds.readState(tx)
 	if err != nil {
 		return err
 	}
 	w.subs.firstNew = nextID
-	if err := w.im.cutMessages(tx, st.Last); err != nil {
+	if err := w.ds.cutMessages(tx, st.Last); err != nil {
 		return err
 	}
 	if w.tail = tailOf(tx.Bucket(bucketMsgs)); !w.more || w.tail.next != 0 {
@@ -198,7 +198,7 @@ func (w *writer) begin(tx *bbolt.Tx) error {
 	if k == nil || len(v) > w.b.max/2 {
 		return nil
 	}
-	ck, err := parseChunk(w.im.msgs, k, v)
+	ck, err := parseChunk(w.ds.msgs, k, v)
 	if err != nil || ck.last() < w.st.First {
 		return nil // the chunk is damaged or obsolete, so leave it
 	}
@@ -224,13 +224,13 @@ func (w *writer) fillUp(tx *bbolt.Tx, ck chunk) error {
 
 // cutMessages drops the messages above last, the state's last sequence. An unfinished checkpoint
 // leaves such messages.
-func (im *image) cutMessages(tx *bbolt.Tx, last uint64) error {
+func (ds *diskStore) cutMessages(tx *bbolt.Tx, last uint64) error {
 	b := tx.Bucket(bucketMsgs)
 	c := b.Cursor()
 	var drop [][]byte
 	k, v := c.Last()
 	for ; k != nil; k, v = c.Prev() {
-		base, err := im.chunkKey(k)
+		base, err := ds.chunkKey(k)
 		if err != nil {
 			return err
 		}
@@ -244,8 +244,8 @@ func (im *image) cutMessages(tx *bbolt.Tx, last uint64) error {
 	}
 	if k != nil {
 		// The unfinished checkpoint may have filled up this chunk.
-		if ck, err := parseChunk(im.msgs, k, v); err == nil && ck.last() > last {
-			w := chunkBuilder{seal: im.msgs, max: chunkMax}
+		if ck, err := parseChunk(ds.msgs, k, v); err == nil && ck.last() > last {
+			w := chunkBuilder{seal: ds.msgs, max: chunkMax}
 			w.reset(ck.base)
 			for i := 0; i < ck.n && ck.seq(i) <= last; i++ {
 				w.move(ck.seq(i), ck.record(i))
@@ -261,7 +261,7 @@ func (im *image) cutMessages(tx *bbolt.Tx, last uint64) error {
 	if k == nil && len(drop) > 0 {
 		// Nothing remains, so recreate the bucket. If its pages were emptied one by one, bbolt's
 		// Cursor.Last would loop for ever.
-		return empty(tx, bucketMsgs)
+		return emptyBucket(tx, bucketMsgs)
 	}
 	for _, k := range drop {
 		if err := b.Delete(k); err != nil {
@@ -271,7 +271,7 @@ func (im *image) cutMessages(tx *bbolt.Tx, last uint64) error {
 	return nil
 }
 
-func (im *image) writeKVs(tx *bbolt.Tx, lsn storage.LSN, kvs []storage.KV) error {
+func (ds *diskStore) writeKVs(tx *bbolt.Tx, lsn storage.LSN, kvs []storage.KV) error {
 	b := tx.Bucket(bucketKV)
 	// Insert in key order, for the reason given in prepareSubjects. Of two entries with the same
 	// key, the later wins.
@@ -280,7 +280,7 @@ func (im *image) writeKVs(tx *bbolt.Tx, lsn storage.LSN, kvs []storage.KV) error
 	var change uint64
 	for _, kv := range kvs {
 		key := []byte(kv.Key)
-		if im.strict != nil {
+		if ds.strict != nil {
 			change -= share(b.Get(key))
 		}
 		var err error
@@ -289,17 +289,17 @@ func (im *image) writeKVs(tx *bbolt.Tx, lsn storage.LSN, kvs []storage.KV) error
 		} else {
 			v := appendNumbers(make([]byte, overhead, overhead+binary.MaxVarintLen64+len(kv.Value)), uint64(lsn))
 			v = append(v, kv.Value...)
-			err = b.Put(key, im.kv.finish(key, v))
+			err = b.Put(key, ds.kv.finish(key, v))
 			change += share(v)
 		}
 		if err != nil {
 			return fmt.Errorf("key %q: %w", kv.Key, err)
 		}
 	}
-	return im.updateTotal(tx, change)
+	return ds.updateTotal(tx, change)
 }
 
-func (im *image) writePages(tx *bbolt.Tx, pages map[uint64]*table.Page, mem *arena) error {
+func (ds *diskStore) writePages(tx *bbolt.Tx, pages map[uint64]*memtable.Page, mem *arena) error {
 	b := tx.Bucket(bucketGone)
 	nos := make([]uint64, 0, len(pages))
 	for no := range pages {
@@ -319,24 +319,24 @@ func (im *image) writePages(tx *bbolt.Tx, pages map[uint64]*table.Page, mem *are
 		for _, w := range p.Bits {
 			v = binary.LittleEndian.AppendUint64(v, w)
 		}
-		if err := b.Put(key, im.gone.finish(key, v)); err != nil {
+		if err := b.Put(key, ds.gone.finish(key, v)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (im *image) putPosts(b *bbolt.Bucket, id, base uint64, seqs []uint64, mem *arena) error {
+func (ds *diskStore) putPosts(b *bbolt.Bucket, id, base uint64, seqs []uint64, mem *arena) error {
 	key := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(mem.take(16), id), base)
 	// Most deltas are small. If not, append grows the buffer.
 	v := appendPosts(mem.take(overhead + 3*len(seqs) + 8)[:overhead], base, seqs)
-	return b.Put(key, im.post.finish(key, v))
+	return b.Put(key, ds.post.finish(key, v))
 }
 
 // encodeState encodes the store's summary: LSN, messages, bytes, first sequence, its time, last
 // sequence, its time, next subject ID, subjects, number of spans, and for each span first and
 // last-first.
-func encodeState(lsn storage.LSN, st storage.State, nextID uint64, spans []table.Span) []byte {
+func encodeState(lsn storage.LSN, st storage.State, nextID uint64, spans []memtable.Span) []byte {
 	v := appendNumbers(make([]byte, overhead, 128), uint64(lsn), st.Msgs, st.Bytes, st.First, uint64(st.FirstTime),
 		st.Last, uint64(st.LastTime), nextID, uint64(st.Subjects), uint64(len(spans)))
 	for _, s := range spans {
@@ -345,7 +345,7 @@ func encodeState(lsn storage.LSN, st storage.State, nextID uint64, spans []table
 	return v
 }
 
-func decodeState(c []byte) (lsn storage.LSN, st storage.State, nextID uint64, spans []table.Span, err error) {
+func decodeState(c []byte) (lsn storage.LSN, st storage.State, nextID uint64, spans []memtable.Span, err error) {
 	var l, firstTime, lastTime, subjects, n uint64
 	c, err = decodeNumbers(c, &l, &st.Msgs, &st.Bytes, &st.First, &firstTime, &st.Last, &lastTime, &nextID, &subjects, &n)
 	if subjects > st.Msgs {
@@ -354,7 +354,7 @@ func decodeState(c []byte) (lsn storage.LSN, st storage.State, nextID uint64, sp
 	st.Subjects = int(subjects)
 	st.FirstTime, st.LastTime = int64(firstTime), int64(lastTime)
 	for ; err == nil && n > 0; n-- {
-		var s table.Span
+		var s memtable.Span
 		c, err = decodeNumbers(c, &s.First, &s.Last)
 		s.Last += s.First
 		spans = append(spans, s)
@@ -372,29 +372,29 @@ func (s *Store) Checkpoint() error {
 	if s.Closed() {
 		return storage.ErrClosed
 	}
-	f, ok := table.FrozenOf(s.Table)
+	f, ok := memtable.FrozenOf(s.Table)
 	if !ok {
 		return nil
 	}
-	im := s.image
+	ds := s.disk
 	fail := func(err error) error {
-		if err = failure(err); errors.Is(err, storage.ErrFailed) {
+		if err = asFailed(err); errors.Is(err, storage.ErrFailed) {
 			// After a failed fsync the kernel may mark unwritten pages clean, so a retry would
 			// falsely succeed.
-			im.failed.Store(true)
+			ds.failed.Store(true)
 		}
-		return fmt.Errorf("checkpoint %s: %w", im.path, err)
+		return fmt.Errorf("checkpoint %s: %w", ds.path, err)
 	}
-	if im.failed.Load() {
+	if ds.failed.Load() {
 		return fail(storage.ErrFailed)
 	}
-	if err := table.Broken(s.Table); err != nil {
+	if err := memtable.Broken(s.Table); err != nil {
 		return fail(err)
 	}
 	if s.written != f {
 		err := s.writeRepairing(f)
 		for errors.Is(err, berrors.ErrMaxSizeReached) {
-			if err = s.widen(); err == nil {
+			if err = s.growMap(); err == nil {
 				err = s.writeRepairing(f)
 			}
 		}
@@ -408,23 +408,23 @@ func (s *Store) Checkpoint() error {
 	// Use it to reclaim space.
 	r := s.reclaimer()
 	err := r.slice()
-	if !passable(err) {
+	if !stillWritable(err) {
 		return fail(err)
 	}
 	if err := s.install(); err != nil {
 		return fail(err)
 	}
-	if err := s.writeFloor(); err != nil {
+	if err := s.writeHighWater(); err != nil {
 		return fail(err)
 	}
-	s.written = table.Frozen{}
+	s.written = memtable.Frozen{}
 	s.applied.Store(uint64(f.LSN()))
-	f.Thaw()
+	f.Release()
 	again := false
 	for w := s.after; err == nil && w != nil && !s.Closed(); {
 		again = true
 		var done bool
-		err = im.update(func(tx *bbolt.Tx) (err error) {
+		err = ds.update(func(tx *bbolt.Tx) (err error) {
 			done, err = w.dropSubjects(tx)
 			return err
 		})
@@ -437,43 +437,43 @@ func (s *Store) Checkpoint() error {
 		again = true
 		err = r.slice()
 	}
-	if again && passable(err) {
-		err = errors.Join(err, s.writeFloor())
+	if again && stillWritable(err) {
+		err = errors.Join(err, s.writeHighWater())
 	}
-	if err != nil && !full(err) { // on a full disk, reclaiming can wait
+	if err != nil && !isNoSpace(err) { // on a full disk, reclaiming can wait
 		return fail(err)
 	}
 	return nil
 }
 
 // stillWritable reports whether the file can be written after err.
-func passable(err error) bool {
-	return err == nil || errors.Is(err, storage.ErrCorrupt) || full(err)
+func stillWritable(err error) bool {
+	return err == nil || errors.Is(err, storage.ErrCorrupt) || isNoSpace(err)
 }
 
 // writeRepairing is like writeFrozen, but rebuilds damaged postings.
-func (s *Store) writeRepairing(f table.Frozen) error {
-	im := s.image
-	bad := im.badPosts.Load()
+func (s *Store) writeRepairing(f memtable.Frozen) error {
+	ds := s.disk
+	bad := ds.badPosts.Load()
 	err := s.writeFrozen(f)
-	if err != nil && !bad && im.badPosts.Load() {
+	if err != nil && !bad && ds.badPosts.Load() {
 		// The write found damaged postings. Retry, which rebuilds them.
 		bad = true
 		err = s.writeFrozen(f)
 	}
 	if err == nil && bad {
-		im.badPosts.Store(false)
-		s.log.Warn("Damaged indexes of a message store have been made anew from its messages.", "file", im.path)
+		ds.badPosts.Store(false)
+		s.log.Warn("Damaged indexes of a message store have been made anew from its messages.", "file", ds.path)
 	}
 	return err
 }
 
 // writeFrozen writes the frozen set to the store's file, or to a new file that replaces it.
-func (s *Store) writeFrozen(f table.Frozen) error {
-	if err := s.image.strict.damage(); err != nil {
+func (s *Store) writeFrozen(f memtable.Frozen) error {
+	if err := s.disk.strict.damage(); err != nil {
 		return err
 	}
-	fresh, err := s.worthFresh(f)
+	fresh, err := s.shouldReplace(f)
 	if err == nil && fresh {
 		return s.writeFresh(f)
 	}
@@ -482,21 +482,21 @@ func (s *Store) writeFrozen(f table.Frozen) error {
 	}
 	if f.Purged() && errors.Is(err, storage.ErrCorrupt) && !errors.Is(err, storage.ErrFailed) {
 		// After a purge, only the keyed state is needed from the damaged file.
-		s.log.Warn("A damaged message store that has been purged is replaced by a new one.", "file", s.image.path, "error", err)
+		s.log.Warn("A damaged message store that has been purged is replaced by a new one.", "file", s.disk.path, "error", err)
 		return s.writeFresh(f)
 	}
 	return err
 }
 
 // writeInto writes the frozen set to the existing file, in one or more transactions.
-func (s *Store) writeInto(f table.Frozen) error {
-	im := s.image
-	if err := im.sweep(); err != nil {
+func (s *Store) writeInto(f memtable.Frozen) error {
+	ds := s.disk
+	if err := ds.sweep(); err != nil {
 		return err
 	}
-	w := im.newWriter(f)
+	w := ds.newWriter(f)
 	for first, done := true, false; !done; first = false {
-		if err := im.update(func(tx *bbolt.Tx) (err error) {
+		if err := ds.update(func(tx *bbolt.Tx) (err error) {
 			if first {
 				if err = w.begin(tx); err != nil {
 					return err
@@ -518,13 +518,13 @@ func (s *Store) writeInto(f table.Frozen) error {
 
 // asFailed wraps the error of a write in storage.ErrFailed, unless the error leaves the store
 // unharmed.
-func failure(err error) error {
+func asFailed(err error) error {
 	for _, harmless := range []error{storage.ErrFailed, storage.ErrClosed, storage.ErrCorrupt, storage.ErrLocked, fs.ErrPermission, syscall.EMFILE, syscall.ENFILE} {
 		if errors.Is(err, harmless) {
 			return err
 		}
 	}
-	if full(err) {
+	if isNoSpace(err) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", storage.ErrFailed, err)
@@ -532,10 +532,10 @@ func failure(err error) error {
 
 // isNoSpace reports whether err is a lack of disk or address space, which may be temporary. A
 // failed sync is always final.
-func full(err error) bool {
+func isNoSpace(err error) bool {
 	if errors.Is(err, storage.ErrFailed) {
 		return false
 	}
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) ||
-		errors.Is(err, berrors.ErrMaxSizeReached) || errors.Is(err, storage.ErrNoAddresses)
+		errors.Is(err, berrors.ErrMaxSizeReached) || errors.Is(err, storage.ErrNoAddressSpace)
 }

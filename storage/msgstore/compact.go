@@ -92,7 +92,7 @@ type compacted struct {
 
 // Waste estimates whether Compact is worthwhile. It reads no messages.
 func (s *Store) Waste() (Waste, error) {
-	im := s.image
+	ds := s.disk
 	if s.Closed() {
 		return Waste{}, storage.ErrClosed
 	}
@@ -110,7 +110,7 @@ func (s *Store) Waste() (Waste, error) {
 	w.File = fi.Size()
 	p := boltpages.Open(f, w.File)
 	if len(p.Metas()) == 0 {
-		return w, &storage.CorruptError{File: im.path, Reason: "both meta pages are damaged"}
+		return w, &storage.CorruptError{File: ds.path, Reason: "both meta pages are damaged"}
 	}
 	m := p.Metas()[0]
 	free, err := p.FreeCount(m)
@@ -161,9 +161,9 @@ func (w *Waste) estimate(st storage.State, last *compacted) {
 //
 // After an error the file is unchanged, except possibly after storage.ErrFailed.
 func (s *Store) Compact(ctx context.Context, o CompactOptions) (CompactReport, error) {
-	im := s.image
+	ds := s.disk
 	fail := func(err error) (CompactReport, error) {
-		return CompactReport{}, fmt.Errorf("compact %s: %w", im.path, err)
+		return CompactReport{}, fmt.Errorf("compact %s: %w", ds.path, err)
 	}
 	if err := s.Install(); err != nil {
 		return fail(err)
@@ -186,30 +186,30 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) (CompactReport, e
 	if err != nil {
 		return fail(err)
 	}
-	room, err := o.Free(filepath.Dir(im.path))
+	room, err := o.Free(filepath.Dir(ds.path))
 	if err != nil {
 		return fail(fmt.Errorf("ask how much room there is: %w", err))
 	}
 	if need := waste.Need(); room < need {
 		return fail(fmt.Errorf("%w: it needs room for %d MiB beside the file, the file system has %d MiB", ErrPostponed, need>>20, room>>20))
 	}
-	path := im.path + compactSuffix
+	path := ds.path + compactSuffix
 	fail = func(err error) (CompactReport, error) {
 		switch {
 		case s.Closed(): // the store's directory may have been deleted, with the new file
 			err = fmt.Errorf("%w: %w", storage.ErrClosed, err)
 		case errors.Is(err, storage.ErrFailed):
-			im.failed.Store(true)
-		case full(err):
+			ds.failed.Store(true)
+		case isNoSpace(err):
 			err = fmt.Errorf("%w: the file system is full: %w", ErrPostponed, err)
 		}
-		return CompactReport{}, fmt.Errorf("compact %s: %w", im.path, err)
+		return CompactReport{}, fmt.Errorf("compact %s: %w", ds.path, err)
 	}
-	w, err := newRewriter(path, im.uid, im.mapping.atLeast(waste.After+waste.After/4))
+	w, err := newRewriter(path, ds.uid, ds.mapping.atLeast(waste.After+waste.After/4))
 	if err != nil {
 		return fail(err)
 	}
-	w.im.wrote = im.wrote
+	w.ds.wrote = ds.wrote
 	c := &compaction{s: s, o: o, w: w, ctx: ctx, limit: rate.NewLimiter(rate.Inf, 0), had: map[uint64]int{}}
 	defer s.erased.watch(&c.erased)()
 	if o.BytesPerSecond > 0 {
@@ -270,7 +270,7 @@ func (c *compaction) run() error {
 			c.o.step()
 		}
 		if end {
-			return vfs.Pin(c.ctx, c.s.image.path, c.finish)
+			return vfs.Pin(c.ctx, c.s.disk.path, c.finish)
 		}
 		if err := c.erase(); err != nil {
 			return err
@@ -302,8 +302,8 @@ func (c *compaction) wait(n int) error {
 // slice copies and syncs one slice of messages. It returns the number of bytes read, and whether it
 // reached the end.
 func (c *compaction) slice() (n int, end bool, err error) {
-	im := c.s.image
-	err = im.view(func(tx *bbolt.Tx) error {
+	ds := c.s.disk
+	err = ds.view(func(tx *bbolt.Tx) error {
 		n, end, err = c.collect(tx)
 		return err
 	})
@@ -331,9 +331,9 @@ func (c *compaction) slice() (n int, end bool, err error) {
 
 // collect copies records out of the file.
 func (c *compaction) collect(tx *bbolt.Tx) (n int, end bool, err error) {
-	im := c.s.image
+	ds := c.s.disk
 	c.buf, c.recs = c.buf[:0], c.recs[:0]
-	live, err := im.liveness(tx)
+	live, err := ds.liveness(tx)
 	if err != nil {
 		return 0, false, err
 	}
@@ -344,16 +344,16 @@ func (c *compaction) collect(tx *bbolt.Tx) (n int, end bool, err error) {
 		if int64(len(c.buf)) >= c.o.SliceBytes || int64(n) >= 8*c.o.SliceBytes {
 			return n, false, nil
 		}
-		base, err := im.chunkKey(k)
+		base, err := ds.chunkKey(k)
 		if err != nil {
 			return n, false, err
 		}
 		if base > live.st.Last {
 			break
 		}
-		ck, err := parseChunk(im.msgs, k, v)
+		ck, err := parseChunk(ds.msgs, k, v)
 		if err != nil {
-			return n, false, im.corruptIndex(fmt.Sprintf("messages from %d on", base), err)
+			return n, false, ds.corruptIndex(fmt.Sprintf("messages from %d on", base), err)
 		}
 		if ck.last() < c.next {
 			continue // the previous slice ended with this chunk
@@ -366,9 +366,9 @@ func (c *compaction) collect(tx *bbolt.Tx) (n int, end bool, err error) {
 			} else if !ok {
 				continue
 			}
-			m, err := ck.message(im.msgs, i)
+			m, err := ck.message(ds.msgs, i)
 			if err != nil {
-				return n, false, im.corrupt(seq, err)
+				return n, false, ds.corrupt(seq, err)
 			}
 			c.bytes += m.Size()
 			c.remember(live)
@@ -400,21 +400,21 @@ func (c *compaction) finish() error {
 	if err := errors.Join(c.erase(), c.w.flush()); err != nil {
 		return err
 	}
-	im := s.image
+	ds := s.disk
 	for _, b := range []struct {
 		name []byte
 		seal sealer
-	}{{bucketSubj, im.subj}, {bucketPost, im.post}, {bucketGone, im.gone}, {bucketKV, im.kv}} {
+	}{{bucketSubj, ds.subj}, {bucketPost, ds.post}, {bucketGone, ds.gone}, {bucketKV, ds.kv}} {
 		if err := c.bucket(b.name, b.seal); err != nil {
 			return err
 		}
 	}
-	if err := im.copyTotal(func(v []byte) error { return c.w.put(bucketStore, keyTotal, v) }); err != nil {
+	if err := ds.copyTotal(func(v []byte) error { return c.w.put(bucketStore, keyTotal, v) }); err != nil {
 		return err
 	}
 	var state, staged []byte
-	if err := im.view(func(tx *bbolt.Tx) error {
-		if _, _, _, _, err := im.readState(tx); err != nil {
+	if err := ds.view(func(tx *bbolt.Tx) error {
+		if _, _, _, _, err := ds.readState(tx); err != nil {
 			return err
 		}
 		state = bytes.Clone(tx.Bucket(bucketStore).Get(keyState))
@@ -444,15 +444,15 @@ func (c *compaction) finish() error {
 	if err := c.ctx.Err(); err != nil {
 		return err
 	}
-	if err := s.swapFile(im.path+compactSuffix, ""); err != nil {
+	if err := s.swapFile(ds.path+compactSuffix, ""); err != nil {
 		return err
 	}
 	c.report.Blocked = time.Since(begin)
-	if fi, err := os.Stat(im.path); err == nil {
+	if fi, err := os.Stat(ds.path); err == nil {
 		c.report.After = fi.Size()
 	}
-	if err := s.writeFloor(); err != nil {
-		return failure(err)
+	if err := s.writeHighWater(); err != nil {
+		return asFailed(err)
 	}
 	return nil
 }
@@ -483,8 +483,8 @@ func (c *compaction) noteSparse() error {
 	if err != nil {
 		return err
 	}
-	im, tx := c.w.im, b.Tx()
-	live, err := im.liveness(tx)
+	ds, tx := c.w.ds, b.Tx()
+	live, err := ds.liveness(tx)
 	if err != nil {
 		return err
 	}
@@ -498,16 +498,16 @@ func (c *compaction) noteSparse() error {
 		}
 		end := no*uint64(pageSeqs) + uint64(pageSeqs) - 1
 		for k, v := seekChunk(msgs, no*uint64(pageSeqs)); k != nil; k, v = msgs.Next() {
-			base, err := im.chunkKey(k)
+			base, err := ds.chunkKey(k)
 			if err != nil || base > end {
 				if err != nil {
 					return err
 				}
 				break
 			}
-			ck, err := parseChunk(im.msgs, k, v)
+			ck, err := parseChunk(ds.msgs, k, v)
 			if err != nil {
-				return im.corruptIndex(fmt.Sprintf("messages from %d on", base), err)
+				return ds.corruptIndex(fmt.Sprintf("messages from %d on", base), err)
 			}
 			if ck.last() <= through {
 				continue
@@ -523,22 +523,22 @@ func (c *compaction) noteSparse() error {
 			}
 		}
 	}
-	return im.putSparse(tx, keys)
+	return ds.putSparse(tx, keys)
 }
 
 // bucket copies a bucket unchanged, in slices.
 func (c *compaction) bucket(name []byte, seal sealer) error {
-	im := c.s.image
+	ds := c.s.disk
 	var kvs []storage.KV
 	for from := []byte{}; from != nil; {
-		if err := im.view(func(tx *bbolt.Tx) error {
+		if err := ds.view(func(tx *bbolt.Tx) error {
 			kvs = kvs[:0]
 			n := 0
 			cur := tx.Bucket(name).Cursor()
 			k, v := cur.Seek(from)
 			for ; k != nil && n < indexSlice; k, v = cur.Next() {
 				if _, err := seal.open(k, v); err != nil {
-					return im.corruptIndex(fmt.Sprintf("bucket %q, key %x", name, k), err)
+					return ds.corruptIndex(fmt.Sprintf("bucket %q, key %x", name, k), err)
 				}
 				kvs = append(kvs, storage.KV{Key: string(k), Value: bytes.Clone(v)})
 				n += len(k) + len(v)

@@ -20,7 +20,7 @@ import (
 // chunkBytes returns the total size of the message chunks.
 func chunkBytes(t *testing.T, s *Store) (n int64) {
 	t.Helper()
-	if err := s.image.view(func(tx *bbolt.Tx) error {
+	if err := s.disk.view(func(tx *bbolt.Tx) error {
 		return tx.Bucket(bucketMsgs).ForEach(func(_, v []byte) error {
 			n += int64(len(v))
 			return nil
@@ -188,7 +188,7 @@ func TestNewFileFails(t *testing.T) {
 }
 
 // Only the newest quarantined files are kept.
-func TestParkedFiles(t *testing.T) {
+func TestQuarantinedFiles(t *testing.T) {
 	s := openFast(t, t.TempDir())
 	fillMessages(t, s, 300, 100, "old")
 	checkpoint(t, s, 1)
@@ -213,7 +213,7 @@ func TestParkedFiles(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := os.Stat(r.Parked); err != nil {
+		if _, err := os.Stat(r.Quarantined); err != nil {
 			t.Errorf("round %d: the newest is gone: %v", i, err)
 		}
 	}
@@ -221,8 +221,8 @@ func TestParkedFiles(t *testing.T) {
 		t.Errorf("kept are %v, want %v", got, want)
 	}
 	// Large files also count against the size limit.
-	for i, size := range []int64{ParkedBytes / 2, ParkedBytes, ParkedBytes * 2} {
-		name := filepath.Join(dir, FileName+damagedInfix+at.Add(time.Duration(i+1)*time.Hour).Format(parkedTime))
+	for i, size := range []int64{MaxQuarantinedBytes / 2, MaxQuarantinedBytes, MaxQuarantinedBytes * 2} {
+		name := filepath.Join(dir, FileName+damagedInfix+at.Add(time.Duration(i+1)*time.Hour).Format(quarantineTime))
 		if err := os.WriteFile(name, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -230,7 +230,7 @@ func TestParkedFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	forgetParked(filepath.Join(dir, FileName), "", quiet())
+	pruneQuarantined(filepath.Join(dir, FileName), "", quiet())
 	if got, want := parked(), []string{"20310101T020000Z", "20310101T030000Z"}; !slices.Equal(got, want) {
 		t.Errorf("kept are %v, want %v", got, want)
 	}

@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"petiole/storage/internal/boltfile"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // Checksums only verify the values that are found. A flipped bit in a page's count or in a page
@@ -30,26 +30,26 @@ func share(v []byte) uint64 {
 }
 
 // readTotal returns the recorded total of the keyed state, if the file has one.
-func (im *image) readTotal(tx *bbolt.Tx) (total uint64, ok bool, err error) {
+func (ds *diskStore) readTotal(tx *bbolt.Tx) (total uint64, ok bool, err error) {
 	v := tx.Bucket(bucketStore).Get(keyTotal)
 	if v == nil {
 		return 0, false, nil
 	}
-	c, err := im.store.open(keyTotal, v)
+	c, err := ds.store.open(keyTotal, v)
 	if err == nil {
 		_, err = decodeNumbers(c, &total)
 	}
 	if err != nil {
-		return 0, false, im.corruptIndex("total of the keyed state", err)
+		return 0, false, ds.corruptIndex("total of the keyed state", err)
 	}
 	return total, true, nil
 }
 
 // addKeys verifies the keyed values and returns their total.
-func (im *image) addKeys(tx *bbolt.Tx) (total uint64, err error) {
+func (ds *diskStore) addKeys(tx *bbolt.Tx) (total uint64, err error) {
 	err = tx.Bucket(bucketKV).ForEach(func(k, v []byte) error {
-		if _, err := im.kv.open(k, v); err != nil {
-			return im.corruptIndex(fmt.Sprintf("state under key %q", k), err)
+		if _, err := ds.kv.open(k, v); err != nil {
+			return ds.corruptIndex(fmt.Sprintf("state under key %q", k), err)
 		}
 		total += share(v)
 		return nil
@@ -59,25 +59,25 @@ func (im *image) addKeys(tx *bbolt.Tx) (total uint64, err error) {
 
 // updateTotal adds the transaction's change to the recorded total. A store that is not strict
 // deletes the total.
-func (im *image) updateTotal(tx *bbolt.Tx, change uint64) error {
+func (ds *diskStore) updateTotal(tx *bbolt.Tx, change uint64) error {
 	b := tx.Bucket(bucketStore)
-	if im.strict == nil {
+	if ds.strict == nil {
 		return b.Delete(keyTotal)
 	}
-	total, ok, err := im.readTotal(tx)
+	total, ok, err := ds.readTotal(tx)
 	if total += change; !ok && err == nil {
-		total, err = im.addKeys(tx)
+		total, err = ds.addKeys(tx)
 	}
 	if err != nil {
 		return err
 	}
-	return b.Put(keyTotal, im.store.finish(keyTotal, appendNumbers(make([]byte, overhead), total)))
+	return b.Put(keyTotal, ds.store.finish(keyTotal, appendNumbers(make([]byte, overhead), total)))
 }
 
 // copyTotal passes the recorded total, if any, to put, for a file that receives the keyed state.
-func (im *image) copyTotal(put func(v []byte) error) error {
+func (ds *diskStore) copyTotal(put func(v []byte) error) error {
 	var v []byte
-	if err := im.view(func(tx *bbolt.Tx) error {
+	if err := ds.view(func(tx *bbolt.Tx) error {
 		v = bytes.Clone(tx.Bucket(bucketStore).Get(keyTotal))
 		return nil
 	}); err != nil || v == nil {
@@ -87,31 +87,31 @@ func (im *image) copyTotal(put func(v []byte) error) error {
 }
 
 // checkKeys compares the keyed state with its recorded total.
-func (im *image) checkKeys(tx *bbolt.Tx) error {
-	want, ok, err := im.readTotal(tx)
+func (ds *diskStore) checkKeys(tx *bbolt.Tx) error {
+	want, ok, err := ds.readTotal(tx)
 	if !ok {
 		return err
 	}
-	got, err := im.addKeys(tx)
+	got, err := ds.addKeys(tx)
 	if err == nil && got != want {
-		return im.corruptIndex("keyed state", errors.New("values are missing or outdated"))
+		return ds.corruptIndex("keyed state", errors.New("values are missing or outdated"))
 	}
 	return err
 }
 
 // checkPosts verifies that every message has a posting. It gives up once stop is true.
-func (im *image) checkPosts(tx *bbolt.Tx, stop func() bool) error {
-	_, st, _, spans, err := im.readState(tx)
+func (ds *diskStore) checkPosts(tx *bbolt.Tx, stop func() bool) error {
+	_, st, _, spans, err := ds.readState(tx)
 	if err != nil {
 		return err
 	}
-	pages, _ := im.readPages(tx, nil) // Open has verified them
-	gone := table.NewGone(pages, spans)
+	pages, _ := ds.readPages(tx, nil) // Open has verified them
+	gone := memtable.NewGapSet(pages, spans)
 	var seqs []uint64
 	var found uint64
 	b := &block{c: tx.Bucket(bucketPost).Cursor()}
 	for b.k, b.v = b.c.First(); b.k != nil; b.next() {
-		if seqs, err = im.allPosts(b, seqs[:0]); err != nil || stop() {
+		if seqs, err = ds.allPosts(b, seqs[:0]); err != nil || stop() {
 			return err
 		}
 		for _, seq := range seqs {
@@ -121,28 +121,28 @@ func (im *image) checkPosts(tx *bbolt.Tx, stop func() bool) error {
 		}
 	}
 	if found < st.Msgs {
-		return im.corruptIndex("index of subjects", fmt.Errorf("it has %d of %d messages", found, st.Msgs))
+		return ds.corruptIndex("index of subjects", fmt.Errorf("it has %d of %d messages", found, st.Msgs))
 	}
 	return nil
 }
 
 // checkComplete checks for hidden values when a process first opens the store.
 func (s *Store) checkComplete(strict bool) error {
-	im, eager := s.image, s.State().Msgs <= eagerPosts
-	return im.view(func(tx *bbolt.Tx) error {
+	ds, eager := s.disk, s.State().Msgs <= eagerPosts
+	return ds.view(func(tx *bbolt.Tx) error {
 		if err := boltfile.CheckBucket(tx, bucketKV); err != nil || !strict {
 			return err
 		}
-		if err := im.checkKeys(tx); err != nil || !eager {
+		if err := ds.checkKeys(tx); err != nil || !eager {
 			return err
 		}
-		return im.checkPosts(tx, func() bool { return false })
+		return ds.checkPosts(tx, func() bool { return false })
 	})
 }
 
 // auditPosts checks the postings of a large store in the background.
 func (s *Store) auditPosts() {
-	_ = s.image.view(func(tx *bbolt.Tx) error { // reports damage itself
-		return s.image.checkPosts(tx, func() bool { return !s.auditing.Load() })
+	_ = s.disk.view(func(tx *bbolt.Tx) error { // reports damage itself
+		return s.disk.checkPosts(tx, func() bool { return !s.auditing.Load() })
 	})
 }

@@ -28,12 +28,12 @@ func TestFlippedCountHidesNoKeyedState(t *testing.T) {
 				noError(t, s.Checkpoint())
 				want := dump(t, s)
 				noError(t, s.Close())
-				file, err := os.ReadFile(s.image.path)
+				file, err := os.ReadFile(s.disk.path)
 				parts := bytes.Split(file, []byte("<key 0>"))
 				for _, p := range parts[:len(parts)-1] {
 					binary.NativeEndian.PutUint16(p[len(p)-keys*element-countBeforeElements:], uint16(keys^2))
 				}
-				noError(t, errors.Join(err, os.WriteFile(s.image.path, file, 0o600)))
+				noError(t, errors.Join(err, os.WriteFile(s.disk.path, file, 0o600)))
 				if s, err = Open(dir, o); err == nil {
 					s.Close()
 				}

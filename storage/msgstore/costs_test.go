@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"petiole/storage"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // A reader that stops early causes little read-ahead past its last message.
@@ -33,7 +33,7 @@ func TestSubjectsDuringCheckpoint(t *testing.T) {
 	t.Parallel()
 	const n = 2500 // several full batches and a partial one
 	s := openFast(t, t.TempDir())
-	table.Keep(s.Table, 10)
+	memtable.SetSubjectLimit(s.Table, 10)
 	for i := range n {
 		put(t, s, keyName(i), "old")
 	}
@@ -48,7 +48,7 @@ func TestSubjectsDuringCheckpoint(t *testing.T) {
 	if burst := s.TableBytes(); burst < 2*steady {
 		t.Errorf("the same load counts %d octets during a checkpoint and %d without", burst, steady)
 	}
-	if got := table.InMemory(s.Table); got != n {
+	if got := memtable.InMemory(s.Table); got != n {
 		t.Errorf("%d subjects are in memory, want %d", got, n)
 	}
 	for i := range n {

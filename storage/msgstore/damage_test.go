@@ -170,17 +170,17 @@ func TestMissingMessage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	im := newImage(dir, db)
+	ds := newDiskStore(dir, db)
 	if err := errors.Join(db.Update(func(tx *bbolt.Tx) error {
-		if err := im.identify(tx); err != nil {
+		if err := ds.identify(tx); err != nil {
 			return err
 		}
 		k, v := tx.Bucket(bucketMsgs).Cursor().First()
-		c, err := parseChunk(im.msgs, k, v)
+		c, err := parseChunk(ds.msgs, k, v)
 		if err != nil {
 			return err
 		}
-		b := chunkBuilder{seal: im.msgs, max: chunkMax}
+		b := chunkBuilder{seal: ds.msgs, max: chunkMax}
 		b.reset(c.base)
 		for i := range c.n {
 			if c.seq(i) != 7 {
@@ -246,7 +246,7 @@ func TestDamagedIndex(t *testing.T) {
 			s = mustOpen(t, dir)
 			if bytes.Equal(bucket, bucketPost) {
 				// Damaged postings are detected on use, and rebuilt by the next checkpoint.
-				if _, _, err := s.image.Posts(1, 1, 1, nil); !errors.Is(err, storage.ErrCorrupt) {
+				if _, _, err := s.disk.Posts(1, 1, 1, nil); !errors.Is(err, storage.ErrCorrupt) {
 					t.Fatalf("damaged postings: %v", err)
 				}
 				checkpoint(t, s, 3)
@@ -404,7 +404,7 @@ func TestNoSpace(t *testing.T) {
 	add(10)
 	checkpoint(t, s, 1)
 	add(500)
-	s.image.db.MaxSize = 1 << 20
+	s.disk.db.MaxSize = 1 << 20
 	if !s.Freeze(2, []storage.KV{{Key: "k", Value: []byte("v")}}) {
 		t.Fatal("Freeze refused")
 	}
@@ -416,7 +416,7 @@ func TestNoSpace(t *testing.T) {
 	}
 	readable(510)
 	add(1)
-	s.image.db.MaxSize = 0
+	s.disk.db.MaxSize = 0
 	if err := s.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
@@ -470,8 +470,8 @@ func TestCrashInCheckpoint(t *testing.T) {
 		if len(crashed) < 6 {
 			// A copy takes time, unlike a crash. The transaction keeps its pages from being reused.
 			var raw []byte
-			if err := s.image.view(func(*bbolt.Tx) (err error) {
-				raw, err = os.ReadFile(s.image.path)
+			if err := s.disk.view(func(*bbolt.Tx) (err error) {
+				raw, err = os.ReadFile(s.disk.path)
 				return err
 			}); err != nil {
 				t.Fatal(err)
@@ -507,7 +507,7 @@ func TestCyclicPages(t *testing.T) {
 	path := filepath.Join(dir, FileName)
 	s := mustOpen(t, dir)
 	var root uint64
-	if err := s.image.view(func(tx *bbolt.Tx) error {
+	if err := s.disk.view(func(tx *bbolt.Tx) error {
 		root = uint64(tx.Bucket(bucketMsgs).Root())
 		return nil
 	}); err != nil {

@@ -31,14 +31,14 @@ func canDraft(dir string) bool {
 // openDraft creates dir with an empty store. It writes all files, so that a full disk is detected
 // now.
 func openDraft(dir string, o Options) (*Store, error) {
-	fail := func(err error) (*Store, error) { return nil, fmt.Errorf("create message store: %w", failure(err)) }
+	fail := func(err error) (*Store, error) { return nil, fmt.Errorf("create message store: %w", asFailed(err)) }
 	if err := vfs.OS.MkdirAll(filepath.Dir(dir)); err != nil {
 		return fail(err)
 	}
 	if err := vfs.Mkdir(dir); err != nil {
 		return fail(err)
 	}
-	if err := boltfile.Create(filepath.Join(dir, FloorName), make([]byte, 2*floorSlot)); err != nil {
+	if err := boltfile.Create(filepath.Join(dir, HighWaterFile), make([]byte, 2*highWaterSlot)); err != nil {
 		return fail(err)
 	}
 	var uid [16]byte
@@ -52,7 +52,7 @@ func openDraft(dir string, o Options) (*Store, error) {
 	s := newStore(path, db, o)
 	s.draft.Store(true)
 	if err := s.load(o.lazy); err != nil {
-		return nil, errors.Join(err, s.image.close())
+		return nil, errors.Join(err, s.disk.close())
 	}
 	s.configureTable(o)
 	return s, nil
@@ -78,15 +78,15 @@ func (s *Store) install() error {
 	if !s.draft.Load() {
 		return nil
 	}
-	im, err := s.image, storage.ErrFailed
+	ds, err := s.disk, storage.ErrFailed
 	if s.draftLost {
 		err = ErrDraftLost
-	} else if !im.failed.Load() {
-		err = s.ended(boltfile.Install(im.db, im.path))
+	} else if !ds.failed.Load() {
+		err = s.checkWrite(boltfile.Install(ds.db, ds.path))
 		s.draftLost = errors.Is(err, ErrDraftLost)
 	}
 	if err != nil {
-		return fmt.Errorf("install %s: %w", im.path, err)
+		return fmt.Errorf("install %s: %w", ds.path, err)
 	}
 	s.draft.Store(false)
 	return nil
@@ -95,9 +95,9 @@ func (s *Store) install() error {
 // openRaw opens the store's file for reading, under its current name.
 func (s *Store) openRaw() (*os.File, error) {
 	if s.draft.Load() {
-		if f, err := os.Open(s.image.path + boltfile.DraftSuffix); !errors.Is(err, fs.ErrNotExist) {
+		if f, err := os.Open(s.disk.path + boltfile.DraftSuffix); !errors.Is(err, fs.ErrNotExist) {
 			return f, err
 		}
 	}
-	return os.Open(s.image.path)
+	return os.Open(s.disk.path)
 }

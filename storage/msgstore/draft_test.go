@@ -91,7 +91,7 @@ func TestDraftSyncs(t *testing.T) {
 func TestDraftLeftBehind(t *testing.T) {
 	p := &stepTap{}
 	s := tappedDraft(t, p)
-	if err := errors.Join(s.Close(), os.WriteFile(s.image.path+boltfile.DraftSuffix, []byte("torn"), 0o600)); err != nil {
+	if err := errors.Join(s.Close(), os.WriteFile(s.disk.path+boltfile.DraftSuffix, []byte("torn"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	if st := mustOpen(t, s.dir()).State(); st.Last != 0 || !slices.Contains(p.steps, "sync parent") {

@@ -24,7 +24,7 @@ func TestCheckpointAfterAllSubjectsDrained(t *testing.T) {
 				}
 			}
 			if sliced {
-				s.image.slice = 8 << 10
+				s.disk.slice = 8 << 10
 				checkpoint(t, s, 2)
 			}
 			put(t, s, "next", "new")

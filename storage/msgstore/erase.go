@@ -33,8 +33,8 @@ const eraseStep = 4 << 20
 // Their deletion must have been checkpointed: messages that exist in the file's state are skipped.
 // Erase blocks checkpoints for one step at a time. Between steps it calls pace with the bytes read
 // in the last step, and stops if pace returns an error. After any error, Erase must be repeated.
-func (s *Store) Erase(seqs []uint64, pace func(octets int) error) error {
-	fail := func(err error) error { return fmt.Errorf("erase messages in %s: %w", s.image.path, err) }
+func (s *Store) Erase(seqs []uint64, pace func(nbytes int) error) error {
+	fail := func(err error) error { return fmt.Errorf("erase messages in %s: %w", s.disk.path, err) }
 	if err := s.Install(); err != nil {
 		return fail(err)
 	}
@@ -58,30 +58,30 @@ func (s *Store) Erase(seqs []uint64, pace func(octets int) error) error {
 
 // dropRecords rewrites the chunks of deleted messages without them.
 func (s *Store) dropRecords(seqs []uint64) error {
-	im := s.image
+	ds := s.disk
 	s.checkpoint.Lock()
 	defer s.checkpoint.Unlock()
 	if err := s.writable(); err != nil {
 		return err
 	}
 	for left := seqs; len(left) > 0; {
-		if err := im.update(func(tx *bbolt.Tx) error {
-			live, err := im.liveness(tx)
+		if err := ds.update(func(tx *bbolt.Tx) error {
+			live, err := ds.liveness(tx)
 			if err != nil {
 				return err
 			}
-			left, err = im.dropSome(tx.Bucket(bucketMsgs), left, live.exists)
+			left, err = ds.dropSome(tx.Bucket(bucketMsgs), left, live.exists)
 			return err
 		}); err != nil {
-			return s.ended(err)
+			return s.checkWrite(err)
 		}
 	}
 	s.erased.add(seqs)
-	err := im.update(func(*bbolt.Tx) error { return nil })
+	err := ds.update(func(*bbolt.Tx) error { return nil })
 	if err == nil {
-		err = s.writeFloor()
+		err = s.writeHighWater()
 	}
-	return s.ended(err)
+	return s.checkWrite(err)
 }
 
 // erasures reports erased messages to running compactions and snapshot transfers, which may have
@@ -134,7 +134,7 @@ func (c *compaction) erase() error {
 		again = len(seqs) > 0
 		b, err := c.w.bucket(bucketMsgs)
 		if err == nil {
-			seqs, err = c.w.im.dropSome(b, seqs, func(uint64) (bool, error) { return false, nil })
+			seqs, err = c.w.ds.dropSome(b, seqs, func(uint64) (bool, error) { return false, nil })
 		}
 		if err == nil {
 			err = c.w.commit()
@@ -144,9 +144,9 @@ func (c *compaction) erase() error {
 		}
 	}
 	for from := uint64(0); ; {
-		n, next, err := clearFree(c.w.im.path, from, eraseStep)
+		n, next, err := clearFree(c.w.ds.path, from, eraseStep)
 		if err != nil {
-			return failure(err)
+			return asFailed(err)
 		}
 		if next == 0 {
 			return nil
@@ -164,7 +164,7 @@ func (s *Store) writable() error {
 	switch {
 	case s.Closed():
 		return storage.ErrClosed
-	case s.image.failed.Load():
+	case s.disk.failed.Load():
 		return storage.ErrFailed
 	}
 	return nil
@@ -172,19 +172,19 @@ func (s *Store) writable() error {
 
 // checkWrite classifies the error of a write to the store's file, and marks the store as failed if
 // the error is storage.ErrFailed.
-func (s *Store) ended(err error) error {
+func (s *Store) checkWrite(err error) error {
 	if err == nil {
 		return nil
 	}
-	if err = failure(err); errors.Is(err, storage.ErrFailed) {
-		s.image.failed.Store(true)
+	if err = asFailed(err); errors.Is(err, storage.ErrFailed) {
+		s.disk.failed.Store(true)
 	}
 	return err
 }
 
 // dropSome removes one batch of seqs from their chunks in b, and returns the remaining sequences.
 // It keeps messages that still exist.
-func (im *image) dropSome(b *bbolt.Bucket, seqs []uint64, exists func(seq uint64) (bool, error)) (left []uint64, err error) {
+func (ds *diskStore) dropSome(b *bbolt.Bucket, seqs []uint64, exists func(seq uint64) (bool, error)) (left []uint64, err error) {
 	type change struct{ key, value []byte }
 	var changes []change
 	c := b.Cursor()
@@ -195,14 +195,14 @@ func (im *image) dropSome(b *bbolt.Bucket, seqs []uint64, exists func(seq uint64
 			left = nil
 			break
 		}
-		if _, err := im.chunkKey(k); err != nil {
+		if _, err := ds.chunkKey(k); err != nil {
 			return nil, err
 		}
-		ck, err := parseChunk(im.msgs, k, v)
+		ck, err := parseChunk(ds.msgs, k, v)
 		if err != nil { // a repair rewrites the live messages
-			return nil, im.corruptIndex(fmt.Sprintf("messages around %d", left[0]), err)
+			return nil, ds.corruptIndex(fmt.Sprintf("messages around %d", left[0]), err)
 		}
-		w := chunkBuilder{seal: im.msgs, max: len(v)}
+		w := chunkBuilder{seal: ds.msgs, max: len(v)}
 		w.reset(ck.base)
 		for i := range ck.n {
 			if _, drop := slices.BinarySearch(left, ck.seq(i)); drop {
@@ -245,28 +245,28 @@ func (im *image) dropSome(b *bbolt.Bucket, seqs []uint64, exists func(seq uint64
 
 // clearStep overwrites free pages, starting at page from. It returns the number of bytes read, and
 // the page to continue from, or 0 at the end.
-func (s *Store) clearStep(from uint64) (octets int, next uint64, err error) {
+func (s *Store) clearStep(from uint64) (nbytes int, next uint64, err error) {
 	s.checkpoint.Lock()
 	defer s.checkpoint.Unlock()
 	if err := s.writable(); err != nil {
 		return 0, 0, err
 	}
-	im := s.image
-	im.awaitReaders()
-	octets, next, err = clearFree(im.path, from, eraseStep)
-	return octets, next, s.ended(err)
+	ds := s.disk
+	ds.awaitReaders()
+	nbytes, next, err = clearFree(ds.path, from, eraseStep)
+	return nbytes, next, s.checkWrite(err)
 }
 
 // awaitReaders waits for the running read transactions, which may see an older state of the file.
-func (im *image) awaitReaders() {
-	im.mu.Lock()
-	defer im.mu.Unlock()
+func (ds *diskStore) awaitReaders() {
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
 }
 
 // clearFree overwrites up to most bytes of free pages in the file at path, starting at page from.
 // At the end it also overwrites the space after the last page. The file must not be written
 // meanwhile. A page counts as free only if both meta pages agree, because a restart may use either.
-func clearFree(path string, from uint64, most int) (octets int, next uint64, err error) {
+func clearFree(path string, from uint64, most int) (nbytes int, next uint64, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return 0, 0, err
@@ -292,14 +292,14 @@ func clearFree(path string, from uint64, most int) (octets int, next uint64, err
 	clearPages := func(first, end uint64) error {
 		did, err := vfs.Clear(f, int64(first)*size, int64(end)*size)
 		written = written || did
-		octets += int(int64(end-first) * size)
+		nbytes += int(int64(end-first) * size)
 		return err
 	}
 	ids, older := free[0], free[1]
 	i, _ := slices.BinarySearch(ids, from)
-	for i < len(ids) && octets < most {
+	for i < len(ids) && nbytes < most {
 		first, end := ids[i], ids[i]
-		for ; i < len(ids) && ids[i] == end && octets+int(int64(end-first)*size) < most; i++ {
+		for ; i < len(ids) && ids[i] == end && nbytes+int(int64(end-first)*size) < most; i++ {
 			j, both := slices.BinarySearch(older, end)
 			if older = older[j:]; !both {
 				i++
@@ -308,18 +308,18 @@ func clearFree(path string, from uint64, most int) (octets int, next uint64, err
 			end++
 		}
 		if err := clearPages(first, end); err != nil {
-			return octets, 0, err
+			return nbytes, 0, err
 		}
 	}
 	if i < len(ids) {
 		next = ids[i]
 	} else if end := max(metas[0].HighWater, metas[1].HighWater); end < p.Pages() {
 		if err := clearPages(end, p.Pages()); err != nil {
-			return octets, 0, err
+			return nbytes, 0, err
 		}
 	}
 	if written {
 		err = boltfile.SyncFailed(path, boltfile.Sync(f))
 	}
-	return octets, next, err
+	return nbytes, next, err
 }

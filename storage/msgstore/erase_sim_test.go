@@ -146,7 +146,7 @@ func loseMeta(t *testing.T, dir string) {
 	p := boltpages.Open(f, fi.Size())
 	m := p.Metas()[0]
 	_, err = f.WriteAt([]byte("lost"), int64(m.Page)*int64(p.PageSize())+16)
-	if err := errors.Join(err, f.Close(), os.Remove(filepath.Join(dir, FloorName))); err != nil {
+	if err := errors.Join(err, f.Close(), os.Remove(filepath.Join(dir, HighWaterFile))); err != nil {
 		t.Fatal(err)
 	}
 }

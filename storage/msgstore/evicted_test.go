@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"petiole/storage"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // evicted creates a store with one message for each of keyName(0) to keyName(n-1), most of whose
@@ -18,7 +18,7 @@ import (
 func evicted(t *testing.T, n int) (*Store, storage.LSN) {
 	t.Helper()
 	s := openFast(t, t.TempDir())
-	table.Keep(s.Table, 4)
+	memtable.SetSubjectLimit(s.Table, 4)
 	for i := range n {
 		put(t, s, keyName(i), strconv.Itoa(i))
 		if i == n/2 {
@@ -26,7 +26,7 @@ func evicted(t *testing.T, n int) (*Store, storage.LSN) {
 		}
 	}
 	checkpoint(t, s, 2)
-	if n := table.InMemory(s.Table); n > 4 {
+	if n := memtable.InMemory(s.Table); n > 4 {
 		t.Fatalf("%d subjects are in memory", n)
 	}
 	return s, 2
@@ -55,7 +55,7 @@ func TestRepairNumbersSubjects(t *testing.T) {
 	t.Parallel()
 	s, lsn := evicted(t, 40)
 	hurt := keyName(3)
-	if err := s.image.update(func(tx *bbolt.Tx) error {
+	if err := s.disk.update(func(tx *bbolt.Tx) error {
 		b := tx.Bucket(bucketSubj)
 		v := append([]byte(nil), b.Get([]byte(hurt))...)
 		v[len(v)-1] ^= 1
@@ -89,7 +89,7 @@ func TestRepairKnowsSubjects(t *testing.T) {
 	if !s.Freeze(lsn+1, nil) {
 		t.Fatal("not frozen")
 	}
-	f, _ := table.FrozenOf(s.Table)
+	f, _ := memtable.FrozenOf(s.Table)
 	if err := s.writeRepairing(f); err != nil { // as if writing the high-water mark then failed
 		t.Fatal(err)
 	}

@@ -129,8 +129,8 @@ func (s sealer) open(key, v []byte) ([]byte, error) {
 }
 
 // openKV returns a keyed value, and the LSN of the checkpoint that wrote it.
-func (im *image) openKV(key, v []byte) ([]byte, storage.LSN, error) {
-	c, err := im.kv.open(key, v)
+func (ds *diskStore) openKV(key, v []byte) ([]byte, storage.LSN, error) {
+	c, err := ds.kv.open(key, v)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 
 	"petiole/storage"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 func TestPostsRoundTrip(t *testing.T) {
@@ -28,10 +28,10 @@ func TestStateRoundTrip(t *testing.T) {
 			First: rapid.Uint64().Draw(t, "first"), FirstTime: rapid.Int64().Draw(t, "first time"),
 			Last: rapid.Uint64().Draw(t, "last"), LastTime: rapid.Int64().Draw(t, "last time"),
 		}
-		var spans []table.Span
+		var spans []memtable.Span
 		for range rapid.IntRange(0, 3).Draw(t, "spans") {
 			from := rapid.Uint64Range(0, 1<<62).Draw(t, "from")
-			spans = append(spans, table.Span{First: from, Last: from + rapid.Uint64Range(0, 1<<62).Draw(t, "length")})
+			spans = append(spans, memtable.Span{First: from, Last: from + rapid.Uint64Range(0, 1<<62).Draw(t, "length")})
 		}
 		id := rapid.Uint64().Draw(t, "id")
 		lsn, got, gotID, gotSpans, err := decodeState(encodeState(7, st, id, spans)[overhead:])
@@ -44,10 +44,10 @@ func TestStateRoundTrip(t *testing.T) {
 // Content with a valid checksum must still be validated.
 func FuzzDecode(f *testing.F) {
 	f.Add(appendPosts(nil, 1, []uint64{1, 5, 500}))
-	f.Add(encodeState(1, storage.State{First: 1, Last: 9}, 3, []table.Span{{First: 2, Last: 8}})[overhead:])
+	f.Add(encodeState(1, storage.State{First: 1, Last: 9}, 3, []memtable.Span{{First: 2, Last: 8}})[overhead:])
 	f.Add([]byte{0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, 'x'})
-	f.Add((&subjEntry{now: table.Subject{ID: 3, Msgs: 2, Bytes: 90, First: 5, Last: 9}}).encode(nil))
-	f.Add((&subjEntry{tag: 7, now: table.Subject{ID: 3}, old: table.Subject{ID: 3, Msgs: 2, Bytes: 90, First: 5, Last: 9}}).encode(nil))
+	f.Add((&subjEntry{now: memtable.Subject{ID: 3, Msgs: 2, Bytes: 90, First: 5, Last: 9}}).encode(nil))
+	f.Add((&subjEntry{tag: 7, now: memtable.Subject{ID: 3}, old: memtable.Subject{ID: 3, Msgs: 2, Bytes: 90, First: 5, Last: 9}}).encode(nil))
 	f.Fuzz(func(t *testing.T, c []byte) {
 		if seqs, err := decodePosts(c, 1, nil); err == nil && len(seqs) > len(c) {
 			t.Fatalf("%d sequences out of %d octets", len(seqs), len(c))

@@ -12,7 +12,7 @@ import (
 
 	"petiole/storage"
 	"petiole/storage/internal/boltfile"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 	"petiole/storage/vfs"
 )
 
@@ -25,17 +25,17 @@ const freeTime = 2 * time.Second
 // minSubject is the approximate minimum number of bytes written for a subject.
 const minSubject = 64
 
-func (im *image) freshPath() string { return im.path + ".fresh" }
+func (ds *diskStore) freshPath() string { return ds.path + ".fresh" }
 
 // shouldReplace reports whether f leaves nothing alive in the file, so that writing a new file is
 // faster and frees the space.
-func (s *Store) worthFresh(f table.Frozen) (ok bool, err error) {
-	im := s.image
-	err = im.view(func(tx *bbolt.Tx) error {
-		if ok = f.Purged() && (tx.Size() >= im.fresh || f.Dirty()*minSubject > im.slice); ok {
+func (s *Store) shouldReplace(f memtable.Frozen) (ok bool, err error) {
+	ds := s.disk
+	err = ds.view(func(tx *bbolt.Tx) error {
+		if ok = f.Purged() && (tx.Size() >= ds.fresh || f.Dirty()*minSubject > ds.slice); ok {
 			return nil // many subjects need staging, which does not work in buckets that are being emptied
 		}
-		if tx.Size() < im.fresh {
+		if tx.Size() < ds.fresh {
 			return nil
 		}
 		k, v := lastChunk(tx.Bucket(bucketMsgs).Cursor())
@@ -43,7 +43,7 @@ func (s *Store) worthFresh(f table.Frozen) (ok bool, err error) {
 			ok = true
 			return nil
 		}
-		ck, err := parseChunk(im.msgs, k, v)
+		ck, err := parseChunk(ds.msgs, k, v)
 		ok = err == nil && ck.last() < f.State().First
 		return nil
 	})
@@ -52,16 +52,16 @@ func (s *Store) worthFresh(f table.Frozen) (ok bool, err error) {
 
 // writeFresh writes the frozen set and the keyed state to a new file, which replaces the store's
 // file. If there is no space for that, it writes the set to the old file.
-func (s *Store) writeFresh(f table.Frozen) error {
-	im := s.image
-	path := im.freshPath()
+func (s *Store) writeFresh(f memtable.Frozen) error {
+	ds := s.disk
+	path := ds.freshPath()
 	err := s.makeFresh(path, f)
 	if err == nil {
 		ctx, cancel := context.WithTimeout(context.Background(), freeTime)
 		defer cancel()
-		if err = vfs.Pin(ctx, im.path, func() error { return s.swapFile(path, "") }); err == nil {
-			im.badPosts.Store(false)
-			im.cut.Store(0)
+		if err = vfs.Pin(ctx, ds.path, func() error { return s.swapFile(path, "") }); err == nil {
+			ds.badPosts.Store(false)
+			ds.cut.Store(0)
 			return nil
 		}
 	}
@@ -69,31 +69,31 @@ func (s *Store) writeFresh(f table.Frozen) error {
 	if errors.Is(removeErr, fs.ErrNotExist) {
 		removeErr = nil
 	}
-	if full(err) && removeErr == nil {
+	if isNoSpace(err) && removeErr == nil {
 		return s.writeInto(f)
 	}
 	return errors.Join(err, removeErr)
 }
 
-func (s *Store) makeFresh(path string, f table.Frozen) (err error) {
+func (s *Store) makeFresh(path string, f memtable.Frozen) (err error) {
 	if err := boltfile.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	db, err := openFile(path, s.noSync, s.image.mapping.atLeast(2*s.TableBytes()), layout(s.image.uid))
+	db, err := openFile(path, s.noSync, s.disk.mapping.atLeast(2*s.TableBytes()), layout(s.disk.uid))
 	if err != nil {
 		return err
 	}
-	im := newImage(path, db)
-	im.slice, im.wrote, im.strict = s.image.slice, s.image.wrote, s.image.strict
-	im.seals(s.image.uid)
-	defer func() { err = errors.Join(err, im.close()) }()
-	if err := s.image.copyKVs(im); err != nil {
+	ds := newDiskStore(path, db)
+	ds.slice, ds.wrote, ds.strict = s.disk.slice, s.disk.wrote, s.disk.strict
+	ds.seals(s.disk.uid)
+	defer func() { err = errors.Join(err, ds.close()) }()
+	if err := s.disk.copyKVs(ds); err != nil {
 		return fmt.Errorf("copy keyed state: %w", err)
 	}
-	w := im.newWriter(f)
-	w.apart = true
+	w := ds.newWriter(f)
+	w.newFile = true
 	for done := false; !done; {
-		if err := im.update(func(tx *bbolt.Tx) (err error) {
+		if err := ds.update(func(tx *bbolt.Tx) (err error) {
 			done, err = w.write(tx)
 			return err
 		}); err != nil {
@@ -105,16 +105,16 @@ func (s *Store) makeFresh(path string, f table.Frozen) (err error) {
 }
 
 // copyKVs copies the keyed state to another file of the same store, in slices.
-func (im *image) copyKVs(to *image) error {
+func (ds *diskStore) copyKVs(to *diskStore) error {
 	var from []byte
 	for more := true; more; {
 		var kvs []storage.KV
-		if err := im.view(func(tx *bbolt.Tx) error {
+		if err := ds.view(func(tx *bbolt.Tx) error {
 			kvs, more = nil, false
 			n := 0
 			c := tx.Bucket(bucketKV).Cursor()
 			for k, v := c.Seek(from); k != nil; k, v = c.Next() {
-				if n += len(k) + len(v); n > im.slice && len(kvs) > 0 {
+				if n += len(k) + len(v); n > ds.slice && len(kvs) > 0 {
 					from, more = bytes.Clone(k), true
 					return nil
 				}
@@ -138,7 +138,7 @@ func (im *image) copyKVs(to *image) error {
 			return err
 		}
 	}
-	return im.copyTotal(func(v []byte) error {
+	return ds.copyTotal(func(v []byte) error {
 		return to.update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketStore).Put(keyTotal, v) })
 	})
 }

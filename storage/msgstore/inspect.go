@@ -15,7 +15,7 @@ import (
 
 	"petiole/storage"
 	"petiole/storage/internal/boltfile"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // Info describes a store's file as of its last checkpoint. It does not include log records after
@@ -32,15 +32,15 @@ type Info struct {
 
 // Inspect reads the summary of the store in dir, without changing anything.
 func Inspect(dir string) (Info, error) {
-	im, err := openReadOnly(dir, true)
+	ds, err := openReadOnly(dir, true)
 	if err != nil {
 		return Info{}, err
 	}
-	info, err := im.inspect()
-	return info, errors.Join(err, im.close())
+	info, err := ds.inspect()
+	return info, errors.Join(err, ds.close())
 }
 
-func openReadOnly(dir string, free bool) (*image, error) {
+func openReadOnly(dir string, free bool) (*diskStore, error) {
 	path := filepath.Join(dir, FileName)
 	db, err := boltfile.OpenReadOnly(path, free)
 	if err != nil {
@@ -49,24 +49,24 @@ func openReadOnly(dir string, free bool) (*image, error) {
 	if err := boltfile.CheckBranches(db); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
-	return newImage(path, db), nil
+	return newDiskStore(path, db), nil
 }
 
-func (im *image) inspect() (Info, error) {
-	info := Info{File: im.path}
-	fi, err := os.Stat(im.path)
+func (ds *diskStore) inspect() (Info, error) {
+	info := Info{File: ds.path}
+	fi, err := os.Stat(ds.path)
 	if err != nil {
 		return info, fmt.Errorf("inspect message store: %w", err)
 	}
 	info.Size = fi.Size()
-	info.Free = int64(im.db.Stats().FreePageN) * int64(im.db.Info().PageSize)
-	err = im.view(func(tx *bbolt.Tx) error {
+	info.Free = int64(ds.db.Stats().FreePageN) * int64(ds.db.Info().PageSize)
+	err = ds.view(func(tx *bbolt.Tx) error {
 		info.Ahead = max(info.Size-tx.Size(), 0)
-		if err := im.identify(tx); err != nil {
+		if err := ds.identify(tx); err != nil {
 			return err
 		}
 		var err error
-		info.Applied, info.State, _, _, err = im.readState(tx)
+		info.Applied, info.State, _, _, err = ds.readState(tx)
 		return err
 	})
 	if err != nil {
@@ -85,22 +85,22 @@ func Rebuilt(err error) bool { return errors.Is(err, errDamagedIndex) }
 // identifies the damage that the next start repairs. Verify returns an error if nothing can be read
 // at all.
 func Verify(dir string, found func(error)) (Info, error) {
-	im, err := openReadOnly(dir, false)
+	ds, err := openReadOnly(dir, false)
 	if err != nil {
 		return Info{}, err
 	}
-	info, err := im.inspect()
+	info, err := ds.inspect()
 	if err == nil {
-		im.verifyFloor(info, found)
-		im.verify(found)
+		ds.verifyHighWater(info, found)
+		ds.verify(found)
 	}
-	boltfile.Check(im.db, found)
-	return info, errors.Join(err, im.close())
+	boltfile.Check(ds.db, found)
+	return info, errors.Join(err, ds.close())
 }
 
 // verifyHighWater compares the file with its high-water mark, if there is one.
-func (im *image) verifyFloor(info Info, found func(error)) {
-	f, err := ReadFloor(filepath.Dir(im.path))
+func (ds *diskStore) verifyHighWater(info Info, found func(error)) {
+	f, err := ReadHighWaterMark(filepath.Dir(ds.path))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return
@@ -108,18 +108,18 @@ func (im *image) verifyFloor(info Info, found func(error)) {
 		found(err)
 		return
 	}
-	if foreign := f.Store != im.uid; foreign || info.Applied < f.Applied {
+	if foreign := f.Store != ds.uid; foreign || info.Applied < f.Applied {
 		found(&StaleError{
-			File: im.path, Foreign: foreign, Applied: info.Applied, Floor: f,
+			File: ds.path, Foreign: foreign, Applied: info.Applied, HighWater: f,
 			Lost: storage.Span{First: info.State.Last + 1, Last: f.Last},
 		})
 	}
-	if err := im.view(func(tx *bbolt.Tx) error {
-		if uint64(tx.ID()) != f.Txid || f.File == 0 || im.fileID(tx) != f.File {
+	if err := ds.view(func(tx *bbolt.Tx) error {
+		if uint64(tx.ID()) != f.Txid || f.File == 0 || ds.fileID(tx) != f.File {
 			return nil
 		}
-		if sum, err := im.freeSum(f.Txid); err != nil || sum != f.FreeSum {
-			return im.corruptIndex("list of free pages", cmp.Or(err, errChecksum))
+		if sum, err := ds.freeSum(f.Txid); err != nil || sum != f.FreeSum {
+			return ds.corruptIndex("list of free pages", cmp.Or(err, errChecksum))
 		}
 		return nil
 	}); err != nil {
@@ -129,28 +129,28 @@ func (im *image) verifyFloor(info Info, found func(error)) {
 
 // verification collects the data that Verify cross-checks.
 type verification struct {
-	im    *image
+	ds    *diskStore
 	found func(error)
 	st    storage.State
 	notes deletions
-	subs  map[string]*table.Subject // the stored subject summaries
-	seqs  []uint64                  // sequences of intact messages, ascending
-	ids   []uint64                  // subject ID for each of seqs; 0 if unknown
-	lost  uint64                    // number of damaged or missing messages
-	// lostNotes is set if deletion bitmaps are damaged, so that it is unknown which messages should
+	subs  map[string]*memtable.Subject // the stored subject summaries
+	seqs  []uint64                     // sequences of intact messages, ascending
+	ids   []uint64                     // subject ID for each of seqs; 0 if unknown
+	lost  uint64                       // number of damaged or missing messages
+	// lostBitmaps is set if deletion bitmaps are damaged, so that it is unknown which messages should
 	// exist.
-	lostNotes bool
-	whole     bool // all values were readable, so totals can be compared
+	lostBitmaps bool
+	whole       bool // all values were readable, so totals can be compared
 }
 
-func (im *image) verify(found func(error)) {
+func (ds *diskStore) verify(found func(error)) {
 	v := &verification{
-		im: im, found: found, whole: true,
-		subs: map[string]*table.Subject{},
+		ds: ds, found: found, whole: true,
+		subs: map[string]*memtable.Subject{},
 	}
 	// Run each step in its own transaction, because an invalid page aborts the transaction.
 	for _, step := range []func(*bbolt.Tx) error{v.state, v.goneAndSubjects, v.messages, v.postings, v.kvs} {
-		if err := im.view(step); err != nil {
+		if err := ds.view(step); err != nil {
 			v.whole = false
 			found(err)
 		}
@@ -160,22 +160,22 @@ func (im *image) verify(found func(error)) {
 // index reports damage to an index.
 func (v *verification) index(format string, args ...any) {
 	v.whole = false
-	v.found(v.im.corruptIndex(fmt.Sprintf(format, args...), errDamagedIndex))
+	v.found(v.ds.corruptIndex(fmt.Sprintf(format, args...), errDamagedIndex))
 }
 
 func (v *verification) state(tx *bbolt.Tx) (err error) {
-	_, v.st, _, v.notes.spans, err = v.im.readState(tx)
+	_, v.st, _, v.notes.spans, err = v.ds.readState(tx)
 	return err
 }
 
 func (v *verification) goneAndSubjects(tx *bbolt.Tx) error {
-	v.notes.pages, _ = v.im.readPages(tx, func(key []byte, err error) {
+	v.notes.pages, _ = v.ds.readPages(tx, func(key []byte, err error) {
 		v.index("index of deleted messages, page %x: %v", key, err)
-		v.lostNotes = true
+		v.lostBitmaps = true
 	})
 	c := tx.Bucket(bucketSubj).Cursor()
 	for k, val := c.First(); k != nil; k, val = c.Next() {
-		s, ok, err := v.im.decodeSubject(tx, k, val)
+		s, ok, err := v.ds.decodeSubject(tx, k, val)
 		if err != nil {
 			v.whole = false
 			v.found(err)
@@ -191,22 +191,22 @@ func (v *verification) goneAndSubjects(tx *bbolt.Tx) error {
 
 // messages reads all messages and compares the summaries with them.
 func (v *verification) messages(tx *bbolt.Tx) error {
-	im, st := v.im, v.st
-	sums := map[string]*table.Subject{}
+	ds, st := v.ds, v.st
+	sums := map[string]*memtable.Subject{}
 	var msgs, bytes uint64
 	expect := st.First // the next sequence that must be present or deleted
 	missing := func(to uint64) {
-		if st.Msgs == 0 || v.lostNotes {
+		if st.Msgs == 0 || v.lostBitmaps {
 			return
 		}
 		for seq := expect; seq < to; seq++ {
-			if i := slices.IndexFunc(v.notes.spans, func(s table.Span) bool { return s.First <= seq && seq <= s.Last }); i >= 0 {
+			if i := slices.IndexFunc(v.notes.spans, func(s memtable.Span) bool { return s.First <= seq && seq <= s.Last }); i >= 0 {
 				seq = v.notes.spans[i].Last
 				continue
 			}
 			if !v.notes.has(seq) {
 				v.lost++
-				v.found(im.corrupt(seq, errors.New("it is missing, and not among the deleted ones")))
+				v.found(ds.corrupt(seq, errors.New("it is missing, and not among the deleted ones")))
 			}
 		}
 	}
@@ -215,7 +215,7 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 			return // deleted, or left by an unfinished checkpoint
 		}
 		if m.Seq < expect {
-			v.found(im.corrupt(m.Seq, errors.New("it is out of order")))
+			v.found(ds.corrupt(m.Seq, errors.New("it is out of order")))
 			v.whole = false
 			return
 		}
@@ -223,7 +223,7 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 		expect = m.Seq + 1
 		if err != nil {
 			v.lost++
-			v.found(im.corrupt(m.Seq, err))
+			v.found(ds.corrupt(m.Seq, err))
 			return
 		}
 		msgs++
@@ -231,7 +231,7 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 		sum := sums[m.Subject]
 		if sum == nil {
 			name := strings.Clone(m.Subject)
-			sum = &table.Subject{Name: name, First: m.Seq}
+			sum = &memtable.Subject{Name: name, First: m.Seq}
 			sums[name] = sum
 		}
 		sum.Msgs++
@@ -246,24 +246,24 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 	c := tx.Bucket(bucketMsgs).Cursor()
 	last := uint64(0) // last sequence of the previous chunk
 	for k, val := c.First(); k != nil; k, val = c.Next() {
-		base, err := im.chunkKey(k)
+		base, err := ds.chunkKey(k)
 		if err != nil {
 			v.found(err)
 			continue
 		}
-		ck, err := parseChunk(im.msgs, k, val)
+		ck, err := parseChunk(ds.msgs, k, val)
 		if err != nil {
-			v.found(im.corruptIndex(fmt.Sprintf("chunk of messages from %d on", base), err))
-			rescueChunk(im.msgs, k, val, func(m storage.Message, _ []byte) { message(m, nil) })
+			v.found(ds.corruptIndex(fmt.Sprintf("chunk of messages from %d on", base), err))
+			rescueChunk(ds.msgs, k, val, func(m storage.Message, _ []byte) { message(m, nil) })
 			continue
 		}
 		if base <= last && last != 0 {
-			v.found(im.corruptIndex(fmt.Sprintf("chunk of messages from %d on", base), fmt.Errorf("the one before it goes to %d", last)))
+			v.found(ds.corruptIndex(fmt.Sprintf("chunk of messages from %d on", base), fmt.Errorf("the one before it goes to %d", last)))
 			v.whole = false
 		}
 		last = ck.last()
 		for i := range ck.n {
-			message(ck.message(im.msgs, i))
+			message(ck.message(ds.msgs, i))
 		}
 	}
 	missing(st.Last + 1)
@@ -271,10 +271,10 @@ func (v *verification) messages(tx *bbolt.Tx) error {
 		return nil // the totals cannot be compared
 	}
 	if msgs != st.Msgs || bytes != st.Bytes {
-		v.found(im.corruptIndex("summary of the store", fmt.Errorf("it says %d messages of %d bytes, there are %d of %d", st.Msgs, st.Bytes, msgs, bytes)))
+		v.found(ds.corruptIndex("summary of the store", fmt.Errorf("it says %d messages of %d bytes, there are %d of %d", st.Msgs, st.Bytes, msgs, bytes)))
 	}
 	if len(sums) != st.Subjects {
-		v.found(im.corruptIndex("summary of the store", fmt.Errorf("it says %d subjects, there are %d", st.Subjects, len(sums))))
+		v.found(ds.corruptIndex("summary of the store", fmt.Errorf("it says %d subjects, there are %d", st.Subjects, len(sums))))
 	}
 	for name, sum := range sums {
 		s := v.subs[name]
@@ -307,7 +307,7 @@ func (v *verification) postings(tx *bbolt.Tx) error {
 		}
 		b.id = binary.BigEndian.Uint64(b.k)
 		var err error
-		if seqs, err = v.im.posts(b, seqs[:0]); err != nil {
+		if seqs, err = v.ds.posts(b, seqs[:0]); err != nil {
 			intact = false
 			v.whole = false
 			v.found(fmt.Errorf("%w: %w", errDamagedIndex, err))
@@ -337,8 +337,8 @@ func (v *verification) postings(tx *bbolt.Tx) error {
 func (v *verification) kvs(tx *bbolt.Tx) error {
 	c := tx.Bucket(bucketKV).Cursor()
 	for k, val := c.First(); k != nil; k, val = c.Next() {
-		if _, err := v.im.kv.open(k, val); err != nil {
-			v.found(v.im.corruptIndex(fmt.Sprintf("state under key %q", k), err))
+		if _, err := v.ds.kv.open(k, val); err != nil {
+			v.found(v.ds.corruptIndex(fmt.Sprintf("state under key %q", k), err))
 		}
 	}
 	return nil

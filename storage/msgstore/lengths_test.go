@@ -42,7 +42,7 @@ func TestWrongLengths(t *testing.T) {
 			dir := p.damaged(t, file)
 			if q == list {
 				// The high-water mark would detect a damaged free list by its checksum.
-				if err := os.Remove(filepath.Join(dir, FloorName)); err != nil {
+				if err := os.Remove(filepath.Join(dir, HighWaterFile)); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -89,7 +89,7 @@ func TestWrongLengths(t *testing.T) {
 			if err := s.Close(); err != nil {
 				t.Error(err)
 			}
-			if report.Parked != "" {
+			if report.Quarantined != "" {
 				verified(t, dir)
 			}
 			// An immediate repair also finds all messages.

@@ -89,7 +89,7 @@ func (m mapping) atLeast(length int64) mapping {
 
 // Room returns how many more bytes the store can use before its file reaches the map limit.
 func (s *Store) Room() (int64, error) {
-	most := int64(s.image.mapping.limit)
+	most := int64(s.disk.mapping.limit)
 	if most == 0 {
 		return math.MaxInt64, nil
 	}
@@ -100,37 +100,37 @@ func (s *Store) Room() (int64, error) {
 // growMap reopens the store's file with a map of twice the size. If there is no address space for
 // that, it fails with storage.ErrNoAddressSpace and the store continues with a map that fits the
 // file. Readers block meanwhile. The caller holds s.checkpoint.
-func (s *Store) widen() error {
+func (s *Store) growMap() error {
 	if err := s.install(); err != nil {
 		return err
 	}
-	im := s.image
-	im.mu.Lock()
-	defer im.mu.Unlock()
-	had := im.db.MaxSize
-	if had == 0 || im.stuck.Load() || s.Closed() {
+	ds := s.disk
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	had := ds.db.MaxSize
+	if had == 0 || ds.stuck.Load() || s.Closed() {
 		return storage.ErrClosed
 	}
-	if had >= im.mapping.most {
-		return fmt.Errorf("%w: the file has all the %d MiB that one may have here", storage.ErrNoAddresses, had>>20)
+	if had >= ds.mapping.most {
+		return fmt.Errorf("%w: the file has all the %d MiB that one may have here", storage.ErrNoAddressSpace, had>>20)
 	}
-	if err := im.open.close(); err != nil {
-		im.failed.Store(true)
+	if err := ds.openDB.close(); err != nil {
+		ds.failed.Store(true)
 		return fmt.Errorf("%w: %w", storage.ErrFailed, err)
 	}
-	wider := im.mapping
-	if wider.first = im.mapping.most; had < im.mapping.limit {
+	wider := ds.mapping
+	if wider.first = ds.mapping.most; had < ds.mapping.limit {
 		wider.first = 2 * had
 	}
-	db, err := openFile(im.path, s.noSync, wider, nil)
+	db, err := openFile(ds.path, s.noSync, wider, nil)
 	if err != nil {
 		var again error
-		if db, again = openFile(im.path, s.noSync, im.mapping, nil); again != nil {
-			im.failed.Store(true)
+		if db, again = openFile(ds.path, s.noSync, ds.mapping, nil); again != nil {
+			ds.failed.Store(true)
 			return fmt.Errorf("%w: %w", storage.ErrFailed, errors.Join(err, again))
 		}
 	}
-	im.open = &open{db: db}
+	ds.openDB = &openDB{db: db}
 	return err
 }
 

@@ -56,7 +56,7 @@ func TestMapHasLimit(t *testing.T) {
 		t.Fatal(err)
 	}
 	fill()
-	if err := put(2 * limit / size); !errors.Is(err, storage.ErrNoAddresses) || errors.Is(err, storage.ErrFailed) {
+	if err := put(2 * limit / size); !errors.Is(err, storage.ErrNoAddressSpace) || errors.Is(err, storage.ErrFailed) {
 		t.Fatalf("the checkpoint of more than there is room for: %v", err)
 	}
 	first, n := s.State().First, storage.LSN(0)

@@ -32,7 +32,7 @@ import (
 
 	"petiole/storage"
 	"petiole/storage/internal/boltfile"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 	"petiole/storage/vfs"
 )
 
@@ -85,7 +85,7 @@ type Options struct {
 	Strict bool
 	// Wrote, if set, is called with the bytes that each transaction wrote, including those of
 	// compactions. It measures write amplification. It must not block.
-	Wrote func(octets int64)
+	Wrote func(nbytes int64)
 
 	// MaxMap limits the size of the memory map, and so of the file, in bytes. It must be a power of
 	// two. The default is 1 GiB in 32-bit programs, and no limit in others.
@@ -102,9 +102,9 @@ const eagerSubjects = 4096
 
 // Store implements storage.Store on the file msgs.db of a directory.
 type Store struct {
-	*table.Table
+	*memtable.Table
 
-	image      *image
+	disk       *diskStore
 	log        *slog.Logger
 	noSync     bool // tests only
 	applied    atomic.Uint64
@@ -113,7 +113,7 @@ type Store struct {
 	checkpoint sync.Mutex  // serialises checkpoints and other writes to the file
 	// written is the frozen set if the file already has it, but a later step of its checkpoint
 	// failed. Guarded by checkpoint.
-	written table.Frozen
+	written memtable.Frozen
 	after   *writer // checkpoint whose staging still needs cleanup, or nil
 
 	audits   sync.WaitGroup
@@ -122,7 +122,7 @@ type Store struct {
 	compacting sync.Mutex // allows one compaction at a time
 	compacted  atomic.Pointer[compacted]
 	erased     erasures
-	floor      Floor // last written; guarded by checkpoint
+	highWater  HighWaterMark // last written; guarded by checkpoint
 	stale      *StaleError
 }
 
@@ -147,74 +147,74 @@ func Open(dir string, o Options) (*Store, error) {
 	missing := errors.Is(statErr, fs.ErrNotExist)
 	if missing { // a draft may have left the directory, unsynced
 		if err := errors.Join(vfs.OS.MkdirAll(dir), boltfile.SyncDir(filepath.Dir(dir))); err != nil {
-			return nil, fmt.Errorf("open message store: %w", failure(err))
+			return nil, fmt.Errorf("open message store: %w", asFailed(err))
 		}
 	}
 	if o.Inherited {
-		for _, name := range []string{FileName, FloorName} {
+		for _, name := range []string{FileName, HighWaterFile} {
 			if err := boltfile.Refresh(filepath.Join(dir, name)); err != nil {
-				return nil, fmt.Errorf("open message store: %w", failure(err))
+				return nil, fmt.Errorf("open message store: %w", asFailed(err))
 			}
 		}
 	}
-	floor, floorErr := ReadFloor(dir)
+	highWater, highWaterErr := ReadHighWaterMark(dir)
 	switch {
-	case floorErr == nil:
-	case errors.Is(floorErr, fs.ErrNotExist):
-		if err := createFloor(dir); err != nil {
-			return nil, fmt.Errorf("open message store: %w", failure(err))
+	case highWaterErr == nil:
+	case errors.Is(highWaterErr, fs.ErrNotExist):
+		if err := createHighWater(dir); err != nil {
+			return nil, fmt.Errorf("open message store: %w", asFailed(err))
 		}
-	case errors.Is(floorErr, storage.ErrCorrupt):
-		o.Log.Error("Nobody can tell whether a message store is as new as it has been.", "error", floorErr)
+	case errors.Is(highWaterErr, storage.ErrCorrupt):
+		o.Log.Error("Nobody can tell whether a message store is as new as it has been.", "error", highWaterErr)
 	default:
-		return nil, fmt.Errorf("open message store: %w", floorErr)
+		return nil, fmt.Errorf("open message store: %w", highWaterErr)
 	}
-	if missing && floorErr == nil && o.WALOldest != 1 && !o.AcceptStale {
+	if missing && highWaterErr == nil && o.WALOldest != 1 && !o.AcceptStale {
 		// Do not create a new file: that would hide the loss.
 		return nil, fmt.Errorf("open message store: %w", &StaleError{
-			File: path, Missing: true, Floor: floor, Lost: storage.Span{First: floor.First, Last: floor.Last},
+			File: path, Missing: true, HighWater: highWater, Lost: storage.Span{First: highWater.First, Last: highWater.Last},
 		})
 	}
-	if missing && errors.Is(floorErr, storage.ErrCorrupt) && o.WALOldest != 1 && !o.AcceptStale {
-		return nil, fmt.Errorf("open message store: %s is gone: %w", path, floorErr)
+	if missing && errors.Is(highWaterErr, storage.ErrCorrupt) && o.WALOldest != 1 && !o.AcceptStale {
+		return nil, fmt.Errorf("open message store: %s is gone: %w", path, highWaterErr)
 	}
 	var uid [16]byte
 	_, _ = rand.Read(uid[:]) // never fails
-	if missing && floorErr == nil {
-		uid = floor.Store
+	if missing && highWaterErr == nil {
+		uid = highWater.Store
 	}
 	db, err := openFile(path, o.noSync, o.mapping(), layout(uid))
 	if err != nil && missing {
-		err = failure(err)
+		err = asFailed(err)
 	}
 	if err != nil {
 		return nil, err
 	}
 	s := newStore(path, db, o)
-	s.floor = floor
+	s.highWater = highWater
 	if err = boltfile.CheckBranches(db); err == nil {
 		err = s.load(o.lazy)
 	}
 	if errors.Is(err, errDamagedIndex) && !o.Strict {
 		if err = s.rebuild(err); err == nil {
-			s.Table = table.New(s.image, path)
+			s.Table = memtable.New(s.disk, path)
 			err = s.load(o.lazy)
 		}
 	}
 	if err == nil && o.Inherited {
 		err = s.checkComplete(o.Strict)
 	}
-	if err == nil && floorErr == nil {
-		err = s.checkFloor(o, missing)
+	if err == nil && highWaterErr == nil {
+		err = s.checkHighWater(o, missing)
 	}
 	if err != nil {
-		return nil, errors.Join(err, s.image.close())
+		return nil, errors.Join(err, s.disk.close())
 	}
 	s.configureTable(o)
 	if err := removeLeftovers(path); err != nil {
 		s.log.Warn("What a repair or compaction that was cut short has left could not be removed.", "error", err)
 	}
-	for _, left := range []string{s.image.freshPath(), s.image.freshPath() + ".new"} {
+	for _, left := range []string{s.disk.freshPath(), s.disk.freshPath() + ".new"} {
 		if err := boltfile.Remove(left); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			s.log.Warn("What a checkpoint that was cut short has left could not be removed.", "file", left, "error", err)
 		}
@@ -232,25 +232,25 @@ func Open(dir string, o Options) (*Store, error) {
 
 // newStore returns a store on an open file. Its table is not loaded yet.
 func newStore(path string, db *bbolt.DB, o Options) *Store {
-	s := &Store{image: newImage(path, db), log: o.Log, noSync: o.noSync}
-	s.image.wrote, s.image.mapping = o.Wrote, o.mapping()
+	s := &Store{disk: newDiskStore(path, db), log: o.Log, noSync: o.noSync}
+	s.disk.wrote, s.disk.mapping = o.Wrote, o.mapping()
 	if o.slice > 0 {
-		s.image.slice = o.slice
+		s.disk.slice = o.slice
 	}
-	s.Table = table.New(s.image, path)
+	s.Table = memtable.New(s.disk, path)
 	return s
 }
 
 // configureTable applies the options to the loaded table.
 func (s *Store) configureTable(o Options) {
 	if o.lazy {
-		table.Keep(s.Table, 1)
+		memtable.SetSubjectLimit(s.Table, 1)
 	}
 	if o.Strict {
-		s.image.strict = &strictness{tell: o.Damaged}
-		table.OnAnyDamage(s.Table, func(err error) { _ = s.image.strict.note(err) })
+		s.disk.strict = &strictness{report: o.Damaged}
+		memtable.OnAnyDamage(s.Table, func(err error) { _ = s.disk.strict.note(err) })
 	} else if o.Damaged != nil {
-		table.OnDamage(s.Table, o.Damaged)
+		memtable.OnDamage(s.Table, o.Damaged)
 	}
 }
 
@@ -312,36 +312,36 @@ func layout(uid [16]byte) func(tx *bbolt.Tx) error {
 
 // load fills the memtable from the file. With lazy it loads no subjects, however few there are.
 func (s *Store) load(lazy bool) error {
-	im := s.image
+	ds := s.disk
 	var subjects int
-	err := im.view(func(tx *bbolt.Tx) error {
-		if err := im.identify(tx); err != nil {
+	err := ds.view(func(tx *bbolt.Tx) error {
+		if err := ds.identify(tx); err != nil {
 			return err
 		}
-		lsn, st, nextID, spans, err := im.readState(tx)
+		lsn, st, nextID, spans, err := ds.readState(tx)
 		if err != nil {
 			return err
 		}
 		s.applied.Store(uint64(lsn))
-		stg, err := im.readStaging(tx)
+		stg, err := ds.readStaging(tx)
 		if err != nil {
 			return err
 		}
 		if stg.begun > stg.done {
-			im.cut.Store(st.Last + 1)
+			ds.cut.Store(st.Last + 1)
 		}
 		subjects = st.Subjects
-		table.Restore(s.Table, st, nextID, spans)
+		memtable.Restore(s.Table, st, nextID, spans)
 		if err := s.loadPages(tx); err != nil {
 			return err
 		}
-		if !table.Consistent(s.Table) {
-			return im.corruptIndex("index of deleted messages", fmt.Errorf("%w: it leaves another number of messages", errDamagedIndex))
+		if !memtable.Consistent(s.Table) {
+			return ds.corruptIndex("index of deleted messages", fmt.Errorf("%w: it leaves another number of messages", errDamagedIndex))
 		}
 		return nil
 	})
 	if err == nil && subjects <= eagerSubjects && !lazy {
-		if err = table.Complete(s.Table); errors.Is(err, storage.ErrCorrupt) && !errors.Is(err, errDamagedIndex) {
+		if err = memtable.LoadSubjects(s.Table); errors.Is(err, storage.ErrCorrupt) && !errors.Is(err, errDamagedIndex) {
 			err = fmt.Errorf("%w: %w", errDamagedIndex, err)
 		}
 	}
@@ -352,39 +352,39 @@ func (s *Store) load(lazy bool) error {
 }
 
 // identify checks that the file is a message store, and reads its identity.
-func (im *image) identify(tx *bbolt.Tx) error {
+func (ds *diskStore) identify(tx *bbolt.Tx) error {
 	for _, b := range buckets {
 		if tx.Bucket(b) == nil {
-			return &storage.CorruptError{File: im.path, Reason: fmt.Sprintf("not a message store, it has no bucket %q", b)}
+			return &storage.CorruptError{File: ds.path, Reason: fmt.Sprintf("not a message store, it has no bucket %q", b)}
 		}
 	}
 	c, err := newSealer([16]byte{}, bucketStore).open(keyIdentity, tx.Bucket(bucketStore).Get(keyIdentity))
 	switch {
 	case errors.Is(err, errVersion):
-		return im.newer(tx.Bucket(bucketStore).Get(keyIdentity))
+		return ds.newer(tx.Bucket(bucketStore).Get(keyIdentity))
 	case err != nil || len(c) != identitySize:
-		return im.corruptIndex("identity of the store", errors.Join(err, errLayout))
+		return ds.corruptIndex("identity of the store", errors.Join(err, errLayout))
 	case c[16] != cipherNone:
-		return fmt.Errorf("%s: %w: its contents are encrypted, with cipher %d and key %d", im.path, ErrFormat, c[16], binary.LittleEndian.Uint32(c[17:]))
+		return fmt.Errorf("%s: %w: its contents are encrypted, with cipher %d and key %d", ds.path, ErrFormat, c[16], binary.LittleEndian.Uint32(c[17:]))
 	}
-	im.seals([16]byte(c))
+	ds.seals([16]byte(c))
 	return nil
 }
 
 // newer returns the error for a file whose identity has an unknown version.
-func (im *image) newer(identity []byte) error {
-	return fmt.Errorf("%s: its layout is of version %d, this program knows version %d: %w", im.path, identity[0], version, ErrFormat)
+func (ds *diskStore) newer(identity []byte) error {
+	return fmt.Errorf("%s: its layout is of version %d, this program knows version %d: %w", ds.path, identity[0], version, ErrFormat)
 }
 
 func (s *Store) loadPages(tx *bbolt.Tx) error {
 	var first error
-	pages, _ := s.image.readPages(tx, func(_ []byte, err error) {
+	pages, _ := s.disk.readPages(tx, func(_ []byte, err error) {
 		if first == nil {
-			first = s.image.corruptIndex("index of deleted messages", fmt.Errorf("%w: %w", errDamagedIndex, err))
+			first = s.disk.corruptIndex("index of deleted messages", fmt.Errorf("%w: %w", errDamagedIndex, err))
 		}
 	})
 	for no, p := range pages {
-		table.AddPage(s.Table, no, p)
+		memtable.AddPage(s.Table, no, p)
 	}
 	return first
 }
@@ -397,21 +397,21 @@ func (s *Store) KVs(prefix string, fn func(key string, value []byte) error) erro
 	if s.Closed() {
 		return storage.ErrClosed
 	}
-	im := s.image
+	ds := s.disk
 	var kvs []storage.KV
-	err := im.view(func(tx *bbolt.Tx) error {
+	err := ds.view(func(tx *bbolt.Tx) error {
 		c := tx.Bucket(bucketKV).Cursor()
 		for k, v := c.Seek([]byte(prefix)); bytes.HasPrefix(k, []byte(prefix)) && k != nil; k, v = c.Next() {
-			content, _, err := im.openKV(k, v)
+			content, _, err := ds.openKV(k, v)
 			if err != nil {
-				return im.corruptIndex(fmt.Sprintf("state under key %q", k), err)
+				return ds.corruptIndex(fmt.Sprintf("state under key %q", k), err)
 			}
 			kvs = append(kvs, storage.KV{Key: string(k), Value: bytes.Clone(content)})
 		}
 		return nil
 	})
 	if err != nil {
-		return fmt.Errorf("read %s: %w", im.path, err)
+		return fmt.Errorf("read %s: %w", ds.path, err)
 	}
 	// No transaction is open, so fn may call any method.
 	for _, kv := range kvs {
@@ -429,8 +429,8 @@ func (s *Store) Close() error {
 	s.audits.Wait()
 	s.checkpoint.Lock()
 	defer s.checkpoint.Unlock()
-	if err := s.image.close(); err != nil {
-		return fmt.Errorf("close %s: %w", s.image.path, err)
+	if err := s.disk.close(); err != nil {
+		return fmt.Errorf("close %s: %w", s.disk.path, err)
 	}
 	return nil
 }
@@ -441,12 +441,12 @@ func (s *Store) Destroy() error {
 	if err := s.Close(); err != nil {
 		return err
 	}
-	return destroyFiles(filepath.Dir(s.image.path))
+	return destroyFiles(filepath.Dir(s.disk.path))
 }
 
 // destroyFiles removes the files of a closed store.
 func destroyFiles(dir string) error {
-	for _, name := range []string{FloorName, FileName, FileName + boltfile.DraftSuffix} {
+	for _, name := range []string{HighWaterFile, FileName, FileName + boltfile.DraftSuffix} {
 		if err := boltfile.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("destroy message store: %w", err)
 		}

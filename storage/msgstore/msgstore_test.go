@@ -32,17 +32,17 @@ func TestStore(t *testing.T) {
 	})
 }
 
-func (s *Store) dir() string { return filepath.Dir(s.image.path) }
+func (s *Store) dir() string { return filepath.Dir(s.disk.path) }
 
 // used returns the file's size up to the last page ever used.
 func used(tb testing.TB, s *Store) int64 {
 	tb.Helper()
-	st, err := os.Stat(s.image.path)
+	st, err := os.Stat(s.disk.path)
 	if err != nil {
 		tb.Fatal(err)
 	}
 	var n int64
-	if err := s.image.view(func(tx *bbolt.Tx) error {
+	if err := s.disk.view(func(tx *bbolt.Tx) error {
 		n = min(st.Size(), tx.Size())
 		return nil
 	}); err != nil {

@@ -28,9 +28,9 @@ type duplex struct {
 
 // withoutBase is the connection to a receiver that has no messages.
 func withoutBase(w io.Writer) io.ReadWriter {
-	var answers bytes.Buffer
-	(&snapshotWriter{ctx: context.Background(), w: &answers}).answer(0)
-	return duplex{&answers, w}
+	var responses bytes.Buffer
+	(&snapshotWriter{ctx: context.Background(), w: &responses}).respond(0)
+	return duplex{&responses, w}
 }
 
 // transfer ships s to dir, and returns the receiver's error. tap sees the sender's writes.
@@ -38,8 +38,8 @@ func transfer(t *testing.T, s *Store, dir string, o ReceiveOptions, tap io.Write
 	source, sink := net.Pipe()
 	done := make(chan error, 1)
 	go func() {
-		o.Options, o.Answers = sliced(), sink
-		o.slice = 8 * s.image.slice
+		o.Options, o.Responses = sliced(), sink
+		o.slice = 8 * s.disk.slice
 		_, err := Receive(t.Context(), sink, dir, o)
 		sink.Close()
 		done <- err
@@ -92,11 +92,11 @@ func TestShipToAnyBase(t *testing.T) {
 			case "damaged":
 				w, _ := old.Waste()
 				noError(t, old.Close())
-				file, err := os.ReadFile(old.image.path)
+				file, err := os.ReadFile(old.disk.path)
 				for range 12 { // half of them hit the headers of pages
 					file[rng.Int64N(w.Used/pageSize)*pageSize+rng.Int64N(pageSize>>(7*rng.IntN(2)))] ^= 1 << rng.IntN(8)
 				}
-				noError(t, errors.Join(err, os.WriteFile(old.image.path, file, 0o600)))
+				noError(t, errors.Join(err, os.WriteFile(old.disk.path, file, 0o600)))
 				base = openBase(t, dir)
 			case "changing":
 				states, to := map[storage.LSN]string{}, t.TempDir()
@@ -133,7 +133,7 @@ func TestShipSendsOnlyWhatIsLacking(t *testing.T) {
 		}
 	}
 	s, dir := openSliced(t, t.TempDir()), t.TempDir()
-	s.image.slice = slice
+	s.disk.slice = slice
 	fill(s, 1010, nil)
 	s.Purge("", 50, 0)
 	s.Purge("s.3", 1000, 0)
@@ -192,7 +192,7 @@ func TestReceiveStopsWithoutRoom(t *testing.T) {
 	}
 }
 
-func TestBadOffersAndAnswers(t *testing.T) {
+func TestBadOffersAndResponses(t *testing.T) {
 	for _, runs := range [][]uint64{{1}, {0, shipMessages + 1}, {0, shipMessages, 0, 1}, {math.MaxUint64, 1}, {tailEnd - 1, 2}} {
 		if _, err := decodeOffer(appendNumbers([]byte{1, 0}, runs...)); err == nil {
 			t.Errorf("the runs %v were accepted", runs)

@@ -33,7 +33,7 @@ func (s *salvage) adopt(lost []storage.Span) {
 			continue
 		}
 		buf = v
-		if base, ok := baseOf(s.im.msgs, v, lost, &left); ok {
+		if base, ok := baseOf(s.ds.msgs, v, lost, &left); ok {
 			s.take(seqKey(base), v, x.off)
 		}
 	}

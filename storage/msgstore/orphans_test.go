@@ -28,11 +28,11 @@ func TestOrphanedChunk(t *testing.T) {
 			cur.First()
 			k, v := cur.Next()
 			head = append(bytes.Clone(k), v[:chunkHeader]...)
-			im := newImage(path, db)
-			if err := im.identify(tx); err != nil {
+			ds := newDiskStore(path, db)
+			if err := ds.identify(tx); err != nil {
 				return err
 			}
-			c, err := parseChunk(im.msgs, k, v)
+			c, err := parseChunk(ds.msgs, k, v)
 			first, table = int(c.seq(0)), c.n*chunkEntry
 			return err
 		}); err != nil {

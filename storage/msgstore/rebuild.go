@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"petiole/storage"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // errDamagedIndex means that an index is damaged or disagrees with the summary. It can be rebuilt
@@ -20,20 +20,20 @@ var errDamagedIndex = errors.New("index damaged")
 // scan calls fn for the stored messages from st.First to st.Last, including deleted ones. For a
 // damaged message, m is the zero Message. A message whose sequence is unreadable too is skipped. m
 // is valid only during the call.
-func (im *image) scan(tx *bbolt.Tx, st storage.State, fn func(seq uint64, m storage.Message) error) error {
+func (ds *diskStore) scan(tx *bbolt.Tx, st storage.State, fn func(seq uint64, m storage.Message) error) error {
 	c := tx.Bucket(bucketMsgs).Cursor()
 	for k, v := seekChunk(c, st.First); k != nil; k, v = c.Next() {
-		base, err := im.chunkKey(k)
+		base, err := ds.chunkKey(k)
 		if err != nil {
 			return err
 		}
 		if base > st.Last {
 			break
 		}
-		ck, err := parseChunk(im.msgs, k, v)
+		ck, err := parseChunk(ds.msgs, k, v)
 		if err != nil {
 			var failed error
-			rescueChunk(im.msgs, k, v, func(m storage.Message, _ []byte) {
+			rescueChunk(ds.msgs, k, v, func(m storage.Message, _ []byte) {
 				if failed == nil && m.Seq >= st.First && m.Seq <= st.Last {
 					failed = fn(m.Seq, m)
 				}
@@ -44,7 +44,7 @@ func (im *image) scan(tx *bbolt.Tx, st storage.State, fn func(seq uint64, m stor
 			continue
 		}
 		for i, _ := ck.find(st.First); i < ck.n && ck.seq(i) <= st.Last; i++ {
-			m, err := ck.message(im.msgs, i)
+			m, err := ck.message(ds.msgs, i)
 			if err != nil {
 				m = storage.Message{}
 			}
@@ -57,24 +57,24 @@ func (im *image) scan(tx *bbolt.Tx, st storage.State, fn func(seq uint64, m stor
 }
 
 // postingsWriter collects postings by subject, and writes each block when it is full.
-type poster struct {
-	im   *image
+type postingsWriter struct {
+	ds   *diskStore
 	b    *bbolt.Bucket
 	mem  arena
 	open map[uint64][]uint64
 }
 
-func (im *image) newPoster(tx *bbolt.Tx) (*poster, error) {
-	if err := empty(tx, bucketPost); err != nil {
+func (ds *diskStore) newPostingsWriter(tx *bbolt.Tx) (*postingsWriter, error) {
+	if err := emptyBucket(tx, bucketPost); err != nil {
 		return nil, err
 	}
-	return &poster{im: im, b: tx.Bucket(bucketPost), open: make(map[uint64][]uint64)}, nil
+	return &postingsWriter{ds: ds, b: tx.Bucket(bucketPost), open: make(map[uint64][]uint64)}, nil
 }
 
-func (p *poster) add(id, seq uint64) error {
+func (p *postingsWriter) add(id, seq uint64) error {
 	seqs := append(p.open[id], seq)
 	if len(seqs) == blockPosts {
-		if err := p.im.putPosts(p.b, id, seqs[0], seqs, &p.mem); err != nil {
+		if err := p.ds.putPosts(p.b, id, seqs[0], seqs, &p.mem); err != nil {
 			return err
 		}
 		seqs = seqs[:0]
@@ -83,10 +83,10 @@ func (p *poster) add(id, seq uint64) error {
 	return nil
 }
 
-func (p *poster) flush() error {
+func (p *postingsWriter) flush() error {
 	for _, id := range slices.Sorted(maps.Keys(p.open)) {
 		if seqs := p.open[id]; len(seqs) > 0 {
-			if err := p.im.putPosts(p.b, id, seqs[0], seqs, &p.mem); err != nil {
+			if err := p.ds.putPosts(p.b, id, seqs[0], seqs, &p.mem); err != nil {
 				return err
 			}
 		}
@@ -95,11 +95,11 @@ func (p *poster) flush() error {
 }
 
 // rebuildPosts rebuilds the postings. The subject summaries must be intact.
-func (im *image) rebuildPosts(tx *bbolt.Tx, st storage.State) error {
+func (ds *diskStore) rebuildPosts(tx *bbolt.Tx, st storage.State) error {
 	ids := make(map[string]uint64)
 	c := tx.Bucket(bucketSubj).Cursor()
 	for k, v := c.First(); k != nil; k, v = c.Next() {
-		s, ok, err := im.decodeSubject(tx, k, v)
+		s, ok, err := ds.decodeSubject(tx, k, v)
 		if err != nil {
 			return err
 		}
@@ -107,11 +107,11 @@ func (im *image) rebuildPosts(tx *bbolt.Tx, st storage.State) error {
 			ids[s.Name] = s.ID
 		}
 	}
-	p, err := im.newPoster(tx)
+	p, err := ds.newPostingsWriter(tx)
 	if err != nil {
 		return err
 	}
-	if err := im.scan(tx, st, func(seq uint64, m storage.Message) error {
+	if err := ds.scan(tx, st, func(seq uint64, m storage.Message) error {
 		if id, ok := ids[m.Subject]; ok {
 			return p.add(id, seq)
 		}
@@ -125,20 +125,20 @@ func (im *image) rebuildPosts(tx *bbolt.Tx, st storage.State) error {
 // rebuild rebuilds all indexes from the messages. It drops damaged messages, because their subjects
 // are unknown.
 func (s *Store) rebuild(cause error) error {
-	im := s.image
-	s.log.Warn("The indexes of a message store are damaged and are made anew from its messages.", "file", im.path, "cause", cause)
+	ds := s.disk
+	s.log.Warn("The indexes of a message store are damaged and are made anew from its messages.", "file", ds.path, "cause", cause)
 	var lost []uint64
 	doubtful := 0
-	err := im.update(func(tx *bbolt.Tx) error {
-		lsn, st, nextID, oldSpans, err := im.readState(tx)
+	err := ds.update(func(tx *bbolt.Tx) error {
+		lsn, st, nextID, oldSpans, err := ds.readState(tx)
 		if err != nil {
 			return err
 		}
 		lost = lost[:0]
-		subs := make(map[string]*table.Subject)
-		pages := make(map[uint64]*table.Page)
-		var spans []table.Span
-		p, err := im.newPoster(tx)
+		subs := make(map[string]*memtable.Subject)
+		pages := make(map[uint64]*memtable.Page)
+		var spans []memtable.Span
+		p, err := ds.newPostingsWriter(tx)
 		if err != nil {
 			return err
 		}
@@ -146,8 +146,8 @@ func (s *Store) rebuild(cause error) error {
 		st.Msgs, st.Bytes, st.First, st.FirstTime = 0, 0, st.Last+1, 0
 		// Deleted messages reappear if their deletion bitmap is damaged.
 		notes := deletions{spans: oldSpans}
-		notes.pages, doubtful = im.readPages(tx, nil)
-		if err := im.scan(tx, storage.State{First: from, Last: st.Last}, func(seq uint64, m storage.Message) error {
+		notes.pages, doubtful = ds.readPages(tx, nil)
+		if err := ds.scan(tx, storage.State{First: from, Last: st.Last}, func(seq uint64, m storage.Message) error {
 			if notes.has(seq) {
 				return nil
 			}
@@ -158,14 +158,14 @@ func (s *Store) rebuild(cause error) error {
 			if st.Msgs == 0 {
 				st.First, st.FirstTime = seq, m.Time
 			} else {
-				spans = table.AddGap(pages, spans, from, seq-1)
+				spans = memtable.AddGap(pages, spans, from, seq-1)
 			}
 			from = seq + 1
 			st.Msgs++
 			st.Bytes += m.Size()
 			sub := subs[m.Subject]
 			if sub == nil {
-				sub = &table.Subject{Name: string([]byte(m.Subject)), ID: nextID, First: seq}
+				sub = &memtable.Subject{Name: string([]byte(m.Subject)), ID: nextID, First: seq}
 				nextID++
 				subs[sub.Name] = sub
 			}
@@ -177,20 +177,20 @@ func (s *Store) rebuild(cause error) error {
 			return err
 		}
 		if st.Msgs > 0 {
-			spans = table.AddGap(pages, spans, from, st.Last)
+			spans = memtable.AddGap(pages, spans, from, st.Last)
 		}
 		if err := p.flush(); err != nil {
 			return err
 		}
-		if err := errors.Join(empty(tx, bucketSubj), empty(tx, bucketGone)); err != nil {
+		if err := errors.Join(emptyBucket(tx, bucketSubj), emptyBucket(tx, bucketGone)); err != nil {
 			return err
 		}
-		if err := im.writePages(tx, pages, &p.mem); err != nil {
+		if err := ds.writePages(tx, pages, &p.mem); err != nil {
 			return err
 		}
 		b := tx.Bucket(bucketSubj)
 		for _, name := range slices.Sorted(maps.Keys(subs)) {
-			if err := im.putSubject(b, *subs[name], &p.mem); err != nil {
+			if err := ds.putSubject(b, *subs[name], &p.mem); err != nil {
 				return err
 			}
 		}
@@ -198,28 +198,28 @@ func (s *Store) rebuild(cause error) error {
 		if err := tx.Bucket(bucketStore).Delete(keyStaged); err != nil { // no summary is staged any more
 			return err
 		}
-		return im.putState(tx, lsn, st, nextID, spans)
+		return ds.putState(tx, lsn, st, nextID, spans)
 	})
 	if err != nil {
-		return fmt.Errorf("make indexes of %s anew: %w", im.path, err)
+		return fmt.Errorf("make indexes of %s anew: %w", ds.path, err)
 	}
-	im.cut.Store(0)
+	ds.cut.Store(0)
 	if doubtful > 0 {
-		s.log.Error("Notes of deletions are lost: deleted messages may be back.", "file", im.path, "sequences", doubtful*pageSeqs)
+		s.log.Error("Notes of deletions are lost: deleted messages may be back.", "file", ds.path, "sequences", doubtful*pageSeqs)
 	}
 	if len(lost) > 0 {
-		s.log.Error("Damaged messages are lost.", "file", im.path, "count", len(lost), "first_seq", lost[0], "last_seq", lost[len(lost)-1])
+		s.log.Error("Damaged messages are lost.", "file", ds.path, "count", len(lost), "first_seq", lost[0], "last_seq", lost[len(lost)-1])
 	}
 	return nil
 }
 
 // pageSeqs is the number of sequences that one deletion bitmap covers.
-const pageSeqs = len(table.Page{}.Bits) * 64
+const pageSeqs = len(memtable.Page{}.Bits) * 64
 
 // deletions holds the deletion bitmaps and the state's spans.
 type deletions struct {
-	pages map[uint64]*table.Page
-	spans []table.Span
+	pages map[uint64]*memtable.Page
+	spans []memtable.Span
 }
 
 // has reports whether seq is marked as deleted or skipped.
@@ -227,7 +227,7 @@ func (d *deletions) has(seq uint64) bool {
 	if p := d.pages[seq/uint64(pageSeqs)]; p != nil && p.Bits[seq%uint64(pageSeqs)/64]&(1<<(seq%64)) != 0 {
 		return true
 	}
-	_, ok := slices.BinarySearchFunc(d.spans, seq, func(s table.Span, q uint64) int {
+	_, ok := slices.BinarySearchFunc(d.spans, seq, func(s memtable.Span, q uint64) int {
 		switch {
 		case s.Last < q:
 			return -1
@@ -241,12 +241,12 @@ func (d *deletions) has(seq uint64) bool {
 
 // readPages returns the intact deletion bitmaps and the number of damaged ones. It calls damaged,
 // if not nil, for each of those.
-func (im *image) readPages(tx *bbolt.Tx, damaged func(key []byte, err error)) (pages map[uint64]*table.Page, bad int) {
-	pages = make(map[uint64]*table.Page)
+func (ds *diskStore) readPages(tx *bbolt.Tx, damaged func(key []byte, err error)) (pages map[uint64]*memtable.Page, bad int) {
+	pages = make(map[uint64]*memtable.Page)
 	c := tx.Bucket(bucketGone).Cursor()
 	for k, v := c.First(); k != nil; k, v = c.Next() {
-		p := &table.Page{}
-		bits, err := im.gone.open(k, v)
+		p := &memtable.Page{}
+		bits, err := ds.gone.open(k, v)
 		if err == nil && (len(k) != 8 || len(bits) != 8*len(p.Bits)) {
 			err = errLayout
 		}
@@ -266,17 +266,17 @@ func (im *image) readPages(tx *bbolt.Tx, damaged func(key []byte, err error)) (p
 }
 
 // readState returns the store's summary.
-func (im *image) readState(tx *bbolt.Tx) (lsn storage.LSN, st storage.State, nextID uint64, spans []table.Span, err error) {
-	c, err := im.store.open(keyState, tx.Bucket(bucketStore).Get(keyState))
+func (ds *diskStore) readState(tx *bbolt.Tx) (lsn storage.LSN, st storage.State, nextID uint64, spans []memtable.Span, err error) {
+	c, err := ds.store.open(keyState, tx.Bucket(bucketStore).Get(keyState))
 	if err == nil {
 		lsn, st, nextID, spans, err = decodeState(c)
 	}
 	if err != nil {
-		err = im.corruptIndex("summary of the store", err)
+		err = ds.corruptIndex("summary of the store", err)
 	}
 	return lsn, st, nextID, spans, err
 }
 
-func (im *image) putState(tx *bbolt.Tx, lsn storage.LSN, st storage.State, nextID uint64, spans []table.Span) error {
-	return tx.Bucket(bucketStore).Put(keyState, im.store.finish(keyState, encodeState(lsn, st, nextID, spans)))
+func (ds *diskStore) putState(tx *bbolt.Tx, lsn storage.LSN, st storage.State, nextID uint64, spans []memtable.Span) error {
+	return tx.Bucket(bucketStore).Put(keyState, ds.store.finish(keyState, encodeState(lsn, st, nextID, spans)))
 }

@@ -12,14 +12,14 @@ import (
 	"go.etcd.io/bbolt"
 
 	"petiole/storage"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // ReceiveOptions configure [Receive]. All are optional.
 type ReceiveOptions struct {
 	Options
 	// Responses carries the receiver's responses to the sender. [Store.Ship] needs it.
-	Answers io.Writer
+	Responses io.Writer
 	// Base supplies the messages whose hash matches the sender's. It is only read.
 	Base Base
 	// Room is called before the first message and before each write, with the bytes written so far
@@ -43,10 +43,10 @@ func Receive(ctx context.Context, r io.Reader, dir string, o ReceiveOptions) (st
 	if err != nil {
 		return fail(errors.Join(err, destroyFiles(dir)))
 	}
-	if o.Answers == nil {
-		o.Answers = io.Discard
+	if o.Responses == nil {
+		o.Responses = io.Discard
 	}
-	rc := receipt{s: s, o: o, in: snapshotReader{r: r}, out: snapshotWriter{ctx: ctx, w: o.Answers}}
+	rc := receiver{s: s, o: o, in: snapshotReader{r: r}, out: snapshotWriter{ctx: ctx, w: o.Responses}}
 	if err = rc.run(ctx); err == nil {
 		err = s.Close()
 	}
@@ -58,7 +58,7 @@ func Receive(ctx context.Context, r io.Reader, dir string, o ReceiveOptions) (st
 
 // receiver holds the state of a running Receive. It uses the store's normal write path, with LSN 0
 // until the end.
-type receipt struct {
+type receiver struct {
 	s       *Store
 	o       ReceiveOptions
 	in      snapshotReader
@@ -69,7 +69,7 @@ type receipt struct {
 	erased  []uint64
 }
 
-func (rc *receipt) run(ctx context.Context) error {
+func (rc *receiver) run(ctx context.Context) error {
 	kind, c, err := rc.in.next()
 	if err != nil {
 		return err
@@ -110,7 +110,7 @@ func (rc *receipt) run(ctx context.Context) error {
 
 // accept checks that there is space for the announced size, and responds with the base's last
 // sequence.
-func (rc *receipt) accept(c []byte) error {
+func (rc *receiver) accept(c []byte) error {
 	size, _, ok := uvarint(c)
 	if !ok || size > math.MaxInt64/2 {
 		return badSnapshot(errLayout)
@@ -120,13 +120,13 @@ func (rc *receipt) accept(c []byte) error {
 		return err
 	}
 	if rc.o.Base == nil {
-		return rc.out.answer(0)
+		return rc.out.respond(0)
 	}
-	return rc.out.answer(rc.o.Base.State().Last)
+	return rc.out.respond(rc.o.Base.State().Last)
 }
 
 // room asks Options.Room for the rest of the estimated size, or for the next write if that is more.
-func (rc *receipt) room(next int64) error {
+func (rc *receiver) room(next int64) error {
 	if rc.o.Room == nil {
 		return nil
 	}
@@ -138,32 +138,32 @@ func (rc *receipt) room(next int64) error {
 }
 
 // reuse responds to an offer. It then writes the messages, while the sender reads its next slice.
-func (rc *receipt) reuse(c []byte) error {
+func (rc *receiver) reuse(c []byte) error {
 	o, err := decodeOffer(c)
 	if err != nil || rc.o.Base == nil {
 		return badSnapshot(errLayout)
 	}
 	content := o.find(rc.o.Base)
 	if content == nil {
-		return rc.out.answer(0)
+		return rc.out.respond(0)
 	}
-	if err := rc.out.answer(1); err != nil {
+	if err := rc.out.respond(1); err != nil {
 		return err
 	}
 	return rc.each(content, rc.message)
 }
 
 // each calls take for every item of a frame.
-func (rc *receipt) each(c []byte, take func([]byte) (rest []byte, err error)) (err error) {
+func (rc *receiver) each(c []byte, take func([]byte) (rest []byte, err error)) (err error) {
 	for len(c) > 0 {
 		if c, err = take(c); err != nil {
 			return err
 		}
 	}
-	return rc.relieve()
+	return rc.maybeCheckpoint()
 }
 
-func (rc *receipt) message(c []byte) ([]byte, error) {
+func (rc *receiver) message(c []byte) ([]byte, error) {
 	var m storage.Message
 	var time uint64
 	var subject []byte
@@ -179,7 +179,7 @@ func (rc *receipt) message(c []byte) ([]byte, error) {
 	return c, err
 }
 
-func (rc *receipt) gap(c []byte) ([]byte, error) {
+func (rc *receiver) gap(c []byte) ([]byte, error) {
 	var first, last uint64
 	c, err := decodeNumbers(c, &first, &last)
 	if err != nil || last >= tailEnd {
@@ -189,15 +189,15 @@ func (rc *receipt) gap(c []byte) ([]byte, error) {
 		_, err = rc.s.Purge("", last+1, 0)
 		return c, err
 	}
-	for seq, ok := table.NextSeq(rc.s.Table, first); ok && seq <= last && err == nil; seq, ok = table.NextSeq(rc.s.Table, seq) {
+	for seq, ok := memtable.NextSeq(rc.s.Table, first); ok && seq <= last && err == nil; seq, ok = memtable.NextSeq(rc.s.Table, seq) {
 		if _, err = rc.s.Remove(seq); err == nil {
-			err = rc.relieve()
+			err = rc.maybeCheckpoint()
 		}
 	}
 	return c, err
 }
 
-func (rc *receipt) key(c []byte) ([]byte, error) {
+func (rc *receiver) key(c []byte) ([]byte, error) {
 	var key, value []byte
 	c, err := decodeStrings(c, &key, &value)
 	if err != nil || len(key) == 0 || len(key) > bbolt.MaxKeySize {
@@ -208,7 +208,7 @@ func (rc *receipt) key(c []byte) ([]byte, error) {
 	return c, nil
 }
 
-func (rc *receipt) erasure(c []byte) ([]byte, error) {
+func (rc *receiver) erasure(c []byte) ([]byte, error) {
 	seq, c, ok := uvarint(c)
 	if n := len(rc.erased); !ok || n > 0 && seq <= rc.erased[n-1] {
 		return nil, badSnapshot(errLayout)
@@ -218,14 +218,14 @@ func (rc *receipt) erasure(c []byte) ([]byte, error) {
 }
 
 // maybeCheckpoint writes a checkpoint when the unsaved data has grown large, to bound memory.
-func (rc *receipt) relieve() error {
-	if rc.s.TableBytes()+rc.kvBytes < 4*int64(rc.s.image.slice) {
+func (rc *receiver) maybeCheckpoint() error {
+	if rc.s.TableBytes()+rc.kvBytes < 4*int64(rc.s.disk.slice) {
 		return nil
 	}
 	return rc.checkpoint(0)
 }
 
-func (rc *receipt) checkpoint(lsn storage.LSN) error {
+func (rc *receiver) checkpoint(lsn storage.LSN) error {
 	if err := rc.room(rc.s.TableBytes() + rc.kvBytes); err != nil {
 		return err
 	}
@@ -235,12 +235,12 @@ func (rc *receipt) checkpoint(lsn storage.LSN) error {
 }
 
 // end compares the store with the sender's summary, and completes it.
-func (rc *receipt) end(ctx context.Context, c []byte) error {
+func (rc *receiver) end(ctx context.Context, c []byte) error {
 	lsn, want, _, _, err := decodeState(c)
 	if err != nil || want.Last >= tailEnd {
 		return badSnapshot(errLayout)
 	}
-	table.EndAt(rc.s.Table, want.Last, want.LastTime)
+	memtable.EndAt(rc.s.Table, want.Last, want.LastTime)
 	got := rc.s.State()
 	// An earlier repair may have left the sender with estimates for Bytes and FirstTime.
 	if got.Msgs != want.Msgs || got.First != want.First || got.Last != want.Last {

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"petiole/storage"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // The space of deleted messages is reclaimed after the checkpoint that deletes them, in separate
@@ -26,18 +26,18 @@ const (
 
 // liveness reports which messages exist according to the file.
 type liveness struct {
-	im    *image
+	ds    *diskStore
 	b     *bbolt.Bucket
 	st    storage.State
-	spans []table.Span
+	spans []memtable.Span
 	no    uint64 // number of the cached deletion bitmap
 	page  []byte // the cached bitmap; nil if no bits are set
 	have  bool
 }
 
-func (im *image) liveness(tx *bbolt.Tx) (*liveness, error) {
-	_, st, _, spans, err := im.readState(tx)
-	return &liveness{im: im, b: tx.Bucket(bucketGone), st: st, spans: spans}, err
+func (ds *diskStore) liveness(tx *bbolt.Tx) (*liveness, error) {
+	_, st, _, spans, err := ds.readState(tx)
+	return &liveness{ds: ds, b: tx.Bucket(bucketGone), st: st, spans: spans}, err
 }
 
 // exists reports whether there is a message with that sequence.
@@ -45,18 +45,18 @@ func (l *liveness) exists(seq uint64) (bool, error) {
 	if l.st.Msgs == 0 || seq < l.st.First || seq > l.st.Last {
 		return false, nil
 	}
-	const bits = uint64(len(table.Page{}.Bits)) * 64
+	const bits = uint64(len(memtable.Page{}.Bits)) * 64
 	if no := seq / bits; !l.have || no != l.no {
 		key := seqKey(no)
 		l.no, l.have, l.page = no, true, nil
 		if v := l.b.Get(key); v != nil {
-			c, err := l.im.gone.open(key, v)
+			c, err := l.ds.gone.open(key, v)
 			if err == nil && uint64(len(c)) != bits/8 {
 				err = errLayout
 			}
 			if err != nil {
 				l.have = false
-				return false, l.im.corruptIndex("index of deleted messages", fmt.Errorf("%w: %w", errDamagedIndex, err))
+				return false, l.ds.corruptIndex("index of deleted messages", fmt.Errorf("%w: %w", errDamagedIndex, err))
 			}
 			l.page = c
 		}
@@ -64,7 +64,7 @@ func (l *liveness) exists(seq uint64) (bool, error) {
 	if l.page != nil && binary.LittleEndian.Uint64(l.page[seq%bits/64*8:])&(1<<(seq%64)) != 0 {
 		return false, nil
 	}
-	i, _ := slices.BinarySearchFunc(l.spans, seq, func(s table.Span, q uint64) int {
+	i, _ := slices.BinarySearchFunc(l.spans, seq, func(s memtable.Span, q uint64) int {
 		if s.Last < q {
 			return -1
 		}
@@ -74,37 +74,37 @@ func (l *liveness) exists(seq uint64) (bool, error) {
 }
 
 // readSparse returns the keys of the chunks to examine.
-func (im *image) readSparse(tx *bbolt.Tx) (keys []uint64, err error) {
+func (ds *diskStore) readSparse(tx *bbolt.Tx) (keys []uint64, err error) {
 	v := tx.Bucket(bucketStore).Get(keySparse)
 	if v == nil {
 		return nil, nil
 	}
-	c, err := im.store.open(keySparse, v)
+	c, err := ds.store.open(keySparse, v)
 	if err == nil {
 		keys, err = decodePosts(c, 0, nil)
 	}
 	if err != nil {
-		err = im.corruptIndex("list of sparse chunks", err)
+		err = ds.corruptIndex("list of sparse chunks", err)
 	}
 	return keys, err
 }
 
-func (im *image) putSparse(tx *bbolt.Tx, keys []uint64) error {
+func (ds *diskStore) putSparse(tx *bbolt.Tx, keys []uint64) error {
 	b := tx.Bucket(bucketStore)
 	if len(keys) == 0 {
 		return b.Delete(keySparse)
 	}
-	return b.Put(keySparse, im.store.finish(keySparse, appendPosts(make([]byte, overhead, overhead+4*len(keys)), 0, keys)))
+	return b.Put(keySparse, ds.store.finish(keySparse, appendPosts(make([]byte, overhead, overhead+4*len(keys)), 0, keys)))
 }
 
 // noteSparse adds to the sparse list the chunks that the frozen set removes messages from.
-func (im *image) noteSparse(tx *bbolt.Tx, f table.Frozen) error {
+func (ds *diskStore) noteSparse(tx *bbolt.Tx, f memtable.Frozen) error {
 	removed := slices.Clone(f.Removed())
 	if len(removed) == 0 {
 		return nil
 	}
 	slices.Sort(removed)
-	keys, err := im.readSparse(tx)
+	keys, err := ds.readSparse(tx)
 	if err != nil {
 		keys = nil // losing the list only wastes space
 	}
@@ -120,11 +120,11 @@ func (im *image) noteSparse(tx *bbolt.Tx, f table.Frozen) error {
 		if k == nil {
 			break
 		}
-		base, err := im.chunkKey(k)
+		base, err := ds.chunkKey(k)
 		if err != nil {
 			return err
 		}
-		ck, err := parseChunk(im.msgs, k, v)
+		ck, err := parseChunk(ds.msgs, k, v)
 		if err != nil {
 			through = seq // skip the damaged chunk
 			continue
@@ -137,12 +137,12 @@ func (im *image) noteSparse(tx *bbolt.Tx, f table.Frozen) error {
 		return nil
 	}
 	slices.Sort(keys)
-	return im.putSparse(tx, slices.Compact(keys))
+	return ds.putSparse(tx, slices.Compact(keys))
 }
 
 // reclaimer reclaims space, one transaction at a time.
 type reclaimer struct {
-	im   *image
+	ds   *diskStore
 	mem  arena
 	more bool // there is more to do
 
@@ -156,20 +156,20 @@ type entry struct {
 	v   []byte
 }
 
-func (s *Store) reclaimer() *reclaimer { return &reclaimer{im: s.image} }
+func (s *Store) reclaimer() *reclaimer { return &reclaimer{ds: s.disk} }
 
 // slice commits one transaction, even if there is nothing to reclaim.
 func (r *reclaimer) slice() error {
 	r.more = false
-	err := r.im.update(r.run)
+	err := r.ds.update(r.run)
 	r.mem.reset()
 	return err
 }
 
 func (r *reclaimer) run(tx *bbolt.Tx) error {
-	im := r.im
+	ds := r.ds
 	r.puts, r.drops, r.bytes = r.puts[:0], r.drops[:0], 0
-	live, err := im.liveness(tx)
+	live, err := ds.liveness(tx)
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func (r *reclaimer) run(tx *bbolt.Tx) error {
 	if err := r.front(b, live); err != nil {
 		return err
 	}
-	keys, err := im.readSparse(tx)
+	keys, err := ds.readSparse(tx)
 	if err != nil {
 		return tx.Bucket(bucketStore).Delete(keySparse) // losing the list only wastes space
 	}
@@ -203,14 +203,14 @@ func (r *reclaimer) run(tx *bbolt.Tx) error {
 	if len(left) == len(keys) {
 		return nil
 	}
-	return im.putSparse(tx, left)
+	return ds.putSparse(tx, left)
 }
 
 // front collects the chunks that end below the first message.
 func (r *reclaimer) front(b *bbolt.Bucket, live *liveness) error {
 	c := b.Cursor()
 	for k, v := c.First(); k != nil; {
-		if _, err := r.im.chunkKey(k); err != nil {
+		if _, err := r.ds.chunkKey(k); err != nil {
 			return err
 		}
 		if len(r.drops) == reclaimChunks {
@@ -219,14 +219,14 @@ func (r *reclaimer) front(b *bbolt.Bucket, live *liveness) error {
 		}
 		next, nv := c.Next()
 		if next != nil && !isTail(nv) {
-			base, err := r.im.chunkKey(next)
+			base, err := r.ds.chunkKey(next)
 			if err != nil {
 				return err
 			}
 			if base > live.st.First {
 				return nil
 			}
-		} else if ck, err := parseChunk(r.im.msgs, k, v); err != nil || ck.last() >= live.st.First {
+		} else if ck, err := parseChunk(r.ds.msgs, k, v); err != nil || ck.last() >= live.st.First {
 			return nil
 		}
 		r.drops = append(r.drops, append(r.mem.take(8), k...))
@@ -238,7 +238,7 @@ func (r *reclaimer) front(b *bbolt.Bucket, live *liveness) error {
 // sparse plans the rewrites of the chunks in keys, and returns the keys that it did not reach.
 func (r *reclaimer) sparse(b *bbolt.Bucket, live *liveness, keys []uint64) (left []uint64, err error) {
 	c := b.Cursor()
-	w := chunkBuilder{seal: r.im.msgs, max: r.im.chunkBytes()}
+	w := chunkBuilder{seal: r.ds.msgs, max: r.ds.chunkBytes()}
 	flush := func() {
 		if w.n > 0 {
 			v := w.appendTo(r.mem.take(w.size()))
@@ -267,7 +267,7 @@ func (r *reclaimer) sparse(b *bbolt.Bucket, live *liveness, keys []uint64) (left
 				continue
 			}
 		}
-		ck, err := parseChunk(r.im.msgs, k, v)
+		ck, err := parseChunk(r.ds.msgs, k, v)
 		if err != nil {
 			flush()
 			adjacent = false

@@ -136,12 +136,12 @@ func TestRemovalOverDamage(t *testing.T) {
 				t.Fatal(err)
 			}
 			p.drop(func(m storage.Message) bool { return inSpans(r.Lost, m.Seq) })
-			var octets uint64
+			var totalBytes uint64
 			for _, m := range p.msgs {
-				octets += m.Size()
+				totalBytes += m.Size()
 			}
-			if st := s.State(); st.Bytes != octets {
-				t.Errorf("%d octets, want %d", st.Bytes, octets)
+			if st := s.State(); st.Bytes != totalBytes {
+				t.Errorf("%d octets, want %d", st.Bytes, totalBytes)
 			}
 			if what == "messages" && len(r.Lost) == 0 || what == "postings" && len(r.Lost) > 0 {
 				t.Errorf("lost: %v", r.Lost)
@@ -184,12 +184,12 @@ func TestHiddenSizes(t *testing.T) {
 		p.deleted[seq] = true
 		hidden++
 	}
-	var octets uint64
+	var totalBytes uint64
 	for _, m := range p.msgs {
-		octets += m.Size()
+		totalBytes += m.Size()
 	}
-	if st := s.State(); st.Bytes != octets || hidden < 20 {
-		t.Errorf("%d octets without %d messages, want %d", st.Bytes, hidden, octets)
+	if st := s.State(); st.Bytes != totalBytes || hidden < 20 {
+		t.Errorf("%d octets without %d messages, want %d", st.Bytes, hidden, totalBytes)
 	}
 	p.exact(t, s)
 }

@@ -20,13 +20,13 @@ import (
 	"petiole/storage"
 	"petiole/storage/internal/boltfile"
 	"petiole/storage/internal/boltpages"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // RepairReport describes what a repair found and did.
 type RepairReport struct {
-	File   string `json:"file"`             // path of the repaired msgs.db
-	Parked string `json:"parked,omitempty"` // new path of the damaged file; empty if the file was missing
+	File        string `json:"file"`             // path of the repaired msgs.db
+	Quarantined string `json:"parked,omitempty"` // new path of the damaged file; empty if the file was missing
 	// Applied is the LSN that the repaired file reflects. The log must be replayed from the next
 	// record, as after any Open. An open store keeps its unsaved changes through Repair, and needs
 	// no replay.
@@ -97,16 +97,16 @@ func Salvage(dir string, o SalvageOptions) (RepairReport, error) {
 	path := filepath.Join(dir, FileName)
 	r := &RepairReport{File: path}
 	if err := repair(o.Context, path, r, o, nil, func(tmp string) error {
-		if r.Parked != "" {
-			if err := parkFile(path, r.Parked); err != nil {
-				return failure(err)
+		if r.Quarantined != "" {
+			if err := quarantineFile(path, r.Quarantined); err != nil {
+				return asFailed(err)
 			}
 		}
 		if err := o.at("parked"); err != nil {
 			return err
 		}
 		if err := boltfile.Rename(tmp, path); err != nil {
-			return failure(err)
+			return asFailed(err)
 		}
 		if err := boltfile.SyncDir(dir); err != nil {
 			return boltfile.SyncFailed(dir, err)
@@ -116,7 +116,7 @@ func Salvage(dir string, o SalvageOptions) (RepairReport, error) {
 		return RepairReport{}, fmt.Errorf("repair %s: %w", path, err)
 	}
 	r.log(o.Log)
-	forgetParked(path, r.Parked, o.Log)
+	pruneQuarantined(path, r.Quarantined, o.Log)
 	return *r, nil
 }
 
@@ -148,16 +148,16 @@ func repair(ctx context.Context, path string, r *RepairReport, o SalvageOptions,
 		ctx: ctx, path: path, f: boltpages.Open(in, size), size: size, report: r,
 		logFrom: o.LogFrom, hint: h, most: cmp.Or(o.extents, maxExtents),
 	}
-	switch floor, err := ReadFloor(filepath.Dir(path)); {
+	switch highWater, err := ReadHighWaterMark(filepath.Dir(path)); {
 	case err == nil:
-		s.floor = &floor
+		s.highWater = &highWater
 	case errors.Is(err, fs.ErrNotExist):
 	case errors.Is(err, storage.ErrCorrupt):
 		s.damaged("%v", err)
 	default:
 		return err
 	}
-	s.im.path, s.im.mapping = path, new(Options).mapping()
+	s.ds.path, s.ds.mapping = path, new(Options).mapping()
 	if err := s.read(); err != nil {
 		return err
 	}
@@ -165,7 +165,7 @@ func repair(ctx context.Context, path string, r *RepairReport, o SalvageOptions,
 		return err
 	}
 	if f != nil {
-		if r.Parked, err = parkedName(path, o.now); err != nil {
+		if r.Quarantined, err = quarantineName(path, o.now); err != nil {
 			return err
 		}
 	}
@@ -207,7 +207,7 @@ func (s *salvage) needs() int64 {
 
 // quarantineName returns the name under which to keep the damaged file. If an unfinished repair has
 // already linked the file, it returns that name.
-func parkedName(path string, now func() time.Time) (string, error) {
+func quarantineName(path string, now func() time.Time) (string, error) {
 	fi, err := os.Stat(path)
 	if err != nil {
 		return "", err
@@ -224,7 +224,7 @@ func parkedName(path string, now func() time.Time) (string, error) {
 	if now == nil {
 		now = time.Now
 	}
-	base := path + damagedInfix + now().UTC().Format(parkedTime)
+	base := path + damagedInfix + now().UTC().Format(quarantineTime)
 	name, highest := base, 0
 	for _, other := range had {
 		n, err := 1, error(nil)
@@ -245,14 +245,14 @@ func parkedName(path string, now func() time.Time) (string, error) {
 const (
 	// MaxQuarantined is the number of damaged files kept for a store. MaxQuarantinedBytes limits
 	// their total size, excluding the newest, which is always kept.
-	ParkedMax   = 3
-	ParkedBytes = 1 << 30
+	MaxQuarantined      = 3
+	MaxQuarantinedBytes = 1 << 30
 )
 
 // pruneQuarantined removes the oldest quarantined files of the store at path that exceed
 // MaxQuarantined or MaxQuarantinedBytes. It never removes newest. It is called once the file at
 // path is intact again.
-func forgetParked(path, newest string, log *slog.Logger) {
+func pruneQuarantined(path, newest string, log *slog.Logger) {
 	names, err := filepath.Glob(globQuote(path) + damagedInfix + "*")
 	if err != nil {
 		return // cannot happen with a quoted pattern
@@ -260,7 +260,7 @@ func forgetParked(path, newest string, log *slog.Logger) {
 	names = slices.DeleteFunc(names, func(name string) bool { return name == newest })
 	// Sort newest first: by the time in the name, then by the number within a second.
 	slices.SortFunc(names, func(a, b string) int {
-		n := min(len(a), len(b), len(path)+len(damagedInfix)+len(parkedTime))
+		n := min(len(a), len(b), len(path)+len(damagedInfix)+len(quarantineTime))
 		return cmp.Or(strings.Compare(b[:n], a[:n]), len(b)-len(a), strings.Compare(b, a))
 	})
 	total := int64(0)
@@ -272,7 +272,7 @@ func forgetParked(path, newest string, log *slog.Logger) {
 		if err != nil || i == 0 {
 			continue
 		}
-		if total += fi.Size(); i < ParkedMax && total <= ParkedBytes {
+		if total += fi.Size(); i < MaxQuarantined && total <= MaxQuarantinedBytes {
 			continue
 		}
 		if err := boltfile.Remove(name); err != nil {
@@ -280,12 +280,12 @@ func forgetParked(path, newest string, log *slog.Logger) {
 			continue
 		}
 		log.Warn("An old damaged file that a repair had kept has been removed, as there are newer ones.",
-			"file", name, "bytes", fi.Size(), "kept_at_most", ParkedMax, "bytes_at_most", ParkedBytes)
+			"file", name, "bytes", fi.Size(), "kept_at_most", MaxQuarantined, "bytes_at_most", MaxQuarantinedBytes)
 	}
 }
 
 // quarantineTime is the time format in the names of quarantined files.
-const parkedTime = "20060102T150405Z"
+const quarantineTime = "20060102T150405Z"
 
 // damagedInfix separates a quarantined file's original name from the time.
 const damagedInfix = ".damaged-"
@@ -303,7 +303,7 @@ func (r *RepairReport) log(l *slog.Logger) {
 	if len(r.Lost) > 0 {
 		level = slog.LevelError
 	}
-	l.Log(context.Background(), level, "A damaged message store has been repaired.", "file", r.File, "parked", r.Parked,
+	l.Log(context.Background(), level, "A damaged message store has been repaired.", "file", r.File, "parked", r.Quarantined,
 		"kept", r.Kept, "lost", r.LostMsgs(), "lost_keys", len(r.LostKeys), "damage", r.Damage)
 }
 
@@ -329,36 +329,36 @@ func (s *Store) Repair(ctx context.Context, alone func(step func() error) error)
 	if err := s.install(); err != nil {
 		return RepairReport{}, err
 	}
-	im := s.image
-	r := &RepairReport{File: im.path}
-	k := table.Know(s.Table)
+	ds := s.disk
+	r := &RepairReport{File: ds.path}
+	k := memtable.Hints(s.Table)
 	h := &hints{
-		uid: im.uid, applied: s.Applied(), first: k.First, last: k.Last, pages: k.Pages, spans: k.Spans,
+		uid: ds.uid, applied: s.Applied(), first: k.First, last: k.Last, pages: k.Pages, spans: k.Spans,
 		nextID: k.NextID, ids: k.IDs,
 	}
-	if err := repair(ctx, im.path, r, SalvageOptions{}, h, func(tmp string) error {
-		return s.swapFile(tmp, r.Parked)
+	if err := repair(ctx, ds.path, r, SalvageOptions{}, h, func(tmp string) error {
+		return s.swapFile(tmp, r.Quarantined)
 	}); err != nil {
 		if errors.Is(err, storage.ErrFailed) {
-			im.failed.Store(true)
+			ds.failed.Store(true)
 		}
-		return RepairReport{}, fmt.Errorf("repair %s: %w", im.path, err)
+		return RepairReport{}, fmt.Errorf("repair %s: %w", ds.path, err)
 	}
-	next := &Store{Table: table.New(im, im.path), image: im, log: s.log}
+	next := &Store{Table: memtable.New(ds, ds.path), disk: ds, log: s.log}
 	err := next.load(false)
 	if err == nil {
 		err = alone(func() (err error) {
-			r.Lost, err = table.Rebase(s.Table, next.Table, r.Applied, r.Lost)
+			r.Lost, err = memtable.Rebase(s.Table, next.Table, r.Applied, r.Lost)
 			return err
 		})
 	}
 	if err != nil {
-		return RepairReport{}, fmt.Errorf("repair %s: bring what is in memory into the new file: %w", im.path, err)
+		return RepairReport{}, fmt.Errorf("repair %s: bring what is in memory into the new file: %w", ds.path, err)
 	}
 	s.applied.Store(uint64(r.Applied))
-	im.badPosts.Store(false)
-	im.cut.Store(0)
+	ds.badPosts.Store(false)
+	ds.cut.Store(0)
 	r.log(s.log)
-	forgetParked(im.path, r.Parked, s.log)
+	pruneQuarantined(ds.path, r.Quarantined, s.log)
 	return *r, nil
 }

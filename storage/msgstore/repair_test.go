@@ -85,7 +85,7 @@ func TestRepair(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if len(r.Lost) == 0 || r.Parked == "" {
+			if len(r.Lost) == 0 || r.Quarantined == "" {
 				t.Errorf("report: %+v", r)
 			}
 			p.compare(t, s, r, hit, false)

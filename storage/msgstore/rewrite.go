@@ -12,7 +12,7 @@ import (
 
 	"petiole/storage"
 	"petiole/storage/internal/boltfile"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 const (
@@ -42,7 +42,7 @@ func removeLeftovers(path string) error {
 // file is unusable until close. A failed write or sync is storage.ErrFailed, as for any file,
 // unless the disk is full.
 type rewriter struct {
-	im    *image
+	ds    *diskStore
 	tx    *bbolt.Tx
 	mem   arena
 	size  int // bytes added to the current transaction
@@ -61,19 +61,19 @@ func newRewriter(path string, uid [16]byte, m mapping) (*rewriter, error) {
 	// Commits do not sync. The rewriter calls sync where needed.
 	db, err := openFile(path, true, m, layout(uid))
 	if err != nil {
-		return nil, failure(err)
+		return nil, asFailed(err)
 	}
 	db.NoGrowSync = true // growing the file does not sync either
-	w := &rewriter{im: newImage(path, db)}
-	w.im.seals(uid)
-	w.cb = chunkBuilder{seal: w.im.msgs, max: w.im.chunkBytes()}
+	w := &rewriter{ds: newDiskStore(path, db)}
+	w.ds.seals(uid)
+	w.cb = chunkBuilder{seal: w.ds.msgs, max: w.ds.chunkBytes()}
 	return w, nil
 }
 
 // guard runs fn under boltfile.Guard.
 func (w *rewriter) guard(fn func() error) error {
-	err := boltfile.Guard(w.im.path, fn)
-	if ce := (*storage.CorruptError)(nil); errors.As(err, &ce) && ce.File == w.im.path {
+	err := boltfile.Guard(w.ds.path, fn)
+	if ce := (*storage.CorruptError)(nil); errors.As(err, &ce) && ce.File == w.ds.path {
 		// Data that was just written cannot be read back, so the disk is failing.
 		return fmt.Errorf("%w: %s", storage.ErrFailed, ce.Error())
 	}
@@ -82,7 +82,7 @@ func (w *rewriter) guard(fn func() error) error {
 
 func (w *rewriter) bucket(name []byte) (*bbolt.Bucket, error) {
 	if w.tx == nil {
-		tx, err := w.im.db.Begin(true)
+		tx, err := w.ds.db.Begin(true)
 		if err != nil {
 			return nil, err
 		}
@@ -147,7 +147,7 @@ func (w *rewriter) flush() error {
 	if err != nil || w.cb.size() < tailBytes {
 		return err
 	}
-	return w.tail.put(w.tx.Bucket(bucketMsgs), w.im.msgs, w.cb.last+1)
+	return w.tail.put(w.tx.Bucket(bucketMsgs), w.ds.msgs, w.cb.last+1)
 }
 
 // slice ends the transaction if it has become large.
@@ -168,16 +168,16 @@ func (w *rewriter) commit() error {
 	w.tx = nil
 	if err := boltfile.Commit(tx); err != nil {
 		_ = tx.Rollback() // the commit's error is more useful
-		return failure(err)
+		return asFailed(err)
 	}
-	w.im.count(tx)
+	w.ds.count(tx)
 	return nil
 }
 
 // sync makes the committed transactions durable.
 func (w *rewriter) sync() error {
-	if err := boltfile.SyncDB(w.im.db); err != nil {
-		return failure(err)
+	if err := boltfile.SyncDB(w.ds.db); err != nil {
+		return asFailed(err)
 	}
 	return nil
 }
@@ -188,7 +188,7 @@ func (w *rewriter) close() error {
 	if err == nil {
 		err = w.sync()
 	}
-	return errors.Join(err, w.im.close())
+	return errors.Join(err, w.ds.close())
 }
 
 // abort closes and removes the file.
@@ -197,10 +197,10 @@ func (w *rewriter) abort() error {
 		_ = w.tx.Rollback() // the file is discarded anyway
 		w.tx = nil
 	}
-	return errors.Join(w.im.close(), os.Remove(w.im.path))
+	return errors.Join(w.ds.close(), os.Remove(w.ds.path))
 }
 
 // putState stores the summary, which makes the file a valid store.
-func (w *rewriter) putState(lsn storage.LSN, st storage.State, nextID uint64, spans []table.Span) error {
-	return w.putOwned(bucketStore, bytes.Clone(keyState), w.im.store.finish(keyState, encodeState(lsn, st, nextID, spans)))
+func (w *rewriter) putState(lsn storage.LSN, st storage.State, nextID uint64, spans []memtable.Span) error {
+	return w.putOwned(bucketStore, bytes.Clone(keyState), w.ds.store.finish(keyState, encodeState(lsn, st, nextID, spans)))
 }

@@ -10,7 +10,7 @@ import (
 
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 	"petiole/storage/vfs"
 )
 
@@ -35,26 +35,26 @@ type salvage struct {
 	f    *boltpages.File // the damaged file
 	size int64
 
-	floor   *Floor // nil if missing or damaged
-	logFrom storage.LSN
-	hint    *hints
+	highWater *HighWaterMark // nil if missing or damaged
+	logFrom   storage.LSN
+	hint      *hints
 
-	im   image // used only for its sealers
-	meta int   // index in f.Metas() of the tree in use; -1 for none
+	ds   diskStore // used only for its sealers
+	meta int       // index in f.Metas() of the tree in use; -1 for none
 
 	lsn    storage.LSN
 	st     storage.State
 	nextID uint64
-	spans  []table.Span
+	spans  []memtable.Span
 	whole  bool // the state comes from the tree of the last commit
-	pages  map[uint64]*table.Page
-	gone   *table.Gone
+	pages  map[uint64]*memtable.Page
+	gone   *memtable.GapSet
 
 	buckets map[string]boltpages.Bucket
 	hidden  map[string][]boltpages.Damage // unreadable key ranges, by bucket
 	ids     map[string]uint64             // subject IDs by name
-	kvs     map[string]keyed
-	have    present
+	kvs     map[string]keyedValue
+	have    seqSet
 	extents []extent
 	most    int // maxExtents, except in tests
 	orphans []extent
@@ -75,8 +75,8 @@ type hints struct {
 	applied storage.LSN
 	first   uint64 // no message below it exists
 	last    uint64 // highest sequence that the file can hold
-	pages   map[uint64]*table.Page
-	spans   []table.Span
+	pages   map[uint64]*memtable.Page
+	spans   []memtable.Span
 	nextID  uint64
 	ids     map[string]uint64 // IDs of the subjects in memory
 }
@@ -94,10 +94,10 @@ func (s *salvage) damaged(format string, args ...any) {
 func (s *salvage) read() error {
 	s.hidden = map[string][]boltpages.Damage{}
 	s.buckets = map[string]boltpages.Bucket{}
-	s.pages = map[uint64]*table.Page{}
+	s.pages = map[uint64]*memtable.Page{}
 	s.ids = map[string]uint64{}
-	s.kvs = map[string]keyed{}
-	s.have = present{}
+	s.kvs = map[string]keyedValue{}
+	s.have = seqSet{}
 	for _, d := range s.f.MetaDamage() {
 		s.damaged("%v", &d)
 	}

@@ -10,7 +10,7 @@ import (
 
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // Steps 4 and 5: the messages, their subjects and the keyed state.
@@ -28,20 +28,20 @@ type extent struct {
 }
 
 // seqSet is a bitmap of the sequences that have been found.
-type present map[uint64]*[table.PageLen / 64]uint64
+type seqSet map[uint64]*[memtable.PageLen / 64]uint64
 
-func (p present) has(seq uint64) bool {
-	w := p[seq/table.PageLen]
-	return w != nil && w[seq%table.PageLen/64]&(1<<(seq%64)) != 0
+func (p seqSet) has(seq uint64) bool {
+	w := p[seq/memtable.PageLen]
+	return w != nil && w[seq%memtable.PageLen/64]&(1<<(seq%64)) != 0
 }
 
-func (p present) add(seq uint64) {
-	w := p[seq/table.PageLen]
+func (p seqSet) add(seq uint64) {
+	w := p[seq/memtable.PageLen]
 	if w == nil {
-		w = new([table.PageLen / 64]uint64)
-		p[seq/table.PageLen] = w
+		w = new([memtable.PageLen / 64]uint64)
+		p[seq/memtable.PageLen] = w
 	}
-	w[seq%table.PageLen/64] |= 1 << (seq % 64)
+	w[seq%memtable.PageLen/64] |= 1 << (seq % 64)
 }
 
 // subjects reads the subjects' IDs, which the new file keeps.
@@ -54,7 +54,7 @@ func (s *salvage) subjects() error {
 		}
 	}
 	s.each(bucketSubj, func(k, v []byte, e boltpages.Entry) bool {
-		x, err := s.im.parseSubject(k, v)
+		x, err := s.ds.parseSubject(k, v)
 		// Staging does not matter here, because the messages are recounted.
 		sub := x.now
 		if sub.Msgs == 0 {
@@ -80,14 +80,14 @@ func (s *salvage) records(key, v []byte, fn func(m storage.Message, rec []byte))
 	if isTail(v) {
 		return true
 	}
-	c, err := parseChunk(s.im.msgs, key, v)
+	c, err := parseChunk(s.ds.msgs, key, v)
 	if err != nil {
-		rescueChunk(s.im.msgs, key, v, fn)
+		rescueChunk(s.ds.msgs, key, v, fn)
 		return false
 	}
 	whole = true
 	for i := range c.n {
-		if m, err := c.message(s.im.msgs, i); err == nil {
+		if m, err := c.message(s.ds.msgs, i); err == nil {
 			fn(m, c.record(i))
 		} else {
 			whole = false
@@ -155,7 +155,7 @@ func (s *salvage) messages() error {
 	again := false
 	chunk := func(k, v []byte, e boltpages.Entry) bool {
 		if len(k) == 8 && binary.BigEndian.Uint64(k) > s.st.Last {
-			if _, err := parseChunk(s.im.msgs, k, v); err != nil {
+			if _, err := parseChunk(s.ds.msgs, k, v); err != nil {
 				s.orphan(e.Offset(), len(v))
 			}
 			return true // left by an unfinished checkpoint
@@ -180,7 +180,7 @@ func (s *salvage) messages() error {
 	s.each(bucketMsgs, chunk)
 	if s.walk && !s.ordered {
 		// The tree is out of order, so read it again and keep all extents.
-		s.walk, s.extents, s.have, again = false, nil, present{}, true
+		s.walk, s.extents, s.have, again = false, nil, seqSet{}, true
 		hidden := s.hidden[string(bucketMsgs)]
 		s.each(bucketMsgs, chunk)
 		s.hidden[string(bucketMsgs)] = hidden
@@ -229,7 +229,7 @@ func (s *salvage) messages() error {
 }
 
 // keyedValue is a value of the keyed state, with the LSN of the checkpoint that wrote it.
-type keyed struct {
+type keyedValue struct {
 	value []byte // encoded as in the file
 	lsn   storage.LSN
 	stale bool
@@ -238,13 +238,13 @@ type keyed struct {
 // keys finds the machine's keyed state.
 func (s *salvage) keys() error {
 	s.each(bucketKV, func(k, v []byte, e boltpages.Entry) bool {
-		_, lsn, err := s.im.openKV(k, v)
+		_, lsn, err := s.ds.openKV(k, v)
 		if err != nil {
 			s.damaged("state, page %d: the value under key %q fails its checksum", e.Page, k)
 			s.report.LostKeys = append(s.report.LostKeys, string(k))
 			return false
 		}
-		s.kvs[string(k)] = keyed{value: bytes.Clone(v), lsn: lsn}
+		s.kvs[string(k)] = keyedValue{value: bytes.Clone(v), lsn: lsn}
 		return true
 	})
 	hidden := s.hidden[string(bucketKV)]
@@ -262,7 +262,7 @@ func (s *salvage) keys() error {
 		if err != nil {
 			return nil
 		}
-		_, lsn, err := s.im.openKV(e.Key, v)
+		_, lsn, err := s.ds.openKV(e.Key, v)
 		if err != nil || lsn > s.lsn {
 			return nil // not a keyed value, or left by an unfinished checkpoint
 		}
@@ -270,7 +270,7 @@ func (s *salvage) keys() error {
 		if ok && (s.whole && !old.stale || old.lsn >= lsn) {
 			return nil
 		}
-		s.kvs[string(e.Key)] = keyed{value: v, lsn: lsn, stale: true}
+		s.kvs[string(e.Key)] = keyedValue{value: v, lsn: lsn, stale: true}
 		return nil
 	}); err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // Steps 1 to 3: the store's identity, its state and its deletions.
@@ -18,7 +18,7 @@ import (
 // identity determines which store the file belongs to.
 func (s *salvage) identity() error {
 	if s.hint != nil {
-		s.im.seals(s.hint.uid)
+		s.ds.seals(s.hint.uid)
 		return nil
 	}
 	seal := newSealer([16]byte{}, bucketStore)
@@ -26,7 +26,7 @@ func (s *salvage) identity() error {
 	parse := func(v []byte) ([16]byte, bool) {
 		c, err := seal.open(keyIdentity, v)
 		if errors.Is(err, errVersion) && newer == nil {
-			newer = s.im.newer(v)
+			newer = s.ds.newer(v)
 		}
 		if err != nil || len(c) != identitySize || c[16] != cipherNone {
 			return [16]byte{}, false
@@ -53,13 +53,13 @@ func (s *salvage) identity() error {
 		if newer != nil {
 			return newer // a newer format cannot be read or repaired
 		}
-		if found && (s.floor == nil || s.floor.Store == uid) {
-			s.im.seals(uid)
+		if found && (s.highWater == nil || s.highWater.Store == uid) {
+			s.ds.seals(uid)
 			return nil
 		}
 	}
-	if s.floor != nil {
-		s.im.seals(s.floor.Store)
+	if s.highWater != nil {
+		s.ds.seals(s.highWater.Store)
 		return nil
 	}
 	found := map[[16]byte]int{}
@@ -79,7 +79,7 @@ func (s *salvage) identity() error {
 		return &storage.CorruptError{File: s.path, Reason: "nothing tells which store it is of, so that nothing in it can be believed; restore the store from a backup"}
 	}
 	for uid := range found {
-		s.im.seals(uid)
+		s.ds.seals(uid)
 	}
 	return nil
 }
@@ -88,7 +88,7 @@ type summary struct {
 	lsn    storage.LSN
 	st     storage.State
 	nextID uint64
-	spans  []table.Span
+	spans  []memtable.Span
 }
 
 // summary reads the state in the tree of a meta page.
@@ -111,7 +111,7 @@ func (s *salvage) summary(buckets map[string]boltpages.Bucket) (sum summary, ok 
 }
 
 func (s *salvage) parseState(v []byte) (sum summary, ok bool) {
-	c, err := s.im.store.open(keyState, v)
+	c, err := s.ds.store.open(keyState, v)
 	if err == nil {
 		sum.lsn, sum.st, sum.nextID, sum.spans, err = decodeState(c)
 	}
@@ -148,8 +148,8 @@ func (s *salvage) state() error {
 		}
 	}
 	want := storage.LSN(0) // the LSN known to have been durable
-	if s.floor != nil {
-		want = s.floor.Applied
+	if s.highWater != nil {
+		want = s.highWater.Applied
 	}
 	if s.hint != nil {
 		want = s.hint.applied
@@ -165,8 +165,8 @@ func (s *salvage) state() error {
 		h := s.hint
 		s.lsn, s.nextID, s.spans = h.applied, h.nextID, h.spans
 		s.st = storage.State{First: h.first, Last: h.last}
-		if s.floor != nil && s.floor.Applied == h.applied {
-			s.st.LastTime = s.floor.LastTime
+		if s.highWater != nil && s.highWater.Applied == h.applied {
+			s.st.LastTime = s.highWater.LastTime
 		}
 		return nil
 	}
@@ -175,7 +175,7 @@ func (s *salvage) state() error {
 		if err := s.scan(func(e boltpages.Entry) error {
 			if bytes.Equal(e.Key, keyState) {
 				if v, err := e.Value(nil); err == nil {
-					if got, ok := s.parseState(v); ok && (!found || got.lsn > sum.lsn) && (s.floor == nil || got.lsn <= s.floor.Applied) {
+					if got, ok := s.parseState(v); ok && (!found || got.lsn > sum.lsn) && (s.highWater == nil || got.lsn <= s.highWater.Applied) {
 						sum, found = got, true
 					}
 				}
@@ -189,10 +189,10 @@ func (s *salvage) state() error {
 	case found && sum.lsn >= want:
 		s.damaged("the state of the store at the last commit is lost; that at LSN %d is used", sum.lsn)
 		s.lsn, s.st, s.nextID, s.spans = sum.lsn, sum.st, sum.nextID, sum.spans
-	case s.floor != nil:
-		s.damaged("the state of the store is lost; that at LSN %d is put together, which the floor file knows", s.floor.Applied)
-		s.lsn = s.floor.Applied
-		s.st = storage.State{First: max(s.floor.First, 1), Last: s.floor.Last, LastTime: s.floor.LastTime}
+	case s.highWater != nil:
+		s.damaged("the state of the store is lost; that at LSN %d is put together, which the floor file knows", s.highWater.Applied)
+		s.lsn = s.highWater.Applied
+		s.st = storage.State{First: max(s.highWater.First, 1), Last: s.highWater.Last, LastTime: s.highWater.LastTime}
 		if found {
 			// Only the state records long jumps in the numbering.
 			s.spans, s.nextID = sum.spans, sum.nextID
@@ -205,12 +205,12 @@ func (s *salvage) state() error {
 
 // deletions finds out which sequences hold no message.
 func (s *salvage) deletions() error {
-	parse := func(k, v []byte) (uint64, *table.Page, bool) {
-		p := &table.Page{}
+	parse := func(k, v []byte) (uint64, *memtable.Page, bool) {
+		p := &memtable.Page{}
 		if len(k) != 8 || len(v) != overhead+8*len(p.Bits) {
 			return 0, nil, false
 		}
-		c, err := s.im.gone.open(k, v)
+		c, err := s.ds.gone.open(k, v)
 		if err != nil {
 			return 0, nil, false
 		}
@@ -219,7 +219,7 @@ func (s *salvage) deletions() error {
 		}
 		return binary.BigEndian.Uint64(k), p, true
 	}
-	add := func(no uint64, p *table.Page) {
+	add := func(no uint64, p *memtable.Page) {
 		if q := s.pages[no]; q != nil {
 			for i := range q.Bits {
 				q.Bits[i] |= p.Bits[i]
@@ -275,16 +275,16 @@ func (s *salvage) deletions() error {
 					to--
 				}
 			}
-			from, to = max(from, s.st.First/table.PageLen), min(to, s.st.Last/table.PageLen)
+			from, to = max(from, s.st.First/memtable.PageLen), min(to, s.st.Last/memtable.PageLen)
 			if from <= to && s.st.First <= s.st.Last {
 				s.report.Doubtful = append(s.report.Doubtful, storage.Span{
-					First: max(from*table.PageLen, s.st.First), Last: min(to*table.PageLen+table.PageLen-1, s.st.Last),
+					First: max(from*memtable.PageLen, s.st.First), Last: min(to*memtable.PageLen+memtable.PageLen-1, s.st.Last),
 				})
 			}
 		}
 		s.report.Doubtful = merge(s.report.Doubtful)
 	}
-	s.gone = table.NewGone(s.pages, s.spans)
+	s.gone = memtable.NewGapSet(s.pages, s.spans)
 	return nil
 }
 

@@ -18,7 +18,7 @@ import (
 
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // sample is a closed store of moderate size, with its expected contents.
@@ -84,7 +84,7 @@ func (p *sample) grow(t fataler, s *Store, n uint64, checkpoints bool) (lsn stor
 		_, err := s.Remove(q)
 		if errors.Is(err, storage.ErrCorrupt) {
 			// The removal hit unrepaired damage, but may still have removed the message.
-			if next, ok := table.NextSeq(s.Table, q); ok && next == q {
+			if next, ok := memtable.NextSeq(s.Table, q); ok && next == q {
 				return
 			}
 		} else if err != nil {
@@ -174,11 +174,11 @@ func (p *sample) load(t testing.TB) {
 	f := boltpages.Open(bytes.NewReader(p.file), int64(len(p.file)))
 	p.file = p.file[:f.Metas()[0].HighWater*uint64(f.PageSize())]
 	f = boltpages.Open(bytes.NewReader(p.file), int64(len(p.file)))
-	floor, err := ReadFloor(p.dir)
+	highWater, err := ReadHighWaterMark(p.dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	seal := newSealer(floor.Store, bucketMsgs)
+	seal := newSealer(highWater.Store, bucketMsgs)
 	p.places, p.kinds, p.gone = map[uint64][]uint64{}, map[uint64]boltpages.Kind{}, map[uint64]bool{}
 	w := f.NewWalker(func(d boltpages.Damage) { t.Error(d) })
 	size := int64(f.PageSize())
@@ -237,9 +237,9 @@ func (p *sample) damaged(t fataler, file []byte) string {
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
-	b, err := os.ReadFile(filepath.Join(p.dir, FloorName))
+	b, err := os.ReadFile(filepath.Join(p.dir, HighWaterFile))
 	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, FloorName), b, 0o600)
+		err = os.WriteFile(filepath.Join(dir, HighWaterFile), b, 0o600)
 	}
 	if err == nil && file != nil {
 		err = os.WriteFile(filepath.Join(dir, FileName), file, 0o600)
@@ -275,11 +275,11 @@ func (p *sample) compare(t fataler, s *Store, r RepairReport, hit func(pages []u
 	t.Helper()
 	seen := map[uint64]bool{}
 	perSubject := map[string]uint64{}
-	var octets uint64
+	var totalBytes uint64
 	if err := s.Range(0, func(m storage.Message) bool {
 		seen[m.Seq] = true
 		perSubject[m.Subject]++
-		octets += m.Size()
+		totalBytes += m.Size()
 		want, ok := p.msgs[m.Seq]
 		if !ok {
 			want = sampleMessage(m.Seq)
@@ -294,8 +294,8 @@ func (p *sample) compare(t fataler, s *Store, r RepairReport, hit func(pages []u
 	}); err != nil {
 		t.Errorf("range: %v", err)
 	}
-	if st := s.State(); uint64(len(seen)) != st.Msgs || octets != st.Bytes || len(perSubject) != st.Subjects {
-		t.Errorf("%d messages of %d octets read, with %d subjects; state %+v", len(seen), octets, len(perSubject), st)
+	if st := s.State(); uint64(len(seen)) != st.Msgs || totalBytes != st.Bytes || len(perSubject) != st.Subjects {
+		t.Errorf("%d messages of %d octets read, with %d subjects; state %+v", len(seen), totalBytes, len(perSubject), st)
 	}
 	for seq := range p.msgs {
 		lost := inSpans(r.Lost, seq)
@@ -380,7 +380,7 @@ func TestSalvageEveryPage(t *testing.T) {
 		}
 		p.check(t, dir, report, func(pages []uint64) bool { return slices.Contains(pages, q) }, p.gone[q] || kind == boltpages.KindBranch || kind == boltpages.KindLeaf)
 		verified(t, dir)
-		if b, err := os.ReadFile(report.Parked); err != nil || !bytes.Equal(b, file) {
+		if b, err := os.ReadFile(report.Quarantined); err != nil || !bytes.Equal(b, file) {
 			t.Errorf("parked: %v", err)
 		}
 		switch kind {
@@ -545,8 +545,8 @@ func TestSalvageFileLevel(t *testing.T) {
 			if r.State.Last != p.state.Last {
 				t.Errorf("last is %d, was %d: sequences would be given away again", r.State.Last, p.state.Last)
 			}
-			if (r.Parked == "") != (c.file == nil) {
-				t.Errorf("parked as %q", r.Parked)
+			if (r.Quarantined == "") != (c.file == nil) {
+				t.Errorf("parked as %q", r.Quarantined)
 			}
 			// A second salvage finds nothing to repair and loses nothing.
 			again, err := Salvage(dir, SalvageOptions{Log: quiet()})
@@ -592,7 +592,7 @@ func TestSalvageStates(t *testing.T) {
 	}
 	// No high-water mark and no tree: any state found in the pages is used.
 	dir = p.damaged(t, append(make([]byte, 2*pageSize), p.file[2*pageSize:]...))
-	if err := os.Remove(filepath.Join(dir, FloorName)); err != nil {
+	if err := os.Remove(filepath.Join(dir, HighWaterFile)); err != nil {
 		t.Fatal(err)
 	}
 	if r, err = Salvage(dir, SalvageOptions{Log: quiet()}); err != nil {
@@ -601,7 +601,7 @@ func TestSalvageStates(t *testing.T) {
 	p.check(t, dir, r, func([]uint64) bool { return false }, true)
 	// No usable data at all: nothing is changed.
 	dir = p.damaged(t, []byte("nothing"))
-	if err := os.Remove(filepath.Join(dir, FloorName)); err != nil {
+	if err := os.Remove(filepath.Join(dir, HighWaterFile)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err = Salvage(dir, SalvageOptions{Log: quiet()}); !errors.Is(err, storage.ErrCorrupt) {

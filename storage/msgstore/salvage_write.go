@@ -9,12 +9,12 @@ import (
 
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // write writes the recovered data to a complete, synced file at path.
 func (s *salvage) write(path string) (err error) {
-	w, err := newRewriter(path, s.im.uid, s.im.mapping.atLeast(s.needs()))
+	w, err := newRewriter(path, s.ds.uid, s.ds.mapping.atLeast(s.needs()))
 	if err != nil {
 		return err
 	}
@@ -28,21 +28,21 @@ func (s *salvage) write(path string) (err error) {
 
 func (s *salvage) fill(w *rewriter) error {
 	st := storage.State{First: s.st.Last + 1, Last: s.st.Last}
-	subs := map[string]*table.Subject{}
-	pages := map[uint64]*table.Page{}
-	var spans []table.Span
+	subs := map[string]*memtable.Subject{}
+	pages := map[uint64]*memtable.Page{}
+	var spans []memtable.Span
 	open := map[uint64][]uint64{} // postings not written yet, by subject ID
 	posts := func(id uint64, seqs []uint64) error {
 		key := postKey(id, seqs[0])
 		v := appendPosts(make([]byte, overhead, overhead+3*len(seqs)+8), seqs[0], seqs)
-		return w.putOwned(bucketPost, key, w.im.post.finish(key, v))
+		return w.putOwned(bucketPost, key, w.ds.post.finish(key, v))
 	}
 	last := uint64(0) // last sequence written
 	add := func(m storage.Message, rec []byte) error {
 		if st.Msgs == 0 {
 			st.First, st.FirstTime = m.Seq, m.Time
 		} else {
-			spans = table.AddGap(pages, spans, last+1, m.Seq-1)
+			spans = memtable.AddGap(pages, spans, last+1, m.Seq-1)
 		}
 		last = m.Seq
 		st.Msgs++
@@ -56,7 +56,7 @@ func (s *salvage) fill(w *rewriter) error {
 				id = s.nextID
 				s.nextID++
 			}
-			sub = &table.Subject{Name: name, ID: id, First: m.Seq}
+			sub = &memtable.Subject{Name: name, ID: id, First: m.Seq}
 			subs[name] = sub
 		}
 		sub.Msgs++
@@ -128,9 +128,9 @@ func (s *salvage) fill(w *rewriter) error {
 		return err
 	}
 	if st.Msgs > 0 {
-		spans = table.AddGap(pages, spans, last+1, st.Last)
+		spans = memtable.AddGap(pages, spans, last+1, st.Last)
 	}
-	s.report.Lost = s.lost(st, table.NewGone(pages, spans))
+	s.report.Lost = s.lost(st, memtable.NewGapSet(pages, spans))
 	// The state's time of the last message stays valid even if that message is lost.
 	st.LastTime = max(st.LastTime, s.st.LastTime)
 	for _, id := range slices.Sorted(maps.Keys(open)) {
@@ -145,17 +145,17 @@ func (s *salvage) fill(w *rewriter) error {
 		key := []byte(name)
 		x := subjEntry{now: *sub}
 		v := x.encode(make([]byte, overhead, overhead+6*binary.MaxVarintLen64))
-		if err := errors.Join(w.putOwned(bucketSubj, key, w.im.subj.finish(key, v)), w.slice()); err != nil {
+		if err := errors.Join(w.putOwned(bucketSubj, key, w.ds.subj.finish(key, v)), w.slice()); err != nil {
 			return err
 		}
 	}
 	for _, no := range slices.Sorted(maps.Keys(pages)) {
 		key := seqKey(no)
-		v := make([]byte, overhead, overhead+table.PageLen/8)
+		v := make([]byte, overhead, overhead+memtable.PageLen/8)
 		for _, word := range pages[no].Bits {
 			v = binary.LittleEndian.AppendUint64(v, word)
 		}
-		if err := errors.Join(w.putOwned(bucketGone, key, w.im.gone.finish(key, v)), w.slice()); err != nil {
+		if err := errors.Join(w.putOwned(bucketGone, key, w.ds.gone.finish(key, v)), w.slice()); err != nil {
 			return err
 		}
 	}
@@ -177,7 +177,7 @@ func (s *salvage) fill(w *rewriter) error {
 
 // lost returns the sequences that should exist but are missing from a file with the given state and
 // gaps.
-func (s *salvage) lost(st storage.State, gaps *table.Gone) (lost []storage.Span) {
+func (s *salvage) lost(st storage.State, gaps *memtable.GapSet) (lost []storage.Span) {
 	if s.st.First > s.st.Last {
 		return nil
 	}

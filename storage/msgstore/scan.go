@@ -4,13 +4,13 @@ import (
 	"go.etcd.io/bbolt"
 
 	"petiole/storage"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // ScanSubjects wraps [memtable.Table.ScanSubjects]. If the scan needs the file, its first step
 // waits for a running checkpoint and checks that no summary is missing.
 func (s *Store) ScanSubjects(pattern, cursor string, fn func(string, storage.SubjectState)) (next string, err error) {
-	if cursor == "" && !table.IsComplete(s.Table) {
+	if cursor == "" && !memtable.IsComplete(s.Table) {
 		if err := s.checkSummaries(); err != nil {
 			return "", err
 		}
@@ -26,13 +26,13 @@ func (s *Store) checkSummaries() error {
 	if s.Closed() {
 		return storage.ErrClosed
 	}
-	im := s.image
-	err := im.view(func(tx *bbolt.Tx) error {
-		_, st, _, _, err := im.readState(tx)
+	ds := s.disk
+	err := ds.view(func(tx *bbolt.Tx) error {
+		_, st, _, _, err := ds.readState(tx)
 		if err != nil {
 			return err
 		}
-		staged, err := im.readStaging(tx)
+		staged, err := ds.readStaging(tx)
 		if err != nil {
 			return err
 		}
@@ -43,8 +43,8 @@ func (s *Store) checkSummaries() error {
 		if keys == st.Subjects && staged.begun == staged.swept {
 			return nil
 		}
-		return im.addUp(tx, s.Closed)
+		return ds.addUp(tx, s.Closed)
 	})
-	table.Break(s.Table, err) // Break ignores errors other than damage
+	memtable.Break(s.Table, err) // Break ignores errors other than damage
 	return err
 }

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"petiole/storage"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // A scan finds stored, changed and new subjects across checkpoints, and loads none.
@@ -24,12 +24,12 @@ func TestScanSubjects(t *testing.T) {
 	}
 	got, want := map[string]storage.SubjectState{}, map[string]storage.SubjectState{}
 	for cursor, more := "", true; more; more = cursor != "" {
-		had := table.InMemory(s.Table)
+		had := memtable.InMemory(s.Table)
 		var err error
 		if cursor, err = s.ScanSubjects("$KV.>", cursor, func(name string, st storage.SubjectState) { got[name] = st }); err != nil {
 			t.Fatal(err)
 		}
-		if now := table.InMemory(s.Table); now != had {
+		if now := memtable.InMemory(s.Table); now != had {
 			t.Errorf("a step loads %d subjects", now-had)
 		}
 		lsn++
@@ -45,7 +45,7 @@ func TestScanSubjects(t *testing.T) {
 func TestScanReportsMissingSummary(t *testing.T) {
 	t.Parallel()
 	s, _ := evicted(t, 20)
-	if err := s.image.update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketSubj).Delete([]byte(keyName(7))) }); err != nil {
+	if err := s.disk.update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketSubj).Delete([]byte(keyName(7))) }); err != nil {
 		t.Fatal(err)
 	}
 	found := 0

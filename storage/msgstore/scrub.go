@@ -11,7 +11,7 @@ import (
 
 	"petiole/storage"
 	"petiole/storage/internal/boltpages"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 const (
@@ -46,12 +46,12 @@ func (s *Store) Scrub(ctx context.Context, bytesPerSecond int, report func(error
 		sc.report.Damaged++
 		report(err)
 	}
-	im := s.image
+	ds := s.disk
 	err := sc.messages()
 	for _, b := range []struct {
 		name []byte
 		seal sealer
-	}{{bucketSubj, im.subj}, {bucketPost, im.post}, {bucketGone, im.gone}, {bucketKV, im.kv}} {
+	}{{bucketSubj, ds.subj}, {bucketPost, ds.post}, {bucketGone, ds.gone}, {bucketKV, ds.kv}} {
 		if err == nil {
 			err = sc.bucket(b.name, b.seal)
 		}
@@ -60,7 +60,7 @@ func (s *Store) Scrub(ctx context.Context, bytesPerSecond int, report func(error
 		err = sc.metas()
 	}
 	if err != nil {
-		err = fmt.Errorf("scrub %s: %w", im.path, err)
+		err = fmt.Errorf("scrub %s: %w", ds.path, err)
 	}
 	return sc.report, err
 }
@@ -80,7 +80,7 @@ func (sc *scrub) slice(fn func(tx *bbolt.Tx) (n int, err error)) (goOn bool, err
 		return false, storage.ErrClosed
 	}
 	n := 0
-	err = sc.s.image.view(func(tx *bbolt.Tx) error {
+	err = sc.s.disk.view(func(tx *bbolt.Tx) error {
 		n, err = fn(tx)
 		return err
 	})
@@ -107,7 +107,7 @@ type finding struct {
 }
 
 func (sc *scrub) messages() error {
-	im := sc.s.image
+	ds := sc.s.disk
 	next := uint64(0)
 	for end := false; !end; {
 		// Report outside the transaction, because the callback may read from the store.
@@ -119,10 +119,10 @@ func (sc *scrub) messages() error {
 		for _, d := range damage {
 			if d.seq != 0 {
 				// It may have been deleted meanwhile.
-				if q, still := table.NextSeq(sc.s.Table, d.seq); !still || q != d.seq {
+				if q, still := memtable.NextSeq(sc.s.Table, d.seq); !still || q != d.seq {
 					continue
 				}
-				if ms, err := im.Fetch([]uint64{d.seq}, 0); err == nil && len(ms) == 1 {
+				if ms, err := ds.Fetch([]uint64{d.seq}, 0); err == nil && len(ms) == 1 {
 					continue
 				}
 			}
@@ -137,8 +137,8 @@ func (sc *scrub) messages() error {
 
 // chunks verifies chunks, starting with the one that holds sequence next.
 func (sc *scrub) chunks(tx *bbolt.Tx, next uint64) (n int, after uint64, end bool, damage []finding, err error) {
-	im := sc.s.image
-	live, err := im.liveness(tx)
+	ds := sc.s.disk
+	live, err := ds.liveness(tx)
 	if err != nil {
 		return 0, next, false, nil, err
 	}
@@ -146,7 +146,7 @@ func (sc *scrub) chunks(tx *bbolt.Tx, next uint64) (n int, after uint64, end boo
 	missing := func(upto uint64) error {
 		for seq := next; seq < upto; {
 			// The memtable has newer deletions than the file, and skips long gaps quickly.
-			q, ok := table.NextSeq(sc.s.Table, seq)
+			q, ok := memtable.NextSeq(sc.s.Table, seq)
 			if !ok || q >= upto {
 				break
 			}
@@ -154,7 +154,7 @@ func (sc *scrub) chunks(tx *bbolt.Tx, next uint64) (n int, after uint64, end boo
 				return err
 			} else if ok {
 				// No Seq, as in a reader's error: only the path to the message may be damaged.
-				damage = append(damage, finding{q, &storage.CorruptError{File: im.path, Reason: fmt.Sprintf("message %d should be there and is not", q)}})
+				damage = append(damage, finding{q, &storage.CorruptError{File: ds.path, Reason: fmt.Sprintf("message %d should be there and is not", q)}})
 			}
 			seq = q + 1
 		}
@@ -162,7 +162,7 @@ func (sc *scrub) chunks(tx *bbolt.Tx, next uint64) (n int, after uint64, end boo
 	}
 	cur := tx.Bucket(bucketMsgs).Cursor()
 	for k, v := seekChunk(cur, next); k != nil; k, v = cur.Next() {
-		base, err := im.chunkKey(k)
+		base, err := ds.chunkKey(k)
 		if err != nil {
 			return n, next, false, damage, err
 		}
@@ -173,10 +173,10 @@ func (sc *scrub) chunks(tx *bbolt.Tx, next uint64) (n int, after uint64, end boo
 			return n, next, false, damage, nil
 		}
 		n += len(k) + len(v)
-		ck, err := parseChunk(im.msgs, k, v)
+		ck, err := parseChunk(ds.msgs, k, v)
 		if err != nil {
-			damage = append(damage, finding{err: im.corruptIndex(fmt.Sprintf("messages from %d on", base), err)})
-			rescueChunk(im.msgs, k, v, func(m storage.Message, _ []byte) {
+			damage = append(damage, finding{err: ds.corruptIndex(fmt.Sprintf("messages from %d on", base), err)})
+			rescueChunk(ds.msgs, k, v, func(m storage.Message, _ []byte) {
 				if m.Seq >= next && m.Seq <= live.st.Last {
 					_ = missing(m.Seq) // a later call returns the same error
 					next = m.Seq + 1
@@ -196,8 +196,8 @@ func (sc *scrub) chunks(tx *bbolt.Tx, next uint64) (n int, after uint64, end boo
 			} else if !ok {
 				continue
 			}
-			if _, err := ck.message(im.msgs, i); err != nil {
-				damage = append(damage, finding{seq, im.corrupt(seq, err)})
+			if _, err := ck.message(ds.msgs, i); err != nil {
+				damage = append(damage, finding{seq, ds.corrupt(seq, err)})
 				continue
 			}
 			sc.report.Messages++
@@ -211,7 +211,7 @@ func (sc *scrub) chunks(tx *bbolt.Tx, next uint64) (n int, after uint64, end boo
 
 // bucket checks all values of a bucket.
 func (sc *scrub) bucket(name []byte, seal sealer) error {
-	im := sc.s.image
+	ds := sc.s.disk
 	for from := []byte{}; from != nil; {
 		var damage []error
 		goOn, err := sc.slice(func(tx *bbolt.Tx) (n int, err error) {
@@ -220,7 +220,7 @@ func (sc *scrub) bucket(name []byte, seal sealer) error {
 			for ; k != nil && n < scrubBytes; k, v = c.Next() {
 				n += len(k) + len(v)
 				if _, err := seal.open(k, v); err != nil {
-					damage = append(damage, im.corruptIndex(fmt.Sprintf("bucket %q, key %x", name, k), err))
+					damage = append(damage, ds.corruptIndex(fmt.Sprintf("bucket %q, key %x", name, k), err))
 				}
 			}
 			from = bytes.Clone(k)
@@ -264,7 +264,7 @@ func (sc *scrub) metas() error {
 		}
 	}
 	for _, d := range damage {
-		sc.found(&storage.CorruptError{File: sc.s.image.path, Reason: "structure of the file: " + d.Error()})
+		sc.found(&storage.CorruptError{File: sc.s.disk.path, Reason: "structure of the file: " + d.Error()})
 	}
 	return nil
 }

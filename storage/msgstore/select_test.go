@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"petiole/storage"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // A pattern reads only the range of stored subjects that can match it.
@@ -19,7 +19,7 @@ func TestSelectSkips(t *testing.T) {
 	}
 	checkpoint(t, s, 1)
 	for pattern, want := range map[string]int{"d3.k7.*": 1, "*.k7.>": 8, "d3.k7000.*": 0, "*.k500.x": 8, "e.>": 0} {
-		if subs, next, err := s.image.Select(pattern, "", 400, nil); err != nil || len(subs) != want || next != "" {
+		if subs, next, err := s.disk.Select(pattern, "", 400, nil); err != nil || len(subs) != want || next != "" {
 			t.Errorf("%s: 400 steps find %d subjects and stop at %q, %v; want all %d", pattern, len(subs), next, err, want)
 		}
 	}
@@ -36,7 +36,7 @@ func TestSelectReportsDamage(t *testing.T) {
 	}
 	defer s.Close()
 	pattern := "$KV.*." + keyName(4321)[len("$KV.bucket."):]
-	if seq, err := s.NthLast(pattern, 1); !errors.Is(err, storage.ErrCorrupt) || table.Broken(s.Table) == nil {
+	if seq, err := s.NthLast(pattern, 1); !errors.Is(err, storage.ErrCorrupt) || memtable.Broken(s.Table) == nil {
 		t.Errorf("found %d, %v", seq, err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"petiole/storage"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // shipMessages bounds the messages of one slice.
@@ -31,31 +31,31 @@ const shipMessages = 8192
 // Damaged data is never sent: Ship fails with storage.ErrCorrupt and leaves the snapshot
 // incomplete.
 func (s *Store) Ship(ctx context.Context, conn io.ReadWriter) (storage.LSN, error) {
-	sh := shipment{im: s.image, lsn: s.Applied(), out: newSnapshotWriter(ctx, conn), in: snapshotReader{r: conn}}
+	sh := sender{ds: s.disk, lsn: s.Applied(), out: newSnapshotWriter(ctx, conn), in: snapshotReader{r: conn}}
 	if err := sh.run(s); err != nil {
-		return 0, fmt.Errorf("ship %s: %w", s.image.path, err)
+		return 0, fmt.Errorf("ship %s: %w", s.disk.path, err)
 	}
 	return sh.lsn, nil
 }
 
 // sender holds the state of a running Ship.
-type shipment struct {
-	im      *image
+type sender struct {
+	ds      *diskStore
 	out     *snapshotWriter
 	in      snapshotReader
-	base    uint64 // the last sequence that the receiver may have
-	shipped uint64 // number of messages sent or reused
-	next    uint64 // the first sequence not read yet
-	records raws   // the current slice
+	base    uint64     // the last sequence that the receiver may have
+	shipped uint64     // number of messages sent or reused
+	next    uint64     // the first sequence not read yet
+	records rawRecords // the current slice
 
 	// The checkpoint that the latest slice saw. Only the last slice sets gone and kvs.
 	lsn  storage.LSN
 	st   storage.State
-	gone *table.Gone
+	gone *memtable.GapSet
 	kvs  []storage.KV
 }
 
-func (sh *shipment) run(s *Store) error {
+func (sh *sender) run(s *Store) error {
 	var erased []uint64
 	defer s.erased.watch(&erased)()
 	waste, err := s.Waste()
@@ -63,13 +63,13 @@ func (sh *shipment) run(s *Store) error {
 		return err
 	}
 	sh.out.item(frameSize, uint64(min(waste.Used, 2*waste.After))) // some sizes of messages fill only half of each page
-	if sh.base, err = sh.ask(); err != nil {
+	if sh.base, err = sh.request(); err != nil {
 		return err
 	}
 	for sh.gone == nil {
-		err := errors.Join(sh.out.err, s.writable(), sh.im.strict.damage())
+		err := errors.Join(sh.out.err, s.writable(), sh.ds.strict.damage())
 		if err == nil {
-			err = sh.im.view(sh.read)
+			err = sh.ds.view(sh.read)
 		}
 		if err == nil {
 			err = sh.sendSlice()
@@ -90,13 +90,13 @@ func (sh *shipment) run(s *Store) error {
 }
 
 // request sends the open frame and returns the receiver's response.
-func (sh *shipment) ask() (uint64, error) {
+func (sh *sender) request() (uint64, error) {
 	if sh.out.flush(); sh.out.err != nil {
 		return 0, sh.out.err
 	}
 	kind, c, err := sh.in.next()
 	n, _, ok := uvarint(c)
-	if err == nil && (kind != frameAnswer || !ok) {
+	if err == nil && (kind != frameResponse || !ok) {
 		err = errLayout
 	}
 	if err != nil { // not wrapped: a damaged response must not look like damage to this store
@@ -106,39 +106,39 @@ func (sh *shipment) ask() (uint64, error) {
 }
 
 // read copies the next slice out of the file.
-func (sh *shipment) read(tx *bbolt.Tx) error {
-	im := sh.im
-	lsn, st, _, spans, err := im.readState(tx)
+func (sh *sender) read(tx *bbolt.Tx) error {
+	ds := sh.ds
+	lsn, st, _, spans, err := ds.readState(tx)
 	if err != nil {
 		return err
 	}
 	if lsn < sh.lsn {
-		return im.corruptIndex("summary of the store", ErrStale)
+		return ds.corruptIndex("summary of the store", ErrStale)
 	}
 	sh.lsn, sh.st = lsn, st
-	sh.records = raws{rs: sh.records.rs[:0]}
-	live := &liveness{im: im, b: tx.Bucket(bucketGone), st: st, spans: spans}
+	sh.records = rawRecords{rs: sh.records.rs[:0]}
+	live := &liveness{ds: ds, b: tx.Bucket(bucketGone), st: st, spans: spans}
 	cur := tx.Bucket(bucketMsgs).Cursor()
 	var ck chunk
 	for ; ; sh.next++ {
 		if sh.next, err = live.next(sh.next); err != nil {
 			return err
 		}
-		if sh.next > st.Last || sh.records.full(shipMessages, im.slice, 0) {
+		if sh.next > st.Last || sh.records.full(shipMessages, ds.slice, 0) {
 			break
 		}
 		if ck.n == 0 || sh.next > ck.last() {
 			k, v := seekChunk(cur, sh.next)
-			if ck, err = parseChunk(im.msgs, k, v); err != nil {
-				return im.corrupt(sh.next, err)
+			if ck, err = parseChunk(ds.msgs, k, v); err != nil {
+				return ds.corrupt(sh.next, err)
 			}
 			if len(sh.records.rs) == 0 {
-				im.prefetch(v)
+				ds.prefetch(v)
 			}
 		}
 		i, ok := ck.find(sh.next)
 		if !ok {
-			return im.corrupt(sh.next, errors.New("it is missing"))
+			return ds.corrupt(sh.next, errors.New("it is missing"))
 		}
 		sh.records.add(ck.base, sh.next, ck.record(i))
 	}
@@ -164,20 +164,20 @@ func (l *liveness) next(seq uint64) (uint64, error) {
 }
 
 // readEnd copies the deletions and the keyed state. An open stream holds both in memory anyway.
-func (sh *shipment) readEnd(tx *bbolt.Tx, spans []table.Span) error {
-	im := sh.im
-	pages, bad := im.readPages(tx, nil)
+func (sh *sender) readEnd(tx *bbolt.Tx, spans []memtable.Span) error {
+	ds := sh.ds
+	pages, bad := ds.readPages(tx, nil)
 	if bad > 0 {
-		return im.corruptIndex("index of deleted messages", errChecksum)
+		return ds.corruptIndex("index of deleted messages", errChecksum)
 	}
-	if err := im.checkKeys(tx); err != nil {
+	if err := ds.checkKeys(tx); err != nil {
 		return err
 	}
-	sh.gone = table.NewGone(pages, spans)
+	sh.gone = memtable.NewGapSet(pages, spans)
 	return tx.Bucket(bucketKV).ForEach(func(k, v []byte) error {
-		value, _, err := im.openKV(k, v)
+		value, _, err := ds.openKV(k, v)
 		if err != nil {
-			return im.corruptIndex(fmt.Sprintf("state under key %q", k), err)
+			return ds.corruptIndex(fmt.Sprintf("state under key %q", k), err)
 		}
 		sh.kvs = append(sh.kvs, storage.KV{Key: string(k), Value: bytes.Clone(value)})
 		return nil
@@ -186,11 +186,11 @@ func (sh *shipment) readEnd(tx *bbolt.Tx, spans []table.Span) error {
 
 // sendSlice sends the current slice. It first sends the removals below the first sequence, so that
 // the receiver's copy stays within the stream's limits.
-func (sh *shipment) sendSlice() error {
+func (sh *sender) sendSlice() error {
 	sh.out.item(frameGaps, 0, sh.st.First-1)
 	msgs := make([]storage.Message, 0, len(sh.records.rs))
 	for _, r := range sh.records.rs {
-		m, err := sh.im.decode(r)
+		m, err := sh.ds.decode(r)
 		if err != nil {
 			return err
 		}
@@ -199,7 +199,7 @@ func (sh *shipment) sendSlice() error {
 	sh.shipped += uint64(len(msgs))
 	if n := sort.Search(len(msgs), func(i int) bool { return msgs[i].Seq > sh.base }); n > 0 {
 		sh.out.offer(msgs[:n])
-		if has, err := sh.ask(); err != nil {
+		if has, err := sh.request(); err != nil {
 			return err
 		} else if has == 1 {
 			msgs = msgs[n:]
@@ -212,7 +212,7 @@ func (sh *shipment) sendSlice() error {
 }
 
 // sendGaps sends all interior gaps if any message was deleted after it was shipped.
-func (sh *shipment) sendGaps() error {
+func (sh *sender) sendGaps() error {
 	var msgs uint64
 	for seq := sh.st.First; seq <= sh.st.Last; {
 		next, ok := sh.gone.Next(seq, sh.st.Last)
@@ -227,7 +227,7 @@ func (sh *shipment) sendGaps() error {
 		seq = next + 1
 	}
 	if msgs != sh.st.Msgs {
-		return sh.im.corruptIndex("index of deleted messages", fmt.Errorf("it leaves %d messages of %d", msgs, sh.st.Msgs))
+		return sh.ds.corruptIndex("index of deleted messages", fmt.Errorf("it leaves %d messages of %d", msgs, sh.st.Msgs))
 	}
 	return nil
 }

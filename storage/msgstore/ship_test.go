@@ -222,9 +222,9 @@ func TestReceiveRefuses(t *testing.T) {
 		refuses(t.Context(), flipped, storage.ErrCorrupt)
 		refuses(t.Context(), flipped[:at], io.ErrUnexpectedEOF)
 	}
-	ended, cancel := context.WithCancel(t.Context())
+	checkWrite, cancel := context.WithCancel(t.Context())
 	cancel()
-	refuses(ended, good.Bytes(), context.Canceled)
+	refuses(checkWrite, good.Bytes(), context.Canceled)
 	if _, err := Receive(t.Context(), &good, used, ReceiveOptions{Options: sliced()}); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("over another store: %v", err)
 	}

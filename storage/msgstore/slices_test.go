@@ -154,7 +154,7 @@ func checkedOnDisk(t *testing.T, s *Store) {
 func twoStates(t *testing.T, purge bool) (s *Store, before, after map[uint64]string) {
 	t.Helper()
 	s = openFast(t, t.TempDir())
-	s.image.slice, s.image.fresh = 64<<10, 100<<10
+	s.disk.slice, s.disk.fresh = 64<<10, 100<<10
 	before, after = map[uint64]string{}, map[uint64]string{}
 	const n = 600
 	fillMessages(t, s, n, 500, "old")
@@ -258,7 +258,7 @@ func TestFailedSlices(t *testing.T) {
 				p.before = func(op boltfile.Op, name string) error {
 					p.n++
 					replaced := op == boltfile.OpSyncDir && filepath.Base(renamed) == FileName+".fresh"
-					if p.n == at && (replaced || op == boltfile.OpSync && filepath.Base(name) == FloorName) {
+					if p.n == at && (replaced || op == boltfile.OpSync && filepath.Base(name) == HighWaterFile) {
 						final = true
 					}
 					if op == boltfile.OpRename {
@@ -333,7 +333,7 @@ func TestCheckpointMeetsDamage(t *testing.T) {
 			state := s.State()
 			// Corrupt the bucket's root page.
 			var at int64
-			if err := s.image.view(func(tx *bbolt.Tx) error {
+			if err := s.disk.view(func(tx *bbolt.Tx) error {
 				at = int64(tx.Bucket(bucket).Root()) * pageSize
 				if at == 0 { // the bucket is inline in its parent's page
 					at = int64(tx.Cursor().Bucket().Root()) * pageSize
@@ -342,7 +342,7 @@ func TestCheckpointMeetsDamage(t *testing.T) {
 			}); err != nil {
 				t.Fatal(err)
 			}
-			f, err := os.OpenFile(s.image.path, os.O_RDWR, 0)
+			f, err := os.OpenFile(s.disk.path, os.O_RDWR, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -365,7 +365,7 @@ func TestCheckpointMeetsDamage(t *testing.T) {
 			}
 			for range 2 {
 				err := s.Checkpoint()
-				if !errors.Is(err, storage.ErrCorrupt) || errors.Is(err, storage.ErrFailed) || !strings.Contains(err.Error(), s.image.path) {
+				if !errors.Is(err, storage.ErrCorrupt) || errors.Is(err, storage.ErrFailed) || !strings.Contains(err.Error(), s.disk.path) {
 					t.Fatalf("checkpoint: %v", err)
 				}
 				if seq, ok := storage.Damaged(err); ok {
@@ -396,7 +396,7 @@ func TestCheckpointMeetsDamage(t *testing.T) {
 // freeBytes returns how much of the store's file is free for reuse.
 func freeBytes(tb testing.TB, s *Store) int64 {
 	tb.Helper()
-	f, err := os.Open(s.image.path)
+	f, err := os.Open(s.disk.path)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -412,7 +412,7 @@ func freeBytes(tb testing.TB, s *Store) int64 {
 // fileSize returns the length of the store's file.
 func fileSize(tb testing.TB, s *Store) int64 {
 	tb.Helper()
-	fi, err := os.Stat(s.image.path)
+	fi, err := os.Stat(s.disk.path)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -437,7 +437,7 @@ func TestFreshFile(t *testing.T) {
 			if n := fileSize(t, s); n < 20e6 {
 				t.Fatalf("%d octets", n)
 			}
-			uid := s.image.uid
+			uid := s.disk.uid
 			if how == "purge" {
 				if n, err := s.Purge("", 0, 0); err != nil || n != 10_000 {
 					t.Fatal(n, err)
@@ -466,8 +466,8 @@ func TestFreshFile(t *testing.T) {
 			if err := s.KVs("", func(k string, v []byte) error { got += k + "=" + string(v); return nil }); err != nil || got != "config=kept" {
 				t.Fatalf("%q, %v", got, err)
 			}
-			if s.image.uid != uid || s.Applied() != 3 {
-				t.Fatalf("at %d, another identity: %v", s.Applied(), s.image.uid != uid)
+			if s.disk.uid != uid || s.Applied() != 3 {
+				t.Fatalf("at %d, another identity: %v", s.Applied(), s.disk.uid != uid)
 			}
 		})
 	}
@@ -501,12 +501,12 @@ func TestKeysReclaimed(t *testing.T) {
 	}
 	checkpoint(t, s, storage.LSN(n+1))
 	live := int64(s.State().Bytes)
-	info, err := s.image.inspect()
+	info, err := s.disk.inspect()
 	if err != nil {
 		t.Fatal(err)
 	}
 	used := used(t, s) - freeBytes(t, s)
-	if err := s.image.view(func(tx *bbolt.Tx) error {
+	if err := s.disk.view(func(tx *bbolt.Tx) error {
 		for _, b := range buckets {
 			st := tx.Bucket(b).Stats()
 			t.Logf("%s: keys %d, leaf pages %d + %d, in use %d of %d, branch %d of %d", b, st.KeyN, st.LeafPageN, st.LeafOverflowN, st.LeafInuse, st.LeafAlloc, st.BranchInuse, st.BranchAlloc)

@@ -44,7 +44,7 @@ const (
 	frameEnd      = 'E'
 	frameSize     = 'S'
 	frameOffer    = 'O'
-	frameAnswer   = 'A'
+	frameResponse = 'A'
 
 	frameHeader = 5
 	// frameBytes is the size at which a frame is full.
@@ -88,8 +88,8 @@ func appendMessage(v []byte, m *storage.Message) []byte {
 }
 
 // respond sends a response frame at once.
-func (w *snapshotWriter) answer(n uint64) error {
-	w.item(frameAnswer, n)
+func (w *snapshotWriter) respond(n uint64) error {
+	w.item(frameResponse, n)
 	w.flush()
 	return w.err
 }

@@ -10,8 +10,8 @@ import (
 // strictness records the first damage that a strict store has found; see [Options.Strict]. It is
 // nil for other stores.
 type strictness struct {
-	tell  func(error) // Options.Damaged; may be nil
-	first atomic.Pointer[error]
+	report func(error) // Options.Damaged; may be nil
+	first  atomic.Pointer[error]
 }
 
 // note reports err if it is damage, and returns it.
@@ -20,8 +20,8 @@ func (s *strictness) note(err error) error {
 		return err
 	}
 	s.first.CompareAndSwap(nil, new(err))
-	if s.tell != nil {
-		s.tell(err)
+	if s.report != nil {
+		s.report(err)
 	}
 	return err
 }

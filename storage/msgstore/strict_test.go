@@ -87,12 +87,12 @@ func TestStrictFindsHiddenValues(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		s := marked(t, dir)
-		s.image.view(func(tx *bbolt.Tx) error {
+		s.disk.view(func(tx *bbolt.Tx) error {
 			old = bytes.Clone(tx.Bucket(bucketKV).Get([]byte("<key>")))
 			return nil
 		})
 		// The total has to survive both ways of replacing the file.
-		s.image.fresh = 1
+		s.disk.fresh = 1
 		s.Purge("", 0, 0)
 		s.Append(storage.Message{Time: 1, Subject: "s"})
 		s.Freeze(2, []storage.KV{{Key: "<key>", Value: []byte("new")}, {Key: "z", Value: []byte("1")}, {Key: "z"}})

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"petiole/storage"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 // If a checkpoint changes few subjects, their summaries and postings go into its last transaction.
@@ -38,12 +38,12 @@ import (
 // up.
 type staging struct{ begun, done, swept uint64 }
 
-func (im *image) readStaging(tx *bbolt.Tx) (s staging, err error) {
+func (ds *diskStore) readStaging(tx *bbolt.Tx) (s staging, err error) {
 	v := tx.Bucket(bucketStore).Get(keyStaged)
 	if v == nil {
 		return s, nil
 	}
-	c, err := im.store.open(keyStaged, v)
+	c, err := ds.store.open(keyStaged, v)
 	if err == nil {
 		c, err = decodeNumbers(c, &s.begun, &s.done, &s.swept)
 	}
@@ -51,25 +51,25 @@ func (im *image) readStaging(tx *bbolt.Tx) (s staging, err error) {
 		err = errLayout
 	}
 	if err != nil {
-		err = im.corruptIndex("state of a checkpoint", err)
+		err = ds.corruptIndex("state of a checkpoint", err)
 	}
 	return s, err
 }
 
-func (im *image) putStaging(tx *bbolt.Tx, s staging) error {
+func (ds *diskStore) putStaging(tx *bbolt.Tx, s staging) error {
 	v := appendNumbers(make([]byte, overhead, overhead+3*binary.MaxVarintLen64), s.begun, s.done, s.swept)
-	return tx.Bucket(bucketStore).Put(keyStaged, im.store.finish(keyStaged, v))
+	return tx.Bucket(bucketStore).Put(keyStaged, ds.store.finish(keyStaged, v))
 }
 
 // subjEntry is the value stored under a subject's name. A subject without messages has none.
 type subjEntry struct {
-	tag uint64        // number of the staging; 0 if not staged
-	now table.Subject // the summary once the staging is done
-	old table.Subject // the summary before the staging
+	tag uint64           // number of the staging; 0 if not staged
+	now memtable.Subject // the summary once the staging is done
+	old memtable.Subject // the summary before the staging
 }
 
 // at returns the summary that is valid when staging number done has finished.
-func (e *subjEntry) at(done uint64) table.Subject {
+func (e *subjEntry) at(done uint64) memtable.Subject {
 	if e.tag > done {
 		return e.old
 	}
@@ -104,32 +104,32 @@ func decodeEntry(name string, c []byte) (e subjEntry, err error) {
 }
 
 // parseSubject verifies and decodes a subject's entry.
-func (im *image) parseSubject(k, v []byte) (subjEntry, error) {
-	c, err := im.subj.open(k, v)
+func (ds *diskStore) parseSubject(k, v []byte) (subjEntry, error) {
+	c, err := ds.subj.open(k, v)
 	var e subjEntry
 	if err == nil {
 		e, err = decodeEntry(string(k), c)
 	}
 	if err != nil {
-		return e, im.damagedSummary(k, err)
+		return e, ds.damagedSummary(k, err)
 	}
 	return e, nil
 }
 
-func (im *image) damagedSummary(name []byte, err error) error {
-	return im.corruptIndex(fmt.Sprintf("summary of subject %q", name), fmt.Errorf("%w: %w", errDamagedIndex, err))
+func (ds *diskStore) damagedSummary(name []byte, err error) error {
+	return ds.corruptIndex(fmt.Sprintf("summary of subject %q", name), fmt.Errorf("%w: %w", errDamagedIndex, err))
 }
 
 // decodeSubject returns the valid summary of a subject's entry. ok is false if the subject has no
 // messages.
-func (im *image) decodeSubject(tx *bbolt.Tx, k, v []byte) (s table.Subject, ok bool, err error) {
-	e, err := im.parseSubject(k, v)
+func (ds *diskStore) decodeSubject(tx *bbolt.Tx, k, v []byte) (s memtable.Subject, ok bool, err error) {
+	e, err := ds.parseSubject(k, v)
 	if err != nil {
 		return s, false, err
 	}
 	var st staging
 	if e.tag > 0 {
-		if st, err = im.readStaging(tx); err != nil {
+		if st, err = ds.readStaging(tx); err != nil {
 			return s, false, err
 		}
 	}
@@ -138,18 +138,18 @@ func (im *image) decodeSubject(tx *bbolt.Tx, k, v []byte) (s table.Subject, ok b
 }
 
 // putEntry stores e under the name e.now.Name.
-func (im *image) putEntry(b *bbolt.Bucket, e *subjEntry, mem *arena) error {
+func (ds *diskStore) putEntry(b *bbolt.Bucket, e *subjEntry, mem *arena) error {
 	key := []byte(e.now.Name)
-	return b.Put(key, im.subj.finish(key, e.encode(mem.take(overhead + 11*binary.MaxVarintLen64)[:overhead])))
+	return b.Put(key, ds.subj.finish(key, e.encode(mem.take(overhead + 11*binary.MaxVarintLen64)[:overhead])))
 }
 
-func (im *image) putSubject(b *bbolt.Bucket, s table.Subject, mem *arena) error {
-	return im.putEntry(b, &subjEntry{now: s}, mem)
+func (ds *diskStore) putSubject(b *bbolt.Bucket, s memtable.Subject, mem *arena) error {
+	return ds.putEntry(b, &subjEntry{now: s}, mem)
 }
 
 // changed is a subject that a checkpoint changes.
 type changed struct {
-	table.Subject
+	memtable.Subject
 	seqs []uint64 // the added sequences
 }
 
@@ -195,7 +195,7 @@ func (w *writer) prepareSubjects() error {
 	seqs, ends := w.f.Added()
 	subs := make([]changed, 0, len(ends))
 	from, size := 0, 0
-	if err := w.f.Subjects(func(s table.Subject) error {
+	if err := w.f.Subjects(func(s memtable.Subject) error {
 		end := ends[len(subs)]
 		subs = append(subs, changed{s, seqs[from:end]})
 		size += subs[len(subs)-1].cost()
@@ -218,7 +218,7 @@ func (w *writer) prepareSubjects() error {
 		return cmp.Compare(a.ID, b.ID)
 	})
 	// After a purge, or when damaged postings are rebuilt, the old file needs a single transaction.
-	u.sliced = size > w.im.slice && (w.apart || !w.f.Purged() && !w.im.badPosts.Load())
+	u.sliced = size > w.ds.slice && (w.newFile || !w.f.Purged() && !w.ds.badPosts.Load())
 	return nil
 }
 
@@ -232,19 +232,19 @@ func byID(subs []*changed) []*changed {
 // sliceSubjects writes as many subjects as still fit this transaction, if they need several. It
 // reports whether all are written.
 func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
-	u, im := &w.subs, w.im
+	u, ds := &w.subs, w.ds
 	if !u.sliced {
 		return true, nil
 	}
 	subj, posts := tx.Bucket(bucketSubj), tx.Bucket(bucketPost)
 	subj.FillPercent, posts.FillPercent = 0.9, 0.8
-	st, err := im.readStaging(tx)
+	st, err := ds.readStaging(tx)
 	if err != nil {
 		return false, err
 	}
 	if u.posts == nil {
 		u.posts = byID(u.order)
-		if !w.apart {
+		if !w.newFile {
 			st.begun++
 			u.tag, u.drops = st.begun, u.posts
 			for _, s := range u.order {
@@ -252,7 +252,7 @@ func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
 					u.empty = append(u.empty, s)
 				}
 			}
-			if err := im.putStaging(tx, st); err != nil {
+			if err := ds.putStaging(tx, st); err != nil {
 				return false, err
 			}
 		}
@@ -260,7 +260,7 @@ func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
 	// One cursor serves all lookups: each new one allocates its path through the tree.
 	subjAt, postsAt := subj.Cursor(), posts.Cursor()
 	for ; len(u.order) > 0; u.order = u.order[1:] {
-		if w.bytes >= im.slice || u.pace(tx) {
+		if w.bytes >= ds.slice || u.pace(tx) {
 			return false, nil
 		}
 		s := u.order[0]
@@ -270,11 +270,11 @@ func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
 		w.bytes += len(s.Name) + 64
 	}
 	for ; len(u.posts) > 0; u.posts = u.posts[1:] {
-		if w.bytes >= im.slice || u.pace(tx) {
+		if w.bytes >= ds.slice || u.pace(tx) {
 			return false, nil
 		}
 		s := u.posts[0]
-		if err := im.writePosts(postsAt, s.Subject, s.seqs, !w.apart, &w.mem, &u.seqs); err != nil {
+		if err := ds.writePosts(postsAt, s.Subject, s.seqs, !w.newFile, &w.mem, &u.seqs); err != nil {
 			return false, err
 		}
 		w.bytes += 32 + 3*len(s.seqs)
@@ -283,17 +283,17 @@ func (w *writer) sliceSubjects(tx *bbolt.Tx) (done bool, err error) {
 }
 
 // stage stores a summary that takes effect when the staging is done.
-func (w *writer) stage(c *bbolt.Cursor, s table.Subject, done uint64) error {
-	im, b, key := w.im, c.Bucket(), []byte(s.Name)
-	if w.apart {
+func (w *writer) stage(c *bbolt.Cursor, s memtable.Subject, done uint64) error {
+	ds, b, key := w.ds, c.Bucket(), []byte(s.Name)
+	if w.newFile {
 		if s.Msgs == 0 {
 			return b.Delete(key)
 		}
-		return im.putSubject(b, s, &w.mem)
+		return ds.putSubject(b, s, &w.mem)
 	}
 	e := subjEntry{tag: w.subs.tag, now: s}
 	if k, v := c.Seek(key); bytes.Equal(k, key) && v != nil {
-		had, err := im.parseSubject(key, v)
+		had, err := ds.parseSubject(key, v)
 		if err != nil {
 			return err
 		}
@@ -301,23 +301,23 @@ func (w *writer) stage(c *bbolt.Cursor, s table.Subject, done uint64) error {
 	} else if s.Msgs == 0 {
 		return nil
 	}
-	return im.putEntry(b, &e, &w.mem)
+	return ds.putEntry(b, &e, &w.mem)
 }
 
 // writeSubjects brings summaries and postings up to date, in the checkpoint's
 // last transaction.
 func (w *writer) writeSubjects(tx *bbolt.Tx) error {
-	u, im := &w.subs, w.im
+	u, ds := &w.subs, w.ds
 	if u.sliced {
 		if u.tag == 0 {
 			return nil
 		}
-		st, err := im.readStaging(tx)
+		st, err := ds.readStaging(tx)
 		if err != nil {
 			return err
 		}
 		st.done = u.tag
-		return im.putStaging(tx, st)
+		return ds.putStaging(tx, st)
 	}
 	subj := tx.Bucket(bucketSubj)
 	posts := tx.Bucket(bucketPost)
@@ -328,19 +328,19 @@ func (w *writer) writeSubjects(tx *bbolt.Tx) error {
 		if s.Msgs == 0 {
 			err = subj.Delete([]byte(s.Name))
 		} else {
-			err = im.putSubject(subj, s.Subject, &w.mem)
+			err = ds.putSubject(subj, s.Subject, &w.mem)
 		}
 		if err != nil {
 			return fmt.Errorf("subject %q: %w", s.Name, err)
 		}
 	}
-	if im.badPosts.Load() {
-		return im.rebuildPosts(tx, w.f.State())
+	if ds.badPosts.Load() {
+		return ds.rebuildPosts(tx, w.f.State())
 	}
 	postsAt := posts.Cursor()
 	for _, s := range byID(u.order) {
 		u.pace(tx)
-		if err := im.writePosts(postsAt, s.Subject, s.seqs, false, &w.mem, &u.seqs); err != nil {
+		if err := ds.writePosts(postsAt, s.Subject, s.seqs, false, &w.mem, &u.seqs); err != nil {
 			return err
 		}
 	}
@@ -351,7 +351,7 @@ func (w *writer) writeSubjects(tx *bbolt.Tx) error {
 // without messages and the postings of deleted messages, and reports whether the cleanup is
 // complete.
 func (w *writer) dropSubjects(tx *bbolt.Tx) (done bool, err error) {
-	u, im := &w.subs, w.im
+	u, ds := &w.subs, w.ds
 	subj, posts := tx.Bucket(bucketSubj), tx.Bucket(bucketPost).Cursor()
 	n := 0
 	for ; len(u.drops) > 0; u.drops = u.drops[1:] {
@@ -361,7 +361,7 @@ func (w *writer) dropSubjects(tx *bbolt.Tx) (done bool, err error) {
 		if n++; n > reclaimChunks*4 || u.pace(tx) {
 			return false, nil
 		}
-		if err := im.writePosts(posts, u.drops[0].Subject, nil, false, &w.mem, &u.seqs); err != nil {
+		if err := ds.writePosts(posts, u.drops[0].Subject, nil, false, &w.mem, &u.seqs); err != nil {
 			return false, err
 		}
 	}
@@ -370,26 +370,26 @@ func (w *writer) dropSubjects(tx *bbolt.Tx) (done bool, err error) {
 		if n++; n > reclaimChunks*4 || u.pace(tx) {
 			return false, nil
 		}
-		if err := im.dropSummary(subj, u.empty[0].Subject); err != nil {
+		if err := ds.dropSummary(subj, u.empty[0].Subject); err != nil {
 			return false, err
 		}
 	}
-	st, err := im.readStaging(tx)
+	st, err := ds.readStaging(tx)
 	if err != nil {
 		return false, err
 	}
 	st.swept = st.done
-	return true, im.putStaging(tx, st)
+	return true, ds.putStaging(tx, st)
 }
 
 // dropSummary deletes the summary of a subject without messages, unless a newer subject has its name.
-func (im *image) dropSummary(subj *bbolt.Bucket, s table.Subject) error {
+func (ds *diskStore) dropSummary(subj *bbolt.Bucket, s memtable.Subject) error {
 	key := []byte(s.Name)
 	v := subj.Get(key)
 	if v == nil {
 		return nil
 	}
-	e, err := im.parseSubject(key, v)
+	e, err := ds.parseSubject(key, v)
 	if err != nil || e.now.ID != s.ID || e.now.Msgs > 0 {
 		return err
 	}
@@ -397,12 +397,12 @@ func (im *image) dropSummary(subj *bbolt.Bucket, s table.Subject) error {
 }
 
 // sweep cleans up after an interrupted staging.
-func (im *image) sweep() error {
+func (ds *diskStore) sweep() error {
 	var st staging
 	var last uint64
-	if err := im.view(func(tx *bbolt.Tx) (err error) {
-		if st, err = im.readStaging(tx); err == nil && st.begun != st.swept {
-			_, state, _, _, serr := im.readState(tx)
+	if err := ds.view(func(tx *bbolt.Tx) (err error) {
+		if st, err = ds.readStaging(tx); err == nil && st.begun != st.swept {
+			_, state, _, _, serr := ds.readState(tx)
 			last, err = state.Last, serr
 		}
 		return err
@@ -411,45 +411,45 @@ func (im *image) sweep() error {
 	}
 	mem := &arena{}
 	slice := func(fn func(tx *bbolt.Tx) error) error {
-		err := im.update(fn)
+		err := ds.update(fn)
 		mem.reset()
 		return err
 	}
 	for from := []byte{}; from != nil; {
 		if err := slice(func(tx *bbolt.Tx) (err error) {
-			from, err = im.sweepSubjects(tx, from, st.done, mem)
+			from, err = ds.sweepSubjects(tx, from, st.done, mem)
 			return err
 		}); err != nil {
 			return err
 		}
 	}
-	for from := []byte{}; from != nil && st.begun > st.done && !im.badPosts.Load(); {
+	for from := []byte{}; from != nil && st.begun > st.done && !ds.badPosts.Load(); {
 		if err := slice(func(tx *bbolt.Tx) (err error) {
-			from, err = im.sweepPosts(tx, from, last, mem)
+			from, err = ds.sweepPosts(tx, from, last, mem)
 			return err
-		}); err != nil && !im.badPosts.Load() { // damaged postings are rebuilt anyway
+		}); err != nil && !ds.badPosts.Load() { // damaged postings are rebuilt anyway
 			return err
 		}
 	}
 	st.begun, st.swept = st.done, st.done
-	if err := slice(func(tx *bbolt.Tx) error { return im.putStaging(tx, st) }); err != nil {
+	if err := slice(func(tx *bbolt.Tx) error { return ds.putStaging(tx, st) }); err != nil {
 		return err
 	}
-	im.cut.Store(0)
+	ds.cut.Store(0)
 	return nil
 }
 
 // sweepSubjects cleans up one transaction's worth of summaries, starting at the key from. It
 // returns the key to continue from, or nil at the end.
-func (im *image) sweepSubjects(tx *bbolt.Tx, from []byte, done uint64, mem *arena) (next []byte, err error) {
+func (ds *diskStore) sweepSubjects(tx *bbolt.Tx, from []byte, done uint64, mem *arena) (next []byte, err error) {
 	subj, posts := tx.Bucket(bucketSubj), tx.Bucket(bucketPost).Cursor()
 	var todo []subjEntry
 	n := 0
 	c := subj.Cursor()
 	k, v := c.Seek(from)
-	for ; k != nil && n < 4*im.slice; k, v = c.Next() {
+	for ; k != nil && n < 4*ds.slice; k, v = c.Next() {
 		n += len(k) + len(v)
-		e, err := im.parseSubject(k, v)
+		e, err := ds.parseSubject(k, v)
 		if err != nil {
 			return nil, err
 		}
@@ -462,11 +462,11 @@ func (im *image) sweepSubjects(tx *bbolt.Tx, from []byte, done uint64, mem *aren
 	for i := range todo {
 		e := &todo[i]
 		if s := e.at(done); s.Msgs > 0 {
-			err = im.putSubject(subj, s, mem)
+			err = ds.putSubject(subj, s, mem)
 		} else if e.tag > done {
 			err = subj.Delete([]byte(s.Name)) // its postings are above the last sequence
-		} else if err = im.dropSummary(subj, s); err == nil {
-			err = im.writePosts(posts, s, nil, false, mem, &scratch)
+		} else if err = ds.dropSummary(subj, s); err == nil {
+			err = ds.writePosts(posts, s, nil, false, mem, &scratch)
 		}
 		if err != nil {
 			return nil, err
@@ -476,7 +476,7 @@ func (im *image) sweepSubjects(tx *bbolt.Tx, from []byte, done uint64, mem *aren
 }
 
 // sweepPosts is like sweepSubjects, but removes the postings above last.
-func (im *image) sweepPosts(tx *bbolt.Tx, from []byte, last uint64, mem *arena) (next []byte, err error) {
+func (ds *diskStore) sweepPosts(tx *bbolt.Tx, from []byte, last uint64, mem *arena) (next []byte, err error) {
 	posts := tx.Bucket(bucketPost)
 	type cut struct {
 		key  []byte
@@ -486,14 +486,14 @@ func (im *image) sweepPosts(tx *bbolt.Tx, from []byte, last uint64, mem *arena) 
 	var seqs []uint64
 	n := 0
 	b := &block{c: posts.Cursor()}
-	for b.k, b.v = b.c.Seek(from); b.k != nil && n < 4*im.slice; b.k, b.v = b.c.Next() {
+	for b.k, b.v = b.c.Seek(from); b.k != nil && n < 4*ds.slice; b.k, b.v = b.c.Next() {
 		n += len(b.k) + len(b.v)
 		if len(b.k) != 16 {
-			im.badPosts.Store(true)
-			return nil, im.corruptIndex("index of subjects", errLayout)
+			ds.badPosts.Store(true)
+			return nil, ds.corruptIndex("index of subjects", errLayout)
 		}
 		b.id = binary.BigEndian.Uint64(b.k)
-		if seqs, err = im.allPosts(b, seqs[:0]); err != nil {
+		if seqs, err = ds.allPosts(b, seqs[:0]); err != nil {
 			return nil, err
 		}
 		if i, _ := slices.BinarySearch(seqs, last+1); i < len(seqs) {
@@ -503,7 +503,7 @@ func (im *image) sweepPosts(tx *bbolt.Tx, from []byte, last uint64, mem *arena) 
 	next = bytes.Clone(b.k)
 	for _, x := range todo {
 		if err = posts.Delete(x.key); err == nil && len(x.seqs) > 0 {
-			err = im.putPosts(posts, binary.BigEndian.Uint64(x.key), binary.BigEndian.Uint64(x.key[8:]), x.seqs, mem)
+			err = ds.putPosts(posts, binary.BigEndian.Uint64(x.key), binary.BigEndian.Uint64(x.key[8:]), x.seqs, mem)
 		}
 		if err != nil {
 			return nil, err
@@ -514,13 +514,13 @@ func (im *image) sweepPosts(tx *bbolt.Tx, from []byte, last uint64, mem *arena) 
 
 // writePosts appends seqs to a subject's postings. Unless keep is set, it drops the blocks below
 // the subject's first message.
-func (im *image) writePosts(c *bbolt.Cursor, s table.Subject, seqs []uint64, keep bool, mem *arena, scratch *[]uint64) error {
+func (ds *diskStore) writePosts(c *bbolt.Cursor, s memtable.Subject, seqs []uint64, keep bool, mem *arena, scratch *[]uint64) error {
 	first := s.First
 	switch {
 	case keep:
 		first = 0
 	case s.Msgs == 0:
-		first = table.End
+		first = memtable.End
 	}
 	b, cur := c.Bucket(), &block{c: c, id: s.ID}
 	var drop [][]byte
@@ -533,8 +533,8 @@ func (im *image) writePosts(c *bbolt.Cursor, s table.Subject, seqs []uint64, kee
 			break
 		}
 	}
-	if known && len(seqs) > 0 && cur.at(table.End) && cur.base() <= seqs[0] {
-		old, err := im.posts(cur, (*scratch)[:0])
+	if known && len(seqs) > 0 && cur.at(memtable.End) && cur.base() <= seqs[0] {
+		old, err := ds.posts(cur, (*scratch)[:0])
 		if err != nil {
 			return err
 		}
@@ -548,7 +548,7 @@ func (im *image) writePosts(c *bbolt.Cursor, s table.Subject, seqs []uint64, kee
 			if kept[0] != cur.base() {
 				drop = append(drop, bytes.Clone(cur.k))
 			}
-			if err := im.putPosts(b, s.ID, kept[0], kept, mem); err != nil {
+			if err := ds.putPosts(b, s.ID, kept[0], kept, mem); err != nil {
 				return err
 			}
 		}
@@ -556,7 +556,7 @@ func (im *image) writePosts(c *bbolt.Cursor, s table.Subject, seqs []uint64, kee
 	}
 	for len(seqs) > 0 {
 		n := min(len(seqs), blockPosts)
-		if err := im.putPosts(b, s.ID, seqs[0], seqs[:n], mem); err != nil {
+		if err := ds.putPosts(b, s.ID, seqs[0], seqs[:n], mem); err != nil {
 			return err
 		}
 		seqs = seqs[n:]
@@ -569,27 +569,27 @@ func (im *image) writePosts(c *bbolt.Cursor, s table.Subject, seqs []uint64, kee
 	return nil
 }
 
-// Subject implements table.Image.
-func (im *image) Subject(name string) (s table.Subject, ok bool, err error) {
-	err = im.view(func(tx *bbolt.Tx) (err error) {
+// Subject implements memtable.DiskStore.
+func (ds *diskStore) Subject(name string) (s memtable.Subject, ok bool, err error) {
+	err = ds.view(func(tx *bbolt.Tx) (err error) {
 		c := tx.Bucket(bucketSubj).Cursor()
 		k, v := c.Seek([]byte(name))
 		if string(k) == name && k != nil {
-			s, ok, err = im.decodeSubject(tx, k, v)
+			s, ok, err = ds.decodeSubject(tx, k, v)
 			return err
 		}
-		return im.checkGap(c, k, v, name)
+		return ds.checkGap(c, k, v, name)
 	})
 	if err != nil {
-		return s, false, fmt.Errorf("read %s: %w", im.path, err)
+		return s, false, fmt.Errorf("read %s: %w", ds.path, err)
 	}
 	return s, ok, nil
 }
 
 // checkGap verifies that a name is absent after c.Seek found k instead. Damage to its key, or to
 // a branch page, shows in its neighbours. checkGap moves c.
-func (im *image) checkGap(c *bbolt.Cursor, k, v []byte, name string) error {
-	if err := im.neighbour(k, v, name, 1); err != nil {
+func (ds *diskStore) checkGap(c *bbolt.Cursor, k, v []byte, name string) error {
+	if err := ds.neighbour(k, v, name, 1); err != nil {
 		return err
 	}
 	if k != nil {
@@ -597,39 +597,39 @@ func (im *image) checkGap(c *bbolt.Cursor, k, v []byte, name string) error {
 	} else {
 		k, v = c.Last()
 	}
-	return im.neighbour(k, v, name, -1)
+	return ds.neighbour(k, v, name, -1)
 }
 
 // neighbour verifies the summary, if any, that lies before (order -1) or after (order 1) the
 // position of name.
-func (im *image) neighbour(k, v []byte, name string, order int) error {
+func (ds *diskStore) neighbour(k, v []byte, name string, order int) error {
 	if k == nil {
 		return nil
 	}
 	if strings.Compare(string(k), name) != order {
-		return im.corruptIndex("summaries of the subjects", fmt.Errorf("%q stands in the place of %q", k, name))
+		return ds.corruptIndex("summaries of the subjects", fmt.Errorf("%q stands in the place of %q", k, name))
 	}
-	_, err := im.parseSubject(k, v)
+	_, err := ds.parseSubject(k, v)
 	return err
 }
 
-// SubjectsAfter implements table.Image.
-func (im *image) SubjectsAfter(name string, n int, dst []table.Subject) ([]table.Subject, error) {
+// SubjectsAfter implements memtable.DiskStore.
+func (ds *diskStore) SubjectsAfter(name string, n int, dst []memtable.Subject) ([]memtable.Subject, error) {
 	had := len(dst)
-	err := im.view(func(tx *bbolt.Tx) error {
+	err := ds.view(func(tx *bbolt.Tx) error {
 		dst = dst[:had]
 		c := tx.Bucket(bucketSubj).Cursor()
 		k, v := c.Seek([]byte(name))
 		if k != nil && string(k) == name {
 			k, v = c.Next()
 		} else if name != "" {
-			if err := im.checkGap(c, k, v, name); err != nil {
+			if err := ds.checkGap(c, k, v, name); err != nil {
 				return err
 			}
 			k, v = c.Seek([]byte(name))
 		}
 		for ; k != nil && len(dst)-had < n; k, v = c.Next() {
-			s, ok, err := im.decodeSubject(tx, k, v)
+			s, ok, err := ds.decodeSubject(tx, k, v)
 			if err != nil {
 				return err
 			}
@@ -640,7 +640,7 @@ func (im *image) SubjectsAfter(name string, n int, dst []table.Subject) ([]table
 		return nil
 	})
 	if err != nil {
-		return dst[:had], fmt.Errorf("read %s: %w", im.path, err)
+		return dst[:had], fmt.Errorf("read %s: %w", ds.path, err)
 	}
 	return dst, nil
 }
@@ -648,40 +648,40 @@ func (im *image) SubjectsAfter(name string, n int, dst []table.Subject) ([]table
 // audit verifies the subject summaries of a store that has not loaded them. Otherwise a missing
 // summary would go unnoticed.
 func (s *Store) audit() {
-	err := s.image.view(func(tx *bbolt.Tx) error {
-		return s.image.addUp(tx, func() bool { return !s.auditing.Load() })
+	err := s.disk.view(func(tx *bbolt.Tx) error {
+		return s.disk.addUp(tx, func() bool { return !s.auditing.Load() })
 	})
 	if errors.Is(err, storage.ErrCorrupt) {
 		s.log.Error("The summaries of a message store's subjects are damaged.", "error", err)
-		table.Break(s.Table, err)
+		memtable.Break(s.Table, err)
 	}
 }
 
 // addUp compares the sums of all summaries with the store's state. It gives up once stop is true.
-func (im *image) addUp(tx *bbolt.Tx, stop func() bool) error {
-	_, st, _, _, err := im.readState(tx)
+func (ds *diskStore) addUp(tx *bbolt.Tx, stop func() bool) error {
+	_, st, _, _, err := ds.readState(tx)
 	if err != nil {
 		return err
 	}
 	var subjects int
-	var msgs, octets uint64
+	var msgs, totalBytes uint64
 	c := tx.Bucket(bucketSubj).Cursor()
 	for k, v := c.First(); k != nil; k, v = c.Next() {
 		if stop() {
 			return nil
 		}
-		sub, ok, err := im.decodeSubject(tx, k, v)
+		sub, ok, err := ds.decodeSubject(tx, k, v)
 		if err != nil {
 			return err
 		}
 		if ok {
 			subjects++
 			msgs += sub.Msgs
-			octets += sub.Bytes
+			totalBytes += sub.Bytes
 		}
 	}
-	if subjects != st.Subjects || msgs != st.Msgs || octets != st.Bytes {
-		return im.corruptIndex("summaries of the subjects", fmt.Errorf("%w: they do not add up", errDamagedIndex))
+	if subjects != st.Subjects || msgs != st.Msgs || totalBytes != st.Bytes {
+		return ds.corruptIndex("summaries of the subjects", fmt.Errorf("%w: they do not add up", errDamagedIndex))
 	}
 	return nil
 }

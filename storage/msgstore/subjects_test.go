@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"petiole/storage"
-	"petiole/storage/internal/table"
+	"petiole/storage/internal/memtable"
 )
 
 func keyName(i int) string { return fmt.Sprintf("$KV.bucket.key-%05d", i) }
@@ -44,7 +44,7 @@ func TestSubjectsOnDemand(t *testing.T) {
 	t.Parallel()
 	const n = 3 * eagerSubjects
 	s := openFast(t, manyKeys(t, n))
-	if got := table.InMemory(s.Table); got != 0 || s.State().Subjects != n {
+	if got := memtable.InMemory(s.Table); got != 0 || s.State().Subjects != n {
 		t.Fatalf("%d subjects in memory, %d in all", got, s.State().Subjects)
 	}
 	for i := 0; i < n; i += 1000 {
@@ -70,7 +70,7 @@ func TestSubjectsOnDemand(t *testing.T) {
 			t.Errorf("last of %s: %d, %v, want %d", pattern, m.Seq, err, want)
 		}
 	}
-	used := table.InMemory(s.Table)
+	used := memtable.InMemory(s.Table)
 	if used != 0 {
 		t.Errorf("%d subjects in memory", used)
 	}
@@ -86,8 +86,8 @@ func TestSubjectsOnDemand(t *testing.T) {
 	if _, err := s.Remove(5000); err != nil { // removes a subject's only message
 		t.Fatal(err)
 	}
-	if st := s.State(); st.Subjects != n-1 || table.InMemory(s.Table) > used+11 {
-		t.Errorf("%+v, %d in memory", st, table.InMemory(s.Table))
+	if st := s.State(); st.Subjects != n-1 || memtable.InMemory(s.Table) > used+11 {
+		t.Errorf("%+v, %d in memory", st, memtable.InMemory(s.Table))
 	}
 	checkpoint(t, s, 2)
 	if st, ok := s.Subject(keyName(4999)); ok {
@@ -96,8 +96,8 @@ func TestSubjectsOnDemand(t *testing.T) {
 	// A pattern search loads no subjects.
 	seen := 0
 	s.Subjects("$KV.bucket.>", func(string, storage.SubjectState) bool { seen++; return true })
-	if seen != n-1 || table.InMemory(s.Table) > 11 {
-		t.Errorf("%d subjects seen, %d in memory", seen, table.InMemory(s.Table))
+	if seen != n-1 || memtable.InMemory(s.Table) > 11 {
+		t.Errorf("%d subjects seen, %d in memory", seen, memtable.InMemory(s.Table))
 	}
 	if n, err := s.Purge("$KV.bucket.key-0001*", 0, 0); err != nil || n != 0 {
 		t.Errorf("purged %d, %v", n, err)
@@ -235,7 +235,7 @@ func TestSubjectsLeaveMemory(t *testing.T) {
 	t.Parallel()
 	s := openFast(t, t.TempDir())
 	const each = 100
-	table.Keep(s.Table, 2*each)
+	memtable.SetSubjectLimit(s.Table, 2*each)
 	next, lsn := 0, storage.LSN(0)
 	fill := func() {
 		for range each {
@@ -251,7 +251,7 @@ func TestSubjectsLeaveMemory(t *testing.T) {
 	}
 	for range 20 {
 		fill()
-		if n := table.InMemory(s.Table); n > 2*each+1 {
+		if n := memtable.InMemory(s.Table); n > 2*each+1 {
 			t.Fatalf("%d subjects in memory of %d", n, next)
 		}
 	}
@@ -265,13 +265,13 @@ func TestSubjectsLeaveMemory(t *testing.T) {
 	}
 	// A pattern that matches everything is counted without loading subjects.
 	all := storage.Filter{Patterns: []string{"$KV.bucket.>"}}
-	if n := s.NumPending(all, 0); n != s.State().Msgs || table.InMemory(s.Table) > 3*each {
-		t.Errorf("%d messages of %d, with %d subjects in memory", n, s.State().Msgs, table.InMemory(s.Table))
+	if n := s.NumPending(all, 0); n != s.State().Msgs || memtable.InMemory(s.Table) > 3*each {
+		t.Errorf("%d messages of %d, with %d subjects in memory", n, s.State().Msgs, memtable.InMemory(s.Table))
 	}
 	seen := 0
 	s.Subjects("*.*."+keyName(7)[len("$KV.bucket."):], func(string, storage.SubjectState) bool { seen++; return true })
 	fill()
-	if n := table.InMemory(s.Table); seen != 1 || n > 2*each+1 {
+	if n := memtable.InMemory(s.Table); seen != 1 || n > 2*each+1 {
 		t.Errorf("%d subjects of a pattern, %d of %d in memory after it", seen, n, next)
 	}
 	if _, err := s.Append(storage.Message{Subject: "other", Time: 1}); err != nil {

@@ -23,10 +23,10 @@ import (
 //
 // Readers wait only for a pointer swap, and the swap waits only for running reads.
 func (s *Store) swapFile(newPath, park string) error {
-	im := s.image
+	ds := s.disk
 	s.auditing.Store(false) // stop the audits: they would delay the swap, and the new file is consistent
-	fail := func(err error) error { return fmt.Errorf("replace %s by %s: %w", im.path, newPath, err) }
-	if im.failed.Load() {
+	fail := func(err error) error { return fmt.Errorf("replace %s by %s: %w", ds.path, newPath, err) }
+	if ds.failed.Load() {
 		return fail(storage.ErrFailed)
 	}
 	if err := s.install(); err != nil {
@@ -35,19 +35,19 @@ func (s *Store) swapFile(newPath, park string) error {
 	if _, err := os.Stat(newPath); err != nil {
 		return fail(err) // openFile would create it
 	}
-	db, err := openFile(newPath, s.noSync, im.mapping, nil)
+	db, err := openFile(newPath, s.noSync, ds.mapping, nil)
 	if err != nil {
 		return fail(err)
 	}
-	next := &open{db: db}
-	check := &image{path: newPath, open: next}
+	next := &openDB{db: db}
+	check := &diskStore{path: newPath, openDB: next}
 	err = check.view(func(tx *bbolt.Tx) error { return check.identify(tx) })
-	if err == nil && check.uid != im.uid {
+	if err == nil && check.uid != ds.uid {
 		err = fmt.Errorf("it is another store's: %w", storage.ErrCorrupt)
 	}
 	if err == nil && park != "" {
-		if err = parkFile(im.path, park); err != nil {
-			err = failure(err)
+		if err = quarantineFile(ds.path, park); err != nil {
+			err = asFailed(err)
 		}
 	}
 	if err != nil {
@@ -57,50 +57,50 @@ func (s *Store) swapFile(newPath, park string) error {
 		// Windows cannot rename or replace an open file.
 		return s.swapClosed(next, newPath)
 	}
-	if err := boltfile.Rename(newPath, im.path); err != nil {
-		return fail(errors.Join(failure(err), next.close()))
+	if err := boltfile.Rename(newPath, ds.path); err != nil {
+		return fail(errors.Join(asFailed(err), next.close()))
 	}
-	syncErr := boltfile.SyncDir(filepath.Dir(im.path))
-	im.mu.Lock()
-	old := im.open
-	im.open = next
-	im.mu.Unlock()
+	syncErr := boltfile.SyncDir(filepath.Dir(ds.path))
+	ds.mu.Lock()
+	old := ds.openDB
+	ds.openDB = next
+	ds.mu.Unlock()
 	if syncErr != nil {
-		im.failed.Store(true)
+		ds.failed.Store(true)
 		return fail(errors.Join(storage.ErrFailed, syncErr, old.close()))
 	}
 	if err := old.close(); err != nil {
 		// The old file is no longer needed, so only log the error.
-		s.log.Warn("Closing a message store's file that has been replaced failed.", "file", im.path, "error", err)
+		s.log.Warn("Closing a message store's file that has been replaced failed.", "file", ds.path, "error", err)
 	}
 	return nil
 }
 
 // swapClosed finishes swapFile with both files closed. Readers block meanwhile.
-func (s *Store) swapClosed(next *open, newPath string) error {
-	im := s.image
-	im.mu.Lock()
-	defer im.mu.Unlock()
-	err := errors.Join(next.close(), im.open.close())
+func (s *Store) swapClosed(next *openDB, newPath string) error {
+	ds := s.disk
+	ds.mu.Lock()
+	defer ds.mu.Unlock()
+	err := errors.Join(next.close(), ds.openDB.close())
 	if err == nil {
-		err = boltfile.Rename(newPath, im.path)
+		err = boltfile.Rename(newPath, ds.path)
 	}
 	if err == nil {
-		err = boltfile.SyncDir(filepath.Dir(im.path))
+		err = boltfile.SyncDir(filepath.Dir(ds.path))
 	}
-	db, openErr := openFile(im.path, s.noSync, im.mapping, nil)
+	db, openErr := openFile(ds.path, s.noSync, ds.mapping, nil)
 	if openErr == nil {
-		im.open = &open{db: db}
+		ds.openDB = &openDB{db: db}
 	}
 	if err = errors.Join(err, openErr); err != nil {
-		im.failed.Store(true)
-		return fmt.Errorf("replace %s by %s: %w: %w", im.path, newPath, storage.ErrFailed, err)
+		ds.failed.Store(true)
+		return fmt.Errorf("replace %s by %s: %w: %w", ds.path, newPath, storage.ErrFailed, err)
 	}
 	return nil
 }
 
 // quarantineFile gives the file at path a second name, and leaves it in place.
-func parkFile(path, name string) error {
+func quarantineFile(path, name string) error {
 	if err := os.Link(path, name); err != nil {
 		// The file system has no hard links. For a moment there is no file under the old name, and
 		// a power cut at that moment needs an operator.

@@ -15,7 +15,7 @@ import (
 // copyFile writes what the store's file holds to path.
 func copyFile(t *testing.T, s *Store, path string) {
 	t.Helper()
-	if err := s.image.view(func(tx *bbolt.Tx) error { return tx.CopyFile(path, 0o600) }); err != nil {
+	if err := s.disk.view(func(tx *bbolt.Tx) error { return tx.CopyFile(path, 0o600) }); err != nil {
 		t.Fatal(err)
 	}
 }

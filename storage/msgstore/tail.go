@@ -105,12 +105,12 @@ func (w *writer) addLarge(b *bbolt.Bucket, size int) error {
 	if err != nil {
 		return err
 	}
-	v := appendLone(w.mem.take(chunkHeader+chunkEntry+size), w.im.msgs, base, &w.m)
+	v := appendLone(w.mem.take(chunkHeader+chunkEntry+size), w.ds.msgs, base, &w.m)
 	w.bytes += len(v)
 	if err := b.Put(seqKey(base), v); err != nil {
 		return err
 	}
 	next := w.m.Seq + 1
 	w.m, w.more = w.cur.Next()
-	return w.tail.put(b, w.im.msgs, next)
+	return w.tail.put(b, w.ds.msgs, next)
 }

@@ -84,23 +84,23 @@ func TestLargeMessageWrittenOnce(t *testing.T) {
 func TestTailProvesNothing(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, t.TempDir())
-	if err := s.image.update(func(tx *bbolt.Tx) error {
-		return new(tail).put(tx.Bucket(bucketMsgs), s.image.msgs, 1)
+	if err := s.disk.update(func(tx *bbolt.Tx) error {
+		return new(tail).put(tx.Bucket(bucketMsgs), s.disk.msgs, 1)
 	}); err != nil {
 		t.Fatal(err)
 	}
 	keys := 0
-	if err := s.image.view(func(tx *bbolt.Tx) error {
+	if err := s.disk.view(func(tx *bbolt.Tx) error {
 		return tx.Bucket(bucketMsgs).ForEach(func(k, v []byte) error {
 			keys++
-			c, err := parseChunk(s.image.msgs, k, v)
+			c, err := parseChunk(s.disk.msgs, k, v)
 			if err != nil {
 				return err // a verification would report it
 			}
-			if _, err := c.message(s.image.msgs, 0); err == nil {
+			if _, err := c.message(s.disk.msgs, 0); err == nil {
 				return errors.New("it proves to be a message")
 			}
-			rescueChunk(s.image.msgs, k, v, func(storage.Message, []byte) { t.Error("it is rescued") })
+			rescueChunk(s.disk.msgs, k, v, func(storage.Message, []byte) { t.Error("it is rescued") })
 			return nil
 		})
 	}); err != nil || keys != 3 {

@@ -126,7 +126,7 @@ func (osFS) Free(dir string) (int64, error) {
 	if err != nil {
 		return 0, &fs.PathError{Op: "statfs", Path: dir, Err: err}
 	}
-	return max(n-treeRoom(dir), 0), nil
+	return max(n-reservedSpace(dir), 0), nil
 }
 
 func (osFS) Lock(name string) (io.Closer, error) {

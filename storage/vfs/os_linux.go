@@ -56,7 +56,7 @@ func inPlace(f *os.File) bool {
 
 // reservedSpace returns the free bytes that a file system needs for its own metadata. With less,
 // btrfs refuses to create or rename files of any size.
-func treeRoom(dir string) int64 {
+func reservedSpace(dir string) int64 {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil || uint32(st.Type) != unix.BTRFS_SUPER_MAGIC {
 		return 0

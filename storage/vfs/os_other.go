@@ -12,7 +12,7 @@ func datasync(f *os.File) error { return f.Sync() }
 func preallocate(f *os.File, size int64) error { return zeroFill(f, size) }
 
 // reservedSpace returns 0: no file system here is known to need a reserve.
-func treeRoom(string) int64 { return 0 }
+func reservedSpace(string) int64 { return 0 }
 
 // inPlace assumes in-place writes, because this system has no way to ask.
 func inPlace(*os.File) bool { return true }

@@ -55,4 +55,4 @@ func freeSpace(dir string) (int64, error) {
 func isNoSpace(error) bool { return false }
 
 // isMediaError returns false: Unix has no further error codes for unreadable sectors.
-func isMedium(error) bool { return false }
+func isMediaError(error) bool { return false }

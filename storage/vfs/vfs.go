@@ -93,6 +93,6 @@ func IsNoFiles(err error) bool {
 
 // IsMediaError reports whether a read failed because that part of the disk is unreadable. Other
 // parts may still be readable.
-func IsMedium(err error) bool {
-	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG) || isMedium(err)
+func IsMediaError(err error) bool {
+	return errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EBADMSG) || isMediaError(err)
 }

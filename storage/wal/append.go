@@ -52,7 +52,7 @@ func (l *Log) TryAppend(g storage.GroupID, tag any, keep int64, parts ...[]byte)
 		return 0, err
 	}
 	defer l.wakeAllocator()
-	if l.roomAtHand() < int64(need)+keep || !l.makeRoom(need, entry) {
+	if l.roomAllocated() < int64(need)+keep || !l.makeRoom(need, entry) {
 		return 0, ErrNoSpace
 	}
 	return l.put(g, tag, entry, need, parts), nil
@@ -104,7 +104,7 @@ func (l *Log) append(g storage.GroupID, tag any, c class, parts [][]byte) (stora
 func (l *Log) put(g storage.GroupID, tag any, c class, need int, parts [][]byte) storage.LSN {
 	p, n := l.pend, need-recordHeaderSize
 	b, dst := l.reserve(need)
-	last := l.lasts.next(l.next, g, l.o.Messages, parts)
+	last := l.lastSeqs.next(l.next, g, l.o.Messages, parts)
 	putRecordHeader(dst, n, g, last)
 	data := dst[recordHeaderSize:]
 	at := 0

@@ -74,7 +74,7 @@ func link(files []liveFile) chain {
 // rejected file just before it, or nil.
 func (c *chain) join(f, missing *liveFile) error {
 	s := f.s
-	if s.pieced && logWord(s.hdr.logID) == logWord(c.logID) {
+	if s.reconstructed && logWord(s.hdr.logID) == logWord(c.logID) {
 		s.hdr.logID = c.logID
 	}
 	if s.hdr.logID != c.logID {
@@ -102,7 +102,7 @@ func (c *chain) join(f, missing *liveFile) error {
 	if !last.sealed {
 		// Either the power failed between creating s and writing the previous segment's footer, or
 		// that footer is damaged. The header of s gives the previous segment's end.
-		last.unended, last.next, last.end = true, next, batchLimit(last.size, &last.hdr)
+		last.missingFooter, last.next, last.end = true, next, batchLimit(last.size, &last.hdr)
 	}
 	if s.hdr.first > next {
 		// The log skips LSNs on purpose only after a loss of unknown size.
@@ -124,8 +124,8 @@ func (c *chain) join(f, missing *liveFile) error {
 }
 
 // trimsReported reports whether all segments were written with Options.OnTrim set.
-func (c *chain) told() bool {
-	return !slices.ContainsFunc(c.segs, func(s *segment) bool { return s.hdr.flags&headerTold == 0 && !s.pieced })
+func (c *chain) trimsReported() bool {
+	return !slices.ContainsFunc(c.segs, func(s *segment) bool { return s.hdr.flags&headerTrimsReported == 0 && !s.reconstructed })
 }
 
 // ID returns the first 32 bits of the log's ID, which every batch header carries.
@@ -138,7 +138,7 @@ func (l *Log) ID() uint32 { return logWord(l.logID) }
 func (l *Log) Expect(from storage.LSN) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if c := (chain{segs: l.segs}); !c.told() {
+	if c := (chain{segs: l.segs}); !c.trimsReported() {
 		return
 	}
 	s := l.segs[0]
@@ -170,7 +170,7 @@ func majority(files []liveFile) (id [16]byte) {
 	votes := map[[16]byte]int{}
 	for _, whole := range []bool{true, false} {
 		for i := range files {
-			if s := files[i].s; s != nil && s.pieced != whole {
+			if s := files[i].s; s != nil && s.reconstructed != whole {
 				votes[s.hdr.logID]++
 				if votes[s.hdr.logID] >= votes[id] {
 					id = s.hdr.logID

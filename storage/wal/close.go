@@ -21,7 +21,7 @@ func (l *Log) Close() error {
 	err := l.commit()
 	l.mu.Unlock()
 	if err == nil {
-		err = l.empty()
+		err = l.trimAll()
 	}
 	l.mu.Lock()
 	failed := l.err
@@ -56,7 +56,7 @@ func (l *Log) Close() error {
 
 // trimAll starts a new segment and trims the active one, if none of its records is needed. It does
 // nothing without a spare file.
-func (l *Log) empty() error {
+func (l *Log) trimAll() error {
 	l.trimMu.Lock()
 	defer l.trimMu.Unlock()
 	l.mu.Lock()
@@ -64,7 +64,7 @@ func (l *Log) empty() error {
 		l.work.Wait()
 	}
 	s := l.active
-	if l.err != nil || l.needless < l.next || l.applied.Load()+1 < uint64(l.next) || l.next == s.hdr.first {
+	if l.err != nil || l.trimBelow < l.next || l.applied.Load()+1 < uint64(l.next) || l.next == s.hdr.first {
 		l.mu.Unlock()
 		return nil
 	}
@@ -79,7 +79,7 @@ func (l *Log) empty() error {
 	err := l.rollover()
 	l.mu.Lock()
 	l.writing = false
-	room := !errors.Is(err, errNoName)
+	room := !errors.Is(err, errDirFull)
 	if err != nil && room {
 		l.fail(err)
 		err = l.err
@@ -91,7 +91,7 @@ func (l *Log) empty() error {
 	case err != nil:
 		return err
 	}
-	return l.trim(l.needless)
+	return l.trim(l.trimBelow)
 }
 
 // closeActive ends the active segment with a closing mark, if there is room. Without the mark, the
@@ -112,7 +112,7 @@ func (l *Log) closeActive() error {
 		return nil
 	}
 	if l.activeNext > s.hdr.first {
-		if err := l.writeNote(); err != nil {
+		if err := l.writeSummary(); err != nil {
 			return err
 		}
 	}

@@ -19,7 +19,7 @@ const (
 )
 
 // commitGroup holds the batches that one commit writes: all appended since the last commit.
-type group struct {
+type commitGroup struct {
 	batches []batch
 	recs    []Record
 	bytes   int64
@@ -30,8 +30,8 @@ type group struct {
 	cond    sync.Cond // uses Log.mu; signalled when state is done or a waiter must take over a role
 }
 
-func (l *Log) newGroup() *group {
-	g := &group{}
+func (l *Log) newGroup() *commitGroup {
+	g := &commitGroup{}
 	g.cond.L = &l.mu
 	if n := len(l.freeRecs); n > 0 {
 		g.recs, l.freeRecs = l.freeRecs[n-1], l.freeRecs[:n-1]
@@ -179,7 +179,7 @@ func (l *Log) passOnWriter() {
 }
 
 // queue hands a group to the applier.
-func (l *Log) queue(g *group) {
+func (l *Log) queue(g *commitGroup) {
 	g.state = written
 	l.applyQ = append(l.applyQ, g)
 }
@@ -205,7 +205,7 @@ func (l *Log) apply() {
 		l.o.OnCommit(g.recs)
 	}
 	if l.o.SyncInterval == 0 {
-		l.tellDurable()
+		l.reportDurable()
 	}
 	l.mu.Lock()
 	l.applying = false

@@ -178,13 +178,13 @@ func goesOn(t *testing.T, disk *simfs.FS, l *wal.Log, got *outcome, where string
 	if err := n.Trim(n.Durable()); err != nil {
 		t.Fatal(err)
 	}
-	parked := 0
+	quarantined := 0
 	for _, name := range after.Names("") {
 		if strings.Contains(name, ".damaged-") {
-			parked++
+			quarantined++
 		}
 	}
-	if len(got.lost) > 0 && parked == 0 {
+	if len(got.lost) > 0 && quarantined == 0 {
 		t.Fatalf("%s: no file is set aside: %v", where, after.Names(""))
 	}
 }
@@ -193,10 +193,10 @@ func goesOn(t *testing.T, disk *simfs.FS, l *wal.Log, got *outcome, where string
 func TestDamagedFiles(t *testing.T) {
 	const unknown = 1 << 20 // the loss has an unknown size
 	for _, c := range []struct {
-		name   string
-		change func(d *simfs.FS, n []string)
-		lost   [2]storage.LSN // range of lost LSNs; 0, 0 for none
-		parked bool
+		name        string
+		change      func(d *simfs.FS, n []string)
+		lost        [2]storage.LSN // range of lost LSNs; 0, 0 for none
+		quarantined bool
 	}{
 		{"middle segment missing", func(d *simfs.FS, n []string) { d.Lose(n[1]) }, [2]storage.LSN{13, 24}, false},
 		{"last segment missing", func(d *simfs.FS, n []string) { d.Lose(n[2]) }, [2]storage.LSN{25, unknown}, false},
@@ -267,9 +267,9 @@ func TestDamagedFiles(t *testing.T) {
 					t.Fatalf("record %d has other contents", lsn)
 				}
 			}
-			parked := slices.ContainsFunc(disk.Names(""), func(name string) bool { return strings.Contains(name, ".damaged-") })
-			if parked != c.parked {
-				t.Errorf("set aside: %v; files %v", parked, disk.Names(""))
+			quarantined := slices.ContainsFunc(disk.Names(""), func(name string) bool { return strings.Contains(name, ".damaged-") })
+			if quarantined != c.quarantined {
+				t.Errorf("set aside: %v; files %v", quarantined, disk.Names(""))
 			}
 			if c.lost[0] != 0 {
 				// A missing file cannot be quarantined, and a bad block does not survive the power

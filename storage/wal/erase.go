@@ -69,7 +69,7 @@ func (l *Log) Seal(upTo storage.LSN) error {
 		l.mu.Lock()
 		l.writing = false
 		l.closeWait()
-		if err != nil && !errors.Is(err, errNoName) {
+		if err != nil && !errors.Is(err, errDirFull) {
 			l.fail(err)
 			return l.err
 		}
@@ -154,7 +154,7 @@ func (l *Log) ClearSpares(pace func(bytes int) error) error {
 func (l *Log) clearFile(spare spareFile, pace func(bytes int) error) error {
 	f, err := l.o.FS.Open(spare.path, false)
 	if err != nil {
-		return l.broken(err)
+		return l.failUnlessFull(err)
 	}
 	for pos := int64(0); err == nil && pos < spare.size; pos += clearStep {
 		n := min(clearStep, spare.size-pos)
@@ -163,7 +163,7 @@ func (l *Log) clearFile(spare spareFile, pace func(bytes int) error) error {
 			err = f.Datasync()
 		}
 		if err != nil {
-			err = l.broken(err)
+			err = l.failUnlessFull(err)
 		} else {
 			err = pace(int(n))
 		}
@@ -172,7 +172,7 @@ func (l *Log) clearFile(spare spareFile, pace func(bytes int) error) error {
 }
 
 // failUnlessFull fails the log with a file error, unless the error is a full disk.
-func (l *Log) broken(err error) error {
+func (l *Log) failUnlessFull(err error) error {
 	if vfs.IsNoSpace(err) {
 		return fmt.Errorf("%w: %w", ErrNoSpace, err)
 	}

@@ -119,13 +119,13 @@ const (
 	batchHeaderSize   = 64
 	recordHeaderSize  = 17
 
-	noteOffset     = sectorSize
-	noteSize       = secondHeader - noteOffset
-	noteHeaderSize = 48
-	noteGroups     = (noteSize - noteHeaderSize) / 8 // maximum number of groups in a summary
+	summaryOffset     = sectorSize
+	summarySize       = secondHeader - summaryOffset
+	summaryHeaderSize = 48
+	summaryGroups     = (summarySize - summaryHeaderSize) / 8 // maximum number of groups in a summary
 
 	segmentMagic  = "PETIOLEW"
-	noteMagic     = "PWN\x02"
+	summaryMagic  = "PWN\x02"
 	batchMagic    = "PWB\x02"
 	formatVersion = 2
 
@@ -133,7 +133,7 @@ const (
 	kindFooter  = 2
 	kindMark    = 3
 
-	headerTold = 1 // segment header flag: the log was written with Options.OnTrim set
+	headerTrimsReported = 1 // segment header flag: the log was written with Options.OnTrim set
 
 	markClosing = 1 // the log was closed here
 	markLarge   = 2 // a batch above largeBatch follows

@@ -25,9 +25,9 @@ type SegmentInfo struct {
 	Records int
 	Created time.Time
 	Sealed  bool
-	Note    *Note // nil if missing or damaged
-	Closed  bool  // the newest segment, closed cleanly or still unused; the next start continues in it
-	Torn    bool  // ends in an incomplete, unacknowledged batch, which the next start cuts off
+	Summary *SegmentSummary // nil if missing or damaged
+	Closed  bool            // the newest segment, closed cleanly or still unused; the next start continues in it
+	Torn    bool            // ends in an incomplete, unacknowledged batch, which the next start cuts off
 }
 
 // SpareInfo describes a file that is not part of the log.
@@ -38,17 +38,17 @@ type SpareInfo struct {
 
 // Info is what Scan found in a log directory.
 type Info struct {
-	Segments []SegmentInfo // oldest first, including unreadable ones
-	Spares   []SpareInfo
-	Parked   []SpareInfo // damaged files that were renamed out of the log
+	Segments    []SegmentInfo // oldest first, including unreadable ones
+	Spares      []SpareInfo
+	Quarantined []SpareInfo // damaged files that were renamed out of the log
 	// Damage holds the findings that a power cut does not explain: *CorruptError values, and errors
 	// that wrap ErrFormat. Damage to whole files comes first, then damage within files, in log
 	// order.
 	Damage []error
 	// ID is the value of Log.ID. TrimsReported is set if the log was written with Options.OnTrim;
 	// see Log.Expect.
-	ID   uint32
-	Told bool
+	ID            uint32
+	TrimsReported bool
 }
 
 // Scan reads the whole log in dir and verifies every record, without opening the log. It opens
@@ -58,22 +58,22 @@ type Info struct {
 //
 // The caller must keep other processes from writing to dir.
 func Scan(dir string, fn func(Record) error) (*Info, error) {
-	return ScanNotes(dir, fn, nil)
+	return ScanSummaries(dir, fn, nil)
 }
 
 // ScanSummaries is like Scan, but also passes each segment summary to a callback, just before the
 // record with the summary's Next.
-func ScanNotes(dir string, fn func(Record) error, note func(*Note) error) (*Info, error) {
+func ScanSummaries(dir string, fn func(Record) error, summary func(*SegmentSummary) error) (*Info, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("scan log: %w", err)
 	}
-	in := &inspection{info: &Info{}, r: replayer{fn: fn, note: note}}
+	in := &inspection{info: &Info{}, r: replayer{fn: fn, summary: summary}}
 	if fn == nil {
 		in.r.fn = func(Record) error { return nil }
 	}
-	if note == nil {
-		in.r.note = func(*Note) error { return nil }
+	if summary == nil {
+		in.r.summary = func(*SegmentSummary) error { return nil }
 	}
 	var files []liveFile
 	for _, e := range entries { // sorted
@@ -87,8 +87,8 @@ func ScanNotes(dir string, fn func(Record) error, note func(*Note) error) (*Info
 			files = append(files, f)
 			continue
 		}
-		spare, parked := strings.HasSuffix(e.Name(), spareSuffix), strings.Contains(e.Name(), damagedSuffix)
-		if !spare && !parked {
+		spare, quarantined := strings.HasSuffix(e.Name(), spareSuffix), strings.Contains(e.Name(), damagedSuffix)
+		if !spare && !quarantined {
 			continue
 		}
 		fi, err := e.Info()
@@ -100,12 +100,12 @@ func ScanNotes(dir string, fn func(Record) error, note func(*Note) error) (*Info
 		case spare:
 			in.info.Spares = append(in.info.Spares, SpareInfo{path, fi.Size()})
 		default:
-			in.info.Parked = append(in.info.Parked, SpareInfo{path, fi.Size()})
+			in.info.Quarantined = append(in.info.Quarantined, SpareInfo{path, fi.Size()})
 		}
 	}
 	c := link(files)
 	in.info.Damage = c.damage
-	in.info.ID, in.info.Told = logWord(c.logID), c.told()
+	in.info.ID, in.info.TrimsReported = logWord(c.logID), c.trimsReported()
 	for i := range files {
 		f := &files[i]
 		si := SegmentInfo{File: f.path, Size: f.size}
@@ -178,7 +178,7 @@ func (in *inspection) segment(s *segment, si *SegmentInfo, fresh bool) error {
 		return fmt.Errorf("scan log: %w", err)
 	}
 	defer f.Close() // read-only
-	if !s.sealed && !s.unended {
+	if !s.sealed && !s.missingFooter {
 		t, err := scanTail(f, s.size, &s.hdr)
 		if err != nil {
 			return fmt.Errorf("scan log: read %s: %w", s.path, err)
@@ -190,22 +190,22 @@ func (in *inspection) segment(s *segment, si *SegmentInfo, fresh bool) error {
 		}
 	}
 	before := len(in.info.Damage)
-	if si.Note, err = in.r.readNote(f, s); err != nil {
+	if si.Summary, err = in.r.readSummary(f, s); err != nil {
 		return fmt.Errorf("scan log: %w", err)
 	}
-	note := si.Note
+	summary := si.Summary
 	pass := func(next storage.LSN) error { // delivers the summary once the scan reaches it
-		n := note
+		n := summary
 		if n == nil || next < n.Next {
 			return nil
 		}
-		note = nil
-		return in.r.note(n)
+		summary = nil
+		return in.r.summary(n)
 	}
 	sc := newScanner(f, s.size, &s.hdr)
 	sc.limit, sc.fresh = s.end, true
 	end := int64(0)
-	for sc.next < s.next || !s.unended && sc.pos < s.end {
+	for sc.next < s.next || !s.missingFooter && sc.pos < s.end {
 		if err := pass(sc.next); err != nil {
 			return err
 		}
@@ -254,7 +254,7 @@ func (in *inspection) segment(s *segment, si *SegmentInfo, fresh bool) error {
 	if err := pass(s.next); err != nil {
 		return err
 	}
-	if si.Used = s.end; s.unended {
+	if si.Used = s.end; s.missingFooter {
 		si.Used = end
 		if !fresh && len(in.info.Damage) == before {
 			in.damage(s.path, s.size-sectorSize, "the footer is missing though a later segment exists")

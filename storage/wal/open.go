@@ -123,7 +123,7 @@ func (l *Log) recover() error {
 		}
 	}
 	for _, s := range c.segs[:max(len(c.segs)-1, 0)] {
-		if s.unended {
+		if s.missingFooter {
 			err = l.endSegment(s)
 		}
 		if err := errors.Join(err, s.closeFile()); err != nil {
@@ -133,7 +133,7 @@ func (l *Log) recover() error {
 	if err := l.begin(&c); err != nil {
 		return err
 	}
-	return l.setAside(c.out)
+	return l.quarantineAll(c.out)
 }
 
 // loadSegment opens a live segment and reads its header and footer. The file
@@ -151,7 +151,7 @@ func (l *Log) loadSegment(path string, num uint64) (f liveFile, err error) {
 	if err != nil || f.s == nil {
 		return f, errors.Join(err, file.Close())
 	}
-	f.s.file, f.s.damaged, f.s.copies, f.s.held = file, f.damage != nil, !file.InPlace(), 1
+	f.s.file, f.s.damaged, f.s.copyOnWrite, f.s.held = file, f.damage != nil, !file.InPlace(), 1
 	return f, nil
 }
 
@@ -262,7 +262,7 @@ func (l *Log) begin(c *chain) error {
 		l.nextGap = c.after
 		return nil
 	default:
-		return l.goOnIn(last, next)
+		return l.reuseSegment(last, next)
 	}
 	if active.gap = gap; gap != nil && last == nil {
 		gap.Before = true
@@ -342,7 +342,7 @@ func (l *Log) firstSegment(num uint64, prev, next storage.LSN) (*segment, error)
 
 // reuseSegment makes a segment that was not closed the active one again, because there is no space
 // for another. It zeroes everything after the end, so that no old data can reappear.
-func (l *Log) goOnIn(s *segment, next storage.LSN) error {
+func (l *Log) reuseSegment(s *segment, next storage.LSN) error {
 	zeros := make([]byte, readChunk)
 	for pos := s.pos; pos < s.size; pos += readChunk {
 		if _, err := s.file.WriteAt(zeros[:min(readChunk, s.size-pos)], pos); err != nil {
@@ -366,9 +366,9 @@ func (l *Log) goOnIn(s *segment, next storage.LSN) error {
 }
 
 // quarantineAll renames unusable files out of the log.
-func (l *Log) setAside(files []liveFile) error {
+func (l *Log) quarantineAll(files []liveFile) error {
 	for _, f := range files {
-		switch err := l.park(f.path); {
+		switch err := l.quarantine(f.path); {
 		case vfs.IsNoSpace(err):
 			// The next start finds the file and tries again.
 			l.o.Log.Warn("no room to set a damaged file of the log aside", "file", f.path, "err", err)
@@ -383,7 +383,7 @@ func (l *Log) setAside(files []liveFile) error {
 }
 
 // quarantine renames a damaged file out of the log.
-func (l *Log) park(path string) error {
+func (l *Log) quarantine(path string) error {
 	name, err := vfs.FreeName(l.o.FS, path+damagedSuffix)
 	if err != nil {
 		return err

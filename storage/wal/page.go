@@ -49,13 +49,13 @@ type page struct {
 // sharesPage reports whether writePage must write g, and if so updates the plan. The records join
 // the last batch or start a new shared one. On true it returns with fileMu held, so that no sync
 // overlaps writePage. The caller holds mu and is taking the writer's role.
-func (l *Log) sharesPage(g *group) bool {
+func (l *Log) sharesPage(g *commitGroup) bool {
 	s, p, plan := l.active, &l.page, &l.plan
 	if p.seen++; p.seen == busyBatches {
 		now := time.Now()
 		p.busy, p.since, p.seen = now.Sub(p.since) < busyTime, now, 0
 	}
-	if p.busy || len(g.batches) != 1 || g.batches[0].payload > pageBatch || len(plan.files) > 0 || s.copies || !l.fileMu.TryLock() {
+	if p.busy || len(g.batches) != 1 || g.batches[0].payload > pageBatch || len(plan.files) > 0 || s.copyOnWrite || !l.fileMu.TryLock() {
 		return false
 	}
 	b := &g.batches[0]

@@ -56,14 +56,14 @@ func (l *Log) Replay(fn func(Record) error) error {
 // interrupted start repeats with the same result. They are then renamed to "<name>.damaged-<Unix
 // seconds>", and are never reused or deleted.
 func (l *Log) ReplayLossy(fn func(Record) error, lost func(Lost) error) error {
-	return l.ReplayNotes(fn, lost, nil)
+	return l.ReplaySummaries(fn, lost, nil)
 }
 
 // ReplaySummaries is like ReplayLossy, but also passes each segment summary to a callback, just
 // before the record with the summary's Next.
-func (l *Log) ReplayNotes(fn func(Record) error, lost func(Lost) error, note func(*Note) error) error {
+func (l *Log) ReplaySummaries(fn func(Record) error, lost func(Lost) error, summary func(*SegmentSummary) error) error {
 	l.lost.Store(0)
-	return l.replay(&replayer{fn: fn, note: note, lost: func(x Lost) error {
+	return l.replay(&replayer{fn: fn, summary: summary, lost: func(x Lost) error {
 		if !x.Uncertain {
 			l.lost.Add(uint64(x.Last - x.First + 1))
 		}
@@ -97,19 +97,19 @@ func (l *Log) replay(r *replayer) error {
 
 // replayer holds a replay's callbacks and scratch buffers.
 type replayer struct {
-	fn   func(Record) error
-	lost func(Lost) error
-	note func(*Note) error // nil if summaries are not wanted
-	recs []Record
-	gone []Lost
+	fn      func(Record) error
+	lost    func(Lost) error
+	summary func(*SegmentSummary) error // nil if summaries are not wanted
+	recs    []Record
+	gone    []Lost
 }
 
 // readSummary returns a segment's summary, if it is wanted and does not go past the segment's end.
-func (r *replayer) readNote(f io.ReaderAt, s *segment) (*Note, error) {
-	if r.note == nil {
+func (r *replayer) readSummary(f io.ReaderAt, s *segment) (*SegmentSummary, error) {
+	if r.summary == nil {
 		return nil, nil
 	}
-	n, err := readNote(f, &s.hdr)
+	n, err := readSummary(f, &s.hdr)
 	if err != nil {
 		return nil, fmt.Errorf("read the note of %s: %w", s.path, err)
 	}
@@ -121,7 +121,7 @@ func (r *replayer) readNote(f io.ReaderAt, s *segment) (*Note, error) {
 
 func (l *Log) replaySegment(s *segment, r *replayer) (err error) {
 	empty := s.end == segmentHeaderSize && s.next == s.hdr.first
-	if empty && r.note == nil {
+	if empty && r.summary == nil {
 		return nil
 	}
 	f, err := l.o.FS.Open(s.path, false)
@@ -136,16 +136,16 @@ func (l *Log) replaySegment(s *segment, r *replayer) (err error) {
 		x.File, x.Offset = s.path, pos
 		return r.lost(x)
 	}
-	note, err := r.readNote(f, s)
+	summary, err := r.readSummary(f, s)
 	if err != nil {
 		return fmt.Errorf("replay log: %w", err)
 	}
 	for {
-		if note != nil && sc.next >= note.Next {
-			if err := r.note(note); err != nil {
+		if summary != nil && sc.next >= summary.Next {
+			if err := r.summary(summary); err != nil {
 				return err
 			}
-			note = nil
+			summary = nil
 		}
 		if sc.next >= s.next {
 			return nil
@@ -171,14 +171,14 @@ func (l *Log) replaySegment(s *segment, r *replayer) (err error) {
 		if !found || sc.next > s.next {
 			sc.next = s.next
 		}
-		if note != nil && next < note.Next && note.Next < sc.next {
-			if err := lost(Lost{First: next, Last: note.Next - 1, Reason: bad}, pos); err != nil {
+		if summary != nil && next < summary.Next && summary.Next < sc.next {
+			if err := lost(Lost{First: next, Last: summary.Next - 1, Reason: bad}, pos); err != nil {
 				return err
 			}
-			if err := r.note(note); err != nil {
+			if err := r.summary(summary); err != nil {
 				return err
 			}
-			next, note = note.Next, nil
+			next, summary = summary.Next, nil
 		}
 		if sc.next > next {
 			if err := lost(Lost{First: next, Last: sc.next - 1, Reason: bad}, pos); err != nil {

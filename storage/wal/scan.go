@@ -76,14 +76,14 @@ func (s *scanner) window(pos, n int64) ([]byte, error) {
 // readAround fills buf block by block after a read error, with zeros for the
 // blocks that cannot be read.
 func (s *scanner) readAround(err error) error {
-	if !vfs.IsMedium(err) {
+	if !vfs.IsMediaError(err) {
 		return err
 	}
 	s.why = err
 	for at := int64(0); at < int64(len(s.buf)); {
 		end := min(at+badBlock-(s.off+at)%badBlock, int64(len(s.buf)))
 		if n, err := s.r.ReadAt(s.buf[at:end], s.off+at); int64(n) < end-at {
-			if !vfs.IsMedium(err) {
+			if !vfs.IsMediaError(err) {
 				return err
 			}
 			clear(s.buf[at:end])
@@ -211,12 +211,12 @@ type tail struct {
 func scanTail(r io.ReaderAt, size int64, h *segmentHeader) (tail, error) {
 	s := newScanner(r, size, h)
 	t := tail{durable: h.first - 1}
-	note, err := readNote(r, h)
+	summary, err := readSummary(r, h)
 	if err != nil {
 		return t, err
 	}
-	if note != nil {
-		t.durable = max(t.durable, note.Next-1)
+	if summary != nil {
+		t.durable = max(t.durable, summary.Next-1)
 	}
 	type mark struct {
 		pos  int64

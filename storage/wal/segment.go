@@ -25,22 +25,22 @@ const (
 // segment is one live file of the log. Once it is sealed, only pos, batches, damaged and file
 // change.
 type segment struct {
-	hdr    segmentHeader
-	path   string
-	size   int64 // file size
-	sealed bool
-	end    int64       // offset where the batches end; for the active segment, as of opening
-	next   storage.LSN // the LSN after those batches
-	gap    *Lost       // records missing between the previous segment and this one
-	pieced bool        // the header was reconstructed from batch headers
+	hdr           segmentHeader
+	path          string
+	size          int64 // file size
+	sealed        bool
+	end           int64       // offset where the batches end; for the active segment, as of opening
+	next          storage.LSN // the LSN after those batches
+	gap           *Lost       // records missing between the previous segment and this one
+	reconstructed bool        // the header was reconstructed from batch headers
 	// missingFooter is set if the segment is not sealed although it is not the last. end is then an
 	// upper bound, and next comes from the following segment.
-	unended bool
+	missingFooter bool
 
 	// damaged makes Trim quarantine the file. Open and Replay set it before the log is in use.
 	damaged bool
 	// copyOnWrite is set if overwriting the file needs new space. Such a file is not recycled.
-	copies bool
+	copyOnWrite bool
 	// held is spareFile.holds of the file when the segment was created. Parts that were not
 	// overwritten since may still hold those records.
 	held storage.LSN
@@ -104,13 +104,13 @@ func batchLimit(size int64, h *segmentHeader) int64 {
 
 // errDirFull means that there is no space for another directory entry. The operation can be
 // retried.
-var errNoName = errors.New("no room in the log's directory")
+var errDirFull = errors.New("no room in the log's directory")
 
 // createSegment turns a spare into a segment. It syncs the header before the file gets its live
 // name, so every live segment has one. The header has a new epoch, so the spare's old contents
 // cannot be mistaken for records. prev is the LSN that follows the previous segment. A summary that
 // is not nil is written with the header.
-func (l *Log) createSegment(spare spareFile, num uint64, prev, first storage.LSN, note *Note) (*segment, error) {
+func (l *Log) createSegment(spare spareFile, num uint64, prev, first storage.LSN, summary *SegmentSummary) (*segment, error) {
 	s := &segment{
 		hdr: segmentHeader{
 			version: formatVersion, num: num, first: first, prev: prev,
@@ -123,7 +123,7 @@ func (l *Log) createSegment(spare spareFile, num uint64, prev, first storage.LSN
 		s.blank = s.pos
 	}
 	if l.o.OnTrim != nil {
-		s.hdr.flags |= headerTold
+		s.hdr.flags |= headerTrimsReported
 	}
 	var epoch [8]byte
 	rand.Read(epoch[:])
@@ -135,8 +135,8 @@ func (l *Log) createSegment(spare spareFile, num uint64, prev, first storage.LSN
 	}
 	closeOn := func(err error) (*segment, error) { return nil, errors.Join(err, f.Close()) }
 	header := s.hdr.encode()
-	if note != nil {
-		copy(header[noteOffset:], note.encode(&s.hdr))
+	if summary != nil {
+		copy(header[summaryOffset:], summary.encode(&s.hdr))
 	}
 	if err := l.writeAt(f, header, 0); err != nil {
 		return closeOn(err)
@@ -150,7 +150,7 @@ func (l *Log) createSegment(spare spareFile, num uint64, prev, first storage.LSN
 	}
 	if err := l.o.FS.Rename(spare.path, s.path); err != nil {
 		if vfs.IsNoSpace(err) {
-			err = fmt.Errorf("%w: %w", errNoName, err)
+			err = fmt.Errorf("%w: %w", errDirFull, err)
 		}
 		return nil, err
 	}
@@ -160,7 +160,7 @@ func (l *Log) createSegment(spare spareFile, num uint64, prev, first storage.LSN
 	if s.file, err = l.o.FS.Open(s.path, false); err != nil {
 		return nil, err
 	}
-	if s.copies = !s.file.InPlace(); s.copies {
+	if s.copyOnWrite = !s.file.InPlace(); s.copyOnWrite {
 		s.blank = s.size // nothing is gained by writing zeros ahead
 	}
 	return s, nil
@@ -229,11 +229,11 @@ func readSegment(r io.ReaderAt, path string, size int64, num uint64) (s *segment
 	case s.size != size && damage == nil:
 		damage = &CorruptError{path, size, "the file has been cut"}
 	}
-	s.pieced = s.hdr.created == 0
+	s.reconstructed = s.hdr.created == 0
 	s.end, s.next, s.pos = segmentHeaderSize, s.hdr.first, segmentHeaderSize
 	b := make([]byte, sectorSize)
 	if _, err := readAt(r, b, s.size-sectorSize); err != nil {
-		if !vfs.IsMedium(err) {
+		if !vfs.IsMediaError(err) {
 			return nil, nil, err
 		}
 		if damage == nil {
@@ -254,7 +254,7 @@ func readHeader(r io.ReaderAt, path string, size int64, num uint64) (h segmentHe
 	for _, off := range []int64{0, secondHeader} {
 		n, err := readAt(r, b, off)
 		var herr error
-		if err != nil && !vfs.IsMedium(err) {
+		if err != nil && !vfs.IsMediaError(err) {
 			return h, nil, err
 		}
 		if err != nil {

@@ -377,7 +377,7 @@ func (l *Log) roomPlanned() int64 {
 }
 
 // roomAllocated returns the free bytes of all files, including the reserve.
-func (l *Log) roomAtHand() int64 {
+func (l *Log) roomAllocated() int64 {
 	free := l.roomPlanned()
 	for _, f := range l.spares {
 		free += f.size - minSegmentFor(0)

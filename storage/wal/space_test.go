@@ -24,18 +24,18 @@ import (
 )
 
 // spaceReports records the calls of OnSpace.
-type told struct {
+type spaceReports struct {
 	mu    sync.Mutex
 	calls []bool
 }
 
-func (o *told) on(full bool) {
+func (o *spaceReports) on(full bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.calls = append(o.calls, full)
 }
 
-func (o *told) get() []bool {
+func (o *spaceReports) get() []bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return slices.Clone(o.calls)
@@ -49,7 +49,7 @@ func TestFullDisk(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				disk := simfs.New(1)
 				disk.SetCapacity(12*smallSeg + 1000)
-				var space told
+				var space spaceReports
 				h := newHistory()
 				opt := func(o *wal.Options) {
 					o.Reserve, o.OnSpace, o.OnCommit = 2, space.on, h.onCommit(t)
@@ -259,7 +259,7 @@ func TestAllocationFails(t *testing.T) {
 	for _, op := range []simfs.Op{simfs.OpCreate, simfs.OpPreallocate, simfs.OpSync} {
 		synctest.Test(t, func(t *testing.T) {
 			disk := simfs.New(1)
-			var space told
+			var space spaceReports
 			l := open(t, disk, func(o *wal.Options) { o.Reserve, o.OnSpace = 1, space.on })
 			remove := disk.Inject(simfs.Fault{Op: op, Suffix: ".new", Times: -1, Err: syscall.ENOSPC})
 			for i := range 60 {

@@ -7,11 +7,11 @@ import (
 )
 
 // watchRole identifies a role that writes or syncs. Each role makes one call at a time.
-type watched uint8
+type watchRole uint8
 
 const (
-	watchWrite watched = iota // writer's role
-	watchSync                 // the syncer
+	watchWrite watchRole = iota // writer's role
+	watchSync                   // the syncer
 	watchTrim
 	watchAlloc
 	watchers
@@ -41,14 +41,14 @@ type call struct {
 
 func (w *watchdog) init(after time.Duration, log *slog.Logger) {
 	w.after, w.log = after, log
-	w.timer = time.AfterFunc(time.Hour, w.look)
+	w.timer = time.AfterFunc(time.Hour, w.check)
 	w.timer.Stop()
 }
 
 func (w *watchdog) stop() { w.timer.Stop() }
 
 // begin records the start of a call. Pass its result to end.
-func (w *watchdog) begin(who watched, op, file string) watched {
+func (w *watchdog) begin(who watchRole, op, file string) watchRole {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	c := &w.calls[who]
@@ -63,7 +63,7 @@ func (w *watchdog) begin(who watched, op, file string) watched {
 	return who
 }
 
-func (w *watchdog) end(who watched) {
+func (w *watchdog) end(who watchRole) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	c := &w.calls[who]
@@ -79,7 +79,7 @@ func (w *watchdog) end(who watched) {
 }
 
 // check reports each call that has exceeded the threshold, once.
-func (w *watchdog) look() {
+func (w *watchdog) check() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	next := time.Duration(-1)

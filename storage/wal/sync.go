@@ -9,7 +9,7 @@ import (
 // These functions sync written records and report them as durable.
 
 // datasync makes what has been written to the active segment durable.
-func (l *Log) datasync(w watched, s *segment) error {
+func (l *Log) datasync(w watchRole, s *segment) error {
 	if noFsync {
 		return nil
 	}
@@ -80,7 +80,7 @@ func (l *Log) syncWritten() error {
 	if l.written.Load() <= l.durable.Load() {
 		// Do not wait for fileMu. The writer holds it while there is no space to name the next
 		// segment, and the caller's checkpoint may free that space.
-		l.tellDurable()
+		l.reportDurable()
 		return nil
 	}
 	l.fileMu.Lock()
@@ -102,19 +102,19 @@ func (l *Log) syncWritten() error {
 		l.fail(err)
 		return l.err
 	}
-	l.tellDurable()
+	l.reportDurable()
 	return nil
 }
 
 // reportDurable calls OnDurable if Durable has advanced.
-func (l *Log) tellDurable() {
+func (l *Log) reportDurable() {
 	if l.o.OnDurable == nil {
 		return
 	}
 	l.durMu.Lock()
 	defer l.durMu.Unlock()
-	if d := l.Durable(); d > l.told {
-		l.told = d
+	if d := l.Durable(); d > l.reportedDurable {
+		l.reportedDurable = d
 		l.o.OnDurable(d)
 	}
 }

@@ -16,7 +16,7 @@ func (l *Log) Trim(below storage.LSN) error {
 	l.trimMu.Lock()
 	defer l.trimMu.Unlock()
 	l.mu.Lock()
-	l.needless = max(l.needless, min(below, l.next)) // future records are still needed
+	l.trimBelow = max(l.trimBelow, min(below, l.next)) // future records are still needed
 	err := l.usable()
 	l.mu.Unlock()
 	if err != nil {
@@ -40,7 +40,7 @@ func (l *Log) Horizon(keep int64) storage.LSN {
 func (l *Log) trim(below storage.LSN) error {
 	// Choose the trim point once. A segment sealed later must stay, because the owner expects it.
 	below = l.trimPoint(min(below, l.Applied()+1))
-	if err := l.tellTrim(below); vfs.IsNoSpace(err) && !errors.Is(err, storage.ErrFailed) {
+	if err := l.reportTrim(below); vfs.IsNoSpace(err) && !errors.Is(err, storage.ErrFailed) {
 		return nil // retried in the next call
 	} else if err != nil {
 		return fmt.Errorf("trim log: %w", err)
@@ -57,7 +57,7 @@ func (l *Log) trim(below storage.LSN) error {
 			l.mu.Unlock()
 			return nil
 		}
-		whole := !s.damaged && !s.copies
+		whole := !s.damaged && !s.copyOnWrite
 		recycle := whole && l.keepsSpare(s.size)
 		fresh := spareFile{}
 		if whole && !recycle && l.fitsSpare(s.size) {
@@ -93,7 +93,7 @@ func (l *Log) trimPoint(below storage.LSN) (next storage.LSN) {
 }
 
 // reportTrim calls OnTrim with the log's new first LSN, unless next is 0.
-func (l *Log) tellTrim(next storage.LSN) error {
+func (l *Log) reportTrim(next storage.LSN) error {
 	if l.o.OnTrim == nil || next == 0 {
 		return nil
 	}
@@ -111,7 +111,7 @@ func (l *Log) trimOne(s *segment, recycle bool) error {
 	var err error
 	switch {
 	case s.damaged:
-		err = l.park(s.path)
+		err = l.quarantine(s.path)
 	case recycle:
 		if err = l.o.FS.Rename(s.path, spare.path); vfs.IsNoSpace(err) { // no space for the new name
 			recycle, err = false, l.o.FS.Remove(s.path)

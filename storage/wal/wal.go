@@ -75,7 +75,7 @@ const (
 
 	// SummaryDelay is how long the log must be idle before it writes a [SegmentSummary], which
 	// records that the last batch is durable.
-	NoteDelay = time.Second
+	SummaryDelay = time.Second
 
 	slabSize       = 256 << 10
 	minSegmentSize = 16 << 10
@@ -178,12 +178,12 @@ type Log struct {
 	mu        sync.Mutex
 	err       error // set once: failed or closed
 	closing   bool
-	running   bool        // Open has finished
-	next      storage.LSN // LSN of the next record
-	pend      *group      // the group in state pending
-	newest    *group      // the newest group that has records
-	inflight  *group      // the group in state writing
-	applyQ    []*group    // groups in state written, oldest first; the first may be in OnCommit
+	running   bool           // Open has finished
+	next      storage.LSN    // LSN of the next record
+	pend      *commitGroup   // the group in state pending
+	newest    *commitGroup   // the newest group that has records
+	inflight  *commitGroup   // the group in state writing
+	applyQ    []*commitGroup // groups in state written, oldest first; the first may be in OnCommit
 	writing   bool
 	applying  bool
 	unapplied int64     // bytes appended for which OnCommit has not returned
@@ -201,7 +201,7 @@ type Log struct {
 	idleArmed bool
 	idleSeen  uint64     // value of durable when idle was armed
 	segs      []*segment // oldest first; the last is the active one
-	lasts     lasts
+	lastSeqs  lastSeqs
 
 	// Disk space; see space.go.
 	plan      plan
@@ -226,16 +226,16 @@ type Log struct {
 	syncErr error      // under fileMu: a sync has failed, and a retry would falsely succeed
 	trimMu  sync.Mutex
 	// trimBelow is the highest LSN passed to Trim. It is guarded by trimMu.
-	needless storage.LSN
-	durMu    sync.Mutex
-	told     storage.LSN // last LSN passed to OnDurable, under durMu
-	durable  atomic.Uint64
-	written  atomic.Uint64
-	applied  atomic.Uint64
-	lost     atomic.Uint64
-	used     atomic.Int64 // bytes used in the active segment
-	length   atomic.Int64 // size of future segments, if the disk has space; see grow
-	watch    watchdog
+	trimBelow       storage.LSN
+	durMu           sync.Mutex
+	reportedDurable storage.LSN // last LSN passed to OnDurable, under durMu
+	durable         atomic.Uint64
+	written         atomic.Uint64
+	applied         atomic.Uint64
+	lost            atomic.Uint64
+	used            atomic.Int64 // bytes used in the active segment
+	length          atomic.Int64 // size of future segments, if the disk has space; see grow
+	watch           watchdog
 
 	syncs, batches, records, bytes atomic.Uint64
 	lastSync                       atomic.Int64
@@ -255,11 +255,11 @@ func newLog(o Options) *Log {
 
 // setRecovered records that everything below next has been recovered and synced.
 func (l *Log) setRecovered(next storage.LSN) {
-	l.next, l.activeNext, l.told, l.recorded = next, next, next-1, uint64(next-1)
+	l.next, l.activeNext, l.reportedDurable, l.recorded = next, next, next-1, uint64(next-1)
 	l.durable.Store(uint64(next - 1))
 	l.written.Store(uint64(next - 1))
 	l.applied.Store(uint64(next - 1))
-	l.lasts.strange = next - 1
+	l.lastSeqs.lastUnknown = next - 1
 }
 
 // start makes the last segment active and starts the log's goroutines.
@@ -271,7 +271,7 @@ func (l *Log) start() {
 	l.pristine = true
 	l.lazy = time.AfterFunc(time.Hour, l.lazyDue)
 	l.lazy.Stop()
-	l.idle = time.AfterFunc(time.Hour, l.noteDue)
+	l.idle = time.AfterFunc(time.Hour, l.summaryDue)
 	l.idle.Stop()
 	for range 2 { // so that one can write while the other applies
 		l.workers.Go(l.worker)

@@ -168,15 +168,15 @@ func (l *Log) rollover() error {
 	spare := l.plan.files[0]
 	l.plan.files = l.plan.files[1:]
 	l.mu.Unlock()
-	note := l.note()
-	n, err := l.createSegment(spare, s.hdr.num+1, prev, l.activeNext, note)
-	for told := false; errors.Is(err, errNoName) && l.mayWait(); told = true {
+	summary := l.summary()
+	n, err := l.createSegment(spare, s.hdr.num+1, prev, l.activeNext, summary)
+	for told := false; errors.Is(err, errDirFull) && l.mayWait(); told = true {
 		// The file has its blocks, but the directory has to grow.
 		if !told {
 			l.o.Log.Warn("no room for the name of a log segment, what has been appended waits for it; make room on the file system", "err", err)
 		}
 		time.Sleep(nameRetry)
-		n, err = l.createSegment(spare, s.hdr.num+1, prev, l.activeNext, note)
+		n, err = l.createSegment(spare, s.hdr.num+1, prev, l.activeNext, summary)
 	}
 	if err != nil {
 		l.mu.Lock()

@@ -133,7 +133,7 @@ func (f *Store) ensureOpen() error {
 		o.WALOldest = 1 // the log has all of it
 		o.Draft = f.o.Draft
 	} else if _, err := os.Stat(filepath.Join(f.o.Dir, msgstore.FileName)); errors.Is(err, fs.ErrNotExist) {
-		if _, err := msgstore.ReadFloor(f.o.Dir); errors.Is(err, fs.ErrNotExist) {
+		if _, err := msgstore.ReadHighWaterMark(f.o.Dir); errors.Is(err, fs.ErrNotExist) {
 			// Opening would begin an empty store, and what is gone be missed by nobody.
 			return f.checkDamage(&storage.CorruptError{File: filepath.Join(f.o.Dir, msgstore.FileName), Reason: "the file is gone"})
 		}

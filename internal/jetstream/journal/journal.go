@@ -117,12 +117,12 @@ func (j *Journal) Hold(fn func(oldest storage.LSN)) {
 }
 
 // Scan calls fn for a group's records in a range, lost for gaps, and note for the log's notes.
-func (j *Journal) Scan(g storage.GroupID, from, upTo storage.LSN, lost func(*wal.Lost), fn func(*wal.Record) error, note func(*wal.Note)) error {
+func (j *Journal) Scan(g storage.GroupID, from, upTo storage.LSN, lost func(*wal.Lost), fn func(*wal.Record) error, note func(*wal.SegmentSummary)) error {
 	missing := j.lost.Of(g, from)
 	j.trimMu.Lock()
 	defer j.trimMu.Unlock()
 	var failed error
-	info, err := wal.ScanNotes(j.dir, func(r wal.Record) error {
+	info, err := wal.ScanSummaries(j.dir, func(r wal.Record) error {
 		if r.LSN > upTo {
 			return errScanned
 		}
@@ -133,7 +133,7 @@ func (j *Journal) Scan(g storage.GroupID, from, upTo storage.LSN, lost func(*wal
 			}
 		}
 		return nil
-	}, func(n *wal.Note) error {
+	}, func(n *wal.SegmentSummary) error {
 		if n.Next > upTo+1 {
 			return errScanned
 		}

@@ -9,8 +9,8 @@ import (
 )
 
 // Replay reads the whole log at a start. It gives each gap an estimate of its size in octets.
-func (j *Journal) Replay(fn func(wal.Record) error, lost func(wal.Lost) error, note func(*wal.Note) error) error {
-	return j.wal.ReplayNotes(fn, func(l wal.Lost) error { return j.report(l, lost) }, note)
+func (j *Journal) Replay(fn func(wal.Record) error, lost func(wal.Lost) error, note func(*wal.SegmentSummary) error) error {
+	return j.wal.ReplaySummaries(fn, func(l wal.Lost) error { return j.report(l, lost) }, note)
 }
 
 func (j *Journal) report(l wal.Lost, lost func(wal.Lost) error) error {

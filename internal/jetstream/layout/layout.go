@@ -122,11 +122,11 @@ func NeverUsed(dir string) bool {
 	// A file that was being made does not have its name yet.
 	entries = slices.DeleteFunc(entries, func(f fs.DirEntry) bool { return f.Name() == msgstore.FileName+".new" })
 	// So is the floor before a first checkpoint.
-	if _, err := msgstore.ReadFloor(dir); errors.Is(err, fs.ErrNotExist) {
-		entries = slices.DeleteFunc(entries, func(f fs.DirEntry) bool { return f.Name() == msgstore.FloorName })
+	if _, err := msgstore.ReadHighWaterMark(dir); errors.Is(err, fs.ErrNotExist) {
+		entries = slices.DeleteFunc(entries, func(f fs.DirEntry) bool { return f.Name() == msgstore.HighWaterFile })
 	}
 	for _, f := range entries {
-		if f.Name() != msgstore.FileName && f.Name() != msgstore.FloorName {
+		if f.Name() != msgstore.FileName && f.Name() != msgstore.HighWaterFile {
 			return false // what was parked there, say
 		}
 	}

@@ -15,7 +15,7 @@ import (
 //	log     1 2 3 ░ ░ ░ S 8     S: Skip, at the end of the recovery that met it
 //
 // Each record has its stream's last sequence in its header (see [wal.Log.SetLast]). Where none
-// follows, the next note of the log tells (see [wal.Note]). Only a stream of which neither
+// follows, the next note of the log tells (see [wal.SegmentSummary]). Only a stream of which neither
 // tells leaves out as many as may have been lost.
 //
 // The zero value has lost nothing.
@@ -50,13 +50,13 @@ func (q *Sequences) Lose(l *wal.Lost, from storage.LSN, last uint64, configs ...
 
 // Note takes what a note of the log says of a group whose last sequence is last. A record
 // that follows may know more.
-func (q *Sequences) Note(n *wal.Note, g storage.GroupID, last uint64) {
+func (q *Sequences) Note(n *wal.SegmentSummary, g storage.GroupID, last uint64) {
 	if !q.open {
 		return
 	}
 	if then, ok := n.Last(g); ok {
 		q.skip = ahead(then, last)
-	} else if q.from >= n.Quiet {
+	} else if q.from >= n.CompleteFrom {
 		q.skip = 0 // no record of the stream can have been among them
 	}
 }

@@ -23,7 +23,7 @@ func TestSequences(t *testing.T) {
 	lost := wal.Lost{First: 20, Last: 22}
 	for name, tc := range map[string]struct {
 		lost []wal.Lost
-		note *wal.Note
+		note *wal.SegmentSummary
 		next *wal.Record
 		want uint64 // left out before next
 		left uint64 // still missing after it
@@ -36,9 +36,9 @@ func TestSequences(t *testing.T) {
 		"an old record does not tell":      {lost: []wal.Lost{lost}, next: &wal.Record{Data: publish}, want: 3},
 		"an old one that stores nothing":   {lost: []wal.Lost{lost}, next: &wal.Record{Data: ack}, left: 3},
 		"a skip has it in itself":          {lost: []wal.Lost{lost}, next: &wal.Record{Data: skip, Last: 12}, left: 3},
-		"a note tells":                     {lost: []wal.Lost{lost}, note: &wal.Note{Next: 23, Groups: []wal.GroupLast{{Group: group, Last: 11}}}, left: 1},
-		"a note knows that there was none": {lost: []wal.Lost{lost}, note: &wal.Note{Next: 23, Quiet: 15}, left: 0},
-		"a note knows too little":          {lost: []wal.Lost{lost}, note: &wal.Note{Next: 23, Quiet: 21}, left: 3},
+		"a note tells":                     {lost: []wal.Lost{lost}, note: &wal.SegmentSummary{Next: 23, Groups: []wal.GroupLast{{Group: group, Last: 11}}}, left: 1},
+		"a note knows that there was none": {lost: []wal.Lost{lost}, note: &wal.SegmentSummary{Next: 23, CompleteFrom: 15}, left: 0},
+		"a note knows too little":          {lost: []wal.Lost{lost}, note: &wal.SegmentSummary{Next: 23, CompleteFrom: 21}, left: 3},
 		"two losses":                       {lost: []wal.Lost{lost, {First: 30, Last: 30}}, left: 4},
 		"the header alone is intact":       {lost: []wal.Lost{{First: 20, Last: 20, Group: group, Kind: byte(command.KindPublish), LastSeq: 11}}, left: 1},
 	} {

@@ -64,7 +64,7 @@ func (s Start) Missing(log *wal.Info) (from, last storage.LSN) {
 		return 0, 0
 	case len(log.Segments) == 0 || s.Log != log.ID:
 		return s.From, 0
-	case !log.Told || log.Segments[0].First <= s.From:
+	case !log.TrimsReported || log.Segments[0].First <= s.From:
 		return 0, 0
 	}
 	return s.From, log.Segments[0].First - 1

@@ -29,7 +29,7 @@ func TestStart(t *testing.T) {
 func TestMissing(t *testing.T) {
 	begin := Start{Log: 7, From: 100}
 	log := func(id uint32, first storage.LSN) *wal.Info {
-		return &wal.Info{ID: id, Told: true, Segments: []wal.SegmentInfo{{First: first}}}
+		return &wal.Info{ID: id, TrimsReported: true, Segments: []wal.SegmentInfo{{First: first}}}
 	}
 	for _, tc := range []struct {
 		start      Start

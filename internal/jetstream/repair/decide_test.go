@@ -24,7 +24,7 @@ func TestDecide(t *testing.T) {
 		{fmt.Errorf("%w: %w", storage.ErrFailed, syscall.ENOSPC), false, failed},
 		{syscall.ENOSPC, false, lacksRoom},
 		{wal.ErrNoSpace, false, lacksRoom},
-		{storage.ErrNoAddresses, false, lacksRoom},
+		{storage.ErrNoAddressSpace, false, lacksRoom},
 		{syscall.EMFILE, false, lacksRoom},
 		{syscall.ENOSPC, true, done},
 		{&storage.CorruptError{}, false, impossible},
@@ -45,7 +45,7 @@ func TestIsDamage(t *testing.T) {
 	}{
 		{&storage.CorruptError{}, true},
 		{syscall.EIO, true},
-		{storage.ErrNoAddresses, true},
+		{storage.ErrNoAddressSpace, true},
 		{fmt.Errorf("%w: %w", storage.ErrFailed, syscall.EIO), false},
 		{syscall.ENOSPC, false},
 		{nil, false},
@@ -58,7 +58,7 @@ func TestIsDamage(t *testing.T) {
 
 func TestWait(t *testing.T) {
 	now := time.Unix(1000, 0)
-	disk, mapping := waitFor(syscall.ENOSPC, now, 5<<20, 3), waitFor(storage.ErrNoAddresses, now, 5<<20, 3)
+	disk, mapping := waitFor(syscall.ENOSPC, now, 5<<20, 3), waitFor(storage.ErrNoAddressSpace, now, 5<<20, 3)
 	for _, tc := range []struct {
 		after         time.Duration
 		free          int64

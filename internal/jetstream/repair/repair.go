@@ -52,7 +52,7 @@ type Log interface {
 	Hold(fn func(oldest storage.LSN))
 	// Scan calls fn for a group's records from one position through another, lost if records
 	// before may be missing, and note if there are notes.
-	Scan(g storage.GroupID, from, upTo storage.LSN, lost func(*wal.Lost), fn func(*wal.Record) error, note func(*wal.Note)) error
+	Scan(g storage.GroupID, from, upTo storage.LSN, lost func(*wal.Lost), fn func(*wal.Record) error, note func(*wal.SegmentSummary)) error
 }
 
 // Options configure Repairs. All but Salvage are required. Functions must not block.
@@ -251,7 +251,7 @@ func (r *Repairs) salvageFile(ctx context.Context, dir string, replicated bool) 
 		return r.o.Salvage(dir)
 	}
 	o := msgstore.SalvageOptions{Context: ctx, Log: r.o.Log, LogFrom: r.o.Records.Oldest()}
-	if floor, err := msgstore.ReadFloor(dir); replicated || err == nil && floor.Applied > r.o.Records.Written() {
+	if floor, err := msgstore.ReadHighWaterMark(dir); replicated || err == nil && floor.Applied > r.o.Records.Written() {
 		o.LogFrom = 0 // the log is not the stream's, or is new or an older copy
 	}
 	return msgstore.Salvage(dir, o)
@@ -274,7 +274,7 @@ func (r *Repairs) salvage(ctx context.Context, d *Stream) error {
 	// Nothing is left to begin with. The stream goes on, empty, behind the last sequence known.
 	fresh := msgstore.RepairReport{File: path, KeysDoubtful: true, Damage: []string{err.Error()}}
 	if _, serr := os.Stat(path); serr == nil {
-		if fresh.Parked, err = r.quarantineFile(path); err != nil {
+		if fresh.Quarantined, err = r.quarantineFile(path); err != nil {
 			return err
 		}
 	}
@@ -298,7 +298,7 @@ func (r *Repairs) accept(d *Stream, stale *msgstore.StaleError) (err error) {
 		rep.Lost = []storage.Span{stale.Lost}
 	}
 	if stale.Foreign {
-		if rep.Parked, err = r.quarantineFile(stale.File); err != nil {
+		if rep.Quarantined, err = r.quarantineFile(stale.File); err != nil {
 			return err
 		}
 	}
@@ -384,8 +384,8 @@ func advisory(stream string, cause error, reports []msgstore.RepairReport) *api.
 			adv.Lost = append(adv.Lost, api.SeqSpan{First: span.First, Last: span.Last})
 		}
 		adv.LostKeys = append(adv.LostKeys, rep.LostKeys...)
-		if rep.Parked != "" {
-			adv.Parked = append(adv.Parked, rep.Parked)
+		if rep.Quarantined != "" {
+			adv.Parked = append(adv.Parked, rep.Quarantined)
 		}
 	}
 	return adv

@@ -61,7 +61,7 @@ func (e *engine) Oldest() storage.LSN              { return 1 }
 func (e *engine) Written() storage.LSN             { return 100 }
 func (e *engine) Hold(fn func(oldest storage.LSN)) { fn(1) }
 
-func (e *engine) Scan(_ storage.GroupID, from, upTo storage.LSN, lost func(*wal.Lost), fn func(*wal.Record) error, _ func(*wal.Note)) error {
+func (e *engine) Scan(_ storage.GroupID, from, upTo storage.LSN, lost func(*wal.Lost), fn func(*wal.Record) error, _ func(*wal.SegmentSummary)) error {
 	for i := range e.log {
 		r := &e.log[i]
 		if r.LSN < from || r.LSN > upTo {
@@ -117,8 +117,8 @@ func TestRepair(t *testing.T) {
 		"the disk cannot be read":          {cause: damage, salvages: []error{syscall.EIO}, salvaged: 1, state: "quarantined"},
 		"no room":                          {cause: damage, salvages: []error{syscall.ENOSPC}, salvaged: 1, state: "waiting"},
 		"no room to make it anew":          {cause: damage, rebuilds: []error{syscall.ENOSPC}, salvaged: 1, state: "waiting"},
-		"no addresses: the file is intact": {cause: storage.ErrNoAddresses},
-		"no addresses yet":                 {cause: storage.ErrNoAddresses, rebuilds: []error{storage.ErrNoAddresses}, state: "waiting"},
+		"no addresses: the file is intact": {cause: storage.ErrNoAddressSpace},
+		"no addresses yet":                 {cause: storage.ErrNoAddressSpace, rebuilds: []error{storage.ErrNoAddressSpace}, state: "waiting"},
 		"the storage has failed":           {cause: damage, rebuilds: []error{storage.ErrFailed}, salvaged: 1, state: "failed"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -61,7 +61,7 @@ func (r *Repairs) write(d *Stream, from, upTo storage.LSN, after []wal.Record) e
 	if from <= upTo {
 		err := r.o.Records.Scan(d.Group(), from, upTo, func(l *wal.Lost) {
 			w.skip, w.at = w.skip+loss.MaxMessages(l, &d.Record.Config), l.Last
-		}, w.add, func(*wal.Note) {})
+		}, w.add, func(*wal.SegmentSummary) {})
 		if err != nil {
 			return w.Close(err)
 		}

@@ -179,7 +179,7 @@ func (r *Replica) Fits() error {
 		if err := f.With(func(st filestore.Backing) error {
 			if m, ok := st.(*msgstore.Store); ok {
 				if room, err := m.Room(); err == nil && room < need {
-					return fmt.Errorf("checkpoint of stream %q: %w: its file can grow by only %d bytes", r.ID.Name, storage.ErrNoAddresses, max(room, 0))
+					return fmt.Errorf("checkpoint of stream %q: %w: its file can grow by only %d bytes", r.ID.Name, storage.ErrNoAddressSpace, max(room, 0))
 				}
 			}
 			return nil

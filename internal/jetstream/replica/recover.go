@@ -38,7 +38,7 @@ func (r *Replica) Rebuild(d *repair.Stream, log repair.Log) error {
 	defer r.mu.Unlock()
 	if err := r.File().With(func(st filestore.Backing) error {
 		if m, ok := st.(*msgstore.Store); ok && m.Stale() != nil {
-			r.applied = max(r.applied, m.Stale().Floor.Applied) // the high-water mark covers earlier records
+			r.applied = max(r.applied, m.Stale().HighWater.Applied) // the high-water mark covers earlier records
 		}
 		return nil
 	}); err != nil {

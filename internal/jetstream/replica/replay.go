@@ -60,7 +60,9 @@ func (r *Replica) LoseRecordsLocked(l *wal.Lost) {
 }
 
 // ApplyNoteLocked uses a segment summary to determine the sequences of the lost records.
-func (r *Replica) ApplyNoteLocked(n *wal.Note) { r.missing.Note(n, r.Group, r.Store.State().Last) }
+func (r *Replica) ApplyNoteLocked(n *wal.SegmentSummary) {
+	r.missing.Note(n, r.Group, r.Store.State().Last)
+}
 
 // Unsettled reports whether the stream has lost records that no Skip command covers yet. It takes
 // no lock.

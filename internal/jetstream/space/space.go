@@ -85,7 +85,7 @@ func New(o Options) *Space { return &Space{o: o} }
 
 // NoAddresses reports whether err says that a stream's file cannot be mapped into
 // memory: it is intact, and it may be possible when others are closed or smaller.
-func NoAddresses(err error) bool { return errors.Is(err, storage.ErrNoAddresses) }
+func NoAddresses(err error) bool { return errors.Is(err, storage.ErrNoAddressSpace) }
 
 // IsFull reports whether err is for want of room on the file system, or of
 // addresses for what is on it. A failed sync is not: it must not be tried again.
@@ -135,7 +135,7 @@ func (s *Space) Tight() error {
 		return fmt.Errorf("%w: less than %d octets are left", syscall.ENOSPC, LowWater)
 	}
 	if most, used := s.o.Capacity, s.FileBytes.Load(); most > 0 && used > most {
-		return fmt.Errorf("%w (the files of streams have %d MiB in use, of %d)", storage.ErrNoAddresses, used>>20, most>>20)
+		return fmt.Errorf("%w (the files of streams have %d MiB in use, of %d)", storage.ErrNoAddressSpace, used>>20, most>>20)
 	}
 	return nil
 }

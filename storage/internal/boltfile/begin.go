@@ -26,8 +26,8 @@ func View(path string, db *bbolt.DB, fn func(*bbolt.Tx) error) error {
 		})
 	})
 	if !began && panicked(err) {
-		(*sync.RWMutex)(variable(db, "mmaplock")).RUnlock()
-		(*sync.Mutex)(variable(db, "metalock")).Unlock()
+		(*sync.RWMutex)(privateAddr(db, "mmaplock")).RUnlock()
+		(*sync.Mutex)(privateAddr(db, "metalock")).Unlock()
 	}
 	return err
 }
@@ -46,7 +46,7 @@ func Change(path string, db *bbolt.DB, fn func(*bbolt.Tx) error) (stuck bool, er
 	switch {
 	case !panicked(err):
 	case tx == nil:
-		(*sync.Mutex)(variable(db, "rwlock")).Unlock()
+		(*sync.Mutex)(privateAddr(db, "rwlock")).Unlock()
 	default:
 		stuck = tx.DB() != nil
 	}
@@ -60,6 +60,6 @@ func panicked(err error) bool {
 }
 
 // privateAddr returns the address of a private field of db.
-func variable(db *bbolt.DB, name string) unsafe.Pointer {
+func privateAddr(db *bbolt.DB, name string) unsafe.Pointer {
 	return unsafe.Pointer(reflect.ValueOf(db).Elem().FieldByName(name).UnsafeAddr())
 }

@@ -36,7 +36,7 @@ const minSize = 2 * 4096
 const maxSize = math.MaxInt
 
 func tooLong(path string, size int64) error {
-	return fmt.Errorf("open %s, of %d MiB: %w", path, size>>20, storage.ErrNoAddresses)
+	return fmt.Errorf("open %s, of %d MiB: %w", path, size>>20, storage.ErrNoAddressSpace)
 }
 
 // Open opens the file at path, or creates it with mode 0600. A new file appears under its name only
@@ -97,7 +97,7 @@ func open(path string, o bbolt.Options) (db *bbolt.DB, err error) {
 	case errors.Is(err, storage.ErrCorrupt):
 		return nil, err
 	case errors.Is(err, syscall.ENOMEM):
-		return nil, fmt.Errorf("open %s: %w: %w", path, storage.ErrNoAddresses, err)
+		return nil, fmt.Errorf("open %s: %w: %w", path, storage.ErrNoAddressSpace, err)
 	case fromSystem(err):
 		return nil, fmt.Errorf("open %s: %w", path, err)
 	}
@@ -155,7 +155,7 @@ func Guard(path string, fn func() error) (err error) {
 	defer func() {
 		debug.SetPanicOnFault(old)
 		if r := recover(); r != nil {
-			err = &storage.CorruptError{File: path, Reason: plain(r)}
+			err = &storage.CorruptError{File: path, Reason: describePanic(r)}
 		}
 	}()
 	if err = fn(); errors.Is(err, berrors.ErrDatabaseNotOpen) {

@@ -48,9 +48,9 @@ func (s *Sums) beginning(n int) uint32 {
 // powers[k][v] is x^(8n) modulo the CRC polynomial, for n = v << 8k. Polynomials use crc32's bit
 // order: the highest bit is x^0.
 var powers = sync.OnceValue(func() *[8][256]uint32 {
-	const one, octet = 1 << 31, 1 << (31 - 8)
+	const one, x8 = 1 << 31, 1 << (31 - 8)
 	var p [8][256]uint32
-	unit := uint32(octet)
+	unit := uint32(x8)
 	for k := range p {
 		p[k][0] = one
 		for v := 1; v < len(p[k]); v++ {

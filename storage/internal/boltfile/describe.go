@@ -1,0 +1,32 @@
+package boltfile
+
+import (
+	"fmt"
+	"strings"
+
+	"petiole/internal/lazy"
+	"petiole/storage"
+)
+
+// pageText extracts the page number from a failed bbolt assertion. The assertion has either the
+// number in the page's header or the expected number.
+var pageText = lazy.Regexp(`^(?:Page expected to be: |page )(\d+)(?:,|: has) `)
+
+// describePanic rewords a panic of bbolt, a runtime panic inside bbolt, or an error of bbolt's
+// check, for an operator who does not know the code.
+func describePanic(v any) string {
+	text := strings.TrimPrefix(fmt.Sprint(v), "panic: ")
+	text, assertion := strings.CutPrefix(text, "assertion failed: ")
+	fault, runtime := strings.CutPrefix(text, "runtime error: ")
+	switch m := pageText().FindStringSubmatch(text); {
+	case m != nil && assertion:
+		text = "page " + m[1] + " is not what it should be"
+	case strings.Contains(text, "invalid memory address"), strings.Contains(text, "unexpected fault address"):
+		text = "a page lies behind the end of the file, or the disk does not give it"
+	case runtime && (strings.Contains(fault, "out of range") || strings.Contains(fault, "overflow")):
+		text = "a page says that it holds more than there is room for"
+	case runtime:
+		text = "a page makes no sense"
+	}
+	return storage.StructurePrefix + text
+}

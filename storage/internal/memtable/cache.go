@@ -1,0 +1,44 @@
+package memtable
+
+// entryCost is the memory overhead of a cache entry, in bytes, excluding key and contents.
+const entryCost = 128
+
+// cache is a map with a limit in bytes. It evicts at random, so its hit rate falls gradually when
+// its users need more than that. The zero value is empty.
+type cache[V any] struct {
+	entries map[string]cached[V]
+	bytes   int
+}
+
+type cached[V any] struct {
+	value V
+	bytes int
+}
+
+func (c *cache[V]) get(key string) (V, bool) {
+	e, ok := c.entries[key]
+	return e.value, ok
+}
+
+// put stores a value whose contents take size bytes, and evicts other entries to stay within limit.
+func (c *cache[V]) put(key string, value V, size, limit int) {
+	c.remove(key)
+	size += len(key) + entryCost
+	if c.bytes+size > limit {
+		for other := range c.entries {
+			if c.remove(other); c.bytes+size <= limit {
+				break
+			}
+		}
+	}
+	if c.entries == nil {
+		c.entries = make(map[string]cached[V])
+	}
+	c.entries[key] = cached[V]{value, size}
+	c.bytes += size
+}
+
+func (c *cache[V]) remove(key string) {
+	c.bytes -= c.entries[key].bytes
+	delete(c.entries, key)
+}

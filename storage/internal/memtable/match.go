@@ -1,0 +1,211 @@
+package memtable
+
+import (
+	"slices"
+	"sync"
+
+	"petiole/storage"
+)
+
+const (
+	// matchBytes bounds each of a table's three caches of matches.
+	matchBytes = 8 << 20
+	// wordBytes is the size of a sequence, and at least that of a pointer.
+	wordBytes = 8
+)
+
+// matchCache caches the subjects that a pattern selects, and the next sequences of a filter. A
+// stale list of resident subjects or of sequences has extra items but lacks none. Callers skip
+// subjects without messages and sequences that no longer exist.
+type matchCache struct {
+	mu sync.Mutex
+
+	// Caches for the subjects in memory.
+	listGen  uint64
+	patterns cache[matched]
+	sorted   sortedIndex
+	names    nameBuffer
+
+	// Caches for the disk store. Results stay valid until a subject is evicted from memory.
+	evictions uint64
+	stored    cache[[]Subject]
+
+	filters cache[*upcoming]
+}
+
+type matched struct {
+	upto int // length of the searched prefix of the list
+	subs []*subj
+}
+
+type upcoming struct {
+	from, through uint64 // seqs is complete for [from, through]
+	seqs          []uint64
+	loaded        *softRun // prefetched messages for some of seqs
+}
+
+// selected returns the subjects in list that pattern selects. gen is the list's generation.
+func (c *matchCache) selected(pattern string, list []*subj, gen uint64) []*subj {
+	if pattern == "" || pattern == ">" {
+		return list
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if gen < c.listGen { // the caller's list is outdated
+		return appendMatching(nil, pattern, list)
+	}
+	c.follow(gen)
+	e, _ := c.patterns.get(pattern)
+	if e.upto >= len(list) {
+		return slices.Clip(e.subs)
+	}
+	c.byPrefix(&e, pattern, list)
+	c.byEnding(&e, pattern, list)
+	if e.upto < len(list) {
+		e = matched{len(list), appendMatching(e.subs, pattern, list[e.upto:])}
+	}
+	// A memory stream has any number of subjects, and each may appear in a few cache entries.
+	c.patterns.put(pattern, e, wordBytes*cap(e.subs), matchBytes/8+4*wordBytes*len(list))
+	return slices.Clip(e.subs)
+}
+
+func appendMatching(dst []*subj, pattern string, subs []*subj) []*subj {
+	for _, s := range subs {
+		if storage.MatchSubject(pattern, s.name) {
+			dst = append(dst, s)
+		}
+	}
+	return dst
+}
+
+// byPrefix advances e using the sorted index, if few names share the pattern's prefix.
+func (c *matchCache) byPrefix(e *matched, pattern string, list []*subj) {
+	prefix := Prefix(pattern)
+	if prefix == "" || len(list)-e.upto < minRun {
+		return
+	}
+	c.sorted.extend(list)
+	parts, n := c.sorted.under(prefix)
+	if 4*n >= c.sorted.n-e.upto {
+		return
+	}
+	*e = matched{upto: c.sorted.n}
+	for _, part := range parts {
+		e.subs = appendMatching(e.subs, pattern, part)
+	}
+}
+
+// byEnding advances e by comparing name suffixes, if the pattern's last token is literal.
+func (c *matchCache) byEnding(e *matched, pattern string, list []*subj) {
+	token, literal := lastToken(pattern)
+	if !literal || len(list)-e.upto < minNameScan || len(c.names.ends) < len(list) && !c.names.extend(list) {
+		return
+	}
+	c.names.ending(token, e.upto, len(list), func(i int) { e.subs = appendMatching(e.subs, pattern, list[i:i+1]) })
+	e.upto = len(list)
+}
+
+// follow drops the caches for older generations of the list. The caller holds c.mu.
+func (c *matchCache) follow(gen uint64) {
+	if gen > c.listGen {
+		c.listGen, c.patterns, c.sorted, c.names = gen, cache[matched]{}, sortedIndex{}, nameBuffer{}
+	}
+}
+
+// forget drops references to evicted subjects. gen is the new generation of the table's list.
+func (c *matchCache) forget(gen uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.follow(gen)
+	c.stored = cache[[]Subject]{}
+}
+
+// selectsFew reports whether pattern is known to select fewer subjects than the number of messages
+// that lastNear examines.
+func (t *Table) selectsFew(pattern string) bool {
+	t.mu.RLock()
+	n, gen, complete := len(t.list), t.listGen, t.complete
+	t.mu.RUnlock()
+	if !complete || n < nearMax {
+		return complete
+	}
+	c := &t.matches
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e, ok := c.patterns.get(pattern)
+	return ok && c.listGen == gen && n-e.upto < nearMax && len(e.subs) < nearMax
+}
+
+// diskResult returns the cached result of searching the disk store for pattern, if it is valid at
+// the given eviction count.
+func (c *matchCache) diskResult(pattern string, evictions uint64) ([]Subject, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	subs, ok := c.stored.get(pattern)
+	return subs, ok && c.evictions == evictions
+}
+
+func (c *matchCache) setDiskResult(pattern string, evictions uint64, subs []Subject, size int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if evictions > c.evictions {
+		c.evictions, c.stored = evictions, cache[[]Subject]{}
+	}
+	if evictions == c.evictions {
+		c.stored.put(pattern, subs, size, matchBytes)
+	}
+}
+
+// ahead returns the filter's cached sequences from seq on, and any prefetched messages. The
+// sequences are complete up to through.
+func (c *matchCache) ahead(key string, seq uint64) (seqs []uint64, loaded *run, through uint64, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	u, _ := c.filters.get(key)
+	if u == nil || seq < u.from || seq > u.through {
+		return nil, nil, 0, false
+	}
+	i, _ := slices.BinarySearch(u.seqs, seq)
+	return u.seqs[i:], u.loaded.value(), u.through, true
+}
+
+// setLoaded caches prefetched messages for the sequences that ahead returned.
+func (c *matchCache) setLoaded(key string, loaded *run) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if u, _ := c.filters.get(key); u != nil {
+		u.loaded.clear()
+		u.loaded = newSoftRun(loaded)
+	}
+}
+
+// setAhead keeps the sequences that a filter selects in [from, through]. The fuller the cache is,
+// the fewer it keeps, so that more filters fit.
+func (c *matchCache) setAhead(key string, from, through uint64, seqs []uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if old, _ := c.filters.get(key); old != nil {
+		old.loaded.clear()
+		c.filters.remove(key)
+	}
+	if most := max((matchBytes/2-c.filters.bytes)/wordBytes/16, lookAhead/2); len(seqs) > most {
+		seqs, through = seqs[:most], seqs[most-1]
+	}
+	c.filters.put(key, &upcoming{from: from, through: through, seqs: slices.Clone(seqs)}, wordBytes*len(seqs), matchBytes)
+}
+
+// matchLocked returns the subjects that pattern selects, and loads them into memory. A wildcard
+// loads all subjects. The caller is the writer and holds the lock.
+func (t *Table) matchLocked(pattern string) ([]*subj, error) {
+	if storage.HasWildcard(pattern) {
+		if err := t.loadAllLocked(); err != nil {
+			return nil, err
+		}
+		return t.matches.selected(pattern, t.list, t.listGen), nil
+	}
+	s, err := t.lookup(pattern)
+	if s == nil || err != nil {
+		return nil, err
+	}
+	return []*subj{s}, nil
+}

@@ -1,0 +1,795 @@
+// Package memtable is the in-memory half of a message store. It tracks which sequences hold a
+// message and the summary of every subject. It also holds the messages that the durable half, the
+// [DiskStore], does not have yet. Without a disk store it is a complete store.
+//
+//	            ┌ State, Subjects: counters kept up to date
+//	reads ──────┤ gaps: sequences without a message (authoritative)
+//	            └ message n: active set ─► frozen set ─► disk store
+//
+//	Append, Remove ──► active set ──Freeze──► frozen set ──Checkpoint──► disk store
+//
+// Only the table decides whether message n exists. The disk store's messages and postings may
+// include removed messages, because removals reach it late, but they never lack an existing one. A
+// subject's postings are the list of its sequences.
+//
+// Locking: a single writer calls the methods that modify the table. No I/O happens under the lock,
+// except that a removal may have to look up postings. A DiskStore must not call back into the
+// table.
+package memtable
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+
+	"petiole/storage"
+)
+
+// Meta describes a message without its contents.
+type Meta struct {
+	Seq     uint64
+	Time    int64
+	Subject string
+	Size    uint64 // as storage.Message.Size; 0 if damage makes it unknown
+	Err     error  // a *storage.CorruptError; Time and Subject are then best guesses
+}
+
+// End, as the upper bound of a lookup's result, means that nothing follows.
+const End = math.MaxUint64
+
+// DiskStore is the durable half of a message store. Its methods may be called from any goroutine.
+type DiskStore interface {
+	// Run appends to dst the stored messages in [from, to], in ascending order. It returns at least
+	// one, and stops at about max messages or maxBytes bytes. The result is complete up to through.
+	// A damaged message ends the run, or is returned as the error if it is the first.
+	Run(from, to uint64, max, maxBytes int, dst []storage.Message) (msgs []storage.Message, through uint64, err error)
+	// Fetch returns the stored messages among the ascending seqs, as many as fit maxBytes but at
+	// least one. A damaged message ends the result, or is returned as the error if it is the first.
+	Fetch(seqs []uint64, maxBytes int) ([]storage.Message, error)
+	// Metas is like Run, but appends only metadata, and includes damaged messages.
+	Metas(from, to uint64, max int, dst []Meta) (metas []Meta, through uint64, err error)
+	// Posts appends to dst the sequences of subject id, starting at from, in ascending order. It
+	// returns at least n if there are that many. The result is complete up to through, which is End
+	// if no more follow.
+	Posts(id, from uint64, n int, dst []uint64) (seqs []uint64, through uint64, err error)
+	// Subject returns the summary of the named subject, or false if the store has none. After
+	// storage.ErrCorrupt it is unknown whether the subject exists.
+	Subject(name string) (s Subject, ok bool, err error)
+	// SubjectsAfter appends to dst up to n subjects whose names sort after name, in order.
+	SubjectsAfter(name string, n int, dst []Subject) ([]Subject, error)
+	// Select appends to dst the subjects that pattern selects, in order, starting at the name from.
+	// It examines about n names, and returns the name to continue from, or "" at the end.
+	Select(pattern, from string, n int, dst []Subject) (subs []Subject, next string, err error)
+	// PostsBefore appends to dst some of the subject's highest sequences up to upto, in ascending
+	// order. The result is complete down to down, which is 0 if there are no lower ones.
+	PostsBefore(id, upto uint64, dst []uint64) (seqs []uint64, down uint64, err error)
+}
+
+// Table implements the message half of storage.Store.
+type Table struct {
+	path string
+	disk DiskStore // nil: everything is in memory
+
+	mu        sync.RWMutex
+	closed    bool
+	msgs      uint64
+	bytes     uint64
+	first     uint64 // last+1 if there are no messages
+	last      uint64
+	firstTime int64
+	lastTime  int64
+	gaps      gapSet
+	live      int // number of subjects with messages
+	subjects  map[string]*subj
+	// complete is set if all subjects are in memory. evictions counts how often subjects have left
+	// memory. broken is the damage that makes the table refuse changes. loading is held while all
+	// subjects are loaded.
+	complete  bool
+	evictions uint64
+	broken    error
+	loading   sync.Mutex
+	absent    sums         // messages and bytes of the subjects not in memory; valid unless complete
+	keep      int          // number of subjects up to which all stay in memory; see shrink.go
+	lookups   lookupCache  // recently read subjects that are not in the table
+	names     *bloomFilter // names in the disk store; nil if unknown
+	// damage is the first damage that a removal worked around, and onDamage is its callback. hidden
+	// caches the unreadable message sizes, by subject.
+	damage   error
+	onDamage func(error)
+	hidden   map[string]hidden
+	onAny    func(error) // see OnAnyDamage
+	// list holds all entries of subjects, plus some dropped ones, in insertion order. It is
+	// append-only within a list generation, so matching can read a snapshot of it without the lock.
+	list    []*subj
+	listGen uint64
+	nextID  uint64
+	gen     uint64
+	active  *set
+	frozen  *set
+
+	front        []Meta // cached metadata of the oldest messages on disk (writer only)
+	frontThrough uint64
+
+	runs    runCache
+	matches matchCache
+}
+
+// New returns an empty table over a disk store, which must be empty or nil. path names the store's
+// file in errors.
+func New(disk DiskStore, path string) *Table {
+	t := &Table{
+		path:     path,
+		disk:     disk,
+		first:    1,
+		subjects: make(map[string]*subj),
+		complete: true,
+		keep:     keepSubjects,
+		nextID:   1,
+		gen:      1,
+	}
+	t.active = t.newSet(1)
+	return t
+}
+
+func (t *Table) newSet(base uint64) *set {
+	s := &set{gen: t.gen, base: base}
+	if t.disk != nil {
+		s.pages = make(map[uint64]*Page)
+	}
+	return s
+}
+
+func (t *Table) exists(seq uint64) bool {
+	return seq >= t.first && seq <= t.last && !t.gaps.contains(seq)
+}
+
+// diskEnd returns the lowest sequence that may not be in the disk store yet.
+func (t *Table) diskEnd() uint64 {
+	switch {
+	case t.disk == nil:
+		return 0
+	case t.frozen != nil:
+		return t.frozen.base
+	}
+	return t.active.base
+}
+
+// slot returns the message at seq if a set holds it.
+func (t *Table) slot(seq uint64) *slot {
+	if seq >= t.active.base {
+		return t.active.slot(seq)
+	}
+	if t.frozen != nil && seq >= t.frozen.base {
+		return t.frozen.slot(seq)
+	}
+	return nil
+}
+
+func (t *Table) touch(s *subj) {
+	if s.gen == t.gen {
+		return
+	}
+	if t.frozen != nil && s.gen == t.frozen.gen {
+		s.snap = &snapshot{gen: s.gen, sums: s.sums}
+	}
+	s.gen, s.charged = t.gen, false
+	if t.disk != nil {
+		t.active.dirty = append(t.active.dirty, s)
+	}
+}
+
+// State returns the summary.
+func (t *Table) State() storage.State {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.state()
+}
+
+func (t *Table) state() storage.State {
+	st := storage.State{
+		Msgs: t.msgs, Bytes: t.bytes, First: t.first, FirstTime: t.firstTime,
+		Last: t.last, LastTime: t.lastTime, Subjects: t.live,
+	}
+	if t.msgs > 0 {
+		st.Deleted = t.last - t.first + 1 - t.msgs
+	}
+	return st
+}
+
+// Append stores m; see storage.Store.
+func (t *Table) Append(m storage.Message) (uint64, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := t.writable(); err != nil {
+		return 0, err
+	}
+	if len(m.Subject) == 0 || len(m.Subject) > storage.MaxSubject {
+		return 0, fmt.Errorf("store message: a subject of %d octets, allowed are 1 to %d", len(m.Subject), storage.MaxSubject)
+	}
+	return t.append(m)
+}
+
+func (t *Table) append(m storage.Message) (uint64, error) {
+	s, err := t.lookup(m.Subject)
+	if err != nil {
+		return 0, err
+	}
+	seq := t.last + 1
+	if m.Seq > seq {
+		t.skip(m.Seq - 1)
+		seq = m.Seq
+	}
+	if s == nil {
+		s = &subj{name: strings.Clone(m.Subject), id: t.nextID, recent: make([]uint64, 0, 2)}
+		t.nextID++
+		t.subjects[s.name] = s
+		t.list = append(t.list, s)
+	}
+	t.touch(s)
+	sl := t.active.add(seq)
+	sl.subj, sl.time, sl.header, sl.data = s, m.Time, m.Header, m.Data
+	if len(sl.header) == 0 {
+		sl.header = nil
+	}
+	t.active.bytes += sl.cost()
+	if t.frozen != nil && (s.msgs == 0 || t.live > t.keep) && !s.charged {
+		s.charged = true
+		t.active.bytes += subjectCost
+	}
+	size := m.Size()
+	if s.msgs == 0 {
+		s.first = seq
+		t.live++
+	}
+	s.last = seq
+	s.msgs++
+	s.bytes += size
+	s.recent = append(s.recent, seq)
+	if t.msgs == 0 {
+		t.first, t.firstTime = seq, m.Time
+	}
+	t.msgs++
+	t.bytes += size
+	t.last, t.lastTime = seq, m.Time
+	return seq, nil
+}
+
+// Skip assigns sequences without messages; see storage.Store.
+func (t *Table) Skip(seq uint64) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closed {
+		return storage.ErrClosed
+	}
+	t.skip(seq)
+	return nil
+}
+
+func (t *Table) skip(seq uint64) {
+	if seq <= t.last {
+		return
+	}
+	if t.msgs == 0 {
+		t.first = seq + 1
+	} else {
+		t.gaps.skip(t.last+1, seq, t.gen, t.active.pages)
+	}
+	t.last = seq
+}
+
+// Remove deletes the message at seq; see storage.Store.
+func (t *Table) Remove(seq uint64) (uint64, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err := t.writable(); err != nil {
+		return 0, err
+	}
+	return t.remove(seq)
+}
+
+func (t *Table) remove(seq uint64) (uint64, error) {
+	if !t.exists(seq) {
+		return 0, storage.ErrNotFound
+	}
+	s, size, err := t.owner(seq)
+	if err != nil {
+		return 0, fmt.Errorf("remove message %d: %w", seq, err)
+	}
+	// A damaged message's size may be a guess, and its subject may be unknown. The subject's last
+	// message absorbs the error of earlier guesses, so that the subjects' counters still add up to
+	// the totals.
+	if s != nil {
+		t.touch(s)
+		if size = min(size, s.bytes); s.msgs == 1 {
+			size = s.bytes
+		}
+		s.msgs--
+		s.bytes -= size
+	}
+	t.msgs--
+	t.bytes -= min(size, t.bytes)
+	t.unlink(seq)
+	if err := t.settleFirst(); err != nil || s == nil {
+		return size, err
+	}
+	return size, t.settle(s, seq)
+}
+
+// unlink removes the existing sequence seq, whether it is in memory or on disk.
+func (t *Table) unlink(seq uint64) {
+	if seq >= t.active.base {
+		t.active.remove(seq)
+	} else if seq != t.first {
+		// Removals below first need not be recorded.
+		t.active.removed = append(t.active.removed, seq)
+		t.active.bytes += removedCost
+	}
+	switch {
+	case t.msgs == 0:
+		t.first, t.firstTime, t.bytes = t.last+1, 0, 0
+		t.gaps.forget(t.first, t.active.pages)
+	case seq == t.first:
+		t.first, _ = t.gaps.next(seq+1, t.last)
+		t.firstTime = 0
+		t.gaps.forget(t.first, t.active.pages)
+	default:
+		if p := t.gaps.mark(seq, t.gen, t.active.pages); t.disk == nil && p.full(seq) {
+			t.gaps.fold(seq >> pageShift)
+		}
+	}
+}
+
+// settleFirst looks up the time of the first message after it has changed.
+func (t *Table) settleFirst() error {
+	if t.msgs == 0 || t.firstTime != 0 {
+		return nil
+	}
+	tm, err := t.timeOf(t.first)
+	if err != nil && t.noteDamage(err) {
+		// The time is unreadable. Use the newest time, so that nothing expires early.
+		tm, err = t.lastTime, nil
+	}
+	t.firstTime = tm
+	return err
+}
+
+// errTooFewMessages means that a subject has fewer messages than its counter shows. Damage in
+// several places has made its remaining messages impossible to identify.
+var errTooFewMessages = fmt.Errorf("messages of a subject: %w", storage.ErrCorrupt)
+
+// settle brings a subject's first and last up to date after seq was removed.
+func (t *Table) settle(s *subj, seq uint64) error {
+	err := t.settleEnds(s, seq)
+	if err == errTooFewMessages {
+		// Until a repair, no message can be found by this subject.
+		t.noteDamage(err)
+		s.msgs, err = 0, nil
+	}
+	if err != nil {
+		return err
+	}
+	if s.msgs == 0 {
+		t.live--
+		delete(t.hidden, s.name)
+		s.first, s.last, s.bytes = 0, 0, 0
+		s.recent, s.ahead = s.recent[:0], nil
+		if t.disk == nil {
+			t.drop(s)
+			if t.sparse() {
+				t.list = withoutDropped(t.list, len(t.subjects))
+				t.listGen++
+			}
+		}
+		return nil
+	}
+	s.cutRecent(s.first)
+	if n := len(s.recent); n > 64 && uint64(n/2) > s.msgs {
+		s.recent = slices.DeleteFunc(s.recent, func(q uint64) bool { return !t.exists(q) })
+	}
+	return nil
+}
+
+// settleEnds updates a subject's first or last sequence if that was seq.
+func (t *Table) settleEnds(s *subj, seq uint64) error {
+	if s.msgs == 0 {
+		return nil
+	}
+	var err error
+	if seq == s.first {
+		if s.msgs == 1 {
+			s.first = s.last
+		} else {
+			s.first, err = t.nextOf(s, seq+1)
+		}
+	}
+	if seq == s.last && err == nil {
+		if s.msgs == 1 {
+			s.last = s.first
+		} else {
+			s.last, err = t.prevOf(s, seq-1)
+		}
+	}
+	return err
+}
+
+// nextOf returns the first sequence of s at or after from that exists.
+func (t *Table) nextOf(s *subj, from uint64) (uint64, error) {
+	for end := t.diskEnd(); from < end && (len(s.recent) == 0 || from < s.recent[0]); {
+		a := s.ahead
+		if a == nil {
+			a = &postingsWindow{}
+			s.ahead = a
+		}
+		if from < a.from || from > a.through {
+			seqs, through, err := t.posts(s, from, end-1, 1, a.seqs[:0])
+			if err != nil {
+				s.ahead = nil
+				return 0, err
+			}
+			// A running checkpoint may have written more than the table knows of.
+			*a = postingsWindow{seqs: seqs, from: from, through: min(through, end-1)}
+		}
+		for i, q := range a.seqs {
+			if q >= from && t.exists(q) {
+				a.seqs, a.from = a.seqs[i:], from
+				return q, nil
+			}
+		}
+		from = a.through + 1
+		s.ahead = nil
+	}
+	for _, q := range s.recent[s.searchRecent(from):] {
+		if t.exists(q) {
+			return q, nil
+		}
+	}
+	return 0, errTooFewMessages
+}
+
+// prevOf returns the last sequence of s at or below upto that exists.
+func (t *Table) prevOf(s *subj, upto uint64) (uint64, error) {
+	for i := s.searchRecent(upto + 1); i > 0; i-- {
+		if t.exists(s.recent[i-1]) {
+			return s.recent[i-1], nil
+		}
+	}
+	for t.disk != nil && upto >= max(t.first, s.first) {
+		seqs, down, err := t.postsBefore(s, upto)
+		if err != nil {
+			return 0, err
+		}
+		for i := len(seqs); i > 0; i-- {
+			if t.exists(seqs[i-1]) {
+				return seqs[i-1], nil
+			}
+		}
+		if down == 0 {
+			break
+		}
+		upto = down - 1
+	}
+	return 0, errTooFewMessages
+}
+
+// meta returns the metadata of a message in the disk store.
+func (t *Table) meta(seq uint64) (Meta, error) {
+	if len(t.front) > 0 && t.front[0].Seq <= seq && seq <= t.frontThrough {
+		if i, ok := slices.BinarySearchFunc(t.front, seq, func(m Meta, q uint64) int {
+			switch {
+			case m.Seq < q:
+				return -1
+			case m.Seq > q:
+				return 1
+			}
+			return 0
+		}); ok {
+			return t.front[i], nil
+		}
+	}
+	if seq != t.first {
+		ms, _, err := t.disk.Metas(seq, seq, 1, nil)
+		if err != nil {
+			return Meta{}, err
+		}
+		if len(ms) == 0 {
+			return Meta{Seq: seq, Err: t.errMissing(seq)}, nil
+		}
+		return ms[0], nil
+	}
+	var err error
+	t.front, t.frontThrough, err = t.disk.Metas(seq, t.diskEnd()-1, 256, t.front[:0])
+	if err != nil && t.noteDamage(err) { // the damage may be in a later message
+		t.front, t.frontThrough, err = t.disk.Metas(seq, seq, 1, t.front[:0])
+	}
+	if err != nil {
+		t.front = nil
+		return Meta{}, err
+	}
+	if len(t.front) == 0 || t.front[0].Seq != seq {
+		return Meta{Seq: seq, Err: t.errMissing(seq)}, nil
+	}
+	return t.front[0], nil
+}
+
+// errMissing reports that an existing message was not found. The error has no sequence, so readers
+// do not skip the message: only the path to it may be damaged, and a repair may still find it.
+func (t *Table) errMissing(seq uint64) error {
+	err := &storage.CorruptError{File: t.path, Reason: fmt.Sprintf("message %d should be there and is not", seq)}
+	t.reportDamage(err)
+	return err
+}
+
+func (t *Table) timeOf(seq uint64) (int64, error) {
+	if sl := t.slot(seq); sl != nil {
+		return sl.time, nil
+	}
+	if t.disk == nil {
+		return 0, t.errMissing(seq)
+	}
+	m, err := t.meta(seq)
+	if err == nil && m.Time == 0 {
+		err = m.Err // the time is unreadable
+	}
+	return m.Time, err
+}
+
+// owner returns the subject and the size of the message at seq. The subject is nil if damage makes
+// it impossible to determine.
+func (t *Table) owner(seq uint64) (*subj, uint64, error) {
+	if sl := t.slot(seq); sl != nil {
+		return sl.subj, sl.size(), nil
+	}
+	if t.disk == nil {
+		return nil, 0, t.errMissing(seq)
+	}
+	m, err := t.meta(seq)
+	if err != nil {
+		if !t.noteDamage(err) {
+			return nil, 0, err
+		}
+		m = Meta{Seq: seq, Err: err}
+	}
+	if m.Err == nil {
+		s, err := t.lookup(m.Subject)
+		if err != nil || s != nil {
+			return s, m.Size, err
+		}
+	}
+	if err := t.loadAllLocked(); err != nil {
+		return nil, 0, err
+	}
+	s := t.subjects[m.Subject]
+	// The message is damaged but must still be removable. Find its subject through the postings.
+	size := func(s *subj) uint64 {
+		if m.Size > 0 {
+			return m.Size
+		}
+		t.noteDamage(m.Err)
+		return t.hiddenSize(s)
+	}
+	has := func(s *subj) (bool, error) {
+		if s == nil || s.msgs == 0 || seq < s.first || seq > s.last {
+			return false, nil
+		}
+		if i := s.searchRecent(seq); i < len(s.recent) && s.recent[i] == seq {
+			return true, nil
+		}
+		seqs, _, err := t.disk.Posts(s.id, seq, 1, nil)
+		return err == nil && len(seqs) > 0 && seqs[0] == seq, err
+	}
+	if ok, err := has(s); err != nil {
+		return s, m.Size, err
+	} else if ok {
+		return s, size(s), nil
+	}
+	for _, s := range t.list {
+		if t.subjects[s.name] != s {
+			continue
+		}
+		if ok, err := has(s); err != nil {
+			return s, m.Size, err
+		} else if ok {
+			return s, size(s), nil
+		}
+	}
+	// The subject is unknown, because the index is damaged too.
+	t.noteDamage(m.Err)
+	return nil, m.Size, nil
+}
+
+// Purge deletes messages; see storage.Store.
+func (t *Table) Purge(pattern string, upto, keep uint64) (uint64, error) {
+	if pattern != "" && pattern != ">" && storage.HasWildcard(pattern) {
+		if err := t.loadAll(); err != nil {
+			return 0, fmt.Errorf("purge: %w", err)
+		}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if upto == 0 || upto > t.last {
+		upto = t.last + 1
+	}
+	everything := pattern == "" || pattern == ">"
+	if err := t.writable(); err != nil && (t.closed || !everything || keep > 0 || upto <= t.last) {
+		return 0, err // a full purge is allowed despite damage, because it keeps nothing
+	}
+	if t.msgs == 0 {
+		return 0, nil
+	}
+	if everything {
+		return t.purgeFront(upto, keep)
+	}
+	subs, err := t.matchLocked(pattern)
+	if err != nil {
+		return 0, fmt.Errorf("purge: %w", err)
+	}
+	var whole []*subj // subjects that are purged entirely
+	var part []*subj
+	for _, s := range subs {
+		switch {
+		case s.msgs == 0 || s.first >= upto:
+		case s.last < upto && keep == 0:
+			whole = append(whole, s)
+		default:
+			part = append(part, s)
+		}
+	}
+	if len(whole) == t.live && len(whole) > 0 {
+		return t.purgeAll(), nil
+	}
+	var n uint64
+	for _, s := range whole {
+		k, err := t.purgeSubject(s)
+		n += k
+		if err != nil {
+			return n, err
+		}
+	}
+	var seqs []uint64
+	for _, s := range part {
+		var err error
+		if seqs, err = t.seqsOf(s, upto, seqs); err != nil {
+			return n, err
+		}
+	}
+	if len(part) > 1 {
+		slices.Sort(seqs)
+	}
+	if uint64(len(seqs)) <= keep {
+		return n, nil
+	}
+	for _, q := range seqs[:uint64(len(seqs))-keep] {
+		if _, err := t.remove(q); err != nil {
+			return n, fmt.Errorf("purge: %w", err)
+		}
+		n++
+	}
+	return n, nil
+}
+
+// purgeFront deletes the messages below upto, except for the last keep of them.
+func (t *Table) purgeFront(upto, keep uint64) (uint64, error) {
+	if upto <= t.first {
+		return 0, nil
+	}
+	below := upto - t.first - t.gaps.count(t.first, upto-1)
+	if below <= keep {
+		return 0, nil
+	}
+	if below -= keep; below == t.msgs {
+		return t.purgeAll(), nil
+	}
+	for n := range below {
+		// Let readers take the lock.
+		if n%256 == 255 {
+			t.mu.Unlock()
+			t.mu.Lock()
+		}
+		if _, err := t.remove(t.first); err != nil {
+			return n, fmt.Errorf("purge: %w", err)
+		}
+	}
+	return below, nil
+}
+
+func (t *Table) purgeAll() uint64 {
+	n := t.msgs
+	t.msgs, t.bytes, t.live = 0, 0, 0
+	t.first, t.firstTime = t.last+1, 0
+	t.gaps = gapSet{}
+	t.subjects = make(map[string]*subj)
+	t.lookups = lookupCache{}
+	t.complete, t.names = true, nil // subjects on disk no longer count
+	t.broken, t.damage, t.hidden = nil, nil, nil
+	t.evictions++
+	t.list = nil
+	t.listGen++
+	t.matches.forget(t.listGen)
+	t.front = nil
+	t.active.release()
+	a := t.newSet(t.first)
+	a.purged = true
+	t.active = a
+	return n
+}
+
+// purgeSubject deletes all messages of s, of which there is at least one.
+func (t *Table) purgeSubject(s *subj) (uint64, error) {
+	seqs, err := t.seqsOf(s, s.last+1, nil)
+	if err != nil {
+		return 0, err
+	}
+	t.touch(s)
+	t.bytes -= min(s.bytes, t.bytes)
+	for _, q := range seqs {
+		t.msgs--
+		t.unlink(q)
+	}
+	s.msgs = 0
+	if err := t.settle(s, s.last); err != nil {
+		return uint64(len(seqs)), err
+	}
+	return uint64(len(seqs)), t.settleFirst()
+}
+
+// seqsOf appends the sequences of s below upto that exist, ascending.
+func (t *Table) seqsOf(s *subj, upto uint64, dst []uint64) ([]uint64, error) {
+	from, had := s.first, len(dst)
+	recent := s.recent[s.searchRecent(from):]
+	end := t.diskEnd()
+	if len(recent) > 0 {
+		end = min(end, recent[0])
+	}
+	for from < min(end, upto) {
+		n := len(dst)
+		var through uint64
+		var err error
+		if dst, through, err = t.posts(s, from, min(end, upto)-1, 1024, dst); err != nil {
+			return dst[:had], err
+		}
+		kept := dst[:n]
+		for _, q := range dst[n:] {
+			if q < upto && q < end && t.exists(q) {
+				kept = append(kept, q)
+			}
+		}
+		dst = kept
+		if through == End {
+			break
+		}
+		from = through + 1
+	}
+	for _, q := range recent {
+		if q < upto && t.exists(q) {
+			dst = append(dst, q)
+		}
+	}
+	return dst, nil
+}
+
+// TableBytes returns the memory held by changes that are not checkpointed.
+func (t *Table) TableBytes() int64 {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	n := t.active.bytes
+	if t.frozen != nil {
+		n += t.frozen.bytes
+	}
+	return n
+}
+
+// Close makes all later calls fail with storage.ErrClosed.
+func (t *Table) Close() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.closed = true
+}
+
+// Closed reports whether Close has been called.
+func (t *Table) Closed() bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.closed
+}

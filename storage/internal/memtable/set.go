@@ -1,0 +1,229 @@
+package memtable
+
+import (
+	"slices"
+	"sort"
+
+	"petiole/storage"
+)
+
+const (
+	// slotCost is the memory overhead of a message, excluding its contents.
+	slotCost = 64
+	// subjectCost is the memory of a changed subject: its summary, its map entry and the
+	// checkpoint's copies. It is charged only while a checkpoint runs, and only for new subjects or
+	// in streams with many subjects. So it bounds bursts, but at a steady rate causes no extra
+	// checkpoints, which would wear the flash.
+	subjectCost = 832
+	// copiesFrom is the message size above which further bytes count twice.
+	copiesFrom = 256 << 10
+	// removedCost is the memory needed to record one removal.
+	removedCost = 16
+)
+
+// slot holds one message in memory. subj is nil in an empty slot.
+type slot struct {
+	subj   *subj
+	time   int64
+	header []byte
+	data   []byte
+}
+
+func (s *slot) message(seq uint64) storage.Message {
+	return storage.Message{Seq: seq, Time: s.time, Subject: s.subj.name, Header: s.header, Data: s.data}
+}
+
+func (s *slot) size() uint64 {
+	m := storage.Message{Subject: s.subj.name, Header: s.header, Data: s.data}
+	return m.Size()
+}
+
+// cost returns the message's charge against the memory budget. Large messages cost extra, because a
+// checkpoint holds more copies of them at a time.
+func (s *slot) cost() int64 {
+	n := int64(len(s.header) + len(s.data))
+	return slotCost + n + max(n-copiesFrom, 0)
+}
+
+// sums holds the counters of one subject.
+type sums struct {
+	msgs, bytes, first, last uint64
+}
+
+func (s sums) state() storage.SubjectState {
+	return storage.SubjectState{Msgs: s.msgs, First: s.first, Last: s.last}
+}
+
+// subj is one subject of the stream. A subject without messages stays until
+// its removal has been checkpointed.
+type subj struct {
+	name string
+	id   uint64 // key of the subject's postings in the disk store; never reused
+	sums
+	// recent holds at least the subject's sequences that are not on disk yet, in ascending order.
+	// It may also hold removed or saved sequences.
+	recent []uint64
+	ahead  *postingsWindow
+	gen    uint64 // generation of the last change
+	// snap holds the values at the last freeze, if they changed since.
+	snap *snapshot
+	mark int32 // index in the dirty list of the running checkpoint
+	// charged is set if the set of generation gen has been charged subjectCost for this subject.
+	charged bool
+	// dropped is set once the subject has lost its last message and left Table.subjects. With a
+	// disk store only checkpoints set it, so they read it without the lock.
+	dropped bool
+}
+
+type snapshot struct {
+	gen uint64
+	sums
+}
+
+// postingsWindow caches part of a subject's postings, so that removing from the front does not need
+// a lookup for each message.
+type postingsWindow struct {
+	seqs          []uint64
+	from, through uint64 // seqs is complete for [from, through]
+}
+
+// cutRecent drops the recent sequences below seq.
+func (s *subj) cutRecent(seq uint64) {
+	i := 0
+	for i < len(s.recent) && s.recent[i] < seq {
+		i++
+	}
+	switch {
+	case i == 0:
+	case i == len(s.recent):
+		if cap(s.recent) > 64 {
+			s.recent = nil
+		} else {
+			s.recent = s.recent[:0]
+		}
+	case len(s.recent) <= 64:
+		s.recent = s.recent[:copy(s.recent, s.recent[i:])]
+	default:
+		s.recent = s.recent[i:]
+	}
+}
+
+// searchRecent returns the index of the first recent sequence at or after seq.
+func (s *subj) searchRecent(seq uint64) int {
+	return sort.Search(len(s.recent), func(i int) bool { return s.recent[i] >= seq })
+}
+
+// set holds the changes since a freeze: the messages, removals and derived data that the next
+// checkpoint must write.
+type set struct {
+	gen     uint64
+	base    uint64 // sequences from base on belong to this set or a later one
+	chunks  []chunkRef
+	emptied int // number of entries in chunks that are nil
+	bytes   int64
+	removed []uint64 // removed sequences that an earlier set or the disk store holds
+	dirty   []*subj
+	pages   map[uint64]*Page // changed gap pages, nil if dropped; the map is nil without a disk store
+	purged  bool             // everything in earlier sets and the disk store was deleted
+
+	// Filled in by Freeze.
+	lsn    storage.LSN
+	kvs    []storage.KV
+	state  storage.State
+	nextID uint64
+	spans  []Span
+}
+
+// find returns the index of chunk number no, or its insertion point.
+func (s *set) find(no uint64) (int, bool) {
+	n := len(s.chunks)
+	if n == 0 || no > s.chunks[n-1].no {
+		return n, false
+	}
+	if s.chunks[n-1].no == no {
+		return n - 1, true
+	}
+	if no < s.chunks[0].no {
+		return 0, false
+	}
+	if i := no - s.chunks[0].no; i < uint64(n) && s.chunks[i].no == no {
+		return int(i), true
+	}
+	i := sort.Search(n, func(i int) bool { return s.chunks[i].no >= no })
+	return i, s.chunks[i].no == no
+}
+
+// slot returns the message at seq, or nil.
+func (s *set) slot(seq uint64) *slot {
+	i, ok := s.find(seq >> chunkShift)
+	if !ok || s.chunks[i].c == nil {
+		return nil
+	}
+	if sl := s.chunks[i].c.slot(seq); sl != nil && sl.subj != nil {
+		return sl
+	}
+	return nil
+}
+
+// add returns the empty slot for seq, which is higher than any before.
+func (s *set) add(seq uint64) *slot {
+	no := seq >> chunkShift
+	n := len(s.chunks)
+	if n == 0 || s.chunks[n-1].no != no {
+		if n > 1 {
+			s.chunks[n-1].c = s.chunks[n-1].c.packed()
+		}
+		s.chunks = append(s.chunks, chunkRef{no: no, c: newChunk()})
+		n++
+	} else if s.chunks[n-1].c == nil {
+		s.chunks[n-1].c = newChunk()
+		s.emptied--
+	}
+	c := s.chunks[n-1].c
+	c.live++
+	return &c.slots[seq%chunkLen]
+}
+
+// remove empties the slot at seq, which holds a message.
+func (s *set) remove(seq uint64) {
+	i, _ := s.find(seq >> chunkShift)
+	c := s.chunks[i].c
+	sl := c.slot(seq)
+	s.bytes -= sl.cost()
+	if sl.subj.charged {
+		sl.subj.charged = false
+		s.bytes -= subjectCost
+	}
+	*sl = slot{}
+	if c.live--; c.live > 0 {
+		// Do not pack the last chunk, which gets more messages, or the first, which a queue is
+		// about to empty.
+		if i > 0 && i < len(s.chunks)-1 {
+			s.chunks[i].c = c.packed()
+		}
+		return
+	}
+	c.release()
+	s.chunks[i].c = nil
+	s.emptied++
+	for len(s.chunks) > 0 && s.chunks[0].c == nil {
+		s.chunks, s.emptied = s.chunks[1:], s.emptied-1
+	}
+	if s.emptied > 64 && s.emptied > len(s.chunks)/2 {
+		// Keep the last entry. Otherwise a packed chunk could become the last, and it cannot take
+		// messages.
+		last := s.chunks[len(s.chunks)-1].no
+		s.chunks = slices.Clone(slices.DeleteFunc(s.chunks, func(r chunkRef) bool { return r.c == nil && r.no != last }))
+		if s.emptied = 0; s.chunks[len(s.chunks)-1].c == nil {
+			s.emptied = 1
+		}
+	}
+}
+
+// release returns the chunks to the pool. The set must not be read afterwards.
+func (s *set) release() {
+	for _, r := range s.chunks {
+		r.c.release()
+	}
+	s.chunks = nil
+}

@@ -1,0 +1,217 @@
+package memtable
+
+import (
+	"hash/maphash"
+	"math/bits"
+)
+
+// A stream with very many subjects does not keep them all in memory. After a checkpoint the disk
+// store is up to date for every subject that has not changed since. Of those, only the ones that
+// this checkpoint wrote stay in memory, because they are likely to be in use.
+//
+// Most lookups that miss in memory are for new subjects. A Bloom filter of the stored names avoids
+// a disk lookup for most of them.
+
+// keepSubjects is the number of subjects up to which all stay in memory.
+const keepSubjects = 1 << 15
+
+// survivors collects the subjects that stay in memory.
+type survivors struct {
+	subjects map[string]*subj
+	list     []*subj
+	listGen  uint64       // the table's list generation when collecting began
+	from     *set         // the active set when collecting began
+	done     int          // number of from's changed subjects already collected
+	names    *bloomFilter // replaces the table's Bloom filter, unless nil
+}
+
+func (v *survivors) add(subs []*subj) {
+	for _, s := range subs {
+		if !s.dropped && v.subjects[s.name] == nil {
+			v.subjects[s.name] = s
+			v.list = append(v.list, s)
+		}
+	}
+}
+
+// shrink evicts subjects from memory after the set written has been checkpointed. It collects the
+// survivors without the lock: subject lists are append-only, and names never change.
+func (t *Table) shrink(written *set) {
+	if !t.loading.TryLock() {
+		return // a purge is loading all subjects
+	}
+	defer t.loading.Unlock()
+	t.mu.RLock()
+	v := survivors{listGen: t.listGen, from: t.active}
+	ok, n := t.mayShrink(), len(t.active.dirty)
+	list, needsFilter := t.list, t.complete && t.names == nil
+	t.mu.RUnlock()
+	if !ok {
+		return
+	}
+	if needsFilter { // later subjects are added by their checkpoint
+		v.names = new(bloomFilter)
+		for _, s := range list {
+			v.names.add(s.name)
+		}
+	}
+	v.subjects, v.list = make(map[string]*subj, n), make([]*subj, 0, n)
+	if n+len(written.dirty) <= t.keep {
+		v.add(written.dirty)
+	}
+	for t.collectChanged(&v) {
+	}
+	t.keepOnly(&v)
+}
+
+// mayShrink reports whether there are too many subjects in memory and the disk store is up to date
+// for the unchanged ones. The caller holds the lock.
+func (t *Table) mayShrink() bool {
+	purged := t.active.purged || t.frozen != nil && t.frozen.purged
+	return len(t.subjects) > t.keep && t.broken == nil && t.damage == nil && !purged
+}
+
+// collectChanged collects the subjects that changed since its last call. It reports whether
+// they were many.
+func (t *Table) collectChanged(v *survivors) bool {
+	const many = 1024
+	t.mu.RLock()
+	rest := v.from.dirty[v.done:]
+	t.mu.RUnlock()
+	v.add(rest)
+	v.done += len(rest)
+	return len(rest) >= many
+}
+
+// keepOnly collects the remaining survivors and evicts all other subjects. It does nothing if a
+// purge or a repair has run in the meantime.
+func (t *Table) keepOnly(v *survivors) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.listGen != v.listGen || !t.mayShrink() {
+		return
+	}
+	if v.names != nil {
+		t.names = v.names
+	}
+	for _, s := range []*set{t.active, t.frozen} {
+		if s == v.from {
+			v.add(s.dirty[v.done:])
+		} else if s != nil {
+			v.add(s.dirty)
+		}
+	}
+	t.absent = sums{msgs: t.msgs, bytes: t.bytes}
+	for _, s := range v.list {
+		t.absent.msgs -= s.msgs
+		t.absent.bytes -= s.bytes
+	}
+	t.subjects, t.list = v.subjects, v.list
+	t.listGen++
+	t.matches.forget(t.listGen)
+	t.evictions++
+	t.complete = false
+}
+
+// drop forgets a subject without messages. The caller holds the lock.
+func (t *Table) drop(s *subj) {
+	delete(t.subjects, s.name)
+	s.dropped = true
+}
+
+// sparse reports whether most subjects of the list are dropped. The caller holds the lock.
+func (t *Table) sparse() bool { return len(t.list) >= 64 && len(t.list)/2 >= len(t.subjects) }
+
+// withoutDropped copies the n subjects of list that are not dropped.
+func withoutDropped(list []*subj, n int) []*subj {
+	kept := make([]*subj, 0, n+n/4)
+	for _, s := range list {
+		if !s.dropped {
+			kept = append(kept, s)
+		}
+	}
+	return kept
+}
+
+// prune rebuilds a sparse list after a checkpoint. It copies without the lock.
+func (t *Table) prune() {
+	t.mu.RLock()
+	list, gen, n, sparse := t.list, t.listGen, len(t.subjects), t.sparse()
+	t.mu.RUnlock()
+	if sparse {
+		t.replaceList(list, withoutDropped(list, n), gen)
+	}
+}
+
+// replaceList replaces list with kept, if the table's list is still of generation gen.
+func (t *Table) replaceList(list, kept []*subj, gen uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.listGen == gen {
+		kept = append(kept, t.list[len(list):]...)
+		t.list = kept
+		t.listGen++
+	}
+}
+
+// mayHave reports whether the disk store may hold a subject that is not in memory.
+func (t *Table) mayHave(name string) bool { return t.names == nil || t.names.has(name) }
+
+// bloomFilter is a scalable Bloom filter of names, with about 1 % false positives. Each part is
+// twice as large as the one before. Beyond two million names it stops growing and its error rate
+// rises, which costs disk lookups instead of memory.
+type bloomFilter struct {
+	parts []bloomPart
+	left  int // remaining capacity of the last part, in names
+}
+
+// bloomPart is a blocked Bloom filter: each lookup touches a single CPU cache line.
+type bloomPart [][8]uint64
+
+const (
+	filterFirst   = 1 << 17 // names in the first part
+	filterParts   = 4       // maximum number of parts, 3 MiB in total
+	filterPerLine = 40      // names in a line of 512 bits
+	filterBits    = 6       // bits set per name
+)
+
+var filterSeed = maphash.MakeSeed()
+
+// line returns the cache line for a name's hash, and the seed that selects its bits.
+func (p bloomPart) line(hash uint64) (*[8]uint64, uint64) {
+	hi, lo := bits.Mul64(hash, uint64(len(p)))
+	return &p[hi], lo
+}
+
+func (f *bloomFilter) add(name string) {
+	if f.has(name) {
+		return
+	}
+	if f.left == 0 && len(f.parts) < filterParts {
+		n := filterFirst << len(f.parts)
+		f.parts = append(f.parts, make(bloomPart, n/filterPerLine))
+		f.left = n
+	}
+	f.left--
+	l, at := f.parts[len(f.parts)-1].line(maphash.String(filterSeed, name))
+	for range filterBits {
+		at *= 0x9e3779b97f4a7c15
+		l[at>>61] |= 1 << (at >> 55 & 63)
+	}
+}
+
+func (f *bloomFilter) has(name string) bool {
+	hash := maphash.String(filterSeed, name)
+next:
+	for _, p := range f.parts {
+		l, at := p.line(hash)
+		for range filterBits {
+			at *= 0x9e3779b97f4a7c15
+			if l[at>>61]&(1<<(at>>55&63)) == 0 {
+				continue next
+			}
+		}
+		return true
+	}
+	return false
+}

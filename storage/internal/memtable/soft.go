@@ -1,0 +1,65 @@
+package memtable
+
+import (
+	"runtime"
+	"sync"
+	"sync/atomic"
+)
+
+// softRun is a soft reference to a cached run. The next garbage collection clears it, so
+// idle streams cache nothing.
+//
+// A weak.Pointer does not serve here: its Value can block for most of a collection's mark
+// phase, and a reader that blocks under a stream's lock stops all streams.
+type softRun struct{ run atomic.Pointer[run] }
+
+// maxSoft bounds the cached runs of all tables. The collector counts them as live, so without
+// a bound each cycle would let the heap grow further.
+const maxSoft = 256
+
+// softRuns holds the newest references.
+var softRuns struct {
+	sync.Mutex
+	ring  [maxSoft]*softRun
+	hand  int
+	armed bool // clearSoftRuns follows the next collection
+}
+
+func newSoftRun(r *run) *softRun {
+	s := new(softRun)
+	s.run.Store(r)
+	all := &softRuns
+	all.Lock()
+	defer all.Unlock()
+	all.ring[all.hand].clear()
+	all.ring[all.hand] = s
+	all.hand = (all.hand + 1) % maxSoft
+	if !all.armed {
+		all.armed = true
+		runtime.AddCleanup(new(softRun), clearSoftRuns, struct{}{})
+	}
+	return s
+}
+
+func clearSoftRuns(struct{}) {
+	softRuns.Lock()
+	defer softRuns.Unlock()
+	for _, s := range &softRuns.ring {
+		s.clear()
+	}
+	softRuns.armed = false
+}
+
+// value returns the run, or nil if s is nil or cleared.
+func (s *softRun) value() *run {
+	if s == nil {
+		return nil
+	}
+	return s.run.Load()
+}
+
+func (s *softRun) clear() {
+	if s != nil {
+		s.run.Store(nil)
+	}
+}

@@ -1,0 +1,52 @@
+package memtable
+
+import (
+	"slices"
+	"sort"
+	"strings"
+)
+
+const (
+	// minRun is the smallest number of subjects worth sorting.
+	minRun = 256
+	// maxRun is the longest run. Sorting one takes a few milliseconds.
+	maxRun = 1 << 14
+)
+
+// sortedIndex finds resident subjects by prefix. It holds the beginning of the table's list as
+// runs, each sorted by name. Pattern lookups extend it by one run at a time, so publishing pays
+// nothing for it and no lookup sorts a whole stream.
+type sortedIndex struct {
+	runs [][]*subj
+	n    int // subjects in all runs
+}
+
+// extend sorts the next subjects of list. It merges them with shorter runs at the end.
+func (x *sortedIndex) extend(list []*subj) {
+	from, to := x.n, min(len(list), x.n+maxRun)
+	if to-from < minRun {
+		return
+	}
+	for len(x.runs) > 0 {
+		n := len(x.runs[len(x.runs)-1])
+		if n > to-from || to-from+n > maxRun {
+			break
+		}
+		x.runs, from = x.runs[:len(x.runs)-1], from-n
+	}
+	run := slices.Clone(list[from:to])
+	slices.SortFunc(run, func(a, b *subj) int { return strings.Compare(a.name, b.name) })
+	x.runs, x.n = append(x.runs, run), to
+}
+
+// under returns the parts of the runs whose names begin with prefix, and their total length.
+func (x *sortedIndex) under(prefix string) (parts [][]*subj, n int) {
+	for _, run := range x.runs {
+		run = run[sort.Search(len(run), func(i int) bool { return run[i].name >= prefix }):]
+		if len(run) > 0 && strings.HasPrefix(run[0].name, prefix) {
+			run = run[:sort.Search(len(run), func(i int) bool { return !strings.HasPrefix(run[i].name, prefix) })]
+			parts, n = append(parts, run), n+len(run)
+		}
+	}
+	return parts, n
+}

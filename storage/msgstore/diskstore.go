@@ -1,0 +1,611 @@
+package msgstore
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"unsafe"
+
+	"go.etcd.io/bbolt"
+
+	"petiole/storage"
+	"petiole/storage/internal/boltfile"
+	"petiole/storage/internal/memtable"
+)
+
+// diskStore is the durable half of a store: its bbolt file. Reads copy their results before the
+// transaction ends, so no result points into the memory map.
+type diskStore struct {
+	path    string
+	mapping mapping
+	// mu guards the open file against being swapped. Users hold the read lock briefly, and must not
+	// take it recursively.
+	mu sync.RWMutex
+	*openDB
+	uid    [16]byte
+	store  sealer
+	msgs   sealer
+	subj   sealer
+	post   sealer
+	gone   sealer
+	kv     sealer
+	failed atomic.Bool
+	slice  int   // sliceBytes, except in tests
+	fresh  int64 // freshBytes, except in tests
+	// cut is the sequence from which postings are ignored, because they belong to an unfinished
+	// staging. It is 0 if there is none.
+	cut atomic.Uint64
+	// badPosts is set if postings are damaged. The next checkpoint rebuilds them.
+	badPosts atomic.Bool
+	wrote    func(nbytes int64) // Options.Wrote; may be nil
+	strict   *strictness
+}
+
+// openDB is an open database file.
+type openDB struct {
+	db *bbolt.DB
+	// file is a second descriptor of the database, for read-ahead; it may be nil. It is used only
+	// within read transactions, which closing waits for.
+	file     *os.File
+	fileOnce sync.Once
+	aheadEnd atomic.Int64 // end offset of the last read-ahead
+	// stuck is set if a transaction could not be rolled back. No other can begin, and the database
+	// cannot be closed.
+	stuck atomic.Bool
+}
+
+var _ memtable.DiskStore = (*diskStore)(nil)
+
+func newDiskStore(path string, db *bbolt.DB) *diskStore {
+	return &diskStore{path: path, openDB: &openDB{db: db}, slice: sliceBytes, fresh: freshBytes}
+}
+
+func (ds *diskStore) seals(uid [16]byte) {
+	if ds.uid == uid && ds.store != 0 {
+		return // avoid a write: other goroutines read these fields
+	}
+	ds.uid = uid
+	ds.store = newSealer(uid, bucketStore)
+	ds.msgs = newSealer(uid, bucketMsgs)
+	ds.subj = newSealer(uid, bucketSubj)
+	ds.post = newSealer(uid, bucketPost)
+	ds.gone = newSealer(uid, bucketGone)
+	ds.kv = newSealer(uid, bucketKV)
+}
+
+// close closes the database first, which ends all read-ahead.
+func (o *openDB) close() error {
+	if o.stuck.Load() {
+		return nil // the file is closed when the process exits
+	}
+	err := o.db.Close()
+	if o.file != nil {
+		err = errors.Join(err, o.file.Close())
+	}
+	return err
+}
+
+func (ds *diskStore) close() error {
+	ds.mu.RLock()
+	defer ds.mu.RUnlock()
+	return ds.openDB.close()
+}
+
+func (ds *diskStore) view(fn func(tx *bbolt.Tx) error) error {
+	ds.mu.RLock()
+	defer ds.mu.RUnlock()
+	return ds.strict.note(boltfile.View(ds.path, ds.db, fn))
+}
+
+func (ds *diskStore) corrupt(seq uint64, err error) error {
+	return ds.strict.note(&storage.CorruptError{File: ds.path, Seq: seq, Reason: err.Error()})
+}
+
+// corruptIndex is like corrupt, for damage outside a message.
+func (ds *diskStore) corruptIndex(what string, err error) error {
+	ce := ds.strict.note(&storage.CorruptError{File: ds.path, Reason: what + ": " + err.Error()})
+	if errors.Is(err, errDamagedIndex) {
+		return fmt.Errorf("%w: %w", errDamagedIndex, ce)
+	}
+	return ce
+}
+
+// noteChunk reports to a strict store a damaged chunk whose messages are being rescued.
+func (ds *diskStore) noteChunk(err error) { _ = ds.corruptIndex("chunk of messages", err) }
+
+// update runs a write transaction. storage.ErrCorrupt means that the file's structure is damaged
+// and nothing has changed. Any other error, apart from storage.ErrClosed and a lack of space (see
+// isNoSpace), is a failed write or sync.
+func (ds *diskStore) update(fn func(tx *bbolt.Tx) error) error {
+	ds.mu.RLock()
+	defer ds.mu.RUnlock()
+	if ds.stuck.Load() {
+		return ds.corruptIndex("structure of the file", errStuck)
+	}
+	var tx *bbolt.Tx
+	stuck, err := boltfile.Change(ds.path, ds.db, func(t *bbolt.Tx) error {
+		tx = t
+		return fn(t)
+	})
+	if stuck {
+		ds.stuck.Store(true)
+	}
+	if err == nil {
+		ds.count(tx)
+	}
+	return ds.strict.note(err)
+}
+
+// count reports the bytes that a committed transaction wrote: its allocated pages and the meta
+// page.
+func (ds *diskStore) count(tx *bbolt.Tx) {
+	if ds.wrote != nil {
+		stats := tx.Stats()
+		ds.wrote(stats.GetPageAlloc() + int64(ds.db.Info().PageSize))
+	}
+}
+
+var errStuck = errors.New("it was found damaged before")
+
+// rawRecord is the undecoded record of a message.
+type rawRecord struct {
+	base uint64 // base of the record's chunk
+	seq  uint64
+	rec  []byte
+}
+
+// whole reports whether the record's length fields match its size in the chunk's table. The table
+// has its own checksum, so the lengths are then correct even if the record is damaged.
+func (r rawRecord) whole() bool {
+	var m storage.Message
+	size, err := parseRecord(&m, r.base, r.rec)
+	return err == nil && size == len(r.rec)
+}
+
+// rawRecords holds records that point into the memory map until copyOut.
+type rawRecords struct {
+	rs    []rawRecord
+	total int // total size in bytes
+}
+
+func (r *rawRecords) add(base, seq uint64, rec []byte) {
+	r.rs = append(r.rs, rawRecord{base, seq, rec})
+	r.total += len(rec)
+}
+
+// full reports whether another record of that size would exceed the limits.
+func (r *rawRecords) full(max, maxBytes, size int) bool {
+	return len(r.rs) > 0 && (len(r.rs) >= max || r.total+size > maxBytes)
+}
+
+// copyOut copies the records out of the memory map into one buffer.
+func (r *rawRecords) copyOut() {
+	buf := make([]byte, 0, r.total)
+	for i := range r.rs {
+		n := len(buf)
+		buf = append(buf, r.rs[i].rec...)
+		r.rs[i].rec = buf[n:len(buf):len(buf)]
+	}
+}
+
+var rawRecordsPool = sync.Pool{New: func() any { return new(rawRecords) }}
+
+func (r *rawRecords) release() {
+	clear(r.rs)
+	r.rs, r.total = r.rs[:0], 0
+	rawRecordsPool.Put(r)
+}
+
+// seekChunk moves the message cursor c to the last chunk whose base is at or below seq, or to the
+// first chunk if there is no such chunk. If any chunk holds seq, it is this one.
+func seekChunk(c *bbolt.Cursor, seq uint64) (k, v []byte) {
+	var key [8]byte
+	binary.BigEndian.PutUint64(key[:], seq)
+	if k, v = c.Seek(key[:]); bytes.Equal(k, key[:]) {
+		return k, v
+	}
+	if k == nil {
+		return c.Last()
+	}
+	if k, v = c.Prev(); k != nil {
+		return k, v
+	}
+	return c.First()
+}
+
+// chunkKey decodes a chunk's key into its base.
+func (ds *diskStore) chunkKey(k []byte) (uint64, error) {
+	if len(k) != 8 {
+		return 0, ds.corruptIndex("bucket of messages", errLayout)
+	}
+	return binary.BigEndian.Uint64(k), nil
+}
+
+const (
+	// aheadMin is the number of requested messages from which a read counts as sequential.
+	aheadMin = 64
+	// aheadBytes is the size of one read-ahead.
+	aheadBytes = 2 << 20
+)
+
+// prefetch starts read-ahead of the part of the file after v, a value in the memory map. bbolt
+// disables the kernel's read-ahead, but consecutive messages are usually adjacent in the file.
+func (ds *diskStore) prefetch(v []byte) {
+	ds.fileOnce.Do(func() { ds.file, _ = os.Open(ds.path) }) // read-ahead is optional
+	if ds.file == nil {
+		return
+	}
+	at := int64(uintptr(unsafe.Pointer(&v[0])) - ds.db.Info().Data)
+	end := ds.aheadEnd.Load()
+	if at >= end-aheadBytes-aheadBytes/2 && at < end-aheadBytes/2 {
+		return // already requested
+	}
+	from := at
+	if at < end && at >= end-aheadBytes/2 {
+		from = end
+	}
+	ds.aheadEnd.Store(from + aheadBytes)
+	readAhead(ds.file, from, aheadBytes)
+}
+
+// read copies the records in [from, to] out of the file: at least one, and otherwise within max and
+// maxBytes.
+func (ds *diskStore) read(from, to uint64, max, maxBytes int, out *rawRecords) (through uint64, err error) {
+	err = ds.view(func(tx *bbolt.Tx) error {
+		out.rs, out.total = out.rs[:0], 0
+		if through, err = ds.collect(tx, from, to, max, maxBytes, out); err == nil {
+			out.copyOut()
+		}
+		return err
+	})
+	return through, err
+}
+
+// collect does the work of read within a transaction. The records point into the memory map.
+func (ds *diskStore) collect(tx *bbolt.Tx, from, to uint64, max, maxBytes int, out *rawRecords) (through uint64, err error) {
+	c := tx.Bucket(bucketMsgs).Cursor()
+	for k, v := seekChunk(c, from); k != nil; k, v = c.Next() {
+		base, err := ds.chunkKey(k)
+		if err != nil || base > to {
+			return to, err
+		}
+		if isTail(v) {
+			continue
+		}
+		if len(out.rs) == 0 && max >= aheadMin && len(v) > 0 {
+			ds.prefetch(v)
+		}
+		ck, err := parseChunk(ds.msgs, k, v)
+		if err != nil {
+			ds.noteChunk(err)
+			// Return the records whose checksums are valid. The memtable knows which messages
+			// should exist, and reports the missing ones.
+			rescueChunk(ds.msgs, k, v, func(m storage.Message, rec []byte) {
+				switch {
+				case m.Seq < from || m.Seq > to || through != 0:
+				case out.full(max, maxBytes, len(rec)):
+					through = m.Seq - 1
+				default:
+					out.add(m.Seq-uint64(binary.LittleEndian.Uint16(rec[4:])), m.Seq, rec)
+				}
+			})
+			if through != 0 {
+				return through, nil
+			}
+			continue
+		}
+		for i, _ := ck.find(from); i < ck.n; i++ {
+			seq, rec := ck.seq(i), ck.record(i)
+			if seq > to {
+				return to, nil
+			}
+			if out.full(max, maxBytes, len(rec)) {
+				return seq - 1, nil
+			}
+			out.add(base, seq, rec)
+			if seq == to {
+				return to, nil
+			}
+		}
+	}
+	return to, nil
+}
+
+func (ds *diskStore) decode(r rawRecord) (storage.Message, error) {
+	m, size, err := decodeRecord(ds.msgs, r.base, r.rec)
+	if err == nil && (size != len(r.rec) || m.Seq != r.seq) {
+		err = errLayout
+	}
+	if m.Seq = r.seq; err != nil {
+		return m, ds.corrupt(r.seq, err)
+	}
+	return m, nil
+}
+
+// Run implements memtable.DiskStore.
+func (ds *diskStore) Run(from, to uint64, max, maxBytes int, dst []storage.Message) ([]storage.Message, uint64, error) {
+	out := rawRecordsPool.Get().(*rawRecords)
+	defer out.release()
+	through, err := ds.read(from, to, max, maxBytes, out)
+	if err != nil {
+		return dst, 0, fmt.Errorf("read %s: %w", ds.path, err)
+	}
+	if dst == nil {
+		dst = make([]storage.Message, 0, len(out.rs))
+	}
+	for i, r := range out.rs {
+		m, err := ds.decode(r)
+		switch {
+		case err == nil:
+			dst = append(dst, m)
+		case i == 0:
+			return dst, 0, err
+		default:
+			return dst, r.seq - 1, nil
+		}
+	}
+	return dst, through, nil
+}
+
+// Fetch implements memtable.DiskStore.
+func (ds *diskStore) Fetch(seqs []uint64, maxBytes int) ([]storage.Message, error) {
+	out := rawRecordsPool.Get().(*rawRecords)
+	defer out.release()
+	err := ds.view(func(tx *bbolt.Tx) error {
+		out.rs, out.total = out.rs[:0], 0
+		c := tx.Bucket(bucketMsgs).Cursor()
+		var ck chunk // chunk of the previous message
+		for _, seq := range seqs {
+			if ck.n == 0 || seq > ck.last() {
+				k, v := seekChunk(c, seq)
+				if k == nil {
+					continue
+				}
+				if _, err := ds.chunkKey(k); err != nil {
+					return err
+				}
+				var err error
+				if ck, err = parseChunk(ds.msgs, k, v); err != nil {
+					ds.noteChunk(err)
+					ck = chunk{}
+					rescueChunk(ds.msgs, k, v, func(m storage.Message, rec []byte) {
+						if m.Seq == seq {
+							out.add(seq-uint64(binary.LittleEndian.Uint16(rec[4:])), seq, rec)
+						}
+					})
+					continue
+				}
+			}
+			if i, ok := ck.find(seq); ok {
+				out.add(ck.base, seq, ck.record(i))
+			}
+			if out.total > maxBytes {
+				break
+			}
+		}
+		out.copyOut()
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", ds.path, err)
+	}
+	msgs := make([]storage.Message, 0, len(out.rs))
+	for _, r := range out.rs {
+		m, err := ds.decode(r)
+		if err != nil {
+			if len(msgs) == 0 {
+				return nil, err
+			}
+			break
+		}
+		msgs = append(msgs, m)
+	}
+	return msgs, nil
+}
+
+// metaBytes bounds what one call of Metas copies.
+const metaBytes = 256 << 10
+
+// Metas implements memtable.DiskStore.
+func (ds *diskStore) Metas(from, to uint64, max int, dst []memtable.Meta) ([]memtable.Meta, uint64, error) {
+	out := rawRecordsPool.Get().(*rawRecords)
+	defer out.release()
+	through, err := ds.read(from, to, max, metaBytes, out)
+	if err != nil {
+		return dst, 0, fmt.Errorf("read %s: %w", ds.path, err)
+	}
+	had := len(dst)
+	subjects := 0
+	for _, r := range out.rs {
+		m, err := ds.decode(r) // best effort if the record is damaged
+		size := m.Size()
+		if err != nil && !r.whole() {
+			size = 0
+		}
+		dst = append(dst, memtable.Meta{Seq: r.seq, Time: m.Time, Subject: m.Subject, Size: size, Err: err})
+		subjects += len(m.Subject)
+	}
+	// Metas are cached, so copy the subjects, which would otherwise keep the contents alive.
+	var names strings.Builder
+	names.Grow(subjects)
+	for i := range dst[had:] {
+		m := &dst[had+i]
+		n := names.Len()
+		names.WriteString(m.Subject)
+		m.Subject = names.String()[n:]
+	}
+	return dst, through, nil
+}
+
+// block is a cursor over the blocks of postings of one subject.
+type block struct {
+	c    *bbolt.Cursor
+	id   uint64
+	k, v []byte
+}
+
+// first moves to the first block and reports whether there is one.
+func (b *block) first() bool {
+	b.k, b.v = b.c.Seek(postKey(b.id, 0))
+	return b.ok()
+}
+
+// at moves to the last block with a base at or below seq; failing that, to the
+// first. It reports whether there is one. A writer may call it only if the subject has a
+// block: bbolt's Last loops for ever once a transaction has emptied all pages of a bucket.
+func (b *block) at(seq uint64) bool {
+	key := postKey(b.id, seq)
+	b.k, b.v = b.c.Seek(key)
+	if b.ok() && b.base() == seq {
+		return true
+	}
+	k, v := b.k, b.v
+	if k == nil {
+		b.k, b.v = b.c.Last()
+	} else {
+		b.k, b.v = b.c.Prev()
+	}
+	if b.ok() {
+		return true
+	}
+	b.k, b.v = k, v
+	if k != nil {
+		b.k, b.v = b.c.Seek(key)
+	}
+	return b.ok()
+}
+
+func (b *block) ok() bool {
+	return len(b.k) == 16 && binary.BigEndian.Uint64(b.k) == b.id
+}
+
+func (b *block) base() uint64 { return binary.BigEndian.Uint64(b.k[8:]) }
+
+func (b *block) next() bool {
+	b.k, b.v = b.c.Next()
+	return b.ok()
+}
+
+func (b *block) prev() bool {
+	b.k, b.v = b.c.Prev()
+	return b.ok()
+}
+
+func (ds *diskStore) posts(b *block, dst []uint64) ([]uint64, error) {
+	had := len(dst)
+	dst, err := ds.allPosts(b, dst)
+	if cut := ds.cut.Load(); cut != 0 && err == nil {
+		n, _ := slices.BinarySearch(dst[had:], cut)
+		dst = dst[:had+n]
+	}
+	return dst, err
+}
+
+// allPosts is like posts, but includes the postings of an unfinished staging.
+func (ds *diskStore) allPosts(b *block, dst []uint64) ([]uint64, error) {
+	c, err := ds.post.open(b.k, b.v)
+	if err == nil {
+		dst, err = decodePosts(c, b.base(), dst)
+	}
+	if err != nil {
+		ds.badPosts.Store(true)
+		return dst, ds.corruptIndex(fmt.Sprintf("index of subject number %d", b.id), err)
+	}
+	return dst, nil
+}
+
+// checkSeek verifies the blocks on both sides of where a search for seq ends. If a damaged key
+// misled the search, it is one of these two.
+func (ds *diskStore) checkSeek(b *block, seq uint64) error {
+	if b.k, b.v = b.c.Seek(postKey(b.id, seq)); b.k == nil {
+		b.k, b.v = b.c.Last()
+		return ds.checkBlock(b)
+	}
+	if err := ds.checkBlock(b); err != nil {
+		return err
+	}
+	b.prev()
+	return ds.checkBlock(b)
+}
+
+// checkBlock verifies the block at the cursor, if any, whichever subject its key names.
+func (ds *diskStore) checkBlock(b *block) error {
+	if b.k == nil {
+		return nil
+	}
+	if _, err := ds.post.open(b.k, b.v); err != nil {
+		ds.badPosts.Store(true)
+		return ds.corruptIndex(fmt.Sprintf("index of subject number %d", b.id), err)
+	}
+	return nil
+}
+
+// Posts implements memtable.DiskStore.
+func (ds *diskStore) Posts(id, from uint64, n int, dst []uint64) ([]uint64, uint64, error) {
+	through := uint64(memtable.End)
+	had := len(dst)
+	err := ds.view(func(tx *bbolt.Tx) error {
+		dst, through = dst[:had], memtable.End
+		b := &block{c: tx.Bucket(bucketPost).Cursor(), id: id}
+		if err := ds.checkSeek(b, from); err != nil {
+			return err
+		}
+		for ok := b.at(from); ok; ok = b.next() {
+			if len(dst)-had >= n {
+				through = b.base() - 1
+				break
+			}
+			at := len(dst)
+			var err error
+			if dst, err = ds.posts(b, dst); err != nil {
+				return err
+			}
+			skip := at
+			for skip < len(dst) && dst[skip] < from {
+				skip++
+			}
+			dst = append(dst[:at], dst[skip:]...)
+		}
+		return ds.checkBlock(b)
+	})
+	if err != nil {
+		return dst[:had], 0, fmt.Errorf("read %s: %w", ds.path, err)
+	}
+	return dst, through, nil
+}
+
+// PostsBefore implements memtable.DiskStore.
+func (ds *diskStore) PostsBefore(id, upto uint64, dst []uint64) ([]uint64, uint64, error) {
+	var down uint64
+	had := len(dst)
+	err := ds.view(func(tx *bbolt.Tx) error {
+		b := &block{c: tx.Bucket(bucketPost).Cursor(), id: id}
+		if err := ds.checkSeek(b, upto); err != nil {
+			return err
+		}
+		if !b.at(upto) || b.base() > upto {
+			return nil
+		}
+		var err error
+		if dst, err = ds.posts(b, dst); err != nil {
+			return err
+		}
+		for len(dst) > had && dst[len(dst)-1] > upto {
+			dst = dst[:len(dst)-1]
+		}
+		if base := b.base(); b.prev() {
+			down = base
+		}
+		return ds.checkBlock(b)
+	})
+	if err != nil {
+		return dst[:had], 0, fmt.Errorf("read %s: %w", ds.path, err)
+	}
+	return dst, down, nil
+}
