@@ -148,7 +148,8 @@ func (t *step) drop(s *Stream) {
 	t.changed = append(t.changed, s.Key())
 }
 
-// indexed is the form of a subject in the index. The account is encoded to make one token.
+// indexKey returns the form that a subject has in the index. The account name is hex-encoded, so
+// that it is one token.
 func indexed(account, subj string) string {
 	return "a" + hex.EncodeToString([]byte(account)) + "." + subj
 }

@@ -12,8 +12,8 @@ import (
 	"petiole/storage/metadb"
 )
 
-// A move that is killed after any of its steps leaves all streams whole, in one of the two
-// accounts, and doing it again finishes it.
+// A move that is killed after any of its steps leaves all streams intact in one of the two
+// accounts. Repeating the move finishes it.
 func TestMoveIsKilled(t *testing.T) {
 	t.Parallel()
 	for _, way := range [][2]string{{"$G", "A"}, {"A", "B"}, {"A", "$G"}} {
@@ -67,7 +67,7 @@ func TestMoveIsKilled(t *testing.T) {
 			if got := whose(); got != to {
 				t.Errorf("%v killed after step %d, and done again: the streams are of %s", way, killed, got)
 			}
-			// What the files say counts when the list of streams is lost.
+			// If the catalog is lost, the accounts in the files decide.
 			meta = must(metadb.Open(filepath.Join(dir, "meta.db")))
 			if err := errors.Join(meta.Put(catalog.Bucket, metadb.KV{Key: catalog.Key(2)}, metadb.KV{Key: catalog.Key(3)}), meta.Close()); err != nil {
 				t.Fatal(err)
@@ -82,7 +82,7 @@ func TestMoveIsKilled(t *testing.T) {
 	}
 }
 
-// An account gets no stream whose name or subjects one of its own has, and no other then.
+// If a stream's name or subjects conflict with a stream of the target account, no stream is moved.
 func TestMoveOntoOthers(t *testing.T) {
 	dir := t.TempDir()
 	n, clients := startTenants(t, dir, AccountLimits{})

@@ -18,8 +18,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// startTenants starts a node for the global account and for A, B and C; the first two
-// have JetStream.
+// startTenants starts a node with the global account and the accounts A, B and C. A and B have
+// JetStream.
 func startTenants(t *testing.T, dir string, limits AccountLimits) (n *node, clients map[string]jetstream.JetStream) {
 	t.Helper()
 	bo := broker.Options{Host: "127.0.0.1", Port: -1, Users: []broker.User{{Name: "$G", Password: "p"}}}
@@ -40,8 +40,8 @@ func startTenants(t *testing.T, dir string, limits AccountLimits) (n *node, clie
 	return n, clients
 }
 
-// Streams of one name and subject in several accounts have nothing to do with each other,
-// also after restarts, and whatever is lost.
+// Streams with the same name and subject in different accounts are independent, also after restarts
+// and lost files.
 func TestStreamsOfAccounts(t *testing.T) {
 	ctx := testContext(t)
 	names := []string{"$G", "A", "B"}
@@ -110,7 +110,8 @@ func TestStreamsOfAccounts(t *testing.T) {
 	}
 }
 
-// An account that loses JetStream keeps its streams; they rest until it has it again.
+// An account that loses JetStream keeps its streams. They take no messages until it has JetStream
+// again.
 func TestAccountWithoutJetStreamAgain(t *testing.T) {
 	ctx := testContext(t)
 	n, clients := startTenants(t, t.TempDir(), AccountLimits{})
@@ -128,7 +129,7 @@ func TestAccountWithoutJetStreamAgain(t *testing.T) {
 	}
 }
 
-// A stream that the program itself makes is of the account named, within its limits.
+// A stream that the server creates itself belongs to the given account and respects its limits.
 func TestEnsureStreamOfAccount(t *testing.T) {
 	ctx := testContext(t)
 	n, clients := startTenants(t, t.TempDir(), AccountLimits{MaxStreams: 1, MaxStore: 1000})
@@ -200,7 +201,7 @@ func TestLimitsOfAccounts(t *testing.T) {
 	if other := must(clients["B"].AccountInfo(ctx)); other.Store != 0 || other.Limits.MaxStore != -1 {
 		t.Errorf("B has %+v", other)
 	}
-	createStream(t, clients["B"], jetstream.StreamConfig{Name: "one", Subjects: []string{"one"}}) // has no such limits
+	createStream(t, clients["B"], jetstream.StreamConfig{Name: "one", Subjects: []string{"one"}}) // B has no such limits
 }
 
 // startSharing starts a node on which account A shares its JetStream with C, which has none.
@@ -233,7 +234,7 @@ func startSharing(t *testing.T, bo broker.Options) (connect func(user string) (*
 	}
 }
 
-// Clients of an account without JetStream use that of another, which shares its API.
+// Clients of an account without JetStream can use that of another account which exports its API.
 func TestJetStreamOfAnotherAccount(t *testing.T) {
 	ctx := testContext(t)
 	connect := startSharing(t, broker.Options{})
@@ -265,7 +266,7 @@ func TestJetStreamOfAnotherAccount(t *testing.T) {
 		t.Errorf("one request gets %d messages, %v, want %d", got, batch.Error(), len(texts))
 	}
 
-	// What nobody waits for any more is kept for others.
+	// Messages are not delivered to the pull request of a client that has left.
 	left, away := connect("C")
 	must(must(away.Stream(ctx, "S")).CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "N", AckPolicy: jetstream.AckNonePolicy, DeliverPolicy: jetstream.DeliverNewPolicy}))
 	if err := left.PublishRequest("$JS.API.CONSUMER.MSG.NEXT.S.N", "inbox", []byte(`{"batch":5,"expires":60000000000}`)); err != nil {
@@ -277,7 +278,7 @@ func TestJetStreamOfAnotherAccount(t *testing.T) {
 		t.Errorf("after a client has left: %v", err)
 	}
 
-	// A push consumer delivers while somebody there listens.
+	// A push consumer delivers while the importing account has a subscriber.
 	nc, _ := connect("C")
 	legacy := must(nc.JetStream())
 	must(legacy.AddConsumer("S", &nats.ConsumerConfig{Durable: "P", DeliverSubject: "push.1", DeliverPolicy: nats.DeliverAllPolicy, AckPolicy: nats.AckNonePolicy}))
@@ -304,8 +305,8 @@ func TestJetStreamOfAnotherAccount(t *testing.T) {
 	}
 }
 
-// Who consumes streams of one name, his own and that of another account, acknowledges only
-// what he means.
+// A client consumes two streams of the same name, its own and another account's. Each
+// acknowledgement reaches only the right one.
 func TestAcknowledgementsForTwoAccounts(t *testing.T) {
 	ctx := testContext(t)
 	export := []accounts.Export{{Service: true, Subject: "$JS.API.>", Answers: accounts.Stream}, {Service: true, Subject: "$JS.ACK.>"}}
@@ -331,7 +332,7 @@ func TestAcknowledgementsForTwoAccounts(t *testing.T) {
 	}
 	a, b := connect("A"), connect("B")
 	own := map[string]jetstream.JetStream{"A": must(jetstream.New(a)), "B": must(jetstream.New(b))}
-	seen := map[string]jetstream.Consumer{"A": nil, "B": nil} // by B
+	seen := map[string]jetstream.Consumer{"A": nil, "B": nil} // the consumers as seen by B
 	for name, js := range own {
 		createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}, Retention: jetstream.WorkQueuePolicy})
 		must(js.CreateConsumer(ctx, "S", jetstream.ConsumerConfig{Durable: "C", AckPolicy: jetstream.AckExplicitPolicy}))
@@ -364,7 +365,7 @@ func TestAcknowledgementsForTwoAccounts(t *testing.T) {
 	}
 }
 
-// The log says whose stream it tells of.
+// Log messages name a stream's account.
 func TestLogNamesAccounts(t *testing.T) {
 	n, clients := startTenants(t, t.TempDir(), AccountLimits{})
 	createStream(t, clients["A"], jetstream.StreamConfig{Name: "S"})
@@ -382,7 +383,7 @@ func TestLogNamesAccounts(t *testing.T) {
 	}
 }
 
-// Who asks for much in another account gets it as fast as he reads.
+// A large response from another account arrives at the pace at which the client reads.
 func TestMuchFromAnotherAccount(t *testing.T) {
 	ctx := testContext(t)
 	connect := startSharing(t, broker.Options{MaxPending: 1 << 20, MaxPayload: 100_000})

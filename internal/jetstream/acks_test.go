@@ -21,15 +21,14 @@ import (
 	"petiole/storage/wal"
 )
 
-// However fast somebody acknowledges, a publish does not queue behind more than
-// so many of the records.
+// However fast a client acknowledges, only a bounded number of records queue ahead of a publish.
 func TestAcknowledgementsWait(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "QUEUE", Subjects: []string{"queue"}, Retention: jetstream.WorkQueuePolicy})
 	const msgs = 4 * ackBacklog
 	for range msgs {
-		must(js.PublishAsync("queue", nil, jetstream.WithStallWait(patience))) // on a busy machine
+		must(js.PublishAsync("queue", nil, jetstream.WithStallWait(patience))) // a busy machine may stall
 	}
 	<-js.PublishAsyncComplete()
 	c := must(js.CreateConsumer(context.Background(), "QUEUE", jetstream.ConsumerConfig{Durable: "C", AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: -1}))
@@ -47,7 +46,7 @@ func TestAcknowledgementsWait(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := must2(n.e.Stream("QUEUE"))
-	n.e.applier.mu.Lock() // nothing is applied
+	n.e.applier.mu.Lock() // blocks the applier
 	// A commit must be under way, or the read loop would commit a lone acknowledgement itself and stop.
 	if err := n.e.order.Propose(s.replica.Group, nil, (&command.DeleteMsg{Seq: msgs + 1}).AppendTo(nil)); err != nil {
 		t.Error(err)
@@ -59,7 +58,7 @@ func TestAcknowledgementsWait(t *testing.T) {
 		}
 	}
 	eventually(t, "acknowledgements under way", func() bool { return n.e.order.Backlog() > ackBacklog })
-	time.Sleep(100 * time.Millisecond) // more would come
+	time.Sleep(100 * time.Millisecond) // gives excess records time to arrive
 	waiting := n.e.order.Backlog()
 	n.e.applier.mu.Unlock()
 	if waiting > ackBacklog+64+1 {
@@ -71,8 +70,8 @@ func TestAcknowledgementsWait(t *testing.T) {
 	eventually(t, fmt.Sprint("all acknowledged, of ", msgs), func() bool { return s.State().Msgs == 0 })
 }
 
-// A message that is removed while the record of its delivery is on its way awaits no
-// acknowledgement in the state that is kept.
+// If a message is removed while the record of its delivery is in flight, the durable state does not
+// list it as awaiting an acknowledgement.
 func TestRemovedWhileDelivered(t *testing.T) {
 	ctx := testContext(t)
 	n := startNode(t, t.TempDir())
@@ -132,8 +131,8 @@ func (p *fullProposer) ProposeLazy(g storage.GroupID, tag any, parts ...[]byte) 
 	return p.Log.ProposeLazy(g, tag, parts...)
 }
 
-// What has been acknowledged while the log had no room at all leaves a work queue as
-// soon as there is.
+// Messages acknowledged while the log is completely full leave a work queue as soon as there is
+// space.
 func TestAcknowledgedWithoutRoom(t *testing.T) {
 	for _, memory := range []bool{false, true} {
 		runInBubble(t, fmt.Sprintf("state of the consumer in memory %v", memory), func(t *testing.T) {
@@ -147,7 +146,7 @@ func TestAcknowledgedWithoutRoom(t *testing.T) {
 			for i := range 5 {
 				m := <-batch.Messages()
 				if i == 0 {
-					continue // it awaits its acknowledgement
+					continue // the message still awaits its acknowledgement
 				}
 				full.full.Store(true)
 				if err := m.Ack(); err != nil {
@@ -168,7 +167,7 @@ func TestAcknowledgedWithoutRoom(t *testing.T) {
 	}
 }
 
-// What waits for room is not all tried again whenever something happens.
+// Records that wait for disk space are not all retried on every event.
 func TestManyAcknowledgedWithoutRoom(t *testing.T) { bubble.Test(t, testManyAcknowledgedWithoutRoom) }
 
 func testManyAcknowledgedWithoutRoom(t *testing.T) {
@@ -202,8 +201,8 @@ func testManyAcknowledgedWithoutRoom(t *testing.T) {
 	eventually(t, "they are gone", func() bool { return s.State().Msgs == 0 })
 }
 
-// An acknowledgement that is answered is durable, even if the log had no room for
-// it when it was made first, and it was repeated.
+// A confirmed acknowledgement is durable, even if the log had no space for the first attempt and
+// the client repeated it.
 func TestConfirmedWithoutRoom(t *testing.T) { bubble.Test(t, testConfirmedWithoutRoom) }
 
 func testConfirmedWithoutRoom(t *testing.T) {
@@ -233,7 +232,7 @@ func testConfirmedWithoutRoom(t *testing.T) {
 		t.Fatalf("answered without a record in the log: %q", got.Data)
 	}
 	full.full.Store(false)
-	ack() // behind those that wait
+	ack() // queues after the waiting records
 	for range 3 {
 		if _, err := nextMsg(answers, time.Minute); err != nil {
 			t.Fatal(err)
@@ -248,8 +247,8 @@ func testConfirmedWithoutRoom(t *testing.T) {
 	}
 }
 
-// A consumer whose records wait for room takes no more acknowledgements than have
-// room in memory, and goes on afterwards where it was.
+// A consumer whose records wait for disk space buffers only a bounded number of acknowledgements.
+// Afterwards it continues where it was.
 func TestRecordsWaitingAreBounded(t *testing.T) { bubble.Test(t, testRecordsWaitingAreBounded) }
 
 func testRecordsWaitingAreBounded(t *testing.T) {
@@ -285,7 +284,8 @@ func testRecordsWaitingAreBounded(t *testing.T) {
 	eventually(t, "nothing waits", func() bool { return waiting() == 0 })
 }
 
-// Whoever waits for an acknowledgement to be confirmed learns when no consumer takes it.
+// A client that waits for an acknowledgement's confirmation gets "no responders" if no consumer
+// takes it.
 func TestAcknowledgeWithoutTaker(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()

@@ -34,11 +34,11 @@ type admin struct {
 	wantedHolds atomic.Pointer[func(account, stream string) []command.Hold]
 	joined      atomic.Pointer[Cluster]    // see Engine.Join
 	planner     atomic.Pointer[Planner]    // see Engine.OnSubjects
-	heir        atomic.Pointer[catalog.ID] // the stream that is taking subjects over
+	heir        atomic.Pointer[catalog.ID] // the stream that is taking over subjects in a handover
 
 	placing commitLock // see Engine.Place; taken before mu
 
-	mu       sync.Mutex // serializes changes and guards what follows; held while waiting for the log
+	mu       sync.Mutex // serializes changes and guards the field below; held while waiting for the log
 	subjects subjectIndex
 }
 
@@ -90,7 +90,7 @@ func (a *admin) createLocal(acc *tenant.Account, in *api.StreamConfig, plan Plan
 		if err := a.proposeCreate(acc, cfg, [16]byte(newUID()), time.Now()); err != nil {
 			return err
 		}
-		if s, refused = a.streams.lookup(id); s == nil { // damaged at once
+		if s, refused = a.streams.lookup(id); s == nil { // the new stream is already offline
 			return cmp.Or(refused, api.ErrStreamNotFound)
 		}
 		a.addHolds(s, cfg)
@@ -103,7 +103,8 @@ func (a *admin) createLocal(acc *tenant.Account, in *api.StreamConfig, plan Plan
 	return s, true, nil
 }
 
-// proposeCreate gives a new stream a group and a store, and waits until it exists.
+// proposeCreate allocates a group ID and a store for a new stream, and waits until the stream
+// exists.
 func (a *admin) proposeCreate(acc *tenant.Account, cfg *api.StreamConfig, uid [16]byte, created time.Time) error {
 	b, err := json.Marshal(cfg)
 	if err != nil {
@@ -123,15 +124,15 @@ func (a *admin) proposeCreate(acc *tenant.Account, cfg *api.StreamConfig, uid [1
 	}
 	switch store := a.stores.takePrepared(group); {
 	case store == nil:
-	case errors.Is(err, api.ErrInsufficientResources): // not logged, and room is short
+	case errors.Is(err, api.ErrInsufficientResources): // the command was not logged, and the disk is nearly full
 		a.stores.discard(group, store)
-	default: // the next start finds out whether it was logged, and removes the directory if not
+	default: // the command may be logged; if it is not, the next start removes the directory
 		err = errors.Join(err, store.Close())
 	}
 	return err
 }
 
-// checkOverlap refuses subjects that another stream of the account has.
+// checkOverlap refuses subjects that overlap those of another stream in the account.
 func (a *admin) checkOverlap(acc *tenant.Account, cfg *api.StreamConfig) error {
 	if !a.subjects.claim(a.streams, catalog.ID{Account: acc.Name(), Name: cfg.Name}, cfg.Subjects) {
 		return api.ErrStreamSubjectOverlap
@@ -139,7 +140,7 @@ func (a *admin) checkOverlap(acc *tenant.Account, cfg *api.StreamConfig) error {
 	return nil
 }
 
-// checkAccount checks cfg against the account's limits. old is the stream that it changes, or nil.
+// checkAccount checks cfg against the account's limits. old is the stream being updated, or nil.
 func (a *admin) checkAccount(acc *tenant.Account, cfg *api.StreamConfig, old *Stream) *api.Error {
 	return acc.CheckStream(cfg, old == nil, a.streams.configs(func(id catalog.ID) bool { return id.Account == acc.Name() && id.Name != cfg.Name }))
 }
@@ -149,7 +150,7 @@ func (a *admin) checkQuota(cfg *api.StreamConfig, old *Stream) error {
 	return a.accounts.Quota.CheckStream(cfg, a.streams.configs(func(id catalog.ID) bool { return old == nil || id != old.replica.ID }))
 }
 
-// addHolds adds the holds that exports want on a stream with that configuration.
+// addHolds adds the retention holds that exports want on a stream with the configuration cfg.
 func (a *admin) addHolds(s *Stream, cfg *api.StreamConfig) {
 	ask := a.wantedHolds.Load()
 	if ask == nil {
@@ -238,14 +239,14 @@ func (a *admin) proposeConfig(s *Stream, svc *service.Service, cfg *api.StreamCo
 		return res, err
 	}
 	a.addHolds(s, cfg)
-	res, err = svc.Propose((&command.SetConfig{JSON: b}).AppendTo(nil)) // in the term that logged the consumers
+	res, err = svc.Propose((&command.SetConfig{JSON: b}).AppendTo(nil)) // through svc, so that it is in the same term as LogConsumers
 	if err == nil && res.Rejected != nil {
 		err = res.Rejected
 	}
 	if err == nil && cfg.Retention != old.Retention {
 		svc.Sweeper.AwaitSweep()
 	}
-	if err == nil && s.replica.Memory { // it has no record in the log
+	if err == nil && s.replica.Memory { // a memory stream writes no log record, so only the catalog keeps the change
 		err = a.stores.saveCatalog()
 	}
 	return res, err
@@ -263,7 +264,7 @@ func closesCycle(r *replica.Replica, old, cfg *api.StreamConfig) bool {
 	return false
 }
 
-// reconfigure is update for the program's own changes, which skip the checks of limits.
+// reconfigure is update for changes that the server makes itself. It does not check limits.
 func (a *admin) reconfigure(s *Stream, change func(*api.StreamConfig)) error {
 	if c := a.cluster(); c != nil {
 		return a.reconfigureIn(c, s, change)
@@ -315,8 +316,8 @@ func (a *admin) awaitRemovals(s *Stream, res *proposal.Result) (removed uint64, 
 	return removed, nil
 }
 
-// unfinished is the error for a removal that outlasts its service. In a cluster the next leader
-// finishes it, so it must not be repeated.
+// unfinished returns the error for a removal that was still running when its service ended. In a
+// cluster the next leader finishes the removal, so the request must not be retried.
 func (a *admin) unfinished(s *Stream) error {
 	if s.Replicated() || a.cluster() != nil {
 		return ErrUnknown
@@ -334,13 +335,14 @@ func (a *admin) interruption(s *Stream) error {
 		return storage.ErrFailed
 	case offline != nil:
 		return offline
-	case now != nil && now.UID() == s.UID(): // it follows, or is already repaired
+	case now != nil && now.UID() == s.UID(): // the stream is a follower now, or has already been repaired
 		return api.ErrClusterNotAvail
 	}
 	return api.ErrStreamNotFound
 }
 
-// remove deletes exactly this stream, not a later one of its name. A cluster deletes by name.
+// remove deletes this stream, and never a later stream with the same name. A cluster deletes by
+// name.
 func (a *admin) remove(s *Stream) error {
 	if c := a.cluster(); c != nil {
 		return a.bounded(func(ctx context.Context) error { return c.DeleteStream(ctx, s.Account(), s.Name()) })
@@ -370,7 +372,7 @@ func (a *admin) removeLocal(account, name string) error {
 	id := catalog.ID{Account: account, Name: name}
 	s, offline := a.streams.lookup(id)
 	switch d := a.repairs.Find(id); {
-	case s != nil: // it need not serve: a conversion may wait for room
+	case s != nil: // even without a service: a conversion to a replica may be waiting for disk space
 		group = s.replica.Group
 	case d != nil:
 		group = d.Group()

@@ -50,7 +50,7 @@ func TestReservations(t *testing.T) {
 	}
 }
 
-// A purge that a repair interrupts is not told that its stream does not exist.
+// A purge that a repair interrupts does not fail with "stream not found".
 func TestInterruptedByRepair(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S"}))

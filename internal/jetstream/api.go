@@ -19,34 +19,34 @@ import (
 // APILevel is the JetStream API level of this server.
 const APILevel = api.ServerLevel
 
-// maxInflight bounds the requests served at a time that wait for the log.
+// maxInflight limits the number of concurrent requests that wait for the log.
 const maxInflight = 256
 
-// request is one request of the API.
+// request is one JetStream API request.
 type request struct {
 	front   *frontend
-	acc     *tenant.Account // whose client asks
-	op      string          // "STREAM.CREATE"
-	args    []string        // tokens after the operation
+	acc     *tenant.Account // the account of the requesting client
+	op      string          // such as "STREAM.CREATE"
+	args    []string        // the subject's tokens after the operation
 	reply   []byte
 	header  []byte
 	data    []byte
-	msg     *broker.Msg    // nil if the request is served later than it came
-	to      *pacedResponse // of an answer of many messages; otherwise nil
+	msg     *broker.Msg    // nil if the request is served outside the client's read loop
+	to      *pacedResponse // set only for a response of many messages
 	client  *broker.ClientInfo
-	subject string // as the client sent it
+	subject string // the subject as the client sent it
 	hops    uint8
-	applied bool // it has had an effect, and must not be repeated
-	absent  bool // the cluster has no such stream, whatever this node still holds
-	// answered is called when the answer has been sent; nil: nobody waits for that.
+	applied bool // the request has had an effect and must not be retried
+	absent  bool // the cluster has no such stream, even if this node still has a copy
+	// answered, if not nil, is called after the response has been sent.
 	answered func()
 }
 
-// handler serves a request: it returns the answer's document.
+// handler serves a request and returns the response document.
 type handler = func(*request) (any, error)
 
-// inline is an operation that the client's read loop serves, and logged one that may wait for
-// the log.
+// inline declares an operation that runs on the client's read loop. logged declares an operation
+// that may wait for the log.
 func inline(typ string, args int, h handler) requests.Operation[handler] {
 	return requests.Operation[handler]{Type: typ, Args: args, Inline: true, Serve: h}
 }
@@ -55,7 +55,7 @@ func logged(typ string, args int, h handler) requests.Operation[handler] {
 	return requests.Operation[handler]{Type: typ, Args: args, Serve: h}
 }
 
-// operations are the requests that are served.
+// operations maps each supported request to its handler.
 var operations = requests.Operations[handler]{
 	"INFO":                     inline(api.TypeAccountInfo, 0, (*request).accountInfo),
 	"STREAM.CREATE":            logged(api.TypeStreamCreate, 1, (*request).streamCreate),
@@ -101,7 +101,7 @@ func unsupportedOp(what string) handler {
 
 func clusterOp(*request) (any, error) { return nil, api.ErrClusterRequired }
 
-// onAPI takes every request on $JS.API.>.
+// onAPI handles every request on $JS.API.>.
 func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 	name := string(m.Subject)
 	if rest, ok := strings.CutPrefix(name, nextPrefix); ok {
@@ -117,7 +117,7 @@ func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 	}
 	op, opName, args, ok := operations.Find(name[len(apiPrefix):])
 	if !ok {
-		if r.client != nil && r.client.Account != acc.Name() { // what others import may be the service of somebody else, too
+		if r.client != nil && r.client.Account != acc.Name() { // the request came through an import, and another service may handle it
 			m.Decline()
 			return
 		}
@@ -136,7 +136,7 @@ func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 	}
 	acc.Inflight.Add(1)
 	r.reply, r.header, r.data, r.msg = slices.Clone(m.Reply), slices.Clone(m.Header), slices.Clone(m.Data), nil
-	// A client that asks for more at a time waits on its read loop.
+	// When all slots are taken, the client's read loop blocks here.
 	f.apiSlots <- struct{}{}
 	serve := func(serve handler) {
 		defer func() { <-f.apiSlots }()
@@ -144,8 +144,8 @@ func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 		res, err := serve(r)
 		r.finish(op.Type, res, err)
 	}
-	// The engine's files are not closed, nor its directory given to another process,
-	// while a request works on them.
+	// Close waits for this goroutine, so the engine keeps its files and its directory lock while
+	// the request runs.
 	if !f.life.Go(func() { serve(op.Serve) }) {
 		serve(func(*request) (any, error) { return nil, ErrClosed })
 	}
@@ -154,9 +154,9 @@ func (f *frontend) onAPI(acc *tenant.Account, m *broker.Msg) {
 // responder is a document that begins with an api.Response.
 type responder interface{ Head() *api.Response }
 
-// respond sends the document, or the error.
+// respond sends doc as the response, or err if it is not nil.
 func (r *request) respond(typ string, doc any, err error) {
-	if errors.Is(err, ErrUnknown) { // any answer could be wrong
+	if errors.Is(err, ErrUnknown) { // the outcome is unknown, so any response could be wrong
 		if r.answered != nil {
 			r.answered()
 		}
@@ -183,7 +183,7 @@ func (r *request) respond(typ string, doc any, err error) {
 			}
 			apiErr = api.ErrStreamGeneral.With("err", why)
 		}
-		b, _ = json.Marshal(&api.Response{Type: typ, Error: apiErr}) // strings and numbers
+		b, _ = json.Marshal(&api.Response{Type: typ, Error: apiErr}) // cannot fail: only strings and numbers
 	}
 	r.send(nil, b)
 	if r.answered != nil {
@@ -192,7 +192,7 @@ func (r *request) respond(typ string, doc any, err error) {
 	r.audit(b)
 }
 
-// send answers the request.
+// send publishes one message to the request's reply subject.
 func (r *request) send(header, data []byte) {
 	switch {
 	case len(r.reply) == 0:
@@ -212,7 +212,7 @@ func (r *request) stream() (*Stream, error) {
 	return s, err
 }
 
-// served returns that stream with its service.
+// served is stream, but also returns the stream's service.
 func (r *request) served() (*Stream, *service.Service, error) {
 	if r.absent {
 		return nil, nil, api.ErrStreamNotFound
@@ -222,7 +222,7 @@ func (r *request) served() (*Stream, *service.Service, error) {
 
 func (r *request) accountInfo() (any, error) { return r.front.streams.count(r.acc.Info(), r.acc), nil }
 
-// audit publishes the request and its answer, if anybody listens.
+// audit publishes the request and its response as an advisory, if that has a subscriber.
 func (r *request) audit(response []byte) {
 	if r.client == nil || !r.acc.HasInterest(api.AuditSubject) {
 		return

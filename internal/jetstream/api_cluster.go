@@ -20,8 +20,8 @@ import (
 type Cluster interface {
 	// Info describes a stream's replicas. It does not wait for other nodes.
 	Info(account, stream string) *api.ClusterInfo
-	// Reroute takes back a message that had no effect, because this node has just ceased to lead
-	// its stream. It reports false if it does not.
+	// Reroute routes a message again that had no effect because this node has just lost the
+	// leadership of its stream. It reports whether it has taken the message.
 	Reroute(acc *tenant.Account, m *broker.Msg) bool
 	CreateStream(ctx context.Context, account string, cfg *api.StreamConfig) (created bool, err error)
 	UpdateStream(ctx context.Context, account string, cfg *api.StreamConfig) error
@@ -30,9 +30,10 @@ type Cluster interface {
 	erasure.ReplicaLog
 }
 
-// Join makes the engine a node of a cluster. It stops listening to [Subjects]: a router takes
-// them, and calls [Engine.Serve] for the streams that this node leads. The engine's methods that
-// create, change or delete streams go through c. Call Join before clients connect.
+// Join makes the engine a node of a cluster. The engine unsubscribes from [Subjects]. The cluster's
+// router subscribes instead, and calls [Engine.Serve] for the streams that this node leads. The
+// engine's methods that create, change or delete streams go through c. Call Join before clients
+// connect.
 func (e *Engine) Join(c Cluster) {
 	e.admin.joined.Store(&c)
 	e.accounts.Close()
@@ -47,10 +48,11 @@ func (a *admin) cluster() Cluster {
 	return nil
 }
 
-// clusterWait bounds the program's own changes, which would wait for ever without a majority.
+// clusterWait is the timeout for changes that the server makes itself. Without a majority they
+// would wait forever.
 const clusterWait = 30 * time.Second
 
-// bounded calls fn with a context that ends after clusterWait, or with the engine.
+// bounded calls fn with a context that ends after clusterWait or when the engine closes.
 func (a *admin) bounded(fn func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(a.life.Context(), clusterWait)
 	defer cancel()
@@ -83,7 +85,7 @@ func (a *admin) reconfigureIn(c Cluster, s *Stream, change func(*api.StreamConfi
 		return refused
 	}
 	if in.Replicas == replicas {
-		cfg.Replicas = 0 // keeps the cluster's number, which may have grown meanwhile
+		cfg.Replicas = 0 // 0 keeps the cluster's replica count, which may have grown meanwhile
 	}
 	return a.bounded(func(ctx context.Context) error { return c.UpdateStream(ctx, s.Account(), cfg) })
 }
@@ -97,7 +99,8 @@ func (e *Engine) Tenant(account string) *tenant.Account { return e.accounts.Get(
 // RemoveLocal deletes this node's unreplicated stream, even an offline one. It sends no advisory.
 func (e *Engine) RemoveLocal(account, name string) error { return e.admin.removeLocal(account, name) }
 
-// CheckConfig refuses a configuration that does not fit the stream's consumers.
+// CheckConfig refuses a configuration that would make the stream capture its own consumers'
+// deliveries.
 func (s *Stream) CheckConfig(cfg *api.StreamConfig) error {
 	if closesCycle(s.replica, s.replica.Config(), cfg) {
 		return api.ErrConsumerDeliverCycle
@@ -131,7 +134,7 @@ type Kind uint8
 
 // The kinds of messages.
 const (
-	Malformed Kind = iota // any node can refuse it
+	Malformed Kind = iota // any node can refuse such a message
 	Request               // answered with a JSON document
 	DirectGet
 	Pull
@@ -145,7 +148,7 @@ type Target struct {
 	Stream string // "" if the message concerns no single stream
 	// The following fields are set for a Request.
 	Op   string   // such as "STREAM.CREATE"
-	Type string   // of the response
+	Type string   // the type of the response
 	Args []string // the tokens after Op
 }
 
@@ -175,12 +178,12 @@ func TargetOf(m *broker.Msg) Target {
 	return t
 }
 
-// Serve handles a message on one of the [Subjects] with this node's streams. The caller is a
-// broker's handler. A Request may wait for earlier ones.
+// Serve handles a message on one of the [Subjects] with this node's streams. It must be called from
+// a broker handler. A Request may block until earlier requests finish.
 func (e *Engine) Serve(acc *tenant.Account, m *broker.Msg) { e.frontend.serve(acc, m) }
 
-// Offer is Serve for a Pull, an Ack or a FlowReply. It reports false, and tells the client
-// nothing, if no consumer takes the message.
+// Offer is Serve for a Pull, an Ack or a FlowReply. If no consumer takes the message, Offer reports
+// false and sends nothing to the client.
 func (e *Engine) Offer(acc *tenant.Account, kind Kind, m *broker.Msg) bool {
 	switch kind {
 	case Pull:
@@ -192,14 +195,15 @@ func (e *Engine) Offer(acc *tenant.Account, kind Kind, m *broker.Msg) bool {
 	return true
 }
 
-// Respond answers, counts and audits a Request that the router has served. m may be a clone.
+// Respond sends, counts and audits the response to a Request that the router has served. m may be a
+// clone.
 func (e *Engine) Respond(acc *tenant.Account, m *broker.Msg, t *Target, doc any, err error) {
 	r := request{front: e.frontend, acc: acc, op: t.Op, reply: m.Reply, data: m.Data, client: m.Client, subject: string(m.Subject)}
 	r.respond(t.Type, doc, err)
 }
 
-// RefuseAbsent answers a Request for the leader of a stream that does not exist. As on a single
-// server, the request's own faults come first.
+// RefuseAbsent responds to a Request that is meant for the leader of a stream that does not exist.
+// As on a single server, errors in the request itself are reported first.
 func (e *Engine) RefuseAbsent(acc *tenant.Account, m *broker.Msg, t *Target) {
 	_, err := operations[t.Op].Serve(&request{acc: acc, args: t.Args, data: m.Data, absent: true})
 	if errors.Is(err, api.ErrClusterRequired) {
@@ -219,8 +223,8 @@ func (r *request) clusterInfo(s *Stream) *api.ClusterInfo {
 	return nil
 }
 
-// consumerCluster derives a consumer's cluster part from its stream's. An unlogged consumer lives
-// on the leader only.
+// consumerCluster derives a consumer's cluster info from that of its stream. A consumer whose state
+// is not logged exists only on the leader.
 func consumerCluster(s *Stream, cfg *api.ConsumerConfig, stream *api.ClusterInfo) *api.ClusterInfo {
 	if stream == nil || consumer.Kept(cfg, s.replica.Config(), s.Replicated()) {
 		return stream
@@ -228,13 +232,14 @@ func consumerCluster(s *Stream, cfg *api.ConsumerConfig, stream *api.ClusterInfo
 	return &api.ClusterInfo{Name: stream.Name, Leader: stream.Leader}
 }
 
-// reroute gives a message back to the cluster, if there is one, and reports whether it was taken.
+// reroute passes a message back to the cluster's router, if there is one, and reports whether the
+// router took it.
 func (f *frontend) reroute(acc *tenant.Account, m *broker.Msg) bool {
 	c := f.admin.cluster()
 	return c != nil && c.Reroute(acc, m)
 }
 
-// deposed reports whether this node of a cluster does not lead a stream.
+// deposed reports whether the engine is in a cluster and does not lead the stream.
 func (f *frontend) deposed(acc *tenant.Account, stream string) bool {
 	if f.admin.cluster() == nil {
 		return false
@@ -243,7 +248,7 @@ func (f *frontend) deposed(acc *tenant.Account, stream string) bool {
 	return !ok || !s.Leading()
 }
 
-// finish answers a request, unless the stream's next leader can do better.
+// finish sends the response, unless the request can be rerouted to the stream's next leader.
 func (r *request) finish(typ string, doc any, err error) {
 	if err != nil && r.clustered() {
 		err = r.inCluster(err)
@@ -251,13 +256,13 @@ func (r *request) finish(typ string, doc any, err error) {
 	if errors.Is(err, api.ErrClusterNotAvail) && !r.applied && r.front.reroute(r.acc, &broker.Msg{
 		Subject: []byte(r.subject), Reply: r.reply, Header: r.header, Data: r.data, Client: r.client, Origin: broker.FromClient, Hops: r.hops,
 	}) {
-		err = ErrUnknown // no answer from here
+		err = ErrUnknown // the next leader responds, not this node
 	}
 	r.respond(typ, doc, err)
 }
 
-// inCluster corrects the errors that mean something else in a cluster. Only the meta group knows
-// which streams exist, and only a leader which consumers do.
+// inCluster translates errors that are not reliable in a cluster. Only the meta group knows which
+// streams exist, and only a stream's leader knows which consumers exist.
 func (r *request) inCluster(err error) error {
 	switch {
 	case errors.Is(err, api.ErrStreamNotFound), errors.Is(err, ErrClosed), errors.Is(err, storage.ErrClosed),

@@ -73,14 +73,14 @@ func (r *request) createConsumer(req *api.CreateConsumerRequest) (any, error) {
 	}
 	if fresh {
 		r.acc.ConsumerAction(api.ConsumerCreateSubject, s.Name(), name, api.ActionCreated)
-	} else { // others may need less than it did
+	} else { // the update may have left messages that no consumer needs
 		svc.Sweeper.AwaitSweep()
 	}
 	return r.putDoc(s, name)
 }
 
-// consumerChange gathers the facts that decide a request to create or update a consumer. It also
-// returns the consumer's time of creation.
+// consumerChange collects the state needed to check a request that creates or updates a consumer.
+// It also returns the consumer's creation time.
 func consumerChange(s *Stream, req *api.CreateConsumerRequest) (*requests.ConsumerChange, time.Time) {
 	cfg := s.Config()
 	s.replica.Lock()
@@ -89,7 +89,7 @@ func consumerChange(s *Stream, req *api.CreateConsumerRequest) (*requests.Consum
 		CreateConsumerRequest: req, Stream: &cfg, Count: s.replica.Consumers.Len(),
 		Full: s.acc.ConsumersFull(cfg.Replicas, s.replica.Consumers.Len()), Limits: s.acc.ConsumerLimits(cfg.Replicas),
 	}
-	if cfg.Retention == api.WorkQueuePolicy { // it has few consumers; others have thousands
+	if cfg.Retention == api.WorkQueuePolicy { // a work queue has few consumers; other streams may have thousands
 		for name, other := range s.replica.Consumers.All() {
 			if name != req.Config.Name {
 				c.Others = append(c.Others, consumer.Other{Name: name, Filters: other.Machine.Config().Filters()})
@@ -105,8 +105,8 @@ func consumerChange(s *Stream, req *api.CreateConsumerRequest) (*requests.Consum
 	return c, have.Machine.Created()
 }
 
-// putDoc is consumerDoc for who created or changed the consumer. That it is paused is
-// told each time.
+// putDoc is consumerDoc for a create or update request. It also publishes a pause advisory whenever
+// the consumer is paused.
 func (r *request) putDoc(s *Stream, name string) (any, error) {
 	info := r.describe(s, name)
 	if info == nil {
@@ -118,7 +118,7 @@ func (r *request) putDoc(s *Stream, name string) (any, error) {
 	return &api.ConsumerInfoResponse{ConsumerInfo: info}, nil
 }
 
-// consumerDoc is the answer to a request that looked for a consumer.
+// consumerDoc returns the response to a consumer info request.
 func (r *request) consumerDoc(s *Stream, name string) (any, error) {
 	info := r.describe(s, name)
 	if info == nil {
@@ -127,7 +127,7 @@ func (r *request) consumerDoc(s *Stream, name string) (any, error) {
 	return &api.ConsumerInfoResponse{ConsumerInfo: info}, nil
 }
 
-// describe returns a consumer's info with its cluster part, or nil for an unknown name.
+// describe returns a consumer's info including its cluster info, or nil for an unknown name.
 func (r *request) describe(s *Stream, name string) *api.ConsumerInfo {
 	info := s.consumerInfo(name)
 	if info != nil {
@@ -201,7 +201,7 @@ func (r *request) consumerDelete() (any, error) {
 	}
 	s.consumersMu.Lock()
 	err = svc.Delivery.Delete(r.args[1], time.Time{})
-	s.consumersMu.Unlock() // others may be changed meanwhile
+	s.consumersMu.Unlock() // other consumers may change during the sweep
 	if err != nil {
 		return nil, err
 	}
@@ -243,7 +243,7 @@ func (r *request) consumerPause() (any, error) {
 	return res, nil
 }
 
-// pausedUntil is the end of a pause, the zero time if there is none.
+// pausedUntil returns the end of a pause, or the zero time if there is none.
 func pausedUntil(t *time.Time) time.Time {
 	if t == nil {
 		return time.Time{}
@@ -253,7 +253,7 @@ func pausedUntil(t *time.Time) time.Time {
 
 func (r *request) consumerUnpin() (any, error) {
 	var req api.ConsumerUnpinRequest
-	if err := json.Unmarshal(r.data, &req); err != nil { // other fields are let pass, only here
+	if err := json.Unmarshal(r.data, &req); err != nil { // this is the only request that accepts unknown fields
 		return nil, api.ErrInvalidJSON.With("err", err)
 	}
 	if req.Group == "" {

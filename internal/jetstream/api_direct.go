@@ -10,12 +10,11 @@ import (
 	"petiole/storage"
 )
 
-// status answers with a status line only.
+// status responds with a status line only.
 func (r *request) status(code int, text string) { r.send(wire.AppendStatus(nil, code, text), nil) }
 
-// directGet serves $JS.API.DIRECT.GET.<stream>[.<subject>]. Where the stream
-// does not take such requests it answers as if nobody listened, which is what
-// clients expect.
+// directGet serves $JS.API.DIRECT.GET.<stream>[.<subject>]. If the stream does not allow direct
+// gets, the client gets "no responders", as it expects.
 func (r *request) directGet(rest string) {
 	if len(r.reply) == 0 {
 		return
@@ -58,7 +57,7 @@ func (r *request) directGet(rest string) {
 	}
 }
 
-// directAnswer is an answer of many messages.
+// directAnswer sends a direct get's response of many messages.
 type directAnswer struct {
 	r   *request
 	s   *Stream
@@ -71,8 +70,8 @@ func (a *directAnswer) Send(m *storage.Message, headers ...string) {
 	a.r.direct(a.s, m, a.req, headers...)
 }
 
-// directEnd ends an answer of many messages with these headers, or tells who asked what went
-// wrong.
+// directEnd ends a direct get. It sends the end-of-batch status with the headers in end, or a
+// status that describes err.
 func (r *request) directEnd(s *Stream, end []string, err error) {
 	switch {
 	case err == nil && end != nil:
@@ -97,9 +96,9 @@ func (r *request) directEnd(s *Stream, end []string, err error) {
 	}
 }
 
-// direct sends one message with headers that say what it is, and more (key,
-// value) pairs; or without any header, if the request wants none. Of the last messages
-// of many subjects nobody could tell which is which then: they have theirs.
+// direct sends one message. It adds headers that describe the message, and the (key, value) pairs
+// in more. It omits all headers if the request asks for that, except for multi_last: there the
+// client needs them to tell the subjects apart.
 func (r *request) direct(s *Stream, m *storage.Message, req *api.MsgGetRequest, more ...string) {
 	if req.NoHeaders && len(req.MultiLastFor) == 0 {
 		r.send(nil, m.Data)

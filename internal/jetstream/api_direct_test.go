@@ -17,8 +17,7 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// watchedBacking notes how many messages that were loaded from it are referenced at
-// a time.
+// watchedBacking records how many messages loaded from it are referenced at the same time.
 type watchedBacking struct {
 	filestore.Backing
 	mu     sync.Mutex
@@ -53,8 +52,8 @@ func (b *watchedBacking) watch(m storage.Message, err error) (storage.Message, e
 	return m, err
 }
 
-// A request for the last messages of many subjects takes no more memory than some of
-// them: they may be as large as messages get.
+// A request for the last messages of many subjects keeps only a few of them in memory at a time,
+// because each may have the maximum size.
 func TestMultiLastLoadsOneByOne(t *testing.T) {
 	const subjects = 6
 	watched := make(chan *watchedBacking, 1)
@@ -72,7 +71,7 @@ func TestMultiLastLoadsOneByOne(t *testing.T) {
 		publishN(t, js, fmt.Sprint("s.", i%subjects), 1)
 	}
 	b := <-watched
-	for _, upTo := range []int{subjects + subjects/2, 2 * subjects} { // what is last then, and what is last now
+	for _, upTo := range []int{subjects + subjects/2, 2 * subjects} { // the last messages as of an earlier sequence, and as of now
 		sub := must(nc.SubscribeSync(nats.NewInbox()))
 		if err := nc.PublishRequest("$JS.API.DIRECT.GET.S", sub.Subject, fmt.Appendf(nil, `{"multi_last":["s.*"],"up_to_seq":%d}`, upTo)); err != nil {
 			t.Fatal(err)
@@ -94,7 +93,7 @@ func TestMultiLastLoadsOneByOne(t *testing.T) {
 	}
 }
 
-// Who asks for a message without headers gets its data alone.
+// A request with no_hdr gets only the message's data.
 func TestDirectGetWithoutHeaders(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()

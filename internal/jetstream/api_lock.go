@@ -2,8 +2,9 @@ package jetstream
 
 import "sync"
 
-// commitLock is a mutex that may be held while waiting for a commit. Unlike the waiters of a
-// sync.Mutex, its waiters let simulated time pass. The zero value is unlocked.
+// commitLock is a mutex that may be held while waiting for a commit. Unlike a sync.Mutex, it lets
+// the fake clock of testing/synctest advance while a goroutine waits for it. The zero value is
+// unlocked.
 type commitLock struct {
 	once sync.Once
 	held chan struct{}

@@ -8,24 +8,24 @@ import (
 	"petiole/internal/jetstream/requests"
 )
 
-// How a request for many messages is answered: beside the client's read loop, and as
-// fast as it reads.
+// This file sends responses of many messages. They run outside the client's read loop, at the pace
+// at which the client reads.
 
-// errNoListener ends an answer that nobody listens to any more.
+// errNoListener ends a response whose reply subject has lost its subscriber.
 var errNoListener = errors.New("nobody listens to the answer")
 
-// flushBytes is how many octets of an answer leave at a time.
+// flushBytes is the number of bytes of a response that are sent at a time.
 const flushBytes = 64 << 10
 
-// pacedResponse is where an answer of many messages goes.
+// pacedResponse is the destination of a response of many messages.
 type pacedResponse struct {
 	pub    *broker.Publisher
-	queued int // octets since it was last looked whether the client keeps up
+	queued int // bytes sent since the last check that the client keeps up
 }
 
-// many has serve answer a copy of the request on a goroutine of its own. A client that
-// has asked for more than a few answers at a time waits for one of them to end. In a cluster the
-// caller serves other clients too, so the goroutine waits instead.
+// many calls serve with a copy of the request on a new goroutine. If the client already has several
+// such responses running, its read loop waits until one ends. In a cluster the calling goroutine
+// serves other clients too, so the new goroutine waits instead.
 func (r *request) many(serve func(*request)) {
 	c := *r
 	c.reply, c.header, c.data, c.msg = slices.Clone(r.reply), nil, nil, nil
@@ -50,12 +50,12 @@ func (r *request) many(serve func(*request)) {
 		serve(&c)
 		c.to.pub.Flush()
 	}) && !shared {
-		answers.End(client) // the server stops; clients ask elsewhere, or later
+		answers.End(client) // the server is stopping; the client will retry
 	}
 }
 
-// await waits until who asked has read enough to get the next message, and reports
-// errUnheard if there is nobody.
+// await waits until the client has read enough for the next message to be sent. It returns
+// errNoListener if the client has gone.
 func (r *request) await() error {
 	if r.to.queued < flushBytes {
 		return nil

@@ -13,8 +13,8 @@ import (
 	"petiole/internal/broker"
 )
 
-// Answers of many messages come as fast as the client reads, however many more it has
-// asked for than may be pending for it, and end when it leaves.
+// A response of many messages arrives at the client's pace, even if it far exceeds the client's
+// pending limit. It ends when the client disconnects.
 func TestManyAsRead(t *testing.T) {
 	const count, size = 64, 256 << 10
 	n := startNodeOn(t, t.TempDir(), broker.Options{Host: "127.0.0.1", Port: -1, MaxPending: 2 << 20})
@@ -25,7 +25,7 @@ func TestManyAsRead(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	conn := must(n.srv.InProcessConn()) // takes nothing before it reads
+	conn := must(n.srv.InProcessConn()) // an unbuffered connection: writes block until the client reads
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(patience))
 	r := bufio.NewReader(conn)

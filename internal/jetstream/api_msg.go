@@ -16,7 +16,7 @@ func (r *request) msgDelete() (any, error) {
 	if err := requests.Decode(r.data, &req); err != nil {
 		return nil, err
 	}
-	if requests.CheckEmpty(r.data) == nil { // it names no message
+	if requests.CheckEmpty(r.data) == nil { // an empty request names no message
 		return nil, api.ErrBadRequest
 	}
 	s, err := r.stream()
@@ -60,10 +60,10 @@ func (r *request) msgGet() (any, error) {
 	return &api.MsgGetResponse{Message: stored}, nil
 }
 
-// damagedText is what a client is told that asks for a damaged message.
+// damagedText returns the error text for a request that reads a damaged message.
 func damagedText(seq uint64) string {
 	return "message " + strconv.FormatUint(seq, 10) + " is damaged on disk"
 }
 
-// repairingText answers a request that met damage beyond one message, which starts a repair.
+// repairingText is the error text for a request that found a damaged file, which starts a repair.
 const repairingText = "the stream's files are damaged and are being repaired; try again"

@@ -6,8 +6,8 @@ import (
 	"petiole/storage"
 )
 
-// reader returns a reader that hides expired messages. They stay in the store for a moment, because
-// one record removes many.
+// reader returns a reader that hides expired messages. Expired messages stay in the store for a
+// moment, because they are removed in batches.
 func (s *Stream) reader() *requests.Reader {
 	r := &requests.Reader{Store: s.replica.Store, Expired: s.expired, SkipExpired: s.behindExpired, Pin: s.replica.Pin}
 	if s.Replicated() {
@@ -16,7 +16,8 @@ func (s *Stream) reader() *requests.Reader {
 	return r
 }
 
-// unreadable returns an error once a replica is damaged. It names no message, because none is lost.
+// unreadable returns an error once a replica is damaged. The error names no message, because other
+// replicas still have all of them.
 func (s *Stream) unreadable() error {
 	if s.replica.Damage() != nil {
 		return storage.ErrCorrupt

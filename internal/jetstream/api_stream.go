@@ -51,7 +51,7 @@ func (r *request) streamInfo() (any, error) {
 		return nil, err
 	}
 	res := &api.StreamInfoResponse{StreamInfo: s.Info(), Paged: &api.Paged{}}
-	if res.Cluster = r.clusterInfo(s); res.Cluster == nil { // programs read it without asking whether there is a cluster
+	if res.Cluster = r.clusterInfo(s); res.Cluster == nil { // some clients read this field even without a cluster
 		res.Cluster = &api.ClusterInfo{Leader: r.front.o.ServerName()}
 	}
 	gaps := req.DeletedDetails && res.State.NumDeleted > 0
@@ -83,8 +83,8 @@ func (r *request) streamInfo() (any, error) {
 	return res, nil
 }
 
-// matching returns the streams whose subjects overlap the filter (all if
-// empty), by name.
+// matching returns the streams whose subjects overlap the filter, sorted by name. An empty filter
+// matches all streams.
 func (r *request) matching(filter string) []*Stream {
 	return slices.DeleteFunc(r.front.streams.of(r.acc), func(s *Stream) bool { return !requests.Selects(filter, s.replica.Config()) })
 }

@@ -16,7 +16,7 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// answer is what the API test looks at in a response.
+// answer holds the fields of a response that the API tests check.
 type answer struct {
 	Type  string     `json:"type"`
 	Error *api.Error `json:"error"`
@@ -130,7 +130,7 @@ func TestAPIErrors(t *testing.T) {
 	}
 }
 
-// No edit has a stream take what its own push consumer delivers.
+// An update cannot make a stream capture the deliveries of its own push consumer.
 func TestEditClosesNoCycle(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()
@@ -148,8 +148,8 @@ func TestEditClosesNoCycle(t *testing.T) {
 	}
 }
 
-// A pull request to no consumer, and a direct get where it is not allowed, are
-// answered like requests that nobody listens to.
+// A pull request for an unknown consumer, and a direct get that is not allowed, get "no
+// responders".
 func TestNobodyListens(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()
@@ -158,7 +158,7 @@ func TestNobodyListens(t *testing.T) {
 		if _, err := nc.Request(subject, nil, patience); err != nats.ErrNoResponders {
 			t.Errorf("%s: %v", subject, err)
 		}
-		// A client that knows no headers would take the status for an empty answer.
+		// A client without header support would mistake the status for an empty response.
 		conn := must(net.Dial("tcp", strings.TrimPrefix(n.srv.ClientURL(), "nats://")))
 		_ = conn.SetDeadline(time.Now().Add(patience))
 		r := bufio.NewReader(conn)
@@ -254,7 +254,7 @@ func TestInfoAndPaging(t *testing.T) {
 	if st := info.State; fmt.Sprint(st.Deleted) != "[2 4]" || st.NumDeleted != 2 || fmt.Sprint(st.Subjects) != "map[s.0:1 s.1:1 s.2:2]" || st.NumSubjects != 3 {
 		t.Errorf("%+v", st)
 	}
-	// The newest, too, which leaves the last sequence where it is.
+	// Delete the newest message too. The last sequence must not change.
 	if err := s.DeleteMsg(ctx, 6); err != nil {
 		t.Fatal(err)
 	}
@@ -307,7 +307,7 @@ func TestServerLimits(t *testing.T) {
 	if _, err := js.Publish(ctx, "m", make([]byte, 100)); err != nil {
 		t.Errorf("after the purge: %v", err)
 	}
-	// The limits may change while it runs: what is stored stays, in any case.
+	// The limits can change at run time. Stored messages always stay.
 	for limit, ok := range map[int64]bool{10: false, 100_000: true, 0: true} {
 		n.e.SetLimits(limit, -1)
 		if _, err := js.Publish(ctx, "m", make([]byte, 100)); (err == nil) != ok {
@@ -320,8 +320,8 @@ func TestServerLimits(t *testing.T) {
 	}
 }
 
-// Messages that come back into a stream from inside are stored, and block
-// nothing: here a consumer delivers into the subjects of its own stream.
+// Messages that the server itself publishes to a stream are stored without a deadlock. Here a
+// consumer delivers to the subjects of its own stream.
 func TestDeliveryIntoAStream(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()
@@ -452,8 +452,8 @@ func TestAtomicBatch(t *testing.T) {
 	}
 }
 
-// An edit that names a durable consumer by its name alone leaves it durable: it is not
-// gone once nobody has asked it for a while.
+// An update that gives only a durable consumer's name keeps it durable, so it is not deleted for
+// inactivity.
 func TestDurableStaysDurable(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()

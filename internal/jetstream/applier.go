@@ -14,8 +14,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// applier applies committed records to the catalog and the streams, and answers their proposers.
-// It alone adds and removes local streams.
+// applier applies committed records to the catalog and the streams, and responds to their
+// proposers. Only the applier adds and removes local streams.
 type applier struct {
 	*resources
 	streams *streamSet
@@ -29,9 +29,9 @@ type applier struct {
 	mu      sync.Mutex
 	groups  map[storage.GroupID]*Stream
 	answers proposal.Answers
-	touched []*Stream // by the current commit
-	octets  int64     // applied by the current commit
-	largest int       // octets of its largest record
+	touched []*Stream // the streams that the current commit has changed
+	octets  int64     // bytes that the current commit has applied
+	largest int       // size of the current commit's largest record, in bytes
 }
 
 // onCommit applies committed records. The log makes one call at a time.
@@ -43,12 +43,13 @@ func (a *applier) onCommit(records []wal.Record) {
 	}
 }
 
-// answerEvery is how many records of a large commit are answered together. A publisher with a
-// full window goes on while the rest is applied.
+// answerEvery is the number of records of a large commit whose responses are sent together. So a
+// publisher with a full window can continue while the rest of the commit is applied.
 const answerEvery = 512
 
-// applyAndAnswer returns how many records it has applied. It stops early once a file has been
-// opened: that takes milliseconds, and every further record may need one.
+// applyAndAnswer applies records, sends their responses, and returns how many it has applied. It
+// stops early after a stream's file had to be opened: that takes milliseconds, and each further
+// record may need to open another.
 func (a *applier) applyAndAnswer(records []wal.Record) (applied int) {
 	for opened := a.files.Opened(); applied == 0 || applied < len(records) && a.files.Opened() == opened; {
 		rest, n := records[applied:], 1
@@ -67,7 +68,7 @@ func (a *applier) applyAndAnswer(records []wal.Record) (applied int) {
 		s.touched = false
 		a.committed(s.replica, last)
 	}
-	a.answers.Flush() // after committed: DurableState includes every acknowledged message
+	a.answers.Flush() // after committed, so that DurableState includes every acknowledged message
 	a.checkpointer.Applied(a.octets, a.largest)
 	clear(a.touched)
 	a.touched, a.octets, a.largest = a.touched[:0], 0, 0
@@ -88,7 +89,7 @@ func (a *applier) applyGroup(run []wal.Record) error {
 	s := a.groups[g]
 	if s == nil {
 		d, refused := a.repairs.Of(g), api.ErrStreamNotFound
-		if a.catalog.Replicated(uint64(g)) { // proposed just before its conversion
+		if a.catalog.Replicated(uint64(g)) { // proposed just before the stream became a replica
 			refused = api.ErrClusterNotAvail
 		}
 		for i := range run {
@@ -108,7 +109,7 @@ func (a *applier) applyGroup(run []wal.Record) error {
 		return nil
 	}
 	n, err := a.applyStream(s, run)
-	if n > 0 && !s.touched { // also before damage: proposers wait for these records to be durable
+	if n > 0 && !s.touched { // even if a later record found damage: proposers wait for the first n to be durable
 		s.touched = true
 		a.touched = append(a.touched, s)
 	}
@@ -170,8 +171,8 @@ func (a *applier) onDurable(lsn storage.LSN) {
 	}
 }
 
-// whileOnline calls fn between two commits if r is still its stream's replica, and reports whether
-// it is.
+// whileOnline reports whether r is still the replica of an online stream. If so, it calls fn
+// between two commits.
 func (a *applier) whileOnline(r *replica.Replica, fn func(*Stream)) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -183,8 +184,8 @@ func (a *applier) whileOnline(r *replica.Replica, fn func(*Stream)) bool {
 	return true
 }
 
-// add puts a stream online, in place of d if that is not nil. A live engine also starts its
-// service, before any request can see it without one. The caller holds mu.
+// add puts a stream online. If d is not nil, s replaces that offline stream. A live engine also
+// starts the stream's service before any request can see the stream. The caller holds mu.
 func (a *applier) add(s *Stream, d *repair.Stream) error {
 	s.replica.Lock()
 	defer s.replica.Unlock()

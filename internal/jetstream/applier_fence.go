@@ -5,8 +5,8 @@ import (
 	"petiole/internal/jetstream/proposal"
 )
 
-// fence keeps the local log's records from a stream that is becoming a replica. Their fate is open
-// until its store is marked, because a restart before that replays them.
+// fence holds back the local log's records from a stream that is becoming a replica. Their outcome
+// is unknown until the store has its replica identity, because a restart before that replays them.
 type fence struct {
 	tags     []any
 	released bool
@@ -20,7 +20,7 @@ func (f *fence) catch(tag any) {
 	f.tags = append(f.tags, tag)
 }
 
-// releaseFence answers the proposals that a stream's fence has caught.
+// releaseFence ends the proposals that a stream's fence has held back, with the given outcome.
 func (a *applier) releaseFence(s *Stream, fate proposal.Fate) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -30,8 +30,8 @@ func (a *applier) releaseFence(s *Stream, fate proposal.Fate) {
 	s.fence = &fence{released: true}
 }
 
-// handOver gives up a fenced stream, which continues as the replica rec. It reports false if the
-// stream is deleted or offline.
+// handOver removes a fenced stream from the applier. The stream continues as the replica that rec
+// describes. handOver reports false if the stream is deleted or offline.
 func (a *applier) handOver(s *Stream, rec *catalog.Record) bool {
 	return a.whileOnline(s.replica, func(s *Stream) {
 		a.catalog.Put(rec, 0)

@@ -36,10 +36,10 @@ func (a *applier) applyMeta(r *wal.Record) error {
 func (a *applier) applyCreate(c *command.StreamCreate, r *wal.Record) error {
 	group := storage.GroupID(c.Group)
 	a.catalog.Used(c.Group)
-	if a.catalog.Replicated(c.Group) { // converted since
+	if a.catalog.Replicated(c.Group) { // the stream has since become a replica
 		return nil
 	}
-	if a.groups[group] != nil || a.repairs.Of(group) != nil { // its directory was found without the list of streams
+	if a.groups[group] != nil || a.repairs.Of(group) != nil { // recovery has already restored the stream from its directory
 		return a.recreate(r)
 	}
 	if !a.live && a.superseded((&catalog.Record{Account: c.Account, Name: c.Name}).ID(), group, r) {
@@ -55,7 +55,7 @@ func (a *applier) applyCreate(c *command.StreamCreate, r *wal.Record) error {
 	}
 	s, err := a.factory.newStream(rec, store)
 	if repair.IsDamage(err) || a.waitsForRoom(err) {
-		_ = store.Close() // the first error counts
+		_ = store.Close() // keep the first error
 		d := &repair.Stream{Record: rec, Cause: err, Since: time.Now(), Create: true}
 		d.Hold(r.LSN)
 		a.catalog.Put(rec, r.LSN)
@@ -86,8 +86,8 @@ func (a *applier) applyCreate(c *command.StreamCreate, r *wal.Record) error {
 }
 
 // superseded reports whether recovery already knows a later stream of the same name. A name is
-// reused only after a deletion, so the higher group wins. An earlier stream is deleted here,
-// because the record of its deletion may be lost.
+// reused only after a deletion, so the higher group ID wins. If the known stream is the earlier
+// one, superseded deletes it, because the record of its deletion may be lost.
 func (a *applier) superseded(id catalog.ID, group storage.GroupID, r *wal.Record) bool {
 	had := storage.GroupID(0)
 	if s := a.streams.get(id); s != nil {
@@ -115,7 +115,7 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 		if s.replica.Erasing() {
 			a.adoptErasure(r.LSN)
 		}
-		a.catalog.Remove(c.Group, s.replica, r.LSN, s.replica.Holds()) // before remove, so that Trim always sees its hold
+		a.catalog.Remove(c.Group, s.replica, r.LSN, s.replica.Holds()) // before remove, so that Trim always sees which records the stream needs
 		a.remove(s, s.stopDeleted)
 		if a.live {
 			a.housekeeping.Wake()
@@ -124,9 +124,9 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 	} else if d := a.repairs.Of(storage.GroupID(c.Group)); d != nil {
 		held, files := d.Holds(), a.repairs.Files(d)
 		d.Delete()
-		a.adoptErasure(r.LSN) // its file may have a note
+		a.adoptErasure(r.LSN) // the stream's file may list unfinished erasures
 		a.catalog.Remove(c.Group, files, r.LSN, held)
-		a.repairs.Offline.Remove(d) // before the answer, which lets a client use the name again
+		a.repairs.Offline.Remove(d) // before the response, after which a client may reuse the name
 		a.housekeeping.Wake()
 	} else {
 		a.catalog.Remove(c.Group, nil, r.LSN, 0)
@@ -138,16 +138,17 @@ func (a *applier) applyDelete(c *command.StreamDelete, r *wal.Record) {
 	}
 }
 
-// adoptErasure has the log erased for the stream that the record at lsn deletes.
+// adoptErasure makes the eraser overwrite the log for the stream that the record at lsn deletes.
 func (a *applier) adoptErasure(lsn storage.LSN) {
 	a.catalog.AdoptErasure(lsn, false)
-	if a.live { // the eraser looks for itself when it starts
+	if a.live { // during recovery there is no need: the eraser checks when it starts
 		a.factory.services.WakeEraser()
 	}
 }
 
-// recreate resets a stream without a checkpoint to its first configuration, if r created it. The
-// catalog may hold a later one, and replay must start from the original.
+// recreate resets a stream that has no checkpoint to its first configuration, if r is the record
+// that created it. The catalog may hold a later configuration, and replay must start from the
+// original.
 func (a *applier) recreate(r *wal.Record) error {
 	rec, err := createdBy(r)
 	if rec == nil || err != nil {

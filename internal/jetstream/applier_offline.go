@@ -18,19 +18,19 @@ import (
 	"petiole/storage/wal"
 )
 
-// takeOffline takes a damaged stream out of service. rest are its committed records that were not
-// applied. The caller holds mu and no replica's lock.
+// takeOffline takes a damaged stream out of service. rest holds the stream's committed records that
+// were not applied. The caller holds mu and no replica's lock.
 func (a *applier) takeOffline(s *Stream, cause error, rest []wal.Record) {
 	rec, ok := a.catalog.Record(uint64(s.replica.Group))
 	if !ok {
-		return // deleted
+		return // the stream has been deleted
 	}
 	d := &repair.Stream{Record: rec, Cause: cause, Since: time.Now(), Served: s.replica.BetweenCheckpoints}
 	d.Create = repair.NoRoomForFile(cause)
 	d.Begin(s.replica.Holds(), a.journal.Applied(), rest)
 	a.log.Error("a stream is out of service until its files are repaired: they are damaged or cannot be opened. Other streams go on",
 		"stream", s.replica.ID.String(), "directory", a.dir.Stream(s.replica.Group), "err", cause)
-	a.repairs.Offline.Add(d) // before remove, so that Trim always sees its hold
+	a.repairs.Offline.Add(d) // before remove, so that Trim always sees which records the stream needs
 	a.remove(s, s.stop)
 	for i := range rest {
 		a.postpone(d, &rest[i])
@@ -44,7 +44,8 @@ func (a *applier) takeOffline(s *Stream, cause error, rest []wal.Record) {
 	}
 }
 
-// postpone holds back the answer to a committed record until its stream is online. The caller holds mu.
+// postpone delays the response to a committed record until its stream is online. The caller holds
+// mu.
 func (a *applier) postpone(d *repair.Stream, rec *wal.Record) {
 	if tag := a.order.Tag(rec); a.answers.Postpone(tag, d.Refusal()) {
 		if d.Unanswered == nil {
@@ -54,7 +55,8 @@ func (a *applier) postpone(d *repair.Stream, rec *wal.Record) {
 	}
 }
 
-// refuseSubjects answers the publishers of an offline stream with an error. The caller holds mu.
+// refuseSubjects subscribes to an offline stream's subjects and responds to publishers with an
+// error. The caller holds mu.
 func (a *applier) refuseSubjects(d *repair.Stream) {
 	if d.Refuses {
 		return
@@ -64,14 +66,14 @@ func (a *applier) refuseSubjects(d *repair.Stream) {
 	for _, subj := range d.Record.Config.Subjects {
 		sub, err := acc.Handle(subj, func(m *broker.Msg) {
 			switch {
-			case string(m.Subject) == callout.Subject: // no stream takes it, see [broker.Account.Rehandle]
+			case string(m.Subject) == callout.Subject: // no stream captures this subject; see [broker.Account.Rehandle]
 				m.Decline()
 			case m.Relayed:
 				a.refusals.Add(d.ID(), string(m.Subject), 1)
 				m.Respond(nil, api.AppendPubErr(nil, d.Record.Name, d.Refusal()))
 			}
 		})
-		if err == nil { // validated at creation
+		if err == nil { // the subjects were validated when the stream was created
 			d.AtEnd(sub.Close)
 		}
 	}
@@ -97,7 +99,8 @@ func (a *applier) isOffline(d *repair.Stream) bool {
 	return a.repairs.Of(d.Group()) == d
 }
 
-// bringOnline replaces an offline stream with its rebuilt one. It reports whether that now serves.
+// bringOnline replaces the offline stream d with the rebuilt stream s. It reports whether s now
+// serves clients.
 func (a *applier) bringOnline(d *repair.Stream, s *Stream) (bool, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -124,13 +127,14 @@ func (a *applier) bringOnline(d *repair.Stream, s *Stream) (bool, error) {
 	return true, nil
 }
 
-// waitsForRoom reports whether a start leaves a new stream offline after its file failed to open
-// with err. A Replica fails instead, because it never brings a stream back.
+// waitsForRoom reports whether recovery leaves a new stream offline after its file failed to open
+// with err. A [Replica] fails instead, because it never brings a stream back online.
 func (a *applier) waitsForRoom(err error) bool {
 	return !a.live && !a.o.replica && (repair.NoRoomForFile(err) || space.Transient(err))
 }
 
-// markUnopened wraps [repair.ErrUnopened] around the error of an intact file that does not open for now.
+// markUnopened wraps err in [repair.ErrUnopened] if it says that an intact file temporarily cannot
+// be opened.
 func (a *applier) markUnopened(err error) error {
 	if a.o.replica || repair.IsDamage(err) || !space.Transient(err) {
 		return err
@@ -138,7 +142,8 @@ func (a *applier) markUnopened(err error) error {
 	return fmt.Errorf("%w: %w", repair.ErrUnopened, err)
 }
 
-// concernsOneStream reports whether err takes its stream offline, and not the engine down.
+// concernsOneStream reports whether err only takes one stream offline, instead of stopping the
+// engine.
 func concernsOneStream(err error) bool {
 	return repair.IsDamage(err) || errors.Is(err, repair.ErrUnopened)
 }

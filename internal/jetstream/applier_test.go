@@ -15,7 +15,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// A batch that waits for a deferred sync is answered even if a later record of its commit meets damage.
+// A batch that waits for a deferred sync gets its response even if a later record of its commit
+// finds damage.
 func TestIngestBeforeDamage(t *testing.T) {
 	var failed atomic.Bool
 	n := startNode(t, t.TempDir(), func(o *Options) {

@@ -12,7 +12,7 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Events tell of batches that are given up; the reasons are those of nats-server.
+// Abandoned batches cause advisories, with the same reasons as in nats-server.
 func TestBatchEvents(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, _ := n.connect()
@@ -79,8 +79,8 @@ func TestBatchIsRepublished(t *testing.T) {
 	}
 }
 
-// sendBatch publishes a batch with payloads of the given sizes, and returns the answer to its commit.
-// The last message gets the further header lines.
+// sendBatch publishes a batch with payloads of the given sizes, and returns the response to its
+// commit. The header lines in last are added to the last message.
 func sendBatch(t *testing.T, nc *nats.Conn, subject string, sizes []int, last ...string) string {
 	t.Helper()
 	var answer *nats.Msg
@@ -97,7 +97,8 @@ func sendBatch(t *testing.T, nc *nats.Conn, subject string, sizes []int, last ..
 	return string(answer.Data)
 }
 
-// The server's limit sees the sum of a batch. A refused batch stores nothing and is no duplicate.
+// The server's limit applies to the total size of a batch. A refused batch stores nothing, and its
+// retry is not a duplicate.
 func TestBatchQuota(t *testing.T) {
 	const limit, part = 100_000, 15_000
 	for _, kind := range []string{"file", "memory"} {

@@ -7,7 +7,6 @@ const (
 	DefaultWALBudget   = 128 << 20
 	DefaultTableBudget = 8 << 20
 
-	// The smaller segments are, the sooner room is made in the log, and the less
-	// there is to read again at a start.
+	// Smaller segments free log space sooner, and leave less to replay at a start.
 	defaultSegmentSize = 32 << 20
 )

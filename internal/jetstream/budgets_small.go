@@ -2,8 +2,8 @@
 
 package jetstream
 
-// Defaults of Options in programs for fault rigs: so small that checkpoints,
-// new log segments and recycled ones happen all the time.
+// Defaults of Options for fault tests. They are so small that checkpoints, new log segments and
+// segment reuse happen constantly.
 const (
 	DefaultWALBudget   = 3 << 20
 	DefaultTableBudget = 192 << 10

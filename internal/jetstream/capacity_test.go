@@ -14,8 +14,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// Where files cannot all be mapped into memory, messages are refused as on a full
-// disk before that shows, a start finds everything, and a purge makes room.
+// With limited address space, messages are refused as on a full disk before mapping a file can
+// fail. A restart finds all messages, and a purge makes room.
 func TestCapacity(t *testing.T) {
 	t.Parallel()
 	const capacity, size = 24 << 20, 64 << 10
@@ -77,8 +77,8 @@ func TestCapacity(t *testing.T) {
 	}
 }
 
-// A stream whose file cannot be mapped does not keep the others from serving, nor is
-// its file taken for damaged. It serves when there is room for it.
+// A stream whose file cannot be mapped does not block the others, and its file is not treated as
+// damaged. It comes online when there is address space.
 func TestStreamWithoutAddresses(t *testing.T) {
 	t.Parallel()
 	ctx := context.Background()

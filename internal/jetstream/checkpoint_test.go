@@ -17,8 +17,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// A checkpoint that finds no room to open the stream's file is made when there is some, even if
-// that is at once.
+// A checkpoint that cannot open the stream's file on a full disk is retried when there is space,
+// even if space appears immediately.
 func TestCheckpointOpensFileLater(t *testing.T) { bubble.Test(t, testCheckpointOpensFileLater) }
 
 func testCheckpointOpensFileLater(t *testing.T) {
@@ -27,7 +27,7 @@ func testCheckpointOpensFileLater(t *testing.T) {
 	n := startInProcess(t, dir, func(o *Options) {
 		o.openStore = func(store string, o msgstore.Options) (filestore.Backing, error) {
 			if full.Load() {
-				// It is tried again without the ballast, if there is one.
+				// The open is retried after the ballast is removed, if there is one.
 				if _, err := os.Stat(filepath.Join(dir, "ballast")); errors.Is(err, os.ErrNotExist) {
 					full.Store(false)
 				}
@@ -45,7 +45,7 @@ func testCheckpointOpensFileLater(t *testing.T) {
 	s := must2(n.e.Stream("S"))
 	eventually(t, "its file is closed", func() bool { return must(s.replica.CloseIdle()) })
 	s.replica.Repaired(&msgstore.RepairReport{}, time.Now()) // changes only keyed state, like an acknowledgement
-	synctest.Wait()                                          // a late housekeeper would make the ballast again
+	synctest.Wait()                                          // a late housekeeper would recreate the ballast
 	full.Store(true)
 	if err := n.e.checkpointer.Checkpoint(s.replica); err != nil {
 		t.Error(err)

@@ -152,7 +152,7 @@ func TestConsumerStateSurvives(t *testing.T) {
 			s := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 			publishN(t, js, "s", 10)
 			c := must(s.CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C", AckPolicy: jetstream.AckExplicitPolicy}))
-			if !checkpoint { // the consumer is in the image, its acknowledgements in the log
+			if !checkpoint { // the consumer is in the file, and its acknowledgements are in the log
 				if err := n.e.Checkpoint(); err != nil {
 					t.Fatal(err)
 				}
@@ -280,7 +280,7 @@ func TestRetentionByConsumers(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		policy jetstream.RetentionPolicy
-		kept   uint64 // after one of two interested consumers acknowledged 3 of 5
+		kept   uint64 // messages left after one of two interested consumers acknowledged 3 of 5
 	}{
 		{"workqueue", jetstream.WorkQueuePolicy, 2},
 		{"interest", jetstream.InterestPolicy, 2},

@@ -30,32 +30,32 @@ import (
 	"petiole/sync/frame"
 )
 
-// agesModel is a stream whose clock is set, ahead and back, whose process is stopped
-// and killed, and which remembers how long its messages have really been there.
+// agesModel simulates a stream whose wall clock jumps in both directions and whose process is
+// stopped and killed. It tracks the true age of each message.
 type agesModel struct {
 	t    *testing.T
 	rnd  *rand.Rand
 	m    *stream.Machine
 	cfg  api.StreamConfig
 	st   storage.Store
-	log  [][]byte // everything
+	log  [][]byte // all records
 	hist []string
 
-	real, begun time.Duration // since the model began; when the process did
-	set         int64         // what the wall clock says is this and real
+	real, begun time.Duration // true time since the model began, and its value at the last start
+	set         int64         // the wall clock is set + real
 	clock       *clock.Ages
 	saved       clock.Saved
 	savedAt     time.Duration
 	told        int64
 	toldAt      int64
-	doubted     time.Duration // how much time does not count
+	doubted     time.Duration // total time that the age clock has not counted
 
 	msgs map[uint64]modelMsg
 }
 
 type modelMsg struct {
 	at, doubted time.Duration
-	age         time.Duration // it has to go after
+	age         time.Duration // the time after which the message must expire
 }
 
 func (a *agesModel) wall() int64 { return a.set + int64(a.real) }
@@ -110,7 +110,7 @@ func (a *agesModel) open(replay bool) {
 	replica.EstimateAges(a.m, a.st, a.clock.Since, a.toldAt, nil)
 }
 
-// tell is what Stream.tell does.
+// tell logs a reading of both clocks, as a stream's service does.
 func (a *agesModel) tell(always bool) {
 	aged := a.aged()
 	if always || aged-a.wall() != a.told || aged-a.toldAt >= int64(clock.LogEvery) {
@@ -128,7 +128,7 @@ func (a *agesModel) publish() {
 		}
 	}
 	var r stream.Result
-	if a.rnd.IntN(4) == 0 { // an edge sends it, with a time of its own
+	if a.rnd.IntN(4) == 0 { // the message comes from an edge, with its own timestamp
 		a.tell(true)
 		n := uint64(len(a.log))
 		uid := [16]byte{byte(n), byte(n >> 8)}
@@ -145,7 +145,7 @@ func (a *agesModel) publish() {
 	}
 }
 
-// expire removes what is due, and checks that this is what has to go.
+// expire removes the expired messages, and checks that they are the right ones.
 func (a *agesModel) expire() {
 	for range 1000 {
 		at, ok := a.m.NextExpiry()
@@ -163,7 +163,8 @@ func (a *agesModel) expire() {
 		switch gone := err != nil; {
 		case gone && lived < m.age-2*clock.MinJump:
 			a.fatal("message %d was to live for %v and went after %v", seq, m.age, lived)
-		// Messages of edges, and those stored while the clock is behind, share marks.
+		// Messages from edges, and those stored while the clock is behind, share entries of the
+		// time index.
 		case !gone && lived-(a.doubted-m.doubted) > m.age+m.age/16+2*time.Second:
 			a.fatal("message %d was to live for %v and is there after %v, of which %v do not count", seq, m.age, lived, a.doubted-m.doubted)
 		case gone:
@@ -198,7 +199,7 @@ func (a *agesModel) restart() {
 		a.set = -int64(a.real) + 1 // 1970
 	}
 	passed := time.Duration(aged-last.Aged) + off
-	if time.Duration(clock.TrustedElapsed(last.Wall, a.wall())) > passed { // set ahead by less than a day: nothing can tell
+	if time.Duration(clock.TrustedElapsed(last.Wall, a.wall())) > passed { // a forward jump of less than a day looks like downtime
 		a.set -= int64(clock.MaxDowntime)
 	}
 	a.doubted += passed - time.Duration(clock.TrustedElapsed(last.Wall, a.wall()))
@@ -206,9 +207,8 @@ func (a *agesModel) restart() {
 	a.open(!stop)
 }
 
-// However the clock is set and the process ends, no message goes before it has been
-// there for its age, and none stays longer but for time that cannot be told from a
-// clock that was set.
+// Whatever clock jumps and crashes happen, no message expires before its age. None stays longer,
+// except for downtime that looks like a clock jump.
 func TestAgesModel(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(400) {
@@ -241,7 +241,7 @@ func TestAgesModel(t *testing.T) {
 	}
 }
 
-// How much has passed since a time of the wall clock leaves out what it leapt.
+// Since does not count jumps of the wall clock.
 func TestSince(t *testing.T) {
 	const hour = int64(time.Hour)
 	c := new(clock.Ages)
@@ -255,7 +255,7 @@ func TestSince(t *testing.T) {
 		{99 * hour, 4 * time.Hour},
 		{100*hour + hour/2, 150 * time.Minute},
 		{302 * hour, time.Hour},
-		{50 * hour, 3 * time.Hour}, // a day and more before the start
+		{50 * hour, 3 * time.Hour}, // more than a day before the start
 	} {
 		if got := c.Since(tc.then, now(303*hour, 3*time.Hour)); got != tc.want {
 			t.Errorf("since %v: %v, want %v", time.Duration(tc.then), got, tc.want)
@@ -263,8 +263,7 @@ func TestSince(t *testing.T) {
 	}
 }
 
-// The window of message ids lasts over a restart, also if the clock was wrong
-// before.
+// The duplicate window survives a restart, even if the clock was wrong before.
 func TestWindowAfterRestart(t *testing.T) {
 	now := time.Now()
 	for _, was := range []time.Time{now.Add(-time.Minute), time.Unix(60, 0), now.Add(30 * 365 * 24 * time.Hour)} {
@@ -286,8 +285,8 @@ func TestWindowAfterRestart(t *testing.T) {
 	}
 }
 
-// A board without a clock knows a message id again after a power cut, however long it
-// has been in use.
+// A board without a real-time clock still detects a duplicate message ID after a power cut, however
+// long it has been running.
 func TestWindowOfBoardWithoutClock(t *testing.T) {
 	ctx, dir, clock := testContext(t), t.TempDir(), new(leaping)
 	start := func(by time.Duration) (*node, jetstream.JetStream) {
@@ -310,17 +309,17 @@ func TestWindowOfBoardWithoutClock(t *testing.T) {
 	}
 }
 
-// leaping is a clock whose wall can be set.
+// leaping is a clock whose wall time can be set.
 type leaping struct{ by atomic.Int64 }
 
-// now returns a time whose wall clock reading differs from the right one as told,
-// and whose monotonic reading does not: what time.Now returns after the system's
-// clock was set. Package time has no way to make one.
+// now returns a time whose wall reading is shifted by l.by and whose monotonic reading is not.
+// time.Now returns such times after the system's clock was set. Package time has no way to
+// construct one.
 func (l *leaping) now() time.Time {
 	now := time.Now()
 	leapt := now.Add(time.Duration(l.by.Load()))
-	// In a time with a monotonic reading the first word is the wall clock's, the
-	// second the monotonic one.
+	// In a time.Time with a monotonic reading, the first word holds the wall time and the second
+	// the monotonic time.
 	*(*uint64)(unsafe.Pointer(&now)) = *(*uint64)(unsafe.Pointer(&leapt))
 	return now
 }
@@ -338,9 +337,8 @@ func expiresIn(t *testing.T, n *node, name string) time.Duration {
 	return time.Duration(at - n.e.clock.Aged(n.e.o.Now()))
 }
 
-// A board without a battery begins in 1970, and later with the right time. What it
-// stored then is kept for as long as anything else, however often it starts, and
-// whatever times other streams have.
+// A board without a battery boots in 1970, and later with the right time. Messages from 1970 are
+// kept as long as any others, regardless of restarts and of the times in other streams.
 func TestBoardWithoutClock(t *testing.T) {
 	const month = 30 * 24 * time.Hour
 	for _, stop := range []bool{true, false} {
@@ -372,8 +370,8 @@ func TestBoardWithoutClock(t *testing.T) {
 	}
 }
 
-// What is stored expires in time also if the newest message was days old at the start,
-// and after the clock was set.
+// New messages expire on time even if the newest message was days old at the start, and after the
+// clock was set.
 func TestExpiryAfterQuietStart(t *testing.T) {
 	ctx, dir, clock := testContext(t), t.TempDir(), new(leaping)
 	n := startNode(t, dir)
@@ -400,8 +398,7 @@ func TestExpiryAfterQuietStart(t *testing.T) {
 	}
 }
 
-// A message cannot be read any more when its time to live is over, however much later
-// it is removed.
+// A message is unreadable once its TTL has passed, even if it is removed much later.
 func TestExpiredIsUnreadable(t *testing.T) {
 	full := &fullProposer{}
 	full.full.Store(true) // no expiry reaches the log
@@ -428,7 +425,7 @@ func TestExpiredIsUnreadable(t *testing.T) {
 	}
 }
 
-// However many messages have expired and are still there, what follows them is found.
+// Reads find the next live message after any number of expired messages that are not removed yet.
 func TestReadBehindExpired(t *testing.T) {
 	full := &fullProposer{}
 	full.full.Store(true) // no expiry reaches the log
@@ -466,7 +463,7 @@ func TestReadBehindExpired(t *testing.T) {
 	}
 }
 
-// Nor is it delivered: consumers go on with the next one.
+// Consumers skip an expired message that is not removed yet.
 func TestExpiredIsNotDelivered(t *testing.T) {
 	for _, kind := range []string{"file", "memory"} {
 		t.Run(kind, func(t *testing.T) {
@@ -512,7 +509,8 @@ func TestExpiredIsNotDelivered(t *testing.T) {
 	}
 }
 
-// What an edge sends late has its own time, and stays at the hub for its age.
+// A message that an edge sends late keeps its timestamp, and stays at the hub for the full maximum
+// age.
 func TestIngestedAge(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
@@ -542,8 +540,8 @@ func TestIngestedAge(t *testing.T) {
 	}
 }
 
-// What an older version of the program, which notes no ages, stores between two runs is
-// not taken for as old as what an edge sent before.
+// An older version logs no clock readings. Messages that it stores between two runs do not inherit
+// the age of earlier messages from an edge.
 func TestAgesOfOlderProgram(t *testing.T) {
 	dir, clock := t.TempDir(), new(leaping)
 	start := func(after time.Duration) *node {
@@ -583,9 +581,8 @@ func TestAgesOfOlderProgram(t *testing.T) {
 	}
 }
 
-// Where the wall clock goes, the consumers' timers do not: what is not
-// acknowledged is delivered again when its time has come, neither earlier nor
-// later, and no consumer in use is given up.
+// Jumps of the wall clock do not affect consumers' timers. Redeliveries happen on time, and no
+// active consumer is deleted as inactive.
 func TestTimersAndLeaps(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {

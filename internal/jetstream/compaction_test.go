@@ -21,8 +21,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// A stream's file shrinks again once most of what it held is gone, without a
-// restart, and beside publishers and readers.
+// A stream's file shrinks after most of its messages are removed, without a restart and while
+// clients publish and read.
 func TestFilesShrink(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -83,7 +83,7 @@ func TestFilesShrink(t *testing.T) {
 	eventually(t, "nothing else is left", func() bool { return len(must(filepath.Glob(file+"*"))) == 1 })
 }
 
-// wastefulBacking is a store that is worth compacting once that comes to an error.
+// wastefulBacking is a store that asks for a compaction, which fails, once its error is set.
 type wastefulBacking struct {
 	*msgstore.Store
 	err *atomic.Pointer[error]
@@ -97,9 +97,9 @@ func (b wastefulBacking) Compact(context.Context, msgstore.CompactOptions) (msgs
 	return msgstore.CompactReport{}, *b.err.Load()
 }
 
-// Why files stay larger than need be is told; a write that fails ends the process.
+// The reason for a postponed compaction is reported. A failed write stops the process.
 func TestCompactionThatCannotBe(t *testing.T) {
-	var errs [2]atomic.Pointer[error] // of the first stream's store, and of the second's
+	var errs [2]atomic.Pointer[error] // the errors of the first and the second stream's store
 	fail := func(i int, e error) { errs[i].Store(&e) }
 	fail(0, fmt.Errorf("%w: no room for 100 MiB", msgstore.ErrPostponed))
 	var first atomic.Pointer[string]
@@ -122,7 +122,7 @@ func TestCompactionThatCannotBe(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "T", Subjects: []string{"t"}})
 	publishN(t, js, "t", 1)
 	fail(1, fmt.Errorf("%w: %w", storage.ErrFailed, syscall.EIO))
-	must(js.PublishAsync("t", nil)) // it is looked at again; nobody may be left to acknowledge
+	must(js.PublishAsync("t", nil)) // makes the compactor check the file again; the engine may fail before it acknowledges
 	select {
 	case got := <-n.fail:
 		if !errors.Is(got, syscall.EIO) {
@@ -134,12 +134,12 @@ func TestCompactionThatCannotBe(t *testing.T) {
 	if err := n.srv.Shutdown(testContext(t)); err != nil {
 		t.Error(err)
 	}
-	_ = n.e.close(false) // it has been reported
+	_ = n.e.close(false) // the failure has already been reported
 	n.srv = nil
 }
 
-// scrubbedBacking is a store whose scrub takes until it is ended, and that is
-// worth compacting.
+// scrubbedBacking is a store that asks for a compaction, and whose scrub runs until it is
+// cancelled.
 type scrubbedBacking struct {
 	*msgstore.Store
 	scrubs, compacted chan struct{}
@@ -158,7 +158,7 @@ func (b scrubbedBacking) Compact(context.Context, msgstore.CompactOptions) (msgs
 	return msgstore.CompactReport{}, nil
 }
 
-// Reading through large files takes hours: files are made smaller meanwhile.
+// Files are compacted during a scrub, which can take hours.
 func TestFilesShrinkWhileScrubbed(t *testing.T) {
 	b := scrubbedBacking{scrubs: make(chan struct{}, 1), compacted: make(chan struct{}, 1)}
 	dir := t.TempDir()
@@ -183,7 +183,7 @@ func TestFilesShrinkWhileScrubbed(t *testing.T) {
 		}
 	}
 	wait(b.scrubs, "no scrub begins")
-	for range 2 { // the first may have begun before
+	for range 2 { // the first compaction may have started before the scrub
 		publishN(t, js, "s", 1)
 		wait(b.compacted, "nothing is compacted while a scrub runs")
 	}

@@ -20,31 +20,29 @@ import (
 	"petiole/internal/jetstream/consumer"
 )
 
-// recordFrom makes TestConsumerTranscripts write what the server at the URL
-// answers, instead of comparing. The files in testdata/consumer were recorded
-// from nats-server 2.15.2.
+// recordFrom makes TestConsumerTranscripts record the responses of the server at the URL, instead
+// of comparing. The files in testdata/consumer were recorded from nats-server 2.15.2.
 var recordFrom = flag.String("record-consumers", "", "record transcripts of consumers from the NATS server at this `URL`")
 
-// talk is a conversation with a server about the consumer C of the stream S,
-// of which a transcript is kept.
+// talk is a session with a server about the consumer C of the stream S. It records a transcript.
 type talk struct {
 	t    *testing.T
 	nc   *nats.Conn
-	in   map[string]*nats.Subscription // by label
-	msgs []*nats.Msg                   // delivered
+	in   map[string]*nats.Subscription // subscriptions by label
+	msgs []*nats.Msg                   // the delivered messages
 	adv  chan *nats.Msg
 	log  strings.Builder
 }
 
-// request makes a request. It and next do without timeouts of nats.go, which keeps
-// its timers for later: none made in a bubble may be used outside of it.
+// request sends a request. Like nextMsg, it avoids the timeouts of nats.go, which pools its timers:
+// a timer made in a synctest bubble must not be used outside it.
 func (c *talk) request(subject string, body []byte) (*nats.Msg, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	return c.nc.RequestWithContext(ctx, subject, body)
 }
 
-// nextMsg returns what comes to the label within d.
+// nextMsg returns the next message that arrives on label's subject within d.
 func (c *talk) nextMsg(label string, d time.Duration) (*nats.Msg, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
@@ -58,7 +56,7 @@ var unstable = map[string]bool{
 	"timestamp": true, "metadata": true, "pinned_ts": true,
 }
 
-// plain removes what differs from run to run.
+// plain removes the values that differ from run to run.
 func plain(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
@@ -89,7 +87,7 @@ func plainJSON(b []byte) string {
 	return string(out)
 }
 
-// api makes a request and notes the answer.
+// api sends a request and records the response.
 func (c *talk) api(subject, body string) {
 	c.t.Helper()
 	m, err := c.request("$JS.API."+subject, []byte(body))
@@ -104,7 +102,7 @@ func (c *talk) create(cfg string) {
 	c.api("CONSUMER.CREATE.S.C", `{"stream_name":"S","config":{"name":"C",`+strings.TrimSuffix(strings.TrimPrefix(cfg, "{"), "}")+`}}`)
 }
 
-// info notes the parts of the consumer's info that change.
+// info records the parts of the consumer's info that change.
 func (c *talk) info() {
 	m, err := c.request("$JS.API.CONSUMER.INFO.S.C", nil)
 	if err != nil {
@@ -133,9 +131,9 @@ func (c *talk) info() {
 		in.Delivered, in.Floor, in.Ack, in.Re, in.Wait, in.Pend, in.Bound, in.Pause)
 }
 
-// stream notes the stream's messages, after a moment in which removals settle.
+// stream records the stream's messages, after a short wait for removals.
 func (c *talk) stream() {
-	time.Sleep(100 * time.Millisecond) // nothing tells when a removal has happened
+	time.Sleep(100 * time.Millisecond) // there is no signal for a finished removal
 	m, err := c.request("$JS.API.STREAM.INFO.S", nil)
 	if err != nil {
 		c.t.Fatal(err)
@@ -191,7 +189,7 @@ func (c *talk) next(label, body string) {
 
 var flowSubject = regexp.MustCompile(`\$JS\.FC\.\S+`)
 
-// expect notes n messages that arrive on label's subject.
+// expect records n messages that arrive on label's subject.
 func (c *talk) expect(label string, n int) {
 	c.t.Helper()
 	c.listen(label)
@@ -219,7 +217,7 @@ func (c *talk) heard(label string, m *nats.Msg) {
 	c.note("%s: %v %q reply %q", label, status, m.Data, flowSubject.ReplaceAllString(m.Reply, "$$JS.FC.#"))
 }
 
-// quiet notes what arrives within d, which should be nothing.
+// quiet records any message that arrives within d. There should be none.
 func (c *talk) quiet(label string, d time.Duration) {
 	if m, err := c.nextMsg(label, d); err == nil {
 		c.heard(label, m)
@@ -228,7 +226,7 @@ func (c *talk) quiet(label string, d time.Duration) {
 	c.note("%s: silence", label)
 }
 
-// ack answers the i-th message delivered and waits for that to be taken in.
+// ack responds to the i-th delivered message and waits for the confirmation.
 func (c *talk) ack(i int, payload string) {
 	m := c.msgs[i]
 	r, err := c.request(m.Reply, []byte(payload))
@@ -240,7 +238,7 @@ func (c *talk) ack(i int, payload string) {
 	}
 }
 
-// ackNext acknowledges and asks for more, to label.
+// ackNext acknowledges a message and requests more on label's subject.
 func (c *talk) ackNext(i int, payload, label string) {
 	if err := c.nc.PublishRequest(c.msgs[i].Reply, c.listen(label), []byte(payload)); err != nil {
 		c.t.Fatal(err)
@@ -248,7 +246,7 @@ func (c *talk) ackNext(i int, payload, label string) {
 	c.note("ack #%d %q to %s", i, payload, label)
 }
 
-// advisory notes the next event.
+// advisory records the next event.
 func (c *talk) advisory() {
 	select {
 	case m := <-c.adv:
@@ -260,7 +258,7 @@ func (c *talk) advisory() {
 
 var transcripts = []struct {
 	name   string
-	stream string // configuration beside name and subjects
+	stream string // the stream's configuration, apart from name and subjects
 	run    func(c *talk)
 }{
 	{"pull", "", func(c *talk) {
@@ -681,15 +679,15 @@ var transcripts = []struct {
 	}},
 }
 
-// TestConsumerTranscripts has conversations about consumers, and compares what
-// is said to what nats-server says. They are about when something happens as well:
-// in a bubble no more time passes than they let pass.
+// TestConsumerTranscripts runs scripted consumer sessions and compares the responses with those of
+// nats-server. The scripts also test timing, so they run on synctest's fake clock.
 func TestConsumerTranscripts(t *testing.T) {
 	for _, tr := range transcripts {
 		run := func(t *testing.T) {
 			var connect nats.Option
 			if *recordFrom == "" {
-				// A time to which those in the conversations are as they are to now.
+				// Advance the fake clock, so that the scripts' fixed dates are past or future as
+				// they are in real time.
 				time.Sleep(time.Until(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)))
 				connect = nats.InProcessServer(startNodeOn(t, t.TempDir(), broker.Options{NoListen: true}).srv)
 			}
@@ -755,8 +753,8 @@ func TestConsumerTranscripts(t *testing.T) {
 	}
 }
 
-// TestAcknowledgedSurvivesCrash has messages acknowledged for good, ends the
-// node without a checkpoint, and looks for what comes again.
+// TestAcknowledgedSurvivesCrash acknowledges messages with confirmation, stops the node without a
+// checkpoint, and checks which messages are redelivered.
 func TestAcknowledgedSurvivesCrash(t *testing.T) {
 	for _, retention := range []jetstream.RetentionPolicy{jetstream.LimitsPolicy, jetstream.WorkQueuePolicy, jetstream.InterestPolicy} {
 		runInBubble(t, retention.String(), func(t *testing.T) {
@@ -772,7 +770,7 @@ func TestAcknowledgedSurvivesCrash(t *testing.T) {
 			}
 			const total = 60
 			publishN(t, js, "s", total)
-			done := map[string]int{} // the round in which it was acknowledged
+			done := map[string]int{} // the round in which each message was acknowledged
 			for round := 0; len(done) < total; round++ {
 				if round > 20 {
 					t.Fatalf("%d of %d after %d rounds", len(done), total, round)
@@ -788,12 +786,12 @@ func TestAcknowledgedSurvivesCrash(t *testing.T) {
 				i := 0
 				for m := range batch.Messages() {
 					if r, ok := done[string(m.Data())]; ok {
-						if r == round { // it was on its way again before it was acknowledged
+						if r == round { // the redelivery was in flight before the acknowledgement
 							continue
 						}
 						t.Fatalf("round %d: %s came again after its acknowledgement", round, m.Data())
 					}
-					// Two of three are acknowledged, one of them is told so.
+					// Acknowledge two of every three messages, one of them with a confirmation.
 					switch i++; i % 3 {
 					case 0:
 						if err := m.DoubleAck(ctx); err != nil {
@@ -807,7 +805,7 @@ func TestAcknowledgedSurvivesCrash(t *testing.T) {
 						if err := m.DoubleAck(ctx); err == nil {
 							t.Fatal("acknowledged twice")
 						}
-						// The next answered acknowledgement makes it durable, too.
+						// This confirmed acknowledgement makes earlier ones durable too.
 						r, err := js.Conn().RequestWithContext(testContext(t), m.Reply(), []byte("+ACK"))
 						if err != nil || len(r.Data) != 0 {
 							t.Fatalf("acknowledging again: %v", err)

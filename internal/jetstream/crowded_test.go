@@ -6,7 +6,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// A server that refuses messages because of its own limits says so until there is room.
+// A server that refuses messages because of its own limits reports that until there is room again.
 func TestCrowded(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(o *Options) { o.MaxStore = 10_000 })
 	_, js := n.connect()

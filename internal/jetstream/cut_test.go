@@ -11,8 +11,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// A message file cut anywhere concerns its stream alone, and that stream goes on
-// behind its last sequence.
+// A message file that is truncated at any point affects only its stream, which continues after its
+// last sequence.
 func TestCutMessageFile(t *testing.T) {
 	ctx := testContext(t)
 	whole := t.TempDir()
@@ -23,7 +23,7 @@ func TestCutMessageFile(t *testing.T) {
 	publishN(t, js, "a", 500)
 	publishN(t, js, "b", 5)
 	n.stop()
-	for range 2 { // the log forgets the segments before the last
+	for range 2 { // so that the log trims all segments but the last
 		n = startNode(t, whole)
 		_, js = n.connect()
 		must(js.Publish(ctx, "a", []byte("more")))

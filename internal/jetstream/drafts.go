@@ -9,15 +9,15 @@ import (
 	"petiole/storage"
 )
 
-// draft is the file of a new stream, not synced yet; see msgstore.Options.Draft.
+// draft is a new stream's file that has not been synced yet; see msgstore.Options.Draft.
 type draft struct {
 	id   catalog.ID
 	file *filestore.Store
 }
 
-// drafts collects new files, which are installed together before the catalog lists their streams.
-// Durability does not depend on that: a stream holds the log from its creation to its first
-// checkpoint, which installs the file too.
+// drafts collects new files, which are installed together before the saved catalog lists their
+// streams. Durability does not depend on this: the log keeps a stream's records from its creation
+// until its first checkpoint, which also installs the file.
 type drafts struct {
 	mu   sync.Mutex
 	list []draft
@@ -37,8 +37,9 @@ func (ds *drafts) take() []draft {
 	return list
 }
 
-// install installs all drafts, each after a call of first. A draft that lacks room or descriptors
-// waits for the next call, because deletions need the catalog to be saved. The error is fatal.
+// install calls first for each draft and then installs it. A draft that lacks disk space or
+// descriptors is kept for the next call, because deletions need the catalog to be saved. A returned
+// error is fatal.
 func (ds *drafts) install(first func(draft) error) error {
 	list := ds.take()
 	return syncTogether(syncsAtOnce, len(list), func(i int) error {

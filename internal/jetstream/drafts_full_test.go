@@ -32,7 +32,8 @@ func noNewFiles(full *atomic.Bool) func(*Options) {
 	}
 }
 
-// expectWhole checks that stream S serves with so many messages, and that no damage was reported.
+// expectWhole checks that stream S is online with the given number of messages, and that no damage
+// was reported.
 func expectWhole(t *testing.T, n *node, messages int) {
 	t.Helper()
 	synctest.Wait()
@@ -45,7 +46,8 @@ func expectWhole(t *testing.T, n *node, messages int) {
 	}
 }
 
-// A start without room to replace a draft serves the other streams. The new one waits in the log.
+// A start without disk space to replace a draft serves the other streams. The new stream's records
+// stay in the log.
 func TestDraftAtStartOnFullDisk(t *testing.T) {
 	for _, c := range []struct{ others, messages int }{{0, 3}, {1, 0}, {1, 3}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
@@ -89,7 +91,7 @@ func testDraftAtStartOnFullDisk(t *testing.T, others, messages int) {
 	expectWhole(t, n, messages)
 }
 
-// lostDraft is a draft whose sync finds no room. Install waits for a signal.
+// lostDraft is a draft whose sync finds the disk full. Install waits for a signal.
 type lostDraft struct {
 	*msgstore.Store
 	proceed <-chan struct{}
@@ -98,7 +100,7 @@ type lostDraft struct {
 func (d lostDraft) Install() error  { <-d.proceed; return msgstore.ErrDraftLost }
 func (lostDraft) Checkpoint() error { return msgstore.ErrDraftLost }
 
-// A draft whose sync finds no room is rebuilt from the log when there is some.
+// A draft whose sync finds the disk full is rebuilt from the log when there is space.
 func TestLostDraft(t *testing.T) {
 	for _, by := range []string{"catalog", "checkpoint"} {
 		t.Run(by, func(t *testing.T) { bubble.Test(t, func(t *testing.T) { testLostDraft(t, by) }) })

@@ -23,8 +23,8 @@ import (
 	"petiole/sync/frame"
 )
 
-// A copy of the store directory taken while the process runs is what a kill
-// leaves behind.
+// A copy of a running server's store directory is equivalent to what a kill leaves, and must
+// recover.
 func TestKilled(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -50,7 +50,7 @@ func TestKilled(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	n.e.catalog.Pause() // its files go only when the list of streams is saved
+	n.e.catalog.Pause() // a deleted stream's files stay until the catalog is saved
 	if err := js.DeleteStream(ctx, "GONE"); err != nil {
 		t.Fatal(err)
 	}
@@ -92,8 +92,8 @@ func TestKilled(t *testing.T) {
 	})
 }
 
-// The log stays within its budget although one stream has been idle since its
-// beginning, and nothing is lost.
+// The log stays within its budget although one stream has been idle since the log began, and
+// nothing is lost.
 func TestLogBudget(t *testing.T) {
 	dir := t.TempDir()
 	tweak := func(o *Options) { o.SegmentSize, o.WALBudget, o.TableBudget = 256<<10, 1<<20, 512<<10 }
@@ -111,9 +111,9 @@ func TestLogBudget(t *testing.T) {
 		}
 	}
 	<-js.PublishAsyncComplete()
-	// The checkpointer has the last word some time after the last commit.
+	// The checkpointer finishes some time after the last commit.
 	deadline := time.Now().Add(patience)
-	for n.e.journal.Size() > 3<<20 { // budget, what came in since, and the segment at hand
+	for n.e.journal.Size() > 3<<20 { // the budget, plus later records and the current segment
 		if time.Now().After(deadline) {
 			t.Fatalf("the log has %d octets", n.e.journal.Size())
 		}
@@ -136,7 +136,7 @@ func TestLogBudget(t *testing.T) {
 	}
 }
 
-// A clean end leaves nothing to replay.
+// A clean stop leaves nothing to replay.
 func TestCleanEndCheckpoints(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -162,8 +162,8 @@ func TestLocked(t *testing.T) {
 	}
 }
 
-// A log that was lost does not keep the store from starting, and does not number
-// from one again: its new records would be taken for old ones.
+// A store starts although its log is lost. The new log does not restart its LSNs at 1, or its
+// records would look already applied.
 func TestLostLog(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -192,7 +192,7 @@ func TestLostLog(t *testing.T) {
 	}
 }
 
-// brokenFS fails every sync once it is told to.
+// brokenFS fails every sync once it is switched on.
 type brokenFS struct {
 	vfs.FS
 	broken atomic.Bool
@@ -240,7 +240,7 @@ func testStorageFailure(t *testing.T) {
 	if m, err := nextMsg(inbox, 50*time.Millisecond); err == nil {
 		t.Errorf("answered %q", m.Data)
 	}
-	// From now on every publish is refused, and nothing waits for ever.
+	// From now on every publish is refused, and none hangs.
 	if m, err := nc.RequestWithContext(testContext(t), "s", nil); err != nil || !strings.Contains(string(m.Data), `"error"`) {
 		t.Errorf("after the failure: %v, %v", m, err)
 	}
@@ -248,7 +248,7 @@ func testStorageFailure(t *testing.T) {
 	if err != nil || !strings.Contains(string(m.Data), `"error"`) {
 		t.Errorf("purge after the failure: %v, %v", m, err)
 	}
-	n.srv.Account() // the node is ended by hand: closing reports the failure again
+	n.srv.Account() // stop the node manually, because Close reports the failure again
 	ctx := testContext(t)
 	if err := n.srv.Shutdown(ctx); err != nil {
 		t.Error(err)
@@ -270,15 +270,14 @@ func (f brokenDirFS) SyncDir(dir string) error {
 	return f.FS.SyncDir(dir)
 }
 
-// A failed sync of the directory of a stream that is deleted is a failed sync
-// like any other.
+// A failed directory sync while deleting a stream is fatal, like any failed sync.
 func TestDeletionFails(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir, func(o *Options) { o.FS = brokenDirFS{vfs.OS, filepath.Join(dir, "streams")} })
 	nc, js := n.connect()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	publishN(t, js, "s", 3)
-	n.e.catalog.Pause() // the failure must not overtake the answer
+	n.e.catalog.Pause() // the failure must not happen before the response
 	m, err := nc.Request("$JS.API.STREAM.DELETE.S", nil, patience)
 	n.e.catalog.Resume()
 	if err != nil || !strings.Contains(string(m.Data), `"success":true`) {
@@ -296,11 +295,11 @@ func TestDeletionFails(t *testing.T) {
 	if err := n.srv.Shutdown(testContext(t)); err != nil {
 		t.Error(err)
 	}
-	_ = n.e.close(false) // it has been reported
+	_ = n.e.close(false) // the failure has already been reported
 	n.srv = nil
 }
 
-// lateDirFS fails the syncs of one directory, when it is told to.
+// lateDirFS fails the syncs of one directory at a moment that the test chooses.
 type lateDirFS struct {
 	vfs.FS
 	dir        string
@@ -319,8 +318,8 @@ func (f *lateDirFS) SyncDir(dir string) error {
 	return &fs.PathError{Op: "sync", Path: dir, Err: syscall.EIO}
 }
 
-// What fails in the background while the engine is being closed is what Close
-// returns: nobody waits for it any more, and nothing may be taken for saved.
+// Close returns a background failure that happens during the shutdown. No other caller would see
+// it, and the store must not look cleanly saved.
 func TestFailureWhileClosing(t *testing.T) {
 	dir := t.TempDir()
 	late := &lateDirFS{FS: vfs.OS, dir: filepath.Join(dir, "streams"), under: make(chan struct{}, 1), now: make(chan struct{})}
@@ -338,7 +337,7 @@ func TestFailureWhileClosing(t *testing.T) {
 	}
 	closed := make(chan error, 1)
 	go func() { closed <- n.e.Close() }()
-	<-n.e.life.Context().Done() // it has begun
+	<-n.e.life.Context().Done() // Close has started
 	close(late.now)
 	if err := <-closed; !errors.Is(err, storage.ErrFailed) || !errors.Is(err, syscall.EIO) {
 		t.Errorf("closed with %v", err)

@@ -36,9 +36,9 @@ import (
 )
 
 var (
-	// ErrClosed says that the engine no longer serves.
+	// ErrClosed means that the engine has been closed.
 	ErrClosed = lifecycle.ErrClosed
-	// ErrUnknown says that a command may or may not take effect.
+	// ErrUnknown means that a command may or may not take effect.
 	ErrUnknown = proposal.ErrUnknown
 )
 
@@ -46,10 +46,10 @@ var (
 // and is their interface to other packages. No component refers to it.
 type Engine struct {
 	*resources
-	lock            io.Closer        // of the directory
+	lock            io.Closer        // the lock on the store directory
 	async, interest *lifecycle.Queue // see service.Env
 
-	// The components, from the bottom up.
+	// The components, in the order of README.md's table.
 	stores      *stores
 	factory     *streamEnv
 	streams     *streamSet
@@ -184,7 +184,8 @@ func (e *Engine) recover() error {
 	return r.run()
 }
 
-// openRuns records where the exports of earlier runs ended, before any stream takes a message.
+// openRuns records where the exports of earlier runs ended. It must run before any stream takes a
+// message.
 func (e *Engine) openRuns() error {
 	e.applier.mu.Lock()
 	defer e.applier.mu.Unlock()
@@ -196,7 +197,8 @@ func (e *Engine) openRuns() error {
 		return e.space.With(func() error { return e.meta.Put(bucket, kvs...) })
 	})
 	if errors.Is(err, storage.ErrCorrupt) || space.IsFull(err) {
-		// It is written with the next run. Publishing waits for room, too.
+		// The change is saved with the next export run. Publishing is also blocked until there is
+		// space.
 		e.log.Error("how far streams were exported cannot be noted", "err", err)
 		return nil
 	}
@@ -206,7 +208,7 @@ func (e *Engine) openRuns() error {
 	return nil
 }
 
-// start starts the background work, leads the local streams and takes requests.
+// start starts the background work, leads the local streams and subscribes to requests.
 func (e *Engine) start() error {
 	var latest clock.Reading
 	for _, s := range e.streams.all() {
@@ -215,7 +217,7 @@ func (e *Engine) start() error {
 		}
 	}
 	e.clock.Start(e.meta, latest)
-	e.refusals.Take() // an earlier run has counted those of the replayed log
+	e.refusals.Take() // discard the refusals from replay: an earlier run has counted them
 	e.applier.live = true
 	e.space.Serving.Store(true)
 	e.stores.writes.counting.Store(true)
@@ -238,7 +240,7 @@ func (e *Engine) start() error {
 	return nil
 }
 
-// AwaitDescriptor returns when the streams' files leave a descriptor for one more client. See
+// AwaitDescriptor waits until the streams' open files leave a descriptor for one more client. See
 // Options.SpareFiles.
 func (e *Engine) AwaitDescriptor() { e.files.Reserve()() }
 
@@ -279,7 +281,7 @@ func (e *Engine) close(checkpoint bool) error {
 		errs = append(errs, err)
 	}
 	e.life.Seal()
-	for _, s := range e.streams.all() { // some may have come into service meanwhile
+	for _, s := range e.streams.all() { // a repair may have brought a stream online meanwhile
 		s.stop()
 	}
 	e.life.Wait()
@@ -289,7 +291,7 @@ func (e *Engine) close(checkpoint bool) error {
 		if errors.Is(err, storage.ErrFailed) {
 			return errors.Join(append(errs, e.release())...)
 		}
-		if err := e.stores.removeDeleted(); !space.IsFull(err) { // the log has it
+		if err := e.stores.removeDeleted(); !space.IsFull(err) { // a full disk is harmless here: the log has the deletions
 			errs = append(errs, err)
 		}
 		errs = append(errs, e.repairs.ParkBacklogs())
@@ -298,7 +300,7 @@ func (e *Engine) close(checkpoint bool) error {
 		}
 	}
 	if checkpoint && !e.life.Failed() {
-		if err := e.clock.Save(e.meta, true); !space.IsFull(err) { // the streams have recent marks
+		if err := e.clock.Save(e.meta, true); !space.IsFull(err) { // a full disk is harmless here: the streams have recent clock readings
 			errs = append(errs, err)
 		}
 		anyOffline := func() bool { return len(e.repairs.Offline.All()) > 0 }
@@ -355,8 +357,8 @@ func (e *Engine) release() error {
 	return errors.Join(errs...)
 }
 
-// AfterRead is for broker.Options.AfterRead. It commits the read's proposals, on the read loop
-// itself if the publisher is alone.
+// AfterRead is the callback for broker.Options.AfterRead. It starts committing the proposals of the
+// last read. A lone publisher's read loop does the commit itself.
 func (e *Engine) AfterRead() {
 	e.kicks.Kick()
 	e.order.KickOrCommit()

@@ -5,7 +5,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Attend answers the requests of an account's clients, with a refusal until it gets JetStream.
+// Attend makes the engine respond to an account's JetStream requests. They are refused until the
+// account gets JetStream.
 func (e *Engine) Attend(b *broker.Account) { e.accounts.Add(b) }
 
 // SetAccounts sets which accounts have JetStream. [broker.GlobalAccount] always has it. The streams

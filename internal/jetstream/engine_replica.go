@@ -5,14 +5,13 @@ import (
 	"petiole/storage/wal"
 )
 
-// Replica applies records that others have committed, to a store of its own. It
-// serves nobody and decides nothing: no client, timer or clock has a say in what it
-// holds, and it proposes no records. A stream whose file turns out to be damaged stops,
-// rather than come to hold something else than others do.
+// Replica applies records that were committed elsewhere to a store of its own. It serves no clients
+// and proposes no records, so no client, timer or clock affects its state. A stream whose file is
+// damaged stops and is not repaired, so that it cannot diverge from the other copies.
 type Replica struct{ e *Engine }
 
-// OpenReplica opens the store directory of a replica and recovers what it holds.
-// Options.Account has no clients.
+// OpenReplica opens and recovers the store directory of a replica. Options.Account must have no
+// clients.
 func OpenReplica(o Options) (*Replica, error) {
 	o.replica = true
 	e, err := open(o, func(e *Engine) error {
@@ -29,9 +28,9 @@ func OpenReplica(o Options) (*Replica, error) {
 	return &Replica{e}, nil
 }
 
-// Apply appends committed records to the replica's log and applies them. It returns
-// how many the log has taken. With fewer than all there is no room for now, or the
-// replica has failed: then it has to be opened again, and goes on behind those.
+// Apply appends committed records to the replica's log and applies them. It returns how many the
+// log has taken. If that is not all, either the disk is full or the replica has failed. A failed
+// replica must be reopened, and continues after the records that were taken.
 func (r *Replica) Apply(records []wal.Record) (int, error) {
 	n, full := 0, error(nil)
 	for n < len(records) && full == nil {
@@ -52,8 +51,8 @@ func (r *Replica) Apply(records []wal.Record) (int, error) {
 // Checkpoint writes everything applied so far to the streams' stores.
 func (r *Replica) Checkpoint() error { return r.e.Checkpoint() }
 
-// OfflineStreams returns the streams that have stopped at damage.
+// OfflineStreams returns the streams that have stopped because of damage.
 func (r *Replica) OfflineStreams() []OfflineStream { return r.e.OfflineStreams() }
 
-// Close releases the directory. What has not been checkpointed is in the log.
+// Close releases the directory without a checkpoint. The log keeps the changes since the last one.
 func (r *Replica) Close() error { return r.e.close(false) }

@@ -19,7 +19,7 @@ func (e *Engine) Stream(name string) (*Stream, bool) { return e.streams.find(e.o
 // StreamOf returns the account's stream of that name.
 func (e *Engine) StreamOf(account, name string) (*Stream, bool) { return e.streams.find(account, name) }
 
-// Streams returns the streams of all accounts, by account and name.
+// Streams returns the streams of all accounts, sorted by account and name.
 func (e *Engine) Streams() []*Stream {
 	m := e.streams.all()
 	list := make([]*Stream, 0, len(m))
@@ -29,7 +29,7 @@ func (e *Engine) Streams() []*Stream {
 	return list
 }
 
-// StreamsOf returns the streams of an account, by name.
+// StreamsOf returns the streams of an account, sorted by name.
 func (e *Engine) StreamsOf(account string) []*Stream { return e.streams.of(e.accounts.Get(account)) }
 
 // EnsureStream is [Engine.EnsureStreamOf] for [broker.GlobalAccount].
@@ -37,8 +37,8 @@ func (e *Engine) EnsureStream(cfg api.StreamConfig) (*Stream, error) {
 	return e.EnsureStreamOf(broker.GlobalAccount, cfg)
 }
 
-// EnsureStreamOf returns the account's stream of cfg's name, created by cfg if it does
-// not exist, within the account's limits. An existing one is returned as it is.
+// EnsureStreamOf returns the account's stream named cfg.Name. If there is none, it creates one from
+// cfg, within the account's limits. It does not change an existing stream.
 func (e *Engine) EnsureStreamOf(account string, cfg api.StreamConfig) (*Stream, error) {
 	if s, ok := e.StreamOf(account, cfg.Name); ok {
 		return s, nil
@@ -61,25 +61,26 @@ func (e *Engine) EnsureStreamOf(account string, cfg api.StreamConfig) (*Stream, 
 // WatchStreams calls fn after a stream is created or deleted, until cancel is called. fn must not block.
 func (e *Engine) WatchStreams(fn func()) (cancel func()) { return e.watchers.watchChanges(fn) }
 
-// OnKeep sets the function that says which holds exports want on a stream. It is asked when a
-// stream is created or updated, until cancel is called. fn must not call the engine.
+// OnKeep sets the function that returns the retention holds that exports want on a stream. The
+// engine calls fn when a stream is created or updated, until cancel is called. fn must not call the
+// engine.
 func (e *Engine) OnKeep(fn func(account, stream string) []command.Hold) (cancel func()) {
 	e.admin.wantedHolds.Store(&fn)
 	return func() { e.admin.wantedHolds.CompareAndSwap(&fn, nil) }
 }
 
-// OfflineStream describes a stream that does not serve.
+// OfflineStream describes a stream that is out of service.
 type OfflineStream struct {
 	Account     string
 	Name        string
 	Group       storage.GroupID
-	Quarantined bool // it cannot be repaired; otherwise it will serve again soon
-	Waiting     bool // for room to repair it
+	Quarantined bool // the stream cannot be repaired; if false, it will come back online
+	Waiting     bool // the repair is waiting for disk space
 	Reason      string
 	Since       time.Time
 }
 
-// OfflineSpec describes a stream that does not serve because its files are damaged.
+// OfflineSpec describes a stream that is offline because its files are damaged.
 func (e *Engine) OfflineSpec(account, name string) (Spec, bool) {
 	d := e.repairs.Find(catalog.ID{Account: account, Name: name})
 	if d == nil {
@@ -88,8 +89,8 @@ func (e *Engine) OfflineSpec(account, name string) (Spec, bool) {
 	return Spec{Account: account, Config: d.Record.Config, UID: [16]byte(d.Record.UID), Created: time.Unix(0, d.Record.Created).UTC()}, true
 }
 
-// OfflineStreams returns the streams that do not serve because their files are
-// damaged, by account and name.
+// OfflineStreams returns the streams that are offline because their files are damaged, sorted by
+// account and name.
 func (e *Engine) OfflineStreams() []OfflineStream {
 	var list []OfflineStream
 	m := e.repairs.Offline.All()

@@ -37,8 +37,7 @@ type node struct {
 	inProcess bool // the broker does not listen
 }
 
-// patience is how long tests wait for what is to happen anyway: however busy the
-// machine is, it has happened by then.
+// patience is the timeout for events that must happen. It is long enough for any busy machine.
 const patience = time.Minute
 
 func startNode(t *testing.T, dir string, tweak ...func(*Options)) *node {
@@ -65,7 +64,7 @@ func nextMsg(sub *nats.Subscription, wait time.Duration) (*nats.Msg, error) {
 	return sub.NextMsgWithContext(ctx)
 }
 
-// startNodeOn is startNode with a broker of its own kind.
+// startNodeOn is startNode with the given broker options.
 func startNodeOn(t *testing.T, dir string, bo broker.Options, tweak ...func(*Options)) *node {
 	t.Helper()
 	n := &node{t: t, dir: dir, fail: make(chan error, 1), inProcess: bo.NoListen}
@@ -100,8 +99,8 @@ func startNodeOn(t *testing.T, dir string, bo broker.Options, tweak ...func(*Opt
 	return n
 }
 
-// through makes the engine use outer as its log, and stores the real log in inner.
-// The log cannot be exchanged after the start: background goroutines read it.
+// through makes the engine use outer as its log, and stores the real log in inner. The log cannot
+// be replaced after the start, because background goroutines read it.
 func through(outer ordering.Log, inner *ordering.Log) func(*Options) {
 	return func(o *Options) {
 		o.wrapLog = func(l ordering.Log) ordering.Log {
@@ -160,15 +159,15 @@ func (n *node) connect() (*nats.Conn, jetstream.JetStream) {
 func (n *node) awaitRepair(name string, old *Stream) {
 	n.t.Helper()
 	eventually(n.t, "the stream serves again", func() bool {
-		n.e.applier.mu.Lock() // held until the stream is back completely
+		n.e.applier.mu.Lock() // the applier holds it until the stream is fully online
 		defer n.e.applier.mu.Unlock()
 		s, ok := n.e.Stream(name)
 		return ok && s != old
 	})
 }
 
-// copyLive copies the directory of a store that is in use, as a kill would leave
-// it: a file that goes meanwhile, or gets another name, may be missing.
+// copyLive copies the directory of a running store, as a kill would leave it. A file that is
+// removed or renamed meanwhile may be missing.
 func copyLive(t *testing.T, dir string) string {
 	t.Helper()
 	image := t.TempDir()
@@ -296,8 +295,8 @@ func must2[T any](v T, ok bool) T {
 	return v
 }
 
-// A request that is under way when the engine is closed has ended when that is: it
-// must not make files in a directory that another process may have opened by then.
+// Close waits for running requests. They must not create files in a directory that another process
+// may have opened by then.
 func TestCloseWaitsForRequests(t *testing.T) {
 	entered, release := make(chan struct{}), make(chan struct{})
 	enter := sync.OnceFunc(func() { close(entered) })

@@ -34,8 +34,8 @@ func filesWith(t *testing.T, dir string, text []byte) (names []string) {
 	return names
 }
 
-// A message that was deleted without no_erase is soon in no file of the store,
-// wherever it was and whatever ends the process meanwhile.
+// A message deleted without no_erase soon disappears from all files of the store, wherever it was
+// stored and even if the process stops or crashes meanwhile.
 func TestEraseMessage(t *testing.T) {
 	t.Parallel()
 	text := []byte("what nobody is to read")
@@ -67,7 +67,7 @@ func TestEraseMessage(t *testing.T) {
 			_, js := n.connect()
 			s := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 			createStream(t, js, jetstream.StreamConfig{Name: "IDLE", Subjects: []string{"idle"}})
-			publishN(t, js, "idle", 1) // holds the log
+			publishN(t, js, "idle", 1) // this stream keeps the log from being trimmed
 			publishN(t, js, "s", 10)
 			var seqs []uint64
 			for _, size := range []int{1, 10_000, 300_000} {
@@ -106,7 +106,7 @@ func TestEraseMessage(t *testing.T) {
 	}
 }
 
-// A message is overwritten also where the log has gone on in a file that had it.
+// A message is overwritten even if the log has reused the file that contained it.
 func TestEraseRecycled(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
@@ -115,7 +115,7 @@ func TestEraseRecycled(t *testing.T) {
 	s := createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	fill := func() { must(js.Publish(ctx, "s", make([]byte, 900_000))) }
 	text := []byte("what nobody is to read")
-	fill() // so that it does not lie where the next records do
+	fill() // so that the next records do not happen to overwrite the message
 	seq := must(js.Publish(ctx, "s", text)).Sequence
 	for begun := n.e.journal.Oldest(); n.e.journal.Oldest() == begun; {
 		fill()
@@ -129,7 +129,7 @@ func TestEraseRecycled(t *testing.T) {
 	eventually(t, "no file has it", func() bool { return filesWith(t, n.dir, text) == nil })
 }
 
-// Messages that come in meanwhile do not keep the log from being overwritten.
+// Concurrent publishes do not keep the log from being overwritten.
 func TestEraseLogUnderLoad(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
@@ -146,8 +146,8 @@ func TestEraseLogUnderLoad(t *testing.T) {
 	}
 }
 
-// While somebody needs the log it stays, and grows no faster; the message is
-// overwritten as soon as that can be done.
+// While a stream needs the log, the erasure waits and does not make the log grow. The message is
+// overwritten as soon as possible.
 func TestEraseWaits(t *testing.T) {
 	t.Parallel()
 	ctx := testContext(t)
@@ -157,7 +157,7 @@ func TestEraseWaits(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "OTHER", Subjects: []string{"o"}})
 	publishN(t, js, "o", 1)
 	other := must2(n.e.Stream("OTHER"))
-	other.replica.Repair.Hold(n.e.journal.Oldest()) // as while its file is repaired
+	other.replica.Repair.Hold(n.e.journal.Oldest()) // as during a repair of its file
 	text := []byte("what nobody is to read")
 	for range 5 {
 		if err := s.SecureDeleteMsg(ctx, must(js.Publish(ctx, "s", text)).Sequence); err != nil {
@@ -185,7 +185,7 @@ func TestEraseWaits(t *testing.T) {
 
 func soon(o *Options) { o.eraseAfter = time.Millisecond }
 
-// With no_erase nothing is done but the deletion.
+// With no_erase the message is only deleted, not overwritten.
 func TestNoErase(t *testing.T) {
 	ctx := testContext(t)
 	n := startNode(t, t.TempDir(), soon)
@@ -207,7 +207,7 @@ func TestNoErase(t *testing.T) {
 	}
 }
 
-// An erasure outlasts its stream, whenever the process ends.
+// An erasure finishes after its stream is deleted, whenever the process stops.
 func TestEraseInDeletedStream(t *testing.T) {
 	text := []byte("what must not remain")
 	for name, end := range map[string]func(*node){

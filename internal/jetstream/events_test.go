@@ -15,8 +15,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// TestEvents listens to all events while streams and consumers are made, used,
-// changed and deleted. Order, types and subjects are those of nats-server.
+// TestEvents subscribes to all advisories while streams and consumers are created, used, changed
+// and deleted. Order, types and subjects match nats-server's.
 func TestEvents(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(o *Options) { o.ServerName = func() string { return "ACME" } })
 	nc, js := n.connect()
@@ -65,7 +65,7 @@ func TestEvents(t *testing.T) {
 		!strings.Contains(a["response"].(string), `"did_create":true`) || client["host"] != "127.0.0.1" || client["acc"] != "$G" || client["lang"] != "go" {
 		t.Fatalf("audit: %v", a)
 	}
-	request("STREAM.CREATE.S", `{"name":"S","subjects":["s"],"storage":"file"}`) // nothing new
+	request("STREAM.CREATE.S", `{"name":"S","subjects":["s"],"storage":"file"}`) // changes nothing
 	expect(audit)
 	request("STREAM.UPDATE.S", `{"name":"S","subjects":["s"],"storage":"file","description":"x"}`)
 	if a := expect("ADVISORY.STREAM.UPDATED.S stream_action"); a["action"] != "modify" {
@@ -98,7 +98,7 @@ func TestEvents(t *testing.T) {
 		t.Fatalf("pause: %v", a)
 	}
 	expect(audit)
-	request("CONSUMER.PAUSE.S.C", `{"pause_until":"2100-01-01T00:00:00Z"}`) // nothing new
+	request("CONSUMER.PAUSE.S.C", `{"pause_until":"2100-01-01T00:00:00Z"}`) // changes nothing
 	expect(audit)
 	request("CONSUMER.PAUSE.S.C", "")
 	if a := expect("ADVISORY.CONSUMER.PAUSE.S.C consumer_pause"); a["paused"] != false {
@@ -108,7 +108,7 @@ func TestEvents(t *testing.T) {
 	request("CONSUMER.CREATE.S.P", `{"stream_name":"S","config":{"durable_name":"P","ack_policy":"explicit","priority_groups":["g"],"priority_policy":"pinned_client","pause_until":"2100-01-01T00:00:00Z"}}`)
 	expect("ADVISORY.CONSUMER.CREATED.S.P consumer_action", "ADVISORY.CONSUMER.PAUSE.S.P consumer_pause", audit)
 
-	request("CONSUMER.UNPIN.S.P", `{"group":"g","x":1}`) // nobody is pinned
+	request("CONSUMER.UNPIN.S.P", `{"group":"g","x":1}`) // no client is pinned
 	expect("ADVISORY.CONSUMER.UNPINNED.S.P consumer_group_unpinned", audit)
 	request("STREAM.UPDATE.S", `{"name":"S","subjects":["s"],"storage":"file","allow_atomic":true}`)
 	expect("ADVISORY.STREAM.UPDATED.S stream_action", audit)
@@ -128,7 +128,7 @@ func TestEvents(t *testing.T) {
 	expect("ADVISORY.STREAM.DELETED.S stream_action", audit)
 }
 
-// An event tells when a pause runs out.
+// An advisory is published when a pause ends.
 func TestEventAtEndOfPause(t *testing.T) { bubble.Test(t, testEventAtEndOfPause) }
 
 func testEventAtEndOfPause(t *testing.T) {
@@ -145,8 +145,8 @@ func testEventAtEndOfPause(t *testing.T) {
 	}
 }
 
-// TestVersionsInMetadata has what the server adds to metadata shown, and not taken
-// for a part of the configuration when clients send it back.
+// TestVersionsInMetadata checks that responses show the metadata that the server adds, and that it
+// does not count as configuration when clients send it back.
 func TestVersionsInMetadata(t *testing.T) {
 	n := startNode(t, t.TempDir(), func(o *Options) { o.ServerName = func() string { return "ACME" } })
 	_, js := n.connect()

@@ -15,22 +15,22 @@ import (
 	"petiole/storage/vfs"
 )
 
-// evictor closes the files of streams: the idle ones, and the least recently used ones beyond the
-// budget. A goroutine may wait for it while holding the applier's lock or that of a stream whose
-// file is closed. So it takes only the locks of streams whose files are open.
+// evictor closes the files of idle streams, and the least recently used files when too many are
+// open. A goroutine may wait for the evictor while it holds the applier's lock, or the lock of a
+// stream whose file is closed. So the evictor takes only the locks of streams whose files are open.
 type evictor struct {
 	*resources
 	streams  *streamSet
 	stores   *stores
 	repairer *repairer
 
-	warned time.Time // of the last warning about descriptors
-	// spare is a descriptor that the evictor gives up when the system has no other: closing a
-	// file takes a checkpoint, and a checkpoint takes a descriptor. It may be nil.
+	warned time.Time // time of the last warning about descriptors
+	// spare is a descriptor that the evictor releases when the system has none left: closing a file
+	// needs a checkpoint, and a checkpoint needs a descriptor. It may be nil.
 	spare io.Closer
 }
 
-// idleTicks is how many ticks of the evictor make Options.IdleClose.
+// idleTicks is the number of evictor ticks in Options.IdleClose.
 const idleTicks = 6
 
 // run works until the engine ends. Its error is fatal.
@@ -55,7 +55,7 @@ func (ev *evictor) run() error {
 		if err = cmp.Or(err, ev.evict()); err != nil {
 			return err
 		}
-		if !ticking && files.Open() > 0 { // an idle program sets no timer
+		if !ticking && files.Open() > 0 { // an idle server runs no timer
 			ticking = true
 			tick.Reset(ev.o.IdleClose / idleTicks)
 		}
@@ -89,19 +89,20 @@ func (ev *evictor) candidates() (open []candidate) {
 	return open
 }
 
-// worthClosing is the memory, in bytes, from which an idle stream is checkpointed so that its file
-// can close. A lower value would write a checkpoint for every occasional message.
+// worthClosing is the memory use, in bytes, at which an idle stream is checkpointed so that its
+// file can close. A lower value would write a checkpoint for every occasional message.
 const worthClosing = 1 << 20
 
-// saveSubjectsAgain is the least number of ticks between two such checkpoints that only free the
-// subject index: an hour by default. It spares the flash when one of many keys changes each minute.
+// saveSubjectsAgain is the minimum number of ticks between two idle checkpoints that only free the
+// subject index: an hour by default. It limits flash wear when one of many keys changes each
+// minute.
 const saveSubjectsAgain = 120 * idleTicks
 
 // subjectMemory is roughly the memory of one subject of an open file, in bytes.
 const subjectMemory = 100
 
-// worthReturning is the freed memory, in bytes, from which it is returned to the system at once.
-// The collector of an idle program is slow to do so.
+// worthReturning is the amount of freed memory, in bytes, at which the evictor returns it to the
+// system at once. The garbage collector of an idle program is slow to do so.
 const worthReturning = 8 << 20
 
 // worthSaving reports whether an idle stream that uses this much memory should be checkpointed.
@@ -121,7 +122,7 @@ func (ev *evictor) closeIdle() error {
 	now := ev.stores.ticks.Load()
 	freed := int64(0) // bytes that the closed files had in memory
 	for _, c := range ev.candidates() {
-		if now-c.usedAt < idleTicks || ev.life.Closing() { // Close checkpoints in parallel
+		if now-c.usedAt < idleTicks || ev.life.Closing() { // Close checkpoints the rest, in parallel
 			break
 		}
 		memory := c.replica.Table().Octets() + subjectMemory*int64(c.replica.Store.State().Subjects)
@@ -161,8 +162,8 @@ func (ev *evictor) evict() error {
 	return err
 }
 
-// relieve closes half of the files, because the system has refused a descriptor. It begins with its
-// spare one, and uses for checkpoints only what it has freed.
+// relieve closes half of the open files after the system has refused a descriptor. It releases the
+// spare descriptor first, and runs only as many checkpoints as it has freed descriptors.
 func (ev *evictor) relieve() error {
 	defer ev.files.Pause()()
 	if ev.space.Serving.Load() {
@@ -174,7 +175,7 @@ func (ev *evictor) relieve() error {
 	over, _ := ev.files.Excess()
 	closed, err := ev.closeSome(open, max(over, (len(open)+1)/2), func(closed int) int { return min(closed+1, syncsAtOnce) })
 	if closed > 0 {
-		ev.space.FewFiles.Store(false) // the refusals meanwhile had the same cause
+		ev.space.FewFiles.Store(false) // the failures since then had the same cause
 	} else if over > 0 && !ev.space.FewFiles.Load() {
 		ev.files.Stuck()
 	}
@@ -194,8 +195,8 @@ func (ev *evictor) releaseSpare() {
 	}
 }
 
-// closeSome closes up to want files of a list, and returns how many. From that number, atOnce tells
-// how many checkpoints may run in parallel.
+// closeSome closes up to want files of a list, and returns how many it closed. atOnce returns how
+// many checkpoints may run in parallel, given the number closed so far.
 func (ev *evictor) closeSome(list []candidate, want int, atOnce func(closed int) int) (closed int, err error) {
 	for closed < want && len(list) > 0 && err == nil && !ev.life.Closing() {
 		parallel := atOnce(closed)
@@ -227,8 +228,8 @@ func (ev *evictor) closeAll(list []candidate, atOnce int) (int, error) {
 	return int(n.Load()), err
 }
 
-// close closes a stream's file, unless that is in use or lacks changes. With checkpoint set, it
-// writes the changes first.
+// close closes a stream's file, unless the file is in use or the stream has unsaved changes. If
+// checkpoint is set, close saves the changes first.
 func (ev *evictor) close(s *Stream, checkpoint bool) (closed bool, err error) {
 	r := s.replica
 	if checkpoint {
@@ -243,7 +244,7 @@ func (ev *evictor) close(s *Stream, checkpoint bool) (closed bool, err error) {
 			return false, nil
 		}
 	}
-	if r.Store.Applied() == 0 && !ev.space.Serving.Load() { // the sequences that it skips are only in memory
+	if r.Store.Applied() == 0 && !ev.space.Serving.Load() { // the sequences that recovery has skipped are recorded only in memory
 		return false, nil
 	}
 	if closed, err = r.CloseIdle(); err != nil {
@@ -252,8 +253,8 @@ func (ev *evictor) close(s *Stream, checkpoint bool) (closed bool, err error) {
 	return closed, nil
 }
 
-// report hands the error of a checkpoint to the repairer, which may need the applier's lock. During
-// recovery it drops the error: the next checkpoint meets it again.
+// report passes a checkpoint's error to the repairer, on another goroutine because that may need
+// the applier's lock. During recovery it drops the error: the next checkpoint will find it again.
 func (ev *evictor) report(s *Stream, cause error) {
 	if !ev.space.Serving.Load() {
 		return
@@ -263,7 +264,7 @@ func (ev *evictor) report(s *Stream, cause error) {
 		return
 	}
 	if vfs.IsNoFiles(cause) {
-		ev.space.FewFiles.Store(true) // at once, so that no opener is let through meanwhile
+		ev.space.FewFiles.Store(true) // set it now, so that no other file is opened meanwhile
 	}
 	ev.life.Run(func() error {
 		if err := ev.repairer.contain(s.replica, cause); err != nil {

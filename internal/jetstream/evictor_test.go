@@ -18,7 +18,7 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// descriptors is a system that lets a limited number of stores be open.
+// descriptors simulates a system with a limited number of file descriptors.
 type descriptors struct {
 	limit                 int64
 	open, opened, refused atomic.Int64
@@ -34,7 +34,7 @@ func (s countedStore) Close() error {
 	return s.Store.Close()
 }
 
-// Checkpoint takes another descriptor, as the floor's file does.
+// Checkpoint takes another descriptor, as the file of the high-water mark does.
 func (s countedStore) Checkpoint() error {
 	if _, err := s.of.take(); err != nil {
 		return err
@@ -148,9 +148,10 @@ func TestLastDescriptor(t *testing.T) {
 	})
 }
 
-// A burst to more streams than files is answered as it goes, not after the last file has opened.
+// A burst to more streams than may be open is acknowledged progressively, not only after the last
+// file has opened.
 func TestAnswersBetweenOpenings(t *testing.T) {
-	var slow atomic.Pointer[string] // the directory whose file opens only after an answer
+	var slow atomic.Pointer[string] // the directory whose file opens only after a response
 	answered := make(chan struct{})
 	n := startNode(t, t.TempDir(), func(o *Options) {
 		o.openStore = func(dir string, so msgstore.Options) (filestore.Backing, error) {
@@ -169,7 +170,7 @@ func TestAnswersBetweenOpenings(t *testing.T) {
 	})
 	slow.Store(new(catalog.GroupDir(last.replica.Group)))
 	acks := must(nc.SubscribeSync("acks"))
-	for _, subject := range []string{"S0", "S1"} { // mostly in one write
+	for _, subject := range []string{"S0", "S1"} { // usually sent in one write
 		if err := nc.PublishRequest(subject, "acks", nil); err != nil {
 			t.Fatal(err)
 		}

@@ -16,20 +16,20 @@ import (
 	"petiole/internal/jetstream/batch"
 )
 
-// batchesAt makes TestFastBatchDialogues talk to another server. The answers in its
-// table are those of nats-server 2.15.2, but where the table says so.
+// batchesAt makes TestFastBatchDialogues use another server. The responses in its table are those
+// of nats-server 2.15.2, except where own is set.
 var batchesAt = flag.String("batches-at", "", "hold the dialogues of fast batches with the NATS server at this `URL`")
 
-// A dialogue is what is published to the stream in one go, and all that is answered. What
-// is published is "ID.FLOW.GAPS.SEQUENCE.OPERATION", the end of the reply subject before
-// ".$FI", with headers behind "|". "-" waits for an answer to the last one.
+// Each case lists messages that are published together, and all responses. A message is written as
+// "ID.FLOW.GAPS.SEQUENCE.OPERATION", the part of the reply subject before ".$FI", with headers
+// after "|". "-" waits for a response to the previous message.
 var fastDialogues = []struct {
 	name    string
-	cfg     string // of the stream, beside its name and subjects
+	cfg     string // the stream's configuration, apart from name and subjects
 	publish []string
-	want    []string // answers, with the end of the subject
-	stored  int      // messages
-	own     bool     // nats-server does not answer like that
+	want    []string // the responses, each with the end of its subject
+	stored  int      // the number of stored messages
+	own     bool     // nats-server responds differently
 }{
 	{
 		name: "disabled", cfg: `"allow_batched":false`,
@@ -403,7 +403,7 @@ var fastDialogues = []struct {
 		want: []string{
 			`b.2.ok.1.0: ack 0, every 2`,
 			`b.2.ok.2.1: error 10071 at 2`,
-			`b.2.ok.2.1: ack 2, every 2`, // or the client would wait for it for ever
+			`b.2.ok.2.1: ack 2, every 2`, // without it the client would wait forever
 			`b.2.ok.2.4: ack 2, every 2`,
 		},
 		stored: 1,
@@ -636,7 +636,7 @@ func TestFastBatchDialogues(t *testing.T) {
 				hear()
 			}
 			state := fmt.Sprintf(`"messages":%d,`, d.stored)
-			for end := time.Now().Add(patience); ; { // what is stored last may not be answered
+			for end := time.Now().Add(patience); ; { // the last stored message may get no response, so poll
 				_, raw := ask(t, nc, "STREAM.INFO."+name, "")
 				if strings.Contains(string(raw), state) {
 					break
@@ -655,8 +655,8 @@ func TestFastBatchDialogues(t *testing.T) {
 	}
 }
 
-// A refused message ends its batch, whatever is behind it on the way to the disk. A restart
-// ends all.
+// A refused message ends its batch, even if later messages are already in flight to the disk. A
+// restart ends all batches.
 func TestFastBatchWithoutGaps(t *testing.T) {
 	const refused, all = 700, 2000
 	dir := t.TempDir()
@@ -711,7 +711,7 @@ func TestFastBatchWithoutGaps(t *testing.T) {
 	}
 }
 
-// brief returns what a document about a fast batch says.
+// brief summarizes a response to a fast batch.
 func brief(t *testing.T, doc []byte, stream string) string {
 	t.Helper()
 	var d struct {

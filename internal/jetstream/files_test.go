@@ -18,8 +18,7 @@ import (
 	"petiole/storage/vfs"
 )
 
-// Where no more files may be open those of other streams are closed: nothing fails
-// for that.
+// When no more files can be opened, the files of other streams are closed, and no request fails.
 func TestFewFiles(t *testing.T) {
 	const streams, most = 12, 4
 	ctx := testContext(t)
@@ -57,7 +56,7 @@ func TestFewFiles(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "MORE", Subjects: []string{"more"}})
 }
 
-// A request fails if its stream's file does not open. It neither takes the stream for empty nor
+// A request fails if its stream's file does not open. It neither treats the stream as empty nor
 // stops the engine.
 func TestRequestsNeedTheFile(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -95,7 +94,7 @@ func TestRequestsNeedTheFile(t *testing.T) {
 	})
 }
 
-// unopenedPurge is a store whose purges fail for a lack while scarce is set.
+// unopenedPurge is a store whose purges fail with a resource error while scarce is set.
 type unopenedPurge struct {
 	*msgstore.Store
 	scarce *atomic.Bool
@@ -109,7 +108,7 @@ func (s unopenedPurge) Purge(pattern string, upto, keep uint64) (uint64, error) 
 	return s.Store.Purge(pattern, upto, keep)
 }
 
-// unopenedParking is a file system that opens no file of parked records while scarce is set.
+// unopenedParking is a file system that cannot open spill files while scarce is set.
 type unopenedParking struct {
 	vfs.FS
 	scarce *atomic.Bool
@@ -123,7 +122,8 @@ func (f unopenedParking) Open(name string, create bool) (vfs.File, error) {
 	return f.FS.Open(name, create)
 }
 
-// No request precedes an expiry. Its stream waits offline for its file, and the others go on.
+// An expiry has no request that could open the file first. If the file does not open, the stream
+// waits offline and the others continue.
 func TestExpiryWaitsForFile(t *testing.T) {
 	for _, lack := range []error{syscall.EMFILE, syscall.ENOSPC, syscall.ENOMEM} {
 		t.Run(lack.Error(), func(t *testing.T) { expireDespite(t, lack) })
@@ -135,7 +135,7 @@ func expireDespite(t *testing.T, lack error) {
 		var scarce atomic.Bool
 		n := startInProcess(t, t.TempDir(), func(o *Options) {
 			o.FS = unopenedParking{vfs.OS, &scarce, lack}
-			o.IdleClose = time.Hour // a failed opening under the stream's lock would stop the clock
+			o.IdleClose = time.Hour // a failed open under the stream's lock would stop the fake clock
 			o.openStore = func(dir string, o msgstore.Options) (filestore.Backing, error) {
 				if scarce.Load() {
 					return nil, lack

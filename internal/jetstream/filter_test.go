@@ -9,8 +9,8 @@ import (
 	"petiole/internal/bubble"
 )
 
-// A consumer whose filter equals the stream's subjects gets what its filter says, not
-// what other subjects took before, nor what a transform has put under others.
+// A consumer whose filter equals the stream's subjects still filters. It does not get messages
+// stored under earlier subjects, or those that a transform has moved to other subjects.
 func TestFilterEqualToSubjects(t *testing.T) { bubble.Test(t, testFilterEqualToSubjects) }
 
 func testFilterEqualToSubjects(t *testing.T) {
@@ -31,7 +31,7 @@ func testFilterEqualToSubjects(t *testing.T) {
 	for _, tc := range []struct {
 		name     string
 		cfg      jetstream.StreamConfig
-		edit     []string // the subjects afterwards; nil: as they are
+		edit     []string // the subjects after the update; nil: unchanged
 		publish  []string
 		a, b     string // filters
 		gotA     string

@@ -12,7 +12,7 @@ import (
 	"petiole/internal/bubble"
 )
 
-// A store without messages takes little of a small disk, its ballast included.
+// A store without messages uses little disk space, including its ballast.
 func TestFreshStoreIsSmall(t *testing.T) { bubble.Test(t, testFreshStoreIsSmall) }
 
 func testFreshStoreIsSmall(t *testing.T) {

@@ -20,7 +20,7 @@ type frontend struct {
 	*resources
 	streams  *streamSet
 	admin    *admin
-	answers  *requests.ResponseLimiter // bounds each client's answers of many messages
+	answers  *requests.ResponseLimiter // limits each client's concurrent responses of many messages
 	apiSlots chan struct{}             // one element for each request that waits for the log
 	ackCount atomic.Uint32
 }
@@ -50,8 +50,8 @@ func (f *frontend) serve(a *tenant.Account, m *broker.Msg) {
 	}
 }
 
-// RefuseDisabled tells a client that its account has no JetStream. If the account imports part of
-// the API, the rest has no responder.
+// RefuseDisabled responds that the client's account has no JetStream. If the account imports part
+// of the API, requests for the rest get "no responders".
 func RefuseDisabled(a *tenant.Account, m *broker.Msg) {
 	name, isAPI := strings.CutPrefix(string(m.Subject), apiPrefix)
 	op, _, _, known := operations.Find(name)
@@ -59,15 +59,15 @@ func RefuseDisabled(a *tenant.Account, m *broker.Msg) {
 		m.Decline()
 		return
 	}
-	b, _ := json.Marshal(&api.Response{Type: op.Type, Error: api.ErrNotEnabledForAccount}) // strings and numbers
+	b, _ := json.Marshal(&api.Response{Type: op.Type, Error: api.ErrNotEnabledForAccount}) // cannot fail: only strings and numbers
 	m.Respond(nil, b)
 }
 
-// ackBacklog is the number of unapplied records at which acknowledging clients wait. Their records
-// are too small for MaxPending to hold back, and every publish queues behind them.
+// ackBacklog is the number of unapplied records at which acknowledging clients must wait. Their
+// records are too small for MaxPending to limit them, and every publish queues after them.
 const ackBacklog = 1024
 
-// onAck takes acknowledgements.
+// onAck handles an acknowledgement.
 func (f *frontend) onAck(acc *tenant.Account, m *broker.Msg) {
 	if !f.ack(acc, m) {
 		m.Decline()
@@ -99,7 +99,7 @@ func (f *frontend) ackConsumer(acc *tenant.Account, streamName, name string, ref
 		defer f.throttle()
 		return svc.Delivery.Ack(name, ref, m)
 	}
-	cfg, _ := s.consumerConfig(name) // if a follower drops it, the next leader redelivers
+	cfg, _ := s.consumerConfig(name) // a follower may drop the acknowledgement: the next leader redelivers the message
 	return f.reroute(acc, m) || cfg != nil && cfg.AckPolicy != api.AckNone
 }
 
@@ -124,7 +124,7 @@ func (f *frontend) pullConsumer(acc *tenant.Account, streamName, name string, m 
 	return f.reroute(acc, m) || cfg != nil
 }
 
-// onFlow takes the clients' answers to flow control.
+// onFlow handles a client's reply to flow control.
 func (f *frontend) onFlow(acc *tenant.Account, m *broker.Msg) {
 	tokens := bytes.Split(m.Subject, []byte{'.'})
 	if len(tokens) < 5 {

@@ -13,23 +13,25 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// A capture stream stands in for a stream that does not exist yet. So it hands its subjects over to
-// a new or changed stream that wants them, without losing or doubling a message:
+// A capture stream stores an export's subjects while no other stream does. When a new or changed
+// stream (the heir) wants those subjects, the capture stream hands them over without losing or
+// duplicating a message:
 //
-//  1. The capture stream gives the subjects up in its configuration, and still takes their messages.
-//  2. The heir gets its configuration and the exports' holds, and takes no new subject yet.
-//  3. The broker switches the subjects to the heir in one step.
+//	1. The capture stream removes the subjects from its configuration, but still stores their messages.
+//	2. The heir gets its configuration and the exports' holds, but does not subscribe to the new subjects.
+//	3. The broker switches the subjects to the heir in one step.
 //
-// The configurations never overlap, so a crash in between leaves subjects that the next start
-// captures again.
+// The configurations never overlap. A crash between the steps leaves subjects without a stream, and
+// the next start captures them again.
 
-// Plan says what follows for exports when a stream gets a configuration.
+// Plan describes what exports need when a stream gets a new configuration.
 type Plan struct {
 	Donors []*Stream      // capture streams that give up the subjects that overlap the configuration
-	Holds  []command.Hold // what exports ask of the stream before it takes those subjects
+	Holds  []command.Hold // holds that the stream must have before it takes those subjects
 }
 
-// Planner makes the plan for a configuration, or refuses that. It may read streams, but not change them.
+// Planner returns the plan for a configuration, or an error to refuse it. It may read streams, but
+// must not change them.
 type Planner func(account string, cfg *api.StreamConfig) (Plan, error)
 
 // OnSubjects sets the planner for the streams that clients create or update.
@@ -45,7 +47,7 @@ func (e *Engine) Place(fn func(Placer)) {
 	fn(Placer{e.admin})
 }
 
-// Create creates a stream by a plan.
+// Create creates a stream and carries out the plan.
 func (p Placer) Create(account string, cfg *api.StreamConfig, plan Plan) (*Stream, error) {
 	acc := p.a.accounts.Get(account)
 	if !acc.Enabled() {
@@ -55,7 +57,7 @@ func (p Placer) Create(account string, cfg *api.StreamConfig, plan Plan) (*Strea
 	return s, err
 }
 
-// Reconfigure changes a stream by a plan.
+// Reconfigure changes a stream and carries out the plan.
 func (p Placer) Reconfigure(s *Stream, change func(*api.StreamConfig), plan Plan) error {
 	p.a.mu.Lock()
 	defer p.a.mu.Unlock()
@@ -86,10 +88,11 @@ type handover struct {
 	Plan
 	a   *admin
 	acc *tenant.Account
-	cfg *api.StreamConfig // the heir's
+	cfg *api.StreamConfig // the heir's configuration
 }
 
-// planHandover refuses subjects that another stream has and keeps. plan may be nil.
+// planHandover prepares a handover. It refuses subjects that another stream has and does not give
+// up. plan may be nil.
 func (a *admin) planHandover(acc *tenant.Account, cfg *api.StreamConfig, plan Planner) (h *handover, err error) {
 	h = &handover{a: a, acc: acc, cfg: cfg}
 	if plan != nil {
@@ -118,11 +121,11 @@ func (h *handover) hold(s *Stream) {
 	}
 }
 
-// donation is what one donor has given up.
+// donation holds the subjects that one donor has given up.
 type donation struct {
 	from   *Stream
 	intake *service.Intake
-	had    []string // its subjects before
+	had    []string // the donor's subjects before the handover
 	subs   []*broker.Subscription
 }
 

@@ -30,10 +30,10 @@ import (
 	"petiole/sync/frame"
 )
 
-// within fails the test if fn takes longer than anything but a deadlock does.
+// within fails the test if fn takes so long that it must be deadlocked.
 func within(t *testing.T, what string, fn func()) {
 	t.Helper()
-	stuck := time.AfterFunc(patience, func() { panic(what + " does not end") }) // with all stacks
+	stuck := time.AfterFunc(patience, func() { panic(what + " does not end") }) // a panic prints the stacks
 	defer stuck.Stop()
 	fn()
 }
@@ -53,7 +53,7 @@ func TestDeleteDuringCheckpoint(t *testing.T) {
 				began := make(chan struct{})
 				go func() {
 					close(began)
-					// About as long as a commit takes, more or less.
+					// Vary the delay around the duration of a commit.
 					time.Sleep(time.Duration(i) * 100 * time.Microsecond)
 					checked <- s.replica.Checkpoint()
 				}()
@@ -71,8 +71,8 @@ func TestDeleteDuringCheckpoint(t *testing.T) {
 	}
 }
 
-// A stream of an older store may capture what its own consumer delivers, which no client
-// can bring about. Interest in the consumer's subject then changes under the stream's lock.
+// A stream in an older store may capture its own consumer's deliveries, which clients can no longer
+// configure. Interest in the consumer's subject then changes under the stream's lock.
 func TestCaptureOwnDeliveries(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()
@@ -118,13 +118,13 @@ func TestDeliveriesWaitForTheLog(t *testing.T) {
 	createStream(t, js, jetstream.StreamConfig{Name: "B", Subjects: []string{"b"}})
 	publishN(t, js, "a", 10)
 	stuck := make(chan struct{})
-	n.e.async.Add(lifecycle.QueueLimit+1, func() { <-stuck }) // as a publish does that waits for the disk
+	n.e.async.Add(lifecycle.QueueLimit+1, func() { <-stuck }) // blocks the queue like a publish that waits for the disk
 	old := must(nc.JetStream(nats.MaxWait(patience)))
 	if _, err := old.AddConsumer("A", &nats.ConsumerConfig{Durable: "P", DeliverSubject: "b", AckPolicy: nats.AckNonePolicy}); err != nil {
 		t.Fatal(err)
 	}
 	s := must2(n.e.Stream("A"))
-	for range 20 { // each of them an occasion to deliver
+	for range 20 { // each iteration is a chance to deliver
 		s.serving().Delivery.Hold("P")() // the release wakes the pump
 		if q := n.e.async.Octets(); q != lifecycle.QueueLimit+1 {
 			t.Errorf("%d octets are queued", q)
@@ -141,8 +141,8 @@ func TestDeliveriesWaitForTheLog(t *testing.T) {
 	})
 }
 
-// What clients send is stored or refused. It never ends the process, now or at
-// the next checkpoint or start.
+// An oversized message is either stored or refused. It never stops the process, either at once or
+// at the next checkpoint or start.
 func TestOversize(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -198,8 +198,8 @@ func TestOversize(t *testing.T) {
 	publish(1, true)
 }
 
-// Who asks what is deleted is told without reading messages: a damaged one is in
-// nobody's way, and deleted once it has been met and given up.
+// A request for deleted details reads no messages, so a damaged message does not make it fail. That
+// message is listed as deleted once it has been found and dropped.
 func TestDeletedDetailsOverDamage(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -243,8 +243,8 @@ func TestDeletedDetailsOverDamage(t *testing.T) {
 	}
 }
 
-// A message damaged on disk is in nobody's way: others come and go, limits
-// and consumers work.
+// A message that is damaged on disk blocks nothing: publishes, removals, limits and consumers still
+// work.
 func TestDamagedMessage(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -279,7 +279,7 @@ func TestDamagedMessage(t *testing.T) {
 	}
 	n = startNode(t, dir)
 	_, js = n.connect()
-	// Consumers pass over it.
+	// Consumers skip the damaged message.
 	var got []string
 	for m := range must(must(js.Consumer(ctx, "S", "C")).Fetch(2)).Messages() {
 		got = append(got, string(m.Data()))
@@ -287,14 +287,14 @@ func TestDamagedMessage(t *testing.T) {
 	if fmt.Sprint(got) != "[one three]" {
 		t.Errorf("delivered %q", got)
 	}
-	// Who asks for it is told.
+	// A request for the message gets an error.
 	var apiErr *jetstream.APIError
-	// It is given up soon, and then is not there.
+	// The message is dropped soon, and is then not found.
 	if _, err := must(js.Stream(ctx, "S")).GetMsg(ctx, 2); !errors.As(err, &apiErr) ||
 		!strings.Contains(apiErr.Description, "message 2 is damaged") && apiErr.ErrorCode != jetstream.JSErrCodeMessageNotFound {
 		t.Errorf("get of a damaged message: %v", err)
 	}
-	// A rule about the damaged message's subject asks for its sequence only.
+	// A check of the last sequence on the damaged message's subject does not read the message.
 	must(js.Publish(ctx, "s.a", []byte("four"), jetstream.WithExpectLastSequencePerSubject(3)))
 	for k := range 4 {
 		must(js.Publish(ctx, "s.a", fmt.Append(nil, k)))
@@ -313,8 +313,8 @@ func TestDamagedMessage(t *testing.T) {
 	}
 }
 
-// A consumer that was deleted does not come back in place of one of the same
-// name that keeps no state.
+// After a restart, a deleted consumer does not reappear in place of a later memory consumer with
+// the same name.
 func TestConsumerReplacedByMemory(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -336,8 +336,7 @@ func TestConsumerReplacedByMemory(t *testing.T) {
 	}
 }
 
-// A stream may be taken down while a checkpoint of it is about to begin: that is
-// no failure of the store.
+// A stream may go offline just before its checkpoint starts. That is not a storage failure.
 func TestCheckpointOfStreamTakenOffline(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
@@ -359,7 +358,7 @@ func TestCheckpointOfStreamTakenOffline(t *testing.T) {
 	}
 }
 
-// stateBacking is a store that is asked for its state by others while it is.
+// stateBacking is a store that runs a concurrent State call during its own State call.
 type stateBacking struct {
 	filestore.Backing
 	asked func()
@@ -374,7 +373,7 @@ func (b *stateBacking) State() storage.State {
 	return b.Backing.State()
 }
 
-// Whoever asks for the state while a file is being closed gets that of now.
+// A State call while the file is being closed returns the current state.
 func TestStateWhileResting(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	o := n.e.stores.fileOptions(77, true)
@@ -400,7 +399,7 @@ func TestStateWhileResting(t *testing.T) {
 	}
 }
 
-// A write that has failed ends the process, whatever else the error is.
+// A failed write stops the process, even if the error also looks like damage.
 func TestFailureIsNoDamage(t *testing.T) {
 	err := fmt.Errorf("open: %w: %w", storage.ErrFailed, syscall.EIO)
 	if repair.IsDamage(err) || !repair.IsDamage(syscall.EIO) || !repair.IsDamage(&storage.CorruptError{}) {
@@ -408,10 +407,10 @@ func TestFailureIsNoDamage(t *testing.T) {
 	}
 }
 
-// refusing is a proposer for whose lazy records there is no room at first.
+// refusing is a log that has no space for the first few lazy records.
 type refusing struct {
 	ordering.Log
-	left atomic.Int32 // to be refused
+	left atomic.Int32 // the number of records still to refuse
 }
 
 func (p *refusing) ProposeLazy(g storage.GroupID, tag any, parts ...[]byte) error {
@@ -421,8 +420,8 @@ func (p *refusing) ProposeLazy(g storage.GroupID, tag any, parts ...[]byte) erro
 	return p.Log.ProposeLazy(g, tag, parts...)
 }
 
-// Messages expire though there was no room to say so the first time, and nothing
-// else happens to their stream.
+// Messages expire even if the log had no space for the first expiry record and the stream is
+// otherwise idle.
 func TestExpiryIsTriedAgain(t *testing.T) { bubble.Test(t, testExpiryIsTriedAgain) }
 
 func testExpiryIsTriedAgain(t *testing.T) {
@@ -439,8 +438,7 @@ func testExpiryIsTriedAgain(t *testing.T) {
 	}
 }
 
-// What a stream republishes to another one, which takes it slowly, takes no more
-// memory than it should: those who publish wait.
+// Republishing to a slow stream uses bounded memory, because the publishers wait.
 func TestRepublishedWaits(t *testing.T) { bubble.Test(t, testRepublishedWaits) }
 
 func testRepublishedWaits(t *testing.T) {
@@ -453,7 +451,7 @@ func testRepublishedWaits(t *testing.T) {
 	})
 	slow := must2(n.e.Stream("SLOW"))
 	synctest.Wait()          // the checkpointer's first round would end the pause
-	n.e.checkpointer.Pause() // as while checkpoints do not keep up
+	n.e.checkpointer.Pause() // as if checkpoints did not keep up
 	const msgs, size = 400, 64 << 10
 	published := make(chan error, 1)
 	conn := must(n.srv.InProcessConn()) // nats.go would wait under a mutex, which stops the bubble

@@ -17,8 +17,8 @@ func (n *node) records(fn func()) uint64 {
 	return uint64(n.e.journal.Written() - before)
 }
 
-// TestFarTimes asks for durations and times that end beyond what a clock of
-// nanoseconds reaches: they are as good as never, and keep nobody busy.
+// TestFarTimes uses durations and times that overflow int64 nanoseconds. They mean "never", and
+// cause no busy loop.
 func TestFarTimes(t *testing.T) {
 	t.Parallel()
 	const forever = "9223372036854775807"
@@ -93,8 +93,8 @@ func TestFarTimes(t *testing.T) {
 	}
 }
 
-// TestFarSequences has clients ask for the last sequences there are: none of it
-// may end the process, now or at the next start.
+// TestFarSequences sends requests with the highest possible sequences. None may stop the process,
+// at once or at the next start.
 func TestFarSequences(t *testing.T) {
 	const last = "18446744073709551615"
 	for _, storage := range []string{"file", "memory"} {
@@ -144,9 +144,8 @@ func TestFarSequences(t *testing.T) {
 	}
 }
 
-// A stream that keeps messages for a consumer without state of its own keeps
-// them for the consumers that come later, too: a crash must not change what
-// the log's records meant when they were acknowledged.
+// Messages that an interest stream keeps for a memory consumer are also there for later consumers.
+// A crash must not change the effect that the log's records had when they were acknowledged.
 func TestInterestOfMemoryConsumers(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -173,7 +172,7 @@ func TestInterestOfMemoryConsumers(t *testing.T) {
 	}
 }
 
-// Consumers follow when their stream's retention changes.
+// Consumers adapt when their stream's retention changes.
 func TestRetentionChanges(t *testing.T) {
 	for _, memory := range []bool{false, true} {
 		runInBubble(t, fmt.Sprint("memory consumer ", memory), func(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"petiole/internal/jetstream/space"
 )
 
-// housekeeper does the work that nobody waits for, on one goroutine: it saves the catalog, retries
-// repairs and removes the files of deleted streams.
+// housekeeper does background work on one goroutine: it saves the catalog, retries repairs and
+// removes the files of deleted streams.
 type housekeeper struct {
 	*resources
 	streams  *streamSet
@@ -41,8 +41,8 @@ func (h *housekeeper) run() error {
 // pausePerStream is about ten times what a round spends on a stream that needs nothing.
 const pausePerStream = 20 * time.Microsecond
 
-// pause lets chores gather between two rounds. A round visits every stream, so one round for each
-// created stream would take quadratic time.
+// pause waits between two rounds, so that work accumulates. A round visits every stream, so one
+// round for each created stream would take quadratic time.
 func (h *housekeeper) pause() {
 	n := h.streams.len()
 	if n <= DefaultMaxOpenStores {

@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// flipMeta changes a bit in each copy of what meta.db has behind some octets.
+// flipMeta flips a bit at the given offset after each occurrence of what in meta.db.
 func flipMeta(t *testing.T, dir, what string, behind int) {
 	t.Helper()
 	path := filepath.Join(dir, "meta.db")
@@ -20,7 +20,7 @@ func flipMeta(t *testing.T, dir, what string, behind int) {
 	if len(parts) == 1 {
 		t.Fatalf("%q is not in %s", what, path)
 	}
-	for _, part := range parts[1:] { // of b
+	for _, part := range parts[1:] { // the parts alias b
 		part[behind] ^= 1
 	}
 	if err := os.WriteFile(path, b, 0o600); err != nil {
@@ -28,8 +28,8 @@ func flipMeta(t *testing.T, dir, what string, behind int) {
 	}
 }
 
-// A stream that was made anew under its name is not taken for the one that had it
-// before, whatever is damaged in the list of streams.
+// A recreated stream is not confused with the earlier stream of the same name, whatever part of the
+// catalog is damaged.
 func TestNameGivenAgain(t *testing.T) {
 	ctx := testContext(t)
 	for _, c := range []struct {
@@ -79,8 +79,8 @@ func TestNameGivenAgain(t *testing.T) {
 	}
 }
 
-// The group of a stream that was deleted is not given to another one, though the list
-// of streams does not know any more that there was one: the log has its messages.
+// A deleted stream's group ID is not reused, even if the catalog has forgotten the stream, because
+// the log still has its messages.
 func TestGroupGivenOnce(t *testing.T) {
 	ctx := testContext(t)
 	for _, gone := range []bool{false, true} {
@@ -93,7 +93,7 @@ func TestGroupGivenOnce(t *testing.T) {
 		for first := newestSegment(t, dir); newestSegment(t, dir) == first; {
 			must(js.Publish(ctx, "b", make([]byte, 100<<10)))
 		}
-		if err := n.e.Checkpoint(); err != nil { // the log forgets that it was created
+		if err := n.e.Checkpoint(); err != nil { // trims the stream's creation from the log
 			t.Fatal(err)
 		}
 		publishN(t, js, "b", 7)

@@ -30,8 +30,8 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// openFiles counts the descriptors of this process under dir; false where the
-// system does not tell.
+// openFiles counts this process's descriptors under dir. ok is false if the system does not list
+// them.
 func openFiles(dir string) (n int, ok bool) {
 	fds, err := os.ReadDir("/proc/self/fd")
 	if err != nil {
@@ -45,8 +45,8 @@ func openFiles(dir string) (n int, ok bool) {
 	return n, true
 }
 
-// Streams that are not in use have no files open, are described without opening
-// any, and go on where they were when they are used again.
+// Idle streams have no open files, and their info opens none. They continue where they were when
+// they are used again.
 func TestIdleStreams(t *testing.T) { bubble.Test(t, testIdleStreams) }
 
 func testIdleStreams(t *testing.T) {
@@ -62,7 +62,7 @@ func testIdleStreams(t *testing.T) {
 			must(js.Publish(ctx, fmt.Sprintf("s.%d.%d", i, k), []byte{byte(i), byte(k)}))
 		}
 	}
-	// Above the bound, those with tables not checkpointed are checkpointed.
+	// Streams beyond the limit are checkpointed, so that their files can close.
 	eventually(t, "no more files open than allowed", func() bool { return n.e.files.Open() <= bound })
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
@@ -94,7 +94,7 @@ func testIdleStreams(t *testing.T) {
 	_, js = n.connect()
 	check(n, js)
 
-	// One is used again: what it had is there, and it goes on.
+	// Use one stream again: it has its messages and takes new ones.
 	s := must(js.Stream(ctx, name(7)))
 	c := must(s.CreateOrUpdateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C"}))
 	if ack := must(js.Publish(ctx, "s.7.9", nil)); ack.Sequence != 74 {
@@ -109,7 +109,7 @@ func testIdleStreams(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := errors.Join(n.e.order.Commit(), n.e.Checkpoint()); err != nil { // with records that nobody waits for
+	if err := errors.Join(n.e.order.Commit(), n.e.Checkpoint()); err != nil { // Commit includes the lazy records
 		t.Fatal(err)
 	}
 	none(n)
@@ -118,8 +118,8 @@ func testIdleStreams(t *testing.T) {
 	}
 }
 
-// A stream that has much in memory and is not used gets a checkpoint and is closed, so that
-// its memory is free; one with little waits for company.
+// An idle stream with a large memtable is checkpointed and closed to free the memory. One with a
+// small memtable waits for more changes.
 func TestIdleMemory(t *testing.T) { bubble.Test(t, testIdleMemory) }
 
 func testIdleMemory(t *testing.T) {
@@ -147,7 +147,7 @@ func testIdleMemory(t *testing.T) {
 	}
 }
 
-// A stream with many subjects and a message now and then does not get a checkpoint for each.
+// A stream with many subjects and occasional messages is not checkpointed for each message.
 func TestIdleSubjects(t *testing.T) { bubble.Test(t, testIdleSubjects) }
 
 func testIdleSubjects(t *testing.T) {
@@ -177,8 +177,8 @@ func testIdleSubjects(t *testing.T) {
 	eventually(t, "closed later", closed)
 }
 
-// The log stays within its budget while some streams are busy and many hold a
-// few old records each, and what is in it comes back.
+// The log stays within its budget while some streams are busy and many need a few old records each.
+// A restart recovers all records.
 func TestLogBudgetWithIdleStreams(t *testing.T) {
 	const idle, busy, budget = 20, 3, 2 << 20
 	ctx := testContext(t)
@@ -205,7 +205,7 @@ func TestLogBudgetWithIdleStreams(t *testing.T) {
 	case <-time.After(patience):
 		t.Fatal("publishing takes too long")
 	}
-	// What publishers have handed in when it is full comes on top.
+	// Proposals that are pending when the log is full add to the budget.
 	if most > budget+budget/2 {
 		t.Fatalf("the log took %d octets, its budget is %d", most, budget)
 	}
@@ -223,8 +223,8 @@ func TestLogBudgetWithIdleStreams(t *testing.T) {
 	}
 }
 
-// Deleting and creating streams wait neither for a checkpoint that runs nor for
-// the meta database; files go later, also if the process is cut short before.
+// Deleting and creating streams wait neither for a running checkpoint nor for the meta database.
+// Files are removed later, even if the process crashes first.
 func TestDeleteInTheBackground(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -235,7 +235,7 @@ func TestDeleteInTheBackground(t *testing.T) {
 	a, _ := n.e.Stream("A")
 	group := a.replica.Group
 	begun, finish := make(chan struct{}), make(chan struct{})
-	go func() { // a checkpoint that takes long
+	go func() { // simulates a slow checkpoint
 		_ = a.replica.BetweenCheckpoints(func(storage.Store) error { close(begun); <-finish; return nil })
 	}()
 	<-begun
@@ -254,7 +254,7 @@ func TestDeleteInTheBackground(t *testing.T) {
 	if !files(group) {
 		t.Fatal("the files have gone before the meta database knew")
 	}
-	// The log keeps what the meta database does not know.
+	// The log keeps the records that the meta database does not reflect yet.
 	if h := n.e.catalog.Holds(); h == 0 {
 		t.Fatal("the log may drop the deletion")
 	}
@@ -262,7 +262,7 @@ func TestDeleteInTheBackground(t *testing.T) {
 	close(finish)
 	eventually(t, "files of a deleted stream go", func() bool { return !files(group) })
 
-	// The power goes before the meta database knows of the next deletion.
+	// Crash before the meta database has the next deletion.
 	b, _ := n.e.Stream("A")
 	n.e.catalog.Pause()
 	if err := js.DeleteStream(ctx, "A"); err != nil {
@@ -286,8 +286,8 @@ func TestDeleteInTheBackground(t *testing.T) {
 	}
 }
 
-// A directory of messages that the list of streams does not know is put aside,
-// whole; one that never came to be a stream's goes.
+// A stream directory that the catalog does not list is quarantined intact. A directory that no
+// stream ever used is removed.
 func TestUnknownDirectories(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -311,7 +311,7 @@ func TestUnknownDirectories(t *testing.T) {
 	if err := must(msgstore.Open(filepath.Join(streams, catalog.GroupDir(78)), msgstore.Options{})).Close(); err != nil {
 		t.Fatal(err)
 	}
-	beside := filepath.Join(streams, catalog.GroupDir(80)) // an empty store with something parked beside it
+	beside := filepath.Join(streams, catalog.GroupDir(80)) // an empty store with a spill file
 	if err := must(msgstore.Open(beside, msgstore.Options{})).Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -14,8 +14,8 @@ import (
 	"petiole/internal/subject"
 )
 
-// A push consumer runs while somebody subscribes to exactly its subject: two that
-// deliver into each other's streams do not fill these without end.
+// A push consumer delivers only while a subscription matches its subject literally. So two
+// consumers that deliver into each other's streams do not fill them endlessly.
 func TestPushNeedsListener(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()
@@ -53,11 +53,11 @@ func TestPushNeedsListener(t *testing.T) {
 	bound(false)
 }
 
-// wanted is what a consumer needs of an interest stream, in a few lines: what it has got
-// and not acknowledged, and what comes behind that.
+// wanted models the messages that a consumer needs in an interest stream: those delivered but not
+// acknowledged, and all later ones.
 type wanted struct {
 	filter string
-	last   uint64 // it has got
+	last   uint64 // the last delivered sequence
 	due    map[uint64]bool
 }
 
@@ -65,8 +65,8 @@ func (w *wanted) needs(seq uint64, subj string) bool {
 	return subject.Matches(w.filter, subj) && (seq > w.last || w.due[seq])
 }
 
-// What a stream with interest retention holds is what its consumers need, whatever is
-// published, acknowledged, edited, reset and restarted.
+// A stream with interest retention holds exactly the messages that its consumers need, across
+// publishes, acknowledgements, updates, resets and restarts.
 func TestInterestModel(t *testing.T) {
 	for seed := range uint64(3) {
 		runInBubble(t, fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -149,8 +149,8 @@ func TestInterestModel(t *testing.T) {
 	}
 }
 
-// A consumer in memory has a state in the log from when its stream keeps messages by
-// interest: what it had before that is found after a crash.
+// A memory consumer's state is logged once its stream changes to interest retention. Its state from
+// before the change survives a crash.
 func TestMemoryConsumerIsKept(t *testing.T) { bubble.Test(t, testMemoryConsumerIsKept) }
 
 func testMemoryConsumerIsKept(t *testing.T) {

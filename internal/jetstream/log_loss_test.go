@@ -20,7 +20,7 @@ import (
 	"petiole/storage/wal"
 )
 
-// fullBacking is a store whose checkpoints find no room.
+// fullBacking is a store whose checkpoints find the disk full.
 type fullBacking struct{ filestore.Backing }
 
 func (fullBacking) Checkpoint() error {
@@ -37,8 +37,8 @@ func newestSegment(t *testing.T, dir string) string {
 	return slices.Max(list)
 }
 
-// flip changes a bit of the log in what is found there; with header that of the
-// batch before it.
+// flip flips a bit in the log where it contains what. If header is set, it damages the header of
+// that batch instead.
 func flip(t *testing.T, dir, what string, header bool) {
 	t.Helper()
 	for _, path := range must(filepath.Glob(filepath.Join(dir, "wal", "*.wal"))) {
@@ -59,7 +59,7 @@ func flip(t *testing.T, dir, what string, header bool) {
 	t.Fatalf("%q is not in the log", what)
 }
 
-// content returns what a stream has under each sequence.
+// content returns a stream's messages by sequence.
 func content(t *testing.T, s *Stream) map[uint64]string {
 	t.Helper()
 	m := map[uint64]string{}
@@ -69,8 +69,8 @@ func content(t *testing.T, s *Stream) map[uint64]string {
 	return m
 }
 
-// What has been decided about the end of a log that was cut is in the log, so
-// that it holds though nothing could be checkpointed before the next start.
+// The sequences skipped for a truncated log are recorded in the log. So they stay skipped even if
+// no checkpoint is possible before the next start.
 func TestLossIsSettledOnFullDisk(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -107,7 +107,7 @@ func TestLossIsSettledOnFullDisk(t *testing.T) {
 	}
 }
 
-// A stream takes nothing while there is no room to settle what the log has lost.
+// A stream takes no messages while the log has no space for the Skip record of a loss.
 func TestUnsettledTakesNothing(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
@@ -132,8 +132,8 @@ func TestUnsettledTakesNothing(t *testing.T) {
 	}
 }
 
-// A stream that does not serve at the start leaves out what the log has lost as
-// well, and it is settled before it serves.
+// A stream that is offline at the start also skips the sequences of lost records. Its Skip record
+// is logged before it comes online.
 func TestLossOfOfflineStream(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -178,7 +178,7 @@ func TestLossOfOfflineStream(t *testing.T) {
 	}
 }
 
-// A batch had a sequence for each of its messages.
+// A lost batch counts as one sequence for each of its messages.
 func TestLostBatch(t *testing.T) {
 	ctx := testContext(t)
 	for _, header := range []bool{false, true} {
@@ -210,8 +210,7 @@ func TestLostBatch(t *testing.T) {
 	}
 }
 
-// Records of a stream that nothing tells of are put aside once, however often
-// the log is read.
+// Records of an unknown stream are quarantined once, however often the log is replayed.
 func TestOrphansAreParkedOnce(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -232,7 +231,7 @@ func TestOrphansAreParkedOnce(t *testing.T) {
 		if len(list) != 1 {
 			t.Fatalf("start %d: parked are %v", start, list)
 		}
-		records := 0 // the messages, and what time it was before the first
+		records := 0 // the messages, and the clock reading before the first
 		if _, err := spill.Scan(list[0], func(*wal.Record, uint32) error { records++; return nil }, func(spill.Gap) { t.Error("damaged") }); err != nil || records != 11 {
 			t.Fatalf("start %d: %d records are parked: %v", start, records, err)
 		}
@@ -248,8 +247,8 @@ func TestOrphansAreParkedOnce(t *testing.T) {
 	}
 }
 
-// What lies behind lost records tells whose they were: only the stream that lost
-// a message has a gap, and nothing else moves.
+// The records after a loss show which stream it affected. Only that stream has a gap, and no other
+// skips sequences.
 func TestLossOfOneStreamMovesNoOther(t *testing.T) {
 	ctx := testContext(t)
 	for _, header := range []bool{false, true} {
@@ -303,8 +302,8 @@ func TestLossOfOneStreamMovesNoOther(t *testing.T) {
 	}
 }
 
-// Of streams at rest, of which nothing follows in the log, the head of the next
-// segment tells what they have lost: nothing, if it was another's.
+// For idle streams without later records, the next segment's summary shows what they have lost:
+// nothing, if the lost records were another stream's.
 func TestLossOfOthersAtRest(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -342,7 +341,7 @@ func TestLossOfOthersAtRest(t *testing.T) {
 	}
 }
 
-// A loss before the only segment of the log is told, and settled once.
+// A loss before the log's only segment is reported, and its sequences are skipped only once.
 func TestLossOfWholeLog(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -363,11 +362,11 @@ func TestLossOfWholeLog(t *testing.T) {
 	for start := range 3 {
 		n = startNode(t, dir)
 		_, js = n.connect()
-		// Until a checkpoint has what was settled the log is read from before the loss.
+		// The loss is reported at each start until a checkpoint includes the Skip record.
 		if told := n.e.Damage().LostRecords > 0; told != (start < 2) {
 			t.Fatalf("start %d: %d records are said to be lost", start, n.e.Damage().LostRecords)
 		}
-		// Nothing tells that there were three more, but none of them is given out again.
+		// No trace of the three lost messages is left, but their sequences are not reused.
 		ack := must(js.Publish(ctx, "s", nil))
 		if start == 0 && ack.Sequence <= 8 || start > 0 && ack.Sequence != last+1 {
 			t.Fatalf("start %d: sequence %d", start, ack.Sequence)
@@ -382,8 +381,7 @@ func TestLossOfWholeLog(t *testing.T) {
 	}
 }
 
-// A segment of which nothing is left, before all others, is a loss that what follows
-// tells the extent of.
+// If the oldest segment is destroyed completely, the later records show the extent of the loss.
 func TestLossOfOldestSegment(t *testing.T) {
 	ctx := testContext(t)
 	for _, left := range []int64{0, 72, 3000} {

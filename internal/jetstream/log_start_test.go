@@ -14,8 +14,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// Whichever files of the log somebody has removed: the numbers of messages that went
-// with them are not given out again, and where anything follows they are told exactly.
+// Whichever log files are removed, the sequences of the lost messages are not reused. If any later
+// file remains, the loss is reported exactly.
 func TestRemovedLogFiles(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -34,7 +34,7 @@ func TestRemovedLogFiles(t *testing.T) {
 		slices.Sort(list)
 		return list
 	}
-	last := []uint64{} // of S, with each file's end
+	last := []uint64{} // the last sequence of S at the end of each file
 	for big := make([]byte, 64<<10); len(last) < 4; {
 		had := len(files(dir))
 		ack := must(js.Publish(ctx, "S", big))
@@ -46,8 +46,8 @@ func TestRemovedLogFiles(t *testing.T) {
 	n.crash()
 	for _, c := range []struct {
 		name     string
-		from, to int    // files removed
-		lost     string // of S; the end is not known if nothing follows
+		from, to int    // the range of files to remove
+		lost     string // the lost sequences of S; the end is unknown if no file follows
 	}{
 		{"nothing", 0, 0, "[]"},
 		{"oldest", 0, 1, fmt.Sprintf("[{6 %d}]", last[0])},

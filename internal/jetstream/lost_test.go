@@ -13,8 +13,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// What is remembered of lost messages goes from memory and file when retention
-// has passed it, or when there is too much of it.
+// Records of lost messages are dropped from memory and file when retention has passed them, or when
+// there are too many.
 func TestLostNotesGo(t *testing.T) {
 	ctx := testContext(t)
 	n := startNode(t, t.TempDir())
@@ -54,7 +54,7 @@ func TestLostNotesGo(t *testing.T) {
 	if got := s.Lost(0); len(got) != 2 || got[0].First != 20 {
 		t.Errorf("remembered are %v", got)
 	}
-	// All that is left is lost: that is no retention.
+	// Lose all remaining messages. That must not count as retention.
 	add(storage.Span{First: 2, Last: 24})
 	for range 2 {
 		if got := keys(); !slices.Equal(got, []string{"2", "14", "50"}) {

@@ -15,15 +15,15 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// nothingLeft is a salvage that finds nothing to begin with.
+// nothingLeft makes every salvage find nothing usable.
 func nothingLeft(o *Options) {
 	o.salvage = func(dir string) (msgstore.RepairReport, error) {
 		return msgstore.RepairReport{}, &storage.CorruptError{File: dir, Reason: "nothing to begin with"}
 	}
 }
 
-// A start finds its streams whatever file is gone or empty; messages that are
-// lost are said to be, and their sequences not given out again.
+// A start finds its streams whichever file is missing or empty. Lost messages are reported, and
+// their sequences are not reused.
 func TestLostFiles(t *testing.T) {
 	ctx := testContext(t)
 	fill := func(t *testing.T, trimmed bool) (dir string) {
@@ -42,7 +42,7 @@ func TestLostFiles(t *testing.T) {
 			return dir
 		}
 		n.stop()
-		for range 2 { // the log forgets the segments before the last
+		for range 2 { // so that the log trims all segments but the last
 			n = startNode(t, dir)
 			_, js = n.connect()
 			must(js.Publish(ctx, "s.x", []byte("kept too")))
@@ -52,7 +52,7 @@ func TestLostFiles(t *testing.T) {
 	}
 	msgs := filepath.Join("streams", catalog.GroupDir(2), "msgs.db")
 	empty := func(path string) error { return os.Truncate(path, 0) }
-	hide := func(path string) error { // as a flipped bit in a page of bbolt may
+	hide := func(path string) error { // as a flipped bit in a bbolt page can
 		db, err := metadb.Open(path)
 		if err != nil {
 			return err
@@ -63,8 +63,8 @@ func TestLostFiles(t *testing.T) {
 		name, file string
 		trimmed    bool
 		damage     func(string) error
-		lost       bool // the messages
-		parked     bool // the damaged file
+		lost       bool // the messages are lost
+		parked     bool // the damaged file is quarantined
 	}{
 		{"meta.db is gone", "meta.db", true, os.Remove, false, false},
 		{"meta.db is empty", "meta.db", true, empty, false, true},
@@ -83,7 +83,7 @@ func TestLostFiles(t *testing.T) {
 			if c.trimmed {
 				want = storage.State{Msgs: 12, First: 1, Last: 12}
 			}
-			if c.lost { // sequences go on where they were
+			if c.lost { // sequences continue where they were
 				want.Msgs, want.First = 0, want.Last+1
 			}
 			var uid [16]byte
@@ -124,7 +124,7 @@ func TestLostFiles(t *testing.T) {
 	}
 }
 
-// The power may fail while the files of the very first stream are being made.
+// The power may fail while the files of the very first stream are being created.
 func TestFirstStreamHalfMade(t *testing.T) {
 	for name, files := range map[string][]string{
 		"nothing": nil, "floor": {"floor"}, "file": {"msgs.db.new"}, "both": {"floor", "msgs.db.new"},
@@ -151,8 +151,8 @@ func TestFirstStreamHalfMade(t *testing.T) {
 	}
 }
 
-// Where the log is lost, what is acknowledged after that keeps its sequence,
-// though the next start finds the same hole in the log.
+// A message acknowledged after a loss of the log keeps its sequence, although the next start finds
+// the same gap in the log.
 func TestLostLogDecidesOnce(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -188,9 +188,8 @@ func TestLostLogDecidesOnce(t *testing.T) {
 	}
 }
 
-// With the log a stream's file may be lost as well, or be an older copy. An empty
-// log is none that the stream could come up to date from, and what it takes from
-// then on must not look as if it were from before.
+// A stream's file may be lost or stale together with the log. The stream must not expect to catch
+// up from the empty log, and new records must not look older than its state.
 func TestLostLogAndFile(t *testing.T) {
 	ctx := testContext(t)
 	for _, older := range []bool{false, true} {

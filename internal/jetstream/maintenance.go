@@ -45,8 +45,9 @@ func (m *maintenance) Size() int64 { return m.journal.Size() }
 // Oldest implements [checkpointer.Log].
 func (m *maintenance) Oldest() storage.LSN { return m.journal.Oldest() }
 
-// Trim recycles the records that neither a stream nor the catalog needs. It saves the catalog if
-// that keeps the log above its budget, because the housekeeper may be late.
+// Trim recycles the records that neither a stream nor the catalog needs. If only the unsaved
+// catalog keeps the log above its budget, Trim saves the catalog itself, because the housekeeper
+// may be late.
 func (m *maintenance) Trim() error {
 	if held := m.catalog.Holds(); held != 0 && m.Size() > m.o.WALBudget && held == m.neededFrom() {
 		if err := m.saveCatalog(); err != nil && !space.IsFull(err) {
@@ -56,7 +57,7 @@ func (m *maintenance) Trim() error {
 	return m.journal.Trim(m.neededFrom)
 }
 
-// saveCatalog saves the catalog, and has the housekeeper remove the files of deleted streams.
+// saveCatalog saves the catalog, and wakes the housekeeper to remove the files of deleted streams.
 func (m *maintenance) saveCatalog() error {
 	err := m.stores.saveCatalog()
 	if err == nil {
@@ -75,7 +76,7 @@ func (m *maintenance) neededFrom() storage.LSN {
 	for _, d := range offline {
 		below = storage.Earlier(below, d.Holds())
 	}
-	// The catalog comes last, because it takes over the hold of a deleted stream.
+	// Check the catalog last: when a stream is deleted, the catalog starts to hold its records.
 	return storage.Earlier(below, m.catalog.Holds())
 }
 
@@ -112,8 +113,8 @@ func (m *maintenance) checkpointAll() error {
 	return m.Trim()
 }
 
-// checkpointDraft checkpoints a new stream while too many files are open. Closing its file will
-// take a checkpoint anyway, and that of a draft needs few syncs.
+// checkpointDraft checkpoints a new stream if too many files are open. Closing its file will need a
+// checkpoint anyway, and a draft's checkpoint needs few syncs.
 func (m *maintenance) checkpointDraft(d draft) error {
 	s := m.streams.get(d.id)
 	if s == nil || s.replica.File() != d.file || s.replica.Repairing() || m.files.Open() <= m.o.MaxOpenStores {
@@ -173,7 +174,7 @@ func (m *maintenance) compact() error {
 	return c.Run(ctx)
 }
 
-// newEraser needs the log to be open.
+// newEraser returns the eraser. The log must be open.
 func (m *maintenance) newEraser(replicated iter.Seq[erasure.Replica], replicaLog func() erasure.ReplicaLog) *erasure.Eraser {
 	local := func(yield func(erasure.Stream) bool) {
 		for _, s := range m.streams.all() {
@@ -197,7 +198,7 @@ func (m *maintenance) newEraser(replicated iter.Seq[erasure.Replica], replicaLog
 	})
 }
 
-// syncsAtOnce is how many files are synced in parallel. The system merges their flushes.
+// syncsAtOnce is how many files are synced in parallel. The operating system merges their flushes.
 const syncsAtOnce = 16
 
 // syncTogether calls fn, which syncs files, for each number below n. It stops when the storage fails.
@@ -215,7 +216,7 @@ func syncTogether(atOnce, n int, fn func(i int) error) error {
 	return errors.Join(errs...)
 }
 
-// inParallel calls fn for each number below n, so many at a time.
+// inParallel calls fn for each number below n, on at most atOnce goroutines.
 func inParallel(atOnce, n int, fn func(i int)) {
 	next := make(chan int, n)
 	for i := range n {

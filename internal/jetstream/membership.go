@@ -14,17 +14,17 @@ import (
 	"petiole/storage/replication"
 )
 
-// membership connects a replicated stream to its group. It outlives the Streams that snapshots
-// replace.
+// membership connects a replicated stream to its Raft group. It stays the same when a snapshot
+// replaces the Stream.
 type membership struct {
-	key     storage.GroupID // names the stream to watchers; a snapshot changes its local group
+	key     storage.GroupID // identifies the stream to watchers; unlike the local group ID, it survives snapshots
 	log     atomic.Pointer[replication.Log]
-	term    atomic.Pointer[ordering.Term] // this node's latest; nil if it never led
-	clock   atomic.Pointer[clock.Clock]   // that term's, or the node's
+	term    atomic.Pointer[ordering.Term] // the latest term in which this node led; nil if it never did
+	clock   atomic.Pointer[clock.Clock]   // that term's clock, or the node's
 	removed atomic.Bool
 }
 
-// attached returns the group's log, or nil.
+// attached returns the replicated log, or nil.
 func (m *membership) attached() replication.Log {
 	if l := m.log.Load(); l != nil {
 		return *l
@@ -47,7 +47,7 @@ type Spec struct {
 	Created time.Time
 }
 
-// record returns the catalog's record of the stream, without a group.
+// record returns the stream's catalog record, without a group ID.
 func (s *Spec) record() *catalog.Record {
 	rec := &catalog.Record{Name: s.Config.Name, UID: bytes.Clone(s.UID[:]), Created: s.Created.UnixNano(), Config: s.Config}
 	if s.Account != accounts.Global {
@@ -56,8 +56,8 @@ func (s *Spec) record() *catalog.Record {
 	return rec
 }
 
-// Spec describes the stream with its current configuration. Unlike [Stream.UID], its UID survives
-// the restart of a stream in memory.
+// Spec describes the stream with its current configuration. Unlike [Stream.UID], Spec.UID stays the
+// same when a memory stream restarts.
 func (s *Stream) Spec() Spec {
 	spec := Spec{Account: s.Account(), Config: s.Config(), UID: s.UID(), Created: s.Created()}
 	if rec, ok := s.env.catalog.Record(uint64(s.replica.Group)); ok {
@@ -69,9 +69,9 @@ func (s *Stream) Spec() Spec {
 // Replicated reports whether a replicated log drives the stream.
 func (s *Stream) Replicated() bool { return s.member != nil }
 
-// Read calls done when the stream has every change that was acknowledged before the call, or with
-// [api.ErrClusterNotAvail] if this node does not lead. A local stream calls it at once. done must
-// not block.
+// Read is a read barrier. It calls done when the stream has applied every change that was
+// acknowledged before the call. If this node does not lead, done gets [api.ErrClusterNotAvail]. A
+// local stream calls done at once. done must not block.
 func (s *Stream) Read(done func(error)) {
 	finish := func(err error) {
 		if err != nil || !s.Leading() {

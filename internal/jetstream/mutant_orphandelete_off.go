@@ -2,5 +2,6 @@
 
 package jetstream
 
-// orphanDelete is true in the mutant that deletes directories of messages that the list of streams does not know.
+// orphanDelete is true in the mutant that deletes, instead of quarantining, stream directories that
+// the catalog does not list.
 const orphanDelete = false

@@ -22,8 +22,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// TestNewerFormats: what a version of the program that knows more has written is
-// refused, whichever file it is in, and nothing is changed. It is not damage.
+// TestNewerFormats checks that data written by a newer version is refused in every kind of file. It
+// is not treated as damage, and nothing is changed.
 func TestNewerFormats(t *testing.T) {
 	ctx := testContext(t)
 	filled := t.TempDir()
@@ -48,7 +48,7 @@ func TestNewerFormats(t *testing.T) {
 		}
 		return from
 	}
-	// value makes the value of a database one of another version.
+	// value changes the version of a value in a database.
 	value := func(path, bucket, key string, version byte, sum func(content string) uint32) error {
 		db, err := bbolt.Open(path, 0o600, nil)
 		if err != nil {
@@ -131,7 +131,7 @@ func TestNewerFormats(t *testing.T) {
 				t.Fatal(err)
 			}
 			before := contentsOf(t, dir)
-			for range 2 { // it stays so
+			for range 2 { // the second start is refused too
 				e, err := Open(Options{Account: account, Dir: dir, SegmentSize: 1 << 20})
 				if err == nil {
 					_ = e.Close()
@@ -156,9 +156,8 @@ func TestNewerFormats(t *testing.T) {
 	}
 }
 
-// contentsOf returns what is in the files of a store, but for those of which
-// nothing is needed: the log begins a new segment whenever it is opened, beside
-// those that it has, and the lock is taken.
+// contentsOf returns the contents of a store's files. It omits those that every start changes: the
+// log's new segment and the lock file.
 func contentsOf(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	m := map[string]string{}

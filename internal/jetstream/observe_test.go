@@ -12,8 +12,8 @@ import (
 	"petiole/internal/jetstream/service"
 )
 
-// However many consumers there are, each knows how many messages are to come, also when
-// some of them are removed together with the records that bring them.
+// With many consumers, each has the right pending count, even if a commit removes some of the
+// messages that it adds.
 func TestManyConsumersCount(t *testing.T) {
 	ctx := testContext(t)
 	n := startNode(t, t.TempDir())

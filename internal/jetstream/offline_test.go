@@ -26,7 +26,7 @@ import (
 	"petiole/storage/wal"
 )
 
-// ruin overwrites everything in a database behind its first pages.
+// ruin overwrites a database file after its first pages.
 func ruin(t *testing.T, path string) {
 	t.Helper()
 	f := must(os.OpenFile(path, os.O_RDWR, 0))
@@ -46,9 +46,8 @@ func errorCode(err error) int {
 	return 0
 }
 
-// A stream whose files cannot be repaired answers that it is offline, keeps its
-// files and its part of the log, and is all there again when the files are. The
-// other streams do not notice.
+// A stream whose files cannot be repaired responds that it is offline, and keeps its files and its
+// log records. It recovers completely when the files are restored. Other streams are not affected.
 func TestQuarantine(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -96,9 +95,9 @@ func TestQuarantine(t *testing.T) {
 		if down := n.e.OfflineStreams(); len(down) != 1 || down[0].Name != "A" || !down[0].Quarantined {
 			t.Fatalf("start %d: %+v", start, down)
 		}
-		// The log does without, and goes on being trimmed.
+		// The log no longer needs the records, and is trimmed as usual.
 		eventually(t, "its records are parked", func() bool {
-			records, whole := 0, true // not while it is being written
+			records, whole := 0, true // whole is false while the file is being written
 			_, err := spill.Scan(filepath.Join(filepath.Dir(path), spill.FileName), func(*wal.Record, uint32) error { records++; return nil }, func(spill.Gap) { whole = false })
 			return err == nil && whole && records >= 5 && n.e.repairs.Of(a.replica.Group).Holds() == 0
 		})
@@ -129,7 +128,7 @@ func TestQuarantine(t *testing.T) {
 	}
 }
 
-// Deleting is how to be rid of a stream that cannot be repaired.
+// A stream that cannot be repaired can be deleted.
 func TestDeleteQuarantined(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -145,7 +144,7 @@ func TestDeleteQuarantined(t *testing.T) {
 		o.salvage = func(string) (msgstore.RepairReport, error) { return msgstore.RepairReport{}, syscall.EIO }
 	})
 	_, js = n.connect()
-	defer n.e.applier.watchers.watchDelete(a.replica.Group, func() { // runs just before the answer
+	defer n.e.applier.watchers.watchDelete(a.replica.Group, func() { // runs just before the response
 		if n.e.repairs.Of(a.replica.Group) != nil {
 			t.Error("the deletion is announced while the name is taken")
 		}
@@ -163,9 +162,8 @@ func TestDeleteQuarantined(t *testing.T) {
 	})
 }
 
-// Damage met while a stream is in use takes it out of service for as long as
-// the repair takes; what was acknowledged and only in the log is there again,
-// and the damage is told.
+// Damage found at run time takes a stream offline for the duration of the repair. Acknowledged
+// messages that were only in the log are recovered, and the damage is reported.
 func TestDamageAtRunTime(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -195,9 +193,9 @@ func TestDamageAtRunTime(t *testing.T) {
 	path := n.e.dir.StoreFile(a.replica.Group)
 	b := must(os.ReadFile(path))
 	saved.Store(&b)
-	ruin(t, path) // in the page cache, which is what is mapped
+	ruin(t, path) // the mapping sees this write through the page cache
 
-	// Applying this meets it.
+	// Applying this update finds the damage.
 	up := must(js.Stream(ctx, "A")).CachedInfo().Config
 	up.MaxMsgs = 100
 	_, err := js.UpdateStream(ctx, up)
@@ -246,7 +244,7 @@ func TestDamageAtRunTime(t *testing.T) {
 	}
 }
 
-// failingAppend is a store that meets damage when it is told to.
+// failingAppend is a store whose Append reports damage on demand.
 type failingAppend struct {
 	*msgstore.Store
 	fails func(storage.Message) bool
@@ -259,7 +257,7 @@ func (s failingAppend) Append(m storage.Message) (uint64, error) {
 	return s.Store.Append(m)
 }
 
-// A publish whose record meets damage is stored by the repair, so it is not refused.
+// A publish whose record finds damage is stored after the repair, so it is not refused.
 func TestPublishThatMeetsDamage(t *testing.T) {
 	var fails atomic.Bool
 	n := startNode(t, t.TempDir(), func(o *Options) {
@@ -281,7 +279,7 @@ func TestPublishThatMeetsDamage(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.awaitRepair("S", s)
-		// What is said to others has been said before this answer.
+		// This response arrives after any response to the earlier publish.
 		if ack := must(js.Publish(testContext(t), "s", nil)); ack.Sequence != uint64(2*i+2) {
 			t.Errorf("%s: the next message is at %d", c.reply, ack.Sequence)
 		}
@@ -295,8 +293,7 @@ func TestPublishThatMeetsDamage(t *testing.T) {
 	}
 }
 
-// A stream that is deleted while its files are being repaired goes with them, and nobody is told
-// anything else.
+// A stream that is deleted during its repair is removed with its files, and no repair is reported.
 func TestDeleteDuringRepair(t *testing.T) {
 	for _, file := range []string{"open", "closed"} {
 		t.Run(file, func(t *testing.T) {
@@ -311,7 +308,7 @@ func TestDeleteDuringRepair(t *testing.T) {
 				}
 				o.salvage = func(dir string) (msgstore.RepairReport, error) {
 					begun <- struct{}{}
-					for range 200 { // its files could go meanwhile
+					for range 200 { // gives a premature removal of the files time to happen
 						if _, err := os.Stat(dir); err != nil {
 							break
 						}
@@ -351,7 +348,7 @@ func TestDeleteDuringRepair(t *testing.T) {
 	}
 }
 
-// failingCheckpoint is a store whose next checkpoint meets damage when it is told to.
+// failingCheckpoint is a store whose next checkpoint reports damage on demand.
 type failingCheckpoint struct {
 	*msgstore.Store
 	fails *atomic.Bool
@@ -364,8 +361,8 @@ func (s failingCheckpoint) Checkpoint() error {
 	return s.Store.Checkpoint()
 }
 
-// Damage that the last checkpoint meets leaves no file open: the next engine may be in the same
-// process.
+// Damage that the last checkpoint finds leaves no file open, because the next engine may run in the
+// same process.
 func TestDamageAtClose(t *testing.T) {
 	var fails atomic.Bool
 	dir := t.TempDir()
@@ -392,11 +389,11 @@ func TestDamageAtClose(t *testing.T) {
 	}
 }
 
-// Who publishes to a stream that a start has found damaged is refused once.
+// A publish to a stream that recovery has found damaged gets exactly one error response.
 func TestRefusedOnceAfterStart(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
-	n.e.catalog.Pause() // the log alone has the creation
+	n.e.catalog.Pause() // only the log has the stream's creation
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s"}})
 	image := copyLive(t, n.dir)
 	n.e.catalog.Resume()
@@ -419,7 +416,8 @@ func TestRefusedOnceAfterStart(t *testing.T) {
 		t.Errorf("%d answers, %v", got, err)
 	}
 
-	// So is a response to the stream's subject, which is no request.
+	// The same holds for a service's response that goes to the stream's subject, although it is not
+	// a request.
 	worker := must(nats.Connect(n.srv.ClientURL(), nats.UserInfo("worker", "p"), nats.Timeout(patience)))
 	defer worker.Close()
 	work := must(worker.SubscribeSync("work"))

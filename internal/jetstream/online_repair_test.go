@@ -22,12 +22,12 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// spoil destroys the pages of a stream's file, which is open, that hold the text.
+// spoil destroys the pages that hold the text in a stream's open file.
 func spoil(t *testing.T, path, text string) {
 	t.Helper()
 	b := must(os.ReadFile(path))
 	f := must(os.OpenFile(path, os.O_RDWR, 0))
-	const page = 8192 // of msgstore's files
+	const page = 8192 // msgstore's page size
 	n := 0
 	for off := 0; off+page <= len(b); off += page {
 		if bytes.Contains(b[off:off+page], []byte(text)) {
@@ -40,9 +40,8 @@ func spoil(t *testing.T, path, text string) {
 	}
 }
 
-// A stream whose messages' pages are destroyed goes on: what limits, deletions
-// and purges remove is removed, and the file is repaired beside that. A purge of
-// all needs no repair.
+// A stream whose message pages are destroyed keeps working. Limits, deletions and purges still
+// remove messages, and the file is repaired concurrently. A full purge needs no repair.
 func TestRemovalOverDestroyedPages(t *testing.T) {
 	ctx := testContext(t)
 	for _, what := range []string{"limits", "limits, a large file", "delete", "purge", "purge all"} {
@@ -131,7 +130,7 @@ func TestRemovalOverDestroyedPages(t *testing.T) {
 	}
 }
 
-// slowRepair is a store whose repair goes on until it is ended or let come to its end.
+// slowRepair is a store whose repair runs until it is cancelled or the test lets it finish.
 type slowRepair struct {
 	*msgstore.Store
 	begun chan struct{}
@@ -148,9 +147,8 @@ func (s slowRepair) Repair(ctx context.Context, alone func(step func() error) er
 	return s.Store.Repair(ctx, alone)
 }
 
-// A stream whose repair takes long serves meanwhile, until log or tables become too
-// long for that. From then on nobody else has to wait for it, and nothing of it is
-// lost.
+// A stream keeps serving during a long repair, until the log or the memtables grow too large. Then
+// it goes offline, so that other streams need not wait, and loses nothing.
 func TestLongRepairMakesWay(t *testing.T) {
 	const msgs = 500
 	for _, test := range []struct {
@@ -196,14 +194,14 @@ func TestLongRepairMakesWay(t *testing.T) {
 			}
 			others := 0
 			if test.pressed {
-				for range 5 { // budgets
+				for range 5 { // five times the budget
 					for range 100 {
 						must(js.PublishAsync("o", make([]byte, 10<<10)))
 						others++
 					}
 					<-js.PublishAsyncComplete()
 				}
-				<-begun // anew, with the stream out of service
+				<-begun // the repair restarts with the stream offline
 				if down := n.e.OfflineStreams(); len(down) != 1 || down[0].Name != "S" {
 					t.Fatalf("%+v", down)
 				}
@@ -237,8 +235,8 @@ func TestLongRepairMakesWay(t *testing.T) {
 	}
 }
 
-// A long repair makes way also if the others are in use all the time, so that there
-// always is one to be checkpointed.
+// A long repair is cancelled even if other streams are so busy that one of them always needs a
+// checkpoint.
 func TestLongRepairMakesWayForBusy(t *testing.T) {
 	begun, end := make(chan struct{}, 2), make(chan struct{})
 	var busy atomic.Pointer[func()] // called after each checkpoint
@@ -291,8 +289,7 @@ func TestLongRepairMakesWayForBusy(t *testing.T) {
 	}
 }
 
-// busyStore is a store with which something happens as soon as it has been
-// checkpointed.
+// busyStore is a store that calls a function after each checkpoint.
 type busyStore struct {
 	slowRepair
 	then *atomic.Pointer[func()]
@@ -306,8 +303,8 @@ func (s busyStore) Checkpoint() error {
 	return err
 }
 
-// Messages that damage only hides, as the way to them is destroyed, are given up by
-// nobody: neither by the stream nor by a consumer, who waits for the repair.
+// Messages that are intact but unreachable through a damaged index are not dropped. The stream
+// keeps them, and a consumer waits for the repair.
 func TestHiddenMessagesAreFound(t *testing.T) {
 	ctx := testContext(t)
 	n := startNode(t, t.TempDir())
@@ -323,7 +320,7 @@ func TestHiddenMessagesAreFound(t *testing.T) {
 	}
 	s := must2(n.e.Stream("S"))
 	blurBranches(t, n.e.dir.StoreFile(s.replica.Group))
-	// Who asks for one is told so, once at most: it is found.
+	// A request for such a message fails at most once. Then the message is found.
 	for told := false; ; told = true {
 		m, err := str.GetMsg(ctx, msgs-1)
 		if err == nil && m.Sequence == msgs-1 {
@@ -358,16 +355,16 @@ func TestHiddenMessagesAreFound(t *testing.T) {
 	}
 }
 
-// blurBranches zeroes the second half of the keys of each branch page of a bbolt
-// file that is open: searches end in the wrong leaf.
+// blurBranches zeroes the second half of the keys in each branch page of an open bbolt file, so
+// that searches end in the wrong leaf.
 func blurBranches(t *testing.T, path string) {
 	t.Helper()
 	b := must(os.ReadFile(path))
 	f := must(os.OpenFile(path, os.O_RDWR, 0))
-	const page = 8192 // of msgstore's files
+	const page = 8192 // msgstore's page size
 	n := 0
 	for off := 0; off+page <= len(b); off += page {
-		// id, flags (1: branch), number of elements of 16 octets; keys of 8 behind them
+		// page layout: id, flags (1: branch), count, 16-byte elements, then 8-byte keys
 		id, flags := binary.LittleEndian.Uint64(b[off:]), binary.LittleEndian.Uint16(b[off+8:])
 		count := int(binary.LittleEndian.Uint16(b[off+10:]))
 		if id != uint64(off/page) || flags != 1 || count < 16 || 16+24*count > page {
@@ -381,7 +378,7 @@ func blurBranches(t *testing.T, path string) {
 	}
 }
 
-// A consumer whose messages cannot be read goes on by itself when the file is repaired.
+// A consumer whose messages are unreadable resumes by itself when the file is repaired.
 func TestDeliveryGoesOnAfterRepair(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, t.TempDir())
@@ -415,7 +412,7 @@ func TestDeliveryGoesOnAfterRepair(t *testing.T) {
 	}
 }
 
-// Damage that two goroutines meet is repaired once, even if the second reports it after the repair.
+// Damage that two goroutines find is repaired once, even if the second reports it after the repair.
 func TestLateFindingStartsNoRepair(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	s := must(n.e.EnsureStream(api.StreamConfig{Name: "S"}))
@@ -425,7 +422,7 @@ func TestLateFindingStartsNoRepair(t *testing.T) {
 	meet := func() error {
 		return s.replica.File().With(func(filestore.Backing) error { return &storage.CorruptError{Reason: "test"} })
 	}
-	for want := range uint64(2) { // new damage counts again
+	for want := range uint64(2) { // new damage starts a new repair
 		late := meet()
 		eventually(t, "the file is repaired", func() bool { return n.e.Damage().Repairs == want+1 && !s.replica.Repair.Running() })
 		if err := n.e.repairer.contain(s.replica, late); err != nil || s.replica.Repair.Running() || n.e.Damage().Repairs != want+1 {

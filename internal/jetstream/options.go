@@ -23,62 +23,61 @@ const DefaultMaxPayload = 1 << 20
 // Options configures an engine. Account and Dir are required.
 type Options struct {
 	Account *broker.Account
-	Dir     string // the store directory; created if need be
+	Dir     string // the store directory; created if it does not exist
 	FS      vfs.FS // file system of the log; default vfs.OS
 
-	// SyncInterval 0 acknowledges after the disk has it; above 0 it
-	// acknowledges after the operating system has it, and syncs at most this
-	// much later.
+	// With a SyncInterval of 0, a message is acknowledged after it is synced. With a larger value
+	// it is acknowledged after the write, and synced within this interval.
 	SyncInterval time.Duration
-	MaxMemory    int64 // octets in memory streams; 0 or less: no limit
-	MaxStore     int64 // octets in file streams; 0 or less: no limit
-	MaxPayload   int   // the broker's, in octets; default 1 MiB
-	// Accounts are those that have JetStream beside Account, which is
-	// [broker.GlobalAccount]; see SetAccounts.
+	MaxMemory    int64 // limit in bytes for all memory streams; 0 or less: no limit
+	MaxStore     int64 // limit in bytes for all file streams; 0 or less: no limit
+	MaxPayload   int   // the broker's maximum payload in bytes; default 1 MiB
+	// Accounts lists the accounts that have JetStream in addition to Account, which is
+	// [broker.GlobalAccount]. See [Engine.SetAccounts].
 	Accounts map[string]AccountLimits
 	Server   ServerSettings
 
 	ServerName func() string
 	Version    string
 
-	// WALBudget is how many octets the log may have before publishers have to wait;
-	// checkpoints make room from half of that on. Default 128 MiB. TableBudget is
-	// how many octets all streams together may hold that are not checkpointed
-	// before those are; at six times that publishers wait. Default 8 MiB.
+	// WALBudget is the log size in bytes at which publishers must wait. Checkpoints start to
+	// shorten the log at half of it. Default 128 MiB.
+	//
+	// TableBudget is the total size in bytes of the streams' memtables at which checkpoints start.
+	// Publishers wait at six times that. Default 8 MiB.
 	WALBudget   int64
 	TableBudget int64
-	// SweepSlice is how many messages one record of the log looks at, or removes,
-	// where that may be millions. Default 1024.
+	// SweepSlice is the number of messages that one log record examines or removes in an operation
+	// that may cover millions. Default 1024.
 	SweepSlice  int
-	SegmentSize int64 // octets of a log segment; default 32 MiB
+	SegmentSize int64 // size of a log segment in bytes; default 32 MiB
 
-	// MaxOpenStores is how many streams may have their files open at a time for
-	// long; default 128. IdleClose is how long a stream's file stays open unused,
-	// below that number; default 30 s.
+	// MaxOpenStores is the number of stream files that may stay open; default 128. IdleClose is the
+	// time after which an unused file is closed even below that number; default 30 s.
 	MaxOpenStores int
 	IdleClose     time.Duration
 	// SpareFiles, if set, returns how many descriptors are meant for clients and unused. Streams
 	// borrow half of them. Call [Engine.AwaitDescriptor] before accepting a client.
 	SpareFiles func() int
 
-	Now func() time.Time // the wall clock with the monotonic one; default time.Now
-	Log *slog.Logger     // default discards
-	// OnFail is called once when the storage has failed. Nothing is
-	// acknowledged any more: the process has to end and recover.
+	Now func() time.Time // must include a monotonic reading; default time.Now
+	Log *slog.Logger     // by default, output is discarded
+	// OnFail is called once when the storage has failed. Nothing is acknowledged after that: the
+	// process must exit and recover.
 	OnFail func(error)
 
-	scrubFirst   time.Duration                                   // how long after the start the first scrub begins; compaction.ScrubFirst, or a test's
-	eraseAfter   time.Duration                                   // how long requests to overwrite messages are gathered; erasure.After, or a test's
-	compactEvery time.Duration                                   // how often it is looked for files to compact; compaction.Every, or a test's
-	salvage      func(dir string) (msgstore.RepairReport, error) // a test's, instead of repairing
-	longRepair   int64                                           // longRepair, or a test's
-	// openStore is msgstore.Open, or a test's.
+	scrubFirst   time.Duration                                   // delay of the first scrub; compaction.ScrubFirst except in tests
+	eraseAfter   time.Duration                                   // how long erasure requests are collected; erasure.After except in tests
+	compactEvery time.Duration                                   // interval of the search for files to compact; compaction.Every except in tests
+	salvage      func(dir string) (msgstore.RepairReport, error) // replaces the real salvage in tests
+	longRepair   int64                                           // the constant longRepair except in tests
+	// openStore is msgstore.Open except in tests.
 	openStore func(dir string, o msgstore.Options) (filestore.Backing, error)
-	// openSpare takes a descriptor for the evictor.
+	// openSpare opens the evictor's spare descriptor.
 	openSpare func() (io.Closer, error)
-	capacity  int64 // msgstore.Capacity, or a test's
+	capacity  int64 // msgstore.Capacity except in tests
 	replica   bool  // see Replica
-	// wrapLog lets a test stand between the engine and its log.
+	// wrapLog lets a test intercept the engine's calls to its log.
 	wrapLog func(ordering.Log) ordering.Log
 }
 
@@ -95,9 +94,9 @@ type ServerSettings = tenant.Settings
 // AccountLimits bound an account's streams and consumers.
 type AccountLimits = tenant.Limits
 
-// longRepair is the file size, in octets, from which other streams do not wait for an online
-// repair. A repair prevents its stream's checkpoints, so log and tables grow. When they reach half
-// of their budgets, a long repair is cancelled and starts again with the stream offline.
+// longRepair is the file size, in bytes, at which an online repair counts as long. A repair blocks
+// its stream's checkpoints, so the log and the memtables grow. When they reach half of their
+// budgets, a long repair is cancelled and starts again with the stream offline.
 const longRepair = 256 << 20
 
 func (o Options) withDefaults() Options {
@@ -158,12 +157,13 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// maxBorrowedFiles bounds what streams borrow, because each open file takes memory.
+// maxBorrowedFiles limits the descriptors that streams borrow from clients, because each open file
+// takes memory.
 const maxBorrowedFiles = 2400
 
 // openFileLimit returns how many files of streams may stay open now.
 func (o *Options) openFileLimit() int {
-	if o.SpareFiles == nil || o.capacity > 0 { // 32 bits lack the addresses for more
+	if o.SpareFiles == nil || o.capacity > 0 { // a 32-bit process lacks the address space for more
 		return o.MaxOpenStores
 	}
 	return o.MaxOpenStores + min(max(o.SpareFiles()/2, 0), maxBorrowedFiles)

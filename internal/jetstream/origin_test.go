@@ -8,10 +8,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// TestOwnMessagesAreNoRequests makes the server itself send to the subjects of its
-// API and of acknowledgements, in every way in which clients can make it. Clients
-// hear the messages, but none is served: whoever caused it might not have been
-// permitted to ask.
+// TestOwnMessagesAreNoRequests makes the server publish to its own API and acknowledgement
+// subjects, in every way that a client can cause. Subscribers receive these messages, but the
+// server does not serve them: the client that caused them may lack the permission.
 func TestOwnMessagesAreNoRequests(t *testing.T) {
 	const remove, purge = "$JS.API.STREAM.DELETE.V", "$JS.API.STREAM.PURGE.V" // the latter takes a body
 	for _, c := range []struct {
@@ -82,7 +81,7 @@ func TestOwnMessagesAreNoRequests(t *testing.T) {
 			}
 			check := func(when string) {
 				t.Helper()
-				quiet := make(chan struct{}) // what is published inside is served by this queue, if at all
+				quiet := make(chan struct{}) // internal publishes would be served through this queue
 				n.e.async.Add(0, func() { close(quiet) })
 				<-quiet
 				info, err := pull.Info(t.Context())

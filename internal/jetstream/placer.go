@@ -11,7 +11,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// ErrNameTaken says that this node has another stream of that name, or has it in the other form.
+// ErrNameTaken means that this node has a different stream of that name, or has the stream as a
+// replica where a local stream is wanted, or the reverse.
 var ErrNameTaken = errors.New("this node has another stream of that name")
 
 // placer creates the streams that a cluster places on this node.
@@ -24,18 +25,19 @@ type placer struct {
 // CreateLocal creates an unreplicated stream durably, or returns the one with that UID.
 func (e *Engine) CreateLocal(spec Spec) (*Stream, error) { return e.placer.createLocal(&spec) }
 
-// CreateReplica creates an empty replica durably, or returns the one with that UID. The founders
-// of a group must pass the same configuration.
+// CreateReplica creates an empty replica durably, or returns the one with that UID. All founding
+// members of a Raft group must pass the same configuration.
 func (e *Engine) CreateReplica(spec Spec) (*Replicated, error) { return e.placer.createReplica(&spec) }
 
-// Replicate turns a local stream into a replica, whose Applied is the start of its group. A new
-// Stream replaces s. After an error s may have stopped serving, and the call has to be repeated.
+// Replicate turns a local stream into a replica. Its Raft group starts at the replica's Applied
+// index. A new Stream replaces s. After an error s may have stopped serving, and the caller must
+// retry.
 func (e *Engine) Replicate(s *Stream) (*Replicated, error) { return e.placer.replicate(s) }
 
-// AllReplicated returns the node's replicas, damaged ones too, by account and name.
+// AllReplicated returns the node's replicas, including damaged ones, sorted by account and name.
 func (e *Engine) AllReplicated() []*Replicated { return e.replicated.all() }
 
-// Full reports whether checkpoints lack room. It takes no lock.
+// Full reports whether the disk is too full for checkpoints. It takes no lock.
 func (e *Engine) Full() bool { return e.space.Full.Load() }
 
 func (p *placer) createLocal(spec *Spec) (*Stream, error) {
@@ -76,7 +78,7 @@ func (p *placer) createReplica(spec *Spec) (*Replicated, error) {
 	r := p.newReplicated(rec)
 	g := r.open(rec, true)
 	err := g.err()
-	if err == nil { // a replay must start from this configuration, and the catalog gets later ones
+	if err == nil { // checkpoint now: a replay must start from this configuration, and the catalog keeps only the latest
 		g.stream.replica.Mark(&catalog.ReplicaIdentity{UID: rec.UID, Created: rec.Created})
 		err = p.fatal(g.stream.replica.Checkpoint())
 	}
@@ -91,7 +93,7 @@ func (p *placer) createReplica(spec *Spec) (*Replicated, error) {
 	return p.listed(r)
 }
 
-// listed returns a replica once the saved catalog has it.
+// listed saves the catalog, so that it durably lists r, and returns r.
 func (p *placer) listed(r *Replicated) (*Replicated, error) {
 	if err := p.saveCatalog(); err != nil {
 		return nil, err

@@ -21,14 +21,15 @@ import (
 
 // A local stream becomes a replica in four steps:
 //
-//  1. The service ends, and its proposals are applied and answered.
-//  2. A fence keeps later records of the local log from the stream.
-//  3. A checkpoint marks the store. From here on a restart finds a replica.
-//  4. The store is opened again as a replica, and catalog and local log learn of it.
+//	1. The service ends, and its proposals are applied and answered.
+//	2. A fence holds back later records of the local log from the stream.
+//	3. A checkpoint writes the replica identity to the store. From here on a restart finds a replica.
+//	4. The store is reopened as a replica, and the catalog and the local log record the change.
 //
-// A stream in memory is copied to a file in step 3, and is a replica once the catalog is saved.
+// A memory stream is copied to a file in step 3, and is a replica once the catalog is saved.
 
-// memoryStart is the index of a converted stream in memory. Index 1 stands for an empty stream.
+// memoryStart is the Raft index at which a converted memory stream starts. Index 1 stands for an
+// empty stream.
 const memoryStart = 2
 
 func (p *placer) replicate(s *Stream) (*Replicated, error) {
@@ -45,7 +46,7 @@ func (p *placer) replicate(s *Stream) (*Replicated, error) {
 	}
 	rec, err := p.mark(s)
 	if err != nil {
-		p.applier.releaseFence(s, proposal.Unknown) // a restart may replay them
+		p.applier.releaseFence(s, proposal.Unknown) // a restart may replay the fenced records
 		return nil, fmt.Errorf("replicating stream %q: %w", id, err)
 	}
 	if !p.applier.handOver(s, rec) {
@@ -55,13 +56,14 @@ func (p *placer) replicate(s *Stream) (*Replicated, error) {
 	_ = s.replica.BetweenCheckpoints(storage.Store.Close) // closing writes nothing
 	r := p.newReplicated(rec)
 	g := r.open(rec, false)
-	g.time.Observe(p.clock.Aged(p.clock.Now())) // the stream has aged by this clock so far
+	g.time.Observe(p.clock.Aged(p.clock.Now())) // the stream's messages have aged by the node's clock so far
 	p.add(r, g)
 	p.applier.releaseFence(s, proposal.NotTaken)
 	if _, err := p.listed(r); err != nil {
 		return nil, err
 	}
-	// This keeps a replay without meta.db from reviving the local stream after the replica has gone.
+	// Without this record, a replay without meta.db could revive the local stream after the replica
+	// has been removed.
 	_ = p.order.ProposeLazy(storage.MetaGroup, nil, (&command.StreamDelete{Group: rec.Group}).AppendTo(nil))
 	return r, nil
 }
@@ -115,7 +117,7 @@ func (p *placer) mark(s *Stream) (*catalog.Record, error) {
 	if r.Memory {
 		return rec, p.writeFile(r)
 	}
-	for range 2 { // the first checkpoint may write an older frozen set
+	for range 2 { // the first checkpoint may write only an older frozen memtable
 		if err := p.save(r); err != nil || !r.Unsaved() {
 			return rec, err
 		}
@@ -123,9 +125,9 @@ func (p *placer) mark(s *Stream) (*catalog.Record, error) {
 	return nil, p.unsaved(r)
 }
 
-// writeFile copies a stream in memory to its directory.
+// writeFile copies a memory stream to a file in its directory.
 func (p *placer) writeFile(r *replica.Replica) error {
-	if err := filestore.RemoveDir(p.o.FS, p.dir.Stream(r.Group)); err != nil { // of an earlier attempt
+	if err := filestore.RemoveDir(p.o.FS, p.dir.Stream(r.Group)); err != nil { // left by an earlier attempt
 		return p.fatal(err)
 	}
 	from, to := io.Pipe()

@@ -13,7 +13,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// ingestOne has a stream take messages of an edge, from the position it has.
+// ingestOne ingests an edge's messages into a stream, continuing from its position.
 func ingestOne(t *testing.T, n *node, s *Stream, edge string, uid [16]byte, first, through uint64) (command.Position, error) {
 	t.Helper()
 	in := &command.Ingest{Edge: edge, UID: uid, Incarnation: 1, Base: 1, First: first, Through: through}
@@ -37,8 +37,7 @@ func ingestOne(t *testing.T, n *node, s *Stream, edge string, uid [16]byte, firs
 	return a.pos, a.err
 }
 
-// An edge does not send again what the stream holds because damage has taken the
-// note of how far that is.
+// Damage to a stored position does not make an edge resend messages that the stream has.
 func TestDamagedPosition(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -92,7 +91,7 @@ func TestDamagedPosition(t *testing.T) {
 	}
 }
 
-// Copies of positions go with the stream.
+// The copies of positions are removed with their stream.
 func TestPositionsOfDeletedStream(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()

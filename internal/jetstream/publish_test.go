@@ -12,8 +12,8 @@ import (
 	"petiole/internal/jetstream/batch"
 )
 
-// A field that is not known is refused, or the request would mean something else:
-// a purge without its filter, say, all messages.
+// An unknown field is refused, because ignoring it would change the request. For example, a purge
+// with a misspelled filter would remove all messages.
 func TestUnknownFieldsAreRefused(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()
@@ -45,7 +45,7 @@ func TestUnknownFieldsAreRefused(t *testing.T) {
 	}
 }
 
-// What is stored already is a duplicate, not one message too many.
+// A duplicate is reported as a duplicate even when the store is full.
 func TestDuplicateWhenTheStoreIsFull(t *testing.T) {
 	for _, kind := range []jetstream.StorageType{jetstream.FileStorage, jetstream.MemoryStorage} {
 		t.Run(kind.String(), func(t *testing.T) {
@@ -65,7 +65,7 @@ func TestDuplicateWhenTheStoreIsFull(t *testing.T) {
 	}
 }
 
-// Who sends more messages in a batch than there may be hears of that with the last.
+// A batch with too many messages is refused in the response to its last message.
 func TestBatchOfTooMany(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, _ := n.connect()
@@ -115,8 +115,8 @@ func TestBatchToSealed(t *testing.T) {
 	}
 }
 
-// From ">" to ">" is no cycle where a transform takes the messages elsewhere, and what a
-// limit removes at once is republished all the same.
+// Republishing from ">" to ">" is not a cycle if a transform changes the subjects. A message that a
+// limit removes at once is still republished.
 func TestRepublishAsTransformed(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, _ := n.connect()

@@ -14,8 +14,8 @@ import (
 	"petiole/internal/broker"
 )
 
-// Who asks for messages and unsubscribes in one breath gets none: they would wait to
-// be acknowledged. An acknowledgement that asks for more is a request, too.
+// A client that sends a pull request and unsubscribes in the same write gets no messages, which
+// would otherwise wait for acknowledgements. An acknowledgement with +NXT counts as a pull request.
 func TestPullTakenBack(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
@@ -77,7 +77,7 @@ func TestPullsOfOneReadGoByPriority(t *testing.T) {
 		Durable: "C", PriorityPolicy: jetstream.PriorityPolicyPrioritized, PriorityGroups: []string{"g"},
 	}))
 	svc := must2(n.e.Stream("S")).serving()
-	must(n.srv.Account().Handle("both", func(m *broker.Msg) { // one read, whatever TCP does
+	must(n.srv.Account().Handle("both", func(m *broker.Msg) { // ensures that both requests arrive in one read
 		for _, priority := range []int{1, 0} {
 			pull := *m
 			pull.Reply, pull.Data = fmt.Appendf(nil, "in.%d", priority), fmt.Appendf(nil, `{"batch":3,"group":"g","priority":%d}`, priority)

@@ -17,20 +17,22 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// reclaimer makes room for a message that a limit of the server or the account, or a full disk,
-// would refuse. It evicts what exports can spare: first the copies that a keep holds, then the
-// unsent messages of capture streams with drop_oldest. The publisher waits meanwhile.
+// reclaimer makes room for a message that a server limit, an account limit or a full disk would
+// refuse. It evicts messages that exports can spare: first the delivered messages that an export's
+// keep setting retains ("copies"), then the unsent messages of capture streams with drop_oldest.
+// The publisher waits meanwhile.
 type reclaimer struct {
 	*maintenance
 	admin    *admin
 	pressure callbacks // see Engine.OnPressure
 
-	mu commitLock // one publisher reclaims, and the others profit; guards what follows
-	// credit is how many bytes may be published before the next look at the disk. On a full disk
-	// only the stream spared may use it.
+	mu commitLock // lets one publisher at a time reclaim space for all; guards the fields below
+	// credit is the number of bytes that may be published before free space is checked again. On a
+	// full disk only the stream in spared may use it.
 	credit int
 	spared *replica.Replica
-	// failed says when no room was found for a stream. The next attempt waits for [space.Retry].
+	// failed holds the time of each stream's last failed attempt to make room. The next attempt
+	// waits for [space.Retry].
 	failed map[storage.GroupID]time.Time
 }
 
@@ -41,7 +43,7 @@ func newReclaimer(m *maintenance, a *admin) *reclaimer {
 }
 
 // OnPressure calls fn before a message is refused for lack of room, until cancel is called. fn
-// tells the streams what hubs have, and may wait for the log.
+// should confirm to the streams which messages hubs have stored. It may wait for the log.
 func (e *Engine) OnPressure(fn func()) (cancel func()) { return e.reclaimer.pressure.add(fn) }
 
 // exporting reports whether any stream may have messages to spare.
@@ -53,11 +55,11 @@ func (rc *reclaimer) exporting() bool {
 type victim struct {
 	*Stream
 	expiry *service.Expiry
-	unsent bool  // it has no copies, only unsent messages
-	oldest int64 // the time of its first message
+	unsent bool  // the stream has no delivered copies, only unsent messages
+	oldest int64 // the time of the stream's first message
 }
 
-// victims returns the selected streams that can spare messages, in the order in which they do.
+// victims returns the selected streams that can spare messages, in eviction order.
 func (rc *reclaimer) victims(selected func(*replica.Replica) bool) (list []victim) {
 	for _, s := range rc.streams.all() {
 		svc := s.serving()
@@ -83,7 +85,7 @@ func (rc *reclaimer) victims(selected func(*replica.Replica) bool) (list []victi
 	return list
 }
 
-// evict removes about that many bytes, and reports whether it has removed anything.
+// evict removes about the given number of bytes, and reports whether it has removed anything.
 func (v *victim) evict(bytes uint64) (removed bool) {
 	for before := v.State().Bytes; ; removed = true {
 		freed := before - min(before, v.State().Bytes)
@@ -96,8 +98,8 @@ func (v *victim) evict(bytes uint64) (removed bool) {
 	}
 }
 
-// An eviction takes this part of its stream beyond the need, up to maxAhead bytes, so that not
-// every publish waits for one.
+// An eviction removes 1/aheadPart of the stream more than is needed, up to maxAhead bytes, so that
+// not every publish waits for an eviction.
 const (
 	aheadPart = 32
 	maxAhead  = 1 << 20
@@ -121,7 +123,7 @@ func (rc *reclaimer) Quota(account string, memory bool, n int, fits func(freed i
 		for i := range list {
 			most += int64(list[i].State().Bytes)
 		}
-		if len(list) == 0 || !fits(most) { // nothing is to go in vain
+		if len(list) == 0 || !fits(most) { // evict nothing if even evicting everything would not suffice
 			return fits(0)
 		}
 		if v := &list[0]; !v.evict(uint64(n) + min(v.State().Bytes/aheadPart, maxAhead) + 1) {
@@ -132,17 +134,18 @@ func (rc *reclaimer) Quota(account string, memory bool, n int, fits func(freed i
 }
 
 const (
-	// diskStep is how many bytes are published between two looks at a disk that is short of room.
+	// diskStep is the number of bytes published between two checks of a nearly full disk.
 	diskStep = 512 << 10
-	// diskLow is the free room below which files must stop growing. What is left serves the log.
+	// diskLow is the free space below which stream files must stop growing. The rest is left for
+	// the log.
 	diskLow = 10 << 20
 	// reusable is how many bytes of free pages a file needs so that checkpoints do not grow it.
 	reusable = 4 << 20
 )
 
 // Disk implements [service.Reclaimer]. A file does not shrink when messages are removed, but it
-// reuses their pages. So a stream evicts its own messages to stop growing. Another stream's copies
-// help only if all go and its file is rewritten.
+// reuses their pages. So a stream evicts its own messages to stop growing. Evicting another
+// stream's copies helps only if all are evicted and its file is compacted.
 func (rc *reclaimer) Disk(r *replica.Replica, n int) bool {
 	if !rc.exporting() {
 		return !rc.space.Full.Load()
@@ -175,7 +178,7 @@ func (rc *reclaimer) relieve(r *replica.Replica, n int) error {
 	if len(rc.victims(onDisk)) == 0 {
 		return nil
 	}
-	if err := errors.Join(rc.order.Commit(), rc.checkpointAll()); err != nil { // which trims the log
+	if err := errors.Join(rc.order.Commit(), rc.checkpointAll()); err != nil { // checkpointAll also trims the log
 		return err
 	}
 	want := int64(reusable) + 2*int64(n)
@@ -186,7 +189,7 @@ func (rc *reclaimer) relieve(r *replica.Replica, n int) error {
 	own := slices.IndexFunc(list, func(v victim) bool { return v.replica == r })
 	for i := range list {
 		v := &list[i]
-		// The stream's own copies come before those of others, unless the disk is full.
+		// Evict the stream's own copies before those of other streams, unless the disk is full.
 		reuses := own >= 0 && !list[own].unsent && !rc.space.Full.Load()
 		if v.unsent || reuses || rc.free() >= diskLow+int64(n) {
 			break
@@ -204,7 +207,7 @@ func (rc *reclaimer) relieve(r *replica.Replica, n int) error {
 	return rc.recycle(&list[own], want)
 }
 
-// free returns the room on the disk.
+// free returns the free disk space in bytes.
 func (rc *reclaimer) free() int64 {
 	free, err := rc.space.Free()
 	if err != nil {
@@ -213,7 +216,7 @@ func (rc *reclaimer) free() int64 {
 	return free
 }
 
-// recycle evicts until the stream's file has that many bytes of free pages.
+// recycle evicts messages so that the stream's file has about want bytes of free pages.
 func (rc *reclaimer) recycle(v *victim, want int64) error {
 	w, saved, err := rc.save(v)
 	if !saved { // an eviction would free no page
@@ -229,7 +232,8 @@ func (rc *reclaimer) recycle(v *victim, want int64) error {
 	return nil
 }
 
-// shrink evicts all copies of a stream and rewrites its file, if the rest fits beside that.
+// shrink evicts all copies of a stream and compacts its file, if the disk has space for the new
+// file.
 func (rc *reclaimer) shrink(v *victim) error {
 	v.evict(math.MaxUint64)
 	w, saved, err := rc.save(v)
@@ -241,7 +245,8 @@ func (rc *reclaimer) shrink(v *victim) error {
 		if !ok {
 			return nil
 		}
-		// The room that a compaction usually leaves to others is what this one is for.
+		// A compaction normally leaves some free space alone. This one may use it all, because its
+		// purpose is to free space.
 		_, err := m.Compact(rc.life.Context(), msgstore.CompactOptions{BytesPerSecond: -1, Free: func(string) (int64, error) { return math.MaxInt64, nil }})
 		return err
 	})

@@ -39,9 +39,9 @@ type recovery struct {
 	known    *catalog.Contents
 	newest   storage.LSN // the newest checkpoint of any stream
 	end      storage.LSN // the log's last record
-	replayed int         // records
-	// metaLost says that records of the meta group may be lost. orphans then holds the first
-	// record of each group without a stream.
+	replayed int         // the number of replayed records
+	// metaLost is set if records of the meta group may be lost. orphans then holds the first LSN of
+	// each group that has no stream.
 	metaLost bool
 	orphans  map[storage.GroupID]storage.LSN
 }
@@ -86,7 +86,7 @@ func (rc *recovery) loadStreams() error {
 	local := slices.DeleteFunc(slices.Clone(rc.known.Records), func(r catalog.Record) bool { return r.Replicated })
 	for i := range local {
 		if local[i].InMemory() {
-			local[i].UID = newUID() // the catalog keeps the first
+			local[i].UID = newUID() // the catalog keeps the original UID
 		}
 	}
 	// A stream without files starts empty if the log has all its records.
@@ -162,7 +162,8 @@ func (rc *recovery) load(records []catalog.Record, created map[uint64]bool) (new
 			rc.log.Error("a stream's files are damaged or cannot be opened: they are going to be repaired", "stream", r.ID().String(),
 				"directory", rc.dir.Stream(storage.GroupID(r.Group)), "err", errs[i])
 			rc.repairs.Offline.Add(&repair.Stream{Record: r, Cause: errs[i], Since: time.Now(), Create: created[r.Group]})
-			// The repaired stream continues there, so the log must not reuse earlier numbers.
+			// The repaired stream continues at its last checkpoint, so the log must not reuse
+			// earlier LSNs.
 			newest = max(newest, storage.LSN(r.LastAt))
 			if floor, err := msgstore.ReadHighWaterMark(rc.dir.Stream(storage.GroupID(r.Group))); err == nil {
 				newest = max(newest, floor.Applied)
@@ -185,20 +186,20 @@ func (rc *recovery) loadStream(r *catalog.Record, created bool) (*Stream, error)
 	store := rc.stores.open(storage.GroupID(r.Group), r.Config.Storage, created)
 	s, err := rc.factory.newStream(r, store)
 	if err != nil {
-		_ = store.Close() // the first error counts
+		_ = store.Close() // keep the first error
 		return nil, err
 	}
 	err = s.replica.Recover()
 	if err == nil && s.replica.Holds() != 0 {
 		if err = s.replica.Checkpoint(); space.IsFull(err) {
-			err = nil // they are read again next time
+			err = nil // the next start recovers the same records again
 		}
 	}
 	if err != nil {
-		_ = store.Close() // the first error counts
+		_ = store.Close() // keep the first error
 		return nil, err
 	}
-	// A stream without a checkpoint may have to skip sequences first.
+	// A stream without a checkpoint stays open: it may have to skip sequences first.
 	if store.Applied() > 0 {
 		if err := rc.closeSurplus(s); err != nil {
 			return nil, err
@@ -218,7 +219,7 @@ func (rc *recovery) closeSurplus(s *Stream) error {
 	return err
 }
 
-// replayLog applies the records behind the checkpoints.
+// replayLog applies the records after the checkpoints.
 func (rc *recovery) replayLog() error {
 	used := uint64(0)
 	err := rc.journal.Replay(func(r wal.Record) error {
@@ -236,8 +237,9 @@ func (rc *recovery) replayLog() error {
 	return nil
 }
 
-// boundReplay makes the checkpoints that are due before a record, and closes surplus files. It must
-// not trim: streams whose records are still to come do not hold the log yet.
+// boundReplay bounds memory and descriptors during replay: it makes the checkpoints that are due
+// before a record, and closes surplus files. It must not trim the log, because streams do not yet
+// hold the records that are still to be replayed.
 func (rc *recovery) boundReplay(r *wal.Record) error {
 	if err := rc.evictor.evictWanted(); err != nil {
 		return err
@@ -255,7 +257,7 @@ func (rc *recovery) boundReplay(r *wal.Record) error {
 		switch {
 		case err == nil:
 		case space.IsFull(err):
-			return nil // tried again once the streams serve
+			return nil // the checkpoint is retried after recovery
 		case repair.IsDamage(err):
 			rc.applier.takeOffline(s, err, nil)
 		default:
@@ -275,14 +277,14 @@ func (rc *recovery) replay(r *wal.Record, metaApplied storage.LSN) error {
 	}
 	s := rc.applier.groups[r.Group]
 	if d := rc.repairs.Of(r.Group); d != nil {
-		d.Hold(r.LSN) // it is read again when the stream's files are repaired
+		d.Hold(r.LSN) // the record is read again after the stream's files are repaired
 		return nil
 	}
 	if s == nil && rc.metaLost && !rc.catalog.Replicated(uint64(r.Group)) {
 		rc.orphans[r.Group] = storage.Earlier(rc.orphans[r.Group], r.LSN)
 	}
 	if s == nil {
-		return nil // deleted
+		return nil // the stream has been deleted
 	}
 	err := rc.applier.markUnopened(s.replica.Replay(r))
 	if concernsOneStream(err) {
@@ -292,7 +294,7 @@ func (rc *recovery) replay(r *wal.Record, metaApplied storage.LSN) error {
 	return err
 }
 
-// putAsideRest puts aside orphaned records and directories, and unreadable state.
+// putAsideRest quarantines records and directories without a stream, and unreadable state.
 func (rc *recovery) putAsideRest() error {
 	if err := rc.parkOrphans(rc.end); err != nil {
 		return err
@@ -314,7 +316,7 @@ func (rc *recovery) putAsideRest() error {
 	return nil
 }
 
-// removeLeftovers removes the directories of deleted streams and parks unknown ones.
+// removeLeftovers removes the directories of deleted streams and quarantines unknown ones.
 func (rc *recovery) removeLeftovers(known *catalog.Contents) error {
 	for _, g := range rc.dir.GroupsAside() {
 		rc.catalog.Used(uint64(g))

@@ -43,7 +43,7 @@ func (rc *recovery) openMeta() (*catalog.Contents, error) {
 				}
 				return c, nil
 			}
-			_ = meta.Close() // the first error counts
+			_ = meta.Close() // keep the first error
 		}
 		if !errors.Is(err, storage.ErrCorrupt) || adopt {
 			return nil, err
@@ -87,7 +87,7 @@ func (rc *recovery) adoptStreams(c *catalog.Contents) error {
 		}
 		var r *catalog.Record
 		err := rc.space.With(func() (err error) { r, err = rc.recordOf(group, dir); return err })
-		if space.IsFull(err) { // parking it would lose its records in the log
+		if space.IsFull(err) { // quarantining the directory would lose the stream's records in the log
 			return fmt.Errorf("there is no room to find out which stream %s is of, make room: %w", dir, err)
 		}
 		if err != nil {
@@ -109,7 +109,7 @@ func (rc *recovery) adoptStreams(c *catalog.Contents) error {
 func (rc *recovery) recordOf(group uint64, dir string) (*catalog.Record, error) {
 	s, err := msgstore.Open(dir, msgstore.Options{Log: rc.log, Strict: true})
 	damaged := repair.IsDamage(err)
-	if damaged { // it may only need a new index
+	if damaged { // the file may only need a new index, which a normal open builds
 		s, err = msgstore.Open(dir, msgstore.Options{Log: rc.log})
 	}
 	if repair.IsDamage(err) {

@@ -6,7 +6,7 @@ import (
 	"petiole/storage/wal"
 )
 
-// applyNotes passes a note of the log to all streams.
+// applyNotes passes a segment summary of the log to all streams.
 func (rc *recovery) applyNotes(n *wal.SegmentSummary) error {
 	for _, g := range n.Groups {
 		rc.catalog.Used(uint64(g.Group))
@@ -22,7 +22,7 @@ func (rc *recovery) applyNotes(n *wal.SegmentSummary) error {
 	return nil
 }
 
-// checkLogEnd notes the loss if the log ends too early.
+// checkLogEnd records a loss if the log ends too early.
 func (rc *recovery) checkLogEnd() error {
 	if err := rc.journal.CheckEnd(max(rc.newest, rc.known.Applied), rc.lostRecords); err != nil {
 		return err
@@ -49,12 +49,12 @@ func (rc *recovery) unsettledFrom(l *wal.Lost) storage.LSN {
 	return from
 }
 
-// lostRecords passes a gap in the log to the streams that it may concern.
+// lostRecords passes a gap in the log to the streams that it may affect.
 func (rc *recovery) lostRecords(l wal.Lost) error {
 	if l.Before {
 		from := rc.unsettledFrom(&l)
 		if from == 0 {
-			return nil // an earlier start has settled it, or all was checkpointed
+			return nil // an earlier start has handled this gap, or checkpoints cover all of it
 		}
 		l.First = from
 		rc.log.Error("the log may have lost records before its oldest one", "first_lsn", l.First, "last_lsn", l.Last,
@@ -91,7 +91,8 @@ func (rc *recovery) lostRecords(l wal.Lost) error {
 	return nil
 }
 
-// parkOrphans puts aside the records of unknown groups, whose creation may be lost.
+// parkOrphans copies the records of unknown groups to the quarantine directory. The records that
+// created those groups may be lost.
 func (rc *recovery) parkOrphans(upTo storage.LSN) error {
 	for g, from := range rc.orphans {
 		if rc.applier.groups[g] != nil || rc.repairs.Of(g) != nil {
@@ -106,7 +107,7 @@ func (rc *recovery) parkOrphans(upTo storage.LSN) error {
 			return err
 		}
 		if p.Added == 0 {
-			continue // an earlier start has put them aside
+			continue // an earlier start has copied them
 		}
 		rc.repairs.QuarantinedFiles.Add(1)
 		rc.log.Error("records of the log have been put aside: their stream is unknown", "directory", dir, "records", p.Added)

@@ -25,8 +25,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// A repair that finds no room is done when there is. Up to then the stream says
-// that resources are insufficient, and the log does without it.
+// A repair that finds the disk full finishes when there is space. Until then the stream responds
+// with "insufficient resources", and its records are spilled from the log.
 func TestRepairWaitsForRoom(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -88,8 +88,8 @@ type steadyFS struct{ vfs.FS }
 
 func (steadyFS) Free(string) (int64, error) { return 1 << 30, nil }
 
-// What an open store knows is used for its repair: nothing is lost of what the
-// damaged pages held beside the messages hit.
+// A repair uses the open store's state in memory. So it loses only the damaged messages, not the
+// other contents of the damaged pages.
 func TestRepairOfOpenStore(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -101,7 +101,7 @@ func TestRepairOfOpenStore(t *testing.T) {
 	}
 	publishN(t, js, "s", 20) // in the log only
 	old := must2(n.e.Stream("S"))
-	// Both meta pages: from outside there is nothing to begin with but the floor.
+	// Destroy both meta pages: a salvage of the closed file would have only the high-water mark.
 	f := must(os.OpenFile(n.e.dir.StoreFile(old.replica.Group), os.O_RDWR, 0))
 	must(f.WriteAt(make([]byte, 2*4096), 0))
 	if err := f.Close(); err != nil {
@@ -119,7 +119,7 @@ func TestRepairOfOpenStore(t *testing.T) {
 	}
 }
 
-// Who is closing does not wait for repairs that begin after that.
+// No background work starts after Close, which would not wait for it.
 func TestNothingBeginsAfterClose(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	n.stop()
@@ -128,10 +128,10 @@ func TestNothingBeginsAfterClose(t *testing.T) {
 	}
 }
 
-// urgentRefusing is a proposer for whose urgent records there is no room at first.
+// urgentRefusing is a log that has no space for the first few urgent records.
 type urgentRefusing struct {
 	ordering.Log
-	left atomic.Int32 // to be refused
+	left atomic.Int32 // the number of records still to refuse
 }
 
 func (p *urgentRefusing) ProposeUrgent(g storage.GroupID, tag any, parts ...[]byte) error {
@@ -141,8 +141,7 @@ func (p *urgentRefusing) ProposeUrgent(g storage.GroupID, tag any, parts ...[]by
 	return p.Log.ProposeUrgent(g, tag, parts...)
 }
 
-// A message found damaged is given up though there was no room to say so the
-// first time.
+// A damaged message is dropped even if the log had no space for the first attempt.
 func TestGivingUpIsTriedAgain(t *testing.T) { bubble.Test(t, testGivingUpIsTriedAgain) }
 
 func testGivingUpIsTriedAgain(t *testing.T) {
@@ -173,7 +172,7 @@ func testGivingUpIsTriedAgain(t *testing.T) {
 	eventually(t, "it is forgotten", func() bool { return len(n.e.repairs.Found.Messages()) == 0 })
 }
 
-// A file with more damaged messages than are remembered is repaired as a whole.
+// A file with more than repair.MaxMessages damaged messages is repaired as a whole.
 func TestManyDamagedMessages(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
@@ -207,8 +206,8 @@ func TestFindingIsRepairedOnce(t *testing.T) {
 	})
 }
 
-// A stream that was never checkpointed and whose file is destroyed is made anew from
-// the log as it was, and not as if it had always had the configuration of now.
+// A stream without a checkpoint whose file is destroyed is rebuilt from the log. Replay starts from
+// its first configuration, not its current one.
 func TestRepairBeforeFirstCheckpoint(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -227,7 +226,7 @@ func TestRepairBeforeFirstCheckpoint(t *testing.T) {
 	s := must2(n.e.Stream("S"))
 	want, path := s.State(), n.e.dir.StoreFile(s.replica.Group)
 	n.crash()
-	b := must(os.ReadFile(path)) // it has an identity, and nothing else
+	b := must(os.ReadFile(path)) // the file has only its identity so far
 	if err := os.WriteFile(path, bytes.Repeat([]byte{0xA5}, len(b)), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -266,11 +265,11 @@ func (f slowSyncFile) Datasync() error {
 	return f.File.Datasync()
 }
 
-// A stream whose repair ends while the engine is being closed does not hold that up.
+// A repair that ends while the engine is closing does not block Close.
 func TestRepairEndsWhileClosing(t *testing.T) {
 	var n *node
 	var old *Stream
-	var ready atomic.Bool // both are set
+	var ready atomic.Bool // the variables above are set
 	begun := lifecycle.NewSignal()
 	n = startNode(t, t.TempDir(), func(o *Options) {
 		o.SyncInterval = time.Hour // so that closing has something to sync
@@ -281,7 +280,7 @@ func TestRepairEndsWhileClosing(t *testing.T) {
 			select {
 			case <-n.e.life.Done():
 				eventually(t, "the stream is back", func() bool { s, ok := n.e.Stream("S"); return ok && s != old })
-				n.e.applier.mu.Lock() // under which it comes into service
+				n.e.applier.mu.Lock() // the stream comes online under this lock
 				defer n.e.applier.mu.Unlock()
 			default:
 			}
@@ -297,7 +296,7 @@ func TestRepairEndsWhileClosing(t *testing.T) {
 	must(s.CreateConsumer(testContext(t), jetstream.ConsumerConfig{Durable: "C"}))
 	publishN(t, js, "s", 10)
 	old = must2(n.e.Stream("S"))
-	if err := old.replica.File().Install(); err != nil { // this salvage makes no file
+	if err := old.replica.File().Install(); err != nil { // the fake salvage creates no file
 		t.Fatal(err)
 	}
 	ready.Store(true)

@@ -13,8 +13,9 @@ import (
 	"petiole/storage/vfs"
 )
 
-// repairer reacts to damage. It repairs files online, gives up single messages, settles lost
-// records, and rebuilds offline streams for package repair. It has no state of its own.
+// repairer reacts to damage. It repairs files online, drops single damaged messages, logs which
+// sequences lost records had, and rebuilds offline streams for package repair. It has no state of
+// its own.
 type repairer struct {
 	*resources
 	streams *streamSet
@@ -23,8 +24,8 @@ type repairer struct {
 	applier *applier
 }
 
-// contain handles an error of a stream's file. Damage concerns only that stream, and a full disk is
-// retried. It returns the errors that are fatal for the store.
+// contain handles an error from a stream's file. Damage affects only that stream, and work that
+// found the disk full is retried later. contain returns only errors that are fatal for the store.
 func (rp *repairer) contain(r *replica.Replica, err error) error {
 	switch {
 	case err == nil:
@@ -33,12 +34,12 @@ func (rp *repairer) contain(r *replica.Replica, err error) error {
 		rp.space.Lacks(err)
 		return nil
 	case vfs.IsNoFiles(err) && !errors.Is(err, storage.ErrFailed):
-		rp.space.FewFiles.Store(true) // it is tried again; meanwhile others are closed
+		rp.space.FewFiles.Store(true) // the evictor closes other files, and the work is retried
 		rp.files.Wake()
 		time.Sleep(space.FilesRetry)
 		return nil
 	case errors.Is(err, storage.ErrClosed) && !rp.applier.whileOnline(r, func(*Stream) {}):
-		return nil // offline or deleted meanwhile
+		return nil // the stream has gone offline or been deleted meanwhile
 	case errors.Is(err, storage.ErrFailed) || !errors.Is(err, storage.ErrCorrupt):
 		return err
 	case r.Replicated:
@@ -49,18 +50,19 @@ func (rp *repairer) contain(r *replica.Replica, err error) error {
 	return nil
 }
 
-// repairFound repairs the files in which readers met damage.
+// repairFound repairs the files in which readers have found damage.
 func (rp *repairer) repairFound() {
 	for _, found := range rp.repairs.Found.Files() {
 		rp.repairFile(found.Store)
 	}
 }
 
-// repairFile repairs a file that was found damaged, unless another repair has covered the finding.
+// repairFile repairs a file that was reported as damaged, unless another repair has covered the
+// report.
 func (rp *repairer) repairFile(f *filestore.Store) {
 	r := rp.applier.ownerOf(f)
 	online := r != nil && rp.applier.whileOnline(r, func(s *Stream) {
-		running := r.Repair.Running() // read first: a repair drops its findings before it ends
+		running := r.Repair.Running() // read this first: a repair clears the file's reports before it ends
 		if cause := rp.repairs.Found.TakeFile(f); cause != nil && !running {
 			rp.repairLocked(s, cause)
 		}
@@ -89,8 +91,8 @@ func (rp *repairer) takeOffline(r *replica.Replica, cause error) {
 // startOnline starts repairing a file while its stream serves, and reports whether it can. The
 // caller holds the applier's lock.
 func (rp *repairer) startOnline(r *replica.Replica, f *filestore.Store, cause error) bool {
-	if r.Repair.Running() || f.Outdated(cause) { // in this order: a repair outdates before it ends
-		return true // the same damage once more, or it will be met again
+	if r.Repair.Running() || f.Outdated(cause) { // in this order: a repair marks earlier errors as outdated before it ends
+		return true // this is the same damage again, or it will be found again
 	}
 	can, long := rp.repairs.Online(r.Group, f, cause)
 	if !rp.applier.live || !can {
@@ -127,7 +129,7 @@ func (rp *repairer) repairOnline(ctx context.Context, r *replica.Replica, f *fil
 		rp.life.Fail(err)
 		return
 	case err == nil && rep.File == "":
-		return // it was closed; the damage is met again when it is opened
+		return // the file was closed; opening it will find the damage again
 	case err != nil:
 		rp.log.Warn("a damaged file could not be repaired while its stream served", "stream", r.ID.String(), "err", err)
 		rp.takeOffline(r, cause)
@@ -135,7 +137,7 @@ func (rp *repairer) repairOnline(ctx context.Context, r *replica.Replica, f *fil
 	}
 	r.Repaired(&rep, since)
 	rp.repairs.Report(r.ID, cause, since, []msgstore.RepairReport{rep})
-	// The first checkpoint may only write an older frozen set.
+	// The first checkpoint may write only an older frozen memtable.
 	for range 2 {
 		if err = r.Checkpoint(); err != nil {
 			break

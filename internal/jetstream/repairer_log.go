@@ -12,8 +12,9 @@ import (
 	"petiole/storage/wal"
 )
 
-// settleLost logs a Skip record for each stream that may have lost records, before the engine
-// serves. settleLater retries those that find no room.
+// settleLost logs a Skip record for each stream that may have lost records. The record fixes which
+// sequences the stream skips. settleLost runs before the engine serves. If the log is full,
+// settleLater retries.
 func (rp *repairer) settleLost() error {
 	proposed := false
 	rp.logUnsettled()
@@ -37,13 +38,13 @@ func (rp *repairer) settleLost() error {
 	if !proposed {
 		return nil
 	}
-	return rp.order.Commit() // and applied
+	return rp.order.Commit() // also waits until the records are applied
 }
 
-// maxNames bounds the streams that one line of the log names.
+// maxNames limits the number of streams that one log message names.
 const maxNames = 100
 
-// logUnsettled names the streams that may have lost records.
+// logUnsettled logs the names of the streams that may have lost records.
 func (rp *repairer) logUnsettled() {
 	var names []string
 	for id, s := range rp.streams.all() {
@@ -60,7 +61,7 @@ func (rp *repairer) logUnsettled() {
 		"count", len(names), "streams", names[:min(len(names), maxNames)])
 }
 
-// settleLater retries the settlements that found no room in the log.
+// settleLater retries the Skip records for which the log had no space.
 func (rp *repairer) settleLater() {
 	if !rp.space.Unsettled.Swap(false) {
 		return
@@ -77,13 +78,14 @@ func (rp *repairer) settleLater() {
 	}
 }
 
-// settleOffline settles the lost records of a rebuilt stream. The Skip record joins its backlog.
+// settleOffline logs the Skip record for a rebuilt stream that has lost records. The stream is
+// still offline, so the record joins its backlog.
 func (rp *repairer) settleOffline(s *Stream) error {
 	rec := s.replica.Settlement()
 	if rec == nil {
 		return nil
 	}
-	_, err := proposal.Wait(rp.order, rp.life, s.replica.Group, rec) // rejected, but kept in the backlog
+	_, err := proposal.Wait(rp.order, rp.life, s.replica.Group, rec) // the call is rejected, but the record is kept in the backlog
 	if errors.Is(err, api.ErrInsufficientResources) {
 		return fmt.Errorf("settling lost records: %w: %w", wal.ErrNoSpace, err)
 	}

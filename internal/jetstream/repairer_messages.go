@@ -13,14 +13,14 @@ import (
 	"petiole/storage"
 )
 
-// dropBatch is how many damaged messages one commit gives up.
+// dropBatch is the number of damaged messages that one commit removes.
 const dropBatch = 64
 
-// giveUpLost removes damaged messages by command, so that their streams count only what they can
-// deliver. If the log has no room, the next call retries.
+// giveUpLost proposes the removal of damaged messages, so that their streams count only messages
+// that they can deliver. If the log has no space, the next call retries.
 func (rp *repairer) giveUpLost() {
 	if rp.o.replica {
-		return // its streams stop at damage, see replica.Env.Strict
+		return // a Replica's streams stop at damage; see replica.Env.Strict
 	}
 	list := rp.repairs.Found.Messages()
 	if len(list) == 0 {
@@ -39,7 +39,7 @@ func (rp *repairer) giveUpLost() {
 	}
 }
 
-// giveUp gives up messages in one commit. It reports false if it has to stop.
+// giveUp removes damaged messages in one commit. It reports whether the caller should continue.
 func (rp *repairer) giveUp(list []repair.Message, streams map[*filestore.Store]*Stream) bool {
 	type outcome struct {
 		s      *Stream
@@ -51,7 +51,7 @@ func (rp *repairer) giveUp(list []repair.Message, streams map[*filestore.Store]*
 	var pending []outcome
 	for _, x := range list {
 		s := streams[x.Store]
-		if s == nil || s.replica.Repair.Running() { // readers report again what the repair misses
+		if s == nil || s.replica.Repair.Running() { // if the repair misses the message, a reader reports it again
 			rp.repairs.Found.Forget(x)
 			continue
 		}

@@ -36,11 +36,11 @@ func (rp *repairer) Rebuild(d *repair.Stream) error {
 		serves, err = rp.applier.bringOnline(d, s)
 	}
 	if err != nil {
-		_ = r.Close() // the first error counts
+		_ = r.Close() // keep the first error
 		return err
 	}
 	if serves {
-		rp.life.Run(func() error { // frees the repaired files from the log
+		rp.life.Run(func() error { // after a checkpoint the log need not keep the stream's records
 			if err := rp.contain(r, r.Checkpoint()); err != nil {
 				return fmt.Errorf("checkpoint of the repaired stream %q: %w", s.Name(), err)
 			}
@@ -67,7 +67,7 @@ func (rp *repairer) reopen(d *repair.Stream) (*Stream, error) {
 	store := filestore.New(o)
 	s, err := rp.factory.newStream(rec, store)
 	if err != nil {
-		_ = store.Close() // the first error counts
+		_ = store.Close() // keep the first error
 		return nil, err
 	}
 	s.replica.Begin(at)

@@ -11,7 +11,7 @@ import (
 	"petiole/storage"
 )
 
-// picture is what a stream and its consumers look like.
+// picture describes the state of a stream and its consumers.
 func (s *Stream) picture(t *testing.T) string {
 	t.Helper()
 	st := s.replica.Store.State()
@@ -31,8 +31,8 @@ func (s *Stream) picture(t *testing.T) string {
 	return out
 }
 
-// TestReplayIsWhatHappened has a client do all kinds of things to a stream, ends
-// the process, and wants what the log's replay makes to be what there was.
+// TestReplayIsWhatHappened runs random operations on a stream, crashes the node, and checks that
+// replay restores the same state.
 func TestReplayIsWhatHappened(t *testing.T) {
 	for round := range uint64(4) {
 		for _, retention := range []string{"limits", "interest", "workqueue"} {
@@ -47,7 +47,7 @@ func TestReplayIsWhatHappened(t *testing.T) {
 						retention, discard, max)
 				}
 				ask(t, nc, "STREAM.CREATE.S", config(20))
-				// Each consumer has its own subjects, which a work queue asks for.
+				// Each consumer has its own subjects, as a work queue requires.
 				filters := map[string]string{"A": "s.a", "B": "s.b"}
 				if retention != "workqueue" {
 					filters["C"], filters["M"] = "s.*", "s.*"
@@ -99,12 +99,12 @@ func TestReplayIsWhatHappened(t *testing.T) {
 						}
 						i := rnd.IntN(len(unacked))
 						how := []string{"", "", "", "+TERM", "-NAK"}[rnd.IntN(5)]
-						if rnd.IntN(2) == 0 { // not waited for: what follows overtakes it
+						if rnd.IntN(2) == 0 { // do not wait, so that later operations may overtake it
 							if err := nc.Publish(unacked[i], []byte(how)); err != nil {
 								t.Fatal(err)
 							}
 						} else {
-							_, _ = nc.RequestWithContext(testContext(t), unacked[i], []byte(how)) // none if the consumer is gone
+							_, _ = nc.RequestWithContext(testContext(t), unacked[i], []byte(how)) // there is no response if the consumer is gone
 						}
 						unacked = slices.Delete(unacked, i, i+1)
 					case k < 18:
@@ -127,7 +127,7 @@ func TestReplayIsWhatHappened(t *testing.T) {
 						create(name)
 					}
 				}
-				ask(t, nc, "STREAM.CREATE.END", `{"name":"END","subjects":["end"],"storage":"file"}`) // the log has all before it
+				ask(t, nc, "STREAM.CREATE.END", `{"name":"END","subjects":["end"],"storage":"file"}`) // ensures that the log has all earlier records
 				want := must2(n.e.Stream("S")).picture(t)
 				n.crash()
 				n = startInProcess(t, dir)

@@ -29,9 +29,10 @@ type Replicated struct {
 	current atomic.Pointer[generation]
 	// mu is held while a generation enters or leaves the set of streams.
 	mu sync.Mutex
-	// outdated says what this program could not understand. Only a newer one can continue.
+	// outdated holds the error for a format that this version does not know. Only a newer version
+	// can continue.
 	outdated atomic.Pointer[error]
-	erasing  atomic.Bool // its removed log had an unapplied erasure
+	erasing  atomic.Bool // the replica's removed log had an unapplied erase command
 
 	answers *proposal.Answers             // owned by Apply
 	digest  atomic.Pointer[digestRequest] // see DigestAt
@@ -47,10 +48,10 @@ type generation struct {
 	record *catalog.Record
 	stream *Stream               // nil if the files did not open
 	index  atomic.Uint64         // the last entry applied, with or without commands
-	damage atomic.Pointer[error] // why it takes no entries
+	damage atomic.Pointer[error] // why the generation accepts no entries; nil while it is healthy
 	time   clock.Follower        // owned by Apply and Lead
 
-	suspended atomic.Bool // its file does not open for now
+	suspended atomic.Bool // the file temporarily cannot be opened
 }
 
 func (g *generation) err() error {
@@ -60,7 +61,8 @@ func (g *generation) err() error {
 	return nil
 }
 
-// Attach connects the replica to its log, before that starts it. It replaces an earlier log.
+// Attach connects the replica to its log, replacing any earlier one. Call it before the log starts
+// to apply entries.
 func (r *Replicated) Attach(log replication.Log) { r.member.log.Store(&log) }
 
 // Spec describes the stream with the last configuration known here.
@@ -93,8 +95,8 @@ func (r *Replicated) Applied() (uint64, error) {
 	return g.index.Load(), g.err()
 }
 
-// Busy implements [replication.Machine]. A full disk does not make it busy, because an entry may
-// free room.
+// Busy implements [replication.Machine]. A full disk does not make the replica busy, because an
+// entry may free space.
 func (r *Replicated) Busy() bool {
 	g := r.current.Load()
 	return g.err() == nil && (g.suspended.Load() || r.env.checkpointer.Crowded(g.stream.replica.Table()))
@@ -127,7 +129,7 @@ func (r *Replicated) serve(g *generation, order *ordering.Term, term uint64) err
 	s := g.stream
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	if s.stopped || g.err() != nil { // earlier damage has not ended this term
+	if s.stopped || g.err() != nil { // damage found before this term began has not ended the term, so check here
 		return nil
 	}
 	env := s.env.services
@@ -169,7 +171,7 @@ func (r *Replicated) Follow() {
 	}
 }
 
-// Dismiss tells the waiting clients that the stream is deleted, and stops serving.
+// Dismiss notifies waiting clients that the stream is deleted, and stops serving.
 func (r *Replicated) Dismiss() {
 	r.member.endTerm()
 	if s := r.Stream(); s != nil {
@@ -194,8 +196,8 @@ func (r *Replicated) Save() error {
 	return r.env.save(s.replica)
 }
 
-// Digest hashes messages, configuration, consumers and positions. Its index is that of the last
-// entry with commands. Replicas at the same index have the same sum.
+// Digest hashes the messages, configuration, consumers and export positions. index is the last
+// entry that had commands. Replicas at the same index have the same sum.
 func (r *Replicated) Digest() (index uint64, sum [32]byte, err error) {
 	g := r.current.Load()
 	if err := g.err(); err != nil {
@@ -205,7 +207,7 @@ func (r *Replicated) Digest() (index uint64, sum [32]byte, err error) {
 	return uint64(at), sum, cmp.Or(err, g.err())
 }
 
-// fail stops a generation and asks for a snapshot. The store calls it, under any lock.
+// fail stops a generation and asks for a snapshot. The store may call it with any lock held.
 func (r *Replicated) fail(g *generation, cause error) {
 	if errors.Is(cause, storage.ErrFailed) {
 		r.env.life.Fail(cause)

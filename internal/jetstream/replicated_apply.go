@@ -16,7 +16,8 @@ import (
 // Apply implements [replication.Machine]. Different streams apply in parallel.
 func (r *Replicated) Apply(entries []replication.Entry) error {
 	g := r.current.Load()
-	// The file opens before any entry, because some reads cannot report that it did not.
+	// Open the file before applying any entry, because some reads cannot report a failure to open
+	// it.
 	if g.err() == nil && slices.ContainsFunc(entries, func(e replication.Entry) bool { return len(e.Commands) > 0 }) {
 		file := g.stream.replica.File()
 		switch _, err := file.Acquire(); {
@@ -46,7 +47,8 @@ func (r *Replicated) Apply(entries []replication.Entry) error {
 	return nil
 }
 
-// abandon ends the tags of entries that only other replicas apply, except the first skip.
+// abandon reports an unknown outcome to the proposers of entries that this replica will not apply.
+// It leaves out the first skip tags of the first entry.
 func abandon(entries []replication.Entry, skip int) {
 	for _, e := range entries {
 		for _, tag := range e.Tags[min(skip, len(e.Tags)):] {

@@ -21,7 +21,7 @@ func (b *snapshotBase) current() msgstore.Base {
 	}
 	if !b.retired {
 		b.retired = true
-		b.r.retire(b.g) // releases the file's lock
+		b.r.retire(b.g) // releases the lock on the file
 		b.file, _ = msgstore.OpenBase(b.r.env.dir.Stream(storage.GroupID(b.g.record.Group)))
 	}
 	if b.file == nil {

@@ -28,7 +28,8 @@ func received(sub *nats.Subscription) string {
 	}
 }
 
-// The last permitted delivery leaves only when its record is applied, even after the term.
+// The last permitted delivery is sent only when its record is applied, even if the term has ended
+// by then.
 func TestLastDeliveryWaitsForItsRecord(t *testing.T) {
 	for _, c := range []struct {
 		name       string
@@ -81,12 +82,12 @@ func TestEarlierDeliveriesDoNotWait(t *testing.T) {
 	})
 }
 
-// The next leader honours the answer to a delivery whose record was lost.
+// The next leader accepts the acknowledgement of a delivery whose record was lost.
 func TestAcknowledgementOfLostDelivery(t *testing.T) {
 	for _, c := range []struct {
 		answer      string
 		reset       bool
-		now, later  string // delivered by the next leader at once, and after the wait
+		now, later  string // what the next leader delivers at once, and after the ack wait
 		storedAtEnd uint64
 	}{
 		{"+ACK", false, "three", "one", 2},
@@ -125,7 +126,7 @@ func TestAcknowledgementOfLostDelivery(t *testing.T) {
 	}
 }
 
-// A paused leader delivers nothing, and catches up if its hand-over fails.
+// A paused leader delivers nothing, and catches up if the leadership transfer fails.
 func TestPausedLeader(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
@@ -172,8 +173,8 @@ func TestDurableConsumerInMemoryIsReplicated(t *testing.T) {
 	}
 }
 
-// Each wait lasts a minute on an idle stream. A leader that has seen none of it pass ends it a
-// little late at worst, and never early.
+// Each timeout lasts a minute on an idle stream. A leader that has restarted meanwhile fires it
+// slightly late at worst, and never early.
 func TestWaitsSurviveRestarts(t *testing.T) {
 	const wait, late = time.Minute, max(time.Minute/8, clock.MinReadingGap) + time.Second
 	pulled := func(p *peer) bool {
@@ -223,7 +224,7 @@ func TestWaitsSurviveRestarts(t *testing.T) {
 	}
 }
 
-// The leader logs the time only while something waits.
+// The leader logs the time only while a timeout is pending.
 func TestIdleStreamLogsFewReadings(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})

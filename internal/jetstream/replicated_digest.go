@@ -14,7 +14,7 @@ var (
 	errDigestLate  = errors.New("the replica has passed the entry of the digest")
 )
 
-// digestRequest asks Apply to begin a digest behind an entry.
+// digestRequest asks Apply to begin a digest right after an entry.
 type digestRequest struct {
 	index  uint64
 	begun  chan struct{} // closed when the fields below are set
@@ -22,8 +22,9 @@ type digestRequest struct {
 	finish func() (storage.LSN, [32]byte, error)
 }
 
-// DigestAt is [Replicated.Digest] as of a future entry, for which it waits until ctx ends. So
-// replicas can be compared while they change. Entries wait only while it reads the oldest messages.
+// DigestAt is [Replicated.Digest] as of a future entry. It waits for that entry until ctx ends, so
+// replicas can be compared while they change. It blocks later entries only while it reads the
+// oldest messages.
 func (r *Replicated) DigestAt(ctx context.Context, entry uint64) (index uint64, sum [32]byte, err error) {
 	req := &digestRequest{index: entry, begun: make(chan struct{})}
 	if r.current.Load().index.Load() >= entry {

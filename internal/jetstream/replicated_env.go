@@ -64,16 +64,16 @@ func (env *replicatedEnv) all() []*Replicated {
 	return slices.SortedFunc(maps.Values(env.byID), func(a, b *Replicated) int { return a.id.Compare(b.id) })
 }
 
-// saveCatalog makes the list of replicas durable. No log has it.
+// saveCatalog makes the list of replicas durable. No log records that list.
 func (env *replicatedEnv) saveCatalog() error {
-	defer env.housekeeping.Wake() // removes replaced files, or tries again
+	defer env.housekeeping.Wake() // the housekeeper removes replaced files, or retries a failed save
 	return env.space.With(env.stores.saveCatalog)
 }
 
-// save checkpoints everything that a replica has applied, or says why it cannot.
+// save checkpoints everything that a replica has applied, or returns why it cannot.
 func (env *replicatedEnv) save(r *replica.Replica) error {
 	target := r.Applied()
-	for range 2 { // the first checkpoint may write an older frozen set
+	for range 2 { // the first checkpoint may write only an older frozen memtable
 		if err := env.checkpointer.Checkpoint(r); err != nil {
 			return env.fatal(err)
 		}
@@ -105,7 +105,7 @@ func (e erasable) EraseLog(ctx context.Context, upTo storage.LSN) error {
 	if log == nil {
 		return errors.New("its group has not started")
 	}
-	ctx, cancel := context.WithTimeout(ctx, time.Minute) // a stalled group must not hold up the others
+	ctx, cancel := context.WithTimeout(ctx, time.Minute) // a stalled Raft group must not block the erasures of other streams
 	defer cancel()
 	return log.Erase(ctx, uint64(upTo))
 }

@@ -18,8 +18,8 @@ import (
 // errRetired is the state of a generation that was replaced or removed.
 var errRetired = errors.New("the replica has been replaced or removed")
 
-// open restores a generation from its directory, which it makes if create is set. The generation's
-// err reports a failure.
+// open restores a generation from its directory, which it creates if create is set. The
+// generation's err method reports a failure.
 func (r *Replicated) open(rec *catalog.Record, create bool) *generation {
 	g := &generation{record: rec, time: clock.Follower{Node: r.env.clock}}
 	if rec.Salvaged {
@@ -33,7 +33,7 @@ func (r *Replicated) open(rec *catalog.Record, create bool) *generation {
 	env.Strict, env.Skew = true, func() time.Duration { return r.member.clock.Load().Skew() }
 	s, err := r.env.factory.openStream(&env, rec, store)
 	if err != nil {
-		_ = store.Close() // the first error counts
+		_ = store.Close() // keep the first error
 		r.fail(g, err)
 		return g
 	}
@@ -43,7 +43,8 @@ func (r *Replicated) open(rec *catalog.Record, create bool) *generation {
 	return g
 }
 
-// files returns what the catalog removes with the generation. Nil stands for its directory.
+// files returns the files that the catalog removes with the generation. Nil means the whole
+// directory.
 func (g *generation) files() catalog.Files {
 	if g.stream == nil {
 		return nil
@@ -51,7 +52,7 @@ func (g *generation) files() catalog.Files {
 	return g.stream.replica
 }
 
-// activate makes g the current generation. The catalog has its record.
+// activate makes g the current generation. The catalog must already have its record.
 func (r *Replicated) activate(g *generation) {
 	if !r.enter(g) {
 		r.logDamage(g)
@@ -81,7 +82,7 @@ func (r *Replicated) enter(g *generation) bool {
 	return true
 }
 
-// retire takes a generation out of service and closes its file. It may be repeated.
+// retire takes a generation out of service and closes its file. It is idempotent.
 func (r *Replicated) retire(g *generation) {
 	g.damage.CompareAndSwap(nil, &errRetired)
 	s := g.stream
@@ -100,8 +101,8 @@ func (r *Replicated) retire(g *generation) {
 	r.env.watchers.changed()
 }
 
-// PrepareRemoval precedes the removal of the replica's log, which still has the unapplied commands.
-// It keeps unfinished erasures from being lost with that log.
+// PrepareRemoval must be called before the replica's log is removed, with the log's unapplied
+// commands. It keeps unfinished erasures from being lost with that log.
 func (r *Replicated) PrepareRemoval(unapplied [][]byte) {
 	for _, cmd := range unapplied {
 		var c command.DeleteMsg
@@ -123,8 +124,8 @@ func (r *Replicated) adoptErasure() bool {
 	return true
 }
 
-// Remove removes the replica and its files, durably. The log no longer calls it. After an error
-// the engine finishes the removal when it can.
+// Remove durably removes the replica and its files. The log must have stopped calling the replica.
+// After an error the engine finishes the removal when it can.
 func (r *Replicated) Remove() error {
 	defer r.env.names.lock(r.id)()
 	if !r.member.removed.Swap(true) {
@@ -142,7 +143,8 @@ func (r *Replicated) Remove() error {
 }
 
 // Salvage repairs a damaged replica from its own files, and announces the lost messages. The result
-// differs from other replicas, so it must have left its group before. A healthy replica stays as it is.
+// differs from other replicas, so the replica must first leave its Raft group. Salvage does not
+// change a healthy replica.
 func (r *Replicated) Salvage() error {
 	if err := r.outdated.Load(); err != nil {
 		return *err
@@ -157,7 +159,7 @@ func (r *Replicated) Salvage() error {
 		return errRetired
 	}
 	r.retire(old)
-	// A crash must not bring a half-repaired replica back into its group.
+	// A crash must not bring a half-repaired replica back into its Raft group.
 	marked, rec := *known, *known
 	marked.Salvaged, rec.Salvaged = true, false
 	r.env.catalog.Put(&marked, 0)
@@ -175,8 +177,8 @@ func (r *Replicated) Salvage() error {
 	return errors.Join(g.err(), r.env.saveCatalog())
 }
 
-// rebuild completes salvaged files, so that a strict replica opens them. floor is the index of
-// their last checkpoint, whose sequences are not given out again.
+// rebuild completes salvaged files, so that they open in strict mode. floor is the index of their
+// last checkpoint. Sequences that this checkpoint had are not reused.
 func (env *replicatedEnv) rebuild(d *repair.Stream, floor storage.LSN) (err error) {
 	o := env.stores.replicaOptions(d.Group(), d.Create, false)
 	o.Accept, o.Damaged = d.Accept, func(*filestore.Store, uint64, error) {}
@@ -186,7 +188,7 @@ func (env *replicatedEnv) rebuild(d *repair.Stream, floor storage.LSN) (err erro
 	if err != nil {
 		return err
 	}
-	if err := r.Rebuild(d, env.journal); err != nil { // without a backlog it reads no log
+	if err := r.Rebuild(d, env.journal); err != nil { // d has no backlog, so this does not read the log
 		return err
 	}
 	if err := r.CatchUp(d, nil); err != nil {

@@ -28,7 +28,7 @@ func TestReplicatedSnapshot(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{FirstSeq: 10})
 		a, b, c := g.found()
-		c.join() // of a stream without entries
+		c.join() // the snapshot of a stream without entries
 		r := b.r
 		b.attach(nil)
 		a.addConsumer(jetstream.ConsumerConfig{Durable: "C"})
@@ -62,7 +62,7 @@ func TestReplicatedSnapshot(t *testing.T) {
 	})
 }
 
-// However damage shows, the replica stops and a snapshot brings all messages back.
+// However damage is found, the replica stops and a snapshot restores all messages.
 func TestReplicatedDamage(t *testing.T) {
 	const text = "the damaged message"
 	for name, find := range map[string]func(*peer){
@@ -117,7 +117,7 @@ func TestReplicatedDamage(t *testing.T) {
 	}
 }
 
-// No snapshot or salvage lets a replica pass over what a newer version wrote.
+// Neither a snapshot nor a salvage lets a replica skip what a newer version wrote.
 func TestReplicatedNewerVersion(t *testing.T) {
 	for name, meet := range map[string]func(a, b *peer) error{
 		"command": func(a, b *peer) error {
@@ -143,7 +143,7 @@ func TestReplicatedNewerVersion(t *testing.T) {
 					t.Errorf("step %d returned %v", i, err)
 				}
 			}
-			b.restart(true) // its files are as they were
+			b.restart(true) // its files are unchanged
 			g.expectEqual(1)
 		})
 	}
@@ -271,7 +271,7 @@ func TestReplicateKeepsState(t *testing.T) {
 	})
 }
 
-// The store's mark counts, even if the catalog never learned of it.
+// The replica identity in the store decides, even if the catalog was never updated.
 func TestReplicateInterrupted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
@@ -338,7 +338,7 @@ func TestReplicateWithoutRoom(t *testing.T) {
 	}
 }
 
-// Publishers that are inside the old service get true answers.
+// Publishes that are in flight during the conversion get correct responses.
 func TestReplicateUnderLoad(t *testing.T) {
 	inBothStorages(t, func(t *testing.T, kind api.StorageType) {
 		g := newTrio(t, api.StreamConfig{Storage: kind})
@@ -371,7 +371,8 @@ func TestReplicateUnderLoad(t *testing.T) {
 	})
 }
 
-// A follower's table stays within the budget, and a full disk neither damages it nor stops a purge.
+// A follower's memtable stays within the budget, and a full disk neither damages it nor stops a
+// purge.
 func TestReplicatedFollowerRoom(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
@@ -429,7 +430,7 @@ func (s reluctantStore) Checkpoint() error {
 	return s.Store.Checkpoint()
 }
 
-// A checkpoint has all commands of an entry or none, and so has a digest.
+// A checkpoint includes all commands of an entry or none, and so does a digest.
 func TestReplicatedSavesWholeEntries(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const each, entries = 500, 40

@@ -45,14 +45,14 @@ type trio struct {
 	index   uint64
 	pending replication.Entry
 	cut     bool        // the leader has no majority
-	mixed   atomic.Bool // some nodes know only version 1 of the cluster protocol
+	mixed   atomic.Bool // some nodes support only version 1 of the cluster protocol
 }
 
 // peer is one engine, and its view of the log.
 type peer struct {
 	*node
 	g       *trio
-	r       *Replicated // nil: it gets no entries
+	r       *Replicated // nil if the peer gets no entries
 	nc      *nats.Conn
 	js      jetstream.JetStream
 	tweak   []func(*Options)
@@ -189,7 +189,7 @@ func (g *trio) isolateLeader() {
 	g.cut = true
 }
 
-// reconnectLeader undoes isolateLeader, and commits what waits.
+// reconnectLeader undoes isolateLeader, and commits the pending commands.
 func (g *trio) reconnectLeader() {
 	g.mu.Lock()
 	g.cut = false
@@ -225,7 +225,7 @@ func (g *trio) elect(p *peer) []any {
 	return lost
 }
 
-// expectEqual checks that all replicas are alike, with so many messages.
+// expectEqual checks that all replicas are equal and have the given number of messages.
 func (g *trio) expectEqual(msgs uint64) {
 	g.t.Helper()
 	synctest.Wait()
@@ -297,7 +297,7 @@ func (p *peer) addConsumer(cfg jetstream.ConsumerConfig) {
 	must(p.js.CreateConsumer(testContext(p.t), "S", cfg))
 }
 
-// send makes a request without waiting for its answers.
+// send sends a request without waiting for its responses.
 func (p *peer) send(subject, body string) *nats.Subscription {
 	sub := must(p.nc.SubscribeSync(nats.NewInbox()))
 	p.check(p.nc.PublishRequest(subject, sub.Subject, []byte(body)))
@@ -320,7 +320,7 @@ func (p *peer) file() string {
 	return p.e.dir.StoreFile(storage.GroupID(p.r.current.Load().record.Group))
 }
 
-// expectDirs checks the number of stream directories, and that nothing was put aside.
+// expectDirs checks the number of stream directories, and that nothing was quarantined.
 func (p *peer) expectDirs(n int) {
 	p.t.Helper()
 	synctest.Wait()

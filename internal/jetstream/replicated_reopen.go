@@ -6,8 +6,8 @@ import (
 	"petiole/internal/jetstream/space"
 )
 
-// suspend ends the term, and keeps the replica busy until its file opens. The store calls it,
-// under any lock.
+// suspend ends the term, and keeps the replica busy until its file opens. The store may call it
+// with any lock held.
 func (r *Replicated) suspend(g *generation, cause error) {
 	if !space.Transient(cause) || r.current.Load() != g {
 		return
@@ -23,7 +23,8 @@ func (r *Replicated) suspend(g *generation, cause error) {
 	}
 }
 
-// reopen runs in the background, because each attempt may take seconds.
+// reopen retries opening the file. It runs in the background, because each attempt may take
+// seconds.
 func (r *Replicated) reopen(g *generation) {
 	defer g.suspended.Store(false)
 	for file := g.stream.replica.File(); ; {
@@ -37,7 +38,7 @@ func (r *Replicated) reopen(g *generation) {
 			file.Release()
 			r.env.log.Info("a stream's replica has opened its file, and continues", "stream", r.id.String())
 		}
-		if !space.Transient(err) { // the next entry meets any other error
+		if !space.Transient(err) { // the next entry reports any other error
 			return
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Replicas keep the second rules while an older node may apply their entries. Then they change
-// together, and stay with the new rules after a restart and a snapshot.
+// Replicas keep version 2 of the replay rules while an older node may apply their entries. Then
+// they switch together, and keep the new rules after a restart and a snapshot.
 func TestReplicatedRulesRise(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{AllowRollup: true})

@@ -36,8 +36,8 @@ func (r *Replicated) Ship(ctx context.Context, conn io.ReadWriter) (uint64, erro
 	return uint64(index), err
 }
 
-// snapshot is a generation in the directory of a new local group. The catalog decides which
-// directory counts, so one transaction installs it and nothing is renamed.
+// snapshot is a received generation, in the directory of a new local group ID. The catalog decides
+// which directory is current, so one transaction installs the snapshot and nothing is renamed.
 type snapshot struct {
 	r       *Replicated
 	g       *generation
@@ -46,7 +46,7 @@ type snapshot struct {
 
 // Receive implements [replication.Machine].
 func (r *Replicated) Receive(ctx context.Context, conn io.ReadWriter) (replication.Snapshot, error) {
-	if err := r.outdated.Load(); err != nil { // it would continue by other rules than its group
+	if err := r.outdated.Load(); err != nil { // this version would apply later entries differently from the other replicas
 		return nil, *err
 	}
 	base := &snapshotBase{r: r, g: r.current.Load()}
@@ -121,12 +121,12 @@ func (s *snapshot) Discard() error {
 func (env *replicatedEnv) discard(g *generation) error {
 	if g.stream != nil {
 		g.stream.replica.Retire()
-		_ = g.stream.replica.Close() // nobody needs its contents
+		_ = g.stream.replica.Close() // the contents are discarded
 	}
 	err := filestore.RemoveDir(env.o.FS, env.dir.Stream(storage.GroupID(g.record.Group)))
 	if err == nil {
 		env.catalog.Removed(g.record.Group)
-		env.housekeeping.Wake() // saves that, or each failed attempt would leave a mark
+		env.housekeeping.Wake() // saves the catalog, or each failed attempt would leave a tombstone in it
 	}
 	return env.fatal(expendable(err))
 }

@@ -47,7 +47,7 @@ func TestReplicatedSnapshotReusesDamagedFile(t *testing.T) {
 	}
 }
 
-// The disk fills up although it has promised room.
+// The disk fills up although the snapshot has reserved space.
 func TestReplicatedSnapshotMeetsFullDisk(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})
@@ -105,7 +105,8 @@ func TestReplicatedWaitsForDescriptors(t *testing.T) {
 	})
 }
 
-// A leader gives way when a read finds that its file does not open. No entry may come to tell it.
+// A leader steps down when a read finds that its file does not open. It cannot wait for an entry to
+// find that, because none may come.
 func TestReplicatedReaderNeedsTheFile(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		g := newTrio(t, api.StreamConfig{})

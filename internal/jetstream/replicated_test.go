@@ -94,13 +94,13 @@ func TestReplicatedDeposedLeader(t *testing.T) {
 		if _, err := nextMsg(acked, time.Second); err == nil {
 			t.Error("the lost acknowledgement was confirmed")
 		}
-		g.elect(a) // it has forgotten what it could not commit
+		g.elect(a) // the old leader has dropped its uncommitted proposals
 		a.expectNext("one", true)
 		g.expectEqual(1)
 	})
 }
 
-// Each period ends on time, although the leader changes to other wall clocks in between.
+// Each timeout fires on time, although leadership moves to nodes with other wall clocks.
 func TestReplicatedClocks(t *testing.T) {
 	for _, skew := range []time.Duration{0, 3 * time.Second, -time.Hour, 400 * 24 * time.Hour} {
 		runInBubble(t, skew.String(), func(t *testing.T) {
@@ -192,7 +192,7 @@ func TestReplicatedElectionOpensNoFile(t *testing.T) {
 		a.addConsumer(jetstream.ConsumerConfig{Durable: "C", AckWait: 24 * time.Hour})
 		a.put("one", "two")
 		a.expectNext("one", false)
-		time.Sleep(g.spec.Config.Duplicates + time.Second) // the leader logs the time until the ids lapse
+		time.Sleep(g.spec.Config.Duplicates + time.Second) // the leader logs the time until the message IDs expire
 		g.expectEqual(2)
 		b.check(b.r.Save())
 		time.Sleep(2 * b.e.o.IdleClose)

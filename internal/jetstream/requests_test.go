@@ -20,10 +20,10 @@ var (
 	requestSeed  = flag.Uint64("requestseed", 1, "what they are drawn from; 0: another seed each time")
 )
 
-// values are what a field of a document may be given, as JSON.
+// values maps each field of a document to its possible values, as JSON.
 type values map[string][]string
 
-// streamFields and consumerFields have what is valid, and what nearly is.
+// streamFields and consumerFields hold valid and nearly valid values.
 var (
 	streamFields = values{
 		"subjects":                  {`["a.>"]`, `["b.>"]`, `["a.1","b.*"]`, `["a.*.c"]`, `[]`, `["a.>","a.b"]`, `["$JS.EVENT.>"]`, `[""]`, `["a..b"]`},
@@ -120,8 +120,8 @@ var (
 	}
 )
 
-// doc draws a document: some fields, mostly with their first values, which are valid
-// together, and now and then a value of another field's.
+// doc returns a random document. Most fields get their first values, which are valid together. Some
+// get a value that belongs to another field.
 func (v values) doc(rnd *rand.Rand, fields int, with ...string) string {
 	doc := map[string]json.RawMessage{}
 	for i := 0; i < len(with); i += 2 {
@@ -144,13 +144,13 @@ func (v values) doc(rnd *rand.Rand, fields int, with ...string) string {
 	if err != nil {
 		panic(err)
 	}
-	if rnd.IntN(200) == 0 { // cut short
+	if rnd.IntN(200) == 0 { // truncate the document
 		b = b[:rnd.IntN(len(b))]
 	}
 	return string(b)
 }
 
-// randomRequest draws what a client sends.
+// randomRequest returns a random client request.
 func randomRequest(rnd *rand.Rand) *nats.Msg {
 	one := func(list ...string) string { return list[rnd.IntN(len(list))] }
 	i := rnd.IntN(3)
@@ -216,8 +216,7 @@ func randomRequest(rnd *rand.Rand) *nats.Msg {
 	return m
 }
 
-// Whatever clients send, valid, nearly valid or not at all, the storage does not fail
-// by it, and what it leaves can be recovered.
+// No request, valid or not, makes the storage fail, and the store can be recovered afterwards.
 func TestRandomRequests(t *testing.T) {
 	seed := *requestSeed
 	if seed == 0 {
@@ -226,7 +225,7 @@ func TestRandomRequests(t *testing.T) {
 	t.Logf("-requestseed %d -requests %d", seed, *manyRequests)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	dir := t.TempDir()
-	// What goes on behind the requests is never far.
+	// Make background work run constantly.
 	busy := func(o *Options) {
 		o.MaxOpenStores, o.IdleClose, o.compactEvery, o.scrubFirst = 2, 20*time.Millisecond, 30*time.Millisecond, 50*time.Millisecond
 		o.SegmentSize, o.WALBudget, o.TableBudget = 256<<10, 1<<20, 64<<10
@@ -264,6 +263,6 @@ func TestRandomRequests(t *testing.T) {
 		}
 		sent = slices.Clone(sent[max(0, len(sent)-round):])
 	}
-	// What consumers delete and streams expire goes on behind it.
+	// Consumer deletions and expiry may still be running.
 	eventually(t, "requests end", func() bool { return n.e.accounts.Get(broker.GlobalAccount).Inflight.Load() == 0 })
 }

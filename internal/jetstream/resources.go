@@ -21,8 +21,8 @@ import (
 	"petiole/storage/metadb"
 )
 
-// resources are the services below the engine's components. Each synchronizes itself, and no field
-// changes after recovery.
+// resources are the services that all of the engine's components share. Each does its own locking,
+// and no field changes after recovery.
 type resources struct {
 	o            Options
 	log          *slog.Logger
@@ -31,7 +31,7 @@ type resources struct {
 	housekeeping lifecycle.Signal // wakes the housekeeper
 	clock        *clock.Clock
 	space        *space.Space
-	files        *filestore.Budget // of open files of streams
+	files        *filestore.Budget // limits the open files of streams
 	accounts     *tenant.Registry
 	catalog      *catalog.Catalog
 	journal      *journal.Journal
@@ -53,7 +53,7 @@ func (res *resources) kick() {
 	res.order.Kick()
 }
 
-// fatal returns err, and stops the engine if that is a failed write or sync.
+// fatal returns err. If err is a failed write or sync, fatal also stops the engine.
 func (res *resources) fatal(err error) error {
 	if errors.Is(err, storage.ErrFailed) {
 		res.life.Fail(err)

@@ -16,22 +16,23 @@ type role struct {
 	// service is nil while the stream follows. A stopped stream keeps its closed service. It
 	// changes under the replica's lock.
 	service atomic.Pointer[service.Service]
-	leading atomic.Bool // its service is open and not paused
-	led     atomic.Bool // it has had a service
-	stopped bool        // for good; guarded by the replica's lock
+	leading atomic.Bool // the service is open and not paused
+	led     atomic.Bool // the stream has had a service
+	stopped bool        // stopped permanently; guarded by the replica's lock
 
 	roles callbacks // see WatchRole
 }
 
-// Lead starts a service for a local stream. An engine leads those from the start, and a
-// replicated one when its log says so.
+// Lead starts a service for a local stream. The engine leads local streams from the start. Lead
+// ignores a replicated stream, whose log decides who leads.
 func (s *Stream) Lead() error {
 	if s.Replicated() {
 		return nil
 	}
 	defer s.roles.call()
 	if s.led.Load() && s.service.Load() == nil {
-		// The new consumers must start behind the previous term's proposals.
+		// The new service's consumers must start from a state that includes the previous service's
+		// proposals.
 		if err := s.env.order.Commit(); err != nil {
 			return fmt.Errorf("stream %q: %w", s.Name(), err)
 		}
@@ -60,19 +61,22 @@ func (s *role) startLocked(env *service.Env) error {
 	return err
 }
 
-// Follow discards the service, and the stream only applies records. Waiting clients are told to
-// ask again, and unlogged consumers end. A stream in memory has no other copy and keeps serving.
+// Follow discards the service, so that the stream only applies records. Waiting clients get a
+// status that makes them retry, and unlogged consumers end. A memory stream has no other copy and
+// keeps serving.
 func (s *role) Follow() {
 	if !s.replica.Memory {
 		s.Suspend()
 	}
 }
 
-// Suspend is Follow for any stream. One in memory keeps its messages and loses its consumers.
+// Suspend is Follow, but also for a memory stream, which keeps its messages and loses its
+// consumers.
 func (s *role) Suspend() { s.endService((*service.Service).ResignLocked) }
 
-// setPaused pauses the consumers for a hand-over, or resumes them. A paused stream does not count as
-// leading, so requests and acknowledgements wait in the cluster's queues for the next leader.
+// setPaused pauses the consumers for a leadership transfer, or resumes them. A paused stream does
+// not count as leading, so requests and acknowledgements wait in the cluster's queues for the next
+// leader.
 func (s *role) setPaused(paused bool) {
 	s.replica.Lock()
 	defer s.replica.Unlock()
@@ -82,7 +86,7 @@ func (s *role) setPaused(paused bool) {
 	}
 }
 
-// endService discards an open service, which end closes.
+// endService discards the service, if it is open, and calls end to close it.
 func (s *role) endService(end func(*service.Service)) {
 	defer s.roles.call()
 	s.replica.Lock()
@@ -94,7 +98,7 @@ func (s *role) endService(end func(*service.Service)) {
 	}
 }
 
-// stop closes the service for good.
+// stop closes the service permanently.
 func (s *role) stop() {
 	defer s.roles.call()
 	s.replica.Lock()
@@ -141,6 +145,6 @@ func (s *role) activeLocked() *service.Service {
 // Leading reports whether this node serves the stream. It takes no lock.
 func (s *role) Leading() bool { return s.leading.Load() && s.replica.Damage() == nil }
 
-// WatchRole calls fn when a service may have begun or ended, or the stream has stopped for good,
-// until cancel is called. fn must not block.
+// WatchRole calls fn when a service may have started or ended, or the stream has stopped
+// permanently, until cancel is called. fn must not block.
 func (s *role) WatchRole(fn func()) (cancel func()) { return s.roles.add(fn) }

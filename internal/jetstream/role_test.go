@@ -19,8 +19,8 @@ import (
 	"petiole/storage"
 )
 
-// A stream that ceases to serve keeps what it has, and goes on when it serves again: with
-// its messages, consumers, and what these have delivered.
+// A stream that stops serving keeps its messages, its consumers and their delivery state, and
+// continues with them when it serves again.
 func TestRole(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()
@@ -68,8 +68,8 @@ func TestRole(t *testing.T) {
 	}
 }
 
-// The state of a consumer that comes out of the log in a later term than it was proposed in
-// makes one that serves.
+// A consumer's state that is applied in a later term than it was proposed in results in a working
+// consumer.
 func TestStateOfEarlierTerm(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
@@ -91,10 +91,10 @@ func TestStateOfEarlierTerm(t *testing.T) {
 	}
 }
 
-// forgetful loses proposals as one does that leads no more.
+// forgetful is a log that loses proposals, like a deposed leader.
 type forgetful struct {
 	ordering.Log
-	fate atomic.Int32 // of the next ones; below 0: they are taken
+	fate atomic.Int32 // the fate of the next proposals; negative: they are committed
 }
 
 func (p *forgetful) lose(tag any) bool {
@@ -119,8 +119,8 @@ func (p *forgetful) ProposeUrgent(g storage.GroupID, tag any, parts ...[]byte) e
 	return p.Log.ProposeUrgent(g, tag, parts...)
 }
 
-// Nobody waits for ever for a proposal that is lost. Who hears that it was not taken can
-// rely on that; who cannot be told for sure hears nothing.
+// No caller waits forever for a lost proposal. A "not taken" error is reliable, and a publisher
+// gets no response if the outcome is unknown.
 func TestLostProposals(t *testing.T) { bubble.Test(t, testLostProposals) }
 
 func testLostProposals(t *testing.T) {
@@ -138,7 +138,7 @@ func testLostProposals(t *testing.T) {
 		if err := errors.Join(nc.PublishRequest(subject, reply, nil), nc.FlushWithContext(testContext(t))); err != nil {
 			t.Fatal(err)
 		}
-		// What is answered at all is answered before what is sent behind it.
+		// Any response arrives before the response to a later request.
 		m, err := nextMsg(sub, 200*time.Millisecond)
 		if err != nil {
 			return ""

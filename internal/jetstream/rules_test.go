@@ -19,8 +19,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// Records are replayed as they were applied: by the rules in force if the meta database
-// says that these counted already, by the first ones if the store is older.
+// Records are replayed by the rules that first applied them: the current rules if the meta database
+// says so, and the first rules if the store is older.
 func TestRecordsAreReplayedByTheirRules(t *testing.T) {
 	for name, older := range map[string]bool{"of this version": false, "of the first": true} {
 		t.Run(name, func(t *testing.T) {
@@ -33,7 +33,7 @@ func TestRecordsAreReplayedByTheirRules(t *testing.T) {
 			for range 4 {
 				must(js.Publish(ctx, "s", nil))
 			}
-			cfg.MaxMsgs = 2 // the first rules remove two messages for that
+			cfg.MaxMsgs = 2 // the first rules remove two messages for this limit
 			must(js.UpdateStream(ctx, cfg))
 			if info := must(s.Info(ctx)); info.State.Msgs != 4 {
 				t.Fatalf("%d messages", info.State.Msgs)
@@ -53,7 +53,7 @@ func TestRecordsAreReplayedByTheirRules(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			for range 2 { // the second time it is known since when the rules have changed
+			for range 2 { // the second start knows where the rules changed
 				n = startNode(t, dir)
 				st, _ := n.e.Stream("S")
 				if got := st.State().Msgs; got != want {
@@ -65,7 +65,8 @@ func TestRecordsAreReplayedByTheirRules(t *testing.T) {
 	}
 }
 
-// A log that the previous release wrote is replayed with its mistake, because clients have seen it.
+// A log that the previous release wrote is replayed with that release's bug, because clients have
+// seen the result.
 func TestSecondRulesAreReplayed(t *testing.T) {
 	for name, c := range map[string]struct {
 		entry []byte // where the third rules begin
@@ -97,8 +98,8 @@ func TestSecondRulesAreReplayed(t *testing.T) {
 	}
 }
 
-// After a clean stop an older version of the program may take over. What it has taken is
-// replayed by its rules, however it ends.
+// After a clean stop an older version may run. Its records are replayed by its rules, however it
+// stops.
 func TestCleanStopLeavesRulesOpen(t *testing.T) {
 	dir := t.TempDir()
 	for range 2 {
@@ -122,8 +123,8 @@ func TestCleanStopLeavesRulesOpen(t *testing.T) {
 	}
 }
 
-// What has been put aside for a stream out of service is replayed by the rules it was
-// applied by, also if that is after clean stops.
+// The spilled records of an offline stream are replayed by their original rules, even after clean
+// stops.
 func TestParkedRecordsKeepTheirRules(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -135,7 +136,7 @@ func TestParkedRecordsKeepTheirRules(t *testing.T) {
 	if err := n.e.Checkpoint(); err != nil {
 		t.Fatal(err)
 	}
-	cfg.MaxMsgs = 2 // the first rules remove two messages for that
+	cfg.MaxMsgs = 2 // the first rules remove two messages for this limit
 	must(js.UpdateStream(ctx, cfg))
 	path := n.e.dir.StoreFile(must2(n.e.Stream("S")).replica.Group)
 	n.crash()

@@ -11,8 +11,8 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// What a run has exported ends where the stream ended when the store was opened
-// the next time, whatever runs without a link have stored since.
+// An export run ends at the stream's last sequence at the next start, even if later runs without a
+// link have stored more.
 func TestRunsEnd(t *testing.T) {
 	dir := t.TempDir()
 	n := startNode(t, dir)
@@ -75,7 +75,7 @@ func TestRunsEnd(t *testing.T) {
 	path := n.e.dir.StoreFile(s.replica.Group)
 	n.stop()
 
-	// Its file is so damaged that the stream serves only after a repair.
+	// Damage the file, so that the stream comes online only after a repair.
 	good := must(os.ReadFile(path))
 	ruin(t, path)
 	n = startNode(t, dir, func(o *Options) {

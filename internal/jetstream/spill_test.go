@@ -21,13 +21,12 @@ import (
 	"petiole/storage/wal"
 )
 
-// What was parked of the log and has been damaged since costs the messages that
-// it hits: the others keep their sequences, the loss is told, and none of the
-// sequences is given out again.
+// Damage to a spill file loses only the messages that it hits. The others keep their sequences, the
+// loss is reported, and no sequence is reused.
 func TestDamagedParkedLog(t *testing.T) {
 	for _, test := range []struct {
 		name   string
-		hit    int // record, from 0; -1: the beginning of the file; -2: the version there
+		hit    int // the damaged record, from 0; -1: the file's header; -2: its version
 		cut    bool
 		missed []storage.Span
 	}{
@@ -68,7 +67,7 @@ func TestDamagedParkedLog(t *testing.T) {
 			}, func(spill.Gap) { t.Error("damaged") }); err != nil || len(at) < 5 {
 				t.Fatalf("%d records are parked: %v", len(at), err)
 			}
-			if err := n.e.Checkpoint(); err != nil { // the log has them no more
+			if err := n.e.Checkpoint(); err != nil { // trims the records from the log
 				t.Fatal(err)
 			}
 			n.stop()
@@ -104,7 +103,8 @@ func TestDamagedParkedLog(t *testing.T) {
 			if st := s.State(); st.Msgs != msgs || test.hit == 2 && st.Last != 15 {
 				t.Fatalf("%+v, want %d messages", st, msgs)
 			}
-			// Of what is behind the last that can be read, no more than there is room for.
+			// After the last readable record, at most as many sequences are skipped as the rest of
+			// the file could hold.
 			for i, span := range test.missed {
 				if len(got) <= i || got[i].First != span.First || got[i].Last < span.Last || got[i].Len() > 8 {
 					t.Fatalf("lost are %v, want %v", got, test.missed)
@@ -131,8 +131,8 @@ func TestDamagedParkedLog(t *testing.T) {
 	}
 }
 
-// A stream that goes back into service is seen by a trim at any time, as what it
-// was or what it is: else the log would give up what it needs.
+// A stream that is coming back online is always visible to a trim, as either offline or online.
+// Otherwise the log would drop records that it needs.
 func TestEveryoneSeesTheMoved(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	_, js := n.connect()
@@ -167,7 +167,7 @@ func TestEveryoneSeesTheMoved(t *testing.T) {
 	wg.Wait()
 }
 
-// apartFS is one whose directory parked is on another file system than the rest.
+// apartFS simulates a quarantine directory on another file system.
 type apartFS struct{ vfs.FS }
 
 func (f apartFS) Rename(from, to string) error {
@@ -177,8 +177,8 @@ func (f apartFS) Rename(from, to string) error {
 	return f.FS.Rename(from, to)
 }
 
-// Where the streams are on a file system of their own, what is put aside of them
-// stays there, and is let alone by the next start.
+// If the streams are on their own file system, their quarantined files stay on it, and the next
+// start leaves them alone.
 func TestParkOnAnotherFileSystem(t *testing.T) {
 	dir := t.TempDir()
 	unknown := filepath.Join(dir, "streams", "notes")

@@ -26,14 +26,14 @@ import (
 type stores struct {
 	*resources
 	writes *writeCounter
-	ticks  atomic.Int64 // the clock by which files become idle; the evictor advances it
+	ticks  atomic.Int64 // the coarse clock that measures how long files are idle; the evictor advances it
 	drafts drafts
 	// beforeInstall is called for each draft. Its error is fatal.
 	beforeInstall func(draft) error
 
 	mu       sync.Mutex                        // guards the maps
-	prepared map[storage.GroupID]storage.Store // for creations in flight
-	deleted  map[uint64]catalog.Files          // gone from the saved catalog, and still on disk
+	prepared map[storage.GroupID]storage.Store // stores of streams whose creation is in flight
+	deleted  map[uint64]catalog.Files          // files of streams that the saved catalog no longer lists
 }
 
 func newStores(res *resources, writes *writeCounter) *stores {
@@ -67,7 +67,7 @@ func (st *stores) fileOptions(g storage.GroupID, create bool) filestore.Options 
 // openFile opens the files in a stream's directory.
 func (st *stores) openFile(dir string, o msgstore.Options) (filestore.Backing, error) {
 	o.Log, o.Wrote = st.log, st.writes.file
-	if o.WALOldest == 0 && !o.AcceptStale { // otherwise the log is known to be insufficient
+	if o.WALOldest == 0 && !o.AcceptStale { // if either is set, it is already known that the log cannot complete the file
 		o.WALOldest = st.journal.Oldest()
 		if floor, err := msgstore.ReadHighWaterMark(dir); err == nil && floor.Applied > st.journal.Written() {
 			o.WALOldest = 0 // the log is new or an older copy
@@ -76,7 +76,8 @@ func (st *stores) openFile(dir string, o msgstore.Options) (filestore.Backing, e
 	return st.o.openStore(dir, o)
 }
 
-// replicaOptions is fileOptions for a replicated stream, whose file the local log cannot complete.
+// replicaOptions is fileOptions for a replicated stream. The local log has no records for such a
+// stream.
 func (st *stores) replicaOptions(g storage.GroupID, create, strict bool) filestore.Options {
 	o := st.fileOptions(g, create)
 	o.Open = func(dir string, o msgstore.Options) (filestore.Backing, error) {
@@ -86,15 +87,15 @@ func (st *stores) replicaOptions(g storage.GroupID, create, strict bool) filesto
 	return o
 }
 
-// receive makes a group's files from a snapshot.
+// receive creates a group's files from a snapshot.
 func (st *stores) receive(ctx context.Context, from io.Reader, g storage.GroupID, o msgstore.ReceiveOptions) error {
 	o.Log, o.Wrote = st.log, st.writes.file
 	_, err := msgstore.Receive(ctx, from, st.dir.Stream(g), o)
 	return st.fatal(expendable(err))
 }
 
-// expendable is the error of files that are thrown away after it. A sync of theirs that finds no
-// room loses nothing, so it is no storage.ErrFailed.
+// expendable converts an error from files that will be discarded. If their sync finds the disk
+// full, nothing is lost, so the result is a plain ENOSPC and not storage.ErrFailed.
 func expendable(err error) error {
 	if errors.Is(err, storage.ErrFailed) && vfs.IsNoSpace(err) {
 		return fmt.Errorf("%w (%v)", syscall.ENOSPC, err)
@@ -102,7 +103,8 @@ func expendable(err error) error {
 	return err
 }
 
-// foundDamage queues damage that a reader met: of one message, or of the file if seq is 0.
+// foundDamage queues damage that a reader has found: in the message seq, or in the file if seq is
+// 0.
 func (st *stores) foundDamage(f *filestore.Store, seq uint64, err error) {
 	if seq != 0 {
 		added, full := st.repairs.Found.AddMessage(repair.Message{Store: f, Seq: seq})
@@ -143,7 +145,7 @@ func (st *stores) prepare(id catalog.ID, g storage.GroupID, t api.StorageType) e
 	return nil
 }
 
-// takePrepared hands over a group's prepared store, or returns nil.
+// takePrepared removes and returns a group's prepared store, or returns nil.
 func (st *stores) takePrepared(g storage.GroupID) storage.Store {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -172,7 +174,7 @@ func (st *stores) discard(g storage.GroupID, store storage.Store) {
 	}
 }
 
-// saveCatalog saves the catalog. That allows the removal of deleted streams' files.
+// saveCatalog saves the catalog. After that the files of deleted streams may be removed.
 func (st *stores) saveCatalog() error {
 	gone, err := st.catalog.Save(st.meta, func() error {
 		if err := st.drafts.install(st.beforeInstall); err != nil {

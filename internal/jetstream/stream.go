@@ -25,12 +25,12 @@ type Stream struct {
 
 	consumersMu commitLock // serializes requests that change consumers
 
-	touched bool   // by the current commit; owned by the applier
-	fence   *fence // set while it becomes a replica; owned by the applier
-	savedAt int64  // the tick of the last idle checkpoint; owned by the housekeeper
+	touched bool   // the current commit has changed the stream; owned by the applier
+	fence   *fence // set while the stream becomes a replica; owned by the applier
+	savedAt int64  // the tick of the last idle checkpoint; owned by the evictor
 }
 
-// streamEnv makes streams and holds what they share.
+// streamEnv creates Streams and holds what they share.
 type streamEnv struct {
 	*resources
 	replicas replica.Env
@@ -83,11 +83,11 @@ func (s *Stream) Account() string { return s.acc.Name() }
 // Name returns the stream's name.
 func (s *Stream) Name() string { return s.replica.ID.Name }
 
-// UID returns the stream's identity: a stream deleted and created again has
-// another one, and so has a stream in memory after a restart.
+// UID returns the stream's unique ID. A stream that is deleted and created again gets a new one,
+// and so does a memory stream after a restart.
 func (s *Stream) UID() [16]byte { return s.replica.UID }
 
-// Config returns the configuration in force; it must not be changed.
+// Config returns the current configuration. The caller must not modify its slices or maps.
 func (s *Stream) Config() api.StreamConfig { return *s.replica.Config() }
 
 // Created returns when the stream was created.
@@ -123,8 +123,8 @@ func (s *Stream) ConsumerInfos() []*api.ConsumerInfo {
 	return list
 }
 
-// consumerInfoLocked describes a consumer by its live state if it has one. It returns nil for an
-// unknown name.
+// consumerInfoLocked describes a consumer, from the service's state if there is a service. It
+// returns nil for an unknown name.
 func (s *Stream) consumerInfoLocked(name string, now time.Time) *api.ConsumerInfo {
 	c := s.replica.Consumers.Get(name)
 	if c == nil {
@@ -161,8 +161,8 @@ func (s *Stream) Watch(fn func()) (cancel func()) { return s.replica.Durable.Wat
 // WatchApplied is Watch for every applied change, durable or not.
 func (s *Stream) WatchApplied(fn func()) (cancel func()) { return s.replica.Durable.WatchApplied(fn) }
 
-// Sync returns when everything applied so far is durable. That is at once
-// unless Options.SyncInterval is set. The leader of a replicated stream waits for its proposals.
+// Sync waits until everything applied so far is durable. A local stream has to wait only if
+// Options.SyncInterval is set. The leader of a replicated stream waits for its pending proposals.
 func (s *Stream) Sync() error {
 	if s.Replicated() && s.Leading() && s.member.term.Load().Commit() != nil {
 		return api.ErrClusterNotAvail
@@ -200,10 +200,10 @@ func (s *Stream) Reconfigure(change func(*api.StreamConfig)) error {
 // Delete deletes the stream.
 func (s *Stream) Delete() error { return s.env.admin.remove(s) }
 
-// OnDelete calls fn when the stream is deleted, unless cancel was called. A repair is no deletion.
-// fn must not block.
+// OnDelete calls fn when the stream is deleted, unless cancel was called. A repair does not count
+// as a deletion. fn must not block.
 func (s *Stream) OnDelete(fn func()) (cancel func()) {
-	if m := s.member; m != nil { // for a replica: when it leaves this node
+	if m := s.member; m != nil { // a replica counts as deleted when it is removed from this node
 		if cancel = s.env.watchers.watchDelete(m.key, fn); m.removed.Load() {
 			s.env.watchers.deleted(m.key)
 		}

@@ -19,7 +19,7 @@ func applyRecord(r *replica.Replica, svc *service.Service, rec *wal.Record, out 
 	return r.ApplyLocked(rec, &res.Result)
 }
 
-// answerRecord answers the proposer of the record just applied.
+// answerRecord responds to the proposer of the record just applied.
 func answerRecord(s *Stream, svc *service.Service, tag any, out *proposal.Answers, res *proposal.Result) {
 	if _, waits := tag.(*proposal.Call); waits && svc != nil {
 		res.Removals = svc.Sweeper.WatchLocked(res.Begun)
@@ -27,7 +27,7 @@ func answerRecord(s *Stream, svc *service.Service, tag any, out *proposal.Answer
 	out.Applied(tag, s.acc, res)
 }
 
-// settleRun ends a run of records.
+// settleRun finishes a batch of consecutive records for one stream.
 func settleRun(r *replica.Replica, svc *service.Service) {
 	if svc != nil {
 		svc.SettleLocked()

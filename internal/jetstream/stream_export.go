@@ -24,7 +24,7 @@ func (s *Stream) Hold(h *command.Hold) error {
 	return nil
 }
 
-// Confirm is Hold without waiting. The record goes with the next commit.
+// Confirm is Hold without waiting. The record is written with the next commit.
 func (s *Stream) Confirm(h *command.Hold) error {
 	if s.replica.Memory || s.Replicated() {
 		return s.Hold(h)
@@ -36,7 +36,7 @@ func (s *Stream) Confirm(h *command.Hold) error {
 	return nil
 }
 
-// markDelivery logs the time from which the hold's keep counts.
+// markDelivery logs the current time, from which the hold's keep period is counted.
 func (s *Stream) markDelivery(h *command.Hold) {
 	if svc := s.serving(); svc != nil && h.Rules.Keep() > 0 {
 		svc.Expiry.Mark()
@@ -60,8 +60,8 @@ func (s *Stream) Holds() []command.Hold {
 	return s.replica.Machine.Holds()
 }
 
-// LostBy returns how many messages limits removed before the export's hub confirmed them, and the
-// last such sequence.
+// LostBy returns how many messages the stream's limits removed before the hub confirmed them to the
+// export, and the last such sequence.
 func (s *Stream) LostBy(to string) (n, last uint64) {
 	s.replica.Lock()
 	defer s.replica.Unlock()
@@ -75,20 +75,21 @@ func (s *Stream) Pending(subjects []string, after uint64) (n uint64, first stora
 		return 0, first
 	}
 	first, err := s.replica.Store.LoadNext(f, after+1)
-	if seq, damaged := storage.Damaged(err); damaged { // its time is unknown
+	if seq, damaged := storage.Damaged(err); damaged { // the time of a damaged message is unknown
 		first.Seq = seq
 	}
 	return n, first
 }
 
-// Replaces reports whether messages can go below the stream's limits: by replacement or by TTL.
+// Replaces reports whether the stream can remove messages before it is full: by per-subject limit,
+// rollup or TTL.
 func (s *Stream) Replaces() bool {
 	cfg := s.replica.Config()
 	return cfg.MaxMsgsPer > 0 || cfg.AllowRollup || cfg.AllowMsgTTL
 }
 
-// Refuses reports whether a full stream refuses messages. held says that an export forbids
-// removing older ones.
+// Refuses reports whether the stream refuses messages when it is full. held means that an export
+// forbids removing older messages.
 func (s *Stream) Refuses(held bool) bool {
 	cfg := s.replica.Config()
 	limited := cfg.MaxMsgs > 0 || cfg.MaxBytes > 0
@@ -100,17 +101,18 @@ func (s *Stream) Unconsumed() bool {
 	return s.replica.Config().Retention == api.WorkQueuePolicy && s.NumConsumers() == 0
 }
 
-// Keeps reports whether the stream removes messages that consumers are done with.
+// Keeps reports whether consumers decide which messages the stream keeps: it has interest or
+// work-queue retention.
 func (s *Stream) Keeps() bool { return s.replica.Config().Retention != api.LimitsPolicy }
 
-// Opened returns the stream's last sequence at the start of this run.
+// Opened returns the last sequence that the stream had when this process started.
 func (s *Stream) Opened() uint64 { return s.env.runs.OpenedAt(s.replica.Group) }
 
 // Runs returns the known runs of the stream's exports. The caller owns the slice.
 func (s *Stream) Runs() []exports.Run { return s.env.runs.List(s.replica.Group, s.replica.UID) }
 
-// NoteRuns adds runs or replaces those of the same incarnation, and returns when that is durable.
-// The runs of a stream in memory are not saved.
+// NoteRuns adds runs or replaces those of the same incarnation, and returns when the change is
+// durable. The runs of a memory stream are kept only in memory.
 func (s *Stream) NoteRuns(list ...exports.Run) error {
 	if err := s.env.runs.Note(s.replica.Group, s.replica.UID, !s.replica.Memory, list...); err != nil {
 		return fmt.Errorf("noting how stream %q is exported: %w", s.Name(), err)

@@ -9,17 +9,18 @@ import (
 	"petiole/storage"
 )
 
-// This file has the methods that a hub uses to take in exports.
+// This file has the methods that a hub uses to ingest exports.
 
 // MetaIngest is [api.MetaIngest].
 const MetaIngest = api.MetaIngest
 
-// Ingest proposes a batch from an edge and returns. Call [Engine.Kick] after the last batch at
-// hand. The batch may be reused at once.
+// Ingest proposes a batch from an edge and does not wait. Call [Engine.Kick] after the last
+// available batch. The caller may reuse the batch at once.
 //
-// done gets the stream's position when the batch is durable and applied, or refused
+// done gets the export's position when the batch is durable and applied, or when it is refused
 // (command.ErrStaleIncarnation, ErrOutOfOrder, ErrDiverged). With stream.ErrFull the position shows
-// how much was taken. Calls of done keep the order of Ingest. done must not block or call the stream.
+// how much was stored. Calls of done keep the order of Ingest. done must not block or call the
+// stream.
 func (s *Stream) Ingest(in *command.Ingest, done func(command.Position, error)) {
 	svc := s.serving()
 	if svc == nil {
@@ -62,9 +63,9 @@ func (s *Stream) Positions() map[string]command.Position {
 	return list
 }
 
-// Own reports whether the stream has had a message that no export brought: it has used more
-// sequences than its positions count. Delete markers and the messages of evicted positions are
-// among these.
+// Own reports whether the stream has ever stored a message that did not come from an export, that
+// is, whether it has used more sequences than its positions count. Delete markers and the messages
+// of evicted positions count as such messages.
 func (s *Stream) Own() bool {
 	var lost uint64 // a repair skips sequences
 	for _, span := range s.Lost(0) {
@@ -80,14 +81,15 @@ func (s *Stream) Own() bool {
 	return s.replica.Store.State().Last >= max(s.replica.Machine.Config().FirstSeq, 1)+exported
 }
 
-// Fits reports whether the stream's own limits leave room for a message of an edge.
+// Fits reports whether the stream's own limits leave room for a message from an edge.
 func (s *Stream) Fits(n stream.Need) bool {
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	return s.stopped || s.replica.Machine.Fits(n)
 }
 
-// Lives counts an edge's positions. From stream.MaxLives on, a new one evicts the least recently used.
+// Lives returns the number of positions that the stream keeps for an edge. At the limit, a new
+// position evicts the least recently used one.
 func (s *Stream) Lives(edge string) int {
 	s.replica.Lock()
 	defer s.replica.Unlock()
@@ -100,7 +102,7 @@ func (s *Stream) Keep(edge string, uid [16]byte) error {
 	if !ok {
 		return nil
 	}
-	// A repeated batch has no other effect.
+	// Repeating an empty batch at the current position has no other effect.
 	again := command.Ingest{Edge: edge, UID: uid, Incarnation: p.Incarnation, Base: p.Through, First: p.Through, Through: p.Through}
 	_, err := s.propose(again.AppendTo(nil))
 	return err
@@ -112,7 +114,7 @@ func (s *Stream) Within(pattern string) bool {
 	return st.Msgs == s.replica.Store.NumPending(storage.Filter{Patterns: []string{pattern}}, st.First)
 }
 
-// Room reports whether the account's limits let the stream take n more octets.
+// Room reports whether the account's limits let the stream take n more bytes.
 func (s *Stream) Room(n int64) bool {
 	return s.acc.Room(s.replica.CountsAsMemory, s.replica.Config().Replicas, s.replica.Growth(int(n)))
 }

@@ -9,20 +9,21 @@ import (
 	"petiole/storage"
 )
 
-// Tally is what a stream knows about the messages of one export.
+// Tally holds a stream's message counts for one export.
 type Tally struct {
 	Taken   uint64 // see [stream.Machine.Taken]
-	Pending uint64 // the export's messages after the sequence that was asked for
+	Pending uint64 // the number of the export's messages after the given sequence
 	State   storage.State
-	Hold    command.Hold // the export's, if Held
+	Hold    command.Hold // the export's hold, if Held is set
 	Held    bool
 	Lost    uint64 // see [Stream.LostBy]
 	Stopped bool   // the stream is deleted or offline: only Taken and Hold are set
 	stream.Removed
 }
 
-// Tally counts the messages of the export to a hub's stream, all as of one record. To count those
-// of some subjects takes time, and the stream waits. With skip, Pending is left out.
+// Tally returns the counts for the export to a hub's stream, all as of the same record. Counting
+// Pending for a subject filter is slow and blocks the stream. If skip is set, Pending is not
+// counted.
 func (s *Stream) Tally(to string, after uint64, skip bool) Tally {
 	s.replica.Lock()
 	defer s.replica.Unlock()
@@ -37,7 +38,7 @@ func (s *Stream) Tally(to string, after uint64, skip bool) Tally {
 	}
 	t.State, t.Removed = s.replica.Store.State(), m.Removed()
 	t.Lost, _ = m.LostBy(to)
-	switch st := &t.State; { // an idle stream's file stays closed
+	switch st := &t.State; { // the first two cases leave an idle stream's file closed
 	case skip || st.Msgs == 0 || after >= st.Last:
 	case t.Hold.Subjects == nil && st.Deleted == 0:
 		t.Pending = st.Last - max(after, st.First-1)
@@ -47,19 +48,19 @@ func (s *Stream) Tally(to string, after uint64, skip bool) Tally {
 	return t
 }
 
-// StoredOf returns how many messages the stream has stored of each of an edge's streams.
+// StoredOf returns how many messages the stream has stored from each of an edge's streams, by UID.
 func (s *Stream) StoredOf(edge string) map[[16]byte]uint64 {
 	s.replica.Lock()
 	defer s.replica.Unlock()
 	return s.replica.Machine.StoredOf(edge)
 }
 
-// RangeApplied is [Stream.Range] that includes messages which are not durable yet.
+// RangeApplied is [Stream.Range], but includes messages that are not durable yet.
 func (s *Stream) RangeApplied(from uint64, fn func(storage.Message) bool) error {
 	return s.replica.Store.Range(from, fn)
 }
 
-// Refusal names publishes that a stream could not take.
+// Refusal identifies a kind of publish that a stream has refused.
 type Refusal = replica.Refusal
 
 // TakeRefusals returns the publishes that streams have refused since the last call, for lack of

@@ -16,17 +16,17 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// streamSet finds streams by name. The applier adds and removes local streams, and a replicated
-// one does that itself.
+// streamSet finds streams by name. The applier adds and removes local streams. A replicated stream
+// adds and removes itself.
 type streamSet struct {
 	offline  *repair.Offline
-	restores atomic.Uint64 // counts the streams that came past the admin
+	restores atomic.Uint64 // counts changes that bypass the admin: repaired streams and replicas
 
 	mu     sync.RWMutex // guards online, and makes restore atomic
 	online map[catalog.ID]*Stream
 	// reserved names the replicated streams. They exist even while they are not online.
 	reserved map[catalog.ID]bool
-	// shared says that a caller of all has the map, so the next change needs a copy.
+	// shared is set when a snapshot has returned the online map, so the next change must copy it.
 	shared atomic.Bool
 }
 
@@ -59,8 +59,8 @@ func (set *streamSet) find(account, name string) (*Stream, bool) {
 	return s, s != nil
 }
 
-// lookup returns a stream, or its refusal if it is offline, or neither. Unlike find, it cannot miss
-// a stream that is coming back.
+// lookup returns an online stream, the error for an offline stream, or neither. Unlike find, it
+// cannot miss a stream that is just coming back online.
 func (set *streamSet) lookup(id catalog.ID) (*Stream, *api.Error) {
 	set.mu.RLock()
 	s, d := set.online[id], set.offline.Find(id)
@@ -131,7 +131,8 @@ func (set *streamSet) count(info *api.AccountInfo, a *tenant.Account) *api.Accou
 	return info
 }
 
-// offlineError returns the answer to requests for an offline stream, or nil if it is not offline.
+// offlineError returns the error for requests to an offline stream, or nil if the stream is not
+// offline.
 func (set *streamSet) offlineError(id catalog.ID) *api.Error {
 	if d := set.offline.Find(id); d != nil {
 		return d.Refusal()
@@ -139,7 +140,8 @@ func (set *streamSet) offlineError(id catalog.ID) *api.Error {
 	return nil
 }
 
-// snapshot returns the online and offline streams. A stream that is moving is in at least one map.
+// snapshot returns the online and offline streams. A stream that is changing between the two is in
+// at least one map.
 func (set *streamSet) snapshot() (map[catalog.ID]*Stream, map[catalog.ID]*repair.Stream) {
 	set.mu.RLock()
 	defer set.mu.RUnlock()

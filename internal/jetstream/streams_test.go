@@ -19,14 +19,14 @@ func TestFoundWhileRestored(t *testing.T) {
 	set.offline.Add(d)
 	var err error
 	answered := make(chan struct{})
-	d.AtEnd(func() { // runs when the stream has left the offline ones
+	d.AtEnd(func() { // runs when the stream has left the offline set
 		go func() {
 			defer close(answered)
 			_, _, err = set.serving("A", "S")
 		}()
 		select {
 		case <-answered:
-		case <-time.After(50 * time.Millisecond): // the request may wait for the move
+		case <-time.After(50 * time.Millisecond): // the request may block until the stream is online
 		}
 	})
 	set.restore(d, s)

@@ -14,9 +14,9 @@ import (
 	"petiole/storage"
 )
 
-// Everything at once: publishers, consumers that come and go, limits, purges,
-// checkpoints, a stream created and deleted. Whatever was acknowledged and not
-// removed is there after a kill, in the order of its sequence numbers.
+// Everything runs concurrently: publishers, short-lived consumers, limits, purges, checkpoints, and
+// a stream that is created and deleted. After a kill, every acknowledged message that was not
+// removed is there, in sequence order.
 func TestEverythingAtOnce(t *testing.T) {
 	dir := t.TempDir()
 	tweak := func(o *Options) { o.SegmentSize, o.WALBudget, o.TableBudget = 64<<10, 256<<10, 64<<10 }
@@ -156,7 +156,7 @@ func TestEverythingAtOnce(t *testing.T) {
 	if err != nil || found != len(kept) {
 		t.Errorf("%d of %d acknowledged messages: %v", found, len(kept), err)
 	}
-	// What was acknowledged twice over is gone; the rest waits.
+	// Messages with a confirmed acknowledgement are gone. The others may remain.
 	if left, most := int64(must2(n.e.Stream("WORK")).State().Msgs), worked.Load()-done.Load(); left > most+1 {
 		t.Errorf("%d messages left in the work queue, want %d", left, most)
 	}

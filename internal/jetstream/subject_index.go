@@ -9,19 +9,19 @@ import (
 	"petiole/internal/subject"
 )
 
-// subjectIndex keeps two streams of an account from taking the same subject. Its index holds all
-// subjects in use, and some that were given up. So a miss proves that a subject is free, and
-// only a hit needs a comparison with every stream. The admin's lock guards it.
+// subjectIndex keeps two streams of an account from taking the same subject. The index holds all
+// subjects in use, and some that no longer are. So a miss proves that a subject is free, and only a
+// hit needs a comparison with every stream. The admin's lock guards it.
 type subjectIndex struct {
-	index    *subject.Index[struct{}] // nil before the first claim
+	index    *subject.Index[struct{}] // nil until first use
 	limit    int                      // the size at which the index is rebuilt
-	restores uint64                   // of the stream set when the index was built
+	restores uint64                   // streamSet.restores when the index was built
 }
 
 // indexKey is the form of a subject in the index. The account is encoded to make one token.
 func indexKey(account, subj string) string { return hex.EncodeToString([]byte(account)) + "." + subj }
 
-// claim reports whether the stream may take the subjects, and notes them if so.
+// claim reports whether the stream may take the subjects. If so, it adds them to the index.
 func (c *subjectIndex) claim(set *streamSet, id catalog.ID, subjects []string) bool {
 	// A repair may bring an earlier configuration back.
 	if restores := set.restores.Load(); c.index == nil || c.index.Len() > c.limit || restores != c.restores {

@@ -11,8 +11,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// interested makes a stream with interest retention and the consumers A and B, of
-// which B has seen everything on its subjects.
+// interested creates a stream with interest retention and the consumers A and B. B has consumed all
+// messages on its subjects.
 func interested(t *testing.T, js jetstream.JetStream, msgs int, filterB string) {
 	t.Helper()
 	createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.*"}, Retention: jetstream.InterestPolicy})
@@ -26,8 +26,8 @@ func interested(t *testing.T, js jetstream.JetStream, msgs int, filterB string) 
 	<-js.PublishAsyncComplete()
 }
 
-// When a consumer is deleted, what nobody needs any more goes in slices, over
-// restarts, and only that.
+// When a consumer is deleted, exactly the messages that no consumer needs are removed, in batches
+// and across restarts.
 func TestSweep(t *testing.T) {
 	for _, end := range []string{"", "crash", "stop"} {
 		runInBubble(t, "restart by "+end, func(t *testing.T) {
@@ -38,8 +38,8 @@ func TestSweep(t *testing.T) {
 			interested(t, js, 300, "s.b")
 			s := must2(n.e.Stream("S"))
 			if end != "" {
-				// Applied and swept a little, but no further.
-				s.Follow() // a follower proposes no pieces
+				// Apply the deletion and the start of the sweep, but no more.
+				s.Follow() // a follower does not continue the sweep
 				cmd := consumerDelete("A")
 				must(s.propose(cmd))
 				must(s.propose(sweepRecord(7)))

@@ -27,7 +27,8 @@ import (
 	"petiole/internal/jetstream/space"
 )
 
-// What takes many records is done when the request is answered, in file and memory.
+// A removal that takes many records is complete when the response arrives, for file and memory
+// streams.
 func TestRemovals(t *testing.T) {
 	for _, storage := range []jetstream.StorageType{jetstream.FileStorage, jetstream.MemoryStorage} {
 		t.Run(storage.String(), func(t *testing.T) {
@@ -82,8 +83,8 @@ func fillSubjects(t *testing.T, js jetstream.JetStream, n int) {
 	<-js.PublishAsyncComplete()
 }
 
-// A removal that a restart cuts short goes on. A stop waits for it, as the version that
-// comes next may not know how to.
+// A removal continues after a crash. A clean stop waits for it, because an older version may run
+// next and could not finish it.
 func TestRemovalRestart(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		t.Run(fmt.Sprintf("clean %t", clean), func(t *testing.T) {
@@ -94,7 +95,7 @@ func TestRemovalRestart(t *testing.T) {
 			createStream(t, js, jetstream.StreamConfig{Name: "S", Subjects: []string{"s.>"}})
 			fillSubjects(t, js, 600)
 			s := must2(n.e.Stream("S"))
-			s.Follow() // a follower proposes no pieces
+			s.Follow() // a follower does not continue the removal
 			must(s.propose((&command.Purge{Subject: "s.*.0"}).AppendTo(nil)))
 			must(s.propose((&command.Purge{Keep: 100}).AppendTo(nil)))
 			must(s.propose((&command.Sweep{Removal: 1, Remove: 20, Subjects: []string{"s.0.0"}}).AppendTo(nil)))
@@ -127,8 +128,8 @@ func TestRemovalRestart(t *testing.T) {
 	}
 }
 
-// Who waits for a removal is told when the stream is taken out of service, also if the
-// removal has only just been begun then.
+// A client that waits for a removal gets an error when the stream goes offline, even if the removal
+// has only just started.
 func TestRemovalOfStreamTakenOffline(t *testing.T) { bubble.Test(t, testRemovalOfStreamTakenOffline) }
 
 func testRemovalOfStreamTakenOffline(t *testing.T) {
@@ -161,7 +162,7 @@ func testRemovalOfStreamTakenOffline(t *testing.T) {
 	}
 }
 
-// Consumers come and go while a stream removes messages, for however long.
+// Consumers can be created and deleted during a removal, however long it takes.
 func TestConsumersDuringRemoval(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		pieces := &noPieces{}
@@ -169,7 +170,7 @@ func TestConsumersDuringRemoval(t *testing.T) {
 		nc := must(nats.Connect("", nats.InProcessServer(n.srv)))
 		defer nc.Close()
 		call := func(subject, body string) {
-			// nc.Request takes timers out of a pool, which may be of another test's bubble.
+			// nc.Request uses pooled timers, which may belong to another test's bubble.
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
 			if m, err := nc.RequestWithContext(ctx, "$JS.API."+subject, []byte(body)); err != nil || strings.Contains(string(m.Data), `"error"`) {
@@ -209,7 +210,8 @@ func TestConsumersDuringRemoval(t *testing.T) {
 	})
 }
 
-// Long work on many subjects pauses for checkpoints, though no budget asks for one, and ends.
+// A long removal over many subjects pauses for checkpoints even though no budget is exceeded, and
+// finishes.
 func TestLongWorkCheckpoints(t *testing.T) {
 	for name, c := range map[string]struct {
 		edit func(*jetstream.StreamConfig)
@@ -241,7 +243,7 @@ func TestLongWorkCheckpoints(t *testing.T) {
 
 // A damaged key in a branch page hides subjects. The purge waits for the repair and removes them.
 func TestPurgeOverDamagedBranch(t *testing.T) {
-	const subjects = 4600 // a start leaves so many on disk
+	const subjects = 4600 // with this many, a start leaves the subjects on disk
 	for name, c := range map[string]struct {
 		key, purge string
 		removes    uint64
@@ -289,7 +291,7 @@ func replaceBranchKeys(t *testing.T, path, pattern, key string) {
 	}
 }
 
-// Long work continues when its stream's file opens again.
+// A long removal continues when its stream's file opens again.
 func TestSweeperWaitsForDescriptors(t *testing.T) {
 	for _, name := range []string{"subjects", "interest"} {
 		runInBubble(t, name, func(t *testing.T) {

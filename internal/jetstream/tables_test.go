@@ -13,17 +13,17 @@ import (
 	"petiole/storage"
 )
 
-// looked is how many octets come in between two looks at the budgets.
+// looked returns the number of bytes between two checks of the budgets.
 func looked(e *Engine) int64 {
 	return checkpointer.Budget{Log: e.o.WALBudget, Tables: e.o.TableBudget}.CheckEvery()
 }
 
-// However long the log is, a start holds no more of it in memory than
-// publishing does, and it keeps the log until all streams have had their part.
+// However long the log is, replay uses no more memory than publishing does. The log is kept until
+// all streams have replayed their records.
 func TestReplayKeepsTablesSmall(t *testing.T) {
 	dir := t.TempDir()
 	const streams, each, size = 3, 60, 16 << 10
-	n := startNode(t, dir) // whose budgets are larger than all of it
+	n := startNode(t, dir) // the default budgets exceed all the data
 	_, js := n.connect()
 	for i := range streams {
 		createStream(t, js, jetstream.StreamConfig{Name: fmt.Sprint("S", i), Subjects: []string{fmt.Sprint("s.", i)}})
@@ -50,11 +50,11 @@ func TestReplayKeepsTablesSmall(t *testing.T) {
 	if oldest := e.journal.Oldest(); oldest != 1 {
 		t.Errorf("the log begins with record %d before the streams serve", oldest)
 	}
-	// To open the file of a large store takes its time.
+	// Opening a large store's file is slow.
 	if open := e.files.Open(); open != streams {
 		t.Errorf("%d stores are open, want all %d, so that none is opened twice", open, streams)
 	}
-	if err := e.release(); err != nil { // as if it was killed in the middle of its start
+	if err := e.release(); err != nil { // as if killed during its start
 		t.Fatal(err)
 	}
 
@@ -70,7 +70,7 @@ func TestReplayKeepsTablesSmall(t *testing.T) {
 	}
 }
 
-// The budget of tables is for all streams together.
+// The memtable budget applies to all streams together.
 func TestTablesShareBudget(t *testing.T) {
 	const streams, size, budget = 6, 8 << 10, 32 << 10
 	n := startNode(t, t.TempDir(), func(o *Options) { o.TableBudget = budget })
@@ -87,8 +87,8 @@ func TestTablesShareBudget(t *testing.T) {
 					t.Error(err)
 					return
 				}
-				// Beside what a burst may take: what streams with small tables may add,
-				// and one message of each that was on its way.
+				// Allow the burst limit, plus the share of streams with small memtables, plus each
+				// stream's messages in flight.
 				if held, most := n.e.checkpointer.TableBytes(), checkpointer.Burst*budget+budget/4+looked(n.e)+2*streams*size; held > most {
 					t.Errorf("tables of %d octets, want %d at most", held, most)
 				}

@@ -15,8 +15,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// TestMessageTrace asks what streams do with messages. The events and answers were
-// recorded from nats-server.
+// TestMessageTrace checks the trace events of streams. The events and responses were recorded from
+// nats-server.
 func TestMessageTrace(t *testing.T) {
 	for _, kind := range []jetstream.StorageType{jetstream.FileStorage, jetstream.MemoryStorage} {
 		t.Run(kind.String(), func(t *testing.T) { testMessageTrace(t, kind) })

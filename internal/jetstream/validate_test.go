@@ -8,7 +8,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Who asks for it is told of each value that would be changed in silence.
+// In pedantic mode, each value that would be changed silently is an error.
 func TestPedanticStreams(t *testing.T) {
 	n := startNode(t, t.TempDir())
 	nc, js := n.connect()

@@ -22,7 +22,7 @@ func newWatchers() *watchers {
 
 func (w *watchers) watchChanges(fn func()) (cancel func()) { return w.onChange.add(fn) }
 
-// changed reports that a stream came, went or changed its subjects.
+// changed reports that a stream was added or removed, or has changed its subjects.
 func (w *watchers) changed() { w.onChange.call() }
 
 func (w *watchers) watchDelete(g storage.GroupID, fn func()) (cancel func()) {

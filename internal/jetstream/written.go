@@ -13,18 +13,18 @@ import (
 	"petiole/storage/metadb"
 )
 
-// Written is what a store has written in its life, in octets: flash wears by that.
-// It is saved every 64 MiB of log and at a stop; what a process wrote between that
-// and its being killed is not in it.
+// Written counts the bytes that a store has written since it was created, which is a measure of
+// flash wear. It is saved after every 64 MiB of log and at a clean stop. A crash loses the count
+// since the last save.
 type Written struct {
 	Since    time.Time `json:"since"`    // when counting began
-	Messages uint64    `json:"messages"` // of messages stored in files, as limits count them
-	Log      uint64    `json:"log"`      // of the write-ahead log, padding included
-	// Files counts the pages that checkpoints and compactions of streams wrote.
+	Messages uint64    `json:"messages"` // bytes of messages stored in file streams, counted as for limits
+	Log      uint64    `json:"log"`      // bytes written to the write-ahead log, including padding
+	// Files is the bytes of the pages that checkpoints and compactions of streams wrote.
 	Files uint64 `json:"files"`
 }
 
-// Amplification is how many octets were written for one of messages; 0 without
+// Amplification returns the number of bytes written per byte of messages, or 0 if there were no
 // messages.
 func (w Written) Amplification() float64 {
 	if w.Messages == 0 {
@@ -34,21 +34,21 @@ func (w Written) Amplification() float64 {
 }
 
 const (
-	// bucketWritten of the meta database has Written, as JSON under keyWritten.
+	// bucketWritten is the meta database's bucket that holds Written, as JSON under keyWritten.
 	bucketWritten = "written"
 	keyWritten    = "total"
-	// writtenEvery is after how many octets of log what has been written is saved.
+	// writtenEvery is the number of log bytes between two saves of Written.
 	writtenEvery = 64 << 20
 )
 
-// writeCounter counts the octets that the store writes.
+// writeCounter counts the bytes that the store writes.
 type writeCounter struct {
 	*resources
 	counting        atomic.Bool // off during recovery, whose messages are already counted
 	messages, files atomic.Uint64
 
-	base   Written    // of earlier processes
-	saveMu sync.Mutex // one save at a time; whoever asks does not wait for it
+	base   Written    // the total of earlier processes
+	saveMu sync.Mutex // serializes saves; total does not take it
 	saved  Written    // guarded by saveMu
 }
 
@@ -61,8 +61,8 @@ func (c *writeCounter) message(size uint64) {
 
 func (c *writeCounter) file(octets int64) { c.files.Add(uint64(octets)) }
 
-// load reads what earlier processes wrote. Nothing depends on it: what
-// cannot be read begins anew.
+// load reads the totals of earlier processes. Nothing depends on them, so counting restarts at zero
+// if they are unreadable.
 func (c *writeCounter) load() {
 	w, err := ReadWritten(c.meta)
 	if err != nil {
@@ -74,8 +74,8 @@ func (c *writeCounter) load() {
 	c.base, c.saved = w, w
 }
 
-// ReadWritten returns what the store of that meta database has written, as far as
-// that was saved; the zero Written if nothing was.
+// ReadWritten returns the totals that were last saved in a meta database, or the zero value if
+// there are none.
 func ReadWritten(meta *metadb.DB) (w Written, err error) {
 	b, err := meta.Get(bucketWritten, keyWritten)
 	if errors.Is(err, storage.ErrNotFound) {
@@ -90,7 +90,7 @@ func ReadWritten(meta *metadb.DB) (w Written, err error) {
 	return w, nil
 }
 
-// total returns what the store has written in its life.
+// total returns the bytes that the store has written since it was created.
 func (c *writeCounter) total() Written {
 	w := c.base
 	w.Messages += c.messages.Load()
@@ -99,8 +99,8 @@ func (c *writeCounter) total() Written {
 	return w
 }
 
-// save saves what has been written, once it is that much more log than the
-// last time. For want of room it is not saved.
+// save saves the totals if the log has grown by at least every bytes since the last save. A full
+// disk is not an error: the save is skipped.
 func (c *writeCounter) save(every uint64) error {
 	c.saveMu.Lock()
 	defer c.saveMu.Unlock()

@@ -11,8 +11,8 @@ import (
 	"petiole/storage/simbolt"
 )
 
-// What is written for a message is counted over restarts: log and checkpoints, and
-// what recovery applies again not twice.
+// The write counts survive restarts. They cover the log and checkpoints, and do not count replayed
+// messages twice.
 func TestWritten(t *testing.T) {
 	ctx := testContext(t)
 	dir := t.TempDir()
@@ -27,7 +27,7 @@ func TestWritten(t *testing.T) {
 	content := s.State().Bytes
 	check := func(what string, w Written) {
 		t.Helper()
-		// Each message once in the log and once in the file, and what is around it.
+		// Each message is written once to the log and once to the file, plus overhead.
 		if w.Messages != content || w.Log < content || w.Files < content ||
 			w.Amplification() < 2 || w.Amplification() > 5 {
 			t.Errorf("%s: %+v for %d octets, %.2f times", what, w, content, w.Amplification())
@@ -47,8 +47,7 @@ func TestWritten(t *testing.T) {
 	}
 }
 
-// Who asks what has been written, as the status does, does not wait for a disk that
-// does not answer.
+// Reading the write counts, as the status does, does not block on a stalled disk.
 func TestWrittenDuringStall(t *testing.T) {
 	dir := t.TempDir()
 	disk := simbolt.New(dir, 1)

@@ -1,5 +1,5 @@
-// Package catalog is the list of streams: who they are, whose, where their files are, and which
-// have been deleted. The meta database keeps it.
+// Package catalog keeps the list of streams in the meta database: each stream's identity, account
+// and directory, and which streams have been deleted.
 package catalog
 
 import (
@@ -15,41 +15,41 @@ import (
 	"petiole/storage/metadb"
 )
 
-// What the meta machine keeps in the meta database, beside streams' records.
+// Keys in the meta database, in addition to the streams' records.
 const (
-	// keyMetaApplied is the position in the log that the database reflects.
+	// keyMetaApplied holds the last LSN of the meta group that the database reflects.
 	keyMetaApplied = "applied"
-	// prefixDeleted + group in decimal marks a stream that was deleted and
-	// whose directory may still be there.
+	// prefixDeleted + group in decimal is the tombstone of a deleted stream whose directory may
+	// still exist.
 	prefixDeleted = "deleted/"
-	// prefixConsumerRecord + group in decimal + "/" + name → JSON of consumerRecord
+	// prefixConsumerRecord + group in decimal + "/" + name holds a [Consumer] as JSON.
 	prefixConsumerRecord = "consumer/"
 )
 
-// Catalog is the meta machine's state: which streams exist. What applying a
-// record changes in it is written to the meta database later, on a goroutine of
-// its own, and held by the log until then; nobody who commits waits for it.
+// Catalog is the state of the meta group: which streams exist. Changes are saved to the meta
+// database later, on another goroutine, so commits do not wait for that. The log keeps the records
+// until then.
 type Catalog struct {
-	saveMu sync.Mutex // one save at a time
+	saveMu sync.Mutex // serializes saves
 
 	mu      sync.Mutex
-	records map[uint64]*Record  // by group; records are replaced, not changed
-	next    uint64              // the group of the next stream
-	applied storage.LSN         // last record of the meta group applied
-	from    storage.LSN         // first one the log has to keep, as the database does not reflect it; 0: none
-	saving  storage.LSN         // the same, of what is being saved
+	records map[uint64]*Record  // by group; a record is replaced, never modified
+	next    uint64              // the group ID for the next stream
+	applied storage.LSN         // the last applied record of the meta group
+	from    storage.LSN         // the first record that the log must keep because it is not saved; 0: none
+	saving  storage.LSN         // like from, for the changes that are being saved
 	dirty   map[uint64]struct{} // groups whose record changed
-	// consumers are those with a state in their stream's store, by group and name.
+	// consumers holds the consumers whose state is in their stream's store, by group and name.
 	consumers map[uint64]map[string]*Consumer
 	changed   map[consumerKey]struct{}
-	deleting  map[uint64]Files    // deleted; nil values were deleted before this start
-	removed   map[uint64]struct{} // their directories are gone, the mark may go too
+	deleting  map[uint64]Files    // deleted streams' files; nil if they were not opened in this run
+	removed   map[uint64]struct{} // groups whose tombstones the next save removes
 	orphans   orphans
 }
 
-// Files are those of a stream that is being deleted.
+// Files is a handle on the files of a stream that is being deleted.
 type Files interface {
-	// Destroy removes them.
+	// Destroy removes the files.
 	Destroy() error
 	Close() error
 }
@@ -72,7 +72,8 @@ func New() *Catalog {
 	}
 }
 
-// Load takes over what the meta database has. Nobody else uses the book yet.
+// Load initializes the catalog from the meta database's contents. Call it before any concurrent
+// use.
 func (b *Catalog) Load(c *Contents) {
 	b.next = max(b.next, c.Next, c.used+1)
 	b.applied = c.Applied
@@ -85,7 +86,7 @@ func (b *Catalog) Load(c *Contents) {
 	b.orphans.logs = c.erasure
 }
 
-// Knows reports whether there is a stream of that group, or one that is being deleted.
+// Knows reports whether a stream with that group ID exists or is being deleted.
 func (b *Catalog) Knows(group uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -94,42 +95,42 @@ func (b *Catalog) Knows(group uint64) bool {
 	return there || dying
 }
 
-// Touch has a stream's record saved again.
+// Touch marks a stream's record for the next save.
 func (b *Catalog) Touch(group uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.dirty[group] = struct{}{}
 }
 
-// Removed says that the files of a deleted stream are gone, so that its mark may go.
+// Removed records that a deleted stream's files are gone. The next save removes its tombstone.
 func (b *Catalog) Removed(group uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.removed[group] = struct{}{}
-	b.next = max(b.next, group+1) // a group from Scratch may be unknown otherwise
+	b.next = max(b.next, group+1) // a group ID from Scratch may be recorded nowhere else
 }
 
-// Pause keeps the book from being saved until Resume; for tests.
+// Pause blocks saves until Resume. It is for tests.
 func (b *Catalog) Pause() { b.saveMu.Lock() }
 
 // Resume ends Pause.
 func (b *Catalog) Resume() { b.saveMu.Unlock() }
 
-// Used says that a group's number has been given to a stream.
+// Used records that a group ID is taken, so that it is not allocated again.
 func (b *Catalog) Used(group uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.next = max(b.next, group+1)
 }
 
-// advance says that the record at lsn has been applied, and that the log has to
-// keep what follows from on until that is saved. The caller holds mu.
+// advance records that the record at lsn has been applied. The log must keep the records starting
+// at from until the next save. The caller holds mu.
 func (b *Catalog) advance(lsn, from storage.LSN) {
 	b.from = storage.Earlier(b.from, from)
 	b.applied = max(b.applied, lsn)
 }
 
-// Put takes a stream's record in, because of the record at lsn (0: none).
+// Put adds or replaces a stream's record. lsn is the log record that caused the change, or 0.
 func (b *Catalog) Put(r *Record, lsn storage.LSN) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -139,9 +140,9 @@ func (b *Catalog) Put(r *Record, lsn storage.LSN) {
 	b.advance(lsn, lsn)
 }
 
-// Remove takes a stream out, because of the record at lsn. Its files go once
-// the database no longer has it; up to then the log keeps its records from
-// the position held on (0: none), or the next start would miss some of them.
+// Remove removes a stream. lsn is the log record that caused the change. The stream's files are
+// removed after the next save. Until then the log keeps its records starting at held (0: none), or
+// the next start would find the stream with records missing.
 func (b *Catalog) Remove(group uint64, s Files, lsn, held storage.LSN) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -151,7 +152,7 @@ func (b *Catalog) Remove(group uint64, s Files, lsn, held storage.LSN) {
 
 func (b *Catalog) remove(group uint64, s Files) {
 	if _, ok := b.records[group]; ok {
-		delete(b.removed, group) // of an unsaved Replace
+		delete(b.removed, group) // an unsaved Replace may have set it
 		delete(b.records, group)
 		for name := range b.consumers[group] {
 			b.changed[consumerKey{group, name}] = struct{}{}
@@ -162,7 +163,7 @@ func (b *Catalog) remove(group uint64, s Files) {
 	}
 }
 
-// PutConsumer takes a consumer's record in, or out if r is nil.
+// PutConsumer adds or replaces a consumer's record, or removes it if r is nil.
 func (b *Catalog) PutConsumer(group uint64, name string, r *Consumer) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -195,9 +196,8 @@ func (b *Catalog) Record(group uint64) (*Record, bool) {
 	return r, ok
 }
 
-// Holds returns the first record that the log has to keep for the meta machine
-// and for streams that the database does not know to be deleted; 0 if it needs
-// none.
+// Holds returns the first record that the log must keep, or 0. It covers unsaved catalog changes
+// and the records of streams whose deletion is not saved yet.
 func (b *Catalog) Holds() storage.LSN {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -206,7 +206,7 @@ func (b *Catalog) Holds() storage.LSN {
 
 func deletedKey(g uint64) string { return prefixDeleted + strconv.FormatUint(g, 10) }
 
-// Close closes the files of streams that were deleted and are still there.
+// Close closes the files of deleted streams that have not been removed yet.
 func (b *Catalog) Close() error {
 	b.saveMu.Lock()
 	defer b.saveMu.Unlock()
@@ -221,9 +221,9 @@ func (b *Catalog) Close() error {
 	return errors.Join(errs...)
 }
 
-// Save writes what changed to the meta database, after which the log need not hold it
-// any more, and returns the deleted streams by group: their files may go now. sync is
-// called before, so that the database is not ahead of the log.
+// Save writes the changes to the meta database, which releases their log records. It returns the
+// deleted streams by group: their files may now be removed. Save calls sync first, so that the
+// database is never ahead of the log.
 func (b *Catalog) Save(meta *metadb.DB, sync func() error) (gone map[uint64]Files, err error) {
 	b.saveMu.Lock()
 	defer b.saveMu.Unlock()
@@ -245,10 +245,10 @@ func (b *Catalog) Save(meta *metadb.DB, sync func() error) (gone map[uint64]File
 			kvs = append(kvs, metadb.KV{Key: Key(g)}, metadb.KV{Key: deletedKey(g), Value: []byte{}})
 			continue
 		}
-		v, err := json.Marshal(r) // strings and numbers: always has a JSON form
+		v, err := json.Marshal(r) // cannot fail: only strings and numbers
 		if err == nil {
-			// A version that knows no accounts would show the stream to everybody. One that knows
-			// no replicas would serve it alone.
+			// Newer locks out older versions. A version without accounts would show the stream to
+			// all clients, and a version without replicas would serve it alone.
 			kvs = append(kvs, metadb.KV{Key: Key(g), Value: v, Newer: r.Account != "" || r.Replicated})
 		}
 	}
@@ -281,7 +281,7 @@ func (b *Catalog) Save(meta *metadb.DB, sync func() error) (gone map[uint64]File
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if err != nil { // all of it is still to be saved
+	if err != nil { // keep the changes for the next save
 		maps.Copy(b.dirty, dirty)
 		maps.Copy(b.removed, dead)
 		maps.Copy(b.changed, changed)

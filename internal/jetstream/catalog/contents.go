@@ -15,7 +15,7 @@ import (
 	"petiole/storage/metadb"
 )
 
-// DecodeConfig takes the configuration of a record of the log.
+// DecodeConfig sets the configuration from the JSON in a log record.
 func (r *Record) DecodeConfig(b []byte) error {
 	if err := json.Unmarshal(b, &r.Config); err != nil {
 		return fmt.Errorf("%w: configuration of stream %q: %v", command.ErrMalformed, r.Name, err)
@@ -23,23 +23,23 @@ func (r *Record) DecodeConfig(b []byte) error {
 	return nil
 }
 
-// Contents is what the meta database knows of the streams.
+// Contents is the catalog as read from the meta database.
 type Contents struct {
 	Records []Record
-	Next    uint64      // group of the next stream; 0: a new database
-	used    uint64      // highest group that a stream has had, as far as known
-	Applied storage.LSN // of the meta group's records in the log
-	Deleted []uint64    // groups whose directories may still be there
+	Next    uint64      // the group ID for the next stream; 0 in a new database
+	used    uint64      // the highest group ID known to have been used
+	Applied storage.LSN // the last record of the meta group that the database reflects
+	Deleted []uint64    // deleted groups whose directories may still exist
 	erasure string      // see keyErasure
-	// consumers are by group and name.
+	// consumers is keyed by group and name.
 	consumers map[uint64]map[string]*Consumer
 	Missing   map[uint64]bool // groups of streams whose records are lost
 	Damage    []error
-	Adopt     bool // any number of records may be missing
+	Adopt     bool // any record may be missing, so recovery must scan the directories
 }
 
-// Read returns what the meta database knows of the streams; what is damaged
-// in it is in damage. It fails if the file as such cannot be read.
+// Read reads the catalog from the meta database. It lists damaged entries in Damage, and fails only
+// if the file as a whole is unreadable.
 func Read(meta *metadb.DB) (*Contents, error) {
 	c := &Contents{consumers: map[uint64]map[string]*Consumer{}, Missing: map[uint64]bool{}}
 	bad := func(key string, err error) {
@@ -61,7 +61,7 @@ func Read(meta *metadb.DB) (*Contents, error) {
 	} else if len(values) > 0 && len(c.Damage) == 0 {
 		bad(keyNextGroup, fmt.Errorf("%w: it is missing", storage.ErrCorrupt))
 	}
-	// What is damaged there is of no matter: it is less than what others know.
+	// Ignore damage to this key: it only backs up keyNextGroup.
 	if last, err := strconv.ParseUint(string(values[keyLastGroup]), 10, 64); err == nil {
 		c.used = last
 	}
@@ -85,7 +85,7 @@ func Read(meta *metadb.DB) (*Contents, error) {
 			g, err := strconv.ParseUint(group, 10, 64)
 			r := new(Consumer)
 			if err != nil || json.Unmarshal(value, r) != nil {
-				break // is of use only if the consumer's stream is damaged as well
+				break // ignore it: the record is needed only if the consumer's stream is damaged too
 			}
 			if c.consumers[g] == nil {
 				c.consumers[g] = map[string]*Consumer{}
@@ -113,18 +113,18 @@ func Read(meta *metadb.DB) (*Contents, error) {
 	return c, nil
 }
 
-// Stream is what a store's meta database tells of a stream.
+// Stream summarizes a stream's entry in the meta database.
 type Stream struct {
-	Name   string // with its account in front, "ACCOUNT/NAME", if it is of one
+	Name   string // "ACCOUNT/NAME", or just the name in the global account
 	Group  storage.GroupID
-	Memory bool   // its messages are in memory only
-	Dir    string // of its messages, within the store directory
-	// Replicated says that its LSNs are not those of the local log.
+	Memory bool   // the messages are in memory only
+	Dir    string // the stream's directory, relative to the store directory
+	// Replicated is set if the stream's LSNs are Raft indexes, not positions in the local log.
 	Replicated bool
 }
 
-// Streams reads which streams a store has, for those who look at one that
-// is not running. It fails with storage.ErrCorrupt if any of it is damaged.
+// Streams lists the streams of a stopped store. It fails with storage.ErrCorrupt if any part of the
+// catalog is damaged.
 func Streams(meta *metadb.DB) ([]Stream, error) {
 	c, err := Read(meta)
 	if err != nil {
@@ -144,8 +144,7 @@ func Streams(meta *metadb.DB) ([]Stream, error) {
 	return out, nil
 }
 
-// Applied reads up to where the list of streams reflects the log, for those who
-// look at a store that is not running.
+// Applied returns the last log record that the catalog of a stopped store reflects.
 func Applied(meta *metadb.DB) (storage.LSN, error) {
 	c, err := Read(meta)
 	if err != nil {
@@ -154,8 +153,8 @@ func Applied(meta *metadb.DB) (storage.LSN, error) {
 	return c.Applied, nil
 }
 
-// Newest leaves the newest stream of each name in c. The others have been deleted, and
-// their directories were about to go.
+// Newest keeps only the newest stream of each name in c. The others were deleted, and their
+// directories had not been removed yet.
 func (c *Contents) Newest() {
 	last := map[ID]uint64{}
 	for i := range c.Records {

@@ -2,25 +2,26 @@ package catalog
 
 import "petiole/storage"
 
-// keyErasure says that the logs may still hold erased messages of removed streams. Its value is
-// one of the two below. Versions that do not know the key leave it alone.
+// keyErasure is present while the logs may still hold erased messages of removed streams. Its value
+// is one of the two below. Older versions leave the key alone.
 const (
 	keyErasure      = "erasure"
 	erasureLocal    = "local"
-	erasureReplicas = "replicas" // the cluster's log too
+	erasureReplicas = "replicas" // the cluster's log as well as the local one
 )
 
-// orphans is the erasure that removed streams have left unfinished. A stream keeps such a note in
-// its own file, which goes with it.
+// orphans tracks the erasures that removed streams have left unfinished. A stream normally tracks
+// these in its own file, which is removed with the stream.
 type orphans struct {
 	logs    string      // the value of keyErasure; empty if nothing is left to do
-	through storage.LSN // the local log has the messages in this record or earlier ones
-	count   uint64      // calls of AdoptErasure
+	through storage.LSN // the last record of the local log that may contain the messages
+	count   uint64      // the number of calls of AdoptErasure
 	unsaved bool
 }
 
 // AdoptErasure takes over the unfinished erasures of a stream. Call it before Remove, so that no
-// save has the removal alone. lsn is a record of the local log after all of the stream's messages.
+// save records the removal without them. lsn is a record of the local log after all of the stream's
+// messages.
 func (b *Catalog) AdoptErasure(lsn storage.LSN, replicated bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -33,8 +34,8 @@ func (b *Catalog) AdoptErasure(lsn storage.LSN, replicated bool) {
 	}
 }
 
-// Erasure returns the adopted erasure, or a nil done if there is none. done drops it, unless another
-// has been adopted since.
+// Erasure returns the adopted erasure. done is nil if there is none. Calling done clears the
+// erasure, unless another has been adopted since.
 func (b *Catalog) Erasure() (through storage.LSN, replicated bool, done func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -14,7 +14,7 @@ func TestParseGroups(t *testing.T) {
 		listed bool
 		bad    bool
 	}{
-		{value: "4", next: 4}, // as written before there was a list
+		{value: "4", next: 4}, // the format of older versions, without a list
 		{value: "4 ", next: 4, listed: true},
 		{value: "4 2,3", next: 4, groups: []uint64{2, 3}, listed: true},
 		{value: "", bad: true},

@@ -7,13 +7,13 @@ import (
 	"petiole/internal/accounts"
 )
 
-// ID is what a stream is found by: names are an account's own.
+// ID identifies a stream. Names are unique only within an account.
 type ID struct{ Account, Name string }
 
-// String names the stream in the log, where most belong to the account that all have.
+// String names the stream in log messages. It omits the global account.
 func (id ID) String() string { return accounts.Label(id.Account, id.Name) }
 
-// ID returns what a stream is found by.
+// ID returns the stream's account and name.
 func (r *Record) ID() ID {
 	return ID{cmp.Or(r.Account, accounts.Global), r.Name}
 }
@@ -22,7 +22,7 @@ func (id ID) Compare(o ID) int {
 	return cmp.Or(strings.Compare(id.Account, o.Account), strings.Compare(id.Name, o.Name))
 }
 
-// KeyAccount is the key of a stream's account in its store's keyed state, so that a stream
-// whose record is lost does not come to belong to others. Those of
-// [accounts.Global] have none.
+// KeyAccount is the key of a stream's account in its store's keyed state. It keeps the stream in
+// the right account if its catalog record is lost. Streams of [accounts.Global] do not have the
+// key.
 const KeyAccount = "account"

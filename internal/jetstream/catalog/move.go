@@ -16,13 +16,13 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// ErrNotMoved says that an account cannot have the streams of another, all of which have
-// stayed where they were.
+// ErrNotMoved means that the streams conflict with those of the target account. No stream has been
+// moved.
 var ErrNotMoved = errors.New("nothing has been moved")
 
-// MoveStreams hands the streams of one account over to another one, or only the stream of
-// that name, in the store directory of a program that has been stopped cleanly. It returns
-// the names of the streams.
+// MoveStreams moves all streams of one account to another, or only the named stream if stream is
+// not empty. The server must have been stopped cleanly. MoveStreams returns the names of the
+// streams.
 func MoveStreams(dir, from, to, stream string) (names []string, err error) {
 	meta, err := metadb.Open(filepath.Join(dir, "meta.db"))
 	if err != nil {
@@ -36,12 +36,12 @@ func MoveStreams(dir, from, to, stream string) (names []string, err error) {
 	return names, err
 }
 
-// PlanMove returns the steps of a move, each of which happens or does not.
+// PlanMove returns the steps of a move. Each step is atomic.
 //
-// A stream's record says whose it is. So does its file, in case the record is lost; where it
-// says nothing the record counts. First the files are made to say nothing, then all records
-// change at once, and then the files are told the new account. Whatever comes in between, the
-// next start finds all streams in the one account or all in the other.
+// A stream's account is in its catalog record, and also in its file in case the record is lost. If
+// the file names no account, the record decides. So the steps first clear the account in the files,
+// then change all records in one transaction, and then write the new account to the files. After a
+// crash at any point, the next start finds all streams in the old account or all in the new one.
 func PlanMove(meta *metadb.DB, dir, from, to, stream string) (names []string, steps []func() error, err error) {
 	c, err := Read(meta)
 	if err != nil || len(c.Damage) > 0 {
@@ -92,7 +92,7 @@ func PlanMove(meta *metadb.DB, dir, from, to, stream string) (names []string, st
 	return names, append(steps, say...), nil
 }
 
-// conflict says what keeps the streams from being in one account; empty if nothing does.
+// conflict returns why the two streams cannot be in one account, or "" if they can.
 func (r *Record) conflict(o *Record) string {
 	if r.Name == o.Name {
 		return "one of that name"
@@ -107,10 +107,10 @@ func (r *Record) conflict(o *Record) string {
 	return ""
 }
 
-// writeOwner has a stream's files say whose it is; with an empty account they say nothing.
+// writeOwner writes the account to a stream's file. An empty account removes the key.
 func writeOwner(dir, account string) (err error) {
 	if _, err := os.Stat(filepath.Join(dir, msgstore.FileName)); errors.Is(err, fs.ErrNotExist) {
-		return nil // it would be made
+		return nil // Open would create the file
 	}
 	s, err := msgstore.Open(dir, msgstore.Options{})
 	if err != nil {
@@ -121,6 +121,6 @@ func writeOwner(dir, account string) (err error) {
 	if account != "" {
 		kv.Value = []byte(account)
 	}
-	s.Freeze(s.Applied(), []storage.KV{kv}) // nothing else is under way
+	s.Freeze(s.Applied(), []storage.KV{kv}) // succeeds: no other checkpoint is running
 	return s.Checkpoint()
 }

@@ -9,41 +9,42 @@ import (
 	"petiole/storage"
 )
 
-// What the meta machine keeps in the meta database.
+// The catalog's bucket and keys in the meta database.
 const (
 	Bucket       = "jetstream"
-	prefixStream = "stream/" // + group in decimal → JSON of streamRecord
-	// The group of the next stream, and after a space those of the streams there
-	// are, with commas: "4 2,3". A damaged page that hides a record would else
-	// look like a stream that was deleted. Without a space the writer was older.
+	prefixStream = "stream/" // + group in decimal holds a Record as JSON
+	// keyNextGroup holds the next group ID, a space, and the comma-separated IDs of the existing
+	// streams: "4 2,3". Without the list, a damaged page that hides a record would look like a
+	// deleted stream. Older versions wrote no space and no list.
 	keyNextGroup = "next_group"
-	// The first of that again: no group's number is given twice, whatever is damaged.
+	// keyLastGroup holds the highest group ID used, so that no ID is reused even if keyNextGroup is
+	// damaged.
 	keyLastGroup = "last_group"
 )
 
 func Key(g uint64) string { return prefixStream + strconv.FormatUint(g, 10) }
 
-// Record is what the meta machine knows of a stream.
+// Record is a stream's entry in the catalog.
 type Record struct {
 	Name    string           `json:"name"`
-	Account string           `json:"account,omitempty"` // empty: that which all versions have
+	Account string           `json:"account,omitempty"` // empty for the global account
 	Group   uint64           `json:"group"`
 	UID     []byte           `json:"uid"`
 	Created int64            `json:"created"` // Unix nanoseconds
 	Config  api.StreamConfig `json:"config"`
-	// Replicated says that the stream's LSNs are indexes of a replicated log. Salvaged says that a
+	// Replicated is set if the stream's LSNs are indexes of a replicated log. Salvaged is set if a
 	// local repair has changed such a replica, which then counts as damaged.
 	Replicated bool `json:"replicated,omitempty"`
 	Salvaged   bool `json:"salvaged,omitempty"`
-	// Sequences held at the last stop, and the position in the log that they
-	// are of: where the stream goes on should its files be lost.
+	// First and Last are the stream's sequences at the last clean stop, and LastAt is the LSN of
+	// that state. The stream continues from there if its files are lost.
 	First  uint64 `json:"first,omitempty"`
 	Last   uint64 `json:"last,omitempty"`
 	LastAt uint64 `json:"last_at,omitempty"`
 }
 
-// Consumer is what the meta machine knows of a consumer whose state is in
-// its stream's store: what it is created anew with should that be lost.
+// Consumer is the catalog's entry for a consumer whose state is in its stream's store. If that
+// state is lost, the consumer is recreated from this entry.
 type Consumer struct {
 	Config  api.ConsumerConfig `json:"config"`
 	Created int64              `json:"created"` // Unix nanoseconds

@@ -10,8 +10,8 @@ import (
 	"petiole/storage/metadb"
 )
 
-// Programs without accounts refuse a database that has a value of version 2. The record of
-// an account's stream has that version, and so has that of a replica.
+// Versions without accounts refuse a database that has a value of version 2. The records of
+// replicas and of streams in named accounts have that version.
 func TestAccountsShutOutOlderPrograms(t *testing.T) {
 	for rec, want := range map[*Record]byte{{Group: 2}: 1, {Group: 2, Account: "A"}: 2, {Group: 2, Replicated: true}: 2} {
 		path := filepath.Join(t.TempDir(), "meta.db")

@@ -8,70 +8,69 @@ import (
 	"petiole/storage"
 )
 
-// This file decides, from figures alone. What it takes to carry that out is in
-// checkpointer.go.
+// This file has the pure calculations. checkpointer.go carries out their results.
 
-// Budget is how many octets may pile up.
+// Budget limits the data that is not checkpointed yet, in bytes.
 type Budget struct {
-	// Log is how long the log may get before publishers wait. From half of that on
-	// checkpoints shorten it: the other half is for what comes in meanwhile.
+	// Log is the log size at which publishers wait. Checkpoints start to shorten the log at half of
+	// it. The other half absorbs what is published meanwhile.
 	Log int64
-	// Tables is how much the tables of all streams may take before they are checkpointed.
+	// Tables is the total size of all streams' memtables at which checkpoints start.
 	Tables int64
 }
 
-// Burst is how many times Budget.Tables all tables may take before publishers wait. A
-// small budget keeps memory small, and in use again before it is given back to the
-// system, as long as checkpoints keep up. When they do not for a while, this is the room
-// there is.
+// Burst is the multiple of Budget.Tables at which publishers wait. A small budget keeps memory use
+// low while checkpoints keep up, and memory is reused before it is returned to the system. Burst
+// gives headroom for the times when checkpoints fall behind.
 const Burst = 6
 
-// tablePart and burstPart say which part of what is free on the file system the tables
-// take at most before they are checkpointed, and in a burst. It is 1 and 2 MiB at least.
+// On a nearly full disk, checkpoints start when the memtables take 1/tablePart of the free space,
+// and publishers wait at 1/burstPart. The minimums are 1 and 2 MiB.
 const (
 	tablePart = 8
 	burstPart = 4
 )
 
-// limits returns how much all tables may take before they are checkpointed, and before
-// publishers wait, with so much room on the file system. What cannot be checkpointed any
-// more holds back the log, and only a purge helps. So it is to be little on a disk that is
-// small, or filling up.
+// limits returns the total memtable sizes at which checkpoints start and at which publishers wait,
+// given the free disk space. Data that cannot be checkpointed pins the log, and then only a purge
+// helps. So the limits shrink on a small or nearly full disk.
 func (b Budget) limits(free int64) (tables, burst int64) {
 	return min(b.Tables, max(free/tablePart, space.MinBallast)),
 		min(Burst*b.Tables, max(free/burstPart, 2*space.MinBallast))
 }
 
-// besideRecord returns the part of burst left for tables while records of that size arrive, so
-// that the record which shuts the gate still fits. It keeps twice the limit that starts checkpoints.
+// besideRecord returns the part of burst that is left for memtables while records of the given size
+// arrive, so that the record which shuts the gate still fits. It does not reduce burst below twice
+// limit.
 func besideRecord(limit, burst, record int64) int64 {
 	return max(burst-record, min(burst, 2*limit))
 }
 
-// CheckEvery is after how many octets of records it is looked at the budget again.
+// CheckEvery returns the number of record bytes between two checks of the budget.
 func (b Budget) CheckEvery() int64 { return min(1<<20, b.Log/64, b.Tables/16) }
 
-// long reports whether a log of that size is to be shortened.
+// long reports whether a log of that size should be shortened.
 func (b Budget) long(log int64) bool { return log > b.Log/2 }
 
-// overloaded reports whether long repairs have to make way: they hold back log and tables.
+// overloaded reports whether long repairs must be cancelled. They keep the log and the memtables
+// from shrinking.
 func (b Budget) overloaded(log, tables, limit int64) bool {
 	return b.long(log) || tables > Burst*limit/2
 }
 
-// fairShare is how much a small table may grow while the table gate is shut. Its publishers do not
-// wait until then: one busy stream does not hold up the others.
+// fairShare returns how much a small memtable may grow while the table gate is shut, before its
+// publishers wait. So one busy stream does not block the others.
 func fairShare(limit int64, streams int) int64 { return limit / 4 / int64(streams+1) }
 
-// load is what a stream has piled up.
+// load describes a stream's data that is not checkpointed yet.
 type load struct {
 	stream Stream
-	table  int64       // octets
-	holds  storage.LSN // the first record that the log keeps for it; 0 if it needs none
+	table  int64       // memtable size in bytes
+	holds  storage.LSN // the first log record that the stream needs; 0: none
 }
 
-// largest returns the streams with the largest tables, so many of them that the others'
-// take no more than half of limit. It returns none if all are within it.
+// largest returns the streams with the largest memtables: enough that the remaining ones total at
+// most half of limit. It returns none if the total is within limit.
 func largest(all []load, limit int64) []load {
 	total := int64(0)
 	for _, l := range all {
@@ -90,14 +89,14 @@ func largest(all []load, limit int64) []load {
 	return all
 }
 
-// oldest returns up to n streams that hold back the oldest records of the log.
+// oldest returns up to n streams that need the oldest records of the log.
 func oldest(all []load, n int) []load {
 	all = slices.DeleteFunc(all, func(l load) bool { return l.holds == 0 })
 	slices.SortFunc(all, func(a, b load) int { return cmp.Compare(a.holds, b.holds) })
 	return all[:min(n, len(all))]
 }
 
-// union returns the loads of a, and those of b whose streams are not among them.
+// union returns a, followed by the loads of b whose streams are not in a.
 func union(a, b []load) []load {
 	n := len(a)
 	for _, l := range b {
@@ -108,7 +107,8 @@ func union(a, b []load) []load {
 	return a
 }
 
-// need is how much room the checkpoints of all loads take, with what has to stay free.
+// need returns the disk space that checkpointing all loads takes, plus the space that must stay
+// free.
 func need(all []load) int64 {
 	n := int64(space.LowWater)
 	for _, l := range all {

@@ -17,7 +17,7 @@ func TestLimits(t *testing.T) {
 		{1 << 40, 8 * mib, 48 * mib},
 		{100 * mib, 8 * mib, 25 * mib},
 		{40 * mib, 5 * mib, 10 * mib},
-		{2 * mib, mib, 2 * mib}, // what is needed to go on at all
+		{2 * mib, mib, 2 * mib}, // the minimums
 		{0, mib, 2 * mib},
 	} {
 		if tables, burst := b.limits(test.free); tables != test.tables || burst != test.burst {
@@ -76,10 +76,10 @@ func TestLargest(t *testing.T) {
 		want   string
 	}{
 		{nil, 10, ""},
-		{[]int{5, 5}, 10, ""},               // all are within it
+		{[]int{5, 5}, 10, ""},               // the total is within the limit
 		{[]int{2, 9}, 10, "b"},              // one is enough
-		{[]int{4, 3, 5}, 10, "ca"},          // down to half
-		{[]int{1, 1, 1, 1, 1}, 4, "?3"},     // any that are enough
+		{[]int{4, 3, 5}, 10, "ca"},          // down to half of the limit
+		{[]int{1, 1, 1, 1, 1}, 4, "?3"},     // any three
 		{[]int{0, 100, 0, 100, 0}, 1, "?2"}, /* those without a table never */
 	} {
 		got := names(largest(named(test.tables, nil), test.limit))
@@ -99,7 +99,7 @@ func TestOldest(t *testing.T) {
 		want  string
 	}{
 		{nil, 2, ""},
-		{[]int{0, 0}, 2, ""}, // nobody needs the log
+		{[]int{0, 0}, 2, ""}, // no stream needs the log
 		{[]int{7, 0, 3, 5}, 2, "cd"},
 		{[]int{7, 0, 3}, 9, "ca"},
 	} {

@@ -1,11 +1,12 @@
-// Package checkpointer decides when which stream is checkpointed and when the log is
-// trimmed, and has publishers wait where that does not keep up.
+// Package checkpointer decides when to checkpoint each stream and when to trim the log. It makes
+// publishers wait when checkpoints do not keep up. A "table" here is a stream's memtable: its
+// changes in memory since the last checkpoint.
 //
 //	applied ──► Due ──► Regulate: gates shut or open ◄── Pass: publishers
 //	             │            ▲
 //	             └──► Run: which streams? ──► Checkpoint ──► Trim
 //
-// What is decided is in budget.go, which knows neither locks nor files.
+// The decisions are in budget.go, which uses neither locks nor files.
 package checkpointer
 
 import (
@@ -21,20 +22,21 @@ import (
 	"petiole/storage"
 )
 
-// Stream is what is known here of a stream.
+// Stream is the checkpointer's view of a stream.
 type Stream interface {
-	// Table returns what it has not checkpointed.
+	// Table returns the size counter of the stream's memtable.
 	Table() *Table
-	// Holds returns the first record that the log has to keep for it; 0 if it needs none.
+	// Holds returns the first log record that the stream needs, or 0 if it needs none.
 	Holds() storage.LSN
-	// Unsaved reports whether it has changes to write. A replicated stream has them without a hold.
+	// Unsaved reports whether the stream has changes to write. A replicated stream may have some
+	// although Holds returns 0.
 	Unsaved() bool
-	// Busy reports whether its file is being repaired for so long that nobody can wait for
-	// that. It cannot be checkpointed meanwhile. Yield ends such a repair.
+	// Busy reports whether a long repair of the stream's file is running. The stream cannot be
+	// checkpointed meanwhile. Yield cancels such a repair.
 	Busy() bool
 	Yield()
-	// Fits returns an error if a checkpoint is not going to find room. It would take what
-	// is left, in vain, from one that makes room.
+	// Fits returns an error if a checkpoint would not fit on the disk. A failing checkpoint would
+	// use up space that another one needs in order to free space.
 	Fits() error
 	// Checkpoint writes what has been applied to the stream's file.
 	Checkpoint() error
@@ -42,49 +44,49 @@ type Stream interface {
 
 // Log is the log that all streams share.
 type Log interface {
-	Size() int64         // octets
-	Oldest() storage.LSN // the first record that it has
-	Trim() error         // gives up what nobody needs
+	Size() int64         // in bytes
+	Oldest() storage.LSN // the first record in the log
+	Trim() error         // recycles the records that are no longer needed
 }
 
-// Options configure a Checkpointer. All are required. Functions must not block, but for
+// Options configure a Checkpointer. All are required. The functions must not block, except for
 // Settle.
 type Options struct {
 	Budget  Budget
 	Streams iter.Seq[Stream]
-	Count   func() int // of streams
+	Count   func() int // returns the number of streams
 	Log     Log
 	Space   *space.Space
-	// Settle deals with the error of a stream's checkpoint, nil included. It returns one
-	// that concerns all of the store.
+	// Settle handles the result of a stream's checkpoint, which may be nil. It returns only errors
+	// that are fatal for the store.
 	Settle          func(Stream, error) error
-	Kick            func()          // has the log commit what publishers have handed in
-	WakeHousekeeper func()          // has the housekeeper look
-	Done            <-chan struct{} // closed when the engine ends
+	Kick            func()          // starts a commit of the pending proposals
+	WakeHousekeeper func()          // must not block
+	Done            <-chan struct{} // closed when the engine shuts down
 	Broken          <-chan struct{} // closed when the storage has failed
 }
 
-// Checkpointer keeps tables and log within a budget.
+// Checkpointer keeps the memtables and the log within a budget.
 type Checkpointer struct {
 	o     Options
 	now   chan struct{}
-	since atomic.Int64 // octets since it was looked at the budget, see Due
+	since atomic.Int64 // bytes applied since the last budget check; see Due
 
-	tables atomic.Int64 // octets of all
-	limit  atomic.Int64 // of tables, with the room there is
-	record atomic.Int64 // octets, see Expect
-	// Where publishers wait: for the log to be shortened, and for tables.
+	tables atomic.Int64 // total size of all memtables in bytes
+	limit  atomic.Int64 // the current limit of that total, which depends on free disk space
+	record atomic.Int64 // record size in bytes; see Expect
+	// Publishers wait at these gates for the log and the memtables to shrink.
 	logGate, tableGate gate
 }
 
-// New returns a Checkpointer that does nothing until it runs.
+// New returns a Checkpointer. Call Run to start it.
 func New(o Options) *Checkpointer {
 	c := &Checkpointer{o: o, now: make(chan struct{}, 1)}
 	c.limit.Store(o.Budget.Tables)
 	return c
 }
 
-// Wake has it look at the budget.
+// Wake makes Run check the budget. It never blocks.
 func (c *Checkpointer) Wake() {
 	select {
 	case c.now <- struct{}{}:
@@ -107,18 +109,17 @@ func (c *Checkpointer) Run() error {
 	}
 }
 
-// atOnce is how many checkpoints run at a time: while one waits for the disk another
-// encodes.
+// atOnce is the number of concurrent checkpoints: one encodes while another waits for the disk.
 const atOnce = 2
 
-// keepBudget checkpoints the streams with the largest tables while all tables together are
-// too large, and those that hold back the oldest records while the log is too long,
-// whether they are busy or idle.
+// keepBudget checkpoints the streams with the largest memtables while the total is too large. While
+// the log is too long, it also checkpoints the streams that need the oldest records, even if they
+// are idle.
 func (c *Checkpointer) keepBudget() error {
 	kept, size := false, c.o.Log.Size()
 	defer func() {
 		c.cancelLongRepairs(size)
-		if !kept { // Nothing helps for now. The next commit, or space, sees to it.
+		if !kept { // Nothing helps now, so do not block publishers. The next commit or space retry tries again.
 			c.logGate.set(false)
 			c.tableGate.set(false)
 		}
@@ -142,11 +143,11 @@ func (c *Checkpointer) keepBudget() error {
 				err = c.o.Log.Trim()
 			}
 			c.Regulate()
-			kept = !c.logGate.shut.Load() // not the size: another trim may have changed it since
+			kept = !c.logGate.shut.Load() // use the gate, not size: another trim may have changed the size since
 			return err
 		}
 		gained, err := c.shorten(list, size)
-		if err != nil || c.o.Space.Full.Load() || c.ends() { // a full disk is tried again soon
+		if err != nil || c.o.Space.Full.Load() || c.ends() { // package space retries soon if the disk is full
 			return err
 		}
 		if !gained {
@@ -155,7 +156,8 @@ func (c *Checkpointer) keepBudget() error {
 	}
 }
 
-// shorten checkpoints streams and trims the log of that size. It reports whether anything was gained.
+// shorten checkpoints the listed streams and trims the log, whose size was size. It reports whether
+// that made progress.
 func (c *Checkpointer) shorten(list []load, size int64) (gained bool, err error) {
 	for i := range list {
 		list[i].holds = list[i].stream.Holds()
@@ -170,14 +172,14 @@ func (c *Checkpointer) shorten(list []load, size int64) (gained bool, err error)
 	if c.o.Log.Oldest() != before {
 		return true, nil
 	}
-	c.cancelLongRepairs(size) // with others in use all the time this may go on for long
+	c.cancelLongRepairs(size) // check here too: while other streams stay busy, keepBudget may not return for a long time
 	return slices.ContainsFunc(list, func(l load) bool {
 		h := l.stream.Holds()
 		return h == 0 || h > l.holds
 	}), nil
 }
 
-// checkpoint checkpoints streams, some at a time.
+// checkpoint checkpoints the listed streams, atOnce at a time.
 func (c *Checkpointer) checkpoint(list []load) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(list))
@@ -194,8 +196,8 @@ func (c *Checkpointer) checkpoint(list []load) error {
 	return errors.Join(errs...)
 }
 
-// Checkpoint checkpoints a stream. If there is no room it tries again without the ballast.
-// It returns an error that concerns all of the store.
+// Checkpoint checkpoints a stream. If the disk is full, it releases the ballast and tries again. It
+// returns only errors that are fatal for the store.
 func (c *Checkpointer) Checkpoint(s Stream) error {
 	err := attempt(s)
 	if space.IsFull(err) {
@@ -212,9 +214,9 @@ func attempt(s Stream) error {
 	return s.Checkpoint()
 }
 
-// largest returns the streams with the largest tables if all together take too much. Those
-// that cannot be checkpointed do not count: the others are not to be checkpointed again and
-// again for them.
+// largest returns the streams with the largest memtables if the total is too large. It does not
+// count streams that cannot be checkpointed, or the others would be checkpointed over and over
+// because of them.
 func (c *Checkpointer) largest() []load {
 	limit := c.limit.Load()
 	if c.tables.Load() <= limit {
@@ -229,8 +231,7 @@ func (c *Checkpointer) largest() []load {
 	return largest(all, limit)
 }
 
-// holders returns up to n streams that hold back the oldest records of the log, and can be
-// checkpointed.
+// holders returns up to n streams that need the oldest records of the log and can be checkpointed.
 func (c *Checkpointer) holders(n int) []load {
 	var all []load
 	for s := range c.o.Streams {
@@ -241,9 +242,9 @@ func (c *Checkpointer) holders(n int) []load {
 	return oldest(all, n)
 }
 
-// cancelLongRepairs ends the repairs that take long if log and tables take too much when everything
-// else has been checkpointed, or that does not help. The log had that size when the checkpoints
-// were chosen. Later growth does not count: no checkpoint has been tried against it.
+// cancelLongRepairs cancels long repairs if the log or the memtables are still too large after the
+// other streams' checkpoints. size is the log's size when those checkpoints were chosen. Later
+// growth does not count, because no checkpoint has been tried against it.
 func (c *Checkpointer) cancelLongRepairs(size int64) {
 	if !c.o.Budget.overloaded(min(size, c.o.Log.Size()), c.tables.Load(), c.limit.Load()) && !c.tableGate.shut.Load() {
 		return
@@ -262,8 +263,8 @@ func (c *Checkpointer) ends() bool {
 	}
 }
 
-// whileFull tries to checkpoint every stream while the file system is full. What one cannot
-// write another may make room for, as its messages have been purged.
+// whileFull tries to checkpoint every stream while the disk is full. The checkpoint of a purged
+// stream may free the space that another stream needs.
 func (c *Checkpointer) whileFull() error {
 	list := c.holders(math.MaxInt)
 	for s := range c.o.Streams {
@@ -275,7 +276,7 @@ func (c *Checkpointer) whileFull() error {
 	var failed error
 	for i, l := range list {
 		if failed == nil && c.fits(list[i:]) {
-			c.o.Space.Found() // publishers need not wait for all of it
+			c.o.Space.Found() // the remaining checkpoints fit, so publishers need not wait for them
 		}
 		err := attempt(l.stream)
 		if space.IsFull(err) {
@@ -293,7 +294,7 @@ func (c *Checkpointer) whileFull() error {
 		c.o.Space.Lacks(failed)
 		return nil
 	}
-	if c.o.Space.LogFull.Load() { // it goes on when what is purged or deleted has made room
+	if c.o.Space.LogFull.Load() { // keep retrying until a purge or deletion has freed space
 		c.o.Space.Try()
 	}
 	if why := c.o.Space.Tight(); why != nil {
@@ -301,11 +302,11 @@ func (c *Checkpointer) whileFull() error {
 	} else {
 		c.o.Space.Found()
 	}
-	c.o.WakeHousekeeper() // the list of streams
+	c.o.WakeHousekeeper() // the housekeeper retries saving the catalog
 	return nil
 }
 
-// fits reports whether there is room for the checkpoints of all streams of a list.
+// fits reports whether the disk has space for the checkpoints of all listed streams.
 func (c *Checkpointer) fits(list []load) bool {
 	free, err := c.o.Space.Free()
 	return err == nil && free >= need(list) && c.o.Space.Tight() == nil

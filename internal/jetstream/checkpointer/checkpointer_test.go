@@ -15,7 +15,7 @@ import (
 	"petiole/storage/vfs"
 )
 
-// rig is a store in memory: streams, and a log that has a record of an octet each.
+// rig is a fake store in memory: streams, and a log whose records are one byte each.
 type rig struct {
 	*Checkpointer
 	streams map[string]*fake
@@ -23,10 +23,10 @@ type rig struct {
 	newest  storage.LSN
 	oldest  storage.LSN
 	done    chan struct{}
-	order   []string // of checkpoints
+	order   []string // the streams in the order of their checkpoints
 }
 
-// fake is a stream.
+// fake is a fake Stream.
 type fake struct {
 	r      *rig
 	name   string
@@ -34,7 +34,7 @@ type fake struct {
 	holds  storage.LSN
 	busy   bool
 	yields int
-	err    error // of its checkpoints
+	err    error // the result of its checkpoints
 }
 
 func (s *fake) Table() *Table { return &s.table }
@@ -90,7 +90,7 @@ func (r *rig) add(name string, table int64, holds storage.LSN) *fake {
 	return s
 }
 
-// newRig returns a store with budgets of 100 octets for the log, and 10 for tables.
+// newRig returns a store with budgets of 100 bytes for the log and 10 for memtables.
 func newRig(t *testing.T, newest storage.LSN) *rig {
 	r := &rig{streams: map[string]*fake{}, newest: newest, oldest: 1, done: make(chan struct{})}
 	nothing := func() {}
@@ -119,7 +119,7 @@ func TestKeepBudget(t *testing.T) {
 	for name, test := range map[string]struct {
 		newest storage.LSN
 		begin  func(r *rig)
-		order  []string // of checkpoints, each sorted by name with those beside it
+		order  []string // the expected checkpoints; concurrent ones are sorted by name
 		oldest storage.LSN
 	}{
 		"within both": {50, func(r *rig) { r.add("a", 5, 1); r.add("b", 5, 2) }, nil, 1},
@@ -155,7 +155,7 @@ func TestKeepBudget(t *testing.T) {
 	}
 }
 
-// A repair that takes long ends when it holds back the log, and not before.
+// A long repair is cancelled when it keeps the log too long, and not earlier.
 func TestLongRepairYields(t *testing.T) {
 	for newest, want := range map[storage.LSN]int{50: 0, 80: 1} {
 		r := newRig(t, newest)
@@ -170,8 +170,8 @@ func TestLongRepairYields(t *testing.T) {
 	}
 }
 
-// What finds no room is no failure. The others go on, and publishers do not wait for what
-// cannot be helped.
+// A checkpoint that finds the disk full is not a failure. Other checkpoints continue, and
+// publishers do not wait for something that cannot succeed.
 func TestNoRoom(t *testing.T) {
 	r := newRig(t, 200)
 	a, b := r.add("a", 0, 1), r.add("b", 20, 2)
@@ -206,8 +206,8 @@ func TestFailureEndsRun(t *testing.T) {
 	}
 }
 
-// Streams that are hardly used do not wait for the checkpoints of busy ones. Publishers go
-// on when there is room, and when the engine ends.
+// Rarely used streams do not wait for the checkpoints of busy ones. Waiting publishers continue
+// when there is room, or when the engine closes.
 func TestPass(t *testing.T) {
 	for name, end := range map[string]func(r *rig){
 		"room": func(r *rig) { r.streams["busy"].table.Set(0); r.Regulate() },
@@ -219,7 +219,7 @@ func TestPass(t *testing.T) {
 				busy, calm := r.add("busy", 70<<20, 0), r.add("calm", 0, 0)
 				r.o.Budget.Tables = 10 << 20
 				r.Regulate()
-				r.Pass(&calm.table) // would hang
+				r.Pass(&calm.table) // must not block
 				passed := false
 				go func() {
 					r.Pass(&busy.table)
@@ -242,7 +242,7 @@ func TestPass(t *testing.T) {
 func TestLargeRecordsShutTheGateEarlier(t *testing.T) {
 	for _, test := range []struct {
 		record int
-		most   int64 // of tables, with the gate open
+		most   int64 // the largest memtable total at which the gate stays open
 	}{{0, 60}, {1, 59}, {10, 50}, {1000, 20}} {
 		r := newRig(t, 1)
 		s := r.add("a", 0, 0)
@@ -259,7 +259,7 @@ func TestLargeRecordsShutTheGateEarlier(t *testing.T) {
 
 func TestReplaying(t *testing.T) {
 	r := newRig(t, 1)
-	r.o.Budget = Budget{Log: 6400, Tables: 160} // looked at every 10 octets
+	r.o.Budget = Budget{Log: 6400, Tables: 160} // checked every 10 bytes
 	r.limit.Store(160)
 	a := r.add("a", 961, 1)
 	if list := r.Replaying(9); list != nil {
@@ -268,7 +268,7 @@ func TestReplaying(t *testing.T) {
 	if list := r.Replaying(1); len(list) != 1 || list[0] != Stream(a) {
 		t.Errorf("%d streams after 10 octets", len(list))
 	}
-	a.table.Set(960) // no more than publishing may come to
+	a.table.Set(960) // exactly the burst limit
 	if list := r.Replaying(10); list != nil {
 		t.Errorf("%d streams with small tables", len(list))
 	}
@@ -283,13 +283,14 @@ func TestTables(t *testing.T) {
 		t.Errorf("all take %d", got)
 	}
 	a.table.Drop()
-	a.table.Set(9) // it is gone
+	a.table.Set(9) // has no effect after Drop
 	if got := r.TableBytes(); got != 6 {
 		t.Errorf("without a they take %d", got)
 	}
 }
 
-// racingLog is a log that only another goroutine can trim. That happens after so many calls of Size.
+// racingLog is a log that is trimmed, as if by another goroutine, after a given number of calls of
+// Size.
 type racingLog struct {
 	*rig
 	calls int
@@ -324,7 +325,7 @@ func TestConcurrentTrimLeavesGateOpen(t *testing.T) {
 	}
 }
 
-// growing is a log that gets longer whenever somebody asks for its size.
+// growing is a log that grows on every call of Size.
 type growing struct{ *rig }
 
 func (g growing) Size() int64 {
@@ -333,7 +334,7 @@ func (g growing) Size() int64 {
 	return size
 }
 
-// A repair yields only to a log that checkpoints have failed to shorten.
+// A repair is cancelled only after checkpoints have failed to shorten the log.
 func TestRepairOutlastsLogThatHasJustGrown(t *testing.T) {
 	for newest := storage.LSN(40); newest < 60; newest++ {
 		r := newRig(t, newest)

@@ -5,10 +5,10 @@ import (
 	"sync/atomic"
 )
 
-// gate is where publishers wait while too much of something has piled up.
+// gate blocks publishers while a budget is exceeded.
 type gate struct {
 	shut      atomic.Bool
-	shuttings atomic.Int64 // how often it has shut
+	shuttings atomic.Int64 // the number of times that the gate has shut
 	mu        sync.Mutex
 	open      chan struct{} // closed when the gate opens; nil while it is open
 }

@@ -6,8 +6,8 @@ import (
 	"petiole/internal/jetstream/space"
 )
 
-// Due is told how many octets of records have been applied, or are about to be. It reports
-// whether it is time to look at the budget.
+// Due counts bytes of records that have been applied or are about to be. It reports whether the
+// budget should be checked now.
 func (c *Checkpointer) Due(octets int64) bool {
 	if c.since.Add(octets) < c.o.Budget.CheckEvery() {
 		return false
@@ -16,7 +16,8 @@ func (c *Checkpointer) Due(octets int64) bool {
 	return true
 }
 
-// Applied counts applied records, the largest of that size, and checks the budget when that is due.
+// Applied counts the bytes of applied records, and checks the budget when that is due. largest is
+// the size of the largest of those records.
 func (c *Checkpointer) Applied(octets int64, largest int) {
 	if c.Due(octets) {
 		c.Expect(largest)
@@ -46,8 +47,8 @@ func (c *Checkpointer) Regulate() {
 	c.tableGate.set(c.tables.Load() > besideRecord(limit, burst, c.record.Load()))
 }
 
-// Pass is called before something is added to a stream. It waits while the log exceeds its
-// budget, and while all tables do by far, unless it is not this one that is large.
+// Pass must be called before a message is added to a stream. It waits while the log exceeds its
+// budget. It also waits while the memtables exceed their burst limit, unless t is small.
 func (c *Checkpointer) Pass(t *Table) {
 	c.await(&c.logGate)
 	if c.Crowded(t) {
@@ -55,23 +56,24 @@ func (c *Checkpointer) Pass(t *Table) {
 	}
 }
 
-// Crowded reports whether a stream has to wait for checkpoints before its table grows.
+// Crowded reports whether a stream has to wait for checkpoints before its memtable may grow.
 func (c *Checkpointer) Crowded(t *Table) bool { return c.tableGate.shut.Load() && c.overShare(t) }
 
-// overShare reports whether a stream's publishers wait at the shut table gate. A small table is
-// judged by its growth: checkpoints pass it over, so even a slow stream fills it in time.
+// overShare reports whether a stream's publishers wait while the table gate is shut. A small
+// memtable is judged by its growth, not its size: checkpoints skip it, so even a slow stream would
+// exceed a size limit in time.
 func (c *Checkpointer) overShare(t *Table) bool {
 	limit := c.limit.Load()
 	return t.Octets() > limit || t.growth(c.tableGate.shuttings.Load()) > fairShare(limit, c.o.Count())
 }
 
-// await waits until a gate is open, or the engine does not serve any more.
+// await waits until a gate opens, or the engine closes or fails.
 func (c *Checkpointer) await(g *gate) {
 	open := g.opens()
 	if open == nil {
 		return
 	}
-	c.o.Kick() // what this publisher has handed in before may be waited for
+	c.o.Kick() // this publisher's earlier proposals must not wait with it
 	select {
 	case <-open:
 	case <-c.o.Broken:
@@ -79,9 +81,9 @@ func (c *Checkpointer) await(g *gate) {
 	}
 }
 
-// Replaying is told how many octets are about to be replayed. It returns the streams to
-// checkpoint before that, if tables have grown as large as they may while publishing. So a
-// start takes no more memory, however long the log is.
+// Replaying counts bytes that are about to be replayed. If the memtables have reached the burst
+// limit, it returns the streams to checkpoint first. So a start needs no more memory than
+// publishing does, however long the log is.
 func (c *Checkpointer) Replaying(octets int64) []Stream {
 	if !c.Due(octets) || c.tables.Load() <= Burst*c.o.Budget.Tables {
 		return nil
@@ -93,11 +95,11 @@ func (c *Checkpointer) Replaying(octets int64) []Stream {
 	return list
 }
 
-// TableBytes returns how many octets the tables of all streams take.
+// TableBytes returns the total size of all memtables.
 func (c *Checkpointer) TableBytes() int64 { return c.tables.Load() }
 
-// Pause has publishers wait as if the log exceeded its budget, until Resume. It is for tests.
+// Pause blocks publishers as if the log exceeded its budget, until Resume. It is for tests.
 func (c *Checkpointer) Pause() { c.logGate.set(true) }
 
-// Resume ends that.
+// Resume ends Pause.
 func (c *Checkpointer) Resume() { c.logGate.set(false) }

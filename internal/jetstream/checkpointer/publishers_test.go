@@ -2,7 +2,8 @@ package checkpointer
 
 import "testing"
 
-// A slow stream passes the shut gate whatever it gathered before, until it has grown by its share.
+// A slow stream passes the shut gate whatever its memtable held before, until it has grown by its
+// share.
 func TestSmallTablesAreJudgedByGrowth(t *testing.T) {
 	r := newRig(t, 1)
 	r.o.Budget.Tables = 12 << 20 // a share is 1 MiB

@@ -1,4 +1,4 @@
-// Package clock tells the time by which messages age and timers run.
+// Package clock provides the clocks by which messages age and timers run.
 package clock
 
 import (
@@ -15,64 +15,61 @@ import (
 	"petiole/storage/metadb"
 )
 
-// Wall clocks of gateways are wrong at times: a board without a battery begins
-// in another year, and is put right minutes later. Messages must not age by that.
-// The rule:
+// The wall clock of an edge device is sometimes wrong: a board without a battery boots in another
+// year, and is corrected minutes later. Such jumps must not age messages. The rules:
 //
-//   - Messages age by a clock of their own. While the process runs it goes with the
-//     monotonic clock, wherever the wall clock goes. A message expires when it has
-//     been stored for its maximum age or time to live by that clock, whatever its
-//     own time says.
-//   - Over a restart the age clock goes on by what the wall clock says has passed. If
-//     that is less than nothing or more than a day, it cannot be told from a clock that
-//     was set, and nothing has passed: what was stored before expires later by as much,
-//     what is stored from now on is not concerned.
-//   - Each stream is told in its log how both clocks stand, before the first message of
-//     a run and after a leap. From that, not from times, follows what has expired; so a
-//     message of an edge begins to age when it is stored.
-//   - The window of message ids has a clock of its own, the steady one, which each
-//     publish carries into the log: it goes with the monotonic clock, so that no
-//     leap makes an id known for a shorter or longer time. A start has it go on
-//     from the latest time in the window, by what the age clock says has passed.
-//   - Timers have the monotonic clock too: what is waited for (acknowledgements,
-//     requests, heartbeats, consumers without use) comes neither earlier nor later
-//     wherever the wall clock goes. A pause ends when the wall clock says so,
-//     within a minute after a leap.
+//   - Messages age by the age clock. While the process runs, it follows the monotonic clock and
+//     ignores jumps of the wall clock. A message expires when it has been stored for its maximum
+//     age or TTL by the age clock, whatever its timestamp is.
+//   - Across a restart the age clock advances by the elapsed wall time. If that is negative or more
+//     than a day, it looks the same as a clock that was set, so the age clock does not advance.
+//     Earlier messages then expire later by that amount. New messages are not affected.
+//   - Each stream logs a reading of both clocks before its first message after a start, and after a
+//     jump. Expiry is computed from these readings, not from timestamps. So a message from an edge
+//     starts to age when it is stored.
+//   - Deduplication uses the steady clock, whose reading each publish carries into the log. It
+//     follows the monotonic clock, so no jump shortens or lengthens the duplicate window. After a
+//     start it continues from the latest time in the window, plus the time elapsed on the age
+//     clock.
+//   - Timers use the monotonic clock too, so jumps do not affect ack waits, pull requests,
+//     heartbeats or inactive thresholds. A consumer's pause ends by the wall clock, within a minute
+//     after a jump.
 const (
-	// MinJump is how far the wall clock has to get away from the monotonic one to have
-	// leapt rather than been slewed; beyond leapTold the log says so.
+	// MinJump is how far the wall clock must drift from the monotonic clock to count as a jump and
+	// not as slewing. A jump of warnJump or more is logged.
 	MinJump  = 100 * time.Millisecond
 	warnJump = 10 * time.Second
-	// MaxDowntime is the longest time between two runs that is Believed.
+	// MaxDowntime is the longest time between two runs that counts towards the age of messages.
 	MaxDowntime = 24 * time.Hour
-	// SaveEvery is how often it is saved what time it is, for the next start.
+	// SaveEvery is the interval at which a clock reading is saved for the next start.
 	SaveEvery = 6 * time.Hour
-	// LogEvery is how often a stream in use is told, for a start after a power cut.
+	// LogEvery is the interval at which an active stream logs a clock reading, for a start after a
+	// power cut.
 	LogEvery = 10 * time.Minute
-	// maxOffsets is how many turns are remembered.
+	// maxOffsets limits the length of Saved.Offsets.
 	maxOffsets = 16
 )
 
-// Ages is the clock by which messages age.
+// Ages is the age clock.
 type Ages struct {
-	ahead atomic.Int64 // of the wall clock; changed under mu
-	base  int64        // what it says when the monotonic clock says 0
+	ahead atomic.Int64 // the age clock minus the wall clock; changed under mu
+	base  int64        // the age clock's reading at monotonic time 0
 
 	mu    sync.Mutex
 	Saved Saved
-	Dirty bool // saved is not in the meta database
+	Dirty bool // Saved has changes that the meta database lacks
 }
 
-// Reading is what both clocks said at a moment, Unix nanoseconds.
+// Reading holds the age clock and the wall clock at one moment, in Unix nanoseconds.
 type Reading struct {
 	Aged int64 `json:"aged"`
 	Wall int64 `json:"wall"`
 }
 
-// Saved is the age clock in the meta database, JSON under keyAges.
+// Saved is the age clock's state in the meta database, as JSON under keyAges.
 type Saved struct {
-	// Offsets are the moments from which on the clocks have stood as they did, oldest
-	// first; Seen is the last one known.
+	// Offsets has a reading for each change of the difference between the two clocks, oldest first.
+	// Seen is the latest reading.
 	Offsets []Reading `json:"turns"`
 	Seen    Reading   `json:"seen"`
 }
@@ -80,17 +77,17 @@ type Saved struct {
 const (
 	bucketClock = "clock"
 	keyAges     = "ages"
-	keyLeaps    = "leaps" // of versions without the age clock: Leap
+	keyLeaps    = "leaps" // a list of Jump, written by versions without the age clock
 )
 
-// Jump is a leap of the wall clock.
+// Jump is a jump of the wall clock.
 type Jump struct {
-	Was  int64 `json:"was"`  // what the clock would have said, Unix ns
-	Wall int64 `json:"wall"` // what it did say
+	Was  int64 `json:"was"`  // the time that the clock should have shown, Unix ns
+	Wall int64 `json:"wall"` // the time that it showed
 }
 
-// TrustedElapsed returns how much time has passed between two moments by the wall clock,
-// as far as that can be TrustedElapsed.
+// TrustedElapsed returns the time between two wall clock readings. It returns 0 if that is negative
+// or exceeds MaxDowntime.
 func TrustedElapsed(from, to int64) int64 {
 	if d := to - from; d >= 0 && d <= int64(MaxDowntime) {
 		return d
@@ -98,9 +95,9 @@ func TrustedElapsed(from, to int64) int64 {
 	return 0
 }
 
-// Start begins when the monotonic clock says 0, with what earlier runs have left; told
-// is the latest that any stream has been told. It reports whether all of the time
-// since has been Believed.
+// Start starts the clock at monotonic time 0 from the saved state. told is the latest reading that
+// any stream has logged. Start reports whether it has counted all wall time since the latest
+// reading.
 func (c *Ages) Start(saved Saved, told Reading, wall int64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -108,7 +105,7 @@ func (c *Ages) Start(saved Saved, told Reading, wall int64) bool {
 	last := saved.Seen
 	if told.Aged > last.Aged {
 		last = told
-		c.setOffset(told) // unless it has been saved
+		c.setOffset(told) // adds no offset if the reading was already saved
 	}
 	if last.Aged == 0 { // the first start
 		last = Reading{wall, wall}
@@ -118,7 +115,7 @@ func (c *Ages) Start(saved Saved, told Reading, wall int64) bool {
 	return TrustedElapsed(last.Wall, wall) == wall-last.Wall
 }
 
-// setOffset notes how the clocks stand. The caller holds the lock.
+// setOffset records the difference between the two clocks. The caller holds the lock.
 func (c *Ages) setOffset(r Reading) {
 	c.ahead.Store(r.Aged - r.Wall)
 	c.Saved.Seen = r
@@ -127,13 +124,13 @@ func (c *Ages) setOffset(r Reading) {
 		return
 	}
 	if *t = append(*t, r); len(*t) > maxOffsets {
-		*t = slices.Delete(*t, 1, 2) // the first one is when it began
+		*t = slices.Delete(*t, 1, 2) // keep the first reading, which marks when the clock began
 	}
 	c.Dirty = true
 }
 
-// Now returns what the clock says, and by how much the wall clock has leapt if that
-// was not known yet.
+// Now returns the age clock's time, and the size of a wall clock jump if this call has detected
+// one.
 func (c *Ages) Now(wall int64, mono time.Duration) (aged int64, leapt time.Duration) {
 	off := func() time.Duration { return time.Duration(wall + c.ahead.Load() - c.base - int64(mono)) }
 	if off().Abs() < MinJump {
@@ -147,9 +144,9 @@ func (c *Ages) Now(wall int64, mono time.Duration) (aged int64, leapt time.Durat
 	return wall + c.ahead.Load(), leapt
 }
 
-// Since returns how much time had passed at aged since the wall clock said then. A
-// power cut takes the last minutes before a turn, up to ToldEvery; a message can be of
-// those.
+// Since returns the time that has elapsed on the age clock from the wall time then until aged. A
+// power cut can lose up to LogEvery of the time before an offset changes, and then may lie in that
+// period.
 func (c *Ages) Since(then, aged int64) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -165,23 +162,23 @@ func (c *Ages) Since(then, aged int64) time.Duration {
 	return time.Duration(TrustedElapsed(then, first.Wall) + aged - first.Aged)
 }
 
-// Clock tells the time by which messages age and timers run.
+// Clock provides the times by which messages age and timers run.
 type Clock struct {
-	read   func() time.Time // the wall clock, with the monotonic one
+	read   func() time.Time // returns the wall time with a monotonic reading
 	log    *slog.Logger
-	onJump func()        // is told that there is something to save; must not block
-	begun  time.Time     // when it was started
-	shift  time.Duration // of Moment, for the clock of a replicated stream
+	onJump func()        // called when a jump needs saving; must not block
+	begun  time.Time     // the time of Start
+	shift  time.Duration // added to Moment in the clock of a replicated stream
 	ages   Ages
 }
 
-// New returns a clock that says what read does until it is started.
+// New returns a clock. Until Start, the clock returns the times of read unchanged.
 func New(read func() time.Time, log *slog.Logger, turned func()) *Clock {
 	return &Clock{read: read, log: log, onJump: turned}
 }
 
-// Start has the clock go on from what earlier runs have left in the meta database; told is
-// the latest that any stream has been told.
+// Start continues the clock from the state that earlier runs have saved in the meta database. told
+// is the latest reading that any stream has logged.
 func (c *Clock) Start(meta *metadb.DB, told Reading) {
 	var saved Saved
 	if err := readClock(meta, keyAges, &saved); err != nil {
@@ -206,13 +203,13 @@ func readClock(meta *metadb.DB, key string, v any) error {
 	return err
 }
 
-// ReadJumps returns the leaps that versions without an age clock have noted.
+// ReadJumps returns the jumps that versions without an age clock have recorded.
 func ReadJumps(meta *metadb.DB) (leaps []Jump, err error) {
 	err = readClock(meta, keyLeaps, &leaps)
 	return leaps, err
 }
 
-// Save saves what time it is, if the clocks have turned or it is asked for.
+// Save saves the current reading if the clocks' offset has changed, or if always is set.
 func (c *Clock) Save(meta *metadb.DB, always bool) error {
 	now := c.read()
 	aged := c.Aged(now)
@@ -234,10 +231,10 @@ func (c *Clock) Save(meta *metadb.DB, always bool) error {
 	return nil
 }
 
-// Now returns the time by the wall clock, with the monotonic one.
+// Now returns the wall time, with a monotonic reading.
 func (c *Clock) Now() time.Time { return c.read() }
 
-// Aged returns what the age clock says.
+// Aged returns the age clock's time at now, in Unix nanoseconds.
 func (c *Clock) Aged(now time.Time) int64 {
 	if c.begun.IsZero() {
 		return now.UnixNano()
@@ -252,14 +249,14 @@ func (c *Clock) Aged(now time.Time) int64 {
 	return aged
 }
 
-// Since returns how much time had passed at aged since the wall clock said then.
+// Since returns the time that has elapsed on the age clock from the wall time then until aged.
 func (c *Clock) Since(then, aged int64) time.Duration { return c.ages.Since(then, aged) }
 
-// Running returns for how long the clock has run.
+// Running returns the time since Start.
 func (c *Clock) Running(now time.Time) time.Duration { return now.Sub(c.begun) }
 
-// Moment returns the time by the clock of timers and consumers: what the wall clock said
-// when this one was started, and what has passed since.
+// Moment returns the time for timers and consumers: the wall time at Start, plus the monotonic time
+// since.
 func (c *Clock) Moment() time.Time {
 	now := c.read()
 	if c.begun.IsZero() {
@@ -268,8 +265,8 @@ func (c *Clock) Moment() time.Time {
 	return c.begun.Add(now.Sub(c.begun) + c.shift)
 }
 
-// Skew returns how far the wall clock is ahead of Moment. Less than a second is nothing: both
-// clocks are not read in the same instant.
+// Skew returns how far the wall clock is ahead of Moment. It returns 0 below a second, because the
+// two clocks are not read at the same instant.
 func (c *Clock) Skew() time.Duration {
 	if c.begun.IsZero() {
 		return 0

@@ -5,17 +5,18 @@ import (
 	"time"
 )
 
-// Follower carries a replicated stream's age clock from one leader to the next, whatever their wall
-// clocks say. It notes the stream's newest reading, and when that arrived by the monotonic clock.
-// A late reading makes messages expire later, never earlier. It is not safe for concurrent use.
+// Follower carries a replicated stream's age clock from one leader to the next, independently of
+// their wall clocks. It keeps the stream's newest reading and the monotonic time of its arrival. A
+// late reading makes messages expire later, never earlier. Follower is not safe for concurrent use.
 type Follower struct {
 	Node *Clock
 
-	newest  int64 // by the age clock; 0: the stream has no time yet
+	newest  int64 // the newest reading of the age clock; 0 if there is none yet
 	arrived time.Time
 }
 
-// Observe notes the age clock of an entry that is applied now, or of a state that is opened now.
+// Observe records the age clock's reading in an entry that is being applied, or in a state that is
+// being opened.
 func (f *Follower) Observe(aged int64) { f.newest, f.arrived = aged, f.Node.Now() }
 
 // Lead returns the stream's clock for a term of this node. Its Moment equals its age clock. last is
@@ -28,7 +29,7 @@ func (f *Follower) Lead(last Reading) *Clock {
 		aged = max(last.Aged, f.newest+int64(now.Sub(f.arrived)))
 	}
 	if same := wall + last.Aged - last.Wall; time.Duration(same-aged).Abs() < MinJump {
-		aged = same // the wall clocks agree, so the entry's delay need not count
+		aged = same // the wall clocks agree, so ignore the entry's transit time
 	}
 	c := New(f.Node.read, slog.New(slog.DiscardHandler), func() {}) // the node's clock reports leaps
 	c.begun, c.shift = now, time.Duration(aged-wall)
@@ -36,11 +37,12 @@ func (f *Follower) Lead(last Reading) *Clock {
 	return c
 }
 
-// MinReadingGap is the least time between two readings that a leader logs for the same wait.
+// MinReadingGap is the minimum time between two clock readings that a leader logs for the same
+// wait.
 const MinReadingGap = 5 * time.Second
 
-// NextReading returns when a leader logs the time during a wait that lasts from since until due.
-// The gap bounds how much of the wait a restarted successor can miss.
+// NextReading returns when a leader next logs the time during a wait that lasts from since until
+// due. The gap limits how much of the wait a restarted successor can miss.
 func NextReading(since, due int64) int64 {
 	return since + min(max((due-since)/8, int64(MinReadingGap)), int64(SaveEvery))
 }

@@ -1,6 +1,6 @@
-// Package compaction looks after streams' files in the background. It makes those smaller
-// that hold little for their size, one at a time. Now and then it reads all of them through,
-// so that damage is found while what it was can still be had elsewhere.
+// Package compaction maintains streams' files in the background. It compacts files that are mostly
+// unused space, one at a time. It also scrubs all files periodically: it reads them completely, to
+// find damage while the data may still exist elsewhere.
 package compaction
 
 import (
@@ -14,29 +14,29 @@ import (
 	"petiole/storage/msgstore"
 )
 
-// Stream is what is known here of a stream.
+// Stream is the compactor's view of a stream.
 type Stream interface {
-	String() string         // its name in logs
-	File() *filestore.Store // nil if it is in memory
-	Repairing() bool        // its file is being repaired
-	Removing() bool         // a long removal runs, which would outdate a copy
+	String() string         // the stream's name in log messages
+	File() *filestore.Store // nil for a memory stream
+	Repairing() bool        // the stream's file is being repaired
+	Removing() bool         // a long removal is running, which would make a compacted copy stale
 	Checkpoint() error
-	// Postponed is told why the file cannot be made smaller yet; nil if it can, or is as
-	// small as need be.
+	// Postponed receives the reason why the file cannot be compacted yet, or nil if no compaction
+	// is waiting.
 	Postponed(why error)
 }
 
 // Options configure a Compactor. All are required.
 type Options struct {
-	Every      time.Duration // how often it looks for files worth compacting
-	ScrubFirst time.Duration // how long after the start the first scrub begins
+	Every      time.Duration // interval of the search for files worth compacting
+	ScrubFirst time.Duration // delay from the start to the first scrub
 
 	Streams iter.Seq[Stream]
-	Serves  func(Stream) bool // it has neither been deleted nor taken out of service
-	// Settle deals with damage to a stream's file, or a write that failed. It returns an
-	// error that concerns all of the store.
+	Serves  func(Stream) bool // reports whether the stream is neither deleted nor offline
+	// Settle handles damage to a stream's file, or a failed write. It returns only errors that are
+	// fatal for the store.
 	Settle func(Stream, error) error
-	// Damaged has a file repaired, soon.
+	// Damaged schedules the repair of a file.
 	Damaged func(*filestore.Store, error)
 	Log     *slog.Logger
 }
@@ -53,11 +53,11 @@ type Compactor struct {
 	s schedule
 }
 
-// New returns a Compactor that does nothing until it runs.
+// New returns a Compactor. Call Run to start it.
 func New(o Options) *Compactor { return &Compactor{o, newSchedule()} }
 
-// Run compacts and scrubs until ctx ends or the storage fails. It returns that failure.
-// Scrubbing large files takes hours, for which compacting need not wait.
+// Run compacts and scrubs until ctx ends or the storage fails, and returns that failure. Scrubbing
+// large files takes hours, so it runs concurrently with compaction.
 func (c *Compactor) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -79,7 +79,7 @@ func (c *Compactor) Run(ctx context.Context) error {
 	}
 }
 
-// compactAll compacts the files that are worth it.
+// compactAll compacts the files that have enough unused space.
 func (c *Compactor) compactAll(ctx context.Context) error {
 	c.s.forget(c.o.Serves)
 	for s := range c.o.Streams {
@@ -107,7 +107,7 @@ func (c *Compactor) compactAll(ctx context.Context) error {
 	return nil
 }
 
-// worthCompacting reports whether a file is worth compacting.
+// worthCompacting reports whether a file has enough unused space for a compaction.
 func worthCompacting(s Stream, f *filestore.Store) (worth bool, err error) {
 	waste := func(t filestore.Maintainable) error {
 		w, err := t.Waste()
@@ -117,7 +117,7 @@ func worthCompacting(s Stream, f *filestore.Store) (worth bool, err error) {
 	if err := f.Peek(waste); err != nil || !worth {
 		return worth, err
 	}
-	// Perhaps only the log has what has been deleted.
+	// Recent deletions may be only in the log, so checkpoint and measure again.
 	if err = s.Checkpoint(); err == nil {
 		err = f.Peek(waste)
 	}
@@ -136,7 +136,7 @@ func (c *Compactor) compact(ctx context.Context, s Stream, f *filestore.Store) e
 	})
 }
 
-// compacted deals with what has become of a compaction.
+// compacted handles the outcome of a compaction.
 func (c *Compactor) compacted(ctx context.Context, s Stream, err error) error {
 	switch outcomeOf(err, ctx.Err() != nil) {
 	case done:
@@ -151,7 +151,7 @@ func (c *Compactor) compacted(ctx context.Context, s Stream, err error) error {
 	case damaged:
 		return c.o.Settle(s, err)
 	case refused:
-		if c.o.Serves(s) { // else it has been deleted meanwhile, with its files
+		if c.o.Serves(s) { // otherwise the stream and its files have been deleted meanwhile
 			c.o.Log.Warn("A stream's files cannot be made smaller.", "stream", s.String(), "err", err)
 			c.s.postpone(s, time.Now())
 		}

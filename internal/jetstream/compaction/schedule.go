@@ -9,39 +9,39 @@ import (
 	"petiole/storage/vfs"
 )
 
-// retryDelay is how long a file waits that could not be compacted.
+// retryDelay is the delay before a failed compaction is retried.
 const retryDelay = time.Minute
 
-// schedule knows which files need not be looked at now.
+// schedule tracks which files need not be checked now.
 type schedule struct {
-	fine  map[Stream]storage.State // they were as small as need be, in that state
-	later map[Stream]time.Time     // they could not be compacted
+	fine  map[Stream]storage.State // the state in which each file last needed no compaction
+	later map[Stream]time.Time     // when to retry each file that could not be compacted
 }
 
 func newSchedule() schedule {
 	return schedule{map[Stream]storage.State{}, map[Stream]time.Time{}}
 }
 
-// due reports whether to look at the file of a stream in some state.
+// due reports whether to check the file of a stream whose state is st.
 func (s *schedule) due(x Stream, st storage.State, now time.Time) bool {
 	fine, known := s.fine[x]
 	return !(known && fine == st) && !now.Before(s.later[x])
 }
 
-// small notes that a file is as small as need be.
+// small records that a file needs no compaction.
 func (s *schedule) small(x Stream, st storage.State) { s.fine[x] = st }
 
-// done notes that a file has been compacted.
+// done records that a file has been compacted.
 func (s *schedule) done(x Stream) { delete(s.later, x) }
 
-// postpone has a file wait; first reports that it has not before.
+// postpone delays a file's next compaction. first is set if the file was not postponed before.
 func (s *schedule) postpone(x Stream, now time.Time) (first bool) {
 	_, waits := s.later[x]
 	s.later[x] = now.Add(retryDelay)
 	return !waits
 }
 
-// forget forgets the streams that do not serve any more.
+// forget drops the streams that are deleted or offline.
 func (s *schedule) forget(serves func(Stream) bool) {
 	for x := range s.fine {
 		if !serves(x) {
@@ -55,18 +55,18 @@ func (s *schedule) forget(serves func(Stream) bool) {
 	}
 }
 
-// outcome is what has become of a compaction.
+// outcome is the result of a compaction.
 type outcome int
 
 const (
 	done      outcome = iota
-	ended             // with the engine, or the stream
-	postponed         // for want of room, or because the file is in use
-	damaged           // the file is, or a write has failed
-	refused           // for any other reason
+	ended             // the engine or the stream was closed
+	postponed         // the disk is full, or the file is in use
+	damaged           // the file is damaged, or a write has failed
+	refused           // any other error
 )
 
-// outcomeOf tells outcomes apart; ending says that the engine ends.
+// outcomeOf classifies a compaction's error. ending is set if the engine is closing.
 func outcomeOf(err error, ending bool) outcome {
 	switch {
 	case err == nil:

@@ -65,12 +65,12 @@ func TestOutcomes(t *testing.T) {
 		{nil, false, done},
 		{nil, true, done},
 		{context.Canceled, true, ended},
-		{fmt.Errorf("x: %w", storage.ErrClosed), false, ended}, // deleted, or taken down
+		{fmt.Errorf("x: %w", storage.ErrClosed), false, ended}, // the stream was deleted or went offline
 		{fmt.Errorf("x: %w", msgstore.ErrPostponed), false, postponed},
 		{syscall.ENOSPC, false, postponed},
 		{&storage.CorruptError{}, false, damaged},
 		{fmt.Errorf("%w: %w", storage.ErrFailed, syscall.EIO), false, damaged},
-		{fmt.Errorf("%w: %w", storage.ErrFailed, syscall.EIO), true, damaged}, // a stop hides no failure
+		{fmt.Errorf("%w: %w", storage.ErrFailed, syscall.EIO), true, damaged}, // a failure counts even during shutdown
 		{errors.New("any other"), false, refused},
 	} {
 		if got := outcomeOf(test.err, test.ending); got != test.want {

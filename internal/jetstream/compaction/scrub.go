@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	// scrubEvery is how long after the end of one scrub the next begins.
+	// scrubEvery is the time from the end of one scrub to the start of the next.
 	scrubEvery = 7 * 24 * time.Hour
-	// scrubRate is how many octets it reads in a second.
+	// scrubRate is the number of bytes that a scrub reads per second.
 	scrubRate = 2 << 20
-	// maxScrubErrors is how much damage to one file is logged.
+	// maxScrubErrors limits the errors that are logged for one file.
 	maxScrubErrors = 10
 )
 
-// scrub reads all files through now and then, until ctx ends.
+// scrub periodically reads all files completely, until ctx ends.
 func (c *Compactor) scrub(ctx context.Context) {
 	timer := time.NewTimer(c.o.ScrubFirst)
 	defer timer.Stop()
@@ -37,8 +37,8 @@ func (c *Compactor) scrub(ctx context.Context) {
 	}
 }
 
-// scrubFile reads one file through. The repair of a damaged one keeps all that is intact, and
-// names what is lost.
+// scrubFile reads one file completely, and schedules a repair if the file is damaged. The repair
+// keeps all intact data and reports what is lost.
 func (c *Compactor) scrubFile(ctx context.Context, s Stream, f *filestore.Store) {
 	var found error
 	n := 0

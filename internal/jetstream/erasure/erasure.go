@@ -1,17 +1,17 @@
-// Package erasure overwrites messages that were deleted without no_erase, in all files that
-// have their text.
+// Package erasure overwrites messages that were deleted without no_erase, in all files that contain
+// them.
 //
-// The record of the deletion says that the message is to be erased, and the stream notes its
-// sequence in its state. The rest happens behind the answer, beside everything else:
+// The deletion's record asks for the erasure, and the stream adds the sequence to a [List] in its
+// state. The rest happens in the background, after the response:
 //
-//	checkpoint   brings deletion and note into the stream's file
-//	eraseFile    overwrites what the file has of the message
-//	EraseLog     ends the log's segment, has all streams checkpoint what is in
-//	             older ones, and overwrites the files of those
-//	checkpoint   removes the note
+//	checkpoint   writes the deletion and the list to the stream's file
+//	eraseFile    overwrites the message in that file
+//	EraseLog     seals the log's segment, checkpoints the streams that need
+//	             older segments, and overwrites those segments' files
+//	checkpoint   removes the sequence from the list
 //
-// A restart finds the note, or the record, and begins again. If the stream is removed first, the
-// catalog takes the note over (orphans.go).
+// After a restart the list or the record starts the erasure again. If the stream is removed first,
+// the catalog takes over the unfinished erasure (orphans.go).
 package erasure
 
 import (
@@ -31,35 +31,35 @@ import (
 const (
 	// After is the default of Options.After.
 	After = time.Second
-	// retryFactor is how many times as long it waits after an error: of a full disk, say, or
-	// while a stream is offline.
+	// retryFactor times Options.After is the delay after an error, such as a full disk or an
+	// offline stream.
 	retryFactor = 10
-	// eraseRate is how many octets of files are looked through in a second.
+	// eraseRate is the number of file bytes that the eraser scans per second.
 	eraseRate = 32 << 20
-	// tries is how often the log is gone through at once, if it meanwhile goes on in files
-	// that have not been overwritten.
+	// tries is the number of passes over the log in one attempt. Another pass is needed if the log
+	// has reused a file that was not overwritten yet.
 	tries = 3
 )
 
-// Stream is what is known here of a stream.
+// Stream is the eraser's view of a stream.
 type Stream interface {
-	String() string         // its name in errors
-	File() *filestore.Store // nil if it is in memory
-	// Holds returns the first record that the log has to keep for it; 0 if it needs none.
+	String() string         // the stream's name in errors
+	File() *filestore.Store // nil for a memory stream
+	// Holds returns the first log record that the stream needs, or 0 if it needs none.
 	Holds() storage.LSN
-	// ToErase returns what its file is to be rid of (see List.InFile), and the last record
-	// that the stream has applied. Erased says that it is, of the first n.
+	// ToErase returns the sequences to erase from the stream's file (see List.InFile), and the last
+	// record that the stream has applied. Erased records that the first n have been erased.
 	ToErase() (seqs []uint64, applied storage.LSN)
 	Erased(n int)
-	// Logged says that the log has been erased up to a record. It reports whether the
-	// stream's list has changed by that, and whether there is more on it.
+	// Logged records that the log has been erased through upTo. It reports whether that changed the
+	// stream's list, and whether the list has entries left.
 	Logged(upTo storage.LSN) (changed, more bool)
 }
 
 // Log is the log that all streams share.
 type Log interface {
-	Oldest() storage.LSN // the first record that it has
-	Newest() storage.LSN // the first record of its last segment
+	Oldest() storage.LSN // the first record in the log
+	Newest() storage.LSN // the first record of the last segment
 	Holds(upTo storage.LSN) bool
 	Seal(upTo storage.LSN) error
 	ClearSpares(pace func(octets int) error) error
@@ -68,18 +68,18 @@ type Log interface {
 
 // Options configure an Eraser. All but Replicas, Orphans and ReplicaLog are required.
 type Options struct {
-	After    time.Duration // how long requests are gathered
+	After    time.Duration // how long erasure requests are collected before work starts
 	Streams  iter.Seq[Stream]
 	Replicas iter.Seq[Replica]
 	Orphans  Orphans
 	// ReplicaLog returns the log that the replicas share, or nil until the node has joined a cluster.
 	ReplicaLog func() ReplicaLog
-	Applied    func() storage.LSN // the last record that has been applied
+	Applied    func() storage.LSN // returns the last applied record
 	Log        Log
-	Trim       func() error // has the log give up what nobody needs
-	// Checkpoint checkpoints a stream. Its error concerns all of the store.
+	Trim       func() error // recycles the log records that are no longer needed
+	// Checkpoint checkpoints a stream. It returns only errors that are fatal for the store.
 	Checkpoint func(Stream) error
-	SaveList   func() error // of streams: the log does without it
+	SaveList   func() error // saves the catalog, which releases its log records
 	Logger     *slog.Logger
 }
 
@@ -88,18 +88,18 @@ type Eraser struct {
 	o     Options
 	now   chan struct{}
 	limit *rate.Limiter
-	// upTo is the record up to which the log is being erased; 0 if it is not. It stays
-	// for as long as somebody needs those records: each later one would take a segment.
+	// upTo is the record through which the log is being erased, or 0. It stays fixed while a stream
+	// still needs those records, because each later target would seal another segment.
 	upTo   storage.LSN
-	warned bool // that something has to wait
+	warned bool // the warning about a delayed erasure has been logged
 }
 
-// New returns an Eraser that does nothing until it runs.
+// New returns an Eraser. Call Run to start it.
 func New(o Options) *Eraser {
 	return &Eraser{o: o, now: make(chan struct{}, 1), limit: rate.NewLimiter(eraseRate, eraseRate)}
 }
 
-// Wake has it look for messages to erase, soon.
+// Wake makes Run check for messages to erase. It never blocks.
 func (e *Eraser) Wake() {
 	select {
 	case e.now <- struct{}{}:
@@ -124,7 +124,8 @@ func (e *Eraser) Run(ctx context.Context) error {
 		begun := time.Now()
 		switch err := e.erase(ctx); {
 		case err == nil:
-			// Who deletes one message after the other leaves half of the time to others.
+			// Wait as long as the work took, so that continuous deletions keep the eraser busy at
+			// most half of the time.
 			wait, e.warned = max(time.Since(begun), e.o.After), false
 		case errors.Is(err, storage.ErrFailed):
 			return err
@@ -139,7 +140,7 @@ func (e *Eraser) Run(ctx context.Context) error {
 	}
 }
 
-// erase overwrites all messages that are to be.
+// erase overwrites all messages that are waiting for erasure.
 func (e *Eraser) erase(ctx context.Context) error {
 	if e.upTo == 0 {
 		e.upTo = e.o.Applied()
@@ -150,7 +151,7 @@ func (e *Eraser) erase(ctx context.Context) error {
 			errs = append(errs, fmt.Errorf("stream %q: %w", s.String(), err))
 		}
 	}
-	if e.upTo != 0 { // else the log never had a record
+	if e.upTo != 0 { // 0 means that the log has never had a record
 		if err := e.EraseLog(ctx, e.upTo); err != nil {
 			return errors.Join(append(errs, err)...)
 		}
@@ -169,7 +170,7 @@ func (e *Eraser) erase(ctx context.Context) error {
 	return errors.Join(append(errs, e.eraseReplicas(ctx), e.eraseOrphans(ctx, upTo))...)
 }
 
-// eraseFile overwrites what the stream's file has of messages that are to be erased.
+// eraseFile overwrites the listed messages in the stream's file.
 func (e *Eraser) eraseFile(ctx context.Context, s Stream) error {
 	seqs, applied := s.ToErase()
 	if s.File() == nil || len(seqs) == 0 {
@@ -195,17 +196,17 @@ func (e *Eraser) overwrite(ctx context.Context, s Stream, seqs []uint64) error {
 	return nil
 }
 
-// pace returns what slows down who looks through files.
+// pace returns the function that limits the rate of scanning files.
 func (e *Eraser) pace(ctx context.Context) func(octets int) error {
 	return func(octets int) error { return e.limit.WaitN(ctx, octets) }
 }
 
-// errHeld says that the log cannot do without old records.
+// errHeld means that the log's old records are still needed.
 var errHeld = errors.New("a stream that is offline, or being repaired, needs the log")
 
-// checkpointed returns when the stream does not need the log up to a record.
+// checkpointed checkpoints the stream until it needs no log record through upTo.
 func (e *Eraser) checkpointed(s Stream, upTo storage.LSN) error {
-	for range 2 { // the first may be of a set that was frozen before
+	for range 2 { // the first checkpoint may write only an older frozen memtable
 		if from := s.Holds(); from == 0 || from > upTo {
 			return nil
 		}
@@ -219,10 +220,10 @@ func (e *Eraser) checkpointed(s Stream, upTo storage.LSN) error {
 	return nil
 }
 
-// errReused says that the log has gone on in files that were to be overwritten.
+// errReused means that the log has reused files before they could be overwritten.
 var errReused = errors.New("the log takes its files into use again too fast")
 
-// EraseLog overwrites what the log has up to a record.
+// EraseLog overwrites the log's records through upTo.
 func (e *Eraser) EraseLog(ctx context.Context, upTo storage.LSN) error {
 	for range tries {
 		if err := e.eraseSegments(upTo, e.pace(ctx)); err != nil || !e.o.Log.Holds(upTo) {
@@ -233,14 +234,15 @@ func (e *Eraser) EraseLog(ctx context.Context, upTo storage.LSN) error {
 }
 
 func (e *Eraser) eraseSegments(upTo storage.LSN, pace func(octets int) error) error {
-	// The next segment is in one of these files. It is not to have old text behind its end.
+	// The next segment reuses a spare file, which must not have old messages after the segment's
+	// end.
 	if err := e.o.Log.ClearSpares(pace); err != nil {
 		return err
 	}
 	if err := e.o.Log.Seal(upTo); err != nil {
 		return err
 	}
-	// Segments go as a whole: with what came in until they ended.
+	// Only whole segments are trimmed, so the records written before the seal must go too.
 	end := e.o.Log.Newest() - 1
 	if err := e.o.Log.Commit(); err != nil {
 		return err

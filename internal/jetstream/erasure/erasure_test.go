@@ -15,13 +15,13 @@ import (
 	"petiole/storage"
 )
 
-// fakeLog is a log in which each segment has ten records. A file that is given up is a spare
-// until the log goes on in it, which it does while it is busy.
+// fakeLog is a log with ten records in each segment. A trimmed segment's file is a spare until the
+// log reuses it, which it does while it is busy.
 type fakeLog struct {
 	first, newest storage.LSN
-	spare         storage.LSN // the last record that a spare file has text of; 0 if it is clean
+	spare         storage.LSN // the last record whose data a spare file contains; 0 if the spares are clean
 	busy          bool
-	reused        storage.LSN // likewise of the segment in use, behind its end
+	reused        storage.LSN // the same for the current segment's file, after the segment's end
 }
 
 func (l *fakeLog) Oldest() storage.LSN { return l.first }
@@ -49,7 +49,7 @@ func (l *fakeLog) ClearSpares(pace func(int) error) error {
 // fake is a stream without a file.
 type fake struct {
 	holds  storage.LSN
-	pinned int32 // 1: no checkpoint helps; atomic
+	pinned int32 // 1: checkpoints do not release the log; accessed atomically
 	list   List
 }
 
@@ -106,8 +106,8 @@ func TestEraseLog(t *testing.T) {
 	}
 }
 
-// While somebody needs the log it is tried again, without a new segment each time, and told
-// once. When nobody does the message is off the list.
+// While a stream needs the log, the erasure is retried without sealing a segment each time, and
+// logs one warning. Afterwards the message leaves the list.
 func TestTriedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, s := &fakeLog{first: 1, newest: 11}, &fake{holds: 3, pinned: 1}

@@ -9,34 +9,34 @@ import (
 	"petiole/storage"
 )
 
-// Key is the key of a List in a store's keyed state: of the sequences, ascending, as
-// uvarints the distance from the one before.
+// Key is the key of a List in a store's keyed state. The value holds the sequences in ascending
+// order, as uvarint deltas.
 const Key = "erase"
 
-// List has a stream's deleted messages whose text files may still have, in the order of
-// their deletion. It is guarded by the stream's lock.
+// List holds a stream's deleted messages that files may still contain, in the order of deletion.
+// The stream's lock guards it.
 type List struct {
-	// Lasting keeps Key, with an empty value, after the last message. See [List.Repeat].
+	// Lasting keeps Key, with an empty value, after the list becomes empty. See [List.Repeat].
 	Lasting bool
 
-	used  bool // it has had a message
+	used  bool // the list has had an entry
 	msgs  []message
-	wiped int  // 1 if the stream's file has no more of the first, which stands for those before
-	dirty bool // no checkpoint has them as they are
+	wiped int  // 1 if msgs[0] is already erased from the file and stands for all earlier entries; else 0
+	dirty bool // the list has changed since the last checkpoint
 }
 
 type message struct {
 	seq uint64
-	at  storage.LSN // the record of the deletion, or a later one: what has the text is older
+	at  storage.LSN // the deletion's record or a later one; only earlier records contain the message
 }
 
-// Add adds a message that the record at an LSN has deleted.
+// Add adds a message that the record at has deleted.
 func (l *List) Add(seq uint64, at storage.LSN) {
 	l.msgs, l.dirty, l.used = append(l.msgs, message{seq, at}), true, true
 }
 
-// Repeat has the log erased through at, if a lasting list has ever had a message. It reports
-// whether the list has changed.
+// Repeat requests that the log be erased through at, if a lasting list has ever had an entry. It
+// reports whether the list has changed.
 func (l *List) Repeat(at storage.LSN) bool {
 	if !l.used || len(l.msgs) > 0 {
 		return false
@@ -45,11 +45,11 @@ func (l *List) Repeat(at storage.LSN) bool {
 	return true
 }
 
-// Len returns how many messages there are.
+// Len returns the number of entries.
 func (l *List) Len() int { return len(l.msgs) }
 
-// InFile returns the sequences to erase from the stream's file, ascending; none if it has
-// nothing of any of them.
+// InFile returns the sequences to erase from the stream's file, ascending. It returns nil if all
+// have been erased from it.
 func (l *List) InFile() []uint64 {
 	if len(l.msgs) == l.wiped {
 		return nil
@@ -66,15 +66,15 @@ func (l *List) seqs() []uint64 {
 	return seqs
 }
 
-// Erased notes that the stream's file has nothing of the first n any more. The log may have,
-// up to the last of them. That one is enough to know: it may take long until others can do
-// without the log.
+// Erased records that the first n messages are erased from the stream's file. The log may still
+// contain them. The list keeps only the last of the n, which is enough for erasing the log. That
+// keeps the list short while other streams need the log.
 func (l *List) Erased(n int) {
 	l.msgs, l.wiped, l.dirty = slices.Clone(l.msgs[n-1:]), 1, true
 }
 
-// Logged takes out what neither the file nor the log up to a record has. It reports whether
-// there was any.
+// Logged removes the entries that are erased both from the file and, through upTo, from the log. It
+// reports whether there were any.
 func (l *List) Logged(upTo storage.LSN) bool {
 	n := 0
 	for n < l.wiped && l.msgs[n].at <= upTo {
@@ -101,7 +101,7 @@ func (l *List) Restore(value []byte, at storage.LSN) error {
 	return nil
 }
 
-// Changes adds the list to what is to be checkpointed, if no checkpoint has it as it is.
+// Changes appends the list to kvs if it has changed since the last checkpoint.
 func (l *List) Changes(kvs []storage.KV) []storage.KV {
 	if !l.dirty {
 		return kvs
@@ -118,11 +118,11 @@ func (l *List) Changes(kvs []storage.KV) []storage.KV {
 	return append(kvs, kv)
 }
 
-// Saved notes that the next checkpoint has the list as it is, Touch that none has.
+// Saved records that the next checkpoint includes the current list.
 func (l *List) Saved() { l.dirty = false }
 
 // Touch undoes Saved.
 func (l *List) Touch() { l.dirty = true }
 
-// Settled reports whether nothing is left to erase, and a checkpoint knows.
+// Settled reports whether the list is empty and a checkpoint has recorded that.
 func (l *List) Settled() bool { return len(l.msgs) == 0 && !l.dirty }

@@ -8,7 +8,7 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// value returns what the next checkpoint gets of a list.
+// value returns the list's value for the next checkpoint.
 func value(t *testing.T, l *List) []byte {
 	t.Helper()
 	kvs := l.Changes(nil)
@@ -22,7 +22,7 @@ func value(t *testing.T, l *List) []byte {
 	return kvs[0].Value
 }
 
-// A message is on the list until neither file nor log has it.
+// A message stays on the list until neither the file nor the log contains it.
 func TestList(t *testing.T) {
 	var l List
 	if !l.Settled() || l.InFile() != nil {
@@ -33,7 +33,7 @@ func TestList(t *testing.T) {
 	if got := l.InFile(); !slices.Equal(got, []uint64{5, 300}) {
 		t.Errorf("in the file are %v", got)
 	}
-	if got := value(t, &l); !slices.Equal(got, []byte{5, 0xa7, 2}) { // 295
+	if got := value(t, &l); !slices.Equal(got, []byte{5, 0xa7, 2}) { // the uvarint 295
 		t.Errorf("the checkpoint has %x", got)
 	}
 	if l.Logged(20) {
@@ -41,7 +41,7 @@ func TestList(t *testing.T) {
 	}
 	l.Add(7, 12)
 	l.Erased(2)
-	if got := l.InFile(); !slices.Equal(got, []uint64{5, 7}) { // of 5 it is not known any more that the file has nothing
+	if got := l.InFile(); !slices.Equal(got, []uint64{5, 7}) { // the list no longer knows that 5 is already erased from the file
 		t.Errorf("in the file are %v", got)
 	}
 	if l.Logged(10) {
@@ -77,7 +77,7 @@ func TestRestore(t *testing.T) {
 		t.Errorf("restored are %v", got)
 	}
 	is.Erased(3)
-	if is.Logged(8) || !is.Logged(9) { // the log may have them up to the checkpoint
+	if is.Logged(8) || !is.Logged(9) { // the log may contain the messages up to the checkpoint
 		t.Error("the log is erased up to the wrong record")
 	}
 	if err := new(List).Restore([]byte{1, 0x80}, 9); !errors.Is(err, command.ErrMalformed) {

@@ -10,8 +10,8 @@ import (
 // Orphans keeps the erasures that removed streams have left unfinished. Their files are gone, so
 // only the logs remain to be overwritten.
 type Orphans interface {
-	// Erasure returns the last record of the local log that may have their messages, and whether
-	// the replicas' log may have some. done is nil if there is nothing to erase.
+	// Erasure returns the last record of the local log that may contain their messages, and whether
+	// the replicas' log may contain some too. done is nil if there is nothing to erase.
 	Erasure() (through storage.LSN, replicated bool, done func())
 }
 
@@ -21,7 +21,7 @@ type ReplicaLog interface {
 	EraseRemoved(ctx context.Context) error
 }
 
-// WakeForOrphans is Wake if a removed stream has left an erasure unfinished.
+// WakeForOrphans calls Wake if a removed stream has left an erasure unfinished.
 func (e *Eraser) WakeForOrphans() {
 	if e.o.Orphans == nil {
 		return
@@ -46,7 +46,7 @@ func (e *Eraser) eraseOrphans(ctx context.Context, upTo storage.LSN) error {
 	case replicated:
 		log := e.o.ReplicaLog()
 		if log == nil {
-			return nil // joining wakes the eraser
+			return nil // Engine.Join wakes the eraser again
 		}
 		if err := log.EraseRemoved(ctx); err != nil {
 			return fmt.Errorf("a removed stream: %w", err)

@@ -8,7 +8,7 @@ import (
 	"petiole/storage"
 )
 
-// Replica is a replicated stream. Its positions are indexes of a log of its own.
+// Replica is a replicated stream. Its LSNs are indexes of its own Raft log.
 type Replica interface {
 	Stream
 	// Save checkpoints everything applied before the call, or fails.

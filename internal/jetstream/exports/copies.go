@@ -12,24 +12,23 @@ import (
 	"petiole/storage/metadb"
 )
 
-// How far a stream has what edges export is in its store, in the same step as
-// the messages. If damage took a position, or left an older one, the edge would
-// send again what the stream holds. So the meta database has a copy of each, as
-// of two checkpoints, because it is written before the checkpoint that it is of
-// and that may not come to its end:
+// A stream stores the position of each edge's export atomically with the messages. If damage lost a
+// position or restored an older one, the edge would resend messages that the stream already has. So
+// the meta database keeps a copy of each position. The copy is written before the checkpoint, which
+// may not finish, so it holds the values for two checkpoints:
 //
 //	key    group in decimal "/" edge "/" uid in hex
 //	value  ┌────────────┬────────┬──────────┐┌────────────┬────────┬──────────┐
-//	       │ LSN uvarint│ length │ position ││ the same of the one before      │
+//	       │ LSN uvarint│ length │ position ││ the same, previous checkpoint  │
 //	       └────────────┴────────┴──────────┘└────────────┴────────┴──────────┘
 //
-// The newest whose LSN the store has been checkpointed at is what the store had.
+// The valid copy is the newest one whose LSN the store's checkpoint has reached.
 const bucketPositions = "positions"
 
 // posCopy is the copy of a position as of a checkpoint.
 type posCopy struct {
 	lsn   storage.LSN
-	value []byte // as in the store
+	value []byte // encoded as in the store
 }
 
 func appendCopies(dst []byte, copies ...posCopy) []byte {
@@ -58,7 +57,7 @@ func parseCopies(b []byte) (list []posCopy, err error) {
 	return list, nil
 }
 
-// newestCopy returns the newest copy as of at or before.
+// newestCopy returns the newest copy whose LSN is at most at.
 func newestCopy(list []posCopy, at storage.LSN) (best posCopy, ok bool) {
 	for _, c := range list {
 		if c.lsn <= at && (!ok || c.lsn > best.lsn) {
@@ -72,8 +71,8 @@ func positionKey(g storage.GroupID, key string) string {
 	return strconv.FormatUint(uint64(g), 10) + "/" + strings.TrimPrefix(key, stream.PrefixPos)
 }
 
-// CopyPositions writes copies of the positions among the keyed state of a
-// checkpoint at lsn, which the store, checkpointed at applied, is about to make.
+// CopyPositions saves copies of the positions that the coming checkpoint at lsn will write. applied
+// is the LSN of the store's current checkpoint.
 func CopyPositions(meta *metadb.DB, g storage.GroupID, lsn, applied storage.LSN, positions []storage.KV) error {
 	var kvs []metadb.KV
 	for _, kv := range positions {
@@ -95,7 +94,7 @@ func CopyPositions(meta *metadb.DB, g storage.GroupID, lsn, applied storage.LSN,
 		kvs = append(kvs, put)
 	}
 	err := meta.Put(bucketPositions, kvs...)
-	if errors.Is(err, storage.ErrCorrupt) { // of the meta database: the next start salvages it
+	if errors.Is(err, storage.ErrCorrupt) { // the meta database is damaged: stop, so that the next start salvages it
 		err = fmt.Errorf("%w: %w", storage.ErrFailed, err)
 	}
 	if err != nil {
@@ -104,8 +103,8 @@ func CopyPositions(meta *metadb.DB, g storage.GroupID, lsn, applied storage.LSN,
 	return nil
 }
 
-// EachPosition calls fn for the copies of a stream's positions as of at, damaged for those
-// that cannot be read.
+// EachPosition calls fn for the copy of each of a stream's positions as of at. It calls damaged for
+// unreadable copies.
 func EachPosition(meta *metadb.DB, g storage.GroupID, at storage.LSN, fn func(export string, value []byte), damaged func(key string, err error)) error {
 	prefix := positionKey(g, "")
 	return meta.ForEachIntact(bucketPositions, prefix, func(key string, value []byte) error {

@@ -1,6 +1,6 @@
-// Package exports is what the meta database knows of the exports of streams: under which
-// numbers a stream has gone to hubs and how far, and copies of the positions up to which a
-// stream has what edges export.
+// Package exports stores the state of exports in the meta database: each stream's export
+// incarnations with their acknowledged positions, and copies of the positions that a hub's streams
+// have received from edges.
 package exports
 
 import (
@@ -16,14 +16,12 @@ import (
 	"petiole/storage/metadb"
 )
 
-// A stream goes to hubs under numbers, incarnations, of which each run of the
-// program has its own. A copy of the store that is put in place later, or beside
-// this one, shares what was stored up to the moment of copying, and nothing after
-// that. So at each opening it is noted where the stream ended, up to which the runs
-// before can have sent: a hub that has got further under one of their numbers has
-// it from another store.
+// Each run of the server exports a stream under its own number, the incarnation. A restored or
+// cloned copy of the store shares only the messages stored before the copy was made. So each start
+// records the stream's last sequence as the most that earlier runs can have sent. If a hub has more
+// under one of their incarnations, it got that from another copy of the store.
 //
-// The meta database has it:
+// The format in the meta database:
 //
 //	key    group in decimal
 //	value  ┌───┬────────┐┌────────────────────┬───────────────┬──────────────┐
@@ -31,35 +29,35 @@ import (
 //	       └───┴────────┘└────────────────────┴───────────────┴──────────────┘
 const bucketRuns = "runs"
 
-// Run is what is known of the exports under one incarnation.
+// Run describes a stream's exports under one incarnation.
 type Run struct {
 	Incarnation uint64
-	Acked       uint64 // the hub is known to have been here
-	Last        uint64 // up to here it is this stream that was sent; Running in the present run
+	Acked       uint64 // a sequence that the hub is known to have reached
+	Last        uint64 // the last sequence that this store can have sent; Running for the current run
 }
 
-// Running is how far the present run reaches: as far as the stream.
+// Running is the value of Run.Last for the current run, which has no end yet.
 const Running = math.MaxUint64
 
-// MaxRuns bounds what is remembered of one stream.
+// MaxRuns limits the number of runs kept for one stream.
 const MaxRuns = 1024
 
-// History is what is known of all streams.
+// History holds the export runs of all streams.
 type History struct {
 	meta *metadb.DB
 	log  *slog.Logger
 
 	mu     sync.Mutex
-	opened map[storage.GroupID]uint64 // last sequence when the stream came into service
+	opened map[storage.GroupID]uint64 // each stream's last sequence when it first came online
 	groups map[storage.GroupID]*runs
 }
 
-// runs are those of one stream.
+// runs holds the runs of one stream.
 type runs struct {
 	uid  [16]byte
-	list []Run // in the order in which they were noted
-	// unsettled: the stream has been out of service since the store was opened, and
-	// runs before this one may be Running in the list.
+	list []Run // in the order of their last update
+	// unsettled is set if the stream has been offline since the start, so that earlier runs in the
+	// list may still be marked Running.
 	unsettled bool
 }
 
@@ -92,8 +90,8 @@ func decodeRuns(b []byte) (*runs, error) {
 	return r, nil
 }
 
-// settle ends the runs in the list where the stream ended when it was opened. It
-// reports whether that changed any.
+// settle ends the listed runs at opened, the stream's last sequence at the start. It reports
+// whether any run has changed.
 func (r *runs) settle(opened uint64) (changed bool) {
 	r.unsettled = false
 	for i := range r.list {
@@ -104,12 +102,12 @@ func (r *runs) settle(opened uint64) (changed bool) {
 	return changed
 }
 
-// NewHistory returns what a store's meta database knows, after open.
+// NewHistory returns the history kept in a meta database. Call Open before using it.
 func NewHistory(meta *metadb.DB, log *slog.Logger) *History { return &History{meta: meta, log: log} }
 
-// Open settles the runs before this one, before any stream takes a message. opened has
-// where the streams that serve end, waiting are those that may serve later. put writes to
-// the meta database when there is room.
+// Open loads the history and ends the earlier runs. Call it before any stream takes a message.
+// opened holds the last sequence of each online stream. waiting reports whether an offline stream
+// may come online later. put writes to the meta database.
 func (b *History) Open(opened map[storage.GroupID]uint64, waiting func(storage.GroupID) bool, put func(bucket string, kvs ...metadb.KV) error) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -128,7 +126,7 @@ func (b *History) Open(opened map[storage.GroupID]uint64, waiting func(storage.G
 		g := storage.GroupID(n)
 		last, up := opened[g]
 		if !up && !waiting(g) {
-			kvs = append(kvs, metadb.KV{Key: key}) // deleted
+			kvs = append(kvs, metadb.KV{Key: key}) // the stream has been deleted
 			return nil
 		}
 		b.groups[g] = r
@@ -145,12 +143,12 @@ func (b *History) Open(opened map[storage.GroupID]uint64, waiting func(storage.G
 	return err
 }
 
-// Reopen is open for a stream that could not serve at the start, and now ends at last.
+// Reopen is Open for a stream that was offline at the start. last is its last sequence.
 func (b *History) Reopen(g storage.GroupID, uid [16]byte, last uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.groups == nil {
-		return // recovery goes on
+		return // recovery is still running, and Open will cover the stream
 	}
 	if _, known := b.opened[g]; !known {
 		b.opened[g] = last
@@ -170,23 +168,23 @@ func (b *History) of(g storage.GroupID, uid [16]byte) *runs {
 	return r
 }
 
-// OpenedAt returns where a stream ended when the present run began.
+// OpenedAt returns a stream's last sequence at the start of the current run.
 func (b *History) OpenedAt(g storage.GroupID) uint64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.opened[g]
 }
 
-// List returns what is known of a stream's exports. The slice is the caller's.
+// List returns a stream's runs. The caller owns the slice.
 func (b *History) List(g storage.GroupID, uid [16]byte) []Run {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.Clone(b.of(g, uid).list)
 }
 
-// Note adds runs of a stream, in the place of those with their incarnations, and returns
-// when that is durable, if it is to be. Those noted last are remembered longest: it is what a
-// hub has that counts, and there may have been any number of runs since that sent nothing.
+// Note adds runs of a stream, replacing those with the same incarnations. If durable is set, it
+// also writes them to the meta database. The most recently saved runs are kept longest, because a
+// hub's run matters however many later runs have sent nothing.
 func (b *History) Note(g storage.GroupID, uid [16]byte, durable bool, list ...Run) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

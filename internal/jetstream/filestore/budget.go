@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// Budget counts the open files of streams, and holds back a goroutine that would open too many.
-// Another goroutine, the evictor, closes files when [Budget.Wanted] tells it to.
+// Budget counts the open files of streams, and blocks a goroutine that would open too many. Another
+// goroutine, the evictor, closes files when [Budget.Wanted] signals.
 //
-// The count may exceed the limit by a margin, so that files close in batches. At the end of the
-// margin openers wait.
+// The count may exceed the limit by a margin, so that files close in batches. Beyond the margin,
+// opening a file blocks.
 type Budget struct {
 	limit  func() int
 	margin int
@@ -20,9 +20,9 @@ type Budget struct {
 
 	mu      sync.Mutex
 	done    <-chan struct{} // nil until an evictor runs
-	opening int             // reservations
-	changed chan struct{}   // closed when waiters should look again; nil if there are none
-	stuck   int             // how often the evictor could close nothing
+	opening int             // the number of reservations for files being opened
+	changed chan struct{}   // closed when waiters should check again; nil if there are none
+	stuck   int             // the number of times that the evictor could close nothing
 	paused  bool            // see Pause
 }
 
@@ -31,7 +31,7 @@ func NewBudget(limit func() int, margin int) *Budget {
 	return &Budget{limit: limit, margin: margin, wanted: make(chan struct{}, 1)}
 }
 
-// Enforce makes openers wait from now on, until done is closed. An evictor must be running.
+// Enforce makes Reserve block from now on, until done is closed. An evictor must be running.
 func (b *Budget) Enforce(done <-chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -41,11 +41,11 @@ func (b *Budget) Enforce(done <-chan struct{}) {
 // Open returns the number of open files.
 func (b *Budget) Open() int { return int(b.open.Load()) }
 
-// Opened returns how often a file has been opened.
+// Opened returns the total number of times that files have been opened.
 func (b *Budget) Opened() uint64 { return b.opened.Load() }
 
-// Excess returns the number of open files beyond the limit. From half of the margin on it is
-// urgent: files in use have to close too.
+// Excess returns the number of open files beyond the limit. urgent is set from half of the margin
+// on, or while a goroutine waits: then recently used files have to close too.
 func (b *Budget) Excess() (n int, urgent bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -56,7 +56,7 @@ func (b *Budget) Excess() (n int, urgent bool) {
 // Wanted signals that the evictor has work.
 func (b *Budget) Wanted() <-chan struct{} { return b.wanted }
 
-// Wake raises [Budget.Wanted]. It never blocks.
+// Wake signals [Budget.Wanted]. It never blocks.
 func (b *Budget) Wake() {
 	select {
 	case b.wanted <- struct{}{}:
@@ -74,12 +74,12 @@ func (b *Budget) count(n int64) {
 		return
 	}
 	b.opened.Add(1)
-	if _, urgent := b.Excess(); urgent || open == 1 { // the first file starts the evictor's clock
+	if _, urgent := b.Excess(); urgent || open == 1 { // the first open file starts the evictor's timer
 		b.Wake()
 	}
 }
 
-// Stuck lets the waiters go on: the evictor has found no file that it can close.
+// Stuck releases the waiters, because the evictor has found no file that it can close.
 func (b *Budget) Stuck() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -87,8 +87,8 @@ func (b *Budget) Stuck() {
 	b.notify()
 }
 
-// Pause holds back all openers until resume is called. The evictor's checkpoints need the
-// descriptors that it frees.
+// Pause blocks all openers until resume is called. The evictor needs the descriptors that it frees
+// for its own checkpoints.
 func (b *Budget) Pause() (resume func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -111,8 +111,8 @@ func (b *Budget) notify() {
 	}
 }
 
-// reserveWait bounds a wait for an evictor that a slow disk holds up. The system may well have a
-// descriptor to spare.
+// reserveWait limits the wait for an evictor that is stalled by a slow disk. The system may still
+// have a free descriptor.
 const reserveWait = 5 * time.Second
 
 // Reserve waits until one more file may be open. The caller opens it and then calls release.

@@ -1,5 +1,4 @@
-// Package filestore opens the files of streams when they are used, and closes them when
-// they are not.
+// Package filestore opens the files of streams on demand, and closes them when they are idle.
 package filestore
 
 import (
@@ -19,57 +18,56 @@ import (
 	"petiole/storage/vfs"
 )
 
-// Backing is what a fileStore opens: a msgstore.Store, or a test's.
+// Backing is the store that a [Store] opens: a msgstore.Store, or a fake in tests.
 type Backing interface{ storage.Store }
 
-// Store is a storage.Store whose file is open only while it is in use, so
-// that a stream nobody uses costs neither a descriptor nor a memory map nor the
-// summaries of its subjects:
+// Store is a storage.Store whose file is open only while it is in use. An idle stream needs no
+// descriptor, memory map or subject index:
 //
 //	closed ──any use but State, Applied, TableBytes──► open
 //	   ▲                                                │
-//	   └── rest: unused for a while, all checkpointed ──┘
+//	   └──────── Rest: unused, all checkpointed ────────┘
 //
-// It may rest only when its durable image is all there is: what the table holds
-// is lost with it. That is for the stream to know, see [Stream.rest].
+// Closing the file discards the memtable, so the caller of [Store.Rest] must ensure that everything
+// is checkpointed.
 type Store struct {
 	o            Options
 	openedBefore bool                  // this process has opened the files before
-	firstDamage  atomic.Pointer[error] // what damage has been found first
-	bytes        atomic.Int64          // what the file has in use, of fileOptions.Total
+	firstDamage  atomic.Pointer[error] // the first damage found; nil if none
+	bytes        atomic.Int64          // bytes in use in the file; this store's part of Options.Total
 
 	repairs atomic.Uint64
 
-	// refs counts those who use the file; it is far below zero while none is
-	// open. used is when it was last used, by the coarse clock.
+	// refs counts the users of the file, minus closedBias while it is closed. used is the time of
+	// the last use, by Options.Now.
 	refs atomic.Int64
 	used atomic.Int64
 
-	mu      sync.Mutex // opening and closing
-	st      Backing    // valid while refs is held; nil if closed
-	closed  bool       // for good
+	mu      sync.Mutex // serializes opening and closing
+	st      Backing    // valid while a reference is held; nil if closed
+	closed  bool       // Close has been called
 	state   atomic.Pointer[storage.State]
 	applied atomic.Uint64
 }
 
-// Options configure a fileStore. All functions but Unopened are required.
+// Options configure a Store. All functions but Unopened are required.
 type Options struct {
 	Dir    string
 	FS     vfs.FS
-	Create bool // there may be no file yet
+	Create bool // the file may not exist yet
 	Draft  bool // with Create: see msgstore.Options.Draft
-	Accept bool // a file older than it has been is opened as it is
+	Accept bool // open the file even if it is a stale copy
 	Open   func(dir string, o msgstore.Options) (Backing, error)
-	// WithRoom runs fn, again with more room on the file system if it found none.
+	// WithRoom calls fn. If the disk was full, it frees space and calls fn again.
 	WithRoom func(fn func() error) error
 	Now      func() int64 // a coarse clock, for UsedAt
 	Budget   *Budget      // counts and bounds the open files
-	// Damaged is told which message has been found damaged, 0 if it is not one's. It may
-	// not block or call the store.
+	// Damaged is called with the sequence of a damaged message, or 0 if the damage is not confined
+	// to one message. It must not block or call the store.
 	Damaged func(f *Store, seq uint64, err error)
 	Stored  func(size uint64) // counts appended messages
-	Total   *atomic.Int64     // of what the files of all streams have in use; nil: nobody wants to know
-	// Unopened is told why the file did not open. It may not block or call the store.
+	Total   *atomic.Int64     // sums the bytes in use in all streams' files; may be nil
+	// Unopened is called when the file fails to open. It must not block or call the store.
 	Unopened func(err error)
 }
 
@@ -81,10 +79,10 @@ func New(o Options) *Store {
 	return f
 }
 
-// UsedAt returns when the file was last used, by the coarse clock.
+// UsedAt returns when the file was last used, by Options.Now.
 func (f *Store) UsedAt() int64 { return f.used.Load() }
 
-// Damage returns what damage has been found first, nil if none has.
+// Damage returns the first damage found, or nil.
 func (f *Store) Damage() error {
 	if err := f.firstDamage.Load(); err != nil {
 		return *err
@@ -92,7 +90,7 @@ func (f *Store) Damage() error {
 	return nil
 }
 
-// Report reports damage to the file that was found past its methods.
+// Report reports damage to the file that was found outside the Store's methods.
 func (f *Store) Report(err error) { f.damaged(0, err) }
 
 func (f *Store) damaged(seq uint64, err error) {
@@ -100,10 +98,10 @@ func (f *Store) damaged(seq uint64, err error) {
 	f.o.Damaged(f, seq, err)
 }
 
-// closedBias is what refs is less by while no file is open.
+// closedBias is subtracted from refs while the file is closed.
 const closedBias = int64(1) << 40
 
-// Acquire returns the open file, which stays open until release.
+// Acquire opens the file if necessary and returns it. The file stays open until Release.
 func (f *Store) Acquire() (Backing, error) {
 	if f.refs.Add(1) <= 0 {
 		f.refs.Add(-1)
@@ -117,7 +115,7 @@ func (f *Store) Acquire() (Backing, error) {
 	return f.st, nil
 }
 
-// ensureOpen opens the file, if need be, and takes a reference.
+// ensureOpen opens the file if necessary, and takes a reference.
 func (f *Store) ensureOpen() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -130,15 +128,15 @@ func (f *Store) ensureOpen() error {
 	}
 	o := msgstore.Options{AcceptStale: f.o.Accept, Inherited: !f.openedBefore, Damaged: func(err error) { f.damaged(0, err) }}
 	if f.o.Create {
-		o.WALOldest = 1 // the log has all of it
+		o.WALOldest = 1 // the log has all records of a new stream
 		o.Draft = f.o.Draft
 	} else if _, err := os.Stat(filepath.Join(f.o.Dir, msgstore.FileName)); errors.Is(err, fs.ErrNotExist) {
 		if _, err := msgstore.ReadHighWaterMark(f.o.Dir); errors.Is(err, fs.ErrNotExist) {
-			// Opening would begin an empty store, and what is gone be missed by nobody.
+			// Opening would create an empty store, and the loss would go unnoticed.
 			return f.checkDamage(&storage.CorruptError{File: filepath.Join(f.o.Dir, msgstore.FileName), Reason: "the file is gone"})
 		}
 	}
-	// Each attempt asks the budget, so that retries leave a scarce descriptor to the evictor.
+	// Each attempt waits for the budget, so that retries leave a scarce descriptor to the evictor.
 	err := f.o.WithRoom(func() error { return f.open(o) })
 	if err != nil && f.o.Unopened != nil {
 		f.o.Unopened(err)
@@ -160,7 +158,7 @@ func (f *Store) open(o msgstore.Options) error {
 	return nil
 }
 
-// measure takes over what the file has in use into the total.
+// measure updates Options.Total with the bytes in use in the file.
 func (f *Store) measure(st Backing) {
 	if m, ok := st.(*msgstore.Store); ok && f.o.Total != nil {
 		if w, err := m.Waste(); err == nil {
@@ -174,15 +172,15 @@ func (f *Store) Release() { f.refs.Add(-1) }
 // IsOpen reports whether the file is open.
 func (f *Store) IsOpen() bool { return f.refs.Load() >= 0 }
 
-// Rest closes the file, if it is open and nobody uses it; it reports whether it
-// has. The caller knows that nothing is lost with the table.
+// Rest closes the file if it is open and unused, and reports whether it did. The caller must ensure
+// that the memtable has no unsaved changes.
 func (f *Store) Rest() (bool, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.st == nil || f.refs.Load() != 0 {
 		return false, nil
 	}
-	f.remember() // for those who ask as soon as it rests
+	f.remember() // State and Applied may read the cache as soon as refs is negative
 	if !f.refs.CompareAndSwap(0, -closedBias) {
 		return false, nil
 	}
@@ -193,14 +191,14 @@ func (f *Store) Rest() (bool, error) {
 	return true, err
 }
 
-// remember keeps what is asked of a closed store.
+// remember caches the values that State and Applied return while the file is closed.
 func (f *Store) remember() {
 	st := f.st.State()
 	f.state.Store(&st)
 	f.applied.Store(uint64(f.st.Applied()))
 }
 
-// checkDamage passes an error on, and tells of damage that is not one message's.
+// checkDamage returns err. If err indicates damage, checkDamage also reports it to Options.Damaged.
 func (f *Store) checkDamage(err error) error {
 	if err == nil || !errors.Is(err, storage.ErrCorrupt) {
 		return err
@@ -211,7 +209,7 @@ func (f *Store) checkDamage(err error) error {
 	return err
 }
 
-// damageError is damage that was met after so many repairs.
+// damageError is damage, with the number of repairs that preceded it.
 type damageError struct {
 	error
 	repairs uint64
@@ -219,7 +217,7 @@ type damageError struct {
 
 func (e *damageError) Unwrap() error { return e.error }
 
-// Repaired outdates all damage that has been met so far.
+// Repaired marks all damage found so far as outdated.
 func (f *Store) Repaired() { f.repairs.Add(1) }
 
 // Outdated reports whether the file has been repaired since one of its methods returned err.
@@ -392,7 +390,7 @@ func (f *Store) SeqAtTime(t int64) uint64 {
 	return st.SeqAtTime(t)
 }
 
-// Has implements storage.Store. Of a file that cannot be opened nothing is known to be gone.
+// Has implements storage.Store. If the file does not open, it assumes that the message exists.
 func (f *Store) Has(seq uint64) bool {
 	if !f.IsOpen() {
 		if s := f.State(); s.Msgs > 0 && s.Deleted == 0 {
@@ -478,12 +476,12 @@ func (f *Store) Close() error {
 		return nil
 	}
 	f.remember()
-	f.refs.Add(-closedBias) // those who use it come to storage.ErrClosed
+	f.refs.Add(-closedBias) // current users get storage.ErrClosed
 	defer f.o.Budget.count(-1)
 	return f.st.Close()
 }
 
-// Destroy implements storage.Store: everything in the store's directory goes.
+// Destroy implements storage.Store. It removes the store's whole directory.
 func (f *Store) Destroy() error {
 	if err := f.Close(); err != nil {
 		return err
@@ -491,8 +489,8 @@ func (f *Store) Destroy() error {
 	return RemoveDir(f.o.FS, f.o.Dir)
 }
 
-// Maintainable is what a file can do that is to be looked after; a test's backing
-// need not.
+// Maintainable is a Backing that supports background maintenance. A fake in tests need not
+// implement it.
 type Maintainable interface {
 	Backing
 	Install() error
@@ -506,7 +504,7 @@ type Maintainable interface {
 
 var _ Maintainable = (*msgstore.Store)(nil)
 
-// Peek runs fn on the file if it is open, which does not count as use.
+// Peek calls fn if the file is open. It does not update the time of last use.
 func (f *Store) Peek(fn func(Maintainable) error) error {
 	if f.refs.Add(1) <= 0 {
 		f.refs.Add(-1)
@@ -523,8 +521,7 @@ func (f *Store) Peek(fn func(Maintainable) error) error {
 // Install installs the file if it is an open draft. It reports a lost draft to Options.Damaged.
 func (f *Store) Install() error { return f.checkDamage(f.Peek(Maintainable.Install)) }
 
-// RemoveDir removes a directory with the files in it, durably; one that is not
-// there is no error.
+// RemoveDir durably removes a directory and its contents. A missing directory is not an error.
 func RemoveDir(fsys vfs.FS, dir string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -533,7 +530,7 @@ func RemoveDir(fsys vfs.FS, dir string) error {
 	if err != nil {
 		return err
 	}
-	// What is read last goes first: without it nothing is a store any more.
+	// Remove the message file first: without it the rest is not taken for a store.
 	slices.SortFunc(entries, func(a, b fs.DirEntry) int {
 		switch {
 		case a.Name() == msgstore.FileName:
@@ -558,7 +555,7 @@ func RemoveDir(fsys vfs.FS, dir string) error {
 		return err
 	}
 	if err := fsys.SyncDir(filepath.Dir(dir)); err != nil {
-		return fmt.Errorf("%w: %w", storage.ErrFailed, err) // as any sync
+		return fmt.Errorf("%w: %w", storage.ErrFailed, err) // fatal, like any failed sync
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 // Expiry removes all messages below the result, so a file that does not open must not raise it.
 func TestSeqAtTimeWithoutFile(t *testing.T) {
 	f := New(Options{
-		Dir: t.TempDir(), Create: true, // it stays empty, so the second opening fails
+		Dir: t.TempDir(), Create: true, // the directory stays empty, so the second open fails
 		Open:     func(string, msgstore.Options) (Backing, error) { return memstore.New(), nil },
 		WithRoom: func(fn func() error) error { return fn() },
 		Now:      func() int64 { return 0 },

@@ -1,5 +1,5 @@
-// Package journal owns a node's write-ahead log. It opens, replays, scans and trims it, and keeps
-// the meta database's notes on it: where it must begin, and which rules replay it. It cannot
+// Package journal owns a node's write-ahead log. It opens, replays, scans and trims the log. It
+// also records in the meta database where the log must begin and which rules replay it. It cannot
 // append: records go in only through the [ordering.Log] that Open returns.
 package journal
 
@@ -37,16 +37,16 @@ type Journal struct {
 	rulesSaved bool // owned by the caller of SaveRules
 	applied    atomic.Uint64
 
-	trimMu sync.Mutex // excludes trimming; guards start after recovery
+	trimMu sync.Mutex // held to block trimming; guards start after recovery
 	start  loss.Start
 }
 
-// New returns a journal for a log of at most budget octets.
+// New returns a journal for a log of at most budget bytes.
 func New(log *slog.Logger, room *space.Space, budget int64, closing func() bool) *Journal {
 	return &Journal{log: log, space: room, budget: budget, closing: closing}
 }
 
-// Open opens the log. It sets the options that concern room and trimming itself.
+// Open opens the log. It overrides the options for disk space and trimming.
 func (j *Journal) Open(meta *metadb.DB, o wal.Options) (ordering.Log, error) {
 	j.meta, j.dir, j.segmentSize = meta, o.Dir, o.SegmentSize
 	if err := j.loadRules(); err != nil {
@@ -87,7 +87,7 @@ func (j *Journal) Written() storage.LSN {
 	return j.wal.Written()
 }
 
-// Size returns the log's size in octets.
+// Size returns the log's size in bytes.
 func (j *Journal) Size() int64 { return j.wal.Size() }
 
 // Stats returns the log's counters.
@@ -99,7 +99,7 @@ func (j *Journal) Segments() erasure.Log { return j.wal }
 // Applied returns the last record that the engine has applied.
 func (j *Journal) Applied() storage.LSN { return storage.LSN(j.applied.Load()) }
 
-// SetApplied sets that record.
+// SetApplied sets the value that Applied returns.
 func (j *Journal) SetApplied(lsn storage.LSN) { j.applied.Store(uint64(lsn)) }
 
 // Trim recycles the records below the one that needed returns.
@@ -109,14 +109,15 @@ func (j *Journal) Trim(needed func() storage.LSN) error {
 	return j.wal.Trim(needed())
 }
 
-// Hold calls fn with the oldest record while nothing is trimmed.
+// Hold calls fn with the oldest LSN, and blocks trimming until fn returns.
 func (j *Journal) Hold(fn func(oldest storage.LSN)) {
 	j.trimMu.Lock()
 	defer j.trimMu.Unlock()
 	fn(j.wal.Oldest())
 }
 
-// Scan calls fn for a group's records in a range, lost for gaps, and note for the log's notes.
+// Scan calls fn for a group's records from from through upTo, lost for gaps, and note for segment
+// summaries.
 func (j *Journal) Scan(g storage.GroupID, from, upTo storage.LSN, lost func(*wal.Lost), fn func(*wal.Record) error, note func(*wal.SegmentSummary)) error {
 	missing := j.lost.Of(g, from)
 	j.trimMu.Lock()

@@ -8,7 +8,7 @@ import (
 	"petiole/storage/wal"
 )
 
-// Replay reads the whole log at a start. It gives each gap an estimate of its size in octets.
+// Replay reads the whole log during recovery. It adds an estimated size in bytes to each gap.
 func (j *Journal) Replay(fn func(wal.Record) error, lost func(wal.Lost) error, note func(*wal.SegmentSummary) error) error {
 	return j.wal.ReplaySummaries(fn, func(l wal.Lost) error { return j.report(l, lost) }, note)
 }
@@ -18,7 +18,7 @@ func (j *Journal) report(l wal.Lost, lost func(wal.Lost) error) error {
 	case l.Before && j.start.Replaced(j.wal.ID()):
 		return nil // CheckEnd reports the whole log as lost
 	case l.Before && j.start.From == 0:
-		l.Room = 0 // it may have been trimmed
+		l.Room = 0 // the records may have been trimmed, not lost
 	case l.Room == wal.RoomSegment:
 		l.Room = j.segmentSize
 	case l.Room == wal.RoomLog:
@@ -38,7 +38,8 @@ func (j *Journal) AddLost(l wal.Lost) { j.lost.Add(l) }
 // AnyLost reports whether AddLost was called.
 func (j *Journal) AnyLost() bool { return len(j.lost) > 0 }
 
-// CheckEnd reports a gap if the log ends before the newest checkpoint, and continues behind it.
+// CheckEnd reports a gap if the log ends before the newest checkpoint. New records then start after
+// that gap.
 func (j *Journal) CheckEnd(newest storage.LSN, lost func(wal.Lost) error) error {
 	l, short := j.start.End(j.wal.ID(), j.wal.Written(), newest, j.budget)
 	if !short {
@@ -58,7 +59,7 @@ func (j *Journal) Recovered() error {
 	if err := j.SaveRules(); err != nil {
 		return err
 	}
-	// An existing entry stays, so that the next start finds the same files missing.
+	// Keep an existing entry, so that the next start finds the same files missing.
 	if j.start.From == 0 || j.start.Replaced(j.wal.ID()) {
 		if err := j.saveStart(j.wal.Oldest()); err != nil && !space.IsFull(err) {
 			return err

@@ -11,24 +11,23 @@ import (
 	"petiole/storage/metadb"
 )
 
-// bucketRules says where in the log each set of rules begins. Clients have seen a record's effect,
-// so a newer version replays it by the rules of its first application.
+// bucketRules records where in the log each version of the replay rules begins. Clients have seen a
+// record's effect, so a newer version must replay it by the rules that first applied it.
 //
 //	key    number of the rules
 //	value  LSN of the first record, both in decimal
 //
-// A clean stop that needs no logged or parked record removes the entries, because an older version
+// A clean stop that needs no logged or spilled record removes the entries, because an older version
 // may run next.
 const bucketRules = "rules"
 
 // noRules is the start of rules that have applied no record.
 const noRules = ^storage.LSN(0)
 
-// ruleStarts holds the first record of each set of rules, by their number. Those of the first
-// rules have no entry.
+// ruleStarts holds the first LSN of each version of the rules. The first version has no entry.
 type ruleStarts [stream.RulesCurrent + 1]storage.LSN
 
-// begin starts the rules that have applied no record yet.
+// begin sets next as the start of all rules that have not applied a record yet.
 func (s *ruleStarts) begin(next storage.LSN) {
 	for r := stream.RulesSecond; r <= stream.RulesCurrent; r++ {
 		s[r] = min(s[r], next)
@@ -46,8 +45,8 @@ func (j *Journal) loadRules() error {
 			return fmt.Errorf("reading by which rules the log is to be replayed: %w", err)
 		}
 		from, err := strconv.ParseUint(string(b), 10, 64)
-		// An older program's clean stop removes only the entries that it knows. The others then
-		// lie before their predecessors, and are void.
+		// An older version's clean stop removes only the entries that it knows. The remaining
+		// entries then start before their predecessors, and are invalid.
 		if j.rulesFrom[r] = storage.LSN(from); err != nil || j.rulesFrom[r] < j.rulesFrom[r-1] {
 			j.rulesFrom[r], j.rulesSaved = noRules, false
 		}
@@ -72,7 +71,7 @@ func (j *Journal) SaveRules() error {
 	return nil
 }
 
-// forgetRules removes the entries.
+// forgetRules removes the entries of bucketRules.
 func (j *Journal) forgetRules() error {
 	var entries []metadb.KV
 	for r := stream.RulesSecond; r <= stream.RulesCurrent; r++ {

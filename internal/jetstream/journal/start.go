@@ -36,8 +36,8 @@ func (j *Journal) saveStart(next storage.LSN) error {
 	return err
 }
 
-// MarkClean records, before a clean stop, that no record is needed, if needed confirms that.
-// anyParked reports whether parked records still need their rules.
+// MarkClean records before a clean stop that no log record is needed, if needed confirms that.
+// anyParked reports whether spilled records may still need their rules.
 func (j *Journal) MarkClean(needed func() storage.LSN, anyParked func() bool) error {
 	j.trimMu.Lock()
 	defer j.trimMu.Unlock()
@@ -52,7 +52,7 @@ func (j *Journal) MarkClean(needed func() storage.LSN, anyParked func() bool) er
 		err = loss.Start{}.Write(j.meta)
 	}
 	if vfs.IsNoSpace(err) {
-		return nil // the old entry is still true
+		return nil // the old entry is still valid
 	}
 	if err == nil {
 		j.start = loss.Start{}

@@ -1,4 +1,5 @@
-// Package layout says where in a store directory what is, and puts aside what may be missed.
+// Package layout defines the paths in a store directory, and quarantines files that may still hold
+// wanted data.
 package layout
 
 import (
@@ -19,8 +20,8 @@ import (
 	"petiole/storage/vfs"
 )
 
-// QuarantineDir is the directory for what is put aside. It is in the store directory, or among the
-// streams if those lie on another file system.
+// QuarantineDir is the name of the directory for quarantined files. It is in the store directory,
+// or in the streams directory if that is on another file system.
 const QuarantineDir = "parked"
 
 // Dir is a store directory.
@@ -29,33 +30,32 @@ type Dir struct {
 	Root string
 }
 
-// Meta is where the meta database is, and Log the directory of the log.
+// Meta returns the path of the meta database, and Log the directory of the log.
 func (d Dir) Meta() string { return filepath.Join(d.Root, "meta.db") }
 func (d Dir) Log() string  { return filepath.Join(d.Root, "wal") }
 
-// Streams is the directory of the streams' directories.
+// Streams returns the parent of the streams' directories.
 func (d Dir) Streams() string { return filepath.Join(d.Root, "streams") }
 
-// Stream is the directory of a group.
+// Stream returns a stream's directory.
 func (d Dir) Stream(g storage.GroupID) string {
 	return filepath.Join(d.Streams(), catalog.GroupDir(g))
 }
 
-// StoreFile is where msgstore keeps the messages of a group.
+// StoreFile returns the path of a stream's message file.
 func (d Dir) StoreFile(g storage.GroupID) string {
 	return filepath.Join(d.Stream(g), msgstore.FileName)
 }
 
-// Orphans is where records of the log go that are of a group nobody knows.
+// Orphans returns the directory for the log records of an unknown group.
 func (d Dir) Orphans(g storage.GroupID) string {
 	return filepath.Join(d.Root, QuarantineDir, catalog.GroupDir(g))
 }
 
-// PutAside moves a file or directory of the store to where nothing looks for it, and returns
-// where that is.
+// PutAside moves a file or directory of the store into QuarantineDir, and returns its new path.
 func (d Dir) PutAside(path string) (string, error) {
 	to, err := d.putInto(filepath.Join(d.Root, QuarantineDir), path)
-	if errors.Is(err, syscall.EXDEV) { // a link leads to the streams on another disk
+	if errors.Is(err, syscall.EXDEV) { // the streams directory is on another file system
 		return d.putInto(filepath.Join(d.Streams(), QuarantineDir), path)
 	}
 	return to, err
@@ -78,8 +78,8 @@ func (d Dir) putInto(parked, path string) (string, error) {
 	return to, errors.Join(d.FS.SyncDir(parked), d.FS.SyncDir(filepath.Dir(path)))
 }
 
-// GroupsAside returns the groups whose files or records have been put aside: their numbers are
-// not given again. If a directory cannot be read, others still know.
+// GroupsAside returns the group IDs that have quarantined files or records, so that they are not
+// reused. It ignores unreadable directories, because the catalog and the log also record used IDs.
 func (d Dir) GroupsAside() []storage.GroupID {
 	var groups []storage.GroupID
 	for _, dir := range []string{filepath.Join(d.Root, QuarantineDir), filepath.Join(d.Streams(), QuarantineDir)} {
@@ -112,22 +112,22 @@ func OnlyDraft(dir string) bool {
 	return errors.Is(err, fs.ErrNotExist) && NeverUsed(dir)
 }
 
-// NeverUsed reports whether a stream's directory was made and never checkpointed into, so that
-// nothing is lost with it.
+// NeverUsed reports whether a stream's directory has never had a checkpoint, so that removing it
+// loses nothing.
 func NeverUsed(dir string) bool {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return false
 	}
-	// A file that was being made does not have its name yet.
+	// Ignore a file that was still being created, under its temporary name.
 	entries = slices.DeleteFunc(entries, func(f fs.DirEntry) bool { return f.Name() == msgstore.FileName+".new" })
-	// So is the floor before a first checkpoint.
+	// Also ignore the file of the high-water mark if no checkpoint has written it.
 	if _, err := msgstore.ReadHighWaterMark(dir); errors.Is(err, fs.ErrNotExist) {
 		entries = slices.DeleteFunc(entries, func(f fs.DirEntry) bool { return f.Name() == msgstore.HighWaterFile })
 	}
 	for _, f := range entries {
 		if f.Name() != msgstore.FileName && f.Name() != msgstore.HighWaterFile {
-			return false // what was parked there, say
+			return false // such as a spill file
 		}
 	}
 	if _, err := os.Stat(filepath.Join(dir, msgstore.FileName)); errors.Is(err, fs.ErrNotExist) {

@@ -12,7 +12,7 @@ import (
 	"petiole/storage/vfs"
 )
 
-// apartFS is one whose streams are on another file system than the rest.
+// apartFS simulates a streams directory on another file system.
 type apartFS struct {
 	vfs.FS
 	root string

@@ -10,7 +10,7 @@ import (
 	"petiole/storage"
 )
 
-// ErrClosed says that the engine no longer serves.
+// ErrClosed means that the engine has been closed.
 var ErrClosed = errors.New("JetStream has been closed")
 
 // Group is shared by all parts of one engine. A shutdown calls BeginClose, Cancel, Seal and
@@ -61,7 +61,7 @@ func (g *Group) Run(fn func() error) {
 	})
 }
 
-// BeginClose starts the shutdown. It reports false if that has started before.
+// BeginClose starts the shutdown. It reports false if the shutdown has already started.
 func (g *Group) BeginClose() bool { return !g.closing.Swap(true) }
 
 // Closing reports whether the shutdown has started.
@@ -70,7 +70,7 @@ func (g *Group) Closing() bool { return g.closing.Load() }
 // Cancel tells all goroutines to end.
 func (g *Group) Cancel() { g.cancel() }
 
-// Context ends with Cancel.
+// Context returns the context that Cancel cancels.
 func (g *Group) Context() context.Context { return g.ctx }
 
 // Done is closed by Cancel.

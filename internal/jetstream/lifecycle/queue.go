@@ -12,7 +12,7 @@ type Queue struct {
 	cond   sync.Cond
 	tasks  []task
 	closed bool
-	octets atomic.Int64 // of all tasks that have not finished
+	octets atomic.Int64 // total size of the unfinished tasks
 }
 
 type task struct {
@@ -20,7 +20,7 @@ type task struct {
 	fn     func()
 }
 
-// QueueLimit is the size in octets above which a queue is full.
+// QueueLimit is the size in bytes above which a queue is full.
 const QueueLimit = 16 << 20
 
 // NewQueue returns an empty queue.
@@ -30,7 +30,7 @@ func NewQueue() *Queue {
 	return q
 }
 
-// Octets returns the size of the unfinished tasks.
+// Octets returns the total size of the unfinished tasks.
 func (q *Queue) Octets() int64 { return q.octets.Load() }
 
 // Full reports whether producers should wait. Add still accepts tasks: most callers cannot wait.
@@ -45,7 +45,7 @@ func (q *Queue) Await() {
 	}
 }
 
-// Add queues fn, which retains so many octets.
+// Add queues fn, which keeps the given number of bytes in memory.
 func (q *Queue) Add(octets int, fn func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -64,7 +64,7 @@ func (q *Queue) Run() {
 			tasks[i].fn()
 			was := q.Full()
 			q.octets.Add(-int64(tasks[i].octets))
-			tasks[i] = task{} // frees its message
+			tasks[i] = task{} // lets the garbage collector free the task's message
 			if was && !q.Full() {
 				q.mu.Lock()
 				q.cond.Broadcast()

@@ -10,32 +10,33 @@ import (
 	"petiole/storage"
 )
 
-// Prefix begins the keys under which a stream keeps which of its messages damage has taken. 16
-// hexadecimal digits of the first sequence follow. The value is the JSON of a span.
+// Prefix starts the keys under which a stream records the messages that it has lost to damage. The
+// first sequence follows, as 16 hexadecimal digits. The value is a span as JSON.
 const Prefix = "x/"
 
-// MaxSpans is how many runs of lost messages a stream remembers: the oldest go first.
+// MaxSpans is the number of spans of lost messages that a stream keeps. The oldest are dropped
+// first.
 const MaxSpans = 4096
 
-// span is a run of sequences whose messages were lost.
+// span is a range of sequences whose messages were lost.
 type span struct {
 	First uint64 `json:"first"`
 	Last  uint64 `json:"last"`
-	Time  int64  `json:"time"` // when it was found, Unix ns
-	// Until is the first sequence of the stream as of the checkpoint after it was found,
-	// or what follows the span if that is higher. Limits have passed the place as soon as
-	// the stream begins above it.
+	Time  int64  `json:"time"` // when the loss was found, Unix ns
+	// Until is the stream's first sequence at the first checkpoint after the loss was found, or
+	// Last+1 if that is higher. Once the stream starts above Until, its limits would have removed
+	// the messages anyway.
 	Until uint64 `json:"until"`
 }
 
-// Messages are those that a stream has lost. The zero value has none.
+// Messages tracks the messages that a stream has lost. The zero value is empty.
 type Messages struct {
 	spans []span   // ascending
-	dirty bool     // some are in no checkpoint
-	gone  []string // keys that a checkpoint may have and that are to go
+	dirty bool     // the spans have changed since the last checkpoint
+	gone  []string // keys of dropped spans, which the next checkpoint deletes
 }
 
-// Add notes lost sequences.
+// Add records lost sequences.
 func (m *Messages) Add(s storage.Span, found time.Time) {
 	m.spans = append(m.spans, span{First: s.First, Last: s.Last, Time: found.UnixNano()})
 	slices.SortStableFunc(m.spans, func(a, b span) int { return cmp.Compare(a.First, b.First) })
@@ -43,7 +44,7 @@ func (m *Messages) Add(s storage.Span, found time.Time) {
 	m.dirty = true
 }
 
-// Restore takes in a value that a store has kept. They come in order.
+// Restore adds a span from a store's keyed state. Call it in key order.
 func (m *Messages) Restore(value []byte) error {
 	var s span
 	if err := json.Unmarshal(value, &s); err != nil || s.First == 0 || s.Last < s.First {
@@ -53,7 +54,7 @@ func (m *Messages) Restore(value []byte) error {
 	return nil
 }
 
-// drop forgets the first n spans. Their keys go with the next checkpoint.
+// drop removes the first n spans. The next checkpoint deletes their keys.
 func (m *Messages) drop(n int) {
 	for ; n > 0; n-- {
 		m.gone = append(m.gone, key(m.spans[0].First))
@@ -63,9 +64,9 @@ func (m *Messages) drop(n int) {
 
 func key(first uint64) string { return fmt.Sprintf("%s%016x", Prefix, first) }
 
-// Changes returns what no checkpoint has, for a stream that begins at first. Spans that limits
-// have passed are dropped: there is nothing to tell of them any more. That the stream begins
-// above a span is not enough, for that damage alone may have done.
+// Changes returns the changes since the last checkpoint. first is the stream's first sequence.
+// Changes drops the spans that the stream's limits would have removed by now. It is not enough that
+// the stream starts after a span, because the damage alone may have caused that.
 func (m *Messages) Changes(first uint64) (kvs []storage.KV) {
 	passed := 0
 	for i := range m.spans {
@@ -85,17 +86,17 @@ func (m *Messages) Changes(first uint64) (kvs []storage.KV) {
 		return kvs
 	}
 	for _, s := range m.spans {
-		if b, err := json.Marshal(&s); err == nil { // numbers
+		if b, err := json.Marshal(&s); err == nil { // cannot fail: only numbers
 			kvs = append(kvs, storage.KV{Key: key(s.First), Value: b})
 		}
 	}
 	return kvs
 }
 
-// Saved says that a checkpoint has what Changes returned last.
+// Saved records that a checkpoint includes the last result of Changes.
 func (m *Messages) Saved() { m.dirty, m.gone = false, nil }
 
-// Touch says that no checkpoint may have the lost messages.
+// Touch makes the next checkpoint write all spans.
 func (m *Messages) Touch() { m.dirty = len(m.spans) > 0 }
 
 // From returns the lost sequences at or after from, ascending.

@@ -10,8 +10,8 @@ import (
 	"petiole/storage"
 )
 
-// What is remembered of lost messages goes when limits have passed it, or when there is too
-// much of it.
+// Spans of lost messages are dropped when the stream's limits have passed them, or when there are
+// too many.
 func TestMessages(t *testing.T) {
 	var m Messages
 	kept := map[string]string{}
@@ -38,17 +38,17 @@ func TestMessages(t *testing.T) {
 	}
 	add(storage.Span{First: 0x20, Last: 0x30}, storage.Span{First: 3, Last: 5}, storage.Span{First: 7, Last: 7})
 	for _, step := range []struct {
-		first uint64 // of the stream
+		first uint64 // the stream's first sequence
 		add   storage.Span
 		want  string
 	}{
 		{1, storage.Span{}, "20 3 7"},
 		{7, storage.Span{}, "20 7"},
 		{0x25, storage.Span{}, "20"},
-		{0x25, storage.Span{First: 2, Last: 0x24}, "2 20"}, // all before the first is lost: no limit has passed it
+		{0x25, storage.Span{First: 2, Last: 0x24}, "2 20"}, // everything before first is lost, so no limit has passed the span
 		{0x25, storage.Span{}, "2 20"},
 		{0x26, storage.Span{}, "20"},
-		{0x26, storage.Span{First: 7, Last: 0x90}, "20 7"}, // under the key of one that went
+		{0x26, storage.Span{First: 7, Last: 0x90}, "20 7"}, // reuses the key of a dropped span
 	} {
 		if step.add.First != 0 {
 			add(step.add)

@@ -1,6 +1,6 @@
-// Package loss accounts for what damage has taken of the log and of streams: which records, how
-// many messages they can have had, and which sequences therefore nothing else may get. It decides,
-// and does nothing.
+// Package loss accounts for what damage has destroyed in the log and in streams: which records are
+// lost, how many messages they may have held, and which sequences therefore must not be reused. It
+// only calculates: callers act on the results.
 package loss
 
 import (
@@ -11,11 +11,11 @@ import (
 	"petiole/storage/wal"
 )
 
-// Records are those that the log cannot give back, in its order.
+// Records lists the ranges of lost log records, in log order.
 type Records []wal.Lost
 
-// Add takes in what was lost behind all that is known. What follows directly, and is of the
-// same kind, becomes one with it.
+// Add appends a loss, which must come after all known ones. It merges adjacent losses of the same
+// group and kind.
 func (r *Records) Add(l wal.Lost) {
 	if n := len(*r); n > 0 {
 		before := &(*r)[n-1]
@@ -27,17 +27,17 @@ func (r *Records) Add(l wal.Lost) {
 	*r = append(*r, l)
 }
 
-// Of returns what may have been a group's, for who reads its records from one position on.
+// Of returns a Reader for the losses that may affect a group, starting at from.
 func (r Records) Of(g storage.GroupID, from storage.LSN) *Reader { return &Reader{r, g, from} }
 
-// Reader tells what was lost between the records that somebody reads.
+// Reader reports the losses between the records that its caller reads.
 type Reader struct {
 	left  Records
 	group storage.GroupID
 	from  storage.LSN
 }
 
-// Through calls lost for what may be missing up to a record, and was not told before.
+// Through calls lost for each loss that starts at or before upTo and has not been reported yet.
 func (r *Reader) Through(upTo storage.LSN, lost func(*wal.Lost)) {
 	for len(r.left) > 0 && r.left[0].First <= upTo {
 		if l := &r.left[0]; l.Last >= r.from && (l.Group == 0 || l.Group == r.group) {
@@ -48,10 +48,10 @@ func (r *Reader) Through(upTo storage.LSN, lost func(*wal.Lost)) {
 }
 
 const (
-	// maxIngest is how many messages one Ingest has at most: edges send 64 KiB at once.
+	// maxIngest is the most messages that one Ingest can hold: edges send at most 64 KiB at once.
 	maxIngest = 1 << 16
-	// minMessage is how many octets a message takes in the log at least: two times and
-	// some lengths. leastRecord is one that comes alone, with the record's header.
+	// minMessage is the minimum size of a message in the log, in bytes: two timestamps and some
+	// lengths. minRecord adds the header of a record with a single message.
 	minMessage = 12
 	minRecord  = minMessage + 17
 )
@@ -61,7 +61,7 @@ func StoresMessages(k command.Kind) bool {
 	return k == command.KindPublish || k == command.KindFast || k == command.KindBatch || k == command.KindIngest || k == command.KindAnnotated
 }
 
-// MaxMessages returns how many sequences lost records can have had of a stream with that
+// MaxMessages returns the most sequences that lost records can have used in a stream with the given
 // configuration.
 func MaxMessages(l *wal.Lost, cfg *api.StreamConfig) uint64 {
 	each := uint64(1)

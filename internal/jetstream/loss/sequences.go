@@ -7,32 +7,33 @@ import (
 	"petiole/storage/wal"
 )
 
-// Sequences finds out, while the log of a stream is replayed, which sequences lost records have
-// had. A message that was acknowledged had one, and no other message may get it:
+// Sequences determines, while a stream's records are replayed, which sequences lost records have
+// used. An acknowledged message may have had such a sequence, so no other message may get it:
 //
-//	log     1 2 3 ░ ░ ░ 7 8     ░: lost; whose they were is not known
-//	stream  1 2 3       7 8     leaves out 3 sequences: the record of 7 says which it is
-//	log     1 2 3 ░ ░ ░ S 8     S: Skip, at the end of the recovery that met it
+//	log     1 2 3 ░ ░ ░ 7 8     ░: lost records of an unknown stream
+//	stream  1 2 3       7 8     skips 3 sequences: the record of 7 has its sequence
+//	log     1 2 3 ░ ░ ░ S 8     S: Skip, logged by the recovery that found the loss
 //
-// Each record has its stream's last sequence in its header (see [wal.Log.SetLast]). Where none
-// follows, the next note of the log tells (see [wal.SegmentSummary]). Only a stream of which neither
-// tells leaves out as many as may have been lost.
+// Each record's header has its stream's last sequence (see [wal.Log.SetLast]). If no record of the
+// stream follows, the next segment summary has it. If there is neither, the stream skips the most
+// sequences that can have been lost.
 //
-// The zero value has lost nothing.
+// The zero value means that nothing is lost.
 type Sequences struct {
-	skip uint64      // as many as may have been lost behind the stream's last one
+	skip uint64      // the number of sequences that may be lost after the stream's last one
 	open bool        // records may be lost before the next one
-	from storage.LSN // the first of them
+	from storage.LSN // the first record that may be lost
 }
 
 // Open reports whether records may be lost before the next one.
 func (q *Sequences) Open() bool { return q.open }
 
-// Missing returns how many sequences lost records may have had and are not left out yet.
+// Missing returns the number of sequences that lost records may have used and that are not skipped
+// yet.
 func (q *Sequences) Missing() uint64 { return q.skip }
 
-// Lose takes note of lost records, of which those from a position on may have been the
-// stream's. last is its last sequence, configs are those that it may have had.
+// Lose records a loss. The lost records starting at from may have been the stream's. last is the
+// stream's last sequence, and configs are the configurations that it may have had.
 func (q *Sequences) Lose(l *wal.Lost, from storage.LSN, last uint64, configs ...*api.StreamConfig) {
 	if !q.open {
 		q.open, q.from = true, from
@@ -48,8 +49,8 @@ func (q *Sequences) Lose(l *wal.Lost, from storage.LSN, last uint64, configs ...
 	q.skip += most
 }
 
-// Note takes what a note of the log says of a group whose last sequence is last. A record
-// that follows may know more.
+// Note refines the estimate with a segment summary. last is the last sequence of group g. A later
+// record may refine it further.
 func (q *Sequences) Note(n *wal.SegmentSummary, g storage.GroupID, last uint64) {
 	if !q.open {
 		return
@@ -57,12 +58,12 @@ func (q *Sequences) Note(n *wal.SegmentSummary, g storage.GroupID, last uint64) 
 	if then, ok := n.Last(g); ok {
 		q.skip = ahead(then, last)
 	} else if q.from >= n.CompleteFrom {
-		q.skip = 0 // no record of the stream can have been among them
+		q.skip = 0 // the stream had no record among the lost ones
 	}
 }
 
-// Before returns how many sequences are to be left out before a record is applied. The record
-// itself tells, if it was appended when that was known. Else they are as many as may have been.
+// Before returns the number of sequences to skip before a record is applied. The number is exact if
+// the record's header has the stream's last sequence. Otherwise it is an upper bound.
 func (q *Sequences) Before(r *wal.Record, last uint64) uint64 {
 	kind := command.KindOf(r.Data)
 	if !q.open || kind == command.KindSkip || r.Last == 0 && !StoresMessages(kind) {
@@ -76,9 +77,9 @@ func (q *Sequences) Before(r *wal.Record, last uint64) uint64 {
 	return skip
 }
 
-// Settle says that a Skip has been applied, which knows it.
+// Settle records that a Skip has been applied, which covers the loss.
 func (q *Sequences) Settle() { q.skip, q.open = 0, false }
 
-// ahead returns by how many sequences one is ahead of last, of which the log has the lower
-// half.
+// ahead returns how far a sequence is ahead of last. half is the sequence's low 32 bits, which is
+// all that the log stores.
 func ahead(half uint32, last uint64) uint64 { return uint64(max(0, int32(half-uint32(last)))) }

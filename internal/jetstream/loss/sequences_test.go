@@ -13,7 +13,7 @@ import (
 
 const group = storage.GroupID(5)
 
-// The stream has come to sequence 10 when the log loses records 20 to 22.
+// The stream is at sequence 10 when the log loses records 20 to 22.
 func TestSequences(t *testing.T) {
 	const last = 10
 	plain := &api.StreamConfig{}
@@ -25,8 +25,8 @@ func TestSequences(t *testing.T) {
 		lost []wal.Lost
 		note *wal.SegmentSummary
 		next *wal.Record
-		want uint64 // left out before next
-		left uint64 // still missing after it
+		want uint64 // sequences skipped before the record next
+		left uint64 // sequences still missing after it
 	}{
 		"nothing lost":                     {next: &wal.Record{Data: publish, Last: 11}},
 		"nothing follows":                  {lost: []wal.Lost{lost}, left: 3},
@@ -60,7 +60,7 @@ func TestSequences(t *testing.T) {
 			t.Errorf("%s: it is not settled", name)
 		}
 	}
-	// Headers have the lower half of a sequence.
+	// Record headers have only the low 32 bits of a sequence.
 	var q Sequences
 	q.Lose(&lost, 20, math.MaxUint32, plain)
 	if got := q.Before(&wal.Record{Data: publish, Last: 2}, math.MaxUint32); got != 2 {
@@ -96,7 +96,7 @@ func TestMostMessages(t *testing.T) {
 func TestRecords(t *testing.T) {
 	var r Records
 	for _, l := range []wal.Lost{
-		{First: 5, Last: 6}, {First: 7, Last: 7}, // one loss
+		{First: 5, Last: 6}, {First: 7, Last: 7}, // merged into one loss
 		{First: 8, Last: 8, Group: group}, {First: 9, Last: 9, Group: group + 1}, {First: 20, Last: 30, Uncertain: true}, {First: 31, Last: 31},
 	} {
 		r.Add(l)
@@ -107,7 +107,7 @@ func TestRecords(t *testing.T) {
 	read := r.Of(group, 7)
 	for _, step := range []struct {
 		upTo storage.LSN
-		want []storage.LSN // where what was lost begins
+		want []storage.LSN // the first LSN of each reported loss
 	}{{4, nil}, {6, []storage.LSN{5}}, {19, []storage.LSN{8}}, {25, []storage.LSN{20}}, {25, nil}, {40, []storage.LSN{31}}} {
 		var got []storage.LSN
 		read.Through(step.upTo, func(l *wal.Lost) { got = append(got, l.First) })

@@ -9,24 +9,23 @@ import (
 	"petiole/storage/wal"
 )
 
-// Trimming gives up the oldest files of the log all the time, so the log alone cannot tell that
-// somebody else has removed them, or all of it. The meta database says from where on its records
-// are needed:
+// Trimming removes the log's oldest files all the time, so the log alone cannot detect that an
+// operator has removed some or all of them. The meta database therefore records the first LSN that
+// is needed:
 //
 //	bucket "log", key "begin"   log id u32 LE │ LSN u64 LE
 //
-// That is written before files are given up. After a clean stop that needs nothing of the log
-// there is no such entry: an older version of the program, which does not know it, may trim the
-// log, and that is no damage.
+// The entry is written before files are trimmed. A clean stop that needs no record removes it: an
+// older version, which does not know the entry, may trim the log, and that is not damage.
 const (
 	bucketLog = "log"
 	keyBegin  = "begin"
 )
 
-// Start is where a log has to begin. The zero value says nothing.
+// Start records where a log has to begin. The zero value sets no requirement.
 type Start struct {
-	Log  uint32      // its id
-	From storage.LSN // 0: there is no entry
+	Log  uint32      // the log's ID
+	From storage.LSN // the first LSN needed; 0: there is no entry
 }
 
 // ReadStart reads the entry of the meta database.
@@ -44,7 +43,7 @@ func ReadStart(meta *metadb.DB) (Start, error) {
 	return Start{binary.LittleEndian.Uint32(b), storage.LSN(binary.LittleEndian.Uint64(b[4:]))}, nil
 }
 
-// Write writes the entry, or removes it if there is to be none.
+// Write writes the entry, or removes it if From is 0.
 func (s Start) Write(meta *metadb.DB) error {
 	if s.From == 0 {
 		return meta.Put(bucketLog, metadb.KV{Key: keyBegin})
@@ -53,11 +52,12 @@ func (s Start) Write(meta *metadb.DB) error {
 	return meta.Put(bucketLog, metadb.KV{Key: keyBegin, Value: v})
 }
 
-// Replaced reports whether the log that was in use is gone as a whole, and this is another.
+// Replaced reports whether the log with the given ID is a different one from the log that was in
+// use.
 func (s Start) Replaced(log uint32) bool { return s.From != 0 && s.Log != log }
 
-// Missing returns which records are missing before those that a log has. Both are 0 without
-// any. If all of the log is missing, last alone is.
+// Missing returns the range of records that are missing before the log's first segment. Both
+// results are 0 if none are. If the whole log is missing, only last is 0.
 func (s Start) Missing(log *wal.Info) (from, last storage.LSN) {
 	switch {
 	case s.From == 0:
@@ -70,9 +70,9 @@ func (s Start) Missing(log *wal.Info) (from, last storage.LSN) {
 	return s.From, log.Segments[0].First - 1
 }
 
-// End returns what is lost if a log ends before what is known to have been in it, or is another
-// one. written is its last record, newest the last one that was checkpointed, and budget how many
-// octets it may have had.
+// End returns the loss if the log ends before a record that it is known to have had, or has been
+// replaced. written is the log's last record, newest is the last checkpointed record, and budget is
+// the log's maximum size in bytes.
 func (s Start) End(log uint32, written, newest storage.LSN, budget int64) (l wal.Lost, short bool) {
 	other := s.Replaced(log)
 	if written >= newest && written+1 >= s.From && !other {
@@ -80,12 +80,12 @@ func (s Start) End(log uint32, written, newest storage.LSN, budget int64) (l wal
 	}
 	l = wal.Lost{First: written + 1, Last: newest, Uncertain: true}
 	if s.From == 0 {
-		return l, true // it was not in use
+		return l, true // no record was needed after the last stop
 	}
 	if other {
 		l.First = s.From
 	}
-	// Nothing tells how much there was behind the checkpoints.
+	// The amount of data after the checkpoints is unknown, so assume a full log.
 	l.Room, l.Last = wal.RoomLog, max(written, newest, s.From)+storage.LSN(budget/minRecord)
 	return l, true
 }

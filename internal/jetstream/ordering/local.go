@@ -8,11 +8,11 @@ import (
 	"petiole/storage/wal"
 )
 
-// Local is the Log of a single node: the write-ahead log itself, and the tags of lazy
-// records, which that does not carry.
+// Local is the Log of a single node. It wraps the write-ahead log, and keeps the tags of lazy
+// records, which that log does not carry.
 type Local struct {
 	log     *wal.Log
-	waiting atomic.Int64 // lazy tags; it keeps the lock out of the usual path
+	waiting atomic.Int64 // the number of entries in tags; lets Tag skip the lock when it is 0
 	mu      sync.Mutex
 	tags    map[storage.LSN]any
 }
@@ -40,7 +40,7 @@ func (o *Local) ProposeLazy(g storage.GroupID, tag any, parts ...[]byte) error {
 		_, err := o.log.AppendLazy(g, parts...)
 		return err
 	}
-	o.mu.Lock() // Tag waits until the tag is there
+	o.mu.Lock() // makes Tag wait until the tag is stored
 	defer o.mu.Unlock()
 	o.waiting.Add(1)
 	lsn, err := o.log.AppendLazy(g, parts...)
@@ -100,5 +100,6 @@ func (o *Local) CorrectLast(r *wal.Record, last uint64) { o.log.CorrectLast(r, l
 // ForgetLast implements Log.
 func (o *Local) ForgetLast(g storage.GroupID) { o.log.ForgetLast(g) }
 
-// Abandoned implements Proposer. The local log answers every proposal.
+// Abandoned implements Proposer. It returns nil, because the local log reports the outcome of every
+// proposal.
 func (o *Local) Abandoned() <-chan struct{} { return nil }

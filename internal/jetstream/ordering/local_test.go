@@ -9,7 +9,7 @@ import (
 	"petiole/storage/wal"
 )
 
-// Each record comes back once, in order, with what it was handed in with.
+// Each record comes back once, in order, with its tag.
 func TestLocal(t *testing.T) {
 	type got struct {
 		data string

@@ -1,5 +1,5 @@
-// Package ordering puts the commands of all groups in one order. Whoever hands one in gets it
-// back when it is committed, as a record with the tag that it was handed in with.
+// Package ordering puts the commands of all groups in one order. A proposed command comes back as a
+// record when it is committed, together with the proposer's tag.
 //
 //	engine ──Propose──► Log ──► storage/wal ──► OnCommit ──► engine: Tag, Apply
 //
@@ -11,13 +11,14 @@ import (
 	"petiole/storage/wal"
 )
 
-// Proposer is a service's way into a log. All methods may be called from any goroutine.
+// Proposer is the interface through which a service proposes commands. All methods may be called
+// from any goroutine.
 type Proposer interface {
 	storage.Proposer
-	// Commit returns when everything handed in before has been applied. It must not be
-	// called under locks that applying takes.
+	// Commit waits until all earlier proposals have been applied. The caller must not hold a lock
+	// that applying needs.
 	Commit() error
-	// Backlog returns how many records have been handed in and not been applied.
+	// Backlog returns the number of records that are proposed but not applied yet.
 	Backlog() uint64
 	// Abandoned is closed when proposers should stop waiting for their outcomes.
 	Abandoned() <-chan struct{}
@@ -28,24 +29,24 @@ type Log interface {
 	Proposer
 	// KickOrCommit is Kick for a goroutine that may wait for the disk.
 	KickOrCommit()
-	// ProposeEntry hands in a record that others have committed. It neither waits nor is
-	// refused while the reserve lasts: what holds up one node is not to hold up others.
+	// ProposeEntry appends a record that was committed elsewhere. It does not wait, and may use the
+	// log's reserved space, so that one slow node does not stall the others.
 	ProposeEntry(g storage.GroupID, data []byte) error
 
-	// Tag returns what a record that comes back was handed in with on this node, once; nil
-	// if with nothing, or on another node.
+	// Tag returns the tag with which a committed record was proposed. Call it once per record. It
+	// returns nil if there was no tag, or another node proposed the record.
 	Tag(r *wal.Record) any
 
-	// Sync returns when a power cut cannot take anything that has been applied. It may be
-	// called under locks that applying takes.
+	// Sync waits until everything applied so far is durable. The caller may hold locks that
+	// applying needs.
 	Sync() error
-	// Durable returns the last record that a power cut cannot take.
+	// Durable returns the last record that is synced to disk.
 	Durable() storage.LSN
 
-	// SetLast says what the last sequence of a group's stream is while none of its records
-	// is under way. Each record carries that from then on, so that what lies behind damage
-	// to the log tells which sequences it took. CorrectLast is for a record that has come
-	// to another sequence than expected, ForgetLast for a group that ends.
+	// SetLast sets the last sequence of a group's stream. None of the group's records may be in
+	// flight. Each later record carries the stream's last sequence, so the records after a damaged
+	// part of the log show which sequences were lost. CorrectLast fixes the count when a record got
+	// a different sequence than expected. ForgetLast is for a removed group.
 	SetLast(g storage.GroupID, last uint64)
 	CorrectLast(r *wal.Record, last uint64)
 	ForgetLast(g storage.GroupID)

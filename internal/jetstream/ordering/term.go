@@ -13,22 +13,22 @@ import (
 	"petiole/storage/wal"
 )
 
-// Term is the [Proposer] of a replicated stream during one term of leadership. It ignores the
-// group numbers, which belong to the local log.
+// Term is the [Proposer] of a replicated stream during one term of leadership. It ignores the group
+// IDs, which only the local log uses.
 type Term struct {
 	log    replication.Log
 	number uint64
 	kicks  *Kicks
 
-	queued    atomic.Bool // in kicks
+	queued    atomic.Bool // the term is listed in kicks
 	ended     atomic.Bool
 	abandoned chan struct{}
 }
 
 var _ Proposer = (*Term)(nil)
 
-// grace is how long proposers wait for their outcomes after a term. A connected node learns them
-// from the next leader, and an isolated one never does.
+// grace is how long proposers wait for their outcomes after a term has ended. A connected node
+// learns the outcomes from the next leader. An isolated node never does.
 const grace = 2 * time.Second
 
 // NewTerm returns the proposer for a term of log.
@@ -99,7 +99,7 @@ type Kicks struct {
 func (k *Kicks) add(t *Term) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.waiting.Store(true) // first: whoever sees queued must not skip its Kick
+	k.waiting.Store(true) // set this first: a goroutine that sees queued must not skip its Kick
 	if !t.queued.Swap(true) {
 		k.terms = append(k.terms, t)
 	}

@@ -6,7 +6,7 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// Answers collects the answers of one commit. Only the applying goroutine uses it.
+// Answers collects the responses of one commit. Only the applying goroutine uses it.
 type Answers struct {
 	Replies tenant.Replies
 	scratch []byte
@@ -14,13 +14,13 @@ type Answers struct {
 	calls   []answer
 }
 
-// answer is the result of a call until Flush hands it over.
+// answer holds the result of a Call until Flush delivers it.
 type answer struct {
 	call *Call
 	res  Result
 }
 
-// Applied answers the tag of an applied record. acc owns the stream.
+// Applied queues the response for the tag of an applied record. acc is the stream's account.
 func (a *Answers) Applied(tag any, acc *tenant.Account, res *Result) {
 	switch tag := tag.(type) {
 	case *Publish:
@@ -43,7 +43,7 @@ func (a *Answers) Applied(tag any, acc *tenant.Account, res *Result) {
 	}
 }
 
-// Reject answers the tag of a record whose stream is deleted or offline.
+// Reject queues an error response for the tag of a record whose stream is deleted or offline.
 func (a *Answers) Reject(tag any, refused *api.Error) {
 	switch tag := tag.(type) {
 	case *Publish:
@@ -64,9 +64,9 @@ func (a *Answers) Reject(tag any, refused *api.Error) {
 	}
 }
 
-// Postpone deals with the tag of a committed record that its stream will apply when it is back in
-// service. A publish is not refused, because its message will be stored: Postpone reports true if
-// the caller should keep the tag for [Answers.Applied]. A call gets the reason.
+// Postpone handles the tag of a committed record that its stream will apply when it is back online.
+// A publish is not refused, because its message will be stored: Postpone reports true, and the
+// caller keeps the tag for [Answers.Applied]. A Call is rejected with reason.
 func (a *Answers) Postpone(tag any, reason *api.Error) (keep bool) {
 	switch tag.(type) {
 	case *Publish, *Batch:
@@ -79,8 +79,8 @@ func (a *Answers) Postpone(tag any, reason *api.Error) (keep bool) {
 	return false
 }
 
-// Flush sends the answers, and then ends the calls. A caller therefore finds its command in the
-// stream's durable state.
+// Flush sends the responses, and then completes the Calls. So a Call's caller finds its command in
+// the stream's durable state.
 func (a *Answers) Flush() {
 	a.Replies.Flush()
 	batch.Settle(a.fast)

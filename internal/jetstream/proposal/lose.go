@@ -8,21 +8,22 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// ErrUnknown says that a command may or may not take effect: its node lost the lead before it saw
-// the outcome.
+// ErrUnknown means that a command may or may not take effect: its node lost the leadership before
+// it saw the outcome.
 var ErrUnknown = errors.New("it is not known whether the command has been carried out")
 
-// Fate is the known outcome of a proposal that does not come back as a record.
+// Fate is what is known about a proposal that does not come back as a record.
 type Fate int
 
 // The fates of a lost proposal.
 const (
-	NotTaken Fate = iota // it will never be applied
-	Unknown              // it may be applied
+	NotTaken Fate = iota // the proposal will never be applied
+	Unknown              // the proposal may still be applied
 )
 
-// Lose ends the wait for a proposal that will not come back to this node. Every answer is
-// reliable: a publisher hears nothing of an unknown outcome, as after a lost connection.
+// Lose ends the wait for a proposal that will not come back to this node. A publisher gets an error
+// only if the outcome is certain. For an unknown outcome it gets no response, as after a lost
+// connection.
 func Lose(tag any, f Fate) {
 	answer := func(a *tenant.Account, reply []byte) {
 		if f == NotTaken && len(reply) > 0 {
@@ -46,6 +47,6 @@ func Lose(tag any, f Fate) {
 		} else {
 			tag.Done(Result{Unknown: ErrUnknown})
 		}
-	case *Ack: // the consumer that serves next delivers the message again
+	case *Ack: // no response: the next leader redelivers the message
 	}
 }

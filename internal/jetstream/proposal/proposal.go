@@ -1,6 +1,7 @@
-// Package proposal connects a command in the log with whoever waits for it. The proposer attaches
-// a tag: a [Publish], [Batch], [Ack], [Call] or [batch.Message]. Each tag ends in exactly one of
-// [Answers.Applied], [Answers.Reject] and [Lose]. A tag may outlive the service that made it.
+// Package proposal connects a command in the log with the client or caller that waits for it. The
+// proposer attaches a tag: a [Publish], [Batch], [Ack], [Call] or [batch.Message]. Each tag is
+// passed to exactly one of [Answers.Applied], [Answers.Reject] and [Lose]. A tag may outlive the
+// service that made it.
 package proposal
 
 import (
@@ -18,15 +19,15 @@ import (
 	"petiole/storage"
 )
 
-// Publish is the tag of a published message. One processor fills it and another reads it.
+// Publish is the tag of a published message. Usually one CPU core writes it and another reads it.
 type Publish struct {
 	Account *tenant.Account
 	Reply   []byte
-	room    [48]byte // for Reply; the inboxes of common clients fit
+	room    [48]byte // inline storage for Reply; the inboxes of common clients fit
 }
 
-// tagBlock is a run of unused tags. Publisher and applier both walk it in order, so the processor
-// prefetches it. Tags pooled one by one missed the cache twice for every message.
+// tagBlock is a slice of unused tags. The publisher and the applier both access it in order, so the
+// CPU prefetches it. Pooling single tags would cost two cache misses per message.
 type tagBlock struct{ tags []Publish }
 
 const blockTags = 128
@@ -46,7 +47,7 @@ func NewPublish(a *tenant.Account, reply []byte) *Publish {
 	return p
 }
 
-// AppendAck appends the named stream's answer to a publish.
+// AppendAck appends the named stream's response to a publish.
 func AppendAck(dst []byte, name string, r *stream.Result) []byte {
 	if r.Refused != nil {
 		return api.AppendPubErr(dst, name, r.Refused)
@@ -62,7 +63,7 @@ type Batch struct {
 	Msgs    int
 }
 
-// AppendAck appends the named stream's answer to the batch.
+// AppendAck appends the named stream's response to the batch.
 func (b *Batch) AppendAck(dst []byte, name string, r *stream.Result) []byte {
 	if r.Refused != nil {
 		return api.AppendPubErr(dst, name, r.Refused)
@@ -80,12 +81,13 @@ type Call struct{ Done func(Result) }
 // Result is the outcome of a [Call].
 type Result struct {
 	stream.Result
-	// Replica applied the command. After a repair it differs from the one that proposed it.
+	// Replica is the replica that applied the command. After a repair it differs from the one that
+	// proposed it.
 	Replica  *replica.Replica
 	Rejected *api.Error // why the command never reached its stream
 	Unknown  error      // ErrUnknown, or nil
-	// Removals has a channel for each of Begun, if the stream is served. It yields the number of
-	// removed messages, or closes when the service ends.
+	// Removals has a channel for each entry of Begun, if the stream has a service. Each channel
+	// yields the number of removed messages, or is closed when the service ends.
 	Removals []<-chan uint64
 }
 
@@ -107,7 +109,7 @@ func Wait(log ordering.Proposer, life *lifecycle.Group, g storage.GroupID, rec [
 	ch := make(chan Result, 1)
 	propose := log.ProposeUrgent
 	switch command.KindOf(rec) {
-	case command.KindStreamCreate, command.KindStreamOf, command.KindPublish: // these may not use the log's reserve
+	case command.KindStreamCreate, command.KindStreamOf, command.KindPublish: // these commands must not use the log's reserved space
 		propose = log.Propose
 	}
 	if err := propose(g, &Call{Done: func(r Result) { ch <- r }}, rec); err != nil {

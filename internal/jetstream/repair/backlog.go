@@ -8,18 +8,19 @@ import (
 	"petiole/storage/wal"
 )
 
-// Backlog is what only the log has of a stream that is out of service, until that is parked
-// beside its files or applied. Records before the stream went down are in the log. Those
-// committed since are kept in memory, too: the log is not read for them.
+// Backlog tracks the log records that an offline stream has not applied, until they are spilled or
+// applied. Records from before the stream went offline are read from the log. Later ones are also
+// kept in memory, so the log need not be read for them.
 type Backlog struct {
 	mu      sync.Mutex
-	from    storage.LSN // the log has to keep its records from here on; 0: none
-	upTo    storage.LSN // the last record that is not in records
+	from    storage.LSN // the first record that the log must keep; 0: none
+	upTo    storage.LSN // the last LSN that must be read from the log; records holds the rest
 	records []wal.Record
 }
 
-// Begin says that the stream goes out of service. The log has to keep its records from holds on
-// (0: none), the last one committed is last, and rest are those committed and not applied.
+// Begin starts the backlog when the stream goes offline. holds is the first record that the stream
+// needs (0: none), last is the last committed record, and rest holds the records that are committed
+// but not applied.
 func (b *Backlog) Begin(holds, last storage.LSN, rest []wal.Record) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -29,12 +30,12 @@ func (b *Backlog) Begin(holds, last storage.LSN, rest []wal.Record) {
 	}
 	b.records = slices.Clone(rest)
 	for i := range b.records {
-		b.records[i].Tag = nil // whoever waits has been refused, and is not to hear of it again
+		b.records[i].Tag = nil // the applier handles the proposer, which must not get a second response
 	}
 	b.upTo, b.from = rest[0].LSN-1, storage.Earlier(holds, rest[0].LSN)
 }
 
-// Add takes a record that is committed while the stream is out of service.
+// Add adds a record that is committed while the stream is offline.
 func (b *Backlog) Add(r *wal.Record) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -44,36 +45,36 @@ func (b *Backlog) Add(r *wal.Record) {
 	}
 }
 
-// Hold has the log keep the stream's records from lsn on.
+// Hold makes the log keep the stream's records starting at lsn.
 func (b *Backlog) Hold(lsn storage.LSN) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.from = storage.Earlier(b.from, lsn)
 }
 
-// Holds returns the first record that the log has to keep for the stream; 0 if it needs none.
+// Holds returns the first log record that the stream needs, or 0 if it needs none.
 func (b *Backlog) Holds() storage.LSN {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.from
 }
 
-// InLog says that all records up to last are in the log.
+// InLog records that all records through last must be read from the log.
 func (b *Backlog) InLog(last storage.LSN) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.upTo, b.records = last, nil
 }
 
-// All returns the position up to which the log is to be read, from which one on, and what
-// follows.
+// All returns the range of LSNs to read from the log, and the records in memory that follow it.
 func (b *Backlog) All() (from, upTo storage.LSN, records []wal.Record) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.from, b.upTo, slices.Clip(b.records)
 }
 
-// Parked says that everything up to the n-th record of All is parked: the log does without it.
+// Parked records that the log range and the first n records of All are in the spill file. The log
+// need not keep them.
 func (b *Backlog) Parked(n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -11,7 +11,7 @@ func TestBacklog(t *testing.T) {
 	for name, tc := range map[string]struct {
 		holds, last storage.LSN
 		rest, late  []storage.LSN
-		from, upTo  storage.LSN // of the log
+		from, upTo  storage.LSN // the range to read from the log
 	}{
 		"checkpointed":                 {0, 20, nil, nil, 0, 20},
 		"checkpointed, then published": {0, 20, nil, []storage.LSN{25, 26}, 25, 24},
@@ -39,7 +39,7 @@ func TestBacklog(t *testing.T) {
 				t.Errorf("%s: record %d would be answered again", name, r.LSN)
 			}
 		}
-		b.Add(&wal.Record{LSN: 30}) // while it is parked
+		b.Add(&wal.Record{LSN: 30}) // arrives during the spill
 		b.Parked(len(all))
 		if from, upTo, all := b.All(); from != 30 || upTo != 29 || len(all) != 1 {
 			t.Errorf("%s: after parking %d to %d, and %d records", name, from, upTo, len(all))

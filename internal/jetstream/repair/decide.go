@@ -9,18 +9,17 @@ import (
 	"petiole/storage"
 )
 
-// outcome is what follows from the end of a repair.
+// outcome is the result of a repair attempt.
 type outcome int
 
 const (
-	done       outcome = iota // the stream serves, or the engine ends and the next start sees to it
-	failed                    // the storage has failed: the process ends
-	lacksRoom                 // it is tried again
+	done       outcome = iota // the stream is online, or the engine is closing and the next start retries
+	failed                    // the storage has failed, so the process exits
+	lacksRoom                 // the repair is retried later
 	impossible                // the stream is quarantined
 )
 
-// decide says what follows from the error of a repair. stopping: the engine is being closed,
-// or has failed.
+// decide classifies the error of a repair. stopping is set if the engine is closing or has failed.
 func decide(err error, stopping bool) outcome {
 	switch {
 	case err == nil || errors.Is(err, storage.ErrClosed):
@@ -36,32 +35,32 @@ func decide(err error, stopping bool) outcome {
 }
 
 const (
-	// retryAfter is how long a repair that found no room waits if nothing tells that there
-	// is some. retryRoom is how many octets more there have to be for it not to be in vain.
+	// retryAfter is the longest that a repair waits after it has found the disk full. It retries
+	// earlier if free space grows by retryRoom bytes.
 	retryAfter = 30 * time.Second
 	retryRoom  = 1 << 20
-	// retryMapping is retryAfter for a file that could not be mapped into memory: others
-	// are closed for each try.
+	// retryMapping replaces retryAfter for a file that could not be mapped into memory. It is
+	// longer because each attempt closes other files.
 	retryMapping = 10 * time.Minute
 )
 
-// wait is what a repair waits for that has found no room.
+// wait holds the conditions for retrying a repair that has found the disk full.
 type wait struct {
 	why   string
-	free  int64     // octets that the file system had then
-	freed uint64    // how often there had been room again
-	until time.Time // it is tried again then at the latest
+	free  int64     // free bytes at the time of the failure
+	freed uint64    // Space.Freed before the attempt
+	until time.Time // the latest time for the retry
 }
 
 func waitFor(err error, now time.Time, free int64, freed uint64) *wait {
 	w := &wait{why: err.Error(), free: free, freed: freed, until: now.Add(retryAfter)}
-	if space.NoAddresses(err) { // the disk's room is no help
+	if space.NoAddresses(err) { // more disk space does not help
 		w.free, w.until = math.MaxInt64-retryRoom, now.Add(retryMapping)
 	}
 	return w
 }
 
-// over reports whether there may be room now. free is -1 if nobody knows.
+// over reports whether the repair should be retried now. free is -1 if it is unknown.
 func (w *wait) over(now time.Time, free int64, freed uint64) bool {
 	return freed != w.freed || free >= w.free+retryRoom || now.After(w.until)
 }

@@ -7,11 +7,11 @@ import (
 	"petiole/internal/jetstream/filestore"
 )
 
-// ErrBusy says that a repair still works on files that are to go. Its end has the housekeeper
-// look again.
+// ErrBusy means that a repair still uses the files to be removed. The repair wakes the housekeeper
+// when it ends.
 var ErrBusy = errors.New("the files of the stream are being repaired")
 
-// Files returns the files of a stream that is deleted while it is out of service.
+// Files returns the files of a stream that is deleted while it is offline.
 func (r *Repairs) Files(d *Stream) catalog.Files { return files{r, d} }
 
 type files struct {
@@ -21,12 +21,12 @@ type files struct {
 
 func (f files) Close() error { return f.d.Close() }
 
-// Destroy removes them, or returns ErrBusy: nobody can wait for a repair.
+// Destroy removes the files. It returns ErrBusy instead of waiting for a running repair.
 func (f files) Destroy() error {
 	if !f.d.repairing.TryLock() {
 		return ErrBusy
 	}
 	defer f.d.repairing.Unlock()
-	_ = f.d.close() // nobody needs what they have
+	_ = f.d.close() // the contents are discarded
 	return filestore.RemoveDir(f.r.o.Dir.FS, f.r.o.Dir.Stream(f.d.Group()))
 }

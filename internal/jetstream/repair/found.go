@@ -9,31 +9,30 @@ import (
 	"petiole/internal/jetstream/filestore"
 )
 
-// MaxMessages is how many messages found damaged are remembered until they are given up. With
-// more of them their files are repaired.
+// MaxMessages limits the damaged messages that wait to be dropped one by one. Beyond it, their
+// whole files are repaired.
 const MaxMessages = 4096
 
-// Message is a message found damaged.
+// Message identifies a damaged message.
 type Message struct {
 	Store *filestore.Store
 	Seq   uint64
 }
 
-// File is a file found damaged.
+// File identifies a damaged file.
 type File struct {
 	Store *filestore.Store
 	Err   error
 }
 
-// Found is the damage that readers have met and that nobody has seen to yet. The zero value
-// has none.
+// Found queues the damage that readers have found, until it is handled. The zero value is empty.
 type Found struct {
 	mu       sync.Mutex
 	files    []File
 	messages map[Message]struct{}
 }
 
-// AddFile notes that a file is damaged. The first error found counts.
+// AddFile records that a file is damaged. It keeps only the first error for each file.
 func (f *Found) AddFile(s *filestore.Store, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -42,8 +41,8 @@ func (f *Found) AddFile(s *filestore.Store, err error) {
 	}
 }
 
-// AddMessage notes that a message is damaged, and reports whether that is new. With full there
-// are too many: the file is to be repaired.
+// AddMessage records that a message is damaged, and reports whether that is new. If full is set,
+// the queue has no room and the caller should have the whole file repaired.
 func (f *Found) AddMessage(m Message) (added, full bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -67,7 +66,8 @@ func (f *Found) Files() []File {
 	return slices.Clone(f.files)
 }
 
-// TakeFile returns and forgets a file's damage. It returns nil if the file has been repaired since.
+// TakeFile removes a file from the queue and returns its error. It returns nil if the file has been
+// repaired since.
 func (f *Found) TakeFile(s *filestore.Store) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -80,21 +80,21 @@ func (f *Found) TakeFile(s *filestore.Store) error {
 	return err
 }
 
-// Messages returns the damaged messages, by sequence.
+// Messages returns the damaged messages, sorted by sequence.
 func (f *Found) Messages() []Message {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.SortedFunc(maps.Keys(f.messages), func(a, b Message) int { return cmp.Compare(a.Seq, b.Seq) })
 }
 
-// Forget says that a message has been given up, or is not damaged.
+// Forget removes a message from the queue, because it has been dropped or is not damaged.
 func (f *Found) Forget(m Message) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.messages, m)
 }
 
-// Repaired says that a file has been repaired: what was found before counts no more.
+// Repaired records that a file has been repaired, and discards earlier reports of damage to it.
 func (f *Found) Repaired(s *filestore.Store) {
 	s.Repaired()
 	f.mu.Lock()

@@ -19,8 +19,8 @@ import (
 	"petiole/storage/vfs"
 )
 
-// IsDamage reports whether an error is about one stream's files alone, be it that they cannot
-// be mapped. A write or sync that failed is not: it ends the process.
+// IsDamage reports whether an error affects only one stream's files. That includes a file that
+// cannot be mapped. It excludes a failed write or sync, which stops the process.
 func IsDamage(err error) bool {
 	if errors.Is(err, storage.ErrFailed) {
 		return false
@@ -39,54 +39,55 @@ func NoRoomForFile(err error) bool {
 // created, it cannot be rebuilt from the log.
 var ErrUnopened = errors.New("the stream's file does not open for now")
 
-// undamaged reports whether a stream that is offline for this cause needs only room, memory or a descriptor.
+// undamaged reports whether a stream that is offline for this cause needs only disk space, memory
+// or a descriptor.
 func undamaged(cause error) bool {
 	return space.NoAddresses(cause) || NoRoomForFile(cause) || space.Transient(cause)
 }
 
-// Stream is a stream out of service.
+// Stream is an offline stream.
 type Stream struct {
 	Record *catalog.Record
-	Cause  error // why it is out of service
+	Cause  error // why the stream is offline
 	Since  time.Time
 	Backlog
 
-	// What follows is for its repair, and for who rebuilds the stream then.
-	Create  bool // the log has all of it, or it begins anew: there may be no file
-	Accept  bool // its file is older than it has been, and there is no other
+	// The following fields belong to the repair and to the code that rebuilds the stream.
+	Create  bool // the file may be missing: the log has all records, or the stream restarts empty
+	Accept  bool // open the file although it is a stale copy, because there is no other
 	Reports []msgstore.RepairReport
-	// Served calls fn with the store of what served, while nobody checkpoints that. Nil if
-	// nothing has served since the start, or the store is closed.
+	// Served calls fn, between checkpoints, with the store that the stream used while it was
+	// online. It is nil if the stream has not been online since the start, or the store is closed.
 	Served func(fn func(storage.Store) error) error
-	// Refuses: who publishes to it is told.
+	// Refuses is set once handlers respond to the stream's publishers with an error.
 	Refuses bool
 	// Unanswered has the tags of publishes that were committed and not applied.
 	Unanswered map[storage.LSN]any
 
-	repairing sync.Mutex                         // held by its repair, and by who parks its backlog
-	end       atomic.Pointer[context.CancelFunc] // ends its repair
-	last      error                              // what is to be repaired
-	whole     bool                               // what is intact of its files is a store again
-	logged    bool                               // that there is no room
+	repairing sync.Mutex                         // held during a repair, and while the backlog is spilled
+	end       atomic.Pointer[context.CancelFunc] // cancels the repair
+	last      error                              // the error that the next salvage has to fix
+	whole     bool                               // the files form a valid store again
+	logged    bool                               // the lack of disk space has been logged
 
 	deleted     atomic.Bool
-	quarantined atomic.Pointer[error] // why it cannot be repaired
-	waiting     atomic.Pointer[wait]  // for room; its repair is tried again
-	ends        []func()              // called when it is not out of service any more
+	quarantined atomic.Pointer[error] // why the stream cannot be repaired
+	waiting     atomic.Pointer[wait]  // set while the repair waits for disk space
+	ends        []func()              // callbacks of AtEnd
 }
 
-// ID returns what the stream is found by.
+// ID returns the stream's account and name.
 func (d *Stream) ID() catalog.ID { return d.Record.ID() }
 
 // Group returns the stream's group.
 func (d *Stream) Group() storage.GroupID { return storage.GroupID(d.Record.Group) }
 
-// Quarantined reports whether the stream cannot be repaired, and Waiting whether its repair
-// waits for room.
+// Quarantined reports whether the stream cannot be repaired, and Waiting whether its repair waits
+// for disk space.
 func (d *Stream) Quarantined() bool { return d.quarantined.Load() != nil }
 func (d *Stream) Waiting() bool     { return d.waiting.Load() != nil }
 
-// Delete says that the stream is deleted, which ends its repair.
+// Delete marks the stream as deleted and cancels its repair.
 func (d *Stream) Delete() {
 	d.deleted.Store(true)
 	if end := d.end.Load(); end != nil {
@@ -97,10 +98,10 @@ func (d *Stream) Delete() {
 // Deleted reports whether the stream is deleted.
 func (d *Stream) Deleted() bool { return d.deleted.Load() }
 
-// AtEnd has fn called when the stream is not out of service any more.
+// AtEnd registers fn to be called when the stream comes back online or is deleted.
 func (d *Stream) AtEnd(fn func()) { d.ends = append(d.ends, fn) }
 
-// Reason says why the stream does not serve.
+// Reason explains why the stream is offline.
 func (d *Stream) Reason() string {
 	if w := d.waiting.Load(); w != nil && undamaged(d.Cause) {
 		return fmt.Sprintf("its files cannot be opened (%s); it is tried again", w.why)
@@ -113,7 +114,7 @@ func (d *Stream) Reason() string {
 	return fmt.Sprintf("its files are damaged and are being repaired (%v)", d.Cause)
 }
 
-// Refusal is what requests and publishes are answered.
+// Refusal returns the error for requests and publishes to the stream.
 func (d *Stream) Refusal() *api.Error {
 	if d.Waiting() || undamaged(d.Cause) {
 		return api.ErrInsufficientResources
@@ -121,7 +122,8 @@ func (d *Stream) Refusal() *api.Error {
 	return api.ErrStreamOfflineReason.With("err", d.Reason())
 }
 
-// Close closes the files of what served, if no repair has. It waits for one under way.
+// Close closes the store that the stream used while online, unless a repair has done so. It waits
+// for a running repair.
 func (d *Stream) Close() error {
 	d.repairing.Lock()
 	defer d.repairing.Unlock()
@@ -137,14 +139,14 @@ func (d *Stream) close() error {
 	return served(storage.Store.Close)
 }
 
-// Offline are the streams out of service. It may be read at any time.
+// Offline is the set of offline streams. Reads take no lock.
 type Offline struct {
-	mu      sync.Mutex                             // one change at a time
-	byID    atomic.Pointer[map[catalog.ID]*Stream] // replaced, never changed
+	mu      sync.Mutex                             // serializes changes
+	byID    atomic.Pointer[map[catalog.ID]*Stream] // copy on write
 	byGroup atomic.Pointer[map[storage.GroupID]*Stream]
 }
 
-// All returns the streams out of service. The map must not be changed.
+// All returns the offline streams. The map must not be changed.
 func (o *Offline) All() map[catalog.ID]*Stream {
 	if m := o.byID.Load(); m != nil {
 		return *m
@@ -152,10 +154,10 @@ func (o *Offline) All() map[catalog.ID]*Stream {
 	return nil
 }
 
-// Find returns the stream of that name if it is out of service, else nil.
+// Find returns the offline stream with that ID, or nil.
 func (o *Offline) Find(id catalog.ID) *Stream { return o.All()[id] }
 
-// Of returns the stream of that group if it is out of service, else nil.
+// Of returns the offline stream with that group ID, or nil.
 func (o *Offline) Of(g storage.GroupID) *Stream {
 	if m := o.byGroup.Load(); m != nil {
 		return (*m)[g]
@@ -163,14 +165,14 @@ func (o *Offline) Of(g storage.GroupID) *Stream {
 	return nil
 }
 
-// Add says that a stream is out of service.
+// Add adds a stream that has gone offline.
 func (o *Offline) Add(d *Stream) {
 	o.change(func(byID map[catalog.ID]*Stream, byGroup map[storage.GroupID]*Stream) {
 		byID[d.ID()], byGroup[d.Group()] = d, d
 	})
 }
 
-// Remove says that a stream serves again, or is deleted.
+// Remove removes a stream that is back online or deleted, and calls its AtEnd callbacks.
 func (o *Offline) Remove(d *Stream) {
 	o.change(func(byID map[catalog.ID]*Stream, byGroup map[storage.GroupID]*Stream) {
 		delete(byID, d.ID())

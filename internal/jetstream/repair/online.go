@@ -7,16 +7,17 @@ import (
 	"petiole/storage"
 )
 
-// Online is the repair of a stream's file while the stream goes on serving. No checkpoint of the
-// stream is possible meanwhile: the log, which all streams share, keeps what it takes. So a
-// repair that takes long can be ended by others. The zero value is none.
+// Online tracks the repair of a stream's file while the stream keeps serving. The stream cannot be
+// checkpointed meanwhile, so the shared log keeps its new records. A long repair can therefore be
+// cancelled. The zero value means that no repair is running.
 type Online struct {
 	running atomic.Bool
-	cancel  atomic.Pointer[context.CancelFunc] // nil unless it takes long
-	holds   atomic.Uint64                      // the log has to keep the stream's records from here on; 0: none
+	cancel  atomic.Pointer[context.CancelFunc] // nil unless the repair is long
+	holds   atomic.Uint64                      // the first record that the log must keep; 0: none
 }
 
-// Begin says that a repair begins. It has to heed the context, and to call end.
+// Begin records the start of a repair. The repair must stop when the returned context ends, and
+// must call end.
 func (o *Online) Begin(ctx context.Context, long bool) (_ context.Context, end func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	if long {
@@ -31,18 +32,18 @@ func (o *Online) Begin(ctx context.Context, long bool) (_ context.Context, end f
 	}
 }
 
-// Running reports whether there is a repair, and Long whether it takes long.
+// Running reports whether a repair is running, and Long whether it is a long one.
 func (o *Online) Running() bool { return o.running.Load() }
 func (o *Online) Long() bool    { return o.cancel.Load() != nil }
 
-// Yield ends a repair that takes long.
+// Yield cancels a long repair.
 func (o *Online) Yield() {
 	if cancel := o.cancel.Load(); cancel != nil {
 		(*cancel)()
 	}
 }
 
-// Hold has the log keep the stream's records from lsn on until the end of the repair.
+// Hold makes the log keep the stream's records starting at lsn, until the repair ends.
 func (o *Online) Hold(lsn storage.LSN) { o.holds.Store(uint64(lsn)) }
 
 // Holds returns the first record that the log has to keep; 0 if it needs none.

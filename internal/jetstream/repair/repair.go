@@ -1,14 +1,13 @@
-// Package repair brings streams back into service whose files are damaged, and knows which are
-// out of service and why:
+// Package repair brings streams with damaged files back online, and tracks which streams are
+// offline and why:
 //
-//	serves ──damage──► repaired ──► replayed from the log ──► serves again
-//	                      │ cannot be
+//	online ──damage──► files repaired ──► log replayed ──► online again
+//	                      │ impossible
 //	                      ▼
-//	                 quarantined: files stay, log records are parked beside them
+//	                 quarantined: files stay, log records are spilled beside them
 //
-// Everything that a stream had in memory is dropped and made anew from its files and the log, as
-// by a restart, so that no step needs to be taken back. How a stream is made anew is the
-// engine's part.
+// A repair discards the stream's state in memory and rebuilds it from the files and the log, as a
+// restart does. So no step ever has to be undone. The engine does the rebuilding.
 package repair
 
 import (
@@ -32,26 +31,25 @@ import (
 	"petiole/storage/wal"
 )
 
-// Streams is what repairs need of the engine's streams.
+// Streams is the interface through which repairs use the engine's streams.
 type Streams interface {
-	// StillOffline reports whether a stream is out of service still. It waits for whoever
-	// takes streams out of service or back into it.
+	// StillOffline reports whether a stream is still offline. It waits while a stream is being
+	// taken offline or brought online.
 	StillOffline(*Stream) bool
-	// Rebuild makes a stream anew from its files, what was parked, and the log, and puts it
-	// into service.
+	// Rebuild restores a stream from its files, its spill file and the log, and brings it online.
 	Rebuild(*Stream) error
-	// Announce tells the account's clients.
+	// Announce publishes an advisory in the stream's account.
 	Announce(catalog.ID, *api.StreamDamagedAdvisory)
 }
 
-// Log is what repairs need of the log.
+// Log is the interface through which repairs use the log.
 type Log interface {
-	Oldest() storage.LSN  // its oldest record; 0 if it is not open yet
-	Written() storage.LSN // its last one
-	// Hold calls fn with the oldest record, while none are given up.
+	Oldest() storage.LSN  // the oldest record; 0 if the log is not open yet
+	Written() storage.LSN // the last record
+	// Hold calls fn with the oldest LSN, and blocks trimming until fn returns.
 	Hold(fn func(oldest storage.LSN))
-	// Scan calls fn for a group's records from one position through another, lost if records
-	// before may be missing, and note if there are notes.
+	// Scan calls fn for a group's records from from through upTo, lost for gaps, and note for
+	// segment summaries.
 	Scan(g storage.GroupID, from, upTo storage.LSN, lost func(*wal.Lost), fn func(*wal.Record) error, note func(*wal.SegmentSummary)) error
 }
 
@@ -62,20 +60,20 @@ type Options struct {
 	Space   *space.Space
 	Streams Streams
 	Records Log
-	// Long is from what size on, in octets, the repair of a file takes so long that nobody
-	// can wait for it.
+	// Long is the file size, in bytes, at which a repair takes too long for other streams to wait
+	// for it.
 	Long    int64
-	Salvage func(dir string) (msgstore.RepairReport, error) // instead of repairing; a test's
+	Salvage func(dir string) (msgstore.RepairReport, error) // replaces the real salvage in tests
 
-	Ending          context.Context // done when the engine is being closed
-	Stopping        func() bool     // it is being closed, or has failed
+	Ending          context.Context // done when the engine is closing
+	Stopping        func() bool     // reports whether the engine is closing or has failed
 	Spawn           func(func()) bool
 	Fail            func(error)
-	WakeHousekeeper func() // has the housekeeper look
-	Checkpoint      func() // has the checkpointer look
+	WakeHousekeeper func()
+	Checkpoint      func() // wakes the checkpointer
 }
 
-// Repairs are those of an engine.
+// Repairs runs and tracks the repairs of one engine.
 type Repairs struct {
 	Offline
 	Counters
@@ -83,17 +81,17 @@ type Repairs struct {
 	o     Options
 }
 
-// New returns the repairs of an engine with no stream out of service.
+// New returns a Repairs with no offline streams.
 func New(o Options) *Repairs { return &Repairs{o: o} }
 
-// attempts is how often a repair is tried that turns out not to have been enough.
+// attempts limits how often a salvage is repeated when the rebuild finds more damage.
 const attempts = 3
 
-// firstRepairs is how long a start waits at most for repairs. Most take no time, and clients
-// need not see them.
+// firstRepairs is the longest that a start waits for repairs. Most finish quickly, and then clients
+// never see the stream offline.
 const firstRepairs = 3 * time.Second
 
-// Start begins the repairs of the streams that a start has found damaged.
+// Start starts repairing the streams that recovery has found damaged, and waits up to firstRepairs.
 func (r *Repairs) Start() {
 	var wg sync.WaitGroup
 	for _, d := range r.All() {
@@ -116,14 +114,14 @@ func (r *Repairs) Start() {
 	}
 }
 
-// Repair brings a stream back into service, or quarantines it. If there is no room for that it
-// is tried again.
+// Repair brings a stream back online, or quarantines it. If the disk is full, the repair is retried
+// later.
 func (r *Repairs) Repair(d *Stream) {
 	d.repairing.Lock()
 	defer func() {
 		d.repairing.Unlock()
 		if d.Deleted() {
-			r.o.WakeHousekeeper() // its files may go now
+			r.o.WakeHousekeeper() // the housekeeper may now remove the files
 		}
 	}()
 	ctx, end := context.WithCancel(r.o.Ending)
@@ -145,15 +143,15 @@ func (r *Repairs) Repair(d *Stream) {
 	}
 }
 
-// stopping reports whether nobody wants a repair any more.
+// stopping reports whether the repair is no longer needed.
 func (r *Repairs) stopping(d *Stream) bool { return r.o.Stopping() || d.Deleted() }
 
 func (r *Repairs) try(ctx context.Context, d *Stream) error {
-	if d.Served != nil { // an older state of the file may be what is intact
+	if d.Served != nil { // keep the whole log: only an older state of the file may be intact
 		r.o.Records.Hold(d.Hold)
 	}
 	if long, err := r.TakesLong(d.Group()); err == nil && long {
-		// The log, which all streams share, does without its records meanwhile.
+		// Spill the records, so that the shared log can be trimmed during the repair.
 		err := r.spillBacklog(d)
 		r.o.Checkpoint()
 		if err != nil {
@@ -191,8 +189,9 @@ func (r *Repairs) restore(ctx context.Context, d *Stream, rebuild func(*Stream) 
 	return err
 }
 
-// repairOpen repairs the file of a stream that served while it is open, as that knows what the
-// file does not, and closes it. What cannot be repaired so is salvaged from outside.
+// repairOpen repairs the file of a formerly online stream while it is still open, because the open
+// store has information that the file lacks. Then it closes the file. If this repair is not
+// possible, restore salvages the closed file.
 func (r *Repairs) repairOpen(ctx context.Context, d *Stream) error {
 	if d.Served == nil {
 		return nil
@@ -216,7 +215,7 @@ func (r *Repairs) repairOpen(ctx context.Context, d *Stream) error {
 				err = nil
 			}
 		}
-		_ = old.Close() // the log has what it had in memory
+		_ = old.Close() // the log has everything that the store had in memory
 		return err
 	})
 }
@@ -225,8 +224,8 @@ func (r *Repairs) canRepairOpen(f *filestore.Store, cause error) bool {
 	return f.IsOpen() && r.o.Salvage == nil && !errors.Is(cause, msgstore.ErrStale) && !NoRoomForFile(cause) && !errors.Is(cause, ErrUnopened)
 }
 
-// Online reports whether a file can be repaired while its stream goes on serving, and whether
-// that takes long.
+// Online reports whether a file can be repaired while its stream keeps serving, and whether that
+// repair is long.
 func (r *Repairs) Online(g storage.GroupID, f *filestore.Store, cause error) (can, long bool) {
 	if r.o.Stopping() || !r.canRepairOpen(f, cause) {
 		return false, false
@@ -241,7 +240,7 @@ func (r *Repairs) TakesLong(g storage.GroupID) (bool, error) {
 	return err == nil && fi.Size() >= r.o.Long, err
 }
 
-// SalvageFile salvages the files in a stream's directory, which are not open, unless ctx ends.
+// SalvageFile salvages the closed files in a stream's directory. It stops if ctx ends.
 func (r *Repairs) SalvageFile(ctx context.Context, dir string) (msgstore.RepairReport, error) {
 	return r.salvageFile(ctx, dir, false)
 }
@@ -257,7 +256,7 @@ func (r *Repairs) salvageFile(ctx context.Context, dir string, replicated bool) 
 	return msgstore.Salvage(dir, o)
 }
 
-// salvage makes a store again of what is intact of a stream's files.
+// salvage rebuilds a valid store from the intact parts of a stream's files.
 func (r *Repairs) salvage(ctx context.Context, d *Stream) error {
 	if stale := (*msgstore.StaleError)(nil); errors.As(d.last, &stale) && !d.Accept {
 		return r.accept(d, stale)
@@ -269,9 +268,9 @@ func (r *Repairs) salvage(ctx context.Context, d *Stream) error {
 		return nil
 	}
 	if !errors.Is(err, storage.ErrCorrupt) && !errors.Is(err, fs.ErrNotExist) {
-		return err // it may be intact, and the disk is not
+		return err // an I/O error: the file itself may be intact
 	}
-	// Nothing is left to begin with. The stream goes on, empty, behind the last sequence known.
+	// Nothing can be salvaged. The stream continues empty, after its last known sequence.
 	fresh := msgstore.RepairReport{File: path, KeysDoubtful: true, Damage: []string{err.Error()}}
 	if _, serr := os.Stat(path); serr == nil {
 		if fresh.Quarantined, err = r.quarantineFile(path); err != nil {
@@ -289,8 +288,8 @@ func (r *Repairs) salvage(ctx context.Context, d *Stream) error {
 	return nil
 }
 
-// accept goes on with a file that is whole, but an older copy; or with none, if it is
-// another stream's.
+// accept continues with a file that is intact but stale. If the file belongs to another stream,
+// accept quarantines it and continues without one.
 func (r *Repairs) accept(d *Stream, stale *msgstore.StaleError) (err error) {
 	d.Accept = true
 	rep := msgstore.RepairReport{File: stale.File, KeysDoubtful: true, Damage: []string{stale.Error()}}
@@ -314,7 +313,7 @@ func (r *Repairs) quarantineFile(path string) (string, error) {
 	return to, err
 }
 
-// wait has a repair tried again that has found no room.
+// wait schedules the retry of a repair that has found the disk full.
 func (r *Repairs) wait(d *Stream, err error, freed uint64) {
 	free, ferr := r.o.Dir.FS.Free(r.o.Dir.Root)
 	if ferr != nil {
@@ -325,11 +324,11 @@ func (r *Repairs) wait(d *Stream, err error, freed uint64) {
 		d.logged = true
 		r.o.Log.Error("a stream does not serve until there is room to repair or open its files: make room", "stream", d.ID().String(), "err", err)
 	}
-	r.o.WakeHousekeeper() // its records are parked meanwhile, if there is room for them
+	r.o.WakeHousekeeper() // the housekeeper spills the stream's records meanwhile, if they fit
 	r.o.Space.Try()
 }
 
-// Retry begins the repairs again for which there may be room now.
+// Retry restarts the waiting repairs for which there may be disk space now.
 func (r *Repairs) Retry() {
 	for _, d := range r.All() {
 		w := d.waiting.Load()
@@ -348,7 +347,7 @@ func (r *Repairs) Retry() {
 	}
 }
 
-// quarantine leaves a stream out of service for good.
+// quarantine leaves a stream offline, without further repair attempts.
 func (r *Repairs) quarantine(d *Stream, err error) {
 	d.quarantined.Store(&err)
 	r.Quarantines.Add(1)
@@ -356,10 +355,10 @@ func (r *Repairs) quarantine(d *Stream, err error) {
 		". Stop the server and try `storage salvage`, restore the directory from a backup, or delete the stream. Other streams go on",
 		"stream", d.ID().String(), "directory", r.o.Dir.Stream(d.Group()), "err", err)
 	r.o.Streams.Announce(d.ID(), &api.StreamDamagedAdvisory{Stream: d.Record.Name, Reason: err.Error(), Quarantined: true})
-	r.o.WakeHousekeeper() // its records are parked
+	r.o.WakeHousekeeper() // the housekeeper spills the stream's records
 }
 
-// Report tells of a repair that has ended well.
+// Report counts, logs and announces a successful repair.
 func (r *Repairs) Report(id catalog.ID, cause error, since time.Time, reports []msgstore.RepairReport) {
 	if undamaged(cause) && len(reports) == 0 {
 		r.o.Log.Info("a stream's files have been opened: it serves again", "stream", id.String(), "took", time.Since(since))
@@ -374,7 +373,7 @@ func (r *Repairs) Report(id catalog.ID, cause error, since time.Time, reports []
 	r.o.Streams.Announce(id, adv)
 }
 
-// advisory says what the repairs of a stream's files have found.
+// advisory summarizes the repair reports of a stream.
 func advisory(stream string, cause error, reports []msgstore.RepairReport) *api.StreamDamagedAdvisory {
 	adv := &api.StreamDamagedAdvisory{Stream: stream, Reason: cause.Error()}
 	for i := range reports {

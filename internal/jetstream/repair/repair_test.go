@@ -24,10 +24,10 @@ import (
 	"petiole/storage/wal"
 )
 
-// engine is one whose streams are made anew as a script says.
+// engine is a fake engine whose rebuilds have scripted results.
 type engine struct {
 	r        *Repairs
-	rebuilds []error // outcomes, one after the other; then nil
+	rebuilds []error // the results of successive rebuilds; nil after the last
 	salvages []error
 	salvaged int
 	told     []*api.StreamDamagedAdvisory
@@ -109,7 +109,7 @@ func TestRepair(t *testing.T) {
 		cause              error
 		salvages, rebuilds []error
 		salvaged           int
-		state              string // of the stream: "" if it serves
+		state              string // the stream's state; "" if it is online
 	}{
 		"at once":                          {cause: damage, salvaged: 1},
 		"the second time":                  {cause: damage, rebuilds: []error{damage}, salvaged: 2},
@@ -157,7 +157,7 @@ func TestRepair(t *testing.T) {
 	}
 }
 
-// Who watches is told what is lost, and what was put aside.
+// The advisory lists the lost messages and the quarantined files.
 func TestReport(t *testing.T) {
 	e := newTestEngine(t)
 	ended := false
@@ -175,8 +175,8 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// The records of a stream that cannot be repaired are parked, with what the log has lost, and
-// the log does without them.
+// The records of a stream that cannot be repaired are spilled, with a Skip for the log's losses.
+// The log then no longer needs them.
 func TestParkBacklogs(t *testing.T) {
 	e := newTestEngine(t)
 	e.salvages = []error{syscall.EIO}
@@ -213,7 +213,7 @@ func TestParkBacklogs(t *testing.T) {
 	}
 }
 
-// Requests ask why a stream does not serve while its repair finds out that there is none.
+// Requests can read why a stream is offline while its repair is quarantining it.
 func TestReasonOfQuarantine(t *testing.T) {
 	e := newTestEngine(t)
 	d := e.down(errors.New("damage was found"))

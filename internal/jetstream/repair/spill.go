@@ -12,8 +12,8 @@ import (
 	"petiole/storage/wal"
 )
 
-// ParkBacklogs parks the records of streams that are quarantined, or wait for room, after which
-// the log need not keep them.
+// ParkBacklogs writes the backlogs of streams that are quarantined or waiting for disk space to
+// their spill files. The log then need not keep those records.
 func (r *Repairs) ParkBacklogs() error {
 	for _, d := range r.All() {
 		if !d.Quarantined() && !d.Waiting() || d.Holds() == 0 || !d.repairing.TryLock() {
@@ -26,8 +26,8 @@ func (r *Repairs) ParkBacklogs() error {
 	return nil
 }
 
-// spillIdle parks the backlog of a stream, if it is not repaired meanwhile, and ends its
-// repairing.
+// spillIdle spills a stream's backlog, unless the stream has been repaired meanwhile. It unlocks
+// d.repairing.
 func (r *Repairs) spillIdle(d *Stream) error {
 	defer d.repairing.Unlock()
 	if !d.Quarantined() && !d.Waiting() {
@@ -36,14 +36,14 @@ func (r *Repairs) spillIdle(d *Stream) error {
 	return r.spillBacklog(d)
 }
 
-// spillBacklog parks the records of a stream, if there is room. The caller holds d.repairing.
+// spillBacklog spills a stream's records if there is disk space. The caller holds d.repairing.
 func (r *Repairs) spillBacklog(d *Stream) error {
 	if NoRoomForFile(d.Cause) && !d.Quarantined() {
-		return nil // without its creation in the log, a start would report the file as lost
+		return nil // the log must keep the stream's creation, or a start would report the file as lost
 	}
 	from, upTo, records := d.All()
 	err := r.write(d, from, upTo, records)
-	if vfs.IsNoSpace(err) || space.Transient(err) { // the log keeps them meanwhile
+	if vfs.IsNoSpace(err) || space.Transient(err) { // the log keeps the records meanwhile
 		r.o.Log.Debug("the log's records of a stream out of service are not parked yet", "stream", d.ID().String(), "err", err)
 		return nil
 	}
@@ -53,9 +53,8 @@ func (r *Repairs) spillBacklog(d *Stream) error {
 	return err
 }
 
-// write parks the records that the log has of a stream from one position through another, and
-// those that follow. Where the log may have lost some, a Skip says how many sequences are to be
-// left out.
+// write spills a stream's log records from from through upTo, and then those in after. Where the
+// log may have lost records, it adds a Skip with the number of sequences to skip.
 func (r *Repairs) write(d *Stream, from, upTo storage.LSN, after []wal.Record) error {
 	w := &backlogWriter{Writer: spill.NewWriter(r.o.Dir.FS, r.o.Dir.Stream(d.Group())), group: d.Group()}
 	if from <= upTo {
@@ -77,18 +76,18 @@ func (r *Repairs) write(d *Stream, from, upTo storage.LSN, after []wal.Record) e
 	return w.Finish()
 }
 
-// backlogWriter parks records, and what the log has lost between them.
+// backlogWriter spills records, and adds a Skip for the losses between them.
 type backlogWriter struct {
 	*spill.Writer
 	group storage.GroupID
-	skip  uint64      // sequences that lost records may have had
-	at    storage.LSN // the last of those
+	skip  uint64      // the number of sequences that lost records may have used
+	at    storage.LSN // the last lost record
 }
 
 func (w *backlogWriter) add(rec *wal.Record) error {
 	switch kind := command.KindOf(rec.Data); {
 	case kind == command.KindSkip:
-		w.skip = 0 // it knows
+		w.skip = 0 // this Skip already covers the loss
 	case loss.StoresMessages(kind):
 		if err := w.leaveOut(); err != nil {
 			return err

@@ -6,30 +6,32 @@ import (
 )
 
 const (
-	// maxSpare bounds the room that a copy leaves to other streams, beyond LowWater.
+	// maxSpare limits the space, beyond LowWater, that a copy must leave free for other streams.
 	maxSpare = 64 << 20
-	// emptyStore is enough for the files of a store without messages.
+	// emptyStore is enough space for the files of a store without messages.
 	emptyStore = 256 << 10
 )
 
-// Reservation is the room promised to a copy of a stream, so that concurrent copies do not count on the
-// same room. Other writers ignore it, so a copy renews its claim before each write.
+// Reservation is disk space promised to an incoming copy of a stream, so that concurrent copies do
+// not count on the same space. Other writers ignore it, so a copy renews its reservation before
+// each write.
 type Reservation struct {
 	s        *Space
 	replaces int64
 	octets   int64
 }
 
-// Claim returns an empty claim for a copy that replaces a file of that length.
+// Claim returns an empty reservation for a copy that replaces a file of the given length.
 func (s *Space) Claim(replaces int64) *Reservation { return &Reservation{s: s, replaces: replaces} }
 
-// Renew claims room for a copy that has written some octets and needs more. The copy must leave as
-// much free as it takes, up to maxSpare. One that halves its stream's file may use all room,
-// because it may be the way out of a full disk. The error is ENOSPC, and releases the claim.
+// Renew reserves more bytes for a copy that has already written some. The copy must leave as much
+// space free as it takes, up to maxSpare. A copy that halves its stream's file may use all space,
+// because it may be the way out of a full disk. On failure Renew returns ENOSPC and releases the
+// reservation.
 func (c *Reservation) Renew(written, more int64) error {
 	free, err := c.s.Free()
 	if err != nil {
-		return nil // the writes will tell
+		return nil // free space is unknown; a write will fail if there is none
 	}
 	more += emptyStore
 	need := more
@@ -47,7 +49,7 @@ func (c *Reservation) Renew(written, more int64) error {
 	return nil
 }
 
-// Release ends the claim.
+// Release ends the reservation.
 func (c *Reservation) Release() {
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()

@@ -1,5 +1,5 @@
-// Package space knows the room on a store's file system. A full disk is a state, not a
-// failure: what frees room goes on, and all else when there is some.
+// Package space tracks the free space on a store's file system. A full disk is a state, not a
+// failure: operations that free space continue, and all others resume when there is space again.
 package space
 
 import (
@@ -20,28 +20,28 @@ import (
 	"petiole/storage/wal"
 )
 
-// What it takes to get out of a full disk is set aside beforehand: the log keeps segments
-// for acknowledgements and deletions, and a file of no use, the ballast, is given up when
-// a checkpoint, without which the log could not be shortened, finds no room. It is made
-// again when there is room for it several times over.
+// The space needed to recover from a full disk is reserved in advance. The log keeps segments for
+// acknowledgements and deletions. The ballast is an otherwise unused file that reserves space for
+// checkpoints, without which the log cannot shrink. It is removed when a checkpoint finds the disk
+// full, and recreated when several times its size is free.
 
 const (
 	ballastName = "ballast"
-	// FirstBallast is its size until the streams have had messages of as much: it
-	// makes room for what is not checkpointed.
+	// FirstBallast is the ballast's size until the streams have stored that many bytes of messages.
+	// It only has to cover the data that is not checkpointed.
 	FirstBallast = 2 << 20
 	maxBallast   = 32 << 20
 	MinBallast   = 1 << 20
-	// LowWater is what publishing leaves free on the file system: without any
-	// room nothing could be made anew for what has been purged.
+	// LowWater is the space that publishing leaves free. Without it, a purge could not be
+	// checkpointed.
 	LowWater = 2 << 20
-	// Margin is the free room below which exports give up what they can spare.
+	// Margin is the free space below which messages that exports can spare are evicted.
 	Margin = 16 << 20
-	// ballastPart is which part of what is free the ballast takes at most.
+	// The ballast takes at most 1/ballastPart of the free space.
 	ballastPart = 16
-	// Retry is how long what found no room waits before it is tried again.
+	// Retry is the delay before work that found the disk full is retried.
 	Retry = time.Second
-	// ballastRetry is how often it is looked whether there is room for it again.
+	// ballastRetry is the delay before the housekeeper tries to recreate a removed ballast.
 	ballastRetry = 15 * time.Second
 )
 
@@ -50,57 +50,58 @@ type Options struct {
 	FS              vfs.FS
 	Dir             string
 	Log             *slog.Logger
-	Capacity        int64       // octets that files of streams may have in use; 0: any number
-	Stored          func() bool // reports whether the store has had messages worth a large ballast
-	WakeHousekeeper func()      // has the housekeeper look
-	Retry           func()      // has everything that needs room tried again
+	Capacity        int64       // limit of the bytes in use in all streams' files; 0: no limit
+	Stored          func() bool // reports whether the store has had enough messages for a large ballast
+	WakeHousekeeper func()
+	Retry           func() // retries all work that needs disk space
 	Closing         func() bool
 	Fail            func(error)
 }
 
-// Space is the state of the room.
+// Space tracks whether the store's disk is full.
 type Space struct {
 	o Options
 
-	LogFull atomic.Bool // the log has no room for another segment
-	Full    atomic.Bool // a checkpoint, or the list of streams, found no room
+	LogFull atomic.Bool // the log has no space for another segment
+	Full    atomic.Bool // a checkpoint or a catalog save found the disk full
 	Short   atomic.Bool // less than Margin is free
-	// Unsettled: what the log has lost could not be settled for want of room.
+	// Unsettled is set if the log had no space for a Skip record after a loss.
 	Unsettled atomic.Bool
-	Freed     atomic.Uint64 // how often it was found that there is room again
-	FileBytes atomic.Int64  // in use of the files of streams; counted if there is a capacity
-	FewFiles  atomic.Bool   // somebody could not open a file: others are to be closed
-	Serving   atomic.Bool   // others can close files
+	Freed     atomic.Uint64 // the number of times that space has become available again
+	FileBytes atomic.Int64  // bytes in use in the streams' files; counted only with a Capacity
+	FewFiles  atomic.Bool   // a file could not be opened, so the evictor should close others
+	Serving   atomic.Bool   // the evictor is running and can close files
 
 	ballast  atomic.Int64
 	mu       sync.Mutex
-	since    time.Time // when it became full; zero: it is not
+	since    time.Time // when the disk became full; zero if it is not full
 	err      error
 	retry    *time.Timer
-	reserved int64 // the sum of all claims
+	reserved int64 // the sum of all reservations
 }
 
-// New returns the state of a store's room: there is some.
+// New returns a Space that assumes that the disk is not full.
 func New(o Options) *Space { return &Space{o: o} }
 
-// NoAddresses reports whether err says that a stream's file cannot be mapped into
-// memory: it is intact, and it may be possible when others are closed or smaller.
+// NoAddresses reports whether err means that a stream's file cannot be mapped into memory. The file
+// is intact, and mapping may succeed when other files are closed or smaller.
 func NoAddresses(err error) bool { return errors.Is(err, storage.ErrNoAddressSpace) }
 
-// IsFull reports whether err is for want of room on the file system, or of
-// addresses for what is on it. A failed sync is not: it must not be tried again.
+// IsFull reports whether err is caused by a lack of disk space, or of address space to map files.
+// It is false for a failed sync, which must not be retried.
 func IsFull(err error) bool {
 	return err != nil && !errors.Is(err, storage.ErrFailed) &&
 		(vfs.IsNoSpace(err) || errors.Is(err, wal.ErrNoSpace) || errors.Is(err, berrors.ErrMaxSizeReached) || NoAddresses(err))
 }
 
-// Transient reports whether an intact file did not open for lack of descriptors, memory or room.
+// Transient reports whether an intact file did not open for lack of descriptors, memory or disk
+// space.
 func Transient(err error) bool {
 	return !errors.Is(err, storage.ErrFailed) && !errors.Is(err, storage.ErrCorrupt) &&
 		(vfs.IsNoFiles(err) || vfs.IsNoSpace(err) || errors.Is(err, syscall.ENOMEM))
 }
 
-// OnLog is told by the log whether it has room for another segment.
+// OnLog is the log's callback. full is set if the log has no space for another segment.
 func (s *Space) OnLog(full bool) {
 	s.LogFull.Store(full)
 	if !full {
@@ -114,8 +115,7 @@ func (s *Space) OnLog(full bool) {
 	s.o.Retry()
 }
 
-// Lacks says that something found no room: the ballast is given up, and
-// whatever it was is tried again soon.
+// Lacks records that a write found the disk full. It removes the ballast and schedules a retry.
 func (s *Space) Lacks(err error) {
 	s.Full.Store(true)
 	if !NoAddresses(err) {
@@ -125,11 +125,11 @@ func (s *Space) Lacks(err error) {
 	s.Try()
 }
 
-// Free returns how many octets the file system has left.
+// Free returns the number of free bytes on the file system.
 func (s *Space) Free() (int64, error) { return s.o.FS.Free(s.o.Dir) }
 
-// Tight says why no more may be published, nil if it may: what room there is is
-// needed to make room.
+// Tight returns an error if publishing must stop because the remaining space is needed to free
+// space.
 func (s *Space) Tight() error {
 	if free, err := s.o.FS.Free(s.o.Dir); err == nil && free < LowWater {
 		return fmt.Errorf("%w: less than %d octets are left", syscall.ENOSPC, LowWater)
@@ -140,14 +140,14 @@ func (s *Space) Tight() error {
 	return nil
 }
 
-// Low says that no more may be published.
+// Low stops publishing, but keeps the ballast. why is the error from Tight.
 func (s *Space) Low(why error) {
 	s.Full.Store(true)
 	s.changed(why)
 	s.Try()
 }
 
-// Try has everything that needs room tried again soon.
+// Try schedules a retry of all work that needs disk space.
 func (s *Space) Try() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,7 +158,7 @@ func (s *Space) Try() {
 	s.retry.Reset(Retry)
 }
 
-// Found says that what found no room before has found it.
+// Found records that the work which found the disk full has succeeded.
 func (s *Space) Found() {
 	if s.Full.Load() {
 		s.Full.Store(false)
@@ -167,13 +167,13 @@ func (s *Space) Found() {
 	}
 }
 
-// Again has the housekeeper try again what waits for room.
+// Again wakes the housekeeper to retry the work that waits for disk space.
 func (s *Space) Again() {
 	s.Freed.Add(1)
 	s.o.WakeHousekeeper()
 }
 
-// changed brings the state up to date, and tells of it in the log.
+// changed updates the state, and logs when the disk becomes full or has space again.
 func (s *Space) changed(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -191,16 +191,16 @@ func (s *Space) changed(err error) {
 	}
 }
 
-// Stats describes the room on the store's file system. Sizes are in octets.
+// Stats describes the free space on the store's file system. Sizes are in bytes.
 type Stats struct {
-	Full    bool      // messages are refused for want of room
-	Since   time.Time // since when; zero if not
-	Reason  string    // what found no room
-	Free    int64     // what the file system says, -1 if it does not
-	Ballast int64     // of the file that is given up when there is no room; 0 if there is none now
+	Full    bool      // messages are refused for lack of space
+	Since   time.Time // when the disk became full; zero if it is not full
+	Reason  string    // the error of the operation that lacked space
+	Free    int64     // free space as the file system reports it; -1 if unknown
+	Ballast int64     // size of the ballast file; 0 if there is none
 }
 
-// Stats describes the room on the store's file system.
+// Stats describes the free space on the store's file system.
 func (s *Space) Stats() Stats {
 	s.mu.Lock()
 	st := Stats{Full: !s.since.IsZero(), Since: s.since, Ballast: s.ballast.Load(), Free: -1}
@@ -216,7 +216,7 @@ func (s *Space) Stats() Stats {
 
 func (s *Space) ballastPath() string { return filepath.Join(s.o.Dir, ballastName) }
 
-// MakeBallast makes the ballast, if there is none or but the first, and room enough.
+// MakeBallast creates the ballast, or grows it from FirstBallast, if there is enough free space.
 func (s *Space) MakeBallast() {
 	most := int64(maxBallast)
 	if !s.o.Stored() {
@@ -252,7 +252,7 @@ func (s *Space) preallocate(path string, size int64) error {
 	return errors.Join(f.Preallocate(size), f.Close())
 }
 
-// dropBallast gives the ballast up.
+// dropBallast removes the ballast to free its space.
 func (s *Space) dropBallast() {
 	size := s.ballast.Swap(0)
 	if err := s.o.FS.Remove(s.ballastPath()); err != nil {
@@ -261,7 +261,7 @@ func (s *Space) dropBallast() {
 		}
 		return
 	}
-	if err := s.o.FS.SyncDir(s.o.Dir); err != nil && !IsFull(err) { // which makes the room available
+	if err := s.o.FS.SyncDir(s.o.Dir); err != nil && !IsFull(err) { // the sync makes the space available
 		s.o.Fail(fmt.Errorf("giving up the ballast: %w", err)) // the directory's other entries may be lost
 		return
 	}
@@ -270,19 +270,19 @@ func (s *Space) dropBallast() {
 }
 
 const (
-	// filesWait is how long it is waited for others to close files if no more may be
-	// open; then the store has failed.
+	// filesWait is how long With waits for the evictor to free a descriptor before it returns the
+	// error.
 	filesWait  = 10 * time.Second
 	FilesRetry = 5 * time.Millisecond
 )
 
-// With runs fn, and once more without the ballast if there was no room. If too
-// many files are open, or mapped, it is run again when others have been closed.
+// With calls fn. If the disk is full, it removes the ballast and calls fn once more. If too many
+// files are open or mapped, it retries while the evictor closes others.
 func (s *Space) With(fn func() error) error {
 	err := fn()
 	wait := filesWait
 	if NoAddresses(err) {
-		wait = Retry // a stream may do without, for a while
+		wait = Retry // give up sooner: the stream can wait offline
 	}
 	for begun := time.Now(); (vfs.IsNoFiles(err) || NoAddresses(err)) && s.Serving.Load() && !s.o.Closing() && time.Since(begun) < wait; err = fn() {
 		s.FewFiles.Store(true)
@@ -298,5 +298,5 @@ func (s *Space) With(fn func() error) error {
 	return err
 }
 
-// Ballast returns the size of the file that is given up when there is no room; 0 if there is none now.
+// Ballast returns the size of the ballast file, or 0 if there is none.
 func (s *Space) Ballast() int64 { return s.ballast.Load() }

@@ -1,5 +1,5 @@
-// Package parked keeps records of the log beside the files of a stream that cannot apply
-// them for now, so that the log, which all streams share, does without them.
+// Package spill stores the log records of an offline stream in a file in the stream's directory.
+// The log, which all streams share, can then be trimmed.
 package spill
 
 import (
@@ -17,17 +17,16 @@ import (
 	"petiole/storage/wal"
 )
 
-// FileName is the file in a stream's directory that keeps its records of the
-// log while the stream is quarantined. It is read, before the log, when the
-// stream serves again:
+// FileName is the spill file in a stream's directory. When the stream comes back online, it replays
+// this file before the log:
 //
-//	┌ head ┐┌ record ┐┌ record ┐ …
+//	┌ header ┐┌ record ┐┌ record ┐ …
 //
-//	0                   15           16                       20
-//	┌───────────────────┬────────────┬────────────────────────┐
-//	│ "petiole parked\n" │ version u8 │ crc32c of all before   │   head
-//	│                   │            │ u32 LE                 │
-//	└───────────────────┴────────────┴────────────────────────┘
+//	0                    15           16                       20
+//	┌────────────────────┬────────────┬────────────────────────┐
+//	│ "petiole parked\n" │ version u8 │ crc32c of all before   │   header
+//	│                    │            │ u32 LE                 │
+//	└────────────────────┴────────────┴────────────────────────┘
 //
 //	0         4           8            16         20
 //	┌─────────┬───────────┬────────────┬──────────┬────────┐
@@ -37,49 +36,47 @@ import (
 //	│         │ u32 LE    │            │          │        │
 //	└─────────┴───────────┴────────────┴──────────┴────────┘
 //
-// A head that is damaged costs nothing: records begin behind it all the same. The
-// same record may be in it twice: the later ones of those are passed over.
-// The last sequence is that of the log (see wal.Record), so that what lies behind
-// damage tells which sequences it took. What cannot be read may also be what a
-// stop left of a record that was being added: the log still has it then.
+// A damaged header loses nothing: the records still start after it. The file may contain a record
+// twice, and replay skips the second copy. The last sequence is copied from the log (see
+// wal.Record), so the records after a damaged part show which sequences were lost. An unreadable
+// part may also be a record whose write was interrupted. In that case the log still has the record.
 const (
 	FileName   = "parked.log"
 	Magic      = "petiole parked\n"
 	Version    = 1
-	HeaderSize = 20 // octets of the head, and of a record before its data
+	HeaderSize = 20 // bytes in the file's header, and in a record before its data
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Header makes the head of a file of some version.
+// Header returns the header of a file with the given version.
 func Header(version byte) []byte {
 	b := append([]byte(Magic), version)
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-// versionOf returns the version of a file that begins with b, of HeadSize octets
-// at least; false if they are damaged.
+// versionOf returns the version of a file that starts with b, which has at least HeaderSize bytes.
+// ok is false if the header is damaged.
 func versionOf(b []byte) (version byte, ok bool) {
 	sum := HeaderSize - 4
 	version = b[sum-1]
 	return version, bytes.Equal(b[:HeaderSize], Header(version))
 }
 
-// Writer appends records to the file in a stream's directory, those that it
-// does not have yet.
+// Writer appends records to a stream's spill file. It skips records that the file already has.
 type Writer struct {
 	fs    vfs.FS
 	dir   string
-	had   int64 // octets in the file at the beginning
-	end   int64 // what has been written to
+	had   int64 // the file's original size
+	end   int64 // the offset of the next write
 	known map[key]struct{}
 	buf   []byte
 	open  vfs.File
 	Added int
 }
 
-// NewWriter returns a Writer for the file in a directory, which is made when there is
-// something to add.
+// NewWriter returns a Writer for the spill file in dir. The directory and the file are created on
+// the first write.
 func NewWriter(fs vfs.FS, dir string) *Writer { return &Writer{fs: fs, dir: dir} }
 
 type key struct {
@@ -89,14 +86,14 @@ type key struct {
 
 func (p *Writer) path() string { return filepath.Join(p.dir, FileName) }
 
-// begin looks at what the file has.
+// begin indexes the records that the file already has, once.
 func (p *Writer) begin() error {
 	if p.known != nil {
 		return nil
 	}
 	p.known = map[key]struct{}{}
 	var err error
-	// What is behind damage, and the damage, stays where it is.
+	// Damaged parts, and the records after them, stay in the file.
 	p.had, err = Scan(p.path(), func(r *wal.Record, sum uint32) error {
 		p.known[key{r.LSN, sum}] = struct{}{}
 		return nil
@@ -107,7 +104,7 @@ func (p *Writer) begin() error {
 	return err
 }
 
-// Add takes a record.
+// Add appends a record, unless the file already has it.
 func (p *Writer) Add(r *wal.Record) error {
 	if err := p.begin(); err != nil {
 		return err
@@ -148,7 +145,7 @@ func (p *Writer) flush() (err error) {
 	return nil
 }
 
-// Finish brings what was added to disk.
+// Finish writes and syncs the added records, and closes the file.
 func (p *Writer) Finish() (err error) {
 	if p.Added > 0 {
 		if err = p.flush(); err == nil {
@@ -158,7 +155,7 @@ func (p *Writer) Finish() (err error) {
 	return p.Close(err)
 }
 
-// Close closes the file. After an error, which it returns, nothing has been added.
+// Close closes the file. If err is not nil, Close removes the added records and returns err.
 func (p *Writer) Close(err error) error {
 	if err != nil && p.open != nil {
 		err = errors.Join(err, p.open.Truncate(p.had))
@@ -173,16 +170,16 @@ func (p *Writer) Close(err error) error {
 	return err
 }
 
-// Gap is a place in a file that cannot be read.
+// Gap is an unreadable part of a file.
 type Gap struct {
 	Offset        int64
-	After, Before storage.LSN // records, 0 if there is none
-	Room          uint64      // for so many records at most; 0: it is the head
+	After, Before storage.LSN // the records around the gap; 0 if there is none
+	Room          uint64      // the most records that fit in the gap; 0 if the gap is the header
 }
 
-// Scan calls fn for the records in a file, whose data is fn's to keep, and
-// lost where some may be missing between them, or behind the last one. It returns
-// the length of the file; one that is not there has no records.
+// Scan calls fn for each record in a file, and lost for each gap between the records or after the
+// last one. fn may keep the record's data. Scan returns the file's length. A missing file has no
+// records.
 func Scan(path string, fn func(r *wal.Record, sum uint32) error, lost func(Gap)) (size int64, err error) {
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -193,7 +190,7 @@ func Scan(path string, fn func(r *wal.Record, sum uint32) error, lost func(Gap))
 	}
 	at := HeaderSize
 	if len(b) < at {
-		return 0, nil // it was being made
+		return 0, nil // the file's creation was interrupted
 	}
 	switch version, ok := versionOf(b); {
 	case !ok:
@@ -201,7 +198,7 @@ func Scan(path string, fn func(r *wal.Record, sum uint32) error, lost func(Gap))
 	case version != Version:
 		return 0, fmt.Errorf("%s is of version %d, this program knows version %d: %w", path, version, Version, storage.ErrFormat)
 	}
-	last, bad := storage.LSN(0), at // of the record before; where what cannot be read begins
+	last, bad := storage.LSN(0), at // the previous record's LSN, and the offset where unreadable data would start
 	miss := func(end int, next storage.LSN) {
 		if bad < end {
 			lost(Gap{int64(bad), last, next, uint64(max(1, (end-bad)/HeaderSize))})
@@ -228,8 +225,8 @@ func Scan(path string, fn func(r *wal.Record, sum uint32) error, lost func(Gap))
 	return int64(len(b)), nil
 }
 
-// record returns the length of the record that b begins with, and whether
-// there is one; last is the LSN of the one before, 0 if that is not known.
+// record returns the length of the record at the start of b, and whether there is a valid one. last
+// is the previous record's LSN, or 0 if that is unknown.
 func record(b []byte, last storage.LSN) (n int, ok bool) {
 	if len(b) < HeaderSize {
 		return 0, false
@@ -238,7 +235,7 @@ func record(b []byte, last storage.LSN) (n int, ok bool) {
 	if data > int64(len(b)-HeaderSize) || data > wal.MaxRecord {
 		return 0, false
 	}
-	// Most of what does not begin here need not be summed up.
+	// An implausible LSN rules out most false starts without computing a checksum.
 	lsn := storage.LSN(binary.LittleEndian.Uint64(b[8:]))
 	if lsn == 0 || last != 0 && (lsn > last+1<<32 || last > lsn+1<<32) {
 		return 0, false

@@ -1,5 +1,5 @@
-// Package tenant keeps the JetStream side of accounts: limits, usage and advisories. It knows
-// no streams.
+// Package tenant keeps the JetStream state of accounts: limits, usage and advisories. It does not
+// depend on streams.
 package tenant
 
 import (
@@ -11,14 +11,14 @@ import (
 	"petiole/internal/jetstream/consumer"
 )
 
-// Limits bound an account. A zero field leaves only the server's limit.
+// Limits holds an account's limits. Where a field is zero, only the server's limit applies.
 type Limits struct {
-	MaxMemory, MaxStore             int64 // octets of all streams, in memory and on disk; less than 0: there may be none
+	MaxMemory, MaxStore             int64 // bytes in all memory streams and all file streams; negative: none allowed
 	MaxStreams                      int
-	MaxConsumers                    int // of a stream
-	MaxAckPending                   int // of a consumer
+	MaxConsumers                    int // per stream
+	MaxAckPending                   int // per consumer
 	MaxMemoryStream, MaxStoreStream int64
-	NeedMaxBytes                    bool // every stream has to have max_bytes
+	NeedMaxBytes                    bool // every stream must set max_bytes
 
 	// Tiers, if set, are the limits by number of replicas. The fields above then repeat those of R1.
 	Tiers map[int]*Limits
@@ -33,8 +33,8 @@ type Account struct {
 	Inflight         atomic.Int64
 
 	quota        *Quota
-	limits       atomic.Pointer[Limits] // nil: no JetStream
-	used, remote counters               // on this node, and on the others of a cluster
+	limits       atomic.Pointer[Limits] // nil if the account has no JetStream
+	used, remote counters               // usage on this node, and on the other nodes of a cluster
 
 	// Owned by Replies.
 	replies   *broker.Publisher
@@ -64,7 +64,7 @@ func (a *Account) CheckStream(cfg *api.StreamConfig, isNew bool, others iter.Seq
 		most, each, exceeded = l.MaxMemory, l.MaxMemoryStream, api.ErrMemoryResourcesExceeded
 	}
 	reserved, n := max(cfg.MaxBytes, 0), 1
-	if isNew && l.MaxStreams > 0 || most > 0 && cfg.MaxBytes > 0 { // only these limits depend on the others
+	if isNew && l.MaxStreams > 0 || most > 0 && cfg.MaxBytes > 0 { // only these limits depend on the other streams
 		for other := range others {
 			n++
 			if other.Storage == cfg.Storage {
@@ -85,7 +85,7 @@ func (a *Account) CheckStream(cfg *api.StreamConfig, isNew bool, others iter.Seq
 	return nil
 }
 
-// ConsumersFull reports whether a stream with n consumers may have no more.
+// ConsumersFull reports whether a stream with n consumers has reached the limit.
 func (a *Account) ConsumersFull(replicas, n int) bool {
 	l := a.limits.Load()
 	return l != nil && l.For(replicas).MaxConsumers > 0 && n >= l.For(replicas).MaxConsumers
@@ -124,7 +124,7 @@ func (a *Account) Info() *api.AccountInfo {
 	if own := a.limits.Load(); own != nil {
 		l = *own
 	}
-	if a.Name() == broker.GlobalAccount { // its limits are the server's
+	if a.Name() == broker.GlobalAccount { // the global account's limits are the server's
 		l.MaxMemory, l.MaxStore = max(a.quota.maxMemory.Load(), 0), max(a.quota.maxStore.Load(), 0)
 	}
 	info.Limits = l.document()
@@ -164,7 +164,8 @@ type Replies struct {
 	own      *broker.Publisher // see NewReplies
 }
 
-// NewReplies returns replies to this account alone, for a stream that applies on its own goroutine.
+// NewReplies returns a Replies for this account only, for a stream that applies records on its own
+// goroutine.
 func (a *Account) NewReplies() Replies { return Replies{own: a.NewPublisher()} }
 
 // To returns the publisher for replies to an account's clients.

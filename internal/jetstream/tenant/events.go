@@ -16,10 +16,11 @@ type Publisher interface {
 	Publish(subject, reply string, header, data []byte)
 }
 
-// Announce publishes an event if anybody listens.
+// Announce publishes an event if its subject has a subscriber.
 func (a *Account) Announce(typ, subject string, doc Event) { a.AnnounceBy(a, typ, subject, doc) }
 
-// AnnounceBy is Announce in order with a publisher's other messages.
+// AnnounceBy is Announce through the given publisher, so that the event stays in order with that
+// publisher's other messages.
 func (a *Account) AnnounceBy(by Publisher, typ, subject string, doc Event) {
 	if !a.HasInterest(subject) {
 		return
@@ -29,7 +30,7 @@ func (a *Account) AnnounceBy(by Publisher, typ, subject string, doc Event) {
 	if h.Time.IsZero() {
 		h.Time = time.Now().UTC()
 	}
-	if b, err := json.Marshal(doc); err == nil { // strings, numbers and times
+	if b, err := json.Marshal(doc); err == nil { // cannot fail: only strings, numbers and times
 		by.Publish(subject, "", nil, b)
 	}
 }

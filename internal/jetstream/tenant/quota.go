@@ -13,8 +13,8 @@ import (
 // Settings apply to all accounts of a server, and do not change. 0 is no limit.
 type Settings struct {
 	Domain                         string // needs no escaping in JSON
-	MaxAckPending, MaxRequestBatch int    // of a consumer
-	MaxHAAssets                    int    // replicated streams on this node
+	MaxAckPending, MaxRequestBatch int    // per consumer
+	MaxHAAssets                    int    // limit of replicated streams on this node
 }
 
 // Quota holds the server's limits, max_mem and max_file, and the usage of all accounts.

@@ -16,8 +16,8 @@ type Registry struct {
 	global *broker.Account
 
 	mu        sync.Mutex                            // guards the fields below
-	accounts  map[string]*Account                   // those used so far
-	limits    map[string]Limits                     // of those that have JetStream
+	accounts  map[string]*Account                   // the accounts used so far
+	limits    map[string]Limits                     // the limits of the accounts that have JetStream
 	subscribe func(*Account) []*broker.Subscription // nil before Serve
 	subs      []*broker.Subscription
 }

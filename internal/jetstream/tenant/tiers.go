@@ -2,12 +2,13 @@ package tenant
 
 import "sync/atomic"
 
-// numTiers is the highest number of replicas. A tier is the streams with the same number.
+// numTiers is the highest number of replicas. A tier consists of the streams with the same number
+// of replicas.
 const numTiers = 5
 
 func tierIndex(replicas int) int { return min(max(replicas, 1), numTiers) - 1 }
 
-// For returns the limits of streams with so many replicas.
+// For returns the limits of streams with the given number of replicas.
 func (l *Limits) For(replicas int) *Limits {
 	if tier := l.Tiers[replicas]; tier != nil {
 		return tier
@@ -15,11 +16,11 @@ func (l *Limits) For(replicas int) *Limits {
 	return l
 }
 
-// Permits reports whether a client may ask for so many replicas.
+// Permits reports whether a client may ask for the given number of replicas.
 func (l *Limits) Permits(replicas int) bool { return l.Tiers == nil || l.Tiers[replicas] != nil }
 
-// payer returns the tier whose storage limit a stream counts against. That is R1 for a stream
-// without a tier, such as one that edges fill and that has grown by itself.
+// payer returns the tier whose storage limit a stream counts against. That is R1 if the account has
+// no tier for the stream, as when the cluster has added replicas to a stream that edges fill.
 func (l *Limits) payer(replicas int) int {
 	if l.Tiers[replicas] == nil {
 		return 1
@@ -27,7 +28,7 @@ func (l *Limits) payer(replicas int) int {
 	return replicas
 }
 
-// Usage is the octets of an account's replicas, by tier.
+// Usage holds the bytes in an account's replicas, by tier.
 type Usage [numTiers]struct {
 	Memory, Store int64 `json:",omitempty"`
 }
@@ -67,7 +68,7 @@ func (a *Account) SetRemote(u Usage) {
 	}
 }
 
-// Use adds n octets to the usage of the account and the server. n may be negative.
+// Use adds n bytes to the usage of the account and the server. n may be negative.
 func (a *Account) Use(memory bool, replicas int, n int64) {
 	if memory {
 		a.quota.memUsed.Add(n)
@@ -77,8 +78,8 @@ func (a *Account) Use(memory bool, replicas int, n int64) {
 	a.used.of(memory, replicas).Add(n)
 }
 
-// Room reports whether the account's limits allow n more octets in a stream with so many replicas.
-// A tier's limit counts a message once. A limit without tiers counts every replica.
+// Room reports whether the account's limits allow n more bytes in a stream with the given number of
+// replicas. A tier's limit counts a message once. A limit without tiers counts every replica.
 func (a *Account) Room(memory bool, replicas, n int) bool {
 	return a.RoomAfter(memory, replicas, int64(n))
 }
@@ -102,6 +103,7 @@ func (a *Account) RoomAfter(memory bool, replicas int, n int64) bool {
 			used += a.used.of(memory, r).Load() + a.remote.of(memory, r).Load()
 		}
 	}
-	// This node has at most one replica of a stream. Its own count holds while others are down or late.
+	// This node has at most one replica of each stream, so its own count is a lower bound even
+	// while other nodes are down or report late.
 	return max(used/int64(payer), a.used.of(memory, payer).Load())+n <= limit
 }
