@@ -263,8 +263,8 @@ func testRecordsWaitingAreBounded(t *testing.T) {
 	reply := strings.Repeat("r", 4000)
 	s := must2(n.e.Stream("S"))
 	waiting := func() int {
-		octets, _ := s.serving().Delivery.Backlog()
-		return octets
+		bytes, _ := s.serving().Delivery.Backlog()
+		return bytes
 	}
 	for range service.MaxWaiting / len(reply) * 2 {
 		if err := nc.PublishRequest(m.Reply(), reply, nil); err != nil {
@@ -275,7 +275,7 @@ func testRecordsWaitingAreBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := waiting(); got < service.MaxWaiting || got > service.MaxWaiting+2*len(reply) {
-		t.Errorf("%d octets wait, want about %d", got, service.MaxWaiting)
+		t.Errorf("%d bytes wait, want about %d", got, service.MaxWaiting)
 	}
 	full.full.Store(false)
 	if _, err := c.Next(jetstream.FetchMaxWait(time.Minute)); err != nil {

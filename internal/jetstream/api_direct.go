@@ -85,10 +85,10 @@ func (r *request) directEnd(s *Stream, end []string, err error) {
 		r.status(404, "Message Not Found")
 	case isDamaged(err):
 		seq, _ := storage.Damaged(err)
-		r.front.log.Error("a message asked for is damaged on disk; delete it to be rid of it", "stream", s.replica.ID.String(), "seq", seq, "err", err)
+		r.front.log.Error("a requested message is damaged on disk; delete it to clear the error", "stream", s.replica.ID.String(), "seq", seq, "err", err)
 		r.status(500, damagedText(seq))
 	case errors.Is(err, storage.ErrCorrupt):
-		r.front.log.Error("a message asked for cannot be read", "stream", s.replica.ID.String(), "err", err)
+		r.front.log.Error("a requested message cannot be read", "stream", s.replica.ID.String(), "err", err)
 		r.status(500, repairingText)
 	default:
 		r.front.log.Error("a direct get failed", "stream", s.replica.ID.String(), "err", err)

@@ -12,7 +12,7 @@ import (
 // at which the client reads.
 
 // errNoListener ends a response whose reply subject has lost its subscriber.
-var errNoListener = errors.New("nobody listens to the answer")
+var errNoListener = errors.New("the reply subject has no subscriber")
 
 // flushBytes is the number of bytes of a response that are sent at a time.
 const flushBytes = 64 << 10
@@ -34,17 +34,17 @@ func (r *request) many(serve func(*request)) {
 	if r.client != nil {
 		client = requests.Client{Server: r.client.Server, ID: r.client.ID}
 	}
-	answers, shared, octets := r.front.answers, r.clustered(), len(r.data)
-	if !answers.Admit(client, octets) {
+	answers, shared, bytes := r.front.answers, r.clustered(), len(r.data)
+	if !answers.Admit(client, bytes) {
 		r.status(429, "Too Many Requests")
 		return
 	}
 	if !shared {
-		answers.Begin(client, octets)
+		answers.Begin(client, bytes)
 	}
 	if !r.front.life.Go(func() {
 		if shared {
-			answers.Begin(client, octets)
+			answers.Begin(client, bytes)
 		}
 		defer answers.End(client)
 		serve(&c)

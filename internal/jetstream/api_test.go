@@ -311,11 +311,11 @@ func TestServerLimits(t *testing.T) {
 	for limit, ok := range map[int64]bool{10: false, 100_000: true, 0: true} {
 		n.e.SetLimits(limit, -1)
 		if _, err := js.Publish(ctx, "m", make([]byte, 100)); (err == nil) != ok {
-			t.Errorf("with %d octets permitted: %v", limit, err)
+			t.Errorf("with %d bytes permitted: %v", limit, err)
 		}
 		acc, err := js.AccountInfo(ctx)
 		if err != nil || limit > 0 && acc.Limits.MaxMemory != limit || limit == 0 && acc.Limits.MaxMemory != -1 || acc.Limits.MaxStore != -1 {
-			t.Errorf("with %d octets permitted: %+v, %v", limit, acc, err)
+			t.Errorf("with %d bytes permitted: %+v, %v", limit, acc, err)
 		}
 	}
 }

@@ -30,7 +30,7 @@ type applier struct {
 	groups  map[storage.GroupID]*Stream
 	answers proposal.Answers
 	touched []*Stream // the streams that the current commit has changed
-	octets  int64     // bytes that the current commit has applied
+	bytes   int64     // bytes that the current commit has applied
 	largest int       // size of the current commit's largest record, in bytes
 }
 
@@ -69,9 +69,9 @@ func (a *applier) applyAndAnswer(records []wal.Record) (applied int) {
 		a.committed(s.replica, last)
 	}
 	a.answers.Flush() // after committed, so that DurableState includes every acknowledged message
-	a.checkpointer.Applied(a.octets, a.largest)
+	a.checkpointer.Applied(a.bytes, a.largest)
 	clear(a.touched)
-	a.touched, a.octets, a.largest = a.touched[:0], 0, 0
+	a.touched, a.bytes, a.largest = a.touched[:0], 0, 0
 	return applied
 }
 
@@ -137,7 +137,7 @@ func (a *applier) applyStream(s *Stream, run []wal.Record) (n int, err error) {
 			a.order.CorrectLast(rec, r.Store.State().Last)
 		}
 		answerRecord(s, svc, a.tag(rec), &a.answers, &res)
-		a.octets += int64(len(rec.Data))
+		a.bytes += int64(len(rec.Data))
 		a.largest = max(a.largest, len(rec.Data))
 	}
 	settleRun(r, svc)

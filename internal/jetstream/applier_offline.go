@@ -28,7 +28,7 @@ func (a *applier) takeOffline(s *Stream, cause error, rest []wal.Record) {
 	d := &repair.Stream{Record: rec, Cause: cause, Since: time.Now(), Served: s.replica.BetweenCheckpoints}
 	d.Create = repair.NoRoomForFile(cause)
 	d.Begin(s.replica.Holds(), a.journal.Applied(), rest)
-	a.log.Error("a stream is out of service until its files are repaired: they are damaged or cannot be opened. Other streams go on",
+	a.log.Error("a stream is out of service until its files are repaired: they are damaged or cannot be opened. Other streams are not affected",
 		"stream", s.replica.ID.String(), "directory", a.dir.Stream(s.replica.Group), "err", cause)
 	a.repairs.Offline.Add(d) // before remove, so that Trim always sees which records the stream needs
 	a.remove(s, s.stop)

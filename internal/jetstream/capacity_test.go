@@ -38,7 +38,7 @@ func TestCapacity(t *testing.T) {
 	refusal := (*jetstream.APIError)(nil)
 	for i := 0; refusal == nil; i++ {
 		if i > 4*capacity/size {
-			t.Fatalf("%d messages of %d octets are taken", i, size)
+			t.Fatalf("%d messages of %d bytes are taken", i, size)
 		}
 		switch _, err := js.Publish(ctx, fmt.Sprint("s.", i%2), make([]byte, size)); {
 		case err == nil:
@@ -52,7 +52,7 @@ func TestCapacity(t *testing.T) {
 	}
 	eventually(t, "the store says that it is full", func() bool { return n.e.Space().Full })
 	if n.e.space.Ballast() == 0 {
-		t.Error("the ballast was given up")
+		t.Error("the ballast file was removed")
 	}
 	n.stop()
 

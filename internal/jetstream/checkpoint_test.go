@@ -74,6 +74,6 @@ func testLateCatalogKeepsLogBudget(t *testing.T) {
 		synctest.Wait()
 	}
 	if size := n.e.journal.Size(); size > budget+budget/2 {
-		t.Errorf("the log takes %d octets, its budget is %d", size, budget)
+		t.Errorf("the log takes %d bytes, its budget is %d", size, budget)
 	}
 }

@@ -262,7 +262,7 @@ func TestObjectStore(t *testing.T) {
 	}
 	got, err := store.GetBytes(ctx, "x")
 	if err != nil || !bytes.Equal(got, data) {
-		t.Fatalf("get: %d octets, %v", len(got), err)
+		t.Fatalf("get: %d bytes, %v", len(got), err)
 	}
 	list, err := store.List(ctx)
 	if err != nil || len(list) != 1 {

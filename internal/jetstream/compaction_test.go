@@ -55,7 +55,7 @@ func TestFilesShrink(t *testing.T) {
 	}
 	before := size()
 	if before < total*2<<10 {
-		t.Fatalf("the file has %d octets, it should have more", before)
+		t.Fatalf("the file has %d bytes, it should have more", before)
 	}
 	if err := s.Purge(ctx, jetstream.WithPurgeKeep(kept)); err != nil {
 		t.Fatal(err)

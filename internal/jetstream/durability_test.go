@@ -115,7 +115,7 @@ func TestLogBudget(t *testing.T) {
 	deadline := time.Now().Add(patience)
 	for n.e.journal.Size() > 3<<20 { // the budget, plus later records and the current segment
 		if time.Now().After(deadline) {
-			t.Fatalf("the log has %d octets", n.e.journal.Size())
+			t.Fatalf("the log has %d bytes", n.e.journal.Size())
 		}
 		n.e.checkpointer.Wake()
 		time.Sleep(10 * time.Millisecond)

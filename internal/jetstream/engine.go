@@ -199,11 +199,11 @@ func (e *Engine) openRuns() error {
 	if errors.Is(err, storage.ErrCorrupt) || space.IsFull(err) {
 		// The change is saved with the next export run. Publishing is also blocked until there is
 		// space.
-		e.log.Error("how far streams were exported cannot be noted", "err", err)
+		e.log.Error("the export history cannot be saved", "err", err)
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("noting how far streams were exported: %w", err)
+		return fmt.Errorf("saving the export history: %w", err)
 	}
 	return nil
 }

@@ -211,7 +211,7 @@ func (ev *evictor) closeSome(list []candidate, want int, atOnce func(closed int)
 func (ev *evictor) warn(open int) {
 	if time.Since(ev.warned) >= time.Minute {
 		ev.warned = time.Now()
-		ev.log.Warn("too many files are open in this process or system, or more than it can map, files of streams are closed for others; raise the limit (ulimit -n, LimitNOFILE of systemd)", "streams_open", open)
+		ev.log.Warn("too many files are open in this process or system, or more than it can map, so the files of some streams are being closed; raise the limit (ulimit -n, LimitNOFILE of systemd)", "streams_open", open)
 	}
 }
 

@@ -43,6 +43,6 @@ func testFreshStoreIsSmall(t *testing.T) {
 		t.Fatal(err)
 	}
 	if total > most {
-		t.Errorf("a store without messages takes %d octets, want %d at most", total, most)
+		t.Errorf("a store without messages takes %d bytes, want %d at most", total, most)
 	}
 }

@@ -127,7 +127,7 @@ func TestDeliveriesWaitForTheLog(t *testing.T) {
 	for range 20 { // each iteration is a chance to deliver
 		s.serving().Delivery.Hold("P")() // the release wakes the pump
 		if q := n.e.async.Octets(); q != lifecycle.QueueLimit+1 {
-			t.Errorf("%d octets are queued", q)
+			t.Errorf("%d bytes are queued", q)
 			break
 		}
 		time.Sleep(time.Millisecond)
@@ -158,7 +158,7 @@ func TestOversize(t *testing.T) {
 				t.Fatal(err)
 			}
 			if ack.Sequence != first+uint64(i) || ack.Duplicate != dup {
-				t.Errorf("id of %d octets: %+v", len(id), ack)
+				t.Errorf("id of %d bytes: %+v", len(id), ack)
 			}
 		}
 	}
@@ -468,7 +468,7 @@ func testRepublishedWaits(t *testing.T) {
 	eventually(t, "the queue is full", n.e.async.Full)
 	synctest.Wait()
 	if q := n.e.async.Octets(); q > lifecycle.QueueLimit+2*size {
-		t.Errorf("%d octets are queued", q)
+		t.Errorf("%d bytes are queued", q)
 	}
 	n.e.checkpointer.Resume()
 	if err := <-published; err != nil {

@@ -171,7 +171,7 @@ func testIdleSubjects(t *testing.T) {
 	wrote, since := n.e.Written().Files, n.e.stores.ticks.Load()
 	eventually(t, "it is idle", func() bool { return n.e.stores.ticks.Load() > since+3*idleTicks })
 	if more := n.e.Written().Files - wrote; closed() || more > 0 {
-		t.Errorf("%d octets were written for the next one", more)
+		t.Errorf("%d bytes were written for the next one", more)
 	}
 	n.e.stores.ticks.Add(saveSubjectsAgain)
 	eventually(t, "closed later", closed)
@@ -207,7 +207,7 @@ func TestLogBudgetWithIdleStreams(t *testing.T) {
 	}
 	// Proposals that are pending when the log is full add to the budget.
 	if most > budget+budget/2 {
-		t.Fatalf("the log took %d octets, its budget is %d", most, budget)
+		t.Fatalf("the log took %d bytes, its budget is %d", most, budget)
 	}
 	n.crash()
 	n = startNode(t, dir, small)

@@ -236,7 +236,7 @@ func TestOrphansAreParkedOnce(t *testing.T) {
 			t.Fatalf("start %d: %d records are parked: %v", start, records, err)
 		}
 		if now := must(os.Stat(list[0])).Size(); start > 0 && now != size {
-			t.Fatalf("start %d: what is parked has grown from %d to %d octets", start, size, now)
+			t.Fatalf("start %d: what is parked has grown from %d to %d bytes", start, size, now)
 		} else {
 			size = now
 		}
@@ -412,16 +412,16 @@ func TestLossOfOldestSegment(t *testing.T) {
 			_, js = n.connect()
 			s, d := must2(n.e.Stream("S")), must2(n.e.Stream("D"))
 			if got := fmt.Sprint(s.Lost(0)); got != "[{6 8}]" {
-				t.Errorf("%d octets left, start %d: S has lost %s", left, start, got)
+				t.Errorf("%d bytes left, start %d: S has lost %s", left, start, got)
 			}
 			if st := d.State(); st.Last != sent || st.Msgs >= sent || len(d.Lost(0)) == 0 {
-				t.Errorf("%d octets left, start %d: D of %d: %+v, lost %v", left, start, sent, st, d.Lost(0))
+				t.Errorf("%d bytes left, start %d: D of %d: %+v, lost %v", left, start, sent, st, d.Lost(0))
 			}
 			if told := n.e.Damage().LostRecords > 0; start == 0 && !told {
-				t.Errorf("%d octets left: the loss is not counted", left)
+				t.Errorf("%d bytes left: the loss is not counted", left)
 			}
 			if seq := must(js.Publish(ctx, "S", nil)).Sequence; seq != uint64(9+start) {
-				t.Errorf("%d octets left, start %d: sequence %d", left, start, seq)
+				t.Errorf("%d bytes left, start %d: sequence %d", left, start, seq)
 			}
 			n.crash()
 		}

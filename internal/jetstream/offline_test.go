@@ -206,7 +206,7 @@ func TestDamageAtRunTime(t *testing.T) {
 	n.awaitRepair("A", nil)
 	s, _ := n.e.Stream("A")
 	if s == a || s.UID() != a.UID() {
-		t.Fatal("not made anew")
+		t.Fatal("not rebuilt")
 	}
 	eventually(t, "the limit is kept", func() bool { return s.State().Msgs == 100 }) // the update was in the log
 	if st := s.State(); st.Last != 2005 {

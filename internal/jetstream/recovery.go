@@ -159,7 +159,7 @@ func (rc *recovery) load(records []catalog.Record, created map[uint64]bool) (new
 			errs[i] = rc.applier.markUnopened(errs[i])
 		}
 		if concernsOneStream(errs[i]) || isNew && rc.applier.waitsForRoom(errs[i]) {
-			rc.log.Error("a stream's files are damaged or cannot be opened: they are going to be repaired", "stream", r.ID().String(),
+			rc.log.Error("a stream's files are damaged or cannot be opened: they will be repaired", "stream", r.ID().String(),
 				"directory", rc.dir.Stream(storage.GroupID(r.Group)), "err", errs[i])
 			rc.repairs.Offline.Add(&repair.Stream{Record: r, Cause: errs[i], Since: time.Now(), Create: created[r.Group]})
 			// The repaired stream continues at its last checkpoint, so the log must not reuse
@@ -356,7 +356,7 @@ func (rc *recovery) removeLeftovers(known *catalog.Contents) error {
 			return err
 		}
 		rc.repairs.QuarantinedFiles.Add(1)
-		rc.log.Error("a directory of messages has been put aside: the list of streams does not know it. If messages are missing, "+
+		rc.log.Error("a directory of messages has been put aside: it is not in the list of streams. If messages are missing, "+
 			"meta.db is an older copy: restore the one that belongs to the directory, and move the directory back",
 			"directory", dir, "parked", to)
 	}

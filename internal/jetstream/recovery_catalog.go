@@ -36,7 +36,7 @@ func (rc *recovery) openMeta() (*catalog.Contents, error) {
 				meta.OnFail(rc.life.Fail) // also for the link's writes
 				c.Adopt = adopt || c.Next == 0
 				for _, d := range c.Damage {
-					rc.log.Error("the list of streams is damaged: it is made anew from their directories", "err", d)
+					rc.log.Error("the list of streams is damaged: it is rebuilt from their directories", "err", d)
 				}
 				if len(c.Damage) > 0 || c.Adopt {
 					c.Applied = 0 // replay the whole meta group
@@ -54,7 +54,7 @@ func (rc *recovery) openMeta() (*catalog.Contents, error) {
 			return nil, errors.Join(err, serr)
 		}
 		rc.repairs.QuarantinedFiles.Add(1)
-		rc.log.Error("the meta database is damaged and has been put aside. A new one has what was intact. The list of streams is made anew from their directories",
+		rc.log.Error("the meta database is damaged and has been put aside. A new one has its intact entries. The list of streams is rebuilt from their directories",
 			"file", path, "parked", r.Quarantined, "kept", r.Kept, "err", err)
 	}
 }
@@ -88,16 +88,16 @@ func (rc *recovery) adoptStreams(c *catalog.Contents) error {
 		var r *catalog.Record
 		err := rc.space.With(func() (err error) { r, err = rc.recordOf(group, dir); return err })
 		if space.IsFull(err) { // quarantining the directory would lose the stream's records in the log
-			return fmt.Errorf("there is no room to find out which stream %s is of, make room: %w", dir, err)
+			return fmt.Errorf("there is no room to identify the stream in %s; free disk space: %w", dir, err)
 		}
 		if err != nil {
-			rc.log.Error("nothing in a directory tells whose stream it is", "directory", dir, "err", err)
+			rc.log.Error("the stream in a directory cannot be identified", "directory", dir, "err", err)
 			continue
 		}
 		if r == nil {
 			continue // no checkpoint: replay creates the stream if it exists
 		}
-		rc.log.Error("a stream that was missing in the list of streams has been found by its directory", "stream", r.ID().String(), "directory", dir)
+		rc.log.Error("a stream that was missing in the list of streams has been restored from its directory", "stream", r.ID().String(), "directory", dir)
 		c.Records = append(c.Records, *r)
 		rc.catalog.Touch(group)
 	}

@@ -56,7 +56,7 @@ func (rp *repairer) logUnsettled() {
 		return
 	}
 	slices.Sort(names)
-	rp.log.Error("the log has lost records that may have been of these streams. Messages and consumers may be missing, removed messages may be back, "+
+	rp.log.Error("the log has lost records that may have belonged to these streams. Messages and consumers may be missing, removed messages may be back, "+
 		"and acknowledged ones may be delivered again",
 		"count", len(names), "streams", names[:min(len(names), maxNames)])
 }

@@ -91,7 +91,7 @@ func (rp *repairer) giveUp(list []repair.Message, streams map[*filestore.Store]*
 // gaveUp counts, logs and announces a lost message.
 func (rp *repairer) gaveUp(s *Stream, seq uint64, now time.Time, damage error) {
 	rp.repairs.LostMsgs.Add(1)
-	rp.log.Error("a message is damaged on disk and has been given up: its sequence is a gap. Check the disk", "stream", s.replica.ID.String(), "seq", seq, "err", damage)
+	rp.log.Error("a message is damaged on disk and has been dropped: its sequence is a gap. Check the disk", "stream", s.replica.ID.String(), "seq", seq, "err", damage)
 	s.acc.Announce(api.AdvisoryStreamDamaged, api.AdvisoryStreamDamagedSubject+"."+s.Name(), &api.StreamDamagedAdvisory{
 		Event: api.Event{Time: now.UTC()}, Stream: s.Name(), Reason: damage.Error(), LostMsgs: 1, Lost: []api.SeqSpan{{First: seq, Last: seq}},
 	})

@@ -69,11 +69,11 @@ func (r *Replicated) applyEntry(g *generation, e *replication.Entry) (int, error
 		return n, err
 	}
 	s.replica.Durable.Set(s.State())
-	octets, largest := 0, 0
+	bytes, largest := 0, 0
 	for _, cmd := range e.Commands {
-		octets, largest = octets+len(cmd), max(largest, len(cmd))
+		bytes, largest = bytes+len(cmd), max(largest, len(cmd))
 	}
-	r.env.checkpointer.Applied(int64(octets), largest)
+	r.env.checkpointer.Applied(int64(bytes), largest)
 	return len(e.Commands), nil
 }
 

@@ -115,7 +115,7 @@ func (s *Stream) Runs() []exports.Run { return s.env.runs.List(s.replica.Group, 
 // durable. The runs of a memory stream are kept only in memory.
 func (s *Stream) NoteRuns(list ...exports.Run) error {
 	if err := s.env.runs.Note(s.replica.Group, s.replica.UID, !s.replica.Memory, list...); err != nil {
-		return fmt.Errorf("noting how stream %q is exported: %w", s.Name(), err)
+		return fmt.Errorf("saving the export history of stream %q: %w", s.Name(), err)
 	}
 	return nil
 }

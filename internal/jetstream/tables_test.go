@@ -34,7 +34,7 @@ func TestReplayKeepsTablesSmall(t *testing.T) {
 		}
 	}
 	if held := n.e.checkpointer.TableBytes(); held < streams*each*size {
-		t.Fatalf("tables of %d octets, the test wants them all in the log", held)
+		t.Fatalf("tables of %d bytes, the test wants them all in the log", held)
 	}
 	n.crash()
 
@@ -45,7 +45,7 @@ func TestReplayKeepsTablesSmall(t *testing.T) {
 		t.Fatal(err)
 	}
 	if held, most := e.checkpointer.TableBytes(), checkpointer.Burst*budget+looked(e)+2*size; held > most {
-		t.Errorf("tables of %d octets after the replay, want %d at most", held, most)
+		t.Errorf("tables of %d bytes after the replay, want %d at most", held, most)
 	}
 	if oldest := e.journal.Oldest(); oldest != 1 {
 		t.Errorf("the log begins with record %d before the streams serve", oldest)
@@ -90,7 +90,7 @@ func TestTablesShareBudget(t *testing.T) {
 				// Allow the burst limit, plus the share of streams with small memtables, plus each
 				// stream's messages in flight.
 				if held, most := n.e.checkpointer.TableBytes(), checkpointer.Burst*budget+budget/4+looked(n.e)+2*streams*size; held > most {
-					t.Errorf("tables of %d octets, want %d at most", held, most)
+					t.Errorf("tables of %d bytes, want %d at most", held, most)
 				}
 			}
 		})
@@ -102,7 +102,7 @@ func TestTablesShareBudget(t *testing.T) {
 		_ = s.replica.BetweenCheckpoints(func(storage.Store) error { // a checkpoint updates the count last
 			s.replica.Lock()
 			if held := s.replica.Store.TableBytes(); s.replica.Table().Octets() != held {
-				t.Errorf("stream %s is counted with %d octets and has %d", s.Name(), s.replica.Table().Octets(), held)
+				t.Errorf("stream %s is counted with %d bytes and has %d", s.Name(), s.replica.Table().Octets(), held)
 			}
 			sum += s.replica.Table().Octets()
 			s.replica.Unlock()
@@ -113,6 +113,6 @@ func TestTablesShareBudget(t *testing.T) {
 		ask(t, admin.Conn(), fmt.Sprint("STREAM.DELETE.S", i), "")
 	}
 	if held := n.e.checkpointer.TableBytes(); held != 0 {
-		t.Errorf("%d octets are counted of streams that are gone; it were %d", held, sum)
+		t.Errorf("%d bytes are counted of streams that are gone; it were %d", held, sum)
 	}
 }

@@ -59,14 +59,14 @@ func (c *writeCounter) message(size uint64) {
 	}
 }
 
-func (c *writeCounter) file(octets int64) { c.files.Add(uint64(octets)) }
+func (c *writeCounter) file(bytes int64) { c.files.Add(uint64(bytes)) }
 
 // load reads the totals of earlier processes. Nothing depends on them, so counting restarts at zero
 // if they are unreadable.
 func (c *writeCounter) load() {
 	w, err := ReadWritten(c.meta)
 	if err != nil {
-		c.log.Warn("how much the store has written is counted anew", "err", err)
+		c.log.Warn("the store's write counters are unreadable and restart at zero", "err", err)
 	}
 	if w.Since.IsZero() {
 		w.Since = time.Now().UTC()
@@ -85,7 +85,7 @@ func ReadWritten(meta *metadb.DB) (w Written, err error) {
 		err = json.Unmarshal(b, &w)
 	}
 	if err != nil {
-		return Written{}, fmt.Errorf("what the store has written: %w", err)
+		return Written{}, fmt.Errorf("reading the store's write counters: %w", err)
 	}
 	return w, nil
 }
@@ -116,7 +116,7 @@ func (c *writeCounter) save(every uint64) error {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("saving what the store has written: %w", err)
+		return fmt.Errorf("saving the store's write counters: %w", err)
 	}
 	c.saved = w
 	return nil

@@ -30,7 +30,7 @@ func TestWritten(t *testing.T) {
 		// Each message is written once to the log and once to the file, plus overhead.
 		if w.Messages != content || w.Log < content || w.Files < content ||
 			w.Amplification() < 2 || w.Amplification() > 5 {
-			t.Errorf("%s: %+v for %d octets, %.2f times", what, w, content, w.Amplification())
+			t.Errorf("%s: %+v for %d bytes, %.2f times", what, w, content, w.Amplification())
 		}
 	}
 	if err := n.e.Checkpoint(); err != nil {

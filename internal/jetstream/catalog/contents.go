@@ -94,7 +94,7 @@ func Read(meta *metadb.DB) (*Contents, error) {
 		case strings.HasPrefix(key, prefixStream):
 			var r Record
 			if err := json.Unmarshal(value, &r); err != nil || len(r.UID) != 16 || key != Key(r.Group) {
-				bad(key, fmt.Errorf("%w: it makes no sense", storage.ErrCorrupt))
+				bad(key, fmt.Errorf("%w: the record is invalid", storage.ErrCorrupt))
 				break
 			}
 			if hasList && !listed[r.Group] {

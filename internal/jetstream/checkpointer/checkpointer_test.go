@@ -165,7 +165,7 @@ func TestLongRepairYields(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := min(s.yields, 1); got != want {
-			t.Errorf("log of %d octets: yields %d times", newest, s.yields)
+			t.Errorf("log of %d bytes: yields %d times", newest, s.yields)
 		}
 	}
 }
@@ -251,7 +251,7 @@ func TestLargeRecordsShutTheGateEarlier(t *testing.T) {
 			s.table.Set(table)
 			r.Regulate()
 			if shut := r.tableGate.shut.Load(); shut != (table > test.most) {
-				t.Errorf("records of %d octets, tables of %d: shut is %t", test.record, table, shut)
+				t.Errorf("records of %d bytes, tables of %d: shut is %t", test.record, table, shut)
 			}
 		}
 	}
@@ -263,10 +263,10 @@ func TestReplaying(t *testing.T) {
 	r.limit.Store(160)
 	a := r.add("a", 961, 1)
 	if list := r.Replaying(9); list != nil {
-		t.Errorf("%d streams after 9 octets", len(list))
+		t.Errorf("%d streams after 9 bytes", len(list))
 	}
 	if list := r.Replaying(1); len(list) != 1 || list[0] != Stream(a) {
-		t.Errorf("%d streams after 10 octets", len(list))
+		t.Errorf("%d streams after 10 bytes", len(list))
 	}
 	a.table.Set(960) // exactly the burst limit
 	if list := r.Replaying(10); list != nil {
@@ -317,7 +317,7 @@ func TestConcurrentTrimLeavesGateOpen(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r.logGate.shut.Load() {
-			t.Errorf("trim after call %d of Size: publishers wait for a log of %d octets", calls, r.Size())
+			t.Errorf("trim after call %d of Size: publishers wait for a log of %d bytes", calls, r.Size())
 		}
 		if log.calls > 0 {
 			return
@@ -346,7 +346,7 @@ func TestRepairOutlastsLogThatHasJustGrown(t *testing.T) {
 			t.Fatal(err)
 		}
 		if repaired.yields > 0 && len(r.order) == 0 {
-			t.Errorf("a log of %d octets ended the repair before any checkpoint", newest)
+			t.Errorf("a log of %d bytes ended the repair before any checkpoint", newest)
 		}
 	}
 }

@@ -8,8 +8,8 @@ import (
 
 // Due counts bytes of records that have been applied or are about to be. It reports whether the
 // budget should be checked now.
-func (c *Checkpointer) Due(octets int64) bool {
-	if c.since.Add(octets) < c.o.Budget.CheckEvery() {
+func (c *Checkpointer) Due(bytes int64) bool {
+	if c.since.Add(bytes) < c.o.Budget.CheckEvery() {
 		return false
 	}
 	c.since.Store(0)
@@ -18,8 +18,8 @@ func (c *Checkpointer) Due(octets int64) bool {
 
 // Applied counts the bytes of applied records, and checks the budget when that is due. largest is
 // the size of the largest of those records.
-func (c *Checkpointer) Applied(octets int64, largest int) {
-	if c.Due(octets) {
+func (c *Checkpointer) Applied(bytes int64, largest int) {
+	if c.Due(bytes) {
 		c.Expect(largest)
 		c.Regulate()
 		c.Wake()
@@ -27,7 +27,7 @@ func (c *Checkpointer) Applied(octets int64, largest int) {
 }
 
 // Expect sets the size of the records that Regulate leaves room for.
-func (c *Checkpointer) Expect(octets int) { c.record.Store(int64(octets)) }
+func (c *Checkpointer) Expect(bytes int) { c.record.Store(int64(bytes)) }
 
 // Regulate shuts and opens the gates, so that publishers cannot outrun the checkpoints.
 func (c *Checkpointer) Regulate() {
@@ -84,8 +84,8 @@ func (c *Checkpointer) await(g *gate) {
 // Replaying counts bytes that are about to be replayed. If the memtables have reached the burst
 // limit, it returns the streams to checkpoint first. So a start needs no more memory than
 // publishing does, however long the log is.
-func (c *Checkpointer) Replaying(octets int64) []Stream {
-	if !c.Due(octets) || c.tables.Load() <= Burst*c.o.Budget.Tables {
+func (c *Checkpointer) Replaying(bytes int64) []Stream {
+	if !c.Due(bytes) || c.tables.Load() <= Burst*c.o.Budget.Tables {
 		return nil
 	}
 	var list []Stream

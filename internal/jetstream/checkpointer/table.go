@@ -5,8 +5,8 @@ import "sync/atomic"
 // Table tracks the size of one stream's memtable as a part of the total. The zero Table counts
 // nothing, which suits a memory stream. Call Set and Drop under the stream's lock.
 type Table struct {
-	total  *atomic.Int64 // nil if the memtable is not counted
-	octets atomic.Int64
+	total *atomic.Int64 // nil if the memtable is not counted
+	bytes atomic.Int64
 	// base is the size when a publisher first found the table gate shut. shutting is gate.shuttings
 	// at that time.
 	base, shutting atomic.Int64
@@ -16,7 +16,7 @@ type Table struct {
 func (c *Checkpointer) Count(t *Table) { t.total = &c.tables }
 
 // Octets returns the memtable's size.
-func (t *Table) Octets() int64 { return t.octets.Load() }
+func (t *Table) Octets() int64 { return t.bytes.Load() }
 
 // growth returns how much the memtable has grown since the table gate shut for the given time.
 func (t *Table) growth(shutting int64) int64 {
@@ -28,9 +28,9 @@ func (t *Table) growth(shutting int64) int64 {
 }
 
 // Set updates the memtable's size.
-func (t *Table) Set(octets int64) {
+func (t *Table) Set(bytes int64) {
 	if t.total != nil {
-		t.total.Add(octets - t.octets.Swap(octets))
+		t.total.Add(bytes - t.bytes.Swap(bytes))
 	}
 }
 

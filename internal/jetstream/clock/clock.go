@@ -182,7 +182,7 @@ func New(read func() time.Time, log *slog.Logger, turned func()) *Clock {
 func (c *Clock) Start(meta *metadb.DB, told Reading) {
 	var saved Saved
 	if err := readClock(meta, keyAges, &saved); err != nil {
-		c.log.Error("what time it was cannot be read; messages may expire later", "err", err)
+		c.log.Error("the saved clock reading is unreadable; messages may expire later", "err", err)
 		saved = Saved{}
 	}
 	c.begun = c.read()
@@ -225,7 +225,7 @@ func (c *Clock) Save(meta *metadb.DB, always bool) error {
 		err = meta.Put(bucketClock, metadb.KV{Key: keyAges, Value: b})
 	}
 	if err != nil {
-		return fmt.Errorf("saving what time it is: %w", err)
+		return fmt.Errorf("saving the clock reading: %w", err)
 	}
 	a.Dirty = false
 	return nil
@@ -244,7 +244,7 @@ func (c *Clock) Aged(now time.Time) int64 {
 		c.onJump()
 	}
 	if leapt.Abs() >= warnJump {
-		c.log.Warn("the clock has been set; messages do not age by that", "by", leapt, "clock", now.UTC())
+		c.log.Warn("the clock has been set; the jump does not count towards the age of messages", "by", leapt, "clock", now.UTC())
 	}
 	return aged
 }

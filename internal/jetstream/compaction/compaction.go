@@ -130,7 +130,7 @@ func (c *Compactor) compact(ctx context.Context, s Stream, f *filestore.Store) e
 		if err != nil {
 			return err
 		}
-		c.o.Log.Info("A stream's files have been made smaller.", "stream", s.String(),
+		c.o.Log.Info("a stream's files have been compacted", "stream", s.String(),
 			"bytes", r.After, "before", r.Before, "messages", r.Messages, "took", r.Duration.Round(time.Millisecond))
 		return nil
 	})
@@ -145,14 +145,14 @@ func (c *Compactor) compacted(ctx context.Context, s Stream, err error) error {
 	case ended:
 	case postponed:
 		if first := c.s.postpone(s, time.Now()); first {
-			c.o.Log.Warn("A stream's files cannot be made smaller yet.", "stream", s.String(), "reason", err)
+			c.o.Log.Warn("a stream's files cannot be compacted yet", "stream", s.String(), "reason", err)
 		}
 		s.Postponed(err)
 	case damaged:
 		return c.o.Settle(s, err)
 	case refused:
 		if c.o.Serves(s) { // otherwise the stream and its files have been deleted meanwhile
-			c.o.Log.Warn("A stream's files cannot be made smaller.", "stream", s.String(), "err", err)
+			c.o.Log.Warn("a stream's files cannot be compacted", "stream", s.String(), "err", err)
 			c.s.postpone(s, time.Now())
 		}
 	}

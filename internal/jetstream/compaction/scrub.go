@@ -49,7 +49,7 @@ func (c *Compactor) scrubFile(ctx context.Context, s Stream, f *filestore.Store)
 		}
 		_, err := t.Scrub(ctx, scrubRate, func(err error) {
 			if n++; n <= maxScrubErrors {
-				c.o.Log.Error("Damage has been found in a stream's files.", "stream", s.String(), "err", err)
+				c.o.Log.Error("a scrub has found damage in a stream's files", "stream", s.String(), "err", err)
 			}
 			found = err
 		})
@@ -59,6 +59,6 @@ func (c *Compactor) scrubFile(ctx context.Context, s Stream, f *filestore.Store)
 		c.o.Damaged(f, found)
 	}
 	if err != nil && ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) {
-		c.o.Log.Warn("A stream's files could not be read through.", "stream", s.String(), "err", err)
+		c.o.Log.Warn("a stream's files could not be scrubbed", "stream", s.String(), "err", err)
 	}
 }

@@ -62,7 +62,7 @@ type Log interface {
 	Newest() storage.LSN // the first record of the last segment
 	Holds(upTo storage.LSN) bool
 	Seal(upTo storage.LSN) error
-	ClearSpares(pace func(octets int) error) error
+	ClearSpares(pace func(bytes int) error) error
 	Commit() error
 }
 
@@ -132,7 +132,7 @@ func (e *Eraser) Run(ctx context.Context) error {
 		default:
 			if !e.warned && ctx.Err() == nil {
 				e.warned = true
-				e.o.Logger.Warn("Deleted messages cannot be overwritten yet. It is tried again until they are.", "err", err)
+				e.o.Logger.Warn("deleted messages cannot be overwritten yet; retrying until they are", "err", err)
 			}
 			wait = retryFactor * e.o.After
 			e.Wake()
@@ -197,8 +197,8 @@ func (e *Eraser) overwrite(ctx context.Context, s Stream, seqs []uint64) error {
 }
 
 // pace returns the function that limits the rate of scanning files.
-func (e *Eraser) pace(ctx context.Context) func(octets int) error {
-	return func(octets int) error { return e.limit.WaitN(ctx, octets) }
+func (e *Eraser) pace(ctx context.Context) func(bytes int) error {
+	return func(bytes int) error { return e.limit.WaitN(ctx, bytes) }
 }
 
 // errHeld means that the log's old records are still needed.
@@ -221,7 +221,7 @@ func (e *Eraser) checkpointed(s Stream, upTo storage.LSN) error {
 }
 
 // errReused means that the log has reused files before they could be overwritten.
-var errReused = errors.New("the log takes its files into use again too fast")
+var errReused = errors.New("the log reuses its files before they can be overwritten")
 
 // EraseLog overwrites the log's records through upTo.
 func (e *Eraser) EraseLog(ctx context.Context, upTo storage.LSN) error {
@@ -233,7 +233,7 @@ func (e *Eraser) EraseLog(ctx context.Context, upTo storage.LSN) error {
 	return errReused
 }
 
-func (e *Eraser) eraseSegments(upTo storage.LSN, pace func(octets int) error) error {
+func (e *Eraser) eraseSegments(upTo storage.LSN, pace func(bytes int) error) error {
 	// The next segment reuses a spare file, which must not have old messages after the segment's
 	// end.
 	if err := e.o.Log.ClearSpares(pace); err != nil {

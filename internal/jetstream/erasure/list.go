@@ -93,7 +93,7 @@ func (l *List) Restore(value []byte, at storage.LSN) error {
 	for seq := uint64(0); len(value) > 0; {
 		d, n := binary.Uvarint(value)
 		if n <= 0 {
-			return fmt.Errorf("%w: which messages are to be erased", command.ErrMalformed)
+			return fmt.Errorf("%w: the list of messages to erase", command.ErrMalformed)
 		}
 		seq, value = seq+d, value[n:]
 		l.msgs = append(l.msgs, message{seq, at})

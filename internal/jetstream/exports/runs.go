@@ -114,7 +114,7 @@ func (b *History) Open(opened map[storage.GroupID]uint64, waiting func(storage.G
 	b.opened, b.groups = opened, map[storage.GroupID]*runs{}
 	var kvs []metadb.KV
 	damaged := func(key string, err error) {
-		b.log.Error("what is known of a stream's exports is damaged; what the hub has is compared with the stream", "group", key, "err", err)
+		b.log.Error("a stream's export history is damaged; the hub's position will be compared with the stream", "group", key, "err", err)
 	}
 	err := b.meta.ForEachIntact(bucketRuns, "", func(key string, value []byte) error {
 		n, err := strconv.ParseUint(key, 10, 64)

@@ -46,7 +46,7 @@ func (j *Journal) CheckEnd(newest storage.LSN, lost func(wal.Lost) error) error 
 		return nil
 	}
 	if err := j.report(l, lost); err != nil {
-		return fmt.Errorf("noting the log's lost records: %w", err)
+		return fmt.Errorf("recording the log's lost records: %w", err)
 	}
 	j.log.Error("the log ends too early: it was lost, or is an older copy. Changes since the last checkpoints are lost",
 		"directory", j.dir, "last_record", j.wal.Written(), "checkpointed", newest)

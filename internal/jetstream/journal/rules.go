@@ -42,7 +42,7 @@ func (j *Journal) loadRules() error {
 	for r := stream.RulesSecond; r <= stream.RulesCurrent; r++ {
 		b, err := j.meta.Get(bucketRules, rulesKey(r))
 		if err != nil && !errors.Is(err, storage.ErrNotFound) && !errors.Is(err, storage.ErrCorrupt) {
-			return fmt.Errorf("reading by which rules the log is to be replayed: %w", err)
+			return fmt.Errorf("reading the log's replay rules: %w", err)
 		}
 		from, err := strconv.ParseUint(string(b), 10, 64)
 		// An older version's clean stop removes only the entries that it knows. The remaining
@@ -65,7 +65,7 @@ func (j *Journal) SaveRules() error {
 	}
 	err := j.space.With(func() error { return j.meta.Put(bucketRules, entries...) })
 	if err != nil && !space.IsFull(err) {
-		return fmt.Errorf("saving by which rules the log is to be replayed: %w", err)
+		return fmt.Errorf("saving the log's replay rules: %w", err)
 	}
 	j.rulesSaved = err == nil
 	return nil

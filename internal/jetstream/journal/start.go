@@ -12,7 +12,7 @@ import (
 func (j *Journal) loadStart() error {
 	b, err := loss.ReadStart(j.meta)
 	if errors.Is(err, storage.ErrCorrupt) {
-		j.log.Warn("the meta database has lost where the log begins: nobody will notice if its oldest files are missing", "err", err)
+		j.log.Warn("the meta database has lost the log's start position: this start cannot detect missing log files before the oldest one", "err", err)
 		return nil
 	} else if err != nil {
 		return err

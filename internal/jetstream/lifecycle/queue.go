@@ -12,12 +12,12 @@ type Queue struct {
 	cond   sync.Cond
 	tasks  []task
 	closed bool
-	octets atomic.Int64 // total size of the unfinished tasks
+	bytes  atomic.Int64 // total size of the unfinished tasks
 }
 
 type task struct {
-	octets int
-	fn     func()
+	bytes int
+	fn    func()
 }
 
 // QueueLimit is the size in bytes above which a queue is full.
@@ -31,10 +31,10 @@ func NewQueue() *Queue {
 }
 
 // Octets returns the total size of the unfinished tasks.
-func (q *Queue) Octets() int64 { return q.octets.Load() }
+func (q *Queue) Octets() int64 { return q.bytes.Load() }
 
 // Full reports whether producers should wait. Add still accepts tasks: most callers cannot wait.
-func (q *Queue) Full() bool { return q.octets.Load() > QueueLimit }
+func (q *Queue) Full() bool { return q.bytes.Load() > QueueLimit }
 
 // Await waits until the queue has room or is closed. The caller must hold no lock.
 func (q *Queue) Await() {
@@ -46,14 +46,14 @@ func (q *Queue) Await() {
 }
 
 // Add queues fn, which keeps the given number of bytes in memory.
-func (q *Queue) Add(octets int, fn func()) {
+func (q *Queue) Add(bytes int, fn func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.closed {
 		return
 	}
-	q.tasks = append(q.tasks, task{octets, fn})
-	q.octets.Add(int64(octets))
+	q.tasks = append(q.tasks, task{bytes, fn})
+	q.bytes.Add(int64(bytes))
 	q.cond.Broadcast()
 }
 
@@ -63,7 +63,7 @@ func (q *Queue) Run() {
 		for i := range tasks {
 			tasks[i].fn()
 			was := q.Full()
-			q.octets.Add(-int64(tasks[i].octets))
+			q.bytes.Add(-int64(tasks[i].bytes))
 			tasks[i] = task{} // lets the garbage collector free the task's message
 			if was && !q.Full() {
 				q.mu.Lock()

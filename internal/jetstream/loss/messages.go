@@ -48,7 +48,7 @@ func (m *Messages) Add(s storage.Span, found time.Time) {
 func (m *Messages) Restore(value []byte) error {
 	var s span
 	if err := json.Unmarshal(value, &s); err != nil || s.First == 0 || s.Last < s.First {
-		return fmt.Errorf("%w: a note of lost messages: %q", storage.ErrCorrupt, value)
+		return fmt.Errorf("%w: an invalid range of lost messages: %q", storage.ErrCorrupt, value)
 	}
 	m.spans = append(m.spans, s)
 	return nil

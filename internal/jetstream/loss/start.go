@@ -35,7 +35,7 @@ func ReadStart(meta *metadb.DB) (Start, error) {
 		return Start{}, nil
 	}
 	if err == nil && len(b) != 12 {
-		err = &storage.CorruptError{File: meta.Path(), Reason: "where the log begins makes no sense"}
+		err = &storage.CorruptError{File: meta.Path(), Reason: "the entry for the log's start is invalid"}
 	}
 	if err != nil {
 		return Start{}, err

@@ -37,7 +37,7 @@ func NoRoomForFile(err error) bool {
 
 // ErrUnopened wraps the [space.Transient] error of a file that exists. Unlike a file that was never
 // created, it cannot be rebuilt from the log.
-var ErrUnopened = errors.New("the stream's file does not open for now")
+var ErrUnopened = errors.New("the stream's file temporarily cannot be opened")
 
 // undamaged reports whether a stream that is offline for this cause needs only disk space, memory
 // or a descriptor.

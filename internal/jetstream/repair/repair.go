@@ -155,7 +155,7 @@ func (r *Repairs) try(ctx context.Context, d *Stream) error {
 		err := r.spillBacklog(d)
 		r.o.Checkpoint()
 		if err != nil {
-			return fmt.Errorf("%w: parking the log's records: %w", storage.ErrFailed, err)
+			return fmt.Errorf("%w: spilling the log's records: %w", storage.ErrFailed, err)
 		}
 	}
 	if err := r.repairOpen(ctx, d); err != nil {
@@ -322,7 +322,7 @@ func (r *Repairs) wait(d *Stream, err error, freed uint64) {
 	d.waiting.Store(waitFor(err, time.Now(), free, freed))
 	if !d.logged {
 		d.logged = true
-		r.o.Log.Error("a stream does not serve until there is room to repair or open its files: make room", "stream", d.ID().String(), "err", err)
+		r.o.Log.Error("a stream is offline until there is room to repair or open its files; free disk space", "stream", d.ID().String(), "err", err)
 	}
 	r.o.WakeHousekeeper() // the housekeeper spills the stream's records meanwhile, if they fit
 	r.o.Space.Try()
@@ -352,7 +352,7 @@ func (r *Repairs) quarantine(d *Stream, err error) {
 	d.quarantined.Store(&err)
 	r.Quarantines.Add(1)
 	r.o.Log.Error("a stream is quarantined: its files cannot be repaired. They stay as they are, with the log's records beside them in "+spill.FileName+
-		". Stop the server and try `storage salvage`, restore the directory from a backup, or delete the stream. Other streams go on",
+		". Stop the server and try `storage salvage`, restore the directory from a backup, or delete the stream. Other streams are not affected",
 		"stream", d.ID().String(), "directory", r.o.Dir.Stream(d.Group()), "err", err)
 	r.o.Streams.Announce(d.ID(), &api.StreamDamagedAdvisory{Stream: d.Record.Name, Reason: err.Error(), Quarantined: true})
 	r.o.WakeHousekeeper() // the housekeeper spills the stream's records
@@ -368,7 +368,7 @@ func (r *Repairs) Report(id catalog.ID, cause error, since time.Time, reports []
 	r.Repairs.Add(1)
 	r.LostMsgs.Add(adv.LostMsgs)
 	r.o.Log.Error("a damaged stream has been repaired and serves. Lost messages are gaps, sequences have not changed. Check the disk. "+
-		"The damaged file is kept: remove it when nobody needs it",
+		"The damaged file is kept: remove it when you no longer need it",
 		"stream", id.String(), "lost_messages", adv.LostMsgs, "lost", adv.Lost, "lost_keys", adv.LostKeys, "parked", adv.Parked, "took", time.Since(since))
 	r.o.Streams.Announce(id, adv)
 }

@@ -116,7 +116,7 @@ func TestRepair(t *testing.T) {
 		"never":                            {cause: damage, rebuilds: []error{damage, damage, damage, nil}, salvaged: 3, state: "quarantined"},
 		"the disk cannot be read":          {cause: damage, salvages: []error{syscall.EIO}, salvaged: 1, state: "quarantined"},
 		"no room":                          {cause: damage, salvages: []error{syscall.ENOSPC}, salvaged: 1, state: "waiting"},
-		"no room to make it anew":          {cause: damage, rebuilds: []error{syscall.ENOSPC}, salvaged: 1, state: "waiting"},
+		"no room to rebuild it":            {cause: damage, rebuilds: []error{syscall.ENOSPC}, salvaged: 1, state: "waiting"},
 		"no addresses: the file is intact": {cause: storage.ErrNoAddressSpace},
 		"no addresses yet":                 {cause: storage.ErrNoAddressSpace, rebuilds: []error{storage.ErrNoAddressSpace}, state: "waiting"},
 		"the storage has failed":           {cause: damage, rebuilds: []error{storage.ErrFailed}, salvaged: 1, state: "failed"},

@@ -20,7 +20,7 @@ func (r *Repairs) ParkBacklogs() error {
 			continue
 		}
 		if err := r.spillIdle(d); err != nil {
-			return fmt.Errorf("parking the log's records of stream %q: %w", d.Record.Name, err)
+			return fmt.Errorf("spilling the log's records of stream %q: %w", d.Record.Name, err)
 		}
 	}
 	return nil
@@ -44,7 +44,7 @@ func (r *Repairs) spillBacklog(d *Stream) error {
 	from, upTo, records := d.All()
 	err := r.write(d, from, upTo, records)
 	if vfs.IsNoSpace(err) || space.Transient(err) { // the log keeps the records meanwhile
-		r.o.Log.Debug("the log's records of a stream out of service are not parked yet", "stream", d.ID().String(), "err", err)
+		r.o.Log.Debug("an offline stream's log records cannot be spilled yet", "stream", d.ID().String(), "err", err)
 		return nil
 	}
 	if err == nil {

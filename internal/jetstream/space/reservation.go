@@ -18,7 +18,7 @@ const (
 type Reservation struct {
 	s        *Space
 	replaces int64
-	octets   int64
+	bytes    int64
 }
 
 // Claim returns an empty reservation for a copy that replaces a file of the given length.
@@ -56,7 +56,7 @@ func (c *Reservation) Release() {
 	c.setLocked(0)
 }
 
-func (c *Reservation) setLocked(octets int64) {
-	c.s.reserved += octets - c.octets
-	c.octets = octets
+func (c *Reservation) setLocked(bytes int64) {
+	c.s.reserved += bytes - c.bytes
+	c.bytes = bytes
 }

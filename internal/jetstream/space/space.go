@@ -132,7 +132,7 @@ func (s *Space) Free() (int64, error) { return s.o.FS.Free(s.o.Dir) }
 // space.
 func (s *Space) Tight() error {
 	if free, err := s.o.FS.Free(s.o.Dir); err == nil && free < LowWater {
-		return fmt.Errorf("%w: less than %d octets are left", syscall.ENOSPC, LowWater)
+		return fmt.Errorf("%w: less than %d bytes are left", syscall.ENOSPC, LowWater)
 	}
 	if most, used := s.o.Capacity, s.FileBytes.Load(); most > 0 && used > most {
 		return fmt.Errorf("%w (the files of streams have %d MiB in use, of %d)", storage.ErrNoAddressSpace, used>>20, most>>20)
@@ -182,7 +182,7 @@ func (s *Space) changed(err error) {
 	case full && s.since.IsZero():
 		s.since, s.err = time.Now(), err
 		s.o.Log.Error("the store is full: messages are refused until there is room, acknowledgements and deletions still work; "+
-			"make room, or delete or purge streams. It goes on by itself", "directory", s.o.Dir, "err", err)
+			"make room, or delete or purge streams. Publishing resumes automatically", "directory", s.o.Dir, "err", err)
 	case full && err != nil:
 		s.err = err
 	case !full && !s.since.IsZero():
@@ -265,7 +265,7 @@ func (s *Space) dropBallast() {
 		s.o.Fail(fmt.Errorf("giving up the ballast: %w", err)) // the directory's other entries may be lost
 		return
 	}
-	s.o.Log.Warn("the ballast was given up, so that the store can go on without room", "file", s.ballastPath(), "octets", size)
+	s.o.Log.Warn("the disk is full: the ballast file was removed to free its reserved space", "file", s.ballastPath(), "bytes", size)
 	time.AfterFunc(ballastRetry, s.o.WakeHousekeeper)
 }
 

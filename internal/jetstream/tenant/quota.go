@@ -31,7 +31,7 @@ type Quota struct {
 // refusal describes a message that exceeded the quota.
 type refusal struct {
 	memory bool
-	octets int
+	bytes  int
 	at     time.Time
 }
 
@@ -61,11 +61,11 @@ func (q *Quota) Bounds(memory bool) (limit, used int64) {
 }
 
 // Refuse records that a message exceeded the quota.
-func (q *Quota) Refuse(memory bool, octets int) {
+func (q *Quota) Refuse(memory bool, bytes int) {
 	if q.refused.Load() != nil {
 		return
 	}
-	r := &refusal{memory, octets, time.Now()}
+	r := &refusal{memory, bytes, time.Now()}
 	if !q.refused.CompareAndSwap(nil, r) {
 		return
 	}
@@ -81,7 +81,7 @@ func (q *Quota) Exceeded() string {
 	if r == nil {
 		return ""
 	}
-	if limit, used := q.Bounds(r.memory); limit <= 0 || used+int64(r.octets) <= limit || time.Since(r.at) > refusalTTL {
+	if limit, used := q.Bounds(r.memory); limit <= 0 || used+int64(r.bytes) <= limit || time.Since(r.at) > refusalTTL {
 		q.refused.CompareAndSwap(r, nil)
 		return ""
 	}

@@ -18,7 +18,7 @@ func TestRoomByTier(t *testing.T) {
 		a.SetRemote(Usage{0: {Store: 10}, 2: {Store: 40}})
 		for replicas, room := range map[int]int{1: c.room1, 3: c.room3} {
 			if !a.Room(false, replicas, room) || a.Room(false, replicas, room+1) {
-				t.Errorf("%s: R%d does not have room for exactly %d octets", name, replicas, room)
+				t.Errorf("%s: R%d does not have room for exactly %d bytes", name, replicas, room)
 			}
 		}
 	}
