@@ -18,7 +18,7 @@ import (
 type edges struct {
 	*link.Hub
 	node    *app.Node
-	invited *devices.Book
+	invited *devices.Registry
 	scope   node.EdgeScope
 	unwatch func()
 	untune  func()

@@ -10,7 +10,7 @@ import (
 )
 
 // openStores returns where exports and invited edges are stored.
-func openStores(n *app.Node) (*ingest.Sink, *devices.Book, error) {
+func openStores(n *app.Node) (*ingest.Sink, *devices.Registry, error) {
 	if member := clusterNode(n); member != nil {
 		return member.Edges.Sink, member.Edges.Devices, nil
 	}

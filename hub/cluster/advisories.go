@@ -16,7 +16,7 @@ const quorumLostAfter = 10 * time.Second
 // advisor publishes advisories. It has its own goroutine, because a stream may capture them.
 type advisor struct {
 	n     *Node
-	lead  lead         // of the meta group, as last seen
+	lead  leaderClaim  // of the meta group, as last seen
 	nodes []*meta.Node // as last seen
 }
 

@@ -19,25 +19,25 @@ import (
 // journalSize is how many changes a node may miss before it gets all leaderships again.
 const journalSize = 4096
 
-// lead is a node's claim to serve a stream or the meta group. A local stream has its family as
+// leaderClaim is a node's claim to serve a stream or the meta group. A local stream has its family as
 // Group. The zero value is no claim.
-type lead struct {
+type leaderClaim struct {
 	Group group.ID
 	Term  uint64
 }
 
-func (l lead) compare(o lead) int {
+func (l leaderClaim) compare(o leaderClaim) int {
 	return cmp.Or(cmp.Compare(l.Group, o.Group), cmp.Compare(l.Term, o.Term))
 }
 
-// octets is an account's usage on one node.
-type octets = tenant.Usage
+// accountUsage is an account's usage on one node.
+type accountUsage = tenant.Usage
 
-// listing is all that a node has said since it connected.
-type listing struct {
+// peerState is all that a node has said since it connected.
+type peerState struct {
 	contact
-	leads  map[group.ID]lead // by family
-	usage  map[string]octets // by account; replaced, never changed
+	leads  map[group.ID]leaderClaim // by family
+	usage  map[string]accountUsage  // by account; replaced, never changed
 	cancel context.CancelFunc
 }
 
@@ -47,18 +47,18 @@ type directory struct {
 	onChange func()
 	routes   atomic.Pointer[routes]
 
-	mu       sync.RWMutex
-	self     *listing
-	listings []*listing // by name, with self
-	closed   bool
+	mu     sync.RWMutex
+	self   *peerState
+	peers  []*peerState // by name, with self
+	closed bool
 	// seq counts this node's changes. journal has the families of the last ones, or 0 for others.
 	seq     uint64
 	journal []group.ID
 	fresh   chan struct{} // closed when seq moves
 	// reign ends when metaLeader changes.
-	metaLeader string
-	reign      context.Context
-	endReign   context.CancelFunc
+	metaLeader      string
+	leaderCtx       context.Context
+	cancelLeaderCtx context.CancelFunc
 }
 
 // routes pairs the numbers and names of the nodes that exchange Raft messages with this one.
@@ -68,9 +68,9 @@ type routes struct {
 }
 
 func newDirectory(name string, version int, onChange func()) *directory {
-	self := &listing{contact: contact{name: name, card: card{Version: version, Oldest: oldestVersion}}, leads: map[group.ID]lead{}}
-	d := &directory{onChange: onChange, self: self, listings: []*listing{self}, seq: 1, fresh: make(chan struct{})}
-	d.reign, d.endReign = context.WithCancel(context.Background())
+	self := &peerState{contact: contact{name: name, nodeInfo: nodeInfo{Version: version, Oldest: oldestVersion}}, leads: map[group.ID]leaderClaim{}}
+	d := &directory{onChange: onChange, self: self, peers: []*peerState{self}, seq: 1, fresh: make(chan struct{})}
+	d.leaderCtx, d.cancelLeaderCtx = context.WithCancel(context.Background())
 	d.routes.Store(new(routes))
 	return d
 }
@@ -81,17 +81,17 @@ func (d *directory) close() bool {
 	defer d.mu.Unlock()
 	open := !d.closed
 	d.closed = true
-	d.endReign()
+	d.cancelLeaderCtx()
 	return open
 }
 
 // add lists a node and calls start, unless the directory is closed.
-func (d *directory) add(l *listing, start func()) {
+func (d *directory) add(l *peerState, start func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.closed {
-		d.listings = append(d.listings, l)
-		slices.SortFunc(d.listings, func(a, b *listing) int { return strings.Compare(a.name, b.name) })
+		d.peers = append(d.peers, l)
+		slices.SortFunc(d.peers, func(a, b *peerState) int { return strings.Compare(a.name, b.name) })
 		start()
 	}
 }
@@ -99,9 +99,9 @@ func (d *directory) add(l *listing, start func()) {
 func (d *directory) remove(name string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if i := slices.IndexFunc(d.listings, func(l *listing) bool { return l != d.self && l.name == name }); i >= 0 {
-		d.listings[i].cancel()
-		d.listings = slices.Delete(d.listings, i, i+1)
+	if i := slices.IndexFunc(d.peers, func(l *peerState) bool { return l != d.self && l.name == name }); i >= 0 {
+		d.peers[i].cancel()
+		d.peers = slices.Delete(d.peers, i, i+1)
 	}
 }
 
@@ -111,11 +111,11 @@ func (d *directory) review(state func() *meta.State, voting []group.NodeID) (ref
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	r := &routes{map[group.NodeID]string{}, map[string]group.NodeID{}}
-	for _, l := range d.listings {
+	for _, l := range d.peers {
 		if l == d.self {
 			continue
 		}
-		number, objection := judge(d.self.card, &l.contact, state(), voting)
+		number, objection := checkPeer(d.self.nodeInfo, &l.contact, state(), voting)
 		if objection != l.objection {
 			if l.objection = objection; objection != "" {
 				refused = append(refused, l.contact)
@@ -136,12 +136,12 @@ func (d *directory) review(state func() *meta.State, voting []group.NodeID) (ref
 		name = ""
 	}
 	if name != d.metaLeader && !d.closed {
-		d.endReign()
+		d.cancelLeaderCtx()
 		d.metaLeader = name
-		for _, l := range d.listings { // they may have waited for a leader
+		for _, l := range d.peers { // they may have waited for a leader
 			l.changed = time.Now()
 		}
-		d.reign, d.endReign = context.WithCancel(context.Background())
+		d.leaderCtx, d.cancelLeaderCtx = context.WithCancel(context.Background())
 	}
 	return refused, down
 }
@@ -150,8 +150,8 @@ func (d *directory) review(state func() *meta.State, voting []group.NodeID) (ref
 func (d *directory) contacts() []contact {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	list := make([]contact, len(d.listings))
-	for i, l := range d.listings {
+	list := make([]contact, len(d.peers))
+	for i, l := range d.peers {
 		list[i] = l.contact
 	}
 	return list
@@ -161,7 +161,7 @@ func (d *directory) contacts() []contact {
 func (d *directory) contact(name string) *contact {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	for _, l := range d.listings {
+	for _, l := range d.peers {
 		if l.name == name {
 			return new(l.contact)
 		}
@@ -169,10 +169,10 @@ func (d *directory) contact(name string) *contact {
 	return new(contact)
 }
 
-func (d *directory) own() card {
+func (d *directory) own() nodeInfo {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	return d.self.card
+	return d.self.nodeInfo
 }
 
 // newest returns the highest meta group that a trusted node has.
@@ -183,7 +183,7 @@ func (d *directory) newest() group.ID {
 }
 
 func (d *directory) newestLocked() (id group.ID) {
-	for _, l := range d.listings {
+	for _, l := range d.peers {
 		if l.stores() {
 			id = max(id, l.Group)
 		}
@@ -195,18 +195,18 @@ func (d *directory) newestLocked() (id group.ID) {
 func (d *directory) meta() (string, context.Context) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	return d.metaLeader, d.reign
+	return d.metaLeader, d.leaderCtx
 }
 
 // leader returns the node with the highest claim in a family, or "".
-func (d *directory) leader(family group.ID) (string, lead) {
+func (d *directory) leader(family group.ID) (string, leaderClaim) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
 	return d.leaderLocked(family)
 }
 
-func (d *directory) leaderLocked(family group.ID) (name string, best lead) {
-	for _, l := range d.listings {
+func (d *directory) leaderLocked(family group.ID) (name string, best leaderClaim) {
+	for _, l := range d.peers {
 		if claim := l.leads[family]; claim.compare(best) > 0 && l.stores() {
 			name, best = l.name, claim
 		}
@@ -215,25 +215,25 @@ func (d *directory) leaderLocked(family group.ID) (name string, best lead) {
 }
 
 // edit changes this node's card.
-func (d *directory) edit(change func(*card)) {
+func (d *directory) edit(change func(*nodeInfo)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	c := d.self.card
+	c := d.self.nodeInfo
 	if change(&c); d.self.setCard(c) {
 		d.noteLocked(0)
 		d.onChange()
 	}
 }
 
-func (l *listing) setCard(c card) (changed bool) {
-	if changed = !reflect.DeepEqual(l.card, c); changed {
-		l.card, l.changed = c, time.Now()
+func (l *peerState) setCard(c nodeInfo) (changed bool) {
+	if changed = !reflect.DeepEqual(l.nodeInfo, c); changed {
+		l.nodeInfo, l.changed = c, time.Now()
 	}
 	return changed
 }
 
 // claim sets this node's claim in a family, and reports whether it changed.
-func (d *directory) claim(family group.ID, l lead) bool {
+func (d *directory) claim(family group.ID, l leaderClaim) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.self.leads[family] == l {
@@ -245,8 +245,8 @@ func (d *directory) claim(family group.ID, l lead) bool {
 	return true
 }
 
-func (l *listing) setLead(family group.ID, claim lead) {
-	if claim == (lead{}) {
+func (l *peerState) setLead(family group.ID, claim leaderClaim) {
+	if claim == (leaderClaim{}) {
 		delete(l.leads, family)
 	} else {
 		l.leads[family] = claim
@@ -254,15 +254,15 @@ func (l *listing) setLead(family group.ID, claim lead) {
 }
 
 // exchangeUsage sets this node's usage, and returns the sum of the others'.
-func (d *directory) exchangeUsage(own map[string]octets) map[string]octets {
+func (d *directory) exchangeUsage(own map[string]accountUsage) map[string]accountUsage {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !maps.Equal(d.self.usage, own) {
 		d.self.usage = own
 		d.noteLocked(0)
 	}
-	sum := map[string]octets{}
-	for _, l := range d.listings {
+	sum := map[string]accountUsage{}
+	for _, l := range d.peers {
 		if l == d.self || !l.stores() {
 			continue
 		}
@@ -281,13 +281,13 @@ func (d *directory) noteLocked(family group.ID) {
 }
 
 // since returns this node's news after seq, or a channel that is closed when there is any.
-func (d *directory) since(seq uint64) (*news, <-chan struct{}) {
+func (d *directory) since(seq uint64) (*pollResponse, <-chan struct{}) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
 	if seq == d.seq {
 		return nil, d.fresh
 	}
-	out := &news{Seq: d.seq, Card: d.self.card, Usage: d.self.usage, Leads: map[group.ID]lead{}}
+	out := &pollResponse{Seq: d.seq, Card: d.self.nodeInfo, Usage: d.self.usage, Leads: map[group.ID]leaderClaim{}}
 	if missed := d.seq - seq; missed > uint64(len(d.journal)) {
 		out.Whole, out.Leads = true, maps.Clone(d.self.leads)
 	} else {
@@ -300,7 +300,7 @@ func (d *directory) since(seq uint64) (*news, <-chan struct{}) {
 }
 
 // hear enters another node's news.
-func (d *directory) hear(l *listing, in *news) {
+func (d *directory) hear(l *peerState, in *pollResponse) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	refuses := in.Refused != "" && in.Refused == d.self.Identity

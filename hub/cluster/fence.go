@@ -10,7 +10,7 @@ import (
 // fence keeps a stale copy from serving, and announces a local stream that serves. A stale copy
 // would acknowledge messages whenever the true stream has no leader, and be overwritten later.
 // fence changes no files, so it also acts on a meta state that is not current.
-func (r *reconciler) fence(s *situation) error {
+func (r *reconciler) fence(s *observation) error {
 	switch {
 	case s.tombstone != nil && s.tombstone.UID == s.uid && s.me != nil:
 		return nil // bury tells the clients of the deletion
@@ -18,7 +18,7 @@ func (r *reconciler) fence(s *situation) error {
 		r.fenceReplica(s)
 		return nil
 	case s.kind == absent:
-		r.edit(s.key, func(h *holding) { *h = holding{trouble: h.trouble} })
+		r.edit(s.key, func(h *localCopy) { *h = localCopy{trouble: h.trouble} })
 		return nil
 	}
 	serves := r.mayServe(s)
@@ -26,12 +26,12 @@ func (r *reconciler) fence(s *situation) error {
 	case s.served == nil:
 	case !serves:
 		s.served.Suspend()
-	case s.holding.fenced:
+	case s.copy.fenced:
 		if err := s.served.Lead(); err != nil {
 			return err
 		}
 	}
-	r.edit(s.key, func(h *holding) {
+	r.edit(s.key, func(h *localCopy) {
 		h.family, h.local, h.fenced, h.conflict = meta.FamilyOf(s.uid), serves, !serves, h.conflict && !serves
 	})
 	return nil
@@ -39,24 +39,24 @@ func (r *reconciler) fence(s *situation) error {
 
 // fenceReplica stops a replica of a removed node, or of a group before a recovery. It lets any
 // other serve once the node knows that the stream is not deleted.
-func (r *reconciler) fenceReplica(s *situation) {
-	h := s.holding
+func (r *reconciler) fenceReplica(s *observation) {
+	h := s.copy
 	superseded := s.stream != nil && s.stream.UID == s.uid && h.id < s.stream.Group
 	switch {
 	case h.group == nil || h.fenced:
 	case superseded || r.n.member.expelled.Load():
 		h.group.Stop()
-		r.edit(s.key, func(h *holding) { h.fenced = true })
-	case h.standby && s.informed && (s.stream != nil && s.stream.UID == s.uid || !s.deleted):
+		r.edit(s.key, func(h *localCopy) { h.fenced = true })
+	case h.standby && s.stateUsable && (s.stream != nil && s.stream.UID == s.uid || !s.deleted):
 		h.group.Standby(false)
-		r.edit(s.key, func(h *holding) { h.standby = false })
+		r.edit(s.key, func(h *localCopy) { h.standby = false })
 	}
 }
 
 // mayServe reports whether a local stream is the one that the meta state lists.
-func (r *reconciler) mayServe(s *situation) bool {
+func (r *reconciler) mayServe(s *observation) bool {
 	m, me := r.n.member, s.state.Node(r.n.o.Name)
-	if m.expelled.Load() || s.amnesic || !s.informed || me == nil || s.stream == nil || s.stream.UID != s.uid {
+	if m.expelled.Load() || s.restored || !s.stateUsable || me == nil || s.stream == nil || s.stream.UID != s.uid {
 		return false
 	}
 	return origin(s.stream, me.Name) && (s.stream.Group == 0 || s.stream.On(me.Name).Born > me.Since)

@@ -40,29 +40,29 @@ func (n *Node) announceFounders() {
 		}
 	}
 	slices.Sort(names)
-	n.dir.edit(func(c *card) { c.Founders = slices.Compact(names) })
+	n.dir.edit(func(c *nodeInfo) { c.Founders = slices.Compact(names) })
 }
 
-// obstacle says why a node that belongs to no cluster must not found one, or returns "". The first
+// foundingObstacle says why a node that belongs to no cluster must not found one, or returns "". The first
 // founder with JetStream founds it, once all founders are connected and agree.
-func obstacle(self string, contacts []contact) string {
+func foundingObstacle(self string, contacts []contact) string {
 	var names []string
-	cards := map[string]contact{}
+	byName := map[string]contact{}
 	for _, c := range contacts {
 		if c.Cluster != "" {
 			return fmt.Sprintf("node %s belongs to a cluster, whose meta leader has to admit this node; "+
 				"if there is none, `hub status` on %[1]s says whether to start nodes or to run `hub recover`", c.name)
 		}
-		names, cards[c.name] = append(names, c.name), c
+		names, byName[c.name] = append(names, c.name), c
 	}
 	remedy := fmt.Sprintf("name all nodes in every node's cluster block, such as: nodes: [%s]", strings.Join(names, ", "))
-	founders := cards[self].Founders
+	founders := byName[self].Founders
 	if len(founders) == 0 {
 		return "the routes do not reach all other nodes; start them, or " + remedy
 	}
 	first := ""
 	for _, name := range founders {
-		switch c, ok := cards[name]; {
+		switch c, ok := byName[name]; {
 		case !ok:
 			return fmt.Sprintf("founder %s is not connected; start it, and check its server_name and routes", name)
 		case c.objection != "":
@@ -76,7 +76,7 @@ func obstacle(self string, contacts []contact) string {
 	for _, c := range contacts {
 		// A founder who is ours, or has another list, keeps c from founding.
 		dissents := func(name string) bool {
-			list := cards[name].Founders
+			list := byName[name].Founders
 			return slices.Contains(founders, name) || len(list) > 0 && !slices.Equal(list, c.Founders)
 		}
 		if len(c.Founders) > 0 && !slices.ContainsFunc(c.Founders, dissents) {

@@ -59,7 +59,7 @@ func (n *Node) replicaHealth(s *meta.Stream, mine *meta.Replica) error {
 // founding reports whether a stream has just been created on this running node.
 func (n *Node) founding(s *meta.Stream, mine *meta.Replica) bool {
 	founder := s.Group == 0 || slices.Contains(s.Founders, mine.ID)
-	return founder && s.Created.After(n.started) && time.Since(s.Created).Abs() < patience
+	return founder && s.Created.After(n.started) && time.Since(s.Created).Abs() < gracePeriod
 }
 
 // movingIn reports whether a stream is being moved or scaled onto this running node. Its group does

@@ -142,18 +142,18 @@ func (h *history) seen() map[string]run {
 // check compares what a node that connects remembers of this one. The mesh waits for it, so only a
 // verdict may wait for the disk.
 func (h *history) check(name string, seen run) {
-	refute := func() string {
+	find := func() string {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.runs.current().Synced = h.n.host.Synced()
 		return h.runs.refute(seen)
 	}
-	if refute() == "" {
+	if find() == "" {
 		return
 	}
 	h.changing <- struct{}{}
 	defer func() { <-h.changing }()
-	if evidence := refute(); evidence != "" { // another verdict may have come first
+	if evidence := find(); evidence != "" { // another verdict may have come first
 		h.condemn(fmt.Sprintf("node %s remembers %s", name, evidence), seen.Boot)
 	}
 }
@@ -178,8 +178,8 @@ func (h *history) condemn(evidence string, floor uint64) {
 	h.urgent.Wake()
 }
 
-// sighting is a node's run, as it sends it to the others.
-type sighting struct {
+// runReport is a node's run, as it sends it to the others.
+type runReport struct {
 	Identity string
 	run
 }
@@ -192,7 +192,7 @@ func (h *history) announce(ctx context.Context, to string) {
 		now := run{h.announced, h.n.host.Synced()}
 		h.mu.Unlock()
 		if now.Boot != 0 && now != sent {
-			if _, err := call[struct{}](ctx, h.n, to, historyService, sighting{h.n.dir.own().Identity, now}); err == nil {
+			if _, err := call[struct{}](ctx, h.n, to, historyService, runReport{h.n.dir.own().Identity, now}); err == nil {
 				sent = now
 			}
 		}
@@ -202,7 +202,7 @@ func (h *history) announce(ctx context.Context, to string) {
 	}
 }
 
-func (h *history) serveSighting(_ context.Context, _ string, s sighting) (struct{}, error) {
+func (h *history) serveSighting(_ context.Context, _ string, s runReport) (struct{}, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.runs.Seen[s.Identity].Boot != s.Boot {

@@ -11,8 +11,8 @@ import (
 	"petiole/internal/jetstream"
 )
 
-// holding is what the node has under one stream's name. The zero value is nothing.
-type holding struct {
+// localCopy is what the node has under one stream's name. The zero value is nothing.
+type localCopy struct {
 	family  group.ID
 	local   bool // a local stream that serves
 	machine *jetstream.Replicated
@@ -34,10 +34,10 @@ type holding struct {
 type inventory struct {
 	dir *directory
 
-	mu       sync.Mutex
-	holdings map[meta.Key]holding
-	keys     map[group.ID]meta.Key   // by family
-	logs     map[group.ID][]group.ID // by family, ascending
+	mu     sync.Mutex
+	copies map[meta.Key]localCopy
+	keys   map[group.ID]meta.Key   // by family
+	logs   map[group.ID][]group.ID // by family, ascending
 	// For advisories: the streams that it has begun to lead, and since when others lack a leader.
 	elected    map[meta.Key]bool
 	leaderless map[meta.Key]time.Time
@@ -45,32 +45,32 @@ type inventory struct {
 
 func newInventory(dir *directory) *inventory {
 	return &inventory{
-		dir: dir, holdings: map[meta.Key]holding{}, keys: map[group.ID]meta.Key{}, logs: map[group.ID][]group.ID{},
+		dir: dir, copies: map[meta.Key]localCopy{}, keys: map[group.ID]meta.Key{}, logs: map[group.ID][]group.ID{},
 		elected: map[meta.Key]bool{}, leaderless: map[meta.Key]time.Time{},
 	}
 }
 
-func (v *inventory) get(k meta.Key) holding {
+func (v *inventory) get(k meta.Key) localCopy {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.holdings[k]
+	return v.copies[k]
 }
 
-func (v *inventory) all() map[meta.Key]holding {
+func (v *inventory) all() map[meta.Key]localCopy {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return maps.Clone(v.holdings)
+	return maps.Clone(v.copies)
 }
 
 // of returns the holdings of one family, or of [allFamilies].
-func (v *inventory) of(family group.ID) []holding {
+func (v *inventory) of(family group.ID) []localCopy {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if family == allFamilies {
-		return slices.Collect(maps.Values(v.holdings))
+		return slices.Collect(maps.Values(v.copies))
 	}
 	if k, ok := v.keys[family]; ok {
-		return []holding{v.holdings[k]}
+		return []localCopy{v.copies[k]}
 	}
 	return nil
 }
@@ -83,33 +83,33 @@ func (v *inventory) keyOf(id group.ID) (meta.Key, bool) {
 }
 
 // edit changes a holding, and announces its role as it is now.
-func (v *inventory) edit(k meta.Key, change func(*holding)) {
+func (v *inventory) edit(k meta.Key, change func(*localCopy)) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	h := v.holdings[k]
+	h := v.copies[k]
 	before := h.family
 	if change(&h); before != h.family {
 		delete(v.keys, before)
 		delete(v.leaderless, k)
-		v.dir.claim(before, lead{})
+		v.dir.claim(before, leaderClaim{})
 	}
 	if h.family != 0 {
 		v.keys[h.family] = k
 		v.announceLocked(k, &h)
 	}
-	if v.holdings[k] = h; h.family == 0 && h.trouble == "" {
-		delete(v.holdings, k)
+	if v.copies[k] = h; h.family == 0 && h.trouble == "" {
+		delete(v.copies, k)
 	}
 }
 
-func (v *inventory) announceLocked(k meta.Key, h *holding) {
-	var claim lead
+func (v *inventory) announceLocked(k meta.Key, h *localCopy) {
+	var claim leaderClaim
 	var st group.Status
 	if h.local {
 		claim.Group = h.family
 	} else if h.group != nil {
 		if st = h.group.Status(); st.Serving {
-			claim = lead{h.id, st.Term}
+			claim = leaderClaim{h.id, st.Term}
 		}
 	}
 	if v.dir.claim(h.family, claim) && st.Serving {

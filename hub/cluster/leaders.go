@@ -142,8 +142,8 @@ func (n *Node) serveStepDown(ctx context.Context, _ string, req stepDown) (moved
 	state, p := n.State(), req.Placement
 	if s := state.Stream(req.Account, req.Name); s != nil {
 		g, want = n.local.get(req.Key).group, s.Voters()
-	} else if seat := n.member.seat.Load(); req.Name == "" && seat != nil {
-		g, want = seat.Group, state.Voters(seat.id)
+	} else if replica := n.member.replica.Load(); req.Name == "" && replica != nil {
+		g, want = replica.Group, state.Voters(replica.id)
 	}
 	switch {
 	case p != nil && p.Preferred == n.o.Name:
@@ -157,7 +157,7 @@ func (n *Node) serveStepDown(ctx context.Context, _ string, req stepDown) (moved
 	}
 	var to []group.ReplicaID
 	var st group.Status
-	n.linger(ctx, courtesy, func() bool { // a new leader has yet to hear from its followers
+	n.linger(ctx, bestEffortWait, func() bool { // a new leader has yet to hear from its followers
 		st = g.Status()
 		to = successors(state, st, want, p)
 		return len(to) > 0 || !st.Serving

@@ -35,7 +35,7 @@ type machine struct {
 }
 
 // outcome is the tag of a proposal. It is closed without a value if the proposal is lost.
-type outcome chan metaAnswer
+type outcome chan metaResponse
 
 func newMachine(disk files, version int, onChange func([]meta.Key, bool)) *machine {
 	m := &machine{disk: disk, version: version, onChange: onChange, unsaved: lifecycle.NewSignal(), writing: make(chan struct{}, 1)}
@@ -89,7 +89,7 @@ func (m *machine) Apply(entries []replication.Entry) (err error) {
 		}
 		for i, tag := range e.Tags {
 			if c, ok := tag.(outcome); ok && err == nil {
-				c <- metaAnswer{Index: e.Index, Result: results[i]}
+				c <- metaResponse{Index: e.Index, Result: results[i]}
 			} else {
 				m.Lose(tag, replication.Unknown)
 			}

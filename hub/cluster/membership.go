@@ -14,11 +14,11 @@ import (
 	"petiole/hub/meta"
 )
 
-// patience is how long a state may last before it counts as a problem.
-const patience = 3 * time.Second
+// gracePeriod is how long a state may last before it counts as a problem.
+const gracePeriod = 3 * time.Second
 
-// seat is this node's replica of the meta group.
-type seat struct {
+// metaReplica is this node's replica of the meta group.
+type metaReplica struct {
 	*group.Group
 	id     group.ID
 	joined bool // in this run
@@ -31,15 +31,15 @@ type seat struct {
 type membership struct {
 	n       *Node
 	disk    files
-	seat    atomic.Pointer[seat]
+	replica atomic.Pointer[metaReplica]
 	problem atomic.Pointer[string] // why the node is not ready
 	claimMu sync.Mutex             // orders announcements
-	// amnesic says that the node started without a sound seat, as from a backup, and has not caught up.
-	amnesic atomic.Bool
-	// informed says that the node has caught up in this run, or has waited for a meta leader in vain.
+	// restored says that the node started without a sound seat, as from a backup, and has not caught up.
+	restored atomic.Bool
+	// stateUsable says that the node has caught up in this run, or has waited for a meta leader in vain.
 	// Until then it serves no stream, because its saved state may list one that is deleted.
-	informed atomic.Bool
-	advice   atomic.Pointer[string] // how the cluster gets a meta leader; nil if unknown
+	stateUsable atomic.Bool
+	advice      atomic.Pointer[string] // how the cluster gets a meta leader; nil if unknown
 	// arrival is the state with which the node last caught up. Streams that it does not list on this
 	// node were placed here since.
 	arrival atomic.Pointer[meta.State]
@@ -63,19 +63,19 @@ func openMembership(n *Node, disk files, id identity) (*membership, error) {
 		if meta.Family(k.Group) != group.Meta {
 			continue
 		}
-		if m.seat.Load() == nil && id.Cluster != "" && k.Replica.Node() == id.Number {
-			m.seat.Store(&seat{Group: n.host.Group(k.Group), id: k.Group})
+		if m.replica.Load() == nil && id.Cluster != "" && k.Replica.Node() == id.Number {
+			m.replica.Store(&metaReplica{Group: n.host.Group(k.Group), id: k.Group})
 		} else if err := n.host.Remove(k.Group); err != nil { // left by a crash or another identity
 			return nil, err
 		}
 	}
-	m.amnesic.Store(m.seat.Load() == nil || m.status().Lost)
+	m.restored.Store(m.replica.Load() == nil || m.status().Lost)
 	m.show()
 	return m, nil
 }
 
 func (m *membership) start() {
-	if s := m.seat.Load(); s != nil {
+	if s := m.replica.Load(); s != nil {
 		s.Start(m.n.machine)
 	}
 	if m.n.State().Node(m.id.Name) != nil {
@@ -87,16 +87,16 @@ func (m *membership) start() {
 		m.note(err)
 		<-m.busy
 		if final(err) != nil { // each refusal is a command in the log
-			wait.Sleep(m.n.ctx, patience)
+			wait.Sleep(m.n.ctx, gracePeriod)
 		}
 	})
 }
 
 // show puts the identity and a new seat on the card.
 func (m *membership) show() {
-	m.n.dir.edit(func(c *card) {
+	m.n.dir.edit(func(c *nodeInfo) {
 		c.Identity, c.Cluster, c.Number, c.Ready = m.id.ID, m.id.Cluster, m.id.Number, false
-		if s := m.seat.Load(); s != nil {
+		if s := m.replica.Load(); s != nil {
 			c.Group = s.id
 		}
 	})
@@ -104,7 +104,7 @@ func (m *membership) show() {
 
 // status returns the seat's status, or the zero value.
 func (m *membership) status() group.Status {
-	if s := m.seat.Load(); s != nil {
+	if s := m.replica.Load(); s != nil {
 		return s.Status()
 	}
 	return group.Status{}
@@ -114,10 +114,10 @@ func (m *membership) status() group.Status {
 func (m *membership) announce() {
 	m.claimMu.Lock()
 	defer m.claimMu.Unlock()
-	var l lead
-	if s := m.seat.Load(); s != nil {
+	var l leaderClaim
+	if s := m.replica.Load(); s != nil {
 		if st := s.Status(); st.Serving {
-			l = lead{s.id, st.Term}
+			l = leaderClaim{s.id, st.Term}
 		}
 	}
 	m.n.dir.claim(group.Meta, l)
@@ -126,12 +126,12 @@ func (m *membership) announce() {
 
 // entry returns the node's entry in a state that it may act on, or nil.
 func (m *membership) entry() (*meta.State, *meta.Node) {
-	seat := m.seat.Load()
-	if seat == nil || !seat.current.Load() {
+	replica := m.replica.Load()
+	if replica == nil || !replica.current.Load() {
 		return m.n.State(), nil
 	}
 	s := m.n.State()
-	if me := s.Node(m.n.o.Name); me != nil && me.Replica == seat.Self() {
+	if me := s.Node(m.n.o.Name); me != nil && me.Replica == replica.Self() {
 		return s, me
 	}
 	return s, nil
@@ -149,8 +149,8 @@ func (n *Node) removedSince(id group.ID) bool {
 
 // forget makes a running node distrust its state, as after a start from a backup.
 func (m *membership) forget() {
-	m.amnesic.Store(true)
-	if s := m.seat.Load(); s != nil {
+	m.restored.Store(true)
+	if s := m.replica.Load(); s != nil {
 		s.current.Store(false)
 	}
 	m.n.local.markAll()
@@ -161,7 +161,7 @@ func (m *membership) forget() {
 func (m *membership) awaitLeader(found bool) {
 	if found && !m.n.host.Health().Full || m.n.graceEnd.Load() == nil { // the mesh has not started
 		m.waiting = time.Now()
-	} else if time.Since(m.waiting) >= patience && !m.informed.Swap(true) {
+	} else if time.Since(m.waiting) >= gracePeriod && !m.stateUsable.Swap(true) {
 		m.n.local.markAll()
 	}
 }
@@ -189,7 +189,7 @@ var (
 
 // advance takes the next step towards being a ready member, and says why the node is none yet.
 func (m *membership) advance() error {
-	n, s, st := m.n, m.seat.Load(), m.status()
+	n, s, st := m.n, m.replica.Load(), m.status()
 	usable := s != nil && !st.Lost && s.id >= n.dir.newest()
 	removed := n.removed()
 	if s != nil && (!usable || removed) {
@@ -212,7 +212,7 @@ func (m *membership) advance() error {
 		return errDiverged
 	case !usable:
 		return cmp.Or(m.admit(n.dir.newest(), group.NewReplicaID(m.id.Number)), errCatchingUp)
-	case m.admitted == 0 || time.Since(m.heard) > patience: // the group may have dropped the seat
+	case m.admitted == 0 || time.Since(m.heard) > gracePeriod: // the group may have dropped the seat
 		return cmp.Or(m.admit(s.id, s.Self()), errCatchingUp)
 	case st.Damaged || n.State().Index < m.admitted:
 		return errCatchingUp
@@ -220,8 +220,8 @@ func (m *membership) advance() error {
 	if me := n.State().Node(m.id.Name); me == nil || me.Replica != s.Self() || !me.Equal(m.profile()) {
 		return m.admit(s.id, s.Self())
 	}
-	m.amnesic.Store(false)
-	m.informed.Store(true)
+	m.restored.Store(false)
+	m.stateUsable.Store(true)
 	if !s.current.Swap(true) {
 		m.arrival.Store(n.State())
 		n.local.markAll()
@@ -231,7 +231,7 @@ func (m *membership) advance() error {
 	if own := n.dir.own(); !own.Ready && (own.Adopting || s.joined && !votes) {
 		return errCatchingUp
 	}
-	n.dir.edit(func(c *card) { c.Ready = true })
+	n.dir.edit(func(c *nodeInfo) { c.Ready = true })
 	if n.assembled() {
 		n.markReady()
 	}
@@ -247,7 +247,7 @@ func (m *membership) note(err error) {
 	if *m.problem.Swap(&text) != text {
 		m.since = time.Now()
 	}
-	if err != nil && m.n.ctx.Err() == nil && !m.since.IsZero() && time.Since(m.since) >= patience {
+	if err != nil && m.n.ctx.Err() == nil && !m.since.IsZero() && time.Since(m.since) >= gracePeriod {
 		m.since = time.Time{}
 		m.n.log.Warn("JetStream waits for the cluster", "reason", text)
 	}
@@ -268,7 +268,7 @@ func (m *membership) profile() *meta.Profile {
 func (m *membership) found() error {
 	n := m.n
 	n.announceFounders()
-	if why := obstacle(m.id.Name, n.dir.contacts()); why != "" {
+	if why := foundingObstacle(m.id.Name, n.dir.contacts()); why != "" {
 		return errors.New("the cluster is not founded: " + why)
 	}
 	if n.hasty() {
@@ -292,19 +292,19 @@ func (m *membership) admit(id group.ID, replica group.ReplicaID) error {
 	n := m.n
 	ctx, cancel := bounded(n.ctx)
 	defer cancel()
-	answer, err := n.askMeta(ctx, id, &meta.Command{Admit: &meta.Admit{Profile: *m.profile(), Group: id, Replica: replica}})
+	resp, err := n.askMeta(ctx, id, &meta.Command{Admit: &meta.Admit{Profile: *m.profile(), Group: id, Replica: replica}})
 	if err != nil {
 		return err
 	}
-	if answer.Result.Err != nil {
-		return answer.Result.Err
+	if resp.Result.Err != nil {
+		return resp.Result.Err
 	}
-	if s := m.seat.Load(); s == nil || s.Self() != answer.Result.Replica {
-		if err := m.join(answer.Cluster, id, answer.Result.Replica); err != nil {
+	if s := m.replica.Load(); s == nil || s.Self() != resp.Result.Replica {
+		if err := m.join(resp.Cluster, id, resp.Result.Replica); err != nil {
 			return err
 		}
 	}
-	m.admitted, m.heard = answer.Index, time.Now()
+	m.admitted, m.heard = resp.Index, time.Now()
 	n.changes.raise()
 	return nil
 }
@@ -313,7 +313,7 @@ func (m *membership) join(cluster string, id group.ID, replica group.ReplicaID) 
 	if err := m.belong(cluster, replica.Node()); err != nil {
 		return err
 	}
-	if old := m.seat.Load(); old != nil && old.id != id {
+	if old := m.replica.Load(); old != nil && old.id != id {
 		if err := m.n.host.Remove(old.id); err != nil {
 			return err
 		}
@@ -340,9 +340,9 @@ func (m *membership) belong(cluster string, number group.NodeID) error {
 
 // sit starts the node's new replica of a meta group.
 func (m *membership) sit(id group.ID, joined bool) {
-	s := &seat{Group: m.n.host.Group(id), id: id, joined: joined}
+	s := &metaReplica{Group: m.n.host.Group(id), id: id, joined: joined}
 	m.admitted = 0
-	m.seat.Store(s)
+	m.replica.Store(s)
 	m.show()
 	m.n.review()
 	s.Start(m.n.machine)
@@ -360,7 +360,7 @@ func (m *membership) recover(ctx context.Context) error {
 	n := m.n
 	id, self := meta.NextMetaGroup(n.dir.newest(), m.id.Number), group.NewReplicaID(m.id.Number)
 	var err error
-	if old := m.seat.Load(); old != nil {
+	if old := m.replica.Load(); old != nil {
 		err = n.host.Recover(old.id, id, self)
 	} else {
 		err = n.host.Create(id, self, []group.ReplicaID{self}, n.State().Index)

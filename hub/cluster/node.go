@@ -27,9 +27,9 @@ const (
 	tick        = 250 * time.Millisecond // between looks at what signals no change
 	retryPause  = 20 * time.Millisecond  // before a call is repeated
 	callTimeout = 10 * time.Second       // of an operation whose context has no deadline
-	// courtesy bounds a wait that only spares clients a surprise, so that one silent node does not
+	// bestEffortWait bounds a wait that only spares clients a surprise, so that one silent node does not
 	// fail their request.
-	courtesy = time.Second
+	bestEffortWait = time.Second
 )
 
 // Options configures a node. Name is required, and so is Dir if there is an Engine.
@@ -65,7 +65,7 @@ type Node struct {
 	dir     *directory
 	machine *machine
 	net     transport
-	remote  map[string]octets // as last given to the accounts; owned by shareUsage
+	remote  map[string]accountUsage // as last given to the accounts; owned by shareUsage
 
 	// Nil without an engine.
 	host    *group.Host
@@ -97,7 +97,7 @@ func Open(o Options) (*Node, error) {
 	if o.protocol.version == 0 {
 		o.protocol = protocol{meta.Version, commandVersion}
 	}
-	n := &Node{o: o, log: o.Log, changes: newNotifier(), remote: map[string]octets{}, ready: make(chan struct{}), started: time.Now()}
+	n := &Node{o: o, log: o.Log, changes: newNotifier(), remote: map[string]accountUsage{}, ready: make(chan struct{}), started: time.Now()}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.markReady = sync.OnceFunc(func() { close(n.ready) })
 	n.dir = newDirectory(o.Name, o.protocol.version, n.changes.raise)
@@ -156,23 +156,23 @@ func (n *Node) openStore(disk files) error {
 func (n *Node) Start(m *mesh.Mesh) {
 	n.net.mesh.Store(m)
 	m.Watch(n.peerChanged)
-	serve(m, newsService, n.serveNews)
+	serve(m, pollService, n.serveNews)
 	n.wg.Go(func() { n.changes.run(n.ctx, n.review) })
 	n.every(tick, n.announceFounders)
 	if n.host == nil {
 		return
 	}
 	n.net.receive(n.host)
-	serve(m, metaService, trusting(n, n.serveMeta))
-	serve(m, settleService, trusting(n, n.serveSettle))
-	serve(m, stepDownService, trusting(n, n.serveStepDown))
-	serve(m, reportService, trusting(n, n.serveReport))
-	serve(m, digestService, trusting(n, n.serveDigest))
-	serve(m, historyService, trusting(n, n.history.serveSighting))
-	serve(m, sizeService, trusting(n, n.serveSize))
+	serve(m, metaService, membersOnly(n, n.serveMeta))
+	serve(m, settleService, membersOnly(n, n.serveSettle))
+	serve(m, stepDownService, membersOnly(n, n.serveStepDown))
+	serve(m, reportService, membersOnly(n, n.serveReport))
+	serve(m, digestService, membersOnly(n, n.serveDigest))
+	serve(m, historyService, membersOnly(n, n.history.serveSighting))
+	serve(m, sizeService, membersOnly(n, n.serveSize))
 	n.local.start()
 	n.member.start()
-	n.whenever((&steward{n: n}).work)
+	n.whenever((&metaController{n: n}).work)
 	n.every(tick, (&advisor{n: n}).work)
 	n.every(tick, n.shareUsage)
 	n.every(2*tick, n.member.diagnose)
@@ -185,7 +185,7 @@ func (n *Node) Leave(ctx context.Context) error {
 	if n.host == nil {
 		return nil
 	}
-	n.dir.edit(func(c *card) { c.Stopping = true })
+	n.dir.edit(func(c *nodeInfo) { c.Stopping = true })
 	return n.host.HandOver(ctx)
 }
 

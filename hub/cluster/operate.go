@@ -16,7 +16,7 @@ import (
 func (n *Node) RemoveNode(ctx context.Context, peer string) error {
 	_, err := n.propose(ctx, meta.Command{Remove: &meta.Remove{Peer: peer}})
 	if err == nil {
-		n.linger(ctx, courtesy, func() bool { return n.State().Peer(peer) == nil })
+		n.linger(ctx, bestEffortWait, func() bool { return n.State().Peer(peer) == nil })
 	}
 	return err
 }

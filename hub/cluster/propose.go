@@ -26,7 +26,7 @@ type metaRequest struct {
 	Command *meta.Command `json:",omitempty"`
 }
 
-type metaAnswer struct {
+type metaResponse struct {
 	Cluster string
 	Index   uint64
 	Result  meta.Result
@@ -74,92 +74,92 @@ func (n *Node) commit(ctx context.Context, c *meta.Command) (meta.Result, error)
 	}
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	var seat *seat
-	if err := n.await(ctx, func() bool { seat = n.member.seat.Load(); return seat != nil && seat.current.Load() }); err != nil {
+	var replica *metaReplica
+	if err := n.await(ctx, func() bool { replica = n.member.replica.Load(); return replica != nil && replica.current.Load() }); err != nil {
 		return meta.Result{}, err
 	}
-	answer, err := n.askMeta(ctx, seat.id, c)
+	resp, err := n.askMeta(ctx, replica.id, c)
 	if err == nil {
-		err = n.await(ctx, func() bool { return n.State().Index >= answer.Index || n.removed() })
+		err = n.await(ctx, func() bool { return n.State().Index >= resp.Index || n.removed() })
 	}
-	return answer.Result, err
+	return resp.Result, err
 }
 
 // askMeta repeats a request until a leader of the meta group answers. The command's ID makes the
 // repetition harmless.
-func (n *Node) askMeta(ctx context.Context, id group.ID, c *meta.Command) (metaAnswer, error) {
+func (n *Node) askMeta(ctx context.Context, id group.ID, c *meta.Command) (metaResponse, error) {
 	if c != nil {
 		c.ID = newIdentifier()
 	}
 	for {
 		var leader string
-		var reign context.Context
-		err := n.await(ctx, func() bool { leader, reign = n.dir.meta(); return leader != "" })
+		var leaderCtx context.Context
+		err := n.await(ctx, func() bool { leader, leaderCtx = n.dir.meta(); return leader != "" })
 		if err != nil || n.dir.newest() != id || n.removed() {
-			return metaAnswer{}, api.ErrClusterNotAvail
+			return metaResponse{}, api.ErrClusterNotAvail
 		}
 		attempt, cancel := context.WithCancel(ctx)
-		stop := context.AfterFunc(reign, cancel)
-		answer, err := call[metaAnswer](attempt, n, leader, metaService, metaRequest{id, c})
+		stop := context.AfterFunc(leaderCtx, cancel)
+		resp, err := call[metaResponse](attempt, n, leader, metaService, metaRequest{id, c})
 		stop()
 		cancel()
 		if err == nil || final(err) != nil {
-			return answer, err
+			return resp, err
 		}
 		if !wait.Sleep(ctx, retryPause) || n.ctx.Err() != nil {
-			return answer, api.ErrClusterNotAvail
+			return resp, api.ErrClusterNotAvail
 		}
 	}
 }
 
-func (n *Node) serveMeta(ctx context.Context, from string, req metaRequest) (answer metaAnswer, err error) {
-	seat, c := n.member.seat.Load(), req.Command
+func (n *Node) serveMeta(ctx context.Context, from string, req metaRequest) (resp metaResponse, err error) {
+	replica, c := n.member.replica.Load(), req.Command
 	switch {
-	case seat == nil || seat.id != req.Group:
-		return answer, replication.ErrNotLeader
+	case replica == nil || replica.id != req.Group:
+		return resp, replication.ErrNotLeader
 	case c == nil:
-		err = confirm(ctx, seat.Read)
-		return metaAnswer{Index: n.State().Index}, err
+		err = confirm(ctx, replica.Read)
+		return metaResponse{Index: n.State().Index}, err
 	case c.Admit != nil && (c.Admit.Name != from || c.Admit.Identity != n.dir.contact(from).Identity):
-		return answer, errUntrusted // the mesh has one node of a name, so a connected identity is never displaced
+		return resp, errUntrusted // the mesh has one node of a name, so a connected identity is never displaced
 	case c.Create != nil, c.Update != nil, c.RemovePeer != nil, c.Remove != nil, c.Rebalance:
 		if err := n.await(ctx, n.assembled); err != nil {
-			return answer, err
+			return resp, err
 		}
 	}
-	answer, err = n.submit(ctx, seat, c)
-	answer.Cluster = n.dir.own().Cluster
-	return answer, err
+	resp, err = n.submit(ctx, replica, c)
+	resp.Cluster = n.dir.own().Cluster
+	return resp, err
 }
 
 // submit proposes a command on the meta leader.
-func (n *Node) submit(ctx context.Context, seat *seat, c *meta.Command) (metaAnswer, error) {
+func (n *Node) submit(ctx context.Context, replica *metaReplica, c *meta.Command) (metaResponse, error) {
 	c.Version, c.View = n.commonVersion(), n.view()
 	b, err := json.Marshal(c)
 	if err != nil {
-		return metaAnswer{}, err
+		return metaResponse{}, err
 	}
 	class, done := replication.Urgent, make(outcome, 1)
 	if c.Create != nil {
 		class = replication.Normal
 	}
-	if err := seat.Propose(n.machine.term.Load(), class, done, b); errors.Is(err, replication.ErrNoRoom) {
-		return metaAnswer{}, api.ErrInsufficientResources
+	if err := replica.Propose(n.machine.term.Load(), class, done, b); errors.Is(err, replication.ErrNoRoom) {
+		return metaResponse{}, api.ErrInsufficientResources
 	} else if err != nil {
-		return metaAnswer{}, err
+		return metaResponse{}, err
 	}
-	seat.Kick()
+	replica.Kick()
 	select {
-	case answer, ok := <-done:
+	case resp, ok := <-done:
 		if !ok {
-			return answer, replication.ErrNotLeader
+			return resp, replication.ErrNotLeader
 		}
-		if answer.Result.Skipped {
-			return answer, api.ErrClusterNotAvail
+		if resp.Result.Skipped {
+			return resp, api.ErrClusterNotAvail
 		}
-		return answer, nil
+		return resp, nil
 	case <-ctx.Done():
-		return metaAnswer{}, ctx.Err()
+		return metaResponse{}, ctx.Err()
 	}
 }
 

@@ -18,9 +18,9 @@ import (
 	"petiole/storage"
 )
 
-func TestObstacle(t *testing.T) {
+func TestFoundingObstacle(t *testing.T) {
 	node := func(name, founders string) contact {
-		return contact{name: name, card: card{Identity: name, Founders: strings.Fields(founders)}}
+		return contact{name: name, nodeInfo: nodeInfo{Identity: name, Founders: strings.Fields(founders)}}
 	}
 	a, b := node("a", "a b"), node("b", "a b")
 	member, core := b, a
@@ -41,31 +41,31 @@ func TestObstacle(t *testing.T) {
 		{"a", []contact{node("a", ""), b, node("c", "a c")}, "nodes: [a, b, c]"},
 		{"a", []contact{a, b, node("c", "c d")}, "second cluster"},
 	} {
-		if got := obstacle(c.self, c.contacts); !strings.Contains(got, c.want) || c.want == "" && got != "" {
+		if got := foundingObstacle(c.self, c.contacts); !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%s among %v: got %q, want %q", c.self, c.contacts, got, c.want)
 		}
 	}
 }
 
-func TestJudge(t *testing.T) {
-	own := card{Version: 2, Oldest: 1, Identity: "own", Cluster: "x", Group: group.Meta}
+func TestCheckPeer(t *testing.T) {
+	own := nodeInfo{Version: 2, Oldest: 1, Identity: "own", Cluster: "x", Group: group.Meta}
 	state := &meta.State{Nodes: []*meta.Node{{Profile: meta.Profile{Name: "b", Identity: "b1"}, Replica: 7}}, Removed: []string{"b0"}}
 	for _, c := range []struct {
-		card
+		nodeInfo
 		number    group.NodeID
 		objection string
 	}{
-		{card{Version: 1, Identity: "b1"}, 7, ""},
-		{card{Version: 3, Oldest: 2, Identity: "b2", Cluster: "x", Number: 8}, 8, ""},
-		{card{Version: 2, Identity: "b2", Cluster: "x", Number: 7}, 0, ""},
-		{card{Version: 2, Identity: "b2", Number: 8}, 0, ""},
-		{card{Version: 4, Oldest: 3, Identity: "b1"}, 0, "upgrade"},
-		{card{Version: 2, Identity: "b1", Cluster: "y", Number: 7, Group: 1 << 16}, 0, "another cluster"},
-		{card{Version: 2, Identity: "b0", Cluster: "x", Number: 6}, 0, "removed"},
-		{card{Version: 2, Identity: "b0", Cluster: "x", Number: 6, Group: 1 << 16}, 0, "removed"},
-		{card{Version: 2, Identity: "b0", Cluster: "x", Number: 5}, 5, ""}, // it still votes
+		{nodeInfo{Version: 1, Identity: "b1"}, 7, ""},
+		{nodeInfo{Version: 3, Oldest: 2, Identity: "b2", Cluster: "x", Number: 8}, 8, ""},
+		{nodeInfo{Version: 2, Identity: "b2", Cluster: "x", Number: 7}, 0, ""},
+		{nodeInfo{Version: 2, Identity: "b2", Number: 8}, 0, ""},
+		{nodeInfo{Version: 4, Oldest: 3, Identity: "b1"}, 0, "upgrade"},
+		{nodeInfo{Version: 2, Identity: "b1", Cluster: "y", Number: 7, Group: 1 << 16}, 0, "another cluster"},
+		{nodeInfo{Version: 2, Identity: "b0", Cluster: "x", Number: 6}, 0, "removed"},
+		{nodeInfo{Version: 2, Identity: "b0", Cluster: "x", Number: 6, Group: 1 << 16}, 0, "removed"},
+		{nodeInfo{Version: 2, Identity: "b0", Cluster: "x", Number: 5}, 5, ""}, // it still votes
 	} {
-		number, objection := judge(own, &contact{name: "b", card: c.card}, state, []group.NodeID{5})
+		number, objection := checkPeer(own, &contact{name: "b", nodeInfo: c.nodeInfo}, state, []group.NodeID{5})
 		if number != c.number || !strings.Contains(objection, c.objection) || c.objection == "" && objection != "" {
 			t.Errorf("%+v: got %d, %q", c, number, objection)
 		}
@@ -114,13 +114,13 @@ func TestPlanIsSafe(t *testing.T) {
 	}
 }
 
-func TestNewsRebuildTheClaims(t *testing.T) {
+func TestPollsRebuildTheClaims(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		d, heard, seq := newDirectory("a", meta.Version, func() {}), &listing{leads: map[group.ID]lead{}}, uint64(0)
+		d, heard, seq := newDirectory("a", meta.Version, func() {}), &peerState{leads: map[group.ID]leaderClaim{}}, uint64(0)
 		for _, changes := range rapid.SliceOfN(rapid.SampledFrom([]int{0, 1, 2, 7, journalSize + 3}), 1, 4).Draw(t, "bursts") {
-			d.claim(9, lead{Group: group.ID(rapid.IntRange(0, 2).Draw(t, "claim"))})
+			d.claim(9, leaderClaim{Group: group.ID(rapid.IntRange(0, 2).Draw(t, "claim"))})
 			for i := range changes {
-				d.claim(group.ID(1+i%3), lead{Group: group.ID(d.seq % 5)})
+				d.claim(group.ID(1+i%3), leaderClaim{Group: group.ID(d.seq % 5)})
 			}
 			if in, _ := d.since(seq); in != nil {
 				seq = in.Seq
@@ -159,7 +159,7 @@ func TestLearnersMakeNoQuorum(t *testing.T) {
 	groups := map[group.ID]group.Status{7: st}
 	v := survey{state: new(meta.State), reports: map[string]report{}}
 	connect := func(node string) {
-		v.contacts, v.reports[node] = append(v.contacts, contact{name: node, card: card{Identity: node}}), report{Groups: groups}
+		v.contacts, v.reports[node] = append(v.contacts, contact{name: node, nodeInfo: nodeInfo{Identity: node}}), report{Groups: groups}
 	}
 	connect("a")
 	connect("b")
@@ -192,7 +192,7 @@ func TestCommandsAndRulesHaveVersions(t *testing.T) {
 	}
 }
 
-func TestRefute(t *testing.T) {
+func TestRollbackEvidence(t *testing.T) {
 	var r runs
 	r.begin(100, 5, true)
 	first := r.current().Boot
@@ -229,7 +229,7 @@ func TestOnlyDamagePointsToTheDisk(t *testing.T) {
 	} {
 		v := survey{state: new(meta.State), leaders: map[meta.Key]string{s.Key(): "a"}, reports: map[string]report{}}
 		for node, st := range map[string]group.Status{"a": lead, "b": c.own} {
-			v.contacts = append(v.contacts, contact{name: node, card: card{Identity: node}})
+			v.contacts = append(v.contacts, contact{name: node, nodeInfo: nodeInfo{Identity: node}})
 			v.reports[node] = report{Groups: map[group.ID]group.Status{meta.FamilyOf(s.UID): st}}
 		}
 		state := v.describeStream(s).Replicas[1].State

@@ -70,7 +70,7 @@ func (q *quota) Reserve(ctx context.Context, source group.NodeID) (release func(
 	if limit, _ := q.quota.Bounds(q.memory); limit <= 0 {
 		return func() {}, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, gracePeriod)
 	defer cancel()
 	size, err := call[int64](ctx, q.n, q.n.dir.routes.Load().names[source], sizeService, q.key)
 	own := sizeOf(q.machine)

@@ -54,13 +54,13 @@ func newReconciler(n *Node) *reconciler {
 			r.adoption.pending[k] = true
 		}
 	}
-	n.dir.edit(func(c *card) { c.Adopting = len(r.adoption.pending) > 0 })
+	n.dir.edit(func(c *nodeInfo) { c.Adopting = len(r.adoption.pending) > 0 })
 	return r
 }
 
 func (r *reconciler) hold(m *jetstream.Replicated) {
 	spec := meta.Spec(m.Spec())
-	r.edit(spec.Key(), func(h *holding) { *h = holding{family: meta.FamilyOf(spec.UID), machine: m} })
+	r.edit(spec.Key(), func(h *localCopy) { *h = localCopy{family: meta.FamilyOf(spec.UID), machine: m} })
 }
 
 // start starts every machine that has a log of this identity. They vote without the meta state,
@@ -95,10 +95,10 @@ func (r *reconciler) start() {
 
 func (r *reconciler) attach(k meta.Key, m *jetstream.Replicated, id group.ID, standby bool) {
 	g := r.n.host.Group(id)
-	m.Attach(&gate{g, r.n})
+	m.Attach(&versionGate{g, r.n})
 	g.Limit(r.quotaOf(k, m))
 	g.Standby(standby)
-	r.edit(k, func(h *holding) { h.group, h.id, h.confirmed, h.fenced, h.standby = g, id, 0, false, standby })
+	r.edit(k, func(h *localCopy) { h.group, h.id, h.confirmed, h.fenced, h.standby = g, id, 0, false, standby })
 	g.Start(m)
 }
 
@@ -133,7 +133,7 @@ func (r *reconciler) engineKeys() (keys []meta.Key) {
 
 func (r *reconciler) groupChanged(id group.ID) {
 	if k, ok := r.keyOf(id); ok {
-		r.edit(k, func(*holding) {})
+		r.edit(k, func(*localCopy) {})
 		r.queue.add(k)
 	}
 }
@@ -148,25 +148,25 @@ func (r *reconciler) logsAt(family group.ID) (newest, older group.ID) {
 	return newest, older
 }
 
-// situation is the facts about one name, and the objects that they came from.
-type situation struct {
+// observation is the facts about one name, and the objects that they came from.
+type observation struct {
 	facts
-	key     meta.Key
-	state   *meta.State
-	holding holding
+	key   meta.Key
+	state *meta.State
+	copy  localCopy
 	// As in [membership], read before the state.
-	informed, amnesic bool
+	stateUsable, restored bool
 
 	spec   meta.Spec         // of the node's copy
 	served *jetstream.Stream // nil unless the engine has the stream open
 }
 
 // observe leaves me nil while the meta state is not current. The store must not change then.
-func (r *reconciler) observe(k meta.Key) *situation {
-	informed, amnesic := r.n.member.informed.Load(), r.n.member.amnesic.Load()
+func (r *reconciler) observe(k meta.Key) *observation {
+	stateUsable, restored := r.n.member.stateUsable.Load(), r.n.member.restored.Load()
 	state, me := r.n.member.entry()
-	s := &situation{key: k, state: state, holding: r.get(k), facts: facts{me: me, stream: state.Stream(k.Account, k.Name)}}
-	s.informed, s.amnesic, s.tombstone = informed, amnesic, s.holding.burying
+	s := &observation{key: k, state: state, copy: r.get(k), facts: facts{me: me, stream: state.Stream(k.Account, k.Name)}}
+	s.stateUsable, s.restored, s.tombstone = stateUsable, restored, s.copy.burying
 	for s.tombstone = range state.TombstonesOf(r.n.o.Name, k) {
 		break
 	}
@@ -178,8 +178,8 @@ func (r *reconciler) observe(k meta.Key) *situation {
 	family := meta.FamilyOf(s.stream.UID)
 	s.log, s.older = r.logsAt(family)
 	if g := r.n.host.Group(s.log); g != nil {
-		s.status, s.started = g.Status(), s.holding.group == g
-		s.confirmed = s.holding.confirmed == s.status.Term
+		s.status, s.started = g.Status(), s.copy.group == g
+		s.confirmed = s.copy.confirmed == s.status.Term
 	}
 	_, claim := r.dir.leader(family)
 	s.led = claim.Group == s.stream.Group
@@ -191,16 +191,16 @@ func (r *reconciler) observe(k meta.Key) *situation {
 }
 
 // hasState reports whether the engine has more of the stream than an empty machine.
-func (s *situation) hasState() bool {
+func (s *observation) hasState() bool {
 	if s.kind != replicated {
 		return s.kind == local
 	}
-	index, damage := s.holding.machine.Applied()
+	index, damage := s.copy.machine.Applied()
 	return index > 0 || damage != nil || s.status.Last > 0
 }
 
-func (r *reconciler) observeEngine(s *situation) {
-	if m := s.holding.machine; m != nil {
+func (r *reconciler) observeEngine(s *observation) {
+	if m := s.copy.machine; m != nil {
 		s.kind, s.spec, s.served = replicated, meta.Spec(m.Spec()), m.Stream()
 		return
 	}
@@ -260,7 +260,7 @@ func (r *reconciler) reconcile(k meta.Key) (again bool) {
 // conclude records how the work on a name has ended.
 func (r *reconciler) conclude(k meta.Key, trouble string) {
 	if r.get(k).trouble != trouble {
-		if r.edit(k, func(h *holding) { h.trouble = trouble }); trouble != "" {
+		if r.edit(k, func(h *localCopy) { h.trouble = trouble }); trouble != "" {
 			r.n.log.Warn("a stream needs attention", "reason", trouble)
 		}
 	}
@@ -268,6 +268,6 @@ func (r *reconciler) conclude(k meta.Key, trouble string) {
 	defer r.adoption.Unlock()
 	if pending := r.adoption.pending; pending[k] {
 		delete(pending, k)
-		r.dir.edit(func(c *card) { c.Adopting = len(pending) > 0 })
+		r.dir.edit(func(c *nodeInfo) { c.Adopting = len(pending) > 0 })
 	}
 }

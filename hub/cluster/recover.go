@@ -16,16 +16,16 @@ import (
 func (n *Node) Recover(ctx context.Context, account, name string) error {
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	if !n.linger(ctx, patience, func() bool { return n.MetaLeader() != "" }) {
+	if !n.linger(ctx, gracePeriod, func() bool { return n.MetaLeader() != "" }) {
 		return refusal("%s; if its majority is gone for good, first run `%s`", noMetaLeader, recoverCommand(meta.Key{}))
 	}
 	if err := n.Sync(ctx); err != nil {
 		return err
 	}
 	k := meta.Key{Account: account, Name: name}
-	var s *situation
+	var s *observation
 	var leader string
-	healthy := n.linger(ctx, patience, func() bool { // an election may be under way
+	healthy := n.linger(ctx, gracePeriod, func() bool { // an election may be under way
 		s = n.local.observe(k)
 		leader, _ = n.Leader(account, name)
 		return s.me != nil && leader != "" && plan(&s.facts) != stray
@@ -53,8 +53,8 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 }
 
 // blank reports whether a replica still waits for its first snapshot.
-func blank(s *situation) bool {
-	index, err := s.holding.machine.Applied()
+func blank(s *observation) bool {
+	index, err := s.copy.machine.Applied()
 	return err == nil && index == 0 && s.status.Damaged
 }
 
@@ -68,7 +68,7 @@ func (n *Node) RecoverMeta(ctx context.Context) error {
 		return refusal("%s has not joined a cluster; recover on a node that has", n.o.Name)
 	case n.removed():
 		return refusal("%v", errRemoved)
-	case n.linger(ctx, patience, func() bool { return n.MetaLeader() != "" }):
+	case n.linger(ctx, gracePeriod, func() bool { return n.MetaLeader() != "" }):
 		return refusal("the meta group needs no recovery: %s leads it", n.MetaLeader())
 	}
 	if why := n.survey(ctx, group.Meta).metaObstacle(); why != "" {
@@ -85,7 +85,7 @@ func (n *Node) RecoverMeta(ctx context.Context) error {
 }
 
 // copies asks the connected nodes for their copies of a stream. Any node may have an unlisted one.
-func (n *Node) copies(ctx context.Context, s *situation) *admin.Group {
+func (n *Node) copies(ctx context.Context, s *observation) *admin.Group {
 	family := meta.FamilyOf(s.uid)
 	v := n.survey(ctx, family)
 	replicas := metaReplicas(v.state)

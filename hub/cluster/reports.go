@@ -40,7 +40,7 @@ const allFamilies group.ID = 0
 
 // survey asks the connected nodes about a family of groups. It names no leaders.
 func (n *Node) survey(ctx context.Context, family group.ID) *survey {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, gracePeriod)
 	defer cancel()
 	v := &survey{self: n.o.Name, reports: map[string]report{}}
 	for _, r := range n.reports(ctx, family) {

@@ -12,21 +12,21 @@ import (
 // acknowledged entry that the survivor lacks. All other cases need `hub recover`.
 
 // rescue recovers a stream from an essential replica once its partner is lost for good.
-func (r *reconciler) rescue(s *situation) error {
-	if !bereaved(s.status, func(id group.ReplicaID) bool { return r.partnerLost(s, id) }) {
+func (r *reconciler) rescue(s *observation) error {
+	if !soleSurvivor(s.status, func(id group.ReplicaID) bool { return r.partnerLost(s, id) }) {
 		return errLater
 	}
 	return r.recoverAlone(s, "the other of a stream's two replicas is lost; the stream goes on from this one, which has all acknowledged messages")
 }
 
-// bereaved reports whether a sound replica is essential, and all other voters are lost.
-func bereaved(st group.Status, lost func(group.ReplicaID) bool) bool {
+// soleSurvivor reports whether a sound replica is essential, and all other voters are lost.
+func soleSurvivor(st group.Status, lost func(group.ReplicaID) bool) bool {
 	remains := func(id group.ReplicaID) bool { return id != st.Self && !lost(id) }
 	return st.Essential && !st.Damaged && !alone(st) && !slices.ContainsFunc(voters(st), remains)
 }
 
 // partnerLost reports whether another node's replica of a stream will never vote again.
-func (r *reconciler) partnerLost(s *situation, id group.ReplicaID) bool {
+func (r *reconciler) partnerLost(s *observation, id group.ReplicaID) bool {
 	node := s.state.Numbered(id.Node())
 	if node == nil { // it was removed, or has a new disk
 		return true
@@ -34,22 +34,22 @@ func (r *reconciler) partnerLost(s *situation, id group.ReplicaID) bool {
 	if c := r.dir.contact(node.Name); !c.Ready || c.Identity != node.Identity {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(r.n.ctx, courtesy)
+	ctx, cancel := context.WithTimeout(r.n.ctx, bestEffortWait)
 	defer cancel()
 	family := meta.FamilyOf(s.stream.UID)
-	answer, err := call[report](ctx, r.n, node.Name, reportService, family)
+	resp, err := call[report](ctx, r.n, node.Name, reportService, family)
 	listed := s.stream.On(node.Name)
-	st, unborn := answer.Groups[family], listed != nil && listed.ID == id && listed.Born > node.Since
+	st, unborn := resp.Groups[family], listed != nil && listed.ID == id && listed.Born > node.Since
 	return err == nil && (st.Self == id && st.Lost && !st.Diverged || st.Self != id && !unborn)
 }
 
 // resume recovers a stream whose only replica has come from a backup, or has no log.
-func (r *reconciler) resume(s *situation) error {
+func (r *reconciler) resume(s *observation) error {
 	return r.recoverAlone(s, "the only replica of a stream was restored or has lost its log; the stream goes on from it, and may lack later messages")
 }
 
 // recoverAlone founds a new group on this node's copy, unless the stream's entry has changed.
-func (r *reconciler) recoverAlone(s *situation, warning string) error {
+func (r *reconciler) recoverAlone(s *observation, warning string) error {
 	if err := r.n.catchUp(r.n.ctx); err != nil {
 		return err
 	}
@@ -66,14 +66,14 @@ func (r *reconciler) recoverAlone(s *situation, warning string) error {
 // diagnose finds out why there is no meta leader. It recovers a meta group of two that has lost
 // its other replica.
 func (m *membership) diagnose() {
-	n, seat := m.n, m.seat.Load()
+	n, replica := m.n, m.replica.Load()
 	if n.MetaLeader() != "" || n.dir.own().Cluster == "" || n.removed() {
 		m.advice.Store(nil)
 		return
 	}
 	v := n.survey(n.ctx, group.Meta)
 	m.advice.Store(new(v.remedy(meta.Key{}, new(v.describe(meta.Key{}, group.Meta, metaReplicas(v.state), 0)))))
-	if seat == nil || seat != m.seat.Load() || seat.id < n.dir.newest() || !bereaved(seat.Status(), v.seatLost) {
+	if replica == nil || replica != m.replica.Load() || replica.id < n.dir.newest() || !soleSurvivor(replica.Status(), v.seatLost) {
 		return
 	}
 	if m.recover(n.ctx) == nil {

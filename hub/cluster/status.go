@@ -173,8 +173,8 @@ func (v *survey) describe(k meta.Key, family group.ID, replicas []meta.Replica, 
 	}
 	g.Term, g.Commit, g.Voters = lead.Term, lead.Commit, len(voting)
 	for _, r := range replicas {
-		answer, answered := v.reports[r.Node]
-		own, m := answer.Groups[family], memberOf(lead, r.ID)
+		resp, answered := v.reports[r.Node]
+		own, m := resp.Groups[family], memberOf(lead, r.ID)
 		out := admin.Replica{Node: r.Node, State: admin.ReplicaBehind, Index: max(own.Last, own.Applied), Silent: v.silent(r.Node)}
 		out.Learner = len(voting) > 0 && !slices.Contains(voting, r.ID)
 		if lead.Serving {

@@ -19,7 +19,7 @@ import (
 const salvageEvery = time.Minute
 
 // take takes one step.
-func (r *reconciler) take(a action, s *situation) error {
+func (r *reconciler) take(a action, s *observation) error {
 	switch a {
 	case rest:
 		return nil
@@ -86,27 +86,27 @@ func (r *reconciler) keep(m *jetstream.Replicated, err error) error {
 }
 
 // replicate holds requests back while the local stream becomes a machine.
-func (r *reconciler) replicate(s *situation) error {
-	r.edit(s.key, func(h *holding) { h.local = false })
+func (r *reconciler) replicate(s *observation) error {
+	r.edit(s.key, func(h *localCopy) { h.local = false })
 	err := r.keep(r.engine.Replicate(s.served))
 	if serves := s.served.Leading(); err != nil {
-		r.edit(s.key, func(h *holding) { h.local = serves })
+		r.edit(s.key, func(h *localCopy) { h.local = serves })
 	}
 	return err
 }
 
 // bury removes the logs before the machine, and the tombstone last.
-func (r *reconciler) bury(s *situation) error {
+func (r *reconciler) bury(s *observation) error {
 	t := s.tombstone
 	family := meta.FamilyOf(t.UID)
 	named := s.kind != absent && s.uid == t.UID
 	led := named && s.served != nil && s.served.Leading()
 	if named && s.kind == replicated && t.Deleted {
-		s.holding.machine.Dismiss()
+		s.copy.machine.Dismiss()
 	}
 	for _, id := range r.logsOf(family) {
 		if g := r.n.host.Group(id); g != nil && named && s.kind == replicated {
-			s.holding.machine.PrepareRemoval(g.Unapplied())
+			s.copy.machine.PrepareRemoval(g.Unapplied())
 		}
 		if err := r.n.host.Remove(id); err != nil {
 			return err
@@ -115,8 +115,8 @@ func (r *reconciler) bury(s *situation) error {
 	r.forgetLogs(family)
 	var err error
 	if named && s.kind == replicated {
-		r.edit(s.key, func(h *holding) { h.burying = t })
-		err = s.holding.machine.Remove()
+		r.edit(s.key, func(h *localCopy) { h.burying = t })
+		err = s.copy.machine.Remove()
 	} else if named {
 		err = r.engine.RemoveLocal(t.Account, t.Name)
 	}
@@ -124,7 +124,7 @@ func (r *reconciler) bury(s *situation) error {
 		return err
 	}
 	if named || s.kind == absent {
-		r.edit(s.key, func(h *holding) { *h = holding{} })
+		r.edit(s.key, func(h *localCopy) { *h = localCopy{} })
 	}
 	if led {
 		r.n.spreadInterest(r.n.ctx)
@@ -132,7 +132,7 @@ func (r *reconciler) bury(s *situation) error {
 	return r.report(meta.Command{Bury: t})
 }
 
-func (r *reconciler) makeLog(a action, s *situation) error {
+func (r *reconciler) makeLog(a action, s *observation) error {
 	host, id, self := r.n.host, s.stream.Group, s.stream.On(s.me.Name).ID
 	r.addLog(id)
 	switch {
@@ -143,7 +143,7 @@ func (r *reconciler) makeLog(a action, s *situation) error {
 	case len(s.stream.Founders) > 1:
 		return host.Create(id, self, s.stream.Founders, 1)
 	}
-	index, err := salvaged(s.holding.machine)
+	index, err := salvaged(s.copy.machine)
 	if err != nil {
 		return err
 	}
@@ -160,26 +160,26 @@ func salvaged(m *jetstream.Replicated) (uint64, error) {
 	return m.Applied()
 }
 
-func (r *reconciler) startMachine(s *situation) error {
+func (r *reconciler) startMachine(s *observation) error {
 	if alone(s.status) {
-		if _, err := salvaged(s.holding.machine); err != nil {
+		if _, err := salvaged(s.copy.machine); err != nil {
 			return err
 		}
 	}
-	r.attach(s.key, s.holding.machine, s.log, false)
+	r.attach(s.key, s.copy.machine, s.log, false)
 	return nil
 }
 
 // adopt lists a local stream. One that conflicts keeps its messages, and stays fenced.
-func (r *reconciler) adopt(s *situation) error {
+func (r *reconciler) adopt(s *observation) error {
 	var rival *meta.Stream
-	if s.holding.conflict {
-		rival = rivalOf(s.state, &s.spec, s.me.Name)
+	if s.copy.conflict {
+		rival = conflictingStream(s.state, &s.spec, s.me.Name)
 	}
 	if rival == nil {
 		err := r.report(meta.Command{Adopt: &meta.Adopt{Spec: s.spec, Node: s.me.Name}})
 		if errors.Is(err, api.ErrStreamNameExist) || errors.Is(err, api.ErrStreamSubjectOverlap) {
-			r.edit(s.key, func(h *holding) { h.conflict = true })
+			r.edit(s.key, func(h *localCopy) { h.conflict = true })
 			return nil
 		}
 		return err
@@ -188,8 +188,8 @@ func (r *reconciler) adopt(s *situation) error {
 		"delete that one, or give this one up: run `hub drain %s`, start that node with an empty store, and undo the drain", rival.Key(), s.me.Name)
 }
 
-// rivalOf returns a listed stream that keeps a node's local stream from being adopted, or nil.
-func rivalOf(state *meta.State, spec *meta.Spec, node string) *meta.Stream {
+// conflictingStream returns a listed stream that keeps a node's local stream from being adopted, or nil.
+func conflictingStream(state *meta.State, spec *meta.Spec, node string) *meta.Stream {
 	for s := range state.Streams(spec.Account) {
 		if s.Config.Name == spec.Config.Name {
 			if s.Group != 0 || s.On(node) == nil {
@@ -203,7 +203,7 @@ func rivalOf(state *meta.State, spec *meta.Spec, node string) *meta.Stream {
 }
 
 // replace lists the node's replica under its true id if it is sound, and otherwise under a new one.
-func (r *reconciler) replace(s *situation) error {
+func (r *reconciler) replace(s *observation) error {
 	c := &meta.Replace{Key: s.key, New: s.status.Self}
 	if s.log != s.stream.Group || s.status.Lost || c.New.Node() != s.me.Number() {
 		c.New = group.NewReplicaID(s.me.Number())
@@ -215,29 +215,29 @@ func (r *reconciler) replace(s *situation) error {
 	return r.report(meta.Command{Replace: c})
 }
 
-func (r *reconciler) salvage(s *situation) error {
-	if time.Since(s.holding.salvaged) < salvageEvery {
+func (r *reconciler) salvage(s *observation) error {
+	if time.Since(s.copy.salvaged) < salvageEvery {
 		return fmt.Errorf("its only replica is damaged again (%s); check the disk", s.status.Cause)
 	}
 	err := r.report(meta.Command{Recover: &meta.Recover{Spec: s.stream.Spec, Node: s.me.Name, Group: s.log}})
 	if err == nil {
 		r.n.log.Warn("the only replica of a stream is damaged, and goes on with what can be read", "stream", s.key.String(), "cause", s.status.Cause)
-		r.edit(s.key, func(h *holding) { h.salvaged = time.Now() })
+		r.edit(s.key, func(h *localCopy) { h.salvaged = time.Now() })
 	}
 	return err
 }
 
-func (r *reconciler) refresh(s *situation) error {
+func (r *reconciler) refresh(s *observation) error {
 	err := r.n.catchUp(r.n.ctx)
 	if err == nil {
-		r.edit(s.key, func(h *holding) { h.confirmed = s.status.Term })
+		r.edit(s.key, func(h *localCopy) { h.confirmed = s.status.Term })
 	}
 	return err
 }
 
 // configure applies a pending configuration, and reports the one that the stream has. It reads
 // both sides linearizably first: an old configuration could remove messages.
-func (r *reconciler) configure(s *situation) error {
+func (r *reconciler) configure(s *observation) error {
 	n := r.n
 	if s.served == nil || n.catchUp(n.ctx) != nil || confirm(n.ctx, s.served.Read) != nil {
 		return errLater
@@ -260,8 +260,8 @@ func (r *reconciler) configure(s *situation) error {
 	return r.report(meta.Command{Configured: c})
 }
 
-func (r *reconciler) steer(s *situation) error {
-	g, want := s.holding.group, s.stream.Voters()
+func (r *reconciler) steer(s *observation) error {
+	g, want := s.copy.group, s.stream.Voters()
 	done := func() bool {
 		st := g.Status()
 		return st.Serving && st.Term == s.status.Term && reached(st, want)
@@ -273,11 +273,11 @@ func (r *reconciler) steer(s *situation) error {
 	return r.report(meta.Command{Settle: &meta.Settle{Key: s.key, Rev: s.stream.MembersRev}})
 }
 
-func (r *reconciler) handOver(s *situation) error {
-	ctx, cancel := context.WithTimeout(r.n.ctx, patience)
+func (r *reconciler) handOver(s *observation) error {
+	ctx, cancel := context.WithTimeout(r.n.ctx, gracePeriod)
 	defer cancel()
 	to := successors(s.state, s.status, s.stream.Voters(), nil)
-	if len(to) == 0 || s.holding.group.Transfer(ctx, to[rand.N(len(to))]) != nil {
+	if len(to) == 0 || s.copy.group.Transfer(ctx, to[rand.N(len(to))]) != nil {
 		return errLater
 	}
 	return nil

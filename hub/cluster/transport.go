@@ -16,7 +16,7 @@ import (
 // The services on the mesh.
 const (
 	snapshotService = "cluster.snapshot"
-	newsService     = "cluster.news"
+	pollService     = "cluster.news"
 	metaService     = "cluster.meta"
 	settleService   = "cluster.settle"
 	stepDownService = "cluster.stepdown"
@@ -103,11 +103,11 @@ func final(err error) *api.Error {
 
 var errUntrusted = errors.New("the calling node is not a member of this cluster")
 
-// trusting restricts a handler to the nodes of this cluster.
-func trusting[Q, A any](n *Node, h handler[Q, A]) handler[Q, A] {
-	return func(ctx context.Context, from string, req Q) (answer A, _ error) {
+// membersOnly restricts a handler to the nodes of this cluster.
+func membersOnly[Q, A any](n *Node, h handler[Q, A]) handler[Q, A] {
+	return func(ctx context.Context, from string, req Q) (resp A, _ error) {
 		if !n.dir.contact(from).stores() {
-			return answer, errUntrusted
+			return resp, errUntrusted
 		}
 		return h(ctx, from, req)
 	}

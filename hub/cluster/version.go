@@ -43,14 +43,14 @@ func (n *Node) commonVersion() int {
 	return version
 }
 
-// gate is a stream's log that takes only commands that all members of the cluster know. Commands
+// versionGate is a stream's log that takes only commands that all members of the cluster know. Commands
 // only raise the version in force, so a stale meta state errs on the safe side.
-type gate struct {
+type versionGate struct {
 	*group.Group
 	n *Node
 }
 
-func (g *gate) Propose(term uint64, class replication.Class, tag any, parts ...[]byte) error {
+func (g *versionGate) Propose(term uint64, class replication.Class, tag any, parts ...[]byte) error {
 	// Commands that every program knows need no meta state.
 	if v := g.n.o.protocol.needs(parts[0]); v > oldestVersion {
 		if err := g.n.State().Require(v); err != nil {

@@ -30,8 +30,8 @@ type Store interface {
 	Save(changes []Entry) error
 }
 
-// Book is a hub's book of devices. All methods may be called from any goroutine.
-type Book struct {
+// Registry is a hub's book of devices. All methods may be called from any goroutine.
+type Registry struct {
 	store   Store    // of a single hub
 	replica *replica // of a node of a cluster
 	now     func() time.Time
@@ -41,8 +41,8 @@ type Book struct {
 }
 
 // Open reads the book that store keeps.
-func Open(store Store) (*Book, error) {
-	b := &Book{store: store, now: time.Now}
+func Open(store Store) (*Registry, error) {
+	b := &Registry{store: store, now: time.Now}
 	var all []Entry
 	if err := store.Load(func(e Entry) { all = append(all, e) }); err != nil {
 		return nil, fmt.Errorf("invited edges: %w", err)
@@ -57,14 +57,14 @@ func Open(store Store) (*Book, error) {
 
 // Close waits for a change that is under way, and refuses others. Another book may be opened
 // then: it would not know what this one still does. A shared book ignores Close.
-func (b *Book) Close() {
+func (b *Registry) Close() {
 	b.writing.Lock()
 	defer b.writing.Unlock()
 	b.closed = true
 }
 
 // change keeps what decide returns, and has it count.
-func (b *Book) change(decide func(s *state, now time.Time) ([]Entry, error)) error {
+func (b *Registry) change(decide func(s *state, now time.Time) ([]Entry, error)) error {
 	if b.replica != nil {
 		return b.changeShared(context.Background(), decide)
 	}
@@ -110,7 +110,7 @@ func CheckName(name string) error {
 }
 
 // CheckNew says why an edge cannot be invited by a name.
-func (b *Book) CheckNew(name string) error { return b.state.Load().checkNew(name) }
+func (b *Registry) CheckNew(name string) error { return b.state.Load().checkNew(name) }
 
 func (s *state) checkNew(name string) error {
 	if d, ok := s.devices[name]; ok && d.Revoked.IsZero() {
@@ -135,13 +135,13 @@ type Invited struct {
 }
 
 // Invite makes invitations, all or none. One for a name ends an earlier one for it.
-func (b *Book) Invite(requests ...Request) ([]Invited, error) {
+func (b *Registry) Invite(requests ...Request) ([]Invited, error) {
 	return b.invite(func(*state, time.Time) ([]Request, error) { return requests, nil })
 }
 
 // InviteMany invites n edges by names that nobody has and nobody is invited by: prefix, "-" and
 // a number. It calls request for what each of them gets.
-func (b *Book) InviteMany(prefix string, n int, request func(name string) (Request, error)) ([]Invited, error) {
+func (b *Registry) InviteMany(prefix string, n int, request func(name string) (Request, error)) ([]Invited, error) {
 	return b.invite(func(s *state, now time.Time) ([]Request, error) {
 		list := make([]Request, n)
 		for i, name := range s.free(prefix, n, now) {
@@ -154,7 +154,7 @@ func (b *Book) InviteMany(prefix string, n int, request func(name string) (Reque
 	})
 }
 
-func (b *Book) invite(whom func(*state, time.Time) ([]Request, error)) ([]Invited, error) {
+func (b *Registry) invite(whom func(*state, time.Time) ([]Request, error)) ([]Invited, error) {
 	var made []Invited
 	err := b.change(func(s *state, now time.Time) ([]Entry, error) {
 		requests, err := whom(s, now)
@@ -177,7 +177,7 @@ func (b *Book) invite(whom func(*state, time.Time) ([]Request, error)) ([]Invite
 }
 
 // Replace invites another device to take the name of an edge, which stays until then.
-func (b *Book) Replace(r Request) (Invited, error) {
+func (b *Registry) Replace(r Request) (Invited, error) {
 	var made Invited
 	err := b.change(func(s *state, now time.Time) ([]Entry, error) {
 		if _, ok := s.devices[r.Name]; !ok {
@@ -190,7 +190,7 @@ func (b *Book) Replace(r Request) (Invited, error) {
 }
 
 // Revoke shuts an edge out, and ends invitations for its name. Doing it again changes nothing.
-func (b *Book) Revoke(name string) error {
+func (b *Registry) Revoke(name string) error {
 	return b.change(func(s *state, now time.Time) ([]Entry, error) {
 		changes := s.withdraw(name, now)
 		d, ok := s.devices[name]
@@ -210,7 +210,7 @@ func unknown(name string) error {
 }
 
 // Device returns the edge of that name, or an error that wraps [ErrUnknown].
-func (b *Book) Device(name string) (Device, error) {
+func (b *Registry) Device(name string) (Device, error) {
 	d, ok := b.state.Load().devices[name]
 	if !ok {
 		return d, unknown(name)
@@ -219,13 +219,13 @@ func (b *Book) Device(name string) (Device, error) {
 }
 
 // List returns all devices by name.
-func (b *Book) List() []Device {
+func (b *Registry) List() []Device {
 	return slices.SortedFunc(maps.Values(b.state.Load().devices), func(a, b Device) int { return cmp.Compare(a.Name, b.Name) })
 }
 
 // Unused returns the invitations that were neither used nor withdrawn, by name. Expired ones count
 // until they are withdrawn or forgotten: their shop is still missing.
-func (b *Book) Unused() (list []Invitation) {
+func (b *Registry) Unused() (list []Invitation) {
 	s, now := b.state.Load(), b.now()
 	for _, name := range slices.Sorted(maps.Keys(s.unused)) {
 		var latest Invitation
@@ -235,7 +235,7 @@ func (b *Book) Unused() (list []Invitation) {
 			}
 		}
 		// Older versions left an expired invitation as it was when they made the next.
-		if d := s.devices[name]; !d.Invited.After(latest.Made) && now.Sub(latest.Expires) <= remembered {
+		if d := s.devices[name]; !d.Invited.After(latest.Made) && now.Sub(latest.Expires) <= invitationRetention {
 			list = append(list, latest)
 		}
 	}
@@ -244,7 +244,7 @@ func (b *Book) Unused() (list []Invitation) {
 
 // Join has the device with a key use the invitation with a secret. The same device may do
 // that again, for it may not have heard the answer.
-func (b *Book) Join(key, secret string) (*invite.Welcome, error) {
+func (b *Registry) Join(key, secret string) (*invite.Welcome, error) {
 	hash := invite.Hash(secret)
 	var w *invite.Welcome
 	err := b.change(func(s *state, now time.Time) ([]Entry, error) {
@@ -281,23 +281,23 @@ func (i *Invitation) refusal(known bool, now time.Time) string {
 	return ""
 }
 
-// shutOutRetry is how many seconds an edge that was shut out waits before it asks again: its line
+// revokedRetry is how many seconds an edge that was shut out waits before it asks again: its line
 // may be paid by the octet, and whoever lets it in again has it join, which links at once.
-const shutOutRetry = 3600
+const revokedRetry = 3600
 
 // Find returns the device that has a key. The error is what an edge is told that is not let in
 // any more; with neither the key was never seen.
-func (b *Book) Find(key string) (*Device, error) {
+func (b *Registry) Find(key string) (*Device, error) {
 	s := b.state.Load()
 	d, ok := s.devices[s.names[key]]
 	switch {
 	case !ok:
 		return nil, nil
 	case d.Key != key:
-		return nil, &frame.Error{Code: frame.CodeAuth, RetryAfter: shutOutRetry, Text: fmt.Sprintf(
+		return nil, &frame.Error{Code: frame.CodeAuth, RetryAfter: revokedRetry, Text: fmt.Sprintf(
 			"another device has taken the place of this one as %q on %s; what is stored here stays here", d.Name, day(d.Joined))}
 	case !d.Revoked.IsZero():
-		return nil, &frame.Error{Code: frame.CodeAuth, RetryAfter: shutOutRetry, Text: fmt.Sprintf(
+		return nil, &frame.Error{Code: frame.CodeAuth, RetryAfter: revokedRetry, Text: fmt.Sprintf(
 			"the hub has shut out this edge, %q, on %s; it goes on without, and keeps its messages. To let it in again, make an invitation at the hub with `hub invite`, and use it here with `edge join`", d.Name, day(d.Revoked))}
 	}
 	return &d, nil

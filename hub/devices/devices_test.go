@@ -36,7 +36,7 @@ func (m *memory) Save(changes []Entry) error {
 	return m.err
 }
 
-func open(t *testing.T, s Store) *Book {
+func open(t *testing.T, s Store) *Registry {
 	t.Helper()
 	b, err := Open(s)
 	if err != nil {
@@ -45,7 +45,7 @@ func open(t *testing.T, s Store) *Book {
 	return b
 }
 
-func invited(t *testing.T, b *Book, name string, streams ...string) string {
+func invited(t *testing.T, b *Registry, name string, streams ...string) string {
 	t.Helper()
 	made, err := b.Invite(Request{Name: name, Rights: Rights{Streams: streams, Exports: []invite.Export{{Stream: "S", To: "T"}}}, Valid: 24 * time.Hour})
 	if err != nil {
@@ -126,7 +126,7 @@ func TestInvitationEnds(t *testing.T) {
 			t.Error(err)
 		}
 		// What nobody asks about any more is forgotten.
-		time.Sleep(remembered + 48*time.Hour)
+		time.Sleep(invitationRetention + 48*time.Hour)
 		invited(t, b, "store-2")
 		if n := len(b.state.Load().invitations); n != 1 {
 			t.Errorf("%d invitations are kept", n)

@@ -8,9 +8,9 @@ import (
 )
 
 // Edges returns the book as the hub's end of the links asks it.
-func (b *Book) Edges() auth.Devices { return edges{b} }
+func (b *Registry) Edges() auth.Devices { return edges{b} }
 
-type edges struct{ b *Book }
+type edges struct{ b *Registry }
 
 // Find implements [auth.Devices].
 func (e edges) Find(key string) (*auth.Invited, error) {

@@ -66,7 +66,7 @@ type view struct {
 }
 
 // OpenShared returns the book of a cluster's node. It needs no majority.
-func OpenShared(o SharedOptions) (*Book, error) {
+func OpenShared(o SharedOptions) (*Registry, error) {
 	r := &replica{SharedOptions: o, writing: make(chan struct{}, 1), view: view{state: emptyState()}}
 	sum := sha256.New()
 	if err := o.Former.Load(func(e Entry) {
@@ -78,7 +78,7 @@ func OpenShared(o SharedOptions) (*Book, error) {
 	if len(r.former) > 0 {
 		r.former = append(r.former, entry(fmt.Sprintf("%s%x", adoptedKey, sum.Sum(nil)[:12]), true))
 	}
-	b := &Book{replica: r, now: time.Now}
+	b := &Registry{replica: r, now: time.Now}
 	if _, err := b.refresh(); err != nil {
 		return nil, err
 	}
@@ -86,14 +86,14 @@ func OpenShared(o SharedOptions) (*Book, error) {
 }
 
 // Refresh applies the changes that have reached this node.
-func (b *Book) Refresh() error {
+func (b *Registry) Refresh() error {
 	_, err := b.refresh()
 	return err
 }
 
 // catchUp applies all changes that were made before the call, and reports whether it could. It
 // gives up soon without a majority.
-func (b *Book) catchUp() bool {
+func (b *Registry) catchUp() bool {
 	if b.replica == nil {
 		return true
 	}
@@ -107,14 +107,14 @@ func (b *Book) catchUp() bool {
 }
 
 // Adopt gives the cluster the entries of the former single hub, unless it has them.
-func (b *Book) Adopt(ctx context.Context) error {
+func (b *Registry) Adopt(ctx context.Context) error {
 	if v, err := b.refresh(); err != nil || len(v.unadopted) == 0 {
 		return err
 	}
 	return b.changeShared(ctx, func(*state, time.Time) ([]Entry, error) { return nil, nil })
 }
 
-func (b *Book) refresh() (view, error) {
+func (b *Registry) refresh() (view, error) {
 	r := b.replica
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -169,7 +169,7 @@ func difference(from, to map[string][]byte) (changes []Entry) {
 }
 
 // changeShared is change in a cluster. It calls decide again after a conflict.
-func (b *Book) changeShared(ctx context.Context, decide func(*state, time.Time) ([]Entry, error)) error {
+func (b *Registry) changeShared(ctx context.Context, decide func(*state, time.Time) ([]Entry, error)) error {
 	r := b.replica
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()

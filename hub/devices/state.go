@@ -48,8 +48,8 @@ type Invitation struct {
 	Withdrawn time.Time `json:"withdrawn,omitzero"` // by a later one, or since the edge was shut out
 }
 
-// remembered is for how long an invitation is kept after its end.
-const remembered = 90 * 24 * time.Hour
+// invitationRetention is for how long an invitation is kept after its end.
+const invitationRetention = 90 * 24 * time.Hour
 
 // Entry is a change of the book: what is kept under a key from now on; nil: nothing. The same
 // entries in the same order make the same book, wherever they are applied.
@@ -147,7 +147,7 @@ func (s *state) invite(hash string, i Invitation) []Entry {
 // forget returns the changes that remove invitations nobody will ask about any more.
 func (s *state) forget(now time.Time) (changes []Entry) {
 	for hash, i := range s.invitations {
-		if now.Sub(i.Expires) > remembered {
+		if now.Sub(i.Expires) > invitationRetention {
 			changes = append(changes, Entry{Key: invitationKey + hash})
 		}
 	}
@@ -157,7 +157,7 @@ func (s *state) forget(now time.Time) (changes []Entry) {
 // withdraw ends the unused invitations for a name, expired ones too.
 func (s *state) withdraw(name string, now time.Time) (changes []Entry) {
 	for _, hash := range s.unused[name] {
-		if i := s.invitations[hash]; now.Sub(i.Expires) <= remembered {
+		if i := s.invitations[hash]; now.Sub(i.Expires) <= invitationRetention {
 			i.Withdrawn = now
 			changes = append(changes, entry(invitationKey+hash, i))
 		}

@@ -71,12 +71,14 @@ func BucketConfig() api.StreamConfig {
 	return api.StreamConfig{
 		Name: Stream, Description: "How the edges fare. Written by the hub.",
 		MaxMsgsPer: 1, Discard: api.DiscardNew, AllowDirect: true, DenyDelete: true, DenyPurge: true, Replicas: 1,
-		Metadata: map[string]string{jetstream.MetaIngest: "true", mark: "true"},
+		Metadata: map[string]string{jetstream.MetaIngest: "true", markerKey: "true"},
 	}
 }
 
 // IsBucket reports whether a stream is the hub's bucket, and not a user's of the same name.
-func IsBucket(cfg *api.StreamConfig) bool { return cfg.Name == Stream && cfg.Metadata[mark] == "true" }
+func IsBucket(cfg *api.StreamConfig) bool {
+	return cfg.Name == Stream && cfg.Metadata[markerKey] == "true"
+}
 
 // ErrForged says that a bucket has the hub's mark and a client's records. Clients can set the mark,
 // and can give the hub's bucket subjects.
@@ -93,7 +95,7 @@ func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
 			break
 		}
 		err = st.RangeApplied(read+1, func(m storage.Message) bool {
-			key, ok := strings.CutPrefix(m.Subject, space)
+			key, ok := strings.CutPrefix(m.Subject, subjectPrefix)
 			if delete(values, key); ok && len(m.Header) == 0 {
 				key = strings.Clone(key)
 				values[key] = Record{key, time.Unix(0, m.Time), append([]byte{}, m.Data...)}
@@ -116,7 +118,7 @@ func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
 // stream needs no subjects.
 const writer = "hub"
 
-var life = [16]byte([]byte(Bucket + "\x00\x00\x00"))
+var writerUID = [16]byte([]byte(Bucket + "\x00\x00\x00"))
 
 // deleted is the header of a deleted key (ADR-8).
 var deleted = []byte("NATS/1.0\r\nKV-Operation: DEL\r\n\r\n")
@@ -135,18 +137,18 @@ func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) er
 			return err
 		}
 	}
-	at, known := st.Position(writer, life)
+	at, known := st.Position(writer, writerUID)
 	if !known {
-		at = command.Position{Incarnation: 1, Chain: frame.Seed(life, 1, 1)}
+		at = command.Position{Incarnation: 1, Chain: frame.Seed(writerUID, 1, 1)}
 	}
 	in := command.Ingest{
-		Edge: writer, UID: life, Incarnation: at.Incarnation, Base: 1,
+		Edge: writer, UID: writerUID, Incarnation: at.Incarnation, Base: 1,
 		First: at.Through + 1, Through: at.Through, PrevChain: at.Chain, Chain: at.Chain,
 	}
 	var links frame.Chainer
 	for _, r := range records {
 		in.Through++
-		m := command.IngestMsg{Seq: in.Through, Time: r.Time.UnixNano(), Subject: space + r.Key, Data: r.Value}
+		m := command.IngestMsg{Seq: in.Through, Time: r.Time.UnixNano(), Subject: subjectPrefix + r.Key, Data: r.Value}
 		if r.Value == nil {
 			m.Header = deleted
 		}

@@ -15,11 +15,11 @@ func TestForgedBucket(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			h := startHub(t, t.TempDir(), noon, edge("a", 0))
 			if hubFirst {
-				h.pass(10*time.Second, lookEvery)
+				h.pass(10*time.Second, scanInterval)
 			}
 			st, err := h.engine.EnsureStream(BucketConfig())
 			if err == nil {
-				err = st.Reconfigure(func(c *api.StreamConfig) { c.Subjects = []string{space + ">"} })
+				err = st.Reconfigure(func(c *api.StreamConfig) { c.Subjects = []string{subjectPrefix + ">"} })
 			}
 			if err == nil {
 				_, err = h.bucket(t).Put(t.Context(), "forged.UX", []byte(`{"edge_id":"UX","name":"forged"}`))
@@ -37,7 +37,7 @@ func TestForgedBucket(t *testing.T) {
 			if got := listed(); !slices.Equal(got, []string{"a"}) {
 				t.Errorf("edges after a restart: %q", got)
 			}
-			h.pass(20*time.Second, lookEvery)
+			h.pass(20*time.Second, scanInterval)
 			h.edges = nil
 			if got := listed(); !slices.Equal(got, []string{"a"}) {
 				t.Errorf("edges in the new bucket: %q", got)
@@ -50,11 +50,11 @@ func TestForgedBucket(t *testing.T) {
 func TestStopRefillsTheBucket(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		h := startHub(t, t.TempDir(), noon, edge("a", 0))
-		h.pass(10*time.Second, lookEvery)
+		h.pass(10*time.Second, scanInterval)
 		h.edges = nil
 		h.pass(10*time.Minute, time.Minute)
 		st, _ := h.engine.Stream(Stream)
-		err := st.Reconfigure(func(c *api.StreamConfig) { c.Subjects = []string{space + ">"} })
+		err := st.Reconfigure(func(c *api.StreamConfig) { c.Subjects = []string{subjectPrefix + ">"} })
 		if err == nil {
 			_, err = h.bucket(t).Put(t.Context(), "note", nil)
 		}

@@ -15,10 +15,10 @@ type entry struct {
 	lost    map[route]*loss // for an edge that is older than ledgers: exports that have lost messages
 	gone    bool            // another has taken its place
 
-	kept  fleet.Edge // as the bucket has it
-	key   string     // where
-	wrote time.Time  // when; zero: it has nothing
-	stale bool       // the history has values that do not follow from the last one there
+	stored fleet.Edge // as the bucket has it
+	key    string     // where
+	wrote  time.Time  // when; zero: it has nothing
+	stale  bool       // the history has values that do not follow from the last one there
 }
 
 // route is what an export is known by.
@@ -33,26 +33,26 @@ type loss struct {
 
 // counter adds up what an edge counts since its start.
 type counter struct {
-	total, told uint64
-	known       bool // told is from this run of the hub
+	total, reported uint64
+	known           bool // told is from this run of the hub
 }
 
 // add takes in what is told, and returns how many are new.
-func (c *counter) add(told uint64) (more uint64) {
+func (c *counter) add(reported uint64) (more uint64) {
 	switch {
-	case c.known && told >= c.told:
-		more = told - c.told
+	case c.known && reported >= c.reported:
+		more = reported - c.reported
 	case c.known: // the edge has started again
-		more = told
-	case told > c.total: // the hub has
-		more = told - c.total
+		more = reported
+	case reported > c.total: // the hub has
+		more = reported - c.total
 	}
-	c.total, c.told, c.known = c.total+more, told, true
+	c.total, c.reported, c.known = c.total+more, reported, true
 	return more
 }
 
-// recall has the entry know what the bucket has of losses.
-func (e *entry) recall() {
+// loadLosses has the entry know what the bucket has of losses.
+func (e *entry) loadLosses() {
 	e.exports = slices.Clone(e.edge.Exports)
 	for _, x := range e.exports {
 		if x.SetLedger(own(&x)); x.Lost > 0 && x.Epoch == 0 {
@@ -74,8 +74,8 @@ func (e *entry) loss(x *fleet.Export) *loss {
 	return e.lost[at]
 }
 
-// hear takes in what is known of an edge that is connected.
-func (e *entry) hear(now time.Time, is *fleet.Edge) {
+// observe takes in what is known of an edge that is connected.
+func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	for i := range is.Exports {
 		x := &is.Exports[i]
 		if x.Inferred && x.Waiting > 0 && x.Oldest.IsZero() { // what waited before still does
@@ -84,12 +84,12 @@ func (e *entry) hear(now time.Time, is *fleet.Edge) {
 			}
 		}
 	}
-	e.account(now, is)
+	e.mergeLedgers(now, is)
 	e.edge, e.gone = *is, false
 }
 
-// lose makes of what an edge has lost since its start what it has lost ever.
-func (e *entry) lose(now time.Time, x *fleet.Export) {
+// accumulateLosses makes of what an edge has lost since its start what it has lost ever.
+func (e *entry) accumulateLosses(now time.Time, x *fleet.Export) {
 	if x.Lost == 0 && e.lost[route{x.Stream, x.To}] == nil {
 		return
 	}
@@ -118,16 +118,16 @@ func waiting(e *fleet.Edge) int64 {
 	return int64(min(n, 1<<62))
 }
 
-// note adds to the history what is known now.
-func (e *entry) note(now time.Time, is *fleet.Edge) {
-	if e.curve.Note(now, waiting(is)) && e.curve.Last() != follows(&e.kept) {
+// sample adds to the history what is known now.
+func (e *entry) sample(now time.Time, is *fleet.Edge) {
+	if e.curve.Note(now, waiting(is)) && e.curve.Last() != impliedSample(&e.stored) {
 		e.stale = true
 	}
 }
 
-// follows returns what the history goes on with after an edge was kept like that, as long as it
+// impliedSample returns what the history goes on with after an edge was kept like that, as long as it
 // is not kept anew: an edge in step stays there.
-func follows(kept *fleet.Edge) int64 {
+func impliedSample(kept *fleet.Edge) int64 {
 	if n := waiting(kept); n > 0 {
 		return -2 // no value: each is kept
 	} else {
@@ -143,8 +143,8 @@ const (
 )
 
 const (
-	// calm is between writes of an edge whose state changes again and again, unless the hub stops.
-	calm = 10 * time.Second
+	// minWriteInterval is between writes of an edge whose state changes again and again, unless the hub stops.
+	minWriteInterval = 10 * time.Second
 	// countEvery and restEvery are between writes when only figures change.
 	countEvery = 5 * time.Minute
 	restEvery  = 30 * time.Minute
@@ -152,7 +152,7 @@ const (
 
 // due returns how soon the bucket is to have the edge as it is now.
 func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
-	had, since := &e.kept, now.Sub(e.wrote)
+	had, since := &e.stored, now.Sub(e.wrote)
 	switch {
 	case e.wrote.IsZero():
 		return soon
@@ -166,8 +166,8 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 		return soon
 	case !is.Online:
 		return never
-	case since >= countEvery && far(waiting(had), waiting(is), 2),
-		since >= restEvery && (e.stale || far(had.Disk.Free, is.Disk.Free, 10) || (is.Clock-had.Clock).Abs() > time.Minute):
+	case since >= countEvery && differs(waiting(had), waiting(is), 2),
+		since >= restEvery && (e.stale || differs(had.Disk.Free, is.Disk.Free, 10) || (is.Clock-had.Clock).Abs() > time.Minute):
 		return sometime
 	}
 	return never
@@ -179,8 +179,8 @@ func alike(a, b fleet.Export) bool {
 		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && slices.Equal(a.Subjects, b.Subjects)
 }
 
-// far reports whether b is off a by more than one part in n.
-func far(a, b, n int64) bool { return max(a-b, b-a) > max(a, 0)/n }
+// differs reports whether b is off a by more than one part in n.
+func differs(a, b, n int64) bool { return max(a-b, b-a) > max(a, 0)/n }
 
 func lastError(e *fleet.Edge) string {
 	if len(e.Errors) > 0 {

@@ -4,7 +4,7 @@ import "petiole/internal/fleet"
 
 // Forget leaves out the edges of that name, or with that device key, that are away, and returns how
 // many there were. One that comes back is known again.
-func (b *Book) Forget(name string) (n int) {
+func (b *Tracker) Forget(name string) (n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, e := range b.edges {
@@ -17,7 +17,7 @@ func (b *Book) Forget(name string) (n int) {
 }
 
 // remembered returns the edges that are not to be forgotten.
-func (b *Book) remembered() []fleet.Edge {
+func (b *Tracker) remembered() []fleet.Edge {
 	list := make([]fleet.Edge, 0, len(b.edges))
 	for _, e := range b.edges {
 		if !e.gone {

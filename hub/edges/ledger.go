@@ -18,9 +18,9 @@ func sameExport(a, b *fleet.Export) bool {
 	return a.Stream == b.Stream && a.To == b.To
 }
 
-// account completes the ledgers of an edge that is connected, and remembers them.
-func (e *entry) account(now time.Time, is *fleet.Edge) {
-	told := make([]bool, len(e.exports))
+// mergeLedgers completes the ledgers of an edge that is connected, and remembers them.
+func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
+	reported := make([]bool, len(e.exports))
 	for i := range is.Exports {
 		x := &is.Exports[i]
 		if x.Ledger != nil && x.Key == "" { // the first export to that stream has the losses
@@ -28,10 +28,10 @@ func (e *entry) account(now time.Time, is *fleet.Edge) {
 		}
 		j := slices.IndexFunc(e.exports, func(was fleet.Export) bool { return sameExport(&was, x) })
 		if j < 0 {
-			j, e.exports, told = len(e.exports), append(e.exports, fleet.Export{}), append(told, true)
+			j, e.exports, reported = len(e.exports), append(e.exports, fleet.Export{}), append(reported, true)
 		}
 		was := &e.exports[j]
-		told[j], x.Replaced = true, was.Replaced
+		reported[j], x.Replaced = true, was.Replaced
 		switch {
 		case x.Ledger != nil:
 			carry(now, was, x)
@@ -41,7 +41,7 @@ func (e *entry) account(now time.Time, is *fleet.Edge) {
 			x.Key, x.Epoch, x.Carried, x.Provisional = was.Key, was.Epoch, was.Carried, was.Provisional
 			x.SetLedger(l)
 		default:
-			e.lose(now, x)
+			e.accumulateLosses(now, x)
 			if x.Carried = was.Carried; x.Carried != nil {
 				l := x.Counts()
 				l.Add(x.Carried)
@@ -53,12 +53,12 @@ func (e *entry) account(now time.Time, is *fleet.Edge) {
 	// The edge cannot report a loss that only the hub knows of.
 	kept := e.exports[:0]
 	for j, was := range e.exports {
-		if !told[j] && was.Carried != nil && was.Carried.Recent(now) {
+		if !reported[j] && was.Carried != nil && was.Carried.Recent(now) {
 			x := fleet.Export{Stream: was.Stream, Subjects: was.Subjects, To: was.To, Key: was.Key, Carried: was.Carried, Replaced: was.Replaced, Retired: true}
 			x.SetLedger(*was.Carried)
 			is.Exports = append(is.Exports, x)
 		}
-		if told[j] || len(e.exports)-j <= maxExports {
+		if reported[j] || len(e.exports)-j <= maxExports {
 			kept = append(kept, was)
 		}
 	}
@@ -96,13 +96,13 @@ func above(a, b fleet.Count) fleet.Count {
 	return fleet.Count{Msgs: a.Msgs - b.Msgs, Last: a.Last, Heard: a.Heard}
 }
 
-// oldNews is the age from which the hub notes when it has heard of a loss or refusal.
-const oldNews = time.Hour
+// lateReportAge is the age from which the hub notes when it has heard of a loss or refusal.
+const lateReportAge = time.Hour
 
 // heard notes when the hub has learned of a count, so that an outage cannot use up the day for
 // which it asks for attention.
 func heard(now time.Time, c *fleet.Count, before fleet.Count) {
-	if c.Heard = before.Heard; c.Msgs > before.Msgs && now.Sub(c.Last) > oldNews {
+	if c.Heard = before.Heard; c.Msgs > before.Msgs && now.Sub(c.Last) > lateReportAge {
 		c.Heard = now.Round(0).Truncate(time.Second).UTC()
 	}
 }

@@ -41,7 +41,7 @@ func TestCarry(t *testing.T) {
 		{"it cannot tell whether the hub has some", provisional, 29},
 		{"the hub has them", reporting("U1", 2, 4, 0), 13},
 	} {
-		if e.hear(noon, &s.is); e.edge.Exports[0].Lost != s.want {
+		if e.observe(noon, &s.is); e.edge.Exports[0].Lost != s.want {
 			t.Errorf("%s: %d lost, want %d", s.what, e.edge.Exports[0].Lost, s.want)
 		}
 	}
@@ -50,12 +50,12 @@ func TestCarry(t *testing.T) {
 // The backlog of replaced hardware is lost once, also over a restart of the hub.
 func TestReplacedBacklog(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 2, 40))
-	h.pass(time.Minute, lookEvery)
+	h.pass(time.Minute, scanInterval)
 	h.edges = []fleet.Edge{reporting("U2", 9, 1, 0)}
 	for range 2 {
 		h.open()
 		h.o.Devices = func() []devices.Device { return []devices.Device{{Key: "U2", Former: []string{"U1"}}} }
-		h.pass(time.Minute, lookEvery)
+		h.pass(time.Minute, scanInterval)
 		r := h.report(h.now)
 		l := r.Edges[0].Exports[0].Counts()
 		if gone := l.Lost[fleet.EdgeReplaced]; len(r.Edges) != 1 || gone.Msgs != 40 || !gone.Unknown || l.Acknowledged() != 243 || !r.Edges[0].Act {
@@ -70,8 +70,8 @@ func TestUpgradedHub(t *testing.T) {
 	summary.Exports[0].Lost = 7
 	is.Exports[0].Ledger.Lost[fleet.Deleted].Add(5, noon)
 	e := entry{edge: summary}
-	e.recall()
-	if e.hear(noon, &is); e.edge.Exports[0].Lost != 7 {
+	e.loadLosses()
+	if e.observe(noon, &is); e.edge.Exports[0].Lost != 7 {
 		t.Errorf("%+v", e.edge.Exports[0].Counts())
 	}
 }
@@ -83,8 +83,8 @@ func TestRejectedAndSentAgain(t *testing.T) {
 		before.Exports[0].Ledger.Lost[fleet.Rejected].Add(3, noon)
 		after.Exports[0].Ledger.Stored = stored
 		var e entry
-		e.hear(noon, &before)
-		if e.hear(noon, &after); e.edge.Exports[0].Lost != want {
+		e.observe(noon, &before)
+		if e.observe(noon, &after); e.edge.Exports[0].Lost != want {
 			t.Errorf("%d stored: %+v", stored, e.edge.Exports[0].Counts())
 		}
 	}
@@ -94,10 +94,10 @@ func TestRejectedAndSentAgain(t *testing.T) {
 func TestLossDuringOutage(t *testing.T) {
 	const day = 24 * time.Hour
 	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 0, 0))
-	h.pass(time.Minute, lookEvery)
+	h.pass(time.Minute, scanInterval)
 	h.now, h.edges = noon.Add(3*day), []fleet.Edge{reporting("U1", 1, 5, 0)}
 	for _, want := range []bool{true, true, false} {
-		h.pass(time.Minute, lookEvery)
+		h.pass(time.Minute, scanInterval)
 		h.open()
 		if e := h.report(h.now).Edges[0]; e.Act != want {
 			t.Errorf("after %v: %+v", h.now.Sub(noon), e.Verdict)
@@ -113,7 +113,7 @@ func (h *hub) replace(by fleet.Edge, created time.Time, former ...string) fleet.
 		h.open()
 		h.o.Devices = func() []devices.Device { return []devices.Device{{Key: by.ID, Former: former}} }
 		h.o.Created = func(string, string) time.Time { return created }
-		h.pass(time.Minute, lookEvery)
+		h.pass(time.Minute, scanInterval)
 	}
 	return h.report(h.now).Edges[0].Exports[0].Counts()
 }
@@ -121,7 +121,7 @@ func (h *hub) replace(by fleet.Edge, created time.Time, former ...string) fleet.
 // Replaced hardware that comes back delivers its backlog, and counts once.
 func TestHardwareComesBack(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 2, 40))
-	h.pass(time.Minute, lookEvery)
+	h.pass(time.Minute, scanInterval)
 	h.replace(reporting("U2", 9, 1, 0), noon, "U1")
 	back := reporting("U1", 1, 2, 0)
 	back.Exports[0].Ledger.Stored = 140
@@ -133,7 +133,7 @@ func TestHardwareComesBack(t *testing.T) {
 // A stream that is deleted at the hub takes the messages of replaced hardware with it.
 func TestStreamOfReplacedHardware(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 0, 0))
-	h.pass(time.Minute, lookEvery)
+	h.pass(time.Minute, scanInterval)
 	if l := h.replace(reporting("U2", 9, 0, 0), noon, "U1"); l.Stored != 200 {
 		t.Errorf("before: %+v", l)
 	}

@@ -60,9 +60,9 @@ func (e *entry) show(x *fleet.Export) {
 	}
 }
 
-// forfeit counts the messages of replaced hardware as lost if the hub's stream is younger than the
+// countDeleted counts the messages of replaced hardware as lost if the hub's stream is younger than the
 // hardware's last link. No edge is left to notice that the stream was deleted.
-func (e *entry) forfeit(now time.Time, created func(stream string) time.Time) {
+func (e *entry) countDeleted(now time.Time, created func(stream string) time.Time) {
 	for j := range e.exports {
 		x := &e.exports[j]
 		for i := range x.Replaced {
@@ -83,7 +83,7 @@ func (e *entry) forfeit(now time.Time, created func(stream string) time.Time) {
 }
 
 // created is [Options.Created].
-func (b *Book) created(account, stream string) time.Time {
+func (b *Tracker) created(account, stream string) time.Time {
 	if b.o.Created != nil {
 		return b.o.Created(account, stream)
 	}
@@ -93,8 +93,8 @@ func (b *Book) created(account, stream string) time.Time {
 	return time.Time{}
 }
 
-// succeed has each invited edge that has linked inherit from the hardware that it has replaced.
-func (b *Book) succeed(now time.Time, replaced []replacement) {
+// inheritReplaced has each invited edge that has linked inherit from the hardware that it has replaced.
+func (b *Tracker) inheritReplaced(now time.Time, replaced []replacement) {
 	for _, r := range replaced {
 		if former, next := b.edges[r.former], b.edges[r.next]; former != nil && next != nil && !former.gone && !next.gone && !former.edge.Online {
 			next.inherit(now, former)

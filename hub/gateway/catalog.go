@@ -69,7 +69,7 @@ func (g *Gateway) SetCatalog(streams []Stream) {
 			in.out.SendJSON(peering.TypeCatalog, change)
 		}
 		for _, r := range g.remotes {
-			g.logDoubled(change.Put, r)
+			g.logDuplicates(change.Put, r)
 		}
 	}
 }
@@ -86,12 +86,12 @@ func (g *Gateway) applyCatalog(r *remote, change *catalogChange) {
 	for _, s := range change.Delete {
 		delete(r.catalog, streamID{s.Account, s.Name})
 	}
-	g.logDoubled(change.Put, r)
+	g.logDuplicates(change.Put, r)
 }
 
-// logDoubled reports the streams of a change that exist both here and in r. Two clusters can create
+// logDuplicates reports the streams of a change that exist both here and in r. Two clusters can create
 // the same stream at the same moment. The caller holds the lock.
-func (g *Gateway) logDoubled(changed []Stream, r *remote) {
+func (g *Gateway) logDuplicates(changed []Stream, r *remote) {
 	for _, s := range changed {
 		id := streamID{s.Account, s.Name}
 		_, here := g.catalog[id]

@@ -119,7 +119,7 @@ func New(o Options) *Gateway {
 	}
 	o.Broker.SetGateways(g.byToken)
 	if o.Mesh != nil {
-		o.Mesh.Serve(gossipService, g.hearSibling)
+		o.Mesh.Serve(gossipService, g.onSiblingGossip)
 		o.Mesh.Watch(func(mesh.Peer, bool) { g.poke() })
 	}
 	return g
@@ -136,7 +136,7 @@ func (g *Gateway) Start() error {
 	g.wg.Go(func() { g.endpoint.Accept(g.ctx, g.admit) })
 	g.wg.Go(g.gossip)
 	for _, r := range g.remotes {
-		g.wg.Go(func() { g.keep(r) })
+		g.wg.Go(func() { g.keepConnected(r) })
 	}
 	return nil
 }

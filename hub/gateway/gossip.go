@@ -77,8 +77,8 @@ func (g *Gateway) directory(peers []mesh.Peer) directory {
 	return d
 }
 
-// hearSibling serves gossipService.
-func (g *Gateway) hearSibling(_ context.Context, from string, req []byte) ([]byte, error) {
+// onSiblingGossip serves gossipService.
+func (g *Gateway) onSiblingGossip(_ context.Context, from string, req []byte) ([]byte, error) {
 	var d directory
 	if err := peering.DecodeJSON(req, &d); err != nil {
 		return nil, err
@@ -95,9 +95,9 @@ func (g *Gateway) hearSibling(_ context.Context, from string, req []byte) ([]byt
 	return nil, nil
 }
 
-// hearRemote takes the directory of another cluster's node. The node that this one has dialled
+// onRemoteGossip takes the directory of another cluster's node. The node that this one has dialled
 // is the authority on its cluster.
-func (g *Gateway) hearRemote(l *link, d *directory) {
+func (g *Gateway) onRemoteGossip(l *link, d *directory) {
 	addrs := slices.Sorted(slices.Values(append(d.Siblings, l.hello.Addr)))
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -116,14 +116,14 @@ func (g *Gateway) hearRemote(l *link, d *directory) {
 
 // hintLocked takes any node's view of a cluster, and starts to dial a new cluster.
 func (g *Gateway) hintLocked(cluster string, addrs []string) {
-	if len(addrs) == 0 || cluster == g.o.Cluster || !g.welcomes(cluster) {
+	if len(addrs) == 0 || cluster == g.o.Cluster || !g.allows(cluster) {
 		return
 	}
 	r := g.remotes[cluster]
 	if r == nil {
 		r = &remote{Remote: Remote{Name: cluster}}
 		if g.remotes[cluster] = r; g.running {
-			g.wg.Go(func() { g.keep(r) })
+			g.wg.Go(func() { g.keepConnected(r) })
 		}
 	}
 	r.seen = time.Now()

@@ -27,7 +27,7 @@ func (g *Gateway) admit(c *peering.Conn, h *peering.Hello) (answer peering.Hello
 		err = peering.Refuse("the hello names no cluster")
 	case h.Cluster == g.o.Cluster:
 		err = peering.Refuse("both nodes belong to cluster %q: correct `gateway { name }` or the `urls` in `gateways`", h.Cluster)
-	case !g.welcomes(h.Cluster):
+	case !g.allows(h.Cluster):
 		err = peering.Refuse("cluster %q has `reject_unknown_cluster`: add %q to its `gateways`", g.o.Cluster, h.Cluster)
 	case h.Reached > len(g.directory(g.peers()).Siblings):
 		err = &peering.Refusal{Code: "no better", Text: "this node reaches no more nodes"}
@@ -46,18 +46,18 @@ func (g *Gateway) admit(c *peering.Conn, h *peering.Hello) (answer peering.Hello
 	}, err
 }
 
-// welcomes reports whether this node talks to a cluster.
-func (g *Gateway) welcomes(cluster string) bool {
+// allows reports whether this node talks to a cluster.
+func (g *Gateway) allows(cluster string) bool {
 	return !g.o.RejectUnknown || slices.ContainsFunc(g.o.Remotes, func(r Remote) bool { return r.Name == cluster })
 }
 
 func (in *inbound) serve() {
 	defer in.discard()
 	defer in.calls.Wait()
-	in.g.enrol(in)
-	defer in.g.dismiss(in)
+	in.g.register(in)
+	defer in.g.unregister(in)
 	defer in.g.o.Interest.Cluster().Follow(&peering.Feed{Calls: in.calls, Window: interestWindow, Merge: true})()
-	in.run(peering.Session{Frame: in.onFrame, Idle: in.inbox.Flush, Took: in.inbox.Took, Bulk: true, Silent: in.grace})
+	in.run(peering.Session{Frame: in.onFrame, Idle: in.inbox.Flush, OnRead: in.inbox.Took, Bulk: true, Silent: in.grace})
 }
 
 // discard counts the messages that the connection's end has left in its queues.
@@ -71,9 +71,9 @@ func (in *inbound) discard() {
 	}
 }
 
-// enrol sends a new connection the catalog, and its changes from then on. It also starts the
+// register sends a new connection the catalog, and its changes from then on. It also starts the
 // connection in the other direction, which answers need.
-func (g *Gateway) enrol(in *inbound) {
+func (g *Gateway) register(in *inbound) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.inbound[in] = struct{}{}
@@ -84,7 +84,7 @@ func (g *Gateway) enrol(in *inbound) {
 	g.poke()
 }
 
-func (g *Gateway) dismiss(in *inbound) {
+func (g *Gateway) unregister(in *inbound) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.inbound, in)

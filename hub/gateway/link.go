@@ -55,6 +55,6 @@ func (l *link) onCommon(t peering.Type, content []byte) error {
 	if err := peering.DecodeJSON(content, &d); err != nil {
 		return err
 	}
-	l.g.hearRemote(l, &d)
+	l.g.onRemoteGossip(l, &d)
 	return nil
 }

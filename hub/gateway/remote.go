@@ -32,9 +32,9 @@ type remote struct {
 // forgetAfter is how long a discovered cluster and its catalog outlive the last sign of it.
 const forgetAfter = time.Hour
 
-// keep holds a connection to one node of a cluster. It tries the known addresses in turn, from a
+// keepConnected holds a connection to one node of a cluster. It tries the known addresses in turn, from a
 // random one, which spreads the connections over the nodes.
-func (g *Gateway) keep(r *remote) {
+func (g *Gateway) keepConnected(r *remote) {
 	var logged time.Time
 	for turn := rand.Uint(); ; turn++ {
 		o, err := g.dialNext(r, turn)

@@ -32,12 +32,12 @@ func (g *Gateway) connections() admin.Gateways {
 		}
 		c := o.describe()
 		c.Configured, c.Nodes, c.Subscriptions = r.configured, len(o.view), o.subs.Len()
-		c.OutMsgs, c.OutBytes, c.Dropped = r.sent.Msgs.Load(), r.sent.Octets.Load(), r.dropped.Load()
+		c.OutMsgs, c.OutBytes, c.Dropped = r.sent.Msgs.Load(), r.sent.Bytes.Load(), r.dropped.Load()
 		st.Outbound = append(st.Outbound, c)
 	}
 	for in := range g.inbound {
 		c := in.describe()
-		c.InMsgs, c.InBytes, c.Dropped = in.inbox.Msgs.Load(), in.inbox.Octets.Load(), in.inbox.Dropped.Load()
+		c.InMsgs, c.InBytes, c.Dropped = in.inbox.Msgs.Load(), in.inbox.Bytes.Load(), in.inbox.Dropped.Load()
 		st.Inbound = append(st.Inbound, c)
 	}
 	slices.SortFunc(st.Inbound, func(a, b admin.GatewayConn) int {

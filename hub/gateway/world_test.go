@@ -187,15 +187,15 @@ func (n *node) ask(user, subject string) string {
 var nobody = nats.ErrNoResponders.Error()
 
 // crossed counts the octets that have gone from one cluster to another.
-func (w *world) crossed() (octets int64) {
+func (w *world) crossed() (size int64) {
 	for from := range w.nodes {
 		for to := range w.nodes {
 			if from[0] != to[0] {
-				octets += w.Octets(from, to)
+				size += w.Octets(from, to)
 			}
 		}
 	}
-	return octets
+	return size
 }
 
 // second returns a context that ends in a second. The timeouts of nats.go pool their timers, which

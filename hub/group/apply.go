@@ -14,8 +14,8 @@ import (
 const (
 	// maxApply bounds the weight of one turn's entries, so that other groups get theirs.
 	maxApply = 1 << 20
-	// gather is the weight of entries that a follower applies without waiting for a beat.
-	gather = 32 << 10
+	// applyThreshold is the weight of entries that a follower applies without waiting for a beat.
+	applyThreshold = 32 << 10
 	// A busy machine is asked again after a pause that doubles from minPause to maxPause.
 	minPause, maxPause = time.Millisecond, 32 * time.Millisecond
 )
@@ -53,7 +53,7 @@ func (g *Group) attach(m replication.Machine, applied uint64, err error) {
 		g.damage = errJoined
 	case err != nil:
 		g.setDamage(err)
-	case applied > s.last() && s.flags&placeRecovered != 0:
+	case applied > s.last() && s.flags&replicaRecovered != 0:
 		// The survivor's machine has more than its log had left.
 		s.base, s.floor = entryID{applied, s.hard.term}, applied
 		s.before, s.slots, s.hard.commit = s.base, nil, applied
@@ -135,7 +135,7 @@ func (g *Group) nextJob() func(*Group) {
 		return (*Group).follow
 	case len(g.dropped) > 0 && g.leading == g.serving:
 		return (*Group).returnTags
-	case g.arrival != nil && g.leading == g.serving:
+	case g.received != nil && g.leading == g.serving:
 		return (*Group).install
 	case g.mustPause():
 		return (*Group).pauseMachine
@@ -154,7 +154,7 @@ func (g *Group) nextJob() func(*Group) {
 func (g *Group) gathers() bool {
 	follows := g.role == raft.StateFollower && g.lead != 0 && g.leading == 0 && len(g.submitted) == 0
 	return follows && !g.id.IsMeta() && g.applied >= g.released &&
-		g.store.weight(g.applied, g.appliable) < min(gather, g.h.o.Budget/16)
+		g.store.weight(g.applied, g.appliable) < min(applyThreshold, g.h.o.Budget/16)
 }
 
 // work does one job, and reports whether the group has another.

@@ -47,7 +47,7 @@ func (g *Group) reluctance() int {
 	switch {
 	case g.stall.ticks() >= hangTicks || g.full():
 		return max(r, hung)
-	case g.refusing > crampedTicks:
+	case g.refusing > refusalTicks:
 		return max(r, strained)
 	}
 	return r
@@ -103,7 +103,7 @@ func (g *Group) tickElection(now int64) {
 }
 
 func (g *Group) leaderMissed(now int64) bool {
-	return now-g.leaderHeard > restTicks+electionTicks || g.h.peers.get(g.lead.Node()).missed()
+	return now-g.leaderHeard > idleBeatTicks+electionTicks || g.h.peers.get(g.lead.Node()).missed()
 }
 
 // NodeDown says that the connections to a node have closed. The groups that it led elect at once.

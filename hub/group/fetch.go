@@ -28,15 +28,15 @@ type snapshots struct {
 	cancelFetch                       context.CancelFunc
 	unreserve                         func() // of the running fetch, or nil
 	failures                          int
-	fetchBegan, fetchAfter, warnAfter int64    // ticks
-	arrival                           *arrival // waits for the worker, or is being installed
-	installed                         uint64   // the machine's own index of the last snapshot
-	generation                        uint64   // changes when the machine's state is damaged or replaced
+	fetchBegan, fetchAfter, warnAfter int64             // ticks
+	received                          *receivedSnapshot // waits for the worker, or is being installed
+	installed                         uint64            // the machine's own index of the last snapshot
+	generation                        uint64            // changes when the machine's state is damaged or replaced
 	hold                              hold
 }
 
-// arrival is a received snapshot.
-type arrival struct {
+// receivedSnapshot is a received snapshot.
+type receivedSnapshot struct {
 	replication.Snapshot
 	id   entryID
 	term uint64 // the source's
@@ -84,7 +84,7 @@ func (g *Group) fetch(need uint64) {
 		defer cancel()
 		a, err := g.download(ctx, source, need)
 		g.endTask(func() {
-			if g.arrival = a; err != nil {
+			if g.received = a; err != nil {
 				g.endFetch(err)
 			}
 		})
@@ -95,7 +95,7 @@ func (g *Group) endFetch(err error) {
 	if g.unreserve != nil {
 		g.unreserve()
 	}
-	g.fetching, g.arrival, g.unreserve = false, nil, nil
+	g.fetching, g.received, g.unreserve = false, nil, nil
 	if err == nil {
 		g.failures, g.warnAfter, g.refusedUntil = 0, 0, 0
 		return
@@ -130,7 +130,7 @@ func (g *Group) awaitRoom(err error) {
 }
 
 // download runs without the mutex.
-func (g *Group) download(ctx context.Context, source ReplicaID, need uint64) (*arrival, error) {
+func (g *Group) download(ctx context.Context, source ReplicaID, need uint64) (*receivedSnapshot, error) {
 	if !g.id.IsMeta() {
 		if !g.h.fetches.acquire(ctx) {
 			return nil, ctx.Err()
@@ -159,7 +159,7 @@ func (g *Group) download(ctx context.Context, source ReplicaID, need uint64) (*a
 	} else if len(refusal) > 0 {
 		return nil, fmt.Errorf("the node refuses: %s", refusal)
 	}
-	a := &arrival{}
+	a := &receivedSnapshot{}
 	if a.Snapshot, err = g.machine.Receive(ctx, c); err != nil {
 		return nil, err
 	}
@@ -169,7 +169,7 @@ func (g *Group) download(ctx context.Context, source ReplicaID, need uint64) (*a
 	return a, nil
 }
 
-func (a *arrival) readTrailer(c *chunks, self ReplicaID) error {
+func (a *receivedSnapshot) readTrailer(c *chunks, self ReplicaID) error {
 	if _, err := io.Copy(io.Discard, c); err != nil {
 		return err
 	}
@@ -188,10 +188,10 @@ func (a *arrival) readTrailer(c *chunks, self ReplicaID) error {
 // install is the worker's job for a received snapshot. The machine takes it before raft hears of
 // it. A crash in between leaves a machine that is ahead of its log, which is harmless.
 func (g *Group) install() {
-	var a *arrival
+	var a *receivedSnapshot
 	var useful bool
 	g.do(func() {
-		a = g.arrival
+		a = g.received
 		behind := (a.id.index > g.commit || g.blocked && a.id.index > g.applied) && g.role != raft.StateLeader
 		useful = g.raft != nil && g.leading == 0 && (behind || g.damage != nil && a.id.index >= g.store.base.index)
 		if useful {
@@ -224,7 +224,7 @@ func (g *Group) install() {
 }
 
 // restore lets the log go on behind an installed snapshot.
-func (g *Group) restore(a *arrival, index uint64) {
+func (g *Group) restore(a *receivedSnapshot, index uint64) {
 	g.log.Info("installed a snapshot", "index", a.id.index, "from_node", g.source.node)
 	g.damage, g.blocked, g.applied, g.installed = nil, false, a.id.index, index
 	if index < g.store.floor {

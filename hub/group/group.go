@@ -268,7 +268,7 @@ func (g *Group) flagsOf(m *pb.Message) uint64 {
 
 // loseForGood silences a replica that may have forgotten a promise.
 func (g *Group) loseForGood(cause string) {
-	g.store.flags |= placeLost
+	g.store.flags |= replicaLost
 	g.savePlace()
 	g.lose(cause)
 }

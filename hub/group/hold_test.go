@@ -44,7 +44,7 @@ func TestHoldWaitsForTheReceiver(t *testing.T) {
 		c.must(ch.send(appendUints(nil, wireVersion, uint64(stream), uint64(g.self), uint64(self), 0)))
 		_, err = ch.next()
 		c.must(err)
-		c.must(new(arrival).readTrailer(ch, self))
+		c.must(new(receivedSnapshot).readTrailer(ch, self))
 		for _, want := range []int{1, 0} {
 			synctest.Wait()
 			g.do(func() {

@@ -45,12 +45,12 @@ type Host struct {
 	ended   map[storage.GroupID]storage.LSN // former replicas, which notes count until their records are trimmed
 	closing bool
 
-	census  census
-	peers   peers
-	workers workers
-	kicks   groupSet // have proposals
-	stalled groupSet // wait for room in the log
-	changes groupSet // wait for OnChange
+	checksum replicaChecksum
+	peers    peers
+	workers  workers
+	kicks    groupSet // have proposals
+	stalled  groupSet // wait for room in the log
+	changes  groupSet // wait for OnChange
 
 	fetches, saves semaphore
 	trimming       semaphore
@@ -76,7 +76,7 @@ func Open(o Options) (*Host, error) {
 		o: o, groups: map[ID]*Group{}, edits: map[ID]*edit{}, early: map[ID]earlyVote{}, ended: map[storage.GroupID]storage.LSN{},
 		fetches: make(semaphore, 4), saves: make(semaphore, 4), trimming: make(semaphore, 1),
 	}
-	h.peers.transport, h.census.shares = o.Transport, map[ID]uint32{}
+	h.peers.transport, h.checksum.shares = o.Transport, map[ID]uint32{}
 	h.workers.wake.L = &h.workers.mu
 	h.stalled.added, h.changes.added = make(chan struct{}, 1), make(chan struct{}, 1)
 	h.ctx, h.cancel = context.WithCancel(context.Background())
@@ -125,28 +125,28 @@ func (h *Host) restore(p *replay, fromBackup bool) (written bool) {
 	h.number, written = p.number, true
 	h.stamp.Store(p.stamp)
 	for id, r := range p.newest {
-		if r.place.flags&placeRemoved == 0 {
-			h.census.set(id, share(id, r.self))
+		if r.restartPoint.flags&replicaRemoved == 0 {
+			h.checksum.set(id, share(id, r.self))
 			h.wal.SetLast(r.number, uint64(r.count))
 		}
 	}
 	// The meta group comes first: any new record makes the census agree again.
-	for _, id := range slices.Sorted(maps.Keys(h.census.shares)) {
+	for _, id := range slices.Sorted(maps.Keys(h.checksum.shares)) {
 		r := p.newest[id]
 		s, cause := r.restore()
 		if fromBackup {
-			cause, s.flags = causeBackup, s.flags&^placeDiverged|placeRestored
-		} else if id.IsMeta() && (p.blind || p.census != h.census.sum) {
+			cause, s.flags = causeBackup, s.flags&^replicaDiverged|replicaRestored
+		} else if id.IsMeta() && (p.blind || p.checksum != h.checksum.sum) {
 			cause = cmp.Or(cause, "the log may have lost all records of another replica")
 		}
 		g := h.newGroup(id, r.self, r.number, s)
 		g.drive(func() {
-			if g.placeLSN = r.placeLSN; cause != "" && !keepID {
+			if g.restartLSN = r.restartLSN; cause != "" && !keepID {
 				g.loseForGood(cause)
 			} else if p.damaged {
 				g.savePlace()
 			}
-			written = written && !g.placeDue
+			written = written && !g.restartPointDue
 		})
 		h.mu.Lock()
 		h.groups[id] = g

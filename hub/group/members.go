@@ -136,7 +136,7 @@ func (g *Group) applyConfChange(e *pb.Entry) {
 	}
 	g.setConf(e.GetIndex(), g.raft.ApplyConfChange(cc))
 	g.asked = 0 // the running round of reads may wait for a member that is gone
-	g.store.flags &^= placeRecovered
+	g.store.flags &^= replicaRecovered
 	g.savePlace() // see changing
 }
 

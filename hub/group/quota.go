@@ -44,9 +44,9 @@ func (g *Group) Limit(q Quota) { g.drive(func() { g.quota = q }) }
 // full reports that the replica stays behind for lack of room.
 func (g *Group) full() bool { return g.blocked || g.h.now.Load() < g.refusedUntil }
 
-// crampedTicks is how long a leader refuses commands before it hands over. Followers with the same
+// refusalTicks is how long a leader refuses commands before it hands over. Followers with the same
 // limit have said so by then.
-const crampedTicks = 4
+const refusalTicks = 4
 
 func (g *Group) tickRoom() {
 	g.checkRoom()

@@ -91,7 +91,7 @@ func (g *Group) receive(m *message) (rollback string) {
 	switch {
 	case ReplicaID(m.to) != g.self:
 	case g.lost != "":
-		if m.kind == pb.MsgHeartbeat && !g.placeDue {
+		if m.kind == pb.MsgHeartbeat && !g.restartPointDue {
 			g.send(&pb.Message{Type: pb.MsgHeartbeatResp.Enum(), From: &m.to, To: &m.from, Term: &m.term})
 		}
 	case g.raft == nil:

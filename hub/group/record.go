@@ -20,16 +20,16 @@ import (
 const (
 	kindEntry = 1 + iota // becomes the last entry
 	kindCopy             // repeats an entry, so that its old segment can go
-	kindPlace
+	kindRestartPoint
 )
 
 // The flags of a place.
 const (
-	placeLost = 1 << iota
-	placeRemoved
-	placeRecovered
-	placeRestored // the cause of placeLost
-	placeDiverged // the same
+	replicaLost = 1 << iota
+	replicaRemoved
+	replicaRecovered
+	replicaRestored // the cause of placeLost
+	replicaDiverged // the same
 )
 
 // entryID names an entry. Equal ids mean equal entries with equal predecessors.
@@ -37,8 +37,8 @@ type entryID struct{ index, term uint64 }
 
 type hardState struct{ term, vote, commit uint64 }
 
-// place says where a restart begins. The log must keep all entries above base.
-type place struct {
+// restartPoint says where a restart begins. The log must keep all entries above base.
+type restartPoint struct {
 	base  entryID       // zero until a replica that joined has a snapshot
 	conf  *pb.ConfState // the members at base
 	floor uint64        // a machine at this index has all commands through base
@@ -46,23 +46,23 @@ type place struct {
 }
 
 type record struct {
-	kind   uint64
-	census uint32
-	group  ID
-	self   ReplicaID
-	hard   hardState
-	id     entryID
+	kind     uint64
+	checksum uint32
+	group    ID
+	self     ReplicaID
+	hard     hardState
+	id       entryID
 
-	prevTerm uint64
-	entry    *pb.Entry
-	place    place
+	prevTerm     uint64
+	entry        *pb.Entry
+	restartPoint restartPoint
 }
 
 // appendHead encodes all of the record except an entry's data.
 func (r *record) appendHead(b []byte) []byte {
-	b = appendUints(b, r.kind, uint64(r.census), uint64(r.group), uint64(r.self),
+	b = appendUints(b, r.kind, uint64(r.checksum), uint64(r.group), uint64(r.self),
 		r.hard.term, r.hard.vote, r.hard.commit, r.id.index, r.id.term)
-	if p := &r.place; r.kind == kindPlace {
+	if p := &r.restartPoint; r.kind == kindRestartPoint {
 		return appendConf(appendUints(b, p.base.index, p.base.term, p.floor, p.flags), p.conf)
 	}
 	return appendUints(b, r.prevTerm, uint64(r.entry.GetType()))
@@ -71,7 +71,7 @@ func (r *record) appendHead(b []byte) []byte {
 func decodeRecord(b []byte) (record, error) {
 	d := varint.NewReader(b)
 	r := record{
-		kind: d.Uint(), census: uint32(d.Uint()), group: ID(d.Uint()), self: ReplicaID(d.Uint()),
+		kind: d.Uint(), checksum: uint32(d.Uint()), group: ID(d.Uint()), self: ReplicaID(d.Uint()),
 		hard: hardState{d.Uint(), d.Uint(), d.Uint()}, id: entryID{d.Uint(), d.Uint()},
 	}
 	switch r.kind {
@@ -79,8 +79,8 @@ func decodeRecord(b []byte) (record, error) {
 		r.prevTerm = d.Uint()
 		kind := pb.EntryType(d.Uint())
 		r.entry = newEntry(r.id, kind, d.Rest())
-	case kindPlace:
-		r.place = place{base: entryID{d.Uint(), d.Uint()}, floor: d.Uint(), flags: d.Uint(), conf: readConf(&d)}
+	case kindRestartPoint:
+		r.restartPoint = restartPoint{base: entryID{d.Uint(), d.Uint()}, floor: d.Uint(), flags: d.Uint(), conf: readConf(&d)}
 	default:
 		return r, fmt.Errorf("a newer version wrote a record of kind %d; run that version: %w", r.kind, storage.ErrFormat)
 	}

@@ -15,21 +15,21 @@ type replay struct {
 	number   storage.GroupID  // the highest in use
 	stamp    int64
 	damaged  bool
-	census   uint32 // of the last record
+	checksum uint32 // of the last record
 	blind    bool   // damage behind that record may have taken a new replica
 }
 
 // replayed is what the records say about one replica.
 type replayed struct {
-	number   storage.GroupID
-	self     ReplicaID
-	hard     hardState
-	last     entryID
-	place    place
-	placeLSN storage.LSN
-	entries  map[entryID]link
-	count    uint32    // of its records
-	doubt    *wal.Lost // damage that may have taken its newest record
+	number       storage.GroupID
+	self         ReplicaID
+	hard         hardState
+	last         entryID
+	restartPoint restartPoint
+	restartLSN   storage.LSN
+	entries      map[entryID]link
+	count        uint32    // of its records
+	doubt        *wal.Lost // damage that may have taken its newest record
 }
 
 // link is an entry and the term of its predecessor.
@@ -47,14 +47,14 @@ func (p *replay) record(w wal.Record) error {
 	if err != nil {
 		return fmt.Errorf("record %d: %w", w.LSN, err)
 	}
-	p.census, p.blind = rec.census, false
+	p.checksum, p.blind = rec.checksum, false
 	r := p.replicas[w.Group]
 	if r == nil {
-		r = &replayed{number: w.Group, self: rec.self, entries: map[entryID]link{}, place: place{conf: newConf()}}
+		r = &replayed{number: w.Group, self: rec.self, entries: map[entryID]link{}, restartPoint: restartPoint{conf: newConf()}}
 		p.replicas[w.Group], p.number = r, max(p.number, w.Group)
 	}
-	if rec.kind == kindPlace {
-		r.place, r.placeLSN = rec.place, w.LSN
+	if rec.kind == kindRestartPoint {
+		r.restartPoint, r.restartLSN = rec.restartPoint, w.LSN
 	} else {
 		p.stamp += weight(rec.entry)
 		r.entries[rec.id] = link{slot{entry: rec.entry, lsn: w.LSN, stamp: p.stamp}, rec.prevTerm}
@@ -97,17 +97,17 @@ func (p *replay) note(n *wal.SegmentSummary) error {
 func (r *replayed) restore() (s store, cause string) {
 	s = r.chain(r.last)
 	switch {
-	case r.placeLSN == 0:
+	case r.restartLSN == 0:
 		cause = "the log has lost the replica's place"
 		s.base, s.floor = s.before, s.before.index
 	case s.before.index > s.base.index || s.id(s.base.index) != s.base:
 		cause = fmt.Sprintf("the log has lost entry %d", s.before.index)
 		s = r.chain(r.reach())
-	case s.flags&placeDiverged != 0:
+	case s.flags&replicaDiverged != 0:
 		cause = causeDiverged
-	case s.flags&placeRestored != 0:
+	case s.flags&replicaRestored != 0:
 		cause = "the store was restored from a backup or an older disk"
-	case s.flags&placeLost != 0:
+	case s.flags&replicaLost != 0:
 		cause = "the log lost records before the last start"
 	case r.doubt != nil:
 		cause = fmt.Sprintf("%s is damaged at offset %d: %s", r.doubt.File, r.doubt.Offset, r.doubt.Reason)
@@ -121,7 +121,7 @@ func (r *replayed) restore() (s store, cause string) {
 
 // chain returns a store with the entry last and all its predecessors up to the first gap.
 func (r *replayed) chain(last entryID) store {
-	s := store{place: r.place, hard: r.hard, before: last}
+	s := store{restartPoint: r.restartPoint, hard: r.hard, before: last}
 	var slots []slot
 	for l, ok := r.entries[last]; ok; l, ok = r.entries[s.before] {
 		slots = append(slots, l.slot)
@@ -141,7 +141,7 @@ func (r *replayed) reach() entryID {
 			next[prev] = id
 		}
 	}
-	id := r.place.base
+	id := r.restartPoint.base
 	for next[id].term != 0 {
 		id = next[id]
 	}

@@ -17,7 +17,7 @@ func TestCopiedEntryKeepsItsSuccessors(t *testing.T) {
 	base := entryID{1, 1}
 	p := newReplay()
 	for i, r := range []record{
-		{kind: kindPlace, id: base, place: place{base: base, conf: newConf()}},
+		{kind: kindRestartPoint, id: base, restartPoint: restartPoint{base: base, conf: newConf()}},
 		entry(kindEntry, 2), entry(kindEntry, 3), entry(kindCopy, 2),
 	} {
 		r.group = stream

@@ -78,7 +78,7 @@ func (h *Host) Create(id ID, self ReplicaID, voters []ReplicaID, index uint64) e
 		return fmt.Errorf("create group %d: the voters %v must be distinct and include %v", id, voters, self)
 	}
 	base := entryID{max(index, 1), 1}
-	s := store{place: place{base: base, conf: conf}, hard: hardState{term: firstTerm(id, len(voters)), commit: base.index}, before: base}
+	s := store{restartPoint: restartPoint{base: base, conf: conf}, hard: hardState{term: firstTerm(id, len(voters)), commit: base.index}, before: base}
 	if index > 1 {
 		s.floor = index
 	}
@@ -101,7 +101,7 @@ func (h *Host) Join(id ID, self ReplicaID) error {
 		if old != nil && old.self == self {
 			return nil
 		}
-		return h.retire(old, func() error { return h.add(id, self, store{place: place{conf: newConf()}}) })
+		return h.retire(old, func() error { return h.add(id, self, store{restartPoint: restartPoint{conf: newConf()}}) })
 	}, id)
 }
 
@@ -143,7 +143,7 @@ func (g *Group) survivor(self ReplicaID) store {
 	defer g.mu.Unlock()
 	old := &g.store
 	base := entryID{max(old.base.index, 1), max(old.base.term, 1)}
-	s := store{place: place{base: base, conf: newConf(self), flags: placeRecovered}, before: base}
+	s := store{restartPoint: restartPoint{base: base, conf: newConf(self), flags: replicaRecovered}, before: base}
 	for _, e := range old.span(base.index, old.last()) {
 		if !hasCommands(e.entry) {
 			e.entry = newEntry(old.id(e.entry.GetIndex()), pb.EntryNormal, nil)
@@ -169,7 +169,7 @@ func (h *Host) add(id ID, self ReplicaID, s store) error {
 		if err := g.copyEntries(start); err != nil {
 			return err
 		}
-		return g.writePlace(s.place)
+		return g.writePlace(s.restartPoint)
 	})
 	if err != nil {
 		g.cancel()
@@ -187,7 +187,7 @@ func (h *Host) remove(g *Group) error {
 		return nil
 	}
 	return h.retire(g, func() error {
-		err := g.writeDurably(func() error { return g.writePlace(place{conf: newConf(), flags: placeRemoved}) })
+		err := g.writeDurably(func() error { return g.writePlace(restartPoint{conf: newConf(), flags: replicaRemoved}) })
 		if err != nil {
 			return fmt.Errorf("remove the replica of group %d: %w", g.id, err)
 		}

@@ -47,17 +47,17 @@ func (h *Host) Forfeit(cause string) error {
 
 // forfeit loses a replica because its node has gone back in time.
 func (g *Group) forfeit(cause string) {
-	if g.store.flags&placeLost == 0 {
-		g.store.flags |= placeRestored
+	if g.store.flags&replicaLost == 0 {
+		g.store.flags |= replicaRestored
 		g.loseForGood(cause)
 	}
 }
 
 func (g *Group) writeDuePlace() error {
-	if g.retired || !g.placeDue {
+	if g.retired || !g.restartPointDue {
 		return nil
 	}
-	return g.writePlace(g.store.place)
+	return g.writePlace(g.store.restartPoint)
 }
 
 // forgotten returns the evidence if a leader's beat shows that this replica has lost synced entries.
@@ -111,11 +111,11 @@ func (s *store) conflicts(id entryID) bool {
 
 // diverge stops a replica that may have the only copy of acknowledged entries.
 func (g *Group) diverge() {
-	g.store.flags |= placeLost | placeDiverged
+	g.store.flags |= replicaLost | replicaDiverged
 	g.savePlace()
 	g.lose(causeDiverged)
 }
 
 const causeDiverged = "it has committed entries that the leader lacks"
 
-func (g *Group) diverged() bool { return g.store.flags&placeDiverged != 0 }
+func (g *Group) diverged() bool { return g.store.flags&replicaDiverged != 0 }

@@ -64,7 +64,7 @@ func (g *Group) beginShip(to ReplicaID, need uint64) (applied, generation uint64
 			return true
 		}
 		applied, generation = g.applied, g.generation
-		ok = applied >= max(need, g.store.base.index) && applied <= g.appliable && g.arrival == nil &&
+		ok = applied >= max(need, g.store.base.index) && applied <= g.appliable && g.received == nil &&
 			slices.Contains(members(g.confsFrom(applied)[0].conf), uint64(to))
 		if ok {
 			g.beginHold()

@@ -52,7 +52,7 @@ func (g *Group) Status() Status {
 		Self: g.self, Term: v.term, Leader: v.leader, Serving: v.serving, Last: g.last, Commit: g.commit, Applied: g.applied,
 		Lost: v.lost, Damaged: v.damaged, Cause: g.lost, Changing: v.changing,
 		CaughtUp: v.serving || g.catchUp.reached && !v.damaged, Full: g.full(), Essential: g.essential(),
-		Restored: g.store.flags&placeRestored != 0, Diverged: g.diverged(), EverCaughtUp: g.catchUp.ever,
+		Restored: g.store.flags&replicaRestored != 0, Diverged: g.diverged(), EverCaughtUp: g.catchUp.ever,
 	}
 	if g.applied <= g.store.last() {
 		s.LastTerm = g.store.id(g.store.last()).term

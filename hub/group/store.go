@@ -24,7 +24,7 @@ type slot struct {
 // store mirrors what a replica has appended to the shared log. It implements [raft.Storage].
 // It also keeps entries below the place, for followers that are behind.
 type store struct {
-	place
+	restartPoint
 	hard   hardState
 	before entryID // precedes slots[0]
 	slots  []slot

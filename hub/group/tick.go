@@ -14,7 +14,7 @@ import (
 const (
 	tickInterval  = 100 * time.Millisecond
 	missTicks     = 4  // a node is missed after more silence than this
-	restTicks     = 5  // between the beats of an idle group; its node beats with each tick
+	idleBeatTicks = 5  // between the beats of an idle group; its node beats with each tick
 	electionTicks = 10 // raft campaigns after once to twice this silence
 	slowTicks     = 10 // a longer sync makes the node slow
 	slowMemory    = 50 // for so long
@@ -77,18 +77,18 @@ func (g *Group) rests(now int64) bool {
 	g.tickCatchUp(now)
 	g.tickRoom()
 	switch {
-	case g.placeDue || g.applied < g.appliable || g.unable() || len(g.batches)+len(g.submitted)+len(g.reads) > 0:
+	case g.restartPointDue || g.applied < g.appliable || g.unable() || len(g.batches)+len(g.submitted)+len(g.reads) > 0:
 		return false
 	case g.role != raft.StateLeader:
 		return g.lead != 0 && !g.leaderMissed(now)
-	case (uint64(now)+uint64(g.number))%restTicks == 0 || g.marks[0] != g.last:
+	case (uint64(now)+uint64(g.number))%idleBeatTicks == 0 || g.marks[0] != g.last:
 		return false
 	case g.successor != 0 || g.doubted || g.noRoom || g.refusing > 0 || g.reluctance() != willing || g.view.Load().changing:
 		return false
 	}
 	present := 1
 	for _, m := range g.others {
-		if g.current(m) && m.reluctance() == willing && now-m.heard <= restTicks {
+		if g.current(m) && m.reluctance() == willing && now-m.heard <= idleBeatTicks {
 			present++
 		} else if !m.peer.missed() {
 			return false
@@ -98,7 +98,7 @@ func (g *Group) rests(now int64) bool {
 }
 
 func (g *Group) tick(now int64) {
-	if g.placeDue {
+	if g.restartPointDue {
 		g.savePlace()
 	}
 	if g.raft == nil {

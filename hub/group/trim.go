@@ -96,7 +96,7 @@ func (g *Group) movePlace() {
 		if !g.healthy() || generation != g.generation {
 			return
 		}
-		s, p := &g.store, g.store.place
+		s, p := &g.store, g.store.restartPoint
 		for _, e := range s.span(p.base.index, min(g.applied, g.appliable, s.hard.commit)) {
 			index := e.entry.GetIndex()
 			if hasCommands(e.entry) {
@@ -114,13 +114,13 @@ func (g *Group) movePlace() {
 	})
 }
 
-func (g *Group) healthy() bool { return g.raft != nil && g.damage == nil && g.arrival == nil }
+func (g *Group) healthy() bool { return g.raft != nil && g.damage == nil && g.received == nil }
 
 // release moves what the replica needs out of the round's part of the log, or pins it there.
 func (g *Group) release(r *round) {
 	s := &g.store
 	g.forget()
-	if g.placeLSN < r.cut {
+	if g.restartLSN < r.cut {
 		g.savePlace()
 	}
 	oldest := g.oldest()
@@ -136,7 +136,7 @@ func (g *Group) release(r *round) {
 			oldest = g.oldest()
 		}
 	}
-	r.pin = min(r.pin, oldest, g.placeLSN)
+	r.pin = min(r.pin, oldest, g.restartLSN)
 	r.carried += s.weight(s.base.index, g.copied)
 }
 

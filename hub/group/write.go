@@ -8,27 +8,27 @@ import (
 	"petiole/storage/wal"
 )
 
-// placeRoom is the end of the log's reserve that entries leave to places, which trimming needs.
-const placeRoom = 512 << 10
+// restartPointReserve is the end of the log's reserve that entries leave to places, which trimming needs.
+const restartPointReserve = 512 << 10
 
 // writer is a replica's way into the shared log.
 type writer struct {
 	unwritten []*pb.Message // raft's appends that wait for room
-	unsynced  []promise
+	unsynced  []heldResponses
 	refused   int // the size of the last record that found no room
 	head      []byte
 
-	lastLSN, syncedLSN, placeLSN storage.LSN
+	lastLSN, syncedLSN, restartLSN storage.LSN
 
-	placeCommit   uint64 // the commit in the newest place
-	durableCommit uint64 // a restart knows at least this commit
-	copied        uint64 // the highest entry that was copied
-	placeDue      bool   // a place found no room
-	retired       bool
+	restartCommit   uint64 // the commit in the newest place
+	durableCommit   uint64 // a restart knows at least this commit
+	copied          uint64 // the highest entry that was copied
+	restartPointDue bool   // a place found no room
+	retired         bool
 }
 
-// promise holds messages back until a record is synced.
-type promise struct {
+// heldResponses holds messages back until a record is synced.
+type heldResponses struct {
 	lsn       storage.LSN
 	responses []*pb.Message
 }
@@ -51,7 +51,7 @@ func (g *Group) writeQueued() {
 		if g.lastLSN <= g.syncedLSN || ackUnsynced {
 			g.respond(m.Responses)
 		} else if len(m.Responses) > 0 {
-			g.unsynced = append(g.unsynced, promise{g.lastLSN, m.Responses})
+			g.unsynced = append(g.unsynced, heldResponses{g.lastLSN, m.Responses})
 		}
 	}
 }
@@ -66,7 +66,7 @@ func (g *Group) write(m *pb.Message) error {
 	}
 	if snap := m.Snapshot.GetMetadata(); snap != nil {
 		base := entryID{snap.GetIndex(), snap.GetTerm()}
-		next := store{place: place{base: base, conf: snap.ConfState, floor: min(g.installed, base.index)}, hard: hard, before: base}
+		next := store{restartPoint: restartPoint{base: base, conf: snap.ConfState, floor: min(g.installed, base.index)}, hard: hard, before: base}
 		next.hard.commit = base.index
 		if err := g.writeStore(next); err != nil {
 			return err
@@ -94,36 +94,36 @@ func (g *Group) write(m *pb.Message) error {
 
 func (g *Group) writeEntry(kind uint64, hard hardState, e *pb.Entry) error {
 	r := record{kind: kind, hard: hard, id: entryID{e.GetIndex(), e.GetTerm()}, prevTerm: g.store.id(e.GetIndex() - 1).term, entry: e}
-	return g.append(&r, min(placeRoom, g.h.o.SegmentSize/2))
+	return g.append(&r, min(restartPointReserve, g.h.o.SegmentSize/2))
 }
 
 // writeStore writes the place of next, which then becomes the replica's store.
 func (g *Group) writeStore(next store) error {
-	r := record{kind: kindPlace, hard: next.hard, id: next.id(next.last()), place: next.place}
+	r := record{kind: kindRestartPoint, hard: next.hard, id: next.id(next.last()), restartPoint: next.restartPoint}
 	if err := g.append(&r, 0); err != nil {
 		return err
 	}
-	g.store, g.placeLSN, g.placeCommit = next, g.lastLSN, next.hard.commit
-	g.placeDue = next.hard.commit < g.confIndex() // the commit waits among the unwritten
+	g.store, g.restartLSN, g.restartCommit = next, g.lastLSN, next.hard.commit
+	g.restartPointDue = next.hard.commit < g.confIndex() // the commit waits among the unwritten
 	return nil
 }
 
-func (g *Group) writePlace(p place) error {
+func (g *Group) writePlace(p restartPoint) error {
 	next := g.store
-	next.place = p
+	next.restartPoint = p
 	return g.writeStore(next)
 }
 
 // savePlace writes the current place, now or when there is room.
 func (g *Group) savePlace() {
-	if !g.retired && g.writePlace(g.store.place) != nil {
-		g.placeDue = true
+	if !g.retired && g.writePlace(g.store.restartPoint) != nil {
+		g.restartPointDue = true
 	}
 }
 
 func (g *Group) append(r *record, keep int64) error {
 	r.group, r.self = g.id, g.self
-	return g.h.census.count(r, func() error {
+	return g.h.checksum.count(r, func() error {
 		g.head = r.appendHead(g.head[:0])
 		size := len(g.head) + len(r.entry.GetData())
 		lsn, err := g.h.wal.TryAppend(g.number, g, keep, g.head, r.entry.GetData())
@@ -153,8 +153,8 @@ func (h *Host) onSync(records []wal.Record) {
 
 func (g *Group) synced(lsn storage.LSN) {
 	g.syncedLSN, g.acknowledged = lsn, true
-	if g.placeLSN <= lsn {
-		g.durableCommit = max(g.durableCommit, g.placeCommit)
+	if g.restartLSN <= lsn {
+		g.durableCommit = max(g.durableCommit, g.restartCommit)
 	}
 	n := 0
 	for ; n < len(g.unsynced) && g.unsynced[n].lsn <= lsn; n++ {

@@ -32,8 +32,8 @@ type Cluster interface {
 }
 
 const (
-	// leaderPatience is how long an offer waits for a leader before the edge is told.
-	leaderPatience = 5 * time.Second
+	// leaderTimeout is how long an offer waits for a leader before the edge is told.
+	leaderTimeout = 5 * time.Second
 	// leaderRetry is the pause after asking a node that does not lead.
 	leaderRetry = 100 * time.Millisecond
 )
@@ -57,7 +57,7 @@ func transient(err error) bool {
 
 // route opens an export at its stream's leader. from is the edge's stream.
 func (s *Sink) route(ctx context.Context, r *request, from string) (writer, error) {
-	search, cancel := context.WithTimeout(ctx, leaderPatience)
+	search, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for search.Err() == nil {
 		var w writer

@@ -82,11 +82,11 @@ func (o *opened) OnEnd(ctx context.Context, fn func(error)) {
 // export implements [transfer.Target] on the edge's node: it turns batches into commands.
 type export struct {
 	writer
-	req     *request
-	mark    command.Annotation
-	objects naming
-	log     *slog.Logger
-	ahead   bool // the edge's clock was found to be ahead
+	req        *request
+	annotation command.Annotation
+	objects    naming
+	log        *slog.Logger
+	ahead      bool // the edge's clock was found to be ahead
 }
 
 // Ingest implements transfer.Target. The context of Open bounds it.
@@ -137,7 +137,7 @@ const maxAhead = 10 * time.Second
 func (x *export) fill(in *command.Ingest, b *frame.Batch) {
 	*in = command.Ingest{
 		Edge: x.req.Edge, UID: x.req.UID, Incarnation: b.Incarnation, Base: b.Base, First: b.First, Through: b.Through,
-		PrevChain: b.Prev, Chain: b.Chain, Gaps: in.Gaps[:0], Msgs: in.Msgs[:0], Annotation: x.mark,
+		PrevChain: b.Prev, Chain: b.Chain, Gaps: in.Gaps[:0], Msgs: in.Msgs[:0], Annotation: x.annotation,
 	}
 	for _, g := range b.Gaps {
 		in.Gaps = append(in.Gaps, command.Gap{First: g.First, Last: g.Last, Reason: uint8(g.Reason)})

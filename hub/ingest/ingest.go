@@ -108,7 +108,7 @@ func (s *Sink) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (tra
 		return nil, &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
 			"user %q may not write stream %q of the hub: %s", id.User, o.To, id.Remedy(o.To))}
 	}
-	mark, err := markOf(id, o)
+	mark, err := annotationOf(id, o)
 	if err != nil {
 		return nil, err
 	}
@@ -128,7 +128,7 @@ func (s *Sink) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (tra
 	if err != nil {
 		return nil, failure(r.label(), err)
 	}
-	return &export{writer: w, req: r, mark: mark, objects: namingOf(o), log: s.log}, nil
+	return &export{writer: w, req: r, annotation: mark, objects: namingOf(o), log: s.log}, nil
 }
 
 // openSingle opens an export on a hub without a cluster. from is the edge's stream.

@@ -17,19 +17,19 @@ import (
 // target is an export's writer on the node that leads the stream.
 type target struct {
 	opened
-	sink    *Sink
-	stream  *jetstream.Stream
-	own     *budget
-	of      *atomic.Int64 // octets under way to its account
-	writing chan struct{} // a lock, held by write and for good after the end
-	stopped chan struct{} // closed when the target proposes nothing more
+	sink         *Sink
+	stream       *jetstream.Stream
+	own          *budget
+	accountBytes *atomic.Int64 // octets under way to its account
+	writing      chan struct{} // a lock, held by write and for good after the end
+	stopped      chan struct{} // closed when the target proposes nothing more
 }
 
 // openTarget opens an export. It ends with ctx, the stream or this node's leadership.
 func (s *Sink) openTarget(ctx context.Context, st *jetstream.Stream, r *request) (*target, error) {
 	under, _ := s.accounts.LoadOrStore(r.Account, new(atomic.Int64))
 	t := &target{
-		opened: newOpened(ctx, r), sink: s, stream: st, own: newBudget(s.o.PerExport), of: under.(*atomic.Int64),
+		opened: newOpened(ctx, r), sink: s, stream: st, own: newBudget(s.o.PerExport), accountBytes: under.(*atomic.Int64),
 		writing: make(chan struct{}, 1), stopped: make(chan struct{}),
 	}
 	if err := t.start(); err != nil {
@@ -86,7 +86,7 @@ func (t *target) check() error {
 		return &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf(
 			"stream %q of the hub is sealed: export to another one", t.req.To)}
 	}
-	return t.stuckStill()
+	return t.stillFull()
 }
 
 // intrudes reports whether the edge would be new to a stream that has had messages of the hub's
@@ -108,7 +108,7 @@ func (t *target) register() []*target {
 	}
 	s.open[edge][t] = struct{}{}
 	used := slices.Collect(maps.Keys(s.open[edge]))
-	twin := s.namesake(t)
+	twin := s.edgeWithSameName(t)
 	s.mu.Unlock()
 	if twin != "" {
 		s.log.Warn("two edges of one name fill the same stream: give each a server_name of its own, or a stream",
@@ -161,16 +161,16 @@ func (t *target) write(in *command.Ingest, done func(frame.Position, error)) err
 		return err
 	}
 	t.sink.msgs.Add(msgs)
-	t.of.Add(size)
+	t.accountBytes.Add(size)
 	give := func() {
-		t.of.Add(-size)
+		t.accountBytes.Add(-size)
 		t.own.give(size)
 		t.sink.total.give(size)
 		t.sink.msgs.Add(-msgs)
 	}
-	if !t.roomy() {
+	if !t.hasRoom() {
 		defer give()
-		return t.squeeze(t.ctx, in, size, done)
+		return t.writeInParts(t.ctx, in, size, done)
 	}
 	if t.sink.o.Cluster != nil {
 		done = t.untilEnd(done)

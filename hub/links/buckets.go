@@ -76,7 +76,7 @@ func fetchBuckets(ctx context.Context, m *Member) (*buckets, error) {
 		if node == "" {
 			return nil, api.ErrClusterNotAvail
 		}
-		records, err := ask[[]edges.Record](ctx, o.Mesh, node, serviceReadBucket, s.Account)
+		records, err := call[[]edges.Record](ctx, o.Mesh, node, serviceReadBucket, s.Account)
 		if err != nil {
 			return nil, err
 		}
@@ -113,7 +113,7 @@ func (b *buckets) Write(account string, records []edges.Record) error {
 		return api.ErrClusterNotAvail
 	}
 	b.exists[account] = true
-	_, err := ask[struct{}](ctx, b.Mesh, node, serviceWriteBucket, bucketWrite{account, records})
+	_, err := call[struct{}](ctx, b.Mesh, node, serviceWriteBucket, bucketWrite{account, records})
 	if err != nil && (ctx.Err() != nil || b.Leader(account, edges.Stream) != node) {
 		return errors.Join(api.ErrClusterNotAvail, err)
 	}

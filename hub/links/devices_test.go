@@ -24,14 +24,14 @@ import (
 	"petiole/sync/link"
 )
 
-func (r *rig) book(i int) *devices.Book { return r.Nodes[i].Node.Edges.Devices }
+func (r *rig) tracker(i int) *devices.Registry { return r.Nodes[i].Node.Edges.Devices }
 
 func invitation(name string) devices.Request {
 	return devices.Request{Name: name, Rights: devices.Rights{Streams: []string{"SALES"}}, Valid: time.Hour}
 }
 
 // join uses an invitation for a new device, and returns what makes an edge that device.
-func join(b *devices.Book, i devices.Invited) func(*link.EdgeOptions) {
+func join(b *devices.Registry, i devices.Invited) func(*link.EdgeOptions) {
 	device := must(nkeys.CreateUser())
 	must(b.Join(must(device.PublicKey()), i.Secret.String()))
 	return func(o *link.EdgeOptions) { o.Device, o.Config.Auth = device, auth.Login{} }
@@ -44,12 +44,12 @@ func (r *rig) awaitRefusal(e *edge, reason string) {
 
 func TestInvitationWorksOnce(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
-		for _, made := range must(r.book(0).Invite(invitation("a"), invitation("b"), invitation("c"))) {
+		for _, made := range must(r.tracker(0).Invite(invitation("a"), invitation("b"), invitation("c"))) {
 			var joined atomic.Int32
 			var wg sync.WaitGroup
 			for i, m := range r.Nodes {
 				wg.Go(func() {
-					if _, err := r.book(i).Join(made.Name+m.Name, made.Secret.String()); err == nil {
+					if _, err := r.tracker(i).Join(made.Name+m.Name, made.Secret.String()); err == nil {
 						joined.Add(1)
 					} else if !strings.Contains(err.Error(), "works once") {
 						t.Error(err)
@@ -65,10 +65,10 @@ func TestInvitationWorksOnce(t *testing.T) {
 
 func TestReplaceAndRevoke(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
-		old := r.edge("old", 2, join(r.book(1), must(r.book(0).Invite(invitation("shop")))[0]))
+		old := r.edge("old", 2, join(r.tracker(1), must(r.tracker(0).Invite(invitation("shop")))[0]))
 		old.add(1)
 		r.drain(old)
-		successor := join(r.book(0), must(r.book(1).Replace(invitation("shop"))))
+		successor := join(r.tracker(0), must(r.tracker(1).Replace(invitation("shop"))))
 		r.awaitRefusal(old, "has taken the place")
 		e := r.edge("new", 1, successor)
 		e.add(1)
@@ -76,7 +76,7 @@ func TestReplaceAndRevoke(t *testing.T) {
 
 		r.kill(2)
 		r.Ready()
-		r.check(r.book(0).Revoke("shop"))
+		r.check(r.tracker(0).Revoke("shop"))
 		r.awaitRefusal(e, "shut out")
 		r.restart(2)
 		r.awaitRefusal(r.edge("again", 2, successor), "shut out")
@@ -103,9 +103,9 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		o.Account = b.Account()
 		e := must(jetstream.Open(o))
 		defer e.Close()
-		book := must(devices.Open(devices.Meta(e.Meta(), slog.Default())))
-		made := must(book.Invite(invitation("shop"), invitation("later")))
-		device, open = join(book, made[0]), made[1]
+		tracker := must(devices.Open(devices.Meta(e.Meta(), slog.Default())))
+		made := must(tracker.Invite(invitation("shop"), invitation("later")))
+		device, open = join(tracker, made[0]), made[1]
 		stored := make(chan error, 1)
 		must(0, must(ingest.New(ingest.Options{Engine: e}).Open(ctx, id, offer)).Ingest(ctx, firstBatch(), func(_ frame.Position, err error) { stored <- err }))
 		must(0, <-stored)
@@ -123,8 +123,8 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		e := r.edge("shop", 0, device)
 		e.add(1)
 		r.drain(e)
-		later := join(r.book(1), open)
-		r.check(r.book(0).Revoke("later"))
+		later := join(r.tracker(1), open)
+		r.check(r.tracker(0).Revoke("later"))
 		time.Sleep(time.Second)
 
 		// Alone, a node starts at once and knows all that. It acknowledges and changes nothing.
@@ -138,7 +138,7 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		e.add(1)
 		r.awaitRefusal(r.edge("later", 2, later), "shut out")
 		r.Await("the edge hears why", func() bool { return strings.Contains(e.Status().LastError, "no majority") })
-		if err := r.book(2).Revoke("shop"); err == nil || e.acknowledged() != 1 {
+		if err := r.tracker(2).Revoke("shop"); err == nil || e.acknowledged() != 1 {
 			t.Errorf("without a majority: %d acknowledged, revoking gives %v", e.acknowledged(), err)
 		}
 		r.restart(1)
@@ -151,20 +151,20 @@ func TestStaleRefusal(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		device := must(nkeys.CreateUser())
 		enter := func() {
-			must(r.book(0).Join(must(device.PublicKey()), must(r.book(0).Invite(invitation("shop")))[0].Secret.String()))
+			must(r.tracker(0).Join(must(device.PublicKey()), must(r.tracker(0).Invite(invitation("shop")))[0].Secret.String()))
 		}
 		stored := states{new(sync.Map)}
 		shop := func(o *link.EdgeOptions) { o.Device, o.Config.Auth, o.States = device, auth.Login{}, stored }
 		enter()
 		e := r.edge("shop", 2, shop)
 		r.Await("the edge knows all nodes", func() bool { return len(e.Status().LearnedURLs) == 2 })
-		r.check(r.book(2).Revoke("shop"))
+		r.check(r.tracker(2).Revoke("shop"))
 		e.Close()
 		r.net.Partition([]string{"n2"}, []string{"n0", "n1"})
 		time.Sleep(15 * time.Second)
 		enter()
 		e = r.edge("shop", 2, shop)
-		unknown := r.edge("new", 2, join(r.book(0), must(r.book(0).Invite(invitation("new")))[0]))
+		unknown := r.edge("new", 2, join(r.tracker(0), must(r.tracker(0).Invite(invitation("new")))[0]))
 		if time.Sleep(10 * time.Second); !e.Status().Connected {
 			t.Errorf("the edge stays away: %s", e.Status().LastError)
 		}
@@ -178,7 +178,7 @@ func TestRevokedBehindStaleNode(t *testing.T) {
 		c := r.Nodes[0].Node.Cluster
 		i := slices.Index([]string{"n0", "n1", "n2"}, c.MetaLeader())
 		leader, stale := (i+1)%3, (i+2)%3
-		e := r.edge("shop", stale, join(r.book(i), must(r.book(i).Invite(invitation("shop")))[0]))
+		e := r.edge("shop", stale, join(r.tracker(i), must(r.tracker(i).Invite(invitation("shop")))[0]))
 		e.add(1)
 		r.verify(e)
 		r.Await("the third node leads the stream", func() bool {
@@ -187,7 +187,7 @@ func TestRevokedBehindStaleNode(t *testing.T) {
 		})
 		time.Sleep(time.Second)
 		r.net.Partition([]string{r.Nodes[i].Name}, []string{r.Nodes[stale].Name})
-		r.check(r.book(leader).Revoke("shop"))
+		r.check(r.tracker(leader).Revoke("shop"))
 		time.Sleep(time.Second)
 		e.add(1)
 		if time.Sleep(10 * time.Second); e.acknowledged() != 1 {
@@ -199,7 +199,7 @@ func TestRevokedBehindStaleNode(t *testing.T) {
 // Clones at different nodes take the export from each other. They have to say so, and to pause.
 func TestClonesAtTwoNodes(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
-		device := join(r.book(0), must(r.book(0).Invite(invitation("shop")))[0])
+		device := join(r.tracker(0), must(r.tracker(0).Invite(invitation("shop")))[0])
 		first := r.edge("shop", 0, device)
 		time.Sleep(2 * time.Second)
 		r.edge("shop", 1, device)

@@ -15,17 +15,17 @@ import (
 // The node that has listened longest keeps the book of edges, and the others ask it. That needs
 // no election: two keepers would only write the same facts twice.
 
-// keeperCheck is how often a node checks whether it is the keeper.
-const keeperCheck = 2 * time.Second
+// ownerCheckInterval is how often a node checks whether it is the keeper.
+const ownerCheckInterval = 2 * time.Second
 
 var errNoListener = errors.New("this node does not listen for edges")
 
-// keeper holds the book while this node keeps it.
-type keeper struct {
-	lock chan struct{}
-	book *edges.Book
-	name atomic.Pointer[string] // of the keeper, as last found
-	hung atomic.Pointer[timeout]
+// trackerOwner holds the book while this node keeps it.
+type trackerOwner struct {
+	lock    chan struct{}
+	tracker *edges.Tracker
+	name    atomic.Pointer[string] // of the keeper, as last found
+	hung    atomic.Pointer[timeout]
 }
 
 // timeout is a call that a node did not answer.
@@ -38,18 +38,18 @@ func (m *Member) serveFleet() {
 	serveListener(m, serviceSince, func(_ context.Context, l *Listener, _ any) (time.Time, error) { return l.since, nil })
 	serveListener(m, serviceConnected, func(_ context.Context, l *Listener, _ any) (connected, error) { return l.connected(), nil })
 	serveListener(m, serviceReport, func(ctx context.Context, l *Listener, _ any) (fleet.Report, error) {
-		book, err := l.openBook(ctx)
+		tracker, err := l.openTracker(ctx)
 		if err != nil {
 			return fleet.Report{}, err
 		}
-		return book.Report(), nil
+		return tracker.Report(), nil
 	})
 	serveListener(m, serviceForget, func(ctx context.Context, l *Listener, name string) (int, error) {
-		book, err := l.openBook(ctx)
+		tracker, err := l.openTracker(ctx)
 		if err != nil {
 			return 0, err
 		}
-		return book.Forget(name), nil
+		return tracker.Forget(name), nil
 	})
 	serve(m.o.Mesh, serviceStreams, func(_ context.Context, list []fleet.Stream) ([]fleet.Stream, error) {
 		return edges.Measure(m.o.Engine, list), nil
@@ -57,65 +57,65 @@ func (m *Member) serveFleet() {
 }
 
 func serveListener[Q, A any](m *Member, service string, fn func(context.Context, *Listener, Q) (A, error)) {
-	serve(m.o.Mesh, service, func(ctx context.Context, question Q) (answer A, err error) {
+	serve(m.o.Mesh, service, func(ctx context.Context, req Q) (resp A, err error) {
 		if l := m.listener.Load(); l != nil {
-			return fn(ctx, l, question)
+			return fn(ctx, l, req)
 		}
-		return answer, errNoListener
+		return resp, errNoListener
 	})
 }
 
-// keeperName returns the node that has listened longest, of those that answer.
-func (l *Listener) keeperName() string {
+// ownerName returns the node that has listened longest, of those that answer.
+func (l *Listener) ownerName() string {
 	name, since := l.m.o.Mesh.Name(), l.since
-	for node, t := range askAll[time.Time](l, serviceSince, nil) {
+	for node, t := range callAll[time.Time](l, serviceSince, nil) {
 		if t.Before(since) || t.Equal(since) && node < name {
 			name, since = node, t
 		}
 	}
-	l.keeper.name.Store(&name)
+	l.owner.name.Store(&name)
 	return name
 }
 
-// askKeeper is brief, because `hub status` waits for it.
-func askKeeper[A any](l *Listener, service string, question any) (A, error) {
-	ctx, cancel := context.WithTimeout(l.work.ctx, 2*askTimeout)
+// callOwner is brief, because `hub status` waits for it.
+func callOwner[A any](l *Listener, service string, req any) (A, error) {
+	ctx, cancel := context.WithTimeout(l.work.ctx, 2*callTimeout)
 	defer cancel()
-	if name := l.keeper.name.Load(); name != nil {
-		answer, err := ask[A](ctx, l.m.o.Mesh, *name, service, question)
+	if name := l.owner.name.Load(); name != nil {
+		resp, err := call[A](ctx, l.m.o.Mesh, *name, service, req)
 		if ctx.Err() != nil {
-			l.keeper.hung.Store(&timeout{*name, time.Now()})
+			l.owner.hung.Store(&timeout{*name, time.Now()})
 		}
 		if err == nil || ctx.Err() != nil {
-			return answer, err
+			return resp, err
 		}
 	}
-	return ask[A](ctx, l.m.o.Mesh, l.keeperName(), service, question)
+	return call[A](ctx, l.m.o.Mesh, l.ownerName(), service, req)
 }
 
-// keep holds the book open while this node is the keeper.
-func (l *Listener) keep() {
-	tick := time.NewTicker(keeperCheck)
+// runTracker holds the book open while this node is the keeper.
+func (l *Listener) runTracker() {
+	tick := time.NewTicker(ownerCheckInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-l.work.ctx.Done():
-			l.closeBook((*edges.Book).Close)
+			l.closeTracker((*edges.Tracker).Close)
 			return
 		case <-tick.C:
 		}
 		// The others choose a keeper without an isolated node, whose book falls behind.
-		if l.keeperName() != l.m.o.Mesh.Name() || (leaders{l.m.o}).Isolated() {
-			l.closeBook((*edges.Book).Abandon)
-		} else if _, err := l.openBook(l.work.ctx); err != nil {
+		if l.ownerName() != l.m.o.Mesh.Name() || (leaders{l.m.o}).Isolated() {
+			l.closeTracker((*edges.Tracker).Abandon)
+		} else if _, err := l.openTracker(l.work.ctx); err != nil {
 			l.m.o.Log.Debug("the book of edges is not open yet", "error", err)
 		}
 	}
 }
 
-// openBook returns the book, which it reads from the buckets' leaders if need be.
-func (l *Listener) openBook(ctx context.Context) (*edges.Book, error) {
-	k := &l.keeper
+// openTracker returns the book, which it reads from the buckets' leaders if need be.
+func (l *Listener) openTracker(ctx context.Context) (*edges.Tracker, error) {
+	k := &l.owner
 	select {
 	case k.lock <- struct{}{}:
 		defer func() { <-k.lock }()
@@ -125,28 +125,28 @@ func (l *Listener) openBook(ctx context.Context) (*edges.Book, error) {
 	if l.work.ctx.Err() != nil {
 		return nil, errNoListener
 	}
-	if k.book == nil {
+	if k.tracker == nil {
 		b, err := fetchBuckets(ctx, l.m)
 		if err != nil {
 			return nil, err
 		}
-		k.book = edges.Open(l.bookOptions(b))
+		k.tracker = edges.Open(l.trackerOptions(b))
 	}
-	return k.book, nil
+	return k.tracker, nil
 }
 
-func (l *Listener) closeBook(how func(*edges.Book)) {
-	k := &l.keeper
+func (l *Listener) closeTracker(how func(*edges.Tracker)) {
+	k := &l.owner
 	k.lock <- struct{}{}
 	defer func() { <-k.lock }()
-	if k.book != nil {
-		how(k.book)
-		k.book = nil
+	if k.tracker != nil {
+		how(k.tracker)
+		k.tracker = nil
 	}
 }
 
-func (l *Listener) bookOptions(b edges.Buckets) edges.Options {
-	c := &census{l: l, nodes: map[string]connected{}}
+func (l *Listener) trackerOptions(b edges.Buckets) edges.Options {
+	c := &collector{l: l, nodes: map[string]connected{}}
 	return edges.Options{
 		Engine: l.m.o.Engine, Buckets: b, Started: l.since, Created: l.created,
 		Links: c.take, Refused: c.refused, Orphaned: c.orphaned, Hub: l.Describe, Devices: l.m.Devices.List, Log: l.m.o.Log,
@@ -164,9 +164,9 @@ func (l *Listener) created(account, stream string) time.Time {
 // Report returns how the edges of all nodes fare. Without a keeper it combines this node's replicas
 // of the buckets with the nodes that answer.
 func (l *Listener) Report() fleet.Report {
-	r, err := askKeeper[fleet.Report](l, serviceReport, nil)
+	r, err := callOwner[fleet.Report](l, serviceReport, nil)
 	if err != nil {
-		r = edges.Peek(l.bookOptions(nil))
+		r = edges.Peek(l.trackerOptions(nil))
 	} else {
 		here := l.Describe()
 		r.Hub.Name, r.Hub.Version, r.Hub.Nodes = here.Name, here.Version, here.Nodes
@@ -193,9 +193,9 @@ func blameIsolation(r *fleet.Report) {
 	r.Judge()
 }
 
-// Forget is [edges.Book.Forget] for the cluster.
+// Forget is [edges.Tracker.Forget] for the cluster.
 func (l *Listener) Forget(name string) (int, error) {
-	n, err := askKeeper[int](l, serviceForget, name)
+	n, err := callOwner[int](l, serviceForget, name)
 	if err != nil {
 		return 0, fmt.Errorf("the cluster's list of edges is not available (%w): see `hub status`", err)
 	}
@@ -204,7 +204,7 @@ func (l *Listener) Forget(name string) (int, error) {
 
 // Measure is [edges.Measure] for the cluster. While a leader changes, a stream may come twice.
 func (l *Listener) Measure(streams []fleet.Stream) (measured []fleet.Stream) {
-	for _, led := range askAll[[]fleet.Stream](l, serviceStreams, streams) {
+	for _, led := range callAll[[]fleet.Stream](l, serviceStreams, streams) {
 		measured = append(measured, led...)
 	}
 	return measured

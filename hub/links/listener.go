@@ -35,10 +35,10 @@ type ListenerOptions struct {
 // Listener ties a node's links to the cluster.
 type Listener struct {
 	ListenerOptions
-	m      *Member
-	since  time.Time
-	work   *workers
-	keeper keeper
+	m     *Member
+	since time.Time
+	work  *workers
+	owner trackerOwner
 
 	merging chan struct{} // a lock for merged and Hub.MergeKeyring
 	merged  uint64        // revision of the keyring in use
@@ -47,12 +47,12 @@ type Listener struct {
 // Listen shares a hub's certificates, URLs and edges with the cluster until Close. It does not wait.
 func (m *Member) Listen(o ListenerOptions) *Listener {
 	l := &Listener{ListenerOptions: o, m: m, since: time.Now(), work: newWorkers(m.o), merging: make(chan struct{}, 1)}
-	l.keeper.lock = make(chan struct{}, 1)
+	l.owner.lock = make(chan struct{}, 1)
 	m.listener.Store(l)
 	l.work.wg.Go(func() { l.Hub.Review() }) // a change may have come since the hub started
 	l.work.follow(l.shareKeyring)
 	l.work.follow(l.shareURLs)
-	l.work.wg.Go(l.keep)
+	l.work.wg.Go(l.runTracker)
 	l.work.wg.Go(l.watchNodes)
 	return l
 }
@@ -67,7 +67,7 @@ func (l *Listener) Close() {
 	})
 	select {
 	case <-stopped:
-	case <-time.After(askTimeout):
+	case <-time.After(callTimeout):
 	}
 	l.m.listener.CompareAndSwap(l, nil)
 }

@@ -43,8 +43,8 @@ const (
 )
 
 const (
-	// askTimeout bounds a question that another node answers from memory.
-	askTimeout = time.Second
+	// callTimeout bounds a question that another node answers from memory.
+	callTimeout = time.Second
 	// commitTimeout bounds work that needs a majority, or further questions.
 	commitTimeout = 3 * time.Second
 	// retryDelay is the pause after background work has failed.
@@ -64,7 +64,7 @@ type Options struct {
 // Member is a node's part in serving edges. It outlasts reloads of the configuration.
 type Member struct {
 	Sink    *ingest.Sink
-	Devices *devices.Book
+	Devices *devices.Registry
 
 	o        Options
 	work     *workers
@@ -176,28 +176,28 @@ func (w *workers) follow(fn func(context.Context) error) {
 // serve registers a service whose question and answer are JSON.
 func serve[Q, A any](m *mesh.Mesh, service string, fn func(context.Context, Q) (A, error)) {
 	m.Serve(service, func(ctx context.Context, _ string, doc []byte) ([]byte, error) {
-		var question Q
-		if err := json.Unmarshal(doc, &question); err != nil {
+		var req Q
+		if err := json.Unmarshal(doc, &req); err != nil {
 			return nil, err
 		}
-		answer, err := fn(ctx, question)
+		resp, err := fn(ctx, req)
 		if err != nil {
 			return nil, err
 		}
-		return json.Marshal(answer)
+		return json.Marshal(resp)
 	})
 }
 
-// ask calls such a service.
-func ask[A any](ctx context.Context, m *mesh.Mesh, node, service string, question any) (answer A, err error) {
-	doc, err := json.Marshal(question)
+// call calls such a service.
+func call[A any](ctx context.Context, m *mesh.Mesh, node, service string, req any) (resp A, err error) {
+	doc, err := json.Marshal(req)
 	if err == nil {
 		doc, err = m.Call(ctx, node, service, doc)
 	}
 	if err == nil {
-		err = json.Unmarshal(doc, &answer)
+		err = json.Unmarshal(doc, &resp)
 	}
-	return answer, err
+	return resp, err
 }
 
 // everyNode lists this node and all that are up.
@@ -205,29 +205,29 @@ func (m *Member) everyNode() []mesh.Peer {
 	return append([]mesh.Peer{{Name: m.o.Mesh.Name()}}, m.o.Mesh.Peers()...)
 }
 
-// askAll asks this node and all that are up, and returns the answers that come in time, by node.
+// callAll asks this node and all that are up, and returns the answers that come in time, by node.
 // It skips a keeper that has just timed out, so that one report waits for a hung node once.
-func askAll[A any](l *Listener, service string, question any) map[string]A {
-	m, hung := l.m.o.Mesh, l.keeper.hung.Load()
-	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
+func callAll[A any](l *Listener, service string, req any) map[string]A {
+	m, hung := l.m.o.Mesh, l.owner.hung.Load()
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	var (
-		wg      sync.WaitGroup
-		mu      sync.Mutex
-		answers = map[string]A{}
+		wg        sync.WaitGroup
+		mu        sync.Mutex
+		responses = map[string]A{}
 	)
 	for _, p := range l.m.everyNode() {
-		if hung != nil && hung.node == p.Name && p.Name != m.Name() && time.Since(hung.at) < askTimeout {
+		if hung != nil && hung.node == p.Name && p.Name != m.Name() && time.Since(hung.at) < callTimeout {
 			continue
 		}
 		wg.Go(func() {
-			if a, err := ask[A](ctx, m, p.Name, service, question); err == nil {
+			if a, err := call[A](ctx, m, p.Name, service, req); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
-				answers[p.Name] = a
+				responses[p.Name] = a
 			}
 		})
 	}
 	wg.Wait()
-	return answers
+	return responses
 }

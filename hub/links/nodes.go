@@ -60,7 +60,7 @@ func (m *Member) survey(ctx context.Context) survey {
 	)
 	for _, p := range m.everyNode() {
 		wg.Go(func() {
-			s, err := ask[nodeState](ctx, m.o.Mesh, p.Name, serviceNode, nil)
+			s, err := call[nodeState](ctx, m.o.Mesh, p.Name, serviceNode, nil)
 			switch {
 			case errors.Is(err, context.DeadlineExceeded):
 				s.Node = fleet.Node{Free: -1, Trouble: "it is connected and does not answer: check its machine and its log"}
@@ -148,7 +148,7 @@ func (l *Listener) RefusedEdges() []fleet.Edge {
 // CountOlder is [link.HubOptions.CountOlder]. It omits nodes that do not answer.
 func (m *Member) CountOlder(s link.Seniority) (n int) {
 	if l := m.listener.Load(); l != nil {
-		for _, older := range askAll[int](l, serviceOlder, s) {
+		for _, older := range callAll[int](l, serviceOlder, s) {
 			n += older
 		}
 	}

@@ -60,7 +60,7 @@ func (m *Mesh) connect(addr string) {
 		m.dialled[addr] = named
 		m.wg.Go(func() {
 			for again := true; again; again = !m.release(addr) {
-				m.keep(addr, named)
+				m.keepConnected(addr, named)
 			}
 		})
 	case len(named) == 0:
@@ -104,10 +104,10 @@ func (m *Mesh) release(addr string) bool {
 	return true
 }
 
-// keep connects to an address, and again whenever its node has gone. It gives up on a discovered
+// keepConnected connects to an address, and again whenever its node has gone. It gives up on a discovered
 // address after Timing.Forget, unless a configured route fails: the node that would introduce the
 // two again may be dead.
-func (m *Mesh) keep(addr string, named <-chan struct{}) {
+func (m *Mesh) keepConnected(addr string, named <-chan struct{}) {
 	var logged time.Time
 	for seen := time.Now(); ; {
 		select {

@@ -78,16 +78,16 @@ func (m *Mesh) join(n *node) error {
 		return peering.Refuse("this node belongs to cluster %q, the other to %q: correct `cluster { name }` or `routes`", m.o.Cluster, h.Cluster)
 	}
 	for _, old := range m.connected() {
-		if old.hello.Name == n.hello.Name && old.hello.ID != n.hello.ID && !old.answers() {
+		if old.hello.Name == n.hello.Name && old.hello.ID != n.hello.ID && !old.isAlive() {
 			old.end(errRestarted)
 		}
 	}
 	return m.register(n)
 }
 
-// answers tells a node that has restarted from a second one of its name: only the second still
+// isAlive tells a node that has restarted from a second one of its name: only the second still
 // has its predecessor's connection alive. A rebooted machine resets it at once.
-func (n *node) answers() bool {
+func (n *node) isAlive() bool {
 	const step = 5 * time.Millisecond
 	if !peering.Sleep(n.ctx, step) { // an end may be on its way
 		return false
@@ -116,7 +116,7 @@ func (m *Mesh) register(n *node) error {
 			return m.refusal(codeConnected, "both are connected already")
 		case id == n.hello.ID:
 			old.cancel(errReplaced)
-			m.partLocked(old)
+			m.removeLocked(old)
 		case old.hello.Name == n.hello.Name:
 			return peering.Refuse("a node called %q is connected already, from %s: give each node a `server_name` of its own", n.hello.Name, old.control.Remote())
 		}

@@ -131,7 +131,7 @@ func New(o Options) *Mesh {
 		unrouted: map[string]time.Time{},
 	}
 	o.Broker.PaceInterest(o.Interest.await)
-	m.services = peering.Services{tiesService: m.answerTies, splitService: m.split, dialService: m.dialBack}
+	m.services = peering.Services{tiesService: m.serveTies, splitService: m.split, dialService: m.dialBack}
 	m.up.Store(&map[string]*node{})
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	return m
@@ -148,7 +148,7 @@ func (m *Mesh) Start() error {
 	if err := m.endpoint.Listen(m.o.Listen); err != nil {
 		return fmt.Errorf("listen for nodes of the cluster on %s: %w", m.o.Listen, err)
 	}
-	m.tellClients()
+	m.updateClientURLs()
 	m.wg.Go(m.notify)
 	m.SetRoutes(m.o.Routes)
 	m.wg.Go(func() { m.endpoint.Accept(m.ctx, m.admit) })
@@ -165,7 +165,7 @@ func (m *Mesh) Addr() net.Addr { return m.endpoint.Addr() }
 func (m *Mesh) Leave() {
 	m.leaves.Store(true)
 	for _, n := range m.connected() {
-		n.out[Control].SendJSON(peering.TypeNews, news{Leaving: true})
+		n.out[Control].SendJSON(peering.TypeUpdate, nodeUpdate{Leaving: true})
 	}
 }
 

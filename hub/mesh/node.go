@@ -109,7 +109,7 @@ func (n *node) complete() bool { return n.attached[lanes-1].Load() }
 // end ends the session. The first cause counts.
 func (n *node) end(why error) {
 	n.cancel(why)
-	n.m.part(n)
+	n.m.remove(n)
 }
 
 // cause returns why the session has ended, or nil.
@@ -137,7 +137,7 @@ func (n *node) serve(lane Lane, c *peering.Conn) {
 		}
 	case messages:
 		defer n.discard()
-		s.Frame, s.Idle, s.Took, s.Bulk = n.onMessage, n.inbox.Flush, n.inbox.Took, true
+		s.Frame, s.Idle, s.OnRead, s.Bulk = n.onMessage, n.inbox.Flush, n.inbox.Took, true
 	case calls:
 		finder := peering.NewFinder(n.m.o.Find)
 		defer finder.Wait()
@@ -145,7 +145,7 @@ func (n *node) serve(lane Lane, c *peering.Conn) {
 		defer n.subs.Clear()
 		defer n.m.o.Interest.local.Follow(&n.feed)()
 		if n.m.leaves.Load() { // Leave may have come during the handshake
-			n.out[Control].SendJSON(peering.TypeNews, news{Leaving: true})
+			n.out[Control].SendJSON(peering.TypeUpdate, nodeUpdate{Leaving: true})
 		}
 		s.Frame = func(t peering.Type, content []byte) error { return n.onCall(finder, t, content) }
 	}
@@ -169,8 +169,8 @@ func (n *node) onFrame(lane Lane, t peering.Type, content []byte) error {
 			return err
 		}
 		n.m.discover(doc)
-	case peering.TypeNews:
-		var doc news
+	case peering.TypeUpdate:
+		var doc nodeUpdate
 		if err := peering.DecodeJSON(content, &doc); err != nil {
 			return err
 		}

@@ -71,14 +71,14 @@ func (m *Mesh) markUp(n *node) {
 	}
 }
 
-// part removes a node whose session ends.
-func (m *Mesh) part(n *node) {
+// remove removes a node whose session ends.
+func (m *Mesh) remove(n *node) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.partLocked(n)
+	m.removeLocked(n)
 }
 
-func (m *Mesh) partLocked(n *node) {
+func (m *Mesh) removeLocked(n *node) {
 	if m.nodes[n.hello.ID] == n {
 		delete(m.nodes, n.hello.ID)
 	}
@@ -130,7 +130,7 @@ func (m *Mesh) notify() {
 			}
 			m.report(e)
 		}
-		m.tellClients()
+		m.updateClientURLs()
 	}
 }
 
@@ -153,8 +153,8 @@ func (m *Mesh) report(e event) {
 	}
 }
 
-// tellClients tells the broker's clients where else they can connect.
-func (m *Mesh) tellClients() {
+// updateClientURLs tells the broker's clients where else they can connect.
+func (m *Mesh) updateClientURLs() {
 	urls := slices.Clone(m.o.ClientURL)
 	for _, n := range sorted(*m.up.Load()) {
 		if !n.leaving.Load() {
@@ -174,8 +174,8 @@ type address struct {
 	Addr string `json:"addr"`
 }
 
-// news is the document of peering.TypeNews.
-type news struct {
+// nodeUpdate is the document of peering.TypeNews.
+type nodeUpdate struct {
 	Leaving bool `json:"leaving,omitempty"`
 }
 

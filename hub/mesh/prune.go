@@ -27,7 +27,7 @@ type ties struct {
 	All   bool     `json:"all"` // false: a route has reached no node yet, so Names may lack any
 }
 
-func (m *Mesh) answerTies(context.Context, string, []byte) ([]byte, error) {
+func (m *Mesh) serveTies(context.Context, string, []byte) ([]byte, error) {
 	var t ties
 	if t.Names, t.All = m.RouteNames(); m.o.Members != nil {
 		t.Names = append(t.Names, m.o.Members()...)

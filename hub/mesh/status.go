@@ -18,7 +18,7 @@ func (m *Mesh) Status() admin.Cluster {
 		st.Nodes = append(st.Nodes, admin.ClusterNode{
 			Name: n.hello.Name, ID: n.hello.ID, Version: n.hello.Software, Addr: n.hello.Addr, Since: n.since,
 			RTT: n.control.RTT(), Leaving: n.leaving.Load(), Dialled: n.target != nil, Subscriptions: n.subs.Len(),
-			InMsgs: n.inbox.Msgs.Load(), InBytes: n.inbox.Octets.Load(), OutMsgs: n.sent.Msgs.Load(), OutBytes: n.sent.Octets.Load(),
+			InMsgs: n.inbox.Msgs.Load(), InBytes: n.inbox.Bytes.Load(), OutMsgs: n.sent.Msgs.Load(), OutBytes: n.sent.Bytes.Load(),
 			Dropped: n.dropped.Load(),
 		})
 	}

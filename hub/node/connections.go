@@ -55,7 +55,7 @@ func startConnCounter(id string, b *broker.Server, m *mesh.Mesh, g *gateway.Gate
 		id: id, broker: b, mesh: m, gateway: g,
 		changed: lifecycle.NewSignal(), heard: lifecycle.NewSignal(), reports: map[string]*connReport{},
 	}
-	m.Serve(connsService, func(_ context.Context, _ string, doc []byte) ([]byte, error) { return nil, c.hear(doc) })
+	m.Serve(connsService, func(_ context.Context, _ string, doc []byte) ([]byte, error) { return nil, c.receive(doc) })
 	m.Watch(func(p mesh.Peer, up bool) {
 		if up {
 			c.changed.Wake()
@@ -65,7 +65,7 @@ func startConnCounter(id string, b *broker.Server, m *mesh.Mesh, g *gateway.Gate
 	})
 	if g != nil { // a gateway reaches one node, which passes the report on
 		g.Serve(connsService, func(ctx context.Context, _ string, doc []byte) ([]byte, error) {
-			err := c.hear(doc)
+			err := c.receive(doc)
 			c.send(ctx, doc, nil)
 			return nil, err
 		})
@@ -125,7 +125,7 @@ func (c *connCounter) send(ctx context.Context, doc []byte, clusters []string) {
 	wg.Wait()
 }
 
-func (c *connCounter) hear(doc []byte) error {
+func (c *connCounter) receive(doc []byte) error {
 	r := &connReport{heard: time.Now()}
 	if err := json.Unmarshal(doc, r); err != nil {
 		return err

@@ -23,20 +23,20 @@ type EdgeScope interface {
 
 // single is the scope of a hub without a cluster.
 type single struct {
-	*edges.Book
+	*edges.Tracker
 	engine *jetstream.Engine
 	hub    *link.Hub
 }
 
 // SingleScope returns the scope of a hub that is not part of a cluster.
-func SingleScope(t *edges.Book, engine *jetstream.Engine, hub *link.Hub) EdgeScope {
+func SingleScope(t *edges.Tracker, engine *jetstream.Engine, hub *link.Hub) EdgeScope {
 	return single{t, engine, hub}
 }
 
 func (single) Sync(context.Context) error        { return nil }
 func (s single) RefusedEdges() []fleet.Edge      { return s.hub.RefusedEdges() }
 func (single) URLs() []string                    { return nil }
-func (s single) Forget(name string) (int, error) { return s.Book.Forget(name), nil }
+func (s single) Forget(name string) (int, error) { return s.Tracker.Forget(name), nil }
 
 func (s single) Measure(streams []fleet.Stream) []fleet.Stream {
 	return edges.Measure(s.engine, streams)

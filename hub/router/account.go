@@ -35,11 +35,11 @@ type account struct {
 
 	mu     sync.Mutex          // guards the fields below, and those of the queues
 	queues map[queueKey]*queue // while messages wait
-	octets int                 // held by queues and running operations
+	bytes  int                 // held by queues and running operations
 }
 
-// attend registers the handlers of an account.
-func (r *Router) attend(b *broker.Account) {
+// registerAccount registers the handlers of an account.
+func (r *Router) registerAccount(b *broker.Account) {
 	a := &account{Account: b, r: r, queues: map[queueKey]*queue{}, lists: make(chan struct{}, maxLists)}
 	a.publishers.New = func() any {
 		p := b.NewPublisher()

@@ -16,13 +16,13 @@ const (
 	catalogPoll = time.Second
 	// settleWait is how long a change waits for other clusters, one of which may be cut off.
 	settleWait = time.Second
-	// meetWait is how long a node that starts waits for the other clusters' catalogs.
-	meetWait = 3 * time.Second
+	// catalogWait is how long a node that starts waits for the other clusters' catalogs.
+	catalogWait = 3 * time.Second
 )
 
 // catalog keeps the gateway's list of this cluster's streams current.
 type catalog struct {
-	met chan struct{} // closed by meetClusters
+	ready chan struct{} // closed by meetClusters
 
 	mu    sync.Mutex
 	index uint64 // of the meta state that the gateway has
@@ -41,7 +41,7 @@ type listing struct {
 }
 
 func (r *Router) startCatalog() {
-	r.catalog = &catalog{met: make(chan struct{})}
+	r.catalog = &catalog{ready: make(chan struct{})}
 	r.o.Mesh.Serve(serviceSettle, service(func(ctx context.Context, index *uint64) (struct{}, error) {
 		if err := r.refreshCatalog(ctx, *index); err != nil {
 			return struct{}{}, err
@@ -67,10 +67,10 @@ func (r *Router) startCatalog() {
 	})
 }
 
-// meetClusters ends the wait for the other clusters' catalogs.
-func (r *Router) meetClusters() {
-	defer close(r.catalog.met)
-	ctx, cancel := context.WithTimeout(r.life.Context(), meetWait)
+// waitForClusters ends the wait for the other clusters' catalogs.
+func (r *Router) waitForClusters() {
+	defer close(r.catalog.ready)
+	ctx, cancel := context.WithTimeout(r.life.Context(), catalogWait)
 	defer cancel()
 	for !r.o.Gateway.Complete() {
 		if !pause(ctx) {
@@ -86,7 +86,7 @@ func (r *Router) awaitCatalogs(ctx context.Context, account, stream string) erro
 		return nil
 	}
 	select {
-	case <-r.catalog.met:
+	case <-r.catalog.ready:
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()

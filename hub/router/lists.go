@@ -48,14 +48,14 @@ func (r *request) streamList(ctx context.Context) (any, error) {
 	select {
 	case r.acc.lists <- struct{}{}:
 		defer func() { <-r.acc.lists }()
-	case <-time.After(patience):
+	case <-time.After(leaderTimeout):
 		return nil, api.ErrStreamTooManyRequests
 	}
 	names, homes, paged, err := r.page(ctx, api.ListLimit)
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	found := gather(names, func(name string) string { return homes[name] }, func(home string, names []string) (descriptions, error) {
 		q := &query{Account: r.acc.Name(), Streams: names, Wait: surveyWait}

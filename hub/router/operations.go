@@ -56,37 +56,37 @@ type request struct {
 
 // start runs an operation on a goroutine of its own.
 func (a *account) start(op operation, m *broker.Msg) {
-	octets := goroutineCost + cost(m)
-	if !a.reserve(octets) {
+	size := goroutineCost + cost(m)
+	if !a.reserve(size) {
 		a.refuse(m, api.ErrStreamTooManyRequests)
 		return
 	}
 	m = m.Clone()
 	r := &request{Router: a.r, Target: jetstream.TargetOf(m), acc: a, msg: m}
 	if !a.r.life.Go(func() {
-		defer a.release(octets)
+		defer a.release(size)
 		r.run(op)
 	}) {
-		a.release(octets)
+		a.release(size)
 		a.refuse(m, api.ErrClusterNotAvail)
 	}
 }
 
 // reserve takes octets from the account's budget, unless that is used up.
-func (a *account) reserve(octets int) bool {
+func (a *account) reserve(size int) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.octets >= accountBudget {
+	if a.bytes >= accountBudget {
 		return false
 	}
-	a.octets += octets
+	a.bytes += size
 	return true
 }
 
-func (a *account) release(octets int) {
+func (a *account) release(size int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.octets -= octets
+	a.bytes -= size
 }
 
 func (r *request) run(op operation) {
@@ -118,7 +118,7 @@ func (r *request) serve(ctx context.Context, op operation) (any, error) {
 // sync catches up with the meta group. Changes begin with it too: without a majority they fail
 // while the client still listens, and do not take effect long after.
 func (r *Router) sync(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	return r.o.Cluster.Sync(ctx)
 }

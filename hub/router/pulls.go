@@ -20,7 +20,7 @@ type pulls struct {
 	mu sync.Mutex
 	// Two generations. The older one is dropped when the newer is full.
 	newer, older map[puller][]pull
-	octets       int // put into newer
+	bytes        int // put into newer
 }
 
 // puller is a client that pulls from one consumer.
@@ -41,11 +41,11 @@ type pull struct {
 }
 
 func (k *puller) cost(list []pull) int {
-	octets := messageCost + len(k.subject)
+	size := messageCost + len(k.subject)
 	for _, p := range list {
-		octets += len(p.reply)
+		size += len(p.reply)
 	}
-	return octets
+	return size
 }
 
 // add remembers a pull request.
@@ -53,12 +53,12 @@ func (p *pulls) add(to hop, acc *broker.Account, m *broker.Msg) {
 	key := puller{acc, m.Client.Server, m.Client.ID, string(m.Subject)}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.newer == nil || p.octets >= pullsBudget {
-		p.newer, p.older, p.octets = map[puller][]pull{}, p.newer, 0
+	if p.newer == nil || p.bytes >= pullsBudget {
+		p.newer, p.older, p.bytes = map[puller][]pull{}, p.newer, 0
 	}
 	list, known := p.newer[key]
 	if known {
-		p.octets -= key.cost(list)
+		p.bytes -= key.cost(list)
 	} else {
 		list = p.older[key]
 		delete(p.older, key)
@@ -69,7 +69,7 @@ func (p *pulls) add(to hop, acc *broker.Account, m *broker.Msg) {
 		list = append(slices.Delete(list, 0, len(list)/maxReplies), pull{string(m.Reply), to})
 	}
 	p.newer[key] = list
-	p.octets += key.cost(list)
+	p.bytes += key.cost(list)
 }
 
 // abort tells the clients that have pulled through a lost hop to pull again.

@@ -62,7 +62,7 @@ type queue struct {
 	// Guarded by a.mu. The entries include those being dispatched.
 	entries []entry
 	flows   int // the entries with flow set
-	octets  int
+	bytes   int
 }
 
 // waiting reports whether any messages wait in a queue, and whether flows are among them.
@@ -80,7 +80,7 @@ func (a *account) enqueue(t *jetstream.Target, m *broker.Msg, flow bool) *api.Er
 	defer a.mu.Unlock()
 	key := a.keyOf(t, m)
 	q := a.queues[key]
-	if a.octets >= accountBudget || q != nil && q.octets >= streamBudget {
+	if a.bytes >= accountBudget || q != nil && q.bytes >= streamBudget {
 		return api.ErrStreamTooManyRequests
 	}
 	if q == nil {
@@ -89,7 +89,7 @@ func (a *account) enqueue(t *jetstream.Target, m *broker.Msg, flow bool) *api.Er
 			return api.ErrClusterNotAvail
 		}
 		a.queues[q.queueKey] = q
-		a.octets += goroutineCost
+		a.bytes += goroutineCost
 	}
 	q.entries = append(q.entries, e)
 	q.countLocked(&e, 1)
@@ -97,8 +97,8 @@ func (a *account) enqueue(t *jetstream.Target, m *broker.Msg, flow bool) *api.Er
 }
 
 func (q *queue) countLocked(e *entry, sign int) {
-	q.octets += sign * cost(e.msg)
-	q.a.octets += sign * cost(e.msg)
+	q.bytes += sign * cost(e.msg)
+	q.a.bytes += sign * cost(e.msg)
 	if e.flow {
 		q.flows += sign
 	}
@@ -113,7 +113,7 @@ func (q *queue) advance(n int) []entry {
 	}
 	if q.entries = slices.Delete(q.entries, 0, n); len(q.entries) == 0 {
 		delete(q.a.queues, q.queueKey)
-		q.a.octets -= goroutineCost
+		q.a.bytes -= goroutineCost
 	}
 	return q.entries
 }
@@ -166,7 +166,7 @@ func (q *queue) verdict(ctx context.Context, e *entry, err error) *api.Error {
 		return api.ErrNotEnabledForAccount
 	case ctx.Err() != nil:
 		return api.ErrClusterNotAvail
-	case time.Since(e.came) < patience:
+	case time.Since(e.came) < leaderTimeout:
 		return nil
 	case e.kind == jetstream.Request && !absent && errors.As(err, &refusal):
 		return refusal
@@ -178,7 +178,7 @@ func (q *queue) verdict(ctx context.Context, e *entry, err error) *api.Error {
 // its facts after the whole batch has come, so they are current for every entry.
 func (q *queue) dispatch(ctx context.Context, batch []entry) (int, error) {
 	a, r := q.a, q.a.r
-	ctx, cancel := context.WithTimeout(ctx, max(patience-time.Since(batch[0].came), minAttempt))
+	ctx, cancel := context.WithTimeout(ctx, max(leaderTimeout-time.Since(batch[0].came), minAttempt))
 	defer cancel()
 	if err := a.awaitEnabled(ctx); err != nil {
 		return 0, err

@@ -27,9 +27,9 @@ import (
 )
 
 const (
-	// patience is how long a message waits for a leader. Clients give up after 5 s by default,
+	// leaderTimeout is how long a message waits for a leader. Clients give up after 5 s by default,
 	// and should learn the reason before.
-	patience = 4 * time.Second
+	leaderTimeout = 4 * time.Second
 	// surveyWait is how long an answer waits for the parts that other nodes contribute.
 	surveyWait = 2 * time.Second
 	// changeWait bounds a change that the cluster has begun.
@@ -67,7 +67,7 @@ type Router struct {
 func New(o Options) *Router {
 	r := &Router{o: o, self: o.Mesh.Name(), life: lifecycle.New(nil)}
 	if o.Engine != nil {
-		o.Engine.Join(seam{o.Cluster, r})
+		o.Engine.Join(engineCluster{o.Cluster, r})
 		o.Mesh.Serve(serviceLed, service(r.describeLed))
 		o.Mesh.Serve(serviceDescribe, service(r.describeForGateway))
 		o.Mesh.Serve(serviceUsage, service(r.localUsage))
@@ -83,7 +83,7 @@ func New(o Options) *Router {
 		o.Gateway.OnGone(func(name string) { r.pulls.abort(hop{cluster: name}) })
 		o.Gateway.Serve(serviceDescribe, service(r.describeForGateway))
 	}
-	o.Broker.EachAccount(r.attend)
+	o.Broker.EachAccount(r.registerAccount)
 	return r
 }
 
@@ -93,7 +93,7 @@ func (r *Router) Start() {
 		r.life.Go(r.loadOwners)
 	}
 	if r.o.Gateway != nil {
-		r.life.Go(r.meetClusters)
+		r.life.Go(r.waitForClusters)
 	}
 }
 

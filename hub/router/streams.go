@@ -75,7 +75,7 @@ func (r *request) streamUpdate(ctx context.Context) (any, error) {
 // changed tells the other clusters of a new or updated stream, and describes it.
 func (r *request) changed(ctx context.Context) (*api.StreamInfo, error) {
 	r.settle(ctx)
-	found := r.describe(ctx, &query{Account: r.acc.Name(), Streams: []string{r.Stream}, Wait: patience})
+	found := r.describe(ctx, &query{Account: r.acc.Name(), Streams: []string{r.Stream}, Wait: leaderTimeout})
 	if info := found[r.Stream].Info; info != nil {
 		return info, nil
 	}
@@ -89,5 +89,5 @@ func (r *request) streamDelete(ctx context.Context) (any, error) {
 	if err := r.here(ctx); err != nil {
 		return nil, err
 	}
-	return success(seam{r.o.Cluster, r.Router}.DeleteStream(ctx, r.acc.Name(), r.Stream))
+	return success(engineCluster{r.o.Cluster, r.Router}.DeleteStream(ctx, r.acc.Name(), r.Stream))
 }

@@ -32,8 +32,8 @@ type Service func(ctx context.Context, from string, req []byte) ([]byte, error)
 // Services are the services of a node, by name.
 type Services map[string]Service
 
-// answer is the result of a call.
-type answer struct {
+// response is the result of a call.
+type response struct {
 	status uint64
 	body   []byte
 }
@@ -46,27 +46,27 @@ const (
 	abandoned // the service failed after its context had ended
 )
 
-func (s Services) run(ctx context.Context, from, name string, req []byte) answer {
+func (s Services) run(ctx context.Context, from, name string, req []byte) response {
 	if name == barrierService {
-		return answer{}
+		return response{}
 	}
 	serve := s[name]
 	if serve == nil {
-		return answer{noService, []byte(name)}
+		return response{noService, []byte(name)}
 	}
 	body, err := serve(ctx, from, req)
 	switch {
 	case err != nil && ctx.Err() != nil:
-		return answer{abandoned, []byte(err.Error())}
+		return response{abandoned, []byte(err.Error())}
 	case err != nil:
-		return answer{failed, []byte(err.Error())}
+		return response{failed, []byte(err.Error())}
 	case len(body) > MaxContent:
-		return answer{abandoned, fmt.Appendf(nil, "an answer of %d octets is too large", len(body))}
+		return response{abandoned, fmt.Appendf(nil, "an answer of %d octets is too large", len(body))}
 	}
-	return answer{answered, body}
+	return response{answered, body}
 }
 
-func (a answer) result() ([]byte, error) {
+func (a response) result() ([]byte, error) {
 	switch a.status {
 	case answered:
 		return a.body, nil
@@ -101,7 +101,7 @@ type Calls struct {
 
 	mu      sync.Mutex
 	last    uint64
-	waiting map[uint64]chan answer
+	waiting map[uint64]chan response
 	serving map[uint64]context.CancelFunc
 }
 
@@ -110,7 +110,7 @@ type Calls struct {
 func NewCalls(life context.Context, out *Outbox, peer string, services Services, open func() <-chan struct{}) *Calls {
 	return &Calls{
 		life: life, out: out, peer: peer, services: services, open: open,
-		waiting: map[uint64]chan answer{}, serving: map[uint64]context.CancelFunc{},
+		waiting: map[uint64]chan response{}, serving: map[uint64]context.CancelFunc{},
 	}
 }
 
@@ -178,10 +178,10 @@ func (c *Calls) Frame(t Type, content []byte) error {
 		if id, timeout, service := in.Uint(), in.Uint(), in.Bytes(); !in.Failed() {
 			c.serve(id, time.Duration(min(timeout, math.MaxInt64)), string(service), bytes.Clone(in.Rest()))
 		}
-	case typeAnswer:
+	case typeResponse:
 		id, status := in.Uint(), in.Uint()
 		if done := c.takeWaiter(id); done != nil && !in.Failed() {
-			done <- answer{status, bytes.Clone(in.Rest())}
+			done <- response{status, bytes.Clone(in.Rest())}
 		}
 	case typeCancel:
 		c.cancel(in.Uint())
@@ -209,7 +209,7 @@ func (c *Calls) serve(id uint64, timeout time.Duration, service string, req []by
 		}
 		c.out.Add(func(dst []byte) []byte {
 			at := len(dst)
-			dst = binary.AppendUvarint(binary.AppendUvarint(beginFrame(dst, typeAnswer), id), a.status)
+			dst = binary.AppendUvarint(binary.AppendUvarint(beginFrame(dst, typeResponse), id), a.status)
 			return endFrame(append(dst, a.body...), at)
 		})
 	})
@@ -236,15 +236,15 @@ func (c *Calls) cancel(id uint64) {
 	}
 }
 
-func (c *Calls) expect() (uint64, chan answer) {
+func (c *Calls) expect() (uint64, chan response) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.last++
-	c.waiting[c.last] = make(chan answer, 1)
+	c.waiting[c.last] = make(chan response, 1)
 	return c.last, c.waiting[c.last]
 }
 
-func (c *Calls) takeWaiter(id uint64) chan answer {
+func (c *Calls) takeWaiter(id uint64) chan response {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	done := c.waiting[id]

@@ -39,8 +39,8 @@ func (r timedReader) Read(b []byte) (n int, err error) {
 	if s == nil {
 		return r.conn.Read(b)
 	}
-	if s.Took != nil {
-		defer func() { s.Took(n) }()
+	if s.OnRead != nil {
+		defer func() { s.OnRead(n) }()
 	}
 	n, err = r.readWithin(b, s.Timing.Silence)
 	if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
@@ -102,8 +102,8 @@ type Session struct {
 	Frame func(t Type, content []byte) error
 	// Idle, if set, is called before the connection waits for input, and at its end.
 	Idle func()
-	// Took, if set, is told the size of each read.
-	Took func(n int)
+	// OnRead, if set, is told the size of each read.
+	OnRead func(n int)
 	// Bulk asks for a large read buffer.
 	Bulk bool
 	// Silent, if set, is called after Timing.Silence without input. It returns how much longer to wait.

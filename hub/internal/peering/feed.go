@@ -71,7 +71,7 @@ func (f *Feed) await(done <-chan struct{}) {
 	for confirmed := f.confirm(sent); confirmed != nil; confirmed = f.confirm(sent) {
 		select {
 		case <-confirmed:
-		case <-time.After(hiccup / 2):
+		case <-time.After(pauseThreshold / 2):
 			if f.Calls.out.Pending() <= maxPendingInterest {
 				return
 			}

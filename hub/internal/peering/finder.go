@@ -16,22 +16,22 @@ const FindAgain = 10 * time.Second
 // They may import what this node's clients publish. It belongs to the reading goroutine.
 type Finder struct {
 	find  func(account string)
-	met   map[string]time.Time // of the last lookup
+	last  map[string]time.Time // of the last lookup
 	slots chan struct{}
 	wg    sync.WaitGroup
 }
 
 // NewFinder returns a finder. With a nil find it does nothing.
 func NewFinder(find func(account string)) *Finder {
-	return &Finder{find: find, met: map[string]time.Time{}, slots: make(chan struct{}, maxFinds)}
+	return &Finder{find: find, last: map[string]time.Time{}, slots: make(chan struct{}, maxFinds)}
 }
 
 // Meet starts the lookup of an account, unless there was one lately.
 func (f *Finder) Meet(ctx context.Context, account string) {
-	if f.find == nil || time.Since(f.met[account]) < FindAgain {
+	if f.find == nil || time.Since(f.last[account]) < FindAgain {
 		return
 	}
-	f.met[account] = time.Now()
+	f.last[account] = time.Now()
 	f.wg.Go(func() {
 		select {
 		case f.slots <- struct{}{}:

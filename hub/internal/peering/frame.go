@@ -33,7 +33,7 @@ const (
 	typeBeat                       // the sender's clock, to be echoed
 	typeEcho                       // a beat's content
 	TypeNodes                      // JSON: addresses of further nodes
-	TypeNews                       // JSON: a change of the sender
+	TypeUpdate                     // JSON: a change of the sender
 	TypeInterest                   // a change of the sender's subscriptions
 	TypeEnd                        // the initial interest is complete
 	TypeMessage                    // a message for subscribers
@@ -42,7 +42,7 @@ const (
 	TypeFence                      // the number of interest frames that precede the next messages
 	TypeOpaque                     // a frame of the replication protocol
 	typeCall                       // a request to a service
-	typeAnswer                     // its result
+	typeResponse                   // its result
 	typeCancel                     // the caller has given up
 	TypeCatalog                    // JSON: changes of a cluster's streams
 	TypeBye                        // the sender stops, and has sent all its messages

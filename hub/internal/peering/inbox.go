@@ -10,11 +10,11 @@ import (
 )
 
 // Traffic counts the messages that one direction has carried.
-type Traffic struct{ Msgs, Octets atomic.Uint64 }
+type Traffic struct{ Msgs, Bytes atomic.Uint64 }
 
 func (t *Traffic) add(header, data []byte) {
 	t.Msgs.Add(1)
-	t.Octets.Add(uint64(len(header) + len(data)))
+	t.Bytes.Add(uint64(len(header) + len(data)))
 }
 
 // StreamOf names the stream that a directed message concerns, or returns "". The result may alias

@@ -214,7 +214,7 @@ func (o *Outbox) drain(w io.Writer) error {
 		if len(rest) == 0 {
 			return err
 		}
-		if size = min(2*size, maxWrite); took > hiccup/2 {
+		if size = min(2*size, maxWrite); took > pauseThreshold/2 {
 			size = minWrite
 		}
 		n, err = w.Write(rest[:min(len(rest), size)])

@@ -125,7 +125,7 @@ func (p *pause) Await(w broker.Wait) {
 	if w.Yield {
 		limit /= yieldDivisor
 	}
-	for timer := time.NewTimer(w.Patience); ; timer.Reset(hiccup / 5) {
+	for timer := time.NewTimer(w.Patience); ; timer.Reset(pauseThreshold / 5) {
 		select {
 		case <-timer.C:
 			if full, idle := p.state(); full && idle < limit {

@@ -7,7 +7,7 @@ import (
 
 const (
 	// progressEvery is the time between two reports of progress.
-	progressEvery = hiccup / 2
+	progressEvery = pauseThreshold / 2
 	// minProgress is the least input that is reported, in bytes. Beats alone rarely cause a report.
 	minProgress = 1 << 10
 )

@@ -29,7 +29,7 @@ type streamID struct{ account, name string }
 type queue struct {
 	id      streamID
 	chunks  []*[]byte
-	octets  int // including the chunk being delivered
+	bytes   int // including the chunk being delivered
 	paused  bool
 	aliases []string // by which the sender has been told of the pause
 }
@@ -73,7 +73,7 @@ type queues struct {
 
 	mu       sync.Mutex // guards the fields below, and those of each queue
 	byStream map[streamID]*queue
-	octets   int
+	bytes    int
 	beyond   int // the part of octets that does not count
 }
 
@@ -83,15 +83,15 @@ func newQueues(ctx context.Context, o InboxOptions) *queues {
 	return s
 }
 
-func (s *queues) roomLocked() int { return 2*s.o.MaxPending - s.octets + s.beyond }
+func (s *queues) roomLocked() int { return 2*s.o.MaxPending - s.bytes + s.beyond }
 
 // growLocked adds n bytes to a queue's count; n may be negative.
 func (s *queues) growLocked(q *queue, n int) {
 	if share := s.o.MaxPending / 8; s.o.Feedback != nil {
-		s.beyond += max(q.octets+n, share) - max(q.octets, share)
+		s.beyond += max(q.bytes+n, share) - max(q.bytes, share)
 	}
-	q.octets += n
-	s.octets += n
+	q.bytes += n
+	s.bytes += n
 }
 
 // early reports whether a request has overtaken the interest in its reply subject.
@@ -101,7 +101,7 @@ func (s *queues) early(origin string, r *relay, reply []byte) bool {
 
 // windowLocked returns the length at which a queue pauses its stream. It shrinks as others fill.
 func (s *queues) windowLocked() int {
-	return max((s.o.MaxPending/2-s.octets)/4, s.o.MaxPending/128)
+	return max((s.o.MaxPending/2-s.bytes)/4, s.o.MaxPending/128)
 }
 
 // add appends a message to its stream's queue. Without feedback it refuses a queue that is twice as
@@ -113,8 +113,8 @@ func (s *queues) add(e entry, content func(dst []byte) []byte) (added, full bool
 	if q == nil {
 		q = &queue{id: streamID{e.stream.account, strings.Clone(e.stream.name)}}
 		s.byStream[q.id], s.fresh = q, append(s.fresh, q)
-		s.octets += queueCost
-	} else if s.o.Feedback == nil && !e.paced && q.octets > 2*s.roomLocked() {
+		s.bytes += queueCost
+	} else if s.o.Feedback == nil && !e.paced && q.bytes > 2*s.roomLocked() {
 		if !s.overflowed {
 			s.overflowed = true
 			s.o.Overflow(q.id.account, q.id.name)
@@ -122,7 +122,7 @@ func (s *queues) add(e entry, content func(dst []byte) []byte) (added, full bool
 		return false, false
 	}
 	s.growLocked(q, q.push(e, content))
-	if !q.paused && q.octets > s.windowLocked() {
+	if !q.paused && q.bytes > s.windowLocked() {
 		q.paused = true
 		s.reportLocked(q, q.id.name)
 	}
@@ -158,7 +158,7 @@ func (s *queues) reportLocked(q *queue, names ...string) {
 	}
 	backlog := 0
 	if q.paused {
-		backlog = q.octets
+		backlog = q.bytes
 	}
 	for _, name := range names {
 		sendPause(s.o.Feedback, TypePause, streamID{q.id.account, name}, backlog)
@@ -234,7 +234,7 @@ func (s *queues) next(q *queue, done int) *[]byte {
 	default:
 	}
 	if q.paused {
-		q.paused = q.octets > s.windowLocked()/2
+		q.paused = q.bytes > s.windowLocked()/2
 		s.reportLocked(q, q.id.name)
 		if s.reportLocked(q, q.aliases...); !q.paused {
 			q.aliases = nil
@@ -242,7 +242,7 @@ func (s *queues) next(q *queue, done int) *[]byte {
 	}
 	if len(q.chunks) == 0 {
 		delete(s.byStream, q.id)
-		s.octets -= queueCost
+		s.bytes -= queueCost
 		return nil
 	}
 	chunk := q.chunks[0]

@@ -8,8 +8,8 @@ import (
 	"petiole/internal/broker"
 )
 
-// hiccup is the time without progress after which a peer counts as paused, not as slow.
-const hiccup = 500 * time.Millisecond
+// pauseThreshold is the time without progress after which a peer counts as paused, not as slow.
+const pauseThreshold = 500 * time.Millisecond
 
 // SenderOptions configure a sender.
 type SenderOptions struct {
@@ -130,7 +130,7 @@ func (s *Sender) Await(w broker.Wait) {
 		case <-moved:
 		case <-timer.C:
 			late = true
-			timer.Reset(hiccup / 5)
+			timer.Reset(pauseThreshold / 5)
 		case <-w.Done:
 			return
 		}
@@ -143,7 +143,7 @@ func (s *Sender) allowance() int {
 	switch stalled := s.o.Out.stalled(); {
 	case stalled >= s.o.Deadline():
 		return s.o.Out.Pending()
-	case stalled >= hiccup:
+	case stalled >= pauseThreshold:
 		return s.o.MaxPending / 2
 	}
 	return s.o.MaxPending / 8

@@ -150,7 +150,7 @@ type site struct {
 
 	hub     node
 	server  *link.Hub
-	book    *edges.Book
+	book    *edges.Tracker
 	blocked atomic.Bool // the hub takes the edge, and refuses its exports
 	pinned  string
 

@@ -41,10 +41,10 @@ type Options struct {
 }
 
 const (
-	// lookEvery is how often the edges are looked at for what is to be kept.
-	lookEvery = 2 * time.Second
-	// beatEvery is how often the hub notes that it runs.
-	beatEvery = time.Minute
+	// scanInterval is how often the edges are looked at for what is to be kept.
+	scanInterval = 2 * time.Second
+	// heartbeatInterval is how often the hub notes that it runs.
+	heartbeatInterval = time.Minute
 	// maxEdges bounds how many are remembered: a login lets in any number of device keys. Those
 	// that were silent for longest are forgotten first.
 	maxEdges = 20_000
@@ -58,8 +58,8 @@ type id struct{ account, device string }
 
 func idOf(e *fleet.Edge) id { return id{cmp.Or(e.Account, accounts.Global), e.ID} }
 
-// Book is a hub's memory of its edges. All methods may be called from any goroutine.
-type Book struct {
+// Tracker is a hub's memory of its edges. All methods may be called from any goroutine.
+type Tracker struct {
 	o       Options
 	log     *slog.Logger
 	started time.Time
@@ -67,10 +67,10 @@ type Book struct {
 	cancel  context.CancelFunc
 	done    chan struct{}
 
-	writing sync.Mutex           // held while buckets are written
-	failed  map[string]time.Time // when trouble with an account's bucket was logged
-	refused bool                 // a bucket has refused a write since the last flush
-	beat    time.Time            // when the hub noted last that it runs
+	writing       sync.Mutex           // held while buckets are written
+	failed        map[string]time.Time // when trouble with an account's bucket was logged
+	refused       bool                 // a bucket has refused a write since the last flush
+	lastHeartbeat time.Time            // when the hub noted last that it runs
 
 	mu      sync.Mutex // guards what follows, and is held without I/O
 	stopped time.Time  // when the hub was last known to run before
@@ -79,28 +79,28 @@ type Book struct {
 }
 
 // Open reads what is remembered, and returns a book that is kept from now on until Close.
-func Open(o Options) *Book {
-	b := newBook(o, time.Now())
+func Open(o Options) *Tracker {
+	b := newTracker(o, time.Now())
 	ctx, cancel := context.WithCancel(context.Background())
 	b.cancel = cancel
 	go func() {
 		defer close(b.done)
-		tick := time.NewTicker(lookEvery)
+		tick := time.NewTicker(scanInterval)
 		defer tick.Stop()
 		for {
 			select {
 			case <-ctx.Done():
 				return
 			case now := <-tick.C:
-				b.look(now, calm)
+				b.scan(now, minWriteInterval)
 			}
 		}
 	}()
 	return b
 }
 
-func newBook(o Options, now time.Time) *Book {
-	b := &Book{
+func newTracker(o Options, now time.Time) *Tracker {
+	b := &Tracker{
 		o: o, log: o.Log, started: now, done: make(chan struct{}), budget: rate.NewLimiter(writeRate, writeBurst),
 		failed: map[string]time.Time{}, edges: map[id]*entry{},
 	}
@@ -121,27 +121,27 @@ func newBook(o Options, now time.Time) *Book {
 }
 
 // Peek returns the report of a book that is read for this purpose, and never written.
-func Peek(o Options) fleet.Report { return newBook(o, time.Now()).Report() }
+func Peek(o Options) fleet.Report { return newTracker(o, time.Now()).Report() }
 
 // Abandon stops without writing, because another node keeps the book.
-func (b *Book) Abandon() {
+func (b *Tracker) Abandon() {
 	b.cancel()
 	<-b.done
 }
 
 // Close notes how the edges are, and stops.
-func (b *Book) Close() {
+func (b *Tracker) Close() {
 	b.Abandon()
 	b.flush(time.Now())
 }
 
 // flush writes all changes. A bucket that a client has written to takes three rounds: the first
 // deletes it, the second finds it gone, and the third fills the new one.
-func (b *Book) flush(now time.Time) {
+func (b *Tracker) flush(now time.Time) {
 	for range 3 {
-		b.look(now, 0)
+		b.scan(now, 0)
 		b.writing.Lock()
-		b.note(now)
+		b.writeHeartbeat(now)
 		again := b.refused
 		b.refused = false
 		b.writing.Unlock()
@@ -152,7 +152,7 @@ func (b *Book) flush(now time.Time) {
 }
 
 // Report returns how all edges fare, the worst first.
-func (b *Book) Report() fleet.Report {
+func (b *Tracker) Report() fleet.Report {
 	r := b.report(time.Now())
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -166,15 +166,15 @@ func (b *Book) Report() fleet.Report {
 }
 
 // report is Report without histories.
-func (b *Book) report(now time.Time) fleet.Report {
+func (b *Tracker) report(now time.Time) fleet.Report {
 	r := fleet.Report{Time: now, Hub: b.o.Hub()}
 	links := b.o.Links(now)
 	revoked, replaced := b.devices()
 	b.mu.Lock()
-	b.hear(now, links)
-	b.succeed(now, replaced)
+	b.observe(now, links)
+	b.inheritReplaced(now, replaced)
 	for id, e := range b.edges {
-		e.forfeit(now, func(stream string) time.Time { return b.created(id.account, stream) })
+		e.countDeleted(now, func(stream string) time.Time { return b.created(id.account, stream) })
 	}
 	r.Hub.Started, r.Hub.Stopped = b.started, b.stopped
 	r.Edges = b.remembered()
@@ -191,19 +191,19 @@ func (b *Book) report(now time.Time) fleet.Report {
 	return r
 }
 
-// hear takes in what is known of the edges that are connected; the others are not.
-func (b *Book) hear(now time.Time, links []fleet.Edge) {
+// observe takes in what is known of the edges that are connected; the others are not.
+func (b *Tracker) observe(now time.Time, links []fleet.Edge) {
 	online := make(map[id]bool, len(links))
 	for i := range links {
 		e := &links[i]
 		online[idOf(e)] = true
 		known := b.edges[idOf(e)]
 		if known == nil {
-			b.room()
+			b.evictIfFull()
 			known = &entry{}
 			b.edges[idOf(e)] = known
 		}
-		known.hear(now, e)
+		known.observe(now, e)
 	}
 	for id, e := range b.edges {
 		if e.edge.Online && !online[id] {
@@ -212,8 +212,8 @@ func (b *Book) hear(now time.Time, links []fleet.Edge) {
 	}
 }
 
-// room forgets the edge that was silent for longest, if there are too many.
-func (b *Book) room() {
+// evictIfFull forgets the edge that was silent for longest, if there are too many.
+func (b *Tracker) evictIfFull() {
 	if len(b.edges) < maxEdges {
 		return
 	}
@@ -230,7 +230,7 @@ func (b *Book) room() {
 // devices returns when invited edges were shut out (zero: they are not), and which have replaced
 // which. A replaced edge stays until its successor has linked, so that a shop never drops out of
 // the list.
-func (b *Book) devices() (revoked map[id]time.Time, replaced []replacement) {
+func (b *Tracker) devices() (revoked map[id]time.Time, replaced []replacement) {
 	if b.o.Devices == nil {
 		return nil, nil
 	}

@@ -20,9 +20,9 @@ import (
 // DefaultPatience is how long a batch waits for room before the edge is told.
 const DefaultPatience = 5 * time.Second
 
-// roomy reports whether the stream, and its account, have room for all that is under way.
-func (t *target) roomy() bool {
-	if !t.stream.Room(t.of.Load()) {
+// hasRoom reports whether the stream, and its account, have room for all that is under way.
+func (t *target) hasRoom() bool {
+	if !t.stream.Room(t.accountBytes.Load()) {
 		return false
 	}
 	cfg := t.stream.Config()
@@ -34,8 +34,8 @@ func (t *target) roomy() bool {
 		(cfg.MaxBytes <= 0 || st.Bytes+uint64(t.sink.total.used()) <= uint64(cfg.MaxBytes))
 }
 
-// squeeze stores a batch of that size part by part.
-func (t *target) squeeze(ctx context.Context, in *command.Ingest, size int64, done func(frame.Position, error)) error {
+// writeInParts stores a batch of that size part by part.
+func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int64, done func(frame.Position, error)) error {
 	if len(in.Msgs) > 0 && !t.stream.Room(size) {
 		t.sink.stuck.Store(t.req.exportKey, shortage{account: size})
 		done(frame.Position{}, t.failure(t.refusedRoom()))
@@ -199,9 +199,9 @@ func (t *target) refusedRoom() error {
 	return api.ErrAccountResourcesExceeded
 }
 
-// stuckStill returns why an export that found no room would find none again: the edge need
+// stillFull returns why an export that found no room would find none again: the edge need
 // not send anything to learn that.
-func (t *target) stuckStill() error {
+func (t *target) stillFull() error {
 	found, ok := t.sink.stuck.Load(t.req.exportKey)
 	if !ok {
 		return nil

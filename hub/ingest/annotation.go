@@ -15,20 +15,20 @@ import (
 // maxPrefix bounds what goes before subjects, in octets.
 const maxPrefix = 255
 
-// markOf returns what is added to the messages of an export, as its edge wants it.
-func markOf(id *auth.Identity, o *frame.Offer) (k command.Annotation, err error) {
+// annotationOf returns what is added to the messages of an export, as its edge wants it.
+func annotationOf(id *auth.Identity, o *frame.Offer) (k command.Annotation, err error) {
 	if o.Prefix != "" && (len(o.Prefix) > maxPrefix || !subject.ValidLiteral(o.Prefix)) {
 		return k, &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf("prefix %q cannot begin a subject: change it in the export", o.Prefix)}
 	}
 	k.Prefix = o.Prefix
 	if o.Origin {
-		k.Edge, k.Stream = line(cmp.Or(id.Name, id.EdgeID)), line(o.Stream)
+		k.Edge, k.Stream = headerValue(cmp.Or(id.Name, id.EdgeID)), headerValue(o.Stream)
 	}
 	return k, nil
 }
 
-// line makes what an edge says fit for a line of a header.
-func line(s string) string {
+// headerValue makes what an edge says fit for a headerValue of a header.
+func headerValue(s string) string {
 	s = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return '_'
@@ -38,9 +38,9 @@ func line(s string) string {
 	return strings.TrimSpace(s[:min(len(s), frame.MaxName)])
 }
 
-// namesake returns another edge with the name of t's that fills the same stream; empty if there is
+// edgeWithSameName returns another edge with the name of t's that fills the same stream; empty if there is
 // none. The caller holds mu.
-func (s *Sink) namesake(t *target) string {
+func (s *Sink) edgeWithSameName(t *target) string {
 	for edge, targets := range s.open {
 		for x := range targets {
 			if edge != t.req.Edge && x.stream == t.stream && x.req.Name == t.req.Name && x.req.Name != "" {

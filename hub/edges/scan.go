@@ -18,8 +18,8 @@ type change struct {
 	edge  *fleet.Edge
 }
 
-// look brings histories and buckets up to date; pause is between writes of one edge.
-func (b *Book) look(now time.Time, pause time.Duration) {
+// scan brings histories and buckets up to date; pause is between writes of one edge.
+func (b *Tracker) scan(now time.Time, pause time.Duration) {
 	b.writing.Lock()
 	defer b.writing.Unlock()
 	r := b.report(now)
@@ -29,17 +29,17 @@ func (b *Book) look(now time.Time, pause time.Duration) {
 		}
 		b.mu.Lock()
 		for i := range list {
-			b.kept(now, &list[i])
+			b.markStored(now, &list[i])
 		}
 		b.mu.Unlock()
 	}
-	if now.Sub(b.beat) >= beatEvery {
-		b.note(now)
+	if now.Sub(b.lastHeartbeat) >= heartbeatInterval {
+		b.writeHeartbeat(now)
 	}
 }
 
-// kept notes that the bucket has a change.
-func (b *Book) kept(now time.Time, c *change) {
+// markStored notes that the bucket has a change.
+func (b *Tracker) markStored(now time.Time, c *change) {
 	e := b.edges[c.of]
 	switch {
 	case e == nil:
@@ -48,38 +48,38 @@ func (b *Book) kept(now time.Time, c *change) {
 	case c.edge == nil && c.key == e.key: // it has come back meanwhile
 		e.key, e.wrote = "", time.Time{}
 	case c.edge != nil:
-		e.kept, e.key, e.wrote, e.stale = *c.edge, c.key, now, false
+		e.stored, e.key, e.wrote, e.stale = *c.edge, c.key, now, false
 	}
 }
 
 // changes returns what the buckets are to get now, by account: what matters most first, as much
 // as the budget has.
-func (b *Book) changes(now time.Time, r *fleet.Report, pause time.Duration) map[string][]change {
+func (b *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) map[string][]change {
 	type candidate struct {
 		e    *entry
 		is   *fleet.Edge
 		soon int
 	}
 	var due []candidate
-	amiss := int64(0)
+	unhealthy := int64(0)
 	list := map[string][]change{}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i := range r.Edges {
 		is := &r.Edges[i]
 		if is.State == fleet.Silent || is.State == fleet.Behind {
-			amiss++
+			unhealthy++
 		}
 		e := b.edges[idOf(is)]
 		if e == nil {
 			continue
 		}
-		e.note(now, is)
+		e.sample(now, is)
 		if how := e.due(now, is, pause); how > never {
 			due = append(due, candidate{e, is, how})
 		}
 	}
-	b.curve.Note(now, amiss)
+	b.curve.Note(now, unhealthy)
 	for id, e := range b.edges {
 		if e.gone && e.key == "" { // the bucket never had it
 			delete(b.edges, id)
@@ -117,15 +117,15 @@ func trim(history []*int64) []*int64 {
 // hubKey is where the bucket of the account that every hub has keeps the hub itself.
 const hubKey = "hub"
 
-// beat is what the hub notes of itself.
-type beat struct {
+// heartbeat is what the hub notes of itself.
+type heartbeat struct {
 	Time time.Time `json:"time"` // when the hub was known to run
 	fleet.Hub
 }
 
-// note notes that the hub runs, with its history.
-func (b *Book) note(now time.Time) {
-	hub := beat{Time: now.Round(0), Hub: b.o.Hub()}
+// writeHeartbeat notes that the hub runs, with its history.
+func (b *Tracker) writeHeartbeat(now time.Time) {
+	hub := heartbeat{Time: now.Round(0), Hub: b.o.Hub()}
 	b.mu.Lock()
 	hub.Started, hub.Stopped, hub.History = b.started.Round(0), b.stopped, trim(b.curve.Values())
 	any := len(b.edges) > 0
@@ -136,6 +136,6 @@ func (b *Book) note(now time.Time) {
 	hub.Streams = []fleet.Stream{}
 	doc, err := json.Marshal(&hub)
 	if err == nil && b.put(accounts.Global, now, []change{{key: hubKey, value: doc}}) == nil {
-		b.beat = now
+		b.lastHeartbeat = now
 	}
 }

@@ -12,27 +12,27 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// news is a node's answer to a long poll. The mesh delivers it behind that node's interest, so
+// pollResponse is a node's answer to a long poll. The mesh delivers it behind that node's interest, so
 // whoever knows a leader also knows its subjects.
-type news struct {
+type pollResponse struct {
 	Seq     uint64
-	Card    card
-	Whole   bool              `json:",omitempty"` // Leads has all claims, not only the changed ones
-	Leads   map[group.ID]lead `json:",omitempty"`
-	Usage   map[string]octets `json:",omitempty"`
-	Refused string            `json:",omitempty"` // the asking node's identity, if that was removed
+	Card    nodeInfo
+	Whole   bool                     `json:",omitempty"` // Leads has all claims, not only the changed ones
+	Leads   map[group.ID]leaderClaim `json:",omitempty"`
+	Usage   map[string]accountUsage  `json:",omitempty"`
+	Refused string                   `json:",omitempty"` // the asking node's identity, if that was removed
 }
 
 // greeting is what a node gets from another when they connect.
 type greeting struct {
-	card
+	nodeInfo
 	// Seen has the runs of other nodes, by identity. It is nil if the node keeps no [history].
 	Seen map[string]run `json:",omitzero"`
 }
 
 // Hello returns what the mesh tells a node that connects.
 func (n *Node) Hello() []byte {
-	g := greeting{card: n.dir.own()}
+	g := greeting{nodeInfo: n.dir.own()}
 	if n.history != nil {
 		g.Seen = n.history.seen()
 	}
@@ -62,7 +62,7 @@ func (n *Node) greet(p mesh.Peer) {
 		n.history.check(p.Name, seen)
 	}
 	ctx, cancel := context.WithCancel(n.ctx)
-	l := &listing{contact: contact{name: p.Name, card: g.card, changed: time.Now()}, leads: map[group.ID]lead{}, cancel: cancel}
+	l := &peerState{contact: contact{name: p.Name, nodeInfo: g.nodeInfo, changed: time.Now()}, leads: map[group.ID]leaderClaim{}, cancel: cancel}
 	n.dir.add(l, func() {
 		n.wg.Go(func() { n.poll(ctx, l) })
 		if witness {
@@ -89,9 +89,9 @@ func (n *Node) review() {
 }
 
 // poll follows a node's news while it is connected.
-func (n *Node) poll(ctx context.Context, l *listing) {
+func (n *Node) poll(ctx context.Context, l *peerState) {
 	for seq := uint64(0); ctx.Err() == nil; {
-		in, err := call[news](ctx, n, l.name, newsService, seq)
+		in, err := call[pollResponse](ctx, n, l.name, pollService, seq)
 		if err != nil {
 			wait.Sleep(ctx, tick)
 			continue
@@ -101,7 +101,7 @@ func (n *Node) poll(ctx context.Context, l *listing) {
 	}
 }
 
-func (n *Node) serveNews(ctx context.Context, from string, seq uint64) (*news, error) {
+func (n *Node) serveNews(ctx context.Context, from string, seq uint64) (*pollResponse, error) {
 	for {
 		out, fresh := n.dir.since(seq)
 		if out != nil {
@@ -123,12 +123,12 @@ func (n *Node) serveNews(ctx context.Context, from string, seq uint64) (*news, e
 // shareUsage makes each account's limits count its octets on all connected nodes.
 func (n *Node) shareUsage() {
 	tenants := n.o.Engine.Tenants()
-	names, own := tenants.Names(), map[string]octets{}
+	names, own := tenants.Names(), map[string]accountUsage{}
 	for _, name := range names {
 		if n.State().Usage(name).Streams == 0 {
 			continue
 		}
-		if u := tenants.Get(name).Used(); u != (octets{}) {
+		if u := tenants.Get(name).Used(); u != (accountUsage{}) {
 			own[name] = u
 		}
 	}

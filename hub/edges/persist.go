@@ -26,17 +26,17 @@ const Bucket = "petiole-edges"
 const Stream = "KV_" + Bucket
 
 const (
-	space = "$KV." + Bucket + "."
-	// mark is the metadata key that tells the hub's bucket from one of that name that somebody
+	subjectPrefix = "$KV." + Bucket + "."
+	// markerKey is the metadata key that tells the hub's bucket from one of that name that somebody
 	// else has made.
-	mark = "petiole.edges"
+	markerKey = "petiole.edges"
 )
 
-// retell is after how long trouble with a bucket is logged again.
-const retell = time.Hour
+// logInterval is after how long trouble with a bucket is logged again.
+const logInterval = time.Hour
 
-// home returns in whose bucket the edges of an account are.
-func (b *Book) home(account string) string {
+// bucketAccount returns in whose bucket the edges of an account are.
+func (b *Tracker) bucketAccount(account string) string {
 	if account == accounts.Global {
 		return account
 	}
@@ -47,11 +47,11 @@ func (b *Book) home(account string) string {
 }
 
 // put writes changes to the account's bucket, all or none, and returns when they are durable.
-func (b *Book) put(account string, now time.Time, list []change) error {
+func (b *Tracker) put(account string, now time.Time, list []change) error {
 	if !b.o.Engine.Serves(account) {
 		return api.ErrNotEnabledForAccount // it rests, and its edges are not connected
 	}
-	home, behind := b.home(account), ""
+	home, behind := b.bucketAccount(account), ""
 	if home != account {
 		behind = tokens(account) + "."
 	}
@@ -66,18 +66,18 @@ func (b *Book) put(account string, now time.Time, list []change) error {
 	passing := errors.Is(err, jetstream.ErrClosed) || errors.Is(err, api.ErrClusterNotAvail)
 	b.refused = b.refused || !passing
 	if errors.Is(err, api.ErrStreamNotFound) { // somebody has deleted it
-		b.anew()
+		b.rewriteAll()
 		return err
 	}
-	if !passing && now.Sub(b.failed[home]) > retell {
+	if !passing && now.Sub(b.failed[home]) > logInterval {
 		b.failed[home] = now
 		b.log.Warn("how the edges fare is not kept; the hub tells it as long as it runs", "bucket", accounts.Label(home, Bucket), "error", err)
 	}
 	return err
 }
 
-// anew has all edges written again.
-func (b *Book) anew() {
+// rewriteAll has all edges written again.
+func (b *Tracker) rewriteAll() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, e := range b.edges {
@@ -86,7 +86,7 @@ func (b *Book) anew() {
 }
 
 // load reads all buckets.
-func (b *Book) load() {
+func (b *Tracker) load() {
 	all, err := b.o.Buckets.Read()
 	if err != nil {
 		b.log.Warn("some of the edges are not remembered", "error", err)
@@ -97,11 +97,11 @@ func (b *Book) load() {
 		}
 	}
 	for _, e := range b.edges {
-		e.wake(b.stopped)
+		e.markOffline(b.stopped)
 	}
 }
 
-func (b *Book) read(account, key string, at time.Time, value []byte) {
+func (b *Tracker) read(account, key string, at time.Time, value []byte) {
 	now := b.started.Round(0)
 	past := func(t time.Time) time.Time { // the clock may have been ahead then
 		if t.After(now) {
@@ -111,7 +111,7 @@ func (b *Book) read(account, key string, at time.Time, value []byte) {
 	}
 	at = past(at)
 	if key == hubKey && account == accounts.Global {
-		var was beat
+		var was heartbeat
 		if json.Unmarshal(value, &was) == nil {
 			b.stopped, b.curve = past(was.Time), fleet.CurveOf(past(was.Time), was.History)
 		}
@@ -131,23 +131,23 @@ func (b *Book) read(account, key string, at time.Time, value []byte) {
 	if had := b.edges[idOf(&was)]; had != nil && had.wrote.After(at) { // from before the account had limits, or none
 		return
 	}
-	e := &entry{edge: was, kept: was, key: key, wrote: at, curve: fleet.CurveOf(at, was.History)}
-	e.kept.History, e.edge.History, e.edge.Verdict, e.edge.Refused = nil, nil, fleet.Verdict{}, ""
-	e.recall()
+	e := &entry{edge: was, stored: was, key: key, wrote: at, curve: fleet.CurveOf(at, was.History)}
+	e.stored.History, e.edge.History, e.edge.Verdict, e.edge.Refused = nil, nil, fleet.Verdict{}, ""
+	e.loadLosses()
 	b.edges[idOf(&was)] = e
 }
 
-// wake makes of an edge as it was kept what is known of it now. One that was connected then was
+// markOffline makes of an edge as it was kept what is known of it now. One that was connected then was
 // so until the hub stopped.
-func (e *entry) wake(stopped time.Time) {
+func (e *entry) markOffline(stopped time.Time) {
 	if !e.edge.Online {
 		return
 	}
 	for at := later(e.wrote, stopped.Add(-fleet.Slots*fleet.Step)); at.Before(stopped); at = at.Add(fleet.Step) {
-		e.curve.Note(at, waiting(&e.kept))
+		e.curve.Note(at, waiting(&e.stored))
 	}
 	if e.wrote.Before(stopped) {
-		e.curve.Note(stopped, waiting(&e.kept))
+		e.curve.Note(stopped, waiting(&e.stored))
 		e.edge.Seen = stopped
 	}
 	e.edge.Online = false

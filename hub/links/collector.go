@@ -47,11 +47,11 @@ func (l *Listener) connected() connected {
 	return c
 }
 
-// answerLife is how long a node's last answer stands for one that is late.
-const answerLife = 6 * time.Second
+// responseTTL is how long a node's last answer stands for one that is late.
+const responseTTL = 6 * time.Second
 
-// census collects the edges of all nodes.
-type census struct {
+// collector collects the edges of all nodes.
+type collector struct {
 	l *Listener
 
 	mu    sync.Mutex
@@ -60,7 +60,7 @@ type census struct {
 
 // take returns the connected edges. A node may not have noticed yet that an edge has moved, so the
 // newest connection counts.
-func (c *census) take(now time.Time) []fleet.Edge {
+func (c *collector) take(now time.Time) []fleet.Edge {
 	newest := map[edgeID]connection{}
 	for _, node := range c.ask(now) {
 		for _, conn := range node.Edges {
@@ -87,16 +87,16 @@ func (c *census) take(now time.Time) []fleet.Edge {
 }
 
 // ask returns the latest answer of each node that is up.
-func (c *census) ask(now time.Time) []connected {
+func (c *collector) ask(now time.Time) []connected {
 	m := c.l.m.o.Mesh
-	answers, peers := askAll[connected](c.l, serviceConnected, nil), m.Peers()
+	responses, peers := callAll[connected](c.l, serviceConnected, nil), m.Peers()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.nodes, func(node string, a connected) bool {
 		up := node == m.Name() || slices.ContainsFunc(peers, func(p mesh.Peer) bool { return p.Name == node })
-		return !up || now.Sub(a.at) > answerLife
+		return !up || now.Sub(a.at) > responseTTL
 	})
-	for node, a := range answers {
+	for node, a := range responses {
 		a.at = now
 		c.nodes[node] = a
 	}
@@ -104,7 +104,7 @@ func (c *census) ask(now time.Time) []connected {
 }
 
 // orphaned reports whether the node that an edge was last seen at has stopped or restarted since.
-func (c *census) orphaned(e *fleet.Edge) bool {
+func (c *collector) orphaned(e *fleet.Edge) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	node, up := c.nodes[e.Node]
@@ -112,7 +112,7 @@ func (c *census) orphaned(e *fleet.Edge) bool {
 }
 
 // refused returns why a node does not let an edge in. Of several reasons it always picks the same.
-func (c *census) refused(device string) (reason string) {
+func (c *collector) refused(device string) (reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, node := range c.nodes {

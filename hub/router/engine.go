@@ -10,13 +10,13 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// seam is the engine's [jetstream.Cluster]. The node that asks for a deletion announces it.
-type seam struct {
+// engineCluster is the engine's [jetstream.Cluster]. The node that asks for a deletion announces it.
+type engineCluster struct {
 	*cluster.Node
 	r *Router
 }
 
-func (c seam) DeleteStream(ctx context.Context, account, name string) error {
+func (c engineCluster) DeleteStream(ctx context.Context, account, name string) error {
 	if err := c.Node.DeleteStream(ctx, account, name); err != nil {
 		return err
 	}
@@ -25,7 +25,7 @@ func (c seam) DeleteStream(ctx context.Context, account, name string) error {
 	return nil
 }
 
-func (c seam) PurgeAccount(ctx context.Context, account string) error {
+func (c engineCluster) PurgeAccount(ctx context.Context, account string) error {
 	if err := c.r.sync(ctx); err != nil {
 		return err
 	}
@@ -40,7 +40,7 @@ func (c seam) PurgeAccount(ctx context.Context, account string) error {
 	return nil
 }
 
-func (c seam) Reroute(acc *tenant.Account, m *broker.Msg) bool {
+func (c engineCluster) Reroute(acc *tenant.Account, m *broker.Msg) bool {
 	a, ok := c.r.accounts.Load(acc.Account)
 	return ok && a.(*account).reroute(m)
 }

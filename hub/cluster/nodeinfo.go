@@ -9,8 +9,8 @@ import (
 	"petiole/hub/meta"
 )
 
-// card is what a node tells the others about itself.
-type card struct {
+// nodeInfo is what a node tells the others about itself.
+type nodeInfo struct {
 	Version, Oldest int
 	Identity        string `json:",omitempty"` // empty without JetStream
 	Cluster         string `json:",omitempty"` // empty until it has founded or joined one
@@ -27,7 +27,7 @@ type card struct {
 // contact is this node or a connected one.
 type contact struct {
 	name string
-	card
+	nodeInfo
 	changed time.Time // when its card or the meta leader last changed
 	// objection says why the node is not trusted with replicas, or is empty.
 	objection string
@@ -37,10 +37,10 @@ type contact struct {
 
 func (c *contact) stores() bool { return c.Identity != "" && c.objection == "" }
 
-// judge decides how this node, own, treats another. It returns the number that the other's
+// checkPeer decides how this node, own, treats another. It returns the number that the other's
 // replicas go by, or 0 if it exchanges no Raft messages yet; or an objection. voting lists the meta
 // group's members, because a removed node is heard until that group has let it go.
-func judge(own card, c *contact, s *meta.State, voting []group.NodeID) (number group.NodeID, objection string) {
+func checkPeer(own nodeInfo, c *contact, s *meta.State, voting []group.NodeID) (number group.NodeID, objection string) {
 	switch {
 	case c.Version < own.Oldest || own.Version < c.Oldest:
 		return 0, fmt.Sprintf("it has version %d of the cluster protocol and this node %d; upgrade the older one", c.Version, own.Version)

@@ -2,9 +2,9 @@ package group
 
 import "sync"
 
-// census is a checksum of the list of replicas. Every record carries it, so a start notices when
+// replicaChecksum is a checksum of the list of replicas. Every record carries it, so a start notices when
 // damage has taken all records of a replica.
-type census struct {
+type replicaChecksum struct {
 	mu     sync.Mutex // keeps the sums in the order of their records
 	sum    uint32
 	shares map[ID]uint32
@@ -17,7 +17,7 @@ func share(id ID, self ReplicaID) uint32 {
 }
 
 // set changes a group's share, and returns the former one. A group without a replica has 0.
-func (c *census) set(id ID, share uint32) (former uint32) {
+func (c *replicaChecksum) set(id ID, share uint32) (former uint32) {
 	former = c.shares[id]
 	c.sum += share - former
 	if c.shares[id] = share; share == 0 {
@@ -27,18 +27,18 @@ func (c *census) set(id ID, share uint32) (former uint32) {
 }
 
 // count puts the sum into a record and calls write. A place changes the sum if it is written.
-func (c *census) count(r *record, write func() error) (err error) {
+func (c *replicaChecksum) count(r *record, write func() error) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if r.kind != kindPlace {
-		r.census = c.sum
+	if r.kind != kindRestartPoint {
+		r.checksum = c.sum
 		return write()
 	}
 	former := c.set(r.group, share(r.group, r.self))
-	if r.place.flags&placeRemoved != 0 {
+	if r.restartPoint.flags&replicaRemoved != 0 {
 		c.set(r.group, 0)
 	}
-	r.census = c.sum
+	r.checksum = c.sum
 	if err = write(); err != nil {
 		c.set(r.group, former)
 	}

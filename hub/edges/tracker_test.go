@@ -29,7 +29,7 @@ const patience = time.Minute
 
 // hub is a broker with an engine and a book, whose edges are made up.
 type hub struct {
-	*Book
+	*Tracker
 	t      testing.TB
 	dir    string
 	broker *broker.Server
@@ -60,7 +60,7 @@ func startHub(t testing.TB, dir string, now time.Time, edges ...fleet.Edge) *hub
 
 // open begins a book on what the engine has.
 func (h *hub) open() {
-	h.Book = newBook(Options{
+	h.Tracker = newTracker(Options{
 		Engine: h.engine, Hub: func() fleet.Hub { return fleet.Hub{Name: "hub"} },
 		Links: func(now time.Time) []fleet.Edge {
 			list := make([]fleet.Edge, 0, len(h.edges))
@@ -86,7 +86,7 @@ func (h *hub) stop() {
 func (h *hub) pass(d, step time.Duration) {
 	for end := h.now.Add(d); h.now.Before(end); {
 		h.now = h.now.Add(step)
-		h.look(h.now, calm)
+		h.scan(h.now, minWriteInterval)
 	}
 }
 
@@ -135,7 +135,7 @@ func TestBucket(t *testing.T) {
 	late := edge("late", 70)
 	late.Exports[0].Oldest = noon.Add(-time.Hour)
 	h := startHub(t, t.TempDir(), noon, edge("a", 0), edge("b 1", 0), late)
-	h.pass(time.Minute, lookEvery)
+	h.pass(time.Minute, scanInterval)
 	kv := h.bucket(t)
 	got, err := kv.Get(t.Context(), "late.ULATE")
 	if err != nil {
@@ -165,15 +165,15 @@ func TestBucket(t *testing.T) {
 	if e := h.find(t, "late"); e.State != fleet.Silent || !e.Seen.Equal(left) || e.Exports[0].Waiting != 70 {
 		t.Errorf("after a restart: %+v, seen %v", e, left)
 	}
-	if e := h.find(t, "a"); e.State != fleet.Awaited || h.now.Sub(e.Seen) < time.Hour || h.now.Sub(e.Seen) > time.Hour+beatEvery {
+	if e := h.find(t, "a"); e.State != fleet.Awaited || h.now.Sub(e.Seen) < time.Hour || h.now.Sub(e.Seen) > time.Hour+heartbeatInterval {
 		t.Errorf("after a restart: %+v", e)
 	}
-	h.pass(3*time.Minute, lookEvery)
+	h.pass(3*time.Minute, scanInterval)
 	if e := h.find(t, "a"); e.State != fleet.Silent {
 		t.Errorf("three minutes later: %+v", e)
 	}
 	values := func(name string) string {
-		b, _ := json.Marshal(h.Book.edges[id{"$G", "U" + strings.ToUpper(name)}].curve.Values())
+		b, _ := json.Marshal(h.Tracker.edges[id{"$G", "U" + strings.ToUpper(name)}].curve.Values())
 		return strings.TrimLeft(strings.Trim(string(b), "[]"), "nul,")
 	}
 	if got := values("a"); got != "0,0,null,null,null" && got != "0,0,null,null" {
@@ -187,10 +187,10 @@ func TestBucket(t *testing.T) {
 // What was kept while the hub's clock was ahead does not keep it from going on.
 func TestClockWasAhead(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon.AddDate(9, 0, 0), edge("a", 0))
-	h.pass(2*beatEvery, lookEvery)
+	h.pass(2*heartbeatInterval, scanInterval)
 	h.now, h.edges = noon, nil
 	h.open()
-	h.pass(5*time.Minute, lookEvery)
+	h.pass(5*time.Minute, scanInterval)
 	if e := h.find(t, "a"); e.State != fleet.Silent || e.Since.After(noon) {
 		t.Errorf("%s since %v", e.State, e.Since)
 	}
@@ -202,15 +202,15 @@ func TestClockWasAhead(t *testing.T) {
 }
 
 // Whoever deletes the bucket, or gives it subjects, gets it back as it was.
-func TestBucketIsMadeAnew(t *testing.T) {
+func TestBucketIsRecreated(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, edge("a", 0))
-	h.pass(10*time.Second, lookEvery)
+	h.pass(10*time.Second, scanInterval)
 	st, _ := h.engine.Stream(Stream)
 	if err := st.Delete(); err != nil {
 		t.Fatal(err)
 	}
 	h.edges = append(h.edges, edge("b", 0))
-	h.pass(10*time.Second, lookEvery)
+	h.pass(10*time.Second, scanInterval)
 	keys, err := h.bucket(t).Keys(t.Context())
 	if err != nil || len(keys) < 2 || keys[0] != "a.UA" && keys[1] != "a.UA" {
 		t.Errorf("%v, %v", keys, err)
@@ -226,7 +226,7 @@ func TestLimitedAccounts(t *testing.T) {
 		e.Account = account
 		h.edges = append(h.edges, e)
 	}
-	h.pass(10*time.Second, lookEvery)
+	h.pass(10*time.Second, scanInterval)
 	if _, ok := h.engine.StreamOf("NORTH", Stream); ok {
 		t.Error("the bucket takes the place of the account's only stream")
 	}
@@ -241,7 +241,7 @@ func TestLimitedAccounts(t *testing.T) {
 	if r := h.report(h.now); len(r.Edges) != 2 || r.Edges[0].Account == r.Edges[1].Account {
 		t.Errorf("after a restart: %+v", r.Edges)
 	}
-	h.pass(5*time.Minute, lookEvery)
+	h.pass(5*time.Minute, scanInterval)
 	if keys, err := h.bucket(t).Keys(t.Context()); err != nil || len(keys) != 2 { // with the hub
 		t.Errorf("%v, %v", keys, err)
 	}
@@ -250,12 +250,12 @@ func TestLimitedAccounts(t *testing.T) {
 // Hardware that another has replaced is forgotten, one that was shut out is not.
 func TestDevices(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, edge("old", 0), edge("out", 0))
-	h.pass(20*time.Second, lookEvery)
+	h.pass(20*time.Second, scanInterval)
 	h.edges = nil
 	h.o.Devices = func() []devices.Device {
 		return []devices.Device{{Name: "till", Key: "UNEW", Former: []string{"UOLD"}}, {Name: "out", Key: "UOUT", Revoked: noon}}
 	}
-	h.pass(20*time.Second, lookEvery)
+	h.pass(20*time.Second, scanInterval)
 	expect := func(till string) {
 		t.Helper()
 		revoked := map[string]bool{}
@@ -268,7 +268,7 @@ func TestDevices(t *testing.T) {
 	}
 	expect("UOLD") // its successor has not linked yet
 	h.edges = append(h.edges, edge("new", 0))
-	h.pass(20*time.Second, lookEvery)
+	h.pass(20*time.Second, scanInterval)
 	expect("UNEW")
 	if _, err := h.bucket(t).Get(t.Context(), "old.UOLD"); err == nil {
 		t.Error("the bucket still has the old one")
@@ -280,16 +280,16 @@ func TestForget(t *testing.T) {
 	twin := edge("shop", 0)
 	twin.ID = "UTWIN"
 	h := startHub(t, t.TempDir(), noon, edge("shop", 0), twin)
-	h.pass(20*time.Second, lookEvery)
+	h.pass(20*time.Second, scanInterval)
 	h.edges = h.edges[1:]
-	h.pass(20*time.Second, lookEvery)
+	h.pass(20*time.Second, scanInterval)
 	if n, none := h.Forget("shop"), h.Forget("other"); n != 1 || none != 0 {
 		t.Errorf("%d and %d forgotten", n, none)
 	}
 	if r := h.report(h.now); len(r.Edges) != 1 || r.Edges[0].ID != "UTWIN" {
 		t.Errorf("%+v", r.Edges)
 	}
-	h.pass(20*time.Second, lookEvery)
+	h.pass(20*time.Second, scanInterval)
 	if _, err := h.bucket(t).Get(t.Context(), "shop.USHOP"); err == nil {
 		t.Error("the bucket still has it")
 	}
@@ -305,11 +305,11 @@ func TestLost(t *testing.T) {
 	hear := func(now time.Time, lost uint64) fleet.Export {
 		is := edge("a", 0)
 		is.Exports[0].Lost = lost
-		e.hear(now, &is)
+		e.observe(now, &is)
 		return e.edge.Exports[0]
 	}
-	for i, s := range []struct{ told, want uint64 }{{0, 0}, {5, 5}, {5, 5}, {7, 7}, {0, 7}, {2, 9}, {2, 9}} {
-		x := hear(noon.Add(time.Duration(i)*time.Minute), s.told)
+	for i, s := range []struct{ reported, want uint64 }{{0, 0}, {5, 5}, {5, 5}, {7, 7}, {0, 7}, {2, 9}, {2, 9}} {
+		x := hear(noon.Add(time.Duration(i)*time.Minute), s.reported)
 		if x.Lost != s.want {
 			t.Errorf("step %d: %d lost, want %d", i, x.Lost, s.want)
 		}
@@ -333,7 +333,7 @@ func TestLostOverConnections(t *testing.T) {
 		{[]fleet.Export{{Lost: 6, Damaged: 2}}, 6},
 	} {
 		is := fleet.Edge{Exports: s.exports}
-		e.hear(noon, &is)
+		e.observe(noon, &is)
 		if len(s.exports) > 0 && (e.edge.Exports[0].Lost != s.want || e.edge.Exports[0].Damaged != 2) {
 			t.Errorf("step %d: %+v, want %d lost", i, e.edge.Exports[0], s.want)
 		}
@@ -343,9 +343,9 @@ func TestLostOverConnections(t *testing.T) {
 // Rejected messages add up over connections and restarts of the hub, beside the edge's losses.
 func TestRejectedAddUp(t *testing.T) {
 	e := entry{edge: fleet.Edge{Exports: []fleet.Export{{Lost: 5 + 4, Rejected: 4}}}}
-	e.recall()
+	e.loadLosses()
 	for i, s := range []struct{ counted, want uint64 }{{2, 6}, {2, 6}, {0, 6}, {1, 7}} {
-		e.hear(noon, &fleet.Edge{Exports: []fleet.Export{{Lost: 5 + s.counted, Rejected: s.counted}}})
+		e.observe(noon, &fleet.Edge{Exports: []fleet.Export{{Lost: 5 + s.counted, Rejected: s.counted}}})
 		if x := e.edge.Exports[0]; x.Rejected != s.want || x.Lost != 5+s.want {
 			t.Errorf("step %d: %+v, want %d rejected and 5 more lost", i, x, s.want)
 		}

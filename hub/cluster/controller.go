@@ -7,9 +7,9 @@ import (
 	"petiole/hub/meta"
 )
 
-// steward does the meta leader's own work: it keeps the meta group's members, proposes repairs
+// metaController does the meta leader's own work: it keeps the meta group's members, proposes repairs
 // and raises the version.
-type steward struct {
+type metaController struct {
 	n *Node
 	// What the last search for repairs saw, and when.
 	state  *meta.State
@@ -17,19 +17,19 @@ type steward struct {
 	at     time.Time
 }
 
-func (w *steward) work() {
+func (w *metaController) work() {
 	n := w.n
-	seat := n.member.seat.Load()
-	if seat == nil || n.machine.term.Load() == 0 {
+	replica := n.member.replica.Load()
+	if replica == nil || n.machine.term.Load() == 0 {
 		return
 	}
-	s, st := n.State(), seat.Status() // a leader's state is never stale
-	want := s.Voters(seat.id)
-	if !slices.Contains(want, seat.Self()) && !n.removed() {
+	s, st := n.State(), replica.Status() // a leader's state is never stale
+	want := s.Voters(replica.id)
+	if !slices.Contains(want, replica.Self()) && !n.removed() {
 		return // its own admission comes first
 	}
 	if !reached(st, want) {
-		seat.SetMembers(want)
+		replica.SetMembers(want)
 	}
 	if time.Since(w.at) < tick || !n.dir.own().Ready || !n.assembled() {
 		return
@@ -38,7 +38,7 @@ func (w *steward) work() {
 	ctx, cancel := bounded(n.ctx)
 	defer cancel()
 	if !s.Node(n.o.Name).Accepts() {
-		if to := successors(s, st, want, nil); len(to) > 0 && seat.Transfer(ctx, to[0]) == nil {
+		if to := successors(s, st, want, nil); len(to) > 0 && replica.Transfer(ctx, to[0]) == nil {
 			return
 		}
 	}
@@ -47,7 +47,7 @@ func (w *steward) work() {
 		return
 	}
 	if w.state, w.online = s, v.Online; upgraded || s.NeedsRepair(v) {
-		if _, err := n.submit(ctx, seat, &meta.Command{ID: newIdentifier(), Repair: true}); err != nil {
+		if _, err := n.submit(ctx, replica, &meta.Command{ID: newIdentifier(), Repair: true}); err != nil {
 			w.state = nil
 		}
 	}
