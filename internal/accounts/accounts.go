@@ -1,10 +1,9 @@
-// Package accounts says what accounts share: which subjects each exports, what each
-// imports of others, and whether that fits together.
+// Package accounts describes what accounts export and import, and checks that imports and exports
+// fit together.
 //
-// An exported stream is heard by others: what is published to it reaches the
-// subscribers of accounts that import it. An exported service is asked by others: their
-// requests reach its subscribers, and the answers go back. A service flows from the
-// importing account to the exporting one, a stream the other way.
+// Messages on an exported stream reach the subscribers of the accounts that import it. Requests to
+// an imported service reach the subscribers of the exporting account, and the responses go back. So
+// a stream flows from the exporter to the importer, and a service the other way.
 package accounts
 
 import (
@@ -20,7 +19,7 @@ import (
 	"petiole/internal/subject/transform"
 )
 
-// Account is an account with what it shares.
+// Account is an account with its exports and imports.
 type Account struct {
 	Name    string
 	Exports []Export
@@ -31,35 +30,36 @@ type Account struct {
 type Export struct {
 	Subject string
 	Service bool
-	// Accounts are those that may import it; without any, all may.
+	// Accounts lists the accounts that may import it. If it is empty, all may.
 	Accounts []string
-	// Position is the token of the subject, from 1, that has to be the name of the
-	// account that imports it; 0: none.
+	// Position is the 1-based index of the subject token that must equal the importing account's
+	// name, or 0.
 	Position int
-	// Private says that only an activated import may have it. Position takes precedence.
+	// Private requires an activation token for the import. Position takes precedence.
 	Private bool
 
-	// Of services:
+	// These fields apply to services only.
 	Answers   Answers
-	Threshold time.Duration // how long an answer is waited for; 0: DefaultThreshold
+	Threshold time.Duration // how long to wait for a response; 0 means DefaultThreshold
 	Latency   Latency
-	// AllowTrace has who traces a request learn what becomes of it here. Of a stream the
-	// import says that.
+	// AllowTrace lets the trace of a request continue in this account. For a stream, the import
+	// decides.
 	AllowTrace bool
 }
 
-// Latency has the exporting account told on Subject how long a service takes; empty: not.
+// Latency makes the server publish a service's response times on Subject, in the exporting account.
+// An empty Subject turns that off.
 type Latency struct {
 	Subject string
-	// Sampling is how many requests of 100 are measured. Those whose headers want it are,
-	// too.
+	// Sampling is the percentage of requests that are measured. Requests with tracing headers are
+	// always measured.
 	Sampling int
 }
 
-// Answers is how many messages answer a request to a service.
+// ResponseType says how many messages a service sends in response to one request.
 type Answers int
 
-// Ways of answering. Both of the latter end with an empty message.
+// The response types. Stream and Chunked end with an empty message.
 const (
 	Single Answers = iota
 	Stream
@@ -69,31 +69,31 @@ const (
 // DefaultThreshold is the default of Export.Threshold.
 const DefaultThreshold = 2 * time.Minute
 
-// Import has subscribers of an account hear a stream of another, or its requests be
-// answered there.
+// Import gives an account access to a stream or service of another account.
 type Import struct {
 	Service bool
-	Account string // that exports it
-	Subject string // there
-	// To is the subject in the importing account; empty: the same. For the wildcards of
-	// Subject it has "*", in their order, or $1, $2, ... in another.
+	Account string // the exporting account
+	Subject string // the subject in the exporting account
+	// To is the subject in the importing account; empty means the same as Subject. It refers to the
+	// wildcards of Subject in order with "*", or in any order with $1, $2, ...
 	To    string
-	Share bool // of services: the exporting account learns who asks
-	// AllowTrace, of streams, has who traces a message learn who gets it here.
+	Share bool // services only: the exporting account learns the requester's details
+	// AllowTrace lets the trace of a stream's message continue in the importing account.
 	AllowTrace bool
-	// Activated says that the exporting account has given it a token that is valid now.
+	// Activated is set if the import has a currently valid activation token from the exporting
+	// account.
 	Activated bool
 }
 
-// A Route is the way of a message from one account into another.
+// A Route maps subjects of one account to subjects of another.
 type Route struct {
-	From, Into string // accounts
-	Source     string // subjects that take it, in From; may have wildcards
+	From, Into string // account names
+	Source     string // the subjects in From that take this route; may have wildcards
 	to         string // subject in Into, if there is no transform
 	transform  *transform.Transform
 }
 
-// AppendTo appends to dst what subj is in the other account.
+// AppendTo appends to dst the subject that subj has in the other account.
 func (r *Route) AppendTo(dst []byte, subj string) []byte {
 	if r.transform == nil {
 		return append(dst, r.to...)
@@ -109,7 +109,7 @@ var (
 	ErrTail       = errors.New("ends in > if the subject does, and only then")
 )
 
-// Route returns the way of messages that the account of that name imports.
+// Route returns the route of the import. account is the importing account.
 func (im *Import) Route(account string) (*Route, error) {
 	local := im.To
 	if local == "" {
@@ -126,7 +126,7 @@ func (im *Import) Route(account string) (*Route, error) {
 	if im.Service {
 		r = &Route{From: account, Into: im.Account, Source: plain, to: im.Subject}
 		if !subject.HasWildcard(im.Subject) && plain == local {
-			return r, nil // all that is asked there goes to one subject
+			return r, nil // all requests go to one subject of the exporter
 		}
 	}
 	if !subject.HasWildcard(im.Subject) && !subject.HasWildcard(plain) {
@@ -147,7 +147,7 @@ func (im *Import) Route(account string) (*Route, error) {
 		return nil, ErrReferences
 	}
 	source, destination := im.Subject, transform.Tokenize(local)
-	if im.Service { // from here to there: $n is where the n-th wildcard there stands here
+	if im.Service { // invert the mapping: the exporter's n-th wildcard refers to its position in the local subject
 		n := 0
 		for i, tok := range remote {
 			if tok == "*" {
@@ -209,15 +209,15 @@ func references(pattern string) (refs []int, plain string) {
 	return refs, strings.Join(tokens, ".")
 }
 
-// Error is an import that cannot be had.
+// Error describes an invalid import.
 type Error struct {
-	Account, Import int // which one
+	Account, Import int // indexes into the list of accounts and that account's imports
 	What, Remedy    string
 }
 
 func (e *Error) Error() string { return e.What }
 
-// Check returns what is wrong with the imports of all accounts together.
+// Check validates the imports of all accounts together and returns the invalid ones.
 func Check(list []Account) (wrong []*Error) {
 	offers := make(map[string]*Offer, len(list))
 	for i := range list {
@@ -236,7 +236,7 @@ func Check(list []Account) (wrong []*Error) {
 			from := offers[im.Account]
 			once := *im
 			once.Share, once.AllowTrace = false, false
-			if im.Service { // an account answers a request once
+			if im.Service { // one request must not reach the same account twice
 				once = Import{Service: true, Account: im.Account, To: cmp.Or(im.To, im.Subject)}
 			}
 			switch {
@@ -274,11 +274,11 @@ func (im *Import) kind() string {
 	return "stream"
 }
 
-// Same reports whether two imports of an account are one: a stream may be had under
-// several subjects, but not twice under one.
+// Same reports whether two imports of an account are duplicates. A stream may be imported under
+// several subjects, but only once under each.
 func (im *Import) Same(o Import) bool { return im.SameExport(o) && im.To == o.To }
 
-// SameExport reports whether both import the same.
+// SameExport reports whether both imports refer to the same export.
 func (im *Import) SameExport(o Import) bool {
 	return im.Service == o.Service && im.Account == o.Account && im.Subject == o.Subject
 }

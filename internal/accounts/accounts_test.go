@@ -13,7 +13,7 @@ import (
 func TestRoute(t *testing.T) {
 	for _, tt := range []struct {
 		im        Import
-		subj      string // published where it is taken
+		subj      string // a subject published in the source account
 		source    string
 		want, err string
 	}{
@@ -69,7 +69,7 @@ func TestGrants(t *testing.T) {
 		name    string
 		exports []Export
 		im      Import
-		want    string // the accounts that get it, of B, C and D
+		want    string // which of B, C and D may import it
 	}{
 		{"public, then restricted", []Export{{Subject: "s"}, {Subject: "s", Accounts: []string{"C"}}}, Import{Subject: "s"}, "C"},
 		{"restricted, then public", []Export{{Subject: "s.*", Accounts: []string{"C"}}, {Subject: "s.*"}}, Import{Subject: "s.x"}, "C"},
@@ -128,7 +128,7 @@ func TestCheck(t *testing.T) {
 			{Name: "A", Exports: all, Imports: []Import{service("B", "q", "p")}},
 			{Name: "B", Exports: all, Imports: []Import{service("A", "r", "s")}},
 		}, ""},
-		{"other subjects of one pattern", []Account{ // q.1 comes as 1.q and goes no further
+		{"other subjects of one pattern", []Account{ // q.1 arrives as 1.q and goes no further
 			{Name: "A", Exports: all, Imports: []Import{service("B", "*.q", "q.*")}},
 			{Name: "B", Exports: all, Imports: []Import{service("A", "s.*", "r.*")}},
 		}, ""},
@@ -143,12 +143,12 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// What leads into a circle that is refused does not go round in it for ever.
+// Following an import that leads into a refused cycle terminates.
 func TestBehindACircle(t *testing.T) {
 	all := []Export{{Subject: ">"}}
 	in := func(account, to string) Import { return Import{Account: account, Subject: "s.>", To: to} }
 	wrong := Check([]Account{
-		{Name: "A", Exports: all, Imports: []Import{in("B", "s.s.>"), in("C", "")}}, // longer with each round
+		{Name: "A", Exports: all, Imports: []Import{in("B", "s.s.>"), in("C", "")}}, // the subject grows with each round
 		{Name: "B", Exports: all, Imports: []Import{in("A", "s.s.>")}},
 		{Name: "C", Exports: all, Imports: []Import{in("D", "")}},
 		{Name: "D", Exports: all},
@@ -158,7 +158,7 @@ func TestBehindACircle(t *testing.T) {
 	}
 }
 
-// What narrow returns matches what both patterns match, and nothing else.
+// narrow returns exactly the intersection of two patterns.
 func TestNarrow(t *testing.T) {
 	token := rapid.SampledFrom([]string{"a", "b", "*", ">"})
 	pattern := rapid.Custom(func(t *rapid.T) string {

@@ -1,13 +1,13 @@
 package accounts
 
-// Circles finds imports that would have messages go round in circles, where accounts come and
-// change one by one. The zero value knows none.
+// CycleDetector finds imports that would make messages loop, while accounts are added and changed
+// one at a time. The zero value is ready for use.
 type Circles struct {
 	graph graph
 	edges map[string][]*edge // by the importing account
 }
 
-// Forget takes out the imports of the account.
+// Forget removes the imports of the account.
 func (c *Circles) Forget(account string) {
 	for _, e := range c.edges[account] {
 		c.graph.remove(e)
@@ -15,8 +15,8 @@ func (c *Circles) Forget(account string) {
 	delete(c.edges, account)
 }
 
-// Add takes in an import of the account, which goes the way r. If messages would go round
-// then, it returns the accounts that they would pass, and leaves the import out.
+// Add adds an import of the account, with its route r. If that would create a cycle, Add returns
+// the accounts on the cycle and does not add the import.
 func (c *Circles) Add(account string, im *Import, r *Route) (circle []string) {
 	if c.graph == nil {
 		c.graph, c.edges = make(graph), make(map[string][]*edge)

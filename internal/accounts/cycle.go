@@ -14,11 +14,11 @@ type edge struct {
 	account, imp int
 }
 
-// graph has the edges by the account that messages come from.
+// graph holds the edges by source account.
 type graph map[string][]*edge
 
-// add takes in e, unless messages would go round in circles then: it returns the accounts
-// that they would pass. What is in the graph has an end, so that following it has one too.
+// add adds e unless it would create a cycle, in which case it returns the accounts on the cycle. So
+// the graph stays acyclic, and every walk through it ends.
 func (g graph) add(e *edge) (circle []string) {
 	if circle = g.cycle(e); circle == nil {
 		g[e.From] = append(g[e.From], e)
@@ -26,22 +26,21 @@ func (g graph) add(e *edge) (circle []string) {
 	return circle
 }
 
-// remove takes e out.
 func (g graph) remove(e *edge) {
 	if g[e.From] = slices.DeleteFunc(g[e.From], func(o *edge) bool { return o == e }); len(g[e.From]) == 0 {
 		delete(g, e.From)
 	}
 }
 
-// visit is a step of messages through the graph: they have passed the edge, and their
-// subjects match the pattern then.
+// visit is one step of a walk through the graph: messages have passed the edge, and their subjects
+// now match the pattern.
 type visit struct {
 	by      *edge
 	pattern string
 }
 
-// cycle follows the messages that e, which is not in the graph yet, takes, and returns
-// the accounts that they pass if they come to e again; nil if they do not.
+// cycle follows the messages that pass e, which is not in the graph yet. If they can reach e again,
+// it returns the accounts on the way; otherwise nil.
 func (g graph) cycle(e *edge) (accounts []string) {
 	begin := visit{e, string(e.AppendTo(nil, e.Source))}
 	before := map[visit]visit{begin: {}}

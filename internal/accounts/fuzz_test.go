@@ -6,8 +6,8 @@ import (
 	"petiole/internal/subject"
 )
 
-// Whatever an import says, what takes its way arrives on a subject that can be published to,
-// and of a service on one that is exported.
+// FuzzRoute checks that every import maps subjects to valid subjects, and that a service's requests
+// arrive on an exported subject.
 func FuzzRoute(f *testing.F) {
 	f.Add("a.*.*", "b.$2.$1", "a.x.y", false)
 	f.Add("a.>", "from.a.>", "a.x.y", false)

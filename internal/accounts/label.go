@@ -1,10 +1,10 @@
 package accounts
 
-// Global is the account of users that belong to no other.
+// Global is the default account.
 const Global = "$G"
 
-// Label names a stream with whose it is, for people. Most streams are of [Global], which
-// may be empty here and is left out.
+// Label returns a stream's display name, ACCOUNT/STREAM. It omits the account if that is [Global]
+// or empty.
 func Label(account, stream string) string {
 	if account == "" || account == Global {
 		return stream

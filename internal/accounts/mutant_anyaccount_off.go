@@ -2,5 +2,5 @@
 
 package accounts
 
-// anyAccount is true in the mutant that lets every account import what is exported to some.
+// anyAccount is true in the mutant that ignores the list of accounts of an export.
 const anyAccount = false

@@ -8,11 +8,11 @@ import (
 	"petiole/internal/subject"
 )
 
-// Offer is what an account exports, made ready for the question who may import it: an
-// account may export a subject of its own to each of thousands.
+// ExportIndex holds an account's exports for fast lookup. An account may export a separate subject
+// to each of thousands of importers.
 type Offer struct {
 	exact    map[offered]*Export
-	patterns []*Export // those with wildcards
+	patterns []*Export // the exports with wildcards
 }
 
 type offered struct {
@@ -20,7 +20,7 @@ type offered struct {
 	service bool
 }
 
-// Offer returns what the account exports. Exports of one subject count as one.
+// ExportIndex indexes the account's exports. It merges exports of the same subject.
 func (a *Account) Offer() *Offer {
 	o := &Offer{exact: make(map[offered]*Export, len(a.Exports))}
 	for _, e := range a.Exports {
@@ -46,8 +46,8 @@ func (e *Export) merge(later *Export) {
 	e.Latency, e.AllowTrace = cmp.Or(e.Latency, later.Latency), e.AllowTrace || later.AllowTrace
 }
 
-// Grants returns the export that lets the account of that name have the import; nil if
-// none does. The export of exactly its subject decides if there is one.
+// Grants returns the export that allows the named account the import, or nil. If an export has
+// exactly the import's subject, that export alone decides.
 func (o *Offer) Grants(im *Import, account string) *Export {
 	if e := o.exact[offered{im.Subject, im.Service}]; e != nil {
 		if e.permits(account, im) {

@@ -2,15 +2,15 @@ package accounts
 
 import "strings"
 
-// Which imports could have messages go round in circles at all.
+// This file narrows down which imports can be part of a cycle.
 //
-// To follow the messages of each import takes long where thousands of accounts ask one that
-// asks thousands. So a coarse look comes first, which takes as long as there are imports: it
-// passes over which messages an import takes of those that reach it. What is in no circle
-// then is in none.
+// Following the messages of every import is slow when thousands of accounts import from one that
+// imports from thousands. So a coarse check runs first, in linear time. It ignores how each import
+// narrows the subjects that reach it. An import that is in no cycle of this coarse graph is in no
+// real cycle either.
 
-// spot is where messages are on their way between accounts: those that have arrived in one,
-// with subjects that match the pattern, or those that imports take from there.
+// vertex stands for messages whose subjects match the pattern, as they enter an account or leave it
+// through imports.
 type spot struct {
 	account string
 	service bool
@@ -18,7 +18,7 @@ type spot struct {
 	pattern string
 }
 
-// network says where messages get from each spot.
+// network is the coarse graph: it lists the successors of each vertex.
 type network struct {
 	spots map[spot]int
 	next  [][]int
@@ -34,7 +34,8 @@ func (n *network) at(s spot) (number int, isNew bool) {
 	return number, !ok
 }
 
-// networkOf returns the network that the edges make, with where each of them begins and ends.
+// networkOf builds the coarse graph of the edges. It also returns the start and end vertex of each
+// edge.
 func networkOf(edges []*edge) (n *network, ends [][2]int) {
 	n = &network{spots: make(map[spot]int)}
 	ends = make([][2]int, len(edges))
@@ -66,7 +67,7 @@ func networkOf(edges []*edge) (n *network, ends [][2]int) {
 	return n, ends
 }
 
-// suspects returns the edges that are in a circle of their network, or between two.
+// cycleCandidates returns the edges that lie on a cycle of the coarse graph, or between two cycles.
 func suspects(edges []*edge) (list []*edge) {
 	n, ends := networkOf(edges)
 	gone := make([]bool, len(n.next))
@@ -86,7 +87,7 @@ func suspects(edges []*edge) (list []*edge) {
 	return list
 }
 
-// peel takes away the spots that nothing leads to, and those that nothing leads to then.
+// peel repeatedly removes the vertices that have no incoming edge.
 func peel(next [][]int, gone []bool) {
 	ways := make([]int, len(next))
 	for i := range next {
@@ -114,7 +115,7 @@ func peel(next [][]int, gone []bool) {
 	}
 }
 
-// patterns are subjects with or without wildcards, by their tokens, with a number each.
+// patterns is a trie of subjects, which may have wildcards. Each subject has a number.
 type patterns struct {
 	next   map[string]*patterns
 	ends   bool
@@ -134,8 +135,7 @@ func (p *patterns) add(pattern string, number int) {
 	p.ends, p.number = true, number
 }
 
-// overlapping returns the numbers of the patterns that a subject can match together with
-// pattern.
+// overlapping returns the numbers of the patterns that overlap pattern.
 func (p *patterns) overlapping(pattern string) (numbers []int) {
 	type branch struct {
 		p    *patterns

@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// edgesOf returns the edges that Check makes of the imports.
+// edgesOf returns the edges that Check builds from the imports.
 func edgesOf(list []Account) (edges []*edge) {
 	for i, a := range list {
 		for j, im := range a.Imports {
@@ -21,9 +21,8 @@ func edgesOf(list []Account) (edges []*edge) {
 	return edges
 }
 
-// Thousands of accounts that share with thousands take work by the number of imports, not by
-// its square: circles are looked for among none of them, and finding that out has as many
-// ways to follow as there are imports, or a few more.
+// Checking thousands of accounts that share with thousands takes linear work. No import is a
+// candidate for a cycle, and the coarse graph has about as many edges as there are imports.
 func TestCheckOfManyAccounts(t *testing.T) {
 	const n = 2000
 	name := func(i int) string { return fmt.Sprint("A", i) }
@@ -82,7 +81,7 @@ func TestCheckOfManyAccounts(t *testing.T) {
 	}
 }
 
-// The coarse look finds no fewer circles.
+// The coarse check misses no cycle.
 func TestSuspects(t *testing.T) {
 	pattern := rapid.SampledFrom([]string{"a", "b", "a.*", "*.a", "a.b", "*.*", "a.>", ">", "*", "b.>", "*.>", "a.*.b"})
 	rapid.Check(t, func(t *rapid.T) {

@@ -11,34 +11,33 @@ import (
 	"petiole/internal/subject"
 )
 
-// Account is a subject space: its clients and handlers see each other's
-// messages, and nobody else's. What belongs to an account is here, so that accounts
-// need nothing of each other.
+// Account is a subject space. Its clients and handlers see each other's messages, and no others. It
+// holds all state of the account, so accounts do not contend with each other.
 type Account struct {
 	srv   *Server
 	name  string
 	index subject.Index[destination]
-	// elsewhere stands for the account's clients at peers.
+	// elsewhere is the sender of requests that arrive from other servers.
 	elsewhere *ClientInfo
-	own       atomic.Int64 // subscriptions in the index that no client has made
+	own       atomic.Int64 // number of subscriptions in the index that do not belong to a client
 	set       atomic.Pointer[accountSettings]
 	pool      sync.Pool // of *Publisher, for Publish
 
-	// From and to clients; slow are those disconnected because they did not keep up.
+	// Counters of the traffic from and to clients. slow counts disconnected slow consumers.
 	inMsgs, inBytes, outMsgs, outBytes, slow atomic.Uint64
 
 	recent  recentReplies
 	overrun overrun
 
 	answersOnce sync.Once
-	answers     *answers // to requests of other accounts
+	answers     *answers // routes responses to the requests of other accounts
 
 	membersMu sync.Mutex
-	members   map[*client]struct{} // that have logged in
-	revised   atomic.Uint64        // the server's revision in which something has changed about who may log in
+	members   map[*client]struct{} // the logged-in clients
+	revised   atomic.Uint64        // the value of Server.revisions when the account's login rules last changed
 
-	outlets atomic.Pointer[[]*passage] // that take messages from here; nil: none
-	imports map[passageSpec]*passage   // guarded by the server's reload
+	outlets atomic.Pointer[[]*passage] // the import routes that take messages out of this account; nil if none
+	imports map[passageSpec]*passage   // guarded by Server.reload
 
 	watchMu sync.RWMutex
 	watched map[string][]*watch
@@ -54,10 +53,10 @@ func newAccount(s *Server, name string) *Account {
 	return a
 }
 
-// GlobalAccount is the account of users that belong to no other.
+// GlobalAccount is the default account.
 const GlobalAccount = accounts.Global
 
-// account returns the account of that name, which is made when it is first asked for.
+// account returns the named account, and creates it on first use.
 func (s *Server) account(name string) *Account {
 	s.accMu.Lock()
 	defer s.accMu.Unlock()
@@ -72,8 +71,8 @@ func (s *Server) account(name string) *Account {
 	return a
 }
 
-// EachAccount calls fn for every account, also for those that are made later. fn may
-// register handlers there.
+// EachAccount calls fn for every account, including accounts created later. fn may register
+// handlers in the account.
 func (s *Server) EachAccount(fn func(*Account)) {
 	s.accMu.Lock()
 	defer s.accMu.Unlock()
@@ -83,15 +82,15 @@ func (s *Server) EachAccount(fn func(*Account)) {
 	}
 }
 
-// allAccounts lists the accounts made so far.
+// allAccounts lists the accounts created so far.
 func (s *Server) allAccounts() []*Account {
 	s.accMu.Lock()
 	defer s.accMu.Unlock()
 	return slices.Collect(maps.Values(s.accounts))
 }
 
-// join makes the client, who has just logged in, one of the account's, and reports
-// whether that has room for it. It happens on the client's read loop.
+// join adds the client, which has just logged in, to the account. It reports false if the account
+// is full. It runs on the client's read loop.
 func (c *client) join(a *Account) bool {
 	if c.acc != a {
 		c.unsubscribeAll()
@@ -120,7 +119,7 @@ func (c *client) leave() {
 	c.joined = false
 }
 
-// take notes that the client is one of the account's, if there is room for it.
+// addMember adds the client to the account. It reports false if the account is full.
 func (a *Account) take(c *client) bool {
 	most := a.set.Load().MaxConn
 	limited := most != 0
@@ -148,7 +147,7 @@ func (a *Account) take(c *client) bool {
 	return true
 }
 
-// clients lists those that have logged in.
+// clients lists the logged-in clients.
 func (a *Account) clients() []*client {
 	a.membersMu.Lock()
 	defer a.membersMu.Unlock()
@@ -162,31 +161,31 @@ func (a *Account) conns() int {
 	return len(a.members)
 }
 
-// Named returns the account of that name of the same server.
+// Named returns another account of the same server, and creates it on first use.
 func (a *Account) Named(name string) *Account { return a.srv.account(name) }
 
 // Name returns the account's name.
 func (a *Account) Name() string { return a.name }
 
-// bytesOf returns the octets of s, which must not be changed.
+// bytesOf returns the bytes of s without copying. The caller must not modify them.
 func bytesOf(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) }
 
-// Publish sends a message to the clients and handlers that subscribe to
-// subject. reply may be empty; hdr is a raw header block or empty. All
-// arguments are copied. The message is in the clients' outbound queues when
-// Publish returns; they are flushed in the background. It never blocks on a
-// client. With much to publish a [Publisher] is cheaper.
+// Publish sends a message to the clients and handlers that subscribe to subject. reply may be
+// empty; hdr is a raw header block or empty. All arguments are copied. When Publish returns, the
+// message is in the clients' outbound queues, which are flushed in the background. Publish never
+// blocks on a client. For many messages a [Publisher] is cheaper.
 func (a *Account) Publish(subject, reply string, hdr, data []byte) {
 	a.PublishBytes(bytesOf(subject), bytesOf(reply), hdr, data)
 }
 
-// PublishBytes is [Account.Publish] without strings.
+// PublishBytes is [Account.Publish] with byte slices for the subjects.
 func (a *Account) PublishBytes(subject, reply, hdr, data []byte) {
 	a.publish(subject, reply, hdr, data, false)
 }
 
-// Ask is [Account.Publish] for a message that awaits an answer, and reports whether a receiver
-// took it. If that is one other node, which then finds none, reply gets "no responders".
+// Ask is [Account.Publish] for a message that expects a response. It reports whether a receiver
+// took the message. If the only receiver is another node and that node finds no subscriber, it
+// sends "no responders" to reply.
 func (a *Account) Ask(subject, reply string, hdr, data []byte) (taken bool) {
 	return a.publish(bytesOf(subject), bytesOf(reply), hdr, data, true)
 }
@@ -202,8 +201,8 @@ func (a *Account) publish(subject, reply, hdr, data []byte, wantsStatus bool) (t
 	return taken
 }
 
-// HasInterest reports whether any subscription or handler matches the literal
-// subject; for the answer to a request of another account, whether one there does.
+// HasInterest reports whether any subscription or handler matches the literal subject. For the
+// reply subject of a request from another account, it checks the requester's account.
 func (a *Account) HasInterest(subject string) bool {
 	if r, ok := a.srv.parseReply(bytesOf(subject)); ok {
 		return a.hearsReply(r)
@@ -217,11 +216,11 @@ func (a *Account) HasInterest(subject string) bool {
 	return a.hears(subject, viaPublish, 0)
 }
 
-// Clustered reports whether the account's clients may be at other servers as well.
+// Clustered reports whether the account may also have clients on other servers.
 func (a *Account) Clustered() bool { return a.srv.interest != nil }
 
-// Asks reports whether requests to the subject, or some if it has wildcards, go to a service
-// of another account, whoever serves them here.
+// Asks reports whether subj, which may have wildcards, overlaps a service that the account imports.
+// Local subscribers do not affect the result.
 func (a *Account) Asks(subj string) bool {
 	outlets := a.outlets.Load()
 	return outlets != nil && slices.ContainsFunc(*outlets, func(x *passage) bool {

@@ -11,7 +11,7 @@ import (
 	"petiole/internal/subject/transform"
 )
 
-// TestAccountsAreApart: nothing that clients of one account do shows in another.
+// TestAccountsAreApart checks that clients of one account see nothing of another.
 func TestAccountsAreApart(t *testing.T) {
 	users := []User{{Name: "ann", Password: "p", Account: "A"}, {Name: "bob", Password: "p", Account: "B"}, {Name: "gil", Password: "p"}}
 	s := run(t, Options{Users: users, Mappings: []transform.Mapping{mapTo("mapped", "elsewhere")}})
@@ -76,8 +76,7 @@ func TestAccountsAreApart(t *testing.T) {
 	}
 }
 
-// A reload that moves a user to another account ends its connections, and concerns
-// nobody else.
+// A reload that moves a user to another account closes its connections, and no others.
 func TestUserMovesToAnotherAccount(t *testing.T) {
 	users := func(account string) Options {
 		return Options{Users: []User{{Name: "ann", Password: "p", Account: "A"}, {Name: "bob", Password: "p", Account: account}}}
@@ -98,8 +97,8 @@ func TestUserMovesToAnotherAccount(t *testing.T) {
 	}
 }
 
-// A client that begins without a login and then logs in keeps nothing of the account that
-// it was in, also if all comes at once.
+// A client that starts without a login and then logs in keeps nothing of its first account, even if
+// all its input arrives in one read.
 func TestLoginChangesTheAccount(t *testing.T) {
 	s := run(t, Options{
 		NoAuthUser: "guest", Mappings: []transform.Mapping{mapTo("m", "lost")},

@@ -17,7 +17,7 @@ import (
 	"petiole/internal/secret"
 )
 
-// meanwhile is a connection during whose acceptance something happens.
+// meanwhile is a connection that runs a function while it is being accepted.
 type meanwhile struct {
 	*pipe
 	once sync.Once
@@ -60,15 +60,15 @@ func TestReloadWhileAClientIsAccepted(t *testing.T) {
 	}
 }
 
-// Clients that are refused take no places, however many try: neither from one
-// that comes when there is room, nor from those that a reload looks at.
+// Refused clients use no slots, however many there are. They neither block a later client nor count
+// in a reload.
 func TestRefusedClientsTakeNoPlaces(t *testing.T) {
 	opts := Options{MaxConn: 2}
 	s := run(t, opts)
 	a, b := rawAs(t, s, "a", ""), rawAs(t, s, "b", "")
 	const crowd = 2 * maxRefused
 	for range crowd {
-		// They neither read nor leave, so that the server waits for them.
+		// These clients neither read nor leave, so the server keeps waiting for them.
 		conn, err := s.InProcessConn()
 		check(t, err)
 		defer conn.Close()
@@ -91,8 +91,8 @@ func TestRefusedClientsTakeNoPlaces(t *testing.T) {
 	}
 }
 
-// A client that is known by its certificate may also name a user, who need not
-// exist; a reload leaves it alone.
+// A client that is identified by its certificate may also name a user, who need not exist. A reload
+// keeps it connected.
 func TestReloadLeavesClientsKnownByCertificate(t *testing.T) {
 	ca := newAuthority(t)
 	cert := ca.issue(t, x509.Certificate{DNSNames: []string{"dev7"}, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
@@ -126,9 +126,8 @@ func TestReloadLeavesClientsKnownByCertificate(t *testing.T) {
 	}
 }
 
-// Who is let in with what is recorded from nats-server: each letter is for one
-// of the configurations, "+" for a client that is let in. A reload that changes
-// nothing leaves it alone.
+// The expected results are recorded from nats-server. Each character stands for one configuration,
+// and "+" means that the client is admitted. A reload without changes keeps the client connected.
 func TestWhichCredentialsCount(t *testing.T) {
 	pair, err := nkeys.CreateUser()
 	check(t, err)
@@ -186,8 +185,7 @@ func TestWhichCredentialsCount(t *testing.T) {
 	}
 }
 
-// A secret that begins like a hash and is none lets nobody in: it is refused, at
-// the start and by a reload, and not shown.
+// A malformed bcrypt hash is refused at the start and in a reload, and the error does not show it.
 func TestMalformedHashesAreRefused(t *testing.T) {
 	const broken = "$2a$11$..."
 	s := run(t, Options{})

@@ -57,13 +57,13 @@ func TestRoutingDoesNotAllocate(t *testing.T) {
 			f()
 		}
 		p.Flush()
-		// A few are permitted: the collector empties pools.
+		// Allow a few allocations, because the garbage collector empties pools.
 		if n := testing.AllocsPerRun(5000, func() {
 			f()
 			if i++; i%50 == 0 {
 				p.Flush()
-				// On a busy machine the reader would fall behind, and more would be
-				// queued than pools hold.
+				// On a busy machine the reader would fall behind, and the queue would outgrow the
+				// pools.
 				for read.Load() < acc.outBytes.Load() {
 					<-progress
 				}
@@ -75,8 +75,8 @@ func TestRoutingDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// TestPublishDoesNotAllocate is about what a client sends: parsed, routed and
-// written to two subscribers.
+// TestPublishDoesNotAllocate covers a client's message from parsing to writing it to two
+// subscribers.
 func TestPublishDoesNotAllocate(t *testing.T) {
 	s := run(t, Options{})
 	subs := []*raw{rawDial(t, s), rawDial(t, s)}

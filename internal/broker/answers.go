@@ -11,35 +11,35 @@ import (
 	"petiole/internal/accounts"
 )
 
-// answers are where an account's answers to requests of other accounts go. Each such
-// request has a reply subject of its own, which leads back to the asker's: nobody can
-// publish anything else there.
+// responseRouter carries an account's responses back to requesters in other accounts. Each request
+// gets a fresh reply subject that leads to the requester's reply subject. So the service can
+// publish nothing else in the requester's account.
 type answers struct {
 	mu     sync.Mutex
 	askers map[*Account]*asker
 	names  map[askerName]*asker
 }
 
-// asker is an account that answers are expected for. Each has its own, so that one which
-// asks without end makes no other lose answers.
+// requestTable holds the unanswered requests of one requesting account. Each account has its own
+// table, so one that floods a service cannot evict the requests of others.
 type asker struct {
 	name askerName
-	// open has the newest, older those before. What is in older is forgotten when open
-	// has grown or aged enough to take its place.
+	// Two generations of requests. When open is large or old enough, it replaces older, whose
+	// requests are dropped.
 	open, older map[answerKey]answer
 	turned      time.Time
-	longest     time.Duration // threshold so far
+	longest     time.Duration // the longest response threshold so far
 }
 
 const (
 	answersPrefix = "_R_."
-	// maxAnswers is how many requests of an account may be unanswered before the oldest
-	// are forgotten, between one and two times so many.
+	// maxPendingResponses is the size of one generation of a requestTable. The oldest requests are
+	// dropped when one to two times this number are unanswered.
 	maxAnswers = 128 << 10
 )
 
-// answerKey is what a reply subject has behind the prefix: two tokens, as those of
-// nats-server, for whom permissions are written. The first is the name of the asker.
+// responseKey is the part of a reply subject after the prefix. It has two tokens as in nats-server,
+// because existing permissions expect that. The first token identifies the requestTable.
 type (
 	answerKey [len(askerName{}) + 1 + 10]byte
 	askerName [8]byte
@@ -48,13 +48,13 @@ type (
 // measuredMark begins the second token of the reply subject of a measured request.
 const measuredMark = '-'
 
-// isMeasured reports whether subj looks like such a reply subject.
+// isMeasured reports whether subj looks like the reply subject of a measured request.
 func isMeasured(subj []byte) bool {
 	const length, mark = len(answersPrefix) + len(answerKey{}), len(answersPrefix) + len(askerName{}) + 1
 	return len(subj) == length && subj[mark] == measuredMark && bytes.HasPrefix(subj, []byte(answersPrefix))
 }
 
-// scramble fills b, of at most ten octets, with what nobody can guess.
+// fillRandom fills b, which has at most ten bytes, with random letters and digits.
 func scramble(b []byte) {
 	const digits = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 	n := rand.Uint64()
@@ -64,21 +64,21 @@ func scramble(b []byte) {
 	}
 }
 
-// answer is what is expected, and where it goes.
+// pendingResponse describes an expected response and its destination.
 type answer struct {
 	acc       *Account
 	reply     string
-	many      bool // until an empty message ends them
+	many      bool // several responses are expected, ended by an empty message
 	threshold time.Duration
 	until     time.Time
 
-	meter *meter // nil: nobody wants to know how long it takes
+	meter *meter // nil unless the latency is measured
 
-	by  *passage         // of the request
-	set *accountSettings // with which by was last known to be there
+	by  *passage         // the route that the request took
+	set *accountSettings // the importer's settings when by was last found in them
 }
 
-// permitted reports whether the import by which was asked is still there.
+// permitted reports whether the import that the request took still exists.
 func (to *answer) permitted() bool {
 	now := to.by.importer.set.Load()
 	if now != to.set && !slices.ContainsFunc(now.Imports, to.by.SameExport) {
@@ -88,8 +88,8 @@ func (to *answer) permitted() bool {
 	return true
 }
 
-// expect returns a reply subject in the account from which answers go to where to says. If inbox
-// is set, the subject ends with that subscription.
+// expect returns a new reply subject in the account, and routes responses on it as to describes. If
+// inbox is set, the reply subject loses its interest when that subscription ends.
 func (a *Account) expect(to answer, inbox *clientSub) (answerKey, []byte) {
 	if to.threshold <= 0 {
 		to.threshold = accounts.DefaultThreshold
@@ -118,8 +118,8 @@ func (a *Account) expect(to answer, inbox *clientSub) (answerKey, []byte) {
 	return key, append([]byte(answersPrefix), key[:]...)
 }
 
-// addNameLocked subscribes to the answers under a new name. The name is this node's own, so other
-// nodes send it only its own answers.
+// addNameLocked subscribes to the responses under a new random name. The name is unique to this
+// node, so other nodes forward only this node's responses.
 func (a *Account) addNameLocked(who *asker) (name askerName) {
 	scramble(name[:])
 	a.answers.names[name] = who
@@ -141,7 +141,7 @@ func (n askerName) place(a *Account) *place {
 	return &place{acc: a, subject: answersPrefix + string(n[:]) + ".*"}
 }
 
-// keep notes an answer that is expected from now on.
+// keep records an expected response and starts its timeout.
 func (x *asker) keep(key answerKey, to answer, now time.Time) {
 	x.longest = max(x.longest, to.threshold)
 	if len(x.open) >= maxAnswers || now.Sub(x.turned) > x.longest {
@@ -151,7 +151,7 @@ func (x *asker) keep(key answerKey, to answer, now time.Time) {
 	x.open[key] = to
 }
 
-// answering returns the account's answers, which are made for the first request.
+// ensureResponses returns the account's responseRouter, and creates it on first use.
 func (a *Account) answering() *answers {
 	a.answersOnce.Do(func() {
 		a.answers = &answers{askers: make(map[*Account]*asker), names: make(map[askerName]*asker)}
@@ -159,7 +159,7 @@ func (a *Account) answering() *answers {
 	return a.answers
 }
 
-// forget expects an answer no longer.
+// forget drops an expected response.
 func (a *Account) forget(key answerKey) {
 	x := a.answers
 	x.mu.Lock()
@@ -170,8 +170,8 @@ func (a *Account) forget(key answerKey) {
 	}
 }
 
-// find returns what is expected under the key and who expects it, unless it is too late.
-// The caller holds mu.
+// find returns the unexpired response that is expected under the key, and its table. The caller
+// holds mu.
 func (x *answers) find(key answerKey, now time.Time) (who *asker, to answer, ok bool) {
 	if who = x.names[askerName(key[:])]; who == nil {
 		return nil, answer{}, false
@@ -182,8 +182,8 @@ func (x *answers) find(key answerKey, now time.Time) (who *asker, to answer, ok 
 	return who, to, ok && !now.After(to.until)
 }
 
-// take returns what is expected under the key, if it is; a single answer is not
-// expected again, nor are any after the last.
+// take returns the response that is expected under the key, if any. It removes the entry unless
+// more responses may follow.
 func (x *answers) take(key answerKey, last bool) (answer, bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -203,7 +203,7 @@ func (x *answers) take(key answerKey, last bool) (answer, bool) {
 	return to, true
 }
 
-// keyOf returns what a reply subject that expect has made stands for.
+// keyOf extracts the key from a reply subject that expect made.
 func keyOf(subj string) (key answerKey, ok bool) {
 	name, ok := strings.CutPrefix(subj, answersPrefix)
 	if !ok || len(name) != len(key) {
@@ -213,8 +213,8 @@ func keyOf(subj string) (key answerKey, ok bool) {
 	return key, true
 }
 
-// follow returns the account and the subject where answers to a subject of another
-// account arrive. ours is false for other subjects; to is nil if no answer is expected.
+// resolveResponse returns the account and subject that a response on subj would go to. ours is
+// false if this node does not route responses on subj. to is nil if no response is expected.
 func (a *Account) follow(subj string) (to *Account, reply string, ours bool) {
 	key, ours := keyOf(subj)
 	if !ours {
@@ -233,13 +233,13 @@ func (a *Account) follow(subj string) (to *Account, reply string, ours bool) {
 	return at.acc, at.reply, true
 }
 
-// deliver gives an answer to whom it is for.
+// deliver publishes a response in the requester's account.
 func (x *answers) deliver(p *Publisher) bool {
 	key, ok := keyOf(text(p.to))
 	if !ok || p.depth >= maxDepth {
 		return false
 	}
-	// What wants an answer itself is not the last, as empty messages of a stream.
+	// An empty message ends a series of responses, unless it has a reply subject.
 	to, ok := x.take(key, len(p.hdr) == 0 && len(p.data) == 0 && len(p.reply) == 0)
 	if !ok {
 		return false
@@ -250,7 +250,7 @@ func (x *answers) deliver(p *Publisher) bool {
 	src := source{via: viaResponse, sender: p.asker(), noBackpressure: true}
 	src.request = p.src.request && p.acc.srv.serverReply(bytesOf(to.reply)) // the requester chose any other subject
 	reply := p.reply
-	if len(reply) > 0 && !bytes.HasPrefix(reply, ackPrefix) { // the answer is a request itself
+	if len(reply) > 0 && !bytes.HasPrefix(reply, ackPrefix) { // the response expects a response itself
 		_, reply = to.acc.expect(answer{acc: p.acc, reply: string(p.reply), threshold: to.threshold, by: to.by}, nil)
 	}
 	return q.pass(src, []byte(to.reply), p.shown(), reply, p.hdr, p.data)

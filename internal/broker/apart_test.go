@@ -14,14 +14,14 @@ import (
 	"petiole/internal/subject/transform"
 )
 
-// What one account does must not be felt in another.
+// These tests check that the activity of one account does not affect another.
 
 func login(user string) string {
 	return `CONNECT {"verbose":false,"headers":true,"user":"` + user + `","pass":"p"}` + "\r\n"
 }
 
-// Who publishes waits for nobody in another account that reads slowly: neither for those
-// who import what it says, nor for those whom it answers. Who asks does wait for the service.
+// A publisher does not wait for slow readers in another account, whether they import its stream or
+// get its responses. A requester does wait for a slow service.
 func TestSlowReadersOfAnotherAccount(t *testing.T) {
 	s := run(t, sharing(
 		[]accounts.Export{{Subject: "state"}, {Subject: "ask", Service: true}},
@@ -47,7 +47,7 @@ func TestSlowReadersOfAnotherAccount(t *testing.T) {
 		head, err := line.r.ReadString('\n')
 		check(t, err)
 		answers += msg(strings.Fields(head)[3])
-		for text := ""; text != "\r\n"; { // headers
+		for text := ""; text != "\r\n"; { // skip the headers
 			text, err = line.r.ReadString('\n')
 			check(t, err)
 		}
@@ -60,8 +60,7 @@ func TestSlowReadersOfAnotherAccount(t *testing.T) {
 	}
 }
 
-// Clients that are gone are forgotten also if they have written to each other across
-// accounts.
+// Closed clients are garbage collected even if they published to each other across accounts.
 func TestClientsOfOtherAccountsAreForgotten(t *testing.T) {
 	names := []string{"line", "office"}
 	both := func(own, other string) accounts.Account {
@@ -104,7 +103,7 @@ func TestClientsOfOtherAccountsAreForgotten(t *testing.T) {
 	})
 }
 
-// An account that asks without end makes no other lose its answers.
+// An account that floods a service does not evict the pending responses of others.
 func TestRequestsOfAnotherAccount(t *testing.T) {
 	s := run(t, sharing(nil, nil))
 	line := s.account("LINE")
@@ -118,8 +117,8 @@ func TestRequestsOfAnotherAccount(t *testing.T) {
 	}
 }
 
-// No answer comes from an account once a reload has taken the import away, however many
-// are still due; what else changes ends none.
+// After a reload removes an import, no outstanding response gets through. Other changes do not
+// affect them.
 func TestAnswersEndWithTheImport(t *testing.T) {
 	share := func(threshold time.Duration, imports ...accounts.Import) Options {
 		return sharing([]accounts.Export{{Subject: "log", Service: true, Answers: accounts.Stream, Threshold: threshold}}, imports)
@@ -147,7 +146,7 @@ func TestAnswersEndWithTheImport(t *testing.T) {
 	}
 }
 
-// A reload that changes how an import works loses nothing that passes it meanwhile.
+// A reload that modifies an import loses no message in flight.
 func TestReloadWhileAsked(t *testing.T) {
 	const many = 1000
 	change := func(share bool) Options {
@@ -181,7 +180,7 @@ func TestReloadWhileAsked(t *testing.T) {
 	}
 }
 
-// The limit of an account counts from the login on, whatever comes with it.
+// An account's payload limit applies right after CONNECT, even to input from the same read.
 func TestPayloadLimitWithTheLogin(t *testing.T) {
 	o := sharing(nil, nil)
 	o.Accounts[0].MaxPayload = 10
@@ -192,7 +191,7 @@ func TestPayloadLimitWithTheLogin(t *testing.T) {
 	r.expectEOF()
 }
 
-// Where a message is traced to is a subject of its own account, and no concern of others.
+// A trace destination is a subject in the publisher's account, and has no effect in others.
 func TestTraceStaysAtHome(t *testing.T) {
 	s := run(t, sharing(
 		[]accounts.Export{{Subject: "state"}, {Subject: "ask", Service: true}},
@@ -216,8 +215,8 @@ func TestTraceStaysAtHome(t *testing.T) {
 	}
 }
 
-// Reloads that bring and take accounts, users, exports, imports, mappings and limits lose
-// nothing of what stays, and let nothing through to others.
+// Reloads that add and remove accounts, users, exports, imports, mappings and limits lose no
+// message on unchanged paths, and leak none to other accounts.
 func TestReloadsUnderLoad(t *testing.T) {
 	change := func(i int) Options {
 		o := sharing(
@@ -279,8 +278,7 @@ func TestReloadsUnderLoad(t *testing.T) {
 	}
 }
 
-// Whoever asks the server who it is hears of itself, also if its account has all its
-// requests go to another one.
+// USER.INFO describes the requester, even if its account imports all subjects from another.
 func TestUserInfoOverImport(t *testing.T) {
 	s := run(t, sharing([]accounts.Export{{Subject: ">", Service: true}}, []accounts.Import{{Service: true, Account: "LINE", Subject: ">"}}))
 	s.AnswerSystem()
@@ -294,7 +292,7 @@ func TestUserInfoOverImport(t *testing.T) {
 	}
 }
 
-// What a client publishes to a thousand accounts costs no memory for each pair of them.
+// Publishing to a thousand importing accounts needs no memory per pair of client and account.
 func TestManyImporters(t *testing.T) {
 	const importers, clients = 1000, 50
 	o := Options{Accounts: []AccountOptions{{Account: accounts.Account{Name: "HQ", Exports: []accounts.Export{{Subject: "news"}}}}}}
@@ -330,11 +328,11 @@ func TestManyImporters(t *testing.T) {
 	runtime.KeepAlive(all)
 }
 
-// Who asks a service is named by the server alone.
+// Only the server sets Nats-Request-Info.
 func TestNobodyPretends(t *testing.T) {
 	s := run(t, sharing([]accounts.Export{{Subject: "ask", Service: true}}, []accounts.Import{{Service: true, Account: "LINE", Subject: "ask"}}))
 	asked := subscribe(t, dial(t, s, nats.UserInfo("line", "p")), "ask")
-	// A stream may republish what a client has written.
+	// A stream may republish a header that a client wrote.
 	s.account("OFFICE").Publish("ask", "", []byte("NATS/1.0\r\nNats-Request-Info: {\"acc\":\"HEAD\"}\r\n\r\n"), nil)
 	if who := next(t, asked).Header.Get("Nats-Request-Info"); who != "" {
 		t.Errorf("the service is told that %s asks", who)

@@ -9,36 +9,36 @@ import (
 	"petiole/internal/subject/transform"
 )
 
-// AccountOptions describe an account: what it shares with others, and its limits. Its
-// users name it in [User.Account].
+// AccountOptions hold an account's exports, imports and limits. Users refer to the account in
+// [User.Account].
 type AccountOptions struct {
 	accounts.Account
-	Label string // how people call it; empty: by its name
-	// Mappings send what its clients publish elsewhere, as [Options.Mappings] do for
-	// [GlobalAccount].
+	Label string // display name; empty means Name
+	// Mappings rewrite the subjects that the account's clients publish to, as [Options.Mappings] do
+	// for [GlobalAccount].
 	Mappings []transform.Mapping
 
-	// 0 is as Options have it, which counts as well; less permits none.
-	MaxConn    int // clients of the account at the same time
+	// These limits apply in addition to those in Options. 0 means no limit, and a negative value
+	// allows nothing.
+	MaxConn    int // concurrent clients of the account
 	MaxSubs    int // subscriptions of one client
-	MaxPayload int // octets of header and data of one message
+	MaxPayload int // bytes of header and data of one message
 
-	// TraceDest is where traces of messages go that are traced elsewhere, as the header
-	// traceparent says; empty: nowhere. TraceSampling is how many of 100; 0: all.
+	// TraceDest receives the traces of messages that have a sampled traceparent header; empty turns
+	// that off. TraceSampling is the percentage of those messages to trace; 0 means all.
 	TraceDest     string
 	TraceSampling int
 }
 
-// accountSettings are AccountOptions made ready for use. They do not change; a reload
-// replaces them.
+// accountSettings are compiled AccountOptions. They are immutable; a reload replaces them.
 type accountSettings struct {
 	AccountOptions
 	maps  *transform.Map  // nil: no mappings
-	offer *accounts.Offer // nil: nobody has configured the account
-	live  bool            // SetAccount has
+	offer *accounts.Offer // nil if the account is not configured
+	live  bool            // set by SetAccount, not by Options
 }
 
-// newAccounts checks what accounts share and makes it ready for use.
+// newAccounts validates and compiles the accounts of o.
 func newAccounts(o *Options) (map[string]*accountSettings, error) {
 	maps, err := newMap(&AccountOptions{Mappings: o.Mappings}, o)
 	if err != nil {
@@ -61,8 +61,8 @@ func newAccounts(o *Options) (map[string]*accountSettings, error) {
 	return all, nil
 }
 
-// arrange has all accounts be as set says. What has not changed stays untouched. The
-// caller holds s.reload, unless the server is new.
+// applyAccounts updates all accounts to match set. It keeps unchanged import routes. The caller
+// holds s.reload, unless the server is new.
 func (s *Server) arrange(set *settings) {
 	for name := range set.accounts {
 		s.account(name)
@@ -87,7 +87,7 @@ func (s *Server) arrange(set *settings) {
 	cs.apply()
 }
 
-// changes are the passages that accounts lose and get, by the account that messages come from.
+// changes holds the import routes to remove and to add, by source account.
 type changes map[*Account]*change
 
 type change struct{ out, in []*passage }
@@ -99,8 +99,8 @@ func (cs changes) at(a *Account) *change {
 	return cs[a]
 }
 
-// connect has the account import what imports says, all of which it can have. What it has
-// already stays untouched.
+// setImports replaces the account's imports, which must all be valid. It keeps the routes of
+// unchanged imports.
 func (s *Server) connect(a *Account, imports []accounts.Import, cs changes) {
 	old := a.imports
 	a.imports = nil
@@ -123,7 +123,7 @@ func (s *Server) connect(a *Account, imports []accounts.Import, cs changes) {
 		a.imports[spec] = x
 	}
 	for _, x := range old {
-		// Who has looked up one that is only replaced may still pass it.
+		// A route that is only replaced stays open for publishers that have already looked it up.
 		x.closed.Store(!slices.ContainsFunc(imports, x.Same))
 		c := cs.at(x.acc)
 		c.out = append(c.out, x)
@@ -162,7 +162,7 @@ func (cs changes) apply() {
 	}
 }
 
-// least returns the smaller of two limits, of which 0 is none.
+// minLimit returns the stricter of two limits, where 0 means no limit.
 func least(a, b int) int {
 	if a == 0 || b != 0 && b < a {
 		return b

@@ -14,17 +14,17 @@ import (
 	"petiole/internal/subject"
 )
 
-// auth knows who may connect.
+// auth holds the configured credentials.
 type auth struct {
 	users  map[string]*User // by name
 	nkeys  map[string]*User // by public key
 	token  string
 	noAuth *User
-	guests bool // noAuth is in no table, so no login or certificate can name it
-	// mapUsers: users are found by what their certificates say.
+	guests bool // noAuth is in neither map, so no login or certificate can name it
+	// mapUsers is set if client certificates select the user.
 	mapUsers bool
 	dns      map[*User]dn // user names that are distinguished names
-	asks     bool         // Options.Admit decides
+	asks     bool         // Options.Admit decides logins
 }
 
 func newAuth(o *Options) (*auth, error) {
@@ -97,34 +97,32 @@ func (p *Permissions) check() error {
 	return nil
 }
 
-// required reports whether INFO asks clients for credentials. With a user
-// for those that have none, they still have to send CONNECT before all else.
+// required reports whether INFO asks clients for credentials. Even if it does not, because there is
+// a no_auth_user, a client that sends CONNECT must send it first.
 func (a *auth) required() bool {
 	return a.token != "" || a.guests || (a.asks || len(a.users)+len(a.nkeys) > 0) && a.noAuth == nil
 }
 
-// on reports whether credentials are looked at at all.
+// on reports whether the server checks credentials at all.
 func (a *auth) on() bool { return a.asks || a.token != "" || len(a.users)+len(a.nkeys) > 0 }
 
 // signs reports whether clients need a nonce to sign.
 func (a *auth) signs() bool { return a.asks || len(a.nkeys) > 0 }
 
-// identity is what a client is known by.
+// identity holds the credentials that a client presents.
 type identity struct {
-	arg    *connectArg // of CONNECT
-	nonce  string      // of INFO
+	arg    *connectArg // from CONNECT
+	nonce  string      // from INFO
 	cert   *x509.Certificate
 	kind   string // ConnStandard or ConnInProcess
 	proved proof
 }
 
-// proof is a configured secret and what a client had that was found to be the
-// same.
+// proof caches a successful comparison of a configured secret with a client's secret.
 type proof struct{ secret, got string }
 
-// knows reports whether got is the configured secret. What has been found out
-// is not found out again: hashes are made to cost time, and a reload asks for
-// all clients.
+// knows reports whether got matches the configured secret. It caches a match, because bcrypt is
+// slow on purpose and a reload checks all clients again.
 func (id *identity) knows(secret, got string) bool {
 	now := proof{secret, got}
 	if secret != "" && id.proved == now {
@@ -142,9 +140,9 @@ func (a *auth) has(user string) bool {
 	return user == "" || a.users[user] != nil || a.nkeys[user] != nil
 }
 
-// claimed finds the user that the client says it is; nil with true if it names
-// none, so that only a token can let it in. Nothing is proven yet. What counts
-// first is what nats-server looks at first.
+// claimed returns the user that the client claims to be, without checking any secret. It returns
+// nil and true if the client names no user, so only a token can admit it. The order of precedence
+// is that of nats-server.
 func (a *auth) claimed(id *identity) (u *User, ok bool) {
 	arg := id.arg
 	silent := arg.User == "" && arg.Pass == "" && arg.Token == ""
@@ -169,7 +167,7 @@ func (a *auth) claimed(id *identity) (u *User, ok bool) {
 	return u, u != nil
 }
 
-// listed returns what the tables of users say about a client, as [Login.Listed] does.
+// listed checks a client against the configured users; see [Login.Listed].
 func (a *auth) listed(id *identity) (*Admission, error) {
 	u, ok := a.check(id)
 	switch {
@@ -181,8 +179,8 @@ func (a *auth) listed(id *identity) (*Admission, error) {
 	return nil, ErrNotAuthorized
 }
 
-// check returns the user that the credentials are valid for; nil if anyone is
-// permitted or the token was right.
+// check reports whether the credentials are valid, and returns the user that they name. The user is
+// nil for a token login and if no login is required.
 func (a *auth) check(id *identity) (*User, bool) {
 	if a.token == "" && len(a.users)+len(a.nkeys) == 0 {
 		return nil, !a.asks
@@ -201,15 +199,14 @@ func (a *auth) check(id *identity) (*User, bool) {
 	case u.NKey != "":
 		return u, signedBy(arg.NKey, arg.Sig, id.nonce)
 	case u.Password == "" && !a.mapUsers && u != a.noAuth:
-		return u, false // only a certificate could tell
+		return u, false // only a certificate can prove this user
 	case u.Password == "" && arg.Pass == "":
 		return u, true
 	}
 	return u, id.knows(u.Password, arg.Pass)
 }
 
-// account returns the name of the user's account. There is no user where anyone may
-// connect.
+// account returns the name of the user's account. A nil user is in the global account.
 func (u *User) account() string {
 	if u == nil {
 		return GlobalAccount
@@ -217,16 +214,16 @@ func (u *User) account() string {
 	return cmp.Or(u.Account, GlobalAccount)
 }
 
-// permits reports whether the user may connect that way.
+// permits reports whether the user may use this connection type.
 func (u *User) permits(kind string) bool {
 	return len(u.ConnTypes) == 0 || slices.Contains(u.ConnTypes, kind)
 }
 
-// signedBy reports whether signature, in base64, is the nonce signed by the nkey of that
-// public key.
+// signedBy reports whether signature, in base64, is a valid signature of the nonce by the public
+// nkey.
 func signedBy(key, signature, nonce string) bool {
 	if nonce == "" {
-		return false // what was signed for somebody else would do
+		return false // without a nonce, any signature of the empty string could be replayed
 	}
 	sig, err := base64.RawURLEncoding.DecodeString(signature)
 	if err != nil {
@@ -238,8 +235,8 @@ func signedBy(key, signature, nonce string) bool {
 	return err == nil && pub.Verify([]byte(nonce), sig) == nil
 }
 
-// byCert finds the user that the client's certificate names: by e-mail
-// addresses, DNS names, URIs and the subject, in this order, as nats-server.
+// byCert returns the user that the client's certificate names. Like nats-server, it tries e-mail
+// addresses, DNS names, URIs and the subject, in this order.
 func (a *auth) byCert(id *identity) *User {
 	if id.cert == nil {
 		return nil

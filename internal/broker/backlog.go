@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// How publishers wait for other servers. A message is queued at once, and its publisher waits at
-// the end of its batch, where it holds no lock.
+// This file holds backpressure from other servers. A message is queued at once. Its publisher waits
+// at the end of its batch, when it holds no lock.
 
-// Backlog is a queue for which publishers are held back.
+// Backlog is a queue that can make publishers wait.
 type Backlog interface {
 	// Await waits until the queue is short.
 	Await(w Wait)
@@ -19,30 +19,31 @@ type Backlog interface {
 
 // Wait says how long [Backlog.Await] may take.
 type Wait struct {
-	// Patience is exceeded only if the queue is long and its reader has taken something within the
-	// write deadline.
+	// Patience is the usual limit of the wait. It is exceeded only if the queue is long and its
+	// reader has made progress within the write deadline.
 	Patience time.Duration
 	// Done ends the wait.
 	Done <-chan struct{}
-	// Yield says that the reader of a [Pause] may be waiting for the caller. The caller then goes on
-	// when that reader stands still, long before the write deadline.
+	// Yield is set if the reader of a [Pause] may itself be waiting for the caller. The wait then
+	// ends as soon as that reader stops making progress, long before the write deadline.
 	Yield bool
 }
 
-// Pause is the backlog of a claim.
+// Pause is the backlog of a leader subscription.
 type Pause interface {
 	Backlog
-	// Admit counts a message for the claim. It reports false if the message is dropped.
+	// Admit counts a message for the leader subscription. It reports false if the message must be
+	// dropped.
 	Admit(size int, expendable bool) bool
 }
 
-// Pauser is a peer that reports which of its receivers do not keep up. Its methods return nil for
-// the others.
+// Pauser is a peer that reports which of its receivers are too slow. Its methods return nil for
+// receivers that keep up.
 type Pauser interface {
-	// Paused returns the backlog of the claim with that key. Another cluster's claim has the key
-	// [AnyClaim] followed by its subject. The key may also be [WholeAccount].
+	// Paused returns the backlog of the leader subscription with that key. In another cluster, the
+	// key is [AnyLeader] followed by the subject. The key may also be [WholeAccount].
 	Paused(account, key string) Pause
-	// SlowReader returns the backlog of the clients that get the subject.
+	// SlowReader returns the backlog of the clients that subscribe to the subject.
 	SlowReader(account, subject string) Backlog
 }
 
@@ -50,8 +51,8 @@ type Pauser interface {
 const WholeAccount = AnyClaim
 
 const (
-	// freeBytes is what a publisher may add to backlogs between two waits. A quiet client rarely
-	// waits for the bursts of others.
+	// freeBytes is the number of bytes that a publisher may add to backlogs between two waits. So a
+	// quiet client rarely waits for the bursts of others.
 	freeBytes = 32 << 10
 	// freeChanges is the number of a client's SUBs and UNSUBs between two waits for other servers.
 	freeChanges = 256
@@ -59,40 +60,40 @@ const (
 	maxHold = time.Second
 )
 
-// pacing is the part of a root publisher that waits for backlogs.
+// pacing is the state with which a root publisher waits for backlogs.
 type pacing struct {
 	paced      bool            // see Publisher.Pace
 	routesOnly bool            // see Publisher.PaceByRoutes
 	yield      bool            // see Wait.Yield
 	done       <-chan struct{} // ends the waits of a paced publisher
-	crowded    []Backlog       // those met in this batch
+	crowded    []Backlog       // the backlogs that this batch added to
 	debt       int             // bytes added to backlogs since the last wait
-	changes    int             // of subscriptions since the last wait
+	changes    int             // SUBs and UNSUBs since the last wait
 }
 
-// Pace lets p wait for backlogs as a client does, until done is closed. Its owner has to call
+// Pace makes p wait for backlogs as a client does, until done is closed. The owner of p must call
 // [Publisher.AwaitBacklogs] after each batch.
 func (p *Publisher) Pace(done <-chan struct{}) { p.paced, p.done = true, done }
 
-// PaceYielding is Pace for a publisher that empties the queue of a [Pause]. See [Wait.Yield].
+// PaceYielding is Pace for a publisher that drains the queue of a [Pause]. See [Wait.Yield].
 func (p *Publisher) PaceYielding(done <-chan struct{}) {
 	p.Pace(done)
 	p.yield = true
 }
 
-// PaceByRoutes is Pace for the backlogs of this cluster's nodes only, and only when they are full.
+// PaceByRoutes is Pace, but p waits only for routes, and only when their backlog is full.
 func (p *Publisher) PaceByRoutes(done <-chan struct{}) {
 	p.Pace(done)
 	p.routesOnly = true
 }
 
-// waits reports whether the root publisher p can be held back.
+// waits reports whether the root publisher p is able to wait.
 func (p *Publisher) waits() bool {
 	return (p.client != nil || p.paced) && !p.acc.srv.set.Load().NoStall
 }
 
-// HoldBack records that a message of that size has joined a backlog. The publisher waits for it
-// after its batch. If it cannot, its account's other publishers may have to.
+// HoldBack records that a message of that size was added to a backlog. The publisher waits for the
+// backlog after its batch. If it cannot wait, the size counts towards its account's overrun.
 func (p *Publisher) HoldBack(b Backlog, size int) {
 	switch r := p.root; {
 	case !r.waits(), r.routesOnly && !isRoute(b):
@@ -131,10 +132,12 @@ func (p *Publisher) AwaitBacklogs() {
 	p.crowded = nil
 }
 
-// SkipBacklogs forgets the backlogs of the last batch. The caller slows their cause in another way.
+// SkipBacklogs discards the backlogs of the last batch without waiting. The caller applies
+// backpressure in another way.
 func (p *Publisher) SkipBacklogs() { p.crowded, p.debt = nil, 0 }
 
-// admit holds p back for a pause, which may be nil. It reports false if the message at hand is dropped.
+// admit records that p must wait for the pause, which may be nil. It reports false if the current
+// message must be dropped.
 func (p *Publisher) admit(pause Pause) bool {
 	if pause == nil {
 		return true
@@ -144,7 +147,7 @@ func (p *Publisher) admit(pause Pause) bool {
 	return pause.Admit(size, p.expendable())
 }
 
-// expendable is [Forwarded.Expendable] for the message at hand.
+// expendable computes [Forwarded.Expendable] for the current message.
 func (p *Publisher) expendable() bool {
 	r := p.root
 	return !r.waits() && (r.client != nil || r.acc.overrun.bytes.Load() > maxOverrun)
@@ -152,15 +155,16 @@ func (p *Publisher) expendable() bool {
 
 // Bounds of an account's overrun, in bytes.
 const (
-	holdOverrun = 16 << 20  // above it, the publishers to the account's handlers wait
-	maxOverrun  = 256 << 20 // above it, the messages are expendable
+	holdOverrun = 16 << 20  // above this, clients that publish to the account's handlers wait
+	maxOverrun  = 256 << 20 // above this, messages may be dropped
 )
 
-// overrun counts what an account has added to a full backlog by publishers that cannot wait, such
-// as a stream that republishes. Their cause is a message to a handler, whose publisher can wait.
+// overrun counts the bytes that an account's internal publishers added to a full backlog. Such a
+// publisher, for example a stream that republishes, cannot wait. But a message to a handler
+// triggered it, and the publisher of that message can.
 type overrun struct {
 	bytes  atomic.Int64
-	passed atomic.Int64            // the part of bytes for which a wait has yielded
+	passed atomic.Int64            // the value of bytes when a wait last yielded
 	of     atomic.Pointer[Backlog] // set before bytes grows
 }
 
@@ -203,7 +207,7 @@ func (o *overrun) Await(w Wait) {
 	}
 }
 
-// holdForOverrun holds back the publisher of a message for a handler, if the account has overrun a
+// holdForOverrun makes the publisher of a message to a handler wait if the account has overrun a
 // backlog.
 func (p *Publisher) holdForOverrun() {
 	if o, r := &p.acc.overrun, p.root; o.Full() && r.waits() && !r.routesOnly {
@@ -211,11 +215,12 @@ func (p *Publisher) holdForOverrun() {
 	}
 }
 
-// PaceInterest sets the function that holds a client back after many changes of its subscriptions,
-// until other servers have caught up with [Options.Interest] or done is closed.
+// PaceInterest sets the function that a client calls after many subscription changes. await blocks
+// until other servers have caught up with [Options.Interest], or done is closed.
 func (s *Server) PaceInterest(await func(done <-chan struct{})) { s.awaitInterest.Store(&await) }
 
-// awaitInterest is for the end of a batch.
+// awaitInterest waits for other servers after many subscription changes. It runs at the end of a
+// batch.
 func (c *client) awaitInterest() {
 	if c.pub.changes >= freeChanges {
 		c.pub.changes = 0
@@ -225,5 +230,5 @@ func (c *client) awaitInterest() {
 	}
 }
 
-// WriteDeadline returns the present [Options.WriteDeadline].
+// WriteDeadline returns the current [Options.WriteDeadline].
 func (s *Server) WriteDeadline() time.Duration { return s.set.Load().WriteDeadline }

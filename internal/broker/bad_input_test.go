@@ -82,7 +82,7 @@ func TestBadInput(t *testing.T) {
 			}
 			defer func() { _ = conn.Close() }()
 			_ = conn.SetDeadline(time.Now().Add(patience))
-			_, _ = io.WriteString(conn, in) // answers are not read until then
+			_, _ = io.WriteString(conn, in) // the responses are not read before this returns
 			_ = conn.(*net.TCPConn).CloseWrite()
 			_, _ = io.Copy(io.Discard, conn)
 		}()

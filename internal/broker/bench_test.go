@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// benchPub measures messages of size octets from one publisher to subs
-// subscribers, all on raw sockets so that the clients cost little.
+// benchPub measures messages of size bytes from one publisher to subs subscribers. All use raw
+// sockets, so that the clients cost little.
 func benchPub(b *testing.B, size, subs int) {
 	s := run(b, Options{})
 	payload := bytes.Repeat([]byte{'x'}, size)
@@ -100,8 +100,8 @@ func BenchmarkRequest(b *testing.B) {
 	_ = svc.conn.Close()
 }
 
-// BenchmarkTLS measures messages of 128 octets from one client to another, both
-// with TLS: in batches, and one at a time with an answer.
+// BenchmarkTLS measures messages of 128 bytes between two TLS clients: in batches, and as single
+// requests.
 func BenchmarkTLS(b *testing.B) {
 	ca := newAuthority(b)
 	s := run(b, Options{TLS: ca.server(b)})

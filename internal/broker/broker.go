@@ -1,15 +1,13 @@
-// Package broker is a core NATS server: publish/subscribe, queue groups and
-// request/reply for unmodified NATS clients, over TCP or TLS.
+// Package broker is a core NATS server: publish/subscribe, queue groups and request/reply for
+// unmodified NATS clients, over TCP or TLS.
 //
-// A client's read loop parses what arrived, looks every subject up in the
-// account's subject index and appends the messages to the outbound queues of
-// the matching clients. After the bytes of one read have been parsed, each
-// destination touched is flushed once. Nothing on this path starts a
-// goroutine, sets a timer or allocates per message.
+// A client's read loop parses its input, looks each subject up in the account's index, and appends
+// the message to the outbound queues of the matching clients. The operations from one read form a
+// batch. At the end of the batch, each queue that it touched is flushed once. This path starts no
+// goroutine, sets no timer and allocates nothing per message.
 //
-// Code inside the process takes part through [Account.Handle] and
-// [Account.Publish]. Handlers run on the publisher's read loop, with no lock
-// of the broker held.
+// Code in the same process subscribes with [Account.Handle] and publishes with [Account.Publish].
+// Handlers run on the publisher's read loop, with no lock of the broker held.
 package broker
 
 import (
@@ -34,8 +32,7 @@ const (
 	DefaultWriteDeadline  = 10 * time.Second
 	DefaultAuthTimeout    = 2 * time.Second
 	DefaultTLSTimeout     = 2 * time.Second
-	// DefaultTLSFallback is how long a server that starts TLS first usually
-	// waits for a client to do the same before it sends INFO.
+	// DefaultTLSFallback is the usual value of TLSOptions.Fallback.
 	DefaultTLSFallback = 50 * time.Millisecond
 )
 
@@ -55,36 +52,34 @@ type Options struct {
 	Version   string
 	GitCommit string // shown in INFO; may be empty
 
-	// ConnectURLs are further "host:port" addresses of this server, told to
-	// clients in INFO for reconnecting.
+	// ConnectURLs are further "host:port" addresses of this server. INFO lists them for clients
+	// that reconnect.
 	ConnectURLs []string
-	// Advertise, if not empty, is the "host:port" under which clients reach this
-	// server from where they are; it replaces what INFO says otherwise.
+	// Advertise, if not empty, is the "host:port" that INFO reports in place of the listening
+	// address.
 	Advertise string
 
-	MaxPayload     int   // octets of header and data of one message; 1 MiB
-	MaxControlLine int   // octets of one protocol line; 4096
-	MaxPending     int64 // octets queued for one client before it is disconnected as slow consumer; 64 MiB
-	MaxConn        int   // clients at the same time; 65536; negative refuses all
+	MaxPayload     int   // bytes of header and data of one message; 1 MiB
+	MaxControlLine int   // bytes of one protocol line; 4096
+	MaxPending     int64 // bytes queued for one client before it is disconnected as a slow consumer; 64 MiB
+	MaxConn        int   // concurrent clients; 65536; negative refuses all
 	MaxSubs        int   // subscriptions of one client; 0 is unlimited
-	MaxSubTokens   int   // tokens of a subject that is subscribed to; 0 is unlimited
+	MaxSubTokens   int   // tokens in a subscription's subject; 0 is unlimited
 
-	// NoHeaders says that headers are not supported: clients get messages
-	// without them and must not send any.
+	// NoHeaders turns header support off. Clients get messages without headers, and must not send
+	// any.
 	NoHeaders bool
-	// NoStall never holds a publisher back for another client that does not keep
-	// up. Instead a client with more than three quarters of MaxPending pending gets
-	// nothing of what clients publish until it has less.
+	// NoStall never makes a publisher wait for a slow consumer. Instead, while a client's queue
+	// exceeds three quarters of MaxPending, messages from clients are dropped for it.
 	NoStall bool
-	// ProxyProtocol accepts a PROXY header, version 1 or 2, in front of what a
-	// client sends, and takes the client's address from it. Whoever can reach
-	// the server can then claim any address.
+	// ProxyProtocol accepts a PROXY header, version 1 or 2, at the start of a connection, and takes
+	// the client's address from it. Any host that can reach the server can then claim any address.
 	ProxyProtocol bool
 
 	PingInterval  time.Duration // between PINGs to a client; 2 min
 	MaxPingsOut   int           // PINGs unanswered before the connection is stale; 2
-	WriteDeadline time.Duration // a client that takes nothing for this long is disconnected as slow consumer; 10 s
-	AuthTimeout   time.Duration // for CONNECT after INFO when authentication is required; 2 s, or TLSOptions.Timeout and 1 s
+	WriteDeadline time.Duration // a client that reads nothing for this long is disconnected as a slow consumer; 10 s
+	AuthTimeout   time.Duration // time for CONNECT after INFO if authentication is required; 2 s, or with TLS TLSOptions.Timeout plus 1 s
 
 	Users      []User // if not empty, clients have to authenticate as one of them
 	AuthToken  string // if not empty, clients may authenticate with this token (plain or bcrypt)
@@ -93,33 +88,32 @@ type Options struct {
 	// still asks for a login, because some clients send theirs only then.
 	Guests bool
 
-	// Admit, if set, decides who may log in, instead of what the fields above say; it may ask for that
-	// ([Login.Listed]). It may take long, but has to return soon after its context
-	// has ended, as it does when the client leaves or AuthTimeout has passed. It is
-	// called from many goroutines at a time. The account of an admission that comes with an
-	// error hears of the refusal.
+	// Admit, if set, decides logins in place of the fields above. It can consult them through
+	// [Login.Listed]. It may block, but must return soon after its context ends, which happens when
+	// the client leaves or AuthTimeout passes. It is called concurrently. If it returns an
+	// admission together with an error, the refusal is announced in that admission's account.
 	Admit func(context.Context, *Login) (*Admission, error)
 
-	// Mappings send what clients publish elsewhere, before permissions and
-	// subscriptions are looked at. Handlers and what is published inside are not
-	// concerned.
+	// Mappings rewrite the subjects that clients publish to, before permissions are checked and
+	// subscriptions are matched. They do not apply to messages that this process publishes.
 	Mappings []transform.Mapping
 
-	// Accounts are those beside [GlobalAccount] that share something or have limits. Of
-	// others nothing has to be said but by their users.
+	// Accounts lists the accounts, other than [GlobalAccount], that have exports, imports or
+	// limits. Any other account exists as soon as a user names it.
 	Accounts []AccountOptions
-	// SystemAccount names the one whose users may ask about the whole server; "" is none.
+	// SystemAccount names the account whose users may query the whole server; "" is none.
 	SystemAccount string
 
 	TLS        *tls.Config // if not nil, clients have to use TLS
-	TLSOptions TLSOptions  // how they do
+	TLSOptions TLSOptions  // details of the TLS handshake
 
 	// Cluster is the name of the cluster, advertised in INFO; "" is none.
 	Cluster string
-	// Tags are the server's tags, for the system account's documents.
+	// Tags are the server's tags, which system responses and events show.
 	Tags []string
-	// Interest, if set, is told of each subscription and handler that comes or goes, but
-	// those of peers and node-local ones, before messages published later reach a peer. It must not block.
+	// Interest, if set, is called when a subscription or handler is added or removed, except for
+	// peers' subscriptions and node-local handlers. The call happens before any later message
+	// reaches a peer. It must not block.
 	Interest func(InterestChange)
 
 	JetStream bool // advertised in INFO
@@ -128,40 +122,37 @@ type Options struct {
 	Domain string
 
 	Log *slog.Logger // nil discards
-	// Trace logs what the protocol carries, less secrets and payloads, at
-	// [LevelTrace].
+	// Trace logs protocol operations at [LevelTrace], without secrets and payloads.
 	Trace bool
 
-	// AfterRead, if set, is called on a client's read loop after a read
-	// buffer has been parsed in which at least one internal handler ran. It
-	// must not block.
+	// AfterRead, if set, is called on a client's read loop after each batch in which a handler ran.
+	// It must not block.
 	AfterRead func()
 	// BeforeAccept, if set, is called before each client is accepted. It may wait for a descriptor.
 	BeforeAccept func()
 }
 
-// TLSOptions say how clients use TLS; they count only with [Options.TLS].
+// TLSOptions control the TLS handshake with clients. They apply only if [Options.TLS] is set.
 type TLSOptions struct {
 	Timeout time.Duration // of the handshake; 2 s
-	// Optional lets clients choose: what a client sends first tells.
+	// Optional also allows plain connections. The client's first byte shows which it wants.
 	Optional bool
-	// First starts TLS before INFO is sent instead of after it. With a Fallback
-	// above zero, a client that sends nothing for so long gets INFO in clear
-	// and may start TLS then.
+	// First starts TLS before INFO instead of after it. If Fallback is above zero, a client that is
+	// silent for that long gets INFO in plain text and may then start TLS.
 	First    bool
 	Fallback time.Duration
-	// MapUsers takes the user from the client's certificate: one of its e-mail
-	// addresses, DNS names, URIs or its subject is the name of a user. TLS has
-	// to ask for and verify certificates.
+	// MapUsers selects the user by the client's certificate: one of its e-mail addresses, DNS names
+	// or URIs, or its subject, must be a user name. The TLS configuration must require and verify
+	// client certificates.
 	MapUsers bool
 	// Pinned, if not empty, holds the SHA-256 of the public keys (DER encoded
 	// SubjectPublicKeyInfo, in lower-case hex) that client certificates may have.
 	Pinned map[string]bool
-	// RateLimit bounds handshakes per second; 0 does not.
+	// RateLimit is the maximum number of handshakes per second; 0 is unlimited.
 	RateLimit int
 }
 
-// The ways for a client to connect that [User.ConnTypes] may name.
+// The connection types for [User.ConnTypes].
 const (
 	ConnStandard  = "STANDARD"   // TCP
 	ConnInProcess = "IN_PROCESS" // Server.InProcessConn
@@ -172,7 +163,7 @@ type User struct {
 	Name     string // user name; empty if NKey is set
 	Password string // plain, or a bcrypt hash ("$2a$..."); without one, the user needs a certificate or is NoAuthUser
 	NKey     string // public user nkey ("U..."); the client signs the nonce of INFO
-	// Account is whose messages the user sees; empty is [GlobalAccount].
+	// Account is the user's account; empty is [GlobalAccount].
 	Account string
 	// ConnTypes limits how the user may connect; empty permits every way.
 	ConnTypes []string
@@ -189,10 +180,9 @@ type Permissions struct {
 	Responses *ResponsePermission
 }
 
-// SubjectPermission is a pair of subject lists, wildcards permitted. A subject
-// is permitted if Allow is empty or has a match, and Deny has none. In lists
-// for subscribing an entry may be "subject queue", which then concerns
-// subscriptions in matching queue groups only.
+// SubjectPermission is a pair of subject lists, which may have wildcards. A subject is permitted if
+// Allow is empty or matches it, and Deny does not match it. For subscribing, an entry may have the
+// form "subject queue". It then applies only to subscriptions in matching queue groups.
 type SubjectPermission struct {
 	Allow []string
 	Deny  []string
@@ -204,29 +194,29 @@ type ResponsePermission struct {
 	Expires time.Duration // time for responding; 0 is 2 min, negative is unlimited
 }
 
-// ClientInfo describes a connected client. It does not change, but may be replaced, and may
-// be kept.
+// ClientInfo describes a connected client. It is immutable, so callers may keep it. The broker
+// replaces it when something changes.
 type ClientInfo struct {
 	ID      uint64 // unique over the life of the server, from 1
 	Name    string // as given in CONNECT
-	Account string // whose messages the client sees
+	Account string // the client's account
 	User    string // user name or nkey it authenticated as; may be empty
 	Lang    string
 	Version string
 	IP      string
 	Port    int
 	Headers bool // understands headers
-	// NoResponders says that the client wants to know when nobody gets a request.
+	// NoResponders is set if the client wants a 503 status for requests without a receiver.
 	NoResponders bool
-	// Server names the node of a client that is connected elsewhere.
+	// Server names the client's node if that is not this one.
 	Server string
-	// Admission is what has been decided about the client; nil before that.
+	// Admission is the result of the login; nil before the login.
 	Admission *Admission
 
 	c     *client
-	start time.Time     // without c
-	rtt   time.Duration // without c
-	// unshared says that the client's request came through an import that hides who asks.
+	start time.Time     // used if c is nil
+	rtt   time.Duration // used if c is nil
+	// unshared is set if the request came through an import that hides the requester's details.
 	unshared  bool
-	responder *requester // as the server of a remote client describes it, for latency reports
+	responder *requester // a remote responder as its own server describes it, for latency reports
 }

@@ -20,8 +20,7 @@ import (
 
 var noDeadline time.Time
 
-// patience is how long tests wait for what is to happen anyway: however busy the
-// machine is, it has happened by then.
+// patience is the timeout for events that must happen. It is long enough for a busy machine.
 const patience = time.Minute
 
 // patient replaces the default timeouts of handshake and login, which a busy machine exceeds.
@@ -90,7 +89,7 @@ func subscribe(tb testing.TB, nc *nats.Conn, subj string) *nats.Subscription {
 	return sub
 }
 
-// raw is a client on the level of the protocol.
+// raw is a client that speaks the protocol directly.
 type raw struct {
 	tb   testing.TB
 	conn net.Conn
@@ -323,7 +322,7 @@ func TestEcho(t *testing.T) {
 	}
 }
 
-// TestExact compares with what nats-server 2.15.2 answers, octet by octet.
+// TestExact compares the responses with those of nats-server 2.15.2, byte by byte.
 func TestExact(t *testing.T) {
 	s := run(t, Options{MaxPayload: 1 << 20})
 	for _, tc := range []struct{ name, send, want string }{
@@ -385,8 +384,8 @@ func TestInfo(t *testing.T) {
 			t.Errorf("INFO lacks %s: %s", want, r.info)
 		}
 	}
-	// What the server is called from outside is no further address: clients that
-	// do not trust it under the one they were given must not try the other.
+	// The advertised address is not in connect_urls. A client that does not trust the server under
+	// its own URL must not try another.
 	r = rawDial(t, run(t, Options{Advertise: "edge.example:4222"}))
 	if !strings.Contains(r.info, `"host":"edge.example","port":4222`) || strings.Contains(r.info, "connect_urls") {
 		t.Errorf("INFO of a server with client_advertise: %s", r.info)
@@ -440,7 +439,7 @@ func TestHandlers(t *testing.T) {
 	}
 }
 
-// A handler that declines leaves a request to others, and to nobody if there are none.
+// A request that a handler declines goes to the other receivers, or gets "no responders".
 func TestDecline(t *testing.T) {
 	s := run(t, Options{})
 	_, err := s.Account().Handle("api.*", func(m *Msg) { m.Decline() })
@@ -496,8 +495,8 @@ func TestPublishInside(t *testing.T) {
 	}
 }
 
-// TestInterestEndsWhileLocked has the last message of a subscription delivered
-// by a publisher that holds a lock which its interest watch takes.
+// TestInterestEndsWhileLocked delivers the last message of a subscription while the publisher holds
+// a lock that the interest watch takes.
 func TestInterestEndsWhileLocked(t *testing.T) {
 	s := run(t, Options{})
 	acc := s.Account()
@@ -525,8 +524,8 @@ func TestInterestEndsWhileLocked(t *testing.T) {
 	}
 }
 
-// TestHandlersComeAndGoWhileLocked has a handler registered and closed by one
-// that holds a lock which an interest watch takes.
+// TestHandlersComeAndGoWhileLocked registers and closes a handler while holding a lock that an
+// interest watch takes.
 func TestHandlersComeAndGoWhileLocked(t *testing.T) {
 	s := run(t, Options{})
 	acc := s.Account()
@@ -570,8 +569,8 @@ func TestHandlersComeAndGoWhileLocked(t *testing.T) {
 	expect(false)
 }
 
-// TestWatchBeginsWhileLocked begins watches with a lock held that they take,
-// while interest comes and goes.
+// TestWatchBeginsWhileLocked starts watches while holding a lock that they take, and while interest
+// comes and goes.
 func TestWatchBeginsWhileLocked(t *testing.T) {
 	s := run(t, Options{})
 	acc := s.Account()
@@ -645,7 +644,7 @@ func TestInterest(t *testing.T) {
 	if acc.HasInterest("deliver.me") {
 		t.Error("interest before any")
 	}
-	subscribe(t, nc, "deliver.*") // matches, and is no listener
+	subscribe(t, nc, "deliver.*") // matches, but a wildcard does not count
 	subscribe(t, nc, "deliver.me.too")
 	if !acc.HasInterest("deliver.me") || acc.Listens("deliver.me", "") || acc.Listens("deliver", "") {
 		t.Error("interest is not told from listeners")
@@ -668,7 +667,7 @@ func TestInterest(t *testing.T) {
 	}
 }
 
-// until waits for cond, which something under way makes true.
+// until waits for cond to become true.
 func until(tb testing.TB, what string, cond func() bool) {
 	tb.Helper()
 	for end := time.Now().Add(patience); !cond(); {

@@ -7,18 +7,18 @@ import (
 	"petiole/internal/subject"
 )
 
-// AnyClaim is the queue group under which other clusters know all claims of a cluster. Inside
-// the cluster, the claims of one key form the group AnyClaim+key. No client can name such a
-// group, because a blank ends the name.
+// AnyLeader is the queue group under which other clusters know all leader subscriptions of a
+// cluster. Inside the cluster, those with the same key form the group AnyLeader+key. No client can
+// name such a group, because a space ends the name.
 const AnyClaim = " "
 
-// IsClaim reports whether a queue group consists of claims.
+// IsLeaderGroup reports whether a queue group consists of leader subscriptions.
 func IsClaim(queue string) bool { return strings.HasPrefix(queue, AnyClaim) }
 
-// ClaimKey returns the key of the claims in a queue group.
+// LeaderKey returns the key of a queue group of leader subscriptions.
 func ClaimKey(queue string) string { return queue[len(AnyClaim):] }
 
-// AppendClaims appends the groups of claims that a peer's message is for.
+// AppendLeaderGroups appends the groups of leader subscriptions that a peer's message is for.
 func (p *Publisher) AppendClaims(dst []string, m *Forwarded) []string {
 	if slices.Contains(m.Groups, AnyClaim) {
 		for _, g := range p.cache.Lookup(m.Target()).Queues {
@@ -36,7 +36,8 @@ func (p *Publisher) AppendClaims(dst []string, m *Forwarded) []string {
 	return dst
 }
 
-// ClaimSubject returns the subject by which a group of claims matches a peer's message.
+// LeaderSubject returns the subject by which a group of leader subscriptions matches a peer's
+// message.
 func (p *Publisher) ClaimSubject(m *Forwarded, claim string) string {
 	for _, g := range p.cache.Lookup(m.Target()).Queues {
 		if g.Name == claim {
@@ -51,9 +52,10 @@ func (p *Publisher) ClaimSubject(m *Forwarded, claim string) string {
 	return ""
 }
 
-// Claim registers a handler that competes with those of other nodes. Of the cluster's matching
-// claims with one key, only that with the highest term gets a message. Another cluster gets it
-// only if no claim matches in this one. Outside a cluster a claim is an ordinary handler.
+// SubscribeLeader registers a leader subscription: a handler that competes with those of other
+// nodes. Of the cluster's matching leader subscriptions with the same key, only the one with the
+// highest term gets a message. Another cluster gets the message only if none matches in this
+// cluster. Outside a cluster this is an ordinary handler.
 func (a *Account) Claim(subj, key string, term uint64, h Handler) (*Subscription, error) {
 	subs, err := a.Reclaim(nil, []string{subj}, key, term, h)
 	if err != nil {
@@ -62,7 +64,7 @@ func (a *Account) Claim(subj, key string, term uint64, h Handler) (*Subscription
 	return subs[0], nil
 }
 
-// Reclaim is [Account.Rehandle] for claims.
+// ResubscribeLeader is [Account.Rehandle] for leader subscriptions.
 func (a *Account) Reclaim(subs []*Subscription, subjects []string, key string, term uint64, h Handler) ([]*Subscription, error) {
 	if !a.Clustered() {
 		return a.Rehandle(subs, subjects, h)
@@ -70,7 +72,8 @@ func (a *Account) Reclaim(subs []*Subscription, subjects []string, key string, t
 	return a.rehandle(subs, subjects, AnyClaim+key, term, h)
 }
 
-// deliverClaim gives the message to the live claim with the highest term. This node wins a tie.
+// deliverLeader delivers the message to the live leader subscription with the highest term. This
+// node wins a tie.
 func (p *Publisher) deliverClaim(claims []destination) bool {
 	var best destination
 	var term uint64
@@ -89,7 +92,7 @@ func (p *Publisher) deliverClaim(claims []destination) bool {
 	return best != nil && p.give(best)
 }
 
-// claimed reports whether a claim has exactly this subject.
+// hasLeader reports whether a leader subscription has exactly this subject.
 func (a *Account) claimed(subj string) bool {
 	var r subject.Result[destination]
 	a.index.Match(subj, &r)

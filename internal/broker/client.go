@@ -16,16 +16,16 @@ import (
 	"petiole/internal/wire"
 )
 
-// Sizes of read buffers in octets. Buffers come from a pool and return to it
-// when a client has sent nothing more for the moment and no operation is
-// incomplete, so idle clients have none. Messages that do not fit get larger
-// ones.
+// Sizes of read buffers in bytes. A buffer returns to its pool when the client has no more input
+// and no operation is incomplete, so idle clients hold none. A message that does not fit gets a
+// larger buffer.
 const (
 	readSize    = 64 << 10
-	readSizeTLS = 16 << 10 // held while waiting, and enough for the largest record
+	readSizeTLS = 16 << 10 // held during a blocking read; fits the largest TLS record
 )
 
-// client is one connection. Its read loop owns what has no lock.
+// client is one connection. Fields that are neither atomic nor guarded by a lock belong to its read
+// loop.
 type client struct {
 	srv   *Server
 	acc   *Account
@@ -36,75 +36,75 @@ type client struct {
 	log   *slog.Logger
 	start time.Time
 	tls   atomic.Bool
-	// tlsState is what TLS agreed on; nil without.
+	// tlsState holds the negotiated parameters; nil without TLS.
 	tlsState atomic.Pointer[tlsState]
-	cert     atomic.Pointer[x509.Certificate] // the client's; nil without one
-	ready    atomic.Bool                      // open is done: the protocol may be spoken
+	cert     atomic.Pointer[x509.Certificate] // the client's certificate, or nil
+	ready    atomic.Bool                      // open has finished, so protocol lines may be sent
 	nonce    string
 
 	out outbound
 	pub *Publisher
 
-	ahead []byte // what the read loop has got and not looked at
+	ahead []byte // input that was read before the read loop could parse it
 
 	info      atomic.Pointer[ClientInfo] // replaced at CONNECT
 	connected bool                       // CONNECT was accepted
-	joined    bool                       // counts among the clients of acc
-	ponged    bool                       // and a PING after it answered
+	joined    bool                       // the client is a member of acc
+	ponged    bool                       // the first PING after CONNECT was answered
 	verbose   bool
 	pedantic  bool
 	echo      bool
 	headers   atomic.Bool // CONNECT said that headers are understood
 	noResp    bool
 	perms     atomic.Pointer[perms]      // nil permits everything
-	cred      atomic.Pointer[connectArg] // what it authenticated with; nil before
-	awaiting  atomic.Bool                // authentication is still due
-	async     atomic.Bool                // understands INFO at any time, and is ready for it
-	protocol  int                        // of CONNECT
-	changed   atomic.Uint64              // counts changes of perms by others than the read loop
-	seen      uint64                     // changed, when the publisher's cache was last emptied
+	cred      atomic.Pointer[connectArg] // the credentials of the login; nil before it
+	awaiting  atomic.Bool                // the client has yet to authenticate
+	async     atomic.Bool                // the client accepts asynchronous INFO from now on
+	protocol  int                        // protocol level from CONNECT
+	changed   atomic.Uint64              // incremented when another goroutine replaces perms
+	seen      uint64                     // the value of changed when the publisher's cache was last cleared
 
-	authMu  sync.Mutex // held while the client becomes a user, and while it changes what that permits
-	proved  proof      // what was found out about cred; guarded by authMu
+	authMu  sync.Mutex // held while a login is applied and while permissions are replaced
+	proved  proof      // the cached check of cred; guarded by authMu
 	mu      sync.Mutex // guards subs and pings
 	subs    map[string]*clientSub
-	pings   int       // unanswered
-	pinged  time.Time // when the last was sent
+	pings   int       // unanswered PINGs
+	pinged  time.Time // when the last PING was sent
 	pinger  *time.Timer
 	authDue *time.Timer
 	expiry  *time.Timer
-	why     error           // first reason for the end
-	denied  *Refusal        // what Options.Admit had against the client
-	life    context.Context // see context; nil until it is asked for
+	why     error           // the first reason for closing
+	denied  *Refusal        // why Options.Admit refused the client
+	life    context.Context // created on first use by context
 	end     context.CancelCauseFunc
 
-	// What counts during parse, in the client's account.
+	// The settings that parse uses; see applySettings.
 	maps *transform.Map // the mappings; nil if there are none
-	// follows says that the account wants traces of messages that are traced elsewhere.
+	// tracesExternal is set if the account traces messages that have a sampled traceparent header.
 	follows bool
 	lim     wire.Limits
 
-	closing  atomic.Bool // input is to be thrown away
-	parsing  atomic.Bool // the read loop is at work on what it has read, and reads nothing
+	closing  atomic.Bool // the connection is closing, and further input is discarded
+	parsing  atomic.Bool // the read loop is processing input, not reading
 	activity atomic.Int64
-	spoke    atomic.Bool // it has sent something
+	spoke    atomic.Bool // the client has sent at least one byte
 	rtt      atomic.Int64
 	inMsgs   atomic.Uint64
 	inBytes  atomic.Uint64
-	seenAct  int64 // activity at the last ping
+	seenAct  int64 // the value of activity at the last PING
 }
 
-// tlsState is a version of TLS and a cipher suite, by their numbers.
+// tlsState holds the IDs of a TLS version and a cipher suite.
 type tlsState struct{ version, cipher uint16 }
 
-// inbox is what has been read and not yet processed.
+// readBuffer holds input that has not been processed yet.
 type inbox struct {
 	own *slab
-	buf []byte // all of own's memory; nil if nothing is held
+	buf []byte // the full capacity of own; nil if no buffer is held
 	w   int    // buf[:w] is filled
 }
 
-// grow makes the buffer at least n octets large and keeps what is in it.
+// grow enlarges the buffer to at least n bytes and keeps its contents.
 func (in *inbox) grow(n int) {
 	s := newSlab(n)
 	buf := s.b[:cap(s.b)]
@@ -113,9 +113,9 @@ func (in *inbox) grow(n int) {
 	in.own, in.buf = s, buf
 }
 
-// grown returns how large a buffer is to become that has so many octets, and needs more:
-// it grows by what has really arrived, not by what was announced. But larger ones than a
-// pool has are garbage afterwards, so that none is made on the way to one that is needed.
+// grown returns the next size of a full buffer. The buffer doubles, so it follows the bytes that
+// have arrived and not the announced length. Above the pooled sizes each step would leave garbage,
+// so it jumps to the needed size once an eighth of that has arrived.
 func grown(size, arrived, need int) int {
 	if size >= 1<<maxSlabBits && need > size && need <= 8*arrived {
 		return need
@@ -123,7 +123,7 @@ func grown(size, arrived, need int) int {
 	return 2 * size
 }
 
-// free gives the buffer back.
+// free returns the buffer to its pool.
 func (in *inbox) free() {
 	if in.own != nil {
 		in.own.release()
@@ -136,8 +136,8 @@ func (c *client) readLoop() error {
 	var (
 		ev   wire.Event
 		in   inbox
-		need = 1 // octets below which parsing is pointless
-		gone int // octets thrown away
+		need = 1 // bytes that must be buffered before parsing can continue
+		gone int // bytes discarded while closing
 		recv = c.reader(&in)
 	)
 	defer in.free()
@@ -191,7 +191,7 @@ func (c *client) readLoop() error {
 	}
 }
 
-// waitingReader reads with a buffer that is held while waiting.
+// waitingReader returns a read function that holds its buffer while it blocks.
 func (c *client) waitingReader(in *inbox) func() (int, error) {
 	return func() (int, error) {
 		if in.buf == nil {
@@ -201,8 +201,8 @@ func (c *client) waitingReader(in *inbox) func() (int, error) {
 	}
 }
 
-// parse processes the operations in buf and returns how much of it is done
-// with, and how much has to be there for going on.
+// parse processes the operations in buf. It returns the number of bytes consumed, and the number of
+// bytes needed to continue.
 func (c *client) parse(buf []byte, ev *wire.Event) (r, need int) {
 	var msgs, octets uint64
 	need = 1
@@ -210,7 +210,7 @@ func (c *client) parse(buf []byte, ev *wire.Event) (r, need int) {
 	c.heed(set)
 	if n := c.changed.Load(); n != c.seen {
 		c.seen = n
-		c.pub.cache.Forget() // it knows what was permitted
+		c.pub.cache.Forget() // the cache holds results of the old permissions
 	}
 	for r < len(buf) && !c.closing.Load() {
 		if c.awaiting.Load() && buf[r]|0x20 != 'c' && c.due(buf[r:]) {
@@ -269,8 +269,8 @@ func (c *client) parse(buf []byte, ev *wire.Event) (r, need int) {
 	return r, need
 }
 
-// heed has what is parsed from now on keep to the settings of server and account, and to
-// what was decided about the client.
+// applySettings loads the mappings and limits that parse uses from the server, the account and the
+// client's admission.
 func (c *client) heed(set *settings) {
 	own := c.acc.set.Load()
 	c.maps, c.follows = own.maps, own.TraceDest != ""
@@ -281,8 +281,8 @@ func (c *client) heed(set *settings) {
 	c.lim = wire.Limits{ControlLine: set.MaxControlLine, Payload: max(payload, 0)}
 }
 
-// maxSubs is how many subscriptions the client may have; 0 is any number, and with less than
-// that it may have none.
+// maxSubs returns the client's subscription limit. 0 is unlimited, and a negative value allows
+// none.
 func (c *client) maxSubs() int {
 	most := least(c.srv.set.Load().MaxSubs, c.acc.set.Load().MaxSubs)
 	if adm := c.info.Load().Admission; adm != nil {
@@ -291,7 +291,7 @@ func (c *client) maxSubs() int {
 	return most
 }
 
-// endBatch does what is due after the octets of one read.
+// endBatch runs deferred work and flushes, after the input of one read has been parsed.
 func (c *client) endBatch() {
 	p := c.pub
 	for _, fn := range p.later {
@@ -311,9 +311,9 @@ func (c *client) endBatch() {
 	c.awaitInterest()
 }
 
-// forget drops what the client knows of others, once its read loop has ended.
-// Those who have published to it remember it for a while; it must not keep alive
-// whom it has published to, or each client that is gone would lead to older ones.
+// forget drops the client's references to other clients after its read loop has ended. Publishers
+// keep a closed client in their caches for a while. If it kept its own receivers alive, closed
+// clients would form an ever longer chain.
 func (c *client) forget() {
 	c.pub.forget()
 	c.out.mu.Lock()

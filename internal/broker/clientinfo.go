@@ -10,8 +10,8 @@ func (c *ClientInfo) Start() time.Time {
 	return c.c.start
 }
 
-// RTT returns how long the client took to answer the last PING; 0 before the first
-// PONG.
+// RTT returns the round-trip time of the last PING. Before the first PONG it is the time until
+// CONNECT, and before that 0.
 func (c *ClientInfo) RTT() time.Duration {
 	if c.c == nil {
 		return c.rtt

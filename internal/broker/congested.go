@@ -6,8 +6,8 @@ import (
 	"petiole/internal/subject"
 )
 
-// NewProbe returns a Publisher that only answers Congested and Await, for messages that have come
-// over a route or through a gateway. It ignores the peers that those do not reach.
+// NewProbe returns a Publisher for calling Congested and Await on behalf of messages that came over
+// a route or a gateway. It ignores the peers that such messages cannot reach.
 func (a *Account) NewProbe(gateway bool) *Publisher {
 	p := newPublisher(a, nil)
 	if p.base.via = viaRoute; gateway {
@@ -16,15 +16,14 @@ func (a *Account) NewProbe(gateway bool) *Publisher {
 	return p
 }
 
-// Congested reports whether who gets what is delivered to the subject has so much
-// pending that publishers would be held back for it. Who has much to deliver should
-// wait a few milliseconds and ask again, or [Publisher.Await] it. A client that takes
-// nothing any more counts as well: it is disconnected in the end.
+// Congested reports whether a receiver of the subject has such a long queue that publishers would
+// wait for it. A caller with many messages should retry after a few milliseconds, or use
+// [Publisher.Await]. A stuck client counts too, until it is disconnected.
 //
-// Peers count, as the way to them is everybody's, with the slow readers that they report, and
-// those whose subscriptions name the subject most precisely. Others, such as
-// somebody who looks at everything, only listen in: they neither hold up what is not
-// for them nor hurry it along. Of a queue group one member that keeps up will do.
+// Peers always count, because all traffic shares their connections, and so do the slow readers that
+// they report. Among clients, only the most specific matching subscriptions count. An observer with
+// a wider wildcard neither slows the delivery down nor speeds it up. A queue group is congested
+// only if all its members are.
 func (p *Publisher) Congested(to string) bool {
 	if r, ok := p.acc.srv.parseReply(bytesOf(to)); ok {
 		g := p.acc.srv.gatewayOf(r)
@@ -43,8 +42,8 @@ func (p *Publisher) Congested(to string) bool {
 	})
 }
 
-// congested reports whether who listens to exactly the subject in the importing account is
-// congested. Whoever hears more there listens in.
+// congested reports whether a subscriber to exactly this subject in the importing account is
+// congested. Wildcard subscribers there are only observers.
 func (x *passage) congested(p *Publisher, to string) bool {
 	q := p.inside(x.into)
 	defer q.back()
@@ -52,8 +51,8 @@ func (x *passage) congested(p *Publisher, to string) bool {
 	return best(q.cache.Lookup(bytesOf(to))) == subject.Precision(to) && q.lags(bytesOf(to))
 }
 
-// Await waits until what is delivered to the subject is not [Publisher.Congested].
-// It reports false if nobody listens any more, or if done is closed before.
+// Await waits until the subject is not [Publisher.Congested]. It reports false if the subject has
+// no subscriber any more, or if done is closed first.
 func (p *Publisher) Await(to []byte, done <-chan struct{}) bool {
 	if r, ok := p.acc.srv.parseReply(to); ok {
 		return p.awaitReply(to, r, done)
@@ -93,7 +92,7 @@ func (p *Publisher) lags(to []byte) bool {
 	return c != nil || peer != nil
 }
 
-// laggard returns a client or a peer that congests what is delivered by e; nil if none does.
+// slowReceiver returns a client or a peer's backlog that congests the receivers in e, or two nils.
 func (p *Publisher) laggard(e *subject.Entry[destination], to []byte) (*client, Backlog) {
 	best := best(e)
 	for _, d := range e.Plain {
@@ -141,7 +140,7 @@ next:
 	return nil, nil
 }
 
-// best returns the precision of the most precise subscriptions of clients.
+// best returns the precision of the most specific client subscription in e.
 func best(e *subject.Entry[destination]) int {
 	best := precision(e.Plain)
 	for i := range e.Queues {
@@ -150,7 +149,8 @@ func best(e *subject.Entry[destination]) int {
 	return best
 }
 
-// precision returns that of the most precise subscription of clients, here or at peers.
+// precision returns the precision of the most specific client subscription in list, on this server
+// or at peers.
 func precision(list []destination) int {
 	best := -1
 	for _, d := range list {

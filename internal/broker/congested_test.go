@@ -7,11 +7,10 @@ import (
 	"time"
 )
 
-// TestCongested delivers until a client that reads nothing is congested, and
-// has it read then.
+// TestCongested delivers until a client that does not read is congested, and then lets it read.
 func TestCongested(t *testing.T) {
 	s := run(t, Options{MaxPending: 4 << 20})
-	r := pipeDial(t, s) // a socket could take more at any time, and end the congestion
+	r := pipeDial(t, s) // a socket could accept more at any time and end the congestion
 	r.send(quiet + "SUB inbox 1\r\nSUB inbox.queue q 2\r\nPING\r\n")
 	r.expect("PONG\r\n")
 	p := s.Account().NewPublisher()
@@ -42,14 +41,14 @@ func TestCongested(t *testing.T) {
 	}
 }
 
-// TestListeners: who looks at everything neither congests what is for others, nor has
-// them sent more than they read.
+// TestListeners checks that a wildcard observer neither congests a subject nor hides the congestion
+// of its intended receiver.
 func TestListeners(t *testing.T) {
 	s := run(t, Options{})
 	p := s.Account().NewPublisher()
 	data := make([]byte, 64<<10)
 	for _, tc := range []struct {
-		slow, other string // subscriptions
+		slow, other string // the subjects of the two subscriptions
 		congested   bool
 	}{
 		{">", "inbox.1", false},
@@ -79,8 +78,8 @@ func TestListeners(t *testing.T) {
 	}
 }
 
-// TestHeldBackFromTheStart: a publisher is held back for a client although the
-// goroutine that is to write to it has not had a processor yet.
+// TestHeldBackFromTheStart checks that a publisher waits for a client whose flusher goroutine has
+// not been scheduled yet.
 func TestHeldBackFromTheStart(t *testing.T) {
 	s := run(t, Options{MaxPending: 4 << 20}, func(s *Server) { s.stallMax, s.stuckAfter = time.Millisecond, time.Minute })
 	r := rawDial(t, s)
@@ -90,8 +89,8 @@ func TestHeldBackFromTheStart(t *testing.T) {
 	heldBack(t, s)
 }
 
-// TestHeldBackWhileWriting: likewise if it is another publisher that writes to
-// the client, and has not had a processor for long.
+// TestHeldBackWhileWriting checks the same when the flusher is another publisher that has not been
+// scheduled for a long time.
 func TestHeldBackWhileWriting(t *testing.T) {
 	s := run(t, Options{MaxPending: 4 << 20}, func(s *Server) { s.stallMax = time.Millisecond })
 	r := rawDial(t, s)

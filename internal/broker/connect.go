@@ -9,9 +9,9 @@ import (
 	"petiole/internal/wire"
 )
 
-// How a client says who it is.
+// This file handles CONNECT.
 
-// connectArg is the document of CONNECT.
+// connectArg is the JSON argument of CONNECT.
 type connectArg struct {
 	Verbose      bool   `json:"verbose"`
 	Pedantic     bool   `json:"pedantic"`
@@ -30,13 +30,13 @@ type connectArg struct {
 	Sig          string `json:"sig"`
 	JWT          string `json:"jwt"`
 
-	// Once asked for an account of that name; an error today, as with nats-server.
+	// These obsolete fields selected an account. Setting them is an error, as in nats-server.
 	Account    string `json:"account"`
 	NewAccount bool   `json:"new_account"`
 }
 
-// connectChecked is what CONNECT may hold that counts for nothing here, but has
-// to be of the right type.
+// connectChecked lists fields of CONNECT that this server ignores, but that must have the right
+// type.
 type connectChecked struct {
 	Import        *subjectLists `json:"import"`
 	Export        *subjectLists `json:"export"`
@@ -49,13 +49,12 @@ type subjectLists struct {
 	Deny  []string `json:"deny"`
 }
 
-// due ends clients that send anything but CONNECT, however little of it, while
-// they are not authenticated. Without it they count as the user for those
-// without credentials, if there is one: whoever types the protocol need not
-// begin with it.
-// rest is what it has sent.
+// loginWithoutConnect handles an unauthenticated client whose input does not begin like CONNECT. If
+// there is a no_auth_user, the client logs in as that user, which helps people who type the
+// protocol by hand. Otherwise the connection is closed. It reports whether parsing must stop. rest
+// is the unprocessed input.
 func (c *client) due(rest []byte) bool {
-	if a := c.listener(c.srv.set.Load()).auth; a.noAuth != nil || !a.on() { // the latter since a moment ago
+	if a := c.listener(c.srv.set.Load()).auth; a.noAuth != nil || !a.on() { // a reload may just have turned authentication off
 		if !c.authenticate(&connectArg{}, rest) {
 			return true
 		}
@@ -67,9 +66,8 @@ func (c *client) due(rest []byte) bool {
 	return true
 }
 
-// onConnect takes CONNECT. A client that sends another one keeps what that does
-// not mention, but not its subscriptions, and has to prove again who it is. rest is what it
-// has sent behind it.
+// onConnect handles CONNECT. A repeated CONNECT keeps the options that it does not mention, ends
+// all subscriptions and authenticates again. rest is the input after the CONNECT.
 func (c *client) onConnect(doc, rest []byte) {
 	said := struct {
 		connectArg
@@ -120,21 +118,21 @@ func (c *client) unsubscribeAll() {
 	}
 }
 
-// authenticate makes the client the user that its CONNECT names. It reports
-// whether it may stay. Of rest see await.
+// authenticate logs the client in with the credentials in arg, and reports whether that succeeded.
+// rest is passed to awaitDecision.
 func (c *client) authenticate(arg *connectArg, rest []byte) bool {
-	c.rtt.CompareAndSwap(0, int64(time.Since(c.start))) // until a PONG tells
+	c.rtt.CompareAndSwap(0, int64(time.Since(c.start))) // an estimate until the first PONG
 	for !c.closing.Load() {
 		set, revision := c.srv.set.Load(), c.srv.revisions.Load()
 		id, before, began := c.identity(arg), c.acc.name, time.Now()
 		adm, err := c.await(set, id, rest)
 		if err != nil && set.Admit != nil && time.Since(began) >= c.listener(set).authTimeout && !c.closing.Load() {
-			// Whoever decides has waited for as long as the client may take.
+			// Options.Admit has used up the login timeout.
 			c.srv.authErrors.Add(1)
 			c.fail(wire.ErrAuthTimeout)
 		}
 		if c.closing.Load() {
-			break // it has left, or nobody waits for it any longer
+			break // the client has left or timed out
 		}
 		if done, ok := c.become(set, revision, id, adm, err); done {
 			if ok {
@@ -146,8 +144,8 @@ func (c *client) authenticate(arg *connectArg, rest []byte) bool {
 	return false
 }
 
-// become makes the client what has been decided with set, at the given revision of accounts,
-// and reports whether it may stay. It is not done if there is to be decided anew.
+// applyLogin applies a login decision, which was made with set at the given revision. ok reports
+// whether the client is admitted. done is false if the decision is outdated and must be made again.
 func (c *client) become(set *settings, revision uint64, id *identity, adm *Admission, err error) (done, ok bool) {
 	c.srv.reload.RLock()
 	defer c.srv.reload.RUnlock()
@@ -195,7 +193,7 @@ func (c *client) become(set *settings, revision uint64, id *identity, adm *Admis
 	info.NoResponders = arg.NoResponders
 	if !c.join(c.srv.account(info.Account)) {
 		c.log.Warn("client refused: its account has as many as it may have", "account", info.Account, "user", secret.Mask(info.User), "addr", c.addr())
-		c.info.Store(&info) // whoever is told of it hears whose it is
+		c.info.Store(&info) // so that the disconnect event names the account
 		c.fail(wire.ErrMaxAccountConn)
 		return true, false
 	}

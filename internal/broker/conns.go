@@ -17,7 +17,8 @@ type RemoteConns struct {
 // CountElsewhere makes clients on other servers count towards the limits of accounts.
 func (s *Server) CountElsewhere(r *RemoteConns) { s.remoteConns.Store(r) }
 
-// LimitedConns returns the number of clients of each account that has some and limits them.
+// LimitedConns returns the number of clients of each account that has clients and a connection
+// limit.
 func (s *Server) LimitedConns() map[string]int {
 	counts := map[string]int{}
 	for _, a := range s.allAccounts() {
@@ -31,7 +32,7 @@ func (s *Server) LimitedConns() map[string]int {
 	return counts
 }
 
-// connsElsewhere returns the account's clients on other servers.
+// connsElsewhere returns the number of the account's clients on other servers.
 func (a *Account) connsElsewhere() int {
 	if r := a.srv.remoteConns.Load(); r != nil {
 		return r.Count(a.name)
@@ -77,13 +78,14 @@ func (a *Account) ExpelSurplus(elsewhere int) {
 }
 
 const (
-	// silentGrace is how long a connection that has sent nothing keeps its place on a full server.
+	// silentGrace is how long a connection that has sent nothing keeps its slot on a full server.
 	silentGrace = 2 * time.Second
-	// silentSweep is the least time between two searches for such connections.
+	// silentSweep is the minimum time between two scans for silent connections.
 	silentSweep = 100 * time.Millisecond
 )
 
-// evictSilent frees the places of connections that have never sent anything. The caller holds the lock.
+// evictSilent closes connections that have never sent anything, to free their slots. The caller
+// holds s.mu.
 func (s *Server) evictSilent(now time.Time) {
 	if now.Sub(s.swept) < silentSweep {
 		return

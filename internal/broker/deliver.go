@@ -114,7 +114,7 @@ func (p *Publisher) replyPart(b []byte) []byte {
 
 func (p *Publisher) appendReply(b []byte) []byte { return append(append(b, p.shownReply()...), ' ') }
 
-// touch notes that c has to be flushed at the end of the batch. c.out.mu is held.
+// touch marks c for flushing at the end of the batch. The caller holds c.out.mu.
 func (p *Publisher) touch(c *client) {
 	r := p.root
 	if c.out.by != r || c.out.batch != r.batch {

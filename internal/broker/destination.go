@@ -2,37 +2,34 @@ package broker
 
 import "sync/atomic"
 
-// A destination is what a subject leads to in an account's index. Routing knows
-// nothing else of those who get messages, so that clients, handlers of this program
-// and other servers can stand side by side in one index, and a publisher finds them
-// all with one lookup.
+// A destination is a receiver in an account's index: a client's subscription, a handler, an import
+// route or another server. All kinds share one index, so a publisher finds them with one lookup.
 type destination interface {
-	// deliver hands over the message that p has at hand and reports whether it was
-	// taken. It runs on the publisher's goroutine with no lock held, and what p refers
-	// to is valid during the call only. Of a queue group another member is tried when one
-	// does not take the message.
+	// deliver offers the current message of p, and reports whether the destination took it. It runs
+	// on the publisher's goroutine with no lock held. The message is valid only during the call. If
+	// a member of a queue group refuses, the publisher tries another one.
 	deliver(p *Publisher) bool
 }
 
-// place is where a destination stands in the index of its account.
+// place is the position of a destination in its account's index.
 type place struct {
 	acc     *Account
 	subject string
-	queue   string      // group; empty if none
-	closed  atomic.Bool // nothing more is delivered, whoever has looked it up before
+	queue   string      // queue group; empty if none
+	closed  atomic.Bool // stops deliveries, even by publishers with a cached lookup
 }
 
-// enter makes d, whose place has a valid subject, known. With async the caller may hold
-// locks that watches take.
+// enter adds d to the index. The subject must be valid. With async, watch callbacks run on another
+// goroutine, so the caller may hold locks that they take.
 func (at *place) enter(d destination, async bool) {
 	_ = at.acc.index.Insert(at.subject, at.queue, d)
-	if at.closed.Load() { // ended meanwhile
+	if at.closed.Load() { // closed concurrently
 		at.acc.index.Remove(at.subject, at.queue, d)
 	}
 	at.acc.changed(at.subject, async)
 }
 
-// leave takes d out; async is as for enter.
+// leave removes d from the index. See enter for async.
 func (at *place) leave(d destination, async bool) {
 	at.acc.index.Remove(at.subject, at.queue, d)
 	at.acc.changed(at.subject, async)

@@ -4,8 +4,7 @@ package broker
 
 import "net"
 
-// directWriter does not exist here: all writing is left to goroutines that may
-// wait for the client.
+// directWriter is not available on this platform. Goroutines that may block do all writing.
 type directWriter struct{}
 
 func newDirectWriter(net.Conn) *directWriter { return nil }

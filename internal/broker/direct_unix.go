@@ -8,7 +8,7 @@ import (
 	"syscall"
 )
 
-// directWriter writes to a socket without waiting for it.
+// directWriter writes to a socket without blocking.
 type directWriter struct {
 	rc   syscall.RawConn
 	fn   func(fd uintptr) bool
@@ -28,7 +28,7 @@ func newDirectWriter(conn net.Conn) *directWriter {
 		return nil
 	}
 	w := &directWriter{rc: rc}
-	// Made once: a closure per write would be allocated.
+	// The closure is created once, to avoid an allocation per write.
 	w.fn = func(fd uintptr) bool {
 		for len(w.segs) > 0 {
 			n, err := writePieces(int(fd), w.segs)
@@ -49,8 +49,8 @@ func newDirectWriter(conn net.Conn) *directWriter {
 	return w
 }
 
-// writeNow writes of segs what the socket takes at once, releases it and
-// returns how much that was and what is left. Only the flusher may call it.
+// writeNow writes as much of segs as the socket accepts without blocking, and releases that part.
+// It returns the number of bytes written and the rest. Only the flusher may call it.
 func (c *client) writeNow(segs []seg) (n int, rest []seg, err error) {
 	w := c.raw
 	w.segs, w.n, w.err = segs, 0, nil
@@ -62,8 +62,8 @@ func (c *client) writeNow(segs []seg) (n int, rest []seg, err error) {
 	return n, rest, err
 }
 
-// reader returns the function that reads what has arrived behind in.w; it
-// waits for input if there is none.
+// reader returns a function that reads into the buffer at in.w. The function blocks until there is
+// input.
 func (c *client) reader(in *inbox) func() (int, error) {
 	if c.raw == nil {
 		return c.waitingReader(in)
@@ -84,7 +84,7 @@ func (c *client) reader(in *inbox) func() (int, error) {
 				return true
 			case syscall.EINTR:
 			case syscall.EAGAIN:
-				// To wait now; the buffer serves others meanwhile.
+				// The read is about to block. Return an empty buffer to the pool meanwhile.
 				if in.w == 0 {
 					in.free()
 				}

@@ -10,8 +10,7 @@ import (
 	"testing"
 )
 
-// TestWriteNow writes queues of many pieces to a socket that takes part of
-// them at a time.
+// TestWriteNow writes queues of many segments to a socket that accepts only part of them at a time.
 func TestWriteNow(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)
@@ -22,8 +21,8 @@ func TestWriteNow(t *testing.T) {
 	near, err := ln.Accept()
 	check(t, err)
 	defer func() { _ = near.Close() }()
-	// Small buffers, and nobody reads before the first short write: the socket
-	// can not take everything at once.
+	// The buffers are small, and reading starts only after the first short write. So the socket
+	// cannot accept everything at once.
 	check(t, near.(*net.TCPConn).SetWriteBuffer(64<<10))
 	check(t, far.(*net.TCPConn).SetReadBuffer(64<<10))
 	c := &client{raw: newDirectWriter(near)}

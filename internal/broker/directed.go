@@ -8,14 +8,14 @@ import (
 	"petiole/internal/wire"
 )
 
-// nodeLocal reports whether every node has a handler of its own on subj. Such a handler is not
-// announced. It sees only what is published on its node or directed to it.
+// nodeLocal reports whether every node has its own handler for subj. Such a handler is not
+// announced to peers. It sees only messages that are published on its node or directed to it.
 func nodeLocal(subj string) bool {
 	return strings.HasPrefix(subj, "$JS.API.") || strings.HasPrefix(subj, "$JS.ACK.") || strings.HasPrefix(subj, "$JS.FC.")
 }
 
 // Clone returns a copy that outlives the handler's call. The copy can be directed to a node or
-// given to [Account.NoResponders]. Its methods that publish must not be called.
+// passed to [Account.NoResponders]. Do not call its methods that publish.
 func (m *Msg) Clone() *Msg {
 	return &Msg{
 		Subject: bytes.Clone(m.Subject), Reply: bytes.Clone(m.Reply), Header: bytes.Clone(m.Header), Data: bytes.Clone(m.Data),
@@ -23,9 +23,9 @@ func (m *Msg) Clone() *Msg {
 	}
 }
 
-// Direct gives this node's handlers a message that another handler has passed on. If node-local
-// handlers match, only they get it: all others had their copy when it was published. If all
-// decline, the client gets "no responders". Answers leave with the next Flush.
+// Direct delivers a message that another handler has passed on to this node's handlers. If
+// node-local handlers match, only they get it, because all others got it when it was published. If
+// all decline, the client gets "no responders". Responses are sent at the next Flush.
 func (p *Publisher) Direct(m *Msg) {
 	e := p.cache.Lookup(m.Subject)
 	src := source{sender: m.Client, request: m.Client != nil, hops: m.Hops}
@@ -59,8 +59,8 @@ func (a *Account) Direct(m *Msg) {
 	a.pool.Put(p)
 }
 
-// NoResponders tells the client of m that nobody serves its request. It is [Msg.Decline] for a
-// handler that has returned.
+// NoResponders sends "no responders" to the client of m. It replaces [Msg.Decline] after the
+// handler has returned.
 func (a *Account) NoResponders(m *Msg) {
 	if m.wantsStatus() {
 		a.PublishBytes(m.Reply, nil, appendNoResponders(nil, m.Subject), nil)

@@ -9,15 +9,14 @@ import (
 	"strings"
 )
 
-// dn is a distinguished name (RFC 4514): the subject of a certificate, or a
-// user name that is written like one. Each part is an attribute "type=value",
-// or several joined by "+" in sorted order; types are in lower case. Parts
-// stand in the order of the text form, which is the reverse of that in a
-// certificate.
+// dn is a distinguished name (RFC 4514): the subject of a certificate, or a user name in that form.
+// Each element is an attribute "type=value", or several attributes sorted and joined by "+". Types
+// are in lower case. The elements are in the order of the text form, which is the reverse of the
+// order in a certificate.
 type dn []string
 
-// attributeNames are the short names of RFC 4514 and those that certificates
-// commonly have beyond it.
+// attributeNames maps OIDs to the short names of RFC 4514, and to other names that are common in
+// certificates.
 var attributeNames = map[string]string{
 	"2.5.4.3": "cn", "2.5.4.5": "serialnumber", "2.5.4.6": "c", "2.5.4.7": "l", "2.5.4.8": "st", "2.5.4.9": "street",
 	"2.5.4.10": "o", "2.5.4.11": "ou", "2.5.4.17": "postalcode",
@@ -48,12 +47,12 @@ func dnOf(raw []byte) (dn, bool) {
 	return name, true
 }
 
-// parseDN reads the text form; false if s is not a distinguished name.
+// parseDN parses the text form. It reports false if s is not a distinguished name.
 func parseDN(s string) (dn, bool) {
 	var name dn
 	var parts []string // of the RDN being read
 	var attr, val strings.Builder
-	inValue, keep := false, 0 // keep: length of val up to its last octet that is not a blank to be dropped
+	inValue, keep := false, 0 // keep is the length of val without unescaped trailing spaces
 	end := func() bool {
 		typ := strings.ToLower(strings.TrimSpace(attr.String()))
 		if !inValue || typ == "" {
@@ -106,7 +105,7 @@ func parseDN(s string) (dn, bool) {
 			if !rdn() {
 				return nil, false
 			}
-		case c == ' ' && val.Len() == 0: // leading
+		case c == ' ' && val.Len() == 0: // skip leading spaces
 		default:
 			val.WriteByte(c)
 			if c != ' ' {

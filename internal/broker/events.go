@@ -9,28 +9,28 @@ import (
 	"petiole/internal/wire"
 )
 
-// ConnEvent is what has happened to a connection.
+// ConnEvent reports a login or the end of a connection.
 type ConnEvent struct {
 	Conn ConnInfo
-	// Before is the account that the client was in until then.
+	// Before is the client's account before the event.
 	Before string
-	// Ended is when the connection was closed; zero if its client has logged in.
+	// Ended is when the connection was closed. It is zero for a login.
 	Ended time.Time
 	// Reason says why it ended, in nats-server's words.
 	Reason string
-	// Refused: its credentials are not valid, or no longer.
+	// Refused is set if the connection ended because its credentials were invalid.
 	Refused bool
-	// Refusal is what [Options.Admit] has said then; nil if it was not asked.
+	// Refusal is the decision of [Options.Admit] in that case; nil if Admit was not called.
 	Refusal *Refusal
 }
 
-// Refusal is why a client is not let in.
+// Refusal says why a login failed.
 type Refusal struct {
-	Account string // that hears of it; empty: none does in particular
+	Account string // the account in which to announce it; may be empty
 	Reason  error
 }
 
-// refuse notes what has been decided about the client, for those who are told of it.
+// refuse records a failed login for the connection's event.
 func (c *client) refuse(adm *Admission, err error) {
 	r := &Refusal{Reason: err}
 	if adm != nil {
@@ -41,8 +41,8 @@ func (c *client) refuse(adm *Admission, err error) {
 	c.mu.Unlock()
 }
 
-// Observe calls fn for each client that logs in or leaves, on its read loop, until the
-// next call; nil ends it.
+// Observe makes the server call fn on a client's read loop when the client logs in or leaves. fn
+// replaces the previous observer, and nil removes it.
 func (s *Server) Observe(fn func(*ConnEvent)) {
 	if fn == nil {
 		s.observer.Store(nil)
@@ -51,14 +51,14 @@ func (s *Server) Observe(fn func(*ConnEvent)) {
 	s.observer.Store(&fn)
 }
 
-// loggedIn tells the observer that the client counts as a user.
+// loggedIn reports a login to the observer.
 func (c *client) loggedIn(before string) {
 	if fn := c.srv.observer.Load(); fn != nil {
 		(*fn)(&ConnEvent{Conn: c.describe(), Before: before})
 	}
 }
 
-// left tells the observer that the connection has ended.
+// left reports the end of the connection to the observer.
 func (c *client) left(why error) {
 	fn := c.srv.observer.Load()
 	if fn == nil {
@@ -73,8 +73,7 @@ func (c *client) left(why error) {
 	(*fn)(e)
 }
 
-// claims notes who a client says that it is, which is not true, for those who are told of
-// it.
+// recordAttempt stores the unproven identity of a refused client, for events and logs.
 func (c *client) claims(arg *connectArg) {
 	info := *c.info.Load()
 	info.Account, info.Admission = GlobalAccount, nil
@@ -86,7 +85,7 @@ func (c *client) claims(arg *connectArg) {
 	c.info.Store(&info)
 }
 
-// reasons are why a connection ends, as nats-server calls them.
+// reasons maps the causes of a disconnect to nats-server's texts.
 var reasons = []struct {
 	err  error
 	text string
@@ -115,7 +114,7 @@ var reasons = []struct {
 	{wire.ErrProtocol, "Bad Client Protocol Version"},
 }
 
-// reason returns nats-server's word for why a connection ended.
+// reason returns nats-server's text for the cause of a disconnect.
 func reason(why error) string {
 	if why == nil {
 		return "Client Closed"

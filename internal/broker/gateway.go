@@ -10,7 +10,7 @@ import (
 	"petiole/internal/subject"
 )
 
-// Gateway is a peer that stands for another cluster.
+// Gateway is a peer that represents another cluster.
 type Gateway interface {
 	Peer
 	// RTT returns the round-trip time to the cluster.
@@ -21,8 +21,8 @@ type Gateway interface {
 // They form a group of their own, so that they do not skew the choice among the others.
 const remoteGroup = "\t"
 
-// SubscribeGateway forwards messages on subj to another cluster. A queue group is served there
-// only if no member in this cluster takes the message.
+// SubscribeGateway forwards messages on subj to another cluster. A queue group there gets a message
+// only if no member in this cluster takes it.
 func (a *Account) SubscribeGateway(g Gateway, subj, queue string) (*PeerSubscription, error) {
 	s := &PeerSubscription{place: place{acc: a, subject: subj}, peer: g, gateway: g, group: queue}
 	if queue != "" {
@@ -57,8 +57,8 @@ func (p *Publisher) deliverRemote(e *subject.Entry[destination], name string) bo
 	return nearest != nil && p.give(nearest)
 }
 
-// ReplyPrefix begins a mapped reply subject, _GR_.CLUSTER.NODE.X. Publishing there is publishing
-// to X, except that CLUSTER gets the message whatever its known interest.
+// ReplyPrefix begins a mapped reply subject, _GR_.CLUSTER.NODE.X. Publishing to it is like
+// publishing to X, except that CLUSTER gets the message even without known interest.
 const ReplyPrefix = "_GR_."
 
 // CrossedGateway reports whether a request with this reply subject came from another cluster.
@@ -68,7 +68,7 @@ func CrossedGateway(reply []byte) bool { return bytes.HasPrefix(reply, []byte(Re
 // token, or nil. It must not block.
 func (s *Server) SetGateways(find func(cluster []byte) Gateway) { s.gateways.Store(&find) }
 
-// mappedReply is a mapped reply subject taken apart.
+// mappedReply is a parsed mapped reply subject.
 type mappedReply struct{ cluster, node, subject []byte }
 
 // parseReply reports false if subj is not a mapped reply or the server has no gateways.
@@ -108,8 +108,8 @@ func (p *Publisher) routeReply(m message) bool {
 	}
 }
 
-// replyGrace is how long a mapped reply counts as listened to after its request came. The
-// interest in it travels on another connection.
+// replyGrace is how long a mapped reply subject is assumed to have interest after its request
+// arrived. The real interest travels on another connection and may come later.
 const replyGrace = 2 * time.Second
 
 // recentReplies remembers the inboxes of directed requests from other clusters, until their
@@ -155,26 +155,28 @@ func (r *recentReplies) remove(filter string) {
 	}
 }
 
-// GrantGrace makes a mapped reply count as listened to until its interest arrives. Call it when
-// the request reaches this node: after a wait its inbox may have come and gone.
+// GrantGrace assumes interest in a mapped reply subject until the real interest arrives. Call it as
+// soon as the request reaches this node. After a delay, the inbox's interest may already have come
+// and gone.
 func (p *Publisher) GrantGrace(reply []byte) {
 	a := p.acc
 	if r, ok := a.srv.parseReply(reply); ok && !a.HasInterest(text(r.subject)) {
 		a.recent.add(r.subject)
-		if a.HasInterest(text(r.subject)) { // it has arrived meanwhile
+		if a.HasInterest(text(r.subject)) { // the interest arrived concurrently
 			a.recent.remove(text(r.subject))
 		}
 	}
 }
 
-// Abandoned reports whether a mapped reply leads to a connected cluster where nobody listens to it.
+// Abandoned reports whether a mapped reply subject belongs to a connected cluster and has no
+// interest.
 func (a *Account) Abandoned(reply []byte) bool {
 	r, ok := a.srv.parseReply(reply)
 	return ok && a.srv.gatewayOf(r) != nil && !a.hearsReply(r)
 }
 
-// hearsReply is [Account.HasInterest] for a mapped reply subject. It looks at the grace first,
-// which ends only after the interest has arrived.
+// replyHasInterest is [Account.HasInterest] for a mapped reply subject. It checks the grace period
+// first, because that is ended only after the interest has arrived.
 func (a *Account) hearsReply(r mappedReply) bool {
 	return a.recent.has(text(r.subject)) && a.srv.gatewayOf(r) != nil || a.HasInterest(text(r.subject))
 }

@@ -6,7 +6,7 @@ import (
 	"petiole/internal/subject"
 )
 
-// How one member of a queue group is found.
+// This file chooses the member of a queue group that gets a message.
 
 // deliverGroup gives the message to one member of g, preferably in this cluster.
 func (p *Publisher) deliverGroup(e *subject.Entry[destination], to []byte, g *subject.Group[destination]) bool {
@@ -35,9 +35,9 @@ func (p *Publisher) give(d destination) bool {
 	return d.deliver(p)
 }
 
-// deliverOne gives the message to one of members, any of them, but rather one that
-// has not much to read already. It reports whether one took it: who is about to
-// leave does not take the message with it.
+// deliverOne delivers the message to a random member, and prefers members with short queues. It
+// reports whether a member took the message. A member that is leaving refuses it, so the message is
+// not lost.
 func (p *Publisher) deliverOne(members []destination) bool {
 	if len(members) == 1 {
 		return members[0].deliver(p)
@@ -48,8 +48,8 @@ func (p *Publisher) deliverOne(members []destination) bool {
 	return taken || p.offerAll(len(members), func(i int) bool { return members[i].deliver(p) })
 }
 
-// offerAll offers the message to n members until one takes it: first to those that keep up, then
-// to any. The order is random, so all others share the part of a member that refuses.
+// offerAll offers the message to n members until one takes it: first to those that keep up, then to
+// all. The order is random, so the load of a member that refuses spreads evenly over the others.
 func (p *Publisher) offerAll(n int, offer func(i int) bool) bool {
 	if len(p.order) != n {
 		p.order = p.order[:0]
@@ -70,13 +70,11 @@ func (p *Publisher) offerAll(n int, offer func(i int) bool) bool {
 	return false
 }
 
-// maxSuccessors bounds how often a message follows a queue group whose members
-// leave.
+// maxSuccessors bounds the number of lookups for a queue group whose members keep leaving.
 const maxSuccessors = 16
 
-// deliverAgain is for a queue group all of whose members in e have refused the
-// message. They may have left since e was looked up, and handed over to others:
-// a handler that got the message first may have been at work for long.
+// deliverAgain retries a queue group after all its members in e refused the message. They may have
+// been replaced since e was looked up, for example while a slow handler processed the same message.
 func (p *Publisher) deliverAgain(e *subject.Entry[destination], to []byte, name string) bool {
 	for range maxSuccessors {
 		if e = p.cache.Renew(to, e); e == nil {

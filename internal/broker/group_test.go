@@ -2,8 +2,8 @@ package broker
 
 import "testing"
 
-// TestSuccessor: a queue group gets a message although all who were in it when that
-// was published have left for others while a handler had it.
+// TestSuccessor checks that a queue group gets a message although all its members were replaced
+// while a handler processed it.
 func TestSuccessor(t *testing.T) {
 	s := run(t, Options{})
 	busy, done := make(chan struct{}), make(chan struct{})
@@ -22,8 +22,8 @@ func TestSuccessor(t *testing.T) {
 	b.expect("MSG orders.new 1 1\r\nx\r\n")
 }
 
-// TestBusyWorker: of a queue group only those get messages who keep up, while there
-// are such.
+// TestBusyWorker checks that a queue group's messages go only to members that keep up, as long as
+// there are any.
 func TestBusyWorker(t *testing.T) {
 	s := run(t, Options{})
 	slow, fast := pipeDial(t, s), rawDial(t, s)

@@ -8,8 +8,8 @@ import (
 	"petiole/internal/subject"
 )
 
-// Msg is a message given to a [Handler]. Everything it refers to is valid
-// during the call only and must not be changed; copy what is kept.
+// Msg is a message passed to a [Handler]. Its contents are valid only during the call and must not
+// be modified. Copy anything that you keep.
 type Msg struct {
 	Subject []byte
 	Reply   []byte // empty if no reply is wanted
@@ -17,8 +17,9 @@ type Msg struct {
 	Data    []byte
 	Client  *ClientInfo // the publishing client; nil if Origin is not FromClient
 	Origin  Origin
-	Hops    uint8 // how often handlers have directed it to a node
-	// Relayed says that a client or another node has sent it. The caller holds no lock, whatever the Origin.
+	Hops    uint8 // how many times handlers have directed the message to a node
+	// Relayed is set if a client or another node sent the message. The handler's caller then holds
+	// no lock, whatever the Origin.
 	Relayed bool
 
 	pub      *Publisher
@@ -26,23 +27,22 @@ type Msg struct {
 	declined bool
 }
 
-// Handler receives messages. It runs on the publisher's read loop (or the
-// goroutine that publishes) with no lock of the broker held, and may publish.
-// While it runs, its publisher waits: it must not block for longer than that
-// client should be held back. Handlers may run concurrently.
+// Handler receives messages. It runs on the publishing goroutine, usually a client's read loop,
+// with no lock of the broker held. It may publish. The publisher waits while the handler runs, so
+// the handler should block only to apply backpressure. Handlers may run concurrently.
 type Handler func(*Msg)
 
 // Subscription is the registration of an internal handler.
 type Subscription struct {
 	place
 	handler Handler
-	judges  bool   // the handler knows what to do with a message that is only traced
+	judges  bool   // a stream's handler: it also gets trace-only messages
 	local   bool   // see nodeLocal
-	term    uint64 // of a claim
+	term    uint64 // term of a leader subscription
 }
 
-// Close ends the registration. Calls of the handler that are under way are
-// not waited for. Further calls of Close do nothing.
+// Close ends the registration. It does not wait for running calls of the handler. Further calls of
+// Close do nothing.
 func (s *Subscription) Close() {
 	if !s.closed.Swap(true) {
 		s.leave(s, true)
@@ -53,21 +53,22 @@ func (s *Subscription) Close() {
 // Subject returns the subject subscribed to.
 func (s *Subscription) Subject() string { return s.subject }
 
-// Handle registers h for messages on subject, which may have wildcards. A
-// handler counts as a responder. The error says that subject is not valid.
+// Handle registers h for messages on subject, which may have wildcards. A handler counts as a
+// responder. Handle fails only if subject is invalid.
 func (a *Account) Handle(subject string, h Handler) (*Subscription, error) {
 	return a.HandleQueue(subject, "", h)
 }
 
-// HandleQueue is [Account.Handle] as a member of the queue group queue: of
-// all members, client subscriptions included, one gets a message.
+// HandleQueue is [Account.Handle] for a member of a queue group. One member gets each message,
+// whether it is a handler or a client.
 func (a *Account) HandleQueue(subj, queue string, h Handler) (*Subscription, error) {
 	s := &Subscription{place: place{acc: a, subject: subj, queue: queue}, handler: h, local: nodeLocal(subj)}
 	return s.open()
 }
 
 // HandleLocal is [Account.Handle] for messages that are published on this node or directed to it.
-// Other nodes do not hear of the handler. Handlers below $JS.API, $JS.ACK and $JS.FC are always local.
+// The handler is not announced to other nodes. Handlers below $JS.API, $JS.ACK and $JS.FC are
+// always local.
 func (a *Account) HandleLocal(subj string, h Handler) (*Subscription, error) {
 	s := &Subscription{place: place{acc: a, subject: subj}, handler: h, local: true}
 	return s.open()
@@ -82,12 +83,13 @@ func (s *Subscription) open() (*Subscription, error) {
 	return s, nil
 }
 
-// Rehandle has h, which subs are the registrations of, handle messages on subjects
-// instead, and returns its registrations then. To publishers all subjects change at
-// once: one that both have or that overlap is handled once at every moment. What was
-// on its way to one that goes is still handled. Of a message that is only traced h says
-// what it would do with it, see [Msg.Trace]; other handlers do not get such messages.
-// Rehandle is for streams, so h never gets an authorization request.
+// Rehandle changes the subjects of a stream's handler h. subs are its current registrations, and
+// the new ones are returned. Publishers see the change atomically, so a subject that matches both
+// before and after is always handled exactly once. A message that is already being routed to a
+// removed subject is still handled.
+//
+// Unlike other handlers, h also gets trace-only messages, and records what it would do with them;
+// see [Msg.Trace]. It never gets an authorization request.
 func (a *Account) Rehandle(subs []*Subscription, subjects []string, h Handler) ([]*Subscription, error) {
 	return a.rehandle(subs, subjects, "", 0, h)
 }
@@ -151,27 +153,24 @@ func (s *Subscription) deliver(p *Publisher) bool {
 	return !declined
 }
 
-// Respond publishes to the reply subject of m; it does nothing if m has none.
-// The response leaves when the input at hand has been processed, together
-// with others.
+// Respond publishes to the reply subject of m, if it has one. The response is flushed at the end of
+// the current batch.
 func (m *Msg) Respond(hdr, data []byte) {
 	if len(m.Reply) > 0 {
 		m.pub.PublishBytes(m.Reply, nil, hdr, data)
 	}
 }
 
-// Publish publishes from inside a handler. The message leaves when the input
-// at hand has been processed, together with others. Valid during the handler
-// call only; use [Account.Publish] later and from other goroutines.
+// Publish publishes from inside a handler. The message is flushed at the end of the current batch.
+// Call it only during the handler call; use [Account.Publish] later and from other goroutines.
 func (m *Msg) Publish(subj, reply string, hdr, data []byte) { m.pub.Publish(subj, reply, hdr, data) }
 
-// Decline says that the handler does not serve what m asks for: if nobody else gets m,
-// its client learns that nobody listens. Valid during the handler call only.
+// Decline marks m as not handled. If no other receiver takes m, its client gets "no responders".
+// Call it only during the handler call.
 func (m *Msg) Decline() { m.declined = true }
 
-// Later has fn called when all that was read with m has been processed: who asks for
-// something and takes it back in one breath does not get it. Reply, Header and Data
-// stay valid until then.
+// Later defers fn to the end of the current batch. So a request that the client cancels within the
+// same batch has no effect. Reply, Header and Data stay valid until fn has run.
 func (m *Msg) Later(fn func()) {
 	if r := m.pub.root; r.client != nil {
 		r.later = append(r.later, fn)

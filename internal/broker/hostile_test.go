@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// heap returns the octets in use after a collection.
+// heap returns the bytes in use after a garbage collection.
 func heap() int64 {
 	runtime.GC()
 	var m runtime.MemStats
@@ -21,9 +21,8 @@ func heap() int64 {
 	return int64(m.HeapInuse + m.StackInuse)
 }
 
-// p99 returns the 99th percentile of round trips of a request from one client
-// of s to another, the best of several rounds: what the server costs, not what
-// else the machine does.
+// p99 returns the 99th percentile of the request latency between two clients of s. It takes the
+// best of several rounds, to filter out other load on the machine.
 func p99(tb testing.TB, s *Server, rounds int) time.Duration {
 	tb.Helper()
 	svc, c := rawDial(tb, s), rawDial(tb, s)
@@ -65,15 +64,15 @@ func p99(tb testing.TB, s *Server, rounds int) time.Duration {
 	return best
 }
 
-// TestHalfOpen has thousands of connections that never get to CONNECT, over TCP
-// and in the middle of a TLS handshake, beside a client that works.
+// TestHalfOpen runs a working client beside thousands of connections that never send CONNECT. Some
+// are plain, and some are stuck in a TLS handshake.
 func TestHalfOpen(t *testing.T) {
 	n := halfOpenConns(t)
 	ca := newAuthority(t)
 	plain := run(t, Options{})
 	secure := run(t, Options{TLS: ca.server(t), TLSOptions: TLSOptions{Optional: true, Timeout: time.Minute}, AuthTimeout: time.Minute})
 	before := max(p99(t, plain, 5), p99(t, secure, 5))
-	// The beginning of a handshake: what a client hello of 512 octets starts with.
+	// The first bytes of a ClientHello of 512 bytes.
 	hello := []byte{recordHandshake, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3}
 	used := heap()
 	conns := make([]net.Conn, 0, n)
@@ -100,8 +99,8 @@ func TestHalfOpen(t *testing.T) {
 	}
 	until(t, "all to be taken", func() bool { return len(plain.Conns())+len(secure.Conns()) == n })
 	per := (heap() - used) / int64(n)
-	// Each request is answered. How fast is for test/faults/badinput to judge, which has
-	// processes of its own and can wait for a quiet moment.
+	// Every request must be answered. The latency is judged by test/faults/badinput, which has its
+	// own processes and can wait for a quiet machine.
 	after := max(p99(t, plain, 5), p99(t, secure, 5))
 	t.Logf("p99 %v before, %v with %d connections half open, %d octets each", before, after, n, per)
 	if per > 40<<10 {
@@ -109,8 +108,8 @@ func TestHalfOpen(t *testing.T) {
 	}
 }
 
-// TestHalfOpenEnds: who has to log in or to finish a handshake, and does not,
-// is gone after its time.
+// TestHalfOpenEnds checks that a connection that does not finish its login or handshake is closed
+// after the timeout.
 func TestHalfOpenEnds(t *testing.T) {
 	ca := newAuthority(t)
 	opts := Options{AuthToken: "t", AuthTimeout: 300 * time.Millisecond, TLS: ca.server(t), TLSOptions: TLSOptions{Optional: true, Timeout: 300 * time.Millisecond}}
@@ -120,7 +119,7 @@ func TestHalfOpenEnds(t *testing.T) {
 		check(t, err)
 		defer c.Close()
 		if i%2 == 0 {
-			_, _ = c.Write([]byte{recordHandshake, 3, 1, 2, 0}) // its time may be over already
+			_, _ = c.Write([]byte{recordHandshake, 3, 1, 2, 0}) // the timeout may already have passed
 		}
 	}
 	until(t, "all to be taken", func() bool { return s.Stats().TotalConns == 200 })
@@ -131,8 +130,8 @@ func TestHalfOpenEnds(t *testing.T) {
 	check(t, tc.Handshake())
 }
 
-// TestAnnouncedIsNotAllocated: a length is a claim. What has not arrived takes
-// no memory.
+// TestAnnouncedIsNotAllocated checks that an announced length takes no memory before the bytes
+// arrive.
 func TestAnnouncedIsNotAllocated(t *testing.T) {
 	const n, size = 200, 8 << 20
 	s := run(t, Options{MaxPayload: size})
@@ -157,8 +156,8 @@ func TestAnnouncedIsNotAllocated(t *testing.T) {
 	r.expect("PONG\r\n")
 }
 
-// TestFloods sends what never ends, or is larger than permitted: the connection
-// is closed with the reason, and the memory is that of one buffer.
+// TestFloods sends endless or oversized operations. The server must close the connection with the
+// reason, and use only one buffer.
 func TestFloods(t *testing.T) {
 	s := run(t, Options{})
 	used := heap()
@@ -177,14 +176,14 @@ func TestFloods(t *testing.T) {
 			r := rawDial(t, s)
 			r.send(quiet)
 			go func() {
-				// It may be closed on the way.
+				// The server may close the connection meanwhile.
 				_, err := io.WriteString(r.conn, tt.begin)
 				for i := 0; i < 10 && err == nil; i++ {
 					_, err = io.WriteString(r.conn, tt.more)
 				}
 			}()
 			r.expect(tt.want)
-			rest, _ := io.ReadAll(r.r) // the end may be a reset: it sent on
+			rest, _ := io.ReadAll(r.r) // may end in a reset, because the client kept sending
 			if len(rest) > 0 {
 				t.Errorf("then %q", rest)
 			}
@@ -196,9 +195,9 @@ func TestFloods(t *testing.T) {
 	}
 }
 
-// TestHeaderBomb sends the largest header there may be, with as many fields as
-// fit: it passes, to those who understand headers and, without, to others, in a
-// time that does not depend on the fields.
+// TestHeaderBomb sends the largest possible header, with as many fields as fit. Clients with header
+// support get it, and others get the message without it. The time must not depend on the number of
+// fields.
 func TestHeaderBomb(t *testing.T) {
 	s := run(t, Options{})
 	hdr := "NATS/1.0\r\n" + strings.Repeat("a:\r\n", (1<<20-14)/4) + "\r\n"

@@ -6,9 +6,9 @@ import (
 	"petiole/internal/subject"
 )
 
-// A consumer delivers only while a pull request's reply subject has a listener. Other nodes cannot
-// see the inbox behind an import. So each such inbox has a name of its own in reply subjects, and
-// the interest in that name ends with the subscription.
+// A consumer delivers only while a pull request's reply subject has interest. Other nodes cannot
+// see an inbox on the other side of an import. So each such inbox gets its own name in reply
+// subjects, and the interest in that name ends with the inbox's subscription.
 
 const pullPrefix = "$JS.API.CONSUMER.MSG.NEXT."
 
@@ -41,7 +41,8 @@ func (p *Publisher) pullInbox(subj []byte) (inbox *clientSub) {
 	return inbox
 }
 
-// nameLocked returns the subscription's name in an account, whose answers the caller has locked.
+// nameLocked returns the subscription's name in the account a. The caller holds the lock of a's
+// responseRouter.
 func (s *clientSub) nameLocked(a *Account, by *asker) askerName {
 	for n := s.names.Load(); n != nil; n = n.next {
 		if n.acc == a && n.by == by {
@@ -56,7 +57,7 @@ func (s *clientSub) nameLocked(a *Account, by *asker) askerName {
 	return n.name
 }
 
-// removeNames ends the names of a closed subscription.
+// removeNames removes the names of a closed subscription.
 func (s *clientSub) removeNames() {
 	for n := s.names.Load(); n != nil; n = n.next {
 		n.acc.answers.mu.Lock()

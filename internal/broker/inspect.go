@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// Settings describe how the server treats clients, with defaults filled in.
+// Settings are the server's options with defaults filled in.
 type Settings struct {
 	Options
-	AuthRequired bool // by somebody: there may be a user for those without credentials
+	AuthRequired bool // credentials are checked, though there may be a no_auth_user
 	Loaded       time.Time
 }
 
-// Settings returns what the server runs with. It is not to be changed.
+// Settings returns the current settings. The caller must not modify their contents.
 func (s *Server) Settings() Settings {
 	set := s.set.Load()
 	return Settings{set.Options, set.auth.on(), set.made}
 }
 
-// Accounts lists the names of the accounts that are configured, [GlobalAccount] among them.
+// Accounts lists the names of the configured accounts, including [GlobalAccount].
 func (s *Server) Accounts() (names []string) {
 	for _, a := range s.allAccounts() {
 		if a.set.Load().offer != nil {
@@ -31,8 +31,7 @@ func (s *Server) Accounts() (names []string) {
 	return names
 }
 
-// Lookup returns an account that is configured, with what it shares; nil if there is none
-// of that name.
+// Lookup returns a configured account and its options. The account is nil if none has that name.
 func (s *Server) Lookup(name string) (*Account, AccountOptions) {
 	set := s.shares(name)
 	if set == nil {
@@ -41,7 +40,7 @@ func (s *Server) Lookup(name string) (*Account, AccountOptions) {
 	return s.account(name), set.AccountOptions
 }
 
-// AccountStat are an account's counters, as nats-server's documents have them.
+// AccountStat holds an account's counters in nats-server's JSON format.
 type AccountStat struct {
 	Account       string    `json:"acc"`
 	Name          string    `json:"name"`
@@ -71,10 +70,10 @@ func (a *Account) Stat() AccountStat {
 	}
 }
 
-// Subs lists what the client is subscribed to.
+// Subs lists the client's subscriptions.
 func (c *ConnInfo) Subs() []SubInfo { return c.c.subscriptions() }
 
-// describe returns what there is to tell about the connection.
+// describe returns the connection's state and counters.
 func (c *client) describe() ConnInfo {
 	ci := ConnInfo{
 		ClientInfo: *c.info.Load(), Start: c.start, LastActivity: time.Unix(0, c.activity.Load()),

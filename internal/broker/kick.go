@@ -2,10 +2,10 @@ package broker
 
 import "errors"
 
-// errKicked is why a connection ends that an operator wants gone.
+// errKicked is the reason for a disconnect by [Server.Kick].
 var errKicked = errors.New("disconnected by an operator")
 
-// What an operator asks for in vain; the texts are nats-server's.
+// Errors of Kick and LameDuckClient. The texts are nats-server's.
 var (
 	errNoClient = errors.New("no such client or leafnode id")
 	errNoID     = errors.New("no such client id")
@@ -22,8 +22,8 @@ func (s *Server) Kick(id uint64) error {
 	return nil
 }
 
-// SendAway tells the client of that id what [Server.LameDuck] tells all: that it does well
-// to go to another server. It may stay.
+// LameDuckClient sends one client the notice that [Server.LameDuck] sends to all: it should move to
+// another server. The client is not disconnected.
 func (s *Server) SendAway(id uint64) error {
 	c := s.client(id)
 	switch {
@@ -37,7 +37,7 @@ func (s *Server) SendAway(id uint64) error {
 	return nil
 }
 
-// client returns the client that has a place under the id.
+// client returns the connected client with that ID, or nil.
 func (s *Server) client(id uint64) *client {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -15,10 +15,10 @@ import (
 	"petiole/internal/wire"
 )
 
-// How long services of other accounts take, told to the account that exports them with the
-// document of nats-server.
+// This file measures the latency of imported services, and reports it to the exporting account in
+// nats-server's format.
 
-// latencyMetric is that document.
+// latencyMetric is one latency report.
 type latencyMetric struct {
 	Type      string              `json:"type"`
 	ID        string              `json:"id"`
@@ -27,10 +27,10 @@ type latencyMetric struct {
 	Error     string              `json:"description,omitempty"`
 	Requestor *requester          `json:"requestor,omitempty"`
 	Responder *requester          `json:"responder,omitempty"`
-	Header    map[string][]string `json:"header,omitempty"` // by which the request wanted it
+	Header    map[string][]string `json:"header,omitempty"` // the tracing headers that triggered the measurement
 	Start     time.Time           `json:"start"`
-	Service   time.Duration       `json:"service"` // less what the network takes
-	System    time.Duration       `json:"system"`  // in this server
+	Service   time.Duration       `json:"service"` // without the responder's round trip
+	System    time.Duration       `json:"system"`  // time in this server
 	Total     time.Duration       `json:"total"`
 }
 
@@ -44,7 +44,7 @@ type meter struct {
 	late  atomic.Pointer[time.Timer]
 }
 
-// measure begins to measure the request that p has at hand, if it is one to measure.
+// measure starts to measure the current request of p. It returns nil if the request is not sampled.
 func (x *passage) measure(p *Publisher, sender *ClientInfo) *meter {
 	if x.latency.Subject == "" || sender == nil {
 		return nil
@@ -64,7 +64,7 @@ func (x *passage) measure(p *Publisher, sender *ClientInfo) *meter {
 	return m
 }
 
-// answered says that the client has answered; nil: the server itself.
+// answered records the response of the client by, or of the server if by is nil.
 func (m *meter) answered(by *ClientInfo) {
 	if m == nil {
 		return
@@ -87,12 +87,12 @@ func (s *Server) describeResponder(c *ClientInfo) *requester {
 	return s.describeClient(c)
 }
 
-// end tells what has become of the request, once.
+// end publishes the report. Only the first call has an effect.
 func (m *meter) end(doc *latencyMetric) {
 	if m == nil || m.ended.Swap(true) {
 		return
 	}
-	if t := m.late.Load(); t != nil { // it may have come at once
+	if t := m.late.Load(); t != nil { // nil if the timer fired before it was stored
 		t.Stop()
 	}
 	doc.Type, doc.ID, doc.Time = "io.nats.server.metric.v1.service_latency", rand.Text()[:22], time.Now().UTC()
@@ -102,8 +102,8 @@ func (m *meter) end(doc *latencyMetric) {
 	}
 }
 
-// wantsMeasure returns the headers that say that a request is part of a trace which others
-// record, of the systems that nats-server knows; nil if there are none, or if they say no.
+// wantsMeasure returns the headers that mark a request as sampled by one of the distributed tracing
+// systems that nats-server knows. It returns nil if the request is not sampled.
 func wantsMeasure(hdr []byte) map[string][]string {
 	all := make(map[string][]string)
 	for k, v := range wire.Headers(hdr) {
@@ -129,7 +129,7 @@ func wantsMeasure(hdr []byte) map[string][]string {
 	} else if v != nil && v[0] == "0" {
 		return nil
 	}
-	if all["X-B3-Traceid"] != nil { // whoever gets it decides
+	if all["X-B3-Traceid"] != nil { // Zipkin leaves the sampling decision to the receiver
 		return with(zipkin...)
 	}
 	if v := all["B3"]; v != nil {

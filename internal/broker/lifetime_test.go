@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Clients that are gone cost nothing, although each has written to the one before
-// it, and remembers where to: the one that is there leads to none but the last.
+// Closed clients are garbage collected, although each has published to its predecessor and cached
+// that lookup. The live client keeps only the last of them reachable.
 func TestClientsThatAreGoneAreForgotten(t *testing.T) {
 	s := run(t, Options{})
 	const clients = 100
@@ -44,8 +44,8 @@ func TestClientsThatAreGoneAreForgotten(t *testing.T) {
 	})
 }
 
-// A client whose messages are waited for, by a slow disk say, answers pings that
-// nobody reads meanwhile: it is not stale.
+// A client is not stale while a handler blocks its read loop, for example on a slow disk, and its
+// PONGs wait unread.
 func TestPingsWhileHandled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, err := New(Options{NoListen: true, PingInterval: time.Second, MaxPingsOut: 2})
@@ -75,7 +75,7 @@ func TestPingsWhileHandled(t *testing.T) {
 			}
 		}
 		close(answers)
-		// One that says nothing any more is.
+		// A client that stops sending is stale.
 		for line := ""; line != "-ERR 'Stale Connection'\r\n"; {
 			line, err = lines.ReadString('\n')
 			check(t, err)
@@ -84,7 +84,7 @@ func TestPingsWhileHandled(t *testing.T) {
 	})
 }
 
-// Clients that are there are asked as often as a reload says.
+// A reloaded ping interval applies to connected clients.
 func TestReloadOfThePingInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		opts := Options{NoListen: true, PingInterval: time.Hour}

@@ -27,9 +27,8 @@ func TestMaxSubs(t *testing.T) {
 	r.expect("-ERR 'maximum subscriptions exceeded'\r\nMSG b 3 0\r\n\r\nPONG\r\n")
 }
 
-// TestLargestMessage has the largest message delivered where max_pending is no
-// larger, beside something that is queued already, and one that is larger than
-// both, such as hubs get from edges.
+// TestLargestMessage delivers a message of max_payload when max_pending is no larger and other data
+// is already queued. It also delivers a message above both limits, as a hub may get from an edge.
 func TestLargestMessage(t *testing.T) {
 	const size = 1 << 20
 	s := run(t, Options{MaxPayload: size, MaxPending: size})
@@ -37,7 +36,7 @@ func TestLargestMessage(t *testing.T) {
 	sub, err := nc.SubscribeSync("large.>")
 	check(t, err)
 	check(t, nc.Flush())
-	taken := func() bool { // what a client has read may count as queued for a moment
+	taken := func() bool { // data that a client has read may still count as pending for a moment
 		return !slices.ContainsFunc(s.Conns(), func(c ConnInfo) bool { return c.Pending > 0 })
 	}
 	for i := range 3 {

@@ -10,19 +10,19 @@ import (
 	"petiole/internal/accounts"
 )
 
-// Accounts that come, change and go while the server runs, one by one. Each costs what it
-// shares with others, however many there are.
+// This file adds, changes and removes single accounts at run time. The cost of a change depends on
+// that account's imports and exports, not on the number of accounts.
 
-// errNotThere is why an import cannot be had yet.
+// errNotThere is the error for an import from an unknown account.
 var errNotThere = errors.New("there is no such account")
 
-// SetAccount adds an account, or replaces what is known of it, while the server runs.
-// [Server.Reload] leaves it alone, unless its options name it too.
+// SetAccount adds or replaces an account at run time. [Server.Reload] leaves the account alone
+// unless its options name it too.
 //
-// Imports that can not be had are left out, its own, which it returns, and those of accounts
-// that it exports to. They are had as soon as something changes that was in their way. Clients
-// beyond a lower MaxConn are disconnected. Whether the others may stay is left to
-// [Server.Reconsider].
+// Invalid imports are skipped: the account's own, whose errors are returned, and those of accounts
+// that import from it. A skipped import takes effect as soon as a later change makes it valid.
+// Clients beyond a lowered MaxConn are disconnected. Call [Server.Reconsider] to check the logins
+// of the others.
 func (s *Server) SetAccount(o AccountOptions) (left []error, err error) {
 	if o.Name == "" || o.Name == GlobalAccount {
 		return nil, fmt.Errorf("account %q: the name is taken, or empty", o.Name)
@@ -34,11 +34,11 @@ func (s *Server) SetAccount(o AccountOptions) (left []error, err error) {
 	return s.replace(o.Name, &accountSettings{AccountOptions: o, maps: maps, offer: o.Offer(), live: true}), nil
 }
 
-// RemoveAccount takes out an account that [Server.SetAccount] has added. Its clients stay until
-// [Server.Reconsider].
+// RemoveAccount removes an account that [Server.SetAccount] added. Its clients stay connected until
+// [Server.Reconsider] is called.
 func (s *Server) RemoveAccount(name string) { s.replace(name, &accountSettings{}) }
 
-// replace gives an account its settings.
+// replace installs new settings for an account.
 func (s *Server) replace(name string, set *accountSettings) (left []error) {
 	a := s.account(name)
 	s.reload.Lock()
@@ -67,8 +67,8 @@ func (s *Server) replace(name string, set *accountSettings) (left []error) {
 	return left
 }
 
-// link has a live account import what it can, and returns why not the rest. The caller holds
-// s.reload.
+// linkImports installs the valid imports of a live account, and returns the errors of the others.
+// The caller holds s.reload.
 func (s *Server) link(a *Account, cs changes) (left []error) {
 	set := a.set.Load()
 	s.circles.Forget(a.name)
@@ -101,7 +101,7 @@ func (s *Server) link(a *Account, cs changes) (left []error) {
 	return left
 }
 
-// shares returns what an account shares; nil if there is none of that name.
+// configured returns the settings of the named account, or nil if it is not configured.
 func (s *Server) shares(name string) *accountSettings {
 	if a := s.known(name); a != nil {
 		if set := a.set.Load(); set.offer != nil {
@@ -111,10 +111,10 @@ func (s *Server) shares(name string) *accountSettings {
 	return nil
 }
 
-// Label returns how people call the account: by its name, if nobody has said otherwise.
+// Label returns the account's display name, which defaults to its name.
 func (a *Account) Label() string { return cmp.Or(a.set.Load().Label, a.name) }
 
-// known returns the account of that name if somebody has asked for it before.
+// known returns the named account, or nil if it has not been created.
 func (s *Server) known(name string) *Account {
 	s.accMu.Lock()
 	defer s.accMu.Unlock()

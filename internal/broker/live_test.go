@@ -7,8 +7,8 @@ import (
 	"petiole/internal/accounts"
 )
 
-// live returns options for an account that imports subjects, each "ACCOUNT subject", and
-// exports others, all services.
+// live returns options for an account with service imports, each written "ACCOUNT subject", and
+// service exports.
 func live(name, imports, exports string) AccountOptions {
 	o := AccountOptions{Account: accounts.Account{Name: name}}
 	for im := range strings.SplitSeq(imports, ",") {
@@ -66,7 +66,7 @@ func TestLiveAccounts(t *testing.T) {
 			t.Errorf("%s: %v %v", step.name, b, c)
 		}
 	}
-	// Messages must not go round, whoever comes last.
+	// The import that would close a cycle is refused, whichever account comes last.
 	set(live("C", "A ask.b", "ask.c"), "does not export")
 	set(live("A", "B ask.>", "ask.>"), "does not export")
 	set(live("B", "", ">"), "")

@@ -12,27 +12,27 @@ import (
 	"petiole/internal/wire"
 )
 
-// Login is what a client that wants to log in says and shows. Nothing of it is proven.
+// Login holds the credentials and details that a client presents. They are not verified yet.
 type Login struct {
 	User, Password, Token string
 	NKey, JWT             string
 	Signature             string // of Nonce; see [Login.Signed]
-	Nonce                 string // of INFO
+	Nonce                 string // from INFO
 	Name, Lang, Version   string
 	Protocol              int
 
-	Cert     *x509.Certificate // that the client has shown; nil: none
+	Cert     *x509.Certificate // the client's certificate, or nil
 	ConnType string            // ConnStandard or ConnInProcess
 	ID       uint64            // as in [ClientInfo]
 	IP       string            // empty if there is none
 	Port     int
 
-	// Admitted is what has been decided about the client before, which is connected and
-	// asked for again; nil: it is new.
+	// Admitted is the previous decision if a connected client is being checked again. It is nil for
+	// a new login.
 	Admitted *Admission
 
 	srv *Server
-	c   *client // nil: it is no client
+	c   *client // nil for an external login
 	ln  *listener
 	id  *identity
 }
@@ -43,11 +43,11 @@ func (l *Login) Server() *Server { return l.srv }
 // Timeout returns how long a login may take.
 func (l *Login) Timeout() time.Duration { return l.ln.authTimeout }
 
-// Signed reports whether the client has signed the nonce with the nkey of that public key.
+// Signed reports whether the client has signed the nonce with the given public nkey.
 func (l *Login) Signed(key string) bool { return signedBy(key, l.Signature, l.Nonce) }
 
-// Listed returns what [Options.Users], AuthToken and NoAuthUser say about the client. Where
-// they say who it claims to be, and it has not proven that, there is an admission beside the
+// Listed checks the client against [Options.Users], AuthToken and NoAuthUser. If the client names a
+// configured user but fails to prove it, Listed returns that user's admission together with the
 // error.
 func (l *Login) Listed() (*Admission, error) { return l.ln.auth.listed(l.id) }
 
@@ -66,41 +66,41 @@ func (l *Login) TLS() *tls.ConnectionState {
 	return &state
 }
 
-// Admission says as whom a client is let in, and until when. It does not change.
+// Admission is the result of a successful login. It is immutable.
 type Admission struct {
-	// User is whom the client counts as: Name or NKey, Account and Permissions. Nil is nobody in
-	// particular, in [GlobalAccount], who may do anything.
+	// User holds the client's Name or NKey, Account and Permissions. nil is an anonymous user in
+	// [GlobalAccount] with all permissions.
 	User    *User
-	Expires time.Time // ends the connection; zero: never
+	Expires time.Time // when the connection is closed; zero means never
 
-	// Limits beside those of server and account, as in [AccountOptions].
+	// These limits apply in addition to those of the server and the account; see [AccountOptions].
 	MaxSubs, MaxPayload int
 
-	// What INFO, CONNZ and events tell of the user.
-	Label  string   // a name for people
+	// These fields are shown in USER.INFO, CONNZ and events.
+	Label  string   // display name
 	Tags   []string // as in its JWT
-	Issuer string   // the key that has signed for it
+	Issuer string   // the key that signed the user's JWT
 	JWT    string
-	Bearer bool // who sees the JWT could log in with it: it is not shown
+	Bearer bool // the JWT alone suffices to log in, so it is not shown
 
-	// Source is for [Options.Admit] to find again in [Login.Admitted].
+	// Source is private to [Options.Admit], which gets it back in [Login.Admitted].
 	Source any
 }
 
-// ErrNotAuthorized is why a client is not let in, or no longer. Whatever else an
-// [Options.Admit] returns is for the log only.
+// ErrNotAuthorized is the general error for a refused login. Other errors from [Options.Admit]
+// appear only in the log.
 var ErrNotAuthorized = errors.New("credentials are missing or wrong")
 
-// Errors that a client is told which was let in before. Who comes anew learns as little as
-// from any other error.
+// Errors that are sent to a connected client whose login is no longer valid. A new client gets only
+// "Authorization Violation", as for any other error.
 var (
 	ErrExpired        error = wire.ErrExpired
 	ErrAccountExpired error = wire.ErrAccountExpired
 	ErrRevoked        error = wire.ErrRevoked
 )
 
-// decide finds out about a client's credentials. It may take as long as Options.Admit does,
-// so that no lock of the broker may be held.
+// decide checks a client's credentials. It blocks as long as Options.Admit does, so the caller must
+// hold no lock of the broker.
 func (c *client) decide(set *settings, id *identity, before *Admission) (*Admission, error) {
 	if set.Admit == nil {
 		return c.listener(set).auth.listed(id)
@@ -119,8 +119,8 @@ func (c *client) decide(set *settings, id *identity, before *Admission) (*Admiss
 	return adm, err
 }
 
-// await is decide on the client's read loop, which goes on reading: a client that leaves
-// meanwhile is not decided about. rest is what it has sent that is not processed yet.
+// awaitDecision calls decide from the client's read loop. It keeps reading meanwhile, so that the
+// decision is cancelled if the client leaves. rest is the input that has not been processed yet.
 func (c *client) await(set *settings, id *identity, rest []byte) (adm *Admission, err error) {
 	if set.Admit == nil {
 		return c.decide(set, id, nil)
@@ -142,7 +142,7 @@ func (c *client) await(set *settings, id *identity, rest []byte) (adm *Admission
 		if errors.As(readErr, &timeout) && timeout.Timeout() {
 			break
 		}
-		// Who has ended its sending side only may still have sent what is to be served.
+		// A client that has only half-closed may have sent operations that must still be served.
 		if !errors.Is(readErr, io.EOF) || onlyPings(rest) && onlyPings(c.ahead) {
 			c.disconnect(readErr)
 		}
@@ -150,17 +150,17 @@ func (c *client) await(set *settings, id *identity, rest []byte) (adm *Admission
 	}
 	<-done
 	_ = c.sock.SetReadDeadline(time.Time{})
-	if c.closing.Load() { // that deadline was to stay
+	if c.closing.Load() { // restore the deadline that halfClose set
 		_ = c.sock.SetReadDeadline(time.Now().Add(lingerTime))
 	}
 	return adm, err
 }
 
-// maxAhead is how many octets are read while it is decided about a client. Clients wait
-// for the answer to their first PING before they send more.
+// maxAhead is the number of bytes that are read ahead during a login decision. Clients wait for
+// their first PONG before they send more.
 const maxAhead = 16 << 10
 
-// onlyPings reports whether there is nothing in what a client has sent but PINGs.
+// onlyPings reports whether sent contains nothing but PINGs.
 func onlyPings(sent []byte) bool { return len(bytes.Trim(sent, "PINGping\r\n")) == 0 }
 
 // context returns a context that ends with the connection, and for the same cause.
@@ -176,7 +176,7 @@ func (c *client) context() context.Context {
 	return c.life
 }
 
-// until has the connection end when the admission expires.
+// scheduleExpiry sets the timer that closes the connection when the admission expires.
 func (c *client) until(adm *Admission) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -189,8 +189,8 @@ func (c *client) until(adm *Admission) {
 	}
 }
 
-// expire ends the connection if its admission has expired, and reports that. It is asked
-// with each PING, too, for the clock may have been set.
+// expire closes the connection if its admission has expired, and reports whether it did. It also
+// runs before each PING, because the wall clock may have jumped.
 func (c *client) expire() bool {
 	adm := c.info.Load().Admission
 	if adm == nil || adm.Expires.IsZero() || time.Now().Before(adm.Expires) {
@@ -200,11 +200,11 @@ func (c *client) expire() bool {
 	return true
 }
 
-// reconsiderers is how many clients are decided about at a time that are connected.
+// reconsiderers is the number of connected clients whose logins are checked again concurrently.
 const reconsiderers = 32
 
-// reconsider has Options.Admit decide again about clients, in the background: it may take
-// long.
+// reconsider checks the clients' logins again with Options.Admit. It works in the background,
+// because Admit may be slow.
 func (s *Server) reconsider(set *settings, clients []*client) {
 	todo := make(chan *client, len(clients))
 	for _, c := range clients {
@@ -220,9 +220,9 @@ func (s *Server) reconsider(set *settings, clients []*client) {
 	}
 }
 
-// Reconsider asks Options.Admit again about the clients of an account, after something has
-// changed that it decides by. Who logs in at the same time is decided about by what holds
-// now. It does not wait for the answers.
+// Reconsider checks the logins of an account's clients again. Call it after a change that affects
+// [Options.Admit]. Concurrent logins are decided by the new state too. Reconsider does not wait for
+// the results.
 func (s *Server) Reconsider(account string) {
 	a := s.account(account)
 	s.reload.Lock()
@@ -233,8 +233,8 @@ func (s *Server) Reconsider(account string) {
 	s.tellWatchers(account)
 }
 
-// outdated reports whether what was decided with set about a client of the account may not
-// hold any more, as something has changed since the given revision. The caller holds s.reload.
+// outdated reports whether the settings or the account's login rules have changed since a decision
+// was made with set at the given revision. The caller holds s.reload.
 func (s *Server) outdated(set *settings, revision uint64, account string) bool {
 	return s.set.Load() != set || s.account(account).revised.Load() > revision
 }

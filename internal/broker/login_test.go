@@ -18,10 +18,10 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
-// gate is an Options.Admit that lets clients in by what it is told.
+// gate is an Options.Admit whose decisions the test controls.
 type gate struct {
-	asked chan string // names of those that are decided about; nil: not told
-	open  chan error  // what is decided next; nil: everybody is let in
+	asked chan string // receives the name of each client that is being decided; may be nil
+	open  chan error  // supplies the next decision; nil admits all clients
 	adm   atomic.Pointer[Admission]
 }
 
@@ -49,7 +49,7 @@ func newGate(adm *Admission, slow bool) *gate {
 	return g
 }
 
-// hello is CONNECT of a client of that name.
+// hello returns CONNECT and PING for a client of that name.
 func hello(name string) string {
 	return fmt.Sprintf("CONNECT {\"verbose\":false,\"name\":%q,\"headers\":true}\r\nPING\r\n", name)
 }
@@ -86,8 +86,8 @@ func TestAdmitMayTakeLong(t *testing.T) {
 	refused.expectEOF()
 }
 
-// A client that leaves while it is decided about is forgotten at once; one that has only
-// ended its sending side is served.
+// A client that disconnects during its login decision is dropped at once. A client that has only
+// half-closed is served.
 func TestClientLeavesBeforeItIsAdmitted(t *testing.T) {
 	g := newGate(&Admission{}, true)
 	s := run(t, Options{Admit: g.admit, AuthTimeout: time.Hour})
@@ -134,7 +134,7 @@ func TestAdmitOverTLS(t *testing.T) {
 	r.expect("PONG\r\nMSG a 1 1\r\nx\r\n")
 }
 
-// in is a client in the same process, for tests that have a clock of their own.
+// in returns an in-process client, for tests in a synctest bubble.
 func in(t *testing.T, s *Server) *raw {
 	t.Helper()
 	conn, err := s.InProcessConn()
@@ -167,8 +167,7 @@ func TestAdmissionExpires(t *testing.T) {
 	})
 }
 
-// What changes for an account concerns its clients only, those included about whom it is
-// being decided.
+// Reconsider affects only the account's clients, including those whose login is being decided.
 func TestReconsider(t *testing.T) {
 	var revoked atomic.Bool
 	deciding, decided := make(chan bool), make(chan bool)
@@ -200,7 +199,7 @@ func TestReconsider(t *testing.T) {
 	s.Reconsider("A")
 	a.expect("-ERR 'User Authentication Revoked'\r\n")
 	a.expectEOF()
-	decided <- true // what held then
+	decided <- true // the outdated decision
 	<-deciding
 	decided <- true
 	late.expect("-ERR 'Authorization Violation'\r\n")

@@ -32,20 +32,20 @@ func TestMappings(t *testing.T) {
 	r := rawDial(t, s)
 	r.send(`CONNECT {"user":"a","pass":"a","verbose":false,"headers":true,"no_responders":true}` + "\r\nSUB > 1\r\nPING\r\n")
 	r.expect("PONG\r\n")
-	// The receiver sees the new subject; permissions look at it too.
+	// The receiver sees the mapped subject, and permissions apply to it.
 	r.send("PUB in.x.y 1\r\na\r\nPUB in.x.y re 1\r\nb\r\nPUB free 1\r\nc\r\nPUB in.x 0\r\n\r\n")
 	r.expect("MSG out.y.x 1 1\r\na\r\nMSG out.y.x 1 re 1\r\nb\r\nMSG free 1 1\r\nc\r\n" +
 		"-ERR 'Permissions Violation for Publish to \"in.x\"'\r\n")
-	// A handler gets it under the new one.
+	// A handler gets the mapped subject too.
 	r.send("PUB req re 0\r\n\r\n")
 	r.expect("MSG svc 1 re 0\r\n\r\nMSG re 1 3\r\nsvc\r\n")
-	// What is to be lost reaches nobody, and a requester hears so.
+	// A dropped message reaches no subscriber, and a requester gets "no responders".
 	r.send("PUB lossy 0\r\n\r\nPUB lossy re 0\r\n\r\nPING\r\n")
 	r.expect("HMSG re 1 32 32\r\nNATS/1.0 503\r\nNats-Subject: \r\n\r\n\r\nPONG\r\n")
 	r.send("PUB in..x 0\r\n\r\nPUB out..x 0\r\n\r\n")
 	const none = "-ERR 'Invalid Publish Subject'\r\n"
 	r.expect(none + "-ERR 'Permissions Violation for Publish to \"in..x\"'\r\n" + none)
-	// What is published inside goes where it says.
+	// Messages from inside the process are not mapped.
 	s.Account().Publish("in.x.y", "", nil, []byte("i"))
 	r.expect("MSG in.x.y 1 1\r\ni\r\n")
 	if _, err := New(Options{Mappings: []transform.Mapping{mapTo("a", "$1")}}); err == nil || !strings.Contains(err.Error(), `mapping for "a": invalid mapping destination`) {
@@ -53,8 +53,8 @@ func TestMappings(t *testing.T) {
 	}
 }
 
-// TestMappingDoesNotAllocate counts what a client's messages through a mapping
-// cost the whole process.
+// TestMappingDoesNotAllocate counts the allocations of the whole process while a client publishes
+// through a mapping.
 func TestMappingDoesNotAllocate(t *testing.T) {
 	s := run(t, Options{Mappings: []transform.Mapping{mapTo("in.*.>", "p.{{partition(8,1)}}.$1.>")}})
 	c := rawDial(t, s)

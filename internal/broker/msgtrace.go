@@ -14,36 +14,35 @@ import (
 	"petiole/internal/wire"
 )
 
-// Message tracing, with the documents of nats-server: a client that names a
-// subject in the header Nats-Trace-Dest of a message is told there who got it,
-// who did not and why. With Nats-Trace-Only nobody gets it.
+// This file implements nats-server's message tracing. A client names a subject in the header
+// Nats-Trace-Dest. There it gets a JSON document that lists who received the message, who did not,
+// and why. With Nats-Trace-Only the message is not delivered.
 //
-// A traced message takes a path of its own, so that others pay nothing for it.
+// Traced messages have their own routing functions, so that other messages pay nothing for tracing.
 
 // Headers of message tracing.
 const (
 	headerTraceDest   = "Nats-Trace-Dest"
 	headerTraceOnly   = "Nats-Trace-Only"
-	headerTraceOrigin = "Nats-Trace-Origin-Account" // of servers before 2.11
-	traceDisabled     = "trace disabled"            // as destination; no subject may have a blank
+	headerTraceOrigin = "Nats-Trace-Origin-Account" // set by nats-server before 2.11
+	traceDisabled     = "trace disabled"            // an invalid destination, since no subject has a space
 )
 
 var traceDest = []byte(headerTraceDest)
 
-// wantsTrace reports whether the header block may ask for a trace. Every message with
-// headers is looked at: a capital T behind the "NATS/1.0" that each has is found fastest,
-// and most have none.
+// wantsTrace reports whether the header block may ask for a trace. It runs for every message with
+// headers. So it first looks for a capital T after "NATS/1.0", which is fast and rules out most
+// messages.
 func wantsTrace(hdr []byte) bool {
 	const begin = len("NATS/1.0")
 	return len(hdr) > begin && bytes.IndexByte(hdr[begin:], 'T') >= 0 && bytes.Contains(hdr, traceDest)
 }
 
-// wantsTrace reports whether the header block of a message of the client may ask for a trace,
-// or says that the message is traced elsewhere and its account wants to know.
+// wantsTrace reports whether a message of the client may need a trace, by Nats-Trace-Dest or by a
+// traceparent header.
 func (c *client) wantsTrace(hdr []byte) bool { return wantsTrace(hdr) || c.follows && followed(hdr) }
 
-// followed reports whether a message is part of a trace that others record, by the header of
-// the W3C.
+// hasSampledTraceparent reports whether hdr has a W3C traceparent header with the sampled flag.
 func followed(hdr []byte) bool {
 	for k, v := range wire.Headers(hdr) {
 		if bytes.EqualFold(k, []byte("traceparent")) && sampled(strings.Split(string(v), "-")) {
@@ -53,7 +52,7 @@ func followed(hdr []byte) bool {
 	return false
 }
 
-// sampled reports whether the last of the four parts of a trace's name has the flag for that.
+// sampled reports whether a trace context has four parts, and the last has the sampled flag.
 func sampled(parts []string) bool {
 	if len(parts) != 4 {
 		return false
@@ -62,8 +61,7 @@ func sampled(parts []string) bool {
 	return err == nil && flags&1 == 1
 }
 
-// Why somebody who subscribes does not get a message, in the words that tools for
-// nats-server know.
+// The reasons why a subscriber does not get a message. Tools for nats-server know these texts.
 const (
 	refusedNoEcho    = "Not delivered because of no echo"
 	refusedDenied    = "Not delivered because subscription denies this subject"
@@ -73,22 +71,22 @@ const (
 	refusedSlow      = "Not delivered because fast producer not stalled and consumer is slow"
 )
 
-// Trace collects what becomes of one message.
+// Trace collects the events of one traced message.
 type Trace struct {
-	// Only says that the message is to be judged, but must not have any effect.
+	// Only is set for a dry run: the message must have no effect.
 	Only bool
 
 	dest      string
-	account   string // of the client whose message it is
-	hdr       []byte // of the document
+	account   string // the publishing client's account
+	hdr       []byte // the header of the trace document
 	doc       traceDoc
-	hopPrefix string // of the hops that leave this server
+	hopPrefix string // begins the IDs of hops from this server
 }
 
 type traceDoc struct {
 	Server  ServerInfo   `json:"server"`
 	Request traceRequest `json:"request"`
-	Hops    int          `json:"hops,omitempty"` // to servers that send documents too
+	Hops    int          `json:"hops,omitempty"` // number of next servers, which send their own documents
 	Events  []any        `json:"events"`
 }
 
@@ -103,7 +101,7 @@ type traceEvent struct {
 	Time time.Time `json:"ts"`
 }
 
-// traceArrival is the first event: the message has come.
+// traceArrival is the first event: the server received the message.
 type traceArrival struct {
 	traceEvent
 	Kind    int    `json:"kind"` // 0: client
@@ -114,26 +112,26 @@ type traceArrival struct {
 	Error   string `json:"error,omitempty"`
 }
 
-// traceMapping says that a mapping has sent the message elsewhere.
+// traceMapping records that a mapping changed the subject.
 type traceMapping struct {
 	traceEvent
 	To string `json:"to"`
 }
 
-// traceDelivery is about one subscription that matches.
+// traceDelivery records the result for one matching subscription.
 type traceDelivery struct {
 	traceEvent
 	Kind    int    `json:"kind"`
 	CID     uint64 `json:"cid"`
 	Name    string `json:"name,omitempty"`
 	Hop     string `json:"hop,omitempty"`
-	Account string `json:"acc,omitempty"` // if it is another one
+	Account string `json:"acc,omitempty"` // set if it differs from the publisher's account
 	Subject string `json:"sub,omitempty"`
 	Queue   string `json:"queue,omitempty"`
 	Error   string `json:"error,omitempty"`
 }
 
-// traceService says that another account's service is asked.
+// traceService records that the message crossed a service import.
 type traceService struct {
 	traceEvent
 	Account string `json:"acc"`
@@ -141,14 +139,14 @@ type traceService struct {
 	To      string `json:"to"`
 }
 
-// traceImport says that somebody in an account that imports the message has subscribed to it.
+// traceImport records that the message reached a subscriber through a stream import.
 type traceImport struct {
 	traceEvent
 	Account string `json:"acc"`
 	To      string `json:"to"`
 }
 
-// traceStream says what a stream has done with the message.
+// traceStream records what a stream did with the message.
 type traceStream struct {
 	traceEvent
 	Stream     string `json:"stream"`
@@ -164,17 +162,18 @@ func (t *Trace) add(e any) { t.doc.Events = append(t.doc.Events, e) }
 // refuse records why the server did not accept the message.
 func (t *Trace) refuse(why string) { t.doc.Events[0].(*traceArrival).Error = why }
 
-// Stream notes that a stream has stored the message under subj; with unwanted, that
-// it needed not, as no consumer wants it. If it refuses the message, refused says why.
+// Stream records that a stream stored the message under subj. unwanted means that no consumer had
+// interest, so it was not kept. refused is the error if the stream rejected it.
 func (t *Trace) Stream(name, subj string, unwanted bool, refused string) {
 	t.add(&traceStream{event("js"), name, subj, unwanted, refused})
 }
 
-// Trace returns what the message's client wants to know of it; nil, mostly, is
-// nothing. Valid during the handler call only.
+// Trace returns the trace of the message, or nil if it is not traced. The trace is valid only
+// during the handler call.
 func (m *Msg) Trace() *Trace { return m.trace }
 
-// tracedTooLarge tells of a message beyond the limit, as far as its headers have come.
+// tracedTooLarge sends the trace of a message that exceeds the payload limit. It uses the part of
+// the header that has arrived.
 func (c *client) tracedTooLarge(ev *wire.Event) {
 	if !c.wantsTrace(ev.Header) {
 		return
@@ -201,7 +200,8 @@ func (c *client) newTrace(ev *wire.Event, size int) (*Trace, outcome) {
 		}
 		return ""
 	}
-	// What is traced elsewhere goes where the account says, whoever publishes it.
+	// The trace of a message with a traceparent header goes to the account's destination, whatever
+	// the client's permissions.
 	own := c.acc.set.Load()
 	t := &Trace{dest: first(headerTraceDest), account: c.acc.name}
 	elsewhere := t.dest == "" && followed(ev.Header) && rand.IntN(100) < cmp.Or(own.TraceSampling, 100)
@@ -253,13 +253,13 @@ func headerMap(block []byte) map[string][]string {
 	return hdr
 }
 
-// WithoutTrace returns a copy of the header block in which tracing is switched off:
-// who gets a message later does not trace it again.
+// WithoutTrace returns a copy of the header block with tracing turned off, so that a later delivery
+// is not traced again.
 func WithoutTrace(hdr []byte) []byte {
 	return wire.ReplaceHeader(nil, hdr, headerTraceDest, traceDisabled)
 }
 
-// sendTrace publishes what has been found out.
+// sendTrace publishes the trace document.
 func (s *Server) sendTrace(t *Trace) {
 	t.doc.Server = s.Introduce()
 	doc, err := json.Marshal(&t.doc)
@@ -270,7 +270,7 @@ func (s *Server) sendTrace(t *Trace) {
 	if bytes.Contains(t.hdr, []byte("gzip")) {
 		var b bytes.Buffer
 		w := gzip.NewWriter(&b)
-		_, _ = w.Write(doc) // into memory
+		_, _ = w.Write(doc) // writing to memory cannot fail
 		_ = w.Close()
 		doc = b.Bytes()
 	}
@@ -301,18 +301,18 @@ func (p *Publisher) routeTraced(e *subject.Entry[destination], m *message) (deli
 	return delivered
 }
 
-// deliverOneTraced is deliverOne for a message that is traced. Members that only lag
-// behind are not mentioned when another one gets it.
+// deliverOneTraced is deliverOne for a traced message. The trace omits slow members that were
+// skipped in favour of another.
 func (p *Publisher) deliverOneTraced(members []destination) bool {
 	return p.offerAll(len(members), func(i int) bool { return p.deliverTraced(members[i], !p.picky) })
 }
 
-// deliverTraced gives the message to one destination, if it is not only traced, and notes
-// which client got it. With say it also notes that one does not take it.
+// deliverTraced delivers the message to d, unless it is trace-only, and records the client that got
+// it. With say it also records a refusal.
 func (p *Publisher) deliverTraced(d destination, say bool) bool {
 	t := p.src.trace
 	if _, leaves := d.(*passage); leaves {
-		return d.deliver(p) // it goes on with the trace, or ends it
+		return d.deliver(p) // the import route continues or ends the trace
 	}
 	if p.src.via == viaStreamImport && say {
 		t.add(&traceImport{event("se"), p.acc.name, string(p.to)})
@@ -320,7 +320,7 @@ func (p *Publisher) deliverTraced(d destination, say bool) bool {
 	if p.src.hideInTrace {
 		return t.Only || d.deliver(p)
 	}
-	if s, ok := d.(*PeerSubscription); ok { // a peer that reads no notes would deliver it in earnest
+	if s, ok := d.(*PeerSubscription); ok { // a peer that ignores notes would really deliver a trace-only message
 		_, reads := readsNotes(s.peer)
 		return (reads || !t.Only) && d.deliver(p)
 	}
@@ -346,8 +346,7 @@ func (p *Publisher) deliverTraced(d destination, say bool) bool {
 	return refused == ""
 }
 
-// refusedBy says why a client's subscription does not take the message; empty if it
-// does.
+// refusedBy returns the reason why a client's subscription would refuse the message, or "".
 func (p *Publisher) refusedBy(s *clientSub) string {
 	c := s.c
 	if c == p.client && !c.echo {

@@ -14,8 +14,8 @@ import (
 	"petiole/internal/subject/transform"
 )
 
-// traceOf returns the events of a message trace as text, less times and numbers. The
-// order of those behind the first is up to the server.
+// traceOf returns the events of a message trace as text, without times and IDs. Only the first
+// event has a fixed position.
 func traceOf(t *testing.T, doc []byte) []string {
 	t.Helper()
 	var d struct {
@@ -38,8 +38,8 @@ func traceOf(t *testing.T, doc []byte) []string {
 	return list
 }
 
-// TestMessageTrace publishes messages that ask what becomes of them. What is told, and
-// who gets them, was recorded from nats-server.
+// TestMessageTrace publishes traced messages. The expected events and deliveries were recorded from
+// nats-server.
 func TestMessageTrace(t *testing.T) {
 	deny := &Permissions{Publish: SubjectPermission{Deny: []string{"no", "secret.>"}}, Subscribe: SubjectPermission{Deny: []string{"x.b"}}}
 	s := run(t, Options{
@@ -52,7 +52,7 @@ func TestMessageTrace(t *testing.T) {
 	tracer := dial(t, s, nats.UserInfo("u", "p"))
 	trace := subscribe(t, tracer, "tr")
 	ann := dial(t, s, nats.UserInfo("u", "p"), nats.Name("ann"))
-	violations := nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}) // are wanted
+	violations := nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}) // violations are expected
 	bob := dial(t, s, nats.UserInfo("r", "p"), nats.Name("bob"), violations)
 	pub := dial(t, s, nats.UserInfo("u", "p"), nats.Name("pub"), violations, nats.NoEcho())
 	subs := []*nats.Subscription{subscribe(t, ann, "x.>"), subscribe(t, bob, "x.*"), subscribe(t, pub, "x.a")}
@@ -76,7 +76,7 @@ func TestMessageTrace(t *testing.T) {
 		subj   string
 		hdr    []string
 		events []string // nil: no trace
-		got    [4]int   // messages of subs
+		got    [4]int   // the number of messages for each of subs
 	}{
 		{pub, "x.a", []string{dest, "tr"}, []string{in("pub", "x.a"), noEcho, annGets, bobGets}, [4]int{1, 1}},
 		{pub, "x.b", []string{dest, "tr"}, []string{in("pub", "x.b"), bobNot, annGets}, [4]int{1}},
@@ -141,7 +141,7 @@ func TestMessageTrace(t *testing.T) {
 	}
 }
 
-// TestMessageTraceDocument looks at what surrounds the events.
+// TestMessageTraceDocument checks the fields other than the events.
 func TestMessageTraceDocument(t *testing.T) {
 	s := run(t, Options{ServerName: "o", Version: "2.15.2", JetStream: true})
 	nc := dial(t, s, nats.Name("ann"))

@@ -5,10 +5,10 @@ import (
 	"strconv"
 )
 
-// A few messages carry a note from server to server: traced ones, and answers whose latency is
-// measured. Only servers write notes, so they are trusted where a header could be forged.
+// A few messages carry a note from server to server: traced messages, and responses whose latency
+// is measured. Only servers write notes, so they can be trusted, unlike headers.
 
-// NotePeer is a peer that can say who it is.
+// NotePeer is a peer that reports its name and whether it supports notes.
 type NotePeer interface {
 	// Server returns the peer's server name, and whether its version reads [Forwarded.Note].
 	Server() (name string, readsNotes bool)
@@ -31,11 +31,11 @@ type note struct {
 type traceNote struct {
 	Dest    string `json:"dest"`
 	Account string `json:"account"`
-	Header  []byte `json:"header,omitempty"` // of the document
+	Header  []byte `json:"header,omitempty"` // the header of the trace document
 	Only    bool   `json:"only,omitempty"`
 	Hop     string `json:"hop"`
 	From    string `json:"from"` // the sending server
-	Kind    int    `json:"kind"` // of the connection
+	Kind    int    `json:"kind"` // kindRoute or kindGateway
 	// Events and Hops are what this server has recorded so far; see [Forwarded.Partial].
 	Events []json.RawMessage `json:"events,omitempty"`
 	Hops   int               `json:"hops,omitempty"`
@@ -48,10 +48,10 @@ const (
 	kindGateway = 2
 )
 
-// wantsNote reports whether the message at hand may need a note.
+// wantsNote reports whether the current message may need a note.
 func (p *Publisher) wantsNote() bool { return p.src.trace != nil || isMeasured(p.to) }
 
-// noteFor returns the note for a peer's copy of the message at hand, or nil. It also records the
+// noteFor returns the note for a peer's copy of the current message, or nil. It also records the
 // copy in the trace.
 func (p *Publisher) noteFor(peer Peer) []byte {
 	var n note
@@ -76,7 +76,7 @@ func (p *Publisher) noteFor(peer Peer) []byte {
 	if !reads || n == (note{}) {
 		return nil
 	}
-	doc, _ := json.Marshal(n) // plain fields
+	doc, _ := json.Marshal(n) // plain fields cannot fail
 	return doc
 }
 
@@ -109,7 +109,7 @@ func (p *Publisher) openNote(src *source, m *Forwarded) (done func()) {
 		}
 		in.Events, in.Hops = nil, t.doc.Hops
 		for _, e := range t.doc.Events {
-			doc, _ := json.Marshal(e) // plain fields
+			doc, _ := json.Marshal(e) // plain fields cannot fail
 			in.Events = append(in.Events, doc)
 		}
 		m.Note, _ = json.Marshal(n)

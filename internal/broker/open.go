@@ -22,15 +22,16 @@ var (
 	errMoved     = errors.New("user moved to another account")
 )
 
-// recordHandshake is the first octet of a TLS connection: the type of record
-// that holds handshake messages (RFC 8446, section 5.1).
+// recordHandshake is the first byte of a TLS connection: the record type of handshake messages (RFC
+// 8446, section 5.1).
 const recordHandshake = 0x16
 
-// open brings a new connection to where CONNECT may arrive: INFO is sent and
-// TLS, if any, is up. What was read on the way and belongs to the protocol is
-// returned. A PROXY header comes before TLS. A connection that is one too many
-// (full) is not brought up: its handshake would cost more than refusing it. It
-// gets INFO in clear, or nothing where TLS comes first, as with nats-server.
+// open prepares a new connection for CONNECT: it reads the PROXY header, sends INFO and completes
+// the TLS handshake, as the listener requires. It returns the protocol bytes that it has read
+// ahead.
+//
+// If the server is full, open skips the handshake, which would cost more than the refusal. The
+// client then gets INFO in plain text, or nothing if TLS comes first, as with nats-server.
 func (c *client) open(set *settings, full bool) (pre []byte, err error) {
 	ln := c.listener(set)
 	to, offered := ln.tlsOptions, ln.tls != nil
@@ -66,7 +67,7 @@ func (c *client) open(set *settings, full bool) (pre []byte, err error) {
 			return nil, err
 		}
 		if proxy {
-			// Only now: a client that comes without a proxy waits for INFO.
+			// Read the header only after INFO, because a client without a proxy waits for INFO.
 			if pre, err = c.proxied(nil); err != nil {
 				return nil, err
 			}
@@ -86,7 +87,7 @@ func (c *client) open(set *settings, full bool) (pre []byte, err error) {
 		return pre, nil
 	}
 	if to.RateLimit > 0 && !c.srv.handshakes.allow(to.RateLimit, time.Now()) {
-		// Said in clear, for there is no TLS yet.
+		// The error is sent in plain text, because TLS has not started.
 		c.raw = newDirectWriter(c.conn)
 		c.fail(wire.ErrThrottled)
 		return nil, nil
@@ -107,14 +108,13 @@ func (c *client) sendInfo(set *settings, first bool) error {
 	return err
 }
 
-// peek returns what the client sends within d, the first octets of it; nothing
-// if it sends nothing.
+// peek returns the first bytes that the client sends within d, if any.
 func (c *client) peek(d time.Duration) ([]byte, error) {
 	var b [16]byte
 	_ = c.sock.SetReadDeadline(time.Now().Add(d))
 	n, err := c.sock.Read(b[:])
 	_ = c.sock.SetReadDeadline(time.Time{})
-	if c.closing.Load() { // that deadline was to stay
+	if c.closing.Load() { // the reset above may have removed the closing deadline
 		return nil, errShutdown
 	}
 	var timeout net.Error
@@ -124,8 +124,7 @@ func (c *client) peek(d time.Duration) ([]byte, error) {
 	return b[:n], nil
 }
 
-// handshake turns the connection, on which pre has arrived, into a TLS
-// connection.
+// handshake starts TLS on the connection. pre holds the bytes that were already read.
 func (c *client) handshake(ln *listener, pre []byte) error {
 	sock := c.sock
 	if len(pre) > 0 {
@@ -153,7 +152,7 @@ func (c *client) handshake(ln *listener, pre []byte) error {
 }
 
 // checkPin compares the certificate of a finished handshake with the current pins. A concurrent
-// reload either sees that handshake, or has stored its pins before.
+// reload either sees that handshake, or has already stored its pins.
 func (c *client) checkPin() error {
 	pins := c.listener(c.srv.set.Load()).tlsOptions.Pinned
 	if len(pins) == 0 || c.tlsState.Load() == nil {
@@ -167,13 +166,13 @@ func (c *client) checkPin() error {
 	return fmt.Errorf("%w: %w", errHandshake, errNotPinned)
 }
 
-// peeked gives back first what was read in advance.
+// peeked is a connection that first replays bytes that were read ahead.
 type peeked struct {
 	net.Conn
 	pre []byte
 }
 
-// Read reads.
+// Read implements [io.Reader].
 func (p *peeked) Read(b []byte) (int, error) {
 	if len(p.pre) > 0 {
 		n := copy(b, p.pre)
@@ -204,9 +203,8 @@ func (r *rate) allow(limit int, now time.Time) bool {
 	return true
 }
 
-// InProcessConn returns the client's end of a connection to the server that
-// needs no network, as [Server.Start] takes them from the network. It has no
-// TLS. It may be used before Start.
+// InProcessConn connects a client without a network, and returns the client's end of the
+// connection. The connection has no TLS. InProcessConn may be called before [Server.Start].
 func (s *Server) InProcessConn() (net.Conn, error) {
 	theirs, ours := net.Pipe()
 	if !s.accept(&pipe{Conn: ours}, ConnInProcess) {
@@ -216,11 +214,11 @@ func (s *Server) InProcessConn() (net.Conn, error) {
 	return theirs, nil
 }
 
-// pipe is the server's end of an in-process connection. Closing a pipe loses
-// nothing that was written, for a write returns when it has been read.
+// pipe is the server's end of an in-process connection. Closing it loses no data, because a write
+// to a pipe returns only after it was read.
 type pipe struct{ net.Conn }
 
-// CloseWrite ends the connection, which has but one direction to end.
+// CloseWrite closes the whole connection, because a pipe cannot be half-closed.
 func (p *pipe) CloseWrite() error { return p.Close() }
 
 var _ io.Closer = (*pipe)(nil)

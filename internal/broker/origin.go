@@ -16,18 +16,19 @@ import "bytes"
 //
 // A known sender (see Publisher.asker) never makes a message a request.
 
-// Origin says whether a message may ask for something.
+// Origin says whether a message is a request that handlers may act on.
 type Origin uint8
 
 const (
-	// FromServer is any message that is not a request: what the server delivers, republishes,
-	// answers or announces, and what a client publishes to a subject that another client chose.
+	// FromServer marks any message that is not a request. That covers the server's deliveries,
+	// responses, events and republished messages, and a client's response to a subject that another
+	// client chose.
 	FromServer Origin = iota
-	// FromClient is what a client published by its own permissions.
+	// FromClient marks a message that a client published under its own permissions.
 	FromClient
 )
 
-// Requests returns a handler that gives h only requests, so m.Client is never nil there. It
+// Requests returns a handler that passes only requests to h, so m.Client is never nil there. It
 // declines all other messages. Every handler that acts for a client is registered through it.
 func Requests(h Handler) Handler {
 	return func(m *Msg) {
@@ -39,8 +40,7 @@ func Requests(h Handler) Handler {
 	}
 }
 
-// requester returns the client that asks for something by the message at hand, or nil if the
-// message is no request.
+// requester returns the sender of the current message if that is a request, and otherwise nil.
 func (p *Publisher) requester() *ClientInfo {
 	if !p.src.request {
 		return nil
@@ -48,7 +48,7 @@ func (p *Publisher) requester() *ClientInfo {
 	return p.asker()
 }
 
-// asker returns the client that sent the message at hand, or nil for the server.
+// sender returns the client that sent the current message, or nil for the server.
 func (p *Publisher) asker() *ClientInfo {
 	if p.client != nil {
 		return p.client.info.Load()
@@ -61,9 +61,9 @@ var (
 	flowPrefix = []byte("$JS.FC.")
 )
 
-// serverReply reports whether subj is a reply subject that a server hands out. A response there
-// acknowledges a message, continues a flow or returns to another account. See client.mayAwait for
-// why a client cannot borrow that.
+// serverReply reports whether subj is a reply subject that a server hands out: for an
+// acknowledgement, for flow control, or for a response to another account. client.mayUseReply keeps
+// clients from naming such a subject themselves.
 func (s *Server) serverReply(subj []byte) bool {
 	if r, ok := s.parseReply(subj); ok {
 		subj = r.subject
@@ -71,8 +71,9 @@ func (s *Server) serverReply(subj []byte) bool {
 	return bytes.HasPrefix(subj, ackPrefix) || bytes.HasPrefix(subj, flowPrefix) || bytes.HasPrefix(subj, []byte(answersPrefix))
 }
 
-// mayAwait reports whether the client may name a reply subject. Those of gateways, imported
-// services and acknowledgements are reserved. One of flow control needs the permission to publish.
+// mayUseReply reports whether the client may name this reply subject. The subjects of gateways,
+// imported services and acknowledgements are reserved. A flow control subject needs the permission
+// to publish there.
 func (c *client) mayAwait(reply []byte) bool {
 	switch {
 	case reply[0] != '$' && reply[0] != '_':

@@ -82,7 +82,7 @@ func TestRequestsAcrossAccounts(t *testing.T) {
 		}
 	}
 
-	// A consumer may push to an imported service, whose answer continues its flow.
+	// A consumer may push to an imported service, whose response answers flow control.
 	flow := origins(t, office, "$JS.FC.>")
 	office.Publish("line-work", "$JS.FC.S.C.1", nil, nil)
 	until(t, "the answer to flow control", func() bool { return len(flow) > 0 })

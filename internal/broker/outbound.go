@@ -8,47 +8,43 @@ import (
 	"time"
 )
 
-// outbound is the queue of octets on their way to one client.
+// outbound is the queue of bytes for one client.
 //
-// At most one goroutine at a time is the flusher (flushing is set); it takes
-// the queue over as a whole and writes it without holding the lock, so that
-// others append meanwhile. Whoever finds the flag unset when there is
-// something to write may become the flusher: usually the goroutine that reads
-// from the publisher, which saves a switch to another goroutine. It only
-// writes what the socket takes at once; the rest it hands to a goroutine that
-// may wait.
+// At most one goroutine at a time is the flusher, which sets flushing. It takes the whole queue and
+// writes it without the lock, so publishers can append meanwhile. Any goroutine that finds data
+// queued and no flusher may become the flusher. Usually that is the publisher's read loop, which
+// saves a goroutine switch. It writes only what the socket accepts at once, and hands the rest to a
+// goroutine that may block.
 type outbound struct {
 	mu       sync.Mutex
 	segs     []seg
 	spare    []seg     // emptied list for the next swap
 	tail     *slab     // slab being filled; the last of segs ends at its length
-	pending  int64     // octets in segs and with the flusher
-	sizing   int       // octets that recent flushes had, for the size of the first slab
-	handed   bool      // the flusher is a goroutine that may wait
-	moved    time.Time // when the flusher that may wait last wrote something, or began
-	msgs     uint64    // messages and their octets, for monitoring
+	pending  int64     // bytes in segs and in the flusher's hands
+	sizing   int       // moving average of flush sizes, used to size the first slab
+	handed   bool      // the flusher is a goroutine that may block
+	moved    time.Time // when the blocking flusher started or last made progress
+	msgs     uint64    // counters of messages and bytes, for monitoring
 	octets   uint64
-	low      int64 // a publisher held back goes on below this
+	low      int64 // a waiting publisher resumes when pending falls below this
 	flushing bool
-	closed   bool  // nothing is accepted any more
-	finish   bool  // end the connection when all is written
-	dropped  bool  // nothing will be written any more
-	large    int64 // pending when a message was taken that alone is beyond the limit; 0 if that is over
+	closed   bool  // the queue accepts no more data
+	finish   bool  // close the connection when the queue is empty
+	dropped  bool  // the queue was discarded
+	large    int64 // the value of pending when an oversized message was accepted; 0 once the queue is within its limit
 
-	wake   chan struct{} // closed when less than wakeAt is pending; nil if nobody waits
+	wake   chan struct{} // closed when pending falls below wakeAt; nil without waiters
 	wakeAt int64
 
 	returns returns
 
-	// The publisher that last put this client on its list of clients to
-	// flush, and in which of its batches.
+	// The publisher that last marked this client for flushing, and the number of that batch.
 	by    *Publisher
 	batch uint64
-	aloof bool // nothing of that batch makes its publisher wait
+	aloof bool // no message of that batch makes its publisher wait for this client
 }
 
-// takes reports whether n octets more may be queued where most may be pending.
-// The lock is held.
+// takes reports whether n more bytes fit under the limit most. The caller holds the lock.
 func (o *outbound) takes(n int, most int64) bool {
 	total := o.pending + int64(n)
 	switch {
@@ -62,7 +58,8 @@ func (o *outbound) takes(n int, most int64) bool {
 	return o.large > 0 && total <= o.large+besideMessage
 }
 
-// room returns n octets at the end of the queue to be filled in. The lock is held.
+// room appends n bytes to the queue and returns them for the caller to fill. The caller holds the
+// lock.
 func (o *outbound) room(n int) []byte {
 	t := o.tail
 	if t == nil || cap(t.b)-len(t.b) < n {
@@ -90,7 +87,7 @@ func (o *outbound) room(n int) []byte {
 	return t.b[start : start+n]
 }
 
-// push adds a piece of s, with a reference of its own. The lock is held.
+// push appends b, a part of s, and takes a reference to s. The caller holds the lock.
 func (o *outbound) push(s *slab, b []byte) {
 	s.refs.Add(1)
 	o.segs = append(o.segs, seg{s, b})
@@ -102,7 +99,7 @@ func (o *outbound) share(s *slab) {
 	o.pending += int64(len(s.b))
 }
 
-// take hands the queue over to the flusher. The lock is held.
+// take removes the queued segments and returns them to the flusher. The caller holds the lock.
 func (o *outbound) take() []seg {
 	segs := o.segs
 	o.segs, o.spare = o.spare[:0], nil
@@ -113,7 +110,7 @@ func (o *outbound) take() []seg {
 	return segs
 }
 
-// done accounts for n octets written. The lock is held.
+// done records that n bytes were written. The caller holds the lock.
 func (o *outbound) done(n int) {
 	if n == 0 {
 		return
@@ -125,7 +122,7 @@ func (o *outbound) done(n int) {
 	}
 }
 
-// rouse has those who wait look at the queue again. The lock is held.
+// wakeWaiters wakes the goroutines that wait in below. The caller holds the lock.
 func (o *outbound) rouse() {
 	if o.wake != nil {
 		close(o.wake)
@@ -133,8 +130,8 @@ func (o *outbound) rouse() {
 	}
 }
 
-// below waits until less than n octets are pending. It reports false if that will
-// not be, or if stop came before.
+// below waits until fewer than n bytes are pending. It reports false if the queue is discarded or
+// stop fires first.
 func below[T any](o *outbound, n int64, stop <-chan T) bool {
 	for {
 		o.mu.Lock()
@@ -170,29 +167,26 @@ func (o *outbound) drop() {
 	o.rouse()
 }
 
-// besideMessage is how many octets may be queued for a client before and behind a
-// message, whatever MaxPending says: nobody could ever get a message that is larger
-// than that, or as large and has a line, and streams may hold such messages, stored
-// under another configuration or at another server.
+// messageSlack is the number of bytes that may be queued before and after one oversized message,
+// regardless of MaxPending. Without this exception, a message of MaxPending bytes or more could
+// never be delivered. Streams may hold such messages from another configuration or another server.
 const besideMessage = 64 << 10
 
-// Publishers are held back for a client with more than stallFrom octets
-// pending (or a quarter of its limit, if less) until it has less than half of
-// that, but for stallMax at most per read. It is about what caches of
-// processors hold: a longer queue does not make anything faster, it only makes
-// the octets in it cold, for the client too.
+// A publisher waits for a client that has more than stallFrom bytes pending, or a quarter of
+// MaxPending if that is less. It waits until half of that is left, but at most stallMax per batch.
+// stallFrom is about the size of a CPU cache. A longer queue gains no speed, because its bytes
+// leave the cache before they are written.
 const (
 	stallFrom = 512 << 10
 	stallMax  = 10 * time.Millisecond
-	// A client that has taken nothing for this long is not waited for: it must
-	// not slow others down until it is disconnected. (A kernel that has buffered
-	// megabytes takes more only when a good part of them is gone; shorter pauses
-	// than this are normal.)
+	// Publishers do not wait for a client that has read nothing for stuckAfter, so it cannot slow
+	// them down until it is disconnected. Shorter pauses are normal: a kernel that has buffered
+	// megabytes accepts more only after much of that has drained.
 	stuckAfter = 250 * time.Millisecond
 )
 
-// flush writes what is queued as far as the socket takes it at once, and
-// leaves the rest to a goroutine. It does not block on the client.
+// flush writes as much of the queue as the socket accepts at once, and leaves the rest to a
+// goroutine. It does not block on the client.
 func (c *client) flush() {
 	o := &c.out
 	o.mu.Lock()
@@ -205,8 +199,8 @@ func (c *client) flush() {
 		c.hand(nil)
 		return
 	}
-	// Others may keep appending for as long as this goroutine writes. It has
-	// its own client to serve: after two rounds someone else has to go on.
+	// Other publishers may keep appending while this goroutine writes. It has its own client to
+	// serve, so it hands off after two rounds.
 	for range 2 {
 		segs := o.take()
 		o.mu.Unlock()
@@ -232,11 +226,11 @@ func (c *client) flush() {
 	c.hand(nil)
 }
 
-// hand leaves segs and all that is queued to a goroutine, which is the flusher
-// from now on. It is called with the lock held and releases it.
+// handOff starts a goroutine that becomes the flusher and writes segs, then the queue. It is called
+// with the lock held and releases it.
 func (c *client) hand(segs []seg) {
-	// Its time counts from here: until it gets a processor, publishers could
-	// queue a lot for a client that seems to have taken nothing for long.
+	// Reset moved now. Otherwise the client would look stuck until the goroutine is scheduled, and
+	// publishers would not wait for it.
 	c.out.handed, c.out.moved = true, time.Now()
 	c.out.mu.Unlock()
 	go c.flushLoop(segs)
@@ -254,7 +248,7 @@ func (c *client) flushed() {
 	}
 }
 
-// flushFailed ends the flusher's turn with an error after n octets.
+// flushFailed ends the flusher's turn and the connection, after n bytes were written.
 func (c *client) flushFailed(n int, err error, rest []seg) {
 	o := &c.out
 	for _, s := range rest {
@@ -267,7 +261,7 @@ func (c *client) flushFailed(n int, err error, rest []seg) {
 	c.disconnect(err)
 }
 
-// flushAsync has a goroutine write what is queued.
+// flushAsync starts a goroutine that writes the queue.
 func (c *client) flushAsync() {
 	o := &c.out
 	o.mu.Lock()
@@ -279,12 +273,11 @@ func (c *client) flushAsync() {
 	c.hand(nil)
 }
 
-// flushLoop is the flusher that may wait for the client. It writes segs, then
-// all that is queued.
+// flushLoop is the flusher that may block. It writes segs, then the queue until that is empty.
 func (c *client) flushLoop(segs []seg) {
 	o := &c.out
 	const atOnce = 16
-	const writeMax = 128 << 10 // not more, so that progress shows
+	const writeMax = 128 << 10 // small writes keep moved up to date
 	var vec [atOnce][]byte
 	armed := time.Time{}
 	for {
@@ -292,7 +285,7 @@ func (c *client) flushLoop(segs []seg) {
 			o.mu.Lock()
 			if len(o.segs) == 0 {
 				if !armed.IsZero() {
-					// A deadline that stays would fail later direct writes.
+					// A leftover deadline would fail later direct writes.
 					_ = c.conn.SetWriteDeadline(time.Time{})
 				}
 				c.flushed()
@@ -318,7 +311,7 @@ func (c *client) flushLoop(segs []seg) {
 		segs = advance(segs, n)
 		if err != nil {
 			if n > 0 && errors.Is(err, os.ErrDeadlineExceeded) && c.raw != nil {
-				armed = time.Time{} // slow, but it takes something
+				armed = time.Time{} // the client is slow, but makes progress
 			} else {
 				if errors.Is(err, os.ErrDeadlineExceeded) {
 					err = errSlowDeadline
@@ -334,7 +327,7 @@ func (c *client) flushLoop(segs []seg) {
 	}
 }
 
-// advance releases the first n octets of segs and returns the rest.
+// advance releases the first n bytes of segs and returns the rest.
 func advance(segs []seg, n int) []seg {
 	for len(segs) > 0 && n >= len(segs[0].b) {
 		n -= len(segs[0].b)

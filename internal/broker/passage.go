@@ -12,10 +12,10 @@ import (
 	"petiole/internal/wire"
 )
 
-// A passage is an import at work: a destination in the account that messages come from,
-// which publishes them in another one. Streams enter the importing account, requests to
-// services the exporting one. It counts as a subscriber only if there is one behind it, so
-// that requests which nobody there serves are answered at once.
+// An importRoute carries out one import. It is a destination in the source account, and republishes
+// each message in the other account. Stream messages enter the importing account, and service
+// requests enter the exporting account. The route takes a message only if it finds a receiver
+// there, so a request without a responder fails at once.
 type passage struct {
 	place
 	accounts.Import
@@ -25,10 +25,10 @@ type passage struct {
 	answers   accounts.Answers
 	threshold time.Duration
 	latency   accounts.Latency
-	traces    bool // go on behind it
+	traces    bool // traces continue in the other account
 }
 
-// passageSpec is what a passage is made from. One that has not changed stays.
+// importRouteSpec defines an importRoute. A reload keeps the routes whose spec is unchanged.
 type passageSpec struct {
 	importer string
 	accounts.Import
@@ -39,7 +39,7 @@ type passageSpec struct {
 }
 
 func (s *Server) newPassage(spec passageSpec) *passage {
-	r, _ := spec.Route(spec.importer) // checked with the settings
+	r, _ := spec.Route(spec.importer) // the settings were validated
 	return &passage{
 		place:  place{acc: s.account(r.From), subject: r.Source},
 		Import: spec.Import, importer: s.account(spec.importer),
@@ -48,12 +48,11 @@ func (s *Server) newPassage(spec passageSpec) *passage {
 	}
 }
 
-// deliver publishes the message in the other account. What has been imported as a stream
-// goes no further, and what came as a request is not heard by others: only requests pass
-// several accounts.
+// deliver publishes the message in the other account. A message that came through a stream import
+// crosses no further import, and a request crosses only service imports.
 //
-// Where there are other servers, the one that a client publishes to does this for all of
-// them: the members of a queue group may be at any of them, and get one copy.
+// In a cluster, only the node where the message was published applies imports. Otherwise a queue
+// group with members on several nodes would get several copies.
 func (x *passage) deliver(p *Publisher) bool {
 	if !p.src.via.passes(x) || p.depth >= maxDepth {
 		return false
@@ -68,7 +67,7 @@ func (x *passage) deliver(p *Publisher) bool {
 	if maps := x.into.set.Load().maps; maps != nil {
 		if to, ok := maps.Apply(q.scratch[:0], text(q.mapped)); ok {
 			if q.scratch = to; len(to) == 0 {
-				return false // lost, as the mapping wants it
+				return false // the mapping drops the message
 			}
 			q.mapped, q.scratch = q.scratch, q.mapped
 		}
@@ -101,11 +100,10 @@ func (x *passage) deliver(p *Publisher) bool {
 	return delivered
 }
 
-// lead returns the subject in the other account that subj, which the import has, leads to.
+// mapSubject returns the subject in the other account for subj, which must match the route.
 func (x *passage) lead(subj string) string { return string(x.route.AppendTo(nil, subj)) }
 
-// streamsOf returns the imports that take messages on subj into other accounts as those of
-// a stream.
+// streamRoutes returns the stream imports that carry messages on subj into other accounts.
 func (a *Account) streamsOf(subj string) (list []*passage) {
 	outlets := a.outlets.Load()
 	if outlets == nil {
@@ -119,8 +117,8 @@ func (a *Account) streamsOf(subj string) (list []*passage) {
 	return list
 }
 
-// hears reports whether anybody gets a message on subj that came in that way, also behind
-// imports.
+// hasReceiver reports whether a message on subj that came in that way has a receiver, here or
+// through imports.
 func (a *Account) hears(subj string, came via, depth int) bool {
 	var r subject.Result[destination]
 	a.index.Match(subj, &r)
@@ -139,8 +137,8 @@ func (a *Account) hears(subj string, came via, depth int) bool {
 	})
 }
 
-// shown returns the subject that receivers see instead of that by which they get the
-// message; nil if there is none. It is the same in all accounts.
+// shown returns the subject that receivers see, if it differs from the subject that routes the
+// message; otherwise nil. Imports do not map it.
 func (p *Publisher) shown() []byte {
 	if bytes.Equal(p.subj, p.to) {
 		return nil
@@ -148,8 +146,9 @@ func (p *Publisher) shown() []byte {
 	return p.subj
 }
 
-// pass publishes a message that came from another account; shown may be nil. Who wants it
-// traced there has no say here, also if somebody sends it on: the import decides.
+// routeImported publishes a message from another account. shown may be nil. It turns the message's
+// trace header off, so that only the import decides about tracing here, even if a receiver
+// republishes the message.
 func (p *Publisher) pass(src source, subj, shown, reply, hdr, data []byte) bool {
 	if wantsTrace(hdr) {
 		hdr = WithoutTrace(hdr)
@@ -168,15 +167,16 @@ func (p *Publisher) pass(src source, subj, shown, reply, hdr, data []byte) bool 
 	return p.route(e, &m)
 }
 
-// inside returns a publisher for what p brings into another account, until it is given
-// [Publisher.back]. Clients have none of their own for each account that hears them.
+// borrow returns a publisher of the account a that joins the batch of p. Return it with
+// [Publisher.release]. Borrowing from a pool saves each client a publisher for every account that
+// imports from it.
 func (p *Publisher) inside(a *Account) *Publisher {
 	q := a.pool.Get().(*Publisher)
 	q.root, q.depth = p.root, p.depth+1
 	return q
 }
 
-// back makes q, which is from inside, one of its account's own again.
+// release returns a borrowed publisher to its account's pool.
 func (q *Publisher) back() {
 	for n := q; n != nil; n = n.child {
 		n.root = q
@@ -195,10 +195,11 @@ func (x *passage) sender(p *Publisher) *ClientInfo {
 	return &ClientInfo{ID: c.ID, Account: c.Account, Headers: c.Headers, NoResponders: c.NoResponders, Server: c.Server, c: c.c, unshared: true}
 }
 
-// headerRequestInfo tells a service of another account who asks.
+// headerRequestInfo identifies the requester to a service in another account.
 const headerRequestInfo = "Nats-Request-Info"
 
-// WithoutRequester returns the headers hdr less who asks, for those who keep the message.
+// WithoutRequester returns hdr without the Nats-Request-Info header, for callers that store the
+// message.
 func WithoutRequester(hdr []byte) []byte {
 	if !bytes.Contains(hdr, []byte(headerRequestInfo)) {
 		return hdr
@@ -206,13 +207,13 @@ func WithoutRequester(hdr []byte) []byte {
 	return wire.WithoutHeader(nil, hdr, headerRequestInfo)
 }
 
-// requester is the document of that header.
+// requester is the JSON value of headerRequestInfo.
 type requester struct {
 	Start   *time.Time    `json:"start,omitempty"`
 	Host    string        `json:"host,omitempty"`
 	ID      uint64        `json:"id,omitempty"`
 	Account string        `json:"acc,omitempty"`
-	Service string        `json:"svc,omitempty"` // the account that the request has passed last
+	Service string        `json:"svc,omitempty"` // the last account that the request passed through
 	User    string        `json:"user,omitempty"`
 	Name    string        `json:"name,omitempty"`
 	Lang    string        `json:"lang,omitempty"`
@@ -223,8 +224,8 @@ type requester struct {
 	Type    string        `json:"client_type,omitempty"`
 }
 
-// introduce returns the headers of p's message with who asks: the account, and more if its
-// import shares that. What the client itself says there does not count.
+// withRequestInfo returns the header of p's message with a Nats-Request-Info that describes c. It
+// removes any such header that the client sent.
 func (x *passage) introduce(p *Publisher, c *ClientInfo) []byte {
 	hdr := WithoutRequester(p.hdr)
 	if c == nil {
@@ -238,10 +239,11 @@ func (x *passage) introduce(p *Publisher, c *ClientInfo) []byte {
 	if err != nil {
 		return hdr
 	}
-	return wire.WithHeader(nil, hdr, headerRequestInfo, text(who)) // see [Msg.Later]
+	return wire.WithHeader(nil, hdr, headerRequestInfo, text(who)) // a new slice, because it must stay valid for [Msg.Later]
 }
 
-// describeClient tells who the client is: its account only, or all.
+// describeClient describes the client. It gives details only for a local client whose import shares
+// them.
 func (s *Server) describeClient(c *ClientInfo) *requester {
 	doc := &requester{Account: c.Account}
 	if c.c == nil {

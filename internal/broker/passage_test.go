@@ -14,7 +14,8 @@ import (
 	"petiole/internal/subject/transform"
 )
 
-// sharing is a factory line, an office and a guest; LINE exports, OFFICE imports.
+// sharing returns options for a factory line, an office and a guest. LINE exports, and OFFICE
+// imports.
 func sharing(exports []accounts.Export, imports []accounts.Import) Options {
 	return Options{
 		Users: []User{{Name: "line", Password: "p", Account: "LINE"}, {Name: "office", Password: "p", Account: "OFFICE"}, {Name: "guest", Password: "p", Account: "GUEST"}},
@@ -64,7 +65,7 @@ func TestImportedStream(t *testing.T) {
 			t.Errorf("group %d has %d messages, want %d", i, n, want)
 		}
 	}
-	// Who asks there is answered by nobody: an exported stream is no service.
+	// A request from the importer has no responders, because an exported stream is not a service.
 	check(t, all.Unsubscribe())
 	check(t, state.Unsubscribe())
 	check(t, office.Flush())
@@ -116,7 +117,7 @@ func TestImportedService(t *testing.T) {
 	if len(reply) < 5 || reply[:4] != "_R_." {
 		t.Errorf("the service sees the reply subject %q", reply)
 	}
-	// The reply subject is used up, and leads nowhere for others.
+	// The reply subject is used up, and other accounts cannot use it.
 	check(t, line.Publish(reply, []byte("again")))
 	check(t, guest.Publish(reply, []byte("forged")))
 	check(t, line.Flush())
@@ -142,7 +143,7 @@ func TestImportedService(t *testing.T) {
 	}
 }
 
-// A request passes several accounts, and the mappings of the one that serves.
+// A request crosses several accounts, and the serving account's mappings apply.
 func TestServiceOverTwoAccounts(t *testing.T) {
 	svc := func(account, subj, to string) []accounts.Import {
 		return []accounts.Import{{Service: true, Account: account, Subject: subj, To: to}}
@@ -160,7 +161,7 @@ func TestServiceOverTwoAccounts(t *testing.T) {
 	_, err := a.Subscribe("a.new", func(m *nats.Msg) { _ = m.Respond([]byte(m.Header.Get("Nats-Request-Info"))) })
 	check(t, err)
 	check(t, a.Flush())
-	heard := subscribe(t, c, "a.>") // a request is no message of the exported stream
+	heard := subscribe(t, c, "a.>") // a request is not part of the exported stream
 	m, err := c.Request("c", nil, patience)
 	if err != nil {
 		t.Fatal(err)
@@ -258,7 +259,7 @@ func TestLimitsOfAnAccount(t *testing.T) {
 		}
 	}
 	nc := dial(t, s, nats.UserInfo("line", "p"))
-	check(t, nc.Flush()) // what it is told with the login comes before
+	check(t, nc.Flush()) // the INFO that follows the login arrives before this returns
 	if err := nc.Publish("x", make([]byte, 11)); !errors.Is(err, nats.ErrMaxPayload) {
 		t.Errorf("the client does not know the limit: %v", err)
 	}
@@ -273,7 +274,7 @@ func TestLimitsOfAnAccount(t *testing.T) {
 	}
 }
 
-// Only so many unanswered requests are remembered.
+// The number of remembered unanswered requests is bounded.
 func TestForgottenRequests(t *testing.T) {
 	s := run(t, sharing(nil, nil))
 	line, office := s.account("LINE"), s.account("OFFICE")
@@ -296,7 +297,7 @@ func TestForgottenRequests(t *testing.T) {
 	}
 }
 
-// Who listens where a stream is imported listens to where it comes from.
+// A subscriber in an account that imports a stream counts as a listener in the exporting account.
 func TestListenersInOtherAccounts(t *testing.T) {
 	exports := []accounts.Export{{Subject: ">"}}
 	s := run(t, sharing(exports, []accounts.Import{{Account: "LINE", Subject: "p.*", To: "from.line.$1"}}))

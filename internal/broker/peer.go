@@ -11,16 +11,17 @@ import (
 	"petiole/internal/subject"
 )
 
-// Peer is another server whose clients are in the same account. It stands in the
-// account's index for all of them, and finds them itself.
+// Peer is another server with clients in the same account. One peer represents all its subscribers
+// in the account's index, and delivers to them itself.
 type Peer interface {
-	// Forward takes a message that somebody at the peer wants: once, however many they
-	// are. It must not block, and m is valid during the call only. crowded says that the
-	// publisher should wait for the peer after its batch.
+	// Forward sends one copy of a message that has subscribers at the peer. It must not block, and
+	// m is valid only during the call. crowded asks the publisher to wait for the peer after its
+	// batch.
 	Forward(m *Forwarded) (crowded bool)
-	// Gone reports that the peer gets nothing any more, though its subscriptions are still there.
+	// Gone reports whether the peer has stopped taking messages, though its subscriptions may still
+	// exist.
 	Gone() bool
-	// Behind reports whether much waits for the peer.
+	// Behind reports whether the peer's queue is long.
 	Behind() bool
 	Backlog
 }
@@ -29,23 +30,24 @@ type Peer interface {
 type Forwarded struct {
 	Account                      string
 	Subject, Reply, Header, Data []byte
-	To                           []byte   // whose subscribers get it, see [Publisher.Deliver]; empty: those of Subject
-	Groups                       []string // queue groups of which a member at the peer gets it
-	Asked                        bool     // it is a request, see [FromClient]
-	// Moves counts the servers that found no member of Groups any more and sent the
-	// message on. Then it is for those groups only.
+	To                           []byte   // the subject to route by, if it differs from Subject; see [Publisher.Deliver]
+	Groups                       []string // the queue groups that the peer must deliver to
+	Asked                        bool     // the message is a request; see [FromClient]
+	// Moves counts the servers that had no member of Groups left and passed the message on. If it
+	// is above 0, only those groups get the message.
 	Moves uint8
-	// Sole says that nobody else got the request. If nobody takes it, its client is told so.
+	// Sole is set if the peer is the request's only receiver. If the peer finds no subscriber, it
+	// sends "no responders".
 	Sole bool
 	// Node is the NODE token of the mapped reply subject that the message was published to.
 	Node []byte
-	// Expendable says that no publisher waits for the message, so a peer that is far behind may
-	// drop it. It is not sent.
+	// Expendable is set if the publisher cannot wait, so a peer that is far behind may drop the
+	// message. This field is not sent.
 	Expendable bool
-	// Note is for the broker of the peer, and mostly empty. See [NotePeer].
+	// Note is data for the peer's broker, and is usually empty. See [NotePeer].
 	Note []byte
-	// Partial says that a copy of the message for further groups follows on this server. Relaying
-	// then replaces Note with the one for that copy. It is not sent.
+	// Partial is set if this server will relay the message again for further groups. Relaying then
+	// updates Note for that next call. This field is not sent.
 	Partial bool
 }
 
@@ -63,18 +65,18 @@ func (m *Forwarded) Target() []byte {
 // MaxMoves bounds how often a message follows the members of a queue group to other servers.
 const MaxMoves = 15
 
-// InterestChange is a subscription or handler that has come or gone.
+// InterestChange reports that a subscription or handler was added or removed.
 type InterestChange struct {
 	Account, Subject, Queue string
 	Delta                   int    // 1 or -1
-	Term                    uint64 // of a claim
+	Term                    uint64 // term of a leader subscription
 }
 
-// tellInterest is for the account's index.
+// reportInterest passes changes of the account's index to Options.Interest.
 func (a *Account) tellInterest(p subject.Place[destination], delta int) {
 	c := InterestChange{Account: a.name, Subject: p.Subject, Queue: p.Queue, Delta: delta}
 	switch s := p.V.(type) {
-	case *PeerSubscription, *passage: // the server that a client publishes to has passages itself
+	case *PeerSubscription, *passage: // not announced: every server has its own import routes and peers
 		return
 	case *Subscription:
 		if s.local {
@@ -90,21 +92,20 @@ type PeerSubscription struct {
 	place
 	peer      Peer
 	gateway   Gateway // the peer, if it is another cluster
-	pauser    Pauser  // the peer, if it is one
-	key       string  // of a claim, for the pauser
+	pauser    Pauser  // the peer, if it implements Pauser
+	key       string  // the key of a leader subscription, for pauser
 	group     string  // the queue group as the peer knows it
-	term      uint64  // of a claim
-	precision int     // of the subject
+	term      uint64  // term of a leader subscription
+	precision int     // see subject.Precision
 }
 
-// SubscribePeer has messages on subj forwarded to the peer. Of a queue group it is called
-// for each member there, so that members of all servers are chosen alike. The error says
-// that subj is not valid.
+// SubscribePeer forwards messages on subj to the peer. For a queue group, call it once per member
+// at the peer, so that members on all servers are equally likely. It fails if subj is invalid.
 func (a *Account) SubscribePeer(peer Peer, subj, queue string) (*PeerSubscription, error) {
 	return a.SubscribePeerTerm(peer, subj, queue, 0)
 }
 
-// SubscribePeerTerm is [Account.SubscribePeer] for interest that may be a claim.
+// SubscribePeerTerm is [Account.SubscribePeer] for interest that may be a leader subscription.
 func (a *Account) SubscribePeerTerm(peer Peer, subj, queue string, term uint64) (*PeerSubscription, error) {
 	if strings.HasPrefix(queue, remoteGroup) {
 		return nil, fmt.Errorf("subscribe a peer to %q: the queue group %q is reserved", subj, queue)
@@ -137,7 +138,7 @@ func (s *PeerSubscription) Close() {
 
 func (s *PeerSubscription) live() bool { return !s.closed.Load() && !s.peer.Gone() }
 
-// paused returns the backlog of a paused claim, or nil.
+// paused returns the backlog of a paused leader subscription, or nil.
 func (s *PeerSubscription) paused() Pause {
 	if s.pauser == nil || s.key == "" {
 		return nil
@@ -177,7 +178,7 @@ func (p *Publisher) Reaches(peer Peer, subj []byte) bool {
 		slices.ContainsFunc(e.Queues, func(g subject.Group[destination]) bool { return slices.ContainsFunc(g.Members, at) })
 }
 
-// deliver notes that the peer gets the message. The copy leaves after routing, because more of
+// deliver records that the peer gets the message. The copy is sent after routing, because more of
 // the peer's subscriptions may match.
 func (s *PeerSubscription) deliver(p *Publisher) bool {
 	if !p.src.via.reachesPeer(s) || !s.live() || p.picky && s.backlog(p.to) != nil {
@@ -192,7 +193,7 @@ func (s *PeerSubscription) deliver(p *Publisher) bool {
 	return true
 }
 
-// peerCopy is what a peer gets of the message being routed.
+// peerCopy describes one peer's copy of the current message.
 type peerCopy struct {
 	peer   Peer
 	groups []string
@@ -210,7 +211,7 @@ func (p *Publisher) copyFor(peer Peer) *peerCopy {
 	return &p.copies[i]
 }
 
-// forward sends the message to the peers that want it.
+// forward sends the collected copies to their peers.
 func (p *Publisher) forward() {
 	if p.forwarded == nil {
 		p.forwarded = new(Forwarded)
@@ -236,12 +237,13 @@ func (p *Publisher) forward() {
 	*m, p.copies = Forwarded{}, p.copies[:0]
 }
 
-// Relay delivers a message that came over a route to this node's subscribers. It goes to another
-// node only for a queue group or claim that has moved there meanwhile. It leaves with the next Flush.
+// Relay delivers a message that came over a route to this node's subscribers. It forwards the
+// message only if a queue group or leader subscription has moved to another node meanwhile. The
+// message is sent at the next Flush.
 func (p *Publisher) Relay(m *Forwarded) { p.relay(m, viaRoute) }
 
 // RelayGateway delivers a message that came through a gateway to the subscribers of the whole
-// cluster. It leaves with the next Flush.
+// cluster. The message is sent at the next Flush.
 func (p *Publisher) RelayGateway(m *Forwarded) { p.relay(m, viaGateway) }
 
 func (p *Publisher) relay(m *Forwarded, came via) {
@@ -282,8 +284,8 @@ func (p *Publisher) relay(m *Forwarded, came via) {
 	}
 }
 
-// FlushRead is Flush at the end of what a peer has sent in one piece: handlers may have put
-// off work until then.
+// FlushRead ends a batch of a peer's messages. It calls Options.AfterRead if a handler ran, and
+// then flushes.
 func (p *Publisher) FlushRead() {
 	if p.handled {
 		p.handled = false
@@ -294,8 +296,8 @@ func (p *Publisher) FlushRead() {
 	p.Flush()
 }
 
-// shownTo returns the subject by which the message finds its receivers if that is not the
-// one that they see.
+// shownTo returns the subject that routes the message, if it differs from the subject that
+// receivers see; otherwise nil.
 func (p *Publisher) shownTo() []byte {
 	if bytes.Equal(p.to, p.subj) {
 		return nil
@@ -303,8 +305,8 @@ func (p *Publisher) shownTo() []byte {
 	return p.to
 }
 
-// SetClusterURLs has clients know where else they can connect: "host:port" of all servers of
-// the cluster. Those that are connected are told if it changes something.
+// SetClusterURLs sets the "host:port" addresses of all servers of the cluster, which INFO lists. If
+// they have changed, connected clients get a new INFO.
 func (s *Server) SetClusterURLs(urls []string) {
 	if old := s.urls.Swap(&urls); old != nil && slices.Equal(*old, urls) {
 		return
@@ -321,8 +323,9 @@ func (s *Server) SetClusterURLs(urls []string) {
 	}
 }
 
-// ClientAddrs returns the "host:port" under which clients elsewhere may reach the server:
-// what is advertised, or the address listened on, on each interface if it is all of them.
+// ClientAddrs returns the "host:port" addresses at which remote clients can reach the server. That
+// is the advertised address or the listening address, which is expanded to each interface if it is
+// unspecified.
 func (s *Server) ClientAddrs() []string {
 	if a := s.set.Load().Advertise; a != "" {
 		return []string{a}
@@ -336,7 +339,7 @@ func (s *Server) ClientAddrs() []string {
 		return []string{net.JoinHostPort(at.IP.String(), port)}
 	}
 	var list []string
-	addrs, _ := net.InterfaceAddrs() // without them there is the one below
+	addrs, _ := net.InterfaceAddrs() // on error, fall back to loopback below
 	for _, a := range addrs {
 		if n, ok := a.(*net.IPNet); ok && n.IP.IsGlobalUnicast() {
 			list = append(list, net.JoinHostPort(n.IP.String(), port))

@@ -9,7 +9,7 @@ import (
 
 // route is a peer in the same process.
 type route struct {
-	to    *Account // of the other server
+	to    *Account // the account on the other server
 	sends int
 	gone  bool
 }
@@ -47,8 +47,8 @@ func mesh(t *testing.T, n int) (accounts []*Account, routes [][]*route) {
 	return accounts, routes
 }
 
-// TestPeers publishes at random servers of a mesh with random subscriptions: each gets its
-// message once, each queue group too, and no server is sent more than one copy.
+// TestPeers publishes at random servers of a mesh with random subscriptions. Each subscription and
+// each queue group gets the message once, and no server gets more than one copy.
 func TestPeers(t *testing.T) {
 	const servers, rounds = 3, 300
 	type sub struct {
@@ -105,11 +105,11 @@ func TestPeers(t *testing.T) {
 	}
 }
 
-// A message for a queue group whose members have left a server before it arrives goes on to
-// where there are some, and once.
+// If a queue group's members leave a server before a message arrives there, the message moves on to
+// a server that has members, exactly once.
 func TestMembersLeave(t *testing.T) {
 	accounts, routes := mesh(t, 3)
-	for _, from := range []int{0, 2} { // they have not heard yet that nobody is left at 1
+	for _, from := range []int{0, 2} { // these servers do not know yet that server 1 has no member left
 		_, err := accounts[from].SubscribePeer(routes[from][1], "work", "q")
 		check(t, err)
 	}
@@ -131,7 +131,7 @@ func TestMembersLeave(t *testing.T) {
 	if got != n || others != n {
 		t.Errorf("the group got %d, the other subscriber %d of %d messages", got, others, n)
 	}
-	// A server that is gone gets nothing, long before all its subscriptions are closed.
+	// A server that is gone gets no messages, even before its subscriptions are closed.
 	routes[0][1].gone, got = true, 0
 	for range n {
 		accounts[0].Publish("work", "", nil, nil)
@@ -139,7 +139,7 @@ func TestMembersLeave(t *testing.T) {
 	if sent := routes[1][2].sends; got != n || sent == 0 {
 		t.Errorf("the group got %d of %d messages, %d of them before by way of a server that is gone", got, n, sent)
 	}
-	// Servers that are all wrong about each other do not go on for ever.
+	// A message does not circle for ever among servers that all have stale interest.
 	_, err = accounts[0].SubscribePeer(routes[0][1], "nobody", "q")
 	check(t, err)
 	_, err = accounts[1].SubscribePeer(routes[1][0], "nobody", "q")
@@ -147,7 +147,7 @@ func TestMembersLeave(t *testing.T) {
 	accounts[0].Publish("nobody", "", nil, nil)
 }
 
-// Members of a queue group are chosen alike, wherever they are.
+// All members of a queue group are equally likely, on whichever server they are.
 func TestPeersShareWork(t *testing.T) {
 	accounts, routes := mesh(t, 2)
 	var got [2]int
@@ -157,7 +157,7 @@ func TestPeersShareWork(t *testing.T) {
 			check(t, err)
 			s, err := accounts[1-i].SubscribePeer(routes[1-i][i], "work", "q")
 			check(t, err)
-			if i == 1 && m == 0 { // one that has left counts no more
+			if i == 1 && m == 0 { // a member that has left does not count
 				s.Close()
 				s.Close()
 				_, err := accounts[0].SubscribePeer(routes[0][1], "work", "q")

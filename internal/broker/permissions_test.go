@@ -58,9 +58,8 @@ func TestPermissions(t *testing.T) {
 	r.expect("MSG _INBOX.1 9 2\r\nho\r\n")
 }
 
-// TestUnansweredRequests has a client with permission for responses get many
-// more requests than it answers: they are forgotten one by one, and at a cost
-// that does not grow with their number.
+// TestUnansweredRequests sends a client with a response permission many more requests than it
+// answers. They are evicted one by one, at a cost that does not grow with their number.
 func TestUnansweredRequests(t *testing.T) {
 	p := newPerms(&Permissions{Responses: &ResponsePermission{}})
 	expect := func(from, to int) time.Duration {

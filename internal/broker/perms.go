@@ -7,15 +7,15 @@ import (
 	"petiole/internal/subject"
 )
 
-// perms is a user's Permissions made ready for one client.
+// perms holds one client's permissions and the state that they need.
 type perms struct {
 	pub, sub  SubjectPermission
 	responses *ResponsePermission
 
-	// Reply subjects that the client may publish to, with what is left of the
-	// permission. Guarded by the client's out.mu.
+	// replies holds the reply subjects that the client may publish to, with the remaining
+	// allowance. It is guarded by the client's out.mu.
 	replies map[string]response
-	pruned  time.Time // when those that have expired were last taken out
+	pruned  time.Time // when expired replies were last removed
 }
 
 type response struct {
@@ -23,9 +23,8 @@ type response struct {
 	expires time.Time
 }
 
-// maxReplies bounds the reply subjects remembered for one client. Looking
-// through them for expired ones is done this often at most: requests that are
-// never answered must not make each further one expensive.
+// maxReplies bounds the reply subjects remembered for one client. Expired ones are removed at most
+// once per pruneEvery, so that unanswered requests do not make each new request expensive.
 const (
 	maxReplies = 64 << 10
 	pruneEvery = time.Second
@@ -45,8 +44,7 @@ func (p *perms) mayPublish(subj []byte) bool {
 	if len(p.pub.Allow) > 0 && !anyMatches(p.pub.Allow, subj) {
 		return false
 	}
-	// With a permission for responses and nothing listed as permitted, only
-	// responses are.
+	// With a response permission and an empty allow list, only responses are permitted.
 	if len(p.pub.Allow) == 0 && p.responses != nil {
 		return false
 	}
@@ -62,12 +60,12 @@ func anyMatches(list []string, subj []byte) bool {
 	return false
 }
 
-// maySubscribe also says whether part of what subj matches is denied, so that
-// deliveries have to be checked. Where entries with queue groups concern subj, a
-// group has to be one of theirs: entries without do not permit others.
+// maySubscribe reports whether the subscription is permitted. filter is set if some matching
+// subjects are denied, so each delivery must be checked. If allow entries with queue groups cover
+// subj, the queue must match one of them. Entries without a group then do not permit other groups.
 func (p *perms) maySubscribe(subj, queue string) (ok, filter bool) {
 	if len(p.sub.Allow) > 0 {
-		grouped := false // whether it is the group that decides, and ok is what it decides
+		grouped := false // an entry with a queue group has matched, and only such entries decide ok
 		for _, entry := range p.sub.Allow {
 			s, q, hasQ := strings.Cut(entry, " ")
 			switch {
@@ -103,8 +101,8 @@ func queueMatches(pattern, queue string) bool {
 	return subject.Valid(pattern) && subject.Valid(queue) && subject.Matches(pattern, queue) || pattern == queue
 }
 
-// denied reports whether the client must not get a message on subj although a
-// subscription of it matches.
+// denied reports whether a message on subj must be withheld from the client, although a
+// subscription matches.
 func (p *perms) denied(subj []byte, queue string) bool {
 	if p == nil {
 		return false
@@ -133,7 +131,7 @@ func (p *perms) expect(reply []byte) {
 		}
 	}
 	if len(p.replies) >= maxReplies {
-		for k := range p.replies { // any one
+		for k := range p.replies { // evict an arbitrary entry
 			delete(p.replies, k)
 			break
 		}
@@ -162,7 +160,7 @@ func (c *client) mayRespond(subj []byte) bool {
 	}
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
-	p := c.perms.Load() // does not change under the lock
+	p := c.perms.Load() // reloads replace perms only under this lock
 	if p == nil {
 		return false
 	}

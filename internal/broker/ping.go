@@ -14,7 +14,7 @@ func (c *client) onPing() {
 	first := !c.ponged
 	c.ponged = true
 	if c.protocol >= 1 {
-		// Not before: a client that waits for its first PONG takes nothing else.
+		// Send no INFO earlier: a client that waits for its first PONG accepts nothing else.
 		c.async.Store(true)
 		if first {
 			c.reply(c.srv.infoLine(c, c.srv.set.Load(), c.tls.Load(), connects))
@@ -31,14 +31,14 @@ func (c *client) onPong() {
 	c.mu.Unlock()
 }
 
-// pingTick sends a PING, or finds that the client does not answer.
+// pingTick sends a PING, or closes the connection if too many are unanswered.
 func (c *client) pingTick() {
 	if c.closing.Load() || c.expire() {
 		return
 	}
 	act := c.activity.Load()
 	if c.parsing.Load() {
-		act = -1 // what the client has answered lies unread, also at the next tick
+		act = -1 // PONGs may be waiting unread; -1 also counts as activity at the next tick
 	}
 	c.mu.Lock()
 	if act != c.seenAct || act < 0 {

@@ -7,8 +7,7 @@ import (
 	"time"
 )
 
-// TestStale lets the time between pings pass for a client that answers and one
-// that does not.
+// TestStale simulates ping intervals for a client that answers and one that does not.
 func TestStale(t *testing.T) {
 	s := run(t, Options{PingInterval: time.Hour})
 	live := dial(t, s)
@@ -43,7 +42,7 @@ func TestStale(t *testing.T) {
 	until(t, "round trip time", func() bool { c := s.Conns(); return len(c) == 1 && c[0].RTT > 0 })
 }
 
-// clientPings is how many pings a client has not answered.
+// clientPings returns the number of PINGs that a client has not answered.
 func (s *Server) clientPings(id uint64) int {
 	s.mu.Lock()
 	c := s.clients[id]
@@ -53,7 +52,7 @@ func (s *Server) clientPings(id uint64) int {
 	return c.pings
 }
 
-// TestPinger: pings are sent by the time that passes.
+// TestPinger checks that the timer sends PINGs.
 func TestPinger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := run(t, Options{NoListen: true, PingInterval: time.Second, MaxPingsOut: 3})

@@ -12,15 +12,14 @@ import (
 	"time"
 )
 
-// The PROXY protocol (haproxy.org, proxy-protocol.txt, sections 2.1 and 2.2):
-// a proxy sends one header, text or binary, before anything else, in clear and
-// before TLS, and says for whom it connects.
+// This file implements the PROXY protocol (haproxy.org, proxy-protocol.txt, sections 2.1 and 2.2).
+// A proxy first sends one text or binary header with the client's address. The header precedes TLS
+// and is not encrypted.
 const (
 	proxyText    = "PROXY "
-	proxyTextMax = 107 // octets of a version 1 header, line end included
+	proxyTextMax = 107 // maximum bytes of a version 1 header, including the line end
 	proxyBinary  = "\r\n\r\n\x00\r\nQUIT\n"
-	// proxyTimeout is how long a client may take until its header, if it has
-	// one, is complete.
+	// proxyTimeout is the time allowed for receiving the header.
 	proxyTimeout = 10 * time.Second
 )
 
@@ -30,11 +29,10 @@ var (
 	errProxyCut = fmt.Errorf("%w: not complete", errProxy)
 )
 
-// proxyHeader parses the PROXY header that b begins with, and returns its
-// length and the client's address. The address is not valid if the proxy speaks
-// for itself, as it does to see whether the server is up. n is 0 if b is too
-// short. The error is errNoProxy if b is not the beginning of a header, and
-// wraps errProxy if that is malformed or of a kind that is not supported.
+// proxyHeader parses the PROXY header at the start of b, and returns its length and the client's
+// address. The address is invalid if the proxy connects on its own behalf, as in a health check. n
+// is 0 if b is too short. The error is errNoProxy if b does not begin with a header. It wraps
+// errProxy if the header is malformed or unsupported.
 func proxyHeader(b []byte) (n int, from netip.AddrPort, err error) {
 	is := func(start string) bool { return string(b[:min(len(b), len(start))]) == start[:min(len(b), len(start))] }
 	switch {
@@ -45,7 +43,8 @@ func proxyHeader(b []byte) (n int, from netip.AddrPort, err error) {
 			return 0, from, nil
 		}
 		return proxyV1(b)
-	// As nats-server, which looks at six octets: the rest has to be right.
+	// Like nats-server, recognise version 2 by its first six bytes. The rest of the signature must
+	// then match.
 	case is(proxyBinary[:6]):
 		if !is(proxyBinary) {
 			return 0, from, fmt.Errorf("%w: the signature of version 2 is not right", errProxy)
@@ -93,13 +92,13 @@ func proxyV2(b []byte) (n int, from netip.AddrPort, err error) {
 	}
 	command, family, proto := b[12], b[13]>>4, b[13]&0xf
 	n = fixed + int(binary.BigEndian.Uint16(b[14:]))
-	var size int // of one address
+	var size int // bytes of one address
 	switch {
 	case command>>4 != 2:
 		return 0, from, fmt.Errorf("%w: version %d", errProxy, command>>4)
 	case command&0xf > 1:
 		return 0, from, fmt.Errorf("%w: command %d", errProxy, command&0xf)
-	case command&0xf == 0, family == 0: // LOCAL, or nothing that is known
+	case command&0xf == 0, family == 0: // a LOCAL command, or an unspecified address family
 	case proto != 1:
 		return 0, from, fmt.Errorf("%w: transport %d; only TCP is supported", errProxy, proto)
 	case family == 1:
@@ -122,19 +121,19 @@ func proxyV2(b []byte) (n int, from netip.AddrPort, err error) {
 	return n, from, nil
 }
 
-// proxied reads the PROXY header if the client begins with one, and makes the
-// client the one it speaks of. pre is what has been read already; what follows
-// the header, or all of it if there is none, is returned.
+// proxied reads the PROXY header, if there is one, and takes the client's address from it. pre
+// holds the bytes that were already read. proxied returns the bytes that it has read beyond the
+// header.
 func (c *client) proxied(pre []byte) (rest []byte, err error) {
 	_ = c.sock.SetReadDeadline(time.Now().Add(proxyTimeout))
 	defer func() {
 		_ = c.sock.SetReadDeadline(time.Time{})
-		if c.closing.Load() { // that deadline was to stay
+		if c.closing.Load() { // the reset above may have removed the closing deadline
 			rest, err = nil, errShutdown
 		}
 	}()
 	buf := pre
-	var chunk [256]byte // grown by what has arrived, not by what is announced
+	var chunk [256]byte // buf grows with the bytes received, not with the announced length
 	for {
 		n, from, err := proxyHeader(buf)
 		switch {
@@ -158,7 +157,7 @@ func (c *client) proxied(pre []byte) (rest []byte, err error) {
 	}
 }
 
-// addr is where the client is, for the log.
+// addr returns the client's address, for the log.
 func (c *client) addr() string {
 	if info := c.info.Load(); info.IP != "" {
 		return net.JoinHostPort(info.IP, strconv.Itoa(info.Port))

@@ -90,8 +90,8 @@ func TestProxyHeader(t *testing.T) {
 	}
 }
 
-// FuzzProxyHeader: what is said of the beginning of a header stays true when more
-// of it arrives.
+// FuzzProxyHeader checks that the result for a prefix of a header stays the same when more bytes
+// arrive.
 func FuzzProxyHeader(f *testing.F) {
 	for _, s := range []string{
 		"PROXY TCP4 192.0.2.1 192.0.2.2 5 6\r\nPING\r\n", "PROXY TCP6 2001:db8::1 ::1 5 6\r\n", "PROXY UNKNOWN\r\n", "PROXY x\r\n", "PUB a 0\r\n\r\n",
@@ -118,7 +118,7 @@ func FuzzProxyHeader(f *testing.F) {
 	})
 }
 
-// TestProxied has clients come through a proxy and without one.
+// TestProxied connects clients with and without a proxy.
 func TestProxied(t *testing.T) {
 	s := run(t, Options{ProxyProtocol: true})
 	for in, want := range map[string]string{
@@ -131,7 +131,7 @@ func TestProxied(t *testing.T) {
 		if strings.Contains(r.info, "client_ip") {
 			t.Errorf("the proxy's address is given away: %s", r.info)
 		}
-		for _, b := range []byte(in) { // however it is cut
+		for _, b := range []byte(in) { // one byte at a time
 			_, err := r.conn.Write([]byte{b})
 			check(t, err)
 		}
@@ -156,7 +156,7 @@ func TestProxied(t *testing.T) {
 // viaProxy dials as a proxy does.
 type viaProxy struct{ header string }
 
-// Dial dials.
+// Dial connects and sends the header.
 func (p viaProxy) Dial(network, addr string) (net.Conn, error) {
 	c, err := net.DialTimeout(network, addr, patience)
 	if err == nil {
@@ -165,8 +165,7 @@ func (p viaProxy) Dial(network, addr string) (net.Conn, error) {
 	return c, err
 }
 
-// TestProxiedTLS: the header comes in clear, TLS after it, in all the ways that
-// TLS may begin.
+// TestProxiedTLS sends a plain PROXY header and then starts TLS, in every TLS mode.
 func TestProxiedTLS(t *testing.T) {
 	ca := newAuthority(t)
 	via := nats.SetCustomDialer(viaProxy{v2(0x21, 0x11, four)})
@@ -195,12 +194,12 @@ func TestProxiedTLS(t *testing.T) {
 	r.send(v2(0x21, 0x11, four))
 	r.send("PING\r\n")
 	r.expect("PONG\r\n")
-	// Nothing comes behind the header until INFO has been sent.
+	// The client sends nothing after the header until it has INFO.
 	s := run(t, Options{ProxyProtocol: true, TLS: ca.server(t), TLSOptions: TLSOptions{First: true, Fallback: 10 * time.Millisecond}})
 	check(t, dial(t, s, secure, via).Flush())
 }
 
-// TestNoStall: publishers go on at once, and a client that does not read misses
+// TestNoStall checks that publishers never wait, and that a client that does not read misses
 // messages instead of being disconnected.
 func TestNoStall(t *testing.T) {
 	s := run(t, Options{NoStall: true, MaxPending: 2 << 20, WriteDeadline: time.Hour}, func(s *Server) { s.stallMax, s.stuckAfter = time.Hour, time.Hour })
@@ -208,7 +207,7 @@ func TestNoStall(t *testing.T) {
 	slow.send(quiet + "SUB a 1\r\nPING\r\n")
 	slow.expect("PONG\r\n")
 	data := make([]byte, 64<<10)
-	const most = 1000 // far more than the kernel and the queue take
+	const most = 1000 // far more than the kernel and the queue hold
 	for range most {
 		check(t, pub.Publish("a", data))
 	}

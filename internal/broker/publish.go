@@ -135,20 +135,20 @@ func (c *client) applyMappings(m *wire.Event, t *Trace) (keep bool) {
 	return true
 }
 
-// serversOnly reports whether clients may never publish to subj: servers talk to each
-// other there.
+// serversOnly reports whether subj is reserved for traffic between servers. Clients may never
+// publish there.
 func serversOnly(subj []byte) bool {
 	return len(subj) > 0 && (subj[0] == '$' || subj[0] == '_') && (gatewayReply(subj) || bytes.HasPrefix(subj, []byte("$NRG.")))
 }
 
-// gatewayReply reports whether subj is one that gateways route answers by.
+// gatewayReply reports whether subj has a prefix that gateways use to route responses.
 func gatewayReply(subj []byte) bool {
 	return CrossedGateway(subj) || bytes.HasPrefix(subj, []byte("$GR."))
 }
 
-// noResponders tells the client that nobody got its request, if it subscribes to
-// the reply itself; members of queue groups are not told, as with nats-server. The
-// subscription that names the reply most precisely hears it: it was made for it.
+// noResponders sends the client a 503 status, if the client itself subscribes to the reply subject.
+// Queue subscriptions do not count, as in nats-server. The most specific matching subscription gets
+// the status, because it is most likely the request's inbox.
 func (c *client) noResponders(subj, reply []byte) {
 	var sub *clientSub
 	e := c.pub.cache.Lookup(reply)

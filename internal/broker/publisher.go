@@ -2,16 +2,15 @@ package broker
 
 import "petiole/internal/subject"
 
-// Publisher publishes like [Account.Publish], but remembers which
-// subscriptions match the subjects it publishes to and leaves flushing to its
-// owner. It is the fastest way to deliver many messages. A Publisher must not
-// be used by two goroutines at the same time.
+// Publisher publishes like [Account.Publish], but caches its subject lookups and leaves flushing to
+// its owner. It is the fastest way to deliver many messages. A Publisher is not safe for concurrent
+// use.
 type Publisher struct {
 	acc    *Account
-	client *client // whose read loop this belongs to; nil for internal ones
+	client *client // the client that owns this publisher; nil for internal publishers
 	cache  *subject.Cache[destination]
-	root   *Publisher // outermost of those nested in handlers
-	child  *Publisher // for publishing from within a handler that this one calls
+	root   *Publisher // the outermost publisher, which owns the batch
+	child  *Publisher // the publisher for the handlers that this one calls
 	depth  int
 	// base is the source of the messages that the exported methods publish.
 	base source
@@ -19,34 +18,34 @@ type Publisher struct {
 	handled bool     // (root only) a handler ran in this batch
 	later   []func() // (root only) work that handlers deferred to the end of the batch
 	order   []int    // a permutation, for offerAll
-	pacing           // of root only
+	pacing           // (root only)
 
-	// Destinations of the batch (of root only).
+	// The state of the batch (root only). dirty lists the clients to flush.
 	dirty   []*client
 	batch   uint64
 	outMsgs uint64
 	outOct  uint64
-	own     int64 // pending for client itself, when it was last sent something in this batch
+	own     int64 // bytes pending for client after its last delivery to itself in this batch
 
 	// The message being routed.
 	message
 	several   bool       // the message may have more than one receiver
 	picky     bool       // receivers with a long queue refuse the message
-	head      []byte     // "HMSG subject "; less the first octet it serves MSG
-	tail      []byte     // "[reply ]size\r\n" for MSG; made when needed
-	hTail     []byte     // "[reply ]header total\r\n" for HMSG; made when needed
+	head      []byte     // "HMSG subject "; head[1:] serves for MSG
+	tail      []byte     // "[reply ]size\r\n" for MSG; built on first use
+	hTail     []byte     // "[reply ]header total\r\n" for HMSG; built on first use
 	blob      *slab      // header, data and line end, shared by the receivers
-	bare      *slab      // data and line end likewise, for receivers without headers
-	copies    []peerCopy // for those who have subscriptions that match
+	bare      *slab      // like blob without the header, for receivers that do not support headers
+	copies    []peerCopy // one for each peer with a matching subscription
 	forwarded *Forwarded // reused by forward
 	msg       Msg
 	scratch   []byte
-	mapped    []byte // the subject that a mapping gives the client's message
+	mapped    []byte // the subject after a mapping or an import
 }
 
 // Subjects are classified once per cache entry.
 const (
-	noteValid     = 1 << iota // somebody may get what is published there
+	noteValid     = 1 << iota // the subject is well-formed, so it can have receivers
 	notePermitted             // the client may publish there
 	noteLiteral               // no token looks like a wildcard
 	noteReply                 // a mapped reply subject, see ReplyPrefix
@@ -55,12 +54,11 @@ const (
 // maxCached is the number of subjects a publisher remembers.
 const maxCached = 1024
 
-// shareFrom is the message size in octets from which several receivers share
-// one copy. A message for a single one is copied to its queue, behind the line
-// that announces it, unless it is larger than what the queue is made of.
+// shareFrom is the message size in bytes from which several receivers share one copy. A message for
+// a single receiver is copied into its queue, unless it would fill half a slab or more.
 const shareFrom = 8 << 10
 
-// maxDepth bounds handlers that publish to handlers.
+// maxDepth bounds the nesting of handlers that publish and of imports.
 const maxDepth = 32
 
 func newPublisher(a *Account, c *client) *Publisher {
@@ -70,7 +68,7 @@ func newPublisher(a *Account, c *client) *Publisher {
 	return p
 }
 
-// enter has p publish in the account.
+// setAccount makes p publish in the account a.
 func (p *Publisher) enter(a *Account) {
 	if p.acc != nil {
 		p.count()
@@ -97,7 +95,7 @@ func (p *Publisher) enter(a *Account) {
 	})
 }
 
-// forget drops what p knows of those who get messages.
+// forget drops p's references to receivers.
 func (p *Publisher) forget() {
 	p.cache.Forget()
 	p.child = nil
@@ -106,41 +104,39 @@ func (p *Publisher) forget() {
 // NewPublisher returns a new Publisher.
 func (a *Account) NewPublisher() *Publisher { return newPublisher(a, nil) }
 
-// NewPublisherFor returns a Publisher whose messages count as those of a client that
-// may publish anything: handlers serve its requests.
+// NewPublisherFor returns a Publisher whose messages are requests of the client c, which has all
+// permissions.
 func (a *Account) NewPublisherFor(c *ClientInfo) *Publisher {
 	p := newPublisher(a, nil)
 	p.base = source{sender: c, request: true}
 	return p
 }
 
-// Publish is [Account.Publish]; the message leaves with the next Flush.
+// Publish is [Account.Publish], but the message is sent at the next Flush.
 func (p *Publisher) Publish(subj, reply string, hdr, data []byte) {
 	p.PublishBytes(bytesOf(subj), bytesOf(reply), hdr, data)
 }
 
-// PublishBytes is [Account.PublishBytes]; the message leaves with the next
-// Flush.
+// PublishBytes is [Account.PublishBytes], but the message is sent at the next Flush.
 func (p *Publisher) PublishBytes(subj, reply, hdr, data []byte) {
-	e := p.cache.Lookup(subj) // empty if the subject is malformed, as the reply subjects of clients may be
+	e := p.cache.Lookup(subj) // empty if the subject is malformed, as a client's reply subject may be
 	p.route(e, &message{p.base, subj, subj, reply, hdr, data})
 }
 
-// Deliver sends to the subscribers of to a message that shows them another
-// subject: JetStream delivers to an inbox what was published elsewhere. Who
-// gets it is decided by to (queue groups included); the MSG or HMSG line has
-// subj. The message leaves with the next Flush.
+// Deliver routes a message by the subject to, including queue groups, but shows receivers the
+// subject subj. JetStream uses it to deliver stored messages to an inbox. The message is sent at
+// the next Flush.
 func (p *Publisher) Deliver(to, subj string, reply, hdr, data []byte) {
 	e := p.cache.Lookup(bytesOf(to))
 	p.route(e, &message{p.base, bytesOf(to), bytesOf(subj), reply, hdr, data})
 }
 
-// Flush sends what was published since the last Flush. It does not block on
-// clients: what a socket does not take at once is left to the background.
+// Flush sends the messages published since the last Flush. It does not block on clients: a
+// goroutine writes whatever a socket does not accept at once.
 func (p *Publisher) Flush() { p.flush(false) }
 
-// route delivers a message to what e says matches the subject to, and reports
-// whether anyone got it. Receivers see the subject subj.
+// route delivers a message to the receivers in e, which is the lookup of the subject to. Receivers
+// see the subject subj. route reports whether any receiver took the message.
 func (p *Publisher) route(e *subject.Entry[destination], m *message) (delivered bool) {
 	if e.Note&noteReply != 0 {
 		return p.routeReply(*m)
@@ -170,14 +166,14 @@ func (p *Publisher) route(e *subject.Entry[destination], m *message) (delivered 
 	return delivered
 }
 
-// begin sets the message that deliver delivers.
+// begin sets the current message.
 func (p *Publisher) begin(m *message) {
 	p.message = *m
 	p.head = append(append(append(p.head[:0], "HMSG "...), m.subj...), ' ')
 	p.tail, p.hTail = p.tail[:0], p.hTail[:0]
 }
 
-// end sends the message to peers, and forgets it.
+// end forwards the current message to peers, and clears it.
 func (p *Publisher) end() {
 	if len(p.copies) > 0 {
 		p.forward()
@@ -204,8 +200,7 @@ func (p *Publisher) nested() *Publisher {
 	return p.child
 }
 
-// flush ends a batch. With hold, the calling publisher is held back for a
-// while if a destination lags far behind.
+// flush ends a batch. With hold, it waits briefly if a receiver is far behind.
 func (p *Publisher) flush(hold bool) {
 	p.count()
 	for _, c := range p.dirty {
@@ -222,7 +217,7 @@ func (p *Publisher) flush(hold bool) {
 	p.endBatch()
 }
 
-// endBatch forgets the destinations.
+// endBatch resets the state of the batch.
 func (p *Publisher) endBatch() {
 	clear(p.dirty)
 	if cap(p.dirty) > 4096 {
@@ -236,7 +231,7 @@ func (p *Publisher) endBatch() {
 	p.count()
 }
 
-// count makes the messages of the batch count for the account.
+// count adds the batch's deliveries to the account's counters.
 func (p *Publisher) count() {
 	if p.outMsgs > 0 {
 		p.acc.outMsgs.Add(p.outMsgs)
@@ -245,8 +240,8 @@ func (p *Publisher) count() {
 	}
 }
 
-// Error sends the client a protocol error ("-ERR 'text'"); the connection
-// stays. It may be called at any time.
+// Error sends the client a protocol error ("-ERR 'text'") and keeps the connection open. It may be
+// called at any time.
 func (c *ClientInfo) Error(text string) {
 	if c.c != nil {
 		c.c.sendErr(text)

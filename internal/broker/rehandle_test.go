@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestRehandle changes the subjects of a handler again and again while others publish
-// to one that it always has, in whatever way: each message is handled once.
+// TestRehandle keeps changing a handler's subjects while clients publish to a subject that always
+// matches one of them. Each message must be handled once.
 func TestRehandle(t *testing.T) {
 	s, err := New(Options{NoListen: true})
 	if err != nil {

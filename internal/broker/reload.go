@@ -13,22 +13,22 @@ import (
 	"petiole/internal/wire"
 )
 
-// ErrNeedsRestart says that [Server.Reload] was asked for something that only
-// a new server can have.
+// ErrNeedsRestart is the error of [Server.Reload] for an option that cannot change at run time.
 var ErrNeedsRestart = errors.New("needs a restart")
 
-// Reload replaces the options of a running server. Those that it can not
-// change (Host, Port, ServerName, Version, JetStream, APILevel, Log, AfterRead)
-// have to be as they are, or the error wraps [ErrNeedsRestart]; then, or if the
-// options are not valid, everything stays as it was.
+// Reload replaces the options of a running server. If Host, Port, ServerName or JetStream is set to
+// another value, the error wraps [ErrNeedsRestart]. NoListen, Domain, Version, GitCommit, APILevel,
+// Log and AfterRead keep their values. After an error nothing has changed.
 //
-// Clients are treated as nats-server does: one whose user is gone or has another account is
-// disconnected, one whose credentials are no longer valid too, with
-// "Authorization Violation". The others get their user's new permissions, lose
-// the subscriptions that these no longer permit and are told each. Clients
-// beyond a lower MaxConn, of the server or of their account, are disconnected, any of them. So are clients
-// with more subscriptions than they may have now, and those whose certificate is no longer pinned.
-// Other connections with TLS stay as they are; new ones use the new certificates.
+// Clients are treated as in nats-server. A client is disconnected if:
+//   - its user was removed or moved to another account;
+//   - its credentials are no longer valid ("Authorization Violation");
+//   - it is among the arbitrary clients beyond a lowered MaxConn of the server or its account;
+//   - it has more subscriptions than it may now have;
+//   - its certificate is no longer pinned.
+//
+// The other clients get their new permissions, and an error for each subscription that they lose.
+// Existing TLS connections stay as they are, and new ones use the new certificates.
 func (s *Server) Reload(opts Options) error {
 	old := s.set.Load()
 	for _, same := range []struct {
@@ -51,8 +51,8 @@ func (s *Server) Reload(opts Options) error {
 	if err != nil {
 		return err
 	}
-	// Who is being authenticated is done before, or begins after; who connects
-	// is among the clients looked at here, or admitted by the new settings.
+	// With these locks, each login is applied entirely before or after the change. Each new
+	// connection is either in clients, or is accepted under the new settings.
 	s.reload.Lock()
 	s.mu.Lock()
 	s.set.Store(set)
@@ -95,7 +95,7 @@ func (s *Server) Reload(opts Options) error {
 	return nil
 }
 
-// expel ends the connection with an error, if the client can be told one.
+// expel closes the connection. It sends the error first if the connection is ready for that.
 func (c *client) expel(err *wire.Error) {
 	if c.ready.Load() {
 		c.fail(err)
@@ -104,19 +104,19 @@ func (c *client) expel(err *wire.Error) {
 	}
 }
 
-// reauthenticate looks at the client's credentials again.
+// reauthenticate checks the client's credentials again, and applies its new permissions.
 func (c *client) reauthenticate(set *settings) {
 	revision := c.srv.revisions.Load()
-	c.authMu.Lock() // it may be about to become another user
+	c.authMu.Lock() // a concurrent CONNECT may be changing the user
 	arg := c.cred.Load()
 	if arg == nil && (c.awaiting.Load() || !c.ready.Load()) {
-		c.awaiting.Store(c.listener(set).auth.on()) // still to come
+		c.awaiting.Store(c.listener(set).auth.on()) // the login has yet to happen
 		c.authMu.Unlock()
 		return
 	}
 	id := c.identity(arg)
 	if arg == nil {
-		id.arg = &connectArg{} // it never said CONNECT, which it did not have to
+		id.arg = &connectArg{} // the client never sent CONNECT, and did not have to
 	}
 	id.proved = c.proved
 	c.authMu.Unlock()
@@ -129,7 +129,7 @@ func (c *client) reauthenticate(set *settings) {
 	defer c.authMu.Unlock()
 	info := *c.info.Load()
 	if c.closing.Load() || c.cred.Load() != arg || c.srv.outdated(set, revision, info.Account) {
-		return // whoever has changed something since asks again
+		return // the newer change triggers its own check
 	}
 	switch {
 	case err == nil && adm.User.account() != info.Account:
@@ -191,7 +191,7 @@ func (c *client) numSubs() int {
 	return len(c.subs)
 }
 
-// same reports whether both permit the same.
+// same reports whether both grant the same permissions.
 func (p *perms) same(o *perms) bool {
 	if p == nil || o == nil {
 		return p == o
@@ -199,8 +199,7 @@ func (p *perms) same(o *perms) bool {
 	return reflect.DeepEqual(p.pub, o.pub) && reflect.DeepEqual(p.sub, o.sub) && reflect.DeepEqual(p.responses, o.responses)
 }
 
-// recheck ends sub if the client's permissions have changed and do not permit
-// it any more.
+// recheck ends sub if the client's current permissions do not allow it.
 func (c *client) recheck(sub *clientSub) {
 	ok, filter := true, false
 	if p := c.perms.Load(); p != nil {
@@ -219,19 +218,17 @@ func (c *client) recheck(sub *clientSub) {
 	c.log.Info("subscription ended: no longer permitted", "cid", c.info.Load().ID, "user", secret.Mask(c.info.Load().User), "subject", sub.subject, "queue", sub.queue)
 }
 
-// Lame reports whether the server takes no more clients.
+// Lame reports whether the server is in lame duck mode, and so accepts no clients.
 func (s *Server) Lame() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.lame
 }
 
-// LameDuck prepares for a stop without a crowd that comes back at once: it
-// stops listening, tells clients (INFO with ldm), waits for grace and then
-// disconnects one client after the other, spread over what is left of duration,
-// at most a second apart. It returns when no client is left, or when ctx ends.
-// What clients publish until then is served as ever. [Server.Shutdown] is still
-// to be called.
+// LameDuck drains the server so that its clients do not all reconnect at once. It stops listening,
+// sends INFO with ldm, and waits for grace. Then it disconnects the clients one by one, spread over
+// the rest of duration and at most a second apart. Until then they are served as usual. LameDuck
+// returns when no client is left or ctx ends. The caller must still call [Server.Shutdown].
 func (s *Server) LameDuck(ctx context.Context, duration, grace time.Duration) error {
 	s.mu.Lock()
 	if s.closed || s.lame {
@@ -277,7 +274,7 @@ func (s *Server) LameDuck(ctx context.Context, duration, grace time.Duration) er
 	for i, c := range clients {
 		c.finish(errShutdown, "")
 		due = due.Add(pause)
-		// With thousands of clients the pauses are shorter than timers are good for.
+		// With thousands of clients a single pause is below the timer resolution.
 		if d := time.Until(due); i < len(clients)-1 && d > time.Millisecond {
 			timer.Reset(d)
 			if err := wait(); err != nil {

@@ -67,7 +67,7 @@ func TestReloadUsers(t *testing.T) {
 		}
 		delete(want, line)
 	}
-	// What was permitted to it is not any more, although it is remembered.
+	// A revoked permission is gone, although the client's cache had it.
 	stays.send("PUB p.1 0\r\n\r\nPUB s.1 1\r\nx\r\nPUB s.2 1\r\nx\r\nPING\r\n")
 	stays.expect("-ERR 'Permissions Violation for Publish to \"p.1\"'\r\nMSG s.1 1 1\r\nx\r\nPONG\r\n")
 	rawAs(t, s, "new password", "d")
@@ -75,7 +75,7 @@ func TestReloadUsers(t *testing.T) {
 		t.Errorf("%d subscriptions", st.Subscriptions)
 	}
 
-	// Nobody needs to log in any more; then everybody.
+	// First no login is required, then all clients need one.
 	check(t, reload(s, Options{}))
 	open := rawDial(t, s)
 	open.send(quiet + "PING\r\n")
@@ -104,10 +104,9 @@ func TestReloadDeniesPartOfASubscription(t *testing.T) {
 	r.expect("MSG x.secret 1 0\r\n\r\n")
 }
 
-// A client that becomes another user while permissions are looked at again has
-// those of the user that it has become.
+// A client that logs in as another user during a reload ends up with the new user's permissions.
 func TestReloadWhileAClientBecomesAnotherUser(t *testing.T) {
-	slow, err := bcrypt.GenerateFromPassword([]byte("a"), bcrypt.MinCost) // so that there is time for it
+	slow, err := bcrypt.GenerateFromPassword([]byte("a"), bcrypt.MinCost) // slow enough for the two to overlap
 	check(t, err)
 	options := func(extra string) Options {
 		return Options{Users: []User{
@@ -127,8 +126,8 @@ func TestReloadWhileAClientBecomesAnotherUser(t *testing.T) {
 	}
 }
 
-// What a client logged in with is compared with a hash anew only if that is
-// another one: with many clients a reload would take minutes.
+// A reload compares a password with its hash again only if the hash has changed. Otherwise a reload
+// with many clients would take minutes.
 func TestReloadComparesNoHashTwice(t *testing.T) {
 	var compared atomic.Int64
 	original := matches
@@ -161,7 +160,7 @@ func TestReloadComparesNoHashTwice(t *testing.T) {
 			t.Errorf("%d comparisons after reload %d, want %d", n, i, step.want)
 		}
 	}
-	// The guest has shown nothing.
+	// The guest presented no credentials.
 	opts := options(second, "z")
 	opts.NoAuthUser, opts.AuthToken = "", guest
 	check(t, reload(s, opts))
@@ -249,8 +248,8 @@ func TestReloadTLS(t *testing.T) {
 	check(t, dial(t, s).Flush())
 }
 
-// TestReloadWhileClientsCome has permissions change while clients connect,
-// subscribe and publish: in the end nobody has what is not permitted.
+// TestReloadWhileClientsCome changes permissions while clients connect, subscribe and publish. In
+// the end every client has the latest permissions.
 func TestReloadWhileClientsCome(t *testing.T) {
 	permitted := func(n int) Options {
 		return Options{Users: []User{user("a", "a", []string{fmt.Sprintf("p.%d", n)}, []string{fmt.Sprintf("s.%d", n)})}}
@@ -330,14 +329,14 @@ func secure(a *authority) nats.Option {
 	}
 }
 
-// TestLameDuck stays within the time of grace: clients are told and served, and
-// no new ones are taken.
+// TestLameDuck covers the grace period: clients are notified and still served, and new ones are
+// refused.
 func TestLameDuck(t *testing.T) {
 	s := run(t, Options{ConnectURLs: []string{"127.0.0.1:1"}})
 	told := make(chan struct{})
 	nc := dial(t, s, nats.LameDuckModeHandler(func(*nats.Conn) { close(told) }), nats.NoReconnect())
 	check(t, nc.Flush())
-	old := rawDial(t, s) // protocol 0: is told nothing
+	old := rawDial(t, s) // protocol 0 gets no notice
 	old.send(quiet + "SUB still 1\r\nPING\r\n")
 	old.expect("PONG\r\n")
 	r := rawAs(t, s, "x", "y")
@@ -370,7 +369,7 @@ func TestLameDuck(t *testing.T) {
 	}
 }
 
-// TestLameDuckEmpties: after the time of grace all clients are disconnected.
+// TestLameDuckEmpties checks that all clients are disconnected after the grace period.
 func TestLameDuckEmpties(t *testing.T) {
 	s := run(t, Options{})
 	rs := make([]*raw, 7)

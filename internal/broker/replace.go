@@ -1,7 +1,7 @@
 package broker
 
-// Replace is [Account.Rehandle] for registrations that may have other handlers: it keeps none of
-// them. To publishers the handler changes at once, so each message is handled exactly once.
+// Replace is [Account.Rehandle] for registrations that may have another handler, so it keeps none
+// of them. Publishers see the change atomically, and each message is handled exactly once.
 func (a *Account) Replace(subs []*Subscription, subjects []string, h Handler) ([]*Subscription, error) {
 	var term uint64 // rehandle keeps only registrations of the same term
 	for _, sub := range subs {

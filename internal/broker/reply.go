@@ -10,7 +10,7 @@ import (
 	"petiole/internal/wire"
 )
 
-// What a client is told, and how a connection ends.
+// This file sends protocol lines to a client, and closes connections.
 
 var (
 	lineOK   = []byte("+OK\r\n")
@@ -75,9 +75,8 @@ var (
 	errShutdown     = errors.New("server shut down")
 )
 
-// After an error the rest of what a client sends is read and thrown away for
-// this long and this many octets: closing a socket with input unread would
-// take the error message back that the client is to see.
+// After an error, the server reads and discards input for at most this time and this many bytes.
+// Closing a socket with unread input sends a reset, which could make the client miss the error.
 const (
 	lingerTime  = 500 * time.Millisecond
 	lingerBytes = 4 << 20
@@ -91,7 +90,8 @@ func (e *clientError) Error() string { return "the client reports an error: " + 
 // fail sends err and ends the connection.
 func (c *client) fail(err *wire.Error) { c.finish(err, err.Error()) }
 
-// finish sends text, if any, as error and ends the connection.
+// finish sends text as -ERR, unless it is empty, and closes the connection after the queue is
+// written.
 func (c *client) finish(why error, text string) {
 	if c.closing.Swap(true) {
 		return
@@ -128,8 +128,8 @@ func (c *client) halfClose() {
 	}
 }
 
-// drain sends what is queued to a client that has ended its sending side, for it may
-// still read. It has WriteDeadline for that, and gets nothing new.
+// drain writes the queue to a client that has half-closed its connection, because it may still be
+// reading. The client gets no new messages, and has WriteDeadline to read the rest.
 func (c *client) drain() {
 	c.unsubscribeAll()
 	c.out.mu.Lock()
@@ -139,7 +139,7 @@ func (c *client) drain() {
 	t := time.NewTimer(c.srv.set.Load().WriteDeadline)
 	defer t.Stop()
 	if hc, ok := c.conn.(interface{ CloseWrite() error }); below(&c.out, 1, t.C) && ok {
-		_ = hc.CloseWrite() // with TLS it tells the client that this is all
+		_ = hc.CloseWrite() // with TLS this sends close_notify
 	}
 }
 

@@ -9,13 +9,14 @@ import (
 // subject may still be on its way, so the broker remembers the mapped form for a while, and puts it
 // back into what the client publishes.
 
-// maxReturns bounds one generation of a client's mapped replies.
+// maxMappedReplies bounds one generation of a client's mapped replies.
 const maxReturns = 16 << 10
 
-// returns are the mapped replies of one client's recent requests, by their original subject. Each
-// stays for at least replyGrace, unless maxReturns others follow. The client's out.mu guards them.
+// mappedReplies holds the mapped reply subjects of the requests that one client got recently, by
+// original subject. Each stays for at least replyGrace, unless maxMappedReplies others follow. The
+// client's out.mu guards the fields.
 type returns struct {
-	some         atomic.Bool // read without the lock
+	some         atomic.Bool // false if both maps are empty; read without the lock
 	newer, older map[string]string
 	rotated      time.Time
 }
@@ -32,7 +33,7 @@ func (r *returns) add(mapped []byte, original int) {
 	r.newer[s[len(s)-original:]] = s
 }
 
-// age drops the generations that have had their grace.
+// age drops the generations that are older than replyGrace.
 func (r *returns) age() {
 	switch since := time.Since(r.rotated); {
 	case since > 2*replyGrace:
@@ -53,7 +54,7 @@ func (r *returns) restore(subj []byte) []byte {
 	return subj
 }
 
-// shownReply returns the reply subject of the message at hand as clients see it.
+// shownReply returns the reply subject of the current message as clients see it.
 func (p *Publisher) shownReply() []byte {
 	if r, ok := p.acc.srv.parseReply(p.reply); ok {
 		return r.subject
@@ -61,9 +62,10 @@ func (p *Publisher) shownReply() []byte {
 	return p.reply
 }
 
-// routeReturning routes a message of a client that has got requests from other clusters. It may be
-// an answer, or a request that the client passes on. Requests to the server keep their reply,
-// because a mapped one would stop them from crossing a gateway.
+// routeReturning routes a message of a client that recently got requests from other clusters. The
+// message may be a response, or a request that the client passes on, so it restores the mapped form
+// of both subjects. Requests to the server keep their reply subject, because a mapped one would
+// stop them from crossing a gateway.
 func (c *client) routeReturning(m message) bool {
 	r := &c.out.returns
 	c.out.mu.Lock()

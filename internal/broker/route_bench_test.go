@@ -10,10 +10,9 @@ import (
 	"petiole/internal/wire"
 )
 
-// BenchmarkRoute measures what the server does for each message that a client
-// publishes: parsing, routing, queueing for the subscribers. Nothing is written to
-// sockets, and the median of small batches does not depend on what else the machine
-// does, so that small differences show.
+// BenchmarkRoute measures the server's work per published message: parsing, routing and queueing.
+// It writes to no socket. It reports the median of small batches, which other load on the machine
+// hardly affects, so small differences show.
 func BenchmarkRoute(b *testing.B) {
 	payload := bytes.Repeat([]byte{'x'}, 128)
 	plain := fmt.Appendf(nil, "PUB a.b 128\r\n%s\r\n", payload)
@@ -45,7 +44,7 @@ func BenchmarkRoute(b *testing.B) {
 			r := rawDial(b, s)
 			r.send(quiet + "PING\r\n")
 			r.expect("PONG\r\n")
-			var c *client // r's; it is idle
+			var c *client // the server's side of r, which is idle
 			s.mu.Lock()
 			for _, o := range s.clients {
 				if c == nil || o.info.Load().ID > c.info.Load().ID {

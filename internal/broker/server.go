@@ -35,12 +35,12 @@ var ErrServerClosed = errors.New("server closed")
 type Server struct {
 	set   atomic.Pointer[settings]
 	id    func() string // derives the ID on its first call
-	key   nkeys.KeyPair // that id is the public half of
+	key   nkeys.KeyPair // the key pair whose public key is the ID
 	acc   *Account      // GlobalAccount
 	log   *slog.Logger
 	start time.Time
 
-	// The constants of these names, but for tests and small limits.
+	// These default to the constants of the same names. Tests and a small MaxPending change them.
 	stallFrom            int64
 	stallMax, stuckAfter time.Duration
 
@@ -54,11 +54,11 @@ type Server struct {
 
 	mu      sync.Mutex
 	ln      net.Listener
-	addr    net.Addr // of ln; stays when it is closed
+	addr    net.Addr // the address of ln; kept after ln is closed
 	closed  bool
-	lame    bool // no more clients are taken
+	lame    bool // lame duck mode: no more clients are accepted
 	clients map[uint64]*client
-	refused map[uint64]*client // told that they are one too many; they take no place
+	refused map[uint64]*client // connections beyond MaxConn that are being sent the error; they use no slot
 	swept   time.Time          // see evictSilent
 	serving sync.WaitGroup     // accept loop and clients
 
@@ -66,16 +66,16 @@ type Server struct {
 	accounts map[string]*Account
 	onMade   []func(*Account) // see EachAccount
 
-	loginWatchers []*func(account string) // replaced, not changed; guarded by accMu
+	loginWatchers []*func(account string) // copy-on-write; guarded by accMu
 
 	lastID    atomic.Uint64
-	documents atomic.Uint64 // sent about the server itself
+	documents atomic.Uint64 // sequence number of the documents that describe the server
 
-	reload    sync.RWMutex                 // held for reading while clients become users
-	importers map[string]map[*Account]bool // live accounts by those that they import from; guarded by reload
-	circular  map[*Account]bool            // live accounts that lack an import because of a circle; likewise
-	circles   accounts.Circles             // of live accounts; likewise
-	revisions atomic.Uint64                // counts those of accounts
+	reload    sync.RWMutex                 // read-locked while a login is applied
+	importers map[string]map[*Account]bool // live accounts, by the account that they import from; guarded by reload
+	circular  map[*Account]bool            // live accounts with an import that was skipped because of a cycle; guarded by reload
+	circles   accounts.Circles             // the imports of live accounts; guarded by reload
+	revisions atomic.Uint64                // incremented whenever an account's login rules change
 
 	remoteConns atomic.Pointer[RemoteConns]
 
@@ -138,7 +138,7 @@ func (s *Server) Start() error {
 	return nil
 }
 
-// listenError says what can be done about err.
+// listenError adds a remedy to err.
 func listenError(addr string, err error) error {
 	var dns *net.DNSError
 	switch {
@@ -167,7 +167,7 @@ func (s *Server) acceptLoop(ln net.Listener) {
 			if errors.Is(err, net.ErrClosed) {
 				return
 			}
-			// Out of file descriptors, mostly: clients that leave free some.
+			// Usually the process is out of file descriptors. Clients that leave will free some.
 			s.log.Error("clients can not be accepted for the moment", "err", err, "retry_in", pause)
 			time.Sleep(pause)
 			pause = min(2*pause, most)
@@ -178,12 +178,12 @@ func (s *Server) acceptLoop(ln net.Listener) {
 	}
 }
 
-// maxRefused is how many clients beyond MaxConn are told so at the same time.
-// Further ones are cut off, so that no crowd takes the process's files.
+// maxRefused is the number of connections beyond MaxConn that may be waiting for their error
+// message. Further ones are closed at once, so a flood cannot use up the file descriptors.
 const maxRefused = 64
 
-// accept takes a client that connected in the given way, and serves it in the
-// background. It reports whether the server takes clients at all.
+// accept serves a new connection of the given type in the background. It reports false if the
+// server has stopped accepting clients.
 func (s *Server) accept(conn net.Conn, kind string) bool {
 	c := &client{
 		srv: s, acc: s.acc, sock: conn, conn: conn, kind: kind, log: s.log, start: time.Now(), echo: true, verbose: true, pedantic: true,
@@ -204,8 +204,8 @@ func (s *Server) accept(conn net.Conn, kind string) bool {
 		_ = conn.Close()
 		return false
 	}
-	// Under the lock, as a reload replaces them: it looks at the clients that
-	// the settings before it have admitted.
+	// Load the settings under s.mu, which a reload holds too. So the reload sees every client that
+	// was accepted under the old settings.
 	set := s.set.Load()
 	logins := c.listener(set).auth
 	c.awaiting.Store(logins.on())
@@ -235,16 +235,16 @@ func (s *Server) accept(conn net.Conn, kind string) bool {
 	return true
 }
 
-// admitted lists the clients that have a place. The lock is held.
+// admitted lists the clients within MaxConn. The caller holds s.mu.
 func (s *Server) admitted() []*client { return slices.Collect(maps.Values(s.clients)) }
 
-// serve is the life of a client.
+// serve runs a connection from the handshake to its cleanup.
 func (s *Server) serve(c *client, set *settings, full bool) {
 	defer s.serving.Done()
 	id := c.info.Load().ID
 	pre, err := c.open(set, full)
 	if err == nil {
-		c.authMu.Lock() // a reload decides by it what the client still has to do
+		c.authMu.Lock() // reauthenticate reads ready under this lock
 		c.ready.Store(true)
 		c.authMu.Unlock()
 		c.mu.Lock()
@@ -315,7 +315,7 @@ func (s *Server) serve(c *client, set *settings, full bool) {
 	}
 }
 
-// info is the document of INFO.
+// info is the JSON argument of INFO.
 type info struct {
 	ID          string   `json:"server_id"`
 	Name        string   `json:"server_name"`
@@ -342,21 +342,21 @@ type info struct {
 	LameDuck    bool     `json:"ldm,omitempty"`
 	Connected   bool     `json:"connect_info,omitempty"` // follows the PONG for the first PING after CONNECT
 	Account     string   `json:"remote_account,omitempty"`
-	System      bool     `json:"acc_is_sys,omitempty"` // that is the system account
+	System      bool     `json:"acc_is_sys,omitempty"` // Account is the system account
 }
 
-// occasion is why a client gets INFO.
+// infoReason is why a client gets INFO.
 type occasion int
 
 const (
-	arrives  occasion = iota // it has just connected
-	connects                 // it has sent CONNECT
-	lameDuck                 // the server is about to leave
-	moves                    // there are other servers than before
+	arrives  occasion = iota // the client has just connected
+	connects                 // the client has sent CONNECT and its first PING
+	lameDuck                 // the server is about to stop
+	moves                    // the cluster's addresses have changed
 )
 
-// infoLine returns the INFO for a client. It says that TLS is required if first,
-// for which TLS has to be configured, or if the client has no choice.
+// infoLine returns the INFO line for a client. It sets tls_required if the listener has TLS, and
+// either TLS is mandatory or first is set.
 func (s *Server) infoLine(c *client, set *settings, first bool, why occasion) []byte {
 	ci, ln := c.info.Load(), c.listener(set)
 	port := set.Port
@@ -365,16 +365,16 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why occasion) []
 	}
 	host, urls := set.Host, s.ConnectURLs()
 	if set.Advertise != "" {
-		// Not among the addresses to reconnect to: a client whose check of the
-		// certificate fails for the address it was given would go on to that one.
+		// Do not add it to connect_urls. A client that fails to verify the certificate for its own
+		// URL would then try this address.
 		host, port = set.advertHost, set.advertPort
 	}
 	account, nonce, auth := "", c.nonce, ln.auth.required()
-	if why != arrives { // as nats-server, which says then what its configuration says
+	if why != arrives { // like nats-server, later INFOs show whether authentication is configured
 		nonce, auth = "", ln.auth.on()
 	}
 	switch why {
-	case lameDuck: // not to come back
+	case lameDuck: // the client must not reconnect here
 		urls = nil
 	case connects:
 		account = c.acc.name
@@ -388,7 +388,7 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why occasion) []
 	}
 	ip := ci.IP
 	if ln.proxyProtocol && !c.ready.Load() && !first {
-		ip = "" // the proxy's, as nothing has been read yet
+		ip = "" // the PROXY header is not read yet, so this is the proxy's address
 	}
 	offered := ln.tls != nil
 	doc, _ := json.Marshal(info{ // can not fail: plain fields
@@ -403,7 +403,7 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why occasion) []
 	return slices.Concat([]byte("INFO "), doc, lineEnd)
 }
 
-// ConnectURLs returns the addresses that clients are told to reconnect to.
+// ConnectURLs returns the addresses that INFO offers for reconnecting.
 func (s *Server) ConnectURLs() []string {
 	if cluster := s.urls.Load(); cluster != nil {
 		return *cluster
@@ -446,16 +446,15 @@ func (s *Server) Key() nkeys.KeyPair { return s.key }
 // Name returns the server name, by default the id.
 func (s *Server) Name() string { return cmp.Or(s.name, s.id()) }
 
-// Account returns the account of users that belong to no other, [GlobalAccount].
+// Account returns the default account, [GlobalAccount].
 func (s *Server) Account() *Account { return s.acc }
 
-// handlerGrace is how long Shutdown waits for handlers after its context.
+// handlerGrace is how long Shutdown waits for handlers after its context has ended.
 const handlerGrace = time.Second
 
-// Shutdown stops listening, sends what is queued and disconnects all clients.
-// When ctx ends first, the remaining clients are cut off and its error is
-// returned. Internal handlers are not called by clients once it has returned,
-// unless one of them is at work for more than a second after ctx has ended.
+// Shutdown stops listening, writes the queues and disconnects all clients. If ctx ends first, it
+// closes the remaining connections at once and returns ctx's error. After Shutdown has returned, no
+// client calls a handler, unless a handler was still running a second after ctx ended.
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.mu.Lock()
 	s.closed = true
@@ -495,7 +494,7 @@ type Stats struct {
 	Connections   int    // now
 	TotalConns    uint64 // since Start
 	Subscriptions int    // now, internal ones included
-	Internal      int    // of these, handlers of the program itself
+	Internal      int    // the part of Subscriptions that does not belong to clients
 	InMsgs        uint64 // from clients
 	InBytes       uint64 // header and data
 	OutMsgs       uint64 // to clients
@@ -504,7 +503,7 @@ type Stats struct {
 	Stalls        uint64 // times a publisher was held back for a slow consumer
 	StaleConns    uint64 // clients disconnected because they did not answer
 	AuthErrors    uint64
-	ProtoErrors   uint64 // clients disconnected because of what they sent
+	ProtoErrors   uint64 // clients disconnected for protocol or TLS errors
 }
 
 // addTo adds the account's counters.
@@ -546,7 +545,7 @@ type ConnInfo struct {
 	Start         time.Time
 	LastActivity  time.Time
 	RTT           time.Duration // of the last PING; 0 before the first PONG
-	Pending       int64         // octets queued for the client
+	Pending       int64         // bytes queued for the client
 	Subscriptions int
 	InMsgs        uint64
 	InBytes       uint64

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// settings is what [Options] say, checked, with defaults filled in and made
-// ready for use. It does not change; a reload replaces it.
+// settings are validated and compiled [Options] with defaults filled in. They are immutable; a
+// reload replaces them.
 type settings struct {
 	Options
 	auth      *auth                // the top-level logins
@@ -18,7 +18,7 @@ type settings struct {
 	made      time.Time
 	accounts  map[string]*accountSettings // by name
 
-	advertHost string // Advertise, taken apart
+	advertHost string // the parts of Advertise
 	advertPort int
 }
 
@@ -38,7 +38,7 @@ func newSettings(opts Options) (*settings, error) {
 	o.TLSOptions.Timeout = cmp.Or(o.TLSOptions.Timeout, DefaultTLSTimeout)
 	if o.AuthTimeout == 0 {
 		o.AuthTimeout = DefaultAuthTimeout
-		if o.TLS != nil { // where a handshake takes long, a login does
+		if o.TLS != nil { // a network that is slow for handshakes is slow for logins too
 			o.AuthTimeout = o.TLSOptions.Timeout + time.Second
 		}
 	}

@@ -48,7 +48,7 @@ func TestShutdownCutsOff(t *testing.T) {
 	r.send(quiet + "SUB a 1\r\nPING\r\n")
 	r.expect("PONG\r\n")
 	for range 20 {
-		s.Account().Publish("a", "", nil, make([]byte, 1<<20)) // is not read
+		s.Account().Publish("a", "", nil, make([]byte, 1<<20)) // the client does not read it
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
@@ -57,8 +57,8 @@ func TestShutdownCutsOff(t *testing.T) {
 	}
 }
 
-// TestChurn has clients come and go, subscribe and unsubscribe, while others
-// publish: what was acknowledged as subscribed gets every later message.
+// TestChurn lets clients connect, subscribe, unsubscribe and leave while others publish. A
+// confirmed subscription must get every later message.
 func TestChurn(t *testing.T) {
 	s := run(t, Options{})
 	stop := make(chan struct{})

@@ -53,7 +53,7 @@ func (p *largePool) put(s *slab) {
 	p.free = append(p.free, weak.Make(s))
 }
 
-// newSlab returns an empty slab with room for n octets and one reference.
+// newSlab returns an empty slab with room for n bytes and one reference.
 func newSlab(n int) *slab {
 	class := max(bits.Len(uint(max(n, 1)-1)), minSlabBits)
 	if class > maxSlabBits {
@@ -69,7 +69,7 @@ func newSlab(n int) *slab {
 	return s
 }
 
-// release gives one reference up.
+// release drops one reference.
 func (s *slab) release() {
 	if s.refs.Add(-1) > 0 {
 		return

@@ -10,12 +10,11 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// TestSlowConsumer has a client that reads nothing while another is flooded
-// along with it.
+// TestSlowConsumer floods two clients, of which one does not read.
 func TestSlowConsumer(t *testing.T) {
 	for name, o := range map[string]Options{
 		"pending":  {MaxPayload: 1 << 20, MaxPending: 4 << 20},
-		"deadline": {WriteDeadline: 2 * time.Second}, // longer than the other does not get a processor
+		"deadline": {WriteDeadline: 2 * time.Second}, // longer than any scheduling delay of the healthy client
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := run(t, o)
@@ -38,7 +37,7 @@ func TestSlowConsumer(t *testing.T) {
 					sent++
 				}
 				check(t, pub.Flush())
-				// So that it never has much pending, however busy the machine is.
+				// This keeps the healthy client's queue short, however busy the machine is.
 				until(t, "healthy consumer gets everything", func() bool { return got.Load() == sent })
 			}
 			if good.Stats().Reconnects != 0 || s.Stats().SlowConsumers != 1 || s.Stats().Connections != 2 {
@@ -48,10 +47,10 @@ func TestSlowConsumer(t *testing.T) {
 	}
 }
 
-// TestBackPressure has a consumer that starts to read only when its producer
-// is held back, and a limit far below what is sent.
+// TestBackPressure sends far more than the pending limit to a consumer that starts to read only
+// when its publisher waits.
 func TestBackPressure(t *testing.T) {
-	// However slow the machine is: the reader is waited for until it has read.
+	// The publisher waits until the consumer has read, however slow the machine is.
 	s := run(t, Options{MaxPending: 4 << 20}, func(s *Server) { s.stallMax, s.stuckAfter = time.Minute, time.Minute })
 	r := rawDial(t, s)
 	r.send(quiet + "SUB flood 1\r\nPING\r\n")

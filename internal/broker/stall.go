@@ -2,15 +2,15 @@ package broker
 
 import "time"
 
-// How publishers wait for those who read.
+// This file makes publishers wait for slow clients.
 
-// holdBack waits a little for a client with much pending, and reports whether
-// it did. One that takes nothing at all is not waited for again, and one of another
-// account only if it was asked for something: accounts do not slow each other down.
+// holdBack waits briefly for a client with a long queue, and reports whether it waited. It skips
+// stuck clients. It waits for a client of another account only when the message is a request, so
+// accounts do not slow each other down.
 func (p *Publisher) holdBack(c *client) bool {
 	o := &c.out
 	o.mu.Lock()
-	// A flusher that does not wait for the client is only short of a processor.
+	// Only a blocking flusher can be stuck. Any other flusher is just waiting for a CPU.
 	ready := o.pending < c.srv.stallFrom || o.closed || o.aloof && c != p.client || o.handed && time.Since(o.moved) > c.srv.stuckAfter
 	o.mu.Unlock()
 	if ready {
@@ -23,18 +23,16 @@ func (p *Publisher) holdBack(c *client) bool {
 	return true
 }
 
-// catchUp is called on the client's read loop when much of what it has asked for
-// itself is pending, be it answers or what it publishes to its own subscriptions.
-// Nothing more is read from it until it has read most of that, or has been
-// disconnected for taking nothing.
+// catchUp runs on the client's read loop when the client has filled its own queue, with responses
+// or with messages to its own subscriptions. It stops reading from the client until the queue has
+// shrunk, or the client is disconnected as a slow consumer.
 func (c *client) catchUp() {
 	set := c.srv.set.Load()
-	// Others publish to it meanwhile, and the next message may be of any size, with the
-	// line that announces it.
+	// Leave room for other publishers, and for a message of the maximum size with its control line.
 	most := max(min(set.MaxPending/4*3, set.MaxPending-int64(set.MaxPayload)-besideMessage), besideMessage)
 	if c.pub.own <= most {
 		return
 	}
-	c.endBatch() // what it waits for has to be on its way
+	c.endBatch() // flush first, or the queue would never shrink
 	below[struct{}](&c.out, most+1, nil)
 }

@@ -26,8 +26,8 @@ func only(t *testing.T, s *Server) *client {
 	return nil
 }
 
-// pipeDial returns a client that takes nothing before it reads: there is no kernel
-// between it and the server.
+// pipeDial returns an in-process client. No kernel buffers its input, so it accepts only what it
+// reads.
 func pipeDial(t *testing.T, s *Server) *raw {
 	t.Helper()
 	conn, err := s.InProcessConn()
@@ -40,12 +40,12 @@ func pipeDial(t *testing.T, s *Server) *raw {
 	return r
 }
 
-// TestOwnPace: a client that asks for far more than may be pending for it gets all of
-// it, though it begins to read only when nothing more is read from it.
+// TestOwnPace has a client request far more than its pending limit. It gets everything, although it
+// starts to read only after the server has stopped reading from it.
 func TestOwnPace(t *testing.T) {
 	const maxPending, total = 4 << 20, 24 << 20
 	for name, tc := range map[string]struct {
-		subs, size int // subscriptions that get each message, and its octets
+		subs, size int // the subscriptions that get each message, and its size in bytes
 		answered   bool
 	}{
 		"small messages":            {1, 1 << 10, false},
@@ -98,8 +98,8 @@ func TestOwnPace(t *testing.T) {
 	}
 }
 
-// TestOwnPaceFits: a client that has as much to read as leaves room for the largest
-// message, but not for its line, gets that message too.
+// TestOwnPaceFits fills a client's queue so that the largest payload still fits, but its control
+// line does not. The client must get that message too.
 func TestOwnPaceFits(t *testing.T) {
 	const size = 512 << 10
 	s := run(t, Options{MaxPayload: size, MaxPending: 2 * size})
@@ -124,11 +124,11 @@ func TestOwnPaceFits(t *testing.T) {
 	check(t, <-sent)
 }
 
-// TestOwnPaceEnds: one that does not read at all is disconnected.
+// TestOwnPaceEnds checks that such a client is disconnected if it never reads.
 func TestOwnPaceEnds(t *testing.T) {
 	s := run(t, Options{MaxPending: 4 << 20}, func(s *Server) { s.stallMax = time.Microsecond })
 	r := rawDial(t, s)
-	check(t, reload(s, Options{MaxPending: 4 << 20, WriteDeadline: 100 * time.Millisecond})) // too short for INFO
+	check(t, reload(s, Options{MaxPending: 4 << 20, WriteDeadline: 100 * time.Millisecond})) // set only now, because it is too short for sending INFO
 	r.send(quiet + "SUB own 1\r\n")
 	one := "PUB own 65536\r\n" + strings.Repeat("x", 65536) + "\r\n"
 	for {
@@ -136,14 +136,14 @@ func TestOwnPaceEnds(t *testing.T) {
 			break
 		}
 	}
-	until(t, "it is counted", func() bool { return s.Stats().SlowConsumers > 0 }) // after it has left
+	until(t, "it is counted", func() bool { return s.Stats().SlowConsumers > 0 }) // it is counted after it has left
 	if st := s.Stats(); st.SlowConsumers != 1 || st.Connections != 0 {
 		t.Errorf("%+v", st)
 	}
 }
 
-// TestBehindLargest: a client that has not read the largest message yet may get small
-// ones and the answers to its PINGs.
+// TestBehindLargest checks that small messages and PONGs can be queued after an unread message of
+// the largest size.
 func TestBehindLargest(t *testing.T) {
 	const size = 1 << 20
 	s := run(t, Options{MaxPayload: size, MaxPending: size, WriteDeadline: time.Hour})
@@ -164,8 +164,8 @@ func TestBehindLargest(t *testing.T) {
 	r.expect(want)
 }
 
-// TestHalfClosed: a client that has ended its sending side gets all that was on its
-// way to it, be it answers to what it sent last.
+// TestHalfClosed checks that a client that has half-closed gets its whole queue, including the
+// responses to its last input.
 func TestHalfClosed(t *testing.T) {
 	const count, size = 512, 64 << 10
 	ca := newAuthority(t)
@@ -205,11 +205,11 @@ func TestHalfClosed(t *testing.T) {
 	}
 }
 
-// TestHalfClosedForGood: one that does not read either is not kept.
+// TestHalfClosedForGood checks that a half-closed client that does not read is disconnected.
 func TestHalfClosedForGood(t *testing.T) {
 	s := run(t, Options{})
 	r := rawDial(t, s)
-	check(t, reload(s, Options{WriteDeadline: 50 * time.Millisecond})) // too short for INFO
+	check(t, reload(s, Options{WriteDeadline: 50 * time.Millisecond})) // set only now, because it is too short for sending INFO
 	r.send(quiet + "SUB a 1\r\nPING\r\n")
 	r.expect("PONG\r\n")
 	for range 32 {

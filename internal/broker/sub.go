@@ -18,9 +18,10 @@ type clientSub struct {
 	place
 	c   *client
 	sid []byte
-	// precision is that of subject, to tell for whom a message is from who listens in.
+	// precision is the subject.Precision of the subject. It separates the intended receiver from
+	// wildcard observers.
 	precision int
-	filter    atomic.Bool // some of what matches is denied to the client
+	filter    atomic.Bool // some matching subjects are denied, so each delivery must be checked
 	names     atomic.Pointer[inboxName]
 
 	// Guarded by the client's out.mu.
@@ -56,7 +57,7 @@ func (c *client) onSub(ev *wire.Event) {
 	c.mu.Lock()
 	if _, dup := c.subs[string(ev.SID)]; dup {
 		c.mu.Unlock()
-		c.ok() // as nats-server: the first one stays, whatever the second is
+		c.ok() // as in nats-server, a duplicate sid is ignored
 		return
 	}
 	if !subject.Valid(sub.subject) {
@@ -72,7 +73,7 @@ func (c *client) onSub(ev *wire.Event) {
 	c.subs[string(sub.sid)] = sub
 	c.mu.Unlock()
 	if c.perms.Load() != perms {
-		c.recheck(sub) // the permissions changed meanwhile, and who changed them may not have seen sub
+		c.recheck(sub) // the permissions changed concurrently, and that change may have missed sub
 	}
 	sub.enter(sub, false)
 	c.ok()
@@ -97,14 +98,14 @@ func (c *client) onUnsub(ev *wire.Event) {
 	c.ok()
 }
 
-// unsubscribe takes sub out; no message is delivered to it any more. It may be
-// called from any goroutine, more than once; async is for [place.leave].
+// unsubscribe removes sub, which then gets no more messages. It may be called from any goroutine,
+// and more than once. See [place.enter] for async.
 func (c *client) unsubscribe(sub *clientSub, async bool) {
 	if sub.closed.Swap(true) {
 		return
 	}
-	// Deliveries check the flag with out.mu held, and what the client is told
-	// next is queued under it too: no message follows the answer to UNSUB.
+	// Deliveries check closed under out.mu, and protocol lines are queued under the same lock. So
+	// no message follows the response to UNSUB.
 	c.mu.Lock()
 	if c.subs[string(sub.sid)] == sub {
 		delete(c.subs, string(sub.sid))

@@ -14,8 +14,8 @@ import (
 	"petiole/internal/subject"
 )
 
-// What clients of an account may ask nats-server about itself and about them,
-// without being in its system account; with the same documents.
+// The requests that nats-server answers for every account, not only for the system account. The
+// responses have its format.
 const (
 	subjUserInfo      = "$SYS.REQ.USER.INFO"
 	subjAccountConnz  = "$SYS.REQ.ACCOUNT.PING.CONNZ"
@@ -24,17 +24,16 @@ const (
 	connzDefaultLimit = 1024
 )
 
-// AnswerSystem answers the requests below $SYS.REQ that nats-server answers
-// every client: USER.INFO, ACCOUNT.PING.CONNZ and STATZ, SERVER.PING.CONNZ.
-// Others have no responders, as there for whoever is not in the system account, whose
-// requests package monitor answers.
+// AnswerSystem registers the handlers below $SYS.REQ that every client may use: USER.INFO,
+// ACCOUNT.PING.CONNZ and STATZ, and SERVER.PING.CONNZ. As in nats-server, other requests have no
+// responders outside the system account. Package monitor serves that account.
 func (s *Server) AnswerSystem() { s.EachAccount((*Account).answerSystem) }
 
-// answerSystem answers the account's clients, about nothing but the account.
+// answerSystem registers the account's handlers. They reveal nothing about other accounts.
 func (a *Account) answerSystem() {
 	sys := &system{a}
 	_, _ = a.HandleLocal(subjUserInfo, Requests(func(m *Msg) {
-		if m.Client.c == nil { // only its own node knows a client
+		if m.Client.c == nil { // only the client's own node knows its details
 			m.Decline()
 			return
 		}
@@ -52,13 +51,13 @@ func (a *Account) answerSystem() {
 // system answers requests about an account.
 type system struct{ acc *Account }
 
-// systemError is how a request that cannot be served is answered.
+// systemError is the error in a response.
 type systemError struct {
 	Code        int    `json:"code"` // as in HTTP
 	Description string `json:"description,omitempty"`
 }
 
-// ServerInfo introduces the server in an answer.
+// ServerInfo identifies the server in a response or event.
 type ServerInfo struct {
 	Name      string    `json:"name"`
 	Host      string    `json:"host"`
@@ -73,7 +72,7 @@ type ServerInfo struct {
 	Time      time.Time `json:"time"`
 }
 
-// Introduce returns what the server's next document says about the server.
+// Describe returns the server's description for a response or event. Each call increments Seq.
 func (s *Server) Introduce() ServerInfo {
 	set := s.set.Load()
 	doc := ServerInfo{
@@ -86,7 +85,7 @@ func (s *Server) Introduce() ServerInfo {
 	return doc
 }
 
-// respond sends what answer says to whoever asks, if an answer is wanted.
+// respond sends the result of answer to the reply subject of m, if it has one.
 func (sys *system) respond(m *Msg, answer func(*Msg) (any, *systemError)) {
 	if len(m.Reply) == 0 {
 		return
@@ -135,7 +134,7 @@ type systemSubjects struct {
 	Deny  []string `json:"deny,omitempty"`
 }
 
-// userInfo tells a client whom it counts as.
+// userInfo returns the client's user, account and permissions.
 func (sys *system) userInfo(m *Msg) (any, *systemError) {
 	doc := struct {
 		User        string             `json:"user"`
@@ -143,7 +142,7 @@ func (sys *system) userInfo(m *Msg) (any, *systemError) {
 		AccountName string             `json:"account_name,omitempty"`
 		UserName    string             `json:"user_name,omitempty"`
 		Permissions *systemPermissions `json:"permissions,omitempty"`
-		Expires     time.Duration      `json:"expires,omitempty"` // from now on, in ns
+		Expires     time.Duration      `json:"expires,omitempty"` // remaining time, in ns
 	}{User: m.Client.User, Account: m.Client.Account, AccountName: sys.acc.Label()}
 	if adm := m.Client.Admission; adm != nil {
 		if doc.UserName = adm.Label; !adm.Expires.IsZero() {
@@ -162,8 +161,8 @@ func (sys *system) userInfo(m *Msg) (any, *systemError) {
 	return doc, nil
 }
 
-// statz gives the account's counters, whatever accounts the request names, as
-// nats-server does.
+// statz returns the account's own counters. Like nats-server, it ignores the accounts that the
+// request names.
 func (sys *system) statz(m *Msg) (any, *systemError) {
 	var opts struct {
 		Accounts []string `json:"accounts"`
@@ -178,7 +177,7 @@ func (sys *system) statz(m *Msg) (any, *systemError) {
 	}{sys.acc.srv.id(), time.Now().UTC(), []AccountStat{sys.acc.Stat()}}, nil
 }
 
-// connzOptions are those of nats-server's CONNZ.
+// connzOptions are the options of nats-server's CONNZ.
 type connzOptions struct {
 	Sort                string `json:"sort"`
 	Auth                bool   `json:"auth"`
@@ -218,7 +217,7 @@ type connzConn struct {
 	TLSVersion   string    `json:"tls_version,omitempty"`
 	TLSCipher    string    `json:"tls_cipher_suite,omitempty"`
 	User         string    `json:"authorized_user,omitempty"`
-	Account      string    `json:"account,omitempty"` // but for GlobalAccount
+	Account      string    `json:"account,omitempty"` // empty for GlobalAccount
 	JWT          string    `json:"jwt,omitempty"`
 	Issuer       string    `json:"issuer_key,omitempty"`
 	AccountTag   string    `json:"name_tag,omitempty"`
@@ -255,7 +254,7 @@ var connzOrder = map[string]func(a, b *ConnInfo) int{
 	"rtt":        func(a, b *ConnInfo) int { return cmp.Compare(b.RTT, a.RTT) },
 }
 
-// check says what is wrong with the options.
+// check validates the options and fills in defaults.
 func (o *connzOptions) check() *systemError {
 	bad := func(format string, args ...any) *systemError {
 		return &systemError{Code: http.StatusInternalServerError, Description: fmt.Sprintf(format, args...)}
@@ -291,8 +290,8 @@ func (sys *system) connz(m *Msg) (any, *systemError) {
 	return sys.acc.srv.connz(&o, sys.acc.name), nil
 }
 
-// Connz lists the connections of an account, or of all if none is named, as CONNZ does. The
-// options are those of the request, in JSON, or nothing.
+// Connz returns the CONNZ document for an account, or for all accounts if account is empty. opts
+// holds the request's options in JSON, or is empty.
 func (s *Server) Connz(opts []byte, account string) (any, error) {
 	var o connzOptions
 	if len(opts) > 0 {
@@ -312,7 +311,7 @@ func (s *Server) Connz(opts []byte, account string) (any, error) {
 	return s.connz(&o, o.Account), nil
 }
 
-// connz lists the connections of an account, or of all. Of those that are closed none is
+// connz lists the connections of an account, or of all accounts. Closed connections are not
 // remembered.
 func (s *Server) connz(o *connzOptions, account string) any {
 	var conns []ConnInfo
@@ -378,7 +377,7 @@ func (c *ConnInfo) doc(o *connzOptions, now time.Time) connzConn {
 	return doc
 }
 
-// subscriptions lists what the client is subscribed to, by id.
+// subscriptions lists the client's subscriptions, sorted by sid.
 func (c *client) subscriptions() []SubInfo {
 	cid := c.info.Load().ID
 	c.mu.Lock()
@@ -399,7 +398,7 @@ func (c *client) subscriptions() []SubInfo {
 	return list
 }
 
-// Span writes a duration in whole seconds as nats-server does: "1d2h3m4s".
+// FormatUptime formats a duration in whole seconds as nats-server does: "1d2h3m4s".
 func Span(d time.Duration) string {
 	s := int64(max(d, 0) / time.Second)
 	parts := []struct {

@@ -12,8 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// ask requests a document below $SYS.REQ, and returns it without what is never
-// the same twice.
+// ask requests a document below $SYS.REQ, and returns it without the fields that vary between runs.
 func ask(t *testing.T, nc *nats.Conn, subj, opts string) map[string]any {
 	t.Helper()
 	m, err := nc.Request("$SYS.REQ."+subj, []byte(opts), patience)
@@ -40,7 +39,7 @@ func ask(t *testing.T, nc *nats.Conn, subj, opts string) map[string]any {
 	return doc
 }
 
-// TestSystemRequests holds the answers against those of nats-server.
+// TestSystemRequests compares the responses with those of nats-server.
 func TestSystemRequests(t *testing.T) {
 	s := run(t, Options{ServerName: "o", Users: []User{
 		{Name: "ada", Password: "a", Permissions: &Permissions{
@@ -111,7 +110,7 @@ func TestSystemRequests(t *testing.T) {
 					if c["pending_bytes"].(float64) > 0 { // an answer may be on its way
 						c["pending_bytes"] = 0.0
 					}
-					if l, ok := c["subscriptions_list"].([]any); ok { // the inbox has a name of its own
+					if l, ok := c["subscriptions_list"].([]any); ok { // the inbox's name is random
 						for i, s := range l {
 							if strings.HasPrefix(s.(string), "_ADA.") {
 								l[i] = "_ADA.*"
@@ -128,7 +127,7 @@ func TestSystemRequests(t *testing.T) {
 		}
 	}
 
-	check(t, ada.Flush()) // a request is counted after its answer may have left
+	check(t, ada.Flush()) // the response may arrive before the request is counted
 	detail := ask(t, bob, "SERVER.PING.CONNZ", `{"cid":1,"subscriptions_detail":true}`)["data"].(map[string]any)["connections"].([]any)[0].(map[string]any)
 	subs, _ := json.Marshal(detail["subscriptions_list_detail"])
 	if want := `{"cid":1,"msgs":0,"qgroup":"q","sid":"2","subject":"c.*"}`; !strings.Contains(string(subs), want) {
@@ -142,8 +141,8 @@ func TestSystemRequests(t *testing.T) {
 		t.Errorf("STATZ %v", st)
 	}
 
-	// What only nats-server's system account may ask has nobody to answer, and
-	// who may not ask is told so.
+	// Requests for the system account have no responders here, and a client without the permission
+	// gets an error.
 	if _, err := eve.Request("$SYS.REQ.SERVER.PING.VARZ", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("VARZ: %v", err)
 	}

@@ -46,7 +46,7 @@ func newAuthority(tb testing.TB) *authority {
 	return a
 }
 
-// issue signs a certificate for what tmpl says beside keys and dates.
+// issue signs a certificate from tmpl, and fills in its keys and dates.
 func (a *authority) issue(tb testing.TB, tmpl x509.Certificate) tls.Certificate {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	check(tb, err)
@@ -79,7 +79,7 @@ func TestTLSOptional(t *testing.T) {
 	if c := s.Conns(); len(c) != 2 || c[0].TLS || !c[1].TLS {
 		t.Errorf("%+v", c)
 	}
-	// One octet at a time is a client as well.
+	// A client may send one byte at a time.
 	slow := rawDial(t, s)
 	for _, b := range "PING\r\n" {
 		slow.send(string(b))
@@ -163,7 +163,7 @@ func TestTLSHandshakeTimeoutAndRate(t *testing.T) {
 	}
 	s = run(t, Options{TLS: ca.server(t), TLSOptions: TLSOptions{RateLimit: 2}})
 	end := time.Now().Add(patience)
-	for { // three within one second, sooner or later
+	for { // repeat until three handshakes fall within one second
 		rs := []*raw{rawDial(t, s), rawDial(t, s), rawDial(t, s), rawDial(t, s)}
 		_ = rs[3].conn.SetReadDeadline(time.Now().Add(time.Second))
 		line, _ := rs[3].r.ReadString('\n')

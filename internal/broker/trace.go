@@ -20,21 +20,21 @@ func (c *client) trace(dir string, line []byte) {
 		slog.Uint64("cid", c.info.Load().ID), slog.String("op", string(bytes.TrimRight(line, "\r\n"))))
 }
 
-// connectShown are the fields of CONNECT that hold no secrets. Of any other it is
-// not known: it may be the password under a name that was mistyped.
+// connectShown lists the fields of CONNECT that hold no secrets. All others are redacted, because
+// an unknown field may be a password under a mistyped name.
 var connectShown = []string{
 	"verbose", "pedantic", "tls_required", "user", "nkey", "name", "lang", "version", "protocol", "echo", "headers", "no_responders", "account",
 	"new_account",
 }
 
-// traceConnect returns the document of CONNECT without secrets.
+// traceConnect returns the argument of CONNECT without secrets.
 func traceConnect(arg []byte) string {
 	var doc map[string]any
 	if json.Unmarshal(arg, &doc) != nil {
-		return "(malformed)" // who knows what secrets it holds
+		return "(malformed)" // it may contain secrets
 	}
 	for field, v := range doc {
-		// Decoding does not distinguish capitals either.
+		// JSON decoding ignores case too.
 		shown := slices.ContainsFunc(connectShown, func(name string) bool { return strings.EqualFold(name, field) })
 		switch text, isText := v.(string); {
 		case v == nil:

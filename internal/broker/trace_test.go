@@ -60,8 +60,7 @@ func TestTrace(t *testing.T) {
 	}
 }
 
-// Decoding finds the fields of CONNECT however they are spelled, and so has the
-// trace to find the secrets.
+// JSON decoding accepts many spellings of a field of CONNECT. The trace must redact all of them.
 func TestTraceShowsNoSecrets(t *testing.T) {
 	for _, field := range []string{"pass", "PASS", "Pass", `pa\u0073s`, "pa\u017fs", "auth_token", "AUTH_TO\u212aEN", "jwt", "SIG", "password", "token", "proxy_sig"} {
 		got := traceConnect([]byte(`{"user":"u","` + field + `":"hidden","pass":null}`))
@@ -75,7 +74,7 @@ func TestTraceShowsNoSecrets(t *testing.T) {
 	}
 }
 
-// TestLogOfClientsShowsNoSecrets: whatever a client calls itself.
+// TestLogOfClientsShowsNoSecrets covers secrets in the names that a client gives itself.
 func TestLogOfClientsShowsNoSecrets(t *testing.T) {
 	var out logLines
 	s := run(t, Options{Log: slog.New(slog.NewTextHandler(&out, nil))})

@@ -6,15 +6,16 @@ import (
 	"slices"
 )
 
-// Edges come over links and people over HTTP, not as clients, and may show the same credentials.
+// This file authenticates callers that are not NATS clients: edges on links, and people over HTTP.
+// They may use the same credentials as clients.
 
-// ConnEdge is the way in which an edge connects, among those that a user may be restricted to.
+// ConnEdge is the connection type of an edge, for [User.ConnTypes].
 const ConnEdge = "LEAFNODE"
 
-// ErrNoAdmit says that there is no [Options.Admit] to ask.
+// ErrNoAdmit is returned if [Options.Admit] is not set.
 var ErrNoAdmit = errors.New("nobody decides about credentials here")
 
-// Admit has [Options.Admit] decide about somebody who is no client. l has what is shown.
+// Admit passes the credentials of an external caller to [Options.Admit].
 func (s *Server) Admit(ctx context.Context, l *Login) (*Admission, error) {
 	set := s.set.Load()
 	if set.Admit == nil {
@@ -28,9 +29,9 @@ func (s *Server) Admit(ctx context.Context, l *Login) (*Admission, error) {
 	return adm, err
 }
 
-// Identify decides about somebody who is no client by what decides about clients: [Options.Admit]
-// or the configured users. Who proves nothing is nobody, even where clients need not log in. It may
-// be asked again with the same l.
+// Identify authenticates an external caller like a client, by [Options.Admit] or by the configured
+// users. It refuses a caller without credentials, even if clients need none. It may be called again
+// with the same l.
 func (s *Server) Identify(ctx context.Context, l *Login) (*Admission, error) {
 	set := s.set.Load()
 	if l.User == "" && l.Token == "" && l.Signature == "" || set.Admit == nil && !set.auth.on() {
@@ -48,8 +49,8 @@ func (s *Server) Identify(ctx context.Context, l *Login) (*Admission, error) {
 	return adm, err
 }
 
-// visit has l be decided about by the server as it is set up now. What has been proven before is
-// not found out again.
+// prepareExternal binds l to the server's current settings. It keeps the cached result of an
+// earlier password check.
 func (l *Login) visit(s *Server, set *settings) {
 	var before proof
 	if l.id != nil {
@@ -62,8 +63,8 @@ func (l *Login) visit(s *Server, set *settings) {
 	}
 }
 
-// WatchLogins has fn, which must not block, called with an account whenever [Server.Reconsider]
-// is, until cancel is called.
+// WatchLogins calls fn with the account of each call of [Server.Reconsider], until cancel is
+// called. fn must not block.
 func (s *Server) WatchLogins(fn func(account string)) (cancel func()) {
 	s.accMu.Lock()
 	defer s.accMu.Unlock()
@@ -76,7 +77,7 @@ func (s *Server) WatchLogins(fn func(account string)) (cancel func()) {
 	}
 }
 
-// tellWatchers tells those that watch logins of an account.
+// notifyLoginWatchers calls the functions registered with WatchLogins.
 func (s *Server) tellWatchers(account string) {
 	s.accMu.Lock()
 	list := s.loginWatchers
@@ -86,8 +87,8 @@ func (s *Server) tellWatchers(account string) {
 	}
 }
 
-// MayPublish reports whether the permissions let somebody publish to the literal subject; nil
-// permits everything.
+// MayPublish reports whether the permissions allow publishing to the literal subject. nil permits
+// everything.
 func (p *Permissions) MayPublish(subject string) bool {
 	return newPerms(p).mayPublish([]byte(subject))
 }

@@ -6,11 +6,12 @@ import (
 	"sync/atomic"
 )
 
-// Who listens to exactly one subject: push consumers deliver only while somebody does.
+// This file watches the interest in one exact subject. A push consumer delivers only while there is
+// some.
 
-// Listens reports whether a subscription or handler has exactly this subject, and this
-// queue group (empty: none), here or in an account that imports it as a stream. One with
-// wildcards has not.
+// Listens reports whether a subscription or handler has exactly this subject and queue group (empty
+// for none). It also looks in accounts that import the subject as a stream. Wildcard subscriptions
+// do not count.
 func (a *Account) Listens(subject, queue string) bool {
 	n := a.exact(subject, queue)
 	for _, x := range a.streamsOf(subject) {
@@ -18,14 +19,14 @@ func (a *Account) Listens(subject, queue string) bool {
 			return true
 		}
 		if x.subject == subject && queue == "" {
-			n-- // nobody by itself
+			n-- // the import route itself is not a listener
 		}
 	}
 	return n > 0
 }
 
-// exact counts the subscriptions with exactly this subject and queue group, in all clusters.
-// Claims count as one handler without a group.
+// exact counts the subscriptions with exactly this subject and queue group, in all clusters. Leader
+// subscriptions count as one handler without a group.
 func (a *Account) exact(subject, queue string) int {
 	n := a.index.Exact(subject, queue)
 	switch {
@@ -49,19 +50,20 @@ type watch struct {
 	mu   sync.Mutex // serialises fn
 	last bool
 
-	// known are the places where listeners count, in accounts that import the subject, too.
+	// known lists where the watch is registered: in its own account, and in accounts that import
+	// the subject.
 	knownMu sync.Mutex
 	known   []listening
 }
 
-// listening is where somebody may listen.
+// listening is a subject in an account.
 type listening struct {
 	acc     *Account
 	subject string
 }
 
-// spread makes the watch known wherever listeners count by now. Where they did before it
-// stays: whoever tells it something has it look again.
+// spread registers the watch in every account where listeners currently count. Old registrations
+// stay. They are harmless, because a notification only triggers a new check.
 func (w *watch) spread() {
 	w.knownMu.Lock()
 	defer w.knownMu.Unlock()
@@ -80,7 +82,7 @@ func (w *watch) spread() {
 	}
 }
 
-// end makes the watch unknown.
+// end removes all registrations of the watch.
 func (w *watch) end() {
 	w.knownMu.Lock()
 	defer w.knownMu.Unlock()
@@ -90,7 +92,7 @@ func (w *watch) end() {
 	w.known = nil
 }
 
-// unwatch takes w from the watches of subj.
+// unwatch removes w from the watches of subj.
 func (a *Account) unwatch(subj string, w *watch) {
 	a.watchMu.Lock()
 	defer a.watchMu.Unlock()
@@ -108,7 +110,7 @@ func (a *Account) unwatch(subj string, w *watch) {
 	}
 }
 
-// rearranged has the account's watches look again, after what it shares has changed.
+// refreshWatches rechecks the account's watches after its import routes have changed.
 func (a *Account) rearranged() {
 	a.watchMu.RLock()
 	var ws []*watch
@@ -124,18 +126,19 @@ func (a *Account) rearranged() {
 	}
 }
 
-// WatchListeners calls fn whenever [Account.Listens] of subject and queue group
-// changes, from the time of the call on (ask Listens afterwards for the
-// state at hand). Calls for one watch do not overlap and arrive in order, on
-// the read loop of a client that (un)subscribed or a goroutine of their own,
-// never on one that publishes or (un)registers handlers: the caller of
-// WatchListeners, Handle, Publish and the like may hold locks that fn takes. fn
-// must not block otherwise. cancel does not wait for a call that has begun or
-// is just about to; fn may call cancel.
+// WatchListeners calls fn whenever the result of [Account.Listens] for the subject and queue group
+// changes. Call Listens afterwards for the initial state.
+//
+// Calls of fn are ordered and do not overlap. They run on the read loop of a client that subscribed
+// or unsubscribed, or on a separate goroutine. They never run on a goroutine that publishes or
+// registers handlers. So the caller of WatchListeners, Handle or Publish may hold locks that fn
+// takes. Otherwise fn must not block.
+//
+// cancel does not wait for a call that is running or about to start. fn may call cancel.
 func (a *Account) WatchListeners(subject, queue string, fn func(has bool)) (cancel func()) {
 	w := &watch{acc: a, subject: subject, queue: queue, fn: fn}
-	// Locked before anyone knows it: whoever comes to tell it something must
-	// not call fn, which may wait for the caller, before this is done.
+	// Lock w before it is registered. A notification must not call fn, which may wait for the
+	// caller, before last is set.
 	w.mu.Lock()
 	w.spread()
 	w.last = a.Listens(subject, queue)
@@ -147,7 +150,7 @@ func (a *Account) WatchListeners(subject, queue string, fn func(has bool)) (canc
 	}
 }
 
-// changed tells the watches of subj; with async another goroutine does.
+// changed notifies the watches of subj. With async it does so on a new goroutine.
 func (a *Account) changed(subj string, async bool) {
 	var few [4]*watch
 	ws := few[:0]
@@ -163,9 +166,8 @@ func (a *Account) changed(subj string, async bool) {
 	}
 }
 
-// tell calls the watches whose interest is not what they were told last. It
-// looks at the state as it is, so it does not matter in which order the
-// goroutines that changed it come here.
+// notifyWatches calls the watches whose interest has changed since their last call. It reads the
+// current state, so the order of concurrent notifications does not matter.
 func (a *Account) tell(ws []*watch) {
 	for _, w := range ws {
 		w.mu.Lock()

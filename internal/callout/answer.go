@@ -9,29 +9,29 @@ import (
 	"github.com/nats-io/jwt/v2"
 )
 
-// MaxAnswer is the size in octets beyond which an answer is no answer; it leaves room for
-// what encryption adds.
+// MaxAnswer is the maximum size of a response in bytes. It leaves room for the overhead of
+// encryption.
 const MaxAnswer = jwt.MaxTokenSize + 1<<10
 
-// RefusedError is the service's no, with the reason that it gives.
+// RefusedError means that the service denied the login.
 type RefusedError struct{ Reason string }
 
 // Error returns the reason.
 func (r *RefusedError) Error() string { return "the authorization service says: " + r.Reason }
 
-// Errors of answers that do not count.
+// Errors for invalid responses.
 var (
 	ErrEmpty     = errors.New("the authorization service gives no reason; its answer is empty")
 	ErrTooLarge  = fmt.Errorf("the authorization service's answer has more than %d octets", MaxAnswer)
 	ErrOtherUser = errors.New("the authorization service's answer is not about this login; it has to carry the user_nkey of the request")
 )
 
-// Read judges the answer to the request. It returns who the client is, or a [RefusedError], or an
-// error that says why the answer does not count.
+// Read validates the response to the request, and returns the client's user. The error is a
+// [RefusedError] if the service denied the login. Any other error means that the response is
+// invalid.
 //
-// The user's Audience names its account. In operator mode its issuer does, see [AccountOf];
-// whether that account has such a signing key, and what the key permits, is left to whoever
-// knows the account.
+// The user's Audience names its account. In operator mode its issuer does; see [AccountOf]. The
+// caller must then check that the account has this signing key, and apply the key's scope.
 func (r *Request) Read(answer []byte) (*jwt.UserClaims, error) {
 	switch {
 	case len(answer) == 0:
@@ -39,7 +39,7 @@ func (r *Request) Read(answer []byte) (*jwt.UserClaims, error) {
 	case len(answer) > MaxAnswer:
 		return nil, ErrTooLarge
 	}
-	// Whoever was asked in secret may answer in clear; a JWT tells itself apart.
+	// An encrypted request may get a plain response, which begins like every JWT.
 	if r.service.XKey != "" && !bytes.HasPrefix(answer, []byte("eyJ")) {
 		var err error
 		if answer, err = r.server.box.Open(answer, r.service.XKey); err != nil {
@@ -67,7 +67,8 @@ func (r *Request) Read(answer []byte) (*jwt.UserClaims, error) {
 	return r.placed(said.Jwt)
 }
 
-// signed reports whose signature, which has been verified, does not count.
+// checkSigner returns an error if the response's signer is not allowed. The signature itself is
+// already verified.
 func (r *Request) signed(said *jwt.AuthorizationResponseClaims) error {
 	of := &r.service
 	switch {
@@ -79,7 +80,7 @@ func (r *Request) signed(said *jwt.AuthorizationResponseClaims) error {
 	return fmt.Errorf("the authorization service's answer is signed by %s, which is not the issuer, %s", said.Issuer, of.Issuer)
 }
 
-// placed reads the user that an answer holds.
+// decodeUser decodes and validates the user JWT in a response.
 func (r *Request) placed(text string) (*jwt.UserClaims, error) {
 	u, err := jwt.DecodeUserClaims(text)
 	if err != nil {
@@ -97,8 +98,9 @@ func (r *Request) placed(text string) (*jwt.UserClaims, error) {
 	return u, nil
 }
 
-// Accepts says why the service may not place the user into its account. Who has signed the
-// user has been verified, but not whether an account of an operator has that key.
+// Accepts returns an error if the service may not put the user into the user's account. The user's
+// signature must already be verified. In operator mode, Accepts does not check that the account has
+// the signing key.
 func (of *Service) Accepts(u *jwt.UserClaims) error {
 	switch account := AccountOf(u); {
 	case !of.Operator && u.IssuerAccount != "":
@@ -120,7 +122,7 @@ func AccountOf(u *jwt.UserClaims) string {
 	return u.Issuer
 }
 
-// valid returns the first thing that is wrong with claims, expiry included.
+// valid returns the first problem with the claims, including expiry.
 func valid(c jwt.Claims) error {
 	found := jwt.CreateValidationResults()
 	c.Validate(found)

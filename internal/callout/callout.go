@@ -1,6 +1,6 @@
-// Package callout asks an authorization service who a client is: it makes the signed request
-// that describes a login, and judges the signed answer, which says what user the client is or
-// why it may not log in. Both are those of nats-server. The package sends nothing itself.
+// Package callout implements the messages of nats-server's auth callout. It builds the signed
+// request that describes a login. It validates the signed response, which names the client's user
+// or denies the login. The package does no I/O.
 package callout
 
 import (
@@ -16,35 +16,35 @@ import (
 const Subject = "$SYS.REQ.USER.AUTH"
 
 const (
-	audience   = "nats-authorization-request" // of requests
-	xkeyHeader = "Nats-Server-Xkey"           // tells who has sealed a request
+	audience   = "nats-authorization-request" // the audience of requests
+	xkeyHeader = "Nats-Server-Xkey"           // holds the xkey of the server that encrypted a request
 )
 
-// Service is whom to ask, and whose answers count.
+// Service describes an authorization service and the keys that it may use.
 type Service struct {
-	// Issuer is the public key of the account that signs answers: in operator mode the
-	// account of the service, otherwise the configured one.
+	// Issuer is the public account key that signs responses. In operator mode it is the service's
+	// account, and otherwise the configured issuer.
 	Issuer string
-	// XKey is the service's public key for encryption; empty: requests go in clear.
+	// XKey is the service's public encryption key. If it is empty, requests are not encrypted.
 	XKey string
 
-	// Operator says that accounts are those of an operator: they are told by their keys,
-	// and each signs its own users.
+	// Operator is set in operator mode, where accounts are identified by their keys and sign their
+	// own users.
 	Operator bool
 	// SigningKeys may sign for Issuer; in operator mode only.
 	SigningKeys []string
-	// Accounts are those beside Issuer that users may be placed into, or only
-	// [jwt.AnyAccount]; in operator mode only.
+	// Accounts lists the accounts besides Issuer that users may be put into, or holds only
+	// [jwt.AnyAccount]. It applies in operator mode only.
 	Accounts []string
 }
 
-// Server asks services.
+// Server holds the identity and keys with which a server makes requests.
 type Server struct {
 	id        jwt.ServerID
 	sign, box nkeys.KeyPair
 }
 
-// NewServer returns the server that id describes and that key, a server's nkey, belongs to.
+// NewServer returns a Server with the given identity, which signs with key, a server nkey.
 func NewServer(id jwt.ServerID, key nkeys.KeyPair) (*Server, error) {
 	var err error
 	if id.ID, err = key.PublicKey(); err != nil {
@@ -57,26 +57,26 @@ func NewServer(id jwt.ServerID, key nkeys.KeyPair) (*Server, error) {
 	return &Server{id: id, sign: key, box: box}, nil
 }
 
-// Login describes who wants to log in, and how.
+// Login describes a client and its credentials.
 type Login struct {
 	Client  jwt.ClientInformation
 	Connect jwt.ConnectOptions
-	TLS     *jwt.ClientTLS // nil without
+	TLS     *jwt.ClientTLS // nil without TLS
 }
 
-// Request is a question to a service, and what its answer is judged by.
+// Request is an authorization request, with the state needed to validate its response.
 type Request struct {
 	Header []byte // raw header block; nil: none
 	Data   []byte
 
 	server  *Server
 	service Service
-	// user is a key made for this request. The answer has to be about it, so that none
-	// serves twice or for another client.
+	// user is a public key generated for this request. The response must name it, so a response
+	// cannot be replayed or used for another client.
 	user string
 }
 
-// Ask returns the request about a login. Its answer is wanted until the time given.
+// Ask builds the request for a login. The request expires at until.
 func (s *Server) Ask(to Service, login Login, until time.Time) (*Request, error) {
 	pair, err := nkeys.CreateUser()
 	if err != nil {
@@ -86,7 +86,7 @@ func (s *Server) Ask(to Service, login Login, until time.Time) (*Request, error)
 	if r.user, err = pair.PublicKey(); err != nil {
 		return nil, fmt.Errorf("make a key for the client: %w", err)
 	}
-	pair.Wipe() // nobody signs with it
+	pair.Wipe() // only the public key is needed
 	claims := jwt.NewAuthorizationRequestClaims(to.Issuer)
 	if claims == nil {
 		return nil, errors.New("no issuer for authorization requests")

@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
-// pair returns a new key and its public half.
+// pair returns a new key pair and its public key.
 func pair(t testing.TB, make func() (nkeys.KeyPair, error)) (nkeys.KeyPair, string) {
 	t.Helper()
 	kp, err := make()
@@ -25,15 +25,15 @@ func pair(t testing.TB, make func() (nkeys.KeyPair, error)) (nkeys.KeyPair, stri
 	return kp, pub
 }
 
-// service answers requests, and makes the mistakes that it is told to make.
+// service answers requests, and makes the mistakes that a test configures.
 type service struct {
-	key nkeys.KeyPair // of the issuer
-	box nkeys.KeyPair // nil: in clear
+	key nkeys.KeyPair // the issuer's key
+	box nkeys.KeyPair // nil means no encryption
 
 	user   func(*jwt.UserClaims)
 	answer func(*jwt.AuthorizationResponseClaims)
-	signs  nkeys.KeyPair // the answer; nil: key
-	names  nkeys.KeyPair // the user; nil: key
+	signs  nkeys.KeyPair // signs the response; nil means key
+	names  nkeys.KeyPair // signs the user; nil means key
 }
 
 func (s service) respond(t testing.TB, r *Request) []byte {
@@ -173,7 +173,7 @@ func TestAnswer(t *testing.T) {
 		name string
 		to   Service
 		by   service
-		bad  string // what the error says; empty: the user is accepted
+		bad  string // expected error text; empty if the user is accepted
 	}{
 		{"user", plain, service{}, ""},
 		{"no", plain, answer(func(a *jwt.AuthorizationResponseClaims) { a.Jwt, a.Error = "", "till is closed" }), "says: till is closed"},
@@ -220,7 +220,7 @@ func TestAnswer(t *testing.T) {
 	}
 }
 
-// No answer serves twice, or at another server.
+// A response cannot be used twice, or at another server.
 func TestAnswerServesOnce(t *testing.T) {
 	key, issuer := pair(t, nkeys.CreateAccount)
 	s, twin := newServer(t), newServer(t)
@@ -254,7 +254,7 @@ func TestRefusal(t *testing.T) {
 	}
 }
 
-// FuzzAnswer: whatever is accepted says what the issuer has signed for this request.
+// FuzzAnswer checks that every accepted response is one that the issuer signed for this request.
 func FuzzAnswer(f *testing.F) {
 	key, issuer := pair(f, nkeys.CreateAccount)
 	other, _ := pair(f, nkeys.CreateAccount)

@@ -42,7 +42,7 @@ func (d *Documents) accountz(text []byte) (any, error) {
 	return &doc, err
 }
 
-// accountInfo describes an account: what it shares, and how much it is used.
+// accountInfo describes an account's exports, imports and usage.
 type accountInfo struct {
 	Name          string                  `json:"account_name"`
 	Updated       time.Time               `json:"update_time"`
@@ -60,7 +60,7 @@ type accountInfo struct {
 	NameTag string `json:"name_tag,omitempty"`
 }
 
-// claimsInfo is what the JWT of an operator's account says.
+// claimsInfo holds the contents of an account's JWT.
 type claimsInfo struct {
 	JWT      string               `json:"jwt"`
 	Issuer   string               `json:"issuer_key"`
@@ -73,7 +73,7 @@ type claimsInfo struct {
 type claimsProblem struct {
 	Description string `json:"description"`
 	Blocking    bool   `json:"blocking"`
-	Time        bool   `json:"time_check"` // it comes and goes with the time
+	Time        bool   `json:"time_check"` // the problem depends on the current time
 }
 
 type mappedInfo struct {
@@ -87,7 +87,8 @@ type exportInfo struct {
 	Position int      `json:"account_token_position,omitempty"`
 	Answers  string   `json:"response_type,omitempty"`
 	Accounts []string `json:"approved_accounts,omitempty"`
-	// Private ones need an activation; Revoked are the accounts whose activations are void.
+	// Private exports need an activation token. Revoked lists the accounts whose tokens are
+	// revoked.
 	Private bool                 `json:"token_req,omitempty"`
 	Revoked map[string]time.Time `json:"revoked_activations,omitempty"`
 }
@@ -95,7 +96,7 @@ type exportInfo struct {
 type importInfo struct {
 	Subject  string `json:"subject"`
 	Account  string `json:"account"`
-	To       string `json:"to,omitempty"` // of services: as Local
+	To       string `json:"to,omitempty"` // services only; equals Local
 	Local    string `json:"local_subject"`
 	Type     string `json:"type"`
 	Invalid  bool   `json:"invalid"`
@@ -103,10 +104,10 @@ type importInfo struct {
 	Tracking bool   `json:"tracking"`
 }
 
-// answerNames are nats-server's words for how a service answers.
+// answerNames holds nats-server's names of the response types.
 var answerNames = map[accounts.Answers]string{accounts.Single: "Singleton", accounts.Stream: "Streamed", accounts.Chunked: "Chunked"}
 
-// kindOf returns what documents call streams and services.
+// kindOf returns the JSON name of the kind of an export or import.
 func kindOf(service bool) string {
 	if service {
 		return "service"
@@ -117,7 +118,7 @@ func kindOf(service bool) string {
 func (d *Documents) accountInfo(name string) (*accountInfo, error) {
 	a, set := d.o.Broker.Lookup(name)
 	if a == nil {
-		return nil, errors.New("Account " + name + " does not exist") // as nats-server says it
+		return nil, errors.New("Account " + name + " does not exist") // nats-server's text
 	}
 	st := d.stat(a)
 	doc := &accountInfo{
@@ -148,11 +149,11 @@ func (d *Documents) accountInfo(name string) (*accountInfo, error) {
 	return doc, nil
 }
 
-// describe adds what the account's JWT says.
+// describe adds the contents of the account's JWT.
 func (doc *accountInfo) describe(token string) {
 	c, err := jwt.DecodeAccountClaims(token)
 	if err != nil {
-		return // it has been read before
+		return // cannot happen: the JWT was decoded before
 	}
 	doc.Expired = c.Expires > 0 && c.Expires <= time.Now().Unix()
 	info := &claimsInfo{JWT: token, Issuer: c.Issuer, Tags: c.Tags, Claims: c, Revoked: revocations(c.Revocations)}
@@ -172,7 +173,7 @@ func (doc *accountInfo) describe(token string) {
 	}
 }
 
-// revocations returns until when JWTs have to have been issued to be void, by whom they are for.
+// revocations maps each key to the time up to which its JWTs are revoked.
 func revocations(list jwt.RevocationList) map[string]time.Time {
 	if len(list) == 0 {
 		return nil
@@ -197,8 +198,8 @@ func mappingsInfo(list []transform.Mapping) map[string][]mappedInfo {
 	return all
 }
 
-// accountStatz gives the counters of one account or, for PING, of those that the request
-// names, or of all. Accounts without clients are left out unless it wants them.
+// accountStatz returns the counters of one account. For PING it covers the accounts that the
+// request names, or all. It omits accounts without connections unless include_unused is set.
 func (d *Documents) accountStatz(account string, text []byte) (any, error) {
 	opts, err := options[struct {
 		Accounts []string `json:"accounts"`
@@ -232,7 +233,7 @@ func (d *Documents) accountStatz(account string, text []byte) (any, error) {
 	return &doc, nil
 }
 
-// connsRequest tells how many clients an account has, if it has any.
+// connsRequest responds with an account's connection count, unless that is zero.
 func (m *Monitor) connsRequest(msg *broker.Msg) {
 	name := strings.Split(string(msg.Subject), ".")[3]
 	opts, err := options[struct {
@@ -247,11 +248,11 @@ func (m *Monitor) connsRequest(msg *broker.Msg) {
 	}
 }
 
-// maxSubsz is how many subscriptions SUBSZ lists if the request does not say.
+// maxSubsz is the default limit of SUBSZ.
 const maxSubsz = 1024
 
-// subsz counts the subscriptions of an account, or of all, and lists those of clients. The
-// server's own are among those counted only.
+// subsz counts the subscriptions of an account, or of all accounts, and lists those of clients. The
+// server's own subscriptions are counted but not listed.
 func (d *Documents) subsz(account string, text []byte) (any, error) {
 	opts, err := options[struct {
 		Offset  int    `json:"offset"`

@@ -6,7 +6,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Documents about accounts, their clients and subscriptions are nats-server's.
+// The documents about accounts, clients and subscriptions match nats-server's.
 func TestAccountRequests(t *testing.T) {
 	s, r := start(t, factory), record(t, "accounts")
 	plc := s.connect("plc")
@@ -40,11 +40,11 @@ func TestAccountRequests(t *testing.T) {
 		ACCOUNT.PING.STATZ
 		ACCOUNT.PING.STATZ {"accounts":["LINE","OFFICE","NONE"]}
 		USER.INFO`)
-	// There the total counts those that the filter leaves out.
+	// nats-server's total includes the connections that the filter omits.
 	r.questions(s, s.sys, "sys", `SERVER.PING.CONNZ {"user":"plc","subscriptions_detail":true}`, func(doc map[string]any) {
 		delete(doc["data"].(map[string]any), "total")
 	})
-	// There the server's own imports and exports are listed, too.
+	// nats-server also lists its own imports and exports.
 	r.questions(s, s.sys, "sys", `
 		SERVER.PING.ACCOUNTZ {"account":"LINE"}
 		ACCOUNT.LINE.INFO
@@ -52,8 +52,7 @@ func TestAccountRequests(t *testing.T) {
 		ACCOUNT.SYS.INFO`, withoutOwn)
 }
 
-// withoutOwn removes what nats-server itself imports from the system account, and exports
-// there.
+// withoutOwn removes nats-server's built-in imports from and exports to the system account.
 func withoutOwn(doc map[string]any) {
 	data, ok := doc["data"].(map[string]any)
 	if !ok {

@@ -16,8 +16,8 @@ import (
 	"petiole/internal/wire"
 )
 
-// Requests about the server, by the last token of the subject, with their documents. The
-// second argument is the request's options, in JSON, or nothing.
+// serverRequests maps the last token of a server request to the function that builds its document.
+// The second argument holds the request's options in JSON, or is empty.
 var serverRequests = map[string]func(*Documents, []byte) (any, error){
 	"VARZ":     (*Documents).varz,
 	"CONNZ":    func(d *Documents, opts []byte) (any, error) { return d.o.Broker.Connz(opts, "") },
@@ -30,7 +30,7 @@ var serverRequests = map[string]func(*Documents, []byte) (any, error){
 	"LEAFZ":    func(d *Documents, opts []byte) (any, error) { return d.leafz("", opts) },
 }
 
-// Requests about the account that the subject names.
+// accountRequests is like serverRequests, for the account that the subject names.
 var accountRequests = map[string]func(*Documents, string, []byte) (any, error){
 	"CONNZ": (*Documents).accountConnz,
 	"SUBSZ": (*Documents).subsz,
@@ -40,10 +40,10 @@ var accountRequests = map[string]func(*Documents, string, []byte) (any, error){
 	"LEAFZ": (*Documents).leafz,
 }
 
-// errSilent has a request not be answered: others may know more.
+// errSilent suppresses the response, because another server may have the answer.
 var errSilent = errors.New("nothing to say")
 
-// filter says which servers are asked.
+// filter selects the servers that should respond.
 type filter struct {
 	Name    string   `json:"server_name"`
 	Cluster string   `json:"cluster"`
@@ -53,7 +53,7 @@ type filter struct {
 	Domain  string   `json:"domain"`
 }
 
-// means reports whether this server is asked.
+// matches reports whether the filter selects this server.
 func (f *filter) means(s *broker.Server) bool {
 	same := func(want, is string) bool {
 		return want == "" || want == is || !f.Exact && strings.Contains(is, want)
@@ -64,20 +64,20 @@ func (f *filter) means(s *broker.Server) bool {
 		(f.Domain == "" || f.Domain == set.Domain)
 }
 
-// apiError is how a request that cannot be served is answered.
+// apiError is the error in a response.
 type apiError struct {
 	Code        int    `json:"code"` // as in HTTP
 	Description string `json:"description"`
 }
 
-// response is the answer to most requests.
+// response is the envelope of most responses.
 type response struct {
 	Server broker.ServerInfo `json:"server"`
 	Data   any               `json:"data,omitempty"`
 	Error  *apiError         `json:"error,omitempty"`
 }
 
-// answer sends the document that make returns, if this server is asked.
+// answer responds with the result of doc, if the request's filter selects this server.
 func (m *Monitor) answer(msg *broker.Msg, doc func() (any, error)) {
 	if len(msg.Reply) == 0 {
 		return
@@ -119,7 +119,7 @@ func (m *Monitor) respond(msg *broker.Msg, doc any) {
 	msg.Respond(hdr, text)
 }
 
-// compress codes text in the best of the ways that are accepted, and names it.
+// compress compresses text with the best accepted encoding, and returns that encoding's name.
 func compress(accepted string, text []byte) (coding string, _ []byte) {
 	var out bytes.Buffer
 	var w io.WriteCloser

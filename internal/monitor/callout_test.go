@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
-// What is told of clients that an authorization service decides about.
+// TestCalloutEvents checks the events for clients that an authorization service admits or refuses.
 func TestCalloutEvents(t *testing.T) {
 	key, err := nkeys.CreateAccount()
 	if err != nil {

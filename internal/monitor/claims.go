@@ -18,47 +18,47 @@ import (
 	"petiole/internal/resolver"
 )
 
-// Operator decides in operator mode which accounts there are.
+// Operator manages the accounts in operator mode.
 type Operator interface {
 	// Signs reports whether the operator signs with the key.
 	Signs(key string) bool
-	// Check says why there cannot be an account as claims say, or why nobody trusts them.
+	// Check returns an error if the claims are invalid or not signed by a trusted operator.
 	Check(claims *jwt.AccountClaims) error
 	// Serves reports whether the account is in use.
 	Serves(account string) bool
-	// Update has an account that is in use be what its JWT says from now on. Without one,
-	// its clients have to leave.
+	// Update applies the stored JWT of an account that is in use. If there is none, the account's
+	// clients are disconnected.
 	Update(account string) error
-	// Current returns the JWT that an account in use has; since when, and whether all that it
-	// imports from are there. Empty: it has none.
+	// Current returns the JWT of an account in use, when it was applied, and whether all accounts
+	// that it imports from are loaded. jwt is empty if the account is not loaded.
 	Current(account string) (jwt string, since time.Time, complete bool)
 }
 
-// Claims is what requests about the JWTs of accounts are answered from.
+// Claims holds what is needed to serve requests about account JWTs.
 type Claims struct {
 	Operator Operator
-	// Save keeps the JWT of an account; nil: it cannot be kept here.
+	// Save stores an account's JWT. It is nil if this server cannot store JWTs.
 	Save func(jwt string) (changed bool, err error)
-	// Dir keeps all JWTs, or with Cache those of accounts that are in use; nil: there is
-	// none, and only accounts in use are updated.
+	// Dir stores all JWTs or, with Cache, those of the accounts in use. If it is nil, only accounts
+	// in use are updated.
 	Dir   *resolver.Dir
 	Cache bool
 	// Holds, if set, reports whether an unused account has a JWT here that a push must replace.
 	Holds func(account string) bool
 }
 
-// claimsQueue is how many requests may wait while one is served.
+// claimsQueue is the number of requests that may wait while one is served.
 const claimsQueue = 64
 
-// claimsRequest is a copy of a request: an account's clients, the one that asks among them,
-// may have to leave because of it.
+// claimsRequest is a copy of a request. It is served off the read loop, because it may disconnect
+// an account's clients, including the requester.
 type claimsRequest struct {
-	subject     []string // its tokens
+	subject     []string // the subject's tokens
 	reply, data []byte
 	serve       func(*Monitor, *claimsRequest)
 }
 
-// claimsAnswer is the answer to requests that change something.
+// claimsAnswer is the response to an update or delete request.
 type claimsAnswer struct {
 	Server broker.ServerInfo `json:"server"`
 	Data   *claimsStatus     `json:"data,omitempty"`
@@ -77,25 +77,25 @@ type claimsError struct {
 	Description string `json:"description"`
 }
 
-// requests returns what is served, by subject.
+// requests returns the handlers, by subject.
 func (c *Claims) requests() map[string]func(*Monitor, *claimsRequest) {
 	served := map[string]func(*Monitor, *claimsRequest){
 		"$SYS.REQ.ACCOUNT.*.CLAIMS.UPDATE": (*Monitor).updateClaims,
-		"$SYS.ACCOUNT.*.CLAIMS.UPDATE":     (*Monitor).updateClaims, // of older tools
+		"$SYS.ACCOUNT.*.CLAIMS.UPDATE":     (*Monitor).updateClaims, // used by older tools
 	}
 	if c.Dir != nil {
 		served["$SYS.REQ.CLAIMS.UPDATE"] = (*Monitor).updateClaims
 		served["$SYS.REQ.CLAIMS.LIST"] = (*Monitor).listClaims
 		served["$SYS.REQ.CLAIMS.DELETE"] = (*Monitor).deleteClaims
 	}
-	if c.Dir != nil && !c.Cache { // others would take what is here for all there is
+	if c.Dir != nil && !c.Cache { // a requester would mistake a cache for the complete set
 		served["$SYS.REQ.CLAIMS.PACK"] = (*Monitor).packClaims
 		served["$SYS.REQ.ACCOUNT.*.CLAIMS.LOOKUP"] = (*Monitor).lookUpClaims
 	}
 	return served
 }
 
-// later has a request served in its turn, beside the read loop of the client that asks.
+// enqueue returns a handler that queues requests for serveClaims.
 func (m *Monitor) later(serve func(*Monitor, *claimsRequest)) broker.Handler {
 	return func(msg *broker.Msg) {
 		select {
@@ -105,8 +105,7 @@ func (m *Monitor) later(serve func(*Monitor, *claimsRequest)) broker.Handler {
 	}
 }
 
-// serveClaims serves requests one after the other: of two JWTs of an account the one that
-// came last counts.
+// serveClaims serves requests in order, so the last JWT pushed for an account wins.
 func (m *Monitor) serveClaims() {
 	for {
 		select {
@@ -126,7 +125,7 @@ func (r *claimsRequest) account() string {
 	return ""
 }
 
-// send answers a request with a document, if an answer is wanted.
+// send responds with a document, if the request has a reply subject.
 func (m *Monitor) send(r *claimsRequest, doc any) {
 	text, err := json.Marshal(doc)
 	if err != nil {
@@ -138,7 +137,7 @@ func (m *Monitor) send(r *claimsRequest, doc any) {
 	}
 }
 
-// report answers a request that was to change something.
+// report logs the result of a request and responds with it.
 func (m *Monitor) report(r *claimsRequest, account, message string, err error) {
 	doc := claimsAnswer{Server: m.o.Broker.Introduce()}
 	if err != nil {
@@ -151,7 +150,7 @@ func (m *Monitor) report(r *claimsRequest, account, message string, err error) {
 	m.send(r, &doc)
 }
 
-// updateClaims takes the JWT of an account.
+// updateClaims stores and applies a pushed account JWT.
 func (m *Monitor) updateClaims(r *claimsRequest) {
 	c, what, invalid := m.o.Claims, "jwt update", "jwt validation failed"
 	if c.Cache {
@@ -197,7 +196,7 @@ func (m *Monitor) updateClaims(r *claimsRequest) {
 	m.report(r, account, strings.Replace(what, "update", "updated", 1), nil)
 }
 
-// listClaims names the accounts that there are.
+// listClaims responds with the keys of all stored accounts.
 func (m *Monitor) listClaims(r *claimsRequest) {
 	keys := []string{}
 	if err := m.o.Claims.Dir.Each(func(key, _ string) bool {
@@ -221,8 +220,9 @@ func (m *Monitor) lookUpClaims(r *claimsRequest) {
 	}
 }
 
-// packClaims sends all JWTs, each with its account, unless who asks has the same already. An
-// empty message is the end. Others need not wait until the one who asks has read them.
+// packClaims sends all JWTs with their account keys, unless the requester's hash shows that it has
+// them. An empty message ends the list. It sends in the background, so a slow requester does not
+// block other requests.
 func (m *Monitor) packClaims(r *claimsRequest) {
 	if len(r.reply) > 0 {
 		go m.pack(r)
@@ -237,7 +237,7 @@ func (m *Monitor) pack(r *claimsRequest) {
 			p.Flush()
 			return p.Await(r.reply, m.stop)
 		}); err != nil {
-			m.o.Log.Error("accounts not sent", "err", err) // without an end nobody takes what there is for all
+			m.o.Log.Error("accounts not sent", "err", err) // omit the end marker, so the list does not pass for complete
 			return
 		}
 	}
@@ -245,7 +245,7 @@ func (m *Monitor) pack(r *claimsRequest) {
 	p.Flush()
 }
 
-// deleteClaims removes the accounts that a request names, which the operator has signed.
+// deleteClaims deletes the accounts listed in a request that the operator has signed.
 func (m *Monitor) deleteClaims(r *claimsRequest) {
 	by, list, err := m.deletion(string(r.data))
 	if err != nil {
@@ -269,7 +269,7 @@ func (m *Monitor) deleteClaims(r *claimsRequest) {
 	m.report(r, "", message, errors.Join(errs...))
 }
 
-// deletion reads a request to delete accounts: who has signed it, and which.
+// deletion validates a delete request, and returns its signer and the accounts.
 func (m *Monitor) deletion(text string) (by string, list []string, err error) {
 	req, err := jwt.DecodeGeneric(text)
 	if err != nil {

@@ -23,7 +23,7 @@ import (
 	"petiole/internal/resolver"
 )
 
-// actor is somebody who signs.
+// actor is a key pair that signs JWTs.
 type actor struct {
 	nkeys.KeyPair
 	key string
@@ -51,7 +51,7 @@ func (a actor) sign(t *testing.T, c jwt.Claims) string {
 	return text
 }
 
-// operator is a monitor.Operator with one account in use, and notes what becomes of it.
+// operator is a monitor.Operator with one account in use. It records the updates.
 type operator struct {
 	signer  string
 	used    string
@@ -91,7 +91,7 @@ func TestClaimsRequests(t *testing.T) {
 				}
 				return c
 			}
-			deputy := newActor(t, nkeys.CreateAccount) // who signs users of the system account
+			deputy := newActor(t, nkeys.CreateAccount) // signs the users of the system account
 			sysJWT, appJWT := signer.sign(t, account(sys, func(c *jwt.AccountClaims) { c.SigningKeys.Add(deputy.key) })), signer.sign(t, account(app, nil))
 			named := strings.NewReplacer(sysJWT, "<SYS>", appJWT, "<APP>", op.key, "OP", signer.key, "SIGNER", stranger.key, "STRANGER", sys.key, "SYS", app.key, "APP", other.key, "OTHER")
 			deletion := func(by actor, subject string, accounts any) string {
@@ -123,7 +123,7 @@ func TestClaimsRequests(t *testing.T) {
 					t.Fatalf("%s: %v", what, err)
 				}
 				r.expect(what, text, func(doc map[string]any) {
-					if list, ok := doc["data"].([]any); ok { // in the order of the directory
+					if list, ok := doc["data"].([]any); ok { // the order depends on the directory
 						slices.SortFunc(list, func(a, b any) int { return strings.Compare(a.(string), b.(string)) })
 					}
 				})

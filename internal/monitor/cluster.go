@@ -10,15 +10,15 @@ import (
 type Cluster interface {
 	Routes() *admin.Cluster
 	Gateways() *admin.Gateways
-	// Meta describes the group that replicates the list of streams.
+	// Meta describes the meta group, which replicates the list of streams.
 	Meta() *api.MetaClusterInfo
 	// Stream describes the replicas of a stream.
 	Stream(account, name string) *api.ClusterInfo
-	// Health says why one of this node's replicas has no leader or is not current.
+	// Health returns an error if one of this node's replicas has no leader or is not current.
 	Health() error
 }
 
-// alone is the Cluster of a single server.
+// standalone is the Cluster of a single server.
 type alone struct{}
 
 func (alone) Routes() *admin.Cluster              { return nil }
@@ -35,8 +35,8 @@ func (d *Documents) streamCluster(account, name string) *api.ClusterInfo {
 	return &api.ClusterInfo{Leader: d.o.Broker.Name()}
 }
 
-// foreignJsz answers a request from another cluster. That has a meta leader of its own, and the
-// nats CLI refuses to act when it sees two.
+// foreignJsz answers JSZ from another cluster. It hides the meta group, because the nats CLI
+// refuses to act when it sees two meta leaders.
 func (d *Documents) foreignJsz(text []byte) (any, error) {
 	if opts, err := options[jszOptions](text); err == nil && opts.LeaderOnly {
 		return nil, errNotLeader

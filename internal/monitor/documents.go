@@ -8,23 +8,23 @@ import (
 	"petiole/internal/jetstream"
 )
 
-// Source says what documents are about. Broker is required.
+// Source holds the parts of the server that the documents describe. Broker is required.
 type Source struct {
 	Broker *broker.Server
 	Engine *jetstream.Engine // nil without JetStream
-	// JetStream returns how the engine is configured.
+	// JetStream returns the engine's configuration.
 	JetStream func() JetStreamConfig
 	Claims    *Claims // nil without an operator
-	// HTTP returns what there is to tell about the HTTP listener; nil: there is none.
+	// HTTP describes the HTTP listener. It is nil if there is none.
 	HTTP func() HTTP
-	// Cluster is nil if the server is alone.
+	// Cluster is nil for a single server.
 	Cluster Cluster
 	// Edges returns the hub's end of the links, or nil. It may be nil.
 	Edges func() Edges
 }
 
-// HTTP is what VARZ tells about the HTTP listener: as it is configured, and how often it was
-// asked, by endpoint.
+// HTTP is the part of VARZ about the HTTP listener: its configuration, and request counts by
+// endpoint.
 type HTTP struct {
 	Host       string
 	Port       int
@@ -33,7 +33,7 @@ type HTTP struct {
 	Requests   map[string]uint64
 }
 
-// Documents makes nats-server's documents about a server, for whoever may have them.
+// Documents builds nats-server's monitoring documents. It does not check who may see them.
 type Documents struct {
 	o     Source
 	usage usage
@@ -49,9 +49,8 @@ func NewDocuments(o Source) *Documents {
 	return d
 }
 
-// Get returns the document that the system account's users ask for as
-// $SYS.REQ.SERVER.PING.NAME, or for ACCSTATZ as $SYS.REQ.ACCOUNT.PING.STATZ, with the options
-// of such a request, in JSON, or none.
+// Get returns the document that $SYS.REQ.SERVER.PING.NAME would return. ACCSTATZ stands for
+// $SYS.REQ.ACCOUNT.PING.STATZ. opts holds the request's options in JSON, or is empty.
 func (d *Documents) Get(name string, opts []byte) (any, error) {
 	if name == "ACCSTATZ" {
 		doc, err := d.accountStatz("PING", opts)
@@ -67,7 +66,8 @@ func (d *Documents) Get(name string, opts []byte) (any, error) {
 	return request(d, opts)
 }
 
-// Health returns what HEALTHZ says, and a status as in HTTP, which the document leaves to it.
+// Health returns the HEALTHZ document and its HTTP status. The document itself omits the status
+// code.
 func (d *Documents) Health(opts []byte) (code int, doc any, err error) {
 	h, err := d.health(opts)
 	if err != nil {
@@ -77,7 +77,7 @@ func (d *Documents) Health(opts []byte) (code int, doc any, err error) {
 	return code, h, nil
 }
 
-// system names the system account; empty: there is none.
+// system returns the name of the system account, or "".
 func (d *Documents) system() string { return d.o.Broker.Settings().SystemAccount }
 
 func (d *Documents) http() HTTP {

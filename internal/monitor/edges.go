@@ -18,7 +18,7 @@ type Edges interface {
 	Err() error
 }
 
-// noEdges are the Edges of a server that takes none.
+// noEdges is the Edges of a server that accepts no edges.
 type noEdges struct{}
 
 func (noEdges) Connections() []link.Connection { return nil }
@@ -61,7 +61,8 @@ type leaf struct {
 	Subs     int    `json:"subscriptions"`
 }
 
-// leafz lists the edges of an account, or of the one that the options name, or all.
+// leafz lists the edges of the given account, or else of the account in the options, or else all
+// edges.
 func (d *Documents) leafz(account string, text []byte) (any, error) {
 	opts, err := options[struct {
 		Account string `json:"account"`
@@ -89,7 +90,7 @@ func (d *Documents) leafz(account string, text []byte) (any, error) {
 	}{d.o.Broker.ID(), time.Now().UTC(), len(list), list}, nil
 }
 
-// ObserveEdge tells the system account that an edge has connected or left.
+// ObserveEdge announces in the system account that an edge has connected or left.
 func (m *Monitor) ObserveEdge(c *link.Connection) {
 	account := cmp.Or(c.Account, broker.GlobalAccount)
 	host, _ := hostPort(c.Addr)

@@ -14,7 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// What is told of clients that end, or are ended, in every way.
+// TestEnds checks the events for every way in which a connection can end.
 func TestEnds(t *testing.T) {
 	s, r := start(t, `
 system_account: SYS
@@ -39,7 +39,7 @@ authorization { timeout: 1 }
 	if err := s.sys.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	// events returns what is told until a client has ended, and another one that comes then.
+	// events returns the events up to a client's disconnect and the next client's connect.
 	events := func() string {
 		t.Helper()
 		var list []string
@@ -105,7 +105,7 @@ authorization { timeout: 1 }
 			s.setAuthTimeout(patience)
 		}
 		r.expect(tc.name, events())
-		// Whoever counts clients hears of each that has gone, to another account, too.
+		// The connection count is announced for every client that leaves, even for another account.
 		var last string
 		for len(counts) > 0 {
 			last = string((<-counts).Data)

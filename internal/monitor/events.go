@@ -11,14 +11,15 @@ import (
 )
 
 const (
-	// beatEvery is how often the number of an account's clients is told if it stays.
+	// beatEvery is the interval at which an account's connection count is repeated while it does
+	// not change.
 	beatEvery = 30 * time.Second
-	// Statistics of the server are sent soon after its start, then at intervals that
-	// double.
+	// The server's statistics are first sent after statsFirst. The interval then doubles up to
+	// statsEvery.
 	statsFirst, statsEvery = 250 * time.Millisecond, 10 * time.Second
 )
 
-// event begins all documents that tell what has happened.
+// event holds the fields that all events have.
 type event struct {
 	Type   string            `json:"type"`
 	ID     string            `json:"id"`
@@ -30,7 +31,7 @@ func (m *Monitor) newEvent(typ string, at time.Time) event {
 	return event{"io.nats.server.advisory.v1." + typ, rand.Text()[:22], at.UTC(), m.o.Broker.Introduce()}
 }
 
-// clientInfo says whose connection an event is about.
+// clientInfo identifies the client in a connection event.
 type clientInfo struct {
 	Start   time.Time     `json:"start"`
 	Host    string        `json:"host,omitempty"`
@@ -44,7 +45,7 @@ type clientInfo struct {
 	Stop    *time.Time    `json:"stop,omitempty"`
 	JWT     string        `json:"jwt,omitempty"`
 	Issuer  string        `json:"issuer_key,omitempty"`
-	NameTag string        `json:"name_tag"` // of the account
+	NameTag string        `json:"name_tag"` // the account's display name
 	Tags    []string      `json:"tags,omitempty"`
 	Kind    string        `json:"kind"`
 	Type    string        `json:"client_type,omitempty"`
@@ -62,7 +63,7 @@ type disconnectEvent struct {
 	Reason   string           `json:"reason"`
 }
 
-// connsEvent tells how many clients an account has.
+// connsEvent reports an account's connection count.
 type connsEvent struct {
 	event
 	broker.AccountStat
@@ -72,7 +73,7 @@ func (m *Monitor) connsEvent(st broker.AccountStat) *connsEvent {
 	return &connsEvent{m.newEvent("account_connections", time.Now()), st}
 }
 
-// announce publishes what doc returns on the subjects, if anybody listens.
+// announce publishes the result of doc on the subjects, if any of them has interest.
 func (m *Monitor) announce(doc func() any, subjects ...string) { m.announceIn(m.acc, doc, subjects...) }
 
 // announceIn is announce in another account.
@@ -90,7 +91,7 @@ func (m *Monitor) announceIn(acc *broker.Account, doc func() any, subjects ...st
 	}
 }
 
-// label returns how people call the account.
+// label returns the account's display name.
 func (d *Documents) label(account string) string {
 	if a, _ := d.o.Broker.Lookup(account); a != nil {
 		return a.Label()
@@ -98,7 +99,7 @@ func (d *Documents) label(account string) string {
 	return account
 }
 
-// observe tells of a client that has logged in or left.
+// observe announces that a client has logged in or left.
 func (m *Monitor) observe(e *broker.ConnEvent) {
 	c := &e.Conn
 	client := clientInfo{
@@ -137,8 +138,8 @@ func (m *Monitor) observe(e *broker.ConnEvent) {
 	m.announce(left, "$SYS.ACCOUNT."+c.Account+".DISCONNECT")
 }
 
-// tellRefusal tells an account that a client was not let in: that of the authorization
-// service which was asked, with its reason, or the one that the client was in.
+// announceRefusal announces a failed login. If an authorization service was asked, the event goes
+// to the service's account with the service's reason. Otherwise it goes to the client's account.
 func (m *Monitor) tellRefusal(e *broker.ConnEvent, doc func() *disconnectEvent) {
 	name, reason := e.Conn.Account, e.Reason
 	if r := e.Refusal; r != nil {
@@ -155,8 +156,8 @@ func (m *Monitor) tellRefusal(e *broker.ConnEvent, doc func() *disconnectEvent) 
 	}, "$SYS.ACCOUNT.CLIENT.AUTH.ERR")
 }
 
-// countClients tells how many clients the account has, now and every now and then until it
-// has none. Of users without an account that is not told.
+// countClients announces an account's connection count, and repeats that periodically until the
+// count is zero. It skips the global account.
 func (m *Monitor) countClients(account string) {
 	a, _ := m.o.Broker.Lookup(account)
 	if a == nil || account == broker.GlobalAccount {
@@ -165,7 +166,7 @@ func (m *Monitor) countClients(account string) {
 	st := m.stat(a)
 	m.mu.Lock()
 	switch t := m.beats[account]; {
-	case m.beats == nil: // closed
+	case m.beats == nil: // the monitor is closed
 		m.mu.Unlock()
 		return
 	case st.TotalConns == 0 && t != nil:
@@ -177,16 +178,16 @@ func (m *Monitor) countClients(account string) {
 		m.beats[account] = time.AfterFunc(beatEvery, func() { m.countClients(account) })
 	}
 	m.mu.Unlock()
-	// Older tools listen to the former.
+	// Older tools subscribe to the first subject.
 	m.announce(func() any { return m.connsEvent(st) }, "$SYS.SERVER.ACCOUNT."+account+".CONNS", "$SYS.ACCOUNT."+account+".SERVER.CONNS")
 }
 
-// announceServer tells that the server is about to leave.
+// announceServer announces a shutdown or lame duck mode.
 func (m *Monitor) announceServer(what string) {
 	m.announce(func() any { return m.o.Broker.Introduce() }, "$SYS.SERVER."+m.o.Broker.ID()+"."+what)
 }
 
-// broadcast sends the server's statistics at intervals, and when somebody wants it.
+// broadcast publishes the server's statistics periodically and on request.
 func (m *Monitor) broadcast() {
 	defer close(m.done)
 	every := statsFirst

@@ -10,8 +10,8 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// Clients that come and go, are refused or kicked, and the server's own end are told to the
-// system account.
+// The system account gets events for connects, disconnects, refusals, kicks and the server's
+// shutdown.
 func TestEvents(t *testing.T) {
 	s, r := start(t, factory), record(t, "events")
 	told := map[string]chan *nats.Msg{"ACCOUNT": make(chan *nats.Msg, 1000), "SERVER": make(chan *nats.Msg, 1000)}

@@ -7,7 +7,7 @@ import (
 	"petiole/internal/broker"
 )
 
-// gatewayVarz says where this node accepts other clusters.
+// gatewayVarz describes this node's gateway listener.
 type gatewayVarz struct {
 	Name string `json:"name,omitempty"`
 	Host string `json:"host,omitempty"`
@@ -97,6 +97,6 @@ func (s *statsz) addGateways(g *admin.Gateways) {
 			}
 		}
 		s.Gateways = append(s.Gateways, stats)
-		s.Servers += max(out.Nodes, 1) // tools wait for so many answers
+		s.Servers += max(out.Nodes, 1) // tools wait for this number of responses
 	}
 }

@@ -9,12 +9,12 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// health says whether the server can be used.
+// health is the HEALTHZ document.
 type health struct {
 	Status string          `json:"status"`
 	Code   int             `json:"status_code,omitempty"` // as in HTTP
 	Error  string          `json:"error,omitempty"`
-	Errors []healthProblem `json:"errors,omitempty"` // instead of Error, if details are wanted
+	Errors []healthProblem `json:"errors,omitempty"` // replaces Error if details were requested
 }
 
 type healthProblem struct {
@@ -63,7 +63,7 @@ func (d *Documents) health(text []byte) (*health, error) {
 	return doc, nil
 }
 
-// problems lists what is wrong, with a status for all of it.
+// problems lists the problems that the check finds, with one HTTP status for all.
 func (d *Documents) problems(o *healthOptions) (code int, _ []healthProblem) {
 	bad := func(what, without string) (int, []healthProblem) {
 		return http.StatusBadRequest, []healthProblem{{Type: "BAD_REQUEST", Error: fmt.Sprintf("%q must not be empty when checking %s health", without, what)}}
@@ -103,7 +103,7 @@ func (d *Documents) problems(o *healthOptions) (code int, _ []healthProblem) {
 	return http.StatusNotFound, []healthProblem{p}
 }
 
-// down lists the streams that are out of service, of those that are asked for.
+// down lists what stops the selected streams: a stalled or full disk, or the stream being offline.
 func (d *Documents) down(o *healthOptions) (list []healthProblem) {
 	if stall := d.o.Engine.Stats().WAL.Stall; stall.Current > 0 {
 		return []healthProblem{{Type: "JETSTREAM", Error: fmt.Sprintf("JetStream takes no messages: the disk has not answered for %s (%s)", stall.Current.Round(time.Second), stall.Op)}}
@@ -119,8 +119,8 @@ func (d *Documents) down(o *healthOptions) (list []healthProblem) {
 	return list
 }
 
-// unready says why this node is not a full member of its cluster. A rolling upgrade waits until
-// it is. A check of an account or a stream asks only for leaders.
+// unready lists why this node is not a current member of its cluster, which a rolling upgrade waits
+// for. A check of an account or a stream only requires leaders.
 func (d *Documents) unready(o *healthOptions) (list []healthProblem) {
 	c := d.o.Cluster
 	if o.Account == "" && !o.MetaOnly {

@@ -28,7 +28,7 @@ func (s *server) monitoring() string {
 	return ports.Monitoring[0]
 }
 
-// get returns status, type and body of an answer as a document.
+// get returns the status, content type and body of a response as JSON.
 func (s *server) get(url string) string {
 	s.t.Helper()
 	resp, err := http.Get(url) //nolint:noctx // the server is in this process, or on this machine
@@ -52,7 +52,7 @@ func (s *server) get(url string) string {
 	return strings.ReplaceAll(string(doc), s.dir, "")
 }
 
-// inbox is what clients choose at random.
+// inbox matches the random inbox names of clients.
 var inbox = regexp.MustCompile(`_INBOX\.\w+`)
 
 // The endpoints take nats-server's parameters, and answer as it does.
@@ -83,7 +83,7 @@ authorization { users: [ { user: till, password: p } ] }
 	if err := till.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	// There the server's own subscriptions and what they import are listed, too.
+	// nats-server also lists its own subscriptions and imports.
 	others := func(doc map[string]any) {
 		body, ok := doc["body"].(map[string]any)
 		if !ok {

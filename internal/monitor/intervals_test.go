@@ -13,8 +13,8 @@ import (
 	"petiole/internal/broker"
 )
 
-// The number of an account's clients is told when it changes, and each 30 s until there are
-// none; the server's statistics come at intervals that double up to 10 s.
+// An account's connection count is announced when it changes, and every 30 s until it is zero. The
+// server's statistics come at intervals that double up to 10 s.
 func TestIntervals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		check := func(err error) {

@@ -10,18 +10,18 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// JetStreamConfig is how the engine is configured, as documents have it.
+// JetStreamConfig is the engine's configuration as the documents show it.
 type JetStreamConfig struct {
 	MaxMemory int64         `json:"max_memory"`
 	MaxStore  int64         `json:"max_storage"`
 	StoreDir  string        `json:"store_dir,omitempty"`
 	Domain    string        `json:"domain,omitempty"`
 	Sync      time.Duration `json:"sync_interval,omitempty"`
-	Always    bool          `json:"sync_always,omitempty"` // acknowledged is on disk
+	Always    bool          `json:"sync_always,omitempty"` // messages are synced before they are acknowledged
 	Strict    bool          `json:"strict,omitempty"`      // unknown fields are refused
 }
 
-// jetStreamStats are what streams take, of all accounts or of one.
+// jetStreamStats holds the resource usage of one account or of all.
 type jetStreamStats struct {
 	Memory         uint64   `json:"memory"`
 	Store          uint64   `json:"storage"`
@@ -46,7 +46,7 @@ func statsOf(u *api.AccountInfo) jetStreamStats {
 	}
 }
 
-// jetStreamVarz is the part about JetStream of documents about the server.
+// jetStreamVarz is the JetStream section of VARZ and STATSZ.
 type jetStreamVarz struct {
 	Config *JetStreamConfig     `json:"config,omitempty"`
 	Stats  *jetStreamStats      `json:"stats,omitempty"`
@@ -64,8 +64,8 @@ func (d *Documents) jetStreamVarz(full bool) *jetStreamVarz {
 	return &jetStreamVarz{&cfg, &st, d.o.Cluster.Meta()}
 }
 
-// jetStreamConfig returns the engine's configuration. Where it sets no bound the machine
-// does.
+// jetStreamConfig returns the engine's configuration. It replaces missing limits by the machine's
+// capacity.
 func (d *Documents) jetStreamConfig() JetStreamConfig {
 	cfg := d.o.JetStream()
 	if cfg.MaxStore <= 0 {
@@ -84,7 +84,7 @@ func (d *Documents) jetStreamStats() jetStreamStats {
 	return st
 }
 
-// jszOptions say how much is told of JetStream.
+// jszOptions select the details of JSZ.
 type jszOptions struct {
 	Account   string `json:"account"`
 	Accounts  bool   `json:"accounts"`
@@ -133,7 +133,7 @@ type streamDetail struct {
 	Consumers []consumerDetail  `json:"consumer_detail,omitempty"`
 }
 
-// consumerDetail describes a consumer, with its configuration only if that is wanted.
+// consumerDetail describes a consumer. Config is set only on request.
 type consumerDetail struct {
 	*api.ConsumerInfo
 	Config *api.ConsumerConfig `json:"config,omitempty"`
@@ -141,10 +141,10 @@ type consumerDetail struct {
 
 var errNotLeader = fmt.Errorf("%w: not leader", errSilent)
 
-// defaultAccounts is how many accounts JSZ describes if the request does not say.
+// defaultAccounts is the default limit of accounts in JSZ.
 const defaultAccounts = 1024
 
-// jsz tells what JetStream holds: sums, and the streams of accounts if that is wanted.
+// jsz returns JetStream's totals and, on request, the streams of accounts.
 func (d *Documents) jsz(text []byte) (*jsz, error) {
 	opts, err := options[jszOptions](text)
 	if err != nil {

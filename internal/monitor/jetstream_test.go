@@ -7,7 +7,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Documents about JetStream, and whether it is well, are nats-server's.
+// The documents about JetStream and its health match nats-server's.
 func TestJetStreamRequests(t *testing.T) {
 	s, r := start(t, `
 accounts { $SYS { users: [ { user: sys, password: p } ] } }
@@ -51,8 +51,8 @@ authorization { users: [ { user: till, password: p } ] }
 		SERVER.PING.HEALTHZ {"account":"NONE"}`)
 }
 
-// The system account's users, and nobody else, have all streams of an account deleted, also
-// if it has no JetStream any more.
+// Only users of the system account can purge an account's streams. That works even if the account
+// no longer has JetStream.
 func TestPurgeOfAnAccount(t *testing.T) {
 	s, r := start(t, `
 accounts {
@@ -72,7 +72,7 @@ accounts {
 			}
 		}
 	}
-	// Who may not is told so here, and waits for an answer there.
+	// Petiole sends other users an error, whereas nats-server does not respond.
 	if *oracle == "" {
 		m, err := s.connect("plc").Request("$JS.API.ACCOUNT.PURGE.OFFICE", nil, patience)
 		if err != nil {
@@ -92,6 +92,6 @@ accounts {
 	r.questions(s, s.sys, "afterwards", `
 		ACCOUNT.LINE.JSZ {"streams":true}
 		ACCOUNT.OFFICE.JSZ {"streams":true}`, func(doc map[string]any) {
-		delete(doc["data"].(map[string]any), "api") // it has counted the refusal
+		delete(doc["data"].(map[string]any), "api") // the refusal was counted
 	})
 }

@@ -74,7 +74,7 @@ type routeStats struct {
 	Received broker.DataStats `json:"received"`
 }
 
-// addCluster adds what there is to say of the cluster.
+// addCluster adds the cluster's details.
 func (v *varz) addCluster(c *admin.Cluster) {
 	if c == nil {
 		return

@@ -1,6 +1,6 @@
-// Package monitor makes nats-server's documents about a server, its accounts and its clients,
-// so that its tools work. The users of the system account get them as answers to their
-// requests, with events of what happens there. What has no meaning here is left out.
+// Package monitor builds nats-server's monitoring documents about a server, its accounts and its
+// clients, so that NATS tools work. It serves them to the users of the system account, and
+// publishes events there. Fields that do not apply to this server are omitted.
 package monitor
 
 import (
@@ -13,11 +13,11 @@ import (
 	"petiole/internal/broker"
 )
 
-// Options say what is watched, and for whom.
+// Options configure a [Monitor].
 type Options struct {
 	Source
 	Account string // the system account
-	// Reload reads the configuration anew; nil if there is none to read.
+	// Reload reloads the configuration file. It is nil if there is none.
 	Reload func() error
 	Log    *slog.Logger
 }
@@ -31,15 +31,16 @@ type Monitor struct {
 
 	stop chan struct{}
 	done chan struct{} // closed when the goroutine that sends statistics has ended
-	wake chan struct{} // has it send them now
+	wake chan struct{} // makes that goroutine send statistics now
 
-	claims chan *claimsRequest // to be served one by one
+	claims chan *claimsRequest // the queue of serveClaims
 
 	mu    sync.Mutex
-	beats map[string]*time.Timer // of accounts with clients: when their number is told again
+	beats map[string]*time.Timer // by account: the timer that repeats its connection count
 }
 
-// Start begins to answer and to tell. The error says that there is no such account.
+// Start starts serving requests and publishing events. It fails if the system account does not
+// exist.
 func Start(o Options) (*Monitor, error) {
 	acc, _ := o.Broker.Lookup(o.Account)
 	if acc == nil {
@@ -61,14 +62,14 @@ func Start(o Options) (*Monitor, error) {
 	return m, nil
 }
 
-// Shutdown tells that the server shuts down, and ends the service. Nothing is told of the
-// clients that leave because of that.
+// Shutdown closes the monitor and announces the server's shutdown. The disconnects that follow
+// cause no events.
 func (m *Monitor) Shutdown() {
 	m.Close()
 	m.announceServer("SHUTDOWN")
 }
 
-// Close ends the service.
+// Close stops serving requests and publishing events.
 func (m *Monitor) Close() {
 	m.o.Broker.Observe(nil)
 	close(m.stop)
@@ -82,10 +83,10 @@ func (m *Monitor) Close() {
 	m.unhandle()
 }
 
-// LameDuck tells that the server takes no more clients.
+// LameDuck announces that the server accepts no more clients.
 func (m *Monitor) LameDuck() { m.announceServer("LAMEDUCK") }
 
-// handle registers the answers.
+// handle registers the request handlers.
 func (m *Monitor) handle() error {
 	id := m.o.Broker.ID()
 	on := func(subj string, h broker.Handler) error {

@@ -11,14 +11,15 @@ import (
 	"petiole/internal/secret"
 )
 
-// purgeSubject is where the system account's users have all streams of an account deleted.
+// purgeSubject is where users of the system account request the deletion of all streams of an
+// account.
 const purgeSubject = "$JS.API.ACCOUNT.PURGE.*"
 
-// purge deletes the streams of the account that the subject names, beside the client's read
-// loop.
+// purge deletes the streams of the account that the subject names. The deletion runs in the
+// background.
 func (m *Monitor) purge(msg *broker.Msg) {
 	if msg.Client.Account != m.o.Account {
-		msg.Decline() // who may ask the server other things does not delete what others have
+		msg.Decline() // an account that imports system requests must not delete the streams of others
 		return
 	}
 	reply := bytes.Clone(msg.Reply)

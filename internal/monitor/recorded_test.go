@@ -23,11 +23,11 @@ import (
 	"petiole/internal/config"
 )
 
-// oracle has the tests talk to nats-server and write down what it says, which is what they
-// expect of Petiole.
+// oracle makes the tests run against nats-server and record its responses, which they then expect
+// of Petiole.
 var oracle = flag.String("oracle", "", "nats-server `program` to record testdata/*.txt from")
 
-// patience is how long tests wait for what is to happen anyway.
+// patience is the timeout for events that must happen.
 const patience = time.Minute
 
 // server is a running server, Petiole's or nats-server.
@@ -97,7 +97,7 @@ func (s *server) setAuthTimeout(d time.Duration) {
 	}
 }
 
-// startOracle runs nats-server, which writes down where it listens.
+// startOracle runs nats-server, which writes its address to a ports file.
 func (s *server) startOracle(path string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cmd := exec.CommandContext(ctx, *oracle, "-c", path)
@@ -134,7 +134,7 @@ func (s *server) connect(user string, opts ...nats.Option) *nats.Conn {
 	return nc
 }
 
-// ask sends a request and returns the answer, or says that there is none.
+// ask sends a request and returns the response, or a text that says there was none.
 func (s *server) ask(nc *nats.Conn, subj, opts string) string {
 	s.t.Helper()
 	inbox := nats.NewInbox()
@@ -143,17 +143,18 @@ func (s *server) ask(nc *nats.Conn, subj, opts string) string {
 		s.t.Fatal(err)
 	}
 	defer func() {
-		// The second answer has to be read: unread input turns a close into a reset.
+		// Read the second response too: unread input turns a close into a reset.
 		if err := errors.Join(sub.Unsubscribe(), nc.FlushTimeout(patience)); err != nil {
 			s.t.Error(err)
 		}
 	}()
-	// What is asked last is answered last, so that nothing has to be waited for.
+	// Responses keep the order of requests, so a second request shows without a timeout that the
+	// first got none.
 	if err := nc.PublishRequest(strings.ReplaceAll(subj, ".ID.", "."+s.id+"."), inbox+".answer", []byte(opts)); err != nil {
 		s.t.Fatal(err)
 	}
 	if *oracle != "" {
-		time.Sleep(200 * time.Millisecond) // but there
+		time.Sleep(200 * time.Millisecond) // nats-server does not keep that order
 	}
 	if err := nc.PublishRequest("$SYS.REQ.USER.INFO", inbox+".end", nil); err != nil {
 		s.t.Fatal(err)
@@ -181,19 +182,19 @@ func (s *server) awaitIdleAPI() {
 	}
 }
 
-// volatile are fields whose values are never the same twice, or not the same with both
-// servers; only their types are compared.
+// volatile lists the fields whose values differ between runs or between the two servers. Only their
+// types are compared.
 var volatile = fields(`server_id id now time timestamp seq flags start stop created ts first_ts last_ts port uptime idle last_activity rtt
 	mem cpu cores gomaxprocs go git_commit config_load_time update_time subscriptions num_subscriptions in_msgs in_bytes out_msgs out_bytes
 	in_client_msgs in_client_bytes out_client_msgs out_client_bytes msgs bytes total_connections pending_bytes cid
 	max_connections max_memory max_storage store_dir storage reserved_memory reserved_storage accounts`)
 
-// leftOut are fields of nats-server's documents that have no meaning here.
+// leftOut lists the fields of nats-server's documents that Petiole omits.
 var leftOut = fields(`feature_flags cluster gateway leaf mqtt websocket routes leafnodes
 	gateways leafs config_digest disk_io_wait_stats limits sync_interval num_cache num_inserts num_removes num_matches cache_hit_rate
 	max_fanout avg_fanout sublist_stats`)
 
-// onlyHere are fields that nats-server has in other cases.
+// onlyHere lists the fields that Petiole sets in cases where nats-server does not.
 var onlyHere = fields("sync_always _nats.level _nats.ver")
 
 func fields(names string) map[string]bool {
@@ -204,7 +205,7 @@ func fields(names string) map[string]bool {
 	return set
 }
 
-// differences lists where a document is not what nats-server's is.
+// differences lists where a document differs from nats-server's.
 func differences(path string, want, got any) (list []string) {
 	name := path[strings.LastIndexByte(path, '/')+1:]
 	switch w := want.(type) {
@@ -255,7 +256,7 @@ func order(list []any) {
 	slices.SortStableFunc(list, func(a, b any) int { return strings.Compare(key(a), key(b)) })
 }
 
-// recording holds what nats-server says, by question.
+// recording holds nats-server's responses, by request.
 type recording struct {
 	t    *testing.T
 	path string
@@ -285,8 +286,8 @@ func record(t *testing.T, name string) *recording {
 	return r
 }
 
-// expect holds an answer, or an event, against what nats-server says there. Parts of it can
-// be taken away in both.
+// expect compares a response or event with nats-server's recording. The functions in without remove
+// parts from both.
 func (r *recording) expect(what, got string, without ...func(doc map[string]any)) {
 	r.t.Helper()
 	if *oracle != "" {
@@ -317,7 +318,7 @@ func (r *recording) expect(what, got string, without ...func(doc map[string]any)
 	}
 }
 
-// questions asks each line, "SUBJECT OPTIONS", below $SYS.REQ.
+// questions sends each line, "SUBJECT OPTIONS", as a request below $SYS.REQ.
 func (r *recording) questions(s *server, nc *nats.Conn, who string, lines string, without ...func(doc map[string]any)) {
 	r.t.Helper()
 	for line := range strings.SplitSeq(strings.TrimSpace(lines), "\n") {

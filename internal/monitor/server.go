@@ -14,7 +14,7 @@ import (
 	"petiole/internal/broker"
 )
 
-// varz is the document that tells what the server is and does.
+// varz is the VARZ document: the server's configuration and counters.
 type varz struct {
 	ID            string         `json:"server_id"`
 	Name          string         `json:"server_name"`
@@ -39,7 +39,7 @@ type varz struct {
 	HTTPPort      int            `json:"http_port"`
 	HTTPBasePath  string         `json:"http_base_path"`
 	HTTPSPort     int            `json:"https_port"`
-	AuthTimeout   float64        `json:"auth_timeout"` // seconds, as TLSTimeout
+	AuthTimeout   float64        `json:"auth_timeout"` // in seconds, like TLSTimeout
 	MaxLine       int            `json:"max_control_line"`
 	MaxPayload    int            `json:"max_payload"`
 	MaxPending    int64          `json:"max_pending"`
@@ -72,14 +72,14 @@ type varz struct {
 	StaleStats    clientsOnly       `json:"stale_connection_stats"`
 }
 
-// links counts nats-server's links between servers.
+// links counts the connections to other servers.
 type links struct {
 	Routes    int `json:"routes"`
 	Remotes   int `json:"remotes"`
 	Leafnodes int `json:"leafnodes"`
 }
 
-// load is what the process takes of the machine.
+// load is the resource usage of the process.
 type load struct {
 	Mem      int64   `json:"mem"`
 	Cores    int     `json:"cores"`
@@ -88,7 +88,7 @@ type load struct {
 	CPU      float64 `json:"cpu"` // percent of one core
 }
 
-// clientsOnly counts by kind of connection, of which there is one.
+// clientsOnly is a counter by kind of connection. Only clients are counted.
 type clientsOnly struct {
 	Clients uint64 `json:"clients"`
 }
@@ -127,7 +127,7 @@ func (d *Documents) varz([]byte) (any, error) {
 	return doc, nil
 }
 
-// statsz is what is sent now and then, and to whoever pings.
+// statsz holds the statistics that are broadcast periodically and sent in response to a ping.
 type statsz struct {
 	Start time.Time `json:"start"`
 	load
@@ -150,7 +150,7 @@ type statsz struct {
 	JetStream      *jetStreamVarz   `json:"jetstream,omitempty"`
 }
 
-// serverStats is the document with statsz.
+// serverStats is the STATSZ document.
 type serverStats struct {
 	Server broker.ServerInfo `json:"server"`
 	Stats  statsz            `json:"statsz"`
@@ -180,7 +180,7 @@ func (d *Documents) stats() *serverStats {
 	return &serverStats{s.Introduce(), doc}
 }
 
-// statsz answers a ping. Without a reply subject all who listen get the answer.
+// statsz answers a ping. A ping without a reply subject triggers a broadcast.
 func (m *Monitor) statsz(msg *broker.Msg) {
 	f, err := options[filter](msg.Data)
 	switch {
@@ -190,11 +190,11 @@ func (m *Monitor) statsz(msg *broker.Msg) {
 	case len(msg.Reply) == 0:
 		select {
 		case m.wake <- struct{}{}:
-		default: // they are about to be sent
+		default: // a broadcast is already pending
 		}
 	default:
 		text, err := json.Marshal(m.stats())
-		if err == nil { // numbers, strings and times
+		if err == nil { // plain fields cannot fail
 			msg.Respond(nil, text)
 		}
 	}
@@ -212,8 +212,8 @@ func (m *Monitor) idz(msg *broker.Msg) {
 	}
 }
 
-// connection reads the id of the client that a request is about. One that names none is
-// not answered, as with nats-server.
+// connection calls do with the client ID in a request. A request without one gets no response, as
+// in nats-server.
 func (m *Monitor) connection(msg *broker.Msg, do func(id uint64) error) {
 	req, err := options[struct {
 		ID uint64 `json:"cid"`
@@ -228,8 +228,8 @@ func (m *Monitor) connection(msg *broker.Msg, do func(id uint64) error) {
 func (m *Monitor) kick(msg *broker.Msg)     { m.connection(msg, m.o.Broker.Kick) }
 func (m *Monitor) sendAway(msg *broker.Msg) { m.connection(msg, m.o.Broker.SendAway) }
 
-// reload reads the configuration anew, beside the client's read loop: it may end that
-// client's connection.
+// reload reloads the configuration. It runs off the read loop, because the reload may disconnect
+// the requester.
 func (m *Monitor) reload(msg *broker.Msg) {
 	if len(msg.Reply) == 0 {
 		return

@@ -18,8 +18,7 @@ accounts {
 }
 `
 
-// What is asked about the server is answered to the system account, with nats-server's
-// documents, and to nobody else.
+// Only the system account gets responses to server requests, and they match nats-server's.
 func TestServerRequests(t *testing.T) {
 	s, r := start(t, factory), record(t, "server")
 	const lines = `

@@ -52,7 +52,7 @@ func subscribe(t *testing.T, nc *nats.Conn, subj string, fn nats.MsgHandler) *na
 	return sub
 }
 
-// Traces go on in other accounts where the import, or the export of a service, allows it.
+// A trace continues in another account if the stream's import or the service's export allows it.
 func TestTracesAcrossAccounts(t *testing.T) {
 	s, r := start(t, sharing), record(t, "traces")
 	plc, boss, chef := s.connect("plc"), s.connect("boss"), s.connect("chef")
@@ -81,7 +81,7 @@ func TestTracesAcrossAccounts(t *testing.T) {
 		for i := 0; i < len(c.hdr); i += 2 {
 			m.Header[c.hdr[i]] = []string{c.hdr[i+1]}
 		}
-		end := nats.NewMsg("traces") // published behind the trace
+		end := nats.NewMsg("traces") // published after the trace
 		if err := errors.Join(c.by.PublishMsg(m), c.by.Flush(), c.by.PublishMsg(end)); err != nil {
 			t.Fatal(err)
 		}
@@ -100,13 +100,13 @@ func TestTracesAcrossAccounts(t *testing.T) {
 			for _, e := range doc["events"].([]any) {
 				e := e.(map[string]any)
 				delete(e, "ts")
-				if sub, ok := e["sub"].(string); ok { // as the client has it, and there as the exporting account would
+				if sub, ok := e["sub"].(string); ok { // Petiole shows the subscriber's subject, nats-server the exporter's
 					e["sub"] = strings.TrimPrefix(sub, "line.")
 				}
 			}
 		})
 		for _, sub := range heard {
-			if err := sub.Unsubscribe(); err != nil { // nothing of the last message is left
+			if err := sub.Unsubscribe(); err != nil { // discards what is left of the last message
 				t.Fatal(err)
 			}
 		}
@@ -114,7 +114,7 @@ func TestTracesAcrossAccounts(t *testing.T) {
 	}
 }
 
-// The exporting account is told how long its services take.
+// The exporting account gets latency reports for its services.
 func TestLatencyOfServices(t *testing.T) {
 	s, r := start(t, sharing), record(t, "latency")
 	plc, boss := s.connect("plc"), s.connect("boss")
@@ -129,7 +129,7 @@ func TestLatencyOfServices(t *testing.T) {
 			t.Fatal(what, err)
 		}
 		r.expect(what, string(got.Data), func(doc map[string]any) {
-			for _, key := range []string{"service", "system", "total"} { // how long is never the same
+			for _, key := range []string{"service", "system", "total"} { // durations vary
 				delete(doc, key)
 			}
 			for _, key := range []string{"requestor", "responder"} {
@@ -160,7 +160,7 @@ func TestLatencyOfServices(t *testing.T) {
 		{"B3", "80f198ee56343ba864fe8b2a57d3eff7-e457b5a2e4d86bd1-1-05e3ac9a4f6e3b90"},
 		{"Traceparent", traced, "Tracestate", "s"},
 	} {
-		// What is not to be measured comes first, and tells nothing.
+		// Requests that are not sampled come first, and must cause no report.
 		for _, not := range [][]string{{"Traceparent", notTraced}, {"X-B3-Sampled", "0"}, {"B3", "0"}} {
 			if err := boss.PublishMsg(ask("line.start", "inbox", not...)); err != nil {
 				t.Fatal(err)

@@ -5,20 +5,20 @@ import (
 	"time"
 )
 
-// usage measures what the process takes of the machine. It does so when it is asked:
-// between two questions nothing runs.
+// usage measures the resource usage of the process. It samples on demand, and runs nothing in the
+// background.
 type usage struct {
 	mu   sync.Mutex
 	at   time.Time
-	cpu  time.Duration // used until then
+	cpu  time.Duration // CPU time used up to at
 	load float64       // percent of one core, between the last two samples
 }
 
-// leastSample is the shortest time over which a load is measured.
+// leastSample is the shortest interval over which the CPU load is measured.
 const leastSample = time.Second
 
-// sample returns the memory in octets and the load in percent of one core since it was
-// last asked for.
+// sample returns the memory in bytes, and the CPU load since the previous sample in percent of one
+// core.
 func (u *usage) sample() (mem int64, load float64) {
 	mem, cpu := processUsage()
 	u.mu.Lock()

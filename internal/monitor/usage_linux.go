@@ -25,7 +25,7 @@ func processUsage() (mem int64, cpu time.Duration) {
 	return mem, cpu
 }
 
-// machineMemory returns how much memory the machine has.
+// machineMemory returns the machine's total memory in bytes.
 func machineMemory() int64 {
 	var info unix.Sysinfo_t
 	if unix.Sysinfo(&info) != nil {

@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// processUsage returns what the program has of memory. How much of the processor it uses is
-// not known.
+// processUsage returns the memory that the Go runtime holds. The CPU time is unknown on this
+// platform.
 func processUsage() (mem int64, cpu time.Duration) {
 	var st runtime.MemStats
 	runtime.ReadMemStats(&st)
 	return int64(st.Sys - st.HeapReleased), 0
 }
 
-// machineMemory is not known.
+// machineMemory returns 0: the value is unknown on this platform.
 func machineMemory() int64 { return 0 }

@@ -15,7 +15,7 @@ import (
 	"petiole/internal/subject"
 )
 
-// payload returns what a JWT says, in JSON.
+// payload returns the JSON payload of a JWT.
 func payload(f *testing.F, token string) []byte {
 	f.Helper()
 	text, err := base64.RawURLEncoding.DecodeString(strings.Split(token, ".")[1])
@@ -25,8 +25,9 @@ func payload(f *testing.F, token string) []byte {
 	return text
 }
 
-// signed returns a JWT that says text, signed by pair in its own name, and if it is about a user in
-// that of the account. Each process that fuzzes has other keys.
+// signed returns a JWT with the payload text, signed and issued by pair. A user JWT also names the
+// account as its issuer account. The keys are set here because each fuzzing process has different
+// ones.
 func signed(pair nkeys.KeyPair, account string, text []byte) (string, bool) {
 	var doc map[string]any
 	if json.Unmarshal(text, &doc) != nil || doc == nil {
@@ -45,7 +46,8 @@ func signed(pair nkeys.KeyPair, account string, text []byte) (string, bool) {
 	return head + "." + base64.RawURLEncoding.EncodeToString(sig), err == nil
 }
 
-// FuzzAccount: whatever an operator signs, the broker can have the account, or it is refused.
+// FuzzAccount checks that every account JWT that an operator signs is either refused or accepted by
+// the broker.
 func FuzzAccount(f *testing.F) {
 	op := optest.NewOperator(f)
 	pair, key := optest.Pair(f, nkeys.CreateOperator)
@@ -81,8 +83,7 @@ func FuzzAccount(f *testing.F) {
 	})
 }
 
-// FuzzUser: whatever a signing key with a scope signs, the user gets no subject that the scope
-// does not have.
+// FuzzUser checks that a user signed by a scoped key gets no subject outside the scope.
 func FuzzUser(f *testing.F) {
 	op := optest.NewOperator(f)
 	signer, key := optest.Pair(f, nkeys.CreateAccount)

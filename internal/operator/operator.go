@@ -1,6 +1,6 @@
-// Package operator says what the JWTs mean by which an operator's accounts and their users
-// are told: whose signatures count, what an account shares and may have, and as whom a user
-// is let in. It reads no clock, and opens nothing.
+// Package operator interprets the account and user JWTs of operator mode. It decides which
+// signatures are trusted, derives an account's exports, imports and limits, and turns a user JWT
+// into an admission. It reads no clock and does no I/O.
 package operator
 
 import (
@@ -25,14 +25,14 @@ import (
 	"petiole/internal/subject/transform"
 )
 
-// Trust knows whose signature makes a JWT that of an account.
+// Trust holds the operator keys that may sign accounts.
 type Trust struct {
-	// keys are the public keys; true: users of the accounts that they sign have to be signed
-	// by signing keys.
+	// keys holds the public keys. The value is true for strict signing key usage: an account signed
+	// by that key must sign its users with a signing key, not its identity key.
 	keys map[string]bool
 }
 
-// NewTrust returns trust in operators, and in further keys of operators.
+// NewTrust returns a Trust in the given operators and additional operator keys.
 func NewTrust(operators []*jwt.OperatorClaims, keys []string) *Trust {
 	t := &Trust{keys: make(map[string]bool)}
 	for _, key := range keys {
@@ -55,7 +55,7 @@ func (t *Trust) Signs(key string) bool {
 	return known
 }
 
-// Check says why there can be no account as the claims have it, or why they do not count.
+// Check returns an error if the claims are invalid or not signed by a trusted key.
 func (t *Trust) Check(c *jwt.AccountClaims) error {
 	if !t.Signs(c.Issuer) {
 		return fmt.Errorf("the JWT of account %s is signed by %s, which is no key of an operator that is trusted", label(c.Subject, c.Name), c.Issuer)
@@ -69,35 +69,36 @@ func (t *Trust) Check(c *jwt.AccountClaims) error {
 	return nil
 }
 
-// Current says why claims do not count at the time, if they are not valid then.
+// Current returns an error if the claims have expired or are not yet valid at now.
 func Current(c *jwt.AccountClaims, now time.Time) error {
 	return (&Account{Key: c.Subject, Name: c.Name, NotBefore: at(c.NotBefore), Expires: at(c.Expires)}).Current(now)
 }
 
-// Account is what the JWT of an account says. It does not change.
+// Account is a decoded account JWT. It is immutable.
 type Account struct {
-	Key    string   // its public key, by which it is known
-	Name   string   // for people
-	Tags   []string // of the form key:value, mostly
-	Issuer string   // who has signed it
+	Key    string   // the public key that identifies the account
+	Name   string   // display name
+	Tags   []string // usually key:value
+	Issuer string   // the key that signed the JWT
 	Issued time.Time
 
 	NotBefore, Expires time.Time // zero: no bound
 
-	// JetStream is what its streams may take; nil: it has none.
+	// JetStream holds the account's JetStream limits; nil if JetStream is disabled.
 	JetStream *jetstream.AccountLimits
-	// Callout names who decides about its users instead; without users it does not count.
+	// Callout configures the account's authorization service. It applies only if it lists auth
+	// users.
 	Callout jwt.ExternalAuthorization
-	// Problems are those of parts that are left out.
+	// Problems holds the errors of the parts of the JWT that were skipped.
 	Problems []error
 
 	maxConn, maxSubs, maxPayload int // as in broker.AccountOptions
-	maxEdges                     int // likewise
+	maxEdges                     int // same convention as maxConn
 	noBearer                     bool
-	signers                      map[string]*jwt.UserScope // who may sign users; nil: for anything
-	revoked                      jwt.RevocationList        // of users
-	defaults                     *broker.Permissions       // of users without
-	badDefaults                  error                     // why those users are refused
+	signers                      map[string]*jwt.UserScope // the keys that may sign users; a nil scope is unrestricted
+	revoked                      jwt.RevocationList        // revoked users
+	defaults                     *broker.Permissions       // for users without permissions of their own
+	badDefaults                  error                     // set if defaults are malformed; those users are then refused
 	exports                      []export
 	imports                      []imported
 	mappings                     []transform.Mapping
@@ -109,7 +110,7 @@ type Account struct {
 
 type export struct {
 	accounts.Export
-	revoked jwt.RevocationList // of activations, by the account they are for
+	revoked jwt.RevocationList // revoked activations, by importing account
 }
 
 type imported struct {
@@ -117,8 +118,8 @@ type imported struct {
 	activation *jwt.ActivationClaims // nil: none
 }
 
-// Account reads the JWT of an account. What is wrong in parts of it only is among its
-// Problems. Whether it has expired is not looked at.
+// Account decodes and checks an account JWT. It skips invalid parts and lists them in Problems. It
+// does not check expiry.
 func (t *Trust) Account(token string) (*Account, error) {
 	c, err := jwt.DecodeAccountClaims(token)
 	if err != nil {
@@ -178,8 +179,8 @@ func (t *Trust) Account(token string) (*Account, error) {
 	return a, nil
 }
 
-// Configured returns an account that is not of an operator, with the only key that signs its
-// users, and the permissions of those that have none.
+// Configured returns an Account for an account from the configuration file. signer is the only key
+// that may sign its users. defaults apply to users without permissions.
 func Configured(name, signer string, defaults *broker.Permissions) *Account {
 	return &Account{Key: name, signers: map[string]*jwt.UserScope{signer: nil}, defaults: defaults}
 }
@@ -195,7 +196,7 @@ func (a *Account) leave(format string, args ...any) {
 	a.Problems = append(a.Problems, fmt.Errorf(format, args...))
 }
 
-// label names an account for those who read of it.
+// label formats an account's key and name for messages.
 func label(key, name string) string {
 	if name == "" {
 		return key
@@ -203,10 +204,10 @@ func label(key, name string) string {
 	return key + " (" + name + ")"
 }
 
-// String names the account by its key, and as people do.
+// String returns the account's key and display name.
 func (a *Account) String() string { return label(a.Key, a.Name) }
 
-// Current returns what is wrong with the account at the time, if it is not valid then.
+// Current returns an error if the account has expired or is not yet valid at now.
 func (a *Account) Current(now time.Time) error {
 	switch {
 	case !a.Expires.IsZero() && !now.Before(a.Expires):
@@ -217,8 +218,8 @@ func (a *Account) Current(now time.Time) error {
 	return nil
 }
 
-// Exporters lists the accounts that the account imports from. When one of them changes, there has
-// to be another [View]: it may have made private what was for all.
+// Exporters lists the accounts that this account imports from. When one of them changes, compute a
+// new [View], because a public export may have become private.
 func (a *Account) Exporters() []string {
 	var keys []string
 	for _, im := range a.imports {
@@ -229,17 +230,17 @@ func (a *Account) Exporters() []string {
 	return keys
 }
 
-// View is an account as the broker has it, while those that it imports from are what they
-// are.
+// View is an account's broker options, for the current state of the accounts that it imports from.
 type View struct {
 	broker.AccountOptions
-	// Until is when an activation expires or begins, and there has to be another view; zero: never.
+	// Until is when an activation next expires or becomes valid, so that the view must be
+	// recomputed. It is zero if that never happens.
 	Until    time.Time
-	Problems []error // with what is left out
+	Problems []error // the errors of skipped parts
 }
 
-// View returns what the account shares at the time. lookup returns the accounts that it imports
-// from, nil for one that is not there.
+// View returns the account's broker options at the time now. lookup returns an exporting account,
+// or nil if it is not loaded.
 func (a *Account) View(lookup func(key string) *Account, now time.Time) *View {
 	v := &View{AccountOptions: broker.AccountOptions{
 		Account: accounts.Account{Name: a.Key}, Label: a.Name, Mappings: a.mappings,
@@ -266,11 +267,11 @@ func (a *Account) View(lookup func(key string) *Account, now time.Time) *View {
 	return v
 }
 
-// grants decides about the activation of another account's import. The error says why the import is
-// refused, although its subject is exported. until is when the result changes; zero: never.
+// grants checks the activation of another account's import. It returns an error if the subject is
+// exported but the import is refused. until is when the result changes, or zero.
 //
-// The broker checks the exports again, and gives a private one only to an activated import. So an
-// export that a push adds is closed until this has looked at it.
+// The broker checks the exports again, and gives a private one only to an activated import. So a
+// private export that a push adds stays closed until grants has run.
 func (a *Account) grants(im *imported, importer string, now time.Time) (activated bool, until time.Time, err error) {
 	if a == nil {
 		return false, until, errors.New("that account is not there")
@@ -293,7 +294,8 @@ func (a *Account) grants(im *imported, importer string, now time.Time) (activate
 	return err == nil, until, err
 }
 
-// activates returns what is wrong with the import's token for those exports, and until when.
+// activates returns an error if the import's token is not valid for those exports. until is when
+// the result changes.
 func (a *Account) activates(im *imported, exports []*export, now time.Time) (until time.Time, err error) {
 	act := im.activation
 	if act == nil {
@@ -342,7 +344,7 @@ func importOf(im *jwt.Import) (i imported, err error) {
 	case im.LocalSubject != "":
 		i.To = string(im.LocalSubject)
 	case old == "":
-	case i.Service: // where it leads to, and Subject is what is asked here
+	case i.Service: // in the old form, "to" is the exporter's subject and Subject the local one
 		i.Subject, i.To = old, i.Subject
 	default:
 		i.To = strings.TrimSuffix(old, ".") + "." + i.Subject
@@ -388,8 +390,8 @@ func tierLimits(js jwt.JetStreamLimits) *jetstream.AccountLimits {
 // limit is limit64 for a count, which has to fit an int on 32-bit machines.
 func limit(n int64) int { return int(min(limit64(n), math.MaxInt)) }
 
-// limit64 translates a limit of a JWT, where less than 0 is none and 0 permits nothing, into
-// one of the broker and of JetStream, where it is the other way round.
+// limit64 converts a JWT limit, where a negative value is unlimited and 0 allows nothing. The
+// broker and JetStream use the opposite convention.
 func limit64(n int64) int64 {
 	switch {
 	case n < 0:
@@ -400,14 +402,14 @@ func limit64(n int64) int64 {
 	return n
 }
 
-// valid returns the first thing that is wrong with claims, whatever the time is.
+// valid returns the first problem with the claims, ignoring expiry.
 func valid(c jwt.Claims) error {
 	found := jwt.CreateValidationResults()
 	c.Validate(found)
 	return cmp.Or(append(found.Errors(), nil)...)
 }
 
-// at returns the time of a claim; zero if it has none.
+// unixTime converts a time in a claim. 0 becomes the zero time.
 func at(unix int64) time.Time {
 	if unix == 0 {
 		return time.Time{}

@@ -40,7 +40,7 @@ func account(t testing.TB, trust *Trust, a *optest.Account) *Account {
 	return got
 }
 
-// says reports whether err is an error that has the text, or nil for an empty one.
+// says reports whether err contains text. An empty text requires a nil error.
 func says(err error, text string) bool {
 	return text == "" && err == nil || text != "" && err != nil && strings.Contains(err.Error(), text)
 }
@@ -77,7 +77,7 @@ func TestTrust(t *testing.T) {
 		}
 	}
 
-	// Where signing keys are required of the operator's accounts, they sign their users.
+	// With strict signing key usage, accounts must sign their users with signing keys.
 	a, b := account(t, trusting(t, lax), byOperator), account(t, trusting(t, strict), bySigningKey)
 	now := time.Now()
 	for _, c := range []struct {
@@ -91,7 +91,7 @@ func TestTrust(t *testing.T) {
 	}
 }
 
-// admit has the user log in over TCP, from 10.1.2.3.
+// admit logs the user in over TCP, from 10.1.2.3.
 func admit(t testing.TB, a *Account, u *optest.User, now time.Time, edit ...func(*broker.Login)) (*broker.Admission, error) {
 	t.Helper()
 	sig, err := u.Pair.Sign([]byte("nonce"))
@@ -129,7 +129,7 @@ func TestAdmit(t *testing.T) {
 	revoked, old := made.User("eve"), made.User("old")
 	made.Edit(func(c *jwt.AccountClaims) {
 		c.RevokeAt(revoked.Key, time.Now().Add(time.Minute))
-		c.RevokeAt(old.Key, time.Now().Add(-time.Hour)) // it has been signed anew since
+		c.RevokeAt(old.Key, time.Now().Add(-time.Hour)) // the user was signed again later
 	})
 	a := account(t, trusting(t, op), made)
 	unsigned := func(l *broker.Login) { l.Signature = "" }
@@ -321,8 +321,8 @@ func TestMalformedDenialsRefuseLogins(t *testing.T) {
 	}
 }
 
-// The broker sees an exporter's new JWT before the importer's next view. Neither that moment nor
-// an overlapping export opens a private one.
+// The broker sees an exporter's new JWT before the importer's next view. A private export must stay
+// closed in that window, and also if a public export overlaps it.
 func TestPrivateExports(t *testing.T) {
 	op := optest.NewOperator(t)
 	trust, exporter, importer := trusting(t, op), op.Account("A"), op.Account("B")
@@ -336,8 +336,8 @@ func TestPrivateExports(t *testing.T) {
 		return account(t, trust, exporter)
 	}
 	for name, c := range map[string]struct {
-		seen, now     jwt.Exports // by the importer's view, and by the broker
-		subject, upTo jwt.Subject // of the import, and of its token
+		seen, now     jwt.Exports // the exports that the importer's view and the broker see
+		subject, upTo jwt.Subject // the subjects of the import and of its token
 		want          bool
 	}{
 		"overlap":                  {jwt.Exports{&overlap, &private}, jwt.Exports{&overlap, &private}, "secret.status", "", false},

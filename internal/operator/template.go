@@ -11,18 +11,17 @@ import (
 	"petiole/internal/lazy"
 )
 
-// field matches what a scope leaves to be filled in: {{name()}}, {{tag(x)}} and the like.
+// field matches a placeholder in a scope's template, such as {{name()}} or {{tag(x)}}.
 var field = lazy.Regexp(`{{([^}]+)}}`)
 
-// maxFilled bounds how many subjects become of a list by filling it in: tags may have several
+// maxFilled bounds the number of subjects that one list may expand to. A tag may have several
 // values, and a subject several tags.
 const maxFilled = 4096
 
-// fill replaces the fields in the permissions of a scope by what they are for the user.
+// fill expands the placeholders in a scope's permissions for the user.
 //
-// A field with several values makes as many subjects, one with none makes none: a list of what
-// is permitted then permits less, and one of what is denied cannot be had. [permissions] judges the
-// subjects that result.
+// A placeholder yields one subject per value. If it has no value, an allow list just permits less,
+// but a deny list is an error. [permissions] validates the resulting subjects.
 func (a *Account) fill(p *jwt.Permissions, u *jwt.UserClaims) error {
 	for _, s := range []*jwt.Permission{&p.Pub, &p.Sub} {
 		allow, _, err := a.filled(s.Allow, u)
@@ -44,19 +43,20 @@ func (a *Account) fill(p *jwt.Permissions, u *jwt.UserClaims) error {
 	return nil
 }
 
-// filled returns the list filled in, and an entry that lacks a subject for one of its values.
+// filled returns the expanded list. missing is an entry for which a value was absent or unusable.
 func (a *Account) filled(list []string, u *jwt.UserClaims) (full []string, missing string, err error) {
 	for _, entry := range list {
 		made := []string{entry}
 		for _, f := range field().FindAllStringSubmatch(entry, -1) {
 			if !strings.Contains(made[0], f[0]) {
-				continue // it stands there twice
+				continue // a repeated placeholder, already replaced
 			}
 			values, err := a.values(strings.TrimSpace(f[1]), u)
 			if err != nil {
 				return nil, "", fmt.Errorf("%q: %w", entry, err)
 			}
-			// No subject has a blank, and what follows one would count as a queue group.
+			// A subject cannot contain a space, and the text after one would be read as a queue
+			// group.
 			if slices.ContainsFunc(values, hasBlank) {
 				values, missing = slices.DeleteFunc(values, hasBlank), entry
 			}
@@ -81,7 +81,7 @@ func (a *Account) filled(list []string, u *jwt.UserClaims) (full []string, missi
 	return full, missing, nil
 }
 
-// values returns what a field stands for.
+// values returns the values of a placeholder.
 func (a *Account) values(op string, u *jwt.UserClaims) ([]string, error) {
 	name, arg, _ := strings.Cut(op, "(")
 	arg, closed := strings.CutSuffix(arg, ")")
@@ -112,8 +112,8 @@ func (a *Account) values(op string, u *jwt.UserClaims) ([]string, error) {
 	return nil, fmt.Errorf("{{%s}} is not known; there are name(), subject(), account-name(), account-subject(), tag(KEY) and account-tag(KEY)", op)
 }
 
-// oneToken returns a user's name as the value of a field. With a dot or as a wildcard it would reach the
-// subjects of other users.
+// oneToken returns a user's name as the value of a placeholder. It rejects dots and wildcards,
+// which would reach the subjects of other users.
 func oneToken(name string) ([]string, error) {
 	if name == "*" || name == ">" || strings.Contains(name, ".") || field().MatchString(name) {
 		return nil, fmt.Errorf("the name %q is not one token of a subject; choose one without dots or wildcards, or use a tag", name)

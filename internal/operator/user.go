@@ -16,8 +16,8 @@ import (
 	"petiole/internal/subject"
 )
 
-// ReadUser reads the JWT of a user, and returns it with the key of the user's account. Its
-// issuer has signed it: who that is, and what it may sign, the account knows.
+// ReadUser decodes a user JWT, and returns it with the key of the user's account. It verifies the
+// issuer's signature. The account must still check that this issuer may sign its users.
 func ReadUser(token string) (u *jwt.UserClaims, account string, err error) {
 	if token == "" {
 		return nil, "", errors.New("the client has no JWT; users log in with a credentials file")
@@ -34,14 +34,14 @@ func ReadUser(token string) (u *jwt.UserClaims, account string, err error) {
 	return u, cmp.Or(u.IssuerAccount, u.Issuer), nil
 }
 
-// connectionTypes are those that JWTs may name.
+// connectionTypes lists the connection types that JWTs may name.
 var connectionTypes = []string{
 	jwt.ConnectionTypeStandard, jwt.ConnectionTypeWebsocket, jwt.ConnectionTypeLeafnode, jwt.ConnectionTypeLeafnodeWS,
 	jwt.ConnectionTypeMqtt, jwt.ConnectionTypeMqttWS, jwt.ConnectionTypeInProcess,
 }
 
-// Admit decides about the login of a user of the account, who has to prove to have the
-// user's key, unless the JWT is a bearer token.
+// Admit decides the login of one of the account's users. The client must have signed the nonce with
+// the user's key, unless the JWT is a bearer token.
 func (a *Account) Admit(l *broker.Login, u *jwt.UserClaims, now time.Time) (*broker.Admission, error) {
 	may, err := a.permits(u)
 	if err != nil {
@@ -53,8 +53,7 @@ func (a *Account) Admit(l *broker.Login, u *jwt.UserClaims, now time.Time) (*bro
 	return a.Place(l, u, now)
 }
 
-// Place decides whether a client may be the user of the account, whose key nobody has to
-// have.
+// Place is Admit without the proof that the client has the user's key.
 func (a *Account) Place(l *broker.Login, u *jwt.UserClaims, now time.Time) (*broker.Admission, error) {
 	if err := a.Current(now); err != nil {
 		return nil, err
@@ -100,8 +99,8 @@ func (a *Account) Place(l *broker.Login, u *jwt.UserClaims, now time.Time) (*bro
 	}, nil
 }
 
-// permits returns what the user may do: as its JWT says, or as the scope of the key does that
-// has signed it.
+// permits returns the user's permissions and limits. They come from the scope of the signing key,
+// if it has one, and otherwise from the user's JWT.
 func (a *Account) permits(u *jwt.UserClaims) (*jwt.UserPermissionLimits, error) {
 	scope, known := a.signers[u.Issuer]
 	switch {
@@ -120,8 +119,8 @@ func (a *Account) permits(u *jwt.UserClaims) (*jwt.UserPermissionLimits, error) 
 	return &may, nil
 }
 
-// usual reports whether a user may connect in a way. Types that nobody knows do not count,
-// but a list of nothing else permits none.
+// allowsConnType reports whether types permits the connection type. Unknown types are ignored, but
+// a list of only unknown types permits nothing.
 func usual(types []string, kind string) bool {
 	return len(types) == 0 || slices.ContainsFunc(types, func(t string) bool {
 		t = strings.ToUpper(t)
@@ -129,7 +128,7 @@ func usual(types []string, kind string) bool {
 	})
 }
 
-// near reports whether the address is in one of the networks, if there are some.
+// inNetworks reports whether the address is in one of the networks. An empty list permits all.
 func near(networks []string, ip string) bool {
 	if len(networks) == 0 {
 		return true
@@ -141,8 +140,8 @@ func near(networks []string, ip string) bool {
 	})
 }
 
-// open reports whether now is within one of the ranges of the time of day, and until when; if
-// there are no ranges it always is, and until has no end. A range may pass midnight.
+// inTimeRanges reports whether now is within one of the daily time ranges, and when that range
+// ends. An empty list permits all times, and until is then zero. A range may span midnight.
 func open(ranges []jwt.TimeRange, place string, now time.Time) (until time.Time, ok bool) {
 	if len(ranges) == 0 {
 		return until, true
@@ -176,8 +175,8 @@ func open(ranges []jwt.TimeRange, place string, now time.Time) (until time.Time,
 	return until, ok
 }
 
-// permissions translates those of a JWT; nil: there are none. They fail closed: a malformed entry
-// allows nothing, and is an error in a deny list.
+// permissions converts the permissions of a JWT, and returns nil if there are none. It fails
+// closed: a malformed entry allows nothing in an allow list, and is an error in a deny list.
 func permissions(p *jwt.Permissions) (*broker.Permissions, error) {
 	if p.Pub.Empty() && p.Sub.Empty() && p.Resp == nil {
 		return nil, nil

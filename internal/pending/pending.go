@@ -1,5 +1,5 @@
-// Package pending bounds the connections that have not logged in, so that silent ones cannot keep
-// others out of a listener.
+// Package pending limits the connections that have not logged in yet, so that idle connections
+// cannot lock other clients out of a listener.
 package pending
 
 import (
@@ -27,8 +27,9 @@ type entry struct {
 	evict func()
 }
 
-// NewSet returns a set of the given size. A connection younger than grace gives way only to an
-// address that has fewer, so that a crowd behind one address cannot starve itself.
+// NewSet returns a set of the given size. A connection younger than grace is evicted only for an
+// address that has fewer connections. So many clients behind one address do not keep evicting each
+// other.
 func NewSet(size int, grace time.Duration) *Set {
 	return &Set{size: size, grace: grace, byAddr: map[netip.Prefix][]*entry{}}
 }

@@ -1,6 +1,6 @@
-// Package registry has the accounts of an operator while a program runs. It finds them when
-// somebody logs in or imports from them, gives broker and JetStream what their JWTs say, and
-// decides who may log in.
+// Package registry manages an operator's accounts at run time. It loads an account when a user logs
+// in or another account imports from it. It applies the account's JWT to the broker and to
+// JetStream, and it decides logins.
 package registry
 
 import (
@@ -27,16 +27,16 @@ import (
 type Options struct {
 	Trust    *operator.Trust
 	Resolver resolver.Resolver
-	Sentinel string   // the JWT of clients that have none; empty: they are refused
-	Pinned   []string // the only accounts that users may be of; empty: all
-	// Callout decides about the clients of an account that leaves it to an authorization
-	// service, and about the service itself; u is as whom they have come. Nil: none of them is
-	// let in.
+	Sentinel string   // the JWT used for clients without a valid one; if empty, they are refused
+	Pinned   []string // the only accounts whose users may log in; empty means all
+	// Callout decides the logins of an account that uses an authorization service, including the
+	// service's own. u is the JWT that the client presented. If Callout is nil, all these logins
+	// are refused.
 	Callout func(ctx context.Context, l *broker.Login, a *operator.Account, u *jwt.UserClaims) (*broker.Admission, error)
 	Log     *slog.Logger
 }
 
-// Registry has accounts. Its methods may be called by several goroutines.
+// Registry holds the loaded accounts. It is safe for concurrent use.
 type Registry struct {
 	o      Options
 	broker *broker.Server
@@ -46,27 +46,27 @@ type Registry struct {
 
 	mu       sync.RWMutex
 	accounts map[string]*entry
-	// importers are the accounts that import from the one of the key.
+	// importers maps an account's key to the accounts that import from it.
 	importers map[string]map[string]bool
 	searches  map[string]*search
-	wanted    map[string]bool   // accounts that have streams, and were not to be had
+	wanted    map[string]bool   // accounts that have streams but could not be loaded
 	changes   uint64            // counts calls of Update
-	changed   map[string]uint64 // the last one for each account
+	changed   map[string]uint64 // by account: the value of changes at its last Update
 }
 
-// entry is an account that has been found.
+// entry is a loaded account.
 type entry struct {
 	*operator.Account
 	token   string
 	placed  time.Time
-	shown   bool // to the broker, with imports
+	shown   bool // the broker has this entry, with the imports below
 	imports []accounts.Import
-	timer   *time.Timer // for when something expires; nil: nothing does
-	tried   time.Time   // when the resolver was last asked about it
-	missing bool        // accounts that it imports from
+	timer   *time.Timer // fires at the next expiry of the JWT or an activation; may be nil
+	tried   time.Time   // when the resolver was last asked for the account
+	missing bool        // an account that it imports from is not loaded
 }
 
-// search is a question to the resolver, for all who wait for the answer.
+// search is a running resolver lookup, shared by all callers that need the account.
 type search struct {
 	done chan struct{}
 	err  error
@@ -82,10 +82,10 @@ func New(o Options) *Registry {
 	return r
 }
 
-// Serve names those who are given the accounts, before the first client comes; engine may be nil.
-// system is the system account; empty: there is none. It is there for the server's own requests
-// even while its JWT is not to be had. Accounts that have streams are looked for at once, as their
-// streams have work to do without clients.
+// Serve connects the registry to the broker and the engine, which may be nil. Call it before the
+// first client connects. system is the system account, or empty. That account exists for the
+// server's own use even while its JWT is unavailable. Accounts that have streams are loaded at
+// once, because streams work without clients.
 func (r *Registry) Serve(b *broker.Server, engine *jetstream.Engine, system string) error {
 	r.broker, r.engine = b, engine
 	if engine != nil {
@@ -119,17 +119,16 @@ func (r *Registry) Serve(b *broker.Server, engine *jetstream.Engine, system stri
 	return nil
 }
 
-// Close ends searches.
+// Close cancels running searches.
 func (r *Registry) Close() { r.end() }
 
-// The resolver is asked about one account again at most this often, and at least so often while
-// it is needed.
+// The bounds of the interval between two resolver lookups of an account that is needed but missing.
 const (
 	retryLeast = time.Second
 	retryMost  = time.Minute
 )
 
-// insist looks for an account until it is there.
+// retryFind retries loading an account until that succeeds.
 func (r *Registry) insist(key string) {
 	for pause := retryLeast; ; pause = min(2*pause, retryMost) {
 		select {
@@ -143,7 +142,7 @@ func (r *Registry) insist(key string) {
 	}
 }
 
-// Admit decides about a client, as [broker.Options] have it.
+// Admit decides a login, as the Admit of [broker.Options].
 func (r *Registry) Admit(ctx context.Context, l *broker.Login) (*broker.Admission, error) {
 	u, key, err := operator.ReadUser(l.JWT)
 	if err != nil && r.o.Sentinel != "" {
@@ -154,7 +153,7 @@ func (r *Registry) Admit(ctx context.Context, l *broker.Login) (*broker.Admissio
 		return nil, err
 	}
 	a := r.have(key)
-	if l.Admitted == nil { // whoever is connected needs nothing that others would have to be asked for
+	if l.Admitted == nil { // only a new login may wait for the resolver
 		a, err = r.Account(ctx, key)
 	} else if a == nil {
 		err = fmt.Errorf("account %s: %w", key, errDeleted)
@@ -172,8 +171,8 @@ func (r *Registry) Admit(ctx context.Context, l *broker.Login) (*broker.Admissio
 	return r.o.Callout(ctx, l, a, u)
 }
 
-// Account returns the account of that key, which is looked for if it is not there, or not
-// valid any more. If only accounts are missing that it imports from, nobody waits for those.
+// Account returns the account with that key. It asks the resolver if the account is not loaded or
+// has expired. It does not wait for missing accounts that this one imports from.
 func (r *Registry) Account(ctx context.Context, key string) (*operator.Account, error) {
 	r.mu.RLock()
 	e := r.accounts[key]
@@ -196,7 +195,7 @@ func (r *Registry) Account(ctx context.Context, key string) (*operator.Account, 
 
 var errDeleted = errors.New("it has been deleted")
 
-// have returns the account of that key; nil if it has not been found.
+// loaded returns the account with that key, or nil if it is not loaded.
 func (r *Registry) have(key string) *operator.Account {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -206,7 +205,7 @@ func (r *Registry) have(key string) *operator.Account {
 	return nil
 }
 
-// seek has the resolver asked about an account. Who asks at the same time shares the answer.
+// startSearch starts a search for an account, or returns the one that is running.
 func (r *Registry) seek(key string) *search {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -219,7 +218,7 @@ func (r *Registry) seek(key string) *search {
 	return s
 }
 
-// find waits for what the resolver says about an account.
+// find searches for an account and waits for the result.
 func (r *Registry) find(ctx context.Context, key string) error {
 	s := r.seek(key)
 	select {
@@ -230,17 +229,17 @@ func (r *Registry) find(ctx context.Context, key string) error {
 	}
 }
 
-// found is what a search has found about an account.
+// found is the result of fetching one account.
 type found struct {
 	key, token string
-	// Account is nil unless the JWT is the operator's. It is set beside err if the JWT has expired
-	// or is not valid yet: such a one brings no account into use, but replaces an older one.
+	// Account is nil unless the operator signed the JWT. It is set together with err if the JWT has
+	// expired or is not valid yet. Such a JWT loads no new account, but does replace an older JWT.
 	*operator.Account
 	err error
 }
 
-// search finds an account, and those that it imports from. began is how many changes there had
-// been.
+// search loads an account and the accounts that it imports from. began is the value of r.changes at
+// the start.
 func (r *Registry) search(key string, s *search, began uint64) {
 	ctx, cancel := context.WithTimeout(r.life, resolver.DefaultTimeout)
 	defer cancel()
@@ -254,14 +253,14 @@ func (r *Registry) search(key string, s *search, began uint64) {
 	}
 	s.err = all[0].err
 	var replaced []string
-	for _, f := range slices.Backward(all) { // those that are imported from first
+	for _, f := range slices.Backward(all) { // exporters first
 		switch e := r.accounts[f.key]; {
 		case f.err != nil && e == nil:
 			r.o.Log.Warn("account not found", "account", f.key, "err", f.err)
 		case f.Account == nil:
 			e.tried = time.Now()
 		case r.changed[f.key] > began:
-			// Update has seen to it since.
+			// Update has applied a newer JWT meanwhile.
 		case e == nil:
 			r.place(f.Account, f.token)
 		case e.token != f.token && !f.Issued.Before(e.Issued):
@@ -269,7 +268,7 @@ func (r *Registry) search(key string, s *search, began uint64) {
 			replaced = append(replaced, f.key)
 		default:
 			e.tried = time.Now()
-			r.show(e) // what it imports may be there by now
+			r.show(e) // its exporters may be loaded now
 		}
 	}
 	delete(r.searches, key)
@@ -280,14 +279,13 @@ func (r *Registry) search(key string, s *search, began uint64) {
 	}
 }
 
-// outrun reports whether an account that is not in use has changed since a search for it began:
-// Update leaves those alone, so that nobody else looks at the change. The lock is held.
+// changedSince reports whether an account that is not loaded was updated after the search began.
+// Update ignores such accounts, so the search must fetch them again. The caller holds the lock.
 func (r *Registry) outrun(all []*found, began uint64) bool {
 	return slices.ContainsFunc(all, func(f *found) bool { return r.accounts[f.key] == nil && r.changed[f.key] > began })
 }
 
-// collect asks the resolver about an account, and about those that it imports from and that are
-// not there.
+// collect fetches an account and, transitively, the exporters that are not loaded yet.
 func (r *Registry) collect(ctx context.Context, key string) (all []*found) {
 	asked := map[string]bool{key: true}
 	for todo := []string{key}; len(todo) > 0; {
@@ -328,7 +326,7 @@ func (r *Registry) fetch(ctx context.Context, key string) *found {
 
 var errOther = errors.New("the JWT is that of another account")
 
-// read reads the JWT of the account of that key.
+// read decodes a JWT and checks that it belongs to the account with that key.
 func (r *Registry) read(key, token string) (*operator.Account, error) {
 	a, err := r.o.Trust.Account(token)
 	if err == nil && a.Key != key {
@@ -340,8 +338,8 @@ func (r *Registry) read(key, token string) (*operator.Account, error) {
 // Signs reports whether the operator signs with the key.
 func (r *Registry) Signs(key string) bool { return r.o.Trust.Signs(key) }
 
-// Check says why pushed claims are refused. Expired ones end the account, unless the resolver has
-// newer ones: a stale copy must not lock users out.
+// Check returns an error if pushed claims must be refused. Expired claims are accepted and end the
+// account, unless the resolver has newer ones: a stale copy must not lock users out.
 func (r *Registry) Check(claims *jwt.AccountClaims) error {
 	if err := r.o.Trust.Check(claims); err != nil {
 		return err
@@ -365,8 +363,8 @@ func (r *Registry) Serves(key string) bool {
 	return r.accounts[key] != nil || r.wanted[key] || len(r.importers[key]) > 0
 }
 
-// Current returns the JWT that counts for an account in use, since when it does, and whether all
-// accounts that it imports from are there. Without such an account it is empty.
+// Current returns the JWT of a loaded account, when it was applied, and whether all accounts that
+// it imports from are loaded. token is empty if the account is not loaded.
 func (r *Registry) Current(key string) (token string, since time.Time, complete bool) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
@@ -376,9 +374,9 @@ func (r *Registry) Current(key string) (token string, since time.Time, complete 
 	return "", time.Time{}, false
 }
 
-// Update has an account that is in use be what the resolver has by now. Its clients are asked
-// for again, and stay if they may; without a JWT they have to leave, and its streams rest until
-// there is one again. An error says why the JWT does not count; then all stays as it was.
+// Update applies the resolver's current JWT to an account that is in use, and checks the logins of
+// its clients again. If the JWT is gone, the clients are disconnected, and the account's streams
+// pause until it is back. If the JWT is invalid, Update returns an error and changes nothing.
 func (r *Registry) Update(key string) error {
 	r.mu.Lock()
 	r.changes++
@@ -398,7 +396,7 @@ func (r *Registry) Update(key string) error {
 	e := r.accounts[key]
 	switch {
 	case r.changed[key] != began || e != nil && e.token == f.token && !e.missing:
-		r.mu.Unlock() // somebody else sees to it, or nothing has changed
+		r.mu.Unlock() // a later Update handles it, or nothing has changed
 		return nil
 	case f.err == nil, f.Account != nil && e != nil:
 		r.place(f.Account, f.token)
@@ -410,7 +408,7 @@ func (r *Registry) Update(key string) error {
 	return nil
 }
 
-// remove takes out an account. The lock is held.
+// remove unloads an account. The caller holds the lock.
 func (r *Registry) remove(e *entry) {
 	r.forget(e)
 	delete(r.accounts, e.Key)
@@ -422,7 +420,7 @@ func (r *Registry) remove(e *entry) {
 	r.refresh(e.Key)
 }
 
-// place has an account be what its JWT says. The lock is held.
+// install loads or replaces an account. The caller holds the lock.
 func (r *Registry) place(a *operator.Account, token string) {
 	now := time.Now()
 	e := &entry{Account: a, token: token, placed: now, tried: now}
@@ -431,7 +429,7 @@ func (r *Registry) place(a *operator.Account, token string) {
 	}
 	r.accounts[a.Key] = e
 	delete(r.wanted, a.Key)
-	if r.engine != nil { // before clients come, who may publish at once
+	if r.engine != nil { // JetStream first, because clients may publish as soon as they are in
 		r.engine.SetAccount(a.Key, a.JetStream)
 	}
 	if err := a.Current(now); err != nil {
@@ -443,7 +441,8 @@ func (r *Registry) place(a *operator.Account, token string) {
 	r.refresh(a.Key)
 }
 
-// refresh shows the accounts anew that import from the one of the key. The lock is held.
+// refresh recomputes the accounts that import from the account with that key. The caller holds the
+// lock.
 func (r *Registry) refresh(key string) {
 	for _, importer := range slices.Collect(maps.Keys(r.importers[key])) {
 		if e := r.accounts[importer]; e != nil && importer != key {
@@ -452,7 +451,7 @@ func (r *Registry) refresh(key string) {
 	}
 }
 
-// forget undoes what the registry has noted about an entry. The lock is held.
+// forget stops an entry's timer and removes it from importers. The caller holds the lock.
 func (r *Registry) forget(e *entry) {
 	if e.timer != nil {
 		e.timer.Stop()
@@ -463,8 +462,8 @@ func (r *Registry) forget(e *entry) {
 	e.timer = nil
 }
 
-// show gives the broker an account as it is now. It returns what is wrong with it. The lock
-// is held.
+// applyToBroker passes the account's current view to the broker, and returns the errors of the
+// skipped parts. The caller holds the lock.
 func (r *Registry) show(e *entry) []error {
 	r.forget(e)
 	e.missing = false
@@ -477,7 +476,7 @@ func (r *Registry) show(e *entry) []error {
 		return nil
 	}, now)
 	var left []error
-	if !e.shown || !slices.Equal(e.imports, v.Imports) { // the rest is as the JWT says
+	if !e.shown || !slices.Equal(e.imports, v.Imports) { // for one JWT, only the imports can change
 		var err error
 		if left, err = r.broker.SetAccount(v.AccountOptions); err != nil {
 			r.o.Log.Error("account not changed", "account", e.String(), "err", err)
@@ -500,7 +499,7 @@ func (r *Registry) show(e *entry) []error {
 	return append(v.Problems, left...)
 }
 
-// expire looks at an account of which something has expired.
+// expire runs when an account's JWT expires, or one of its activations expires or becomes valid.
 func (r *Registry) expire(e *entry) {
 	r.mu.Lock()
 	if r.accounts[e.Key] != e {
@@ -510,7 +509,7 @@ func (r *Registry) expire(e *entry) {
 	r.show(e)
 	r.mu.Unlock()
 	if e.Current(time.Now()) != nil {
-		_ = r.find(r.life, e.Key) // it may have been renewed where it is kept
+		_ = r.find(r.life, e.Key) // the resolver may have a renewed JWT
 		r.broker.Reconsider(e.Key)
 	}
 }

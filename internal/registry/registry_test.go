@@ -21,8 +21,8 @@ import (
 
 const patience = time.Minute
 
-// store is a resolver that a test fills. An account with a gate is not answered until that
-// is closed.
+// store is a resolver that the test fills. Fetch of an account with a gate blocks until the gate is
+// closed.
 type store struct {
 	mu    sync.Mutex
 	jwts  map[string]string
@@ -50,7 +50,7 @@ func (s *store) Fetch(ctx context.Context, key string) (string, error) {
 	return "", resolver.ErrUnknown
 }
 
-// put has the resolver know the accounts.
+// put adds the accounts to the resolver.
 func (s *store) put(accounts ...*optest.Account) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -95,7 +95,7 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// push keeps the account's JWT and tells the registry.
+// push stores the account's JWT and notifies the registry.
 func (w *world) push(a *optest.Account, edit ...func(*jwt.AccountClaims)) {
 	w.t.Helper()
 	if len(edit) > 0 {
@@ -117,7 +117,7 @@ func (w *world) remove(a *optest.Account) {
 	}
 }
 
-// login connects as the user; errs gets what the server says after that.
+// login connects as the user. errs receives the server's later errors.
 func (w *world) login(u *optest.User, opts ...nats.Option) (nc *nats.Conn, errs chan error, err error) {
 	errs = make(chan error, 100)
 	seed, err := u.Pair.Seed()
@@ -167,7 +167,7 @@ func TestAccountsComeAndGo(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.op.Account("A"), w.op.Account("B")
 	al, eve, bo := a.User("al"), a.User("eve"), b.User("bo")
-	w.out(al) // nobody has pushed the account
+	w.out(al) // the account has not been pushed
 	w.push(a)
 	w.push(b)
 	bystander, bystanding := w.in(bo)
@@ -200,10 +200,10 @@ func TestAccountsComeAndGo(t *testing.T) {
 	if err := w.reg.Update(a.Key); !errors.Is(err, errOther) {
 		t.Error(err)
 	}
-	w.in(al) // all stays as it was
+	w.in(al) // nothing has changed
 }
 
-// Clients come back when their account is renewed, as those do whose server was away.
+// Clients reconnect when their account is renewed, as they would after a server outage.
 func TestAccountExpiresAndIsRenewed(t *testing.T) {
 	w := newWorld(t)
 	a := w.op.Account("A")
@@ -289,7 +289,7 @@ func TestPushLowersSubscriptions(t *testing.T) {
 	expect(t, errs, "maximum subscriptions exceeded")
 }
 
-// What is not to be had yet holds up nobody else.
+// A slow lookup of one account does not block logins to others.
 func TestSlowResolver(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.op.Account("A"), w.op.Account("B")
@@ -306,7 +306,7 @@ func TestSlowResolver(t *testing.T) {
 	w.in(b.User("bo"))
 	close(gate)
 	for range 2 {
-		if err := <-done; err != nil && !errors.Is(err, nats.ErrAuthorization) { // it may have taken too long
+		if err := <-done; err != nil && !errors.Is(err, nats.ErrAuthorization) { // the login may have timed out
 			t.Error(err)
 		}
 	}
@@ -332,14 +332,14 @@ func quiet(t *testing.T) *world {
 	return w
 }
 
-// imports has an account import from another.
+// imports returns an edit that adds an import from another account.
 func imports(from *optest.Account) func(*jwt.AccountClaims) {
 	return func(c *jwt.AccountClaims) {
 		c.Imports.Add(&jwt.Import{Account: from.Key, Subject: "price", Type: jwt.Service})
 	}
 }
 
-// An account that is there is not waited for because one that it imports from is not to be had.
+// A login to a loaded account does not wait for a missing account that it imports from.
 func TestMissingImportHoldsUpNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := quiet(t)
@@ -371,7 +371,7 @@ func TestMissingImportHoldsUpNobody(t *testing.T) {
 	})
 }
 
-// Who logs in while the account is pushed for the first time is one of its users.
+// A login that races with the first push of its account succeeds.
 func TestPushDuringLogin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := quiet(t)
@@ -398,7 +398,7 @@ func TestPushDuringLogin(t *testing.T) {
 	})
 }
 
-// Who imports what was for all has to go without it when it is for those with a token.
+// An importer without a token loses its import when the export becomes private.
 func TestExportBecomesPrivate(t *testing.T) {
 	w := newWorld(t)
 	shop := w.op.Account("SHOP", func(c *jwt.AccountClaims) { c.Exports.Add(&jwt.Export{Subject: "price", Type: jwt.Service}) })
@@ -420,7 +420,7 @@ func TestExportBecomesPrivate(t *testing.T) {
 	}
 }
 
-// An activation token counts from when it is valid, also if nothing else changes then.
+// An activation token takes effect when it becomes valid, even if nothing else changes.
 func TestActivationBegins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := quiet(t)
@@ -452,14 +452,14 @@ func TestActivationBegins(t *testing.T) {
 	})
 }
 
-// A JWT that is found because somebody logs in counts for those that have logged in before.
+// A JWT that is fetched for a new login also applies to connected clients.
 func TestFoundRevocation(t *testing.T) {
 	w := newWorld(t)
 	a := w.op.Account("A")
 	al, eve := a.User("al"), a.User("eve")
 	w.put(a)
 	_, errs := w.in(eve)
-	w.push(a, imports(w.op.Account("B"))) // which is not there
+	w.push(a, imports(w.op.Account("B"))) // account B does not exist
 	a.Edit(func(c *jwt.AccountClaims) { c.RevokeAt(eve.Key, time.Now().Add(time.Minute)) })
 	w.put(a)
 	w.reg.mu.Lock()

@@ -15,53 +15,53 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Hub answers questions about accounts, see [Answer].
+// Hub sends a request about accounts to the hub and returns the response; see [Answer].
 type Hub func(ctx context.Context, question []byte) ([]byte, error)
 
-// DefaultCacheLimit is how many JWTs a Cache keeps if nothing else is said.
+// DefaultCacheLimit is the default of CacheOptions.Limit.
 const DefaultCacheLimit = 1000
 
-// Anybody may have a user's JWT of an account that does not exist. So many accounts that are
-// not kept here the hub is asked for.
+// These limit the rate of hub requests for accounts that are not cached, because any client can
+// present a user JWT of an account that does not exist.
 const (
 	asksPerSecond = 10
 	asksAtOnce    = 100
 )
 
-// CacheOptions say how a Cache keeps JWTs.
+// CacheOptions configure a Cache.
 type CacheOptions struct {
-	Limit   int           // of JWTs; 0: DefaultCacheLimit
-	TTL     time.Duration // after which the hub is asked again; 0: when the link is up again
-	Timeout time.Duration // for an answer; 0: DefaultTimeout
-	// Changed is called with an account whose JWT has become another, or is gone.
+	Limit   int           // maximum number of JWTs; 0 means DefaultCacheLimit
+	TTL     time.Duration // interval between refreshes; 0 refreshes only when the link comes up
+	Timeout time.Duration // for the hub's response; 0 means DefaultTimeout
+	// Changed is called with the key of an account whose JWT has changed or was deleted.
 	Changed func(key string)
-	// Serves reports whether an account is in use. Such ones stay, beyond Limit, too: of those
-	// that are not kept the hub's changes are not heard.
+	// Serves reports whether an account is in use. Such accounts are never evicted, even beyond
+	// Limit, because the cache follows the hub's changes only for the accounts that it holds.
 	Serves func(key string) bool
 	Log    *slog.Logger
 }
 
-// Cache keeps the JWTs that it gets from a hub in a directory, so that accounts are there
-// without the hub, also after a restart. An account leaves when the hub says that it was
-// deleted: one that the hub does not know, as after the loss of its directory, stays.
+// Cache stores the JWTs that it gets from a hub in a directory, so that accounts work without the
+// hub, even after a restart. It removes an account when the hub reports it as deleted. It keeps an
+// account that the hub does not know, because the hub may have lost its directory.
 type Cache struct {
 	*Dir
 	o    CacheOptions
 	rate *rate.Limiter
 
 	mu   sync.Mutex
-	hub  Hub                  // nil: there is none
-	used map[string]time.Time // when accounts were asked for
-	asks map[string]*asking   // accounts that the hub is being asked for
+	hub  Hub                  // nil unless Follow is running
+	used map[string]time.Time // when each account was last fetched
+	asks map[string]*asking   // running hub requests, by account
 }
 
-// asking is a question that is under way.
+// pendingFetch is a running request to the hub.
 type asking struct {
 	done chan struct{} // closed when err is set
 	err  error
 }
 
-// OpenCache opens the directory of a Cache, which is made if there is none.
+// OpenCache opens the directory of a Cache, and creates it if necessary.
 func OpenCache(path string, o CacheOptions) (*Cache, error) {
 	o.Limit = cmp.Or(max(o.Limit, 0), DefaultCacheLimit)
 	o.Timeout = cmp.Or(max(o.Timeout, 0), DefaultTimeout)
@@ -84,7 +84,7 @@ func OpenCache(path string, o CacheOptions) (*Cache, error) {
 	}, nil
 }
 
-// Fetch implements Resolver. What is here is returned at once; otherwise the hub is asked.
+// Fetch implements Resolver. It returns a cached JWT at once, and otherwise asks the hub.
 func (c *Cache) Fetch(ctx context.Context, key string) (string, error) {
 	jwt, err := c.Dir.Fetch(ctx, key)
 	if err == nil {
@@ -102,8 +102,7 @@ func (c *Cache) Fetch(ctx context.Context, key string) (string, error) {
 	return c.Dir.Fetch(ctx, key)
 }
 
-// askFor gets an account from the hub. Who asks for one that is asked for already waits for
-// the same answer.
+// askFor fetches an account from the hub. Concurrent callers share one request.
 func (c *Cache) askFor(ctx context.Context, key string) error {
 	c.mu.Lock()
 	a := c.asks[key]
@@ -117,7 +116,7 @@ func (c *Cache) askFor(ctx context.Context, key string) error {
 		go func() {
 			ctx, cancel := context.WithTimeout(context.Background(), c.o.Timeout)
 			defer cancel()
-			_, a.err = c.ask(ctx, []string{key}) // whoever asks gets it, and nobody else has it
+			_, a.err = c.ask(ctx, []string{key}) // no Changed call: the account was not cached before
 			c.mu.Lock()
 			delete(c.asks, key)
 			c.mu.Unlock()
@@ -133,9 +132,9 @@ func (c *Cache) askFor(ctx context.Context, key string) error {
 	}
 }
 
-// Follow has hub be asked until ctx ends: for accounts that are not kept here, and for all that
-// are, now, when the channel that up returns is closed, which is asked for anew each time, and
-// whenever TTL is over.
+// Follow connects the cache to the hub until ctx ends. Meanwhile Fetch asks the hub for unknown
+// accounts. Follow refreshes all cached accounts at the start, after each TTL, and whenever the
+// channel from up is closed. It calls up again before each refresh.
 func (c *Cache) Follow(ctx context.Context, hub Hub, up func() <-chan struct{}) {
 	c.setHub(hub)
 	defer c.setHub(nil)
@@ -165,7 +164,8 @@ func (c *Cache) setHub(hub Hub) {
 	c.mu.Unlock()
 }
 
-// Refresh asks the hub about those of the accounts that are kept; without any, about all.
+// Refresh asks the hub for changes of the given accounts, if they are cached. Without keys it
+// refreshes all cached accounts.
 func (c *Cache) Refresh(ctx context.Context, keys ...string) error {
 	kept, err := c.Keys()
 	if err != nil {
@@ -184,7 +184,7 @@ func (c *Cache) Refresh(ctx context.Context, keys ...string) error {
 	return err
 }
 
-// ask asks the hub about accounts, keeps what it says, and returns those that have changed.
+// ask asks the hub about accounts, stores the results, and returns the accounts that have changed.
 func (c *Cache) ask(ctx context.Context, keys []string) (changed []string, err error) {
 	c.mu.Lock()
 	hub := c.hub
@@ -194,7 +194,7 @@ func (c *Cache) ask(ctx context.Context, keys []string) (changed []string, err e
 	}
 	for len(keys) > 0 {
 		var q strings.Builder
-		n := 0 // accounts in this question
+		n := 0 // accounts in this request
 		for ; n < len(keys) && q.Len() < questionSize; n++ {
 			key := keys[n]
 			q.WriteString(key)
@@ -232,8 +232,8 @@ func (c *Cache) ask(ctx context.Context, keys []string) (changed []string, err e
 	return changed, nil
 }
 
-// take keeps what the hub says about an account, and reports whether the account is another
-// now than the one kept here.
+// take stores the hub's response about an account, and reports whether a cached account has
+// changed.
 func (c *Cache) take(key, said string) (changed bool, err error) {
 	_, _, missing := c.read(key)
 	switch said {
@@ -257,7 +257,7 @@ func (c *Cache) take(key, said string) (changed bool, err error) {
 	return changed && err == nil && missing == nil, err
 }
 
-// makeRoom has those go that were not asked for for longest, if the account is one too many.
+// makeRoom evicts the least recently used accounts if adding this one would exceed the limit.
 func (c *Cache) makeRoom(key string) error {
 	keys, err := c.Keys()
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 
 var quiet = slog.New(slog.DiscardHandler)
 
-// An edge has what its hub has, and keeps it when the hub cannot be reached.
+// An edge caches its hub's accounts, and keeps them while the hub is unreachable.
 func TestCacheFollowsItsHub(t *testing.T) {
 	hubDir, path := openDir(t, t.TempDir(), DirOptions{Deletion: SetAway}), t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -61,7 +61,7 @@ func TestCacheFollowsItsHub(t *testing.T) {
 		if len(changed) > 0 {
 			t.Errorf("changed at first sight: %q", changed)
 		}
-		// The hub tells of changes.
+		// The hub announces changes.
 		save(t, hubDir, token(Token{Subject: one, Issued: 1}), true)
 		if err := c.Refresh(t.Context(), one, newKey(t)); err != nil {
 			t.Fatal(err)
@@ -70,7 +70,7 @@ func TestCacheFollowsItsHub(t *testing.T) {
 		stop()
 		synctest.Wait()
 
-		// A restart without network, during which more has changed.
+		// The edge restarts without a network, and misses more changes.
 		down.Store(true)
 		c, stop = start()
 		has(c, one, Token{Subject: one, Issued: 1})
@@ -88,14 +88,14 @@ func TestCacheFollowsItsHub(t *testing.T) {
 		c, stop = start()
 		defer stop()
 		has(c, one, Token{Subject: one, Issued: 2})
-		has(c, lost, Token{Subject: lost}) // the hub has forgotten it, nobody has deleted it
+		has(c, lost, Token{Subject: lost}) // the hub has lost the account, but not deleted it
 		if _, err := c.Fetch(t.Context(), two); !errors.Is(err, ErrUnknown) {
 			t.Errorf("deleted at the hub: %v", err)
 		}
 		if want := []string{one, one, two}; !slices.Equal(sorted(changed), sorted(want)) {
 			t.Errorf("changed: %q, want %q", changed, want)
 		}
-		// What has not changed costs next to nothing.
+		// Refreshing unchanged accounts costs almost no traffic.
 		octets.Store(0)
 		time.Sleep(time.Hour)
 		synctest.Wait()
@@ -115,7 +115,7 @@ func sorted(list []string) []string {
 	return list
 }
 
-// Answers have an end, however much has changed.
+// Responses have a bounded size, however many accounts have changed.
 func TestCacheGetsMuchInPieces(t *testing.T) {
 	hub := openDir(t, t.TempDir(), DirOptions{})
 	c, err := OpenCache(t.TempDir(), CacheOptions{})
@@ -146,7 +146,7 @@ func TestCacheGetsMuchInPieces(t *testing.T) {
 	}
 }
 
-// Nor is a question longer than a hub takes.
+// Requests stay within the size that a hub accepts.
 func TestCacheAsksInPieces(t *testing.T) {
 	c, err := OpenCache(t.TempDir(), CacheOptions{})
 	if err != nil {
@@ -187,7 +187,7 @@ func TestCacheHasLimits(t *testing.T) {
 			keys = append(keys, key)
 			save(t, hub, token(Token{Subject: key}), true)
 		}
-		for _, i := range []int{0, 1, 0, 2} { // 1 has to go
+		for _, i := range []int{0, 1, 0, 2} { // account 1 is evicted
 			if _, err := c.Fetch(t.Context(), keys[i]); err != nil {
 				t.Fatal(err)
 			}
@@ -196,7 +196,7 @@ func TestCacheHasLimits(t *testing.T) {
 		if kept, err := c.Keys(); err != nil || !slices.Equal(kept, sorted([]string{keys[0], keys[2]})) {
 			t.Errorf("kept %q of %q, %v", kept, keys, err)
 		}
-		c.o.Serves = func(key string) bool { return key != keys[2] } // which goes, though it was used last
+		c.o.Serves = func(key string) bool { return key != keys[2] } // account 2 is evicted, although it was used last
 		if _, err := c.Fetch(t.Context(), keys[1]); err != nil {
 			t.Fatal(err)
 		}
@@ -204,7 +204,7 @@ func TestCacheHasLimits(t *testing.T) {
 			t.Errorf("kept %q of %q, %v", kept, keys, err)
 		}
 		time.Sleep(time.Second)
-		// Strangers cannot have the hub asked without end.
+		// Unknown accounts cannot cause unlimited requests to the hub.
 		asked = 0
 		for range 3 * asksAtOnce {
 			if _, err := c.Fetch(t.Context(), newKey(t)); !errors.Is(err, ErrUnknown) {

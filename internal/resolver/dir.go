@@ -19,8 +19,8 @@ import (
 	"petiole/storage/vfs"
 )
 
-// Names of files in a Dir, which are nats-server's: ACCOUNT.jwt, and ACCOUNT.jwt.deleted
-// of accounts that were deleted. ACCOUNT.jwt.new is about to become ACCOUNT.jwt.
+// File names in a Dir follow nats-server: ACCOUNT.jwt, and ACCOUNT.jwt.deleted for a deleted
+// account. ACCOUNT.jwt.new is a temporary file.
 const (
 	suffix        = ".jwt"
 	suffixDeleted = ".deleted"
@@ -28,13 +28,13 @@ const (
 )
 
 var (
-	// ErrFull says that a directory has as many JWTs as it may.
+	// ErrFull means that the directory has reached its limit of JWTs.
 	ErrFull = errors.New("there are as many JWTs as the resolver's limit permits")
 	// ErrNoDelete says that accounts may not be deleted.
 	ErrNoDelete = errors.New("accounts may not be deleted; set allow_delete in the resolver's configuration to permit it")
 )
 
-// Deletion is what becomes of the file of a deleted account.
+// Deletion says what happens to the file of a deleted account.
 type Deletion int
 
 // Ways to delete.
@@ -44,25 +44,25 @@ const (
 	Erase
 )
 
-// DirOptions say how a Dir keeps JWTs.
+// DirOptions configure a Dir.
 type DirOptions struct {
-	Limit    int // of JWTs; 0: none
+	Limit    int // maximum number of JWTs; 0 is unlimited
 	Deletion Deletion
 	FS       vfs.FS // nil: the operating system's
 	Log      *slog.Logger
 }
 
-// Dir keeps JWTs in a directory, each in a file. It has nothing of them in memory: with any
-// number of accounts it is opened as fast, and files that somebody puts there count at once.
+// Dir stores JWTs in a directory, one per file. It caches nothing in memory. So opening it reads no
+// JWT, and files that an operator copies there take effect at once.
 type Dir struct {
 	path string
 	o    DirOptions
-	// writing orders who changes files. Readers need no order, as files change by renaming.
+	// writing serializes changes. Readers need no lock, because files are replaced by renaming.
 	writing sync.Mutex
 }
 
-// OpenDir opens the directory, which is made if there is none. What does not belong there
-// is named in the log and left alone.
+// OpenDir opens the directory, and creates it if necessary. It logs and ignores JWT files with
+// invalid names.
 func OpenDir(path string, o DirOptions) (*Dir, error) {
 	if o.FS == nil {
 		o.FS = vfs.OS
@@ -82,7 +82,7 @@ func OpenDir(path string, o DirOptions) (*Dir, error) {
 		key, ok := strings.CutSuffix(name, suffix)
 		switch {
 		case strings.HasSuffix(name, suffix+suffixNew), strings.HasSuffix(name, suffix+suffixDeleted+suffixNew):
-			if err := o.FS.Remove(filepath.Join(path, name)); err != nil { // of a process that died
+			if err := o.FS.Remove(filepath.Join(path, name)); err != nil { // left by a crash
 				return nil, err
 			}
 		case ok && !nkeys.IsValidPublicAccountKey(key):
@@ -92,8 +92,8 @@ func OpenDir(path string, o DirOptions) (*Dir, error) {
 	return d, nil
 }
 
-// file returns the name of the account's file. Whatever key is, it leads out of the
-// directory nowhere.
+// file returns the path of the account's file. It validates key, so the path cannot leave the
+// directory.
 func (d *Dir) file(key string) (string, error) {
 	if err := checkKey(key); err != nil {
 		return "", err
@@ -150,11 +150,11 @@ func (d *Dir) contents(name string) ([]byte, error) {
 	return io.ReadAll(io.NewSectionReader(f, 0, MaxSize+1))
 }
 
-// Save keeps the JWT of an account instead of the one before, and reports whether it is
-// another. It is on the disk then; if there is an error, the one before is.
+// Save replaces the account's JWT durably, and reports whether it has changed. A failed write
+// leaves the previous JWT intact.
 func (d *Dir) Save(jwt string) (changed bool, err error) { return d.save(jwt, false) }
 
-// SaveNewer is Save, unless there is one that was issued later.
+// SaveNewer is Save, but keeps a stored JWT that was issued later.
 func (d *Dir) SaveNewer(jwt string) (changed bool, err error) { return d.save(jwt, true) }
 
 func (d *Dir) save(jwt string, newer bool) (changed bool, err error) {
@@ -181,7 +181,7 @@ func (d *Dir) save(jwt string, newer bool) (changed bool, err error) {
 	return true, d.write(name, jwt)
 }
 
-// room reports ErrFull if there is none for another JWT.
+// room returns ErrFull if the directory cannot take another JWT.
 func (d *Dir) room() error {
 	if d.o.Limit <= 0 {
 		return nil
@@ -193,8 +193,8 @@ func (d *Dir) room() error {
 	return err
 }
 
-// write puts a file with text in the place of the one with that name. After a power cut
-// there is either of them whole.
+// write replaces the named file atomically. After a power cut the file has either its old or its
+// new contents.
 func (d *Dir) write(name, text string) (err error) {
 	f, err := d.o.FS.Open(name+suffixNew, true)
 	if err != nil {
@@ -202,7 +202,7 @@ func (d *Dir) write(name, text string) (err error) {
 	}
 	_, err = f.WriteAt([]byte(text), 0)
 	if err == nil {
-		err = f.Truncate(int64(len(text))) // an earlier failure may have left more
+		err = f.Truncate(int64(len(text))) // an earlier failure may have left a longer file
 	}
 	if err == nil {
 		err = f.Sync()
@@ -281,8 +281,8 @@ func (d *Dir) Keys() ([]string, error) {
 	return keys, nil
 }
 
-// Each calls fn for the JWTs that have not expired, in the order of their accounts, until
-// it returns false. Damaged ones are named in the log.
+// Each calls fn for each unexpired JWT, in the order of the account keys, until fn returns false.
+// It logs and skips damaged files.
 func (d *Dir) Each(fn func(key, jwt string) bool) error {
 	keys, err := d.Keys()
 	if err != nil {
@@ -303,7 +303,7 @@ func (d *Dir) Each(fn func(key, jwt string) bool) error {
 	return nil
 }
 
-// Hash returns what is equal for directories with the same JWTs, in nats-server too.
+// Hash returns a digest of the set of JWTs. It equals nats-server's for the same set.
 func (d *Dir) Hash() (sum [sha256.Size]byte, err error) {
 	err = d.Each(func(_, jwt string) bool {
 		for i, b := range sha256.Sum256([]byte(jwt)) {

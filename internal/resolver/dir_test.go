@@ -32,7 +32,7 @@ func newKey(t testing.TB) string {
 	return key
 }
 
-// token returns what looks like a JWT.
+// token returns an unsigned JWT.
 func token(tok Token) string {
 	text, err := json.Marshal(tok)
 	if err != nil {
@@ -70,7 +70,7 @@ func TestDirKeepsJWTs(t *testing.T) {
 	if changed, err := d.SaveNewer(one); changed || err != nil {
 		t.Fatalf("an older one was taken: %v", err)
 	}
-	save(t, d, one, true) // somebody went back to it
+	save(t, d, one, true) // a return to an older JWT
 	d = openDir(t, path, DirOptions{Deletion: SetAway})
 	if jwt, err := d.Fetch(t.Context(), key); jwt != one || err != nil {
 		t.Fatalf("after a restart: %q, %v", jwt, err)
@@ -109,7 +109,7 @@ func TestDirHasLimits(t *testing.T) {
 	}
 }
 
-// What is damaged or does not belong there is named, and the others are served.
+// Damaged and foreign files are logged, and the other accounts are served.
 func TestDirWithForeignFiles(t *testing.T) {
 	path := t.TempDir()
 	good, empty, cut, foreign, old := newKey(t), newKey(t), newKey(t), newKey(t), newKey(t)
@@ -158,7 +158,7 @@ func TestDirWithForeignFiles(t *testing.T) {
 	save(t, d, token(Token{Subject: cut}), true)
 }
 
-// After a power cut at any moment there is the old JWT or the new one, and the new one if
+// After a power cut at any moment, the directory has the old or the new JWT. It has the new one if
 // Save had returned.
 func TestDirSurvivesPowerCuts(t *testing.T) {
 	key := newKey(t)

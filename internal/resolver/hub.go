@@ -11,19 +11,18 @@ import (
 	"strings"
 )
 
-// What an edge asks its hub, and what it is told: lines of text, each about one account.
-// A question has the account's key and, if the edge has a JWT of it, that one's mark:
+// The protocol by which an edge gets JWTs from its hub has one text line per account. A request has
+// the account's key and, if the edge has its JWT, that JWT's fingerprint:
 //
-//	ACCOUNT [MARK]
+//	ACCOUNT [FINGERPRINT]
 //
-// The answer has a line for each account of which the hub has something else:
+// The response has a line for each account whose state differs at the hub:
 //
 //	ACCOUNT JWT | "deleted" | "unknown"
 //
-// A last line "more" says that there was no room for all: ask again.
+// A final line "more" means that the response is truncated, and the edge must ask again.
 
-// About is what such questions are about, as the link has it; when it is a hub that speaks,
-// the accounts named have changed.
+// Topic is the link's topic for these requests. A hub also uses it to announce changed accounts.
 const About = "accounts"
 
 const (
@@ -32,20 +31,20 @@ const (
 	saidMore    = "more"
 )
 
-// answerSize is how long an answer gets before the rest is left for the next, in octets.
+// answerSize is the size in bytes at which a response is truncated.
 const answerSize = 512 << 10
 
-// questionSize is the same for questions, of which a hub takes less at a time.
+// questionSize is the size at which a request is split. A hub accepts less than it sends.
 const questionSize = 32 << 10
 
-// mark tells JWTs apart.
+// fingerprint returns a short hash of a JWT.
 func mark(jwt string) string {
 	sum := sha256.Sum256([]byte(jwt))
 	return base64.RawURLEncoding.EncodeToString(sum[:12])
 }
 
-// Answer answers an edge's question from what the hub has its accounts from. What cannot be
-// read is left out, and the edge goes on with what it has.
+// Answer answers an edge's request from the hub's resolver. It omits accounts that it cannot read,
+// so the edge keeps its copies.
 func Answer(ctx context.Context, from Resolver, question []byte, log *slog.Logger) []byte {
 	bin, remembers := from.(interface{ Deleted(key string) bool })
 	var b bytes.Buffer

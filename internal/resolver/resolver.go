@@ -1,6 +1,5 @@
-// Package resolver finds the JWTs of accounts, which say what the accounts' users may do:
-// in a directory, in memory, or behind a URL. It checks neither signatures nor what a JWT
-// permits: who asks has to, each time.
+// Package resolver looks up account JWTs in a directory, in memory or at a URL. It checks neither
+// their signatures nor their contents. The caller must do that after every lookup.
 package resolver
 
 import (
@@ -23,13 +22,14 @@ type Resolver interface {
 }
 
 var (
-	// ErrUnknown says that there is no JWT of an account.
+	// ErrUnknown means that the resolver has no JWT for the account.
 	ErrUnknown = errors.New("no JWT of this account")
-	// ErrDamaged says that what is kept as an account's JWT is none.
+	// ErrDamaged means that the stored data is not a JWT of the account.
 	ErrDamaged = errors.New("damaged JWT")
 )
 
-// checkKey refuses what must not become part of a file name or a URL.
+// checkKey rejects anything but a public account key, because keys become parts of file names and
+// URLs.
 func checkKey(key string) error {
 	if !nkeys.IsValidPublicAccountKey(key) {
 		return fmt.Errorf("%q is not the public key of an account", key)
@@ -37,25 +37,25 @@ func checkKey(key string) error {
 	return nil
 }
 
-// MaxSize bounds a JWT, in octets.
+// MaxSize is the maximum size of a JWT in bytes.
 const MaxSize = 1 << 20
 
-// DefaultTimeout is how long others are waited for.
+// DefaultTimeout is the default timeout of a remote lookup.
 const DefaultTimeout = 1900 * time.Millisecond
 
-// Token is what a JWT says of itself, without proof.
+// Token holds the basic claims of a JWT, unverified.
 type Token struct {
 	ID      string `json:"jti"`
 	Subject string `json:"sub"`
 	Issuer  string `json:"iss"`
-	Issued  int64  `json:"iat"` // Unix seconds, as Expires
+	Issued  int64  `json:"iat"` // Unix seconds, like Expires
 	Expires int64  `json:"exp"` // 0: never
 }
 
-// Expired reports whether the JWT was valid until now at most.
+// Expired reports whether the JWT has expired at now.
 func (t *Token) Expired(now time.Time) bool { return t.Expires > 0 && t.Expires <= now.Unix() }
 
-// Peek reads what a JWT of an account says of itself. The signature is not looked at.
+// Peek decodes the basic claims of an account JWT without verifying its signature.
 func Peek(jwt string) (*Token, error) {
 	if len(jwt) > MaxSize {
 		return nil, fmt.Errorf("%w: it has %d octets, more than %d", ErrDamaged, len(jwt), MaxSize)
@@ -104,8 +104,7 @@ func (m *Memory) Fetch(_ context.Context, key string) (string, error) {
 	return jwt, nil
 }
 
-// Save keeps the JWT of an account instead of the one before, and reports whether it is
-// another.
+// Save replaces the account's JWT, and reports whether it has changed.
 func (m *Memory) Save(jwt string) (changed bool, err error) {
 	t, err := Peek(jwt)
 	if err != nil {

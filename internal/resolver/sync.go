@@ -24,7 +24,7 @@ func (v version) after(other version) bool {
 
 type pullRequest struct {
 	Have  map[string]version // by account
-	After string             // the last account of the previous answer
+	After string             // the last account of the previous response
 }
 
 type pullAnswer struct {
@@ -38,8 +38,8 @@ type change struct {
 	version
 }
 
-// latest returns an account's newest state. A JWT that was pushed again after its deletion stays
-// in force here: its version is that of the deletion, which is therefore not pulled again.
+// latest returns an account's newest state. A JWT that was pushed again after its deletion stays in
+// force here. It gets the version of the deletion, so that the deletion is not pulled again.
 func (d *Dir) latest(key string) (c change, live bool) {
 	c.Account = key
 	if jwt, t, err := d.read(key); err == nil {
@@ -100,8 +100,8 @@ func (d *Dir) AnswerPull(_ context.Context, question []byte) ([]byte, error) {
 	return json.Marshal(res)
 }
 
-// Pull takes over the newer JWTs and deletions of another directory. It skips the JWTs that check
-// refuses, and calls changed for each account that it has changed.
+// Pull copies the newer JWTs and deletions of another directory. It skips the JWTs that check
+// rejects, and calls changed for each account that it changes.
 func (d *Dir) Pull(ctx context.Context, from Hub, check func(jwt string) error, changed func(key string)) error {
 	keys, err := d.everKnown()
 	if err != nil {
@@ -113,7 +113,7 @@ func (d *Dir) Pull(ctx context.Context, from Hub, check func(jwt string) error, 
 		req.Have[key] = c.version
 	}
 	for {
-		question, _ := json.Marshal(req) // strings and numbers
+		question, _ := json.Marshal(req) // plain fields cannot fail
 		answer, err := from(ctx, question)
 		if err != nil {
 			return err
@@ -136,7 +136,7 @@ func (d *Dir) Pull(ctx context.Context, from Hub, check func(jwt string) error, 
 	}
 }
 
-// take applies a change, unless a push or a deletion has overtaken it.
+// take applies a change, unless the local state is at least as new.
 func (d *Dir) take(c change, check func(jwt string) error) (took bool, err error) {
 	t, err := Peek(c.JWT)
 	if err != nil || t.Subject != c.Account || t.Issued != c.Issued {

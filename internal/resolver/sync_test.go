@@ -7,7 +7,7 @@ import (
 )
 
 func TestPull(t *testing.T) {
-	// A digit pushes the JWT issued at that time, and x deletes. Nobody trusts JWT 9.
+	// A digit pushes the JWT issued at that time, and x deletes. JWT 9 is untrusted.
 	cases := []struct{ own, other, want string }{
 		{"", "1", "1"},
 		{"1", "2", "2"},
@@ -59,7 +59,7 @@ func TestPull(t *testing.T) {
 	}
 }
 
-// A node that has missed a deletion must not bring the account back to one that has heard of it.
+// A node that has missed a deletion must not restore the account on a node that has applied it.
 func TestPullRemembersDeletions(t *testing.T) {
 	for _, hadOlder := range []bool{false, true} {
 		open := func() *Dir { return openDir(t, t.TempDir(), DirOptions{Deletion: SetAway}) }

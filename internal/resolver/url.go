@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// URL asks an account server over HTTP: the JWT of an account is behind the URL with the
-// account's public key appended.
+// URL fetches JWTs from an account server over HTTP. It appends the account's public key to a base
+// URL.
 type URL struct {
 	base   string
 	shown  string // base without password
@@ -37,14 +37,14 @@ func NewURL(base string, timeout time.Duration, conf *tls.Config) (*URL, error) 
 		shown: u.Redacted(),
 		client: &http.Client{
 			Timeout: timeout,
-			// No proxy of the environment: what is asked is what the configuration names.
+			// Ignore the environment's proxy settings: contact only the configured server.
 			Transport:     &http.Transport{TLSClientConfig: conf, MaxIdleConns: 10, IdleConnTimeout: 30 * time.Second},
 			CheckRedirect: sameServer,
 		},
 	}, nil
 }
 
-// sameServer refuses to be sent to a server that the configuration does not name.
+// sameServer refuses redirects to another server.
 func sameServer(to *http.Request, via []*http.Request) error {
 	if from := via[0].URL; to.URL.Scheme != from.Scheme || to.URL.Host != from.Host {
 		return fmt.Errorf("it redirects to another server, %s: name that one in the configuration if it is meant", to.URL.Host)
@@ -69,7 +69,7 @@ func (u *URL) Fetch(ctx context.Context, key string) (string, error) {
 	}
 	res, err := u.client.Do(req)
 	if err != nil {
-		var named *url.Error // names the URL, which fail does
+		var named *url.Error // unwrap it, because fail names the URL too
 		if errors.As(err, &named) {
 			err = named.Err
 		}
@@ -96,5 +96,5 @@ func (u *URL) Fetch(ctx context.Context, key string) (string, error) {
 	return jwt, nil
 }
 
-// Close ends connections that are kept for the next question.
+// Close closes idle HTTP connections.
 func (u *URL) Close() { u.client.CloseIdleConnections() }

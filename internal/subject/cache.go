@@ -5,34 +5,33 @@ import (
 	"hash/maphash"
 )
 
-// Entry is what a [Cache] knows about one literal subject.
+// Entry is the cached lookup of one literal subject.
 type Entry[V comparable] struct {
 	Result[V]
-	// Note is what the owner of the cache derived from the subject when the
-	// entry was made; see [NewCache].
+	// Note is the owner's classification of the subject, computed when the entry was created; see
+	// [NewCache].
 	Note uint8
 
 	key   string
 	gen   uint64
 	slot  uint32
-	valid bool // gen is that of a lookup
+	valid bool // Result was looked up at generation gen
 }
 
-// Cache remembers the results of lookups in an [Index] for one user, who must
-// not use it concurrently. An entry is looked up anew, into the same memory,
-// when the index has changed since where that can concern it; otherwise a lookup
-// takes no lock.
+// Cache caches lookups in an [Index]. It is not safe for concurrent use. After a change of the
+// index that may affect an entry, the entry is looked up again into the same memory. Otherwise a
+// lookup takes no lock.
 //
-// A subject gets an entry when it is looked up a second time, so that subjects
-// used once, such as reply subjects, neither allocate nor displace others. Consecutive ones
-// that differ only in a last token matched by wildcards share one lookup.
+// A subject gets its own entry at its second lookup. So subjects that are used once, such as reply
+// subjects, neither allocate nor evict others. Consecutive ones share one lookup if they differ
+// only in a last token that wildcards match.
 type Cache[V comparable] struct {
 	index *Index[V]
 	note  func(subject []byte) uint8
 	max   int
 	seed  maphash.Seed
 	byKey map[string]*Entry[V]
-	last  *Entry[V] // most recent
+	last  *Entry[V] // the most recently used entry
 	once  Entry[V]  // for subjects without an entry
 	stem  []byte    // the subject of once without its last token
 	seen  []uint32  // hashes of subjects looked up once, by slot
@@ -40,15 +39,15 @@ type Cache[V comparable] struct {
 
 const seenSlots = 512
 
-// NewCache returns a cache of at most max entries over index. note, if not
-// nil, is asked once per entry and its answer kept as [Entry.Note].
+// NewCache returns a cache of at most max entries over index. note, if not nil, is called once per
+// entry, and its result is kept as [Entry.Note].
 func NewCache[V comparable](index *Index[V], max int, note func(subject []byte) uint8) *Cache[V] {
 	return &Cache[V]{index: index, note: note, max: max, seed: maphash.MakeSeed()}
 }
 
-// Lookup returns what matches the literal subject now. The entry is valid
-// until the next Lookup. With note's answer 0 the index is not asked and the
-// entry is empty: note is where malformed subjects are kept out.
+// Lookup returns the current matches of the literal subject. The entry is valid until the next
+// Lookup. If note returned 0, the entry is empty and the index is not consulted. That is how the
+// owner keeps malformed subjects out.
 func (c *Cache[V]) Lookup(subject []byte) *Entry[V] {
 	e := c.last
 	if e == nil || e.key != string(subject) {
@@ -65,8 +64,8 @@ func (c *Cache[V]) Lookup(subject []byte) *Entry[V] {
 	return e
 }
 
-// Renew returns what matches subject now if the index has changed since e was looked
-// up for it, otherwise nil. e stays as it is.
+// Renew returns a fresh lookup of subject if the index has changed since e was looked up, and
+// otherwise nil. It does not modify e.
 func (c *Cache[V]) Renew(subject []byte, e *Entry[V]) *Entry[V] {
 	gen := c.index.generation(e.slot)
 	if gen == e.gen {
@@ -93,8 +92,8 @@ func (c *Cache[V]) entry(subject []byte) *Entry[V] {
 	}
 	e := new(Entry[V])
 	if len(c.byKey) >= c.max {
-		// Go walks maps in random order: a random victim needs no bookkeeping
-		// and a subject in use is back with its second lookup.
+		// Map iteration order is random, so this evicts a random entry without bookkeeping. A
+		// subject in use gets its entry back after two lookups.
 		for k, v := range c.byKey {
 			delete(c.byKey, k)
 			e = v

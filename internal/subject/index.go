@@ -12,36 +12,34 @@ import (
 // ErrInvalid says that a subject is not well-formed.
 var ErrInvalid = errors.New("invalid subject")
 
-// Index finds the subscriptions that match a literal subject. V is what a
-// subscription is to the owner, typically a pointer. An Index may be used
-// concurrently; lookups do not exclude each other. The zero value is an empty
-// Index ready for use.
+// Index finds the subscriptions that match a literal subject. V is the owner's type for a
+// subscription, typically a pointer. An Index is safe for concurrent use, and lookups run in
+// parallel. The zero value is an empty Index.
 //
-// Subjects form a tree of tokens, with "*" and ">" beside the literal ones, so
-// that a lookup visits at most two branches per token and the cost does not
-// depend on the number of subscriptions that do not match.
+// Subjects form a trie of tokens, in which "*" and ">" are children like the literal tokens. A
+// lookup follows at most two branches per token, so its cost does not depend on the subscriptions
+// that do not match.
 type Index[V comparable] struct {
-	// Changed, if it is set before the Index is used, is called for each subscription that
-	// comes (1) or goes (-1), in this order, while the Index is locked.
+	// Changed, if set before first use, is called for each subscription that is added (1) or
+	// removed (-1). The calls are in order, with the Index locked.
 	Changed func(p Place[V], delta int)
 
 	mu   sync.RWMutex
 	root level[V]
 	n    int
 
-	// Numbers of changes: of subjects by their first token, and of those whose
-	// first token is a wildcard.
+	// Change counters. gens is indexed by the slot of a subject's first token. wild counts changes
+	// of subjects whose first token is a wildcard.
 	gens [genSlots]atomic.Uint64
 	wild atomic.Uint64
 }
 
-// genSlots is into how many parts subjects fall by their first token. A change
-// makes only its own part's results old, so that clients that come and go with
-// their inboxes do not concern those who publish measurements.
+// genSlots is the number of slots that first tokens are hashed into. A change invalidates only the
+// cached results of its own slot. So the inboxes of clients that come and go do not disturb the
+// caches of other publishers.
 const genSlots = 64
 
-// slot returns the part of a literal subject, or of one with wildcards behind
-// its first token.
+// slot returns the slot of a subject whose first token is literal.
 func slot[T Chars](subject T) uint32 {
 	h := uint32(2166136261) // FNV-1a
 	for i := 0; i < len(subject) && subject[i] != '.'; i++ {
@@ -50,12 +48,11 @@ func slot[T Chars](subject T) uint32 {
 	return (h ^ h>>16) % genSlots
 }
 
-// generation changes with every change that can concern literal subjects of
-// the part. A result is up to date for as long as the generation read before
-// its lookup stays.
+// generation returns a number that changes whenever a change may affect the literal subjects of the
+// slot. A result stays current as long as the generation equals the one read before its lookup.
 func (x *Index[V]) generation(slot uint32) uint64 { return x.gens[slot].Load() + x.wild.Load() }
 
-// changed notes a change of subject.
+// changed increments the change counter for subject.
 func (x *Index[V]) changed(subject string) {
 	if tok, _, _ := next(subject); tok == "*" || tok == ">" {
 		x.wild.Add(1)
@@ -71,28 +68,26 @@ type level[V comparable] struct {
 	tail *node[V] // ">"
 }
 
-// node holds what is subscribed to the subject that ends here.
+// node holds the subscriptions whose subject ends here.
 type node[V comparable] struct {
 	next   *level[V]
 	plain  []V
 	queues []Group[V]
-	at     places[V] // of plain
+	at     places[V] // positions in plain
 }
 
-// Group is a queue group: one of Members is to get a message.
+// Group is a queue group. One of its Members gets each message.
 type Group[V comparable] struct {
 	Name    string
 	Members []V
-	at      places[V] // of a node's Members; nil in a Result
+	at      places[V] // positions in Members; nil in a Result
 }
 
-// places tells where in a long list its elements are, so that a crowd that
-// leaves at once does not look through the list for each of its members. Of an
-// element that is there several times it may have one place or none. It is nil
-// for a list that is not long.
+// positions maps the elements of a long list to their indexes, so that removing many elements is
+// not quadratic. A duplicate element has one index or none. The map is nil for a short list.
 type places[V comparable] map[V]int
 
-// longList is from how many elements on a list has places.
+// longList is the length from which a list gets a positions map.
 const longList = 256
 
 // Result is the outcome of a lookup. A lookup into a Result reuses its memory.
@@ -100,7 +95,7 @@ type Result[V comparable] struct {
 	Plain  []V        // subscriptions without queue group
 	Queues []Group[V] // one per queue group with a matching member
 
-	// exact says that the lookup compared the subject's last token with a literal one. Otherwise
+	// exact is set if the lookup compared the subject's last token with a literal token. Otherwise
 	// the result holds for any last token.
 	exact bool
 }
@@ -108,7 +103,7 @@ type Result[V comparable] struct {
 // Empty reports whether nothing matched.
 func (r *Result[V]) Empty() bool { return len(r.Plain) == 0 && len(r.Queues) == 0 }
 
-// reset empties r but keeps its memory, also that of the groups.
+// reset empties r, but keeps its memory and that of its groups.
 func (r *Result[V]) reset() {
 	clear(r.Plain)
 	r.Plain = r.Plain[:0]
@@ -118,7 +113,7 @@ func (r *Result[V]) reset() {
 	r.Queues, r.exact = r.Queues[:0], false
 }
 
-// add takes what is subscribed at n. A nil r has enough when there is anything.
+// add appends the subscriptions of n. With a nil r it only reports whether n has any.
 func (r *Result[V]) add(n *node[V]) (enough bool) {
 	if r == nil {
 		return n.here()
@@ -183,7 +178,7 @@ func (x *Index[V]) insert(subject, queue string, v V) {
 	}
 }
 
-// node returns the node of subject, made if need be.
+// node returns the node of subject, and creates it if necessary.
 func (l *level[V]) node(subject string) *node[V] {
 	for {
 		tok, rest, more := next(subject)
@@ -215,8 +210,7 @@ func (l *level[V]) node(subject string) *node[V] {
 	}
 }
 
-// Remove takes v under subject and queue out again and reports whether it was
-// there.
+// Remove removes v from subject and queue, and reports whether it was there.
 func (x *Index[V]) Remove(subject, queue string, v V) bool {
 	if !Valid(subject) {
 		return false
@@ -238,18 +232,18 @@ func (x *Index[V]) removeLocked(subject, queue string, v V) bool {
 	return true
 }
 
-// Place is where a subscription is in an index. Its subject has to be valid.
+// Place is a subscription with its position in an index. Subject must be valid.
 type Place[V comparable] struct {
 	Subject, Queue string
 	V              V
 }
 
-// Exchange takes some subscriptions out and adds others in one step: no lookup finds
-// neither, or both.
+// Exchange removes out and adds in atomically. A lookup sees either the old or the new
+// subscriptions.
 func (x *Index[V]) Exchange(out, in []Place[V]) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	for _, p := range in { // first, so that those whom Changed tells do not see a gap either
+	for _, p := range in { // add first, so that Changed never reports a gap either
 		x.insert(p.Subject, p.Queue, p.V)
 	}
 	for _, p := range out {
@@ -257,11 +251,11 @@ func (x *Index[V]) Exchange(out, in []Place[V]) {
 	}
 }
 
-// remove also prunes what has become empty. Subjects may have millions of tokens:
-// nothing here may need a stack as deep as the tree.
+// remove removes v and prunes empty nodes. It must not recurse, because a subject may have millions
+// of tokens.
 func (l *level[V]) remove(subject, queue string, v V) bool {
-	// The tree is cut at the highest place below which nothing is left: cut is the
-	// token there, at its level, and owner the node that the level belongs to.
+	// Track the highest point below which nothing else remains: cut is the token there, at is its
+	// level, and owner is the node that holds that level.
 	var above, owner *node[V]
 	var at *level[V]
 	var cut string
@@ -304,7 +298,7 @@ func (l *level[V]) child(tok string) *node[V] {
 	return l.lit.get(tok)
 }
 
-// drop takes a child out.
+// drop removes a child.
 func (l *level[V]) drop(tok string) {
 	switch tok {
 	case "*":
@@ -346,7 +340,7 @@ func (n *node[V]) remove(queue string, v V) (found bool) {
 	return found
 }
 
-// add appends v to s, whose places p has.
+// add appends v to s, the list that p indexes.
 func (p places[V]) add(s []V, v V) []V {
 	if p != nil {
 		p[v] = len(s)
@@ -354,7 +348,7 @@ func (p places[V]) add(s []V, v V) []V {
 	return append(s, v)
 }
 
-// remove takes v out of s, whose places p has, and reports whether it was there.
+// remove removes v from s, the list that p indexes, and reports whether it was there.
 func (p *places[V]) remove(s []V, v V) ([]V, bool) {
 	if len(s) < longList {
 		*p = nil
@@ -379,8 +373,7 @@ func (p *places[V]) remove(s []V, v V) ([]V, bool) {
 	return cut(s, i), true
 }
 
-// cut removes s[i] without keeping the order, and gives memory back that a
-// crowd long gone has left.
+// cut removes s[i] without keeping the order. It shrinks a slice that is mostly unused.
 func cut[V any](s []V, i int) []V {
 	last := len(s) - 1
 	s[i] = s[last]
@@ -392,7 +385,7 @@ func cut[V any](s []V, i int) []V {
 	return s
 }
 
-// Match looks the literal subject up and puts what matches into r.
+// Match stores the subscriptions that match the literal subject in r.
 func (x *Index[V]) Match(subject string, r *Result[V]) {
 	r.reset()
 	x.mu.RLock()
@@ -405,15 +398,14 @@ func (x *Index[V]) MatchBytes(subject []byte, r *Result[V]) {
 	x.Match(unsafe.String(unsafe.SliceData(subject), len(subject)), r)
 }
 
-// branch is a part of the tree that is still to be looked at, for the rest of a
-// subject.
+// branch is a subtree that remains to be searched, with the rest of the subject.
 type branch[V comparable] struct {
 	l    *level[V]
 	rest string
 }
 
-// match puts what matches the subject into r. Without r it only looks whether anything
-// does.
+// match adds the subscriptions that match the subject to r. With a nil r it only reports whether
+// there are any.
 func (l *level[V]) match(subject string, r *Result[V]) (found bool) {
 	var few [4]branch[V]
 	later := few[:0]
@@ -448,8 +440,7 @@ func (l *level[V]) match(subject string, r *Result[V]) (found bool) {
 	}
 }
 
-// Exact counts what is subscribed to exactly this subject, in that queue group (empty: in
-// none).
+// Exact counts the subscriptions with exactly this subject and queue group (empty for none).
 func (x *Index[V]) Exact(subject, queue string) int {
 	x.mu.RLock()
 	defer x.mu.RUnlock()

@@ -2,7 +2,7 @@ package subject
 
 import "testing"
 
-// Who is told of changes sees no gap in an exchange.
+// Changed reports no gap during an Exchange.
 func TestExchangeIsToldWithoutGap(t *testing.T) {
 	n, least := 0, 1
 	x := Index[int]{Changed: func(_ Place[int], delta int) {

@@ -2,12 +2,12 @@ package subject
 
 import "slices"
 
-// literals are the nodes of one token position by their tokens. Most positions have few, of
-// which a list takes a tenth of a map's memory, and is as fast: with thousands of accounts,
-// each with an index of its own, that is what an account costs.
+// literals maps the literal tokens of one level to their nodes. Most levels have few tokens. For
+// those a list is as fast as a map and takes a tenth of the memory. That matters with thousands of
+// accounts, each of which has its own index.
 type literals[V comparable] struct {
 	few  []literal[V]
-	many map[string]*node[V] // instead of few, once there were more than fewLiterals
+	many map[string]*node[V] // replaces few once there are more than fewLiterals
 }
 
 type literal[V comparable] struct {
@@ -30,7 +30,7 @@ func (l *literals[V]) get(token string) *node[V] {
 	return nil
 }
 
-// put adds the node of a token that has none.
+// put adds the node of a new token.
 func (l *literals[V]) put(token string, n *node[V]) {
 	switch {
 	case l.many != nil:
@@ -46,7 +46,7 @@ func (l *literals[V]) put(token string, n *node[V]) {
 	}
 }
 
-// drop takes the node of a token out.
+// drop removes the node of a token.
 func (l *literals[V]) drop(token string) {
 	if l.many != nil {
 		if delete(l.many, token); len(l.many) == 0 {

@@ -23,9 +23,8 @@ func ValidLiteral[T Chars](s T) bool {
 	return ok && !wild
 }
 
-// ValidPublished reports whether a message may be published to s. There "*" and ">"
-// are tokens like others, wherever they stand; no subscription but one with a
-// wildcard in their place gets it.
+// ValidPublished reports whether a message may be published to s. Here "*" and ">" are ordinary
+// tokens in any position. Only a subscription with a wildcard in that position matches them.
 func ValidPublished[T Chars](s T) bool {
 	start := 0
 	for i := 0; i < len(s); i++ {
@@ -42,9 +41,8 @@ func ValidPublished[T Chars](s T) bool {
 	return start < len(s)
 }
 
-// Precision compares patterns that match the same subject: the larger it is, the
-// further a pattern goes before its first wildcard, and "*" is more precise than ">".
-// That of the subject itself is the largest.
+// Precision ranks patterns that match the same subject. A pattern ranks higher the later its first
+// wildcard comes, and "*" ranks above ">". The literal subject ranks highest.
 func Precision[T Chars](pattern T) int {
 	start := 0
 	for i := 0; i <= len(pattern); i++ {

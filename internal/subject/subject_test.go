@@ -140,7 +140,7 @@ func FuzzSubject(f *testing.F) {
 	})
 }
 
-// TestIndexModel compares random operations with a list searched from end to end.
+// TestIndexModel compares random operations with a linear search of a list.
 func TestIndexModel(t *testing.T) {
 	type sub struct {
 		subject, queue string
@@ -230,7 +230,7 @@ func TestIndexModel(t *testing.T) {
 	}
 }
 
-// TestDepth: what a subject needs on the stack does not grow with its tokens.
+// TestDepth checks that stack usage does not grow with the number of tokens.
 func TestDepth(t *testing.T) {
 	defer debug.SetMaxStack(debug.SetMaxStack(1 << 20))
 	const tokens = 100_000
@@ -255,8 +255,8 @@ func TestDepth(t *testing.T) {
 	}
 }
 
-// TestCrowds: of a long list the places are known, and right, however its
-// members come and go; a short one has none.
+// TestCrowds checks that a long list has a correct positions map as members come and go, and that a
+// short list has none.
 func TestCrowds(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 4))
 	for _, queue := range []string{"", "q"} {
@@ -267,7 +267,7 @@ func TestCrowds(t *testing.T) {
 			if i < 3*longList || rnd.IntN(3) == 0 {
 				v := rnd.IntN(1000 * longList)
 				if rnd.IntN(8) == 0 && len(model) > 0 {
-					v = model[rnd.IntN(len(model))] // once more
+					v = model[rnd.IntN(len(model))] // a duplicate
 				}
 				model = append(model, v)
 				if err := x.Insert("a", queue, v); err != nil {
@@ -362,8 +362,8 @@ func TestCacheAllocates(t *testing.T) {
 	}
 }
 
-// TestChangesElsewhere: who subscribes to other first tokens does not make a
-// result old; a wildcard there does.
+// TestChangesElsewhere checks that subscriptions with other first tokens do not invalidate a cached
+// result, but a leading wildcard does.
 func TestChangesElsewhere(t *testing.T) {
 	var x Index[int]
 	_ = x.Insert("data.a", "", 1)

@@ -1,3 +1,3 @@
-// Package wire is the NATS client protocol on the byte level: a parser for
-// what clients send, the errors that it knows and header blocks.
+// Package wire implements the NATS client protocol: a parser for the operations that clients send,
+// the protocol errors, and header blocks.
 package wire

@@ -98,8 +98,8 @@ func appendPairs(dst []byte, kv []string) []byte {
 	return append(dst, "\r\n"...)
 }
 
-// WithHeader appends to dst the header block hdr (may be empty) with the
-// key/value pairs kv added at its end.
+// WithHeader appends to dst the header block hdr, which may be empty, with the key/value pairs kv
+// added at its end.
 func WithHeader(dst, hdr []byte, kv ...string) []byte {
 	if len(hdr) == 0 {
 		return AppendHeader(dst, kv...)
@@ -107,8 +107,8 @@ func WithHeader(dst, hdr []byte, kv ...string) []byte {
 	return appendPairs(append(dst, bytes.TrimSuffix(hdr, []byte("\r\n"))...), kv)
 }
 
-// ReplaceHeader appends to dst the header block hdr with another value in the first
-// line of key, if there is one.
+// ReplaceHeader appends to dst the header block hdr with the first value of key replaced, if there
+// is one.
 func ReplaceHeader(dst, hdr []byte, key, value string) []byte {
 	_, rest, ok := cutLine(hdr)
 	for ok {
@@ -126,8 +126,8 @@ func ReplaceHeader(dst, hdr []byte, key, value string) []byte {
 	return append(dst, hdr...)
 }
 
-// WithoutHeader appends to dst the header block hdr less the lines of key. It
-// appends nothing if no other line and no status remains.
+// WithoutHeader appends to dst the header block hdr without the lines of key. It appends nothing if
+// no other line and no status remains.
 func WithoutHeader(dst, hdr []byte, key string) []byte {
 	start := len(dst)
 	line, rest, ok := cutLine(hdr)

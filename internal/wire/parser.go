@@ -13,9 +13,9 @@ const (
 	OpUnsub
 	OpPing
 	OpPong
-	OpOK   // "+OK", which clients have no reason to send; to be ignored
-	OpErr  // "-ERR", likewise, but the client takes the connection for lost
-	OpInfo // "INFO", likewise; to be ignored if Arg is a JSON object
+	OpOK   // "+OK" from a client is ignored
+	OpErr  // "-ERR" from a client ends the connection
+	OpInfo // "INFO" from a client is ignored if Arg is a JSON object
 )
 
 // Event is one operation. All slices share the memory of the input.
@@ -26,32 +26,32 @@ type Event struct {
 	Reply   []byte // OpPub: reply subject, empty if none; not checked
 	Queue   []byte // OpSub: queue group, empty if none
 	SID     []byte // OpSub, OpUnsub: subscription id
-	Max     int    // OpUnsub: messages after which to unsubscribe; 0 is at once, as is what is no number
+	Max     int    // OpUnsub: unsubscribe after this many messages; 0, or an invalid number, means at once
 	HasHdr  bool   // OpPub: sent as HPUB
 	Header  []byte // OpPub: header block
 	Data    []byte // OpPub: payload
 }
 
-// verbRoom is how much longer than its limit a control line may be: the limit
-// is for the arguments, this for verb, blanks and line end.
+// verbRoom is the allowance for the verb, spaces and line end of a control line. Limits.ControlLine
+// covers only the arguments.
 const verbRoom = 10
 
 // Limits bound what a client may send.
 type Limits struct {
-	ControlLine int // octets of the arguments of one control line
-	Payload     int // octets of header and data of one message
+	ControlLine int // bytes of the arguments of one control line
+	Payload     int // bytes of header and data of one message
 }
 
-// Next parses the first operation in buf into ev and returns the number of
-// octets that it takes. When buf does not hold a complete operation, n is 0,
-// and need is a number of octets, more than len(buf), below which calling
-// again with more input is pointless; it never exceeds what the limits permit
-// for one operation. Input that can not become an operation any more is an
-// error (of type *[Error]); with [ErrMaxPayload], ev has as much of the header as has
-// come, and the message's size as Max.
+// Next parses the first operation in buf into ev, and returns its length n in bytes. If buf holds
+// no complete operation, n is 0, and need is the length that buf must reach before another call can
+// succeed. need is greater than len(buf), and never exceeds what the limits permit for one
+// operation.
 //
-// Next keeps no state: how the input was cut into reads can not matter. It
-// does not allocate.
+// Input that cannot become a valid operation is an error of type *[Error]. With [ErrMaxPayload], ev
+// holds the part of the header that has arrived, and the message's size in Max.
+//
+// Next keeps no state, so the result does not depend on how the input was split into reads. It does
+// not allocate.
 func Next(buf []byte, lim Limits, ev *Event) (n, need int, err error) {
 	if len(buf) == 0 {
 		return 0, 1, nil
@@ -160,14 +160,14 @@ func split(line []byte, args *[maxArgs][]byte) (k int) {
 	return k
 }
 
-// separators has a bit for each octet that cannot be part of an argument.
+// separators has a bit for each byte that cannot be part of an argument.
 const separators uint64 = 1<<' ' | 1<<'\t' | 1<<'\r' | 1<<0
 
 // beyond is larger than any limit, and small enough to multiply by ten: 1<<40,
 // or 1<<27 where an int has 32 bits.
 const beyond = 1 << (27 + 13*(^uint(0)>>63))
 
-// number parses decimal digits. Numbers beyond any limit become beyond.
+// number parses decimal digits. The result is capped at beyond.
 func number(b []byte) (v int, ok bool) {
 	if len(b) == 0 {
 		return 0, false
@@ -181,7 +181,7 @@ func number(b []byte) (v int, ok bool) {
 	return v, true
 }
 
-// pub finishes PUB and HPUB, whose control line takes n octets of buf.
+// pub completes PUB and HPUB, whose control line takes n bytes of buf.
 func pub(buf, line []byte, n int, headers bool, lim Limits, ev *Event) (int, int, error) {
 	var args [maxArgs][]byte
 	k := split(line, &args)

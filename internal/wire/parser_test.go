@@ -15,8 +15,7 @@ func describe(ev *Event) string {
 		ev.Op, ev.Arg, ev.Subject, ev.Reply, ev.Queue, ev.SID, ev.Max, ev.HasHdr, ev.Header, ev.Data)
 }
 
-// events parses input as a reader would that gets it in pieces of the sizes
-// cuts (repeated), and lists what came out.
+// events parses input in pieces whose sizes cycle through cuts, and lists the resulting events.
 func events(tb testing.TB, input []byte, cuts []byte) (list []string) {
 	var buf []byte
 	need := 1

@@ -1,5 +1,5 @@
-// Package caller has authorization services decide who clients of the broker are. Requests
-// and answers are messages in the service's account, made and judged by package callout.
+// Package caller lets an authorization service decide the logins of the broker's clients. Requests
+// and responses are messages in the service's account. Package callout builds and validates them.
 package caller
 
 import (
@@ -19,17 +19,17 @@ import (
 	"petiole/internal/wire"
 )
 
-// ErrNoService says that nobody would get the request.
+// ErrNoService means that no service subscribes to the requests.
 var ErrNoService = fmt.Errorf("no authorization service listens on %s; start it, and see that it logs in as one of auth_users", callout.Subject)
 
-// inbox begins the subjects of answers, as with nats-server: services may have permission for
-// nothing else.
+// inbox is the prefix of reply subjects. It is nats-server's, because a service's permissions may
+// allow no other.
 const inbox = "$SYS._INBOX."
 
 // noResponders is the status by which another node says that no service took the request.
 const noResponders = 503
 
-// Caller asks services on behalf of a broker. The zero value is ready for use.
+// Caller sends a broker's authorization requests. The zero value is ready for use.
 type Caller struct {
 	Log *slog.Logger // nil discards
 
@@ -38,7 +38,7 @@ type Caller struct {
 	err    error
 }
 
-// of returns the server that asks, whose keys are made when it first does.
+// serverFor returns the server's callout identity. It generates the keys on first use.
 func (c *Caller) of(srv *broker.Server) (*callout.Server, error) {
 	c.once.Do(func() {
 		if c.Log == nil {
@@ -50,15 +50,15 @@ func (c *Caller) of(srv *broker.Server) (*callout.Server, error) {
 	return c.server, c.err
 }
 
-// Ask has the service of an account decide about a login, which as describes. Whoever asks
-// waits until the answer is there or the login's time is up.
+// Ask sends the login described by as to the service in the account. It blocks until the response
+// arrives or the login times out.
 func (c *Caller) Ask(ctx context.Context, l *broker.Login, as callout.Login, account string, service callout.Service) (*jwt.UserClaims, error) {
 	server, err := c.of(l.Server())
 	if err != nil {
 		return nil, err
 	}
 	in := l.Server().Account().Named(account)
-	if !in.HasInterest(callout.Subject) { // spares the signature
+	if !in.HasInterest(callout.Subject) { // saves signing a request
 		return nil, ErrNoService
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, l.Timeout(), wire.ErrAuthTimeout)
@@ -76,8 +76,8 @@ func (c *Caller) Ask(ctx context.Context, l *broker.Login, as callout.Login, acc
 			giveUp(ErrNoService)
 			return
 		}
-		// Reading the answer takes long, and whoever sent it has more to do. One that is
-		// too large is not even copied; what comes after the first does not count.
+		// Only copy the response here: validating it would hold up the service's read loop. An
+		// oversized response is truncated, and all but the first are ignored.
 		select {
 		case answer <- bytes.Clone(m.Data[:min(len(m.Data), callout.MaxAnswer+1)]):
 		default:
@@ -99,7 +99,7 @@ func (c *Caller) Ask(ctx context.Context, l *broker.Login, as callout.Login, acc
 	err = context.Cause(ctx)
 	if errors.Is(err, wire.ErrAuthTimeout) {
 		err = fmt.Errorf("the authorization service has not answered within %v; see whether it is overloaded, or raise authorization.timeout", l.Timeout())
-		if l.Admitted == nil { // the broker knows no more than that time is up
+		if l.Admitted == nil { // the broker logs only that the login timed out
 			c.Log.Warn("client not authenticated in time", "cid", l.ID, "account", account, "reason", err)
 		}
 	}

@@ -12,23 +12,22 @@ import (
 	"petiole/internal/operator"
 )
 
-// Configured decides about logins as auth_callout says, beside configured accounts.
+// Configured decides logins by the auth_callout block, for accounts from the configuration file.
 type Configured struct {
 	Caller *Caller
-	Issuer string   // public key of the account that signs answers
+	Issuer string   // the public account key that signs responses
 	XKey   string   // empty: nothing is encrypted
-	In     string   // account of the service
-	Users  []string // by name or nkey, that the service is not asked about: its own
-	// Delegated are the accounts whose configured users it is asked about; empty: all. Users of
-	// none always are.
+	In     string   // the service's account
+	Users  []string // names or nkeys of the service's own users, which bypass the callout
+	// Delegated lists the accounts whose configured users go through the callout; empty means all.
+	// Users of the global account always do.
 	Delegated []string
-	// Accounts are those that users may be placed into, with the permissions of users that
-	// have none of their own.
+	// Accounts holds the accounts that users may be put into, with their default permissions.
 	Accounts map[string]*broker.Permissions
 }
 
-// Admit decides about a login; it is for [broker.Options]. The service's account hears of those
-// that are refused.
+// Admit decides a login, as the Admit of [broker.Options]. Refusals are announced in the service's
+// account.
 func (o *Configured) Admit(ctx context.Context, l *broker.Login) (*broker.Admission, error) {
 	listed, err := l.Listed()
 	var user *broker.User
@@ -49,12 +48,12 @@ func (o *Configured) Admit(ctx context.Context, l *broker.Login) (*broker.Admiss
 	})
 }
 
-// own reports whether the user is one of the service's.
+// own reports whether u is one of the service's own users.
 func (o *Configured) own(u *broker.User) bool {
 	return u.Name != "" && slices.Contains(o.Users, u.Name) || u.NKey != "" && slices.Contains(o.Users, u.NKey)
 }
 
-// delegates reports whether the service is asked about a user that is configured.
+// delegates reports whether a configured user goes through the callout.
 func (o *Configured) delegates(u *broker.User) bool {
 	return u.Account == "" || u.Account == broker.GlobalAccount || len(o.Delegated) == 0 || slices.Contains(o.Delegated, u.Account)
 }

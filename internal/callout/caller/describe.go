@@ -13,8 +13,8 @@ import (
 	"petiole/internal/secret"
 )
 
-// Describe returns what a service is told of a login. listed is whom the configured users
-// make of it; nil: nobody.
+// Describe returns the description of a login for the service. listed is the configured user that
+// the client matches, or nil.
 func Describe(l *broker.Login, listed *broker.User) callout.Login {
 	as := callout.Login{
 		Client: jwt.ClientInformation{Host: l.IP, ID: l.ID, Name: l.Name, Kind: "Client", Type: "nats"},
@@ -24,7 +24,8 @@ func Describe(l *broker.Login, listed *broker.User) callout.Login {
 		},
 		TLS: describeTLS(l.TLS()),
 	}
-	// Clients that say nothing count as no_auth_user, or as what their certificate says.
+	// A client without a user name is described as no_auth_user, or as the user that its
+	// certificate names.
 	if c := &as.Connect; listed != nil && c.Username == "" && c.Nkey == "" {
 		c.Username, c.Nkey = listed.Name, listed.NKey
 		if c.Password == "" && !secret.IsHash(listed.Password) {
@@ -38,7 +39,7 @@ func Describe(l *broker.Login, listed *broker.User) callout.Login {
 	return as
 }
 
-// called returns what a client is called by that shows these credentials.
+// displayName returns the name shown for a client with these credentials.
 func called(c *jwt.ConnectOptions) string {
 	name := cmp.Or(c.Nkey, c.Username)
 	if name == "" && c.Token != "" {

@@ -13,28 +13,28 @@ import (
 	"petiole/internal/operator"
 )
 
-// grant is what a service has said about a client.
+// grant is a service's decision to admit a client.
 type grant struct {
 	user   *jwt.UserClaims
-	called string // what the client is called by if the service gives it no name
+	called string // the client's name if the service assigns none
 }
 
-// asking is a question about a client.
+// loginQuery is a login that a service must decide.
 type asking struct {
 	login   *broker.Login
-	user    *broker.User // whom the configured users make of it; nil: nobody
+	user    *broker.User // the configured user that the client matches, or nil
 	in      string       // the service's account
 	service callout.Service
-	// account returns the account that the service places the user into.
+	// account returns the account that the service puts the user into.
 	account func(*jwt.UserClaims) (*operator.Account, error)
 }
 
-// decide returns as whom a client is let in. A service that is refused an answer is told so by
-// what its account hears of refusals.
+// decide returns the client's admission. If the service's response is invalid, the service learns
+// why from the refusal event in its account.
 func (c *Caller) decide(ctx context.Context, q *asking) (*broker.Admission, error) {
 	if before := q.login.Admitted; before != nil {
-		// The client is connected, and something has changed. What the service has said holds as
-		// long as its word counts.
+		// A connected client is checked again. The earlier decision holds as long as the service is
+		// still allowed to make it.
 		if said, ok := before.Source.(*grant); ok && q.service.Accepts(said.user) == nil {
 			if adm, err := q.place(said); err == nil {
 				return adm, nil
@@ -52,12 +52,13 @@ func (c *Caller) decide(ctx context.Context, q *asking) (*broker.Admission, erro
 	return refused(q.in), err
 }
 
-// refused is the admission beside an error, by which the account hears of the refusal.
+// refused returns the admission that accompanies an error. It names the account in which the
+// refusal is announced.
 func refused(account string) *broker.Admission {
 	return &broker.Admission{User: &broker.User{Account: account}}
 }
 
-// place returns what the service has said as the broker has it.
+// place converts the service's decision into an admission.
 func (q *asking) place(said *grant) (*broker.Admission, error) {
 	a, err := q.account(said.user)
 	if err != nil {
@@ -67,10 +68,11 @@ func (q *asking) place(said *grant) (*broker.Admission, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The key was made for this login, and tells nobody anything.
+	// The user's key was generated for this login, so there is no point in showing it.
 	adm.Source, adm.JWT, adm.Label, adm.Tags = said, "", "", nil
 	adm.User.Name, adm.User.NKey = cmp.Or(said.user.Name, said.called), ""
-	// Whoever makes an answer by hand leaves limits out.
+	// Hand-built responses leave the limits at zero, which would allow nothing. They are ignored
+	// below.
 	if said.user.IssuerAccount == "" {
 		adm.Issuer = adm.User.Account
 	}
@@ -78,8 +80,8 @@ func (q *asking) place(said *grant) (*broker.Admission, error) {
 	return guard(adm, q.in), nil
 }
 
-// guard keeps users of the service's account from asking in the server's name, and all but
-// the service from hearing what others log in with.
+// denyAuthSubject restricts the users of the service's account. None may publish authorization
+// requests, and only the service's own users may subscribe to them, because they carry credentials.
 func guard(adm *broker.Admission, in string) *broker.Admission {
 	if adm.User == nil || cmp.Or(adm.User.Account, broker.GlobalAccount) != in {
 		return adm

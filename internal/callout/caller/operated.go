@@ -12,15 +12,15 @@ import (
 	"petiole/internal/operator"
 )
 
-// Operated decides about clients whose account, one of an operator, leaves that to a service.
+// OperatorMode decides the logins of an operator's accounts that use an authorization service.
 type Operated struct {
 	Caller *Caller
 	// Account returns an account by its key.
 	Account func(ctx context.Context, key string) (*operator.Account, error)
 }
 
-// Admit decides about a client that has come as a user of the account. Without proof of that
-// nobody is asked. The account hears of those that are refused.
+// Admit decides the login of a client that presents the JWT u of the account a. The service is
+// asked only if that JWT is valid for the client. Refusals are announced in the account.
 func (o *Operated) Admit(ctx context.Context, l *broker.Login, a *operator.Account, u *jwt.UserClaims) (*broker.Admission, error) {
 	adm, err := a.Admit(l, u, time.Now())
 	switch {

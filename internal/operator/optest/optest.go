@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nkeys"
 )
 
-// Pair returns a new key with its public half.
+// Pair returns a new key pair and its public key.
 func Pair(t testing.TB, create func() (nkeys.KeyPair, error)) (nkeys.KeyPair, string) {
 	t.Helper()
 	pair, err := create()
@@ -28,7 +28,7 @@ func Pair(t testing.TB, create func() (nkeys.KeyPair, error)) (nkeys.KeyPair, st
 // Operator signs accounts.
 type Operator struct {
 	t    testing.TB
-	pair nkeys.KeyPair // that signs
+	pair nkeys.KeyPair // signs accounts
 	Key  string
 	JWT  string
 }
@@ -47,7 +47,7 @@ func NewOperator(t testing.TB, edit ...func(*jwt.OperatorClaims)) *Operator {
 	return o
 }
 
-// SignWith has the operator sign accounts with another key from now on.
+// SignWith makes the operator sign further accounts with another key.
 func (o *Operator) SignWith(pair nkeys.KeyPair) { o.pair = pair }
 
 // Account is an account of an operator.
@@ -112,7 +112,7 @@ func (a *Account) SignedBy(signer nkeys.KeyPair, name string, edit ...func(*jwt.
 	return u
 }
 
-// Scoped is for users that a key with a scope signs.
+// Scoped prepares a user to be signed by a scoped key, and adds tags.
 func Scoped(tags ...string) func(*jwt.UserClaims) {
 	return func(c *jwt.UserClaims) {
 		c.SetScoped(true)
@@ -120,7 +120,7 @@ func Scoped(tags ...string) func(*jwt.UserClaims) {
 	}
 }
 
-// Expires is for users whose JWT expires.
+// Expires sets the expiry of a user's JWT.
 func Expires(at time.Time) func(*jwt.UserClaims) {
 	return func(c *jwt.UserClaims) { c.Expires = at.Unix() }
 }

@@ -1,26 +1,25 @@
-// Package transform maps subjects to other subjects, as the mappings of
-// nats-server's configuration and the subject transforms of JetStream do (NATS
-// documentation, "Subject Mapping and Partitioning"; ADR-30).
+// Package transform maps subjects to other subjects, as the mappings of nats-server's configuration
+// and the subject transforms of JetStream do (NATS documentation, "Subject Mapping and
+// Partitioning"; ADR-30).
 //
-// A source is a subject that may have wildcards. A destination is made of
-// tokens: literal ones, and functions of what the wildcards of the source
-// matched.
+// A source is a subject that may have wildcards. A destination consists of literal tokens and
+// functions. Below, token n is the token that the source's n-th "*" matched, counted from 1.
 //
-//	$n, {{wildcard(n)}}           what the n-th "*" matched, from 1
-//	{{partition(p)}}              a number below p that depends on the whole subject
-//	{{partition(p,n,...)}}        a number below p that depends on those wildcards
-//	{{split(n,s)}}                the n-th, cut into tokens at each s
-//	{{splitFromLeft(n,k)}}        the n-th, cut into two behind its k-th octet
+//	$n, {{wildcard(n)}}           token n
+//	{{partition(p)}}              a hash of the whole subject, below p
+//	{{partition(p,n,...)}}        a hash of those tokens, below p
+//	{{split(n,s)}}                token n, split at each s
+//	{{splitFromLeft(n,k)}}        token n, split in two after its k-th byte
 //	{{splitFromRight(n,k)}}       the same, counted from its end
-//	{{sliceFromLeft(n,k)}}        the n-th, cut into tokens of k octets, the rest last
-//	{{sliceFromRight(n,k)}}       the same with the rest first
-//	{{left(n,k)}}, {{right(n,k)}} the first or last k octets of the n-th
+//	{{sliceFromLeft(n,k)}}        token n, split into pieces of k bytes, the remainder last
+//	{{sliceFromRight(n,k)}}       the same with the remainder first
+//	{{left(n,k)}}, {{right(n,k)}} the first or last k bytes of token n
 //	{{random(p)}}                 a random number below p
 //
-// A destination ends in ">" if and only if the source does; it then stands for
-// what it matched. Numbers of partitions are nats-server's: FNV-1a, modulo p.
+// A destination ends in ">" if and only if the source does. That ">" stands for the tokens that the
+// source's ">" matched. Partition numbers equal nats-server's: FNV-1a modulo p.
 //
-// Everything here is safe for concurrent use and does no I/O.
+// The package is safe for concurrent use and does no I/O.
 package transform
 
 import (
@@ -40,7 +39,7 @@ import (
 // wrapped in an [*Error] that names the token, if one is to blame.
 var (
 	ErrBadSubject  = errors.New("invalid subject")
-	ErrDestination = errors.New("invalid mapping destination") // matches all that follow
+	ErrDestination = errors.New("invalid mapping destination") // the errors below wrap this one
 
 	ErrTransform     = fmt.Errorf("%w: invalid transform", ErrDestination)
 	ErrUnknown       = fmt.Errorf("%w: unknown function", ErrDestination)
@@ -83,8 +82,8 @@ const (
 	right
 )
 
-// functions by name. A letter may be a capital where the name here has one, and
-// at the start.
+// functions lists the functions by name. The first letter, and each letter that is a capital here,
+// may be written in either case.
 var functions = []struct {
 	name string
 	fn   function
@@ -101,12 +100,12 @@ var functions = []struct {
 	{"random", random},
 }
 
-// part is one token of a destination; it may become several.
+// part is one token of a destination. It may expand to several tokens.
 type part struct {
 	fn     function
-	text   string // literal: the token; split: the separator
-	tokens []int  // positions in the source of the wildcards referred to, from 0
-	n      int    // partitions, octets
+	text   string // the token of a literal, or the separator of split
+	tokens []int  // 0-based positions in the source of the wildcards that it uses
+	n      int    // a number of partitions or bytes
 }
 
 // Transform is one source and one destination.
@@ -116,7 +115,7 @@ type Transform struct {
 	tail                int // tokens of the source before its ">"; -1 without one
 }
 
-// New checks a pair and makes it ready for use. An empty source is ">".
+// New validates and compiles a source and a destination. An empty source means ">".
 func New(source, destination string) (*Transform, error) {
 	if source == "" {
 		source = ">"
@@ -160,7 +159,7 @@ func isFunction(tok string) bool {
 	return len(tok) > 4 && strings.HasPrefix(tok, "{{") && strings.HasSuffix(tok, "}}")
 }
 
-// wellFormed checks what does not depend on the source.
+// wellFormed checks a destination as far as that is possible without the source.
 func wellFormed(destination string) error {
 	end := false
 	for tok := range strings.SplitSeq(destination, ".") {
@@ -180,7 +179,7 @@ func wellFormed(destination string) error {
 	return nil
 }
 
-// call takes a token {{name(arguments)}} apart.
+// call parses a token of the form {{name(arguments)}}.
 func call(tok string) (fn function, args []string, err error) {
 	body := strings.TrimSpace(tok[2 : len(tok)-2])
 	name, rest, ok := strings.Cut(body, "(")
@@ -214,14 +213,15 @@ func named(typed, name string) bool {
 	return true
 }
 
-// parse makes a part of a token, for a source with wildcards at stars.
+// parse compiles one token of a destination. stars holds the positions of the source's "*"
+// wildcards.
 func parse(tok string, stars []int, tail bool) (part, error) {
 	wild := len(stars) > 0 || tail
 	index := func(n int) (int, error) {
 		switch {
 		case !wild:
 			return 0, &Error{tok, ErrIndex}
-		case n == 0: // nats-server takes it for the first token
+		case n == 0: // nats-server reads 0 as the first token
 			return 0, nil
 		case n < 0 || n > len(stars):
 			return 0, &Error{fmt.Sprintf("%s: [%d]", tok, n), ErrIndex}
@@ -230,7 +230,7 @@ func parse(tok string, stars []int, tail bool) (part, error) {
 	}
 	if strings.HasPrefix(tok, "$") {
 		n, err := strconv.Atoi(tok[1:])
-		if err != nil { // "$JS" is a token as any other
+		if err != nil { // an ordinary token such as "$JS"
 			return part{text: tok}, nil
 		}
 		at, err := index(n)
@@ -252,7 +252,7 @@ func parse(tok string, stars []int, tail bool) (part, error) {
 		}
 	case partition, random:
 		if fn == random && len(args) != 1 {
-			return p, &Error{tok, ErrNotEnoughArgs} // as nats-server has it, though there are too many
+			return p, &Error{tok, ErrNotEnoughArgs} // nats-server's error, although there are too many arguments
 		}
 		if p.n, err = count(args[0]); err != nil || p.n < 0 {
 			return p, &Error{tok, ErrInvalidArg}
@@ -265,7 +265,7 @@ func parse(tok string, stars []int, tail bool) (part, error) {
 			}
 			refs = append(refs, n)
 		}
-		if !wild { // there is but one subject, so all of it does
+		if !wild { // without wildcards, hash the whole subject
 			return p, nil
 		}
 		for _, n := range refs {
@@ -375,7 +375,7 @@ func (p *part) appendTo(dst []byte, subj string, tokens []string, draw func(n in
 		return strconv.AppendUint(dst, uint64(n), 10)
 	}
 	tok := tokens[p.tokens[0]]
-	// What is too short for the function stays as it is.
+	// A token that is too short for the function stays unchanged.
 	cuts := p.n > 0 && p.n < len(tok)
 	switch {
 	case p.fn == split:
@@ -405,7 +405,7 @@ func (p *part) appendTo(dst []byte, subj string, tokens []string, draw func(n in
 	case p.fn == splitRight:
 		return append(append(append(dst, tok[:len(tok)-p.n]...), '.'), tok[len(tok)-p.n:]...)
 	}
-	size := p.n // of the next slice
+	size := p.n // the size of the next piece
 	if p.fn == sliceRight && len(tok)%p.n > 0 {
 		size = len(tok) % p.n
 	}
@@ -430,8 +430,8 @@ func (p *part) hash(subj string, tokens []string) uint32 {
 	return h.Sum32()
 }
 
-// Tokenize writes the wildcards "*" of a pattern as the references $1, $2, ...
-// so that the pattern as a destination leaves a subject as it is.
+// Tokenize replaces the "*" wildcards of a pattern by $1, $2, and so on. As a destination, the
+// result maps each subject to itself.
 func Tokenize(pattern string) string {
 	tokens := strings.Split(pattern, ".")
 	n := 0
@@ -448,20 +448,20 @@ func Tokenize(pattern string) string {
 type Destination struct {
 	Subject string
 	Weight  int    // percent of the messages
-	Cluster string // if not empty, counts in the cluster of this name only
+	Cluster string // if not empty, the destination applies only in this cluster
 }
 
-// Mapping sends what is published to a source to one of its destinations. What
-// the weights leave of 100 percent stays with the source, unless the source is
-// itself a destination: then it is lost, which is how loss is tried out.
+// Mapping sends each message on Source to one of its destinations. If the weights add up to less
+// than 100, the remaining messages keep their subject. But if Source is itself a destination, they
+// are dropped, which simulates message loss.
 type Mapping struct {
 	Source       string
 	Destinations []Destination
 }
 
-// choice is a destination ready for use.
+// choice is a compiled destination.
 type choice struct {
-	upto uint32 // the weights of this one and those before it
+	upto uint32 // cumulative weight, including this choice
 	t    *Transform
 }
 
@@ -476,11 +476,10 @@ type Map struct {
 	wild    []*route
 }
 
-// NewMap checks the mappings and makes them ready for use. Where several
-// sources match a subject, the most specific one counts: token by token, a
-// literal comes before "*" and "*" before ">". The error names the source. The
-// Map is nil if there are no mappings. A mapping's destinations for the given
-// cluster replace those that name none.
+// NewMap validates and compiles the mappings. It returns nil if there are none. If several sources
+// match a subject, the most specific one applies: token by token, a literal beats "*", and "*"
+// beats ">". A mapping's destinations for the given cluster replace those that name no cluster. An
+// error names the source.
 func NewMap(mappings []Mapping, cluster string) (*Map, error) {
 	if len(mappings) == 0 {
 		return nil, nil
@@ -504,13 +503,13 @@ func NewMap(mappings []Mapping, cluster string) (*Map, error) {
 	return m, nil
 }
 
-// Check reports what is wrong with one mapping; nil if nothing is.
+// Check validates one mapping.
 func (m Mapping) Check() error {
 	_, err := newRoute(m, "")
 	return err
 }
 
-// specific orders patterns so that one that matches less comes first.
+// specific orders patterns with the most specific first.
 func specific(a, b string) int {
 	rank := func(tok string) int {
 		switch tok {
@@ -565,9 +564,8 @@ func newRoute(mp Mapping, cluster string) (*route, error) {
 	return r, nil
 }
 
-// Apply appends to dst what subj, a valid subject, is mapped to, and reports
-// whether a mapping matches it. Nothing is appended if none does, or if the
-// mapping wants the message to be lost.
+// Apply appends the mapped form of subj, a valid subject, to dst, and reports whether a mapping
+// matched. It appends nothing if none matched, or if the mapping drops the message.
 func (m *Map) Apply(dst []byte, subj string) (mapped []byte, ok bool) {
 	if m == nil {
 		return dst, false

@@ -9,7 +9,7 @@ import (
 	"petiole/internal/subject"
 )
 
-// TestApply has nats-server's results, numbers of partitions included.
+// TestApply expects nats-server's results, including partition numbers.
 func TestApply(t *testing.T) {
 	for _, tc := range []struct{ source, destination, subject, want string }{
 		{"", "prefix.>", "foo", "prefix.foo"},
@@ -69,7 +69,7 @@ func TestApply(t *testing.T) {
 	}
 }
 
-// TestErrors has nats-server's texts.
+// TestErrors expects nats-server's texts.
 func TestErrors(t *testing.T) {
 	const invalid = "invalid mapping destination: "
 	for _, tc := range []struct{ source, destination, want string }{
@@ -188,7 +188,8 @@ func TestMostSpecificCounts(t *testing.T) {
 	}
 }
 
-// TestWeights counts what goes where: within five standard deviations.
+// TestWeights checks that the distribution of messages is within five standard deviations of the
+// weights.
 func TestWeights(t *testing.T) {
 	const n = 20000
 	m := newMap(t,
@@ -225,9 +226,8 @@ func TestApplyDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// FuzzTransform: no pair of source and destination that is accepted makes
-// anything but a subject of a matching subject, except where a literal token
-// already was none.
+// FuzzTransform checks that every accepted transform maps a matching subject to a valid subject,
+// unless a literal token of the destination is itself invalid.
 func FuzzTransform(f *testing.F) {
 	for _, seed := range [][3]string{
 		{"a.*.>", "b.$1.>", "a.b.c"},
@@ -255,7 +255,8 @@ func FuzzTransform(f *testing.F) {
 		if ok != subject.Matches(tr.Source(), subj) {
 			t.Errorf("%q to %q: %q matches: %t", source, destination, subj, ok)
 		}
-		// A wildcard that is published, or cut out of a token, may end up before others.
+		// A wildcard token that was published, or split out of a token, may end up in a position
+		// where it is invalid.
 		if ok && !strings.ContainsAny(subj, "*>") && !strings.Contains(destination, "{{split") && !subject.Valid(got) {
 			t.Errorf("%q to %q: %q becomes %q, which is no subject", source, destination, subj, got)
 		}
@@ -263,7 +264,7 @@ func FuzzTransform(f *testing.F) {
 			t.Errorf("%q to %q: %q becomes nothing", source, destination, subj)
 		}
 		if id, err := New(tr.Source(), Tokenize(tr.Source())); err == nil && ok {
-			// A token "$7" of the source is read as a reference there.
+			// In the destination, a source token such as "$7" is read as a reference.
 			if same, _ := id.Apply(subj); same != subj && !strings.Contains(source, "$") && !strings.Contains(source, "{{") {
 				t.Errorf("%q does not stay as it is under %q: %q", subj, source, same)
 			}
