@@ -35,8 +35,8 @@ func (i *Interest) await(done <-chan struct{}) {
 func (i *Interest) Cluster() *peering.Table { return i.cluster }
 
 func (i *Interest) addToCluster(k peering.Key, delta int) {
-	if broker.IsClaim(k.Queue) {
-		k.Queue, k.Term = broker.AnyClaim, 0
+	if broker.IsLeaderGroup(k.Queue) {
+		k.Queue, k.Term = broker.AnyLeader, 0
 	}
 	i.cluster.Add(k, delta)
 }

@@ -19,7 +19,7 @@ func TestRepublishedMessagesAreHeldBack(t *testing.T) {
 		var taken atomic.Int32
 		go func() {
 			p := r.Nodes[leader].Broker.Account().NewPublisher()
-			m := &broker.Forwarded{Subject: []byte("S"), Groups: []string{broker.AnyClaim}, Data: make([]byte, 512<<10)}
+			m := &broker.Forwarded{Subject: []byte("S"), Groups: []string{broker.AnyLeader}, Data: make([]byte, 512<<10)}
 			for range messages {
 				p.Relay(m)
 				p.FlushRead()

@@ -39,7 +39,7 @@ type Export struct {
 	Private bool
 
 	// These fields apply to services only.
-	Answers   Answers
+	Answers   ResponseType
 	Threshold time.Duration // how long to wait for a response; 0 means DefaultThreshold
 	Latency   Latency
 	// AllowTrace lets the trace of a request continue in this account. For a stream, the import
@@ -57,11 +57,11 @@ type Latency struct {
 }
 
 // ResponseType says how many messages a service sends in response to one request.
-type Answers int
+type ResponseType int
 
 // The response types. Stream and Chunked end with an empty message.
 const (
-	Single Answers = iota
+	Single ResponseType = iota
 	Stream
 	Chunked
 )
@@ -219,7 +219,7 @@ func (e *Error) Error() string { return e.What }
 
 // Check validates the imports of all accounts together and returns the invalid ones.
 func Check(list []Account) (wrong []*Error) {
-	offers := make(map[string]*Offer, len(list))
+	offers := make(map[string]*ExportIndex, len(list))
 	for i := range list {
 		offers[list[i].Name] = list[i].Offer()
 	}
@@ -258,7 +258,7 @@ func Check(list []Account) (wrong []*Error) {
 		}
 	}
 	g := graph{}
-	for _, e := range suspects(edges) {
+	for _, e := range cycleCandidates(edges) {
 		if path := g.add(e); path != nil {
 			what := "messages would go round in circles: " + strings.Join(path, " → ")
 			wrong = append(wrong, &Error{e.account, e.imp, what, "remove one of these imports"})

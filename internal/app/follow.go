@@ -24,7 +24,7 @@ func (n *Node) AnswerEdge(ctx context.Context, _ *auth.Identity, about string, q
 }
 
 func answerEdge(ctx context.Context, from resolver.Resolver, about string, question []byte, log *slog.Logger) ([]byte, error) {
-	if about != resolver.About {
+	if about != resolver.Topic {
 		return nil, unknownTopic(about)
 	}
 	return resolver.Answer(ctx, from, question, log), nil
@@ -41,7 +41,7 @@ func (t notifyingOperator) Update(account string) error {
 	if hub, ok := t.n.currentLink().(interface {
 		Notify(topic string, data []byte)
 	}); ok {
-		defer hub.Notify(resolver.About, []byte(account))
+		defer hub.Notify(resolver.Topic, []byte(account))
 	}
 	return t.Operator.Update(account)
 }
@@ -53,7 +53,7 @@ func handleAccountUpdates(c *resolver.Cache) func(context.Context, string, []byt
 		return nil
 	}
 	return func(ctx context.Context, about string, accounts []byte) ([]byte, error) {
-		if about != resolver.About {
+		if about != resolver.Topic {
 			return nil, unknownTopic(about)
 		}
 		if list := strings.Fields(string(accounts)); len(list) > 0 {
@@ -73,7 +73,7 @@ func followHub(c *resolver.Cache, e *link.Edge) (stop func()) {
 	go func() {
 		defer close(done)
 		c.Follow(ctx, func(ctx context.Context, question []byte) ([]byte, error) {
-			return e.Request(ctx, resolver.About, question)
+			return e.Request(ctx, resolver.Topic, question)
 		}, e.Welcomed)
 	}()
 	return func() {

@@ -28,7 +28,7 @@ func (nowhere) Open(context.Context, *auth.Identity, *frame.Offer) (transfer.Tar
 // An account that is pushed at the hub reaches the edge, and stays there without the hub.
 func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 	n, _, _ := startNode(t, head+"jetstream { store_dir: \""+filepath.Join(t.TempDir(), "js")+"\" }\n")
-	dir, err := resolver.OpenDir(t.TempDir(), resolver.DirOptions{Deletion: resolver.SetAway})
+	dir, err := resolver.OpenDir(t.TempDir(), resolver.DirOptions{Deletion: resolver.KeepDeleted})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func TestEdgeFollowsAccountsOfItsHub(t *testing.T) {
 		if _, err := dir.Save(pushed); err != nil {
 			t.Fatal(err)
 		}
-		hub.Notify(resolver.About, []byte(key))
+		hub.Notify(resolver.Topic, []byte(key))
 	}
 	has := func() {
 		t.Helper()

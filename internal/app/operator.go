@@ -73,7 +73,7 @@ func (n *Node) setUpOperator(cfg *config.Config) error {
 		case r.HardDelete:
 			how = resolver.Erase
 		case r.AllowDelete:
-			how = resolver.SetAway
+			how = resolver.KeepDeleted
 		}
 		dir, err := resolver.OpenDir(r.Dir, resolver.DirOptions{Limit: r.Limit, Deletion: how, Log: n.Log})
 		if err != nil {
@@ -95,7 +95,7 @@ func (n *Node) setUpOperator(cfg *config.Config) error {
 	if err := op.preload(o.Preload); err != nil {
 		return Exit(ExitCannotStore, err)
 	}
-	service := &caller.Operated{Caller: &n.callouts, Account: func(ctx context.Context, key string) (*operator.Account, error) { return op.Account(ctx, key) }}
+	service := &caller.OperatorMode{Caller: &n.callouts, Account: func(ctx context.Context, key string) (*operator.Account, error) { return op.Account(ctx, key) }}
 	op.Registry = registry.New(registry.Options{
 		Trust: op.trust, Resolver: from, Sentinel: o.Sentinel, Pinned: o.Pinned, Callout: service.Admit, Log: n.Log,
 	})

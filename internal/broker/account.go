@@ -29,15 +29,15 @@ type Account struct {
 	recent  recentReplies
 	overrun overrun
 
-	answersOnce sync.Once
-	answers     *answers // routes responses to the requests of other accounts
+	responsesOnce sync.Once
+	responses     *responseRouter // routes responses to the requests of other accounts
 
 	membersMu sync.Mutex
 	members   map[*client]struct{} // the logged-in clients
 	revised   atomic.Uint64        // the value of Server.revisions when the account's login rules last changed
 
-	outlets atomic.Pointer[[]*passage] // the import routes that take messages out of this account; nil if none
-	imports map[passageSpec]*passage   // guarded by Server.reload
+	outRoutes atomic.Pointer[[]*importRoute]   // the import routes that take messages out of this account; nil if none
+	imports   map[importRouteSpec]*importRoute // guarded by Server.reload
 
 	watchMu sync.RWMutex
 	watched map[string][]*watch
@@ -210,7 +210,7 @@ func (a *Account) HasInterest(subject string) bool {
 	if to, reply, ours := a.follow(subject); ours {
 		return to != nil && to.HasInterest(reply)
 	}
-	if a.outlets.Load() == nil {
+	if a.outRoutes.Load() == nil {
 		return a.index.Any(subject)
 	}
 	return a.hears(subject, viaPublish, 0)
@@ -222,8 +222,8 @@ func (a *Account) Clustered() bool { return a.srv.interest != nil }
 // Asks reports whether subj, which may have wildcards, overlaps a service that the account imports.
 // Local subscribers do not affect the result.
 func (a *Account) Asks(subj string) bool {
-	outlets := a.outlets.Load()
-	return outlets != nil && slices.ContainsFunc(*outlets, func(x *passage) bool {
+	outlets := a.outRoutes.Load()
+	return outlets != nil && slices.ContainsFunc(*outlets, func(x *importRoute) bool {
 		return x.Service && !x.closed.Load() && subject.Overlaps(x.subject, subj)
 	})
 }

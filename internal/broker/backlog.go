@@ -48,7 +48,7 @@ type Pauser interface {
 }
 
 // WholeAccount is the key of a pause for all messages of an account.
-const WholeAccount = AnyClaim
+const WholeAccount = AnyLeader
 
 const (
 	// freeBytes is the number of bytes that a publisher may add to backlogs between two waits. So a
@@ -66,7 +66,7 @@ type pacing struct {
 	routesOnly bool            // see Publisher.PaceByRoutes
 	yield      bool            // see Wait.Yield
 	done       <-chan struct{} // ends the waits of a paced publisher
-	crowded    []Backlog       // the backlogs that this batch added to
+	backlogs   []Backlog       // the backlogs that this batch added to
 	debt       int             // bytes added to backlogs since the last wait
 	changes    int             // SUBs and UNSUBs since the last wait
 }
@@ -99,8 +99,8 @@ func (p *Publisher) HoldBack(b Backlog, size int) {
 	case !r.waits(), r.routesOnly && !isRoute(b):
 		r.acc.overrun.add(b, size)
 	case !r.routesOnly || b.Full():
-		if r.debt += size; !slices.Contains(r.crowded, b) {
-			r.crowded = append(r.crowded, b)
+		if r.debt += size; !slices.Contains(r.backlogs, b) {
+			r.backlogs = append(r.backlogs, b)
 		}
 	}
 }
@@ -112,7 +112,7 @@ func isRoute(b Backlog) bool {
 }
 
 // HeldBack reports whether AwaitBacklogs would wait.
-func (p *Publisher) HeldBack() bool { return p.debt >= freeBytes && len(p.crowded) > 0 }
+func (p *Publisher) HeldBack() bool { return p.debt >= freeBytes && len(p.backlogs) > 0 }
 
 // AwaitBacklogs waits for the backlogs of the last batch. Call it after Flush, with no lock held.
 func (p *Publisher) AwaitBacklogs() {
@@ -121,7 +121,7 @@ func (p *Publisher) AwaitBacklogs() {
 		if p.client != nil {
 			w.Done = p.client.context().Done()
 		}
-		for _, b := range p.crowded {
+		for _, b := range p.backlogs {
 			if time.Since(began) < maxHold || b.Full() {
 				p.acc.srv.stalls.Add(1)
 				b.Await(w)
@@ -129,12 +129,12 @@ func (p *Publisher) AwaitBacklogs() {
 		}
 		p.debt = 0
 	}
-	p.crowded = nil
+	p.backlogs = nil
 }
 
 // SkipBacklogs discards the backlogs of the last batch without waiting. The caller applies
 // backpressure in another way.
-func (p *Publisher) SkipBacklogs() { p.crowded, p.debt = nil, 0 }
+func (p *Publisher) SkipBacklogs() { p.backlogs, p.debt = nil, 0 }
 
 // admit records that p must wait for the pause, which may be nil. It reports false if the current
 // message must be dropped.

@@ -81,8 +81,8 @@ type client struct {
 	// The settings that parse uses; see applySettings.
 	maps *transform.Map // the mappings; nil if there are none
 	// tracesExternal is set if the account traces messages that have a sampled traceparent header.
-	follows bool
-	lim     wire.Limits
+	tracesExternal bool
+	lim            wire.Limits
 
 	closing  atomic.Bool // the connection is closing, and further input is discarded
 	parsing  atomic.Bool // the read loop is processing input, not reading
@@ -98,14 +98,14 @@ type client struct {
 type tlsState struct{ version, cipher uint16 }
 
 // readBuffer holds input that has not been processed yet.
-type inbox struct {
+type readBuffer struct {
 	own *slab
 	buf []byte // the full capacity of own; nil if no buffer is held
 	w   int    // buf[:w] is filled
 }
 
 // grow enlarges the buffer to at least n bytes and keeps its contents.
-func (in *inbox) grow(n int) {
+func (in *readBuffer) grow(n int) {
 	s := newSlab(n)
 	buf := s.b[:cap(s.b)]
 	copy(buf, in.buf[:in.w])
@@ -124,7 +124,7 @@ func grown(size, arrived, need int) int {
 }
 
 // free returns the buffer to its pool.
-func (in *inbox) free() {
+func (in *readBuffer) free() {
 	if in.own != nil {
 		in.own.release()
 		in.own, in.buf = nil, nil
@@ -135,7 +135,7 @@ func (in *inbox) free() {
 func (c *client) readLoop() error {
 	var (
 		ev   wire.Event
-		in   inbox
+		in   readBuffer
 		need = 1 // bytes that must be buffered before parsing can continue
 		gone int // bytes discarded while closing
 		recv = c.reader(&in)
@@ -192,7 +192,7 @@ func (c *client) readLoop() error {
 }
 
 // waitingReader returns a read function that holds its buffer while it blocks.
-func (c *client) waitingReader(in *inbox) func() (int, error) {
+func (c *client) waitingReader(in *readBuffer) func() (int, error) {
 	return func() (int, error) {
 		if in.buf == nil {
 			in.grow(readSizeTLS)
@@ -204,7 +204,7 @@ func (c *client) waitingReader(in *inbox) func() (int, error) {
 // parse processes the operations in buf. It returns the number of bytes consumed, and the number of
 // bytes needed to continue.
 func (c *client) parse(buf []byte, ev *wire.Event) (r, need int) {
-	var msgs, octets uint64
+	var msgs, size uint64
 	need = 1
 	set := c.srv.set.Load()
 	c.heed(set)
@@ -237,7 +237,7 @@ func (c *client) parse(buf []byte, ev *wire.Event) (r, need int) {
 		switch ev.Op {
 		case wire.OpPub:
 			msgs++
-			octets += uint64(len(ev.Header) + len(ev.Data))
+			size += uint64(len(ev.Header) + len(ev.Data))
 			c.onPub(ev)
 		case wire.OpSub:
 			c.pub.changes++
@@ -262,9 +262,9 @@ func (c *client) parse(buf []byte, ev *wire.Event) (r, need int) {
 	}
 	if msgs > 0 {
 		c.inMsgs.Add(msgs)
-		c.inBytes.Add(octets)
+		c.inBytes.Add(size)
 		c.acc.inMsgs.Add(msgs)
-		c.acc.inBytes.Add(octets)
+		c.acc.inBytes.Add(size)
 	}
 	return r, need
 }
@@ -273,10 +273,10 @@ func (c *client) parse(buf []byte, ev *wire.Event) (r, need int) {
 // client's admission.
 func (c *client) heed(set *settings) {
 	own := c.acc.set.Load()
-	c.maps, c.follows = own.maps, own.TraceDest != ""
-	payload := least(set.MaxPayload, own.MaxPayload)
+	c.maps, c.tracesExternal = own.maps, own.TraceDest != ""
+	payload := minLimit(set.MaxPayload, own.MaxPayload)
 	if adm := c.info.Load().Admission; adm != nil {
-		payload = least(payload, adm.MaxPayload)
+		payload = minLimit(payload, adm.MaxPayload)
 	}
 	c.lim = wire.Limits{ControlLine: set.MaxControlLine, Payload: max(payload, 0)}
 }
@@ -284,9 +284,9 @@ func (c *client) heed(set *settings) {
 // maxSubs returns the client's subscription limit. 0 is unlimited, and a negative value allows
 // none.
 func (c *client) maxSubs() int {
-	most := least(c.srv.set.Load().MaxSubs, c.acc.set.Load().MaxSubs)
+	most := minLimit(c.srv.set.Load().MaxSubs, c.acc.set.Load().MaxSubs)
 	if adm := c.info.Load().Admission; adm != nil {
-		most = least(most, adm.MaxSubs)
+		most = minLimit(most, adm.MaxSubs)
 	}
 	return most
 }
@@ -305,7 +305,7 @@ func (c *client) endBatch() {
 			f()
 		}
 	}
-	if len(p.dirty) > 0 || p.crowded != nil {
+	if len(p.dirty) > 0 || p.backlogs != nil {
 		p.flush(true)
 	}
 	c.awaitInterest()

@@ -37,14 +37,14 @@ func (p *Publisher) Congested(to string) bool {
 		defer q.back()
 		return q.Congested(reply)
 	}
-	return p.lags(bytesOf(to)) || !p.base.via.fromPeer() && slices.ContainsFunc(p.acc.streamsOf(to), func(x *passage) bool {
+	return p.lags(bytesOf(to)) || !p.base.via.fromPeer() && slices.ContainsFunc(p.acc.streamsOf(to), func(x *importRoute) bool {
 		return x.congested(p, to)
 	})
 }
 
 // congested reports whether a subscriber to exactly this subject in the importing account is
 // congested. Wildcard subscribers there are only observers.
-func (x *passage) congested(p *Publisher, to string) bool {
+func (x *importRoute) congested(p *Publisher, to string) bool {
 	q := p.inside(x.into)
 	defer q.back()
 	to = x.lead(to)
@@ -158,7 +158,7 @@ func precision(list []destination) int {
 		case *clientSub:
 			best = max(best, s.precision)
 		case *PeerSubscription:
-			if !IsClaim(s.group) {
+			if !IsLeaderGroup(s.group) {
 				best = max(best, s.precision)
 			}
 		}

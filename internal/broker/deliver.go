@@ -40,7 +40,7 @@ func (s *clientSub) deliver(p *Publisher) bool {
 
 	o := &c.out
 	o.mu.Lock()
-	if p.picky && o.pending >= c.srv.stallFrom {
+	if p.skipSlow && o.pending >= c.srv.stallFrom {
 		o.mu.Unlock()
 		return false
 	}
@@ -80,7 +80,7 @@ func (s *clientSub) deliver(p *Publisher) bool {
 		p.root.own = o.pending
 	}
 	o.msgs++
-	o.octets += uint64(size)
+	o.bytes += uint64(size)
 	s.delivered++
 	last := s.delivered == s.max
 	if len(p.reply) > 0 {
@@ -98,7 +98,7 @@ func (s *clientSub) deliver(p *Publisher) bool {
 		c.trace("->>", slices.Concat(head, s.sid, []byte(" "), tail))
 	}
 	p.root.outMsgs++
-	p.root.outOct += uint64(size)
+	p.root.outBytes += uint64(size)
 	if last {
 		c.unsubscribe(s, true)
 	}
@@ -118,8 +118,8 @@ func (p *Publisher) appendReply(b []byte) []byte { return append(append(b, p.sho
 func (p *Publisher) touch(c *client) {
 	r := p.root
 	if c.out.by != r || c.out.batch != r.batch {
-		c.out.by, c.out.batch, c.out.aloof = r, r.batch, true
+		c.out.by, c.out.batch, c.out.noBackpressure = r, r.batch, true
 		r.dirty = append(r.dirty, c)
 	}
-	c.out.aloof = c.out.aloof && p.src.noBackpressure
+	c.out.noBackpressure = c.out.noBackpressure && p.src.noBackpressure
 }

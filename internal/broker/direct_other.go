@@ -11,4 +11,4 @@ func newDirectWriter(net.Conn) *directWriter { return nil }
 
 func (c *client) writeNow(segs []seg) (n int, rest []seg, err error) { return 0, segs, nil }
 
-func (c *client) reader(in *inbox) func() (int, error) { return c.waitingReader(in) }
+func (c *client) reader(in *readBuffer) func() (int, error) { return c.waitingReader(in) }

@@ -64,7 +64,7 @@ func (c *client) writeNow(segs []seg) (n int, rest []seg, err error) {
 
 // reader returns a function that reads into the buffer at in.w. The function blocks until there is
 // input.
-func (c *client) reader(in *inbox) func() (int, error) {
+func (c *client) reader(in *readBuffer) func() (int, error) {
 	if c.raw == nil {
 		return c.waitingReader(in)
 	}

@@ -28,8 +28,8 @@ func (a *Account) SubscribeGateway(g Gateway, subj, queue string) (*PeerSubscrip
 	if queue != "" {
 		s.queue = remoteGroup + queue
 	}
-	if IsClaim(queue) {
-		s.key = AnyClaim + subj
+	if IsLeaderGroup(queue) {
+		s.key = AnyLeader + subj
 	}
 	defer a.recent.remove(subj)
 	return s.open()
@@ -38,7 +38,7 @@ func (a *Account) SubscribeGateway(g Gateway, subj, queue string) (*PeerSubscrip
 // hasGroup reports whether a queue group has members in this cluster.
 func hasGroup(e *subject.Entry[destination], name string) bool {
 	return slices.ContainsFunc(e.Queues, func(g subject.Group[destination]) bool {
-		return g.Name == name || name == AnyClaim && IsClaim(g.Name)
+		return g.Name == name || name == AnyLeader && IsLeaderGroup(g.Name)
 	})
 }
 

@@ -19,7 +19,7 @@ func (p *Publisher) deliverGroup(e *subject.Entry[destination], to []byte, g *su
 // deliverMember gives the message to one member of a group of this cluster.
 func (p *Publisher) deliverMember(g *subject.Group[destination]) bool {
 	switch {
-	case IsClaim(g.Name):
+	case IsLeaderGroup(g.Name):
 		return p.deliverClaim(g.Members)
 	case p.src.trace != nil:
 		return p.deliverOneTraced(g.Members)
@@ -42,9 +42,9 @@ func (p *Publisher) deliverOne(members []destination) bool {
 	if len(members) == 1 {
 		return members[0].deliver(p)
 	}
-	p.picky = true
+	p.skipSlow = true
 	taken := members[rand.Uint32N(uint32(len(members)))].deliver(p)
-	p.picky = false
+	p.skipSlow = false
 	return taken || p.offerAll(len(members), func(i int) bool { return members[i].deliver(p) })
 }
 
@@ -57,12 +57,12 @@ func (p *Publisher) offerAll(n int, offer func(i int) bool) bool {
 			p.order = append(p.order, i)
 		}
 	}
-	for _, p.picky = range [...]bool{true, false} {
+	for _, p.skipSlow = range [...]bool{true, false} {
 		for i := range n { // a shuffle that stops early; it may start from any order
 			k := i + rand.IntN(n-i)
 			p.order[i], p.order[k] = p.order[k], p.order[i]
 			if offer(p.order[i]) {
-				p.picky = false
+				p.skipSlow = false
 				return true
 			}
 		}

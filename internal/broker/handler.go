@@ -35,10 +35,10 @@ type Handler func(*Msg)
 // Subscription is the registration of an internal handler.
 type Subscription struct {
 	place
-	handler Handler
-	judges  bool   // a stream's handler: it also gets trace-only messages
-	local   bool   // see nodeLocal
-	term    uint64 // term of a leader subscription
+	handler   Handler
+	forStream bool   // a stream's handler: it also gets trace-only messages
+	local     bool   // see nodeLocal
+	term      uint64 // term of a leader subscription
 }
 
 // Close ends the registration. It does not wait for running calls of the handler. Further calls of
@@ -111,7 +111,7 @@ func (a *Account) rehandle(subs []*Subscription, subjects []string, queue string
 	}
 	for _, subj := range subjects {
 		if !slices.ContainsFunc(now, func(sub *Subscription) bool { return sub.subject == subj }) {
-			s := &Subscription{place: place{acc: a, subject: subj, queue: queue}, handler: h, judges: true, term: term}
+			s := &Subscription{place: place{acc: a, subject: subj, queue: queue}, handler: h, forStream: true, term: term}
 			now = append(now, s)
 			in = append(in, subject.Place[destination]{Subject: subj, Queue: queue, V: s})
 		}
@@ -129,7 +129,7 @@ func (s *Subscription) deliver(p *Publisher) bool {
 	if s.closed.Load() || s.local && p.src.via.fromPeer() {
 		return false
 	}
-	if s.judges && string(p.subj) == callout.Subject {
+	if s.forStream && string(p.subj) == callout.Subject {
 		return false // it carries a password, and every user of the account could read the stream
 	}
 	if p.depth >= maxDepth {

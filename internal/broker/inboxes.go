@@ -15,8 +15,8 @@ const pullPrefix = "$JS.API.CONSUMER.MSG.NEXT."
 // inboxName is the name of a subscription in one exporting account.
 type inboxName struct {
 	acc  *Account
-	by   *asker
-	name askerName
+	by   *requestTable
+	name tableName
 	next *inboxName
 }
 
@@ -43,7 +43,7 @@ func (p *Publisher) pullInbox(subj []byte) (inbox *clientSub) {
 
 // nameLocked returns the subscription's name in the account a. The caller holds the lock of a's
 // responseRouter.
-func (s *clientSub) nameLocked(a *Account, by *asker) askerName {
+func (s *clientSub) nameLocked(a *Account, by *requestTable) tableName {
 	for n := s.names.Load(); n != nil; n = n.next {
 		if n.acc == a && n.by == by {
 			return n.name
@@ -60,8 +60,8 @@ func (s *clientSub) nameLocked(a *Account, by *asker) askerName {
 // removeNames removes the names of a closed subscription.
 func (s *clientSub) removeNames() {
 	for n := s.names.Load(); n != nil; n = n.next {
-		n.acc.answers.mu.Lock()
+		n.acc.responses.mu.Lock()
 		n.acc.removeNameLocked(n.name)
-		n.acc.answers.mu.Unlock()
+		n.acc.responses.mu.Unlock()
 	}
 }

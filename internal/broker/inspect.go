@@ -86,7 +86,7 @@ func (c *client) describe() ConnInfo {
 		ci.TLSVersion, ci.TLSCipher = strings.TrimPrefix(tls.VersionName(st.version), "TLS "), tls.CipherSuiteName(st.cipher)
 	}
 	c.out.mu.Lock()
-	ci.Pending, ci.OutMsgs, ci.OutBytes = c.out.pending, c.out.msgs, c.out.octets
+	ci.Pending, ci.OutMsgs, ci.OutBytes = c.out.pending, c.out.msgs, c.out.bytes
 	c.out.mu.Unlock()
 	return ci
 }

@@ -32,7 +32,7 @@ func (s *Server) SendAway(id uint64) error {
 	case !c.async.Load():
 		return errNotAsync
 	}
-	c.text(s.infoLine(c, s.set.Load(), c.tls.Load(), lameDuck), false)
+	c.text(s.infoLine(c, s.set.Load(), c.tls.Load(), infoLameDuck), false)
 	c.flush()
 	return nil
 }

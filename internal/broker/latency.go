@@ -36,7 +36,7 @@ type latencyMetric struct {
 
 // meter measures one request. A nil meter measures nothing.
 type meter struct {
-	by    *passage
+	by    *importRoute
 	start time.Time
 	asker *requester
 	hdr   map[string][]string
@@ -45,7 +45,7 @@ type meter struct {
 }
 
 // measure starts to measure the current request of p. It returns nil if the request is not sampled.
-func (x *passage) measure(p *Publisher, sender *ClientInfo) *meter {
+func (x *importRoute) measure(p *Publisher, sender *ClientInfo) *meter {
 	if x.latency.Subject == "" || sender == nil {
 		return nil
 	}

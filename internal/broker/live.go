@@ -58,7 +58,7 @@ func (s *Server) replace(name string, set *accountSettings) (left []error) {
 	for other := range s.importers[name] {
 		s.link(other, cs)
 	}
-	for _, other := range slices.Collect(maps.Keys(s.circular)) {
+	for _, other := range slices.Collect(maps.Keys(s.cyclic)) {
 		s.link(other, cs)
 	}
 	cs.apply()
@@ -71,8 +71,8 @@ func (s *Server) replace(name string, set *accountSettings) (left []error) {
 // The caller holds s.reload.
 func (s *Server) link(a *Account, cs changes) (left []error) {
 	set := a.set.Load()
-	s.circles.Forget(a.name)
-	delete(s.circular, a)
+	s.cycles.Forget(a.name)
+	delete(s.cyclic, a)
 	var had []accounts.Import
 	for _, im := range set.Imports {
 		r, err := im.Route(a.name)
@@ -86,8 +86,8 @@ func (s *Server) link(a *Account, cs changes) (left []error) {
 		case slices.ContainsFunc(had, im.Same):
 			err = errors.New("it is imported twice")
 		default:
-			if circle := s.circles.Add(a.name, &im, r); circle != nil {
-				s.circular[a] = true
+			if circle := s.cycles.Add(a.name, &im, r); circle != nil {
+				s.cyclic[a] = true
 				err = fmt.Errorf("messages would go round in circles: %v", circle)
 			}
 		}

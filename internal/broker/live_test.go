@@ -45,7 +45,7 @@ func TestLiveAccounts(t *testing.T) {
 	}
 	heard := func(account, subj string) bool {
 		a := s.account(account)
-		outlets := a.outlets.Load()
+		outlets := a.outRoutes.Load()
 		return outlets != nil && a.Asks(subj)
 	}
 	for _, step := range []struct {

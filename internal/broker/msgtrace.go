@@ -40,10 +40,12 @@ func wantsTrace(hdr []byte) bool {
 
 // wantsTrace reports whether a message of the client may need a trace, by Nats-Trace-Dest or by a
 // traceparent header.
-func (c *client) wantsTrace(hdr []byte) bool { return wantsTrace(hdr) || c.follows && followed(hdr) }
+func (c *client) wantsTrace(hdr []byte) bool {
+	return wantsTrace(hdr) || c.tracesExternal && hasSampledTraceparent(hdr)
+}
 
 // hasSampledTraceparent reports whether hdr has a W3C traceparent header with the sampled flag.
-func followed(hdr []byte) bool {
+func hasSampledTraceparent(hdr []byte) bool {
 	for k, v := range wire.Headers(hdr) {
 		if bytes.EqualFold(k, []byte("traceparent")) && sampled(strings.Split(string(v), "-")) {
 			return true
@@ -204,7 +206,7 @@ func (c *client) newTrace(ev *wire.Event, size int) (*Trace, outcome) {
 	// the client's permissions.
 	own := c.acc.set.Load()
 	t := &Trace{dest: first(headerTraceDest), account: c.acc.name}
-	elsewhere := t.dest == "" && followed(ev.Header) && rand.IntN(100) < cmp.Or(own.TraceSampling, 100)
+	elsewhere := t.dest == "" && hasSampledTraceparent(ev.Header) && rand.IntN(100) < cmp.Or(own.TraceSampling, 100)
 	if elsewhere {
 		t.dest = own.TraceDest
 	}
@@ -304,14 +306,14 @@ func (p *Publisher) routeTraced(e *subject.Entry[destination], m *message) (deli
 // deliverOneTraced is deliverOne for a traced message. The trace omits slow members that were
 // skipped in favour of another.
 func (p *Publisher) deliverOneTraced(members []destination) bool {
-	return p.offerAll(len(members), func(i int) bool { return p.deliverTraced(members[i], !p.picky) })
+	return p.offerAll(len(members), func(i int) bool { return p.deliverTraced(members[i], !p.skipSlow) })
 }
 
 // deliverTraced delivers the message to d, unless it is trace-only, and records the client that got
 // it. With say it also records a refusal.
 func (p *Publisher) deliverTraced(d destination, say bool) bool {
 	t := p.src.trace
-	if _, leaves := d.(*passage); leaves {
+	if _, leaves := d.(*importRoute); leaves {
 		return d.deliver(p) // the import route continues or ends the trace
 	}
 	if p.src.via == viaStreamImport && say {
@@ -327,7 +329,7 @@ func (p *Publisher) deliverTraced(d destination, say bool) bool {
 	s, ok := d.(*clientSub)
 	if !ok {
 		h, ok := d.(*Subscription)
-		return (!t.Only || ok && h.judges) && d.deliver(p)
+		return (!t.Only || ok && h.forStream) && d.deliver(p)
 	}
 	refused := ""
 	if t.Only || !s.deliver(p) {

@@ -103,7 +103,7 @@ func (c *client) open(set *settings, full bool) (pre []byte, err error) {
 
 func (c *client) sendInfo(set *settings, first bool) error {
 	_ = c.conn.SetWriteDeadline(time.Now().Add(set.WriteDeadline))
-	_, err := c.conn.Write(c.srv.infoLine(c, set, first, arrives))
+	_, err := c.conn.Write(c.srv.infoLine(c, set, first, infoOnAccept))
 	_ = c.conn.SetWriteDeadline(time.Time{})
 	return err
 }

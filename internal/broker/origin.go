@@ -68,7 +68,7 @@ func (s *Server) serverReply(subj []byte) bool {
 	if r, ok := s.parseReply(subj); ok {
 		subj = r.subject
 	}
-	return bytes.HasPrefix(subj, ackPrefix) || bytes.HasPrefix(subj, flowPrefix) || bytes.HasPrefix(subj, []byte(answersPrefix))
+	return bytes.HasPrefix(subj, ackPrefix) || bytes.HasPrefix(subj, flowPrefix) || bytes.HasPrefix(subj, []byte(responsePrefix))
 }
 
 // mayUseReply reports whether the client may name this reply subject. The subjects of gateways,
@@ -81,5 +81,5 @@ func (c *client) mayAwait(reply []byte) bool {
 	case bytes.HasPrefix(reply, flowPrefix):
 		return c.perms.Load().mayPublish(reply)
 	}
-	return !gatewayReply(reply) && !bytes.HasPrefix(reply, []byte(answersPrefix)) && !bytes.HasPrefix(reply, ackPrefix)
+	return !gatewayReply(reply) && !bytes.HasPrefix(reply, []byte(responsePrefix)) && !bytes.HasPrefix(reply, ackPrefix)
 }

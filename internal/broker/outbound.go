@@ -25,7 +25,7 @@ type outbound struct {
 	handed   bool      // the flusher is a goroutine that may block
 	moved    time.Time // when the blocking flusher started or last made progress
 	msgs     uint64    // counters of messages and bytes, for monitoring
-	octets   uint64
+	bytes    uint64
 	low      int64 // a waiting publisher resumes when pending falls below this
 	flushing bool
 	closed   bool  // the queue accepts no more data
@@ -36,12 +36,12 @@ type outbound struct {
 	wake   chan struct{} // closed when pending falls below wakeAt; nil without waiters
 	wakeAt int64
 
-	returns returns
+	returns mappedReplies
 
 	// The publisher that last marked this client for flushing, and the number of that batch.
-	by    *Publisher
-	batch uint64
-	aloof bool // no message of that batch makes its publisher wait for this client
+	by             *Publisher
+	batch          uint64
+	noBackpressure bool // no message of that batch makes its publisher wait for this client
 }
 
 // takes reports whether n more bytes fit under the limit most. The caller holds the lock.
@@ -51,11 +51,11 @@ func (o *outbound) takes(n int, most int64) bool {
 	case total <= most:
 		o.large = 0
 		return true
-	case o.pending <= besideMessage:
+	case o.pending <= messageSlack:
 		o.large = total
 		return true
 	}
-	return o.large > 0 && total <= o.large+besideMessage
+	return o.large > 0 && total <= o.large+messageSlack
 }
 
 // room appends n bytes to the queue and returns them for the caller to fill. The caller holds the
@@ -170,7 +170,7 @@ func (o *outbound) drop() {
 // messageSlack is the number of bytes that may be queued before and after one oversized message,
 // regardless of MaxPending. Without this exception, a message of MaxPending bytes or more could
 // never be delivered. Streams may hold such messages from another configuration or another server.
-const besideMessage = 64 << 10
+const messageSlack = 64 << 10
 
 // A publisher waits for a client that has more than stallFrom bytes pending, or a quarter of
 // MaxPending if that is less. It waits until half of that is left, but at most stallMax per batch.

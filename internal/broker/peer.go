@@ -76,7 +76,7 @@ type InterestChange struct {
 func (a *Account) tellInterest(p subject.Place[destination], delta int) {
 	c := InterestChange{Account: a.name, Subject: p.Subject, Queue: p.Queue, Delta: delta}
 	switch s := p.V.(type) {
-	case *PeerSubscription, *passage: // not announced: every server has its own import routes and peers
+	case *PeerSubscription, *importRoute: // not announced: every server has its own import routes and peers
 		return
 	case *Subscription:
 		if s.local {
@@ -111,8 +111,8 @@ func (a *Account) SubscribePeerTerm(peer Peer, subj, queue string, term uint64) 
 		return nil, fmt.Errorf("subscribe a peer to %q: the queue group %q is reserved", subj, queue)
 	}
 	s := &PeerSubscription{place: place{acc: a, subject: subj, queue: queue}, peer: peer, group: queue, term: term}
-	if IsClaim(queue) {
-		s.key = ClaimKey(queue)
+	if IsLeaderGroup(queue) {
+		s.key = LeaderKey(queue)
 	}
 	return s.open()
 }
@@ -157,7 +157,7 @@ func (s *PeerSubscription) backlog(to []byte) Backlog {
 	if pause := s.pauser.Paused(s.acc.name, WholeAccount); pause != nil {
 		return pause
 	}
-	if IsClaim(s.group) {
+	if IsLeaderGroup(s.group) {
 		return s.paused()
 	}
 	return s.pauser.SlowReader(s.acc.name, text(to))
@@ -181,7 +181,7 @@ func (p *Publisher) Reaches(peer Peer, subj []byte) bool {
 // deliver records that the peer gets the message. The copy is sent after routing, because more of
 // the peer's subscriptions may match.
 func (s *PeerSubscription) deliver(p *Publisher) bool {
-	if !p.src.via.reachesPeer(s) || !s.live() || p.picky && s.backlog(p.to) != nil {
+	if !p.src.via.reachesPeer(s) || !s.live() || p.skipSlow && s.backlog(p.to) != nil {
 		return false
 	}
 	if !p.admit(s.paused()) {
@@ -266,7 +266,7 @@ func (p *Publisher) relay(m *Forwarded, came via) {
 	}
 	for i := range e.Queues {
 		g := &e.Queues[i]
-		if !slices.Contains(m.Groups, g.Name) && !(IsClaim(g.Name) && slices.Contains(m.Groups, AnyClaim)) {
+		if !slices.Contains(m.Groups, g.Name) && !(IsLeaderGroup(g.Name) && slices.Contains(m.Groups, AnyLeader)) {
 			continue
 		}
 		ok := p.deliverMember(g) || p.deliverAgain(e, to, g.Name)
@@ -317,7 +317,7 @@ func (s *Server) SetClusterURLs(urls []string) {
 	set := s.set.Load()
 	for _, c := range clients {
 		if c.async.Load() {
-			c.text(s.infoLine(c, set, c.tls.Load(), moves), false)
+			c.text(s.infoLine(c, set, c.tls.Load(), infoURLsChanged), false)
 			c.flush()
 		}
 	}

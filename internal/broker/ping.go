@@ -17,7 +17,7 @@ func (c *client) onPing() {
 		// Send no INFO earlier: a client that waits for its first PONG accepts nothing else.
 		c.async.Store(true)
 		if first {
-			c.reply(c.srv.infoLine(c, c.srv.set.Load(), c.tls.Load(), connects))
+			c.reply(c.srv.infoLine(c, c.srv.set.Load(), c.tls.Load(), infoOnConnect))
 		}
 	}
 }

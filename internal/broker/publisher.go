@@ -21,16 +21,16 @@ type Publisher struct {
 	pacing           // (root only)
 
 	// The state of the batch (root only). dirty lists the clients to flush.
-	dirty   []*client
-	batch   uint64
-	outMsgs uint64
-	outOct  uint64
-	own     int64 // bytes pending for client after its last delivery to itself in this batch
+	dirty    []*client
+	batch    uint64
+	outMsgs  uint64
+	outBytes uint64
+	own      int64 // bytes pending for client after its last delivery to itself in this batch
 
 	// The message being routed.
 	message
 	several   bool       // the message may have more than one receiver
-	picky     bool       // receivers with a long queue refuse the message
+	skipSlow  bool       // receivers with a long queue refuse the message
 	head      []byte     // "HMSG subject "; head[1:] serves for MSG
 	tail      []byte     // "[reply ]size\r\n" for MSG; built on first use
 	hTail     []byte     // "[reply ]header total\r\n" for HMSG; built on first use
@@ -224,7 +224,7 @@ func (p *Publisher) endBatch() {
 		p.dirty = nil
 	}
 	if p.dirty = p.dirty[:0]; !p.paced {
-		p.crowded = nil
+		p.backlogs = nil
 	}
 	p.batch++
 	p.own = 0
@@ -235,8 +235,8 @@ func (p *Publisher) endBatch() {
 func (p *Publisher) count() {
 	if p.outMsgs > 0 {
 		p.acc.outMsgs.Add(p.outMsgs)
-		p.acc.outBytes.Add(p.outOct)
-		p.outMsgs, p.outOct = 0, 0
+		p.acc.outBytes.Add(p.outBytes)
+		p.outMsgs, p.outBytes = 0, 0
 	}
 }
 

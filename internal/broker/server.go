@@ -73,8 +73,8 @@ type Server struct {
 
 	reload    sync.RWMutex                 // read-locked while a login is applied
 	importers map[string]map[*Account]bool // live accounts, by the account that they import from; guarded by reload
-	circular  map[*Account]bool            // live accounts with an import that was skipped because of a cycle; guarded by reload
-	circles   accounts.Circles             // the imports of live accounts; guarded by reload
+	cyclic    map[*Account]bool            // live accounts with an import that was skipped because of a cycle; guarded by reload
+	cycles    accounts.CycleDetector       // the imports of live accounts; guarded by reload
 	revisions atomic.Uint64                // incremented whenever an account's login rules change
 
 	remoteConns atomic.Pointer[RemoteConns]
@@ -104,7 +104,7 @@ func New(opts Options) (*Server, error) {
 	})
 	s := &Server{
 		id: id, key: kp, name: set.ServerName, interest: opts.Interest, beforeAccept: opts.BeforeAccept, log: set.Log, start: time.Now(),
-		clients: make(map[uint64]*client), refused: make(map[uint64]*client), accounts: make(map[string]*Account), importers: make(map[string]map[*Account]bool), circular: make(map[*Account]bool),
+		clients: make(map[uint64]*client), refused: make(map[uint64]*client), accounts: make(map[string]*Account), importers: make(map[string]map[*Account]bool), cyclic: make(map[*Account]bool),
 		stallFrom: min(stallFrom, set.MaxPending/4), stallMax: stallMax, stuckAfter: stuckAfter,
 	}
 	s.set.Store(set)
@@ -346,18 +346,18 @@ type info struct {
 }
 
 // infoReason is why a client gets INFO.
-type occasion int
+type infoReason int
 
 const (
-	arrives  occasion = iota // the client has just connected
-	connects                 // the client has sent CONNECT and its first PING
-	lameDuck                 // the server is about to stop
-	moves                    // the cluster's addresses have changed
+	infoOnAccept    infoReason = iota // the client has just connected
+	infoOnConnect                     // the client has sent CONNECT and its first PING
+	infoLameDuck                      // the server is about to stop
+	infoURLsChanged                   // the cluster's addresses have changed
 )
 
 // infoLine returns the INFO line for a client. It sets tls_required if the listener has TLS, and
 // either TLS is mandatory or first is set.
-func (s *Server) infoLine(c *client, set *settings, first bool, why occasion) []byte {
+func (s *Server) infoLine(c *client, set *settings, first bool, why infoReason) []byte {
 	ci, ln := c.info.Load(), c.listener(set)
 	port := set.Port
 	if a, ok := s.Addr().(*net.TCPAddr); ok {
@@ -370,21 +370,21 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why occasion) []
 		host, port = set.advertHost, set.advertPort
 	}
 	account, nonce, auth := "", c.nonce, ln.auth.required()
-	if why != arrives { // like nats-server, later INFOs show whether authentication is configured
+	if why != infoOnAccept { // like nats-server, later INFOs show whether authentication is configured
 		nonce, auth = "", ln.auth.on()
 	}
 	switch why {
-	case lameDuck: // the client must not reconnect here
+	case infoLameDuck: // the client must not reconnect here
 		urls = nil
-	case connects:
+	case infoOnConnect:
 		account = c.acc.name
 	}
 	payload := set.MaxPayload
 	if own := s.shares(ci.Account); own != nil {
-		payload = least(payload, own.MaxPayload)
+		payload = minLimit(payload, own.MaxPayload)
 	}
 	if ci.Admission != nil {
-		payload = least(payload, ci.Admission.MaxPayload)
+		payload = minLimit(payload, ci.Admission.MaxPayload)
 	}
 	ip := ci.IP
 	if ln.proxyProtocol && !c.ready.Load() && !first {
@@ -397,7 +397,7 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why occasion) []
 		TLS: offered && (first || !ln.tlsOptions.Optional), TLSOptional: offered && ln.tlsOptions.Optional,
 		TLSVerify:  offered && ln.tls.ClientAuth >= tls.RequireAnyClientCert,
 		MaxPayload: max(payload, 0), JetStream: set.JetStream, ClientID: ci.ID, ClientIP: ip,
-		Nonce: nonce, Cluster: set.Cluster, Domain: set.Domain, ConnectURLs: urls, APILevel: set.APILevel, LameDuck: why == lameDuck, Connected: why == connects, Account: account,
+		Nonce: nonce, Cluster: set.Cluster, Domain: set.Domain, ConnectURLs: urls, APILevel: set.APILevel, LameDuck: why == infoLameDuck, Connected: why == infoOnConnect, Account: account,
 		System: account != "" && account == set.SystemAccount,
 	})
 	return slices.Concat([]byte("INFO "), doc, lineEnd)

@@ -53,6 +53,6 @@ func (v via) reachesPeer(s *PeerSubscription) bool {
 
 // passes reports whether the message may cross the import x. Only the node where a message was
 // published applies imports. Only service imports can be chained.
-func (v via) passes(x *passage) bool {
+func (v via) passes(x *importRoute) bool {
 	return !x.closed.Load() && (v == viaPublish || x.Service && (v == viaServiceImport || v == viaResponse))
 }

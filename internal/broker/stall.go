@@ -11,7 +11,7 @@ func (p *Publisher) holdBack(c *client) bool {
 	o := &c.out
 	o.mu.Lock()
 	// Only a blocking flusher can be stuck. Any other flusher is just waiting for a CPU.
-	ready := o.pending < c.srv.stallFrom || o.closed || o.aloof && c != p.client || o.handed && time.Since(o.moved) > c.srv.stuckAfter
+	ready := o.pending < c.srv.stallFrom || o.closed || o.noBackpressure && c != p.client || o.handed && time.Since(o.moved) > c.srv.stuckAfter
 	o.mu.Unlock()
 	if ready {
 		return false
@@ -29,7 +29,7 @@ func (p *Publisher) holdBack(c *client) bool {
 func (c *client) catchUp() {
 	set := c.srv.set.Load()
 	// Leave room for other publishers, and for a message of the maximum size with its control line.
-	most := max(min(set.MaxPending/4*3, set.MaxPending-int64(set.MaxPayload)-besideMessage), besideMessage)
+	most := max(min(set.MaxPending/4*3, set.MaxPending-int64(set.MaxPayload)-messageSlack), messageSlack)
 	if c.pub.own <= most {
 		return
 	}

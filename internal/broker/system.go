@@ -348,7 +348,7 @@ func (s *Server) connz(o *connzOptions, account string) any {
 func (c *ConnInfo) doc(o *connzOptions, now time.Time) connzConn {
 	doc := connzConn{
 		CID: c.ID, Kind: "Client", Type: "nats", IP: c.IP, Port: c.Port, Start: c.Start.UTC(), LastActivity: c.LastActivity.UTC(),
-		Uptime: Span(now.Sub(c.Start)), Idle: Span(now.Sub(c.LastActivity)), Pending: c.Pending,
+		Uptime: FormatUptime(now.Sub(c.Start)), Idle: FormatUptime(now.Sub(c.LastActivity)), Pending: c.Pending,
 		InMsgs: c.InMsgs, OutMsgs: c.OutMsgs, InBytes: c.InBytes, OutBytes: c.OutBytes, NumSubs: c.Subscriptions,
 		Name: c.Name, Lang: c.Lang, Version: c.Version, TLSVersion: c.TLSVersion, TLSCipher: c.TLSCipher,
 	}
@@ -399,7 +399,7 @@ func (c *client) subscriptions() []SubInfo {
 }
 
 // FormatUptime formats a duration in whole seconds as nats-server does: "1d2h3m4s".
-func Span(d time.Duration) string {
+func FormatUptime(d time.Duration) string {
 	s := int64(max(d, 0) / time.Second)
 	parts := []struct {
 		n    int64

@@ -155,7 +155,7 @@ func TestSpan(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		-time.Second: "0s", 0: "0s", 59999 * time.Millisecond: "59s", time.Minute: "1m0s", 25*time.Hour + 61*time.Second: "1d1h1m1s",
 	} {
-		if got := Span(d); got != want {
+		if got := FormatUptime(d); got != want {
 			t.Errorf("%v: %s, want %s", d, got, want)
 		}
 	}

@@ -50,7 +50,7 @@ func (r *Request) Read(answer []byte) (*jwt.UserClaims, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the authorization service's answer is no signed authorization response: %w", err)
 	}
-	if err := r.signed(said); err != nil {
+	if err := r.checkSigner(said); err != nil {
 		return nil, err
 	}
 	if err := valid(said); err != nil {
@@ -64,12 +64,12 @@ func (r *Request) Read(answer []byte) (*jwt.UserClaims, error) {
 	case said.Error != "":
 		return nil, &RefusedError{Reason: said.Error}
 	}
-	return r.placed(said.Jwt)
+	return r.decodeUser(said.Jwt)
 }
 
 // checkSigner returns an error if the response's signer is not allowed. The signature itself is
 // already verified.
-func (r *Request) signed(said *jwt.AuthorizationResponseClaims) error {
+func (r *Request) checkSigner(said *jwt.AuthorizationResponseClaims) error {
 	of := &r.service
 	switch {
 	case of.Operator && said.IssuerAccount != "" && said.IssuerAccount != of.Issuer:
@@ -81,7 +81,7 @@ func (r *Request) signed(said *jwt.AuthorizationResponseClaims) error {
 }
 
 // decodeUser decodes and validates the user JWT in a response.
-func (r *Request) placed(text string) (*jwt.UserClaims, error) {
+func (r *Request) decodeUser(text string) (*jwt.UserClaims, error) {
 	u, err := jwt.DecodeUserClaims(text)
 	if err != nil {
 		return nil, fmt.Errorf("the authorization service's answer holds no signed user: %w", err)

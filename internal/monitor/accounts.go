@@ -105,7 +105,7 @@ type importInfo struct {
 }
 
 // answerNames holds nats-server's names of the response types.
-var answerNames = map[accounts.Answers]string{accounts.Single: "Singleton", accounts.Stream: "Streamed", accounts.Chunked: "Chunked"}
+var answerNames = map[accounts.ResponseType]string{accounts.Single: "Singleton", accounts.Stream: "Streamed", accounts.Chunked: "Chunked"}
 
 // kindOf returns the JSON name of the kind of an export or import.
 func kindOf(service bool) string {

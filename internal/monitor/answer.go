@@ -54,7 +54,7 @@ type filter struct {
 }
 
 // matches reports whether the filter selects this server.
-func (f *filter) means(s *broker.Server) bool {
+func (f *filter) matches(s *broker.Server) bool {
 	same := func(want, is string) bool {
 		return want == "" || want == is || !f.Exact && strings.Contains(is, want)
 	}
@@ -87,7 +87,7 @@ func (m *Monitor) answer(msg *broker.Msg, doc func() (any, error)) {
 	switch {
 	case err != nil:
 		res.Error = &apiError{http.StatusBadRequest, err.Error()}
-	case !f.means(m.o.Broker):
+	case !f.matches(m.o.Broker):
 		return
 	default:
 		res.Data, err = doc()

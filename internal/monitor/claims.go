@@ -96,7 +96,7 @@ func (c *Claims) requests() map[string]func(*Monitor, *claimsRequest) {
 }
 
 // enqueue returns a handler that queues requests for serveClaims.
-func (m *Monitor) later(serve func(*Monitor, *claimsRequest)) broker.Handler {
+func (m *Monitor) enqueue(serve func(*Monitor, *claimsRequest)) broker.Handler {
 	return func(msg *broker.Msg) {
 		select {
 		case m.claims <- &claimsRequest{strings.Split(string(msg.Subject), "."), bytes.Clone(msg.Reply), bytes.Clone(msg.Data), serve}:

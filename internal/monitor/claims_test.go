@@ -208,7 +208,7 @@ func claimsServer(t *testing.T, kind string, op monitor.Operator, sys, sysJWT st
 	}
 	claims := &monitor.Claims{Operator: op, Cache: kind == "cache"}
 	if kind != "memory" {
-		deletion := resolver.SetAway
+		deletion := resolver.KeepDeleted
 		if claims.Cache {
 			deletion = resolver.Erase
 		}

@@ -19,13 +19,13 @@ type Cluster interface {
 }
 
 // standalone is the Cluster of a single server.
-type alone struct{}
+type standalone struct{}
 
-func (alone) Routes() *admin.Cluster              { return nil }
-func (alone) Gateways() *admin.Gateways           { return nil }
-func (alone) Meta() *api.MetaClusterInfo          { return nil }
-func (alone) Stream(_, _ string) *api.ClusterInfo { return nil }
-func (alone) Health() error                       { return nil }
+func (standalone) Routes() *admin.Cluster              { return nil }
+func (standalone) Gateways() *admin.Gateways           { return nil }
+func (standalone) Meta() *api.MetaClusterInfo          { return nil }
+func (standalone) Stream(_, _ string) *api.ClusterInfo { return nil }
+func (standalone) Health() error                       { return nil }
 
 // streamCluster describes the replicas of a stream of this server.
 func (d *Documents) streamCluster(account, name string) *api.ClusterInfo {

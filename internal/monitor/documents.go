@@ -42,7 +42,7 @@ type Documents struct {
 // NewDocuments returns the documents about a server.
 func NewDocuments(o Source) *Documents {
 	if o.Cluster == nil {
-		o.Cluster = alone{}
+		o.Cluster = standalone{}
 	}
 	d := &Documents{o: o}
 	d.usage.sample()

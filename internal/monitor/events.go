@@ -132,7 +132,7 @@ func (m *Monitor) observe(e *broker.ConnEvent) {
 	left := func() any { return doc() }
 	if e.Refused {
 		m.announce(left, "$SYS.SERVER."+m.o.Broker.ID()+".CLIENT.AUTH.ERR")
-		m.tellRefusal(e, doc)
+		m.announceRefusal(e, doc)
 	}
 	m.countClients(c.Account)
 	m.announce(left, "$SYS.ACCOUNT."+c.Account+".DISCONNECT")
@@ -140,7 +140,7 @@ func (m *Monitor) observe(e *broker.ConnEvent) {
 
 // announceRefusal announces a failed login. If an authorization service was asked, the event goes
 // to the service's account with the service's reason. Otherwise it goes to the client's account.
-func (m *Monitor) tellRefusal(e *broker.ConnEvent, doc func() *disconnectEvent) {
+func (m *Monitor) announceRefusal(e *broker.ConnEvent, doc func() *disconnectEvent) {
 	name, reason := e.Conn.Account, e.Reason
 	if r := e.Refusal; r != nil {
 		name, reason = cmp.Or(r.Account, name), r.Reason.Error()

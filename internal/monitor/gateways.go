@@ -42,7 +42,7 @@ func remoteGatewayOf(c *admin.GatewayConn) (doc remoteGateway) {
 	host, port := hostPort(c.Addr)
 	doc.Configured, doc.Connection.Name = c.Configured, c.Node
 	doc.Connection.connection = connection{
-		IP: host, Port: port, Start: c.Since.UTC(), RTT: c.RTT.String(), Uptime: broker.Span(time.Since(c.Since)),
+		IP: host, Port: port, Start: c.Since.UTC(), RTT: c.RTT.String(), Uptime: broker.FormatUptime(time.Since(c.Since)),
 		InMsgs: c.InMsgs, OutMsgs: c.OutMsgs, InBytes: c.InBytes, OutBytes: c.OutBytes, Subs: c.Subscriptions,
 	}
 	return doc

@@ -99,7 +99,7 @@ func (m *Monitor) handle() error {
 	handlers := map[string]broker.Handler{
 		"$SYS.REQ.SERVER.PING":              m.statsz,
 		"$SYS.REQ.SERVER." + id + ".KICK":   m.kick,
-		"$SYS.REQ.SERVER." + id + ".LDM":    m.sendAway,
+		"$SYS.REQ.SERVER." + id + ".LDM":    m.lameDuckClient,
 		"$SYS.REQ.SERVER." + id + ".RELOAD": m.reload,
 		"$SYS.REQ.ACCOUNT.*.CONNS":          m.connsRequest,
 	}
@@ -128,7 +128,7 @@ func (m *Monitor) handle() error {
 	}
 	if m.o.Claims != nil {
 		for subj, serve := range m.o.Claims.requests() {
-			handlers[subj] = m.later(serve)
+			handlers[subj] = m.enqueue(serve)
 		}
 	}
 	for subj, h := range handlers {

@@ -115,7 +115,7 @@ func (d *Documents) varz([]byte) (any, error) {
 		MaxConn: set.MaxConn, MaxSubs: set.MaxSubs, PingInterval: set.PingInterval, MaxPingsOut: set.MaxPingsOut,
 		AuthTimeout: set.AuthTimeout.Seconds(), MaxLine: set.MaxControlLine, MaxPayload: set.MaxPayload, MaxPending: set.MaxPending,
 		JetStream: d.jetStreamVarz(true), TLSTimeout: set.TLSOptions.Timeout.Seconds(), WriteDeadline: set.WriteDeadline,
-		Start: st.Start.UTC(), Now: now, Uptime: broker.Span(now.Sub(st.Start)), load: d.load(),
+		Start: st.Start.UTC(), Now: now, Uptime: broker.FormatUptime(now.Sub(st.Start)), load: d.load(),
 		Connections: st.Connections, Total: st.TotalConns, InMsgs: st.InMsgs, InBytes: st.InBytes, InClient: st.InMsgs, InClientB: st.InBytes,
 		OutMsgs: st.OutMsgs, OutBytes: st.OutBytes, OutClient: st.OutMsgs, OutClientB: st.OutBytes,
 		Slow: st.SlowConsumers, Stale: st.StaleConns, Stalled: st.Stalls, Subscriptions: st.Subscriptions, Loaded: set.Loaded.UTC(),
@@ -186,7 +186,7 @@ func (m *Monitor) statsz(msg *broker.Msg) {
 	switch {
 	case err != nil:
 		m.respond(msg, &response{Server: m.o.Broker.Introduce(), Error: &apiError{http.StatusBadRequest, err.Error()}})
-	case !f.means(m.o.Broker):
+	case !f.matches(m.o.Broker):
 	case len(msg.Reply) == 0:
 		select {
 		case m.wake <- struct{}{}:
@@ -225,8 +225,8 @@ func (m *Monitor) connection(msg *broker.Msg, do func(id uint64) error) {
 	m.answer(msg, func() (any, error) { return nil, do(req.ID) })
 }
 
-func (m *Monitor) kick(msg *broker.Msg)     { m.connection(msg, m.o.Broker.Kick) }
-func (m *Monitor) sendAway(msg *broker.Msg) { m.connection(msg, m.o.Broker.SendAway) }
+func (m *Monitor) kick(msg *broker.Msg)           { m.connection(msg, m.o.Broker.Kick) }
+func (m *Monitor) lameDuckClient(msg *broker.Msg) { m.connection(msg, m.o.Broker.SendAway) }
 
 // reload reloads the configuration. It runs off the read loop, because the reload may disconnect
 // the requester.
@@ -235,7 +235,7 @@ func (m *Monitor) reload(msg *broker.Msg) {
 		return
 	}
 	f, err := options[filter](msg.Data)
-	if err == nil && !f.means(m.o.Broker) {
+	if err == nil && !f.matches(m.o.Broker) {
 		return
 	}
 	reply := bytes.Clone(msg.Reply)

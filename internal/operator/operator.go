@@ -71,7 +71,7 @@ func (t *Trust) Check(c *jwt.AccountClaims) error {
 
 // Current returns an error if the claims have expired or are not yet valid at now.
 func Current(c *jwt.AccountClaims, now time.Time) error {
-	return (&Account{Key: c.Subject, Name: c.Name, NotBefore: at(c.NotBefore), Expires: at(c.Expires)}).Current(now)
+	return (&Account{Key: c.Subject, Name: c.Name, NotBefore: unixTime(c.NotBefore), Expires: unixTime(c.Expires)}).Current(now)
 }
 
 // Account is a decoded account JWT. It is immutable.
@@ -130,13 +130,13 @@ func (t *Trust) Account(token string) (*Account, error) {
 	}
 	strict := t.keys[c.Issuer]
 	a := &Account{
-		Key: c.Subject, Name: c.Name, Tags: c.Tags, Issuer: c.Issuer, Issued: at(c.IssuedAt), NotBefore: at(c.NotBefore), Expires: at(c.Expires),
+		Key: c.Subject, Name: c.Name, Tags: c.Tags, Issuer: c.Issuer, Issued: unixTime(c.IssuedAt), NotBefore: unixTime(c.NotBefore), Expires: unixTime(c.Expires),
 		Callout: c.Authorization, JetStream: streamLimits(&c.Limits),
 		maxConn: limit(c.Limits.Conn), maxSubs: limit(c.Limits.Subs), maxPayload: limit(c.Limits.Payload), noBearer: c.Limits.DisallowBearer,
 		signers: make(map[string]*jwt.UserScope, len(c.SigningKeys)+1), revoked: c.Revocations,
 	}
 	if a.defaults, a.badDefaults = permissions(&c.DefaultPermissions); a.badDefaults != nil {
-		a.leave("default_permissions admit no user: %w", a.badDefaults)
+		a.addProblem("default_permissions admit no user: %w", a.badDefaults)
 	}
 	a.maxEdges = limit(c.Limits.LeafNodeConn)
 	if c.Trace != nil {
@@ -145,7 +145,7 @@ func (t *Trust) Account(token string) (*Account, error) {
 	for key, scope := range c.SigningKeys {
 		s, isUsers := scope.(*jwt.UserScope)
 		if scope != nil && !isUsers {
-			a.leave("signing key %s has a scope that is not known", key)
+			a.addProblem("signing key %s has a scope that is not known", key)
 			continue
 		}
 		a.signers[key] = s
@@ -159,7 +159,7 @@ func (t *Trust) Account(token string) (*Account, error) {
 	for _, im := range c.Imports {
 		i, err := importOf(im)
 		if err != nil {
-			a.leave("import of %q from account %q: %w", im.Subject, im.Account, err)
+			a.addProblem("import of %q from account %q: %w", im.Subject, im.Account, err)
 			continue
 		}
 		a.imports = append(a.imports, i)
@@ -170,7 +170,7 @@ func (t *Trust) Account(token string) (*Account, error) {
 			m.Destinations = append(m.Destinations, transform.Destination{Subject: string(d.Subject), Weight: int(d.GetWeight()), Cluster: d.Cluster})
 		}
 		if err := m.Check(); err != nil {
-			a.leave("mapping of %q: %w", source, err)
+			a.addProblem("mapping of %q: %w", source, err)
 			continue
 		}
 		a.mappings = append(a.mappings, m)
@@ -192,7 +192,7 @@ func (a *Account) EdgeLimits() (edges, payload int) { return a.maxEdges, a.maxPa
 // Signers lists the keys that may sign users of the account.
 func (a *Account) Signers() []string { return slices.Collect(maps.Keys(a.signers)) }
 
-func (a *Account) leave(format string, args ...any) {
+func (a *Account) addProblem(format string, args ...any) {
 	a.Problems = append(a.Problems, fmt.Errorf(format, args...))
 }
 
@@ -302,7 +302,7 @@ func (a *Account) activates(im *imported, exports []*export, now time.Time) (unt
 		return until, errors.New("it is private; add an activation token of that account")
 	}
 	_, signer := a.signers[act.Issuer]
-	end := at(act.Expires)
+	end := unixTime(act.Expires)
 	switch {
 	case act.IssuerAccount != "" && (act.IssuerAccount != a.Key || !signer):
 		return until, fmt.Errorf("its activation token is signed by %s, which is no signing key of that account", act.Issuer)
@@ -310,9 +310,9 @@ func (a *Account) activates(im *imported, exports []*export, now time.Time) (unt
 		return until, fmt.Errorf("its activation token is only for %q", act.ImportSubject)
 	case !end.IsZero() && !now.Before(end):
 		return until, fmt.Errorf("its activation token has expired on %s", end.UTC().Format(time.RFC3339))
-	case now.Before(at(act.NotBefore)):
-		return at(act.NotBefore), fmt.Errorf("its activation token is not valid before %s", at(act.NotBefore).UTC().Format(time.RFC3339))
-	case slices.ContainsFunc(exports, func(e *export) bool { return e.revoked.IsRevoked(act.Subject, at(act.IssuedAt)) }):
+	case now.Before(unixTime(act.NotBefore)):
+		return unixTime(act.NotBefore), fmt.Errorf("its activation token is not valid before %s", unixTime(act.NotBefore).UTC().Format(time.RFC3339))
+	case slices.ContainsFunc(exports, func(e *export) bool { return e.revoked.IsRevoked(act.Subject, unixTime(act.IssuedAt)) }):
 		return until, errors.New("its activation token has been revoked")
 	}
 	return end, nil
@@ -410,7 +410,7 @@ func valid(c jwt.Claims) error {
 }
 
 // unixTime converts a time in a claim. 0 becomes the zero time.
-func at(unix int64) time.Time {
+func unixTime(unix int64) time.Time {
 	if unix == 0 {
 		return time.Time{}
 	}

@@ -67,22 +67,22 @@ func (a *Account) Place(l *broker.Login, u *jwt.UserClaims, now time.Time) (*bro
 		return nil, fmt.Errorf("account %s permits no bearer tokens", a)
 	case may.ProxyRequired:
 		return nil, errors.New("the user has to come through a proxy that is trusted, and none is")
-	case !usual(may.AllowedConnectionTypes, l.ConnType):
+	case !allowsConnType(may.AllowedConnectionTypes, l.ConnType):
 		return nil, fmt.Errorf("the user may connect as %s only", strings.Join(may.AllowedConnectionTypes, ", "))
-	case a.revoked.IsRevoked(u.Subject, at(u.IssuedAt)):
+	case a.revoked.IsRevoked(u.Subject, unixTime(u.IssuedAt)):
 		return nil, fmt.Errorf("account %s has revoked the user: %w", a, broker.ErrRevoked)
-	case u.Expires != 0 && !now.Before(at(u.Expires)):
-		return nil, fmt.Errorf("the user's JWT has expired on %s: %w", at(u.Expires).UTC().Format(time.RFC3339), broker.ErrExpired)
-	case now.Before(at(u.NotBefore)):
-		return nil, fmt.Errorf("the user's JWT is not valid before %s", at(u.NotBefore).UTC().Format(time.RFC3339))
-	case !near(may.Src, l.IP):
+	case u.Expires != 0 && !now.Before(unixTime(u.Expires)):
+		return nil, fmt.Errorf("the user's JWT has expired on %s: %w", unixTime(u.Expires).UTC().Format(time.RFC3339), broker.ErrExpired)
+	case now.Before(unixTime(u.NotBefore)):
+		return nil, fmt.Errorf("the user's JWT is not valid before %s", unixTime(u.NotBefore).UTC().Format(time.RFC3339))
+	case !inNetworks(may.Src, l.IP):
 		return nil, fmt.Errorf("the user may not connect from %s, only from %s", cmp.Or(l.IP, "inside the process"), strings.Join(may.Src, ", "))
 	}
-	expires, ok := open(may.Times, may.Locale, now)
+	expires, ok := inTimeRanges(may.Times, may.Locale, now)
 	if !ok {
 		return nil, fmt.Errorf("the user may not connect at this time of day: %w", broker.ErrExpired)
 	}
-	if end := at(u.Expires); !end.IsZero() && (expires.IsZero() || end.Before(expires)) {
+	if end := unixTime(u.Expires); !end.IsZero() && (expires.IsZero() || end.Before(expires)) {
 		expires = end
 	}
 	perms, err := permissions(&may.Permissions)
@@ -121,7 +121,7 @@ func (a *Account) permits(u *jwt.UserClaims) (*jwt.UserPermissionLimits, error) 
 
 // allowsConnType reports whether types permits the connection type. Unknown types are ignored, but
 // a list of only unknown types permits nothing.
-func usual(types []string, kind string) bool {
+func allowsConnType(types []string, kind string) bool {
 	return len(types) == 0 || slices.ContainsFunc(types, func(t string) bool {
 		t = strings.ToUpper(t)
 		return t == kind && slices.Contains(connectionTypes, t)
@@ -129,7 +129,7 @@ func usual(types []string, kind string) bool {
 }
 
 // inNetworks reports whether the address is in one of the networks. An empty list permits all.
-func near(networks []string, ip string) bool {
+func inNetworks(networks []string, ip string) bool {
 	if len(networks) == 0 {
 		return true
 	}
@@ -142,7 +142,7 @@ func near(networks []string, ip string) bool {
 
 // inTimeRanges reports whether now is within one of the daily time ranges, and when that range
 // ends. An empty list permits all times, and until is then zero. A range may span midnight.
-func open(ranges []jwt.TimeRange, place string, now time.Time) (until time.Time, ok bool) {
+func inTimeRanges(ranges []jwt.TimeRange, place string, now time.Time) (until time.Time, ok bool) {
 	if len(ranges) == 0 {
 		return until, true
 	}

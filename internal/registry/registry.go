@@ -59,7 +59,7 @@ type entry struct {
 	*operator.Account
 	token   string
 	placed  time.Time
-	shown   bool // the broker has this entry, with the imports below
+	applied bool // the broker has this entry, with the imports below
 	imports []accounts.Import
 	timer   *time.Timer // fires at the next expiry of the JWT or an activation; may be nil
 	tried   time.Time   // when the resolver was last asked for the account
@@ -111,7 +111,7 @@ func (r *Registry) Serve(b *broker.Server, engine *jetstream.Engine, system stri
 		all.Go(func() {
 			if err := r.find(r.life, key); err != nil {
 				r.o.Log.Warn("an account that is needed from the start is not to be had; it is looked for again", "account", key, "err", err)
-				go r.insist(key)
+				go r.retryFind(key)
 			}
 		})
 	}
@@ -129,14 +129,14 @@ const (
 )
 
 // retryFind retries loading an account until that succeeds.
-func (r *Registry) insist(key string) {
+func (r *Registry) retryFind(key string) {
 	for pause := retryLeast; ; pause = min(2*pause, retryMost) {
 		select {
 		case <-r.life.Done():
 			return
 		case <-time.After(pause):
 		}
-		if r.have(key) != nil || r.find(r.life, key) == nil {
+		if r.loaded(key) != nil || r.find(r.life, key) == nil {
 			return
 		}
 	}
@@ -152,7 +152,7 @@ func (r *Registry) Admit(ctx context.Context, l *broker.Login) (*broker.Admissio
 	if err != nil {
 		return nil, err
 	}
-	a := r.have(key)
+	a := r.loaded(key)
 	if l.Admitted == nil { // only a new login may wait for the resolver
 		a, err = r.Account(ctx, key)
 	} else if a == nil {
@@ -181,13 +181,13 @@ func (r *Registry) Account(ctx context.Context, key string) (*operator.Account, 
 	partial := e != nil && e.missing
 	r.mu.RUnlock()
 	if valid && partial && !recent {
-		r.seek(key)
+		r.startSearch(key)
 	}
 	if valid || recent {
 		return e.Account, nil
 	}
 	err := r.find(ctx, key)
-	if a := r.have(key); a != nil {
+	if a := r.loaded(key); a != nil {
 		return a, nil
 	}
 	return nil, fmt.Errorf("account %s: %w", key, cmp.Or(err, errDeleted))
@@ -196,7 +196,7 @@ func (r *Registry) Account(ctx context.Context, key string) (*operator.Account, 
 var errDeleted = errors.New("it has been deleted")
 
 // loaded returns the account with that key, or nil if it is not loaded.
-func (r *Registry) have(key string) *operator.Account {
+func (r *Registry) loaded(key string) *operator.Account {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	if e := r.accounts[key]; e != nil {
@@ -206,7 +206,7 @@ func (r *Registry) have(key string) *operator.Account {
 }
 
 // startSearch starts a search for an account, or returns the one that is running.
-func (r *Registry) seek(key string) *search {
+func (r *Registry) startSearch(key string) *search {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.searches[key]
@@ -220,7 +220,7 @@ func (r *Registry) seek(key string) *search {
 
 // find searches for an account and waits for the result.
 func (r *Registry) find(ctx context.Context, key string) error {
-	s := r.seek(key)
+	s := r.startSearch(key)
 	select {
 	case <-s.done:
 		return s.err
@@ -245,7 +245,7 @@ func (r *Registry) search(key string, s *search, began uint64) {
 	defer cancel()
 	all := r.collect(ctx, key)
 	r.mu.Lock()
-	for r.outrun(all, began) {
+	for r.changedSince(all, began) {
 		began = r.changes
 		r.mu.Unlock()
 		all = r.collect(ctx, key)
@@ -262,13 +262,13 @@ func (r *Registry) search(key string, s *search, began uint64) {
 		case r.changed[f.key] > began:
 			// Update has applied a newer JWT meanwhile.
 		case e == nil:
-			r.place(f.Account, f.token)
+			r.install(f.Account, f.token)
 		case e.token != f.token && !f.Issued.Before(e.Issued):
-			r.place(f.Account, f.token)
+			r.install(f.Account, f.token)
 			replaced = append(replaced, f.key)
 		default:
 			e.tried = time.Now()
-			r.show(e) // its exporters may be loaded now
+			r.applyToBroker(e) // its exporters may be loaded now
 		}
 	}
 	delete(r.searches, key)
@@ -281,7 +281,7 @@ func (r *Registry) search(key string, s *search, began uint64) {
 
 // changedSince reports whether an account that is not loaded was updated after the search began.
 // Update ignores such accounts, so the search must fetch them again. The caller holds the lock.
-func (r *Registry) outrun(all []*found, began uint64) bool {
+func (r *Registry) changedSince(all []*found, began uint64) bool {
 	return slices.ContainsFunc(all, func(f *found) bool { return r.accounts[f.key] == nil && r.changed[f.key] > began })
 }
 
@@ -302,7 +302,7 @@ func (r *Registry) collect(ctx context.Context, key string) (all []*found) {
 				continue
 			}
 			for _, from := range f.Exporters() {
-				if !asked[from] && r.have(from) == nil {
+				if !asked[from] && r.loaded(from) == nil {
 					asked[from] = true
 					todo = append(todo, from)
 				}
@@ -399,7 +399,7 @@ func (r *Registry) Update(key string) error {
 		r.mu.Unlock() // a later Update handles it, or nothing has changed
 		return nil
 	case f.err == nil, f.Account != nil && e != nil:
-		r.place(f.Account, f.token)
+		r.install(f.Account, f.token)
 	case e != nil:
 		r.remove(e)
 	}
@@ -421,7 +421,7 @@ func (r *Registry) remove(e *entry) {
 }
 
 // install loads or replaces an account. The caller holds the lock.
-func (r *Registry) place(a *operator.Account, token string) {
+func (r *Registry) install(a *operator.Account, token string) {
 	now := time.Now()
 	e := &entry{Account: a, token: token, placed: now, tried: now}
 	if old := r.accounts[a.Key]; old != nil {
@@ -435,7 +435,7 @@ func (r *Registry) place(a *operator.Account, token string) {
 	if err := a.Current(now); err != nil {
 		r.o.Log.Warn("the account's newest JWT admits no user", "account", a.String(), "reason", err)
 	}
-	for _, p := range r.show(e) {
+	for _, p := range r.applyToBroker(e) {
 		r.o.Log.Warn("part of an account is left out", "account", a.String(), "problem", p)
 	}
 	r.refresh(a.Key)
@@ -446,7 +446,7 @@ func (r *Registry) place(a *operator.Account, token string) {
 func (r *Registry) refresh(key string) {
 	for _, importer := range slices.Collect(maps.Keys(r.importers[key])) {
 		if e := r.accounts[importer]; e != nil && importer != key {
-			r.show(e)
+			r.applyToBroker(e)
 		}
 	}
 }
@@ -464,7 +464,7 @@ func (r *Registry) forget(e *entry) {
 
 // applyToBroker passes the account's current view to the broker, and returns the errors of the
 // skipped parts. The caller holds the lock.
-func (r *Registry) show(e *entry) []error {
+func (r *Registry) applyToBroker(e *entry) []error {
 	r.forget(e)
 	e.missing = false
 	now := time.Now()
@@ -476,13 +476,13 @@ func (r *Registry) show(e *entry) []error {
 		return nil
 	}, now)
 	var left []error
-	if !e.shown || !slices.Equal(e.imports, v.Imports) { // for one JWT, only the imports can change
+	if !e.applied || !slices.Equal(e.imports, v.Imports) { // for one JWT, only the imports can change
 		var err error
 		if left, err = r.broker.SetAccount(v.AccountOptions); err != nil {
 			r.o.Log.Error("account not changed", "account", e.String(), "err", err)
 		}
 	}
-	e.shown, e.imports = true, v.Imports
+	e.applied, e.imports = true, v.Imports
 	for _, key := range e.Exporters() {
 		if r.importers[key] == nil {
 			r.importers[key] = make(map[string]bool)
@@ -506,7 +506,7 @@ func (r *Registry) expire(e *entry) {
 		r.mu.Unlock()
 		return
 	}
-	r.show(e)
+	r.applyToBroker(e)
 	r.mu.Unlock()
 	if e.Current(time.Now()) != nil {
 		_ = r.find(r.life, e.Key) // the resolver may have a renewed JWT

@@ -365,7 +365,7 @@ func TestMissingImportHoldsUpNobody(t *testing.T) {
 			t.Error(err)
 		}
 		synctest.Wait()
-		if w.reg.have(shop.Key) == nil {
+		if w.reg.loaded(shop.Key) == nil {
 			t.Error("the account that is imported from is not looked for again")
 		}
 	})
@@ -392,7 +392,7 @@ func TestPushDuringLogin(t *testing.T) {
 			close(w.gates[a.Key])
 		}
 		synctest.Wait()
-		if w.reg.have(till.Key) == nil || w.reg.have(shop.Key) == nil {
+		if w.reg.loaded(till.Key) == nil || w.reg.loaded(shop.Key) == nil {
 			t.Error("an account is missing")
 		}
 	})

@@ -50,13 +50,13 @@ type Cache struct {
 	rate *rate.Limiter
 
 	mu   sync.Mutex
-	hub  Hub                  // nil unless Follow is running
-	used map[string]time.Time // when each account was last fetched
-	asks map[string]*asking   // running hub requests, by account
+	hub  Hub                      // nil unless Follow is running
+	used map[string]time.Time     // when each account was last fetched
+	asks map[string]*pendingFetch // running hub requests, by account
 }
 
 // pendingFetch is a running request to the hub.
-type asking struct {
+type pendingFetch struct {
 	done chan struct{} // closed when err is set
 	err  error
 }
@@ -80,7 +80,7 @@ func OpenCache(path string, o CacheOptions) (*Cache, error) {
 	}
 	return &Cache{
 		Dir: dir, o: o, rate: rate.NewLimiter(asksPerSecond, asksAtOnce),
-		used: make(map[string]time.Time), asks: make(map[string]*asking),
+		used: make(map[string]time.Time), asks: make(map[string]*pendingFetch),
 	}, nil
 }
 
@@ -111,7 +111,7 @@ func (c *Cache) askFor(ctx context.Context, key string) error {
 			c.mu.Unlock()
 			return fmt.Errorf("not asked: clients want more than %d unknown accounts a second", asksPerSecond)
 		}
-		a = &asking{done: make(chan struct{})}
+		a = &pendingFetch{done: make(chan struct{})}
 		c.asks[key] = a
 		go func() {
 			ctx, cancel := context.WithTimeout(context.Background(), c.o.Timeout)
@@ -199,7 +199,7 @@ func (c *Cache) ask(ctx context.Context, keys []string) (changed []string, err e
 			key := keys[n]
 			q.WriteString(key)
 			if jwt, err := c.Dir.Fetch(ctx, key); err == nil {
-				q.WriteString(" " + mark(jwt))
+				q.WriteString(" " + fingerprint(jwt))
 			}
 			q.WriteByte('\n')
 		}

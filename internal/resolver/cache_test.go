@@ -17,14 +17,14 @@ var quiet = slog.New(slog.DiscardHandler)
 
 // An edge caches its hub's accounts, and keeps them while the hub is unreachable.
 func TestCacheFollowsItsHub(t *testing.T) {
-	hubDir, path := openDir(t, t.TempDir(), DirOptions{Deletion: SetAway}), t.TempDir()
+	hubDir, path := openDir(t, t.TempDir(), DirOptions{Deletion: KeepDeleted}), t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		one, two, lost := newKey(t), newKey(t), newKey(t)
 		save(t, hubDir, token(Token{Subject: one}), true)
 		save(t, hubDir, token(Token{Subject: two}), true)
 		save(t, hubDir, token(Token{Subject: lost}), true)
 		var changed []string
-		var octets atomic.Int64
+		var traffic atomic.Int64
 		var down atomic.Bool
 		up := make(chan struct{})
 		start := func() (*Cache, func()) {
@@ -39,7 +39,7 @@ func TestCacheFollowsItsHub(t *testing.T) {
 					return nil, errors.New("the hub is not connected")
 				}
 				text := Answer(ctx, hubDir, q, quiet)
-				octets.Add(int64(len(text)))
+				traffic.Add(int64(len(text)))
 				return text, nil
 			}, func() <-chan struct{} { return up })
 			synctest.Wait()
@@ -96,10 +96,10 @@ func TestCacheFollowsItsHub(t *testing.T) {
 			t.Errorf("changed: %q, want %q", changed, want)
 		}
 		// Refreshing unchanged accounts costs almost no traffic.
-		octets.Store(0)
+		traffic.Store(0)
 		time.Sleep(time.Hour)
 		synctest.Wait()
-		if n := octets.Load(); n > 100 {
+		if n := traffic.Load(); n > 100 {
 			t.Errorf("%d octets about accounts that have not changed", n)
 		}
 		save(t, hubDir, token(Token{Subject: one, Issued: 3}), true)

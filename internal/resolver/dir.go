@@ -39,8 +39,8 @@ type Deletion int
 
 // Ways to delete.
 const (
-	Never   Deletion = iota // accounts may not be deleted
-	SetAway                 // the file is renamed, so that it can be put back
+	Never       Deletion = iota // accounts may not be deleted
+	KeepDeleted                 // the file is renamed, so that it can be put back
 	Erase
 )
 
@@ -231,7 +231,7 @@ func (d *Dir) Delete(key string) error {
 // remove deletes a file. The caller holds the lock.
 func (d *Dir) remove(name string) (err error) {
 	switch d.o.Deletion {
-	case SetAway:
+	case KeepDeleted:
 		err = d.o.FS.Rename(name, name+suffixDeleted)
 	case Erase:
 		err = d.o.FS.Remove(name)

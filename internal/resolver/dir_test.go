@@ -59,7 +59,7 @@ func save(t *testing.T, d *Dir, jwt string, want bool) {
 
 func TestDirKeepsJWTs(t *testing.T) {
 	path, key := filepath.Join(t.TempDir(), "new", "jwt"), newKey(t)
-	d := openDir(t, path, DirOptions{Deletion: SetAway})
+	d := openDir(t, path, DirOptions{Deletion: KeepDeleted})
 	if _, err := d.Fetch(t.Context(), key); !errors.Is(err, ErrUnknown) {
 		t.Fatalf("an unknown account: %v", err)
 	}
@@ -71,7 +71,7 @@ func TestDirKeepsJWTs(t *testing.T) {
 		t.Fatalf("an older one was taken: %v", err)
 	}
 	save(t, d, one, true) // a return to an older JWT
-	d = openDir(t, path, DirOptions{Deletion: SetAway})
+	d = openDir(t, path, DirOptions{Deletion: KeepDeleted})
 	if jwt, err := d.Fetch(t.Context(), key); jwt != one || err != nil {
 		t.Fatalf("after a restart: %q, %v", jwt, err)
 	}

@@ -23,7 +23,7 @@ import (
 // A final line "more" means that the response is truncated, and the edge must ask again.
 
 // Topic is the link's topic for these requests. A hub also uses it to announce changed accounts.
-const About = "accounts"
+const Topic = "accounts"
 
 const (
 	saidDeleted = "deleted"
@@ -38,7 +38,7 @@ const answerSize = 512 << 10
 const questionSize = 32 << 10
 
 // fingerprint returns a short hash of a JWT.
-func mark(jwt string) string {
+func fingerprint(jwt string) string {
 	sum := sha256.Sum256([]byte(jwt))
 	return base64.RawURLEncoding.EncodeToString(sum[:12])
 }
@@ -63,7 +63,7 @@ func Answer(ctx context.Context, from Resolver, question []byte, log *slog.Logge
 		case err != nil:
 			log.Error("an edge asks for an account that cannot be had", "account", key, "err", err)
 			continue
-		case has == mark(jwt):
+		case has == fingerprint(jwt):
 			continue
 		}
 		fmt.Fprintf(&b, "%s %s\n", key, jwt)

@@ -157,7 +157,7 @@ func (d *Dir) take(c change, check func(jwt string) error) (took bool, err error
 			err = d.remove(name)
 		}
 		// The deleted JWT is kept, or a node that still has it would bring the account back.
-		if err == nil && d.o.Deletion == SetAway && c.Issued != own.Issued {
+		if err == nil && d.o.Deletion == KeepDeleted && c.Issued != own.Issued {
 			err = d.write(name+suffixDeleted, c.JWT)
 		}
 		return live, err

@@ -25,7 +25,7 @@ func TestPull(t *testing.T) {
 	jwtOf := func(key string, digit byte) string { // large, so that the answer has several pages
 		return token(Token{Subject: key, Issued: int64(digit - '0')}) + strings.Repeat("A", answerSize/3)
 	}
-	own, other := openDir(t, t.TempDir(), DirOptions{Deletion: SetAway}), openDir(t, t.TempDir(), DirOptions{Deletion: SetAway})
+	own, other := openDir(t, t.TempDir(), DirOptions{Deletion: KeepDeleted}), openDir(t, t.TempDir(), DirOptions{Deletion: KeepDeleted})
 	keys := make([]string, len(cases))
 	for i, c := range cases {
 		keys[i] = newKey(t)
@@ -62,7 +62,7 @@ func TestPull(t *testing.T) {
 // A node that has missed a deletion must not restore the account on a node that has applied it.
 func TestPullRemembersDeletions(t *testing.T) {
 	for _, hadOlder := range []bool{false, true} {
-		open := func() *Dir { return openDir(t, t.TempDir(), DirOptions{Deletion: SetAway}) }
+		open := func() *Dir { return openDir(t, t.TempDir(), DirOptions{Deletion: KeepDeleted}) }
 		own, current, stale, key := open(), open(), open(), newKey(t)
 		if hadOlder {
 			save(t, own, token(Token{Subject: key, Issued: 1}), true)

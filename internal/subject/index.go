@@ -73,19 +73,19 @@ type node[V comparable] struct {
 	next   *level[V]
 	plain  []V
 	queues []Group[V]
-	at     places[V] // positions in plain
+	at     positions[V] // positions in plain
 }
 
 // Group is a queue group. One of its Members gets each message.
 type Group[V comparable] struct {
 	Name    string
 	Members []V
-	at      places[V] // positions in Members; nil in a Result
+	at      positions[V] // positions in Members; nil in a Result
 }
 
 // positions maps the elements of a long list to their indexes, so that removing many elements is
 // not quadratic. A duplicate element has one index or none. The map is nil for a short list.
-type places[V comparable] map[V]int
+type positions[V comparable] map[V]int
 
 // longList is the length from which a list gets a positions map.
 const longList = 256
@@ -116,7 +116,7 @@ func (r *Result[V]) reset() {
 // add appends the subscriptions of n. With a nil r it only reports whether n has any.
 func (r *Result[V]) add(n *node[V]) (enough bool) {
 	if r == nil {
-		return n.here()
+		return n.hasSubs()
 	}
 	r.Plain = append(r.Plain, n.plain...)
 next:
@@ -265,7 +265,7 @@ func (l *level[V]) remove(subject, queue string, v V) bool {
 		if n == nil {
 			return false
 		}
-		if above == nil || above.here() || !l.single() {
+		if above == nil || above.hasSubs() || !l.single() {
 			owner, at, cut = above, l, tok
 		}
 		if more {
@@ -278,7 +278,7 @@ func (l *level[V]) remove(subject, queue string, v V) bool {
 		if !n.remove(queue, v) {
 			return false
 		}
-		if n.next == nil && !n.here() {
+		if n.next == nil && !n.hasSubs() {
 			if at.drop(cut); owner != nil && at.empty() {
 				owner.next = nil
 			}
@@ -341,7 +341,7 @@ func (n *node[V]) remove(queue string, v V) (found bool) {
 }
 
 // add appends v to s, the list that p indexes.
-func (p places[V]) add(s []V, v V) []V {
+func (p positions[V]) add(s []V, v V) []V {
 	if p != nil {
 		p[v] = len(s)
 	}
@@ -349,11 +349,11 @@ func (p places[V]) add(s []V, v V) []V {
 }
 
 // remove removes v from s, the list that p indexes, and reports whether it was there.
-func (p *places[V]) remove(s []V, v V) ([]V, bool) {
+func (p *positions[V]) remove(s []V, v V) ([]V, bool) {
 	if len(s) < longList {
 		*p = nil
 	} else if *p == nil {
-		*p = make(places[V], len(s))
+		*p = make(positions[V], len(s))
 		for i, o := range s {
 			(*p)[o] = i
 		}
@@ -470,4 +470,4 @@ func (x *Index[V]) Any(subject string) bool {
 	return x.root.match(subject, nil)
 }
 
-func (n *node[V]) here() bool { return len(n.plain) > 0 || len(n.queues) > 0 }
+func (n *node[V]) hasSubs() bool { return len(n.plain) > 0 || len(n.queues) > 0 }

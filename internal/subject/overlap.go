@@ -13,7 +13,7 @@ func (x *Index[V]) Overlaps(pattern string) bool {
 			switch {
 			case n == nil:
 			case !more:
-				found = found || n.here()
+				found = found || n.hasSubs()
 			case n.next != nil:
 				stack = append(stack, branch[V]{n.next, rest})
 			}

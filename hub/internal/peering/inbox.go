@@ -109,7 +109,7 @@ func (in *Inbox) deliver(t Type, r *relay, m *broker.Forwarded) bool {
 	}
 	early := m.Moves > 0 && in.queues.early("", r, m.Reply)
 	switch {
-	case slices.ContainsFunc(m.Groups, broker.IsClaim):
+	case slices.ContainsFunc(m.Groups, broker.IsLeaderGroup):
 		return in.split(t, r, m, early)
 	case early:
 		return in.add(entry{stream: streamID{account: m.Account}, typ: t, size: len(m.Data), early: true}, func(dst []byte) []byte {
@@ -125,13 +125,13 @@ func (in *Inbox) split(t Type, r *relay, m *broker.Forwarded, early bool) (carri
 	in.claims = r.AppendClaims(in.claims[:0], m)
 	queued := *m
 	queued.Node, queued.Moves = nil, max(m.Moves, 1) // for its group only
-	m.Groups, m.Sole = slices.DeleteFunc(m.Groups, broker.IsClaim), m.Sole && len(in.claims) == 0
+	m.Groups, m.Sole = slices.DeleteFunc(m.Groups, broker.IsLeaderGroup), m.Sole && len(in.claims) == 0
 	m.Partial = len(in.claims) > 0
 	carried = in.publish(t, r, m)
 	queued.Note = m.Note
 	for i, claim := range in.claims {
 		queued.Groups = in.claims[i : i+1]
-		e := entry{stream: streamID{m.Account, broker.ClaimKey(claim)}, typ: t, size: len(m.Data), paced: len(m.To) > 0, early: early}
+		e := entry{stream: streamID{m.Account, broker.LeaderKey(claim)}, typ: t, size: len(m.Data), paced: len(m.To) > 0, early: early}
 		if in.o.Gateway {
 			e.subject = r.ClaimSubject(m, claim)
 		}

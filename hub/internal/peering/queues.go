@@ -127,7 +127,7 @@ func (s *queues) add(e entry, content func(dst []byte) []byte) (added, full bool
 		s.reportLocked(q, q.id.name)
 	}
 	if q.paused && e.subject != "" {
-		if alias := broker.AnyClaim + e.subject; !slices.Contains(q.aliases, alias) {
+		if alias := broker.AnyLeader + e.subject; !slices.Contains(q.aliases, alias) {
 			q.aliases = append(q.aliases, alias)
 			s.reportLocked(q, alias)
 		}

@@ -39,7 +39,7 @@ type Caller struct {
 }
 
 // serverFor returns the server's callout identity. It generates the keys on first use.
-func (c *Caller) of(srv *broker.Server) (*callout.Server, error) {
+func (c *Caller) serverFor(srv *broker.Server) (*callout.Server, error) {
 	c.once.Do(func() {
 		if c.Log == nil {
 			c.Log = slog.New(slog.DiscardHandler)
@@ -53,7 +53,7 @@ func (c *Caller) of(srv *broker.Server) (*callout.Server, error) {
 // Ask sends the login described by as to the service in the account. It blocks until the response
 // arrives or the login times out.
 func (c *Caller) Ask(ctx context.Context, l *broker.Login, as callout.Login, account string, service callout.Service) (*jwt.UserClaims, error) {
-	server, err := c.of(l.Server())
+	server, err := c.serverFor(l.Server())
 	if err != nil {
 		return nil, err
 	}

@@ -38,12 +38,12 @@ func (o *Configured) Admit(ctx context.Context, l *broker.Login) (*broker.Admiss
 		if err != nil {
 			return refused(o.In), err
 		}
-		return guard(listed, o.In), nil
+		return denyAuthSubject(listed, o.In), nil
 	}
 	if err != nil {
 		user = nil
 	}
-	return o.Caller.decide(ctx, &asking{
+	return o.Caller.decide(ctx, &loginQuery{
 		login: l, user: user, in: o.In, service: callout.Service{Issuer: o.Issuer, XKey: o.XKey}, account: o.account,
 	})
 }

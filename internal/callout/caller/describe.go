@@ -32,7 +32,7 @@ func Describe(l *broker.Login, listed *broker.User) callout.Login {
 			c.Password = listed.Password
 		}
 	}
-	as.Client.User = called(&as.Connect)
+	as.Client.User = displayName(&as.Connect)
 	if l.Signature != "" {
 		as.Client.Nonce = l.Nonce
 	}
@@ -40,7 +40,7 @@ func Describe(l *broker.Login, listed *broker.User) callout.Login {
 }
 
 // displayName returns the name shown for a client with these credentials.
-func called(c *jwt.ConnectOptions) string {
+func displayName(c *jwt.ConnectOptions) string {
 	name := cmp.Or(c.Nkey, c.Username)
 	if name == "" && c.Token != "" {
 		return "[REDACTED]"

@@ -20,7 +20,7 @@ type grant struct {
 }
 
 // loginQuery is a login that a service must decide.
-type asking struct {
+type loginQuery struct {
 	login   *broker.Login
 	user    *broker.User // the configured user that the client matches, or nil
 	in      string       // the service's account
@@ -31,7 +31,7 @@ type asking struct {
 
 // decide returns the client's admission. If the service's response is invalid, the service learns
 // why from the refusal event in its account.
-func (c *Caller) decide(ctx context.Context, q *asking) (*broker.Admission, error) {
+func (c *Caller) decide(ctx context.Context, q *loginQuery) (*broker.Admission, error) {
 	if before := q.login.Admitted; before != nil {
 		// A connected client is checked again. The earlier decision holds as long as the service is
 		// still allowed to make it.
@@ -59,7 +59,7 @@ func refused(account string) *broker.Admission {
 }
 
 // place converts the service's decision into an admission.
-func (q *asking) place(said *grant) (*broker.Admission, error) {
+func (q *loginQuery) place(said *grant) (*broker.Admission, error) {
 	a, err := q.account(said.user)
 	if err != nil {
 		return nil, err
@@ -77,12 +77,12 @@ func (q *asking) place(said *grant) (*broker.Admission, error) {
 		adm.Issuer = adm.User.Account
 	}
 	adm.MaxSubs, adm.MaxPayload = max(adm.MaxSubs, 0), max(adm.MaxPayload, 0)
-	return guard(adm, q.in), nil
+	return denyAuthSubject(adm, q.in), nil
 }
 
 // denyAuthSubject restricts the users of the service's account. None may publish authorization
 // requests, and only the service's own users may subscribe to them, because they carry credentials.
-func guard(adm *broker.Admission, in string) *broker.Admission {
+func denyAuthSubject(adm *broker.Admission, in string) *broker.Admission {
 	if adm.User == nil || cmp.Or(adm.User.Account, broker.GlobalAccount) != in {
 		return adm
 	}

@@ -107,12 +107,12 @@ func TestClientsOfOtherAccountsAreForgotten(t *testing.T) {
 func TestRequestsOfAnotherAccount(t *testing.T) {
 	s := run(t, sharing(nil, nil))
 	line := s.account("LINE")
-	by := s.newPassage(passageSpec{importer: "OFFICE", Import: accounts.Import{Service: true, Account: "LINE", Subject: "q"}})
-	key, _ := line.expect(answer{acc: s.account("OFFICE"), reply: "r", by: by}, nil)
-	for range 3 * maxAnswers {
-		line.expect(answer{acc: s.account("GUEST"), reply: "r", by: by}, nil)
+	by := s.newPassage(importRouteSpec{importer: "OFFICE", Import: accounts.Import{Service: true, Account: "LINE", Subject: "q"}})
+	key, _ := line.expect(pendingResponse{acc: s.account("OFFICE"), reply: "r", by: by}, nil)
+	for range 3 * maxPendingResponses {
+		line.expect(pendingResponse{acc: s.account("GUEST"), reply: "r", by: by}, nil)
 	}
-	if _, ok := line.answers.take(key, false); !ok {
+	if _, ok := line.responses.take(key, false); !ok {
 		t.Error("the answer is not expected any more")
 	}
 }

@@ -6,7 +6,7 @@ import (
 )
 
 func TestCircles(t *testing.T) {
-	var c Circles
+	var c CycleDetector
 	add := func(account, from, subject string) []string {
 		im := Import{Service: true, Account: from, Subject: subject}
 		r, err := im.Route(account)

@@ -278,19 +278,19 @@ func TestLimitsOfAnAccount(t *testing.T) {
 func TestForgottenRequests(t *testing.T) {
 	s := run(t, sharing(nil, nil))
 	line, office := s.account("LINE"), s.account("OFFICE")
-	by := s.newPassage(passageSpec{importer: "OFFICE", Import: accounts.Import{Service: true, Account: "LINE", Subject: "q"}})
-	first, _ := line.expect(answer{acc: office, reply: "r", by: by}, nil)
-	for range 2 * maxAnswers {
-		line.expect(answer{acc: office, reply: "r", by: by}, nil)
+	by := s.newPassage(importRouteSpec{importer: "OFFICE", Import: accounts.Import{Service: true, Account: "LINE", Subject: "q"}})
+	first, _ := line.expect(pendingResponse{acc: office, reply: "r", by: by}, nil)
+	for range 2 * maxPendingResponses {
+		line.expect(pendingResponse{acc: office, reply: "r", by: by}, nil)
 	}
-	x := line.answers
-	if n := len(x.askers[office].open) + len(x.askers[office].older); n > 2*maxAnswers {
+	x := line.responses
+	if n := len(x.tables[office].open) + len(x.tables[office].older); n > 2*maxPendingResponses {
 		t.Errorf("%d are remembered", n)
 	}
 	if _, ok := x.take(first, false); ok {
 		t.Error("the oldest is remembered")
 	}
-	key, _ := line.expect(answer{acc: office, reply: "r", threshold: time.Nanosecond, by: by}, nil)
+	key, _ := line.expect(pendingResponse{acc: office, reply: "r", threshold: time.Nanosecond, by: by}, nil)
 	time.Sleep(time.Microsecond)
 	if _, ok := x.take(key, false); ok {
 		t.Error("an answer comes after its time")

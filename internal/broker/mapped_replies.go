@@ -10,19 +10,19 @@ import (
 // back into what the client publishes.
 
 // maxMappedReplies bounds one generation of a client's mapped replies.
-const maxReturns = 16 << 10
+const maxMappedReplies = 16 << 10
 
 // mappedReplies holds the mapped reply subjects of the requests that one client got recently, by
 // original subject. Each stays for at least replyGrace, unless maxMappedReplies others follow. The
 // client's out.mu guards the fields.
-type returns struct {
+type mappedReplies struct {
 	some         atomic.Bool // false if both maps are empty; read without the lock
 	newer, older map[string]string
 	rotated      time.Time
 }
 
-func (r *returns) add(mapped []byte, original int) {
-	if r.age(); len(r.newer) >= maxReturns {
+func (r *mappedReplies) add(mapped []byte, original int) {
+	if r.age(); len(r.newer) >= maxMappedReplies {
 		r.newer, r.older = nil, r.newer
 	}
 	if r.newer == nil {
@@ -34,7 +34,7 @@ func (r *returns) add(mapped []byte, original int) {
 }
 
 // age drops the generations that are older than replyGrace.
-func (r *returns) age() {
+func (r *mappedReplies) age() {
 	switch since := time.Since(r.rotated); {
 	case since > 2*replyGrace:
 		r.newer, r.older = nil, nil
@@ -45,7 +45,7 @@ func (r *returns) age() {
 }
 
 // restore returns the mapped form of a subject, or the subject itself.
-func (r *returns) restore(subj []byte) []byte {
+func (r *mappedReplies) restore(subj []byte) []byte {
 	for _, generation := range [...]map[string]string{r.newer, r.older} {
 		if mapped, ok := generation[string(subj)]; ok {
 			return bytesOf(mapped)

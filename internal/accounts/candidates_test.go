@@ -75,7 +75,7 @@ func TestCheckOfManyAccounts(t *testing.T) {
 		for _, next := range net.next {
 			ways += len(next)
 		}
-		if got := suspects(edges); len(got) > 0 || ways > 3*len(edges) {
+		if got := cycleCandidates(edges); len(got) > 0 || ways > 3*len(edges) {
 			t.Errorf("%s: %d imports, of which %d are suspected, with %d ways", what, len(edges), len(got), ways)
 		}
 	}
@@ -105,7 +105,7 @@ func TestSuspects(t *testing.T) {
 			return found
 		}
 		edges := edgesOf(list)
-		if all, few := circles(edges), circles(suspects(edges)); !slices.Equal(all, few) {
+		if all, few := circles(edges), circles(cycleCandidates(edges)); !slices.Equal(all, few) {
 			t.Fatalf("%q among all, %q among the suspects", all, few)
 		}
 	})

@@ -11,7 +11,7 @@ import "strings"
 
 // vertex stands for messages whose subjects match the pattern, as they enter an account or leave it
 // through imports.
-type spot struct {
+type vertex struct {
 	account string
 	service bool
 	leaving bool
@@ -20,15 +20,15 @@ type spot struct {
 
 // network is the coarse graph: it lists the successors of each vertex.
 type network struct {
-	spots map[spot]int
-	next  [][]int
+	vertices map[vertex]int
+	next     [][]int
 }
 
-func (n *network) at(s spot) (number int, isNew bool) {
-	number, ok := n.spots[s]
+func (n *network) at(s vertex) (number int, isNew bool) {
+	number, ok := n.vertices[s]
 	if !ok {
 		number = len(n.next)
-		n.spots[s] = number
+		n.vertices[s] = number
 		n.next = append(n.next, nil)
 	}
 	return number, !ok
@@ -37,7 +37,7 @@ func (n *network) at(s spot) (number int, isNew bool) {
 // networkOf builds the coarse graph of the edges. It also returns the start and end vertex of each
 // edge.
 func networkOf(edges []*edge) (n *network, ends [][2]int) {
-	n = &network{spots: make(map[spot]int)}
+	n = &network{vertices: make(map[vertex]int)}
 	ends = make([][2]int, len(edges))
 	type space struct {
 		account string
@@ -45,7 +45,7 @@ func networkOf(edges []*edge) (n *network, ends [][2]int) {
 	}
 	leaving := make(map[space]*patterns)
 	for i, e := range edges {
-		from, isNew := n.at(spot{e.From, e.service, true, e.Source})
+		from, isNew := n.at(vertex{e.From, e.service, true, e.Source})
 		if isNew {
 			at := space{e.From, e.service}
 			if leaving[at] == nil {
@@ -56,7 +56,7 @@ func networkOf(edges []*edge) (n *network, ends [][2]int) {
 		ends[i][0] = from
 	}
 	for i, e := range edges {
-		s := spot{e.Into, e.service, false, string(e.AppendTo(nil, e.Source))}
+		s := vertex{e.Into, e.service, false, string(e.AppendTo(nil, e.Source))}
 		into, isNew := n.at(s)
 		if from := leaving[space{e.Into, e.service}]; isNew && from != nil {
 			n.next[into] = from.overlapping(s.pattern)
@@ -68,7 +68,7 @@ func networkOf(edges []*edge) (n *network, ends [][2]int) {
 }
 
 // cycleCandidates returns the edges that lie on a cycle of the coarse graph, or between two cycles.
-func suspects(edges []*edge) (list []*edge) {
+func cycleCandidates(edges []*edge) (list []*edge) {
 	n, ends := networkOf(edges)
 	gone := make([]bool, len(n.next))
 	peel(n.next, gone)

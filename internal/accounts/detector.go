@@ -2,13 +2,13 @@ package accounts
 
 // CycleDetector finds imports that would make messages loop, while accounts are added and changed
 // one at a time. The zero value is ready for use.
-type Circles struct {
+type CycleDetector struct {
 	graph graph
 	edges map[string][]*edge // by the importing account
 }
 
 // Forget removes the imports of the account.
-func (c *Circles) Forget(account string) {
+func (c *CycleDetector) Forget(account string) {
 	for _, e := range c.edges[account] {
 		c.graph.remove(e)
 	}
@@ -17,7 +17,7 @@ func (c *Circles) Forget(account string) {
 
 // Add adds an import of the account, with its route r. If that would create a cycle, Add returns
 // the accounts on the cycle and does not add the import.
-func (c *Circles) Add(account string, im *Import, r *Route) (circle []string) {
+func (c *CycleDetector) Add(account string, im *Import, r *Route) (circle []string) {
 	if c.graph == nil {
 		c.graph, c.edges = make(graph), make(map[string][]*edge)
 	}

@@ -16,31 +16,31 @@ import (
 // each message in the other account. Stream messages enter the importing account, and service
 // requests enter the exporting account. The route takes a message only if it finds a receiver
 // there, so a request without a responder fails at once.
-type passage struct {
+type importRoute struct {
 	place
 	accounts.Import
 	importer  *Account
 	route     *accounts.Route
 	into      *Account
-	answers   accounts.Answers
+	answers   accounts.ResponseType
 	threshold time.Duration
 	latency   accounts.Latency
 	traces    bool // traces continue in the other account
 }
 
 // importRouteSpec defines an importRoute. A reload keeps the routes whose spec is unchanged.
-type passageSpec struct {
+type importRouteSpec struct {
 	importer string
 	accounts.Import
-	answers   accounts.Answers
+	answers   accounts.ResponseType
 	threshold time.Duration
 	latency   accounts.Latency
 	traces    bool
 }
 
-func (s *Server) newPassage(spec passageSpec) *passage {
+func (s *Server) newPassage(spec importRouteSpec) *importRoute {
 	r, _ := spec.Route(spec.importer) // the settings were validated
-	return &passage{
+	return &importRoute{
 		place:  place{acc: s.account(r.From), subject: r.Source},
 		Import: spec.Import, importer: s.account(spec.importer),
 		route: r, into: s.account(r.Into), answers: spec.answers, threshold: spec.threshold,
@@ -53,7 +53,7 @@ func (s *Server) newPassage(spec passageSpec) *passage {
 //
 // In a cluster, only the node where the message was published applies imports. Otherwise a queue
 // group with members on several nodes would get several copies.
-func (x *passage) deliver(p *Publisher) bool {
+func (x *importRoute) deliver(p *Publisher) bool {
 	if !p.src.via.passes(x) || p.depth >= maxDepth {
 		return false
 	}
@@ -88,7 +88,7 @@ func (x *passage) deliver(p *Publisher) bool {
 		m.end(&latencyMetric{Status: 400, Error: "Bad Request"})
 		return q.pass(src, q.mapped, p.shown(), p.reply, hdr, p.data)
 	}
-	to := answer{acc: p.acc, reply: string(p.reply), many: x.answers != accounts.Single, threshold: x.threshold, by: x, meter: m}
+	to := pendingResponse{acc: p.acc, reply: string(p.reply), many: x.answers != accounts.Single, threshold: x.threshold, by: x, meter: m}
 	key, reply := x.into.expect(to, p.pullInbox(q.mapped))
 	delivered := q.pass(src, q.mapped, p.shown(), reply, hdr, p.data)
 	if !delivered || only {
@@ -101,11 +101,11 @@ func (x *passage) deliver(p *Publisher) bool {
 }
 
 // mapSubject returns the subject in the other account for subj, which must match the route.
-func (x *passage) lead(subj string) string { return string(x.route.AppendTo(nil, subj)) }
+func (x *importRoute) lead(subj string) string { return string(x.route.AppendTo(nil, subj)) }
 
 // streamRoutes returns the stream imports that carry messages on subj into other accounts.
-func (a *Account) streamsOf(subj string) (list []*passage) {
-	outlets := a.outlets.Load()
+func (a *Account) streamsOf(subj string) (list []*importRoute) {
+	outlets := a.outRoutes.Load()
 	if outlets == nil {
 		return nil
 	}
@@ -123,7 +123,7 @@ func (a *Account) hears(subj string, came via, depth int) bool {
 	var r subject.Result[destination]
 	a.index.Match(subj, &r)
 	return len(r.Queues) > 0 || slices.ContainsFunc(r.Plain, func(d destination) bool {
-		x, ok := d.(*passage)
+		x, ok := d.(*importRoute)
 		next := viaStreamImport
 		switch {
 		case !ok:
@@ -187,7 +187,7 @@ func (q *Publisher) back() {
 
 // sender returns what the exporting account may know of the client that sent p's message. The
 // first import decides, because it belongs to the client's own account.
-func (x *passage) sender(p *Publisher) *ClientInfo {
+func (x *importRoute) sender(p *Publisher) *ClientInfo {
 	c := p.asker()
 	if c == nil || p.src.via == viaServiceImport || p.src.via == viaPublish && x.Share {
 		return c
@@ -226,7 +226,7 @@ type requester struct {
 
 // withRequestInfo returns the header of p's message with a Nats-Request-Info that describes c. It
 // removes any such header that the client sent.
-func (x *passage) introduce(p *Publisher, c *ClientInfo) []byte {
+func (x *importRoute) introduce(p *Publisher, c *ClientInfo) []byte {
 	hdr := WithoutRequester(p.hdr)
 	if c == nil {
 		return hdr

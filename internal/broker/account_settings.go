@@ -33,9 +33,9 @@ type AccountOptions struct {
 // accountSettings are compiled AccountOptions. They are immutable; a reload replaces them.
 type accountSettings struct {
 	AccountOptions
-	maps  *transform.Map  // nil: no mappings
-	offer *accounts.Offer // nil if the account is not configured
-	live  bool            // set by SetAccount, not by Options
+	maps  *transform.Map        // nil: no mappings
+	offer *accounts.ExportIndex // nil if the account is not configured
+	live  bool                  // set by SetAccount, not by Options
 }
 
 // newAccounts validates and compiles the accounts of o.
@@ -44,7 +44,7 @@ func newAccounts(o *Options) (map[string]*accountSettings, error) {
 	if err != nil {
 		return nil, err
 	}
-	all := map[string]*accountSettings{GlobalAccount: {maps: maps, offer: &accounts.Offer{}}}
+	all := map[string]*accountSettings{GlobalAccount: {maps: maps, offer: &accounts.ExportIndex{}}}
 	list := make([]accounts.Account, len(o.Accounts))
 	for i, a := range o.Accounts {
 		if all[a.Name] != nil || a.Name == "" {
@@ -90,7 +90,7 @@ func (s *Server) arrange(set *settings) {
 // changes holds the import routes to remove and to add, by source account.
 type changes map[*Account]*change
 
-type change struct{ out, in []*passage }
+type change struct{ out, in []*importRoute }
 
 func (cs changes) at(a *Account) *change {
 	if cs[a] == nil {
@@ -105,13 +105,13 @@ func (s *Server) connect(a *Account, imports []accounts.Import, cs changes) {
 	old := a.imports
 	a.imports = nil
 	for _, im := range imports {
-		spec := passageSpec{importer: a.name, Import: im}
+		spec := importRouteSpec{importer: a.name, Import: im}
 		if e := s.account(im.Account).set.Load().offer.Grants(&im, a.name); e != nil {
 			spec.answers, spec.threshold, spec.latency = e.Answers, e.Threshold, e.Latency
 			spec.traces = im.AllowTrace || e.AllowTrace
 		}
 		if a.imports == nil {
-			a.imports = make(map[passageSpec]*passage, len(imports))
+			a.imports = make(map[importRouteSpec]*importRoute, len(imports))
 		}
 		x := old[spec]
 		if x == nil {
@@ -132,7 +132,7 @@ func (s *Server) connect(a *Account, imports []accounts.Import, cs changes) {
 
 // apply changes the accounts' indexes.
 func (cs changes) apply() {
-	places := func(list []*passage) []subject.Place[destination] {
+	places := func(list []*importRoute) []subject.Place[destination] {
 		at := make([]subject.Place[destination], len(list))
 		for i, x := range list {
 			at[i] = subject.Place[destination]{Subject: x.subject, V: x}
@@ -142,28 +142,28 @@ func (cs changes) apply() {
 	for a, c := range cs {
 		a.index.Exchange(places(c.out), places(c.in))
 		a.own.Add(int64(len(c.in) - len(c.out)))
-		gone := make(map[*passage]bool, len(c.out))
+		gone := make(map[*importRoute]bool, len(c.out))
 		for _, x := range c.out {
 			gone[x] = true
 		}
 		outlets := slices.Clone(c.in)
-		if old := a.outlets.Load(); old != nil {
+		if old := a.outRoutes.Load(); old != nil {
 			for _, x := range *old {
 				if !gone[x] {
 					outlets = append(outlets, x)
 				}
 			}
 		}
-		a.outlets.Store(nil)
+		a.outRoutes.Store(nil)
 		if len(outlets) > 0 {
-			a.outlets.Store(&outlets)
+			a.outRoutes.Store(&outlets)
 		}
 		a.rearranged()
 	}
 }
 
 // minLimit returns the stricter of two limits, where 0 means no limit.
-func least(a, b int) int {
+func minLimit(a, b int) int {
 	if a == 0 || b != 0 && b < a {
 		return b
 	}

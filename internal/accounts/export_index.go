@@ -10,7 +10,7 @@ import (
 
 // ExportIndex holds an account's exports for fast lookup. An account may export a separate subject
 // to each of thousands of importers.
-type Offer struct {
+type ExportIndex struct {
 	exact    map[offered]*Export
 	patterns []*Export // the exports with wildcards
 }
@@ -21,8 +21,8 @@ type offered struct {
 }
 
 // ExportIndex indexes the account's exports. It merges exports of the same subject.
-func (a *Account) Offer() *Offer {
-	o := &Offer{exact: make(map[offered]*Export, len(a.Exports))}
+func (a *Account) Offer() *ExportIndex {
+	o := &ExportIndex{exact: make(map[offered]*Export, len(a.Exports))}
 	for _, e := range a.Exports {
 		key := offered{e.Subject, e.Service}
 		if first := o.exact[key]; first != nil {
@@ -48,7 +48,7 @@ func (e *Export) merge(later *Export) {
 
 // Grants returns the export that allows the named account the import, or nil. If an export has
 // exactly the import's subject, that export alone decides.
-func (o *Offer) Grants(im *Import, account string) *Export {
+func (o *ExportIndex) Grants(im *Import, account string) *Export {
 	if e := o.exact[offered{im.Subject, im.Service}]; e != nil {
 		if e.permits(account, im) {
 			return e

@@ -10,26 +10,26 @@ import (
 // AnyLeader is the queue group under which other clusters know all leader subscriptions of a
 // cluster. Inside the cluster, those with the same key form the group AnyLeader+key. No client can
 // name such a group, because a space ends the name.
-const AnyClaim = " "
+const AnyLeader = " "
 
 // IsLeaderGroup reports whether a queue group consists of leader subscriptions.
-func IsClaim(queue string) bool { return strings.HasPrefix(queue, AnyClaim) }
+func IsLeaderGroup(queue string) bool { return strings.HasPrefix(queue, AnyLeader) }
 
 // LeaderKey returns the key of a queue group of leader subscriptions.
-func ClaimKey(queue string) string { return queue[len(AnyClaim):] }
+func LeaderKey(queue string) string { return queue[len(AnyLeader):] }
 
 // AppendLeaderGroups appends the groups of leader subscriptions that a peer's message is for.
 func (p *Publisher) AppendClaims(dst []string, m *Forwarded) []string {
-	if slices.Contains(m.Groups, AnyClaim) {
+	if slices.Contains(m.Groups, AnyLeader) {
 		for _, g := range p.cache.Lookup(m.Target()).Queues {
-			if IsClaim(g.Name) {
+			if IsLeaderGroup(g.Name) {
 				dst = append(dst, g.Name)
 			}
 		}
 		return dst
 	}
 	for _, name := range m.Groups {
-		if IsClaim(name) {
+		if IsLeaderGroup(name) {
 			dst = append(dst, name)
 		}
 	}
@@ -69,7 +69,7 @@ func (a *Account) Reclaim(subs []*Subscription, subjects []string, key string, t
 	if !a.Clustered() {
 		return a.Rehandle(subs, subjects, h)
 	}
-	return a.rehandle(subs, subjects, AnyClaim+key, term, h)
+	return a.rehandle(subs, subjects, AnyLeader+key, term, h)
 }
 
 // deliverLeader delivers the message to the live leader subscription with the highest term. This
@@ -97,6 +97,6 @@ func (a *Account) claimed(subj string) bool {
 	var r subject.Result[destination]
 	a.index.Match(subj, &r)
 	return slices.ContainsFunc(r.Queues, func(g subject.Group[destination]) bool {
-		return IsClaim(strings.TrimPrefix(g.Name, remoteGroup)) && a.index.Exact(subj, g.Name) > 0
+		return IsLeaderGroup(strings.TrimPrefix(g.Name, remoteGroup)) && a.index.Exact(subj, g.Name) > 0
 	})
 }

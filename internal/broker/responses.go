@@ -14,35 +14,35 @@ import (
 // responseRouter carries an account's responses back to requesters in other accounts. Each request
 // gets a fresh reply subject that leads to the requester's reply subject. So the service can
 // publish nothing else in the requester's account.
-type answers struct {
+type responseRouter struct {
 	mu     sync.Mutex
-	askers map[*Account]*asker
-	names  map[askerName]*asker
+	tables map[*Account]*requestTable
+	names  map[tableName]*requestTable
 }
 
 // requestTable holds the unanswered requests of one requesting account. Each account has its own
 // table, so one that floods a service cannot evict the requests of others.
-type asker struct {
-	name askerName
+type requestTable struct {
+	name tableName
 	// Two generations of requests. When open is large or old enough, it replaces older, whose
 	// requests are dropped.
-	open, older map[answerKey]answer
+	open, older map[responseKey]pendingResponse
 	turned      time.Time
 	longest     time.Duration // the longest response threshold so far
 }
 
 const (
-	answersPrefix = "_R_."
+	responsePrefix = "_R_."
 	// maxPendingResponses is the size of one generation of a requestTable. The oldest requests are
 	// dropped when one to two times this number are unanswered.
-	maxAnswers = 128 << 10
+	maxPendingResponses = 128 << 10
 )
 
 // responseKey is the part of a reply subject after the prefix. It has two tokens as in nats-server,
 // because existing permissions expect that. The first token identifies the requestTable.
 type (
-	answerKey [len(askerName{}) + 1 + 10]byte
-	askerName [8]byte
+	responseKey [len(tableName{}) + 1 + 10]byte
+	tableName   [8]byte
 )
 
 // measuredMark begins the second token of the reply subject of a measured request.
@@ -50,12 +50,12 @@ const measuredMark = '-'
 
 // isMeasured reports whether subj looks like the reply subject of a measured request.
 func isMeasured(subj []byte) bool {
-	const length, mark = len(answersPrefix) + len(answerKey{}), len(answersPrefix) + len(askerName{}) + 1
-	return len(subj) == length && subj[mark] == measuredMark && bytes.HasPrefix(subj, []byte(answersPrefix))
+	const length, mark = len(responsePrefix) + len(responseKey{}), len(responsePrefix) + len(tableName{}) + 1
+	return len(subj) == length && subj[mark] == measuredMark && bytes.HasPrefix(subj, []byte(responsePrefix))
 }
 
 // fillRandom fills b, which has at most ten bytes, with random letters and digits.
-func scramble(b []byte) {
+func fillRandom(b []byte) {
 	const digits = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"
 	n := rand.Uint64()
 	for i := range b {
@@ -65,7 +65,7 @@ func scramble(b []byte) {
 }
 
 // pendingResponse describes an expected response and its destination.
-type answer struct {
+type pendingResponse struct {
 	acc       *Account
 	reply     string
 	many      bool // several responses are expected, ended by an empty message
@@ -74,12 +74,12 @@ type answer struct {
 
 	meter *meter // nil unless the latency is measured
 
-	by  *passage         // the route that the request took
+	by  *importRoute     // the route that the request took
 	set *accountSettings // the importer's settings when by was last found in them
 }
 
 // permitted reports whether the import that the request took still exists.
-func (to *answer) permitted() bool {
+func (to *pendingResponse) permitted() bool {
 	now := to.by.importer.set.Load()
 	if now != to.set && !slices.ContainsFunc(now.Imports, to.by.SameExport) {
 		return false
@@ -90,7 +90,7 @@ func (to *answer) permitted() bool {
 
 // expect returns a new reply subject in the account, and routes responses on it as to describes. If
 // inbox is set, the reply subject loses its interest when that subscription ends.
-func (a *Account) expect(to answer, inbox *clientSub) (answerKey, []byte) {
+func (a *Account) expect(to pendingResponse, inbox *clientSub) (responseKey, []byte) {
 	if to.threshold <= 0 {
 		to.threshold = accounts.DefaultThreshold
 	}
@@ -99,72 +99,72 @@ func (a *Account) expect(to answer, inbox *clientSub) (answerKey, []byte) {
 	now := time.Now()
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	who := x.askers[to.acc]
+	who := x.tables[to.acc]
 	if who == nil {
-		who = &asker{open: make(map[answerKey]answer), turned: now}
-		x.askers[to.acc], who.name = who, a.addNameLocked(who)
+		who = &requestTable{open: make(map[responseKey]pendingResponse), turned: now}
+		x.tables[to.acc], who.name = who, a.addNameLocked(who)
 	}
 	name := who.name
 	if inbox != nil {
 		name = inbox.nameLocked(a, who)
 	}
-	var key answerKey
+	var key responseKey
 	n := copy(key[:], name[:])
 	key[n] = '.'
-	if scramble(key[n+1:]); to.meter != nil {
+	if fillRandom(key[n+1:]); to.meter != nil {
 		key[n+1] = measuredMark
 	}
 	who.keep(key, to, now)
-	return key, append([]byte(answersPrefix), key[:]...)
+	return key, append([]byte(responsePrefix), key[:]...)
 }
 
 // addNameLocked subscribes to the responses under a new random name. The name is unique to this
 // node, so other nodes forward only this node's responses.
-func (a *Account) addNameLocked(who *asker) (name askerName) {
-	scramble(name[:])
-	a.answers.names[name] = who
-	name.place(a).enter(a.answers, true)
+func (a *Account) addNameLocked(who *requestTable) (name tableName) {
+	fillRandom(name[:])
+	a.responses.names[name] = who
+	name.place(a).enter(a.responses, true)
 	a.own.Add(1)
 	return name
 }
 
 // removeNameLocked undoes addNameLocked. Further calls do nothing.
-func (a *Account) removeNameLocked(name askerName) {
-	if a.answers.names[name] != nil {
-		delete(a.answers.names, name)
-		name.place(a).leave(a.answers, true)
+func (a *Account) removeNameLocked(name tableName) {
+	if a.responses.names[name] != nil {
+		delete(a.responses.names, name)
+		name.place(a).leave(a.responses, true)
 		a.own.Add(-1)
 	}
 }
 
-func (n askerName) place(a *Account) *place {
-	return &place{acc: a, subject: answersPrefix + string(n[:]) + ".*"}
+func (n tableName) place(a *Account) *place {
+	return &place{acc: a, subject: responsePrefix + string(n[:]) + ".*"}
 }
 
 // keep records an expected response and starts its timeout.
-func (x *asker) keep(key answerKey, to answer, now time.Time) {
+func (x *requestTable) keep(key responseKey, to pendingResponse, now time.Time) {
 	x.longest = max(x.longest, to.threshold)
-	if len(x.open) >= maxAnswers || now.Sub(x.turned) > x.longest {
-		x.older, x.open, x.turned = x.open, make(map[answerKey]answer), now
+	if len(x.open) >= maxPendingResponses || now.Sub(x.turned) > x.longest {
+		x.older, x.open, x.turned = x.open, make(map[responseKey]pendingResponse), now
 	}
 	to.until = now.Add(to.threshold)
 	x.open[key] = to
 }
 
 // ensureResponses returns the account's responseRouter, and creates it on first use.
-func (a *Account) answering() *answers {
-	a.answersOnce.Do(func() {
-		a.answers = &answers{askers: make(map[*Account]*asker), names: make(map[askerName]*asker)}
+func (a *Account) answering() *responseRouter {
+	a.responsesOnce.Do(func() {
+		a.responses = &responseRouter{tables: make(map[*Account]*requestTable), names: make(map[tableName]*requestTable)}
 	})
-	return a.answers
+	return a.responses
 }
 
 // forget drops an expected response.
-func (a *Account) forget(key answerKey) {
-	x := a.answers
+func (a *Account) forget(key responseKey) {
+	x := a.responses
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if who := x.names[askerName(key[:])]; who != nil {
+	if who := x.names[tableName(key[:])]; who != nil {
 		delete(who.open, key)
 		delete(who.older, key)
 	}
@@ -172,9 +172,9 @@ func (a *Account) forget(key answerKey) {
 
 // find returns the unexpired response that is expected under the key, and its table. The caller
 // holds mu.
-func (x *answers) find(key answerKey, now time.Time) (who *asker, to answer, ok bool) {
-	if who = x.names[askerName(key[:])]; who == nil {
-		return nil, answer{}, false
+func (x *responseRouter) find(key responseKey, now time.Time) (who *requestTable, to pendingResponse, ok bool) {
+	if who = x.names[tableName(key[:])]; who == nil {
+		return nil, pendingResponse{}, false
 	}
 	if to, ok = who.open[key]; !ok {
 		to, ok = who.older[key]
@@ -184,18 +184,18 @@ func (x *answers) find(key answerKey, now time.Time) (who *asker, to answer, ok 
 
 // take returns the response that is expected under the key, if any. It removes the entry unless
 // more responses may follow.
-func (x *answers) take(key answerKey, last bool) (answer, bool) {
+func (x *responseRouter) take(key responseKey, last bool) (pendingResponse, bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	now := time.Now()
 	who, to, ok := x.find(key, now)
 	if !ok {
-		return answer{}, false
+		return pendingResponse{}, false
 	}
 	delete(who.older, key)
 	delete(who.open, key)
 	if !to.permitted() {
-		return answer{}, false
+		return pendingResponse{}, false
 	}
 	if to.many && !last {
 		who.keep(key, to, now)
@@ -204,8 +204,8 @@ func (x *answers) take(key answerKey, last bool) (answer, bool) {
 }
 
 // keyOf extracts the key from a reply subject that expect made.
-func keyOf(subj string) (key answerKey, ok bool) {
-	name, ok := strings.CutPrefix(subj, answersPrefix)
+func keyOf(subj string) (key responseKey, ok bool) {
+	name, ok := strings.CutPrefix(subj, responsePrefix)
 	if !ok || len(name) != len(key) {
 		return key, false
 	}
@@ -234,7 +234,7 @@ func (a *Account) follow(subj string) (to *Account, reply string, ours bool) {
 }
 
 // deliver publishes a response in the requester's account.
-func (x *answers) deliver(p *Publisher) bool {
+func (x *responseRouter) deliver(p *Publisher) bool {
 	key, ok := keyOf(text(p.to))
 	if !ok || p.depth >= maxDepth {
 		return false
@@ -251,7 +251,7 @@ func (x *answers) deliver(p *Publisher) bool {
 	src.request = p.src.request && p.acc.srv.serverReply(bytesOf(to.reply)) // the requester chose any other subject
 	reply := p.reply
 	if len(reply) > 0 && !bytes.HasPrefix(reply, ackPrefix) { // the response expects a response itself
-		_, reply = to.acc.expect(answer{acc: p.acc, reply: string(p.reply), threshold: to.threshold, by: to.by}, nil)
+		_, reply = to.acc.expect(pendingResponse{acc: p.acc, reply: string(p.reply), threshold: to.threshold, by: to.by}, nil)
 	}
 	return q.pass(src, []byte(to.reply), p.shown(), reply, p.hdr, p.data)
 }

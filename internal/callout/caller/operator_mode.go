@@ -13,7 +13,7 @@ import (
 )
 
 // OperatorMode decides the logins of an operator's accounts that use an authorization service.
-type Operated struct {
+type OperatorMode struct {
 	Caller *Caller
 	// Account returns an account by its key.
 	Account func(ctx context.Context, key string) (*operator.Account, error)
@@ -21,15 +21,15 @@ type Operated struct {
 
 // Admit decides the login of a client that presents the JWT u of the account a. The service is
 // asked only if that JWT is valid for the client. Refusals are announced in the account.
-func (o *Operated) Admit(ctx context.Context, l *broker.Login, a *operator.Account, u *jwt.UserClaims) (*broker.Admission, error) {
+func (o *OperatorMode) Admit(ctx context.Context, l *broker.Login, a *operator.Account, u *jwt.UserClaims) (*broker.Admission, error) {
 	adm, err := a.Admit(l, u, time.Now())
 	switch {
 	case err != nil:
 		return refused(a.Key), err
 	case a.Callout.AuthUsers.Contains(u.Subject):
-		return guard(adm, a.Key), nil
+		return denyAuthSubject(adm, a.Key), nil
 	}
-	return o.Caller.decide(ctx, &asking{
+	return o.Caller.decide(ctx, &loginQuery{
 		login: l, in: a.Key,
 		service: callout.Service{Issuer: a.Key, XKey: a.Callout.XKey, Operator: true, SigningKeys: a.Signers(), Accounts: a.Callout.AllowedAccounts},
 		account: func(u *jwt.UserClaims) (*operator.Account, error) {
