@@ -260,7 +260,7 @@ func Check(list []Account) (wrong []*Error) {
 	g := graph{}
 	for _, e := range cycleCandidates(edges) {
 		if path := g.add(e); path != nil {
-			what := "messages would go round in circles: " + strings.Join(path, " → ")
+			what := "the imports form a cycle: " + strings.Join(path, " → ")
 			wrong = append(wrong, &Error{e.account, e.imp, what, "remove one of these imports"})
 		}
 	}

@@ -19,11 +19,11 @@ type graph map[string][]*edge
 
 // add adds e unless it would create a cycle, in which case it returns the accounts on the cycle. So
 // the graph stays acyclic, and every walk through it ends.
-func (g graph) add(e *edge) (circle []string) {
-	if circle = g.cycle(e); circle == nil {
+func (g graph) add(e *edge) (cycle []string) {
+	if cycle = g.cycle(e); cycle == nil {
 		g[e.From] = append(g[e.From], e)
 	}
-	return circle
+	return cycle
 }
 
 func (g graph) remove(e *edge) {

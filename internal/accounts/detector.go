@@ -17,13 +17,13 @@ func (c *CycleDetector) Forget(account string) {
 
 // Add adds an import of the account, with its route r. If that would create a cycle, Add returns
 // the accounts on the cycle and does not add the import.
-func (c *CycleDetector) Add(account string, im *Import, r *Route) (circle []string) {
+func (c *CycleDetector) Add(account string, im *Import, r *Route) (cycle []string) {
 	if c.graph == nil {
 		c.graph, c.edges = make(graph), make(map[string][]*edge)
 	}
 	e := &edge{Route: r, service: im.Service}
-	if circle = c.graph.add(e); circle == nil {
+	if cycle = c.graph.add(e); cycle == nil {
 		c.edges[account] = append(c.edges[account], e)
 	}
-	return circle
+	return cycle
 }

@@ -16,16 +16,16 @@ func TestCircles(t *testing.T) {
 		return c.Add(account, &im, r)
 	}
 	if add("A", "B", "x.>") != nil || add("B", "C", "x.y") != nil || add("C", "A", "z") != nil {
-		t.Fatal("a circle where there is none")
+		t.Fatal("a cycle where there is none")
 	}
-	if circle := add("C", "A", "x.*"); !slices.Equal(circle, []string{"C", "A", "B", "C"}) {
-		t.Fatalf("circle %v", circle)
+	if cycle := add("C", "A", "x.*"); !slices.Equal(cycle, []string{"C", "A", "B", "C"}) {
+		t.Fatalf("cycle %v", cycle)
 	}
 	c.Forget("B")
-	if circle := add("C", "A", "x.*"); circle != nil {
-		t.Fatalf("circle %v by an import that is gone", circle)
+	if cycle := add("C", "A", "x.*"); cycle != nil {
+		t.Fatalf("cycle %v by an import that is gone", cycle)
 	}
 	if add("B", "C", "x.y") == nil {
-		t.Fatal("the circle is not found")
+		t.Fatal("the cycle is not found")
 	}
 }

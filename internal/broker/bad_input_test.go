@@ -98,7 +98,7 @@ func TestBadInput(t *testing.T) {
 	runtime.GC()
 	runtime.ReadMemStats(&after)
 	if grown := int64(after.HeapAlloc) - int64(before.HeapAlloc); grown > 64<<20 {
-		t.Errorf("heap has grown by %d octets", grown)
+		t.Errorf("heap has grown by %d bytes", grown)
 	}
 	if n := s.Account().index.Len(); n != 2 {
 		t.Errorf("%d subscriptions left, want 2", n)

@@ -32,7 +32,7 @@ func benchPub(b *testing.B, size, subs int) {
 			for left := b.N * delivered; left > 0; {
 				n, err := r.conn.Read(buf)
 				if err != nil {
-					b.Errorf("%d octets missing: %v", left, err)
+					b.Errorf("%d bytes missing: %v", left, err)
 					return
 				}
 				left -= n

@@ -297,7 +297,7 @@ func TestLargePayloads(t *testing.T) {
 	for _, sub := range subs {
 		for _, n := range sizes {
 			if m := next(t, sub); !bytes.Equal(m.Data, data[:n]) {
-				t.Fatalf("payload of %d octets arrived changed (%d octets)", n, len(m.Data))
+				t.Fatalf("payload of %d bytes arrived changed (%d bytes)", n, len(m.Data))
 			}
 		}
 	}

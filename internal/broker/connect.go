@@ -192,7 +192,7 @@ func (c *client) become(set *settings, revision uint64, id *identity, adm *Admis
 	info.Headers = arg.Headers && !set.NoHeaders
 	info.NoResponders = arg.NoResponders
 	if !c.join(c.srv.account(info.Account)) {
-		c.log.Warn("client refused: its account has as many as it may have", "account", info.Account, "user", secret.Mask(info.User), "addr", c.addr())
+		c.log.Warn("client refused: its account has reached its connection limit", "account", info.Account, "user", secret.Mask(info.User), "addr", c.addr())
 		c.info.Store(&info) // so that the disconnect event names the account
 		c.fail(wire.ErrMaxAccountConn)
 		return true, false

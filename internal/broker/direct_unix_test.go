@@ -67,6 +67,6 @@ func TestWriteNow(t *testing.T) {
 	}
 	check(t, near.Close())
 	if b := <-got; total != len(want) || !bytes.Equal(b, want) {
-		t.Errorf("%d octets written and %d read of %d", total, len(b), len(want))
+		t.Errorf("%d bytes written and %d read of %d", total, len(b), len(want))
 	}
 }

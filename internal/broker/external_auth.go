@@ -13,7 +13,7 @@ import (
 const ConnEdge = "LEAFNODE"
 
 // ErrNoAdmit is returned if [Options.Admit] is not set.
-var ErrNoAdmit = errors.New("nobody decides about credentials here")
+var ErrNoAdmit = errors.New("no external authentication is configured")
 
 // Admit passes the credentials of an external caller to [Options.Admit].
 func (s *Server) Admit(ctx context.Context, l *Login) (*Admission, error) {

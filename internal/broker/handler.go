@@ -133,7 +133,7 @@ func (s *Subscription) deliver(p *Publisher) bool {
 		return false // it carries a password, and every user of the account could read the stream
 	}
 	if p.depth >= maxDepth {
-		p.acc.srv.log.Error("message dropped: handlers publish to each other without end", "subject", string(p.subj))
+		p.acc.srv.log.Error("message dropped: handlers publish to each other in a loop", "subject", string(p.subj))
 		return false
 	}
 	p.root.handled = true

@@ -102,9 +102,9 @@ func TestHalfOpen(t *testing.T) {
 	// Every request must be answered. The latency is judged by test/faults/badinput, which has its
 	// own processes and can wait for a quiet machine.
 	after := max(p99(t, plain, 5), p99(t, secure, 5))
-	t.Logf("p99 %v before, %v with %d connections half open, %d octets each", before, after, n, per)
+	t.Logf("p99 %v before, %v with %d connections half open, %d bytes each", before, after, n, per)
 	if per > 40<<10 {
-		t.Errorf("%d octets for a connection that does nothing", per)
+		t.Errorf("%d bytes for a connection that does nothing", per)
 	}
 }
 
@@ -149,7 +149,7 @@ func TestAnnouncedIsNotAllocated(t *testing.T) {
 		return len(c) == n && !slices.ContainsFunc(c, func(c ConnInfo) bool { return c.Lang != "" })
 	})
 	if per := (heap() - used) / n; per > 160<<10 {
-		t.Errorf("%d octets for a message of which 100 arrived", per)
+		t.Errorf("%d bytes for a message of which 100 arrived", per)
 	}
 	r := rawDial(t, s)
 	r.send(quiet + "PING\r\n")
@@ -191,7 +191,7 @@ func TestFloods(t *testing.T) {
 	}
 	until(t, "all to be gone", func() bool { return len(s.Conns()) == 0 })
 	if grown := heap() - used; grown > 16<<20 {
-		t.Errorf("%d octets more in use", grown)
+		t.Errorf("%d bytes more in use", grown)
 	}
 }
 

@@ -323,7 +323,7 @@ func TestManyImporters(t *testing.T) {
 		t.Errorf("%d are heard", heard)
 	}
 	if n := (memory() - before) / clients / importers; n > 300 {
-		t.Errorf("%d octets for each client and account", n)
+		t.Errorf("%d bytes for each client and account", n)
 	}
 	runtime.KeepAlive(all)
 }

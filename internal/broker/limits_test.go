@@ -50,7 +50,7 @@ func TestLargestMessage(t *testing.T) {
 				t.Fatalf("message %d: %v", i, err)
 			}
 			if len(got.Data) != want {
-				t.Fatalf("message %d has %d octets, want %d", i, len(got.Data), want)
+				t.Fatalf("message %d has %d bytes, want %d", i, len(got.Data), want)
 			}
 		}
 		until(t, "everything is taken", taken)

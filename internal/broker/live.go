@@ -86,9 +86,9 @@ func (s *Server) link(a *Account, cs changes) (left []error) {
 		case slices.ContainsFunc(had, im.Same):
 			err = errors.New("it is imported twice")
 		default:
-			if circle := s.cycles.Add(a.name, &im, r); circle != nil {
+			if cycle := s.cycles.Add(a.name, &im, r); cycle != nil {
 				s.cyclic[a] = true
-				err = fmt.Errorf("messages would go round in circles: %v", circle)
+				err = fmt.Errorf("the imports form a cycle: %v", cycle)
 			}
 		}
 		if err != nil {

@@ -71,10 +71,10 @@ func TestLiveAccounts(t *testing.T) {
 	set(live("A", "B ask.>", "ask.>"), "does not export")
 	set(live("B", "", ">"), "")
 	set(live("C", "A ask.b", ">"), "")
-	set(live("B", "C ask.*", ">"), "circles")
+	set(live("B", "C ask.*", ">"), "cycle")
 	set(live("A", "", "ask.>"), "")
 	if !heard("B", "ask.b") {
-		t.Error("the import is still missing although there is no circle any more")
+		t.Error("the import is still missing although there is no cycle any more")
 	}
 	if len(s.Accounts()) != 4 { // with $G
 		t.Errorf("accounts %v", s.Accounts())

@@ -224,7 +224,7 @@ func (c *client) newTrace(ev *wire.Event, size int) (*Trace, outcome) {
 	switch {
 	case hdr[headerTraceOrigin] != nil:
 		ev.Header = WithoutTrace(ev.Header)
-		c.log.Warn("message not traced: its header "+headerTraceOrigin+" is for servers that trace otherwise", "cid", info.ID)
+		c.log.Warn("message not traced: its header "+headerTraceOrigin+" belongs to an older tracing protocol", "cid", info.ID)
 		return nil, untraced
 	case !subject.ValidLiteral(t.dest):
 		c.log.Warn("message not traced: "+headerTraceDest+" has to be a subject without wildcards", "cid", info.ID, "dest", t.dest)

@@ -4,7 +4,7 @@ import "bytes"
 
 // Handlers act on requests: they delete streams, replace accounts and close connections. A message
 // is a request only if its sender chose the subject and has the permission to publish there. Most
-// other messages go to a subject that another party chose: answers, deliveries, republished
+// other messages go to a subject that another party chose: responses, deliveries, republished
 // messages and traces.
 //
 // source.request holds that fact. It is false unless one of these sets it for the message:
@@ -14,7 +14,7 @@ import "bytes"
 //   - a peer or a handler that relays the message, which repeats what the first broker decided;
 //   - NewPublisherFor, for code of this process.
 //
-// A known sender (see Publisher.asker) never makes a message a request.
+// A known sender (see Publisher.sender) never makes a message a request.
 
 // Origin says whether a message is a request that handlers may act on.
 type Origin uint8

@@ -47,7 +47,7 @@ func proxyHeader(b []byte) (n int, from netip.AddrPort, err error) {
 	// then match.
 	case is(proxyBinary[:6]):
 		if !is(proxyBinary) {
-			return 0, from, fmt.Errorf("%w: the signature of version 2 is not right", errProxy)
+			return 0, from, fmt.Errorf("%w: the version 2 signature is wrong", errProxy)
 		}
 		return proxyV2(b)
 	}
@@ -59,7 +59,7 @@ func proxyV1(b []byte) (n int, from netip.AddrPort, err error) {
 	end := bytes.Index(line, []byte("\r\n"))
 	if end < 0 {
 		if len(line) == proxyTextMax {
-			return 0, from, fmt.Errorf("%w: no line end within %d octets", errProxy, proxyTextMax)
+			return 0, from, fmt.Errorf("%w: no line end within %d bytes", errProxy, proxyTextMax)
 		}
 		return 0, from, nil
 	}
@@ -69,7 +69,7 @@ func proxyV1(b []byte) (n int, from netip.AddrPort, err error) {
 		return n, from, nil
 	}
 	if len(f) != 5 {
-		return 0, from, fmt.Errorf("%w: %q has not five arguments", errProxy, line[:end])
+		return 0, from, fmt.Errorf("%w: %q does not have five arguments", errProxy, line[:end])
 	}
 	src, err1 := netip.ParseAddr(f[1])
 	dst, err2 := netip.ParseAddr(f[2])
@@ -80,7 +80,7 @@ func proxyV1(b []byte) (n int, from netip.AddrPort, err error) {
 	}
 	four := f[0] == "TCP4"
 	if !four && f[0] != "TCP6" || src.Is4() != four || dst.Is4() != four || src.Zone() != "" {
-		return 0, from, fmt.Errorf("%w: %q: protocol and addresses do not go together", errProxy, line[:end])
+		return 0, from, fmt.Errorf("%w: %q: the addresses do not match the protocol", errProxy, line[:end])
 	}
 	return n, netip.AddrPortFrom(src.Unmap(), uint16(port)), nil
 }
@@ -109,7 +109,7 @@ func proxyV2(b []byte) (n int, from netip.AddrPort, err error) {
 		return 0, from, fmt.Errorf("%w: address family %d; only IPv4 and IPv6 are supported", errProxy, family)
 	}
 	if size > 0 && n < fixed+2*size+4 {
-		return 0, from, fmt.Errorf("%w: %d octets are too short for two addresses", errProxy, n-fixed)
+		return 0, from, fmt.Errorf("%w: %d bytes are too short for two addresses", errProxy, n-fixed)
 	}
 	if len(b) < n {
 		return 0, from, nil

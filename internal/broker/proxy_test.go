@@ -79,12 +79,12 @@ func TestProxyHeader(t *testing.T) {
 		}
 		n, from, err := proxyHeader([]byte(in + "PING\r\n"))
 		if got := show(n, from, err); got != want || err == nil && n != len(in) {
-			t.Errorf("%q: %s, %d octets of %d, %v; want %s", in, got, n, len(in), err, want)
+			t.Errorf("%q: %s, %d bytes of %d, %v; want %s", in, got, n, len(in), err, want)
 		}
 		for i := range in {
 			got := show(proxyHeader([]byte(in[:i])))
 			if got != "more" && got != want || got == "more" && i > 0 && want == "none" && i >= 6 {
-				t.Errorf("%q: %s after %d octets, want %s", in, got, i, want)
+				t.Errorf("%q: %s after %d bytes, want %s", in, got, i, want)
 			}
 		}
 	}
@@ -102,17 +102,17 @@ func FuzzProxyHeader(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		n, from, err := proxyHeader(b)
 		if n < 0 || n > len(b) || n > 0 && err != nil || n == 0 && from.IsValid() {
-			t.Fatalf("%d octets of %d, %v, %v", n, len(b), from, err)
+			t.Fatalf("%d bytes of %d, %v, %v", n, len(b), from, err)
 		}
 		for i := range min(len(b), 300) {
 			k, addr, prefixErr := proxyHeader(b[:i])
 			switch {
 			case prefixErr != nil && (err == nil || errors.Is(prefixErr, errNoProxy) != errors.Is(err, errNoProxy)):
-				t.Fatalf("after %d octets: %v; then %v", i, prefixErr, err)
+				t.Fatalf("after %d bytes: %v; then %v", i, prefixErr, err)
 			case k > 0 && (k != n || addr != from):
-				t.Fatalf("after %d octets: %d octets from %v; then %d from %v", i, k, addr, n, from)
+				t.Fatalf("after %d bytes: %d bytes from %v; then %d from %v", i, k, addr, n, from)
 			case prefixErr == nil && k == 0 && n > 0 && i >= n:
-				t.Fatalf("%d octets are enough, %d are not", n, i)
+				t.Fatalf("%d bytes are enough, %d are not", n, i)
 			}
 		}
 	})

@@ -67,7 +67,7 @@ func (s *Server) Reload(opts Options) error {
 			continue
 		}
 		if err := c.checkPin(); err != nil {
-			c.log.Info("client may not stay", "cid", c.info.Load().ID, "reason", errNotPinned)
+			c.log.Info("client disconnected: its login is no longer valid", "cid", c.info.Load().ID, "reason", errNotPinned)
 			c.disconnect(err)
 			continue
 		}
@@ -146,7 +146,7 @@ func (c *client) reauthenticate(set *settings) {
 			c.refuse(adm, err)
 		}
 		c.srv.authErrors.Add(1)
-		c.log.Info("client may not stay", "cid", info.ID, "user", secret.Mask(info.User), "reason", err)
+		c.log.Info("client disconnected: its login is no longer valid", "cid", info.ID, "user", secret.Mask(info.User), "reason", err)
 		c.expel(told)
 		return
 	}
@@ -155,7 +155,7 @@ func (c *client) reauthenticate(set *settings) {
 	c.info.Store(&info)
 	c.until(adm)
 	if most := c.maxSubs(); most != 0 && c.numSubs() > max(most, 0) {
-		c.log.Info("client may not stay: it has more subscriptions than the limit", "cid", info.ID, "user", secret.Mask(info.User), "limit", max(most, 0))
+		c.log.Info("client disconnected: it has more subscriptions than the limit", "cid", info.ID, "user", secret.Mask(info.User), "limit", max(most, 0))
 		c.expel(wire.ErrMaxSubs)
 		return
 	}

@@ -70,8 +70,8 @@ func (c *client) violation(text string) {
 }
 
 var (
-	errSlowDeadline = fmt.Errorf("%w: took nothing within the write deadline", wire.ErrSlowConsumer)
-	errSlowPending  = fmt.Errorf("%w: too many octets pending", wire.ErrSlowConsumer)
+	errSlowDeadline = fmt.Errorf("%w: read nothing within the write deadline", wire.ErrSlowConsumer)
+	errSlowPending  = fmt.Errorf("%w: too many bytes pending", wire.ErrSlowConsumer)
 	errShutdown     = errors.New("server shut down")
 )
 

@@ -61,7 +61,7 @@ func BenchmarkRoute(b *testing.B) {
 			for range (b.N + batch - 1) / batch {
 				start := time.Now()
 				if n, _ := c.parse(input, &ev); n != len(input) {
-					b.Fatalf("%d octets of %d were processed", n, len(input))
+					b.Fatalf("%d bytes of %d were processed", n, len(input))
 				}
 				for _, to := range c.pub.dirty {
 					to.out.mu.Lock()

@@ -168,7 +168,7 @@ func (s *Server) acceptLoop(ln net.Listener) {
 				return
 			}
 			// Usually the process is out of file descriptors. Clients that leave will free some.
-			s.log.Error("clients can not be accepted for the moment", "err", err, "retry_in", pause)
+			s.log.Error("cannot accept clients; retrying", "err", err, "retry_in", pause)
 			time.Sleep(pause)
 			pause = min(2*pause, most)
 			continue
@@ -300,7 +300,7 @@ func (s *Server) serve(c *client, set *settings, full bool) {
 		l.Warn("client disconnected: it does not keep up", "reason", why)
 	case errors.Is(why, errProxy):
 		s.protoErrors.Add(1)
-		l.Warn("client disconnected: what came first is not what proxy_protocol permits", "reason", why)
+		l.Warn("client disconnected: invalid PROXY header", "reason", why)
 	case errors.Is(why, errHandshake):
 		s.protoErrors.Add(1)
 		l.Warn("client disconnected: TLS failed", "reason", why)
@@ -483,7 +483,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	select {
 	case <-done:
 	case <-time.After(handlerGrace):
-		s.log.Error("shut down while a handler is still at work")
+		s.log.Error("shut down while a handler is still running")
 	}
 	return fmt.Errorf("shut down: clients were cut off: %w", ctx.Err())
 }

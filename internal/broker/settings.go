@@ -49,9 +49,9 @@ func newSettings(opts Options) (*settings, error) {
 	case o.Port < -1 || o.Port > 65535:
 		return nil, fmt.Errorf("port %d: not a TCP port; use 1 to 65535, or -1 for any free one", o.Port)
 	case o.MaxPayload < 0 || o.MaxPayload > maxMaxPayload:
-		return nil, fmt.Errorf("max_payload %d: not between 1 and %d octets", o.MaxPayload, maxMaxPayload)
+		return nil, fmt.Errorf("max_payload %d: not between 1 and %d bytes", o.MaxPayload, maxMaxPayload)
 	case o.MaxControlLine < 64:
-		return nil, fmt.Errorf("max_control_line %d: less than 64 octets", o.MaxControlLine)
+		return nil, fmt.Errorf("max_control_line %d: less than 64 bytes", o.MaxControlLine)
 	case o.MaxPending < int64(o.MaxPayload):
 		return nil, fmt.Errorf("max_pending %d: less than max_payload (%d), so that no client could get the largest message", o.MaxPending, o.MaxPayload)
 	}

@@ -32,7 +32,7 @@ type largePool struct {
 	free []weak.Pointer[slab]
 }
 
-// get returns a slab with room for n to 2n octets. It drops the unfit ones that it meets.
+// get returns a slab with room for n to 2n bytes. It drops the unfit ones that it meets.
 func (p *largePool) get(n int) *slab {
 	p.mu.Lock()
 	for last := len(p.free) - 1; last >= 0; last-- {

@@ -8,10 +8,10 @@ func TestLargePoolReusesFittingSlabs(t *testing.T) {
 		s := p.get(100)
 		p.put(s)
 		if got := p.get(n); (got == s) != fits || cap(got.b) < n {
-			t.Errorf("%d octets: reused %t, room for %d", n, got == s, cap(got.b))
+			t.Errorf("%d bytes: reused %t, room for %d", n, got == s, cap(got.b))
 		}
 		if p.get(100) == s {
-			t.Errorf("%d octets: the slab stays in the pool", n)
+			t.Errorf("%d bytes: the slab stays in the pool", n)
 		}
 	}
 }

@@ -68,7 +68,7 @@ func TestBackPressure(t *testing.T) {
 		for left > 0 {
 			n, err := r.conn.Read(buf)
 			if err != nil {
-				done <- fmt.Errorf("%d octets missing: %w", left, err)
+				done <- fmt.Errorf("%d bytes missing: %w", left, err)
 				return
 			}
 			left -= n

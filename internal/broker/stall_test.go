@@ -87,7 +87,7 @@ func TestOwnPace(t *testing.T) {
 				want += n * (tc.subs - 10) // sids of two digits
 			}
 			if got, err := io.CopyN(io.Discard, r.r, int64(want)); err != nil {
-				t.Fatalf("%d of %d octets: %v", got, want, err)
+				t.Fatalf("%d of %d bytes: %v", got, want, err)
 			}
 			r.expect("PONG\r\n")
 			check(t, <-sent)
@@ -199,7 +199,7 @@ func TestHalfClosed(t *testing.T) {
 			until(t, "the server knows", func() bool { return !s.Account().HasInterest("a") })
 			got, err := io.ReadAll(conn)
 			if want := count*(size+len("MSG a 1 65536\r\n\r\n")) + len("PONG\r\n"); err != nil || len(got) != want {
-				t.Errorf("%d of %d octets, then %v", len(got), want, err)
+				t.Errorf("%d of %d bytes, then %v", len(got), want, err)
 			}
 		})
 	}

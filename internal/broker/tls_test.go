@@ -285,7 +285,7 @@ func TestInProcess(t *testing.T) {
 	}
 	for range 100 {
 		if m := next(t, sub); len(m.Data) != 10000 {
-			t.Fatalf("%d octets", len(m.Data))
+			t.Fatalf("%d bytes", len(m.Data))
 		}
 	}
 	if _, err := nats.Connect("", nats.InProcessServer(s), nats.UserInfo("net", "n"), nats.Timeout(patience)); err == nil || !strings.Contains(err.Error(), "Authorization Violation") {

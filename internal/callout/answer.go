@@ -22,7 +22,7 @@ func (r *RefusedError) Error() string { return "the authorization service says: 
 // Errors for invalid responses.
 var (
 	ErrEmpty     = errors.New("the authorization service gives no reason; its answer is empty")
-	ErrTooLarge  = fmt.Errorf("the authorization service's answer has more than %d octets", MaxAnswer)
+	ErrTooLarge  = fmt.Errorf("the authorization service's answer has more than %d bytes", MaxAnswer)
 	ErrOtherUser = errors.New("the authorization service's answer is not about this login; it has to carry the user_nkey of the request")
 )
 
@@ -48,7 +48,7 @@ func (r *Request) Read(answer []byte) (*jwt.UserClaims, error) {
 	}
 	said, err := jwt.DecodeAuthorizationResponseClaims(string(answer))
 	if err != nil {
-		return nil, fmt.Errorf("the authorization service's answer is no signed authorization response: %w", err)
+		return nil, fmt.Errorf("the authorization service's answer is not a signed authorization response: %w", err)
 	}
 	if err := r.checkSigner(said); err != nil {
 		return nil, err

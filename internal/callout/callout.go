@@ -96,7 +96,7 @@ func (s *Server) Ask(to Service, login Login, until time.Time) (*Request, error)
 	claims.ClientInformation, claims.ConnectOptions, claims.TLS = login.Client, login.Connect, login.TLS
 	if to.XKey != "" {
 		if !nkeys.IsValidPublicCurveKey(to.XKey) {
-			return nil, fmt.Errorf("encrypt the authorization request: %q is no public xkey (X...)", to.XKey)
+			return nil, fmt.Errorf("encrypt the authorization request: %q is not a public xkey (X...)", to.XKey)
 		}
 		if claims.Server.XKey, err = s.box.PublicKey(); err != nil {
 			return nil, fmt.Errorf("key for encrypted authorization requests: %w", err)

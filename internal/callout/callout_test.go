@@ -194,7 +194,7 @@ func TestAnswer(t *testing.T) {
 		{"encrypted service in clear", secret, service{}, ""},
 		{"encrypted by somebody else", secret, service{box: foreign}, "is not encrypted for this server"},
 		{"encrypted, signed by another account", secret, service{box: box, signs: other}, "is not the issuer"},
-		{"encrypted unasked", plain, service{box: box}, "no signed authorization response"},
+		{"encrypted unasked", plain, service{box: box}, "not a signed authorization response"},
 
 		{"operator", operated, service{}, ""},
 		{"operator, signing keys", operated, service{signs: signing, names: signing, user: func(u *jwt.UserClaims) { u.IssuerAccount = issuer }, answer: func(a *jwt.AuthorizationResponseClaims) { a.IssuerAccount = issuer }}, ""},

@@ -97,7 +97,7 @@ func TestMistakesInAccounts(t *testing.T) {
 		"accounts { B { imports: [ { service: { account: \"$G\", subject: x } } ] } }":        `FILE:1: accounts.B.imports[0]: there is no account "$G"`,
 		"accounts { A { exports: [ { stream: x, accounts: [ TYPO ] } ] } }":                   `FILE:1: accounts: A exports "x" to "TYPO", and there is no such account`,
 		"accounts { B { imports: [ { service: { account: A } } ] } }":                         `FILE:1: accounts.B.imports[0]: account or subject is missing`,
-		"accounts {\n A { exports: [ { service: q } ], imports: [ { service: { account: B, subject: q } } ] }\n B { exports: [ { service: q } ]\n imports: [ { service: { account: A, subject: q } } ] } }": `FILE:4: accounts.B.imports[0]: messages would go round in circles: B → A → B; remove one of these imports`,
+		"accounts {\n A { exports: [ { service: q } ], imports: [ { service: { account: B, subject: q } } ] }\n B { exports: [ { service: q } ]\n imports: [ { service: { account: A, subject: q } } ] } }": `FILE:4: accounts.B.imports[0]: the imports form a cycle: B → A → B; remove one of these imports`,
 	} {
 		path := write(t, "x.conf", text)
 		_, err := Load(path, Edge)

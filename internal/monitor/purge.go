@@ -40,6 +40,6 @@ func (m *Monitor) purge(msg *broker.Msg) {
 		answer(api.ErrStreamGeneral.With("err", "account name can not contain path separators"))
 		return
 	}
-	m.o.Log.Info("all streams of an account are being deleted, as a user of the system account wants it", "account", name, "user", secret.Mask(msg.Client.User))
+	m.o.Log.Info("deleting all streams of an account at the request of a system user", "account", name, "user", secret.Mask(msg.Client.User))
 	m.o.Engine.PurgeAccount(name, answer)
 }

@@ -58,7 +58,7 @@ func (t *Trust) Signs(key string) bool {
 // Check returns an error if the claims are invalid or not signed by a trusted key.
 func (t *Trust) Check(c *jwt.AccountClaims) error {
 	if !t.Signs(c.Issuer) {
-		return fmt.Errorf("the JWT of account %s is signed by %s, which is no key of an operator that is trusted", label(c.Subject, c.Name), c.Issuer)
+		return fmt.Errorf("the JWT of account %s is signed by %s, which is not a trusted operator key", label(c.Subject, c.Name), c.Issuer)
 	}
 	if !nkeys.IsValidPublicAccountKey(c.Subject) {
 		return fmt.Errorf("the JWT is about %q, which is not the public key of an account", c.Subject)
@@ -211,7 +211,7 @@ func (a *Account) String() string { return label(a.Key, a.Name) }
 func (a *Account) Current(now time.Time) error {
 	switch {
 	case !a.Expires.IsZero() && !now.Before(a.Expires):
-		return fmt.Errorf("account %s has expired on %s; sign it anew, and push it: %w", a, a.Expires.UTC().Format(time.RFC3339), broker.ErrAccountExpired)
+		return fmt.Errorf("account %s has expired on %s; sign it again, and push it: %w", a, a.Expires.UTC().Format(time.RFC3339), broker.ErrAccountExpired)
 	case now.Before(a.NotBefore):
 		return fmt.Errorf("account %s is not valid before %s", a, a.NotBefore.UTC().Format(time.RFC3339))
 	}
@@ -274,7 +274,7 @@ func (a *Account) View(lookup func(key string) *Account, now time.Time) *View {
 // private export that a push adds stays closed until grants has run.
 func (a *Account) grants(im *imported, importer string, now time.Time) (activated bool, until time.Time, err error) {
 	if a == nil {
-		return false, until, errors.New("that account is not there")
+		return false, until, errors.New("that account is not loaded")
 	}
 	var covering []*export
 	for i := range a.exports {
@@ -305,7 +305,7 @@ func (a *Account) activates(im *imported, exports []*export, now time.Time) (unt
 	end := unixTime(act.Expires)
 	switch {
 	case act.IssuerAccount != "" && (act.IssuerAccount != a.Key || !signer):
-		return until, fmt.Errorf("its activation token is signed by %s, which is no signing key of that account", act.Issuer)
+		return until, fmt.Errorf("its activation token is signed by %s, which is not a signing key of that account", act.Issuer)
 	case !subject.Subset(im.Subject, string(act.ImportSubject)): // the JWT library lets a token for a.* pass for a.>
 		return until, fmt.Errorf("its activation token is only for %q", act.ImportSubject)
 	case !end.IsZero() && !now.Before(end):

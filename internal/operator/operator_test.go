@@ -56,7 +56,7 @@ func TestTrust(t *testing.T) {
 	byOperator, stranger, strictly := lax.Account("A"), other.Account("A"), strict.Account("A")
 	strict.SignWith(signing)
 	bySigningKey := strict.Account("B")
-	const foreign = "which is no key of an operator that is trusted"
+	const foreign = "which is not a trusted operator key"
 	for name, c := range map[string]struct {
 		trust *Trust
 		token string
@@ -146,7 +146,7 @@ func TestAdmit(t *testing.T) {
 		"another nonce":              {u: made.User("al"), edit: func(l *broker.Login) { l.Nonce = "n" }, want: "nonce is not signed"},
 		"bearer":                     {u: edited(func(c *jwt.UserClaims) { c.BearerToken = true }), edit: unsigned},
 		"revoked":                    {u: revoked, want: "has revoked"},
-		"revoked, then signed anew":  {u: old},
+		"revoked, then signed again": {u: old},
 		"expires":                    {u: made.User("al", optest.Expires(now.Add(time.Hour))), expires: now.Add(time.Hour)},
 		"expired":                    {u: made.User("al", optest.Expires(now)), want: "has expired"},
 		"not yet":                    {u: edited(func(c *jwt.UserClaims) { c.NotBefore = now.Unix() + 1 }), want: "not valid before"},
@@ -436,7 +436,7 @@ func TestView(t *testing.T) {
 		"no token":                 {im: jwt.Import{Subject: "private.a", Type: jwt.Stream}, err: "it is private"},
 		"token":                    {im: jwt.Import{Subject: "private.a", Type: jwt.Stream, Token: token(exporter.Pair, 0)}, want: stream},
 		"token of a signing key":   {im: jwt.Import{Subject: "private.a", Type: jwt.Stream, Token: token(signer, later)}, want: stream, until: later},
-		"token of another account": {im: jwt.Import{Subject: "private.a", Type: jwt.Stream, Token: token(stranger, 0)}, err: "no signing key"},
+		"token of another account": {im: jwt.Import{Subject: "private.a", Type: jwt.Stream, Token: token(stranger, 0)}, err: "not a signing key"},
 		"token that has expired":   {im: jwt.Import{Subject: "private.a", Type: jwt.Stream, Token: token(exporter.Pair, 1)}, err: "has expired"},
 		"no account's key":         {im: jwt.Import{Account: "../other?x=1", Subject: "x", Type: jwt.Stream}, err: "not the public key"},
 		"mapping function":         {im: jwt.Import{Subject: "a.{{split(1,-)}}.*", LocalSubject: "b.*", Type: jwt.Service}, err: "no mapping functions"},

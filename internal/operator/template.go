@@ -33,7 +33,7 @@ func (a *Account) fill(p *jwt.Permissions, u *jwt.UserClaims) error {
 			return err
 		}
 		if missing != "" {
-			return fmt.Errorf("%q is denied, and makes no subject for the user: a name or tag is missing, or has a blank", missing)
+			return fmt.Errorf("the deny entry %q expands to no subject for the user: a name or tag is missing or contains a space", missing)
 		}
 		if len(s.Allow) > 0 && len(allow) == 0 {
 			deny = append(deny, ">")

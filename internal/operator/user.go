@@ -66,7 +66,7 @@ func (a *Account) Place(l *broker.Login, u *jwt.UserClaims, now time.Time) (*bro
 	case may.BearerToken && a.noBearer:
 		return nil, fmt.Errorf("account %s permits no bearer tokens", a)
 	case may.ProxyRequired:
-		return nil, errors.New("the user has to come through a proxy that is trusted, and none is")
+		return nil, errors.New("the user must connect through a trusted proxy, and this server trusts none")
 	case !allowsConnType(may.AllowedConnectionTypes, l.ConnType):
 		return nil, fmt.Errorf("the user may connect as %s only", strings.Join(may.AllowedConnectionTypes, ", "))
 	case a.revoked.IsRevoked(u.Subject, unixTime(u.IssuedAt)):

@@ -110,7 +110,7 @@ func (r *Registry) Serve(b *broker.Server, engine *jetstream.Engine, system stri
 	for _, key := range early {
 		all.Go(func() {
 			if err := r.find(r.life, key); err != nil {
-				r.o.Log.Warn("an account that is needed from the start is not to be had; it is looked for again", "account", key, "err", err)
+				r.o.Log.Warn("cannot load an account that is needed at startup; retrying", "account", key, "err", err)
 				go r.retryFind(key)
 			}
 		})
@@ -166,7 +166,7 @@ func (r *Registry) Admit(ctx context.Context, l *broker.Login) (*broker.Admissio
 	case !a.Callout.IsEnabled():
 		return a.Admit(l, u, time.Now())
 	case r.o.Callout == nil:
-		return nil, fmt.Errorf("account %s leaves logins to an authorization service, and none can be asked", a)
+		return nil, fmt.Errorf("account %s requires an authorization service, but this server cannot call one", a)
 	}
 	return r.o.Callout(ctx, l, a, u)
 }
@@ -324,7 +324,7 @@ func (r *Registry) fetch(ctx context.Context, key string) *found {
 	return f
 }
 
-var errOther = errors.New("the JWT is that of another account")
+var errOther = errors.New("the JWT belongs to another account")
 
 // read decodes a JWT and checks that it belongs to the account with that key.
 func (r *Registry) read(key, token string) (*operator.Account, error) {

@@ -109,7 +109,7 @@ func (c *Cache) askFor(ctx context.Context, key string) error {
 	if a == nil {
 		if !c.rate.Allow() {
 			c.mu.Unlock()
-			return fmt.Errorf("not asked: clients want more than %d unknown accounts a second", asksPerSecond)
+			return fmt.Errorf("not asked: clients request more than %d unknown accounts per second", asksPerSecond)
 		}
 		a = &pendingFetch{done: make(chan struct{})}
 		c.asks[key] = a
@@ -147,7 +147,7 @@ func (c *Cache) Follow(ctx context.Context, hub Hub, up func() <-chan struct{}) 
 	for {
 		next := up()
 		if err := c.Refresh(ctx); err != nil && ctx.Err() == nil {
-			c.o.Log.Debug("accounts are served as they were", "err", err)
+			c.o.Log.Debug("accounts not refreshed from the hub; using the cached JWTs", "err", err)
 		}
 		select {
 		case <-next:
@@ -190,7 +190,7 @@ func (c *Cache) ask(ctx context.Context, keys []string) (changed []string, err e
 	hub := c.hub
 	c.mu.Unlock()
 	if hub == nil {
-		return nil, errors.New("there is none")
+		return nil, errors.New("no link to a hub")
 	}
 	for len(keys) > 0 {
 		var q strings.Builder
@@ -216,12 +216,12 @@ func (c *Cache) ask(ctx context.Context, keys []string) (changed []string, err e
 			}
 			at := slices.Index(left, key)
 			if at < 0 {
-				return changed, fmt.Errorf("it speaks of %.60q, which it was not asked about", key)
+				return changed, fmt.Errorf("the response names %.60q, which was not requested", key)
 			}
 			left = left[at+1:]
 			other, err := c.take(key, said)
 			if err != nil {
-				c.o.Log.Error("what the hub says about an account is not kept", "account", key, "err", err)
+				c.o.Log.Error("cannot store the hub's update of an account", "account", key, "err", err)
 			}
 			if other {
 				changed = append(changed, key)
@@ -239,7 +239,7 @@ func (c *Cache) take(key, said string) (changed bool, err error) {
 	switch said {
 	case saidUnknown:
 		if missing == nil {
-			c.o.Log.Warn("the hub does not know an account, which goes on here as it was: push it to the hub, or delete it there", "account", key)
+			c.o.Log.Warn("the hub does not know an account, so its cached JWT stays in use: push it to the hub, or delete it there", "account", key)
 		}
 		return false, nil
 	case saidDeleted:
@@ -248,7 +248,7 @@ func (c *Cache) take(key, said string) (changed bool, err error) {
 	if t, err := Peek(said); err != nil {
 		return false, err
 	} else if t.Subject != key {
-		return false, fmt.Errorf("%w: it is that of account %s", ErrDamaged, t.Subject)
+		return false, fmt.Errorf("%w: it belongs to account %s", ErrDamaged, t.Subject)
 	}
 	if err := c.makeRoom(key); err != nil {
 		return false, err

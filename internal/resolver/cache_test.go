@@ -100,7 +100,7 @@ func TestCacheFollowsItsHub(t *testing.T) {
 		time.Sleep(time.Hour)
 		synctest.Wait()
 		if n := traffic.Load(); n > 100 {
-			t.Errorf("%d octets about accounts that have not changed", n)
+			t.Errorf("%d bytes about accounts that have not changed", n)
 		}
 		save(t, hubDir, token(Token{Subject: one, Issued: 3}), true)
 		time.Sleep(time.Hour)
@@ -155,7 +155,7 @@ func TestCacheAsksInPieces(t *testing.T) {
 	var asked, want []string
 	c.setHub(func(_ context.Context, q []byte) ([]byte, error) {
 		if len(q) > 48<<10 {
-			t.Errorf("a question has %d octets", len(q))
+			t.Errorf("a question has %d bytes", len(q))
 		}
 		asked = append(asked, strings.Fields(string(q))...)
 		return nil, nil

@@ -29,7 +29,7 @@ const (
 
 var (
 	// ErrFull means that the directory has reached its limit of JWTs.
-	ErrFull = errors.New("there are as many JWTs as the resolver's limit permits")
+	ErrFull = errors.New("the resolver has reached its limit of JWTs")
 	// ErrNoDelete says that accounts may not be deleted.
 	ErrNoDelete = errors.New("accounts may not be deleted; set allow_delete in the resolver's configuration to permit it")
 )
@@ -123,7 +123,7 @@ func (d *Dir) read(key string) (string, *Token, error) {
 	jwt := strings.TrimSpace(string(text))
 	t, err := Peek(jwt)
 	if err == nil && t.Subject != key {
-		err = fmt.Errorf("%w: it is that of account %s", ErrDamaged, t.Subject)
+		err = fmt.Errorf("%w: it belongs to account %s", ErrDamaged, t.Subject)
 	}
 	if err != nil {
 		return "", nil, fmt.Errorf("%s: %w: push the account again", name, err)

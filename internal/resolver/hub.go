@@ -61,7 +61,7 @@ func Answer(ctx context.Context, from Resolver, question []byte, log *slog.Logge
 		case errors.Is(err, ErrUnknown):
 			jwt = saidUnknown
 		case err != nil:
-			log.Error("an edge asks for an account that cannot be had", "account", key, "err", err)
+			log.Error("cannot read an account that an edge requested", "account", key, "err", err)
 			continue
 		case has == fingerprint(jwt):
 			continue

@@ -58,7 +58,7 @@ func (t *Token) Expired(now time.Time) bool { return t.Expires > 0 && t.Expires 
 // Peek decodes the basic claims of an account JWT without verifying its signature.
 func Peek(jwt string) (*Token, error) {
 	if len(jwt) > MaxSize {
-		return nil, fmt.Errorf("%w: it has %d octets, more than %d", ErrDamaged, len(jwt), MaxSize)
+		return nil, fmt.Errorf("%w: it has %d bytes, more than %d", ErrDamaged, len(jwt), MaxSize)
 	}
 	parts := strings.Split(jwt, ".")
 	if len(parts) != 3 {

@@ -50,7 +50,7 @@ func sameServer(to *http.Request, via []*http.Request) error {
 		return fmt.Errorf("it redirects to another server, %s: name that one in the configuration if it is meant", to.URL.Host)
 	}
 	if len(via) >= 10 {
-		return errors.New("it redirects without end")
+		return errors.New("it redirects too often")
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func (u *URL) Fetch(ctx context.Context, key string) (string, error) {
 	if t, err := Peek(jwt); err != nil {
 		return fail(err)
 	} else if t.Subject != key {
-		return fail(fmt.Errorf("%w: it is that of account %s", ErrDamaged, t.Subject))
+		return fail(fmt.Errorf("%w: it belongs to account %s", ErrDamaged, t.Subject))
 	}
 	return jwt, nil
 }

@@ -33,10 +33,10 @@ func events(tb testing.TB, input []byte, cuts []byte) (list []string) {
 			}
 			if n == 0 {
 				if more <= len(buf) {
-					tb.Fatalf("asks for %d octets with %d at hand", more, len(buf))
+					tb.Fatalf("asks for %d bytes with %d at hand", more, len(buf))
 				}
 				if most := limits.ControlLine + verbRoom + limits.Payload + 2; more > most {
-					tb.Fatalf("asks for %d octets, more than any operation takes", more)
+					tb.Fatalf("asks for %d bytes, more than any operation takes", more)
 				}
 				need = more
 				break

@@ -62,7 +62,7 @@ func (o *Configured) delegates(u *broker.User) bool {
 func (o *Configured) account(u *jwt.UserClaims) (*operator.Account, error) {
 	defaults, ok := o.Accounts[u.Audience]
 	if !ok {
-		return nil, fmt.Errorf("the authorization service places the user into account %q, which there is not; the audience of the user has to be the name of one of accounts, or $G", u.Audience)
+		return nil, fmt.Errorf("the authorization service places the user into account %q, which does not exist; the user's audience must name a configured account, or $G", u.Audience)
 	}
 	return operator.Configured(u.Audience, o.Issuer, defaults), nil
 }

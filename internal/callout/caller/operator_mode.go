@@ -35,7 +35,7 @@ func (o *OperatorMode) Admit(ctx context.Context, l *broker.Login, a *operator.A
 		account: func(u *jwt.UserClaims) (*operator.Account, error) {
 			to, err := o.Account(ctx, callout.AccountOf(u))
 			if err != nil {
-				return nil, fmt.Errorf("the authorization service places the user into an account that is not to be had: %w", err)
+				return nil, fmt.Errorf("the authorization service places the user into an account that cannot be loaded: %w", err)
 			}
 			return to, nil
 		},
