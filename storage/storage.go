@@ -66,7 +66,7 @@ var (
 	ErrClosed = errors.New("storage closed")
 	// ErrNoAddressSpace means that the process has too little address space left to map a file or
 	// to grow its map. This mostly affects 32-bit programs.
-	ErrNoAddressSpace = errors.New("no address space left to map a stream's file: close, purge or delete others, or run the program of 64 bits")
+	ErrNoAddressSpace = errors.New("no address space left to map a stream's file: close, purge or delete others, or use the 64-bit program")
 	// ErrLocked means that another process uses the store directory.
 	ErrLocked = vfs.ErrLocked
 )

@@ -61,7 +61,7 @@ type DB struct {
 	stuck   atomic.Bool
 }
 
-var errStuck = errors.New("a change before broke off and could not be taken back")
+var errStuck = errors.New("an earlier transaction failed and could not be rolled back")
 
 // OnFail sets a callback for errors of Put that wrap storage.ErrFailed. It runs on the goroutine
 // that called Put.

@@ -63,7 +63,7 @@ func (d *DB) Walk() error {
 			return err
 		}
 		if fi.Size() < tx.Size() { // even if only free pages are missing: the next write uses them
-			return &storage.CorruptError{File: d.path, Reason: fmt.Sprintf("the file has been cut to %d of %d bytes", fi.Size(), tx.Size())}
+			return &storage.CorruptError{File: d.path, Reason: fmt.Sprintf("the file is truncated to %d of %d bytes", fi.Size(), tx.Size())}
 		}
 		return boltfile.CheckLengths(tx)
 	})

@@ -463,7 +463,7 @@ func (s *Store) writeRepairing(f memtable.Frozen) error {
 	}
 	if err == nil && bad {
 		ds.badPosts.Store(false)
-		s.log.Warn("Damaged indexes of a message store have been made anew from its messages.", "file", ds.path)
+		s.log.Warn("Damaged indexes of a message store have been rebuilt from its messages.", "file", ds.path)
 	}
 	return err
 }

@@ -66,7 +66,7 @@ func TestChunkRoundTrip(t *testing.T) {
 				t.Fatalf("%+v became %+v, %v", want, m, err)
 			}
 			if len(c.record(i)) != recordSize(&want) {
-				t.Fatalf("a record of %d octets, expected are %d", len(c.record(i)), recordSize(&want))
+				t.Fatalf("a record of %d bytes, expected are %d", len(c.record(i)), recordSize(&want))
 			}
 		}
 		// Lookups agree with a linear scan.

@@ -100,12 +100,12 @@ func (s *Store) Waste() (Waste, error) {
 	w := Waste{Live: int64(st.Bytes)}
 	f, err := s.openRaw()
 	if err != nil {
-		return w, fmt.Errorf("look at message store: %w", err)
+		return w, fmt.Errorf("stat message store: %w", err)
 	}
 	defer f.Close() // read-only
 	fi, err := f.Stat()
 	if err != nil {
-		return w, fmt.Errorf("look at message store: %w", err)
+		return w, fmt.Errorf("stat message store: %w", err)
 	}
 	w.File = fi.Size()
 	p := boltpages.Open(f, w.File)
@@ -188,10 +188,10 @@ func (s *Store) Compact(ctx context.Context, o CompactOptions) (CompactReport, e
 	}
 	room, err := o.Free(filepath.Dir(ds.path))
 	if err != nil {
-		return fail(fmt.Errorf("ask how much room there is: %w", err))
+		return fail(fmt.Errorf("query free disk space: %w", err))
 	}
 	if need := waste.Need(); room < need {
-		return fail(fmt.Errorf("%w: it needs room for %d MiB beside the file, the file system has %d MiB", ErrPostponed, need>>20, room>>20))
+		return fail(fmt.Errorf("%w: it needs %d MiB of free space, the file system has %d MiB", ErrPostponed, need>>20, room>>20))
 	}
 	path := ds.path + compactSuffix
 	fail = func(err error) (CompactReport, error) {
@@ -277,7 +277,7 @@ func (c *compaction) run() error {
 		}
 		switch copied += int64(n); {
 		case copied > 4*patience:
-			return fmt.Errorf("%w: what comes in comes in faster than it can be copied", ErrPostponed)
+			return fmt.Errorf("%w: messages arrive faster than they can be copied", ErrPostponed)
 		case copied > patience:
 			c.limit.SetLimit(rate.Inf)
 		}

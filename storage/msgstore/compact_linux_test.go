@@ -40,6 +40,6 @@ func TestCompactKeepsOldFileUntilRenameIsDurable(t *testing.T) {
 		t.Fatalf("got %v, want a failed sync", err)
 	}
 	if got := size(); got != want {
-		t.Errorf("the old file has %d octets, want %d", got, want)
+		t.Errorf("the old file has %d bytes, want %d", got, want)
 	}
 }

@@ -59,7 +59,7 @@ func TestCompactNotesSparse(t *testing.T) {
 	holds(t, s, want)
 	checkpoint(t, s, 3)
 	if got, live := chunkBytes(t, s), int64(s.State().Bytes); got > 2*live {
-		t.Errorf("chunks of %d octets for %d of messages", got, live)
+		t.Errorf("chunks of %d bytes for %d of messages", got, live)
 	}
 	holds(t, s, want)
 	checkedOnDisk(t, s)

@@ -23,7 +23,7 @@ func TestRangeReadsLittleAhead(t *testing.T) {
 	}
 	runtime.ReadMemStats(&after)
 	if got := (after.TotalAlloc - before.TotalAlloc) / rounds; got > 4*wanted*size {
-		t.Errorf("reading %d octets allocates %d", wanted*size, got)
+		t.Errorf("reading %d bytes allocates %d", wanted*size, got)
 	}
 }
 
@@ -46,7 +46,7 @@ func TestSubjectsDuringCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	if burst := s.TableBytes(); burst < 2*steady {
-		t.Errorf("the same load counts %d octets during a checkpoint and %d without", burst, steady)
+		t.Errorf("the same load counts %d bytes during a checkpoint and %d without", burst, steady)
 	}
 	if got := memtable.InMemory(s.Table); got != n {
 		t.Errorf("%d subjects are in memory, want %d", got, n)
@@ -59,6 +59,6 @@ func TestSubjectsDuringCheckpoint(t *testing.T) {
 		}
 	}
 	if got := s.TableBytes(); got != 0 {
-		t.Errorf("an empty table counts %d octets", got)
+		t.Errorf("an empty table counts %d bytes", got)
 	}
 }

@@ -111,7 +111,7 @@ func (s sealer) sum(version byte, key, content []byte) uint32 {
 var (
 	errVersion  = errors.New("its layout is of an unknown version")
 	errChecksum = errors.New("it fails its checksum")
-	errLayout   = errors.New("its content makes no sense")
+	errLayout   = errors.New("its content is malformed")
 )
 
 // open verifies v and returns its content.

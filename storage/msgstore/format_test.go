@@ -50,7 +50,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add((&subjEntry{tag: 7, now: memtable.Subject{ID: 3}, old: memtable.Subject{ID: 3, Msgs: 2, Bytes: 90, First: 5, Last: 9}}).encode(nil))
 	f.Fuzz(func(t *testing.T, c []byte) {
 		if seqs, err := decodePosts(c, 1, nil); err == nil && len(seqs) > len(c) {
-			t.Fatalf("%d sequences out of %d octets", len(seqs), len(c))
+			t.Fatalf("%d sequences out of %d bytes", len(seqs), len(c))
 		}
 		if e, err := decodeEntry("s", c); err == nil {
 			if again, err := decodeEntry("s", e.encode(nil)); err != nil || again != e {
@@ -58,7 +58,7 @@ func FuzzDecode(f *testing.F) {
 			}
 		}
 		if _, _, _, spans, err := decodeState(c); err == nil && len(spans) > len(c) {
-			t.Fatalf("%d spans out of %d octets", len(spans), len(c))
+			t.Fatalf("%d spans out of %d bytes", len(spans), len(c))
 		}
 	})
 }

@@ -267,7 +267,7 @@ func (ds *diskStore) freeSum(txid uint64) (uint32, error) {
 }
 
 // ErrStale means that a store's file is behind its high-water mark; see StaleError.
-var ErrStale = errors.New("the store is older than it has been")
+var ErrStale = errors.New("the store's file is outdated")
 
 // StaleError reports that a store's file is behind its high-water mark, and that the log no longer
 // has the records in between. It wraps ErrStale and storage.ErrCorrupt.
@@ -285,10 +285,10 @@ type StaleError struct {
 
 // Error describes the loss and the remedy.
 func (e *StaleError) Error() string {
-	what := fmt.Sprintf("it reflects the log up to record %d, and has been at %d", e.Applied, e.HighWater.Applied)
+	what := fmt.Sprintf("it reflects the log up to record %d, but had reached record %d", e.Applied, e.HighWater.Applied)
 	switch {
 	case e.Missing:
-		what = fmt.Sprintf("it is gone, and has been at record %d", e.HighWater.Applied)
+		what = fmt.Sprintf("it is missing, but had reached record %d", e.HighWater.Applied)
 	case e.Foreign:
 		what = "it belongs to another store"
 	}
@@ -326,7 +326,7 @@ func (s *Store) checkHighWater(o Options, missing bool) error {
 		return nil
 	}
 	if !foreign && o.WALOldest != 0 && o.WALOldest <= lsn+1 {
-		s.log.Warn("A message store is older than it has been, and comes up to date from the log.",
+		s.log.Warn("A message store's file is outdated, and will catch up from the log.",
 			"file", ds.path, "applied_lsn", lsn, "was_lsn", s.highWater.Applied)
 		return nil
 	}

@@ -26,7 +26,7 @@ func TestHighWaterRoundTrip(t *testing.T) {
 		if got, err := decodeHighWater(b); err != nil || got != f || len(b) != highWaterSlot {
 			t.Fatalf("%+v became %+v, %v", f, got, err)
 		}
-		b[rapid.IntRange(0, highWaterSlot-1).Draw(t, "octet")] ^= 1 << rapid.IntRange(0, 7).Draw(t, "bit")
+		b[rapid.IntRange(0, highWaterSlot-1).Draw(t, "byte")] ^= 1 << rapid.IntRange(0, 7).Draw(t, "bit")
 		if _, err := decodeHighWater(b); err == nil {
 			t.Fatal("a flipped bit goes unnoticed")
 		}

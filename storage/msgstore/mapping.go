@@ -112,7 +112,7 @@ func (s *Store) growMap() error {
 		return storage.ErrClosed
 	}
 	if had >= ds.mapping.most {
-		return fmt.Errorf("%w: the file has all the %d MiB that one may have here", storage.ErrNoAddressSpace, had>>20)
+		return fmt.Errorf("%w: the file has reached this program's limit of %d MiB", storage.ErrNoAddressSpace, had>>20)
 	}
 	if err := ds.openDB.close(); err != nil {
 		ds.failed.Store(true)

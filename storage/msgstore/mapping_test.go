@@ -47,7 +47,7 @@ func TestMapHasLimit(t *testing.T) {
 	}
 	fill()
 	if st := s.State(); st.Bytes < limit/2 {
-		t.Fatalf("with %d octets in it a file of %d is full", st.Bytes, limit)
+		t.Fatalf("with %d bytes in it a file of %d is full", st.Bytes, limit)
 	}
 	if _, err := s.Purge("", 0, 0); err != nil {
 		t.Fatal(err)
@@ -82,7 +82,7 @@ func TestMapOfLongFile(t *testing.T) {
 		0: 8 << 20, 5 << 20: 8 << 20, 7 << 20: 16 << 20, 63 << 20: 64 << 20, 64 << 20: 64 << 20, 64<<20 + 1: maxInt32,
 	} {
 		if got := m.of(length); got != want {
-			t.Errorf("of a file of %d octets %d are mapped, want %d", length, got, want)
+			t.Errorf("of a file of %d bytes %d are mapped, want %d", length, got, want)
 		}
 	}
 }

@@ -165,7 +165,7 @@ func Open(dir string, o Options) (*Store, error) {
 			return nil, fmt.Errorf("open message store: %w", asFailed(err))
 		}
 	case errors.Is(highWaterErr, storage.ErrCorrupt):
-		o.Log.Error("Nobody can tell whether a message store is as new as it has been.", "error", highWaterErr)
+		o.Log.Error("A message store's floor file is damaged, so an outdated store cannot be detected.", "error", highWaterErr)
 	default:
 		return nil, fmt.Errorf("open message store: %w", highWaterErr)
 	}
@@ -212,11 +212,11 @@ func Open(dir string, o Options) (*Store, error) {
 	}
 	s.configureTable(o)
 	if err := removeLeftovers(path); err != nil {
-		s.log.Warn("What a repair or compaction that was cut short has left could not be removed.", "error", err)
+		s.log.Warn("The temporary file of an interrupted repair or compaction could not be removed.", "error", err)
 	}
 	for _, left := range []string{s.disk.freshPath(), s.disk.freshPath() + ".new"} {
 		if err := boltfile.Remove(left); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			s.log.Warn("What a checkpoint that was cut short has left could not be removed.", "file", left, "error", err)
+			s.log.Warn("The temporary file of an interrupted checkpoint could not be removed.", "file", left, "error", err)
 		}
 	}
 	if st := s.State(); st.Subjects > eagerSubjects && !o.lazy {
@@ -336,7 +336,7 @@ func (s *Store) load(lazy bool) error {
 			return err
 		}
 		if !memtable.Consistent(s.Table) {
-			return ds.corruptIndex("index of deleted messages", fmt.Errorf("%w: it leaves another number of messages", errDamagedIndex))
+			return ds.corruptIndex("index of deleted messages", fmt.Errorf("%w: it disagrees with the number of messages", errDamagedIndex))
 		}
 		return nil
 	})

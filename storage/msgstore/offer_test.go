@@ -115,7 +115,7 @@ func TestShipToAnyBase(t *testing.T) {
 			sent, lacking := copyOver(t, s, base), 0
 			s.Range(last+1, func(m storage.Message) bool { lacking += int(m.Size()); return true })
 			if (kind == "behind" || kind == "closed") && sent > lacking+2500 {
-				t.Errorf("%d octets were sent for %d that the base lacks", sent, lacking)
+				t.Errorf("%d bytes were sent for %d that the base lacks", sent, lacking)
 			}
 		})
 	}
@@ -140,7 +140,7 @@ func TestShipSendsOnlyWhatIsLacking(t *testing.T) {
 	checkpoint(t, s, 2)
 	expect := func(name string, base Base, least, most int) {
 		sent := copyOver(t, s, base)
-		if t.Logf("%s: %d octets", name, sent); sent < least || sent > most {
+		if t.Logf("%s: %d bytes", name, sent); sent < least || sent > most {
 			t.Errorf("want %d to %d", least, most)
 		}
 	}
@@ -187,7 +187,7 @@ func TestReceiveStopsWithoutRoom(t *testing.T) {
 			return nil
 		}}, &sent)
 		if _, left := os.Stat(dir); !errors.Is(err, syscall.ENOSPC) || left == nil || granted == 0 && sent.Len() > 50 {
-			t.Errorf("after %d checks: %v; %d octets sent; directory left: %t", granted, err, sent.Len(), left == nil)
+			t.Errorf("after %d checks: %v; %d bytes sent; directory left: %t", granted, err, sent.Len(), left == nil)
 		}
 	}
 }

@@ -59,7 +59,7 @@ func TestOrphanedChunk(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(r.Lost) != 1 || r.Lost[0] != (storage.Span{First: uint64(first), Last: uint64(first)}) || r.Kept != 999 {
-			t.Errorf("%d octets of %#x: lost %v, kept %d", n, with, r.Lost, r.Kept)
+			t.Errorf("%d bytes of %#x: lost %v, kept %d", n, with, r.Lost, r.Kept)
 		}
 	}
 }

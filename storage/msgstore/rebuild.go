@@ -126,7 +126,7 @@ func (ds *diskStore) rebuildPosts(tx *bbolt.Tx, st storage.State) error {
 // are unknown.
 func (s *Store) rebuild(cause error) error {
 	ds := s.disk
-	s.log.Warn("The indexes of a message store are damaged and are made anew from its messages.", "file", ds.path, "cause", cause)
+	s.log.Warn("The indexes of a message store are damaged and are being rebuilt from its messages.", "file", ds.path, "cause", cause)
 	var lost []uint64
 	doubtful := 0
 	err := ds.update(func(tx *bbolt.Tx) error {
@@ -201,11 +201,11 @@ func (s *Store) rebuild(cause error) error {
 		return ds.putState(tx, lsn, st, nextID, spans)
 	})
 	if err != nil {
-		return fmt.Errorf("make indexes of %s anew: %w", ds.path, err)
+		return fmt.Errorf("rebuild indexes of %s: %w", ds.path, err)
 	}
 	ds.cut.Store(0)
 	if doubtful > 0 {
-		s.log.Error("Notes of deletions are lost: deleted messages may be back.", "file", ds.path, "sequences", doubtful*pageSeqs)
+		s.log.Error("Deletion bitmaps are lost: deleted messages may reappear.", "file", ds.path, "sequences", doubtful*pageSeqs)
 	}
 	if len(lost) > 0 {
 		s.log.Error("Damaged messages are lost.", "file", ds.path, "count", len(lost), "first_seq", lost[0], "last_seq", lost[len(lost)-1])

@@ -141,7 +141,7 @@ func TestRemovalOverDamage(t *testing.T) {
 				totalBytes += m.Size()
 			}
 			if st := s.State(); st.Bytes != totalBytes {
-				t.Errorf("%d octets, want %d", st.Bytes, totalBytes)
+				t.Errorf("%d bytes, want %d", st.Bytes, totalBytes)
 			}
 			if what == "messages" && len(r.Lost) == 0 || what == "postings" && len(r.Lost) > 0 {
 				t.Errorf("lost: %v", r.Lost)
@@ -189,7 +189,7 @@ func TestHiddenSizes(t *testing.T) {
 		totalBytes += m.Size()
 	}
 	if st := s.State(); st.Bytes != totalBytes || hidden < 20 {
-		t.Errorf("%d octets without %d messages, want %d", st.Bytes, hidden, totalBytes)
+		t.Errorf("%d bytes without %d messages, want %d", st.Bytes, hidden, totalBytes)
 	}
 	p.exact(t, s)
 }
@@ -307,7 +307,7 @@ func TestSumsOverDamage(t *testing.T) {
 				left = append(left, msgs[i])
 			}
 			if st := s.State(); st.Msgs != uint64(len(left)) || st.Bytes != sizes(left...) {
-				t.Errorf("%d messages of %d octets are left, want %d of %d", st.Msgs, st.Bytes, len(left), sizes(left...))
+				t.Errorf("%d messages of %d bytes are left, want %d of %d", st.Msgs, st.Bytes, len(left), sizes(left...))
 			}
 			if c.hidden != (told > 0) {
 				t.Errorf("a repair is told of it %d times", told)
@@ -316,7 +316,7 @@ func TestSumsOverDamage(t *testing.T) {
 				t.Fatal(err)
 			}
 			if st := s.State(); st.Msgs != uint64(len(left)) || st.Bytes != sizes(left...) {
-				t.Errorf("%d messages of %d octets are there after a repair, want %d of %d", st.Msgs, st.Bytes, len(left), sizes(left...))
+				t.Errorf("%d messages of %d bytes are there after a repair, want %d of %d", st.Msgs, st.Bytes, len(left), sizes(left...))
 			}
 		})
 	}

@@ -276,10 +276,10 @@ func pruneQuarantined(path, newest string, log *slog.Logger) {
 			continue
 		}
 		if err := boltfile.Remove(name); err != nil {
-			log.Warn("An old damaged file that a repair has kept could not be removed.", "file", name, "error", err)
+			log.Warn("An old quarantined file could not be removed.", "file", name, "error", err)
 			continue
 		}
-		log.Warn("An old damaged file that a repair had kept has been removed, as there are newer ones.",
+		log.Warn("An old quarantined file has been removed, because there are newer ones.",
 			"file", name, "bytes", fi.Size(), "kept_at_most", MaxQuarantined, "bytes_at_most", MaxQuarantinedBytes)
 	}
 }
@@ -353,7 +353,7 @@ func (s *Store) Repair(ctx context.Context, alone func(step func() error) error)
 		})
 	}
 	if err != nil {
-		return RepairReport{}, fmt.Errorf("repair %s: bring what is in memory into the new file: %w", ds.path, err)
+		return RepairReport{}, fmt.Errorf("repair %s: apply unsaved changes to the new file: %w", ds.path, err)
 	}
 	s.applied.Store(uint64(r.Applied))
 	ds.badPosts.Store(false)

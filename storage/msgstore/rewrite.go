@@ -31,7 +31,7 @@ func removeLeftovers(path string) error {
 	for _, suffix := range []string{repairSuffix, compactSuffix} {
 		for _, name := range []string{path + suffix, path + suffix + ".new"} {
 			if err := os.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return fmt.Errorf("remove what is left of a file: %w", err)
+				return fmt.Errorf("remove temporary file: %w", err)
 			}
 		}
 	}

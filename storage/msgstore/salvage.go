@@ -148,10 +148,10 @@ func roomFor(dir string, n int64, free func(string) (int64, error)) error {
 	}
 	has, err := free(dir)
 	if err != nil {
-		return fmt.Errorf("ask how much room there is: %w", err)
+		return fmt.Errorf("query free disk space: %w", err)
 	}
 	if has < n {
-		return fmt.Errorf("%d octets are needed beside the file, the file system has %d: %w", n, has, syscall.ENOSPC)
+		return fmt.Errorf("%d free bytes are needed, the file system has %d: %w", n, has, syscall.ENOSPC)
 	}
 	return nil
 }

@@ -76,7 +76,7 @@ func (s *salvage) identity() error {
 		return err
 	}
 	if len(found) != 1 {
-		return &storage.CorruptError{File: s.path, Reason: "nothing tells which store it is of, so that nothing in it can be believed; restore the store from a backup"}
+		return &storage.CorruptError{File: s.path, Reason: "the store's identity is lost, so no data in the file can be verified; restore the store from a backup"}
 	}
 	for uid := range found {
 		s.ds.seals(uid)
@@ -161,7 +161,7 @@ func (s *salvage) state() error {
 	}
 	s.whole = false
 	if s.hint != nil {
-		s.damaged("the state of the store in the file is lost or old; memory has it")
+		s.damaged("the state of the store in the file is lost or outdated; the state in memory is used")
 		h := s.hint
 		s.lsn, s.nextID, s.spans = h.applied, h.nextID, h.spans
 		s.st = storage.State{First: h.first, Last: h.last}
@@ -187,10 +187,10 @@ func (s *salvage) state() error {
 	}
 	switch {
 	case found && sum.lsn >= want:
-		s.damaged("the state of the store at the last commit is lost; that at LSN %d is used", sum.lsn)
+		s.damaged("the state of the store at the last commit is lost; the state at LSN %d is used", sum.lsn)
 		s.lsn, s.st, s.nextID, s.spans = sum.lsn, sum.st, sum.nextID, sum.spans
 	case s.highWater != nil:
-		s.damaged("the state of the store is lost; that at LSN %d is put together, which the floor file knows", s.highWater.Applied)
+		s.damaged("the state of the store is lost; the state at LSN %d is rebuilt from the floor file", s.highWater.Applied)
 		s.lsn = s.highWater.Applied
 		s.st = storage.State{First: max(s.highWater.First, 1), Last: s.highWater.Last, LastTime: s.highWater.LastTime}
 		if found {
@@ -198,7 +198,7 @@ func (s *salvage) state() error {
 			s.spans, s.nextID = sum.spans, sum.nextID
 		}
 	default:
-		return &storage.CorruptError{File: s.path, Reason: "no state of the store can be found in it, and there is no floor file that knows one; restore the store from a backup"}
+		return &storage.CorruptError{File: s.path, Reason: "no state of the store can be found in it, and there is no intact floor file; restore the store from a backup"}
 	}
 	return nil
 }
@@ -233,7 +233,7 @@ func (s *salvage) deletions() error {
 		if ok {
 			add(no, p)
 		} else {
-			s.damaged("notes of deletions, page %d: those under key %x fail their checksum", e.Page, k)
+			s.damaged("deletion bitmaps, page %d: the one under key %x fails its checksum", e.Page, k)
 		}
 		return ok
 	})

@@ -295,7 +295,7 @@ func (p *sample) compare(t fataler, s *Store, r RepairReport, hit func(pages []u
 		t.Errorf("range: %v", err)
 	}
 	if st := s.State(); uint64(len(seen)) != st.Msgs || totalBytes != st.Bytes || len(perSubject) != st.Subjects {
-		t.Errorf("%d messages of %d octets read, with %d subjects; state %+v", len(seen), totalBytes, len(perSubject), st)
+		t.Errorf("%d messages of %d bytes read, with %d subjects; state %+v", len(seen), totalBytes, len(perSubject), st)
 	}
 	for seq := range p.msgs {
 		lost := inSpans(r.Lost, seq)
@@ -430,11 +430,11 @@ func TestSalvageFlippedKeys(t *testing.T) {
 		dir := p.damaged(t, file)
 		r, err := Salvage(dir, SalvageOptions{Log: quiet()})
 		if err != nil {
-			t.Fatalf("octet %d: %v", i, err)
+			t.Fatalf("byte %d: %v", i, err)
 		}
 		p.check(t, dir, r, func(pages []uint64) bool { return slices.Contains(pages, uint64(at/pageSize)) }, true)
 		if t.Failed() {
-			t.Fatalf("octet %d: %+v", i, r)
+			t.Fatalf("byte %d: %+v", i, r)
 		}
 		os.RemoveAll(dir)
 	}
@@ -464,7 +464,7 @@ func TestSalvageRandomPages(t *testing.T) {
 				other := rapid.Uint64Range(0, pages-1).Draw(t, "other")
 				copy(file[at:at+pageSize], p.file[other*pageSize:(other+1)*pageSize])
 			case 2:
-				off := at + rapid.Uint64Range(0, pageSize-1).Draw(t, "octet")
+				off := at + rapid.Uint64Range(0, pageSize-1).Draw(t, "byte")
 				file[off] ^= 1 << rapid.IntRange(0, 7).Draw(t, "bit")
 			case 3:
 				from := rapid.Uint64Range(0, 7).Draw(t, "sector") * 512
@@ -525,7 +525,7 @@ func TestSalvageFileLevel(t *testing.T) {
 		{"cut a little", cut(size - 100), ""},
 		{"cut in half", cut(size / 2), "some"},
 		{"cut to metas", cut(2 * pageSize), "everything"},
-		{"cut to an octet", cut(1), "everything"},
+		{"cut to a byte", cut(1), "everything"},
 		{"empty", []byte{}, "everything"},
 		{"zeros", make([]byte, size), "everything"},
 		{"gone", nil, "everything"},

@@ -35,9 +35,9 @@ func (s *salvage) each(bucket []byte, fn func(key, value []byte, e boltpages.Ent
 	b, ok := s.buckets[string(bucket)]
 	if !ok {
 		if s.meta >= 0 {
-			s.damaged("bucket %q is nowhere", bucket)
+			s.damaged("bucket %q is missing", bucket)
 		}
-		s.hidden[string(bucket)] = append(s.hidden[string(bucket)], boltpages.Damage{Kind: boltpages.KindPage, Reason: "the bucket is nowhere"})
+		s.hidden[string(bucket)] = append(s.hidden[string(bucket)], boltpages.Damage{Kind: boltpages.KindPage, Reason: "the bucket is missing"})
 		return
 	}
 	w := s.f.NewWalker(func(d boltpages.Damage) {

@@ -435,7 +435,7 @@ func TestFreshFile(t *testing.T) {
 			fillMessages(t, s, 10_000, 2000, "old")
 			checkpoint(t, s, 2)
 			if n := fileSize(t, s); n < 20e6 {
-				t.Fatalf("%d octets", n)
+				t.Fatalf("%d bytes", n)
 			}
 			uid := s.disk.uid
 			if how == "purge" {
@@ -451,7 +451,7 @@ func TestFreshFile(t *testing.T) {
 			}
 			checkpoint(t, s, 3)
 			if n := fileSize(t, s); n > 4<<20 {
-				t.Fatalf("%d octets with 50 messages", n)
+				t.Fatalf("%d bytes with 50 messages", n)
 			}
 			want := map[uint64]string{}
 			for seq := uint64(10_001); seq <= 10_050; seq++ {
@@ -517,7 +517,7 @@ func TestKeysReclaimed(t *testing.T) {
 	}
 	t.Logf("live %d, file %d, used %d: %.2f", live, info.Size, used, float64(used)/float64(live))
 	if used > 2*live+live/4 || info.Size > 3*live+allocSize {
-		t.Errorf("a file of %d octets, of which %d are used, for %d that live", info.Size, used, live)
+		t.Errorf("a file of %d bytes, of which %d are used, for %d that live", info.Size, used, live)
 	}
 	check := func() {
 		t.Helper()

@@ -607,7 +607,7 @@ func (ds *diskStore) neighbour(k, v []byte, name string, order int) error {
 		return nil
 	}
 	if strings.Compare(string(k), name) != order {
-		return ds.corruptIndex("summaries of the subjects", fmt.Errorf("%q stands in the place of %q", k, name))
+		return ds.corruptIndex("summaries of the subjects", fmt.Errorf("found %q in the place of %q", k, name))
 	}
 	_, err := ds.parseSubject(k, v)
 	return err

@@ -33,7 +33,7 @@ func TestLargeMessageWrittenOnce(t *testing.T) {
 		checkpoint(t, s, storage.LSN(seq))
 	}
 	if most := int64(n * size * 17 / 10); wrote > most {
-		t.Errorf("%d octets have been written for %d, want at most %d", wrote, n*size, most)
+		t.Errorf("%d bytes have been written for %d, want at most %d", wrote, n*size, most)
 	}
 	check := func(first, last uint64) {
 		t.Helper()
@@ -72,7 +72,7 @@ func TestLargeMessageWrittenOnce(t *testing.T) {
 	}
 	checkpoint(t, s, n+3)
 	if left := chunkBytes(t, s); left >= size {
-		t.Errorf("%d octets of messages are left, want none", left)
+		t.Errorf("%d bytes of messages are left, want none", left)
 	}
 	check(n+2, n+1)
 	if err := s.Close(); err != nil {

@@ -32,6 +32,6 @@ func TestClear(t *testing.T) {
 	clear(want[1000:150_000])
 	clear(want[size-10:])
 	if err != nil || !bytes.Equal(got, want) {
-		t.Errorf("%d octets, %v", len(got), err)
+		t.Errorf("%d bytes, %v", len(got), err)
 	}
 }

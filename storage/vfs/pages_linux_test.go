@@ -53,7 +53,7 @@ func TestWritePageKilled(t *testing.T) {
 	}
 }
 
-// writePages writes pages of equal octets until the process is killed.
+// writePages writes pages of identical bytes until the process is killed.
 func writePages(t *testing.T, name string) {
 	f, err := vfs.OS.Open(name, false)
 	if err != nil {

@@ -49,7 +49,7 @@ func TestPinShrinksOnlyOrphans(t *testing.T) {
 			fi, err := f.Stat()
 			check(err)
 			if fi.Size() != tc.want {
-				t.Errorf("%d octets are left, want %d", fi.Size(), tc.want)
+				t.Errorf("%d bytes are left, want %d", fi.Size(), tc.want)
 			}
 		})
 	}

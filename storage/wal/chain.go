@@ -65,7 +65,7 @@ func link(files []liveFile) chain {
 	case last != nil && last.sealed:
 		path := filepath.Join(filepath.Dir(last.path), segmentName(last.hdr.num+1, liveSuffix))
 		c.after = &Lost{First: next, Uncertain: true, Room: RoomSegment, File: path, Reason: "the segment is missing"}
-		c.damage = append(c.damage, &CorruptError{path, 0, "the segment is missing that follows " + filepath.Base(last.path)})
+		c.damage = append(c.damage, &CorruptError{path, 0, "a segment is missing after " + filepath.Base(last.path)})
 	}
 	return c
 }

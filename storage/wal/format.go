@@ -231,7 +231,7 @@ func decodeSegmentHeader(name string, b []byte) (h segmentHeader, err error) {
 	case h.cipher != 0 || h.key != 0:
 		return h, fmt.Errorf("log segment %s is encrypted (cipher %d, key %d): %w", name, h.cipher, h.key, ErrFormat)
 	case h.first == 0 || h.prev == 0 || h.prev > h.first:
-		return h, &CorruptError{name, 32, "segment header makes no sense"}
+		return h, &CorruptError{name, 32, "segment header is invalid"}
 	}
 	return h, nil
 }

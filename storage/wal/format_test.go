@@ -33,7 +33,7 @@ func TestSegmentHeader(t *testing.T) {
 		{"version", func(b []byte) []byte { b[8] = 9; fix(b); return b }, ErrFormat, "version 9"},
 		{"cipher", func(b []byte) []byte { b[10] = 1; fix(b); return b }, ErrFormat, "encrypted"},
 		{"key", func(b []byte) []byte { b[12] = 1; fix(b); return b }, ErrFormat, "encrypted"},
-		{"first", func(b []byte) []byte { b[32] = 0; fix(b); return b }, storage.ErrCorrupt, "no sense"},
+		{"first", func(b []byte) []byte { b[32] = 0; fix(b); return b }, storage.ErrCorrupt, "is invalid"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := decodeSegmentHeader("some.wal", c.change(good.encode()))

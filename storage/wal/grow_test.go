@@ -20,7 +20,7 @@ func TestSegmentsGrow(t *testing.T) {
 		synctest.Wait()
 		begins := disk.Used()
 		if begins > 7<<20 {
-			t.Fatalf("a log without a record takes %d octets", begins)
+			t.Fatalf("a log without a record takes %d bytes", begins)
 		}
 		fill := func(segments int, pause time.Duration) {
 			t.Helper()
@@ -39,7 +39,7 @@ func TestSegmentsGrow(t *testing.T) {
 		}
 		fill(4, 2*time.Second)
 		if used := disk.Used(); used > begins+2<<20 {
-			t.Errorf("with little to store it takes %d octets, at first %d", used, begins)
+			t.Errorf("with little to store it takes %d bytes, at first %d", used, begins)
 		}
 		fill(20, 0)
 		sizes := map[int]int{}
@@ -49,7 +49,7 @@ func TestSegmentsGrow(t *testing.T) {
 			}
 		}
 		if len(sizes) != 1 || sizes[full] < 3 {
-			t.Errorf("at full speed there are files of these lengths: %v, want %d octets each", sizes, full)
+			t.Errorf("at full speed there are files of these lengths: %v, want %d bytes each", sizes, full)
 		}
 		if err := l.Close(); err != nil {
 			t.Fatal(err)
@@ -57,7 +57,7 @@ func TestSegmentsGrow(t *testing.T) {
 		l = open(t, disk, opt)
 		synctest.Wait()
 		if s := l.Space(); s.SegmentSize != full {
-			t.Errorf("after a restart segments of %d octets are allocated", s.SegmentSize)
+			t.Errorf("after a restart segments of %d bytes are allocated", s.SegmentSize)
 		}
 	})
 }

@@ -186,7 +186,7 @@ func (in *inspection) segment(s *segment, si *SegmentInfo, fresh bool) error {
 		si.Closed = (t.closed || t.empty) && t.damage == ""
 		s.end, s.next, s.batches, si.Torn = t.end, t.next, t.batches, t.torn && t.damage == ""
 		if missing := s.hdr.length - s.size; missing > 0 {
-			in.damage(s.path, s.size, "the file has been cut, %d bytes are missing", missing)
+			in.damage(s.path, s.size, "the file is truncated, %d bytes are missing", missing)
 		}
 	}
 	before := len(in.info.Damage)

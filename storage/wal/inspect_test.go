@@ -37,7 +37,7 @@ func testScan(t *testing.T) {
 		var lsns []storage.LSN
 		info, err := Scan(dir, func(r Record) error {
 			if len(r.Data) != 5000 || r.Group != 2 {
-				t.Errorf("record %d: group %d, %d octets", r.LSN, r.Group, len(r.Data))
+				t.Errorf("record %d: group %d, %d bytes", r.LSN, r.Group, len(r.Data))
 			}
 			lsns = append(lsns, r.LSN)
 			return nil
@@ -57,7 +57,7 @@ func testScan(t *testing.T) {
 		t.Fatalf("segments: %+v", info.Segments)
 	}
 	if used := l.Size() - 64<<10*int64(n-1); last.Used != used {
-		t.Errorf("%d octets used in the last segment, the log has %d", last.Used, used)
+		t.Errorf("%d bytes used in the last segment, the log has %d", last.Used, used)
 	}
 	flip := func(path string, off int64) {
 		t.Helper()
@@ -86,7 +86,7 @@ func testScan(t *testing.T) {
 		info, lsns = scan()
 		var ce *CorruptError
 		if len(info.Damage) != 1 || !errors.As(info.Damage[0], &ce) || ce.File != s.File || ce.Offset != off || len(lsns) != records-1 {
-			t.Errorf("flipped octet in %s: damage %v, LSNs %v", filepath.Base(s.File), info.Damage, lsns)
+			t.Errorf("flipped byte in %s: damage %v, LSNs %v", filepath.Base(s.File), info.Damage, lsns)
 		}
 		flip(s.File, off+100)
 	}
@@ -96,7 +96,7 @@ func testScan(t *testing.T) {
 	info, lsns = scan()
 	var ce *CorruptError
 	if len(info.Damage) != 1 || !errors.As(info.Damage[0], &ce) || ce.Offset != 64<<10-sectorSize || len(lsns) != records {
-		t.Errorf("flipped octet in a footer: damage %v, LSNs %v", info.Damage, lsns)
+		t.Errorf("flipped byte in a footer: damage %v, LSNs %v", info.Damage, lsns)
 	}
 	flip(info.Segments[0].File, 64<<10-sectorSize+20)
 

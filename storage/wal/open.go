@@ -110,7 +110,7 @@ func (l *Log) recover() error {
 	}
 	c := link(files)
 	for _, err := range c.damage {
-		l.o.Log.Error("the log is damaged, it goes on with what can be read", "err", err)
+		l.o.Log.Error("the log is damaged and continues with its readable records", "err", err)
 	}
 	if l.logID = c.logID; len(c.segs) == 0 {
 		rand.Read(l.logID[:])
@@ -174,7 +174,7 @@ func (l *Log) endSegment(s *segment) error {
 		batches++
 	}
 	if sc.next != s.next {
-		l.o.Log.Error("the log is damaged, it goes on with what can be read", "err",
+		l.o.Log.Error("the log is damaged and continues with its readable records", "err",
 			&CorruptError{s.path, sc.pos, fmt.Sprintf("the records from LSN %d to %d cannot be read, and the footer is missing", sc.next, s.next-1)})
 		s.damaged = true
 		return nil // leave the damaged file unchanged
@@ -206,15 +206,15 @@ func (l *Log) begin(c *chain) error {
 		}
 		if t.damage != "" {
 			last.damaged = true
-			l.o.Log.Error("the log is damaged, it goes on with what can be read", "err", &CorruptError{last.path, t.at, t.damage})
+			l.o.Log.Error("the log is damaged and continues with its readable records", "err", &CorruptError{last.path, t.at, t.damage})
 		}
 		if missing := last.hdr.length - last.size; missing > 0 && c.after == nil {
 			last.damaged = true
-			c.after = &Lost{Uncertain: true, File: last.path, Offset: last.size, Reason: fmt.Sprintf("the file has been cut, %d bytes are missing", missing)}
+			c.after = &Lost{Uncertain: true, File: last.path, Offset: last.size, Reason: fmt.Sprintf("the file is truncated, %d bytes are missing", missing)}
 			if t.torn || t.end+sectorSize > last.size {
 				c.after.Room = last.hdr.length - t.end // otherwise the batches ended before the truncation
 			}
-			l.o.Log.Error("the log is damaged, it goes on with what can be read", "err", &CorruptError{last.path, last.size, c.after.Reason})
+			l.o.Log.Error("the log is damaged and continues with its readable records", "err", &CorruptError{last.path, last.size, c.after.Reason})
 		}
 		if t.more > 0 && c.after == nil {
 			c.after = &Lost{Uncertain: true, File: last.path, Offset: t.at, Room: last.size - t.at, Reason: t.damage}
@@ -227,7 +227,7 @@ func (l *Log) begin(c *chain) error {
 		// Skip more LSNs than any segment of this log can hold.
 		next += storage.LSN(max(l.o.SegmentSize, 64<<20) / recordHeaderSize)
 		c.after.First, c.after.Last = prev, next-1
-		l.o.Log.Error("records at the end of the log are lost, nothing tells how many", "file", c.after.File,
+		l.o.Log.Error("an unknown number of records at the end of the log are lost", "file", c.after.File,
 			"reason", c.after.Reason, "first_lsn", prev, "log_goes_on_with_lsn", next)
 	}
 	l.setRecovered(next)
@@ -371,7 +371,7 @@ func (l *Log) quarantineAll(files []liveFile) error {
 		switch err := l.quarantine(f.path); {
 		case vfs.IsNoSpace(err):
 			// The next start finds the file and tries again.
-			l.o.Log.Warn("no room to set a damaged file of the log aside", "file", f.path, "err", err)
+			l.o.Log.Warn("no space to quarantine a damaged file of the log", "file", f.path, "err", err)
 		case err != nil:
 			return err
 		}
@@ -388,7 +388,7 @@ func (l *Log) quarantine(path string) error {
 	if err != nil {
 		return err
 	}
-	l.o.Log.Error("a damaged file of the log is set aside", "file", path, "as", name)
+	l.o.Log.Error("a damaged file of the log is quarantined", "file", path, "as", name)
 	return l.o.FS.Rename(path, name)
 }
 

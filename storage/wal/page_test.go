@@ -18,7 +18,7 @@ func relaxed(o *wal.Options) { o.SyncInterval, o.SegmentSize = time.Hour, 64<<10
 func putAll(t *testing.T, l *wal.Log, list []string, n int) []string {
 	t.Helper()
 	for range n {
-		list = append(list, fmt.Sprintf("reading %d of a hundred octets %s", len(list), strings.Repeat("x", 72)))
+		list = append(list, fmt.Sprintf("reading %d of a hundred bytes %s", len(list), strings.Repeat("x", 73)))
 		put(t, l, list[len(list)-1])
 		if err := l.Commit(); err != nil {
 			t.Fatal(err)
@@ -36,7 +36,7 @@ func TestPageShared(t *testing.T) {
 	grown := func(pages int64) {
 		t.Helper()
 		if n := l.Size() - empty; n != pages*4096 {
-			t.Errorf("the log has grown by %d octets, want %d pages", n, pages)
+			t.Errorf("the log has grown by %d bytes, want %d pages", n, pages)
 		}
 	}
 	list := putAll(t, l, nil, 30)

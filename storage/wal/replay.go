@@ -111,7 +111,7 @@ func (r *replayer) readSummary(f io.ReaderAt, s *segment) (*SegmentSummary, erro
 	}
 	n, err := readSummary(f, &s.hdr)
 	if err != nil {
-		return nil, fmt.Errorf("read the note of %s: %w", s.path, err)
+		return nil, fmt.Errorf("read the summary of %s: %w", s.path, err)
 	}
 	if n != nil && n.Next > s.next {
 		n = nil

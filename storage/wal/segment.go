@@ -225,9 +225,9 @@ func readSegment(r io.ReaderAt, path string, size int64, num uint64) (s *segment
 	case s.hdr.num != num:
 		return nil, &CorruptError{path, 16, fmt.Sprintf("the header is that of segment %016x", s.hdr.num)}, nil
 	case s.size < segmentHeaderSize+sectorSize:
-		return nil, &CorruptError{path, size, "the file has been cut"}, nil
+		return nil, &CorruptError{path, size, "the file is truncated"}, nil
 	case s.size != size && damage == nil:
-		damage = &CorruptError{path, size, "the file has been cut"}
+		damage = &CorruptError{path, size, "the file is truncated"}
 	}
 	s.reconstructed = s.hdr.created == 0
 	s.end, s.next, s.pos = segmentHeaderSize, s.hdr.first, segmentHeaderSize

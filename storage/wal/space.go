@@ -220,7 +220,7 @@ func (l *Log) allocate(size, keep int64) (spareFile, error) {
 	if keep > 0 {
 		if free, err := l.o.FS.Free(l.o.Dir); err == nil && free < size+keep {
 			return spareFile{}, &fs.PathError{
-				Op: "allocate a log segment in", Path: l.o.Dir, Err: fmt.Errorf("%w: %d bytes are free, %d of them are to stay so", syscall.ENOSPC, free, keep),
+				Op: "allocate a log segment in", Path: l.o.Dir, Err: fmt.Errorf("%w: %d bytes are free, %d of them must stay free", syscall.ENOSPC, free, keep),
 			}
 		}
 	}
@@ -357,7 +357,7 @@ func (l *Log) setFull(err error) {
 	l.space.Broadcast()
 	l.mu.Unlock()
 	if full {
-		l.o.Log.Warn("no room for another log segment, the log goes on in what it has in reserve; make room on the file system", "err", err)
+		l.o.Log.Warn("no room for another log segment, the log continues in its reserve; make room on the file system", "err", err)
 	} else {
 		l.o.Log.Info("there is room for log segments again", "after", took)
 	}

@@ -44,9 +44,9 @@ func (n *SegmentSummary) Last(g storage.GroupID) (uint32, bool) {
 func (n *SegmentSummary) String() string {
 	s := fmt.Sprintf("every record below LSN %d is safe on disk; ", n.Next)
 	if len(n.Groups) == 0 {
-		return s + fmt.Sprintf("none from LSN %d on is of a stream", n.CompleteFrom)
+		return s + fmt.Sprintf("none from LSN %d on belongs to a stream", n.CompleteFrom)
 	}
-	s += fmt.Sprintf("those from LSN %d on are of no other streams than these, whose last messages are", n.CompleteFrom)
+	s += fmt.Sprintf("those from LSN %d on belong only to these streams, whose last messages are", n.CompleteFrom)
 	for i, g := range n.Groups {
 		if i > 0 {
 			s += ","

@@ -255,10 +255,10 @@ func TestDamagedSummaries(t *testing.T) {
 			d.SetContents(name, b)
 			l := open(t, d, nil)
 			if got := survey(t, l); got.recs[1] != "one" {
-				t.Fatalf("octet %d, fixed %v: %+v", at, fix, got)
+				t.Fatalf("byte %d, fixed %v: %+v", at, fix, got)
 			}
 			if lsn := put(t, l, "goes on"); lsn < 2 {
-				t.Fatalf("octet %d: LSN %d", at, lsn)
+				t.Fatalf("byte %d: LSN %d", at, lsn)
 			}
 			l.Close()
 		}

@@ -88,7 +88,7 @@ var ErrTooLarge = errors.New("record too large for the log")
 // another segment, and the allocated space is reserved for urgent records or used up. The record is
 // not in the log, and the log has not failed. It accepts records again once there is space; see
 // Options.OnSpace.
-var ErrNoSpace = errors.New("no space for the log on the file system: make room, the log goes on by itself within a second")
+var ErrNoSpace = errors.New("no space for the log on the file system: make room, the log resumes by itself within a second")
 
 // Record is one entry of the log.
 type Record struct {

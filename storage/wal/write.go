@@ -173,7 +173,7 @@ func (l *Log) rollover() error {
 	for told := false; errors.Is(err, errDirFull) && l.mayWait(); told = true {
 		// The file has its blocks, but the directory has to grow.
 		if !told {
-			l.o.Log.Warn("no room for the name of a log segment, what has been appended waits for it; make room on the file system", "err", err)
+			l.o.Log.Warn("no room for the name of a log segment, appended records wait; make room on the file system", "err", err)
 		}
 		time.Sleep(nameRetry)
 		n, err = l.createSegment(spare, s.hdr.num+1, prev, l.activeNext, summary)

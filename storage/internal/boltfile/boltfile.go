@@ -54,7 +54,7 @@ func Open(path string, o bbolt.Options, init func(*bbolt.Tx) error) (*bbolt.DB, 
 	case err == nil && fi.Size() > maxSize:
 		return nil, tooLong(path, fi.Size())
 	case err == nil && fi.Size() < minSize: // bbolt would treat an empty file as new
-		return nil, &storage.CorruptError{File: path, Reason: fmt.Sprintf("the file has been cut to %d bytes", fi.Size())}
+		return nil, &storage.CorruptError{File: path, Reason: fmt.Sprintf("the file is truncated to %d bytes", fi.Size())}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("create %s: %w", path, err)
@@ -175,7 +175,7 @@ func OpenReadOnly(path string, free bool) (*bbolt.DB, error) {
 	case fi.Size() > maxSize:
 		return nil, tooLong(path, fi.Size())
 	case fi.Size() < minSize:
-		return nil, &storage.CorruptError{File: path, Reason: fmt.Sprintf("the file has been cut to %d bytes", fi.Size())}
+		return nil, &storage.CorruptError{File: path, Reason: fmt.Sprintf("the file is truncated to %d bytes", fi.Size())}
 	}
 	return open(path, bbolt.Options{
 		ReadOnly: true, Timeout: LockTimeout, FreelistType: bbolt.FreelistMapType, PreLoadFreelist: free,

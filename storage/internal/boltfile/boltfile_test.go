@@ -57,7 +57,7 @@ func TestOpenCut(t *testing.T) {
 					}
 				}
 				if !errors.Is(err, storage.ErrCorrupt) {
-					t.Errorf("cut to %d of %d octets: %v", to, len(whole), err)
+					t.Errorf("cut to %d of %d bytes: %v", to, len(whole), err)
 				}
 			}
 		})

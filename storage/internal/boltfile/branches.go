@@ -12,23 +12,21 @@ import (
 	"petiole/storage/internal/boltpages"
 )
 
-// branchesMax is how many branch pages CheckBranches reads at most. The upper
-// ones come first. They lie all over the file: more would take a cold disk longer
-// than a start may.
+// branchesMax is the most branch pages that CheckBranches reads, upper levels first. They are
+// scattered over the file, so reading more from a cold disk would delay the start too much.
 const branchesMax = 1024
 
-// CheckBranches looks for pages that lead back to a page above them, by way of
-// a flipped bit for instance: bbolt would follow them for ever, which nothing
-// can stop. It reads branch pages, not leaves, and not all of them in a very
-// large file. Errors are storage.ErrCorrupt; that other things are in order it
-// does not say.
+// CheckBranches looks for cycles in the page tree, which a flipped bit can cause. bbolt would
+// follow a cycle for ever, and cannot be interrupted. CheckBranches reads branch pages, not leaves,
+// and only the upper ones in a very large file. It reports damage as storage.ErrCorrupt. It does
+// not detect other kinds of damage.
 func CheckBranches(db *bbolt.DB) error {
 	path := db.Path()
 	f, err := os.Open(path)
 	if err != nil {
 		return fmt.Errorf("check %s: %w", path, err)
 	}
-	defer f.Close() // was only read
+	defer f.Close() // read-only
 	_, err = checkBranches(db, f)
 	return err
 }
@@ -51,7 +49,7 @@ func checkBranches(db *bbolt.DB, f *os.File) (int, error) {
 	}); err != nil {
 		return 0, err
 	}
-	// The root of all is a leaf with the buckets' roots, if it is no branch.
+	// If the root page is a leaf, it holds the buckets' root pages.
 	h, table, err := c.page(root)
 	if err != nil {
 		return c.reads, err
@@ -69,7 +67,7 @@ type branches struct {
 	path  string
 	size  int64
 	pages uint64
-	seen  map[uint64]bool // branch pages
+	seen  map[uint64]bool // branch pages visited
 	reads int
 }
 
@@ -90,7 +88,7 @@ func (c *branches) page(no uint64) (h boltpages.Header, table []byte, err error)
 	}
 	h, table = boltpages.DecodeHeader(b), b[boltpages.HeaderSize:]
 	if h.ID != no {
-		return h, nil, c.corrupt(no, "it says that it is another")
+		return h, nil, c.corrupt(no, "its header has another page number")
 	}
 	h.Count = min(h.Count, len(table)/boltpages.ElementSize)
 	return h, table, nil
@@ -110,13 +108,13 @@ func bucketRoots(h boltpages.Header, table []byte) (roots []uint64) {
 	return roots
 }
 
-// walk goes down level by level from roots.
+// walk descends the trees level by level from roots.
 func (c *branches) walk(roots []uint64) error {
-	levels := make([][]uint64, len(roots)) // of each tree: what to look at next
+	levels := make([][]uint64, len(roots)) // for each tree, the pages to visit next
 	for i, no := range roots {
 		levels[i] = []uint64{no}
 	}
-	var leaves []uint64 // or what should be
+	var leaves []uint64 // pages that should be leaves
 	for more := true; more; {
 		more = false
 		for i, level := range levels {
@@ -137,16 +135,16 @@ func (c *branches) walk(roots []uint64) error {
 	}
 	for _, no := range leaves {
 		if c.seen[no] {
-			return c.corrupt(no, "a page leads to it that is not above it")
+			return c.corrupt(no, "it is part of a cycle")
 		}
 	}
 	return nil
 }
 
-// errEnough says that branchesMax pages have been read.
+// errEnough means that branchesMax pages have been read.
 var errEnough = errors.New("enough pages have been read")
 
-// children returns what the branch pages of one level of a tree lead to.
+// children returns the child pages of each branch page in one level of a tree.
 func (c *branches) children(level []uint64) (list [][]uint64, err error) {
 	for i, no := range level {
 		if i%aheadPages == 0 && len(level) > 1 {
@@ -155,7 +153,7 @@ func (c *branches) children(level []uint64) (list [][]uint64, err error) {
 			}
 		}
 		if c.seen[no] {
-			return nil, c.corrupt(no, "more than one page leads to it")
+			return nil, c.corrupt(no, "more than one page refers to it")
 		}
 		if len(c.seen) >= branchesMax {
 			return nil, errEnough
@@ -179,12 +177,11 @@ func (c *branches) children(level []uint64) (list [][]uint64, err error) {
 	return list, nil
 }
 
-// aheadPages is for how many pages the system is asked at a time.
+// aheadPages is the number of pages in one round of read-ahead.
 const aheadPages = 64
 
-// leaves reports whether the pages of one level of a tree, by their parents, are
-// leaves. All leaves of a tree are as deep: a few that can be read tell it of
-// all, or what they should be.
+// leaves reports whether the pages of one tree level, grouped by parent, are leaves. All leaves of
+// a tree have the same depth, so a few readable samples decide for the whole level.
 func (c *branches) leaves(children [][]uint64) (yes bool) {
 	for i := range min(len(children), samples) {
 		of := children[i*(len(children)-1)/max(min(len(children), samples)-1, 1)]
@@ -197,5 +194,5 @@ func (c *branches) leaves(children [][]uint64) (yes bool) {
 	return yes
 }
 
-// samples is how many pages leaves looks at, from the first to the last.
+// samples is the number of pages that leaves reads, spread evenly over the level.
 const samples = 5

@@ -14,8 +14,8 @@ import (
 	"petiole/storage/internal/boltpages"
 )
 
-// tall makes a file with a tree of three levels beside two small ones, and
-// returns it with its size of pages and the tree's root.
+// tall creates a file with one tree of three levels and two small trees. It returns the path, the
+// page size and the large tree's root.
 func tall(t *testing.T, keys int) (path string, size int64, root uint64) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "db")
@@ -71,10 +71,9 @@ func check(t *testing.T, path string) (reads int, err error) {
 	return reads, err
 }
 
-// A check reads the branches once, and hardly any leaves: they are most of the
-// file, and all over it.
+// CheckBranches reads each branch once, and hardly any leaves, which are most of the file.
 func TestCheckBranchesReadsBranches(t *testing.T) {
-	const keys = 1500 // two in a leaf, some 13 leaves in a branch
+	const keys = 1500 // two per leaf, and about 13 leaves per branch
 	path, size, _ := tall(t, keys)
 	reads, err := check(t, path)
 	if err != nil {
@@ -99,11 +98,11 @@ func TestCheckBranchesReadsBranches(t *testing.T) {
 	}
 }
 
-// A page that leads back to one above it is found on whatever level it is.
+// A cycle is found on any level of the tree.
 func TestCheckBranchesFindsLoops(t *testing.T) {
 	for _, where := range []struct {
 		name     string
-		at, down int // which entry of the root, and of the page below it if down is not negative
+		at, down int // index in the root, and in its child unless down is negative
 	}{
 		{"the root leads to itself", 0, -1},
 		{"the root leads to itself, at its end", 1, -1},

@@ -10,13 +10,12 @@ import (
 	"petiole/storage/internal/boltpages"
 )
 
-// Check calls found for what is wrong with the structure of the database, which
-// has been opened by OpenReadOnly: its two meta pages, of which one that is
-// damaged would silently be passed over for the older one, the tree of pages and
-// the list of free ones.
+// Check calls found for each structural damage in a database opened by OpenReadOnly. It checks the
+// page tree, the free list and both meta pages. bbolt itself would silently fall back from a
+// damaged meta page to the older one.
 //
-// It reads the file. bbolt's own check reads the memory map, on a goroutine that it
-// starts: where the disk does not give a page, that would end the process.
+// Check reads the file. bbolt's own check reads the memory map on a goroutine of its own, where an
+// unreadable page would crash the process.
 func Check(db *bbolt.DB, found func(error)) {
 	corrupt := func(format string, args ...any) {
 		found(&storage.CorruptError{File: db.Path(), Reason: fmt.Sprintf(format, args...)})
@@ -29,18 +28,18 @@ func Check(db *bbolt.DB, found func(error)) {
 	}
 }
 
-// Visitor gets what [Scan] finds. Damage is a storage.CorruptError.
+// Visitor holds the callbacks of [Scan]. Damage is reported as a storage.CorruptError.
 type Visitor struct {
-	// Entry may keep the value. If it is nil, no values are read.
+	// Entry receives each entry, and may keep the value. If Entry is nil, no values are read.
 	Entry func(bucket, key string, value []byte)
-	// Tree gets damage to a bucket's pages. The tree of buckets is "".
+	// Tree receives damage to a bucket's pages. The top-level tree has the name "".
 	Tree func(bucket string, err error)
-	// Freelist gets damage that only a write would meet.
+	// Freelist receives damage that would affect only a write.
 	Freelist func(error)
 }
 
-// Scan walks all pages without bbolt: each must be in use once, or free.
-// The file must not change meanwhile.
+// Scan walks all pages without bbolt, and checks that each is either used once or free. The file
+// must not change meanwhile.
 func Scan(path string, v Visitor) error {
 	corrupt := func(format string, args ...any) error {
 		return &storage.CorruptError{File: path, Reason: fmt.Sprintf(storage.StructurePrefix+format, args...)}
@@ -49,7 +48,7 @@ func Scan(path string, v Visitor) error {
 	if err != nil {
 		return err
 	}
-	defer file.Close() // was only read
+	defer file.Close() // read-only
 	fi, err := file.Stat()
 	if err != nil {
 		return err
@@ -97,7 +96,8 @@ func Scan(path string, v Visitor) error {
 	return nil
 }
 
-// checkFreelist compares the free list with the pages that w has seen. whole says that it met no damage.
+// checkFreelist compares the free list with the pages that w has seen. whole is set if the walk
+// found no damage.
 func checkFreelist(f *boltpages.File, w *boltpages.Walker, whole bool, corrupt func(string, ...any)) {
 	m := f.Metas()[0]
 	if !m.Persisted() {
@@ -118,7 +118,7 @@ func checkFreelist(f *boltpages.File, w *boltpages.Walker, whole bool, corrupt f
 		switch used := w.Seen(no) || no >= m.Freelist && no <= list; {
 		case used && isFree:
 			corrupt("page %d is in use, and in the list of free pages", no)
-		case !used && !isFree && whole: // else damage may hide who uses it
+		case !used && !isFree && whole: // otherwise a damaged page may refer to it
 			corrupt("page %d is neither in use nor in the list of free pages", no)
 		}
 	}
@@ -129,7 +129,7 @@ func checkMetas(db *bbolt.DB, corrupt func(string, ...any)) (err error) {
 	if err != nil {
 		return err
 	}
-	defer f.Close() // was only read
+	defer f.Close() // read-only
 	for i := range 2 {
 		off := int64(i * db.Info().PageSize)
 		b := make([]byte, boltpages.MetaPageSize)

@@ -20,13 +20,13 @@ func describePanic(v any) string {
 	fault, runtime := strings.CutPrefix(text, "runtime error: ")
 	switch m := pageText().FindStringSubmatch(text); {
 	case m != nil && assertion:
-		text = "page " + m[1] + " is not what it should be"
+		text = "page " + m[1] + " has an invalid header"
 	case strings.Contains(text, "invalid memory address"), strings.Contains(text, "unexpected fault address"):
-		text = "a page lies behind the end of the file, or the disk does not give it"
+		text = "a page is beyond the end of the file, or cannot be read from the disk"
 	case runtime && (strings.Contains(fault, "out of range") || strings.Contains(fault, "overflow")):
-		text = "a page says that it holds more than there is room for"
+		text = "a page has a length that exceeds its size"
 	case runtime:
-		text = "a page makes no sense"
+		text = "a page is invalid"
 	}
 	return storage.StructurePrefix + text
 }

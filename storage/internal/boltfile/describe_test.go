@@ -12,12 +12,12 @@ import (
 // The errors that an operator sees for a damaged file do not look like a library's panic.
 func TestDescribePanic(t *testing.T) {
 	for _, c := range [][2]string{
-		{"assertion failed: page 1: has unexpected type/flags: ffff", "page 1 is not what it should be"},
-		{"panic: assertion failed: page 1: has unexpected type/flags: ffff", "page 1 is not what it should be"},
-		{"assertion failed: Page expected to be: 5, but self identifies as 6", "page 5 is not what it should be"},
+		{"assertion failed: page 1: has unexpected type/flags: ffff", "page 1 has an invalid header"},
+		{"panic: assertion failed: page 1: has unexpected type/flags: ffff", "page 1 has an invalid header"},
+		{"assertion failed: Page expected to be: 5, but self identifies as 6", "page 5 has an invalid header"},
 		{"assertion failed: the node is empty", "the node is empty"},
-		{"runtime error: slice bounds out of range [:9] with capacity 5", "a page says that it holds more than there is room for"},
-		{"runtime error: invalid memory address or nil pointer dereference", "a page lies behind the end of the file, or the disk does not give it"},
+		{"runtime error: slice bounds out of range [:9] with capacity 5", "a page has a length that exceeds its size"},
+		{"runtime error: invalid memory address or nil pointer dereference", "a page is beyond the end of the file, or cannot be read from the disk"},
 		{"page 7: unreachable unfreed", "page 7: unreachable unfreed"},
 	} {
 		if got, want := describePanic(c[0]), storage.StructurePrefix+c[1]; got != want {

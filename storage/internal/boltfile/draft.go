@@ -16,12 +16,12 @@ import (
 // DraftSuffix marks a database that may be incomplete on disk. No later process reads it.
 const DraftSuffix = ".new"
 
-// ErrDraftLost says that a draft's sync found no room. Its contents cannot be trusted, so the error
-// wraps storage.ErrCorrupt.
+// ErrDraftLost means that syncing a draft failed on a full disk. The draft's contents cannot be
+// trusted, so the error wraps storage.ErrCorrupt.
 var ErrDraftLost = fmt.Errorf("%w: the disk had no room for a new file", storage.ErrCorrupt)
 
-// draftPages is the length of a draft. A small database stays within it, and so saves the sync
-// that growth costs. The unused pages are a hole.
+// draftPages is the size of a draft, in pages. A small database fits in it, and so avoids the sync
+// that growing costs. The unused pages are a hole in the file.
 const draftPages = 16
 
 // OpenDraft creates a database that Install will move to path. Until then nothing is synced.
@@ -52,11 +52,12 @@ func OpenDraft(path string, o bbolt.Options, init func(*bbolt.Tx) error) (*bbolt
 	return db, nil
 }
 
-// Install makes a draft and its directory durable, and renames the draft to path. Its later
-// transactions sync. None may run meanwhile. After an error other than storage.ErrFailed or
-// ErrDraftLost it is still a draft.
+// Install makes a draft and its directory durable, and renames the draft to path. Later
+// transactions sync. No transaction may run meanwhile. After an error other than storage.ErrFailed
+// or ErrDraftLost, the database is still a draft.
 func Install(db *bbolt.DB, path string) error {
-	// The directory comes first: a process that finds the final name relies on it.
+	// Sync the parent first: a process that finds the final name relies on the directory being
+	// durable.
 	dir := filepath.Dir(path)
 	if err := syncDirAfter(filepath.Dir(dir), func() error { return nil }); err != nil {
 		return err
@@ -73,14 +74,15 @@ func Install(db *bbolt.DB, path string) error {
 	})
 }
 
-// syncDirAfter makes a change and syncs dir. Without a free descriptor it fails before the change.
-// It does not wait for one, because its caller may be the goroutine that closes files.
+// syncDirAfter runs change and then syncs dir. Without a free descriptor it fails before the
+// change. It does not wait for a descriptor, because its caller may be the goroutine that closes
+// files.
 func syncDirAfter(dir string, change func() error) error {
 	f, err := os.Open(dir)
 	if err != nil {
 		return err
 	}
-	defer f.Close() // was only read
+	defer f.Close() // read-only
 	if err := change(); err != nil {
 		return err
 	}
@@ -90,8 +92,8 @@ func syncDirAfter(dir string, change func() error) error {
 	return nil
 }
 
-// draftSyncFailed does not wrap the cause, so that nobody retries after ENOSPC: the kernel may have
-// dropped the pages, and nothing writes them again.
+// draftSyncFailed does not wrap the cause, so that no caller retries after ENOSPC: the kernel may
+// have dropped the pages, and nothing writes them again.
 func draftSyncFailed(path string, cause error) error {
 	kind := storage.ErrFailed
 	if vfs.IsNoSpace(cause) {

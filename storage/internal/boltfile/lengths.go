@@ -12,23 +12,22 @@ import (
 	"petiole/storage/internal/boltpages"
 )
 
-// bbolt gives free the pages of whatever a transaction rewrites: as many as the
-// header of the first says that there are behind it. Nothing else looks at that
-// number. Too high by one, it gives free a page that is in use, and a later
-// transaction destroys that; much too high, it keeps the commit busy for hours and
-// eats all memory. So before a commit the number has to be what the content of
-// the page needs, in all pages that will be given free:
+// When a transaction rewrites a page, bbolt frees that page and as many overflow pages as its
+// header states. Nothing else checks that count. If it is one too high, bbolt frees a page in use,
+// and a later transaction overwrites it. If it is far too high, the commit runs for hours and
+// exhausts memory. So before a commit, the count must match the content in every page that may be
+// freed:
 //
-//	nodes    of the buckets written to, which bbolt has in memory
-//	siblings of nodes that something has been deleted from, which may be merged
-//	buckets  that hold buckets: their pages are rewritten for those
-//	list     of free pages
+//	nodes     the modified pages, which bbolt holds in memory
+//	siblings  the neighbours of nodes with deletions, which may be merged
+//	buckets   the pages of buckets that contain buckets
+//	list      the free list
 //
-// Which those are bbolt does not tell. Its variables do, which are only read here;
-// pin.go checks that it has them.
+// bbolt has no API that names these pages, so this file reads its private fields. pin.go checks
+// that they exist.
 
-// checkLengths fails with storage.ErrCorrupt if the pages that committing tx gives
-// free are not what their content says.
+// checkLengths fails with storage.ErrCorrupt if committing tx would free a page whose length does
+// not match its content.
 func checkLengths(tx *bbolt.Tx) error { return newLengths(tx).commit(tx) }
 
 func (c *lengths) commit(tx *bbolt.Tx) error {
@@ -39,9 +38,8 @@ func (c *lengths) commit(tx *bbolt.Tx) error {
 	return c.freelist(tx, t.FieldByName("meta").Elem().FieldByName("freelist").Uint())
 }
 
-// DeleteBucket is tx.DeleteBucket, which gives all pages of the bucket free, for
-// one with no buckets in it. It fails with storage.ErrCorrupt if those are not what
-// their content says.
+// DeleteBucket calls tx.DeleteBucket, which frees all pages of the bucket. The bucket must not
+// contain buckets. It fails with storage.ErrCorrupt if a page's length does not match its content.
 func DeleteBucket(tx *bbolt.Tx, name []byte) error {
 	if b := tx.Bucket(name); b != nil && b.Root() != 0 {
 		if err := newLengths(tx).tree(uint64(b.Root())); err != nil {
@@ -51,8 +49,8 @@ func DeleteBucket(tx *bbolt.Tx, name []byte) error {
 	return tx.DeleteBucket(name)
 }
 
-// CheckLengths is what a commit of all pages at once would be preceded by: for small
-// files. Transactions that only read will do.
+// CheckLengths checks the lengths of all pages in use, so it is for small files. tx may be
+// read-only.
 func CheckLengths(tx *bbolt.Tx) error {
 	c := newLengths(tx)
 	if err := c.buckets(tx, nil); err != nil {
@@ -99,7 +97,7 @@ func (c *lengths) bucketValue(no uint64, v []byte) error {
 	return c.corrupt(no, "a bucket within it has a wrong count or length")
 }
 
-// Commit is tx.Commit of a transaction that Update does not run.
+// Commit checks page lengths and commits a transaction that was not started by Update.
 func Commit(tx *bbolt.Tx) error {
 	if err := checkLengths(tx); err != nil {
 		return err
@@ -107,12 +105,12 @@ func Commit(tx *bbolt.Tx) error {
 	return tx.Commit()
 }
 
-// lengths checks pages in the memory map, within a transaction that writes.
+// lengths checks page lengths in the memory map, within a transaction.
 type lengths struct {
 	path  string
 	data  []byte
-	size  uint64 // of a page
-	pages uint64 // below the high water mark
+	size  uint64 // page size
+	pages uint64 // number of pages below bbolt's high-water mark
 
 	checked map[uint64]bool // tests only
 }
@@ -131,13 +129,13 @@ func (c *lengths) corrupt(no uint64, format string, args ...any) error {
 	return &storage.CorruptError{File: c.path, Reason: fmt.Sprintf("%spage %d: ", storage.StructurePrefix, no) + fmt.Sprintf(format, args...)}
 }
 
-// lengthPage is a branch or leaf page whose length is right.
+// lengthPage is a branch or leaf page whose length has been verified.
 type lengthPage struct {
 	boltpages.Header
 	table []byte // from the end of the header to the end of the content
 }
 
-// page returns a page whose length is right.
+// page verifies the length of page no and returns the page.
 func (c *lengths) page(no uint64) (p lengthPage, err error) {
 	if no < 2 || no >= c.pages {
 		return p, c.corrupt(no, "there is no such page")
@@ -145,14 +143,14 @@ func (c *lengths) page(no uint64) (p lengthPage, err error) {
 	rest := c.data[no*c.size:]
 	p.Header = boltpages.DecodeHeader(rest)
 	if p.ID != no || p.Flags != boltpages.FlagBranch && p.Flags != boltpages.FlagLeaf {
-		return p, c.corrupt(no, "it is not what it should be")
+		return p, c.corrupt(no, "it has an invalid header")
 	}
 	end, ok := contentEnd(p.Header, rest)
 	if !ok {
-		return p, c.corrupt(no, "it has another number of elements than it says")
+		return p, c.corrupt(no, "its element count is wrong")
 	}
 	if n := (end + c.size - 1) / c.size; n != uint64(p.Overflow)+1 || n > c.pages-no {
-		return p, c.corrupt(no, "it says that it goes on over %d pages, and its content over %d", p.Overflow, n-1)
+		return p, c.corrupt(no, "its header has %d overflow pages, but its content needs %d", p.Overflow, n-1)
 	}
 	p.table = rest[boltpages.HeaderSize:end]
 	if c.checked != nil {
@@ -174,7 +172,7 @@ func contentEnd(h boltpages.Header, page []byte) (end uint64, ok bool) {
 	return boltpages.HeaderSize + uint64(h.Element(table, h.Count-1).End), h.CountMatches(table)
 }
 
-// children returns the pages that a branch leads to.
+// children returns a branch's child pages.
 func (p *lengthPage) children() []uint64 {
 	if p.Flags != boltpages.FlagBranch {
 		return nil
@@ -186,11 +184,11 @@ func (p *lengthPage) children() []uint64 {
 	return list
 }
 
-// small reports whether a branch that loses the one or other child for being the
-// neighbour of one that has changed may become so small that it is merged in turn.
+// small reports whether a branch may itself be merged after losing a few children to merges with a
+// changed neighbour.
 func (p *lengthPage) small(size uint64) bool {
 	if p.Flags != boltpages.FlagBranch {
-		return false // only what is deleted there makes it so
+		return false // a leaf shrinks only through its own deletions
 	}
 	const lost = 3
 	longest := 0
@@ -217,7 +215,7 @@ func (c *lengths) walk(root uint64, visit func(no uint64, p lengthPage) error) e
 				return err
 			}
 			if seen[no/64]&(1<<(no%64)) != 0 {
-				return c.corrupt(no, "more than one page leads to it")
+				return c.corrupt(no, "more than one page refers to it")
 			}
 			seen[no/64] |= 1 << (no % 64)
 			if err := visit(no, p); err != nil {
@@ -230,15 +228,15 @@ func (c *lengths) walk(root uint64, visit func(no uint64, p lengthPage) error) e
 	return nil
 }
 
-// bucket checks the pages of a bucket that are given free, b, and of those in it.
+// bucket checks the pages that a commit would free in the bbolt.Bucket b and in its nested buckets.
 func (c *lengths) bucket(b reflect.Value) error {
 	root := b.FieldByName("InBucket").Elem().FieldByName("root").Uint()
 	nodes, buckets := b.FieldByName("nodes"), b.FieldByName("buckets")
-	hot := map[uint64]bool{} // what something below has been deleted from
+	hot := map[uint64]bool{} // pages with a deletion in or below them
 	for i := nodes.MapRange(); i.Next(); {
 		no := i.Key().Uint()
 		if no == 0 {
-			continue // it is within another page
+			continue // an inline bucket has no page of its own
 		}
 		if _, err := c.page(no); err != nil {
 			return err
@@ -272,9 +270,9 @@ func (c *lengths) bucket(b reflect.Value) error {
 	return nil
 }
 
-// siblings checks the neighbours, on their level of a tree, of all pages that are
-// hot: bbolt merges pages that have become small with one of those. Their parents
-// may have been merged before, so that neighbours are also those of another parent.
+// siblings checks the neighbours of all hot pages on each level of the tree, because bbolt merges a
+// small page with a neighbour. Their parents may have been merged first, so neighbours under
+// another parent count too.
 func (c *lengths) siblings(root uint64, hot map[uint64]bool) error {
 	level := []uint64{root}
 	for depth := 0; len(level) > 0; depth++ {
@@ -322,9 +320,8 @@ func (c *lengths) siblings(root uint64, hot map[uint64]bool) error {
 	return nil
 }
 
-// freelist checks the page that the list of free pages begins on. bbolt reckons
-// with the list as it is before it takes the pages for the list itself from it: so
-// the last page may be empty.
+// freelist checks the length of the free list that starts at page no. bbolt sizes the list before
+// it takes the list's own pages from it, so the last page may be empty.
 func (c *lengths) freelist(tx *bbolt.Tx, no uint64) error {
 	if no == boltpages.NoFreelist {
 		return nil
@@ -335,25 +332,25 @@ func (c *lengths) freelist(tx *bbolt.Tx, no uint64) error {
 	b := c.data[no*c.size:]
 	h := boltpages.DecodeHeader(b)
 	if h.ID != no || h.Flags != boltpages.FlagFreelist {
-		return c.corrupt(no, "it is no list of free pages")
+		return c.corrupt(no, "it is not a list of free pages")
 	}
 	n, overflow := uint64(h.Count), uint64(h.Overflow)
 	if n == boltpages.LongFreelist {
 		if n = boltpages.FreelistEntry(b[boltpages.HeaderSize:], 0) + 1; n > c.pages+1 {
-			return c.corrupt(no, "it says that it names more pages than there are")
+			return c.corrupt(no, "it lists more pages than the file has")
 		}
 	}
 	end := boltpages.HeaderSize + 8*n
 	bad := func() error {
-		return c.corrupt(no, "it says that it goes on over %d pages, and it names %d", overflow, n)
+		return c.corrupt(no, "its header has %d overflow pages for %d entries", overflow, n)
 	}
 	least := end / c.size
-	before := end + 8*(overflow+1) + 8 // one entry more where the number needs one
+	before := end + 8*(overflow+1) + 8 // a long list has an extra entry for its count
 	if overflow < least || overflow > before/c.size || overflow >= c.pages-no {
 		return bad()
 	}
 	for i := uint64(1); i <= overflow; i++ {
-		if p, _ := tx.Page(int(no + i)); p != nil && p.Type == "free" { // fails if that is not known
+		if p, _ := tx.Page(int(no + i)); p != nil && p.Type == "free" { // tx.Page fails if the free list is not loaded
 			return bad()
 		}
 	}

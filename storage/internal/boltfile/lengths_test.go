@@ -16,7 +16,7 @@ import (
 	"petiole/storage/internal/boltpages"
 )
 
-// reachable returns the pages that all trees of a state begin on.
+// reachable returns the first page of every node in all trees of the database.
 func reachable(t *testing.T, db *bbolt.DB) map[uint64]bool {
 	t.Helper()
 	var c *lengths
@@ -38,8 +38,8 @@ func reachable(t *testing.T, db *bbolt.DB) map[uint64]bool {
 	return c.checked
 }
 
-// Every page that a commit gives free has been checked before, whatever the
-// transaction did, and all have the length that their content says.
+// Every page that a commit frees has been checked first, whatever the transaction did, and all
+// lengths are valid.
 func TestLengthsBeforeCommit(t *testing.T) {
 	freed, merged := 0, 0
 	for seed := range uint64(6) {
@@ -134,8 +134,8 @@ func TestLengthsBeforeCommit(t *testing.T) {
 	}
 }
 
-// The list of free pages always has a length that its number of pages allows, up to
-// where that number needs an entry of its own.
+// The free list passes the check at every size, including those where its count needs an extra
+// entry.
 func TestLengthOfFreelist(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "db")
 	db, err := Open(path, bbolt.Options{NoSync: true, NoGrowSync: true, PageSize: 1024, FreelistType: bbolt.FreelistMapType}, nil)
@@ -178,7 +178,7 @@ func TestLengthOfFreelist(t *testing.T) {
 	}
 }
 
-// A page that says another length than its content keeps all from being changed.
+// A page whose length does not match its content makes the transaction fail without changes.
 func TestWrongLength(t *testing.T) {
 	path, size, _ := tall(t, 120)
 	raw, err := os.ReadFile(path)
@@ -253,7 +253,7 @@ func TestWrongLength(t *testing.T) {
 	}
 }
 
-// inUse reports whether a page is not a free one.
+// inUse reports whether a page is not free.
 func inUse(db *bbolt.DB, no uint64) (used bool) {
 	_ = db.View(func(tx *bbolt.Tx) error {
 		p, err := tx.Page(int(no))

@@ -1,17 +1,16 @@
-// Package boltpages reads what is left of a bbolt file, however damaged: its
-// own walk over the pages, which takes nothing for granted. A page that makes no
-// sense is reported, with the keys that it hides, and passed over; what it hid
-// can be looked for in all pages of the file ([File.Scan]).
+// Package boltpages reads a bbolt file, however damaged, with its own parser that trusts no page.
+// It reports an invalid page together with the key range that the page hides, and skips it.
+// [File.Scan] can then search all pages of the file for the hidden entries.
 //
-// The file is a row of pages; numbers are in the byte order of the machine:
+// The file is a sequence of pages. Numbers are in the machine's byte order:
 //
 //	page 0     1     2     3                         high water mark
 //	┌───────┬───────┬─────┬─────┬─────┬─ ··· ─┬─────┐
 //	│ meta  │ meta  │     │     │     │       │     │   page n at n * page size
 //	└───────┴───────┴─────┴─────┴─────┴─ ··· ─┴─────┘
 //
-// All begin with a header. A page may go on over the overflow pages behind it,
-// which have no header of their own:
+// Every page begins with a header. A page may continue in overflow pages after it, which have no
+// header:
 //
 //	0              8        10       12           16
 //	┌──────────────┬────────┬────────┬────────────┬─────
@@ -20,9 +19,9 @@
 //	└──────────────┴────────┴────────┴────────────┴─────
 //	flags: 1 branch, 2 leaf, 4 meta, 16 free list
 //
-// The meta page with the higher transaction id counts, if its checksum (FNV-1a
-// of what stands before it) is right; the other is the state one commit before,
-// whose pages are all still there until the next commit:
+// The meta page with the higher transaction ID is current, if its checksum (FNV-1a of the preceding
+// fields) is valid. The other describes the previous commit, whose pages stay intact until the next
+// commit:
 //
 //	16      20        24      28      32        48         56       64     72         80
 //	┌───────┬─────────┬───────┬───────┬─────────┬──────────┬────────┬──────┬──────────┐
@@ -30,8 +29,8 @@
 //	│       │ 2       │ size  │ 0     │ bucket  │ list     │ water  │      │          │
 //	└───────┴─────────┴───────┴───────┴─────────┴──────────┴────────┴──────┴──────────┘
 //
-// Branch and leaf pages hold a table of elements, then the keys (and values),
-// each found by its distance from the start of its element:
+// Branch and leaf pages hold a table of elements, followed by the keys and values. Each element
+// stores the offset of its key from the element's own start:
 //
 //	branch  ┌─────┬───────┬──────┐  key ──► child page, whose keys are not below
 //	16      │ pos │ ksize │ page │
@@ -48,9 +47,8 @@
 //	free    page ids u64, as many as count; if count is 65535, the first is the number
 //	list
 //
-// Only meta pages have a checksum. What a leaf yields may therefore be wrong in
-// any way that its own structure does not show: who reads values has to check
-// them, and order.
+// Only meta pages have a checksum. So a leaf's keys and values may be wrong even if its structure
+// is valid. The caller must verify the values and their order.
 package boltpages
 
 import (
@@ -66,17 +64,17 @@ import (
 const (
 	maxKey = 32768
 
-	// windowSize is how much is read at once.
+	// windowSize is the number of bytes read at once.
 	windowSize = 128 << 10
-	// scanFactor bounds the work that a file made to waste time can cause:
-	// keys read, against its length.
+	// scanFactor bounds the work that a crafted file can cause in Scan: the bytes of keys read, as
+	// a multiple of the file size.
 	scanFactor = 4
-	// vainFactor does the same for walks: pages counted as another's overflow
-	// pages, against all.
+	// vainFactor bounds walks likewise: the pages examined in overlapping overflow ranges, as a
+	// multiple of all pages.
 	vainFactor = 16
 )
 
-// Kind tells what is damaged.
+// Kind identifies what is damaged.
 type Kind string
 
 // The kinds of damage.
@@ -84,23 +82,22 @@ const (
 	KindMeta     Kind = "meta page"
 	KindBranch   Kind = "branch page"
 	KindLeaf     Kind = "leaf page"
-	KindPage     Kind = "page" // it does not even say what it is
+	KindPage     Kind = "page" // the page's type is unreadable
 	KindFreelist Kind = "free list"
 )
 
-// Damage is a page that cannot be trusted, and what it hides.
+// Damage describes an invalid page and the key range that it hides.
 type Damage struct { //nolint:errname // first of all it is a description
 	Kind   Kind
-	Page   uint64 // its number
+	Page   uint64 // page number
 	Reason string
-	// Low and High bound the keys that may be missing because of it: they are
-	// not below Low, and below High; nil is no bound.
+	// Keys in [Low, High) may be missing because of the damage. nil means no bound.
 	Low, High []byte
-	// Whole says that nothing is missing because of it.
+	// Whole is set if the damage hides no entries.
 	Whole bool
 }
 
-// Error describes the damage; Damage is an error for convenience.
+// Error describes the damage.
 func (d *Damage) Error() string { return fmt.Sprintf("%s %d: %s", d.Kind, d.Page, d.Reason) }
 
 // Meta is an intact meta page.
@@ -108,8 +105,8 @@ type Meta struct {
 	Page      uint64 // 0 or 1
 	PageSize  int64  // in bytes
 	Txid      uint64
-	Root      uint64 // page
-	Freelist  uint64 // page
+	Root      uint64 // root page
+	Freelist  uint64 // first page of the free list
 	HighWater uint64 // pages from here on have never been used
 }
 
@@ -123,14 +120,14 @@ type File struct {
 	pageSize int64
 	metas    []Meta
 	damage   []Damage
-	scanned  int64 // octets of keys read by Scan
+	scanned  int64 // bytes of keys read by Scan
 
 	window    []byte
 	windowOff int64
 }
 
-// Open reads the meta pages. It does not fail: a file without any is one that
-// only Scan finds anything in, or nothing.
+// Open reads the meta pages. It never fails: if no meta page is intact, Scan may still find
+// entries.
 func Open(r io.ReaderAt, size int64) *File {
 	f := &File{r: r, size: max(size, 0), pageSize: 4096}
 	m0, err0 := f.meta(0, 0)
@@ -174,7 +171,7 @@ func Open(r io.ReaderAt, size int64) *File {
 	return f
 }
 
-// guess takes the page size at which most pages know their own number.
+// guess returns the page size at which the most page headers hold their own page number.
 func (f *File) guess(sizes []int64) int64 {
 	best, most := sizes[0], 0
 	for _, ps := range sizes {
@@ -199,33 +196,33 @@ func (f *File) meta(no uint64, pageSize int64) (Meta, error) {
 	m, intact := DecodeMeta(b[:])
 	switch gotMagic, gotVersion := metaFormat(b[:]); {
 	case gotMagic != magic:
-		return m, errors.New("it is no meta page")
+		return m, errors.New("it is not a meta page")
 	case !intact:
 		return m, errors.New("it fails its checksum")
 	case gotVersion != version:
-		return m, fmt.Errorf("it is of version %d, known is %d", gotVersion, version)
+		return m, fmt.Errorf("it has version %d, this program knows version %d", gotVersion, version)
 	case DecodeHeader(b[:]).Flags != FlagMeta || m.Page != no:
 		return m, errors.New("its header is not that of a meta page")
 	}
 	if m.PageSize < 512 || m.PageSize > 1<<20 || bits.OnesCount64(uint64(m.PageSize)) != 1 {
-		return m, fmt.Errorf("it says that pages have %d octets", m.PageSize)
+		return m, fmt.Errorf("its page size of %d bytes is invalid", m.PageSize)
 	}
 	return m, nil
 }
 
-// Metas returns the intact meta pages, that of the last commit first.
+// Metas returns the intact meta pages, newest first.
 func (f *File) Metas() []Meta { return f.metas }
 
-// MetaDamage returns what is wrong with meta pages.
+// MetaDamage returns the damage found in meta pages.
 func (f *File) MetaDamage() []Damage { return f.damage }
 
-// PageSize returns the size of pages in octets.
+// PageSize returns the page size in bytes.
 func (f *File) PageSize() int { return int(f.pageSize) }
 
-// Pages returns how many pages the file has; the last may be cut.
+// Pages returns the number of pages in the file. The last one may be truncated.
 func (f *File) Pages() uint64 { return uint64((f.size + f.pageSize - 1) / f.pageSize) }
 
-// read fills b with what stands at off.
+// read fills b from offset off.
 func (f *File) read(b []byte, off int64) error {
 	n := int64(len(b))
 	if off < 0 || off > f.size || n > f.size-off {
@@ -245,7 +242,7 @@ func (f *File) read(b []byte, off int64) error {
 		f.windowOff = off &^ 4095
 		f.window = f.window[:min(windowSize, f.size-f.windowOff)]
 		if f.readAt(f.window, f.windowOff) != nil {
-			// Something in it cannot be read: perhaps not what is wanted.
+			// Part of the window is unreadable, but the requested bytes may be readable.
 			f.window = f.window[:0]
 			return f.readAt(b, off)
 		}
@@ -272,27 +269,27 @@ func (f *File) header(off int64) (Header, error) {
 	return DecodeHeader(b[:]), nil
 }
 
-// Entry is a key with its value, or with a bucket, as a leaf has it.
+// Entry is a leaf's key with its value or bucket.
 type Entry struct {
-	Page     uint64 // the leaf
+	Page     uint64 // number of the leaf page
 	Key      []byte // valid during the call
 	IsBucket bool
 
 	f    *File
-	off  int64 // of the value
+	off  int64 // file offset of the value
 	size int
 }
 
 // Size returns the length of the value.
 func (e *Entry) Size() int { return e.size }
 
-// Offset returns where in the file the value stands.
+// Offset returns the value's offset in the file.
 func (e *Entry) Offset() int64 { return e.off }
 
-// Value reads the value into dst, if it has room for it, and returns it.
+// Value reads and returns the value. It uses dst if that is large enough.
 func (e *Entry) Value(dst []byte) ([]byte, error) { return e.f.ReadAt(dst, e.off, e.size) }
 
-// ReadAt reads size octets at off, into dst if it has room for them.
+// ReadAt reads size bytes at off. It uses dst if that is large enough.
 func (f *File) ReadAt(dst []byte, off int64, size int) ([]byte, error) {
 	if size < 0 || off < 0 || int64(size) > f.size-min(off, f.size) {
 		return nil, errors.New("it lies beyond the end of the file")
@@ -304,21 +301,21 @@ func (f *File) ReadAt(dst []byte, off int64, size int) ([]byte, error) {
 	return dst, f.read(dst, off)
 }
 
-// Bucket is where a bucket's tree begins.
+// Bucket locates the root of a bucket's tree.
 type Bucket struct {
 	root uint64
-	off  int64 // of a page within a value, if root is 0
+	off  int64 // file offset of the inline leaf, if root is 0
 	size int64
 }
 
-// Root returns the bucket of buckets of the state that m is the meta page of.
+// Root returns the top-level bucket of meta page m.
 func (f *File) Root(m Meta) Bucket { return Bucket{root: m.Root} }
 
 // Bucket returns the bucket that is the value of e.
 func (f *File) Bucket(e Entry) (Bucket, error) {
 	var b [BucketSize]byte
 	if !e.IsBucket || e.size < BucketSize {
-		return Bucket{}, errors.New("it is no bucket")
+		return Bucket{}, errors.New("it is not a bucket")
 	}
 	if err := f.read(b[:], e.off); err != nil {
 		return Bucket{}, err
@@ -328,36 +325,36 @@ func (f *File) Bucket(e Entry) (Bucket, error) {
 		return Bucket{root: root}, nil
 	}
 	if e.size < BucketSize+HeaderSize {
-		return Bucket{}, errors.New("it is cut")
+		return Bucket{}, errors.New("it is truncated")
 	}
 	return Bucket{off: e.off + BucketSize, size: int64(e.size - BucketSize)}, nil
 }
 
-// Walker walks trees that have no page in common: those of one state.
+// Walker walks the trees of one meta page, which must not share pages.
 type Walker struct {
 	f      *File
 	seen   []uint64 // a bit per page
 	entry  func(Entry) error
 	damage func(Damage)
-	vain   uint64 // pages looked at that were another's
+	vain   uint64 // pages examined in overlapping overflow ranges
 	first  []byte // the key under which the parent lists the current page, until that is checked
 }
 
-// NewWalker returns a Walker. For what it cannot read it calls damage.
+// NewWalker returns a Walker that calls damage for each invalid page.
 func (f *File) NewWalker(damage func(Damage)) *Walker {
 	return &Walker{f: f, seen: make([]uint64, f.Pages()/64+1), damage: damage}
 }
 
-// Seen reports whether the walker has been on a page.
+// Seen reports whether the walker has visited a page.
 func (w *Walker) Seen(page uint64) bool {
 	return page/64 < uint64(len(w.seen)) && w.seen[page/64]&(1<<(page%64)) != 0
 }
 
-// see marks the pages of a run; false if one has been seen, which then none is
-// marked of.
+// see marks n pages, starting at page, as visited. If any of them was already visited, it marks
+// none and returns false.
 func (w *Walker) see(page, n uint64) bool {
 	if w.vain > vainFactor*w.f.Pages() {
-		return false // a file made to waste time
+		return false // the file is crafted to waste time
 	}
 	for p := page; p < page+n; p++ {
 		if w.Seen(p) {
@@ -373,11 +370,10 @@ func (w *Walker) see(page, n uint64) bool {
 	return true
 }
 
-// Walk calls entry for all entries of b that can be read, until it returns an
-// error, which Walk returns. They come in the order of their keys, but perhaps
-// not where there is damage.
+// Walk calls entry for all readable entries of b. It stops at entry's first error and returns it.
+// Entries come in key order, except where there is damage.
 func (w *Walker) Walk(b Bucket, entry func(Entry) error) error {
-	outer := w.entry // entry may walk in turn
+	outer := w.entry // entry may call Walk itself
 	w.entry = entry
 	defer func() { w.entry = outer }()
 	if b.root != 0 {
@@ -385,7 +381,7 @@ func (w *Walker) Walk(b Bucket, entry func(Entry) error) error {
 	}
 	h, err := w.f.header(b.off)
 	if err == nil && h.Flags != FlagLeaf {
-		err = errors.New("a bucket within a leaf is no leaf itself")
+		err = errors.New("an inline bucket is not a leaf")
 	}
 	page := uint64(b.off / w.f.pageSize)
 	if err != nil {
@@ -396,16 +392,16 @@ func (w *Walker) Walk(b Bucket, entry func(Entry) error) error {
 		w.recount(KindLeaf, page, b.off, &h)
 	}
 	if h.Count == 0 && b.size > HeaderSize {
-		w.damage(Damage{Kind: KindLeaf, Page: page, Reason: "a bucket within a leaf holds something, and says that it has no elements"})
+		w.damage(Damage{Kind: KindLeaf, Page: page, Reason: "an inline bucket has content but an element count of 0"})
 		return nil
 	}
 	if h.ID != 0 {
-		w.damage(Damage{Kind: KindLeaf, Page: page, Whole: true, Reason: "a bucket within a leaf has a page number"})
+		w.damage(Damage{Kind: KindLeaf, Page: page, Whole: true, Reason: "an inline bucket has a page number"})
 	}
 	return w.leaf(page, b.off, b.off+b.size, h, nil, nil)
 }
 
-// page walks the tree below a page, whose keys are to lie in [low, high).
+// page walks the subtree of page no, whose keys must lie in [low, high).
 func (w *Walker) page(no uint64, low, high []byte, depth int) error {
 	f := w.f
 	bad := func(kind Kind, format string, args ...any) {
@@ -438,22 +434,22 @@ func (w *Walker) page(no uint64, low, high []byte, depth int) error {
 		return nil
 	}
 	if h.ID != no {
-		bad(kind, "it takes itself for page %d", h.ID)
+		bad(kind, "its header has page number %d", h.ID)
 		return nil
 	}
 	w.recount(kind, no, off, &h)
 	run := uint64(h.Overflow) + 1
 	if n, ok := f.run(off, h); ok && n != run {
 		w.damage(Damage{Kind: kind, Page: no, Whole: true, Reason: fmt.Sprintf(
-			"it says that it goes on over %d pages, and its content over %d", h.Overflow, n-1)})
+			"its header has %d overflow pages, but its content needs %d", h.Overflow, n-1)})
 		run = n
 	}
 	if run > f.Pages()-no {
 		if kind == KindBranch || f.Pages()-no < 1 {
-			bad(kind, "it goes on beyond the end of the file")
+			bad(kind, "it extends beyond the end of the file")
 			return nil
 		}
-		// A leaf cut by the end of the file still has what lies before.
+		// A truncated leaf still holds the entries before the end of the file.
 		run = f.Pages() - no
 	}
 	end := min(off+int64(run)*f.pageSize, f.size)
@@ -471,8 +467,8 @@ func (w *Walker) page(no uint64, low, high []byte, depth int) error {
 	return w.branch(no, off, end, h, low, high, depth)
 }
 
-// recount corrects a damaged count. The first element's content begins where the elements end, so
-// its position tells their number. All elements have to agree with that.
+// recount corrects a damaged element count. The first key begins where the element table ends, so
+// its position gives the count. All elements must agree with that count.
 func (w *Walker) recount(kind Kind, no uint64, off int64, h *Header) {
 	var first [ElementSize]byte
 	if w.f.read(first[:], off+HeaderSize) != nil {
@@ -484,13 +480,13 @@ func (w *Walker) recount(kind Kind, no uint64, off int64, h *Header) {
 		return
 	}
 	if _, ok := w.f.run(off, fixed); ok {
-		w.damage(Damage{Kind: kind, Page: no, Whole: true, Reason: fmt.Sprintf("it says that it has %d elements, and has %d", h.Count, fixed.Count)})
+		w.damage(Damage{Kind: kind, Page: no, Whole: true, Reason: fmt.Sprintf("its header counts %d elements, but it has %d", h.Count, fixed.Count)})
 		*h = fixed
 	}
 }
 
-// run returns how many pages a branch or leaf takes by its content, which is in
-// the order of its elements, one behind the other; not ok if that is not so.
+// run returns the number of pages that a branch or leaf needs for its content. ok is false unless
+// the keys and values are contiguous and in element order.
 func (f *File) run(off int64, h Header) (pages uint64, ok bool) {
 	if h.Count == 0 {
 		return 1, h.Flags == FlagLeaf
@@ -530,11 +526,11 @@ func (w *Walker) firstKey(off, end int64, h Header) ([]byte, error) {
 	return w.f.ReadAt(nil, at+e.Key, int(e.KeySize()))
 }
 
-// table reads the elements of a page that goes from off to end.
+// table reads the element table of the page that spans [off, end).
 func (f *File) table(off, end int64, h Header, buf []byte) ([]byte, error) {
 	n := h.TableSize()
 	if off+HeaderSize+n > end {
-		return buf, fmt.Errorf("it says that it has %d elements, and ends before", h.Count)
+		return buf, fmt.Errorf("it is too short for its %d elements", h.Count)
 	}
 	return f.ReadAt(buf, off+HeaderSize, int(n))
 }
@@ -572,8 +568,8 @@ func (w *Walker) branch(no uint64, off, end int64, h Header, low, high []byte, d
 		children = append(children, c)
 	}
 	if !sound {
-		// Which keys are whose cannot be told: the children may still do.
-		report("its keys make no sense")
+		// The children's key ranges are unknown, but the children may be intact.
+		report("its keys are invalid")
 	} else if w.misfiled(children[0].key) {
 		w.damage(Damage{Kind: KindBranch, Page: no, Whole: true, Reason: reasonMisfiled})
 	}
@@ -619,22 +615,22 @@ func (w *Walker) leaf(no uint64, off, end int64, h Header, low, high []byte) err
 
 const reasonMisfiled = "its parent lists it under another key"
 
-// misfiled reports whether a page's first key differs from its parent's entry. Readers do not mind,
-// but bbolt finds that entry by the key when it rewrites the page.
+// misfiled reports whether a page's first key differs from its key in the parent. That does not
+// affect readers, but bbolt finds the parent's entry by this key when it rewrites the page.
 func (w *Walker) misfiled(key []byte) bool {
 	first := w.first
 	w.first = nil
 	return first != nil && !bytes.Equal(first, key)
 }
 
-// leaf calls entry for what a leaf holds. It says what makes no sense.
+// leaf calls entry for each valid entry of a leaf. bad describes any damage.
 func (f *File) leaf(no uint64, off, end int64, h Header, entry func(Entry) error) (bad string, err error) {
 	elements, err := f.table(off, end, h, nil)
 	if err != nil {
 		return err.Error(), nil
 	}
 	if h.Count > 0 && !h.CountMatches(elements) {
-		bad = "it has another number of elements than it says"
+		bad = "its element count is wrong"
 	}
 	used := int64(0)
 	var last, key []byte
@@ -642,7 +638,7 @@ func (f *File) leaf(no uint64, off, end int64, h Header, entry func(Entry) error
 		e := h.Element(elements, i)
 		at, ksize, vsize := off+HeaderSize+e.Key, e.KeySize(), e.End-e.Value
 		if e.Flags > FlagBucket || e.Key < h.TableSize() || ksize == 0 || ksize > maxKey || at+ksize+vsize > end || used+ksize+vsize > end-off {
-			bad = fmt.Sprintf("element %d makes no sense", i)
+			bad = fmt.Sprintf("element %d is invalid", i)
 			continue
 		}
 		used += ksize + vsize
@@ -661,11 +657,10 @@ func (f *File) leaf(no uint64, off, end int64, h Header, entry func(Entry) error
 	return bad, nil
 }
 
-// Scan calls entry for whatever looks like the entry of a leaf anywhere in the
-// file, used or free, until it returns an error, which Scan returns; buckets
-// are not among them. What a page went on to say in its overflow pages may be
-// another's by now. progress, if not nil, is called now and then with how many
-// octets have been gone through since the last call.
+// Scan calls entry for everything that looks like a leaf entry in any page, used or free. It stops
+// at entry's first error and returns it. It reports the entries of inline buckets, but not buckets
+// themselves. The overflow pages of a freed page may have been reused, so its values may be wrong.
+// progress, if not nil, is called periodically with the bytes scanned since its last call.
 func (f *File) Scan(ctx context.Context, progress func(int), entry func(Entry) error) error {
 	f.scanned = 0
 	errSpent := errors.New("spent")
@@ -697,14 +692,14 @@ func (f *File) Scan(ctx context.Context, progress func(int), entry func(Entry) e
 				return errSpent
 			}
 			if e.IsBucket {
-				// Small ones are within, and nowhere else.
+				// A small bucket is stored inline and nowhere else.
 				return f.inline(e, entry)
 			}
 			return entry(e)
 		})
 		if err != nil {
 			if errors.Is(err, errSpent) {
-				return fmt.Errorf("pages lie about each other, given up at page %d", no)
+				return fmt.Errorf("too many pages overlap, the scan stopped at page %d", no)
 			}
 			return err
 		}
@@ -730,14 +725,14 @@ func (f *File) inline(e Entry, entry func(Entry) error) error {
 	return err
 }
 
-// FreeCount returns how many pages the list of free pages has in the state that
-// m is the meta page of, without reading it all. The error is a *Damage.
+// FreeCount returns the number of free pages of meta page m, without reading the whole free list.
+// The error is a *Damage.
 func (f *File) FreeCount(m Meta) (uint64, error) {
 	n, _, err := f.freeCount(m)
 	return n, err
 }
 
-// freeCount returns also where the list begins.
+// freeCount is like FreeCount, but also returns the file offset of the list's entries.
 func (f *File) freeCount(m Meta) (n uint64, at int64, err error) {
 	bad := func(format string, args ...any) error {
 		return &Damage{Kind: KindFreelist, Page: m.Freelist, Reason: fmt.Sprintf(format, args...)}
@@ -751,7 +746,7 @@ func (f *File) freeCount(m Meta) (n uint64, at int64, err error) {
 		return 0, 0, bad("%v", err)
 	}
 	if h.Flags != FlagFreelist || h.ID != m.Freelist {
-		return 0, 0, bad("it is none")
+		return 0, 0, bad("it is not a free list page")
 	}
 	end := min(off+(int64(h.Overflow)+1)*f.pageSize, f.size)
 	at, n = off+HeaderSize, uint64(h.Count)
@@ -763,13 +758,12 @@ func (f *File) freeCount(m Meta) (n uint64, at int64, err error) {
 		at, n = at+PageIDSize, FreelistEntry(b[:], 0)
 	}
 	if n > uint64(max(end-at, 0))/PageIDSize {
-		return 0, 0, bad("it says that it names %d pages, and ends before", n)
+		return 0, 0, bad("it is too short for its %d entries", n)
 	}
 	return n, at, nil
 }
 
-// Freelist reads the list of free pages of the state that m is the meta page
-// of. The error is a *Damage.
+// Freelist reads the free list of meta page m. The error is a *Damage.
 func (f *File) Freelist(m Meta) ([]uint64, error) {
 	bad := func(format string, args ...any) error {
 		return &Damage{Kind: KindFreelist, Page: m.Freelist, Reason: fmt.Sprintf(format, args...)}
@@ -792,10 +786,10 @@ func (f *File) Freelist(m Meta) ([]uint64, error) {
 	return ids, nil
 }
 
-// PageInfo is what a page says of itself.
+// PageInfo holds the fields of a page's header.
 type PageInfo struct {
 	Page     uint64
-	Kind     Kind // KindMeta, KindBranch, KindLeaf, KindFreelist, or KindPage: nothing that makes sense
+	Kind     Kind // KindMeta, KindBranch, KindLeaf, KindFreelist, or KindPage if invalid
 	Overflow uint32
 }
 

@@ -28,9 +28,9 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// build makes a file with branches of two levels, values on overflow pages,
-// free pages, an inline bucket and an empty one; all keys of a bucket have the
-// same length. It returns its octets, and what it holds.
+// build creates a file with two levels of branches, values on overflow pages, free pages, an inline
+// bucket and an empty one. All keys of a bucket have the same length. It returns the file's bytes
+// and its entries.
 func build(t testing.TB, n int) ([]byte, content) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "x.db")
@@ -69,7 +69,7 @@ func build(t testing.TB, n int) ([]byte, content) {
 		}
 		must(tx.CreateBucket([]byte("none")))
 	})
-	// Leaves that have been replaced, and pages that are free.
+	// Replace some leaves, to create free pages.
 	update(func(tx *bbolt.Tx) {
 		for i := n / 3; i < n/3+60; i++ {
 			key := binary.BigEndian.AppendUint64(nil, uint64(i))
@@ -86,7 +86,7 @@ func build(t testing.TB, n int) ([]byte, content) {
 	return must(os.ReadFile(path)), want
 }
 
-// walk returns all that a walk over the newest state yields, and the damage.
+// walk returns all entries of the newest state, and the damage found.
 func walk(t testing.TB, b []byte) (content, []Damage) {
 	t.Helper()
 	f := Open(bytes.NewReader(b), int64(len(b)))
@@ -98,7 +98,7 @@ func walk(t testing.TB, b []byte) (content, []Damage) {
 	w := f.NewWalker(func(d Damage) { damage = append(damage, d) })
 	err := w.Walk(f.Root(f.Metas()[0]), func(e Entry) error {
 		if !e.IsBucket {
-			return nil // damage has made it so
+			return nil // caused by damage
 		}
 		name := string(e.Key)
 		b, err := f.Bucket(e)
@@ -111,7 +111,7 @@ func walk(t testing.TB, b []byte) (content, []Damage) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			// A key whose page is destroyed may read like another, which came first.
+			// A damaged key may equal an earlier one. Keep the earlier value.
 			if k := name + "/" + string(e.Key); got[k] == "" {
 				got[k] = string(v)
 			}
@@ -138,7 +138,7 @@ func TestWalkIntact(t *testing.T) {
 	if err != nil || len(free) == 0 {
 		t.Errorf("free pages %v, %v", free, err)
 	}
-	// Every used page has been seen but those of metas and the free list.
+	// The walk has seen every used page except the meta pages and the free list.
 	var depth2 bool
 	w := f.NewWalker(func(d Damage) { t.Error(d) })
 	if err := w.Walk(f.Root(f.Metas()[0]), func(e Entry) error {
@@ -160,7 +160,7 @@ func TestWalkIntact(t *testing.T) {
 	}
 }
 
-// hidden reports whether a damage says that key may be missing.
+// hidden reports whether any damage covers key.
 func hidden(damage []Damage, bucket, key string) bool {
 	for _, d := range damage {
 		k := key
@@ -174,14 +174,14 @@ func hidden(damage []Damage, bucket, key string) bool {
 	return false
 }
 
-// TestDestroyedPages overwrites each page of the file in turn: what is not on
-// it, or below it, must still be found; whatever is missing must lie in a range
-// that has been reported; and the raw scan finds all that stands elsewhere.
+// TestDestroyedPages overwrites each page of the file in turn. Entries that are not on or below
+// that page must still be found. Every missing entry must lie in a reported range, and Scan must
+// find all entries on other pages.
 func TestDestroyedPages(t *testing.T) {
 	b, want := build(t, 1000)
 	f := Open(bytes.NewReader(b), int64(len(b)))
 	m := f.Metas()[0]
-	owner := map[uint64][]string{} // keys by the leaf they stand on
+	owner := map[uint64][]string{} // keys by their leaf page
 	w := f.NewWalker(func(d Damage) { t.Error(d) })
 	if err := w.Walk(f.Root(m), func(e Entry) error {
 		bucket := string(e.Key)
@@ -209,7 +209,7 @@ func TestDestroyedPages(t *testing.T) {
 					t.Errorf("meta %d: %v", p, damage)
 				}
 				if p == m.Page {
-					continue // the state before is another one
+					continue // the previous meta page describes a different state
 				}
 			case !w.Seen(p):
 				if len(damage) > 0 {
@@ -274,7 +274,7 @@ func TestNoMeta(t *testing.T) {
 	}
 }
 
-// failing is a disk of which one page cannot be read.
+// failing is a disk with one unreadable page.
 type failing struct {
 	*bytes.Reader
 	page int64
@@ -327,8 +327,7 @@ func TestUnreadablePage(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		// Of a leaf that goes on over several pages, one unreadable page
-		// takes what is on it.
+		// In a leaf with overflow pages, one unreadable page loses only its own entries.
 		if overflow[uint64(p)] && n < len(want)-3 {
 			t.Errorf("overflow page %d: %d of %d found", p, n, len(want))
 		}
@@ -364,8 +363,8 @@ func exercise(b []byte) {
 	}
 }
 
-// TestWild changes arbitrary octets, with right checksums of the meta pages
-// half of the time: nothing may panic or go on for ever.
+// TestWild changes random bytes, and fixes the meta pages' checksums half of the time. Nothing may
+// panic or loop for ever.
 func TestWild(t *testing.T) {
 	b, _ := build(t, 400)
 	rapid.Check(t, func(t *rapid.T) {
@@ -387,7 +386,7 @@ func TestWild(t *testing.T) {
 
 func FuzzFile(f *testing.F) {
 	b, _ := build(f, 60)
-	// Without what has never been used: smaller is faster.
+	// Drop the unused end of the file, for speed.
 	b = b[:Open(bytes.NewReader(b), int64(len(b))).Metas()[0].HighWater*4096]
 	f.Add(b)
 	f.Add(b[:3*4096])

@@ -19,11 +19,11 @@ func TestUpdate(t *testing.T) {
 			to := from + r.IntN(size-from+1)
 			seed := r.Uint32()
 			if got, want := s.Update(seed, from, to), crc32.Update(seed, castagnoli, b[from:to]); got != want {
-				t.Fatalf("%d octets, [%d:%d], seed %08x: %08x, want %08x", size, from, to, seed, got, want)
+				t.Fatalf("%d bytes, [%d:%d], seed %08x: %08x, want %08x", size, from, to, seed, got, want)
 			}
 		}
 		if got, want := s.Update(7, 0, size), crc32.Update(7, castagnoli, b); got != want {
-			t.Fatalf("all %d octets: %08x, want %08x", size, got, want)
+			t.Fatalf("all %d bytes: %08x, want %08x", size, got, want)
 		}
 	}
 }

@@ -206,7 +206,7 @@ func (t *Table) Append(m storage.Message) (uint64, error) {
 		return 0, err
 	}
 	if len(m.Subject) == 0 || len(m.Subject) > storage.MaxSubject {
-		return 0, fmt.Errorf("store message: a subject of %d octets, allowed are 1 to %d", len(m.Subject), storage.MaxSubject)
+		return 0, fmt.Errorf("store message: the subject has %d bytes, but must have 1 to %d", len(m.Subject), storage.MaxSubject)
 	}
 	return t.append(m)
 }
