@@ -137,7 +137,7 @@ func TestSealFindsDamage(t *testing.T) {
 	b := seal([]byte("content"))
 	r := bytes.NewReader(append(slices.Clone(b), 0))
 	if got, err := unseal(r); err != nil || string(got) != "content" || r.Len() != 1 {
-		t.Fatalf("got %q, %v, and %d octets left", got, err, r.Len())
+		t.Fatalf("got %q, %v, and %d bytes left", got, err, r.Len())
 	}
 	for i := range b {
 		flipped := slices.Clone(b)

@@ -252,7 +252,7 @@ func (r *reconciler) reconcile(k meta.Key) (again bool) {
 			r.conclude(k, "")
 			return false
 		}
-		r.n.log.Debug("a stream is one step closer to its entry", "stream", k.String(), "step", string(a))
+		r.n.log.Debug("the reconciler has taken a step", "stream", k.String(), "step", string(a))
 	}
 	return true
 }

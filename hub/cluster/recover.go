@@ -48,7 +48,7 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 	if _, err := n.propose(ctx, meta.Command{Recover: c}); err != nil {
 		return err
 	}
-	n.log.Warn("a stream goes on from this node's copy, as an operator has asked", "stream", k.String())
+	n.log.Warn("a stream continues from this node's copy, as an operator has asked", "stream", k.String())
 	return n.awaitService(ctx, k)
 }
 
@@ -80,7 +80,7 @@ func (n *Node) RecoverMeta(ctx context.Context) error {
 	if err := n.member.recover(ctx); err != nil {
 		return refusal("recover the meta group: %v", err)
 	}
-	n.log.Warn("the cluster's metadata goes on from this node's copy, as an operator has asked")
+	n.log.Warn("the cluster's metadata continues from this node's copy, as an operator has asked")
 	return n.await(ctx, func() bool { return n.dir.own().Ready })
 }
 

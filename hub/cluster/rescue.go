@@ -16,7 +16,7 @@ func (r *reconciler) rescue(s *observation) error {
 	if !soleSurvivor(s.status, func(id group.ReplicaID) bool { return r.partnerLost(s, id) }) {
 		return errLater
 	}
-	return r.recoverAlone(s, "the other of a stream's two replicas is lost; the stream goes on from this one, which has all acknowledged messages")
+	return r.recoverAlone(s, "the other of a stream's two replicas is lost; the stream continues from this one, which has all acknowledged messages")
 }
 
 // soleSurvivor reports whether a sound replica is essential, and all other voters are lost.
@@ -45,7 +45,7 @@ func (r *reconciler) partnerLost(s *observation, id group.ReplicaID) bool {
 
 // resume recovers a stream whose only replica has come from a backup, or has no log.
 func (r *reconciler) resume(s *observation) error {
-	return r.recoverAlone(s, "the only replica of a stream was restored or has lost its log; the stream goes on from it, and may lack later messages")
+	return r.recoverAlone(s, "the only replica of a stream was restored or has lost its log; the stream continues from it, and may lack later messages")
 }
 
 // recoverAlone founds a new group on this node's copy, unless the stream's entry has changed.
@@ -77,7 +77,7 @@ func (m *membership) diagnose() {
 		return
 	}
 	if m.recover(n.ctx) == nil {
-		n.log.Warn("the other of two nodes has lost its copy of the metadata; the cluster goes on from this one, which has all changes")
+		n.log.Warn("the other of two nodes has lost its copy of the metadata; the cluster continues from this one, which has all changes")
 	}
 }
 

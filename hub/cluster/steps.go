@@ -25,7 +25,7 @@ func (r *reconciler) take(a action, s *observation) error {
 		return nil
 	case stray:
 		return fmt.Errorf("the cluster does not list this replica, as after a loss of its metadata; "+
-			"to go on with it run `%s` there, otherwise give the node an empty store", recoverCommand(s.key))
+			"to keep using it run `%s` there, otherwise give the node an empty store", recoverCommand(s.key))
 	case gone:
 		return errors.New("its only copy is missing; restore the node's store from a backup, or delete the stream and create it again")
 	case diverged:
@@ -221,7 +221,7 @@ func (r *reconciler) salvage(s *observation) error {
 	}
 	err := r.report(meta.Command{Recover: &meta.Recover{Spec: s.stream.Spec, Node: s.me.Name, Group: s.log}})
 	if err == nil {
-		r.n.log.Warn("the only replica of a stream is damaged, and goes on with what can be read", "stream", s.key.String(), "cause", s.status.Cause)
+		r.n.log.Warn("the only replica of a stream is damaged, and continues with the readable data", "stream", s.key.String(), "cause", s.status.Cause)
 		r.edit(s.key, func(h *localCopy) { h.salvaged = time.Now() })
 	}
 	return err

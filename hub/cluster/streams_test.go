@@ -159,7 +159,7 @@ func TestLimits(t *testing.T) {
 			r.t.Fatal("the account is full too early")
 		}
 		if time.Sleep(time.Second); !full("A", 1000) {
-			r.t.Error("the other nodes' octets do not count")
+			r.t.Error("the other nodes' bytes do not count")
 		}
 	})
 }

@@ -83,7 +83,7 @@ func (b *Registry) change(decide func(s *state, now time.Time) ([]Entry, error))
 		return err
 	}
 	if err := b.store.Save(changes); err != nil {
-		return fmt.Errorf("the change is not kept: %w", err)
+		return fmt.Errorf("cannot save the change: %w", err)
 	}
 	b.state.Store(next)
 	return nil
@@ -91,10 +91,10 @@ func (b *Registry) change(decide func(s *state, now time.Time) ([]Entry, error))
 
 // Errors of changes. They are wrapped with the name, and what to do.
 var (
-	ErrName    = errors.New("is no name for an edge")
-	ErrTaken   = errors.New("is there already")
+	ErrName    = errors.New("is not a valid edge name")
+	ErrTaken   = errors.New("already exists")
 	ErrUnknown = errors.New("was never invited")
-	ErrClosed  = errors.New("the hub stops, or reads its configuration anew: try again in a moment")
+	ErrClosed  = errors.New("the hub is stopping or reloading its configuration: try again in a moment")
 )
 
 // maxName bounds the names of edges, in octets.
@@ -104,7 +104,7 @@ const maxName = 128
 func CheckName(name string) error {
 	bad := strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar })
 	if name == "" || len(name) > maxName || bad || strings.TrimSpace(name) != name {
-		return fmt.Errorf("%q %w: take up to %d letters, digits and signs", name, ErrName, maxName)
+		return fmt.Errorf("%q %w: use up to %d bytes of printable characters", name, ErrName, maxName)
 	}
 	return nil
 }

@@ -127,7 +127,7 @@ var deleted = []byte("NATS/1.0\r\nKV-Operation: DEL\r\n\r\n")
 func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) error {
 	cfg := st.Config()
 	if !IsBucket(&cfg) {
-		return errors.New("there is another bucket of that name: give it another one")
+		return errors.New("a user's bucket has that name: recreate it under another name")
 	}
 	if st.Own() {
 		return errors.Join(ErrForged, st.Delete()) // the next write creates it
@@ -157,7 +157,7 @@ func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) er
 	done := make(chan error, 1)
 	st.Ingest(&in, func(at command.Position, err error) {
 		if err == nil && at.Chain != in.Chain {
-			err = errors.New("the bucket has not taken all of it")
+			err = errors.New("the bucket has not stored all records")
 		}
 		done <- err
 	})

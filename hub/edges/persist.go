@@ -71,7 +71,7 @@ func (b *Tracker) put(account string, now time.Time, list []change) error {
 	}
 	if !passing && now.Sub(b.failed[home]) > logInterval {
 		b.failed[home] = now
-		b.log.Warn("how the edges fare is not kept; the hub tells it as long as it runs", "bucket", accounts.Label(home, Bucket), "error", err)
+		b.log.Warn("cannot save the edges' state; the hub keeps it in memory until it stops", "bucket", accounts.Label(home, Bucket), "error", err)
 	}
 	return err
 }
@@ -89,7 +89,7 @@ func (b *Tracker) rewriteAll() {
 func (b *Tracker) load() {
 	all, err := b.o.Buckets.Read()
 	if err != nil {
-		b.log.Warn("some of the edges are not remembered", "error", err)
+		b.log.Warn("cannot read the saved state of some edges", "error", err)
 	}
 	for account, records := range all {
 		for _, r := range records {
@@ -119,7 +119,7 @@ func (b *Tracker) read(account, key string, at time.Time, value []byte) {
 	}
 	var was fleet.Edge
 	if err := json.Unmarshal(value, &was); err != nil || was.ID == "" {
-		b.log.Warn("an edge is not remembered", "bucket", Bucket, "key", key, "error", err)
+		b.log.Warn("cannot read the saved state of an edge", "bucket", Bucket, "key", key, "error", err)
 		return
 	}
 	was.Seen = past(was.Seen)

@@ -419,7 +419,7 @@ func TestManyEdges(t *testing.T) {
 	doc, err := json.Marshal(&r)
 	answered := time.Since(report)
 	memory := (heap() - before) / many
-	t.Logf("a look takes %v, a report %v (%d KiB); %d octets of memory an edge; %d KiB written a minute, %d octets an edge",
+	t.Logf("a look takes %v, a report %v (%d KiB); %d bytes of memory an edge; %d KiB written a minute, %d bytes an edge",
 		took, answered, len(doc)>>10, memory, perMinute>>10, size())
 	if err != nil || len(r.Edges) != many || perMinute > 1<<20 || memory > 16<<10 {
 		t.Errorf("%d edges, %v", len(r.Edges), err)

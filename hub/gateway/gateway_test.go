@@ -174,8 +174,8 @@ func TestOnlyWantedMessagesCross(t *testing.T) {
 			pass(time.Second)
 		}
 		rate := (w.crossed() - before) / seconds / connections
-		t.Logf("%d octets a second on a connection, both directions together", rate)
-		equal(t, rate < 100, true, "octets a second", rate)
+		t.Logf("%d bytes a second on a connection, both directions together", rate)
+		equal(t, rate < 100, true, "bytes a second", rate)
 	})
 }
 

@@ -48,7 +48,7 @@ func (g *Group) tickSnapshots() {
 		g.cancelFetch()
 	}
 	if g.damage == nil && g.detached() {
-		g.setDamage(fmt.Errorf("the state ends at entry %d, but the log begins behind entry %d", g.applied, g.store.before.index))
+		g.setDamage(fmt.Errorf("the state ends at entry %d, but the log begins after entry %d", g.applied, g.store.before.index))
 	}
 	if g.damage != nil {
 		g.fetch(0)

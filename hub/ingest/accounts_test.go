@@ -185,10 +185,10 @@ func TestAccountIsFull(t *testing.T) {
 	fill(t, edge, "$G", all)
 	e := startUser(t, edge, h, "plant", transfer.Export{Stream: "READINGS"})
 	until(t, "the cause in the status", func() bool {
-		return strings.Contains(e.Status().Exports[0].LastError, `"A/READINGS" of the hub takes no more, its account has as much as it may`)
+		return strings.Contains(e.Status().Exports[0].LastError, `"A/READINGS" of the hub accepts no messages, its account has reached its storage limit`)
 	})
 	if s, ok := n.engine.StreamOf("A", "READINGS"); ok && s.DurableState().Bytes > limit {
-		t.Errorf("the account has %d octets", s.DurableState().Bytes)
+		t.Errorf("the account has %d bytes", s.DurableState().Bytes)
 	}
 	n.engine.SetAccounts(map[string]engine.AccountLimits{"A": {MaxStreams: 1}, "B": {}})
 	checkFilled(t, h, "A", "READINGS", "$G", all)

@@ -32,7 +32,7 @@ func (s *Sink) adoptBuckets() {
 			continue
 		}
 		if !st.Within(home + ">") {
-			s.log.Warn("a bucket was exported under another name and cannot be read as one; delete it at the hub, and it is made anew from the edge",
+			s.log.Warn("a bucket was exported under another name and cannot be read as one; delete it at the hub, and it is recreated from the edge",
 				"stream", st.Name())
 			continue
 		}

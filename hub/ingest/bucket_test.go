@@ -97,7 +97,7 @@ func TestObjectStoreArrivesAsObjectStore(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got, err := at.GetBytes(ctx, "bread"); err != nil || !bytes.Equal(got, content) {
-				t.Errorf("%d octets, want %d: %v", len(got), len(content), err)
+				t.Errorf("%d bytes, want %d: %v", len(got), len(content), err)
 			}
 			if list, err := at.List(ctx); err != nil || len(list) != 1 || list[0].Name != "bread" {
 				t.Errorf("list: %v, %v", list, err)

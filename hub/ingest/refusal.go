@@ -34,7 +34,7 @@ func failure(name string, err error) *frame.Error {
 		fe.Code = frame.CodeOrder // asking anew settles it
 	case errors.Is(err, api.ErrStreamNotFound):
 		fe.Code = frame.CodeOrder // likewise: the next offer makes the stream
-		fe.Text = fmt.Sprintf("stream %q was removed at the hub; it is made anew and filled from the first message here", name)
+		fe.Text = fmt.Sprintf("stream %q was removed at the hub; it is recreated and filled from the first message here", name)
 	case errors.Is(err, command.ErrDiverged):
 		fe.Code = frame.CodeDiverged
 	case errors.Is(err, command.ErrMalformed):
@@ -44,21 +44,21 @@ func failure(name string, err error) *frame.Error {
 		fe.Text = fmt.Sprintf("stream %q of the hub is full: raise its limits, or remove messages from it", name)
 	case errors.Is(err, api.ErrNotEnabledForAccount):
 		fe.Code = frame.CodeTarget
-		fe.Text = fmt.Sprintf("stream %q of the hub: its account has no JetStream; it has to get that at the hub", name)
+		fe.Text = fmt.Sprintf("stream %q of the hub: its account has no JetStream; enable it for that account at the hub", name)
 	case errors.Is(err, api.ErrAccountResourcesExceeded):
 		fe.Code = frame.CodeStorage
 		fe.RetryAfter = fullRetry
-		fe.Text = fmt.Sprintf("stream %q of the hub takes no more, its account has as much as it may: raise the account's max_store (max_memory) there, or remove messages", name)
+		fe.Text = fmt.Sprintf("stream %q of the hub accepts no messages, its account has reached its storage limit: raise the account's max_store (max_memory) there, or remove messages", name)
 	case errors.Is(err, api.ErrMaximumStreamsLimit):
 		fe.Code = frame.CodeTarget
-		fe.Text = fmt.Sprintf("stream %q cannot be made at the hub, its account has as many as it may: raise the account's max_streams there, or delete one", name)
+		fe.Text = fmt.Sprintf("stream %q cannot be created at the hub, its account has reached its limit of streams: raise the account's max_streams there, or delete one", name)
 	case errors.Is(err, api.ErrStreamMaxBytesRequired):
 		fe.Code = frame.CodeTarget
-		fe.Text = fmt.Sprintf("stream %q cannot be made at the hub, where its account requires max_bytes of each: create it there, with max_bytes and without subjects", name)
+		fe.Text = fmt.Sprintf("stream %q cannot be created at the hub, where its account requires max_bytes: create it there, with max_bytes and without subjects", name)
 	case errors.Is(err, api.ErrInsufficientResources), errors.Is(err, replication.ErrNoRoom):
 		fe.Code = frame.CodeStorage
 		fe.RetryAfter = fullRetry
-		fe.Text = fmt.Sprintf("the hub's store or its disk is full, stream %q takes no more: make room on the disk, raise max_file_store, or remove messages", name)
+		fe.Text = fmt.Sprintf("the hub's store or its disk is full, stream %q accepts no messages: make room on the disk, raise max_file_store, or remove messages", name)
 	case errors.Is(err, api.ErrStreamOfflineReason):
 		fe.Code = frame.CodeStorage
 		fe.RetryAfter = fullRetry

@@ -39,7 +39,7 @@ func TestSmallQueue(t *testing.T) {
 	t.Parallel()
 	for name, limit := range map[string]jetstream.StreamConfig{
 		"messages": {MaxMsgs: 7},
-		"octets":   {MaxBytes: 500},
+		"bytes":    {MaxBytes: 500},
 		"synced":   {MaxMsgs: 7},
 	} {
 		t.Run(name, func(t *testing.T) {

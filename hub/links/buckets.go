@@ -31,7 +31,7 @@ func (m *Member) serveBuckets() {
 		}
 		records, err := edges.ReadBucket(st)
 		if errors.Is(err, edges.ErrForged) { // another attempt would find the same
-			m.o.Log.Warn("some of the edges are not remembered", "error", err)
+			m.o.Log.Warn("cannot read the saved state of some edges", "error", err)
 			return nil, nil
 		}
 		return records, err

@@ -108,7 +108,7 @@ func (l *Listener) runTracker() {
 		if l.ownerName() != l.m.o.Mesh.Name() || (leaders{l.m.o}).Isolated() {
 			l.closeTracker((*edges.Tracker).Abandon)
 		} else if _, err := l.openTracker(l.work.ctx); err != nil {
-			l.m.o.Log.Debug("the book of edges is not open yet", "error", err)
+			l.m.o.Log.Debug("the edge tracker is not open yet", "error", err)
 		}
 	}
 }

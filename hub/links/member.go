@@ -161,7 +161,7 @@ func (w *workers) follow(fn func(context.Context) error) {
 			cancel()
 			var retry <-chan time.Time
 			if err != nil {
-				w.o.Log.Debug("this node's facts about edges differ from the cluster's; it tries again", "error", err)
+				w.o.Log.Debug("cannot synchronize the data about edges with the cluster; retrying", "error", err)
 				retry = time.After(retryDelay)
 			}
 			select {

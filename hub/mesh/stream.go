@@ -120,7 +120,7 @@ func (n *node) admitStream(c *peering.Conn, h *peering.Hello) (serve func(), err
 	}
 	v, ok := n.tickets.LoadAndDelete(h.Ticket)
 	if !ok {
-		return nil, n.m.refusal(codeGone, "nobody waits for the stream")
+		return nil, n.m.refusal(codeGone, "the request for the stream has ended")
 	}
 	return func() {
 		t, conn := v.(*ticket), c.Stream(p.ctx)

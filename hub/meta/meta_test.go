@@ -153,7 +153,7 @@ func TestCreationCostsDoNotGrowLinearly(t *testing.T) {
 	first := allocated(100)
 	allocated(1800)
 	if last := allocated(100); last > 2*first {
-		t.Errorf("the first hundred streams took %d octets, the twentieth %d", first, last)
+		t.Errorf("the first hundred streams took %d bytes, the twentieth %d", first, last)
 	}
 }
 

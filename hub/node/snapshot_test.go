@@ -97,7 +97,7 @@ func TestNode_CatchesUpWithWhatItLacks(t *testing.T) {
 		disk.free.Store(64 << 20)
 		c.Await("the node has caught up", func() bool { return installs.n.Load() > 0 && equal() })
 		got := received() - before
-		if t.Logf("received %d octets, missed %d of %d", got, missed*size, had*size); got > missed*size*3/2 {
+		if t.Logf("received %d bytes, missed %d of %d", got, missed*size, had*size); got > missed*size*3/2 {
 			t.Error("that is too much")
 		}
 	})

@@ -206,14 +206,14 @@ func (w *world) flip(b []byte, used int) []byte {
 			at++
 		}
 		b[at] ^= 1 << w.IntN(8)
-		w.logf("  a bit of octet %d of %d flips", at, used)
+		w.logf("  a bit of byte %d of %d flips", at, used)
 	}
 	return b
 }
 
 func (w *world) truncate(b []byte, used int) []byte {
 	length := w.IntN(used+1) &^ []int{0, 0, 4095, -1}[w.IntN(4)]
-	w.logf("  %d of %d octets are left", length, used)
+	w.logf("  %d of %d bytes are left", length, used)
 	return b[:length]
 }
 

@@ -61,7 +61,7 @@ func (s Services) run(ctx context.Context, from, name string, req []byte) respon
 	case err != nil:
 		return response{failed, []byte(err.Error())}
 	case len(body) > MaxContent:
-		return response{abandoned, fmt.Appendf(nil, "an answer of %d octets is too large", len(body))}
+		return response{abandoned, fmt.Appendf(nil, "a response of %d bytes is too large", len(body))}
 	}
 	return response{answered, body}
 }
@@ -125,7 +125,7 @@ func (c *Calls) CallWhile(ctx, up context.Context, service string, req []byte) (
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
 	}
 	if len(req) > MaxContent {
-		return nil, fmt.Errorf("%w: %d octets are too many", ErrNotSent, len(req))
+		return nil, fmt.Errorf("%w: a request of %d bytes is too large", ErrNotSent, len(req))
 	}
 	var timeout time.Duration
 	if at, ok := ctx.Deadline(); ok {

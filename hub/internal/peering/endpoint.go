@@ -194,7 +194,7 @@ func (e *Endpoint) greet(ctx context.Context, raw net.Conn, admit Admit) (serve 
 	}
 	if r, ok := errors.AsType[*Refusal](err); ok {
 		if r.Code == "" {
-			e.Log.Warn("a node is not let in", "listener", e.Block, "addr", c.Remote(), "reason", r.Text)
+			e.Log.Warn("a node is refused", "listener", e.Block, "addr", c.Remote(), "reason", r.Text)
 		}
 		_, _ = conn.Write(AppendJSON(nil, typeRefusal, r)) // the connection ends either way
 	}
@@ -276,7 +276,7 @@ func (e *Endpoint) dial(ctx context.Context, to Target, h Hello) (*Conn, *Hello,
 	case err != nil && !refused:
 		err = fmt.Errorf("%w; check that this is the %s port of a hub, and that `tls` fits at both ends", err, e.Block)
 	case err == nil && peer.ID == h.ID: // without a listener, TCP can connect a port to itself
-		err = errors.New("nobody listens there")
+		err = errors.New("no node listens there")
 	}
 	if err != nil {
 		c.Close()

@@ -133,7 +133,7 @@ func (r *frameReader) next() (Type, []byte, error) {
 	}
 	size, t := binary.BigEndian.Uint32(r.head[:]), Type(r.head[4])
 	if size > r.limit {
-		return 0, nil, fmt.Errorf("%w: type %d with %d octets", ErrMalformed, t, size)
+		return 0, nil, fmt.Errorf("%w: type %d with %d bytes", ErrMalformed, t, size)
 	}
 	content, err := r.content(int(size))
 	if errors.Is(err, io.EOF) {
