@@ -120,7 +120,7 @@ func (d *directory) review(state func() *meta.State, voting []group.NodeID) (ref
 			if l.objection = objection; objection != "" {
 				refused = append(refused, l.contact)
 			}
-			d.noteLocked(0)
+			d.recordChangeLocked(0)
 		}
 		if number != 0 {
 			r.names[number], r.numbers[l.name] = l.name, number
@@ -184,7 +184,7 @@ func (d *directory) newest() group.ID {
 
 func (d *directory) newestLocked() (id group.ID) {
 	for _, l := range d.peers {
-		if l.stores() {
+		if l.trusted() {
 			id = max(id, l.Group)
 		}
 	}
@@ -207,7 +207,7 @@ func (d *directory) leader(family group.ID) (string, leaderClaim) {
 
 func (d *directory) leaderLocked(family group.ID) (name string, best leaderClaim) {
 	for _, l := range d.peers {
-		if claim := l.leads[family]; claim.compare(best) > 0 && l.stores() {
+		if claim := l.leads[family]; claim.compare(best) > 0 && l.trusted() {
 			name, best = l.name, claim
 		}
 	}
@@ -219,13 +219,13 @@ func (d *directory) edit(change func(*nodeInfo)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	c := d.self.nodeInfo
-	if change(&c); d.self.setCard(c) {
-		d.noteLocked(0)
+	if change(&c); d.self.setInfo(c) {
+		d.recordChangeLocked(0)
 		d.onChange()
 	}
 }
 
-func (l *peerState) setCard(c nodeInfo) (changed bool) {
+func (l *peerState) setInfo(c nodeInfo) (changed bool) {
 	if changed = !reflect.DeepEqual(l.nodeInfo, c); changed {
 		l.nodeInfo, l.changed = c, time.Now()
 	}
@@ -240,7 +240,7 @@ func (d *directory) claim(family group.ID, l leaderClaim) bool {
 		return false
 	}
 	d.self.setLead(family, l)
-	d.noteLocked(family)
+	d.recordChangeLocked(family)
 	d.onChange()
 	return true
 }
@@ -259,11 +259,11 @@ func (d *directory) exchangeUsage(own map[string]accountUsage) map[string]accoun
 	defer d.mu.Unlock()
 	if !maps.Equal(d.self.usage, own) {
 		d.self.usage = own
-		d.noteLocked(0)
+		d.recordChangeLocked(0)
 	}
 	sum := map[string]accountUsage{}
 	for _, l := range d.peers {
-		if l == d.self || !l.stores() {
+		if l == d.self || !l.trusted() {
 			continue
 		}
 		for account, u := range l.usage {
@@ -273,7 +273,7 @@ func (d *directory) exchangeUsage(own map[string]accountUsage) map[string]accoun
 	return sum
 }
 
-func (d *directory) noteLocked(family group.ID) {
+func (d *directory) recordChangeLocked(family group.ID) {
 	d.seq++
 	d.journal = append(d.journal[max(len(d.journal)-journalSize, 0):], family)
 	close(d.fresh)
@@ -299,12 +299,12 @@ func (d *directory) since(seq uint64) (*pollResponse, <-chan struct{}) {
 	return out, nil
 }
 
-// hear enters another node's news.
-func (d *directory) hear(l *peerState, in *pollResponse) {
+// applyPoll enters another node's news.
+func (d *directory) applyPoll(l *peerState, in *pollResponse) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	refuses := in.Refused != "" && in.Refused == d.self.Identity
-	if l.setCard(in.Card) || in.Whole || len(in.Leads) > 0 || l.refuses != refuses {
+	if l.setInfo(in.Card) || in.Whole || len(in.Leads) > 0 || l.refuses != refuses {
 		d.onChange()
 	}
 	l.refuses, l.usage = refuses, in.Usage

@@ -20,10 +20,10 @@ func (n *Node) MeshStarted() {
 	n.changes.raise()
 }
 
-// hasty reports whether a sole founder still has to wait. It may have a new disk, and no other
+// inFoundingGrace reports whether a sole founder still has to wait. It may have a new disk, and no other
 // founder can tell it so; only members that connect can.
-func (n *Node) hasty() bool {
-	witness := func(name string) bool { return name != n.o.Name && n.dir.contact(name).stores() }
+func (n *Node) inFoundingGrace() bool {
+	witness := func(name string) bool { return name != n.o.Name && n.dir.contact(name).trusted() }
 	end := n.graceEnd.Load()
 	return (end == nil || time.Now().Before(*end)) && !slices.ContainsFunc(n.dir.own().Founders, witness)
 }
@@ -69,7 +69,7 @@ func foundingObstacle(self string, contacts []contact) string {
 			return fmt.Sprintf("founder %s is refused: %s", name, c.objection)
 		case !slices.Equal(c.Founders, founders):
 			return fmt.Sprintf("node %s takes %v for the founders and this node %v; %s", name, c.Founders, founders, remedy)
-		case first == "" && c.stores():
+		case first == "" && c.trusted():
 			first = name
 		}
 	}

@@ -39,9 +39,9 @@ type runs struct {
 	Seen  map[string]run // of other nodes, by identity
 }
 
-// refute compares another node's memory of this one with the history. It returns the evidence of a
+// rollbackEvidence compares another node's memory of this one with the history. It returns the evidence of a
 // rollback, or "".
-func (r *runs) refute(seen run) string {
+func (r *runs) rollbackEvidence(seen run) string {
 	i, found := slices.BinarySearchFunc(r.Own, seen.Boot, func(own run, boot uint64) int { return cmp.Compare(own.Boot, boot) })
 	switch {
 	case seen.Boot < r.Since:
@@ -108,7 +108,7 @@ func openHistory(n *Node, disk files) (*history, error) {
 	if len(h.runs.Own) > 0 {
 		last := h.runs.current()
 		if !reset && found.Synced < last.Synced {
-			h.forfeit(fmt.Sprintf("the log had record %d, and ends at %d", last.Synced, found.Synced))
+			h.markAllLost(fmt.Sprintf("the log had record %d, and ends at %d", last.Synced, found.Synced))
 			reset = true
 		}
 		last.Synced = found.Synced
@@ -122,11 +122,11 @@ func openHistory(n *Node, disk files) (*history, error) {
 // Otherwise the first node that remembers one causes a needless verdict.
 func clockBoot() uint64 { return uint64(max(time.Now().UnixNano(), 0)) }
 
-// forfeit loses all replicas. The caller holds changing, or is alone.
-func (h *history) forfeit(evidence string) {
+// markAllLost loses all replicas. The caller holds changing, or is alone.
+func (h *history) markAllLost(evidence string) {
 	h.n.log.Error("this node's store has gone back in time, as after the snapshot of a virtual machine, and counts as restored from a backup. "+
 		"Its replicas are copied again; its unreplicated streams may lack messages", "evidence", evidence)
-	err := h.n.host.Forfeit("the store has gone back in time: " + evidence)
+	err := h.n.host.MarkAllLost("the store has gone back in time: " + evidence)
 	if h.failed = err != nil; h.failed && h.n.ctx.Err() == nil {
 		h.n.log.Warn("cannot record that the replicas are lost; make room on the disk, and restart this node", "err", err)
 	}
@@ -146,7 +146,7 @@ func (h *history) check(name string, seen run) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.runs.current().Synced = h.n.host.Synced()
-		return h.runs.refute(seen)
+		return h.runs.rollbackEvidence(seen)
 	}
 	if find() == "" {
 		return
@@ -154,7 +154,7 @@ func (h *history) check(name string, seen run) {
 	h.changing <- struct{}{}
 	defer func() { <-h.changing }()
 	if evidence := find(); evidence != "" { // another verdict may have come first
-		h.condemn(fmt.Sprintf("node %s remembers %s", name, evidence), seen.Boot)
+		h.markRolledBack(fmt.Sprintf("node %s remembers %s", name, evidence), seen.Boot)
 	}
 }
 
@@ -162,16 +162,16 @@ func (h *history) check(name string, seen run) {
 func (h *history) rolledBack(evidence string) {
 	h.changing <- struct{}{}
 	defer func() { <-h.changing }()
-	h.condemn(evidence, 0)
+	h.markRolledBack(evidence, 0)
 }
 
-// condemn treats the running node as restored, and begins a history above floor. The caller holds changing.
-func (h *history) condemn(evidence string, floor uint64) {
+// markRolledBack treats the running node as restored, and begins a history above floor. The caller holds changing.
+func (h *history) markRolledBack(evidence string, floor uint64) {
 	h.mu.Lock()
 	h.announced = 0 // the others keep their evidence until the verdict is durable
 	h.mu.Unlock()
 	h.n.member.forget()
-	h.forfeit(evidence)
+	h.markAllLost(evidence)
 	h.mu.Lock()
 	h.runs.begin(max(floor, clockBoot()), h.n.host.Synced(), true)
 	h.mu.Unlock()
@@ -202,7 +202,7 @@ func (h *history) announce(ctx context.Context, to string) {
 	}
 }
 
-func (h *history) serveSighting(_ context.Context, _ string, s runReport) (struct{}, error) {
+func (h *history) serveRunReport(_ context.Context, _ string, s runReport) (struct{}, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.runs.Seen[s.Identity].Boot != s.Boot {

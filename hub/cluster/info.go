@@ -65,7 +65,7 @@ func (n *Node) followers(state *meta.State, replicas []meta.Replica, leader stri
 			continue
 		}
 		m := memberOf(st, r.ID)
-		p := &api.PeerInfo{Name: r.Node, Offline: !n.dir.contact(r.Node).stores()}
+		p := &api.PeerInfo{Name: r.Node, Offline: !n.dir.contact(r.Node).trusted()}
 		if node := state.Node(r.Node); node != nil {
 			p.Peer = node.Identity
 		}

@@ -58,8 +58,8 @@ func (n *Node) MetaLeader() string {
 	return name
 }
 
-// Outnumbered reports that there is no meta leader, and that too few nodes are connected to elect one.
-func (n *Node) Outnumbered() bool {
+// LacksQuorum reports that there is no meta leader, and that too few nodes are connected to elect one.
+func (n *Node) LacksQuorum() bool {
 	if n.MetaLeader() != "" {
 		return false
 	}
@@ -78,7 +78,7 @@ func (n *Node) Members() []string {
 	var ready, others []string
 	for _, c := range n.dir.contacts() {
 		switch {
-		case !c.stores() || c.Cluster == "":
+		case !c.trusted() || c.Cluster == "":
 		case c.Ready && !c.Stopping:
 			ready = append(ready, c.name)
 		default:
@@ -157,7 +157,7 @@ func (n *Node) serveStepDown(ctx context.Context, _ string, req stepDown) (moved
 	}
 	var to []group.ReplicaID
 	var st group.Status
-	n.linger(ctx, bestEffortWait, func() bool { // a new leader has yet to hear from its followers
+	n.awaitFor(ctx, bestEffortWait, func() bool { // a new leader has yet to hear from its followers
 		st = g.Status()
 		to = successors(state, st, want, p)
 		return len(to) > 0 || !st.Serving

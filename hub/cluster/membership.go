@@ -70,7 +70,7 @@ func openMembership(n *Node, disk files, id identity) (*membership, error) {
 		}
 	}
 	m.restored.Store(m.replica.Load() == nil || m.status().Lost)
-	m.show()
+	m.publishInfo()
 	return m, nil
 }
 
@@ -81,7 +81,7 @@ func (m *membership) start() {
 	if m.n.State().Node(m.id.Name) != nil {
 		m.n.markReady()
 	}
-	m.n.whenever(func() {
+	m.n.onEveryChange(func() {
 		m.busy <- struct{}{}
 		err := m.advance()
 		m.note(err)
@@ -92,8 +92,8 @@ func (m *membership) start() {
 	})
 }
 
-// show puts the identity and a new seat on the card.
-func (m *membership) show() {
+// publishInfo puts the identity and a new seat on the card.
+func (m *membership) publishInfo() {
 	m.n.dir.edit(func(c *nodeInfo) {
 		c.Identity, c.Cluster, c.Number, c.Ready = m.id.ID, m.id.Cluster, m.id.Number, false
 		if s := m.replica.Load(); s != nil {
@@ -144,7 +144,7 @@ func (n *Node) removed() bool { return n.member.expelled.Load() || n.removedSinc
 func (n *Node) removedSince(id group.ID) bool {
 	own := n.dir.own()
 	return slices.Contains(n.State().Removed, own.Identity) && own.Group >= n.dir.newest() ||
-		slices.ContainsFunc(n.dir.contacts(), func(c contact) bool { return c.refuses && c.stores() && c.Group >= id })
+		slices.ContainsFunc(n.dir.contacts(), func(c contact) bool { return c.refuses && c.trusted() && c.Group >= id })
 }
 
 // forget makes a running node distrust its state, as after a start from a backup.
@@ -194,7 +194,7 @@ func (m *membership) advance() error {
 	removed := n.removed()
 	if s != nil && (!usable || removed) {
 		s.current.Store(false)
-		m.show()
+		m.publishInfo()
 	}
 	if st.Leader != 0 || n.MetaLeader() == "" {
 		m.heard = time.Now()
@@ -271,7 +271,7 @@ func (m *membership) found() error {
 	if why := foundingObstacle(m.id.Name, n.dir.contacts()); why != "" {
 		return errors.New("the cluster is not founded: " + why)
 	}
-	if n.hasty() {
+	if n.inFoundingGrace() {
 		return errors.New("the cluster is not founded: its only founder waits a moment for members of an earlier one")
 	}
 	if self := group.NewReplicaID(m.id.Number); n.host.Group(group.Meta) == nil {
@@ -279,11 +279,11 @@ func (m *membership) found() error {
 			return err
 		}
 	}
-	if err := m.belong(newIdentifier(), m.id.Number); err != nil {
+	if err := m.saveIdentity(newIdentifier(), m.id.Number); err != nil {
 		return err
 	}
 	n.log.Info("this node has founded the cluster", "cluster", n.o.Cluster, "founders", n.dir.own().Founders, "number", m.id.Number)
-	m.sit(group.Meta, false)
+	m.startReplica(group.Meta, false)
 	return errCatchingUp
 }
 
@@ -292,7 +292,7 @@ func (m *membership) admit(id group.ID, replica group.ReplicaID) error {
 	n := m.n
 	ctx, cancel := bounded(n.ctx)
 	defer cancel()
-	resp, err := n.askMeta(ctx, id, &meta.Command{Admit: &meta.Admit{Profile: *m.profile(), Group: id, Replica: replica}})
+	resp, err := n.callMeta(ctx, id, &meta.Command{Admit: &meta.Admit{Profile: *m.profile(), Group: id, Replica: replica}})
 	if err != nil {
 		return err
 	}
@@ -310,7 +310,7 @@ func (m *membership) admit(id group.ID, replica group.ReplicaID) error {
 }
 
 func (m *membership) join(cluster string, id group.ID, replica group.ReplicaID) error {
-	if err := m.belong(cluster, replica.Node()); err != nil {
+	if err := m.saveIdentity(cluster, replica.Node()); err != nil {
 		return err
 	}
 	if old := m.replica.Load(); old != nil && old.id != id {
@@ -322,11 +322,11 @@ func (m *membership) join(cluster string, id group.ID, replica group.ReplicaID) 
 		return err
 	}
 	m.n.log.Info("this node joins the cluster", "cluster", m.n.o.Cluster, "number", replica.Node())
-	m.sit(id, true)
+	m.startReplica(id, true)
 	return nil
 }
 
-func (m *membership) belong(cluster string, number group.NodeID) error {
+func (m *membership) saveIdentity(cluster string, number group.NodeID) error {
 	id := m.id
 	if id.Cluster, id.Number = cluster, number; id == m.id {
 		return nil
@@ -338,12 +338,12 @@ func (m *membership) belong(cluster string, number group.NodeID) error {
 	return nil
 }
 
-// sit starts the node's new replica of a meta group.
-func (m *membership) sit(id group.ID, joined bool) {
+// startReplica starts the node's new replica of a meta group.
+func (m *membership) startReplica(id group.ID, joined bool) {
 	s := &metaReplica{Group: m.n.host.Group(id), id: id, joined: joined}
 	m.admitted = 0
 	m.replica.Store(s)
-	m.show()
+	m.publishInfo()
 	m.n.review()
 	s.Start(m.n.machine)
 	m.announce()
@@ -366,7 +366,7 @@ func (m *membership) recover(ctx context.Context) error {
 		err = n.host.Create(id, self, []group.ReplicaID{self}, n.State().Index)
 	}
 	if err == nil {
-		m.sit(id, false)
+		m.startReplica(id, false)
 	}
 	return err
 }

@@ -156,7 +156,7 @@ func (n *Node) openStore(disk files) error {
 func (n *Node) Start(m *mesh.Mesh) {
 	n.net.mesh.Store(m)
 	m.Watch(n.peerChanged)
-	serve(m, pollService, n.serveNews)
+	serve(m, pollService, n.servePoll)
 	n.wg.Go(func() { n.changes.run(n.ctx, n.review) })
 	n.every(tick, n.announceFounders)
 	if n.host == nil {
@@ -168,11 +168,11 @@ func (n *Node) Start(m *mesh.Mesh) {
 	serve(m, stepDownService, membersOnly(n, n.serveStepDown))
 	serve(m, reportService, membersOnly(n, n.serveReport))
 	serve(m, digestService, membersOnly(n, n.serveDigest))
-	serve(m, historyService, membersOnly(n, n.history.serveSighting))
+	serve(m, historyService, membersOnly(n, n.history.serveRunReport))
 	serve(m, sizeService, membersOnly(n, n.serveSize))
 	n.local.start()
 	n.member.start()
-	n.whenever((&metaController{n: n}).work)
+	n.onEveryChange((&metaController{n: n}).work)
 	n.every(tick, (&advisor{n: n}).work)
 	n.every(tick, n.shareUsage)
 	n.every(2*tick, n.member.diagnose)
@@ -277,8 +277,8 @@ func (n *Node) every(d time.Duration, fn func()) {
 	})
 }
 
-// whenever calls fn after each change and each tick until Close.
-func (n *Node) whenever(fn func()) {
+// onEveryChange calls fn after each change and each tick until Close.
+func (n *Node) onEveryChange(fn func()) {
 	n.wg.Go(func() {
 		_ = n.await(n.ctx, func() bool { fn(); return false }) // ends with n.ctx
 	})
@@ -307,8 +307,8 @@ func (n *Node) await(ctx context.Context, done func() bool) error {
 	}
 }
 
-// linger is await for at most d, and reports whether done held.
-func (n *Node) linger(ctx context.Context, d time.Duration, done func() bool) bool {
+// awaitFor is await for at most d, and reports whether done held.
+func (n *Node) awaitFor(ctx context.Context, d time.Duration, done func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	return n.await(ctx, done) == nil

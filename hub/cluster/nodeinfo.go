@@ -35,7 +35,7 @@ type contact struct {
 	refuses bool
 }
 
-func (c *contact) stores() bool { return c.Identity != "" && c.objection == "" }
+func (c *contact) trusted() bool { return c.Identity != "" && c.objection == "" }
 
 // checkPeer decides how this node, own, treats another. It returns the number that the other's
 // replicas go by, or 0 if it exchanges no Raft messages yet; or an objection. voting lists the meta

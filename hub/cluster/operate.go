@@ -16,7 +16,7 @@ import (
 func (n *Node) RemoveNode(ctx context.Context, peer string) error {
 	_, err := n.propose(ctx, meta.Command{Remove: &meta.Remove{Peer: peer}})
 	if err == nil {
-		n.linger(ctx, bestEffortWait, func() bool { return n.State().Peer(peer) == nil })
+		n.awaitFor(ctx, bestEffortWait, func() bool { return n.State().Peer(peer) == nil })
 	}
 	return err
 }
@@ -44,7 +44,7 @@ func (n *Node) Rebalance(ctx context.Context) (replicas, leaders int, err error)
 		}
 	}
 	deadline, _ := ctx.Deadline()
-	n.linger(ctx, time.Until(deadline)/2, func() bool {
+	n.awaitFor(ctx, time.Until(deadline)/2, func() bool {
 		for len(moving) > 0 && n.settled(moving[0]) {
 			moving = moving[1:]
 		}

@@ -97,11 +97,11 @@ func (n *Node) poll(ctx context.Context, l *peerState) {
 			continue
 		}
 		seq = in.Seq
-		n.dir.hear(l, &in)
+		n.dir.applyPoll(l, &in)
 	}
 }
 
-func (n *Node) serveNews(ctx context.Context, from string, seq uint64) (*pollResponse, error) {
+func (n *Node) servePoll(ctx context.Context, from string, seq uint64) (*pollResponse, error) {
 	for {
 		out, fresh := n.dir.since(seq)
 		if out != nil {

@@ -44,12 +44,12 @@ func (n *Node) Sync(ctx context.Context) error {
 }
 
 func adopting(c contact) bool {
-	return c.stores() && c.Adopting && time.Since(c.changed) < adoptionGrace
+	return c.trusted() && c.Adopting && time.Since(c.changed) < adoptionGrace
 }
 
 // arriving reports whether a node is about to be ready.
 func arriving(c contact) bool {
-	return adopting(c) || c.stores() && !c.Ready && time.Since(c.changed) < arrivalGrace
+	return adopting(c) || c.trusted() && !c.Ready && time.Since(c.changed) < arrivalGrace
 }
 
 func (n *Node) assembled() bool { return !slices.ContainsFunc(n.dir.contacts(), arriving) }
@@ -78,16 +78,16 @@ func (n *Node) commit(ctx context.Context, c *meta.Command) (meta.Result, error)
 	if err := n.await(ctx, func() bool { replica = n.member.replica.Load(); return replica != nil && replica.current.Load() }); err != nil {
 		return meta.Result{}, err
 	}
-	resp, err := n.askMeta(ctx, replica.id, c)
+	resp, err := n.callMeta(ctx, replica.id, c)
 	if err == nil {
 		err = n.await(ctx, func() bool { return n.State().Index >= resp.Index || n.removed() })
 	}
 	return resp.Result, err
 }
 
-// askMeta repeats a request until a leader of the meta group answers. The command's ID makes the
+// callMeta repeats a request until a leader of the meta group answers. The command's ID makes the
 // repetition harmless.
-func (n *Node) askMeta(ctx context.Context, id group.ID, c *meta.Command) (metaResponse, error) {
+func (n *Node) callMeta(ctx context.Context, id group.ID, c *meta.Command) (metaResponse, error) {
 	if c != nil {
 		c.ID = newIdentifier()
 	}
@@ -167,7 +167,7 @@ func (n *Node) submit(ctx context.Context, replica *metaReplica, c *meta.Command
 func (n *Node) view() meta.View {
 	s, v := n.State(), meta.View{UniqueTag: n.o.UniqueTag}
 	for _, c := range n.dir.contacts() {
-		if m := s.Node(c.name); m != nil && m.Identity == c.Identity && c.stores() && c.Ready && !c.Stopping {
+		if m := s.Node(c.name); m != nil && m.Identity == c.Identity && c.trusted() && c.Ready && !c.Stopping {
 			v.Online = append(v.Online, c.name)
 		}
 	}

@@ -124,7 +124,7 @@ func TestPollsRebuildTheClaims(t *testing.T) {
 			}
 			if in, _ := d.since(seq); in != nil {
 				seq = in.Seq
-				d.hear(heard, in)
+				d.applyPoll(heard, in)
 			}
 			if !maps.Equal(heard.leads, d.self.leads) {
 				t.Fatalf("heard %v, want %v", heard.leads, d.self.leads)
@@ -202,14 +202,14 @@ func TestRollbackEvidence(t *testing.T) {
 		{100, 50}:  false, // before the last restore
 		{first, 5}: false, {first, 6}: true, {second, 9}: false, {second, 10}: true, {second + 1, 0}: true,
 	} {
-		if got := r.refute(seen); (got != "") != rolledBack {
+		if got := r.rollbackEvidence(seen); (got != "") != rolledBack {
 			t.Errorf("%+v against %+v: %q", seen, r, got)
 		}
 	}
 	for range maxRuns {
 		r.begin(0, 9, false)
 	}
-	if got := r.refute(run{second, 9}); got != "" || len(r.Own) != maxRuns {
+	if got := r.rollbackEvidence(run{second, 9}); got != "" || len(r.Own) != maxRuns {
 		t.Errorf("a run that is too old to be known: %q, with %d runs", got, len(r.Own))
 	}
 }

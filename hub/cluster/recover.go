@@ -16,7 +16,7 @@ import (
 func (n *Node) Recover(ctx context.Context, account, name string) error {
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	if !n.linger(ctx, gracePeriod, func() bool { return n.MetaLeader() != "" }) {
+	if !n.awaitFor(ctx, gracePeriod, func() bool { return n.MetaLeader() != "" }) {
 		return refusal("%s; if its majority is gone for good, first run `%s`", noMetaLeader, recoverCommand(meta.Key{}))
 	}
 	if err := n.Sync(ctx); err != nil {
@@ -25,7 +25,7 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 	k := meta.Key{Account: account, Name: name}
 	var s *observation
 	var leader string
-	healthy := n.linger(ctx, gracePeriod, func() bool { // an election may be under way
+	healthy := n.awaitFor(ctx, gracePeriod, func() bool { // an election may be under way
 		s = n.local.observe(k)
 		leader, _ = n.Leader(account, name)
 		return s.me != nil && leader != "" && plan(&s.facts) != stray
@@ -68,7 +68,7 @@ func (n *Node) RecoverMeta(ctx context.Context) error {
 		return refusal("%s has not joined a cluster; recover on a node that has", n.o.Name)
 	case n.removed():
 		return refusal("%v", errRemoved)
-	case n.linger(ctx, gracePeriod, func() bool { return n.MetaLeader() != "" }):
+	case n.awaitFor(ctx, gracePeriod, func() bool { return n.MetaLeader() != "" }):
 		return refusal("the meta group needs no recovery: %s leads it", n.MetaLeader())
 	}
 	if why := n.survey(ctx, group.Meta).metaObstacle(); why != "" {

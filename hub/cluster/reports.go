@@ -60,7 +60,7 @@ func (n *Node) reports(ctx context.Context, family group.ID) []report {
 	for i, c := range contacts {
 		if c.name == n.o.Name {
 			list[i] = n.report(family)
-		} else if c.stores() {
+		} else if c.trusted() {
 			wg.Go(func() { list[i], _ = call[report](ctx, n, c.name, reportService, family) }) // the status names who is silent
 		}
 	}

@@ -73,7 +73,7 @@ func (m *membership) diagnose() {
 	}
 	v := n.survey(n.ctx, group.Meta)
 	m.advice.Store(new(v.remedy(meta.Key{}, new(v.describe(meta.Key{}, group.Meta, metaReplicas(v.state), 0)))))
-	if replica == nil || replica != m.replica.Load() || replica.id < n.dir.newest() || !soleSurvivor(replica.Status(), v.seatLost) {
+	if replica == nil || replica != m.replica.Load() || replica.id < n.dir.newest() || !soleSurvivor(replica.Status(), v.metaReplicaLost) {
 		return
 	}
 	if m.recover(n.ctx) == nil {
@@ -81,8 +81,8 @@ func (m *membership) diagnose() {
 	}
 }
 
-// seatLost reports whether a node has answered that it no longer has a meta replica.
-func (v *survey) seatLost(id group.ReplicaID) bool {
+// metaReplicaLost reports whether a node has answered that it no longer has a meta replica.
+func (v *survey) metaReplicaLost(id group.ReplicaID) bool {
 	node := v.state.Numbered(id.Node())
 	if node == nil {
 		return false

@@ -32,14 +32,14 @@ func (v *survey) trouble(severe bool, format string, args ...any) {
 }
 
 func (v *survey) online(node string) bool {
-	return slices.ContainsFunc(v.contacts, func(c contact) bool { return c.name == node && c.stores() })
+	return slices.ContainsFunc(v.contacts, func(c contact) bool { return c.name == node && c.trusted() })
 }
 
 // silent reports whether a node should have answered, and has not.
 func (v *survey) silent(node string) bool {
 	_, answered := v.reports[node]
 	return !answered && len(v.reports) > 0 &&
-		slices.ContainsFunc(v.contacts, func(c contact) bool { return c.name == node && c.stores() && !c.refuses })
+		slices.ContainsFunc(v.contacts, func(c contact) bool { return c.name == node && c.trusted() && !c.refuses })
 }
 
 func (v *survey) status() admin.Replication {
@@ -212,7 +212,7 @@ func (v *survey) describe(k meta.Key, family group.ID, replicas []meta.Replica, 
 // inNewestMeta reports whether no connected node has a later meta group. Terms of different ones do not compare.
 func (v *survey) inNewestMeta(node string) bool {
 	i := slices.IndexFunc(v.contacts, func(c contact) bool { return c.name == node })
-	return i >= 0 && !slices.ContainsFunc(v.contacts, func(c contact) bool { return c.stores() && c.Group > v.contacts[i].Group })
+	return i >= 0 && !slices.ContainsFunc(v.contacts, func(c contact) bool { return c.trusted() && c.Group > v.contacts[i].Group })
 }
 
 // lastVoters returns the voters of a group without a leader, as its most advanced replica knows them.

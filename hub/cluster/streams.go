@@ -115,7 +115,7 @@ func (n *Node) UpdateStream(ctx context.Context, account string, cfg *api.Stream
 	case s.ConfigRev == res.Rev && s.Refusal != nil:
 		return s.Refusal
 	case s.MembersRev == res.Rev: // a small stream has its replicas when the answer leaves
-		n.linger(ctx, bestEffortWait, func() bool { return n.settled(s.Key()) })
+		n.awaitFor(ctx, bestEffortWait, func() bool { return n.settled(s.Key()) })
 	}
 	if to := s.Preferred(); to != "" && old != nil && to != old.Preferred() && n.settled(s.Key()) {
 		_ = n.StepDown(ctx, account, cfg.Name, &api.Placement{Preferred: to}) // it may lead already, or be unable to
@@ -144,7 +144,7 @@ func (n *Node) delete(ctx context.Context, c *meta.Delete) error {
 	if err != nil {
 		return err
 	}
-	n.linger(ctx, 2*bestEffortWait, func() bool {
+	n.awaitFor(ctx, 2*bestEffortWait, func() bool {
 		for _, node := range n.view().Online {
 			for t := range n.State().Tombstones(node) {
 				if t.Rev == res.Rev {
@@ -162,7 +162,7 @@ func (n *Node) RemovePeer(ctx context.Context, account, name, peer string) error
 	k := meta.Key{Account: account, Name: name}
 	_, err := n.propose(ctx, meta.Command{RemovePeer: &meta.RemovePeer{Key: k, Peer: peer}})
 	if err == nil {
-		n.linger(ctx, bestEffortWait, func() bool { return n.settled(k) })
+		n.awaitFor(ctx, bestEffortWait, func() bool { return n.settled(k) })
 	}
 	return err
 }

@@ -106,7 +106,7 @@ var errUntrusted = errors.New("the calling node is not a member of this cluster"
 // membersOnly restricts a handler to the nodes of this cluster.
 func membersOnly[Q, A any](n *Node, h handler[Q, A]) handler[Q, A] {
 	return func(ctx context.Context, from string, req Q) (resp A, _ error) {
-		if !n.dir.contact(from).stores() {
+		if !n.dir.contact(from).trusted() {
 			return resp, errUntrusted
 		}
 		return h(ctx, from, req)

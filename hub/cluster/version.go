@@ -36,7 +36,7 @@ func (n *Node) commonVersion() int {
 	s := n.State()
 	version := s.CommonVersion(n.o.protocol.version)
 	for _, c := range n.dir.contacts() {
-		if c.stores() && c.Version >= s.Version { // an older one stays out in any case
+		if c.trusted() && c.Version >= s.Version { // an older one stays out in any case
 			version = min(version, c.Version)
 		}
 	}

@@ -57,7 +57,7 @@ func (in *inbound) serve() {
 	in.g.register(in)
 	defer in.g.unregister(in)
 	defer in.g.o.Interest.Cluster().Follow(&peering.Feed{Calls: in.calls, Window: interestWindow, Merge: true})()
-	in.run(peering.Session{Frame: in.onFrame, Idle: in.inbox.Flush, OnRead: in.inbox.Took, Bulk: true, Silent: in.grace})
+	in.run(peering.Session{Frame: in.onFrame, Idle: in.inbox.Flush, OnRead: in.inbox.OnRead, Bulk: true, Silent: in.grace})
 }
 
 // discard counts the messages that the connection's end has left in its queues.

@@ -71,7 +71,7 @@ func (o *outbound) onFrame(t peering.Type, content []byte) error {
 		if err != nil {
 			return err
 		}
-		o.finder.Meet(o.ctx, k.Account)
+		o.finder.Lookup(o.ctx, k.Account)
 		if o.initial == nil {
 			return o.subs.Set(k, weight)
 		}

@@ -58,7 +58,7 @@ func (g *Group) attach(m replication.Machine, applied uint64, err error) {
 		s.base, s.floor = entryID{applied, s.hard.term}, applied
 		s.before, s.slots, s.hard.commit = s.base, nil, applied
 		g.applied, g.appliable, g.last, g.commit = applied, applied, applied, applied
-		g.savePlace()
+		g.saveRestartPoint()
 	case applied >= s.floor:
 		g.applied = max(applied, s.base.index)
 	case applied >= s.before.index:
@@ -127,7 +127,7 @@ func (g *Group) schedule() {
 
 // nextJob returns what a worker has to do, or nil. Jobs run without the mutex.
 func (g *Group) nextJob() func(*Group) {
-	entries := !g.paused && len(g.due()) > 0 && !g.gathers()
+	entries := !g.paused && len(g.due()) > 0 && !g.defersApply()
 	switch {
 	case g.answerable(0):
 		return (*Group).answerReads
@@ -149,9 +149,9 @@ func (g *Group) nextJob() func(*Group) {
 	return nil
 }
 
-// gathers reports that entries wait for the next beat. Nobody reads from a stream's follower, so it
+// defersApply reports that entries wait for the next beat. Nobody reads from a stream's follower, so it
 // need not wake a worker for each small one.
-func (g *Group) gathers() bool {
+func (g *Group) defersApply() bool {
 	follows := g.role == raft.StateFollower && g.lead != 0 && g.leading == 0 && len(g.submitted) == 0
 	return follows && !g.id.IsMeta() && g.applied >= g.released &&
 		g.store.weight(g.applied, g.appliable) < min(applyThreshold, g.h.o.Budget/16)
@@ -183,7 +183,7 @@ func (g *Group) due() []slot {
 	if applyEarly {
 		span = g.store.span(g.applied, g.last)
 	}
-	if g.raft == nil || g.damage != nil || g.blocked || g.detached() || len(span) == 0 || g.foreign(span[0].entry) {
+	if g.raft == nil || g.damage != nil || g.blocked || g.detached() || len(span) == 0 || g.fromLaterLeader(span[0].entry) {
 		return nil
 	}
 	return span
@@ -192,8 +192,8 @@ func (g *Group) due() []slot {
 // detached reports that the log begins behind the machine's next entry.
 func (g *Group) detached() bool { return g.applied < g.store.before.index }
 
-// foreign reports that an entry is a later leader's, and has to wait for Follow.
-func (g *Group) foreign(e *pb.Entry) bool { return g.leading != 0 && e.GetTerm() > g.leading }
+// fromLaterLeader reports that an entry is a later leader's, and has to wait for Follow.
+func (g *Group) fromLaterLeader(e *pb.Entry) bool { return g.leading != 0 && e.GetTerm() > g.leading }
 
 func (g *Group) apply() {
 	if g.machine.Busy() {
@@ -233,14 +233,14 @@ func (g *Group) takeEntries() (entries []replication.Entry, count int, size int6
 	limit := g.checkRoom()
 	span := g.due()
 	for _, s := range span {
-		if s.sum-span[0].sum > limit || g.foreign(s.entry) {
+		if s.sum-span[0].sum > limit || g.fromLaterLeader(s.entry) {
 			break
 		}
 		e := replication.Entry{Index: s.entry.GetIndex()}
 		if e.Commands, err = commands(s.entry); err != nil {
 			return entries, count, size, fmt.Errorf("entry %d: %w", e.Index, err)
 		}
-		b := g.claim(entryID{e.Index, s.entry.GetTerm()})
+		b := g.takeBatch(entryID{e.Index, s.entry.GetTerm()})
 		e.Tags = b.tags
 		entries, count, size = append(entries, e), count+len(b.tags), size+int64(b.size)
 	}

@@ -22,8 +22,8 @@ type catchUp struct {
 	goalSet, heard int64
 }
 
-// hear notes a leader's message.
-func (c *catchUp) hear(m *message, now int64) {
+// observe notes a leader's message.
+func (c *catchUp) observe(m *message, now int64) {
 	c.heard, c.newest = now, max(c.newest, m.commit)
 	if m.kind == pb.MsgHeartbeat {
 		// A beat's commit ends at what the follower has. Older programs do not add their own as the hint.

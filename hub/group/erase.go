@@ -15,7 +15,7 @@ func (g *Group) Erase(ctx context.Context, index uint64) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(g.ctx, func() { cancel(ErrClosed) })()
-	for g.movePlace(); !g.placed(index); g.movePlace() {
+	for g.advanceRestartPoint(); !g.restartsFrom(index); g.advanceRestartPoint() {
 		if !wait.Sleep(ctx, tickInterval) {
 			return context.Cause(ctx)
 		}
@@ -23,8 +23,8 @@ func (g *Group) Erase(ctx context.Context, index uint64) error {
 	return g.h.Erase(ctx)
 }
 
-// placed takes the mutex and reports whether the place has reached an index.
-func (g *Group) placed(index uint64) bool {
+// restartsFrom takes the mutex and reports whether the place has reached an index.
+func (g *Group) restartsFrom(index uint64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.store.base.index >= index

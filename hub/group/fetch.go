@@ -229,7 +229,7 @@ func (g *Group) restore(a *receivedSnapshot, index uint64) {
 	g.damage, g.blocked, g.applied, g.installed = nil, false, a.id.index, index
 	if index < g.store.floor {
 		g.store.floor = index
-		g.savePlace()
+		g.saveRestartPoint()
 	}
 	if a.id.index <= g.commit {
 		return

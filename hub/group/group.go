@@ -68,7 +68,7 @@ func (h *Host) newGroup(id ID, self ReplicaID, number storage.GroupID, s store) 
 	g.term, g.last, g.commit = s.hard.term, s.last(), s.hard.commit
 	g.appliable, g.durableCommit = s.base.index, s.hard.commit
 	g.setConf(s.base.index, s.conf)
-	g.view.Store(new(g.look()))
+	g.view.Store(new(g.currentView()))
 	return g
 }
 
@@ -135,7 +135,7 @@ func (g *Group) advance() {
 	for g.raft != nil {
 		if g.raft.HasReady() {
 			g.handle(g.raft.Ready())
-		} else if g.role != raft.StateLeader || !g.submit() && !g.confirmReads() && !g.converge() && !g.pass() {
+		} else if g.role != raft.StateLeader || !g.submit() && !g.confirmReads() && !g.converge() && !g.transferLeader() {
 			return
 		}
 	}
@@ -190,7 +190,7 @@ func (g *Group) route(m *pb.Message) {
 		g.respond(m.Responses)
 		return
 	case pb.MsgApp:
-		if g.needless(m) {
+		if g.redundant(m) {
 			return
 		}
 	case pb.MsgSnap:
@@ -205,8 +205,8 @@ func (g *Group) route(m *pb.Message) {
 	g.send(m)
 }
 
-// needless reports that a follower can do without an append.
-func (g *Group) needless(m *pb.Message) bool {
+// redundant reports that a follower can do without an append.
+func (g *Group) redundant(m *pb.Message) bool {
 	// The next entry or beat tells the commit as well, which halves a lone publisher's messages.
 	// The followers of Meta serve reads, and hear it at once.
 	if len(m.Entries) == 0 && g.acknowledged {
@@ -266,10 +266,10 @@ func (g *Group) flagsOf(m *pb.Message) uint64 {
 	return flags
 }
 
-// loseForGood silences a replica that may have forgotten a promise.
-func (g *Group) loseForGood(cause string) {
+// loseDurably silences a replica that may have forgotten a promise.
+func (g *Group) loseDurably(cause string) {
 	g.store.flags |= replicaLost
-	g.savePlace()
+	g.saveRestartPoint()
 	g.lose(cause)
 }
 

@@ -254,8 +254,8 @@ func TestSlowDisksStillElect(t *testing.T) {
 	})
 }
 
-// tell hands a node a message as if another had sent it.
-func (c *cluster) tell(from, to *node, kind pb.MessageType, term uint64) {
+// inject hands a node a message as if another had sent it.
+func (c *cluster) inject(from, to *node, kind pb.MessageType, term uint64) {
 	m := &pb.Message{
 		Type: &kind, From: new(uint64(c.members[stream][from.id])), To: new(uint64(c.members[stream][to.id])),
 		Term: &term, LogTerm: new(term - 1), Index: new(uint64(100)),
@@ -268,7 +268,7 @@ func TestVoteSurvivesPowerCut(t *testing.T) {
 		for _, candidate := range []*node{a, b} {
 			crash(c.nodes...)
 			z.boot()
-			c.tell(candidate, z, pb.MsgVote, 9)
+			c.inject(candidate, z, pb.MsgVote, 9)
 			time.Sleep(tickInterval)
 		}
 		crash(z)
@@ -355,7 +355,7 @@ func TestMalformedFramesChangeNothing(t *testing.T) {
 		h.Receive(2, Entries, frame) // not the sender's node
 		frame[0]++
 		h.Receive(b.id, Entries, frame)
-		c.tell(b, a, pb.MsgProp, 9)
+		c.inject(b, a, pb.MsgProp, 9)
 		if s := h.Group(stream).Status(); !s.Serving || s.Term != 2 {
 			t.Errorf("the leader has come to %+v", s)
 		}

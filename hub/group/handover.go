@@ -32,7 +32,7 @@ func (g *Group) Transfer(ctx context.Context, to ReplicaID) error {
 		if g.role != raft.StateLeader {
 			err = replication.ErrNotLeader
 		} else if to != g.self {
-			g.beginPass(g.choose(to, leaving))
+			g.beginHandOver(g.choose(to, leaving))
 		}
 	})
 	if err != nil || to == g.self {
@@ -51,7 +51,7 @@ func (h *Host) HandOver(ctx context.Context) error {
 		g.drive(func() {
 			g.kick() // also where no successor takes over
 			if g.role == raft.StateLeader && len(g.conf().Voters) > 1 {
-				g.beginPass(g.choose(0, leaving))
+				g.beginHandOver(g.choose(0, leaving))
 				led = append(led, g)
 			}
 		})
@@ -99,8 +99,8 @@ func (g *Group) choose(only ReplicaID, limit int) (best *member) {
 	return best
 }
 
-// beginPass begins a hand-over, unless to is nil or one is running.
-func (g *Group) beginPass(to *member) {
+// beginHandOver begins a hand-over, unless to is nil or one is running.
+func (g *Group) beginHandOver(to *member) {
 	if to == nil || g.successor != 0 {
 		return
 	}
@@ -143,9 +143,9 @@ func (g *Group) resumeMachine() {
 	}
 }
 
-// pass tells raft of the hand-over once the submitted proposals can be answered. The successor has
+// transferLeader tells raft of the hand-over once the submitted proposals can be answered. The successor has
 // to know the members first, or it would refuse to campaign.
-func (g *Group) pass() bool {
+func (g *Group) transferLeader() bool {
 	if g.successor == 0 || g.passed {
 		return false
 	}
@@ -172,7 +172,7 @@ func (g *Group) tickHandOver(now int64) {
 		}
 	case own != willing && now >= g.passAfter:
 		if m := g.choose(0, own); m != nil && g.current(m) && !m.stalled {
-			g.beginPass(m)
+			g.beginHandOver(m)
 		} else if own == unfit && g.damage == nil {
 			g.beginTerm()
 		}

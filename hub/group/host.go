@@ -142,9 +142,9 @@ func (h *Host) restore(p *replay, fromBackup bool) (written bool) {
 		g := h.newGroup(id, r.self, r.number, s)
 		g.drive(func() {
 			if g.restartLSN = r.restartLSN; cause != "" && !keepID {
-				g.loseForGood(cause)
+				g.loseDurably(cause)
 			} else if p.damaged {
-				g.savePlace()
+				g.saveRestartPoint()
 			}
 			written = written && !g.restartPointDue
 		})
@@ -183,7 +183,7 @@ func (h *Host) Close() error {
 	for _, g := range groups {
 		g.drive(func() {
 			if g.store.hard.commit > g.durableCommit {
-				g.savePlace()
+				g.saveRestartPoint()
 			}
 			g.halt()
 		})

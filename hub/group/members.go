@@ -137,15 +137,15 @@ func (g *Group) applyConfChange(e *pb.Entry) {
 	g.setConf(e.GetIndex(), g.raft.ApplyConfChange(cc))
 	g.asked = 0 // the running round of reads may wait for a member that is gone
 	g.store.flags &^= replicaRecovered
-	g.savePlace() // see changing
+	g.saveRestartPoint() // see changing
 }
 
-// hear notes what a message says about its sender, and reports whether raft may see it.
-func (g *Group) hear(msg *message) bool {
+// observe notes what a message says about its sender, and reports whether raft may see it.
+func (g *Group) observe(msg *message) bool {
 	now := g.h.now.Load()
 	if (msg.kind == pb.MsgHeartbeat || msg.kind == pb.MsgApp) && msg.term >= g.term {
 		g.leaderHeard = now
-		g.catchUp.hear(msg, now)
+		g.catchUp.observe(msg, now)
 	}
 	m := g.member(ReplicaID(msg.from))
 	if m == nil {
@@ -238,7 +238,7 @@ func (g *Group) converge() bool {
 	if !slices.Contains(g.conf().Voters, uint64(g.self)) {
 		// The successor ends the joint configuration, so the group is never without a leader.
 		if m := g.choose(0, unfit); m != nil && g.current(m) && g.h.now.Load() >= g.passAfter {
-			g.beginPass(m)
+			g.beginHandOver(m)
 		}
 		return false
 	}

@@ -63,7 +63,7 @@ func (g *Group) Propose(term uint64, class replication.Class, tag any, parts ...
 			return err
 		}
 		g.h.Kick()
-		if g.await(g.ctx, func() bool { return g.serving != term || !g.crowded() || g.refuses(class) }) != nil {
+		if g.await(g.ctx, func() bool { return g.serving != term || !g.throttled() || g.refuses(class) }) != nil {
 			return replication.ErrNotLeader
 		}
 	}
@@ -78,7 +78,7 @@ func (g *Group) offer(term uint64, class replication.Class, tag any, size int, p
 		return false, replication.ErrNotLeader
 	case g.refuses(class):
 		return false, replication.ErrNoRoom
-	case class != replication.Lazy && g.crowded():
+	case class != replication.Lazy && g.throttled():
 		return false, nil
 	}
 	if n := len(g.batches); n == 0 || g.batches[n-1].size+size > maxBatch {
@@ -98,9 +98,9 @@ func (g *Group) offer(term uint64, class replication.Class, tag any, size int, p
 
 func (g *Group) refuses(class replication.Class) bool { return g.noRoom && class == replication.Normal }
 
-// crowded reports that proposers have to wait. Each group has a small allowance beyond the host's
+// throttled reports that proposers have to wait. Each group has a small allowance beyond the host's
 // limit, so that a stuck group does not stop the others.
-func (g *Group) crowded() bool {
+func (g *Group) throttled() bool {
 	return g.bytes > g.h.o.Budget/2048 && g.h.proposed.Load() > g.h.o.Budget/16 || g.outpaces()
 }
 
@@ -181,9 +181,9 @@ func (g *Group) resign() {
 	g.cond.Broadcast()
 }
 
-// claim returns the batch that became a committed entry, if it was proposed here. All submitted
+// takeBatch returns the batch that became a committed entry, if it was proposed here. All submitted
 // batches are of one term, and none of them can follow an entry of a later one.
-func (g *Group) claim(id entryID) (b batch) {
+func (g *Group) takeBatch(id entryID) (b batch) {
 	switch {
 	case len(g.submitted) == 0:
 	case g.submitted[0].id == id:

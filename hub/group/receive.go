@@ -96,12 +96,12 @@ func (g *Group) receive(m *message) (rollback string) {
 		}
 	case g.raft == nil:
 		g.h.keepEarly(m)
-	case !g.hear(m):
+	case !g.observe(m):
 	case g.contradicts(m):
 		g.diverge()
 	default:
-		if rollback = g.forgotten(m); rollback != "" {
-			g.forfeit(rollback)
+		if rollback = g.rollbackEvidence(m); rollback != "" {
+			g.markRestored(rollback)
 		} else {
 			g.step(m)
 		}

@@ -169,7 +169,7 @@ func (h *Host) add(id ID, self ReplicaID, s store) error {
 		if err := g.copyEntries(start); err != nil {
 			return err
 		}
-		return g.writePlace(s.restartPoint)
+		return g.writeRestartPoint(s.restartPoint)
 	})
 	if err != nil {
 		g.cancel()
@@ -187,7 +187,7 @@ func (h *Host) remove(g *Group) error {
 		return nil
 	}
 	return h.retire(g, func() error {
-		err := g.writeDurably(func() error { return g.writePlace(restartPoint{conf: newConf(), flags: replicaRemoved}) })
+		err := g.writeDurably(func() error { return g.writeRestartPoint(restartPoint{conf: newConf(), flags: replicaRemoved}) })
 		if err != nil {
 			return fmt.Errorf("remove the replica of group %d: %w", g.id, err)
 		}

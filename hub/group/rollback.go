@@ -26,18 +26,18 @@ type Start struct {
 // Found describes the log as Open has found it.
 func (h *Host) Found() Start { return h.found }
 
-// Forfeit durably marks all replicas as lost, as a restored backup does. They are silent even if
+// MarkAllLost durably marks all replicas as lost, as a restored backup does. They are silent even if
 // it fails.
-func (h *Host) Forfeit(cause string) error {
+func (h *Host) MarkAllLost(cause string) error {
 	groups := h.all()
 	var ids []ID
 	for _, g := range groups {
-		g.drive(func() { g.forfeit(cause) })
+		g.drive(func() { g.markRestored(cause) })
 		ids = append(ids, g.id)
 	}
 	return h.edit(func() error {
 		for _, g := range groups {
-			if err := g.writeDurably(g.writeDuePlace); err != nil {
+			if err := g.writeDurably(g.writeDueRestartPoint); err != nil {
 				return fmt.Errorf("mark the replica of group %d as lost: %w", g.id, err)
 			}
 		}
@@ -45,23 +45,23 @@ func (h *Host) Forfeit(cause string) error {
 	}, ids...)
 }
 
-// forfeit loses a replica because its node has gone back in time.
-func (g *Group) forfeit(cause string) {
+// markRestored loses a replica because its node has gone back in time.
+func (g *Group) markRestored(cause string) {
 	if g.store.flags&replicaLost == 0 {
 		g.store.flags |= replicaRestored
-		g.loseForGood(cause)
+		g.loseDurably(cause)
 	}
 }
 
-func (g *Group) writeDuePlace() error {
+func (g *Group) writeDueRestartPoint() error {
 	if g.retired || !g.restartPointDue {
 		return nil
 	}
-	return g.writePlace(g.store.restartPoint)
+	return g.writeRestartPoint(g.store.restartPoint)
 }
 
-// forgotten returns the evidence if a leader's beat shows that this replica has lost synced entries.
-func (g *Group) forgotten(m *message) string {
+// rollbackEvidence returns the evidence if a leader's beat shows that this replica has lost synced entries.
+func (g *Group) rollbackEvidence(m *message) string {
 	if m.kind != pb.MsgHeartbeat || m.commit <= g.store.last() {
 		return ""
 	}
@@ -112,7 +112,7 @@ func (s *store) conflicts(id entryID) bool {
 // diverge stops a replica that may have the only copy of acknowledged entries.
 func (g *Group) diverge() {
 	g.store.flags |= replicaLost | replicaDiverged
-	g.savePlace()
+	g.saveRestartPoint()
 	g.lose(causeDiverged)
 }
 

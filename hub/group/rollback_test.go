@@ -64,11 +64,11 @@ func TestAnswerBeyondTheLogProvesDivergence(t *testing.T) {
 func TestCatchUpWithAnOlderLeader(t *testing.T) {
 	var c catchUp
 	for range oldBeats {
-		if c.hear(&message{kind: pb.MsgHeartbeat, commit: 5}, 0); c.goal != 0 {
+		if c.observe(&message{kind: pb.MsgHeartbeat, commit: 5}, 0); c.goal != 0 {
 			t.Fatal("a beat without a hint counts as the leader's commit")
 		}
 	}
-	if c.hear(&message{kind: pb.MsgApp, commit: 600}, 0); c.goal != 600 {
+	if c.observe(&message{kind: pb.MsgApp, commit: 600}, 0); c.goal != 600 {
 		t.Errorf("the goal is %d", c.goal)
 	}
 }

@@ -14,7 +14,7 @@ type view struct {
 	serving, lost, damaged, changing bool
 }
 
-func (g *Group) look() view {
+func (g *Group) currentView() view {
 	v := view{
 		leader: g.lead, term: g.term, revision: g.revision,
 		serving: g.serving != 0 && g.leading == g.serving, lost: g.lost != "", damaged: g.damage != nil, changing: g.changing(),
@@ -27,7 +27,7 @@ func (g *Group) look() view {
 }
 
 func (g *Group) publish() {
-	if v := g.look(); v != *g.view.Load() {
+	if v := g.currentView(); v != *g.view.Load() {
 		g.view.Store(new(v))
 		g.cond.Broadcast()
 		g.h.changes.add(g)
@@ -47,7 +47,7 @@ func (g *Group) Leader() (leader ReplicaID, term uint64) {
 func (g *Group) Status() Status {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	v, leads, now := g.look(), g.role == raft.StateLeader, g.h.now.Load()
+	v, leads, now := g.currentView(), g.role == raft.StateLeader, g.h.now.Load()
 	s := Status{
 		Self: g.self, Term: v.term, Leader: v.leader, Serving: v.serving, Last: g.last, Commit: g.commit, Applied: g.applied,
 		Lost: v.lost, Damaged: v.damaged, Cause: g.lost, Changing: v.changing,

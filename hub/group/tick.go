@@ -40,7 +40,7 @@ func (h *Host) tickLoop() {
 		h.Kick() // for lazy proposals
 		h.peers.beat()
 		for _, g := range h.all() {
-			if !g.rests(now) {
+			if !g.idleTick(now) {
 				g.drive(func() { g.tick(now) })
 			}
 		}
@@ -68,8 +68,8 @@ func (w *diskWatch) slow(now int64, durable, appended storage.LSN) bool {
 	return now < w.until
 }
 
-// rests takes the mutex, counts a tick, and reports that it has nothing else to do.
-func (g *Group) rests(now int64) bool {
+// idleTick takes the mutex, counts a tick, and reports that it has nothing else to do.
+func (g *Group) idleTick(now int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.cond.Broadcast()
@@ -99,7 +99,7 @@ func (g *Group) rests(now int64) bool {
 
 func (g *Group) tick(now int64) {
 	if g.restartPointDue {
-		g.savePlace()
+		g.saveRestartPoint()
 	}
 	if g.raft == nil {
 		return

@@ -48,7 +48,7 @@ func (h *Host) trim(r round) error {
 	}
 	h.mu.RUnlock()
 	for _, g := range h.all() {
-		g.movePlace()
+		g.advanceRestartPoint()
 		g.drive(func() { g.release(&r) })
 	}
 	h.carried = r.carried
@@ -78,8 +78,8 @@ func (h *Host) forgetEnded() {
 	}
 }
 
-// movePlace takes the mutex and moves the place over the entries that a restart does not need.
-func (g *Group) movePlace() {
+// advanceRestartPoint takes the mutex and moves the place over the entries that a restart does not need.
+func (g *Group) advanceRestartPoint() {
 	g.mu.Lock()
 	generation, movable := g.generation, g.healthy() && g.applied > g.store.base.index
 	if movable {
@@ -109,7 +109,7 @@ func (g *Group) movePlace() {
 		}
 		if p.base != s.base {
 			p.conf = g.confsFrom(p.base.index)[0].conf
-			_ = g.writePlace(p) // without room the old place holds
+			_ = g.writeRestartPoint(p) // without room the old place holds
 		}
 	})
 }
@@ -121,7 +121,7 @@ func (g *Group) release(r *round) {
 	s := &g.store
 	g.forget()
 	if g.restartLSN < r.cut {
-		g.savePlace()
+		g.saveRestartPoint()
 	}
 	oldest := g.oldest()
 	if oldest < r.cut && !g.retired {

@@ -108,15 +108,15 @@ func (g *Group) writeStore(next store) error {
 	return nil
 }
 
-func (g *Group) writePlace(p restartPoint) error {
+func (g *Group) writeRestartPoint(p restartPoint) error {
 	next := g.store
 	next.restartPoint = p
 	return g.writeStore(next)
 }
 
-// savePlace writes the current place, now or when there is room.
-func (g *Group) savePlace() {
-	if !g.retired && g.writePlace(g.store.restartPoint) != nil {
+// saveRestartPoint writes the current place, now or when there is room.
+func (g *Group) saveRestartPoint() {
+	if !g.retired && g.writeRestartPoint(g.store.restartPoint) != nil {
 		g.restartPointDue = true
 	}
 }

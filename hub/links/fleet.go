@@ -171,7 +171,7 @@ func (l *Listener) Report() fleet.Report {
 		here := l.Describe()
 		r.Hub.Name, r.Hub.Version, r.Hub.Nodes = here.Name, here.Version, here.Nodes
 	}
-	if l.m.o.Cluster.Outnumbered() {
+	if l.m.o.Cluster.LacksQuorum() {
 		blameIsolation(&r)
 	}
 	return r

@@ -137,7 +137,7 @@ func (n *node) serve(lane Lane, c *peering.Conn) {
 		}
 	case messages:
 		defer n.discard()
-		s.Frame, s.Idle, s.OnRead, s.Bulk = n.onMessage, n.inbox.Flush, n.inbox.Took, true
+		s.Frame, s.Idle, s.OnRead, s.Bulk = n.onMessage, n.inbox.Flush, n.inbox.OnRead, true
 	case calls:
 		finder := peering.NewFinder(n.m.o.Find)
 		defer finder.Wait()
@@ -188,7 +188,7 @@ func (n *node) onCall(finder *peering.Finder, t peering.Type, content []byte) er
 		if err != nil {
 			return err
 		}
-		finder.Meet(n.ctx, k.Account)
+		finder.Lookup(n.ctx, k.Account)
 		err = n.subs.Set(k, weight)
 		n.applied.Add(1)
 		select {

@@ -110,8 +110,8 @@ func (s *State) dispensable(v View, n *Node) bool {
 	return v.majority(rest) || !v.online(n.Name) && slices.ContainsFunc(rest, v.online)
 }
 
-// mayGo reports whether a leaving node has handed over everything. A restart does not cut that short.
-func (s *State) mayGo(v View, n *Node) bool {
+// mayRemove reports whether a leaving node has handed over everything. A restart does not cut that short.
+func (s *State) mayRemove(v View, n *Node) bool {
 	if !n.Leaving || !s.dispensable(v, n) {
 		return false
 	}

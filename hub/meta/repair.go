@@ -10,7 +10,7 @@ func (s *State) NeedsRepair(v View) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(s.Nodes, func(n *Node) bool { return s.mayGo(v, n) })
+	return slices.ContainsFunc(s.Nodes, func(n *Node) bool { return s.mayRemove(v, n) })
 }
 
 func (t *step) repair() {
@@ -28,7 +28,7 @@ func (t *step) repair() {
 		t.store(s)
 	}
 	for _, n := range t.Nodes {
-		if t.mayGo(t.view, n) {
+		if t.mayRemove(t.view, n) {
 			t.expel(n)
 		}
 	}
@@ -68,7 +68,7 @@ func (t *step) rebalance() (moved int) {
 			if (s.Group == 0) != local || !s.Settled || offline {
 				continue
 			}
-			for t.relieve(t.streams.get(s.Key().path())) {
+			for t.moveToIdlest(t.streams.get(s.Key().path())) {
 				moved++
 			}
 		}
@@ -76,8 +76,8 @@ func (t *step) rebalance() (moved int) {
 	return moved
 }
 
-// relieve moves one replica from the busiest node that can give it up to the idlest.
-func (t *step) relieve(s *Stream) bool {
+// moveToIdlest moves one replica from the busiest node that can give it up to the idlest.
+func (t *step) moveToIdlest(s *Stream) bool {
 	p := t.mover(t.view, s)
 	count := func(name string) int { return t.loads.get(name).streams }
 	var best []string

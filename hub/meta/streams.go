@@ -60,14 +60,14 @@ func (t *step) create(c *Create) Result {
 	if len(nodes) > 1 {
 		s.Group, s.Founders, s.Settled = FamilyOf(s.UID)+1, s.Voters(), true
 	}
-	t.outrank(s)
+	t.postdate(s)
 	t.store(s)
 	return Result{Created: true}
 }
 
-// outrank dates a new stream after its deleted namesakes that some node still has, whatever the
+// postdate dates a new stream after its deleted namesakes that some node still has, whatever the
 // clocks say. Of two streams with one name, that of the later second gets the messages.
-func (t *step) outrank(s *Stream) {
+func (t *step) postdate(s *Stream) {
 	for stone := range t.tombstones.values("") {
 		if stone.Key == s.Key() && stone.Created.Unix() >= s.Created.Unix() {
 			s.Created = time.Unix(stone.Created.Unix()+1, 0).UTC()

@@ -26,8 +26,8 @@ func NewFinder(find func(account string)) *Finder {
 	return &Finder{find: find, last: map[string]time.Time{}, slots: make(chan struct{}, maxFinds)}
 }
 
-// Meet starts the lookup of an account, unless there was one lately.
-func (f *Finder) Meet(ctx context.Context, account string) {
+// Lookup starts the lookup of an account, unless there was one lately.
+func (f *Finder) Lookup(ctx context.Context, account string) {
 	if f.find == nil || time.Since(f.last[account]) < FindAgain {
 		return
 	}

@@ -186,8 +186,8 @@ func (in *Inbox) Flush() {
 	in.dec.flush()
 }
 
-// Took implements [Session.Took].
-func (in *Inbox) Took(n int) { in.progress.read(n) }
+// OnRead implements [Session.OnRead].
+func (in *Inbox) OnRead(n int) { in.progress.read(n) }
 
 // Drain waits until the queued messages are delivered or discarded.
 func (in *Inbox) Drain() {
