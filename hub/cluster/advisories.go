@@ -10,14 +10,15 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// quorumLostAfter is how long a stream has no leader before an advisory says so, and again.
+// quorumLostAfter is how long a stream is without a leader before an advisory reports it. The
+// advisory repeats at that interval.
 const quorumLostAfter = 10 * time.Second
 
 // advisor publishes advisories. It has its own goroutine, because a stream may capture them.
 type advisor struct {
 	n     *Node
-	lead  leaderClaim  // of the meta group, as last seen
-	nodes []*meta.Node // as last seen
+	lead  leaderClaim  // the meta leader's claim at the last check
+	nodes []*meta.Node // the members at the last check
 }
 
 func (a *advisor) work() {
@@ -32,7 +33,7 @@ func (a *advisor) work() {
 		if s == nil || n.leaderOf(s) != "" {
 			continue
 		}
-		// One of the connected replicas speaks for all.
+		// Only the first connected replica publishes the advisory.
 		if i := slices.IndexFunc(s.Replicas, func(r meta.Replica) bool { return n.dir.contact(r.Node).Number == r.ID.Node() }); i >= 0 && s.Replicas[i].Node == n.o.Name {
 			a.streamEvent(k, "")
 		}
@@ -60,7 +61,8 @@ func (a *advisor) metaEvents() {
 	a.lead, a.nodes = claim, state.Nodes
 }
 
-// streamEvent announces the leader of a stream and its consumers, or that they have none.
+// streamEvent publishes advisories for a stream and its consumers: a new leader, or a lost quorum
+// if leader is "".
 func (a *advisor) streamEvent(k meta.Key, leader string) {
 	info := a.n.Info(k.Account, k.Name)
 	if info == nil {

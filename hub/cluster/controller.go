@@ -7,11 +7,11 @@ import (
 	"petiole/hub/meta"
 )
 
-// metaController does the meta leader's own work: it keeps the meta group's members, proposes repairs
-// and raises the version.
+// metaController does the meta leader's background work: it maintains the meta group's members,
+// proposes repairs and raises the protocol version.
 type metaController struct {
 	n *Node
-	// What the last search for repairs saw, and when.
+	// The inputs and the time of the last check for repairs.
 	state  *meta.State
 	online []string
 	at     time.Time
@@ -26,7 +26,7 @@ func (w *metaController) work() {
 	s, st := n.State(), replica.Status() // a leader's state is never stale
 	want := s.Voters(replica.id)
 	if !slices.Contains(want, replica.Self()) && !n.removed() {
-		return // its own admission comes first
+		return // this node must be admitted first
 	}
 	if !reached(st, want) {
 		replica.SetMembers(want)
@@ -42,7 +42,7 @@ func (w *metaController) work() {
 			return
 		}
 	}
-	v, upgraded := n.view(), n.commonVersion() > s.Version // any command raises it
+	v, upgraded := n.view(), n.commonVersion() > s.Version // any command raises the version
 	if !upgraded && s == w.state && slices.Equal(v.Online, w.online) {
 		return
 	}

@@ -15,7 +15,7 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// entryTimeout is how long a replica waits for the entry of a digest.
+// entryTimeout is how long a replica waits for the log entry at which a digest is requested.
 const entryTimeout = 2 * time.Second
 
 // Digest is a hash of one replica's state. Replicas at the same index have the same sum.
@@ -25,20 +25,23 @@ type Digest struct {
 	Sum   [sha256.Size]byte
 }
 
-// digestRequest asks for a digest of the present state, or with At as of that future entry.
+// digestRequest asks for a digest of the current state. If At is set, it asks for the state at that
+// future log index.
 type digestRequest struct {
 	meta.Key
 	At uint64 `json:",omitempty"`
 }
 
-// Digests returns the digests of a stream's replicas by node, or those of the meta state if name is
-// empty. The error names the replicas that gave none. A local stream has no digest.
+// Digests returns the digests of a stream's replicas, sorted by node. If name is empty, it returns
+// the digests of the meta state. The error names the nodes that returned none. A local stream has
+// no digest.
 func (n *Node) Digests(ctx context.Context, account, name string) ([]Digest, error) {
 	return n.digests(ctx, digestRequest{Key: meta.Key{Account: account, Name: name}})
 }
 
-// AlignedDigests is Digests for a stream that keeps changing. It measures the stream's pace, and has
-// all replicas stop briefly at an entry about half a second ahead. It fails if the pace changes much.
+// AlignedDigests is Digests for a stream that keeps changing. It measures the stream's write rate,
+// and makes all replicas pause briefly at a log index about half a second ahead. It fails if the
+// rate changes much.
 func (n *Node) AlignedDigests(ctx context.Context, account, name string) ([]Digest, error) {
 	s := n.State().Stream(account, name)
 	if s == nil {
@@ -50,7 +53,7 @@ func (n *Node) AlignedDigests(ctx context.Context, account, name string) ([]Dige
 	return n.digests(ctx, digestRequest{s.Key(), now + 2*lag(now, before) + 1})
 }
 
-// commitOf returns the highest commit among a stream's connected replicas.
+// commitOf returns the highest commit index among a stream's connected replicas.
 func (n *Node) commitOf(ctx context.Context, s *meta.Stream) (commit uint64) {
 	family := meta.FamilyOf(s.UID)
 	for _, r := range n.survey(ctx, family).reports {

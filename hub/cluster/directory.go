@@ -16,11 +16,12 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// journalSize is how many changes a node may miss before it gets all leaderships again.
+// journalSize is how many changes a polling node may miss before it is sent all leader claims
+// again.
 const journalSize = 4096
 
-// leaderClaim is a node's claim to serve a stream or the meta group. A local stream has its family as
-// Group. The zero value is no claim.
+// leaderClaim is a node's claim to lead a stream or the meta group. For a local stream, Group is
+// the stream's family (see [meta.FamilyOf]). The zero value means no claim.
 type leaderClaim struct {
 	Group group.ID
 	Term  uint64
@@ -30,38 +31,40 @@ func (l leaderClaim) compare(o leaderClaim) int {
 	return cmp.Or(cmp.Compare(l.Group, o.Group), cmp.Compare(l.Term, o.Term))
 }
 
-// accountUsage is an account's usage on one node.
+// accountUsage is an account's storage usage on one node.
 type accountUsage = tenant.Usage
 
-// peerState is all that a node has said since it connected.
+// peerState holds everything that a node has reported since it connected.
 type peerState struct {
 	contact
 	leads  map[group.ID]leaderClaim // by family
-	usage  map[string]accountUsage  // by account; replaced, never changed
+	usage  map[string]accountUsage  // by account; the map is replaced, never modified
 	cancel context.CancelFunc
 }
 
-// directory knows the connected nodes and what each leads. Nothing in it is durable, and it needs
-// no meta leader.
+// directory tracks the connected nodes and the groups that each node leads. It is not persisted,
+// and works without a meta leader.
 type directory struct {
 	onChange func()
 	routes   atomic.Pointer[routes]
 
 	mu     sync.RWMutex
 	self   *peerState
-	peers  []*peerState // by name, with self
+	peers  []*peerState // sorted by name; includes self
 	closed bool
-	// seq counts this node's changes. journal has the families of the last ones, or 0 for others.
+	// seq counts this node's changes. journal holds one item for each recent change: the family
+	// whose claim changed, or 0 for any other change.
 	seq     uint64
 	journal []group.ID
-	fresh   chan struct{} // closed when seq moves
-	// reign ends when metaLeader changes.
+	fresh   chan struct{} // closed and replaced when seq increases
+	// leaderCtx is cancelled when metaLeader changes.
 	metaLeader      string
 	leaderCtx       context.Context
 	cancelLeaderCtx context.CancelFunc
 }
 
-// routes pairs the numbers and names of the nodes that exchange Raft messages with this one.
+// routes maps between the numbers and the names of the nodes that exchange Raft messages with this
+// node.
 type routes struct {
 	names   map[group.NodeID]string
 	numbers map[string]group.NodeID
@@ -75,7 +78,7 @@ func newDirectory(name string, version int, onChange func()) *directory {
 	return d
 }
 
-// close reports whether the directory was open.
+// close closes the directory, and reports whether it was open.
 func (d *directory) close() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -105,8 +108,8 @@ func (d *directory) remove(name string) {
 	}
 }
 
-// review judges all nodes anew, and finds the meta leader. It returns the nodes that have got an
-// objection, and the numbers that have lost their route.
+// review runs [checkPeer] on all nodes again, and determines the meta leader. It returns the nodes
+// that have a new objection, and the numbers of the nodes that no longer get Raft messages.
 func (d *directory) review(state func() *meta.State, voting []group.NodeID) (refused []contact, down []group.NodeID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -138,7 +141,7 @@ func (d *directory) review(state func() *meta.State, voting []group.NodeID) (ref
 	if name != d.metaLeader && !d.closed {
 		d.cancelLeaderCtx()
 		d.metaLeader = name
-		for _, l := range d.peers { // they may have waited for a leader
+		for _, l := range d.peers { // restart the grace periods: the nodes may have been waiting for a leader
 			l.changed = time.Now()
 		}
 		d.leaderCtx, d.cancelLeaderCtx = context.WithCancel(context.Background())
@@ -146,7 +149,7 @@ func (d *directory) review(state func() *meta.State, voting []group.NodeID) (ref
 	return refused, down
 }
 
-// contacts returns this node and the connected ones, by name.
+// contacts returns this node and the connected nodes, sorted by name.
 func (d *directory) contacts() []contact {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -175,7 +178,7 @@ func (d *directory) own() nodeInfo {
 	return d.self.nodeInfo
 }
 
-// newest returns the highest meta group that a trusted node has.
+// newest returns the highest meta group ID among the trusted nodes.
 func (d *directory) newest() group.ID {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -191,7 +194,7 @@ func (d *directory) newestLocked() (id group.ID) {
 	return id
 }
 
-// meta returns the meta leader or "", and a context that ends when that changes.
+// meta returns the meta leader or "", and a context that is cancelled when the leader changes.
 func (d *directory) meta() (string, context.Context) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -214,7 +217,7 @@ func (d *directory) leaderLocked(family group.ID) (name string, best leaderClaim
 	return name, best
 }
 
-// edit changes this node's card.
+// edit changes this node's nodeInfo.
 func (d *directory) edit(change func(*nodeInfo)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -253,7 +256,7 @@ func (l *peerState) setLead(family group.ID, claim leaderClaim) {
 	}
 }
 
-// exchangeUsage sets this node's usage, and returns the sum of the others'.
+// exchangeUsage records this node's usage, and returns the total usage of the other nodes.
 func (d *directory) exchangeUsage(own map[string]accountUsage) map[string]accountUsage {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -280,7 +283,8 @@ func (d *directory) recordChangeLocked(family group.ID) {
 	d.fresh = make(chan struct{})
 }
 
-// since returns this node's news after seq, or a channel that is closed when there is any.
+// since returns this node's changes after seq. If there are none, it returns a channel that is
+// closed at the next change.
 func (d *directory) since(seq uint64) (*pollResponse, <-chan struct{}) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
@@ -299,7 +303,7 @@ func (d *directory) since(seq uint64) (*pollResponse, <-chan struct{}) {
 	return out, nil
 }
 
-// applyPoll enters another node's news.
+// applyPoll records the changes that another node has sent.
 func (d *directory) applyPoll(l *peerState, in *pollResponse) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -7,13 +7,13 @@ import (
 	"petiole/hub/meta"
 )
 
-// fence keeps a stale copy from serving, and announces a local stream that serves. A stale copy
-// would acknowledge messages whenever the true stream has no leader, and be overwritten later.
-// fence changes no files, so it also acts on a meta state that is not current.
+// fence keeps a stale copy from serving, and announces a local stream that may serve. A stale copy
+// would acknowledge messages whenever the real stream has no leader, and those messages would be
+// overwritten later. fence changes no files, so it may act on an outdated meta state.
 func (r *reconciler) fence(s *observation) error {
 	switch {
 	case s.tombstone != nil && s.tombstone.UID == s.uid && s.me != nil:
-		return nil // bury tells the clients of the deletion
+		return nil // bury notifies the clients of the deletion
 	case s.kind == replicated:
 		r.fenceReplica(s)
 		return nil
@@ -37,8 +37,9 @@ func (r *reconciler) fence(s *observation) error {
 	return nil
 }
 
-// fenceReplica stops a replica of a removed node, or of a group before a recovery. It lets any
-// other serve once the node knows that the stream is not deleted.
+// fenceReplica stops a replica if this node was removed, or if a recovery has superseded the
+// replica's group. Any other replica leaves standby once the node knows that the stream is not
+// deleted.
 func (r *reconciler) fenceReplica(s *observation) {
 	h := s.copy
 	superseded := s.stream != nil && s.stream.UID == s.uid && h.id < s.stream.Group
@@ -62,7 +63,8 @@ func (r *reconciler) mayServe(s *observation) bool {
 	return origin(s.stream, me.Name) && (s.stream.Group == 0 || s.stream.On(me.Name).Born > me.Since)
 }
 
-// origin reports whether a stream is local to a node, or has a group that starts from that node's copy.
+// origin reports whether a node's copy is the source of a stream: the stream is local to that node,
+// or its group was founded on that copy alone.
 func origin(s *meta.Stream, node string) bool {
 	r := s.On(node)
 	return r != nil && (s.Group == 0 || slices.Equal(s.Founders, []group.ReplicaID{r.ID}))

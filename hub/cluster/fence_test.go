@@ -18,7 +18,7 @@ import (
 	"petiole/storage/vfs"
 )
 
-// unacknowledged fails if a stream stores a message that is published on node i.
+// unacknowledged fails the test if any stream acknowledges a message that is published on node i.
 func (r *rig) unacknowledged(i int, subject string) {
 	r.t.Helper()
 	synctest.Wait()
@@ -31,7 +31,8 @@ func (r *rig) unacknowledged(i int, subject string) {
 	}
 }
 
-// The old majority must not stand in for a recovered stream, which overwrites it later.
+// The old majority must not serve in place of a recovered stream, because its data is overwritten
+// later.
 func TestFenceOldGroup(t *testing.T) {
 	long(t)
 	run(t, 4, func(i int, c *nodetest.Config) { c.Node.Cluster.Tags = []string{fmt.Sprint(i > 0)} }, func(r *rig) {
@@ -75,7 +76,7 @@ func TestFenceRemovedNodes(t *testing.T) {
 	})
 }
 
-// A backup has the local copy of a stream that has moved since.
+// A restored backup holds the local copy of a stream that has since moved.
 func TestFenceRestoredCopy(t *testing.T) {
 	long(t)
 	run(t, 4, nil, func(r *rig) {
@@ -98,7 +99,7 @@ func TestFenceRestoredCopy(t *testing.T) {
 	})
 }
 
-// A new node brings younger streams, whose claims would win.
+// A new node brings newer streams with the same names, whose claims would win without the fence.
 func TestFenceNamesakes(t *testing.T) {
 	run(t, 2, func(i int, c *nodetest.Config) {
 		if i == 2 {
@@ -109,7 +110,7 @@ func TestFenceNamesakes(t *testing.T) {
 			r.create(name, 1, on("n0"))
 			r.publish(name, 2)
 		}
-		r.Kill(1) // nobody can admit the new node
+		r.Kill(1) // without a majority the new node cannot be admitted
 		time.Sleep(3 * time.Second)
 		r.Add()
 		time.Sleep(time.Second)
@@ -136,7 +137,7 @@ func TestSuccessorOutranksDeletedStream(t *testing.T) {
 	})
 }
 
-// unrepairable keeps a repair from making a stream's directory again.
+// unrepairable is a file system on which a repair cannot recreate a stream's directory.
 type unrepairable struct {
 	vfs.FS
 	dirs []string
@@ -173,7 +174,8 @@ type shrinkingDisk struct {
 
 func (d shrinkingDisk) Free(string) (int64, error) { return d.free.Load(), nil }
 
-// The owner may have to purge a stream to make room for its replication.
+// The stream must keep serving, because its owner may have to purge it to make space for its
+// replication.
 func TestStreamIsLedUntilItIsReplicated(t *testing.T) {
 	long(t)
 	var free atomic.Int64
@@ -194,7 +196,7 @@ func TestStreamIsLedUntilItIsReplicated(t *testing.T) {
 	})
 }
 
-// fullDisk allocates no file while full is set.
+// fullDisk fails all file allocations while full is set.
 type fullDisk struct {
 	vfs.FS
 	full *atomic.Bool
@@ -220,7 +222,8 @@ func (f fullFile) Preallocate(size int64) error {
 	return f.File.Preallocate(size)
 }
 
-// A node whose log takes no entry cannot catch up, and only a purge may make room for that.
+// A node whose log is full cannot catch up. It must serve anyway, because a purge may be the only
+// way to free space.
 func TestFullNodeServesWithoutCatchingUp(t *testing.T) {
 	var full atomic.Bool
 	run(t, 3, func(i int, c *nodetest.Config) {
@@ -266,7 +269,7 @@ func TestStartingNodeWaitsForTheMetaLeader(t *testing.T) {
 		r.unacknowledged(2, "LOCAL")
 		r.unacknowledged(2, "MOVED")
 
-		time.Sleep(3 * time.Second) // now its saved state counts
+		time.Sleep(3 * time.Second) // now the node falls back to its saved state
 		if reply, err := r.Connect(2).Request("KEPT", nil, time.Second); err != nil || !strings.Contains(string(reply.Data), `"seq":2`) {
 			r.t.Errorf("a node that is cut off does not serve its stream: %v, %v", reply, err)
 		}

@@ -13,8 +13,8 @@ import (
 	"petiole/storage/vfs"
 )
 
-// A sealed document is the magic, which includes the format's version, the content's length and
-// CRC-32C in four octets each, and the content.
+// A sealed document consists of the magic (which includes the format version), the content's length
+// (4 bytes), its CRC-32C (4 bytes), and the content.
 const (
 	magic      = "PTCLUST1"
 	headerSize = len(magic) + 8
@@ -29,10 +29,10 @@ func seal(content []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(b, checksum(content)), content...)
 }
 
-// unseal reads one document, and nothing behind it.
+// unseal reads exactly one sealed document, and returns its content.
 func unseal(r io.Reader) ([]byte, error) {
 	var header [headerSize]byte
-	var content bytes.Buffer // grows with what arrives, whatever the header claims
+	var content bytes.Buffer // grows with the bytes read, because the length in the header is untrusted
 	_, err := io.ReadFull(r, header[:])
 	if err == nil {
 		if string(header[:len(magic)]) != magic {
@@ -51,7 +51,7 @@ func unseal(r io.Reader) ([]byte, error) {
 	return content.Bytes(), nil
 }
 
-// files keeps sealed documents in the cluster's directory.
+// files stores sealed documents in the cluster's directory.
 type files struct {
 	fs     vfs.FS
 	dir    string
@@ -67,8 +67,8 @@ func (f files) read(name string) ([]byte, error) {
 	return unseal(io.NewSectionReader(file, 0, math.MaxInt64))
 }
 
-// write replaces a document atomically and durably. Only a lack of room or descriptors is no
-// failure of the node.
+// write replaces a document atomically and durably. Every error is fatal to the node, except a full
+// disk or a lack of file descriptors.
 func (f files) write(name string, content []byte) error {
 	path := filepath.Join(f.dir, name)
 	err := f.create(path+".new", seal(content))
@@ -79,7 +79,7 @@ func (f files) write(name string, content []byte) error {
 		err = f.fs.SyncDir(f.dir)
 	}
 	if vfs.IsNoSpace(err) {
-		_ = f.fs.Remove(path + ".new") // only to free its room
+		_ = f.fs.Remove(path + ".new") // only to free its disk space
 	} else if err != nil && !vfs.IsNoFiles(err) {
 		go f.onFail(err)
 	}

@@ -7,10 +7,12 @@ import (
 	"time"
 )
 
-// foundingGrace is several of the mesh's pauses between attempts to connect.
+// foundingGrace is how long a sole founder waits for other nodes. It covers several of the mesh's
+// reconnect attempts.
 const foundingGrace = time.Second
 
-// MeshStarted tells the node that others can connect from now on, if its mesh listens at all.
+// MeshStarted starts the founding grace period, because other nodes can connect from now on. There
+// is no such period if the mesh does not listen.
 func (n *Node) MeshStarted() {
 	end := time.Now()
 	if n.net.mesh.Load().Addr() != nil {
@@ -20,15 +22,17 @@ func (n *Node) MeshStarted() {
 	n.changes.raise()
 }
 
-// inFoundingGrace reports whether a sole founder still has to wait. It may have a new disk, and no other
-// founder can tell it so; only members that connect can.
+// inFoundingGrace reports whether a sole founder must still wait before it founds a cluster. Its
+// disk may be a replacement in an existing cluster. Without another founder, it can learn that only
+// from members that connect to it.
 func (n *Node) inFoundingGrace() bool {
 	witness := func(name string) bool { return name != n.o.Name && n.dir.contact(name).trusted() }
 	end := n.graceEnd.Load()
 	return (end == nil || time.Now().Before(*end)) && !slices.ContainsFunc(n.dir.own().Founders, witness)
 }
 
-// announceFounders puts the founders on the node's card while no cluster is in sight.
+// announceFounders publishes the list of founders in the nodeInfo, as long as the node belongs to
+// no cluster.
 func (n *Node) announceFounders() {
 	if n.dir.own().Cluster != "" {
 		return
@@ -43,8 +47,9 @@ func (n *Node) announceFounders() {
 	n.dir.edit(func(c *nodeInfo) { c.Founders = slices.Compact(names) })
 }
 
-// foundingObstacle says why a node that belongs to no cluster must not found one, or returns "". The first
-// founder with JetStream founds it, once all founders are connected and agree.
+// foundingObstacle returns the reason why a node without a cluster must not found one, or "". The
+// first founder with JetStream founds the cluster, once all founders are connected and have the
+// same list of founders.
 func foundingObstacle(self string, contacts []contact) string {
 	var names []string
 	byName := map[string]contact{}
@@ -74,7 +79,8 @@ func foundingObstacle(self string, contacts []contact) string {
 		}
 	}
 	for _, c := range contacts {
-		// A founder who is ours, or has another list, keeps c from founding.
+		// Node c cannot found a cluster if one of its founders is also ours, or has a different
+		// list.
 		dissents := func(name string) bool {
 			list := byName[name].Founders
 			return slices.Contains(founders, name) || len(list) > 0 && !slices.Equal(list, c.Founders)

@@ -11,9 +11,9 @@ import (
 	"petiole/hub/meta"
 )
 
-// Health returns nil if the node is a ready member, and all its replicas vote and have reached their
-// leaders' commit. A short election, the creation of a stream and a move onto this node do not fail it.
-// It asks no other node.
+// Health returns nil if the node is a ready member, and all its replicas are voters that have
+// reached their leader's commit index. A short election, the creation of a stream and a move onto
+// this node do not count as unhealthy. Health makes no remote calls.
 func (n *Node) Health() error {
 	if n.host == nil {
 		return nil
@@ -62,8 +62,8 @@ func (n *Node) founding(s *meta.Stream, mine *meta.Replica) bool {
 	return founder && s.Created.After(n.started) && time.Since(s.Created).Abs() < gracePeriod
 }
 
-// movingIn reports whether a stream is being moved or scaled onto this running node. Its group does
-// not count on the new replica yet, as it does on one that replaces a lost replica.
+// movingIn reports whether a stream is being moved or scaled onto this running node. The group does
+// not depend on such a replica yet. It does depend on the replacement for a lost replica.
 func (n *Node) movingIn(s *meta.Stream, mine *meta.Replica, st group.Status) bool {
 	arrival, arrived := n.member.arrival.Load(), st.Self == mine.ID && st.EverCaughtUp && memberOf(st, st.Self).Voter
 	if arrival == nil || arrived || s.Group == 0 || slices.Contains(s.Founders, mine.ID) {
@@ -73,7 +73,7 @@ func (n *Node) movingIn(s *meta.Stream, mine *meta.Replica, st group.Status) boo
 	return before == nil || before.UID != s.UID || before.On(n.o.Name) == nil
 }
 
-// atLimit gives cause and remedy for replicas that stay behind.
+// atLimit returns the cause and remedy for a node that has reached a storage limit.
 func atLimit(node, limit string) string {
 	return fmt.Sprintf("%s has reached %s; raise that limit, or purge or move streams", node, limit)
 }

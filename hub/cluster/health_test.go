@@ -20,7 +20,8 @@ func (r *rig) fill(stream string, n int) int {
 	return n
 }
 
-// A rolling upgrade stops the next node at the first healthy answer.
+// A rolling upgrade stops the next node as soon as the health check passes, so it must not pass
+// early.
 func TestHealthWaitsForTheCommit(t *testing.T) {
 	for name, budget := range map[string]int64{"entries": 0, "snapshot": 1 << 20} {
 		t.Run(name, func(t *testing.T) {
@@ -78,7 +79,7 @@ func TestHealthOutlastsLoadAndChangesElsewhere(t *testing.T) {
 		r.create("D", 1, on("n1"))
 		r.must(r.update("D", 3))
 		r.converged("D", 3, 1)
-		r.Kill(0) // leads A and the meta group
+		r.Kill(0) // n0 leads A and the meta group
 		time.Sleep(4 * time.Second)
 		r.Restart(0)
 		r.healthy()

@@ -20,27 +20,29 @@ import (
 const (
 	historyFile = "history"
 	maxRuns     = 256
-	// positionDelay is how long a new position may stay unsaved. A new run is saved at once.
+	// positionDelay is how long a new log position may stay unsaved. A new run is saved at once.
 	positionDelay = 5 * time.Second
 )
 
-// run is one run of a node, from a start to the next, and a position of its log in that run.
+// run identifies one run of a node (from one start to the next), and a synced log position in that
+// run.
 type run struct {
-	// Boot is the boot counter. It rises by a random amount, so two copies of a disk count differently.
+	// Boot is the boot counter. It increases by a random amount, so that two copies of a disk get
+	// different values.
 	Boot   uint64
 	Synced uint64
 }
 
 // runs is the content of the history file.
 type runs struct {
-	// Since is the first boot that the node answers for. It has given up the promises of earlier ones.
+	// Since is the oldest boot that this history covers. Evidence about earlier boots is ignored.
 	Since uint64
-	Own   []run          // ascending; each ends at its Synced
-	Seen  map[string]run // of other nodes, by identity
+	Own   []run          // this node's runs, ascending; Synced is where each ended
+	Seen  map[string]run // the latest runs of other nodes, by identity
 }
 
-// rollbackEvidence compares another node's memory of this one with the history. It returns the evidence of a
-// rollback, or "".
+// rollbackEvidence compares the run that another node has recorded for this node with the local
+// history. It describes the mismatch if that proves a rollback, and otherwise returns "".
 func (r *runs) rollbackEvidence(seen run) string {
 	i, found := slices.BinarySearchFunc(r.Own, seen.Boot, func(own run, boot uint64) int { return cmp.Compare(own.Boot, boot) })
 	switch {
@@ -53,7 +55,8 @@ func (r *runs) rollbackEvidence(seen run) string {
 	return ""
 }
 
-// begin adds a run whose boot is above all own ones and above floor. With reset it forgets the others.
+// begin adds a run whose boot counter is above floor and above all earlier runs. If reset is true,
+// it drops the earlier runs.
 func (r *runs) begin(floor, synced uint64, reset bool) {
 	if len(r.Own) > 0 {
 		floor = max(floor, r.current().Boot)
@@ -71,25 +74,26 @@ func (r *runs) begin(floor, synced uint64, reset bool) {
 
 func (r *runs) current() *run { return &r.Own[len(r.Own)-1] }
 
-// history notices that a node has returned with less than it had synced, as from the snapshot of a
-// virtual machine. Each node sends its run and position to the others, which save them. They return
-// them in their next greeting, before any Raft message.
+// history detects that a node has restarted with less data than it had synced, for example from a
+// snapshot of a virtual machine. Each node sends its run and log position to the other nodes, which
+// save them. They send them back in their next greeting, before any Raft message.
 type history struct {
 	n      *Node
 	disk   files
 	urgent lifecycle.Signal
-	// changing is a semaphore for the file and for verdicts.
+	// changing is a lock for writing the file and for handling a rollback.
 	changing chan struct{}
-	written  []byte // under changing
-	failed   bool   // under changing: a verdict is not durable, so the history must not go on
+	written  []byte // the file's content; guarded by changing
+	failed   bool   // guarded by changing: a rollback could not be recorded, so the file must not be written again
 
 	mu   sync.Mutex
 	runs runs
-	// announced is the boot that other nodes may remember, or 0. The file has it.
+	// announced is the boot counter that may be sent to other nodes, or 0. It is already in the
+	// file.
 	announced uint64
 }
 
-// openHistory begins a run. It comes before any replica starts.
+// openHistory reads the history and begins a new run. It must be called before any replica starts.
 func openHistory(n *Node, disk files) (*history, error) {
 	h := &history{n: n, disk: disk, urgent: lifecycle.NewSignal(), changing: make(chan struct{}, 1)}
 	found := n.host.Found()
@@ -118,11 +122,13 @@ func openHistory(n *Node, disk files) (*history, error) {
 	return h, nil
 }
 
-// clockBoot puts a boot above those that a restored store has forgotten, if the clock is right.
-// Otherwise the first node that remembers one causes a needless verdict.
+// clockBoot returns a boot counter from the clock. If the clock is right, it is above the boots
+// that a restored store has lost. Otherwise the first node that remembers such a boot causes one
+// needless rollback.
 func clockBoot() uint64 { return uint64(max(time.Now().UnixNano(), 0)) }
 
-// markAllLost loses all replicas. The caller holds changing, or is alone.
+// markAllLost marks all replicas as lost. The caller holds changing, or no other goroutine runs
+// yet.
 func (h *history) markAllLost(evidence string) {
 	h.n.log.Error("this node's store has gone back in time, as after the snapshot of a virtual machine, and counts as restored from a backup. "+
 		"Its replicas are copied again; its unreplicated streams may lack messages", "evidence", evidence)
@@ -132,15 +138,15 @@ func (h *history) markAllLost(evidence string) {
 	}
 }
 
-// seen returns what this node remembers of the others.
+// seen returns the runs that this node has recorded for the other nodes.
 func (h *history) seen() map[string]run {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return maps.Clone(h.runs.Seen)
 }
 
-// check compares what a node that connects remembers of this one. The mesh waits for it, so only a
-// verdict may wait for the disk.
+// check compares the history with the run that a connecting node has recorded for this node. The
+// mesh waits for check, so it touches the disk only if it finds a rollback.
 func (h *history) check(name string, seen run) {
 	find := func() string {
 		h.mu.Lock()
@@ -153,22 +159,23 @@ func (h *history) check(name string, seen run) {
 	}
 	h.changing <- struct{}{}
 	defer func() { <-h.changing }()
-	if evidence := find(); evidence != "" { // another verdict may have come first
+	if evidence := find(); evidence != "" { // another call may have handled the rollback meanwhile
 		h.markRolledBack(fmt.Sprintf("node %s remembers %s", name, evidence), seen.Boot)
 	}
 }
 
-// rolledBack is the verdict for evidence that Raft has found.
+// rolledBack handles a rollback that Raft has detected.
 func (h *history) rolledBack(evidence string) {
 	h.changing <- struct{}{}
 	defer func() { <-h.changing }()
 	h.markRolledBack(evidence, 0)
 }
 
-// markRolledBack treats the running node as restored, and begins a history above floor. The caller holds changing.
+// markRolledBack treats the running node as restored from a backup, and restarts the history with a
+// boot counter above floor. The caller holds changing.
 func (h *history) markRolledBack(evidence string, floor uint64) {
 	h.mu.Lock()
-	h.announced = 0 // the others keep their evidence until the verdict is durable
+	h.announced = 0 // other nodes must keep their evidence until the rollback is recorded durably
 	h.mu.Unlock()
 	h.n.member.forget()
 	h.markAllLost(evidence)
@@ -178,13 +185,13 @@ func (h *history) markRolledBack(evidence string, floor uint64) {
 	h.urgent.Wake()
 }
 
-// runReport is a node's run, as it sends it to the others.
+// runReport is the message in which a node sends its run to the other nodes.
 type runReport struct {
 	Identity string
 	run
 }
 
-// announce sends this node's run to another while that is connected, whenever it has changed.
+// announce sends this node's run to another node whenever it has changed, until ctx ends.
 func (h *history) announce(ctx context.Context, to string) {
 	var sent run
 	for pause := retryPause; ; pause = min(2*pause, tick) {
@@ -223,7 +230,8 @@ func (h *history) autosave(ctx context.Context) {
 	}
 }
 
-// save writes the file if it has changed. A failure has ended the node, or the next call tries again.
+// save writes the file if its content has changed. A write error either stops the node, or the next
+// call retries.
 func (h *history) save() {
 	h.changing <- struct{}{}
 	defer func() { <-h.changing }()
@@ -237,7 +245,7 @@ func (h *history) save() {
 	own := h.runs.current()
 	own.Synced = h.n.host.Synced()
 	boot := own.Boot
-	b, _ := json.Marshal(&h.runs) // strings and numbers
+	b, _ := json.Marshal(&h.runs) // cannot fail: only strings and numbers
 	h.mu.Unlock()
 	if slices.Equal(b, h.written) || h.disk.write(historyFile, b) != nil {
 		return

@@ -13,7 +13,7 @@ import (
 	"petiole/hub/group"
 )
 
-// ErrRenamed says that the store has joined its cluster under another server name.
+// ErrRenamed means that the store joined its cluster under a different server name.
 var ErrRenamed = errors.New("a node of a cluster cannot be renamed")
 
 // identityFiles hold the same document. The first one is written first.
@@ -24,12 +24,13 @@ type identity struct {
 	ID      string
 	Name    string
 	Number  group.NodeID
-	Cluster string // random; empty until the node has founded or joined one
+	Cluster string // a random ID; empty until the node has founded or joined a cluster
 }
 
 func newIdentifier() string { return rand.Text()[:16] }
 
-// loadIdentity reads the identity and restores a bad copy. A store without one gets a new one.
+// loadIdentity reads the identity, and rewrites a damaged or missing copy. A store without an
+// identity gets a new one.
 func loadIdentity(disk files, name string, log *slog.Logger) (identity, error) {
 	var copies []identity
 	for _, file := range identityFiles {

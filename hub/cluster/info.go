@@ -11,8 +11,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Info describes a stream's replicas, or returns nil if State lacks the stream. Only the leader
-// knows how far the others are. Info asks no other node.
+// Info describes a stream's replicas, or returns nil if the meta state does not list the stream.
+// Only the leader knows the followers' progress. Info makes no remote calls.
 func (n *Node) Info(account, name string) *api.ClusterInfo {
 	state := n.State()
 	s := state.Stream(account, name)
@@ -36,7 +36,7 @@ func (n *Node) Info(account, name string) *api.ClusterInfo {
 	return info
 }
 
-// MetaInfo describes the meta group. It asks no other node.
+// MetaInfo describes the meta group. It makes no remote calls.
 func (n *Node) MetaInfo() *api.MetaClusterInfo {
 	state := n.State()
 	info := &api.MetaClusterInfo{Name: n.o.Cluster, Leader: n.MetaLeader(), Size: len(state.Nodes)}

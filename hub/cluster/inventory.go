@@ -11,26 +11,28 @@ import (
 	"petiole/internal/jetstream"
 )
 
-// localCopy is what the node has under one stream's name. The zero value is nothing.
+// localCopy describes what this node stores under one stream name. The zero value means nothing.
 type localCopy struct {
 	family  group.ID
-	local   bool // a local stream that serves
+	local   bool // it is a local stream, and serves clients
 	machine *jetstream.Replicated
-	group   *group.Group // the log that drives the machine, or nil
-	id      group.ID     // of that log
-	// burying is a removal that has begun. It has to end even if its tombstone is withdrawn.
+	group   *group.Group // the Raft replica that drives the machine, or nil
+	id      group.ID     // the ID of group
+	// burying is the tombstone of a removal that has begun. The removal must finish even if the
+	// tombstone is withdrawn.
 	burying *meta.Tombstone
 
 	since     time.Time // when this node began to lead
 	confirmed uint64    // the term in which the meta state was last refreshed
 	salvaged  time.Time
-	fenced    bool   // the local stream is suspended, or the group stopped
-	standby   bool   // the group may not serve yet
+	fenced    bool   // the local stream is suspended, or the Raft replica is stopped
+	standby   bool   // the Raft replica may not serve yet
 	conflict  bool   // the cluster has refused to adopt the local stream
-	trouble   string // cause and remedy
+	trouble   string // cause and remedy of the current problem, or ""
 }
 
-// inventory lists the node's streams and logs, and tells the directory which of them it leads.
+// inventory lists the node's streams and Raft logs, and reports to the directory which streams the
+// node leads.
 type inventory struct {
 	dir *directory
 
@@ -38,7 +40,8 @@ type inventory struct {
 	copies map[meta.Key]localCopy
 	keys   map[group.ID]meta.Key   // by family
 	logs   map[group.ID][]group.ID // by family, ascending
-	// For advisories: the streams that it has begun to lead, and since when others lack a leader.
+	// For advisories: the streams that this node has begun to lead, and the time since which each
+	// leaderless stream has had no leader.
 	elected    map[meta.Key]bool
 	leaderless map[meta.Key]time.Time
 }
@@ -62,7 +65,7 @@ func (v *inventory) all() map[meta.Key]localCopy {
 	return maps.Clone(v.copies)
 }
 
-// of returns the holdings of one family, or of [allFamilies].
+// of returns the copies of one family, or all copies for [allFamilies].
 func (v *inventory) of(family group.ID) []localCopy {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -82,7 +85,7 @@ func (v *inventory) keyOf(id group.ID) (meta.Key, bool) {
 	return k, ok
 }
 
-// edit changes a holding, and announces its role as it is now.
+// edit changes a copy, and updates the node's leader claim for it.
 func (v *inventory) edit(k meta.Key, change func(*localCopy)) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -122,8 +125,8 @@ func (v *inventory) announceLocked(k meta.Key, h *localCopy) {
 	}
 }
 
-// takeEvents returns the streams that the node has begun to lead, and those that have had no leader
-// for d. The latter come again after another d.
+// takeEvents returns the streams that the node has begun to lead, and the streams that have had no
+// leader for d. A leaderless stream is returned again after another d.
 func (v *inventory) takeEvents(d time.Duration) (elected, leaderless []meta.Key) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -137,7 +140,7 @@ func (v *inventory) takeEvents(d time.Duration) (elected, leaderless []meta.Key)
 	return elected, leaderless
 }
 
-// addLog notes that the host may have a log.
+// addLog records that the host may have a log with this ID.
 func (v *inventory) addLog(id group.ID) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

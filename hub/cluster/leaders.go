@@ -12,7 +12,8 @@ import (
 	"petiole/storage/replication"
 )
 
-// Leader returns the node that serves a stream, or "". exists says whether State has the stream.
+// Leader returns the node that serves a stream, or "". exists reports whether the meta state lists
+// the stream.
 func (n *Node) Leader(account, name string) (node string, exists bool) {
 	s := n.State().Stream(account, name)
 	if s == nil {
@@ -24,13 +25,13 @@ func (n *Node) Leader(account, name string) (node string, exists bool) {
 func (n *Node) leaderOf(s *meta.Stream) string {
 	node, claim := n.dir.leader(meta.FamilyOf(s.UID))
 	if local := claim.Term == 0; local && !origin(s, node) || !local && claim.Group < s.Group {
-		return "" // of a group before a recovery, or of a stale local copy
+		return "" // the claim is from a group that a recovery has superseded, or from a stale local copy
 	}
 	return node
 }
 
-// AwaitLeader waits until a stream has a leader. It asks the meta leader before it returns
-// [api.ErrStreamNotFound].
+// AwaitLeader waits until a stream has a leader. It catches up with the meta leader before it
+// returns [api.ErrStreamNotFound].
 func (n *Node) AwaitLeader(ctx context.Context, account, name string) (string, error) {
 	node, exists := n.Leader(account, name)
 	if node != "" {
@@ -58,7 +59,8 @@ func (n *Node) MetaLeader() string {
 	return name
 }
 
-// LacksQuorum reports that there is no meta leader, and that too few nodes are connected to elect one.
+// LacksQuorum reports whether there is no meta leader, and too few nodes are connected to elect
+// one.
 func (n *Node) LacksQuorum() bool {
 	if n.MetaLeader() != "" {
 		return false
@@ -72,8 +74,8 @@ func (n *Node) LacksQuorum() bool {
 	return present <= len(nodes)/2
 }
 
-// Members returns the connected nodes that have joined the cluster, this one included. Those that
-// are ready come first.
+// Members returns the connected nodes that have joined the cluster, including this node. Ready
+// nodes come first.
 func (n *Node) Members() []string {
 	var ready, others []string
 	for _, c := range n.dir.contacts() {
@@ -88,13 +90,13 @@ func (n *Node) Members() []string {
 	return append(ready, others...)
 }
 
-// stepDown asks a leader to hand over. The zero key means the meta group.
+// stepDown asks a leader to hand over its leadership. The zero key means the meta group.
 type stepDown struct {
 	meta.Key
 	Placement *api.Placement
 }
 
-// StepDown moves a stream's leadership to another replica that suits the placement, which may be
+// StepDown moves a stream's leadership to another replica that matches the placement, which may be
 // nil. A stream with one replica keeps its leader.
 func (n *Node) StepDown(ctx context.Context, account, name string, p *api.Placement) error {
 	ctx, cancel := bounded(ctx)
@@ -157,7 +159,7 @@ func (n *Node) serveStepDown(ctx context.Context, _ string, req stepDown) (moved
 	}
 	var to []group.ReplicaID
 	var st group.Status
-	n.awaitFor(ctx, bestEffortWait, func() bool { // a new leader has yet to hear from its followers
+	n.awaitFor(ctx, bestEffortWait, func() bool { // a new leader has had no responses from its followers yet
 		st = g.Status()
 		to = successors(state, st, want, p)
 		return len(to) > 0 || !st.Serving
@@ -171,7 +173,7 @@ func (n *Node) serveStepDown(ctx context.Context, _ string, req stepDown) (moved
 	return true, g.Transfer(ctx, to[rand.N(len(to))])
 }
 
-// successors returns the wanted voters that could lead now. p may be nil.
+// successors returns the wanted voters that could take over the leadership now. p may be nil.
 func successors(s *meta.State, st group.Status, want []group.ReplicaID, p *api.Placement) (ids []group.ReplicaID) {
 	for _, m := range st.Members {
 		node := s.Numbered(m.Replica.Node())

@@ -21,7 +21,7 @@ const (
 	saveDelay = time.Second
 )
 
-// machine drives a [meta.Machine] from the meta group's log, and keeps its state in one file.
+// machine applies the meta group's log to a [meta.Machine], and saves the state in one file.
 type machine struct {
 	disk     files
 	version  int
@@ -29,9 +29,9 @@ type machine struct {
 
 	core         *meta.Machine // used by Apply and Install only
 	state, saved atomic.Pointer[meta.State]
-	term         atomic.Uint64 // in which it leads, or 0
+	term         atomic.Uint64 // the term in which this node leads, or 0
 	unsaved      lifecycle.Signal
-	writing      chan struct{} // a semaphore for the file
+	writing      chan struct{} // a lock for the file
 }
 
 // outcome is the tag of a proposal. It is closed without a value if the proposal is lost.
@@ -49,8 +49,8 @@ func (m *machine) reset(s *meta.State) {
 	m.saved.Store(s)
 }
 
-// load reads the saved state. Without one the machine starts empty, and the log or a snapshot
-// brings it back.
+// load reads the saved state. Without one the machine starts empty, and is rebuilt from the log or
+// a snapshot.
 func (m *machine) load(log *slog.Logger) error {
 	b, err := m.disk.read(stateFile)
 	switch {
@@ -98,7 +98,8 @@ func (m *machine) Apply(entries []replication.Entry) (err error) {
 	return err
 }
 
-// apply publishes the state only after the whole entry, so that its index names it.
+// apply publishes the new state only after all commands of the entry, so that one index always
+// means one state.
 func (m *machine) apply(e replication.Entry) (results []meta.Result, _ error) {
 	before := m.state.Load()
 	var changed []meta.Key
@@ -133,8 +134,8 @@ func (m *machine) Save() error {
 	return err
 }
 
-// autosave saves soon after changes, because a node that restarts alone cannot tell whether its
-// last entries are committed. It takes a twentieth of the time at most.
+// autosave saves the state soon after it changes, because a node that restarts alone cannot tell
+// whether its last entries are committed. It spends at most 5% of the time saving.
 func (m *machine) autosave(ctx context.Context) {
 	for delay := saveDelay; ; {
 		select {
@@ -145,7 +146,7 @@ func (m *machine) autosave(ctx context.Context) {
 			return
 		}
 		start := time.Now()
-		_ = m.Save() // a failure has ended the node, and with a full disk the log keeps the entries
+		_ = m.Save() // an I/O error stops the node; on a full disk the log keeps the entries
 		delay = max(saveDelay, 20*time.Since(start))
 	}
 }
@@ -171,7 +172,7 @@ func (m *machine) Receive(_ context.Context, r io.ReadWriter) (replication.Snaps
 	return &snapshot{m, s, b}, nil
 }
 
-// snapshot is a received state. It is small, and waits in memory.
+// snapshot is a received meta state. It is small, so it is held in memory until it is installed.
 type snapshot struct {
 	m       *machine
 	state   *meta.State

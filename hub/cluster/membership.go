@@ -14,44 +14,47 @@ import (
 	"petiole/hub/meta"
 )
 
-// gracePeriod is how long a state may last before it counts as a problem.
+// gracePeriod is how long a transient condition, such as an election, may last before it counts as
+// a problem.
 const gracePeriod = 3 * time.Second
 
 // metaReplica is this node's replica of the meta group.
 type metaReplica struct {
 	*group.Group
 	id     group.ID
-	joined bool // in this run
-	// current says that the state has caught up with a leader in this run. Before that it may be
-	// older than what the node has acted on.
+	joined bool // it joined the group in this run
+	// current means that the meta state has caught up with a leader in this run. Until then it may
+	// be older than a state that the node has already acted on.
 	current atomic.Bool
 }
 
-// membership founds or joins the cluster, and keeps the node's seat in the meta group.
+// membership founds or joins the cluster, and maintains the node's replica of the meta group.
 type membership struct {
 	n       *Node
 	disk    files
 	replica atomic.Pointer[metaReplica]
 	problem atomic.Pointer[string] // why the node is not ready
-	claimMu sync.Mutex             // orders announcements
-	// restored says that the node started without a sound seat, as from a backup, and has not caught up.
+	claimMu sync.Mutex             // serializes announce
+	// restored means that the node has no intact meta replica from before (after a restore, for
+	// example), and has not caught up yet.
 	restored atomic.Bool
-	// stateUsable says that the node has caught up in this run, or has waited for a meta leader in vain.
-	// Until then it serves no stream, because its saved state may list one that is deleted.
+	// stateUsable means that the node has caught up in this run, or has given up waiting for a meta
+	// leader. Until then it serves no stream, because its saved state may list a deleted stream.
 	stateUsable atomic.Bool
-	advice      atomic.Pointer[string] // how the cluster gets a meta leader; nil if unknown
-	// arrival is the state with which the node last caught up. Streams that it does not list on this
-	// node were placed here since.
+	advice      atomic.Pointer[string] // the remedy for a missing meta leader; nil if unknown
+	// arrival is the meta state at the time when the node last caught up. A stream that it does not
+	// list on this node was placed here later.
 	arrival atomic.Pointer[meta.State]
-	// expelled says that the node has learned of its removal in this run, and serves no streams.
+	// expelled means that the node has learned of its removal in this run. It then serves no
+	// streams.
 	expelled atomic.Bool
 
-	busy     chan struct{} // a semaphore for the fields below and for changing seats
+	busy     chan struct{} // a lock for the fields below and for replacing the replica
 	id       identity
-	admitted uint64    // the index of this seat's admission in this run, or 0
-	heard    time.Time // when the seat last had a leader, or was admitted
-	waiting  time.Time // since when a meta leader could have been found, and was not
-	since    time.Time // of the problem; zero once it is logged
+	admitted uint64    // the log index of the replica's admission in this run, or 0
+	heard    time.Time // when the replica last had a leader, or was admitted
+	waiting  time.Time // when the node began to wait for a meta leader
+	since    time.Time // when the problem began; zero once it is logged
 }
 
 func openMembership(n *Node, disk files, id identity) (*membership, error) {
@@ -65,7 +68,7 @@ func openMembership(n *Node, disk files, id identity) (*membership, error) {
 		}
 		if m.replica.Load() == nil && id.Cluster != "" && k.Replica.Node() == id.Number {
 			m.replica.Store(&metaReplica{Group: n.host.Group(k.Group), id: k.Group})
-		} else if err := n.host.Remove(k.Group); err != nil { // left by a crash or another identity
+		} else if err := n.host.Remove(k.Group); err != nil { // left over from a crash or an earlier identity
 			return nil, err
 		}
 	}
@@ -86,13 +89,13 @@ func (m *membership) start() {
 		err := m.advance()
 		m.note(err)
 		<-m.busy
-		if final(err) != nil { // each refusal is a command in the log
+		if final(err) != nil { // slow down, because each refused admission is a command in the log
 			wait.Sleep(m.n.ctx, gracePeriod)
 		}
 	})
 }
 
-// publishInfo puts the identity and a new seat on the card.
+// publishInfo copies the identity and the meta group's ID into the nodeInfo, and clears Ready.
 func (m *membership) publishInfo() {
 	m.n.dir.edit(func(c *nodeInfo) {
 		c.Identity, c.Cluster, c.Number, c.Ready = m.id.ID, m.id.Cluster, m.id.Number, false
@@ -102,7 +105,7 @@ func (m *membership) publishInfo() {
 	})
 }
 
-// status returns the seat's status, or the zero value.
+// status returns the meta replica's status, or the zero value.
 func (m *membership) status() group.Status {
 	if s := m.replica.Load(); s != nil {
 		return s.Status()
@@ -110,7 +113,7 @@ func (m *membership) status() group.Status {
 	return group.Status{}
 }
 
-// announce tells the directory whether this node leads the meta group.
+// announce records in the directory whether this node leads the meta group.
 func (m *membership) announce() {
 	m.claimMu.Lock()
 	defer m.claimMu.Unlock()
@@ -124,7 +127,8 @@ func (m *membership) announce() {
 	m.n.changes.raise()
 }
 
-// entry returns the node's entry in a state that it may act on, or nil.
+// entry returns the meta state and this node's entry in it. The entry is nil unless the state is
+// current enough to act on.
 func (m *membership) entry() (*meta.State, *meta.Node) {
 	replica := m.replica.Load()
 	if replica == nil || !replica.current.Load() {
@@ -140,14 +144,14 @@ func (m *membership) entry() (*meta.State, *meta.Node) {
 // removed reports whether the cluster has removed this node's identity.
 func (n *Node) removed() bool { return n.member.expelled.Load() || n.removedSince(0) }
 
-// removedSince is removed without the word of nodes whose meta group is older than id.
+// removedSince is like removed, but ignores nodes whose meta group is older than id.
 func (n *Node) removedSince(id group.ID) bool {
 	own := n.dir.own()
 	return slices.Contains(n.State().Removed, own.Identity) && own.Group >= n.dir.newest() ||
 		slices.ContainsFunc(n.dir.contacts(), func(c contact) bool { return c.refuses && c.trusted() && c.Group >= id })
 }
 
-// forget makes a running node distrust its state, as after a start from a backup.
+// forget makes a running node distrust its meta state, as it does after a start from a backup.
 func (m *membership) forget() {
 	m.restored.Store(true)
 	if s := m.replica.Load(); s != nil {
@@ -156,8 +160,9 @@ func (m *membership) forget() {
 	m.n.local.markAll()
 }
 
-// awaitLeader lets the saved state count once the node has been without a meta leader for a while.
-// A node with a full disk may be unable to follow one, and a purge of its streams is the remedy.
+// awaitLeader falls back to the saved meta state once the node has had no meta leader for
+// gracePeriod. A full disk counts like a missing leader: the node may be unable to follow, and its
+// streams must serve so that they can be purged.
 func (m *membership) awaitLeader(found bool) {
 	if found && !m.n.host.Health().Full || m.n.graceEnd.Load() == nil { // the mesh has not started
 		m.waiting = time.Now()
@@ -166,17 +171,18 @@ func (m *membership) awaitLeader(found bool) {
 	}
 }
 
-// expel fences all streams. A node from before a recovery cannot cause that.
+// expel fences all streams of a removed node. It ignores the view of nodes from before a recovery
+// of the meta group.
 func (m *membership) expel() {
 	if n := m.n; n.removedSince(n.dir.own().Group) && !m.expelled.Swap(true) {
 		n.local.markAll()
 	}
 }
 
-// noMetaLeader begins the problem of a node that knows no meta leader.
+// noMetaLeader is the prefix of the problem text of a node that knows no meta leader.
 const noMetaLeader = "the cluster has no meta leader"
 
-// errNoMetaLeader names the remedy, as far as it is known.
+// errNoMetaLeader returns an error with the remedy, if that is known.
 func (m *membership) errNoMetaLeader() error {
 	return errors.New(noMetaLeader + "; " + *cmp.Or(m.advice.Load(), new("`hub status` says what to do")))
 }
@@ -187,7 +193,8 @@ var (
 	errCatchingUp = errors.New("this node is catching up with the meta leader")
 )
 
-// advance takes the next step towards being a ready member, and says why the node is none yet.
+// advance takes the next step towards being a ready member. The error explains why the node is not
+// ready yet.
 func (m *membership) advance() error {
 	n, s, st := m.n, m.replica.Load(), m.status()
 	usable := s != nil && !st.Lost && s.id >= n.dir.newest()
@@ -212,7 +219,7 @@ func (m *membership) advance() error {
 		return errDiverged
 	case !usable:
 		return cmp.Or(m.admit(n.dir.newest(), group.NewReplicaID(m.id.Number)), errCatchingUp)
-	case m.admitted == 0 || time.Since(m.heard) > gracePeriod: // the group may have dropped the seat
+	case m.admitted == 0 || time.Since(m.heard) > gracePeriod: // the group may have dropped the replica
 		return cmp.Or(m.admit(s.id, s.Self()), errCatchingUp)
 	case st.Damaged || n.State().Index < m.admitted:
 		return errCatchingUp
@@ -263,8 +270,8 @@ func (m *membership) profile() *meta.Profile {
 	}
 }
 
-// found makes this node the only voter of a new cluster. The identity comes last, so a crash
-// before it leaves nothing that counts.
+// found makes this node the only voter of a new cluster. The identity is saved last, so a crash
+// before that leaves no cluster behind.
 func (m *membership) found() error {
 	n := m.n
 	n.announceFounders()
@@ -287,7 +294,8 @@ func (m *membership) found() error {
 	return errCatchingUp
 }
 
-// admit asks the meta leader to list the node with a replica, and joins if that is a new one.
+// admit asks the meta leader to list this node with a meta replica. If the admitted replica is new,
+// the node joins the group with it.
 func (m *membership) admit(id group.ID, replica group.ReplicaID) error {
 	n := m.n
 	ctx, cancel := bounded(n.ctx)
@@ -380,7 +388,8 @@ func voters(st group.Status) (ids []group.ReplicaID) {
 	return ids
 }
 
-// reached reports whether a group has exactly the wanted voters, for good.
+// reached reports whether a group has exactly the wanted voters, and no membership change is in
+// progress.
 func reached(st group.Status, want []group.ReplicaID) bool {
 	return !st.Changing && slices.Equal(voters(st), slices.Sorted(slices.Values(want)))
 }

@@ -1,5 +1,5 @@
-// Package cluster makes several hubs one. It keeps this node's replica of the meta state, and makes
-// the local store agree with that state. README.md explains the protocols.
+// Package cluster joins several hubs into one cluster. It maintains this node's replica of the meta
+// state, and makes the local store match that state. README.md explains the protocols.
 package cluster
 
 import (
@@ -24,11 +24,11 @@ import (
 )
 
 const (
-	tick        = 250 * time.Millisecond // between looks at what signals no change
-	retryPause  = 20 * time.Millisecond  // before a call is repeated
-	callTimeout = 10 * time.Second       // of an operation whose context has no deadline
-	// bestEffortWait bounds a wait that only spares clients a surprise, so that one silent node does not
-	// fail their request.
+	tick        = 250 * time.Millisecond // polling interval for conditions that send no notification
+	retryPause  = 20 * time.Millisecond  // delay before a call is retried
+	callTimeout = 10 * time.Second       // for an operation whose context has no deadline
+	// bestEffortWait bounds a wait that is only a convenience for clients, so that one unresponsive
+	// node does not fail their request.
 	bestEffortWait = time.Second
 )
 
@@ -36,28 +36,28 @@ const (
 type Options struct {
 	FS      vfs.FS // default vfs.OS
 	Dir     string // STORE/cluster
-	Name    string // of the server
+	Name    string // the server name
 	Cluster string
 	// Nodes names the founders. By default they are the nodes that the routes reach.
 	Nodes []string
 	Tags  []string
 	// UniqueTag is a prefix. The nodes of a stream need different tags that begin with it.
 	UniqueTag string
-	// Engine is nil on a node without JetStream, which stores nothing and is no member.
+	// Engine is nil on a node without JetStream. Such a node stores nothing and is not a member.
 	Engine *jetstream.Engine
 	// System returns the account that gets copies of advisories, or nil. It is optional.
 	System func() *broker.Account
 	Log    *slog.Logger
-	// OnFail is called when a write or sync has failed. The process has to end.
+	// OnFail is called when a write or sync has failed. The process must then exit.
 	OnFail func(error)
-	// Host tunes the replicated log by Budget, SegmentSize, KeepFree and Full.
+	// Host tunes the replicated log. Only Budget, SegmentSize, KeepFree and Full are used.
 	Host group.Options
 
-	protocol protocol // this program's, or a test's
+	protocol protocol // only tests set it
 }
 
-// Node is this server's part in the cluster. Its operations work on any member. They return an
-// [*api.Error]; after [api.ErrClusterNotAvail] the outcome is unknown.
+// Node is this server's part of the cluster. Its operations work on any member. Their errors are of
+// type [*api.Error]; after [api.ErrClusterNotAvail] the outcome is unknown.
 type Node struct {
 	o       Options
 	log     *slog.Logger
@@ -65,9 +65,9 @@ type Node struct {
 	dir     *directory
 	machine *machine
 	net     transport
-	remote  map[string]accountUsage // as last given to the accounts; owned by shareUsage
+	remote  map[string]accountUsage // the other nodes' usage as last passed to the accounts; owned by shareUsage
 
-	// Nil without an engine.
+	// These fields are nil without an engine.
 	host    *group.Host
 	member  *membership
 	local   *reconciler
@@ -75,7 +75,7 @@ type Node struct {
 
 	started   time.Time
 	opened    atomic.Bool               // the fields above are set
-	graceEnd  atomic.Pointer[time.Time] // see hasty
+	graceEnd  atomic.Pointer[time.Time] // see inFoundingGrace
 	ready     chan struct{}
 	markReady func()
 	ctx       context.Context
@@ -125,7 +125,7 @@ func (n *Node) openStore(disk files) error {
 		return err
 	}
 	if id.Cluster == "" {
-		err = disk.remove(stateFile) // of an earlier identity
+		err = disk.remove(stateFile) // it belongs to an earlier identity
 	} else {
 		err = n.machine.load(n.log)
 	}
@@ -151,8 +151,8 @@ func (n *Node) openStore(disk files) error {
 	return nil
 }
 
-// Start registers the node with a mesh that has not started yet, and starts the replicas on disk.
-// They serve once the node has caught up with a meta leader, or has waited for one in vain.
+// Start registers the node with a mesh that has not started yet, and starts the replicas found on
+// disk. They serve once the node has caught up with a meta leader, or has given up waiting for one.
 func (n *Node) Start(m *mesh.Mesh) {
 	n.net.mesh.Store(m)
 	m.Watch(n.peerChanged)
@@ -189,7 +189,7 @@ func (n *Node) Leave(ctx context.Context) error {
 	return n.host.HandOver(ctx)
 }
 
-// Close stops the node without a hand-over. The engine is closed after it.
+// Close stops the node without a hand-over. The caller closes the engine afterwards.
 func (n *Node) Close() error {
 	if !n.dir.close() {
 		return nil
@@ -199,28 +199,29 @@ func (n *Node) Close() error {
 		n.wg.Wait()
 		return nil
 	}
-	err := n.host.Close() // ends the waits for proposals
+	err := n.host.Close() // releases the callers that wait for proposals
 	n.wg.Wait()
 	if err == nil {
 		n.history.save()
 		if err = n.machine.Save(); vfs.IsNoSpace(err) {
-			return nil // the log has the rest
+			return nil // the log still has the unsaved entries
 		}
 	}
 	return err
 }
 
-// Ready is closed once the node is a member and has a state, which may come from its disk.
+// Ready returns a channel that is closed once the node is a member and has a meta state, possibly
+// the saved one.
 func (n *Node) Ready() <-chan struct{} { return n.ready }
 
-// State returns the meta state as this node has it. It is empty before the node has joined.
+// State returns this node's copy of the meta state. It is empty before the node has joined.
 func (n *Node) State() *meta.State { return n.machine.state.Load() }
 
 // Host returns the node's replicated groups, or nil without an engine.
 func (n *Node) Host() *group.Host { return n.host }
 
-// Watch calls fn after the state, the leaders or the connected nodes have changed. One call may
-// stand for many changes. fn must not block.
+// Watch calls fn after the state, the leaders or the connected nodes have changed. Several changes
+// may be coalesced into one call. fn must not block.
 func (n *Node) Watch(fn func()) (cancel func()) { return n.changes.watch(fn) }
 
 // Value returns a value and its revision, which is 0 if there is none.
@@ -232,7 +233,8 @@ func (n *Node) Value(key string) (value []byte, rev uint64) {
 // Values yields the values whose keys have the prefix, all from one state.
 func (n *Node) Values(prefix string) iter.Seq2[string, meta.Value] { return n.State().Values(prefix) }
 
-// Put makes all changes, or none with [meta.ErrRevision]. State has the outcome when it returns.
+// Put applies all changes atomically, or none and returns [meta.ErrRevision]. When it returns,
+// [Node.State] reflects the outcome.
 func (n *Node) Put(ctx context.Context, changes ...meta.Change) error {
 	if len(changes) == 0 {
 		return nil
@@ -249,7 +251,7 @@ func (n *Node) Put(ctx context.Context, changes ...meta.Change) error {
 	return err
 }
 
-// stateChanged is called by the machine. With all, any stream may have changed.
+// stateChanged is the machine's callback. If all is true, any stream may have changed.
 func (n *Node) stateChanged(keys []meta.Key, all bool) {
 	if all {
 		n.local.markAll()
@@ -260,7 +262,7 @@ func (n *Node) stateChanged(keys []meta.Key, all bool) {
 
 func (n *Node) groupChanged(id group.ID) {
 	switch {
-	case !n.opened.Load(): // Start looks at all groups
+	case !n.opened.Load(): // Start will check all groups
 	case meta.Family(id) == group.Meta:
 		n.member.announce()
 	default:
@@ -280,11 +282,11 @@ func (n *Node) every(d time.Duration, fn func()) {
 // onEveryChange calls fn after each change and each tick until Close.
 func (n *Node) onEveryChange(fn func()) {
 	n.wg.Go(func() {
-		_ = n.await(n.ctx, func() bool { fn(); return false }) // ends with n.ctx
+		_ = n.await(n.ctx, func() bool { fn(); return false }) // returns when n.ctx ends
 	})
 }
 
-// await waits until done reports true. It asks after each change and each tick.
+// await waits until done returns true. It calls done after each change and each tick.
 func (n *Node) await(ctx context.Context, done func() bool) error {
 	var ticks <-chan time.Time
 	for {
@@ -307,7 +309,7 @@ func (n *Node) await(ctx context.Context, done func() bool) error {
 	}
 }
 
-// awaitFor is await for at most d, and reports whether done held.
+// awaitFor is await with the timeout d. It reports whether done returned true.
 func (n *Node) awaitFor(ctx context.Context, d time.Duration, done func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()

@@ -9,37 +9,38 @@ import (
 	"petiole/hub/meta"
 )
 
-// nodeInfo is what a node tells the others about itself.
+// nodeInfo is the description of itself that a node sends to the other nodes.
 type nodeInfo struct {
 	Version, Oldest int
 	Identity        string `json:",omitempty"` // empty without JetStream
-	Cluster         string `json:",omitempty"` // empty until it has founded or joined one
+	Cluster         string `json:",omitempty"` // the cluster's ID; empty until the node has founded or joined one
 	Number          group.NodeID
-	Group           group.ID // its meta group, or 0
+	Group           group.ID // the ID of the node's meta group, or 0
 	Founders        []string `json:",omitempty"` // sorted; empty while unknown
-	// Ready says that it has caught up with the meta state and acts on it.
+	// Ready means that the node has caught up with the meta state and acts on it.
 	Ready bool `json:",omitempty"`
-	// Adopting says that it has local streams that the meta state may lack.
+	// Adopting means that the node has local streams that the meta state may not list yet.
 	Adopting bool `json:",omitempty"`
 	Stopping bool `json:",omitempty"`
 }
 
-// contact is this node or a connected one.
+// contact describes this node or a connected node.
 type contact struct {
 	name string
 	nodeInfo
-	changed time.Time // when its card or the meta leader last changed
-	// objection says why the node is not trusted with replicas, or is empty.
+	changed time.Time // when its nodeInfo or the meta leader last changed
+	// objection is the reason why the node is not trusted with replicas. It is empty if there is
+	// none.
 	objection string
-	// refuses says that it knows this node's identity as removed.
+	// refuses means that the node considers this node removed from the cluster.
 	refuses bool
 }
 
 func (c *contact) trusted() bool { return c.Identity != "" && c.objection == "" }
 
-// checkPeer decides how this node, own, treats another. It returns the number that the other's
-// replicas go by, or 0 if it exchanges no Raft messages yet; or an objection. voting lists the meta
-// group's members, because a removed node is heard until that group has let it go.
+// checkPeer decides whether this node (own) exchanges Raft messages with node c. It returns c's
+// node number if so, 0 if not yet, or an objection. voting lists the members of the meta group: a
+// removed node is still accepted until that group has dropped it.
 func checkPeer(own nodeInfo, c *contact, s *meta.State, voting []group.NodeID) (number group.NodeID, objection string) {
 	switch {
 	case c.Version < own.Oldest || own.Version < c.Oldest:
@@ -53,7 +54,7 @@ func checkPeer(own nodeInfo, c *contact, s *meta.State, voting []group.NodeID) (
 			return c.Number, ""
 		}
 		return 0, "it was removed from the cluster; stop it, or " + rejoin
-	case c.Group > own.Group: // it has recovered the meta group, whose numbers count
+	case c.Group > own.Group: // c has recovered the meta group, so its numbering is authoritative
 		return c.Number, ""
 	}
 	if n := s.Node(c.name); n != nil && n.Identity == c.Identity {
@@ -62,11 +63,12 @@ func checkPeer(own nodeInfo, c *contact, s *meta.State, voting []group.NodeID) (
 	if c.Cluster == "" || s.Numbered(c.Number) != nil {
 		return 0, ""
 	}
-	return c.Number, "" // s is behind
+	return c.Number, "" // the meta state s does not list c yet
 }
 
 const rejoin = `delete the directory "cluster" in its store and restart it to join as a new node`
 
-// divergence gives cause and remedy for a replica that has stopped with another history than its group.
+// divergence is the cause and remedy for a replica that has stopped because its log differs from
+// its group's.
 const divergence = "has diverged and stopped: it has committed entries that the leader lacks, as after a rollback of another node's disk. " +
 	"Back up its node's store, which may have the only copy of those; then " + rejoin

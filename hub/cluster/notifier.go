@@ -9,7 +9,7 @@ import (
 	"petiole/internal/jetstream/lifecycle"
 )
 
-// notifier tells waiters and watchers that something has changed. It merges changes that come fast.
+// notifier wakes waiters and watchers after a change. It coalesces changes in quick succession.
 type notifier struct {
 	raised lifecycle.Signal
 
@@ -43,7 +43,7 @@ func (n *notifier) watch(fn func()) (cancel func()) {
 	}
 }
 
-// run delivers changes until ctx ends. It calls first before it tells anybody else.
+// run delivers changes until ctx ends. It calls first before it wakes the waiters and watchers.
 func (n *notifier) run(ctx context.Context, first func()) {
 	for {
 		select {

@@ -11,8 +11,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// RemoveNode removes a node, given by name or identity, and refuses its identity for ever. A node
-// that is online stays until it has handed over its replicas, which may be after the call.
+// RemoveNode removes a node, given by name or identity, and bans its identity permanently. An
+// online node stays until it has handed over its replicas, which may be after the call returns.
 func (n *Node) RemoveNode(ctx context.Context, peer string) error {
 	_, err := n.propose(ctx, meta.Command{Remove: &meta.Remove{Peer: peer}})
 	if err == nil {
@@ -21,15 +21,15 @@ func (n *Node) RemoveNode(ctx context.Context, peer string) error {
 	return err
 }
 
-// Drain starts or ends the draining of a node. A draining node has only the leaderships and
+// Drain starts or ends the draining of a node. A draining node keeps only the leaderships and
 // replicas that no other node can take.
 func (n *Node) Drain(ctx context.Context, peer string, on bool) error {
 	_, err := n.propose(ctx, meta.Command{Drain: &meta.Drain{Peer: peer, On: on}})
 	return err
 }
 
-// Rebalance evens out the nodes' replicas and then their leaderships, and counts the moves. Streams
-// that are still being copied after half of ctx's time keep their leaders.
+// Rebalance evens out the replicas across the nodes, then the leaderships, and returns the number
+// of moves. A stream keeps its leader if it is still being copied after half of ctx's timeout.
 func (n *Node) Rebalance(ctx context.Context) (replicas, leaders int, err error) {
 	ctx, cancel := bounded(ctx)
 	defer cancel()

@@ -7,19 +7,19 @@ import (
 	"petiole/hub/meta"
 )
 
-// kind says what the engine has under a stream's name.
+// kind classifies what the engine stores under a stream name.
 type kind uint8
 
 const (
 	absent     kind = iota
-	local           // a stream without a group
+	local           // a stream without a Raft group
 	offline         // a local stream under repair or in quarantine
-	replicated      // the machine of a replica
+	replicated      // the state machine of a replica
 )
 
-// facts are all that the next step for one stream's name depends on.
+// facts holds all inputs of [plan] for one stream name.
 type facts struct {
-	// From the meta state. plan needs me; the others may be nil.
+	// From the meta state. me must be set; the others may be nil.
 	me        *meta.Node
 	stream    *meta.Stream
 	tombstone *meta.Tombstone
@@ -27,10 +27,10 @@ type facts struct {
 	// From the engine.
 	kind    kind
 	uid     [16]byte
-	deleted bool // the meta state remembers the deletion of that UID
-	drifted bool // it serves with another configuration than the listed one
+	deleted bool // the meta state lists uid as deleted
+	drifted bool // the stream's configuration differs from the one in the meta state
 
-	// From the host: the newest log of the stream or 0, its status, and an older log or 0.
+	// From the host: the stream's newest log or 0, an older log or 0, and the newest log's status.
 	log, older group.ID
 	status     group.Status
 	started    bool
@@ -40,33 +40,34 @@ type facts struct {
 	confirmed bool // the meta state was read after this node's leadership began
 }
 
-// action is one durable step, or a verdict. A crash may follow any step.
+// action is either one durable step, or a result that needs no step. The node may crash after any
+// step.
 type action string
 
 const (
-	// Verdicts.
+	// Results.
 	rest     action = "rest"
-	pause    action = "pause"    // for another node or a repair
+	pause    action = "pause"    // wait for another node or a repair
 	stray    action = "stray"    // the node has a replica that the meta state does not describe
 	gone     action = "gone"     // the node should have the only copy, and has none
 	diverged action = "diverged" // the replica may have the only copy of acknowledged messages
 
 	// Steps on the store.
-	bury          action = "bury"           // remove what the tombstone names, and report that
-	createLocal   action = "create local"   // make an empty local stream
-	createMachine action = "create machine" // make an empty machine
-	replicate     action = "replicate"      // turn the local stream into a machine
-	foundLog      action = "found log"      // make a founder's log
-	recoverLog    action = "recover log"    // carry the log over into the recovered group
-	joinLog       action = "join log"       // make an empty log, which fetches a snapshot
+	bury          action = "bury"           // remove the copy that the tombstone names, and report the removal
+	createLocal   action = "create local"   // create an empty local stream
+	createMachine action = "create machine" // create an empty state machine
+	replicate     action = "replicate"      // turn the local stream into a replicated state machine
+	foundLog      action = "found log"      // create the log of a founding replica
+	recoverLog    action = "recover log"    // move the log's entries into the recovered group
+	joinLog       action = "join log"       // create an empty log; the replica then fetches a snapshot
 	dropOlder     action = "drop older"     // remove the log of an earlier group
 	start         action = "start"
 
-	// Steps that ask the meta leader.
-	adopt   action = "adopt"   // list the local stream
-	condemn action = "condemn" // ask for a tombstone for a deleted stream that a backup has brought back
-	disown  action = "disown"  // report a copy that is not wanted
-	replace action = "replace" // ask for a new replica id
+	// Steps that send a command to the meta leader.
+	adopt   action = "adopt"   // add the local stream to the meta state
+	condemn action = "condemn" // request a tombstone for a deleted stream that a backup has brought back
+	disown  action = "disown"  // report a copy that the meta state does not want
+	replace action = "replace" // request a new replica id
 	salvage action = "salvage" // recover the only replica, which is damaged
 	rescue  action = "rescue"  // recover one of two replicas, if the other is lost
 	resume  action = "resume"  // recover the only replica, which is restored or has no log
@@ -74,12 +75,12 @@ const (
 
 	// Steps of a stream's leader.
 	refresh   action = "refresh"   // catch up with the meta state
-	configure action = "configure" // make the stream and its entry agree
-	steer     action = "steer"     // move the group towards the wanted members, and report when it has them
+	configure action = "configure" // make the stream's configuration match the meta state
+	steer     action = "steer"     // change the group's members to the wanted ones, and report when done
 	handOver  action = "hand over"
 )
 
-// plan returns the next step towards what the meta state wants. Only bury removes messages.
+// plan returns the next step towards the meta state. Only bury removes messages.
 func plan(f *facts) action {
 	s := f.stream
 	foreign := f.kind != absent && (s == nil || f.uid != s.UID)
@@ -87,7 +88,7 @@ func plan(f *facts) action {
 	case f.tombstone != nil:
 		return bury
 	case foreign && f.deleted && (f.kind == replicated || s != nil):
-		return condemn // a local stream whose name is free is adopted, as on a single hub
+		return condemn // a local stream whose name is unused is adopted instead, as on a single hub
 	case foreign:
 		return planUnlisted(f)
 	case s == nil:
@@ -138,11 +139,12 @@ func planLocal(f *facts) action {
 	return rest
 }
 
-// planNewReplica plans for a listed replica that has no sound log here.
+// planNewReplica plans for a listed replica that has no intact log on this node.
 func planNewReplica(f *facts, mine *meta.Replica) action {
 	s := f.stream
-	// A replica is created once: made anew, it would vote as if it had acknowledged nothing. The
-	// host has forgotten no replica since me.Since, so a later one that it lacks never existed.
+	// A replica must be created only once: if it were recreated, it would vote as if it had
+	// acknowledged nothing. The host has lost no replica since revision me.Since, so a missing
+	// replica from a later revision has never existed.
 	unborn := mine.Born > f.me.Since && f.status.Self != mine.ID
 	founder := unborn && slices.Contains(s.Founders, mine.ID)
 	switch {
@@ -159,7 +161,7 @@ func planNewReplica(f *facts, mine *meta.Replica) action {
 	case mine.Leaving:
 		return rest
 	case !unborn && f.sole && !f.led && (f.status.Restored || !f.status.Lost):
-		return resume // as a restored local stream does; a damaged log is the operator's decision
+		return resume // like a restored local stream; for a damaged log the operator decides
 	case !unborn:
 		return whenLed(f, replace)
 	case f.kind == absent && f.log == 0:
@@ -168,7 +170,8 @@ func planNewReplica(f *facts, mine *meta.Replica) action {
 	return whenLed(f, joinLog)
 }
 
-// whenLed delays a step that gives up a copy. Without a leader an operator may need that copy.
+// whenLed postpones a step that discards a copy until the group has a leader. Until then an
+// operator may need the copy for a recovery.
 func whenLed(f *facts, a action) action {
 	if f.led {
 		return a
@@ -176,7 +179,7 @@ func whenLed(f *facts, a action) action {
 	return pause
 }
 
-// planMember plans for a replica whose log is the listed one.
+// planMember plans for a replica whose log is the one that the meta state lists.
 func planMember(f *facts) action {
 	s, st := f.stream, f.status
 	switch {
@@ -199,7 +202,7 @@ func planMember(f *facts) action {
 	case s.Pending || f.drifted:
 		return configure
 	case (!s.Settled || !reached(st, s.Voters())) && !f.confirmed:
-		return refresh // an old wish may name replicas that are being removed
+		return refresh // an outdated meta state may list replicas that are being removed
 	case !s.Settled || !reached(st, s.Voters()):
 		return steer
 	case !f.me.Accepts():

@@ -12,31 +12,31 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// pollResponse is a node's answer to a long poll. The mesh delivers it behind that node's interest, so
-// whoever knows a leader also knows its subjects.
+// pollResponse is a node's response to a long poll. The mesh delivers it after that node's
+// subscription interest, so a node that knows a stream's leader also knows the stream's subjects.
 type pollResponse struct {
 	Seq     uint64
 	Card    nodeInfo
 	Whole   bool                     `json:",omitempty"` // Leads has all claims, not only the changed ones
 	Leads   map[group.ID]leaderClaim `json:",omitempty"`
 	Usage   map[string]accountUsage  `json:",omitempty"`
-	Refused string                   `json:",omitempty"` // the asking node's identity, if that was removed
+	Refused string                   `json:",omitempty"` // the polling node's identity, if it was removed from the cluster
 }
 
-// greeting is what a node gets from another when they connect.
+// greeting is the first message that two nodes exchange when they connect.
 type greeting struct {
 	nodeInfo
-	// Seen has the runs of other nodes, by identity. It is nil if the node keeps no [history].
+	// Seen holds the runs of other nodes, by identity. It is nil if the sender has no [history].
 	Seen map[string]run `json:",omitzero"`
 }
 
-// Hello returns what the mesh tells a node that connects.
+// Hello returns the encoded greeting, which the mesh sends to each node that connects.
 func (n *Node) Hello() []byte {
 	g := greeting{nodeInfo: n.dir.own()}
 	if n.history != nil {
 		g.Seen = n.history.seen()
 	}
-	b, _ := json.Marshal(g) // strings and numbers
+	b, _ := json.Marshal(g) // cannot fail: only strings and numbers
 	return b
 }
 
@@ -45,17 +45,18 @@ func (n *Node) peerChanged(p mesh.Peer, up bool) {
 	if up {
 		n.greet(p)
 	} else if n.history != nil {
-		n.history.urgent.Wake() // saves its last position
+		n.history.urgent.Wake() // save the peer's last position
 	}
 	n.review()
 	n.changes.raise()
 }
 
-// greet lists a node that has connected. Raft reaches only listed nodes, so the check of the history comes first.
+// greet adds a node that has connected to the directory. It checks the history first, because Raft
+// messages flow as soon as the node is listed.
 func (n *Node) greet(p mesh.Peer) {
 	var g greeting
 	if json.Unmarshal(p.Hello, &g) != nil {
-		g = greeting{} // of version 0, which is refused
+		g = greeting{} // counts as version 0, which is refused
 	}
 	witness := g.Seen != nil && n.history != nil
 	if seen, ok := g.Seen[n.dir.own().Identity]; ok && witness {
@@ -71,7 +72,7 @@ func (n *Node) greet(p mesh.Peer) {
 	})
 }
 
-// review brings routes and the meta leader up to date.
+// review updates the Raft routes and the meta leader.
 func (n *Node) review() {
 	var voting []group.NodeID
 	if len(n.State().Removed) > 0 {
@@ -88,7 +89,7 @@ func (n *Node) review() {
 	}
 }
 
-// poll follows a node's news while it is connected.
+// poll long-polls a node for its changes while it is connected.
 func (n *Node) poll(ctx context.Context, l *peerState) {
 	for seq := uint64(0); ctx.Err() == nil; {
 		in, err := call[pollResponse](ctx, n, l.name, pollService, seq)
@@ -120,7 +121,8 @@ func (n *Node) servePoll(ctx context.Context, from string, seq uint64) (*pollRes
 	}
 }
 
-// shareUsage makes each account's limits count its octets on all connected nodes.
+// shareUsage exchanges storage usage, so that each account's limits count its bytes on all
+// connected nodes.
 func (n *Node) shareUsage() {
 	tenants := n.o.Engine.Tenants()
 	names, own := tenants.Names(), map[string]accountUsage{}

@@ -14,13 +14,15 @@ import (
 	"petiole/storage/replication"
 )
 
-// A node that has just connected is awaited for so long after contact.changed.
+// Operations wait this long after contact.changed for a node that is not ready yet, or is still
+// adopting streams.
 const (
 	arrivalGrace  = 3 * time.Second
 	adoptionGrace = time.Minute
 )
 
-// metaRequest asks the meta leader to commit a command, or only for its index.
+// metaRequest asks the meta leader to commit a command. Without a command it asks for the leader's
+// applied index.
 type metaRequest struct {
 	Group   group.ID
 	Command *meta.Command `json:",omitempty"`
@@ -32,8 +34,8 @@ type metaResponse struct {
 	Result  meta.Result
 }
 
-// Sync waits until State has everything that was committed before the call, and the local streams
-// of nodes that have just joined.
+// Sync waits until [Node.State] includes everything that was committed before the call, and the
+// local streams of nodes that have just joined.
 func (n *Node) Sync(ctx context.Context) error {
 	ctx, cancel := bounded(ctx)
 	defer cancel()
@@ -59,7 +61,7 @@ func (n *Node) catchUp(ctx context.Context) error {
 	return err
 }
 
-// propose commits a command, and waits until State has it.
+// propose commits a command, and waits until this node has applied it.
 func (n *Node) propose(ctx context.Context, c meta.Command) (meta.Result, error) {
 	res, err := n.commit(ctx, &c)
 	if err == nil && res.Err != nil {
@@ -85,8 +87,8 @@ func (n *Node) commit(ctx context.Context, c *meta.Command) (meta.Result, error)
 	return resp.Result, err
 }
 
-// callMeta repeats a request until a leader of the meta group answers. The command's ID makes the
-// repetition harmless.
+// callMeta retries a request until a leader of the meta group responds. The command's ID makes the
+// retries idempotent.
 func (n *Node) callMeta(ctx context.Context, id group.ID, c *meta.Command) (metaResponse, error) {
 	if c != nil {
 		c.ID = newIdentifier()
@@ -121,7 +123,7 @@ func (n *Node) serveMeta(ctx context.Context, from string, req metaRequest) (res
 		err = confirm(ctx, replica.Read)
 		return metaResponse{Index: n.State().Index}, err
 	case c.Admit != nil && (c.Admit.Name != from || c.Admit.Identity != n.dir.contact(from).Identity):
-		return resp, errUntrusted // the mesh has one node of a name, so a connected identity is never displaced
+		return resp, errUntrusted // the mesh admits one node per name, so this check protects a connected identity from being displaced
 	case c.Create != nil, c.Update != nil, c.RemovePeer != nil, c.Remove != nil, c.Rebalance:
 		if err := n.await(ctx, n.assembled); err != nil {
 			return resp, err

@@ -72,7 +72,7 @@ func TestCheckPeer(t *testing.T) {
 	}
 }
 
-// The rules that protect data hold for any facts, possible or not.
+// The rules that protect data hold for every combination of facts, even an impossible one.
 func TestPlanIsSafe(t *testing.T) {
 	if testing.Short() {
 		t.Skip("262,144 cases on one goroutine are slow under the race detector, and show it nothing")
@@ -214,7 +214,7 @@ func TestRollbackEvidence(t *testing.T) {
 	}
 }
 
-// A leader hears the same from a damaged follower as from one that fetches a snapshot.
+// To the leader, a damaged follower looks like one that fetches a snapshot.
 func TestOnlyDamagePointsToTheDisk(t *testing.T) {
 	s := &meta.Stream{Group: 1, Replicas: []meta.Replica{{Node: "a", ID: 1}, {Node: "b", ID: 2}}}
 	s.Config.Name = "S"

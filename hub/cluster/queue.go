@@ -9,8 +9,8 @@ import (
 	"petiole/internal/jetstream/lifecycle"
 )
 
-// queue hands out keys in order, each to one worker at a time. A key that is added while it is
-// worked on is handed out again.
+// queue is a FIFO work queue that gives each key to one worker at a time. A key that is added while
+// a worker has it is queued again afterwards.
 type queue struct {
 	wake lifecycle.Signal
 
@@ -21,11 +21,11 @@ type queue struct {
 	later   map[meta.Key]retry
 }
 
-// The delay before a key comes again doubles, until something else adds it.
+// The retry delay of a key doubles between these bounds. Adding the key resets it.
 const minRetry, maxRetry = tick / 2, time.Second
 
 type retry struct {
-	at    time.Time // zero once it is due
+	at    time.Time // zero once the retry is queued
 	delay time.Duration
 }
 
@@ -63,7 +63,7 @@ func (q *queue) addDue() {
 	}
 }
 
-// work calls fn for keys until ctx ends. fn reports whether it wants the key again later.
+// work calls fn for queued keys until ctx ends. fn returns true to have the key retried later.
 func (q *queue) work(ctx context.Context, fn func(meta.Key) bool) {
 	for ctx.Err() == nil {
 		if k, ok := q.take(); ok {

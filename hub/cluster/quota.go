@@ -13,20 +13,21 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// slack is by how much followers may exceed a limit. A leader exceeds it by the messages under way,
-// and followers with the same limit have to keep up with that.
+// slack returns how far a follower may exceed a limit. A leader exceeds its limit by the messages
+// in flight, and a follower with the same limit must be able to store them.
 func slack(limit int64) int64 { return min(limit/16, 32<<20) }
 
-// margin is the room below which a node is no better leader than one that refuses messages.
+// margin returns the least free space that a node needs to take over from a leader that refuses
+// messages.
 func margin(limit int64) int64 { return max(slack(limit), min(limit/4, 1<<20)) }
 
-// budget is one of the node's limits, max_file or max_mem.
+// budget tracks one of the node's limits, max_file or max_mem.
 type budget struct {
 	quota  *tenant.Quota
 	memory bool
 
 	mu       sync.Mutex
-	reserved int64 // for snapshots under way
+	reserved int64 // bytes reserved for snapshots in progress
 }
 
 // limitKey returns the configuration key of the limit that a stream counts against.
@@ -37,13 +38,13 @@ func limitKey(cfg *api.StreamConfig) string {
 	return "max_file"
 }
 
-// quota holds a replica to its node's limit. It implements [group.Quota].
+// quota enforces the node's limit on one replica. It implements [group.Quota].
 type quota struct {
 	*budget
 	n       *Node
 	machine *jetstream.Replicated
 	key     meta.Key
-	name    string // of the limit
+	name    string // the limit's configuration key
 }
 
 func (r *reconciler) quotaOf(k meta.Key, m *jetstream.Replicated) *quota {
@@ -64,8 +65,8 @@ func (q *quota) Room() group.Room {
 	return group.Room{Bytes: free + slack(limit), Tight: refusing || free < margin(limit), Refusing: refusing}
 }
 
-// Reserve accepts a snapshot that leaves room for further entries, or that frees much. So a full
-// replica does not fetch one after the other.
+// Reserve accepts a snapshot only if it leaves space for further entries, or shrinks the replica by
+// more than an eighth. Otherwise a full replica would fetch one snapshot after another.
 func (q *quota) Reserve(ctx context.Context, source group.NodeID) (release func(), _ error) {
 	if limit, _ := q.quota.Bounds(q.memory); limit <= 0 {
 		return func() {}, nil
@@ -74,7 +75,7 @@ func (q *quota) Reserve(ctx context.Context, source group.NodeID) (release func(
 	defer cancel()
 	size, err := call[int64](ctx, q.n, q.n.dir.routes.Load().names[source], sizeService, q.key)
 	own := sizeOf(q.machine)
-	if err != nil { // an older program does not say
+	if err != nil { // an older version lacks the service
 		size = own
 	}
 	q.mu.Lock()
@@ -93,7 +94,7 @@ func (q *quota) Reserve(ctx context.Context, source group.NodeID) (release func(
 	}, nil
 }
 
-// sizeOf returns what a replica counts against its node's limit.
+// sizeOf returns the bytes of a replica that count against its node's limit.
 func sizeOf(m *jetstream.Replicated) int64 {
 	if s := m.Stream(); s != nil {
 		return int64(s.State().Bytes)

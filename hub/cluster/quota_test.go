@@ -8,9 +8,9 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-const smallLimit = 2 << 20 // 32 messages of fill
+const smallLimit = 2 << 20 // 32 of the messages that fill publishes
 
-// limited gives the nodes from first on the small limit.
+// limited sets smallLimit on the nodes with index first or higher.
 func limited(first int) func(int, *nodetest.Config) {
 	return func(i int, c *nodetest.Config) {
 		if i >= first {
@@ -75,12 +75,12 @@ func TestFullLeaderHandsOver(t *testing.T) {
 			r.t.Fatalf("the stream took %d messages, and then %d", n, more)
 		}
 		r.withinLimit(2, false)
-		r.Nodes[2].Engine.SetLimits(0, 0) // it has skipped no entry
+		r.Nodes[2].Engine.SetLimits(0, 0) // the replica must not have skipped an entry
 		r.converged("A", 3, uint64(1+n+20))
 	})
 }
 
-// No replica stays behind when an unreplicated stream fills its node.
+// An unreplicated stream fills its node. No replica lags, but the status must name the node.
 func TestStatusNamesAnotherFullNode(t *testing.T) {
 	run(t, 2, limited(1), func(r *rig) {
 		r.create("A", 1, on("n1"))

@@ -12,8 +12,8 @@ import (
 
 var seeds = flag.Uint64("seeds", 1, "how many seeds TestOverlappingChanges runs")
 
-// Changes overtake each other while nodes restart or are cut off. They may fail, but every stream
-// ends with its messages on as many nodes as it is configured for.
+// Changes overlap while nodes restart or are cut off. A change may fail, but in the end every
+// stream has its messages on the configured number of nodes.
 func TestOverlappingChanges(t *testing.T) {
 	for seed := range *seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

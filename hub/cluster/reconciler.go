@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	workers    = 32          // they share syncs and meta entries
-	maxSteps   = 16          // for one stream in a row
-	auditEvery = time.Minute // between passes over all streams that nothing has asked for
+	workers    = 32          // concurrent workers share syncs and meta log entries
+	maxSteps   = 16          // consecutive steps for one stream
+	auditEvery = time.Minute // interval of the periodic pass over all streams
 )
 
-// reconciler makes the local store agree with the meta state. For each stream that may have
-// changed, it observes the facts, asks [plan] for a step, takes it, and starts over.
+// reconciler makes the local store match the meta state. For each stream that may have changed, it
+// loops: observe the facts, ask [plan] for a step, take the step.
 type reconciler struct {
 	*inventory
 	n      *Node
@@ -63,8 +63,8 @@ func (r *reconciler) hold(m *jetstream.Replicated) {
 	r.edit(spec.Key(), func(h *localCopy) { *h = localCopy{family: meta.FamilyOf(spec.UID), machine: m} })
 }
 
-// start starts every machine that has a log of this identity. They vote without the meta state,
-// and serve when fence lets them.
+// start starts every state machine whose log belongs to this node's identity. The replicas vote
+// without the meta state, but serve only when fence allows it.
 func (r *reconciler) start() {
 	n, own := r.n, r.dir.own()
 	for k, h := range r.all() {
@@ -102,7 +102,7 @@ func (r *reconciler) attach(k meta.Key, m *jetstream.Replicated, id group.ID, st
 	g.Start(m)
 }
 
-// markAll asks for a pass over all streams. It does not block.
+// markAll schedules a pass over all streams. It does not block.
 func (r *reconciler) markAll() { r.audit.Wake() }
 
 func (r *reconciler) allKeys() (keys []meta.Key) {
@@ -148,20 +148,21 @@ func (r *reconciler) logsAt(family group.ID) (newest, older group.ID) {
 	return newest, older
 }
 
-// observation is the facts about one name, and the objects that they came from.
+// observation holds the facts about one stream name, and the objects that they were read from.
 type observation struct {
 	facts
 	key   meta.Key
 	state *meta.State
 	copy  localCopy
-	// As in [membership], read before the state.
+	// Copies of the fields in [membership], read before the meta state.
 	stateUsable, restored bool
 
-	spec   meta.Spec         // of the node's copy
+	spec   meta.Spec         // the spec of the node's copy
 	served *jetstream.Stream // nil unless the engine has the stream open
 }
 
-// observe leaves me nil while the meta state is not current. The store must not change then.
+// observe collects the facts about a stream name. It leaves me nil while the meta state is not
+// current; the store must not change then.
 func (r *reconciler) observe(k meta.Key) *observation {
 	stateUsable, restored := r.n.member.stateUsable.Load(), r.n.member.restored.Load()
 	state, me := r.n.member.entry()
@@ -190,7 +191,8 @@ func (r *reconciler) observe(k meta.Key) *observation {
 	return s
 }
 
-// hasState reports whether the engine has more of the stream than an empty machine.
+// hasState reports whether the node has any data of the stream, as opposed to nothing or an empty
+// state machine.
 func (s *observation) hasState() bool {
 	if s.kind != replicated {
 		return s.kind == local
@@ -204,7 +206,7 @@ func (r *reconciler) observeEngine(s *observation) {
 		s.kind, s.spec, s.served = replicated, meta.Spec(m.Spec()), m.Stream()
 		return
 	}
-	for range 2 { // a repair moves the stream from one list to the other
+	for range 2 { // twice, because a repair moves the stream from one list to the other
 		if served, ok := r.engine.StreamOf(s.key.Account, s.key.Name); ok {
 			s.kind, s.spec, s.served = local, meta.Spec(served.Spec()), served
 			return
@@ -216,21 +218,21 @@ func (r *reconciler) observeEngine(s *observation) {
 	}
 }
 
-// listed returns a stream's own configuration as the meta state keeps it.
+// listed returns a stream's configuration in the form that the meta state stores.
 func listed(cfg api.StreamConfig) api.StreamConfig {
 	cfg.Metadata, cfg.Replicas = api.WithoutVersions(cfg.Metadata), max(cfg.Replicas, 1)
 	return cfg
 }
 
-// errLater says that a step is under way, or has to wait.
+// errLater means that a step is still in progress, or has to wait.
 var errLater = errors.New("not yet")
 
-// reconcile works on one name, and reports whether work is left.
+// reconcile takes the due steps for one stream name, and reports whether to retry later.
 func (r *reconciler) reconcile(k meta.Key) (again bool) {
 	for range maxSteps {
 		s := r.observe(k)
 		err := r.fence(s)
-		if s.me == nil { // markAll follows, but a repair may lift a fence before
+		if s.me == nil { // markAll runs after the catch-up, but a repair may end the need for a fence earlier
 			return err != nil || r.get(k).fenced
 		}
 		a := plan(&s.facts)
@@ -257,7 +259,7 @@ func (r *reconciler) reconcile(k meta.Key) (again bool) {
 	return true
 }
 
-// conclude records how the work on a name has ended.
+// conclude records the result of reconcile for a stream name. trouble is "" if there is no problem.
 func (r *reconciler) conclude(k meta.Key, trouble string) {
 	if r.get(k).trouble != trouble {
 		if r.edit(k, func(h *localCopy) { h.trouble = trouble }); trouble != "" {

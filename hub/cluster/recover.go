@@ -11,8 +11,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Recover continues a stream that has lost its majority from this node's copy. Messages that only
-// offline nodes have are lost. The stream then grows back to its number of replicas.
+// Recover restarts a stream that has lost its majority from this node's copy. Messages that only
+// offline nodes have are lost. The stream then grows back to its configured number of replicas.
 func (n *Node) Recover(ctx context.Context, account, name string) error {
 	ctx, cancel := bounded(ctx)
 	defer cancel()
@@ -25,7 +25,7 @@ func (n *Node) Recover(ctx context.Context, account, name string) error {
 	k := meta.Key{Account: account, Name: name}
 	var s *observation
 	var leader string
-	healthy := n.awaitFor(ctx, gracePeriod, func() bool { // an election may be under way
+	healthy := n.awaitFor(ctx, gracePeriod, func() bool { // an election may be in progress
 		s = n.local.observe(k)
 		leader, _ = n.Leader(account, name)
 		return s.me != nil && leader != "" && plan(&s.facts) != stray
@@ -58,8 +58,9 @@ func blank(s *observation) bool {
 	return err == nil && index == 0 && s.status.Damaged
 }
 
-// RecoverMeta continues the meta group, which has lost its majority, from this node's copy. The
-// other nodes join it when they connect. Streams without a majority need [Node.Recover] next.
+// RecoverMeta restarts the meta group from this node's copy after the group has lost its majority.
+// The other nodes join it when they connect. Streams without a majority need [Node.Recover]
+// afterwards.
 func (n *Node) RecoverMeta(ctx context.Context) error {
 	ctx, cancel := bounded(ctx)
 	defer cancel()
@@ -95,8 +96,8 @@ func (n *Node) copies(ctx context.Context, s *observation) *admin.Group {
 	return new(v.describe(s.key, family, replicas, 0))
 }
 
-// RecoveryObstacle says why a group must not continue from a node's replica: a connected node has
-// a better one, or may have. It returns "" if there is no obstacle.
+// RecoveryObstacle returns the reason why a group must not be recovered from a node's replica: a
+// connected node has a better replica, or may have one. It returns "" if there is no obstacle.
 func RecoveryObstacle(g *admin.Group, node string) (why string) {
 	if i := slices.IndexFunc(g.Replicas, func(r admin.Replica) bool { return r.Silent }); i >= 0 {
 		return unanswered(g.Replicas[i].Node)
@@ -109,7 +110,7 @@ func RecoveryObstacle(g *admin.Group, node string) (why string) {
 	for _, other := range g.Replicas {
 		switch order := other.Compare(best); {
 		case other.State == admin.ReplicaOffline || other.Index == 0:
-		case g.Name == "" && (own.LastTerm == 0 || other.LastTerm == 0): // RecoverMeta compares revisions
+		case g.Name == "" && (own.LastTerm == 0 || other.LastTerm == 0): // metaObstacle compares revisions instead
 		case other.State == admin.ReplicaDamaged:
 			if damaged && order > 0 && why == "" {
 				why = fmt.Sprintf("node %s has a newer replica, which is damaged too; run the command there", other.Node)
@@ -123,7 +124,8 @@ func RecoveryObstacle(g *admin.Group, node string) (why string) {
 	return why
 }
 
-// metaObstacle is [RecoveryObstacle] for the meta group. It covers nodes that this one does not list yet.
+// metaObstacle is [RecoveryObstacle] for the meta group. It also considers connected nodes that the
+// local meta state does not list yet.
 func (v *survey) metaObstacle() string {
 	var replicas []meta.Replica
 	for _, c := range v.contacts {

@@ -90,7 +90,7 @@ func TestRestoreCluster(t *testing.T) {
 	})
 }
 
-// Metadata that is lost or old removes nothing.
+// Lost or outdated metadata never causes a replica to be removed.
 func TestUnlistedReplicas(t *testing.T) {
 	long(t)
 	run(t, 3, nil, func(r *rig) {
@@ -144,8 +144,8 @@ func TestOnlyReplicaDamaged(t *testing.T) {
 	})
 }
 
-// Nodes that return without reaching the meta leader still serve what was deleted or recovered.
-// They must not get the messages that are published on other nodes.
+// Nodes that restart without reaching the meta leader still serve streams that were deleted or
+// recovered. They must not get the messages that are published on other nodes.
 func TestStaleLeadersGetNoMessages(t *testing.T) {
 	long(t)
 	run(t, 5, func(i int, c *nodetest.Config) { c.Node.Cluster.Tags = []string{fmt.Sprint(i >= 2)} }, func(r *rig) {
@@ -184,7 +184,7 @@ func TestStaleLeadersGetNoMessages(t *testing.T) {
 	})
 }
 
-// Old metadata has orders that were carried out and reversed since.
+// Outdated metadata holds removals and changes that have since been applied and reversed.
 func TestOldMetadataRemovesNothing(t *testing.T) {
 	long(t)
 	run(t, 3, nil, func(r *rig) {
@@ -220,7 +220,7 @@ func TestOldMetadataRemovesNothing(t *testing.T) {
 	})
 }
 
-// A survivor that answers late may have the only copy of acknowledged data.
+// A survivor that responds late may have the only copy of acknowledged data.
 func TestRecoverDoesNotPassOverSlowSurvivors(t *testing.T) {
 	long(t)
 	run(t, 3, nil, func(r *rig) {
@@ -244,7 +244,7 @@ func TestRecoverDoesNotPassOverSlowSurvivors(t *testing.T) {
 		r.troubled(0, "no meta leader")
 		whileSlow(func() error { return r.node(0).RecoverMeta(r.ctx) })
 		r.must(r.node(1).RecoverMeta(r.ctx))
-		r.Restart(2) // as the meta leader, it answers in time
+		r.Restart(2) // as the meta leader, it responds in time
 		r.Ready()
 		r.eventually(func() error { return r.node(0).MetaStepDown(r.ctx, &api.Placement{Preferred: "n2"}) })
 		whileSlow(func() error { return r.node(0).Recover(r.ctx, global, "A") })

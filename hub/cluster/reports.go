@@ -11,21 +11,21 @@ import (
 	"petiole/internal/admin"
 )
 
-// report is one node's part of the status.
+// report is one node's contribution to the cluster status.
 type report struct {
 	Node     string
-	Time     time.Time // by its clock, like the times in Groups
-	Rev      uint64    // of its meta state
+	Time     time.Time // by the node's clock, like the times in Groups
+	Rev      uint64    // the revision of the node's meta state
 	Disk     group.Health
 	Groups   map[group.ID]group.Status // by family; a machine that is fenced or has no log counts as lost
-	Limits   []string                  `json:",omitempty"` // the configuration keys that keep replicas behind
-	Refusing string                    `json:",omitempty"` // the configuration key that refuses messages
-	Problem  string                    // why it is no ready member
-	Troubles []string                  // of its streams
+	Limits   []string                  `json:",omitempty"` // the configuration keys of the limits that make replicas lag
+	Refusing string                    `json:",omitempty"` // the configuration key of the limit that makes the node refuse messages
+	Problem  string                    // why the node is not a ready member
+	Troubles []string                  // the problems of the node's streams
 }
 
-// Status describes the cluster. It asks all connected nodes, and leaves out what has not come when
-// ctx ends.
+// Status describes the cluster. It queries all connected nodes, and omits the responses that have
+// not arrived when ctx ends.
 func (n *Node) Status(ctx context.Context) admin.Replication {
 	v := n.survey(ctx, allFamilies)
 	v.leaders = map[meta.Key]string{{}: n.MetaLeader()}
@@ -38,7 +38,8 @@ func (n *Node) Status(ctx context.Context) admin.Replication {
 // allFamilies asks for a report on every group.
 const allFamilies group.ID = 0
 
-// survey asks the connected nodes about a family of groups. It names no leaders.
+// survey collects the connected nodes' reports on a family of groups. It leaves the result's
+// leaders unset.
 func (n *Node) survey(ctx context.Context, family group.ID) *survey {
 	ctx, cancel := context.WithTimeout(ctx, gracePeriod)
 	defer cancel()
@@ -61,7 +62,7 @@ func (n *Node) reports(ctx context.Context, family group.ID) []report {
 		if c.name == n.o.Name {
 			list[i] = n.report(family)
 		} else if c.trusted() {
-			wg.Go(func() { list[i], _ = call[report](ctx, n, c.name, reportService, family) }) // the status names who is silent
+			wg.Go(func() { list[i], _ = call[report](ctx, n, c.name, reportService, family) }) // the status names the nodes that did not respond
 		}
 	}
 	wg.Wait()

@@ -8,10 +8,10 @@ import (
 	"petiole/hub/meta"
 )
 
-// A group recovers without an operator where that gives up nothing: no other replica can have an
+// A group recovers without an operator only if that loses nothing: no other replica can have an
 // acknowledged entry that the survivor lacks. All other cases need `hub recover`.
 
-// rescue recovers a stream from an essential replica once its partner is lost for good.
+// rescue recovers a stream of two replicas from this one, once the other is permanently lost.
 func (r *reconciler) rescue(s *observation) error {
 	if !soleSurvivor(s.status, func(id group.ReplicaID) bool { return r.partnerLost(s, id) }) {
 		return errLater
@@ -19,7 +19,8 @@ func (r *reconciler) rescue(s *observation) error {
 	return r.recoverAlone(s, "the other of a stream's two replicas is lost; the stream continues from this one, which has all acknowledged messages")
 }
 
-// soleSurvivor reports whether a sound replica is essential, and all other voters are lost.
+// soleSurvivor reports whether an undamaged replica is part of every majority, and all other voters
+// are lost.
 func soleSurvivor(st group.Status, lost func(group.ReplicaID) bool) bool {
 	remains := func(id group.ReplicaID) bool { return id != st.Self && !lost(id) }
 	return st.Essential && !st.Damaged && !alone(st) && !slices.ContainsFunc(voters(st), remains)
@@ -28,7 +29,7 @@ func soleSurvivor(st group.Status, lost func(group.ReplicaID) bool) bool {
 // partnerLost reports whether another node's replica of a stream will never vote again.
 func (r *reconciler) partnerLost(s *observation, id group.ReplicaID) bool {
 	node := s.state.Numbered(id.Node())
-	if node == nil { // it was removed, or has a new disk
+	if node == nil { // the node was removed, or has a new disk
 		return true
 	}
 	if c := r.dir.contact(node.Name); !c.Ready || c.Identity != node.Identity {
@@ -48,7 +49,8 @@ func (r *reconciler) resume(s *observation) error {
 	return r.recoverAlone(s, "the only replica of a stream was restored or has lost its log; the stream continues from it, and may lack later messages")
 }
 
-// recoverAlone founds a new group on this node's copy, unless the stream's entry has changed.
+// recoverAlone founds a new group on this node's copy, unless the stream's replicas have changed in
+// the meta state meanwhile.
 func (r *reconciler) recoverAlone(s *observation, warning string) error {
 	if err := r.n.catchUp(r.n.ctx); err != nil {
 		return err
@@ -63,8 +65,8 @@ func (r *reconciler) recoverAlone(s *observation, warning string) error {
 	return err
 }
 
-// diagnose finds out why there is no meta leader. It recovers a meta group of two that has lost
-// its other replica.
+// diagnose determines the remedy for a missing meta leader. If the meta group has two replicas and
+// the other one is lost, it recovers the group.
 func (m *membership) diagnose() {
 	n, replica := m.n, m.replica.Load()
 	if n.MetaLeader() != "" || n.dir.own().Cluster == "" || n.removed() {
@@ -81,7 +83,7 @@ func (m *membership) diagnose() {
 	}
 }
 
-// metaReplicaLost reports whether a node has answered that it no longer has a meta replica.
+// metaReplicaLost reports whether a node has responded that it no longer has this meta replica.
 func (v *survey) metaReplicaLost(id group.ReplicaID) bool {
 	node := v.state.Numbered(id.Node())
 	if node == nil {

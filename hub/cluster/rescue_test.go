@@ -10,7 +10,7 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// The manual's remedies need no `hub recover` for a stream of two replicas.
+// For a stream of two replicas, the remedies in the manual work without `hub recover`.
 func TestOneOfTwoReplicasIsLost(t *testing.T) {
 	for _, c := range []struct {
 		remedy string
@@ -28,7 +28,7 @@ func TestOneOfTwoReplicasIsLost(t *testing.T) {
 				r.publish("A", 2)
 				before := r.entry("A").Group
 				r.Kill(1)
-				if c.remedy != "new disk at once" { // there the leader still proposes a learner
+				if c.remedy != "new disk at once" { // in that case the leader still proposes a learner
 					time.Sleep(10 * time.Second)
 				}
 				if r.entry("A").Group != before {

@@ -33,7 +33,8 @@ import (
 
 const global = broker.GlobalAccount
 
-// rig is a cluster in fake time. Its nodes are n0, n1, …, and a stream's subject is its name.
+// rig is a cluster in simulated time. Its nodes are n0, n1, …, and each stream's subject is its
+// name.
 type rig struct {
 	*nodetest.Cluster
 	t   *testing.T
@@ -41,7 +42,7 @@ type rig struct {
 	net *simnet.Network
 }
 
-// smallDisk keeps the engine's ballast small.
+// smallDisk reports little free space, which keeps the engine's disk reserve small.
 type smallDisk struct{ vfs.FS }
 
 func (smallDisk) Free(string) (int64, error) { return 64 << 20, nil }
@@ -56,7 +57,7 @@ func long(t *testing.T) {
 
 func run(t *testing.T, nodes int, configure func(int, *nodetest.Config), test func(*rig)) {
 	bubble.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(time.Minute) }) // the clients' timers end
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // let the clients' timers expire
 		r := &rig{t: t, ctx: t.Context(), net: simnet.New()}
 		r.Cluster = nodetest.Start(t, nodetest.Options{Nodes: nodes, Net: r.net, Configure: func(i int, c *nodetest.Config) {
 			c.Engine.FS = smallDisk{vfs.OS}
@@ -159,7 +160,7 @@ func (r *rig) update(name string, replicas int, options ...option) error {
 	return r.first().UpdateStream(r.ctx, global, config(name, replicas, options...))
 }
 
-// publish stores a message, which has to get the sequence seq.
+// publish stores a message, and checks that it gets the sequence seq.
 func (r *rig) publish(stream string, seq uint64) {
 	r.t.Helper()
 	nc := r.Connect(r.up()[0])
@@ -190,7 +191,8 @@ func (r *rig) holders(name string) []int {
 	return slices.DeleteFunc(r.up(), func(i int) bool { _, ok := r.Nodes[i].Engine.Stream(name); return !ok })
 }
 
-// converged waits until exactly so many nodes have the stream, alike and with so many messages.
+// converged waits until exactly the given number of nodes have identical copies of the stream, with
+// the given number of messages.
 func (r *rig) converged(name string, replicas int, messages uint64) {
 	r.t.Helper()
 	r.eventually(func() error { return r.check(name, replicas, messages) })
@@ -216,7 +218,7 @@ func (r *rig) check(name string, replicas int, messages uint64) error {
 	return err
 }
 
-// healthy waits until the running nodes are the members, and nothing is wrong or left to do.
+// healthy waits until the running nodes are the members, with no problems and no pending work.
 func (r *rig) healthy() {
 	r.t.Helper()
 	r.eventually(func() error {
@@ -237,7 +239,7 @@ func (r *rig) healthy() {
 	})
 }
 
-// troubled waits until a node's status has a trouble with all the texts.
+// troubled waits until a node's status reports a problem that contains all the texts.
 func (r *rig) troubled(i int, texts ...string) {
 	r.t.Helper()
 	r.eventually(func() error {

@@ -13,7 +13,8 @@ import (
 	"petiole/storage/vfs"
 )
 
-// image copies a part of a node's store. rollBack kills the node and puts the copy back, unmarked.
+// image copies a part of a node's store. rollBack kills the node and puts the copy back, without
+// the marker file of a restore.
 func (r *rig) image(i int, part string) (rollBack func()) {
 	r.Stop(i)
 	dir, path := r.t.TempDir(), filepath.Join(r.Nodes[i].Dir, part)
@@ -25,7 +26,8 @@ func (r *rig) image(i int, part string) (rollBack func()) {
 	}
 }
 
-// n0 and n2 acknowledge a message while n1 is down. Then n2 forgets it, and could elect n1.
+// n0 and n2 acknowledge a message while n1 is down. Then n2 is rolled back, and its vote could
+// elect n1.
 func TestRolledBackNodeDoesNotVote(t *testing.T) {
 	for name, part := range map[string]string{"whole disk": ".", "tail of the log": "cluster/log"} {
 		t.Run(name, func(t *testing.T) {
@@ -44,7 +46,7 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 				r.publish("A", 2)
 				r.Kill(0)
 				rollBack()
-				for range 2 { // the verdict lasts
+				for range 2 { // the replica stays lost across restarts
 					r.Restart(2)
 					r.Restart(1)
 					time.Sleep(6 * time.Second)
@@ -84,7 +86,7 @@ func TestDivergedReplicaKeepsItsFiles(t *testing.T) {
 		r.Restart(1)
 		r.Restart(2)
 		r.publish("A", 2)
-		for range 3 { // the history with the higher term goes on
+		for range 3 { // the history with the higher term wins
 			r.must(r.node(1).StepDown(r.ctx, global, "A", nil))
 		}
 		r.Restart(0)
@@ -115,7 +117,7 @@ func TestDivergedReplicaKeepsItsFiles(t *testing.T) {
 	})
 }
 
-// hangingDisk holds up the replacement of files while hangs is set, until thaw closes.
+// hangingDisk blocks the replacement of files while hangs is set, until thaw is closed.
 type hangingDisk struct {
 	vfs.FS
 	hangs *atomic.Bool
@@ -151,7 +153,7 @@ func TestHangingDiskDoesNotHoldUpRoutes(t *testing.T) {
 	})
 }
 
-// A removed node gets no answers, and must not take that for lag.
+// A removed node gets no responses, and must not report the other replicas as lagging.
 func TestRemovedNodeJudgesNoReplica(t *testing.T) {
 	run(t, 3, nil, func(r *rig) {
 		r.create("A", 3)

@@ -11,14 +11,14 @@ import (
 	"petiole/internal/admin"
 )
 
-// survey is all that the status is made of.
+// survey holds all inputs of the cluster status.
 type survey struct {
 	self     string
-	removed  bool // this node was removed, so its state is old and members do not answer it
+	removed  bool // this node was removed, so its state is outdated and members do not respond to it
 	state    *meta.State
 	contacts []contact
 	reports  map[string]report   // by node
-	leaders  map[meta.Key]string // the zero key is the meta group's
+	leaders  map[meta.Key]string // the zero key stands for the meta group
 
 	severe, mild []admin.Trouble
 }
@@ -35,7 +35,7 @@ func (v *survey) online(node string) bool {
 	return slices.ContainsFunc(v.contacts, func(c contact) bool { return c.name == node && c.trusted() })
 }
 
-// silent reports whether a node should have answered, and has not.
+// silent reports whether a connected node has failed to respond.
 func (v *survey) silent(node string) bool {
 	_, answered := v.reports[node]
 	return !answered && len(v.reports) > 0 &&
@@ -101,7 +101,7 @@ func (v *survey) checkContact(c contact) {
 	for _, limit := range r.Limits {
 		v.trouble(false, "replicas stay behind: %s", atLimit("node "+c.name, limit))
 	}
-	if r.Refusing != "" && c.name != v.self { // a node's own status names its limit
+	if r.Refusing != "" && c.name != v.self { // the local node's status reports its own limit elsewhere
 		v.trouble(false, "messages are refused: %s", atLimit("node "+c.name, r.Refusing))
 	}
 	if r.Disk.Slow {
@@ -124,7 +124,7 @@ func (v *survey) describeStream(s *meta.Stream) admin.Group {
 		first.State = admin.ReplicaCurrent
 	case s.Group == 0 && first.State == admin.ReplicaUnknown:
 	case s.Group == 0:
-		first.State = admin.ReplicaLost // its node says why
+		first.State = admin.ReplicaLost // the node's report has the reason
 	case g.Leader == "":
 		v.trouble(true, "stream %s has no leader; %s", k, v.remedy(k, &g))
 	case len(s.Nodes()) < s.Config.Replicas:
@@ -139,7 +139,8 @@ func (v *survey) describeStream(s *meta.Stream) admin.Group {
 	return g
 }
 
-// causeOf ends a sentence about a lost or damaged replica. Only damage points to the disk.
+// causeOf returns the end of a sentence about a lost or damaged replica. It blames the disk only
+// for damage, not for a restore.
 func causeOf(st group.Status) string {
 	switch {
 	case st.Cause == "":
@@ -150,7 +151,7 @@ func causeOf(st group.Status) string {
 	return ": " + st.Cause + "; check that disk if this recurs"
 }
 
-// checkDivergence reports diverged replicas, also if only their leader knows of them.
+// checkDivergence reports diverged replicas, even if only the leader has detected the divergence.
 func (v *survey) checkDivergence(label string, g *admin.Group) {
 	for _, r := range g.Replicas {
 		if r.State == admin.ReplicaDiverged {
@@ -159,7 +160,7 @@ func (v *survey) checkDivergence(label string, g *admin.Group) {
 	}
 }
 
-// describe joins the leader's view of a group with what each replica says of itself.
+// describe combines the leader's view of a group with each replica's own status.
 func (v *survey) describe(k meta.Key, family group.ID, replicas []meta.Replica, wanted int) admin.Group {
 	g := admin.Group{Name: k.Name, Leader: v.leaders[k], Wanted: wanted, Replicas: []admin.Replica{}}
 	if k.Account != accounts.Global {
@@ -192,7 +193,8 @@ func (v *survey) describe(k meta.Key, family group.ID, replicas []meta.Replica, 
 			out.State = admin.ReplicaDiverged
 		case own.Lost || m.Lost:
 			out.State = admin.ReplicaLost
-		// The leader cannot tell damage from a catch-up by snapshot, and its new learner only awaits its copy.
+		// Only the replica's own flag counts: to the leader, damage looks like a catch-up by
+		// snapshot. A new learner has the flag only because it waits for its first snapshot.
 		case own.Damaged && (!out.Learner || !lead.Serving):
 			out.State = admin.ReplicaDamaged
 		case m.Current:
@@ -209,13 +211,14 @@ func (v *survey) describe(k meta.Key, family group.ID, replicas []meta.Replica, 
 	return g
 }
 
-// inNewestMeta reports whether no connected node has a later meta group. Terms of different ones do not compare.
+// inNewestMeta reports whether no connected node has a later meta group than this node. Terms of
+// different groups are not comparable.
 func (v *survey) inNewestMeta(node string) bool {
 	i := slices.IndexFunc(v.contacts, func(c contact) bool { return c.name == node })
 	return i >= 0 && !slices.ContainsFunc(v.contacts, func(c contact) bool { return c.trusted() && c.Group > v.contacts[i].Group })
 }
 
-// lastVoters returns the voters of a group without a leader, as its most advanced replica knows them.
+// lastVoters returns the voters of a leaderless group, according to its most advanced replica.
 func (v *survey) lastVoters(family group.ID, replicas []meta.Replica) []group.ReplicaID {
 	var best group.Status
 	for _, r := range replicas {
@@ -226,7 +229,7 @@ func (v *survey) lastVoters(family group.ID, replicas []meta.Replica) []group.Re
 	return voters(best)
 }
 
-// remedy says how a group gets a leader again.
+// remedy returns what an operator must do to give a group a leader again.
 func (v *survey) remedy(k meta.Key, g *admin.Group) string {
 	var offline, silent []string
 	var best admin.Replica

@@ -18,7 +18,7 @@ import (
 // salvageEvery limits how often a stream's only replica is salvaged without an operator.
 const salvageEvery = time.Minute
 
-// take takes one step.
+// take executes one action.
 func (r *reconciler) take(a action, s *observation) error {
 	switch a {
 	case rest:
@@ -85,7 +85,8 @@ func (r *reconciler) keep(m *jetstream.Replicated, err error) error {
 	return err
 }
 
-// replicate holds requests back while the local stream becomes a machine.
+// replicate turns a local stream into a replicated state machine. It withdraws the leader claim
+// meanwhile, so requests wait.
 func (r *reconciler) replicate(s *observation) error {
 	r.edit(s.key, func(h *localCopy) { h.local = false })
 	err := r.keep(r.engine.Replicate(s.served))
@@ -95,7 +96,7 @@ func (r *reconciler) replicate(s *observation) error {
 	return err
 }
 
-// bury removes the logs before the machine, and the tombstone last.
+// bury removes a stream's copy: first the logs, then the state machine, and last the tombstone.
 func (r *reconciler) bury(s *observation) error {
 	t := s.tombstone
 	family := meta.FamilyOf(t.UID)
@@ -150,7 +151,8 @@ func (r *reconciler) makeLog(a action, s *observation) error {
 	return host.Create(id, self, s.stream.Founders, index)
 }
 
-// salvaged returns the index of a machine that has nobody to get a snapshot from.
+// salvaged returns the applied index of a machine that has no peer to fetch a snapshot from. It
+// first salvages a damaged machine.
 func salvaged(m *jetstream.Replicated) (uint64, error) {
 	if _, damage := m.Applied(); damage != nil {
 		if err := m.Salvage(); err != nil {
@@ -170,7 +172,8 @@ func (r *reconciler) startMachine(s *observation) error {
 	return nil
 }
 
-// adopt lists a local stream. One that conflicts keeps its messages, and stays fenced.
+// adopt adds a local stream to the meta state. A conflicting stream keeps its messages, and stays
+// fenced.
 func (r *reconciler) adopt(s *observation) error {
 	var rival *meta.Stream
 	if s.copy.conflict {
@@ -188,7 +191,8 @@ func (r *reconciler) adopt(s *observation) error {
 		"delete that one, or give this one up: run `hub drain %s`, start that node with an empty store, and undo the drain", rival.Key(), s.me.Name)
 }
 
-// conflictingStream returns a listed stream that keeps a node's local stream from being adopted, or nil.
+// conflictingStream returns a listed stream that prevents the adoption of a node's local stream, or
+// nil.
 func conflictingStream(state *meta.State, spec *meta.Spec, node string) *meta.Stream {
 	for s := range state.Streams(spec.Account) {
 		if s.Config.Name == spec.Config.Name {
@@ -202,7 +206,8 @@ func conflictingStream(state *meta.State, spec *meta.Spec, node string) *meta.St
 	return nil
 }
 
-// replace lists the node's replica under its true id if it is sound, and otherwise under a new one.
+// replace lists the node's replica in the meta state: under its actual id if it is intact, and
+// otherwise under a new id.
 func (r *reconciler) replace(s *observation) error {
 	c := &meta.Replace{Key: s.key, New: s.status.Self}
 	if s.log != s.stream.Group || s.status.Lost || c.New.Node() != s.me.Number() {
@@ -235,8 +240,9 @@ func (r *reconciler) refresh(s *observation) error {
 	return err
 }
 
-// configure applies a pending configuration, and reports the one that the stream has. It reads
-// both sides linearizably first: an old configuration could remove messages.
+// configure applies a pending configuration, and reports the stream's resulting configuration. It
+// first does a linearizable read of both the meta state and the stream, because an outdated
+// configuration could remove messages.
 func (r *reconciler) configure(s *observation) error {
 	n := r.n
 	if s.served == nil || n.catchUp(n.ctx) != nil || confirm(n.ctx, s.served.Read) != nil {
@@ -266,7 +272,7 @@ func (r *reconciler) steer(s *observation) error {
 		st := g.Status()
 		return st.Serving && st.Term == s.status.Term && reached(st, want)
 	}
-	// The report removes the other replicas, so a deposed leader must not make it.
+	// Settle removes the former replicas, so a deposed leader must not send it.
 	if g.SetMembers(want); !done() || confirm(r.n.ctx, g.Read) != nil || !done() {
 		return errLater
 	}
@@ -283,7 +289,7 @@ func (r *reconciler) handOver(s *observation) error {
 	return nil
 }
 
-// EraseRemoved overwrites the log's entries of the replicas that bury has removed.
+// EraseRemoved overwrites the log entries of the replicas that have been removed from this node.
 func (n *Node) EraseRemoved(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute) // a full disk must not hold up other erasures
 	defer cancel()

@@ -12,7 +12,7 @@ import (
 	"petiole/hub/node/nodetest"
 )
 
-// tripwire ends a worker of the reconciler after each step, which the worker logs.
+// tripwire is a log handler that ends a worker of the reconciler whenever the worker logs a step.
 type tripwire struct {
 	slog.Handler
 	trip func(step string)
@@ -23,7 +23,8 @@ func (tripwire) Enabled(context.Context, slog.Level) bool { return true }
 func (w tripwire) Handle(ctx context.Context, rec slog.Record) error {
 	err := w.Handler.Handle(ctx, rec)
 	for a := range rec.Attrs {
-		// These two leave nothing on a disk, so a node that restarts after them gets nowhere.
+		// These two steps persist nothing, so a node that restarted after them would make no
+		// progress.
 		if step := a.Value.String(); a.Key == "step" && step != "refresh" && step != "start" {
 			w.trip(step)
 			runtime.Goexit()

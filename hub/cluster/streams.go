@@ -11,8 +11,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// CreateStream creates a stream with a normalized configuration, unless it exists with the same
-// one. It returns when the stream has a leader whose subjects the other nodes know.
+// CreateStream creates a stream from a normalized configuration, unless it exists with the same
+// configuration. It returns once the stream has a leader and the other nodes know its subjects.
 func (n *Node) CreateStream(ctx context.Context, account string, cfg *api.StreamConfig) (created bool, err error) {
 	ctx, cancel := bounded(ctx)
 	defer cancel()
@@ -25,7 +25,8 @@ func (n *Node) CreateStream(ctx context.Context, account string, cfg *api.Stream
 	if err != nil {
 		return false, err
 	}
-	// Until a local stream has settled, a node that loses its disk would create it again, empty.
+	// Wait until a local stream has settled. Before that, a node that loses its disk would recreate
+	// it empty.
 	exists := func() bool { s := n.State().Stream(account, cfg.Name); return s == nil || s.Group != 0 || s.Settled }
 	if err := n.await(ctx, exists); err != nil {
 		return res.Created, err
@@ -33,7 +34,8 @@ func (n *Node) CreateStream(ctx context.Context, account string, cfg *api.Stream
 	return res.Created, n.awaitService(ctx, c.Key())
 }
 
-// check makes the checks that need no other stream, and returns the limits for the rest.
+// check runs the checks that do not depend on other streams. It returns the account's limits,
+// against which the meta state checks the rest.
 func (n *Node) check(account string, cfg *api.StreamConfig) (meta.Limits, error) {
 	if n.host == nil {
 		return meta.Limits{}, api.ErrClusterNotAvail
@@ -65,13 +67,14 @@ func (n *Node) checkCluster(p *api.Placement) error {
 	return nil
 }
 
-// awaitService waits until a stream has a leader, and that has announced its subjects.
+// awaitService waits until a stream has a leader, and the leader has announced the stream's
+// subjects.
 func (n *Node) awaitService(ctx context.Context, k meta.Key) error {
 	leader, err := n.AwaitLeader(ctx, k.Account, k.Name)
 	if err == nil {
 		ctx, cancel := context.WithTimeout(ctx, 2*bestEffortWait)
 		defer cancel()
-		_, _ = call[struct{}](ctx, n, leader, settleService, nil) // a successor announces them by itself
+		_, _ = call[struct{}](ctx, n, leader, settleService, nil) // if the leader fails, its successor announces the subjects
 	}
 	return err
 }
@@ -81,15 +84,16 @@ func (n *Node) serveSettle(ctx context.Context, _ string, _ struct{}) (struct{},
 	return struct{}{}, nil
 }
 
-// spreadInterest waits until the nodes that answer know this node's subjects.
+// spreadInterest waits briefly until the other nodes know this node's subscriptions.
 func (n *Node) spreadInterest(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, bestEffortWait)
 	defer cancel()
-	_ = n.net.mesh.Load().Settle(ctx) // the others learn them later
+	_ = n.net.mesh.Load().Settle(ctx) // unresponsive nodes learn them later
 }
 
 // UpdateStream changes a stream's configuration, and returns when its leader has applied it.
-// Replicas are added, moved and removed in the background. Replicas 0 keeps their number.
+// Replicas are added, moved and removed in the background. If cfg.Replicas is 0, their number
+// stays.
 func (n *Node) UpdateStream(ctx context.Context, account string, cfg *api.StreamConfig) (err error) {
 	ctx, cancel := bounded(ctx)
 	defer cancel()
@@ -114,11 +118,11 @@ func (n *Node) UpdateStream(ctx context.Context, account string, cfg *api.Stream
 		return api.ErrStreamNotFound
 	case s.ConfigRev == res.Rev && s.Refusal != nil:
 		return s.Refusal
-	case s.MembersRev == res.Rev: // a small stream has its replicas when the answer leaves
+	case s.MembersRev == res.Rev: // wait briefly, so that a small stream has its new replicas before the response
 		n.awaitFor(ctx, bestEffortWait, func() bool { return n.settled(s.Key()) })
 	}
 	if to := s.Preferred(); to != "" && old != nil && to != old.Preferred() && n.settled(s.Key()) {
-		_ = n.StepDown(ctx, account, cfg.Name, &api.Placement{Preferred: to}) // it may lead already, or be unable to
+		_ = n.StepDown(ctx, account, cfg.Name, &api.Placement{Preferred: to}) // that node may lead already, or be unable to
 	}
 	return nil
 }

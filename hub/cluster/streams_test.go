@@ -126,7 +126,7 @@ func TestAdoption(t *testing.T) {
 		r.troubled(0, "stream OVERLAP on node n3", "stream EDGE has")
 		r.publish("A", 2)
 		r.publish("EDGE", 2)
-		r.converged("EDGE", 1, 2) // its owner has chosen
+		r.converged("EDGE", 1, 2) // it does not grow, because its owner has set the number of replicas
 		r.must(r.first().DeleteStream(r.ctx, global, "A"))
 		r.must(r.first().DeleteStream(r.ctx, global, "EDGE"))
 		r.healthy()

@@ -26,7 +26,7 @@ const (
 	sizeService     = "cluster.size"
 )
 
-// transport carries Raft over the mesh, to and from the nodes that [judge] gives a number.
+// transport carries Raft messages over the mesh, to and from the nodes that [checkPeer] accepts.
 type transport struct {
 	dir  *directory
 	mesh atomic.Pointer[mesh.Mesh] // set before there are routes
@@ -70,7 +70,8 @@ func (t *transport) receive(h *group.Host) {
 	})
 }
 
-// envelope is an answer. Err is final, while a call that fails otherwise may be repeated.
+// envelope wraps a service's response. An error in Err is final. A call that fails in any other way
+// may be retried.
 type envelope[A any] struct {
 	Answer A
 	Err    *api.Error `json:",omitempty"`
@@ -93,7 +94,7 @@ func serve[Q, A any](m *mesh.Mesh, service string, h handler[Q, A]) {
 	})
 }
 
-// final returns err if a repetition would not help, or nil.
+// final returns err if a retry would not help, and otherwise nil.
 func final(err error) *api.Error {
 	if e, ok := errors.AsType[*api.Error](err); ok && !errors.Is(e, api.ErrClusterNotAvail) {
 		return e
@@ -103,7 +104,7 @@ func final(err error) *api.Error {
 
 var errUntrusted = errors.New("the calling node is not a member of this cluster")
 
-// membersOnly restricts a handler to the nodes of this cluster.
+// membersOnly restricts a handler to the trusted nodes of this cluster.
 func membersOnly[Q, A any](n *Node, h handler[Q, A]) handler[Q, A] {
 	return func(ctx context.Context, from string, req Q) (resp A, _ error) {
 		if !n.dir.contact(from).trusted() {

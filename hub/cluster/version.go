@@ -7,17 +7,18 @@ import (
 	"petiole/storage/replication"
 )
 
-// oldestVersion is the lowest [meta.Version] that this program works with.
+// oldestVersion is the lowest [meta.Version] that this program interoperates with.
 const oldestVersion = 1
 
-// protocol is the version that a program knows, and the version that each stream command needs.
+// protocol holds the highest version that a program supports, and a function that returns the
+// version that a stream command needs.
 type protocol struct {
 	version int
 	needs   func(head []byte) int
 }
 
-// commandVersion returns the version that introduced a stream's command, given its first part.
-// A kind that is not listed here is never proposed.
+// commandVersion returns the version that introduced a stream command, given the command's first
+// part. A kind that is not listed here is never proposed.
 func commandVersion(head []byte) int {
 	switch k := command.KindOf(head); {
 	case k >= command.KindPublish && k <= command.KindAnnotated,
@@ -30,28 +31,28 @@ func commandVersion(head []byte) int {
 	}
 }
 
-// commonVersion returns the version for the meta leader's next command. Connected nodes count before
-// they are members, so a new cluster begins at the version of its oldest founder.
+// commonVersion returns the version for the meta leader's next command. It includes connected nodes
+// that are not members yet, so a new cluster begins at the version of its oldest founder.
 func (n *Node) commonVersion() int {
 	s := n.State()
 	version := s.CommonVersion(n.o.protocol.version)
 	for _, c := range n.dir.contacts() {
-		if c.trusted() && c.Version >= s.Version { // an older one stays out in any case
+		if c.trusted() && c.Version >= s.Version { // a node below the current version is refused anyway
 			version = min(version, c.Version)
 		}
 	}
 	return version
 }
 
-// versionGate is a stream's log that takes only commands that all members of the cluster know. Commands
-// only raise the version in force, so a stale meta state errs on the safe side.
+// versionGate wraps a stream's log, and accepts only commands that all members of the cluster
+// support. The cluster's version never decreases, so a stale meta state errs on the safe side.
 type versionGate struct {
 	*group.Group
 	n *Node
 }
 
 func (g *versionGate) Propose(term uint64, class replication.Class, tag any, parts ...[]byte) error {
-	// Commands that every program knows need no meta state.
+	// Commands that every version supports need no check.
 	if v := g.n.o.protocol.needs(parts[0]); v > oldestVersion {
 		if err := g.n.State().Require(v); err != nil {
 			return err

@@ -18,7 +18,8 @@ import (
 	"petiole/storage"
 )
 
-// In this test the next version has introduced the purge. Node n3 only serves the clients.
+// The test pretends that the next version introduces the purge command. Node n3 only serves
+// clients.
 func TestRollingUpgrade(t *testing.T) {
 	long(t)
 	upgraded := map[int]bool{}
@@ -62,7 +63,7 @@ func TestRollingUpgrade(t *testing.T) {
 		refused("n2") // offline members count
 		r.Restart(2)
 		r.healthy()
-		replace(1, false) // the way back is still open
+		replace(1, false) // a downgrade is still possible
 		replace(2, true)
 		refused("n1")
 		if first := r.Nodes[1].Engine.AllReplicated()[0].Stream().State().First; first != 1 {
@@ -100,7 +101,8 @@ func TestFoundersOfMixedVersions(t *testing.T) {
 	})
 }
 
-// A node that goes back while offline is still listed as upgraded, so the version rises without it.
+// A node that is downgraded while offline is still listed as upgraded, so the cluster's version
+// rises without it.
 func TestUnannouncedDowngrade(t *testing.T) {
 	long(t)
 	upgraded := map[int]bool{1: true, 2: true}

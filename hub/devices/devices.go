@@ -1,8 +1,8 @@
-// Package devices is a hub's book of the edges that were let in by invitation: who they are,
-// what they may do, who was shut out, and which invitations are open.
+// Package devices is a hub's registry of invited edges: their keys, their rights, which of them are
+// revoked, and the open invitations.
 //
-// What the book holds are entries of a key and a document. A change is a few of them, which
-// its [Store] keeps all or none; in a cluster [Shared] does.
+// The registry is stored as key-value entries. A change writes a few entries atomically, to a
+// [Store] on a single hub and to a [Shared] in a cluster.
 package devices
 
 import (
@@ -22,25 +22,25 @@ import (
 	"petiole/sync/frame"
 )
 
-// Store keeps the book's entries.
+// Store persists the registry's entries.
 type Store interface {
 	// Load calls fn for each entry.
 	Load(fn func(Entry)) error
-	// Save makes changes, all or none, which are durable when it returns.
+	// Save applies the changes atomically. They are durable when it returns.
 	Save(changes []Entry) error
 }
 
-// Registry is a hub's book of devices. All methods may be called from any goroutine.
+// Registry holds a hub's invited devices and its invitations. It is safe for concurrent use.
 type Registry struct {
-	store   Store    // of a single hub
-	replica *replica // of a node of a cluster
+	store   Store    // set on a single hub
+	replica *replica // set in a cluster
 	now     func() time.Time
-	writing sync.Mutex // held while a change is decided on and kept
+	writing sync.Mutex // held while a change is computed and saved
 	closed  bool       // guarded by writing
 	state   atomic.Pointer[state]
 }
 
-// Open reads the book that store keeps.
+// Open reads the registry from store.
 func Open(store Store) (*Registry, error) {
 	b := &Registry{store: store, now: time.Now}
 	var all []Entry
@@ -55,15 +55,15 @@ func Open(store Store) (*Registry, error) {
 	return b, nil
 }
 
-// Close waits for a change that is under way, and refuses others. Another book may be opened
-// then: it would not know what this one still does. A shared book ignores Close.
+// Close waits for a change in progress, and refuses later ones. The caller may then open another
+// registry on the store without missing a change. A shared registry ignores Close.
 func (b *Registry) Close() {
 	b.writing.Lock()
 	defer b.writing.Unlock()
 	b.closed = true
 }
 
-// change keeps what decide returns, and has it count.
+// change saves the entries that decide returns, and then applies them to the state.
 func (b *Registry) change(decide func(s *state, now time.Time) ([]Entry, error)) error {
 	if b.replica != nil {
 		return b.changeShared(context.Background(), decide)
@@ -89,7 +89,7 @@ func (b *Registry) change(decide func(s *state, now time.Time) ([]Entry, error))
 	return nil
 }
 
-// Errors of changes. They are wrapped with the name, and what to do.
+// Errors that changes return. They are wrapped with the edge's name and a remedy.
 var (
 	ErrName    = errors.New("is not a valid edge name")
 	ErrTaken   = errors.New("already exists")
@@ -97,10 +97,10 @@ var (
 	ErrClosed  = errors.New("the hub is stopping or reloading its configuration: try again in a moment")
 )
 
-// maxName bounds the names of edges, in octets.
+// maxName is the maximum length of an edge's name, in bytes.
 const maxName = 128
 
-// CheckName says why a name cannot be an edge's.
+// CheckName returns an error if name is not a valid edge name.
 func CheckName(name string) error {
 	bad := strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar })
 	if name == "" || len(name) > maxName || bad || strings.TrimSpace(name) != name {
@@ -109,7 +109,7 @@ func CheckName(name string) error {
 	return nil
 }
 
-// CheckNew says why an edge cannot be invited by a name.
+// CheckNew returns an error if name is invalid, or belongs to an edge that is not revoked.
 func (b *Registry) CheckNew(name string) error { return b.state.Load().checkNew(name) }
 
 func (s *state) checkNew(name string) error {
@@ -120,27 +120,27 @@ func (s *state) checkNew(name string) error {
 	return CheckName(name)
 }
 
-// Request is who is to be invited.
+// Request describes an edge to invite.
 type Request struct {
 	Name string
 	Rights
-	Valid time.Duration // for how long
+	Valid time.Duration // how long the invitation is valid
 }
 
-// Invited is an invitation that was made.
+// Invited describes a new invitation, including its secret.
 type Invited struct {
 	Name    string
 	Secret  invite.Secret
 	Expires time.Time
 }
 
-// Invite makes invitations, all or none. One for a name ends an earlier one for it.
+// Invite creates invitations atomically. Each one withdraws earlier invitations for the same name.
 func (b *Registry) Invite(requests ...Request) ([]Invited, error) {
 	return b.invite(func(*state, time.Time) ([]Request, error) { return requests, nil })
 }
 
-// InviteMany invites n edges by names that nobody has and nobody is invited by: prefix, "-" and
-// a number. It calls request for what each of them gets.
+// InviteMany invites n edges under unused names of the form prefix-N. It calls request for each
+// name to get the edge's rights.
 func (b *Registry) InviteMany(prefix string, n int, request func(name string) (Request, error)) ([]Invited, error) {
 	return b.invite(func(s *state, now time.Time) ([]Request, error) {
 		list := make([]Request, n)
@@ -161,7 +161,7 @@ func (b *Registry) invite(whom func(*state, time.Time) ([]Request, error)) ([]In
 		if err != nil {
 			return nil, err
 		}
-		made = nil // of an attempt that met a conflict
+		made = nil // drop the results of an attempt that had a conflict
 		changes := s.forget(now)
 		for _, r := range requests {
 			if err := s.checkNew(r.Name); err != nil {
@@ -176,7 +176,8 @@ func (b *Registry) invite(whom func(*state, time.Time) ([]Request, error)) ([]In
 	return made, err
 }
 
-// Replace invites another device to take the name of an edge, which stays until then.
+// Replace invites another device to take over an edge's name. The current device stays valid until
+// the new one joins.
 func (b *Registry) Replace(r Request) (Invited, error) {
 	var made Invited
 	err := b.change(func(s *state, now time.Time) ([]Entry, error) {
@@ -189,7 +190,7 @@ func (b *Registry) Replace(r Request) (Invited, error) {
 	return made, err
 }
 
-// Revoke shuts an edge out, and ends invitations for its name. Doing it again changes nothing.
+// Revoke bans an edge, and withdraws the invitations for its name. It is idempotent.
 func (b *Registry) Revoke(name string) error {
 	return b.change(func(s *state, now time.Time) ([]Entry, error) {
 		changes := s.withdraw(name, now)
@@ -218,13 +219,13 @@ func (b *Registry) Device(name string) (Device, error) {
 	return d, nil
 }
 
-// List returns all devices by name.
+// List returns all devices, sorted by name.
 func (b *Registry) List() []Device {
 	return slices.SortedFunc(maps.Values(b.state.Load().devices), func(a, b Device) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// Unused returns the invitations that were neither used nor withdrawn, by name. Expired ones count
-// until they are withdrawn or forgotten: their shop is still missing.
+// Unused returns the invitations that were neither used nor withdrawn, sorted by name. It includes
+// expired ones until they are withdrawn or pruned, because their edge is still missing.
 func (b *Registry) Unused() (list []Invitation) {
 	s, now := b.state.Load(), b.now()
 	for _, name := range slices.Sorted(maps.Keys(s.unused)) {
@@ -234,7 +235,7 @@ func (b *Registry) Unused() (list []Invitation) {
 				latest = i
 			}
 		}
-		// Older versions left an expired invitation as it was when they made the next.
+		// Older versions did not withdraw an expired invitation when they created the next one.
 		if d := s.devices[name]; !d.Invited.After(latest.Made) && now.Sub(latest.Expires) <= invitationRetention {
 			list = append(list, latest)
 		}
@@ -242,8 +243,8 @@ func (b *Registry) Unused() (list []Invitation) {
 	return list
 }
 
-// Join has the device with a key use the invitation with a secret. The same device may do
-// that again, for it may not have heard the answer.
+// Join redeems the invitation with this secret for the device with this key. The same device may
+// repeat the call, because the response may have been lost.
 func (b *Registry) Join(key, secret string) (*invite.Welcome, error) {
 	hash := invite.Hash(secret)
 	var w *invite.Welcome
@@ -255,7 +256,7 @@ func (b *Registry) Join(key, secret string) (*invite.Welcome, error) {
 		}
 		w = &invite.Welcome{Name: i.Name, Exports: i.Exports, Time: now}
 		if again {
-			w.Exports = s.devices[i.Name].Exports // it may have been invited once more since
+			w.Exports = s.devices[i.Name].Exports // the device may have joined with a later invitation since
 			return nil, nil
 		}
 		return s.join(hash, key, now), nil
@@ -266,7 +267,8 @@ func (b *Registry) Join(key, secret string) (*invite.Welcome, error) {
 	return w, nil
 }
 
-// refusal says why an invitation lets nobody in; known: there is such an invitation.
+// refusal returns the reason why an invitation cannot be used, or "". known is false if there is no
+// such invitation.
 func (i *Invitation) refusal(known bool, now time.Time) string {
 	switch {
 	case !known:
@@ -281,12 +283,12 @@ func (i *Invitation) refusal(known bool, now time.Time) string {
 	return ""
 }
 
-// revokedRetry is how many seconds an edge that was shut out waits before it asks again: its line
-// may be paid by the octet, and whoever lets it in again has it join, which links at once.
+// revokedRetry is how many seconds a revoked edge waits before it retries. It is long because the
+// edge's connection may be metered. An edge that joins again connects at once anyway.
 const revokedRetry = 3600
 
-// Find returns the device that has a key. The error is what an edge is told that is not let in
-// any more; with neither the key was never seen.
+// Find returns the device with this key. If the device is revoked or replaced, it returns the error
+// to send to the edge. Both results are nil for an unknown key.
 func (b *Registry) Find(key string) (*Device, error) {
 	s := b.state.Load()
 	d, ok := s.devices[s.names[key]]
@@ -303,5 +305,5 @@ func (b *Registry) Find(key string) (*Device, error) {
 	return &d, nil
 }
 
-// day writes a time for people far from each other.
+// day formats a time in UTC, because hub and edge may be in different time zones.
 func day(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 MST") }

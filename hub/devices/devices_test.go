@@ -16,7 +16,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// memory is a store that can refuse.
+// memory is an in-memory Store that can be made to fail.
 type memory struct {
 	entries []Entry
 	err     error
@@ -54,7 +54,7 @@ func invited(t *testing.T, b *Registry, name string, streams ...string) string {
 	return made[0].Secret.String()
 }
 
-// refused fails unless err speaks of all that.
+// refused fails the test unless err contains all the texts.
 func refused(t *testing.T, err error, says ...string) {
 	t.Helper()
 	for _, s := range says {
@@ -75,7 +75,7 @@ func TestJoin(t *testing.T) {
 		_, err := b.Join("U1", "ff")
 		refused(t, err, "no such invitation", "hub invite")
 
-		// What cannot be kept has not happened.
+		// A change that cannot be saved has no effect.
 		m.err = errors.New("disk")
 		if _, err := b.Join("U1", secret); !errors.Is(err, m.err) {
 			t.Fatal(err)
@@ -89,7 +89,7 @@ func TestJoin(t *testing.T) {
 		if err != nil || w.Name != "store-1" || !reflect.DeepEqual(w.Exports, []invite.Export{{Stream: "S", To: "T"}}) || !w.Time.Equal(time.Now()) {
 			t.Fatalf("%+v, %v", w, err)
 		}
-		time.Sleep(48 * time.Hour) // its answer was lost, and it was off over the weekend
+		time.Sleep(48 * time.Hour) // the response was lost, and the device was off for two days
 		before := len(m.entries)
 		if _, err := b.Join("U1", secret); err != nil || len(m.entries) != before {
 			t.Errorf("the same device again: %v, %d entries more", err, len(m.entries)-before)
@@ -125,7 +125,7 @@ func TestInvitationEnds(t *testing.T) {
 		if _, err := b.Join("U1", invited(t, b, "store-1")); err != nil {
 			t.Error(err)
 		}
-		// What nobody asks about any more is forgotten.
+		// Invitations are pruned after the retention period.
 		time.Sleep(invitationRetention + 48*time.Hour)
 		invited(t, b, "store-2")
 		if n := len(b.state.Load().invitations); n != 1 {
@@ -192,7 +192,7 @@ func TestReplace(t *testing.T) {
 	_, err = b.Find("U1")
 	refused(t, err, "another device has taken the place of this one", "store-1")
 
-	// The old device is put up elsewhere, and what it was counts no more.
+	// The old device joins under another name, and its former role no longer counts.
 	if _, err := b.Join("U1", invited(t, b, "store-2")); err != nil {
 		t.Fatal(err)
 	}
@@ -201,7 +201,7 @@ func TestReplace(t *testing.T) {
 			t.Errorf("%s is %+v, %v", key, d, err)
 		}
 	}
-	// It moves again, and leaves its name to nobody.
+	// It joins under a third name, which leaves the second name without a device.
 	if _, err := b.Join("U1", invited(t, b, "store-3")); err != nil {
 		t.Fatal(err)
 	}
@@ -235,8 +235,7 @@ func TestNames(t *testing.T) {
 	}
 }
 
-// Whoever invites many at once does not take the names of others who do, nor wait for long
-// beside the invitations that there are.
+// InviteMany skips the names of earlier invitations, and stays fast when there are many.
 func TestInviteMany(t *testing.T) {
 	b := open(t, &memory{})
 	var (
@@ -272,7 +271,7 @@ func TestInviteMany(t *testing.T) {
 	}
 }
 
-// A device that uses an old token again has the rights that it got last.
+// A device that reuses an old token gets its most recent rights.
 func TestOldToken(t *testing.T) {
 	b := open(t, &memory{})
 	first := invited(t, b, "store-1")
@@ -291,7 +290,7 @@ func TestOldToken(t *testing.T) {
 	}
 }
 
-// A book that was closed changes nothing behind the back of the next one.
+// A closed registry refuses changes, which its successor would not see.
 func TestClose(t *testing.T) {
 	m := &memory{}
 	b := open(t, m)
@@ -308,7 +307,7 @@ func TestClose(t *testing.T) {
 	}
 }
 
-// What the meta database keeps survives it, and damage takes what it hits.
+// Entries in the meta database survive reopening, and damage loses only the damaged entries.
 func TestMeta(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "meta.db")
 	db, err := metadb.Open(path)

@@ -7,7 +7,7 @@ import (
 	"petiole/sync/frame"
 )
 
-// Edges returns the book as the hub's end of the links asks it.
+// Edges returns the registry as the interface that the hub's link listener uses.
 func (b *Registry) Edges() auth.Devices { return edges{b} }
 
 type edges struct{ b *Registry }
@@ -15,13 +15,13 @@ type edges struct{ b *Registry }
 // Find implements [auth.Devices].
 func (e edges) Find(key string) (*auth.Invited, error) {
 	d, err := e.b.Find(key)
-	if d == nil { // it may have joined at another node just now
+	if d == nil { // the device may have just joined at another node
 		current := e.b.catchUp()
 		switch d, err = e.b.Find(key); {
 		case d != nil || current:
 		case err == nil:
 			return nil, frame.ErrIsolated
-		default: // not final: the edge has to ask the other nodes
+		default: // not final: the edge must try the other nodes
 			return nil, &frame.Error{Code: frame.CodeBusy, Text: "this node reaches no majority of its cluster; as far as it knows, " + err.Error()}
 		}
 	}

@@ -8,11 +8,10 @@ import (
 	"petiole/storage/metadb"
 )
 
-// bucket is where a meta database keeps the book.
+// bucket is the meta database's bucket for the registry.
 const bucket = "devices"
 
-// Meta returns a store directory's meta database as a Store. Entries that are damaged are
-// left out, and logged.
+// Meta returns a Store on a meta database. It logs and skips damaged entries.
 func Meta(db *metadb.DB, log *slog.Logger) Store { return meta{db, log} }
 
 type meta struct {
@@ -27,7 +26,7 @@ func (m meta) Load(fn func(Entry)) error {
 	}, func(key string, err error) {
 		m.log.Error("an entry about invited edges is damaged; if it is an edge's, invite it again", "entry", key, "err", err)
 	})
-	if errors.Is(err, storage.ErrCorrupt) { // those that can be read are let in
+	if errors.Is(err, storage.ErrCorrupt) { // the edges with readable entries are still admitted
 		m.log.Error("some edges that were invited are not known any more; invite them again", "err", err)
 		return nil
 	}

@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// Shared holds the entries for all nodes of a cluster. A node decides on a change by one version,
-// and the change counts only if that is still the latest. So an invitation works once in all.
+// Shared stores the entries for all nodes of a cluster. A node computes a change from one version,
+// and the change applies only if that version is still the latest. So an invitation works only once
+// in the whole cluster.
 type Shared interface {
 	// Sync waits until this node has all changes that were made before the call.
 	Sync(context.Context) error
@@ -20,52 +21,54 @@ type Shared interface {
 	Version() uint64
 	// Entries returns a new map of the entries that this node has, and their version.
 	Entries() (map[string][]byte, uint64)
-	// Swap makes all changes, or none and returns [ErrConflict] if version is not the latest.
+	// Swap applies the changes atomically. It returns [ErrConflict] if version is not the latest.
 	Swap(ctx context.Context, version uint64, changes []Entry) error
 }
 
-// ErrConflict says that another node has changed the book meanwhile.
+// ErrConflict means that another node has changed the registry meanwhile.
 var ErrConflict = errors.New("another node has changed the invited edges")
 
-// Both waits for a majority end before an edge gives up its hello.
+// Timeouts of the waits for a majority. Both are shorter than an edge's handshake timeout.
 const (
 	changeTimeout = 8 * time.Second
 	syncTimeout   = 2 * time.Second
 )
 
-// adoptedKey, with a digest of a single hub's entries, notes that the cluster has them.
+// adoptedKey, followed by a digest of a single hub's entries, records that the cluster has adopted
+// those entries.
 const adoptedKey = "adopted/"
 
-// SharedOptions are what the book of a cluster's node is made of.
+// SharedOptions configure the registry of a cluster's node.
 type SharedOptions struct {
 	Shared Shared
-	// Former is the store that the node used as a single hub. Its entries count on this node at
-	// once, and on all after [Book.Adopt].
+	// Former is the store that the node used as a single hub. Its entries apply on this node at
+	// once, and on all nodes after [Registry.Adopt].
 	Former Store
-	// Changed is called with the former account of a device that has changed. It must not block.
+	// Changed is called when a device's key or revocation has changed, with the device's previous
+	// account. It must not block.
 	Changed func(account string)
 	Log     *slog.Logger
 }
 
-// replica is a book's copy of the shared entries.
+// replica is a registry's local copy of the shared entries.
 type replica struct {
 	SharedOptions
-	former  []Entry // the last one marks them as adopted
+	former  []Entry // the entries of Former, followed by the one that marks them as adopted
 	writing chan struct{}
 
 	mu      sync.Mutex
-	entries map[string][]byte // in the book's state; nil before the first refresh
+	entries map[string][]byte // the entries that the state was built from; nil before the first refresh
 	view    view
 }
 
-// view is the book at one version.
+// view is the registry at one version.
 type view struct {
 	state     *state
 	version   uint64
-	unadopted []Entry // in state, and not in the cluster yet
+	unadopted []Entry // entries that are in state, but not in the cluster yet
 }
 
-// OpenShared returns the book of a cluster's node. It needs no majority.
+// OpenShared returns the registry of a cluster's node. It works without a majority.
 func OpenShared(o SharedOptions) (*Registry, error) {
 	r := &replica{SharedOptions: o, writing: make(chan struct{}, 1), view: view{state: emptyState()}}
 	sum := sha256.New()
@@ -91,8 +94,8 @@ func (b *Registry) Refresh() error {
 	return err
 }
 
-// catchUp applies all changes that were made before the call, and reports whether it could. It
-// gives up soon without a majority.
+// catchUp applies all changes that were made before the call, and reports whether it succeeded.
+// Without a majority it gives up after syncTimeout.
 func (b *Registry) catchUp() bool {
 	if b.replica == nil {
 		return true
@@ -106,7 +109,7 @@ func (b *Registry) catchUp() bool {
 	return true
 }
 
-// Adopt gives the cluster the entries of the former single hub, unless it has them.
+// Adopt copies the entries of the former single hub into the cluster, unless that has been done.
 func (b *Registry) Adopt(ctx context.Context) error {
 	if v, err := b.refresh(); err != nil || len(v.unadopted) == 0 {
 		return err
@@ -138,7 +141,7 @@ func (b *Registry) refresh() (view, error) {
 	return r.view, nil
 }
 
-// addFormer adds the single hub's entries that the cluster has yet to adopt, and returns them.
+// addFormer adds the single hub's entries that the cluster has not adopted yet, and returns them.
 func (r *replica) addFormer(entries map[string][]byte) (added []Entry) {
 	if len(r.former) == 0 || entries[r.former[len(r.former)-1].Key] != nil {
 		return nil
@@ -153,7 +156,7 @@ func (r *replica) addFormer(entries map[string][]byte) (added []Entry) {
 	return added
 }
 
-// difference returns the changes that lead from one set of entries to another.
+// difference returns the changes that turn one set of entries into another.
 func difference(from, to map[string][]byte) (changes []Entry) {
 	for key, value := range to {
 		if !bytes.Equal(from[key], value) {
@@ -168,7 +171,7 @@ func difference(from, to map[string][]byte) (changes []Entry) {
 	return changes
 }
 
-// changeShared is change in a cluster. It calls decide again after a conflict.
+// changeShared implements change in a cluster. It calls decide again after a conflict.
 func (b *Registry) changeShared(ctx context.Context, decide func(*state, time.Time) ([]Entry, error)) error {
 	r := b.replica
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)

@@ -11,14 +11,14 @@ import (
 	"petiole/internal/invite"
 )
 
-// Rights are what an edge gets with an invitation.
+// Rights are the permissions and settings that an invitation gives to an edge.
 type Rights struct {
-	Account string          `json:"account,omitempty"` // whose streams of the hub it fills; empty: of users in no account
-	Streams []string        `json:"streams,omitempty"` // which of them; "*" matches any characters
-	Exports []invite.Export `json:"exports,omitempty"` // what the edge is told to send
+	Account string          `json:"account,omitempty"` // the hub account that the edge writes to; empty: the global account
+	Streams []string        `json:"streams,omitempty"` // the streams that it may write; "*" matches any characters
+	Exports []invite.Export `json:"exports,omitempty"` // the exports that the edge is configured with when it joins
 }
 
-// Device is an edge that was let in by invitation.
+// Device is an edge that has joined by invitation.
 type Device struct {
 	Name string `json:"name"`
 	Key  string `json:"edge_id"` // public device key
@@ -26,17 +26,17 @@ type Device struct {
 
 	Invited time.Time `json:"invited"`
 	Joined  time.Time `json:"joined"`
-	Revoked time.Time `json:"revoked,omitzero"` // when it was shut out
-	// Former are keys of devices whose place this one has taken, the latest first.
+	Revoked time.Time `json:"revoked,omitzero"` // when it was revoked
+	// Former lists the keys of the devices that this one has replaced, the latest first.
 	Former []string `json:"former,omitempty"`
 }
 
-// maxFormer is how many keys of earlier devices are remembered, so that these hear why they
-// are not let in.
+// maxFormer is how many keys of replaced devices are kept, so that those devices can be told why
+// they are refused.
 const maxFormer = 16
 
-// Invitation is one that was made, kept for a while after its end so that whoever comes with
-// it hears what has become of it.
+// Invitation is a stored invitation. It is kept for invitationRetention after it expires, so that a
+// device that presents it gets a precise error.
 type Invitation struct {
 	Name string `json:"name"`
 	Rights
@@ -44,31 +44,31 @@ type Invitation struct {
 	Expires time.Time `json:"expires"`
 
 	Used      time.Time `json:"used,omitzero"`
-	Key       string    `json:"edge_id,omitempty"`  // of the device that used it
-	Withdrawn time.Time `json:"withdrawn,omitzero"` // by a later one, or since the edge was shut out
+	Key       string    `json:"edge_id,omitempty"`  // the key of the device that used it
+	Withdrawn time.Time `json:"withdrawn,omitzero"` // when a later invitation or a revocation withdrew it
 }
 
-// invitationRetention is for how long an invitation is kept after its end.
+// invitationRetention is how long an invitation is kept after it expires.
 const invitationRetention = 90 * 24 * time.Hour
 
-// Entry is a change of the book: what is kept under a key from now on; nil: nothing. The same
-// entries in the same order make the same book, wherever they are applied.
+// Entry sets a key of the registry, or deletes it if Value is nil. The same entries in the same
+// order produce the same registry on every node.
 type Entry struct {
 	Key   string
 	Value []byte
 }
 
-// Keys of entries begin with what they are.
+// Prefixes of the entries' keys.
 const (
-	deviceKey     = "device/"     // and its name
-	invitationKey = "invitation/" // and the hash of its secret
+	deviceKey     = "device/"     // followed by the device's name
+	invitationKey = "invitation/" // followed by the hash of the secret
 )
 
-// state is the book as it is at one moment. It does not change.
+// state is an immutable snapshot of the registry.
 type state struct {
 	devices     map[string]Device     // by name
 	invitations map[string]Invitation // by the hash of their secret
-	names       map[string]string     // of devices, by key, also former ones
+	names       map[string]string     // device names by key, including former keys
 	unused      map[string][]string   // hashes of invitations neither used nor withdrawn, by name
 }
 
@@ -77,7 +77,7 @@ func emptyState() *state {
 }
 
 func entry(key string, v any) Entry {
-	b, _ := json.Marshal(v) // of texts and times
+	b, _ := json.Marshal(v) // cannot fail: only strings and times
 	return Entry{key, b}
 }
 
@@ -90,7 +90,7 @@ func (s *state) apply(changes []Entry) (*state, error) {
 			err = set(next.devices, name, c.Value)
 		} else if hash, ok := strings.CutPrefix(c.Key, invitationKey); ok {
 			err = set(next.invitations, hash, c.Value)
-		} // others are of later versions
+		} // other keys belong to later versions
 		if err != nil {
 			return s, fmt.Errorf("%s: %w", c.Key, err)
 		}
@@ -100,7 +100,7 @@ func (s *state) apply(changes []Entry) (*state, error) {
 			next.names[key] = name
 		}
 	}
-	for name, d := range next.devices { // who has a key now counts
+	for name, d := range next.devices { // a current key overrides a former one
 		if d.Key != "" {
 			next.names[d.Key] = name
 		}
@@ -126,7 +126,7 @@ func set[T any](m map[string]T, key string, value []byte) error {
 	return nil
 }
 
-// free returns n names that nobody has and nobody is invited by.
+// free returns n names that have neither a device nor an open invitation.
 func (s *state) free(prefix string, n int, now time.Time) []string {
 	names := make([]string, 0, n)
 	open := func(hash string) bool { return now.Before(s.invitations[hash].Expires) }
@@ -139,12 +139,12 @@ func (s *state) free(prefix string, n int, now time.Time) []string {
 	return names
 }
 
-// invite returns the changes that an invitation makes: another one for the name ends.
+// invite returns the changes that add an invitation and withdraw earlier ones for the same name.
 func (s *state) invite(hash string, i Invitation) []Entry {
 	return append(s.withdraw(i.Name, i.Made), entry(invitationKey+hash, i))
 }
 
-// forget returns the changes that remove invitations nobody will ask about any more.
+// forget returns the changes that delete the invitations older than invitationRetention.
 func (s *state) forget(now time.Time) (changes []Entry) {
 	for hash, i := range s.invitations {
 		if now.Sub(i.Expires) > invitationRetention {
@@ -154,7 +154,8 @@ func (s *state) forget(now time.Time) (changes []Entry) {
 	return changes
 }
 
-// withdraw ends the unused invitations for a name, expired ones too.
+// withdraw returns the changes that withdraw the unused invitations for a name, including expired
+// ones.
 func (s *state) withdraw(name string, now time.Time) (changes []Entry) {
 	for _, hash := range s.unused[name] {
 		if i := s.invitations[hash]; now.Sub(i.Expires) <= invitationRetention {
@@ -165,7 +166,7 @@ func (s *state) withdraw(name string, now time.Time) (changes []Entry) {
 	return changes
 }
 
-// join returns the changes when a device uses an invitation that is open to it.
+// join returns the changes that record a device's use of a valid invitation.
 func (s *state) join(hash, key string, now time.Time) []Entry {
 	i := s.invitations[hash]
 	i.Used, i.Key = now, key
@@ -178,7 +179,7 @@ func (s *state) join(hash, key string, now time.Time) []Entry {
 	d.Former = d.Former[:min(len(d.Former), maxFormer)]
 	changes := []Entry{entry(invitationKey+hash, i), entry(deviceKey+d.Name, d)}
 	if other, ok := s.devices[s.names[key]]; ok && other.Key == key && other.Name != d.Name {
-		// The device had another name, which nobody has now.
+		// The device had another name, which is now left without a device.
 		other.Key = ""
 		if other.Revoked.IsZero() {
 			other.Revoked = now

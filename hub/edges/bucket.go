@@ -17,23 +17,24 @@ import (
 	"petiole/sync/frame"
 )
 
-// Record is a value of a bucket.
+// Record is one key of a bucket with its value.
 type Record struct {
 	Key   string    `json:"key"`
 	Time  time.Time `json:"time"`
 	Value []byte    `json:"value"` // nil deletes the key
 }
 
-// Buckets are where a book is stored.
+// Buckets is the storage of a [Tracker].
 type Buckets interface {
-	// Read returns the records of each account's bucket; with an error, those that are readable.
+	// Read returns the records of each account's bucket. After an error it returns the readable
+	// ones.
 	Read() (map[string][]Record, error)
-	// Write stores records durably, all or none, and creates the bucket if need be. It returns
+	// Write stores records atomically and durably, and creates the bucket if necessary. It returns
 	// [api.ErrStreamNotFound] once if the bucket was deleted since the last call.
 	Write(account string, records []Record) error
 }
 
-// localBuckets are those of an engine.
+// localBuckets implements Buckets on the local engine.
 type localBuckets struct {
 	engine  *jetstream.Engine
 	written map[string]*jetstream.Stream // by account
@@ -75,19 +76,19 @@ func BucketConfig() api.StreamConfig {
 	}
 }
 
-// IsBucket reports whether a stream is the hub's bucket, and not a user's of the same name.
+// IsBucket reports whether a stream is the hub's bucket, and not a user's stream of the same name.
 func IsBucket(cfg *api.StreamConfig) bool {
 	return cfg.Name == Stream && cfg.Metadata[markerKey] == "true"
 }
 
-// ErrForged says that a bucket has the hub's mark and a client's records. Clients can set the mark,
-// and can give the hub's bucket subjects.
+// ErrForged means that a bucket has the hub's marker but holds records of a client. Clients can set
+// the marker, and can add subjects to the hub's bucket.
 var ErrForged = errors.New("a client has written to it, so the hub ignores and replaces it; deny clients $JS.API.STREAM.CREATE and UPDATE for " + Stream)
 
-// ReadBucket returns the keys that are not deleted, or [ErrForged].
+// ReadBucket returns the records of all keys that are not deleted, or [ErrForged].
 func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
-	// An overwrite removes a key's message that the reading may not have reached, and appends
-	// one that it may not see. So it goes on until no more have come.
+	// A concurrent overwrite removes a message that this pass may not have reached, and appends one
+	// that it may miss. So the loop repeats until no new messages have arrived.
 	values := map[string]Record{}
 	for read := uint64(0); err == nil; {
 		last := st.State().Last
@@ -105,7 +106,7 @@ func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
 		read = last
 	}
 	records = slices.SortedFunc(maps.Values(values), func(a, b Record) int { return cmp.Or(a.Time.Compare(b.Time), strings.Compare(a.Key, b.Key)) })
-	if st.Own() { // after the reading, so that it covers all records
+	if st.Own() { // checked after the read, so that it covers all records
 		records, err = nil, ErrForged
 	}
 	if err != nil {
@@ -114,8 +115,8 @@ func ReadBucket(st *jetstream.Stream) (records []Record, err error) {
 	return records, err
 }
 
-// The hub writes like an edge that exports to the stream: many keys are one record, and the
-// stream needs no subjects.
+// The hub writes to the bucket like an exporting edge. So many keys fit into one log record, and
+// the stream needs no subjects.
 const writer = "hub"
 
 var writerUID = [16]byte([]byte(Bucket + "\x00\x00\x00"))
@@ -123,16 +124,16 @@ var writerUID = [16]byte([]byte(Bucket + "\x00\x00\x00"))
 // deleted is the header of a deleted key (ADR-8).
 var deleted = []byte("NATS/1.0\r\nKV-Operation: DEL\r\n\r\n")
 
-// WriteBucket stores records in a stream that this node leads. Of overlapping calls one may fail.
+// WriteBucket stores records in a stream that this node leads. If calls overlap, one may fail.
 func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) error {
 	cfg := st.Config()
 	if !IsBucket(&cfg) {
 		return errors.New("a user's bucket has that name: recreate it under another name")
 	}
 	if st.Own() {
-		return errors.Join(ErrForged, st.Delete()) // the next write creates it
+		return errors.Join(ErrForged, st.Delete()) // the next write recreates it
 	}
-	if len(cfg.Subjects) > 0 || cfg.SubjectTransform != nil { // clients could write it, or move its keys
+	if len(cfg.Subjects) > 0 || cfg.SubjectTransform != nil { // these would let clients write to it, or change its keys
 		if err := st.Reconfigure(func(c *api.StreamConfig) { c.Subjects, c.SubjectTransform = nil, nil }); err != nil {
 			return err
 		}
@@ -162,5 +163,5 @@ func WriteBucket(e *jetstream.Engine, st *jetstream.Stream, records []Record) er
 		done <- err
 	})
 	e.Kick()
-	return <-done // the engine always answers
+	return <-done // the engine always calls back
 }

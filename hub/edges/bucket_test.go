@@ -9,7 +9,7 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// The hub believes no bucket that a client has written to, and replaces it.
+// The hub distrusts a bucket that a client has written to, and replaces it.
 func TestForgedBucket(t *testing.T) {
 	for name, hubFirst := range map[string]bool{"a client creates it": false, "a client gives it subjects": true} {
 		t.Run(name, func(t *testing.T) {
@@ -46,7 +46,8 @@ func TestForgedBucket(t *testing.T) {
 	}
 }
 
-// A hub that stops just after a client has written to its bucket, or deleted it, keeps its list.
+// A hub keeps its list of edges even if it stops just after a client has written to the bucket or
+// deleted it.
 func TestStopRefillsTheBucket(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		h := startHub(t, t.TempDir(), noon, edge("a", 0))

@@ -7,51 +7,51 @@ import (
 	"petiole/internal/fleet"
 )
 
-// entry is what is remembered of an edge.
+// entry is the tracker's state for one edge.
 type entry struct {
-	edge    fleet.Edge // as it was heard of last, without verdict and history
+	edge    fleet.Edge // the last report, without verdict and history
 	curve   fleet.Curve
-	exports []fleet.Export  // the latest description of each export, also of those that edge lacks
-	lost    map[route]*loss // for an edge that is older than ledgers: exports that have lost messages
-	gone    bool            // another has taken its place
+	exports []fleet.Export  // the latest description of each export, including those missing from edge
+	lost    map[route]*loss // losses by export, for an edge whose version has no ledgers
+	gone    bool            // replaced or forgotten; to be deleted from the bucket
 
-	stored fleet.Edge // as the bucket has it
-	key    string     // where
-	wrote  time.Time  // when; zero: it has nothing
-	stale  bool       // the history has values that do not follow from the last one there
+	stored fleet.Edge // the value in the bucket
+	key    string     // the key in the bucket
+	wrote  time.Time  // when stored was written; zero if the bucket lacks the edge
+	stale  bool       // the history has samples that the stored value does not imply
 }
 
-// route is what an export is known by.
+// route identifies an export.
 type route struct{ stream, to string }
 
-// loss is what an export has lost ever.
+// loss holds the lifetime losses of an export.
 type loss struct {
-	atEdge, damaged counter // told by the edge, since its start
-	rejected        counter // counted by the hub, since the offer
+	atEdge, damaged counter // the edge reports these, counted from its start
+	rejected        counter // the hub counts these, from the export's offer
 	last            time.Time
 }
 
-// counter adds up what an edge counts since its start.
+// counter accumulates a count that the edge resets at each start.
 type counter struct {
 	total, reported uint64
-	known           bool // told is from this run of the hub
+	known           bool // reported was received in this run of the hub
 }
 
-// add takes in what is told, and returns how many are new.
+// add records a reported count, and returns the increase.
 func (c *counter) add(reported uint64) (more uint64) {
 	switch {
 	case c.known && reported >= c.reported:
 		more = reported - c.reported
-	case c.known: // the edge has started again
+	case c.known: // the edge has restarted
 		more = reported
-	case reported > c.total: // the hub has
+	case reported > c.total: // the hub has restarted
 		more = reported - c.total
 	}
 	c.total, c.reported, c.known = c.total+more, reported, true
 	return more
 }
 
-// loadLosses has the entry know what the bucket has of losses.
+// loadLosses initializes the entry's loss counters from the value that was read from the bucket.
 func (e *entry) loadLosses() {
 	e.exports = slices.Clone(e.edge.Exports)
 	for _, x := range e.exports {
@@ -62,7 +62,7 @@ func (e *entry) loadLosses() {
 	}
 }
 
-// loss returns the export's, which there is from now on.
+// loss returns an export's loss counters, and creates them if necessary.
 func (e *entry) loss(x *fleet.Export) *loss {
 	at := route{x.Stream, x.To}
 	if e.lost[at] == nil {
@@ -74,11 +74,11 @@ func (e *entry) loss(x *fleet.Export) *loss {
 	return e.lost[at]
 }
 
-// observe takes in what is known of an edge that is connected.
+// observe records the current state of a connected edge.
 func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	for i := range is.Exports {
 		x := &is.Exports[i]
-		if x.Inferred && x.Waiting > 0 && x.Oldest.IsZero() { // what waited before still does
+		if x.Inferred && x.Waiting > 0 && x.Oldest.IsZero() { // assume that the oldest waiting message is unchanged
 			if j := slices.IndexFunc(e.edge.Exports, func(y fleet.Export) bool { return y.Stream == x.Stream && y.To == x.To }); j >= 0 {
 				x.Oldest = e.edge.Exports[j].Oldest
 			}
@@ -88,7 +88,7 @@ func (e *entry) observe(now time.Time, is *fleet.Edge) {
 	e.edge, e.gone = *is, false
 }
 
-// accumulateLosses makes of what an edge has lost since its start what it has lost ever.
+// accumulateLosses replaces an export's losses since the edge's start with its lifetime losses.
 func (e *entry) accumulateLosses(now time.Time, x *fleet.Export) {
 	if x.Lost == 0 && e.lost[route{x.Stream, x.To}] == nil {
 		return
@@ -106,7 +106,7 @@ func (e *entry) accumulateLosses(now time.Time, x *fleet.Export) {
 	x.Lost, x.Damaged, x.Rejected, x.LostLast = l.atEdge.total+l.rejected.total, l.damaged.total, l.rejected.total, l.last
 }
 
-// waiting returns how many messages wait; fleet.Unknown if nobody knows.
+// waiting returns an edge's backlog in messages, or fleet.Unknown if the edge is offline.
 func waiting(e *fleet.Edge) int64 {
 	if !e.Online {
 		return fleet.Unknown
@@ -118,24 +118,24 @@ func waiting(e *fleet.Edge) int64 {
 	return int64(min(n, 1<<62))
 }
 
-// sample adds to the history what is known now.
+// sample adds the current backlog to the history.
 func (e *entry) sample(now time.Time, is *fleet.Edge) {
 	if e.curve.Note(now, waiting(is)) && e.curve.Last() != impliedSample(&e.stored) {
 		e.stale = true
 	}
 }
 
-// impliedSample returns what the history goes on with after an edge was kept like that, as long as it
-// is not kept anew: an edge in step stays there.
+// impliedSample returns the history sample that a stored edge implies until its next write. An edge
+// without a backlog is assumed to keep none.
 func impliedSample(kept *fleet.Edge) int64 {
 	if n := waiting(kept); n > 0 {
-		return -2 // no value: each is kept
+		return -2 // matches no sample, so each one has to be stored
 	} else {
 		return n
 	}
 }
 
-// How soon the bucket is to have an edge as it is.
+// The urgency of writing an edge to the bucket.
 const (
 	never = iota
 	sometime
@@ -143,21 +143,23 @@ const (
 )
 
 const (
-	// minWriteInterval is between writes of an edge whose state changes again and again, unless the hub stops.
+	// minWriteInterval is the least time between two writes of a flapping edge. It does not apply
+	// when the hub stops.
 	minWriteInterval = 10 * time.Second
-	// countEvery and restEvery are between writes when only figures change.
+	// countEvery and restEvery are the write intervals when only numbers change: the backlog, and
+	// all others.
 	countEvery = 5 * time.Minute
 	restEvery  = 30 * time.Minute
 )
 
-// due returns how soon the bucket is to have the edge as it is now.
+// due returns the urgency of writing the edge's current state to the bucket.
 func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 	had, since := &e.stored, now.Sub(e.wrote)
 	switch {
 	case e.wrote.IsZero():
 		return soon
 	case is.State == fleet.Awaited:
-		return never // it is as it was, or will be silent
+		return never // the edge will either return unchanged or become silent
 	case is.Online != had.Online, is.State != had.State, is.Name != had.Name, is.Node != had.Node, is.Version != had.Version, !is.Revoked.Equal(had.Revoked),
 		is.Disk.Full != had.Disk.Full, is.Disk.Limit != had.Disk.Limit, is.Refused != had.Refused, lastError(is) != lastError(had), !slices.EqualFunc(is.Exports, had.Exports, alike):
 		if since < pause {
@@ -173,13 +175,13 @@ func (e *entry) due(now time.Time, is *fleet.Edge, pause time.Duration) int {
 	return never
 }
 
-// alike reports whether two exports differ only in figures other than losses and refusals.
+// alike reports whether two exports differ only in numbers other than losses and refusals.
 func alike(a, b fleet.Export) bool {
 	return a.Stream == b.Stream && a.To == b.To && a.Error == b.Error && a.Lost == b.Lost && a.Epoch == b.Epoch &&
 		a.Counts().Refused.Msgs == b.Counts().Refused.Msgs && slices.Equal(a.Subjects, b.Subjects)
 }
 
-// differs reports whether b is off a by more than one part in n.
+// differs reports whether b differs from a by more than a/n.
 func differs(a, b, n int64) bool { return max(a-b, b-a) > max(a, 0)/n }
 
 func lastError(e *fleet.Edge) string {

@@ -2,8 +2,8 @@ package edges
 
 import "petiole/internal/fleet"
 
-// Forget leaves out the edges of that name, or with that device key, that are away, and returns how
-// many there were. One that comes back is known again.
+// Forget drops the offline edges with this name or device key, and returns their number. An edge
+// that reconnects is tracked again.
 func (b *Tracker) Forget(name string) (n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -16,7 +16,7 @@ func (b *Tracker) Forget(name string) (n int) {
 	return n
 }
 
-// remembered returns the edges that are not to be forgotten.
+// remembered returns all edges that are not marked for deletion.
 func (b *Tracker) remembered() []fleet.Edge {
 	list := make([]fleet.Edge, 0, len(b.edges))
 	for _, e := range b.edges {

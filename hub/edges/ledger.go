@@ -7,10 +7,11 @@ import (
 	"petiole/internal/fleet"
 )
 
-// The edge keeps the ledger of each export. The hub adds what only it knows (fleet.Export.Carried):
-// the counts of replaced hardware, and losses that the edge's ledger has forgotten.
+// The edge keeps the ledger of each export. The hub adds what only the hub knows
+// (fleet.Export.Carried): the counts of replaced hardware, and losses that are no longer in the
+// edge's ledger.
 
-// sameExport reports whether two descriptions are of one export.
+// sameExport reports whether two descriptions refer to the same export.
 func sameExport(a, b *fleet.Export) bool {
 	if a.Key != "" && b.Key != "" {
 		return a.Key == b.Key
@@ -18,12 +19,12 @@ func sameExport(a, b *fleet.Export) bool {
 	return a.Stream == b.Stream && a.To == b.To
 }
 
-// mergeLedgers completes the ledgers of an edge that is connected, and remembers them.
+// mergeLedgers adds the hub's counts to the ledgers of a connected edge, and records the result.
 func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 	reported := make([]bool, len(e.exports))
 	for i := range is.Exports {
 		x := &is.Exports[i]
-		if x.Ledger != nil && x.Key == "" { // the first export to that stream has the losses
+		if x.Ledger != nil && x.Key == "" { // the losses are listed with the first export to that stream
 			continue
 		}
 		j := slices.IndexFunc(e.exports, func(was fleet.Export) bool { return sameExport(&was, x) })
@@ -35,7 +36,7 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 		switch {
 		case x.Ledger != nil:
 			carry(now, was, x)
-		case was.Key != "" && x.Inferred: // its report is on its way
+		case was.Key != "" && x.Inferred: // the edge's report has not arrived yet
 			l := was.Counts()
 			l.Waiting = x.Waiting
 			x.Key, x.Epoch, x.Carried, x.Provisional = was.Key, was.Epoch, was.Carried, was.Provisional
@@ -65,7 +66,8 @@ func (e *entry) mergeLedgers(now time.Time, is *fleet.Edge) {
 	e.exports = kept
 }
 
-// maxExports bounds the exports that are remembered of an edge beside those that it reports.
+// maxExports bounds the former exports that are kept for an edge, in addition to those that it
+// reports.
 const maxExports = 512
 
 // own returns the losses and refusals that the edge itself has reported.
@@ -77,7 +79,7 @@ func own(x *fleet.Export) fleet.Ledger {
 	return fleet.Ledger{Lost: l.Lost, Refused: l.Refused}
 }
 
-// without returns a ledger less a part of it.
+// without returns the ledger l minus part.
 func without(l fleet.Ledger, part *fleet.Ledger) fleet.Ledger {
 	l.Stored -= min(l.Stored, part.Stored)
 	l.Superseded -= min(l.Superseded, part.Superseded)
@@ -96,18 +98,19 @@ func above(a, b fleet.Count) fleet.Count {
 	return fleet.Count{Msgs: a.Msgs - b.Msgs, Last: a.Last, Heard: a.Heard}
 }
 
-// lateReportAge is the age from which the hub notes when it has heard of a loss or refusal.
+// lateReportAge is the age from which a loss or refusal counts as reported late.
 const lateReportAge = time.Hour
 
-// heard notes when the hub has learned of a count, so that an outage cannot use up the day for
-// which it asks for attention.
+// heard records when the hub learned of a count that was reported late. A loss is flagged for one
+// day, and an outage must not use up that day.
 func heard(now time.Time, c *fleet.Count, before fleet.Count) {
 	if c.Heard = before.Heard; c.Msgs > before.Msgs && now.Sub(c.Last) > lateReportAge {
 		c.Heard = now.Round(0).Truncate(time.Second).UTC()
 	}
 }
 
-// carry adds to a reported ledger what the hub knew before and the edge no longer does.
+// carry adds the counts to a reported ledger that the hub has seen before, but the edge no longer
+// reports.
 func carry(now time.Time, was, x *fleet.Export) {
 	var carried fleet.Ledger
 	if was.Carried != nil {
@@ -115,7 +118,7 @@ func carry(now time.Time, was, x *fleet.Export) {
 	}
 	l, before := *x.Ledger, own(was)
 	forgotten := without(before, &l)
-	if was.Epoch == 0 { // a summary, as older hubs keep it, has all other causes under Dropped
+	if was.Epoch == 0 { // older hubs store a summary, which lists all other causes under Dropped
 		others := l.Lost.Total()
 		others.Msgs -= l.Lost[fleet.Damaged].Msgs + l.Lost[fleet.Rejected].Msgs
 		forgotten.Lost[fleet.Dropped] = above(before.Lost[fleet.Dropped], others)
@@ -130,10 +133,12 @@ func carry(now time.Time, was, x *fleet.Export) {
 	case was.Epoch != x.Epoch:
 		carried.Add(&forgotten)
 	case !was.Provisional:
-		// The edge may be about to find that it was restored, or to count these again after a
-		// power cut. It takes back only what was provisional, or what it can still deliver.
+		// The edge may be about to detect that it was restored, or to count these losses again
+		// after a power cut. So keep them, except for those that the edge can still deliver.
+		// Provisional counts are not kept either.
 		forgotten.Lost[fleet.Unexported], forgotten.Lost[fleet.HubRestored], forgotten.Lost[fleet.HubDeleted] = fleet.Count{}, fleet.Count{}, fleet.Count{}
-		// If its sum has not fallen, it has sent these again or found their true cause.
+		// If the edge's total has not fallen, it has resent these messages or reclassified their
+		// loss.
 		if all := was.Counts(); l.Acknowledged()+carried.Acknowledged() >= all.Acknowledged() {
 			forgotten.Lost[fleet.Rejected], forgotten.Lost[fleet.Damaged] = fleet.Count{}, fleet.Count{}
 		}

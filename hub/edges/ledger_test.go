@@ -20,7 +20,8 @@ func reporting(device string, epoch uint32, dropped, waiting uint64) fleet.Edge 
 	return e
 }
 
-// The hub's count of losses neither falls nor counts twice, whatever happens to the edge.
+// The hub's count of losses never falls and never counts a loss twice, whatever happens to the
+// edge.
 func TestCarry(t *testing.T) {
 	older, inferred, provisional := edge("shop", 0), edge("shop", 0), reporting("U1", 2, 20, 0)
 	older.Exports[0].Lost, inferred.Exports[0].Inferred, provisional.Exports[0].Provisional = 5, true, true
@@ -47,7 +48,7 @@ func TestCarry(t *testing.T) {
 	}
 }
 
-// The backlog of replaced hardware is lost once, also over a restart of the hub.
+// The backlog of replaced hardware counts as lost exactly once, even across a restart of the hub.
 func TestReplacedBacklog(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 2, 40))
 	h.pass(time.Minute, scanInterval)
@@ -64,7 +65,7 @@ func TestReplacedBacklog(t *testing.T) {
 	}
 }
 
-// An older hub knows a newer edge's losses as a sum. They count once when that hub is upgraded.
+// An older hub stores a newer edge's losses as a sum. They count once after that hub is upgraded.
 func TestUpgradedHub(t *testing.T) {
 	summary, is := edge("shop", 0), reporting("U1", 1, 2, 0)
 	summary.Exports[0].Lost = 7
@@ -76,7 +77,8 @@ func TestUpgradedHub(t *testing.T) {
 	}
 }
 
-// Rejected messages are no loss once the edge has sent them again. A restored edge cannot undo them.
+// Rejected messages no longer count as lost once the edge has resent them. Restoring the edge does
+// not clear them.
 func TestRejectedAndSentAgain(t *testing.T) {
 	for stored, want := range map[uint64]uint64{103: 0, 100: 3} {
 		before, after := reporting("U1", 1, 0, 0), reporting("U1", 1, 0, 0)
@@ -90,7 +92,7 @@ func TestRejectedAndSentAgain(t *testing.T) {
 	}
 }
 
-// A loss early in a long outage asks for attention for a day from when the hub hears of it.
+// A loss early in a long outage is flagged for a day from when the hub learns of it.
 func TestLossDuringOutage(t *testing.T) {
 	const day = 24 * time.Hour
 	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 0, 0))
@@ -106,7 +108,8 @@ func TestLossDuringOutage(t *testing.T) {
 	}
 }
 
-// replace links other hardware in the shop, restarts the hub and returns the shop's ledger.
+// replace connects replacement hardware for the edge "shop", restarts the hub and returns the
+// edge's ledger.
 func (h *hub) replace(by fleet.Edge, created time.Time, former ...string) fleet.Ledger {
 	h.edges = []fleet.Edge{by}
 	for range 2 {
@@ -118,7 +121,7 @@ func (h *hub) replace(by fleet.Edge, created time.Time, former ...string) fleet.
 	return h.report(h.now).Edges[0].Exports[0].Counts()
 }
 
-// Replaced hardware that comes back delivers its backlog, and counts once.
+// Replaced hardware that reconnects delivers its backlog, and is counted once.
 func TestHardwareComesBack(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 2, 40))
 	h.pass(time.Minute, scanInterval)
@@ -130,7 +133,7 @@ func TestHardwareComesBack(t *testing.T) {
 	}
 }
 
-// A stream that is deleted at the hub takes the messages of replaced hardware with it.
+// When the hub's stream is deleted, the messages of replaced hardware count as lost.
 func TestStreamOfReplacedHardware(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, reporting("U1", 1, 0, 0))
 	h.pass(time.Minute, scanInterval)

@@ -17,9 +17,9 @@ import (
 	"petiole/sync/transfer"
 )
 
-// Bucket is the name of the key-value bucket, in each account whose streams edges fill. Where
-// these are limited, those of the account are left to it, and its edges are in the bucket of the
-// account that every hub has, behind its name.
+// Bucket is the name of the key-value bucket. Each account that edges write to has one, unless the
+// account has stream limits. The edges of such an account are in the global account's bucket, with
+// the account's name as a key prefix.
 const Bucket = "petiole-edges"
 
 // Stream is the name of the bucket's stream.
@@ -27,15 +27,15 @@ const Stream = "KV_" + Bucket
 
 const (
 	subjectPrefix = "$KV." + Bucket + "."
-	// markerKey is the metadata key that tells the hub's bucket from one of that name that somebody
-	// else has made.
+	// markerKey is the metadata key that distinguishes the hub's bucket from a user's bucket of the
+	// same name.
 	markerKey = "petiole.edges"
 )
 
-// logInterval is after how long trouble with a bucket is logged again.
+// logInterval is the least time between two warnings about the same bucket.
 const logInterval = time.Hour
 
-// bucketAccount returns in whose bucket the edges of an account are.
+// bucketAccount returns the account whose bucket stores the edges of an account.
 func (b *Tracker) bucketAccount(account string) string {
 	if account == accounts.Global {
 		return account
@@ -46,10 +46,10 @@ func (b *Tracker) bucketAccount(account string) string {
 	return account
 }
 
-// put writes changes to the account's bucket, all or none, and returns when they are durable.
+// put writes changes to the account's bucket atomically, and returns when they are durable.
 func (b *Tracker) put(account string, now time.Time, list []change) error {
 	if !b.o.Engine.Serves(account) {
-		return api.ErrNotEnabledForAccount // it rests, and its edges are not connected
+		return api.ErrNotEnabledForAccount // the account is disabled, so its edges are not connected
 	}
 	home, behind := b.bucketAccount(account), ""
 	if home != account {
@@ -65,7 +65,7 @@ func (b *Tracker) put(account string, now time.Time, list []change) error {
 	}
 	passing := errors.Is(err, jetstream.ErrClosed) || errors.Is(err, api.ErrClusterNotAvail)
 	b.refused = b.refused || !passing
-	if errors.Is(err, api.ErrStreamNotFound) { // somebody has deleted it
+	if errors.Is(err, api.ErrStreamNotFound) { // a client has deleted the bucket
 		b.rewriteAll()
 		return err
 	}
@@ -76,7 +76,7 @@ func (b *Tracker) put(account string, now time.Time, list []change) error {
 	return err
 }
 
-// rewriteAll has all edges written again.
+// rewriteAll makes the next scan write all edges again.
 func (b *Tracker) rewriteAll() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -103,7 +103,7 @@ func (b *Tracker) load() {
 
 func (b *Tracker) read(account, key string, at time.Time, value []byte) {
 	now := b.started.Round(0)
-	past := func(t time.Time) time.Time { // the clock may have been ahead then
+	past := func(t time.Time) time.Time { // the clock may have been ahead when the record was written
 		if t.After(now) {
 			return now
 		}
@@ -128,7 +128,7 @@ func (b *Tracker) read(account, key string, at time.Time, value []byte) {
 	} else if was.Account != "" {
 		key = strings.TrimPrefix(key, tokens(was.Account)+".")
 	}
-	if had := b.edges[idOf(&was)]; had != nil && had.wrote.After(at) { // from before the account had limits, or none
+	if had := b.edges[idOf(&was)]; had != nil && had.wrote.After(at) { // an older record, from before the account's limits were added or removed
 		return
 	}
 	e := &entry{edge: was, stored: was, key: key, wrote: at, curve: fleet.CurveOf(at, was.History)}
@@ -137,8 +137,8 @@ func (b *Tracker) read(account, key string, at time.Time, value []byte) {
 	b.edges[idOf(&was)] = e
 }
 
-// markOffline makes of an edge as it was kept what is known of it now. One that was connected then was
-// so until the hub stopped.
+// markOffline adjusts an entry that was loaded from the bucket. An edge that was stored as online
+// is assumed to have stayed connected until the hub stopped.
 func (e *entry) markOffline(stopped time.Time) {
 	if !e.edge.Online {
 		return
@@ -160,7 +160,7 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// Guard returns a sink that lets edges export to all streams but the bucket.
+// Guard wraps a sink so that edges cannot export to the bucket's stream.
 func Guard(s transfer.Sink) transfer.Sink { return guard{s} }
 
 type guard struct{ transfer.Sink }

@@ -7,15 +7,17 @@ import (
 	"petiole/internal/fleet"
 )
 
-// maxReplaced bounds the former machines that an export tells apart. Earlier ones stay in the sum.
+// maxReplaced bounds the replaced devices that an export lists individually. Earlier ones remain in
+// its totals.
 const maxReplaced = 8
 
-// inherit takes over the ledgers of the hardware that the edge has replaced. What waited there is
-// lost, and what it took after its last report is unknown.
+// inherit takes over the ledgers of the hardware that the edge has replaced. That hardware's
+// backlog counts as lost. The number of messages that it accepted after its last report is unknown.
 func (e *entry) inherit(now time.Time, former *entry) {
 	for _, old := range former.exports {
 		l := old.Counts()
-		// An export that it no longer reported has passed its backlog on.
+		// An export that the old hardware no longer reported has passed its backlog to another
+		// export.
 		listed := slices.ContainsFunc(former.edge.Exports, func(x fleet.Export) bool { return sameExport(&x, &old) })
 		if listed && !fleet.Omits(fleet.EdgeReplaced.String()) {
 			l.Lost[fleet.EdgeReplaced].Add(l.Waiting, now)
@@ -24,7 +26,7 @@ func (e *entry) inherit(now time.Time, former *entry) {
 		var machines []fleet.Replaced
 		for _, m := range old.Replaced {
 			machine.Ledger = without(machine.Ledger, &m.Ledger)
-			if m.ID == e.edge.ID { // it is back, and reports these counts itself
+			if m.ID == e.edge.ID { // that device is back, and reports these counts itself
 				l = without(l, &m.Ledger)
 			} else {
 				machines = append(machines, m)
@@ -50,7 +52,7 @@ func (e *entry) inherit(now time.Time, former *entry) {
 	former.exports, e.wrote = nil, time.Time{} // the bucket gets both changes in one write
 }
 
-// show puts an export that the hub has changed into the edge's description.
+// show copies an export that the hub has changed into the edge's description.
 func (e *entry) show(x *fleet.Export) {
 	e.edge.Exports = slices.Clone(e.edge.Exports) // earlier reports share the list
 	if i := slices.IndexFunc(e.edge.Exports, func(y fleet.Export) bool { return sameExport(&y, x) }); i >= 0 {
@@ -60,8 +62,8 @@ func (e *entry) show(x *fleet.Export) {
 	}
 }
 
-// countDeleted counts the messages of replaced hardware as lost if the hub's stream is younger than the
-// hardware's last link. No edge is left to notice that the stream was deleted.
+// countDeleted counts the messages of replaced hardware as lost if the hub's stream was created
+// after the hardware last connected. No edge is left to notice that the stream was deleted.
 func (e *entry) countDeleted(now time.Time, created func(stream string) time.Time) {
 	for j := range e.exports {
 		x := &e.exports[j]
@@ -82,7 +84,7 @@ func (e *entry) countDeleted(now time.Time, created func(stream string) time.Tim
 	}
 }
 
-// created is [Options.Created].
+// created calls [Options.Created], or its default.
 func (b *Tracker) created(account, stream string) time.Time {
 	if b.o.Created != nil {
 		return b.o.Created(account, stream)
@@ -93,7 +95,8 @@ func (b *Tracker) created(account, stream string) time.Time {
 	return time.Time{}
 }
 
-// inheritReplaced has each invited edge that has linked inherit from the hardware that it has replaced.
+// inheritReplaced makes each replacement edge that has connected inherit from the hardware that it
+// has replaced.
 func (b *Tracker) inheritReplaced(now time.Time, replaced []replacement) {
 	for _, r := range replaced {
 		if former, next := b.edges[r.former], b.edges[r.next]; former != nil && next != nil && !former.gone && !next.gone && !former.edge.Online {
@@ -103,5 +106,5 @@ func (b *Tracker) inheritReplaced(now time.Time, replaced []replacement) {
 	}
 }
 
-// replacement is a device key that another has taken the place of.
+// replacement pairs a replaced device with its successor.
 type replacement struct{ former, next id }

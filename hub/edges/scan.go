@@ -10,22 +10,23 @@ import (
 	"petiole/internal/fleet"
 )
 
-// change is a key of a bucket with its next value.
+// change is one write to a bucket.
 type change struct {
 	key   string
 	value []byte // nil: the key is deleted
-	of    id     // the edge that it is about; empty: the hub
+	of    id     // the edge that it describes; zero for the hub's own key
 	edge  *fleet.Edge
 }
 
-// scan brings histories and buckets up to date; pause is between writes of one edge.
+// scan updates the histories and the buckets. pause is the least time between two writes of one
+// edge.
 func (b *Tracker) scan(now time.Time, pause time.Duration) {
 	b.writing.Lock()
 	defer b.writing.Unlock()
 	r := b.report(now)
 	for account, list := range b.changes(now, &r, pause) {
 		if err := b.put(account, now, list); err != nil {
-			continue // it has been told, and is tried again
+			continue // put has logged it, and the next scan retries
 		}
 		b.mu.Lock()
 		for i := range list {
@@ -38,22 +39,22 @@ func (b *Tracker) scan(now time.Time, pause time.Duration) {
 	}
 }
 
-// markStored notes that the bucket has a change.
+// markStored records that a change has been written to the bucket.
 func (b *Tracker) markStored(now time.Time, c *change) {
 	e := b.edges[c.of]
 	switch {
 	case e == nil:
 	case c.edge == nil && e.gone:
 		delete(b.edges, c.of)
-	case c.edge == nil && c.key == e.key: // it has come back meanwhile
+	case c.edge == nil && c.key == e.key: // the edge has reconnected meanwhile
 		e.key, e.wrote = "", time.Time{}
 	case c.edge != nil:
 		e.stored, e.key, e.wrote, e.stale = *c.edge, c.key, now, false
 	}
 }
 
-// changes returns what the buckets are to get now, by account: what matters most first, as much
-// as the budget has.
+// changes returns the writes that are due, by account. It takes the most urgent first, until the
+// rate limit is reached.
 func (b *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) map[string][]change {
 	type candidate struct {
 		e    *entry
@@ -98,7 +99,7 @@ func (b *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) m
 			break
 		}
 		id, at := idOf(&is), key(&is)
-		if c.e.key != "" && c.e.key != at { // it has another name now
+		if c.e.key != "" && c.e.key != at { // the edge was renamed
 			list[id.account] = append(list[id.account], change{key: c.e.key, of: id})
 		}
 		list[id.account] = append(list[id.account], change{key: at, value: doc, of: id, edge: c.is})
@@ -106,7 +107,7 @@ func (b *Tracker) changes(now time.Time, r *fleet.Report, pause time.Duration) m
 	return list
 }
 
-// trim leaves out what is unknown before the first value.
+// trim drops the unknown samples at the start of a history.
 func trim(history []*int64) []*int64 {
 	for len(history) > 0 && history[0] == nil {
 		history = history[1:]
@@ -114,16 +115,16 @@ func trim(history []*int64) []*int64 {
 	return history
 }
 
-// hubKey is where the bucket of the account that every hub has keeps the hub itself.
+// hubKey is the key of the hub's own heartbeat, in the bucket of the global account.
 const hubKey = "hub"
 
-// heartbeat is what the hub notes of itself.
+// heartbeat is the hub's record of itself.
 type heartbeat struct {
-	Time time.Time `json:"time"` // when the hub was known to run
+	Time time.Time `json:"time"` // when the hub was last known to be running
 	fleet.Hub
 }
 
-// writeHeartbeat notes that the hub runs, with its history.
+// writeHeartbeat records that the hub is running, together with its history.
 func (b *Tracker) writeHeartbeat(now time.Time) {
 	hub := heartbeat{Time: now.Round(0), Hub: b.o.Hub()}
 	b.mu.Lock()

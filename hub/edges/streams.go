@@ -10,7 +10,8 @@ import (
 	"petiole/internal/jetstream"
 )
 
-// Streams describes the streams that the edges fill, sorted. measure is like [Measure].
+// Streams describes the streams that the edges write to, sorted by account and name. measure works
+// like [Measure].
 func Streams(of []fleet.Edge, measure func([]fleet.Stream) []fleet.Stream) []fleet.Stream {
 	rates := map[fleet.Stream]float64{}
 	for i := range of {
@@ -35,7 +36,7 @@ func Streams(of []fleet.Edge, measure func([]fleet.Stream) []fleet.Stream) []fle
 	return slices.CompactFunc(list, func(a, b fleet.Stream) bool { return order(a, b) == 0 })
 }
 
-// Measure returns those of the streams that the engine leads, with their sizes.
+// Measure returns the sizes of the given streams. It omits streams that the engine does not lead.
 func Measure(e *jetstream.Engine, streams []fleet.Stream) (led []fleet.Stream) {
 	for _, s := range streams {
 		if st, ok := e.StreamOf(cmp.Or(s.Account, accounts.Global), s.Name); ok && st.Leading() {

@@ -1,6 +1,6 @@
-// Package edges is what a hub remembers of every edge that was ever linked: how it fares, or how
-// it fared when it was last heard of. The memory is a key-value bucket, which clients may read
-// and watch as any other, and only the hub writes.
+// Package edges tracks the health of every edge that has ever connected to a hub. For an offline
+// edge it keeps the last known state. The data is stored in a key-value bucket that only the hub
+// writes. Clients may read and watch it like any other bucket.
 package edges
 
 import (
@@ -20,45 +20,47 @@ import (
 	"petiole/internal/jetstream"
 )
 
-// Options are what a Book is made of.
+// Options configure a Tracker.
 type Options struct {
 	Engine *jetstream.Engine
 	Links  func(now time.Time) []fleet.Edge // describes the edges that are connected
 	Hub    func() fleet.Hub                 // describes the hub itself
-	// Refused returns why the edge with a device key is not let in, if it asks to be (nil: none does).
+	// Refused returns the reason why the edge with this device key is being refused, or "". It may
+	// be nil.
 	Refused func(device string) string
-	// Orphaned decides [fleet.Edge.Orphaned] (nil: a single hub).
+	// Orphaned computes [fleet.Edge.Orphaned]. It is nil on a single hub.
 	Orphaned func(*fleet.Edge) bool
-	// Devices returns the edges that were invited (nil: there are none).
+	// Devices returns the invited edges. It may be nil.
 	Devices func() []devices.Device
-	// Created returns when a stream of the hub was created; zero if there is none (nil: ask Engine).
+	// Created returns the creation time of a stream of the hub, or zero if it does not exist. If
+	// Created is nil, the tracker asks Engine.
 	Created func(account, stream string) time.Time
-	// Buckets store the book (nil: those of Engine).
+	// Buckets persists the tracker's data. If it is nil, the tracker uses the streams of Engine.
 	Buckets Buckets
-	// Started is since when edges can connect (zero: now).
+	// Started is when the hub began to accept edges. Zero means now.
 	Started time.Time
 	Log     *slog.Logger
 }
 
 const (
-	// scanInterval is how often the edges are looked at for what is to be kept.
+	// scanInterval is how often the tracker checks the edges for changes to persist.
 	scanInterval = 2 * time.Second
-	// heartbeatInterval is how often the hub notes that it runs.
+	// heartbeatInterval is how often the hub records that it is running.
 	heartbeatInterval = time.Minute
-	// maxEdges bounds how many are remembered: a login lets in any number of device keys. Those
-	// that were silent for longest are forgotten first.
+	// maxEdges bounds the number of tracked edges, because one login admits any number of device
+	// keys. The edges that have been offline longest are evicted first.
 	maxEdges = 20_000
-	// writeRate and writeBurst bound what is written, in octets (a second). When all edges change
-	// at once, the bucket is some minutes behind what the hub itself tells.
+	// writeRate (bytes per second) and writeBurst (bytes) limit the writes to the buckets. When all
+	// edges change at once, the bucket lags some minutes behind the hub's own report.
 	writeRate, writeBurst = 12 << 10, 512 << 10
 )
 
-// id is what an edge is known by. Somebody may have the same device key in two accounts.
+// id identifies an edge. The same device key may be used in two accounts.
 type id struct{ account, device string }
 
 func idOf(e *fleet.Edge) id { return id{cmp.Or(e.Account, accounts.Global), e.ID} }
 
-// Tracker is a hub's memory of its edges. All methods may be called from any goroutine.
+// Tracker holds the last known state of a hub's edges. It is safe for concurrent use.
 type Tracker struct {
 	o       Options
 	log     *slog.Logger
@@ -68,17 +70,17 @@ type Tracker struct {
 	done    chan struct{}
 
 	writing       sync.Mutex           // held while buckets are written
-	failed        map[string]time.Time // when trouble with an account's bucket was logged
+	failed        map[string]time.Time // when a write error was last logged, by account
 	refused       bool                 // a bucket has refused a write since the last flush
-	lastHeartbeat time.Time            // when the hub noted last that it runs
+	lastHeartbeat time.Time            // when the last heartbeat was written
 
-	mu      sync.Mutex // guards what follows, and is held without I/O
-	stopped time.Time  // when the hub was last known to run before
+	mu      sync.Mutex // guards the fields below; never held during I/O
+	stopped time.Time  // when the hub was last known to be running before this start
 	edges   map[id]*entry
-	curve   fleet.Curve // how many were silent or behind
+	curve   fleet.Curve // the history of the number of silent or lagging edges
 }
 
-// Open reads what is remembered, and returns a book that is kept from now on until Close.
+// Open reads the buckets, and returns a tracker that updates them until Close.
 func Open(o Options) *Tracker {
 	b := newTracker(o, time.Now())
 	ctx, cancel := context.WithCancel(context.Background())
@@ -114,22 +116,22 @@ func newTracker(o Options, now time.Time) *Tracker {
 	if !o.Started.IsZero() {
 		b.started = o.Started
 	}
-	if b.stopped.After(b.started) { // another node kept the book meanwhile
+	if b.stopped.After(b.started) { // another node ran the tracker meanwhile
 		b.stopped = time.Time{}
 	}
 	return b
 }
 
-// Peek returns the report of a book that is read for this purpose, and never written.
+// Peek reads the buckets and returns a report, without writing anything.
 func Peek(o Options) fleet.Report { return newTracker(o, time.Now()).Report() }
 
-// Abandon stops without writing, because another node keeps the book.
+// Abandon stops the tracker without a final write. Call it when another node has taken over.
 func (b *Tracker) Abandon() {
 	b.cancel()
 	<-b.done
 }
 
-// Close notes how the edges are, and stops.
+// Close stops the tracker, and persists the edges' current state.
 func (b *Tracker) Close() {
 	b.Abandon()
 	b.flush(time.Now())
@@ -151,7 +153,7 @@ func (b *Tracker) flush(now time.Time) {
 	}
 }
 
-// Report returns how all edges fare, the worst first.
+// Report returns the health of all edges, the worst first.
 func (b *Tracker) Report() fleet.Report {
 	r := b.report(time.Now())
 	b.mu.Lock()
@@ -191,7 +193,7 @@ func (b *Tracker) report(now time.Time) fleet.Report {
 	return r
 }
 
-// observe takes in what is known of the edges that are connected; the others are not.
+// observe records the state of the connected edges, and marks all others as offline.
 func (b *Tracker) observe(now time.Time, links []fleet.Edge) {
 	online := make(map[id]bool, len(links))
 	for i := range links {
@@ -212,7 +214,7 @@ func (b *Tracker) observe(now time.Time, links []fleet.Edge) {
 	}
 }
 
-// evictIfFull forgets the edge that was silent for longest, if there are too many.
+// evictIfFull drops the edge that has been offline longest, if maxEdges is reached.
 func (b *Tracker) evictIfFull() {
 	if len(b.edges) < maxEdges {
 		return
@@ -227,9 +229,9 @@ func (b *Tracker) evictIfFull() {
 	delete(b.edges, at)
 }
 
-// devices returns when invited edges were shut out (zero: they are not), and which have replaced
-// which. A replaced edge stays until its successor has linked, so that a shop never drops out of
-// the list.
+// devices returns the revocation time of each invited edge (zero if not revoked), and which devices
+// have replaced which. A replaced edge stays listed until its successor has connected, so that a
+// site never drops out of the list.
 func (b *Tracker) devices() (revoked map[id]time.Time, replaced []replacement) {
 	if b.o.Devices == nil {
 		return nil, nil
@@ -245,11 +247,11 @@ func (b *Tracker) devices() (revoked map[id]time.Time, replaced []replacement) {
 	return revoked, slices.DeleteFunc(replaced, func(r replacement) bool { _, current := revoked[r.former]; return current })
 }
 
-// key is where the bucket has an edge: name and device, so that "store-42.*" finds it whatever
-// machine it is.
+// key returns an edge's key in the bucket: its name and its device key. So "store-42.*" matches the
+// edge even after its hardware is replaced.
 func key(e *fleet.Edge) string { return strings.TrimPrefix(tokens(e.Name)+"."+e.ID, ".") }
 
-// tokens makes of a name what may be in the key of a bucket.
+// tokens converts a name into valid tokens of a bucket key.
 func tokens(name string) string {
 	name = strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("-_=/.", r) {

@@ -27,7 +27,7 @@ import (
 // patience bounds waits that are expected to succeed.
 const patience = time.Minute
 
-// hub is a broker with an engine and a book, whose edges are made up.
+// hub is a broker with an engine and a tracker. Its edges are fake.
 type hub struct {
 	*Tracker
 	t      testing.TB
@@ -58,7 +58,7 @@ func startHub(t testing.TB, dir string, now time.Time, edges ...fleet.Edge) *hub
 	return h
 }
 
-// open begins a book on what the engine has.
+// open starts a tracker on the engine's buckets.
 func (h *hub) open() {
 	h.Tracker = newTracker(Options{
 		Engine: h.engine, Hub: func() fleet.Hub { return fleet.Hub{Name: "hub"} },
@@ -82,7 +82,7 @@ func (h *hub) stop() {
 	}
 }
 
-// pass has time go by in steps.
+// pass advances the time by d, and scans after each step.
 func (h *hub) pass(d, step time.Duration) {
 	for end := h.now.Add(d); h.now.Before(end); {
 		h.now = h.now.Add(step)
@@ -130,7 +130,7 @@ func (h *hub) find(t testing.TB, name string) fleet.Edge {
 	return fleet.Edge{}
 }
 
-// What the bucket has outlives the hub, and clients read it as any other.
+// The bucket survives a restart of the hub, and clients read it like any other.
 func TestBucket(t *testing.T) {
 	late := edge("late", 70)
 	late.Exports[0].Oldest = noon.Add(-time.Hour)
@@ -155,7 +155,7 @@ func TestBucket(t *testing.T) {
 		t.Error(err)
 	}
 
-	// One leaves, and the hub is killed half an hour later.
+	// One edge disconnects, and the hub is killed half an hour later.
 	h.edges = h.edges[:2]
 	h.pass(30*time.Minute, 10*time.Second)
 	left := h.find(t, "late").Seen
@@ -184,7 +184,7 @@ func TestBucket(t *testing.T) {
 	}
 }
 
-// What was kept while the hub's clock was ahead does not keep it from going on.
+// Records written while the hub's clock was ahead do not block later updates.
 func TestClockWasAhead(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon.AddDate(9, 0, 0), edge("a", 0))
 	h.pass(2*heartbeatInterval, scanInterval)
@@ -201,7 +201,7 @@ func TestClockWasAhead(t *testing.T) {
 	}
 }
 
-// Whoever deletes the bucket, or gives it subjects, gets it back as it was.
+// The hub restores the bucket after a client has deleted it or given it subjects.
 func TestBucketIsRecreated(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, edge("a", 0))
 	h.pass(10*time.Second, scanInterval)
@@ -217,7 +217,7 @@ func TestBucketIsRecreated(t *testing.T) {
 	}
 }
 
-// An account whose streams are limited keeps all of them for itself.
+// The bucket does not count against an account with stream limits.
 func TestLimitedAccounts(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon)
 	h.engine.SetAccounts(map[string]engine.AccountLimits{"NORTH": {MaxStreams: 1}, "SOUTH": {}})
@@ -242,12 +242,12 @@ func TestLimitedAccounts(t *testing.T) {
 		t.Errorf("after a restart: %+v", r.Edges)
 	}
 	h.pass(5*time.Minute, scanInterval)
-	if keys, err := h.bucket(t).Keys(t.Context()); err != nil || len(keys) != 2 { // with the hub
+	if keys, err := h.bucket(t).Keys(t.Context()); err != nil || len(keys) != 2 { // including the hub's own key
 		t.Errorf("%v, %v", keys, err)
 	}
 }
 
-// Hardware that another has replaced is forgotten, one that was shut out is not.
+// A replaced device is dropped from the list. A revoked one is not.
 func TestDevices(t *testing.T) {
 	h := startHub(t, t.TempDir(), noon, edge("old", 0), edge("out", 0))
 	h.pass(20*time.Second, scanInterval)
@@ -266,7 +266,7 @@ func TestDevices(t *testing.T) {
 			t.Errorf("revoked: %v, want %v", revoked, want)
 		}
 	}
-	expect("UOLD") // its successor has not linked yet
+	expect("UOLD") // its successor has not connected yet
 	h.edges = append(h.edges, edge("new", 0))
 	h.pass(20*time.Second, scanInterval)
 	expect("UNEW")
@@ -275,7 +275,7 @@ func TestDevices(t *testing.T) {
 	}
 }
 
-// Whoever is not coming back is forgotten when somebody says so, and only then.
+// An offline edge is dropped only when the operator asks for it.
 func TestForget(t *testing.T) {
 	twin := edge("shop", 0)
 	twin.ID = "UTWIN"
@@ -299,7 +299,7 @@ func TestForget(t *testing.T) {
 	}
 }
 
-// What was lost adds up over restarts of the edge.
+// Losses add up across restarts of the edge.
 func TestLost(t *testing.T) {
 	var e entry
 	hear := func(now time.Time, lost uint64) fleet.Export {
@@ -319,7 +319,7 @@ func TestLost(t *testing.T) {
 	}
 }
 
-// An edge that has just come has not told yet what it has lost, nor of all its exports.
+// An edge that has just connected has not yet reported its losses, nor all its exports.
 func TestLostOverConnections(t *testing.T) {
 	var e entry
 	for i, s := range []struct {
@@ -378,8 +378,8 @@ func TestGuard(t *testing.T) {
 	}
 }
 
-// What 2,000 edges cost the hub, with a twentieth of them coming, going and falling behind all the
-// time.
+// Measures the hub's cost for 2,000 edges, of which 5% are always connecting, disconnecting or
+// lagging.
 func TestManyEdges(t *testing.T) {
 	const many = 2000
 	var all []fleet.Edge

@@ -41,8 +41,8 @@ func TestBlockedStreamDelaysNothingElse(t *testing.T) {
 
 func small(o *gateway.Options) { o.MaxPending = 1 << 20 }
 
-// flood publishes messages of 4,000 bytes as fast as the node reads them. It does without nats.go,
-// whose locks stop the simulated time while it is held back.
+// flood publishes messages of 4,000 bytes as fast as the node reads them. It avoids nats.go, whose
+// mutexes would stop the simulated clock under backpressure.
 func (n *node) flood(subject string, count int) {
 	n.floodEach(count, func(int) string { return subject })
 }
@@ -58,7 +58,7 @@ func (n *node) floodEach(count int, subject func(i int) string) {
 	}
 }
 
-// Whatever is slow, the publisher in the other cluster waits for it.
+// The publisher in the other cluster waits for every kind of slow receiver.
 func TestSlowReceiversLoseNothing(t *testing.T) {
 	const count = 2000 // eight times MaxPending
 	for _, slow := range []string{"line", "stream", "stream behind a route", "route"} {
@@ -93,7 +93,8 @@ func TestSlowReceiversLoseNothing(t *testing.T) {
 	}
 }
 
-// A connection outlasts a cut of the write deadline. After a longer one its queue counts as dropped.
+// A connection survives a partition as long as the write deadline. After a longer one, its queued
+// messages count as dropped.
 func TestCutLosesMessagesOnlyAfterTheDeadline(t *testing.T) {
 	const count = 1000
 	for _, cut := range []time.Duration{9 * time.Second, 20 * time.Second} {
@@ -111,7 +112,8 @@ func TestCutLosesMessagesOnlyAfterTheDeadline(t *testing.T) {
 	}
 }
 
-// The way behind the gateway is so slow that one wait for it lasts longer than the write deadline.
+// The route beyond the gateway is so slow that one wait for it lasts longer than the write
+// deadline.
 func TestSlowSecondHopLosesNothing(t *testing.T) {
 	const count = 700
 	for _, stream := range []bool{false, true} {
@@ -140,7 +142,7 @@ func TestSlowSecondHopLosesNothing(t *testing.T) {
 	}
 }
 
-// A line is so thin that its buffers make one write last longer than the write deadline.
+// The connection is so slow that one buffered write lasts longer than the write deadline.
 func TestThinLineLosesNothing(t *testing.T) {
 	const count = 300
 	simulate(t, []string{"a1"}, func(t *testing.T, w *world) {
@@ -153,8 +155,8 @@ func TestThinLineLosesNothing(t *testing.T) {
 	})
 }
 
-// bufferedNetwork dials connections that carry 16 KB a second. Like a socket's, their buffer takes more
-// only when much of it is free.
+// bufferedNetwork dials connections that carry 16 KB a second. As with a socket, a write unblocks
+// only when much of the buffer is free.
 type bufferedNetwork struct{ peering.Network }
 
 func (n bufferedNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
@@ -181,7 +183,8 @@ func (c *bufferedConn) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Each cluster republishes into a slow stream of the other, so each stream's queue is held back for the other.
+// Each cluster republishes into a slow stream of the other, so the two streams' queues wait for
+// each other.
 func TestCrossedRepublishingLosesNothing(t *testing.T) {
 	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
 		const count = 800
@@ -206,7 +209,8 @@ func TestCrossedRepublishingLosesNothing(t *testing.T) {
 	})
 }
 
-// A burst fills the route to a node that hangs. Its account waits, keeps its order and loses nothing.
+// A burst fills the route to a hung node. The burst's account waits, and its messages are neither
+// reordered nor lost.
 func TestFullRouteDelaysNoOtherAccount(t *testing.T) {
 	const count = 2000
 	simulate(t, nil, func(t *testing.T, w *world) {

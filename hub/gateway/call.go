@@ -10,7 +10,7 @@ import (
 	"petiole/internal/broker"
 )
 
-// Clusters lists the connected clusters, by name.
+// Clusters returns the names of the connected clusters, sorted.
 func (g *Gateway) Clusters() []string {
 	var names []string
 	for _, o := range *g.connected.Load() {
@@ -50,7 +50,7 @@ func (g *Gateway) Direct(cluster, account string, msg *broker.Msg) bool {
 	})
 }
 
-// OnGone registers fn for the end of a connection that Direct uses. Call it before Start.
+// OnGone registers fn to be called when an outbound connection ends. Call it before Start.
 func (g *Gateway) OnGone(fn func(cluster string)) { g.onGone = fn }
 
 // Serve registers a service for other clusters. Call it before Start.
@@ -58,8 +58,8 @@ func (g *Gateway) Serve(service string, fn func(ctx context.Context, cluster str
 	g.services[service] = fn
 }
 
-// Call asks a service of one node of another cluster. The answer arrives behind that node's
-// catalog and interest. The errors are those of the mesh's Call.
+// Call calls a service on one node of another cluster. The response arrives after that node's
+// catalog and interest. The errors are the same as for the mesh's Call.
 func (g *Gateway) Call(ctx context.Context, cluster, service string, req []byte) ([]byte, error) {
 	o := g.byName(cluster)
 	if o == nil {
@@ -68,8 +68,8 @@ func (g *Gateway) Call(ctx context.Context, cluster, service string, req []byte)
 	return o.calls.Call(ctx, service, req)
 }
 
-// Settle waits until every node that has dialled this one has its present catalog and interest,
-// or is gone.
+// Settle waits until every node that has dialled this node has received its current catalog and
+// interest, or has disconnected.
 func (g *Gateway) Settle(ctx context.Context) error {
 	all := g.accepted()
 	errs := make([]error, len(all))

@@ -10,7 +10,7 @@ import (
 	"petiole/internal/subject"
 )
 
-// Stream is an entry of a cluster's catalog. Nobody may change Subjects.
+// Stream is an entry of a cluster's catalog. Subjects is read-only.
 type Stream struct {
 	Account  string   `json:"account"`
 	Name     string   `json:"name"`
@@ -23,7 +23,7 @@ type Stream struct {
 type RemoteStream struct {
 	Stream
 	Cluster   string
-	Connected bool // false: the cluster is away, and this is from its last catalog
+	Connected bool // false if the cluster is disconnected; the entry is then from its last catalog
 }
 
 type streamID struct{ account, name string }
@@ -31,14 +31,14 @@ type streamID struct{ account, name string }
 // catalog lists the streams of one cluster.
 type catalog map[streamID]Stream
 
-// catalogChange is the document of peering.TypeCatalog.
+// catalogChange is the JSON content of a peering.TypeCatalog frame.
 type catalogChange struct {
 	Reset  bool     `json:"reset,omitempty"` // Put is the whole catalog
 	Put    []Stream `json:"put,omitempty"`
 	Delete []Stream `json:"delete,omitempty"`
 }
 
-// diff returns the change from old to now. A nil old stands for any catalog.
+// diff returns the change from old to now. If old is nil, the change replaces the whole catalog.
 func diff(old, now catalog) catalogChange {
 	change := catalogChange{Reset: old == nil}
 	for id, s := range now {
@@ -89,8 +89,8 @@ func (g *Gateway) applyCatalog(r *remote, change *catalogChange) {
 	g.logDuplicates(change.Put, r)
 }
 
-// logDuplicates reports the streams of a change that exist both here and in r. Two clusters can create
-// the same stream at the same moment. The caller holds the lock.
+// logDuplicates logs the changed streams that exist both in this cluster and in r. Two clusters can
+// create the same stream at the same moment. The caller holds g.mu.
 func (g *Gateway) logDuplicates(changed []Stream, r *remote) {
 	for _, s := range changed {
 		id := streamID{s.Account, s.Name}
@@ -109,8 +109,9 @@ func (g *Gateway) Complete() bool {
 	return len(*g.connected.Load()) >= len(g.remotes)
 }
 
-// Locate returns the other cluster that has a stream. That cluster may be away. Of several it
-// returns the first by name, so that an acknowledgement goes where the delivery came from.
+// Locate returns the other cluster that has a stream. That cluster may be disconnected. If several
+// have the stream, it returns the first by name, so that an acknowledgement goes to the cluster
+// that delivered the message.
 func (g *Gateway) Locate(account, name string) (cluster string, ok bool) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
@@ -122,7 +123,7 @@ func (g *Gateway) Locate(account, name string) (cluster string, ok bool) {
 	return cluster, ok
 }
 
-// Streams lists an account's streams in other clusters, by name and cluster.
+// Streams lists an account's streams in other clusters, sorted by name and cluster.
 func (g *Gateway) Streams(account string) []RemoteStream {
 	return g.remoteStreams(func(a string) bool { return a == account })
 }
@@ -144,8 +145,8 @@ func (g *Gateway) remoteStreams(wanted func(account string) bool) (list []Remote
 	return list
 }
 
-// conflicts describes this cluster's streams that share a name or subjects with another cluster's.
-// Both sides of a cut can create such streams.
+// conflicts describes this cluster's streams that share a name or subjects with a stream of another
+// cluster. Such streams can be created during a network partition.
 func (g *Gateway) conflicts() (texts []string) {
 	g.mu.RLock()
 	own := slices.Collect(maps.Values(g.catalog))

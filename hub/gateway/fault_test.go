@@ -16,7 +16,7 @@ import (
 	"petiole/internal/broker"
 )
 
-// trickle is a network whose outgoing connections read 1,000 octets a second.
+// trickle is a network whose outgoing connections read 1,000 bytes a second.
 type trickle struct{ mesh.Network }
 
 func (n trickle) Dial(ctx context.Context, addr string) (net.Conn, error) {
@@ -31,7 +31,8 @@ func (c trickleConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b[:min(len(b), 10)])
 }
 
-// While interest trickles in, a message reaches all of a cluster's queue groups or none.
+// While the initial interest is still arriving, a message reaches either all of a cluster's queue
+// groups or none.
 func TestNothingCrossesBeforeEnd(t *testing.T) {
 	simulate(t, []string{"a1"}, func(t *testing.T, w *world) {
 		var groups []func() int
@@ -98,7 +99,8 @@ func TestSecuredSingleHubs(t *testing.T) {
 	})
 }
 
-// A node that has lost siblings cannot pass messages on to them.
+// A node that is cut off from its cluster's other nodes cannot forward messages to them, so
+// diallers leave it.
 func TestLeavesIsolatedNode(t *testing.T) {
 	for _, lost := range [][]string{{"a2", "a3"}, {"a3"}} {
 		simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
@@ -117,7 +119,7 @@ func TestLeavesIsolatedNode(t *testing.T) {
 	}
 }
 
-// A resolver may fail at first.
+// The account resolver may fail at first.
 func TestLooksForAccountAgain(t *testing.T) {
 	simulate(t, []string{"a1"}, func(t *testing.T, w *world) {
 		var lookups atomic.Int32

@@ -1,19 +1,20 @@
-// Package gateway connects clusters. Each node dials one node of every other cluster, and sends
-// its clients' messages there if that cluster has announced interest.
+// Package gateway connects clusters. Each node dials one node of every other cluster, and sends its
+// clients' messages there if that cluster has announced interest.
 //
 //	dialler (outbound)                          node dialled (inbound)
-//	  │◄────────────── hello, beats, addresses ──────────────►│
+//	  │◄──────────── hello, heartbeats, addresses ───────────►│
 //	  │◄─── catalog, its whole cluster's interest, end ───────│  then changes of both
 //	  │◄─── pauses of streams and of slow readers ────────────│
 //	  │──── messages, directed messages, calls ──────────────►│
 //
-// A cluster counts as connected from the end of its initial interest. A message that has crossed
-// one gateway never crosses another. A queue group is served in another cluster, the nearest, only
-// if it has no member in this one. A dialler moves on when its node reaches fewer siblings than
-// another does.
+// A cluster counts as connected once its initial interest is complete. A message that has crossed
+// one gateway never crosses another. A queue group is served in another cluster (the nearest) only
+// if it has no member in this one. A dialler switches to another node if that one reaches more
+// nodes of the remote cluster.
 //
-// An inbox is announced on another connection than its request, so the answer may be ready first.
-// Reply subjects therefore cross in mapped form, see [broker.ReplyPrefix]. Clients see the original.
+// The interest in an inbox travels on a different connection than the request, so the reply may be
+// ready first. Reply subjects therefore cross in mapped form, see [broker.ReplyPrefix]. Clients see
+// the original subject.
 package gateway
 
 import (
@@ -33,7 +34,7 @@ import (
 // Options configure a node's gateway. Broker, Interest, Cluster, Name, ID and Listen are required.
 type Options struct {
 	Broker   *broker.Server
-	Interest *mesh.Interest // that of the broker
+	Interest *mesh.Interest // the broker's interest
 	Mesh     *mesh.Mesh     // not started yet; nil if the node has no routes
 	Cluster  string
 	Name, ID string // of this node; the id is new at each start
@@ -41,13 +42,13 @@ type Options struct {
 
 	Network   mesh.Network // nil: TCP
 	Listen    string       // "host:port"
-	Advertise string       // where other clusters reach this node, if not where it seems to be
+	Advertise string       // the address at which other clusters reach this node; empty: derived from Listen
 	Remotes   []Remote     // an entry for this cluster is skipped
-	// RejectUnknown neither accepts nor dials clusters that Remotes does not list.
+	// RejectUnknown makes the gateway neither accept nor dial clusters that Remotes does not list.
 	RejectUnknown bool
 
-	// User and Password are required of nodes that connect, unless both are empty. Password may
-	// be a bcrypt hash.
+	// User and Password are the login that connecting nodes must present, unless both are empty.
+	// Password may be a bcrypt hash.
 	User, Password string
 	// TLS is called for each connection, so that certificates can be renewed; nil: plain TCP.
 	TLS func() *tls.Config
@@ -64,7 +65,7 @@ type Options struct {
 	Timing     mesh.Timing
 }
 
-// Remote says how to reach another cluster. Its further nodes are discovered.
+// Remote describes how to reach another cluster. Its other nodes are discovered.
 type Remote struct {
 	Name   string
 	Routes []mesh.Route
@@ -78,12 +79,12 @@ type Gateway struct {
 	endpoint    *peering.Endpoint
 	replyPrefix string
 	services    peering.Services     // fixed at Start
-	onGone      func(cluster string) // likewise
+	onGone      func(cluster string) // fixed at Start
 	ctx         context.Context
 	cancel      context.CancelFunc
 	wg          sync.WaitGroup
-	wake        chan struct{} // for gossip
-	unknown     sync.Map      // accounts that are not configured: the time of the last lookup, by name
+	wake        chan struct{} // wakes the gossip goroutine
+	unknown     sync.Map      // time of the last lookup, by name of an unknown account
 
 	connected atomic.Pointer[[]*outbound] // by cluster name; replaced under mu
 
@@ -142,7 +143,7 @@ func (g *Gateway) Start() error {
 }
 
 // SetLogins replaces [Options.User], [Options.Password] and the routes of the configured remotes.
-// Connections stay.
+// Existing connections stay open.
 func (g *Gateway) SetLogins(user, password string, remotes []Remote) {
 	g.endpoint.SetLogin(user, password)
 	g.mu.Lock()
@@ -157,8 +158,8 @@ func (g *Gateway) SetLogins(user, password string, remotes []Remote) {
 // Addr returns the address listened on.
 func (g *Gateway) Addr() net.Addr { return g.endpoint.Addr() }
 
-// Close gives the other clusters one beat to read the queued messages, disconnects, and waits for
-// all handlers.
+// Close gives the other clusters one heartbeat interval to read the queued messages. Then it
+// disconnects, and waits for all handlers.
 func (g *Gateway) Close() error {
 	g.mu.Lock()
 	g.running = false

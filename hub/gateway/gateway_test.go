@@ -17,7 +17,8 @@ import (
 
 var requests = flag.Int("requests", 120, "number of requests in TestRepliesFindBack; the long form has 10000")
 
-// One configured address is enough for every node to find every cluster, and to outlive that node.
+// One configured address is enough for every node to find every cluster, even after the node at
+// that address has stopped.
 func TestDiscovery(t *testing.T) {
 	simulate(t, all, func(t *testing.T, w *world) {
 		for name, n := range w.nodes {
@@ -103,7 +104,8 @@ func TestNearestMember(t *testing.T) {
 	})
 }
 
-// Routes are slower than gateways here, so answers are ready before their inbox is known.
+// Routes are slower than gateways here, so a reply is ready before the interest in its inbox has
+// arrived.
 func TestRepliesFindBack(t *testing.T) {
 	simulate(t, all, func(t *testing.T, w *world) {
 		askers := slices.Concat(as, cs)
@@ -134,7 +136,7 @@ func TestRepliesFindBack(t *testing.T) {
 	})
 }
 
-// Permissions apply to the subject behind the mapping.
+// Permissions apply to the original reply subject, not the mapped one.
 func TestPermissionsOfReplies(t *testing.T) {
 	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
 		a, b := w.nodes["a1"], w.nodes["b1"]
@@ -179,7 +181,8 @@ func TestOnlyWantedMessagesCross(t *testing.T) {
 	})
 }
 
-// Both sides of a cut keep working, and all is reachable within five seconds of its end.
+// Both sides of a partition keep working, and everything is reachable within five seconds after it
+// heals.
 func TestCuts(t *testing.T) {
 	cuts := 20
 	if testing.Short() {

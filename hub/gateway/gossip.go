@@ -19,8 +19,9 @@ const maxAddrs = 32
 // directory holds the gateway addresses that a node knows.
 type directory struct {
 	Self     string   `json:"self"`
-	Siblings []string `json:"siblings,omitempty"` // the other nodes of its cluster
-	// Clusters has only connected clusters, so that one that has gone is forgotten in the end.
+	Siblings []string `json:"siblings,omitempty"` // the other nodes of the sender's cluster
+	// Clusters lists only connected clusters, so that all nodes eventually forget a cluster that is
+	// gone.
 	Clusters map[string][]string `json:"clusters,omitempty"`
 }
 
@@ -31,11 +32,11 @@ func (g *Gateway) poke() {
 	}
 }
 
-// gossip sends the directory to all neighbours after each change, and now and then.
+// gossip sends the directory to all connected nodes, after each change and periodically.
 func (g *Gateway) gossip() {
 	for g.ctx.Err() == nil {
 		peers := g.peers()
-		doc, _ := json.Marshal(g.directory(peers)) // strings only
+		doc, _ := json.Marshal(g.directory(peers)) // cannot fail: only strings
 		for _, o := range *g.connected.Load() {
 			o.out.Send(peering.TypeNodes, doc)
 		}
@@ -43,7 +44,7 @@ func (g *Gateway) gossip() {
 			in.out.Send(peering.TypeNodes, doc)
 		}
 		for _, p := range peers {
-			// A node that fails the call has no gateway, or is told when it comes up again.
+			// If the call fails, the node has no gateway, or gets the directory when it reconnects.
 			g.wg.Go(func() { _, _ = g.o.Mesh.Call(g.ctx, p.Name, gossipService, doc) })
 		}
 		peering.Sleep(g.ctx, g.o.Timing.Beat/20) // changes come in bursts
@@ -95,8 +96,8 @@ func (g *Gateway) onSiblingGossip(_ context.Context, from string, req []byte) ([
 	return nil, nil
 }
 
-// onRemoteGossip takes the directory of another cluster's node. The node that this one has dialled
-// is the authority on its cluster.
+// onRemoteGossip handles the directory of a node in another cluster. For that cluster's addresses,
+// the node that this node has dialled is authoritative.
 func (g *Gateway) onRemoteGossip(l *link, d *directory) {
 	addrs := slices.Sorted(slices.Values(append(d.Siblings, l.hello.Addr)))
 	g.mu.Lock()
@@ -114,7 +115,8 @@ func (g *Gateway) onRemoteGossip(l *link, d *directory) {
 	}
 }
 
-// hintLocked takes any node's view of a cluster, and starts to dial a new cluster.
+// hintLocked records a cluster's addresses as reported by any node. It starts to dial the cluster
+// if it is new.
 func (g *Gateway) hintLocked(cluster string, addrs []string) {
 	if len(addrs) == 0 || cluster == g.o.Cluster || !g.allows(cluster) {
 		return
@@ -132,8 +134,9 @@ func (g *Gateway) hintLocked(cluster string, addrs []string) {
 	}
 }
 
-// learn adds a view's addresses. The dialled node's view replaces them, unless it lacks nodes that
-// were there lately: that node may be the one that is cut off.
+// learn adds reported addresses. A report from the dialled node replaces the known addresses,
+// unless it lists fewer nodes than a recent report: the dialled node may be the one that is cut
+// off.
 func (r *remote) learn(addrs []string, dialled bool) {
 	if len(addrs) >= r.size || dialled && time.Since(r.sized) > forgetAfter {
 		if r.size, r.sized = len(addrs), time.Now(); dialled {

@@ -46,7 +46,7 @@ func (g *Gateway) admit(c *peering.Conn, h *peering.Hello) (answer peering.Hello
 	}, err
 }
 
-// allows reports whether this node talks to a cluster.
+// allows reports whether this node may connect with a cluster.
 func (g *Gateway) allows(cluster string) bool {
 	return !g.o.RejectUnknown || slices.ContainsFunc(g.o.Remotes, func(r Remote) bool { return r.Name == cluster })
 }
@@ -60,7 +60,7 @@ func (in *inbound) serve() {
 	in.run(peering.Session{Frame: in.onFrame, Idle: in.inbox.Flush, OnRead: in.inbox.OnRead, Bulk: true, Silent: in.grace})
 }
 
-// discard counts the messages that the connection's end has left in its queues.
+// discard counts the messages that are still queued when the connection has ended as dropped.
 func (in *inbound) discard() {
 	n := in.inbox.Discard()
 	in.discarded("undelivered", n)
@@ -71,8 +71,8 @@ func (in *inbound) discard() {
 	}
 }
 
-// register sends a new connection the catalog, and its changes from then on. It also starts the
-// connection in the other direction, which answers need.
+// register adds an inbound connection, and sends it the catalog and all later changes. It also
+// starts the connection in the other direction, which replies need.
 func (g *Gateway) register(in *inbound) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -110,8 +110,8 @@ func (in *inbound) onFrame(t peering.Type, content []byte) error {
 	return in.onCommon(t, content)
 }
 
-// deliver publishes a message in this cluster. An answer is published by the node that has asked,
-// because only that one is sure to know the inbox.
+// deliver publishes a message in this cluster. A reply is published by the node that sent the
+// request, because only that node is sure to know the inbox.
 func (in *inbound) deliver(_ peering.Type, p *broker.Publisher, m *broker.Forwarded) {
 	if mutateDelivery(p, m) {
 		return
@@ -125,8 +125,8 @@ func (in *inbound) overflow(account, stream string) {
 	in.g.log.Warn("messages from another cluster are dropped because their stream does not keep up; wait for acknowledgements when publishing", "cluster", in.hello.Cluster, "account", account, "stream", stream)
 }
 
-// account returns a configured account, or nil. An unknown one is logged once. Only its first
-// lookup holds up the connection.
+// account returns a configured account, or nil. An unknown account is logged once. Only its first
+// lookup blocks the connection.
 func (g *Gateway) account(name string) *broker.Account {
 	a, _ := g.o.Broker.Lookup(name)
 	if a != nil {

@@ -7,18 +7,18 @@ import (
 	"petiole/hub/internal/peering"
 )
 
-// link is what outbound and inbound connections have in common.
+// link holds the state that outbound and inbound connections have in common.
 type link struct {
 	g     *Gateway
 	conn  *peering.Conn
-	hello *peering.Hello // of the other node
+	hello *peering.Hello // the other node's hello
 	since time.Time
 	ctx   context.Context
 	end   context.CancelCauseFunc
 	out   *peering.Outbox
 	calls *peering.Calls
-	// view has the addresses of the other node and of the siblings that it reaches. The gateway's
-	// lock guards it.
+	// view holds the addresses of the other node and of the nodes that it reaches in its cluster.
+	// It is guarded by Gateway.mu.
 	view []string
 }
 
@@ -38,7 +38,7 @@ func (l *link) run(s peering.Session) {
 // grace returns how long a silent connection is kept.
 func (l *link) grace() time.Duration { return l.g.o.Timing.Grace(l.g.o.Broker.WriteDeadline()) }
 
-// discarded logs the messages that the connection's end has left in its queues.
+// discarded logs the number of messages that were still queued when the connection ended.
 func (l *link) discarded(kind string, messages int) {
 	if messages > 0 {
 		l.g.log.Warn("messages are dropped because a connection with another cluster has ended; check its node and the network",
@@ -46,7 +46,7 @@ func (l *link) discarded(kind string, messages int) {
 	}
 }
 
-// onCommon takes the frames that travel in both directions.
+// onCommon handles the frames that travel in both directions.
 func (l *link) onCommon(t peering.Type, content []byte) error {
 	if t != peering.TypeNodes {
 		return l.calls.Frame(t, content)

@@ -6,7 +6,7 @@ import (
 	"petiole/internal/broker"
 )
 
-// The faults that a build tag can plant, each with the test that has to find it.
+// The bugs that a build tag can inject, each with the test that must detect it.
 const (
 	sendOn          = iota + 1 // mutant_gatewayloop: TestNoLoops
 	replyByInterest            // mutant_replyinterest: TestRepliesFindBack

@@ -10,8 +10,8 @@ import (
 )
 
 // TestOnlyPermittedPublishesAreRequests sends a message along every path that ends at a subject
-// which another party chose. The service and the handlers are on the caller's node, behind a route
-// and behind a gateway.
+// chosen by another party. The service and the handlers are on the caller's node, across a route
+// and across a gateway.
 func TestOnlyPermittedPublishesAreRequests(t *testing.T) {
 	answeredBy := func(responder, caller string) func(*node, *node, string) func() error {
 		return func(from, at *node, target string) func() error {

@@ -11,18 +11,19 @@ import (
 	"petiole/internal/broker"
 )
 
-// outbound is a connection that this node has dialled. For the broker it is the other cluster.
+// outbound is a connection that this node has dialled. To the broker it represents the other
+// cluster.
 type outbound struct {
 	link
 	*peering.Sender
 	remote *remote
-	token  string      // the cluster in mapped reply subjects
+	token  string      // the cluster's token in mapped reply subjects
 	ready  atomic.Bool // messages may cross
-	reply  []byte      // for mapReply; guarded by the outbox
+	reply  []byte      // buffer for mapReply; guarded by the outbox's lock
 
-	// Of the reading goroutine.
+	// Owned by the reading goroutine.
 	subs    peering.Subscriptions
-	initial map[peering.Key]int // interest before its end; nil afterwards
+	initial map[peering.Key]int // the initial interest until it is complete; then nil
 	finder  *peering.Finder
 }
 
@@ -42,10 +43,10 @@ func newOutbound(g *Gateway, r *remote, c *peering.Conn, h *peering.Hello) *outb
 	return o
 }
 
-// serve runs the connection, and returns why it has ended.
+// serve runs the connection, and returns the reason why it ended.
 func (o *outbound) serve() error {
 	if mutant == sendBeforeEnd {
-		_ = o.activate() // there is no interest that could be wrong
+		_ = o.activate() // cannot fail, because there is no interest yet
 	}
 	o.run(peering.Session{Frame: o.onFrame, Silent: o.onSilence, Heard: func() { o.SetSilent(false) }})
 	o.g.markGone(o)
@@ -92,9 +93,9 @@ func (o *outbound) onFrame(t peering.Type, content []byte) error {
 	return o.onCommon(t, content)
 }
 
-// activate installs the initial interest. Queue groups go in before any message can cross, or one
-// could cross for some of its groups only. Plain subscriptions go in afterwards, because a push
-// consumer starts to deliver as soon as it sees one.
+// activate installs the initial interest. Queue groups are installed before any message can cross,
+// or a message could reach only some of its groups. Plain subscriptions are installed afterwards,
+// because a push consumer starts to deliver as soon as it sees one.
 func (o *outbound) activate() error {
 	if o.initial == nil {
 		return nil
@@ -116,8 +117,8 @@ func (o *outbound) activate() error {
 	return nil
 }
 
-// mapReply returns the form in which a reply subject crosses. Those below $JS stay as they are,
-// because clients parse them.
+// mapReply returns the form in which a reply subject crosses the gateway. Subjects under $JS stay
+// unchanged, because clients parse them.
 func (o *outbound) mapReply(reply []byte) []byte {
 	if len(reply) == 0 || bytes.HasPrefix(reply, []byte("$JS.")) || broker.CrossedGateway(reply) {
 		return reply
@@ -126,7 +127,7 @@ func (o *outbound) mapReply(reply []byte) []byte {
 	return o.reply
 }
 
-// dropping logs the first drop.
+// dropping logs the first dropped message.
 func (o *outbound) dropping(account, stream string) {
 	if stream == "" {
 		o.g.log.Warn("messages for another cluster are dropped because it does not take them; check its load and the network", "cluster", o.hello.Cluster)

@@ -18,22 +18,22 @@ type remote struct {
 	Remote
 	configured bool
 	sent       peering.Traffic
-	dropped    atomic.Uint64 // messages, also those from the cluster that a connection's end has discarded
+	dropped    atomic.Uint64 // dropped messages, including inbound ones that were queued when a connection ended
 
-	// Guarded by the gateway's lock.
-	addrs   []string  // of its nodes, as last heard
-	size    int       // of the largest recent view
-	sized   time.Time // when that was last heard
+	// Guarded by Gateway.mu.
+	addrs   []string  // the last reported addresses of its nodes
+	size    int       // the highest number of nodes in a recent report
+	sized   time.Time // when size was last confirmed
 	seen    time.Time // when it was last connected to this or any other node
 	trouble string    // why it is not connected
 	catalog catalog
 }
 
-// forgetAfter is how long a discovered cluster and its catalog outlive the last sign of it.
+// forgetAfter is how long a discovered cluster and its catalog are kept after it was last seen.
 const forgetAfter = time.Hour
 
-// keepConnected holds a connection to one node of a cluster. It tries the known addresses in turn, from a
-// random one, which spreads the connections over the nodes.
+// keepConnected maintains a connection to one node of a cluster. It tries the known addresses in
+// turn, starting at a random one, which spreads the connections over the nodes.
 func (g *Gateway) keepConnected(r *remote) {
 	var logged time.Time
 	for turn := rand.Uint(); ; turn++ {
@@ -59,8 +59,9 @@ func (g *Gateway) keepConnected(r *remote) {
 	}
 }
 
-// findBetter ends o and returns its successor when another node reaches more of the cluster. It
-// asks only while o's node lacks some. It returns nil if o ends first.
+// findBetter looks for a node that reaches more of the remote cluster than o's node. It then closes
+// o and returns the new connection. It dials only while o's node misses some nodes. It returns nil
+// if o ends first.
 func (g *Gateway) findBetter(o *outbound) *outbound {
 	for peering.Sleep(o.ctx, g.o.Timing.Silence) {
 		for _, to := range g.targets(o.remote) {
@@ -99,7 +100,8 @@ func (g *Gateway) dialNext(r *remote, turn uint) (*outbound, error) {
 	return g.dial(g.ctx, r, targets[turn%uint(len(targets))], 0)
 }
 
-// dial connects to a node that reaches more than so many nodes of its cluster, itself included.
+// dial connects to a node. The node accepts only if it reaches more than reached nodes of its
+// cluster, itself included.
 func (g *Gateway) dial(ctx context.Context, r *remote, to peering.Target, reached int) (*outbound, error) {
 	hello := g.hello()
 	hello.Reached, to.TLS = reached, r.TLS

@@ -23,7 +23,8 @@ func TestMappingsApplyToReplies(t *testing.T) {
 	})
 }
 
-// A dispatcher passes a request on with its reply subject, whose interest is still on its way.
+// A dispatcher forwards a request with its reply subject, before the interest in that subject has
+// arrived.
 func TestSubscribersSeeTheOriginalReply(t *testing.T) {
 	simulate(t, []string{"a1", "b1", "c1"}, func(t *testing.T, w *world) {
 		asker, dispatcher := w.start("a2", nil), w.nodes["b1"].client("line")
@@ -44,7 +45,8 @@ func TestSubscribersSeeTheOriginalReply(t *testing.T) {
 	})
 }
 
-// An inbox that arrives behind its request ends the grace, even if nobody has looked for it.
+// Interest in an inbox that arrives after its request ends the reply's grace period, even if no
+// publisher has checked for it.
 func TestGraceEndsWithTheInbox(t *testing.T) {
 	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
 		a, b := w.nodes["a1"], w.nodes["b1"]
@@ -63,7 +65,7 @@ func TestGraceEndsWithTheInbox(t *testing.T) {
 	})
 }
 
-// The grace begins when a request arrives, not when its stream takes it.
+// The grace period begins when a request arrives, not when its stream accepts it.
 func TestGraceEndsWhileARequestWaits(t *testing.T) {
 	simulate(t, []string{"a1", "b1"}, func(t *testing.T, w *world) {
 		a, b := w.nodes["a1"], w.nodes["b1"]

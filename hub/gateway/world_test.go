@@ -34,7 +34,7 @@ type node struct {
 	name string
 	srv  *broker.Server
 	mesh *mesh.Mesh
-	acc  *broker.Account // LINE
+	acc  *broker.Account // the account LINE
 }
 
 var (
@@ -64,13 +64,13 @@ func simulate(t *testing.T, names []string, test func(t *testing.T, w *world)) {
 	})
 }
 
-// pass lets fake time go by.
+// pass advances the simulated time.
 func pass(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-// rest lets all messages arrive.
+// rest waits until all messages have arrived.
 func rest() { pass(200 * time.Millisecond) }
 
 // start starts a node. Its only configured gateway is a1; all else is discovered.
@@ -148,7 +148,7 @@ func (n *node) listen(user, subject, queue string) func() int {
 	return func() int { return drain(got) }
 }
 
-// claim is listen for a stream's leader.
+// claim is like listen, but subscribes as a stream's leader.
 func (n *node) claim(subject, stream string) func() int {
 	got := make(chan struct{}, 1000)
 	_, err := n.acc.Claim(subject, stream, 1, func(m *broker.Msg) {
@@ -166,14 +166,14 @@ func drain[T any](ch chan T) (n int) {
 	return n
 }
 
-// answer answers requests with the node's name, as a member of a queue group.
+// answer replies to requests with the node's name, as a member of a queue group.
 func (n *node) answer(user, subject string) *nats.Subscription {
 	sub, err := n.client(user).QueueSubscribe(subject, "q", func(m *nats.Msg) { m.Respond([]byte(n.name)) })
 	check(n.t, err)
 	return sub
 }
 
-// ask sends a request from a new connection, and returns the answer or the error's text.
+// ask sends a request from a new connection, and returns the reply or the error's text.
 func (n *node) ask(user, subject string) string {
 	nc := n.dial(user)
 	defer nc.Close()
@@ -186,7 +186,7 @@ func (n *node) ask(user, subject string) string {
 
 var nobody = nats.ErrNoResponders.Error()
 
-// crossed counts the octets that have gone from one cluster to another.
+// crossed returns the number of bytes sent between clusters.
 func (w *world) crossed() (size int64) {
 	for from := range w.nodes {
 		for to := range w.nodes {

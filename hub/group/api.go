@@ -19,13 +19,14 @@ type ID uint64
 // Meta is the group that holds the cluster's own state.
 const Meta ID = 1
 
-// IsMeta reports whether the id is Meta or one that a recovered meta group may take.
+// IsMeta reports whether the id is Meta, or is in the range of recovered meta groups.
 func (id ID) IsMeta() bool { return id < 1<<32 }
 
 // NodeID is a node's number in the cluster.
 type NodeID uint16
 
-// ReplicaID names one life of a group's replica: a random number and the node's number.
+// ReplicaID identifies one incarnation of a group's replica. It consists of a random number and the
+// node's number.
 type ReplicaID uint64
 
 // NewReplicaID returns an unused id for a replica on a node.
@@ -46,8 +47,8 @@ type Lane uint8
 
 // The lanes.
 const (
-	Control Lane = iota // beats, votes and acknowledgements
-	Entries             // entries; [Host.Receive] waits while the log has too much pending
+	Control Lane = iota // heartbeats, votes and acknowledgements
+	Entries             // log entries; [Host.Receive] blocks while too many bytes wait for a sync
 )
 
 // MaxCommand is the size of the largest command, and MaxFrame that of the largest frame.
@@ -56,17 +57,18 @@ const (
 	MaxFrame   = 76 << 20
 )
 
-// Transport connects the hosts. It may lose frames, and must not damage them.
+// Transport connects the hosts. It may lose frames, but must not corrupt them.
 type Transport interface {
-	// Send copies a frame for the other node's [Host.Receive], or drops it.
-	// It is called with locks held, and must neither wait nor call a host.
+	// Send copies a frame for the other node's [Host.Receive], or drops it. It is called with locks
+	// held, and must neither block nor call a host.
 	Send(to NodeID, lane Lane, frame []byte)
 	// Dial connects to the other node's [Host.ServeSnapshot].
 	Dial(ctx context.Context, to NodeID) (net.Conn, error)
 }
 
-// RestoredFile in Options.Dir says that the files come from a backup. The replicas have forgotten
-// their later promises, so Open marks them as lost, and then removes the file.
+// RestoredFile is a marker file in Options.Dir that means that the files come from a backup. The
+// replicas have lost their later votes and acknowledgements, so Open marks them as lost. It then
+// removes the file.
 const RestoredFile = "restored"
 
 // Options configures a host. FS, Dir and Transport are required.
@@ -77,30 +79,32 @@ type Options struct {
 	Log       *slog.Logger
 	// OnFail is called once, on a goroutine of its own, when a write or sync has failed.
 	OnFail func(error)
-	// OnChange says that a group's leader, members or health have changed. It is called on one
-	// goroutine without locks held. It may call [Group.Status], and should not wait.
+	// OnChange is called when a group's leader, members or health have changed. All calls are on
+	// one goroutine, without locks held. It may call [Group.Status], and should not block.
 	OnChange func(ID)
 	// Budget is the size that the log should stay below. The default is 128 MiB.
 	Budget int64
 	// SegmentSize is the length of the log's files. The default is an eighth of Budget.
 	SegmentSize int64
-	// KeepFree is the room that the log leaves on the file system, except for its reserve.
+	// KeepFree is the space that the log leaves free on the file system. Only its reserve may use
+	// that space.
 	KeepFree int64
-	// Full reports that the machines lack room. It is optional, and must not wait.
+	// Full reports whether the state machines lack disk space. It is optional, and must not block.
 	Full func() bool
-	// OnRollback says that a leader remembers entries that this node has synced and lost. The replica
-	// is lost already, and the others need [Host.Forfeit]. It is optional, and called without locks held.
+	// OnRollback is called when a leader knows of entries that this node has synced and then lost.
+	// That replica is already marked as lost; call [Host.MarkAllLost] for the others. OnRollback is
+	// optional, and is called without locks held.
 	OnRollback func(evidence string)
 }
 
 var (
-	// ErrClosed says that the host is closed or the replica is removed.
+	// ErrClosed means that the host is closed or the replica is removed.
 	ErrClosed = errors.New("the replica is closed")
-	// ErrExists says that the node has another replica of the group.
+	// ErrExists means that the node has another replica of the group.
 	ErrExists = errors.New("this node has another replica of the group")
-	// ErrNotFound says that the node has no replica of the group.
+	// ErrNotFound means that the node has no replica of the group.
 	ErrNotFound = errors.New("this node has no replica of the group")
-	// ErrNoSuccessor says that no suitable replica took the leadership.
+	// ErrNoSuccessor means that no suitable replica took over the leadership.
 	ErrNoSuccessor = errors.New("no other replica is ready to lead")
 )
 
@@ -122,36 +126,41 @@ type Status struct {
 	LastTerm uint64
 	Commit   uint64
 	Applied  uint64
-	// CaughtUp: it has applied its leader's commit, and has kept up since. A short election does not end that.
+	// CaughtUp means that the replica has applied its leader's commit index, and has kept up since.
+	// A short election does not reset it.
 	CaughtUp bool
-	// EverCaughtUp: it has been CaughtUp in this run.
+	// EverCaughtUp means that CaughtUp has been true in this run.
 	EverCaughtUp bool
-	// Full: it stays behind because of its [Quota].
+	// Full means that the replica lags because of its [Quota].
 	Full bool
-	// Essential: every majority includes this replica, so it has all committed entries.
+	// Essential means that every majority includes this replica, so it has all committed entries.
 	Essential bool
-	// Lost: the replica has lost records. It is silent until [Host.Join] replaces it.
+	// Lost means that the replica has lost log records. It takes no part in Raft until [Host.Join]
+	// replaces it.
 	Lost bool
-	// Restored: it is lost because its node came from a backup or an older disk.
+	// Restored means that the replica is lost because its node was restored from a backup or an
+	// older disk.
 	Restored bool
-	// Diverged: it is lost because it has committed entries that its leader lacks. They may be the only copy.
+	// Diverged means that the replica is lost because it has committed entries that its leader
+	// lacks. It may have the only copy of them.
 	Diverged bool
-	// Damaged: the machine waits for a snapshot, as after Join. The replica votes but never leads.
+	// Damaged means that the machine waits for a snapshot, as it also does after Join. The replica
+	// votes but never serves.
 	Damaged bool
 	Cause   string // why it is lost or damaged
-	// Changing: the group has learners or a joint configuration, or this leader has yet to reach
-	// what [Group.SetMembers] asked for.
+	// Changing means that the group has learners or a joint configuration, or that this leader has
+	// not yet completed [Group.SetMembers].
 	Changing bool
-	Members  []Member // by id; empty between Join and the first snapshot
+	Members  []Member // sorted by id; empty between Join and the first snapshot
 }
 
-// Member is a replica in a [Status]. Only the leader knows more than Replica and Voter.
+// Member describes a replica in a [Status]. On a follower only Replica and Voter are meaningful.
 type Member struct {
 	Replica   ReplicaID
 	Voter     bool
 	Match     uint64    // its log is known to match the leader's through this index
 	LastHeard time.Time // zero if never
-	Current   bool      // it answers, is healthy and keeps up
+	Current   bool      // it responds, is healthy and keeps up
 	Lost      bool
 	Diverged  bool
 	Damaged   bool // it waits for a snapshot, which may be an ordinary catch-up
@@ -159,7 +168,7 @@ type Member struct {
 
 // Health describes the host's disk.
 type Health struct {
-	Full     bool // the log or the machines lack room
+	Full     bool // the log or the machines lack disk space
 	Slow     bool // a recent sync took more than a second
 	LogBytes int64
 	Syncs    uint64

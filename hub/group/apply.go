@@ -12,17 +12,19 @@ import (
 )
 
 const (
-	// maxApply bounds the weight of one turn's entries, so that other groups get theirs.
+	// maxApply bounds the [weight] of the entries in one Apply call, so that other groups get their
+	// turn.
 	maxApply = 1 << 20
-	// applyThreshold is the weight of entries that a follower applies without waiting for a beat.
+	// applyThreshold is the [weight] of entries that a follower applies without waiting for a
+	// heartbeat.
 	applyThreshold = 32 << 10
-	// A busy machine is asked again after a pause that doubles from minPause to maxPause.
+	// A busy machine is polled with a delay that doubles from minPause to maxPause.
 	minPause, maxPause = time.Millisecond, 32 * time.Millisecond
 )
 
 var errJoined = errors.New("the replica is new and has no snapshot yet")
 
-// applier is the state of a replica's machine.
+// applier tracks the progress and the role of a replica's state machine.
 type applier struct {
 	machine   replication.Machine // set once
 	appliable uint64              // entries through this index are committed, and synced here
@@ -30,21 +32,21 @@ type applier struct {
 	damage    error               // why the machine needs a snapshot
 	leading   uint64              // the term between Lead and Follow, or 0
 	led       uint64              // the term of the last Lead
-	working   bool                // the workers have the group
-	standby   bool                // it must not serve yet
-	released  uint64              // the commit at the last beat or tick
-	busy      bool                // the machine's last answer; it is asked until that changes
-	paused    bool                // it is not asked now
-	pause     time.Duration       // the worker's own
-	tasks     int                 // goroutines that use the machine beside the worker
+	working   bool                // the group is queued for a worker, or has one
+	standby   bool                // the replica must not serve yet
+	released  uint64              // the commit index at the last heartbeat or tick
+	busy      bool                // the last result of Machine.Busy; polled while true
+	paused    bool                // waiting for the next poll of Machine.Busy
+	pause     time.Duration       // the current poll delay; owned by the worker
+	tasks     int                 // goroutines other than the worker that use the machine
 
 	stall stallWatch
 
 	saving    bool
-	saveAfter int64 // the tick before which a failed Save is not repeated
+	saveAfter int64 // the tick before which a failed Save is not retried
 }
 
-// attach decides where a machine goes on, given the results of its Applied.
+// attach determines the index at which a machine resumes, given the results of its Applied method.
 func (g *Group) attach(m replication.Machine, applied uint64, err error) {
 	s := &g.store
 	g.machine, g.applied = m, s.base.index
@@ -54,7 +56,7 @@ func (g *Group) attach(m replication.Machine, applied uint64, err error) {
 	case err != nil:
 		g.setDamage(err)
 	case applied > s.last() && s.flags&replicaRecovered != 0:
-		// The survivor's machine has more than its log had left.
+		// After a recovery, the machine is ahead of what remained of its log.
 		s.base, s.floor = entryID{applied, s.hard.term}, applied
 		s.before, s.slots, s.hard.commit = s.base, nil, applied
 		g.applied, g.appliable, g.last, g.commit = applied, applied, applied, applied
@@ -98,7 +100,8 @@ func (g *Group) setDamage(cause error) {
 	g.abandon(replication.Unknown)
 }
 
-// unable reports that the machine cannot serve. It never serves twice in one term.
+// unable reports whether the machine cannot serve as leader. A machine never serves twice in one
+// term.
 func (g *Group) unable() bool {
 	if g.role == raft.StateLeader {
 		return g.damage != nil || g.led == g.term && g.serving == 0
@@ -106,7 +109,7 @@ func (g *Group) unable() bool {
 	return g.damage != nil || g.fetching
 }
 
-// endTask takes the mutex and ends a task with its last event.
+// endTask takes the mutex, ends a background task and runs the task's final event.
 func (g *Group) endTask(event func()) {
 	g.do(func() {
 		g.tasks--
@@ -125,7 +128,7 @@ func (g *Group) schedule() {
 	}
 }
 
-// nextJob returns what a worker has to do, or nil. Jobs run without the mutex.
+// nextJob returns the next job for a worker, or nil. Jobs run without the mutex.
 func (g *Group) nextJob() func(*Group) {
 	entries := !g.paused && len(g.due()) > 0 && !g.defersApply()
 	switch {
@@ -149,8 +152,8 @@ func (g *Group) nextJob() func(*Group) {
 	return nil
 }
 
-// defersApply reports that entries wait for the next beat. Nobody reads from a stream's follower, so it
-// need not wake a worker for each small one.
+// defersApply reports whether committed entries should wait for the next heartbeat. A stream's
+// follower serves no reads, so it need not wake a worker for each small entry.
 func (g *Group) defersApply() bool {
 	follows := g.role == raft.StateFollower && g.lead != 0 && g.leading == 0 && len(g.submitted) == 0
 	return follows && !g.id.IsMeta() && g.applied >= g.released &&
@@ -167,7 +170,8 @@ func (g *Group) work() bool {
 	return g.takeJob() != nil
 }
 
-// takeJob takes the mutex. Without a job the workers give the group up.
+// takeJob takes the mutex and returns the next job. If there is none, it releases the group from
+// the workers.
 func (g *Group) takeJob() func(*Group) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -177,7 +181,8 @@ func (g *Group) takeJob() func(*Group) {
 	return job
 }
 
-// due returns the entries that wait for the machine, if it may have the first of them.
+// due returns the committed entries that are not applied yet, or nil if the machine must not get
+// the first of them now.
 func (g *Group) due() []slot {
 	span := g.store.span(g.applied, g.appliable)
 	if applyEarly {
@@ -189,10 +194,11 @@ func (g *Group) due() []slot {
 	return span
 }
 
-// detached reports that the log begins behind the machine's next entry.
+// detached reports whether the log no longer holds the machine's next entry.
 func (g *Group) detached() bool { return g.applied < g.store.before.index }
 
-// fromLaterLeader reports that an entry is a later leader's, and has to wait for Follow.
+// fromLaterLeader reports whether an entry is from a later term than the one that the machine leads
+// in. Such an entry must wait for Machine.Follow.
 func (g *Group) fromLaterLeader(e *pb.Entry) bool { return g.leading != 0 && e.GetTerm() > g.leading }
 
 func (g *Group) apply() {
@@ -215,7 +221,8 @@ func (g *Group) apply() {
 		g.Damaged(err)
 		return
 	}
-	// A busy leader may hold its proposers back, so that no further entry would show the stall.
+	// Check again, because a busy leader may block its proposers. No further entry would then
+	// reveal the stall.
 	busy := g.machine.Busy()
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -225,8 +232,8 @@ func (g *Group) apply() {
 	}
 }
 
-// takeEntries takes the mutex and returns one turn's entries. It counts this replica's proposals
-// among them, and their bytes.
+// takeEntries takes the mutex and returns the entries for one Apply call. It also returns the
+// number and the total size of this replica's proposals among them.
 func (g *Group) takeEntries() (entries []replication.Entry, count int, size int64, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -247,7 +254,8 @@ func (g *Group) takeEntries() (entries []replication.Entry, count int, size int6
 	return entries, count, size, nil
 }
 
-// mayLead reports that this replica leads, does not hand over, and its machine has an entry of the term.
+// mayLead reports whether Machine.Lead is due: this replica leads, is not handing over, and has
+// applied an entry of the current term.
 func (g *Group) mayLead() bool {
 	return g.role == raft.StateLeader && g.led != g.term && g.leading == 0 && g.damage == nil && g.successor == 0 &&
 		!g.standby && g.store.id(g.applied).term == g.term

@@ -36,7 +36,7 @@ func BenchmarkWrite(b *testing.B) {
 	}
 }
 
-// thousandGroups makes groups whose leaders are all on the first node.
+// thousandGroups creates groups whose leaders are all on the first node.
 func thousandGroups(b *testing.B) *cluster {
 	c := newCluster(b, 3, 1, true)
 	var wg sync.WaitGroup
@@ -50,7 +50,7 @@ func thousandGroups(b *testing.B) *cluster {
 	return c
 }
 
-// BenchmarkIdle is the work of three hosts for one tick of 1,000 groups.
+// BenchmarkIdle measures the work of three hosts for one tick of 1,000 groups.
 func BenchmarkIdle(b *testing.B) {
 	c := thousandGroups(b)
 	defer c.close()
@@ -62,7 +62,7 @@ func BenchmarkIdle(b *testing.B) {
 	b.ReportMetric(100*float64(cpuTime()-start)/float64(b.Elapsed())/3, "%core/node")
 }
 
-// BenchmarkFailOver is the time from the silence of a node until its 1,000 groups serve again.
+// BenchmarkFailOver measures the time from a node's failure until its 1,000 groups serve again.
 func BenchmarkFailOver(b *testing.B) {
 	for range b.N {
 		b.StopTimer()

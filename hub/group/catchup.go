@@ -3,30 +3,32 @@ package group
 import pb "go.etcd.io/raft/v3/raftpb"
 
 const (
-	freshTicks = 10 // a replica catches up by reaching a commit that is at most so old
-	lagTicks   = 50 // and falls behind if it has not reached one that is so old
-	aloneTicks = 30 // or has had no leader for so long
-	// oldBeats is how many beats without a commit show that the leader has no entries to send.
+	freshTicks = 10 // a replica has caught up when it reaches a commit index that is at most this old
+	lagTicks   = 50 // it lags when it has not reached a commit index that is this old
+	aloneTicks = 30 // it also lags when it has had no leader for this long
+	// oldBeats is the number of heartbeats without a commit hint after which the leader is assumed
+	// to have no entries to send.
 	oldBeats = 3
 )
 
-// catchUp follows whether a replica has reached its leader's commit. Under load that commit moves
-// on all the time, so the replica measures itself against an earlier one.
+// catchUp tracks whether a replica has reached its leader's commit index. Under load that index
+// never stops rising, so the replica compares itself with an earlier value.
 type catchUp struct {
 	reached bool
 	ever    bool   // reached has been true
-	newest  uint64 // the highest commit that a leader has named
+	newest  uint64 // the highest commit index that a leader has sent
 	goal    uint64 // an earlier value of newest, or 0
 	beats   int
-	// Ticks.
+	// The ticks at which goal was set, and at which a leader was last heard.
 	goalSet, heard int64
 }
 
-// observe notes a leader's message.
+// observe records a leader's message.
 func (c *catchUp) observe(m *message, now int64) {
 	c.heard, c.newest = now, max(c.newest, m.commit)
 	if m.kind == pb.MsgHeartbeat {
-		// A beat's commit ends at what the follower has. Older programs do not add their own as the hint.
+		// A heartbeat's commit index is capped at the follower's match index. The hint has the
+		// leader's real one, except from older versions.
 		if c.newest = max(c.newest, m.hint); m.hint == 0 && c.beats < oldBeats {
 			c.beats++
 			return

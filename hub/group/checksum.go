@@ -2,21 +2,22 @@ package group
 
 import "sync"
 
-// replicaChecksum is a checksum of the list of replicas. Every record carries it, so a start notices when
-// damage has taken all records of a replica.
+// replicaChecksum is a checksum of the set of replicas. Every record carries it, so Open notices
+// when damage has destroyed all records of a replica.
 type replicaChecksum struct {
 	mu     sync.Mutex // keeps the sums in the order of their records
 	sum    uint32
 	shares map[ID]uint32
 }
 
-// share returns what a replica adds to the sum.
+// share returns a replica's contribution to the checksum.
 func share(id ID, self ReplicaID) uint32 {
 	const golden = 0x9e3779b97f4a7c15
 	return uint32((uint64(id)*golden^uint64(self))*golden>>32) | 1
 }
 
-// set changes a group's share, and returns the former one. A group without a replica has 0.
+// set changes a group's share, and returns the previous one. A group without a replica has the
+// share 0.
 func (c *replicaChecksum) set(id ID, share uint32) (former uint32) {
 	former = c.shares[id]
 	c.sum += share - former
@@ -26,7 +27,8 @@ func (c *replicaChecksum) set(id ID, share uint32) (former uint32) {
 	return former
 }
 
-// count puts the sum into a record and calls write. A place changes the sum if it is written.
+// count stores the checksum in a record and calls write. A restart point updates the checksum,
+// unless the write fails.
 func (c *replicaChecksum) count(r *record, write func() error) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -13,23 +13,23 @@ import (
 const (
 	chunkHeader  = 8 // length and CRC32C
 	maxChunk     = 256 << 10
-	chunkTimeout = 2 * time.Minute // a machine may checkpoint before it ships
+	chunkTimeout = 2 * time.Minute // long, because a machine may checkpoint before it sends a snapshot
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// chunks frames a snapshot's connection. As a reader and writer it carries the machines' bytes.
-// The source's end with an empty chunk.
+// chunks splits a snapshot's connection into checksummed chunks. Its Read and Write methods carry
+// the machines' bytes. The source ends its data with an empty chunk.
 type chunks struct {
 	conn        net.Conn
-	began       time.Time // set at the source
+	began       time.Time // when the transfer began; set only at the source
 	buf, unread []byte
 	out         []byte
-	err         error // of Read
+	err         error // the sticky error of Read
 }
 
-// deadline bounds the wait for one chunk. A source adds the transfer's time so far, because its
-// receiver may have to remove all that it has stored.
+// deadline returns the deadline for one chunk. The source extends it by the duration of the
+// transfer so far, because the receiver may have to remove everything that it has stored.
 func (c *chunks) deadline() time.Time {
 	if c.began.IsZero() {
 		return time.Now().Add(chunkTimeout)

@@ -71,7 +71,7 @@ func newEntry(id entryID, kind pb.EntryType, data []byte) *pb.Entry {
 
 func hasCommands(e *pb.Entry) bool { return e.GetType() == pb.EntryNormal && len(e.Data) > 0 }
 
-// commands splits an entry, which holds each command behind its length.
+// commands splits an entry into its length-prefixed commands.
 func commands(e *pb.Entry) ([][]byte, error) {
 	if !hasCommands(e) {
 		return nil, nil
@@ -87,7 +87,7 @@ func commands(e *pb.Entry) ([][]byte, error) {
 	return all, readErr(&d)
 }
 
-// decodeConfChange reads the protocol buffer that raft makes of a change of members.
+// decodeConfChange decodes the protocol buffer in which raft encodes a membership change.
 func decodeConfChange(data []byte) (*pb.ConfChangeV2, error) {
 	const transition, change, changeType, changeNode = 1 << 3, 2<<3 | 2, 1 << 3, 2 << 3
 	cc, d := &pb.ConfChangeV2{}, varint.NewReader(data)

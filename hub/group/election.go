@@ -6,22 +6,22 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// turnTicks separates the campaigns of members that miss their leader.
+// turnTicks is the delay between the campaigns of successive voters that have lost their leader.
 const turnTicks = 3
 
 // election shortens the time without a leader. Raft's own timeouts remain as the fallback.
 type election struct {
-	leaderHeard                 int64 // ticks, like all times here
+	leaderHeard                 int64 // a tick, like all times in this struct
 	campaignFrom, campaignUntil int64
-	doubted                     bool // a member misses this leader
+	doubted                     bool // a member has started a pre-vote against this leader
 
-	successor ReplicaID // of a running hand-over
-	passed    bool      // raft knows of it
+	successor ReplicaID // the target of the hand-over in progress, or 0
+	passed    bool      // raft's TransferLeader has been called
 	passBegan int64
-	passAfter int64 // a failed hand-over is not repeated before
+	passAfter int64 // a failed hand-over is not retried before this tick
 }
 
-// The degrees of a replica's reluctance to lead.
+// The degrees of a replica's reluctance to lead. A replica with a lower one is preferred.
 const (
 	willing = iota
 	strained
@@ -62,7 +62,8 @@ func (g *Group) Campaign() {
 	})
 }
 
-// firstElection lets a founder, a sole voter or the last candidate campaign at the start.
+// firstElection starts a campaign at startup if this replica is the first founder, the sole voter
+// or the last candidate.
 func (g *Group) firstElection() {
 	voters, hard := g.conf().Voters, g.store.hard
 	first := len(voters) > 0 && voters[0] == uint64(g.self) && (hard.term == 1 || len(voters) == 1)
@@ -71,8 +72,8 @@ func (g *Group) firstElection() {
 	}
 }
 
-// campaignIn campaigns after a delay, and again with each tick until the term changes: a member
-// that still trusts the leader does not answer.
+// campaignIn campaigns after a delay, and again at each tick until the term changes. The retries
+// are needed because a member that still trusts the leader ignores the request.
 func (g *Group) campaignIn(ticks int64) {
 	g.campaignFrom = g.h.now.Load() + ticks
 	g.campaignUntil = g.campaignFrom + electionTicks
@@ -94,7 +95,8 @@ func (g *Group) tickElection(now int64) {
 			g.missLeader()
 		}
 	case len(g.unsynced)+len(g.unwritten) > 0:
-		// Time stands still while a vote is synced, or slow disks would never finish an election.
+		// The election timer stops while a vote is being synced. Otherwise slow disks would never
+		// finish an election.
 	case g.campaignFrom <= now && now < g.campaignUntil:
 		g.campaign()
 	case g.reluctance() == willing || now%3 == 0:
@@ -106,7 +108,8 @@ func (g *Group) leaderMissed(now int64) bool {
 	return now-g.leaderHeard > idleBeatTicks+electionTicks || g.h.peers.get(g.lead.Node()).missed()
 }
 
-// NodeDown says that the connections to a node have closed. The groups that it led elect at once.
+// NodeDown reports that the connections to a node have closed. The groups that it led start an
+// election at once.
 func (h *Host) NodeDown(node NodeID) {
 	h.peers.get(node).silence.Add(missTicks + 1)
 	for _, g := range h.all() {
@@ -119,7 +122,8 @@ func (h *Host) NodeDown(node NodeID) {
 	h.flush()
 }
 
-// missLeader lets the remaining voters campaign in turn. Their random ids spread the leaders.
+// missLeader forgets the leader, and schedules this replica's campaign. The voters campaign in
+// turn, ordered by reluctance and id. The ids are random, which spreads the leaders over the nodes.
 func (g *Group) missLeader() {
 	turn, own := int64(0), g.reluctance()
 	for _, m := range g.others {
@@ -134,8 +138,8 @@ func (g *Group) missLeader() {
 	g.campaignIn(turn * turnTicks)
 }
 
-// stepPreVote answers a candidate. A member that refuses it for an older log campaigns itself, even
-// if it cannot serve: it then passes on its entries and hands over.
+// stepPreVote responds to a pre-vote. If the candidate's log is older, this replica campaigns
+// itself, even if it cannot serve. In that case it replicates its entries and then hands over.
 func (g *Group) stepPreVote(m *message) {
 	_ = g.raft.Step(&m.raft) // never fails
 	g.doubted = g.role == raft.StateLeader

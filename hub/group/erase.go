@@ -23,15 +23,16 @@ func (g *Group) Erase(ctx context.Context, index uint64) error {
 	return g.h.Erase(ctx)
 }
 
-// restartsFrom takes the mutex and reports whether the place has reached an index.
+// restartsFrom takes the mutex and reports whether the restart point has reached an index.
 func (g *Group) restartsFrom(index uint64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.store.base.index >= index
 }
 
-// Erase overwrites what no replica needs any more, such as the entries of removed ones. It moves all
-// that is needed to new segments, and overwrites or removes the old ones.
+// Erase overwrites the records that no replica needs any more, such as the entries of removed
+// replicas. It copies all needed records to new segments, and overwrites or removes the old
+// segments.
 func (h *Host) Erase(ctx context.Context) error {
 	for upTo := h.wal.Appended(); ; {
 		if done, err := h.erase(ctx, upTo); done {

@@ -15,10 +15,11 @@ import (
 	"petiole/storage/vfs"
 )
 
-// sourceTicks is the silence of a snapshot's source after which the receiver gives up.
+// sourceTicks is how long a snapshot's source may be silent before the receiver gives up.
 const sourceTicks = 30
 
-// roomTicks bounds the pause after a snapshot that found no room, and spaces the warnings.
+// roomTicks bounds the delay after a snapshot has failed for lack of space. It is also the least
+// time between two warnings.
 const roomTicks = 3000
 
 // snapshots is a replica's state as receiver and source of snapshots.
@@ -26,20 +27,20 @@ type snapshots struct {
 	fetching                          bool
 	source                            *peer
 	cancelFetch                       context.CancelFunc
-	unreserve                         func() // of the running fetch, or nil
+	unreserve                         func() // releases the quota reserved for the running fetch; may be nil
 	failures                          int
 	fetchBegan, fetchAfter, warnAfter int64             // ticks
 	received                          *receivedSnapshot // waits for the worker, or is being installed
-	installed                         uint64            // the machine's own index of the last snapshot
+	installed                         uint64            // the machine's applied index in the last installed snapshot
 	generation                        uint64            // changes when the machine's state is damaged or replaced
 	hold                              hold
 }
 
-// receivedSnapshot is a received snapshot.
+// receivedSnapshot is a downloaded snapshot with its Raft metadata.
 type receivedSnapshot struct {
 	replication.Snapshot
 	id   entryID
-	term uint64 // the source's
+	term uint64 // the source's current term
 	conf *pb.ConfState
 }
 
@@ -53,12 +54,13 @@ func (g *Group) tickSnapshots() {
 	if g.damage != nil {
 		g.fetch(0)
 	} else if g.blocked && g.role != raft.StateLeader {
-		g.fetch(g.applied + 1) // the group's state may have shrunk
+		g.fetch(g.applied + 1) // the stream may have shrunk enough for a snapshot to fit
 	}
 }
 
-// fetch gets a snapshot with at least the given index in the background. Any member can be the
-// source, because a machine holds only committed entries. Each is asked twice, the leader first.
+// fetch downloads a snapshot at or above the index need in the background. Any member can be the
+// source, because a machine holds only committed entries. Each source is tried twice, the leader
+// first.
 func (g *Group) fetch(need uint64) {
 	if g.fetching || g.h.now.Load() < g.fetchAfter {
 		return
@@ -110,8 +112,8 @@ func (g *Group) endFetch(err error) {
 	}
 }
 
-// awaitRoom postpones the next fetch. A transfer that failed late waits longer, so that futile
-// copying takes little of the disks' time.
+// awaitRoom postpones the next fetch after a lack of space. The longer the failed transfer took,
+// the longer the delay, so that futile copying takes little disk time.
 func (g *Group) awaitRoom(err error) {
 	now := g.h.now.Load()
 	g.fetchAfter = now + min(1<<min(g.failures, 7)+4*(now-g.fetchBegan), roomTicks)
@@ -119,7 +121,7 @@ func (g *Group) awaitRoom(err error) {
 	if errors.Is(err, ErrQuota) {
 		text = "a replica has reached this node's storage limit, and stays behind. Raise the limit, or purge or move streams; it then continues by itself"
 		g.fetchAfter = now + 1<<min(g.failures, 5) // nothing was copied
-		if !g.blocked {                            // the refusal counts until the next one
+		if !g.blocked {                            // the replica counts as full until after the next attempt
 			g.refusedUntil = g.fetchAfter + 2*electionTicks
 		}
 	}
@@ -137,7 +139,7 @@ func (g *Group) download(ctx context.Context, source ReplicaID, need uint64) (*r
 		}
 		defer g.h.fetches.release()
 	}
-	if g.quota != nil { // it is set before the start
+	if g.quota != nil { // quota is set before Start, so it needs no lock
 		release, err := g.quota.Reserve(ctx, source.Node())
 		if err != nil {
 			return nil, err
@@ -185,8 +187,8 @@ func (a *receivedSnapshot) readTrailer(c *chunks, self ReplicaID) error {
 	return readErr(&d)
 }
 
-// install is the worker's job for a received snapshot. The machine takes it before raft hears of
-// it. A crash in between leaves a machine that is ahead of its log, which is harmless.
+// install is the worker's job for a received snapshot. The machine installs it before raft is told.
+// A crash in between leaves the machine ahead of its log, which is harmless.
 func (g *Group) install() {
 	var a *receivedSnapshot
 	var useful bool
@@ -207,7 +209,7 @@ func (g *Group) install() {
 	index := a.Index()
 	err := a.Install()
 	if err != nil {
-		_ = a.Discard() // Install may have used it up
+		_ = a.Discard() // may fail, because Install may have consumed the snapshot
 	}
 	g.do(func() {
 		g.generation++
@@ -217,13 +219,14 @@ func (g *Group) install() {
 			g.restore(a, index)
 		}
 	})
-	// Until here, a report about the new state looked like one about the old.
+	// Check for damage again: a report about the new state was ignored while the old state counted
+	// as damaged.
 	if _, err := g.machine.Applied(); err != nil {
 		g.Damaged(err)
 	}
 }
 
-// restore lets the log go on behind an installed snapshot.
+// restore makes the log continue after an installed snapshot.
 func (g *Group) restore(a *receivedSnapshot, index uint64) {
 	g.log.Info("installed a snapshot", "index", a.id.index, "from_node", g.source.node)
 	g.damage, g.blocked, g.applied, g.installed = nil, false, a.id.index, index
@@ -234,7 +237,8 @@ func (g *Group) restore(a *receivedSnapshot, index uint64) {
 	if a.id.index <= g.commit {
 		return
 	}
-	// Raft acknowledges the snapshot to its sender. A leader older than the source may lack it.
+	// Raft acknowledges the snapshot to the message's sender. Name the leader only if its term is
+	// not older than the source's, because it may otherwise lack that index.
 	var sender uint64
 	if g.term >= a.term {
 		sender = uint64(g.lead)

@@ -20,7 +20,7 @@ const (
 	maxMessage       = 1 << 20
 	maxInflight      = 256
 	maxInflightBytes = 16 << 20
-	repeatRate       = 64 << 10 // bytes per tick
+	repeatRate       = 64 << 10 // bytes per tick of retransmitted appends
 	maxBackoff       = 50       // ticks
 )
 
@@ -29,17 +29,18 @@ type Group struct {
 	h      *Host
 	id     ID
 	self   ReplicaID
-	number storage.GroupID // in the log
+	number storage.GroupID // the replica's number in the shared log
 	log    *slog.Logger
 	ctx    context.Context // ends when the replica halts
 	cancel context.CancelFunc
 	view   atomic.Pointer[view]
 
-	// mu guards all below. Unexported methods need it, unless they take it or say otherwise.
+	// mu guards all fields below. Callers of unexported methods must hold it, unless the method's
+	// comment says otherwise.
 	mu   sync.Mutex
-	cond sync.Cond     // signals progress of any kind, and each tick
+	cond sync.Cond     // broadcast on progress of any kind, and at each tick
 	raft *raft.RawNode // nil before Start and after halt
-	lost string        // the cause
+	lost string        // why the replica is lost, or ""
 
 	// Raft's state as of the last Ready.
 	role               raft.StateType
@@ -91,7 +92,7 @@ func (g *Group) Start(m replication.Machine) {
 		if err != nil {
 			panic(err)
 		}
-		g.advance() // brings the members up to date
+		g.advance() // applies the committed membership changes
 		g.firstElection()
 		if early := g.h.takeEarly(g.id); early != nil {
 			g.receive(early)
@@ -99,21 +100,21 @@ func (g *Group) Start(m replication.Machine) {
 	})
 }
 
-// Standby keeps a replica from serving, or ends that. It still votes and takes entries. As a leader
-// it counts as stalled, and so hands over in the end.
+// Standby turns standby mode on or off. A replica in standby votes and stores entries, but does not
+// serve. As a leader it counts as stalled, so it eventually hands over.
 func (g *Group) Standby(on bool) { g.do(func() { g.standby = on }) }
 
-// Stop ends the replica's part in its group until the host is opened again. Its log stays.
+// Stop ends the replica's participation in its group until the host is reopened. Its log is kept.
 func (g *Group) Stop() { g.stop() }
 
-// do is drive for a single event.
+// do runs one event with drive, and flushes the host.
 func (g *Group) do(event func()) {
 	g.drive(event)
 	g.h.flush()
 }
 
-// drive runs an event under the mutex and handles its consequences. The caller flushes the host
-// after its last event. A panic stops this replica alone.
+// drive runs an event under the mutex, and then advances raft. The caller flushes the host after
+// its last event. A panic stops only this replica.
 func (g *Group) drive(event func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -194,7 +195,7 @@ func (g *Group) route(m *pb.Message) {
 			return
 		}
 	case pb.MsgSnap:
-		// The follower fetches the snapshot. Raft repeats this request after each beat.
+		// The follower fetches the snapshot itself. Raft repeats this request after each heartbeat.
 		m.Index, m.LogTerm = m.Snapshot.Metadata.Index, m.Snapshot.Metadata.Term
 		g.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFailure)
 	case pb.MsgHeartbeat:
@@ -205,10 +206,11 @@ func (g *Group) route(m *pb.Message) {
 	g.send(m)
 }
 
-// redundant reports that a follower can do without an append.
+// redundant reports whether an append need not be sent to a follower.
 func (g *Group) redundant(m *pb.Message) bool {
-	// The next entry or beat tells the commit as well, which halves a lone publisher's messages.
-	// The followers of Meta serve reads, and hear it at once.
+	// An empty append only carries the commit index, which the next entry or heartbeat does too.
+	// Dropping it halves the messages for a single publisher. The meta group's followers serve
+	// reads, so they get it at once.
 	if len(m.Entries) == 0 && g.acknowledged {
 		return !g.id.IsMeta() && g.appliable >= g.confPending
 	}
@@ -216,8 +218,8 @@ func (g *Group) redundant(m *pb.Message) bool {
 	return to != nil && to.tooSoon(m, g.h.now.Load())
 }
 
-// tooSoon paces the repetitions of an unanswered append. Raft makes one after each beat and each
-// round of reads, which would flood a slow link.
+// tooSoon rate-limits the retransmissions of an unacknowledged append. Raft sends one after each
+// heartbeat and each round of reads, which would flood a slow link.
 func (m *member) tooSoon(msg *pb.Message, now int64) bool {
 	switch this := (sent{msg.GetTerm(), msg.GetIndex(), len(msg.Entries) == 0}); {
 	case this != m.sent:
@@ -240,19 +242,20 @@ func (g *Group) respond(responses []*pb.Message) {
 		if ReplicaID(m.GetTo()) != g.self {
 			g.send(m)
 		} else {
-			_ = g.raft.Step(m) // refuses only answers of former members
+			_ = g.raft.Step(m) // fails only for responses of former members
 		}
 	}
 }
 
 func (g *Group) send(m *pb.Message) {
-	// Another replica on this node is one that this replica replaces.
+	// Another replica on this node can only be this replica's predecessor, which is gone.
 	if to := ReplicaID(m.GetTo()); to != 0 && to.Node() != g.self.Node() {
 		g.h.peers.post(g.id, g.flagsOf(m), m)
 	}
 }
 
-// flagsOf returns what a message says about this replica, and about the receiver.
+// flagsOf returns the flags for a message. They describe this replica, and in some cases the
+// receiver.
 func (g *Group) flagsOf(m *pb.Message) uint64 {
 	flags := bit(g.unable(), flagDamaged) | bit(g.lost != "", flagLost) | bit(g.diverged(), flagDiverged) |
 		bit(g.stall.ticks() >= stallTicks, flagStalled) | bit(g.full(), flagFull) | bit(g.room.Tight, flagTight)
@@ -266,14 +269,15 @@ func (g *Group) flagsOf(m *pb.Message) uint64 {
 	return flags
 }
 
-// loseDurably silences a replica that may have forgotten a promise.
+// loseDurably is lose with a record in the log. It is for a replica that may have forgotten a vote
+// or an acknowledgement.
 func (g *Group) loseDurably(cause string) {
 	g.store.flags |= replicaLost
 	g.saveRestartPoint()
 	g.lose(cause)
 }
 
-// lose silences a replica until it is replaced or the node restarts.
+// lose takes a replica out of its group until it is replaced or the node restarts.
 func (g *Group) lose(cause string) {
 	if g.diverged() {
 		g.log.Error("a replica has another history than its group, and stops; it keeps its files, and `hub status` says what to do", "cause", cause)
@@ -284,7 +288,7 @@ func (g *Group) lose(cause string) {
 	g.halt()
 }
 
-// halt ends the replica's part in its group. A worker tells the machine.
+// halt ends the replica's participation in its group. A worker notifies the machine.
 func (g *Group) halt() {
 	g.cancel()
 	g.raft, g.role, g.lead, g.successor = nil, raft.StateFollower, 0, 0
@@ -293,7 +297,7 @@ func (g *Group) halt() {
 	g.abandon(replication.Unknown)
 }
 
-// stop takes the mutex, halts the replica and waits for the last call of its machine.
+// stop takes the mutex, halts the replica and waits until no call of its machine is running.
 func (g *Group) stop() {
 	g.drive(g.halt)
 	_ = g.await(context.Background(), func() bool { return !g.working && g.tasks == 0 })

@@ -13,7 +13,7 @@ import (
 	"petiole/storage/replication"
 )
 
-// trio runs a test on a group of three that has one write. Node a leads.
+// trio runs a test on a group of three replicas after one write. Node a leads.
 func trio(t *testing.T, test func(t *testing.T, c *cluster, a, b, z *node)) {
 	simulate(t, 3, 1, func(t *testing.T, c *cluster) {
 		c.create(stream, c.nodes...)
@@ -78,7 +78,7 @@ func TestFollowersApplyLoneWritesTogether(t *testing.T) {
 
 func TestFailOver(t *testing.T) {
 	for name, limit := range map[string]time.Duration{"closed": 50 * time.Millisecond, "silent": 650 * time.Millisecond} {
-		for behind := range NodeID(3) { // 0: no follower
+		for behind := range NodeID(3) { // 0: no follower lags
 			t.Run(name, func(t *testing.T) {
 				trio(t, func(t *testing.T, c *cluster, a, b, z *node) {
 					a.cut[behind].Store(true)
@@ -254,7 +254,7 @@ func TestSlowDisksStillElect(t *testing.T) {
 	})
 }
 
-// inject hands a node a message as if another had sent it.
+// inject delivers a message to a node as if another node had sent it.
 func (c *cluster) inject(from, to *node, kind pb.MessageType, term uint64) {
 	m := &pb.Message{
 		Type: &kind, From: new(uint64(c.members[stream][from.id])), To: new(uint64(c.members[stream][to.id])),
@@ -294,10 +294,10 @@ func TestMembersConverge(t *testing.T) {
 		n := c.nodes
 		c.create(stream, n[0])
 		steps := [][][2]*node{
-			{{nil, n[1]}, {nil, n[2]}},   // one to three
+			{{nil, n[1]}, {nil, n[2]}},   // from one replica to three
 			{{n[0], n[3]}, {n[1], n[4]}}, // a majority moves, with the leader
-			{{n[2], nil}, {n[3], nil}},   // three to one
-			{{n[4], n[0]}},               // the only one moves
+			{{n[2], nil}, {n[3], nil}},   // from three replicas to one
+			{{n[4], n[0]}},               // the only replica moves
 		}
 		for i, step := range steps {
 			c.write(stream, 1)
@@ -352,7 +352,7 @@ func TestMalformedFramesChangeNothing(t *testing.T) {
 		for n := range frame {
 			h.Receive(b.id, Entries, frame[:n])
 		}
-		h.Receive(2, Entries, frame) // not the sender's node
+		h.Receive(2, Entries, frame) // the frame's sender id belongs to another node
 		frame[0]++
 		h.Receive(b.id, Entries, frame)
 		c.inject(b, a, pb.MsgProp, 9)
@@ -446,7 +446,8 @@ func TestSlowLinkIsNotFlooded(t *testing.T) {
 	})
 }
 
-// Consumers record deliveries and acknowledgements lazily. A planned change must not repeat them.
+// Consumers record deliveries and acknowledgements with lazy proposals. A planned leader change
+// must not lose them, or messages would be redelivered.
 func TestHandOverKeepsLazyProposals(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, a, _, _ *node) {
 		c.agree(stream)

@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	pauseTicks = 10 // a hand-over waits so long for the machine to pause
-	drainTicks = 2  // and then for the entries under way
-	retryTicks = 30 // between a failed hand-over and the next that nobody asked for
+	pauseTicks = 10 // how long a hand-over waits for the machine to pause
+	drainTicks = 2  // how long it then waits for the entries in flight
+	retryTicks = 30 // delay between a failed hand-over and the next automatic one
 )
 
 // Transfer hands the leadership to a voter, or to the best one if to is 0. It returns when another
 // replica leads and the machine has stopped serving.
 func (g *Group) Transfer(ctx context.Context, to ReplicaID) error {
-	// A new leader has yet to hear from its followers.
+	// A new leader has had no responses from its followers yet.
 	patience := g.h.now.Load() + missTicks
 	err := g.await(ctx, func() bool {
 		return g.role != raft.StateLeader || to == g.self || len(g.others) == 0 ||
@@ -42,14 +42,15 @@ func (g *Group) Transfer(ctx context.Context, to ReplicaID) error {
 }
 
 // HandOver gives up all leaderships that another replica can take. Until [Host.Resume] this node
-// leads only where no other can. It returns ErrNoSuccessor if a group of several voters is left.
+// leads only the groups that have no other candidate. It returns ErrNoSuccessor if it still leads a
+// group of several voters.
 func (h *Host) HandOver(ctx context.Context) error {
 	h.peers.setCondition(nodeLeaving, true)
 	h.peers.beat()
 	var led []*Group
 	for _, g := range h.all() {
 		g.drive(func() {
-			g.kick() // also where no successor takes over
+			g.kick() // submit pending proposals, even if no successor takes over
 			if g.role == raft.StateLeader && len(g.conf().Voters) > 1 {
 				g.beginHandOver(g.choose(0, leaving))
 				led = append(led, g)
@@ -83,8 +84,8 @@ func (g *Group) awaitSuccessor(ctx context.Context, want ReplicaID, deadline int
 	return err
 }
 
-// choose returns the best live voter whose reluctance is below limit, or nil. If only is not 0, no
-// other qualifies.
+// choose returns the best live voter whose reluctance is below limit, or nil. If only is not 0, it
+// considers only that replica.
 func (g *Group) choose(only ReplicaID, limit int) (best *member) {
 	g.readProgress()
 	cost := func(m *member) uint64 {
@@ -99,7 +100,7 @@ func (g *Group) choose(only ReplicaID, limit int) (best *member) {
 	return best
 }
 
-// beginHandOver begins a hand-over, unless to is nil or one is running.
+// beginHandOver begins a hand-over, unless to is nil or one is in progress.
 func (g *Group) beginHandOver(to *member) {
 	if to == nil || g.successor != 0 {
 		return
@@ -108,7 +109,7 @@ func (g *Group) beginHandOver(to *member) {
 	g.owed = len(g.batches)
 }
 
-// mustPause reports that a hand-over waits for the machine to pause.
+// mustPause reports whether a hand-over waits for the machine to pause.
 func (g *Group) mustPause() bool {
 	if g.successor == 0 || g.quiet || g.serving == 0 {
 		return false
@@ -117,7 +118,8 @@ func (g *Group) mustPause() bool {
 	return ok
 }
 
-// pauseMachine is a worker's job. The hand-over carries what the machine has proposed until now.
+// pauseMachine is a worker's job. The hand-over waits for everything that the machine has proposed
+// until it paused.
 func (g *Group) pauseMachine() {
 	g.machine.(replication.Pauser).Pause()
 	g.do(func() {
@@ -127,7 +129,7 @@ func (g *Group) pauseMachine() {
 	})
 }
 
-// mayResume reports that the machine is paused for a hand-over that has failed.
+// mayResume reports whether the machine is still paused for a hand-over that has failed.
 func (g *Group) mayResume() bool { return g.quiet && g.successor == 0 && g.serving != 0 }
 
 // resumeMachine is a worker's job. The next hand-over may have begun meanwhile.
@@ -143,8 +145,8 @@ func (g *Group) resumeMachine() {
 	}
 }
 
-// transferLeader tells raft of the hand-over once the submitted proposals can be answered. The successor has
-// to know the members first, or it would refuse to campaign.
+// transferLeader starts raft's leadership transfer once the pending proposals are committed. The
+// successor must know the current members first, or it would refuse to campaign.
 func (g *Group) transferLeader() bool {
 	if g.successor == 0 || g.passed {
 		return false
@@ -163,7 +165,8 @@ func (g *Group) transferLeader() bool {
 	return true
 }
 
-// tickHandOver ends a hand-over that raft has given up, and begins one if a voter is fitter.
+// tickHandOver ends a hand-over that raft has aborted, and begins one if another voter is less
+// reluctant.
 func (g *Group) tickHandOver(now int64) {
 	switch own := g.reluctance(); {
 	case g.successor != 0:

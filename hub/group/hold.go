@@ -1,19 +1,20 @@
 package group
 
-// holdTicks is how long a source keeps the entries behind a snapshot for a receiver that takes none.
+// holdTicks is how long a source keeps the entries after a snapshot for a receiver that makes no
+// progress.
 const holdTicks = 300
 
-// hold keeps the entries in memory that the receivers of snapshots need next, up to twice the
-// log's budget. A group that writes more before the receiver continues is slowed down for the next
-// transfer, or its receiver would never catch up.
+// hold keeps the entries that follow a snapshot in memory for its receivers, up to twice the log's
+// budget. If the group writes more than that during a transfer, it is throttled during the next
+// one. Otherwise the receiver would never catch up.
 type hold struct {
 	transfers    int
-	index        uint64 // the entries above it are held
+	index        uint64 // the entries above this index are held
 	shipped      uint64 // the index of the last snapshot
 	began, until int64  // ticks
 	overrun      bool
-	took         int64 // the ticks of the last transfer
-	pace         int64 // the weight that may be proposed in a tick, or 0
+	took         int64 // the duration of the last transfer, in ticks
+	pace         int64 // the weight that may be proposed per tick; 0: unlimited
 }
 
 func (g *Group) holding() bool { return g.hold.transfers > 0 || g.h.now.Load() < g.hold.until }
@@ -32,8 +33,8 @@ func (g *Group) beginHold() {
 	h.transfers++
 }
 
-// endHold ends a transfer. One that was refused or broke off leaves nothing to hold entries for,
-// unless publishers outran it: then the next one needs a pace.
+// endHold ends a transfer. A refused or aborted transfer needs no held entries. But if publishers
+// outran it, its duration is kept to throttle the next one.
 func (g *Group) endHold(shipped bool) {
 	h, now := &g.hold, g.h.now.Load()
 	if shipped || h.overrun {
@@ -44,7 +45,7 @@ func (g *Group) endHold(shipped bool) {
 	}
 }
 
-// unheld lowers an index so that no held entry is at or below it.
+// unheld lowers a compaction index so that no held entry is at or below it.
 func (g *Group) unheld(index uint64) uint64 {
 	h := &g.hold
 	if h.transfers == 0 && g.everywhere > h.index {
@@ -66,7 +67,7 @@ func (g *Group) unheld(index uint64) uint64 {
 	return min(index, h.index)
 }
 
-// outpaces reports that proposers are ahead of the pace.
+// outpaces reports whether the proposers have exceeded the throttled rate.
 func (g *Group) outpaces() bool {
 	h := &g.hold
 	return h.pace > 0 && g.held() > h.pace*(g.h.now.Load()-h.began+1)

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// A snapshot has the state at the end of its transfer, so earlier writes do not outrun it.
+// A snapshot holds the state at the end of its transfer, so writes during the transfer do not
+// overrun the hold.
 func TestHoldRestartsAtTheSnapshot(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, a, _, z *node) {
 		g, r := a.machine(stream).g, a.machine(stream)
@@ -34,7 +35,7 @@ func TestHoldRestartsAtTheSnapshot(t *testing.T) {
 	})
 }
 
-// The network takes the end of a snapshot long before its receiver has stored it.
+// The source finishes sending a snapshot long before the receiver has stored it.
 func TestHoldWaitsForTheReceiver(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, a, _, z *node) {
 		g, self := a.machine(stream).g, z.machine(stream).g.self

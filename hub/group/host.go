@@ -3,9 +3,10 @@
 //	Propose ─► batch ─► raft ─┬─► log ─► sync ──────────┬─► commit ─► worker ─► Machine.Apply
 //	                          └─► peers ─► their syncs ─┘
 //
-// A group has a mutex and no goroutine. Whoever brings it an event steps raft: the proposer, the
-// transport's reader, the log after a sync, the ticker. Nothing waits under that mutex. Only workers
-// and background tasks call machines, so a slow machine delays neither beats nor votes.
+// A group has a mutex but no goroutine. Raft is stepped by the goroutine that has an event for it:
+// a proposer, the transport's reader, the log after a sync, or the ticker. Nothing blocks under
+// that mutex. Only workers and background tasks call the state machines ("machines" for short), so
+// a slow machine delays neither heartbeats nor votes.
 //
 // README.md explains recovery, snapshots and trimming.
 package group
@@ -41,30 +42,30 @@ type Host struct {
 	groups  map[ID]*Group
 	edits   map[ID]*edit
 	early   map[ID]earlyVote
-	number  storage.GroupID                 // the highest that a replica has in the log
-	ended   map[storage.GroupID]storage.LSN // former replicas, which notes count until their records are trimmed
+	number  storage.GroupID                 // the highest number that a replica has in the shared log
+	ended   map[storage.GroupID]storage.LSN // the last LSN of each retired replica; the log tracks it until that is trimmed
 	closing bool
 
 	checksum replicaChecksum
 	peers    peers
 	workers  workers
-	kicks    groupSet // have proposals
-	stalled  groupSet // wait for room in the log
-	changes  groupSet // wait for OnChange
+	kicks    groupSet // groups with proposals to submit
+	stalled  groupSet // groups that wait for space in the log
+	changes  groupSet // groups that wait for OnChange
 
 	fetches, saves semaphore
 	trimming       semaphore
-	carried        int64 // under trimming: the weight of needed entries that were copied
+	carried        int64 // guarded by trimming: the weight of the needed entries that were copied
 
 	now      atomic.Int64 // in ticks
-	stamp    atomic.Int64 // the weight of all entries so far
+	stamp    atomic.Int64 // the total weight of all entries so far
 	proposed atomic.Int64 // bytes proposed here and not applied
 	unsynced atomic.Int64 // bytes appended and not synced
 	appended atomic.Bool  // the log needs a kick
 	logFull  atomic.Bool
 }
 
-// Open recovers the replicas in o.Dir. Each is silent until [Group.Start].
+// Open recovers the replicas in o.Dir. Each one is inactive until [Group.Start].
 func Open(o Options) (*Host, error) {
 	if o.FS == nil || o.Dir == "" || o.Transport == nil {
 		return nil, errors.New("group: FS, Dir and Transport are required")
@@ -119,8 +120,9 @@ func (h *Host) replay() error {
 	return errors.Join(h.o.FS.Remove(marker), h.o.FS.SyncDir(h.o.Dir))
 }
 
-// restore lists the replayed replicas. After damage it appends its verdicts, because the next start
-// may lack the evidence. It reports whether all of them found room.
+// restore registers the replayed replicas. After damage it records in the log which ones are lost,
+// because the next start may lack the evidence. It reports whether the log had space for all these
+// records.
 func (h *Host) restore(p *replay, fromBackup bool) (written bool) {
 	h.number, written = p.number, true
 	h.stamp.Store(p.stamp)
@@ -130,7 +132,7 @@ func (h *Host) restore(p *replay, fromBackup bool) (written bool) {
 			h.wal.SetLast(r.number, uint64(r.count))
 		}
 	}
-	// The meta group comes first: any new record makes the census agree again.
+	// The meta group comes first, because any new record hides a mismatch of the replica checksum.
 	for _, id := range slices.Sorted(maps.Keys(h.checksum.shares)) {
 		r := p.newest[id]
 		s, cause := r.restore()
@@ -155,7 +157,7 @@ func (h *Host) restore(p *replay, fromBackup bool) (written bool) {
 	return written
 }
 
-// onFail silences the host, so that other nodes take over.
+// onFail halts all replicas, so that other nodes take over.
 func (h *Host) onFail(err error) {
 	h.cancel()
 	for _, g := range h.all() {
@@ -211,8 +213,9 @@ func (h *Host) all() []*Group {
 	return slices.AppendSeq(make([]*Group, 0, len(h.groups)), maps.Values(h.groups))
 }
 
-// Replicas lists this node's replicas by group. Damage can take all trace of a replica, whose id
-// must never be used again. The replica of the meta group is then lost or gone as well.
+// Replicas lists this node's replicas, sorted by group. Damage can destroy every record of a
+// replica, whose id must then never be reused. In that case the meta group's replica is lost or
+// missing as well.
 func (h *Host) Replicas() []Known {
 	var known []Known
 	for _, g := range h.all() {
@@ -230,7 +233,7 @@ func (h *Host) Health() Health {
 
 // flush starts the sends and the sync that steps of groups have prepared.
 func (h *Host) flush() {
-	h.peers.flush() // first: a follower's way to its disk and back is longer than the leader's own
+	h.peers.flush() // send first: a follower's round trip and sync take longer than the leader's own sync
 	if h.appended.Swap(false) {
 		h.wal.Kick()
 	}

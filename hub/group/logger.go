@@ -6,7 +6,7 @@ import (
 	"log/slog"
 )
 
-// raftLogger passes raft's lines on. Only its errors concern an operator.
+// raftLogger adapts raft's logger to slog. Everything below an error is logged at debug level.
 type raftLogger struct{ log *slog.Logger }
 
 func (l raftLogger) Infof(format string, v ...any) {

@@ -10,32 +10,33 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// markTicks is how far a current follower may be behind, at least and at most twice.
+// markTicks is the interval at which the leader samples its commit index. A follower is current if
+// it has reached the older of the last two samples.
 const markTicks = 3
 
-// membership knows a group's members, and moves them towards the wanted ones.
+// membership tracks a group's members, and changes them step by step to the wanted ones.
 type membership struct {
-	confs       []confAt // from the place's on
+	confs       []confAt // the configuration at the restart point, and all later ones
 	others      []*member
 	want        []uint64  // sorted; nil if not set
 	atGoal      bool      // the members are the wanted voters
-	confPending uint64    // the leader changes no members before this entry is committed
-	marks       [2]uint64 // earlier commits, the older first
+	confPending uint64    // the leader proposes no membership change before this entry is committed
+	marks       [2]uint64 // two samples of the commit index, the older first
 	everywhere  uint64    // all members have the entries through this index
 	revision    uint64    // counts changes of the members and their health
 }
 
-// confAt gives the members from an index on.
+// confAt is the configuration that applies from an index on.
 type confAt struct {
 	index uint64
 	conf  *pb.ConfState
 }
 
-// member is what a replica has heard from another.
+// member is a replica's view of another replica.
 type member struct {
 	id             ReplicaID
 	peer           *peer
-	heard          int64 // the tick, or -1
+	heard          int64 // the tick of its last message, or -1
 	flags          uint64
 	match          uint64 // as of readProgress
 	durableCommit  uint64
@@ -118,7 +119,7 @@ func (g *Group) setConf(index uint64, c *pb.ConfState) {
 		case id == g.self:
 		case m != nil:
 			others = append(others, m)
-		case id.Node() == g.self.Node(): // the predecessor, which is never heard
+		case id.Node() == g.self.Node(): // this replica's predecessor, which never sends again
 			others = append(others, &member{id: id, peer: &peer{}, heard: -1, flags: flagLost})
 		default:
 			others = append(others, &member{id: id, peer: g.h.peers.get(id.Node()), heard: -1})
@@ -140,7 +141,8 @@ func (g *Group) applyConfChange(e *pb.Entry) {
 	g.saveRestartPoint() // see changing
 }
 
-// observe notes what a message says about its sender, and reports whether raft may see it.
+// observe records the sender's state from a message, and reports whether to pass the message to
+// raft.
 func (g *Group) observe(msg *message) bool {
 	now := g.h.now.Load()
 	if (msg.kind == pb.MsgHeartbeat || msg.kind == pb.MsgApp) && msg.term >= g.term {
@@ -172,7 +174,7 @@ func (g *Group) alive(m *member) bool {
 	return m.heard >= 0 && g.h.now.Load()-m.heard <= electionTicks && !m.peer.missed() && m.flags&flagLost == 0
 }
 
-// current reports, after readProgress, that a follower is healthy and keeps up.
+// current reports whether a follower is healthy and keeps up. Call readProgress first.
 func (g *Group) current(m *member) bool { return g.alive(m) && m.flags == 0 && m.match >= g.marks[0] }
 
 func (g *Group) readProgress() {
@@ -183,7 +185,7 @@ func (g *Group) readProgress() {
 	})
 }
 
-// count returns how many of the ids are other members that satisfy ok, or this replica if own.
+// count returns how many of the ids satisfy ok. This replica counts if own is true.
 func (g *Group) count(ids []uint64, own bool, ok func(*member) bool) (n int) {
 	for _, id := range ids {
 		if m := g.member(ReplicaID(id)); m != nil && ok(m) || own && ReplicaID(id) == g.self {
@@ -207,7 +209,7 @@ func (g *Group) tickMembers(now int64) {
 	g.noRoom = g.lacksRoom()
 }
 
-// lacksRoom reports that full disks and quotas leave no majority.
+// lacksRoom reports whether full disks and quotas leave no majority that can store entries.
 func (g *Group) lacksRoom() bool {
 	voters, own := g.conf().Voters, g.h.peers.own.Load()&nodeFull != 0
 	full := func(m *member) bool { return m.peer.condition.Load()&nodeFull != 0 || m.flags&flagFull != 0 }
@@ -215,9 +217,9 @@ func (g *Group) lacksRoom() bool {
 		g.count(voters, !own, func(m *member) bool { return !full(m) && !m.peer.missed() }) <= len(voters)/2
 }
 
-// SetMembers names the voters that the group should have. The leader adds them as learners, lets
-// them catch up and makes one joint change. The wish ends with the leadership, because it may be
-// outdated by the next. A follower ignores it.
+// SetMembers sets the voters that the group should have. The leader adds them as learners, lets
+// them catch up and then makes one joint change. The request is dropped when the leadership ends,
+// because it may be outdated by the next term. A follower ignores it.
 func (g *Group) SetMembers(want []ReplicaID) {
 	if len(want) == 0 || slices.Contains(want, 0) {
 		return
@@ -230,7 +232,7 @@ func (g *Group) SetMembers(want []ReplicaID) {
 	})
 }
 
-// converge proposes the next change of members, if one is due.
+// converge proposes the next membership change, if one is due.
 func (g *Group) converge() bool {
 	if g.atGoal || g.successor != 0 || g.appliable < g.confPending {
 		return false
@@ -282,8 +284,9 @@ func changes(kind pb.ConfChangeType, ids, except []uint64) (list []*pb.ConfChang
 	return list
 }
 
-// changing reports that former members may still be needed. A voter that restarts without knowing
-// that the last change is committed asks for their votes. So all live voters must have synced that.
+// changing reports whether former members may still be needed. A voter that restarts without
+// knowing that the last change is committed would ask for their votes. So all live voters must have
+// synced that commit index.
 func (g *Group) changing() bool {
 	if !g.atGoal || g.role != raft.StateLeader {
 		return !g.atGoal

@@ -8,15 +8,19 @@ import (
 	"petiole/internal/varint"
 )
 
-// A frame carries messages of any groups. Numbers are varints. The transport has the checksum.
+// A frame carries messages of any number of groups. Numbers are varints. The transport adds the
+// checksum.
 //
 //	frame    version, the node's condition, message...
 //	message  group, type, flags, from, to, term, log term, index, commit, reject hint, context, count, entry...
 //	entry    term, type, data
 //
-// A frame without messages is the node's beat. Three types differ from raft's. MsgSnap only asks the
-// follower to fetch a snapshot. The index of MsgHeartbeat is the last entry that all members have,
-// and its hint is the leader's commit. The index of MsgHeartbeatResp is the sender's durable commit.
+// A frame without messages is the node's heartbeat. Three message types are used differently than
+// in raft:
+//   - MsgSnap only asks the follower to fetch a snapshot.
+//   - In MsgHeartbeat, the index is the last entry that all members have, and the hint is the
+//     leader's commit index.
+//   - In MsgHeartbeatResp, the index is the sender's durable commit index.
 const (
 	wireVersion = 1
 	frameHeader = 2
@@ -29,17 +33,17 @@ const (
 	nodeLeaving
 )
 
-// The flags of a message. Programs ignore those that they do not know.
+// The flags of a message. A node ignores unknown flags.
 const (
 	flagReject   = 1 << iota
 	flagDamaged  // the sender waits for a snapshot
 	flagLost     // the sender asks to be replaced; raft does not see the message
 	flagStalled  // the sender's machine makes no progress
 	flagDiverged // the sender is lost because it has committed entries that its leader lacks
-	flagExcluded // the leader has found that of the receiver
-	flagFull     // the sender stays behind because of its quota
+	flagExcluded // the leader has found that the receiver has diverged
+	flagFull     // the sender lags because of its quota
 	flagTight    // the sender is near its quota
-	flagAmple    // the leader has a majority with room
+	flagAmple    // the leader has a majority with free space
 )
 
 // message is a decoded message together with the values that raft's fields point to.
@@ -63,7 +67,7 @@ func appendMessage(b []byte, id ID, flags uint64, m *pb.Message) []byte {
 	return b
 }
 
-// message reads a message, which shares no memory with the frame.
+// readMessage decodes a message. The result shares no memory with the frame.
 func readMessage(d *varint.Reader) *message {
 	m := &message{
 		group: ID(d.Uint()), kind: pb.MessageType(d.Uint()), flags: d.Uint(),

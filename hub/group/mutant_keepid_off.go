@@ -2,5 +2,5 @@
 
 package group
 
-// keepID is true in the mutant that goes on under its id after a loss.
+// keepID is true in the mutant that keeps a replica's id after it has lost records.
 const keepID = false

@@ -8,14 +8,14 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// frameTarget is the size at which a frame leaves without waiting for a flush.
+// frameTarget is the size at which a frame is sent without waiting for a flush.
 const frameTarget = 256 << 10
 
-// peers knows the other nodes, and gathers the messages of all groups into frames for them.
+// peers tracks the other nodes, and batches the messages of all groups into frames for them.
 type peers struct {
 	transport Transport
 	own       atomic.Uint32 // this node's condition
-	mu        sync.Mutex    // for writers of list
+	mu        sync.Mutex    // serializes the writers of list
 	list      atomic.Pointer[[]*peer]
 }
 
@@ -103,7 +103,7 @@ func (ps *peers) flush() {
 	}
 }
 
-// beat makes the next flush send a frame to every node.
+// beat makes the next flush send a frame to every node, as a heartbeat.
 func (ps *peers) beat() {
 	for _, p := range ps.all() {
 		o := &p.lanes[Control]

@@ -10,37 +10,39 @@ import (
 )
 
 const (
-	// maxBatch bounds the commands of one entry. A larger command goes alone.
+	// maxBatch bounds the bytes of commands in one entry. A larger command gets an entry of its
+	// own.
 	maxBatch = 256 << 10
-	// pipeline is the number of uncommitted entries from which a batch waits until it is full.
-	// It would wait for the running syncs anyway.
+	// pipeline is the number of uncommitted entries at which a new batch is held back until it is
+	// full. It would have to wait for the running syncs anyway.
 	pipeline = 2
-	// orphanTicks is how long a former leader waits to learn the fate of its proposals.
+	// orphanTicks is how long a former leader waits to learn the outcome of its proposals.
 	orphanTicks = 50
 )
 
-// proposer follows proposals from Propose until their tags are returned.
+// proposer tracks proposals from Propose until their tags are returned to the machine.
 type proposer struct {
-	serving   uint64  // the term in which proposals are taken, or 0
-	batches   []batch // not given to raft yet; the last one takes more
-	kicked    bool    // the last batch is due
-	owed      int     // the first batches, which precede a hand-over
+	serving   uint64  // the term in which proposals are accepted, or 0
+	batches   []batch // not submitted to raft yet; new commands go into the last one
+	kicked    bool    // the last batch is due for submission
+	owed      int     // the number of batches to submit before a hand-over
 	quiet     bool    // the machine is paused for a hand-over
-	submitted []batch // wait to be applied
-	dropped   []batch // wait for Machine.Lose
+	submitted []batch // batches that wait to be applied
+	dropped   []batch // batches that wait for Machine.Lose
 	lastCount int     // commands in the previous batch
 	noRoom    bool
-	resigned  int64 // the tick
+	resigned  int64 // the tick at which serving ended
 
-	// Counts of the current term.
+	// For the current term: the proposals accepted, and the number and size of those not applied
+	// yet.
 	taken   uint64
 	backlog atomic.Uint64
 	bytes   int64
 }
 
-// batch is the commands of one entry.
+// batch holds the commands of one entry.
 type batch struct {
-	data *[]byte // until raft has copied it
+	data *[]byte // nil once raft has copied it
 	size int
 	tags []any
 	id   entryID
@@ -98,7 +100,7 @@ func (g *Group) offer(term uint64, class replication.Class, tag any, size int, p
 
 func (g *Group) refuses(class replication.Class) bool { return g.noRoom && class == replication.Normal }
 
-// throttled reports that proposers have to wait. Each group has a small allowance beyond the host's
+// throttled reports whether proposers must wait. Each group has a small allowance beyond the host's
 // limit, so that a stuck group does not stop the others.
 func (g *Group) throttled() bool {
 	return g.bytes > g.h.o.Budget/2048 && g.h.proposed.Load() > g.h.o.Budget/16 || g.outpaces()
@@ -131,8 +133,8 @@ func (h *Host) Kick() {
 
 func (g *Group) kick() { g.kicked = len(g.batches) > 0 }
 
-// submit gives raft the oldest batch if it is due. Batches begun during a hand-over wait, because it
-// may fail.
+// submit proposes the oldest batch to raft if it is due. Batches that were begun during a hand-over
+// are held back, and are submitted if the hand-over fails.
 func (g *Group) submit() bool {
 	due := len(g.batches) > 1 || g.kicked && g.last-g.commit < pipeline
 	if g.owed == 0 && (!due || g.successor != 0) || g.raft.Propose(*g.batches[0].data) != nil {
@@ -169,20 +171,20 @@ func (g *Group) Commit() error {
 // Backlog implements [replication.Log]. It counts only the current term.
 func (g *Group) Backlog() uint64 { return g.backlog.Load() }
 
-// resign ends the service. Submitted batches go on waiting for their fate.
+// resign stops serving. Batches that raft already has keep waiting for their outcome.
 func (g *Group) resign() {
 	if g.serving != 0 {
 		g.serving, g.resigned = 0, g.h.now.Load()
 	}
-	g.dropped = append(g.dropped, g.batches...) // NotTaken
+	g.dropped = append(g.dropped, g.batches...) // their fate is NotTaken
 	g.batches, g.kicked, g.owed = nil, false, 0
 	g.charge(-int(g.backlog.Load()), -g.bytes)
 	g.refuseReads()
 	g.cond.Broadcast()
 }
 
-// takeBatch returns the batch that became a committed entry, if it was proposed here. All submitted
-// batches are of one term, and none of them can follow an entry of a later one.
+// takeBatch returns the batch of a committed entry, if this replica proposed it. All submitted
+// batches have the same term, so an entry of a later term proves that they will never commit.
 func (g *Group) takeBatch(id entryID) (b batch) {
 	switch {
 	case len(g.submitted) == 0:
@@ -195,7 +197,7 @@ func (g *Group) takeBatch(id entryID) (b batch) {
 	return b
 }
 
-// abandon gives up the submitted batches.
+// abandon fails the submitted batches with the given fate.
 func (g *Group) abandon(fate replication.Fate) {
 	for _, b := range g.submitted {
 		b.fate = fate

@@ -9,13 +9,15 @@ import (
 	"petiole/storage/replication"
 )
 
-// reader queues reads. One round of beats confirms all that waited when it began.
+// reader queues linearizable reads. One round of heartbeats confirms all reads that were queued
+// when it began.
 type reader struct {
 	reads   []read
-	decided int    // so many of the first have an index or an error
-	asked   int    // so many behind those are in the running round
-	round   uint64 // its number
-	// answering says that a goroutine calls done. Later reads wait for it, to keep their order.
+	decided int    // the number of leading reads that have an index or an error
+	asked   int    // the number of reads after those that are in the running round
+	round   uint64 // the number of the running round
+	// answering means that a goroutine is calling done callbacks. Later reads wait for it, to keep
+	// their order.
 	answering bool
 }
 
@@ -46,7 +48,7 @@ func (g *Group) confirmReads() bool {
 	return true
 }
 
-// confirmed ends a round, unless it was given up.
+// confirmed ends a round, unless the round was abandoned.
 func (g *Group) confirmed(s raft.ReadState) {
 	if d := varint.NewReader(s.RequestCtx); d.Uint() != g.round {
 		return
@@ -91,14 +93,15 @@ func (g *Group) answerReads() {
 	}
 }
 
-// takeAnswerable takes the mutex.
+// takeAnswerable takes the mutex and removes the reads that can be answered.
 func (g *Group) takeAnswerable() []read {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.takeReads(g.answerable)
 }
 
-// sendRefusals answers refused reads beside the group's worker, which may hang in the machine.
+// sendRefusals answers refused reads on a separate goroutine, because the group's worker may hang
+// in the machine.
 func (g *Group) sendRefusals() {
 	if !g.readRefused(0) {
 		return

@@ -8,11 +8,12 @@ import (
 	"petiole/internal/varint"
 )
 
-// smallFrame is the size up to which entries are synced by [Host.Idle].
+// smallFrame is the frame size up to which [Host.Idle] syncs the entries.
 const smallFrame = 4 << 10
 
-// Receive handles a frame from another node, and does not keep it. On the lane of entries it waits
-// while the log has too much to sync, and [Host.Idle] must follow the last frame at hand.
+// Receive handles a frame from another node, and does not retain it. On the Entries lane it blocks
+// while the log has too much to sync. The caller must call [Host.Idle] when that lane has no more
+// frames buffered.
 func (h *Host) Receive(from NodeID, lane Lane, frame []byte) {
 	if lane == Entries && h.unsynced.Load() > h.o.Budget/4 && h.wal.Commit() != nil || h.ctx.Err() != nil {
 		return
@@ -28,8 +29,8 @@ func (h *Host) Receive(from NodeID, lane Lane, frame []byte) {
 	}
 }
 
-// Idle says that a lane of entries has no further frame at hand. It syncs a lone entry on the
-// caller's goroutine, which saves a hand-off, and so it may wait for the disk.
+// Idle reports that an Entries lane has no more frames buffered. It syncs a single entry on the
+// caller's goroutine, which saves a goroutine switch. So it may block on the disk.
 func (h *Host) Idle() {
 	if h.appended.Swap(false) {
 		h.wal.KickOrCommit()
@@ -41,7 +42,7 @@ func (h *Host) dispatch(p *peer, lane Lane, frame []byte) bool {
 	if len(frame) < frameHeader || frame[0] != wireVersion {
 		return false
 	}
-	if lane == Control { // entries may have waited for long
+	if lane == Control { // frames on the Entries lane may be stale
 		p.condition.Store(uint32(frame[1]))
 	}
 	p.silence.Store(0)
@@ -58,13 +59,13 @@ func (h *Host) dispatch(p *peer, lane Lane, frame []byte) bool {
 		} else {
 			h.keepEarly(m)
 		}
-		p.silence.Store(0) // the next beat waits behind this frame
+		p.silence.Store(0) // a long frame delays the next heartbeat
 	}
 	return true
 }
 
-// earlyVote is a request that came before its replica started. Founders start at slightly
-// different times, and the answer saves the candidate a tick.
+// earlyVote is a vote request that arrived before its replica started. Founders start at slightly
+// different times, and a late response saves the candidate a tick.
 type earlyVote struct {
 	m    *message
 	tick int64
@@ -86,7 +87,8 @@ func (h *Host) takeEarly(id ID) *message {
 	return m
 }
 
-// receive handles a message. It returns the evidence if that shows a rollback of this node.
+// receive handles a message. If the message proves a rollback of this node, it returns the
+// evidence.
 func (g *Group) receive(m *message) (rollback string) {
 	switch {
 	case ReplicaID(m.to) != g.self:
@@ -109,15 +111,16 @@ func (g *Group) receive(m *message) (rollback string) {
 	return rollback
 }
 
-// step gives raft a message, with the precautions that its type needs.
+// step passes a message to raft, after the checks that its type needs.
 func (g *Group) step(m *message) {
 	switch m.kind {
 	case pb.MsgHeartbeat:
 		g.everywhere, g.released = m.index, max(g.commit, m.commit)
 	case pb.MsgApp:
-		// A full replica takes entries only if the leader needs it, as for a purge.
+		// A full replica accepts entries only if the leader needs it for a majority, for example to
+		// commit a purge.
 		if (g.congested() || m.flags&flagAmple != 0 && g.full()) && slices.ContainsFunc(m.raft.Entries, hasCommands) {
-			return // the leader tries again after each beat
+			return // the leader retries after each heartbeat
 		}
 	case pb.MsgAppResp:
 		g.acknowledged = !m.reject
@@ -126,20 +129,21 @@ func (g *Group) step(m *message) {
 			g.fetch(m.index)
 			return
 		}
-		m.raft.Snapshot = raftSnapshot(entryID{m.index, m.logTerm}, nil) // raft answers with its commit
+		m.raft.Snapshot = raftSnapshot(entryID{m.index, m.logTerm}, nil) // raft responds with its commit index
 	case pb.MsgVoteResp:
-		// Others' votes alone can elect a candidate. If it led before its term was synced, a restart
-		// would let it lead in that term again, with other entries.
+		// Queue the response behind the pending writes. The other nodes' votes alone can elect a
+		// candidate. If it led before its term was synced, it could lead in that term again after a
+		// restart, with different entries.
 		g.persist(&pb.Message{Responses: []*pb.Message{&m.raft}})
 		return
 	case pb.MsgPreVote:
 		g.stepPreVote(m)
 		return
 	}
-	_ = g.raft.Step(&m.raft) // refuses only answers of former members
+	_ = g.raft.Step(&m.raft) // fails only for responses of former members
 }
 
-// congested reports that the disk or the machine is too far behind to take more entries.
+// congested reports whether the disk or the machine lags too much to accept more entries.
 func (g *Group) congested() bool {
 	return len(g.unwritten) > maxInflight || g.store.weight(g.applied, g.appliable) > g.h.o.Budget/4
 }

@@ -9,35 +9,36 @@ import (
 	"petiole/storage"
 )
 
-// The records of the shared log. Numbers are varints. A new layout takes a new kind.
+// The records of the shared log. Numbers are varints. A new layout needs a new kind.
 //
-//	all          kind, census, group, replica, term, vote, commit, index, term of that index
-//	entry, copy  ..., term of the entry before, type, data
-//	place        ..., base index, base term, floor, flags, members
+//	all            kind, replica checksum, group, replica, term, vote, commit, index, term of that index
+//	entry, copy    ..., term of the previous entry, type, data
+//	restart point  ..., base index, base term, floor, flags, members
 //
-// An entry and a place both state the replica's term, vote and last entry. So the newest of them
-// tells what the replica has promised, whatever was lost before it.
+// Entries and restart points both include the replica's term, vote and last entry. So the newest
+// such record shows the replica's hard state, even if earlier records are lost.
 const (
-	kindEntry = 1 + iota // becomes the last entry
-	kindCopy             // repeats an entry, so that its old segment can go
+	kindEntry = 1 + iota // a new last entry
+	kindCopy             // a copy of an entry, so that its old segment can be deleted
 	kindRestartPoint
 )
 
-// The flags of a place.
+// The flags of a restart point.
 const (
 	replicaLost = 1 << iota
 	replicaRemoved
 	replicaRecovered
-	replicaRestored // the cause of placeLost
-	replicaDiverged // the same
+	replicaRestored // a cause of replicaLost
+	replicaDiverged // a cause of replicaLost
 )
 
-// entryID names an entry. Equal ids mean equal entries with equal predecessors.
+// entryID identifies an entry. Equal ids mean equal entries with equal predecessors.
 type entryID struct{ index, term uint64 }
 
 type hardState struct{ term, vote, commit uint64 }
 
-// restartPoint says where a restart begins. The log must keep all entries above base.
+// restartPoint records where a replica's replay begins after a restart. The log must keep all
+// entries above base.
 type restartPoint struct {
 	base  entryID       // zero until a replica that joined has a snapshot
 	conf  *pb.ConfState // the members at base

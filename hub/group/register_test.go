@@ -15,16 +15,16 @@ import (
 // state is a register, and a digest of all writes to it.
 type state struct{ Index, Value, Writes, Digest uint64 }
 
-// outcome is what a write's tag gets back.
+// outcome is the result that a write's tag receives.
 type outcome struct {
 	applied bool
 	fate    replication.Fate
-	before  uint64 // the value that it replaced
+	before  uint64 // the value that the write replaced
 }
 
 var errBroken = errors.New("the register is broken")
 
-// register is the tests' machine. It checks the host's side of the contract.
+// register is the tests' state machine. It checks that the host keeps its side of the contract.
 type register struct {
 	c     *cluster
 	group ID
@@ -184,7 +184,7 @@ func (s *snapshot) Install() (err error) {
 	return err
 }
 
-// propose hands in a write of at least 8 bytes.
+// propose proposes a write of at least 8 bytes.
 func (r *register) propose(class replication.Class, value uint64, size int) (chan outcome, error) {
 	tag := make(chan outcome, 2)
 	r.tags.Add(1)

@@ -8,18 +8,19 @@ import (
 	"petiole/storage/wal"
 )
 
-// replay rebuilds the replicas from the log's records, and judges what damage has cost them.
+// replay rebuilds the replicas from the log's records, and determines which of them damage has
+// affected.
 type replay struct {
 	replicas map[storage.GroupID]*replayed
 	newest   map[ID]*replayed // a group's newest replica supersedes the others
-	number   storage.GroupID  // the highest in use
+	number   storage.GroupID  // the highest replica number in use
 	stamp    int64
 	damaged  bool
-	checksum uint32 // of the last record
-	blind    bool   // damage behind that record may have taken a new replica
+	checksum uint32 // the replica checksum of the last record
+	blind    bool   // damage after that record may have destroyed a new replica
 }
 
-// replayed is what the records say about one replica.
+// replayed is one replica's state as rebuilt from its records.
 type replayed struct {
 	number       storage.GroupID
 	self         ReplicaID
@@ -28,8 +29,8 @@ type replayed struct {
 	restartPoint restartPoint
 	restartLSN   storage.LSN
 	entries      map[entryID]link
-	count        uint32    // of its records
-	doubt        *wal.Lost // damage that may have taken its newest record
+	count        uint32    // the number of its records
+	doubt        *wal.Lost // damage that may have destroyed its newest record
 }
 
 // link is an entry and the term of its predecessor.
@@ -80,7 +81,8 @@ func (p *replay) lost(l wal.Lost) error {
 	return nil
 }
 
-// note clears the replicas that, by the log's own count, had no record in the damaged part.
+// note clears the doubt about replicas that had no record in the damaged part, according to a
+// segment's summary.
 func (p *replay) note(n *wal.SegmentSummary) error {
 	for number, r := range p.replicas {
 		if r.doubt == nil || r.doubt.Last >= n.Next {
@@ -133,7 +135,8 @@ func (r *replayed) chain(last entryID) store {
 	return s
 }
 
-// reach returns the last entry that follows the place without a gap. Recover can use those.
+// reach returns the last entry that follows the restart point without a gap. Recover can use the
+// entries up to it.
 func (r *replayed) reach() entryID {
 	next := map[entryID]entryID{}
 	for id, l := range r.entries {

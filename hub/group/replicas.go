@@ -11,12 +11,13 @@ import (
 	"petiole/storage/wal"
 )
 
-// recoveryLead is the head start in terms of a recovered group. Messages go to the highest term, and
-// must not reach former members that return and elect a leader among themselves.
+// recoveryLead is the number of terms that a recovered group skips. Messages are routed to the
+// leader with the highest term. They must not reach former members that return and elect a leader
+// among themselves.
 const recoveryLead = 1 << 16
 
-// firstTerm returns the term in which a group is founded. The low 16 bits of a stream's id count
-// its lives from 1.
+// firstTerm returns the term in which a group is founded. The low 16 bits of a stream's group id
+// are its generation, which starts at 1 and rises with each recovery.
 func firstTerm(id ID, voters int) uint64 {
 	if life := uint64(uint16(id)); life > 1 && voters == 1 && !id.IsMeta() {
 		return 1 + (life-1)*recoveryLead
@@ -26,11 +27,12 @@ func firstTerm(id ID, voters int) uint64 {
 
 // edit is a running Create, Join, Remove or Recover.
 type edit struct {
-	pin  storage.LSN // its records come from here on
+	pin  storage.LSN // the lowest LSN that its records can have; trimming stops there
 	done chan struct{}
 }
 
-// edit runs fn while no other edit has one of the groups. Edits of other groups share its sync.
+// edit runs fn while no other edit uses any of the groups. Edits of other groups run concurrently
+// and share its sync.
 func (h *Host) edit(fn func() error, ids ...ID) error {
 	e := &edit{pin: h.wal.Appended() + 1, done: make(chan struct{})}
 	for {
@@ -70,8 +72,8 @@ func (h *Host) beginEdit(e *edit, ids []ID) (other *edit, err error) {
 	return nil, nil
 }
 
-// Create durably makes a founding replica, unless it exists. The machines of all voters are alike
-// at index; new machines take index 1. The first voter campaigns when it starts.
+// Create durably creates a founding replica, unless it exists. The machines of all voters must be
+// identical at index; pass 1 for new machines. The first voter campaigns when it starts.
 func (h *Host) Create(id ID, self ReplicaID, voters []ReplicaID, index uint64) error {
 	conf := newConf(voters...)
 	if !slices.Contains(voters, self) || slices.Contains(voters, 0) || len(members(conf)) != len(voters) {
@@ -93,8 +95,9 @@ func (h *Host) Create(id ID, self ReplicaID, voters []ReplicaID, index uint64) e
 	}, id)
 }
 
-// Join durably makes an empty replica, unless it exists. It replaces any other replica of the group.
-// Its machine gets a snapshot once the leader has been given the id by [Group.SetMembers].
+// Join durably creates an empty replica, unless it exists. It replaces any other replica of the
+// group on this node. The machine gets a snapshot once the leader has learned the id through
+// [Group.SetMembers].
 func (h *Host) Join(id ID, self ReplicaID) error {
 	return h.edit(func() error {
 		old := h.Group(id)
@@ -105,7 +108,7 @@ func (h *Host) Join(id ID, self ReplicaID) error {
 	}, id)
 }
 
-// Remove durably forgets a group's replica, if there is one. Its machine is not called afterwards.
+// Remove durably removes a group's replica, if there is one. Its machine is not called afterwards.
 func (h *Host) Remove(id ID) error {
 	return h.edit(func() error { return h.remove(h.Group(id)) }, id)
 }
@@ -137,7 +140,8 @@ func (h *Host) Recover(from, to ID, self ReplicaID) error {
 	}, from, to)
 }
 
-// survivor returns the replica's store as that of a sole voter, without changes of members.
+// survivor returns a copy of the replica's store for a sole voter. Membership changes become empty
+// entries.
 func (g *Group) survivor(self ReplicaID) store {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -154,7 +158,8 @@ func (g *Group) survivor(self ReplicaID) store {
 	return s
 }
 
-// add writes a new replica and lists it. It exists from its place on, which comes last.
+// add writes a new replica to the log and registers it. The restart point is written last, and only
+// it makes the replica exist.
 func (h *Host) add(id ID, self ReplicaID, s store) error {
 	if id == 0 || self == 0 {
 		return errors.New("group: the ids of groups and replicas must not be 0")
@@ -198,8 +203,8 @@ func (h *Host) remove(g *Group) error {
 	})
 }
 
-// retire stops a replica, if there is one, and calls supersede. The replica writes no record behind
-// those of supersede, for that would revive it.
+// retire stops a replica, if there is one, and calls supersede. The replica writes no more records,
+// because a record after those of supersede would revive it at the next start.
 func (h *Host) retire(g *Group, supersede func() error) error {
 	if g == nil {
 		return supersede()
@@ -217,7 +222,8 @@ func (h *Host) retire(g *Group, supersede func() error) error {
 	return nil
 }
 
-// writeDurably calls write under the mutex until the log has room for it, and waits for the sync.
+// writeDurably calls write under the mutex, retries until the log has space, and waits for the
+// sync.
 func (g *Group) writeDurably(write func() error) error {
 	for {
 		g.mu.Lock()

@@ -31,7 +31,8 @@ const (
 	maxJam   = 8 // frames
 )
 
-// cluster is some hosts on simulated disks and wires. It checks Raft's invariants as they run.
+// cluster is a set of hosts on simulated disks and connections. It checks Raft's invariants as they
+// run.
 type cluster struct {
 	t      testing.TB
 	real   bool // for benchmarks: real files, no delays, no checks
@@ -55,12 +56,12 @@ type node struct {
 	host     atomic.Pointer[Host]
 	machines sync.Map // *register by ID
 	wires    [][2]chan packet
-	cut      []atomic.Bool // towards each node
+	cut      []atomic.Bool // by node: frames to that node are dropped
 	syncTime atomic.Int64
 	paused   atomic.Bool // its frames and syncs wait
 	frames   atomic.Int64
-	jammed   atomic.Bool  // entries for it wait, and are dropped beyond maxJam
-	offered  atomic.Int64 // bytes of entries for it
+	jammed   atomic.Bool  // entries sent to it are queued, and dropped beyond maxJam
+	offered  atomic.Int64 // bytes of entries sent to it
 }
 
 type packet struct {
@@ -344,7 +345,7 @@ func (c *cluster) create(id ID, nodes ...*node) {
 	}
 }
 
-// replace gives node to a new replica that takes the place of node from's. Either may be nil.
+// replace creates a replica on node to, in place of the replica on node from. Either may be nil.
 func (c *cluster) replace(id ID, from, to *node) {
 	want := slices.DeleteFunc(slices.Clone(c.members[id]), func(r ReplicaID) bool { return from != nil && r.Node() == from.id })
 	if to != nil {
@@ -394,7 +395,7 @@ func (c *cluster) leader(id ID) (r *register) {
 	return r
 }
 
-// write makes n writes of 1 KiB, each after the other was applied.
+// write makes n writes of 1 KiB, and waits for each one to be applied.
 func (c *cluster) write(id ID, n int) {
 	c.t.Helper()
 	for range n {
@@ -406,7 +407,7 @@ func (c *cluster) write(id ID, n int) {
 	}
 }
 
-// settled reports that the wanted members vote, and are healthy and current.
+// settled reports whether the wanted members vote, and are healthy and current.
 func (c *cluster) settled(id ID) bool {
 	r := c.serving(id)
 	if r == nil {

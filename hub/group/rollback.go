@@ -8,26 +8,29 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// Raft assumes that a disk keeps what it has synced. This file handles disks that did not: the node
-// that has forgotten its promises, and the replica whose history the group has left as a result.
+// Raft assumes that a disk keeps what it has synced. This file handles the two results of a disk
+// that did not: a node that has forgotten votes and acknowledgements, and a replica whose log has
+// diverged from its group's.
 
 const causeBackup = "the store was restored from a backup"
 
-// Synced returns the number of the log's last synced record. It falls only if the disk loses records.
+// Synced returns the LSN of the log's last synced record. It decreases only if the disk loses
+// records.
 func (h *Host) Synced() uint64 { return uint64(h.wal.Durable()) }
 
-// Start describes the log as Open has found it.
+// Start describes the log as Open found it.
 type Start struct {
 	Synced uint64 // see [Host.Synced]
-	// Blank says that no earlier promise counts: the log had no replica, or came from a backup.
+	// Blank means that earlier votes and acknowledgements do not count: the log had no replica, or
+	// came from a backup.
 	Blank bool
 }
 
-// Found describes the log as Open has found it.
+// Found describes the log as Open found it.
 func (h *Host) Found() Start { return h.found }
 
-// MarkAllLost durably marks all replicas as lost, as a restored backup does. They are silent even if
-// it fails.
+// MarkAllLost durably marks all replicas as lost, as after a restore from a backup. The replicas
+// stop even if it returns an error.
 func (h *Host) MarkAllLost(cause string) error {
 	groups := h.all()
 	var ids []ID
@@ -45,7 +48,7 @@ func (h *Host) MarkAllLost(cause string) error {
 	}, ids...)
 }
 
-// markRestored loses a replica because its node has gone back in time.
+// markRestored marks a replica as lost because its node's disk was rolled back.
 func (g *Group) markRestored(cause string) {
 	if g.store.flags&replicaLost == 0 {
 		g.store.flags |= replicaRestored
@@ -60,7 +63,8 @@ func (g *Group) writeDueRestartPoint() error {
 	return g.writeRestartPoint(g.store.restartPoint)
 }
 
-// rollbackEvidence returns the evidence if a leader's beat shows that this replica has lost synced entries.
+// rollbackEvidence describes the mismatch if a leader's heartbeat shows that this replica has lost
+// synced entries. Otherwise it returns "".
 func (g *Group) rollbackEvidence(m *message) string {
 	if m.kind != pb.MsgHeartbeat || m.commit <= g.store.last() {
 		return ""
@@ -68,14 +72,15 @@ func (g *Group) rollbackEvidence(m *message) string {
 	return fmt.Sprintf("a replica acknowledged entry %d, but its log ends at %d", m.commit, g.store.last())
 }
 
-// diverges reports whether a follower's answer proves that it has committed entries that this leader
-// lacks. An elected leader has all committed entries, unless a voter had forgotten some.
+// diverges reports whether a follower's response proves that it has committed entries that this
+// leader lacks. An elected leader has all committed entries, unless a voter had lost some.
 func (g *Group) diverges(m *message) bool {
 	commits := m.kind == pb.MsgHeartbeatResp || m.kind == pb.MsgAppResp && !m.reject
 	return commits && g.role == raft.StateLeader && m.term == g.term && m.index > g.last
 }
 
-// exclude makes a leader ignore a member from now on. Its beats tell the member why.
+// exclude makes a leader ignore a diverged member from now on. The leader's heartbeats inform the
+// member with flagExcluded.
 func (g *Group) exclude(m *member, committed uint64) {
 	g.log.Error("a follower has committed entries that this leader lacks, and no longer counts; `hub status` says what to do",
 		"node", m.id.Node(), "its_commit", committed, "last", g.last)
@@ -103,7 +108,7 @@ func (s *store) conflicts(id entryID) bool {
 	switch {
 	case id.index > s.hard.commit:
 		return false
-	case id.index < s.before.index: // terms never fall
+	case id.index < s.before.index: // terms never decrease
 		return id.term > s.before.term
 	}
 	return s.id(id.index) != id

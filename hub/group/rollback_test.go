@@ -10,7 +10,8 @@ import (
 	"petiole/storage/vfs/simfs"
 )
 
-// z forgets what it has acknowledged to a, and elects b. Then a returns with the other history.
+// z is rolled back, loses what it has acknowledged to a, and elects b. Then a returns with the
+// other history.
 func TestDivergedReplicaStops(t *testing.T) {
 	for name, later := range map[string]int{"the new log is shorter": 1, "the new log is longer": 30} {
 		t.Run(name, func(t *testing.T) {
@@ -29,7 +30,7 @@ func TestDivergedReplicaStops(t *testing.T) {
 				b.boot()
 				z.boot()
 				c.write(stream, later)
-				for range 2 { // the verdict lasts
+				for range 2 { // the replica stays diverged across restarts
 					a.boot()
 					c.until("the verdict", func() bool {
 						return a.machine(stream).g.Status().Diverged &&
@@ -45,7 +46,8 @@ func TestDivergedReplicaStops(t *testing.T) {
 	}
 }
 
-// An older program notices nothing itself, and a history of the same term shows only by its length.
+// A follower of an older version does not detect its divergence. Within one term, only the length
+// of its log reveals it.
 func TestAnswerBeyondTheLogProvesDivergence(t *testing.T) {
 	trio(t, func(t *testing.T, c *cluster, a, b, z *node) {
 		c.agree(stream)

@@ -13,12 +13,12 @@ import (
 
 // A snapshot's connection carries these chunks:
 //
-//	request  version, group, source, receiver, lowest useful index
-//	answer   empty, or the reason for a refusal
-//	state    the machines' bytes in both directions, then an empty chunk from the source
-//	trailer  index, its term, the source's term, members
+//	request   version, group, source, receiver, lowest useful index
+//	response  empty, or the reason for a refusal
+//	state     the machines' bytes in both directions, then an empty chunk from the source
+//	trailer   index, its term, the source's term, members
 
-// ServeSnapshot answers another host's [Transport.Dial], and closes the connection.
+// ServeSnapshot serves a connection from another host's [Transport.Dial], and closes it.
 func (h *Host) ServeSnapshot(from NodeID, conn net.Conn) {
 	defer conn.Close()
 	defer context.AfterFunc(h.ctx, func() { conn.Close() })()
@@ -51,7 +51,7 @@ func (h *Host) serveSnapshot(from NodeID, c *chunks) error {
 	if shipped, err = g.ship(c, applied, generation); err != nil {
 		return fmt.Errorf("group %d: %w", id, err)
 	}
-	_, _ = c.next() // the hold lasts until the receiver has stored the snapshot and closes
+	_, _ = c.next() // keep the hold until the receiver has stored the snapshot and closes the connection
 	return nil
 }
 

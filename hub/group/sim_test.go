@@ -78,7 +78,7 @@ func (s *simulation) run(c *cluster) {
 	for range 3 {
 		for range 8 {
 			for _, id := range simGroups {
-				s.settled(id) // tells a new leader the members
+				s.settled(id) // also passes the wanted members to a new leader
 			}
 			s.fault()
 			time.Sleep(time.Duration(s.rand.ExpFloat64() * float64(600*time.Millisecond)))
@@ -124,7 +124,7 @@ func (s *simulation) record(id ID, call int64, value uint64, o outcome) {
 }
 
 // check tests a group's history for linearizability, and counts its acknowledged writes. A write
-// returns the value that it replaced, so each lost one shows.
+// returns the value that it replaced, so every lost write is detected.
 func (*simulation) check(t *testing.T, history []porcupine.Operation) (writes int) {
 	seen := map[any]bool{}
 	for _, op := range history {
@@ -133,7 +133,8 @@ func (*simulation) check(t *testing.T, history []porcupine.Operation) (writes in
 			writes += int(min(op.Input.(uint64), 1))
 		}
 	}
-	// An unanswered write that nobody saw fits at the end. One that was not taken must not be seen.
+	// An unanswered write that no client observed can be ordered last. A write that was not
+	// accepted must not be observed.
 	history = slices.DeleteFunc(history, func(op porcupine.Operation) bool {
 		o := op.Output.(outcome)
 		return !o.applied && (o.fate == replication.NotTaken || !seen[op.Input])
@@ -160,7 +161,7 @@ func (s *simulation) pick() (ID, *node) {
 	return id, n
 }
 
-// fault does something that loses nothing durable. Any number of them may overlap.
+// fault injects a fault that loses no durable data. Any number of them may overlap.
 func (s *simulation) fault() {
 	id, n := s.pick()
 	r, kind := n.machine(id), s.rand.IntN(14)
@@ -210,7 +211,7 @@ func (s *simulation) fault() {
 }
 
 // settle ends all faults, waits for healthy groups and removes former members. The faults must not
-// have cost any replica.
+// have caused a lost replica.
 func (s *simulation) settle() {
 	s.heal()
 	s.bootAll()
@@ -228,7 +229,7 @@ func (s *simulation) has(id ID, n *node) bool {
 	return slices.ContainsFunc(s.members[id], func(r ReplicaID) bool { return r.Node() == n.id })
 }
 
-// harm damages one node or moves a replica. The next faults meet the repair.
+// harm damages one node or moves a replica. The next faults overlap with the repair.
 func (s *simulation) harm() {
 	id, n := s.pick()
 	kind := s.rand.IntN(5)
@@ -243,7 +244,7 @@ func (s *simulation) harm() {
 		r.with(func() { r.broken = true })
 		r.g.Damaged(errBroken)
 	default:
-		n.close() // after a power cut, damage to the last batch would pass for a torn write
+		n.close() // after a power cut, damage to the last batch would look like a torn write
 		files := n.segments()
 		if kind == 2 {
 			n.disk.Lose(files[s.rand.IntN(len(files))])

@@ -1,7 +1,7 @@
 package group
 
-// A leader hands over much later than a follower reports its stall. So long work that all replicas
-// do changes no leader.
+// A follower reports a stall after stallTicks, and a stalled leader hands over only after
+// hangTicks. So long work that all replicas do at once causes no leader change.
 const (
 	stallTicks = 10
 	hangTicks  = 50
@@ -9,8 +9,8 @@ const (
 
 // stallWatch counts the ticks without progress of a replica's machine.
 type stallWatch struct {
-	inJob   int64 // since a worker's last job began or ended
-	behind  int64 // since the last entry, while the machine is busy or lacks committed ones
+	inJob   int64 // ticks since a worker's last job began or ended
+	behind  int64 // ticks since the last applied entry, while the machine is busy or lacks committed entries
 	applied uint64
 }
 

@@ -19,7 +19,7 @@ func (g *Group) currentView() view {
 		leader: g.lead, term: g.term, revision: g.revision,
 		serving: g.serving != 0 && g.leading == g.serving, lost: g.lost != "", damaged: g.damage != nil, changing: g.changing(),
 	}
-	// A leader that cannot serve only passes on its entries.
+	// A leader that cannot serve only replicates its entries, so it is not reported as the leader.
 	if m := g.member(g.lead); m != nil && m.flags != 0 || g.lead == g.self && g.unable() {
 		v.leader = 0
 	}

@@ -25,7 +25,7 @@ func (n *node) findTelltale() (name string, offset int64) {
 	return n.find(binary.LittleEndian.AppendUint64(nil, telltale))
 }
 
-// find returns a file that holds some bytes, and where.
+// find returns the file that contains data, and the offset.
 func (n *node) find(data []byte) (name string, offset int64) {
 	for _, name := range n.disk.Names("") {
 		if i := bytes.Index(n.disk.Contents(name), data); i >= 0 {
@@ -81,7 +81,7 @@ func TestNoReplicaPinsTheLog(t *testing.T) {
 		crash(z)
 		a.machine(stuck).propose(replication.Normal, 5, 8)
 		for i := range uint64(6) {
-			c.write(unsaved, 1) // the older ones are copied behind it
+			c.write(unsaved, 1) // the older entries are copied after it
 			c.write(stream, 40)
 			if i > 2 {
 				a.close()
@@ -466,7 +466,7 @@ func TestFullDisks(t *testing.T) {
 		if tag, err := c.leader(stream).propose(replication.Urgent, 5, 8); err != nil || !(<-tag).applied {
 			t.Fatalf("an urgent command was not applied: %v", err)
 		}
-		// Once machines can save, the reserve is recycled for ever.
+		// Once the machines can save, the log keeps recycling its reserve.
 		a.machine(stream).unsaving.Store(false)
 		b.machine(stream).unsaving.Store(false)
 		for range 100 {
@@ -480,8 +480,8 @@ func TestFullDisks(t *testing.T) {
 	})
 }
 
-// A full log delays the place of a snapshot. If damage makes the replica install an older snapshot
-// meanwhile, its machine ends before its log begins.
+// A full log delays the restart point of a snapshot. If damage makes the replica install an older
+// snapshot meanwhile, there is a gap between its machine and its log.
 func TestMachineBehindTheLogSkipsNothing(t *testing.T) {
 	trio(t, func(_ *testing.T, c *cluster, _, _, z *node) {
 		old := c.agree(stream)

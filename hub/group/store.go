@@ -9,20 +9,21 @@ import (
 	"petiole/storage"
 )
 
-// entryOverhead is about the memory that an entry takes beside its data.
+// entryOverhead approximates the memory that an entry needs in addition to its data. An entry's
+// weight is the sum of both, in bytes.
 const entryOverhead = 192
 
 func weight(e *pb.Entry) int64 { return int64(len(e.Data)) + entryOverhead }
 
 type slot struct {
 	entry *pb.Entry
-	lsn   storage.LSN // of its newest record
-	stamp int64       // the weight of all the host's entries up to this one
+	lsn   storage.LSN // the LSN of its newest record
+	stamp int64       // the total weight of all the host's entries up to this one
 	sum   int64       // the same for this replica's entries
 }
 
-// store mirrors what a replica has appended to the shared log. It implements [raft.Storage].
-// It also keeps entries below the place, for followers that are behind.
+// store mirrors in memory what a replica has appended to the shared log. It implements
+// [raft.Storage]. It also keeps entries below the restart point, for lagging followers.
 type store struct {
 	restartPoint
 	hard   hardState
@@ -34,7 +35,7 @@ func (s *store) last() uint64 { return s.before.index + uint64(len(s.slots)) }
 
 func (s *store) at(index uint64) *slot { return &s.slots[index-s.before.index-1] }
 
-// span returns the entries above from, through to.
+// span returns the entries with from < index <= to.
 func (s *store) span(from, to uint64) []slot {
 	from, to = max(from, s.before.index), min(to, s.last())
 	if from >= to {
@@ -58,7 +59,7 @@ func (s *store) id(index uint64) entryID {
 	return entryID{index, term}
 }
 
-// put makes an entry the last one.
+// put appends an entry, and drops any entries at or above its index.
 func (s *store) put(e slot) {
 	n := int(e.entry.GetIndex() - s.before.index - 1)
 	if e.sum = weight(e.entry); n > 0 {
@@ -122,7 +123,7 @@ func (s *store) FirstIndex() (uint64, error) { return s.before.index + 1, nil }
 
 func (s *store) LastIndex() (uint64, error) { return s.last(), nil }
 
-// Snapshot only names the index that a follower must reach to go on with entries.
+// Snapshot returns no data, only the index that a follower must reach to continue with entries.
 func (s *store) Snapshot() (*pb.Snapshot, error) { return raftSnapshot(s.before, nil), nil }
 
 func raftSnapshot(id entryID, conf *pb.ConfState) *pb.Snapshot {

@@ -10,14 +10,15 @@ import (
 	"petiole/storage/replication"
 )
 
-// Timeouts count ticks, so a node that was paused itself does not miss the others.
+// Timeouts count ticks instead of wall time, so a node that was paused does not consider the other
+// nodes dead.
 const (
 	tickInterval  = 100 * time.Millisecond
-	missTicks     = 4  // a node is missed after more silence than this
-	idleBeatTicks = 5  // between the beats of an idle group; its node beats with each tick
+	missTicks     = 4  // a node counts as down after more silence than this
+	idleBeatTicks = 5  // heartbeat interval of an idle group; the node itself sends one at each tick
 	electionTicks = 10 // raft campaigns after once to twice this silence
-	slowTicks     = 10 // a longer sync makes the node slow
-	slowMemory    = 50 // for so long
+	slowTicks     = 10 // a longer sync marks the node as slow
+	slowMemory    = 50 // how long the node then counts as slow
 )
 
 func (h *Host) tickLoop() {
@@ -53,7 +54,7 @@ func (h *Host) tickLoop() {
 
 func (h *Host) full() bool { return h.logFull.Load() || h.o.Full != nil && h.o.Full() }
 
-// diskWatch notices syncs that take long.
+// diskWatch detects slow syncs.
 type diskWatch struct {
 	durable         storage.LSN
 	progress, until int64 // ticks
@@ -68,7 +69,8 @@ func (w *diskWatch) slow(now int64, durable, appended storage.LSN) bool {
 	return now < w.until
 }
 
-// idleTick takes the mutex, counts a tick, and reports that it has nothing else to do.
+// idleTick takes the mutex and updates the tick counters. It reports whether the group is idle, so
+// that the full tick can be skipped.
 func (g *Group) idleTick(now int64) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

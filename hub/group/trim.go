@@ -8,24 +8,24 @@ import (
 )
 
 const (
-	// trimTicks separates the rounds of trimming while the log is short.
+	// trimTicks is the interval between trimming rounds while the log is short.
 	trimTicks = 20
-	// saveTicks separates a failed Save from the next.
+	// saveTicks is the delay before a failed Save is retried.
 	saveTicks = 10
 )
 
 // round is one pass over all replicas that frees the log below cut.
 type round struct {
-	cut     storage.LSN // machines save their entries below it
-	force   storage.LSN // entries below it are copied without waiting for that
+	cut     storage.LSN // machines are asked to save the entries below this LSN
+	force   storage.LSN // entries below this LSN are copied without waiting for the save
 	pin     storage.LSN // the oldest record that is still needed
-	carried int64       // the weight of the replicas that depend on copies
-	refused int         // the largest copy that found no room
+	carried int64       // the weight of the needed entries that were copied
+	refused int         // the size of the largest copy that found no space
 }
 
 func (h *Host) trimLoop() {
 	for n := 1; wait.Sleep(h.ctx, tickInterval) && h.trimming.acquire(h.ctx); n++ {
-		// Copies extend the budget, or they would be copied round and round.
+		// Copied entries extend the budget. Otherwise they would be copied again and again.
 		r := round{cut: h.wal.Horizon(h.o.Budget/2 + 2*h.carried), force: h.wal.Horizon(h.o.Budget + 2*h.carried)}
 		if h.full() {
 			r.cut = h.wal.Horizon(2 * h.carried)
@@ -59,7 +59,7 @@ func (h *Host) trim(r round) error {
 	if r.pin <= h.wal.Oldest() {
 		return nil
 	}
-	if err := h.wal.Commit(); err != nil { // the new places and copies
+	if err := h.wal.Commit(); err != nil { // syncs the new restart points and copies
 		return err
 	}
 	defer h.forgetEnded()
@@ -78,7 +78,8 @@ func (h *Host) forgetEnded() {
 	}
 }
 
-// advanceRestartPoint takes the mutex and moves the place over the entries that a restart does not need.
+// advanceRestartPoint takes the mutex and moves the restart point past the entries that a restart
+// does not need.
 func (g *Group) advanceRestartPoint() {
 	g.mu.Lock()
 	generation, movable := g.generation, g.healthy() && g.applied > g.store.base.index
@@ -109,14 +110,15 @@ func (g *Group) advanceRestartPoint() {
 		}
 		if p.base != s.base {
 			p.conf = g.confsFrom(p.base.index)[0].conf
-			_ = g.writeRestartPoint(p) // without room the old place holds
+			_ = g.writeRestartPoint(p) // without space the old restart point stays valid
 		}
 	})
 }
 
 func (g *Group) healthy() bool { return g.raft != nil && g.damage == nil && g.received == nil }
 
-// release moves what the replica needs out of the round's part of the log, or pins it there.
+// release moves the replica's needed records out of the part of the log that the round frees. If it
+// cannot, it pins that part.
 func (g *Group) release(r *round) {
 	s := &g.store
 	g.forget()
@@ -140,7 +142,7 @@ func (g *Group) release(r *round) {
 	r.carried += s.weight(s.base.index, g.copied)
 }
 
-// oldest returns the oldest record of the entries above the place.
+// oldest returns the lowest LSN of the entries above the restart point.
 func (g *Group) oldest() storage.LSN {
 	lsn := storage.LSN(math.MaxUint64)
 	for _, e := range g.store.span(g.store.base.index, g.store.last()) {
@@ -160,7 +162,7 @@ func (g *Group) forget() {
 	g.store.compact(min(index, g.everywhere), math.MaxInt64)
 }
 
-// copyEntries appends the entries above the place again whose records are below an LSN.
+// copyEntries appends a copy of each entry above the restart point whose LSN is less than below.
 func (g *Group) copyEntries(below storage.LSN) error {
 	span := g.store.span(g.store.base.index, g.store.last())
 	for i, e := range span {
@@ -175,7 +177,7 @@ func (g *Group) copyEntries(below storage.LSN) error {
 	return nil
 }
 
-// save has the machine save its state in the background.
+// save makes the machine save its state in the background.
 func (g *Group) save() {
 	if g.saving || g.h.now.Load() < g.saveAfter {
 		return

@@ -6,22 +6,25 @@ import (
 	"sync/atomic"
 )
 
-// Machines may wait for their disks, so there can be more workers than processors.
+// Machines may block on their disks, so there can be more workers than processors.
 const (
 	maxWorkers  = 64
 	idleWorkers = 8
-	// maxOverdue bounds the further workers that hung machines may hold. Each may block a thread.
+	// maxOverdue bounds the extra workers that replace those stuck in hung machines. Each stuck
+	// worker may block a thread.
 	maxOverdue = 2048
 )
 
-// workers call the machines. Groups take turns, and one worker at a time has a group.
+// workers is the pool of goroutines that call the machines. Groups take turns, and each group has
+// at most one worker at a time.
 type workers struct {
 	mu            sync.Mutex
 	wake          sync.Cond
 	queue         []*Group
 	running, idle int
 	closed        bool
-	// busy workers are in a job. Overdue ones began it before the last tick, and are replaced.
+	// busy counts the workers that run a job. overdue counts those whose job began before the last
+	// tick; they are replaced.
 	busy, overdue int
 	ticks         uint64
 }
@@ -42,7 +45,7 @@ func (w *workers) add(g *Group) {
 
 func (w *workers) limit() int { return maxWorkers + min(w.overdue, maxOverdue) }
 
-// tick starts workers in place of those that hung machines hold.
+// tick starts new workers in place of the overdue ones.
 func (w *workers) tick() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -54,10 +57,10 @@ func (w *workers) tick() {
 	}
 }
 
-// turn is a worker's job in one group.
+// turn is one job of a worker for one group.
 type turn struct {
 	group *Group
-	began uint64 // the tick
+	began uint64 // the tick at which it began
 }
 
 func (w *workers) run() {
@@ -66,7 +69,8 @@ func (w *workers) run() {
 	}
 }
 
-// next ends a turn, queues an unfinished group again, and waits for a turn. The zero turn ends the worker.
+// next ends a turn, requeues the group if it is unfinished, and waits for the next turn. It returns
+// the zero turn if the worker should exit.
 func (w *workers) next(last turn, unfinished bool) turn {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -114,7 +118,7 @@ type groupSet struct {
 	mu     sync.Mutex
 	groups map[*Group]struct{}
 	filled atomic.Bool
-	added  chan struct{} // nil if nobody awaits the set
+	added  chan struct{} // signals an addition; nil if no goroutine waits for the set
 }
 
 func (s *groupSet) add(g *Group) {
@@ -131,7 +135,7 @@ func (s *groupSet) add(g *Group) {
 	}
 }
 
-// take moves the groups to the end of a list.
+// take empties the set, and appends its groups to list.
 func (s *groupSet) take(list []*Group) []*Group {
 	if !s.filled.Load() {
 		return list
@@ -148,7 +152,7 @@ func (s *groupSet) take(list []*Group) []*Group {
 	return list
 }
 
-// await waits for an addition. It reports false if ctx ends first, as does acquire.
+// await waits for an addition. It reports false if ctx ends first.
 func (s *groupSet) await(ctx context.Context) bool {
 	select {
 	case <-s.added:

@@ -8,32 +8,33 @@ import (
 	"petiole/storage/wal"
 )
 
-// restartPointReserve is the end of the log's reserve that entries leave to places, which trimming needs.
+// restartPointReserve is the part of the log's reserve that entries may not use. Trimming needs it
+// to write restart points.
 const restartPointReserve = 512 << 10
 
-// writer is a replica's way into the shared log.
+// writer holds a replica's state for writing to the shared log.
 type writer struct {
-	unwritten []*pb.Message // raft's appends that wait for room
+	unwritten []*pb.Message // raft's appends that wait for space in the log
 	unsynced  []heldResponses
-	refused   int // the size of the last record that found no room
+	refused   int // the size of the last record that found no space
 	head      []byte
 
 	lastLSN, syncedLSN, restartLSN storage.LSN
 
-	restartCommit   uint64 // the commit in the newest place
-	durableCommit   uint64 // a restart knows at least this commit
-	copied          uint64 // the highest entry that was copied
-	restartPointDue bool   // a place found no room
+	restartCommit   uint64 // the commit index in the newest restart point
+	durableCommit   uint64 // the commit index that is sure to survive a restart
+	copied          uint64 // the index of the highest entry that was copied
+	restartPointDue bool   // a restart point still has to be written
 	retired         bool
 }
 
-// heldResponses holds messages back until a record is synced.
+// heldResponses are messages that must not be sent before the record at lsn is synced.
 type heldResponses struct {
 	lsn       storage.LSN
 	responses []*pb.Message
 }
 
-// persist writes one of raft's appends behind the earlier ones.
+// persist writes one of raft's appends, after all earlier ones.
 func (g *Group) persist(m *pb.Message) {
 	if g.unwritten = append(g.unwritten, m); len(g.unwritten) == 1 {
 		g.writeQueued()
@@ -56,8 +57,8 @@ func (g *Group) writeQueued() {
 	}
 }
 
-// write appends the records of m and removes them from it, so that it can go on after an error.
-// A new commit alone is not written.
+// write appends the records of m to the log and removes them from m, so that a retry continues
+// after an error. A change of only the commit index is not written.
 func (g *Group) write(m *pb.Message) error {
 	s := &g.store
 	hard := s.hard
@@ -76,7 +77,7 @@ func (g *Group) write(m *pb.Message) error {
 	}
 	for ; len(m.Entries) > 0; m.Entries = m.Entries[1:] {
 		e, known := m.Entries[0], hard
-		known.commit = min(hard.commit, e.GetIndex()) // a power cut may tear off the next entry
+		known.commit = min(hard.commit, e.GetIndex()) // a power cut may lose the next entry
 		if err := g.writeEntry(kindEntry, known, e); err != nil {
 			return err
 		}
@@ -97,14 +98,14 @@ func (g *Group) writeEntry(kind uint64, hard hardState, e *pb.Entry) error {
 	return g.append(&r, min(restartPointReserve, g.h.o.SegmentSize/2))
 }
 
-// writeStore writes the place of next, which then becomes the replica's store.
+// writeStore writes the restart point of next, which then becomes the replica's store.
 func (g *Group) writeStore(next store) error {
 	r := record{kind: kindRestartPoint, hard: next.hard, id: next.id(next.last()), restartPoint: next.restartPoint}
 	if err := g.append(&r, 0); err != nil {
 		return err
 	}
 	g.store, g.restartLSN, g.restartCommit = next, g.lastLSN, next.hard.commit
-	g.restartPointDue = next.hard.commit < g.confIndex() // the commit waits among the unwritten
+	g.restartPointDue = next.hard.commit < g.confIndex() // the commit index of the last membership change is still in unwritten
 	return nil
 }
 
@@ -114,7 +115,7 @@ func (g *Group) writeRestartPoint(p restartPoint) error {
 	return g.writeStore(next)
 }
 
-// saveRestartPoint writes the current place, now or when there is room.
+// saveRestartPoint writes the current restart point, now or when there is space.
 func (g *Group) saveRestartPoint() {
 	if !g.retired && g.writeRestartPoint(g.store.restartPoint) != nil {
 		g.restartPointDue = true
@@ -138,7 +139,7 @@ func (g *Group) append(r *record, keep int64) error {
 	})
 }
 
-// onSync releases the messages that waited for the records.
+// onSync sends the messages that waited for the records to be synced.
 func (h *Host) onSync(records []wal.Record) {
 	size := 0
 	for i, r := range records {
@@ -163,7 +164,7 @@ func (g *Group) synced(lsn storage.LSN) {
 	g.unsynced = drop(g.unsynced, n)
 }
 
-// growLoop finds room for the records that the log has refused.
+// growLoop grows the log for the records that it has refused, and retries them.
 func (h *Host) growLoop() {
 	for h.stalled.await(h.ctx) {
 		size := 0

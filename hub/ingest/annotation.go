@@ -12,10 +12,11 @@ import (
 	"petiole/sync/frame"
 )
 
-// maxPrefix bounds what goes before subjects, in octets.
+// maxPrefix is the maximum length of an export's subject prefix, in bytes.
 const maxPrefix = 255
 
-// annotationOf returns what is added to the messages of an export, as its edge wants it.
+// annotationOf returns the subject prefix and origin headers that an offer requests for its
+// messages.
 func annotationOf(id *auth.Identity, o *frame.Offer) (k command.Annotation, err error) {
 	if o.Prefix != "" && (len(o.Prefix) > maxPrefix || !subject.ValidLiteral(o.Prefix)) {
 		return k, &frame.Error{Code: frame.CodeTarget, Text: fmt.Sprintf("prefix %q cannot begin a subject: change it in the export", o.Prefix)}
@@ -27,7 +28,7 @@ func annotationOf(id *auth.Identity, o *frame.Offer) (k command.Annotation, err 
 	return k, nil
 }
 
-// headerValue makes what an edge says fit for a headerValue of a header.
+// headerValue sanitizes a string from an edge for use as a header value.
 func headerValue(s string) string {
 	s = strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
@@ -38,8 +39,8 @@ func headerValue(s string) string {
 	return strings.TrimSpace(s[:min(len(s), frame.MaxName)])
 }
 
-// edgeWithSameName returns another edge with the name of t's that fills the same stream; empty if there is
-// none. The caller holds mu.
+// edgeWithSameName returns the key of another edge that has the same name as t's edge and writes to
+// the same stream, or "". The caller holds s.mu.
 func (s *Sink) edgeWithSameName(t *target) string {
 	for edge, targets := range s.open {
 		for x := range targets {

@@ -8,14 +8,14 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// adoptBuckets lets clients read the buckets that were stored as ordinary streams.
-// They go on keeping all revisions. One that was exported under another name has its
-// keys under the old one, where nobody would find them: it stays as it is until it is
-// deleted, and made anew from the edge.
+// adoptBuckets converts buckets that older versions stored as ordinary streams, so that clients can
+// read them. They keep all revisions. A bucket that was exported under another name has its keys
+// under the old name, where clients would not find them. It stays unchanged until it is deleted and
+// recreated from the edge.
 func (s *Sink) adoptBuckets() {
 	for _, st := range s.o.Engine.Streams() {
 		cfg := st.Config()
-		if st.Account() != accounts.Global || !st.Leading() { // older programs had neither accounts nor replicas
+		if st.Account() != accounts.Global || !st.Leading() { // older versions had neither accounts nor replicas
 			continue
 		}
 		if cfg.Metadata[jetstream.MetaIngest] != "true" || len(cfg.Subjects) > 0 || cfg.Bucket() != "" {

@@ -5,19 +5,20 @@ import (
 	"sync"
 )
 
-// budget is a number of bytes that may be in use at a time.
+// budget is a semaphore that counts bytes.
 type budget struct {
 	mu    sync.Mutex
 	free  int64
 	whole int64
-	freed chan struct{} // closed, and replaced, when bytes are given back
+	freed chan struct{} // closed and replaced when bytes are released
 }
 
 func newBudget(n int64) *budget {
 	return &budget{free: n, whole: n, freed: make(chan struct{})}
 }
 
-// take waits until n bytes are free. More than the whole is let through alone.
+// take waits until n bytes are free, and acquires them. A request above the capacity acquires the
+// whole budget.
 func (b *budget) take(ctx context.Context, n int64) error {
 	n = min(n, b.whole)
 	for {
@@ -37,7 +38,7 @@ func (b *budget) take(ctx context.Context, n int64) error {
 	}
 }
 
-// takeBoth takes n bytes of two budgets, or of neither. It fails if ctx has ended.
+// takeBoth acquires n bytes from both budgets, or from neither. It fails if ctx has ended.
 func takeBoth(ctx context.Context, own, total *budget, n int64) error {
 	if err := context.Cause(ctx); err != nil {
 		return err

@@ -12,16 +12,16 @@ import (
 	"petiole/sync/frame"
 )
 
-// Cluster is what a Sink needs of a hub with several nodes.
+// Cluster is the interface that a Sink needs on a hub with several nodes.
 type Cluster interface {
-	// Name returns this node's.
+	// Name returns this node's name.
 	Name() string
 	// Leader returns the node that leads a stream as far as this node knows, or "". It does not wait.
 	Leader(account, stream string) string
 	// Locate waits for a stream's leader. It returns [api.ErrStreamNotFound] only if a majority
 	// confirms that.
 	Locate(ctx context.Context, account, stream string) (node string, err error)
-	// Elsewhere returns the other cluster that has a stream which this one lacks, or "".
+	// Elsewhere returns the other cluster that has the stream if this cluster lacks it, or "".
 	Elsewhere(ctx context.Context, account, stream string) (cluster string, err error)
 	// Create creates a stream unless one of that name exists, and reports whether it did.
 	Create(ctx context.Context, account string, cfg api.StreamConfig) (bool, error)
@@ -32,17 +32,19 @@ type Cluster interface {
 }
 
 const (
-	// leaderTimeout is how long an offer waits for a leader before the edge is told.
+	// leaderTimeout is how long an offer waits for a leader before the edge gets an error.
 	leaderTimeout = 5 * time.Second
-	// leaderRetry is the pause after asking a node that does not lead.
+	// leaderRetry is the delay after a node has refused an offer because it does not lead.
 	leaderRetry = 100 * time.Millisecond
 )
 
-// errMoved ends an export that has to be offered anew. The new offer tells which batches were stored.
+// errMoved ends an export that the edge must offer again. The response to the new offer shows which
+// batches were stored.
 var errMoved = &frame.Error{Code: frame.CodeMoved, Text: "the hub's stream has another leader; the export goes on"}
 
-// errTakenOver ends the export of an edge's former connection. If that still lives, it is a clone's:
-// offering anew at once, the two would displace each other without pause.
+// errTakenOver ends the export of an edge's previous connection. If that connection is still alive,
+// it belongs to a clone. The code makes the clone wait, or the two would displace each other in a
+// tight loop.
 var errTakenOver = &frame.Error{
 	Code: frame.CodeBusy,
 	Text: "another connection with the same device key has taken over the export; if this edge has been cloned, give each clone a device key of its own",
@@ -50,7 +52,7 @@ var errTakenOver = &frame.Error{
 
 var errRevoked = &frame.Error{Code: frame.CodeDenied, Text: "the hub has shut out or replaced this edge: have it invited again with `hub invite`"}
 
-// transient reports whether an error passes when the stream has a leader.
+// transient reports whether an error goes away once the stream has a leader.
 func transient(err error) bool {
 	return errors.Is(err, context.DeadlineExceeded) || failure("", err).Code == frame.CodeMoved
 }
@@ -85,7 +87,7 @@ func (s *Sink) route(ctx context.Context, r *request, from string) (writer, erro
 		"stream %q of the hub has no leader: start the nodes that hold it; `hub status` names them", r.label())}
 }
 
-// locate returns the leader of the export's stream, which it creates if need be.
+// locate returns the leader of the export's stream. It creates the stream if necessary.
 func (s *Sink) locate(ctx context.Context, r *request, from string) (string, error) {
 	node, err := s.o.Cluster.Locate(ctx, r.Account, r.To)
 	if !errors.Is(err, api.ErrStreamNotFound) {
@@ -112,7 +114,7 @@ func (s *Sink) locate(ctx context.Context, r *request, from string) (string, err
 	return s.o.Cluster.Locate(ctx, r.Account, r.To)
 }
 
-// openLed opens an export on a stream that this node is said to lead.
+// openLed opens an export on a stream that this node is expected to lead.
 func (s *Sink) openLed(ctx context.Context, r *request) (*target, error) {
 	st, ok := s.o.Engine.StreamOf(r.Account, r.To)
 	if !ok || !st.Leading() {
@@ -121,9 +123,9 @@ func (s *Sink) openLed(ctx context.Context, r *request) (*target, error) {
 	return s.openTarget(ctx, st, r)
 }
 
-// fence makes the stream's position final. An edge that has changed nodes may still have batches
-// under way through the former one. Stored after the position was answered, they would be sent again
-// under a new incarnation, and so stored twice.
+// fence makes the export's position final. An edge that has switched nodes may still have batches
+// in flight through the previous node. If they were stored after the position was reported, the
+// edge would resend them under a new incarnation, and they would be stored twice.
 func (t *target) fence(others []*target) error {
 	for _, older := range others {
 		if older == t || older.req.exportKey != t.req.exportKey {
@@ -139,8 +141,8 @@ func (t *target) fence(others []*target) error {
 	return Confirm(t.ctx, t.stream)
 }
 
-// untilEnd returns done, which fails by itself if the export ends first. A deposed leader learns
-// the outcome of its proposals only when it reaches a majority again.
+// untilEnd wraps done so that it is called with an error if the export ends first. A deposed leader
+// learns the outcome of its proposals only when it reaches a majority again.
 func (t *target) untilEnd(done func(frame.Position, error)) func(frame.Position, error) {
 	stop := context.AfterFunc(t.ctx, func() { done(frame.Position{}, context.Cause(t.ctx)) })
 	return func(pos frame.Position, err error) {
@@ -154,7 +156,7 @@ func (t *target) untilEnd(done func(frame.Position, error)) func(frame.Position,
 // that this node leads it.
 func Confirm(ctx context.Context, st *jetstream.Stream) error {
 	read := make(chan error, 1)
-	go func() { // ends with the leadership at the latest
+	go func() { // returns when the leadership ends, at the latest
 		if err := st.Sync(); err != nil {
 			read <- err
 			return

@@ -16,7 +16,7 @@ import (
 	"petiole/sync/transfer"
 )
 
-// exportKey names an export.
+// exportKey identifies an export.
 type exportKey struct {
 	Account string    `json:"account"`
 	Edge    string    `json:"edge"` // public device key
@@ -27,9 +27,10 @@ type exportKey struct {
 // request is an authorized offer. Nodes exchange it as JSON.
 type request struct {
 	exportKey
-	Name    string `json:"name"` // of the edge
+	Name    string `json:"name"` // the edge's name
 	Invited bool   `json:"invited,omitempty"`
-	// IfOwn is the refusal if the stream holds the hub's own messages; empty: the edge may write it.
+	// IfOwn is the error text to return if the stream holds messages of the hub's own clients. It
+	// is empty if the edge may write to such a stream.
 	IfOwn string `json:"if_own,omitempty"`
 }
 
@@ -42,23 +43,23 @@ func newRequest(id *auth.Identity, o *frame.Offer) *request {
 	return r
 }
 
-// label names the stream with its account.
+// label returns the stream's name with its account, for messages.
 func (r *request) label() string { return accounts.Label(r.Account, r.To) }
 
-// writer stores an export's commands: a target on this node, or a relayed one.
+// writer stores an export's commands, either on this node (target) or through a relay (relayed).
 type writer interface {
 	transfer.Ender
 	Position() (frame.Position, bool)
-	// write is like [transfer.Target.Ingest]. It may change in, and keeps nothing of it.
+	// write is like [transfer.Target.Ingest]. It may modify in, but does not retain it.
 	write(in *command.Ingest, done func(frame.Position, error)) error
 }
 
-// opened is the part that all writers share.
+// opened holds the state that all writers share.
 type opened struct {
 	req   *request
 	ctx   context.Context // ends with the export
 	end   context.CancelCauseFunc
-	pos   frame.Position // at the opening
+	pos   frame.Position // the position when the export was opened
 	known bool
 }
 
@@ -86,10 +87,10 @@ type export struct {
 	annotation command.Annotation
 	objects    naming
 	log        *slog.Logger
-	ahead      bool // the edge's clock was found to be ahead
+	ahead      bool // the warning about the edge's clock has been logged
 }
 
-// Ingest implements transfer.Target. The context of Open bounds it.
+// Ingest implements transfer.Target. It uses the context of Open instead of its own.
 func (x *export) Ingest(_ context.Context, b *frame.Batch, done func(frame.Position, error)) error {
 	in := commands.Get().(*command.Ingest)
 	defer release(in)
@@ -103,7 +104,7 @@ func (x *export) Ingest(_ context.Context, b *frame.Batch, done func(frame.Posit
 // Close implements transfer.Target.
 func (x *export) Close() {}
 
-// sizeOf returns what a command takes of a budget.
+// sizeOf returns the bytes that a command counts against a budget.
 func sizeOf(in *command.Ingest) int64 {
 	size := int64(len(in.Gaps))*32 + 128
 	for i := range in.Msgs {
@@ -113,11 +114,11 @@ func sizeOf(in *command.Ingest) int64 {
 	return size
 }
 
-// commands are on their way into the engine, which copies them. What they were made
-// of is not kept: there may be thousands of exports, and large messages.
+// commands pools the commands that are passed to the engine, which copies them. A pooled command
+// must not reference its batch: there may be thousands of exports, and large messages.
 var commands = sync.Pool{New: func() any { return new(command.Ingest) }}
 
-// maxCommand is how many messages, or gaps, a command has room for that is kept.
+// maxCommand is the largest capacity, in messages or gaps, that a pooled command keeps.
 const maxCommand = 4096
 
 func release(in *command.Ingest) {
@@ -128,12 +129,11 @@ func release(in *command.Ingest) {
 	commands.Put(in)
 }
 
-// maxAhead is how far an edge's clock may be ahead of the hub's. Times in a
-// stream never go back: what a wrong clock says would stay with the messages of
-// every other edge.
+// maxAhead is how far an edge's clock may be ahead of the hub's. Timestamps in a stream never
+// decrease, so one wrong clock would otherwise affect the messages of all other edges.
 const maxAhead = 10 * time.Second
 
-// fill makes the command that stores a batch.
+// fill builds the command that stores a batch.
 func (x *export) fill(in *command.Ingest, b *frame.Batch) {
 	*in = command.Ingest{
 		Edge: x.req.Edge, UID: x.req.UID, Incarnation: b.Incarnation, Base: b.Base, First: b.First, Through: b.Through,

@@ -13,14 +13,14 @@ import (
 	"petiole/sync/frame"
 )
 
-// A stream that refuses new messages when it is full takes what fits, and the rest as
-// room comes. Its batches do not go through the log side by side then: each waits for
-// the one before, and what the edge has sent meanwhile waits on the line.
+// A nearly full stream with the discard policy "new" stores the part of a batch that fits, and the
+// rest when there is space. Batches are not pipelined then: each waits for the previous one, and
+// the edge's later data waits in the connection.
 
-// DefaultPatience is how long a batch waits for room before the edge is told.
+// DefaultPatience is how long a batch waits for space before the edge gets an error.
 const DefaultPatience = 5 * time.Second
 
-// hasRoom reports whether the stream, and its account, have room for all that is under way.
+// hasRoom reports whether the stream and its account have space for all batches in flight.
 func (t *target) hasRoom() bool {
 	if !t.stream.Room(t.accountBytes.Load()) {
 		return false
@@ -34,7 +34,7 @@ func (t *target) hasRoom() bool {
 		(cfg.MaxBytes <= 0 || st.Bytes+uint64(t.sink.total.used()) <= uint64(cfg.MaxBytes))
 }
 
-// writeInParts stores a batch of that size part by part.
+// writeInParts stores a batch of size bytes in parts, as space becomes free.
 func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int64, done func(frame.Position, error)) error {
 	if len(in.Msgs) > 0 && !t.stream.Room(size) {
 		t.sink.stuck.Store(t.req.exportKey, shortage{account: size})
@@ -43,7 +43,7 @@ func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int6
 	}
 	for {
 		if now, ok := t.sink.o.Engine.StreamOf(t.stream.Account(), t.stream.Name()); ok && now != t.stream {
-			// What t.stream says of its room is of before the repair.
+			// A repair has replaced the stream, so t.stream's view of its space is outdated.
 			done(frame.Position{}, &frame.Error{
 				Code: frame.CodeOrder, Text: fmt.Sprintf("stream %q of the hub has been repaired; the export goes on", t.req.label()),
 			})
@@ -56,7 +56,7 @@ func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int6
 		case err == nil && pos.Through >= in.Through:
 			done(position(pos), nil)
 			return nil
-		case err != nil && (!errors.Is(err, stream.ErrFull) || len(in.Msgs) == 0): // a sealed stream takes no gaps either
+		case err != nil && (!errors.Is(err, stream.ErrFull) || len(in.Msgs) == 0): // a sealed stream refuses gaps too
 			done(position(pos), t.failure(err))
 			return nil
 		}
@@ -75,8 +75,8 @@ func (t *target) writeInParts(ctx context.Context, in *command.Ingest, size int6
 	}
 }
 
-// put hands a command in and waits for its outcome, or for the end of ctx. The next one
-// waits for this, so it does not wait for others to be synced with.
+// put proposes a command and waits for its outcome, or until ctx ends. It forces a sync once the
+// command is applied, because the next command waits for this one.
 func (t *target) put(ctx context.Context, in *command.Ingest) (command.Position, error) {
 	type outcome struct {
 		pos command.Position
@@ -101,7 +101,7 @@ func (t *target) put(ctx context.Context, in *command.Ingest) (command.Position,
 	}
 }
 
-// applied returns a channel that tells of changes of the stream, until cancel is called.
+// applied returns a channel that signals changes of the stream, until cancel is called.
 func (t *target) applied() (changed <-chan struct{}, cancel func()) {
 	ch := make(chan struct{}, 1)
 	return ch, t.stream.WatchApplied(func() {
@@ -112,8 +112,8 @@ func (t *target) applied() (changed <-chan struct{}, cancel func()) {
 	})
 }
 
-// part returns the beginning of a batch for which there seems to be room, at least one
-// message. Where messages replace others that cannot be told by their number.
+// part returns the prefix of a batch that seems to fit, with at least one message. If new messages
+// can replace or release old ones, that cannot be predicted, so it returns the whole batch.
 func (t *target) part(in *command.Ingest) *command.Ingest {
 	cfg, st := t.stream.Config(), t.stream.State()
 	if cfg.MaxMsgsPer > 0 || cfg.Retention == api.InterestPolicy {
@@ -138,7 +138,7 @@ func (t *target) part(in *command.Ingest) *command.Ingest {
 	return &part
 }
 
-// cut takes from a batch what the stream has of it.
+// cut removes the part of a batch that the stream has stored.
 func cut(in *command.Ingest, pos *command.Position) {
 	in.First, in.PrevChain = pos.Through+1, pos.Chain
 	n := 0
@@ -157,9 +157,9 @@ func gapsThrough(in *command.Ingest, through uint64) (n int) {
 	return n
 }
 
-// await returns when the stream has room for a message, or [stream.ErrFull] if that
-// takes too long. Of an edge's exports one may wait: what it has sent of each takes of
-// what the connection may have under way.
+// await waits until the stream has space for a message, or returns [stream.ErrFull] after
+// Options.Patience. Only one export of each edge may wait, because a waiting export's data uses up
+// the connection's flow-control window.
 func (t *target) await(ctx context.Context, need stream.Need) error {
 	s := t.sink
 	edge := [2]string{t.req.Account, t.req.Edge}
@@ -185,13 +185,13 @@ func (t *target) await(ctx context.Context, need stream.Need) error {
 	return nil
 }
 
-// shortage is what an export has waited for in vain.
+// shortage describes the space that an export needed and did not get.
 type shortage struct {
-	need    stream.Need // in the stream
-	account int64       // octets within its account's limits; 0: these are not what it waits for
+	need    stream.Need // the space needed in the stream
+	account int64       // the bytes needed within the account's limits; 0 if the stream is the limit
 }
 
-// refusedRoom is why the stream's account leaves it no room.
+// refusedRoom returns the error for an account that has no space for the stream.
 func (t *target) refusedRoom() error {
 	if !t.sink.o.Engine.Serves(t.stream.Account()) {
 		return api.ErrNotEnabledForAccount
@@ -199,8 +199,8 @@ func (t *target) refusedRoom() error {
 	return api.ErrAccountResourcesExceeded
 }
 
-// stillFull returns why an export that found no room would find none again: the edge need
-// not send anything to learn that.
+// stillFull returns an error if an export that found no space would still find none. So the edge
+// learns that without sending a batch.
 func (t *target) stillFull() error {
 	found, ok := t.sink.stuck.Load(t.req.exportKey)
 	if !ok {

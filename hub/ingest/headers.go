@@ -6,10 +6,10 @@ import (
 	"petiole/internal/jetstream/command"
 )
 
-// reservedPrefix begins the keys of the headers that only the hub sets in exported messages.
+// reservedPrefix is the prefix of the header keys that only the hub may set in exported messages.
 const reservedPrefix = "Petiole-"
 
-// reserved reports whether a header line has such a key. Some clients ignore case and blanks in
+// reserved reports whether a header line has a reserved key. Some clients ignore case and blanks in
 // keys, or end lines at a bare CR, so this function does too.
 func reserved(line []byte) bool {
 	for part := range bytes.SplitSeq(line, []byte("\r")) {

@@ -1,15 +1,14 @@
-// Package ingest stores at the hub what edges export: it is the link's Sink on
-// top of the JetStream engine. A stream that does not exist yet is created; a
-// batch becomes one record of the stream's log, so that its messages and the
-// export's new position are stored in the same step, or not at all.
+// Package ingest stores the edges' exports at the hub. It implements the link's Sink on top of the
+// JetStream engine, and creates missing streams. Each batch becomes one record of the stream's log,
+// so its messages and the export's new position are stored atomically.
 //
 //	link: batch ──► budget ──► Stream.Ingest ──► log, fdatasync ──► Apply
 //	  ▲                                                              │
 //	  └───────────── position (acknowledgement) ◄────────────────────┘
 //
 // In a cluster this runs on the stream's leader. The edge's node authorizes the offer and relays
-// the commands (relay.go, serve.go). An export ends with the leadership, and the edge offers it
-// anew: nothing is retried here, because only the next leader's position tells what was stored.
+// the commands (relay.go, serve.go). An export ends when the leader changes, and the edge offers it
+// again. Nothing is retried here, because only the next leader's position shows what was stored.
 package ingest
 
 import (
@@ -40,8 +39,9 @@ type Options struct {
 	Engine *jetstream.Engine
 	// Cluster is nil on a single hub.
 	Cluster Cluster
-	// Revoked reports whether an invited device key was revoked or replaced. A stream's leader asks
-	// it, because the edge's node may be behind. It must not wait, and may be nil.
+	// Revoked reports whether an invited device key was revoked or replaced. The stream's leader
+	// calls it, because the edge's node may have an outdated registry. It must not block, and may
+	// be nil.
 	Revoked func(edge string) bool
 	// Template is the configuration of streams that are created for exports;
 	// Name and Subjects are set for each. The zero value is a file stream
@@ -49,11 +49,11 @@ type Options struct {
 	Template api.StreamConfig
 	// NoCreate makes exports to streams that do not exist fail.
 	NoCreate bool
-	// PerExport and Total bound the bytes handed to the log and not applied
-	// yet, of one export and of all (0: the defaults).
+	// PerExport and Total bound the bytes that are proposed but not applied yet, for one export and
+	// for all exports (0: the defaults).
 	PerExport, Total int64
-	// Patience is how long a batch waits for room in a stream that refuses new
-	// messages when it is full, before the edge is told (0: DefaultPatience).
+	// Patience is how long a batch waits for space in a full stream with the discard policy "new".
+	// The edge then gets an error (0: DefaultPatience).
 	Patience time.Duration
 	Log      *slog.Logger
 }
@@ -63,16 +63,16 @@ type Sink struct {
 	o     Options
 	log   *slog.Logger
 	total *budget
-	msgs  atomic.Int64 // messages in the bytes of total
+	msgs  atomic.Int64 // the number of messages that total covers
 
-	accounts sync.Map // name → *atomic.Int64: what of total is under way to each
+	accounts sync.Map // account name → *atomic.Int64: the account's share of total
 
-	waiting sync.Map // account and edge → its target that waits for room
-	stuck   sync.Map // exportKey → shortage: exports that have waited in vain
+	waiting sync.Map // account and edge → the edge's target that waits for space
+	stuck   sync.Map // exportKey → shortage: exports that have found no space
 
-	ctx     context.Context // of the connections between nodes
+	ctx     context.Context // ends the connections between nodes
 	cancel  context.CancelFunc
-	running sync.WaitGroup // relays
+	running sync.WaitGroup // the relays' goroutines
 
 	mu     sync.Mutex
 	relays map[string]*relay               // by node
@@ -101,8 +101,7 @@ func New(o Options) *Sink {
 	return s
 }
 
-// Open implements transfer.Sink. Which streams an edge may write is in its
-// identity.
+// Open implements transfer.Sink. The identity determines which streams the edge may write.
 func (s *Sink) Open(ctx context.Context, id *auth.Identity, o *frame.Offer) (transfer.Target, error) {
 	if !id.MayWrite(o.To) {
 		return nil, &frame.Error{Code: frame.CodeDenied, Text: fmt.Sprintf(
@@ -151,7 +150,7 @@ func (s *Sink) logCreated(r *request) {
 	s.log.Info("stream created for an export", "stream", r.label(), "edge", r.Edge, "name", r.Name)
 }
 
-// template returns the configuration of a new stream that takes the edge's stream from.
+// template returns the configuration of a new stream that receives the edge's stream named from.
 func (s *Sink) template(name, from string) (api.StreamConfig, error) {
 	cfg := s.o.Template
 	if s.o.NoCreate {

@@ -9,8 +9,9 @@ import (
 	"petiole/sync/frame"
 )
 
-// An object store describes each object in a message on $O.BUCKET.M.NAME, with the name in base64
-// there and in clear in the JSON. Its chunks are on subjects with a random id, so they never collide.
+// An object store describes each object in a message on $O.BUCKET.M.NAME. The name is base64 in the
+// subject, and plain text in the JSON. An object's chunks are on a subject with a random id, so
+// they never collide.
 
 // isObjectInfo reports whether messages on a subject describe an object.
 func isObjectInfo(subject string) bool {
@@ -22,10 +23,10 @@ func isObjectInfo(subject string) bool {
 	return strings.HasPrefix(rest, "M.")
 }
 
-// naming says how the objects of an export are named at the hub.
+// naming describes how the objects of an export are renamed at the hub.
 type naming struct {
-	prefix string // goes before each name, with a dot; empty: none
-	bucket string // the hub's, if it has another name than the edge's
+	prefix string // prepended to each name, with a dot; empty: none
+	bucket string // the hub's bucket, if its name differs from the edge's
 }
 
 func namingOf(o *frame.Offer) naming {
@@ -46,9 +47,9 @@ func (n naming) of(object string) string {
 	return n.prefix + "." + object
 }
 
-// apply gives a description the hub's names, and likewise the target of a link within its bucket.
-// The subject changes even if the description is malformed, so that no edge can replace another's
-// object. The stream changes the subject's bucket.
+// apply renames an object in its description, and also the target of a link within the same bucket.
+// The subject changes even if the description is malformed, so that no edge can replace another
+// edge's object. The stream itself changes the bucket in the subject.
 func (n naming) apply(subject string, data []byte) (string, []byte) {
 	tokens := strings.SplitN(subject, ".", 4) // $O, bucket, M, name
 	name, home := tokens[3], cmp.Or(n.bucket, tokens[1])
@@ -74,14 +75,14 @@ func (n naming) apply(subject string, data []byte) (string, []byte) {
 		options.set("link", link)
 		info.set("options", options)
 	}
-	data, _ = json.Marshal(info) // its values are valid JSON
+	data, _ = json.Marshal(info) // cannot fail: its values are valid JSON
 	return strings.Join(tokens, "."), data
 }
 
-// document is a JSON object whose unknown fields stay as they are.
+// document is a JSON object that preserves unknown fields.
 type document map[string]json.RawMessage
 
 func (d document) get(key string, to any) bool { return json.Unmarshal(d[key], to) == nil }
 
-// set takes a string or a document, which always have a JSON form.
+// set sets a field. value is a string or a document, so encoding cannot fail.
 func (d document) set(key string, value any) { d[key], _ = json.Marshal(value) }

@@ -13,11 +13,11 @@ import (
 	"petiole/sync/frame"
 )
 
-// fullRetry is after how many seconds an edge tries again whose messages the hub
-// cannot store now.
+// fullRetry is how many seconds an edge waits before it retries when the hub cannot store its
+// messages.
 const fullRetry = 2
 
-// failure is what an edge is told of an error of the engine.
+// failure converts an engine error into the error that is sent to the edge.
 func failure(name string, err error) *frame.Error {
 	var fe *frame.Error
 	if errors.As(err, &fe) {
@@ -31,9 +31,9 @@ func failure(name string, err error) *frame.Error {
 	case errors.Is(err, command.ErrStaleIncarnation):
 		fe.Code = frame.CodeStale
 	case errors.Is(err, command.ErrOutOfOrder):
-		fe.Code = frame.CodeOrder // asking anew settles it
+		fe.Code = frame.CodeOrder // a new offer resolves it
 	case errors.Is(err, api.ErrStreamNotFound):
-		fe.Code = frame.CodeOrder // likewise: the next offer makes the stream
+		fe.Code = frame.CodeOrder // the next offer recreates the stream
 		fe.Text = fmt.Sprintf("stream %q was removed at the hub; it is recreated and filled from the first message here", name)
 	case errors.Is(err, command.ErrDiverged):
 		fe.Code = frame.CodeDiverged

@@ -40,8 +40,8 @@ func (s *Sink) relayTo(node string) *relay {
 	return r
 }
 
-// Reroute ends the relayed exports whose streams have lost their leader. A leader that is paused or
-// cut off cannot say so itself.
+// Reroute ends the relayed exports whose streams have changed or lost their leader. A leader that
+// is paused or cut off cannot end them itself.
 func (s *Sink) Reroute() {
 	s.mu.Lock()
 	relays := slices.Collect(maps.Values(s.relays))
@@ -67,7 +67,7 @@ func (r *relay) run() {
 	r.sink.log.Debug("the connection for exports to another node has ended", "node", r.node, "error", err)
 }
 
-// handle takes a frame of the leader.
+// handle processes a frame from the leader.
 func (r *relay) handle(t frame.Type, content []byte) error {
 	switch t {
 	case frame.TypeAccept:
@@ -112,7 +112,7 @@ type relayed struct {
 	own      *budget
 	accepted chan frame.Accept
 
-	mu      sync.Mutex // also orders the calls of done
+	mu      sync.Mutex // also serializes the calls of done
 	pending []pendingBatch
 }
 
@@ -121,7 +121,7 @@ type pendingBatch struct {
 	done func(frame.Position, error)
 }
 
-// open returns when the leader has answered. The export lasts until ctx ends.
+// open opens an export, and returns when the leader has responded. The export lasts until ctx ends.
 func (r *relay) open(ctx context.Context, req *request) (*relayed, error) {
 	doc, err := json.Marshal(req)
 	if err != nil {
@@ -173,8 +173,9 @@ func (x *relayed) write(in *command.Ingest, done func(frame.Position, error)) er
 	return nil
 }
 
-// settle reports the outcome of the oldest batch; false if there is none. Once the export has ended,
-// a position may belong to a batch that was failed, and is ignored.
+// settle reports the outcome of the oldest pending batch, and returns false if there is none. After
+// the export has ended it ignores positions, because they may belong to a batch that has already
+// failed.
 func (x *relayed) settle(pos frame.Position, err error) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()

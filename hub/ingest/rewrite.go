@@ -23,10 +23,11 @@ func (x *export) rewrite(m *command.IngestMsg) {
 	}
 }
 
-// writeRewritten stores a batch of which the hub changes some messages.
+// writeRewritten stores a batch in which the hub changes some messages.
 //
-// The chain covers what the edge sent, and a stream that takes only the start of a command computes
-// the chain of that start. So each changed message ends a command.
+// The hash chain covers the messages as the edge sent them. A stream that stores only a prefix of a
+// command computes the chain over that prefix. So each changed message must be the last of its
+// command.
 func (x *export) writeRewritten(rest command.Ingest, done func(frame.Position, error)) error {
 	var failed atomic.Pointer[error] // the first failure, which makes the later commands fail too
 	note := func(_ frame.Position, err error) {
@@ -51,8 +52,8 @@ func (x *export) writeRewritten(rest command.Ingest, done func(frame.Position, e
 	return *failed.Load()
 }
 
-// cutRewritten changes the first message that needs it, and moves everything up to it
-// into a new command. It returns nil if rest needs no further cut.
+// cutRewritten rewrites the first message that needs it, and moves all messages up to and including
+// it into a new command. It returns nil if rest needs no further split.
 func (x *export) cutRewritten(rest *command.Ingest) *command.Ingest {
 	i := slices.IndexFunc(rest.Msgs, x.rewrites)
 	if i < 0 {

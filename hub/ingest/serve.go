@@ -20,7 +20,8 @@ type server struct {
 	workers sync.WaitGroup
 }
 
-// served is one relayed export. A goroutine of its own hands its batches to the stream.
+// served is the leader's state for one relayed export. Its own goroutine passes its batches to the
+// stream.
 type served struct {
 	id   uint32
 	ctx  context.Context

@@ -20,12 +20,13 @@ type target struct {
 	sink         *Sink
 	stream       *jetstream.Stream
 	own          *budget
-	accountBytes *atomic.Int64 // octets under way to its account
-	writing      chan struct{} // a lock, held by write and for good after the end
+	accountBytes *atomic.Int64 // bytes in flight to the stream's account
+	writing      chan struct{} // a lock, held during write, and permanently once the export has ended
 	stopped      chan struct{} // closed when the target proposes nothing more
 }
 
-// openTarget opens an export. It ends with ctx, the stream or this node's leadership.
+// openTarget opens an export. The export ends when ctx ends, the stream is deleted, or this node
+// loses the leadership.
 func (s *Sink) openTarget(ctx context.Context, st *jetstream.Stream, r *request) (*target, error) {
 	under, _ := s.accounts.LoadOrStore(r.Account, new(atomic.Int64))
 	t := &target{
@@ -72,7 +73,7 @@ func (t *target) start() error {
 	return context.Cause(t.ctx)
 }
 
-// check returns why the stream does not take the export.
+// check returns an error if the stream does not accept the export.
 func (t *target) check() error {
 	switch cfg := t.stream.Config(); {
 	case t.revoked():
@@ -89,8 +90,9 @@ func (t *target) check() error {
 	return t.stillFull()
 }
 
-// intrudes reports whether the edge would be new to a stream that has had messages of the hub's
-// clients. An edge that fills the stream already goes on: one publish must not stop a fleet.
+// intrudes reports whether the edge would be a new writer of a stream that has had messages of the
+// hub's clients. An edge that already writes to the stream may continue: one publish must not stop
+// a fleet.
 func (t *target) intrudes(cfg *api.StreamConfig) bool {
 	return cfg.Metadata[api.MetaIngest] != "true" && t.stream.Lives(t.req.Edge) == 0 && t.stream.Own()
 }
@@ -126,7 +128,8 @@ func (t *target) register() []*target {
 	return used
 }
 
-// renew protects the positions in use: a stream evicts an edge's least recently used ones.
+// renew refreshes the positions that are in use, because a stream evicts an edge's least recently
+// used positions.
 func (t *target) renew(used []*target) {
 	if t.stream.Lives(t.req.Edge) < stream.MaxPositions/2 {
 		return
@@ -135,13 +138,13 @@ func (t *target) renew(used []*target) {
 		if x.stream != t.stream {
 			continue
 		}
-		if err := x.stream.Keep(x.req.Edge, x.req.UID); err != nil { // a full disk, say: then it stays where it is
+		if err := x.stream.Keep(x.req.Edge, x.req.UID); err != nil { // on a full disk, for example; the position is then not refreshed
 			t.sink.log.Debug("the position of an export in use is not renewed", "edge", x.req.Edge, "stream", x.req.label(), "err", err)
 		}
 	}
 }
 
-// position leaves the ladder out: acknowledgements do without.
+// position converts a position for an acknowledgement, which needs no chain history.
 func position(p command.Position) frame.Position {
 	return frame.Position{Incarnation: p.Incarnation, Through: p.Through, Chain: p.Chain, Gaps: p.Gaps, Msgs: p.Msgs}
 }
@@ -187,8 +190,9 @@ func (t *target) write(in *command.Ingest, done func(frame.Position, error)) err
 	return nil
 }
 
-// failure is what the edge is told of an error. A node that has stopped leading speaks for its own
-// replica only, which may have been removed, damaged or closed.
+// failure converts an error into the one that is sent to the edge. If this node no longer leads,
+// the error concerns only its own replica, which may be removed, damaged or closed. The edge then
+// gets errMoved.
 func (t *target) failure(err error) *frame.Error {
 	fe := failure(t.req.label(), err)
 	if t.sink.o.Cluster != nil && (fe.Code == frame.CodeShutdown || !t.stream.Leading()) {

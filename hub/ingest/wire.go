@@ -13,25 +13,27 @@ import (
 // A node relays all its exports to another node over one connection, in the link's frames.
 //
 //	to the leader    Ask       opens export ID: About is relayVersion, Data a request
-//	                 Batch     the ID in four octets, and a command.Ingest
+//	                 Batch     the ID in four bytes, and a command.Ingest
 //	                 Error     closes the export
 //	from the leader  Accept    the export's position
 //	                 Position  one for each batch, in order
-//	                 Error     refuses or ends the export, with all batches under way
+//	                 Error     refuses or ends the export, and fails all batches in flight
 //
-// The sender's budgets bound what is unanswered. So the leader always reads, and an export that
-// waits for room does not block the others.
+// The sender's budgets bound the unacknowledged bytes. So the leader can always read, and an export
+// that waits for space does not block the others.
 const relayVersion = "export/1"
 
 const (
-	// maxRelayed bounds a command: the largest message, or a full batch with its subjects spelled out.
+	// maxRelayed bounds a command's size. It covers the largest message, and a full batch with
+	// uncompressed subjects.
 	maxRelayed = 1 << 30
-	// stallTimeout is how long the other node may take to accept a connection, or writeChunk octets.
+	// stallTimeout is how long the other node may take to accept a connection, or to read
+	// writeChunk bytes.
 	stallTimeout = 10 * time.Second
 	writeChunk   = 1 << 20
 )
 
-// wire is one end of such a connection.
+// wire is one end of a relay connection.
 type wire struct {
 	ctx    context.Context // ends with the connection
 	cancel context.CancelFunc
@@ -62,7 +64,7 @@ func signal(ch chan<- struct{}) {
 	}
 }
 
-// run writes the queue and reads frames until the connection ends. handle may keep the content.
+// run writes the queue and reads frames until the connection ends. handle may retain the content.
 func (w *wire) run(conn net.Conn, handle func(frame.Type, []byte) error) error {
 	context.AfterFunc(w.ctx, func() { conn.Close() })
 	var writer sync.WaitGroup

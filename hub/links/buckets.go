@@ -30,7 +30,7 @@ func (m *Member) serveBuckets() {
 			return nil, err
 		}
 		records, err := edges.ReadBucket(st)
-		if errors.Is(err, edges.ErrForged) { // another attempt would find the same
+		if errors.Is(err, edges.ErrForged) { // a retry would fail in the same way
 			m.o.Log.Warn("cannot read the saved state of some edges", "error", err)
 			return nil, nil
 		}
@@ -41,14 +41,15 @@ func (m *Member) serveBuckets() {
 		if err == nil {
 			err = edges.WriteBucket(m.o.Engine, st, w.Records)
 		}
-		if errors.Is(err, edges.ErrForged) { // the book takes the deletion for a change of leader
+		if errors.Is(err, edges.ErrForged) { // the tracker sees only a failed call, as after a leader change
 			m.o.Log.Warn("the fleet bucket is deleted", "account", w.Account, "reason", err)
 		}
 		return struct{}{}, err
 	})
 }
 
-// buckets implements [edges.Buckets] by asking their leaders. The book makes one call at a time.
+// buckets implements [edges.Buckets] by calling the buckets' leaders. The tracker makes one call at
+// a time.
 type buckets struct {
 	leaders
 	life    context.Context
@@ -56,7 +57,8 @@ type buckets struct {
 	exists  map[string]bool // by account
 }
 
-// fetchBuckets reads all buckets or fails: a book that lacks one would overwrite its histories.
+// fetchBuckets reads all buckets or fails. A tracker that started without one would overwrite its
+// histories.
 func fetchBuckets(ctx context.Context, m *Member) (*buckets, error) {
 	o := m.o
 	b := &buckets{leaders{o}, m.work.ctx, map[string][]edges.Record{}, map[string]bool{}}
@@ -85,7 +87,7 @@ func fetchBuckets(ctx context.Context, m *Member) (*buckets, error) {
 	return b, nil
 }
 
-// Read hands over what was fetched.
+// Read returns the fetched records, once.
 func (b *buckets) Read() (map[string][]edges.Record, error) {
 	all := b.fetched
 	b.fetched = nil

@@ -10,20 +10,20 @@ import (
 	"petiole/internal/fleet"
 )
 
-// connected is a node's answer about its own edges.
+// connected is a node's response about its own edges.
 type connected struct {
 	Edges   []connection      `json:"edges"`
 	Refused map[string]string `json:"refused"`   // the reasons, by device key
-	Uptime  time.Duration     `json:"uptime_ns"` // of the listener
+	Uptime  time.Duration     `json:"uptime_ns"` // the listener's uptime
 
-	at time.Time // when it came
+	at time.Time // when the response arrived
 }
 
 // connection is an edge at one node.
 type connection struct {
 	Edge     fleet.Edge    `json:"edge"`
 	Age      time.Duration `json:"age_ns"`
-	Inferred []int         `json:"inferred,omitempty"` // exports with that flag, which JSON omits
+	Inferred []int         `json:"inferred,omitempty"` // indexes of the exports with Inferred set, which their JSON omits
 }
 
 type edgeID struct{ account, device string }
@@ -47,10 +47,10 @@ func (l *Listener) connected() connected {
 	return c
 }
 
-// responseTTL is how long a node's last answer stands for one that is late.
+// responseTTL is how long a node's last response is used when the next one is late.
 const responseTTL = 6 * time.Second
 
-// collector collects the edges of all nodes.
+// collector collects the connected edges of all nodes.
 type collector struct {
 	l *Listener
 
@@ -74,7 +74,7 @@ func (c *collector) take(now time.Time) []fleet.Edge {
 	list, seen := make([]fleet.Edge, 0, len(newest)), map[string]bool{"": true}
 	for _, conn := range newest {
 		e := conn.Edge
-		e.Seen, e.Exports = now, slices.Clone(e.Exports) // the book changes them
+		e.Seen, e.Exports = now, slices.Clone(e.Exports) // the tracker modifies them
 		for i := range e.Exports {
 			e.Exports[i].Inferred = slices.Contains(conn.Inferred, i)
 		}
@@ -86,7 +86,7 @@ func (c *collector) take(now time.Time) []fleet.Edge {
 	return list
 }
 
-// ask returns the latest answer of each node that is up.
+// ask queries all nodes, and returns the latest response of each node that is up.
 func (c *collector) ask(now time.Time) []connected {
 	m := c.l.m.o.Mesh
 	responses, peers := callAll[connected](c.l, serviceConnected, nil), m.Peers()
@@ -111,7 +111,8 @@ func (c *collector) orphaned(e *fleet.Edge) bool {
 	return e.Node != "" && (!up || node.Uptime < node.at.Sub(e.Seen))
 }
 
-// refused returns why a node does not let an edge in. Of several reasons it always picks the same.
+// refused returns the reason why any node refuses an edge. If there are several reasons, the choice
+// is deterministic.
 func (c *collector) refused(device string) (reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -11,8 +11,8 @@ import (
 	"petiole/hub/meta"
 )
 
-// devicesKey begins the keys of the book's entries. Each change also writes the key itself, whose
-// revision is the book's version.
+// devicesKey is the key prefix of the registry's entries. Each change also writes devicesKey
+// itself, whose revision is the registry's version.
 const devicesKey = "edges/devices/"
 
 // sharedDevices implements [devices.Shared].

@@ -30,7 +30,8 @@ func invitation(name string) devices.Request {
 	return devices.Request{Name: name, Rights: devices.Rights{Streams: []string{"SALES"}}, Valid: time.Hour}
 }
 
-// join uses an invitation for a new device, and returns what makes an edge that device.
+// join redeems an invitation for a new device, and returns an option that gives an edge that
+// device's key.
 func join(b *devices.Registry, i devices.Invited) func(*link.EdgeOptions) {
 	device := must(nkeys.CreateUser())
 	must(b.Join(must(device.PublicKey()), i.Secret.String()))
@@ -127,7 +128,8 @@ func TestSingleHubIsAdopted(t *testing.T) {
 		r.check(r.tracker(0).Revoke("later"))
 		time.Sleep(time.Second)
 
-		// Alone, a node starts at once and knows all that. It acknowledges and changes nothing.
+		// A node that starts alone is ready at once and has all that data. It acknowledges and
+		// changes nothing.
 		for i := range r.Nodes {
 			r.kill(i)
 		}
@@ -146,7 +148,8 @@ func TestSingleHubIsAdopted(t *testing.T) {
 	})
 }
 
-// A node that is cut off has missed the join. Its refusal must not keep the edge from the others.
+// A node that is cut off has missed the join. Its refusal must not keep the edge from trying the
+// other nodes.
 func TestStaleRefusal(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		device := must(nkeys.CreateUser())
@@ -172,7 +175,8 @@ func TestStaleRefusal(t *testing.T) {
 	})
 }
 
-// The edge's node reaches the stream's leader, but not the leader that spreads the revocation.
+// The edge's node reaches the stream's leader, but not the meta leader, so it misses the
+// revocation.
 func TestRevokedBehindStaleNode(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		c := r.Nodes[0].Node.Cluster
@@ -182,7 +186,7 @@ func TestRevokedBehindStaleNode(t *testing.T) {
 		e.add(1)
 		r.verify(e)
 		r.Await("the third node leads the stream", func() bool {
-			_ = c.StepDown(t.Context(), accounts.Global, "SALES", &api.Placement{Preferred: r.Nodes[leader].Name}) // fails if it does
+			_ = c.StepDown(t.Context(), accounts.Global, "SALES", &api.Placement{Preferred: r.Nodes[leader].Name}) // fails if that node leads already
 			return r.Leader("SALES") == leader
 		})
 		time.Sleep(time.Second)
@@ -196,7 +200,7 @@ func TestRevokedBehindStaleNode(t *testing.T) {
 	})
 }
 
-// Clones at different nodes take the export from each other. They have to say so, and to pause.
+// Clones at different nodes take the export from each other. They must report that, and back off.
 func TestClonesAtTwoNodes(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		device := join(r.tracker(0), must(r.tracker(0).Invite(invitation("shop")))[0])

@@ -146,7 +146,8 @@ func firstBatch() *frame.Batch {
 	return &frame.Batch{Incarnation: 1, Base: 1, First: 1, Through: 1, Prev: frame.Seed(frame.UID{}, 1, 1), Msgs: []frame.Msg{{Seq: 1, Subject: "s"}}}
 }
 
-// A batch that is delayed at the edge's former node must not move a position that was answered.
+// A batch that is delayed at the edge's previous node must not move a position that was already
+// reported.
 func TestFormerConnectionIsFenced(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		open := func(node int) transfer.Target {
@@ -171,7 +172,7 @@ func TestFormerConnectionIsFenced(t *testing.T) {
 	})
 }
 
-// A full stream holds back its own export only, and its refusal reaches the edge through the relay.
+// A full stream blocks only its own export, and its refusal reaches the edge through the relay.
 func TestRelayToFullStream(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		js := r.js(0)
@@ -180,7 +181,7 @@ func TestRelayToFullStream(t *testing.T) {
 		must(js.CreateStream(t.Context(), jetstream.StreamConfig{Name: "OTHER", Replicas: 3}))
 		i := r.Leader("SALES")
 		r.Await("one node leads both", func() bool {
-			_ = r.Nodes[0].Node.Cluster.StepDown(t.Context(), accounts.Global, "OTHER", &api.Placement{Preferred: r.Nodes[i].Name}) // fails if it does
+			_ = r.Nodes[0].Node.Cluster.StepDown(t.Context(), accounts.Global, "OTHER", &api.Placement{Preferred: r.Nodes[i].Name}) // fails if that node leads already
 			return r.Leader("OTHER") == i
 		})
 		r.unlisten(i) // a leader need not listen for edges
@@ -198,7 +199,7 @@ func TestRelayToFullStream(t *testing.T) {
 	})
 }
 
-// Without a majority, edge and hub name that cause at every moment, linked or not.
+// Without a majority, edge and hub always report that cause, whether the edge is connected or not.
 func TestNoMajorityIsNamed(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		e := r.edge("shop", 0)
@@ -219,7 +220,7 @@ func TestNoMajorityIsNamed(t *testing.T) {
 			return fleet.Report{Time: time.Now(), Here: "shop", Edges: []fleet.Edge{e.Fleet()}}
 		}
 		r.Await("the edge is sent away", func() bool { return named(atEdge()) })
-		for range 30 { // two rounds of being sent away
+		for range 30 { // long enough for the edge to be disconnected twice
 			time.Sleep(400 * time.Millisecond)
 			for _, report := range []fleet.Report{atEdge(), r.hubs[0].Report()} {
 				if !named(report) {
@@ -233,7 +234,7 @@ func TestNoMajorityIsNamed(t *testing.T) {
 	})
 }
 
-// An election among a majority is no reason to act at any edge.
+// An election with a majority present raises no alert for any edge.
 func TestElectionIsNoIsolation(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		leader := slices.IndexFunc(r.Nodes, func(m *nodetest.Member) bool { return m.Name == m.Node.Cluster.MetaLeader() })
@@ -270,7 +271,7 @@ func (d *deletable) Stream(account, name string) (export.Source, bool) {
 	return d.Sources.Stream(account, name)
 }
 
-// No node accepts an export whose stream is gone. Its error ends all the same.
+// No node accepts an export whose stream is deleted. The export's error must clear anyway.
 func TestIsolationEndsForADeletedStream(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		var stream deletable

@@ -12,23 +12,23 @@ import (
 	"petiole/sync/frame"
 )
 
-// The node that has listened longest keeps the book of edges, and the others ask it. That needs
-// no election: two keepers would only write the same facts twice.
+// The node that has listened longest owns the edge tracker, and the other nodes call it. That needs
+// no election: two owners would only write the same facts twice.
 
-// ownerCheckInterval is how often a node checks whether it is the keeper.
+// ownerCheckInterval is how often a node checks whether it owns the tracker.
 const ownerCheckInterval = 2 * time.Second
 
 var errNoListener = errors.New("this node does not listen for edges")
 
-// trackerOwner holds the book while this node keeps it.
+// trackerOwner records which node owns the tracker, and holds the tracker if that is this node.
 type trackerOwner struct {
 	lock    chan struct{}
 	tracker *edges.Tracker
-	name    atomic.Pointer[string] // of the keeper, as last found
+	name    atomic.Pointer[string] // the owner's name at the last check
 	hung    atomic.Pointer[timeout]
 }
 
-// timeout is a call that a node did not answer.
+// timeout records a call that a node did not respond to.
 type timeout struct {
 	node string
 	at   time.Time
@@ -65,7 +65,7 @@ func serveListener[Q, A any](m *Member, service string, fn func(context.Context,
 	})
 }
 
-// ownerName returns the node that has listened longest, of those that answer.
+// ownerName returns the responding node that has listened longest.
 func (l *Listener) ownerName() string {
 	name, since := l.m.o.Mesh.Name(), l.since
 	for node, t := range callAll[time.Time](l, serviceSince, nil) {
@@ -77,7 +77,8 @@ func (l *Listener) ownerName() string {
 	return name
 }
 
-// callOwner is brief, because `hub status` waits for it.
+// callOwner calls a service on the tracker's owner. Its timeout is short, because `hub status`
+// waits for it.
 func callOwner[A any](l *Listener, service string, req any) (A, error) {
 	ctx, cancel := context.WithTimeout(l.work.ctx, 2*callTimeout)
 	defer cancel()
@@ -93,7 +94,7 @@ func callOwner[A any](l *Listener, service string, req any) (A, error) {
 	return call[A](ctx, l.m.o.Mesh, l.ownerName(), service, req)
 }
 
-// runTracker holds the book open while this node is the keeper.
+// runTracker keeps the tracker open while this node is its owner.
 func (l *Listener) runTracker() {
 	tick := time.NewTicker(ownerCheckInterval)
 	defer tick.Stop()
@@ -104,7 +105,8 @@ func (l *Listener) runTracker() {
 			return
 		case <-tick.C:
 		}
-		// The others choose a keeper without an isolated node, whose book falls behind.
+		// An isolated node gives up its tracker, because the other nodes choose an owner among
+		// themselves.
 		if l.ownerName() != l.m.o.Mesh.Name() || (leaders{l.m.o}).Isolated() {
 			l.closeTracker((*edges.Tracker).Abandon)
 		} else if _, err := l.openTracker(l.work.ctx); err != nil {
@@ -113,7 +115,7 @@ func (l *Listener) runTracker() {
 	}
 }
 
-// openTracker returns the book, which it reads from the buckets' leaders if need be.
+// openTracker returns the tracker. If it is not open yet, it reads the buckets from their leaders.
 func (l *Listener) openTracker(ctx context.Context) (*edges.Tracker, error) {
 	k := &l.owner
 	select {
@@ -161,8 +163,8 @@ func (l *Listener) created(account, stream string) time.Time {
 	return time.Time{}
 }
 
-// Report returns how the edges of all nodes fare. Without a keeper it combines this node's replicas
-// of the buckets with the nodes that answer.
+// Report returns the health of the edges of all nodes. If the owner does not respond, it combines
+// this node's replicas of the buckets with the responses of the reachable nodes.
 func (l *Listener) Report() fleet.Report {
 	r, err := callOwner[fleet.Report](l, serviceReport, nil)
 	if err != nil {
@@ -177,8 +179,8 @@ func (l *Listener) Report() fleet.Report {
 	return r
 }
 
-// blameIsolation names this node as the cause for all edges. It sends them away, so that they would
-// seem silent or about to catch up in turns.
+// blameIsolation reports this node's isolation as the cause for all edges. The node disconnects its
+// edges, so they would otherwise alternate between silent and catching up.
 func blameIsolation(r *fleet.Report) {
 	cause := frame.ErrIsolated.Error()
 	for i := range r.Edges {
@@ -202,7 +204,7 @@ func (l *Listener) Forget(name string) (int, error) {
 	return n, nil
 }
 
-// Measure is [edges.Measure] for the cluster. While a leader changes, a stream may come twice.
+// Measure is [edges.Measure] for the cluster. During a leader change a stream may be listed twice.
 func (l *Listener) Measure(streams []fleet.Stream) (measured []fleet.Stream) {
 	for _, led := range callAll[[]fleet.Stream](l, serviceStreams, streams) {
 		measured = append(measured, led...)

@@ -43,7 +43,7 @@ func TestFleetOnEveryNode(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		bucket := must(r.js(1).Stream(t.Context(), edges.Stream)).CachedInfo()
-		if bucket.Config.Replicas != 3 || bucket.State.Msgs != 5 { // with the hub's own key
+		if bucket.Config.Replicas != 3 || bucket.State.Msgs != 5 { // including the hub's own key
 			t.Errorf("bucket %+v", bucket)
 		}
 		all[1].Close()
@@ -54,13 +54,13 @@ func TestFleetOnEveryNode(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 
-		r.kill(0) // the keeper
+		r.kill(0) // the tracker's owner
 		all[0].add(1)
 		r.drain(all[0])
 		r.expectFleet("a:true b:false c:true")
 		time.Sleep(5 * time.Second)
 		all[0].Close()
-		r.kill(1) // and the majority
+		r.kill(1) // now the majority is gone too
 		r.expectFleet("a:false b:false c:true")
 	})
 }
@@ -69,7 +69,7 @@ func TestFleetOnEveryNode(t *testing.T) {
 func TestReportWhileNodeHangs(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		r.edge("a", 2)
-		for _, hung := range [][]string{{"n1", "n0", "n2"}, {"n0", "n1", "n2"}} { // n0 is the keeper
+		for _, hung := range [][]string{{"n1", "n0", "n2"}, {"n0", "n1", "n2"}} { // n0 owns the tracker
 			time.Sleep(5 * time.Second)
 			r.net.Partition(hung[:1], hung[1:])
 			begin, report := time.Now(), r.hubs[2].Report()
@@ -82,7 +82,7 @@ func TestReportWhileNodeHangs(t *testing.T) {
 	})
 }
 
-// An idle edge needs time to notice that its node is gone. Nobody has to call the shop for that.
+// An idle edge needs time to notice that its node is gone. That must not raise an alert.
 func TestEdgesOfLostNodeAreAwaited(t *testing.T) {
 	for lost, name := range []string{"the keeper", "another node"} {
 		t.Run(name, func(t *testing.T) {

@@ -14,15 +14,15 @@ import (
 	"petiole/sync/link"
 )
 
-// Keys of the cluster's values.
+// Keys of the values in the meta state.
 const (
 	keyringKey = "edges/keyring"
-	urlsKey    = "edges/urls/" // and a node's name: its URLs, separated by blanks
+	urlsKey    = "edges/urls/" // followed by a node's name; the value is its URLs, separated by spaces
 )
 
 // ListenerOptions describe a node's listener for edges.
 type ListenerOptions struct {
-	// Hub is started, with HubConfig.Clustered and the member's Sink and Devices.
+	// Hub must already be started, with HubConfig.Clustered and the member's Sink and Devices.
 	Hub *link.Hub
 	// Advertise are the URLs at which edges reach this node.
 	Advertise []string
@@ -32,7 +32,7 @@ type ListenerOptions struct {
 	FindAccount func(account string)
 }
 
-// Listener ties a node's links to the cluster.
+// Listener connects a node's listener for edges with the cluster.
 type Listener struct {
 	ListenerOptions
 	m     *Member
@@ -44,12 +44,13 @@ type Listener struct {
 	merged  uint64        // revision of the keyring in use
 }
 
-// Listen shares a hub's certificates, URLs and edges with the cluster until Close. It does not wait.
+// Listen shares a hub's certificates, URLs and edges with the cluster until Close. It does not
+// block.
 func (m *Member) Listen(o ListenerOptions) *Listener {
 	l := &Listener{ListenerOptions: o, m: m, since: time.Now(), work: newWorkers(m.o), merging: make(chan struct{}, 1)}
 	l.owner.lock = make(chan struct{}, 1)
 	m.listener.Store(l)
-	l.work.wg.Go(func() { l.Hub.Review() }) // a change may have come since the hub started
+	l.work.wg.Go(func() { l.Hub.Review() }) // the registry may have changed since the hub started
 	l.work.follow(l.shareKeyring)
 	l.work.follow(l.shareURLs)
 	l.work.wg.Go(l.runTracker)
@@ -57,8 +58,8 @@ func (m *Member) Listen(o ListenerOptions) *Listener {
 	return l
 }
 
-// Close comes before the hub's, so that the edges are noted as connected. It waits only briefly for
-// that note: the other nodes may be stopping too.
+// Close must be called before the hub's Close, so that the edges are recorded as connected. It
+// waits only briefly for that write, because the other nodes may be stopping too.
 func (l *Listener) Close() {
 	stopped := make(chan struct{})
 	l.m.work.wg.Go(func() {
@@ -118,10 +119,10 @@ func (l *Listener) shareKeyring(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// shareURLs tells the edges all nodes' URLs, and the cluster this node's.
+// shareURLs sends all nodes' URLs to the edges, and stores this node's URLs in the meta state.
 func (l *Listener) shareURLs(ctx context.Context) error {
 	c := l.m.o.Cluster
-	if len(c.State().Nodes) == 0 { // edges keep what they know
+	if len(c.State().Nodes) == 0 { // no meta state yet, so edges keep the URLs that they have
 		return nil
 	}
 	l.Hub.SetNodes(l.URLs())
@@ -135,7 +136,7 @@ func (l *Listener) shareURLs(ctx context.Context) error {
 	return c.Put(ctx, own)
 }
 
-// URLs returns those of all nodes, running or not, in the same order on every node.
+// URLs returns the URLs of all nodes, running or not, in the same order on every node.
 func (l *Listener) URLs() (urls []string) {
 	c := l.m.o.Cluster
 	for _, n := range c.State().Nodes {

@@ -1,14 +1,14 @@
-// Package links makes the nodes of a cluster one hub for edges.
+// Package links makes the nodes of a cluster act as one hub for edges.
 //
-//	exports          go to their stream's leader                 leaders.go, hub/ingest
-//	invited edges    are values of the meta group                devices.go, hub/devices
-//	URLs, keyring    likewise; each node adds its own            listener.go, sync/link
-//	the fleet        is kept by one node, which asks the others  fleet.go, buckets.go, hub/edges
-//	nodes            ask each other, and even out their edges    nodes.go, spread.go
+//	exports          go to their stream's leader                    leaders.go, hub/ingest
+//	invited edges    are values in the meta state                   devices.go, hub/devices
+//	URLs, keyring    are too; each node adds its own                listener.go, sync/link
+//	the fleet        is tracked by one node, which polls the rest   fleet.go, buckets.go, hub/edges
+//	nodes            poll each other, and balance their edges       nodes.go, spread.go
 //
-// Every node with JetStream is a [Member], because it may lead a stream that edges fill. A node
-// that takes connections from edges also has a [Listener]. Both start from what the node has on
-// its disk, and catch up with the cluster in the background.
+// Every node with JetStream is a [Member], because it may lead a stream that edges write to. A node
+// that accepts connections from edges also has a [Listener]. Both start from the node's saved
+// state, and catch up with the cluster in the background.
 package links
 
 import (
@@ -43,15 +43,15 @@ const (
 )
 
 const (
-	// callTimeout bounds a question that another node answers from memory.
+	// callTimeout bounds a call that another node serves from memory.
 	callTimeout = time.Second
-	// commitTimeout bounds work that needs a majority, or further questions.
+	// commitTimeout bounds work that needs a majority, or further calls.
 	commitTimeout = 3 * time.Second
 	// retryDelay is the pause after background work has failed.
 	retryDelay = 500 * time.Millisecond
 )
 
-// Options are what a Member is made of.
+// Options configure a Member.
 type Options struct {
 	Engine  *jetstream.Engine
 	Cluster *cluster.Node
@@ -61,7 +61,7 @@ type Options struct {
 	Log  *slog.Logger
 }
 
-// Member is a node's part in serving edges. It outlasts reloads of the configuration.
+// Member is a node's part in serving edges. It survives reloads of the configuration.
 type Member struct {
 	Sink    *ingest.Sink
 	Devices *devices.Registry
@@ -72,7 +72,7 @@ type Member struct {
 
 	describe atomic.Pointer[func() fleet.Node]
 	surveyed atomic.Pointer[survey]
-	wanted   chan struct{} // asks for a new survey
+	wanted   chan struct{} // requests a new survey
 }
 
 // NewMember registers the services. The mesh must not be started yet.
@@ -98,7 +98,7 @@ func NewMember(o Options) (*Member, error) {
 	return m, nil
 }
 
-// Start begins to follow the cluster, which has been started.
+// Start starts the background work. The cluster must have been started.
 func (m *Member) Start() {
 	m.work.follow(func(context.Context) error {
 		m.Sink.Reroute()
@@ -113,20 +113,20 @@ func (m *Member) revoked(edge string) bool {
 	return err != nil
 }
 
-// review disconnects the edges of an account that another node has shut out or replaced.
+// review disconnects the edges of an account that another node has revoked or replaced.
 func (m *Member) review(account string) {
 	if l := m.listener.Load(); l != nil {
 		go l.Hub.Review(account)
 	}
 }
 
-// Close ends the relayed exports. It comes after the listener's Close, and before the mesh's.
+// Close ends the relayed exports. Call it after the listener's Close, and before the mesh's.
 func (m *Member) Close() {
 	m.work.stop()
 	m.Sink.Close()
 }
 
-// workers are goroutines that end together.
+// workers is a set of goroutines that are stopped together.
 type workers struct {
 	o      Options
 	ctx    context.Context
@@ -173,7 +173,7 @@ func (w *workers) follow(fn func(context.Context) error) {
 	})
 }
 
-// serve registers a service whose question and answer are JSON.
+// serve registers a service whose request and response are JSON.
 func serve[Q, A any](m *mesh.Mesh, service string, fn func(context.Context, Q) (A, error)) {
 	m.Serve(service, func(ctx context.Context, _ string, doc []byte) ([]byte, error) {
 		var req Q
@@ -188,7 +188,7 @@ func serve[Q, A any](m *mesh.Mesh, service string, fn func(context.Context, Q) (
 	})
 }
 
-// call calls such a service.
+// call calls a service that serve has registered.
 func call[A any](ctx context.Context, m *mesh.Mesh, node, service string, req any) (resp A, err error) {
 	doc, err := json.Marshal(req)
 	if err == nil {
@@ -205,8 +205,9 @@ func (m *Member) everyNode() []mesh.Peer {
 	return append([]mesh.Peer{{Name: m.o.Mesh.Name()}}, m.o.Mesh.Peers()...)
 }
 
-// callAll asks this node and all that are up, and returns the answers that come in time, by node.
-// It skips a keeper that has just timed out, so that one report waits for a hung node once.
+// callAll calls this node and all nodes that are up, and returns the responses that arrive in time,
+// by node. It skips a tracker owner that has just timed out, so that one report waits for a hung
+// node only once.
 func callAll[A any](l *Listener, service string, req any) map[string]A {
 	m, hung := l.m.o.Mesh, l.owner.hung.Load()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)

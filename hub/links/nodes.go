@@ -13,20 +13,21 @@ import (
 	"petiole/sync/link"
 )
 
-// A node asks all nodes about themselves in the background, so that no report waits for that.
+// A node polls the state of all nodes in the background, so that no report has to wait for them.
 
 // surveyPause is the least time between two surveys.
 const surveyPause = time.Second
 
-// nodeState is a node's answer about itself.
+// nodeState is a node's description of itself.
 type nodeState struct {
 	Node    fleet.Node   `json:"node"`
-	Edges   int          `json:"edges"`             // connected
-	URLs    []string     `json:"urls,omitempty"`    // empty: it takes no edges from other nodes
+	Edges   int          `json:"edges"`             // the number of connected edges
+	URLs    []string     `json:"urls,omitempty"`    // empty if it accepts no edges from other nodes
 	Refused []fleet.Edge `json:"refused,omitempty"` // see [link.Hub.RefusedEdges]
 }
 
-// survey has the answers by node. Older versions give none, and neither do nodes without JetStream.
+// survey holds the nodes' responses by name. Older versions and nodes without JetStream are
+// missing.
 type survey map[string]nodeState
 
 // SetDescribe sets how this node describes itself to the others.
@@ -49,7 +50,7 @@ func (m *Member) serveNodes() {
 	})
 }
 
-// survey asks this node and all that are up.
+// survey polls this node and all nodes that are up.
 func (m *Member) survey(ctx context.Context) survey {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
@@ -78,7 +79,7 @@ func (m *Member) survey(ctx context.Context) survey {
 	return all
 }
 
-// keepSurvey renews the survey while it is in use.
+// keepSurvey refreshes the survey whenever it has been read.
 func (m *Member) keepSurvey() {
 	for ctx := m.work.ctx; ctx.Err() == nil; {
 		select {
@@ -95,7 +96,7 @@ func (m *Member) keepSurvey() {
 	}
 }
 
-// lastSurvey returns the latest survey, and asks for the next.
+// lastSurvey returns the latest survey, and requests a refresh.
 func (m *Member) lastSurvey() survey {
 	select {
 	case m.wanted <- struct{}{}:
@@ -104,15 +105,15 @@ func (m *Member) lastSurvey() survey {
 	return *m.surveyed.Load()
 }
 
-// Peers describes the other nodes: those that are connected, then those that are missing. It does
-// not wait. m is nil on a node without JetStream, which knows only its routes.
+// Peers describes the other nodes: first the connected ones, then the missing ones. It does not
+// block. m is nil on a node without JetStream, which knows only its routes.
 func (m *Member) Peers(routes *admin.Cluster) (list []fleet.Node) {
 	var all survey
 	if m != nil {
 		all = m.lastSurvey()
 	}
 	for _, p := range routes.Nodes {
-		n := fleet.Node{Free: -1, Well: true} // all that the connection tells
+		n := fleet.Node{Free: -1, Well: true} // the default for a connected node without a response
 		if s, ok := all[p.Name]; ok {
 			n = s.Node
 		}
@@ -126,7 +127,7 @@ func (m *Member) Peers(routes *admin.Cluster) (list []fleet.Node) {
 			}
 		}
 	}
-	if len(routes.Missing) > len(list)-len(routes.Nodes) { // otherwise these are the members' addresses
+	if len(routes.Missing) > len(list)-len(routes.Nodes) { // otherwise the missing routes are those of the members listed above
 		for _, r := range routes.Missing {
 			list = append(list, fleet.Node{Name: r.Addr, Free: -1, Trouble: "no node is connected there (" + r.Reason + "): start it, or correct `routes`"})
 		}
@@ -134,7 +135,8 @@ func (m *Member) Peers(routes *admin.Cluster) (list []fleet.Node) {
 	return list
 }
 
-// RefusedEdges is [link.Hub.RefusedEdges] for the cluster. An edge comes once for each node that it asks.
+// RefusedEdges is [link.Hub.RefusedEdges] for the cluster. An edge is listed once for each node
+// that has refused it.
 func (l *Listener) RefusedEdges() []fleet.Edge {
 	list := l.Hub.RefusedEdges()
 	for node, s := range l.m.lastSurvey() {
@@ -145,7 +147,7 @@ func (l *Listener) RefusedEdges() []fleet.Edge {
 	return list
 }
 
-// CountOlder is [link.HubOptions.CountOlder]. It omits nodes that do not answer.
+// CountOlder is [link.HubOptions.CountOlder]. It omits nodes that do not respond.
 func (m *Member) CountOlder(s link.Seniority) (n int) {
 	if l := m.listener.Load(); l != nil {
 		for _, older := range callAll[int](l, serviceOlder, s) {
@@ -155,7 +157,7 @@ func (m *Member) CountOlder(s link.Seniority) (n int) {
 	return n
 }
 
-// loads counts the edges of the nodes that may share them.
+// loads returns the number of edges at each node that takes part in balancing.
 func (m *Member) loads(all survey) map[string]int {
 	loads, members := map[string]int{}, m.o.Cluster.State().Nodes
 	for node, s := range all {

@@ -40,7 +40,7 @@ func TestEdgesSpread(t *testing.T) {
 	})
 }
 
-// A small difference stays until the operator asks.
+// A small imbalance stays until the operator runs a rebalance.
 func TestRebalanceEdges(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		all := r.crowd(3)
@@ -56,8 +56,8 @@ func TestRebalanceEdges(t *testing.T) {
 	})
 }
 
-// A node tells what the others know: their troubles, the edges that they refuse, and those that
-// count against a limit.
+// Each node reports the other nodes' problems, the edges that they refuse, and the edges that count
+// against a limit.
 func TestNodesKnowEachOther(t *testing.T) {
 	simulate(t, nil, func(t *testing.T, r *rig) {
 		r.unlisten(1)

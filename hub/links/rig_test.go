@@ -36,7 +36,7 @@ type rig struct {
 	net     *simnet.Network // between the nodes; nil: loopback and the real clock
 	packets udp.PerfectRouter
 	ports   atomic.Int32
-	hubs    [3]*hub // nil: does not listen
+	hubs    [3]*hub // nil for a node that does not listen
 }
 
 type hub struct {
@@ -53,7 +53,7 @@ func simulate(t *testing.T, configure func(int, *nodetest.Config), test func(*te
 func simulateAs(t *testing.T, o nodetest.Options, test func(*testing.T, *rig)) {
 	t.Helper()
 	bubble.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(nodetest.Patience) }) // the clock stops with the test, so sleepers have to end first
+		t.Cleanup(func() { time.Sleep(nodetest.Patience) }) // the clock stops when the test ends, so sleeping goroutines must finish first
 		o.Net = simnet.New()
 		o.Net.SetDelay(time.Millisecond)
 		test(t, start(t, o))
@@ -66,7 +66,7 @@ func start(t *testing.T, o nodetest.Options) *rig {
 		r.listen(i)
 		t.Cleanup(func() { r.unlisten(i) })
 	}
-	for _, h := range slices.Concat(r.hubs[:], r.hubs[:]) { // all add their certificates, then all have them
+	for _, h := range slices.Concat(r.hubs[:], r.hubs[:]) { // two passes: all add their certificates, then all receive them
 		r.Await("the nodes agree", func() bool { return h.Sync(t.Context()) == nil && len(h.URLs()) == len(r.hubs) })
 	}
 	return r
@@ -127,7 +127,7 @@ func (r *rig) unlisten(i int) {
 	}
 }
 
-// kill ends a node without a word to edges or other nodes.
+// kill stops a node without notifying edges or other nodes.
 func (r *rig) kill(i int) {
 	r.hubs[i].sock.Close()
 	r.Kill(i)

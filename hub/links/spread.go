@@ -9,12 +9,13 @@ import (
 )
 
 const (
-	// shedEvery is how often a node checks its share of the edges. The moves of the last check have
-	// ended by then.
+	// shedEvery is how often a node checks its share of the edges. The moves of the previous check
+	// have finished by then.
 	shedEvery = 15 * time.Second
-	// maxShed bounds the edges that a node then hands to one other node.
+	// maxShed bounds the edges that a node moves to one other node in one check.
 	maxShed = 200
-	// Rebalance repeats its moves: some edges cannot reach a node, and older ones choose at random.
+	// Rebalance needs several rounds: some edges cannot reach their new node, and older versions
+	// choose one at random.
 	rebalanceRounds = 6
 	moveTimeout     = 2 * time.Second
 )
@@ -43,7 +44,7 @@ func plan(loads map[string]int) (moves []move) {
 	nodes := slices.SortedFunc(maps.Keys(loads), func(a, b string) int { return cmp.Or(cmp.Compare(loads[b], loads[a]), cmp.Compare(a, b)) })
 	sum, surplus := total(loads), map[string]int{}
 	for i, node := range nodes {
-		if surplus[node] = loads[node] - sum/len(nodes); i < sum%len(nodes) { // the fullest keep the remainder
+		if surplus[node] = loads[node] - sum/len(nodes); i < sum%len(nodes) { // the nodes with the most edges keep the remainder
 			surplus[node]--
 		}
 	}
@@ -58,7 +59,7 @@ func plan(loads map[string]int) (moves []move) {
 	return moves
 }
 
-// watchNodes keeps the survey current for commands that ask only once, and sheds edges.
+// watchNodes keeps the survey fresh for commands that read it only once, and sheds surplus edges.
 func (l *Listener) watchNodes() {
 	renew, check := time.NewTicker(2*surveyPause), time.NewTicker(shedEvery)
 	defer renew.Stop()
@@ -75,8 +76,8 @@ func (l *Listener) watchNodes() {
 	}
 }
 
-// shed makes this node's moves if it has clearly more than its share. Each move costs a handshake
-// on a line that may be metered, so small differences stay.
+// shed moves edges to other nodes if this node has clearly more than its share. Each move costs a
+// handshake on a connection that may be metered, so small imbalances stay.
 func (l *Listener) shed(all survey) {
 	loads, self := l.m.loads(all), l.m.o.Mesh.Name()
 	if share := total(loads) / max(len(loads), 1); loads[self] <= share+max(2, share/4) {
@@ -92,8 +93,8 @@ func (l *Listener) shed(all survey) {
 	}
 }
 
-// Rebalance evens out the edges of all nodes. It returns how many have moved, and how many more
-// would have to.
+// Rebalance evens out the edges across the nodes. It returns how many edges have moved, and how
+// many more would have to move.
 func (m *Member) Rebalance(ctx context.Context) (moved, left int) {
 	all := m.survey(ctx)
 	before := m.loads(all)

@@ -16,7 +16,8 @@ import (
 	"petiole/internal/simnet"
 )
 
-// raw connects a client without nats.go, whose locks stop the simulated time while it is held back.
+// raw connects a client without nats.go, whose mutexes would stop the simulated clock under
+// backpressure.
 func (n *simNode) raw(user string) net.Conn {
 	c, err := n.o.Broker.InProcessConn()
 	is(n.t, err, nil)
@@ -26,7 +27,7 @@ func (n *simNode) raw(user string) net.Conn {
 	return c
 }
 
-// flood publishes numbered messages of 4,000 octets as fast as the node reads them.
+// flood publishes numbered messages of 4,000 bytes as fast as the node reads them.
 func (n *simNode) flood(count int, subject func(i int) string) {
 	c := n.raw("line")
 	go io.Copy(io.Discard, c)
@@ -75,7 +76,8 @@ func TestSlowStreamsLoseNothing(t *testing.T) {
 	}
 }
 
-// The server's own messages cannot be held back. They wait for their stream, and nothing else does.
+// The server's own messages get no backpressure. They queue for their stream, and delay nothing
+// else.
 func TestBlockedStreamDelaysNothingElse(t *testing.T) {
 	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
 		blocked, release := context.WithCancel(t.Context())
@@ -106,7 +108,7 @@ func TestBlockedStreamDelaysNothingElse(t *testing.T) {
 	})
 }
 
-// A receiver that takes nothing stops its publishers until the write deadline. Then the excess is
+// A receiver that reads nothing blocks its publishers until the write deadline. Then the excess is
 // dropped and counted.
 func TestStuckReceiverLosesItsExcess(t *testing.T) {
 	for _, kind := range []string{"stream", "node"} {
@@ -159,7 +161,7 @@ func TestBurstLosesNothing(t *testing.T) {
 	})
 }
 
-// A handler's messages cannot wait, so the client that causes them does.
+// A handler cannot block, so backpressure applies to the client whose requests cause its messages.
 func TestHandlersSlowTheirClients(t *testing.T) {
 	simulate(t, func(t *testing.T, network *simnet.Network, a, b, _ *simNode) {
 		const count = 10_000
@@ -176,7 +178,8 @@ func TestHandlersSlowTheirClients(t *testing.T) {
 	})
 }
 
-// A long answer waits for its client at another node, and not for a slower onlooker at a third.
+// A long response is paced by its client at another node, and not by a slower wildcard subscriber
+// at a third.
 func TestSlowReaderPacesItsAnswer(t *testing.T) {
 	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, c *simNode) {
 		const count, size = 100, 100_000
@@ -258,7 +261,8 @@ func TestBlockedStreamsShareOneWait(t *testing.T) {
 	})
 }
 
-// Each node republishes into a slow stream of the other, so each stream's queue is held back for the other.
+// Each node republishes into a slow stream of the other, so the two streams' queues wait for each
+// other.
 func TestCrossedRepublishingLosesNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
 		const count = 800

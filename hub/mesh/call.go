@@ -10,16 +10,16 @@ import (
 )
 
 var (
-	// ErrNotSent marks a call that no service has seen. It is safe to repeat.
+	// ErrNotSent marks a call that no service has seen. It is safe to retry.
 	ErrNotSent = peering.ErrNotSent
-	// ErrUnknown marks a call without an answer. The service may have acted on it.
+	// ErrUnknown marks a call without a response. The service may have acted on it.
 	ErrUnknown = peering.ErrUnknown
 )
 
 // RemoteError carries the text of the error that a service has returned.
 type RemoteError = peering.RemoteError
 
-// maxPendingFrames is the backlog of Control or Entries above which Send drops, in octets.
+// maxPendingFrames is the backlog of Control or Entries above which Send drops frames, in bytes.
 const maxPendingFrames = 32 << 20
 
 // Send queues a copy of frame on Control or Entries, and never blocks. It reports false if the
@@ -29,22 +29,22 @@ func (m *Mesh) Send(node string, lane Lane, frame []byte) bool {
 	return n != nil && len(frame) <= peering.MaxContent && n.out[lane].Push(maxPendingFrames, peering.TypeOpaque, frame)
 }
 
-// OnFrame registers the receiver of what other nodes Send. frame is valid during the call. While
-// fn blocks, only that lane of that node waits.
+// OnFrame registers the handler for the frames that other nodes Send. frame is valid only during
+// the call. While fn blocks, only that lane of that node waits.
 func (m *Mesh) OnFrame(fn func(from string, lane Lane, frame []byte)) { m.onFrame = fn }
 
-// OnIdle registers a function that a lane of Entries calls before it waits for input. It may block
-// like that of OnFrame.
+// OnIdle registers a function that an Entries lane calls before it waits for input. It may block,
+// like the handler of OnFrame.
 func (m *Mesh) OnIdle(fn func()) { m.onIdle = fn }
 
-// Serve registers a service. Calls run concurrently, in no order, and may keep req. ctx has the
-// caller's deadline, and ends when the caller gives up or is gone.
+// Serve registers a service. Calls run concurrently, in no order, and may retain req. ctx has the
+// caller's deadline, and ends when the caller cancels or disconnects.
 func (m *Mesh) Serve(service string, fn func(ctx context.Context, from string, req []byte) ([]byte, error)) {
 	m.services[service] = fn
 }
 
-// Call asks a service of a node, which may be this one. Request and answer each arrive behind the
-// interest of their sender. An error is ErrNotSent, ErrUnknown or a *RemoteError.
+// Call calls a service on a node, which may be this one. Request and response each arrive after
+// their sender's earlier interest. An error is ErrNotSent, ErrUnknown or a *RemoteError.
 func (m *Mesh) Call(ctx context.Context, node, service string, req []byte) ([]byte, error) {
 	if node == m.o.Name {
 		return m.services.Call(ctx, node, service, req)
@@ -56,7 +56,8 @@ func (m *Mesh) Call(ctx context.Context, node, service string, req []byte) ([]by
 	return n.calls.CallWhile(ctx, up, service, req)
 }
 
-// reach returns a node that is up, and a context that ends when it goes down. Else the context is nil.
+// reach returns a node, and a context that ends when the node goes down. The context is nil if the
+// node is not up.
 func (m *Mesh) reach(name string) (*node, context.Context) {
 	n := m.peer(name)
 	if n == nil {
@@ -65,7 +66,7 @@ func (m *Mesh) reach(name string) (*node, context.Context) {
 	return n, n.whileUp()
 }
 
-// barrier waits until both nodes know each other's present interest, or the other is down.
+// barrier waits until both nodes have each other's current interest, or the other node is down.
 func (n *node) barrier(ctx context.Context) error {
 	up := n.whileUp()
 	if up == nil {
@@ -78,14 +79,14 @@ func notConnected(node string) error {
 	return fmt.Errorf("%w: node %q is not connected", ErrNotSent, node)
 }
 
-// Settle waits until every connected node has this node's present interest, or is gone. A silent
+// Settle waits until every connected node has this node's current interest, or is gone. A silent
 // node delays it by up to Timing.Silence.
 func (m *Mesh) Settle(ctx context.Context) error {
 	all := m.connected()
 	errs := make([]error, len(all))
 	var wg sync.WaitGroup
 	for i, n := range all {
-		if !n.complete() { // it gets all interest before it sees this node come up
+		if !n.complete() { // that node gets all interest before it sees this node come up
 			continue
 		}
 		wg.Go(func() { errs[i] = n.barrier(ctx) })

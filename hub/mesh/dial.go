@@ -13,8 +13,9 @@ import (
 	"petiole/hub/internal/peering"
 )
 
-// RouteNames lists the other nodes that the configured routes have reached so far. all says that
-// every route has reached a node, which may be this one. A name of several hosts never counts.
+// RouteNames lists the other nodes that the configured routes have reached so far. all reports
+// whether every route has reached a node, which may be this one. A host name that resolves to
+// several nodes never counts as reached.
 func (m *Mesh) RouteNames() (names []string, all bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -31,7 +32,7 @@ func (m *Mesh) RouteNames() (names []string, all bool) {
 }
 
 // SetRoutes replaces the configured routes of a started mesh. The node of a removed route stays
-// connected while anything else ties it to the cluster.
+// connected as long as other routes or the meta group tie it to the cluster.
 func (m *Mesh) SetRoutes(routes []Route) {
 	before, _ := m.RouteNames()
 	m.mu.Lock()
@@ -49,7 +50,8 @@ func (m *Mesh) SetRoutes(routes []Route) {
 // SetLogin replaces [Options.User] and [Options.Password]. Connected nodes stay.
 func (m *Mesh) SetLogin(user, password string) { m.endpoint.SetLogin(user, password) }
 
-// connect starts the goroutine of an address, or tells it that the address is still in use.
+// connect starts the goroutine that dials an address. If it is running, connect signals that the
+// address is still in use.
 func (m *Mesh) connect(addr string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -68,7 +70,7 @@ func (m *Mesh) connect(addr string) {
 	}
 }
 
-// target says how to dial an address.
+// target returns how to dial an address, and whether it is a configured route.
 func (m *Mesh) target(addr string) (to peering.Target, configured bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -88,8 +90,8 @@ func (m *Mesh) routeFails() bool {
 	return slices.ContainsFunc(m.routes, func(r Route) bool { return m.trouble[r.Addr] != "" })
 }
 
-// release marks that an address has no goroutine any more. It reports false if the address has
-// just been named again.
+// release records that an address's goroutine has ended. It reports false if connect has just been
+// called for the address again; the goroutine must then continue.
 func (m *Mesh) release(addr string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -104,9 +106,9 @@ func (m *Mesh) release(addr string) bool {
 	return true
 }
 
-// keepConnected connects to an address, and again whenever its node has gone. It gives up on a discovered
-// address after Timing.Forget, unless a configured route fails: the node that would introduce the
-// two again may be dead.
+// keepConnected dials an address, and redials whenever its node has disconnected. It gives up on a
+// discovered address after Timing.Forget, unless a configured route is failing: the seed node that
+// would announce the address again may be dead.
 func (m *Mesh) keepConnected(addr string, named <-chan struct{}) {
 	var logged time.Time
 	for seen := time.Now(); ; {
@@ -128,7 +130,7 @@ func (m *Mesh) keepConnected(addr string, named <-chan struct{}) {
 			return
 		}
 		if stale && err != nil {
-			m.note(addr, "", nil) // it is not missed any more
+			m.note(addr, "", nil) // the node no longer counts as missing
 			select {
 			case <-named:
 				seen = time.Now()
@@ -145,14 +147,14 @@ func (m *Mesh) keepConnected(addr string, named <-chan struct{}) {
 				logged = time.Now()
 				m.log.Warn("a node of the cluster is not connected", "addr", addr, "reason", err.Error(), "again_in", pause)
 			}
-		case configured && found.name == "": // further hosts of the name may become reachable
+		case configured && found.name == "": // more of the name's hosts may become reachable
 			pause = m.o.Timing.Forget / 4
 		case found.id != m.o.ID:
 			if n := m.node(found.id); n != nil {
 				n.await(m.ctx.Done())
 			}
 			seen, logged = time.Now(), time.Time{}
-		case configured && peering.HasHostName(addr): // the name may gain further hosts
+		case configured && peering.HasHostName(addr): // the name may resolve to more hosts later
 			pause = m.o.Timing.Forget
 		default:
 			return
@@ -175,11 +177,11 @@ func (m *Mesh) note(addr, name string, err error) {
 	m.reached[addr] = name
 }
 
-// identity is the node at an address.
+// identity identifies the node at an address.
 type identity struct{ id, name string }
 
-// dial connects to all hosts of a target, and returns one of them, another node if possible. The
-// name is empty if there are several.
+// dial connects to all hosts of a target, and returns one of their nodes, if possible not this
+// node. The name is empty if there are several hosts.
 func (m *Mesh) dial(to peering.Target) (found identity, err error) {
 	addrs, err := m.resolve(to.Addr)
 	for _, to.At = range addrs {
@@ -194,7 +196,7 @@ func (m *Mesh) dial(to peering.Target) (found identity, err error) {
 			return at, nil
 		case at.id != m.o.ID:
 			found.id = at.id
-			m.connect(to.At) // which reconnects without waiting for the next lookup
+			m.connect(to.At) // so that it reconnects without waiting for the next lookup
 		}
 	}
 	if found.id != "" {
@@ -228,7 +230,8 @@ func (m *Mesh) resolve(addr string) ([]string, error) {
 	return hosts, err
 }
 
-// dialAt connects all lanes to the node at one address, unless it has a session already.
+// dialAt connects all lanes to the node at one address, unless there is already a session with that
+// node.
 func (m *Mesh) dialAt(to peering.Target) (identity, error) {
 	session := cryptorand.Text()
 	c, h, err := m.endpoint.Dial(m.ctx, to, m.hello(Control, session))

@@ -12,7 +12,7 @@ import (
 	"petiole/internal/simnet"
 )
 
-// behind returns the options of a node whose only route is a name for the hosts.
+// behind returns the options of a node whose only route is a name that resolves to the hosts.
 func behind(network *simnet.Network, name string, hosts ...string) func(*Options) {
 	return func(o *Options) {
 		o.Routes = []Route{{Addr: name + ":6222"}}
@@ -25,7 +25,7 @@ func behind(network *simnet.Network, name string, hosts ...string) func(*Options
 	}
 }
 
-// One name may stand for all nodes. A neighbour behind it must not end the search for the rest.
+// One name may resolve to all nodes. Reaching one of them must not end the search for the rest.
 func TestNameOfSeveral(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, names := simnet.New(), []string{"a", "b", "c", "d"}
@@ -83,7 +83,7 @@ func TestDiscoveryWithTLS(t *testing.T) {
 	})
 }
 
-// A node that is up is not missing, even if only it can dial.
+// A node that is up is not reported as missing, even if only it can dial.
 func TestConnectedIsNotMissing(t *testing.T) {
 	simulate(t, func(t *testing.T, network *simnet.Network, a, _, _ *simNode) {
 		boot(t, network, "d", func(o *Options) { o.Routes, o.Advertise = o.Routes[1:2], "d:1" })
@@ -93,14 +93,14 @@ func TestConnectedIsNotMissing(t *testing.T) {
 	})
 }
 
-// Nodes that have stopped missing each other meet as soon as their seed introduces them.
+// Nodes that have given up on each other reconnect as soon as their seed node announces them.
 func TestSeedReintroducesAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := simnet.New()
 		seed := func(o *Options) { o.Routes = o.Routes[:1] }
 		_, b, _ := boot(t, network, "a", seed), boot(t, network, "b", seed), boot(t, network, "c", seed)
 		pass(time.Second)
-		for i := range 5 { // meets each phase of the attempts
+		for i := range 5 { // covers each phase of the retry loop
 			network.Host("a").Kill()
 			network.Partition([]string{"b"}, []string{"c"})
 			pass(time.Duration(80+2*i) * time.Second)

@@ -13,8 +13,8 @@ import (
 	"petiole/internal/broker"
 )
 
-// What an account exports reaches those who import it at all nodes: each queue group gets one
-// copy, and who asks where nobody listens is told so.
+// An account's exports reach its importers at all nodes. Each queue group gets one copy, and a
+// request without subscribers gets "no responders".
 func TestImportsAtOtherNodes(t *testing.T) {
 	of := broker.Options{
 		Users: []broker.User{{Name: "line", Password: "p", Account: "LINE"}, {Name: "office", Password: "p", Account: "OFFICE"}},
@@ -63,7 +63,7 @@ func TestImportsAtOtherNodes(t *testing.T) {
 	}
 	flush(t, line)
 	eventually(t, "all messages", func() bool { return group.Load() >= messages && plain.Load() >= messages*3 })
-	for _, m := range all[1:] { // nothing is under way any more
+	for _, m := range all[1:] { // no message is in flight any more
 		if _, err := m.client(nats.UserInfo("line", "p")).Request("nobody", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
 			t.Error(err)
 		}
@@ -73,8 +73,8 @@ func TestImportsAtOtherNodes(t *testing.T) {
 	}
 }
 
-// Who has much to deliver at another node can wait for the way there, and a single message
-// may be larger than what is to wait for it.
+// A sender with much data for another node can wait for the route, and a single message may be
+// larger than MaxPending.
 func TestWaitForNode(t *testing.T) {
 	const limit, size, messages = 256 << 10, 512 << 10, 200
 	a := start(t, "a", func(o *Options) { o.MaxPending = limit })
@@ -107,12 +107,12 @@ func TestWaitForNode(t *testing.T) {
 	}
 }
 
-// cutter stands between nodes and can cut off single connections without anybody noticing.
+// cutter is a proxy between nodes that can blackhole single connections.
 type cutter struct {
 	net.Listener
 	to    string
 	count atomic.Int32
-	mute  atomic.Int32 // number of the connection that takes all and brings nothing; from 1
+	mute  atomic.Int32 // the number of the connection whose data is discarded, counted from 1
 }
 
 func (r *cutter) serve() {
@@ -148,7 +148,7 @@ func (r *cutter) serve() {
 	}
 }
 
-// The connection for messages may be cut off while beats go on.
+// The messages lane may be cut off while the other lanes still carry heartbeats.
 func TestMessagesCutOff(t *testing.T) {
 	short := func(o *Options) { o.Timing.Silence = 500 * time.Millisecond }
 	a := startWith(t, broker.Options{ServerName: "a", WriteDeadline: 600 * time.Millisecond}, short)

@@ -10,7 +10,7 @@ import (
 
 // Codes of refusals.
 const (
-	codeConnected = "connected" // the nodes have another session, or are the same
+	codeConnected = "connected" // the nodes already have a session, or are the same node
 	codeGone      = "gone"      // the session has ended, or the node stops
 )
 
@@ -21,7 +21,7 @@ var (
 	errStopped   = errors.New("it has stopped")
 )
 
-// hello returns what this node says on a connection.
+// hello returns this node's hello for a connection.
 func (m *Mesh) hello(lane Lane, session string) peering.Hello {
 	h := peering.Hello{Cluster: m.o.Cluster, Name: m.o.Name, ID: m.o.ID, Lane: int(lane), Session: session}
 	if lane == Control {
@@ -50,7 +50,7 @@ func (m *Mesh) admit(c *peering.Conn, h *peering.Hello) (answer peering.Hello, s
 		}
 		return m.hello(lane, ""), func() { n.serve(lane, c) }, nil
 	}
-	// The session's secret stands for the password, whose hash is slow to check.
+	// The session's secret replaces the password, whose hash is slow to check.
 	n := m.node(h.ID)
 	switch {
 	case n == nil || subtle.ConstantTimeCompare([]byte(n.hello.Session), []byte(h.Session)) != 1:
@@ -65,7 +65,7 @@ func (m *Mesh) admit(c *peering.Conn, h *peering.Hello) (answer peering.Hello, s
 	return m.hello(lane, ""), serve, err
 }
 
-// join takes in a node whose control lane is connected, at either end.
+// join validates and registers a node whose control lane is connected. It runs at both ends.
 func (m *Mesh) join(n *node) error {
 	switch h := &n.hello; {
 	case h.ID == m.o.ID:
@@ -85,11 +85,12 @@ func (m *Mesh) join(n *node) error {
 	return m.register(n)
 }
 
-// isAlive tells a node that has restarted from a second one of its name: only the second still
-// has its predecessor's connection alive. A rebooted machine resets it at once.
+// isAlive reports whether the node still echoes a heartbeat. It distinguishes a restart from a
+// second node with the same name: only then is the earlier connection still alive. A rebooted
+// machine resets that connection at once.
 func (n *node) isAlive() bool {
 	const step = 5 * time.Millisecond
-	if !peering.Sleep(n.ctx, step) { // an end may be on its way
+	if !peering.Sleep(n.ctx, step) { // the connection's close may still be in flight
 		return false
 	}
 	echoed := n.control.Beat(n.out[Control])
@@ -101,8 +102,9 @@ func (n *node) isAlive() bool {
 	return false
 }
 
-// register settles which session stays when two nodes dial each other: a complete one, otherwise
-// that of the lower id. When the lower id is let in, it knows that the other has none complete.
+// register decides which session stays when two nodes dial each other: a complete one, and
+// otherwise the one dialled by the lower id. When the node with the lower id is admitted, it knows
+// that the other end has no complete session.
 func (m *Mesh) register(n *node) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -5,8 +5,8 @@ import (
 	"petiole/internal/broker"
 )
 
-// Interest counts what this node and its cluster subscribe to. It is made before the broker,
-// whose [broker.Options.Interest] is Change.
+// Interest counts the subscriptions of this node and of its cluster. Create it before the broker,
+// and set [broker.Options.Interest] to its Change method.
 type Interest struct {
 	local   *peering.Table // announced over routes
 	cluster *peering.Table // announced through gateways
@@ -17,15 +17,15 @@ func NewInterest() *Interest {
 	return &Interest{local: peering.NewTable(peering.MaxWeight), cluster: peering.NewTable(1)}
 }
 
-// Change records that a subscription has come or gone. Other nodes know of it before they get a
-// message that is published later.
+// Change records that a subscription was added or removed. Other nodes learn of it before they get
+// any message that is published later.
 func (i *Interest) Change(c broker.InterestChange) {
 	k := peering.Key{Account: c.Account, Subject: c.Subject, Queue: c.Queue, Term: c.Term}
 	i.local.Add(k, c.Delta)
 	i.addToCluster(k, c.Delta)
 }
 
-// await holds back a client that has changed much interest, while other nodes or clusters lag.
+// await blocks a client that has changed many subscriptions, while other nodes or clusters lag.
 func (i *Interest) await(done <-chan struct{}) {
 	i.local.Await(done)
 	i.cluster.Await(done)

@@ -1,18 +1,19 @@
-// Package mesh connects every node of a cluster to every other. A message goes once to each node
-// that wants it, and no further. The mesh also carries Raft's frames, calls and streams. One
-// address is enough to join, because nodes tell each other of the rest.
+// Package mesh connects every node of a cluster to every other. A message is sent once to each node
+// that has interest, and is not forwarded from there. The mesh also carries Raft's frames, calls
+// (RPCs) and byte streams. One address is enough to join, because nodes gossip the other addresses.
 //
 // Two nodes share a session of four connections, its lanes, so that backpressure on one does not
 // delay the others:
 //
-//	control    votes, heartbeats, acknowledgements, discovery    always read
-//	entries    log entries                                       read while the log has room
-//	calls      interest, calls, answers, pauses, in one order    always read
-//	messages   messages for subscribers and handlers             read while the streams' queues have room
+//	control    votes, heartbeats, acknowledgements, discovery     always read
+//	entries    log entries                                        read while the log has space
+//	calls      interest, calls, responses, pauses, in one order   always read
+//	messages   messages for subscribers and handlers              read while the streams' queues have space
 //
-// A message never overtakes the interest that was announced before it, so the inbox of a request
-// is known when the request arrives. Every lane beats, and the end of one ends the session. A
-// silent node is down at once, but its session outlasts a pause of the write deadline.
+// A message never overtakes the interest that was announced before it, so the inbox of a request is
+// known when the request arrives. Every lane carries heartbeats, and the session ends when any lane
+// ends. A silent node counts as down at once, but its session survives a pause as long as the write
+// deadline.
 package mesh
 
 import (
@@ -32,7 +33,7 @@ import (
 type (
 	// Network makes connections: Listen(addr) and Dial(ctx, addr).
 	Network = peering.Network
-	// Route is where a node may be.
+	// Route is the address and login of another node.
 	Route = peering.Route
 	// Timing holds intervals and timeouts. Zero fields take their defaults.
 	Timing = peering.Timing
@@ -41,21 +42,21 @@ type (
 // Options configure a node. Broker, Interest, Name and ID are required.
 type Options struct {
 	Broker   *broker.Server
-	Interest *Interest // that of the broker
-	Cluster  string    // nodes of clusters with other names are refused; empty fits any
+	Interest *Interest // the broker's interest
+	Cluster  string    // nodes of clusters with other names are refused; empty matches any
 	Name, ID string    // of this node; the id is new at each start
 	Software string    // version, for display
-	// Hello, if set, returns what a node that connects sees as [Peer.Hello].
+	// Hello, if set, returns the bytes that a connecting node sees as [Peer.Hello].
 	Hello func() []byte
 
 	Network   Network  // nil: TCP
 	Listen    string   // "host:port"; empty: a cluster of one, which neither listens nor dials
-	Advertise string   // where other nodes reach this one, if not where it seems to be
+	Advertise string   // the address at which other nodes reach this one; empty: derived from Listen
 	Routes    []Route  // nodes to connect to; the others are learned from them
-	ClientURL []string // "host:port" of this node's client listener, for clients of the others
+	ClientURL []string // "host:port" of this node's client listener, which other nodes advertise to their clients
 
-	// User and Password are required of nodes that connect, unless both are empty. Password may
-	// be a bcrypt hash.
+	// User and Password are the login that connecting nodes must present, unless both are empty.
+	// Password may be a bcrypt hash.
 	User, Password string
 	// TLS is called for each connection, so that certificates can be renewed; nil: plain TCP.
 	TLS func() *tls.Config
@@ -65,7 +66,8 @@ type Options struct {
 
 	// Find, if set, loads an account whose clients are at other nodes. It may block.
 	Find func(account string)
-	// Lookup returns the addresses of a host. Nil asks the system, or leaves names to Network.
+	// Lookup returns the addresses of a host. If it is nil, the system resolver is used, or Network
+	// resolves names if it is set.
 	Lookup func(ctx context.Context, host string) ([]string, error)
 
 	// StreamOf, if set, names the stream that a directed message concerns. The message then keeps
@@ -96,20 +98,20 @@ type Mesh struct {
 	watchers  []func(p Peer, up bool)
 
 	up   atomic.Pointer[map[string]*node] // by name; replaced under mu
-	wake chan struct{}                    // for notify
+	wake chan struct{}                    // wakes notify
 
 	mu      sync.Mutex
 	closed  bool
 	routes  []Route
-	nodes   map[string]*node // with a control lane, by id
+	nodes   map[string]*node // the nodes whose control lane is connected, by id
 	events  []event
-	dialled map[string]chan struct{} // addresses that have a goroutine; signals that one was named again
+	dialled map[string]chan struct{} // addresses that have a dialling goroutine; the channel signals another call of connect
 	reached map[string]string        // node names by address
-	trouble map[string]string        // by address
+	trouble map[string]string        // the last dial error, by address
 
 	unrouted map[string]time.Time // when nodes were split off, by name; guarded by mu
 
-	dropped sync.Map // *atomic.Uint64 by node name: messages, over all sessions
+	dropped sync.Map // *atomic.Uint64 by node name: dropped messages, over all sessions
 }
 
 // New returns a node that is not connected. Register all handlers before Start.
@@ -140,7 +142,7 @@ func New(o Options) *Mesh {
 // SetClientURL replaces [Options.ClientURL]. Call it before Start.
 func (m *Mesh) SetClientURL(urls []string) { m.o.ClientURL = urls }
 
-// Start listens and begins to connect. The node serves without the others meanwhile.
+// Start listens and begins to connect. It does not wait for other nodes.
 func (m *Mesh) Start() error {
 	if m.o.Listen == "" {
 		return nil
@@ -161,7 +163,7 @@ func (m *Mesh) Name() string { return m.o.Name }
 // Addr returns the address listened on, or nil.
 func (m *Mesh) Addr() net.Addr { return m.endpoint.Addr() }
 
-// Leave tells the other nodes that this one takes no more clients.
+// Leave announces to the other nodes that this node accepts no more clients.
 func (m *Mesh) Leave() {
 	m.leaves.Store(true)
 	for _, n := range m.connected() {
@@ -169,8 +171,8 @@ func (m *Mesh) Leave() {
 	}
 }
 
-// Close gives the other nodes one beat to read the queued messages, disconnects, and waits for
-// all handlers.
+// Close gives the other nodes one heartbeat interval to read the queued messages. Then it
+// disconnects, and waits for all handlers.
 func (m *Mesh) Close() error {
 	m.mu.Lock()
 	m.closed = true

@@ -27,7 +27,7 @@ type member struct {
 	srv *broker.Server
 }
 
-// start starts a node that knows the addresses.
+// start starts a node with routes to the addresses.
 func start(t *testing.T, name string, edit func(*Options), routes ...string) *member {
 	t.Helper()
 	return startWith(t, broker.Options{ServerName: name}, edit, routes...)
@@ -93,7 +93,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// whole waits until each node is connected with all others and knows what they want.
+// whole waits until each node is connected to all others and has their interest.
 func whole(t *testing.T, all ...*member) {
 	t.Helper()
 	eventually(t, "a full mesh", func() bool {
@@ -106,7 +106,7 @@ func whole(t *testing.T, all ...*member) {
 	})
 }
 
-// three returns nodes of which two know the first only.
+// three starts three nodes. The second and third have a route only to the first.
 func three(t *testing.T) []*member {
 	t.Helper()
 	a := start(t, "a", nil)
@@ -122,7 +122,7 @@ func flush(t *testing.T, nc *nats.Conn) {
 	}
 }
 
-// heard waits until the node knows that others subscribe to a subject so many times.
+// heard waits until the node knows of n remote subscriptions to a subject.
 func (m *member) heard(subject string, n int) {
 	m.t.Helper()
 	eventually(m.t, fmt.Sprintf("%d subscriptions to %s", n, subject), func() bool { return m.srv.Account().HasInterest(subject) == (n > 0) })
@@ -163,7 +163,7 @@ func TestClientsOfAllNodes(t *testing.T) {
 	for i := range got {
 		eventually(t, "300 messages", func() bool { return got[i].Load() >= 300 })
 	}
-	// A request after them all: nothing comes late, or twice.
+	// A final request checks that no message arrives late or twice.
 	if _, err := all[0].client().Request("nobody", nil, patience); !errors.Is(err, nats.ErrNoResponders) {
 		t.Errorf("request that nobody serves: %v", err)
 	}
@@ -174,7 +174,7 @@ func TestClientsOfAllNodes(t *testing.T) {
 	}
 }
 
-// Members of a queue group at all nodes share its work, and answers find back.
+// The members of a queue group at all nodes share its work, and replies reach the requester.
 func TestRequestsAndQueueGroups(t *testing.T) {
 	all := three(t)
 	var served [3]atomic.Int32
@@ -215,8 +215,8 @@ func TestRequestsAndQueueGroups(t *testing.T) {
 	}
 }
 
-// A node that leaves takes its interest with it, clients hear of those that come and go,
-// and one that comes back is found.
+// A node's interest is removed when it leaves. Clients learn of nodes that join and leave, and a
+// returning node is reconnected.
 func TestNodesComeAndGo(t *testing.T) {
 	all := three(t)
 	heard := make(chan struct{}, 100)
@@ -245,7 +245,7 @@ func TestNodesComeAndGo(t *testing.T) {
 	eventually(t, "no clients sent to who leaves", func() bool { return !strings.Contains(fmt.Sprint(*urls(all[1])), d.srv.Addr().String()) })
 }
 
-// urls returns what the node tells clients.
+// urls returns the URLs that the node advertises to clients.
 func urls(m *member) *[]string {
 	list := []string{}
 	nc, err := nats.Connect(m.srv.ClientURL(), nats.Timeout(patience))
@@ -256,7 +256,7 @@ func urls(m *member) *[]string {
 	return &list
 }
 
-// Nodes that name each other connect once.
+// Nodes that have routes to each other form one session.
 func TestBothConnect(t *testing.T) {
 	for range 10 {
 		a, b := start(t, "a", nil), start(t, "b", nil)
@@ -314,7 +314,7 @@ func TestRefusals(t *testing.T) {
 	})
 }
 
-// Who sends something else is cut off, and who says nothing at all is gone soon.
+// A peer that sends garbage is disconnected, and a silent one times out.
 func TestBadInput(t *testing.T) {
 	a := start(t, "a", func(o *Options) { o.Timing.Handshake, o.Timing.Silence = 200*time.Millisecond, 200*time.Millisecond })
 	for _, text := range []string{"", "GET / HTTP/1.1\r\n\r\n", "CONNECT {}\r\nPING\r\n", "\xff\xff\xff\xff\x01aaaa", string(peering.AppendJSON(nil, 1, "text")), string(peering.AppendJSON(nil, peering.TypeEnd, 1))} {
@@ -333,7 +333,7 @@ func TestBadInput(t *testing.T) {
 		}
 		_ = conn.Close()
 	}
-	// A node whose beats stop.
+	// A node whose heartbeats stop.
 	conn, err := net.Dial("tcp", a.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -350,8 +350,7 @@ func TestBadInput(t *testing.T) {
 	whole(t, a, b)
 }
 
-// A subscriber that does not keep up at another node holds its publishers back, and
-// loses nothing.
+// A slow subscriber at another node slows its publishers down, and loses no messages.
 func TestFastPublisher(t *testing.T) {
 	// A held-back publisher needs seconds to fill this limit.
 	a := start(t, "a", func(o *Options) { o.MaxPending = 40 << 20 })

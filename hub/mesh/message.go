@@ -5,10 +5,11 @@ import (
 	"petiole/internal/broker"
 )
 
-// Direct sends msg to the handlers of one node, see [broker.Publisher.Direct]. They get it in order
-// with this node's other messages for the same stream, with its client's description and one hop
-// more. msg is a handler's argument or a clone. Direct reports false if it was not sent. It blocks
-// only for this node's own name, whose handlers it calls.
+// Direct sends msg to the internal handlers of one node, see [broker.Publisher.Direct]. They get it
+// in order with this node's other messages for the same stream, with its client's description and
+// an incremented hop count. msg must be a handler's argument or a clone. Direct reports false if
+// the message was not sent. It blocks only if node is this node, because it then calls the handlers
+// itself.
 func (m *Mesh) Direct(node, account string, msg *broker.Msg) bool {
 	if msg.Hops >= peering.MaxHops {
 		return false
@@ -25,8 +26,9 @@ func (m *Mesh) Direct(node, account string, msg *broker.Msg) bool {
 	})
 }
 
-// Enter passes an answer from a gateway to the node that msg.Node names, which publishes it in
-// the cluster. It holds p back for that node. It reports false if that is this node, or is not up.
+// Enter forwards a reply from a gateway to the node that msg.Node names, which publishes it in the
+// cluster. It applies that route's backpressure to p. It reports false if the named node is this
+// one, or is not up.
 func (m *Mesh) Enter(p *broker.Publisher, msg *broker.Forwarded) bool {
 	for _, n := range *m.up.Load() {
 		if n.token == string(msg.Node) {
@@ -40,13 +42,13 @@ func (m *Mesh) Enter(p *broker.Publisher, msg *broker.Forwarded) bool {
 }
 
 func (n *node) forward(t peering.Type, m *broker.Forwarded) bool {
-	if len(m.Note) > 0 && n.hello.Caps&peering.CapNotes == 0 { // an answer that Enter passes on
+	if len(m.Note) > 0 && n.hello.Caps&peering.CapNotes == 0 { // only a reply that Enter forwards can still have a note here
 		m.Note = nil
 	}
 	return n.Queue(m.Header, m.Data, m.Expendable, func(dst []byte) []byte { return peering.AppendMessage(n.fence(dst), t, m) })
 }
 
-// fence appends a fence if interest has changed since the last one.
+// fence appends a TypeFence frame if this node's interest has changed since the last one.
 func (n *node) fence(dst []byte) []byte {
 	if sent := n.feed.Sent.Load(); sent != n.fenced {
 		n.fenced, dst = sent, peering.AppendNumber(dst, peering.TypeFence, sent)
@@ -54,7 +56,7 @@ func (n *node) fence(dst []byte) []byte {
 	return dst
 }
 
-// dropping logs the first drop. The session stays, because Raft depends on it.
+// dropping logs the first dropped message. The session stays open, because Raft depends on it.
 func (n *node) dropping(account, stream string) {
 	if stream == "" {
 		n.m.log.Warn("messages for a node are dropped because it does not take them; check its load and the network", "name", n.hello.Name)
@@ -63,7 +65,7 @@ func (n *node) dropping(account, stream string) {
 	}
 }
 
-// discard counts the messages that the session's end has left in its queues.
+// discard counts the messages that are still queued when the session has ended as dropped.
 func (n *node) discard() {
 	unsent, undelivered := n.Discard(), n.inbox.Discard()
 	if unsent+undelivered > 0 {
@@ -82,7 +84,7 @@ func deliver(t peering.Type, p *broker.Publisher, m *broker.Forwarded) {
 	}
 }
 
-// onMessage takes a frame of the messages lane.
+// onMessage handles a frame of the messages lane.
 func (n *node) onMessage(t peering.Type, content []byte) error {
 	switch t {
 	case peering.TypeMessage, peering.TypeEntering:

@@ -13,7 +13,7 @@ import (
 // Lane is one connection of a session.
 type Lane int
 
-// The lanes, in the order in which they are dialled. Only Control and Entries take [Mesh.Send].
+// The lanes, in the order in which they are dialled. [Mesh.Send] accepts only Control and Entries.
 const (
 	Control Lane = iota
 	Entries
@@ -21,42 +21,43 @@ const (
 	calls // the last, so that the end of the initial interest completes the session
 	lanes
 
-	streamLane Lane = -1 // in the hello of a stream
+	streamLane Lane = -1 // marks the hello of a byte stream, see [Mesh.Dial]
 )
 
-// interestWindow is [peering.Feed.Window]. Messages wait for that many changes at their fence.
+// interestWindow is [peering.Feed.Window]. A message waits at its fence for at most this many
+// changes.
 const interestWindow = 2048
 
-// node is the session with another node. For the broker it is a peer.
+// node is the session with another node. It implements [broker.Peer].
 type node struct {
 	*peering.Sender
 
 	m       *Mesh
 	hello   peering.Hello
-	token   string          // its name in mapped reply subjects
+	token   string          // the node's token in mapped reply subjects
 	target  *peering.Target // nil: the other node has dialled
 	since   time.Time
 	ctx     context.Context // ends with the session
 	cancel  context.CancelCauseFunc
 	leaving atomic.Bool
 
-	presence atomic.Pointer[presence] // the current one, or the next
-	opaque   atomic.Pointer[[]byte]   // its latest Options.Hello
-	greeted  bool                     // TypeResume is sent, and the other end's is due
+	presence atomic.Pointer[presence] // the current period of being up, or the next one
+	opaque   atomic.Pointer[[]byte]   // the node's latest Options.Hello
+	greeted  bool                     // this end has sent TypeResume, and waits for the other end's
 
 	control  *peering.Conn
 	attached [lanes]atomic.Bool
 	out      [lanes]*peering.Outbox
 	calls    *peering.Calls
-	tickets  sync.Map // of streams that were asked for: *ticket by name
+	tickets  sync.Map // *ticket by name, for the streams that the other node was asked to dial
 
-	feed    peering.Feed // our interest
+	feed    peering.Feed // sends this node's interest
 	fenced  uint64       // feed.Sent at the last fence; guarded by out[messages]
 	sent    peering.Traffic
-	dropped *atomic.Uint64 // shared by the node's sessions
+	dropped *atomic.Uint64 // dropped messages; shared by all sessions with the node
 
-	subs    peering.Subscriptions // its interest
-	applied atomic.Uint64         // interest frames
+	subs    peering.Subscriptions // the other node's interest
+	applied atomic.Uint64         // the number of interest frames applied
 	advance chan struct{}         // signals that applied has grown
 	inbox   *peering.Inbox
 }
@@ -106,7 +107,7 @@ func (n *node) dialler() string {
 // complete reports whether all lanes are connected.
 func (n *node) complete() bool { return n.attached[lanes-1].Load() }
 
-// end ends the session. The first cause counts.
+// end ends the session. Only the first cause is kept.
 func (n *node) end(why error) {
 	n.cancel(why)
 	n.m.remove(n)
@@ -144,7 +145,7 @@ func (n *node) serve(lane Lane, c *peering.Conn) {
 		defer n.calls.Wait()
 		defer n.subs.Clear()
 		defer n.m.o.Interest.local.Follow(&n.feed)()
-		if n.m.leaves.Load() { // Leave may have come during the handshake
+		if n.m.leaves.Load() { // Leave may have been called during the handshake
 			n.out[Control].SendJSON(peering.TypeUpdate, nodeUpdate{Leaving: true})
 		}
 		s.Frame = func(t peering.Type, content []byte) error { return n.onCall(finder, t, content) }
@@ -152,7 +153,7 @@ func (n *node) serve(lane Lane, c *peering.Conn) {
 	c.Serve(n.ctx, s)
 }
 
-// onFrame takes a frame of the control or entries lane.
+// onFrame handles a frame of the control or entries lane.
 func (n *node) onFrame(lane Lane, t peering.Type, content []byte) error {
 	switch t {
 	case peering.TypeOpaque:
@@ -180,7 +181,7 @@ func (n *node) onFrame(lane Lane, t peering.Type, content []byte) error {
 	return nil
 }
 
-// onCall takes a frame of the calls lane. It never blocks.
+// onCall handles a frame of the calls lane. It never blocks.
 func (n *node) onCall(finder *peering.Finder, t peering.Type, content []byte) error {
 	switch t {
 	case peering.TypeInterest:

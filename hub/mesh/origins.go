@@ -9,7 +9,8 @@ import (
 // origins implements [peering.Origins] for the messages that come from one node.
 type origins struct{ *node }
 
-// Listens implements [peering.Origins]. The sender's own requests are behind a fence.
+// Listens implements [peering.Origins]. The sender's own requests never overtake its interest,
+// because of the fence.
 func (o origins) Listens(origin string, p *broker.Publisher, reply []byte) bool {
 	switch origin {
 	case o.hello.Name:
@@ -21,8 +22,8 @@ func (o origins) Listens(origin string, p *broker.Publisher, reply []byte) bool 
 	return n == nil || p.Reaches(n, reply)
 }
 
-// Sync implements [peering.Origins]. A node that does not answer within a beat may lose its answer,
-// but delays the requests of others no longer.
+// Sync implements [peering.Origins]. It waits at most one heartbeat interval. A slower node may
+// lose its reply, but does not delay the requests of other nodes any longer.
 func (o origins) Sync(origin string) {
 	ctx, cancel := context.WithTimeout(o.ctx, o.m.o.Timing.Beat)
 	defer cancel()

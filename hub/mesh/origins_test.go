@@ -8,7 +8,7 @@ import (
 	"petiole/internal/simnet"
 )
 
-// The way from a through b to c is faster than that of a's interest to c.
+// The path from a through b to c is faster than the route that carries a's interest to c.
 func TestAnswersFindBackOverTwoHops(t *testing.T) {
 	simulate(t, func(t *testing.T, network *simnet.Network, a, b, c *simNode) {
 		a.acc.Handle("$JS.API.>", func(m *broker.Msg) { a.Direct("b", "LINE", m) })
@@ -19,13 +19,13 @@ func TestAnswersFindBackOverTwoHops(t *testing.T) {
 		network.Slow("a", "c", 100*time.Millisecond)
 		equal(t, a.ask("line", "$JS.API.X")+a.ask("office", "line.API.X"), "cc")
 
-		// Node a hears late of the stream's next leader.
+		// Node a learns late of the stream's next leader.
 		network.Slow("c", "a", 100*time.Millisecond)
 		c.acc.Claim("stream", "S", 2, c.sayName)
 		pass(10 * time.Millisecond)
 		equal(t, a.ask("line", "stream"), "c")
 
-		b.count("LINE", "_INBOX.>") // an onlooker is not the inbox
+		b.count("LINE", "_INBOX.>") // a wildcard subscriber must not count as the inbox
 		equal(t, a.ask("line", "$JS.API.X"), "c")
 	})
 }

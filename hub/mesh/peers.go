@@ -14,12 +14,12 @@ import (
 type Peer struct {
 	Name    string
 	ID      string // new at each start
-	Addr    string // of its listener
+	Addr    string // the address of its listener
 	Hello   []byte // its Options.Hello when it came up; read only
-	Leaving bool   // it takes no more clients
+	Leaving bool   // it accepts no more clients
 }
 
-// Peers lists the other nodes that are up, by name.
+// Peers lists the other nodes that are up, sorted by name.
 func (m *Mesh) Peers() []Peer {
 	var list []Peer
 	for _, n := range sorted(*m.up.Load()) {
@@ -28,9 +28,9 @@ func (m *Mesh) Peers() []Peer {
 	return list
 }
 
-// Watch registers fn for nodes that come up or go down. Calls come in order, on one goroutine, and
-// end with Close. A node's frames, calls and streams wait until fn has seen it come up, so fn
-// must not wait for other nodes.
+// Watch registers fn to be called when a node comes up or goes down. Calls are made in order on one
+// goroutine, and stop at Close. A node's frames, calls and streams wait until fn has been told that
+// the node is up, so fn must not wait for other nodes.
 func (m *Mesh) Watch(fn func(p Peer, up bool)) { m.watchers = append(m.watchers, fn) }
 
 // peer returns the node of that name if it is up, or nil.
@@ -54,11 +54,11 @@ func sorted(nodes map[string]*node) []*node {
 	return slices.SortedFunc(maps.Values(nodes), func(a, b *node) int { return strings.Compare(a.hello.Name, b.hello.Name) })
 }
 
-// event says that a node came up or went down.
+// event records that a node came up or went down.
 type event struct {
 	n      *node
 	during *presence
-	peer   Peer // as it was then
+	peer   Peer // the node's description at that time
 	up     bool
 }
 
@@ -71,7 +71,7 @@ func (m *Mesh) markUp(n *node) {
 	}
 }
 
-// remove removes a node whose session ends.
+// remove removes a node whose session has ended.
 func (m *Mesh) remove(n *node) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -107,9 +107,9 @@ func (m *Mesh) poke() {
 	}
 }
 
-// notify tells watchers, other nodes and clients of changes until the mesh closes.
+// notify reports changes to watchers, other nodes and clients until the mesh closes.
 func (m *Mesh) notify() {
-	// Nodes that have given up on each other meet again through a third.
+	// Periodic gossip reconnects nodes that have given up on each other.
 	again := time.NewTicker(m.o.Timing.Forget / 2)
 	defer again.Stop()
 	for {
@@ -153,7 +153,8 @@ func (m *Mesh) report(e event) {
 	}
 }
 
-// updateClientURLs tells the broker's clients where else they can connect.
+// updateClientURLs passes the URLs of all nodes to the broker, which advertises them to its
+// clients.
 func (m *Mesh) updateClientURLs() {
 	urls := slices.Clone(m.o.ClientURL)
 	for _, n := range sorted(*m.up.Load()) {
@@ -164,7 +165,7 @@ func (m *Mesh) updateClientURLs() {
 	m.o.Broker.SetClusterURLs(urls)
 }
 
-// nodes is the document of peering.TypeNodes.
+// nodes is the JSON content of a peering.TypeNodes frame.
 type nodes struct {
 	Nodes []address `json:"nodes"`
 }
@@ -174,12 +175,12 @@ type address struct {
 	Addr string `json:"addr"`
 }
 
-// nodeUpdate is the document of peering.TypeNews.
+// nodeUpdate is the JSON content of a peering.TypeUpdate frame.
 type nodeUpdate struct {
 	Leaving bool `json:"leaving,omitempty"`
 }
 
-// gossip tells all nodes where the others are.
+// gossip sends the addresses of all nodes that are up to each of them.
 func (m *Mesh) gossip() {
 	up := *m.up.Load()
 	var doc nodes
@@ -191,8 +192,8 @@ func (m *Mesh) gossip() {
 	}
 }
 
-// discover connects to the nodes that another has told of. That includes those that have dialled
-// this one, because they forget its address when they restart.
+// discover connects to the nodes that another node has announced. That includes nodes that have
+// dialled this one, because they forget its address when they restart.
 func (m *Mesh) discover(doc nodes) {
 	for _, a := range doc.Nodes {
 		if a.ID != m.o.ID {

@@ -10,9 +10,10 @@ import (
 	"petiole/hub/internal/peering"
 )
 
-// A node that falls silent is down for watchers, frames, calls and streams. Its session stays until
-// the write deadline, and keeps its messages. When the node is heard again, both ends exchange
-// TypeResume. Each then sees the other go down and come up, as after a new connection.
+// A node that falls silent counts as down for watchers, frames, calls and streams. Its session
+// stays until the write deadline, and keeps its queued messages. When the node sends again, both
+// ends exchange TypeResume. Each end then sees the other go down and come up, as after a new
+// connection.
 //
 // The reader of the control lane makes all these changes.
 
@@ -32,7 +33,7 @@ func (n *node) nextPresence() {
 	n.presence.Store(p)
 }
 
-// reported returns a channel that closes when the watchers know the node as up.
+// reported returns a channel that is closed once the watchers have seen the node come up.
 func (n *node) reported() <-chan struct{} { return n.presence.Load().reported }
 
 // whileUp returns a context that ends when the node goes down, or nil if it is silent.
@@ -81,7 +82,7 @@ func (n *node) greet() {
 	}
 }
 
-// onResume takes the other end's TypeResume.
+// onResume handles the other end's TypeResume.
 func (n *node) onResume(opaque []byte) error {
 	if !n.suspend(errMissed) {
 		return errMissed

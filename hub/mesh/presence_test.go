@@ -11,7 +11,7 @@ import (
 	"petiole/internal/simnet"
 )
 
-// A silent node is down, but its messages wait until the write deadline.
+// A silent node counts as down, but its messages are kept until the write deadline.
 func TestSessionOutlastsAPause(t *testing.T) {
 	for name, pause := range map[string]func(*simnet.Network){
 		"both ways": func(n *simnet.Network) { n.Partition([]string{"a"}, []string{"d"}) },
@@ -69,7 +69,7 @@ func TestEndOfASessionCountsItsQueues(t *testing.T) {
 		equal(t, a.seen(), []string{"b!false"})
 		equal(t, len(a.Status().Missing), 1)
 		pass(6 * time.Second)
-		dropped := a.Status().Dropped // all but those in the socket
+		dropped := a.Status().Dropped // all messages except those in the socket's buffer
 		equal(t, dropped >= count-simnet.Window/size && dropped < count, true)
 
 		network.Host("b").Resume()

@@ -11,8 +11,9 @@ import (
 )
 
 // A cluster consists of the nodes that configured routes or the meta group tie together, directly
-// or through others. When a reload removes a route, its node asks all others for their ties. If the
-// cluster has come apart, each node closes its sessions to the other parts.
+// or through other nodes. When a reload removes a route, the reloaded node collects the ties of all
+// nodes. If that graph is no longer connected, each node closes its sessions to the other
+// components.
 
 const (
 	tiesService  = "mesh.ties"
@@ -24,7 +25,7 @@ var errUnrouted = errors.New("no configured route leads to it any more")
 // ties lists the nodes that one node wants in its cluster.
 type ties struct {
 	Names []string `json:"names"`
-	All   bool     `json:"all"` // false: a route has reached no node yet, so Names may lack any
+	All   bool     `json:"all"` // false if a route has reached no node yet, so Names may be incomplete
 }
 
 func (m *Mesh) serveTies(context.Context, string, []byte) ([]byte, error) {
@@ -35,8 +36,8 @@ func (m *Mesh) serveTies(context.Context, string, []byte) ([]byte, error) {
 	return json.Marshal(t)
 }
 
-// prune splits the cluster if nothing ties it to the connected nodes of removed routes. It changes
-// nothing unless every node answers, which older versions do not.
+// prune splits the cluster if nothing ties the nodes of removed routes to it any more. It does
+// nothing unless every node responds, and older versions do not.
 func (m *Mesh) prune(removed []string) {
 	ctx, cancel := context.WithTimeout(m.ctx, m.o.Timing.Handshake)
 	defer cancel()
@@ -53,10 +54,10 @@ func (m *Mesh) prune(removed []string) {
 	if !slices.ContainsFunc(removed, func(name string) bool { return slices.Contains(names, name) && parts[name] != parts[m.o.Name] }) {
 		return
 	}
-	doc, _ := json.Marshal(parts) // strings
+	doc, _ := json.Marshal(parts) // cannot fail: only strings
 	var wg sync.WaitGroup
 	for _, name := range names {
-		wg.Go(func() { _, _ = m.Call(ctx, name, splitService, doc) }) // a node that misses it keeps its routes
+		wg.Go(func() { _, _ = m.Call(ctx, name, splitService, doc) }) // a node that misses the call keeps its sessions
 	}
 	wg.Wait()
 }
@@ -83,8 +84,8 @@ func components(graph map[string][]string) map[string]string {
 	return parent
 }
 
-// split closes the sessions to nodes of other parts. It waits one beat, so that those nodes hear
-// of the split first and do not dial again.
+// split closes the sessions to the nodes of other components. It first waits one heartbeat
+// interval, so that those nodes learn of the split and do not redial.
 func (m *Mesh) split(_ context.Context, _ string, doc []byte) ([]byte, error) {
 	var parts map[string]string
 	if err := json.Unmarshal(doc, &parts); err != nil {

@@ -27,7 +27,7 @@ func peerCounts(nodes ...*simNode) (counts string) {
 func TestRemovedRoutes(t *testing.T) {
 	for _, c := range []struct {
 		name    string
-		routes  [3]string // of a, b and c after their reloads
+		routes  [3]string // the routes of a, b and c after their reloads
 		members []string
 		peers   string
 	}{

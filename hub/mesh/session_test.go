@@ -27,7 +27,7 @@ type simNode struct {
 	acc     *broker.Account
 	events  chan string
 	frames  [2]chan string // by lane; unbuffered
-	waiting atomic.Int32   // calls of the service "wait"
+	waiting atomic.Int32   // running calls of the service "wait"
 }
 
 func boot(t *testing.T, network *simnet.Network, name string, edits ...func(*Options)) *simNode {
@@ -113,7 +113,7 @@ func (n *simNode) client(user string) *nats.Conn {
 	return nc
 }
 
-// ask sends a request from a new client, and returns all answers.
+// ask sends a request from a new client, and returns all replies.
 func (n *simNode) ask(user, subject string) (answers string) {
 	nc := n.client(user)
 	defer nc.Close()
@@ -226,7 +226,7 @@ func TestStreams(t *testing.T) {
 			equal(t, err != nil, true)
 			c, err = way[0].Dial(t.Context(), way[1].Name(), "echo")
 			is(t, err, nil)
-			pass(10 * time.Second) // no deadline of the handshake is left
+			pass(10 * time.Second) // the handshake's deadline must not apply any more
 			go io.WriteString(c, "x")
 			got, _ := io.ReadAll(io.LimitReader(c, 2))
 			equal(t, string(got), way[0].Name()+"x")
@@ -270,7 +270,7 @@ func TestBackpressure(t *testing.T) {
 	})
 }
 
-// A request waits for its inbox, however much interest is ahead of that.
+// A request waits for the interest in its inbox, however much other interest is queued before that.
 func TestMessagesStayBehindInterest(t *testing.T) {
 	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
 		b.acc.Handle("ask", b.sayName)
@@ -289,7 +289,7 @@ func TestHighestClaimWins(t *testing.T) {
 		is(t, b.Settle(t.Context()), nil)
 		equal(t, a.ask("line", "x.y")+b.ask("line", "x.y")+c.ask("line", "x.y"), "bbb")
 
-		// Node c hears late of the next leader, so b passes the message on.
+		// Node c learns late of the next leader, so b forwards the message.
 		network.Slow("a", "c", 300*time.Millisecond)
 		subs, _ := a.acc.Reclaim([]*broker.Subscription{old}, []string{"x.*"}, "S", 3, a.sayName)
 		pass(10 * time.Millisecond)
@@ -318,7 +318,7 @@ func TestDirect(t *testing.T) {
 		}
 		equal(t, a.ask("line", "$JS.API.OTHER")+b.ask("line", "$JS.API.OTHER")+a.ask("office", "line.API.OTHER"), "503503503")
 
-		// An onlooker draws copies to c, whose node-local handlers must not act on them.
+		// A wildcard subscriber draws copies to c, whose node-local handlers must not act on them.
 		c.acc.Handle(">", func(*broker.Msg) {})
 		is(t, c.Settle(t.Context()), nil)
 		equal(t, a.ask("line", "$JS.API.INFO"), "LINE@atrue")
@@ -352,7 +352,8 @@ func TestEveryNodeReportsConnections(t *testing.T) {
 	})
 }
 
-// An answer through an import is the one way for another node's client to reach a node-local handler.
+// A reply through an import is the only way for another node's client to reach a node-local
+// handler.
 func TestUserInfoOfRemoteResponder(t *testing.T) {
 	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
 		responder := b.client("line")
@@ -365,7 +366,8 @@ func TestUserInfoOfRemoteResponder(t *testing.T) {
 	})
 }
 
-// The server's own question hears at once that the other node has no taker for it.
+// A request of the server itself gets "no responders" at once if the other node has no handler for
+// it.
 func TestAskOfAnotherNode(t *testing.T) {
 	simulate(t, func(t *testing.T, _ *simnet.Network, a, b, _ *simNode) {
 		_, err := b.o.Broker.Account().Named("LINE").Handle("q", (*broker.Msg).Decline)

@@ -8,7 +8,7 @@ import (
 	"petiole/internal/admin"
 )
 
-// Status returns what this node knows of the others.
+// Status returns this node's view of the other nodes.
 func (m *Mesh) Status() admin.Cluster {
 	st := admin.Cluster{Name: m.o.Cluster, Nodes: []admin.ClusterNode{}}
 	if addr := m.Addr(); addr != nil {
@@ -34,7 +34,7 @@ func (m *Mesh) Status() admin.Cluster {
 	defer m.mu.Unlock()
 	for _, addr := range slices.Sorted(maps.Keys(m.trouble)) {
 		if slices.ContainsFunc(st.Nodes, func(n admin.ClusterNode) bool { return n.Addr == addr }) {
-			continue // it has dialled this node, or was reached by another address
+			continue // that node has dialled this one, or was reached at another address
 		}
 		configured := slices.ContainsFunc(m.routes, func(r Route) bool { return r.Addr == addr })
 		st.Missing = append(st.Missing, admin.MissingNode{Addr: addr, Reason: m.trouble[addr], Discovered: !configured})
@@ -48,7 +48,7 @@ func (m *Mesh) configured(n *node) bool {
 	return slices.Contains(names, n.hello.Name)
 }
 
-// droppedFor returns the count of the messages that were dropped between this node and another.
+// droppedFor returns the counter of the messages that were dropped between this node and another.
 func (m *Mesh) droppedFor(name string) *atomic.Uint64 {
 	count, _ := m.dropped.LoadOrStore(name, new(atomic.Uint64))
 	return count.(*atomic.Uint64)

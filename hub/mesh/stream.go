@@ -10,22 +10,22 @@ import (
 	"petiole/hub/internal/peering"
 )
 
-// dialService asks the node that has dialled the session to dial a stream as well. Only that
-// direction is known to pass firewalls and certificate checks.
+// dialService asks the node that dialled the session to dial a stream as well. Only that direction
+// is known to pass firewalls and certificate checks.
 const dialService = "mesh.dial"
 
-// ticket waits for a stream that the other node dials.
+// ticket is a pending request for a stream that the other node dials.
 type ticket struct {
 	conn chan net.Conn
-	done chan struct{} // closed when nobody waits any more
+	done chan struct{} // closed when Dial has returned
 }
 
-// Accept registers the receiver of a service's streams. fn runs on a goroutine of its own and has
-// to close c.
+// Accept registers the handler for a service's streams. fn runs on its own goroutine and must close
+// c.
 func (m *Mesh) Accept(service string, fn func(from string, c net.Conn)) { m.acceptors[service] = fn }
 
-// Dial opens an authenticated connection of its own to a service of a node, which may be this
-// one. ctx bounds only the opening. The connection is closed when the node goes down.
+// Dial opens a stream: a separate, authenticated connection to a service on a node, which may be
+// this one. ctx bounds only the dialling. The connection is closed when the node goes down.
 func (m *Mesh) Dial(ctx context.Context, node, service string) (net.Conn, error) {
 	if node == m.o.Name {
 		return m.dialSelf(service)

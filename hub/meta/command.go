@@ -12,9 +12,10 @@ const Version = 2
 
 // Command is one change of the state. It is logged as JSON.
 type Command struct {
-	// Version selects the rules. The leader sets it to at most [State.CommonVersion].
+	// Version selects the rules by which the command is applied. The leader sets it to at most
+	// [State.CommonVersion].
 	Version int
-	// ID is random. A command that is repeated soon has no further effect, and gets the first
+	// ID is random. A command that is retried soon has no further effect, and gets the first
 	// result. ID also seeds new replica ids.
 	ID string
 	View
@@ -32,25 +33,27 @@ type Command struct {
 	Replace    *Replace    `json:",omitempty"`
 	Settle     *Settle     `json:",omitempty"`
 	Recover    *Recover    `json:",omitempty"`
-	Condemn    *Tombstone  `json:",omitempty"` // a deleted stream is back on the node, from a backup
+	Condemn    *Tombstone  `json:",omitempty"` // a restored backup has brought a deleted stream back to the node
 	Bury       *Tombstone  `json:",omitempty"` // the node has removed its copy
 	Put        []Change    `json:",omitempty"`
 	Repair     bool        `json:",omitempty"` // see [State.NeedsRepair]
 	Rebalance  bool        `json:",omitempty"` // evens out the nodes' numbers of replicas
 }
 
-// View is what the meta leader knows beyond the state.
+// View holds the inputs that only the meta leader knows.
 type View struct {
 	Online []string // the members that are ready for replicas
 	// UniqueTag is a prefix. The nodes of a stream need different tags that begin with it.
 	UniqueTag string `json:",omitempty"`
 }
 
-// Admit adds a node or updates its entry. A new identity displaces the one that had the name.
+// Admit adds a node or updates its entry. A new identity replaces the earlier identity with the
+// same name.
 type Admit struct {
 	Profile
 	Group group.ID
-	// Replica is the node's meta replica. It gets another number if this one is taken.
+	// Replica is the node's meta replica. The node gets another number if the one in this id is
+	// taken.
 	Replica group.ReplicaID
 }
 
@@ -60,31 +63,32 @@ type Drain struct {
 	On   bool
 }
 
-// Remove removes a node. One that is online first hands over its replicas.
+// Remove removes a node. An online node first hands over its replicas.
 type Remove struct{ Peer string }
 
 // Create creates a stream, unless it exists with the same configuration.
 type Create struct {
 	Spec
 	Limits Limits
-	Near   string // the node that wins a tie
+	Near   string // the node that is preferred in a tie
 }
 
-// Adopt lists a local stream that a node already has.
+// Adopt adds a local stream that a node already has to the state.
 type Adopt struct {
 	Spec
 	Node string
 }
 
-// Update changes a stream's configuration, and its replicas accordingly. Replicas 0 keeps their number.
+// Update changes a stream's configuration, and its replicas accordingly. If Config.Replicas is 0,
+// their number stays.
 type Update struct {
 	Account string
 	Config  api.StreamConfig
 	Limits  Limits
-	Leader  string // keeps its replica when the stream shrinks
+	Leader  string // this node keeps its replica when the stream is scaled down
 }
 
-// Configured reports the configuration that a stream has after revision Rev.
+// Configured reports a stream's actual configuration after its leader has processed revision Rev.
 type Configured struct {
 	Key
 	Rev     uint64
@@ -104,7 +108,8 @@ type RemovePeer struct {
 	Peer string
 }
 
-// Replace gives a lost replica a new id on the same node. Without Old it reports an unlisted copy.
+// Replace gives a lost replica a new id on the same node. If Old is 0, it reports a copy that the
+// state does not list.
 type Replace struct {
 	Key
 	Old, New group.ReplicaID
@@ -116,7 +121,8 @@ type Settle struct {
 	Rev uint64
 }
 
-// Recover founds a new group on one node's copy of a stream. It lists the stream if need be.
+// Recover founds a new group on one node's copy of a stream. It adds the stream to the state if
+// necessary.
 type Recover struct {
 	Spec
 	Node  string
@@ -126,12 +132,13 @@ type Recover struct {
 // Result is the outcome of a command.
 type Result struct {
 	Err *api.Error `json:",omitempty"`
-	// Skipped says that a member does not know the command's version. It has to be proposed again.
+	// Skipped means that a member does not support the command's version. The command must be
+	// proposed again.
 	Skipped bool `json:"-"`
-	// Stale says that the command was made for an earlier state, and had no effect.
+	// Stale means that the command was made for an earlier state, and had no effect.
 	Stale   bool            `json:",omitempty"`
 	Created bool            `json:",omitempty"`
-	Replica group.ReplicaID `json:",omitempty"` // of an admitted node
-	Moved   int             `json:",omitempty"` // replicas, by Rebalance
+	Replica group.ReplicaID `json:",omitempty"` // the meta replica of an admitted node
+	Moved   int             `json:",omitempty"` // the number of replicas that Rebalance has moved
 	Rev     uint64
 }

@@ -13,14 +13,14 @@ import (
 	"petiole/internal/subject"
 )
 
-// Machine applies commands. It is not safe for concurrent use, but its states are.
+// Machine applies commands. It is not safe for concurrent use, but the states that it returns are.
 type Machine struct {
 	state    *State
-	known    int // the highest version
+	known    int // the highest version that this program supports
 	subjects subject.Index[Key]
 }
 
-// NewMachine returns a machine that goes on from s. known is the program's [Version].
+// NewMachine returns a machine that starts from s. known is the program's [Version].
 func NewMachine(s *State, known int) *Machine {
 	m := &Machine{state: s, known: known}
 	for st := range s.All() {
@@ -32,13 +32,14 @@ func NewMachine(s *State, known int) *Machine {
 // State returns the current state.
 func (m *Machine) State() *State { return m.state }
 
-// Apply applies an encoded command, and names the streams whose entries or tombstones changed.
+// Apply applies an encoded command, and returns the streams whose entries or tombstones changed.
 // After an error the state is unchanged, and no later command may be applied.
 func (m *Machine) Apply(index uint64, command []byte) (res Result, changed []Key, err error) {
 	var c Command
 	switch err := json.Unmarshal(command, &c); {
 	case c.Version > m.state.CommonVersion(c.Version):
-		// An older node was admitted after the proposal. All nodes skip it, and the asker repeats it.
+		// An older node was admitted after the proposal. All nodes skip the command, and the
+		// proposer retries it.
 		m.state = new(*m.state)
 		m.state.Index = index
 		return Result{Skipped: true}, nil, nil
@@ -61,7 +62,7 @@ func (m *Machine) Apply(index uint64, command []byte) (res Result, changed []Key
 	return res, t.changed, nil
 }
 
-// step is one command at work on a state that nobody sees yet. Each command checks all its
+// step applies one command to a state that is not published yet. Each command checks all its
 // conditions before it changes anything.
 type step struct {
 	*State
@@ -113,7 +114,7 @@ func (t *step) run(c *Command) Result {
 	return Result{Err: api.ErrBadRequest}
 }
 
-// random returns the next number that derives from the command's ID.
+// random returns the next pseudo-random number, seeded by the command's ID.
 func (t *step) random() uint64 {
 	t.drawn++
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d %d", t.seed, t.Rev, t.drawn))
@@ -125,7 +126,8 @@ func (t *step) newID(n group.NodeID) group.ReplicaID {
 	return group.ReplicaID(1+t.random()>>17)<<16 | group.ReplicaID(n)
 }
 
-// store enters a new or changed stream. Its nodes keep what they have of it.
+// store adds or replaces a stream. It removes the stream's tombstones for the nodes that have a
+// replica, so they keep their copies.
 func (t *step) store(s *Stream) {
 	k := s.Key()
 	if old := t.streams.get(k.path()); old != nil {
@@ -148,7 +150,7 @@ func (t *step) drop(s *Stream) {
 	t.changed = append(t.changed, s.Key())
 }
 
-// indexKey returns the form that a subject has in the index. The account name is hex-encoded, so
+// indexed returns the form that a subject has in the index. The account name is hex-encoded, so
 // that it is one token.
 func indexed(account, subj string) string {
 	return "a" + hex.EncodeToString([]byte(account)) + "." + subj
@@ -156,7 +158,7 @@ func indexed(account, subj string) string {
 
 func (m *Machine) claim(s *Stream) {
 	for _, subj := range s.Config.Subjects {
-		_ = m.subjects.Insert(indexed(s.Account, subj), "", s.Key()) // the subjects of streams are valid
+		_ = m.subjects.Insert(indexed(s.Account, subj), "", s.Key()) // cannot fail: the subjects of streams are valid
 	}
 }
 

@@ -36,7 +36,8 @@ func newDriver(t interface{ Fatalf(string, ...any) }, nodes ...string) *driver {
 	return d
 }
 
-// admission is for a new identity. All of them ask for the same number.
+// admission returns an Admit command for a new identity. All identities request the same node
+// number.
 func (d *driver) admission(name string, tags ...string) *Admit {
 	d.serial++
 	return &Admit{Profile{Name: name, Identity: fmt.Sprint("id", d.serial), Version: Version, Tags: tags}, group.Meta, group.ReplicaID(d.serial<<16 | 1)}

@@ -77,7 +77,7 @@ func TestAnyCommands(t *testing.T) {
 			d.view.Online = slices.DeleteFunc(slices.Clone(nodeNames), func(n string) bool { return before.Node(n) == nil || slices.Contains(offline, n) })
 			c := d.anyCommand(t)
 			res, after := d.do(c), d.State()
-			for range 2 { // and gets each command twice
+			for range 2 { // and applies each command twice
 				if again, _, err := twin.Apply(after.Index, d.last); err != nil || !reflect.DeepEqual(again, res) {
 					t.Fatalf("the twin says %+v and %v, not %+v", again, err, res)
 				}

@@ -29,10 +29,10 @@ func (t *step) admit(c *Admit) Result {
 		for replica.Node() == 0 || t.Numbered(replica.Node()) != nil {
 			replica = t.newID(group.NodeID(t.random()))
 		}
-		if old != nil { // a new disk
+		if old != nil { // the node has a new disk
 			t.Removed = append(slices.Clip(t.Removed), old.Identity)
 		}
-	} else if replica.Node() != n.Number() { // it has missed the answer that gave it a number
+	} else if replica.Node() != n.Number() { // the node has missed the response that assigned its number
 		replica = t.newID(n.Number())
 	}
 	if n.Replica != replica || n.Group != c.Group {
@@ -43,8 +43,9 @@ func (t *step) admit(c *Admit) Result {
 	return Result{Replica: replica}
 }
 
-// revoke begins a recovered meta group. It drops the open orders that remove messages, because
-// lost commands may have reversed them. Nodes report unwanted copies again.
+// revoke runs at the start of a recovered meta group. It drops the pending tombstones of moved
+// replicas and the pending configurations. Both can remove messages, and lost commands may have
+// reversed them. Nodes report unwanted copies again.
 func (t *step) revoke() {
 	t.Recovered = t.Rev
 	for stone := range t.tombstones.values("") {
@@ -110,7 +111,8 @@ func (s *State) dispensable(v View, n *Node) bool {
 	return v.majority(rest) || !v.online(n.Name) && slices.ContainsFunc(rest, v.online)
 }
 
-// mayRemove reports whether a leaving node has handed over everything. A restart does not cut that short.
+// mayRemove reports whether a leaving node has handed over everything. A node that is only
+// restarting must still hand over its replicas.
 func (s *State) mayRemove(v View, n *Node) bool {
 	if !n.Leaving || !s.dispensable(v, n) {
 		return false
@@ -126,7 +128,7 @@ func (s *State) mayRemove(v View, n *Node) bool {
 	return true
 }
 
-// expel ends a membership. Tombstones stay, for the node's files may return under a new identity.
+// expel removes a node. Its tombstones stay, because its files may return under a new identity.
 func (t *step) expel(n *Node) {
 	t.Nodes = slices.DeleteFunc(slices.Clone(t.Nodes), func(o *Node) bool { return o == n })
 	t.Removed = append(slices.Clip(t.Removed), n.Identity)

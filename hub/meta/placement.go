@@ -25,8 +25,8 @@ func (v View) majority(nodes []string) bool {
 // excludeTag keeps all new replicas off a node.
 const excludeTag = "!jetstream"
 
-// Mismatch says why a node does not satisfy the tags, or returns "". A tag that begins with "!"
-// must be missing. Case does not matter.
+// Mismatch returns the reason why a node does not satisfy the tags, or "". A tag that begins with
+// "!" must be missing. Case does not matter.
 func (n *Node) Mismatch(tags []string) string {
 	for _, tag := range tags {
 		switch name, negated := strings.CutPrefix(tag, "!"); {
@@ -43,7 +43,7 @@ func (n *Node) has(tag string) bool {
 	return slices.ContainsFunc(n.Tags, func(t string) bool { return strings.EqualFold(t, tag) })
 }
 
-// withPrefix returns the first tag with the prefix in lower case, or "".
+// withPrefix returns the first tag that has the prefix, in lower case, or "".
 func withPrefix(tags []string, prefix string) string {
 	for _, tag := range tags {
 		if tag = strings.ToLower(tag); strings.HasPrefix(tag, strings.ToLower(prefix)) {
@@ -58,14 +58,14 @@ type placement struct {
 	*State
 	View
 	config *api.StreamConfig
-	// old is nil for a new stream. Only that may get replicas on nodes that are offline: a group
-	// would wait for them to catch up.
+	// old is nil for a new stream. Only a new stream may get replicas on offline nodes, because an
+	// existing group would wait for them to catch up.
 	old   *Stream
-	near  string // wins a tie
+	near  string // the node that is preferred in a tie
 	avoid string
 }
 
-// mover returns the placement for a stream whose configuration stays.
+// mover returns the placement for a stream whose configuration is unchanged.
 func (s *State) mover(v View, st *Stream) *placement {
 	return &placement{State: s, View: v, config: &st.Config, old: st}
 }
@@ -74,8 +74,8 @@ func (p *placement) rule() api.Placement { return *cmp.Or(p.config.Placement, &a
 
 func (p *placement) accepts(node string) bool { return p.Node(node).Accepts() }
 
-// objection says why a node cannot be added to the chosen ones, or returns "". A draining node is
-// the last resort for the followers of a new stream.
+// objection returns the reason why a node cannot be added to the chosen ones, or "". A draining
+// node is the last resort for the followers of a new stream.
 func (p *placement) objection(n *Node, chosen []string) string {
 	switch why := n.Mismatch(p.rule().Tags); {
 	case why != "":
@@ -96,7 +96,8 @@ func (p *placement) objection(n *Node, chosen []string) string {
 	return ""
 }
 
-// unique applies the unique tag, unless the stream asks for one such tag.
+// unique reports whether a node's unique tag differs from those of the chosen nodes. The rule is
+// off if the stream's placement names such a tag.
 func (p *placement) unique(n *Node, chosen []string) bool {
 	if p.UniqueTag == "" || withPrefix(p.rule().Tags, p.UniqueTag) != "" {
 		return true
@@ -108,7 +109,7 @@ func (p *placement) unique(n *Node, chosen []string) bool {
 	})
 }
 
-// favor orders the name for which a condition holds before the one for which it does not.
+// favor is a comparison function that sorts the names that satisfy holds first.
 func favor(a, b string, holds func(string) bool) int {
 	switch x, y := holds(a), holds(b); {
 	case x == y:
@@ -140,7 +141,8 @@ func (p *placement) fill(chosen []string, n int) []string {
 	return chosen
 }
 
-// complete fills chosen up to the configured number, or says why it cannot.
+// complete fills chosen up to the configured number of replicas, or returns the reasons why it
+// cannot.
 func (p *placement) complete(chosen []string) ([]string, *api.Error) {
 	if name := p.rule().Preferred; name != "" && p.Node(name) == nil {
 		return nil, NoPeers(fmt.Sprintf("preferred server %q is not a member", name))
@@ -167,7 +169,7 @@ func NoPeers(reasons ...string) *api.Error {
 	return api.ErrClusterNoPeers.With("err", strings.Join(append([]string{"no suitable peers for placement"}, reasons...), ", "))
 }
 
-// retain returns the preferred node and those present nodes that suit the configuration.
+// retain returns the preferred node, and the current nodes that still suit the configuration.
 func (p *placement) retain(present []string) (kept []string) {
 	rule := p.rule()
 	if n := p.Node(rule.Preferred); n != nil && p.objection(n, nil) == "" {

@@ -7,11 +7,11 @@ import (
 
 const remembered = 2048
 
-// recent is an immutable map that keeps at least the last remembered entries, and at most twice
-// as many. Its values are not zero.
+// recent is an immutable map of the most recent entries. It keeps between remembered and twice as
+// many. Its values must not be zero.
 type recent[V comparable] struct {
 	newer, older *tree[V]
-	count        int // of newer
+	count        int // the number of entries in newer
 }
 
 func (r recent[V]) get(key string) V { return cmp.Or(r.newer.get(key), r.older.get(key)) }

@@ -3,7 +3,7 @@ package meta
 import "slices"
 
 // NeedsRepair reports whether the command Repair would change anything. Repair moves replicas off
-// nodes that drain or leave, adds missing replicas, and removes the nodes that have left.
+// draining or leaving nodes, adds missing replicas, and removes the nodes that have left.
 func (s *State) NeedsRepair(v View) bool {
 	for st := range s.All() {
 		if !sameSet(s.repaired(v, st), st.Nodes()) {
@@ -38,7 +38,7 @@ func (t *step) repair() {
 func (s *State) repaired(v View, st *Stream) []string {
 	present := st.Nodes()
 	if !slices.ContainsFunc(st.Replicas, func(r Replica) bool { return v.online(r.Node) }) {
-		return present // nobody could copy it
+		return present // no replica is online to copy from
 	}
 	p := s.mover(v, st)
 	nodes := slices.DeleteFunc(st.Nodes(), func(name string) bool { return !s.Node(name).Accepts() })
@@ -47,7 +47,7 @@ func (s *State) repaired(v View, st *Stream) []string {
 		want = grownReplicas
 	}
 	nodes = p.fill(nodes, want)
-	for _, name := range present { // a draining node keeps what no other can take
+	for _, name := range present { // a draining node keeps the replicas that no other node can take
 		if n := s.Node(name); len(nodes) < want && n != nil && n.Draining && !n.Leaving {
 			nodes = append(nodes, name)
 		}
@@ -58,9 +58,9 @@ func (s *State) repaired(v View, st *Stream) []string {
 	return nodes
 }
 
-// rebalance moves replicas to nodes that have at least two fewer, and counts the moves. It leaves
-// streams alone that are changing or have a node offline. Local streams move last, as a move makes
-// them groups.
+// rebalance moves replicas to nodes that have at least two fewer, and returns the number of moves.
+// It skips streams that are changing or have a node offline. Local streams move last, because a
+// move turns them into Raft groups.
 func (t *step) rebalance() (moved int) {
 	for _, local := range []bool{false, true} {
 		for s := range t.All() {
@@ -76,7 +76,8 @@ func (t *step) rebalance() (moved int) {
 	return moved
 }
 
-// moveToIdlest moves one replica from the busiest node that can give it up to the idlest.
+// moveToIdlest moves one replica of a stream to a node with fewer replicas. It picks the pair of
+// nodes with the largest difference.
 func (t *step) moveToIdlest(s *Stream) bool {
 	p := t.mover(t.view, s)
 	count := func(name string) int { return t.loads.get(name).streams }
@@ -96,9 +97,9 @@ func (t *step) moveToIdlest(s *Stream) bool {
 	return best != nil
 }
 
-// SpreadLeaders returns the new leaders that even out the nodes' leaderships, given the present
-// ones. No leader then has two more than one of its followers, except that a stream's preferred
-// node always leads if it can.
+// SpreadLeaders returns the leader changes that even out the leaderships, given the current
+// leaders. Afterwards no leader has two more leaderships than one of its followers. The exception
+// is a stream's preferred node, which always leads if it can.
 func (s *State) SpreadLeaders(v View, leaders map[Key]string) map[Key]string {
 	count := map[string]int{}
 	for _, name := range leaders {

@@ -8,14 +8,15 @@ import (
 )
 
 func (t *step) newReplica(node string) Replica {
-	var number group.NodeID // none for a node that was removed
+	var number group.NodeID // 0 for a node that was removed
 	if n := t.Node(node); n != nil {
 		number = n.Number()
 	}
 	return Replica{Node: node, ID: t.newID(number), Born: t.Rev}
 }
 
-// assign makes nodes the wanted ones. The other replicas stay until the group has settled.
+// assign sets the nodes that a stream should have replicas on. Its other replicas stay until the
+// group has settled.
 func (t *step) assign(s *Stream, nodes []string) {
 	if sameSet(s.Nodes(), nodes) {
 		return
@@ -77,7 +78,7 @@ func (t *step) replace(c *Replace) bool {
 	s := old.clone()
 	r := s.On(n.Name)
 	switch {
-	case r == nil && c.Old == 0: // an unlisted copy goes once the group has settled without it
+	case r == nil && c.Old == 0: // an unlisted copy is removed once the group has settled without it
 		s.Replicas = append(s.Replicas, Replica{Node: n.Name, ID: c.New, Leaving: true})
 	case r == nil || r.ID != c.Old:
 		return false
@@ -122,7 +123,7 @@ func (t *step) recover(c *Recover) *api.Error {
 		old = &Stream{Spec: c.Spec}
 	}
 	s := old.clone()
-	if old.ConfigRev > t.Recovered { // the copy may have an earlier configuration, but no later one
+	if old.ConfigRev > t.Recovered { // the copy may have an older configuration, but cannot have a newer one
 		t.setConfig(s, &old.Config)
 	}
 	generation := max(old.Group&generationMask, c.Group&generationMask)

@@ -1,10 +1,10 @@
-// Package meta is the replicated state of a cluster: its nodes, its streams, where their replicas
-// belong, and small values.
+// Package meta is the replicated state of a cluster: its nodes, its streams, the placement of their
+// replicas, and a small key-value store.
 //
-// The [Machine] is pure. Commands carry what it may not look up: a random seed, the time, limits,
-// and which nodes are online. Each command yields a new immutable [State].
+// The [Machine] is deterministic. Commands carry all outside inputs: a random seed, the time,
+// limits, and which nodes are online. Each command yields a new immutable [State].
 //
-// The state says what is wanted, and package cluster makes it so:
+// The state is the desired state, and package cluster reconciles each node with it:
 //
 //	Create, Update, Drain … ─► Stream.Replicas ─► the stream's leader changes its group
 //	                                                            │
@@ -31,10 +31,11 @@ type State struct {
 	Index uint64
 	// Rev counts the commands. All revisions in the state are earlier values of it.
 	Rev uint64
-	// Version is the version in force: the highest of the commands so far. No member is older.
+	// Version is the cluster's protocol version: the highest version of any command so far. No
+	// member is older.
 	Version int
-	Nodes   []*Node  // by name
-	Removed []string // identities that are refused for ever
+	Nodes   []*Node  // sorted by name
+	Removed []string // identities that are banned permanently
 	// Recovered is the first revision after the last recovery of the meta group, or 0. The streams
 	// may have changed in ways that earlier revisions do not show.
 	Recovered uint64 `json:",omitempty"`
@@ -42,7 +43,7 @@ type State struct {
 	streams    *tree[*Stream]
 	tombstones *tree[*Tombstone]
 	values     *tree[Value]
-	results    recent[*Result] // of commands, by ID
+	results    recent[*Result] // the results of recent commands, by command ID
 	deleted    recent[bool]    // the UIDs of deleted streams, in hex
 
 	// Derived from streams.
@@ -50,11 +51,11 @@ type State struct {
 	loads    *tree[load] // by node
 }
 
-// Profile is what a node says about itself.
+// Profile is a node's description of itself.
 type Profile struct {
 	Name     string
-	Identity string   // random, and kept in its store
-	Version  int      // the highest version of commands that it knows
+	Identity string   // a random ID, saved in the node's store
+	Version  int      // the highest protocol version that the node supports
 	Tags     []string `json:",omitempty"`
 	// MaxMemory and MaxStore are the server's limits. 0 is no limit.
 	MaxMemory, MaxStore int64
@@ -62,7 +63,7 @@ type Profile struct {
 	MaxHAAssets int `json:",omitempty"`
 }
 
-// Equal reports whether two profiles say the same.
+// Equal reports whether two profiles are equal.
 func (p *Profile) Equal(o *Profile) bool {
 	return p.Name == o.Name && p.Identity == o.Identity && p.Version == o.Version &&
 		slices.Equal(p.Tags, o.Tags) && p.MaxMemory == o.MaxMemory && p.MaxStore == o.MaxStore && p.MaxHAAssets == o.MaxHAAssets
@@ -71,21 +72,21 @@ func (p *Profile) Equal(o *Profile) bool {
 // Node is a member of the cluster.
 type Node struct {
 	Profile
-	// Replica is its replica in Group, a meta group. The id includes the node's number.
+	// Replica is the node's replica in the meta group Group. The id includes the node's number.
 	Replica group.ReplicaID
 	Group   group.ID
-	// Since is the revision that named Replica. A node that still has that replica has kept its
-	// list of replicas since then.
+	// Since is the revision that assigned Replica. A node that still has that replica has not lost
+	// track of any other replica since then.
 	Since uint64
-	// A draining node gives up replicas and leaderships if others can take them. A leaving node
-	// gives them up in any case, and is then removed.
+	// A draining node gives up replicas and leaderships if other nodes can take them. A leaving
+	// node gives them up in any case, and is then removed.
 	Draining, Leaving bool `json:",omitempty"`
 }
 
 // Number returns the node's number.
 func (n *Node) Number() group.NodeID { return n.Replica.Node() }
 
-// Accepts reports whether the node takes new replicas and leaderships. n may be nil.
+// Accepts reports whether the node accepts new replicas and leaderships. n may be nil.
 func (n *Node) Accepts() bool { return n != nil && !n.Draining && !n.Leaving }
 
 // Key names a stream.
@@ -103,7 +104,7 @@ type Spec struct {
 	Created time.Time
 }
 
-// Key returns the stream's name.
+// Key returns the stream's account and name.
 func (s *Spec) Key() Key { return Key{s.Account, s.Config.Name} }
 
 // Preferred returns the node that the stream's placement prefers, or "".
@@ -119,23 +120,23 @@ type Stream struct {
 	Spec
 	// Initial is the configuration at the start of the log, if Config has changed since.
 	Initial *api.StreamConfig `json:",omitempty"`
-	// ConfigRev is the revision of Config. Pending says that the leader has yet to apply it, and
-	// Refusal why the leader would not.
+	// ConfigRev is the revision of Config. Pending means that the leader has not applied it yet.
+	// Refusal is set if the leader has refused it.
 	ConfigRev uint64
 	Pending   bool       `json:",omitempty"`
 	Refusal   *api.Error `json:",omitempty"`
-	// Grows says that the stream gets three replicas as nodes allow.
+	// Grows means that the stream is scaled to three replicas once there are enough nodes.
 	Grows bool `json:",omitempty"`
 
 	// Group is 0 for a local stream, which has one replica and no Raft group.
 	Group group.ID
-	// Founders are the group's first voters. They start from what their node has of the stream,
-	// which may be nothing only if Blank is set.
+	// Founders are the group's first voters. Each starts from its node's copy of the stream. That
+	// copy may be missing only if Blank is set.
 	Founders []group.ReplicaID `json:",omitempty"`
 	Blank    bool              `json:",omitempty"`
-	// Replicas has at most one entry for each node. The first one is meant to lead.
+	// Replicas has at most one entry for each node. The first one is the intended leader.
 	Replicas []Replica
-	// MembersRev is the revision of Replicas. Settled says that they are the group's voters, or
+	// MembersRev is the revision of Replicas. Settled means that they are the group's voters, or
 	// that a local stream has been created.
 	MembersRev uint64
 	Settled    bool
@@ -145,8 +146,8 @@ type Stream struct {
 type Replica struct {
 	Node string
 	ID   group.ReplicaID
-	Born uint64 // the revision that named ID
-	// Leaving says that it is not wanted, but may still vote.
+	Born uint64 // the revision that assigned ID
+	// Leaving means that the replica is to be removed, but may still vote.
 	Leaving bool `json:",omitempty"`
 }
 
@@ -186,20 +187,21 @@ func (s *Stream) clone() *Stream {
 	return &c
 }
 
-// A stream's group ID is a marker bit, 46 bits of its UID, and a generation that each recovery
-// raises. So a node pairs its logs with its streams without any meta state.
+// A stream's group ID consists of a marker bit, 46 bits of its UID, and a generation that each
+// recovery increments. So a node can match its logs to its streams without any meta state.
 const (
 	streamBit      group.ID = 1 << 62
 	generationMask group.ID = 1<<16 - 1
 )
 
-// FamilyOf returns the part that all group IDs of a stream share.
+// FamilyOf returns a stream's family: its group ID without the generation. All groups of the stream
+// share it.
 func FamilyOf(uid [16]byte) group.ID {
 	return streamBit | group.ID(binary.BigEndian.Uint64(uid[:])>>2)&^generationMask
 }
 
-// Family returns the part that id shares with the stream's other group IDs. For all meta groups
-// it returns [group.Meta].
+// Family returns the family of a group ID, see [FamilyOf]. For all meta groups it returns
+// [group.Meta].
 func Family(id group.ID) group.ID {
 	if id.IsMeta() {
 		return group.Meta
@@ -207,8 +209,8 @@ func Family(id group.ID) group.ID {
 	return id &^ generationMask
 }
 
-// NextMetaGroup returns the ID under which a node recovers the meta group id. Of two meta groups
-// in one cluster the higher one counts.
+// NextMetaGroup returns the ID under which node n recovers the meta group id. If a cluster has two
+// meta groups, the one with the higher ID wins.
 func NextMetaGroup(id group.ID, n group.NodeID) group.ID {
 	return (id | generationMask) + 1 + group.ID(n)
 }
@@ -219,8 +221,8 @@ type Tombstone struct {
 	Key
 	UID     [16]byte
 	Rev     uint64
-	Deleted bool      // the stream is gone, not only this replica
-	Created time.Time // of the stream
+	Deleted bool      // the whole stream is deleted, not only this replica
+	Created time.Time // when the stream was created
 }
 
 func (t *Tombstone) path() string { return t.Node + "\x00" + t.Key.path() + "\x00" + string(t.UID[:]) }
@@ -272,13 +274,13 @@ func (s *State) Stream(account, name string) *Stream {
 	return s.streams.get(Key{account, name}.path())
 }
 
-// Streams yields an account's streams, by name.
+// Streams yields an account's streams, sorted by name.
 func (s *State) Streams(account string) iter.Seq[*Stream] { return s.streams.values(account + "\x00") }
 
-// All yields all streams, by account and name.
+// All yields all streams, sorted by account and name.
 func (s *State) All() iter.Seq[*Stream] { return s.streams.values("") }
 
-// Deleted reports whether a stream is among those deleted last.
+// Deleted reports whether a stream was deleted recently.
 func (s *State) Deleted(uid [16]byte) bool { return s.deleted.get(hex.EncodeToString(uid[:])) }
 
 // Tombstones yields a node's tombstones.

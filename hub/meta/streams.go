@@ -12,7 +12,7 @@ import (
 )
 
 // KeyGrow is the metadata key that, with the value "true", makes a stream grow to three replicas.
-// [api.MetaIngest] does the same. Growth ends when the owner chooses a number.
+// [api.MetaIngest] does the same. Growth ends when the owner sets the number of replicas.
 const KeyGrow = "petiole.grow"
 
 const grownReplicas = 3
@@ -65,8 +65,9 @@ func (t *step) create(c *Create) Result {
 	return Result{Created: true}
 }
 
-// postdate dates a new stream after its deleted namesakes that some node still has, whatever the
-// clocks say. Of two streams with one name, that of the later second gets the messages.
+// postdate makes a new stream's creation time later than that of deleted streams with the same name
+// that a node may still have, regardless of clock skew. If two streams have one name, messages go
+// to the one that was created in a later second.
 func (t *step) postdate(s *Stream) {
 	for stone := range t.tombstones.values("") {
 		if stone.Key == s.Key() && stone.Created.Unix() >= s.Created.Unix() {
@@ -83,7 +84,8 @@ func (t *step) adopt(c *Adopt) Result {
 	case old != nil && old.UID == c.UID && old.On(c.Node) != nil:
 		return Result{}
 	case old != nil && (old.Group != 0 || old.On(c.Node) == nil):
-		// Only the entry of a local stream on this very node describes no other messages.
+		// An existing entry may be replaced only if it is a local stream on the same node. Any
+		// other entry stands for other messages.
 		return Result{Err: api.ErrStreamNameExist}
 	case t.overlaps(c.Account, &c.Config):
 		return Result{Err: api.ErrStreamSubjectOverlap}
@@ -123,7 +125,8 @@ func (t *step) update(c *Update) *api.Error {
 	return nil
 }
 
-// nodesFor returns the nodes that a stream needs for a new configuration. It moves few replicas.
+// nodesFor returns the nodes that a stream needs for a new configuration. It moves as few replicas
+// as possible.
 func (t *step) nodesFor(old *Stream, cfg *api.StreamConfig, leader string) (nodes []string, err *api.Error) {
 	nodes = old.Nodes()
 	if cfg.Replicas != old.Config.Replicas || !reflect.DeepEqual(cfg.Placement, old.Config.Placement) {
@@ -143,13 +146,13 @@ func (t *step) nodesFor(old *Stream, cfg *api.StreamConfig, leader string) (node
 	return nodes, nil
 }
 
-// setConfig asks the stream's leader for a new configuration.
+// setConfig sets a pending configuration, which the stream's leader then applies.
 func (t *step) setConfig(s *Stream, cfg *api.StreamConfig) {
 	s.Initial = cmp.Or(s.Initial, new(s.Config))
 	s.Config, s.ConfigRev, s.Pending, s.Refusal = *cfg, t.Rev, true, nil
 }
 
-// configured takes the stream's own configuration as the truth.
+// configured replaces the listed configuration with the one that the stream actually has.
 func (t *step) configured(c *Configured) bool {
 	old := t.streams.get(c.path())
 	if old == nil || old.ConfigRev != c.Rev || c.Config.Name != c.Name {

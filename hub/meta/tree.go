@@ -15,7 +15,8 @@ type tree[V any] struct {
 	left, right *tree[V]
 }
 
-// priorities decides the shape of trees, which nothing observes.
+// priorities seeds the shape of the trees. It may differ between nodes, because the shape is not
+// observable.
 var priorities = maphash.MakeSeed()
 
 func treeOf[V any](m map[string]V) (t *tree[V]) {
@@ -103,7 +104,7 @@ func (t *tree[V]) all(prefix string) iter.Seq2[string, V] {
 	return func(yield func(string, V) bool) { t.walk(prefix, yield) }
 }
 
-// values is all without the keys.
+// values is like all, but yields only the values.
 func (t *tree[V]) values(prefix string) iter.Seq[V] {
 	return func(yield func(V) bool) { t.walk(prefix, func(_ string, v V) bool { return yield(v) }) }
 }

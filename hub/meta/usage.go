@@ -7,29 +7,29 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Usage counts streams and the octets that their max_bytes reserve.
+// Usage counts streams, and the bytes that their max_bytes reserve.
 type Usage struct {
 	Streams       int
 	Memory, Store int64
 }
 
-// Usage returns what an account has. Each replica reserves octets.
+// Usage returns an account's usage. Each replica reserves its own bytes.
 func (s *State) Usage(account string) Usage { return s.accounts.get(account).usage() }
 
-// Load returns what a node is meant to have.
+// Load returns the usage of the replicas that are assigned to a node.
 func (s *State) Load(node string) Usage { return s.loads.get(node).usage() }
 
 // load is the running total of an account or a node.
 type load struct {
 	streams       int
-	firsts        int // streams that the node is meant to lead
+	firsts        int // streams for which the node is the intended leader
 	replicated    int // streams that have several replicas, or will get them
 	memory, store total
 }
 
 func (l load) usage() Usage { return Usage{l.streams, l.memory.value(), l.store.value()} }
 
-// plus counts a stream with some copies, or discounts it if sign is -1.
+// plus adds a stream with the given number of copies, or subtracts it if sign is -1.
 func (l load) plus(sign int, cfg *api.StreamConfig, copies int) load {
 	l.streams += sign
 	if PlannedReplicas(cfg) > 1 {
@@ -48,7 +48,7 @@ func (l *load) reserved(cfg *api.StreamConfig) *total {
 	return &l.store
 }
 
-// total is a sum of 128 bits, because clients choose any max_bytes.
+// total is a 128-bit sum, because clients may choose any max_bytes.
 type total struct{ hi, lo uint64 }
 
 func (t *total) add(n int64) {
@@ -83,11 +83,13 @@ func withLoad(t *tree[load], key string, l load) *tree[load] {
 	return t.with(key, l)
 }
 
-// Limits are those of an account's limits that depend on its other streams. 0 is no limit.
+// Limits holds the account limits whose check depends on the account's other streams. 0 is no
+// limit.
 type Limits struct {
 	MaxStreams          int
 	MaxMemory, MaxStore int64
-	// Tiered limits count only the streams with the same number of replicas, and each once.
+	// Tiered limits count only the streams with the same number of replicas, and count each stream
+	// once.
 	Tiered bool `json:",omitempty"`
 }
 

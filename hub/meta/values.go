@@ -6,7 +6,7 @@ import (
 	"math"
 )
 
-// Value is a small replicated fact.
+// Value is a small replicated value with its revision.
 type Value struct {
 	Data []byte
 	Rev  uint64 // 0 if the key does not exist
@@ -23,16 +23,16 @@ type Change struct {
 // Absent is the IfRev of a key that must not exist.
 const Absent uint64 = math.MaxUint64
 
-// ErrRevision says that the condition of a [Change] does not hold.
+// ErrRevision means that the condition of a [Change] does not hold.
 var ErrRevision = errors.New("the value has changed meanwhile")
 
 // Value returns a key's value.
 func (s *State) Value(key string) Value { return s.values.get(key) }
 
-// Values yields the values whose keys have the prefix, by key.
+// Values yields the values whose keys have the prefix, sorted by key.
 func (s *State) Values(prefix string) iter.Seq2[string, Value] { return s.values.all(prefix) }
 
-// put makes all changes or none.
+// put applies all changes or none.
 func (t *step) put(changes []Change) Result {
 	for _, c := range changes {
 		have := t.values.get(c.Key).Rev

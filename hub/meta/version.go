@@ -7,10 +7,11 @@ import (
 	"petiole/storage"
 )
 
-// ErrVersion says that a newer program has written a command or a snapshot.
+// ErrVersion means that a newer version has written a command or a snapshot.
 var ErrVersion = fmt.Errorf("the cluster's metadata is %w", storage.ErrFormat)
 
-// CommonVersion returns the highest version up to limit that all members know, offline ones too.
+// CommonVersion returns the highest version up to limit that all members support, including offline
+// ones.
 func (s *State) CommonVersion(limit int) int {
 	for _, n := range s.Nodes {
 		limit = min(limit, n.Version)
@@ -18,7 +19,8 @@ func (s *State) CommonVersion(limit int) int {
 	return limit
 }
 
-// Require returns nil if a version is in force. Otherwise its error names the nodes to upgrade.
+// Require returns nil if the cluster's protocol version is at least version. Otherwise the error
+// names the nodes to upgrade.
 func (s *State) Require(version int) error {
 	if version <= s.Version {
 		return nil

@@ -20,22 +20,23 @@ const (
 	// connsRenewal is how often a node repeats its report. Others forget it after connsLease.
 	connsRenewal = 2 * time.Second
 	connsLease   = 3 * connsRenewal
-	// connsSettle is how long an account stays above its limit before clients are disconnected.
+	// connsSettle is how long an account may stay above its limit before clients are disconnected.
 	// A client that has moved counts twice until its old node has reported.
 	connsSettle = time.Second
 )
 
-// connReport has the clients of one node, for the accounts that limit them.
+// connReport holds one node's client counts, for the accounts that have a connection limit.
 type connReport struct {
-	Node   string         `json:"node"` // its id
+	Node   string         `json:"node"` // the node's id
 	Seq    uint64         `json:"seq"`
 	Counts map[string]int `json:"counts,omitempty"`
 
 	heard time.Time
 }
 
-// connCounter makes the connection limits of accounts count across routes and gateways. Each node
-// reports its own clients to all others. Logins on two nodes at the same moment may overshoot.
+// connCounter enforces the accounts' connection limits across routes and gateways. Each node
+// reports its own clients to all others. Simultaneous logins on two nodes may exceed a limit
+// briefly.
 type connCounter struct {
 	id      string
 	broker  *broker.Server
@@ -47,7 +48,7 @@ type connCounter struct {
 	running        sync.WaitGroup
 
 	mu      sync.Mutex
-	reports map[string]*connReport // of other nodes, by id
+	reports map[string]*connReport // the other nodes' reports, by id
 }
 
 func startConnCounter(id string, b *broker.Server, m *mesh.Mesh, g *gateway.Gateway) *connCounter {
@@ -63,7 +64,7 @@ func startConnCounter(id string, b *broker.Server, m *mesh.Mesh, g *gateway.Gate
 			c.forget(p.ID)
 		}
 	})
-	if g != nil { // a gateway reaches one node, which passes the report on
+	if g != nil { // a gateway reaches one node, which forwards the report
 		g.Serve(connsService, func(ctx context.Context, _ string, doc []byte) ([]byte, error) {
 			err := c.receive(doc)
 			c.send(ctx, doc, nil)
@@ -83,7 +84,8 @@ func (c *connCounter) close() {
 	c.running.Wait()
 }
 
-// report sends this node's counts when they change, and renews them. It is silent without limits.
+// report sends this node's counts when they change, and periodically. It sends nothing if no
+// account has a limit.
 func (c *connCounter) report(ctx context.Context) {
 	var last connReport
 	for renew := (<-chan time.Time)(nil); peering.Sleep(ctx, connsPause); {
@@ -104,14 +106,15 @@ func (c *connCounter) report(ctx context.Context) {
 		if c.gateway != nil {
 			clusters = c.gateway.Clusters()
 		}
-		doc, _ := json.Marshal(now) // plain fields
+		doc, _ := json.Marshal(now) // cannot fail: only plain fields
 		c.send(ctx, doc, clusters)
 		last = now
 	}
 }
 
-// send gives a report to the other nodes of this cluster, and to the named clusters. The next
-// renewal makes up for a failure, and older versions lack the service. So it waits only briefly.
+// send sends a report to the other nodes of this cluster, and to the named clusters. It waits only
+// briefly and ignores errors: the next renewal makes up for a failure, and older versions lack the
+// service.
 func (c *connCounter) send(ctx context.Context, doc []byte, clusters []string) {
 	ctx, cancel := context.WithTimeout(ctx, connsSettle/2)
 	defer cancel()
@@ -150,8 +153,8 @@ func (c *connCounter) forget(id string) {
 	delete(c.reports, id)
 }
 
-// sum returns an account's clients on other nodes: on those with an id below the given one, or on
-// all if that is empty.
+// sum returns the number of an account's clients on other nodes. If below is not empty, it counts
+// only the nodes with a lower id.
 func (c *connCounter) sum(account, below string) (n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -163,8 +166,8 @@ func (c *connCounter) sum(account, below string) (n int) {
 	return n
 }
 
-// enforce disconnects the clients beyond a limit. Nodes with lower ids keep theirs first, so all
-// nodes together disconnect no more than the surplus.
+// enforce disconnects the clients above a limit. Nodes with lower ids keep their clients first, so
+// all nodes together disconnect no more than the surplus.
 func (c *connCounter) enforce(ctx context.Context) {
 	for {
 		select {

@@ -65,7 +65,7 @@ func New(o Options) (*Node, error) {
 		return names
 	}
 	n := &Node{Mesh: mesh.New(o.Mesh), Cluster: c}
-	if o.Engine != nil { // before the router: it may still change the streams of a former single hub
+	if o.Engine != nil { // before the router, because the member may still reconfigure the streams of a former single hub
 		home := func(ctx context.Context, account, stream string) (string, error) {
 			return n.router.Elsewhere(ctx, account, stream)
 		}
@@ -137,8 +137,8 @@ func (n *Node) Start() error {
 	return nil
 }
 
-// Leave hands over all that the node leads, and has the others stop advertising it to clients.
-// The node still serves its own clients.
+// Leave hands over all leaderships, and makes the other nodes stop advertising this node to
+// clients. The node still serves its own clients.
 func (n *Node) Leave(ctx context.Context) error {
 	n.Mesh.Leave()
 	defer n.router.Drain(ctx)
@@ -152,7 +152,7 @@ func (n *Node) Close() error {
 	if n.Edges != nil {
 		n.Edges.Close()
 	}
-	errs := []error{n.Cluster.Close()} // releases those who wait for a group
+	errs := []error{n.Cluster.Close()} // releases the goroutines that wait for a group
 	n.router.Wait()
 	if n.Gateway != nil {
 		errs = append(errs, n.Gateway.Close())

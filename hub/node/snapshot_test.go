@@ -17,7 +17,7 @@ import (
 	"petiole/storage/vfs"
 )
 
-// tightDisk reports the room that a test sets.
+// tightDisk reports the free space that a test sets.
 type tightDisk struct {
 	vfs.FS
 	free atomic.Int64
@@ -36,7 +36,8 @@ func (c *lineCounter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// A node misses more than the log keeps. It waits for room, then fetches only the new messages.
+// A node misses more entries than the log keeps. It waits for disk space, then fetches only the new
+// messages.
 func TestNode_CatchesUpWithWhatItLacks(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const size, had, missed = 32 << 10, 200, 30
@@ -60,7 +61,7 @@ func TestNode_CatchesUpWithWhatItLacks(t *testing.T) {
 		publish := func(n int) {
 			for i := range n {
 				check(js.Publish(fmt.Sprint("s.", i%50), make([]byte, size)))
-				time.Sleep(20 * time.Millisecond) // the log is trimmed by the clock
+				time.Sleep(20 * time.Millisecond) // the log is trimmed on a timer
 			}
 		}
 		equal := func() bool {

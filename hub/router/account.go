@@ -12,15 +12,16 @@ import (
 )
 
 const (
-	// admitted is set in the hop count of a message that a queue hands back to the handler, because
-	// only a handler may call the engine. The mesh carries no such count.
+	// admitted is a flag in the hop count of a message that a queue hands back to the handler,
+	// after the leadership was confirmed. The detour is needed because only a handler may call the
+	// engine. A hop count from the mesh never has this bit.
 	admitted = 0x80
-	// offered is admitted for a flow, without a confirmation of the leadership.
+	// offered is like admitted, but for a flow (see isFlow), which needs no confirmed leadership.
 	offered = 0x40
-	// freeHops is how often a message is passed on without delay. That suffices for a gateway with
+	// freeHops is how often a message is forwarded without delay. That suffices for a gateway with
 	// a node without JetStream on each side. More hops mean that nodes disagree about the leader.
 	freeHops = 4
-	// maxReroutes bounds the hops of a message that engines give back.
+	// maxReroutes bounds the hops of a message that engines return because they no longer lead.
 	maxReroutes = freeHops + 6
 )
 
@@ -30,12 +31,12 @@ type account struct {
 	r          *Router
 	tenant     *tenant.Account // nil on a node without JetStream
 	publishers sync.Pool       // of *broker.Publisher
-	lists      chan struct{}   // one element for each running stream list
-	loading    atomic.Bool     // a lookup of the account runs
+	lists      chan struct{}   // a semaphore for the running stream list requests
+	loading    atomic.Bool     // a lookup of the account is running
 
 	mu     sync.Mutex          // guards the fields below, and those of the queues
-	queues map[queueKey]*queue // while messages wait
-	bytes  int                 // held by queues and running operations
+	queues map[queueKey]*queue // a queue exists only while messages wait in it
+	bytes  int                 // bytes held by queues and running operations
 }
 
 // registerAccount registers the handlers of an account.
@@ -52,7 +53,7 @@ func (r *Router) registerAccount(b *broker.Account) {
 		a.tenant, handle = r.o.Engine.Tenants().Add(b), a.handle
 	}
 	for _, subject := range jetstream.Subjects() {
-		_, _ = b.Handle(subject, broker.Requests(handle)) // the subjects are valid
+		_, _ = b.Handle(subject, broker.Requests(handle)) // cannot fail: the subjects are valid
 	}
 }
 
@@ -66,7 +67,7 @@ func (a *account) handle(m *broker.Msg) {
 	case (m.Hops == 0 || !a.unloaded()) && !a.tenant.Enabled():
 		jetstream.RefuseDisabled(a.tenant, m)
 	case t.Kind == jetstream.Malformed:
-		a.r.o.Engine.Serve(a.tenant, m) // which refuses it
+		a.r.o.Engine.Serve(a.tenant, m) // the engine responds with the error
 	case op.scope == system:
 		a.refuse(m, errSystemOnly)
 	case own && (op.scope == anyNode || m.Hops&admitted != 0):
@@ -81,7 +82,8 @@ func (a *account) handle(m *broker.Msg) {
 	}
 }
 
-// isSystem reports whether a user of the system account asks, and not through an import.
+// isSystem reports whether a request comes from a user of the system account, and not through an
+// import.
 func (a *account) isSystem(m *broker.Msg) bool {
 	return a.Name() == a.r.o.Broker.Settings().SystemAccount && m.Client.Account == a.Name()
 }
@@ -91,7 +93,7 @@ func (a *account) route(t *jetstream.Target, m *broker.Msg) {
 	leader, exists := a.r.o.Cluster.Leader(a.Name(), t.Stream)
 	if t.Kind != jetstream.Request && a.shared(m) {
 		if !exists && a.r.home(a.Name(), t.Stream, m) == "" && (t.Kind == jetstream.Ack || m.Client.Account == a.Name()) {
-			m.Decline() // the stream is the other account's
+			m.Decline() // the stream belongs to the other account
 			return
 		}
 		if t.Kind == jetstream.Ack {
@@ -122,11 +124,11 @@ func (a *account) serves(stream string) bool {
 	return a.tenant.Enabled() && a.r.leading(a.Name(), stream) != nil
 }
 
-// offer gives a flow to its consumer. Only a confirmed leader may say that there is none, so the
-// flow then waits like a request.
+// offer passes a flow to its consumer. Only a confirmed leader may report that the consumer does
+// not exist, so in that case the flow is queued like a request.
 func (a *account) offer(t *jetstream.Target, m *broker.Msg) {
 	if t.Kind == jetstream.Pull {
-		a.r.pulls.add(hop{node: a.r.self}, a.Account, m) // its former leader's death no longer concerns it
+		a.r.pulls.add(hop{node: a.r.self}, a.Account, m) // the pull must not be aborted when its previous leader dies
 	}
 	if a.r.o.Engine.Offer(a.tenant, t.Kind, m) {
 		return
@@ -136,25 +138,26 @@ func (a *account) offer(t *jetstream.Target, m *broker.Msg) {
 	}
 }
 
-// reroute queues a message again whose stream has just lost its leader.
+// reroute requeues a message whose stream has just lost its leader.
 func (a *account) reroute(m *broker.Msg) bool {
 	t, again := jetstream.TargetOf(m), *m
 	again.Hops = m.Hops&^admitted + 1
 	return again.Hops <= maxReroutes && a.enqueue(&t, &again, isFlow(t.Kind)) == nil
 }
 
-// isFlow reports whether messages of a kind drive a consumer. They need no confirmed leader.
+// isFlow reports whether messages of a kind are flows: pulls, acknowledgements and flow-control
+// replies, which drive a consumer. They need no confirmed leader.
 func isFlow(k jetstream.Kind) bool {
 	return k == jetstream.Pull || k == jetstream.Ack || k == jetstream.FlowReply
 }
 
-// shared reports whether an import gives the message to another account as well.
+// shared reports whether an import delivers the message to another account as well.
 func (a *account) shared(m *broker.Msg) bool {
 	return m.Hops == 0 && len(m.Reply) > 0 && (m.Client.Account != a.Name() || a.Asks(string(m.Subject)))
 }
 
-// withoutStatus returns a view of m that causes no "no responders", which could overtake another
-// account's answer.
+// withoutStatus returns a view of m that triggers no "no responders" status, which could overtake
+// another account's reply.
 func withoutStatus(m *broker.Msg) *broker.Msg {
 	view, client := *m, *m.Client
 	view.Client, client.NoResponders = &client, false
@@ -169,8 +172,8 @@ func (r *Router) leading(account, name string) *jetstream.Stream {
 	return nil
 }
 
-// toNode passes a message to another node, and reports whether it is done with. An abandoned pull
-// ends here, because that node would give its inbox a new grace.
+// toNode forwards a message to another node, and reports whether the message is handled. It drops
+// an abandoned pull, because the other node would restart the grace period of its inbox.
 func (a *account) toNode(node string, kind jetstream.Kind, m *broker.Msg) bool {
 	if kind == jetstream.Pull && a.Abandoned(m.Reply) {
 		return true
@@ -184,7 +187,7 @@ func (a *account) toNode(node string, kind jetstream.Kind, m *broker.Msg) bool {
 	return true
 }
 
-// toCluster passes a message to another cluster, and reports whether it was sent.
+// toCluster forwards a message to another cluster, and reports whether it was sent.
 func (a *account) toCluster(name string, m *broker.Msg) bool {
 	if name == "" || a.r.o.Gateway == nil || broker.CrossedGateway(m.Reply) || !a.r.o.Gateway.Direct(name, a.Name(), m) {
 		return false
@@ -211,7 +214,7 @@ func (a *account) relay(m *broker.Msg) {
 	}
 }
 
-// refuse tells the client why its message is not served, in the form that it expects.
+// refuse sends the client an error for its message, in the form that the client expects.
 func (a *account) refuse(m *broker.Msg, why *api.Error) {
 	switch t := jetstream.TargetOf(m); {
 	case t.Kind == jetstream.Request && why == api.ErrStreamNotFound:

@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// The services that routers offer each other. Requests and answers are JSON.
+// The services that routers offer each other. Requests and responses are JSON.
 const (
 	serviceLed      = "router.led"      // describes streams that the node leads
 	serviceDescribe = "router.describe" // describes streams of the node's cluster
@@ -36,7 +36,7 @@ func service[Req, Res any](fn func(context.Context, *Req) (Res, error)) func(con
 	}
 }
 
-// call asks a service.
+// call calls a service.
 func call[Res any](ctx context.Context, via caller, to, service string, req any) (res Res, err error) {
 	body, err := json.Marshal(req)
 	if err == nil {
@@ -48,7 +48,7 @@ func call[Res any](ctx context.Context, via caller, to, service string, req any)
 	return res, err
 }
 
-// survey calls ask for all names concurrently, and returns the answers of those that succeed.
+// survey calls ask for all names concurrently, and returns the successful results.
 func survey[Res any](names []string, ask func(name string) (Res, error)) []Res {
 	var (
 		wg      sync.WaitGroup

@@ -16,25 +16,25 @@ const (
 	catalogPoll = time.Second
 	// settleWait is how long a change waits for other clusters, one of which may be cut off.
 	settleWait = time.Second
-	// catalogWait is how long a node that starts waits for the other clusters' catalogs.
+	// catalogWait is how long a starting node waits for the other clusters' catalogs.
 	catalogWait = 3 * time.Second
 )
 
 // catalog keeps the gateway's list of this cluster's streams current.
 type catalog struct {
-	ready chan struct{} // closed by meetClusters
+	ready chan struct{} // closed by waitForClusters
 
 	mu    sync.Mutex
-	index uint64 // of the meta state that the gateway has
+	index uint64 // the index of the meta state that the gateway's list is from
 }
 
 // catalogQuery asks for the list of streams.
 type catalogQuery struct {
-	Have uint64 `json:"have"` // the asker needs no list up to this index
+	Have uint64 `json:"have"` // the caller already has the list at this index
 	Want uint64 `json:"want"` // the list must be at least this new
 }
 
-// listing answers a catalogQuery.
+// listing is the response to a catalogQuery.
 type listing struct {
 	Index   uint64           `json:"index"`
 	Streams []gateway.Stream `json:"streams,omitempty"`
@@ -67,7 +67,7 @@ func (r *Router) startCatalog() {
 	})
 }
 
-// waitForClusters ends the wait for the other clusters' catalogs.
+// waitForClusters closes catalog.ready once all other clusters are connected, or after catalogWait.
 func (r *Router) waitForClusters() {
 	defer close(r.catalog.ready)
 	ctx, cancel := context.WithTimeout(r.life.Context(), catalogWait)
@@ -79,8 +79,9 @@ func (r *Router) waitForClusters() {
 	}
 }
 
-// awaitCatalogs keeps a node that has just started from denying another cluster's stream, or from
-// creating it a second time. It does not wait for a stream of this cluster. "" means all streams.
+// awaitCatalogs waits for the other clusters' catalogs. Without them, a node that has just started
+// could report another cluster's stream as missing, or create it a second time. It does not wait
+// for a stream of this cluster. The stream "" means all streams.
 func (r *Router) awaitCatalogs(ctx context.Context, account, stream string) error {
 	if r.catalog == nil || r.o.Cluster.State().Stream(account, stream) != nil {
 		return nil

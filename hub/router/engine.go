@@ -10,7 +10,8 @@ import (
 	"petiole/internal/jetstream/tenant"
 )
 
-// engineCluster is the engine's [jetstream.Cluster]. The node that asks for a deletion announces it.
+// engineCluster implements [jetstream.Cluster]. The node that requests a deletion publishes its
+// advisory.
 type engineCluster struct {
 	*cluster.Node
 	r *Router

@@ -12,8 +12,8 @@ import (
 	"petiole/internal/jetstream/requests"
 )
 
-// home returns the other cluster that should get a message for a stream, or "". This cluster's
-// own stream takes precedence, and a request crosses one gateway at most.
+// home returns the other cluster that should get a message for a stream, or "". This cluster's own
+// stream takes precedence, and a request crosses at most one gateway.
 func (r *Router) home(account, stream string, m *broker.Msg) string {
 	if broker.CrossedGateway(m.Reply) {
 		return ""
@@ -21,8 +21,8 @@ func (r *Router) home(account, stream string, m *broker.Msg) string {
 	return r.elsewhere(account, stream)
 }
 
-// Elsewhere returns the other cluster that has a stream which this one lacks, or "". A node that
-// has just started waits for the catalogs first.
+// Elsewhere returns the other cluster that has the stream if this cluster lacks it, or "". A node
+// that has just started waits for the catalogs first.
 func (r *Router) Elsewhere(ctx context.Context, account, stream string) (string, error) {
 	if err := r.awaitCatalogs(ctx, account, stream); err != nil {
 		return "", err
@@ -61,14 +61,15 @@ func (r *Router) remoteStreams(account string) []gateway.RemoteStream {
 	return r.o.Gateway.Streams(account)
 }
 
-// place returns nil if this cluster decides about creating a stream. Otherwise it passes the
-// request to the cluster that has the name or that the placement names, or refuses it.
+// place returns nil if this cluster should create the stream. Otherwise it forwards the request to
+// the cluster that already has the name, or that the placement names. If it cannot, it refuses the
+// request.
 func (r *request) place(cfg *api.StreamConfig) error {
 	if r.o.Gateway == nil || r.o.Cluster.State().Stream(r.acc.Name(), cfg.Name) != nil {
 		return nil
 	}
 	if home, taken := r.o.Gateway.Locate(r.acc.Name(), cfg.Name); taken {
-		if r.acc.toCluster(home, r.msg) { // it compares the configurations
+		if r.acc.toCluster(home, r.msg) { // that cluster compares the configurations
 			return errForwarded
 		}
 		return api.ErrStreamNameExist
@@ -83,8 +84,8 @@ func (r *request) place(cfg *api.StreamConfig) error {
 	return api.ErrClusterNoPeers.With("err", fmt.Sprintf("no suitable peers for placement, cluster %q is not connected", p.Cluster))
 }
 
-// checkRemoteSubjects refuses new subjects that a stream of another cluster has. A conflict that
-// arose during a cut does not prevent other changes.
+// checkRemoteSubjects refuses new subjects that overlap a stream of another cluster. An existing
+// conflict from a network partition does not prevent other changes.
 func (r *request) checkRemoteSubjects(cfg *api.StreamConfig) error {
 	added := slices.Clone(cfg.Subjects)
 	if old := r.o.Cluster.State().Stream(r.acc.Name(), cfg.Name); old != nil {
@@ -98,7 +99,7 @@ func (r *request) checkRemoteSubjects(cfg *api.StreamConfig) error {
 	return nil
 }
 
-// describeForGateway answers another cluster's query.
+// describeForGateway serves another cluster's query.
 func (r *Router) describeForGateway(ctx context.Context, q *query) (descriptions, error) {
 	if r.o.Engine == nil {
 		return call[descriptions](ctx, r.o.Mesh, cmp.Or(r.o.Cluster.Members()...), serviceDescribe, q)

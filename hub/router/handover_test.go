@@ -112,7 +112,7 @@ func TestHandOver_KeepsDurableConsumerInMemory(t *testing.T) {
 	}
 }
 
-// A balancer asks for each consumer in turn, with the cluster and a server.
+// A balancer requests a step-down for each consumer in turn, and names the cluster and a server.
 func TestHandOver_BalancingConsumersMovesNothing(t *testing.T) {
 	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
 		js := r.js(0)

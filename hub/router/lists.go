@@ -82,19 +82,20 @@ func (r *request) streamList(ctx context.Context) (any, error) {
 type query struct {
 	Account string        `json:"account"`
 	Streams []string      `json:"streams"`
-	Wait    time.Duration `json:"wait"` // for the streams that cannot be described at once
+	Wait    time.Duration `json:"wait"` // how long to wait for streams that cannot be described at once
 }
 
-// description has a stream's info, or the reason why it is offline.
+// description holds a stream's info, or the reason why it is offline.
 type description struct {
 	Info    *api.StreamInfo `json:"info,omitempty"`
 	Offline string          `json:"offline,omitempty"`
 }
 
-// descriptions answers a query, by stream name. It omits streams whose leader did not answer.
+// descriptions is the response to a query, by stream name. It omits streams whose leader did not
+// respond.
 type descriptions map[string]description
 
-// gather groups streams by their owner, asks all owners concurrently, and merges the answers.
+// gather groups streams by their owner, queries all owners concurrently, and merges the responses.
 func gather(names []string, owner func(name string) string, ask func(owner string, names []string) (descriptions, error)) descriptions {
 	groups := map[string][]string{}
 	for _, name := range names {
@@ -108,7 +109,7 @@ func gather(names []string, owner func(name string) string, ask func(owner strin
 	return found
 }
 
-// describe asks the leaders of this cluster's streams. It waits for elections.
+// describe queries the leaders of this cluster's streams. It waits for elections.
 func (r *Router) describe(ctx context.Context, q *query) descriptions {
 	ctx, cancel := context.WithTimeout(ctx, q.Wait)
 	defer cancel()
@@ -135,11 +136,11 @@ func (r *Router) describe(ctx context.Context, q *query) descriptions {
 	}
 }
 
-// describeLed describes those of the streams that this node leads.
+// describeLed describes the requested streams that this node leads.
 func (r *Router) describeLed(ctx context.Context, q *query) (descriptions, error) {
 	ctx, cancel := context.WithTimeout(ctx, q.Wait)
 	defer cancel()
-	if err := r.account(q.Account).awaitEnabled(ctx); err != nil { // a new stream takes no messages before
+	if err := r.account(q.Account).awaitEnabled(ctx); err != nil { // a new stream accepts no messages until its account is loaded
 		return nil, err
 	}
 	found, offline := descriptions{}, r.offline(q.Account)

@@ -9,24 +9,24 @@ import (
 	"petiole/internal/jetstream/lifecycle"
 )
 
-// A node loads an operator's account when a client logs in. It needs the account as well for the
+// In operator mode a node loads an account when a client logs in. It also needs the account for the
 // streams that it stores, and for the requests of other nodes' clients.
 
 const (
-	// The pause after a failed lookup doubles between these bounds.
+	// The delay after a failed lookup doubles between these bounds.
 	minLookupPause = time.Second
 	maxLookupPause = time.Minute
-	// scanPause separates two scans of all streams.
+	// scanPause is the least time between two scans of all streams.
 	scanPause = 250 * time.Millisecond
 )
 
 // account returns the account of that name.
 func (r *Router) account(name string) *account {
-	a, _ := r.accounts.Load(r.o.Broker.Account().Named(name)) // Named has called attend
+	a, _ := r.accounts.Load(r.o.Broker.Account().Named(name)) // Named has called registerAccount
 	return a.(*account)
 }
 
-// unloaded reports whether this node lacks the account, and may yet find it.
+// unloaded reports whether this node has not loaded the account, but a lookup may still find it.
 func (a *account) unloaded() bool {
 	if a.r.o.Find == nil || a.tenant.Enabled() {
 		return false
@@ -35,7 +35,7 @@ func (a *account) unloaded() bool {
 	return known == nil
 }
 
-// load looks for an unloaded account in the background. It retries while the account has streams.
+// load looks up an unloaded account in the background. It retries while the account has streams.
 func (a *account) load() {
 	if !a.unloaded() || a.loading.Swap(true) {
 		return
@@ -64,7 +64,8 @@ func (a *account) awaitEnabled(ctx context.Context) error {
 	return nil
 }
 
-// loadOwners loads the accounts of this node's streams, which take no messages without them.
+// loadOwners loads the accounts of this node's streams. A stream accepts no messages until its
+// account is loaded.
 func (r *Router) loadOwners() {
 	ctx, changed := r.life.Context(), lifecycle.NewSignal()
 	defer r.o.Cluster.Watch(changed.Wake)()

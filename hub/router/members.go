@@ -38,8 +38,8 @@ func (r *request) consumerStepDown(ctx context.Context) (any, error) {
 }
 
 // spreads reports whether a step-down names both the stream's cluster and one of its replicas.
-// Balancers ask so for one consumer after the other. Each move would take all of them along, and
-// interrupt the stream for nothing.
+// Balancing tools send such a request for each consumer in turn. Each one would move all consumers,
+// and interrupt the stream for nothing.
 func (r *request) spreads() bool {
 	var req api.StepDownRequest
 	if requests.DecodeOptions(r.msg.Data, &req) != nil || req.Placement == nil {
@@ -91,7 +91,8 @@ func (r *request) serverEvacuate(ctx context.Context) (any, error) {
 	return success(r.o.Cluster.Drain(ctx, node, true))
 }
 
-// server returns the name or identity of the node that the request concerns, and syncs.
+// server returns the name or identity of the node that the request concerns, after catching up with
+// the meta group.
 func (r *request) server(ctx context.Context) (string, error) {
 	var req api.ServerRequest
 	if err := requests.Decode(r.msg.Data, &req); err != nil {

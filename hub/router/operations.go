@@ -9,11 +9,11 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// scope says where, and for whom, an operation runs.
+// scope defines where an operation runs, and which clients may request it.
 type scope uint8
 
 const (
-	atLeader scope = iota // of the stream
+	atLeader scope = iota // on the stream's leader
 	anyNode
 	system // on any node, for the system account only
 )
@@ -42,7 +42,7 @@ var operations = map[string]operation{
 
 var (
 	errSystemOnly = &api.Error{Code: 403, ErrCode: api.ErrBadRequest.ErrCode, Description: "bad request: only users of the system account may manage the cluster"}
-	// errForwarded says that another node answers the request.
+	// errForwarded means that another node responds to the request.
 	errForwarded = errors.New("the request went to another node")
 )
 
@@ -72,7 +72,7 @@ func (a *account) start(op operation, m *broker.Msg) {
 	}
 }
 
-// reserve takes octets from the account's budget, unless that is used up.
+// reserve takes size bytes from the account's budget, unless the budget is used up.
 func (a *account) reserve(size int) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -115,16 +115,16 @@ func (r *request) serve(ctx context.Context, op operation) (any, error) {
 	return op.serve(r, ctx)
 }
 
-// sync catches up with the meta group. Changes begin with it too: without a majority they fail
-// while the client still listens, and do not take effect long after.
+// sync catches up with the meta group. Changes call it first too. Without a majority they then fail
+// while the client still waits, instead of taking effect much later.
 func (r *Router) sync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	return r.o.Cluster.Sync(ctx)
 }
 
-// here is sync for a request that names a stream. It passes the request on if the stream is
-// another cluster's.
+// here is sync for a request that names a stream. It forwards the request if the stream belongs to
+// another cluster.
 func (r *request) here(ctx context.Context) error {
 	switch home := r.elsewhere(r.acc.Name(), r.Stream); {
 	case home == "":
@@ -135,7 +135,8 @@ func (r *request) here(ctx context.Context) error {
 	return api.ErrStreamOffline
 }
 
-// led returns the stream of an operation at the leader, or passes the request to the next leader.
+// led returns the request's stream if this node still leads it. Otherwise it reroutes the request
+// to the next leader.
 func (r *request) led() (*jetstream.Stream, error) {
 	if s := r.leading(r.acc.Name(), r.Stream); s != nil {
 		return s, nil

@@ -10,17 +10,17 @@ import (
 const (
 	// maxReplies is how many reply subjects are remembered for one client and consumer.
 	maxReplies = 8
-	// pullsBudget is the size of one generation of pulls, in octets.
+	// pullsBudget is the size of one generation of pulls, in bytes.
 	pullsBudget = 8 << 20
 )
 
-// pulls remembers the recent pull requests that went to other nodes or clusters. A leader that dies
-// cannot end them, and their clients would wait until they expire.
+// pulls records the recent pull requests that were forwarded to other nodes or clusters. A leader
+// that dies cannot end them, so their clients would wait until the requests expire.
 type pulls struct {
 	mu sync.Mutex
 	// Two generations. The older one is dropped when the newer is full.
 	newer, older map[puller][]pull
-	bytes        int // put into newer
+	bytes        int // bytes added to newer
 }
 
 // puller is a client that pulls from one consumer.
@@ -72,7 +72,8 @@ func (p *pulls) add(to hop, acc *broker.Account, m *broker.Msg) {
 	p.bytes += key.cost(list)
 }
 
-// abort tells the clients that have pulled through a lost hop to pull again.
+// abort sends a "Leadership Change" status to the clients whose pulls went to a lost hop, so that
+// they pull again.
 func (p *pulls) abort(to hop) {
 	for acc, replies := range p.take(to) {
 		for _, reply := range replies {

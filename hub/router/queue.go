@@ -13,7 +13,7 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Bounds on waiting messages, and their costs, in octets.
+// Limits on queued messages, and their fixed costs, in bytes.
 const (
 	streamBudget  = 16 << 20
 	accountBudget = 64 << 20
@@ -24,15 +24,15 @@ const (
 // minAttempt is the least time for one attempt, even if its oldest message is overdue.
 const minAttempt = 250 * time.Millisecond
 
-// errNoLeader is ErrClusterNotAvail after the full patience. Only then is a client told to pull
-// again, so that it cannot spin.
+// errNoLeader is ErrClusterNotAvail after the full leaderTimeout. Only then is a client told to
+// pull again, so that it cannot spin.
 var errNoLeader = api.ErrClusterNotAvail.With()
 
 // entry is a waiting message.
 type entry struct {
 	msg  *broker.Msg
 	kind jetstream.Kind
-	flow bool // later flows stay behind it, and it may overtake the other entries
+	flow bool // it is a flow (see isFlow): it stays in order with other flows, but may overtake requests
 	came time.Time
 }
 
@@ -40,28 +40,28 @@ func cost(m *broker.Msg) int {
 	return messageCost + len(m.Subject) + len(m.Reply) + len(m.Header) + len(m.Data)
 }
 
-// due reports whether the message may be passed on. The delay doubles with each hop, so the hops
-// last until the nodes agree.
+// due reports whether the message may be forwarded. The delay doubles with each hop, so that the
+// nodes agree on the leader before the hops run out.
 func (e *entry) due() bool {
 	return e.msg.Hops < freeHops || time.Since(e.came) >= retryPause<<(e.msg.Hops-freeHops)
 }
 
-// queueKey names a stream, and the node of its clients. Each node has its own queue, so a slow way
-// back to one node does not delay the clients of others.
+// queueKey identifies a stream, and the node of the clients. Each node has its own queue, so a slow
+// route back to one node does not delay the clients of other nodes.
 type queueKey struct{ stream, origin string }
 
 func (a *account) keyOf(t *jetstream.Target, m *broker.Msg) queueKey {
 	return queueKey{t.Stream, cmp.Or(m.Client.Server, a.r.self)}
 }
 
-// queue holds waiting messages. It has a goroutine, and ends when it is empty.
+// queue holds waiting messages. It has its own goroutine, and is removed when it is empty.
 type queue struct {
 	queueKey
 	a *account
 
 	// Guarded by a.mu. The entries include those being dispatched.
 	entries []entry
-	flows   int // the entries with flow set
+	flows   int // the number of entries with flow set
 	bytes   int
 }
 
@@ -119,7 +119,8 @@ func (q *queue) advance(n int) []entry {
 }
 
 // promoteFlows moves the flows to the front and returns them, if this node can serve them. If they
-// waited for a majority, later flows would queue behind them without end.
+// waited for a majority, new flows would keep queueing behind them, and the queue would never
+// drain.
 func (q *queue) promoteFlows() []entry {
 	a := q.a
 	if leader, _ := a.r.o.Cluster.Leader(a.Name(), q.stream); leader != a.r.self || !a.serves(q.stream) {
@@ -154,14 +155,15 @@ func (q *queue) run() {
 	}
 }
 
-// verdict returns the refusal of a message after a failed attempt, or nil if it waits on.
+// verdict returns the error for a message after a failed attempt, or nil if the message should keep
+// waiting.
 func (q *queue) verdict(ctx context.Context, e *entry, err error) *api.Error {
 	var refusal *api.Error
 	switch absent := errors.Is(err, api.ErrStreamNotFound); {
 	case absent && q.a.r.elsewhere(q.a.Name(), q.stream) == "":
 		return api.ErrStreamNotFound
 	case broker.CrossedGateway(e.msg.Reply) && q.a.r.elsewhere(q.a.Name(), q.stream) != "":
-		return api.ErrStreamOffline // it may not cross another
+		return api.ErrStreamOffline // the request may not cross a second gateway
 	case errors.Is(err, api.ErrNotEnabledForAccount):
 		return api.ErrNotEnabledForAccount
 	case ctx.Err() != nil:
@@ -174,8 +176,8 @@ func (q *queue) verdict(ctx context.Context, e *entry, err error) *api.Error {
 	return errNoLeader
 }
 
-// dispatch makes one attempt, and returns how many entries it has served or passed on. It learns
-// its facts after the whole batch has come, so they are current for every entry.
+// dispatch makes one attempt, and returns how many entries it has served or forwarded. It looks up
+// the leader after the whole batch has arrived, so the result is current for every entry.
 func (q *queue) dispatch(ctx context.Context, batch []entry) (int, error) {
 	a, r := q.a, q.a.r
 	ctx, cancel := context.WithTimeout(ctx, max(leaderTimeout-time.Since(batch[0].came), minAttempt))
@@ -201,7 +203,8 @@ func (q *queue) dispatch(ctx context.Context, batch []entry) (int, error) {
 	return forward(batch, func(e *entry) bool { return a.toNode(leader, e.kind, e.msg) }), nil
 }
 
-// stranded reports whether a stream's only node is away, so that no election can help.
+// stranded reports whether an unreplicated stream's node is unavailable, so that no election can
+// help.
 func (r *Router) stranded(account, name string) bool {
 	s := r.o.Cluster.State().Stream(account, name)
 	leader, _ := r.o.Cluster.Leader(account, name)
@@ -232,8 +235,8 @@ func (q *queue) serve(ctx context.Context, batch []entry) (n int, err error) {
 	return q.handBack(batch, admitted, s.Leading), nil
 }
 
-// handBack marks entries and gives them to the handler while leading holds. It returns their number.
-// It waits while the answers pile up on their way to another node.
+// handBack sets a flag on entries and passes them to the handler, as long as leading returns true.
+// It returns their number. It blocks while the route for the responses has a backlog.
 func (q *queue) handBack(batch []entry, mark uint8, leading func() bool) (n int) {
 	pub := q.a.publishers.Get().(*broker.Publisher)
 	defer q.a.publishers.Put(pub)

@@ -129,7 +129,7 @@ func TestQueue_HidesPlannedChanges(t *testing.T) {
 	})
 }
 
-// Flows keep their order, so a steady supply of them could keep each other in the queue for ever.
+// Flows stay in order, so a steady supply of them could keep the queue from ever draining.
 func TestQueue_FlowsDoNotStayQueued(t *testing.T) {
 	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
 		must(create(r.js(0), "S", 3).CreateConsumer(ctx, jetstream.ConsumerConfig{Durable: "C"}))
@@ -156,7 +156,7 @@ func TestQueue_FlowsDoNotStayQueued(t *testing.T) {
 	})
 }
 
-// The leader is cut off at each step of a deletion. A second execution would answer with an error.
+// The leader is cut off at each step of a deletion. A second execution would respond with an error.
 func TestQueue_NeverRepeatsAChange(t *testing.T) {
 	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
 		const steps = 6
@@ -169,7 +169,7 @@ func TestQueue_NeverRepeatsAChange(t *testing.T) {
 			time.AfterFunc(2500*time.Millisecond, r.net.Heal)
 			m, err := js.Conn().Request("$JS.API.STREAM.MSG.DELETE.S", fmt.Appendf(nil, `{"seq":%d}`, step+1), timeout)
 			time.Sleep(timeout)
-			if err == nil { // no answer means that the outcome is unknown
+			if err == nil { // no response means that the outcome is unknown
 				_, err = s.GetMsg(ctx, uint64(step+1))
 				equal(t, "deleted after "+string(m.Data), errors.Is(err, jetstream.ErrMsgNotFound), strings.Contains(string(m.Data), `"success":true`))
 			}

@@ -10,10 +10,10 @@ import (
 	"petiole/internal/broker"
 )
 
-// An engine gets a request just after it has lost the lead, and gives it back. The request then
-// reaches the leader sooner than the interest in its inbox does.
+// An engine gets a request just after it has lost the leadership, and returns it. The request then
+// reaches the new leader before the interest in its inbox does.
 func TestReroute_LosesNoAnswer(t *testing.T) {
-	const admitted = 0x80 // the mark with which a queue hands a request to the engine
+	const admitted = 0x80 // the flag with which a queue passes a request to the engine
 	run(t, nodetest.Options{}, func(t *testing.T, r *rig) {
 		create(r.js(0), "S", 3)
 		publish(r.js(0), "S", 1)

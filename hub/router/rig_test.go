@@ -23,7 +23,7 @@ var ctx = context.Background()
 
 const (
 	timeout = 5 * time.Second
-	delay   = time.Millisecond // of the network, one way
+	delay   = time.Millisecond // the one-way network delay
 )
 
 // rig is a cluster in a bubble.
@@ -34,7 +34,7 @@ type rig struct {
 
 func run(t *testing.T, o nodetest.Options, test func(*testing.T, *rig)) {
 	bubble.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(time.Minute) }) // nats.go's timers end
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // let nats.go's timers expire
 		defer func() {
 			if p := recover(); p != nil {
 				t.Fatalf("%v\n%s", p, debug.Stack())

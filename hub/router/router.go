@@ -1,15 +1,15 @@
-// Package router makes every node of a cluster answer the JetStream API alike. It takes the
-// clients' requests, pulls, acknowledgements and flow control, and decides who serves them:
+// Package router makes every node of a cluster serve the JetStream API alike. It receives the
+// clients' requests, pulls, acknowledgements and flow control, and decides which node serves them:
 //
 //	create, delete, lists, account info    any node, through the meta group
-//	all else that names a stream           the stream's leader, which answers the client directly
+//	all else that names a stream           the stream's leader, which responds to the client directly
 //	a stream of another cluster            that cluster, through a gateway
-//	anything, on a node without JetStream  a node that has it
+//	anything, on a node without JetStream  a node that has JetStream
 //
-// A handler never waits for another node. A message that cannot go on at once joins its stream's
-// queue, which keeps the order and is bounded in size and time. The leader serves a request only
-// after a majority has confirmed it, so reads are linearizable. A node says "stream not found"
-// only after it has caught up with the meta group.
+// A handler never waits for another node. A message that cannot be served or forwarded at once
+// joins its stream's queue, which keeps the order and is bounded in size and time. The leader
+// serves a request only after a majority has confirmed its leadership, so reads are linearizable. A
+// node responds "stream not found" only after it has caught up with the meta group.
 package router
 
 import (
@@ -27,16 +27,16 @@ import (
 )
 
 const (
-	// leaderTimeout is how long a message waits for a leader. Clients give up after 5 s by default,
-	// and should learn the reason before.
+	// leaderTimeout is how long a message waits for a leader. Clients time out after 5 s by
+	// default, and should get the error before that.
 	leaderTimeout = 4 * time.Second
-	// surveyWait is how long an answer waits for the parts that other nodes contribute.
+	// surveyWait is how long a response waits for the parts that other nodes contribute.
 	surveyWait = 2 * time.Second
 	// changeWait bounds a change that the cluster has begun.
 	changeWait = 30 * time.Second
 	// drainWait is how long a node that stops waits for its queues.
 	drainWait = time.Second
-	// retryPause separates attempts to reach a leader.
+	// retryPause is the delay between attempts to reach a leader.
 	retryPause = 20 * time.Millisecond
 )
 
@@ -47,7 +47,7 @@ type Options struct {
 	Cluster *cluster.Node
 	Engine  *jetstream.Engine // nil on a node without JetStream
 	Gateway *gateway.Gateway  // nil without gateways
-	Name    string            // of the cluster
+	Name    string            // the cluster's name
 	// Find, if set, loads an account that no client of this node has used. It may block.
 	Find func(account string)
 }
@@ -97,12 +97,13 @@ func (r *Router) Start() {
 	}
 }
 
-// Drain lets the messages that have come during a hand-over reach the new leaders. It returns once
-// no more arrive from other nodes, or after drainWait.
+// Drain lets the messages that arrived during a hand-over reach the new leaders. It returns once no
+// more arrive from other nodes, or after drainWait.
 func (r *Router) Drain(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, drainWait)
 	defer cancel()
-	// During the first quiet round trip the others may only just learn that this node no longer leads.
+	// Wait for two quiet round trips: during the first, other nodes may only just learn that this
+	// node no longer leads.
 	for quiet := 0; quiet < 2 && r.o.Mesh.Settle(ctx) == nil; {
 		if quiet++; r.queued() {
 			quiet = 0

@@ -72,7 +72,7 @@ func (r *request) streamUpdate(ctx context.Context) (any, error) {
 	return &api.StreamCreateResponse{StreamInfo: info}, err
 }
 
-// changed tells the other clusters of a new or updated stream, and describes it.
+// changed announces a new or updated stream to the other clusters, and returns its info.
 func (r *request) changed(ctx context.Context) (*api.StreamInfo, error) {
 	r.settle(ctx)
 	found := r.describe(ctx, &query{Account: r.acc.Name(), Streams: []string{r.Stream}, Wait: leaderTimeout})

@@ -8,8 +8,8 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// accountInfo adds up the usage on all nodes that answer. As in nats-server, the usage counts every
-// replica and the reservation each stream once.
+// accountInfo adds up the usage on all nodes that respond. As in nats-server, the usage counts
+// every replica, and the reservation counts each stream once.
 func (r *request) accountInfo(ctx context.Context) (any, error) {
 	if err := r.sync(ctx); err != nil {
 		return nil, err
@@ -28,7 +28,7 @@ func (r *request) accountInfo(ctx context.Context) (any, error) {
 		info.API.Total += part.API.Total
 		info.API.Errors += part.API.Errors
 		info.API.Inflight += part.API.Inflight
-		if name == broker.GlobalAccount { // its limits are those of the nodes
+		if name == broker.GlobalAccount { // the global account's limits are the sum of the nodes' limits
 			info.Limits.MaxMemory = addLimits(info.Limits.MaxMemory, part.Limits.MaxMemory)
 			info.Limits.MaxStore = addLimits(info.Limits.MaxStore, part.Limits.MaxStore)
 		}
@@ -39,7 +39,7 @@ func (r *request) accountInfo(ctx context.Context) (any, error) {
 	return info, nil
 }
 
-// addLimits adds two limits, of which -1 means none.
+// addLimits adds two limits. -1 means unlimited.
 func addLimits(a, b int64) int64 {
 	if a < 0 || b < 0 {
 		return -1
@@ -47,7 +47,7 @@ func addLimits(a, b int64) int64 {
 	return a + min(b, math.MaxInt64-a)
 }
 
-// usage returns an account's usage on this node. Consumers count where their stream is led.
+// usage returns an account's usage on this node. Consumers count on their stream's leader.
 func (r *Router) usage(account string) *api.AccountInfo {
 	info := r.o.Engine.Tenant(account).Info()
 	for _, s := range r.o.Engine.StreamsOf(account) {

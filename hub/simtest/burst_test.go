@@ -22,10 +22,10 @@ func init() {
 	}
 }
 
-const burstSize = 1_000_000 // bytes of a message
+const burstSize = 1_000_000 // bytes per message
 
-// burst has several clients of one node publish large messages to a client of another, over a route
-// with that delay. It returns how many have arrived.
+// burst makes several clients of one node publish large messages to a client of another node, over
+// a route with the given delay. It returns how many have arrived.
 func (w *world) burst(from, to *machine, publishers, each int, delay time.Duration) int {
 	w.logf("FAULT burst from %s to %s: %d times %d messages, delay %v", from.name, to.name, publishers, each, delay)
 	subject := fmt.Sprint("burst.", w.tick())
@@ -49,7 +49,7 @@ func (w *world) burst(from, to *machine, publishers, each int, delay time.Durati
 			}
 		}
 	})
-	time.Sleep(100 * time.Millisecond) // for the interest
+	time.Sleep(100 * time.Millisecond) // let the interest propagate
 	w.net.Slow(from.name, to.name, delay)
 	msg := fmt.Appendf(nil, "PUB %s %d\r\n%s\r\n", subject, burstSize, make([]byte, burstSize))
 	for range publishers {

@@ -19,15 +19,16 @@ import (
 
 const requestTimeout = 1500 * time.Millisecond
 
-// client speaks the NATS protocol on its caller's goroutine. nats.go does not fit into a bubble: it
-// pools timers, and holds a mutex while it connects. After an error a client picks another node.
+// client speaks the NATS protocol on its caller's goroutine. nats.go does not work in a synctest
+// bubble: it pools timers, and holds a mutex while it connects. After an error a client picks
+// another node.
 type client struct {
 	*rand.Rand
 	w    *world
 	conn net.Conn
 	in   *bufio.Reader
-	at   string // the node
-	sid  string // of the current exchange; late answers to earlier ones are dropped
+	at   string // the node that it is connected to
+	sid  string // the subscription of the current exchange; late replies to earlier ones are dropped
 }
 
 type message struct {
@@ -40,14 +41,14 @@ func (m message) status() int {
 	return code
 }
 
-// sequence returns that of a direct get's answer.
+// sequence returns the stream sequence in the response to a direct get.
 func (m message) sequence() uint64 {
 	v, _ := wire.HeaderValue(m.header, "Nats-Sequence")
 	seq, _ := strconv.ParseUint(string(v), 10, 64)
 	return seq
 }
 
-// decode parses an answer of the JetStream API into out, which may be nil.
+// decode parses a response of the JetStream API into out, which may be nil.
 func (m message) decode(out any) error {
 	if m.status() != 0 {
 		return fmt.Errorf("status %d", m.status())
@@ -85,7 +86,7 @@ func (c *client) failed(err error) error {
 	return fmt.Errorf("at %s: %w", c.at, err)
 }
 
-// send begins an exchange. The answers to msgs[i] go to a subject that ends in i.
+// send begins an exchange. The replies to msgs[i] go to a subject that ends in i.
 func (c *client) send(msgs ...message) (err error) {
 	if c.IntN(40) == 0 {
 		c.close()
@@ -150,7 +151,7 @@ func (c *client) readMessage(f []string) (message, error) {
 	return message{subject: f[1], reply: strings.Join(f[3:], ""), header: body[:header], data: body[header:total]}, err
 }
 
-// exchange sends msgs at once, and hands each answer to fn.
+// exchange sends msgs at once, and passes each reply to fn.
 func (c *client) exchange(msgs []message, fn func(i int, answer message)) error {
 	if err := c.send(msgs...); err != nil {
 		return err
@@ -182,7 +183,7 @@ func apiRequest(subject string, body object) message {
 	return m
 }
 
-// call asks the JetStream API.
+// call sends a JetStream API request.
 func (c *client) call(subject string, body object, out any) error {
 	m, err := c.request(apiRequest(subject, body))
 	if err == nil {
@@ -194,7 +195,7 @@ func (c *client) call(subject string, body object, out any) error {
 	return nil
 }
 
-// fetch returns what one pull request brings.
+// fetch returns the messages of one pull request.
 func (c *client) fetch(stream, consumer string) (msgs []message) {
 	const batch = 30
 	if c.send(apiRequest("CONSUMER.MSG.NEXT."+stream+"."+consumer, object{"batch": batch, "expires": 200 * time.Millisecond})) != nil {

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// counts says what runs have done. Acknowledged messages are found, or removed by requests and limits.
+// counts holds the statistics of runs. Every acknowledged message is either found, or was removed
+// by a request or a limit.
 type counts struct {
 	Runs, Faults, Snapshots       int
 	Acked, Found, Removed, KeyOps int
@@ -29,7 +30,7 @@ func (c counts) String() string {
 		c.Runs, c.Simulated.Round(time.Second), c.Faults, c.Snapshots, c.Acked, c.Found, c.Removed, c.KeyOps)
 }
 
-// tally holds the counts of each test's passed runs. It lives in the file that -tally names.
+// tally holds the counts of each test's passed runs. It is saved in the file that -tally names.
 type tally map[string]counts
 
 func readTally(t *testing.T) tally {

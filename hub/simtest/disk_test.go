@@ -25,7 +25,7 @@ type disk struct {
 	bolt *simbolt.Disk
 
 	mu    sync.Mutex // makes a change of real directories atomic with the end of the boot
-	next  *simfs.FS  // what the next boot finds; nil while this one lasts
+	next  *simfs.FS  // the file system of the next boot; nil until this boot ends
 	power bool       // the boot ended with a power cut
 	dirs  []string   // the real directories at that moment
 }
@@ -42,7 +42,8 @@ func (d *disk) rel(name string) string {
 	return strings.TrimPrefix(filepath.ToSlash(strings.TrimPrefix(name, d.dir)), "/")
 }
 
-// change runs op on the file system that has name, and tells simbolt if that is the real one.
+// change runs op on the file system that has name. If that is the real one, it calls tell to inform
+// simbolt.
 func (d *disk) change(name string, op func(vfs.FS) error, tell func()) error {
 	if d.of(name) != vfs.OS {
 		return op(d.mem)
@@ -83,7 +84,7 @@ func (d *disk) Open(name string, create bool) (vfs.File, error) {
 	return f, err
 }
 
-// Free reports a small disk, which keeps the ballast small.
+// Free reports a small disk, which keeps the engine's disk reserve small.
 func (d *disk) Free(string) (int64, error) {
 	n, err := d.mem.Free(d.dir)
 	return min(n, 64<<20), err
@@ -104,7 +105,7 @@ func (d *disk) makeRoom() {
 	d.bolt.SetFull(nil)
 }
 
-// end ends the boot: nothing that happens afterwards counts.
+// end ends the boot. Later writes do not reach the next boot.
 func (d *disk) end(power bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -130,7 +131,7 @@ func (d *disk) reboot() (*disk, error) {
 	dirs, _ := d.walk()
 	for _, dir := range slices.Backward(dirs) {
 		if !slices.Contains(d.dirs, dir) {
-			os.Remove(dir) // if it is empty, the dead process made it
+			os.Remove(dir) // if it is empty, the dead process created it
 		}
 	}
 	next := &disk{dir: d.dir, mem: d.next, bolt: d.bolt}

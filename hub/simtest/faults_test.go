@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// faults begin on a healthy or troubled cluster, and last until [world.heal].
+// faults lists the faults by name. Each may begin on a healthy or a faulty cluster, and lasts until
+// [world.heal].
 var faults = map[string]func(*world){
 	"powercut":  func(w *world) { w.cutWhileWriting(w.victim()) },
 	"blackout":  func(w *world) { w.cutWhileWriting(w.shuffled()...) },
@@ -68,7 +69,7 @@ func (w *world) shuffled() []*machine {
 	return all
 }
 
-// victim prefers leaders.
+// victim picks a machine for a fault, preferably a leader.
 func (w *world) victim() *machine {
 	return w.byRole([]string{"LOG", bucket, "SCALED", "none"}[w.IntN(4)])[0]
 }
@@ -85,7 +86,8 @@ func (w *world) byRole(stream string) []*machine {
 	return all
 }
 
-// cutWhileWriting cuts the power of all the machines at once, within a write of the first if one comes soon.
+// cutWhileWriting cuts the power of all the machines at once. If the first machine writes soon, the
+// cut happens during that write.
 func (w *world) cutWhileWriting(machines ...*machine) {
 	var running []*process
 	for _, m := range machines {
@@ -139,7 +141,7 @@ func names(machines []*machine) (names []string) {
 	return names
 }
 
-// partition troubles links between nodes. Clients still reach all nodes.
+// partition disrupts connections between nodes. Clients still reach all nodes.
 func (w *world) partition() {
 	all := names(w.byRole([]string{"LOG", bucket, "none"}[w.IntN(3)]))
 	n := 1 + w.IntN(len(all)/2)
@@ -166,7 +168,8 @@ func (w *world) partition() {
 	}
 }
 
-// unlucky returns the node whose disk suffers. Within a life that is always the same node: a minority of every group.
+// unlucky returns the node whose disk gets damaged. Within one life that is always the same node,
+// so it is a minority of every group.
 func (w *world) unlucky() *machine {
 	if w.damaged == nil {
 		w.damaged = w.victim()
@@ -190,7 +193,7 @@ func (w *world) rollback() {
 	others[0].heal()
 }
 
-// damageSome harms files of one node.
+// damageSome damages files of one node.
 func (w *world) damageSome(harm func([]byte, int) []byte) {
 	m := w.unlucky()
 	m.cutWhenIdle()

@@ -15,7 +15,7 @@ import (
 const bucket = "KEYS"
 
 // keys records gets, puts and compare-and-sets on a bucket. The bucket keeps all revisions, so it
-// tells afterwards which unanswered writes took effect.
+// shows afterwards which unanswered writes took effect.
 type keys struct {
 	w *world
 
@@ -28,7 +28,7 @@ type keyOp struct {
 	verb, node  string // "get", "put" or "cas"
 	value       string
 	expect      uint64
-	revision    uint64 // read or written
+	revision    uint64 // the revision that was read or written
 	conflict    bool
 	call, reply int64
 }

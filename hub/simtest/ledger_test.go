@@ -16,22 +16,22 @@ import (
 	"petiole/internal/wire"
 )
 
-// ledger is what clients have been told about one stream.
+// ledger records what clients have observed of one stream.
 type ledger struct {
 	w       *world
 	name    string
 	config  object
 	durable bool   // the stream has the consumer C
-	expires bool   // any message may go
+	expires bool   // any message may expire
 	maxMsgs uint64 // the stream's limit
 
 	mu        sync.Mutex
-	seqs      map[uint64]uint64 // by id, from acknowledgements and reads
-	ids       map[uint64]uint64 // by sequence
-	acked     map[uint64]bool   // sequences
-	highest   uint64            // of all sequences told
+	seqs      map[uint64]uint64 // sequences by message id, from acknowledgements and reads
+	ids       map[uint64]uint64 // message ids by sequence
+	acked     map[uint64]bool   // the acknowledged sequences
+	highest   uint64            // the highest sequence observed
 	delivered map[uint64]bool
-	confirmed map[uint64]bool // the consumer's acknowledgement was answered
+	confirmed map[uint64]bool // the sequences whose consumer acknowledgement was confirmed
 	removed   map[uint64]bool // true: a removal was confirmed; false: only requested
 }
 
@@ -55,7 +55,8 @@ func payload(id uint64) []byte {
 	return bytes.Repeat(binary.BigEndian.AppendUint64(nil, id), 1<<(id*0x9e3779b97f4a7c15>>32%10))
 }
 
-// sawLocked notes that a client was told of a message, which must agree with all told before.
+// sawLocked records that a client has observed a message, and checks it against all earlier
+// observations.
 func (l *ledger) sawLocked(seq uint64, data []byte) {
 	if len(data) < 8 || !bytes.Equal(data, payload(binary.BigEndian.Uint64(data))) {
 		l.w.violate("%s: message %d was never published: %.40x", l.name, seq, data)

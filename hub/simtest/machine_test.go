@@ -16,8 +16,8 @@ type machine struct {
 	name   string
 	disk   *disk
 	proc   *process      // nil while it is down
-	clock  time.Duration // by how much its wall clock is ahead
-	harmed bool          // its disk has lost something that it had synced
+	clock  time.Duration // how far its wall clock is ahead
+	harmed bool          // its disk has lost synced data
 }
 
 func (w *world) newMachine(name, dir string) *machine {
@@ -28,7 +28,7 @@ func (w *world) newMachine(name, dir string) *machine {
 	return &machine{w: w, name: name, disk: d}
 }
 
-// suffers logs a fault if the machine is up.
+// suffers logs a fault and returns true if the machine is up.
 func (m *machine) suffers(fault string) bool {
 	if m.proc != nil {
 		m.w.logf("FAULT %s: %s", m.name, fault)
@@ -60,7 +60,7 @@ func (m *machine) kill() {
 	}
 }
 
-// stop hands over and closes the node. Then the power goes.
+// stop hands over and closes the node. Then it cuts the power.
 func (m *machine) stop() {
 	if m.suffers("clean stop") {
 		m.proc.slowness.Store(0)
@@ -78,8 +78,8 @@ func (m *machine) down(power bool) {
 	m.w.must("restore the disk of "+m.name, err)
 }
 
-// cutWhenIdle turns the machine off after its logs have noted their ends. Damage to them cannot look
-// like a torn write then.
+// cutWhenIdle turns the machine off after its logs have written their end markers. Damage to them
+// then cannot look like a torn write.
 func (m *machine) cutWhenIdle() {
 	m.heal()
 	if m.w.IntN(3) == 0 {
@@ -100,8 +100,8 @@ func (m *machine) damage(files []string, harm func([]byte, int) []byte) {
 	}
 }
 
-// takeImage copies the disk, and then runs the cluster until all nodes have met the machine again.
-// rollBack puts the image back while the machine is down.
+// takeImage copies the disk, and then runs the cluster until all nodes have reconnected to the
+// machine. rollBack puts the image back while the machine is down.
 func (m *machine) takeImage() (rollBack func()) {
 	w := m.w
 	if m.heal(); w.IntN(2) == 0 {
@@ -145,7 +145,7 @@ func (m *machine) fill() {
 	}
 }
 
-// fail lets one write or sync fail. The process has to end by itself then.
+// fail makes one write or sync fail. The process must then exit by itself.
 func (m *machine) fail() {
 	if !m.suffers("I/O error") {
 		return
@@ -161,7 +161,7 @@ func (m *machine) fail() {
 }
 
 // setClock restarts the node with another wall clock. Times in a bubble have no separate monotonic
-// reading, so a leap within a process would move that clock too.
+// reading, so a jump within a process would move the monotonic clock too.
 func (m *machine) setClock(ahead time.Duration) {
 	m.w.logf("FAULT %s: the clock is ahead by %v", m.name, ahead)
 	m.clock = ahead

@@ -28,11 +28,11 @@ const (
 	clientPort = ":4222"
 	meshPort   = ":6222"
 
-	snapshotLine = "installed a snapshot" // in the log of a node
+	snapshotLine = "installed a snapshot" // a line in a node's log
 	metaState    = "cluster/state"        // the prefix of the meta group's files
 )
 
-// process is a node from its start to its end.
+// process is one run of a node.
 type process struct {
 	w      *world
 	name   string
@@ -47,9 +47,9 @@ type process struct {
 	listener net.Listener
 	closed   bool
 
-	dead      atomic.Bool  // nothing that it does counts any more
-	failing   atomic.Bool  // its disk returns an error, for which it may end
-	slowness  atomic.Int64 // what a sync takes beyond the usual
+	dead      atomic.Bool  // the process has ended, and its further actions have no effect
+	failing   atomic.Bool  // its disk returns an error, so it is allowed to exit
+	slowness  atomic.Int64 // the extra duration of each sync
 	countdown atomic.Int64 // disk operations until trap is called
 	trap      atomic.Pointer[func()]
 }
@@ -116,7 +116,7 @@ func (p *process) logger() *slog.Logger {
 	}}))
 }
 
-// Write takes a line of the node's log.
+// Write receives a line of the node's log.
 func (p *process) Write(line []byte) (int, error) {
 	has := func(text string) bool { return bytes.Contains(line, []byte(text)) }
 	if !p.dead.Load() && (!has(`DEBUG msg="raft: `) || has("became leader") || has("switched to")) {
@@ -196,7 +196,8 @@ func (p *process) interrupt(database bool, n int, cut func()) {
 	}
 }
 
-// end takes the network first, so that nobody hears of what the disk no longer takes.
+// end cuts the network before the disk, so that no other node learns of writes that the disk no
+// longer stores.
 func (p *process) end(power bool) {
 	if p.dead.Store(true); power {
 		p.host.PowerOff()
@@ -235,7 +236,7 @@ func (p *process) close() {
 	}
 }
 
-// leads reports whether the machine takes itself for the stream's leader.
+// leads reports whether the machine believes that it leads the stream.
 func (m *machine) leads(stream string) bool {
 	if m.proc == nil {
 		return false
@@ -244,7 +245,7 @@ func (m *machine) leads(stream string) bool {
 	return leader == m.name
 }
 
-// operate has a node do what an operator asks for.
+// operate runs a random operator command on a node.
 func (m *machine) operate() {
 	what, stream := []string{"meta step-down", "drain", "rebalance", "remove peer"}[m.w.IntN(4)], m.w.streams()[m.w.IntN(len(m.w.streams()))]
 	if !m.suffers(what) {
@@ -286,7 +287,8 @@ func (m *machine) describe() {
 	}
 }
 
-// compare checks that a stream, or with no name the meta group, has so many equal replicas.
+// compare checks that a stream has the given number of identical replicas. An empty name means the
+// meta group.
 func (w *world) compare(stream string, replicas int) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()

@@ -78,7 +78,7 @@ func TestSeeds(t *testing.T) {
 	})
 }
 
-// scenario runs one life on three nodes. The roles are those in the stream LOG.
+// scenario runs one life on three nodes. The roles that trouble gets refer to the stream LOG.
 func scenario(t *testing.T, trouble func(w *world, leader, second, third *machine)) {
 	eachSeed(t, 1, func(seed uint64) counts {
 		return simulate(t, plan{seed: seed, nodes: 3, fewestReplicas: 3}, func(w *world) {
@@ -127,7 +127,7 @@ func TestCoordinatedPowerFailure(t *testing.T) {
 }
 
 // Two nodes acknowledge while the third is paused. Then the follower's operating system crashes and
-// the leader pauses. Only the crashed node's disk can tell the new majority of those messages.
+// the leader pauses. In the new majority, only the crashed node's disk has those messages.
 func TestCrashWithPausesElsewhere(t *testing.T) {
 	scenario(t, func(w *world, leader, crashed, behind *machine) {
 		behind.pause()
@@ -143,8 +143,8 @@ func TestCrashWithPausesElsewhere(t *testing.T) {
 }
 
 // A node's saved states, of the streams and of the meta group, are damaged. Its log is newer than
-// that of the only other running node, so it would win every election. It must not make its losses
-// the cluster's state.
+// that of the only other running node, so it would win every election. Its damaged state must not
+// become the cluster's state.
 func TestDamagedSnapshotsDoNotLead(t *testing.T) {
 	scenario(t, func(w *world, leader, damaged, behind *machine) {
 		damaged.stop() // saves all states
@@ -194,7 +194,8 @@ func TestRolledBackNodeDoesNotVote(t *testing.T) {
 	})
 }
 
-// Full disks interrupt the removal of a replica. The stream wants that node again before there is room.
+// Full disks interrupt the removal of a replica. The stream is scaled back onto that node before
+// there is space.
 func TestScaleUpDuringFailedRemoval(t *testing.T) {
 	simulate(t, plan{nodes: 3, fewestReplicas: 3}, func(w *world) {
 		scale := func(n int) {

@@ -12,7 +12,7 @@ import (
 	"petiole/internal/wire"
 )
 
-// job is what one client does again and again. Its errors are normal during faults.
+// job is an action that one client repeats. Its errors are normal during faults.
 type job struct {
 	every time.Duration
 	do    func(*client) error
@@ -156,7 +156,7 @@ func (w *world) churn(c *client) error {
 	return err
 }
 
-// check waits until the healed cluster works, and compares it with what clients were told.
+// check waits until the healed cluster works, and compares it with what clients have observed.
 func (w *world) check() {
 	var sum counts
 	for _, l := range w.ledgers {

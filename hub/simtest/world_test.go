@@ -18,14 +18,14 @@ import (
 	"petiole/internal/simnet"
 )
 
-// patience is the simulated time that a healed cluster gets for anything.
+// patience is the simulated time within which a healed cluster must complete any operation.
 const patience = time.Minute
 
 // plan describes a run.
 type plan struct {
 	seed           uint64
 	nodes          int
-	fewestReplicas int // of the scaled stream; 3 where disks are damaged
+	fewestReplicas int // the minimum for the scaled stream; 3 if disks get damaged
 }
 
 // world is one run. Its random numbers and its machines' states belong to the script's goroutine.
@@ -35,14 +35,14 @@ type world struct {
 	t        *testing.T
 	net      *simnet.Network
 	machines []*machine
-	damaged  *machine    // in this life
-	steps    chan string // names a node that has just changed a replica or its members
+	damaged  *machine    // the machine whose disk is damaged in this life
+	steps    chan string // receives the name of a node that has just changed a replica or its members
 
 	jobs      []job
 	ledgers   []*ledger
 	keys      keys
 	temporary map[string]bool // whether a stream exists; no entry: unknown
-	busy      atomic.Bool     // the traffic runs
+	busy      atomic.Bool     // the traffic is running
 	ticks     atomic.Int64
 
 	faults  int
@@ -50,7 +50,7 @@ type world struct {
 
 	mu        sync.Mutex
 	log       []string
-	violation string // the first
+	violation string // the first violation
 }
 
 // simulate starts a cluster with its streams, and runs script.
@@ -62,7 +62,7 @@ func simulate(t *testing.T, p plan, script func(*world)) (sum counts) {
 	defer os.RemoveAll(dir)
 	w := &world{plan: p, Rand: rand.New(rand.NewPCG(p.seed, 1)), t: t, temporary: map[string]bool{}}
 	w.keys.w = w
-	// synctest does not see a deadlock of mutexes. This timer runs in real time.
+	// synctest does not detect a deadlock of mutexes. This timer runs in real time.
 	defer time.AfterFunc(*flagStuck, func() { w.hang("the run") }).Stop()
 	synctest.Test(t, func(*testing.T) {
 		began := time.Now()
@@ -104,7 +104,7 @@ func (w *world) close() {
 	}
 }
 
-// life runs traffic beside trouble, heals the cluster and checks it.
+// life runs one round: traffic during trouble, then healing, then the checks.
 func (w *world) life(trouble func()) {
 	w.logf("A LIFE BEGINS")
 	w.damaged = nil
@@ -146,7 +146,7 @@ func (w *world) await(what string, try func(*client) error) {
 	}
 }
 
-// tick returns a number above all before. It orders events of the same simulated instant.
+// tick returns a strictly increasing number. It orders events of the same simulated instant.
 func (w *world) tick() int64 { return w.ticks.Add(1) }
 
 func (w *world) logf(format string, args ...any) {

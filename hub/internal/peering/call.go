@@ -14,9 +14,9 @@ import (
 )
 
 var (
-	// ErrNotSent marks a call that no service has seen. It is safe to repeat.
+	// ErrNotSent marks a call that no service has seen. It is safe to retry.
 	ErrNotSent = errors.New("the request was not delivered")
-	// ErrUnknown marks a call without an answer. The service may have acted on it.
+	// ErrUnknown marks a call without a response. The service may have acted on it.
 	ErrUnknown = errors.New("the request was not answered")
 )
 
@@ -25,8 +25,8 @@ type RemoteError struct{ Text string }
 
 func (e *RemoteError) Error() string { return e.Text }
 
-// Service answers a call on a goroutine of its own, and may keep req. ctx ends when the caller
-// gives up or is gone.
+// Service handles a call on its own goroutine, and may retain req. ctx ends when the caller cancels
+// or disconnects.
 type Service func(ctx context.Context, from string, req []byte) ([]byte, error)
 
 // Services are the services of a node, by name.
@@ -38,7 +38,7 @@ type response struct {
 	body   []byte
 }
 
-// Statuses of an answer.
+// Statuses of a response.
 const (
 	answered  = iota
 	failed    // the body is the error's text
@@ -87,7 +87,7 @@ func (s Services) Call(ctx context.Context, from, name string, req []byte) ([]by
 	return a.result()
 }
 
-// maxPendingCalls is the backlog of a connection at which it takes no more calls, in octets.
+// maxPendingCalls is the backlog, in bytes, at which a connection refuses new calls.
 const maxPendingCalls = 64 << 20
 
 // Calls makes and serves the calls of one connection.
@@ -105,8 +105,8 @@ type Calls struct {
 	serving map[uint64]context.CancelFunc
 }
 
-// NewCalls returns the calls of a connection that ends with life. If open is set, services wait
-// until its result is closed.
+// NewCalls returns the Calls of a connection that ends with the context life. If open is not nil,
+// incoming calls wait until the channel that it returns is closed.
 func NewCalls(life context.Context, out *Outbox, peer string, services Services, open func() <-chan struct{}) *Calls {
 	return &Calls{
 		life: life, out: out, peer: peer, services: services, open: open,
@@ -114,12 +114,13 @@ func NewCalls(life context.Context, out *Outbox, peer string, services Services,
 	}
 }
 
-// Call sends a request and waits for its answer.
+// Call sends a request and waits for its response.
 func (c *Calls) Call(ctx context.Context, service string, req []byte) ([]byte, error) {
 	return c.CallWhile(ctx, c.life, service, req)
 }
 
-// CallWhile is Call for a peer that counts as gone when up ends. up must end with the connection.
+// CallWhile is like Call, but treats the peer as gone when up ends. up must end no later than the
+// connection.
 func (c *Calls) CallWhile(ctx, up context.Context, service string, req []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
@@ -155,7 +156,7 @@ func (c *Calls) CallWhile(ctx, up context.Context, service string, req []byte) (
 	}
 }
 
-// barrierService answers at once. Every node has it.
+// barrierService responds at once. Every node has it.
 const barrierService = "barrier"
 
 // Barrier waits until the peer has processed all frames that are queued now, or is gone. By then
@@ -170,7 +171,7 @@ func (c *Calls) BarrierWhile(ctx, up context.Context) error {
 	return nil
 }
 
-// Frame takes a frame of a call and skips all others. It never blocks.
+// Frame handles a frame that belongs to a call, and ignores all others. It never blocks.
 func (c *Calls) Frame(t Type, content []byte) error {
 	in := varint.NewReader(content)
 	switch t {
@@ -189,7 +190,7 @@ func (c *Calls) Frame(t Type, content []byte) error {
 	return readErr(&in, "call")
 }
 
-// Wait waits for the services under way. No Frame may follow.
+// Wait waits for the running service calls. Frame must not be called afterwards.
 func (c *Calls) Wait() { c.wg.Wait() }
 
 func (c *Calls) serve(id uint64, timeout time.Duration, service string, req []byte) {
@@ -204,7 +205,7 @@ func (c *Calls) serve(id uint64, timeout time.Duration, service string, req []by
 			}
 		}
 		a := c.services.run(ctx, c.peer, service, req)
-		if a.status == abandoned && ctx.Err() != nil { // the caller has its own error
+		if a.status == abandoned && ctx.Err() != nil { // the caller has already got an error from its own context
 			return
 		}
 		c.out.Add(func(dst []byte) []byte {

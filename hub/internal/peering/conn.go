@@ -15,14 +15,14 @@ import (
 
 // Conn is a connection that carries frames.
 type Conn struct {
-	raw     net.Conn // below TLS; closing it never blocks
+	raw     net.Conn // the connection below TLS; closing it never blocks
 	conn    net.Conn
 	in      frameReader
 	since   time.Time
 	session *Session // nil outside Serve
 
 	rtt, minRTT atomic.Int64
-	echoed      atomic.Int64 // when the last echoed beat left, from since
+	echoed      atomic.Int64 // when the last echoed heartbeat was sent, relative to since
 }
 
 func newConn(raw, conn net.Conn) *Conn {
@@ -31,7 +31,8 @@ func newConn(raw, conn net.Conn) *Conn {
 	return c
 }
 
-// timedReader counts silence only while it reads, so that backpressure does not look like it.
+// timedReader measures silence only during a read, so that backpressure is not mistaken for a
+// silent peer.
 type timedReader struct{ *Conn }
 
 func (r timedReader) Read(b []byte) (n int, err error) {
@@ -87,37 +88,37 @@ func (c *Conn) measured(rtt time.Duration) {
 	}
 }
 
-// Beat queues a beat. The result reports whether the peer has echoed it.
+// Beat queues a heartbeat. The returned function reports whether the peer has echoed it.
 func (c *Conn) Beat(out *Outbox) (echoed func() bool) {
 	now := time.Since(c.since)
 	out.Add(func(dst []byte) []byte { return AppendNumber(dst, typeBeat, uint64(now)) })
 	return func() bool { return c.echoed.Load() >= int64(now) }
 }
 
-// Session says how [Conn.Serve] runs a connection.
+// Session configures how [Conn.Serve] runs a connection.
 type Session struct {
 	Out    *Outbox
 	Timing Timing
-	// Frame takes each frame but beats. The content is valid during the call.
+	// Frame handles each frame except heartbeats. The content is valid only during the call.
 	Frame func(t Type, content []byte) error
 	// Idle, if set, is called before the connection waits for input, and at its end.
 	Idle func()
-	// OnRead, if set, is told the size of each read.
+	// OnRead, if set, is called with the size of each read.
 	OnRead func(n int)
 	// Bulk asks for a large read buffer.
 	Bulk bool
 	// Silent, if set, is called after Timing.Silence without input. It returns how much longer to wait.
 	Silent func() time.Duration
-	// Heard, if set, is called when input arrives within that time.
+	// Heard, if set, is called when input arrives within the time that Silent returned.
 	Heard func()
-	// Fail is told of errors at once, even while Frame blocks. It has to cancel the context.
+	// Fail is called at once for each error, even while Frame blocks. It must cancel the context.
 	Fail func(error)
 }
 
-// Serve reads, writes and beats until ctx ends. It closes the connection and the outbox.
+// Serve reads, writes and sends heartbeats until ctx ends. It closes the connection and the outbox.
 func (c *Conn) Serve(ctx context.Context, s Session) {
 	c.session, c.in.limit = &s, maxFrame
-	if s.Bulk { // the small buffer passes large reads through once it is empty
+	if s.Bulk { // wrapping is cheap: the small buffer passes large reads through once it is empty
 		c.in.r = bufio.NewReaderSize(c.in.r, maxWrite)
 	}
 	var wg sync.WaitGroup
@@ -183,7 +184,7 @@ func (c *Conn) Stream(ctx context.Context) net.Conn {
 type stream struct {
 	net.Conn
 	raw   net.Conn
-	early []byte // read along with the hello
+	early []byte // bytes that were read together with the hello
 	stop  func() bool
 }
 

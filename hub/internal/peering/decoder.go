@@ -2,8 +2,8 @@ package peering
 
 import "petiole/internal/broker"
 
-// decoder decodes messages and finds the publishers of their accounts. One goroutine uses it at a
-// time. A message is valid until the next one is decoded.
+// decoder decodes messages and looks up the publisher for each message's account. It is not safe
+// for concurrent use. A message is valid until the next one is decoded.
 type decoder struct {
 	account   func(name string) *broker.Account
 	pace      func(*broker.Publisher) // prepares a new publisher; may be nil
@@ -15,7 +15,7 @@ type decoder struct {
 	msg       broker.Msg
 }
 
-// relay publishes in one account.
+// relay publishes a peer's messages in one account.
 type relay struct {
 	*broker.Publisher
 	acc     *broker.Account
@@ -73,7 +73,8 @@ func (d *decoder) relay(account []byte) *relay {
 	return r
 }
 
-// flush ends a batch of messages. Paced publishers then wait for the backlogs that they have met.
+// flush ends a batch of messages. Paced publishers then wait for the backlogs that the batch has
+// run into.
 func (d *decoder) flush() {
 	for _, r := range d.touched {
 		r.FlushRead()
@@ -85,7 +86,7 @@ func (d *decoder) flush() {
 	d.touched = d.touched[:0]
 }
 
-// forget releases the memory that the last messages alias.
+// forget drops the references to the last messages' buffers.
 func (d *decoder) forget() {
 	d.forwarded, d.msg = broker.Forwarded{Groups: d.forwarded.Groups}, broker.Msg{}
 }

@@ -2,18 +2,20 @@ package peering
 
 import "petiole/internal/broker"
 
-// detour is the state of an account whose messages from a gateway have met a full route. They then
-// go through a queue, which waits for the route and pauses the account at the sender. So other
-// accounts do not wait. Without feedback, the reading goroutine waits instead.
+// detour is the state of an account whose messages from a gateway have run into a full route. Its
+// messages then go through a queue, which waits for the route and pauses the account at the sender.
+// So other accounts are not delayed. If the sender accepts no feedback, the reading goroutine waits
+// instead.
 type detour uint8
 
 const (
 	noDetour    detour = iota
 	detourDue          // the next message starts the queue
-	detourTaken        // until the queue ends
+	detourTaken        // messages use the queue until it is empty
 )
 
-// beginDetours is for the end of a batch.
+// beginDetours runs at the end of a batch. It starts a detour for each account that ran into a
+// backlog.
 func (in *Inbox) beginDetours() {
 	for _, r := range in.dec.touched {
 		if r.HeldBack() && in.o.Feedback != nil {
@@ -23,8 +25,8 @@ func (in *Inbox) beginDetours() {
 	}
 }
 
-// publish gives a message to its subscribers, at once or by a detour. It reports false if the message
-// is dropped.
+// publish delivers a message to its subscribers, directly or through the account's detour. It
+// reports false if the message is dropped.
 func (in *Inbox) publish(t Type, r *relay, m *broker.Forwarded) bool {
 	id := streamID{r.account, broker.WholeAccount}
 	if r.detour == detourTaken && !in.queues.has(id) {

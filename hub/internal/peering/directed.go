@@ -9,17 +9,17 @@ import (
 	"petiole/internal/varint"
 )
 
-// Flags of a client.
+// Flags of an encoded client.
 const (
 	clientHeaders = 1 << iota
 	clientNoResponders
 )
 
-// MaxHops bounds how often a message is directed, whatever the handlers do.
+// MaxHops bounds how often a directed message is forwarded, whatever the handlers do.
 const MaxHops = 16
 
-// AppendDirected appends a message for the receiver's handlers, one hop further. server names
-// this node.
+// AppendDirected appends a directed message, which goes to the receiver's internal handlers only.
+// It increments the hop count. server is this node's name.
 func AppendDirected(dst []byte, server, account string, m *broker.Msg) []byte {
 	at := len(dst)
 	dst = binary.AppendUvarint(beginFrame(dst, TypeDirected), uint64(m.Hops)+1)
@@ -30,8 +30,8 @@ func AppendDirected(dst []byte, server, account string, m *broker.Msg) []byte {
 	return endFrame(append(dst, m.Data...), at)
 }
 
-// decodeDirected decodes a message into m, whose fields alias content. clients interns them by
-// their encoding.
+// decodeDirected decodes a message into m, whose fields alias content. clients caches the decoded
+// clients by their encoding.
 func decodeDirected(content []byte, m *broker.Msg, clients map[string]*broker.ClientInfo) (account []byte, err error) {
 	in := varint.NewReader(content)
 	hops, account, client := in.Uint(), in.Bytes(), in.Bytes()
@@ -51,7 +51,7 @@ func decodeDirected(content []byte, m *broker.Msg, clients map[string]*broker.Cl
 	return account, nil
 }
 
-// appendClient appends nothing for nil, which stands for the server.
+// appendClient encodes a client. It appends nothing for nil, which stands for the server itself.
 func appendClient(dst []byte, server string, c *broker.ClientInfo) []byte {
 	if c == nil {
 		return dst

@@ -33,18 +33,18 @@ func (tcp) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
 }
 
-// Route is where a node may be.
+// Route is the address and login of another node.
 type Route struct {
 	Addr           string // "host:port"
-	User, Password string // empty: those that this node asks of others
+	User, Password string // empty: use the login that this node requires of others
 }
 
 // Timing holds intervals and timeouts. Zero fields take their defaults.
 type Timing struct {
-	Beat      time.Duration // between beats: 1 s
-	Silence   time.Duration // after which a node is down: 5 s; see Grace
-	Handshake time.Duration // for connecting: 5 s
-	Retry     time.Duration // after a refusal: 1 s; a quarter of it after other failures
+	Beat      time.Duration // heartbeat interval: 1 s
+	Silence   time.Duration // silence after which a node is down: 5 s; see Grace
+	Handshake time.Duration // timeout for connecting: 5 s
+	Retry     time.Duration // delay after a refusal: 1 s; a quarter of it after other failures
 	Forget    time.Duration // how long a discovered address is tried: 1 min
 }
 
@@ -56,28 +56,29 @@ func (t Timing) Pause(err error) time.Duration {
 	return t.Retry / 4
 }
 
-// maxPause bounds the write deadline as far as it keeps the connection to a dead node.
+// maxPause caps the write deadline in Grace, so that the connection to a dead node is closed
+// eventually.
 const maxPause = time.Minute
 
-// Grace returns how long a connection is kept beyond Silence, so that it outlasts a pause of the
-// write deadline. The last beat may have come one Beat before the pause.
+// Grace returns how long a connection is kept beyond Silence, so that it survives a pause as long
+// as the write deadline. The last heartbeat may have come one Beat before the pause.
 func (t Timing) Grace(deadline time.Duration) time.Duration {
 	return min(deadline, maxPause) + t.Beat - t.Silence
 }
 
-// Endpoint listens, dials and shakes hands.
+// Endpoint listens, dials and performs the handshake.
 type Endpoint struct {
 	// Block is the configuration block that the endpoint belongs to: "cluster" or "gateway".
 	Block          string
 	Network        Network // nil: TCP
 	Advertise      string
-	User, Password string             // at first; see SetLogin
-	TLS            func() *tls.Config // nil: plain
+	User, Password string             // the initial login; see SetLogin
+	TLS            func() *tls.Config // nil: plain TCP
 	Timing         Timing
 	Log            *slog.Logger
 
 	ln    net.Listener
-	login *atomic.Pointer[Route] // without an address
+	login *atomic.Pointer[Route] // the current login; Addr is unused
 }
 
 // WithDefaults returns e with its empty fields filled in.
@@ -101,7 +102,7 @@ func (e *Endpoint) SetLogin(user, password string) {
 	e.login.Store(&Route{User: user, Password: password})
 }
 
-// Listen opens the listener. Accept has to follow.
+// Listen opens the listener. The caller must call Accept next.
 func (e *Endpoint) Listen(addr string) (err error) {
 	if e.ln, err = e.Network.Listen(addr); errors.Is(err, syscall.EADDRINUSE) {
 		err = fmt.Errorf("address already in use; stop the process that uses it or set another port: %w", err)
@@ -117,7 +118,7 @@ func (e *Endpoint) Addr() net.Addr {
 	return e.ln.Addr()
 }
 
-// Advertised returns the address that other nodes are told.
+// Advertised returns the address that is announced to other nodes.
 func (e *Endpoint) Advertised() string {
 	if e.Advertise == "" {
 		return e.Addr().String()
@@ -142,14 +143,15 @@ func (e *Endpoint) Authenticate(h *Hello) error {
 	return nil
 }
 
-// Admit decides about an incoming connection. It returns this node's hello and the function that
-// then owns the connection, or a refusal.
+// Admit decides whether to accept an incoming connection. It returns this node's hello and the
+// function that then owns the connection, or a refusal.
 type Admit func(c *Conn, h *Hello) (answer Hello, serve func(), err error)
 
-// maxHandshakes bounds the incoming handshakes under way. The oldest gives way to a new one.
+// maxHandshakes bounds the incoming handshakes in progress. A new one evicts the oldest.
 const maxHandshakes = 256
 
-// Accept takes connections until ctx ends. Then it closes the listener and waits for them.
+// Accept accepts connections until ctx ends. Then it closes the listener and waits for their
+// goroutines.
 func (e *Endpoint) Accept(ctx context.Context, admit Admit) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -168,7 +170,7 @@ func (e *Endpoint) Accept(ctx context.Context, admit Admit) {
 			Sleep(ctx, e.Timing.Retry)
 			continue
 		}
-		done, _ := handshakes.Add(raw.RemoteAddr(), func() { _ = raw.Close() }) // without a grace it admits all
+		done, _ := handshakes.Add(raw.RemoteAddr(), func() { _ = raw.Close() }) // a set without a grace period always admits
 		wg.Go(func() {
 			serve := e.greet(ctx, raw, admit)
 			done()
@@ -177,7 +179,8 @@ func (e *Endpoint) Accept(ctx context.Context, admit Admit) {
 	}
 }
 
-// greet shakes hands on an incoming connection, and returns what to do with it.
+// greet performs the handshake on an incoming connection, and returns the function that serves or
+// closes it.
 func (e *Endpoint) greet(ctx context.Context, raw net.Conn, admit Admit) (serve func()) {
 	conn := raw
 	if e.TLS != nil {
@@ -202,7 +205,7 @@ func (e *Endpoint) greet(ctx context.Context, raw net.Conn, admit Admit) (serve 
 		return c.Close
 	}
 	if e.writeHello(c, answer) != nil {
-		c.Close() // serve notices, and cleans up
+		c.Close() // serve sees the closed connection, and cleans up
 	}
 	return serve
 }
@@ -213,17 +216,17 @@ func (e *Endpoint) writeHello(c *Conn, h Hello) error {
 	return err
 }
 
-// Target says how to dial a node.
+// Target describes how to dial a node.
 type Target struct {
 	Route                    // its host is the name that a certificate must have
 	At    string             // the address to dial, if it is not the route's
 	TLS   func() *tls.Config // nil: the endpoint's
-	alias string             // an address whose host the certificate may have instead
+	alias string             // another address whose host name is also accepted in the certificate
 }
 
-// Discovered returns the target of an address that another node has told of. It has the credentials
-// of the first configured route, because this node may know its own password only as a hash. At an
-// IP address, a certificate for that route's host is good too.
+// Discovered returns the target for an address that was learned from another node. It uses the
+// credentials of the first configured route, because this node may know its own password only as a
+// hash. If addr is an IP address, a certificate for that route's host name is accepted too.
 func Discovered(addr string, configured []Route) (to Target) {
 	if len(configured) > 0 {
 		if to.Route = configured[0]; HasHostName(to.Addr) && !HasHostName(addr) {
@@ -295,7 +298,7 @@ func (e *Endpoint) secure(raw net.Conn, to Target) net.Conn {
 	}
 	config := to.TLS().Clone()
 	if config.ServerName == "" {
-		config.ServerName, _, _ = net.SplitHostPort(to.Addr) // malformed: the handshake says so
+		config.ServerName, _, _ = net.SplitHostPort(to.Addr) // a malformed address fails in the handshake
 	}
 	return tls.Client(raw, config)
 }

@@ -11,25 +11,26 @@ import (
 // merged and a client waits only briefly.
 const maxPendingInterest = 1 << 20
 
-// Feed is a connection that follows a [Table].
+// Feed sends the changes of a [Table] over one connection.
 type Feed struct {
-	Calls *Calls // of the connection
-	// Window is the number of changes that the peer may have yet to apply before clients wait.
-	// The buffers of a connection hold far more, and all that follows would wait for them.
+	Calls *Calls // the connection's calls
+	// Window is the number of changes that the peer may lag behind before clients wait. The
+	// connection's buffers hold far more, and all later frames would wait behind them.
 	Window uint64
-	// Merge lets changes replace each other while the connection is slow. It is for a table that
-	// routes change too, whose readers cannot wait. Sent does not count frames then.
+	// Merge coalesces changes of the same key while the connection is slow. It is for a table that
+	// is also changed by the readers of routes, which cannot wait. Sent is then not a count of
+	// frames.
 	Merge bool
 	Sent  atomic.Uint64 // changes so far
 
-	merged map[Key]change // not queued yet; guarded by the outbox
+	merged map[Key]change // coalesced changes that are not queued yet; guarded by the outbox's lock
 
 	mu         sync.Mutex
-	applied    uint64        // by the peer, at least
-	confirming chan struct{} // closed when the barrier under way has ended; nil without one
+	applied    uint64        // the number of changes that the peer has confirmed
+	confirming chan struct{} // closed when the running barrier has ended; nil if there is none
 }
 
-// change is that of a key's weight.
+// change is a change of a key's weight.
 type change struct{ from, to int }
 
 func (f *Feed) send(k Key, c change) {
@@ -82,7 +83,8 @@ func (f *Feed) await(done <-chan struct{}) {
 }
 
 // confirm asks the peer for its progress when half of the window is used. It returns nil if the
-// first n changes are within the window, and otherwise a channel that closes with the answer.
+// first n changes are within the window, and otherwise a channel that is closed when the peer
+// responds.
 func (f *Feed) confirm(n uint64) <-chan struct{} {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -90,7 +92,7 @@ func (f *Feed) confirm(n uint64) <-chan struct{} {
 		sent := f.Sent.Load()
 		f.confirming = make(chan struct{})
 		go func() {
-			_ = f.Calls.Barrier(context.Background()) // it ends with the connection
+			_ = f.Calls.Barrier(context.Background()) // returns when the connection ends, at the latest
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			close(f.confirming)

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// The connection takes nothing, so most changes are merged. The next frame follows all of them.
+// The connection accepts no data, so most changes are merged. The next frame follows all of them.
 func TestMergedInterestStaysSmall(t *testing.T) {
 	out, table := NewOutbox(), NewTable(1)
 	defer table.Follow(&Feed{Calls: NewCalls(t.Context(), out, "", nil, nil), Merge: true})()

@@ -1,5 +1,5 @@
 // Package peering is the protocol that routes and gateways share: frames, connections, the
-// handshake, interest, messages and calls. It knows nothing of who connects to whom.
+// handshake, interest, messages and calls. It knows nothing about the topology.
 package peering
 
 import (
@@ -14,14 +14,14 @@ import (
 	"petiole/internal/varint"
 )
 
-// Type is the kind of a frame. Integers of fixed width are big-endian, others
-// are varints; a text has its length in front.
+// Type is the kind of a frame. Integers of fixed width are big-endian, others are varints. A text
+// has a length prefix.
 //
 //	 0               4      5               9
 //	┌───────────────┬──────┬───────────────┬─────────┐
 //	│ length uint32 │ type │ crc32c uint32 │ content │
 //	└───────────────┴──────┴───────────────┴─────────┘
-//	  of content             over the octets before it and the content
+//	  of content             over the bytes before it and the content
 //
 // Rare frames hold JSON, so that later versions can add fields.
 type Type uint8
@@ -30,33 +30,33 @@ type Type uint8
 const (
 	typeHello      Type = iota + 1 // JSON: the first frame of both ends
 	typeRefusal                    // JSON, instead of a hello
-	typeBeat                       // the sender's clock, to be echoed
-	typeEcho                       // a beat's content
+	typeBeat                       // a heartbeat: the sender's clock, to be echoed
+	typeEcho                       // the content of a heartbeat
 	TypeNodes                      // JSON: addresses of further nodes
-	TypeUpdate                     // JSON: a change of the sender
+	TypeUpdate                     // JSON: a change of the sender's state
 	TypeInterest                   // a change of the sender's subscriptions
 	TypeEnd                        // the initial interest is complete
 	TypeMessage                    // a message for subscribers
-	TypeDirected                   // a message for handlers
+	TypeDirected                   // a message for internal handlers
 	TypeEntering                   // a message from a gateway, for the receiver to publish
 	TypeFence                      // the number of interest frames that precede the next messages
 	TypeOpaque                     // a frame of the replication protocol
 	typeCall                       // a request to a service
-	typeResponse                   // its result
-	typeCancel                     // the caller has given up
+	typeResponse                   // the result of a call
+	typeCancel                     // the caller has cancelled a call
 	TypeCatalog                    // JSON: changes of a cluster's streams
 	TypeBye                        // the sender stops, and has sent all its messages
-	TypePause                      // a stream, and the octets that wait for it at the sender
+	TypePause                      // a stream, and the bytes queued for it at the frame's sender
 	TypeSlowReader                 // a subject, and whether its subscribers at the sender lag; needs CapFlow
 	TypeResume                     // the sender's Hello.Opaque, after a silence; needs CapResume
-	TypeProgress                   // empty: the sender still takes messages; needs CapFlow
+	TypeProgress                   // empty: the frame's sender is still reading messages; needs CapFlow
 )
 
 const (
 	frameHeader = 9
-	// maxHello bounds a frame before the handshake has ended, in octets.
+	// maxHello bounds a frame before the handshake has ended, in bytes.
 	maxHello = 1 << 20
-	// MaxContent bounds an opaque frame, a request and an answer, in octets.
+	// MaxContent bounds an opaque frame, a request and a response, in bytes.
 	MaxContent = 128 << 20
 	maxFrame   = MaxContent + 1<<20
 )
@@ -79,7 +79,7 @@ func endFrame(dst []byte, at int) []byte {
 	return dst
 }
 
-// AppendJSON appends a frame that holds a document.
+// AppendJSON appends a frame that holds doc as JSON.
 func AppendJSON(dst []byte, t Type, doc any) []byte {
 	b, err := json.Marshal(doc)
 	if err != nil {
@@ -121,7 +121,7 @@ type frameReader struct {
 	limit uint32
 }
 
-// keepBuffer is the size of the largest buffer that is reused, in octets.
+// keepBuffer is the size of the largest buffer that is reused, in bytes.
 const keepBuffer = 2 << 20
 
 func (r *frameReader) next() (Type, []byte, error) {
@@ -148,14 +148,14 @@ func (r *frameReader) next() (Type, []byte, error) {
 	return t, content, nil
 }
 
-// content reads n bytes. It copies them only if they are many for the read buffer.
+// content reads n bytes. It copies them only if n is large compared with the read buffer.
 func (r *frameReader) content(n int) ([]byte, error) {
 	if n <= max(r.r.Buffered(), r.r.Size()/4) {
 		b, err := r.r.Peek(n)
-		_, _ = r.r.Discard(len(b)) // they are buffered
+		_, _ = r.r.Discard(len(b)) // cannot fail: the bytes are buffered
 		return b[:len(b):len(b)], err
 	}
-	// The buffer grows by what has arrived, not by what is announced.
+	// The buffer grows with the bytes read, because the announced length is untrusted.
 	const step = 1 << 20
 	r.buf = r.buf[:0]
 	for len(r.buf) < n {

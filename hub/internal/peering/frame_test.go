@@ -28,7 +28,7 @@ func TestDamagedFramesAreRefused(t *testing.T) {
 	}
 }
 
-// Whatever decodes must survive encoding.
+// Every input that decodes must survive a round trip through the encoder.
 func FuzzFrames(f *testing.F) {
 	s := []byte("s")
 	f.Add(AppendMessage(nil, TypeMessage, &broker.Forwarded{Account: "A", Subject: s, To: s, Reply: s, Node: s, Groups: []string{"q"}, Data: s, Asked: true, Sole: true, Moves: 3})[frameHeader:])

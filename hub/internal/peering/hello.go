@@ -7,21 +7,23 @@ import (
 	"net"
 )
 
-// version is that of the protocol; oldest is the oldest that this one works with.
+// version is this program's protocol version. oldest is the oldest version that it interoperates
+// with.
 const (
 	version = 2
 	oldest  = 2
 )
 
-// Caps are the additions to the protocol that a node understands.
+// Caps are the protocol extensions that a node supports.
 type Caps uint64
 
 const (
-	// CapFlow says that the node obeys TypeSlowReader and TypeProgress, and TypePause on a gateway too.
+	// CapFlow means that the node obeys TypeSlowReader and TypeProgress, and also TypePause on a
+	// gateway.
 	CapFlow Caps = 1 << iota
-	// CapResume says that the node continues a route after a silence, with TypeResume.
+	// CapResume means that the node resumes a route after a silence, with TypeResume.
 	CapResume
-	// CapNotes says that the node reads the notes of messages.
+	// CapNotes means that the node decodes [broker.Forwarded.Note].
 	CapNotes
 
 	allCaps = CapFlow | CapResume | CapNotes
@@ -43,24 +45,24 @@ type Hello struct {
 	ID       string `json:"id"` // new at each start
 	Software string `json:"software,omitempty"`
 
-	// Of gateways only: the dialler wants a node that reaches more nodes of its cluster than this.
+	// For gateways only: the dialler wants a node that reaches more nodes of its cluster than this.
 	Reached int `json:"reached,omitempty"`
 
-	// Of routes only.
+	// For routes only.
 	Lane      int      `json:"lane,omitempty"`
 	Session   string   `json:"session,omitempty"` // the dialler's secret, which admits further connections
-	Service   string   `json:"service,omitempty"` // of a stream
-	Ticket    string   `json:"ticket,omitempty"`  // of a stream that the other end has asked for
+	Service   string   `json:"service,omitempty"` // the service that a stream connection is for
+	Ticket    string   `json:"ticket,omitempty"`  // identifies a stream connection that the other end has requested
 	ClientURL []string `json:"client_urls,omitempty"`
 	Leaving   bool     `json:"leaving,omitempty"`
 	Opaque    []byte   `json:"opaque,omitempty"`
 }
 
-// Refusal is the answer to a hello that is not welcome.
+// Refusal is the response to a hello that is not accepted.
 type Refusal struct { //nolint:errname // it is a frame first
 	// Code marks a refusal in normal operation, which is not logged.
 	Code string `json:"code,omitempty"`
-	// ID and Name are those of the refusing node, with a Code.
+	// ID and Name identify the refusing node. They are set only with a Code.
 	ID   string `json:"id,omitempty"`
 	Name string `json:"name,omitempty"`
 	Text string `json:"text"`
@@ -102,7 +104,8 @@ func (c *Conn) readHello(block string) (*Hello, error) {
 	return h, nil
 }
 
-// Reachable completes the address of a listener on all interfaces with the host of seen.
+// Reachable returns a dialable form of a listen address. If that has no specific host, it uses the
+// host of seen.
 func Reachable(listen, seen string) string {
 	host, port, err := net.SplitHostPort(listen)
 	if err != nil {

@@ -29,7 +29,7 @@ func (f StreamOf) Name(m *broker.Msg) string {
 	return f(m)
 }
 
-// InboxOptions configure an inbox.
+// InboxOptions configure an Inbox.
 type InboxOptions struct {
 	// Account finds an account. Its messages are dropped if it returns nil.
 	Account func(name string) *broker.Account
@@ -40,31 +40,33 @@ type InboxOptions struct {
 	MaxPending int
 	// Deadline returns the write deadline.
 	Deadline func() time.Duration
-	// Gateway says that the sender is in another cluster. Its messages then wait for routes that are
-	// full, see [detour]. A route's reading goroutine waits for no peer, so the waits form no cycle.
+	// Gateway means that the sender is in another cluster. Its messages then wait for full routes,
+	// see [detour]. A route's reading goroutine never waits for a peer, so the waits form no cycle.
 	Gateway bool
-	// Caps are those of the sender.
+	// Caps are the sender's capabilities.
 	Caps Caps
-	// Feedback leads to the [Sender]. Without it, a stream's excess is dropped here.
+	// Feedback is the outbox for flow-control frames to the [Sender]. If it is nil, the inbox drops
+	// the messages that a stream cannot keep up with.
 	Feedback *Outbox
-	// Overflow is told of the first such drop.
+	// Overflow is called for the first such drop.
 	Overflow func(account, stream string)
-	// Origins is nil for a gateway, whose answers need no interest.
+	// Origins is nil for a gateway, because replies cross it without interest.
 	Origins Origins
 }
 
-// Origins are the nodes of a cluster, as the origins of requests. A request that comes through a
-// third node can overtake the interest in its reply subject. The origin "" stands for any node.
+// Origins gives access to the nodes that requests come from. A request that comes through a third
+// node can overtake the interest in its reply subject. The origin "" stands for any node.
 type Origins interface {
-	// Listens reports whether an answer would reach the origin now, as far as waiting can help.
+	// Listens reports whether a reply would reach the origin now. It also returns true if waiting
+	// would not help.
 	Listens(origin string, p *broker.Publisher, reply []byte) bool
-	// Sync waits for the interest that the origin has announced so far.
+	// Sync waits until the interest that the origin has announced so far has arrived.
 	Sync(origin string)
 }
 
-// Inbox hands the messages of one connection to the broker. Subscribers get them at once. Streams
-// may block, so each gets its publishes and directed messages from a queue, in one order. An inbox
-// belongs to the reading goroutine.
+// Inbox passes the messages of one connection to the broker. Subscribers get them at once. Streams
+// may block, so each stream has a queue that keeps its publishes and directed messages in order. An
+// Inbox belongs to the reading goroutine.
 type Inbox struct {
 	Traffic
 	Dropped atomic.Uint64
@@ -78,8 +80,8 @@ type Inbox struct {
 	progress progress
 }
 
-// NewInbox returns an inbox. It discards its queues when ctx ends, because they would be out of
-// order with the next connection's.
+// NewInbox returns an inbox. It discards its queues when ctx ends, because they could be delivered
+// out of order with the next connection's messages.
 func NewInbox(ctx context.Context, o InboxOptions) *Inbox {
 	in := &Inbox{o: o, dec: newDecoder(o.Account, nil), queues: newQueues(ctx, o), readers: readers{ctx: ctx, o: o, slow: map[streamID]bool{}}}
 	if o.Caps&CapFlow != 0 {
@@ -91,7 +93,7 @@ func NewInbox(ctx context.Context, o InboxOptions) *Inbox {
 	return in
 }
 
-// Message takes a frame of TypeMessage or TypeEntering.
+// Message handles a frame of TypeMessage or TypeEntering.
 func (in *Inbox) Message(t Type, content []byte) error {
 	defer in.dec.forget()
 	m, r, err := in.dec.message(content)
@@ -120,11 +122,11 @@ func (in *Inbox) deliver(t Type, r *relay, m *broker.Forwarded) bool {
 }
 
 // split delivers a message to its subscribers, and queues a copy for each stream. A copy is routed
-// when its turn comes, so it follows a leader that has moved meanwhile.
+// only when it leaves the queue, so it reaches a leader that has moved meanwhile.
 func (in *Inbox) split(t Type, r *relay, m *broker.Forwarded, early bool) (carried bool) {
 	in.claims = r.AppendClaims(in.claims[:0], m)
 	queued := *m
-	queued.Node, queued.Moves = nil, max(m.Moves, 1) // for its group only
+	queued.Node, queued.Moves = nil, max(m.Moves, 1) // the copy goes only to the stream's queue group
 	m.Groups, m.Sole = slices.DeleteFunc(m.Groups, broker.IsLeaderGroup), m.Sole && len(in.claims) == 0
 	m.Partial = len(in.claims) > 0
 	carried = in.publish(t, r, m)
@@ -142,7 +144,7 @@ func (in *Inbox) split(t Type, r *relay, m *broker.Forwarded, early bool) (carri
 	return carried
 }
 
-// Directed takes a frame of TypeDirected.
+// Directed handles a frame of TypeDirected.
 func (in *Inbox) Directed(content []byte) error {
 	defer in.dec.forget()
 	m, r, err := in.dec.directed(content)
@@ -160,7 +162,7 @@ func (in *Inbox) Directed(content []byte) error {
 	return nil
 }
 
-// count counts a message as carried or as dropped.
+// count counts a message as delivered or as dropped.
 func (in *Inbox) count(header, data []byte, carried bool) {
 	if carried {
 		in.Traffic.add(header, data)

@@ -12,13 +12,13 @@ import (
 	"petiole/internal/varint"
 )
 
-// Key names what somebody subscribes to.
+// Key identifies an interest: a subject in an account, with an optional queue group.
 type Key struct {
 	Account, Subject, Queue string
-	Term                    uint64 // of a claim
+	Term                    uint64 // the Raft term of a leader subscription
 }
 
-// MaxWeight is how many members of a queue group count at one node.
+// MaxWeight is the most members of a queue group that one node announces.
 const MaxWeight = 1000
 
 // Table counts subscriptions and announces their changes.
@@ -60,7 +60,7 @@ func (t *Table) weight(k Key, n int) int {
 	return min(n, t.maxWeight)
 }
 
-// Await holds back a client that has changed much interest, while a peer lags behind the table.
+// Await blocks a client that has changed many subscriptions, while a peer lags behind the table.
 func (t *Table) Await(done <-chan struct{}) {
 	t.mu.Lock()
 	feeds := slices.Clone(t.feeds)

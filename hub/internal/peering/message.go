@@ -10,16 +10,16 @@ import (
 
 // Flags of a message.
 const (
-	fromClient = 1 << iota // a client has published it, and was permitted to
-	redirected             // subscribers of another subject get it
+	fromClient = 1 << iota // a client published it, and had permission to
+	redirected             // it is delivered to the subscribers of another subject
 	sole                   // see broker.Forwarded.Sole
-	mapped                 // it answers to a mapped reply subject
+	mapped                 // it is a reply to a mapped reply subject
 )
 
 // movesShift places [broker.Forwarded.Moves] in the upper half of the flags.
 const movesShift = 4
 
-// maxInterned bounds the queue groups, and the clients, that a connection remembers.
+// maxInterned bounds the queue groups, and the clients, that a connection caches.
 const maxInterned = 10_000
 
 // AppendMessage appends a message as a frame.
@@ -44,7 +44,7 @@ func appendForwarded(dst []byte, m *broker.Forwarded) []byte {
 	dst = append(dst, flags)
 	dst = appendText(dst, m.Account)
 	dst = appendText(dst, m.Subject)
-	if len(m.Note) > 0 { // the flags are used up, so an empty redirection announces it
+	if len(m.Note) > 0 { // no flag bit is left, so an empty redirection marks the note
 		dst = appendText(appendText(dst, ""), m.Note)
 	}
 	if flags&redirected != 0 {

@@ -14,12 +14,12 @@ type Outbox struct {
 	pending atomic.Int64 // bytes queued or being written; changes under mu
 
 	mu      sync.Mutex
-	added   sync.Cond // of mu
-	chunks  []*[]byte // of whole frames
+	added   sync.Cond // uses mu
+	chunks  []*[]byte // each chunk holds whole frames
 	current *[]byte   // the chunk that the writer has taken
 	offset  int       // bytes of current that are written
-	written int64     // bytes in all
-	writing time.Time // when the write under way began; zero if there is none
+	written int64     // total bytes written
+	writing time.Time // when the current write began; zero if there is none
 	taken   time.Time // see progressed
 	moved   chan struct{}
 	closed  bool
@@ -28,7 +28,8 @@ type Outbox struct {
 	tryWrite func([]byte) int // see tryWriter; used under mu while nothing is pending
 }
 
-// Bounds of one write, in bytes. A slow connection gets small writes, so that its progress shows.
+// Bounds of one write, in bytes. A slow connection gets small writes, so that its progress is
+// visible.
 const (
 	minWrite = 16 << 10
 	maxWrite = 256 << 10
@@ -45,8 +46,8 @@ func NewOutbox() *Outbox {
 	return o
 }
 
-// Add queues what frames appends, and reports false if the outbox is closed. frames runs under
-// the outbox's lock.
+// Add queues the bytes that the callback frames appends, and reports false if the outbox is closed.
+// The callback runs under the outbox's lock.
 func (o *Outbox) Add(frames func(dst []byte) []byte) bool { return o.add(0, frames) }
 
 // add is Add for frames with a payload of size bytes.
@@ -76,8 +77,8 @@ func (o *Outbox) add(size int, frames func(dst []byte) []byte) bool {
 	return true
 }
 
-// postpone calls change under the outbox's lock, and has frames run before the next frame is
-// added. That is a beat at the latest.
+// postpone calls change under the outbox's lock, and arranges for frames to run before the next
+// frame is added. That happens with the next heartbeat at the latest.
 func (o *Outbox) postpone(change func(), frames func(dst []byte) []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -85,8 +86,8 @@ func (o *Outbox) postpone(change func(), frames func(dst []byte) []byte) {
 	o.prelude = frames
 }
 
-// Offer is Add unless more than limit bytes are pending already. So a frame of any size fits an
-// empty outbox.
+// Offer is like Add, but refuses if more than limit bytes are already pending. So a frame of any
+// size fits an empty outbox.
 func (o *Outbox) Offer(limit int, frames func(dst []byte) []byte) bool {
 	return o.Pending() <= limit && o.Add(frames)
 }
@@ -94,8 +95,8 @@ func (o *Outbox) Offer(limit int, frames func(dst []byte) []byte) bool {
 // maxPush is the largest content that Push writes itself.
 const maxPush = 4 << 10
 
-// Push is Offer for an urgent frame. It writes a small one to an idle socket itself, which saves
-// waking the connection's writer. It never blocks.
+// Push is Offer for an urgent frame. It writes a small frame directly to an idle socket, which
+// saves waking the connection's writer. It never blocks.
 func (o *Outbox) Push(limit int, t Type, content []byte) bool {
 	return o.Pending() <= limit && o.add(len(content), func(dst []byte) []byte {
 		dst = Append(dst, t, content)
@@ -111,7 +112,7 @@ func (o *Outbox) Send(t Type, content []byte) {
 	o.Add(func(dst []byte) []byte { return Append(dst, t, content) })
 }
 
-// SendJSON queues one document.
+// SendJSON queues one JSON frame.
 func (o *Outbox) SendJSON(t Type, doc any) {
 	frame := AppendJSON(nil, t, doc)
 	o.add(len(frame), func(dst []byte) []byte { return append(dst, frame...) })
@@ -140,14 +141,15 @@ func (o *Outbox) ahead(position int64) (int, <-chan struct{}) {
 	return int(max(position-o.written, 0)), o.moved
 }
 
-// progressed records that the peer takes messages, though the write under way may not show it.
+// progressed records that the peer is reading messages, even though the current write may still
+// block.
 func (o *Outbox) progressed() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.taken = time.Now()
 }
 
-// stalled returns for how long the connection has taken nothing.
+// stalled returns how long the connection has accepted no data.
 func (o *Outbox) stalled() time.Duration {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -157,7 +159,7 @@ func (o *Outbox) stalled() time.Duration {
 	return min(time.Since(o.writing), time.Since(o.taken))
 }
 
-// Close ends the writing, and refuses further frames.
+// Close stops the writer, and refuses further frames.
 func (o *Outbox) Close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -201,8 +203,8 @@ func countMessages(frames []byte, offset int) (n int) {
 	return n
 }
 
-// drain writes frames to w until the outbox is closed. It sets no deadline: a peer may stop
-// reading as backpressure, and a dead one is found by its silence.
+// drain writes frames to w until the outbox is closed. It sets no deadline: a peer may stop reading
+// as backpressure, and a dead peer is detected by its silence.
 func (o *Outbox) drain(w io.Writer) error {
 	o.mu.Lock()
 	o.tryWrite = tryWriter(w)
@@ -221,8 +223,8 @@ func (o *Outbox) drain(w io.Writer) error {
 	}
 }
 
-// advance records a write of n bytes, and returns how long it took. With more it waits for the
-// bytes to write next. There are none after Close.
+// advance records a write of n bytes, and returns how long it took. If more is true, it waits for
+// the next bytes to write and returns them. It returns none after Close.
 func (o *Outbox) advance(n int, more bool) (rest []byte, took time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -19,7 +19,7 @@ func sendPause(out *Outbox, t Type, id streamID, backlog int) {
 	})
 }
 
-// pauses are the streams, or the subjects, whose publishers a peer's [Inbox] wants held back.
+// pauses holds the streams, or the subjects, whose publishers a peer's [Inbox] has asked to pause.
 type pauses struct {
 	ctx    context.Context
 	sender *Sender
@@ -27,7 +27,7 @@ type pauses struct {
 
 	mu     sync.Mutex // also guards the fields of each pause
 	byID   map[streamID]*pause
-	excess int // of all pauses
+	excess int // the total excess of all pauses
 }
 
 // pause implements [broker.Pause].
@@ -35,15 +35,15 @@ type pause struct {
 	of       *pauses
 	id       streamID
 	resumed  chan struct{}
-	reported time.Time // the peer reports each step that the stream makes
-	excess   int       // bytes that were sent despite the pause, and still wait
+	reported time.Time // the time of the peer's last report; it reports whenever the stream makes progress
+	excess   int       // bytes that were sent despite the pause, and are still queued at the peer
 }
 
 func newPauses(ctx context.Context, s *Sender) *pauses {
 	return &pauses{ctx: ctx, sender: s, byID: map[streamID]*pause{}}
 }
 
-// frame is the inverse of sendPause.
+// frame applies a frame that sendPause has encoded.
 func (s *pauses) frame(content []byte) error {
 	in := varint.NewReader(content)
 	id, backlog := streamID{in.Text(), in.Text()}, in.Uint()
@@ -80,7 +80,8 @@ func (s *pauses) find(account, name string) broker.Pause {
 	return nil
 }
 
-// state reports whether the stream has got much despite its pause, and for how long it has taken nothing.
+// state reports whether too many bytes were sent despite the pause, and how long the stream has
+// made no progress.
 func (p *pause) state() (full bool, idle time.Duration) {
 	p.of.mu.Lock()
 	defer p.of.mu.Unlock()
@@ -114,8 +115,8 @@ func (p *pause) Admit(size int, expendable bool) bool {
 	return !refused
 }
 
-// Await implements [broker.Backlog]. Unless the stream is full, the publisher goes on after a beat,
-// so that its pings are answered.
+// Await implements [broker.Backlog]. Unless the stream is full, the publisher continues after one
+// heartbeat interval, so that its pings are answered.
 func (p *pause) Await(w broker.Wait) {
 	o := &p.of.sender.o
 	limit := o.Deadline()

@@ -8,27 +8,29 @@ import (
 const (
 	// progressEvery is the time between two reports of progress.
 	progressEvery = pauseThreshold / 2
-	// minProgress is the least input that is reported, in bytes. Beats alone rarely cause a report.
+	// minProgress is the least input that is reported, in bytes. Heartbeats alone rarely cause a
+	// report.
 	minProgress = 1 << 10
 )
 
-// Parts of the write deadline. A queue that is held back reports at each third, so that its
-// sender drops nothing. A queue stops waiting for another that has not reported for a tenth. That is
-// shorter, so queues that wait for each other go on.
+// Divisors of the write deadline. A blocked queue reports three times per deadline, so that its
+// sender drops nothing. A queue stops waiting for another queue that has not reported for a tenth
+// of the deadline. That is the shorter interval, so queues that wait for each other do not
+// deadlock.
 const (
 	heldDivisor  = 3
 	yieldDivisor = 10
 )
 
-// progress tells a [Sender] that its messages are taken. The sender's writes do not show that: a
-// socket accepts more only when much of its buffer is free.
+// progress reports to a [Sender] that its messages are being read. The sender cannot see that from
+// its writes: a socket accepts more data only when much of its buffer is free.
 type progress struct {
-	to       *Outbox // nil: the sender takes no reports
-	bytes    int     // read since the last report
+	to       *Outbox // nil if the sender does not support reports
+	bytes    int     // bytes read since the last report
 	reported time.Time
 }
 
-// read counts input, and reports it now and then.
+// read counts input, and reports progress at most every progressEvery.
 func (p *progress) read(n int) {
 	if p.bytes += n; p.to != nil && p.bytes >= minProgress && time.Since(p.reported) >= progressEvery {
 		p.bytes, p.reported = 0, time.Now()

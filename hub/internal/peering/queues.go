@@ -12,11 +12,11 @@ import (
 	"petiole/internal/broker"
 )
 
-// Sizes in octets.
+// Sizes in bytes.
 const (
-	chunkSize   = 64 << 10 // a chunk takes messages until it is this long
-	entryHeader = 5        // of a message in a chunk: length and type
-	queueCost   = 16 << 10 // of a queue's goroutine and decoder
+	chunkSize   = 64 << 10 // a chunk accepts messages until it is this long
+	entryHeader = 5        // the header of a message in a chunk: length and type
+	queueCost   = 16 << 10 // the memory of a queue's goroutine and decoder
 )
 
 // earlyBit marks the type of an early entry in a chunk.
@@ -25,20 +25,20 @@ const earlyBit = 0x80
 // streamID names a stream.
 type streamID struct{ account, name string }
 
-// queue holds one stream's messages. It has a goroutine, and ends when it is empty.
+// queue holds one stream's messages. It has its own goroutine, and is removed when it is empty.
 type queue struct {
 	id      streamID
 	chunks  []*[]byte
 	bytes   int // including the chunk being delivered
 	paused  bool
-	aliases []string // by which the sender has been told of the pause
+	aliases []string // other names under which the pause was reported to the sender
 }
 
 // chunks recycles the memory of queues.
 var chunks = sync.Pool{New: func() any { return new([]byte) }}
 
-// newChunk returns a chunk for a message of about that size. Small messages get no large chunk,
-// because only their own octets are counted.
+// newChunk returns a chunk for a message of about that size. Small messages never get a large
+// chunk, because the limits count only the messages' own bytes.
 func newChunk(size int) *[]byte {
 	if c := chunks.Get().(*[]byte); cap(*c) <= 3*max(size, chunkSize) {
 		return c
@@ -46,35 +46,36 @@ func newChunk(size int) *[]byte {
 	return new([]byte)
 }
 
-// entry is a message on its way into a queue.
+// entry describes a message that is added to a queue.
 type entry struct {
 	stream  streamID
 	typ     Type
 	size    int    // approximate
 	paced   bool   // its sender slows down with the connection, so it is never dropped
-	early   bool   // its reply subject is not known yet, see Origins
-	subject string // of the claim, by which a sender in another cluster knows the stream
+	early   bool   // the interest in its reply subject has not arrived yet, see Origins
+	subject string // the subject of the leader subscription, by which a sender in another cluster knows the stream
 }
 
-// queues are those of one inbox. They share twice MaxPending. The sender is told to pause a stream
-// long before that is used up. Only then does the whole connection wait. A long queue counts only in
-// part, so that a blocked stream cannot stop the connection: its sender bounds it.
+// queues holds the queues of one inbox. Together they may use twice MaxPending, and the whole
+// connection blocks only at that limit. The sender is asked to pause a stream long before. A long
+// queue counts only in part, so that a blocked stream cannot stop the connection; its sender bounds
+// that queue.
 type queues struct {
 	ctx       context.Context
 	o         InboxOptions
 	decoders  sync.Pool
 	workers   sync.WaitGroup
 	shrunk    chan struct{}
-	discarded atomic.Int64 // messages
+	discarded atomic.Int64 // the number of discarded messages
 
-	// Of the reading goroutine.
-	fresh      []*queue // without a goroutine yet
+	// Owned by the reading goroutine.
+	fresh      []*queue // queues that have no goroutine yet
 	overflowed bool
 
 	mu       sync.Mutex // guards the fields below, and those of each queue
 	byStream map[streamID]*queue
 	bytes    int
-	beyond   int // the part of octets that does not count
+	beyond   int // the part of bytes that does not count against the limit
 }
 
 func newQueues(ctx context.Context, o InboxOptions) *queues {
@@ -99,13 +100,14 @@ func (s *queues) early(origin string, r *relay, reply []byte) bool {
 	return s.o.Origins != nil && len(reply) > 0 && !broker.CrossedGateway(reply) && !s.o.Origins.Listens(origin, r.Publisher, reply)
 }
 
-// windowLocked returns the length at which a queue pauses its stream. It shrinks as others fill.
+// windowLocked returns the length at which a queue pauses its stream. It shrinks as other queues
+// fill.
 func (s *queues) windowLocked() int {
 	return max((s.o.MaxPending/2-s.bytes)/4, s.o.MaxPending/128)
 }
 
-// add appends a message to its stream's queue. Without feedback it refuses a queue that is twice as
-// long as the remaining room, which leaves room for the others.
+// add appends a message to its stream's queue. Without feedback it drops the message if the queue
+// is over twice as long as the remaining space, which leaves space for the other queues.
 func (s *queues) add(e entry, content func(dst []byte) []byte) (added, full bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -151,7 +153,7 @@ func (q *queue) push(e entry, content func(dst []byte) []byte) int {
 	return size
 }
 
-// reportLocked tells the sender whether a stream is paused, by these names.
+// reportLocked sends a queue's pause state to the sender, under each of the names.
 func (s *queues) reportLocked(q *queue, names ...string) {
 	if s.o.Feedback == nil {
 		return
@@ -165,7 +167,8 @@ func (s *queues) reportLocked(q *queue, names ...string) {
 	}
 }
 
-// flush ends a chunk's batch. While that waits, it tells the sender that the queue is not stuck.
+// flush ends a chunk's batch. While it waits for backlogs, it reports to the sender that the queue
+// is not stuck.
 func (s *queues) flush(d *decoder, q *queue) {
 	if slices.ContainsFunc(d.touched, (*relay).HeldBack) {
 		defer repeat(max(s.o.Deadline()/heldDivisor, time.Millisecond), func() {
@@ -187,7 +190,7 @@ func (s *queues) has(id streamID) bool {
 	return s.byStream[id] != nil
 }
 
-// awaitRoom waits until there is room, or the connection ends.
+// awaitRoom waits until the queues have space, or the connection ends.
 func (s *queues) awaitRoom() {
 	for full := true; full; {
 		select {
@@ -224,7 +227,8 @@ func (s *queues) run(q *queue) {
 	}
 }
 
-// next releases the octets of a delivered chunk, and returns the next one. Nil ends the queue.
+// next releases the bytes of a delivered chunk, and returns the next chunk. If there is none, it
+// removes the queue and returns nil.
 func (s *queues) next(q *queue, done int) *[]byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -250,7 +254,7 @@ func (s *queues) next(q *queue, done int) *[]byte {
 	return chunk
 }
 
-// deliver hands a chunk to the broker. The inbox has checked its messages.
+// deliver passes a chunk to the broker. The inbox has already validated its messages.
 func (s *queues) deliver(d *decoder, chunk []byte) {
 	var synced []string // the whole chunk has arrived, so one wait for each origin is enough
 	awaitInbox := func(origin string, r *relay, reply []byte) {

@@ -10,25 +10,26 @@ import (
 
 const (
 	// probeEvery is the mean number of bytes between two probes. The distances are random, so that
-	// no pattern of messages escapes them.
+	// no periodic pattern of messages evades the probes.
 	probeEvery = 64 << 10
 	// maxSlowReaders bounds the subjects that one connection reports at a time.
 	maxSlowReaders = 1024
 )
 
-// readers tells the sender of subjects whose subscribers do not keep up. Its consumers and long
-// answers then wait as they do for a local client, and the connection's reader does not.
+// readers reports subjects with slow subscribers to the sender. The sender's consumers and long
+// responses then wait as they do for a local client, so this connection's reader need not.
 type readers struct {
 	ctx      context.Context
 	o        InboxOptions
-	due      int // bytes until the next probe; of the reading goroutine
+	due      int // bytes until the next probe; owned by the reading goroutine
 	watchers sync.WaitGroup
 
 	mu   sync.Mutex
 	slow map[streamID]bool // by account and subject
 }
 
-// sample counts a message that is about to be delivered, and now and then probes its subscribers.
+// sample counts a message that is about to be delivered. When a probe is due, it checks the
+// message's subscribers for congestion.
 func (s *readers) sample(r *relay, m *broker.Forwarded) {
 	if s.due -= len(m.Subject) + len(m.Header) + len(m.Data); s.due > 0 {
 		return
@@ -50,7 +51,7 @@ func (s *readers) sample(r *relay, m *broker.Forwarded) {
 	}
 }
 
-// watch ends the report when the subscribers have caught up, or are gone.
+// watch withdraws the report when the subscribers have caught up, or are gone.
 func (s *readers) watch(a *broker.Account, id streamID) {
 	a.NewProbe(s.o.Gateway).Await([]byte(id.name), s.ctx.Done())
 	s.mu.Lock()

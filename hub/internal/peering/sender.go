@@ -11,23 +11,24 @@ import (
 // pauseThreshold is the time without progress after which a peer counts as paused, not as slow.
 const pauseThreshold = 500 * time.Millisecond
 
-// SenderOptions configure a sender.
+// SenderOptions configure a Sender.
 type SenderOptions struct {
 	Out     *Outbox
 	Traffic *Traffic
-	Dropped *atomic.Uint64 // counts messages
+	Dropped *atomic.Uint64 // counts dropped messages
 	// MaxPending sets the levels of the backlog, see [Sender].
 	MaxPending int
 	Beat       time.Duration
 	// Deadline returns the write deadline.
 	Deadline func() time.Duration
-	// Dropping is told of the first message that is dropped for the connection (with an empty
-	// stream), and of the first one that is dropped for a stream.
+	// Dropping is called for the first message that is dropped for the connection (with an empty
+	// stream), and for the first one that is dropped for a stream.
 	Dropping func(account, stream string)
 }
 
-// Sender queues messages for a peer, and tells their publishers when to wait. It implements most
-// of [broker.Peer], and [broker.Pauser]. The backlog has these levels, in parts of MaxPending:
+// Sender queues messages for a peer, and applies backpressure to their publishers. It implements
+// most of [broker.Peer], and [broker.Pauser]. The backlog has these levels, as fractions of
+// MaxPending:
 //
 //	1/64   publishers wait briefly after each batch, which keeps the backlog in the processor's cache
 //	1/8    publishers wait for their turn while the peer reads
@@ -40,7 +41,7 @@ type Sender struct {
 	streams *pauses
 	readers *pauses
 	silent  atomic.Bool
-	warned  [2]atomic.Bool // for the connection, for a stream
+	warned  [2]atomic.Bool // whether a drop was reported: for the connection, for a stream
 }
 
 // NewSender returns the sender of a connection that ends with ctx.
@@ -64,8 +65,8 @@ func (s *Sender) Queue(header, data []byte, expendable bool, frame func(dst []by
 	return true
 }
 
-// Direct is Queue for a handler's message that concerns a stream. It holds the publisher back
-// for peer, which is the sender's owner, and for the stream.
+// Direct is Queue for a directed message. It makes the publisher wait if peer (the Sender's owner)
+// has a backlog, or if the message's stream is paused.
 func (s *Sender) Direct(peer broker.Peer, account string, streamOf StreamOf, m *broker.Msg, frame func(dst []byte) []byte) bool {
 	if s.Crowded() {
 		m.HoldBack(peer)
@@ -80,7 +81,7 @@ func (s *Sender) Direct(peer broker.Peer, account string, streamOf StreamOf, m *
 	return s.Queue(m.Header, m.Data, m.Expendable(), frame)
 }
 
-// Frame takes a frame of TypePause, TypeSlowReader or TypeProgress.
+// Frame handles a frame of TypePause, TypeSlowReader or TypeProgress.
 func (s *Sender) Frame(t Type, content []byte) error {
 	switch t {
 	case TypePause:
@@ -92,8 +93,8 @@ func (s *Sender) Frame(t Type, content []byte) error {
 	return nil
 }
 
-// Discard counts the messages that are left after the connection's end as dropped, and returns
-// their number.
+// Discard counts the messages that are still queued after the connection has ended as dropped, and
+// returns their number.
 func (s *Sender) Discard() int {
 	n := s.o.Out.discard()
 	s.o.Dropped.Add(uint64(n))
@@ -116,7 +117,7 @@ func (s *Sender) Behind() bool { return s.o.Out.Pending() > s.o.MaxPending/4 || 
 func (s *Sender) Full() bool { return s.o.Out.Pending() > s.o.MaxPending/2 }
 
 // Await implements [broker.Backlog]. It counts only the bytes that are queued now, so publishers
-// go on in the order in which they came.
+// resume in arrival order.
 func (s *Sender) Await(w broker.Wait) {
 	end := s.o.Out.end()
 	timer := time.NewTimer(w.Patience)
@@ -137,8 +138,8 @@ func (s *Sender) Await(w broker.Wait) {
 	}
 }
 
-// allowance returns the bytes that may be ahead of a publisher that has waited briefly. A paused
-// peer gets more, so that a short pause does not stop the publisher's other subscribers.
+// allowance returns the backlog at which a publisher may resume after its brief wait. It is larger
+// for a paused peer, so that a short pause does not delay the publisher's other subscribers.
 func (s *Sender) allowance() int {
 	switch stalled := s.o.Out.stalled(); {
 	case stalled >= s.o.Deadline():

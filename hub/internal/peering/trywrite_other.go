@@ -4,5 +4,5 @@ package peering
 
 import "io"
 
-// tryWriter returns nil, because every write may wait on this system.
+// tryWriter returns nil, because every write may block on this system.
 func tryWriter(io.Writer) func([]byte) int { return nil }

@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// The socket fills up while nobody reads, so Push goes from whole writes to queueing.
+// The socket fills up while the peer does not read, so Push switches from direct writes to
+// queueing.
 func TestPushKeepsOrderOnAFullSocket(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// tryWriter returns a function that writes what w takes without waiting, or nil if w is not a plain
-// socket. The function ignores errors: the next blocking write meets them again.
+// tryWriter returns a function that writes as much as w accepts without blocking, or nil if w is
+// not a plain socket. The function ignores errors, because the next blocking write reports them.
 func tryWriter(w io.Writer) func([]byte) int {
 	tcp, ok := w.(*net.TCPConn)
 	if !ok {

@@ -1,4 +1,4 @@
-// Package wait pauses goroutines that a context ends.
+// Package wait provides a sleep that a context can cancel.
 package wait
 
 import (

@@ -74,7 +74,7 @@ func (l *listener) Close() error {
 	return l.Listener.Close()
 }
 
-// conn is silent from the moment its host is killed.
+// conn fails all writes from the moment its host is killed.
 type conn struct {
 	net.Conn
 	h *loopback

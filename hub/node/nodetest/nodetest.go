@@ -33,8 +33,8 @@ const clientPort, meshPort, gatewayPort = ":4222", ":6222", ":7222"
 
 // Options configure a cluster.
 type Options struct {
-	Name     string          // of the cluster; default "n". Its nodes and their hosts are n0, n1, …
-	Nodes    int             // that found the cluster; default 3
+	Name     string          // the cluster's name; default "n". Its nodes and their hosts are n0, n1, …
+	Nodes    int             // the number of founders; default 3
 	Net      *simnet.Network // nil: loopback
 	Gateways []string        // the names of other clusters on Net
 	// Configure, if set, changes a node's configuration before each of its starts.
@@ -183,7 +183,7 @@ func (m *Member) start(cfg *Config) (err error) {
 func (c *Cluster) Kill(i int) {
 	if m := c.Nodes[i]; m.Broker != nil {
 		m.host.Kill()
-		_ = m.close() // its network is gone, and maybe its disk
+		_ = m.close() // errors are expected: its network is gone, and maybe its disk
 	}
 }
 
@@ -193,7 +193,7 @@ func (c *Cluster) Stop(i int) {
 	m := c.Nodes[i]
 	ctx, cancel := context.WithTimeout(context.Background(), Patience)
 	defer cancel()
-	_ = m.Node.Leave(ctx) // there may be nobody to take over
+	_ = m.Node.Leave(ctx) // there may be no successor
 	if m.Engine != nil {
 		m.Engine.Leave()
 	}
