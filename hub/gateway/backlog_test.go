@@ -22,7 +22,7 @@ func TestBlockedStreamDelaysNothingElse(t *testing.T) {
 		blocked, release := context.WithCancel(t.Context())
 		defer release()
 		var got atomic.Int32
-		b.acc.Claim("blocked", "BLOCKED", 1, func(*broker.Msg) {
+		b.acc.SubscribeLeader("blocked", "BLOCKED", 1, func(*broker.Msg) {
 			<-blocked.Done()
 			got.Add(1)
 		})
@@ -71,7 +71,7 @@ func TestSlowReceiversLoseNothing(t *testing.T) {
 			}
 			var got atomic.Int32
 			if strings.HasPrefix(slow, "stream") {
-				at.acc.Claim("x.*", "X", 1, func(*broker.Msg) {
+				at.acc.SubscribeLeader("x.*", "X", 1, func(*broker.Msg) {
 					time.Sleep(10 * time.Millisecond)
 					got.Add(1)
 				})
@@ -125,7 +125,7 @@ func TestSlowSecondHopLosesNothing(t *testing.T) {
 			at := w.start("a2", small)
 			var got atomic.Int32
 			if count := func(*broker.Msg) { got.Add(1) }; stream {
-				at.acc.Claim("x", "X", 1, count)
+				at.acc.SubscribeLeader("x", "X", 1, count)
 			} else {
 				at.acc.Handle("x", count)
 			}
@@ -192,7 +192,7 @@ func TestCrossedRepublishingLosesNothing(t *testing.T) {
 		var got atomic.Int32
 		data := make([]byte, 40_000)
 		for n, other := range map[*node]string{a: "b1", b: "a1"} {
-			n.acc.Claim(n.name, n.name, 1, func(*broker.Msg) {
+			n.acc.SubscribeLeader(n.name, n.name, 1, func(*broker.Msg) {
 				time.Sleep(5 * time.Millisecond)
 				got.Add(1)
 			})

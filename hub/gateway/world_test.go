@@ -151,7 +151,7 @@ func (n *node) listen(user, subject, queue string) func() int {
 // claim is like listen, but subscribes as a stream's leader.
 func (n *node) claim(subject, stream string) func() int {
 	got := make(chan struct{}, 1000)
-	_, err := n.acc.Claim(subject, stream, 1, func(m *broker.Msg) {
+	_, err := n.acc.SubscribeLeader(subject, stream, 1, func(m *broker.Msg) {
 		got <- struct{}{}
 		m.Respond(nil, []byte(n.name))
 	})

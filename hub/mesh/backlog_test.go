@@ -65,7 +65,7 @@ func TestSlowStreamsLoseNothing(t *testing.T) {
 			var got atomic.Uint64
 			disk := time.Tick(5 * time.Millisecond)
 			for i := range c.streams {
-				b.acc.Claim(strconv.Itoa(i), strconv.Itoa(i), 1, inOrder(&got, func() { <-disk }))
+				b.acc.SubscribeLeader(strconv.Itoa(i), strconv.Itoa(i), 1, inOrder(&got, func() { <-disk }))
 			}
 			is(t, b.Settle(t.Context()), nil)
 			a.flood(count, func(i int) string { return strconv.Itoa(i / c.run % c.streams) })
@@ -83,8 +83,8 @@ func TestBlockedStreamDelaysNothingElse(t *testing.T) {
 		blocked, release := context.WithCancel(t.Context())
 		defer release()
 		var got, other atomic.Uint64
-		b.acc.Claim("blocked", "BLOCKED", 1, inOrder(&got, func() { <-blocked.Done() }))
-		b.acc.Claim("other", "OTHER", 1, inOrder(&other, func() {}))
+		b.acc.SubscribeLeader("blocked", "BLOCKED", 1, inOrder(&got, func() { <-blocked.Done() }))
+		b.acc.SubscribeLeader("other", "OTHER", 1, inOrder(&other, func() {}))
 		b.acc.Handle("core", b.sayName)
 		a.acc.Handle("back", a.sayName)
 		pass(time.Second)
@@ -118,7 +118,7 @@ func TestStuckReceiverLosesItsExcess(t *testing.T) {
 			defer release()
 			var got atomic.Uint64
 			if handler := inOrder(&got, func() { <-blocked.Done() }); kind == "stream" {
-				b.acc.Claim("x", "X", 1, handler)
+				b.acc.SubscribeLeader("x", "X", 1, handler)
 			} else {
 				b.acc.Handle("x", handler)
 			}
@@ -226,12 +226,12 @@ func TestWaitingMessagesFollowTheLeader(t *testing.T) {
 		blocked, release := context.WithCancel(t.Context())
 		defer release()
 		var stored, heard atomic.Uint64
-		b.acc.Claim("s", "S", 1, func(*broker.Msg) { <-blocked.Done() })
+		b.acc.SubscribeLeader("s", "S", 1, func(*broker.Msg) { <-blocked.Done() })
 		c.acc.Handle("s", func(*broker.Msg) { heard.Add(1) })
 		pass(time.Second)
 		a.flood(10, func(int) string { return "s" })
 		pass(time.Second)
-		c.acc.Claim("s", "S", 2, inOrder(&stored, func() {}))
+		c.acc.SubscribeLeader("s", "S", 2, inOrder(&stored, func() {}))
 		pass(time.Second)
 		release()
 		pass(time.Second)
@@ -245,7 +245,7 @@ func TestBlockedStreamsShareOneWait(t *testing.T) {
 		blocked, release := context.WithCancel(t.Context())
 		defer release()
 		for i := range streams {
-			b.acc.Claim(strconv.Itoa(i), strconv.Itoa(i), 1, func(*broker.Msg) { <-blocked.Done() })
+			b.acc.SubscribeLeader(strconv.Itoa(i), strconv.Itoa(i), 1, func(*broker.Msg) { <-blocked.Done() })
 		}
 		pass(time.Second)
 		nc := a.client("line")
@@ -269,7 +269,7 @@ func TestCrossedRepublishingLosesNothing(t *testing.T) {
 		var got atomic.Uint64
 		data := make([]byte, 40_000)
 		for n, other := range map[*simNode]string{a: "b", b: "a"} {
-			n.acc.Claim(n.Name(), n.Name(), 1, func(*broker.Msg) {
+			n.acc.SubscribeLeader(n.Name(), n.Name(), 1, func(*broker.Msg) {
 				time.Sleep(5 * time.Millisecond)
 				got.Add(1)
 			})
@@ -292,7 +292,7 @@ func TestReturningLeaderLosesNothing(t *testing.T) {
 		const count = 40
 		var got atomic.Uint64
 		lead := func(n *simNode, term uint64, delay time.Duration) {
-			n.acc.Claim("s", "S", term, func(*broker.Msg) {
+			n.acc.SubscribeLeader("s", "S", term, func(*broker.Msg) {
 				time.Sleep(delay)
 				got.Add(1)
 			})

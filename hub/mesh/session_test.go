@@ -59,7 +59,7 @@ func boot(t *testing.T, network *simnet.Network, name string, edits ...func(*Opt
 		}
 	})
 	n.Serve("claim", func(_ context.Context, from string, req []byte) ([]byte, error) {
-		_, err := n.acc.Claim(string(req), "S", 1, n.sayName)
+		_, err := n.acc.SubscribeLeader(string(req), "S", 1, n.sayName)
 		return []byte(from), err
 	})
 	n.Serve("wait", func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
@@ -243,7 +243,7 @@ func TestBackpressure(t *testing.T) {
 		blocked, release := context.WithCancel(t.Context())
 		defer release()
 		var got atomic.Uint64
-		b.acc.Claim("slow", "SLOW", 1, func(*broker.Msg) {
+		b.acc.SubscribeLeader("slow", "SLOW", 1, func(*broker.Msg) {
 			<-blocked.Done()
 			got.Add(1)
 		})
@@ -284,14 +284,14 @@ func TestMessagesStayBehindInterest(t *testing.T) {
 
 func TestHighestClaimWins(t *testing.T) {
 	simulate(t, func(t *testing.T, network *simnet.Network, a, b, c *simNode) {
-		old, _ := a.acc.Claim("x.*", "S", 1, a.sayName)
-		b.acc.Claim("x.>", "S", 2, b.sayName)
+		old, _ := a.acc.SubscribeLeader("x.*", "S", 1, a.sayName)
+		b.acc.SubscribeLeader("x.>", "S", 2, b.sayName)
 		is(t, b.Settle(t.Context()), nil)
 		equal(t, a.ask("line", "x.y")+b.ask("line", "x.y")+c.ask("line", "x.y"), "bbb")
 
 		// Node c learns late of the next leader, so b forwards the message.
 		network.Slow("a", "c", 300*time.Millisecond)
-		subs, _ := a.acc.Reclaim([]*broker.Subscription{old}, []string{"x.*"}, "S", 3, a.sayName)
+		subs, _ := a.acc.ResubscribeLeader([]*broker.Subscription{old}, []string{"x.*"}, "S", 3, a.sayName)
 		pass(10 * time.Millisecond)
 		equal(t, c.ask("line", "x.y"), "a")
 

@@ -221,7 +221,7 @@ func (e *Error) Error() string { return e.What }
 func Check(list []Account) (wrong []*Error) {
 	offers := make(map[string]*ExportIndex, len(list))
 	for i := range list {
-		offers[list[i].Name] = list[i].Offer()
+		offers[list[i].Name] = list[i].ExportIndex()
 	}
 	var edges []*edge
 	for i := range list {

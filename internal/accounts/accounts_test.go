@@ -80,7 +80,7 @@ func TestGrants(t *testing.T) {
 		{"private and activated", []Export{{Subject: "s", Private: true}}, Import{Subject: "s", Activated: true}, "BCD"},
 		{"private beside a position", []Export{{Subject: "*.x", Position: 1}, {Subject: "s.*", Private: true}}, Import{Subject: "s.x"}, ""},
 	} {
-		offer, got := (&Account{Exports: tt.exports}).Offer(), ""
+		offer, got := (&Account{Exports: tt.exports}).ExportIndex(), ""
 		for _, account := range []string{"B", "C", "D"} {
 			if offer.Grants(&tt.im, account) != nil {
 				got += account

@@ -21,7 +21,7 @@ type offered struct {
 }
 
 // ExportIndex indexes the account's exports. It merges exports of the same subject.
-func (a *Account) Offer() *ExportIndex {
+func (a *Account) ExportIndex() *ExportIndex {
 	o := &ExportIndex{exact: make(map[offered]*Export, len(a.Exports))}
 	for _, e := range a.Exports {
 		key := offered{e.Subject, e.Service}

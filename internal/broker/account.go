@@ -48,7 +48,7 @@ func newAccount(s *Server, name string) *Account {
 	a.set.Store(&accountSettings{})
 	a.pool.New = func() any { return newPublisher(a, nil) }
 	if s.interest != nil {
-		a.index.Changed = a.tellInterest
+		a.index.Changed = a.reportInterest
 	}
 	return a
 }
@@ -96,14 +96,14 @@ func (c *client) join(a *Account) bool {
 		c.unsubscribeAll()
 	}
 	c.leave()
-	if !a.take(c) {
+	if !a.addMember(c) {
 		return false
 	}
 	c.joined = true
 	if c.acc != a {
 		c.acc = a
-		c.heed(c.srv.set.Load())
-		c.pub.enter(a)
+		c.applySettings(c.srv.set.Load())
+		c.pub.setAccount(a)
 	}
 	return true
 }
@@ -120,7 +120,7 @@ func (c *client) leave() {
 }
 
 // addMember adds the client to the account. It reports false if the account is full.
-func (a *Account) take(c *client) bool {
+func (a *Account) addMember(c *client) bool {
 	most := a.set.Load().MaxConn
 	limited := most != 0
 	if limited {
@@ -205,15 +205,15 @@ func (a *Account) publish(subject, reply, hdr, data []byte, wantsStatus bool) (t
 // reply subject of a request from another account, it checks the requester's account.
 func (a *Account) HasInterest(subject string) bool {
 	if r, ok := a.srv.parseReply(bytesOf(subject)); ok {
-		return a.hearsReply(r)
+		return a.replyHasInterest(r)
 	}
-	if to, reply, ours := a.follow(subject); ours {
+	if to, reply, ours := a.resolveResponse(subject); ours {
 		return to != nil && to.HasInterest(reply)
 	}
 	if a.outRoutes.Load() == nil {
 		return a.index.Any(subject)
 	}
-	return a.hears(subject, viaPublish, 0)
+	return a.hasReceiver(subject, viaPublish, 0)
 }
 
 // Clustered reports whether the account may also have clients on other servers.

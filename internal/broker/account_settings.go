@@ -53,7 +53,7 @@ func newAccounts(o *Options) (map[string]*accountSettings, error) {
 		if maps, err = newMap(&a, o); err != nil {
 			return nil, fmt.Errorf("account %q: %w", a.Name, err)
 		}
-		all[a.Name], list[i] = &accountSettings{AccountOptions: a, maps: maps, offer: a.Offer()}, a.Account
+		all[a.Name], list[i] = &accountSettings{AccountOptions: a, maps: maps, offer: a.ExportIndex()}, a.Account
 	}
 	if wrong := accounts.Check(list); wrong != nil {
 		return nil, fmt.Errorf("account %q: %w", list[wrong[0].Account].Name, wrong[0])
@@ -63,7 +63,7 @@ func newAccounts(o *Options) (map[string]*accountSettings, error) {
 
 // applyAccounts updates all accounts to match set. It keeps unchanged import routes. The caller
 // holds s.reload, unless the server is new.
-func (s *Server) arrange(set *settings) {
+func (s *Server) applyAccounts(set *settings) {
 	for name := range set.accounts {
 		s.account(name)
 	}
@@ -81,7 +81,7 @@ func (s *Server) arrange(set *settings) {
 	}
 	for _, a := range s.allAccounts() {
 		if now := a.set.Load(); !now.live {
-			s.connect(a, now.Imports, cs)
+			s.setImports(a, now.Imports, cs)
 		}
 	}
 	cs.apply()
@@ -101,7 +101,7 @@ func (cs changes) at(a *Account) *change {
 
 // setImports replaces the account's imports, which must all be valid. It keeps the routes of
 // unchanged imports.
-func (s *Server) connect(a *Account, imports []accounts.Import, cs changes) {
+func (s *Server) setImports(a *Account, imports []accounts.Import, cs changes) {
 	old := a.imports
 	a.imports = nil
 	for _, im := range imports {
@@ -115,7 +115,7 @@ func (s *Server) connect(a *Account, imports []accounts.Import, cs changes) {
 		}
 		x := old[spec]
 		if x == nil {
-			x = s.newPassage(spec)
+			x = s.newImportRoute(spec)
 			c := cs.at(x.acc)
 			c.in = append(c.in, x)
 		}
@@ -158,7 +158,7 @@ func (cs changes) apply() {
 		if len(outlets) > 0 {
 			a.outRoutes.Store(&outlets)
 		}
-		a.rearranged()
+		a.refreshWatches()
 	}
 }
 

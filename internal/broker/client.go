@@ -207,13 +207,13 @@ func (c *client) parse(buf []byte, ev *wire.Event) (r, need int) {
 	var msgs, size uint64
 	need = 1
 	set := c.srv.set.Load()
-	c.heed(set)
+	c.applySettings(set)
 	if n := c.changed.Load(); n != c.seen {
 		c.seen = n
 		c.pub.cache.Forget() // the cache holds results of the old permissions
 	}
 	for r < len(buf) && !c.closing.Load() {
-		if c.awaiting.Load() && buf[r]|0x20 != 'c' && c.due(buf[r:]) {
+		if c.awaiting.Load() && buf[r]|0x20 != 'c' && c.loginWithoutConnect(buf[r:]) {
 			break
 		}
 		n, more, err := wire.Next(buf[r:], c.lim, ev)
@@ -271,7 +271,7 @@ func (c *client) parse(buf []byte, ev *wire.Event) (r, need int) {
 
 // applySettings loads the mappings and limits that parse uses from the server, the account and the
 // client's admission.
-func (c *client) heed(set *settings) {
+func (c *client) applySettings(set *settings) {
 	own := c.acc.set.Load()
 	c.maps, c.tracesExternal = own.maps, own.TraceDest != ""
 	payload := minLimit(set.MaxPayload, own.MaxPayload)

@@ -29,15 +29,15 @@ func (p *Publisher) Congested(to string) bool {
 		g := p.acc.srv.gatewayOf(r)
 		return g != nil && g.Behind() || p.Congested(text(r.subject))
 	}
-	if acc, reply, ours := p.acc.follow(to); ours {
+	if acc, reply, ours := p.acc.resolveResponse(to); ours {
 		if acc == nil {
 			return false
 		}
-		q := p.inside(acc)
-		defer q.back()
+		q := p.borrow(acc)
+		defer q.release()
 		return q.Congested(reply)
 	}
-	return p.lags(bytesOf(to)) || !p.base.via.fromPeer() && slices.ContainsFunc(p.acc.streamsOf(to), func(x *importRoute) bool {
+	return p.lags(bytesOf(to)) || !p.base.via.fromPeer() && slices.ContainsFunc(p.acc.streamRoutes(to), func(x *importRoute) bool {
 		return x.congested(p, to)
 	})
 }
@@ -45,9 +45,9 @@ func (p *Publisher) Congested(to string) bool {
 // congested reports whether a subscriber to exactly this subject in the importing account is
 // congested. Wildcard subscribers there are only observers.
 func (x *importRoute) congested(p *Publisher, to string) bool {
-	q := p.inside(x.into)
-	defer q.back()
-	to = x.lead(to)
+	q := p.borrow(x.into)
+	defer q.release()
+	to = x.mapSubject(to)
 	return best(q.cache.Lookup(bytesOf(to))) == subject.Precision(to) && q.lags(bytesOf(to))
 }
 
@@ -57,12 +57,12 @@ func (p *Publisher) Await(to []byte, done <-chan struct{}) bool {
 	if r, ok := p.acc.srv.parseReply(to); ok {
 		return p.awaitReply(to, r, done)
 	}
-	if acc, reply, ours := p.acc.follow(text(to)); ours {
+	if acc, reply, ours := p.acc.resolveResponse(text(to)); ours {
 		if acc == nil {
 			return false
 		}
-		q := p.inside(acc)
-		defer q.back()
+		q := p.borrow(acc)
+		defer q.release()
 		return q.Await([]byte(reply), done)
 	}
 	for {
@@ -70,7 +70,7 @@ func (p *Publisher) Await(to []byte, done <-chan struct{}) bool {
 		if e.Empty() {
 			return false
 		}
-		switch c, peer := p.laggard(e, to); {
+		switch c, peer := p.slowReceiver(e, to); {
 		case c != nil:
 			below(&c.out, c.out.low, done)
 		case peer != nil:
@@ -88,12 +88,12 @@ func (p *Publisher) Await(to []byte, done <-chan struct{}) bool {
 
 // lags reports whether a receiver of the subject is congested.
 func (p *Publisher) lags(to []byte) bool {
-	c, peer := p.laggard(p.cache.Lookup(to), to)
+	c, peer := p.slowReceiver(p.cache.Lookup(to), to)
 	return c != nil || peer != nil
 }
 
 // slowReceiver returns a client or a peer's backlog that congests the receivers in e, or two nils.
-func (p *Publisher) laggard(e *subject.Entry[destination], to []byte) (*client, Backlog) {
+func (p *Publisher) slowReceiver(e *subject.Entry[destination], to []byte) (*client, Backlog) {
 	best := best(e)
 	for _, d := range e.Plain {
 		switch s := d.(type) {

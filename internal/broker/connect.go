@@ -53,7 +53,7 @@ type subjectLists struct {
 // there is a no_auth_user, the client logs in as that user, which helps people who type the
 // protocol by hand. Otherwise the connection is closed. It reports whether parsing must stop. rest
 // is the unprocessed input.
-func (c *client) due(rest []byte) bool {
+func (c *client) loginWithoutConnect(rest []byte) bool {
 	if a := c.listener(c.srv.set.Load()).auth; a.noAuth != nil || !a.on() { // a reload may just have turned authentication off
 		if !c.authenticate(&connectArg{}, rest) {
 			return true
@@ -125,7 +125,7 @@ func (c *client) authenticate(arg *connectArg, rest []byte) bool {
 	for !c.closing.Load() {
 		set, revision := c.srv.set.Load(), c.srv.revisions.Load()
 		id, before, began := c.identity(arg), c.acc.name, time.Now()
-		adm, err := c.await(set, id, rest)
+		adm, err := c.awaitDecision(set, id, rest)
 		if err != nil && set.Admit != nil && time.Since(began) >= c.listener(set).authTimeout && !c.closing.Load() {
 			// Options.Admit has used up the login timeout.
 			c.srv.authErrors.Add(1)
@@ -134,7 +134,7 @@ func (c *client) authenticate(arg *connectArg, rest []byte) bool {
 		if c.closing.Load() {
 			break // the client has left or timed out
 		}
-		if done, ok := c.become(set, revision, id, adm, err); done {
+		if done, ok := c.applyLogin(set, revision, id, adm, err); done {
 			if ok {
 				c.loggedIn(before)
 			}
@@ -146,7 +146,7 @@ func (c *client) authenticate(arg *connectArg, rest []byte) bool {
 
 // applyLogin applies a login decision, which was made with set at the given revision. ok reports
 // whether the client is admitted. done is false if the decision is outdated and must be made again.
-func (c *client) become(set *settings, revision uint64, id *identity, adm *Admission, err error) (done, ok bool) {
+func (c *client) applyLogin(set *settings, revision uint64, id *identity, adm *Admission, err error) (done, ok bool) {
 	c.srv.reload.RLock()
 	defer c.srv.reload.RUnlock()
 	c.authMu.Lock()
@@ -156,7 +156,7 @@ func (c *client) become(set *settings, revision uint64, id *identity, adm *Admis
 		if c.srv.set.Load() != set {
 			return false, false
 		}
-		c.claims(arg)
+		c.recordAttempt(arg)
 		if set.Admit != nil {
 			c.refuse(adm, err)
 		}
@@ -198,12 +198,12 @@ func (c *client) become(set *settings, revision uint64, id *identity, adm *Admis
 		return true, false
 	}
 	c.info.Store(&info)
-	c.heed(set)
+	c.applySettings(set)
 	c.connected = true
 	c.cred.Store(arg)
 	c.proved = id.proved
 	c.awaiting.Store(false)
-	c.until(adm)
+	c.scheduleExpiry(adm)
 	return true, true
 }
 

@@ -74,7 +74,7 @@ func (c *client) left(why error) {
 }
 
 // recordAttempt stores the unproven identity of a refused client, for events and logs.
-func (c *client) claims(arg *connectArg) {
+func (c *client) recordAttempt(arg *connectArg) {
 	info := *c.info.Load()
 	info.Account, info.Admission = GlobalAccount, nil
 	info.User = cmp.Or(arg.NKey, arg.User)

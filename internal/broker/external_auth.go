@@ -21,7 +21,7 @@ func (s *Server) Admit(ctx context.Context, l *Login) (*Admission, error) {
 	if set.Admit == nil {
 		return nil, ErrNoAdmit
 	}
-	l.visit(s, set)
+	l.prepareExternal(s, set)
 	adm, err := set.Admit(ctx, l)
 	if err == nil && adm == nil {
 		err = ErrNotAuthorized
@@ -39,7 +39,7 @@ func (s *Server) Identify(ctx context.Context, l *Login) (*Admission, error) {
 	}
 	decide := s.Admit
 	if set.Admit == nil {
-		l.visit(s, set)
+		l.prepareExternal(s, set)
 		decide = func(context.Context, *Login) (*Admission, error) { return l.Listed() }
 	}
 	adm, err := decide(ctx, l)
@@ -51,7 +51,7 @@ func (s *Server) Identify(ctx context.Context, l *Login) (*Admission, error) {
 
 // prepareExternal binds l to the server's current settings. It keeps the cached result of an
 // earlier password check.
-func (l *Login) visit(s *Server, set *settings) {
+func (l *Login) prepareExternal(s *Server, set *settings) {
 	var before proof
 	if l.id != nil {
 		before = l.id.proved
@@ -78,7 +78,7 @@ func (s *Server) WatchLogins(fn func(account string)) (cancel func()) {
 }
 
 // notifyLoginWatchers calls the functions registered with WatchLogins.
-func (s *Server) tellWatchers(account string) {
+func (s *Server) notifyLoginWatchers(account string) {
 	s.accMu.Lock()
 	list := s.loginWatchers
 	s.accMu.Unlock()

@@ -172,12 +172,12 @@ func (p *Publisher) GrantGrace(reply []byte) {
 // interest.
 func (a *Account) Abandoned(reply []byte) bool {
 	r, ok := a.srv.parseReply(reply)
-	return ok && a.srv.gatewayOf(r) != nil && !a.hearsReply(r)
+	return ok && a.srv.gatewayOf(r) != nil && !a.replyHasInterest(r)
 }
 
 // replyHasInterest is [Account.HasInterest] for a mapped reply subject. It checks the grace period
 // first, because that is ended only after the interest has arrived.
-func (a *Account) hearsReply(r mappedReply) bool {
+func (a *Account) replyHasInterest(r mappedReply) bool {
 	return a.recent.has(text(r.subject)) && a.srv.gatewayOf(r) != nil || a.HasInterest(text(r.subject))
 }
 

@@ -20,7 +20,7 @@ func (p *Publisher) deliverGroup(e *subject.Entry[destination], to []byte, g *su
 func (p *Publisher) deliverMember(g *subject.Group[destination]) bool {
 	switch {
 	case IsLeaderGroup(g.Name):
-		return p.deliverClaim(g.Members)
+		return p.deliverLeader(g.Members)
 	case p.src.trace != nil:
 		return p.deliverOneTraced(g.Members)
 	}

@@ -38,7 +38,7 @@ type importRouteSpec struct {
 	traces    bool
 }
 
-func (s *Server) newPassage(spec importRouteSpec) *importRoute {
+func (s *Server) newImportRoute(spec importRouteSpec) *importRoute {
 	r, _ := spec.Route(spec.importer) // the settings were validated
 	return &importRoute{
 		place:  place{acc: s.account(r.From), subject: r.Source},
@@ -57,12 +57,12 @@ func (x *importRoute) deliver(p *Publisher) bool {
 	if !p.src.via.passes(x) || p.depth >= maxDepth {
 		return false
 	}
-	q := p.inside(x.into)
-	defer q.back()
+	q := p.borrow(x.into)
+	defer q.release()
 	q.mapped = x.route.AppendTo(q.mapped[:0], text(p.to))
 	if !x.Service {
 		src := source{via: viaStreamImport, noBackpressure: true, trace: p.src.trace, hideInTrace: !x.traces}
-		return q.pass(src, q.mapped, p.shown(), p.reply, p.hdr, p.data)
+		return q.routeImported(src, q.mapped, p.shown(), p.reply, p.hdr, p.data)
 	}
 	if maps := x.into.set.Load().maps; maps != nil {
 		if to, ok := maps.Apply(q.scratch[:0], text(q.mapped)); ok {
@@ -83,14 +83,14 @@ func (x *importRoute) deliver(p *Publisher) bool {
 		}
 	}
 	m := x.measure(p, src.sender)
-	hdr := x.introduce(p, src.sender)
+	hdr := x.withRequestInfo(p, src.sender)
 	if len(p.reply) == 0 || bytes.HasPrefix(p.reply, ackPrefix) {
 		m.end(&latencyMetric{Status: 400, Error: "Bad Request"})
-		return q.pass(src, q.mapped, p.shown(), p.reply, hdr, p.data)
+		return q.routeImported(src, q.mapped, p.shown(), p.reply, hdr, p.data)
 	}
 	to := pendingResponse{acc: p.acc, reply: string(p.reply), many: x.answers != accounts.Single, threshold: x.threshold, by: x, meter: m}
 	key, reply := x.into.expect(to, p.pullInbox(q.mapped))
-	delivered := q.pass(src, q.mapped, p.shown(), reply, hdr, p.data)
+	delivered := q.routeImported(src, q.mapped, p.shown(), reply, hdr, p.data)
 	if !delivered || only {
 		x.into.forget(key)
 	}
@@ -101,10 +101,10 @@ func (x *importRoute) deliver(p *Publisher) bool {
 }
 
 // mapSubject returns the subject in the other account for subj, which must match the route.
-func (x *importRoute) lead(subj string) string { return string(x.route.AppendTo(nil, subj)) }
+func (x *importRoute) mapSubject(subj string) string { return string(x.route.AppendTo(nil, subj)) }
 
 // streamRoutes returns the stream imports that carry messages on subj into other accounts.
-func (a *Account) streamsOf(subj string) (list []*importRoute) {
+func (a *Account) streamRoutes(subj string) (list []*importRoute) {
 	outlets := a.outRoutes.Load()
 	if outlets == nil {
 		return nil
@@ -119,7 +119,7 @@ func (a *Account) streamsOf(subj string) (list []*importRoute) {
 
 // hasReceiver reports whether a message on subj that came in that way has a receiver, here or
 // through imports.
-func (a *Account) hears(subj string, came via, depth int) bool {
+func (a *Account) hasReceiver(subj string, came via, depth int) bool {
 	var r subject.Result[destination]
 	a.index.Match(subj, &r)
 	return len(r.Queues) > 0 || slices.ContainsFunc(r.Plain, func(d destination) bool {
@@ -133,7 +133,7 @@ func (a *Account) hears(subj string, came via, depth int) bool {
 		case x.Service:
 			next = viaServiceImport
 		}
-		return x.into.hears(x.lead(subj), next, depth+1)
+		return x.into.hasReceiver(x.mapSubject(subj), next, depth+1)
 	})
 }
 
@@ -149,7 +149,7 @@ func (p *Publisher) shown() []byte {
 // routeImported publishes a message from another account. shown may be nil. It turns the message's
 // trace header off, so that only the import decides about tracing here, even if a receiver
 // republishes the message.
-func (p *Publisher) pass(src source, subj, shown, reply, hdr, data []byte) bool {
+func (p *Publisher) routeImported(src source, subj, shown, reply, hdr, data []byte) bool {
 	if wantsTrace(hdr) {
 		hdr = WithoutTrace(hdr)
 	}
@@ -170,14 +170,14 @@ func (p *Publisher) pass(src source, subj, shown, reply, hdr, data []byte) bool 
 // borrow returns a publisher of the account a that joins the batch of p. Return it with
 // [Publisher.release]. Borrowing from a pool saves each client a publisher for every account that
 // imports from it.
-func (p *Publisher) inside(a *Account) *Publisher {
+func (p *Publisher) borrow(a *Account) *Publisher {
 	q := a.pool.Get().(*Publisher)
 	q.root, q.depth = p.root, p.depth+1
 	return q
 }
 
 // release returns a borrowed publisher to its account's pool.
-func (q *Publisher) back() {
+func (q *Publisher) release() {
 	for n := q; n != nil; n = n.child {
 		n.root = q
 	}
@@ -188,7 +188,7 @@ func (q *Publisher) back() {
 // sender returns what the exporting account may know of the client that sent p's message. The
 // first import decides, because it belongs to the client's own account.
 func (x *importRoute) sender(p *Publisher) *ClientInfo {
-	c := p.asker()
+	c := p.sender()
 	if c == nil || p.src.via == viaServiceImport || p.src.via == viaPublish && x.Share {
 		return c
 	}
@@ -226,7 +226,7 @@ type requester struct {
 
 // withRequestInfo returns the header of p's message with a Nats-Request-Info that describes c. It
 // removes any such header that the client sent.
-func (x *importRoute) introduce(p *Publisher, c *ClientInfo) []byte {
+func (x *importRoute) withRequestInfo(p *Publisher, c *ClientInfo) []byte {
 	hdr := WithoutRequester(p.hdr)
 	if c == nil {
 		return hdr

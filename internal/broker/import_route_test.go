@@ -278,7 +278,7 @@ func TestLimitsOfAnAccount(t *testing.T) {
 func TestForgottenRequests(t *testing.T) {
 	s := run(t, sharing(nil, nil))
 	line, office := s.account("LINE"), s.account("OFFICE")
-	by := s.newPassage(importRouteSpec{importer: "OFFICE", Import: accounts.Import{Service: true, Account: "LINE", Subject: "q"}})
+	by := s.newImportRoute(importRouteSpec{importer: "OFFICE", Import: accounts.Import{Service: true, Account: "LINE", Subject: "q"}})
 	first, _ := line.expect(pendingResponse{acc: office, reply: "r", by: by}, nil)
 	for range 2 * maxPendingResponses {
 		line.expect(pendingResponse{acc: office, reply: "r", by: by}, nil)

@@ -33,7 +33,7 @@ func (s *Server) Accounts() (names []string) {
 
 // Lookup returns a configured account and its options. The account is nil if none has that name.
 func (s *Server) Lookup(name string) (*Account, AccountOptions) {
-	set := s.shares(name)
+	set := s.configured(name)
 	if set == nil {
 		return nil, AccountOptions{}
 	}

@@ -107,7 +107,7 @@ func TestClientsOfOtherAccountsAreForgotten(t *testing.T) {
 func TestRequestsOfAnotherAccount(t *testing.T) {
 	s := run(t, sharing(nil, nil))
 	line := s.account("LINE")
-	by := s.newPassage(importRouteSpec{importer: "OFFICE", Import: accounts.Import{Service: true, Account: "LINE", Subject: "q"}})
+	by := s.newImportRoute(importRouteSpec{importer: "OFFICE", Import: accounts.Import{Service: true, Account: "LINE", Subject: "q"}})
 	key, _ := line.expect(pendingResponse{acc: s.account("OFFICE"), reply: "r", by: by}, nil)
 	for range 3 * maxPendingResponses {
 		line.expect(pendingResponse{acc: s.account("GUEST"), reply: "r", by: by}, nil)

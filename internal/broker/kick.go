@@ -24,7 +24,7 @@ func (s *Server) Kick(id uint64) error {
 
 // LameDuckClient sends one client the notice that [Server.LameDuck] sends to all: it should move to
 // another server. The client is not disconnected.
-func (s *Server) SendAway(id uint64) error {
+func (s *Server) LameDuckClient(id uint64) error {
 	c := s.client(id)
 	switch {
 	case c == nil:

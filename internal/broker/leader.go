@@ -19,7 +19,7 @@ func IsLeaderGroup(queue string) bool { return strings.HasPrefix(queue, AnyLeade
 func LeaderKey(queue string) string { return queue[len(AnyLeader):] }
 
 // AppendLeaderGroups appends the groups of leader subscriptions that a peer's message is for.
-func (p *Publisher) AppendClaims(dst []string, m *Forwarded) []string {
+func (p *Publisher) AppendLeaderGroups(dst []string, m *Forwarded) []string {
 	if slices.Contains(m.Groups, AnyLeader) {
 		for _, g := range p.cache.Lookup(m.Target()).Queues {
 			if IsLeaderGroup(g.Name) {
@@ -38,7 +38,7 @@ func (p *Publisher) AppendClaims(dst []string, m *Forwarded) []string {
 
 // LeaderSubject returns the subject by which a group of leader subscriptions matches a peer's
 // message.
-func (p *Publisher) ClaimSubject(m *Forwarded, claim string) string {
+func (p *Publisher) LeaderSubject(m *Forwarded, claim string) string {
 	for _, g := range p.cache.Lookup(m.Target()).Queues {
 		if g.Name == claim {
 			switch s := g.Members[0].(type) {
@@ -56,8 +56,8 @@ func (p *Publisher) ClaimSubject(m *Forwarded, claim string) string {
 // nodes. Of the cluster's matching leader subscriptions with the same key, only the one with the
 // highest term gets a message. Another cluster gets the message only if none matches in this
 // cluster. Outside a cluster this is an ordinary handler.
-func (a *Account) Claim(subj, key string, term uint64, h Handler) (*Subscription, error) {
-	subs, err := a.Reclaim(nil, []string{subj}, key, term, h)
+func (a *Account) SubscribeLeader(subj, key string, term uint64, h Handler) (*Subscription, error) {
+	subs, err := a.ResubscribeLeader(nil, []string{subj}, key, term, h)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func (a *Account) Claim(subj, key string, term uint64, h Handler) (*Subscription
 }
 
 // ResubscribeLeader is [Account.Rehandle] for leader subscriptions.
-func (a *Account) Reclaim(subs []*Subscription, subjects []string, key string, term uint64, h Handler) ([]*Subscription, error) {
+func (a *Account) ResubscribeLeader(subs []*Subscription, subjects []string, key string, term uint64, h Handler) ([]*Subscription, error) {
 	if !a.Clustered() {
 		return a.Rehandle(subs, subjects, h)
 	}
@@ -74,7 +74,7 @@ func (a *Account) Reclaim(subs []*Subscription, subjects []string, key string, t
 
 // deliverLeader delivers the message to the live leader subscription with the highest term. This
 // node wins a tie.
-func (p *Publisher) deliverClaim(claims []destination) bool {
+func (p *Publisher) deliverLeader(claims []destination) bool {
 	var best destination
 	var term uint64
 	for _, d := range claims {
@@ -93,7 +93,7 @@ func (p *Publisher) deliverClaim(claims []destination) bool {
 }
 
 // hasLeader reports whether a leader subscription has exactly this subject.
-func (a *Account) claimed(subj string) bool {
+func (a *Account) hasLeader(subj string) bool {
 	var r subject.Result[destination]
 	a.index.Match(subj, &r)
 	return slices.ContainsFunc(r.Queues, func(g subject.Group[destination]) bool {

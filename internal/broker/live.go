@@ -31,7 +31,7 @@ func (s *Server) SetAccount(o AccountOptions) (left []error, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("account %q: %w", o.Name, err)
 	}
-	return s.replace(o.Name, &accountSettings{AccountOptions: o, maps: maps, offer: o.Offer(), live: true}), nil
+	return s.replace(o.Name, &accountSettings{AccountOptions: o, maps: maps, offer: o.ExportIndex(), live: true}), nil
 }
 
 // RemoveAccount removes an account that [Server.SetAccount] added. Its clients stay connected until
@@ -54,12 +54,12 @@ func (s *Server) replace(name string, set *accountSettings) (left []error) {
 		s.importers[im.Account][a] = true
 	}
 	cs := changes{}
-	left = s.link(a, cs)
+	left = s.linkImports(a, cs)
 	for other := range s.importers[name] {
-		s.link(other, cs)
+		s.linkImports(other, cs)
 	}
 	for _, other := range slices.Collect(maps.Keys(s.cyclic)) {
-		s.link(other, cs)
+		s.linkImports(other, cs)
 	}
 	cs.apply()
 	s.reload.Unlock()
@@ -69,14 +69,14 @@ func (s *Server) replace(name string, set *accountSettings) (left []error) {
 
 // linkImports installs the valid imports of a live account, and returns the errors of the others.
 // The caller holds s.reload.
-func (s *Server) link(a *Account, cs changes) (left []error) {
+func (s *Server) linkImports(a *Account, cs changes) (left []error) {
 	set := a.set.Load()
 	s.cycles.Forget(a.name)
 	delete(s.cyclic, a)
 	var had []accounts.Import
 	for _, im := range set.Imports {
 		r, err := im.Route(a.name)
-		from := s.shares(im.Account)
+		from := s.configured(im.Account)
 		switch {
 		case err != nil:
 		case from == nil:
@@ -97,12 +97,12 @@ func (s *Server) link(a *Account, cs changes) (left []error) {
 		}
 		had = append(had, im)
 	}
-	s.connect(a, had, cs)
+	s.setImports(a, had, cs)
 	return left
 }
 
 // configured returns the settings of the named account, or nil if it is not configured.
-func (s *Server) shares(name string) *accountSettings {
+func (s *Server) configured(name string) *accountSettings {
 	if a := s.known(name); a != nil {
 		if set := a.set.Load(); set.offer != nil {
 			return set

@@ -40,7 +40,7 @@ func TestLiveAccounts(t *testing.T) {
 	}
 	set(live("A", "B ask.b,B ask.x", ""), "there is no such account")
 	set(live("B", "", "ask.b"), "")
-	if got := s.shares("A"); got == nil || s.shares("D") != nil || len(s.Accounts()) != 4 {
+	if got := s.configured("A"); got == nil || s.configured("D") != nil || len(s.Accounts()) != 4 {
 		t.Errorf("accounts %v", s.Accounts())
 	}
 	heard := func(account, subj string) bool {

@@ -121,7 +121,7 @@ func (c *client) decide(set *settings, id *identity, before *Admission) (*Admiss
 
 // awaitDecision calls decide from the client's read loop. It keeps reading meanwhile, so that the
 // decision is cancelled if the client leaves. rest is the input that has not been processed yet.
-func (c *client) await(set *settings, id *identity, rest []byte) (adm *Admission, err error) {
+func (c *client) awaitDecision(set *settings, id *identity, rest []byte) (adm *Admission, err error) {
 	if set.Admit == nil {
 		return c.decide(set, id, nil)
 	}
@@ -177,7 +177,7 @@ func (c *client) context() context.Context {
 }
 
 // scheduleExpiry sets the timer that closes the connection when the admission expires.
-func (c *client) until(adm *Admission) {
+func (c *client) scheduleExpiry(adm *Admission) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.expiry != nil {
@@ -230,7 +230,7 @@ func (s *Server) Reconsider(account string) {
 	set := s.set.Load()
 	s.reload.Unlock()
 	s.reconsider(set, a.clients())
-	s.tellWatchers(account)
+	s.notifyLoginWatchers(account)
 }
 
 // outdated reports whether the settings or the account's login rules have changed since a decision

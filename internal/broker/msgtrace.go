@@ -263,7 +263,7 @@ func WithoutTrace(hdr []byte) []byte {
 
 // sendTrace publishes the trace document.
 func (s *Server) sendTrace(t *Trace) {
-	t.doc.Server = s.Introduce()
+	t.doc.Server = s.Describe()
 	doc, err := json.Marshal(&t.doc)
 	if err != nil {
 		s.log.Error("message trace not sent", "dest", t.dest, "err", err)

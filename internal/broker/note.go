@@ -70,7 +70,7 @@ func (p *Publisher) noteFor(peer Peer) []byte {
 			n.Trace = &traceNote{Dest: t.dest, Account: t.account, Header: t.hdr, Only: t.Only, Hop: out.Hop, From: p.acc.srv.Name(), Kind: out.Kind}
 		}
 	}
-	if by := p.asker(); by != nil && isMeasured(p.to) {
+	if by := p.sender(); by != nil && isMeasured(p.to) {
 		n.Responder = p.acc.srv.describeResponder(by)
 	}
 	if !reads || n == (note{}) {

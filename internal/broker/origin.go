@@ -45,11 +45,11 @@ func (p *Publisher) requester() *ClientInfo {
 	if !p.src.request {
 		return nil
 	}
-	return p.asker()
+	return p.sender()
 }
 
 // sender returns the client that sent the current message, or nil for the server.
-func (p *Publisher) asker() *ClientInfo {
+func (p *Publisher) sender() *ClientInfo {
 	if p.client != nil {
 		return p.client.info.Load()
 	}
@@ -74,7 +74,7 @@ func (s *Server) serverReply(subj []byte) bool {
 // mayUseReply reports whether the client may name this reply subject. The subjects of gateways,
 // imported services and acknowledgements are reserved. A flow control subject needs the permission
 // to publish there.
-func (c *client) mayAwait(reply []byte) bool {
+func (c *client) mayUseReply(reply []byte) bool {
 	switch {
 	case reply[0] != '$' && reply[0] != '_':
 		return true

@@ -118,12 +118,12 @@ func (o *outbound) done(n int) {
 	o.pending -= int64(n)
 	o.sizing = (3*o.sizing + n) / 4
 	if o.pending < o.wakeAt {
-		o.rouse()
+		o.wakeWaiters()
 	}
 }
 
 // wakeWaiters wakes the goroutines that wait in below. The caller holds the lock.
-func (o *outbound) rouse() {
+func (o *outbound) wakeWaiters() {
 	if o.wake != nil {
 		close(o.wake)
 		o.wake, o.wakeAt = nil, 0
@@ -164,7 +164,7 @@ func (o *outbound) drop() {
 		o.tail = nil
 	}
 	o.dropped = true
-	o.rouse()
+	o.wakeWaiters()
 }
 
 // messageSlack is the number of bytes that may be queued before and after one oversized message,
@@ -196,7 +196,7 @@ func (c *client) flush() {
 	}
 	o.flushing = true
 	if c.raw == nil {
-		c.hand(nil)
+		c.handOff(nil)
 		return
 	}
 	// Other publishers may keep appending while this goroutine writes. It has its own client to
@@ -212,7 +212,7 @@ func (c *client) flush() {
 		if len(rest) > 0 {
 			o.mu.Lock()
 			o.done(n)
-			c.hand(rest)
+			c.handOff(rest)
 			return
 		}
 		o.mu.Lock()
@@ -223,12 +223,12 @@ func (c *client) flush() {
 			return
 		}
 	}
-	c.hand(nil)
+	c.handOff(nil)
 }
 
 // handOff starts a goroutine that becomes the flusher and writes segs, then the queue. It is called
 // with the lock held and releases it.
-func (c *client) hand(segs []seg) {
+func (c *client) handOff(segs []seg) {
 	// Reset moved now. Otherwise the client would look stuck until the goroutine is scheduled, and
 	// publishers would not wait for it.
 	c.out.handed, c.out.moved = true, time.Now()
@@ -270,7 +270,7 @@ func (c *client) flushAsync() {
 		return
 	}
 	o.flushing = true
-	c.hand(nil)
+	c.handOff(nil)
 }
 
 // flushLoop is the flusher that may block. It writes segs, then the queue until that is empty.

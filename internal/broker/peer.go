@@ -73,7 +73,7 @@ type InterestChange struct {
 }
 
 // reportInterest passes changes of the account's index to Options.Interest.
-func (a *Account) tellInterest(p subject.Place[destination], delta int) {
+func (a *Account) reportInterest(p subject.Place[destination], delta int) {
 	c := InterestChange{Account: a.name, Subject: p.Subject, Queue: p.Queue, Delta: delta}
 	switch s := p.V.(type) {
 	case *PeerSubscription, *importRoute: // not announced: every server has its own import routes and peers

@@ -63,7 +63,7 @@ func (c *client) checkPublish(m *wire.Event) (v verdict) {
 	switch {
 	case !permitted && !c.mayRespond(m.Subject):
 		v.outcome = deniedSubject
-	case len(m.Reply) > 0 && !c.mayAwait(m.Reply):
+	case len(m.Reply) > 0 && !c.mayUseReply(m.Reply):
 		v.outcome = deniedReply
 	default:
 		v.outcome, v.request = accepted, permitted || c.srv.serverReply(m.Subject)

@@ -64,12 +64,12 @@ const maxDepth = 32
 func newPublisher(a *Account, c *client) *Publisher {
 	p := &Publisher{client: c}
 	p.root = p
-	p.enter(a)
+	p.setAccount(a)
 	return p
 }
 
 // setAccount makes p publish in the account a.
-func (p *Publisher) enter(a *Account) {
+func (p *Publisher) setAccount(a *Account) {
 	if p.acc != nil {
 		p.count()
 	}

@@ -56,7 +56,7 @@ func (s *Server) Reload(opts Options) error {
 	s.reload.Lock()
 	s.mu.Lock()
 	s.set.Store(set)
-	s.arrange(set)
+	s.applyAccounts(set)
 	clients := s.admitted()
 	s.mu.Unlock()
 	s.reload.Unlock()
@@ -75,7 +75,7 @@ func (s *Server) Reload(opts Options) error {
 			c.reauthenticate(set)
 		}
 		name := c.info.Load().Account
-		if own := s.shares(name); own != nil && own.MaxConn != 0 && !c.closing.Load() {
+		if own := s.configured(name); own != nil && own.MaxConn != 0 && !c.closing.Load() {
 			if members[name]++; members[name] > own.MaxConn {
 				c.expel(wire.ErrMaxAccountConn)
 				continue
@@ -153,7 +153,7 @@ func (c *client) reauthenticate(set *settings) {
 	c.proved = id.proved
 	info.Admission = adm
 	c.info.Store(&info)
-	c.until(adm)
+	c.scheduleExpiry(adm)
 	if most := c.maxSubs(); most != 0 && c.numSubs() > max(most, 0) {
 		c.log.Info("client disconnected: it has more subscriptions than the limit", "cid", info.ID, "user", secret.Mask(info.User), "limit", max(most, 0))
 		c.expel(wire.ErrMaxSubs)

@@ -96,7 +96,7 @@ func (c *client) finish(why error, text string) {
 	if c.closing.Swap(true) {
 		return
 	}
-	c.because(why)
+	c.setCloseReason(why)
 	o := &c.out
 	o.mu.Lock()
 	if o.closed {
@@ -146,7 +146,7 @@ func (c *client) drain() {
 // disconnect ends the connection at once. The read loop cleans up.
 func (c *client) disconnect(why error) {
 	c.closing.Store(true)
-	c.because(why)
+	c.setCloseReason(why)
 	o := &c.out
 	o.mu.Lock()
 	o.closed = true
@@ -155,7 +155,7 @@ func (c *client) disconnect(why error) {
 	_ = c.sock.Close()
 }
 
-func (c *client) because(why error) {
+func (c *client) setCloseReason(why error) {
 	c.mu.Lock()
 	if c.why == nil {
 		c.why = why

@@ -95,7 +95,7 @@ func (a *Account) expect(to pendingResponse, inbox *clientSub) (responseKey, []b
 		to.threshold = accounts.DefaultThreshold
 	}
 	to.set = to.by.importer.set.Load()
-	x := a.answering()
+	x := a.ensureResponses()
 	now := time.Now()
 	x.mu.Lock()
 	defer x.mu.Unlock()
@@ -152,7 +152,7 @@ func (x *requestTable) keep(key responseKey, to pendingResponse, now time.Time) 
 }
 
 // ensureResponses returns the account's responseRouter, and creates it on first use.
-func (a *Account) answering() *responseRouter {
+func (a *Account) ensureResponses() *responseRouter {
 	a.responsesOnce.Do(func() {
 		a.responses = &responseRouter{tables: make(map[*Account]*requestTable), names: make(map[tableName]*requestTable)}
 	})
@@ -215,12 +215,12 @@ func keyOf(subj string) (key responseKey, ok bool) {
 
 // resolveResponse returns the account and subject that a response on subj would go to. ours is
 // false if this node does not route responses on subj. to is nil if no response is expected.
-func (a *Account) follow(subj string) (to *Account, reply string, ours bool) {
+func (a *Account) resolveResponse(subj string) (to *Account, reply string, ours bool) {
 	key, ours := keyOf(subj)
 	if !ours {
 		return nil, "", false
 	}
-	x := a.answering()
+	x := a.ensureResponses()
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	who, at, ok := x.find(key, time.Now())
@@ -244,14 +244,14 @@ func (x *responseRouter) deliver(p *Publisher) bool {
 	if !ok {
 		return false
 	}
-	to.meter.answered(p.asker())
-	q := p.inside(to.acc)
-	defer q.back()
-	src := source{via: viaResponse, sender: p.asker(), noBackpressure: true}
+	to.meter.answered(p.sender())
+	q := p.borrow(to.acc)
+	defer q.release()
+	src := source{via: viaResponse, sender: p.sender(), noBackpressure: true}
 	src.request = p.src.request && p.acc.srv.serverReply(bytesOf(to.reply)) // the requester chose any other subject
 	reply := p.reply
 	if len(reply) > 0 && !bytes.HasPrefix(reply, ackPrefix) { // the response expects a response itself
 		_, reply = to.acc.expect(pendingResponse{acc: p.acc, reply: string(p.reply), threshold: to.threshold, by: to.by}, nil)
 	}
-	return q.pass(src, []byte(to.reply), p.shown(), reply, p.hdr, p.data)
+	return q.routeImported(src, []byte(to.reply), p.shown(), reply, p.hdr, p.data)
 }

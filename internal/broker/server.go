@@ -109,7 +109,7 @@ func New(opts Options) (*Server, error) {
 	}
 	s.set.Store(set)
 	s.acc = s.account(GlobalAccount)
-	s.arrange(set)
+	s.applyAccounts(set)
 	return s, nil
 }
 
@@ -380,7 +380,7 @@ func (s *Server) infoLine(c *client, set *settings, first bool, why infoReason) 
 		account = c.acc.name
 	}
 	payload := set.MaxPayload
-	if own := s.shares(ci.Account); own != nil {
+	if own := s.configured(ci.Account); own != nil {
 		payload = minLimit(payload, own.MaxPayload)
 	}
 	if ci.Admission != nil {

@@ -73,7 +73,7 @@ type ServerInfo struct {
 }
 
 // Describe returns the server's description for a response or event. Each call increments Seq.
-func (s *Server) Introduce() ServerInfo {
+func (s *Server) Describe() ServerInfo {
 	set := s.set.Load()
 	doc := ServerInfo{
 		Name: s.Name(), Host: set.Host, ID: s.id(), Cluster: set.Cluster, Domain: set.Domain,
@@ -100,7 +100,7 @@ func (sys *system) respond(m *Msg, answer func(*Msg) (any, *systemError)) {
 		Error  *systemError `json:"error,omitempty"`
 	}
 	doc.Data, doc.Error = answer(m)
-	doc.Server = sys.acc.srv.Introduce()
+	doc.Server = sys.acc.srv.Describe()
 	text, err := json.Marshal(&doc)
 	if err != nil {
 		sys.acc.srv.log.Error("request not answered", "subject", string(m.Subject), "err", err)

@@ -14,8 +14,8 @@ import (
 // do not count.
 func (a *Account) Listens(subject, queue string) bool {
 	n := a.exact(subject, queue)
-	for _, x := range a.streamsOf(subject) {
-		if x.into.exact(x.lead(subject), queue) > 0 {
+	for _, x := range a.streamRoutes(subject) {
+		if x.into.exact(x.mapSubject(subject), queue) > 0 {
 			return true
 		}
 		if x.subject == subject && queue == "" {
@@ -33,7 +33,7 @@ func (a *Account) exact(subject, queue string) int {
 	case !a.Clustered():
 	case queue != "":
 		n += a.index.Exact(subject, remoteGroup+queue)
-	case a.claimed(subject):
+	case a.hasLeader(subject):
 		n++
 	}
 	return n
@@ -68,8 +68,8 @@ func (w *watch) spread() {
 	w.knownMu.Lock()
 	defer w.knownMu.Unlock()
 	at := []listening{{w.acc, w.subject}}
-	for _, x := range w.acc.streamsOf(w.subject) {
-		at = append(at, listening{x.into, x.lead(w.subject)})
+	for _, x := range w.acc.streamRoutes(w.subject) {
+		at = append(at, listening{x.into, x.mapSubject(w.subject)})
 	}
 	for _, l := range at {
 		if w.gone.Load() || slices.Contains(w.known, l) {
@@ -111,7 +111,7 @@ func (a *Account) unwatch(subj string, w *watch) {
 }
 
 // refreshWatches rechecks the account's watches after its import routes have changed.
-func (a *Account) rearranged() {
+func (a *Account) refreshWatches() {
 	a.watchMu.RLock()
 	var ws []*watch
 	for _, list := range a.watched {
@@ -122,7 +122,7 @@ func (a *Account) rearranged() {
 		w.spread()
 	}
 	if len(ws) > 0 {
-		go a.tell(ws)
+		go a.notifyWatches(ws)
 	}
 }
 
@@ -160,15 +160,15 @@ func (a *Account) changed(subj string, async bool) {
 	switch {
 	case len(ws) == 0:
 	case async:
-		go a.tell(slices.Clone(ws))
+		go a.notifyWatches(slices.Clone(ws))
 	default:
-		a.tell(ws)
+		a.notifyWatches(ws)
 	}
 }
 
 // notifyWatches calls the watches whose interest has changed since their last call. It reads the
 // current state, so the order of concurrent notifications does not matter.
-func (a *Account) tell(ws []*watch) {
+func (a *Account) notifyWatches(ws []*watch) {
 	for _, w := range ws {
 		w.mu.Lock()
 		if has := w.acc.Listens(w.subject, w.queue); has != w.last && !w.gone.Load() {

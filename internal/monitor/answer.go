@@ -98,7 +98,7 @@ func (m *Monitor) answer(msg *broker.Msg, doc func() (any, error)) {
 			res.Data, res.Error = nil, &apiError{http.StatusInternalServerError, err.Error()}
 		}
 	}
-	res.Server = m.o.Broker.Introduce()
+	res.Server = m.o.Broker.Describe()
 	m.respond(msg, &res)
 }
 

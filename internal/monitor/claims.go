@@ -139,7 +139,7 @@ func (m *Monitor) send(r *claimsRequest, doc any) {
 
 // report logs the result of a request and responds with it.
 func (m *Monitor) report(r *claimsRequest, account, message string, err error) {
-	doc := claimsAnswer{Server: m.o.Broker.Introduce()}
+	doc := claimsAnswer{Server: m.o.Broker.Describe()}
 	if err != nil {
 		m.o.Log.Error(message, "account", account, "err", err)
 		doc.Error = &claimsError{account, http.StatusInternalServerError, message + " - " + err.Error()}
@@ -206,7 +206,7 @@ func (m *Monitor) listClaims(r *claimsRequest) {
 		m.report(r, "", "list accounts request failed", err)
 		return
 	}
-	m.send(r, &response{Server: m.o.Broker.Introduce(), Data: keys})
+	m.send(r, &response{Server: m.o.Broker.Describe(), Data: keys})
 }
 
 // lookUpClaims sends an account's JWT, or nothing if there is none.

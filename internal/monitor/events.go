@@ -28,7 +28,7 @@ type event struct {
 }
 
 func (m *Monitor) newEvent(typ string, at time.Time) event {
-	return event{"io.nats.server.advisory.v1." + typ, rand.Text()[:22], at.UTC(), m.o.Broker.Introduce()}
+	return event{"io.nats.server.advisory.v1." + typ, rand.Text()[:22], at.UTC(), m.o.Broker.Describe()}
 }
 
 // clientInfo identifies the client in a connection event.
@@ -184,7 +184,7 @@ func (m *Monitor) countClients(account string) {
 
 // announceServer announces a shutdown or lame duck mode.
 func (m *Monitor) announceServer(what string) {
-	m.announce(func() any { return m.o.Broker.Introduce() }, "$SYS.SERVER."+m.o.Broker.ID()+"."+what)
+	m.announce(func() any { return m.o.Broker.Describe() }, "$SYS.SERVER."+m.o.Broker.ID()+"."+what)
 }
 
 // broadcast publishes the server's statistics periodically and on request.

@@ -177,7 +177,7 @@ func (d *Documents) stats() *serverStats {
 			doc.ActiveAccounts++
 		}
 	}
-	return &serverStats{s.Introduce(), doc}
+	return &serverStats{s.Describe(), doc}
 }
 
 // statsz answers a ping. A ping without a reply subject triggers a broadcast.
@@ -185,7 +185,7 @@ func (m *Monitor) statsz(msg *broker.Msg) {
 	f, err := options[filter](msg.Data)
 	switch {
 	case err != nil:
-		m.respond(msg, &response{Server: m.o.Broker.Introduce(), Error: &apiError{http.StatusBadRequest, err.Error()}})
+		m.respond(msg, &response{Server: m.o.Broker.Describe(), Error: &apiError{http.StatusBadRequest, err.Error()}})
 	case !f.matches(m.o.Broker):
 	case len(msg.Reply) == 0:
 		select {
@@ -201,7 +201,7 @@ func (m *Monitor) statsz(msg *broker.Msg) {
 }
 
 func (m *Monitor) idz(msg *broker.Msg) {
-	s := m.o.Broker.Introduce()
+	s := m.o.Broker.Describe()
 	text, err := json.Marshal(struct {
 		Name string `json:"name"`
 		Host string `json:"host"`
@@ -226,7 +226,7 @@ func (m *Monitor) connection(msg *broker.Msg, do func(id uint64) error) {
 }
 
 func (m *Monitor) kick(msg *broker.Msg)           { m.connection(msg, m.o.Broker.Kick) }
-func (m *Monitor) lameDuckClient(msg *broker.Msg) { m.connection(msg, m.o.Broker.SendAway) }
+func (m *Monitor) lameDuckClient(msg *broker.Msg) { m.connection(msg, m.o.Broker.LameDuckClient) }
 
 // reload reloads the configuration. It runs off the read loop, because the reload may disconnect
 // the requester.
@@ -251,7 +251,7 @@ func (m *Monitor) reload(msg *broker.Msg) {
 				res.Error = &apiError{http.StatusInternalServerError, err.Error()}
 			}
 		}
-		res.Server = m.o.Broker.Introduce()
+		res.Server = m.o.Broker.Describe()
 		if text, err := json.Marshal(&res); err == nil {
 			m.acc.PublishBytes(reply, nil, nil, text)
 		}

@@ -359,7 +359,7 @@ func TestPrivateExports(t *testing.T) {
 		}
 		importer.Edit(func(c *jwt.AccountClaims) { c.Imports = jwt.Imports{im} })
 		v := account(t, trust, importer).View(func(string) *Account { return exporting(c.seen) }, time.Now())
-		offer := exporting(c.now).View(nil, time.Now()).Offer()
+		offer := exporting(c.now).View(nil, time.Now()).ExportIndex()
 		if got := len(v.Imports) > 0 && offer.Grants(&v.Imports[0], importer.Key) != nil; got != c.want {
 			t.Errorf("%s: granted %v, problems %v", name, got, v.Problems)
 		}

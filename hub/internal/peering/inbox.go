@@ -124,7 +124,7 @@ func (in *Inbox) deliver(t Type, r *relay, m *broker.Forwarded) bool {
 // split delivers a message to its subscribers, and queues a copy for each stream. A copy is routed
 // only when it leaves the queue, so it reaches a leader that has moved meanwhile.
 func (in *Inbox) split(t Type, r *relay, m *broker.Forwarded, early bool) (carried bool) {
-	in.claims = r.AppendClaims(in.claims[:0], m)
+	in.claims = r.AppendLeaderGroups(in.claims[:0], m)
 	queued := *m
 	queued.Node, queued.Moves = nil, max(m.Moves, 1) // the copy goes only to the stream's queue group
 	m.Groups, m.Sole = slices.DeleteFunc(m.Groups, broker.IsLeaderGroup), m.Sole && len(in.claims) == 0
@@ -135,7 +135,7 @@ func (in *Inbox) split(t Type, r *relay, m *broker.Forwarded, early bool) (carri
 		queued.Groups = in.claims[i : i+1]
 		e := entry{stream: streamID{m.Account, broker.LeaderKey(claim)}, typ: t, size: len(m.Data), paced: len(m.To) > 0, early: early}
 		if in.o.Gateway {
-			e.subject = r.ClaimSubject(m, claim)
+			e.subject = r.LeaderSubject(m, claim)
 		}
 		carried = in.add(e, func(dst []byte) []byte {
 			return appendForwarded(dst, &queued)

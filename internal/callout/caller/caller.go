@@ -44,7 +44,7 @@ func (c *Caller) serverFor(srv *broker.Server) (*callout.Server, error) {
 		if c.Log == nil {
 			c.Log = slog.New(slog.DiscardHandler)
 		}
-		is := srv.Introduce()
+		is := srv.Describe()
 		c.server, c.err = callout.NewServer(jwt.ServerID{Name: is.Name, Host: is.Host, Version: is.Version}, srv.Key())
 	})
 	return c.server, c.err

@@ -49,7 +49,7 @@ func (in *Intake) subscribe() (err error) {
 	if in.env.Inherits != nil && in.env.Inherits(in.r.ID) { // Inherit will subscribe
 		return nil
 	}
-	if in.subs, err = in.acc.Reclaim(in.subs, in.r.Machine.Config().Subjects, in.r.ID.Name, rank(in.r.Created, in.env.Term), in.onPublish); err != nil {
+	if in.subs, err = in.acc.ResubscribeLeader(in.subs, in.r.Machine.Config().Subjects, in.r.ID.Name, rank(in.r.Created, in.env.Term), in.onPublish); err != nil {
 		return fmt.Errorf("stream %q: %w", in.r.ID.Name, err)
 	}
 	return nil
