@@ -53,7 +53,7 @@ func (n *Node) storeTrouble() string {
 	if n.Engine == nil {
 		return ""
 	}
-	switch offline, limit := n.Engine.OfflineStreams(), n.Engine.Crowded(); {
+	switch offline, limit := n.Engine.OfflineStreams(), n.Engine.ExceededLimit(); {
 	case len(offline) > 0:
 		return fmt.Sprintf("stream %s is offline: %s", offline[0].Name, offline[0].Reason)
 	case n.Engine.Space().Full:
@@ -73,7 +73,7 @@ func (n *Node) Disk() fleet.Disk {
 		return fleet.Disk{Free: -1}
 	}
 	s := n.Engine.Space()
-	return fleet.Disk{Free: s.Free, Size: diskSize(n.storeDir()), Full: s.Full, Limit: n.Engine.Crowded()}
+	return fleet.Disk{Free: s.Free, Size: diskSize(n.storeDir()), Full: s.Full, Limit: n.Engine.ExceededLimit()}
 }
 
 // Fleet implements [FleetReporter].

@@ -150,7 +150,7 @@ func Start(p Program, cfg *config.Config, log *slog.Logger) (n *Node, err error)
 		if err := n.openStore(); err != nil {
 			return n, err
 		}
-		n.Broker.EachAccount(n.Engine.Attend)
+		n.Broker.EachAccount(n.Engine.RegisterAccount)
 	}
 	if n.cluster != nil {
 		if err := n.cluster.Open(n); err != nil {
@@ -371,7 +371,7 @@ func (n *Node) Status() admin.Status {
 		js.Written = admin.Written{
 			Since: wr.Since, Messages: wr.Messages, Log: wr.Log, Files: wr.Files, Amplification: wr.Amplification(),
 		}
-		js.Space, js.Limit = admin.Space(n.Engine.Space()), n.Engine.Crowded()
+		js.Space, js.Limit = admin.Space(n.Engine.Space()), n.Engine.ExceededLimit()
 		js.Damage = admin.Damage(n.Engine.Damage())
 		st.JetStream = js
 	}

@@ -27,7 +27,7 @@ func startTenants(t *testing.T, dir string, limits AccountLimits) (n *node, clie
 		bo.Users = append(bo.Users, broker.User{Name: name, Password: "p", Account: name})
 	}
 	n = startNodeOn(t, dir, bo, func(o *Options) { o.Accounts = map[string]AccountLimits{"A": limits, "B": {}} })
-	n.srv.EachAccount(n.e.Attend)
+	n.srv.EachAccount(n.e.RegisterAccount)
 	clients = map[string]jetstream.JetStream{}
 	for _, u := range bo.Users {
 		nc, err := nats.Connect(n.srv.ClientURL(), nats.UserInfo(u.Name, "p"), nats.Timeout(patience))
@@ -223,7 +223,7 @@ func startSharing(t *testing.T, bo broker.Options) (connect func(user string) (*
 		}}},
 	}
 	n := startNodeOn(t, t.TempDir(), bo, func(o *Options) { o.Accounts = map[string]AccountLimits{"A": {}} })
-	n.srv.EachAccount(n.e.Attend)
+	n.srv.EachAccount(n.e.RegisterAccount)
 	return func(user string) (*nats.Conn, jetstream.JetStream) {
 		nc, err := nats.Connect(n.srv.ClientURL(), nats.UserInfo(user, "p"), nats.Timeout(patience))
 		if err != nil {
@@ -321,7 +321,7 @@ func TestAcknowledgementsForTwoAccounts(t *testing.T) {
 		},
 	}
 	n := startNodeOn(t, t.TempDir(), bo, func(o *Options) { o.Accounts = map[string]AccountLimits{"A": {}, "B": {}} })
-	n.srv.EachAccount(n.e.Attend)
+	n.srv.EachAccount(n.e.RegisterAccount)
 	connect := func(user string) *nats.Conn {
 		nc, err := nats.Connect(n.srv.ClientURL(), nats.UserInfo(user, "p"), nats.Timeout(patience))
 		if err != nil {

@@ -294,7 +294,7 @@ func (e *Engine) close(checkpoint bool) error {
 		if err := e.stores.removeDeleted(); !space.IsFull(err) { // a full disk is harmless here: the log has the deletions
 			errs = append(errs, err)
 		}
-		errs = append(errs, e.repairs.ParkBacklogs())
+		errs = append(errs, e.repairs.SpillBacklogs())
 		if errors.Join(errs...) == nil {
 			errs = append(errs, e.maintenance.Trim())
 		}

@@ -5,9 +5,9 @@ import (
 	"petiole/internal/jetstream/api"
 )
 
-// Attend makes the engine respond to an account's JetStream requests. They are refused until the
+// RegisterAccount makes the engine respond to an account's JetStream requests. They are refused until the
 // account gets JetStream.
-func (e *Engine) Attend(b *broker.Account) { e.accounts.Add(b) }
+func (e *Engine) RegisterAccount(b *broker.Account) { e.accounts.Add(b) }
 
 // SetAccounts sets which accounts have JetStream. [broker.GlobalAccount] always has it. The streams
 // of other accounts stay, but take no messages.
@@ -37,8 +37,8 @@ func (e *Engine) Total() *api.AccountInfo { return e.streams.count(e.accounts.To
 // SetLimits changes Options.MaxMemory and MaxStore. Stored messages stay, even above the limits.
 func (e *Engine) SetLimits(memory, store int64) { e.accounts.Quota.Set(memory, store) }
 
-// Crowded names the server limit that currently refuses messages, or returns "".
-func (e *Engine) Crowded() string { return e.accounts.Quota.Exceeded() }
+// ExceededLimit names the server limit that currently refuses messages, or returns "".
+func (e *Engine) ExceededLimit() string { return e.accounts.Quota.Exceeded() }
 
 // PurgeAccount deletes all streams of an account, also offline ones and those of an account without
 // JetStream. It calls done when they are deleted, or with the first error.

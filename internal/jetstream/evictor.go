@@ -107,7 +107,7 @@ const worthReturning = 8 << 20
 
 // worthSaving reports whether an idle stream that uses this much memory should be checkpointed.
 func worthSaving(s *Stream, memory, now int64) bool {
-	if s.replica.Table().Octets() >= worthClosing {
+	if s.replica.Table().Bytes() >= worthClosing {
 		return true
 	}
 	if memory < worthClosing || !s.replica.Unsaved() || s.savedAt != 0 && now-s.savedAt < saveSubjectsAgain {
@@ -125,7 +125,7 @@ func (ev *evictor) closeIdle() error {
 		if now-c.usedAt < idleTicks || ev.life.Closing() { // Close checkpoints the rest, in parallel
 			break
 		}
-		memory := c.replica.Table().Octets() + subjectMemory*int64(c.replica.Store.State().Subjects)
+		memory := c.replica.Table().Bytes() + subjectMemory*int64(c.replica.Store.State().Subjects)
 		closed, err := ev.close(c.Stream, worthSaving(c.Stream, memory, now))
 		if err != nil {
 			return err

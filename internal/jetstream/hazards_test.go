@@ -126,7 +126,7 @@ func TestDeliveriesWaitForTheLog(t *testing.T) {
 	s := must2(n.e.Stream("A"))
 	for range 20 { // each iteration is a chance to deliver
 		s.serving().Delivery.Hold("P")() // the release wakes the pump
-		if q := n.e.async.Octets(); q != lifecycle.QueueLimit+1 {
+		if q := n.e.async.Bytes(); q != lifecycle.QueueLimit+1 {
 			t.Errorf("%d bytes are queued", q)
 			break
 		}
@@ -135,7 +135,7 @@ func TestDeliveriesWaitForTheLog(t *testing.T) {
 	close(stuck)
 	b := must2(n.e.Stream("B"))
 	within(t, "storing what was delivered", func() {
-		for b.DurableState().Msgs < 10 || n.e.async.Octets() != 0 {
+		for b.DurableState().Msgs < 10 || n.e.async.Bytes() != 0 {
 			time.Sleep(time.Millisecond)
 		}
 	})
@@ -467,7 +467,7 @@ func testRepublishedWaits(t *testing.T) {
 	}()
 	eventually(t, "the queue is full", n.e.async.Full)
 	synctest.Wait()
-	if q := n.e.async.Octets(); q > lifecycle.QueueLimit+2*size {
+	if q := n.e.async.Bytes(); q > lifecycle.QueueLimit+2*size {
 		t.Errorf("%d bytes are queued", q)
 	}
 	n.e.checkpointer.Resume()

@@ -71,7 +71,7 @@ func (h *housekeeper) round() error {
 	h.repairer.repairFound()
 	h.repairs.Retry()
 	h.repairer.giveUpLost()
-	if err := h.repairs.ParkBacklogs(); err != nil {
+	if err := h.repairs.SpillBacklogs(); err != nil {
 		return err
 	}
 	if err := errors.Join(h.stores.writes.save(writtenEvery), h.journal.SaveRules()); err != nil {

@@ -296,7 +296,7 @@ func (rc *recovery) replay(r *wal.Record, metaApplied storage.LSN) error {
 
 // putAsideRest quarantines records and directories without a stream, and unreadable state.
 func (rc *recovery) putAsideRest() error {
-	if err := rc.parkOrphans(rc.end); err != nil {
+	if err := rc.spillOrphans(rc.end); err != nil {
 		return err
 	}
 	if err := rc.removeLeftovers(rc.known); err != nil {

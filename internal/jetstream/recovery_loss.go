@@ -91,9 +91,9 @@ func (rc *recovery) lostRecords(l wal.Lost) error {
 	return nil
 }
 
-// parkOrphans copies the records of unknown groups to the quarantine directory. The records that
+// spillOrphans copies the records of unknown groups to the quarantine directory. The records that
 // created those groups may be lost.
-func (rc *recovery) parkOrphans(upTo storage.LSN) error {
+func (rc *recovery) spillOrphans(upTo storage.LSN) error {
 	for g, from := range rc.orphans {
 		if rc.applier.groups[g] != nil || rc.repairs.Of(g) != nil {
 			continue

@@ -101,10 +101,10 @@ func TestTablesShareBudget(t *testing.T) {
 	for _, s := range n.e.Streams() {
 		_ = s.replica.BetweenCheckpoints(func(storage.Store) error { // a checkpoint updates the count last
 			s.replica.Lock()
-			if held := s.replica.Store.TableBytes(); s.replica.Table().Octets() != held {
-				t.Errorf("stream %s is counted with %d bytes and has %d", s.Name(), s.replica.Table().Octets(), held)
+			if held := s.replica.Store.TableBytes(); s.replica.Table().Bytes() != held {
+				t.Errorf("stream %s is counted with %d bytes and has %d", s.Name(), s.replica.Table().Bytes(), held)
 			}
-			sum += s.replica.Table().Octets()
+			sum += s.replica.Table().Bytes()
 			s.replica.Unlock()
 			return nil
 		})

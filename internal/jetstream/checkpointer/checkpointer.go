@@ -224,7 +224,7 @@ func (c *Checkpointer) largest() []load {
 	}
 	var all []load
 	for s := range c.o.Streams {
-		if n := s.Table().Octets(); n > 0 && !s.Busy() {
+		if n := s.Table().Bytes(); n > 0 && !s.Busy() {
 			all = append(all, load{stream: s, table: n})
 		}
 	}
@@ -236,7 +236,7 @@ func (c *Checkpointer) holders(n int) []load {
 	var all []load
 	for s := range c.o.Streams {
 		if h := s.Holds(); h != 0 && !s.Busy() {
-			all = append(all, load{s, s.Table().Octets(), h})
+			all = append(all, load{s, s.Table().Bytes(), h})
 		}
 	}
 	return oldest(all, n)
@@ -269,7 +269,7 @@ func (c *Checkpointer) whileFull() error {
 	list := c.holders(math.MaxInt)
 	for s := range c.o.Streams {
 		if s.Holds() == 0 && s.Unsaved() {
-			list = append(list, load{stream: s, table: s.Table().Octets()})
+			list = append(list, load{stream: s, table: s.Table().Bytes()})
 		}
 	}
 	slices.SortStableFunc(list, func(a, b load) int { return cmp.Compare(a.table, b.table) })

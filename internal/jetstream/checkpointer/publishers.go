@@ -64,7 +64,7 @@ func (c *Checkpointer) Crowded(t *Table) bool { return c.tableGate.shut.Load() &
 // exceed a size limit in time.
 func (c *Checkpointer) overShare(t *Table) bool {
 	limit := c.limit.Load()
-	return t.Octets() > limit || t.growth(c.tableGate.shuttings.Load()) > fairShare(limit, c.o.Count())
+	return t.Bytes() > limit || t.growth(c.tableGate.shuttings.Load()) > fairShare(limit, c.o.Count())
 }
 
 // await waits until a gate opens, or the engine closes or fails.

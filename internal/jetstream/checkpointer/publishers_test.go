@@ -16,7 +16,7 @@ func TestSmallTablesAreJudgedByGrowth(t *testing.T) {
 		if !r.overShare(busy) || r.overShare(slow) {
 			t.Error("only the busy stream's publishers should wait")
 		}
-		if slow.Set(slow.Octets() + 2<<20); !r.overShare(slow) {
+		if slow.Set(slow.Bytes() + 2<<20); !r.overShare(slow) {
 			t.Error("a table grows beyond its share")
 		}
 	}

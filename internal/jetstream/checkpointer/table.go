@@ -15,16 +15,16 @@ type Table struct {
 // Count includes a stream's memtable in the total from now on.
 func (c *Checkpointer) Count(t *Table) { t.total = &c.tables }
 
-// Octets returns the memtable's size.
-func (t *Table) Octets() int64 { return t.bytes.Load() }
+// Bytes returns the memtable's size.
+func (t *Table) Bytes() int64 { return t.bytes.Load() }
 
 // growth returns how much the memtable has grown since the table gate shut for the given time.
 func (t *Table) growth(shutting int64) int64 {
 	if t.shutting.Load() != shutting {
-		t.base.Store(t.Octets())
+		t.base.Store(t.Bytes())
 		t.shutting.Store(shutting)
 	}
-	return t.Octets() - t.base.Load()
+	return t.Bytes() - t.base.Load()
 }
 
 // Set updates the memtable's size.

@@ -30,8 +30,8 @@ func NewQueue() *Queue {
 	return q
 }
 
-// Octets returns the total size of the unfinished tasks.
-func (q *Queue) Octets() int64 { return q.bytes.Load() }
+// Bytes returns the total size of the unfinished tasks.
+func (q *Queue) Bytes() int64 { return q.bytes.Load() }
 
 // Full reports whether producers should wait. Add still accepts tasks: most callers cannot wait.
 func (q *Queue) Full() bool { return q.bytes.Load() > QueueLimit }

@@ -185,7 +185,7 @@ func TestParkBacklogs(t *testing.T) {
 	d := e.down(&storage.CorruptError{Reason: "test"})
 	d.Begin(10, 20, nil)
 	d.Backlog.Add(&wal.Record{LSN: 21, Data: []byte{byte(command.KindPurge)}})
-	if err := e.r.ParkBacklogs(); err != nil || d.Holds() != 10 {
+	if err := e.r.SpillBacklogs(); err != nil || d.Holds() != 10 {
 		t.Fatalf("while it is being repaired: %v, the log has to keep %d", err, d.Holds())
 	}
 	e.r.Repair(d)
@@ -193,7 +193,7 @@ func TestParkBacklogs(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 {
-		if err := e.r.ParkBacklogs(); err != nil || d.Holds() != 0 {
+		if err := e.r.SpillBacklogs(); err != nil || d.Holds() != 0 {
 			t.Fatalf("%v, the log has to keep %d", err, d.Holds())
 		}
 	}

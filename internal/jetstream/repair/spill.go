@@ -12,9 +12,9 @@ import (
 	"petiole/storage/wal"
 )
 
-// ParkBacklogs writes the backlogs of streams that are quarantined or waiting for disk space to
+// SpillBacklogs writes the backlogs of streams that are quarantined or waiting for disk space to
 // their spill files. The log then need not keep those records.
-func (r *Repairs) ParkBacklogs() error {
+func (r *Repairs) SpillBacklogs() error {
 	for _, d := range r.All() {
 		if !d.Quarantined() && !d.Waiting() || d.Holds() == 0 || !d.repairing.TryLock() {
 			continue

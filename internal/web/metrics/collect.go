@@ -33,7 +33,7 @@ func (s *scrape) jetstream() {
 	if space.Free >= 0 {
 		s.put("store_free_bytes", float64(space.Free))
 	}
-	s.put("store_full", boolValue(space.Full || s.Engine.Crowded() != ""))
+	s.put("store_full", boolValue(space.Full || s.Engine.ExceededLimit() != ""))
 	s.put("log_bytes", float64(st.WALBytes))
 	s.put("log_records_total", float64(st.WAL.Records))
 	s.put("log_written_bytes_total", float64(st.WAL.Bytes))
