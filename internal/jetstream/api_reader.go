@@ -44,5 +44,5 @@ func (s *Stream) expired(m *storage.Message) bool {
 func (s *Stream) behindExpired(seq uint64) uint64 {
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	return s.replica.Machine.Behind(seq, s.clock().Aged(s.clock().Now()))
+	return s.replica.Machine.SkipExpired(seq, s.clock().Aged(s.clock().Now()))
 }

@@ -103,7 +103,7 @@ func (a *agesModel) open(replay bool) {
 			}
 		}
 	}
-	aged, wall := a.m.Told()
+	aged, wall := a.m.LastClock()
 	a.clock, a.begun = new(clock.Ages), a.real
 	a.clock.Start(a.saved, clock.Reading{Aged: aged, Wall: wall}, a.wall())
 	a.told, a.toldAt = a.m.Ahead(), a.aged()
@@ -184,7 +184,7 @@ func (a *agesModel) restart() {
 			a.t.Fatal("not frozen")
 		}
 		a.m.Saved()
-	} else if aged, wall := a.m.Told(); aged > last.Aged {
+	} else if aged, wall := a.m.LastClock(); aged > last.Aged {
 		last = clock.Reading{Aged: aged, Wall: wall}
 	}
 	aged := a.aged()

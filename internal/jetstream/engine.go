@@ -212,7 +212,7 @@ func (e *Engine) openRuns() error {
 func (e *Engine) start() error {
 	var latest clock.Reading
 	for _, s := range e.streams.all() {
-		if aged, wall := s.replica.Machine.Told(); aged > latest.Aged && !s.Replicated() {
+		if aged, wall := s.replica.Machine.LastClock(); aged > latest.Aged && !s.Replicated() {
 			latest = clock.Reading{Aged: aged, Wall: wall}
 		}
 	}

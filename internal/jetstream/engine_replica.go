@@ -16,7 +16,7 @@ func OpenReplica(o Options) (*Replica, error) {
 	o.replica = true
 	e, err := open(o, func(e *Engine) error {
 		for _, s := range e.streams.all() {
-			s.replica.Machine.Replay(stream.RulesCurrent)
+			s.replica.Machine.SetRules(stream.RulesCurrent)
 		}
 		e.life.Run(e.checkpointer.Run)
 		e.life.Run(e.housekeeper.run)

@@ -79,7 +79,7 @@ func (p *placer) createReplica(spec *Spec) (*Replicated, error) {
 	g := r.open(rec, true)
 	err := g.err()
 	if err == nil { // checkpoint now: a replay must start from this configuration, and the catalog keeps only the latest
-		g.stream.replica.Mark(&catalog.ReplicaIdentity{UID: rec.UID, Created: rec.Created})
+		g.stream.replica.SetIdentity(&catalog.ReplicaIdentity{UID: rec.UID, Created: rec.Created})
 		err = p.fatal(g.stream.replica.Checkpoint())
 	}
 	if space.IsFull(err) || errors.Is(err, msgstore.ErrDraftLost) {

@@ -113,7 +113,7 @@ func (p *placer) mark(s *Stream) (*catalog.Record, error) {
 		aged := p.clock.Aged(p.clock.Now())
 		m.Steady = time.Duration(steady-aged) + p.clock.Since(then, aged)
 	}
-	r.Mark(m)
+	r.SetIdentity(m)
 	if r.Memory {
 		return rec, p.writeFile(r)
 	}

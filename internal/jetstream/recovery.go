@@ -306,7 +306,7 @@ func (rc *recovery) putAsideRest() error {
 		if s.replica.Store.Applied() == 0 {
 			s.replica.Begin(rc.end)
 		}
-		if err := s.replica.PutAsideUnreadable(); err != nil {
+		if err := s.replica.QuarantineUnreadable(); err != nil {
 			return err
 		}
 		if err := cmp.Or(rc.closeSurplus(s), rc.evictor.evictWanted()); err != nil {

@@ -16,7 +16,7 @@ func (rc *recovery) applyNotes(n *wal.SegmentSummary) error {
 	}
 	for _, s := range rc.applier.groups {
 		s.replica.Lock()
-		s.replica.ApplyNoteLocked(n)
+		s.replica.ApplySummaryLocked(n)
 		s.replica.Unlock()
 	}
 	return nil

@@ -141,7 +141,7 @@ func (r *Replicated) serve(g *generation, order *ordering.Term, term uint64) err
 
 // lastReading returns the latest time in a replica's state. The state must not change meanwhile.
 func lastReading(r *replica.Replica) clock.Reading {
-	aged, wall := r.Machine.Told()
+	aged, wall := r.Machine.LastClock()
 	if steady, _ := r.Machine.Window(); steady != 0 {
 		later := max(steady-int64(r.Steady)-aged, 0)
 		aged, wall = aged+later, wall+later

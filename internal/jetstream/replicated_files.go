@@ -195,6 +195,6 @@ func (env *replicatedEnv) rebuild(d *repair.Stream, floor storage.LSN) (err erro
 		return err
 	}
 	r.Begin(floor)
-	r.Mark(&catalog.ReplicaIdentity{UID: d.Record.UID, Created: d.Record.Created})
+	r.SetIdentity(&catalog.ReplicaIdentity{UID: d.Record.UID, Created: d.Record.Created})
 	return r.Checkpoint()
 }

@@ -39,7 +39,7 @@ func (s *Stream) Confirm(h *command.Hold) error {
 // markDelivery logs the current time, from which the hold's keep period is counted.
 func (s *Stream) markDelivery(h *command.Hold) {
 	if svc := s.serving(); svc != nil && h.Rules.Keep() > 0 {
-		svc.Expiry.Mark()
+		svc.Expiry.LogClocks()
 	}
 }
 

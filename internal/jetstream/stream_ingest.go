@@ -93,7 +93,7 @@ func (s *Stream) Fits(n stream.Need) bool {
 func (s *Stream) Lives(edge string) int {
 	s.replica.Lock()
 	defer s.replica.Unlock()
-	return s.replica.Machine.Lives(edge)
+	return s.replica.Machine.NumPositions(edge)
 }
 
 // Keep marks an export's position as recently used.

@@ -25,8 +25,8 @@ func (c *StreamConfig) Bucket() string {
 	return ""
 }
 
-// Rehome maps a subject of another bucket into this bucket: "$KV.A.k" becomes "$KV.B.k".
-func (c *StreamConfig) Rehome(subject string) string {
+// RebaseSubject maps a subject of another bucket into this bucket: "$KV.A.k" becomes "$KV.B.k".
+func (c *StreamConfig) RebaseSubject(subject string) string {
 	if !strings.HasPrefix(subject, "$") {
 		return subject
 	}

@@ -79,8 +79,8 @@ func NewMessage(reply []byte) *Message {
 	return m
 }
 
-// Of returns the set of batches that took the message.
-func (m *Message) Of() *Fast { return m.owner }
+// Owner returns the set of batches that took the message.
+func (m *Message) Owner() *Fast { return m.owner }
 
 // Result stores the result of applying the message's record.
 func (m *Message) Result(r *stream.Result) {
@@ -183,10 +183,10 @@ func NewFast(stream string, total *atomic.Int64, say func(reply, doc []byte)) *F
 	return &Fast{stream: stream, total: total, send: say}
 }
 
-// Unsure returns a channel if m reuses the ID of an open batch whose records are still in flight.
+// Undecided returns a channel if m reuses the ID of an open batch whose records are still in flight.
 // If one of those records is refused, m starts a new batch; otherwise m is a client error. The
-// channel closes when the outcome is known. In all other cases Unsure returns nil.
-func (f *Fast) Unsure(m *Message) <-chan struct{} {
+// channel closes when the outcome is known. In all other cases Undecided returns nil.
+func (f *Fast) Undecided(m *Message) <-chan struct{} {
 	if m.seq != 1 || m.op == fastPing {
 		return nil
 	}

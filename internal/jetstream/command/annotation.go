@@ -24,8 +24,8 @@ type Annotation struct {
 	Stream string // name of the edge's stream
 }
 
-// On returns the annotated message. If it adds headers, it allocates a new header block.
-func (k *Annotation) On(m *IngestMsg) IngestMsg {
+// Apply returns the annotated message. If it adds headers, it allocates a new header block.
+func (k *Annotation) Apply(m *IngestMsg) IngestMsg {
 	out := *m
 	out.Subject = k.subject(m.Subject)
 	if k.Edge == "" {

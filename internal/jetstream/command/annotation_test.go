@@ -9,13 +9,13 @@ func TestAnnotation(t *testing.T) {
 	for subject, want := range map[string]string{
 		"pos.1": "store-42.pos.1", "$KV.prices.beer": "$KV.prices.store-42.beer", "$O.files.M.a": "$O.files.M.a",
 	} {
-		if m := (&Annotation{Prefix: "store-42"}).On(&IngestMsg{Subject: subject, Header: []byte("h")}); m.Subject != want || string(m.Header) != "h" {
+		if m := (&Annotation{Prefix: "store-42"}).Apply(&IngestMsg{Subject: subject, Header: []byte("h")}); m.Subject != want || string(m.Header) != "h" {
 			t.Errorf("%s: %+v", subject, m)
 		}
 	}
 	in := IngestMsg{Seq: 7, Time: 1e9, Subject: "a", Header: []byte("NATS/1.0\r\nPetiole-Edge: liar\r\nUnit: bar\r\n\r\n")}
 	want := "NATS/1.0\r\nUnit: bar\r\nPetiole-Edge: shop\r\nPetiole-Stream: S\r\nPetiole-Sequence: 7\r\nPetiole-Time: 1970-01-01T00:00:01Z\r\n\r\n"
-	if m := (&Annotation{Edge: "shop", Stream: "S"}).On(&in); m.Subject != "a" || string(m.Header) != want {
+	if m := (&Annotation{Edge: "shop", Stream: "S"}).Apply(&in); m.Subject != "a" || string(m.Header) != want {
 		t.Errorf("%q", m.Header)
 	}
 }

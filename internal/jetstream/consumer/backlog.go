@@ -91,9 +91,9 @@ func (b *Backlog) Changed(name string) {
 	}
 }
 
-// Cutting records that the messages in span are about to be removed. If name is not empty, they
+// RangeRemoving records that the messages in span are about to be removed. If name is not empty, they
 // all have that subject.
-func (b *Backlog) Cutting(msgs Messages, name string, span storage.Span) {
+func (b *Backlog) RangeRemoving(msgs Messages, name string, span storage.Span) {
 	switch {
 	case name != "":
 		b.Changed(name)

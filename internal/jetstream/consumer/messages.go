@@ -77,13 +77,13 @@ func (m *Machine) MsgsPurged() {
 	m.Recount()
 }
 
-// MsgsCutting tells the machine that messages in span are about to be removed. If name is not
-// empty, they all have that subject. MsgsCut must follow. Together the two calls act like
+// RangeRemoving tells the machine that messages in span are about to be removed. If name is not
+// empty, they all have that subject. RangeRemoved must follow. Together the two calls act like
 // MsgsPurged, but recount only the span.
-func (m *Machine) MsgsCutting(name string, span storage.Span) { m.npc -= m.backlogIn(name, span) }
+func (m *Machine) RangeRemoving(name string, span storage.Span) { m.npc -= m.backlogIn(name, span) }
 
-// MsgsCut completes the removal that MsgsCutting announced.
-func (m *Machine) MsgsCut(name string, span storage.Span) {
+// RangeRemoved completes the removal that RangeRemoving announced.
+func (m *Machine) RangeRemoved(name string, span storage.Span) {
 	m.npc += m.backlogIn(name, span)
 	m.purged(span)
 }

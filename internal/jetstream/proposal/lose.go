@@ -37,9 +37,9 @@ func Lose(tag any, f Fate) {
 		answer(tag.Account, tag.Reply)
 	case *batch.Message:
 		if f == NotTaken {
-			tag.Of().Fail(tag, api.ErrClusterNotAvail)
+			tag.Owner().Fail(tag, api.ErrClusterNotAvail)
 		} else {
-			tag.Of().Abandon(tag)
+			tag.Owner().Abandon(tag)
 		}
 	case *Call:
 		if f == NotTaken {

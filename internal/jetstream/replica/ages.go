@@ -11,7 +11,7 @@ import (
 // EstimateAges estimates the ages of messages that have no time index entry. They were stored by an
 // older version, or damage destroyed the index.
 func EstimateAges(m *stream.Machine, store storage.Store, since func(then, aged int64) time.Duration, aged int64, leaps []clock.Jump) {
-	next, st := m.Untold(), store.State()
+	next, st := m.FirstIndexed(), store.State()
 	if next <= max(st.First, 1) {
 		return
 	}
@@ -22,7 +22,7 @@ func EstimateAges(m *stream.Machine, store storage.Store, since func(then, aged 
 		}
 	}
 	stored := aged - int64(since(last, aged))
-	m.Recall(estimateTimeIndex(last, stored, next, leaps, store.SeqAtTime), next, stored)
+	m.BackfillAges(estimateTimeIndex(last, stored, next, leaps, store.SeqAtTime), next, stored)
 }
 
 // estimateTimeIndex builds time index entries from the timestamps of the messages below next. The

@@ -44,7 +44,7 @@ func TestEstimateTimeIndex(t *testing.T) {
 		for _, at := range times {
 			m.Apply((&command.Publish{Time: at, Subject: "s"}).AppendTo(nil))
 		}
-		m.Recall(marks, 5, stored)
+		m.BackfillAges(marks, 5, stored)
 		for i, want := range tc.ages {
 			at, _ := m.NextExpiry()
 			if got := tc.now + 1 - at; got != want*hour {

@@ -52,7 +52,7 @@ type Consumers struct {
 
 func newConsumers(env *Env, g storage.GroupID, m *stream.Machine, store storage.Store) *Consumers {
 	cs := &Consumers{env: env, group: g, m: m, store: store, byName: map[string]*Consumer{}, deleted: map[string]struct{}{}}
-	m.Consult(cs.needed)
+	m.SetNeeded(cs.needed)
 	return cs
 }
 
@@ -76,7 +76,7 @@ func (cs *Consumers) newConsumer() *Consumer { return &Consumer{sink: sink{disca
 func (cs *Consumers) envOf(c *Consumer) consumer.Env {
 	return consumer.Env{
 		Sink: &c.sink, Messages: cs.messages(), Stream: cs.m.Config(), MaxPayload: cs.env.MaxPayload, Skew: cs.env.Skew, Replicated: cs.replicated,
-		LegacyFilters: func() bool { return !cs.m.Sifts() },
+		LegacyFilters: func() bool { return !cs.m.DropsUnneeded() },
 		Expired:       func() func(*storage.Message) bool { return cs.observer.Expired() }, // only live machines call this
 	}
 }

@@ -111,24 +111,24 @@ func (cs *Consumers) Purged() {
 	}
 }
 
-// Cutting is called by the stream's machine. Only live consumers count their backlog.
-func (cs *Consumers) Cutting(name string, span storage.Span) {
+// RangeRemoving is called by the stream's machine. Only live consumers count their backlog.
+func (cs *Consumers) RangeRemoving(name string, span storage.Span) {
 	if cs.backlog != nil {
-		cs.backlog.Cutting(cs.store, name, span)
+		cs.backlog.RangeRemoving(cs.store, name, span)
 	}
 	if cs.observer != nil {
-		cs.observer.Cutting(name, span)
+		cs.observer.RangeRemoving(name, span)
 	}
 }
 
-// Cut is called by the stream's machine.
-func (cs *Consumers) Cut(name string, span storage.Span) {
+// RangeRemoved is called by the stream's machine.
+func (cs *Consumers) RangeRemoved(name string, span storage.Span) {
 	if cs.observer != nil {
-		cs.observer.Cut(name, span)
+		cs.observer.RangeRemoved(name, span)
 	}
 	for _, c := range cs.byName {
 		if cs.drives(c) {
-			c.Machine.MsgsCut(name, span)
+			c.Machine.RangeRemoved(name, span)
 		}
 		cs.advanced(c)
 	}

@@ -61,7 +61,7 @@ func (r *Replica) Rebuild(d *repair.Stream, log repair.Log) error {
 	if upTo <= r.applied {
 		return nil
 	}
-	return log.Scan(r.Group, r.applied+1, upTo, r.LoseRecordsLocked, r.replay, r.ApplyNoteLocked)
+	return log.Scan(r.Group, r.applied+1, upTo, r.LoseRecordsLocked, r.replay, r.ApplySummaryLocked)
 }
 
 // CatchUp applies the records committed while the stream was offline, and registers the lost
@@ -116,9 +116,9 @@ func (r *Replica) recreateConsumers() {
 	}
 }
 
-// PutAsideUnreadable ends recovery. It moves unreadable keyed state to files, and reconciles the
+// QuarantineUnreadable ends recovery. It moves unreadable keyed state to files, and reconciles the
 // consumers with the catalog.
-func (r *Replica) PutAsideUnreadable() error {
+func (r *Replica) QuarantineUnreadable() error {
 	if r.Memory {
 		return nil
 	}

@@ -39,7 +39,7 @@ func (r *Replica) replayInto(rec *wal.Record, res *stream.Result) error {
 			r.noteSkipped(storage.Span{First: last + 1, Last: last + n}, time.Now())
 		}
 	}
-	r.Machine.Replay(r.env.Rules(rec.LSN))
+	r.Machine.SetRules(r.env.Rules(rec.LSN))
 	return r.ApplyLocked(rec, res)
 }
 
@@ -59,8 +59,8 @@ func (r *Replica) LoseRecordsLocked(l *wal.Lost) {
 	}
 }
 
-// ApplyNoteLocked uses a segment summary to determine the sequences of the lost records.
-func (r *Replica) ApplyNoteLocked(n *wal.SegmentSummary) {
+// ApplySummaryLocked uses a segment summary to determine the sequences of the lost records.
+func (r *Replica) ApplySummaryLocked(n *wal.SegmentSummary) {
 	r.missing.Note(n, r.Group, r.Store.State().Last)
 }
 

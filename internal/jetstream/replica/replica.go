@@ -111,7 +111,7 @@ func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(repli
 	}
 	r.Consumers = newConsumers(env, r.Group, m, store)
 	r.Consumers.replicated, r.erasures.Lasting = r.Replicated, r.Replicated
-	m.Cut(env.SweepSlice)
+	m.SetRemovalBatch(env.SweepSlice)
 	r.publishConfig()
 	r.Durable.Set(store.State())
 	if err := r.restore(); err != nil {
@@ -127,7 +127,7 @@ func Open(env *Env, rec *catalog.Record, store storage.Store, resized func(repli
 		r.markDirty()
 	}
 	if r.Replicated {
-		m.Replay(r.savedRules())
+		m.SetRules(r.savedRules())
 	}
 	return r, nil
 }

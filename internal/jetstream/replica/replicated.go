@@ -40,8 +40,8 @@ func restoreIdentity(r *Replica, rec *catalog.Record) (err error) {
 	return r.Damage()
 }
 
-// Mark makes the next checkpoint write the replica identity. It keeps an existing identity.
-func (r *Replica) Mark(m *catalog.ReplicaIdentity) {
+// SetIdentity makes the next checkpoint write the replica identity. It keeps an existing identity.
+func (r *Replica) SetIdentity(m *catalog.ReplicaIdentity) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	m.Rules = uint8(stream.RulesSecond) // the first leader upgrades the rules

@@ -55,7 +55,7 @@ func (cs *Consumers) Sweeping() (next uint64, ok bool) { return cs.sweep.next, c
 
 // loseInterest starts a sweep after a consumer was refiltered or reset.
 func (cs *Consumers) loseInterest() error {
-	if !cs.m.Sifts() { // older rules did not sweep
+	if !cs.m.DropsUnneeded() { // older rules did not sweep
 		return nil
 	}
 	return cs.beginSweep()
@@ -69,7 +69,7 @@ func (cs *Consumers) beginSweep() error {
 		return nil
 	case len(cs.byName) == 0 && len(cs.m.Holds()) == 0: // no consumer or export needs any message
 		cs.sweep.set(0, 0)
-		return cs.m.Unwanted()
+		return cs.m.RemoveAll()
 	case st.Msgs == 0:
 		cs.sweep.set(0, 0)
 		return nil
@@ -176,7 +176,7 @@ func (cs *Consumers) Unwanted(seq uint64) bool {
 // dropsAfterStore reports whether the first rules apply. Under them, an interest stream stored
 // every message and then removed the unneeded ones.
 func (cs *Consumers) dropsAfterStore() bool {
-	return !cs.m.Sifts() && cs.m.Config().Retention == api.InterestPolicy
+	return !cs.m.DropsUnneeded() && cs.m.Config().Retention == api.InterestPolicy
 }
 
 // dropUnwanted removes the unwanted messages from first through last.

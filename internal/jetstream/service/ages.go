@@ -34,7 +34,7 @@ func startAges(t *term) (*ages, error) {
 	}
 	s := &ages{term: t, steadyBase: at - int64(c.Running(now))}
 	aged := c.Aged(c.Now())
-	last, _ := m.Told()
+	last, _ := m.LastClock()
 	s.ahead.Store(m.Ahead())
 	s.loggedAt.Store(last)
 	if t.r.Memory {

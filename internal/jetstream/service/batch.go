@@ -97,7 +97,7 @@ func (in *Intake) publishFast(cfg *api.StreamConfig, subj, reply, header, data [
 		return
 	}
 	fast := in.fast
-	if idle := fast.Unsure(m); idle != nil {
+	if idle := fast.Undecided(m); idle != nil {
 		in.env.Order.Kick()
 		select {
 		case <-idle:

@@ -32,8 +32,8 @@ func TestCutsCountNoBacklog(t *testing.T) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		store := &recounting{Store: memstore.New()}
 		leader, follower := replicaOn(t, store), loggedReplica(t)
-		leader.Machine.Cut(1 << 20)
-		follower.Machine.Cut(1 << 20)
+		leader.Machine.SetRemovalBatch(1 << 20)
+		follower.Machine.SetRemovalBatch(1 << 20)
 		d := deliveryOf(t, leader)
 		leader.Lock()
 		apply := func(cmd []byte) (removed uint64) {

@@ -44,19 +44,19 @@ func (d *Delivery) Purged() {
 	}
 }
 
-// Cutting implements [replica.Observer].
-func (d *Delivery) Cutting(name string, span storage.Span) {
+// RangeRemoving implements [replica.Observer].
+func (d *Delivery) RangeRemoving(name string, span storage.Span) {
 	d.tallies.flush()
 	for _, c := range d.consumers {
 		d.tallies.catchUp(c)
-		c.m.MsgsCutting(name, span)
+		c.m.RangeRemoving(name, span)
 	}
 }
 
-// Cut implements [replica.Observer].
-func (d *Delivery) Cut(name string, span storage.Span) {
+// RangeRemoved implements [replica.Observer].
+func (d *Delivery) RangeRemoved(name string, span storage.Span) {
 	for _, c := range d.consumers {
-		c.m.MsgsCut(name, span)
+		c.m.RangeRemoved(name, span)
 	}
 }
 

@@ -23,7 +23,7 @@ type ackReading struct {
 // nextWithReadings returns the earlier of a replicated stream's next expiry and its next reading.
 func (e *Expiry) nextWithReadings(expiry int64, expires bool) (int64, bool) {
 	m, at := e.r.Machine, int64(math.MaxInt64)
-	logged, _ := m.Told()
+	logged, _ := m.LastClock()
 	if expires {
 		at = min(expiry, clock.NextReading(logged, expiry))
 	}
@@ -66,7 +66,7 @@ func (d *Delivery) planReading() {
 	if !d.r.Replicated {
 		return
 	}
-	logged, _ := d.r.Machine.Told()
+	logged, _ := d.r.Machine.LastClock()
 	for _, c := range d.consumers {
 		d.expiry.awaitAcks(c.m, max(logged, 1))
 	}

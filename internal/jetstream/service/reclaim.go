@@ -38,8 +38,8 @@ func (in *Intake) reclaimDisk(n int) bool {
 	return in.env.Reclaimer.Disk(in.r, n)
 }
 
-// Mark logs the wall clock and the age clock before the next record.
-func (e *Expiry) Mark() { e.ages.logClocks(e.env.Clock.Now(), true) }
+// LogClocks logs the wall clock and the age clock before the next record.
+func (e *Expiry) LogClocks() { e.ages.logClocks(e.env.Clock.Now(), true) }
 
 // Spare returns the timestamp of the oldest message that can be evicted. See [command.Evict].
 func (e *Expiry) Spare(unsent bool) (stored int64, ok bool) {
@@ -54,7 +54,7 @@ func (e *Expiry) Spare(unsent bool) (stored int64, ok bool) {
 // Evict removes evictable messages and returns their number. The usage totals are current when it
 // returns.
 func (e *Expiry) Evict(c command.Evict) (uint64, error) {
-	e.Mark()
+	e.LogClocks()
 	res, err := e.propose(c.AppendTo(nil))
 	if err := proposal.Err(res, err); err != nil {
 		return 0, err

@@ -14,7 +14,7 @@ const rulesRetry = 10 * time.Second
 // which the cluster refuses until all nodes are upgraded. The caller holds the lock.
 func (t *term) raiseRules() {
 	if !t.r.Replicated {
-		t.r.Machine.Replay(stream.RulesCurrent)
+		t.r.Machine.SetRules(stream.RulesCurrent)
 		return
 	}
 	if t.r.Machine.Rules() == stream.RulesCurrent || t.rulesProposed {

@@ -42,16 +42,16 @@ type ages struct {
 	through uint64
 }
 
-// Told returns the age clock and the wall clock from the latest record that logged them, or zeros
+// LastClock returns the age clock and the wall clock from the latest record that logged them, or zeros
 // if no record has.
-func (m *Machine) Told() (aged, wall int64) { return m.ages.now, m.ages.wall }
+func (m *Machine) LastClock() (aged, wall int64) { return m.ages.now, m.ages.wall }
 
 // Ahead returns the age clock's current lead over the wall clock, according to the time index.
 func (m *Machine) Ahead() int64 { return m.ages.entries[len(m.ages.entries)-1].Ahead }
 
-// Untold returns the first sequence that the time index covers. Earlier messages have only their
+// FirstIndexed returns the first sequence that the time index covers. Earlier messages have only their
 // timestamps. A result of 1 or less means that there are no such messages.
-func (m *Machine) Untold() uint64 {
+func (m *Machine) FirstIndexed() uint64 {
 	switch a := &m.ages; {
 	case a.kept:
 		return 0
@@ -61,9 +61,9 @@ func (m *Machine) Untold() uint64 {
 	return m.store.State().Last + 1
 }
 
-// Recall adds the entries in old for the messages below next. The newest of these messages was
+// BackfillAges adds the entries in old for the messages below next. The newest of these messages was
 // stored at last.
-func (m *Machine) Recall(old []TimeIndexEntry, next uint64, last int64) {
+func (m *Machine) BackfillAges(old []TimeIndexEntry, next uint64, last int64) {
 	a := &m.ages
 	if len(old) == 1 && old[0].Ahead == a.entries[0].Ahead {
 		return // the timestamps already give the right ages

@@ -30,7 +30,7 @@ func TestBatchSum(t *testing.T) {
 	} {
 		for _, rules := range []Rules{RulesSecond, RulesCurrent} {
 			m := newMachine(t, func(cfg *api.StreamConfig) { cfg.Discard, cfg.MaxMsgsPer, cfg.MaxBytes = c.discard, c.perSubject, 1000 })
-			m.Replay(rules)
+			m.SetRules(rules)
 			for _, size := range c.stored {
 				apply(t, m, pub(1, "s", strings.Repeat("x", size-overhead)))
 			}

@@ -185,9 +185,9 @@ func (m *Machine) Expired(msg *storage.Message, now int64) bool {
 	return life > 0 && after(m.ages.stored(msg.Seq, msg.Time), life) <= now
 }
 
-// Behind returns the sequence at which to continue reading after the expired message seq. If only
+// SkipExpired returns the sequence at which to continue reading after the expired message seq. If only
 // maximum age applies, it skips all expired messages.
-func (m *Machine) Behind(seq uint64, now int64) uint64 {
+func (m *Machine) SkipExpired(seq uint64, now int64) uint64 {
 	if m.cfg.MaxAge <= 0 || m.cfg.AllowMsgTTL {
 		return seq + 1
 	}

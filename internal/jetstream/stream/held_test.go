@@ -36,7 +36,7 @@ func reopen(t *testing.T, m *Machine) *Machine {
 // other.
 func TestFreeingOutlastsRestart(t *testing.T) {
 	m := newMachine(t, nil)
-	m.Cut(2)
+	m.SetRemovalBatch(2)
 	apply(t, m, holdOf("A", 0, command.HoldFrees))
 	for range 10 {
 		apply(t, m, pub(1, "s", "x"))
@@ -71,7 +71,7 @@ func TestOlderRecordsIgnoreHolds(t *testing.T) {
 			apply(t, m, pub(1, "s", "x"))
 		}
 		m = reopen(t, m)
-		m.Replay(RulesFirst)
+		m.SetRules(RulesFirst)
 		for _, rec := range c.records {
 			if r := apply(t, m, rec); r.Refused != nil {
 				t.Errorf("%s: a message that it has acknowledged is refused now: %v", name, r.Refused)
@@ -80,7 +80,7 @@ func TestOlderRecordsIgnoreHolds(t *testing.T) {
 		if got := seqs(t, m); !slices.Equal(got, c.want) {
 			t.Errorf("%s: %v, want %v", name, got, c.want)
 		}
-		if m.Replay(RulesCurrent); len(m.Holds()) != 1 {
+		if m.SetRules(RulesCurrent); len(m.Holds()) != 1 {
 			t.Errorf("%s: the export is forgotten", name)
 		}
 	}
@@ -165,7 +165,7 @@ func TestReleaseGoesOn(t *testing.T) {
 // stops.
 func TestFreeingEndsWithRetention(t *testing.T) {
 	m := newMachine(t, nil)
-	m.Cut(2)
+	m.SetRemovalBatch(2)
 	apply(t, m, holdOf("A", 0, command.HoldFrees))
 	for range 6 {
 		apply(t, m, pub(1, "s", "x"))

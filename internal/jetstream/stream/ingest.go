@@ -28,8 +28,8 @@ func (m *Machine) Position(edge string, uid [16]byte) (*command.Position, bool) 
 	return p, ok
 }
 
-// Filled reports whether the stream has received a batch from any edge.
-func (m *Machine) Filled() bool { return len(m.positions) > 0 }
+// HasPositions reports whether the stream has received a batch from any edge.
+func (m *Machine) HasPositions() bool { return len(m.positions) > 0 }
 
 // Past returns the ends of an export's earlier incarnations, oldest first. The slice is immutable.
 func (m *Machine) Past(edge string, uid [16]byte) []command.IncarnationEnd {
@@ -112,7 +112,7 @@ func (m *Machine) ingest(c *command.Ingest, r *Result) error {
 		}
 	}
 	for i := range c.Msgs {
-		msg := c.Annotation.On(&c.Msgs[i])
+		msg := c.Annotation.Apply(&c.Msgs[i])
 		stored, err := m.ingestMsg(&msg, len(c.Msgs[i].Header)+len(c.Msgs[i].Data), r)
 		if err != nil {
 			return err
@@ -165,7 +165,7 @@ func (m *Machine) ingestMsg(in *command.IngestMsg, sent int, r *Result) (stored 
 		if m.cfg.MaxMsgSize >= 0 && sent > int(m.cfg.MaxMsgSize) {
 			return false, nil
 		}
-		p.msg.Subject = m.cfg.Rehome(m.mapped(in.Subject, in.Time, 1))
+		p.msg.Subject = m.cfg.RebaseSubject(m.mapped(in.Subject, in.Time, 1))
 		if p.msg.Subject == "" || len(p.msg.Subject) > storage.MaxSubject {
 			return false, nil
 		}
@@ -207,7 +207,7 @@ type Need struct {
 
 // NeedOf returns the Need of message i of a batch.
 func NeedOf(c *command.Ingest, i int) Need {
-	in := c.Annotation.On(&c.Msgs[i])
+	in := c.Annotation.Apply(&c.Msgs[i])
 	msg := storage.Message{Subject: in.Subject, Header: in.Header, Data: in.Data}
 	return Need{Subject: in.Subject, Size: msg.Size(), RollsUp: rollsUp(in.Header)}
 }
@@ -217,7 +217,7 @@ func (m *Machine) Fits(n Need) bool {
 	if m.cfg.Sealed {
 		return false
 	}
-	exceeded, err := m.admit(m.cfg.Rehome(m.mapped(n.Subject, 0, 1)), n.Size, n.RollsUp && m.rollsUp(), nil)
+	exceeded, err := m.admit(m.cfg.RebaseSubject(m.mapped(n.Subject, 0, 1)), n.Size, n.RollsUp && m.rollsUp(), nil)
 	return err != nil || exceeded == "" || exceeded == maxMsgsPer // leave any error for Apply to handle
 }
 
@@ -262,8 +262,8 @@ func covers(c *command.Ingest) bool {
 // it is recreated, which for a memory stream is every restart.
 const MaxPositions = 256
 
-// Lives returns the number of positions kept for an edge.
-func (m *Machine) Lives(edge string) (n int) {
+// NumPositions returns the number of positions kept for an edge.
+func (m *Machine) NumPositions(edge string) (n int) {
 	for key := range m.positions {
 		if isPositionOf(key, edge) {
 			n++

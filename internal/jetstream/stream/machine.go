@@ -78,10 +78,10 @@ type Observer interface {
 	Removed(seq uint64, subject string)
 	// Purged reports that an unspecified set of messages was removed.
 	Purged()
-	// Cutting reports that at least one message in span, and none outside it, is about to be
+	// RangeRemoving reports that at least one message in span, and none outside it, is about to be
 	// removed. If name is not empty, they all have that subject. Cut follows instead of Purged.
-	Cutting(name string, span storage.Span)
-	Cut(name string, span storage.Span)
+	RangeRemoving(name string, span storage.Span)
+	RangeRemoved(name string, span storage.Span)
 }
 
 // Machine is the state of one stream. It is not safe for concurrent use, but its store may be read
@@ -106,7 +106,7 @@ type Machine struct {
 	removed  Removed
 	ended    ended
 	obs      Observer // may be nil
-	// needed reports whether any consumer needs a message. It is nil until Consult.
+	// needed reports whether any consumer needs a message. It is nil until SetNeeded.
 	needed func(seq uint64, subject string) bool
 
 	transform *Transform // subject transform for incoming messages; nil if none
@@ -232,9 +232,9 @@ func New(cfg api.StreamConfig, uid [16]byte, store storage.Store) (*Machine, err
 // messages.
 func (m *Machine) Observe(o Observer) { m.obs = o }
 
-// Consult sets the callback that reports whether any consumer needs a message. Interest retention
+// SetNeeded sets the callback that reports whether any consumer needs a message. Interest retention
 // uses it. Its result must depend only on the log.
-func (m *Machine) Consult(needed func(seq uint64, subject string) bool) { m.needed = needed }
+func (m *Machine) SetNeeded(needed func(seq uint64, subject string) bool) { m.needed = needed }
 
 // wanted reports whether a new message is to be kept.
 func (m *Machine) wanted(seq uint64, subject string) bool {
@@ -365,7 +365,7 @@ func (m *Machine) setConfig(c *command.SetConfig, r *Result) error {
 		return err
 	}
 	// Until now the stream refused messages with a TTL, except from edges.
-	if cfg.AllowMsgTTL && !old.AllowMsgTTL && m.Filled() {
+	if cfg.AllowMsgTTL && !old.AllowMsgTTL && m.HasPositions() {
 		if st := m.store.State(); st.Msgs > m.removalBatch() {
 			m.ttls = ttls{}
 			m.index.reset()

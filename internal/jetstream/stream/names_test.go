@@ -37,7 +37,7 @@ func TestStoredNamesAreNoPatterns(t *testing.T) {
 			apply(t, m, pub(1, star, "", "Nats-Expected-Last-Subject-Sequence", "3"))
 		}, []uint64{1, 2, 3, 4, 5}, []uint64{1, 2, 3, 4}},
 		"a purge in pieces": {func(m *Machine, _ string) {
-			m.Cut(1)
+			m.SetRemovalBatch(1)
 			apply(t, m, (&command.Purge{Subject: "a.*", Seq: 3}).AppendTo(nil))
 			for goOn(t, m, 1) {
 			}
@@ -49,7 +49,7 @@ func TestStoredNamesAreNoPatterns(t *testing.T) {
 			}
 			for rules, want := range map[Rules][]uint64{RulesCurrent: c.want, RulesSecond: c.second} {
 				m := newMachine(t, func(c *api.StreamConfig) { c.AllowRollup = true })
-				m.Replay(RulesSecond)
+				m.SetRules(RulesSecond)
 				apply(t, m, (&command.Rules{Number: uint8(rules)}).AppendTo(nil))
 				for _, subject := range []string{"a.b", star, star, "a.c"} {
 					apply(t, m, pub(1, subject, ""))

@@ -61,9 +61,9 @@ type removals struct {
 	dirty     bool // changed since the last checkpoint
 }
 
-// Cut sets the limit on the messages that one record removes, for records that state no limit. It
+// SetRemovalBatch sets the limit on the messages that one record removes, for records that state no limit. It
 // must be the same in every replay of a log.
-func (m *Machine) Cut(slice int) { m.removals.batchSize = uint64(slice) }
+func (m *Machine) SetRemovalBatch(slice int) { m.removals.batchSize = uint64(slice) }
 
 // removalBatch returns the limit on the messages that one record removes. The first rules have no
 // limit.

@@ -41,8 +41,8 @@ func TestPieces(t *testing.T) {
 	for seed := range uint64(400) {
 		rnd := rand.New(rand.NewPCG(seed, 2))
 		at := []*Machine{newMachine(t, nil), newMachine(t, nil)}
-		at[0].Cut(1 << 30)
-		at[1].Cut(1 + rnd.IntN(20))
+		at[0].SetRemovalBatch(1 << 30)
+		at[1].SetRemovalBatch(1 + rnd.IntN(20))
 		both := func(rec []byte) {
 			t.Helper()
 			for _, m := range at {
@@ -93,7 +93,7 @@ func TestPieces(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					again.Cut(int(m.removals.batchSize))
+					again.SetRemovalBatch(int(m.removals.batchSize))
 					if at[1] = again; m.store.State() != st {
 						t.Fatal("a restart changes the state")
 					}
@@ -121,7 +121,7 @@ func configured(t *testing.T, cfg *api.StreamConfig) []byte {
 func TestFindTTLs(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		m := newMachine(t, func(c *api.StreamConfig) { c.MaxAge = 10 * time.Second })
-		m.Cut(10)
+		m.SetRemovalBatch(10)
 		in := &command.Ingest{Edge: "E", UID: [16]byte{1}, Incarnation: 1, Base: 1, First: 1, Through: 100}
 		in.PrevChain = frame.Seed(in.UID, 1, 1)
 		for i := range uint64(100) {
@@ -149,7 +149,7 @@ func TestFindTTLs(t *testing.T) {
 				if m, err = New(*m.Config(), m.UID(), m.store); err != nil {
 					t.Fatal(err)
 				}
-				m.Cut(10)
+				m.SetRemovalBatch(10)
 			}
 		}
 		apply(t, m, m.Due(20*sec, 20*sec).AppendTo(nil))
@@ -198,7 +198,7 @@ func TestExpireInPieces(t *testing.T) {
 // Records refer to removals by ID, so an ID is never reused, even after a restart.
 func TestRemovalsAfterRestart(t *testing.T) {
 	m := newMachine(t, nil)
-	m.Cut(1)
+	m.SetRemovalBatch(1)
 	for want := range uint64(3) {
 		for range 4 {
 			apply(t, m, pub(1, "s.a", "x"))
@@ -216,7 +216,7 @@ func TestRemovalsAfterRestart(t *testing.T) {
 			t.Fatal(err)
 		}
 		m = again
-		m.Cut(1)
+		m.SetRemovalBatch(1)
 	}
 }
 

@@ -169,9 +169,9 @@ func (m *Machine) removeRange(name string, upto, keep uint64, remove func() (uin
 	if !ok {
 		return m.purged(remove())
 	}
-	m.obs.Cutting(name, span)
+	m.obs.RangeRemoving(name, span)
 	n, err := remove()
-	m.obs.Cut(name, span)
+	m.obs.RangeRemoved(name, span)
 	return n, err
 }
 
@@ -206,9 +206,9 @@ func (m *Machine) Acked(seq uint64) error {
 	return nil
 }
 
-// Unwanted removes all messages of an interest stream that has no consumers or exports left. Like
+// RemoveAll removes all messages of an interest stream that has no consumers or exports left. Like
 // Acked, it must be called while applying a command.
-func (m *Machine) Unwanted() error {
+func (m *Machine) RemoveAll() error {
 	if _, err := m.doPurge("", 0, 0); err != nil {
 		return fmt.Errorf("stream %q: %w", m.cfg.Name, err)
 	}

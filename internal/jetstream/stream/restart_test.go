@@ -14,11 +14,11 @@ import (
 // notices records an Observer's removal notifications.
 type notices []string
 
-func (*notices) Appended(uint64, string)        {}
-func (n *notices) Removed(seq uint64, _ string) { *n = append(*n, fmt.Sprint("removed ", seq)) }
-func (*notices) Cutting(string, storage.Span)   {}
-func (n *notices) Cut(string, storage.Span)     { n.Purged() }
-func (n *notices) Purged()                      { *n = append(*n, "purged") }
+func (*notices) Appended(uint64, string)             {}
+func (n *notices) Removed(seq uint64, _ string)      { *n = append(*n, fmt.Sprint("removed ", seq)) }
+func (*notices) RangeRemoving(string, storage.Span)  {}
+func (n *notices) RangeRemoved(string, storage.Span) { n.Purged() }
+func (n *notices) Purged()                           { *n = append(*n, "purged") }
 
 // restarted returns the machine that a checkpoint of m restores.
 func restarted(t *testing.T, m *Machine) *Machine {
@@ -102,7 +102,7 @@ func TestAgesIgnoreRestart(t *testing.T) {
 // by one.
 func TestExpiryByFirstRules(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.AllowMsgTTL, c.MaxAge = true, time.Second })
-	m.Replay(RulesFirst)
+	m.SetRules(RulesFirst)
 	apply(t, m, pub(1, "a", "", HeaderTTL, "never"))
 	apply(t, m, pub(2, "a", ""))
 	apply(t, m, (&command.DeleteMsg{Seq: 1}).AppendTo(nil))

@@ -8,7 +8,7 @@ import (
 )
 
 // Rules is a version of the semantics by which records are applied. A record is always replayed
-// under the version that first applied it; see [Machine.Replay].
+// under the version that first applied it; see [Machine.SetRules].
 type Rules uint8
 
 const (
@@ -29,8 +29,8 @@ const (
 	RulesCurrent Rules = 3
 )
 
-// Replay selects the rules for the following records. After a replay, set [RulesCurrent].
-func (m *Machine) Replay(by Rules) { m.rules = by }
+// SetRules selects the rules for the following records. After a replay, set [RulesCurrent].
+func (m *Machine) SetRules(by Rules) { m.rules = by }
 
 // Rules returns the rules by which the next record is applied.
 func (m *Machine) Rules() Rules { return m.rules }
@@ -55,6 +55,6 @@ func (m *Machine) treatsAsPattern(name string) bool {
 // firstRules reports whether the current record is replayed under RulesFirst.
 func (m *Machine) firstRules() bool { return m.rules == RulesFirst }
 
-// Sifts reports whether Apply itself removes new messages that no consumer needs. Under the first
+// DropsUnneeded reports whether Apply itself removes new messages that no consumer needs. Under the first
 // rules, the caller must do that.
-func (m *Machine) Sifts() bool { return !m.firstRules() }
+func (m *Machine) DropsUnneeded() bool { return !m.firstRules() }

@@ -168,7 +168,7 @@ func TestUnwantedMessagesChangeNothing(t *testing.T) {
 		} {
 			t.Run(fmt.Sprint(name, discard), func(t *testing.T) {
 				m := newMachine(t, func(c *api.StreamConfig) { c.Retention, c.MaxMsgs, c.Discard = api.InterestPolicy, 2, discard })
-				m.Consult(func(_ uint64, subject string) bool { return subject == "wanted" })
+				m.SetNeeded(func(_ uint64, subject string) bool { return subject == "wanted" })
 				apply(t, m, pub(1, "wanted", "1"))
 				apply(t, m, pub(2, "wanted", "2"))
 				r := send(m)
@@ -216,7 +216,7 @@ func TestLoweredLimitsKeepWhatIsStored(t *testing.T) {
 // refuse them.
 func TestReplayByTheFirstRules(t *testing.T) {
 	m := newMachine(t, func(c *api.StreamConfig) { c.Discard = api.DiscardNew })
-	m.Replay(RulesFirst)
+	m.SetRules(RulesFirst)
 	for i := range 4 {
 		apply(t, m, pub(int64(i), "a", fmt.Sprint(i)))
 	}
